@@ -196,7 +196,7 @@ func (c *Cluster) formerInterval() time.Duration { return 2 * c.tune.probeInterv
 // through, they also ask the address by a stream. That takes long at an address that silently drops
 // everything.
 func (c *Cluster) probeFormer() {
-	if !c.Joined() || c.candidates.disabled || c.hasLeft() || c.cfg.Planted.HealRarely {
+	if !c.Joined() || c.candidates.disabled || c.hasLeft() || c.cfg.Planted.HealRarely || c.cfg.Planted.HealOne {
 		return
 	}
 	former := c.roster.former(c.cfg.Name)

@@ -70,6 +70,7 @@ type lifecycle struct {
 	lines   *logWriter         // memberlist's log
 	failed  chan error         // see Failed
 	stopped chan struct{}      // closed when Stop is done
+	news    atomic.Pointer[broadcasts]
 
 	mu      sync.Mutex
 	phase   phase
@@ -109,7 +110,7 @@ func New(cfg Config) (*Cluster, error) {
 			lines: newLogWriter(cfg.Logger), failed: make(chan error, 1), stopped: make(chan struct{}),
 		},
 	}
-	c.life.lines.onPacketLoss = c.addPacketLoss
+	c.life.lines.onPacketLoss, c.life.lines.onSuspect = c.addPacketLoss, cfg.Events.OnSuspect
 	for _, text := range cfg.Join.Seeds {
 		seed, err := ParseSeed(text)
 		if err != nil {
@@ -157,7 +158,8 @@ func (c *Cluster) start() error {
 		_ = g.Shutdown()
 		return fmt.Errorf("membership: start gossip: %w", err)
 	}
-	if !addSentinel(list, conf.UDPBufferSize) {
+	news := broadcastsOf(list, conf.UDPBufferSize)
+	if c.life.news.Store(news); news == nil {
 		c.log.Warn().Msg("this version of memberlist keeps its news where this node does not find it: some may be lost")
 	}
 	if !setIncarnation(list, firstIncarnation(c.cfg.Meta.Boot)) {

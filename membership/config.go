@@ -104,6 +104,9 @@ type Events struct {
 	// after a change, or later with more than 50 members: 100 to 500 ms with 1,000. Of snapshots
 	// that follow each other faster, some are skipped, but never the last one.
 	OnChange func(*Snapshot)
+	// OnSuspect is called with the name of a member that did not answer a probe of this node. It
+	// must not block.
+	OnSuspect func(name string)
 	// OnRejoin is called when a node that founded a cluster, which nobody else has ever joined,
 	// finds members of its cluster elsewhere. The node is then in the same state as before Join and
 	// looks for them: Joined is false, and Join waits again.

@@ -21,6 +21,7 @@ type damping struct {
 	until   atomic.Int64  // see DampedUntil; Unix nanoseconds, 0: never
 	heardAt atomic.Int64  // when the last packet came; Unix nanoseconds, 0: never
 	deaf    atomic.Int64  // until when this node does not judge returns; Unix nanoseconds
+	doubted atomic.Int64  // until when it may take live members for dead; Unix nanoseconds
 
 	mu         sync.Mutex
 	lastWait   time.Duration // the wait that led to until
@@ -144,9 +145,23 @@ func (f *damping) cameBackLocked(name string, now time.Time) {
 // returns.
 func (f *damping) heard(r *roster, self string, now time.Time) {
 	last := f.heardAt.Swap(now.UnixNano())
+	if f.silent(last, now) {
+		f.doubted.Store(now.Add(f.tune.longestSuspicion(r.others(self) + 1)).UnixNano())
+	}
 	if last != 0 && now.Sub(time.Unix(0, last)) > f.tune.pauseBound() && r.others(self) > 1 {
 		f.deaf.Store(now.Add(4 * f.tune.probeInterval).UnixNano())
 	}
+}
+
+// silent reports whether no packet has come for longer than usual, if the last one came at last.
+func (f *damping) silent(last int64, now time.Time) bool {
+	return last != 0 && now.Sub(time.Unix(0, last)) > f.tune.pauseBound()/2
+}
+
+// cutOff reports whether this node is probably frozen or cut off, or was while a suspicion that it
+// still has began. It may then take live members for dead, because it missed their refutations.
+func (f *damping) cutOff(now time.Time) bool {
+	return now.UnixNano() < f.doubted.Load() || f.silent(f.heardAt.Load(), now)
 }
 
 // waitLocked returns how much longer, from now, a member should own nothing after its return.

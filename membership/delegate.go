@@ -75,8 +75,12 @@ func (d delegate) NotifyLeave(n *memberlist.Node) {
 		d.c.damping.ended(m.Name, m.Boot, false, d.c.roster.others(""), now)
 	}
 	d.c.roster.end(n.Name, now)
-	if live && !announced && d.c.updates.addLost(m) {
+	doubted := m.Name != d.c.cfg.Name && d.c.damping.cutOff(now)
+	if live && !announced && d.c.updates.addLost(lostMember{m, doubted}) {
 		d.c.roster.allowRefutation(m.Name)
+		if doubted {
+			d.c.life.news.Load().withdraw(m.Name)
+		}
 	}
 	d.c.gossip.Load().resetDedup()
 	d.c.publish.poke()

@@ -112,7 +112,7 @@ func TestLoneFounderGoesBack(t *testing.T) {
 			t.Errorf("it listened for %v", took)
 		}
 		log := again.logs.String()
-		for _, want := range []string{"it founds the cluster", "no member gave a sign within 3s", "start it with seeds (--join)", `"level":"warn"`} {
+		for _, want := range []string{"it founds the cluster", "no member gave a sign within 3s", "start it with seeds there (--join)", `"level":"warn"`} {
 			if !strings.Contains(log, want) {
 				t.Errorf("it does not say %q:\n%s", want, log)
 			}
@@ -369,4 +369,32 @@ func TestFounderSaysSoOnce(t *testing.T) {
 			t.Errorf("alone again it has said so %d times; want once", said())
 		}
 	})
+}
+
+// A founder warns if nothing could lead it to a cluster at other addresses: if it has no seeds, or
+// only its own address. A name may get other addresses, and Bootstrap is a decision.
+func TestFounderAdvises(t *testing.T) {
+	at := netip.MustParseAddrPort("10.0.1.1:7101")
+	for _, tt := range []struct {
+		seeds     []string
+		bootstrap bool
+		warns     bool
+	}{
+		{nil, false, true},
+		{[]string{at.String()}, false, true},
+		{[]string{at.String(), "mesh.test:7101"}, false, false},
+		{[]string{at.String()}, true, false},
+	} {
+		virtual(t, func(t *testing.T, h *harness) {
+			h.setHost("mesh.test", at.Addr())
+			cfg := h.plain("a", tt.seeds...)
+			cfg.Join.Bootstrap = tt.bootstrap
+			n := h.open(cfg, at)
+			n.mustJoin()
+			log := n.logs.String()
+			if !strings.Contains(log, "it founds the cluster") || strings.Contains(log, "start it with seeds there (--join)") != tt.warns {
+				t.Errorf("seeds %v, bootstrap %v:\n%s", tt.seeds, tt.bootstrap, log)
+			}
+		})
+	}
 }

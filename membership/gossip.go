@@ -35,6 +35,7 @@ type gossip struct {
 	streamCh chan net.Conn
 	conns    connSet
 	inbound  *mesh.Strangers // streams opened by others
+	stats    packetStats
 	ctx      context.Context // canceled by Shutdown
 	cancel   context.CancelFunc
 	reader   sync.WaitGroup
@@ -90,6 +91,8 @@ func (g *gossip) WriteToAddress(b []byte, addr memberlist.Address) (time.Time, e
 	}
 	now := time.Now()
 	if err == nil {
+		g.stats.sent.Add(1)
+		g.stats.sentBytes.Add(uint64(len(b)))
 		return now, nil
 	}
 	if op, ok := err.(*net.OpError); ok && op.Op == "write" {
@@ -174,6 +177,8 @@ func (g *gossip) readPackets() {
 			}
 			pause.For(g.ctx, readRetry)
 		case g.sameCluster(buf[:n], from, now):
+			g.stats.received.Add(1)
+			g.stats.receivedBytes.Add(uint64(n))
 			if udp, ok := from.(*net.UDPAddr); ok {
 				addr := udp.AddrPort()
 				g.onPacket(netip.AddrPortFrom(addr.Addr().Unmap(), addr.Port()), buf[:n], now)

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -243,16 +245,17 @@ func allUnanswered(err error) bool {
 	return true
 }
 
-// foundCluster makes this node the first of its cluster.
+// foundCluster makes this node the first of its cluster. It warns if nothing could lead this node
+// to a cluster at other addresses. A name among its seeds could: it is resolved again and again.
 func (d *discovery) foundCluster(reason string) {
-	line := d.c.log.Info()
-	advice := ""
-	if len(d.c.join.seeds) == 0 && !d.c.cfg.Join.Bootstrap && !d.c.cfg.Join.FreePort {
-		line = d.c.log.Warn()
-		advice = "; if it belongs to one that runs, at other addresses, start it with seeds (--join)"
-	}
-	line.Str("reason", reason).Msg("it founds the cluster" + advice)
 	d.founder = true
+	isName := func(s Seed) bool { _, err := netip.ParseAddr(s.Host); return err != nil }
+	if join := &d.c.cfg.Join; join.Bootstrap || join.FreePort || slices.ContainsFunc(d.c.join.seeds, isName) {
+		d.c.log.Info().Str("reason", reason).Msg("it founds the cluster")
+		return
+	}
+	d.c.log.Warn().Str("reason", reason).
+		Msg("it founds the cluster; if it belongs to one that runs, at other addresses, start it with seeds there (--join)")
 }
 
 // loneFounder reports whether this node founded a cluster that, as far as it knows, nobody else has

@@ -16,6 +16,7 @@ type logWriter struct {
 	muted atomic.Bool // set after Stop, when timers of memberlist may still run
 
 	onPacketLoss func(name string) // called for members that answer by TCP only; may be nil
+	onSuspect    func(name string) // called for members that do not answer a probe; may be nil
 }
 
 // linesPerSecond limits the log lines of each level, whatever arrives from outside.
@@ -50,6 +51,9 @@ func (w *logWriter) Write(line []byte) (int, error) {
 		w.onPacketLoss(name)
 		level = zerolog.DebugLevel // logPacketLoss logs it now and then, for all members together
 	}
+	if name, ok := suspected(text); ok && w.onSuspect != nil {
+		w.onSuspect(name)
+	}
 	if routine(text) {
 		level = zerolog.DebugLevel
 	}
@@ -74,6 +78,17 @@ func tcpOnly(text []byte) (name string, ok bool) {
 		return "", false
 	}
 	at, _, ok := bytes.Cut(rest, []byte(" over TCP but UDP probes failed"))
+	return string(at), ok
+}
+
+// suspected returns the name of the member that, according to a line, has just failed a probe.
+// memberlist reports this only in its log.
+func suspected(text []byte) (name string, ok bool) {
+	rest, ok := bytes.CutPrefix(text, []byte("Suspect "))
+	if !ok {
+		return "", false
+	}
+	at, _, ok := bytes.Cut(rest, []byte(" has failed"))
 	return string(at), ok
 }
 

@@ -48,8 +48,31 @@ func faultMessage(kind byte, incarnation uint32, node, from string) []byte {
 	return buf.Bytes()
 }
 
-// sentinel is a broadcast that stays in memberlist's queue for ever. It is never sent, because no
-// packet has room for it.
+// broadcast is a message about a member in memberlist's queue.
+type broadcast struct {
+	name    string
+	message []byte
+}
+
+var _ memberlist.NamedBroadcast = broadcast{}
+
+// Name implements memberlist.NamedBroadcast.
+func (b broadcast) Name() string { return b.name }
+
+// Message implements memberlist.Broadcast.
+func (b broadcast) Message() []byte { return b.message }
+
+// Invalidates implements memberlist.Broadcast.
+func (broadcast) Invalidates(memberlist.Broadcast) bool { return false }
+
+// Finished implements memberlist.Broadcast.
+func (broadcast) Finished() {}
+
+// broadcasts is memberlist's queue of messages about members. A new message about a member takes
+// the place of the last one.
+//
+// Invariant: the queue is never empty. It holds a sentinel, which is never sent, because no packet
+// has room for it.
 //
 // memberlist sorts the queue by how often a message was sent, by its length and by a number. The
 // numbers start over whenever the queue is empty. The queue also counts as empty while all its
@@ -59,41 +82,37 @@ func faultMessage(kind byte, incarnation uint32, node, from string) []byte {
 // have the same length, too.
 //
 // On links that lost one packet in a hundred, refutations were lost in this way, and live members
-// lost their places in every table. With a sentinel the queue is never empty, and no number is used
-// twice.
-//
-// Invariant: message is longer than any packet that memberlist fills.
-type sentinel struct{ message []byte }
-
-var _ memberlist.NamedBroadcast = sentinel{}
+// lost their places in every table.
+type broadcasts struct {
+	queue *memberlist.TransmitLimitedQueue
+}
 
 // sentinelName cannot be a member's name, as names contain no spaces.
 const sentinelName = "never sent"
 
-// Name implements memberlist.NamedBroadcast.
-func (sentinel) Name() string { return sentinelName }
-
-// Message implements memberlist.Broadcast.
-func (s sentinel) Message() []byte { return s.message }
-
-// Invalidates implements memberlist.Broadcast.
-func (sentinel) Invalidates(memberlist.Broadcast) bool { return false }
-
-// Finished implements memberlist.Broadcast.
-func (sentinel) Finished() {}
-
-// addSentinel puts a sentinel into the broadcast queue of list, and reports whether it could.
-// memberlist does not export the queue, so this uses reflection. It fails with a version of
-// memberlist that keeps the queue elsewhere.
-func addSentinel(list *memberlist.Memberlist, packet int) bool {
+// broadcastsOf returns the queue of list, whose packets have at most this many bytes. memberlist
+// does not export the queue, so this uses reflection. It returns nil with a version of memberlist
+// that keeps the queue elsewhere.
+func broadcastsOf(list *memberlist.Memberlist, packet int) *broadcasts {
 	field := reflect.ValueOf(list).Elem().FieldByName("broadcasts")
 	if !field.IsValid() || field.Type() != reflect.TypeFor[*memberlist.TransmitLimitedQueue]() || field.IsNil() {
-		return false
+		return nil
 	}
-	queue := (*memberlist.TransmitLimitedQueue)(field.UnsafePointer())
-	queue.QueueBroadcast(sentinel{message: make([]byte, packet+1)})
-	return true
+	b := &broadcasts{(*memberlist.TransmitLimitedQueue)(field.UnsafePointer())}
+	b.put(sentinelName, make([]byte, packet+1))
+	return b
 }
+
+// put queues a message about a member. A nil b drops it.
+func (b *broadcasts) put(name string, message []byte) {
+	if b != nil {
+		b.queue.QueueBroadcast(broadcast{name, message})
+	}
+}
+
+// withdraw takes back the message about a member that is being sent. In its place goes a message of
+// a user who says nothing, which members ignore.
+func (b *broadcasts) withdraw(name string) { b.put(name, []byte{userMessage}) }
 
 // Gossip orders its messages about a name by incarnation alone, and memberlist starts each process
 // at incarnation 1. Messages about a former process of the name would then apply to the live one.

@@ -67,7 +67,7 @@ func TestSentinelKeepsMessages(t *testing.T) {
 			lossy++
 		}
 		guarded := memberlist.TransmitLimitedQueue{NumNodes: func() int { return 5 }, RetransmitMult: 4}
-		guarded.QueueBroadcast(sentinel{message: make([]byte, packet+1)})
+		guarded.QueueBroadcast(broadcast{sentinelName, make([]byte, packet+1)})
 		if lost := lostNews(&guarded, packet, 4, seed); len(lost) > 0 {
 			t.Errorf("seed %d: %v", seed, lost)
 		}
@@ -81,7 +81,7 @@ func TestSentinelKeepsMessages(t *testing.T) {
 	t.Logf("without the sentinel news was lost in %d of %d runs", lossy, seeds)
 }
 
-// The memberlist version of this module has its queue where addSentinel looks.
+// The memberlist version of this module has its queue where broadcastsOf looks.
 func TestSentinelFindsQueue(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
@@ -90,7 +90,7 @@ func TestSentinelFindsQueue(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !addSentinel(list, 1400) {
+	if broadcastsOf(list, 1400) == nil {
 		t.Error("this version of memberlist keeps its news elsewhere")
 	}
 }

@@ -58,6 +58,16 @@ const (
 	StateObserver
 )
 
+// StateOf returns the state that String calls so. It returns false if there is none.
+func StateOf(name string) (State, bool) {
+	for s := StateServing; s <= StateObserver; s++ {
+		if s.String() == name {
+			return s, true
+		}
+	}
+	return 0, false
+}
+
 // String returns a word for the state.
 func (s State) String() string {
 	switch s {
@@ -167,8 +177,8 @@ func (s Services) Has(id uint64) (there, can bool) {
 	return false, false
 }
 
-// valid reports whether s is a set: whole ids, ascending.
-func (s Services) valid() bool {
+// Valid reports whether s is a set: whole ids, ascending.
+func (s Services) Valid() bool {
 	last, first := uint64(0), true
 	for id := range s.All() {
 		if !first && id <= last {
@@ -187,7 +197,7 @@ func (m *Meta) validate() error {
 	if problem := zoneProblem(m.Zone); problem != "" {
 		return fmt.Errorf("%w: %s", ErrBadMeta, problem)
 	}
-	if !m.Services.valid() {
+	if !m.Services.Valid() {
 		return fmt.Errorf("%w: the services %x are no sorted set of ids", ErrBadMeta, string(m.Services))
 	}
 	return nil

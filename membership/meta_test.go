@@ -183,7 +183,7 @@ func TestServices(t *testing.T) {
 	if s.Len() != 3 || s != ServicesOf("a", "cart", "greeter") {
 		t.Errorf("it depends on the order: %x", string(s))
 	}
-	if there, _ := Services("").Has(id("")); there || Services("").Len() != 0 || !Services("").valid() {
+	if there, _ := Services("").Has(id("")); there || Services("").Len() != 0 || !Services("").Valid() {
 		t.Error("the empty set holds something")
 	}
 	for _, bad := range []Services{"x", s + "x", s + s, s[5:] + s[:5]} {

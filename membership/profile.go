@@ -123,12 +123,18 @@ func (p Profile) DetectionTime(n int) time.Duration {
 	// A probe lasts one interval, or two on a node whose previous probe failed.
 	probing := time.Duration(rounds+2) * t.probeInterval
 
+	spread := time.Duration(math.Ceil(math.Log2(float64(n+1)))) * t.gossipInterval
+	return probing + t.longestSuspicion(n) + spread
+}
+
+// longestSuspicion returns how long a member of a cluster of n nodes is suspect if nobody confirms
+// it.
+func (t *tuning) longestSuspicion(n int) time.Duration {
 	suspicion := time.Duration(float64(t.suspicionMult) * math.Max(1, math.Log10(float64(n))) * float64(t.probeInterval))
 	if n >= t.suspicionMult { // enough others to confirm, so it starts with the longer timeout
 		suspicion *= time.Duration(t.suspicionMax)
 	}
-	spread := time.Duration(math.Ceil(math.Log2(float64(n+1)))) * t.gossipInterval
-	return probing + suspicion + spread
+	return suspicion
 }
 
 // config returns memberlist's settings: its defaults for a LAN, with the profile's timings.

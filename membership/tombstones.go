@@ -161,7 +161,7 @@ func (c *Cluster) resolvePastEnds(ctx context.Context) {
 
 // addLost queues that a member ended unannounced. It reports whether there was room, so that
 // offerRefutation will handle the member.
-func (q *updateQueue) addLost(m Member) bool {
+func (q *updateQueue) addLost(m lostMember) bool {
 	q.mu.Lock()
 	full := len(q.pending.lost) >= maxPendingUpdates
 	if !full {
@@ -174,17 +174,22 @@ func (q *updateQueue) addLost(m Member) bool {
 	return !full
 }
 
-// offerRefutation handles members that ended unannounced. If gossip reports one of them as having
+// offerRefutation handles members that ended unannounced. It makes a suspicion of each end that is
+// doubted. If gossip reports one of them as having
 // left, offerRefutation makes a push/pull with that member. Nobody else does, as gossip sends
 // nothing to members that left. A member that is alive after all learns of the report and refutes
 // it. Until it had its chance to do so, it does not count as having left for good.
-func (c *Cluster) offerRefutation(members []Member) {
+func (c *Cluster) offerRefutation(members []lostMember) {
 	if len(members) == 0 {
 		return
 	}
 	states, _ := c.localStates(c.ctx) // after an error there is nobody to tell
 	for _, m := range members {
-		if !slices.ContainsFunc(states, func(s nodeState) bool { return s.Name == m.Name && s.Health == HealthLeft }) {
+		at := slices.IndexFunc(states, func(s nodeState) bool { return s.Name == m.Name && !s.live() })
+		if at >= 0 && m.doubted && states[at].Health == HealthDead {
+			c.life.news.Load().put(m.Name, faultMessage(suspectMessage, states[at].Incarnation, m.Name, c.cfg.Name))
+		}
+		if at < 0 || states[at].Health != HealthLeft {
 			c.roster.endRefutation(m.Name, m.Boot)
 			continue
 		}
@@ -193,7 +198,7 @@ func (c *Cluster) offerRefutation(members []Member) {
 			// The member learns of it in the first push/pull. If packets do not get through, its
 			// refutation comes back in a later one.
 			for i := range maxPushPullTries {
-				if !c.pushPullNode(m) || !pause.For(c.ctx, c.tune.gossipInterval/8<<i) {
+				if !c.pushPullNode(m.Member) || !pause.For(c.ctx, c.tune.gossipInterval/8<<i) {
 					return
 				}
 				if _, live := c.roster.get(m.Name); live {

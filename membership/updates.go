@@ -46,9 +46,18 @@ type updateQueue struct {
 // pendingUpdates is the work that waits for updateLoop.
 type pendingUpdates struct {
 	kinds    updateKind
-	peer     peer     // the member by which this node joined last
-	returned []string // processes that came back, at most maxPendingUpdates
-	lost     []Member // members that ended unannounced, at most maxPendingUpdates
+	peer     peer         // the member by which this node joined last
+	returned []string     // processes that came back, at most maxPendingUpdates
+	lost     []lostMember // members that ended unannounced, at most maxPendingUpdates
+}
+
+// lostMember is a member that ended unannounced, as far as this node knows. If that is doubted,
+// because this node was frozen or cut off, the others are told of a suspicion instead. The member
+// may have refuted an older one without this node hearing of it. The others would believe a death
+// until the member refuted that as well.
+type lostMember struct {
+	Member
+	doubted bool
 }
 
 func newUpdateQueue() *updateQueue { return &updateQueue{wake: make(chan struct{}, 1)} }
@@ -198,7 +207,7 @@ func (c *Cluster) pushPullRandom(most int, rnd *rand.Rand) <-chan struct{} {
 // action, as probes find out the reason.
 func (c *Cluster) pushPullNode(m Member) bool {
 	_, list, err := c.running()
-	if err != nil {
+	if err != nil || c.cfg.Planted.PacketsOnly {
 		return false
 	}
 	// With the name in front of a literal address, memberlist resolves nothing.
