@@ -92,12 +92,15 @@ func (g *Gateway) enqueue(w http.ResponseWriter, r *http.Request, a *asked, out 
 	}
 	who := identityOf(r)
 	call.ID, call.Key, call.Metadata, call.For = a.id, a.dest.Key, a.metadata, &who
+	if a.delay > 0 {
+		call.NotBefore = time.Now().Add(a.delay)
+	}
 	id, err := g.cfg.Queue.Add(r.Context(), call)
 	if err != nil {
 		return &callError{rpc.AsError(err)}
 	}
 	w.Header().Set("Mesh-Durable", id)
-	if strings.Contains(r.Header.Get("Prefer"), "respond-async") {
+	if a.delay > 0 || strings.Contains(r.Header.Get("Prefer"), "respond-async") {
 		return accepted(w, id)
 	}
 	patience := a.timeout

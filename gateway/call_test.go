@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
@@ -158,23 +159,27 @@ func TestDurableCalls(t *testing.T) {
 	q := &queue{}
 	l := newLab(t, 1, Config{Queue: q})
 	for _, c := range []struct {
-		id, prefer string
-		status     int
-		body       string
+		id, prefer, more string
+		status           int
+		body             string
 	}{
-		{"one", "", 200, "42\n"},
-		{"one", "respond-async", 202, `{"id":"one"}` + "\n"},
-		{"slow", "", 202, `{"id":"slow"}` + "\n"},
-		{"dead", "", 404, "no cart"},
-		{"refused", "", 412, "another call has the id"},
+		{"one", "", "", 200, "42\n"},
+		{"one", "respond-async", "", 202, `{"id":"one"}` + "\n"},
+		{"slow", "", "", 202, `{"id":"slow"}` + "\n"},
+		{"dead", "", "", 404, "no cart"},
+		{"refused", "", "", 412, "another call has the id"},
+		{"later", "", "&delay=72h", 202, `{"id":"later"}` + "\n"},
 	} {
-		a := l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k&timeout=50ms", `{"n":1}`, "Mesh-Durable", c.id, "Prefer", c.prefer)
+		a := l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k&timeout=50ms"+c.more, `{"n":1}`, "Mesh-Durable", c.id, "Prefer", c.prefer)
 		if a.StatusCode != c.status || !strings.Contains(a.body, c.body) {
 			t.Errorf("%+v: %d %s", c, a.StatusCode, a.body)
 		}
 	}
 	if q.got.Method != "cart.Add" || q.got.Key != "k" || len(q.got.Body) == 0 || q.got.For == nil {
 		t.Errorf("the queue got %+v", q.got)
+	}
+	if wait := time.Until(q.got.NotBefore); wait < 71*time.Hour || wait > 72*time.Hour {
+		t.Errorf("the last call waits %v", wait)
 	}
 	l = newLab(t, 1, Config{})
 	if a := l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k&durable", ""); a.StatusCode != 501 || !strings.Contains(a.body, "--data-dir") {

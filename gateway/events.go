@@ -1,10 +1,14 @@
 package gateway
 
 import (
+	"bytes"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
+	"unicode"
 
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -34,10 +38,44 @@ func (e *eventWriter) send(name string, data []byte) error {
 			return err
 		}
 	}
+	if id := eventID(name, data); id != "" {
+		if _, err := fmt.Fprintf(e.w, "id: %s\n", id); err != nil {
+			return err
+		}
+	}
 	if _, err := fmt.Fprintf(e.w, "data: %s\n\n", data); err != nil {
 		return err
 	}
 	return e.control.Flush()
+}
+
+// lastEventID is the header in which a browser that connects again returns the last id. Handlers
+// find it in the metadata of their stream, in lower case.
+const lastEventID = "Last-Event-ID"
+
+// eventID returns the field id of a plain message that is an object, if it is a number or a line of
+// text.
+func eventID(name string, data []byte) string {
+	if name != "" || !bytes.Contains(data, []byte(`"id":`)) {
+		return ""
+	}
+	var message struct {
+		ID any `json:"id"`
+	}
+	decoder := json.NewDecoder(bytes.NewReader(data))
+	decoder.UseNumber()
+	if decoder.Decode(&message) != nil {
+		return ""
+	}
+	switch id := message.ID.(type) {
+	case json.Number:
+		return id.String()
+	case string:
+		if len(id) <= 256 && !strings.ContainsFunc(id, unicode.IsControl) { // else no header could return it
+			return id
+		}
+	}
+	return ""
 }
 
 // beat shows that the connection lives. Clients ignore it.

@@ -7,9 +7,11 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/console"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/rs/zerolog"
@@ -59,6 +61,10 @@ type Gateway struct {
 	access access
 	mux    http.ServeMux
 	stats  stats
+	scrape http.Handler // of the metrics
+
+	page    func() (*console.Page, error) // made when first asked for
+	surveys surveys
 
 	bodies  atomic.Int64 // bytes of requests in memory
 	streams atomic.Int64 // open streams and followers of events
@@ -70,7 +76,8 @@ type Gateway struct {
 // then, and /readyz says why.
 func New(n *node.Node, cfg Config) *Gateway {
 	cfg.Limits = cfg.Limits.withDefaults()
-	g := &Gateway{node: n, cfg: cfg, access: newAccess(cfg.Access)}
+	g := &Gateway{node: n, cfg: cfg, access: newAccess(cfg.Access), page: sync.OnceValues(console.New)}
+	g.scrape = g.scraper()
 	g.ctx, g.end = context.WithCancel(context.Background())
 	for _, r := range g.routes() {
 		g.mux.HandleFunc(r.path, func(w http.ResponseWriter, req *http.Request) { g.serve(w, req, &r) })
@@ -110,6 +117,13 @@ func (g *Gateway) Protect(next http.Handler) http.Handler {
 
 // serve answers a request for one route.
 func (g *Gateway) serve(w http.ResponseWriter, r *http.Request, to *route) {
+	if to.path == "/" {
+		// The page has no data of its own, so nobody needs a token to load it.
+		if page, err := g.page(); err == nil && page.Wants(r) {
+			page.ServeHTTP(w, r)
+			return
+		}
+	}
 	if err := g.answer(w, r, to); err != nil {
 		writeProblem(w, err)
 	}

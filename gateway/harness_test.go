@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -58,6 +59,7 @@ type lab struct {
 	hangs  chan string // a value for each call of cart.Hang that begins
 	hung   chan string // and one for each that ends
 	client *http.Client
+	frozen atomic.Value // the name of a node that serves nothing
 }
 
 // newLab starts a mesh of so many nodes, whose gateways have this configuration.
@@ -74,9 +76,17 @@ func newLab(t testing.TB, count int, cfg Config) *lab {
 // add starts one more node, with its gateway.
 func (l *lab) add(cfg Config) {
 	l.t.Helper()
+	name := string(rune('a' + len(l.nodes)))
+	freeze := func(ctx context.Context, _ *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
+		if l.frozen.Load() == name {
+			<-ctx.Done()
+		}
+		return next(ctx, req)
+	}
 	nodeCfg := node.Config{
-		Name: string(rune('a' + len(l.nodes))), Profile: membership.Local, Join: node.Join{MinMembers: len(l.nodes) + 1},
-		Limits: node.Limits{ProbeTimeout: patience}, // who is only slow is not passed by
+		Name: name, Profile: membership.Local, Join: node.Join{MinMembers: len(l.nodes) + 1},
+		Limits:       node.Limits{ProbeTimeout: patience}, // who is only slow is not passed by
+		Interceptors: node.Interceptors{Server: []rpc.ServerInterceptor{freeze}},
 	}
 	if len(l.nodes) > 0 {
 		nodeCfg.Seeds = []string{l.nodes[0].Addr().String()}

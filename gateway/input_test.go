@@ -41,6 +41,8 @@ func TestBadInput(t *testing.T) {
 		{"POST", "/v1/call/cart.Add?key=k&priority=high", "", nil, 400, "critical"},
 		{"POST", "/v1/call/cart.Add?key=k&idempotent=maybe", "", nil, 400, "true or false"},
 		{"POST", "/v1/call/cart.Add?any&owner-only", "", nil, 400, "owner-only"},
+		{"POST", "/v1/call/cart.Add?key=k&delay=1h", "", nil, 400, "add durable"},
+		{"POST", "/v1/call/cart.Add?key=k&durable&delay=-1h", "", nil, 400, "delay"},
 		{"POST", "/v1/call/cart.Add?key=" + strings.Repeat("k", rpc.MaxKey+1), "", nil, 400, "at most 8192"},
 		{"POST", "/v1/call/cart.Add?key=k", "{", nil, 400, "not JSON"},
 		{"POST", "/v1/call/cart.Add?key=k", `{"a":1,"a":2}`, nil, 400, "twice"},

@@ -1,12 +1,11 @@
 package gateway
 
 import (
-	"bytes"
 	"net/http"
 	"net/url"
 	"strconv"
 
-	"github.com/meshnode/meshnode/internal/metrics"
+	"github.com/meshnode/meshnode/internal/overview"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -18,6 +17,15 @@ func ask[Req, Reply any](g *Gateway, r *http.Request, m rpc.Method[Req, Reply], 
 		return nil, &callError{rpc.AsError(err)}
 	}
 	return reply, nil
+}
+
+// askAll calls a method of all members. It does not wait long for one that does not answer.
+func askAll[Req, Reply any](g *Gateway, r *http.Request, m rpc.Method[Req, Reply], req *Req) ([]rpc.Result[Reply], error) {
+	all, err := m.Gather(r.Context(), g.node, req, rpc.All(), rpc.OnBehalf(identityOf(r)), rpc.Timeout(overview.Patience))
+	if err != nil {
+		return nil, &callError{rpc.AsError(err)}
+	}
+	return all, nil
 }
 
 func (g *Gateway) ring(w http.ResponseWriter, r *http.Request, q url.Values) error {
@@ -85,9 +93,9 @@ func (g *Gateway) explain(w http.ResponseWriter, r *http.Request, q url.Values) 
 		return badRequest("no key; add ?key=KEY")
 	}
 	key := q.Get("key")
-	all, err := node.Explain.Gather(r.Context(), g.node, &node.ExplainRequest{Key: key, Service: q.Get("service")}, rpc.All(), rpc.OnBehalf(identityOf(r)))
+	all, err := askAll(g, r, node.Explain, &node.ExplainRequest{Key: key, Service: q.Get("service")})
 	if err != nil {
-		return &callError{rpc.AsError(err)}
+		return err
 	}
 	x := explanation{Key: key, Agree: true, Members: []node.ExplainReply{}, Silent: []silentMember{}}
 	for _, one := range all {
@@ -141,15 +149,7 @@ func (g *Gateway) ready(w http.ResponseWriter, _ *http.Request, _ url.Values) er
 	return writeText(w, http.StatusOK, "ready\n")
 }
 
-func (g *Gateway) metrics(w http.ResponseWriter, _ *http.Request, _ url.Values) error {
-	var text bytes.Buffer
-	if err := g.node.WriteMetrics(&text); err != nil {
-		return err
-	}
-	if err := g.writeMetrics(&text); err != nil {
-		return err
-	}
-	w.Header().Set("Content-Type", metrics.ContentType)
-	writeBody(w, http.StatusOK, text.Bytes())
+func (g *Gateway) metrics(w http.ResponseWriter, r *http.Request, _ url.Values) error {
+	g.scrape.ServeHTTP(w, r)
 	return nil
 }

@@ -1,8 +1,10 @@
 package gateway
 
 import (
+	"context"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/meshnode/meshnode/node"
 )
@@ -34,11 +36,41 @@ func TestLooks(t *testing.T) {
 	if !strings.Contains(metrics.body, "\nmeshnode_ready 1\n") || !strings.HasPrefix(metrics.Header.Get("Content-Type"), "text/plain; version=0.0.4") {
 		t.Errorf("metrics: %v, %.200s", metrics.Header, metrics.body)
 	}
+	const trace = "4bf92f3577b34da6a3ce929d0e0e4736"
+	if a := l.send("POST", url+"/v1/call/cart.Add?peer=c", "{}", "Traceparent", "00-"+trace+"-00f067aa0ba902b7-01"); a.StatusCode != 200 {
+		t.Errorf("a traced call: %d %s", a.StatusCode, a.body)
+	}
+	for _, format := range []struct{ accept, has string }{
+		{"application/openmetrics-text; version=1.0.0", ` # {trace_id="` + trace + `"} `},
+		{"application/openmetrics-text; version=1.0.0", "\n# EOF\n"},
+		{"application/vnd.google.protobuf; proto=io.prometheus.client.MetricFamily; encoding=delimited", "\x0emeshnode_ready\x12"},
+	} {
+		a := l.send("GET", url+"/metrics", "", "Accept", format.accept)
+		if !strings.HasPrefix(a.Header.Get("Content-Type"), strings.SplitN(format.accept, ";", 2)[0]) || !strings.Contains(a.body, format.has) {
+			t.Errorf("%s: %v, %.200q", format.accept, a.Header, a.body)
+		}
+	}
 	if a := l.send("GET", url+"/", ""); !strings.Contains(a.body, "POST /v1/call/{method} ") {
 		t.Errorf("index: %s", a.body)
 	}
 	if a := l.send("HEAD", url+"/livez", ""); a.StatusCode != 200 || a.body != "" {
 		t.Errorf("HEAD: %d %q", a.StatusCode, a.body)
+	}
+}
+
+// TestSilentMembers checks that a member that does not answer delays nobody for long, and is named.
+func TestSilentMembers(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, 3, Config{})
+	outboxStatus.Handle(l.nodes[2], func(context.Context, *struct{}) (*any, error) { return nil, nil })
+	l.frozen.Store("c")
+	defer l.frozen.Store("")
+	for _, path := range []string{"explain?key=alice", "outbox/calls"} {
+		began := time.Now()
+		got := decoded[struct{ Silent []silentMember }](t, l.send("GET", l.urls[0]+"/v1/"+path, ""))
+		if len(got.Silent) != 1 || got.Silent[0].Node != "c" || time.Since(began) >= node.DefaultCallTimeout {
+			t.Errorf("%s: after %v, %+v", path, time.Since(began), got.Silent)
+		}
 	}
 }
 
@@ -56,6 +88,9 @@ func TestReady(t *testing.T) {
 	}
 	if a := l.send("POST", url+"/v1/call/mesh.Ping?any", ""); a.StatusCode < 400 {
 		t.Errorf("a call before the start: %d %s", a.StatusCode, a.body)
+	}
+	if a := l.send("GET", url+"/metrics", ""); a.StatusCode != 200 || !strings.Contains(a.body, "\nmeshnode_ready 0\n") {
+		t.Errorf("metrics before the start: %d %.200s", a.StatusCode, a.body)
 	}
 	if err := n.Start(t.Context()); err != nil {
 		t.Fatal(err)

@@ -57,7 +57,11 @@ func operation(to *route, method string) object {
 			"default": object{"description": "It is not, and the body says why.", "content": content("application/problem+json", object{"$ref": "#/components/schemas/Problem"})},
 		},
 	}
-	if method == http.MethodPost {
+	responses := op["responses"].(object)
+	if method == http.MethodPost && !strings.Contains(to.path, "{method}") {
+		responses["204"] = responses["200"]
+		delete(responses, "200")
+	} else if method == http.MethodPost {
 		op["requestBody"] = object{"description": "The request of the method. JSON is converted to msgpack.", "content": content("application/json", object{})}
 	}
 	return op

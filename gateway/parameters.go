@@ -41,6 +41,7 @@ func parameters() []parameter {
 		{name: "priority", what: "What an overloaded node does with the call: critical ones are refused last, sheddable ones first.", choices: []string{"critical", "default", "sheddable"}},
 		{name: "owner-only", what: "Only the owner of the key may serve the call. No other node takes over.", choices: flag},
 		{name: "durable", what: "The call is on the disk of this node before the response says so, and is made whatever crashes. The value is its id; the same id is the same call."},
+		{name: "delay", what: "Make a durable call only after this time, such as 90s or 72h. The response does not wait for it."},
 	}
 }
 
@@ -69,6 +70,7 @@ type asked struct {
 	ownerOnly  bool
 	durable    bool
 	id         string
+	delay      time.Duration // of a durable call
 	priority   rpc.Priority
 	metadata   rpc.Metadata
 }
@@ -92,7 +94,24 @@ func read(r *http.Request, q url.Values) (*asked, error) {
 			return nil, badRequest(fmt.Sprintf("the header %.64s: %v", header, err))
 		}
 	}
+	a.passTrace(r.Header)
 	return a, a.check()
+}
+
+// maxTrace is the longest header of a trace that is passed on, in bytes.
+const maxTrace = 8 << 10
+
+// passTrace passes on to which trace the client's request belongs, in the headers of the W3C. They
+// become metadata of the same names, for package telemetry, and for programs that trace by
+// themselves.
+func (a *asked) passTrace(h http.Header) {
+	for _, name := range [...]string{"Traceparent", "Tracestate", "Baggage"} {
+		if values := h[name]; len(values) > 0 {
+			if text := strings.Join(values, ","); len(text) <= maxTrace {
+				_ = a.setMetadata(strings.ToLower(name), text) // no error: the name is allowed
+			}
+		}
+	}
 }
 
 // setHeader sets what a header of the mesh says.
@@ -154,6 +173,10 @@ func (a *asked) set(name, value string) (err error) {
 		if a.durable, a.id = true, value; len(value) > rpc.MaxID {
 			return fmt.Errorf("an id of %d bytes; want at most %d", len(value), rpc.MaxID)
 		}
+	case "delay":
+		if a.delay, err = time.ParseDuration(value); err != nil || a.delay <= 0 {
+			return errors.New("want a time such as 90s or 72h")
+		}
 	default:
 		return errors.New(known("there is none of this name; there are", "", append(callParameters(), "meta-*")))
 	}
@@ -208,6 +231,8 @@ func (a *asked) check() error {
 		return badRequest("hedge may have a call executed twice; add idempotent if that does no harm")
 	case a.durable && a.dest.Kind != rpc.ToKey:
 		return badRequest("a durable call goes to the owner of a key; give a key")
+	case a.delay != 0 && !a.durable:
+		return badRequest("only a durable call can wait; add durable")
 	case a.durable && (a.hedge != 0 || a.ownerOnly || a.idempotent || a.priority != 0):
 		return badRequest("a durable call is tried until it expires; idempotent, hedge, priority and owner-only are for other calls")
 	}

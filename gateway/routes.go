@@ -19,13 +19,18 @@ func (g *Gateway) routes() []route {
 		{path: "/v1/explain", methods: get, query: []string{"key", "service"}, serve: g.explain, what: "How each member sees one key."},
 		{path: "/v1/stats", methods: get, serve: g.counters, what: "What this node has counted."},
 		{path: "/v1/outbox", methods: get, query: []string{"id"}, serve: g.outbox, what: "The state of the durable calls that this node keeps, or one of them."},
+		{path: "/v1/outbox/calls", methods: get, query: []string{"state", "limit"}, serve: g.durable, what: "The durable calls that all members keep: pending, done or dead."},
+		{path: "/v1/outbox/retry", methods: post, query: []string{"id", "node"}, serve: g.retryCall, what: "Make a dead letter pending again."},
+		{path: "/v1/outbox/drop", methods: post, query: []string{"id", "node"}, serve: g.dropCall, what: "Forget a dead letter."},
+		{path: "/v1/mesh", methods: get, serve: g.mesh, what: "The whole mesh: all members, with their traffic and what they have noticed."},
+		{path: "/v1/mesh/events", methods: get, serve: g.meshEvents, what: "The same again and again, as server-sent events."},
 		{path: "/v1/events", methods: get, serve: g.events, what: "What changes in the mesh, as server-sent events."},
 
 		{path: "/livez", methods: get, open: true, serve: g.live, what: "Whether the process runs."},
 		{path: "/readyz", methods: get, open: true, serve: g.ready, what: "Whether the node routes and serves calls, and if not, why."},
-		{path: "/metrics", methods: get, serve: g.metrics, what: "All metrics, in the text format of Prometheus."},
+		{path: "/metrics", methods: get, serve: g.metrics, what: "All metrics, for Prometheus."},
 		{path: "/v1/openapi.json", methods: get, serve: g.openapi, what: "This description, as OpenAPI 3.1."},
-		{path: "/", methods: get, serve: g.index, what: "The list of what there is."},
+		{path: "/", methods: get, serve: g.index, what: "The console, for browsers; for others this list."},
 	}
 }
 

@@ -34,6 +34,11 @@ func (g *Gateway) stream(w http.ResponseWriter, r *http.Request, q url.Values) e
 		if first, err = g.firstMessage(w, r, q); err != nil {
 			return err
 		}
+		if id := r.Header.Get(lastEventID); id != "" {
+			if err := a.setMetadata(strings.ToLower(lastEventID), id); err != nil {
+				return err
+			}
+		}
 	}
 	if err := g.enterStream(); err != nil {
 		return err

@@ -106,6 +106,44 @@ func follow(t *testing.T, lines *bufio.Scanner, visit func(event) bool) {
 	t.Fatalf("the events ended: %v", lines.Err())
 }
 
+// An event has the id of its message, and a browser that comes back returns it to the handler.
+func TestEventIDs(t *testing.T) {
+	t.Parallel()
+	for data, want := range map[string]string{
+		`{"id":7,"text":"x"}`:     "7",
+		`{"text":"x","id":"a b"}`: "a b",
+		`{"id":"a\nb"}`:           "",
+		`{"id":{"x":1}}`:          "",
+		`{"inner":{"id":3}}`:      "",
+		`[{"id":3}]`:              "",
+		`"id":`:                   "",
+	} {
+		if got := eventID("", []byte(data)); got != want {
+			t.Errorf("%s: %q, want %q", data, got, want)
+		}
+	}
+	l := newLab(t, 1, Config{})
+	last := make(chan string, 1)
+	rpc.NewStream[any, any]("cart.Last").Handle(l.nodes[0], func(ctx context.Context, _ *rpc.ServerStream[any, any]) error {
+		about, _ := rpc.InfoFrom(ctx)
+		last <- about.Metadata["last-event-id"]
+		return nil
+	})
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, l.urls[0]+"/v1/stream/cart.Last?key=k", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Header.Set("Last-Event-ID", "42")
+	resp, err := l.client.Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	resp.Body.Close()
+	if got := <-last; got != "42" {
+		t.Errorf("the handler got %q", got)
+	}
+}
+
 func TestStreamAsEvents(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, 1, Config{})

@@ -103,14 +103,18 @@ func (c *Config) sourceToSeeds(ctx context.Context, known []membership.KnownPeer
 	return from, ""
 }
 
-// hostAddr returns an address of this host that others may reach: the first that is neither
-// loopback nor link-local, of the preferred family before the other.
+// hostAddr returns an address of this host that others may reach. See firstAddr.
 func hostAddr(preferIPv6 bool) (netip.Addr, error) {
 	addrs, err := net.InterfaceAddrs()
 	if err != nil {
 		return netip.Addr{}, err
 	}
-	var found netip.Addr
+	return firstAddr(addrs, preferIPv6)
+}
+
+// firstAddr returns the first address that is neither loopback nor link-local, of the preferred
+// family before the other.
+func firstAddr(addrs []net.Addr, preferIPv6 bool) (found netip.Addr, err error) {
 	for _, a := range addrs {
 		prefix, err := netip.ParsePrefix(a.String())
 		if err != nil || !prefix.Addr().IsGlobalUnicast() {
@@ -128,24 +132,28 @@ func hostAddr(preferIPv6 bool) (netip.Addr, error) {
 	return found, nil
 }
 
-// resolve turns "host:port" into "ip:port".
-func resolve(ctx context.Context, network mesh.Network, addr string) (string, error) {
+// resolve turns "host:port" into "ip:port", once for each address of the host.
+func resolve(ctx context.Context, network mesh.Network, addr string) ([]string, error) {
 	host, portText, err := net.SplitHostPort(addr)
 	if err != nil {
-		return "", fmt.Errorf("address %q: want host:port, such as 127.0.0.1:7101", addr)
+		return nil, fmt.Errorf("address %q: want host:port, such as 127.0.0.1:7101", addr)
 	}
 	port, err := strconv.ParseUint(portText, 10, 16)
 	if err != nil || port == 0 {
-		return "", fmt.Errorf("address %q: port %q; want a number from 1 to 65535", addr, portText)
+		return nil, fmt.Errorf("address %q: port %q; want a number from 1 to 65535", addr, portText)
 	}
 	ips, err := network.Resolve(ctx, host)
 	if err != nil {
-		return "", fmt.Errorf("address %q: %w", addr, err)
+		return nil, fmt.Errorf("address %q: %w", addr, err)
 	}
 	if len(ips) == 0 {
-		return "", fmt.Errorf("address %q: the name has no address", addr)
+		return nil, fmt.Errorf("address %q: the name has no address", addr)
 	}
-	return netip.AddrPortFrom(ips[0], uint16(port)).String(), nil
+	all := make([]string, len(ips))
+	for i, ip := range ips {
+		all[i] = netip.AddrPortFrom(ip, uint16(port)).String()
+	}
+	return all, nil
 }
 
 // freePort reports whether the node listens on any free port and advertises that port.

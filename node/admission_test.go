@@ -73,7 +73,7 @@ func TestAdmissionRefuses(t *testing.T) {
 	}
 	for _, line := range []string{
 		`meshnode_admission_limit{service="lab"} 4`, `meshnode_admission_inflight{service="lab"} 4`,
-		`meshnode_admission_refused_total{service="lab",priority="sheddable"} 2`,
+		`meshnode_admission_refused_total{priority="sheddable",service="lab"} 2`,
 	} {
 		if !strings.Contains(metrics.String(), line+"\n") {
 			t.Errorf("no %s in the metrics", line)

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"net"
 	"net/netip"
 	"strings"
 	"testing"
@@ -65,12 +66,13 @@ func TestChooseAddr(t *testing.T) {
 		{"a seed on this host", "0.0.0.0:7101", "", []string{"127.0.0.1:7102"}, nil, own, "no seed or remembered peer on another host"},
 		{"a source that is another on each host", "0.0.0.0:7101", "", []string{"10.8.0.9:1"}, nil, own, "no seed or remembered peer on another host"},
 		{"no seeds", "0.0.0.0:7101", "", nil, nil, own, "no seed or remembered peer on another host"},
+		{"no seeds, IPv6", "[::]:7101", "", nil, nil, own, "no seed or remembered peer on another host"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cfg := Config{Bind: c.bind, Advertise: c.advertise, Seeds: c.seeds, Network: network}
 			got, err := cfg.chooseAddr(t.Context(), netip.MustParseAddrPort(c.bind), c.known)
 			if c.want == own {
-				if ip, none := hostAddr(false); none != nil {
+				if ip, none := hostAddr(c.bind[0] == '['); none != nil {
 					if !errors.Is(err, ErrConfig) {
 						t.Errorf("got %v, %v on a host without addresses", got, err)
 					}
@@ -85,6 +87,36 @@ func TestChooseAddr(t *testing.T) {
 				t.Errorf("says %q; want %q", got.why, c.says)
 			}
 		})
+	}
+}
+
+// Without seeds, a node advertises an address of the family that it is bound to, if there is one.
+func TestFirstAddr(t *testing.T) {
+	both := []string{"127.0.0.1/8", "::1/128", "fe80::1/64", "10.0.0.1/24", "2001:db8::1/64", "10.0.0.2/24"}
+	for _, c := range []struct {
+		host       []string
+		bind, want string
+	}{
+		{both, "0.0.0.0:7101", "10.0.0.1"},
+		{both, "[::]:7101", "2001:db8::1"},
+		{both[:4], "[::]:7101", "10.0.0.1"},
+		{both[4:5], "0.0.0.0:7101", "2001:db8::1"},
+	} {
+		var addrs []net.Addr
+		for _, text := range c.host {
+			ip, network, err := net.ParseCIDR(text)
+			if err != nil {
+				t.Fatal(err)
+			}
+			addrs = append(addrs, &net.IPNet{IP: ip, Mask: network.Mask})
+		}
+		cfg := Config{Bind: c.bind}
+		if got, err := firstAddr(addrs, cfg.prefersIPv6()); err != nil || got.String() != c.want {
+			t.Errorf("bound to %s on %v: %v, %v; want %s", c.bind, c.host, got, err, c.want)
+		}
+	}
+	if got, err := firstAddr(nil, false); err == nil {
+		t.Errorf("got %v of a host without addresses", got)
 	}
 }
 

@@ -251,19 +251,27 @@ func TestServiceWithDots(t *testing.T) {
 	}
 }
 
-// Even with the longest zone there is room to announce that a service with the longest name is
-// down.
+// Even with the longest zone there is room for 69 services, and to announce that one is down.
 func TestZoneLeavesRoomForServices(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	cfg := l.config("a")
 	cfg.Zone = strings.Repeat("z", membership.MaxZone)
 	a := l.launch(cfg)
-	service := strings.Repeat("s", maxService)
+	var service string
+	for i := range 69 - 1 { // and that of the lab
+		service = strings.Repeat("s", maxService-2) + fmt.Sprintf("%02d", i)
+		if err := a.HandleService(service, func(context.Context, string, []byte) ([]byte, error) { return nil, nil }); err != nil {
+			t.Fatal(err)
+		}
+	}
 	if err := a.SetServiceServing(service, false); err != nil {
 		t.Fatal(err)
 	}
-	sees(t, []*Node{a}, "a", func(m membership.Member) bool { return !canServe(m, service) })
+	sees(t, []*Node{a}, "a", func(m membership.Member) bool {
+		there, can := m.Services.Has(rpc.ServiceID(service))
+		return m.Services.Len() == 69 && there && !can
+	})
 	cfg = l.config("b")
 	cfg.Zone = strings.Repeat("z", membership.MaxZone+1)
 	if _, err := New(cfg); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "129 bytes; the limit is 128") {

@@ -44,9 +44,18 @@ func (cc *clientCall) send(ctx context.Context, t attempt) (f outcome, owner str
 		start = cc.calling.since()
 	}
 	cc.sent++
-	reply, err := cc.exchange(ctx, &t)
+	f, owner, err = cc.ask(ctx, &t, start)
+	if cc.call.Attempts != nil {
+		cc.observe(&t, start, f, owner, err)
+	}
+	return f, owner, err
+}
+
+// ask exchanges the messages of an attempt and draws the conclusions.
+func (cc *clientCall) ask(ctx context.Context, t *attempt, start time.Duration) (f outcome, owner string, err error) {
+	reply, err := cc.exchange(ctx, t)
 	if err == nil || ctx.Err() == nil {
-		cc.recordOutcome(&t, start, reply, err)
+		cc.recordOutcome(t, start, reply, err)
 	} else if t.counted {
 		t.peer.load.Done() // the caller has given up, which says nothing about the peer
 	}
@@ -211,6 +220,9 @@ func (cc *clientCall) expired(cause error) error {
 	}
 	if cause == nil {
 		return rpc.Errorf(rpc.DeadlineExceeded, "no answer to %s within the deadline", cc.call.Spec.Name())
+	}
+	if cc.reached { // the cause is that of an attempt before
+		return rpc.Errorf(rpc.DeadlineExceeded, "no answer to %s within the deadline; an earlier attempt: %v", cc.call.Spec.Name(), cause)
 	}
 	return rpc.Errorf(rpc.DeadlineExceeded, "%s did not succeed within the deadline: %v", cc.call.Spec.Name(), cause)
 }

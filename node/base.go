@@ -13,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/repeats"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/rs/zerolog"
@@ -22,7 +23,9 @@ import (
 // of what runs in the background.
 type base struct {
 	cfg     Config
+	outside bool // it is the calling part of a Client, and no member
 	log     zerolog.Logger
+	repeats zerolog.Logger // for lines that calls can cause at any rate
 	boot    uint64
 	started time.Time // when New made the node
 
@@ -43,6 +46,7 @@ type base struct {
 
 func newBase(cfg Config) *base {
 	b := &base{cfg: cfg, log: cfg.Logger.With().Str("node", cfg.Name).Logger(), started: time.Now()}
+	b.repeats = repeats.Bound(b.log, 100)
 	b.boot = membership.NewBootID(time.Now(), rand.New(rand.NewPCG(cfg.Sim.Seed, 0)))
 	b.running.Store(newInFlight())
 	b.methods.init()
@@ -62,6 +66,9 @@ func (b *base) identity() rpc.Identity {
 // notRunning is the error of a call that this node cannot make: it has not been started, or it
 // stops.
 func (b *base) notRunning() *rpc.Error {
+	if b.outside {
+		return rpc.Errorf(rpc.Unavailable, "the client is closed").MarkNotExecuted(true)
+	}
 	e := rpc.Errorf(rpc.FailedPrecondition, "node %s has not been started", b.cfg.Name)
 	if b.life.isStopping() {
 		e = rpc.Errorf(rpc.Unavailable, "node %s is not running any more", b.cfg.Name)
@@ -175,7 +182,7 @@ func (b *base) protect(about *rpc.Info, work func() (any, error), then func(repl
 
 // run runs a handler, and then calls then with the outcome, as protect does.
 func (s *serving) run(ctx handlerContext, h *handler, req any, then func(reply any, e *rpc.Error)) {
-	watch := s.startWatch(h)
+	watch := s.startWatch(h, ctx.about())
 	s.protect(ctx.about(), func() (any, error) { return s.handle(ctx, h, req) }, func(reply any, e *rpc.Error) {
 		watch.stop(e)
 		then(reply, e)
@@ -186,7 +193,7 @@ func (s *serving) run(ctx handlerContext, h *handler, req any, then func(reply a
 // caller, which has everything but the stack.
 func (b *base) panicked(p *execution.PanicError, what, name string) *rpc.Error {
 	b.stats.add(Panics)
-	event := b.log.Error().Str("panic", p.Text())
+	event := b.repeats.Error().Str("panic", p.Text())
 	if p.Of != "" {
 		event = event.Str("returned_error", p.Of)
 	}
@@ -225,7 +232,13 @@ func (b *base) guardedUntil(ctx context.Context, what string, f func() error) er
 // begin is guarded without the wait.
 func (b *base) begin(what string, f func() error) <-chan error {
 	ended := make(chan error, 1)
-	go dispatch.GuardTo(func() (any, error) { return nil, f() }, func(_ any, err error) {
+	go b.guard(what, f, ended)
+	return ended
+}
+
+// guard runs code of the program on this goroutine, which the code may end, and sends its error.
+func (b *base) guard(what string, f func() error, ended chan<- error) {
+	dispatch.GuardTo(func() (any, error) { return nil, f() }, func(_ any, err error) {
 		switch err := err.(type) {
 		case *execution.PanicError:
 			b.panicked(err, what, "")
@@ -236,5 +249,46 @@ func (b *base) begin(what string, f func() error) <-chan error {
 			ended <- nil
 		}
 	})
-	return ended
+}
+
+// hand runs functions of the program one after the other, without a goroutine for each.
+//
+// Invariant: the functions that were started run in their order, but beside one that was given up.
+type hand struct {
+	base  *base
+	what  string
+	jobs  chan func() error // nil: there is no goroutine
+	gone  chan struct{}     // closed when the goroutine has ended
+	ended chan error        // has the error of the last function
+}
+
+// start runs f. Its error must be received before the next start, unless f is given up.
+func (h *hand) start(f func() error) <-chan error {
+	for {
+		if h.jobs == nil {
+			h.jobs, h.gone, h.ended = make(chan func() error), make(chan struct{}), make(chan error, 1)
+			go h.work(h.jobs, h.gone, h.ended)
+		}
+		select {
+		case h.jobs <- f:
+			return h.ended
+		case <-h.gone: // the last function has ended its goroutine
+			h.jobs = nil
+		}
+	}
+}
+
+func (h *hand) work(jobs <-chan func() error, gone chan<- struct{}, ended chan<- error) {
+	defer close(gone)
+	for f := range jobs {
+		h.base.guard(h.what, f, ended)
+	}
+}
+
+// giveUp leaves the last function to itself. At the end, it lets the goroutine go.
+func (h *hand) giveUp() {
+	if h.jobs != nil {
+		close(h.jobs)
+		h.jobs = nil
+	}
 }

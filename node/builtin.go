@@ -143,6 +143,7 @@ type (
 
 func (n *Node) registerBuiltins() {
 	n.registerExplaining()
+	Activity.Handle(n, n.activity)
 	Ping.Handle(n, n.ping)
 	echoAny.Handle(n, n.echo)
 	Members.Handle(n, n.listMembers)
@@ -150,6 +151,10 @@ func (n *Node) registerBuiltins() {
 	Leave.Handle(n, n.leaveOnRequest)
 	Forward.Handle(n, n.forward)
 	Claim.Handle(n, n.routing.claim)
+	Transfer.Handle(n, n.routing.transfer)
+	if err := n.Register(&rpc.Handler{Spec: Watch.Spec(), Serve: n.routing.watch}); err != nil {
+		panic(err) // as Handle does
+	}
 	Reach.Handle(n, n.routing.answerReach)
 	n.giveTurns()
 	Methods.Handle(n, func(context.Context, *MethodsRequest) (*MethodsReply, error) {

@@ -108,7 +108,7 @@ func TestMembers(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		if m := got.Members[2]; m.State != "dead" || m.Share != 0 {
+		if m := got.Members[2]; m.State != "dead" || m.Share != 0 || m.Serving != "" {
 			return fmt.Errorf("%+v", m)
 		}
 		return nil

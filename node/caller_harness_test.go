@@ -121,7 +121,7 @@ func (l *whoLab) sightings(t testing.TB, id string, count int) (all []sighting) 
 // of that node.
 func (l *whoLab) client(t *testing.T, at *Node, node string) *Client {
 	t.Helper()
-	cfg := ClientConfig{Cluster: l.name}
+	cfg := ClientConfig{HomeOnly: true, Cluster: l.name}
 	switch {
 	case l.pki != nil && node != "":
 		cfg.TLS = l.pki.of(node)
@@ -158,9 +158,9 @@ func (l *whoLab) stranger(t *testing.T, name string, boot uint64, at *Node) *mes
 	}
 	switch {
 	case l.pki != nil && name != "":
-		cfg.TLS = l.pki.of(name)
+		cfg.TLS = (*mesh.TLS)(l.pki.of(name))
 	case l.pki != nil:
-		cfg.TLS = l.pki.client()
+		cfg.TLS = (*mesh.TLS)(l.pki.client())
 	}
 	ep, err := mesh.NewEndpoint(cfg)
 	if err != nil {

@@ -14,6 +14,8 @@ type info struct {
 	keyed     bool
 	partition uint32
 	takeover  mesh.Takeover // how a node that is not the owner serves it
+	pass      pass          // through the gate of a service whose state moves
+	waited    time.Duration // until this node served the partition
 }
 
 // servedContext is everything that a handler gets besides its request, in one allocation.
@@ -52,7 +54,7 @@ func (s *serving) contextOf(in *mesh.Incoming, h *handler, key info) *servedCont
 		Method: h.Spec.Name(), Peer: in.PeerName(), Metadata: metadataOf(in.Meta.User),
 		Keyed: key.keyed, Partition: key.partition, Attempt: int(in.Meta.Attempt),
 		Priority: rpc.Priority(in.Meta.Priority),
-		Failover: key.takeover == mesh.ServedByReplica, Spilled: key.takeover == mesh.Spilled,
+		Failover: key.takeover == mesh.ServedByReplica, Spilled: key.takeover == mesh.Spilled, Waited: key.waited,
 	}
 	if in.Meta.Caller == 0 {
 		ctx.Info.Caller = s.noteOf(in).who

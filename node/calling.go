@@ -32,29 +32,40 @@ func newCalling(b *base, r *routing, s *serving) *calling {
 	return c
 }
 
-// intercepted makes a call behind the client interceptors.
+// intercepted makes a call behind the client interceptors. It is a guard of its own, not
+// dispatch.Guard, because each function more on the stack of a call that waits costs it time.
 func (c *calling) intercepted(ctx context.Context, call *rpc.Call) (err error) {
 	call.TrackCopies()
-	invoke := c.invoker
-	if call.Crashes != nil {
-		watch := &interceptedWatch{w: call.Crashes}
-		invoke = dispatch.ChainClient(c.cfg.Interceptors.Client, func(ctx context.Context, call *rpc.Call) error {
-			watch.leave()
-			defer watch.enter()
-			return c.dispatch(ctx, call)
-		})
-		watch.enter()
-		defer watch.leave()
-	}
-	dispatch.GuardTo(func() (any, error) { return nil, invoke(ctx, call) }, func(_ any, failed error) {
-		switch failed := failed.(type) {
-		case *execution.PanicError:
-			err = c.panicked(failed, "client interceptors", call.Spec.Name()).MarkNotExecuted(!call.Reached())
-		case *rpc.Error:
-			err = failed.MarkNotExecuted(!call.Reached())
+	var failed error
+	returned := false
+	defer func() {
+		if !returned {
+			broken := execution.Broken(recover(), failed)
+			err = c.panicked(broken, "client interceptors", call.Spec.Name()).MarkNotExecuted(!call.Reached())
 		}
-	})
+	}()
+	if call.Crashes == nil {
+		failed = c.invoker(ctx, call)
+	} else {
+		failed = c.watched(ctx, call)
+	}
+	if failed != nil {
+		err = rpc.AsError(execution.Unguarded{Err: failed}).MarkNotExecuted(!call.Reached())
+	}
+	returned = true
 	return err
+}
+
+// watched makes a call behind the client interceptors, and tells its CrashWatch when they run.
+func (c *calling) watched(ctx context.Context, call *rpc.Call) error {
+	watch := &interceptedWatch{w: call.Crashes}
+	watch.enter()
+	defer watch.leave()
+	return dispatch.ChainClient(c.cfg.Interceptors.Client, func(ctx context.Context, call *rpc.Call) error {
+		watch.leave()
+		defer watch.enter()
+		return c.dispatch(ctx, call)
+	})(ctx, call)
 }
 
 // interceptedWatch tells a CrashWatch when client interceptors run, without what they wait for.
@@ -147,7 +158,7 @@ func dueOf(ctx context.Context, call *rpc.Call, fallback time.Duration, start ti
 // Targets returns the names of the nodes that a destination of many stands for. It implements
 // rpc.Caller.
 func (n *Node) Targets(_ context.Context, dest rpc.Dest) ([]string, error) {
-	if n.port.Load() == nil || n.calling.calls.shut() {
+	if !n.outside && n.port.Load() == nil || n.calling.calls.shut() {
 		return nil, n.notRunning()
 	}
 	v := n.routing.view.Load()
@@ -166,4 +177,15 @@ func (n *Node) Targets(_ context.Context, dest rpc.Dest) ([]string, error) {
 		return owners, nil
 	}
 	return nil, rpc.Errorf(rpc.InvalidArgument, "rpc.%s is not a destination of many", dest.Kind)
+}
+
+// skips asks the program whether a call needs no client interceptors.
+func (c *calling) skips(ctx context.Context, call *rpc.Call) (skip bool) {
+	defer func() {
+		if p := recover(); p != nil {
+			c.panicked(execution.Broken(p, nil), "Interceptors.Skip", call.Spec.Name())
+			skip = false
+		}
+	}()
+	return c.cfg.Interceptors.Skip(ctx, call)
 }

@@ -87,7 +87,7 @@ func (r *routing) claim(ctx context.Context, req *ClaimRequest) (*ClaimReply, er
 
 // claim answers about the partitions of one service.
 func (k *keyspace) claim(req *ClaimRequest) (*ClaimReply, error) {
-	h := &k.handover
+	h := &k.chain
 	if req.Done {
 		if len(req.Terms) != len(req.Partitions) {
 			return nil, rpc.Errorf(rpc.InvalidArgument, "%d terms of %d partitions", len(req.Terms), len(req.Partitions))
@@ -139,9 +139,9 @@ func (a claimAnswer) group() ClaimGroup {
 }
 
 // answerLocked answers about one partition. ok is false if this node knows nothing of it. The
-// caller holds handover.mu.
+// caller holds chain.mu.
 func (k *keyspace) answerLocked(v *view, req *ClaimRequest, p uint32) (a claimAnswer, term uint64, ok bool) {
-	h, asker := &k.handover, process{req.Node, req.Boot}
+	h, asker := &k.chain, process{req.Node, req.Boot}
 	rec, known := h.records[p]
 	owned := v.joined && k.tableIn(v).Owner(p) == k.cfg.Name
 	isMember := v.lives(asker)
@@ -177,24 +177,24 @@ func (k *keyspace) answerLocked(v *view, req *ClaimRequest, p uint32) (a claimAn
 // taken records that another node has partitions and has run its hooks for them. This node passed
 // them on to it, or is a witness of the handover. early means that this node has not heard of the
 // other one as a member yet.
-func (h *handover) taken(table *router.Table, by process, early bool, partitions []uint32, terms []uint64) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.records == nil {
+func (c *chain) taken(table *router.Table, by process, early bool, partitions []uint32, terms []uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.records == nil {
 		return
 	}
 	for i, p := range partitions {
-		r, known := h.records[p]
+		r, known := c.records[p]
 		switch {
 		case p >= table.Params().Partitions || terms[i] <= max(r.term, r.toTerm):
 			continue
-		case known && r.to == (process{}) && (r.told || table.Owner(p) == h.self.name):
+		case known && r.to == (process{}) && (r.told || table.Owner(p) == c.self.name):
 			continue // this node has it
 		}
 		r.to, r.toTerm, r.taken, r.early = by, terms[i], true, early
-		h.records[p] = r
+		c.records[p] = r
 	}
-	h.pokeLocked()
+	c.pokeLocked()
 }
 
 // lives reports whether exactly this process, by name and boot id, is a live member of v.

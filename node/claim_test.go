@@ -41,12 +41,15 @@ func newClaimants(t *testing.T, names ...string) *claimants {
 		t.Cleanup(r.cancel)
 		n.keyspace = r.spaceLocked(meshName)
 		n.hook = &ownershipHook{keyspace: n.keyspace, fn: func(c OwnershipChange) { n.gains = append(n.gains, c.Gained...) }}
-		n.handover.join(r.view.Load().table, false)
-		n.handover.setHooks([]*ownershipHook{n.hook})
+		n.chain.join(r.view.Load().table, false)
+		n.chain.setHooks([]*ownershipHook{n.hook})
 		c.nodes[name] = n
 	}
 	return c
 }
+
+// Open implements rpc.StreamCaller.
+func (n *claimant) Open(context.Context, *rpc.Call) error { return errStranger }
 
 // Invoke asks another node.
 func (n *claimant) Invoke(ctx context.Context, call *rpc.Call) error {
@@ -91,7 +94,7 @@ func (n *claimant) sees(unheard string, owners ...string) *view {
 
 // passedOn makes the node remember that it passed a partition on, or heard who has it.
 func (n *claimant) passedOn(p uint32, to process, term uint64) {
-	n.handover.accept(p, record{to: to, toTerm: term, taken: true})
+	n.chain.accept(p, record{to: to, toTerm: term, taken: true})
 }
 
 // A node claims a partition whose last holder has crashed. Another node claims it as well, by an

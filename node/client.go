@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -23,23 +25,44 @@ type ClientConfig struct {
 	TLS     *transport.TLS    // nil: plain streams, which clusters with TLS refuse
 	Limits  transport.Limits  // zero fields: the transport's defaults
 	Logger  zerolog.Logger    // zero: nothing is logged
+	// HomeOnly makes every call go by the node that the client is connected to. Streams to a key or
+	// a peer are refused then. It is for networks where the client reaches no other node.
+	HomeOnly bool
+	// Interceptors run around the calls that the client makes. The first is the outermost.
+	Interceptors []rpc.ClientInterceptor
 }
 
-// Client makes calls from outside the mesh, through one node. It is no member and owns nothing. The
-// connected node serves calls to rpc.Any itself, and forwards calls to a key, a peer or all
-// members.
+// Client makes calls from outside the mesh. It is no member, owns nothing, and needs no port and no
+// gossip key.
 //
-// If an outcome is unknown, the node tries the call again only if the method is idempotent. The
-// client itself never sends a call twice.
+// It is connected to one node, its home, which tells it who the members are. Calls to a key or a
+// peer go straight there, and are retried, hedged and taken over as those of a node are. If only
+// the home can be reached, it carries them. Calls to rpc.Any are served by the home. When the home
+// goes away, another node takes its place.
 type Client struct {
-	endpoint *mesh.Endpoint
-	peer     *mesh.Peer
+	n        *Node // makes the calls that go straight to their node
+	peer     atomic.Pointer[mesh.Peer]
 	timeout  time.Duration
 	bodies   bodies
 	started  time.Time
+	homeOnly bool
+	addrs    []string // to connect to, as "ip:port"
+
+	moving    chan struct{} // full while somebody connects to the home, or looks for another
+	following sync.Once
+	closing   sync.Mutex   // so that nothing begins while Close waits for what runs
+	indirect  atomic.Int64 // until when the home carries all calls, since the start
 }
 
-// Dial connects to the node at addr ("ip:port" or "host:port").
+// outsidePatience is Limits.ProbeTimeout for a client, which may be far away.
+const outsidePatience = 500 * time.Millisecond
+
+// onlyHome is how long the home carries all calls after no other node could be reached.
+const onlyHome = 10 * time.Second
+
+// Dial connects to a node: the first of addr that answers. addr has one address, "ip:port" or
+// "host:port", or several with commas between them. A name stands for all its addresses. It may
+// begin with "dns+", as a seed may.
 func Dial(ctx context.Context, addr string, cfg ClientConfig) (*Client, error) {
 	if cfg.Network == nil {
 		cfg.Network = mesh.System()
@@ -47,20 +70,28 @@ func Dial(ctx context.Context, addr string, cfg ClientConfig) (*Client, error) {
 	if cfg.Timeout <= 0 {
 		cfg.Timeout = DefaultCallTimeout
 	}
-	resolved, err := resolve(ctx, cfg.Network, addr)
+	c := &Client{homeOnly: cfg.HomeOnly, timeout: cfg.Timeout, started: time.Now(), moving: make(chan struct{}, 1)}
+	var unknown error
+	for one := range strings.SplitSeq(addr, ",") {
+		resolved, err := resolve(ctx, cfg.Network, strings.TrimPrefix(strings.TrimSpace(one), "dns+"))
+		if err != nil {
+			unknown = err
+			continue
+		}
+		c.addrs = append(c.addrs, resolved...)
+	}
+	if len(c.addrs) == 0 {
+		return nil, unknown
+	}
+	n, err := newOutside(cfg)
 	if err != nil {
 		return nil, err
 	}
-	ep, err := mesh.NewEndpoint(mesh.Config{
-		Network: cfg.Network, Cluster: cfg.Cluster, TLS: cfg.TLS, Limits: mesh.Limits(cfg.Limits), Logger: cfg.Logger,
-	})
-	if err != nil {
-		return nil, err
-	}
-	c := &Client{endpoint: ep, peer: ep.Peer("", resolved), timeout: cfg.Timeout, started: time.Now()}
-	c.bodies.limit = ep.Limits().MaxBody
-	if _, err := c.peer.Conn(ctx); err != nil {
-		ep.Close()
+	c.n, c.bodies.limit = n, n.endpoint.Limits().MaxBody
+	n.calling.invoker = dispatch.ChainClient(cfg.Interceptors, c.carry)
+	c.peer.Store(n.endpoint.Peer("", c.addrs[0]))
+	if _, err := c.settle(ctx, false); err != nil {
+		c.Close()
 		return nil, fmt.Errorf("cannot reach a node at %s: %w", addr, cause(err))
 	}
 	return c, nil
@@ -75,11 +106,32 @@ func cause(err error) error {
 	return err
 }
 
-// Close closes the connection.
-func (c *Client) Close() { c.endpoint.Close() }
+// Done returns a channel that is closed when Close is called.
+func (c *Client) Done() <-chan struct{} { return c.n.ctx.Done() }
+
+// Close closes all connections.
+func (c *Client) Close() {
+	c.closing.Lock()
+	c.n.cancel()
+	c.closing.Unlock()
+	c.n.calling.calls.close()
+	c.n.endpoint.Close()
+	c.n.tasks.Wait()
+}
 
 // Invoke implements rpc.Caller.
 func (c *Client) Invoke(ctx context.Context, call *rpc.Call) error {
+	if len(c.n.cfg.Interceptors.Client) == 0 {
+		return c.carry(ctx, call)
+	}
+	return c.n.calling.intercepted(ctx, call)
+}
+
+// carry makes a call, or opens a stream, that has passed the interceptors.
+func (c *Client) carry(ctx context.Context, call *rpc.Call) error {
+	if call.Spec.Streams() {
+		return clientError(call, c.open(ctx, call))
+	}
 	return clientError(call, c.invoke(ctx, call))
 }
 
@@ -104,8 +156,18 @@ func (c *Client) invoke(ctx context.Context, call *rpc.Call) error {
 	}
 	switch call.Dest.Kind {
 	case rpc.ToAny:
+		if call.Spec.ServiceID() != meshService() { // a program that only looks needs no other home
+			c.learns()
+		}
 		return c.direct(ctx, call)
 	case rpc.ToKey, rpc.ToPeer:
+		if n := c.mesh(); n != nil {
+			beyond, err := n.attempt(ctx, call)
+			if !beyond {
+				return err
+			}
+			c.indirect.Store(int64(c.n.since() + onlyHome))
+		}
 		return c.forwarded(ctx, call)
 	}
 	return rpc.Errorf(rpc.InvalidArgument, "a call to rpc.%s has many destinations; use Gather", call.Dest.Kind)
@@ -162,23 +224,6 @@ func (c *Client) exchange(ctx context.Context, call *rpc.Call, req *mesh.Request
 	}
 	reply, err := conn.Call(ctx, req)
 	return conn, reply, err
-}
-
-// connect returns a connection to the node; only a missing one costs a context.
-func (c *Client) connect(ctx context.Context, due time.Time) (*mesh.Conn, error) {
-	if conn := c.peer.Current(); conn != nil {
-		return conn, nil
-	}
-	bounded, cancel := context.WithDeadline(ctx, due)
-	defer cancel()
-	return c.peer.Conn(bounded)
-}
-
-// retired reports whether the node has ended a connection before it took what was sent on it. It
-// does so where the client's certificate has expired, or nobody has used the connection for long,
-// and takes the same on a new one.
-func (c *Client) retired(ctx context.Context, conn *mesh.Conn, err error) bool {
-	return conn != nil && mesh.IsUnsent(err) && ctx.Err() == nil && c.peer.Current() != conn
 }
 
 func (c *Client) due(ctx context.Context, call *rpc.Call) time.Time {

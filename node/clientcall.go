@@ -24,9 +24,9 @@ type clientCall struct {
 
 	request
 	route  route
-	sent   int  // attempts so far
-	pauses int  // waits so far
-	waited bool // the call has waited for a partition that this node has just gained
+	sent   int // attempts so far
+	pauses int // waits so far
+	entry
 	latest
 
 	began   time.Duration // since the node's start
@@ -35,6 +35,12 @@ type clientCall struct {
 	hedge   *hedge        // the pair of attempts that this one belongs to; may be nil
 	isHedge bool          // this is a second attempt beside another
 	victims *victims      // processes that may have crashed because of the call; nil: none
+}
+
+// entry is how a call enters a partition of this node.
+type entry struct {
+	pass   pass // while no handler on this node has it
+	waited bool // the call has waited for a partition that this node has just gained
 }
 
 // request is the request of a call in its encoded form.
@@ -54,6 +60,7 @@ type latest struct {
 	refused bool          // that node refused it before any handler ran
 	lost    loss          // how it lost its peer
 	served  mesh.Takeover // how it was served, by the reply
+	beyond  bool          // no node that may serve the call could be reached; only for a Client
 	unheard error         // this node's answer to a one-way call, whose sender does not get it
 }
 
@@ -82,6 +89,9 @@ func (cc *clientCall) run(ctx context.Context) error {
 		cc.endedAt = c.since()
 	}
 	cc.stats.made(call.Dest.Kind, err, cc.endedAt-cc.began)
+	if trace := traceOf(call.Metadata); trace != "" {
+		cc.stats.took.Example(cc.endedAt-cc.began, trace, time.Now())
+	}
 	return err
 }
 

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math"
@@ -116,6 +117,10 @@ type Gossip struct {
 type Interceptors struct {
 	Client []rpc.ClientInterceptor // around the calls that the node makes
 	Server []rpc.ServerInterceptor // around those that it serves
+	// Skip reports whether a call needs none of the client interceptors, so that it is made without
+	// them. It is for interceptors that care for few calls, such as that of package telemetry. Nil:
+	// all calls go through them.
+	Skip func(ctx context.Context, call *rpc.Call) bool
 }
 
 // Simulation makes a node part of a simulated cluster.

@@ -57,9 +57,9 @@ func newExpiryLab(t *testing.T) *expiryLab {
 
 // security is the TLS of whoever has certificates that last so long: the first, and from half a
 // life on the second, if there is one.
-func (l *expiryLab) security(issue func(valid time.Duration) (*certs.Pair, error), lasts ...time.Duration) *mesh.TLS {
-	var all []*mesh.Credentials
-	x, err := mesh.NewTLS(mesh.TLSConfig{Load: func() (*mesh.Credentials, error) {
+func (l *expiryLab) security(issue func(valid time.Duration) (*certs.Pair, error), lasts ...time.Duration) *transport.TLS {
+	var all []*transport.Credentials
+	x, err := transport.NewTLS(transport.TLSConfig{Load: func() (*transport.Credentials, error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		at := min(int(time.Since(l.begun)/(life/2)), len(lasts)-1)
@@ -70,7 +70,7 @@ func (l *expiryLab) security(issue func(valid time.Duration) (*certs.Pair, error
 		if err != nil {
 			return nil, err
 		}
-		creds := &mesh.Credentials{CAs: x509.NewCertPool()}
+		creds := &transport.Credentials{CAs: x509.NewCertPool()}
 		creds.CAs.AppendCertsFromPEM(l.ca.Pair().Cert)
 		creds.Certificate, err = tls.X509KeyPair(pair.Cert, pair.Key)
 		all = append(all, creds)
@@ -201,7 +201,7 @@ func TestClientsCertificateExpires(t *testing.T) {
 		network, _ = l.host("x") // no member, but it has the certificate of a node
 		x, err := mesh.NewEndpoint(mesh.Config{
 			Network: network, Name: "x", Cluster: l.a.cfg.Cluster, Boot: 7, KeyID: membership.KeyID(l.a.cfg.Gossip.Key),
-			TLS: l.security(l.named("x"), life),
+			TLS: (*mesh.TLS)(l.security(l.named("x"), life)),
 		})
 		if err != nil {
 			t.Fatal(err)

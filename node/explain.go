@@ -69,6 +69,8 @@ type (
 		// Changes are the latest, the last one last. There are none of a service that the asked
 		// node does not serve.
 		Changes []TableChange `json:"changes"`
+		// Moving is the state that is on its way to the asked node.
+		Moving []Moving `json:"moving,omitempty"`
 	}
 	// ShareInfo is the share of one member.
 	ShareInfo struct {
@@ -140,6 +142,7 @@ func (n *Node) ring(_ context.Context, req *RingRequest) (*RingReply, error) {
 		Node: n.cfg.Name, Fingerprint: table.Fingerprint().String(), Partitions: params.Partitions,
 		Slack: params.SlackPermille, Spread: table.Spread(), Bytes: table.Memory(),
 		Shares: make([]ShareInfo, 0, table.Len()), Changes: n.historyOf(service),
+		Moving: n.routing.moving(service),
 	}
 	for _, s := range table.Shares() {
 		reply.Shares = append(reply.Shares, shareInfo(&s))

@@ -282,7 +282,7 @@ func TestClientInterceptorsThatDoNotReturn(t *testing.T) {
 	for _, n := range nodes {
 		handleSums(n)
 	}
-	a, client := nodes[0], dial(t, nodes[0], ClientConfig{})
+	a, client := nodes[0], dial(t, nodes[0], ClientConfig{HomeOnly: true})
 	for _, when := range []string{"before", "after"} {
 		for _, how := range manners {
 			mis := rpc.WithMetadata(when, how)

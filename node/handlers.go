@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/mesh"
-	"github.com/meshnode/meshnode/internal/metrics"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -101,16 +100,27 @@ func (h *handlers) ofService(method string) *handler {
 	return one
 }
 
+// canAddService returns an error if a service can have no handler, or has one already.
+func (h *handlers) canAddService(service string) error {
+	if !isService(service) || service == meshName {
+		return fmt.Errorf("node: bad service name %.128q; want what precedes the last dot of a method's name", service)
+	}
+	if all := h.services.Load(); all != nil && (*all)[service] != nil {
+		return fmt.Errorf("node: service %q has a handler already", service)
+	}
+	return nil
+}
+
 // addService serves a whole service.
 func (h *handlers) addService(service string, create func(method string) *handler) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	if err := h.canAddService(service); err != nil {
+		return err
+	}
 	next := make(map[string]func(string) *handler)
 	if old := h.services.Load(); old != nil {
 		maps.Copy(next, *old)
-	}
-	if next[service] != nil {
-		return fmt.Errorf("node: service %q has a handler already", service)
 	}
 	next[service] = create
 	h.services.Store(&next)
@@ -145,9 +155,6 @@ type ServiceFunc func(ctx context.Context, method string, req []byte) (reply []b
 // to programs whose methods are not known in advance. The service "cart" has the method "cart.Add".
 // The error means that the service has such a function already, or that no method can have it.
 func (n *Node) HandleService(service string, fn ServiceFunc) error {
-	if !isService(service) || service == "mesh" {
-		return fmt.Errorf("node: bad service name %.128q; want what precedes the last dot of a method's name", service)
-	}
 	err := n.serving.handlers.addService(service, func(method string) *handler {
 		spec, err := rpc.Untyped(method)
 		if err != nil {
@@ -230,6 +237,7 @@ func (s *serving) take(h *handler, p rpc.Priority) (ticket, *rpc.Error) {
 	ok, after := h.class.Acquire(admission.Priority(p))
 	if !ok {
 		s.stats.add(Shed)
+		s.overload.Warn().Str("service", rpc.ServiceOf(h.Spec.Name())).Int64("retry_ms", after.Milliseconds()).Msg("more calls than this node can serve at a time: it refuses some")
 		e := rpc.Errorf(rpc.ResourceExhausted, "node %s has as many calls of %s as it can serve", s.cfg.Name, rpc.ServiceOf(h.Spec.Name()))
 		e.RetryAfter = after
 		return ticket{}, e
@@ -269,18 +277,4 @@ func (s *serving) shed(in *mesh.Incoming, e *rpc.Error) {
 	refusal := s.refusal(s.routing.view.Load(), "%s", e.Message)
 	refusal.Pushback = e.Pushback()
 	_ = in.Reply(uint64(e.Code), refusal, nil)
-}
-
-// writeAdmission writes the metrics of admission.
-func (s *serving) writeAdmission(w *metrics.Writer) {
-	w.Family("meshnode_admission_limit", "Calls of a service that this node serves at most at a time, as adaptive admission has found it. A fall means that the service got slower.", metrics.KindGauge)
-	s.limiters.each(func(service string, l *admission.Limiter) { w.Gauge(float64(l.Limit()), "service", service) })
-	w.Family("meshnode_admission_inflight", "Calls of a service that this node is serving now. At meshnode_admission_limit it is as busy as it can be.", metrics.KindGauge)
-	s.limiters.each(func(service string, l *admission.Limiter) { w.Gauge(float64(l.InFlight()), "service", service) })
-	w.Family("meshnode_admission_refused_total", "Calls of a service refused because meshnode_admission_limit was reached, by priority. A rise means overload.", metrics.KindCounter)
-	s.limiters.each(func(service string, l *admission.Limiter) {
-		for _, p := range []rpc.Priority{rpc.PriorityDefault, rpc.Critical, rpc.Sheddable} {
-			w.Counter(l.Refused(admission.Priority(p)), "service", service, "priority", p.String())
-		}
-	})
 }

@@ -157,7 +157,7 @@ func (h *hedge) run(ctx context.Context) {
 func (cc *clientCall) hedgeCall() *clientCall {
 	call := &rpc.Call{
 		Spec: cc.call.Spec, Dest: cc.call.Dest, Metadata: cc.call.Metadata, Req: cc.call.Req,
-		OwnerOnly: cc.call.OwnerOnly, Crashes: cc.call.Crashes, For: cc.call.For,
+		OwnerOnly: cc.call.OwnerOnly, Crashes: cc.call.Crashes, For: cc.call.For, Attempts: cc.call.Attempts,
 	}
 	return &clientCall{
 		calling: cc.calling, call: call, stats: cc.stats, priority: cc.priority, due: cc.due, nested: true,

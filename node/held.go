@@ -42,7 +42,7 @@ func (r *routing) holdLocked(old, next *view) []*heldPartitions {
 func (k *keyspace) holdLocked(old, next *view) *heldPartitions {
 	var hooks []*ownershipHook
 	for _, h := range k.hooks {
-		if h.hold > 0 {
+		if h.hold > 0 && !h.gated {
 			hooks = append(hooks, h)
 		}
 	}
@@ -160,27 +160,27 @@ func (v *view) holds(service uint64, partition uint32) *heldPartitions {
 	return nil
 }
 
-// awaitHeld waits until something may have changed for a call whose partition is held in v. The
-// caller then finds out whether the partition is served, or is no longer this node's. The error
-// means that the call's time is up.
-func (r *routing) awaitHeld(ctx context.Context, v *view, h *heldPartitions) error {
+// awaitPartition waits until something may have changed for a call whose partition is not served in
+// v yet. again is closed when that partition is served. The caller then finds out whether it is, or
+// is no longer this node's. The error means that the call's time is up.
+func awaitPartition(ctx context.Context, v *view, again <-chan struct{}) error {
 	select {
-	case <-h.done:
+	case <-again:
 	case <-v.changed:
 	case <-ctx.Done():
 	}
 	return ctx.Err() // several of these may have happened
 }
 
-// awaitServing makes a call wait while its partition is held. It returns false if it answered the
+// awaitServing makes a call wait until its partition is served. It returns false if it answered the
 // call instead, because its time is up or it cannot wait.
-func (s *serving) awaitServing(in *mesh.Incoming, v *view, h *heldPartitions) bool {
+func (s *serving) awaitServing(in *mesh.Incoming, v *view, again <-chan struct{}) bool {
 	if in.Inline() {
 		s.stats.add(NotOwnerSent)
 		_ = in.Reply(uint64(rpc.NotOwner), s.refusal(v, "node %s has just gained partition %d and is not ready to serve it", s.cfg.Name, in.Meta.Partition), nil)
 		return false
 	}
-	if err := s.routing.awaitHeld(in.Context(), v, h); err != nil {
+	if err := awaitPartition(in.Context(), v, again); err != nil {
 		_ = in.Reply(uint64(rpc.CodeOf(err)), s.refusal(v, "node %s was not ready to serve partition %d in time", s.cfg.Name, in.Meta.Partition), nil)
 		return false
 	}

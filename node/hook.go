@@ -17,6 +17,7 @@ type ownershipHook struct {
 	keyspace   *keyspace
 	fn         func(OwnershipChange)
 	hold       time.Duration // 0: it holds nothing up
+	gated      bool          // a gate holds calls up, not the view
 	tablesOnly bool
 	late       bool // the node was ready when the hook was registered
 
@@ -30,7 +31,7 @@ type ownershipHook struct {
 	// witnessed is the latest table whose witnesses were told what the hook has.
 	witnessed *router.Table
 
-	// Guarded by routing.handover.mu. With tablesOnly, used only by the goroutine that runs fn:
+	// Guarded by routing.chain.mu. With tablesOnly, used only by the goroutine that runs fn:
 	has, done bitset
 }
 
@@ -114,8 +115,8 @@ func (h *ownershipHook) pending(v *view) (gained []uint32, lost router.Moves) {
 	if !v.joined {
 		return nil, nil
 	}
-	h.keyspace.handover.mu.Lock()
-	defer h.keyspace.handover.mu.Unlock()
+	h.keyspace.chain.mu.Lock()
+	defer h.keyspace.chain.mu.Unlock()
 	table := h.keyspace.tableIn(v)
 	for p := range table.Params().Partitions {
 		switch owner, has := table.Owner(p), h.has.contains(p); {
@@ -137,7 +138,7 @@ func (h *ownershipHook) lose(v *view, lost router.Moves) {
 		c.Lost = lost
 		h.tell(c)
 	}
-	h.keyspace.handover.lost(h, lost)
+	h.keyspace.chain.lost(h, lost)
 }
 
 // gain tells the hook what was gained, once the former owners are known. It tells nothing if the
@@ -154,7 +155,7 @@ func (h *ownershipHook) gain(v *view, gained []uint32) {
 		if !h.keyspace.resolveOwners(v, h.before, gained, h.patience()) {
 			return
 		}
-		gains = h.keyspace.handover.begin(h, gained)
+		gains = h.keyspace.chain.begin(h, gained)
 	}
 	c, err := h.keyspace.changeOf(h.told, table)
 	h.told = table
@@ -165,7 +166,7 @@ func (h *ownershipHook) gain(v *view, gained []uint32) {
 	h.release(v)
 	h.before, h.late = table, false
 	if !h.tablesOnly {
-		h.keyspace.confirm(h.keyspace.ctx, h.keyspace.handover.finish(h, v, gained))
+		h.keyspace.confirm(h.keyspace.ctx, h.keyspace.chain.finish(h, v, gained))
 	}
 }
 

@@ -35,6 +35,10 @@ func (cc *clientCall) toOne(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		if do == awaitChange && cc.calling.outside && (cc.lost != notLost || !v.ready) {
+			cc.beyond = true
+			return rpc.Errorf(rpc.Unavailable, "%v", cc.last)
+		}
 		if do == awaitChange {
 			if err := cc.pause(ctx, v); err != nil {
 				return err
@@ -58,11 +62,16 @@ func (cc *clientCall) toOwner(ctx context.Context, v *view) (outcome, string, er
 	partition := table.Partition(cc.call.Dest.Key)
 	owner := table.Owner(partition)
 	if owner == self {
-		if h := v.holds(cc.call.Spec.ServiceID(), partition); h != nil {
-			return cc.awaitPartition(ctx, v, h)
+		key := info{keyed: true, partition: partition}
+		if again := cc.calling.serving.enterPartition(v, cc.call.Spec.ServiceID(), &key); again != nil {
+			return cc.awaitPartition(ctx, v, again)
 		}
 		// This node's own table decides what it executes, whatever a peer believes.
-		f, err := cc.local(ctx, info{keyed: true, partition: partition})
+		f, err := cc.local(ctx, key)
+		return f, "", err
+	}
+	if key := (info{keyed: true, partition: partition}); cc.calling.serving.enterFromInside(ctx, cc.call.Spec.ServiceID(), &key) {
+		f, err := cc.local(ctx, key)
 		return f, "", err
 	}
 	if w.hint != "" {
@@ -93,14 +102,15 @@ func (cc *clientCall) toOwner(ctx context.Context, v *view) (outcome, string, er
 }
 
 // awaitPartition makes a call on this node wait until its partition is served.
-func (cc *clientCall) awaitPartition(ctx context.Context, v *view, h *heldPartitions) (outcome, string, error) {
+func (cc *clientCall) awaitPartition(ctx context.Context, v *view, again <-chan struct{}) (outcome, string, error) {
 	if !cc.waited {
 		cc.waited = true
 		cc.calling.stats.add(HeldCalls)
 	}
+	defer cc.waitEnds(cc.waits())
 	ctx, cancel := context.WithDeadline(ctx, cc.due)
 	defer cancel()
-	if err := cc.calling.routing.awaitHeld(ctx, v, h); err != nil {
+	if err := awaitPartition(ctx, v, again); err != nil {
 		return done, "", cc.ended(ctx)
 	}
 	return unsent, "", rpc.Errorf(rpc.Unavailable, "the partition was held up")

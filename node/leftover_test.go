@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"runtime"
 	"slices"
@@ -41,7 +42,10 @@ func TestEndedCallsKeepNothing(t *testing.T) {
 	for _, n := range nodes {
 		handleSums(n)
 	}
-	client := dial(t, nodes[1], ClientConfig{})
+	client := dial(t, nodes[1], ClientConfig{HomeOnly: true})
+	if _, err := work.Call(t.Context(), client, &job{}); err != nil { // from now on it follows the members
+		t.Fatal(err)
+	}
 	foreign := dialForeign(t, nodes[0])
 	if code, _ := foreign.ask("mesh.Ping"); code != "OK" { // silent, it would be cut before its turn
 		t.Fatal(code)
@@ -128,12 +132,15 @@ func TestEndedCallsKeepNothing(t *testing.T) {
 	}
 }
 
-// busy reports whether some node still serves calls of others.
+// busy reports whether some node still serves calls of others, apart from the client that follows
+// the members.
 func busy(nodes []*Node) error {
+	serving := -1
 	for _, n := range nodes {
-		if n.endpoint.Serving() > 0 {
-			return io.ErrNoProgress
-		}
+		serving += int(n.endpoint.Serving())
+	}
+	if serving != 0 {
+		return fmt.Errorf("%d more than the client's watch", serving)
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -242,5 +243,40 @@ func TestNothingIsLeft(t *testing.T) {
 				return nil
 			})
 		}
+	}
+}
+
+// A node that did not run for a while is not ready, and refuses keyed calls, until it knows that
+// the others still count it in.
+func TestPausedServesNoKeys(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	nodes := l.cluster("a", "b")
+	b := nodes[1]
+	conn, err := nodes[0].routing.view.Load().peers["b"].Conn(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	key := keysOf(b, "b", 1)[0]
+	refused := func() bool {
+		reply, err := conn.Call(t.Context(), &mesh.Request{Method: work.Name(), Meta: mesh.Meta{
+			Partition: int64(b.Table().Partition(key)), Key: []byte(key),
+		}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer reply.Release()
+		return rpc.Code(reply.Code) == rpc.NotOwner
+	}
+	b.routing.onPaused(true)
+	if ready, why := b.Ready(); ready || !strings.Contains(why, "it did not run for a while") {
+		t.Errorf("ready %v: %q", ready, why)
+	}
+	if !refused() {
+		t.Error("it serves a key")
+	}
+	b.routing.onPaused(false)
+	if ready, why := b.Ready(); !ready || refused() {
+		t.Errorf("it does not go on: %q", why)
 	}
 }

@@ -184,7 +184,7 @@ func (n *Node) openLocked(ctx context.Context) error {
 		if err := port.Serve(mesh.StreamHandlers{
 			Mesh: n.endpoint.ServeConn, Gossip: cluster.ServeStream,
 			MsgpackRPC: n.serving.msgpackRPCStreams(), Refused: n.endpoint.Refused, Member: n.routing.isMember,
-			TLS: n.cfg.TLS,
+			TLS: (*mesh.TLS)(n.cfg.TLS),
 		}); err != nil {
 			n.log.Error().Err(err).Msg("listener failed")
 		}
@@ -244,7 +244,7 @@ func (n *Node) newCluster(ctx context.Context, port *mesh.Port) (*membership.Clu
 		},
 		Identify: n.routing.identify, Reach: n.routing.askReach, Damping: n.cfg.Limits.Damping,
 		Events: membership.Events{
-			OnChange: n.routing.onMembers, OnRejoin: n.joinAgain, OnDamped: n.routing.onDamped, OnPaused: n.routing.onPaused,
+			OnChange: n.routing.onMembers, OnSuspect: n.routing.onSuspect, OnRejoin: n.joinAgain, OnDamped: n.routing.onDamped, OnPaused: n.routing.onPaused,
 		},
 		Logger: n.log, RandSeed: n.cfg.Sim.Seed, Planted: n.cfg.Sim.Hooks.Planted(),
 	})

@@ -62,6 +62,16 @@ func (l *link) confirmed(now time.Duration) bool { return l.gone.Load() > int64(
 // passed reports whether calls go past the process now.
 func (l *link) passed(now time.Duration) bool { return l.avoid.Load() > int64(now) }
 
+// ejected logs that a peer gets no calls to any node for a while.
+func (r *routing) ejected(of *outlier.Peer, wait time.Duration) {
+	for name, p := range r.view.Load().peers {
+		if p.link.health == of {
+			r.log.Warn().Str("member", name).Int64("for_ms", wait.Milliseconds()).
+				Msg("a member answers calls worse than the others: it gets none that any node can serve, for a while")
+		}
+	}
+}
+
 // freshLocked reports whether the last answer still counts. The caller holds mu.
 func (l *link) freshLocked(now time.Duration) bool {
 	if l.askedAt == 0 {
@@ -158,7 +168,7 @@ func (r *routing) askForLife(p *peer) bool {
 // met tells membership of a process that has answered in a member's place and that gossip does not
 // know yet. A process that came back under that name may have found nobody. conn may be nil.
 func (r *routing) met(p *peer, conn *mesh.Conn) {
-	if conn == nil || conn.Peer().Boot == p.boot {
+	if conn == nil || conn.Peer().Boot == p.boot || r.outside {
 		return
 	}
 	if addr, err := netip.ParseAddrPort(p.Addr()); err == nil {

@@ -27,6 +27,7 @@ type localCall struct {
 	serving  *serving
 	inFlight *inFlight
 	crashes  execution.CrashWatch // may be nil
+	pass     pass                 // through the gate of the call's key
 	waiter   *waiter              // whose caller waits for the answer; nil: a one-way call's does not
 	unbind   func() bool          // a one-way call from the node's end
 }
@@ -46,6 +47,8 @@ type localAnswer struct {
 // it.
 func (cc *clientCall) local(ctx context.Context, key info) (outcome, error) {
 	n, call := cc.calling, cc.call
+	cc.pass = key.pass
+	defer cc.leave()
 	if !call.Spec.Streams() {
 		if err := cc.encodeHere(); err != nil {
 			return done, err
@@ -76,6 +79,12 @@ func (cc *clientCall) local(ctx context.Context, key info) (outcome, error) {
 	return done, err
 }
 
+// leave returns the pass of a call whose handler did not run.
+func (cc *clientCall) leave() {
+	cc.pass.leave()
+	cc.pass = pass{}
+}
+
 // serveHere runs an admitted call.
 func (cc *clientCall) serveHere(ctx context.Context, c *localCall) error {
 	n, left := cc.calling, time.Until(cc.due)
@@ -90,6 +99,7 @@ func (cc *clientCall) serveHere(ctx context.Context, c *localCall) error {
 		return cc.over(ctx)
 	}
 	n.stats.add(LocalCalls)
+	c.pass, cc.pass = cc.pass, pass{}
 	before, effect := cc.reached, cc.call.Effect
 	cc.reached, cc.call.Effect = true, execution.Plain
 	if cc.call.OneWay { // no caller waits who could end it when the node stops
@@ -167,14 +177,14 @@ func (c *localCall) run() {
 	if c.crashes != nil && (c.h.Effect == execution.Plain || len(n.cfg.Interceptors.Server) > 0 || c.h.Spec.OwnRequest() || c.h.Spec.OwnReply()) {
 		defer c.crashes.Running()()
 	}
-	watch := n.startWatch(c.h)
+	watch := n.startWatch(c.h, &c.Info)
 	var body *[]byte
 	n.protect(&c.Info, func() (_ any, err error) {
 		if !began {
 			if c.req, err = c.h.Spec.DecodeRequest(*c.buffer); err != nil {
 				return nil, rpc.Errorf(rpc.InvalidArgument, "%v", err)
 			}
-			began, watch = true, n.startWatch(c.h)
+			began, watch = true, n.startWatch(c.h, &c.Info)
 		}
 		reply, err := n.handle(&c.servedContext, c.h, c.req)
 		if err != nil || c.waiter == nil {
@@ -183,6 +193,10 @@ func (c *localCall) run() {
 		body, err = n.replyHere(c.h, reply)
 		return nil, err
 	}, func(_ any, e *rpc.Error) {
+		c.Info.End()
+		if !c.pass.leave() && e == nil {
+			e = errMoved(c.h.Spec.Name(), c.Info.Partition)
+		}
 		if began {
 			watch.stop(e)
 		} else {

@@ -1,9 +1,10 @@
 package node
 
 import (
-	"io"
+	"encoding/hex"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,9 +19,9 @@ import (
 const (
 	// maxMethods is how many methods have counters of their own. Names come from gateways and
 	// clients as well, so the methods beyond it share one set.
-	maxMethods = 1000
+	maxMethods = 200
 	// otherMethods is the name of that set.
-	otherMethods = "(other)"
+	otherMethods = "other"
 	// codeCount is the number of counters by code: one for each known code, at its number, and one
 	// for all others.
 	codeCount = int(rpc.NotOwner) + 2
@@ -72,7 +73,7 @@ type methods struct {
 
 	mu   sync.Mutex
 	all  atomic.Pointer[map[string]*methodStats]
-	more []func(io.Writer) error // of the program
+	more []programMetrics // of AddMetrics
 }
 
 // knownMethod holds the counters that were last used for the calls of one Spec.
@@ -126,6 +127,23 @@ func (m *methods) sorted() []*methodStats {
 	return sorted
 }
 
+// traceOf returns the id of the trace that metadata name, if that is sampled. They may come from
+// strangers.
+func traceOf(m rpc.Metadata) string {
+	if len(m) == 0 {
+		return ""
+	}
+	parent := m["traceparent"] // version-trace-span-flags, as the W3C has it
+	if len(parent) < 55 || !strings.ContainsRune("13579bdf", rune(parent[54])) {
+		return ""
+	}
+	trace := parent[3:35]
+	if _, err := hex.DecodeString(trace); err != nil {
+		return ""
+	}
+	return strings.Clone(trace) // the rest need not stay
+}
+
 // made counts a call that this node made. Counting costs time, because processors compete for the
 // memory. So it does not count what can be derived.
 func (m *methodStats) made(kind rpc.DestKind, err error, took time.Duration) {
@@ -161,137 +179,42 @@ func (m *methodStats) eachMade(yield func(kind rpc.DestKind, code string, n uint
 	}
 }
 
-// AddMetrics adds metrics of the program to those of WriteMetrics. write must write the text format
-// of Prometheus. Its names must differ from those in docs/metrics.md.
-func (n *Node) AddMetrics(write func(io.Writer) error) {
-	n.methods.mu.Lock()
-	defer n.methods.mu.Unlock()
-	n.methods.more = append(n.methods.more, write)
-}
-
-// WriteMetrics writes everything that the node counts and times, in the text format of Prometheus,
-// version 0.0.4. An HTTP handler for /metrics needs nothing else.
-func (n *Node) WriteMetrics(out io.Writer) error {
-	w := metrics.NewWriter(out)
-	all := n.methods.sorted()
-	w.Family("meshnode_calls_total", "Calls that this node made, by method, code and kind of destination; each once, however many attempts it took. A rise of codes other than OK means failures.", metrics.KindCounter)
-	for _, m := range all {
-		m.eachMade(func(kind rpc.DestKind, code string, count uint64) {
-			w.Counter(count, "method", m.name, "code", code, "destination", kind.String())
-		})
-	}
-	w.Family("meshnode_call_seconds", "Seconds that calls took which this node made, from beginning to end with all attempts, by method. A rise means slow peers, retries or a slow network.", metrics.KindHistogram)
-	writeHistograms(w, all, func(m *methodStats) *metrics.Histogram { return &m.took })
-	w.Family("meshnode_served_total", "Calls that handlers of this node served, by method and code. A rise of codes other than OK means handlers that fail.", metrics.KindCounter)
-	for _, m := range all {
-		m.served.each(func(code string, count uint64) { w.Counter(count, "method", m.name, "code", code) })
-	}
-	w.Family("meshnode_handler_seconds", "Seconds that handlers of this node ran, by method, but for inline ones. A rise means slow handlers.", metrics.KindHistogram)
-	writeHistograms(w, all, func(m *methodStats) *metrics.Histogram { return &m.running })
-	n.writePeers(w)
-	n.writeGauges(w)
-	n.serving.writeAdmission(w)
-	counters, help := n.Stats(), CounterHelp()
-	for _, name := range slices.Sorted(maps.Keys(counters)) {
-		w.Family("meshnode_"+name+"_total", help[name], metrics.KindCounter)
-		w.Counter(counters[name])
-	}
-	if err := w.Flush(); err != nil {
-		return err
-	}
-	n.methods.mu.Lock()
-	more := slices.Clone(n.methods.more)
-	n.methods.mu.Unlock()
-	for _, write := range more {
-		if err := write(out); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func writeHistograms(w *metrics.Writer, all []*methodStats, of func(*methodStats) *metrics.Histogram) {
-	for _, m := range all {
-		var s metrics.Snapshot
-		if of(m).Snapshot(&s); s.Count() > 0 {
-			w.Histogram(&s, "method", m.name)
-		}
-	}
-}
-
-// writePeers writes the attempts by peer.
-func (n *Node) writePeers(w *metrics.Writer) {
-	v := n.routing.view.Load()
-	w.Family("meshnode_attempts_total", "Attempts at calls of this node, by peer and code. A rise of Unavailable means a peer that is down or out of reach.", metrics.KindCounter)
-	for _, name := range slices.Sorted(maps.Keys(v.peers)) {
-		v.peers[name].link.attempts.each(func(code string, count uint64) { w.Counter(count, "peer", name, "code", code) })
-	}
-}
-
-// writeGauges writes the values that go up and down.
-func (n *Node) writeGauges(w *metrics.Writer) {
-	v := n.routing.view.Load()
-	ready, _ := n.routing.readyBy(v)
-	for _, g := range []struct {
-		name, help string
-		value      float64
-	}{
-		{"meshnode_members", "Members that this node takes for alive, itself included. A fall means members that left, crashed or are cut off.", float64(len(v.members.Members))},
-		{"meshnode_owners", "Members that own partitions by the table of this node. A value that differs between nodes for long means that they do not agree.", float64(v.table.Len())},
-		{"meshnode_owned_partitions", "Partitions that this node owns by its table. A change goes with members that join or leave.", float64(len(v.table.Owned(n.cfg.Name)))},
-		{"meshnode_ready", "1 if the node routes and serves calls with a key, 0 if it is still joining, leaving or cannot serve.", oneIf(ready)},
-		{"meshnode_retry_budget", "Retries and hedges that the budget allows now. A fall to 0 means that many calls fail.", n.calling.budget.Left(n.since())},
-		{"meshnode_serving", "Calls of peers and clients that this node is serving now. A steady rise means handlers that hang or overload.", float64(n.endpoint.Serving())},
-	} {
-		w.Family(g.name, g.help, metrics.KindGauge)
-		w.Gauge(g.value)
-	}
-	if n.cfg.TLS != nil {
-		left := time.Until(n.cfg.TLS.Own().Certificate.Leaf.NotAfter)
-		w.Family("meshnode_certificate_left_seconds", "Until this node's certificate expires; negative: it has.", metrics.KindGauge)
-		w.Gauge(left.Seconds())
-	}
-}
-
-func oneIf(b bool) float64 {
-	if b {
-		return 1
-	}
-	return 0
-}
-
 // Counter identifies a number that a Node counts since its start, in addition to the counters of
 // its transport.
 type Counter int
 
 // The counters.
 const (
-	LocalCalls       Counter = iota // calls that this node served for itself
-	Redirects                       // calls that a peer refused as NotOwner
-	NotOwnerSent                    // calls that this node refused as NotOwner
-	Retries                         // attempts after the first
-	Failovers                       // calls that a next owner answered, as the owner was gone
-	FailoversServed                 // calls that this node served, as the owner was gone
-	RelayedCalls                    // calls that reached their owner through another node
-	Relays                          // calls relayed to an owner that the caller could not reach
-	Spills                          // calls that went past an owner with more than its share
-	SpillsServed                    // calls that this node served for an owner with more than its share
-	Hedges                          // second attempts beside a first
-	HedgesWon                       // those whose answer came first
-	BudgetExhausted                 // retries that the budget did not allow
-	Shed                            // calls that this node refused because of overload
-	Suspicions                      // members that this node told gossip to suspect
-	TableChanges                    // new ownership tables
-	MovedPartitions                 // partitions that changed their owner with these tables
-	GainedPartitions                // those that this node gained
-	LostPartitions                  // those that it lost
-	HeldCalls                       // calls that waited for an ownership hook
-	HoldTimeouts                    // hooks that held up calls for longer than allowed
-	Panics                          // program code that panicked or ended its goroutine
-	PoisonCalls                     // calls given up, as processes went down serving them
-	BadBodies                       // requests that could not be expanded or decoded
-	KeyedUnserved                   // calls to keys of this node for methods that it does not serve
-	CallersRefused                  // calls whose sender was not believed about the caller
+	LocalCalls         Counter = iota // calls that this node served for itself
+	Redirects                         // calls that a peer refused as NotOwner
+	NotOwnerSent                      // calls that this node refused as NotOwner
+	Retries                           // attempts after the first
+	Failovers                         // calls that a next owner answered, as the owner was gone
+	FailoversServed                   // calls that this node served, as the owner was gone
+	RelayedCalls                      // calls that reached their owner through another node
+	Relays                            // calls relayed to an owner that the caller could not reach
+	Spills                            // calls that went past an owner with more than its share
+	SpillsServed                      // calls that this node served for an owner with more than its share
+	Hedges                            // second attempts beside a first
+	HedgesWon                         // those whose answer came first
+	BudgetExhausted                   // retries that the budget did not allow
+	Shed                              // calls that this node refused because of overload
+	Suspicions                        // members that this node told gossip to suspect
+	TableChanges                      // new ownership tables
+	MovedPartitions                   // partitions that changed their owner with these tables
+	GainedPartitions                  // those that this node gained
+	LostPartitions                    // those that it lost
+	HeldCalls                         // calls that waited for an ownership hook
+	HoldTimeouts                      // hooks that held up calls for longer than allowed
+	PartitionsSent                    // partitions whose state another node got from this one
+	PartitionsReceived                // partitions whose state came from another node
+	HandoverFailures                  // partitions whose state could not be handed over
+	CallsCut                          // partitions that moved while calls there took too long
+	Panics                            // program code that panicked or ended its goroutine
+	PoisonCalls                       // calls given up, as processes went down serving them
+	BadBodies                         // requests that could not be expanded or decoded
+	KeyedUnserved                     // calls to keys of this node for methods that it does not serve
+	CallersRefused                    // calls whose sender was not believed about the caller
 
 	IdentitiesProven  // members that proved their identity by TLS
 	IdentitiesRefused // failed tries of a member to prove it
@@ -302,35 +225,39 @@ const (
 // counters holds the name of each counter, and a help text that says what it counts and what a rise
 // means.
 var counters = [counterCount]struct{ name, help string }{
-	LocalCalls:        {"local_calls", "Calls of this node that it served itself. A rise is traffic that needs no network."},
-	Redirects:         {"redirects", "Calls of this node that a peer refused as NotOwner. A rise for a moment goes with every change of the members; a steady one means tables that differ."},
-	NotOwnerSent:      {"not_owner_sent", "Calls that this node refused because it does not own their key. A rise for a moment goes with every change of the members; a steady one means tables that differ."},
-	Retries:           {"retries", "Attempts at calls after their first. A rise means peers that fail or are out of reach."},
-	Failovers:         {"failovers", "Calls of this node that another owner answered in the place of one that is gone. A rise means that an owner is out of reach."},
-	FailoversServed:   {"failovers_served", "Calls that this node served in the place of an owner that is gone. A rise means that an owner is out of reach."},
-	RelayedCalls:      {"relayed_calls", "Calls of this node that reached their owner through another one. A rise means that this node cannot reach an owner that lives."},
-	Relays:            {"relays", "Calls that this node passed on to an owner that their caller could not reach. A rise means a network that is cut in part."},
-	Spills:            {"spills", "Calls of this node that went past an owner with more than its share. A rise means hot keys or a slow owner."},
-	SpillsServed:      {"spills_served", "Calls that this node served for an owner with more than its share. A rise means hot keys or a slow owner."},
-	Hedges:            {"hedges", "Second attempts that this node made beside a first that took long. A rise means slow answers."},
-	HedgesWon:         {"hedges_won", "Second attempts whose answer came before that of the first. A rise means that hedges help."},
-	BudgetExhausted:   {"budget_exhausted", "Retries and hedges that the budget did not allow. A rise means that so many calls fail that more attempts would do harm."},
-	Shed:              {"shed", "Calls that this node refused because it had enough to do. A rise means overload."},
-	Suspicions:        {"suspicions", "Members that this node told gossip to suspect, because they did not answer. A rise means members that froze or crashed."},
-	TableChanges:      {"table_changes", "New ownership tables. A rise goes with members that join, leave or fail."},
-	MovedPartitions:   {"moved_partitions", "Partitions that changed their owner, anywhere in the cluster. A rise goes with table_changes."},
-	GainedPartitions:  {"gained_partitions", "Partitions that this node came to own. A rise goes with members that leave or fail, or with its own start."},
-	LostPartitions:    {"lost_partitions", "Partitions that this node ceased to own. A rise goes with members that join."},
-	HeldCalls:         {"held_calls", "Calls that waited for an ownership hook to finish. A rise means that state takes its time to move."},
-	HoldTimeouts:      {"hold_timeouts", "Ownership hooks that held calls up for longer than they may. Any rise means a hook that hangs or is too slow."},
-	Panics:            {"panics", "Handlers, interceptors and hooks that panicked or ended their goroutine; their callers got Internal. Any rise is a bug; the log has the stack."},
-	PoisonCalls:       {"poison_calls", "Calls of this node that it did not carry on, because two nodes went down while they served them. Any rise means requests that kill the process that serves them; the log names the method and the key."},
-	BadBodies:         {"bad_bodies", "Requests that could not be expanded or decoded. A rise means callers with other types or a broken encoder."},
-	KeyedUnserved:     {"keyed_unserved", "Calls by key for keys that this node owns, of methods that it does not serve. Either nobody serves the service, or its members serve different methods of it."},
-	CallersRefused:    {"callers_refused", "Calls whose sender was not believed for whom it carries them. Any rise means a member that is not proven, or a liar."},
-	IdentitiesProven:  {"identities_proven", "Members that proved by their certificate who they are. A rise goes with members that join or restart."},
-	IdentitiesRefused: {"identities_refused", "Tries at which a member did not prove who it is. A rise means wrong or expired certificates; the log names the member."},
-	IdentitiesLapsed:  {"identities_lapsed", "Members that were proven and are no more: their certificate has expired, or its CA is not trusted any more. Any rise means a certificate to replace; the log names the member."},
+	LocalCalls:         {"local_calls", "Calls of this node that it served itself. A rise is traffic that needs no network."},
+	Redirects:          {"redirects", "Calls of this node that a peer refused as NotOwner. A rise for a moment goes with every change of the members; a steady one means tables that differ."},
+	NotOwnerSent:       {"not_owner_sent", "Calls that this node refused because it does not own their key. A rise for a moment goes with every change of the members; a steady one means tables that differ."},
+	Retries:            {"retries", "Attempts at calls after their first. A rise means peers that fail or are out of reach."},
+	Failovers:          {"failovers", "Calls of this node that another owner answered in the place of one that is gone. A rise means that an owner is out of reach."},
+	FailoversServed:    {"failovers_served", "Calls that this node served in the place of an owner that is gone. A rise means that an owner is out of reach."},
+	RelayedCalls:       {"relayed_calls", "Calls of this node that reached their owner through another one. A rise means that this node cannot reach an owner that lives."},
+	Relays:             {"relays", "Calls that this node passed on to an owner that their caller could not reach. A rise means a network that is cut in part."},
+	Spills:             {"spills", "Calls of this node that went past an owner with more than its share. A rise means hot keys or a slow owner."},
+	SpillsServed:       {"spills_served", "Calls that this node served for an owner with more than its share. A rise means hot keys or a slow owner."},
+	Hedges:             {"hedges", "Second attempts that this node made beside a first that took long. A rise means slow answers."},
+	HedgesWon:          {"hedges_won", "Second attempts whose answer came before that of the first. A rise means that hedges help."},
+	BudgetExhausted:    {"budget_exhausted", "Retries and hedges that the budget did not allow. A rise means that so many calls fail that more attempts would do harm."},
+	Shed:               {"shed", "Calls that this node refused because it had enough to do. A rise means overload."},
+	Suspicions:         {"suspicions", "Members that this node told gossip to suspect, because they did not answer. A rise means members that froze or crashed."},
+	TableChanges:       {"table_changes", "New ownership tables. A rise goes with members that join, leave or fail."},
+	MovedPartitions:    {"moved_partitions", "Partitions that changed their owner, anywhere in the cluster. A rise goes with table_changes."},
+	GainedPartitions:   {"gained_partitions", "Partitions that this node came to own. A rise goes with members that leave or fail, or with its own start."},
+	LostPartitions:     {"lost_partitions", "Partitions that this node ceased to own. A rise goes with members that join."},
+	HeldCalls:          {"held_calls", "Calls that waited for an ownership hook to finish. A rise means that state takes its time to move."},
+	HoldTimeouts:       {"hold_timeouts", "Ownership hooks that held calls up for longer than they may. Any rise means a hook that hangs or is too slow."},
+	PartitionsSent:     {"partitions_sent", "Partitions whose state this node has sent to their new owner. A rise goes with members that join, or with its own leave."},
+	PartitionsReceived: {"partitions_received", "Partitions whose state has come from their former owner. A rise goes with members that leave, or with this node's start."},
+	HandoverFailures:   {"handover_failures", "Partitions whose state could not be exported or imported, or was lost with a node. Any rise means lost state; the log names the partition and the reason."},
+	CallsCut:           {"calls_cut", "Partitions that moved while calls there took too long; their callers got Unavailable. A rise means slow handlers."},
+	Panics:             {"panics", "Handlers, interceptors and hooks that panicked or ended their goroutine; their callers got Internal. Any rise is a bug; the log has the stack."},
+	PoisonCalls:        {"poison_calls", "Calls of this node that it did not carry on, because two nodes went down while they served them. Any rise means requests that kill the process that serves them; the log names the method and the key."},
+	BadBodies:          {"bad_bodies", "Requests that could not be expanded or decoded. A rise means callers with other types or a broken encoder."},
+	KeyedUnserved:      {"keyed_unserved", "Calls by key for keys that this node owns, of methods that it does not serve. Either nobody serves the service, or its members serve different methods of it."},
+	CallersRefused:     {"callers_refused", "Calls whose sender was not believed for whom it carries them. Any rise means a member that is not proven, or a liar."},
+	IdentitiesProven:   {"identities_proven", "Members that proved by their certificate who they are. A rise goes with members that join or restart."},
+	IdentitiesRefused:  {"identities_refused", "Tries at which a member did not prove who it is. A rise means wrong or expired certificates; the log names the member."},
+	IdentitiesLapsed:   {"identities_lapsed", "Members that were proven and are no more: their certificate has expired, or its CA is not trusted any more. Any rise means a certificate to replace; the log names the member."},
 }
 
 // String returns the counter's name in snake case, as metrics use it.

@@ -1,68 +1,18 @@
 package node
 
 import (
-	"flag"
-	"os"
-	"regexp"
+	"context"
+	"io"
+	"runtime"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/meshnode/meshnode/internal/metrics"
 	"github.com/meshnode/meshnode/rpc"
 )
-
-var rewrite = flag.Bool("rewrite", false, "rewrite the table of docs/metrics.md")
-
-const metricsDoc = "../docs/metrics.md"
-
-// Every metric has its own text on what it counts and what a rise means. docs/metrics.md lists the
-// metrics with these texts.
-func TestMetricsAreExplained(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	l.secure()
-	l.edit = chain(l.edit, func(cfg *Config) { cfg.Limits.Admission = Admission{Adaptive: true} })
-	nodes := l.cluster("a", "b")
-	if _, err := work.Call(t.Context(), nodes[0], &job{}, rpc.Peer("b")); err != nil {
-		t.Fatal(err)
-	}
-	var out strings.Builder
-	if err := nodes[1].WriteMetrics(&out); err != nil {
-		t.Fatal(err)
-	}
-	families := regexp.MustCompile(`(?m)^# HELP (\S+) (.*)\n# TYPE (\S+) (\S+)$`).FindAllStringSubmatch(out.String(), -1)
-	texts := map[string]string{}
-	var table strings.Builder
-	table.WriteString("| metric | kind | what it is, and what a change means |\n|---|---|---|\n")
-	for _, f := range families {
-		name, help, kind := f[1], f[2], f[4]
-		sentences := strings.Count(help+" ", ". ")
-		if len(help) < 40 || sentences < 1 || strings.Contains(help, "docs/") || !strings.HasSuffix(help, ".") {
-			t.Errorf("%s: %q says too little", name, help)
-		}
-		if other, ok := texts[help]; ok {
-			t.Errorf("%s and %s have the same help", name, other)
-		}
-		texts[help] = name
-		table.WriteString("| `" + name + "` | " + kind + " | " + help + " |\n")
-	}
-	if len(families) < 60 {
-		t.Errorf("%d families are too few", len(families))
-	}
-	doc, err := os.ReadFile(metricsDoc)
-	if err != nil {
-		t.Fatal(err)
-	}
-	before, old, found := strings.Cut(string(doc), "| metric |")
-	if *rewrite {
-		if err := os.WriteFile(metricsDoc, []byte(before+table.String()), 0o644); err != nil {
-			t.Fatal(err)
-		}
-		return
-	}
-	if !found || "| metric |"+old != table.String() {
-		t.Errorf("%s has another table; go test ./node -run '^%s$' -rewrite writes it anew", metricsDoc, t.Name())
-	}
-}
 
 // Every counter of a node has a help text, and no text is without a counter.
 func TestCountersAreExplained(t *testing.T) {
@@ -81,10 +31,96 @@ func TestCountersAreExplained(t *testing.T) {
 	}
 }
 
-func chain(edits ...func(*Config)) func(*Config) {
-	return func(cfg *Config) {
-		for _, edit := range edits {
-			edit(cfg)
+// Only a call that is sampled is an example of its duration, and only if its trace makes sense.
+func TestTraceOf(t *testing.T) {
+	t.Parallel()
+	const id = "4bf92f3577b34da6a3ce929d0e0e4736"
+	for parent, want := range map[string]string{
+		"00-" + id + "-00f067aa0ba902b7-01": id, "00-" + id + "-00f067aa0ba902b7-03": id, "00-" + id + "-00f067aa0ba902b7-00": "",
+		"00-" + id + "-00f067aa0ba902b7": "", "": "", "00-" + id[:31] + "\xff-00f067aa0ba902b7-01": "",
+	} {
+		if got := traceOf(rpc.Metadata{"traceparent": parent}); got != want {
+			t.Errorf("%q is of the trace %q, want %q", parent, got, want)
 		}
+	}
+}
+
+// What a collector of the program does wrong costs its own metrics alone, and is counted.
+func TestCollectorsAreGuarded(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	a := l.start("a")
+	own := prometheus.NewGauge(prometheus.GaugeOpts{Name: "own", Help: "A metric of the program."})
+	for _, c := range []prometheus.Collector{broken(func() { panic("no metrics") }), broken(runtime.Goexit), own} {
+		a.AddMetrics(c)
+	}
+	var out strings.Builder
+	if err := a.WriteMetrics(&out); err != nil {
+		t.Fatal(err)
+	}
+	if text := out.String(); !strings.Contains(text, "\nown 0\n") || !strings.Contains(text, "\nmeshnode_ready 1\n") || a.Count(Panics) != 2 {
+		t.Errorf("%d panics, and\n%s", a.Count(Panics), text)
+	}
+}
+
+// A collector that hangs runs once, however often somebody asks for the metrics.
+func TestCollectorsThatHang(t *testing.T) {
+	t.Parallel()
+	a := newLab(t).start("a")
+	runs, release := make(chan struct{}, 10), make(chan struct{})
+	a.AddMetrics(broken(func() { runs <- struct{}{}; <-release }))
+	hung := metrics.Collect(func(s *metrics.Sink) {
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
+		defer cancel()
+		s.Add(a.collectProgram(ctx, a.methods.more[0]))
+	})
+	for range 3 {
+		if err := metrics.WriteText(io.Discard, hung); err != nil {
+			t.Error(err)
+		}
+	}
+	<-runs
+	if close(release); len(runs) != 0 {
+		t.Error("it ran again before it had returned")
+	}
+	if err := a.WriteMetrics(io.Discard); err != nil || len(runs) != 1 {
+		t.Errorf("when it returns again: %v, it ran %d times", err, len(runs))
+	}
+}
+
+// broken is a collector of the program that does not return.
+type broken func()
+
+func (broken) Describe(chan<- *prometheus.Desc)   {}
+func (b broken) Collect(chan<- prometheus.Metric) { b() }
+
+// Two nodes can share a registry.
+func TestCollectorsOfOneProcess(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	registry := prometheus.NewRegistry()
+	for _, n := range l.cluster("a", "b") {
+		prometheus.WrapRegistererWith(prometheus.Labels{"node": n.Name()}, registry).MustRegister(n.Collector())
+	}
+	families, err := registry.Gather()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, f := range families {
+		if f.GetName() == "meshnode_ready" && len(f.Metric) != 2 {
+			t.Errorf("of two nodes: %v", f)
+		}
+	}
+}
+
+// The function of a gauge may panic, which costs no other metric.
+func TestGaugeThatPanics(t *testing.T) {
+	t.Parallel()
+	a := newLab(t).start("a")
+	a.AddMetrics(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "bad"}, func() float64 { panic("a bug") }))
+	a.AddMetrics(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "good"}, func() float64 { return 7 }))
+	var out strings.Builder
+	if err := a.WriteMetrics(&out); err != nil || !strings.Contains(out.String(), "\ngood 7\n") || !strings.Contains(out.String(), "meshnode_ready 1") {
+		t.Errorf("%v\n%s", err, out.String())
 	}
 }

@@ -4,7 +4,11 @@ import (
 	"context"
 	"net/netip"
 
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/repeats"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -34,14 +38,14 @@ func New(cfg Config) (*Node, error) {
 		return nil, err
 	}
 	n := &Node{base: newBase(cfg)}
-	if n.routing, err = newRouting(n.base, n); err != nil {
+	if n.routing, err = newRouting(n.base, dispatch.OwnCalls{Caller: n}); err != nil {
 		return nil, err
 	}
-	n.serving = &serving{base: n.base, routing: n.routing}
+	n.serving = &serving{base: n.base, routing: n.routing, overload: repeats.Bound(n.log, 1)}
 	n.calling = newCalling(n.base, n.routing, n.serving)
 	n.endpoint, err = mesh.NewEndpoint(mesh.Config{
 		Network: cfg.Network, Name: cfg.Name, Cluster: cfg.Cluster, Boot: n.boot,
-		KeyID: membership.KeyID(cfg.Gossip.Key), Handler: n.serving, Logger: n.log, TLS: cfg.TLS,
+		KeyID: membership.KeyID(cfg.Gossip.Key), Handler: n.serving, Logger: n.log, TLS: (*mesh.TLS)(cfg.TLS),
 		Limits: mesh.Limits(cfg.Limits.Transport), RandSeed: cfg.Sim.Seed,
 		Liveness: mesh.Liveness{After: max(cfg.Limits.ProbeTimeout, 0), Yield: n.calling.mayYield},
 		Member:   n.routing.isMember, Vouched: n.routing.vouches,
@@ -61,7 +65,7 @@ func (n *Node) Invoke(ctx context.Context, call *rpc.Call) error {
 	if n == nil {
 		return rpc.Errorf(rpc.FailedPrecondition, "%s: a nil *Node makes no calls", call.Spec.Name()).MarkNotExecuted(true)
 	}
-	if len(n.cfg.Interceptors.Client) == 0 {
+	if around := &n.cfg.Interceptors; len(around.Client) == 0 || around.Skip != nil && n.calling.skips(ctx, call) {
 		return n.calling.dispatch(ctx, call)
 	}
 	return n.calling.intercepted(ctx, call)
@@ -78,6 +82,9 @@ func (n *Node) Register(h *rpc.Handler) error {
 
 // Name returns the node's name.
 func (n *Node) Name() string { return n.cfg.Name }
+
+// Logger returns the node's logger, whose lines have the node's name.
+func (n *Node) Logger() zerolog.Logger { return n.log }
 
 // Addr returns the address where others reach the node. It is zero before Start.
 func (n *Node) Addr() netip.AddrPort {

@@ -82,7 +82,7 @@ func (l *executedLab) call(req *job, opts ...rpc.CallOption) error {
 func TestNotExecuted(t *testing.T) {
 	t.Parallel()
 	l := newExecutedLab(t)
-	client := dial(t, l.a, ClientConfig{})
+	client := dial(t, l.a, ClientConfig{HomeOnly: true})
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	tooLong := &job{Data: bytes.Repeat([]byte{1}, 100<<10)}

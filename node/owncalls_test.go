@@ -10,20 +10,27 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// A client interceptor may end the goroutine of one of the node's own questions. The node asks
-// again. Neither the process ends, nor the hook that waits for the answer.
-func TestInterceptorsEndTheGoroutineOfClaims(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	var rude atomic.Int64
+// interrupt adds a client interceptor that ends the goroutine of every other call of a method, the
+// first among them. It returns how many calls there were.
+func (l *harness) interrupt(spec *rpc.Spec) *atomic.Int64 {
+	calls := new(atomic.Int64)
 	l.edit = func(cfg *Config) {
 		cfg.Interceptors.Client = append(cfg.Interceptors.Client, func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
-			if call.Spec == Claim.Spec() && rude.Add(1)%2 == 1 {
+			if call.Spec == spec && calls.Add(1)%2 == 1 {
 				runtime.Goexit()
 			}
 			return next(ctx, call)
 		})
 	}
+	return calls
+}
+
+// A client interceptor may end the goroutine of one of the node's own questions. The node asks
+// again. Neither the process ends, nor the hook that waits for the answer.
+func TestInterceptorsEndTheGoroutineOfClaims(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	asked := l.interrupt(Claim.Spec())
 	var gained [2]atomic.Int64
 	nodes := make([]*Node, 2)
 	for i, name := range []string{"a", "b"} {
@@ -44,9 +51,25 @@ func TestInterceptorsEndTheGoroutineOfClaims(t *testing.T) {
 	}
 	agree(t, nodes...)
 	eventually(t, "b is told what it gained", func() error {
-		if gained[1].Load() == 0 || rude.Load() < 2 {
-			return fmt.Errorf("%d gained, %d questions", gained[1].Load(), rude.Load())
+		if gained[1].Load() == 0 || asked.Load() < 2 {
+			return fmt.Errorf("%d gained, %d questions", gained[1].Load(), asked.Load())
 		}
 		return nil
 	})
+}
+
+// Nor does it keep the state of partitions from moving.
+func TestInterceptorsEndTheGoroutineOfTransfers(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	asked := l.interrupt(Transfer.Spec())
+	a, _ := l.tallying("a")
+	if failed := count(t, a, 1); len(failed) > 0 {
+		t.Fatal(failed)
+	}
+	b, _ := l.tallying("b")
+	agree(t, a, b)
+	if failed := count(t, b, 2); len(failed) > 0 || asked.Load() < 2 {
+		t.Errorf("after %d transfers: %v", asked.Load(), failed)
+	}
 }

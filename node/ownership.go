@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/router"
@@ -117,21 +118,22 @@ func (n *Node) OnOwnership(service string, fn func(OwnershipChange), opts ...Own
 	k := n.routing.spaceLocked(service)
 	h.keyspace = k
 	if !h.tablesOnly {
-		k.handover.join(k.tableIn(v), v.joined)
+		k.chain.join(k.tableIn(v), v.joined)
 	}
 	h.late = v.joined
 	k.hooks = append(k.hooks, h)
-	k.handover.setHooks(k.hooks)
+	k.chain.setHooks(k.hooks)
 	h.poke()
 }
 
 // keyspace is the ownership of the keys of one service, as this node's hooks follow it.
 type keyspace struct {
 	*routing
-	service  string
-	id       uint64           // of the service
-	hooks    []*ownershipHook // under viewMu
-	handover handover
+	service string
+	id      uint64           // of the service
+	hooks   []*ownershipHook // under viewMu
+	chain   chain
+	mover   atomic.Pointer[mover] // nil: the node does not hand over the service's state
 }
 
 // tableIn returns the table of the service in a view.
@@ -146,7 +148,7 @@ func (r *routing) spaceLocked(service string) *keyspace {
 		}
 	}
 	k := &keyspace{routing: r, service: service, id: rpc.ServiceID(service)}
-	k.handover.init(process{r.cfg.Name, r.boot})
+	k.chain.init(process{r.cfg.Name, r.boot})
 	r.spaces = append(r.spaces[:len(r.spaces):len(r.spaces)], k)
 	return k
 }

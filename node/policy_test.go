@@ -212,15 +212,15 @@ func TestWriteMetrics(t *testing.T) {
 		texts[i] = out.String()
 	}
 	for i, lines := range [][]string{{
-		`meshnode_calls_total{method="lab.Work",code="OK",destination="Key"} 3`,
-		`meshnode_calls_total{method="lab.Work",code="NotFound",destination="Peer"} 1`,
-		`meshnode_call_seconds_count{method="lab.Work"} 4`,
-		`meshnode_attempts_total{peer="b",code="NotFound"} 1`,
+		`meshnode_calls_total{code="OK",destination="Key",method="lab.Work",role="client"} 3`,
+		`meshnode_calls_total{code="NotFound",destination="Peer",method="lab.Work",role="client"} 1`,
+		`meshnode_call_duration_seconds_count{method="lab.Work",role="client"} 4`,
+		`meshnode_attempts_total{code="NotFound",peer="b"} 1`,
 		"meshnode_owners 2", "meshnode_ready 1", "meshnode_ejections_total 0",
 	}, {
-		`meshnode_served_total{method="lab.Work",code="OK"} 3`,
-		`meshnode_served_total{method="lab.Work",code="NotFound"} 1`,
-		`meshnode_handler_seconds_count{method="lab.Work"} 4`,
+		`meshnode_calls_total{code="OK",method="lab.Work",role="server"} 3`,
+		`meshnode_calls_total{code="NotFound",method="lab.Work",role="server"} 1`,
+		`meshnode_call_duration_seconds_count{method="lab.Work",role="server"} 4`,
 	}} {
 		for _, line := range lines {
 			if !strings.Contains(texts[i], line+"\n") {

@@ -36,29 +36,44 @@ func (n *Node) offer(services []string, do mprpc.ServeFunc) (withdraw func(), er
 	p, one := &n.serving.programs, &program{do: do}
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	for _, service := range services { // before any is announced
+		if err := n.canOfferLocked(service); err != nil {
+			return nil, err
+		}
+	}
 	for i, service := range services {
 		if err := n.offerLocked(service, one); err != nil {
 			n.withdrawLocked(services[:i], one)
 			return nil, err
 		}
 	}
-	n.log.Info().Strs("services", services).Msg("a program serves them")
+	n.log.Info().Strs("services", services).Msg("a program serves these services")
 	return func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		n.withdrawLocked(services, one)
-		n.log.Info().Strs("services", services).Msg("their program has disconnected")
+		n.log.Info().Strs("services", services).Msg("the program that served these services has disconnected")
 	}, nil
+}
+
+// canOfferLocked returns an error if a program may not serve a service at this node.
+func (n *Node) canOfferLocked(service string) error {
+	known, offered := n.serving.programs.all.Load(service)
+	if known, _ := known.(*program); known != nil {
+		return rpc.Errorf(rpc.AlreadyExists, "another program serves %q at node %s", service, n.cfg.Name)
+	}
+	if offered {
+		return nil
+	}
+	if err := n.serving.handlers.canAddService(service); err != nil {
+		return rpc.Errorf(rpc.FailedPrecondition, "%v", err)
+	}
+	return nil
 }
 
 func (n *Node) offerLocked(service string, one *program) error {
 	p := &n.serving.programs
-	known, offered := p.all.Load(service)
-	if known, _ := known.(*program); known != nil {
-		return rpc.Errorf(rpc.AlreadyExists, "another program serves %q at node %s", service, n.cfg.Name)
-	}
-	p.all.Store(service, one)
-	if offered {
+	if _, offered := p.all.Swap(service, one); offered {
 		return n.SetServiceServing(service, true)
 	}
 	err := n.HandleService(service, func(ctx context.Context, method string, req []byte) ([]byte, error) {

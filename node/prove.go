@@ -76,12 +76,13 @@ func (b *base) gossipNetwork() mesh.Network {
 	if b.cfg.TLS == nil {
 		return b.cfg.Network
 	}
-	return b.cfg.TLS.GossipNetwork(b.cfg.Network)
+	return (*mesh.TLS)(b.cfg.TLS).GossipNetwork(b.cfg.Network)
 }
 
-// wantProof makes a new peer prove its identity. Without TLS every peer counts as proven.
+// wantProof makes a new peer prove its identity. Without TLS every peer counts as proven. So does
+// each that a member has told a client of.
 func (r *routing) wantProof(p *peer) {
-	if r.cfg.TLS == nil {
+	if r.cfg.TLS == nil || r.outside {
 		p.proof = proven
 		return
 	}

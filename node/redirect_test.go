@@ -1,9 +1,11 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -71,6 +73,51 @@ func TestHintIsFollowed(t *testing.T) {
 	if got := c.Stats()["not_owner_sent"] + a.Stats()["retries"]; got != 0 {
 		t.Errorf("%d refusals by the owner or waits", got)
 	}
+}
+
+// A handler that refuses a call has not executed it. The call goes on to the next owner of the key,
+// whatever its method and whoever made it.
+func TestHandlerRefuses(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	refused := make(chan struct{}, 1000)
+	l.do["lease"] = func(ctx context.Context, n *Node, _ *job) (*report, error) {
+		about, _ := rpc.InfoFrom(ctx)
+		if n.Name() != "b" {
+			return &report{Node: n.Name(), Data: fmt.Append(nil, about.Attempt)}, nil
+		}
+		about.SetRefused()
+		refused <- struct{}{}
+		return nil, errors.New("the lease has ended")
+	}
+	nodes := l.cluster("a", "b")
+	key := keysOf(nodes[0], "b", 1)[0]
+	callers := map[string]rpc.Caller{
+		"a": nodes[0], "b": nodes[1],
+		"a client": dial(t, nodes[0], ClientConfig{}), "its home": dial(t, nodes[0], ClientConfig{HomeOnly: true}),
+	}
+	var wg sync.WaitGroup
+	for who, from := range callers {
+		eventually(t, "a call that ends while it waits for a new owner", func() error {
+			_, err := work.Call(t.Context(), from, &job{Do: "lease"}, rpc.Key(key), rpc.Timeout(100*time.Millisecond))
+			if e := wantCode(t, err, rpc.DeadlineExceeded); !rpc.NotExecuted(err) || !strings.Contains(e.Message, "the lease has ended") {
+				return fmt.Errorf("%s: %w", who, err)
+			}
+			return nil
+		})
+		for len(refused) > 0 {
+			<-refused
+		}
+		wg.Go(func() {
+			got, err := work.Call(t.Context(), from, &job{Do: "lease"}, rpc.Key(key), rpc.Timeout(patience))
+			if err != nil || got.Node != "a" || string(got.Data) != "0" {
+				t.Errorf("%s: %+v, %v", who, got, err)
+			}
+		})
+		await(t, "a refusal", refused)
+	}
+	nodes[1].SetServing(false)
+	wg.Wait()
 }
 
 // Two nodes that each believe the other to be the owner execute nothing. The caller follows two

@@ -28,6 +28,7 @@ const (
 // time is up.
 func (cc *clientCall) pause(ctx context.Context, v *view) error {
 	cc.calling.stats.add(Retries)
+	defer cc.waitEnds(cc.waits())
 	most := min(minRetry<<min(cc.pauses, 8), maxRetry)
 	cc.pauses++
 	wait := most/2 + cc.calling.jitter(most/2)
@@ -161,6 +162,7 @@ func (cc *clientCall) repeated(ctx context.Context, err error) error {
 
 // sleep waits for d. It returns false if the call or the node ends first.
 func (cc *clientCall) sleep(ctx context.Context, d time.Duration) bool {
+	defer cc.waitEnds(cc.waits())
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {

@@ -60,14 +60,17 @@ func (e *chainEnd) later(last process, fate Fate, term uint64) {
 // patience. It returns false if the table changed meanwhile or the node is ending. before is the
 // table before v's, or nil if there was none.
 func (k *keyspace) resolveOwners(v *view, before *router.Table, gained []uint32, patience time.Duration) bool {
-	h := &k.handover
+	h := &k.chain
 	select {
 	case h.resolving <- struct{}{}:
 		defer func() { <-h.resolving }()
 	case <-k.ctx.Done():
 		return false
 	}
-	s := &search{keyspace: k, v: v, silent: make(map[string]bool), plain: make(map[string]bool)}
+	s := &search{
+		keyspace: k, v: v, silent: make(map[string]bool), plain: make(map[string]bool),
+		final: k.cfg.Sim.Hooks.Planted().EagerClaim,
+	}
 	s.begin(before, gained)
 	deadline, pause, left := time.Now().Add(patience), minClaimPause, finalRounds
 	for len(s.open) > 0 {
@@ -105,7 +108,7 @@ func (s *search) wait(pause time.Duration) {
 // begin decides whom to ask first. That is the node that this one has passed the partition on to,
 // or else the owner by the table before.
 func (s *search) begin(before *router.Table, gained []uint32) {
-	h, self := &s.keyspace.handover, s.keyspace.cfg.Name
+	h, self := &s.keyspace.chain, s.keyspace.cfg.Name
 	if before == nil || before.Len() == 0 {
 		others := slices.DeleteFunc(s.keyspace.tableIn(s.v).Members(), func(m router.Member) bool { return m.Name == self })
 		before, _ = s.keyspace.tableIn(s.v).With(others)
@@ -207,8 +210,7 @@ func (s *search) round() (progress bool) {
 	var asking sync.WaitGroup
 	for i, name := range names {
 		if name != "" {
-			s.keyspace.handover.ask(partitionsOf(groups[name]), true)
-			answers[i] = s.unanswered(name, true)
+			s.keyspace.chain.ask(partitionsOf(groups[name]), true)
 			asking.Go(func() { answers[i] = s.ask(name, groups[name], true) })
 		}
 	}
@@ -216,13 +218,13 @@ func (s *search) round() (progress bool) {
 	for i, name := range names {
 		if name != "" {
 			progress = s.heard(groups[name], answers[i]) || progress
-			s.keyspace.handover.ask(partitionsOf(groups[name]), false)
+			s.keyspace.chain.ask(partitionsOf(groups[name]), false)
 		}
 	}
 	if everybody := groups[""]; len(everybody) > 0 {
 		progress = s.askEverybody(everybody) || progress
 	}
-	h := &s.keyspace.handover
+	h := &s.keyspace.chain
 	s.open = slices.DeleteFunc(s.open, func(w *wanted) bool { return h.here(w.partition) })
 	return progress
 }
@@ -239,7 +241,6 @@ func (s *search) askEverybody(ws []*wanted) (progress bool) {
 	answers := make([]*claimAnswers, len(names))
 	var asking sync.WaitGroup
 	for i, name := range names {
-		answers[i] = s.unanswered(name, false)
 		asking.Go(func() { answers[i] = s.ask(name, ws, false) })
 	}
 	asking.Wait()
@@ -366,7 +367,7 @@ func (s *search) conclude(w *wanted) {
 	case s.plain[w.guess]:
 		r.from, r.fate = process{w.guess, guess.boot}, FateMoved
 	}
-	s.keyspace.handover.conclude(s.keyspace, s.v, w.partition, r)
+	s.keyspace.chain.conclude(s.keyspace, s.v, w.partition, r)
 }
 
 // giveUp concludes the search for all open partitions without waiting any longer.

@@ -32,15 +32,6 @@ type termedAnswer struct {
 // errStranger means that one of the two nodes does not know the other as a member yet.
 var errStranger = errors.New("node: not known as a member yet")
 
-// unanswered returns the answers to assume if a client interceptor ends the goroutine that asks the
-// peer.
-func (s *search) unanswered(name string, take bool) *claimAnswers {
-	return &claimAnswers{
-		peer: name, took: take, err: rpc.Errorf(rpc.Internal, "a client interceptor ended its goroutine"),
-		by: make(map[uint32]termedAnswer), seen: make(map[uint32]termedAnswer),
-	}
-}
-
 // ask asks one peer about partitions.
 func (s *search) ask(name string, about []*wanted, take bool) *claimAnswers {
 	a := &claimAnswers{peer: name, took: take, by: make(map[uint32]termedAnswer, len(about)), seen: make(map[uint32]termedAnswer)}
@@ -140,7 +131,7 @@ func (s *search) note(a *claimAnswers) {
 
 // found records that this node is now the end of the chain.
 func (s *search) found(w *wanted, granter string, a termedAnswer) {
-	s.keyspace.handover.accept(w.partition, record{
+	s.keyspace.chain.accept(w.partition, record{
 		term: nextTerm(a.term), from: a.node, fate: a.fate, granter: granter, owed: a.group().Owed,
 	})
 }

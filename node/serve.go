@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/internal/mesh"
@@ -54,6 +55,7 @@ func (s *serving) ServeCall(in *mesh.Incoming) {
 	}
 	ticket, refused := s.take(h, rpc.Priority(in.Meta.Priority))
 	if refused != nil {
+		key.pass.leave()
 		s.shed(in, refused)
 		return
 	}
@@ -96,7 +98,7 @@ func (s *serving) requestOf(spec *rpc.Spec, in *mesh.Incoming) (any, error) {
 // unencodable logs why a reply cannot be encoded, and returns the error that the caller gets
 // instead.
 func (s *serving) unencodable(h *handler, err error) *rpc.Error {
-	s.log.Error().Err(err).Str("method", h.Spec.Name()).Msg("reply cannot be encoded")
+	s.repeats.Error().Err(err).Str("method", h.Spec.Name()).Msg("reply cannot be encoded")
 	if errors.Is(err, rpc.ResourceExhausted) {
 		return rpc.Errorf(rpc.ResourceExhausted, "the reply exceeds the limit of %d bytes", s.bodies.limit).After(rpc.NeverRetry)
 	}
@@ -173,24 +175,28 @@ func (s *serving) admit(in *mesh.Incoming, h *handler) (info, bool) {
 // admitOwned decides about a call to an owner. The call waits while the node is not ready to serve
 // a partition that it has just gained.
 func (s *serving) admitOwned(in *mesh.Incoming, h *handler) (info, bool) {
-	for waited := false; ; waited = true {
+	var waits time.Duration // when the call began to wait, since the node's start; 0: it does not
+	for {
 		v := s.routing.view.Load()
 		key, refusal := s.admitKey(v, h.Spec, in.Meta)
 		if refusal != nil {
 			_ = in.Reply(uint64(rpc.NotOwner), refusal, nil)
 			return key, false
 		}
-		if v.held == nil {
+		again := s.enterPartition(v, h.Spec.ServiceID(), &key)
+		if again == nil {
+			if waits != 0 {
+				key.waited = s.since() - waits
+			}
 			return key, true
 		}
-		held := v.holds(h.Spec.ServiceID(), key.partition)
-		if held == nil {
-			return key, true
+		if waits == 0 {
+			waits = s.since()
+			if !in.Inline() {
+				s.stats.add(HeldCalls)
+			}
 		}
-		if !waited && !in.Inline() {
-			s.stats.add(HeldCalls)
-		}
-		if !s.awaitServing(in, v, held) {
+		if !s.awaitServing(in, v, again) {
 			return key, false
 		}
 	}

@@ -1,8 +1,12 @@
 package node
 
 import (
+	"bytes"
 	"net"
+	"sync/atomic"
 	"time"
+
+	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/codec/mprpc"
 	"github.com/meshnode/meshnode/internal/mesh"
@@ -18,9 +22,12 @@ type serving struct {
 	handlers   handlers
 	limiters   limiters
 	unserved   unserved
+	overload   zerolog.Logger // for calls that admission refuses; one line every 10 s
 	runners    localRunners   // run the calls that this node serves for itself
 	msgpackRPC *mprpc.Gateway // MessagePack-RPC clients
 	programs   programs       // those of them that serve methods
+
+	gates atomic.Pointer[map[uint64]*gate] // by service; see Node.HandOver
 }
 
 // newMsgpackRPC returns the gateway that serves MessagePack-RPC clients.
@@ -80,13 +87,15 @@ func (s *service) work() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.began, s.watch = true, s.serving.startWatch(s.h)
+	s.began, s.watch = true, s.serving.startWatch(s.h, &s.ctx.Info)
 	reply, err := s.serving.handle(s.ctx, s.h, req)
 	if err != nil || s.in.OneWay() {
 		return nil, err
 	}
 	if body, ok := reply.(*[]byte); ok && body != nil && s.h.Spec.RawReply() {
-		s.body = *body
+		if s.body = *body; s.ctx.Info.Ends() { // it may change once the call has ended
+			s.body = bytes.Clone(s.body)
+		}
 		return nil, nil
 	}
 	s.buffer = s.serving.buffer()
@@ -100,6 +109,10 @@ func (s *service) work() (any, error) {
 // end answers the call, however work ended, and releases its resources.
 func (s *service) end(_ any, e *rpc.Error) {
 	n, in := s.serving, s.in
+	s.ctx.Info.End()
+	if !s.key.pass.leave() && e == nil {
+		e = errMoved(s.h.Spec.Name(), s.key.partition)
+	}
 	if s.began {
 		s.watch.stop(e)
 	} else {
@@ -139,12 +152,13 @@ type watch struct {
 	serving *serving
 	h       *handler
 	start   time.Duration
+	trace   string // of the call, if that is sampled
 }
 
-func (s *serving) startWatch(h *handler) watch {
+func (s *serving) startWatch(h *handler, about *rpc.Info) watch {
 	w := watch{serving: s, h: h}
 	if !h.Spec.Inline() {
-		w.start = s.since()
+		w.start, w.trace = s.since(), traceOf(about.Metadata)
 	}
 	return w
 }
@@ -152,7 +166,11 @@ func (s *serving) startWatch(h *handler) watch {
 // stop counts the call by its outcome.
 func (w *watch) stop(e *rpc.Error) {
 	if !w.h.Spec.Inline() {
-		w.h.stats.running.Observe(w.serving.since() - w.start)
+		took := w.serving.since() - w.start
+		w.h.stats.running.Observe(took)
+		if w.trace != "" {
+			w.h.stats.running.Example(took, w.trace, time.Now())
+		}
 	}
 	code := rpc.OK
 	if e != nil {

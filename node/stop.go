@@ -46,7 +46,7 @@ func (n *Node) Stop(ctx context.Context) error {
 		return fmt.Errorf("node %s stopped before all calls had finished, by its drain timeout of %v: %w",
 			n.cfg.Name, n.cfg.Limits.DrainTimeout, err)
 	}
-	return fmt.Errorf("node %s stopped before all calls had finished: %w", n.cfg.Name, err)
+	return fmt.Errorf("node %s stopped before all calls had finished: %w", n.cfg.Name, n.life.reason(err))
 }
 
 const (

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"strings"
 	"sync"
 	"testing"
@@ -79,12 +80,31 @@ func TestStopWaitsForCalls(t *testing.T) {
 		t.Error("Stop did not wait")
 	case <-time.After(100 * time.Millisecond):
 	}
+	callsByName(t, nodes[0], "b", 10)
 	close(release)
+	last := callsByName(t, nodes[0], "b", math.MaxInt)
+	if code := rpc.CodeOf(last); code != rpc.Unavailable && code != rpc.NotFound || !rpc.NotExecuted(last) {
+		t.Errorf("the first call that a leaving node does not take: %v", last)
+	}
 	await(t, "the end of Stop", stopped)
 	wg.Wait()
 	if _, err := work.Call(t.Context(), nodes[1], &job{}, rpc.Peer("b")); !errors.Is(err, rpc.Unavailable) {
 		t.Errorf("a call on a stopped node: %v", err)
 	}
+}
+
+// callsByName calls a node by its name, so often or until a call fails, and returns why.
+func callsByName(t *testing.T, from *Node, name string, times int) error {
+	t.Helper()
+	for i := range times {
+		if _, err := work.Call(t.Context(), from, &job{}, rpc.Peer(name)); err != nil {
+			if times < math.MaxInt {
+				t.Errorf("call %d by name: %v", i, err)
+			}
+			return err
+		}
+	}
+	return nil
 }
 
 // deafLab has a node b that runs one handler for a and one for itself. Both ignore their contexts

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/mesh"
@@ -97,11 +98,23 @@ func openedAt(s *mesh.Stream, spec *rpc.Spec) *openedStream {
 
 // servedStream is the handler's end of a stream.
 type servedStream struct {
-	raw interface {
+	goOn leftOpen // set by a handler whose stream goes on after it has returned
+	raw  interface {
 		Send(msg []byte) error
 		Recv() ([]byte, error)
 		MaxMessage() int
 	}
+}
+
+// rest returns how the stream goes on after its handler has returned, or nil if it is over.
+func (s *servedStream) rest(reply any, e *rpc.Error) leftOpen {
+	if goOn, open := reply.(leftOpen); open {
+		return goOn
+	}
+	if e != nil {
+		return nil
+	}
+	return s.goOn
 }
 
 // MaxMessage returns how many bytes a message may have.
@@ -180,9 +193,17 @@ func (cc *clientCall) localStream(ctx context.Context, key info, h *handler) err
 		context.AfterFunc(bounded, func() { p.Abort(bounded.Err()) }),
 		context.AfterFunc(n.ctx, func() { p.Cut(mesh.ErrStopped) }),
 	}
+	way := cc.pass
+	cc.pass = pass{}
+	forget := way.endWhenShut(func() {
+		p.End(errStreamMoved(h.Spec.Name(), key.partition))
+		hctx.call.End(context.Canceled)
+	})
 	go func() {
-		defer g.leave()
-		n.serving.run(hctx, h, &servedStream{p.Server()}, func(_ any, e *rpc.Error) {
+		end := func(e *rpc.Error) {
+			defer g.leave()
+			forget()
+			way.leave()
 			var status error
 			if e != nil {
 				status = carried(e, min(n.bodies.limit, mesh.MaxStreamDetail))
@@ -193,6 +214,14 @@ func (cc *clientCall) localStream(ctx context.Context, key info, h *handler) err
 				stop()
 			}
 			cancel()
+		}
+		served := &servedStream{raw: p.Server()}
+		n.serving.run(hctx, h, served, func(reply any, e *rpc.Error) {
+			if goOn := served.rest(reply, e); goOn != nil {
+				goOn(hctx, func(err error) { end(streamFailure(err)) })
+				return
+			}
+			end(e)
 		})
 	}()
 	cc.call.AnsweredBy(n.cfg.Name)
@@ -203,18 +232,55 @@ func (cc *clientCall) localStream(ctx context.Context, key info, h *handler) err
 // serveStream serves a stream that a peer opened.
 func (s *serving) serveStream(in *mesh.Incoming, h *handler, key info) {
 	ctx := s.contextOf(in, h, key)
-	if g := s.enter(); g != nil {
-		defer g.leave()
-	}
+	g := s.enter()
 	stream := in.Stream()
 	stream.Accept()
-	s.run(ctx, h, &servedStream{stream}, func(_ any, e *rpc.Error) {
+	var moved atomic.Bool
+	forget := key.pass.endWhenShut(func() {
+		moved.Store(true)
+		ctx.call.End(context.Canceled)
+	})
+	end := func(e *rpc.Error) {
+		forget()
+		key.pass.leave()
+		if moved.Load() {
+			e = errStreamMoved(h.Spec.Name(), key.partition)
+		}
 		if e == nil {
 			_ = in.Reply(mesh.CodeOK, nil, nil)
+		} else {
+			_ = in.Reply(uint64(e.Code), failure(key, e), e.Detail)
+		}
+		if g != nil {
+			g.leave()
+		}
+	}
+	served := &servedStream{raw: stream}
+	s.run(ctx, h, served, func(reply any, e *rpc.Error) {
+		goOn := served.rest(reply, e)
+		if goOn == nil {
+			end(e)
 			return
 		}
-		_ = in.Reply(uint64(e.Code), failure(key, e), e.Detail)
+		in.Detach()
+		goOn(ctx, func(err error) {
+			end(streamFailure(err))
+			in.Finish()
+		})
 	})
+}
+
+// streamFailure returns the error with which a stream ends that was left open, or nil.
+func streamFailure(err error) *rpc.Error {
+	if err == nil {
+		return nil
+	}
+	return rpc.AsError(err)
+}
+
+// errStreamMoved is how a stream ends whose key moves to another node.
+func errStreamMoved(method string, partition uint32) *rpc.Error {
+	return rpc.Errorf(rpc.Unavailable, "%s: the key (partition %d) moves to another node; open the stream again", method, partition)
 }
 
 // openBy opens a stream on the connection that there is, or a new one.
@@ -231,19 +297,15 @@ func (c *Client) openBy(ctx context.Context, req *mesh.Request) (*mesh.Conn, *me
 	return conn, s, refused, err
 }
 
-// Open implements rpc.StreamCaller: the stream is served by the node that the
-// client is connected to, so its destination can only be rpc.Any.
-func (c *Client) Open(ctx context.Context, call *rpc.Call) error {
-	return clientError(call, c.open(ctx, call))
-}
+// Open implements rpc.StreamCaller.
+func (c *Client) Open(ctx context.Context, call *rpc.Call) error { return c.Invoke(ctx, call) }
 
 func (c *Client) open(ctx context.Context, call *rpc.Call) error {
-	if call.Dest.Kind != rpc.ToAny {
-		return rpc.Errorf(rpc.InvalidArgument,
-			"%s: a client streams with the node that it is connected to; rpc.%s is for nodes", call.Spec.Name(), call.Dest.Kind)
-	}
 	if err := checkOwn(call); err != nil {
 		return err
+	}
+	if call.Dest.Kind != rpc.ToAny {
+		return c.openDirect(ctx, call)
 	}
 	due, _, _ := dueOf(ctx, call, 0, c.started)
 	req := mesh.Request{Method: call.Spec.Name(), Deadline: due, Accept: c.timeout, Meta: ownMeta(ctx, call)}
@@ -265,4 +327,21 @@ func (c *Client) open(ctx context.Context, call *rpc.Call) error {
 	call.MarkReached()
 	call.Stream = openedAt(s, call.Spec)
 	return nil
+}
+
+// openDirect opens a stream to a key or a peer. The home carries no streams, so the client waits
+// until it knows the members.
+func (c *Client) openDirect(ctx context.Context, call *rpc.Call) error {
+	if c.homeOnly {
+		return rpc.Errorf(rpc.InvalidArgument, "%s: a client with HomeOnly streams with the node that it is connected to, not by rpc.%s", call.Spec.Name(), call.Dest.Kind)
+	}
+	if c.mesh() == nil {
+		bounded, cancel := context.WithTimeout(ctx, c.timeout)
+		defer cancel()
+		if err := c.n.routing.waitView(bounded, func(v *view) bool { return v.ready }); err != nil {
+			return endOf(bounded, call)
+		}
+	}
+	_, err := c.n.attempt(ctx, call)
+	return err
 }

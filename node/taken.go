@@ -25,7 +25,7 @@ func (k *keyspace) confirm(ctx context.Context, taken map[string][]uint32) {
 		}
 		telling.Go(func() {
 			req := &ClaimRequest{Node: k.cfg.Name, Boot: k.boot, Service: k.service, Partitions: taken[name], Done: true}
-			req.Terms = k.handover.termsOf(req.Partitions)
+			req.Terms = k.chain.termsOf(req.Partitions)
 			if _, err := Claim.Call(ctx, k.mesh, req, rpc.Peer(name), rpc.Timeout(claimTimeout)); err != nil {
 				k.log.Debug().Err(err).Str("member", name).Msg("a former owner was not told that its partitions have arrived")
 			}
@@ -46,7 +46,7 @@ func (r *routing) waitTaken(ctx context.Context) {
 
 // waitTaken waits until others have taken over the partitions of one service.
 func (k *keyspace) waitTaken(ctx context.Context) {
-	h := &k.handover
+	h := &k.chain
 	h.mu.Lock()
 	has := len(h.records) > 0
 	h.mu.Unlock()
@@ -128,8 +128,8 @@ func (k *keyspace) askTakers(ctx context.Context, v *view, takers map[process]bo
 
 // outstandingLocked counts the partitions that others have yet to take over, and how many of these
 // they have claimed. The caller holds mu.
-func (h *handover) outstandingLocked(v *view, table *router.Table, takers map[process]bool) (waiting, claimed int) {
-	for p, r := range h.records {
+func (c *chain) outstandingLocked(v *view, table *router.Table, takers map[process]bool) (waiting, claimed int) {
+	for p, r := range c.records {
 		switch {
 		case !r.told: // the state was never here
 		case r.to == (process{}):
@@ -172,7 +172,7 @@ func (k *keyspace) renewWitnesses(hook *ownershipHook, table *router.Table) {
 	}
 	news := make(map[string][]uint32)
 	var was, now []string
-	h := &k.handover
+	h := &k.chain
 	h.mu.Lock()
 	if h.hooks[0] == hook {
 		for _, p := range table.Owned(k.cfg.Name) {
@@ -196,12 +196,12 @@ func (k *keyspace) renewWitnesses(hook *ownershipHook, table *router.Table) {
 }
 
 // termsOf returns the terms of this node's records of partitions.
-func (h *handover) termsOf(partitions []uint32) []uint64 {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+func (c *chain) termsOf(partitions []uint32) []uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	terms := make([]uint64, len(partitions))
 	for i, p := range partitions {
-		terms[i] = h.records[p].term
+		terms[i] = c.records[p].term
 	}
 	return terms
 }

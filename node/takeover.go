@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/meshnode/meshnode/internal/mesh"
@@ -54,17 +55,26 @@ func (s *serving) admitTakeover(ctx context.Context, spec *rpc.Spec, m *mesh.Met
 		}
 		return info{}, p, nil
 	}
-	s.stats.add(FailoversServed)
 	s.routing.confirmGone(v, owners[:rank])
+	if !s.mayTakeOver(spec.ServiceID()) {
+		return info{}, nil, s.refusal(v, "%s", noTakeover(owners[0]))
+	}
+	s.stats.add(FailoversServed)
+	s.routing.journal.takeover(owners[0])
 	key.takeover = mesh.ServedByReplica
 	return key, nil, nil
+}
+
+// noTakeover says why nobody serves a key at present.
+func noTakeover(owner string) string {
+	return fmt.Sprintf("%s, which had the key's state, is gone; another node serves the key once the tables say so", owner)
 }
 
 // letsSpill reports whether next owners may serve calls of a method. A handler that relies on being
 // the owner must not be surprised. So the node that serves the call has to agree, by the method's
 // policy or its own.
 func (s *serving) letsSpill(spec *rpc.Spec) bool {
-	return spec.Idempotent() && spec.Policy().Or(s.cfg.Calls).Spill > 0
+	return spec.Idempotent() && spec.Policy().Or(s.cfg.Calls).Spill > 0 && s.gateOf(spec.ServiceID()) == nil
 }
 
 // relay passes a call on to the member that should serve it and that only the caller cannot reach.
@@ -223,6 +233,9 @@ func (cc *clientCall) takeover(ctx context.Context, v *view, partition uint32, b
 			return unsent, "", rpc.Errorf(rpc.Unavailable, "nobody else has confirmed that owner %s is gone: %v", name, cc.last)
 		}
 	}
+	if !cc.calling.serving.mayTakeOver(cc.call.Spec.ServiceID()) {
+		return unsent, "", rpc.Errorf(rpc.Unavailable, "%s", noTakeover(before[0]))
+	}
 	cc.calling.stats.add(Failovers)
 	cc.calling.stats.add(FailoversServed)
 	f, err := cc.local(ctx, info{keyed: true, partition: partition, takeover: mesh.ServedByReplica})
@@ -235,6 +248,9 @@ func (r *routing) confirmGone(v *view, names []string) {
 	now := r.since()
 	for _, name := range names {
 		if p := v.peers[name]; p != nil {
+			if !p.link.confirmed(now) {
+				r.repeats.Warn().Str("member", name).Msg("a member answers neither this node nor another: the next owners take over its keys")
+			}
 			p.link.confirmGone(now)
 			r.suspect(p)
 		}
@@ -250,6 +266,7 @@ func (r *routing) cutOff(v *view, owner string) {
 	case p.link.confirmed(now):
 		p.link.isBack()
 	case !p.link.passed(now): // else this call did not even try the owner
+		r.repeats.Warn().Str("member", owner).Msg("a member cannot be reached from here, and another one reaches it: that one passes calls on")
 		p.link.cutOff(now)
 	}
 }
@@ -258,6 +275,7 @@ func (r *routing) cutOff(v *view, owner string) {
 func (r *routing) suspect(p *peer) {
 	if cluster := r.cluster.Load(); cluster != nil {
 		r.stats.add(Suspicions)
+		r.journal.add(Event{Kind: EventSuspected, Member: p.Name(), Boot: bootText(p.boot)})
 		cluster.Suspect(p.Name(), p.boot)
 	}
 }

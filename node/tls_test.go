@@ -17,6 +17,7 @@ import (
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
 )
 
 // pki makes the certificates of a lab.
@@ -39,27 +40,27 @@ func newPKI(t testing.TB) *pki {
 func (p *pki) at(file string) string { return filepath.Join(p.dir, file) }
 
 // of returns the TLS configuration of the node called name.
-func (p *pki) of(name string) *mesh.TLS {
+func (p *pki) of(name string) *transport.TLS {
 	p.t.Helper()
 	pair, err := p.ca.IssueNode(name, time.Hour)
 	return p.made(name, pair, err)
 }
 
 // client returns the TLS configuration of a client outside the cluster.
-func (p *pki) client() *mesh.TLS {
+func (p *pki) client() *transport.TLS {
 	p.t.Helper()
 	pair, err := p.ca.IssueClient("cli", time.Hour)
 	return p.made("client", pair, err)
 }
 
-func (p *pki) made(file string, pair *certs.Pair, err error) *mesh.TLS {
+func (p *pki) made(file string, pair *certs.Pair, err error) *transport.TLS {
 	p.t.Helper()
 	crt, key := p.at(file+".crt"), p.at(file+".key")
 	if err = errors.Join(err, pair.WriteFiles(crt, key, true)); err != nil {
 		p.t.Fatal(err)
 	}
-	x, err := mesh.NewTLS(mesh.TLSConfig{
-		Load: mesh.CredentialFiles(crt, key, p.at("ca.crt")), Recheck: time.Millisecond, Logger: zerolog.Nop(),
+	x, err := transport.NewTLS(transport.TLSConfig{
+		Load: transport.CredentialFiles(crt, key, p.at("ca.crt")), Recheck: time.Millisecond, Logger: zerolog.Nop(),
 	})
 	if err != nil {
 		p.t.Fatal(err)
@@ -89,17 +90,23 @@ func TestTLSCluster(t *testing.T) {
 			}
 		}
 	}
-	c := dial(t, nodes[1], ClientConfig{TLS: p.client()})
+	far := dial(t, nodes[1], ClientConfig{TLS: p.client()})
+	knows(t, far, 3)
+	for _, owner := range nodes { // the client calls each member itself
+		if got, err := work.Call(t.Context(), far, &job{}, rpc.Key(keysOf(nodes[0], owner.Name(), 1)[0])); err != nil || got.Node != owner.Name() {
+			t.Errorf("a client gets %+v, %v; want %s", got, err, owner.Name())
+		}
+	}
+	c := dial(t, nodes[1], ClientConfig{TLS: p.client(), HomeOnly: true})
 	if got, err := work.Call(t.Context(), c, &job{}, rpc.Peer("c")); err != nil || got.Node != "c" {
 		t.Errorf("a client with a certificate gets %+v, %v", got, err)
 	}
-	before := nodes[1].Stats()["calls_received"]
 	if _, err := Dial(t.Context(), nodes[1].Addr().String(), ClientConfig{}); !errors.Is(err, mesh.ErrTLSRequired) {
 		t.Errorf("a client without TLS gets %v", err)
 	}
 	stats := nodes[1].Stats()
-	if stats["calls_received"] != before || stats["tls_handshakes_failed"] == 0 || stats["identities_proven"] != 2 {
-		t.Errorf("counters: %v", stats)
+	if stats["tls_handshakes_failed"] == 0 || stats["identities_proven"] != 2 {
+		t.Errorf("%d failed handshakes, %d proven identities; want some, and 2", stats["tls_handshakes_failed"], stats["identities_proven"])
 	}
 	known, err := Members.Call(t.Context(), c, nil)
 	if err != nil {

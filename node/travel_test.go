@@ -129,6 +129,9 @@ func TestNumbersFromStrangers(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(*got, any(want)) {
 		t.Errorf("%v, %v; want %v", *got, err, want)
 	}
+	if code, reply := f.ask("lab.Count", req, object{"peer": "a"}); code != "OK" || reply["f32"] != 1.5 {
+		t.Errorf("MessagePack-RPC: %s, %v; want %v", code, reply, want)
+	}
 }
 
 // A value echoed through an any comes back as it was sent, to clients in Go and in other languages.

@@ -60,6 +60,9 @@ func (r *routing) onMembers(s *membership.Snapshot) {
 	defer r.viewMu.Unlock()
 	old := r.view.Load()
 	r.departed.note(old, s, len(r.spaces) > 0)
+	if r.cfg.Sim.Hooks.Accounts() {
+		r.journal.members(old.members.Members, s.Members)
+	}
 	r.replaceLocked(old, s, r.peersOf(s, old))
 }
 
@@ -240,7 +243,7 @@ func (r *routing) waitView(ctx context.Context, want func(*view) bool) error {
 // Invariant: view is never nil. Every change of it is made under viewMu, from the view before.
 type routing struct {
 	*base
-	mesh rpc.Caller // the node, for calls among members
+	mesh caller // the node, for calls among members
 
 	cluster atomic.Pointer[membership.Cluster] // nil before open
 	chosen  atomic.Pointer[chosen]             // the advertised address; nil before open
@@ -255,6 +258,8 @@ type routing struct {
 	history []TableChange // under viewMu: the latest last
 
 	departed departures
+	journal  journal
+	watchers watchers
 	hooksRun sync.WaitGroup // hooks, and calls that the node makes before it leaves
 	prover   prover
 
@@ -262,7 +267,13 @@ type routing struct {
 	health *outlier.Detector // finds outliers among the peers by the results of calls
 }
 
-func newRouting(b *base, mesh rpc.Caller) (*routing, error) {
+// caller makes calls and opens streams.
+type caller interface {
+	rpc.Caller
+	rpc.StreamCaller
+}
+
+func newRouting(b *base, mesh caller) (*routing, error) {
 	cfg := &b.cfg
 	table, err := router.New(nil, cfg.Table)
 	if err != nil {
@@ -271,6 +282,7 @@ func newRouting(b *base, mesh rpc.Caller) (*routing, error) {
 	r := &routing{
 		base: b, mesh: mesh, self: balance.NewNode(cfg.Name, cfg.Zone, cfg.Weight), health: outlier.New(outlier.Config(cfg.Limits.Outliers)),
 	}
+	r.health.OnEject(r.ejected)
 	r.view.Store(&view{
 		placements: placements{placement: &placement{table: table, set: balance.NewSet(nil, cfg.Zone)}},
 		members:    &membership.Snapshot{}, peers: map[string]*peer{}, changed: make(chan struct{}),

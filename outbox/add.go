@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/meshnode/meshnode/rpc"
@@ -44,9 +45,14 @@ func refused(call *rpc.DurableCall, err error) *rpc.Error {
 	return e.MarkNotExecuted(call.ID == "" || e.Code == rpc.InvalidArgument)
 }
 
-// maxMetadata is how many bytes of metadata a durable call may carry. The header is limited to 64
-// KiB and has other contents as well.
-const maxMetadata = 48 << 10
+// maxMetadata is how many bytes of metadata a durable call may carry, and maxOwn how many of those
+// whose names begin with ownPrefix. Interceptors add these, such as the trace that the call belongs
+// to. The header is limited to 64 KiB and has other contents as well.
+const (
+	maxMetadata = 48 << 10
+	maxOwn      = 4 << 10
+	ownPrefix   = "mesh-"
+)
 
 // maxCaller is the maximum length, in bytes, of the name of the caller that a call is enqueued for.
 const maxCaller = 1 << 10
@@ -69,12 +75,16 @@ func validate(call *rpc.DurableCall) error {
 	if len(call.ID) > rpc.MaxID {
 		return rpc.Errorf(rpc.InvalidArgument, "an id of %d bytes; want at most %d", len(call.ID), rpc.MaxID)
 	}
-	size := 0
+	size, own := 0, 0
 	for k, v := range call.Metadata {
-		size += len(k) + len(v)
+		if strings.HasPrefix(k, ownPrefix) {
+			own += len(k) + len(v)
+		} else {
+			size += len(k) + len(v)
+		}
 	}
-	if n := len(call.Metadata); n >= rpc.MaxMetadata || size > maxMetadata { // the box adds one pair of its own
-		return rpc.Errorf(rpc.InvalidArgument, "metadata of %d pairs and %d bytes; want at most %d and %d", n, size, rpc.MaxMetadata-1, maxMetadata)
+	if n := len(call.Metadata); n >= rpc.MaxMetadata || size > maxMetadata || own > maxOwn { // the box adds one pair of its own
+		return rpc.Errorf(rpc.InvalidArgument, "metadata of %d pairs and %d bytes; want at most %d and %d", n, size+own, rpc.MaxMetadata-1, maxMetadata)
 	}
 	if _, taken := call.Metadata[headerKey]; taken {
 		return rpc.Errorf(rpc.InvalidArgument, "the metadata %s is the outbox's own", headerKey)
@@ -113,7 +123,8 @@ func (s *sender) reserve(call *rpc.DurableCall, h hash) (e *entry, busy <-chan s
 	if head.id == "" {
 		head.id = fmt.Sprintf("%016x-%d", s.box, head.seq)
 	}
-	e = &entry{callHead: head, expires: now.Add(timeout).UnixMilli()}
+	head.due = dueOf(call, now)
+	e = &entry{callHead: head, expires: head.expiry(now, timeout)}
 	s.index[e.id] = e
 	return e, nil, nil
 }
@@ -130,7 +141,7 @@ func (s *sender) write(e *entry, call *rpc.DurableCall) error {
 	data := r.append(make([]byte, 0, 64+len(e.id)+len(e.key)+len(e.method)+len(call.Body)))
 	s.writes.RLock()
 	defer s.writes.RUnlock()
-	pos, err := s.log.Append(kindCall, data)
+	pos, err := s.log.Append(r.kind(), data)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer e.wakeLocked()
@@ -144,6 +155,6 @@ func (s *sender) write(e *entry, call *rpc.DurableCall) error {
 	s.logged += int64(len(data))
 	s.count(func(c *Counts) { c.Enqueued++ })
 	e.pos, e.status = pos, pending
-	s.pushLocked(e)
+	s.scheduleLocked(e)
 	return nil
 }

@@ -12,6 +12,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/internal/metrics"
+	"github.com/meshnode/meshnode/internal/repeats"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -37,11 +41,13 @@ type Box struct {
 
 // shared is what the parts of a box have in common.
 type shared struct {
-	dir    string
-	cfg    Config
-	ctx    context.Context // ends when the box closes
-	endCtx context.CancelFunc
-	tasks  sync.WaitGroup // the goroutines that Close waits for
+	dir string
+	cfg Config
+	// repeats is for lines that come for each call, such as those of dead letters.
+	repeats zerolog.Logger
+	ctx     context.Context // ends when the box closes
+	endCtx  context.CancelFunc
+	tasks   sync.WaitGroup // the goroutines that Close waits for
 
 	leaf   sync.Mutex // protects the fields below; whoever holds it takes no other lock
 	random *rand.Rand
@@ -55,9 +61,15 @@ func newShared(dir string, cfg Config) *shared {
 	if seed == 0 {
 		seed = uint64(time.Now().UnixNano()) ^ uint64(os.Getpid())<<32
 	}
-	s := &shared{dir: dir, cfg: cfg, random: rand.New(rand.NewPCG(seed, 0x6f7574626f78))}
+	s := &shared{dir: dir, cfg: cfg, repeats: repeats.Bound(cfg.Logger, 20), random: rand.New(rand.NewPCG(seed, 0x6f7574626f78))}
 	s.ctx, s.endCtx = context.WithCancel(context.Background())
 	return s
+}
+
+func (s *shared) onAdd(ctx context.Context, call *rpc.DurableCall) {
+	if s.cfg.OnAdd != nil {
+		s.cfg.OnAdd(ctx, call)
+	}
 }
 
 func (s *shared) count(add func(*Counts)) {
@@ -147,6 +159,7 @@ func (b *Box) Start(n *node.Node) error {
 	b.serve(n)
 	b.sender.node = n
 	b.partitions.Store(m)
+	n.AddMetrics(metrics.Collect((&lookout{box: b}).collect))
 	m.start()
 	return nil
 }
@@ -210,6 +223,7 @@ func (b *Box) tidy() {
 // fsync. If the record cannot be written, the call is not accepted, and the box accepts no further
 // calls until it is opened again. Add checks ctx only before it writes.
 func (b *Box) Add(ctx context.Context, call rpc.DurableCall) (string, error) {
+	b.onAdd(ctx, &call)
 	return b.sender.add(ctx, call)
 }
 
@@ -233,10 +247,10 @@ func (b *Box) Show(id string) (CallInfo, error) { return b.sender.show(id) }
 // that is on disk. An expired call may have been executed although no answer arrived. The receiver
 // remembers that for Retention, and Retry refuses the call when that may be over. In that case,
 // check with the application whether the call took effect, and enqueue it with another ID.
-func (b *Box) Retry(id string) error { return b.sender.retry(id) }
+func (b *Box) Retry(id string) error { return b.sender.retry(context.Background(), id) }
 
 // Drop deletes a dead letter. It returns once that is on disk.
-func (b *Box) Drop(id string) error { return b.sender.drop(id) }
+func (b *Box) Drop(id string) error { return b.sender.drop(context.Background(), id) }
 
 // Cancel ends a pending call. Once that is on disk, the call is a dead letter with the code
 // Canceled, and the next call of its key is made. Cancel interrupts an attempt in flight and waits

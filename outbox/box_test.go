@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -8,6 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -128,6 +132,8 @@ func TestDeadLetters(t *testing.T) {
 		t.Errorf("expired: %v", err)
 	}
 	a.crash()
+	var log testkit.Log
+	h.cfg.Logger = zerolog.New(&log)
 	a = h.start("a")
 	calls := a.box.List(0, func(info CallInfo) bool { return info.State == "dead" })
 	if len(calls) != 2 || calls[0].ID != refused || calls[1].Reason == "" {
@@ -136,8 +142,16 @@ func TestDeadLetters(t *testing.T) {
 	if err := a.box.Retry(refused); err != nil {
 		t.Error(err)
 	}
-	if err := a.box.Drop(expired); err != nil {
+	if _, err := DecideMethod.Call(t.Context(), a.n, &DecideRequest{ID: expired, Drop: true}, rpc.Peer("a")); err != nil {
 		t.Error(err)
+	}
+	for _, line := range []string{
+		`"id":"` + refused + `","method":"test.Add","decision":"retry","message":`,
+		`"id":"` + expired + `","method":"test.Add","decision":"drop","by":"member a`,
+	} {
+		if !strings.Contains(log.String(), line) {
+			t.Errorf("no %s in the log:\n%s", line, &log)
+		}
 	}
 	if err := a.box.Drop(after); !errors.Is(err, rpc.FailedPrecondition) {
 		t.Errorf("drop of one that is done: %v", err)
@@ -230,5 +244,23 @@ func TestLateRetry(t *testing.T) {
 	})
 	if err := a.box.Retry(id); !errors.Is(err, rpc.FailedPrecondition) || !strings.Contains(err.Error(), "long ago") {
 		t.Errorf("%v", err)
+	}
+}
+
+// What an interceptor adds to a call, such as its trace, does not make the call too long.
+func TestOnAddHasRoom(t *testing.T) {
+	t.Parallel()
+	box, err := Open(t.TempDir(), Config{OnAdd: func(_ context.Context, call *rpc.DurableCall) {
+		call.Metadata["mesh-trace"] = strings.Repeat("x", 100)
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = box.Close() })
+	for size, want := range map[int]rpc.Code{maxMetadata - 1: rpc.OK, maxMetadata: rpc.InvalidArgument} {
+		m := rpc.Metadata{"k": strings.Repeat("x", size)}
+		if _, err := box.Add(t.Context(), rpc.DurableCall{Method: "a.B", Key: "k", Metadata: m}); rpc.CodeOf(err) != want {
+			t.Errorf("%d bytes: %v; want %v", size, err, want)
+		}
 	}
 }

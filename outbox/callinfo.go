@@ -14,8 +14,9 @@ type CallInfo struct {
 	ID       string    `json:"id"`
 	Method   string    `json:"method"`
 	Key      string    `json:"key"`
-	State    string    `json:"state"` // pending, done or dead
+	State    string    `json:"state"` // pending, later (not due yet), done or dead
 	Enqueued time.Time `json:"enqueued"`
+	Due      time.Time `json:"due,omitzero"` // see rpc.NotBefore; zero: at once
 	Expires  time.Time `json:"expires"`
 	Ended    time.Time `json:"ended,omitzero"`
 	Attempts uint64    `json:"attempts"`          // since the box was opened; if the call has ended, in the run in which it did
@@ -56,19 +57,21 @@ func (w *Blocker) String() string {
 	return text
 }
 
+// laterState is the state of a pending call that is not due yet.
+const laterState = "later"
+
 func (s *sender) callInfoLocked(e *entry) CallInfo {
 	info := CallInfo{
 		ID: e.id, Method: e.method, Key: e.key, State: e.status.String(), Attempts: e.attempts,
-		Enqueued: time.UnixMilli(e.enqueued), Expires: time.UnixMilli(e.expires), MayHaveRun: e.mayHaveRun,
-		Handler: e.handler.String(),
+		Enqueued: time.UnixMilli(e.enqueued), Due: timeOf(e.due), Expires: time.UnixMilli(e.expires), Ended: timeOf(e.ended),
+		MayHaveRun: e.mayHaveRun, Handler: e.handler.String(),
 	}
-	if e.ended != 0 {
-		info.Ended = time.UnixMilli(e.ended)
-	}
-	switch e.status {
-	case dead:
+	switch {
+	case s.isLaterLocked(e):
+		info.State, info.Reason = laterState, "due at "+info.Due.Format(time.RFC3339)
+	case e.status == dead:
 		info.Reason = (&rpc.Error{Code: e.code, Message: e.message}).Error()
-	case pending:
+	case e.status == pending:
 		info.Reason = e.lastErr
 		if first := s.schedule.queues[e.key].calls[0]; first != e {
 			info.Behind = &Blocker{ID: first.id, Method: first.method, Key: first.key, Attempts: first.attempts, Reason: first.lastErr}
@@ -97,6 +100,10 @@ func (s *sender) list(limit int, want func(CallInfo) bool) []CallInfo {
 	var list []CallInfo
 	for _, e := range all {
 		s.mu.Lock()
+		if s.index[e.id] != e { // dropped, forgotten or passed on meanwhile
+			s.mu.Unlock()
+			continue
+		}
 		info := s.callInfoLocked(e)
 		s.mu.Unlock()
 		if want == nil || want(info) {

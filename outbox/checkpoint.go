@@ -78,12 +78,12 @@ func (s *sender) writeCheckpoint(cp *wal.Checkpoint, box *boxRecord, live []move
 		if err != nil {
 			return err
 		}
-		call, err := decodeCall(rec.Data)
+		call, err := decodeCall(rec.Kind, rec.Data)
 		if err != nil {
 			return err
 		}
 		call.expires = m.expires // Retry gives a dead letter a new expiry
-		if m.to, err = cp.Add(kindCall, call.append(nil)); err != nil {
+		if m.to, err = cp.Add(call.kind(), call.append(nil)); err != nil {
 			return err
 		}
 		if m.state != nil {

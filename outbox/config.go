@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"context"
 	"fmt"
 	"time"
 
@@ -74,6 +75,11 @@ type Config struct {
 	// Handover is how long a leaving node waits for others to fetch the partitions that it holds.
 	// 0: DefaultHandover.
 	Handover time.Duration
+	// Ephemeral says that the directory does not outlive the process, as in a container without a
+	// volume. When the node leaves, calls that are not due yet go to the boxes of other nodes, with
+	// their IDs, unless the node owned no keys before. Otherwise they wait for this node's return,
+	// as all pending calls do.
+	Ephemeral bool
 	// Orphans configures what happens to partitions whose holder is gone.
 	Orphans Orphans
 	// ReadOnly opens the sender's side for inspection, even while a process has it open. The box
@@ -82,7 +88,10 @@ type Config struct {
 	// RandSeed seeds all randomness in the box: its number, and the jitter of pauses. 0: a seed
 	// from the current time and the process ID.
 	RandSeed uint64
-	// Logger receives the box's log messages. Zero: nothing is logged.
+	// OnAdd is called for each durable call before it is stored, on the goroutine that enqueues it.
+	// It may add metadata. Package telemetry has a function for it. Nil: nothing is called.
+	OnAdd func(ctx context.Context, call *rpc.DurableCall)
+	// Logger receives the box's log messages. It must not use the box. Zero: nothing is logged.
 	Logger zerolog.Logger
 
 	fs disk.FS // for the write-ahead log; nil: the operating system's

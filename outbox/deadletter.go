@@ -8,46 +8,65 @@ import (
 )
 
 // retry implements Box.Retry.
-func (s *sender) retry(id string) error {
-	return s.note(id, kindRevive, func(e *entry) {
+func (s *sender) retry(ctx context.Context, id string) error {
+	return s.note(ctx, id, kindRevive, func(e *entry, expires int64) {
 		e.status, e.attempts, e.lastErr, e.refusedAt, e.refusing, e.canceled = pending, 0, "", 0, false, false
-		e.ending, e.expires = ending{}, time.Now().Add(s.cfg.Expire).UnixMilli()
-		s.pushLocked(e)
+		e.ending, e.expires = ending{}, expires
+		s.scheduleLocked(e)
 	})
 }
 
 // drop implements Box.Drop.
-func (s *sender) drop(id string) error {
-	return s.note(id, kindForget, func(e *entry) {
+func (s *sender) drop(ctx context.Context, id string) error {
+	return s.note(ctx, id, kindForget, func(e *entry, _ int64) {
 		delete(s.index, e.id)
 		e.wakeLocked()
 	})
 }
 
-// note writes an operator's decision about a dead letter to the log and then applies it.
-func (s *sender) note(id string, kind uint8, do func(*entry)) error {
+// note applies an operator's decision about a dead letter, and logs it. If ctx is that of a call,
+// its caller has decided.
+func (s *sender) note(ctx context.Context, id string, kind uint8, do func(e *entry, expires int64)) error {
+	method, err := s.noteDown(id, kind, do)
+	if err != nil {
+		return err
+	}
+	decision := "retry"
+	if kind == kindForget {
+		decision = "drop"
+	}
+	line := s.cfg.Logger.Info().Str("id", id).Str("method", method).Str("decision", decision)
+	if info, ok := rpc.InfoFrom(ctx); ok {
+		line = line.Stringer("by", info.Caller)
+	}
+	line.Msg("a dead letter was retried or dropped")
+	return nil
+}
+
+// noteDown writes a decision to the log of calls and then applies it. It returns the call's method.
+func (s *sender) noteDown(id string, kind uint8, do func(e *entry, expires int64)) (method string, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := s.index[id]
 	switch {
 	case e == nil || e.status == writing:
-		return unknown(id)
+		return "", unknown(id)
 	case e.status == done:
-		return rpc.Errorf(rpc.FailedPrecondition, "the call %s is done; only a dead letter can be tried again or dropped", id)
+		return "", rpc.Errorf(rpc.FailedPrecondition, "the call %s is done; only a dead letter can be tried again or dropped", id)
 	case e.status != dead:
-		return rpc.Errorf(rpc.FailedPrecondition, "the call %s is %s; only a dead letter can be tried again or dropped; cancel it first", id, e.status)
+		return "", rpc.Errorf(rpc.FailedPrecondition, "the call %s is %s; only a dead letter can be tried again or dropped; cancel it first", id, e.status)
 	case kind == kindRevive && e.code == rpc.DeadlineExceeded && time.Since(time.UnixMilli(e.expires)) > s.cfg.Retention/2:
-		return rpc.Errorf(rpc.FailedPrecondition, "the call %s has expired long ago: it may have been executed, and its receiver may not know that any more", id)
+		return "", rpc.Errorf(rpc.FailedPrecondition, "the call %s has expired long ago: it may have been executed, and its receiver may not know that any more", id)
 	}
 	if err := s.writableLocked(); err != nil {
-		return err
+		return "", err
 	}
-	rec := noteRecord{seq: e.seq, expires: time.Now().Add(s.cfg.Expire).UnixMilli()}
+	rec := noteRecord{seq: e.seq, expires: e.expiry(time.Now(), s.cfg.Expire)}
 	if _, err := s.log.Append(kind, rec.append(nil)); err != nil { // holding mu during the write is acceptable, because this is rare
-		return writeError(err)
+		return "", writeError(err)
 	}
-	do(e)
-	return nil
+	do(e, rec.expires)
+	return e.method, nil
 }
 
 // cancel implements Box.Cancel.
@@ -84,7 +103,11 @@ func (s *sender) tryCancelLocked(id string, asked bool) (info CallInfo, ended <-
 	if err := s.writableLocked(); err != nil {
 		return info, nil, err
 	}
-	if q := s.schedule.queues[e.key]; q.by != nil && q.calls[0] == e {
+	if q := s.schedule.later.waits[e]; q != nil {
+		if q.by != nil {
+			return info, nil, rpc.Errorf(rpc.Unavailable, "the call %s is on its way to another node, because this one leaves; ask that node", id)
+		}
+	} else if q := s.schedule.queues[e.key]; q.by != nil && q.calls[0] == e {
 		e.canceled = true
 		q.by.stop()
 		return info, e.waitLocked(), nil

@@ -185,7 +185,7 @@ func (s *sender) readCall(e *entry) (callRecord, error) {
 		s.mu.Unlock()
 		rec, err := s.log.Read(pos, nil)
 		if err == nil {
-			return decodeCall(rec.Data)
+			return decodeCall(rec.Kind, rec.Data)
 		}
 		s.mu.Lock()
 		moved := e.pos != pos // by a checkpoint, which has deleted the old file

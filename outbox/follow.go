@@ -45,7 +45,7 @@ func (r *receiver) moveFollowing(add addFunc) (n int, err error) {
 	}
 	byKey, seqs := map[string][]callRecord{}, make([]uint64, 0, len(items))
 	for _, item := range items {
-		call, err := decodeCall(item.Data)
+		call, err := decodeCall(item.Kind, item.Data)
 		if err != nil {
 			return 0, err
 		}
@@ -77,8 +77,8 @@ func (r *receiver) moveFollowing(add addFunc) (n int, err error) {
 
 func (r *receiver) moveOne(call *callRecord, add addFunc) error {
 	_, err := add(r.ctx, rpc.DurableCall{
-		ID: call.id, Method: call.method, Key: call.key, Body: call.body, Timeout: time.Duration(call.expires), Metadata: call.metadata,
-		For: call.caller,
+		ID: call.id, Method: call.method, Key: call.key, Body: call.body, Timeout: time.Duration(call.expires),
+		NotBefore: timeOf(call.due), Metadata: call.metadata, For: call.caller,
 	})
 	if rpc.CodeOf(err) == rpc.FailedPrecondition || rpc.CodeOf(err) == rpc.InvalidArgument { // it can never be accepted
 		r.cfg.Logger.Error().Err(err).Str("id", call.id).Msg("a call that a handler enqueued is refused, and dropped")

@@ -338,9 +338,7 @@ func TestSaysWhoHolds(t *testing.T) {
 		t.Errorf("%+v, %v", s, err)
 	}
 	h.allHeld(a, c)
-	if s := c.box.Status(); s.Waiting != 0 || s.Silent != nil {
-		t.Errorf("%+v", s)
-	}
+	h.until("c waits for nothing", c.idle)
 }
 
 // A partition is on its way to a node that has promised not to take it, and the giver does not know

@@ -19,7 +19,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-func TestMain(m *testing.M) { os.Exit(testkit.Run(m, patience)) }
+func TestMain(m *testing.M) { os.Exit(testkit.RunSims(m, patience)) }
 
 // patience is how long a test waits for an expected event.
 const patience = 30 * time.Second
@@ -204,6 +204,14 @@ func (h *harness) sumOf(by *machine, key string) sum {
 		return err
 	})
 	return *s
+}
+
+// idle returns nil if the box of m waited for no partition in its last round.
+func (m *machine) idle() error {
+	if s := m.box.Status(); s.Waiting != 0 || s.Silent != nil {
+		return fmt.Errorf("%+v", s)
+	}
+	return nil
 }
 
 // until repeats do until it succeeds.

@@ -18,7 +18,7 @@ func TestOnlyMembersMovePartitions(t *testing.T) {
 	h := newHarness(t)
 	a, b := h.start("a"), h.start("b")
 	h.allHeld(a, b)
-	c, err := node.Dial(t.Context(), a.n.Addr().String(), node.ClientConfig{})
+	c, err := node.Dial(t.Context(), a.n.Addr().String(), node.ClientConfig{HomeOnly: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,7 +76,7 @@ func TestCallerOfDurableCalls(t *testing.T) {
 	h.allHeld(a, b)
 	here, there := keyOf(a, "a"), keyOf(a, "b")
 	self, other := rpc.Identity{Name: "a", Member: true}, rpc.Identity{Name: "b", Member: true}
-	c, err := node.Dial(t.Context(), a.n.Addr().String(), node.ClientConfig{})
+	c, err := node.Dial(t.Context(), a.n.Addr().String(), node.ClientConfig{HomeOnly: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -168,7 +168,7 @@ func TestOnlyNodesDeliver(t *testing.T) {
 	h := newHarness(t)
 	a, b := h.start("a"), h.start("b")
 	h.allHeld(a, b)
-	c, err := node.Dial(t.Context(), a.n.Addr().String(), node.ClientConfig{})
+	c, err := node.Dial(t.Context(), a.n.Addr().String(), node.ClientConfig{HomeOnly: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -131,11 +131,11 @@ func (i *Inspection) Following() ([]CallInfo, error) {
 			return list, err
 		}
 		for _, item := range items {
-			r, err := decodeCall(item.Data)
+			r, err := decodeCall(item.Kind, item.Data)
 			if err != nil {
 				return list, err
 			}
-			list = append(list, CallInfo{ID: r.id, Key: r.key, Method: r.method, State: pending.String(), Request: r.body})
+			list = append(list, CallInfo{ID: r.id, Due: timeOf(r.due), Key: r.key, Method: r.method, State: pending.String(), Request: r.body})
 			after = item.Seq
 		}
 	}

@@ -29,6 +29,11 @@ func (m *partitionManager) changed(c node.OwnershipChange) {
 		return
 	}
 	m.handOver()
+	if m.cfg.Ephemeral && m.node.Table().Len() > 0 {
+		ctx, cancel := context.WithTimeout(m.ctx, m.cfg.Handover)
+		m.sender.passOn(ctx)
+		cancel()
+	}
 	m.sender.endAttempts(func() bool { return m.node.Table().Len() == 0 })
 }
 

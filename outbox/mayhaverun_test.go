@@ -34,6 +34,7 @@ func TestMayHaveRun(t *testing.T) {
 		charge.Handle(m.n, fail)
 		guarded.Handle(m.box.Guard(m.n), fail)
 	}
+	h.cfg.BackoffMin, h.cfg.BackoffMax = time.Second, time.Second // no attempt runs while one is cancelled
 	a := h.start("a")
 	b := h.start("b")
 	h.allHeld(a, b)

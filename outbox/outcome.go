@@ -140,7 +140,7 @@ func (s *sender) backoff(tries int) time.Duration {
 func (s *sender) deadLocked(e *entry, now int64, why *rpc.Error) {
 	e.status, e.ending = dead, ending{ended: now, code: why.Code, message: why.Message}
 	s.count(func(c *Counts) { c.Dead++ })
-	s.cfg.Logger.Warn().Str("id", e.id).Str("method", e.method).Str("key", e.key).Err(why).Msg("a durable call is given up: it is a dead letter now")
+	s.repeats.Warn().Str("id", e.id).Str("method", e.method).Str("key", e.key).Err(why).Msg("a durable call is given up: it is a dead letter now")
 }
 
 // doneLocked marks a call as executed. Its record goes to disk with the next commit. If the record

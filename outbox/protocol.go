@@ -3,9 +3,7 @@ package outbox
 import (
 	"context"
 
-	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/storage/statestore"
-	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -88,24 +86,4 @@ func member(ctx context.Context, name string) error {
 		return rpc.Errorf(rpc.PermissionDenied, "only a member may ask this, and for itself alone")
 	}
 	return nil
-}
-
-// ownCalls makes the calls of the partition manager. They pass through the application's client
-// interceptors, which may end their goroutine. Each call therefore runs on a goroutine of its own,
-// and the partition manager gets an error instead.
-type ownCalls struct{ n *node.Node }
-
-// Invoke implements rpc.Caller.
-func (c ownCalls) Invoke(ctx context.Context, call *rpc.Call) error {
-	ended := make(chan error, 1)
-	go dispatch.GuardTo(
-		func() (any, error) { return nil, c.n.Invoke(ctx, call) },
-		func(_ any, err error) { ended <- err },
-	)
-	return <-ended
-}
-
-// Targets implements rpc.Caller.
-func (c ownCalls) Targets(ctx context.Context, dest rpc.Dest) ([]string, error) {
-	return c.n.Targets(ctx, dest)
 }

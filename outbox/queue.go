@@ -65,12 +65,13 @@ func (p *pausing) Pop() any {
 // reached. sender.mu protects all fields.
 type schedule struct {
 	queues  map[string]*keyQueue // by key
-	pending int                  // the calls in all queues
+	pending int                  // the calls in all queues, and those that are not due yet
 	ready   []*keyQueue          // first in, first out
 	paused  pausing
+	later   later // calls that are not due yet
 	workers map[*worker]bool
 	idle    []*worker   // retired workers, for reuse
-	alarm   *time.Timer // fires for the first of paused; nil: not needed yet
+	alarm   *time.Timer // fires for the first of paused and later; nil: not needed yet
 	running bool        // calls are made: the node is ready and is not leaving
 	leaving bool        // the node has left the table and is not back in it
 }
@@ -105,6 +106,10 @@ func (s *sender) popLocked(q *keyQueue) {
 
 // removeLocked removes a call from its queue. No worker may be making the call.
 func (s *sender) removeLocked(e *entry) {
+	if s.isLaterLocked(e) {
+		s.takeLocked(e)
+		return
+	}
 	plan := &s.schedule
 	q := plan.queues[e.key]
 	if i := slices.Index(q.calls, e); i > 0 {
@@ -192,13 +197,21 @@ func (s *sender) pauseLocked(q *keyQueue, d time.Duration) {
 	s.alarmLocked()
 }
 
-// alarmLocked sets the alarm for the first paused queue.
+// alarmLocked sets the alarm for the first paused queue, or the first call that is not due yet.
 func (s *sender) alarmLocked() {
 	plan := &s.schedule
-	if len(plan.paused) == 0 || !plan.running {
+	d := time.Duration(-1)
+	if len(plan.later.order) > 0 {
+		d = min(max(time.Until(plan.later.order[0].until), 0), lookAgain)
+	}
+	if len(plan.paused) > 0 {
+		if pause := max(time.Until(plan.paused[0].until), 0); d < 0 || pause < d {
+			d = pause
+		}
+	}
+	if d < 0 || !plan.running {
 		return
 	}
-	d := max(time.Until(plan.paused[0].until), 0)
 	if plan.alarm == nil {
 		plan.alarm = time.AfterFunc(d, s.resume)
 		return
@@ -206,7 +219,7 @@ func (s *sender) alarmLocked() {
 	plan.alarm.Reset(d)
 }
 
-// resume makes the queues ready whose pause is over.
+// resume makes the queues ready whose pause is over, and schedules the calls that are due now.
 func (s *sender) resume() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -214,6 +227,7 @@ func (s *sender) resume() {
 	for now := time.Now(); len(plan.paused) > 0 && !plan.paused[0].until.After(now); {
 		s.readyLocked(heap.Pop(&plan.paused).(*keyQueue))
 	}
+	s.takeDueLocked(time.Now())
 	s.alarmLocked()
 }
 

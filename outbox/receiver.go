@@ -193,10 +193,10 @@ func (r *receiver) callError(err error) error {
 	var panicked *statestore.PanicError
 	switch {
 	case errors.As(err, &panicked):
-		r.cfg.Logger.Error().Str("panic", (&execution.PanicError{Value: panicked.Value}).Text()).Bytes("stack", panicked.Stack).Msg("a handler panicked; what it wrote is undone")
+		r.repeats.Error().Str("panic", (&execution.PanicError{Value: panicked.Value}).Text()).Bytes("stack", panicked.Stack).Msg("a handler panicked; what it wrote is undone")
 		return rpc.Errorf(rpc.Internal, "the handler panicked")
 	case errors.Is(err, statestore.ErrExited):
-		r.cfg.Logger.Error().Msg("a handler called runtime.Goexit; what it wrote is undone")
+		r.repeats.Error().Msg("a handler called runtime.Goexit; what it wrote is undone")
 		return rpc.Errorf(rpc.Internal, "the handler ended its goroutine (runtime.Goexit)")
 	case errors.Is(err, statestore.ErrNotHeld):
 		r.count(func(c *Counts) { c.NotHeld++ })

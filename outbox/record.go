@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -20,6 +21,7 @@ const (
 	kindForget = 5 // a dead letter was deleted by Drop
 	kindBox    = 6 // the box's number; the first record of a log and of each checkpoint
 	kindState  = 7 // findings of attempts at a pending call
+	kindLater  = 8 // a call was accepted that is due later; its due time comes before the rest
 )
 
 // errRecord means that a record has a valid checksum but invalid content. It was written by another
@@ -46,8 +48,30 @@ func hashOf(method, key string, body []byte) hash {
 type callHead struct {
 	seq             uint64 // in the order of enqueueing
 	enqueued        int64  // Unix milliseconds, like all times here
+	due             int64  // 0: at once
 	hash            hash
 	id, key, method string
+}
+
+// dueOf returns when a call is due that is accepted now.
+func dueOf(call *rpc.DurableCall, now time.Time) int64 {
+	if call.NotBefore.After(now) {
+		return call.NotBefore.Add(time.Millisecond - 1).UnixMilli() // never too early
+	}
+	return 0
+}
+
+// expiry returns when a call expires that is tried for a time from now on, or from when it is due.
+func (h *callHead) expiry(now time.Time, timeout time.Duration) int64 {
+	return max(now.UnixMilli(), h.due) + timeout.Milliseconds()
+}
+
+// timeOf returns a time in a record, or the zero time for 0.
+func timeOf(millis int64) time.Time {
+	if millis == 0 {
+		return time.Time{}
+	}
+	return time.UnixMilli(millis)
 }
 
 // callRecord is a call as it was accepted.
@@ -59,7 +83,18 @@ type callRecord struct {
 	body     []byte
 }
 
+// kind returns the kind of the record that append writes.
+func (r *callRecord) kind() uint8 {
+	if r.due != 0 {
+		return kindLater
+	}
+	return kindCall
+}
+
 func (r *callRecord) append(b []byte) []byte {
+	if r.due != 0 {
+		b = binary.AppendVarint(b, r.due)
+	}
 	b = binary.AppendUvarint(b, r.seq)
 	b = binary.AppendVarint(b, r.enqueued)
 	b = binary.AppendVarint(b, r.expires)
@@ -73,9 +108,13 @@ func (r *callRecord) append(b []byte) []byte {
 	return append(b, r.body...)
 }
 
-// decodeCall reads what append wrote. The body aliases b.
-func decodeCall(b []byte) (r callRecord, err error) {
+// decodeCall reads what append wrote, from a record of that kind. The body aliases b.
+func decodeCall(kind uint8, b []byte) (r callRecord, err error) {
 	d := reader{b: b}
+	if kind == kindLater {
+		r.due = d.int()
+		d.bad = d.bad || r.due == 0
+	}
 	r.seq, r.enqueued, r.expires = d.uint(), d.int(), d.int()
 	copy(r.hash[:], d.take(len(r.hash)))
 	r.id, r.key, r.method = d.text(), d.text(), d.text()

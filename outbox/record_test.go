@@ -14,7 +14,7 @@ import (
 func drawCall(t *rapid.T) callRecord {
 	r := callRecord{
 		callHead: callHead{
-			seq: rapid.Uint64().Draw(t, "seq"), enqueued: rapid.Int64().Draw(t, "enqueued"),
+			seq: rapid.Uint64().Draw(t, "seq"), enqueued: rapid.Int64().Draw(t, "enqueued"), due: rapid.Int64().Draw(t, "due"),
 			id: rapid.String().Draw(t, "id"), key: rapid.String().Draw(t, "key"), method: rapid.String().Draw(t, "method"),
 		},
 		expires: rapid.Int64().Draw(t, "expires"), body: rapid.SliceOf(rapid.Byte()).Draw(t, "body"),
@@ -35,7 +35,7 @@ func TestRecords(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		call := drawCall(t)
 		b := call.append(nil)
-		got, err := decodeCall(b)
+		got, err := decodeCall(call.kind(), b)
 		if len(got.body) == 0 && len(call.body) == 0 {
 			got.body, call.body = nil, nil
 		}
@@ -43,7 +43,7 @@ func TestRecords(t *testing.T) {
 			t.Fatalf("%+v, %v; want %+v", got, err, call)
 		}
 		if head := len(b) - len(call.body); head > 0 {
-			if _, err := decodeCall(b[:rapid.IntRange(0, head-1).Draw(t, "cut")]); err == nil {
+			if _, err := decodeCall(call.kind(), b[:rapid.IntRange(0, head-1).Draw(t, "cut")]); err == nil {
 				t.Fatal("a record without its end was read")
 			}
 		}
@@ -77,11 +77,18 @@ func FuzzRecords(f *testing.F) {
 	f.Add(call.append(nil))
 	call.caller = &rpc.Identity{Name: "admin", Verified: true}
 	f.Add(call.append(nil))
+	call.due = 4
+	f.Add(call.append(nil))
 	f.Add((&endRecord{seq: 1, ending: ending{code: rpc.NotFound, message: "no", reply: []byte("x")}}).append(nil))
 	f.Add([]byte{0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 1})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if r, err := decodeCall(b); err == nil {
-			if again, err := decodeCall(r.append(nil)); err != nil || again.id != r.id || !bytes.Equal(again.body, r.body) {
+		for _, kind := range []uint8{kindCall, kindLater} {
+			r, err := decodeCall(kind, b)
+			if err != nil {
+				continue
+			}
+			again, err := decodeCall(r.kind(), r.append(nil))
+			if err != nil || r.kind() != kind || again.id != r.id || again.due != r.due || !bytes.Equal(again.body, r.body) {
 				t.Errorf("%+v became %+v, %v", r, again, err)
 			}
 		}

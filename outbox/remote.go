@@ -2,6 +2,7 @@ package outbox
 
 import (
 	"context"
+	"math"
 	"time"
 
 	"github.com/meshnode/meshnode/rpc"
@@ -32,6 +33,7 @@ type (
 		Key      string       `json:"key"`
 		Body     []byte       `json:"body"`
 		Timeout  int64        `json:"timeout_ms,omitempty"`
+		Delay    int64        `json:"delay_ms,omitempty"` // until the call is due
 		Metadata rpc.Metadata `json:"metadata,omitempty"`
 	}
 	// EnqueueReply confirms that the call is on disk.
@@ -50,8 +52,8 @@ type (
 	}
 	// StatusRequest is empty.
 	StatusRequest struct{}
-	// ListRequest asks for calls in a state (pending, done or dead; empty: all). It gets at most
-	// Limit (0: 1000), the oldest first.
+	// ListRequest asks for calls in a state (pending, later, done or dead; empty: all). It gets at
+	// most Limit (0: 1000), the oldest first.
 	ListRequest struct {
 		State string `json:"state,omitempty"`
 		Limit int    `json:"limit,omitempty"`
@@ -86,7 +88,10 @@ func (b *Box) serve(r rpc.Registrar) {
 	EnqueueMethod.Handle(r, func(ctx context.Context, req *EnqueueRequest) (*EnqueueReply, error) {
 		call := rpc.DurableCall{
 			ID: req.ID, Method: req.Method, Key: req.Key, Body: req.Body, Metadata: req.Metadata,
-			Timeout: time.Duration(req.Timeout) * time.Millisecond,
+			Timeout: millis(req.Timeout),
+		}
+		if req.Delay > 0 {
+			call.NotBefore = time.Now().Add(millis(req.Delay))
 		}
 		if info, ok := rpc.InfoFrom(ctx); ok {
 			who := info.Caller
@@ -122,13 +127,27 @@ func (b *Box) serve(r rpc.Registrar) {
 	DecideMethod.Handle(r, b.decide)
 }
 
+// millis returns n milliseconds, but at least 0 and at most the longest duration there is.
+func millis(n int64) time.Duration {
+	return time.Duration(min(max(n, 0), math.MaxInt64/int64(time.Millisecond))) * time.Millisecond
+}
+
+// wholeMillis returns the milliseconds in d, rounded up.
+func wholeMillis(d time.Duration) int64 {
+	n := int64(d / time.Millisecond)
+	if d%time.Millisecond > 0 {
+		n++
+	}
+	return n
+}
+
 // decide carries out an operator's decision.
 func (b *Box) decide(ctx context.Context, req *DecideRequest) (*DecideReply, error) {
 	switch {
 	case req.Retry && !req.Drop && !req.Cancel:
-		return &DecideReply{}, b.Retry(req.ID)
+		return &DecideReply{}, b.sender.retry(ctx, req.ID)
 	case req.Drop && !req.Retry && !req.Cancel:
-		return &DecideReply{}, b.Drop(req.ID)
+		return &DecideReply{}, b.sender.drop(ctx, req.ID)
 	case req.Cancel && !req.Retry && !req.Drop:
 		l, err := b.Cancel(ctx, req.ID)
 		return &DecideReply{Canceled: &l}, err

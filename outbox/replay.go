@@ -26,8 +26,8 @@ func newReplay(s *sender, now time.Time) *replay {
 // record applies one record.
 func (r *replay) record(rec wal.Record) error {
 	switch rec.Kind {
-	case kindCall:
-		c, err := decodeCall(rec.Data)
+	case kindCall, kindLater:
+		c, err := decodeCall(rec.Kind, rec.Data)
 		if err == nil {
 			r.call(&c, rec.Pos)
 		}
@@ -133,12 +133,14 @@ func (r *replay) finish() {
 	for _, e := range all {
 		switch e.status {
 		case pending:
-			e.mayHaveRun = true // there may have been attempts that were not recorded
 			s.found.Pending++
+			if s.scheduleLocked(e); s.isLaterLocked(e) {
+				continue
+			}
+			e.mayHaveRun = true // there may have been attempts that were not recorded
 			if s.found.Oldest.IsZero() {
 				s.found.Oldest = time.UnixMilli(e.enqueued)
 			}
-			s.pushLocked(e)
 		case dead:
 			s.found.Dead++
 		case done:

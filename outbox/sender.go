@@ -44,17 +44,27 @@ type sender struct {
 
 // Recovery describes what Open found.
 type Recovery struct {
-	wal.Recovery
+	Checkpoint uint64        // the checkpoint that was read; 0: none
+	Made       time.Time     // when the checkpoint was begun
+	Restored   int           // records in the checkpoint
+	Fallback   bool          // a newer checkpoint is damaged, so an older one was read, or none
+	Damage     error         // of the newest damaged checkpoint; nil: none is damaged
+	From, End  string        // the positions in the log where the recovery began and ended
+	Records    int           // records that were read from the log after the checkpoint
+	Bytes      int64         // bytes that were read
+	Cut        int64         // bytes of a torn end that were cut off, or would be without Config.ReadOnly
+	Took       time.Duration // of the whole recovery
+
 	Pending int       // calls still to be made
 	Dead    int       // dead letters
 	Done    int       // retained results
-	Oldest  time.Time // when the first pending call was enqueued; zero: none is pending
+	Oldest  time.Time // when the first pending call was enqueued that was due; zero: there is none
 }
 
 // openSender opens the log and returns the sender in its recovered state.
 func openSender(b *shared) (*sender, error) {
 	s := &sender{shared: b, index: map[string]*entry{}, losses: map[uint64]*losses{}, plain: map[string]bool{}}
-	s.schedule = schedule{queues: map[string]*keyQueue{}, workers: map[*worker]bool{}}
+	s.schedule = schedule{queues: map[string]*keyQueue{}, workers: map[*worker]bool{}, later: later{waits: map[*entry]*keyQueue{}}}
 	r := newReplay(s, time.Now())
 	log, found, err := wal.Open(wal.Config{FS: s.cfg.fs, Dir: filepath.Join(s.dir, walDir), ReadOnly: s.cfg.ReadOnly}, r.record)
 	if err != nil {
@@ -69,7 +79,10 @@ func openSender(b *shared) (*sender, error) {
 
 // recovered copies the result of the replay into the sender. It gives a new box its number.
 func (s *sender) recovered(r *replay, found *wal.Recovery) error {
-	s.found.Recovery = *found
+	s.found = Recovery{
+		Checkpoint: found.Checkpoint, Made: found.Made, Restored: found.Restored, Fallback: found.Fallback, Damage: found.Damage,
+		From: fmt.Sprint(found.From), End: fmt.Sprint(found.End), Records: found.Records, Bytes: found.Bytes, Cut: found.Cut, Took: found.Took,
+	}
 	s.next, s.box = r.next, r.box
 	if s.box == 0 && !s.cfg.ReadOnly {
 		s.box = s.randomID() | 1
@@ -86,7 +99,7 @@ func (s *sender) recovered(r *replay, found *wal.Recovery) error {
 func (s *sender) logRecovery() {
 	f := &s.found
 	e := s.cfg.Logger.Info().Str("dir", s.dir).Int("pending", f.Pending).Int("dead", f.Dead).Int("records", f.Records).
-		Int64("log_bytes", f.Bytes).Str("from", fmt.Sprint(f.From)).Str("to", fmt.Sprint(f.End)).Int64("took_ms", f.Took.Milliseconds())
+		Int64("log_bytes", f.Bytes).Str("from", f.From).Str("to", f.End).Int64("took_ms", f.Took.Milliseconds())
 	if f.Cut > 0 {
 		e = e.Int64("cut_bytes", f.Cut)
 	}

@@ -30,9 +30,10 @@ type Status struct {
 	Pending    int       `json:"pending"`
 	Blocked    int       `json:"blocked,omitempty"` // pending calls that wait for another call of their key
 	Failing    int       `json:"failing,omitempty"` // other pending calls whose latest attempt failed
+	Later      int       `json:"later,omitempty"`   // calls that are not due yet; Pending does not count them
 	Done       int       `json:"done"`              // retained results
 	Dead       int       `json:"dead"`
-	Oldest     time.Time `json:"oldest,omitzero"` // when the first pending call was enqueued
+	Oldest     time.Time `json:"oldest,omitzero"` // when the first pending call that is due was enqueued
 	LogBytes   int64     `json:"log_bytes"`
 	Position   string    `json:"position"`          // the end of the log
 	Checkpoint uint64    `json:"checkpoint"`        // number of the newest; 0: none
@@ -60,7 +61,8 @@ func (s *sender) status() Status {
 	log := s.log.Stats()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now := Status{Dir: s.dir, Pending: s.schedule.pending, LogBytes: log.Bytes, Position: fmt.Sprint(log.End), Checkpoint: log.Checkpoint}
+	later := len(s.schedule.later.waits)
+	now := Status{Dir: s.dir, Pending: s.schedule.pending - later, Later: later, LogBytes: log.Bytes, Position: fmt.Sprint(log.End), Checkpoint: log.Checkpoint}
 	s.count(func(c *Counts) { now.Counts = *c })
 	if s.broken != nil {
 		now.Broken = s.broken.Error()
@@ -69,6 +71,9 @@ func (s *sender) status() Status {
 	for _, e := range s.index {
 		switch e.status {
 		case pending:
+			if s.isLaterLocked(e) {
+				continue
+			}
 			if s.schedule.queues[e.key].calls[0] != e {
 				now.Blocked++
 			} else if e.lastErr != "" {

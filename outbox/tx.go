@@ -3,6 +3,7 @@ package outbox
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/meshnode/meshnode/internal/storage/statestore"
 	"github.com/meshnode/meshnode/rpc"
@@ -24,14 +25,10 @@ type Tx struct {
 	calls int
 }
 
-// Bucket is a part of a partition's state: keys in byte order, each with a value. It has the
-// methods Get, Put, Delete and From.
-type Bucket = statestore.Bucket
-
 // Bucket returns a bucket in the state of the partition that the call's key belongs to. Calls with
 // different keys share the bucket if their keys are in the same partition, and never otherwise. Use
 // names that tell the keys apart. A name has 1 to 255 bytes.
-func (t *Tx) Bucket(name string) *Bucket { return t.tx.Bucket([]byte(name)) }
+func (t *Tx) Bucket(name string) *Bucket { return (*Bucket)(t.tx.Bucket([]byte(name))) }
 
 // ID returns the ID of the durable call that the handler serves, or "" for an ordinary call.
 func (t *Tx) ID() string { return t.id }
@@ -48,7 +45,8 @@ func (t *Tx) Caller() rpc.Identity { return t.info.Caller }
 // Add implements rpc.Queue. The call is made in the name of the node, unless it is enqueued with
 // rpc.OnBehalf. If the call has no ID, it gets one derived from the ID of the call being served.
 // The ID is therefore the same if the handler runs again.
-func (t *Tx) Add(_ context.Context, call rpc.DurableCall) (string, error) {
+func (t *Tx) Add(ctx context.Context, call rpc.DurableCall) (string, error) {
+	t.box.onAdd(ctx, &call)
 	t.calls++
 	if call.ID == "" {
 		call.ID = t.childID()
@@ -57,11 +55,13 @@ func (t *Tx) Add(_ context.Context, call rpc.DurableCall) (string, error) {
 		return "", err
 	}
 	r := callRecord{
-		callHead: callHead{hash: hashOf(call.Method, call.Key, call.Body), id: call.ID, key: call.Key, method: call.Method},
-		expires:  int64(call.Timeout), // a duration here; the sender converts it to a time
-		caller:   call.For, metadata: call.Metadata, body: call.Body,
+		callHead: callHead{
+			due: dueOf(&call, time.Now()), hash: hashOf(call.Method, call.Key, call.Body), id: call.ID, key: call.Key, method: call.Method,
+		},
+		expires: int64(call.Timeout), // a duration here; the sender converts it to a time
+		caller:  call.For, metadata: call.Metadata, body: call.Body,
 	}
-	return call.ID, t.tx.Later(kindCall, r.append(nil))
+	return call.ID, t.tx.Later(r.kind(), r.append(nil))
 }
 
 // childID returns the ID for the latest call that the handler has enqueued. It is random if the

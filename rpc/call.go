@@ -3,7 +3,6 @@ package rpc
 import (
 	"context"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/execution"
@@ -73,20 +72,18 @@ type Call struct {
 	Effect  execution.Effect
 	Crashes execution.CrashWatch
 
+	// Attempts is told of each attempt at the call. A client interceptor may set it, as that of
+	// package telemetry does. Nil: nobody is.
+	Attempts AttemptObserver
+
 	id      string // see ID
 	peerOut *string
 
-	reached bool         // an attempt may have been executed
-	copies  *atomic.Bool // the same for this call and its copies; nil if copies are not tracked
+	reach reach
 }
 
 // calls holds Calls for reuse by Method.Call.
 var calls = sync.Pool{New: func() any { return new(Call) }}
-
-func (c *Call) release() {
-	*c = Call{}
-	calls.Put(c)
-}
 
 // DestKind is the kind of a destination.
 type DestKind uint8
@@ -136,6 +133,7 @@ const (
 	optPriority
 	optID
 	optOnBehalf
+	optNotBefore
 )
 
 // CallOption is a property of one call. It is a plain value, so options cost no allocation.
@@ -219,6 +217,8 @@ func (c *Call) apply(opts []CallOption) error {
 			c.id = o.val
 		case optOnBehalf:
 			c.For = o.caller
+		case optNotBefore:
+			return refuse(InvalidArgument, "%s: rpc.NotBefore is for durable calls (Enqueue)", c.Spec.name)
 		case optPriority:
 			c.Priority, c.Prioritised = Priority(o.n), true
 		}
@@ -246,31 +246,27 @@ func (c *Call) AnsweredBy(peer string) {
 	}
 }
 
-// MarkReached records that the call, or an attempt at it, may have been executed. Callers
-// (packages that carry calls) call it.
-func (c *Call) MarkReached() {
-	c.reached = true
-	if c.copies != nil {
-		c.copies.Store(true)
-	}
-}
+// scatter begins scatterBurst calls at once. Each further call waits until another has ended, but
+// at most for scatterWait: peers that do not answer must not keep the others from being asked.
+const (
+	scatterBurst = 64
+	scatterWait  = 2 * time.Millisecond
+)
 
-// Reached reports whether the call may have been executed. It covers every attempt at the call and
-// the copies tracked by TrackCopies. A client interceptor that wants to call next again can check
-// here whether that is safe.
-func (c *Call) Reached() bool { return c.reached || c.copies != nil && c.copies.Load() }
-
-// TrackCopies makes Reached cover the copies that client interceptors make of the call. Callers
-// (packages that carry calls) call it before the interceptors run.
-func (c *Call) TrackCopies() { c.copies = new(atomic.Bool) }
-
-// scatter makes one call to each peer, all at once, and waits for all of them. It calls done once
-// for each peer, from several goroutines. That includes calls in which c panics or ends its
-// goroutine.
+// scatter makes one call to each peer and waits for all of them. It calls done once for each peer,
+// from several goroutines. That includes calls in which c panics or ends its goroutine.
 func scatter(ctx context.Context, c Caller, call *Call, peers []string, done func(i int, one *Call, err error)) {
 	var wg sync.WaitGroup
+	ended := make(chan struct{}, len(peers))
 	for i, peer := range peers {
+		if i >= scatterBurst {
+			select {
+			case <-ended:
+			case <-time.After(scatterWait):
+			}
+		}
 		wg.Go(func() {
+			defer func() { ended <- struct{}{} }()
 			one := Call{
 				Spec: call.Spec, Req: call.Req, Timeout: call.Timeout,
 				Dest:     Dest{Kind: ToPeer, Peer: peer},

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -203,6 +204,38 @@ func TestGatherIsParallel(t *testing.T) {
 		if r.Err != nil {
 			t.Error(r.Err)
 		}
+	}
+}
+
+// A Gather from many nodes makes 64 calls at a time, unless they take long.
+func TestGatherFromMany(t *testing.T) {
+	t.Parallel()
+	const n = 1000
+	for took, want := range map[time.Duration]time.Duration{
+		scatterWait / 2: (n/scatterBurst + 1) * scatterWait / 2,
+		time.Minute:     time.Minute + (n-scatterBurst)*scatterWait,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var running, most atomic.Int32
+			m := &mesh{targets: func(Dest) ([]string, error) { return make([]string, n), nil }}
+			h := hello()
+			h.Handle(m, func(context.Context, *greeting) (*answer, error) {
+				now := running.Add(1)
+				defer running.Add(-1)
+				for old := most.Load(); now > old && !most.CompareAndSwap(old, now); old = most.Load() {
+				}
+				time.Sleep(took)
+				return &answer{}, nil
+			})
+			began := time.Now()
+			results, err := h.Gather(t.Context(), m, &greeting{})
+			if err != nil || len(results) != n || time.Since(began) != want {
+				t.Errorf("%d results after %v, want %v (%v)", len(results), time.Since(began), want, err)
+			}
+			if took < scatterWait && most.Load() != scatterBurst {
+				t.Errorf("%d quick calls at once", most.Load())
+			}
+		})
 	}
 }
 

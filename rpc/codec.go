@@ -160,6 +160,14 @@ func copyOf(b []byte) *[]byte {
 // ResourceExhausted for more than MaxBody bytes.
 func Encode(dst []byte, v any) ([]byte, error) { return encode(dst, v, bounds(MaxBody)) }
 
+// EncodeSorted is Encode with the entries of each map in the order of their keys. So equal values
+// have equal encodings, unless their types encode themselves.
+func EncodeSorted(dst []byte, v any) ([]byte, error) {
+	b := bounds(MaxBody)
+	b.Sorted = true
+	return encode(dst, v, b)
+}
+
 // Decode reads one value that Encode wrote into v, a pointer. It is safe for untrusted bytes: it
 // uses at most 64 MiB of memory, or 64 times their length if that is more. If a value does not fit
 // its field, the error names the field's path.

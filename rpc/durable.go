@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"context"
+	"slices"
 	"time"
 )
 
@@ -12,8 +13,11 @@ type DurableCall struct {
 	Key    string // the key's owner executes the call
 	Body   []byte // the encoded request; the queue owns it from now on
 	// Timeout is how long the queue tries to make the call. 0 means the queue's default.
-	Timeout  time.Duration
-	Metadata Metadata // sent along; the queue owns it from now on
+	Timeout time.Duration
+	// NotBefore is when the call is due. Until then the queue does not make it, and Timeout does
+	// not run. Zero: it is due at once.
+	NotBefore time.Time
+	Metadata  Metadata // sent along; the queue owns it from now on
 	// For is the identity that the call is made for; nil means the queue's node. It must not be
 	// changed. See OnBehalf.
 	For *Identity
@@ -37,12 +41,34 @@ type Queue interface {
 	Await(ctx context.Context, id string) (DurableOutcome, error)
 }
 
+// NotBefore makes a durable call wait: it is made at t, or as soon after that as possible. It holds
+// up no other call of its key meanwhile. The time that the queue tries it (Timeout) begins at t.
+// The precision is a millisecond. A call that is not durable is refused with InvalidArgument.
+func NotBefore(t time.Time) CallOption {
+	return CallOption{kind: optNotBefore, timeout: time.Duration(t.Add(time.Millisecond - 1).UnixMilli())}
+}
+
+// takeNotBefore returns the options without NotBefore, and its time. Zero means that there was
+// none.
+func takeNotBefore(opts []CallOption) (rest []CallOption, t time.Time) {
+	for i := range opts {
+		if opts[i].kind == optNotBefore {
+			t = time.UnixMilli(int64(opts[i].timeout))
+		}
+	}
+	if t.IsZero() {
+		return opts, t
+	}
+	return slices.DeleteFunc(slices.Clone(opts), func(o CallOption) bool { return o.kind == optNotBefore }), t
+}
+
 // Enqueue puts req into a queue and returns the call's id once the queue has made the call durable.
 // The owner of the key will execute it. The destination must be a Key. The other options that apply
-// are ID, Timeout (how long the queue tries), WithMetadata and OnBehalf. A nil req stands for the
-// zero Req. A request longer than MaxDurable is refused with ResourceExhausted.
+// are ID, Timeout (how long the queue tries), NotBefore, WithMetadata and OnBehalf. A nil req
+// stands for the zero Req. A request longer than MaxDurable is refused with ResourceExhausted.
 func (m Method[Req, Reply]) Enqueue(ctx context.Context, q Queue, req *Req, opts ...CallOption) (id string, err error) {
 	call := Call{Spec: m.spec}
+	opts, due := takeNotBefore(opts)
 	if err := call.apply(opts); err != nil {
 		return "", err
 	}
@@ -54,8 +80,8 @@ func (m Method[Req, Reply]) Enqueue(ctx context.Context, q Queue, req *Req, opts
 		return "", err
 	}
 	id, err = q.Add(ctx, DurableCall{
-		ID: call.id, Method: m.spec.name, Key: call.Dest.Key, Body: body, Timeout: call.Timeout, Metadata: call.Metadata,
-		For: call.For,
+		ID: call.id, Method: m.spec.name, Key: call.Dest.Key, Body: body, Timeout: call.Timeout, NotBefore: due,
+		Metadata: call.Metadata, For: call.For,
 	})
 	if err != nil {
 		return "", AsError(err)

@@ -129,6 +129,35 @@ func ExamplePriority() {
 	// critical: OK
 }
 
+// A handler that cannot serve its key now refuses the call, which is then sent again to the owner.
+// Here that is still the same node, which has its lease by then.
+func ExampleInfo_SetRefused() {
+	leased := false // in a program, what the store of the rooms says
+	enter := rpc.NewMethod[string, string]("room.Enter")
+	n := startServing(enter, func(ctx context.Context, name *string) (*string, error) {
+		info, _ := rpc.InfoFrom(ctx)
+		if !leased {
+			fmt.Println("refused")
+			leased = true
+			info.SetRefused()
+			return nil, fmt.Errorf("another node has the lease of %s", info.Key())
+		}
+		text := *name + " is in the " + info.Key()
+		return &text, nil
+	}, node.Config{})
+	defer n.Close()
+
+	name := "alice"
+	reply, err := enter.Call(context.Background(), n, &name, rpc.Key("lobby"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(*reply)
+	// Output:
+	// refused
+	// alice is in the lobby
+}
+
 // A client interceptor sees every call that a node makes. This one adds a token to it.
 func ExampleClientInterceptor() {
 	greet := rpc.NewMethod[string, string]("greeter.Greet")

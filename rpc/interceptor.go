@@ -3,6 +3,7 @@ package rpc
 import (
 	"context"
 	"strings"
+	"time"
 	"unsafe"
 
 	"github.com/meshnode/meshnode/internal/execution"
@@ -49,10 +50,42 @@ type Info struct {
 	// Spilled means that this node serves the call although it does not own the key. The owner has
 	// more than its share of calls, and the method allows others to help.
 	Spilled bool
+	// Waited is how long the call waited on this node until its partition was served here.
+	Waited time.Duration
 
 	undone      bool // see SetUndone
 	refused     bool // see SetRefused
 	keyBorrowed bool // key points to memory that is reused after the call
+	ender       Ender
+}
+
+// CancelCall ends the context of the call that ctx belongs to, as its caller could. It does nothing
+// outside of handlers. It is for packages that serve calls with state that has to move.
+func CancelCall(ctx context.Context) {
+	if call, ok := ctx.Value(execution.CallKey{}).(interface{ End(why error) }); ok {
+		call.End(context.Canceled)
+	}
+}
+
+// Ender is told that a call has ended. See Info.OnEnd. Only packages of this module can implement
+// it, because CallEnded runs where a panic would end the process.
+type Ender interface{ CallEnded(execution.Internal) }
+
+// OnEnd has a node tell e when the reply is encoded, or the call has failed, however its handler
+// ended. Until then, what the reply points to must not change. It is for packages that serve calls,
+// and must be called before Serve returns. A later call replaces e.
+func (i *Info) OnEnd(e Ender) { i.ender = e }
+
+// Ends reports whether OnEnd was called, and End was not.
+func (i *Info) Ends() bool { return i.ender != nil }
+
+// End tells what OnEnd was called with that the call has ended. Packages that carry calls call it
+// once.
+func (i *Info) End() {
+	if e := i.ender; e != nil {
+		i.ender = nil
+		e.CallEnded(execution.Internal{})
+	}
 }
 
 // Key returns the key that the call was sent with. It is empty unless Keyed. It is exactly the key
@@ -64,6 +97,9 @@ func (i *Info) Key() string {
 	}
 	return i.key
 }
+
+// BorrowedKey is Key without the copy. The result is valid until the handler returns.
+func (i *Info) BorrowedKey() string { return i.key }
 
 // SetKey sets the result of Key. It is for packages that serve calls, and for tests.
 func (i *Info) SetKey(key string) { i.key, i.keyBorrowed = key, false }
@@ -87,9 +123,10 @@ func (i *Info) Failed(h *Handler) execution.Effect {
 	return h.Effect
 }
 
-// SetRefused says that the handler has done nothing and could not, whatever error it returns. The
-// call then goes on as if this node did not serve the method now. It is for packages that hand
-// calls on to other programs.
+// SetRefused says that the handler has done nothing, because the key is no longer this node's, or
+// not yet. The handler must then return an error. The call does not count as executed: if it has a
+// key, it is sent again to whoever owns that by then, whatever its method, until its deadline.
+// Streams ignore SetRefused.
 func (i *Info) SetRefused() { i.refused = true }
 
 // Refused reports whether SetRefused was called. It is for packages that serve calls.

@@ -314,6 +314,8 @@ type Result[Reply any] struct {
 // destination: All (the default) or Owners. The results are in the order of the nodes' names or,
 // for Owners, in the order of the owners with the primary first. A failed call has its error in
 // Result.Err. Gather itself returns an error only if it could make no call at all.
+//
+// Of many nodes, it asks 64 at once, and each further one when another has answered, or after 2 ms.
 func (m Method[Req, Reply]) Gather(ctx context.Context, c Caller, req *Req, opts ...CallOption) ([]Result[Reply], error) {
 	call := Call{Spec: m.spec, Req: orZero(req), Dest: Dest{Kind: ToAll}}
 	if err := call.apply(opts); err != nil {

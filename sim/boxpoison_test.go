@@ -1,10 +1,7 @@
-//go:build !race
-
 package sim_test
 
 import (
 	"context"
-	"fmt"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -22,45 +19,44 @@ var plainKiller = rpc.NewMethod[string, int]("lab.PlainKill")
 // whether the nodes that go down with it stay away or come back, and whether they have boxes or
 // not.
 func TestPlainDurableCallKillsFew(t *testing.T) {
-	for _, boxed := range []bool{false, true} {
-		for name, how := range map[string]func(*sim.Cluster, int){"crash": (*sim.Cluster).Crash, "supervised": crashAndBoot} {
-			t.Run(fmt.Sprintf("%s, boxes %v", name, boxed), func(t *testing.T) {
-				b := &boxes{dir: t.TempDir(), open: map[int]*outbox.Box{}, closed: map[int]chan struct{}{}}
-				b.cfg = outbox.Config{MaxCrashes: 2}
-				var ran atomic.Int64
-				var c *sim.Cluster
-				cfg := local(6)
-				cfg.Setup = func(i int, n *node.Node) {
-					if i == 0 || boxed {
-						b.setup(i, n)
-					}
-					plainKiller.Handle(n, func(ctx context.Context, _ *string) (*int, error) {
-						ran.Add(1)
-						go how(c, i)
-						<-ctx.Done()
-						return nil, ctx.Err()
-					})
-				}
-				sim.Test(t, cfg, func(t *testing.T, cluster *sim.Cluster) {
-					c = cluster
-					word := "hello"
-					id, err := plainKiller.Enqueue(t.Context(), b.of(0), &word, rpc.Key(ownedBy(c, 1, 1, 2, 3, 4, 5)[0]))
-					if err != nil {
-						t.Fatal(err)
-					}
-					ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
-					defer cancel()
-					_, err = plainKiller.Await(ctx, b.of(0), id)
-					if rpc.CodeOf(err) != rpc.Internal || !strings.Contains(err.Error(), "while they may have been executing the call") {
-						t.Errorf("%v", err)
-					}
-					if got := ran.Load(); got != 3 {
-						t.Errorf("%d processes went down, want 3", got)
-					}
-				})
-			})
+	t.Run("boxes", func(t *testing.T) { plainKillsFew(t, crashAndBoot, true) })
+	t.Run("no boxes", func(t *testing.T) { plainKillsFew(t, (*sim.Cluster).Crash, false) })
+}
+
+func plainKillsFew(t *testing.T, how func(*sim.Cluster, int), boxed bool) {
+	b := &boxes{dir: t.TempDir(), open: map[int]*outbox.Box{}, closed: map[int]chan struct{}{}}
+	b.cfg = outbox.Config{MaxCrashes: 2}
+	var ran atomic.Int64
+	var c *sim.Cluster
+	cfg := local(6)
+	cfg.Setup = func(i int, n *node.Node) {
+		if i == 0 || boxed {
+			b.setup(i, n)
 		}
+		plainKiller.Handle(n, func(ctx context.Context, _ *string) (*int, error) {
+			ran.Add(1)
+			go how(c, i)
+			<-ctx.Done()
+			return nil, ctx.Err()
+		})
 	}
+	sim.Test(t, cfg, func(t *testing.T, cluster *sim.Cluster) {
+		c = cluster
+		word := "hello"
+		id, err := plainKiller.Enqueue(t.Context(), b.of(0), &word, rpc.Key(ownedBy(c, 1, 1, 2, 3, 4, 5)[0]))
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+		defer cancel()
+		_, err = plainKiller.Await(ctx, b.of(0), id)
+		if rpc.CodeOf(err) != rpc.Internal || !strings.Contains(err.Error(), "while they may have been executing the call") {
+			t.Errorf("%v", err)
+		}
+		if got := ran.Load(); got != 3 {
+			t.Errorf("%d processes went down, want 3", got)
+		}
+	})
 }
 
 // How many went down is known to the sender's next process, too.

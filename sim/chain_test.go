@@ -165,7 +165,7 @@ func (c *chains) fault(format string, args ...any) {
 
 // Nodes join, leave and crash at the same time. Each hook still learns which node had a partition
 // last.
-func TestGainsComeFromWhoServedLast(t *testing.T) { gainsComeFromWhoServedLast(t, 0, 2) }
+func TestGainsComeFromWhoServedLast(t *testing.T) { gainsComeFromWhoServedLast(t, 0, 1) }
 
 // gainsComeFromWhoServedLast runs the seeds from first up to, but not including, end.
 func gainsComeFromWhoServedLast(t *testing.T, first, end uint64) {

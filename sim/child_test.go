@@ -1,5 +1,3 @@
-//go:build !race
-
 package sim_test
 
 import (
@@ -70,9 +68,12 @@ func TestLeftBehindAtCaller(t *testing.T) {
 		t.Fatal(err)
 	}
 	before, _, _ := strings.Cut(string(text), "sim.Test(t, cfg, func(*testing.T, *sim.Cluster) {})\n")
-	want := fmt.Sprintf("child_test.go:%d: left behind: n000#1 is still in memory: ", strings.Count(before, "\n")+1)
-	if out := child(t, childVariable+"=leak"); !strings.Contains(out, want) {
-		t.Errorf("%q is not in:\n%s", want, out)
+	want := fmt.Sprintf("child_test.go:%d: left behind: n000#1 is still in memory: it has no goroutine left, so a variable, a field or a closure holds its node", strings.Count(before, "\n")+1)
+	out := child(t, childVariable+"=leak")
+	for _, want := range []string{want, "Let go of it when the process ends"} {
+		if !strings.Contains(out, want) {
+			t.Errorf("%q is not in:\n%s", want, out)
+		}
 	}
 }
 

@@ -69,7 +69,7 @@ func New(cfg Config) (*Cluster, error) {
 		return nil, err
 	}
 	c := &Cluster{cfg: cfg, tables: simhook.NewTables(), begun: time.Now()}
-	netCfg := simnet.Config{Seed: cfg.Seed, Link: cfg.Link}
+	netCfg := simnet.Config{Seed: cfg.Seed, Link: cfg.Link.net()}
 	if cfg.Trace != nil {
 		c.tracer.trace = cfg.Trace
 		netCfg.Trace = c.tracer.event

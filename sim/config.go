@@ -8,36 +8,10 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/simulation/faultinject"
-	"github.com/meshnode/meshnode/internal/simulation/simnet"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 )
-
-// These types describe a network. Package internal/simulation/simnet has the details.
-type (
-	// Link describes one direction between two hosts. Loss, Duplicate and Reorder are probabilities
-	// from 0 to 1. Bandwidth is in bytes per second, and 0 means no limit. NoPackets and NoStreams
-	// block UDP and TCP. The other fields are Latency, Jitter and Cut.
-	Link = simnet.Link
-	// Dist is a distribution of delays: Constant, Uniform, Normal or Pareto.
-	Dist = simnet.Dist
-	// Event is something that happened on the network.
-	Event = simnet.Event
-)
-
-// Constant returns a distribution that always yields d.
-func Constant(d time.Duration) Dist { return simnet.Constant(d) }
-
-// Uniform returns a uniform distribution from low to high.
-func Uniform(low, high time.Duration) Dist { return simnet.Uniform(low, high) }
-
-// Normal returns a normal distribution, cut off at 0.
-func Normal(mean, deviation time.Duration) Dist { return simnet.Normal(mean, deviation) }
-
-// Pareto returns a distribution of values from low upwards with a long tail: P(X > x) =
-// (low/x)^alpha.
-func Pareto(low time.Duration, alpha float64) Dist { return simnet.Pareto(low, alpha) }
 
 // Defaults of Config.
 const (
@@ -45,11 +19,6 @@ const (
 	DefaultStagger = 20 * time.Millisecond
 	DefaultSeeds   = 3
 )
-
-// DefaultLink returns a link within a data centre.
-func DefaultLink() Link {
-	return Link{Latency: Uniform(200*time.Microsecond, 600*time.Microsecond)}
-}
 
 // Config configures a simulation. The zero value is three nodes in one data centre.
 type Config struct {

@@ -128,8 +128,5 @@ func (m *Member) Addr() string { return hostPort(m.host.Addr()) }
 // whether that is running.
 func (m *Member) Reaches(other *Member) bool { return m.cluster.net.Reaches(m.host, other.host) }
 
-// Traffic counts what a host has sent.
-type Traffic = simnet.Traffic
-
 // Traffic returns what the node has sent so far, over all its processes.
-func (m *Member) Traffic() Traffic { return m.host.Traffic() }
+func (m *Member) Traffic() Traffic { return Traffic(m.host.Traffic()) }

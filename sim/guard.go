@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/simulation/simnet"
 )
 
 // guarded runs a function from Config on a separate goroutine, because the function may end its
@@ -35,7 +36,8 @@ type tracer struct {
 	fault error // of the first event for which Trace did not return
 }
 
-func (t *tracer) event(e Event) {
+func (t *tracer) event(n simnet.Event) {
+	e := Event{n.At, string(n.Kind), n.From, n.To, n.Seq, n.Size, n.Sum}
 	dispatch.GuardTo(func() (any, error) { t.trace(e); return nil, nil }, func(_ any, err error) {
 		if err = unreturned("Config.Trace", err); err != nil {
 			t.mu.Lock()

@@ -43,7 +43,7 @@ func (c *Cluster) Isolate(i int) {
 }
 
 func (c *Cluster) cut(match func(from, to *simnet.Host) bool) {
-	id := c.net.AddRule(simnet.Rule{Match: match, Apply: func(l *Link) { l.Cut = true }})
+	id := c.net.AddRule(simnet.Rule{Match: match, Apply: func(l *simnet.Link) { l.Cut = true }})
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.cuts = append(c.cuts, id)
@@ -84,7 +84,12 @@ func (c *Cluster) Change(from, to []int, apply func(*Link)) Rule {
 	}
 	a, b := match(from), match(to)
 	id := c.net.AddRule(simnet.Rule{
-		Match: func(x, y *simnet.Host) bool { return x != y && a(x) && b(y) }, Apply: apply,
+		Match: func(x, y *simnet.Host) bool { return x != y && a(x) && b(y) },
+		Apply: func(l *simnet.Link) {
+			link := linkOf(l)
+			apply(&link)
+			*l = link.net()
+		},
 	})
 	return Rule{c, id}
 }

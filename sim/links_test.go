@@ -7,12 +7,13 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/sim"
 )
 
 // local returns the configuration that most tests of faults use.
 func local(nodes int) sim.Config {
-	return sim.Config{Nodes: nodes, Seed: 5, Profile: membership.Local, Setup: serveWhere}
+	return sim.Config{Nodes: nodes, Seed: 5, Profile: membership.Local, Table: router.Params{Partitions: 1 << 10}, Setup: serveWhere}
 }
 
 // sees waits until a node routes by a table with count members.

@@ -9,8 +9,8 @@ import (
 	"github.com/meshnode/meshnode/sim"
 )
 
-// Outside of a bubble, time is real. This test lets the race detector check the simulator, because
-// the detector cannot be used with bubbles (golang/go issue 76691).
+// Outside of a bubble, time is real. This test lets the race detector check the simulator on more
+// than one processor.
 func TestRealTime(t *testing.T) {
 	c, err := sim.New(sim.Config{Nodes: 4, Seed: 1, Profile: membership.Local, Setup: serveWhere})
 	if err != nil {

@@ -8,7 +8,6 @@ import (
 	"os"
 	"strconv"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
@@ -46,7 +45,7 @@ func Test(t *testing.T, cfg Config, f func(t *testing.T, c *Cluster)) {
 	}()
 	w := simtime.Watch(cfg.Stall, func(s *simtime.Stalled) { panic(s.Error() + "\n" + string(s.Stacks)) })
 	defer w.Stop()
-	synctest.Test(t, func(t *testing.T) {
+	simtime.Test(t, func(t *testing.T) {
 		defer w.Pulse()()
 		c, err := New(cfg)
 		if err != nil {

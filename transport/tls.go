@@ -13,9 +13,21 @@ import (
 // TLS makes and verifies the encrypted connections of one process: TLS 1.3 at least, with
 // certificates on both sides. Make it with NewTLS; it needs no closing. New credentials apply from
 // the next handshake on, and open connections stay open. If new credentials are invalid, TLS logs
-// and counts that, and keeps the old ones. Its method Valid says what is wrong with its own
-// certificate, if anything.
-type TLS = mesh.TLS
+// and counts that, and keeps the old ones.
+type TLS mesh.TLS
+
+// Valid returns what is wrong with the process's own certificate now, or nil.
+func (t *TLS) Valid() error { return (*mesh.TLS)(t).Valid() }
+
+// Own returns the credentials that are in use.
+func (t *TLS) Own() *Credentials { return (*Credentials)((*mesh.TLS)(t).Own()) }
+
+// Verify checks the certificate of a peer, given with its chain, against the CAs in use.
+func (t *TLS) Verify(chain []*x509.Certificate) error { return (*mesh.TLS)(t).Verify(chain) }
+
+// Stats returns counters by name: tls_handshakes, tls_handshakes_failed, tls_reloads and
+// tls_reloads_failed. The map belongs to the caller.
+func (t *TLS) Stats() map[string]uint64 { return (*mesh.TLS)(t).Stats() }
 
 // TLSConfig says where credentials come from.
 type TLSConfig struct {
@@ -45,7 +57,8 @@ func NewTLS(cfg TLSConfig) (*TLS, error) {
 			return (*mesh.Credentials)(creds), err
 		}
 	}
-	return mesh.NewTLS(inner)
+	t, err := mesh.NewTLS(inner)
+	return (*TLS)(t), err
 }
 
 // CredentialFiles returns a TLSConfig.Load that reads PEM files: the node's certificate with its

@@ -1,6 +1,7 @@
 package transport_test
 
 import (
+	"crypto/x509"
 	"errors"
 	"os"
 	"path/filepath"
@@ -93,5 +94,32 @@ func TestNewTLS(t *testing.T) {
 		case c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)):
 			t.Errorf("%s: %v, want an error with %q", c.name, err, c.want)
 		}
+	}
+}
+
+// A TLS judges the certificates of others as its handshakes do, and takes a new one of its own from
+// the files.
+func TestTLS(t *testing.T) {
+	t.Parallel()
+	authority := newAuthority(t)
+	id, stranger := newIdentity(t, authority), newIdentity(t, newAuthority(t))
+	x, err := transport.NewTLS(transport.TLSConfig{Load: transport.CredentialFiles(id.cert, id.key, id.ca), Recheck: time.Nanosecond})
+	if err != nil {
+		t.Fatal(err)
+	}
+	first := x.Own()
+	if err := x.Verify([]*x509.Certificate{first.Certificate.Leaf}); err != nil {
+		t.Errorf("its own certificate: %v", err)
+	}
+	theirs, err := transport.CredentialFiles(stranger.cert, stranger.key, stranger.ca)()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := x.Verify([]*x509.Certificate{theirs.Certificate.Leaf}); err == nil {
+		t.Error("a certificate of another authority is accepted")
+	}
+	id.issue(t, authority)
+	if x.Own() == first || x.Stats()["tls_reloads"] != 1 {
+		t.Errorf("the new certificate was not taken: %v", x.Stats())
 	}
 }

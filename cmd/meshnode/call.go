@@ -35,7 +35,8 @@ msgpack is printed as base64, with "raw":true beside it.
 With --durable the node at --addr, which needs a --data-dir, has the call on its disk
 before it says anything, and makes it whatever crashes meanwhile; its effect happens
 once if the method's handler keeps its state in the outbox. The command waits for the
-end for as long as --timeout says; --no-wait prints the call's id at once.
+end for as long as --timeout says; --no-wait prints the call's id at once, and so does
+--delay, with which the call is made only after that time.
 
 With -o json the output is {"node","reply","elapsed_us"}: who answered, and how
 long that took as the node at --addr saw it. With --all it is an array of those
@@ -47,6 +48,7 @@ const callExample = `  meshnode call mesh.Ping --any
   meshnode call mesh.Echo '{"data":"hello"}' --key alice
   meshnode call mesh.Echo '{"data":"hello"}' --key alice --idempotent --hedge p95
   meshnode call mesh.Echo '{"data":"hello"}' --key alice --durable --id order-17
+  meshnode call cart.Remind --key alice --durable --delay 24h
   meshnode call mesh.Ping --all -o json | jq -r '.[].reply.fingerprint'
   echo '{"keys":["alice"],"n":1}' | meshnode call mesh.Owner - --peer node-2 --timeout 500ms`
 
@@ -63,6 +65,7 @@ type callFlags struct {
 	id         string
 	noWait     bool
 	expire     time.Duration
+	delay      time.Duration
 }
 
 func newCall(a *app) *cobra.Command {
@@ -109,7 +112,7 @@ func newCall(a *app) *cobra.Command {
 	for _, name := range destinations() {
 		flags.Lookup(name).Annotations = map[string][]string{exclusive: {"destination"}}
 	}
-	a.addrFlag(cmd, anyAddr)
+	a.anyAddrFlag(cmd)
 	flagOf(cmd, &f.timeout, "timeout", "t", "5s", "`time` that the call may take", parseTimeout)
 	flags.VarP(&list{items: &f.meta, check: checkPair}, "meta", "m", "metadata `key=value` to send along; may be repeated")
 	flags.BoolVar(&f.idempotent, "idempotent", false, "the call may be executed twice: try it again when its outcome is unknown")
@@ -117,6 +120,7 @@ func newCall(a *app) *cobra.Command {
 	flags.BoolVar(&f.durable, "durable", false, "have it on the disk of the node at --addr first: it is made whatever crashes")
 	flags.StringVar(&f.id, "id", "", "of a durable call, its `id`: the same id is the same call; without it, a new one")
 	flagOf(cmd, &f.expire, "expire", "", "24h", "how long a durable call is tried, as a `time`", parseTimeout)
+	flagOf(cmd, &f.delay, "delay", "", "0", "make a durable call only after this `time`; --expire counts from then", parseWait)
 	flags.BoolVar(&f.noWait, "no-wait", false, "print the id of a durable call, and do not wait for its end")
 	a.outputFlag(cmd)
 	return cmd
@@ -204,7 +208,8 @@ func (a *app) callDurably(ctx context.Context, req *node.ForwardRequest, f *call
 	}
 	return a.enqueue(ctx, &outbox.EnqueueRequest{
 		ID: f.id, Method: req.Method, Key: req.Key, Body: req.Body, Metadata: req.Metadata, Timeout: f.expire.Milliseconds(),
-	}, !f.noWait, f.timeout)
+		Delay: f.delay.Milliseconds(),
+	}, !f.noWait && f.delay == 0, f.timeout)
 }
 
 func (a *app) call(ctx context.Context, req *node.ForwardRequest, timeout time.Duration) error {

@@ -130,7 +130,7 @@ func policyArgument(args []string, given *rpc.Policy) []string {
 // fit rejects flags that make no sense together.
 func (f *callFlags) fit(cmd *cobra.Command, args []string) error {
 	if !f.durable {
-		for _, name := range []string{"id", "expire", "no-wait"} {
+		for _, name := range []string{"id", "expire", "delay", "no-wait"} {
 			if given(cmd, name) {
 				return usagef("--%s is about a durable call; add --durable", name)
 			}
@@ -141,8 +141,8 @@ func (f *callFlags) fit(cmd *cobra.Command, args []string) error {
 				return usagef("--%s is not for a durable call, which its owner executes and which is tried until it expires; leave it out", name)
 			}
 		}
-		if f.noWait && given(cmd, "timeout") {
-			return usagef("--timeout is how long the end is waited for, which --no-wait does not; --expire is how long the call is tried")
+		if (f.noWait || f.delay > 0) && given(cmd, "timeout") {
+			return usagef("--timeout is how long the end is waited for, which --no-wait and --delay do not; --expire is how long the call is tried")
 		}
 	}
 	if len(args) > 1 && given(cmd, "any") {

@@ -15,12 +15,16 @@ import (
 // defaultAddr is where run listens and which node the other commands ask by default.
 const defaultAddr = "127.0.0.1:7101"
 
-// anyAddr is the help text of --addr for most commands.
-const anyAddr = "ask the node at `host:port`; any node of the cluster will do"
+// anyAddrFlag is addrFlag for a command that may ask any node. It takes several addresses.
+func (a *app) anyAddrFlag(cmd *cobra.Command) {
+	const usage = "ask the node at `host:port`; any node of the cluster will do; of several (a:1,b:1), the first that answers"
+	flagOf(cmd, &a.addr, "addr", "a", defaultAddr, usage, parseHostPorts)
+	a.tls.add(cmd)
+}
 
-// addrFlag adds the flag --addr and the TLS flags to cmd.
+// addrFlag adds the flag --addr for one certain node, and the TLS flags, to cmd.
 func (a *app) addrFlag(cmd *cobra.Command, usage string) {
-	flagOf(cmd, &a.addr, "addr", "a", defaultAddr, usage, parseHostPort)
+	flagOf(cmd, &a.addr, "addr", "a", defaultAddr, usage+" (one address, not a list)", parseHostPort)
 	a.tls.add(cmd)
 }
 

@@ -72,6 +72,7 @@ func TestCommands(t *testing.T) {
 	t.Run("ring", func(t *testing.T) { testRing(t, nodes) })
 	t.Run("methods", testMethods)
 	t.Run("stats", func(t *testing.T) { testStats(t) })
+	t.Run("top", testTop)
 	t.Run("leave", func(t *testing.T) { testLeave(t, nodes) })
 }
 
@@ -109,7 +110,7 @@ func testMembers(t *testing.T, nodes []*node.Node) {
 	if share < 0.9999 || share > 1.0001 {
 		t.Errorf("shares add up to %v", share)
 	}
-	text, wide := succeeds(t, "members"), succeeds(t, "members", "--wide")
+	text, wide := succeeds(t, "members", "--addr", "127.0.0.1:1, "+nodes[0].Addr().String()), succeeds(t, "members", "--wide")
 	for _, want := range append([]string{"NAME", "STATE", "SHARE"}, nodes[2].Addr().String()) {
 		if !strings.Contains(text, want) || !strings.Contains(wide, want) {
 			t.Errorf("a table lacks %q:\n%s\n%s", want, text, wide)

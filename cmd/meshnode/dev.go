@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"path/filepath"
 	"runtime"
 	"strconv"
 	"strings"
@@ -27,8 +28,9 @@ first three are the seeds of all.
 
 It shows who is a member, who owns how much, and whether all nodes have the same
 table. Each process serves HTTP too, the first at http://127.0.0.1:7180 if that port
-is free. Ctrl-C stops all processes gracefully; none outlives this one. Stop or kill
-one of them (the view has its process id), or have another node join, and watch:
+is free: open it in a browser to see the mesh. Ctrl-C stops all processes
+gracefully; none outlives this one. Stop or kill one of them (the view has its process
+id), or have another node join, and watch:
 
   meshnode run --name node-6 --bind 127.0.0.1:7106 --join 127.0.0.1:7101 --profile local
 
@@ -43,6 +45,7 @@ Without a terminal it prints a line for each change; with -o json too.`
 const devExample = `  meshnode dev
   meshnode dev --once
   meshnode dev --tls
+  meshnode dev --data-dir /tmp/mesh    # with durable calls
   meshnode dev --app-command 'python3 examples/cart/cart.py' --serve 'cart.*'
   meshnode dev --nodes 20 --base-port 0 --verbose
   meshnode dev --once -o json | jq '.agreed_ms, .per_node'`
@@ -59,7 +62,8 @@ type devFlags struct {
 	nodes, basePort int
 	once, verbose   bool
 	tls             bool
-	logDir, profile string
+	logDir, dataDir string
+	profile         string
 	program         string // of each node; a command for the shell
 	app             appFlags
 }
@@ -81,6 +85,7 @@ func newDev(a *app) *cobra.Command {
 	flags.BoolVar(&f.tls, "tls", false, "speak TLS, with a CA that is thrown away at the end")
 	flags.BoolVarP(&f.verbose, "verbose", "v", false, "show what the processes log, on stderr")
 	flags.StringVar(&f.logDir, "log-dir", "", "`folder` for the logs, which are kept; without it, a temporary one, kept after a failure unless -o json")
+	flags.StringVar(&f.dataDir, "data-dir", "", "keep the data of each node in a folder of its own below this `directory`: identity, peers, durable calls")
 	choiceFlag(cmd, &f.profile, "profile", "", profileAuto,
 		"timing of failure detection, by the `kind` of network: local or lan; auto is lan for many processes on few processors",
 		profileAuto, membership.Local.String(), membership.LAN.String())
@@ -129,6 +134,9 @@ func (a *app) dev(ctx context.Context, f *devFlags) (err error) {
 	fl := &fleet{program: program, all: devProcesses(addrs, web, f.profileOf(runtime.GOMAXPROCS(0)))}
 	for i, p := range fl.all {
 		p.proxy = proxies[i]
+		if f.dataDir != "" {
+			p.args = append(p.args, "--data-dir", filepath.Join(f.dataDir, p.name))
+		}
 		p.args = append(p.args, f.programArgs(p.proxy)...)
 	}
 	if f.verbose {
@@ -257,8 +265,7 @@ func devAddrs(ctx context.Context, f *devFlags) ([]string, error) {
 		if f.basePort != 0 {
 			port = f.basePort + i
 		}
-		addr := net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
-		open, err := mesh.OpenPort(ctx, transport.System(), addr)
+		open, err := openQuiet(port, func(addr string) (*mesh.Port, error) { return mesh.OpenPort(ctx, transport.System(), addr) })
 		if err != nil {
 			return nil, portTaken(port, f, err)
 		}
@@ -266,6 +273,22 @@ func devAddrs(ctx context.Context, f *devFlags) ([]string, error) {
 		addrs[i] = open.Addr().String()
 	}
 	return addrs, nil
+}
+
+// openQuiet opens a port of loopback. Port 0 stands for a free one that no connection and no other
+// program gets by chance before a child opens it: those begin at 32768.
+func openQuiet[T any](port int, open func(addr string) (T, error)) (opened T, err error) {
+	if port != 0 {
+		return open(net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
+	}
+	const from, ports = 20_000, 12_000
+	for i := range 100 {
+		port := from + (os.Getpid()*31+int(time.Now().UnixMicro())+i)%ports
+		if opened, err = open(net.JoinHostPort("127.0.0.1", strconv.Itoa(port))); err == nil {
+			break
+		}
+	}
+	return opened, err
 }
 
 // portTaken returns an error that tells the user how to choose other ports.

@@ -22,6 +22,9 @@ func TestDevOnce(t *testing.T) {
 	t.Setenv(envName("zone"), "not for the children")
 	logs := t.TempDir()
 	r := program(t, "", "dev", "--once", "--nodes", "3", "--base-port", "0", "--log-dir", logs, "-o", "json")
+	if r.out == "" {
+		t.Fatalf("ended with %d: %s", r.status, r.errOut)
+	}
 	got := decoded[onceReport](t, r.out)
 	if r.status != exitOK || got.Nodes != 3 || got.Keys != onceKeys || len(got.Mismatches) != 0 || len(got.Fingerprint) != 16 || len(got.Members) != 3 {
 		t.Fatalf("ended with %d: %+v\n%s", r.status, got, r.errOut)
@@ -214,7 +217,7 @@ func TestLiveLines(t *testing.T) {
 		"node-2  alive    127.0.0.1:2  25.0%  ██████████            01234567   11",
 		"other   suspect  127.0.0.1:3  25.0%  ██████████",
 		"",
-		"Ctrl-C stops all. Try: meshnode owner alice --addr 127.0.0.1:1, or curl 'http://127.0.0.1:8/v1/owner?key=alice'",
+		"Ctrl-C stops all. Open http://127.0.0.1:8 in a browser, or try: meshnode owner alice --addr 127.0.0.1:1",
 	}
 	if !slices.Equal(texts, want) {
 		t.Errorf("got\n%s\nwant\n%s", strings.Join(texts, "\n"), strings.Join(want, "\n"))

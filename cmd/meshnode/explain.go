@@ -49,7 +49,7 @@ func newExplain(a *app) *cobra.Command {
 		}),
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
-	a.addrFlag(cmd, anyAddr)
+	a.anyAddrFlag(cmd)
 	flagOf(cmd, &timeout, "timeout", "t", "2s", "`time` that a member may take to answer", parseTimeout)
 	cmd.Flags().BoolVar(&all, "all", false, "show all members")
 	serviceFlag(cmd, &service)

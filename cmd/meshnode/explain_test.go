@@ -1,15 +1,20 @@
 package main
 
 import (
+	"context"
 	"fmt"
+	"io"
 	"os"
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -44,6 +49,46 @@ func testRing(t *testing.T, nodes []*node.Node) {
 	}
 }
 
+// While state is on its way to a node, ring shows how much has come.
+func TestRingShowsWhatMoves(t *testing.T) {
+	nodes, arrive := []*node.Node{}, make(chan struct{})
+	release := sync.OnceFunc(func() { close(arrive) })
+	enter := rpc.NewMethod[string, string]("rooms.Enter")
+	for _, name := range []string{"n1", "n2"} {
+		cfg := node.Config{Name: name, Profile: membership.Local, Table: router.Params{Partitions: 64}}
+		for _, n := range nodes {
+			cfg.Seeds = append(cfg.Seeds, n.Addr().String())
+		}
+		n, err := node.New(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = n.HandOver("rooms", node.Handover{
+			Export: func(_ uint32, w io.Writer) error { _, err := io.WriteString(w, "alice, bob"); return err },
+			Import: func(a *node.Arrival) error {
+				if a.State != nil {
+					<-arrive
+				}
+				return nil
+			},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		enter.Handle(n, func(context.Context, *string) (*string, error) { return nil, nil })
+		t.Cleanup(n.Close)
+		t.Cleanup(release)
+		if err := n.Start(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		nodes = append(nodes, n)
+	}
+	ring := func() string { return succeeds(t, "ring", "--service", "rooms", "--addr", nodes[1].Addr().String()) }
+	waitFor(t, func() bool { return strings.Contains(ring(), "n2 waits for state from n1: 0 of ") })
+	release()
+	waitFor(t, func() bool { return !strings.Contains(ring(), "waits for state") })
+}
+
 func testStats(t *testing.T) {
 	counters := decoded[map[string]uint64](t, succeeds(t, "stats", "-o", "json"))
 	if counters["table_changes"] == 0 {
@@ -54,7 +99,7 @@ func testStats(t *testing.T) {
 	}
 	documentedStats(t)
 	text := succeeds(t, "stats", "--prometheus")
-	if !strings.Contains(text, `meshnode_served_total{method="mesh.Explain",code="OK"}`) {
+	if !strings.Contains(text, `meshnode_calls_total{code="OK",method="mesh.Explain",role="server"}`) {
 		t.Errorf("got\n%s", text)
 	}
 }

@@ -178,6 +178,16 @@ func parseHostPort(text string) (string, error) {
 	return text, nil
 }
 
+// parseHostPorts checks one "host:port" or several with commas between them.
+func parseHostPorts(text string) (string, error) {
+	for one := range strings.SplitSeq(text, ",") {
+		if _, err := parseHostPort(strings.TrimSpace(one)); err != nil {
+			return "", err
+		}
+	}
+	return text, nil
+}
+
 // parseAdvertise checks the "host:port" at which others reach a node.
 func parseAdvertise(text string) (string, error) {
 	if _, err := parseHostPort(text); err != nil {

@@ -58,7 +58,7 @@ func TestHelp(t *testing.T) {
 		"call", "cert", "cert ca", "cert issue", "completion", "dev",
 		"explain", "health", "keygen", "leave", "members", "methods",
 		"outbox", "outbox cancel", "outbox drop", "outbox list", "outbox retry", "outbox show", "outbox status", "owner", "ring", "route", "run",
-		"sim", "sim compare", "sim fuzz", "sim init", "sim list", "stats", "version",
+		"sim", "sim compare", "sim fuzz", "sim init", "sim list", "stats", "top", "version",
 	}
 	if !slices.Equal(names, want) {
 		t.Errorf("commands are %v; want %v", names, want)

@@ -28,11 +28,12 @@ type httpFlags struct {
 	origins   []string
 	insecure  bool
 	profiles  bool
+	traced    func(http.Handler) http.Handler // adds spans to what is served
 }
 
 func (f *httpFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flagOf(cmd, &f.addr, "http", "", "", "serve HTTP at `ip:port`: calls with JSON, members, events, metrics, health; / lists it all", parseBind)
+	flagOf(cmd, &f.addr, "http", "", "", "serve HTTP at `ip:port`: the console, calls with JSON, members, events, metrics, health; curl lists it all at /", parseBind)
 	flags.StringVar(&f.token, "http-token", "", "let HTTP clients in that send this `token` as \"Authorization: Bearer\"; @file reads it")
 	flags.StringVar(&f.cert, "http-cert", "", "speak HTTPS, with the certificate in `file` (PEM), not that of --tls-cert")
 	flags.StringVar(&f.key, "http-key", "", "the private key for --http-cert is in `file` (PEM)")
@@ -101,7 +102,7 @@ func (f *httpFlags) serve(ctx context.Context, a *app, n *node.Node, queue rpc.Q
 	s := &httpServer{url: at, stop: stop, ended: make(chan struct{})}
 	go func() {
 		defer close(s.ended)
-		if err := g.Serve(serving, l, handler, security); err != nil {
+		if err := g.Serve(serving, l, f.traced(handler), security); err != nil {
 			cfg.Logger.Error().Err(err).Msg("HTTP is served no more")
 		}
 	}()
@@ -227,7 +228,7 @@ func devPorts(ctx context.Context, f *devFlags, first int) ([]string, error) {
 			l, err = transport.System().Listen(ctx, fmt.Sprintf("127.0.0.1:%d", first+i))
 		}
 		if err != nil {
-			if l, err = transport.System().Listen(ctx, "127.0.0.1:0"); err != nil {
+			if l, err = openQuiet(0, func(addr string) (net.Listener, error) { return transport.System().Listen(ctx, addr) }); err != nil {
 				return nil, failf(rpc.Unavailable, "no port is free for HTTP: %w", err)
 			}
 		}

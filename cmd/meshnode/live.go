@@ -150,7 +150,7 @@ func liveLines(s *sight) []liveLine {
 	if first.proxy != "" {
 		lines = append(lines, liveLine{}, liveLine{fmt.Sprintf("Requests for the programs go to http://%s, or to the next ports.", first.proxy), dim})
 	}
-	return append(lines, liveLine{}, liveLine{fmt.Sprintf("Ctrl-C stops all. Try: meshnode owner alice --addr %s, or curl 'http://%s/v1/owner?key=alice'", first.addr, first.http), dim})
+	return append(lines, liveLine{}, liveLine{fmt.Sprintf("Ctrl-C stops all. Open http://%s in a browser, or try: meshnode owner alice --addr %s", first.http, first.addr), dim})
 }
 
 // Colours, as escape sequences for terminals.

@@ -44,7 +44,7 @@ func newMembers(a *app) *cobra.Command {
 		Args: noArgs,
 		RunE: action(func(ctx context.Context, _ *cobra.Command, _ []string) error { return a.members(ctx, wide) }),
 	}
-	a.addrFlag(cmd, anyAddr)
+	a.anyAddrFlag(cmd)
 	cmd.Flags().BoolVarP(&wide, "wide", "w", false, "show all columns")
 	a.outputFlag(cmd)
 	return cmd

@@ -34,7 +34,7 @@ func newMethods(a *app) *cobra.Command {
 		Args: noArgs,
 		RunE: action(func(ctx context.Context, _ *cobra.Command, _ []string) error { return a.methods(ctx, all) }),
 	}
-	a.addrFlag(cmd, anyAddr)
+	a.anyAddrFlag(cmd)
 	cmd.Flags().BoolVar(&all, "all", false, "list the mesh's own methods too")
 	a.outputFlag(cmd)
 	return cmd

@@ -69,7 +69,7 @@ func newOutbox(a *app) *cobra.Command {
 		"  meshnode outbox list --state dead\n  meshnode outbox list --state pending -n 20 --dir /var/lib/meshnode", noArgs, func(ctx context.Context, v boxView, _ []string) error {
 			return a.boxList(ctx, v, f)
 		})
-	flagOf(list, &f.state, "state", "s", "", "only those that are pending, done or dead", parseLetterState)
+	flagOf(list, &f.state, "state", "s", "", "only those that are pending, later (not due yet), done or dead", parseLetterState)
 	completeChoices(list, "state", letterStates())
 	flagOf(list, &f.limit, "limit", "n", "1000", "at most `n`", parseCount(1, 1000))
 	sub("show ID", "Show one call with its request, and its reply or why it was given up", "  meshnode outbox show order-17", oneID, func(ctx context.Context, v boxView, args []string) error {
@@ -125,7 +125,7 @@ func (a *app) boxDrop(ctx context.Context, v boxView, id string) error {
 		return err
 	case l.State == "done":
 		return failf(rpc.FailedPrecondition, "%s is done: it was executed, and its result goes by itself; 'drop' is for dead letters and pending calls", id)
-	case l.State == "pending":
+	case l.State == "pending" || l.State == "later":
 		if l, err = v.cancel(ctx, id); err != nil {
 			return err
 		}
@@ -133,7 +133,7 @@ func (a *app) boxDrop(ctx context.Context, v boxView, id string) error {
 	return a.boxDropped(ctx, v, l)
 }
 
-func letterStates() []string { return []string{"pending", "done", "dead"} }
+func letterStates() []string { return []string{"pending", "later", "done", "dead"} }
 
 func parseLetterState(text string) (string, error) {
 	for _, s := range letterStates() {
@@ -172,6 +172,9 @@ func (a *app) boxStatus(ctx context.Context, v boxView) error {
 	}
 	if s.Failing > 0 {
 		t.add("failing", thousands(s.Failing)+" of them failed when last tried")
+	}
+	if s.Later > 0 {
+		t.add("later", thousands(s.Later)+" calls are not due yet: 'meshnode outbox list --state later'")
 	}
 	t.add("dead letters", thousands(s.Dead))
 	t.add("results kept", thousands(s.Done))

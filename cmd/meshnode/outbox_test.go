@@ -37,6 +37,14 @@ func TestOutbox(t *testing.T) {
 		l := decoded[letterJSON](t, succeeds(t, at("outbox", "show", late)...))
 		return l.State == "dead" && strings.Contains(l.Reason, "expired")
 	})
+	reminder := strings.TrimSpace(succeeds(t, at("call", "mesh.Echo", "--key", "k", "--durable", "--delay", "1h")...))
+	if l := decoded[letterJSON](t, succeeds(t, at("outbox", "show", reminder)...)); l.State != "later" || !strings.HasPrefix(l.Reason, "due at ") {
+		t.Errorf("%+v", l)
+	}
+	if text := succeeds(t, at("outbox", "status")...); !strings.Contains(text, "1 calls are not due yet") {
+		t.Errorf("%s", text)
+	}
+	succeeds(t, at("outbox", "drop", reminder)...)
 	poison := strings.TrimSpace(succeeds(t, at("call", "no.Such", "--key", "k", "--durable", "--no-wait")...))
 	behind := strings.TrimSpace(succeeds(t, at("call", "mesh.Echo", "--key", "k", "--durable", "--no-wait")...))
 	waitFor(t, func() bool {

@@ -38,7 +38,7 @@ func newOwner(a *app) *cobra.Command {
 		}),
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
-	a.addrFlag(cmd, anyAddr)
+	a.anyAddrFlag(cmd)
 	flagOf(cmd, &owners, "owners", "n", "3", "name `n` owners of each key", parseCount(1, 1000))
 	serviceFlag(cmd, &service)
 	a.outputFlag(cmd)

@@ -26,6 +26,7 @@ type proxyFlags struct {
 	onMove  string
 	log     string
 	repeat  bool
+	traced  func(ctx context.Context, parent string) context.Context // see proxy.Config.Trace
 }
 
 // What happens to long connections when their key moves.
@@ -99,7 +100,7 @@ func (f *proxyFlags) serve(ctx context.Context, a *app, n *node.Node, program *a
 		return closeLog, failf(rpc.Unavailable, "cannot take requests at %s: %w", f.addr, err)
 	}
 	p := proxy.New(proxy.Config{
-		Node: n, App: program.app, Service: f.service, Routes: routes, Keep: f.onMove == moveKeep, RetryIdempotent: f.repeat, Logger: cfg.Logger, Access: access,
+		Node: n, App: program.app, Service: f.service, Routes: routes, Keep: f.onMove == moveKeep, RetryIdempotent: f.repeat, Trace: f.traced, Logger: cfg.Logger, Access: access,
 	})
 	cfg.Logger.Info().Str("url", "http://"+l.Addr().String()).Strs("routes", f.routes).Msg("taking requests for the owners of their keys")
 	serving, end := context.WithCancel(context.WithoutCancel(ctx)) // while the node leaves, too

@@ -36,7 +36,7 @@ func newRing(a *app) *cobra.Command {
 		Args: noArgs,
 		RunE: action(func(ctx context.Context, _ *cobra.Command, _ []string) error { return a.ring(ctx, all, service) }),
 	}
-	a.addrFlag(cmd, anyAddr)
+	a.anyAddrFlag(cmd)
 	cmd.Flags().BoolVar(&all, "all", false, "show all members")
 	serviceFlag(cmd, &service)
 	a.outputFlag(cmd)
@@ -89,6 +89,10 @@ func ringLines(r *node.RingReply, all bool, now time.Time) []string {
 			thousands(s.Capacity), percent(s.Fraction), fmt.Sprintf("%.3f", s.Load), bar(s.Fraction/max(most, 1e-9)/2, barWidth))
 	}
 	lines = append(lines, t.lines()...)
+	for _, m := range r.Moving {
+		lines = append(lines, fmt.Sprintf("%s waits for state from %s: %s of %s partitions have come, %s KiB",
+			r.Node, m.From, thousands(m.Arrived), thousands(m.Arrived+m.Partitions), thousands(int64(m.Bytes+1023)/1024)))
+	}
 	if len(r.Changes) == 0 {
 		return lines
 	}

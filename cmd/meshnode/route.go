@@ -54,7 +54,7 @@ func newRoute(a *app) *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.StringVarP(&f.keys, "keys", "k", "", "`file` with a key on each line, or - for standard input")
-	a.addrFlag(cmd, anyAddr)
+	a.anyAddrFlag(cmd)
 	flagOf(cmd, &f.parallel, "parallel", "p", "64", "keep `n` calls under way at a time", parseCount(1, 10_000))
 	flags.StringVar(&f.method, "method", node.Echo.Name(), "`name` of the method to call")
 	flagOf(cmd, &f.timeout, "timeout", "t", "5s", "`time` that one call may take", parseTimeout)

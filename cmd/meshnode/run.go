@@ -20,6 +20,7 @@ import (
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/outbox"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/telemetry"
 	"github.com/meshnode/meshnode/transport"
 )
 
@@ -65,13 +66,13 @@ call of cart.Add becomes POST /cart.Add with JSON. Behind -- stands the command 
 starts it. Then the node starts it again when it ends, and ends it last. It finds the
 port to listen on in PORT, and the node in MESHNODE_ADDR and MESHNODE_HTTP:
 
-  meshnode run --http 127.0.0.1:7180 --serve 'cart.*' -- python3 cart.py
+  meshnode run --join 127.0.0.1:7101 --http 127.0.0.1:7180 --serve 'cart.*' -- python3 cart.py
 
 Without --serve, the program says itself what it serves, by MessagePack-RPC
 (docs/sidecar.md). With --proxy, any HTTP program is sharded as it is: each request goes
 to the program beside the node that owns its key (docs/proxy.md):
 
-  meshnode run --proxy 127.0.0.1:8080 --route header:X-User -- node app.js
+  meshnode run --join 127.0.0.1:7101 --proxy 127.0.0.1:8080 --route header:X-User -- node app.js
 
 A name can be given to one live process at a time: a second one is refused when
 it starts. A process that crashed may come back with its name.`
@@ -81,7 +82,7 @@ const runExample = `  meshnode run --name a --join 127.0.0.1:7101
   meshnode run --bind 0.0.0.0:7101 --join mesh.internal:7101 --bootstrap-expect 3 --gossip-key @gossip.key
   meshnode run -n a -j m:7101 --gossip-key @gossip.key --tls-ca ca.crt --tls-cert a.crt --tls-key a.key
   meshnode run --name a --bind 127.0.0.1:7101 --join 127.0.0.1:7102 --data-dir /var/lib/meshnode/a
-  meshnode run --name a --http 127.0.0.1:7180
+  meshnode run --name a --join 127.0.0.1:7101 --http 127.0.0.1:7180
   MESHNODE_NAME=c MESHNODE_BIND=127.0.0.1:7103 MESHNODE_JOIN=127.0.0.1:7101,127.0.0.1:7102 meshnode run`
 
 // runFlags are the flags of run. Some of them are converted before they go into node.Config.
@@ -93,10 +94,12 @@ type runFlags struct {
 	socket    string
 
 	orphansAfter time.Duration
+	ephemeral    bool
 	damping      time.Duration
 	clustered    bool // --cluster was given
 	tls          tlsFlags
 	http         httpFlags
+	trace        traceFlags
 	app          appFlags
 	log          logFlags
 }
@@ -124,6 +127,7 @@ func newRun(a *app) *cobra.Command {
 	flags.BoolVar(&c.Join.Bootstrap, "bootstrap", false, "begin a cluster if no seed answers at once: for the first start of the first node")
 	flags.StringVarP(&c.Cluster, "cluster", "c", node.DefaultCluster, "`name` of the cluster; others are refused")
 	flags.StringVarP(&f.dataDir, "data-dir", "d", "", "keep the node's identity, the peers it knew and durable calls in this `directory`, for its next start")
+	flags.BoolVar(&f.ephemeral, "ephemeral", false, "the --data-dir does not outlive this process, as in a container without a volume: when it leaves, other nodes take its durable calls that are not due yet")
 	flagOf(cmd, &f.orphansAfter, "orphans-after", "", "0s",
 		"serve durable calls of keys whose holder is gone after this `time`, without what it alone knew; 0 waits for it", parseWait)
 	flags.StringVar(&f.gossipKey, "gossip-key", "", "encrypt gossip with this `key`: base64 as keygen prints it, or @file")
@@ -147,6 +151,7 @@ func newRun(a *app) *cobra.Command {
 	flags.BoolVar(&c.NoMsgpackRPC, "no-msgpack-rpc", false, "refuse plain MessagePack-RPC clients on the node's port")
 	flags.StringVar(&f.socket, "socket", "", "serve MessagePack-RPC at the Unix socket `path` too, for programs of this user, which may serve methods")
 	f.http.add(cmd)
+	f.trace.add(cmd)
 	f.app.add(cmd)
 	f.log.add(cmd)
 	return cmd
@@ -193,10 +198,17 @@ func (a *app) runConfig(ctx context.Context, f *runFlags, cfg node.Config) (err 
 		}
 		defer func() { err = errors.Join(err, dir.Close()) }()
 	}
+	traces, err := f.trace.open(ctx, &cfg)
+	if err != nil {
+		return err
+	}
+	defer traces.close()
+	f.http.traced, f.app.proxy.traced = traces.handler, traces.joins()
 	n, err := node.New(cfg)
 	if err != nil {
 		return badConfig(err)
 	}
+	addProcessMetrics(n)
 	if cfg.Cluster == node.DefaultCluster && !f.clustered {
 		cfg.Logger.Info().Str("cluster", cfg.Cluster).
 			Msg("no --cluster given: whoever else gives none has the same name for theirs, and the two become one if they ever meet")
@@ -262,7 +274,7 @@ func (f *runFlags) openWays(ctx context.Context, a *app, n *node.Node, queue rpc
 // openBox opens the outbox in the data directory and starts it on the node.
 func (f *runFlags) openBox(n *node.Node, logger zerolog.Logger) (*outbox.Box, error) {
 	box, err := outbox.Open(filepath.Join(f.dataDir, outboxDir), outbox.Config{
-		Logger: logger, Orphans: outbox.Orphans{ServeAfter: f.orphansAfter},
+		Logger: logger, Orphans: outbox.Orphans{ServeAfter: f.orphansAfter}, Ephemeral: f.ephemeral, OnAdd: telemetry.Enqueue,
 	})
 	if err != nil {
 		return nil, err

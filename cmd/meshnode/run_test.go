@@ -66,8 +66,12 @@ func TestRun(t *testing.T) {
 		if r.status != exitFailure || !strings.HasPrefix(last, "meshnode run: cannot listen on TCP "+addr) {
 			t.Errorf("ended with %d: %s", r.status, r.errOut)
 		}
-		r = program(t, "", "run", "--bind", addr, "--log-format", "json")
-		if r.status != exitFailure || !strings.Contains(logged(r.errOut, "the node ended", "error"), addr) {
+		const shared = "no --cluster given"
+		if strings.Count(r.errOut, shared) != 1 {
+			t.Errorf("want once %q: %s", shared, r.errOut)
+		}
+		r = program(t, "", "run", "--bind", addr, "--log-format", "json", "--cluster", node.DefaultCluster)
+		if r.status != exitFailure || !strings.Contains(logged(r.errOut, "the node ended", "error"), addr) || strings.Contains(r.errOut, shared) {
 			t.Errorf("ended with %d: %s", r.status, r.errOut)
 		}
 	})

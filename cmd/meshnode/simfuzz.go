@@ -3,12 +3,8 @@ package main
 import (
 	"bytes"
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"os"
-	"os/exec"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -25,6 +21,9 @@ const simFuzzLong = `Looks for faults in the mesh itself: it draws scenarios fro
 load with one to eight faults of any kind, and runs them, one process for each core,
 until an invariant breaks. Then it makes that scenario smaller as long as the invariant
 still breaks, and writes it to a file that 'meshnode sim FILE' runs again.
+
+A scenario may break only now and then, because events at the same instant change their
+order. Such a one is kept, and the search goes on for one that breaks every time.
 
 The exit status is 1 if something broke.`
 
@@ -54,7 +53,7 @@ func newSimFuzz(a *app) *cobra.Command {
 	flags.Float64Var(&f.minutes, "minutes", 5, "stop after this many `minutes`")
 	flags.Uint64Var(&f.seed, "seed", 1, "begin with the scenario of this `number`, and go on with the next ones")
 	flags.StringVar(&f.out, "out", "", "write what broke, made small, to this `file`; default sim-fuzz-SEED.yaml")
-	flags.IntVar(&f.workers, "workers", runtime.GOMAXPROCS(0), "run so many `processes` at once")
+	flags.IntVar(&f.workers, "workers", 0, "run so many `processes` at once; 0: one for each processor")
 	flags.StringArrayVar(&f.plant, "plant", nil, "plant a `bug` in the nodes")
 	_ = flags.MarkHidden("plant") // it is for tests of the simulator
 	a.outputFlag(cmd)
@@ -69,22 +68,25 @@ type fuzzJSON struct {
 	Broken   []scenario.Broken `json:"broken"`
 	Seed     uint64            `json:"seed,omitempty"` // of the scenario that broke an invariant
 	Faults   int               `json:"faults"`         // faults left after shrinking
+	Again    int               `json:"again"`          // how many of againRuns more runs broke it
 	File     string            `json:"file,omitempty"`
 }
 
 func (a *app) simFuzz(ctx context.Context, f *fuzzFlags) error {
+	if f.workers == 0 {
+		f.workers = runtime.GOMAXPROCS(0)
+	}
 	if f.runs < 1 || f.minutes <= 0 || f.workers < 1 {
 		return usagef("--runs, --minutes and --workers must be above 0")
 	}
-	limited, cancel := context.WithTimeout(ctx, time.Duration(f.minutes*float64(time.Minute)))
-	defer cancel()
 	pool, err := a.startWorkers(f.workers)
 	if err != nil {
 		return err
 	}
 	defer pool.close()
 	began := time.Now()
-	s, r, done, err := a.search(limited, pool, f)
+	var done searched
+	s, r, err := a.searchReliable(ctx, pool, f, &done)
 	if err != nil {
 		return err
 	}
@@ -95,6 +97,7 @@ func (a *app) simFuzz(ctx context.Context, f *fuzzFlags) error {
 			return err
 		}
 		out.Broken, out.Seed, out.Faults = r.Broken, s.Seed, len(s.Timeline)
+		out.Again = breaksAgain(ctx, pool, s, r.Broken[0].Invariant)
 		out.File = f.out
 		if out.File == "" {
 			out.File = fmt.Sprintf("sim-fuzz-%d.yaml", s.Seed)
@@ -123,7 +126,8 @@ func (a *app) showFuzz(out *fuzzJSON, r *scenario.Result) error {
 			return a.printLines("all invariants held in all of them")
 		}
 		if err := a.printLines(fmt.Sprintf("seed %d broke %s; with %s left: %s", out.Seed, out.Broken[0].Invariant,
-			plural(out.Faults, "fault", "faults"), out.File), ""); err != nil {
+			plural(out.Faults, "fault", "faults"), out.File),
+			fmt.Sprintf("it broke in %d of %d more runs", out.Again, againRuns), ""); err != nil {
 			return err
 		}
 		if err := report.Text(a.stdout, r, 100); err != nil {
@@ -147,30 +151,83 @@ func writeScenario(path string, s *scenario.Scenario, r *scenario.Result) error 
 	return os.WriteFile(path, b.Bytes(), 0o644)
 }
 
-// searched is how much search has run.
+// searched is what search has run.
 type searched struct {
+	drawn   atomic.Int64 // scenarios that were begun
 	runs    int
 	virtual time.Duration
+	found   []found // not yet looked at
 }
 
-// search runs random scenarios until one breaks an invariant. If none does, the scenario and the
-// result are nil.
-func (a *app) search(ctx context.Context, pool *workers, f *fuzzFlags) (*scenario.Scenario, *scenario.Result, searched, error) {
+// found is a scenario that broke an invariant.
+type found struct {
+	scenario *scenario.Scenario
+	result   *scenario.Result
+}
+
+// againRuns is how often a scenario that broke an invariant is run again, to learn how reliably it
+// does. maxFound is how many scenarios that break are compared.
+const (
+	againRuns = 5
+	maxFound  = 6
+)
+
+// searchReliable searches until a scenario breaks an invariant in each of againRuns more runs.
+// Otherwise it returns the one that broke most often, out of maxFound or of all that the limits of
+// the search allow. If none broke, the scenario and the result are nil.
+func (a *app) searchReliable(ctx context.Context, pool *workers, f *fuzzFlags, done *searched) (s *scenario.Scenario, r *scenario.Result, err error) {
+	limited, cancel := context.WithTimeout(ctx, time.Duration(f.minutes*float64(time.Minute)))
+	defer cancel()
+	for most, looked := -1, 0; most < againRuns && looked < maxFound; looked++ {
+		if len(done.found) == 0 {
+			err = a.search(limited, pool, f, done)
+		}
+		if len(done.found) == 0 {
+			break
+		}
+		next := done.found[0]
+		done.found = done.found[1:]
+		if again := breaksAgain(ctx, pool, next.scenario, next.result.Broken[0].Invariant); again > most {
+			s, r, most = next.scenario, next.result, again
+		}
+	}
+	if s != nil {
+		err = nil // what was found counts more than what kept the search from going on
+	}
+	return s, r, err
+}
+
+// breaksAgain runs a scenario againRuns times and returns how many of the runs broke the invariant.
+func breaksAgain(ctx context.Context, pool *workers, s *scenario.Scenario, invariant string) int {
+	var (
+		broke atomic.Int64
+		all   sync.WaitGroup
+	)
+	for range againRuns {
+		all.Go(func() {
+			if r, err := pool.run(ctx, s); err == nil && r.Broke(invariant) {
+				broke.Add(1)
+			}
+		})
+	}
+	all.Wait()
+	return int(broke.Load())
+}
+
+// search runs random scenarios until one breaks an invariant, from where an earlier search ended.
+// It adds to done what it ran and found.
+func (a *app) search(ctx context.Context, pool *workers, f *fuzzFlags, done *searched) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	var (
-		next   atomic.Int64
 		mu     sync.Mutex
-		done   searched
-		found  *scenario.Scenario
-		result *scenario.Result
 		failed error
 		all    sync.WaitGroup
 	)
 	for range f.workers {
 		all.Go(func() {
 			for ctx.Err() == nil {
-				k := next.Add(1)
+				k := done.drawn.Add(1)
 				if k > int64(f.runs) {
 					return
 				}
@@ -179,7 +236,7 @@ func (a *app) search(ctx context.Context, pool *workers, f *fuzzFlags) (*scenari
 				r, err := pool.run(ctx, s)
 				mu.Lock()
 				switch {
-				case ctx.Err() != nil:
+				case err != nil && ctx.Err() != nil:
 				case err != nil:
 					failed = fmt.Errorf("seed %d: %w", s.Seed, err)
 					stop()
@@ -187,8 +244,8 @@ func (a *app) search(ctx context.Context, pool *workers, f *fuzzFlags) (*scenari
 					done.runs++
 					done.virtual += time.Duration(r.VirtualS * float64(time.Second))
 					a.fuzzProgress(done.runs, f.runs)
-					if len(r.Broken) > 0 && found == nil {
-						found, result = s, r
+					if len(r.Broken) > 0 {
+						done.found = append(done.found, found{s, r})
 						stop()
 					}
 				}
@@ -197,7 +254,7 @@ func (a *app) search(ctx context.Context, pool *workers, f *fuzzFlags) (*scenari
 		})
 	}
 	all.Wait()
-	return found, result, done, failed
+	return failed
 }
 
 func (a *app) fuzzProgress(runs, of int) {
@@ -230,82 +287,4 @@ func (a *app) shrink(ctx context.Context, pool *workers, s *scenario.Scenario, r
 	})
 	a.endProgress()
 	return small, last, nil
-}
-
-// workers is a pool of processes that run scenarios.
-//
-// Invariant: each process is either in idle or in use by exactly one run.
-type workers struct {
-	idle chan *worker
-	all  []*worker
-}
-
-type worker struct {
-	cmd *exec.Cmd
-	in  io.WriteCloser
-	enc *json.Encoder
-	dec *json.Decoder
-}
-
-func (a *app) startWorkers(n int) (*workers, error) {
-	self, err := a.executable()
-	if err != nil {
-		return nil, err
-	}
-	p := &workers{idle: make(chan *worker, n)}
-	for range n {
-		w := &worker{cmd: exec.Command(self, "sim", "worker")}
-		w.cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
-		w.cmd.Stderr = a.stderr
-		if w.in, err = w.cmd.StdinPipe(); err != nil {
-			return nil, err
-		}
-		out, err := w.cmd.StdoutPipe()
-		if err != nil {
-			return nil, err
-		}
-		if err := w.cmd.Start(); err != nil {
-			p.close()
-			return nil, err
-		}
-		w.enc, w.dec = json.NewEncoder(w.in), json.NewDecoder(out)
-		p.all = append(p.all, w)
-		p.idle <- w
-	}
-	return p, nil
-}
-
-// run runs a scenario in an idle process. It waits for one if necessary.
-func (p *workers) run(ctx context.Context, s *scenario.Scenario) (*scenario.Result, error) {
-	var w *worker
-	select {
-	case w = <-p.idle:
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-	defer func() { p.idle <- w }()
-	var b bytes.Buffer
-	if err := s.Write(&b); err != nil {
-		return nil, err
-	}
-	if err := w.enc.Encode(b.String()); err != nil {
-		return nil, fmt.Errorf("a worker is gone: %w", err)
-	}
-	var answer workAnswer
-	if err := w.dec.Decode(&answer); err != nil {
-		return nil, fmt.Errorf("a worker is gone: %w", err)
-	}
-	if answer.Error != "" {
-		return nil, errors.New(answer.Error)
-	}
-	return answer.Result, nil
-}
-
-// close ends the processes.
-func (p *workers) close() {
-	for _, w := range p.all {
-		_ = w.in.Close()
-		_ = w.cmd.Process.Kill() // it has no work to finish
-		_ = w.cmd.Wait()
-	}
 }

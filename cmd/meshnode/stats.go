@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/node"
@@ -14,9 +15,9 @@ import (
 const statsLong = `Shows what a node has counted since it started: calls, retries, failovers, moved
 partitions, bytes and errors of its connections.
 
-With --prometheus it prints everything in the text format of Prometheus, calls by
-method, code, destination and peer, and the histograms of their latencies too: the
-same that Node.WriteMetrics gives to a program that embeds the node.`
+With --prometheus it prints everything in the text format of Prometheus, with the
+histograms of latencies, and what the Go runtime and the process take. The same is
+at /metrics of 'meshnode run --http', where Prometheus gets it.`
 
 func newStats(a *app) *cobra.Command {
 	var prometheus bool
@@ -26,11 +27,11 @@ func newStats(a *app) *cobra.Command {
 		Long:  statsLong,
 		Example: `  meshnode stats
   meshnode stats -o json | jq '{failovers, retries, hedges}'
-  meshnode stats --prometheus | grep meshnode_call_seconds`,
+  meshnode stats --prometheus | grep meshnode_call_duration_seconds`,
 		Args: noArgs,
 		RunE: action(func(ctx context.Context, _ *cobra.Command, _ []string) error { return a.stats(ctx, prometheus) }),
 	}
-	a.addrFlag(cmd, anyAddr)
+	a.anyAddrFlag(cmd)
 	cmd.Flags().BoolVar(&prometheus, "prometheus", false, "print the text format of Prometheus")
 	a.outputFlag(cmd)
 	return cmd
@@ -61,4 +62,11 @@ func (a *app) stats(ctx context.Context, prometheus bool) error {
 		t.add(name, thousands(reply.Counters[name]))
 	}
 	return a.printLines(t.lines()...)
+}
+
+// addProcessMetrics adds those of the Go runtime and of this process to the metrics of a node.
+func addProcessMetrics(n *node.Node) {
+	n.AddMetrics(collectors.NewGoCollector())
+	n.AddMetrics(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	n.AddMetrics(collectors.NewBuildInfoCollector())
 }

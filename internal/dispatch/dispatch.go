@@ -25,8 +25,11 @@ func ChainClient(all []rpc.ClientInterceptor, last rpc.Invoker) rpc.Invoker {
 
 // ChainServer calls all interceptors and then h. The first interceptor is the outermost.
 func ChainServer(ctx context.Context, all []rpc.ServerInterceptor, info *rpc.Info, h *rpc.Handler, req any) (any, error) {
-	if len(all) == 0 {
+	switch len(all) {
+	case 0:
 		return h.Serve(ctx, req)
+	case 1: // without a closure, which would cost each call an allocation
+		return all[0](ctx, info, req, h.Serve)
 	}
 	return all[0](ctx, info, req, func(ctx context.Context, req any) (any, error) {
 		return ChainServer(ctx, all[1:], info, h, req)

@@ -54,6 +54,10 @@ func (e Effect) String() string {
 	return text
 }
 
+// Internal is a parameter that only packages of this module can name. So only they can implement an
+// interface whose method takes one.
+type Internal struct{}
+
 // CrashWatch is told which processes a call may take with it. Its methods are called from any
 // goroutine.
 type CrashWatch interface {
@@ -70,6 +74,10 @@ type CrashWatch interface {
 // InfoKey is the key by which a handler's context returns a pointer to its info.
 type InfoKey struct{}
 
+// CallKey is the key by which a handler's context returns the context of the call itself, behind
+// those that interceptors have made of it.
+type CallKey struct{}
+
 // ServerContext is the context of a handler. It adds Info, which is an rpc.Info, to its parent. It
 // is a type of its own, not context.WithValue, for two reasons. Packages that serve calls can
 // allocate it together with the parent, and it keeps the parent's AfterFunc.
@@ -80,8 +88,11 @@ type ServerContext[I any] struct {
 
 // Value implements context.Context.
 func (c *ServerContext[I]) Value(key any) any {
-	if key == (InfoKey{}) {
+	switch key {
+	case InfoKey{}:
 		return &c.Info
+	case CallKey{}:
+		return c.Context
 	}
 	return c.Context.Value(key)
 }

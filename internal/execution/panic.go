@@ -100,12 +100,7 @@ func GuardTo(f func() (any, error), convert func(error) error, then func(reply a
 	)
 	defer func() {
 		if !finished {
-			p := recover()
-			broken := &PanicError{Value: p, Stack: debug.Stack(), Exited: p == nil}
-			if err != nil {
-				broken.Of = TypeOf(err)
-			}
-			reply, err = nil, broken
+			reply, err = nil, Broken(recover(), err)
 		}
 		then(reply, err)
 	}()
@@ -113,6 +108,17 @@ func GuardTo(f func() (any, error), convert func(error) error, then func(reply a
 		reply, err = nil, convert(err)
 	}
 	finished = true
+}
+
+// Broken returns the error of code that did not return. value is what recover has returned, and of
+// the error whose methods were running, or nil. It must be called where the stack is still that of
+// the code.
+func Broken(value any, of error) *PanicError {
+	p := &PanicError{Value: value, Stack: debug.Stack(), Exited: value == nil}
+	if of != nil {
+		p.Of = TypeOf(of)
+	}
+	return p
 }
 
 // maxTree is how many errors in the tree of one error Walk looks at. An error may unwrap to itself.

@@ -151,15 +151,21 @@ func credit(n uint64) int64 {
 	return int64(min(n, maxCredit))
 }
 
-// run starts the connection's reader. The flusher starts when there is something to write.
-func (c *Conn) run() {
+// begin counts the reader, which run starts, and starts the flusher if there is something to write.
+func (c *Conn) begin() {
 	c.loops.Add(1)
 	c.out.mu.Lock()
 	if len(c.out.buf) > 0 {
 		c.out.pokeLocked()
 	}
 	c.out.mu.Unlock()
-	go c.read(&frameReader{r: c.nc, limit: wire.MaxFrame})
+}
+
+// run reads what comes on the connection until that has ended. It does so on the goroutine of the
+// caller, because each goroutine costs an idle connection several KiB.
+func (c *Conn) run() {
+	defer c.loops.Wait()
+	c.read(&frameReader{r: c.nc, limit: wire.MaxFrame})
 }
 
 // read runs the connection's reader until the connection ends. An inline handler may end the

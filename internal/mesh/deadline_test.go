@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"context"
+	"errors"
 	"math"
 	"sync"
 	"sync/atomic"
@@ -74,8 +75,8 @@ func TestManyDeadlines(t *testing.T) {
 				same(t, "code", reply.Code, CodeDeadlineExceeded)
 				told.Add(1)
 				reply.Release()
-			} else {
-				is(t, "caller", err, context.DeadlineExceeded, false)
+			} else if !errors.Is(err, context.DeadlineExceeded) { // before or after the call was sent
+				t.Errorf("the caller gets %v", err)
 			}
 			if time.Now().Before(due) {
 				t.Errorf("a call with %v ended early", left)

@@ -13,6 +13,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/repeats"
 )
 
 // Defaults of Config.
@@ -170,11 +171,11 @@ func NewEndpoint(cfg Config) (*Endpoint, error) {
 	}
 	ep := &Endpoint{
 		cfg:   cfg,
-		log:   cfg.Logger.Sample(&zerolog.BurstSampler{Burst: 20, Period: 10 * time.Second}),
+		log:   repeats.Bound(cfg.Logger, 20),
 		conns: make(map[*Conn]struct{}),
 		peers: make(map[*Peer]struct{}),
 
-		crowd:     cfg.Logger.Sample(&zerolog.BurstSampler{Burst: 1, Period: 10 * time.Second}),
+		crowd:     repeats.Bound(cfg.Logger, 1),
 		strangers: NewStrangers(maxStrangers, cfg.Member),
 		guests:    NewGuests("connections", cfg.MaxConns, cfg.Member),
 		start:     time.Now(),
@@ -216,7 +217,7 @@ func (ep *Endpoint) ServeConn(nc net.Conn) {
 		ep.log.Warn().Err(err).Stringer("remote", nc.RemoteAddr()).Msg("connection refused")
 		return
 	}
-	c.loops.Wait()
+	c.run()
 }
 
 // Dial opens a connection to addr ("ip:port"). If want is not empty, the process there must have
@@ -246,7 +247,7 @@ func (ep *Endpoint) Dial(ctx context.Context, addr, want string) (*Conn, error) 
 	}
 	go func() {
 		defer ep.active.Done()
-		c.loops.Wait()
+		c.run()
 	}()
 	return c, nil
 }
@@ -269,8 +270,8 @@ func (ep *Endpoint) isServing() bool {
 	return ep.state == serving_
 }
 
-// add starts a connection after its handshake. It returns ErrShutdown if the endpoint is ending,
-// and ErrTooManyConns if there are too many connections.
+// add makes a connection known after its handshake. The caller must run it then. It returns
+// ErrShutdown if the endpoint is ending, and ErrTooManyConns if there are too many connections.
 func (ep *Endpoint) add(c *Conn) error {
 	ep.mu.Lock()
 	defer ep.mu.Unlock()
@@ -290,7 +291,7 @@ func (ep *Endpoint) add(c *Conn) error {
 	}
 	c.life.heard.Store(ep.tick.Load())
 	c.life.active.Store(ep.tick.Load())
-	c.run()
+	c.begin()
 	return nil
 }
 

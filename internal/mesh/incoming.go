@@ -37,22 +37,28 @@ type Incoming struct {
 	// there for the next one on the same connection, or Scratch is nil.
 	Scratch any
 
-	conn    *Conn
-	id      uint64
-	oneWay  bool
-	inline  bool
-	replied bool
-	started bool // a goroutine runs it; under serving.mu
-	own     bool // ctx was made by Context, not by the Handler
-	frame   []byte
-	parts   *bodyAssembler
-	head    wire.Header
+	conn *Conn
+	id   uint64
+	progress
+	frame []byte
+	parts *bodyAssembler
+	head  wire.Header
 
 	meta Meta // of the reply, for ReplyMeta
 
 	ctx       *CallContext // under serving.mu until the call is done
 	cancelled error        // the same
 	stream    *Stream      // the same; nil: a call with one request and one reply
+}
+
+// progress says what has happened to a call.
+type progress struct {
+	oneWay  bool
+	inline  bool
+	replied bool
+	started bool         // a goroutine runs it; under serving.mu
+	own     bool         // ctx was made by Context, not by the Handler
+	halves  atomic.Int32 // after Detach, who has yet to end the call: ServeCall and the Handler
 }
 
 // Context returns the call's context. It ends with the caller's deadline or cancel, with the
@@ -76,6 +82,14 @@ func (in *Incoming) Bind(ctx *CallContext) {
 	}
 	in.conn.inCalls.bind(in, ctx)
 }
+
+// Detach lets ServeCall return before the call has ended. A stream that waits for something then
+// needs no goroutine. The Handler calls Finish once, after Reply, when nothing uses in any more. It
+// is not for inline calls.
+func (in *Incoming) Detach() { in.halves.Store(2) }
+
+// Finish ends a call after Detach.
+func (in *Incoming) Finish() { in.conn.served(in) }
 
 // Inline reports whether the call runs on the connection's reader.
 func (in *Incoming) Inline() bool { return in.inline }

@@ -110,7 +110,7 @@ func (c *Conn) replyInParts(in *Incoming, code uint64, meta *Meta, body []byte) 
 // wait for credit, because it would have to read that credit itself. So another goroutine sends a
 // copy of the reply.
 func (c *Conn) replyLongInline(in *Incoming, code uint64, meta *Meta, body []byte) error {
-	long := &Incoming{conn: c, id: in.id, started: true, Due: in.Due}
+	long := &Incoming{conn: c, id: in.id, progress: progress{started: true}, Due: in.Due}
 	c.inCalls.adopt(long)
 	c.ep.served.Add(1)
 	if meta != nil {
@@ -324,52 +324,6 @@ func (c *Conn) notAdmitted(id uint64, kind wire.Kind, err error) error {
 		})
 	}
 	return nil
-}
-
-// serve runs one admitted call. If the Handler ends its goroutine (runtime.Goexit), serve does not
-// return, but the call ends nevertheless.
-func (c *Conn) serve(in *Incoming) {
-	defer c.served(in)
-	if in.parts != nil {
-		in.Body = in.parts.join()
-	}
-	if !in.inline && !in.Due.IsZero() && !time.Now().Before(in.Due) {
-		c.ep.stats.add(CallsExpired, 1)
-		_ = in.Reply(CodeDeadlineExceeded, refusal(fmt.Sprintf("no answer to %.128s within the deadline: it passed before the call could start", in.Method)), nil)
-		return
-	}
-	c.ep.cfg.Handler.ServeCall(in)
-}
-
-// served finishes a call that serve has run.
-func (c *Conn) served(in *Incoming) {
-	if !in.replied {
-		_ = in.Reply(CodeInternal, message("the handler gave no reply"), nil)
-	}
-	if in.stream != nil {
-		in.stream.discard()
-	}
-	if in.parts != nil {
-		c.unreserve(in.declared())
-	}
-	if in.inline {
-		if in.own {
-			in.ctx.end(context.Canceled)
-		}
-		in.reset() // the reader uses it again
-		return
-	}
-	if in.oneWay {
-		if in.ctx != nil {
-			in.ctx.end(context.Canceled)
-		}
-		c.ep.served.Add(-1)
-		if c.inCalls.done(in) == 0 {
-			c.inCalls.settled()
-			c.left()
-		}
-	}
-	c.ep.putIncoming(in)
 }
 
 // abandon ends a call that was admitted but never started, because its body will not be completed.

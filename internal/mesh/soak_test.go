@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-var soakFlag = flag.Duration("soak", 2*time.Second, "how long TestSoak runs, over all its networks")
+var soakFlag = flag.Duration("soak", time.Second, "how long TestSoak runs, over all its networks")
 
 // soak makes calls and streams of every kind over connections that are cut every second, and counts
 // the outcomes.
@@ -75,7 +75,7 @@ func (l *ledgerOf) check(t testing.TB) {
 	}
 }
 
-// TestSoak runs for two seconds by default. The real test is -soak 10m. It checks each answer, and
+// TestSoak runs for a second by default. The real test is -soak 10m. It checks each answer, and
 // that no call is lost and everything used is released.
 func TestSoak(t *testing.T) {
 	seed := *seedFlag

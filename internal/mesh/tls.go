@@ -14,6 +14,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/certs"
+	"github.com/meshnode/meshnode/internal/repeats"
 )
 
 // The protocols for TLS negotiation (ALPN).
@@ -84,7 +85,7 @@ func NewTLS(cfg TLSConfig) (*TLS, error) {
 	}
 	t := &TLS{
 		cfg: cfg, start: time.Now(),
-		log: cfg.Logger.Sample(&zerolog.BurstSampler{Burst: 20, Period: 10 * time.Second}),
+		log: repeats.Bound(cfg.Logger, 20),
 	}
 	creds, err := t.load()
 	if err != nil {

@@ -1,8 +1,11 @@
 package mesh
 
 import (
+	"context"
+	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // maxIdleWorkers is how many goroutines may wait for the next call. While many calls run there are
@@ -46,4 +49,54 @@ func (w *workers) loop(in *Incoming) {
 func (w *workers) stop() {
 	close(w.queue)
 	w.wg.Wait()
+}
+
+// serve runs one admitted call. If the Handler ends its goroutine (runtime.Goexit), serve does not
+// return, but the call ends nevertheless.
+func (c *Conn) serve(in *Incoming) {
+	defer c.served(in)
+	if in.parts != nil {
+		in.Body = in.parts.join()
+	}
+	if !in.inline && !in.Due.IsZero() && !time.Now().Before(in.Due) {
+		c.ep.stats.add(CallsExpired, 1)
+		_ = in.Reply(CodeDeadlineExceeded, refusal(fmt.Sprintf("no answer to %.128s within the deadline: it passed before the call could start", in.Method)), nil)
+		return
+	}
+	c.ep.cfg.Handler.ServeCall(in)
+}
+
+// served finishes a call that serve has run. After Detach it is called twice, and the second time
+// counts.
+func (c *Conn) served(in *Incoming) {
+	if in.halves.Load() > 0 && in.halves.Add(-1) > 0 {
+		return
+	}
+	if !in.replied {
+		_ = in.Reply(CodeInternal, message("the handler gave no reply"), nil)
+	}
+	if in.stream != nil {
+		in.stream.discard()
+	}
+	if in.parts != nil {
+		c.unreserve(in.declared())
+	}
+	if in.inline {
+		if in.own {
+			in.ctx.end(context.Canceled)
+		}
+		in.reset() // the reader uses it again
+		return
+	}
+	if in.oneWay {
+		if in.ctx != nil {
+			in.ctx.end(context.Canceled)
+		}
+		c.ep.served.Add(-1)
+		if c.inCalls.done(in) == 0 {
+			c.inCalls.settled()
+			c.left()
+		}
+	}
+	c.ep.putIncoming(in)
 }

@@ -13,11 +13,11 @@ func (b *ByStatus) Add(status int) {
 	b[status].Add(1)
 }
 
-// Counters writes the counts that are not zero, as samples of the current family.
-func (w *Writer) Counters(b *ByStatus) {
+// Counters adds the counts that are not zero to the current family, whose label is the status.
+func (s *Sink) Counters(b *ByStatus) {
 	for status := range b {
 		if n := b[status].Load(); n > 0 {
-			w.Counter(n, "status", strconv.Itoa(status))
+			s.Counter(n, strconv.Itoa(status))
 		}
 	}
 }

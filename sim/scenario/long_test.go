@@ -2,14 +2,44 @@
 
 package scenario
 
-import "testing"
+import (
+	"slices"
+	"testing"
+)
 
-func TestShippedCostly(t *testing.T) {
-	for _, name := range costly() {
-		t.Run(name, func(t *testing.T) { shippedHolds(t, name) })
+func TestShippedOthers(t *testing.T) {
+	for _, name := range Names() {
+		if !slices.Contains(brief, name) {
+			t.Run(name, func(t *testing.T) { shippedHolds(t, name) })
+		}
 	}
 }
 
 func TestRandomHoldsMore(t *testing.T) {
 	randomHold(t, 10)
+}
+
+func TestPlantedMore(t *testing.T) {
+	plantedBreaks(t, map[string]string{
+		"retry-ambiguous":    InvOnce,
+		"no-refutation":      InvAlive,
+		"let-in-unreachable": InvReach,
+	})
+}
+
+// TestPlantedInShipped checks that scenarios fail with the bugs that they are about.
+func TestPlantedInShipped(t *testing.T) {
+	for name, test := range map[string]struct{ bug, broken string }{
+		"tcp-only": {"packets-only", InvAlive},
+		"ghosts":   {"heal-one", InvExpect},
+	} {
+		s, err := Shipped(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.Plant = []string{test.bug}
+		if broken := brokenBy(t, s, test.broken); !slices.ContainsFunc(broken, func(b Broken) bool { return b.Invariant == test.broken }) {
+			t.Errorf("%s: %s does not break with %s", name, test.broken, test.bug)
+		}
+	}
 }

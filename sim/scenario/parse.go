@@ -11,7 +11,7 @@ import (
 	"github.com/goccy/go-yaml"
 
 	"github.com/meshnode/meshnode/internal/simulation/faultinject"
-	"github.com/meshnode/meshnode/internal/simulation/simnet"
+	"github.com/meshnode/meshnode/sim"
 )
 
 // ErrScenario means that a scenario cannot be run. The message says what to correct and, for a
@@ -143,9 +143,9 @@ func (l *Link) check(where string) error {
 }
 
 // apply copies the settings of l that are not zero to a link.
-func (l *Link) apply(to *simnet.Link) {
+func (l *Link) apply(to *sim.Link) {
 	if !l.Latency.IsZero() {
-		to.Latency = l.Latency.Dist
+		to.Latency = l.Latency
 	}
 	set := func(dst *float64, v float64) {
 		if v != 0 {
@@ -167,7 +167,7 @@ func (l *Link) apply(to *simnet.Link) {
 
 // Bugs returns the names that Scenario.Plant accepts.
 func Bugs() []string {
-	return []string{"stale-table", "serve-foreign", "retry-ambiguous", "no-refutation", "let-in-unreachable", "found-alone", "forget-left", "trust-gossip", "heal-rarely", "one-table"}
+	return []string{"stale-table", "serve-foreign", "retry-ambiguous", "no-refutation", "let-in-unreachable", "found-alone", "forget-left", "trust-gossip", "heal-rarely", "heal-one", "packets-only", "one-table"}
 }
 
 func (s *Scenario) bugs() (faultinject.Bugs, error) {
@@ -194,6 +194,10 @@ func (s *Scenario) bugs() (faultinject.Bugs, error) {
 			b.OneTable = true
 		case "heal-rarely":
 			b.HealRarely = true
+		case "heal-one":
+			b.HealOne = true
+		case "packets-only":
+			b.PacketsOnly = true
 		default:
 			return b, fmt.Errorf("plant: %q; want one of %v", name, Bugs())
 		}

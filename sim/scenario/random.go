@@ -6,13 +6,14 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/simulation/simnet"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/sim"
 )
 
 // Random returns a scenario drawn from a seed: a small mesh under load, with one to eight faults of
 // any kind. All invariants should hold in it. Every lasting fault ends before the script does,
-// except that in one scenario of three a node crashes for good.
+// except that in one scenario of three a node crashes for good. In every sixth, a fault lasts
+// until gossip has forgotten whom it cuts off.
 func Random(seed uint64) *Scenario {
 	rnd := rand.New(rand.NewPCG(seed, 0x66757a7a))
 	s := &Scenario{
@@ -20,7 +21,7 @@ func Random(seed uint64) *Scenario {
 		Duration: Duration(time.Duration(20+rnd.IntN(20)) * time.Second), Partitions: 1024,
 		Workload: Workload{
 			Rate: 100 + 100*float64(rnd.IntN(3)), Writes: 0.5, Keys: Keys{Count: 200},
-			Work: Dist{simnet.Uniform(0, time.Duration(1+rnd.IntN(20))*time.Millisecond)},
+			Work: sim.Uniform(0, time.Duration(1+rnd.IntN(20))*time.Millisecond),
 		},
 	}
 	if rnd.IntN(3) == 0 {
@@ -31,7 +32,7 @@ func Random(seed uint64) *Scenario {
 		s.Workload.Clients = 1 + rnd.IntN(2)
 	}
 	if rnd.IntN(4) == 0 {
-		s.Link.Latency = Dist{simnet.Pareto(500*time.Microsecond, 2.5)}
+		s.Link.Latency = sim.Pareto(500*time.Microsecond, 2.5)
 	}
 	if rnd.IntN(5) == 0 {
 		s.Link.Loss, s.Link.Duplicate = 0.01, 0.01
@@ -46,7 +47,32 @@ func Random(seed uint64) *Scenario {
 		at := time.Second + time.Duration(rnd.Int64N(int64(s.Duration.D()/2)))
 		s.Timeline = append(s.Timeline, Fault{At: Duration(at.Round(time.Millisecond)), Do: "crash", Nodes: Nodes{fmt.Sprint(rnd.IntN(s.Nodes))}})
 	}
+	if seed%6 == 5 {
+		s.outlastGossip(rand.New(rand.NewPCG(seed, 0x666f7267)))
+	}
 	return s
+}
+
+// outlastGossip adds a cut, or a frozen node that misses the leave of another. Either lasts until
+// gossip has forgotten the dead, so the script becomes longer.
+func (s *Scenario) outlastGossip(rnd *rand.Rand) {
+	forgotten := Duration(30 * time.Second) // after a crash or a leave: detected, and no longer sent gossip
+	if s.Profile == membership.LAN {
+		forgotten *= 2
+	}
+	at := Duration(1+rnd.IntN(10)) * Duration(time.Second)
+	leave, end := at+Duration(5*time.Second), at+Duration(5*time.Second)+forgotten
+	if rnd.IntN(2) == 0 {
+		s.Timeline = append(s.Timeline, Fault{At: at, Do: "partition", Nodes: Nodes{fmt.Sprintf("0-%d", rnd.IntN(s.Nodes-1))}, For: end - at})
+	} else {
+		frozen := rnd.IntN(s.Nodes)
+		leaver := (frozen + 1 + rnd.IntN(s.Nodes-1)) % s.Nodes
+		s.Timeline = append(s.Timeline,
+			Fault{At: at, Do: "pause", Nodes: Nodes{fmt.Sprint(frozen)}, For: end - at},
+			Fault{At: at, Do: "isolate", Nodes: Nodes{fmt.Sprint(frozen)}, For: end - at - Duration(time.Second)},
+			Fault{At: leave, Do: "stop", Nodes: Nodes{fmt.Sprint(leaver)}})
+	}
+	s.Duration = max(s.Duration, end+Duration(5*time.Second))
 }
 
 // randomJoin draws how nodes find each other, from a random source of its own. It does not choose
@@ -102,7 +128,7 @@ func (s *Scenario) randomFault(rnd *rand.Rand) Fault {
 		case 1:
 			f.Link, f.To = Link{NoTCP: true}, one()
 		default:
-			f.Link = Link{Loss: float64(1+rnd.IntN(5)) / 10, Latency: Dist{simnet.Pareto(2*time.Millisecond, 1.5)}}
+			f.Link = Link{Loss: float64(1+rnd.IntN(5)) / 10, Latency: sim.Pareto(2*time.Millisecond, 1.5)}
 		}
 	case 12:
 		f.Do, f.For = "reset", 0

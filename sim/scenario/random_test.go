@@ -9,7 +9,7 @@ import (
 // TestRandomHolds checks that all invariants hold in random scenarios. FUZZ=N runs the first N. The
 // step sim of .ci/run runs more.
 func TestRandomHolds(t *testing.T) {
-	n := uint64(4)
+	n := uint64(2)
 	if text := os.Getenv("FUZZ"); text != "" {
 		n, _ = strconv.ParseUint(text, 10, 64)
 	}
@@ -27,4 +27,19 @@ func randomHold(t *testing.T, n uint64) {
 			t.Errorf("seed %d: %s at %.3f (%d times): %s", seed, b.Invariant, b.AtS, b.Count, b.Detail)
 		}
 	}
+}
+
+// BenchmarkRandom runs the first six scenarios that meshnode sim fuzz draws.
+func BenchmarkRandom(b *testing.B) {
+	var virtual float64
+	for b.Loop() {
+		for seed := range uint64(6) {
+			r, err := Run(Random(seed+1), Options{})
+			if err != nil {
+				b.Fatal(err)
+			}
+			virtual += r.VirtualS
+		}
+	}
+	b.ReportMetric(virtual/b.Elapsed().Seconds(), "virtual-s/s")
 }

@@ -136,7 +136,7 @@ func (r *run) isClient(i int) bool {
 // badLinks reports whether the network is so bad that peers may seem dead at any time.
 func (s *Scenario) badLinks() bool {
 	bad := func(l *Link) bool {
-		return l.Loss > 0 || l.Bandwidth > 0 || l.Latency.Dist.Draw(1<<63) > 10*time.Millisecond
+		return l.Loss > 0 || l.Bandwidth > 0 || l.Latency.Draw(1<<63) > 10*time.Millisecond
 	}
 	for i := range s.Links {
 		if bad(&s.Links[i].Link) {

@@ -1,22 +1,15 @@
 package scenario
 
-import (
-	"slices"
-	"testing"
-)
+import "testing"
 
-// costly returns the shipped scenarios that take as long as all others together. They run with
-// -tags long and, like all others, in the step sim of .ci/run.
-func costly() []string {
-	return []string{"asymmetric-link", "flapping-node", "ghosts", "lossy-wan", "scale-out", "udp-only"}
-}
+// brief are the shipped scenarios that run with the other tests: one of each kind, and those that
+// take little time. The others run with -tags long. The step sim of .ci/run runs them all.
+var brief = []string{"crash-one", "first-restarts", "join-storm", "many-services", "name-conflict", "steady"}
 
-// TestShipped checks that all invariants hold in every shipped scenario.
+// TestShipped checks that all invariants hold in shipped scenarios.
 func TestShipped(t *testing.T) {
-	for _, name := range Names() {
-		if !slices.Contains(costly(), name) {
-			t.Run(name, func(t *testing.T) { shippedHolds(t, name) })
-		}
+	for _, name := range brief {
+		t.Run(name, func(t *testing.T) { shippedHolds(t, name) })
 	}
 }
 

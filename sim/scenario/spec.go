@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/sim"
 )
 
 // Scenario is a script: a mesh, what happens to it, and what is expected of it. In a file it is
@@ -49,13 +50,13 @@ type Scenario struct {
 	Expect Expect `yaml:"expect,omitempty"`
 	// Plant plants bugs in the nodes on purpose, to show that the invariants detect them:
 	// stale-table, serve-foreign, retry-ambiguous, no-refutation, let-in-unreachable, found-alone,
-	// forget-left, trust-gossip, heal-rarely, one-table. It is for tests.
+	// forget-left, trust-gossip, heal-rarely, heal-one, packets-only, one-table. It is for tests.
 	Plant []string `yaml:"plant,omitempty"`
 }
 
 // Link describes one direction between two hosts.
 type Link struct {
-	Latency   Dist     `yaml:"latency,omitempty"`   // one way
+	Latency   sim.Dist `yaml:"latency,omitempty"`   // one way
 	Loss      float64  `yaml:"loss,omitempty"`      // fraction of packets lost, 0 to 1
 	Duplicate float64  `yaml:"duplicate,omitempty"` // fraction of packets duplicated, 0 to 1
 	Reorder   float64  `yaml:"reorder,omitempty"`   // fraction of packets reordered, 0 to 1
@@ -88,7 +89,7 @@ type Workload struct {
 	// Timeout is the timeout of each call. 0 means 2 s.
 	Timeout Duration `yaml:"timeout,omitempty"`
 	// Work is how long a handler takes. The zero value means no time.
-	Work Dist `yaml:"work,omitempty"`
+	Work sim.Dist `yaml:"work,omitempty"`
 }
 
 // Keys describes a set of keys and how often each is used.

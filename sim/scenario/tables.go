@@ -103,7 +103,11 @@ func (t *tables) owned(i int, service string, partition uint32, now *router.Tabl
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	nt := t.nodes[i]
-	if nt == nil || nt.before == nil || time.Since(nt.at) > tableSlack {
+	slack := tableSlack
+	if t.run.truth.halted(i, tableSlack, time.Now()) {
+		slack = failoverSlack // a process that is slow or frozen begins with the call later than it admits it
+	}
+	if nt == nil || nt.before == nil || time.Since(nt.at) > slack {
 		return false
 	}
 	return nt.formerly(service).Owner(partition) == name

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/simulation/simnet"
+	"github.com/meshnode/meshnode/sim"
 )
 
 // trace hashes all events of a run. It also writes them as text, one line per event, if a writer is
@@ -30,10 +30,10 @@ type trace struct {
 func newTrace(text io.Writer) *trace { return &trace{sum: sha256.New(), text: text, start: time.Now()} }
 
 // network records an event of the network.
-func (t *trace) network(e simnet.Event) {
+func (t *trace) network(e sim.Event) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.beginLocked(e.At, string(e.Kind))
+	t.beginLocked(e.At, e.Kind)
 	t.addLocked(e.From)
 	t.addLocked(e.To)
 	t.buf = binary.LittleEndian.AppendUint64(t.buf, e.Seq)

@@ -168,6 +168,14 @@ func (t *truth) troubled(i int, within time.Duration, now time.Time) bool {
 	return h.trouble > 0 || h.down || h.leaving || !h.lastBad.IsZero() && now.Sub(h.lastBad) <= within
 }
 
+// halted reports whether a node's process is frozen or slow now, or was within the given time.
+func (t *truth) halted(i int, within time.Duration, now time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	h := t.hosts[i]
+	return h != nil && (h.halted > 0 || !h.lastHalt.IsZero() && now.Sub(h.lastHalt) <= within)
+}
+
 // stopped reports whether a node's process was down or halted at some point within the given time.
 func (t *truth) stopped(i int, within time.Duration, now time.Time) bool {
 	t.mu.Lock()

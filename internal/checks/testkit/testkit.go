@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"runtime/debug"
 	"strconv"
 	"sync"
 	"testing"
@@ -24,7 +25,7 @@ import (
 func Run(m *testing.M, grace time.Duration) int {
 	flag.Parse()
 	if f := flag.Lookup("test.parallel"); f.Value.String() == f.DefValue && flag.Lookup("test.fuzz").Value.String() == "" {
-		_ = f.Value.Set(strconv.Itoa(min(3*runtime.GOMAXPROCS(0), 6)))
+		_ = f.Value.Set(strconv.Itoa(min(6*runtime.GOMAXPROCS(0), 12)))
 	}
 	if code := m.Run(); code != 0 {
 		return code
@@ -39,6 +40,16 @@ func Run(m *testing.M, grace time.Duration) int {
 			return 1
 		}
 	}
+}
+
+// RunSims is Run for a package whose tests mostly simulate clusters. It collects garbage at five
+// times the live heap, unless GOGC says otherwise. The live heap of a simulation is small, so that
+// the default would spend a fifth of its time on that.
+func RunSims(m *testing.M, grace time.Duration) int {
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(400)
+	}
+	return Run(m, grace)
 }
 
 // Await waits until a channel has a value or is closed, and returns the value. It fails the test

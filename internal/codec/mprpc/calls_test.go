@@ -56,6 +56,26 @@ func TestDestinations(t *testing.T) {
 	}
 }
 
+// pairs returns so many pairs of metadata.
+func pairs(n int) map[string]any {
+	all := make(map[string]any, n)
+	for i := range n {
+		all[fmt.Sprint(i)] = "x"
+	}
+	return all
+}
+
+// Metadata travel with the call, such as the trace that it belongs to.
+func TestMeta(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, Limits{})
+	want := map[string]any{"traceparent": "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"}
+	l.connect().ask(1, "far.Method", 1, map[string]any{"meta": want}).wantResult(t, "with metadata", int64(1))
+	if got := l.invoked()[0].Metadata; len(got) != 1 || got["traceparent"] != want["traceparent"] {
+		t.Errorf("the call has %v", got)
+	}
+}
+
 // An error in a request is reported in its answer, and the stream stays open.
 func TestBadRequests(t *testing.T) {
 	t.Parallel()
@@ -85,6 +105,10 @@ func TestBadRequests(t *testing.T) {
 		{"timeout a string", "x", []any{1, m{"timeout_ms": "1s"}}},
 		{"raw a number", "x", []any{1, m{"raw": 1}}},
 		{"errors in a color", "x", []any{1, m{"errors": "red"}}},
+		{"meta a string", "x", []any{1, m{"meta": "red"}}},
+		{"meta of numbers", "x", []any{1, m{"meta": m{"a": 1}}}},
+		{"meta of the mesh", "x", []any{1, m{"meta": m{"mesh-durable": "1"}}}},
+		{"too much meta", "x", []any{1, m{"meta": pairs(rpc.MaxMetadata + 1)}}},
 		{"nothing to serve", "mesh.Serve", []any{}},
 		{"services a string", "mesh.Serve", []any{m{"services": "cart"}}},
 		{"services of numbers", "mesh.Serve", []any{m{"services": []any{1}}}},

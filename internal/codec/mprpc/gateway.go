@@ -11,6 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/repeats"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -125,7 +126,7 @@ func New(cfg Config) *Gateway {
 	}
 	g := &Gateway{
 		cfg:   cfg,
-		log:   cfg.Logger.Sample(&zerolog.BurstSampler{Burst: 20, Period: 10 * time.Second}),
+		log:   repeats.Bound(cfg.Logger, 20),
 		conns: make(map[*conn]struct{}),
 
 		clients: mesh.NewGuests("MessagePack-RPC clients", cfg.Limits.MaxConns, nil),

@@ -1,6 +1,7 @@
 package mprpc
 
 import (
+	"strings"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
@@ -53,7 +54,7 @@ func (g *Gateway) assemble(method string, arg []byte, opts *options) (p plan, er
 	}
 	p.errorMap = opts.errorMap
 	p.call.Timeout = opts.timeout
-	p.call.Dest = opts.dest
+	p.call.Dest, p.call.Metadata = opts.dest, opts.meta
 	if opts.dest.Kind == rpc.ToAny && served != nil {
 		p.call.Dest = rpc.Dest{Kind: rpc.ToPeer, Peer: g.cfg.Self}
 	}
@@ -88,6 +89,7 @@ type options struct {
 	dest    rpc.Dest
 	timeout time.Duration
 	said    rawChoice
+	meta    rpc.Metadata
 	// errorMap: errors are sent as maps with all that is known.
 	errorMap bool
 }
@@ -161,8 +163,36 @@ func (o *options) set(name string, value []byte) error {
 		}
 		o.errorMap = string(form) == "map"
 		return nil
+	case "meta":
+		return o.setMeta(value)
 	}
-	return rpc.Errorf(rpc.InvalidArgument, "no option is called %.64q; there are key, peer, timeout_ms, raw and errors", name)
+	return rpc.Errorf(rpc.InvalidArgument, "no option is called %.64q; there are key, peer, timeout_ms, raw, errors and meta", name)
+}
+
+// ownMeta begins the names of metadata that only the mesh sets.
+const ownMeta = "mesh-"
+
+// setMeta sets the metadata of the call.
+func (o *options) setMeta(value []byte) error {
+	o.meta = make(rpc.Metadata)
+	isMap, err := wire.Pairs(value, func(key, value []byte) error {
+		name, named := wire.Text(key)
+		text, ok := wire.Text(value)
+		switch {
+		case !named || !ok:
+			return rpc.Errorf(rpc.InvalidArgument, "option meta: want strings, by name")
+		case strings.HasPrefix(string(name), ownMeta):
+			return rpc.Errorf(rpc.InvalidArgument, "option meta: %.64q: what begins with %s is the mesh's own", name, ownMeta)
+		}
+		if o.meta[string(name)] = string(text); len(o.meta) > rpc.MaxMetadata {
+			return rpc.Errorf(rpc.InvalidArgument, "option meta: more than %d pairs", rpc.MaxMetadata)
+		}
+		return nil
+	})
+	if !isMap {
+		return rpc.Errorf(rpc.InvalidArgument, "option meta: want a map")
+	}
+	return err
 }
 
 // to sets the destination, once.

@@ -58,6 +58,7 @@ type Detector struct {
 	cfg       Config
 	next      atomic.Int64 // when to compare
 	ejections atomic.Uint64
+	onEject   func(p *Peer, wait time.Duration)
 
 	mu    sync.Mutex
 	peers []*Peer
@@ -81,6 +82,10 @@ func New(cfg Config) *Detector {
 	cfg.setDefaults()
 	return &Detector{cfg: cfg}
 }
+
+// OnEject sets the function that is told of each ejection. It must not use the detector. Call
+// OnEject before the first call is recorded.
+func (d *Detector) OnEject(tell func(p *Peer, wait time.Duration)) { d.onEject = tell }
 
 // Peer adds a node and returns its record.
 func (d *Detector) Peer() *Peer {
@@ -152,6 +157,9 @@ func (d *Detector) ejectLocked(p *Peer, now time.Duration) {
 	p.ejectedUntil.Store(int64(now + wait))
 	p.failures.Store(int64(d.cfg.Failures) - 1) // on probation when it comes back
 	d.ejections.Add(1)
+	if d.onEject != nil {
+		d.onEject(p, wait)
+	}
 }
 
 // sample is the record of one node over one interval.

@@ -125,6 +125,9 @@ func (p *Proxy) here(t *trip) (*http.Response, error) {
 // over sends a request over the mesh. by is the node that has answered it.
 func (p *Proxy) over(t *trip) (resp *http.Response, by string, err error) {
 	ctx, cancel := context.WithCancel(t.Context())
+	if p.cfg.Trace != nil {
+		ctx = p.cfg.Trace(ctx, t.Header.Get("Traceparent"))
+	}
 	to := rpc.Any("")
 	if t.key != "" {
 		to = rpc.Key(t.key)

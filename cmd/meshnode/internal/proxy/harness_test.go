@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -29,6 +31,7 @@ const limit = 20 * time.Second
 
 // site is a node with its program and its proxy.
 type site struct {
+	trace   atomic.Value // string: the trace of the latest request that went over the mesh
 	name    string
 	node    *node.Node
 	program *httptest.Server
@@ -84,6 +87,19 @@ func listen(t *testing.T, p *Proxy, short bool) string {
 	return "http://" + l.Addr().String()
 }
 
+// fixedPort listens on a port that nobody gets by chance once the test has closed it, because free
+// ports begin at 32768.
+func fixedPort(t *testing.T) net.Listener {
+	t.Helper()
+	for range 1000 {
+		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", 12_000+rand.IntN(8000))); err == nil {
+			return l
+		}
+	}
+	t.Fatal("no port is free")
+	return nil
+}
+
 // sites starts nodes with a program each, and with proxies that find the key in the header X-User.
 func sites(t *testing.T, n int, short bool, program func(name string) http.Handler) []*site {
 	t.Helper()
@@ -91,7 +107,10 @@ func sites(t *testing.T, n int, short bool, program func(name string) http.Handl
 	var seeds []string
 	for i := range all {
 		s := &site{name: fmt.Sprint("n", i)}
-		s.program = httptest.NewServer(program(s.name))
+		s.program = httptest.NewUnstartedServer(program(s.name))
+		_ = s.program.Listener.Close()
+		s.program.Listener = fixedPort(t)
+		s.program.Start()
 		t.Cleanup(s.program.Close)
 		var err error
 		if s.node, err = node.New(node.Config{
@@ -110,7 +129,10 @@ func sites(t *testing.T, n int, short bool, program func(name string) http.Handl
 			t.Fatal(err)
 		}
 		access := zerolog.New(&s.access)
-		p := New(Config{Node: s.node, App: app, Service: "web", Routes: []Route{route}, Logger: zerolog.New(zerolog.NewTestWriter(t)), Access: &access})
+		p := New(Config{Node: s.node, App: app, Service: "web", Routes: []Route{route}, Logger: zerolog.New(zerolog.NewTestWriter(t)), Access: &access, Trace: func(ctx context.Context, parent string) context.Context {
+			s.trace.Store(parent)
+			return ctx
+		}})
 		s.p = p
 		s.url, s.client = listen(t, p, short), &http.Client{Transport: &http.Transport{}}
 		t.Cleanup(s.client.CloseIdleConnections)

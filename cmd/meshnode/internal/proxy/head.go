@@ -74,6 +74,16 @@ func (m *message) parse(b []byte, request bool) verdict {
 	return isOther
 }
 
+// value returns the value of a field, or nil if there is none. name is in lower case.
+func (m *message) value(name string) []byte {
+	for _, f := range m.fields {
+		if isFold(f.name, name) {
+			return f.value
+		}
+	}
+	return nil
+}
+
 // request returns the method and the target in the first line of a request.
 func (m *message) request() (method, target string) {
 	method, rest, _ := strings.Cut(string(m.start), " ")

@@ -152,6 +152,14 @@ func (l *lane) handOver() {
 	l.p.others.give(&replayed{Conn: l.conn, rest: l.buf[:l.n]})
 }
 
+// within returns the context of the request under way, within its trace.
+func (l *lane) within() context.Context {
+	if l.p.cfg.Trace == nil {
+		return l.ctx
+	}
+	return l.p.cfg.Trace(l.ctx, string(l.head.value("traceparent")))
+}
+
 // serve answers a plain request. It returns false if no program has, and another attempt is
 // allowed.
 func (l *lane) serve(request []byte) bool {
@@ -170,7 +178,7 @@ func (l *lane) serve(request []byte) bool {
 	if key == "" && table.Has(self) || owner == self {
 		reply, other, err = l.p.apps.exchange(l.ctx, l.out, l.in[:0], self)
 	} else {
-		reply, other, by, err = l.p.askPlain(l.ctx, method, key, l.out, &l.in)
+		reply, other, by, err = l.p.askPlain(l.within(), method, key, l.out, &l.in)
 	}
 	switch {
 	case err != nil && l.ctx.Err() != nil:

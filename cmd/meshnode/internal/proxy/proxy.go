@@ -14,6 +14,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
+	"github.com/meshnode/meshnode/internal/metrics"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -29,8 +30,11 @@ type Config struct {
 	// RetryIdempotent sends PUT and DELETE again too, as RFC 9110 allows, if their outcome is
 	// unknown.
 	RetryIdempotent bool
-	Logger          zerolog.Logger
-	Access          *zerolog.Logger // gets a line for each response; may be nil
+	// Trace returns a context within the trace that a request names in its header traceparent,
+	// which may be empty. Nil: nothing is traced.
+	Trace  func(ctx context.Context, parent string) context.Context
+	Logger zerolog.Logger
+	Access *zerolog.Logger // gets a line for each response; may be nil
 }
 
 // Proxy takes requests of HTTP clients. All methods are safe for concurrent use.
@@ -58,7 +62,7 @@ func New(cfg Config) *Proxy {
 	p.requests.Handle(cfg.Node, p.serve)
 	p.plain.safe.Handle(cfg.Node, p.servePlain)
 	p.plain.other.Handle(cfg.Node, p.servePlain)
-	cfg.Node.AddMetrics(p.writeMetrics)
+	cfg.Node.AddMetrics(metrics.Collect(p.collect))
 	return p
 }
 

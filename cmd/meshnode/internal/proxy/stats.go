@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"io"
 	"net/http"
 	"time"
 
@@ -18,14 +17,12 @@ type stats struct {
 // response.
 const statusClientGone = 499
 
-// writeMetrics writes the proxy's own metrics.
-func (p *Proxy) writeMetrics(out io.Writer) error {
-	w := metrics.NewWriter(out)
-	w.Family("meshnode_proxy_responses_total", "Responses to clients of the sharding proxy, by status; 101 is a WebSocket or the like, and 499 a client that did not wait.", metrics.KindCounter)
-	w.Counters(&p.stats.all)
-	w.Family("meshnode_proxy_problems_total", "Responses that the sharding proxy gave in the place of a program, by status. A rise of 502 or 503 means programs that break off or do not run, one of 400 or 408 means clients that send what nobody can pass on.", metrics.KindCounter)
-	w.Counters(&p.stats.own)
-	return w.Flush()
+// collect adds the proxy's own metrics.
+func (p *Proxy) collect(s *metrics.Sink) {
+	s.Family("meshnode_proxy_responses_total", "Responses to clients of the sharding proxy, by status; 101 is a WebSocket or the like, and 499 a client that did not wait.", "status")
+	s.Counters(&p.stats.all)
+	s.Family("meshnode_proxy_problems_total", "Responses that the sharding proxy gave in the place of a program, by status. A rise of 502 or 503 means programs that break off or do not run, one of 400 or 408 means clients that send what nobody can pass on.", "status")
+	s.Counters(&p.stats.own)
 }
 
 // entry is one response, for the access log.

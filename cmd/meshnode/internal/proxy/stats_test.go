@@ -34,12 +34,12 @@ func TestAccounts(t *testing.T) {
 			_, _ = io.Copy(io.Discard, in)
 		}
 		at.request(t, "GET", "/echo", strings.Repeat("k", 9000), nil)
-		want := `meshnode_proxy_responses_total{status="101"} 2
+		want := `meshnode_proxy_problems_total{status="400"} 1
+meshnode_proxy_problems_total{status="502"} 2
+meshnode_proxy_responses_total{status="101"} 2
 meshnode_proxy_responses_total{status="200"} 4
 meshnode_proxy_responses_total{status="400"} 1
 meshnode_proxy_responses_total{status="502"} 2
-meshnode_proxy_problems_total{status="400"} 1
-meshnode_proxy_problems_total{status="502"} 2
 `
 		got := ""
 		testkit.Eventually(t, limit, "all are counted", func() bool {

@@ -159,10 +159,20 @@ func describe(ctx context.Context, h http.Header) {
 		h.Set("Mesh-Caller-Verified", strconv.FormatBool(about.Caller.Verified))
 	}
 	for key, value := range about.Metadata {
-		if name := "Mesh-Meta-" + key; validName(name) {
+		switch name := "Mesh-Meta-" + key; {
+		case key == "traceparent", key == "tracestate", key == "baggage": // as tracing libraries look for them
+			if isPlain(value) {
+				h.Set(key, value)
+			}
+		case validName(name):
 			h.Set(name, Escaped(value))
 		}
 	}
+}
+
+// isPlain reports whether a header can carry text as it is.
+func isPlain(text string) bool {
+	return !strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' })
 }
 
 // Escaped returns text as a header can carry it: percent-encoded where it is not plain ASCII.

@@ -147,7 +147,7 @@ func TestHeaders(t *testing.T) {
 	got := make(chan *http.Request, 1)
 	n, _, _ := beside(t, func(_ http.ResponseWriter, r *http.Request) { got <- r })
 	_, err := add.Call(t.Context(), n, nil, rpc.Key("käse 100%\n"), rpc.Timeout(patience), rpc.WithMetadata("shop", "7"),
-		rpc.WithMetadata("bad name", "x"), rpc.OnBehalf(rpc.Identity{Name: "cli", Verified: true}))
+		rpc.WithMetadata("bad name", "x"), rpc.WithMetadata("traceparent", "00-1-2-01"), rpc.WithMetadata("baggage", "a=%20"), rpc.WithMetadata("tracestate", "a\nb"), rpc.OnBehalf(rpc.Identity{Name: "cli", Verified: true}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -155,7 +155,7 @@ func TestHeaders(t *testing.T) {
 	partition, _ := n.Table().Lookup("käse 100%\n")
 	for name, want := range map[string]string{
 		"Mesh-Key": "k%C3%A4se%20100%25%0A", "Mesh-Partition": strconv.FormatUint(uint64(partition), 10), "Mesh-Meta-Shop": "7",
-		"Mesh-Caller": "cli", "Mesh-Caller-Verified": "false", "Mesh-Attempt": "0", "Content-Type": "application/json",
+		"Mesh-Caller": "cli", "Mesh-Caller-Verified": "false", "Mesh-Attempt": "0", "Traceparent": "00-1-2-01", "Baggage": "a=%20", "Tracestate": "", "Content-Type": "application/json",
 	} {
 		if r.Header.Get(name) != want {
 			t.Errorf("%s: %q; want %q", name, r.Header.Get(name), want)

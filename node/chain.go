@@ -36,9 +36,9 @@ type record struct {
 	owed []string
 }
 
-// handover keeps the chain of nodes that serve each partition: what this node has, and to whom it
+// chain keeps the chain of nodes that serve each partition: what this node has, and to whom it
 // has passed on what it had. Only nodes with ownership hooks take part.
-type handover struct {
+type chain struct {
 	self process
 
 	mu      sync.Mutex
@@ -52,37 +52,37 @@ type handover struct {
 	resolving chan struct{} // held by the hook that searches for former owners
 }
 
-func (h *handover) init(self process) {
-	h.self, h.changed, h.resolving = self, make(chan struct{}), make(chan struct{}, 1)
+func (c *chain) init(self process) {
+	c.self, c.changed, c.resolving = self, make(chan struct{}), make(chan struct{}, 1)
 }
 
 // join makes this node take part. If it has joined the cluster, it counts what it owns by the table
 // already as served.
-func (h *handover) join(table *router.Table, joined bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.records != nil {
+func (c *chain) join(table *router.Table, joined bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.records != nil {
 		return
 	}
-	h.records = make(map[uint32]record)
+	c.records = make(map[uint32]record)
 	if joined {
-		for _, p := range table.Owned(h.self.name) {
-			h.records[p] = record{term: nextTerm(0), told: true, from: h.self, fate: FateMoved}
+		for _, p := range table.Owned(c.self.name) {
+			c.records[p] = record{term: nextTerm(0), told: true, from: c.self, fate: FateMoved}
 		}
 	}
 }
 
 // takesPart reports whether this node has hooks.
-func (h *handover) takesPart() bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.records != nil
+func (c *chain) takesPart() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.records != nil
 }
 
-func (h *handover) setHooks(hooks []*ownershipHook) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.hooks = slices.DeleteFunc(slices.Clone(hooks), func(k *ownershipHook) bool { return k.tablesOnly })
+func (c *chain) setHooks(hooks []*ownershipHook) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.hooks = slices.DeleteFunc(slices.Clone(hooks), func(k *ownershipHook) bool { return k.tablesOnly })
 }
 
 // nextTerm returns a term above the given one. It follows the clock, so that terms are in order
@@ -90,34 +90,34 @@ func (h *handover) setHooks(hooks []*ownershipHook) {
 func nextTerm(term uint64) uint64 { return max(term+1, uint64(time.Now().UnixMilli())) }
 
 // here reports whether this node is the end of a partition's chain and has not passed it on since.
-func (h *handover) here(p uint32) bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	r, ok := h.records[p]
+func (c *chain) here(p uint32) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r, ok := c.records[p]
 	return ok && r.to == process{}
 }
 
 // hasLocked reports whether some hook was told of a partition's gain and not yet of its loss.
-func (h *handover) hasLocked(p uint32) bool {
-	return slices.ContainsFunc(h.hooks, func(k *ownershipHook) bool { return k.has.contains(p) })
+func (c *chain) hasLocked(p uint32) bool {
+	return slices.ContainsFunc(c.hooks, func(k *ownershipHook) bool { return k.has.contains(p) })
 }
 
 // accept records that a partition has come here.
-func (h *handover) accept(p uint32, r record) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.putLocked(p, r)
+func (c *chain) accept(p uint32, r record) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.putLocked(p, r)
 }
 
 // putLocked records that a partition has come here again. It keeps the nodes that were still owed
 // the news.
-func (h *handover) putLocked(p uint32, r record) {
-	if old := h.records[p]; !old.told && !old.taken && old.granter != "" {
+func (c *chain) putLocked(p uint32, r record) {
+	if old := c.records[p]; !old.told && !old.taken && old.granter != "" {
 		r.owed = slices.Concat(r.owed, old.creditors())
 		slices.Sort(r.owed)
 		r.owed = slices.Compact(r.owed)
 	}
-	h.records[p] = r
+	c.records[p] = r
 }
 
 // creditors returns the nodes that must learn that somebody has what came from them.
@@ -130,14 +130,14 @@ func (r *record) creditors() []string {
 
 // ask records that other nodes are being asked for partitions, or, if asked is false, that the
 // results have records.
-func (h *handover) ask(partitions []uint32, asked bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+func (c *chain) ask(partitions []uint32, asked bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for _, p := range partitions {
 		if asked {
-			h.asking.add(p)
+			c.asking.add(p)
 		} else {
-			h.asking.remove(p)
+			c.asking.remove(p)
 		}
 	}
 }
@@ -145,34 +145,34 @@ func (h *handover) ask(partitions []uint32, asked bool) {
 // conclude records that a partition has no holder any more, provided that this node still uses v's
 // table. claim also looks at the table under mu. So a node that has asked since the table changed,
 // and was told that there is no record, was told the truth.
-func (h *handover) conclude(k *keyspace, v *view, p uint32, r record) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+func (c *chain) conclude(k *keyspace, v *view, p uint32, r record) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	if same(k.tableIn(k.view.Load()), k.tableIn(v)) {
-		h.putLocked(p, r)
+		c.putLocked(p, r)
 	}
 }
 
 // begin prepares the hook k to be told of gains. It leaves out partitions that were passed on since
 // they came here.
-func (h *handover) begin(k *ownershipHook, gained []uint32) []Gain {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+func (c *chain) begin(k *ownershipHook, gained []uint32) []Gain {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	v := k.keyspace.view.Load() // members may have ended since they were asked
 	gains := make([]Gain, 0, len(gained))
 	for _, p := range gained {
-		r, ok := h.records[p]
+		r, ok := c.records[p]
 		if !ok || r.to != (process{}) {
 			continue
 		}
 		g := Gain{Partition: p, From: r.from.name, Fate: k.keyspace.departed.since(v, r.from, r.fate)}
 		if k.late && r.told {
-			g.From, g.Fate = h.self.name, FateMoved
+			g.From, g.Fate = c.self.name, FateMoved
 		}
 		gains = append(gains, g)
 		k.has.add(p)
 		r.told = true
-		h.records[p] = r
+		c.records[p] = r
 	}
 	return gains
 }
@@ -180,9 +180,9 @@ func (h *handover) begin(k *ownershipHook, gained []uint32) []Gain {
 // finish records that the hook k has returned from gains. It returns the partitions that all hooks
 // now have, by the name of each node to tell: those that passed them on, those that their state
 // comes from, and the witnesses.
-func (h *handover) finish(k *ownershipHook, v *view, gained []uint32) map[string][]uint32 {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+func (c *chain) finish(k *ownershipHook, v *view, gained []uint32) map[string][]uint32 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	confirmed := make(map[string][]uint32)
 	var witnesses []string
 	for _, p := range gained {
@@ -190,13 +190,13 @@ func (h *handover) finish(k *ownershipHook, v *view, gained []uint32) map[string
 			continue
 		}
 		k.done.add(p)
-		if slices.ContainsFunc(h.hooks, func(k *ownershipHook) bool { return !k.done.contains(p) }) {
+		if slices.ContainsFunc(c.hooks, func(k *ownershipHook) bool { return !k.done.contains(p) }) {
 			continue
 		}
-		r := h.records[p]
+		r := c.records[p]
 		witnesses = k.keyspace.appendWitnesses(k.keyspace.tableIn(v), p, witnesses[:0])
 		for _, name := range slices.Concat(r.creditors(), witnesses, []string{r.from.name}) {
-			if list := confirmed[name]; name != "" && name != h.self.name && (len(list) == 0 || list[len(list)-1] != p) {
+			if list := confirmed[name]; name != "" && name != c.self.name && (len(list) == 0 || list[len(list)-1] != p) {
 				confirmed[name] = append(list, p)
 			}
 		}
@@ -205,22 +205,22 @@ func (h *handover) finish(k *ownershipHook, v *view, gained []uint32) map[string
 }
 
 // lost records that the hook k has returned from losses.
-func (h *handover) lost(k *ownershipHook, lost router.Moves) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+func (c *chain) lost(k *ownershipHook, lost router.Moves) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for _, m := range lost {
 		p := m.Partition
 		k.has.remove(p)
 		k.done.remove(p)
-		if r, ok := h.records[p]; ok && r.told {
-			r.from, r.fate, r.granter, r.owed = h.self, FateMoved, "", nil
-			h.records[p] = r
+		if r, ok := c.records[p]; ok && r.told {
+			r.from, r.fate, r.granter, r.owed = c.self, FateMoved, "", nil
+			c.records[p] = r
 		}
 	}
-	h.pokeLocked()
+	c.pokeLocked()
 }
 
-func (h *handover) pokeLocked() {
-	close(h.changed)
-	h.changed = make(chan struct{})
+func (c *chain) pokeLocked() {
+	close(c.changed)
+	c.changed = make(chan struct{})
 }

@@ -1,0 +1,50 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// Alerts lead to an entry of the runbook and have a test. Alerts, dashboard and documents speak
+// only of metrics that there are.
+func TestAlertsDocumented(t *testing.T) {
+	read := func(path ...string) string {
+		text, err := os.ReadFile(filepath.Join(append([]string{"..", ".."}, path...)...))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(text)
+	}
+	find := func(text, pattern string) (all []string) { // in lower case, as the anchors of headings are
+		for _, m := range regexp.MustCompile("(?m)"+pattern).FindAllStringSubmatch(text, -1) {
+			all = append(all, strings.ToLower(m[1]))
+		}
+		slices.Sort(all)
+		return slices.Compact(all)
+	}
+	rules, runbook := read("deploy", "prometheus", "alerts.yml"), read("docs", "runbook.md")
+	alerts := find(rules, `^ +- alert: (\w+)$`)
+	if len(alerts) < 10 {
+		t.Errorf("there are only the alerts %v", alerts)
+	}
+	for what, got := range map[string][]string{
+		"runbook_url leads to":  find(rules, `^ +runbook_url: https://github\.com/meshnode/meshnode/blob/main/docs/runbook\.md#(\w+)$`),
+		"docs/runbook.md has":   find(runbook, `^## (Meshnode\w+)$`),
+		"alerts_test.yml tests": find(read("deploy", "prometheus", "alerts_test.yml"), `alertname: (\w+)$`),
+	} {
+		if !slices.Equal(got, alerts) {
+			t.Errorf("%s %v; the alerts are %v", what, got, alerts)
+		}
+	}
+	known := read("docs", "metrics.md")
+	all := rules + runbook + read("deploy", "grafana", "meshnode.json") + read("docs", "observability.md")
+	for _, name := range find(all, `\b(meshnode_[a-z_]+[a-z])\b`) {
+		if !strings.Contains(known, "| `"+strings.TrimSuffix(name, "_bucket")+"` |") {
+			t.Errorf("there is no metric %s", name)
+		}
+	}
+}

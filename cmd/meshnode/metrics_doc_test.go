@@ -1,0 +1,132 @@
+package main
+
+import (
+	"context"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/proxy"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
+	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/gateway"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/outbox"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// everyMetric returns what Prometheus gets from a node that uses every part of this repository, and
+// has used it.
+func everyMetric(t *testing.T) (text string) {
+	t.Helper()
+	dir, procs := t.TempDir(), []*process{{name: "a"}, {name: "b"}}
+	if _, err := writeDevTLS(dir, procs); err != nil {
+		t.Fatal(err)
+	}
+	key := membership.GenerateKey()
+	open := func(name string, seeds ...string) *node.Node {
+		file := func(name string) string { return filepath.Join(dir, name) }
+		security, err := (&tlsFlags{ca: file("ca.crt"), cert: file(name + ".crt"), key: file(name + ".key")}).load(zerolog.Nop())
+		if err != nil {
+			t.Fatal(err)
+		}
+		cfg := node.Config{Name: name, Seeds: seeds, Profile: membership.Local, TLS: security, Join: node.Join{MinMembers: len(seeds) + 1}}
+		cfg.Gossip.Key, cfg.Limits.Admission.Adaptive = key, true
+		n, err := node.New(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(n.Close)
+		return n
+	}
+	a := open("a")
+	addProcessMetrics(a)
+	box, err := outbox.Open(t.TempDir(), outbox.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = box.Close() })
+	if err := box.Start(a); err != nil {
+		t.Fatal(err)
+	}
+	count := entity.NewMethod[int, int](entity.New[int]("counter"), "Add")
+	count.Handle(entity.NewHost(a), func(_ *entity.Context, state, req *int) (*int, error) { return req, nil })
+	app, err := sidecar.New(sidecar.Config{URL: "http://127.0.0.1:1"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	requests := proxy.New(proxy.Config{Node: a, App: app, Service: "web"})
+	if err := a.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	b := open("b", a.Addr().String())
+	if err := b.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	waitFor(t, func() bool { return a.Table().Len() == 2 })
+	if _, err := node.Ping.Call(t.Context(), a, &node.PingRequest{}, rpc.Peer("b")); err != nil {
+		t.Fatal(err)
+	}
+	impatient, end := context.WithCancel(t.Context())
+	end()
+	requests.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(impatient, "POST", "/", strings.NewReader("x")))
+
+	g := gateway.New(a, gateway.Config{})
+	for range 2 { // the second response counts the first
+		w := httptest.NewRecorder()
+		g.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "GET", "http://127.0.0.1/metrics", nil))
+		if w.Code != 200 {
+			t.Fatalf("%d %s", w.Code, w.Body)
+		}
+		text = w.Body.String()
+	}
+	return text
+}
+
+// Every metric has its own text on what it counts and what a rise means. docs/metrics.md lists the
+// metrics with these texts.
+func TestMetricsDocumented(t *testing.T) {
+	families := regexp.MustCompile(`(?m)^# HELP (\S+) (.*)\n# TYPE (\S+) (\S+)$`).FindAllStringSubmatch(everyMetric(t), -1)
+	texts := map[string]string{}
+	var table strings.Builder
+	table.WriteString("| metric | kind | what it is, and what a change means |\n|---|---|---|\n")
+	for _, f := range families {
+		name, help, kind := f[1], f[2], f[4]
+		if !strings.HasPrefix(name, "meshnode_") { // of the client library
+			continue
+		}
+		sentences := strings.Count(help+" ", ". ")
+		if len(help) < 40 || sentences < 1 || strings.Contains(help, "docs/") || !strings.HasSuffix(help, ".") {
+			t.Errorf("%s: %q says too little", name, help)
+		}
+		if other, ok := texts[help]; ok {
+			t.Errorf("%s and %s have the same help", name, other)
+		}
+		texts[help] = name
+		table.WriteString("| `" + name + "` | " + kind + " | " + help + " |\n")
+	}
+	if len(texts) < 100 {
+		t.Errorf("%d families are too few", len(texts))
+	}
+	file := filepath.Join("..", "..", "docs", "metrics.md")
+	doc, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	before, old, found := strings.Cut(string(doc), "| metric |")
+	if *update {
+		if err := os.WriteFile(file, []byte(before+table.String()), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		return
+	}
+	if !found || "| metric |"+old != table.String() {
+		t.Errorf("%s has another table; go test ./cmd/meshnode -run '^%s$' -update writes it anew", file, t.Name())
+	}
+}

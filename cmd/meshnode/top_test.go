@@ -1,0 +1,54 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/overview"
+	"github.com/meshnode/meshnode/node"
+)
+
+func testTop(t *testing.T) {
+	m := decoded[overview.Mesh](t, succeeds(t, "top", "--once", "-o", "json"))
+	if len(m.Members) != 3 || m.Seconds <= 0 || !m.Members[0].Answered {
+		t.Errorf("mesh %+v", m)
+	}
+	if text := succeeds(t, "top"); !strings.Contains(text, "3 members") || !strings.Contains(text, "\nn2      serving  z") {
+		t.Errorf("without a terminal:\n%s", text)
+	}
+}
+
+// TestTopFits checks that the view of a large mesh fits into a small terminal, with what is wrong
+// at the top.
+func TestTopFits(t *testing.T) {
+	m := &overview.Mesh{Cluster: "shop", Agree: true, At: time.Now()}
+	for i := range 200 {
+		one := overview.Member{Answered: true, Calls: float64(i), MemberInfo: node.MemberInfo{Name: fmt.Sprintf("node-%d", i), State: stateAlive, Serving: "serving", Zone: "eu\x1b[31m"}}
+		if i == 7 {
+			one.State = stateSuspect
+		}
+		m.Members = append(m.Members, one)
+		m.Events = append(m.Events, overview.Event{At: time.Now(), Kind: node.EventTakeover, Member: "a", By: "b", Count: i})
+		m.Methods = append(m.Methods, overview.Method{Name: fmt.Sprintf("cart.%d", i), Traffic: overview.Traffic{Served: overview.Rates{Calls: float64(i), P99: 1}}})
+	}
+	for _, rows := range []int{23, 60, 5, 1, 0} {
+		lines := topLines(m, rows)
+		if len(lines) > max(rows, 1) || rows > 20 && len(lines) != rows {
+			t.Errorf("%d lines for %d rows", len(lines), rows)
+		}
+		if rows < 20 {
+			continue
+		}
+		text := ""
+		for _, line := range lines {
+			if text += line.text + "\n"; len([]rune(line.text)) > 79 || strings.Contains(line.text, "\x1b") {
+				t.Errorf("%d rows: %q", rows, line.text)
+			}
+		}
+		if !strings.Contains(lines[4].text, "node-7 ") || !strings.Contains(lines[5].text, "node-199 ") || !strings.Contains(text, "cart.199") || !strings.Contains(text, "b served 199 calls") {
+			t.Errorf("%d rows:\n%s", rows, text)
+		}
+	}
+}

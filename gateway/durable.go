@@ -1,0 +1,113 @@
+package gateway
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"sync"
+
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// These are more methods of an outbox, as far as a gateway needs them.
+var (
+	outboxList   = rpc.NewMethod[outboxFilter, outboxCalls]("outbox.List", rpc.Idempotent())
+	outboxDecide = rpc.NewMethod[outboxDecision, any]("outbox.Decide")
+)
+
+type (
+	outboxFilter struct {
+		State string `json:"state"`
+		Limit int    `json:"limit"`
+	}
+	outboxCalls struct {
+		Calls []any `json:"calls"`
+	}
+	outboxDecision struct {
+		ID    string `json:"id"`
+		Retry bool   `json:"retry"`
+		Drop  bool   `json:"drop"`
+	}
+
+	// durableCalls are the durable calls of all members.
+	durableCalls struct {
+		Nodes  []durableNode  `json:"nodes"`  // those that keep durable calls
+		Silent []silentMember `json:"silent"` // did not answer
+	}
+	durableNode struct {
+		Node   string `json:"node"`
+		Status any    `json:"status"`
+		Calls  []any  `json:"calls"` // the oldest first
+	}
+)
+
+const maxListed = 1000 // durable calls of each node that are listed
+
+// durable lists the durable calls of all members in one state.
+func (g *Gateway) durable(w http.ResponseWriter, r *http.Request, q url.Values) error {
+	filter := outboxFilter{State: "dead", Limit: 100}
+	if q.Has("state") {
+		filter.State = q.Get("state")
+	}
+	if states := []string{"pending", "later", "done", "dead"}; !slices.Contains(states, filter.State) {
+		return badRequest(fmt.Sprintf("the query parameter state: want one of %v", states))
+	}
+	if text := q.Get("limit"); text != "" {
+		n, err := strconv.Atoi(text)
+		if err != nil || n < 1 || n > maxListed {
+			return badRequest(fmt.Sprintf("the query parameter limit: want how many calls of each node to list, 1 to %d", maxListed))
+		}
+		filter.Limit = n
+	}
+	var lists []rpc.Result[outboxCalls]
+	var failed error
+	var listing sync.WaitGroup
+	listing.Go(func() { lists, failed = askAll(g, r, outboxList, &filter) })
+	states, err := askAll(g, r, outboxStatus, &struct{}{})
+	listing.Wait()
+	if err := cmp.Or(err, failed); err != nil {
+		return err
+	}
+	all := durableCalls{Nodes: []durableNode{}, Silent: []silentMember{}}
+	for _, one := range states {
+		at := slices.IndexFunc(lists, func(l rpc.Result[outboxCalls]) bool { return l.Peer == one.Peer })
+		switch {
+		case rpc.CodeOf(one.Err) == rpc.Unimplemented: // it keeps none
+		case one.Err != nil:
+			all.Silent = append(all.Silent, silentMember{one.Peer, one.Err.Error()})
+		case at < 0 || lists[at].Err != nil:
+			all.Silent = append(all.Silent, silentMember{one.Peer, "it did not list its calls"})
+		default:
+			all.Nodes = append(all.Nodes, durableNode{one.Peer, one.Reply, append([]any{}, lists[at].Reply.Calls...)})
+		}
+	}
+	return writeJSON(w, all)
+}
+
+// retryCall has a dead letter tried again.
+func (g *Gateway) retryCall(w http.ResponseWriter, r *http.Request, q url.Values) error {
+	return g.decide(w, r, q, outboxDecision{ID: q.Get("id"), Retry: true})
+}
+
+// dropCall forgets a dead letter.
+func (g *Gateway) dropCall(w http.ResponseWriter, r *http.Request, q url.Values) error {
+	return g.decide(w, r, q, outboxDecision{ID: q.Get("id"), Drop: true})
+}
+
+func (g *Gateway) decide(w http.ResponseWriter, r *http.Request, q url.Values, what outboxDecision) error {
+	if what.ID == "" {
+		return badRequest("no call; add ?id=ID, and &node=NAME if another node keeps it")
+	}
+	at := g.node.Name()
+	if q.Has("node") {
+		at = q.Get("node")
+	}
+	if _, err := outboxDecide.Call(r.Context(), g.node, &what, rpc.Peer(at), rpc.OnBehalf(identityOf(r))); err != nil {
+		return &callError{rpc.AsError(err)}
+	}
+	w.WriteHeader(http.StatusNoContent)
+	return nil
+}

@@ -1,0 +1,119 @@
+// What the endpoints under /v1 send. The types are those of internal/overview, of package node and of package outbox.
+
+export interface Member {
+  name: string
+  addr: string
+  state: string
+  serving: string
+  zone: string
+  weight: number
+  share: number
+  boot: string
+  age_s: number
+  answered: boolean
+  why?: string
+  calls_s: number
+  running: number
+}
+
+export interface Rates {
+  calls_s: number
+  errors_s: number
+  codes?: Record<string, number>
+  p50_ms: number
+  p99_ms: number
+}
+
+export interface Traffic {
+  served: Rates
+  made: Rates
+}
+
+export interface Method extends Traffic {
+  name: string
+  own?: boolean
+}
+
+export interface Change {
+  at: string
+  owners: number
+  services?: string[]
+  joined?: string[]
+  left?: string[]
+  crashed?: string[]
+  changed?: string[]
+  moved: number
+}
+
+export interface MeshEvent {
+  id: string
+  at: string
+  kind: string
+  member?: string
+  count?: number
+  change?: Change
+  by?: string
+  seen: number
+}
+
+export interface Mesh {
+  at: string
+  node: string
+  cluster: string
+  agree: boolean
+  fingerprint: string
+  partitions: number
+  members: Member[]
+  silent: { node: string; error: string }[]
+  seconds: number
+  total: Traffic
+  methods: Method[]
+  services: { name: string; members: number }[]
+}
+
+export interface KeyOwners {
+  key: string
+  partition: number
+  owners: string[]
+  fingerprint: string
+}
+
+export interface Explanation {
+  key: string
+  agree: boolean
+  members: {
+    node: string
+    ready: boolean
+    why?: string
+    partition: number
+    owners: { name: string; zone?: string; passed?: boolean }[]
+    held: boolean
+    fingerprint: string
+    last_change?: Change
+    age_s: number
+  }[]
+  silent: { node: string; error: string }[]
+}
+
+export interface DurableCall {
+  id: string
+  method: string
+  key: string
+  state: string
+  enqueued: string
+  due?: string
+  expires: string
+  ended?: string
+  attempts: number
+  reason?: string
+  may_have_run?: boolean
+}
+
+export interface Durable {
+  nodes: {
+    node: string
+    status: { pending: number; later?: number; blocked?: number; failing?: number; done: number; dead: number; broken?: string }
+    calls: DurableCall[]
+  }[]
+  silent: { node: string; error: string }[]
+}

@@ -1,0 +1,202 @@
+package overview
+
+import (
+	"context"
+	"encoding/json"
+	"math"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+func TestMain(m *testing.M) { os.Exit(testkit.Run(m, patience)) }
+
+const patience = 20 * time.Second
+
+var add = rpc.NewMethod[string, string]("cart.Add")
+
+// start starts nodes that serve cart.Add, which fails for "bad".
+func start(t *testing.T, names ...string) (nodes []*node.Node) {
+	t.Helper()
+	for _, name := range names {
+		cfg := node.Config{Name: name, Profile: membership.Local}
+		if len(nodes) > 0 {
+			cfg.Seeds = []string{nodes[0].Addr().String()}
+		}
+		n, err := node.New(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(n.Close)
+		add.Handle(n, func(_ context.Context, req *string) (*string, error) {
+			if *req == "bad" {
+				return nil, rpc.Errorf(rpc.NotFound, "no such item")
+			}
+			return req, nil
+		})
+		if err := n.Start(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		nodes = append(nodes, n)
+	}
+	return nodes
+}
+
+// TestSurvey looks at three nodes under load, of which one crashes.
+func TestSurvey(t *testing.T) {
+	t.Parallel()
+	nodes := start(t, "a", "b", "c")
+	s := New(Config{Caller: nodes[0], Node: "a"})
+	look := func() *Mesh {
+		t.Helper()
+		m, err := s.Look(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		return m
+	}
+	testkit.Eventually(t, patience, "agreement of three", func() bool { m := look(); return m.Agree && len(m.Members) == 3 })
+	for _, item := range []string{"tea", "bad", "milk", "rice"} {
+		_, _ = add.Call(t.Context(), nodes[1], &item, rpc.Peer("c"))
+	}
+	var m *Mesh
+	var got Method
+	testkit.Eventually(t, patience, "four calls", func() bool { // a node counts a call after it has answered
+		m = look()
+		at := slices.IndexFunc(m.Methods, func(m Method) bool { return m.Name == "cart.Add" })
+		if at >= 0 {
+			got = m.Methods[at]
+		}
+		return got.Served.Calls*m.Seconds > 3.9
+	})
+	calls := m.Members[2].Calls
+	if got.Own || got.Served.P99 <= 0 || got.Made.P99 < got.Made.P50 || got.Served.Codes["NotFound"] <= 0 || calls <= 0 {
+		t.Errorf("cart.Add: %+v, %v of them at c", got, calls)
+	}
+	if share := got.Served.Errors / got.Served.Calls; share < 0.24 || share > 0.26 {
+		t.Errorf("%v of the calls failed; want a quarter", share)
+	}
+	if m.Total.Served.Calls != got.Served.Calls || m.Cluster == "" || m.Partitions == 0 {
+		t.Errorf("in total %+v", m)
+	}
+
+	if len(m.Services) != 1 || m.Services[0] != (Service{"cart", 3}) {
+		t.Errorf("services %+v", m.Services)
+	}
+
+	nodes[2].Close()
+	if m = look(); m.Members[2].Live() && (m.Agree || len(m.Silent) != 1 || m.Silent[0].Node != "c" || m.Members[2].Answered) {
+		t.Errorf("a crashed member that gossip has not missed yet: silent %+v, %+v", m.Silent, m.Members[2])
+	}
+	testkit.Eventually(t, patience, "the crash, seen by both others", func() bool {
+		m = look()
+		return m.Members[2].State == "dead" && m.Agree && slices.ContainsFunc(m.Events, func(e Event) bool {
+			return e.Kind == node.EventCrashed && e.Member == "c" && e.Seen == 2
+		})
+	})
+	if !slices.IsSortedFunc(m.Events, func(x, y Event) int { return x.At.Compare(y.At) }) {
+		t.Errorf("events in disorder: %+v", m.Events)
+	}
+}
+
+// TestTimeline checks which events of several nodes are one, and how many are kept.
+func TestTimeline(t *testing.T) {
+	t.Parallel()
+	line, now := newTimeline(), time.Now()
+	tell := func(by string, events ...node.Event) {
+		line.add(&node.ActivityReply{Node: by, Boot: "1", Events: events})
+	}
+	crash := node.Event{ID: 1, At: now, Kind: node.EventCrashed, Member: "x", Boot: "7"}
+	later := crash
+	later.At = now.Add(2 * together)
+	over := node.Event{ID: 2, At: now, Kind: node.EventTakeover, Member: "x", Count: 1}
+	tell("a", crash, over)
+	tell("b", crash, over)
+	version := line.version
+	over.Count = 9
+	tell("a", over, later)
+	got := line.sorted()
+	if len(got) != 4 || got[3].At != later.At || line.version <= version {
+		t.Fatalf("%+v", got)
+	}
+	for _, e := range got {
+		if want := map[string]int{"a": 9, "b": 1}[e.By]; e.Kind == node.EventTakeover && e.Count != want {
+			t.Errorf("%+v; want %d calls", e, want)
+		}
+		if e.Kind == node.EventCrashed && e.At == now && e.Seen != 2 {
+			t.Errorf("%+v; want it seen by 2", e)
+		}
+	}
+	for i := range 2 * maxEvents {
+		crash.At, crash.Boot = now.Add(time.Duration(i)*time.Second), string(rune(1000+i))
+		tell("a", crash)
+	}
+	crash.At = now.Add(-time.Hour)
+	crash.Boot = "old"
+	tell("a", crash)
+	if len(line.list) != maxEvents || len(line.latest) > maxEvents {
+		t.Errorf("%d events kept, %d subjects", len(line.list), len(line.latest))
+	}
+}
+
+// TestSane checks that a broken member cannot spoil the view of all others.
+func TestSane(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	for name, c := range map[string]struct {
+		reply node.ActivityReply
+		sane  bool
+	}{
+		"good":              {node.ActivityReply{Node: "a", AgeSeconds: 1, Events: []node.Event{{At: now}, {At: now, Kind: node.EventMoved, Change: &node.TableChange{At: now}}}}, true},
+		"somebody else":     {node.ActivityReply{Node: "b"}, false},
+		"no number":         {node.ActivityReply{Node: "a", AgeSeconds: math.NaN()}, false},
+		"an endless age":    {node.ActivityReply{Node: "a", AgeSeconds: math.Inf(1)}, false},
+		"no such year":      {node.ActivityReply{Node: "a", Events: []node.Event{{At: now.AddDate(20_000, 0, 0)}}}, false},
+		"a move of nothing": {node.ActivityReply{Node: "a", Events: []node.Event{{At: now, Kind: node.EventMoved}}}, false},
+	} {
+		if got := sane(&c.reply, "a"); got != c.sane {
+			t.Errorf("%s: %v", name, got)
+		}
+	}
+}
+
+// strange is a caller to a mesh of two members, of which one answers nonsense.
+type strange struct{ looks int }
+
+func (s *strange) Targets(context.Context, rpc.Dest) ([]string, error) { return nil, nil }
+
+func (s *strange) Invoke(_ context.Context, call *rpc.Call) error {
+	if call.Spec.Name() == node.Members.Name() {
+		s.looks++
+		call.Reply = &node.MembersReply{Members: []node.MemberInfo{{Name: "a", State: "alive", Boot: "1"}, {Name: "b", State: "alive", Boot: "2"}}}
+		return nil
+	}
+	r := &node.ActivityReply{Node: call.Dest.Peer, Boot: "1", AgeSeconds: float64(s.looks)}
+	if r.Node == "b" { // calls within the shortest time that there is
+		r.Boot, r.AgeSeconds = "2", float64(s.looks-1)*5e-324
+		r.Methods = []node.MethodActivity{{Method: "x.Y", Served: node.CallCounts{Calls: uint64(s.looks)}}}
+	}
+	call.Reply = r
+	return nil
+}
+
+// TestRatesAreFinite checks that a member cannot make the mesh impossible to write as JSON.
+func TestRatesAreFinite(t *testing.T) {
+	t.Parallel()
+	s := New(Config{Caller: &strange{}, Node: "a"})
+	for i := range 2 {
+		m, err := s.Look(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := json.Marshal(m); err != nil || m.First != (i == 0) {
+			t.Errorf("look %d, the first: %v; %v", i+1, m.First, err)
+		}
+	}
+}

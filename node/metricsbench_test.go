@@ -1,0 +1,134 @@
+//go:build unix
+
+package node
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// recount is one more set of the metrics of a call.
+type recount struct {
+	*methodStats
+	attempts byCode
+}
+
+// BenchmarkMetrics measures how much of a typed keyed call goes into its metrics. Calls as they are
+// take turns with calls that are counted and timed ten times more, each time in other memory, on
+// both sides. The figure is a tenth of what that adds to the processor time, in percent: the median
+// of all turns.
+func BenchmarkMetrics(b *testing.B) {
+	a, z := benchNodes(b)
+	typed := &benchRequest{ID: 1 << 40, Name: "a name of some length", Score: 0.5, Data: bytes.Repeat([]byte{7}, 24)}
+	key := keyOf(a, z.Name())
+	for _, handler := range []struct {
+		name string
+		opts []rpc.MethodOption
+	}{{"inline", []rpc.MethodOption{rpc.Inline()}}, {"worker", nil}} {
+		var again atomic.Bool
+		more := make([]recount, 10)
+		for i := range more {
+			more[i].methodStats = newMethodStats("more")
+		}
+		method := rpc.NewMethod[benchRequest, benchRequest]("bench.Counted-"+handler.name, append(handler.opts, rpc.Idempotent())...)
+		method.Handle(z, func(_ context.Context, req *benchRequest) (*benchRequest, error) {
+			if again.Load() {
+				for i := range more {
+					if handler.opts == nil {
+						start := z.since()
+						more[i].running.Observe(z.since() - start)
+					}
+					more[i].served.add(rpc.OK)
+				}
+			}
+			return req, nil
+		})
+		call := func() error {
+			_, err := method.Call(b.Context(), a, typed, rpc.Key(key))
+			if again.Load() {
+				for i := range more {
+					more[i].attempts.add(rpc.OK)
+					more[i].made(rpc.ToKey, err, 20*time.Microsecond)
+				}
+			}
+			return err
+		}
+		for _, callers := range []int{1, 64} {
+			b.Run(fmt.Sprintf("%s/c=%d", handler.name, callers), func(b *testing.B) {
+				const turns = 20
+				var added []float64
+				var all [2]time.Duration
+				for range turns {
+					var took [2]time.Duration
+					for i := range took {
+						again.Store(i == 1)
+						took[i] = spread(b, callers, b.N/turns/2, call)
+						all[i] += took[i]
+					}
+					added = append(added, 100*(took[1].Seconds()/took[0].Seconds()-1)/float64(len(more)))
+				}
+				slices.Sort(added)
+				b.ReportMetric(added[turns/2], "%-of-a-call")
+				calls := float64(turns * (b.N/turns/2/callers + 1) * callers)
+				b.ReportMetric(float64(all[0].Nanoseconds())/calls, "cpu-ns/call")
+				b.ReportMetric(float64((all[1]-all[0]).Nanoseconds())/calls/float64(len(more)), "metrics-ns/call")
+			})
+		}
+	}
+}
+
+// spread makes n calls, and one more for each of so many callers. It returns the processor time
+// that the process took meanwhile.
+func spread(b *testing.B, callers, n int, call func() error) time.Duration {
+	began := processorTime(b)
+	var wg sync.WaitGroup
+	for range callers {
+		wg.Go(func() {
+			for range n/callers + 1 {
+				if err := call(); err != nil {
+					b.Error(err)
+					return
+				}
+			}
+		})
+	}
+	wg.Wait()
+	return processorTime(b) - began
+}
+
+func processorTime(b *testing.B) time.Duration {
+	var u syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
+		b.Fatal(err)
+	}
+	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
+}
+
+// BenchmarkScrape measures a look at all metrics of a node that knows as many methods as it can.
+func BenchmarkScrape(b *testing.B) {
+	a, _ := benchNodes(b)
+	for i := range maxMethods {
+		m := a.methods.of(fmt.Sprint("bench.Method", i))
+		for _, took := range []time.Duration{time.Microsecond, time.Millisecond, time.Second} {
+			m.made(rpc.ToKey, nil, took)
+			m.running.Observe(took)
+			m.served.add(rpc.OK)
+		}
+	}
+	b.ReportAllocs()
+	for b.Loop() {
+		if err := a.WriteMetrics(io.Discard); err != nil {
+			b.Fatal(err)
+		}
+	}
+}

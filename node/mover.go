@@ -1,0 +1,262 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+)
+
+// DefaultHandoverTime is how long the state of a partition may take to arrive.
+const DefaultHandoverTime = 10 * time.Second
+
+// Handover says how the state that a program keeps for the keys of a service moves with them. State
+// moves by partition: rpc.Info.Partition is that of a key. Functions run for several partitions at
+// the same time, but for one partition only one of them runs, and no call meanwhile. If a function
+// panics, that is logged, and counts as an error.
+type Handover struct {
+	// Export writes the state of a partition, for the node that gains it. If it fails, that node
+	// begins without the state. If w fails, Export returns that error, and may run again. Calls
+	// that were cut short may still run beside it, so lock what it reads.
+	Export func(partition uint32, w io.Writer) error
+	// Import takes over a partition that this node has gained. Calls in it wait until Import has
+	// returned. It replaces whatever is left here of the partition. If a.State fails while it is
+	// read, Import returns that error, and runs again. An error of its own is logged, and the
+	// partition is served all the same.
+	Import func(a *Arrival) error
+	// Drop forgets a partition. The node that gained it has its state now. May be nil.
+	Drop func(partition uint32)
+	// Within is how long state may take to arrive. After that, the node begins without it. Calls
+	// that still run in a lost partition after three quarters of that time are cut short: their
+	// callers get Unavailable. 0: DefaultHandoverTime.
+	Within time.Duration
+	// Takeovers lets next owners serve keys while their owner is gone and the tables do not say so
+	// yet. They do so without its state, and what they have is lost if the owner turns out to be
+	// alive. Otherwise calls wait until the tables have changed.
+	Takeovers bool
+	// Rate limits what this node sends, in bytes per second. 0: no limit.
+	Rate int
+}
+
+// Arrival is a partition that a node begins to serve.
+type Arrival struct {
+	Gain
+	// State reads what Export has written at From. It is nil if there is none. Import must not use
+	// it after it has returned.
+	State io.Reader
+	// Err says why State is missing although there was some: From has crashed, its Export has
+	// failed, or the state took too long. It is nil if nobody has served the partition before.
+	Err error
+}
+
+// HandOver moves the state of a service with its keys. When this node loses a partition, the calls
+// in it finish, and then Export runs. When it gains one, its calls wait for Import. So each call
+// finds what the calls before it have left, on whatever node they ran. Call HandOver before Start,
+// on all nodes that serve the service. It works for one service once.
+//
+// A partition whose node crashes loses its state: see Arrival.Err. Keep what must survive that
+// elsewhere as well, and load it in Import.
+//
+// Streams by key end with Unavailable when their key moves.
+func (n *Node) HandOver(service string, h Handover) error {
+	switch {
+	case !isService(service) || service == meshName:
+		return fmt.Errorf("node: bad service name %.128q; want what precedes the last dot of a method's name", service)
+	case h.Export == nil || h.Import == nil:
+		return errors.New("node: a Handover needs Export and Import")
+	case h.Within < 0 || h.Rate < 0:
+		return errors.New("node: a Handover with a negative bound")
+	}
+	h.Within = cmp.Or(h.Within, DefaultHandoverTime)
+	m := &mover{
+		Handover: h, gate: newGate(n.cfg.Table.Partitions, h.Takeovers), given: make(map[uint32]string),
+		exports: make(map[uint32]chan struct{}), fetches: make(map[*fetch]struct{}),
+	}
+	n.routing.viewMu.Lock()
+	m.keyspace = n.routing.spaceLocked(service)
+	n.routing.viewMu.Unlock()
+	if !m.keyspace.mover.CompareAndSwap(nil, m) {
+		return fmt.Errorf("node: the state of %q has a Handover already", service)
+	}
+	n.serving.addGate(m.keyspace.id, m.gate)
+	n.OnOwnership(service, m.changed, func(h *ownershipHook) { h.hold, h.gated = m.Within, true })
+	return nil
+}
+
+// mover moves the state of one service.
+//
+// Invariant: a partition's state is here if its gate is open, or was open and given does not have
+// the partition.
+type mover struct {
+	Handover
+	keyspace *keyspace
+	gate     *gate
+
+	mu      sync.Mutex
+	given   map[uint32]string        // partitions whose state another node has, with its name
+	exports map[uint32]chan struct{} // partitions that are being exported; closed at the end
+	fetches map[*fetch]struct{}      // that are under way
+	paced   time.Time                // until when what was sent uses up Rate
+}
+
+// changed is the mover's ownership hook.
+func (m *mover) changed(c OwnershipChange) {
+	if len(c.Lost) > 0 {
+		lost := make([]uint32, len(c.Lost))
+		for i, move := range c.Lost {
+			lost[i] = move.Partition
+		}
+		m.gate.shut(lost)
+		time.AfterFunc(m.Within*3/4, func() { m.gate.forget(lost) })
+	}
+	if len(c.Gained) > 0 {
+		m.gain(c.Gained)
+	}
+}
+
+// gain brings the state of partitions here, and opens each as soon as it has come.
+func (m *mover) gain(gains []Gain) {
+	ctx, cancel := context.WithTimeout(m.keyspace.ctx, m.Within)
+	defer cancel()
+	began, self, from := time.Now(), m.keyspace.cfg.Name, make(map[string]*fetch)
+	early := m.keyspace.cfg.Sim.Hooks.Planted().ServeUnfetched
+	var here []Gain
+	for _, g := range gains {
+		if g.From == self || g.Fate != FateMoved && g.Fate != FateLeft {
+			here = append(here, g)
+			continue
+		}
+		if early {
+			m.gate.open(g.Partition)
+		}
+		if from[g.From] == nil {
+			from[g.From] = &fetch{mover: m, from: g.From, left: make(map[uint32]Gain)}
+		}
+		from[g.From].left[g.Partition] = g
+	}
+	var fetching sync.WaitGroup
+	for _, f := range from {
+		fetching.Go(func() { f.run(ctx) })
+	}
+	h := m.importing()
+	defer h.giveUp()
+	for _, g := range here {
+		m.begin(ctx, h, g)
+	}
+	fetching.Wait()
+	m.keyspace.log.Info().Str("service", m.keyspace.service).Int("partitions", len(gains)).Int("moved", len(gains)-len(here)).
+		Dur("took_ms", time.Since(began)).Msg("serving what was gained")
+}
+
+// begin opens a partition whose state is here, or nowhere.
+func (m *mover) begin(ctx context.Context, h *hand, g Gain) {
+	self, to := m.keyspace.cfg.Name, m.givenTo(ctx, g.Partition)
+	switch {
+	case g.From == self && to == "":
+		m.gate.open(g.Partition)
+		return
+	case g.From == self: // nobody has heard that the next node had it
+		g.From, g.Fate = to, FateCrashed
+	}
+	a := &Arrival{Gain: g}
+	if g.Fate != FateNew {
+		a.Err = fmt.Errorf("node %s had the state and is gone", g.From)
+	}
+	m.settle(a, m.run(ctx, h, a))
+}
+
+// givenTo returns which node has taken a partition's state from here, if one has. It waits for the
+// end of an export.
+func (m *mover) givenTo(ctx context.Context, partition uint32) string {
+	for {
+		m.mu.Lock()
+		to, export := m.given[partition], m.exports[partition]
+		m.mu.Unlock()
+		if export == nil || ctx.Err() != nil {
+			return to
+		}
+		awaitAll(ctx, export)
+	}
+}
+
+// run runs Import. The error is that of Import, or says that it did not return in time.
+func (m *mover) run(ctx context.Context, h *hand, a *Arrival) error {
+	imported := h.start(func() error { return m.Import(a) })
+	err, ended := awaitImport(ctx, imported)
+	if !ended {
+		h.giveUp()
+	}
+	return err
+}
+
+// importing returns what runs Import.
+func (m *mover) importing() *hand {
+	return &hand{base: m.keyspace.base, what: "Import of " + m.keyspace.service}
+}
+
+// awaitImport waits for the error of an Import. ended is false if ctx ended first.
+func awaitImport(ctx context.Context, imported <-chan error) (err error, ended bool) {
+	select {
+	case err := <-imported:
+		return err, true
+	case <-ctx.Done():
+		return fmt.Errorf("it has not returned: %w", ctx.Err()), false
+	}
+}
+
+// settle opens a partition after Import has returned err for it.
+func (m *mover) settle(a *Arrival, err error) {
+	k, problem := m.keyspace, "a partition begins without its state"
+	if err != nil {
+		problem = "the state of a partition could not be imported; it is served all the same"
+	}
+	if err = cmp.Or(err, a.Err); err != nil {
+		k.stats.add(HandoverFailures)
+		k.log.Error().Err(err).Str("service", k.service).Uint32("partition", a.Partition).Str("from", a.From).Msg(problem)
+	}
+	m.mu.Lock()
+	delete(m.given, a.Partition)
+	m.mu.Unlock()
+	m.gate.open(a.Partition)
+}
+
+// addGate puts a gate before the calls of a service.
+func (s *serving) addGate(service uint64, g *gate) {
+	for {
+		old := s.gates.Load()
+		next := map[uint64]*gate{service: g}
+		if old != nil {
+			for id, other := range *old {
+				next[id] = other
+			}
+		}
+		if s.gates.CompareAndSwap(old, &next) {
+			return
+		}
+	}
+}
+
+// Moving is state that is on its way to a node.
+type Moving struct {
+	From       string `json:"from"`
+	Partitions int    `json:"partitions"` // that have yet to come
+	Arrived    int    `json:"arrived"`
+	Bytes      uint64 `json:"bytes"` // that have come
+}
+
+// moving returns what is on its way here of a service's state.
+func (r *routing) moving(service uint64) (list []Moving) {
+	for _, k := range r.allSpaces() {
+		if m := k.mover.Load(); m != nil && k.id == service {
+			m.mu.Lock()
+			for f := range m.fetches {
+				list = append(list, Moving{From: f.from, Partitions: int(f.waiting.Load()), Arrived: int(f.arrived.Load()), Bytes: f.bytes.Load()})
+			}
+			m.mu.Unlock()
+		}
+	}
+	return list
+}

@@ -1,0 +1,97 @@
+package node
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/rs/zerolog"
+)
+
+// FromSlog returns a logger whose lines go to log, with their levels and fields. It is for
+// Config.Logger, and for the loggers of other packages of this module.
+//
+//	node.Config{Logger: node.FromSlog(slog.Default())}
+func FromSlog(log *slog.Logger) zerolog.Logger { return zerolog.New(&slogWriter{log.Handler()}) }
+
+// slogWriter turns lines of JSON, as zerolog writes them, into records.
+type slogWriter struct{ to slog.Handler }
+
+// Write implements io.Writer.
+func (w *slogWriter) Write(line []byte) (int, error) { return w.WriteLevel(zerolog.NoLevel, line) }
+
+// WriteLevel implements zerolog.LevelWriter. zerolog reports its errors on stderr.
+func (w *slogWriter) WriteLevel(level zerolog.Level, line []byte) (n int, err error) {
+	defer func() { // the handler is the program's own
+		if p := recover(); p != nil {
+			err = fmt.Errorf("the slog.Handler panicked: %v", p)
+		}
+	}()
+	ctx, at := context.Background(), slogLevel(level)
+	if !w.to.Enabled(ctx, at) {
+		return len(line), nil
+	}
+	r := slog.NewRecord(time.Now(), at, "", 0)
+	if err := readLine(&r, line); err != nil {
+		r.Message = string(line)
+	}
+	return len(line), w.to.Handle(ctx, r)
+}
+
+func slogLevel(level zerolog.Level) slog.Level {
+	switch level {
+	case zerolog.TraceLevel:
+		return slog.LevelDebug - 4
+	case zerolog.DebugLevel:
+		return slog.LevelDebug
+	case zerolog.WarnLevel:
+		return slog.LevelWarn
+	case zerolog.ErrorLevel, zerolog.FatalLevel, zerolog.PanicLevel:
+		return slog.LevelError
+	}
+	return slog.LevelInfo
+}
+
+// readLine adds the fields of a line to a record, in their order.
+func readLine(r *slog.Record, line []byte) error {
+	d := json.NewDecoder(bytes.NewReader(line))
+	d.UseNumber()
+	if t, err := d.Token(); err != nil || t != json.Delim('{') {
+		return errors.Join(err, errors.New("no object"))
+	}
+	for d.More() {
+		t, err := d.Token()
+		if err != nil {
+			return err
+		}
+		var value any
+		if err := d.Decode(&value); err != nil {
+			return err
+		}
+		switch name, _ := t.(string); name {
+		case zerolog.MessageFieldName:
+			r.Message, _ = value.(string)
+		case zerolog.LevelFieldName, zerolog.TimestampFieldName: // the record has them
+		default:
+			r.AddAttrs(slog.Any(name, plainNumber(value)))
+		}
+	}
+	return nil
+}
+
+// plainNumber returns a number as an integer if it is one, and other values as they are.
+func plainNumber(value any) any {
+	number, ok := value.(json.Number)
+	if !ok {
+		return value
+	}
+	if n, err := number.Int64(); err == nil {
+		return n
+	}
+	f, _ := number.Float64()
+	return f
+}

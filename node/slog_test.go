@@ -1,0 +1,57 @@
+package node
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+)
+
+// What a node logs arrives in a slog.Logger as if it had been written there.
+func TestFromSlog(t *testing.T) {
+	t.Parallel()
+	var out bytes.Buffer
+	noTime := func(_ []string, a slog.Attr) slog.Attr {
+		if a.Key == slog.TimeKey {
+			return slog.Attr{}
+		}
+		return a
+	}
+	to := slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{ReplaceAttr: noTime})).With("app", "shop")
+	log := FromSlog(to).With().Str("node", "a").Logger()
+	log.Warn().Err(errors.New(`it "broke"`)).Int64("n", 1<<53+1).Float64("share", 0.5).Strs("names", []string{"b", "c"}).
+		Dur("took_ms", time.Second).Bool("again", true).Msg("trouble")
+	log.Debug().Msg("unheard")
+	log.Error().Msg("")
+	log.Log().Msg("no level")
+	want := `level=WARN msg=trouble app=shop node=a error="it \"broke\"" n=9007199254740993 share=0.5 names="[b c]" took_ms=1000 again=true
+level=ERROR msg="" app=shop node=a
+level=INFO msg="no level" app=shop node=a
+`
+	if out.String() != want {
+		t.Errorf("%s\nwant\n%s", out.String(), want)
+	}
+}
+
+// brokenSink is a handler that panics.
+type brokenSink struct{ slog.Handler }
+
+func (brokenSink) Enabled(context.Context, slog.Level) bool  { return true }
+func (brokenSink) Handle(context.Context, slog.Record) error { panic("handler") }
+
+// A handler that panics loses its lines, and a line that is no JSON is passed on as it is.
+func TestFromSlogWithStrangeParts(t *testing.T) {
+	t.Parallel()
+	if _, err := (&slogWriter{brokenSink{}}).Write([]byte("{}")); err == nil || !strings.Contains(err.Error(), "panicked") {
+		t.Errorf("the error is %v", err)
+	}
+	for _, line := range []string{"plain", `{"a":`, `[1]`, ""} {
+		var out bytes.Buffer
+		if _, err := (&slogWriter{slog.NewJSONHandler(&out, nil)}).Write([]byte(line)); err != nil || !strings.Contains(out.String(), `"msg"`) {
+			t.Errorf("%q: %v, %s", line, err, out.String())
+		}
+	}
+}

@@ -1,0 +1,33 @@
+package rpc
+
+import "testing"
+
+// A call is reached if a copy of it is. A copy that is executed after the call has ended, and after
+// its memory is used for another one, says nothing of that one.
+// It runs alone, because it returns its call to the pool.
+func TestReachedCoversCopies(t *testing.T) {
+	c := new(Call)
+	c.TrackCopies()
+	early, late := *c, *c
+	if c.Reached() {
+		t.Error("reached before any attempt")
+	}
+	early.MarkReached()
+	if !c.Reached() || !late.Reached() {
+		t.Error("the attempt at a copy is not seen")
+	}
+	early.TrackCopies() // by another node, which carries the copy
+	if !c.Reached() {
+		t.Error("forgotten when the copy was carried elsewhere")
+	}
+	c.release()
+	c.TrackCopies()
+	late.MarkReached()
+	if c.Reached() {
+		t.Error("a copy of an earlier call counts")
+	}
+	c.MarkReached()
+	if !c.Reached() {
+		t.Error("the attempt at the call itself is not seen")
+	}
+}

@@ -1,0 +1,147 @@
+package sim
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/simulation/simnet"
+)
+
+// Link describes one direction between two hosts of the simulated network. The zero value is a
+// perfect link.
+type Link struct {
+	Latency   Dist    // one way
+	Loss      float64 // of packets, 0 to 1; on streams each loss costs a retransmission, and 1 is a cut
+	Duplicate float64 // of packets, 0 to 1
+	Reorder   float64 // of packets, 0 to 1; they are delayed by up to Jitter
+	Jitter    time.Duration
+	Bandwidth int64 // bytes per second; 0 means unlimited
+	Cut       bool  // nothing passes
+	NoPackets bool  // no datagram passes, as where UDP is blocked
+	NoStreams bool  // no stream passes, as where TCP is blocked
+}
+
+// DefaultLink returns a link within a data centre.
+func DefaultLink() Link {
+	return Link{Latency: Uniform(200*time.Microsecond, 600*time.Microsecond)}
+}
+
+// linkOf returns the link that the network knows as l.
+func linkOf(l *simnet.Link) Link {
+	return Link{Dist{l.Latency}, l.Loss, l.Duplicate, l.Reorder, l.Jitter, l.Bandwidth, l.Cut, l.NoPackets, l.NoStreams}
+}
+
+// net returns the link as the network knows it.
+func (l *Link) net() simnet.Link {
+	return simnet.Link{
+		Latency: l.Latency.d, Loss: l.Loss, Duplicate: l.Duplicate, Reorder: l.Reorder, Jitter: l.Jitter, Bandwidth: l.Bandwidth,
+		Cut: l.Cut, NoPackets: l.NoPackets, NoStreams: l.NoStreams,
+	}
+}
+
+// Event is something that happened on the simulated network.
+type Event struct {
+	At time.Time
+	// Kind is one of these:
+	//
+	//	packet   a datagram was sent
+	//	lost     a datagram will not arrive
+	//	full     a datagram found the queue full
+	//	segment  bytes were written to a stream
+	//	dial     a stream was opened
+	//	refused  a connection was refused, because nothing listens there
+	//	reset    a stream was reset
+	//	host     a host changed; To says how
+	Kind     string
+	From, To string // names of hosts
+	Seq      uint64 // of the packet on its link, or of the segment in its direction of the stream
+	Size     int    // bytes
+	Sum      uint32 // CRC-32 of the bytes; 0 if there are none
+}
+
+// Traffic counts what a host has sent.
+type Traffic struct {
+	Packets, PacketBytes uint64 // datagrams
+	GossipBytes          uint64 // on streams of the membership protocol
+	MeshBytes            uint64 // on other streams
+	GossipStreams        uint64 // streams of the membership protocol that the host opened
+}
+
+// Dist is a distribution of times, such as delays. Draws are between zero and one minute. The zero
+// value is always zero. As text it is "2ms" (constant), "uniform 1ms 5ms", "normal 10ms 2ms" (mean,
+// standard deviation) or "pareto 1ms 1.5" (minimum, exponent of the tail).
+type Dist struct{ d simnet.Dist }
+
+// Constant returns a distribution that always yields d.
+func Constant(d time.Duration) Dist { return Dist{simnet.Constant(d)} }
+
+// Uniform returns a uniform distribution from low to high.
+func Uniform(low, high time.Duration) Dist { return Dist{simnet.Uniform(low, high)} }
+
+// Normal returns a normal distribution, cut off at 0.
+func Normal(mean, deviation time.Duration) Dist { return Dist{simnet.Normal(mean, deviation)} }
+
+// Pareto returns a distribution of values from low upwards with a long tail: P(X > x) =
+// (low/x)^alpha.
+func Pareto(low time.Duration, alpha float64) Dist { return Dist{simnet.Pareto(low, alpha)} }
+
+// Draw returns the time for a random number.
+func (d Dist) Draw(random uint64) time.Duration { return d.d.Draw(random) }
+
+// IsZero reports whether the distribution is the zero value.
+func (d Dist) IsZero() bool { return d == Dist{} }
+
+// String returns the text that UnmarshalText reads.
+func (d Dist) String() string {
+	switch d.d.Kind {
+	case simnet.KindUniform:
+		return fmt.Sprintf("uniform %v %v", d.d.A, d.d.B)
+	case simnet.KindNormal:
+		return fmt.Sprintf("normal %v %v", d.d.A, d.d.B)
+	case simnet.KindPareto:
+		return fmt.Sprintf("pareto %v %v", d.d.A, d.d.Alpha)
+	}
+	return d.d.A.String()
+}
+
+// MarshalText implements encoding.TextMarshaler.
+func (d Dist) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
+
+var errDist = errors.New(`want "2ms", "uniform 1ms 5ms", "normal 10ms 2ms" or "pareto 1ms 1.5"`)
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (d *Dist) UnmarshalText(text []byte) error {
+	f := strings.Fields(string(text))
+	bad := fmt.Errorf("%q is no distribution of times; %w", text, errDist)
+	times := make([]time.Duration, len(f))
+	for i := range f {
+		t, err := time.ParseDuration(f[i])
+		if err == nil && t >= 0 {
+			times[i] = t
+		} else if i > 0 && !(f[0] == "pareto" && i == 2) || len(f) == 1 {
+			return bad
+		}
+	}
+	switch {
+	case len(f) == 1:
+		*d = Constant(times[0])
+	case len(f) != 3:
+		return bad
+	case f[0] == "uniform" && times[1] <= times[2]:
+		*d = Uniform(times[1], times[2])
+	case f[0] == "normal":
+		*d = Normal(times[1], times[2])
+	case f[0] == "pareto":
+		alpha, err := strconv.ParseFloat(f[2], 64)
+		if err != nil || !(alpha > 0 && alpha <= 100) {
+			return bad
+		}
+		*d = Pareto(times[1], alpha)
+	default:
+		return bad
+	}
+	return nil
+}

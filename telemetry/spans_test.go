@@ -1,0 +1,138 @@
+package telemetry
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"go.opentelemetry.io/otel/attribute"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/sdk/trace/tracetest"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// recorded returns a tracer of all calls, and its spans.
+func recorded() (*Tracer, *tracetest.SpanRecorder) {
+	spans := tracetest.NewSpanRecorder()
+	return New(Config{Provider: sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(spans))}), spans
+}
+
+// Each attempt has a span with its own times, unless the first one is answered.
+func TestAttemptsAreSpans(t *testing.T) {
+	t.Parallel()
+	began := time.Now().Add(-time.Minute)
+	answered := rpc.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: rpc.AttemptAnswered, Node: "c"}
+	redirected := rpc.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: rpc.AttemptRedirected, Node: "b", Owner: "c", Err: errors.New("not mine")}
+	waited := rpc.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: rpc.AttemptWaited}
+	hedge := answered
+	hedge.Hedge = true
+	for name, c := range map[string]struct {
+		attempts []rpc.Attempt
+		want     [][]attribute.KeyValue // of each span
+	}{
+		"answered at once": {[]rpc.Attempt{answered}, nil},
+		"redirected": {[]rpc.Attempt{redirected, answered}, [][]attribute.KeyValue{
+			{outcomeKey.String("redirected"), nodeKey.String("b"), ownerKey.String("c"), reasonKey.String("not mine")},
+			{outcomeKey.String("answered"), nodeKey.String("c")},
+		}},
+		"waited": {[]rpc.Attempt{waited}, [][]attribute.KeyValue{{outcomeKey.String("waited")}}},
+		"hedged": {[]rpc.Attempt{hedge}, [][]attribute.KeyValue{{outcomeKey.String("answered"), nodeKey.String("c"), hedgeKey.Bool(true)}}},
+	} {
+		tracer, spans := recorded()
+		call := &rpc.Call{Spec: inner.Spec()}
+		if tracer.Skip(t.Context(), call) {
+			t.Errorf("%s: skipped", name)
+		}
+		_ = tracer.Client(t.Context(), call, func(_ context.Context, call *rpc.Call) error {
+			for _, a := range c.attempts {
+				call.Attempts.Attempted(a)
+			}
+			return nil
+		})
+		got := spans.Ended()
+		if len(got) != len(c.want)+1 || call.Attempts != nil {
+			t.Errorf("%s: %d spans, and the observer %v is left", name, len(got), call.Attempts)
+			continue
+		}
+		for i, want := range c.want {
+			if span := got[i]; !slices.Equal(span.Attributes(), want) || !span.StartTime().Equal(began) || span.EndTime().Sub(began) != time.Second {
+				t.Errorf("%s: %s from %v to %v with %v, want %v", name, span.Name(), span.StartTime(), span.EndTime(), span.Attributes(), want)
+			}
+		}
+	}
+}
+
+// A call that a full node refuses, and serves later, has a span for each attempt and each wait.
+func TestRefusalsAreSpans(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, 0, node.Admission{Adaptive: true, Min: 1, Initial: 1, Max: 1})
+	slow := rpc.NewMethod[text, text]("full.Slow", rpc.WithPolicy(rpc.CallPolicy{Retries: 50}))
+	began, release := make(chan struct{}, 2), make(chan struct{})
+	slow.Handle(l.b, func(ctx context.Context, req *text) (*text, error) {
+		began <- struct{}{}
+		select {
+		case <-release:
+		case <-ctx.Done():
+		}
+		return req, ctx.Err()
+	})
+	answers := make(chan error, 2)
+	call := func() {
+		_, err := slow.Call(t.Context(), l.a, &text{}, rpc.Peer("b"), rpc.Timeout(patience))
+		answers <- err
+	}
+	go call()
+	testkit.Await(t, patience, "the first call", began)
+	go call()
+	testkit.Eventually(t, patience, "a retry of the second", func() bool { return l.a.Count(node.Retries) > 0 })
+	close(release)
+	for range 2 {
+		if err := testkit.Await(t, patience, "an answer", answers); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var got []string
+	for _, span := range l.spans.Ended() {
+		if name := span.Name(); name == "attempt" || name == "wait" {
+			got = append(got, name+" "+span.Attributes()[0].Value.AsString())
+		}
+	}
+	if n := len(got); n < 3 || got[0] != "attempt refused" || got[1] != "wait waited" || got[n-1] != "attempt answered" {
+		t.Errorf("the spans are %q", got)
+	}
+}
+
+// The span of a server says how the call came there, and covers the wait for its partition.
+func TestServerSpans(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		info rpc.Info
+		want attribute.KeyValue
+	}{
+		"takeover":   {rpc.Info{Failover: true}, servedAsKey.String("takeover")},
+		"spill":      {rpc.Info{Spilled: true}, servedAsKey.String("spill")},
+		"repeated":   {rpc.Info{Attempt: 2}, attemptKey.Int(2)},
+		"of a key":   {rpc.Info{Keyed: true, Partition: 7}, partitionKey.Int(7)},
+		"of a peer":  {rpc.Info{Caller: rpc.Identity{Name: "b"}}, callerKey.String("b")},
+		"after wait": {rpc.Info{Keyed: true, Waited: time.Second}, partitionKey.Int(0)},
+	} {
+		tracer, spans := recorded()
+		c.info.Method, c.info.Peer = inner.Name(), "b"
+		c.info.Metadata = rpc.Metadata{"traceparent": parent, "mesh-enqueued-by": parent}
+		ctx, info := rpc.WithInfo(t.Context(), c.info)
+		_, _ = tracer.Server(ctx, info, nil, func(context.Context, any) (any, error) { return nil, nil })
+		got := spans.Ended()
+		span := got[len(got)-1]
+		if !slices.Contains(span.Attributes(), c.want) || len(span.Links()) != 1 || span.Links()[0].SpanContext.SpanID() != span.Parent().SpanID() {
+			t.Errorf("%s: %v, %v", name, span.Attributes(), span.Links())
+		}
+		if waited := span.EndTime().Sub(span.StartTime()) >= time.Second; waited != (c.info.Waited > 0) || waited != (len(got) == 2) {
+			t.Errorf("%s: %d spans from %v to %v", name, len(got), span.StartTime(), span.EndTime())
+		}
+	}
+}

@@ -1,0 +1,241 @@
+package telemetry
+
+import (
+	"context"
+	"errors"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/baggage"
+	"go.opentelemetry.io/otel/codes"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/sdk/trace/tracetest"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+func TestMain(m *testing.M) { os.Exit(testkit.Run(m, patience)) }
+
+// patience is how long a test waits for what must happen.
+const patience = 20 * time.Second
+
+type text struct{ Text string }
+
+var (
+	outer = rpc.NewMethod[text, text]("lab.Outer")
+	inner = rpc.NewMethod[text, text]("lab.Inner")
+)
+
+// lab is a mesh of the nodes a and b. Its spans are kept in memory.
+type lab struct {
+	a, b  *node.Node
+	spans *tracetest.SpanRecorder
+}
+
+// newLab starts the nodes. The handler of outer calls inner at the other node, and that returns
+// what it finds in its context.
+func newLab(t *testing.T, ratio float64, limits ...node.Admission) *lab {
+	t.Helper()
+	l := &lab{spans: tracetest.NewSpanRecorder()}
+	tracer := New(Config{Provider: sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(l.spans)), Ratio: ratio})
+	start := func(name string, seeds ...string) *node.Node {
+		cfg := node.Config{
+			Name: name, Cluster: t.Name(), Seeds: seeds, Profile: membership.Local, Join: node.Join{MinMembers: len(seeds) + 1},
+			Interceptors: node.Interceptors{
+				Client: []rpc.ClientInterceptor{tracer.Client}, Server: []rpc.ServerInterceptor{tracer.Server}, Skip: tracer.Skip,
+			},
+		}
+		for _, limit := range limits {
+			cfg.Limits.Admission = limit
+		}
+		n, err := node.New(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(n.Close)
+		outer.Handle(n, func(ctx context.Context, req *text) (*text, error) { return inner.Call(ctx, n, req, rpc.Peer("a")) })
+		inner.Handle(n, func(ctx context.Context, req *text) (*text, error) {
+			info, _ := rpc.InfoFrom(ctx)
+			if here := trace.SpanContextFromContext(ctx); here.IsSampled() && !strings.Contains(info.Metadata["traceparent"], here.SpanID().String()) {
+				return nil, rpc.Errorf(rpc.Internal, "a program would get %q", info.Metadata["traceparent"])
+			}
+			if req.Text == "fail" {
+				return nil, rpc.Errorf(rpc.NotFound, "nothing")
+			}
+			return &text{baggage.FromContext(ctx).Member("shop").Value()}, nil
+		})
+		if err := n.Start(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		return n
+	}
+	l.a = start("a")
+	l.b = start("b", l.a.Addr().String())
+	testkit.Eventually(t, patience, "a knows b", func() bool {
+		_, known := l.a.Members().Find("b")
+		return known
+	})
+	return l
+}
+
+// ended returns the spans that have ended, by name and kind.
+func (l *lab) ended() map[string]sdktrace.ReadOnlySpan {
+	all := make(map[string]sdktrace.ReadOnlySpan)
+	for _, span := range l.spans.Ended() {
+		all[span.SpanKind().String()+" "+span.Name()] = span
+	}
+	return all
+}
+
+// Spans follow a call through two handlers. Baggage does so too, and with calls that are not
+// sampled as well.
+func TestSpansFollowCalls(t *testing.T) {
+	t.Parallel()
+	shop, err := baggage.NewMember("shop", "7")
+	if err != nil {
+		t.Fatal(err)
+	}
+	bag, err := baggage.New(shop)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx := baggage.ContextWithBaggage(t.Context(), bag)
+	for _, ratio := range []float64{0, -1} {
+		l := newLab(t, ratio)
+		got, err := outer.Call(ctx, l.a, &text{}, rpc.Peer("b"))
+		if err != nil || got.Text != "7" {
+			t.Errorf("the handler finds %v, %v", got, err)
+		}
+		spans := l.ended()
+		if ratio < 0 {
+			if len(spans) != 0 {
+				t.Errorf("%d spans of a call that is not sampled", len(spans))
+			}
+			continue
+		}
+		parent := trace.SpanContext{}
+		for _, name := range []string{"client lab.Outer", "server lab.Outer", "client lab.Inner", "server lab.Inner"} {
+			span := spans[name]
+			if span == nil {
+				t.Fatalf("no span %q among %v", name, spans)
+			}
+			if span.Parent().SpanID() != parent.SpanID() || parent.IsValid() && span.SpanContext().TraceID() != parent.TraceID() {
+				t.Errorf("%s is a child of %v, want %v", name, span.Parent(), parent)
+			}
+			parent = span.SpanContext()
+		}
+		if len(spans) != 4 {
+			t.Errorf("%d spans, want 4", len(spans))
+		}
+	}
+}
+
+// A caller that does not trace can still say which trace its call belongs to, and whether that is
+// sampled. Nonsense means nothing.
+func TestParentInMetadata(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, -1)
+	const id = "4bf92f3577b34da6a3ce929d0e0e4736"
+	for parent, want := range map[string]int{
+		"00-" + id + "-00f067aa0ba902b7-01": 4, "00-" + id + "-00f067aa0ba902b7-00": 0, "nonsense": 0, "": 0,
+	} {
+		l.spans.Reset()
+		if _, err := outer.Call(t.Context(), l.a, &text{}, rpc.Peer("b"), rpc.WithMetadata("traceparent", parent)); err != nil {
+			t.Error(err)
+		}
+		spans := l.ended()
+		if len(spans) != want {
+			t.Errorf("%q: %d spans, want %d", parent, len(spans), want)
+		}
+		for name, span := range spans {
+			if span.SpanContext().TraceID().String() != id {
+				t.Errorf("%s is in the trace %v", name, span.SpanContext().TraceID())
+			}
+		}
+	}
+}
+
+// The spans of a client outside the mesh lead on to the node that serves the call.
+func TestClientOutside(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, -1)
+	tracer := New(Config{Provider: sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(l.spans))})
+	client, err := node.Dial(t.Context(), l.a.Addr().String(), node.ClientConfig{Interceptors: []rpc.ClientInterceptor{tracer.Client}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	if _, err := inner.Call(t.Context(), client, &text{}, rpc.Any("")); err != nil {
+		t.Fatal(err)
+	}
+	spans := l.ended()
+	from, to := spans["client lab.Inner"], spans["server lab.Inner"]
+	if from == nil || to == nil || to.Parent().SpanID() != from.SpanContext().SpanID() {
+		t.Errorf("the spans are %v", spans)
+	}
+}
+
+// An error that is the caller's fault fails the caller's span alone. A call that is full of
+// metadata is made without those of its trace.
+func TestErrorsAndFullMetadata(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, 0)
+	if _, err := inner.Call(t.Context(), l.a, &text{"fail"}, rpc.Peer("b")); !errors.Is(err, rpc.NotFound) {
+		t.Error(err)
+	}
+	spans := l.ended()
+	for name, want := range map[string]codes.Code{"client lab.Inner": codes.Error, "server lab.Inner": codes.Unset} {
+		span := spans[name]
+		if span == nil || span.Status().Code != want || !slices.Contains(span.Attributes(), attribute.String("rpc.status_code", "NotFound")) {
+			t.Errorf("%s: %+v", name, span)
+		}
+	}
+	l.spans.Reset()
+	full := make([]rpc.CallOption, 0, rpc.MaxMetadata+1)
+	for i := range rpc.MaxMetadata {
+		full = append(full, rpc.WithMetadata(string(rune('a'+i%26))+string(rune('a'+i/26)), "x"))
+	}
+	if _, err := inner.Call(t.Context(), l.a, &text{}, append(full, rpc.Peer("b"))...); err != nil {
+		t.Error(err)
+	}
+	if got := len(l.ended()); got != 1 {
+		t.Errorf("%d spans, want that of the caller", got)
+	}
+}
+
+// The share of calls that begin a trace is what was asked for. The mesh's own calls begin none.
+func TestRatio(t *testing.T) {
+	t.Parallel()
+	for ratio, want := range map[float64]int{0: 100_000, 1: 100_000, 2: 100_000, 0.1: 10_000, 0.001: 100, -1: 0} {
+		tracer, got := New(Config{Ratio: ratio}), 0
+		for range 100_000 {
+			if tracer.begins("cart.Add") {
+				got++
+			}
+		}
+		if got < want*6/10 || got > want*14/10 {
+			t.Errorf("of 100,000 calls, %v begin a trace at the ratio %v", got, ratio)
+		}
+		began := 0
+		for range 100_000 {
+			call := &rpc.Call{Spec: inner.Spec()}
+			if !tracer.Skip(t.Context(), call) && call.Attempts != nil {
+				began++
+			}
+		}
+		if began < want*6/10 || began > want*14/10 {
+			t.Errorf("of 100,000 calls, %v are not skipped at the ratio %v", began, ratio)
+		}
+		if tracer.begins("mesh.Ping") {
+			t.Error("a ping begins a trace")
+		}
+	}
+}
