@@ -44,6 +44,7 @@ type options struct {
 	tables         bool
 	overload       bool
 	storm          bool
+	entities       bool
 	scaling        bool
 	redo           bool
 	dir            string
@@ -66,6 +67,7 @@ func parse(args []string, usage io.Writer) (options, error) {
 	f.BoolVar(&o.tables, "tables", false, "compare how ownership tables and rings place keys, instead")
 	f.BoolVar(&o.overload, "overload", false, "put three times what it can do on a service, for 30 s (--quick: 5 s), with and without adaptive admission, instead")
 	f.BoolVar(&o.storm, "storm", false, "have none, half or all of the replies fail for 10 s (--quick: 3 s), and count what retries add, instead")
+	f.BoolVar(&o.entities, "entities", false, "compare entities with the virtual actors of Proto.Actor, instead")
 	f.BoolVar(&o.scaling, "scaling", false, "simulate meshes of --sizes nodes (default 10,30,100,200,300; --quick: fewer), fit how figures grow, and extrapolate, instead")
 	f.BoolVar(&o.redo, "redo", false, "compare logs on a disk, with --callers writers (default 1,16,256) and a million entries to recover, instead")
 	f.StringVar(&o.dir, "dir", "", "with --redo: a `folder` on the disk to measure (default a temporary one)")
@@ -136,6 +138,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	}
 	if o.storm {
 		return runStorm(ctx, o, stdout, stderr)
+	}
+	if o.entities {
+		return runEntities(ctx, o, stdout)
 	}
 	if o.scaling {
 		return runScaling(ctx, o, stdout, stderr)

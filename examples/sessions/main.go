@@ -9,30 +9,28 @@ import (
 	"log"
 	"os"
 	"os/signal"
-	"sync"
+	"time"
 
+	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/rpc"
 )
 
 // Session is what the store remembers of one user.
 type Session struct {
-	User   string `json:"user"`
-	Visits int    `json:"visits"`
-	Node   string `json:"node"` // which process keeps the session
+	Pages []string `json:"pages"` // that the user has seen
+	Node  string   `json:"node"`  // which process keeps the session
 }
 
-var visit = rpc.NewMethod[string, Session]("sessions.Visit")
+var (
+	sessions = entity.New[Session]("sessions", entity.Idle(30*time.Minute))
+	visit    = entity.NewMethod[string, Session](sessions, "Visit")
+)
 
 // serve makes a node keep the sessions of the users that it owns.
 func serve(n *node.Node) {
-	var mu sync.Mutex
-	visits := map[string]int{}
-	visit.Handle(n, func(_ context.Context, user *string) (*Session, error) {
-		mu.Lock()
-		defer mu.Unlock()
-		visits[*user]++
-		return &Session{User: *user, Visits: visits[*user], Node: n.Name()}, nil
+	visit.Handle(entity.NewHost(n), func(_ *entity.Context, s *Session, page *string) (*Session, error) {
+		s.Pages, s.Node = append(s.Pages, *page), n.Name()
+		return s, nil
 	})
 }
 
@@ -44,12 +42,12 @@ func main() {
 	serve(n)
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	if err := n.Start(ctx); err != nil { // joins the others, and returns when ready
+	if err := n.Start(ctx); err != nil { // joins the others
 		log.Fatal(err)
 	}
 	log.Println("ready")
 	<-ctx.Done()
-	if err := n.Stop(context.Background()); err != nil { // leaves, so that no call is lost
+	if err := n.Stop(context.Background()); err != nil { // leaves, and hands its sessions over
 		log.Fatal(err)
 	}
 }

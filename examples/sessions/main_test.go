@@ -1,46 +1,66 @@
 package main
 
 import (
+	"fmt"
 	"testing"
+	"time"
 
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
 )
 
+func setup(_ int, n *node.Node) { serve(n) }
+
 func TestOneProcessKeepsASession(t *testing.T) {
-	setup := func(_ int, n *node.Node) { serve(n) }
 	sim.Test(t, sim.Config{Nodes: 3, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
-		user := "alice"
-		call := func(from int) *Session {
-			s, err := visit.Call(t.Context(), c.Node(from), &user, rpc.Key(user))
-			if err != nil {
-				t.Fatal(err)
-			}
-			return s
-		}
-		first := call(0)
+		page, keeper := "/cart", ""
 		for from := range 3 {
-			if s := call(from); s.Node != first.Node || s.Visits != from+2 {
-				t.Errorf("asked by node %d: %+v, after %+v", from, s, first)
+			s, err := visit.Call(t.Context(), c.Node(from), "alice", &page)
+			if err != nil || len(s.Pages) != from+1 || keeper != "" && s.Node != keeper {
+				t.Fatalf("asked by node %d: %+v, %v", from, s, err)
 			}
+			keeper = s.Node
 		}
 	})
 }
 
-func TestASessionEndsWithItsProcess(t *testing.T) {
-	setup := func(_ int, n *node.Node) { serve(n) }
+func TestSessionsOutliveALeave(t *testing.T) {
 	sim.Test(t, sim.Config{Nodes: 3, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
-		user := "alice"
-		_, owner := c.Node(0).TableOf("sessions").Lookup(user)
+		page := "/cart"
+		visitAll := func(want int) {
+			t.Helper()
+			for i := range 50 {
+				s, err := visit.Call(t.Context(), c.Node(0), fmt.Sprint("user-", i), &page)
+				if err != nil || len(s.Pages) != want {
+					t.Fatalf("user %d: %+v, %v; want %d pages", i, s, err, want)
+				}
+			}
+		}
+		visitAll(1)
+		if err := c.Stop(2); err != nil {
+			t.Fatal(err)
+		}
+		visitAll(2)
+	})
+}
+
+func TestASessionEndsWithItsProcess(t *testing.T) {
+	sim.Test(t, sim.Config{Nodes: 3, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
+		page := "/cart"
+		first, err := visit.Call(t.Context(), c.Node(0), "alice", &page)
+		if err != nil {
+			t.Fatal(err)
+		}
 		for i := range c.Len() {
-			if c.Node(i).Name() != owner {
+			if c.Node(i).Name() != first.Node {
 				continue
 			}
 			c.Crash(i)
-			s, err := visit.Call(t.Context(), c.Node((i+1)%c.Len()), &user, rpc.Key(user))
-			if err != nil || s.Node == owner || s.Visits != 1 {
-				t.Errorf("after the crash of %s: %+v, %v", owner, s, err)
+			time.Sleep(100 * time.Millisecond) // of virtual time: its peers see their connections end
+			s, err := visit.Call(t.Context(), c.Node((i+1)%c.Len()), "alice", &page, rpc.Timeout(time.Minute))
+			if err != nil || s.Node == first.Node || len(s.Pages) != 1 {
+				t.Errorf("after the crash of %s: %+v, %v", first.Node, s, err)
 			}
 			return
 		}

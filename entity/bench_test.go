@@ -1,0 +1,141 @@
+package entity_test
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Counter is the smallest entity.
+type Counter struct{ N int }
+
+var (
+	counters = entity.New[Counter]("counter")
+	bump     = entity.NewMethod[int, int](counters, "Bump")
+	plain    = rpc.NewMethod[int, int]("plain.Bump")
+)
+
+// BenchmarkCall compares calls of 10,000 entities at another node with typed calls by the same
+// keys.
+func BenchmarkCall(b *testing.B) {
+	l := newLab(b)
+	var nodes []*node.Node
+	for _, name := range []string{"a", "b"} {
+		n, err := node.New(l.config(name))
+		if err != nil {
+			b.Fatal(err)
+		}
+		b.Cleanup(n.Close)
+		bump.Handle(entity.NewHost(n), func(_ *entity.Context, c *Counter, by *int) (*int, error) { c.N += *by; return &c.N, nil })
+		plain.Handle(n, func(_ context.Context, by *int) (*int, error) { return by, nil })
+		if err := n.Start(b.Context()); err != nil {
+			b.Fatal(err)
+		}
+		nodes, l.nodes = append(nodes, n), append(l.nodes, n)
+	}
+	for nodes[0].TableOf("counter").Len() != 2 || nodes[1].TableOf("plain").Len() != 2 {
+		runtime.Gosched()
+	}
+	var keys []string
+	for i := 0; len(keys) < 10_000; i++ {
+		if _, owner := nodes[0].TableOf("counter").Lookup(fmt.Sprint(i)); owner == "b" {
+			keys = append(keys, fmt.Sprint(i))
+		}
+	}
+	client, err := node.Dial(b.Context(), nodes[0].Addr().String(), node.ClientConfig{})
+	if err != nil {
+		b.Fatal(err)
+	}
+	b.Cleanup(client.Close)
+	one := 1
+	for name, call := range map[string]func(key string) error{
+		"client": func(key string) error { _, err := bump.Call(b.Context(), client, key, &one); return err },
+		"typed":  func(key string) error { _, err := plain.Call(b.Context(), nodes[0], &one, rpc.Key(key)); return err },
+		"entity": func(key string) error { _, err := bump.Call(b.Context(), nodes[0], key, &one); return err },
+	} {
+		for _, callers := range []int{1, 64} {
+			b.Run(fmt.Sprintf("%s/c=%d", name, callers), func(b *testing.B) {
+				b.ReportAllocs()
+				b.SetParallelism((callers + runtime.GOMAXPROCS(0) - 1) / runtime.GOMAXPROCS(0))
+				b.RunParallel(func(pb *testing.PB) {
+					for i := 0; pb.Next(); i++ {
+						if err := call(keys[i%len(keys)]); err != nil {
+							b.Error(err)
+						}
+					}
+				})
+			})
+		}
+	}
+}
+
+// BenchmarkMemory reports what an idle entity takes beside its state, with a million of them and
+// keys of 16 bytes.
+func BenchmarkMemory(b *testing.B) {
+	l := newLab(b)
+	n, err := node.New(l.config("a"))
+	if err != nil {
+		b.Fatal(err)
+	}
+	b.Cleanup(n.Close)
+	host := entity.NewHost(n)
+	bump.Handle(host, func(_ *entity.Context, c *Counter, by *int) (*int, error) { c.N += *by; return &c.N, nil })
+	if err := n.Start(b.Context()); err != nil {
+		b.Fatal(err)
+	}
+	used := func() float64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return float64(m.HeapAlloc)
+	}
+	const count = 1_000_000
+	before := used()
+	for i := range count {
+		if _, err := bump.Call(b.Context(), n, fmt.Sprintf("entity-%09d", i), new(int)); err != nil {
+			b.Fatal(err)
+		}
+	}
+	b.ReportMetric((used()-before)/count-8, "B/entity")
+	runtime.KeepAlive(host)
+}
+
+// BenchmarkMove moves 10,000 entities to a node that joins, and reports how long that takes.
+func BenchmarkMove(b *testing.B) {
+	l := newLab(b)
+	l.partitions = 1 << 14
+	stay := l.start("a")
+	for i := range 20_000 { // half of them move
+		l.adds(stay, fmt.Sprint(i), 1)
+	}
+	moves := 0
+	for b.Loop() {
+		moves++
+		n := l.start(fmt.Sprint("b", moves))
+		for i := range 20_000 {
+			l.adds(stay, fmt.Sprint(i), 1)
+		}
+		if err := n.Stop(b.Context()); err != nil {
+			b.Fatal(err)
+		}
+		l.nodes = l.nodes[:1]
+	}
+	var in float64
+	for line := range strings.Lines(l.log.String()) {
+		if _, took, ok := strings.Cut(line, `"took_ms":`); ok && strings.Contains(line, `"node":"b`) {
+			ms, err := strconv.ParseFloat(took[:strings.IndexByte(took, ',')], 64)
+			if err != nil {
+				b.Fatal(err)
+			}
+			in += ms
+		}
+	}
+	b.ReportMetric(in/float64(moves), "ms/move")
+}

@@ -1,0 +1,218 @@
+package entity
+
+import (
+	"context"
+	"errors"
+	"hash/maphash"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Context is the context of a call while it has an entity. It is valid until the handler returns.
+type Context struct {
+	context.Context
+	population *population
+	at         *part
+	entity     *entity
+	about      *rpc.Info
+	forget     bool
+	kept       bool   // the state is that of the store, if there is one
+	timer      string // the timer that makes the call; empty: none
+	timers     []timerChange
+}
+
+// Key returns the key of the entity.
+func (c *Context) Key() string { return c.entity.key }
+
+// Info returns what is known of the call and its caller.
+func (c *Context) Info() *rpc.Info { return c.about }
+
+// Forget ends the entity once the handler has returned without an error: its state and its timers
+// are gone, also from the store. Its next call begins with a new state.
+func (c *Context) Forget() { c.forget = true }
+
+// contextKey is the key by which a context returns the *Context that it belongs to.
+type contextKey struct{}
+
+// Value implements context.Context.
+func (c *Context) Value(key any) any {
+	if key == (contextKey{}) {
+		return c
+	}
+	return c.Context.Value(key)
+}
+
+// turnEnd ends the turn of a call when its reply is encoded, which may be part of the state.
+type turnEnd Context
+
+// CallEnded implements rpc.Ender.
+func (c *turnEnd) CallEnded(execution.Internal) {
+	if !c.kept && c.population.store != nil { // the next call loads what was saved
+		c.entity.state, c.entity.raw = nil, nil
+	}
+	c.population.leave(c.at, c.entity)
+}
+
+// begin waits for the turn of a call, and loads its entity. It returns a nil context if there is
+// nothing to do.
+func (p *population) begin(ctx context.Context) (*Context, error) {
+	about, ok := rpc.InfoFrom(ctx)
+	if !ok || !about.Keyed {
+		return nil, rpc.Errorf(rpc.InvalidArgument, "a call of %s needs the key of the entity", p.name)
+	}
+	key := about.BorrowedKey()
+	if err := p.checkPath(about, key); err != nil {
+		return nil, err
+	}
+	at := p.partOf(about)
+	c := &Context{Context: ctx, population: p, at: at, about: about}
+	var err error
+	if c.entity, err = p.enter(ctx, at, key, c); err != nil {
+		return nil, err
+	}
+	about.OnEnd((*turnEnd)(c))
+	if c.timer = about.Metadata[timerMetadata]; c.timer != "" && !p.hasTimer(at, c.entity, c.timer) {
+		return nil, nil
+	}
+	return c, c.load()
+}
+
+// load sees to it that the entity has its state.
+func (c *Context) load() error {
+	e, p := c.entity, c.population
+	if e.state != nil {
+		return nil
+	}
+	raw := e.raw
+	if raw == nil && p.store != nil {
+		var err error
+		if raw, e.version, err = p.store.Load(c, p.name, e.key); err != nil {
+			return rpc.Errorf(rpc.Unavailable, "the state of %s %.128q could not be loaded: %v", p.name, e.key, err).MarkNotExecuted(true)
+		}
+		e.saved = sum(raw)
+	}
+	if raw == nil {
+		e.state = p.fresh()
+		if p.store != nil { // a new entity is saved once it is changed
+			if raw, err := rpc.EncodeSorted(nil, e.state); err == nil {
+				e.saved = sum(raw)
+			}
+		}
+		return nil
+	}
+	state, err := p.decode(raw)
+	if err != nil { // raw stays, because another version of the program may know the type
+		e.raw = raw
+		return rpc.Errorf(rpc.Internal, "the state of %s %.128q does not fit its type: %v", p.name, e.key, err)
+	}
+	e.state, e.raw = state, nil
+	return nil
+}
+
+// keep saves the state after the handler has returned err, and returns the error for the caller.
+func (c *Context) keep(err error) error {
+	e, p := c.entity, c.population
+	if err == nil {
+		if err = c.save(); err != nil {
+			return err // a timer that made the call tries again
+		}
+	}
+	if c.timer != "" {
+		p.endTimer(c.at, e, c.timer)
+	}
+	if err == nil || p.store == nil { // else its changes are undone
+		c.applyTimers()
+	}
+	if c.forget && err == nil {
+		p.stopTimers(c.at, e)
+	}
+	return err
+}
+
+// save brings the state into the store, if there is one, or ends the entity.
+func (c *Context) save() error {
+	e, p := c.entity, c.population
+	if p.store == nil {
+		if c.forget {
+			e.state, e.raw = nil, nil
+		}
+		return nil
+	}
+	var raw []byte
+	if !c.forget {
+		var err error
+		if raw, err = rpc.EncodeSorted(nil, e.state); err != nil {
+			return rpc.Errorf(rpc.Internal, "the state of %s %.128q cannot be saved: %v", p.name, e.key, err)
+		}
+	}
+	if hash := sum(raw); hash != e.saved {
+		next, err := p.store.Save(c, p.name, e.key, raw, e.version)
+		switch {
+		case errors.Is(err, ErrConflict):
+			return rpc.Errorf(rpc.Unavailable, "another node has served %s %.128q meanwhile; nothing was changed", p.name, e.key)
+		case err != nil:
+			return rpc.Errorf(rpc.Unavailable, "the state of %s %.128q could not be saved: %v", p.name, e.key, err)
+		}
+		e.version, e.saved = next, hash
+		if c.about.Failover {
+			p.passOn(e.key)
+		}
+	}
+	c.kept = !c.forget
+	return nil
+}
+
+var seed = maphash.MakeSeed()
+
+// sum returns a hash of an encoded state, and 0 for none.
+func sum(state []byte) uint64 {
+	if state == nil {
+		return 0
+	}
+	return maphash.Bytes(seed, state) | 1
+}
+
+// pathMetadata holds the entities that wait for a call, one after the other. Each is the kind, a
+// slash and the key, quoted, and ends with a zero byte.
+const (
+	pathMetadata = "mesh-entities"
+	maxPath      = 32 << 10 // bytes
+)
+
+// onPath returns an entity as pathMetadata has it.
+func (p *population) onPath(key string) string {
+	quoted := strconv.Quote(p.name + "/" + key)
+	return quoted[1 : len(quoted)-1]
+}
+
+// pathOf returns the entities that would wait for a call with this context.
+func pathOf(ctx context.Context) string {
+	if c, ok := ctx.Value(contextKey{}).(*Context); ok {
+		return c.about.Metadata[pathMetadata] + c.population.onPath(c.entity.key) + "\x00"
+	}
+	if about, ok := rpc.InfoFrom(ctx); ok {
+		return about.Metadata[pathMetadata]
+	}
+	return ""
+}
+
+// checkPath refuses a call that its own entity waits for, directly or through others. It would wait
+// for ever.
+func (p *population) checkPath(about *rpc.Info, key string) error {
+	path := about.Metadata[pathMetadata]
+	if path == "" {
+		return nil
+	}
+	names := strings.Split(strings.TrimSuffix(path, "\x00"), "\x00")
+	if own := p.onPath(key); slices.Contains(names, own) {
+		return rpc.Errorf(rpc.FailedPrecondition, "%.128s would wait for itself: %.1024s → %.128[1]s", own, strings.Join(names, " → "))
+	}
+	if len(path) > maxPath {
+		return rpc.Errorf(rpc.ResourceExhausted, "%d entities wait for each other", len(names))
+	}
+	return nil
+}

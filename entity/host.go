@@ -1,0 +1,90 @@
+package entity
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/metrics"
+	"github.com/meshnode/meshnode/node"
+)
+
+// Host has the entities of one node. Each node that serves a kind needs one, with the same methods.
+type Host struct {
+	node *node.Node
+
+	mu  sync.Mutex
+	all map[string]*population
+}
+
+// NewHost returns the host of a node. Register all methods with it before the node starts.
+func NewHost(n *node.Node) *Host {
+	h := &Host{node: n, all: make(map[string]*population)}
+	n.AddMetrics(metrics.Collect(h.collect))
+	return h
+}
+
+// Store keeps the states of a kind in a store. Call it before the node starts, on every node that
+// serves the kind, with the same store behind it. Store panics if a method of the kind was
+// registered with the host before.
+func (k Kind[S]) Store(h *Host, s Store) {
+	if h.populationOf(k.kind, s).store != s {
+		panic("entity: call Store of " + k.name + " before any of its methods is registered")
+	}
+}
+
+// populationOf returns the entities of a kind. If there are none yet, it makes the node serve the
+// kind, with a store that may be nil.
+func (h *Host) populationOf(k *kind, store Store) *population {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if p := h.all[k.name]; p != nil {
+		if p.kind != k {
+			panic(fmt.Sprintf("entity: two kinds are called %q", k.name))
+		}
+		return p
+	}
+	p := &population{kind: k, host: h, store: store, parts: make([]atomic.Pointer[part], h.node.Table().Params().Partitions), began: time.Now()}
+	err := h.node.HandOver(k.name, node.Handover{
+		Export: p.export, Import: p.take, Drop: p.drop, Within: k.within, Takeovers: k.takeovers || store != nil,
+	})
+	if err != nil {
+		panic(err.Error())
+	}
+	p.serveKeys()
+	if store != nil {
+		p.serveReload()
+	}
+	if k.idle > 0 {
+		go p.sweep()
+	}
+	h.all[k.name] = p
+	return p
+}
+
+// collect adds what a host counts.
+func (h *Host) collect(s *metrics.Sink) {
+	h.mu.Lock()
+	all := slices.Collect(maps.Values(h.all))
+	h.mu.Unlock()
+	s.Family("meshnode_entities", "Entities of a kind in the memory of this node. A steady rise means that idle ones do not leave it.", "kind")
+	for _, p := range all {
+		s.Gauge(float64(p.active.Load()), p.name)
+	}
+	for _, f := range []struct {
+		name, help string
+		value      func(*population) uint64
+	}{
+		{"meshnode_entities_created_total", "Entities that a call has brought into the memory of this node. A rise far above that of new keys means that idle ones leave memory too early.", func(p *population) uint64 { return p.created.Load() }},
+		{"meshnode_entities_passivated_total", "Entities that left the memory of this node because they were idle, or too many. A rise beside that of created ones means that they come back.", func(p *population) uint64 { return p.passed.Load() }},
+		{"meshnode_entities_refused_total", "Calls refused because too many waited for their entity, or the node had too many entities. A rise means a hot key or slow handlers.", func(p *population) uint64 { return p.overflows.Load() }},
+	} {
+		s.Family(f.name, f.help, "kind")
+		for _, p := range all {
+			s.Counter(f.value(p), p.name)
+		}
+	}
+}

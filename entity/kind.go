@@ -1,0 +1,128 @@
+package entity
+
+import (
+	"fmt"
+	"reflect"
+	"time"
+
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Defaults of a kind.
+const (
+	DefaultMailbox = 1000
+	DefaultMost    = 10_000_000
+)
+
+// Kind is a kind of entities. S is the state of one of them, a type that can be sent. Kinds are
+// immutable.
+type Kind[S any] struct{ *kind }
+
+// kind is a Kind without its type.
+type kind struct {
+	name      string
+	idle      time.Duration
+	mailbox   int
+	most      int
+	within    time.Duration
+	takeovers bool
+
+	fresh  func() any
+	decode func([]byte) (any, error)
+}
+
+// Option is a property of a kind.
+type Option func(*kind)
+
+// Idle removes an entity from memory when it has had no call for that long. With a Store, the next
+// call loads it again. Without one, it is forgotten. The default is to keep it.
+func Idle(d time.Duration) Option { return func(k *kind) { k.idle = d } }
+
+// Mailbox sets how many calls may wait for one entity. Further ones get ResourceExhausted. The
+// default is DefaultMailbox.
+func Mailbox(calls int) Option { return func(k *kind) { k.mailbox = calls } }
+
+// Most sets how many entities a node may have in memory. With a Store, a further one displaces one
+// that was idle for long. Without one, its calls get ResourceExhausted. The default is DefaultMost.
+func Most(entities int) Option { return func(k *kind) { k.most = entities } }
+
+// MoveWithin sets how long an entity may take to move. See node.Handover.Within.
+func MoveWithin(d time.Duration) Option { return func(k *kind) { k.within = d } }
+
+// Takeovers lets the next owner of a key serve it as soon as its owner crashes. Otherwise calls
+// wait until the members agree on the crash (1 to 5 s). Such an entity begins without its former
+// state. If the owner was alive after all, what happened meanwhile is lost. Kinds with a Store
+// always do this, and lose nothing.
+func Takeovers() Option { return func(k *kind) { k.takeovers = true } }
+
+// New declares a kind of entities. The name is that of a service, such as "cart" for the methods
+// cart.Add and cart.Show.
+//
+// New panics if values of S cannot be sent, or if S has fields that would be lost when an entity
+// moves because they are not exported. If that is meant, tag such a field `msgpack:"-"`.
+func New[S any](name string, opts ...Option) Kind[S] {
+	rpc.NewMethod[S, S](name + ".State") // panics on a bad name or type
+	if path := lostField(reflect.TypeFor[S](), name, nil); path != "" {
+		panic(fmt.Sprintf(`entity: %s is not exported, so it would be lost when the entity moves; export it, or tag it msgpack:"-"`, path))
+	}
+	k := &kind{
+		name: name, mailbox: DefaultMailbox, most: DefaultMost,
+		fresh: func() any { return new(S) },
+		decode: func(b []byte) (any, error) {
+			s := new(S)
+			return s, rpc.Decode(b, s)
+		},
+	}
+	for _, o := range opts {
+		o(k)
+	}
+	return Kind[S]{k}
+}
+
+// Name returns the name of the kind.
+func (k Kind[S]) Name() string { return k.name }
+
+// lostField returns the path of a field that is not encoded because it is not exported. Structs
+// without any exported field encode themselves, or could not be sent.
+func lostField(t reflect.Type, path string, seen []reflect.Type) string {
+	for _, s := range seen {
+		if s == t {
+			return ""
+		}
+	}
+	seen = append(seen, t)
+	switch t.Kind() {
+	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
+		return lostField(t.Elem(), path, seen)
+	case reflect.Struct:
+	default:
+		return ""
+	}
+	exported, lost := len(seen) == 1, ""
+	for f := range t.Fields() {
+		switch {
+		case f.Tag.Get("msgpack") == "-" || f.Tag.Get("json") == "-":
+		case f.Anonymous || f.IsExported():
+			exported = true
+			if inner := lostField(f.Type, path+"."+f.Name, seen); inner != "" {
+				return inner
+			}
+		case lost == "":
+			lost = path + "." + f.Name
+		}
+	}
+	if !exported || encodesItself(t) {
+		return ""
+	}
+	return lost
+}
+
+// encodesItself reports whether a type has methods by which it is encoded.
+func encodesItself(t reflect.Type) bool {
+	for _, name := range []string{"EncodeMsgpack", "MarshalMsgpack", "MarshalBinary", "MarshalText"} {
+		if _, ok := reflect.PointerTo(t).MethodByName(name); ok {
+			return true
+		}
+	}
+	return false
+}

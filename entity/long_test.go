@@ -1,0 +1,21 @@
+//go:build long
+
+package entity_test
+
+import (
+	"os"
+	"strconv"
+	"testing"
+)
+
+// seeds is how many seeds run. The record in docs/entities.md is of ENTITY_SEEDS=200.
+func seeds() uint64 {
+	if n, err := strconv.ParseUint(os.Getenv("ENTITY_SEEDS"), 10, 64); err == nil {
+		return n
+	}
+	return 10
+}
+
+func TestManyMovesLoseNothing(t *testing.T) { movesLoseNothing(t, 1, 1+seeds()) }
+
+func TestManyStoredOutliveCrashes(t *testing.T) { storedOutlivesCrashes(t, 1, 1+seeds()) }

@@ -1,0 +1,87 @@
+package entity
+
+import (
+	"context"
+	"slices"
+
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Method is a typed method of a kind of entities. It is immutable.
+type Method[S, Req, Reply any] struct {
+	kind *kind
+	rpc  rpc.Method[Req, Reply]
+}
+
+// NewMethod declares a method of a kind. Its full name is that of the kind, a dot and name. Any
+// client of the mesh can call that with the entity's key. The options are those of rpc.NewMethod,
+// which also says when NewMethod panics. Handlers may wait for their turn, so rpc.Inline does not
+// work. The names ActiveKeys and ReloadState are taken.
+func NewMethod[Req, Reply, S any](k Kind[S], name string, opts ...rpc.MethodOption) Method[S, Req, Reply] {
+	m := Method[S, Req, Reply]{k.kind, rpc.NewMethod[Req, Reply](k.name+"."+name, opts...)}
+	if m.rpc.Spec().Inline() {
+		panic("entity: " + m.Name() + " cannot be inline, because its handler waits for its turn")
+	}
+	return m
+}
+
+// Name returns the full name of the method, such as "cart.Add".
+func (m Method[S, Req, Reply]) Name() string { return m.rpc.Name() }
+
+// RPC returns the method as one of package rpc.
+func (m Method[S, Req, Reply]) RPC() rpc.Method[Req, Reply] { return m.rpc }
+
+// Kind returns the name of the method's kind.
+func (m Method[S, Req, Reply]) Kind() string { return m.kind.name }
+
+// Call calls the method on the entity with the key, wherever it is. Errors are those of
+// rpc.Method.Call, and ResourceExhausted if too many calls wait for the entity.
+//
+// A handler that calls other entities passes its ctx on. If the call would come back to an entity
+// that waits for it, it fails with FailedPrecondition instead of waiting for ever.
+func (m Method[S, Req, Reply]) Call(ctx context.Context, c rpc.Caller, key string, req *Req, opts ...rpc.CallOption) (*Reply, error) {
+	path := pathOf(ctx)
+	if path == "" && len(opts) == 0 {
+		return m.rpc.Call(ctx, c, req, rpc.Key(key))
+	}
+	opts = append(slices.Clip(opts), rpc.Key(key))
+	if path != "" {
+		opts = append(opts, rpc.WithMetadata(pathMetadata, path))
+	}
+	return m.rpc.Call(ctx, c, req, opts...)
+}
+
+// Send makes a one-way call. See rpc.Method.Send.
+func (m Method[S, Req, Reply]) Send(ctx context.Context, c rpc.Caller, key string, req *Req, opts ...rpc.CallOption) error {
+	return m.rpc.Send(ctx, c, req, append(slices.Clip(opts), rpc.Key(key))...)
+}
+
+// Enqueue makes a durable call and returns its id. See rpc.Method.Enqueue.
+func (m Method[S, Req, Reply]) Enqueue(ctx context.Context, q rpc.Queue, key string, req *Req, opts ...rpc.CallOption) (id string, err error) {
+	return m.rpc.Enqueue(ctx, q, req, append(slices.Clip(opts), rpc.Key(key))...)
+}
+
+// Await waits for the reply of a durable call.
+func (m Method[S, Req, Reply]) Await(ctx context.Context, q rpc.Queue, id string) (*Reply, error) {
+	return m.rpc.Await(ctx, q, id)
+}
+
+// Handle serves the method on the host's node. fn runs for one call of an entity at a time, in the
+// order in which the calls came. It may change state, and may return parts of it: they are sent
+// before the next call begins. It must not use state after it has returned.
+//
+// If fn returns an error, and the kind has a store, its changes are undone. Without a store they
+// stay.
+//
+// Handle panics if the host serves the method already.
+func (m Method[S, Req, Reply]) Handle(h *Host, fn func(ctx *Context, state *S, req *Req) (*Reply, error)) {
+	p := h.populationOf(m.kind, nil)
+	m.rpc.Handle(h.node, func(ctx context.Context, req *Req) (*Reply, error) {
+		c, err := p.begin(ctx)
+		if c == nil || err != nil {
+			return nil, err
+		}
+		reply, err := fn(c, c.entity.state.(*S), req)
+		return reply, c.keep(err)
+	})
+}

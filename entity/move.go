@@ -1,0 +1,211 @@
+package entity
+
+import (
+	"bufio"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// moved is an entity on its way to another node. What is sent for a partition is a sequence of
+// these, each behind its length as a varint.
+type moved struct {
+	Key     string       `msgpack:"k"`
+	State   []byte       `msgpack:"s"`
+	Version uint64       `msgpack:"v,omitempty"`
+	Timers  []movedTimer `msgpack:"t,omitempty"`
+}
+
+type movedTimer struct {
+	ID     string    `msgpack:"i"`
+	Method string    `msgpack:"m"`
+	Body   []byte    `msgpack:"b"`
+	Due    time.Time `msgpack:"d"`
+}
+
+// maxMoved is the longest entity that is taken from another node, in bytes.
+const maxMoved = rpc.MaxBody
+
+// export writes the entities of a partition. An entity that cannot be written is left out, and the
+// log says so.
+func (p *population) export(partition uint32, w io.Writer) error {
+	at := p.part(partition)
+	at.mu.Lock()
+	all := slices.Collect(maps.Values(at.all)) // the lock is not held while somebody reads slowly
+	at.mu.Unlock()
+	var out, one []byte // what is not written yet, and one entity
+	for _, e := range all {
+		var err error
+		if one, err = p.appendMoved(one[:0], at, e); err != nil {
+			log := p.host.node.Logger()
+			log.Error().Err(err).Str("kind", p.name).Str("key", e.key).Bool("stored", p.store != nil).Msg("an entity does not move with its key")
+			continue
+		}
+		out = append(binary.AppendUvarint(out, uint64(len(one))), one...)
+		if len(out) >= exportSize {
+			if _, err := w.Write(out); err != nil {
+				return err
+			}
+			out = out[:0]
+		}
+	}
+	_, err := w.Write(out)
+	return err
+}
+
+// settle waits for the end of a call that was cut short, so that its entity can move after all. It
+// ends the call's context first.
+func (p *population) settle(at *part, e *entity) error {
+	at.mu.Lock()
+	running := e.busy
+	if running == nil {
+		at.mu.Unlock()
+		return nil
+	}
+	w := &waiting{turn: make(chan struct{}), call: running} // any call will do
+	e.pushLocked(w)
+	at.mu.Unlock()
+	rpc.CancelCall(running.Context)
+	patience := time.NewTimer(time.Second)
+	defer patience.Stop()
+	select {
+	case <-w.turn:
+	case <-patience.C:
+		at.mu.Lock()
+		waited := e.removeLocked(w)
+		at.mu.Unlock()
+		if waited {
+			return errors.New("a call does not give it back, though its context has ended")
+		}
+	}
+	p.leave(at, e) // nobody else can take it, because the node holds back the calls of the partition
+	return nil
+}
+
+// exportSize is after how many bytes the entities of a partition are sent on.
+const exportSize = 32 << 10
+
+// appendMoved appends an entity as it travels.
+func (p *population) appendMoved(b []byte, at *part, e *entity) ([]byte, error) {
+	if err := p.settle(at, e); err != nil {
+		return b, err
+	}
+	at.mu.Lock()
+	defer at.mu.Unlock()
+	m := moved{Key: e.key, State: e.raw, Version: e.version, Timers: e.timers.moved()}
+	if e.state != nil {
+		encode := rpc.Encode
+		if p.store != nil { // the state is compared with the one in the store
+			encode = rpc.EncodeSorted
+		}
+		state, err := encode(nil, e.state)
+		if err != nil {
+			return b, err
+		}
+		m.State = state
+	}
+	return rpc.Encode(b, &m)
+}
+
+// take reads the entities of a partition that this node has gained. Without a state, the partition
+// has what was called here while its owner was gone.
+func (p *population) take(a *node.Arrival) error {
+	next := &part{all: make(map[string]*entity)}
+	if a.State == nil {
+		if standing, ok := p.standing.LoadAndDelete(a.Partition); ok {
+			next = standing.(*part) // with the calls that run there
+		}
+	} else if err := p.read(a.State, next.all); err != nil {
+		return err
+	} else {
+		p.active.Add(int64(len(next.all)))
+	}
+	if old := p.parts[a.Partition].Swap(next); old != nil {
+		p.clear(old)
+	}
+	next.mu.Lock()
+	defer next.mu.Unlock()
+	for _, e := range next.all {
+		e.timers.start(p, e.key)
+	}
+	return nil
+}
+
+// byteReader is what a state is read from.
+type byteReader interface {
+	io.Reader
+	io.ByteReader
+}
+
+// read adds the entities that r contains to all.
+func (p *population) read(r io.Reader, all map[string]*entity) error {
+	in, direct := r.(byteReader)
+	if !direct {
+		in = bufio.NewReader(r)
+	}
+	var buf []byte
+	now := p.now()
+	for {
+		size, err := binary.ReadUvarint(in)
+		if err == io.EOF {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if size > maxMoved {
+			return fmt.Errorf("an entity of %s with %d bytes; want at most %d", p.name, size, maxMoved)
+		}
+		if buf, err = readAll(in, buf[:0], int(size)); err != nil {
+			return err
+		}
+		var m moved
+		if err := rpc.Decode(buf, &m); err != nil {
+			return fmt.Errorf("an entity of %s: %w", p.name, err)
+		}
+		e := &entity{key: m.Key, raw: m.State, version: m.Version, used: now}
+		if p.store != nil {
+			e.saved = sum(m.State)
+		}
+		for _, t := range m.Timers {
+			e.timers = e.timers.with(&timer{movedTimer: t})
+		}
+		all[m.Key] = e
+	}
+}
+
+// readAll appends size bytes of r to buf. Memory grows only as bytes arrive.
+func readAll(r io.Reader, buf []byte, size int) ([]byte, error) {
+	for len(buf) < size {
+		n := min(size-len(buf), max(len(buf), 4<<10))
+		buf = append(buf, make([]byte, n)...)
+		if _, err := io.ReadFull(r, buf[len(buf)-n:]); err != nil {
+			return buf, fmt.Errorf("an entity broke off: %w", err)
+		}
+	}
+	return buf, nil
+}
+
+// drop forgets a partition, because another node has it.
+func (p *population) drop(partition uint32) {
+	if old := p.parts[partition].Swap(nil); old != nil {
+		p.clear(old)
+	}
+}
+
+func (p *population) clear(at *part) {
+	at.mu.Lock()
+	defer at.mu.Unlock()
+	for _, e := range at.all {
+		e.timers.stop()
+	}
+	p.active.Add(-int64(len(at.all)))
+	at.all = nil
+}

@@ -1,0 +1,242 @@
+package entity_test
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// A timer calls its method once, also if its entity has moved.
+func TestTimers(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	amount := 1
+	l.acts["after"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
+		return "", l.add.After(ctx, 500*time.Millisecond, &amount)
+	}
+	l.acts["cancel"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) { l.add.Cancel(ctx); return "", nil }
+	var rude atomic.Int64
+	l.client = func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
+		if call.Metadata["mesh-entity-timer"] != "" && rude.Add(1)%4 == 1 {
+			runtime.Goexit()
+		}
+		return next(ctx, call)
+	}
+	a := l.start("a")
+	for i := range 100 {
+		for _, what := range []string{"after", "cancel", "after", "after"}[:2+i%3] {
+			if _, err := l.do.Call(t.Context(), a, fmt.Sprint(i), &what); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	b := l.start("b")
+	testkit.Eventually(t, patience, "the timers are over", func() bool {
+		for i := range 100 {
+			if l.adds(b, fmt.Sprint(i), 0) != min(i%3, 1) {
+				return false
+			}
+		}
+		return true
+	})
+	<-time.After(100 * time.Millisecond) // for a call too many
+	for i := range 100 {
+		if got := l.adds(b, fmt.Sprint(i), 0); got != min(i%3, 1) {
+			t.Errorf("%d: called %d times", i, got)
+		}
+	}
+}
+
+// Entities move with their keys while members join and leave, and no change is lost.
+func TestEntitiesMove(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	first := l.start("a")
+	l.start("b")
+	stop, calls, callers := make(chan struct{}), atomic.Int64{}, sync.WaitGroup{}
+	for i := range 8 {
+		callers.Go(func() {
+			for at := 0; ; at++ {
+				select {
+				case <-stop:
+					return
+				default:
+				}
+				one := 1
+				got, err := l.add.Call(context.Background(), first, fmt.Sprintf("%d/%d", i, at%200), &one)
+				if err != nil || got.Balance != at/200+1 {
+					t.Errorf("%v, %v; want %d", got, err, at/200+1)
+					return
+				}
+				calls.Add(1)
+			}
+		})
+	}
+	for _, name := range []string{"c", "d", "e"} {
+		n := l.start(name)
+		before := calls.Load()
+		testkit.Eventually(t, patience, "calls go on", func() bool { return calls.Load() > before+1000 })
+		if name != "d" {
+			if err := n.Stop(t.Context()); err != nil {
+				t.Error(err)
+			}
+			l.nodes = l.nodes[:len(l.nodes)-1]
+		}
+	}
+	close(stop)
+	callers.Wait()
+	if keys := activeKeys(t, l, first); len(keys) != 1600 {
+		t.Errorf("%d entities", len(keys))
+	}
+	var sum int
+	if err := l.add.Broadcast(t.Context(), first, new(int), func(key string, a *Account, err error) {
+		if err != nil {
+			t.Errorf("%s: %v", key, err)
+			return
+		}
+		sum += a.Balance
+	}); err != nil || int64(sum) != calls.Load() {
+		t.Errorf("%d of %d changes, %v", sum, calls.Load(), err)
+	}
+	defer func() {
+		if recover() != "enough" {
+			t.Error("a panic in Broadcast's done did not reach its caller")
+		}
+	}()
+	_ = l.add.Broadcast(t.Context(), first, new(int), func(string, *Account, error) { panic("enough") })
+}
+
+// Kinds whose entities would lose something when they move are refused.
+func TestWrongKinds(t *testing.T) {
+	t.Parallel()
+	type inner struct{ Shown, hidden int }
+	type lost struct {
+		Shown  int
+		hidden int
+	}
+	type open struct {
+		sync.Mutex `msgpack:"-"`
+		Shown      int
+		At         time.Time
+		cache      int `msgpack:"-"`
+	}
+	for want, f := range map[string]func(){
+		"a.hidden is not exported":       func() { entity.New[lost]("a") },
+		"a.Shown.hidden is not exported": func() { entity.New[struct{ Shown []*lost }]("a") },
+		"b.hidden is not exported":       func() { entity.New[inner]("b") },
+		"func":                           func() { entity.New[struct{ F func() }]("a") },
+		"bad method name":                func() { entity.New[Account]("a b") },
+		"cannot be inline":               func() { entity.NewMethod[int, int](entity.New[Account]("a"), "B", rpc.Inline()) },
+		"":                               func() { entity.New[open]("a") },
+	} {
+		func() {
+			defer func() {
+				if got := fmt.Sprint(recover()); !strings.Contains(got, want) || want == "" && got != "<nil>" {
+					t.Errorf("%q; want %q", got, want)
+				}
+			}()
+			f()
+		}()
+	}
+	_, _, _ = inner{}.hidden, open{}.cache, lost{}.hidden
+}
+
+// An entity may call another one while both move, also one that shares its partition, and a call
+// that takes long holds up no other entity.
+func TestNestedCallsWhileMoving(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.partitions = 16 // so that many share one
+	began := make(chan struct{}, 100)
+	l.acts["outer"] = func(ctx *entity.Context, n *node.Node, a *Account) (string, error) {
+		began <- struct{}{}
+		<-time.After(300 * time.Millisecond)
+		a.Balance++
+		what := "inner"
+		_, err := l.do.Call(ctx, n, ctx.Key()+"'", &what)
+		return "", err
+	}
+	l.acts["inner"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) { a.Balance++; return "", nil }
+	a, b := l.start("a"), l.start("b")
+	testkit.Eventually(t, patience, "both serve", func() bool { return a.TableOf("account").Len() == 2 && b.TableOf("account").Len() == 2 })
+	for i := range 100 {
+		l.adds(a, fmt.Sprint(i), 5)
+	}
+	var calls sync.WaitGroup
+	for i := range 100 {
+		calls.Go(func() {
+			what := "outer"
+			if _, err := l.do.Call(context.Background(), a, fmt.Sprint(i), &what); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	for range 100 {
+		testkit.Await(t, patience, "the calls", began)
+	}
+	start := time.Now()
+	if err := b.Stop(t.Context()); err != nil {
+		t.Error(err)
+	}
+	calls.Wait()
+	for i := range 100 {
+		if got, inner := l.adds(a, fmt.Sprint(i), 0), l.adds(a, fmt.Sprint(i, "'"), 0); got != 6 || inner != 0 && inner != 1 {
+			t.Errorf("%d: %d and %d", i, got, inner)
+		}
+	}
+	if took := time.Since(start); took > 5*time.Second {
+		t.Errorf("it took %v", took)
+	}
+}
+
+// Bytes that are part of the state reach the caller as they were at the end of the call.
+func TestBytesOfTheState(t *testing.T) {
+	t.Parallel()
+	type blob struct{ Data []byte }
+	l := newLab(t)
+	kind := entity.New[blob]("blob")
+	flip := entity.NewMethod[[]byte, []byte](kind, "Flip")
+	serve := func(n *node.Node) {
+		flip.Handle(entity.NewHost(n), func(_ *entity.Context, b *blob, _ *[]byte) (*[]byte, error) {
+			if b.Data == nil {
+				b.Data = make([]byte, 100_000)
+			}
+			for i := range b.Data {
+				b.Data[i]++
+			}
+			return &b.Data, nil
+		})
+	}
+	l.extra = serve
+	a, b := l.start("a"), l.start("b")
+	testkit.Eventually(t, patience, "both serve", func() bool { return a.TableOf("blob").Len() == 2 && b.TableOf("blob").Len() == 2 })
+	var calls sync.WaitGroup
+	for i := range 8 {
+		calls.Go(func() {
+			for range 30 {
+				got, err := flip.Call(context.Background(), []*node.Node{a, b}[i%2], "x", nil)
+				if err != nil {
+					t.Error(err)
+					return
+				}
+				for _, one := range *got {
+					if one != (*got)[0] {
+						t.Error("a torn reply")
+						return
+					}
+				}
+			}
+		})
+	}
+	calls.Wait()
+}

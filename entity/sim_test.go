@@ -1,0 +1,400 @@
+package entity_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+	"weak"
+
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/simulation/faultinject"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/sim"
+)
+
+// ledger has what the callers of a simulated cluster were told about counters.
+type ledger struct {
+	mu      sync.Mutex
+	told    map[string]map[int]bool // by key: the counts that calls have returned
+	unknown map[string]int          // calls whose outcome is not known
+	calls   int
+	took    []time.Duration
+}
+
+func newLedger() *ledger {
+	return &ledger{told: make(map[string]map[int]bool), unknown: make(map[string]int)}
+}
+
+// count makes a call and records its outcome. It returns what is wrong with it.
+func (l *ledger) count(ctx context.Context, lab *lab, n *node.Node, key string) string {
+	one, began := 1, time.Now()
+	got, err := lab.add.Call(ctx, n, key, &one)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.calls++
+	l.took = append(l.took, time.Since(began))
+	switch {
+	case err != nil && rpc.NotExecuted(err):
+		return err.Error()
+	case err != nil:
+		l.unknown[key]++
+		return err.Error()
+	}
+	if l.told[key] == nil {
+		l.told[key] = make(map[int]bool)
+	}
+	if l.told[key][got.Balance] {
+		return fmt.Sprintf("%s: two calls were the %dth", key, got.Balance)
+	}
+	l.told[key][got.Balance] = true
+	return ""
+}
+
+// callers makes calls from random nodes until stop is closed. bad gets what is wrong.
+func (l *ledger) callers(c *sim.Cluster, lab *lab, random func(int) int, stop <-chan struct{}, bad func(string)) *sync.WaitGroup {
+	var all sync.WaitGroup
+	keys := 50
+	if lab.pause > time.Second { // so that each is called more than once
+		keys = 3
+	}
+	for i := range 4 {
+		all.Go(func() {
+			for at := 0; ; at++ {
+				select {
+				case <-stop:
+					return
+				case <-time.After(5 * time.Millisecond):
+				}
+				n := c.Node(random(3))
+				if n == nil {
+					continue
+				}
+				if why := l.count(context.Background(), lab, n, fmt.Sprintf("%d/%d", i, at%keys)); why != "" {
+					bad(why)
+				}
+			}
+		})
+	}
+	return &all
+}
+
+// active returns the keys of the entities in the memory of a node. nil has none.
+func (l *lab) active(n *node.Node) []string {
+	if n == nil {
+		return nil
+	}
+	host, _ := l.hosts.Load(n.Name())
+	return host.(weak.Pointer[entity.Host]).Value().Active("account")
+}
+
+// watch tells bad of each entity that two nodes have in memory for a second, until stop is closed.
+// A move takes much less.
+func (l *lab) watch(c *sim.Cluster, stop <-chan struct{}, bad func(string)) {
+	for seen := map[string]int{}; ; { // how often in a row
+		select {
+		case <-stop:
+			return
+		case <-time.After(100 * time.Millisecond):
+		}
+		at, now := map[string]int{}, map[string]int{}
+		for i := range c.Len() {
+			for _, key := range l.active(c.Node(i)) {
+				first, twice := at[key]
+				if !twice {
+					at[key] = i
+					continue
+				}
+				what := fmt.Sprintf("%s is active at the nodes %d and %d", key, first, i)
+				if now[what] = seen[what] + 1; now[what] == 10 {
+					bad(what)
+				}
+			}
+		}
+		seen = now
+	}
+}
+
+// Entities in memory lose nothing, and no call fails, while nodes join and leave at random.
+func TestMovesLoseNothing(t *testing.T) { movesLoseNothing(t, 0, 1) }
+
+func movesLoseNothing(t *testing.T, first, end uint64) {
+	for seed := first; seed < end; seed++ {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			for _, fault := range faultsOfMoves(t, seed, time.Millisecond, faultinject.Bugs{}) {
+				t.Error(fault)
+			}
+		})
+	}
+}
+
+// Each planted bug loses calls, makes them fail, or leaves an entity at two nodes. Without one, the
+// same calls find nothing.
+func TestPlantedInMoves(t *testing.T) {
+	for name, planted := range map[string]struct {
+		bugs  faultinject.Bugs
+		pause time.Duration // that a call takes
+	}{
+		"import before the old owner has stopped": {faultinject.Bugs{EagerClaim: true}, 50 * time.Millisecond},
+		"activation by a stale table":             {faultinject.Bugs{ServeForeign: true}, 50 * time.Millisecond},
+		"activation before the state has come":    {faultinject.Bugs{ServeUnfetched: true}, 50 * time.Millisecond},
+		"lost mailbox":                            {faultinject.Bugs{ExportUnderCalls: true}, 1500 * time.Millisecond},
+		"nothing":                                 {pause: 50 * time.Millisecond},
+		"nothing, and long calls":                 {pause: 1500 * time.Millisecond},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if planted.bugs == (faultinject.Bugs{}) {
+				for _, fault := range faultsOfMoves(t, 0, planted.pause, planted.bugs) {
+					t.Error(fault)
+				}
+				return
+			}
+			for seed := range uint64(20) {
+				if faults := faultsOfMoves(t, seed, planted.pause, planted.bugs); len(faults) > 0 {
+					t.Logf("seed %d: %d faults, such as %s", seed, len(faults), faults[0])
+					return
+				}
+			}
+			t.Error("nothing was found")
+		})
+	}
+}
+
+// faultsOfMoves makes nodes join and leave, under calls that take some time, and returns what was
+// lost or failed.
+func faultsOfMoves(t *testing.T, seed uint64, pause time.Duration, bugs faultinject.Bugs) (faults []string) {
+	lab := newLab(t)
+	lab.pause = pause
+	cfg := sim.Config{
+		Nodes: 5, Seed: seed + 1, Profile: membership.Local, Table: router.Params{Partitions: 1 << 8},
+		Setup: func(_ int, n *node.Node) { lab.serve(n) }, Inside: sim.Inside{Bugs: bugs},
+	}
+	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+		var mu sync.Mutex
+		bad := func(why string) {
+			mu.Lock()
+			defer mu.Unlock()
+			faults = append(faults, why)
+		}
+		random, l, stop := rand.New(rand.NewPCG(seed, 2)), newLedger(), make(chan struct{})
+		callers := l.callers(c, lab, rand.IntN, stop, bad)
+		callers.Go(func() { lab.watch(c, stop, bad) })
+		var stopping sync.WaitGroup
+		for i := 3; i < 23; i++ {
+			if _, err := c.Add(); err != nil {
+				t.Fatal(err)
+			}
+			if random.IntN(5) > 0 {
+				stopping.Go(func() {
+					if err := c.Stop(i); err != nil {
+						bad(fmt.Sprintf("stop of %d: %v", i, err))
+					}
+				})
+			}
+			time.Sleep(time.Duration(random.Int64N(int64(2 * time.Second))))
+		}
+		stopping.Wait()
+		close(stop)
+		callers.Wait()
+		for key, told := range l.told {
+			if !told[len(told)] {
+				bad(fmt.Sprintf("%s: %d calls, and none was the last", key, len(told)))
+			}
+		}
+		slices.Sort(l.took)
+		t.Logf("%d calls; the slowest took %v", l.calls, l.took[len(l.took)-1])
+	})
+	return faults
+}
+
+// With a store, what a caller was told outlives crashes, frozen nodes and partitions, whatever else
+// fails.
+func TestStoredOutlivesCrashes(t *testing.T) { storedOutlivesCrashes(t, 0, 1) }
+
+func storedOutlivesCrashes(t *testing.T, first, end uint64) {
+	for seed := first; seed < end; seed++ {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			lab := newLab(t)
+			lab.store = new(entity.Memory)
+			cfg := sim.Config{
+				Nodes: 6, Seed: seed + 1, Profile: membership.Local, Table: router.Params{Partitions: 1 << 8},
+				Setup: func(_ int, n *node.Node) { lab.serve(n) },
+			}
+			sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+				random, l, stop := rand.New(rand.NewPCG(seed, 3)), newLedger(), make(chan struct{})
+				var failed atomic.Int64
+				callers := l.callers(c, lab, func(n int) int { return rand.IntN(2 * n) }, stop, func(why string) {
+					if failed.Add(1); len(why) > 5 && why[len(why)-2:] == "th" {
+						t.Error(why)
+					}
+				})
+				for range 15 {
+					i := random.IntN(6)
+					switch random.IntN(5) {
+					case 0:
+						c.Crash(i)
+						time.Sleep(time.Duration(random.Int64N(int64(3 * time.Second))))
+						if err := c.Boot(i); err != nil {
+							t.Error(err)
+						}
+					case 1:
+						c.Pause(i)
+						time.Sleep(time.Duration(random.Int64N(int64(5 * time.Second))))
+						c.Resume(i)
+					case 2:
+						c.Partition([]int{i, (i + 1) % 6})
+						time.Sleep(time.Duration(random.Int64N(int64(8 * time.Second))))
+						c.Heal()
+					case 3:
+						more, err := c.Add()
+						if err != nil {
+							t.Fatal(err)
+						}
+						time.Sleep(time.Duration(random.Int64N(int64(3 * time.Second))))
+						if err := c.Stop(more); err != nil {
+							t.Error(err)
+						}
+					default:
+						if err := c.Restart(i); err != nil {
+							t.Error(err)
+						}
+					}
+					time.Sleep(time.Duration(random.Int64N(int64(4 * time.Second))))
+				}
+				c.MustConverge(t, time.Minute)
+				time.Sleep(10 * time.Second) // of virtual time: calls go on when all is well again
+				close(stop)
+				callers.Wait()
+				if keys := activeKeys(t, lab, c.Node(0)); len(keys) != len(slices.Compact(slices.Clone(keys))) {
+					t.Errorf("some entity is active at two nodes: %v", keys)
+				}
+				for key, told := range l.told {
+					got, err := lab.add.Call(t.Context(), c.Node(0), key, new(int))
+					if err != nil {
+						t.Errorf("%s: %v", key, err)
+						continue
+					}
+					if got.Balance < len(told) || got.Balance > len(told)+l.unknown[key] {
+						t.Errorf("%s: %d, after %d calls and %d of unknown outcome", key, got.Balance, len(told), l.unknown[key])
+					}
+				}
+				t.Logf("%d calls, %d failed", l.calls, failed.Load())
+			})
+		})
+	}
+}
+
+func ownedBy(n *node.Node, key string) bool {
+	_, owner := n.TableOf("account").Lookup(key)
+	return owner == n.Name()
+}
+
+// After a crash, entities of a kind with Takeovers serve at once, and keep what they do then.
+// Others wait until the members agree on the crash.
+func TestTakeovers(t *testing.T) {
+	for name, opts := range map[string][]entity.Option{"with": {entity.Takeovers()}, "without": nil} {
+		t.Run(name, func(t *testing.T) {
+			lab := newLab(t, opts...)
+			cfg := sim.Config{Nodes: 3, Seed: 1, Profile: membership.Local, Setup: func(_ int, n *node.Node) { lab.serve(n) }}
+			sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+				key, amount := "0", 5
+				for i := 1; !ownedBy(c.Node(2), key); i++ {
+					key = fmt.Sprint(i)
+				}
+				var took time.Duration
+				for at, want := range []int{5, 5, 10} {
+					began := time.Now()
+					got, err := lab.add.Call(t.Context(), c.Node(0), key, &amount)
+					if err != nil || got.Balance != want {
+						t.Errorf("call %d: %v, %v; want %d", at, got, err, want)
+					}
+					switch at {
+					case 0:
+						c.Crash(2)
+						time.Sleep(10 * time.Millisecond) // so that no call is under way to it
+					case 1:
+						took = time.Since(began)
+						c.MustConverge(t, time.Minute)
+					}
+				}
+				if atOnce := took < 200*time.Millisecond; atOnce != (opts != nil) {
+					t.Errorf("the first call after the crash took %v", took)
+				}
+			})
+		})
+	}
+}
+
+// A timer whose method no node serves does not keep its entity in memory for ever.
+func TestTimerOfNoMethod(t *testing.T) {
+	lab := newLab(t, entity.Idle(time.Minute))
+	gone := entity.NewMethod[int, int](lab.kind, "Gone")
+	lab.acts["after"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
+		return "", gone.After(ctx, time.Second, nil)
+	}
+	cfg := sim.Config{
+		Nodes: 1, Seed: 1, Profile: membership.Local, Logger: zerolog.New(&lab.log),
+		Setup: func(_ int, n *node.Node) { lab.serve(n) },
+	}
+	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+		what := "after"
+		if _, err := lab.do.Call(t.Context(), c.Node(0), "x", &what); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(9 * time.Minute)
+		if tries := strings.Count(lab.log.String(), "timer of an entity has failed"); len(lab.active(c.Node(0))) != 1 || tries > 20 {
+			t.Errorf("%d entities, after %d tries", len(lab.active(c.Node(0))), tries)
+		}
+		time.Sleep(5 * time.Minute)
+		if ended := strings.Count(lab.log.String(), "timer of an entity has ended"); len(lab.active(c.Node(0))) != 0 || ended != 1 {
+			t.Errorf("%d entities, %d timers have ended", len(lab.active(c.Node(0))), ended)
+		}
+	})
+}
+
+// What the next owner has stored while the owner did not answer is seen at the owner, too, also by
+// calls that change nothing.
+func TestOwnerSeesTakeovers(t *testing.T) {
+	lab := newLab(t)
+	lab.store = new(entity.Memory)
+	lab.acts["read"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) { return fmt.Sprint(a.Balance), nil }
+	cfg := sim.Config{Nodes: 3, Seed: 1, Profile: membership.LAN, Setup: func(_ int, n *node.Node) { lab.serve(n) }}
+	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+		key, amount, read := "0", 5, "read"
+		for i := 1; !ownedBy(c.Node(2), key); i++ {
+			key = fmt.Sprint(i)
+		}
+		add := func(want int) {
+			t.Helper()
+			if got, err := lab.add.Call(t.Context(), c.Node(0), key, &amount); err != nil || got.Balance != want {
+				t.Fatalf("%v, %v; want %d", got, err, want)
+			}
+		}
+		add(5)
+		c.Isolate(2)
+		for range 3 { // until the connection has broken
+			if _, err := lab.do.Call(t.Context(), c.Node(0), key, &read); err == nil {
+				break
+			}
+		}
+		add(10)
+		if owners := c.Node(0).TableOf("account").Len(); owners != 3 {
+			t.Fatalf("%d owners; want a takeover before the members agree", owners)
+		}
+		c.Heal()
+		time.Sleep(10 * time.Second)
+		if got, err := lab.do.Call(t.Context(), c.Node(2), key, &read); err != nil || *got != "10" {
+			t.Errorf("%v, %v; want 10", *got, err)
+		}
+	})
+}

@@ -1,0 +1,58 @@
+package main
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/sim"
+)
+
+// Watchers of 20 rooms get every message once and in order, while nodes join and leave.
+func TestWatchersMissNothing(t *testing.T) {
+	const messages = 200
+	setup := func(_ int, n *node.Node) { serve(n) }
+	sim.Test(t, sim.Config{Nodes: 3, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
+		ended := make(chan error)
+		for room := range 20 {
+			go func() {
+				next := 0
+				for m, err := range watch.Follow(t.Context(), c.Node(room%2), fmt.Sprint(room), resume) {
+					if err != nil || m.Text != fmt.Sprint(next) {
+						ended <- fmt.Errorf("room %d: %v, %w; want message %d", room, m, err, next)
+						return
+					}
+					if next++; next == messages {
+						break
+					}
+				}
+				ended <- nil
+			}()
+		}
+		for i := range messages {
+			for room := range 20 {
+				text := fmt.Sprint(i)
+				if _, err := say.Call(t.Context(), c.Node(0), fmt.Sprint(room), &text); err != nil {
+					t.Fatal(err)
+				}
+			}
+			time.Sleep(100 * time.Millisecond) // of virtual time
+			switch i {
+			case 50, 100:
+				if _, err := c.Add(); err != nil {
+					t.Fatal(err)
+				}
+			case 75, 150:
+				if err := c.Stop(2 + i/75); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		for range 20 {
+			if err := <-ended; err != nil {
+				t.Error(err)
+			}
+		}
+	})
+}

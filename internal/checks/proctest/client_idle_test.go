@@ -1,0 +1,66 @@
+//go:build process
+
+package proctest
+
+import (
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// TestEntityClients connects 10,000 clients to a node, or as many as files may be open. None may
+// cost the node more than 20 KiB while it only follows the members.
+func TestEntityClients(t *testing.T) {
+	var files syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {
+		t.Fatal(err)
+	}
+	count := int(min(10_000, files.Cur-200))
+	c := startCluster(t, 1)
+	home := c.members[0]
+	before := home.resident(t)
+	clients := make([]*node.Client, count)
+	var wg sync.WaitGroup
+	for w := range 8 {
+		wg.Go(func() {
+			for i := w; i < count; i += 8 {
+				cl, err := node.Dial(t.Context(), home.addr, node.ClientConfig{})
+				if err != nil {
+					t.Error(err)
+					return
+				}
+				clients[i] = cl
+				if _, err := node.Echo.Call(t.Context(), cl, &node.EchoRequest{}, rpc.Key("x")); err != nil {
+					t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	wg.Wait()
+	t.Cleanup(func() {
+		for _, cl := range clients {
+			if cl != nil {
+				cl.Close()
+			}
+		}
+	})
+	if t.Failed() {
+		return
+	}
+	least, tick := 1<<30, time.NewTicker(time.Second) // the garbage collector has its own pace
+	defer tick.Stop()
+	for range 8 {
+		<-tick.C
+		least = min(least, home.resident(t))
+	}
+	each := float64(least-before) / float64(count)
+	t.Logf("%d idle clients cost their node %.1f KiB each", count, each)
+	if each > 20 {
+		t.Errorf("a client costs its node %.1f KiB", each)
+	}
+}
