@@ -5,6 +5,7 @@ work=$(mktemp -d "${TMPDIR:-/tmp}/meshnode-ci.XXXXXX")
 : >"$work/pids"
 : >"$work/missing"
 : >"$work/summary"
+: >"$work/failures"
 passed=0
 failed=0
 
@@ -92,7 +93,8 @@ seconds_since() {
 }
 
 # step FUNCTION TITLE: runs one step in a shell of its own, under errexit. A step that fails doesn't keep the next ones
-# from running; a step that returns 75 could not run here and has said what is missing.
+# from running, and its last lines come again at the end; a step that returns 75 could not run here and has said what is
+# missing.
 step() {
   local fn=$1 title=$2 start status=0 took word
   printf '\n=== %s\n' "$title"
@@ -102,24 +104,28 @@ step() {
     set -euo pipefail
     trap - EXIT INT TERM
     "$fn"
-  )
-  status=$?
+  ) 2>&1 | tee "$work/step.log"
+  status=${PIPESTATUS[0]}
   set -e
   end_background
   took=$(seconds_since "$start")
   case $status in
     0) word=passed passed=$((passed + 1)) ;;
     75) word=missing ;;
-    *) word=FAILED failed=$((failed + 1)) ;;
+    *)
+      word=FAILED failed=$((failed + 1))
+      { printf '\n=== What failed in %s\n' "$title" && tail -n 40 "$work/step.log" | cut -c 1-400; } >>"$work/failures"
+      ;;
   esac
   printf -- '--- %s: %s (%s s)\n' "$title" "$word" "$took"
   printf '%-8s %7s s  %s\n' "$word" "$took" "$title" >>"$work/summary"
 }
 
-# finish START: the table of steps, what is missing, and as the last line how many steps passed and failed.
+# finish START: what failed, the table of steps, what is missing, and as the last line how many steps passed and failed.
 finish() {
   local missing
   missing=$(wc -l <"$work/missing")
+  cat "$work/failures"
   printf '\n=== Summary (%s s)\n' "$(seconds_since "$1")"
   cat "$work/summary"
   printf '\nmissing or skipped: %d\n' "$missing"

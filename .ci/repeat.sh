@@ -1,54 +1,75 @@
 # shellcheck shell=bash
 # The step repeat of .ci/run, which runs only when it is named: every test package many times, as it is, with the race
-# detector, and with one and with eight processors. It ends with a table. What has passed or failed is kept, by commit,
-# so that a run that was interrupted goes on where it was.
+# detector, and with one and with eight processors. It ends with a table.
+#
+# The result of a package is kept with the hash of its test program, and of the documents and sources that some tests read. A
+# package for which both are still the same doesn't run again, so a run that was interrupted goes on where it was, and a
+# change costs only the packages that it touches.
 #
 #   REPEAT_COUNT=30              runs of each package in each mode
 #   REPEAT_MODES='plain race procs1 procs8'
 #   REPEAT_PKGS=./...            packages
 #   REPEAT_JOBS=2                packages at once
-#   REPEAT_DIR=.ci/repeat/HASH   where results and the logs of failures are kept
+#   REPEAT_DIR=.ci/repeat        where results and the logs of failures are kept
+
+# repeat_read PACKAGE: what the tests of a package read besides its own folder.
+repeat_read() {
+  if [[ $1 == internal/checks/* ]]; then
+    git ls-files -z '*.go' '*.md' | xargs -0 cat
+  elif grep -q 'docs/' "$1"/*_test.go; then
+    cat docs/*.md
+  fi
+}
 
 # repeat_one DIR MODE PACKAGE: runs one package in one mode, unless its result is there already.
 repeat_one() {
-  local dir=$1/$2 mode=$2 pkg=$3 name start status=0 failures log
-  local -a args=(-count="${REPEAT_COUNT:-30}" -timeout 3h)
+  local dir=$1/$2 mode=$2 pkg=$3 name program hash start status=0 failures log
+  local -a build=(-trimpath) run=(env)
   name=${pkg#github.com/meshnode/meshnode}
   name=${name#/}
   name=${name:-root}
-  log=$dir/${name//\//_}.log
-  [[ -e ${log%.log}.result ]] && return 0
-  mkdir -p "$dir"
   case $mode in
     plain) ;;
-    race) args+=(-race) ;;
-    procs*) args+=(-exec "env GOMAXPROCS=${mode#procs}") ;;
+    race) build+=(-race) ;;
+    procs*) run+=("GOMAXPROCS=${mode#procs}") ;;
     *) printf 'no mode %q\n' "$mode" >&2; return 1 ;;
   esac
-  start=$(date +%s)
-  go test "${args[@]}" "$pkg" >"$log" 2>&1 || status=$?
-  failures=$(grep -cE '^--- FAIL' "$log" || true)
-  ((status != 0 && failures == 0)) && failures=broken # it did not build, panicked, or ran out of time
-  printf '%s %s %s %s %s\n' "$name" "$mode" "${REPEAT_COUNT:-30}" "$failures" "$(($(date +%s) - start))" |
-    tee "${log%.log}.result"
-  [[ $failures == 0 ]] && rm -f "$log"
-  return 0
+  mkdir -p "$dir"
+  program=$dir/${name//\//_}.test
+  go test -c "${build[@]}" -o "$program" "$pkg" || : >"$program"
+  hash=$({ cat "$program"; repeat_read "$name"; } | sha256sum | cut -c 1-16)
+  log=$dir/${name//\//_}-$hash-${REPEAT_COUNT:-30}.log
+  printf '%s\n' "${log%.log}.result" >>"$dir/now"
+  if [[ ! -e ${log%.log}.result ]]; then
+    start=$(date +%s)
+    (cd "$(go list -f '{{.Dir}}' "$pkg")" && "${run[@]}" "$program" -test.count="${REPEAT_COUNT:-30}" -test.timeout 3h) \
+      >"$log" 2>&1 || status=$?
+    failures=$(grep -cE '^--- FAIL' "$log" || true)
+    ((status != 0 && failures == 0)) && failures=broken # it did not build, panicked, or ran out of time
+    printf '%s %s %s %s %s\n' "$name" "$mode" "${REPEAT_COUNT:-30}" "$failures" "$(($(date +%s) - start))" |
+      tee "${log%.log}.result"
+    [[ $failures == 0 ]] && rm -f "$log"
+  fi
+  rm -f "$program"
 }
 
 run_repeat() {
-  local dir mode bad
-  dir=${REPEAT_DIR:-.ci/repeat/$(git rev-parse --short HEAD)}
-  mkdir -p "$dir"
-  printf 'results in %s\n' "$dir"
-  export -f repeat_one
+  local dir mode
+  dir=$(realpath -m "${REPEAT_DIR:-.ci/repeat}")
+  local -a results=()
+  export -f repeat_one repeat_read
   for mode in ${REPEAT_MODES:-plain race procs1 procs8}; do
+    rm -f "$dir/$mode/now"
     go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' "${REPEAT_PKGS:-./...}" |
       xargs -r -P "${REPEAT_JOBS:-2}" -I PKG bash -c 'repeat_one "$@"' _ "$dir" "$mode" PKG || return 1
+    mapfile -t -O "${#results[@]}" results <"$dir/$mode/now"
   done
   printf '\n%-28s %-7s %5s %9s %8s\n' package mode runs failures seconds
-  cat "$dir"/*/*.result | sort | awk '
+  sort "${results[@]}" | awk '
     { printf "%-28s %-7s %5d %9s %8d\n", $1, $2, $3, $4, $5; runs += $3; seconds += $5; if ($4 != "0") bad++ }
-    END { printf "%d runs of packages, %d packages and modes with failures, %d s\n", runs, bad, seconds }'
-  bad=$(awk '$4 != "0"' "$dir"/*/*.result | wc -l)
-  ((bad == 0)) || { printf 'the logs of what failed are beside the results; remove a result to run it again\n'; return 1; }
+    END {
+      printf "%d runs of packages, %d packages and modes with failures, %d s\n", runs, bad, seconds
+      if (bad) print "the logs of what failed are beside the results; remove a result to run it again"
+      exit bad > 0
+    }'
 }

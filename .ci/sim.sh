@@ -49,16 +49,34 @@ sim_exact() {
   [[ $other != "$first" ]]
 }
 
+# sim_breaks PROGRAM FILE: the file breaks an invariant again, in one of five runs: events at the same instant may change
+# their order between runs.
+sim_breaks() {
+  local run
+  for run in 1 2 3 4 5; do
+    "$1" sim "$2" >/dev/null 2>&1 || return 0
+  done
+  printf 'FAILED: it held in %d runs:\n' "$run"
+  cat "$2"
+  return 1
+}
+
 # Each planted bug is found and made small; without one nothing is.
 sim_fuzz() {
-  local bug status
+  local bug status faults
   for bug in stale-table serve-foreign retry-ambiguous no-refutation let-in-unreachable found-alone; do
     status=0
+    rm -f "$work/found.yaml"
     "$1" sim fuzz --plant "$bug" --out "$work/found.yaml" -o json >"$work/fuzz.json" 2>/dev/null || status=$?
-    printf '%-16s found after %s scenarios, %s faults left, %.1f s\n' "$bug" "$(json_number runs <"$work/fuzz.json")" \
-      "$(json_number faults <"$work/fuzz.json")" "$(json_number wall_s <"$work/fuzz.json")"
-    ((status == 1)) && (($(json_number faults <"$work/fuzz.json") <= 5)) || return 1
-    "$1" sim "$work/found.yaml" >/dev/null 2>&1 && return 1 # the file must break it again
+    faults=$(json_number faults <"$work/fuzz.json")
+    printf '%-16s found after %s scenarios, %s faults left, broke again in %s of 5 runs, %.1f s\n' "$bug" \
+      "$(json_number runs <"$work/fuzz.json")" "$faults" "$(json_number again <"$work/fuzz.json")" \
+      "$(json_number wall_s <"$work/fuzz.json")"
+    if [[ -z $faults || ! -s $work/found.yaml ]] || ((status != 1 || faults > 5)); then
+      printf 'FAILED: exit status %d (1 is right), %s faults (more than 5 are too many)\n' "$status" "${faults:-no}"
+      return 1
+    fi
+    sim_breaks "$1" "$work/found.yaml" || return 1
   done
   "$1" sim fuzz --runs "${SIM_FUZZ:-60}" --minutes 5 --out "$work/clean.yaml" || { cat "$work/clean.yaml"; return 1; }
 }

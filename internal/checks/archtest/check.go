@@ -28,6 +28,7 @@ func Check(r Rules, pkgs []*Package) []Problem {
 		all = append(all, checkUses(r, p)...)
 		all = append(all, checkGlobals(p)...)
 		all = append(all, checkDocs(r, p)...)
+		all = append(all, checkSurface(r, p)...)
 		all = append(all, checkComments(r, p)...)
 		all = append(all, checkShape(r, p)...)
 		all = append(all, checkSizes(r, p)...)

@@ -292,3 +292,17 @@ func TestExceptions(t *testing.T) {
 		t.Errorf("problems %v, want one for the stale exception", got)
 	}
 }
+
+func TestPlantedSurface(t *testing.T) {
+	const above = "import \"github.com/meshnode/meshnode/internal/mesh\"\n"
+	check(t, []planted{
+		{"alias", "node/a.go", above + "// A is one.\ntype A = mesh.Conn", "5: surface"},
+		{"type of its own", "node/a.go", above + "// A is one.\ntype A mesh.Conn", ""},
+		{"field", "node/a.go", above + "// A has B.\ntype A struct{ B []*mesh.Conn }", "5: surface"},
+		{"embedded", "node/a.go", above + "// A is one.\ntype A struct{ mesh.Conn }", "5: surface"},
+		{"unexported field", "node/a.go", above + "// A is one.\ntype A struct{ b mesh.Conn }", ""},
+		{"result", "node/a.go", above + "// A returns one.\nfunc A() *mesh.Conn { return nil }", "5: surface"},
+		{"method of an unexported type", "node/a.go", above + "type a int\nfunc (a) B() *mesh.Conn { return nil }", ""},
+		{"package that is not public", "internal/dispatch/a.go", "import \"github.com/meshnode/meshnode/internal/execution\"\n// A is one.\ntype A = execution.Effect", ""},
+	})
+}

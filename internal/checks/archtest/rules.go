@@ -61,18 +61,33 @@ func House() Rules {
 		Bans:     houseBans(),
 		Pure:     []string{"router/...", "internal/codec/wire", "internal/codec/pack", "internal/traffic/budget", "internal/metrics", "internal/traffic/admission"},
 		Public: []string{
-			"certs", "transport", "rpc", "router", "membership", "node", "gateway",
+			"certs", "transport", "rpc", "router", "membership", "node", "gateway", "entity", "entity/durable", "telemetry",
 			"outbox", "sim", "sim/scenario", "sim/report",
 		},
 		Virtual:  []string{"testing/synctest", "github.com/meshnode/meshnode/sim", "github.com/meshnode/meshnode/internal/simulation/simtime"},
 		BadNames: []string{"util", "common", "helper", "manager"},
 		MaxLines: 400, MaxFields: 20, MaxFunction: 60, MaxColumns: 100, Unused: true,
-		Exceptions: slices.Concat(oversized(), []Exception{
+		Exceptions: slices.Concat(oversized(), seams(), []Exception{
 			{Rule: "skip", File: "internal/simulation/exact/harness_test.go", Name: "slow", Why: "-short leaves out building for wasip1"},
 			{Rule: "global", File: "internal/simulation/simtime/race_on.go", Name: "bubbles", Why: "the number of processors belongs to the process"},
 			{Rule: "use", File: "cmd/meshnode/socket.go", Name: "net.DialTimeout", Why: "a Unix socket is on no network"},
 			{Rule: "use", File: "cmd/meshnode/socket.go", Name: "net.Listen", Why: "a Unix socket is on no network"},
 		}),
+	}
+}
+
+// seams lists where packages of this repository reach into each other through public types. The
+// documentation of each says that programs leave it zero.
+func seams() []Exception {
+	const simulator, durable = "for the simulator alone", "for queues of durable calls alone"
+	return []Exception{
+		{Rule: "surface", File: "membership/config.go", Name: "Bugs", Why: simulator},
+		{Rule: "surface", File: "node/config.go", Name: "Hooks", Why: simulator},
+		{Rule: "surface", File: "sim/config.go", Name: "Bugs", Why: simulator},
+		{Rule: "surface", File: "rpc/call.go", Name: "Effect", Why: durable},
+		{Rule: "surface", File: "rpc/call.go", Name: "CrashWatch", Why: durable},
+		{Rule: "surface", File: "rpc/interceptor.go", Name: "Effect", Why: durable},
+		{Rule: "surface", File: "rpc/interceptor.go", Name: "Internal", Why: "so that no program implements it"},
 	}
 }
 
@@ -102,6 +117,8 @@ func housePackages() map[string]Row {
 		flock      = "github.com/gofrs/flock"
 		yaml       = "github.com/goccy/go-yaml"
 		bbolt      = "go.etcd.io/bbolt"
+		prometheus = "github.com/prometheus/client_golang"
+		otel       = "go.opentelemetry.io/otel"
 	)
 	sockets := []string{"net", "net/http/...", "net/rpc/...", "net/smtp", "crypto/tls", "os", "os/...", "syscall"}
 	clocks := []string{"time", "sync/...", "runtime"}
@@ -111,7 +128,8 @@ func housePackages() map[string]Row {
 		"internal/codec/pack": {Internal: []string{"internal/codec/wire"}, Forbid: append([]string{"runtime"}, sockets...), Tests: []string{msgpack}},
 		"certs":               {Forbid: []string{"net", "net/http/...", "net/rpc/...", "net/smtp"}},
 		"transport":           {Internal: []string{"internal/mesh"}, External: []string{zerolog}},
-		"internal/mesh":       {Internal: []string{"internal/codec/wire", "certs"}, External: []string{zerolog}, Tests: []string{"internal/simulation/simnet"}},
+		"internal/repeats":    {External: []string{zerolog}, Forbid: sockets},
+		"internal/mesh":       {Internal: []string{"internal/codec/wire", "internal/repeats", "certs"}, External: []string{zerolog}, Tests: []string{"internal/simulation/simnet"}},
 		"rpc": {
 			Internal: []string{"internal/codec/wire", "internal/codec/pack", "internal/execution"}, External: []string{msgpack}, Forbid: sockets,
 			Tests: []string{"node"}, // of the examples
@@ -120,14 +138,16 @@ func housePackages() map[string]Row {
 		"internal/pause":     {Forbid: sockets},
 		"internal/dispatch":  {Internal: []string{"rpc", "internal/codec/wire", "internal/execution"}, Forbid: sockets},
 		"internal/codec/mprpc": {
-			Internal: []string{"internal/codec/wire", "rpc", "internal/mesh", "internal/dispatch", "internal/execution"}, External: []string{zerolog},
+			Internal: []string{"internal/codec/wire", "internal/repeats", "rpc", "internal/mesh", "internal/dispatch", "internal/execution"}, External: []string{zerolog},
 			Forbid: []string{"net/http/...", "net/rpc/...", "crypto/tls", "os/exec"},
 			Tests:  []string{msgpack},
 		},
 		"internal/traffic/admission": {Forbid: append([]string{"runtime"}, sockets...)},
 		"internal/traffic/budget":    {Forbid: append([]string{"runtime"}, sockets...)},
-		"internal/metrics":           {Forbid: append([]string{"runtime"}, sockets...)},
-		"internal/codec/compress":    {External: []string{compress}, Forbid: sockets},
+		"internal/metrics": {
+			External: []string{prometheus, "github.com/prometheus/client_model", "github.com/prometheus/common"}, Forbid: append([]string{"runtime"}, sockets...),
+		},
+		"internal/codec/compress": {External: []string{compress}, Forbid: sockets},
 		"internal/storage/statestore": {
 			Internal: []string{"internal/storage/disk"},
 			External: []string{bbolt},
@@ -138,25 +158,38 @@ func housePackages() map[string]Row {
 		"internal/traffic/outlier": {Forbid: append([]string{"runtime"}, sockets...)},
 		"membership":               {Internal: []string{"internal/pause", "internal/codec/wire", "internal/mesh", "transport", "internal/simulation/faultinject"}, External: []string{memberlist, msgpack, zerolog}},
 		"node": {
-			Internal: []string{"rpc", "internal/dispatch", "internal/execution", "router", "internal/traffic/balance", "internal/traffic/outlier", "membership", "transport", "internal/mesh", "internal/traffic/admission", "internal/traffic/budget", "internal/codec/compress", "internal/metrics", "internal/codec/mprpc", "internal/simulation/simhook"},
-			External: []string{zerolog, msgpack},
+			Internal: []string{"internal/pause", "internal/repeats", "rpc", "internal/dispatch", "internal/execution", "router", "internal/traffic/balance", "internal/traffic/outlier", "membership", "transport", "internal/mesh", "internal/traffic/admission", "internal/traffic/budget", "internal/codec/compress", "internal/metrics", "internal/codec/mprpc", "internal/simulation/simhook"},
+			External: []string{zerolog, msgpack, prometheus},
 			Tests:    []string{"internal/simulation/simnet"},
 		},
-		"gateway": {
-			Internal: []string{"node", "rpc", "membership", "certs", "internal/codec/jsonpack", "internal/codec/wire", "internal/metrics"},
-			External: []string{zerolog, "github.com/coder/websocket"}, Forbid: []string{"os/exec", "net/http/pprof"},
+		"entity": {
+			Internal: []string{"node", "rpc", "internal/dispatch", "internal/execution", "internal/metrics"},
+			Forbid:   []string{"net", "net/http/...", "net/rpc/...", "crypto/tls", "os/exec", "os/signal"},
+			Tests:    []string{"sim", "membership", "router", "internal/simulation/faultinject", zerolog},
 		},
+		"entity/durable": {Internal: []string{"entity", "outbox", "rpc"}, Tests: []string{"node", "membership"}},
+		"gateway": {
+			Internal: []string{"node", "rpc", "membership", "certs", "internal/codec/jsonpack", "internal/codec/wire", "internal/metrics", "internal/console", "internal/overview"},
+			External: []string{zerolog, "github.com/coder/websocket", prometheus}, Forbid: []string{"os/exec", "net/http/pprof"},
+		},
+		"telemetry": {
+			Internal: []string{"rpc"}, External: []string{otel, zerolog}, Forbid: sockets, Tests: []string{"node", "membership"},
+		},
+		"internal/console":        {Forbid: []string{"os", "os/...", "syscall"}},
+		"internal/overview":       {Internal: []string{"node", "rpc", "internal/dispatch"}, Forbid: sockets, Tests: []string{"membership"}},
 		"internal/codec/jsonpack": {Internal: []string{"rpc"}, External: []string{msgpack}, Forbid: sockets},
 		"cmd/meshnode/...": {
-			Internal: []string{"gateway", "internal/codec/jsonpack", "node", "rpc", "router", "membership", "transport", "internal/mesh", "certs", "sim/scenario", "sim/report", "internal/simulation/exact", "cmd/meshnode/internal/datadir", "outbox", "cmd/meshnode/..."},
-			External: []string{cobra, pflag, zerolog, term},
+			Internal: []string{"gateway", "internal/codec/jsonpack", "internal/overview", "node", "rpc", "router", "membership", "transport", "internal/mesh", "certs", "sim/scenario", "sim/report", "internal/simulation/exact", "cmd/meshnode/internal/datadir", "outbox", "telemetry", "internal/repeats", "cmd/meshnode/..."},
+			External: []string{cobra, pflag, zerolog, term, prometheus, otel, "go.opentelemetry.io/contrib/instrumentation/net/http/otelhttp"},
+			Tests:    []string{"entity"},
 		},
-		"internal/simulation/exact":           {External: []string{wazero}, Forbid: []string{"net", "net/http/...", "net/rpc/...", "crypto/tls"}},
-		"internal/simulation/exact/sockaddr":  {},
-		"internal/simulation/exact/embed":     {Internal: []string{"internal/simulation/exact"}},
-		"internal/simulation/exact/simulator": {Internal: []string{"sim/scenario"}},
-		"internal/checks/proctest":            {Internal: []string{"node", "rpc", "membership", "internal/mesh"}, Tests: []string{"sim", "github.com/coder/websocket"}},
-		"internal/checks/proctest/worker":     {Internal: []string{"node", "rpc", "membership"}, External: []string{zerolog}},
+		"internal/simulation/exact":             {External: []string{wazero}, Forbid: []string{"net", "net/http/...", "net/rpc/...", "crypto/tls"}},
+		"internal/simulation/exact/sockaddr":    {},
+		"internal/simulation/exact/embed":       {Internal: []string{"internal/simulation/exact"}},
+		"internal/simulation/exact/simulator":   {Internal: []string{"sim/scenario"}},
+		"internal/checks/proctest":              {Internal: []string{"entity", "node", "rpc", "membership"}, Tests: []string{"sim", "github.com/coder/websocket", "golang.org/x/sys"}},
+		"internal/checks/proctest/entityworker": {Internal: []string{"entity", "node", "rpc", "membership"}, External: []string{zerolog}},
+		"internal/checks/proctest/worker":       {Internal: []string{"node", "rpc", "membership"}, External: []string{zerolog}},
 		"internal/checks/proctest/bankworker": {
 			Internal: []string{"node", "outbox", "router", "rpc", "membership", "examples/transfer/bank", "internal/pause"}, External: []string{zerolog},
 		},
@@ -172,7 +205,7 @@ func housePackages() map[string]Row {
 		"internal/simulation/simtime":     {Forbid: sockets},
 		"internal/simulation/simnet":      {Internal: []string{"internal/pause"}, Forbid: []string{"net/http/...", "net/rpc/...", "net/smtp", "crypto/tls", "os/exec", "os/signal"}},
 		"outbox": {
-			Internal: []string{"node", "rpc", "internal/dispatch", "internal/execution", "internal/storage/disk", "internal/storage/statestore", "internal/storage/wal"},
+			Internal: []string{"node", "rpc", "internal/dispatch", "internal/execution", "internal/metrics", "internal/repeats", "internal/storage/disk", "internal/storage/statestore", "internal/storage/wal"},
 			External: []string{zerolog},
 			Forbid:   []string{"net", "net/http/...", "net/rpc/...", "crypto/tls", "os/exec", "os/signal"},
 			Tests:    []string{"membership", "router", "internal/storage/disk/faulty"},
@@ -184,7 +217,7 @@ func housePackages() map[string]Row {
 			Tests:    []string{"outbox"},
 		},
 		"sim/scenario": {
-			Internal: []string{"internal/pause", "sim", "node", "rpc", "router", "membership", "internal/simulation/faultinject", "internal/simulation/simnet", "internal/simulation/simtime"},
+			Internal: []string{"internal/pause", "sim", "node", "rpc", "router", "membership", "internal/simulation/faultinject", "internal/simulation/simtime"},
 			External: []string{yaml, zerolog},
 			Forbid:   []string{"net", "net/http/...", "net/rpc/...", "crypto/tls", "os/exec"},
 		},
@@ -194,14 +227,14 @@ func housePackages() map[string]Row {
 		"internal/storage/wal":         {Internal: []string{"internal/storage/disk"}, Tests: []string{"internal/storage/disk/faulty"}, Forbid: []string{"net", "net/...", "crypto/tls", "os/exec", "os/signal"}},
 		"internal/checks/archtest":     {},
 		"internal/checks/testkit":      {External: []string{"go.uber.org/goleak"}},
-		"examples/...":                 {Internal: []string{"node", "outbox", "rpc", "examples/transfer/bank"}, Tests: []string{"sim"}},
+		"examples/...":                 {Internal: []string{"entity", "node", "outbox", "rpc", "examples/transfer/bank"}, External: []string{flock}, Tests: []string{"sim"}},
 	}
 }
 
 func houseBans() []Ban {
 	const seam = "every socket and every name look-up goes through transport.Network"
 	const logger = "a library writes to the zerolog.Logger it was given"
-	programs := []string{"cmd/...", "examples/...", "bench/...", "internal/checks/proctest/worker", "internal/checks/proctest/bankworker", "internal/simulation/exact/embed", "internal/simulation/exact/simulator"}
+	programs := []string{"cmd/...", "examples/...", "bench/...", "internal/checks/proctest/worker", "internal/checks/proctest/bankworker", "internal/checks/proctest/entityworker", "internal/simulation/exact/embed", "internal/simulation/exact/simulator"}
 	seams := []string{"internal/mesh", "internal/checks/proctest", "bench/..."}
 	return []Ban{
 		{Import: "net", NotIn: seams, Why: seam, Names: []string{

@@ -20,12 +20,12 @@ func (p *process) signal(t *testing.T, s syscall.Signal) {
 // A process is frozen, replaced under its name at another address, and resumed. It must end as soon
 // as it has contacted one of the others, and its successor must stay.
 func TestJoiningReplaced(t *testing.T) {
-	c := startCluster(t, 3)
+	c := startCluster(t, 3, "--profile", "lan")
 	old := c.members[2]
 	old.signal(t, syscall.SIGSTOP)
 	c.drop(old)
 	c.agree(2, 30*time.Second)
-	c.add(old.name, freeAddrs(t, 1)[0])
+	c.add(old.name, freeAddrs(t, 1)[0], "--profile", "lan")
 	c.agree(3, 20*time.Second)
 	began := time.Now()
 	old.signal(t, syscall.SIGCONT)

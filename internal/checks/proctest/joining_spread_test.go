@@ -169,7 +169,7 @@ func TestJoiningUDPOnly(t *testing.T) {
 }
 
 // A member leaves while another one is frozen. When that one resumes, it still lists the member
-// that left. No node may take the departed member in again.
+// that left. No node may take the departed member in again, and the three that are left agree.
 func TestJoiningFrozenLeaver(t *testing.T) {
 	l := newJoinLab(t, 4)
 	all := l.cluster(4, "--profile", "local")
@@ -206,4 +206,5 @@ func TestJoiningFrozenLeaver(t *testing.T) {
 		}
 	}
 	row(t, "a member that left is an owner after another one thaws", listed, 0)
+	l.agree(20*time.Second, all[0], all[1], frozen)
 }

@@ -13,7 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/transport"
@@ -144,10 +143,9 @@ func (c *cluster) refuseStrangers(p *process) {
 	if said, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(said), "signed by no CA that is trusted") {
 		t.Errorf("a client of another CA: %v, %s", err, said)
 	}
-	after := counters(t, cl)
-	if got := after["tls_handshakes_failed"] - before["tls_handshakes_failed"]; got != 3 {
-		t.Errorf("%d failed handshakes are counted, want 3", got)
-	}
+	failed := func() uint64 { return counters(t, cl)["tls_handshakes_failed"] - before["tls_handshakes_failed"] }
+	eventually(t, 10*time.Second, func() bool { return failed() == 3 }, // a client may end before the node has counted it
+		func() string { return fmt.Sprintf("%d failed handshakes are counted, want 3", failed()) })
 }
 
 // rotate replaces the certificates and the CA under load. No call may fail, and the connections
@@ -173,7 +171,7 @@ func (c *cluster) rotate() {
 		for _, m := range c.members {
 			before[m.name] = c.reloads(m)
 		}
-		mine := p.client.Get(mesh.TLSReloads)
+		mine := p.client.Stats()["tls_reloads"]
 		change()
 		eventually(t, 15*time.Second, func() bool {
 			for _, m := range c.members { // each check is also a handshake
@@ -181,7 +179,7 @@ func (c *cluster) rotate() {
 					return false
 				}
 			}
-			return p.client.Get(mesh.TLSReloads) > mine
+			return p.client.Stats()["tls_reloads"] > mine
 		}, func() string { return fmt.Sprintf("change %d was not noticed by all", i) })
 	}
 	calls, failed := load.stop()

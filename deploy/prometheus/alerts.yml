@@ -1,0 +1,145 @@
+# Alerts for a mesh. docs/runbook.md says for each what to look at and what to do.
+groups:
+  - name: meshnode
+    rules:
+      - alert: MeshnodeDown
+        expr: up{job="meshnode"} == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $labels.instance }} does not answer.'
+          description: 'Prometheus cannot get the metrics of the node. Other nodes have taken over its keys if it is gone.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodedown
+      - alert: MeshnodeNotReady
+        expr: meshnode_ready == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} serves no keyed calls.'
+          description: 'The node runs, but it is still joining, leaving or waiting for something.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodenotready
+      - alert: MeshnodeMembersDiffer
+        expr: max by (job) (meshnode_members) != min by (job) (meshnode_members)
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'The nodes of {{ $labels.job }} see different members.'
+          description: 'The network may be cut, or there are two clusters. Each side then serves all keys.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodemembersdiffer
+      - alert: MeshnodeMemberUnreachable
+        expr: max_over_time(meshnode_unreachable_members[2m]) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} cannot reach {{ $value }} live members.'
+          description: 'Its calls go to them through other nodes, or to the next owners.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodememberunreachable
+      - alert: MeshnodeGossipBlocked
+        expr: meshnode_gossip_blocked_members > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Gossip packets of {{ $labels.instance }} do not reach {{ $value }} members.'
+          description: 'Connections do. Joins, leaves and crashes are noticed later.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodegossipblocked
+      - alert: MeshnodeRestarts
+        expr: changes(process_start_time_seconds{job="meshnode"}[1h]) > 2
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} has started {{ $value }} times within an hour.'
+          description: 'Each crash moves keys. A node that crashes often owns none for a while.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnoderestarts
+      - alert: MeshnodeCallsFail
+        expr: |
+          sum by (job, method) (rate(meshnode_calls_total{role="client", code=~"Unavailable|DeadlineExceeded|Internal|ResourceExhausted"}[5m]))
+            / sum by (job, method) (rate(meshnode_calls_total{role="client"}[5m])) > 0.05
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $value | humanizePercentage }} of the calls of {{ $labels.method }} fail.'
+          description: 'These calls ended as Unavailable, DeadlineExceeded, Internal or ResourceExhausted, after all retries.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodecallsfail
+      - alert: MeshnodeCallsSlow
+        expr: histogram_quantile(0.99, sum by (job, method, le) (rate(meshnode_call_duration_seconds_bucket{role="client", method!~"mesh\\..+"}[5m]))) > 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: '1 % of the calls of {{ $labels.method }} take longer than {{ $value | humanizeDuration }}.'
+          description: 'Change the limit of 1 s to what your callers expect.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodecallsslow
+      - alert: MeshnodeOverloaded
+        expr: rate(meshnode_shed_total[5m]) + rate(meshnode_calls_over_limit_total[5m]) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} refuses {{ $value | humanize }} calls a second.'
+          description: 'It has more to do than it can.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodeoverloaded
+      - alert: MeshnodePanics
+        expr: increase(meshnode_panics_total[10m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Code on {{ $labels.instance }} panicked.'
+          description: 'The caller got Internal. The log of the node has the stack.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodepanics
+      - alert: MeshnodeStateLost
+        expr: increase(meshnode_handover_failures_total[15m]) > 0 or increase(meshnode_outbox_orphans_served_total[15m]) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $labels.instance }} serves partitions without their former state.'
+          description: 'It was lost with a node, or could not be handed over.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodestatelost
+      - alert: MeshnodeDeadLetters
+        expr: meshnode_outbox_calls{state="dead"} > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} has {{ $value }} dead letters.'
+          description: 'These durable calls are not tried again unless somebody asks for it.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodedeadletters
+      - alert: MeshnodeDurableCallsStuck
+        expr: meshnode_outbox_oldest_call_age_seconds > 600
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A durable call on {{ $labels.instance }} has been pending for {{ $value | humanizeDuration }}.'
+          description: 'Nobody serves it, or its handler fails.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodedurablecallsstuck
+      - alert: MeshnodeDurableStateAwaited
+        expr: meshnode_outbox_partitions{state="awaited"} > 0
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $labels.instance }} waits for the durable state of {{ $value }} partitions.'
+          description: 'Durable calls of their keys wait too.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodedurablestateawaited
+      - alert: MeshnodeOutboxBroken
+        expr: meshnode_outbox_broken == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $labels.instance }} takes no more durable calls.'
+          description: 'It cannot write its log.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodeoutboxbroken
+      - alert: MeshnodeCertificateExpires
+        expr: meshnode_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.'
+          description: 'Without a valid one, the others refuse the node.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodecertificateexpires

@@ -1,0 +1,221 @@
+# Tests of the alerts: promtool test rules deploy/prometheus/alerts_test.yml
+# Node a is well, and node b has every trouble. After an hour each alert is about b, or about the method that fails.
+rule_files:
+  - alerts.yml
+
+evaluation_interval: 1m
+
+tests:
+  - interval: 1m
+    input_series:
+      - series: 'up{job="meshnode", instance="a"}'
+        values: 1+0x70
+      - series: 'up{job="meshnode", instance="b"}'
+        values: 1+0x30 0+0x40
+      - series: 'meshnode_ready{job="meshnode", instance="a"}'
+        values: 1+0x70
+      - series: 'meshnode_ready{job="meshnode", instance="b"}'
+        values: 0+0x70
+      - series: 'meshnode_members{job="meshnode", instance="a"}'
+        values: 5+0x70
+      - series: 'meshnode_members{job="meshnode", instance="b"}'
+        values: 4+0x70
+      - series: 'meshnode_unreachable_members{job="meshnode", instance="a"}'
+        values: 0+0x70
+      - series: 'meshnode_unreachable_members{job="meshnode", instance="b"}'
+        values: 2+0x70
+      - series: 'meshnode_gossip_blocked_members{job="meshnode", instance="a"}'
+        values: 0+0x70
+      - series: 'meshnode_gossip_blocked_members{job="meshnode", instance="b"}'
+        values: 3+0x70
+      - series: 'process_start_time_seconds{job="meshnode", instance="a"}'
+        values: 100+0x70
+      - series: 'process_start_time_seconds{job="meshnode", instance="b"}'
+        values: 100+0x20 200+0x20 300+0x10 400+0x20
+      - series: 'meshnode_shed_total{job="meshnode", instance="a"}'
+        values: 0+0x70
+      - series: 'meshnode_shed_total{job="meshnode", instance="b"}'
+        values: 0+120x70
+      - series: 'meshnode_calls_over_limit_total{job="meshnode", instance="a"}'
+        values: 0+0x70
+      - series: 'meshnode_calls_over_limit_total{job="meshnode", instance="b"}'
+        values: 0+0x70
+      - series: 'meshnode_panics_total{job="meshnode", instance="a"}'
+        values: 0+0x70
+      - series: 'meshnode_panics_total{job="meshnode", instance="b"}'
+        values: 0+0x55 1+0x20
+      - series: 'meshnode_handover_failures_total{job="meshnode", instance="a"}'
+        values: 0+0x70
+      - series: 'meshnode_handover_failures_total{job="meshnode", instance="b"}'
+        values: 0+0x55 1+0x20
+      - series: 'meshnode_outbox_orphans_served_total{job="meshnode", instance="a"}'
+        values: 0+0x70
+      - series: 'meshnode_outbox_orphans_served_total{job="meshnode", instance="b"}'
+        values: 0+0x70
+      - series: 'meshnode_outbox_calls{job="meshnode", instance="a", state="dead"}'
+        values: 0+0x70
+      - series: 'meshnode_outbox_calls{job="meshnode", instance="b", state="dead"}'
+        values: 2+0x70
+      - series: 'meshnode_outbox_oldest_call_age_seconds{job="meshnode", instance="a"}'
+        values: 1+0x70
+      - series: 'meshnode_outbox_oldest_call_age_seconds{job="meshnode", instance="b"}'
+        values: 0+60x70
+      - series: 'meshnode_outbox_partitions{job="meshnode", instance="a", state="awaited"}'
+        values: 0+0x70
+      - series: 'meshnode_outbox_partitions{job="meshnode", instance="b", state="awaited"}'
+        values: 4+0x70
+      - series: 'meshnode_outbox_broken{job="meshnode", instance="a"}'
+        values: 0+0x70
+      - series: 'meshnode_outbox_broken{job="meshnode", instance="b"}'
+        values: 1+0x70
+      - series: 'meshnode_certificate_expiry_timestamp_seconds{job="meshnode", instance="a"}'
+        values: 10000000+0x70
+      - series: 'meshnode_certificate_expiry_timestamp_seconds{job="meshnode", instance="b"}'
+        values: 90000+0x70
+      - series: 'meshnode_calls_total{job="meshnode", instance="a", role="client", method="cart.Add", code="OK"}'
+        values: 0+90x70
+      - series: 'meshnode_calls_total{job="meshnode", instance="a", role="client", method="cart.Add", code="Unavailable"}'
+        values: 0+10x70
+      - series: 'meshnode_calls_total{job="meshnode", instance="a", role="client", method="cart.Show", code="OK"}'
+        values: 0+99x70
+      - series: 'meshnode_calls_total{job="meshnode", instance="a", role="client", method="cart.Show", code="Unavailable"}'
+        values: 0+1x70
+      - series: 'meshnode_call_duration_seconds_bucket{job="meshnode", instance="a", role="client", method="cart.Add", le="1"}'
+        values: 0+0x70
+      - series: 'meshnode_call_duration_seconds_bucket{job="meshnode", instance="a", role="client", method="cart.Add", le="2"}'
+        values: 0+60x70
+      - series: 'meshnode_call_duration_seconds_bucket{job="meshnode", instance="a", role="client", method="cart.Add", le="+Inf"}'
+        values: 0+60x70
+      - series: 'meshnode_call_duration_seconds_bucket{job="meshnode", instance="a", role="client", method="cart.Show", le="1"}'
+        values: 0+60x70
+      - series: 'meshnode_call_duration_seconds_bucket{job="meshnode", instance="a", role="client", method="cart.Show", le="+Inf"}'
+        values: 0+60x70
+    alert_rule_test:
+      - eval_time: 1h
+        alertname: MeshnodeDown
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, severity: critical}
+            exp_annotations:
+              summary: 'b does not answer.'
+              description: 'Prometheus cannot get the metrics of the node. Other nodes have taken over its keys if it is gone.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodedown
+      - eval_time: 1h
+        alertname: MeshnodeNotReady
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, severity: warning}
+            exp_annotations:
+              summary: 'b serves no keyed calls.'
+              description: 'The node runs, but it is still joining, leaving or waiting for something.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodenotready
+      - eval_time: 1h
+        alertname: MeshnodeMembersDiffer
+        exp_alerts:
+          - exp_labels: {job: meshnode, severity: critical}
+            exp_annotations:
+              summary: 'The nodes of meshnode see different members.'
+              description: 'The network may be cut, or there are two clusters. Each side then serves all keys.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodemembersdiffer
+      - eval_time: 1h
+        alertname: MeshnodeMemberUnreachable
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, severity: warning}
+            exp_annotations:
+              summary: 'b cannot reach 2 live members.'
+              description: 'Its calls go to them through other nodes, or to the next owners.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodememberunreachable
+      - eval_time: 1h
+        alertname: MeshnodeGossipBlocked
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, severity: warning}
+            exp_annotations:
+              summary: 'Gossip packets of b do not reach 3 members.'
+              description: 'Connections do. Joins, leaves and crashes are noticed later.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodegossipblocked
+      - eval_time: 1h
+        alertname: MeshnodeRestarts
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, severity: warning}
+            exp_annotations:
+              summary: 'b has started 3 times within an hour.'
+              description: 'Each crash moves keys. A node that crashes often owns none for a while.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnoderestarts
+      - eval_time: 1h
+        alertname: MeshnodeCallsFail
+        exp_alerts:
+          - exp_labels: {job: meshnode, method: cart.Add, severity: critical}
+            exp_annotations:
+              summary: '10% of the calls of cart.Add fail.'
+              description: 'These calls ended as Unavailable, DeadlineExceeded, Internal or ResourceExhausted, after all retries.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodecallsfail
+      - eval_time: 1h
+        alertname: MeshnodeCallsSlow
+        exp_alerts:
+          - exp_labels: {job: meshnode, method: cart.Add, severity: warning}
+            exp_annotations:
+              summary: '1 % of the calls of cart.Add take longer than 1.99s.'
+              description: 'Change the limit of 1 s to what your callers expect.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodecallsslow
+      - eval_time: 1h
+        alertname: MeshnodeOverloaded
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, severity: warning}
+            exp_annotations:
+              summary: 'b refuses 2 calls a second.'
+              description: 'It has more to do than it can.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodeoverloaded
+      - eval_time: 1h
+        alertname: MeshnodePanics
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, severity: warning}
+            exp_annotations:
+              summary: 'Code on b panicked.'
+              description: 'The caller got Internal. The log of the node has the stack.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodepanics
+      - eval_time: 1h
+        alertname: MeshnodeStateLost
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, severity: critical}
+            exp_annotations:
+              summary: 'b serves partitions without their former state.'
+              description: 'It was lost with a node, or could not be handed over.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodestatelost
+      - eval_time: 1h
+        alertname: MeshnodeDeadLetters
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, state: dead, severity: warning}
+            exp_annotations:
+              summary: 'b has 2 dead letters.'
+              description: 'These durable calls are not tried again unless somebody asks for it.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodedeadletters
+      - eval_time: 1h
+        alertname: MeshnodeDurableCallsStuck
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, severity: warning}
+            exp_annotations:
+              summary: 'A durable call on b has been pending for 1h 0m 0s.'
+              description: 'Nobody serves it, or its handler fails.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodedurablecallsstuck
+      - eval_time: 1h
+        alertname: MeshnodeDurableStateAwaited
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, state: awaited, severity: critical}
+            exp_annotations:
+              summary: 'b waits for the durable state of 4 partitions.'
+              description: 'Durable calls of their keys wait too.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodedurablestateawaited
+      - eval_time: 1h
+        alertname: MeshnodeOutboxBroken
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, severity: critical}
+            exp_annotations:
+              summary: 'b takes no more durable calls.'
+              description: 'It cannot write its log.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodeoutboxbroken
+      - eval_time: 1h
+        alertname: MeshnodeCertificateExpires
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, severity: warning}
+            exp_annotations:
+              summary: 'The certificate of b expires in 1d 0h 0m 0s.'
+              description: 'Without a valid one, the others refuse the node.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodecertificateexpires

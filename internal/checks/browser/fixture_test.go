@@ -1,0 +1,133 @@
+//go:build process
+
+package browser
+
+import (
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/console"
+	"github.com/meshnode/meshnode/internal/overview"
+	"github.com/meshnode/meshnode/node"
+)
+
+// manyMembers returns a mesh of n members, as the gateway of one of them would see it.
+func manyMembers(n int) *overview.Mesh {
+	m := &overview.Mesh{At: time.Now(), Node: "node-1", Cluster: "large", Agree: true, Fingerprint: "911e25db9fbfe354", Partitions: 16384, Seconds: 5}
+	m.Silent = []overview.Silent{}
+	for i := range n {
+		one := overview.Member{Answered: true, Calls: 200 + 100*rand.Float64(), Running: rand.N(9), MemberInfo: node.MemberInfo{
+			Name: nameOf(i), Addr: fmt.Sprintf("10.0.%d.%d:7101", i/100, i%100+1), State: "alive", Serving: "serving",
+			Zone: fmt.Sprintf("eu-%d", i%4+1), Weight: 1, Share: 1 / float64(n), Boot: fmt.Sprint(i), AgeSeconds: 86_400 * float64(i+1) / 9,
+		}}
+		if i%67 == 66 {
+			one.State, one.Answered, one.Calls = "suspect", false, 0
+			m.Silent, m.Agree = append(m.Silent, overview.Silent{Node: one.Name, Error: "no answer"}), false
+		}
+		m.Members = append(m.Members, one)
+		m.Total.Served.Calls += one.Calls
+	}
+	m.Total.Served.P50, m.Total.Served.P99 = 0.32, 4.1+rand.Float64()
+	for i, name := range []string{"cart.Add", "cart.Show", "order.Place", "search.Suggest", "account.ConfirmNewDeliveryAddress"} {
+		part := m.Total
+		part.Served.Calls /= float64(2 + i)
+		if i == 2 {
+			part.Served.Errors, part.Served.Codes = 1.7, map[string]float64{"FailedPrecondition": 1.2, "Unavailable": 0.5}
+		}
+		m.Methods = append(m.Methods, overview.Method{Name: name, Traffic: part})
+	}
+	m.Services = []overview.Service{{Name: "cart", Members: n}, {Name: "order", Members: n}}
+	return m
+}
+
+// nameOf returns the name of a member. Some have long ones, like those of pods.
+func nameOf(i int) string {
+	if i%5 == 4 {
+		return fmt.Sprintf("checkout-7c9d8f6b54-x2k%02d", i)
+	}
+	return fmt.Sprintf("node-%d", i+1)
+}
+
+// manyHandler serves the page, and what it reads of a mesh of n members: a look each second, and
+// so many takeovers in a second, one at a time.
+func manyHandler(t *testing.T, n, takeovers int) http.Handler {
+	front, err := console.New()
+	if err != nil {
+		t.Fatal(err)
+	}
+	mux := http.NewServeMux()
+	mux.Handle("/", front)
+	mux.HandleFunc("/v1/mesh/events", func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "text/event-stream")
+		send := func(name string, v any) {
+			text, _ := json.Marshal(v)
+			fmt.Fprintf(w, "event: %s\ndata: %s\n\n", name, text)
+			_ = http.NewResponseController(w).Flush()
+		}
+		send("events", pastEvents(n))
+		ticker := time.NewTicker(time.Second / time.Duration(max(takeovers, 1)))
+		defer ticker.Stop()
+		for i := 0; r.Context().Err() == nil; i++ {
+			if i%max(takeovers, 1) == 0 {
+				send("mesh", manyMembers(n))
+			}
+			if takeovers > 0 {
+				send("events", []overview.Event{{ID: fmt.Sprint(i), At: time.Now(), Kind: node.EventTakeover, Member: nameOf(rand.N(n)), Count: 3, By: "node-7", Seen: 1}})
+			}
+			<-ticker.C
+		}
+	})
+	names := make([]string, min(n, 4))
+	for i := range names {
+		names[i] = nameOf(n - 1 - i)
+	}
+	mux.HandleFunc("/v1/owner", func(w http.ResponseWriter, r *http.Request) {
+		_ = json.NewEncoder(w).Encode([]any{map[string]any{"key": r.FormValue("key"), "partition": 4711, "owners": names}})
+	})
+	mux.HandleFunc("/v1/explain", func(w http.ResponseWriter, r *http.Request) {
+		members, silent := []node.ExplainReply{}, manyMembers(n).Silent
+		for i := range n - len(silent) {
+			members = append(members, node.ExplainReply{Node: nameOf(i), Ready: true, Owners: []node.OwnerInfo{{Name: names[0]}}})
+		}
+		_ = json.NewEncoder(w).Encode(map[string]any{"key": r.FormValue("key"), "agree": len(silent) == 0, "members": members, "silent": silent})
+	})
+	mux.HandleFunc("/v1/outbox/calls", func(w http.ResponseWriter, r *http.Request) { writeCalls(w, r, n) })
+	return mux
+}
+
+// pastEvents returns an event of each kind for some members, the oldest first.
+func pastEvents(n int) (events []overview.Event) {
+	kinds := []string{"joined", node.EventSuspected, node.EventCrashed, node.EventReturned, node.EventTakeover, node.EventMoved, node.EventLeft}
+	for i := range 7 * min(n, 20) {
+		e := overview.Event{ID: fmt.Sprint("past-", i), Kind: kinds[i%7], At: time.Now().Add(time.Duration(i-200) * time.Minute), Member: nameOf(i / 7), Count: i, By: "node-1", Seen: n - 1}
+		if e.Kind == node.EventMoved {
+			e.Change = &node.TableChange{At: e.At, Owners: n, Left: []string{e.Member}, Moved: 16384 / n}
+		}
+		events = append(events, e)
+	}
+	return events
+}
+
+// writeCalls answers with 120 durable calls of each member in each state.
+func writeCalls(w http.ResponseWriter, r *http.Request, n int) {
+	const all = 120
+	limit, _ := strconv.Atoi(r.FormValue("limit"))
+	nodes := make([]any, n)
+	for i := range nodes {
+		calls := make([]any, min(limit, all))
+		for j := range calls {
+			at := time.Now().Add(time.Duration(j-all) * time.Minute)
+			calls[j] = map[string]any{
+				"id": fmt.Sprintf("order-%d-%d", i, j), "method": "order.Place", "key": fmt.Sprint("user-", j), "state": r.FormValue("state"), "enqueued": at, "ended": at,
+				"attempts": 3, "reason": "FailedPrecondition: the card of this customer has expired", "may_have_run": j%2 == 0,
+			}
+		}
+		nodes[i] = map[string]any{"node": nameOf(i), "status": map[string]int{"pending": all, "later": all, "dead": all}, "calls": calls}
+	}
+	_ = json.NewEncoder(w).Encode(map[string]any{"nodes": nodes, "silent": []any{}})
+}

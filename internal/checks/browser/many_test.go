@@ -1,0 +1,103 @@
+//go:build process && !windows
+
+package browser
+
+import (
+	"net/http/httptest"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/chromedp/cdproto/page"
+	"github.com/chromedp/chromedp"
+)
+
+const (
+	many       = 200
+	paintBound = time.Second
+	frameBound = 100 * time.Millisecond
+	eventRate  = 60 // in a second
+)
+
+// tries is how often a time is measured. The shortest counts, because other work of the machine
+// only adds to it.
+const tries = 3
+
+// TestManyMembers measures the first paint with 200 members, and the frames under many events.
+func TestManyMembers(t *testing.T) {
+	s := httptest.NewServer(manyHandler(t, many, eventRate))
+	t.Cleanup(s.Close)
+	b := newTab(t, s.URL)
+	script := page.AddScriptToEvaluateOnNewDocumentParams{Source: `const look = () => {
+		if (document.querySelector('.figures dd')?.innerText == '200' && document.querySelector('[data-member] .state')) requestAnimationFrame(() => { window.shown = performance.now() })
+		else requestAnimationFrame(look)
+	}; look()`}
+	if _, err := chromedp.Call(b.ctx, page.AddScriptToEvaluateOnNewDocument, script); err != nil {
+		t.Fatal(err)
+	}
+	took := best(t, "ms until 200 members are there", paintBound, func() float64 {
+		b.open("cluster", 1280, 860, "light")
+		b.until("200 members", "window.shown")
+		return eval[float64](b, "window.shown")
+	})
+	t.Logf("200 members are there after %.0f ms", took)
+	for _, view := range []string{"cluster", "events"} {
+		b.show(view, 1280, 860, "light")
+		longest := best(t, "ms for a frame of "+view, frameBound, func() float64 {
+			return eval[float64](b, `new Promise(done => {
+				let longest = 0, last = performance.now()
+				const end = last + 4000
+				const frame = now => {
+					longest = Math.max(longest, now - last)
+					last = now
+					now < end ? requestAnimationFrame(frame) : done(longest)
+				}
+				requestAnimationFrame(frame)
+			})`)
+		})
+		t.Logf("%s: with %d events in a second, the longest frame takes %.0f ms", view, eventRate, longest)
+	}
+	b.show("durable", 1280, 860, "light")
+	b.until("a page of calls", `document.querySelectorAll('[data-call]').length == 50`)
+	b.do(chromedp.Click(".calls + button"))
+	b.until("another page", `document.querySelectorAll('[data-call]').length == 100`)
+	b.checkRequests()
+}
+
+// best measures until a value is within the bound, and returns the smallest. The bound is for a
+// machine with nothing else to do. With other work, it grows by as much as that work takes away.
+func best(t *testing.T, what string, bound time.Duration, measure func() float64) float64 {
+	t.Helper()
+	least, most := 0.0, 0.0
+	for i := range tries {
+		got, slower := measure(), slowdown()
+		if i == 0 || got < least {
+			least = got
+		}
+		if most = max(most, slower*float64(bound.Milliseconds())); least <= most {
+			break
+		}
+	}
+	if least > most {
+		t.Errorf("%.0f %s; want at most %.0f on this machine now, and %d if it has nothing else to do", least, what, most, bound.Milliseconds())
+	}
+	return least
+}
+
+// slowdown returns how much longer work takes than the processor time that it needs. It is 1 if
+// nothing else runs.
+func slowdown() float64 {
+	began, used := time.Now(), processorTime()
+	for time.Since(began) < 300*time.Millisecond {
+	}
+	return max(float64(time.Since(began))/float64(processorTime()-used), 1)
+}
+
+// processorTime returns the processor time that this process has used.
+func processorTime() time.Duration {
+	var u syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
+		return 0
+	}
+	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
+}

@@ -1,0 +1,183 @@
+//go:build process
+
+package browser
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/chromedp/cdproto/emulation"
+	"github.com/chromedp/cdproto/input"
+	"github.com/chromedp/cdproto/network"
+	"github.com/chromedp/cdproto/runtime"
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
+)
+
+// patience is how long a test waits for what must happen.
+const patience = 20 * time.Second
+
+// tab is a tab of Chromium that shows the console.
+type tab struct {
+	t      *testing.T
+	ctx    context.Context
+	origin string
+
+	mu       sync.Mutex
+	requests []string // their URLs
+	bytes    float64  // received for the page and its parts
+	problems []string // errors in the console of the browser
+}
+
+// newTab starts Chromium with an empty profile.
+func newTab(t *testing.T, origin string) *tab {
+	t.Helper()
+	program := ""
+	for _, name := range []string{"chromium", "chromium-browser", "google-chrome"} {
+		if at, err := exec.LookPath(name); err == nil && program == "" {
+			program = at
+		}
+	}
+	if program == "" {
+		t.Fatal("no chromium on the PATH; Debian's package is called chromium")
+	}
+	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(program), chromedp.DisableGPU,
+		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true), chromedp.Flag("hide-scrollbars", true))
+	if os.Geteuid() == 0 { // Chromium has no sandbox for root
+		options = append(options, chromedp.NoSandbox)
+	}
+	browser, end := chromedp.NewExecAllocator(t.Context(), options...)
+	t.Cleanup(end)
+	ctx, end := chromedp.NewContext(browser)
+	t.Cleanup(end)
+	b := &tab{t: t, ctx: ctx, origin: origin}
+	b.do(chromedp.Navigate("about:blank")) // starts it
+	if err := chromedp.Listen(ctx, b.note); err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+// note records what the page does.
+func (b *tab) note(event any) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch e := event.(type) {
+	case *network.EventRequestWillBeSent:
+		b.requests = append(b.requests, e.Request.URL)
+	case *network.EventLoadingFinished:
+		b.bytes += e.EncodedDataLength
+	case *runtime.EventExceptionThrown:
+		text := e.ExceptionDetails.Text
+		if e.ExceptionDetails.Exception != nil {
+			text += ": " + e.ExceptionDetails.Exception.Description
+		}
+		b.problems = append(b.problems, text)
+	}
+}
+
+func (b *tab) do(steps ...chromedp.Action[chromedp.Void]) {
+	b.t.Helper()
+	if err := chromedp.Do(b.ctx, steps...); err != nil {
+		b.t.Fatal(err)
+	}
+}
+
+// open loads the page anew and shows a view.
+func (b *tab) open(view string, width, height int64, scheme string) {
+	b.t.Helper()
+	b.do(chromedp.Navigate("about:blank"), chromedp.EmulateViewport(width, height), chromedp.Navigate(b.origin+"/#"+view))
+	b.show(view, width, height, scheme)
+}
+
+// show sets the size of the window and the colours, and goes to a view of the page.
+func (b *tab) show(view string, width, height int64, scheme string) {
+	b.t.Helper()
+	media := emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}}}
+	if _, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, media); err != nil {
+		b.t.Fatal(err)
+	}
+	b.do(chromedp.EmulateViewport(width, height))
+	name, _, _ := strings.Cut(view, "?")
+	b.until("the view "+view, fmt.Sprintf(`(location.hash = %q) && document.querySelector('nav [aria-current]')?.hash == %q && !document.querySelector('.first')`, view, "#"+name))
+}
+
+// eval returns the value of an expression, or of a promise.
+func eval[T any](b *tab, script string) T {
+	b.t.Helper()
+	value, err := chromedp.Run(b.ctx, chromedp.Evaluate[T](script, chromedp.EvalAwaitPromise))
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	return value
+}
+
+// until waits until an expression is true, and returns how long that took.
+func (b *tab) until(what, script string) time.Duration {
+	b.t.Helper()
+	return testkit.Eventually(b.t, patience, what, func() bool { return eval[bool](b, "!!("+script+")") })
+}
+
+// text returns the text of the first element that a selector finds.
+func (b *tab) text(selector string) string {
+	b.t.Helper()
+	return eval[string](b, fmt.Sprintf(`document.querySelector(%q)?.innerText ?? ''`, selector))
+}
+
+// tabTo presses the tabulator until what has the focus begins with a text.
+func (b *tab) tabTo(want string) {
+	b.t.Helper()
+	for range 20 {
+		b.do(chromedp.KeyEvent(kb.Tab))
+		at := eval[string](b, `document.activeElement.innerText || document.activeElement.placeholder || ''`)
+		if strings.HasPrefix(strings.TrimSpace(at), want) {
+			return
+		}
+	}
+	b.t.Fatalf("the tabulator does not lead to %q", want)
+}
+
+// picture writes a screenshot to the folder that an environment variable names, if it is set.
+func (b *tab) picture(variable, name string) {
+	b.t.Helper()
+	dir := os.Getenv(variable)
+	if dir == "" {
+		return
+	}
+	_, err := chromedp.Call(b.ctx, input.DispatchMouseEvent, input.DispatchMouseEventParams{Type: "mouseMoved"}) // away from all rows
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	png, err := chromedp.Run(b.ctx, chromedp.CaptureScreenshot())
+	if err == nil {
+		err = os.WriteFile(filepath.Join(dir, name), png, 0o644)
+	}
+	if err != nil {
+		b.t.Fatal(err)
+	}
+}
+
+// checkRequests fails the test if the page has asked anybody but its origin, or has thrown.
+func (b *tab) checkRequests() {
+	b.t.Helper()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, url := range b.requests {
+		if !strings.HasPrefix(url, b.origin+"/") {
+			b.t.Errorf("a request to %s", url)
+		}
+	}
+	for _, problem := range b.problems {
+		b.t.Error(problem)
+	}
+	b.t.Logf("%d requests, all to %s", len(b.requests), b.origin)
+}

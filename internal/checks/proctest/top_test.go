@@ -1,0 +1,115 @@
+//go:build process && linux
+
+package proctest
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"regexp"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
+)
+
+// openTerminal returns both ends of a terminal: that of the screen, and that of programs.
+func openTerminal(t *testing.T, rows, columns uint16) (screen, programs *os.File) {
+	t.Helper()
+	open := func(name string) *os.File {
+		f, err := os.OpenFile(name, os.O_RDWR|syscall.O_NOCTTY, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = f.Close() })
+		return f
+	}
+	screen = open("/dev/ptmx")
+	fd := int(screen.Fd())
+	if err := unix.IoctlSetPointerInt(fd, unix.TIOCSPTLCK, 0); err != nil { // unlock the other end
+		t.Fatal(err)
+	}
+	n, err := unix.IoctlGetInt(fd, unix.TIOCGPTN)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Row: rows, Col: columns}); err != nil {
+		t.Fatal(err)
+	}
+	return screen, open(fmt.Sprint("/dev/pts/", n))
+}
+
+// A sequence that moves the cursor up, erases, or changes the colour.
+var sequence = regexp.MustCompile("^\x1b\\[([0-9]*)([AJm])")
+
+// beyond returns the first line that leaves a screen of this size, or "".
+func beyond(text string, rows, columns int) string {
+	row := 0
+	for line := range strings.Lines(text) {
+		column := 0
+		for rest := line; rest != ""; {
+			if s := sequence.FindStringSubmatch(rest); s != nil {
+				if s[2] == "A" {
+					up, _ := strconv.Atoi(s[1])
+					row -= up
+				}
+				rest = rest[len(s[0]):]
+				continue
+			}
+			r := []rune(rest)[0]
+			rest = rest[len(string(r)):]
+			switch r {
+			case '\r':
+				column = 0
+			case '\n':
+				row++
+			default:
+				column++
+			}
+			if row < 0 || row >= rows || column > columns {
+				return line
+			}
+		}
+	}
+	return ""
+}
+
+// TestTopOnATerminal watches a mesh on a terminal of 24 rows and 80 columns. Nothing leaves the
+// screen. Ctrl-C ends it, and leaves the terminal as it was.
+func TestTopOnATerminal(t *testing.T) {
+	const rows, columns = 24, 80
+	c := startCluster(t, 3, "--zone", "a-zone-with-a-long-name")
+	screen, programs := openTerminal(t, rows, columns)
+	before, err := unix.IoctlGetTermios(int(programs.Fd()), unix.TCGETS)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := &process{name: "top", log: &testkit.Log{}, done: make(chan struct{})}
+	p.cmd = exec.Command(daemon, "top", "--addr", c.members[0].addr)
+	p.cmd.Stdin, p.cmd.Stdout, p.cmd.Stderr = programs, programs, programs
+	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
+	go func() { _, _ = io.Copy(p.log, screen) }()
+	p.launch(t)
+	eventually(t, 30*time.Second, func() bool {
+		_, latest, _ := strings.Cut(p.log.String(), "3 members")
+		return strings.Contains(latest, "3 members")
+	}, func() string { return "two views of three members, not " + p.log.String() })
+	if _, err := screen.WriteString("\x03"); err != nil {
+		t.Fatal(err)
+	}
+	if status := p.exit(t); status != 0 {
+		t.Errorf("status %d", status)
+	}
+	if line := beyond(p.log.String(), rows, columns); line != "" {
+		t.Errorf("this leaves the screen: %q", line)
+	}
+	if after, err := unix.IoctlGetTermios(int(programs.Fd()), unix.TCGETS); err != nil || *after != *before {
+		t.Errorf("the terminal was %+v, and is %+v (%v)", before, after, err)
+	}
+}
