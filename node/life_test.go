@@ -106,6 +106,17 @@ func TestStopWhileStarting(t *testing.T) {
 	}
 }
 
+// A node that has not started has no calls to cut short, whatever ends its Stop early.
+func TestStopBeforeStartCutsNothing(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := l.build(l.config("a")).Stop(ended); err != nil {
+		t.Error(err)
+	}
+}
+
 // A node may be stopped at any moment of its start.
 func TestEndAtAnyMoment(t *testing.T) {
 	t.Parallel()

@@ -32,10 +32,11 @@ func (n *Node) Stop(ctx context.Context) error {
 	defer cancel()
 	defer context.AfterFunc(n.ctx, cancel)()
 	handlers := make([]<-chan struct{}, 0, 2)
+	var err error // why the leave was cut short; a node that has not started has none
 	if cluster := n.routing.cluster.Load(); running && cluster != nil {
 		handlers = append(handlers, n.leave(bounded, cluster))
+		err = bounded.Err()
 	}
-	err := bounded.Err()
 	patience, cancel := context.WithDeadline(ctx, due) // bounded ends with the node
 	defer cancel()
 	n.shut(patience, handlers...)
