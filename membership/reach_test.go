@@ -46,7 +46,6 @@ func (n *testNode) tryJoin(within time.Duration) error {
 
 // A node that nobody can reach at its advertised address is kept out, and both sides log why.
 func TestUnreachableIsKeptOut(t *testing.T) {
-	t.Parallel()
 	cases := []struct {
 		name  string
 		setup func(h *harness, seed *testNode) (at netip.AddrPort, advertise netip.AddrPort)

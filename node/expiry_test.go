@@ -188,7 +188,6 @@ func TestIdentityByProof(t *testing.T) {
 // Whoever keeps a connection beyond the end of its certificate is not taken for verified for longer
 // than the rounds of the endpoint take, and the next connection needs a good certificate.
 func TestClientsCertificateExpires(t *testing.T) {
-	t.Parallel()
 	simtime.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // memberlist does not wait for its last probes
 		l := newExpiryLab(t)
@@ -243,7 +242,6 @@ func TestClientsCertificateExpires(t *testing.T) {
 // A client that has a new certificate in time goes on without an error, whatever it does at that
 // moment, and so do calls and streams that are under way.
 func TestRenewedClientGoesOn(t *testing.T) {
-	t.Parallel()
 	simtime.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // memberlist does not wait for its last probes
 		l := newExpiryLab(t)

@@ -110,8 +110,10 @@ func TestFramesOfABadPeer(t *testing.T) {
 
 // A stranger holds as many silent connections as the port accepts, and more. Clients still get in,
 // and members join at once. The log names the stranger's address.
+//
+// The test runs alone. The port closes a silent connection after 5 s, and while other tests keep
+// all processors busy, a dial takes up to 10 ms: the port would never be full.
 func TestFloodedPort(t *testing.T) {
-	t.Parallel()
 	l := newLab(t)
 	a := l.start("a")
 	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 9, 9, 9)}}

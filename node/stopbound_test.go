@@ -124,7 +124,6 @@ func (m blockedStore) String() string         { return "nowhere" }
 // Stop returns by the drain timeout, whatever is open and whoever has opened it. Streams end on
 // both sides with a reason.
 func TestStopIsBounded(t *testing.T) {
-	t.Parallel()
 	const late = drainTime + leaveTimeout + handlerGrace
 	const here, there = "Unavailable: this node stopped before the stream had ended", "Unavailable: the other node stopped before the stream had ended"
 	for name, c := range map[string]struct {
@@ -185,7 +184,6 @@ func TestStopIsBounded(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
 			simtime.Test(t, func(t *testing.T) {
 				l := &stopLab{t: t, net: simnet.New(simnet.Config{Seed: 1}), release: make(chan struct{}), log: &logs{}, ends: make(chan string, 9)}
 				if c.edit != nil {

@@ -176,7 +176,6 @@ func replyMidway(l *harness, r *raw, method string, length int, timeout time.Dur
 // TestReplyEndsMidway checks every way in which a call can end while its reply is being sent. The
 // handler must then return.
 func TestReplyEndsMidway(t *testing.T) {
-	t.Parallel()
 	const length = 2 * DefaultWindow
 	for name, test := range map[string]struct {
 		stall, timeout time.Duration
@@ -191,7 +190,6 @@ func TestReplyEndsMidway(t *testing.T) {
 	} {
 		for _, method := range []string{"worker", "inline"} {
 			t.Run(name+" of "+method, func(t *testing.T) {
-				t.Parallel()
 				overTimes(t, func(l *harness) {
 					long := func(in *Incoming) { _ = in.Reply(CodeOK, nil, make([]byte, length)) }
 					h := l.host(Config{

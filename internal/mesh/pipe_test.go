@@ -117,7 +117,6 @@ func TestPipeEndsOnce(t *testing.T) {
 // TestPipeStalls checks that a sender fails after StallTimeout, and not before, if nobody receives
 // its messages. A waiting sender must learn of the stream's end at once.
 func TestPipeStalls(t *testing.T) {
-	t.Parallel()
 	simtime.Test(t, func(t *testing.T) {
 		p, _ := newPipe()
 		began := time.Now()

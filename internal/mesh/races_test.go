@@ -142,7 +142,6 @@ func TestWorkersAreReusedAndLimited(t *testing.T) {
 // TestForeignStreams checks that streams of other protocols are refused and counted while mesh
 // connections continue.
 func TestForeignStreams(t *testing.T) {
-	t.Parallel()
 	overPlain(t, func(l *harness) {
 		who := make(chan Identity, 1)
 		c, h := l.pair(methods{"who": func(in *Incoming) {

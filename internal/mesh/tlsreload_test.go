@@ -287,7 +287,6 @@ func TestTLSLoadDoesNotReturn(t *testing.T) {
 // gone, delays handshakes only once and briefly. The credentials that it returns in the end must
 // come into use.
 func TestTLSLoadIsNotWaitedFor(t *testing.T) {
-	t.Parallel()
 	simtime.Test(t, func(t *testing.T) {
 		ca := newTestCA(t)
 		first, second := ca.credentials(t, "a"), ca.credentials(t, "a")

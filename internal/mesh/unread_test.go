@@ -79,7 +79,6 @@ func (c *Conn) unread() (n int64) {
 // covers both directions and both sides. Long requests, long replies and other streams must
 // continue, and the unread data must stay bounded.
 func TestUnreadStreamsStarveNobody(t *testing.T) {
-	t.Parallel()
 	overTimes(t, func(l *harness) {
 		const n, most = 24, 64 << 10
 		limits := Limits{Window: 16 << 10, ConnWindow: 16 << 10, MaxUnread: most}

@@ -117,7 +117,6 @@ func TestDrain(t *testing.T) {
 // A client whose certificate has expired gets the answers to its earlier requests, and nothing
 // more.
 func TestExpiredClient(t *testing.T) {
-	t.Parallel()
 	simtime.Test(t, func(t *testing.T) {
 		l := newLab(t, Limits{})
 		l.until = time.Now().Add(time.Hour)

@@ -52,7 +52,6 @@ func TestMalformed(t *testing.T) {
 
 // Once a message has begun, it must keep arriving. It may come slowly if it comes steadily.
 func TestSlowMessage(t *testing.T) {
-	t.Parallel()
 	simtime.Test(t, func(t *testing.T) {
 		l := newLab(t, Limits{})
 		c := l.connect()
@@ -86,7 +85,6 @@ func TestSlowMessage(t *testing.T) {
 
 // If a client does not read its answers, the gateway stops reading from it and then disconnects it.
 func TestSlowReader(t *testing.T) {
-	t.Parallel()
 	simtime.Test(t, func(t *testing.T) {
 		l := newLab(t, Limits{})
 		big := append(binary.BigEndian.AppendUint32([]byte{0xc6}, 256<<10), make([]byte, 256<<10)...)

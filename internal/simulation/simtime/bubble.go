@@ -10,6 +10,9 @@ import (
 
 // Test runs a test in virtual time, like synctest.Test. Unlike it, Test is safe with the race
 // detector.
+//
+// Do not run it in parallel with tests that use real sockets. A bubble is never idle, and a process
+// without an idle processor looks at its sockets only every 10 ms.
 func Test(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
 	defer oneProcessor()()
