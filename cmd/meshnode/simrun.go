@@ -48,23 +48,21 @@ func (a *app) sim(ctx context.Context, s *scenario.Scenario, name string, f *sim
 
 // runHere runs a scenario in this process.
 func runHere(_ context.Context, s *scenario.Scenario, opts scenario.Options) (*scenario.Result, error) {
-	defer roomFor(s)()
+	defer collectRarely()()
 	return scenario.Run(s, opts)
 }
 
-// manyNodes is the number of nodes from which the simulator uses more memory to save time.
 const (
-	manyNodes   = 100
 	simGC       = 400      // percent
 	simMemory   = 23 << 28 // bytes (5.75 GiB); beyond it, the collector runs more often
 	barColumns  = 24
 	bytesBuffer = 1 << 20
 )
 
-// roomFor makes the garbage collector run less often for large simulations, unless the environment
+// collectRarely makes the garbage collector trade memory for time, unless the environment
 // configures it. undo restores the settings.
-func roomFor(s *scenario.Scenario) (undo func()) {
-	if s.Nodes < manyNodes || os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" {
+func collectRarely() (undo func()) {
+	if os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" {
 		return func() {}
 	}
 	percent, limit := debug.SetGCPercent(simGC), debug.SetMemoryLimit(simMemory)
@@ -248,6 +246,7 @@ type workAnswer struct {
 }
 
 func (a *app) simWorker() error {
+	defer collectRarely()()
 	in, out := json.NewDecoder(a.stdin), json.NewEncoder(a.stdout)
 	for {
 		var text string

@@ -123,6 +123,8 @@ func (w *workload) dispatch(ctx context.Context) {
 	if w.spec.Rate <= 0 {
 		return
 	}
+	idle := make(chan func())
+	defer close(idle)
 	for id := uint64(1); ; id++ {
 		// Exponential gaps model calls from many independent callers.
 		gap := time.Duration(w.rnd.ExpFloat64() / w.spec.Rate * float64(time.Second))
@@ -142,7 +144,21 @@ func (w *workload) dispatch(ctx context.Context) {
 		w.mu.Lock()
 		w.underWay++
 		w.mu.Unlock()
-		w.calls.Go(func() { w.call(from, n, to, &workRequest{ID: id, Key: key}, writes) })
+		w.begin(idle, func() { w.call(from, n, to, &workRequest{ID: id, Key: key}, writes) })
+	}
+}
+
+// begin runs a call on a goroutine that waits at idle, or else on a new one. Growing a new stack
+// for every call would take a tenth of a run's time.
+func (w *workload) begin(idle chan func(), call func()) {
+	select {
+	case idle <- call:
+	default:
+		w.calls.Go(func() {
+			for ; call != nil; call = <-idle {
+				call()
+			}
+		})
 	}
 }
 
