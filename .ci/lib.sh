@@ -6,8 +6,7 @@ work=$(mktemp -d "${TMPDIR:-/tmp}/meshnode-ci.XXXXXX")
 : >"$work/missing"
 : >"$work/summary"
 : >"$work/failures"
-passed=0
-failed=0
+spare_pid=
 
 # note_missing WHAT: records something that this machine couldn't check or a test that skipped itself. Said at once and
 # again at the end.
@@ -66,6 +65,7 @@ cleanup() {
   local status=$?
   trap - EXIT INT TERM
   end_background
+  [[ -z $spare_pid ]] || kill -TERM -- "-$spare_pid" 2>/dev/null || true
   rm -rf "$work"
   exit "$status"
 }
@@ -96,7 +96,7 @@ seconds_since() {
 # from running, and its last lines come again at the end; a step that returns 75 could not run here and has said what is
 # missing.
 step() {
-  local fn=$1 title=$2 start status=0 took word
+  local fn=$1 title=$2 log=$work/$1.log start status=0 took word
   printf '\n=== %s\n' "$title"
   start=$(now)
   set +e
@@ -104,26 +104,58 @@ step() {
     set -euo pipefail
     trap - EXIT INT TERM
     "$fn"
-  ) 2>&1 | tee "$work/step.log"
+  ) 2>&1 | tee "$log"
   status=${PIPESTATUS[0]}
   set -e
-  end_background
   took=$(seconds_since "$start")
   case $status in
-    0) word=passed passed=$((passed + 1)) ;;
+    0) word=passed ;;
     75) word=missing ;;
     *)
-      word=FAILED failed=$((failed + 1))
-      { printf '\n=== What failed in %s\n' "$title" && tail -n 40 "$work/step.log" | cut -c 1-400; } >>"$work/failures"
+      word=FAILED
+      { printf '\n=== What failed in %s\n' "$title" && tail -n 40 "$log" | cut -c 1-400; } >>"$work/failures"
       ;;
   esac
   printf -- '--- %s: %s (%s s)\n' "$title" "$word" "$took"
   printf '%-8s %7s s  %s\n' "$word" "$took" "$title" >>"$work/summary"
 }
 
+# in_turn NAME...: runs these steps one after the other.
+in_turn() {
+  local name
+  for name in "$@"; do
+    step "run_$name" "$(title "$name")"
+    end_background
+  done
+}
+
+# in_spare_time NAME...: starts these steps, which get the processors only while nothing else wants them. They must neither
+# depend on time, nor install packages, nor call background.
+in_spare_time() {
+  local name
+  set -m # a process group, which cleanup can end
+  (
+    set +m
+    { chrt --idle -p 0 "$BASHPID" || renice -n 19 -p "$BASHPID" || true; } >/dev/null 2>&1
+    for name in "$@"; do step "run_$name" "$(title "$name") (in spare time)"; done
+  ) >"$work/spare.log" 2>&1 </dev/null &
+  spare_pid=$!
+  set +m
+}
+
+# await_spare_time: waits for those steps and prints their output.
+await_spare_time() {
+  printf '\nwaiting for the steps that run in spare time\n'
+  wait "$spare_pid" || printf 'FAILED   the steps in spare time were cut short\n' >>"$work/summary"
+  spare_pid=
+  cat "$work/spare.log"
+}
+
 # finish START: what failed, the table of steps, what is missing, and as the last line how many steps passed and failed.
 finish() {
-  local missing
+  local missing passed failed
+  passed=$(grep -c '^passed' "$work/summary" || true)
+  failed=$(grep -c '^FAILED' "$work/summary" || true)
   missing=$(wc -l <"$work/missing")
   cat "$work/failures"
   printf '\n=== Summary (%s s)\n' "$(seconds_since "$1")"

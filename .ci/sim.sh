@@ -3,6 +3,11 @@
 #
 #   SIM_FUZZ=60      random scenarios that must hold
 #   SIM_NODES=100    nodes of the run whose speed is printed
+#
+# The step search runs only when it is named, and takes hours:
+#
+#   SEARCH_ROUNDS=200   times that the random scenarios of the step sim run, each time in new processes
+#   SEARCH_MINUTES=60   time for scenarios of new seeds, which begin at SEARCH_SEED (default: the time)
 
 # sim_fields FILE: the figures of a result in one line.
 sim_fields() {
@@ -93,4 +98,16 @@ run_sim() {
   sim_fuzz "$program" || return 1
   go_test "sim" -timeout 5m -run '^TestSimulator$' -tags process ./internal/checks/proctest/ || return 1
   figures sim
+}
+
+# Events at the same instant change their order from run to run, so a scenario that holds once may not always hold.
+run_search() {
+  local program=$work/meshnode found=$work/found.yaml rounds=${SEARCH_ROUNDS:-200} seed=${SEARCH_SEED:-$(date +%s)} round
+  go build -o "$program" ./cmd/meshnode
+  for ((round = 1; round <= rounds; round++)); do
+    printf 'round %d of %d: ' "$round" "$rounds"
+    "$program" sim fuzz --runs "${SIM_FUZZ:-60}" --minutes 60 --out "$found" || { cat "$found"; return 1; }
+  done
+  printf 'seeds from %s on: ' "$seed"
+  "$program" sim fuzz --seed "$seed" --runs 1000000 --minutes "${SEARCH_MINUTES:-60}" --out "$found" || { cat "$found"; return 1; }
 }

@@ -150,7 +150,7 @@ func (c *crash) start(i int, args ...string) {
 		"-rate", fmt.Sprint(c.rate), "-seed", fmt.Sprint(c.seed + uint64(len(c.all))),
 	}, args...)
 	p := &teller{
-		process: &process{name: name, addr: c.addrs[i], log: &testkit.Log{}, done: make(chan struct{}), cmd: exec.Command(tellerProgram, args...)},
+		process: &process{name: name, addr: c.addrs[i], log: &testkit.Log{}, done: make(chan struct{}), cmd: exec.Command(bankWorker, args...)},
 		said:    make(chan struct{}), first: map[string]standing{},
 	}
 	p.cmd.Stderr = p.log

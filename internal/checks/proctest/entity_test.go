@@ -46,7 +46,6 @@ type (
 // counting is a cluster of processes with counters, and a node of the test that calls them.
 type counting struct {
 	t       *testing.T
-	program string
 	n       *node.Node
 	store   entity.Memory
 	args    []string
@@ -63,10 +62,7 @@ type counting struct {
 
 func startCounting(t *testing.T, args ...string) *counting {
 	t.Helper()
-	c := &counting{t: t, program: t.TempDir() + "/entityworker", args: args}
-	if out, err := exec.Command("go", "build", "-o", c.program, "./entityworker").CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
+	c := &counting{t: t, args: args}
 	addrs := freeAddrs(t, 2)
 	first := c.add("node-1", addrs[0], "")
 	n, err := node.New(node.Config{Name: "load", Bind: addrs[1], Seeds: []string{first.addr}, Cluster: "entities", Profile: membership.Local, Observer: true})
@@ -100,7 +96,7 @@ func startCounting(t *testing.T, args ...string) *counting {
 func (c *counting) add(name, addr, join string) *process {
 	c.t.Helper()
 	p := &process{name: name, addr: addr, log: &testkit.Log{}, done: make(chan struct{})}
-	p.cmd = exec.Command(c.program, append([]string{"-name", name, "-bind", addr, "-join", join}, c.args...)...)
+	p.cmd = exec.Command(entityWorker, append([]string{"-name", name, "-bind", addr, "-join", join}, c.args...)...)
 	p.cmd.Stderr, p.cmd.Env = p.log, append(os.Environ(), "GOMAXPROCS=1")
 	p.launch(c.t)
 	c.members = append(c.members, p)

@@ -22,29 +22,31 @@ import (
 )
 
 // Paths of the programs under test, which TestMain builds once.
-var daemon, worker, tellerProgram, checker string
+var daemon, worker, entityWorker, bankWorker, checker string
 
 func TestMain(m *testing.M) {
-	dir, err := os.MkdirTemp("", "meshnode-proctest-")
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
-	daemon, worker = filepath.Join(dir, "meshnode"), filepath.Join(dir, "worker")
-	tellerProgram, checker = filepath.Join(dir, "teller"), filepath.Join(dir, "check")
-	for path, source := range map[string]string{
-		daemon: "cmd/meshnode", worker: "internal/checks/proctest/worker",
-		tellerProgram: "internal/checks/proctest/bankworker", checker: "examples/transfer/check",
-	} {
-		build := exec.Command("go", "build", "-o", path, "github.com/meshnode/meshnode/"+source)
-		if out, err := build.CombinedOutput(); err != nil {
-			fmt.Fprintf(os.Stderr, "building %s: %v\n%s", source, err, out)
+	dir := os.Getenv("PROCTEST_PROGRAMS") // kept between runs, so that only what has changed is linked
+	if dir == "" {
+		var err error
+		if dir, err = os.MkdirTemp("", "meshnode-proctest-"); err != nil {
+			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
+		defer os.RemoveAll(dir)
 	}
-	status := m.Run()
-	_ = os.RemoveAll(dir)
-	os.Exit(status)
+	build := exec.Command("go", "build", "-o", dir+"/")
+	for program, source := range map[*string]string{
+		&daemon: "../../../cmd/meshnode", &checker: "../../../examples/transfer/check",
+		&worker: "./worker", &entityWorker: "./entityworker", &bankWorker: "./bankworker",
+	} {
+		*program = filepath.Join(dir, filepath.Base(source))
+		build.Args = append(build.Args, source)
+	}
+	if out, err := build.CombinedOutput(); err != nil {
+		fmt.Fprintf(os.Stderr, "building the programs: %v\n%s", err, out)
+		os.Exit(1)
+	}
+	m.Run()
 }
 
 // process is one daemon or another program under test.
