@@ -244,7 +244,7 @@ func TestStopDuringJoinAndLeave(t *testing.T) {
 	c := h.open(h.config("c", "127.0.0.1:1"), netip.AddrPort{})
 	done := make(chan error)
 	go func() { done <- c.Join(context.Background()) }()
-	eventually(t, 3*time.Second, "c tries to join", func() bool { return c.join.lastError() != nil })
+	eventually(t, 3*time.Second, "c tries to join", func() bool { return c.JoinError() != nil })
 	c.crash()
 	if err := <-done; !errors.Is(err, ErrNotRunning) {
 		t.Errorf("Join ended by Stop: %v", err)

@@ -116,7 +116,7 @@ func (d delegate) NotifyAlive(n *memberlist.Node) error {
 		return fmt.Errorf("%w: name %q or address %v", ErrBadMeta, n.Name, nodeAddr(n))
 	}
 	meta, err := d.c.compatible(n.Name, n.Meta)
-	if err == nil && d.c.tombstones.has(meta.Boot) {
+	if err == nil && d.c.buried(n.Name, meta.Boot, meta.State) {
 		return errTombstone // the sender was cut off when the process left, and will learn of it
 	}
 	if d.c.cfg.Planted.NoRefutation && err == nil && d.c.roster.knows(n.Name, meta) {

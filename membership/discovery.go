@@ -328,19 +328,19 @@ func (d *discovery) logRound(err error) {
 		}
 	}
 	if d.c.log.allow("round", time.Now()) {
-		d.c.log.Warn().Err(err).Int("round", d.failures+1).Msg(d.c.failedRoundText())
+		d.c.log.Warn().Err(err).Int("round", d.failures+1).Msg("no " + d.c.joinsBy() + " could be joined; trying again")
 	}
 }
 
-// failedRoundText returns the log text for a round that has found nothing.
-func (c *Cluster) failedRoundText() string {
+// joinsBy names what a round tries, for the log.
+func (c *Cluster) joinsBy() string {
 	switch {
 	case len(c.join.known) == 0:
-		return "no seed could be joined; trying again"
+		return "seed"
 	case len(c.join.seeds) == 0:
-		return "no peer that this node knew could be joined; trying again"
+		return "peer that this node knew"
 	}
-	return "no seed and no peer that this node knew could be joined; trying again"
+	return "seed and no peer that this node knew"
 }
 
 func (d *discovery) logRefusal(se *seedError) {

@@ -55,7 +55,7 @@ func (c *Cluster) Join(ctx context.Context) error {
 		return ErrNotRunning
 	case <-ctx.Done():
 	}
-	if last := c.join.lastError(); last != nil {
+	if last := c.JoinError(); last != nil {
 		return fmt.Errorf("membership: join: %w; last round: %w", ctx.Err(), last)
 	}
 	return fmt.Errorf("membership: join: %w", ctx.Err())
@@ -75,6 +75,14 @@ func (c *Cluster) Listening() bool {
 	c.join.mu.Lock()
 	defer c.join.mu.Unlock()
 	return c.join.listening && !c.join.done
+}
+
+// JoinError returns why the latest round of Join has failed. It is nil before the end of the first
+// round, and once this node has joined.
+func (c *Cluster) JoinError() error {
+	c.join.mu.Lock()
+	defer c.join.mu.Unlock()
+	return c.join.last
 }
 
 // wait starts the search and returns the channel that will receive its result.
@@ -114,12 +122,6 @@ func (j *joiner) status() (active, done bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.active, j.done
-}
-
-func (j *joiner) lastError() error {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return j.last
 }
 
 // listen records whether there is no address to try.

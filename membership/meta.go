@@ -48,6 +48,7 @@ const (
 	// StateServing: the member owns its share of partitions.
 	StateServing State = iota
 	// StateDraining: the member finishes its current work and will leave. It should own nothing.
+	// Once it was found dead in this state, the others do not take it back in another.
 	StateDraining
 	// StateJoining: the member has not found its cluster yet. It should own nothing.
 	StateJoining

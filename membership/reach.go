@@ -159,12 +159,13 @@ func (c *Cluster) AnswerReach(ctx context.Context, req ReachRequest) (ReachReply
 		return reply, nil
 	}
 	if reached != ReachedFully && c.log.allow("reach "+req.Name+reached.String(), time.Now()) {
-		level := c.log.Error()
-		what := "kept out a process that cannot be reached where it says: it must advertise another address"
 		if reached == ReachedByTCP {
-			level, what = c.log.Warn(), "a process does not answer by UDP where it says, and is let in: who is dead is noticed later so"
+			c.log.Warn().Err(tried).Str("peer", req.Name).Stringer("addr", req.Addr).Stringer("outcome", reached).
+				Msg("a process does not answer by UDP where it says, and is let in: who is dead is noticed later so")
+		} else {
+			c.log.Error().Err(tried).Str("peer", req.Name).Stringer("addr", req.Addr).Stringer("outcome", reached).
+				Msg("kept out a process that cannot be reached where it says: it must advertise another address")
 		}
-		level.Err(tried).Str("peer", req.Name).Stringer("addr", req.Addr).Str("outcome", reached.String()).Msg(what)
 	}
 	return reply, nil
 }

@@ -40,7 +40,7 @@ func (n *testNode) tryJoin(within time.Duration) error {
 	case err := <-done:
 		return err
 	case <-time.After(within):
-		return n.join.lastError()
+		return n.JoinError()
 	}
 }
 

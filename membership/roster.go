@@ -251,8 +251,8 @@ func (r *roster) since(name string) time.Time {
 }
 
 // resolveEnds records which of the members that are gone died and which left, according to
-// memberlist's states. It returns those that left. Members that memberlist has forgotten already
-// count as dead.
+// memberlist's states. It returns those that left or had begun to. Members that memberlist has
+// forgotten already count as dead.
 func (r *roster) resolveEnds(states []nodeState) (left []Member) {
 	known := make(map[string]Health, len(states))
 	for i := range states {
@@ -270,7 +270,7 @@ func (r *roster) resolveEnds(states []nodeState) (left []Member) {
 		}
 		p.resolved = true
 		r.past[name] = p
-		if p.Health == HealthLeft {
+		if p.Health == HealthLeft || p.State == StateDraining {
 			left = append(left, p.Member)
 		}
 	}

@@ -21,6 +21,9 @@ const (
 // half a minute. A node that was frozen or cut off since before then would bring them back as live
 // members.
 //
+// A process that was found dead while it drained has a tombstone, too. If it was only frozen, it
+// may come back to finish draining, but never to serve.
+//
 // Invariant: it holds at most maxTombstones, and none was older than tombstoneAge when it was
 // added.
 type tombstones struct {
@@ -130,11 +133,27 @@ func (t *tombstones) merge(encoded []byte, now time.Time) (added bool) {
 	return added
 }
 
+// buried reports whether a tombstone contradicts that a process is alive in this state.
+func (c *Cluster) buried(name string, boot uint64, state State) bool {
+	return c.tombstones.has(boot) && (state != StateDraining || !c.roster.mayDrain(name, boot))
+}
+
+// mayDrain reports whether this node knows a process, and has not heard that its leave is complete.
+func (r *roster) mayDrain(name string, boot uint64) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if m, ok := r.live[name]; ok {
+		return m.Boot == boot
+	}
+	p := r.past[name]
+	return p.Boot == boot && p.Health != HealthLeft
+}
+
 // enforceTombstones tells gossip that live members have in fact left. That happens when this node,
 // or the members that it joined by, did not hear of it at the time.
 func (c *Cluster) enforceTombstones() {
 	for _, m := range c.roster.members() {
-		if m.Name != c.cfg.Name && c.tombstones.has(m.Boot) {
+		if m.Name != c.cfg.Name && c.buried(m.Name, m.Boot, m.State) {
 			c.log.Info().Str("member", m.Name).Msg("a member has left while this node did not hear of it")
 			c.injectFault(deadMessage, m, m.Name)
 		}

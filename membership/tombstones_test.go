@@ -113,6 +113,34 @@ func TestTheDeadMayComeBack(t *testing.T) {
 	})
 }
 
+// A member is cut off while it drains, until gossip has forgotten it. Old news that it serves is
+// refused. It may still come back to hand over what it has.
+func TestDeadWhileDraining(t *testing.T) {
+	virtual(t, func(t *testing.T, h *harness) {
+		nodes, names := startMany(h, LAN, 3)
+		leaver := nodes[2]
+		says := func(s State) {
+			if err := leaver.SetState(s); err != nil {
+				t.Fatal(err)
+			}
+		}
+		says(StateDraining)
+		h.pass(5 * time.Second)
+		h.cut(isolate(leaver))
+		agree(t, time.Minute, nodes[:2], names[:2]...)
+		h.pass(2 * time.Minute)
+		says(StateServing) // only to make the old news
+		nodes[0].injectAlive(leaver)
+		says(StateDraining)
+		h.pass(100 * time.Millisecond)
+		if m, ok := nodes[0].Snapshot().Find(names[2]); ok {
+			t.Errorf("%+v is back", m)
+		}
+		h.cut(nil)
+		agree(t, time.Minute, nodes, names...)
+	})
+}
+
 func TestTombstones(t *testing.T) {
 	now := time.Now()
 	var g, other tombstones
