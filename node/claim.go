@@ -93,7 +93,10 @@ func (k *keyspace) claim(req *ClaimRequest) (*ClaimReply, error) {
 			return nil, rpc.Errorf(rpc.InvalidArgument, "%d terms of %d partitions", len(req.Terms), len(req.Partitions))
 		}
 		v, by := k.view.Load(), process{req.Node, req.Boot}
-		h.taken(k.tableIn(v), by, !k.departed.heard(v, by), req.Partitions, req.Terms)
+		had := h.taken(k.tableIn(v), by, !k.departed.heard(v, by), req.Partitions, req.Terms)
+		if m := k.mover.Load(); m != nil && v.lives(by) {
+			m.superseded(req.Node, had)
+		}
 		return &ClaimReply{Tracks: h.takesPart()}, nil
 	}
 	h.mu.Lock()
@@ -176,12 +179,12 @@ func (k *keyspace) answerLocked(v *view, req *ClaimRequest, p uint32) (a claimAn
 
 // taken records that another node has partitions and has run its hooks for them. This node passed
 // them on to it, or is a witness of the handover. early means that this node has not heard of the
-// other one as a member yet.
-func (c *chain) taken(table *router.Table, by process, early bool, partitions []uint32, terms []uint64) {
+// other one as a member yet. taken returns the partitions whose state was here last.
+func (c *chain) taken(table *router.Table, by process, early bool, partitions []uint32, terms []uint64) (had []uint32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.records == nil {
-		return
+		return nil
 	}
 	for i, p := range partitions {
 		r, known := c.records[p]
@@ -191,10 +194,14 @@ func (c *chain) taken(table *router.Table, by process, early bool, partitions []
 		case known && r.to == (process{}) && (r.told || table.Owner(p) == c.self.name):
 			continue // this node has it
 		}
+		if r.told && !r.taken {
+			had = append(had, p)
+		}
 		r.to, r.toTerm, r.taken, r.early = by, terms[i], true, early
 		c.records[p] = r
 	}
 	c.pokeLocked()
+	return had
 }
 
 // lives reports whether exactly this process, by name and boot id, is a live member of v.

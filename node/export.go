@@ -55,22 +55,6 @@ func (r *routing) transfer(ctx context.Context, s *rpc.ServerStream[TransferRequ
 	return nil
 }
 
-// gave records that another node has the state of partitions, and drops it here.
-func (m *mover) gave(to string, partitions []uint32) {
-	for _, p := range partitions {
-		if p >= m.keyspace.cfg.Table.Partitions || m.gate.isOpen(p) {
-			continue
-		}
-		m.mu.Lock()
-		had := m.given[p]
-		m.given[p] = to
-		m.mu.Unlock()
-		if had == "" && m.Drop != nil {
-			_ = m.keyspace.guarded("Drop of "+m.keyspace.service, func() error { m.Drop(p); return nil })
-		}
-	}
-}
-
 // exporter sends the state of partitions over one stream.
 type exporter struct {
 	ctx     context.Context
@@ -197,6 +181,9 @@ func (x *exporter) sendBusy(partitions []uint32) error {
 	for _, p := range partitions {
 		go func() {
 			cut, ok := m.gate.seal(ctx, patience, p)
+			if cut > 0 {
+				m.interrupt(p)
+			}
 			ended <- sealed{p, cut, ok}
 		}()
 	}
@@ -207,7 +194,7 @@ func (x *exporter) sendBusy(partitions []uint32) error {
 		s := <-ended
 		if s.cut > 0 {
 			m.keyspace.stats.add(CallsCut)
-			m.keyspace.log.Warn().Str("service", m.keyspace.service).Uint32("partition", s.partition).Int("calls", s.cut).
+			m.repeats.Warn().Str("service", m.keyspace.service).Uint32("partition", s.partition).Int("calls", s.cut).
 				Msg("calls took too long when their keys moved; their callers get an error")
 		}
 		if !s.ok {
@@ -236,7 +223,7 @@ func (x *exporter) send(partition uint32) error {
 	case before != nil: // another node asks as well; this one asks again
 		return nil
 	}
-	w := &exportWriter{exporter: x, part: TransferPart{Partition: partition}}
+	w := &exportWriter{exporter: x, part: TransferPart{Partition: partition}, active: time.Now()}
 	err := w.await(x.hand.start(func() error {
 		defer func() {
 			m.mu.Lock()
@@ -252,7 +239,7 @@ func (x *exporter) send(partition uint32) error {
 	}
 	if err != nil && x.ctx.Err() == nil {
 		m.keyspace.stats.add(HandoverFailures)
-		m.keyspace.log.Error().Err(err).Str("service", m.keyspace.service).Uint32("partition", partition).Msg("the state of a partition could not be exported")
+		m.repeats.Error().Err(err).Str("service", m.keyspace.service).Uint32("partition", partition).Msg("the state of a partition could not be exported")
 		w.part.Error = err.Error()
 	}
 	m.keyspace.stats.add(PartitionsSent)
@@ -292,28 +279,29 @@ type exportWriter struct {
 	exporter *exporter
 	mu       sync.Mutex
 	part     TransferPart // what is in no reply yet
-	writes   int
-	over     bool // nobody waits for Export any more
-	sent     int  // bytes in replies
-	long     bool // the partition is put off
+	active   time.Time    // when Export began, or a Write returned
+	over     bool         // nobody waits for Export any more
+	sent     int          // bytes in replies
+	long     bool         // the partition is put off
 }
 
 // await waits for Export, but not for one that has neither written nor returned for a while.
 func (w *exportWriter) await(exported <-chan error) error {
-	for before := -1; ; {
+	for {
 		select {
 		case err := <-exported:
 			return err
 		case <-w.exporter.stalled.C:
 		}
-		w.mu.Lock()
-		if w.writes == before || w.exporter.ctx.Err() != nil {
+		if !w.mu.TryLock() { // a Write is under way; waiting for its mutex would stop virtual time
+			continue
+		}
+		if time.Since(w.active) >= w.exporter.mover.Within/8 || w.exporter.ctx.Err() != nil {
 			w.over = true
 			w.mu.Unlock()
 			w.exporter.hand.giveUp()
 			return errors.New("it neither returns nor writes")
 		}
-		before = w.writes
 		w.mu.Unlock()
 	}
 }
@@ -325,7 +313,7 @@ func (w *exportWriter) Write(b []byte) (int, error) {
 	if w.over {
 		return 0, errors.New("node: Export took too long")
 	}
-	w.writes++
+	defer func() { w.active = time.Now() }() // a wait for the network is not the fault of Export
 	written := 0
 	for len(b) > 0 {
 		if len(w.part.Data) == transferSize {

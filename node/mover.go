@@ -8,6 +8,11 @@ import (
 	"io"
 	"sync"
 	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/internal/repeats"
 )
 
 // DefaultHandoverTime is how long the state of a partition may take to arrive.
@@ -25,10 +30,15 @@ type Handover struct {
 	// Import takes over a partition that this node has gained. Calls in it wait until Import has
 	// returned. It replaces whatever is left here of the partition. If a.State fails while it is
 	// read, Import returns that error, and runs again. An error of its own is logged, and the
-	// partition is served all the same.
+	// partition is served all the same. So it is if Import has not returned after Within.
 	Import func(a *Arrival) error
-	// Drop forgets a partition. The node that gained it has its state now. May be nil.
+	// Drop forgets a partition. The node that gained it has its state now, or has begun without it.
+	// May be nil.
 	Drop func(partition uint32)
+	// Interrupt runs before Export if calls in the partition were cut short. It can make them
+	// return, so that Export finds the state at rest. The node waits for it at most an eighth of
+	// Within. May be nil.
+	Interrupt func(partition uint32)
 	// Within is how long state may take to arrive. After that, the node begins without it. Calls
 	// that still run in a lost partition after three quarters of that time are cut short: their
 	// callers get Unavailable. 0: DefaultHandoverTime.
@@ -73,7 +83,7 @@ func (n *Node) HandOver(service string, h Handover) error {
 	h.Within = cmp.Or(h.Within, DefaultHandoverTime)
 	m := &mover{
 		Handover: h, gate: newGate(n.cfg.Table.Partitions, h.Takeovers), given: make(map[uint32]string),
-		exports: make(map[uint32]chan struct{}), fetches: make(map[*fetch]struct{}),
+		exports: make(map[uint32]chan struct{}), fetches: make(map[*fetch]struct{}), repeats: repeats.Bound(n.log, 10),
 	}
 	n.routing.viewMu.Lock()
 	m.keyspace = n.routing.spaceLocked(service)
@@ -94,6 +104,7 @@ type mover struct {
 	Handover
 	keyspace *keyspace
 	gate     *gate
+	repeats  zerolog.Logger // for what may go wrong in thousands of partitions at once
 
 	mu      sync.Mutex
 	given   map[uint32]string        // partitions whose state another node has, with its name
@@ -141,18 +152,18 @@ func (m *mover) gain(gains []Gain) {
 	for _, f := range from {
 		fetching.Go(func() { f.run(ctx) })
 	}
-	h := m.importing()
-	defer h.giveUp()
+	imports := m.newImporter(len(here))
 	for _, g := range here {
-		m.begin(ctx, h, g)
+		m.begin(ctx, imports, g)
 	}
+	imports.wait()
 	fetching.Wait()
 	m.keyspace.log.Info().Str("service", m.keyspace.service).Int("partitions", len(gains)).Int("moved", len(gains)-len(here)).
 		Dur("took_ms", time.Since(began)).Msg("serving what was gained")
 }
 
 // begin opens a partition whose state is here, or nowhere.
-func (m *mover) begin(ctx context.Context, h *hand, g Gain) {
+func (m *mover) begin(ctx context.Context, imports *importer, g Gain) {
 	self, to := m.keyspace.cfg.Name, m.givenTo(ctx, g.Partition)
 	switch {
 	case g.From == self && to == "":
@@ -165,7 +176,7 @@ func (m *mover) begin(ctx context.Context, h *hand, g Gain) {
 	if g.Fate != FateNew {
 		a.Err = fmt.Errorf("node %s had the state and is gone", g.From)
 	}
-	m.settle(a, m.run(ctx, h, a))
+	imports.run(a)
 }
 
 // givenTo returns which node has taken a partition's state from here, if one has. It waits for the
@@ -182,45 +193,59 @@ func (m *mover) givenTo(ctx context.Context, partition uint32) string {
 	}
 }
 
-// run runs Import. The error is that of Import, or says that it did not return in time.
-func (m *mover) run(ctx context.Context, h *hand, a *Arrival) error {
-	imported := h.start(func() error { return m.Import(a) })
-	err, ended := awaitImport(ctx, imported)
-	if !ended {
-		h.giveUp()
-	}
-	return err
-}
-
-// importing returns what runs Import.
-func (m *mover) importing() *hand {
-	return &hand{base: m.keyspace.base, what: "Import of " + m.keyspace.service}
-}
-
-// awaitImport waits for the error of an Import. ended is false if ctx ended first.
-func awaitImport(ctx context.Context, imported <-chan error) (err error, ended bool) {
-	select {
-	case err := <-imported:
-		return err, true
-	case <-ctx.Done():
-		return fmt.Errorf("it has not returned: %w", ctx.Err()), false
+// gave records that another node has the state of partitions, and drops it here.
+func (m *mover) gave(to string, partitions []uint32) {
+	for _, p := range partitions {
+		if p >= m.keyspace.cfg.Table.Partitions || m.gate.isOpen(p) {
+			continue
+		}
+		m.mu.Lock()
+		had := m.given[p]
+		m.given[p] = to
+		m.mu.Unlock()
+		if had == "" && m.Drop != nil {
+			_ = m.keyspace.guarded("Drop of "+m.keyspace.service, func() error { m.Drop(p); return nil })
+		}
 	}
 }
 
-// settle opens a partition after Import has returned err for it.
-func (m *mover) settle(a *Arrival, err error) {
-	k, problem := m.keyspace, "a partition begins without its state"
-	if err != nil {
-		problem = "the state of a partition could not be imported; it is served all the same"
+// superseded drops what is left here of partitions that another node serves now. Something is left
+// if their transfer has failed.
+func (m *mover) superseded(by string, partitions []uint32) {
+	for _, p := range partitions {
+		if !m.keyspace.chain.here(p) { // it may be on its way back already
+			m.gave(by, []uint32{p})
+		}
 	}
-	if err = cmp.Or(err, a.Err); err != nil {
-		k.stats.add(HandoverFailures)
-		k.log.Error().Err(err).Str("service", k.service).Uint32("partition", a.Partition).Str("from", a.From).Msg(problem)
+}
+
+// interrupt tells the program that the calls in a partition were cut short.
+func (m *mover) interrupt(partition uint32) {
+	if m.Interrupt == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(m.keyspace.ctx, m.Within/8)
+	defer cancel()
+	_ = m.keyspace.guardedUntil(ctx, "Interrupt of "+m.keyspace.service, func() error { m.Interrupt(partition); return nil })
+}
+
+// pace waits until this many more bytes may be sent.
+func (m *mover) pace(ctx context.Context, bytes int) error {
+	if m.Rate == 0 {
+		return nil
 	}
 	m.mu.Lock()
-	delete(m.given, a.Partition)
+	now := time.Now()
+	if m.paced.Before(now) {
+		m.paced = now
+	}
+	wait := m.paced.Sub(now)
+	m.paced = m.paced.Add(time.Duration(float64(bytes) / float64(m.Rate) * float64(time.Second)))
 	m.mu.Unlock()
-	m.gate.open(a.Partition)
+	if !pause.For(ctx, wait) {
+		return ctx.Err()
+	}
+	return nil
 }
 
 // addGate puts a gate before the calls of a service.

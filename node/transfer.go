@@ -8,9 +8,7 @@ import (
 	"io"
 	"maps"
 	"slices"
-	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/rpc"
@@ -50,13 +48,12 @@ type (
 // Invariant: left has the partitions whose state has not come yet. acks has those whose state has,
 // and of which the former owner may not know that.
 type fetch struct {
-	mover *mover
-	from  string
-	left  map[uint32]Gain
-	acks  []uint32
-	hand  *hand
-	slow  sync.WaitGroup // Imports that take long
-	long  *longArrival   // the partition that comes in several parts now; may be nil
+	mover   *mover
+	from    string
+	left    map[uint32]Gain
+	acks    []uint32
+	imports *importer
+	long    *longArrival // the partition that comes in several parts now; may be nil
 
 	waiting, arrived atomic.Int64
 	bytes            atomic.Uint64
@@ -65,7 +62,7 @@ type fetch struct {
 // run fetches until everything is here, the former owner is gone, or ctx ends.
 func (f *fetch) run(ctx context.Context) {
 	m := f.mover
-	f.hand = m.importing()
+	f.imports = m.newImporter(len(f.left))
 	f.waiting.Store(int64(len(f.left)))
 	m.mu.Lock()
 	m.fetches[f] = struct{}{}
@@ -85,11 +82,9 @@ func (f *fetch) run(ctx context.Context) {
 		pause.For(ctx, wait)
 	}
 	for _, p := range slices.Sorted(maps.Keys(f.left)) {
-		a := &Arrival{Gain: f.left[p], Err: fmt.Errorf("its state did not come from node %s: %w", f.from, err)}
-		m.settle(a, m.run(m.keyspace.ctx, f.hand, a))
+		f.imports.run(&Arrival{Gain: f.left[p], Err: fmt.Errorf("its state did not come from node %s: %w", f.from, err)})
 	}
-	f.slow.Wait()
-	f.hand.giveUp()
+	f.imports.wait()
 	m.mu.Lock()
 	delete(m.fetches, f)
 	m.mu.Unlock()
@@ -177,10 +172,10 @@ func (f *fetch) take(ctx context.Context, part *TransferPart) error {
 		a.State, a.Err, f.long = nil, errors.New(part.Error), nil
 	}
 	if f.long == nil {
-		f.settle(ctx, a, f.hand.start(func() error { return f.mover.Import(a) }))
+		f.imports.run(a)
 	} else {
 		f.long.write(part.Data)
-		f.settle(ctx, &f.long.Arrival, f.long.end())
+		f.imports.follow(&f.long.Arrival, f.long.end())
 		f.long = nil
 	}
 	delete(f.left, gain.Partition)
@@ -189,29 +184,6 @@ func (f *fetch) take(ctx context.Context, part *TransferPart) error {
 	f.acks = append(f.acks, gain.Partition)
 	f.mover.keyspace.stats.add(PartitionsReceived)
 	return nil
-}
-
-// settle opens a partition when its Import has returned. An Import that takes long goes on beside
-// those of other partitions.
-func (f *fetch) settle(ctx context.Context, a *Arrival, imported <-chan error) {
-	select {
-	case err := <-imported:
-		f.mover.settle(a, err)
-		return
-	default:
-	}
-	timer := time.NewTimer(f.mover.Within / 16)
-	defer timer.Stop()
-	select {
-	case err := <-imported:
-		f.mover.settle(a, err)
-	case <-timer.C:
-		f.hand.giveUp()
-		f.slow.Go(func() {
-			err, _ := awaitImport(ctx, imported)
-			f.mover.settle(a, err)
-		})
-	}
 }
 
 // longArrival is a partition whose Import runs while its state comes. A nil one ignores everything.
@@ -244,6 +216,6 @@ func (l *longArrival) end() <-chan error {
 func (l *longArrival) broken(ctx context.Context, err error) {
 	if l != nil {
 		_ = l.pipe.CloseWithError(fmt.Errorf("the state broke off: %w", err))
-		_, _ = awaitImport(ctx, l.imported)
+		_ = awaitImport(ctx, l.imported)
 	}
 }
