@@ -20,9 +20,12 @@ type Context struct {
 	entity     *entity
 	about      *rpc.Info
 	forget     bool
+	running    bool   // the handler has begun and not returned
 	kept       bool   // the state is that of the store, if there is one
 	timer      string // the timer that makes the call; empty: none
 	timers     []timerChange
+
+	interrupted chan struct{} // closed when the turn ends; nil unless a move waits for that
 }
 
 // Key returns the key of the entity.
@@ -54,6 +57,9 @@ func (c *turnEnd) CallEnded(execution.Internal) {
 	if !c.kept && c.population.store != nil { // the next call loads what was saved
 		c.entity.state, c.entity.raw = nil, nil
 	}
+	if c.running && c.timer != "" { // it has panicked, and would do so again
+		c.population.endTimer(c.at, c.entity, c.timer)
+	}
 	c.population.leave(c.at, c.entity)
 }
 
@@ -68,6 +74,7 @@ func (p *population) begin(ctx context.Context) (*Context, error) {
 	if err := p.checkPath(about, key); err != nil {
 		return nil, err
 	}
+	about.End() // an interceptor may run the handler again, which must not wait for its own turn
 	at := p.partOf(about)
 	c := &Context{Context: ctx, population: p, at: at, about: about}
 	var err error
@@ -162,7 +169,7 @@ func (c *Context) save() error {
 			p.passOn(e.key)
 		}
 	}
-	c.kept = !c.forget
+	c.kept = !c.forget && !c.about.Failover // the owner may be back and change it at any time
 	return nil
 }
 

@@ -49,7 +49,8 @@ func (h *Host) populationOf(k *kind, store Store) *population {
 	}
 	p := &population{kind: k, host: h, store: store, parts: make([]atomic.Pointer[part], h.node.Table().Params().Partitions), began: time.Now()}
 	err := h.node.HandOver(k.name, node.Handover{
-		Export: p.export, Import: p.take, Drop: p.drop, Within: k.within, Takeovers: k.takeovers || store != nil,
+		Export: p.export, Import: p.take, Drop: p.drop, Interrupt: p.interrupt,
+		Within: k.within, Takeovers: k.takeovers || store != nil,
 	})
 	if err != nil {
 		panic(err.Error())
@@ -58,9 +59,7 @@ func (h *Host) populationOf(k *kind, store Store) *population {
 	if store != nil {
 		p.serveReload()
 	}
-	if k.idle > 0 {
-		go p.sweep()
-	}
+	go p.sweep()
 	h.all[k.name] = p
 	return p
 }

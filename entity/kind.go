@@ -52,7 +52,7 @@ func MoveWithin(d time.Duration) Option { return func(k *kind) { k.within = d } 
 // Takeovers lets the next owner of a key serve it as soon as its owner crashes. Otherwise calls
 // wait until the members agree on the crash (1 to 5 s). Such an entity begins without its former
 // state. If the owner was alive after all, what happened meanwhile is lost. Kinds with a Store
-// always do this, and lose nothing.
+// always do this, and lose no state.
 func Takeovers() Option { return func(k *kind) { k.takeovers = true } }
 
 // New declares a kind of entities. The name is that of a service, such as "cart" for the methods

@@ -81,7 +81,9 @@ func (m Method[S, Req, Reply]) Handle(h *Host, fn func(ctx *Context, state *S, r
 		if c == nil || err != nil {
 			return nil, err
 		}
+		c.running = true
 		reply, err := fn(c, c.entity.state.(*S), req)
+		c.running = false
 		return reply, c.keep(err)
 	})
 }

@@ -2,6 +2,7 @@ package entity
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -36,6 +37,7 @@ const maxMoved = rpc.MaxBody
 // export writes the entities of a partition. An entity that cannot be written is left out, and the
 // log says so.
 func (p *population) export(partition uint32, w io.Writer) error {
+	p.interrupt(partition) // calls that began as takeovers, which the node does not wait for
 	at := p.part(partition)
 	at.mu.Lock()
 	all := slices.Collect(maps.Values(at.all)) // the lock is not held while somebody reads slowly
@@ -60,33 +62,35 @@ func (p *population) export(partition uint32, w io.Writer) error {
 	return err
 }
 
-// settle waits for the end of a call that was cut short, so that its entity can move after all. It
-// ends the call's context first.
-func (p *population) settle(at *part, e *entity) error {
-	at.mu.Lock()
-	running := e.busy
-	if running == nil {
-		at.mu.Unlock()
-		return nil
+// interrupt ends the calls of a partition that has to move. Those that wait go to the new owner.
+// Those that run are canceled, and have a moment to give their entities back.
+func (p *population) interrupt(partition uint32) {
+	var running []*Context
+	p.part(partition).each(func(e *entity) {
+		for w := e.first; w != nil; w = e.first {
+			e.removeLocked(w)
+			w.call = nil
+			close(w.turn)
+		}
+		if c := e.busy; c != nil && c.interrupted == nil {
+			c.interrupted = make(chan struct{})
+			running = append(running, c)
+		}
+	})
+	if len(running) == 0 {
+		return
 	}
-	w := &waiting{turn: make(chan struct{}), call: running} // any call will do
-	e.pushLocked(w)
-	at.mu.Unlock()
-	rpc.CancelCall(running.Context)
-	patience := time.NewTimer(time.Second)
-	defer patience.Stop()
-	select {
-	case <-w.turn:
-	case <-patience.C:
-		at.mu.Lock()
-		waited := e.removeLocked(w)
-		at.mu.Unlock()
-		if waited {
-			return errors.New("a call does not give it back, though its context has ended")
+	for _, c := range running {
+		rpc.CancelCall(c.Context)
+	}
+	patience := time.After(cmp.Or(p.within, node.DefaultHandoverTime) / 10)
+	for _, c := range running {
+		select {
+		case <-c.interrupted:
+		case <-patience:
+			return
 		}
 	}
-	p.leave(at, e) // nobody else can take it, because the node holds back the calls of the partition
-	return nil
 }
 
 // exportSize is after how many bytes the entities of a partition are sent on.
@@ -94,11 +98,11 @@ const exportSize = 32 << 10
 
 // appendMoved appends an entity as it travels.
 func (p *population) appendMoved(b []byte, at *part, e *entity) ([]byte, error) {
-	if err := p.settle(at, e); err != nil {
-		return b, err
-	}
 	at.mu.Lock()
 	defer at.mu.Unlock()
+	if e.busy != nil {
+		return b, errors.New("a call does not give it back, though its context has ended")
+	}
 	m := moved{Key: e.key, State: e.raw, Version: e.version, Timers: e.timers.moved()}
 	if e.state != nil {
 		encode := rpc.Encode

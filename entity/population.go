@@ -33,6 +33,8 @@ type population struct {
 
 // part holds the entities of one partition.
 type part struct {
+	foreign uint32 // for how many seconds another node has owned it; only sweep uses it
+
 	mu  sync.Mutex
 	all map[string]*entity
 }
@@ -59,7 +61,7 @@ type entity struct {
 // waiting is a call that waits for its turn.
 type waiting struct {
 	turn chan struct{} // closed when it has come
-	call *Context
+	call *Context      // nil: it gets no turn, because the entity moves
 	next *waiting
 }
 
@@ -112,13 +114,21 @@ func (p *population) enter(ctx context.Context, at *part, key string, call *Cont
 	at.mu.Unlock()
 	select {
 	case <-w.turn:
-		return e, nil
 	case <-ctx.Done():
 	}
 	at.mu.Lock()
-	waited := e.removeLocked(w)
+	turn, dismissed := e.busy == call, w.call == nil
+	if !turn && !dismissed {
+		e.removeLocked(w)
+	}
 	at.mu.Unlock()
-	if !waited { // the turn has come at the same time
+	switch {
+	case dismissed:
+		call.about.SetRefused()
+		return nil, rpc.Errorf(rpc.Unavailable, "%s %.128q has moved while the call waited", p.name, key)
+	case ctx.Err() == nil:
+		return e, nil
+	case turn: // it has come at the same time
 		p.leave(at, e)
 	}
 	return nil, ctx.Err()
@@ -128,6 +138,9 @@ func (p *population) enter(ctx context.Context, at *part, key string, call *Cont
 func (p *population) leave(at *part, e *entity) {
 	at.mu.Lock()
 	defer at.mu.Unlock()
+	if ended := e.busy.interrupted; ended != nil {
+		close(ended)
+	}
 	if w := e.first; w != nil {
 		e.removeLocked(w)
 		e.busy = w.call
@@ -165,8 +178,8 @@ func (e *entity) pushLocked(w *waiting) {
 	e.waits++
 }
 
-// removeLocked takes a call out of the mailbox. It returns false if the call is not there.
-func (e *entity) removeLocked(w *waiting) bool {
+// removeLocked takes a call out of the mailbox.
+func (e *entity) removeLocked(w *waiting) {
 	var before *waiting
 	for at := e.first; at != nil; before, at = at, at.next {
 		if at != w {
@@ -181,71 +194,6 @@ func (e *entity) removeLocked(w *waiting) bool {
 			e.last = before
 		}
 		e.waits--
-		return true
-	}
-	return false
-}
-
-// displaceLocked removes an idle entity from memory to make room for another, if a store has it. It
-// takes the one of a few that was idle for longest. The caller holds the lock of its own part.
-func (p *population) displaceLocked(own *part) bool {
-	if p.store == nil {
-		return false
-	}
-	start := int(p.created.Load()) % len(p.parts)
-	for i := range p.parts {
-		at := p.parts[(start+i)%len(p.parts)].Load()
-		if at == nil || at != own && !at.mu.TryLock() { // whoever holds it may want to displace one here
-			continue
-		}
-		var idlest *entity
-		for _, e := range at.all {
-			if e.busy == nil && e.timers == nil && (idlest == nil || e.used < idlest.used) {
-				idlest = e
-			}
-		}
-		if idlest != nil {
-			p.removeLocked(at, idlest)
-			p.passed.Add(1)
-		}
-		if at != own {
-			at.mu.Unlock()
-		}
-		if idlest != nil {
-			return true
-		}
-	}
-	return false
-}
-
-// sweep removes entities that were idle for long, until the node has stopped.
-func (p *population) sweep() {
-	tick := time.NewTicker(max(p.idle/4, time.Second))
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-p.host.node.Done():
-			return
-		}
-		for i := range p.parts {
-			if at := p.parts[i].Load(); at != nil {
-				p.sweepPart(at)
-			}
-		}
-		p.standing.Range(func(_, at any) bool { p.sweepPart(at.(*part)); return true })
-	}
-}
-
-// sweepPart removes idle entities.
-func (p *population) sweepPart(at *part) {
-	at.mu.Lock()
-	defer at.mu.Unlock()
-	now := p.now()
-	for _, e := range at.all {
-		if e.busy == nil && e.timers == nil && time.Duration(now-e.used)*time.Second >= p.idle {
-			p.removeLocked(at, e)
-			p.passed.Add(1)
-		}
+		return
 	}
 }

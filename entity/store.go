@@ -11,12 +11,13 @@ import (
 // one entity from one at a time.
 type Store interface {
 	// Load returns the state that was saved last, and its version. For an entity that was never
-	// saved, or was forgotten, both are zero.
+	// saved, both are zero. For one that was forgotten, the state is nil.
 	Load(ctx context.Context, kind, key string) (state []byte, version uint64, err error)
 	// Save replaces the state of an entity and returns the version of the new one. If the stored
 	// state has another version than the given one, Save changes nothing and returns ErrConflict.
 	// Another node has then served the key meanwhile. Version 0 means that there is no state yet. A
-	// nil state removes the entity, and next is not used.
+	// nil state removes the entity, and next is not used. An entity must never have the same
+	// version twice, not even after it was removed.
 	Save(ctx context.Context, kind, key string, state []byte, version uint64) (next uint64, err error)
 }
 

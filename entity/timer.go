@@ -4,6 +4,7 @@ import (
 	"context"
 	"strconv"
 	"time"
+	"weak"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/rpc"
@@ -25,8 +26,9 @@ type timer struct {
 
 // After calls the method on the entity itself after some time, with req, unless Cancel or Forget
 // comes first. It replaces an earlier After of the same method. The call moves with the entity. It
-// is lost if the entity's process crashes, also if the kind has a store. An entity that waits for
-// such a call stays in memory.
+// is lost if the entity's process crashes, also if the kind has a store. It is lost as well if it
+// was set during a takeover, and the owner comes back. An entity that waits for such a call stays
+// in memory.
 func (m Method[S, Req, Reply]) After(ctx *Context, d time.Duration, req *Req) error {
 	if req == nil {
 		req = new(Req)
@@ -37,7 +39,7 @@ func (m Method[S, Req, Reply]) After(ctx *Context, d time.Duration, req *Req) er
 	}
 	due := time.Now().Add(d)
 	ctx.timers = append(ctx.timers, timerChange{m.Name(), &timer{movedTimer: movedTimer{
-		ID: strconv.FormatInt(due.UnixNano(), 36), Method: m.Name(), Body: body, Due: due,
+		ID: m.Name() + "@" + strconv.FormatInt(due.UnixNano(), 36), Method: m.Name(), Body: body, Due: due,
 	}}})
 	return nil
 }
@@ -73,7 +75,15 @@ func (c *Context) applyTimers() {
 
 // start sets the alarm of a timer. The caller holds the lock of the entity's part.
 func (t *timer) start(p *population, key string) {
-	t.alarm = time.AfterFunc(time.Until(t.Due), func() { p.ring(key, t) })
+	if t.alarm != nil { // it was set during a takeover
+		t.alarm.Stop()
+	}
+	alive := weak.Make(p) // an alarm must not keep a node in memory that has stopped
+	t.alarm = time.AfterFunc(time.Until(t.Due), func() {
+		if p := alive.Value(); p != nil {
+			p.ring(key, t)
+		}
+	})
 }
 
 // ring makes the call of a timer, and tries again if that was not executed.
