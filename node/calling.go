@@ -169,7 +169,7 @@ func (n *Node) Targets(_ context.Context, dest rpc.Dest) ([]string, error) {
 		if dest.N < 1 {
 			return nil, rpc.Errorf(rpc.InvalidArgument, "%d owners asked for; want 1 or more", dest.N)
 		}
-		table := v.of(dest.Service).table
+		table := v.of(rpc.ServiceID(dest.Service)).table
 		owners := table.Owners(table.Partition(dest.Key), dest.N, nil)
 		if len(owners) == 0 {
 			return nil, rpc.Errorf(rpc.Unavailable, "no live node owns the key; node %s: %s", n.cfg.Name, n.routing.why(v))

@@ -9,10 +9,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/metrics"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -46,12 +48,16 @@ type Client struct {
 	bodies   bodies
 	started  time.Time
 	homeOnly bool
-	addrs    []string // to connect to, as "ip:port"
+	homes    homes // guarded by moving
 
 	moving    chan struct{} // full while somebody connects to the home, or looks for another
 	following sync.Once
 	closing   sync.Mutex   // so that nothing begins while Close waits for what runs
 	indirect  atomic.Int64 // until when the home carries all calls, since the start
+
+	// watching ends when a home refuses to tell who the members are, with that error as its cause.
+	watching     context.Context
+	watchRefused context.CancelCauseFunc
 }
 
 // outsidePatience is Limits.ProbeTimeout for a client, which may be far away.
@@ -62,7 +68,7 @@ const onlyHome = 10 * time.Second
 
 // Dial connects to a node: the first of addr that answers. addr has one address, "ip:port" or
 // "host:port", or several with commas between them. A name stands for all its addresses. It may
-// begin with "dns+", as a seed may.
+// begin with "dns+", as a seed may. It is resolved again whenever no known node answers.
 func Dial(ctx context.Context, addr string, cfg ClientConfig) (*Client, error) {
 	if cfg.Network == nil {
 		cfg.Network = mesh.System()
@@ -71,17 +77,10 @@ func Dial(ctx context.Context, addr string, cfg ClientConfig) (*Client, error) {
 		cfg.Timeout = DefaultCallTimeout
 	}
 	c := &Client{homeOnly: cfg.HomeOnly, timeout: cfg.Timeout, started: time.Now(), moving: make(chan struct{}, 1)}
-	var unknown error
-	for one := range strings.SplitSeq(addr, ",") {
-		resolved, err := resolve(ctx, cfg.Network, strings.TrimPrefix(strings.TrimSpace(one), "dns+"))
-		if err != nil {
-			unknown = err
-			continue
-		}
-		c.addrs = append(c.addrs, resolved...)
-	}
-	if len(c.addrs) == 0 {
-		return nil, unknown
+	c.watching, c.watchRefused = context.WithCancelCause(context.Background())
+	c.homes.given = addr
+	if err := c.homes.resolve(ctx, cfg.Network); err != nil {
+		return nil, err
 	}
 	n, err := newOutside(cfg)
 	if err != nil {
@@ -89,7 +88,7 @@ func Dial(ctx context.Context, addr string, cfg ClientConfig) (*Client, error) {
 	}
 	c.n, c.bodies.limit = n, n.endpoint.Limits().MaxBody
 	n.calling.invoker = dispatch.ChainClient(cfg.Interceptors, c.carry)
-	c.peer.Store(n.endpoint.Peer("", c.addrs[0]))
+	c.peer.Store(n.endpoint.Peer("", c.homes.addrs[0]))
 	if _, err := c.settle(ctx, false); err != nil {
 		c.Close()
 		return nil, fmt.Errorf("cannot reach a node at %s: %w", addr, cause(err))
@@ -108,6 +107,10 @@ func cause(err error) error {
 
 // Done returns a channel that is closed when Close is called.
 func (c *Client) Done() <-chan struct{} { return c.n.ctx.Done() }
+
+// Collector returns the counts and times of the calls that the client sends straight to a key or a
+// peer, under the same names as Node.Collector. Calls that its home carries are counted there.
+func (c *Client) Collector() prometheus.Collector { return metrics.Collect(c.n.collectCalls) }
 
 // Close closes all connections.
 func (c *Client) Close() {
@@ -326,7 +329,10 @@ func (c *Client) Targets(ctx context.Context, dest rpc.Dest) ([]string, error) {
 	case rpc.ToAll:
 		return c.liveMembers(ctx)
 	case rpc.ToOwners:
-		reply, err := Owner.Call(ctx, c, &OwnerRequest{Keys: []string{dest.Key}, N: dest.N})
+		reply, err := Owner.Call(ctx, c, &OwnerRequest{Keys: []string{dest.Key}, N: dest.N, Service: dest.Service})
+		if errors.Is(err, rpc.NotFound) { // nobody serves the service now
+			return nil, rpc.Errorf(rpc.Unavailable, "%s", rpc.AsError(err).Message)
+		}
 		if err != nil {
 			return nil, err
 		}

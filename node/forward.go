@@ -189,6 +189,7 @@ func (n *Node) forwardOne(ctx context.Context, call *rpc.Call) ForwardAnswer {
 }
 
 func (n *Node) forwardMany(ctx context.Context, call *rpc.Call) *ForwardReply {
+	call.Dest.Service = rpc.ServiceOf(call.Spec.Name())
 	peers, err := n.Targets(ctx, call.Dest)
 	if err != nil {
 		return unforwarded(err)

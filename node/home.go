@@ -1,16 +1,59 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 )
+
+// homes is where a client looks for a home, besides the members that it knows.
+//
+// Invariant: failed has the addresses that did not answer since a home was last found, once each,
+// the latest last. So searches that run out of time still get to every address in turn.
+type homes struct {
+	given  string   // to Dial
+	addrs  []string // what that stood for last, as "ip:port"
+	failed []string
+}
+
+// resolve looks up the given addresses. If none is found, those from before stay.
+func (h *homes) resolve(ctx context.Context, network mesh.Network) (err error) {
+	var all, some []string
+	for one := range strings.SplitSeq(h.given, ",") {
+		some, err = resolve(ctx, network, strings.TrimPrefix(strings.TrimSpace(one), "dns+"))
+		all = append(all, some...)
+	}
+	if len(all) == 0 {
+		return err
+	}
+	h.addrs = all
+	return nil
+}
+
+// untried returns the addresses that have not failed, once each: the home, the given ones, and
+// those of members. It forgets the failures of all others.
+func (h *homes) untried(home string, members []membership.Member) (list []string) {
+	all := append([]string{home}, h.addrs...)
+	for _, m := range members {
+		all = append(all, m.Addr.String())
+	}
+	h.failed = slices.DeleteFunc(h.failed, func(addr string) bool { return !slices.Contains(all, addr) })
+	for _, addr := range all {
+		if !slices.Contains(h.failed, addr) && !slices.Contains(list, addr) {
+			list = append(list, addr)
+		}
+	}
+	return list
+}
 
 // settle returns a connection to the home. If that cannot be reached, or leaves, another node
 // becomes the home: one that Dial was told of, or a member.
@@ -21,49 +64,68 @@ func (c *Client) settle(ctx context.Context, leaves bool) (conn *mesh.Conn, err 
 	case <-ctx.Done():
 		return nil, &mesh.CallError{Unsent: true, Err: ctx.Err()}
 	}
-	home := c.peer.Load()
-	others := slices.Clone(c.addrs)
-	for _, m := range c.n.Members().Members {
-		others = append(others, m.Addr.String())
+	h, home, members := &c.homes, c.peer.Load(), c.n.Members().Members
+	if leaves {
+		err = errNoHome
+	} else if conn = home.Current(); conn != nil {
+		return conn, nil
 	}
-	if err = errNoHome; !leaves {
-		conn, err = c.reach(ctx, home, len(others) > 1)
+	untried := h.untried(home.Addr(), members)
+	earlier := slices.Clone(h.failed)
+	try := func(addrs []string) bool {
+		for _, addr := range addrs {
+			if leaves && addr == home.Addr() || err != nil && ctx.Err() != nil {
+				continue
+			}
+			found, failed := c.moveTo(ctx, addr, len(h.addrs)+len(members) > 1)
+			if failed == nil {
+				conn, err, h.failed = found, nil, nil
+				return true
+			}
+			err = cmp.Or(err, failed)
+			h.failed = append(slices.DeleteFunc(h.failed, func(a string) bool { return a == addr }), addr)
+		}
+		return false
 	}
-	for _, addr := range others {
-		if err == nil || ctx.Err() != nil {
-			break
-		}
-		if addr == home.Addr() {
-			continue
-		}
-		next := c.n.endpoint.Peer("", addr)
-		found, failed := c.reach(ctx, next, true)
-		if failed != nil {
-			next.Close()
-			continue
-		}
-		c.peer.Store(next)
-		c.background(func() { // what was begun there may finish
-			ctx, cancel := context.WithTimeout(c.n.ctx, DefaultDrainTimeout)
-			defer cancel()
-			home.Retire(ctx)
-		})
-		return found, nil
+	if !try(untried) {
+		bounded, cancel := context.WithTimeout(ctx, homePatience)
+		defer cancel()
+		_ = h.resolve(bounded, c.n.cfg.Network)
+		try(append(h.untried(home.Addr(), members), earlier...))
 	}
 	return conn, err
 }
 
+// homePatience is how long a search for a home waits for one address or for names.
+const homePatience = 4 * outsidePatience
+
 // errNoHome means that the home leaves, and no other node can be reached.
 var errNoHome = &mesh.CallError{Unsent: true, Err: errors.New("the node leaves")}
 
-// reach connects to a node. If there are others, it does not wait for long.
-func (c *Client) reach(ctx context.Context, p *mesh.Peer, others bool) (*mesh.Conn, error) {
+// moveTo connects to a node and makes it the home. If there are others, it does not wait for long.
+func (c *Client) moveTo(ctx context.Context, addr string, others bool) (*mesh.Conn, error) {
 	if others {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, 4*outsidePatience)
+		ctx, cancel = context.WithTimeout(ctx, homePatience)
 		defer cancel()
 	}
-	return p.Conn(ctx)
+	home := c.peer.Load()
+	if addr == home.Addr() {
+		return home.Conn(ctx)
+	}
+	next := c.n.endpoint.Peer("", addr)
+	conn, err := next.Conn(ctx)
+	if err != nil {
+		next.Close()
+		return nil, err
+	}
+	c.peer.Store(next)
+	c.background(func() { // what was begun there may finish
+		ctx, cancel := context.WithTimeout(c.n.ctx, DefaultDrainTimeout)
+		defer cancel()
+		home.Retire(ctx)
+	})
+	return conn, nil
 }
 
 // background runs f until the client is closed, which waits for it.
@@ -84,7 +146,7 @@ func (c *Client) learns() {
 // members are not known, or only the home can be reached.
 func (c *Client) mesh() *Node {
 	c.learns()
-	if c.homeOnly || !c.n.routing.view.Load().ready || int64(c.n.since()) < c.indirect.Load() {
+	if c.homeOnly || c.watching.Err() != nil || !c.n.routing.view.Load().ready || int64(c.n.since()) < c.indirect.Load() {
 		return nil
 	}
 	return c.n
@@ -106,6 +168,7 @@ func (c *Client) follow() {
 		}
 		switch rpc.CodeOf(err) {
 		case rpc.Unimplemented, rpc.PermissionDenied, rpc.Unauthenticated:
+			c.watchRefused(err)
 			return // the home carries all calls
 		}
 		pause.For(ctx, wait)

@@ -338,7 +338,12 @@ func (c *Client) openDirect(ctx context.Context, call *rpc.Call) error {
 	if c.mesh() == nil {
 		bounded, cancel := context.WithTimeout(ctx, c.timeout)
 		defer cancel()
-		if err := c.n.routing.waitView(bounded, func(v *view) bool { return v.ready }); err != nil {
+		defer context.AfterFunc(c.watching, cancel)()
+		err := c.n.routing.waitView(bounded, func(v *view) bool { return v.ready })
+		if refused := context.Cause(c.watching); refused != nil {
+			return rpc.Errorf(rpc.CodeOf(refused), "%s: a client needs %s for streams by rpc.%s: %v", call.Spec.Name(), Watch.Name(), call.Dest.Kind, refused)
+		}
+		if err != nil {
 			return endOf(bounded, call)
 		}
 	}

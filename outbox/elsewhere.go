@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -59,44 +60,60 @@ func (r *remote) Add(ctx context.Context, call rpc.DurableCall) (string, error) 
 	return reply.ID, nil
 }
 
-// Await implements rpc.Queue.
-func (r *remote) Await(ctx context.Context, id string) (rpc.DurableOutcome, error) {
-	by, err := r.find(ctx, id)
-	for err == nil {
-		var reply *AwaitReply
-		if reply, err = AwaitMethod.Call(ctx, r.c, &AwaitRequest{ID: id}, rpc.Peer(by), rpc.Timeout(awaitRound)); err == nil {
-			out := rpc.DurableOutcome{Reply: reply.Reply}
-			if reply.Code != 0 {
-				out = rpc.DurableOutcome{Err: rpc.Errorf(rpc.Code(reply.Code), "%s", reply.Message)}
+// Await implements rpc.Queue. It follows a call that a leaving node passes on to another.
+func (r *remote) Await(ctx context.Context, id string) (out rpc.DurableOutcome, err error) {
+	r.mu.Lock()
+	by := cmp.Or(r.at[id], r.older[id])
+	r.mu.Unlock()
+	for {
+		if by != "" {
+			if out, err = r.awaitAt(ctx, by, id); err == nil {
+				return out, nil
 			}
-			return out, nil
+			if code := rpc.CodeOf(err); code != rpc.NotFound && code != rpc.Unavailable {
+				break
+			}
 		}
-		if ctx.Err() == nil && rpc.CodeOf(err) == rpc.DeadlineExceeded {
-			err = nil // the call goes on, and so does the wait
+		next, missing := r.find(ctx, id)
+		if err = cmp.Or(missing, err); missing != nil || next == by {
+			break
 		}
+		by = next
 	}
-	return rpc.DurableOutcome{}, err
+	return out, rpc.AsError(err).MarkNotExecuted(false) // only the question has failed, not the call
 }
 
-// find returns the node that keeps a call.
+// awaitAt waits for the end of a call at the node that keeps it.
+func (r *remote) awaitAt(ctx context.Context, node, id string) (rpc.DurableOutcome, error) {
+	for {
+		reply, err := AwaitMethod.Call(ctx, r.c, &AwaitRequest{ID: id}, rpc.Peer(node), rpc.Timeout(awaitRound))
+		switch {
+		case ctx.Err() == nil && rpc.CodeOf(err) == rpc.DeadlineExceeded: // the call goes on, and so does the wait
+		case err != nil:
+			return rpc.DurableOutcome{}, err
+		case reply.Code != 0:
+			return rpc.DurableOutcome{Err: rpc.Errorf(rpc.Code(reply.Code), "%s", reply.Message)}, nil
+		default:
+			return rpc.DurableOutcome{Reply: reply.Reply}, nil
+		}
+	}
+}
+
+// find returns the node that keeps a call. The error is NotFound only if all live members say so.
 func (r *remote) find(ctx context.Context, id string) (string, error) {
-	r.mu.Lock()
-	by := r.at[id]
-	if by == "" {
-		by = r.older[id]
-	}
-	r.mu.Unlock()
-	if by != "" {
-		return by, nil
-	}
 	answers, err := ShowMethod.Gather(ctx, r.c, &ShowRequest{ID: id})
 	if err != nil {
 		return "", err
 	}
+	err = rpc.Errorf(rpc.NotFound, "no live member keeps a durable call %.128q", id)
 	for _, a := range answers {
-		if a.Err == nil {
+		switch code := rpc.CodeOf(a.Err); code {
+		case rpc.OK:
 			return a.Peer, nil
+		case rpc.NotFound, rpc.Unimplemented:
+		default:
+			err = rpc.Errorf(code, "node %s may keep the durable call %.128q: %v", a.Peer, id, a.Err)
 		}
 	}
-	return "", rpc.Errorf(rpc.NotFound, "no node that answers keeps a durable call %.128q", id)
+	return "", err
 }

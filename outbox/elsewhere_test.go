@@ -3,6 +3,7 @@ package outbox
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -45,5 +46,35 @@ func TestRemote(t *testing.T) {
 	}
 	if out, err := queue.Await(h.within(), id); err != nil || out.Err == nil {
 		t.Errorf("%+v, %v; want a dead letter", out, err)
+	}
+}
+
+// The queue that took a call finds it again after its node has left and passed it on.
+func TestRemoteFollowsItsCall(t *testing.T) {
+	t.Parallel()
+	h := newHarness(t)
+	h.cfg.Ephemeral = true
+	a, b := h.start("a"), h.start("b")
+	h.allHeld(a, b)
+	c, err := node.Dial(t.Context(), b.n.Addr().String(), node.ClientConfig{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	q, key := Remote(c), ""
+	for i, o := 0, ""; o != "a"; i++ {
+		key = fmt.Sprint(i)
+		_, o = b.n.TableOf("outbox").Lookup(key)
+	}
+	id, err := addMethod.Enqueue(h.within(), q, &add{N: 1}, rpc.Key(key), rpc.NotBefore(time.Now().Add(time.Hour)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	a.leave()
+	if _, err := b.box.Cancel(h.within(), id); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := addMethod.Await(h.within(), q, id); rpc.CodeOf(err) != rpc.Canceled {
+		t.Errorf("%v; want the end that the call had at b", err)
 	}
 }

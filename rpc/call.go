@@ -109,9 +109,9 @@ type Dest struct {
 	Peer   string // ToPeer
 	N      int    // ToOwners
 	Policy Policy // ToAny, and ToKey: Bounded or empty
-	// Service is the Spec.ServiceID of the method, with ToOwners. 0 stands for the mesh itself,
-	// which all members serve.
-	Service uint64
+	// Service is the service of the method, with ToOwners. Empty stands for the mesh itself, which
+	// all members serve.
+	Service string
 }
 
 func (d *Dest) many() bool { return d.Kind == ToAll || d.Kind == ToOwners }

@@ -152,7 +152,7 @@ func TestGather(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := (Dest{Kind: ToOwners, Key: "k", N: 3, Service: h.Spec().ServiceID()}); asked != want {
+	if want := (Dest{Kind: ToOwners, Key: "k", N: 3, Service: ServiceOf(h.Name())}); asked != want {
 		t.Errorf("asked for the targets of %+v, want %+v", asked, want)
 	}
 	for i, want := range []struct {

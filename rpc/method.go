@@ -327,7 +327,7 @@ func (m Method[Req, Reply]) Gather(ctx context.Context, c Caller, req *Req, opts
 	case d.Kind == ToOwners && d.N < 1:
 		return nil, refuse(InvalidArgument, "%s: %d owners asked for; want 1 or more", m.spec.name, d.N)
 	}
-	call.Dest.Service = m.spec.serviceID
+	call.Dest.Service = ServiceOf(m.Name())
 	peers, err := c.Targets(ctx, call.Dest)
 	if err != nil { // a question to other nodes may have failed, but no call was sent
 		return nil, AsError(err).MarkNotExecuted(true)
