@@ -60,6 +60,7 @@ func TestBadInput(t *testing.T) {
 		{"GET", "/v1/nothing", "", nil, 404, "/ lists"},
 		{"GET", "/v1/owner", "", nil, 400, "?key=KEY"},
 		{"GET", "/v1/owner?key=a&n=0", "", nil, 400, "1 to 1000"},
+		{"GET", "/v1/explain?key=a&service=nope", "", nil, 404, "no member serves"},
 		{"GET", "/v1/explain", "", nil, 400, "?key=KEY"},
 		{"GET", "/v1/stream/cart.Sums?key=k&message=%7B", "", nil, 400, "not JSON"},
 		{"GET", "/v1/stream/cart.Sums?key=k", "", []string{"Accept", "application/json"}, 406, "text/event-stream"},

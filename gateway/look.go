@@ -3,6 +3,7 @@ package gateway
 import (
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 
 	"github.com/meshnode/meshnode/internal/overview"
@@ -96,6 +97,9 @@ func (g *Gateway) explain(w http.ResponseWriter, r *http.Request, q url.Values) 
 	all, err := askAll(g, r, node.Explain, &node.ExplainRequest{Key: key, Service: q.Get("service")})
 	if err != nil {
 		return err
+	}
+	if len(all) > 0 && !slices.ContainsFunc(all, func(one rpc.Result[node.ExplainReply]) bool { return rpc.CodeOf(one.Err) != rpc.NotFound }) {
+		return &callError{rpc.AsError(all[0].Err)} // nobody knows the service
 	}
 	x := explanation{Key: key, Agree: true, Members: []node.ExplainReply{}, Silent: []silentMember{}}
 	for _, one := range all {

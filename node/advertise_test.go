@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/simulation/simnet"
 	"github.com/meshnode/meshnode/membership"
 )
 
@@ -153,4 +154,21 @@ func TestAdvertiseThatIsNone(t *testing.T) {
 			t.Errorf("%s: %v", text, err)
 		}
 	}
+}
+
+// A node that is kept out for its address gives that as the reason why it is not ready.
+func TestKeptOutSaysWhy(t *testing.T) {
+	simulated(t, "", func(t *testing.T, l *harness, _ *simnet.Net) {
+		l.start("a")
+		cfg := l.config("b")
+		cfg.Advertise = "10.0.9.9:7101"
+		b := l.build(cfg)
+		go func() { _ = b.Start(t.Context()) }()
+		eventually(t, "the reason", func() error {
+			if _, why := b.Ready(); !strings.Contains(why, cfg.Advertise) {
+				return errors.New(why)
+			}
+			return nil
+		})
+	})
 }

@@ -106,7 +106,9 @@ func (r *routing) recordLocked(next *view, old, table *router.Table, services []
 	event.Int("owners", c.Owners).Str("fingerprint", c.New).Strs("joined", c.Joined).Strs("left", c.Left).
 		Strs("crashed", c.Crashed).Int("moved", c.Moved).Int("gained", c.Gained).Int("lost", c.Lost).Msg("ownership changed")
 	r.history = append(r.history[max(len(r.history)-maxHistory+1, 0):], c)
-	r.journal.add(Event{Kind: EventMoved, Change: &c})
+	if old.Len() > 0 { // else this node has only learned of its mesh, and nothing has moved
+		r.journal.add(Event{Kind: EventMoved, Change: &c})
+	}
 	return c
 }
 

@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -203,8 +204,12 @@ func (r *routing) storePeers(ctx context.Context) {
 
 // looksFor says what a node that has not found its cluster is looking for.
 func (r *routing) looksFor() string {
-	if c := r.cluster.Load(); c != nil && c.Listening() {
+	c := r.cluster.Load()
+	if c != nil && c.Listening() {
 		return "it listens for members of its cluster before it founds one"
+	}
+	if c != nil && errors.Is(c.JoinError(), membership.ErrUnreachable) {
+		return fmt.Sprintf("its cluster does not let it in: %v", c.JoinError())
 	}
 	var options []string
 	if len(r.cfg.Seeds) > 0 {

@@ -22,6 +22,9 @@ just started again is another process in the same table, which the digest of the
 live members tells apart. Those that differ are shown in groups, the largest first:
 as a rule the smaller group has yet to hear of the last change, or cannot.
 
+Each service has a table of its own. If your members serve different services, name
+the one that the key belongs to with --service.
+
 Of many members only some are shown, first those whose NOTE says something
 unusual; --all shows all, and so does -o json.
 

@@ -18,8 +18,9 @@ const topLong = `Shows a whole mesh in a terminal, live: members with their load
 what has happened lately. It is the console (docs/console.md) without a browser.
 
 The node at --addr names the members, and each of them is asked what it does. CALLS/S
-are the calls that a member's handlers serve, without the mesh's own. The members in
-trouble come first, then the busiest.
+are the calls that a member's handlers serve, without the mesh's own. RUNNING are the
+calls and streams that it serves now, with the mesh's own, such as those of top. The
+members in trouble come first, then the busiest.
 
 Ctrl-C ends it. With --once it prints one view after a second and ends, as it does when
 the output is no terminal. With -o json it prints a line for each look, with everything
@@ -127,6 +128,8 @@ func topSummary(m *overview.Mesh) []liveLine {
 	}
 	if len(m.Silent) > 0 {
 		agree = fmt.Sprintf("%d silent", len(m.Silent))
+	} else if slices.ContainsFunc(m.Members, func(one overview.Member) bool { return one.Answered && one.Why != "" }) {
+		agree = "not all are ready"
 	} else if !m.Agree {
 		agree = "their tables differ"
 	}
