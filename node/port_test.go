@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"os"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/simulation/simnet"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -111,19 +113,15 @@ func TestFramesOfABadPeer(t *testing.T) {
 // A stranger holds as many silent connections as the port accepts, and more. Clients still get in,
 // and members join at once. The log names the stranger's address.
 //
-// The test runs alone. The port closes a silent connection after 5 s, and while other tests keep
-// all processors busy, a dial takes up to 10 ms: the port would never be full.
-func TestFloodedPort(t *testing.T) {
-	l := newLab(t)
+// The network is simulated, because the port closes a silent connection after 5 s. Real dials can
+// take longer than that in all, on a machine that is busy or has many sockets in TIME_WAIT.
+func TestFloodedPort(t *testing.T) { simulated(t, "", floodPort) }
+
+func floodPort(t *testing.T, l *harness, network *simnet.Net) {
 	a := l.start("a")
-	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 9, 9, 9)}}
-	if probe, err := d.Dial("tcp", a.Addr().String()); err != nil {
-		d.LocalAddr = nil // some systems have but one address of their own
-	} else {
-		_ = probe.Close()
-	}
+	stranger := network.Host("stranger", netip.MustParseAddr("10.9.9.9")).Boot()
 	for range 1000 {
-		nc, err := d.Dial("tcp", a.Addr().String())
+		nc, err := stranger.Dial(t.Context(), a.Addr().String())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -135,7 +133,7 @@ func TestFloodedPort(t *testing.T) {
 		}
 		return nil
 	})
-	if _, err := work.Call(t.Context(), dial(t, a, ClientConfig{}), &job{}, rpc.Peer("a")); err != nil {
+	if _, err := work.Call(t.Context(), simulatedClient(t, network, a.Addr().String()), &job{}, rpc.Peer("a")); err != nil {
 		t.Errorf("a client: %v", err)
 	}
 	b := l.start("b")
@@ -143,5 +141,5 @@ func TestFloodedPort(t *testing.T) {
 	if _, err := work.Call(t.Context(), b, &job{}, rpc.Peer("a")); err != nil {
 		t.Errorf("a member: %v", err)
 	}
-	l.log("a").wait(t, "warn", "strangers crowd the port")
+	l.log("a").wait(t, "warn", "strangers crowd the port", "10.9.9.9")
 }
