@@ -74,7 +74,10 @@ func (p *population) begin(ctx context.Context) (*Context, error) {
 	if err := p.checkPath(about, key); err != nil {
 		return nil, err
 	}
-	about.End() // an interceptor may run the handler again, which must not wait for its own turn
+	about.End()          // an interceptor may run the handler again, which must not wait for its own turn
+	if about.Refused() { // nor run here, if it is going to run at the new owner
+		return nil, p.errMoved(key)
+	}
 	at := p.partOf(about)
 	c := &Context{Context: ctx, population: p, at: at, about: about}
 	var err error

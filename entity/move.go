@@ -62,8 +62,9 @@ func (p *population) export(partition uint32, w io.Writer) error {
 	return err
 }
 
-// interrupt ends the calls of a partition that has to move. Those that wait go to the new owner.
-// Those that run are canceled, and have a moment to give their entities back.
+// interrupt ends the calls of a partition that has to move. Those that wait are refused, so that
+// their callers turn to the new owner. One-way calls have no caller to do so. Those that run are
+// canceled, and have a moment to give their entities back.
 func (p *population) interrupt(partition uint32) {
 	var running []*Context
 	p.part(partition).each(func(e *entity) {

@@ -125,13 +125,17 @@ func (p *population) enter(ctx context.Context, at *part, key string, call *Cont
 	switch {
 	case dismissed:
 		call.about.SetRefused()
-		return nil, rpc.Errorf(rpc.Unavailable, "%s %.128q has moved while the call waited", p.name, key)
+		return nil, p.errMoved(key)
 	case ctx.Err() == nil:
 		return e, nil
 	case turn: // it has come at the same time
 		p.leave(at, e)
 	}
 	return nil, ctx.Err()
+}
+
+func (p *population) errMoved(key string) error {
+	return rpc.Errorf(rpc.Unavailable, "%s %.128q has moved while the call waited", p.name, key)
 }
 
 // leave ends the turn of a call. The entity goes to the next call that waits.

@@ -55,7 +55,7 @@ type Client struct {
 	closing   sync.Mutex   // so that nothing begins while Close waits for what runs
 	indirect  atomic.Int64 // until when the home carries all calls, since the start
 
-	// watching ends when a home refuses to tell who the members are, with that error as its cause.
+	// watching ends if the client may never learn who the members are. Its cause says why.
 	watching     context.Context
 	watchRefused context.CancelCauseFunc
 }

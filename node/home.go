@@ -88,7 +88,9 @@ func (c *Client) settle(ctx context.Context, leaves bool) (conn *mesh.Conn, err 
 		return false
 	}
 	if !try(untried) {
-		bounded, cancel := context.WithTimeout(ctx, homePatience)
+		half, stop := sooner(ctx, 2) // names that take long must leave time for known addresses
+		defer stop()
+		bounded, cancel := context.WithTimeout(half, homePatience)
 		defer cancel()
 		_ = h.resolve(bounded, c.n.cfg.Network)
 		try(append(h.untried(home.Addr(), members), earlier...))
@@ -146,7 +148,7 @@ func (c *Client) learns() {
 // members are not known, or only the home can be reached.
 func (c *Client) mesh() *Node {
 	c.learns()
-	if c.homeOnly || c.watching.Err() != nil || !c.n.routing.view.Load().ready || int64(c.n.since()) < c.indirect.Load() {
+	if c.homeOnly || !c.n.routing.view.Load().ready || int64(c.n.since()) < c.indirect.Load() {
 		return nil
 	}
 	return c.n
@@ -168,8 +170,10 @@ func (c *Client) follow() {
 		}
 		switch rpc.CodeOf(err) {
 		case rpc.Unimplemented, rpc.PermissionDenied, rpc.Unauthenticated:
-			c.watchRefused(err)
-			return // the home carries all calls
+			if !c.n.routing.view.Load().ready { // else it was allowed before, and may be again
+				c.watchRefused(err)
+				return // the home carries all calls
+			}
 		}
 		pause.For(ctx, wait)
 	}

@@ -29,7 +29,7 @@ func (m *mover) newImporter(partitions int) *importer {
 
 // run imports a partition. It may return before Import does.
 func (i *importer) run(a *Arrival) {
-	i.follow(a, i.hand.start(func() error { return i.mover.Import(a) }))
+	i.follow(a, i.hand.start(func() error { return i.mover.take(a) }))
 }
 
 // follow opens a partition when its Import, which runs already, has sent its error.

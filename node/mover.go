@@ -83,7 +83,8 @@ func (n *Node) HandOver(service string, h Handover) error {
 	h.Within = cmp.Or(h.Within, DefaultHandoverTime)
 	m := &mover{
 		Handover: h, gate: newGate(n.cfg.Table.Partitions, h.Takeovers), given: make(map[uint32]string),
-		exports: make(map[uint32]chan struct{}), fetches: make(map[*fetch]struct{}), repeats: repeats.Bound(n.log, 10),
+		exports: make(map[uint32]chan struct{}), drops: make(map[uint32]chan struct{}),
+		fetches: make(map[*fetch]struct{}), repeats: repeats.Bound(n.log, 10),
 	}
 	n.routing.viewMu.Lock()
 	m.keyspace = n.routing.spaceLocked(service)
@@ -109,6 +110,7 @@ type mover struct {
 	mu      sync.Mutex
 	given   map[uint32]string        // partitions whose state another node has, with its name
 	exports map[uint32]chan struct{} // partitions that are being exported; closed at the end
+	drops   map[uint32]chan struct{} // the same for those that are being dropped
 	fetches map[*fetch]struct{}      // that are under way
 	paced   time.Time                // until when what was sent uses up Rate
 }
@@ -196,27 +198,50 @@ func (m *mover) givenTo(ctx context.Context, partition uint32) string {
 // gave records that another node has the state of partitions, and drops it here.
 func (m *mover) gave(to string, partitions []uint32) {
 	for _, p := range partitions {
-		if p >= m.keyspace.cfg.Table.Partitions || m.gate.isOpen(p) {
-			continue
-		}
-		m.mu.Lock()
-		had := m.given[p]
-		m.given[p] = to
-		m.mu.Unlock()
-		if had == "" && m.Drop != nil {
-			_ = m.keyspace.guarded("Drop of "+m.keyspace.service, func() error { m.Drop(p); return nil })
+		if p < m.keyspace.cfg.Table.Partitions {
+			m.drop(to, p, func() bool { return !m.gate.isOpen(p) })
 		}
 	}
 }
 
 // superseded drops what is left here of partitions that another node serves now. Something is left
-// if their transfer has failed.
+// if their transfer has failed. It stays if it is still in use, or on its way back.
 func (m *mover) superseded(by string, partitions []uint32) {
 	for _, p := range partitions {
-		if !m.keyspace.chain.here(p) { // it may be on its way back already
-			m.gave(by, []uint32{p})
-		}
+		m.drop(by, p, func() bool { return m.exports[p] == nil && !m.keyspace.chain.here(p) && m.gate.trySeal(p) })
 	}
+}
+
+// drop records who has a partition and runs Drop, if may allows it. may runs with mu held.
+func (m *mover) drop(to string, p uint32, may func() bool) {
+	m.mu.Lock()
+	first := false
+	if may() {
+		first, m.given[p] = m.given[p] == "", to
+	}
+	if !first || m.Drop == nil {
+		m.mu.Unlock()
+		return
+	}
+	ended := make(chan struct{})
+	m.drops[p] = ended
+	m.mu.Unlock()
+	_ = m.keyspace.guarded("Drop of "+m.keyspace.service, func() error { m.Drop(p); return nil })
+	m.mu.Lock()
+	delete(m.drops, p)
+	m.mu.Unlock()
+	close(ended)
+}
+
+// take runs Import, after a Drop of the partition that may still run.
+func (m *mover) take(a *Arrival) error {
+	m.mu.Lock()
+	dropped := m.drops[a.Partition]
+	m.mu.Unlock()
+	if dropped != nil {
+		<-dropped
+	}
+	return m.Import(a)
 }
 
 // interrupt tells the program that the calls in a partition were cut short.

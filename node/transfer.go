@@ -200,7 +200,7 @@ func (f *fetch) begin(ctx context.Context, gain Gain) *longArrival {
 	l.imported = f.mover.keyspace.begin("Import of "+f.mover.keyspace.service, func() error {
 		defer stop()
 		defer r.Close() // whatever Import has left unread
-		return f.mover.Import(&l.Arrival)
+		return f.mover.take(&l.Arrival)
 	})
 	return l
 }

@@ -64,13 +64,9 @@ func TestRingShowsWhatMoves(t *testing.T) {
 			t.Fatal(err)
 		}
 		err = n.HandOver("rooms", node.Handover{
-			Export: func(_ uint32, w io.Writer) error { _, err := io.WriteString(w, "alice, bob"); return err },
-			Import: func(a *node.Arrival) error {
-				if a.State != nil {
-					<-arrive
-				}
-				return nil
-			},
+			Export: func(uint32, io.Writer) error { <-arrive; return nil },
+			Import: func(*node.Arrival) error { return nil },
+			Within: time.Hour,
 		})
 		if err != nil {
 			t.Fatal(err)
