@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/simulation/simnet"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -152,13 +153,14 @@ func TestEjection(t *testing.T) {
 }
 
 // HedgeP95 follows the measured duration of calls.
-func TestHedgeP95(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
+func TestHedgeP95(t *testing.T) { simulated(t, "", hedgeP95) }
+
+func hedgeP95(t *testing.T, l *harness, _ *simnet.Net) {
 	hedged := rpc.NewMethod[job, report]("lab.Safe", rpc.Idempotent(), rpc.Hedge(rpc.HedgeP95))
 	release := make(chan struct{})
 	var slow atomic.Bool
 	l.do["maybe slow"] = func(ctx context.Context, n *Node, _ *job) (*report, error) {
+		<-time.After(5 * time.Millisecond)
 		if n.Name() == "b" && slow.Load() {
 			select {
 			case <-release:
@@ -182,7 +184,7 @@ func TestHedgeP95(t *testing.T) {
 	slow.Store(true)
 	for range 6 {
 		start := time.Now()
-		if got, err := hedged.Call(t.Context(), a, &job{Do: "maybe slow"}, rpc.Timeout(patience)); err != nil || got.Node == "b" {
+		if got, err := hedged.Call(t.Context(), a, &job{Do: "maybe slow"}, rpc.Timeout(patience)); err != nil || got.Node == "b" || time.Since(start) > firstHedge/2 {
 			t.Errorf("after %v: %+v, %v", time.Since(start), got, err)
 		}
 	}

@@ -14,6 +14,17 @@ import (
 // soon is how long the calls of these tests wait. It is long enough for a node to start meanwhile.
 const soon = 1500 * time.Millisecond
 
+// beforeDue runs a test that has to do something before its calls are due. The test returns false
+// if the machine was too slow for that, and then runs again with calls that wait twice as long.
+func beforeDue(t *testing.T, test func(t *testing.T, wait time.Duration) (inTime bool)) {
+	for wait, inTime := soon, false; !inTime && !t.Failed(); wait *= 2 {
+		if wait > patience {
+			t.Fatalf("not even %v were enough", wait/2)
+		}
+		t.Run(wait.String(), func(t *testing.T) { inTime = test(t, wait) })
+	}
+}
+
 // waits fails the test unless a call waits for its time.
 func (m *machine) waits(id string, due time.Time) {
 	m.h.Helper()
@@ -71,13 +82,21 @@ func TestNotBefore(t *testing.T) {
 // A call that waits for its time can be cancelled. Retry lets it wait again.
 func TestCancelLater(t *testing.T) {
 	t.Parallel()
+	beforeDue(t, cancelLater)
+}
+
+func cancelLater(t *testing.T, wait time.Duration) bool {
 	h := newHarness(t)
 	h.cfg.Expire = time.Hour
 	a := h.start("a")
-	due := time.Now().Add(soon)
+	due := time.Now().Add(wait)
 	id := a.enqueue("k", &add{N: 1}, rpc.NotBefore(due))
 	for range 2 {
-		if info, err := a.box.Cancel(h.within(), id); err != nil || info.State != "dead" || info.MayHaveRun {
+		info, err := a.box.Cancel(h.within(), id)
+		if time.Now().After(due) {
+			return false
+		}
+		if err != nil || info.State != "dead" || info.MayHaveRun {
 			t.Fatalf("%+v, %v", info, err)
 		}
 		if s := a.box.Status(); s.Pending != 0 || s.Later != 0 || s.Dead != 1 {
@@ -89,12 +108,17 @@ func TestCancelLater(t *testing.T) {
 		a.waits(id, due)
 	}
 	a.arrives(id, due)
+	return true
 }
 
 // When a node leaves whose disk will not come back, other boxes take its calls that are not due
 // yet, with their callers and metadata.
 func TestLaterOutlivesItsNode(t *testing.T) {
 	t.Parallel()
+	beforeDue(t, laterOutlivesItsNode)
+}
+
+func laterOutlivesItsNode(t *testing.T, wait time.Duration) bool {
 	h := newHarness(t)
 	h.cfg.Expire, h.cfg.Ephemeral = time.Hour, true
 	a := h.start("a")
@@ -105,7 +129,7 @@ func TestLaterOutlivesItsNode(t *testing.T) {
 		}
 		return nil
 	})
-	due := time.Now().Add(soon)
+	due := time.Now().Add(wait)
 	var ids []string
 	for i := range 100 {
 		opts := []rpc.CallOption{rpc.NotBefore(due), ID(fmt.Sprint("reminder-", i))}
@@ -114,7 +138,9 @@ func TestLaterOutlivesItsNode(t *testing.T) {
 		}
 		ids = append(ids, a.enqueue(fmt.Sprint("k", i), &add{N: 1}, opts...))
 	}
-	a.leave()
+	if a.leave(); time.Now().After(due) {
+		return false
+	}
 	for i, id := range ids {
 		b.waits(id, due)
 		if info := b.show(id); strings.Contains(info.Caller, "alice") != (i%2 == 0) {
@@ -128,6 +154,7 @@ func TestLaterOutlivesItsNode(t *testing.T) {
 	if s := a.box.Status(); s.Pending != 0 || s.Dead != 0 {
 		t.Errorf("what was passed on is back: %+v", s)
 	}
+	return true
 }
 
 // Handlers and clients can enqueue calls for later.

@@ -8,6 +8,7 @@ import (
 	"os"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"strconv"
 	"sync"
 	"testing"
@@ -21,10 +22,11 @@ import (
 // the exit status for TestMain.
 //
 // It lets more tests run in parallel than there are processors, because tests that use Run mostly
-// wait. -parallel overrides that. Fuzzing does not wait: it gets a worker for each processor.
+// wait. -parallel overrides that. Fuzzing does not wait: it gets a worker for each processor. Nor
+// do tests under the race detector, where twelve at once make a call on loopback take 60 ms.
 func Run(m *testing.M, grace time.Duration) int {
 	flag.Parse()
-	if f := flag.Lookup("test.parallel"); f.Value.String() == f.DefValue && flag.Lookup("test.fuzz").Value.String() == "" {
+	if f := flag.Lookup("test.parallel"); f.Value.String() == f.DefValue && flag.Lookup("test.fuzz").Value.String() == "" && !raceDetector() {
 		_ = f.Value.Set(strconv.Itoa(min(6*runtime.GOMAXPROCS(0), 12)))
 	}
 	if code := m.Run(); code != 0 {
@@ -40,6 +42,12 @@ func Run(m *testing.M, grace time.Duration) int {
 			return 1
 		}
 	}
+}
+
+// raceDetector reports whether the tests were built with -race.
+func raceDetector() bool {
+	info, ok := debug.ReadBuildInfo()
+	return ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
 }
 
 // RunSims is Run for a package whose tests mostly simulate clusters. It collects garbage at five
