@@ -13,13 +13,18 @@ func TestShipped(t *testing.T) {
 	}
 }
 
+func TestShippedHaveStories(t *testing.T) {
+	for _, name := range Names() {
+		if s, err := Shipped(name); err != nil || s.Name != name || s.Story == "" {
+			t.Errorf("%s: %+v, %v", name, s, err)
+		}
+	}
+}
+
 func shippedHolds(t *testing.T, name string) {
 	s, err := Shipped(name)
 	if err != nil {
 		t.Fatal(err)
-	}
-	if s.Name != name || s.Story == "" {
-		t.Errorf("name %q, story %q", s.Name, s.Story)
 	}
 	r, err := Run(s, Options{})
 	if err != nil {
