@@ -94,6 +94,7 @@ func (p *population) begin(ctx context.Context) (*Context, error) {
 // load sees to it that the entity has its state.
 func (c *Context) load() error {
 	e, p := c.entity, c.population
+	p.dropDoubtful(e)
 	if e.state != nil {
 		return nil
 	}

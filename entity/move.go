@@ -104,6 +104,7 @@ func (p *population) appendMoved(b []byte, at *part, e *entity) ([]byte, error) 
 	if e.busy != nil {
 		return b, errors.New("a call does not give it back, though its context has ended")
 	}
+	p.dropDoubtful(e)
 	m := moved{Key: e.key, State: e.raw, Version: e.version, Timers: e.timers.moved()}
 	if e.state != nil {
 		encode := rpc.Encode
@@ -122,6 +123,9 @@ func (p *population) appendMoved(b []byte, at *part, e *entity) ([]byte, error) 
 // take reads the entities of a partition that this node has gained. Without a state, the partition
 // has what was called here while its owner was gone.
 func (p *population) take(a *node.Arrival) error {
+	if a.Fate == node.FateCrashed && p.store != nil {
+		p.reloads.epoch.Add(1)
+	}
 	next := &part{all: make(map[string]*entity)}
 	if a.State == nil {
 		if standing, ok := p.standing.LoadAndDelete(a.Partition); ok {
@@ -175,7 +179,7 @@ func (p *population) read(r io.Reader, all map[string]*entity) error {
 		if err := rpc.Decode(buf, &m); err != nil {
 			return fmt.Errorf("an entity of %s: %w", p.name, err)
 		}
-		e := &entity{key: m.Key, raw: m.State, version: m.Version, used: now}
+		e := &entity{key: m.Key, raw: m.State, version: m.Version, used: now, epoch: p.reloads.epoch.Load()}
 		if p.store != nil {
 			e.saved = sum(m.State)
 		}

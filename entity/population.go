@@ -41,15 +41,16 @@ type part struct {
 
 // entity is one object with its mailbox.
 //
-// Invariant: busy is the call that has the entity, and only that call uses state, raw, version
-// and saved. The part's lock guards the rest. first and last are the calls that wait, in their
-// order.
+// Invariant: busy is the call that has the entity, and only that call uses state, raw, version,
+// saved and epoch. The part's lock guards the rest. first and last are the calls that wait, in
+// their order.
 type entity struct {
 	key     string
 	state   any     // nil: nothing yet, or raw has it
 	raw     []byte  // the encoded state as it came from another node, until a call needs it
 	version uint64  // of the state in the store
 	saved   uint64  // hash of the state in the store
+	epoch   uint32  // reloads.epoch when the state came here
 	timers  *timers // nil: none
 
 	first, last *waiting

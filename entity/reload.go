@@ -3,6 +3,7 @@ package entity
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
@@ -28,6 +29,9 @@ const (
 // is nil while nobody tells.
 type reloads struct {
 	method rpc.Method[struct{}, bool]
+	// epoch grows when a member has crashed. It may have had changes to tell of, so all states from
+	// before are loaded again. It stays 0 without a store.
+	epoch atomic.Uint32
 
 	mu   sync.Mutex
 	keys map[string]int // to how often that was tried
@@ -42,6 +46,13 @@ func (p *population) serveReload() {
 		}
 		return &c.about.Failover, nil
 	})
+}
+
+// dropDoubtful takes a stored state out of memory if a member has crashed since it came.
+func (p *population) dropDoubtful(e *entity) {
+	if epoch := p.reloads.epoch.Load(); e.epoch != epoch {
+		e.state, e.raw, e.epoch = nil, nil, epoch
+	}
 }
 
 // passOn sees to it that the owner of a key notices that this node has changed the entity.

@@ -151,6 +151,15 @@ func TestStuckEntitiesSpareOthers(t *testing.T) {
 	})
 }
 
+// takenOver waits until a next owner answers the first node for a key whose owner is cut off.
+func (l *lab) takenOver(t *testing.T, c *sim.Cluster, key string) {
+	t.Helper()
+	c.Eventually(t, time.Minute, func() error {
+		_, err := l.do.Call(t.Context(), c.Node(0), key, new("read"), rpc.Timeout(time.Second))
+		return err
+	})
+}
+
 // What a next owner had during a takeover does not come back when the owner crashes later.
 func TestTakeoverLeavesNothing(t *testing.T) {
 	for name, test := range map[string]struct {
@@ -168,10 +177,7 @@ func TestTakeoverLeavesNothing(t *testing.T) {
 			sim.Test(t, l.simulation(3), func(t *testing.T, c *sim.Cluster) {
 				key := l.funded(t, c.Node(2), 1)[0]
 				c.Isolate(2)
-				c.Eventually(t, time.Minute, func() error {
-					_, err := l.do.Call(t.Context(), c.Node(0), key, new("read"), rpc.Timeout(time.Second))
-					return err
-				})
+				l.takenOver(t, c, key)
 				if l.does(t, c.Node(0), key, "after") != "true" {
 					t.Fatal("no takeover")
 				}
@@ -187,6 +193,35 @@ func TestTakeoverLeavesNothing(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A next owner changes a stored entity, and crashes before it can tell the owner.
+func TestNextOwnerCrashesUntold(t *testing.T) {
+	l := newLab(t)
+	l.store = new(entity.Memory)
+	l.acts["set"] = func(_ *entity.Context, n *node.Node, a *Account) (string, error) {
+		a.Balance = 100
+		return n.Name(), nil
+	}
+	sim.Test(t, l.simulation(3), func(t *testing.T, c *sim.Cluster) {
+		keys := l.funded(t, c.Node(2), 2)
+		key := keys[0]
+		c.Isolate(2)
+		l.takenOver(t, c, key)
+		next := 0
+		if l.does(t, c.Node(0), key, "set") != c.Node(0).Name() {
+			next = 1
+		}
+		c.Crash(next)
+		c.Heal()
+		c.MustConverge(t, time.Minute)
+		time.Sleep(time.Second)
+		l.wants(t, c.Node(2), key, 100)
+		if err := c.Stop(2); err != nil { // the other entity moves without its state
+			t.Error(err)
+		}
+		l.wants(t, c.Node(1-next), keys[1], 5)
+	})
 }
 
 // An owner that was given up for dead has never lost its keys by its own table. It still learns
