@@ -156,7 +156,7 @@ func TestAdvertiseThatIsNone(t *testing.T) {
 	}
 }
 
-// A node that is kept out for its address gives that as the reason why it is not ready.
+// A node that is kept out for its address says so when asked why it is not ready.
 func TestKeptOutSaysWhy(t *testing.T) {
 	simulated(t, "", func(t *testing.T, l *harness, _ *simnet.Net) {
 		l.start("a")
