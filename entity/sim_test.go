@@ -177,8 +177,9 @@ func faultsOfMoves(t *testing.T, seed uint64, pause time.Duration, bugs faultinj
 	lab.pause = pause
 	cfg := sim.Config{
 		Nodes: 5, Seed: seed + 1, Profile: membership.Local, Table: router.Params{Partitions: 1 << 8},
-		Setup: func(_ int, n *node.Node) { lab.serve(n) }, Inside: sim.Inside{Bugs: bugs},
+		Setup: func(_ int, n *node.Node) { lab.serve(n) }, Inside: sim.Inside{Bugs: bugs}, Link: sim.DefaultLink(),
 	}
+	cfg.Link.Reorder, cfg.Link.Jitter = 0.5, 80*time.Millisecond // so that some tables lag behind
 	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		var mu sync.Mutex
 		bad := func(why string) {

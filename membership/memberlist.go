@@ -48,6 +48,20 @@ func faultMessage(kind byte, incarnation uint32, node, from string) []byte {
 	return buf.Bytes()
 }
 
+// aliveMessageOf returns memberlist's message that a member of this version is alive.
+func aliveMessageOf(s nodeState) []byte {
+	body, _ := msgpack.Marshal(struct { // these types never fail
+		Incarnation     uint32
+		Node            string
+		Port            uint16
+		Addr, Meta, Vsn []byte
+	}{s.Incarnation, s.Name, s.Addr.Port(), s.Addr.Addr().AsSlice(), s.Meta, []byte{
+		memberlist.ProtocolVersionMin, memberlist.ProtocolVersionMax, memberlist.ProtocolVersion2Compatible,
+		metaFormat, metaFormat, metaFormat,
+	}})
+	return append([]byte{aliveMessage}, body...)
+}
+
 // broadcast is a message about a member in memberlist's queue.
 type broadcast struct {
 	name    string

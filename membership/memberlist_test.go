@@ -130,6 +130,7 @@ func TestFormerProcessHasLeft(t *testing.T) {
 		gone := nodes[2]
 		for range 5 { // as many updates as a process makes in a second or so
 			gone.announce()
+			h.pass(200 * time.Millisecond)
 		}
 		eventually(t, 5*time.Second, "the updates have arrived", func() bool {
 			return ownIncarnation(gone.cfg.Meta.Boot, nodes[0].incarnation(names[2])) >= 5

@@ -1,29 +1,19 @@
 package membership
 
 import (
-	"bytes"
 	"encoding/binary"
 	"slices"
 	"testing"
 	"time"
-
-	"github.com/vmihailenco/msgpack/v5"
 )
 
 // injectAlive gives a node gossip's message that a former member is alive, as a member would send
 // it that was frozen when the other left.
 func (n *testNode) injectAlive(gone *testNode) {
 	n.harness.t.Helper()
-	var buf bytes.Buffer
-	buf.WriteByte(aliveMessage)
-	err := msgpack.NewEncoder(&buf).Encode(map[string]any{
-		"Incarnation": firstIncarnation(gone.cfg.Meta.Boot) + 100, "Node": gone.cfg.Name, "Addr": gone.addr.Addr().AsSlice(), "Port": gone.addr.Port(),
-		"Meta": gone.own.bytes(), "Vsn": []uint8{1, 5, 2, metaFormat, metaFormat, metaFormat},
-	})
-	if err != nil {
-		n.harness.t.Fatal(err)
-	}
-	packet, err := n.sealPacket(buf.Bytes())
+	packet, err := n.sealPacket(aliveMessageOf(nodeState{
+		Name: gone.cfg.Name, Addr: gone.addr, Meta: gone.own.bytes(), Incarnation: firstIncarnation(gone.cfg.Meta.Boot) + 100,
+	}))
 	if err != nil {
 		n.harness.t.Fatal(err)
 	}

@@ -2,6 +2,7 @@ package membership
 
 import (
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -113,6 +114,9 @@ func (c *Cluster) updateLoop() {
 			return
 		case <-c.updates.wake:
 			p := c.updates.take()
+			if p.kinds&metaChanged != 0 {
+				c.sendMeta()
+			}
 			c.pushUpdates(p.kinds, p.peer, rnd)
 			c.pushPullReturned(p.returned, rnd)
 			c.offerRefutation(p.lost)
@@ -148,6 +152,29 @@ func (c *Cluster) pushPullInterval() time.Duration {
 		d += 2 * c.tune.probeInterval
 	}
 	return d
+}
+
+// sendMeta sends this node's metadata to every member at once, unless the cluster is large. Keys
+// that move are served by nobody while some tables have changed and others have not. Gossip would
+// take one or more of its intervals. It still makes up for packets that are lost.
+func (c *Cluster) sendMeta() {
+	if others := c.roster.others(c.cfg.Name); others == 0 || others >= largeCluster {
+		return
+	}
+	states, _ := c.localStates(c.ctx) // none if the node has stopped
+	own := slices.IndexFunc(states, func(s nodeState) bool { return s.Name == c.cfg.Name && s.live() })
+	if own < 0 {
+		return
+	}
+	packet, err := c.sealPacket(aliveMessageOf(states[own]))
+	if err != nil {
+		return
+	}
+	for i, s := range states {
+		if i != own && s.live() {
+			_, _ = c.gossip.Load().WriteTo(packet, s.Addr.String())
+		}
+	}
 }
 
 // pushUpdates tells others that this node has joined or has new metadata. After a join, it first
