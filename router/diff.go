@@ -3,6 +3,7 @@ package router
 import (
 	"errors"
 	"fmt"
+	"slices"
 )
 
 // ErrPartitionsDiffer means that two tables have different numbers of partitions, so that a
@@ -34,13 +35,22 @@ func (t *Table) Diff(old *Table) (Moves, error) {
 	}
 	kept := t.indexOf(old.members)
 	was, is := old.place().primary, t.place().primary
-	var moves Moves
-	for p := range t.params.Partitions {
-		if len(is) > 0 && len(was) > 0 && kept[was[p]] == int(is[p]) {
-			continue
+	moved := func(p uint32) bool {
+		if len(is) == 0 || len(was) == 0 {
+			return len(is) != len(was)
 		}
-		if from, to := old.Owner(p), t.Owner(p); from != to {
-			moves = append(moves, Move{Partition: p, From: from, To: to})
+		return kept[was[p]] != int(is[p])
+	}
+	n := 0 // counting first is several times as fast as a slice that grows
+	for p := range t.params.Partitions {
+		if moved(p) {
+			n++
+		}
+	}
+	moves := slices.Grow(Moves(nil), n)
+	for p := uint32(0); len(moves) < n; p++ {
+		if moved(p) {
+			moves = append(moves, Move{Partition: p, From: old.Owner(p), To: t.Owner(p)})
 		}
 	}
 	return moves, nil
