@@ -61,22 +61,6 @@ func BenchmarkMesh(b *testing.B) {
 			})
 		})
 	}
-	b.Run("client-keyed/c=64", func(b *testing.B) { // beside typed-keyed/c=64, by a member
-		client, err := Dial(ctx, a.Addr().String(), ClientConfig{})
-		if err != nil {
-			b.Fatal(err)
-		}
-		defer client.Close()
-		for by := ""; by != z.Name(); { // until it calls the owner itself
-			if _, err := typedEcho.Call(ctx, client, typed, rpc.Key(key), rpc.Answered(&by)); err != nil {
-				b.Fatal(err)
-			}
-		}
-		concurrently(b, 64, func() error {
-			_, err := typedEcho.Call(ctx, client, typed, rpc.Key(key))
-			return err
-		})
-	})
 	b.Run("local-keyed/c=1", func(b *testing.B) {
 		local := keyOf(a, a.Name())
 		concurrently(b, 1, func() error {

@@ -148,7 +148,10 @@ func (c *Client) learns() {
 // members are not known, or only the home can be reached.
 func (c *Client) mesh() *Node {
 	c.learns()
-	if c.homeOnly || !c.n.routing.view.Load().ready || int64(c.n.since()) < c.indirect.Load() {
+	if c.homeOnly || !c.n.routing.view.Load().ready {
+		return nil
+	}
+	if until := c.indirect.Load(); until != 0 && int64(c.n.since()) < until {
 		return nil
 	}
 	return c.n

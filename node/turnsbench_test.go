@@ -87,6 +87,39 @@ func BenchmarkMetrics(b *testing.B) {
 	}
 }
 
+// BenchmarkClient compares the throughput of a client with that of a member. They take turns, with
+// 64 callers each. The figure is the median of all turns.
+func BenchmarkClient(b *testing.B) {
+	a, z := benchNodes(b)
+	typed := &benchRequest{ID: 1 << 40, Name: "a name of some length", Score: 0.5, Data: bytes.Repeat([]byte{7}, 24)}
+	key := keyOf(a, z.Name())
+	client, err := Dial(b.Context(), a.Addr().String(), ClientConfig{})
+	if err != nil {
+		b.Fatal(err)
+	}
+	defer client.Close()
+	client.learns() // until it has, its home carries the calls
+	if err := client.n.routing.waitView(b.Context(), func(v *view) bool { return v.ready }); err != nil {
+		b.Fatal(err)
+	}
+	const turns = 40
+	took := func(from rpc.Caller) float64 {
+		began := time.Now()
+		spread(b, 64, b.N/turns/2, func() error {
+			_, err := typedEcho.Call(context.Background(), from, typed, rpc.Key(key))
+			return err
+		})
+		return time.Since(began).Seconds()
+	}
+	b.ResetTimer()
+	var shares []float64
+	for range turns {
+		shares = append(shares, took(a)/took(client))
+	}
+	slices.Sort(shares)
+	b.ReportMetric(shares[turns/2], "of-a-member")
+}
+
 // spread makes n calls, and one more for each of so many callers. It returns the processor time
 // that the process took meanwhile.
 func spread(b *testing.B, callers, n int, call func() error) time.Duration {
