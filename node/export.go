@@ -31,7 +31,7 @@ func (r *routing) transfer(ctx context.Context, s *rpc.ServerStream[TransferRequ
 	m.gave(req.Node, req.Arrived)
 	x := &exporter{
 		ctx: ctx, mover: m, stream: s, hand: &hand{base: r.base, what: "Export of " + k.service},
-		stalled: time.NewTicker(m.Within / 8),
+		stalled: time.NewTicker(m.Within / 8), window: newReplyWindow(m.Within / 100),
 	}
 	x.first.Store(&req.First)
 	arrived := make(chan error, 1)
@@ -44,6 +44,7 @@ func (r *routing) transfer(ctx context.Context, s *rpc.ServerStream[TransferRequ
 			}
 			m.gave(req.Node, ack.Arrived)
 			x.first.Store(&ack.First)
+			x.window.answered()
 		}
 	}()
 	if err := x.run(req.Partitions); err != nil {
@@ -62,6 +63,7 @@ type exporter struct {
 	stream  *rpc.ServerStream[TransferRequest, TransferReply]
 	hand    *hand
 	stalled *time.Ticker
+	window  *replyWindow
 
 	mu     sync.Mutex    // held while something is sent
 	reply  TransferReply // what was not sent yet
@@ -78,7 +80,7 @@ type exporter struct {
 const (
 	transferSize  = 64 << 10 // bytes of state
 	transferParts = 1000
-	transferPause = 2 * time.Millisecond // since the last reply; then the next one is not filled up
+	transferPause = time.Millisecond // since the last reply; then the next one is not filled up
 )
 
 // longState is after how many bytes a partition is put off while there are others. Where the rate
@@ -128,6 +130,7 @@ func (x *exporter) ordered(partitions []uint32) iter.Seq[uint32] {
 			left[p] = true
 		}
 		for _, p := range partitions {
+			x.awaitRoom()
 			now := []uint32{p}
 			if first := x.first.Swap(nil); first != nil {
 				now = append(*first, p)
@@ -142,6 +145,15 @@ func (x *exporter) ordered(partitions []uint32) iter.Seq[uint32] {
 				}
 			}
 		}
+	}
+}
+
+// awaitRoom waits until the next reply would not queue behind many others.
+func (x *exporter) awaitRoom() {
+	if x.window.await(x.ctx) {
+		x.mu.Lock()
+		x.sent = time.Now() // the wait does not count as time for filling a reply
+		x.mu.Unlock()
 	}
 }
 
@@ -268,6 +280,7 @@ func (x *exporter) flushLocked() error {
 		x.broken = x.mover.pace(x.ctx, x.size)
 	}
 	if x.broken == nil && (len(x.reply.Parts) > 0 || x.reply.End) {
+		x.window.ahead.Add(1)
 		x.broken = x.stream.Send(&x.reply)
 		x.reply.Parts, x.size, x.sent = x.reply.Parts[:0], 0, time.Now()
 	}

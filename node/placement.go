@@ -92,6 +92,10 @@ type server struct {
 	services membership.Services
 }
 
+func serverOf(m *membership.Member) server {
+	return server{router.Member{Name: m.Name, Zone: m.Zone, Weight: m.Weight}, m.Services}
+}
+
 // place deals out the keys of each service to the members that serve it. Tables whose members have
 // not changed stay.
 func (r *routing) place(old *placements, owners []server) placements {

@@ -3,6 +3,8 @@ package node
 import (
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/meshnode/meshnode/membership"
@@ -96,6 +98,7 @@ func (r *routing) standBack() {
 
 // announce tells the cluster that the node has joined and what it serves.
 func (r *routing) announce(cluster *membership.Cluster) error {
+	r.draftTables()
 	return cluster.UpdateMeta(func(m *membership.Meta) {
 		// If the node stops, Stop has announced that it drains, or is about to.
 		if m.State == membership.StateJoining && !r.life.isStopping() && cluster.Joined() {
@@ -103,6 +106,24 @@ func (r *routing) announce(cluster *membership.Cluster) error {
 		}
 		r.describe(m)
 	})
+}
+
+// draftTables makes the tables that this node will have once it serves. A first table takes many
+// times as long as a change of one. Made after the announcement, it would hold up the keys that the
+// others have given up by then.
+func (r *routing) draftTables() {
+	v := r.view.Load()
+	own := membership.Meta{State: membership.StateServing}
+	r.describe(&own)
+	owners := r.servingMembers(v)
+	at, serves := slices.BinarySearchFunc(owners, r.cfg.Name, func(s server, name string) int { return strings.Compare(s.Name, name) })
+	self, listed := v.members.Find(r.cfg.Name)
+	if serves || !listed || own.State != membership.StateServing || len(owners) < max(r.cfg.Join.MinMembers-1, 1) {
+		return
+	}
+	self.Services = own.Services
+	draft := r.place(&v.placements, slices.Insert(owners, at, serverOf(&self)))
+	r.draft.Store(&draft)
 }
 
 // placed reports whether the table of v has all the owners that this node expects. A node that owns

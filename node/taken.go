@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -152,7 +153,7 @@ const maxWitnesses = 2
 // appendWitnesses appends the witnesses of a partition by a table in which this node is an owner.
 func (r *routing) appendWitnesses(table *router.Table, p uint32, to []string) []string {
 	own := 0
-	for _, name := range table.Owners(p, maxWitnesses+1, nil) {
+	for _, name := range table.Owners(p, maxWitnesses+1, make([]string, 0, maxWitnesses+1)) {
 		if name != r.cfg.Name && own < maxWitnesses {
 			to = append(to, name)
 			own++
@@ -170,29 +171,40 @@ func (k *keyspace) renewWitnesses(hook *ownershipHook, table *router.Table) {
 	if before == nil || before == table {
 		return
 	}
+	k.hooksRun.Go(func() { // the running hook keeps the count above zero
+		if _, gone, _ := compare(before, table); len(gone) > 0 || pause.For(k.ctx, witnessDelay) {
+			k.confirm(k.ctx, k.newWitnesses(hook, before, table))
+		}
+	})
+}
+
+// witnessDelay is how long new witnesses can wait while all former ones are still there. A node
+// that has just joined has calls waiting for it.
+const witnessDelay = 250 * time.Millisecond
+
+// newWitnesses returns the partitions that the first hook has, by the name of each witness by table
+// that was none before.
+func (k *keyspace) newWitnesses(hook *ownershipHook, before, table *router.Table) map[string][]uint32 {
+	k.chain.mu.Lock()
+	first, done := k.chain.hooks[0] == hook, slices.Clone(hook.done)
+	k.chain.mu.Unlock() // claims must not wait for the rest
+	if !first {
+		return nil
+	}
 	news := make(map[string][]uint32)
 	var was, now []string
-	h := &k.chain
-	h.mu.Lock()
-	if h.hooks[0] == hook {
-		for _, p := range table.Owned(k.cfg.Name) {
-			if !hook.done.contains(p) {
-				continue
-			}
-			was, now = k.appendWitnesses(before, p, was[:0]), k.appendWitnesses(table, p, now[:0])
-			for _, name := range now {
-				if !slices.Contains(was, name) {
-					news[name] = append(news[name], p)
-				}
+	for _, p := range table.Owned(k.cfg.Name) {
+		if !done.contains(p) {
+			continue
+		}
+		was, now = k.appendWitnesses(before, p, was[:0]), k.appendWitnesses(table, p, now[:0])
+		for _, name := range now {
+			if !slices.Contains(was, name) {
+				news[name] = append(news[name], p)
 			}
 		}
 	}
-	h.mu.Unlock()
-	k.hooksRun.Add(1) // the running hook keeps the count above zero
-	go func() {
-		defer k.hooksRun.Done()
-		k.confirm(k.ctx, news)
-	}()
+	return news
 }
 
 // termsOf returns the terms of this node's records of partitions.

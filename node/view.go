@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"maps"
@@ -74,7 +75,7 @@ func (r *routing) replaceLocked(old *view, s *membership.Snapshot, peers map[str
 	}
 	next.ready = next.ready && r.mayServe()
 	if owners := r.servingMembers(next); r.wantsTable(next, owners) && !r.staleOnPurpose(old, len(owners)) {
-		next.placements = r.place(&old.placements, owners)
+		next.placements = r.place(cmp.Or(r.draft.Swap(nil), &old.placements), owners)
 		r.placeAbsent(next)
 		r.noteLocked(next, old)
 	}
@@ -119,7 +120,7 @@ func (r *routing) servingMembers(v *view) []server {
 	owners := make([]server, 0, len(v.members.Members))
 	for _, m := range v.members.Members {
 		if m.State == membership.StateServing && r.isProven(v, m.Name) {
-			owners = append(owners, server{router.Member{Name: m.Name, Zone: m.Zone, Weight: m.Weight}, m.Services})
+			owners = append(owners, serverOf(&m))
 		}
 	}
 	return owners
@@ -254,8 +255,9 @@ type routing struct {
 
 	viewMu  sync.Mutex // serialises changes of view
 	view    atomic.Pointer[view]
-	spaces  []*keyspace   // under viewMu: those with hooks
-	history []TableChange // under viewMu: the latest last
+	draft   atomic.Pointer[placements] // what the next tables are made from; nil: those of view
+	spaces  []*keyspace                // under viewMu: those with hooks
+	history []TableChange              // under viewMu: the latest last
 
 	departed departures
 	journal  journal
