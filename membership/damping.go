@@ -139,7 +139,7 @@ func (f *damping) cameBackLocked(name string, now time.Time) {
 	}
 }
 
-// heard records a packet of the cluster. If none came for long although several others are live,
+// heard records a packet of the cluster. If none came for long although several others were live,
 // this node was frozen or cut off. It then does not know when members came back that it finds back
 // now, nor how many others were away with them. So it leaves it to the others to judge their
 // returns.
@@ -148,9 +148,16 @@ func (f *damping) heard(r *roster, self string, now time.Time) {
 	if f.silent(last, now) {
 		f.doubted.Store(now.Add(f.tune.longestSuspicion(r.others(self) + 1)).UnixNano())
 	}
-	if last != 0 && now.Sub(time.Unix(0, last)) > f.tune.pauseBound() && r.others(self) > 1 {
+	if last != 0 && now.Sub(time.Unix(0, last)) > f.tune.pauseBound() && (r.others(self) > 1 || f.hadSeveral(time.Unix(0, last))) {
 		f.deaf.Store(now.Add(4 * f.tune.probeInterval).UnixNano())
 	}
+}
+
+// hadSeveral reports whether this node has dropped one of several other members after a time.
+func (f *damping) hadSeveral(since time.Time) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.ContainsFunc(f.ends, func(e memberEnd) bool { return e.at.After(since) && e.liveBefore > 2 })
 }
 
 // silent reports whether no packet has come for longer than usual, if the last one came at last.

@@ -158,7 +158,7 @@ func (c *Cluster) AnswerReach(ctx context.Context, req ReachRequest) (ReachReply
 	case reached == ReachedBusy:
 		return reply, nil
 	}
-	if reached != ReachedFully && c.log.allow("reach "+req.Name+reached.String(), time.Now()) {
+	if reached != ReachedFully && ctx.Err() != context.Canceled && c.log.allow("reach "+req.Name+reached.String(), time.Now()) {
 		if reached == ReachedByTCP {
 			c.log.Warn().Err(tried).Str("peer", req.Name).Stringer("addr", req.Addr).Stringer("outcome", reached).
 				Msg("a process does not answer by UDP where it says, and is let in: who is dead is noticed later so")
