@@ -32,6 +32,18 @@ func (r *run) seeds(i int, cfg *node.Config) {
 	}
 }
 
+// stranded reports whether a node is right not to be ready: it has seeds, has yet to join, and all
+// other nodes are down. It cannot tell that from being cut off.
+func (r *run) stranded(i int) bool {
+	for j := range r.cluster.Len() {
+		if j != i && r.cluster.Member(j).Alive() {
+			return false
+		}
+	}
+	joined, _ := r.cluster.Member(i).Ready()
+	return !joined && r.cluster.Len() > 1 && (r.scenario.Join != joinFirst || i > 0)
+}
+
 // alone checks a node's first table before the node uses it. If only processes fail, that table
 // must not contain just the node itself while another node has been serving for a while.
 func (r *run) alone(i int, old, next *router.Table) {

@@ -185,3 +185,22 @@ func (r *run) impostor(i int) {
 			r.cluster.Member(i).Name, err, membership.ErrNameTaken)
 	})
 }
+
+// endReplaced ends the processes whose nodes have stopped because another process had their name. A
+// node that stops for any other reason still counts as alive, and so breaks an invariant.
+func (r *run) endReplaced() {
+	for i := range r.cluster.Len() {
+		if !r.truth.wasReplaced(i) {
+			continue
+		}
+		r.processes.mu.Lock()
+		if n := r.cluster.Node(i); n != nil {
+			select {
+			case <-n.Done():
+				r.killLocked(i, "crash")
+			default:
+			}
+		}
+		r.processes.mu.Unlock()
+	}
+}

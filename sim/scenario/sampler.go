@@ -76,10 +76,12 @@ type look struct {
 	gossip      float64 // bytes per second and live node
 	missing     string  // describes a live node that a table lacks, or a dead one that it has
 	notReady    string
+	stranded    bool // the only live node has nobody to join, and may not found a cluster
 }
 
 func (s *sampler) sample() {
 	now := time.Now()
+	s.run.endReplaced()
 	l := s.look(now)
 	s.detections(now)
 	s.agreement(&l, now)
@@ -113,7 +115,7 @@ func (s *sampler) look(now time.Time) look {
 			continue
 		}
 		if ready, _ := n.Ready(); !ready {
-			l.notReady = m.Name
+			l.notReady, l.stranded = m.Name, s.run.stranded(i)
 			continue
 		}
 		l.ready++
@@ -162,7 +164,7 @@ func (s *sampler) agreement(l *look, now time.Time) {
 		s.run.tables.agree(l.last)
 	}
 	since, calm := s.run.truth.calm()
-	if !calm {
+	if !calm || l.stranded {
 		return
 	}
 	if agreed {

@@ -109,6 +109,13 @@ func (t *truth) replace(i int) {
 	t.hostLocked(i).replaced = true
 }
 
+// wasReplaced reports whether replace was called for the node's current process.
+func (t *truth) wasReplaced(i int) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.hosts[i] != nil && t.hosts[i].replaced
+}
+
 // killed records that a node's process ended without leaving.
 func (t *truth) killed(i int, now time.Time) {
 	t.mu.Lock()
