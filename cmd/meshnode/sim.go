@@ -43,6 +43,7 @@ type simFlags struct {
 	set      []string
 	html     string
 	trace    string
+	log      string
 	exact    bool
 	plant    []string
 }
@@ -76,6 +77,7 @@ func newSim(a *app) *cobra.Command {
 	flags.StringArrayVar(&f.set, "set", nil, "replace a value of the scenario, as `path=value`, such as workload.rate=500; may be repeated")
 	flags.StringVar(&f.html, "html", "", "write a page with plots to this `file`")
 	flags.StringVar(&f.trace, "trace", "", "write all that happened to this `file`, a line each")
+	flags.StringVar(&f.log, "logs", "", "write the logs of all nodes to this `file`, in virtual time; not with --exact")
 	flags.BoolVar(&f.exact, "exact", false, "run so that the same seed gives the same trace, byte for byte")
 	flags.StringArrayVar(&f.plant, "plant", nil, "plant a `bug` in the nodes, to see it found: "+strings.Join(scenario.Bugs(), ", "))
 	_ = flags.MarkHidden("plant") // it is for tests of the simulator

@@ -11,13 +11,14 @@ import (
 
 func TestSim(t *testing.T) {
 	page, trace := filepath.Join(t.TempDir(), "page.html"), filepath.Join(t.TempDir(), "trace.txt")
-	text := succeeds(t, "sim", "crash-one", "--nodes", "4", "--duration", "20s", "--set", "workload.rate=50", "--html", page, "--trace", trace)
+	logs := filepath.Join(t.TempDir(), "logs.txt")
+	text := succeeds(t, "sim", "crash-one", "--nodes", "4", "--duration", "20s", "--set", "workload.rate=50", "--html", page, "--trace", trace, "--logs", logs)
 	for _, want := range []string{"crash-one", "4 nodes", "availability", "detection time", "invariants held", page} {
 		if !strings.Contains(text, want) {
 			t.Errorf("no %q in\n%s", want, text)
 		}
 	}
-	for _, file := range []string{page, trace} {
+	for _, file := range []string{page, trace, logs} {
 		if info, err := os.Stat(file); err != nil || info.Size() == 0 {
 			t.Errorf("%s: %v", file, err)
 		}

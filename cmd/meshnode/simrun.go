@@ -1,7 +1,9 @@
 package main
 
 import (
+	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -12,6 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/rs/zerolog"
+
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/report"
 	"github.com/meshnode/meshnode/sim/scenario"
@@ -20,18 +24,24 @@ import (
 // sim runs a scenario and shows its result.
 func (a *app) sim(ctx context.Context, s *scenario.Scenario, name string, f *simFlags) (err error) {
 	opts := scenario.Options{Stalled: a.stalled, Progress: a.simProgress()}
-	if f.trace != "" {
-		file, err := os.Create(f.trace)
-		if err != nil {
-			return err
+	if f.log != "" && f.exact {
+		return usagef("an exact run has no logs: leave out --logs or --exact")
+	}
+	var logs io.Writer
+	for to, path := range map[*io.Writer]string{&opts.Trace: f.trace, &logs: f.log} {
+		if path == "" {
+			continue
 		}
-		out := &buffered{to: file}
-		defer func() {
-			if cerr := out.close(); err == nil {
-				err = cerr
-			}
-		}()
-		opts.Trace = out
+		file, failed := os.Create(path)
+		if failed != nil {
+			return failed
+		}
+		out := bufio.NewWriterSize(file, bytesBuffer)
+		defer func() { err = cmp.Or(err, out.Flush(), file.Close()) }()
+		*to = out
+	}
+	if logs != nil {
+		opts.Logger = (&logFlags{level: zerolog.DebugLevel, format: logConsole}).logger(zerolog.SyncWriter(logs))
 	}
 	run := runHere
 	if f.exact {
@@ -153,30 +163,6 @@ func (a *app) endProgress() {
 	if isTerminal(a.stderr) {
 		fmt.Fprint(a.stderr, "\r\x1b[K")
 	}
-}
-
-// buffered writes to a file in large chunks.
-type buffered struct {
-	to  *os.File
-	buf []byte
-}
-
-// Write implements io.Writer.
-func (b *buffered) Write(p []byte) (int, error) {
-	if b.buf = append(b.buf, p...); len(b.buf) < bytesBuffer {
-		return len(p), nil
-	}
-	_, err := b.to.Write(b.buf)
-	b.buf = b.buf[:0]
-	return len(p), err
-}
-
-func (b *buffered) close() error {
-	_, err := b.to.Write(b.buf)
-	if cerr := b.to.Close(); err == nil {
-		err = cerr
-	}
-	return err
 }
 
 func newSimCompare(a *app) *cobra.Command {
