@@ -19,9 +19,9 @@ const shrinkTries = 3
 const confirmTries = 4
 
 // Shrink reduces a scenario that breaks an invariant, as long as the invariant still breaks. It
-// tries fewer faults first, then fewer nodes, less load and a shorter script. It calls progress
-// after each step; progress may be nil. When ctx ends, Shrink returns the smallest scenario found
-// so far.
+// tries no load first, then fewer faults, fewer nodes, less load and a shorter script. It calls
+// progress after each step; progress may be nil. When ctx ends, Shrink returns the smallest
+// scenario found so far.
 func Shrink(ctx context.Context, s *Scenario, invariant string, run Runner, progress func(string)) *Scenario {
 	best := s.clone()
 	accepted := []*Scenario{best}
@@ -47,6 +47,9 @@ func Shrink(ctx context.Context, s *Scenario, invariant string, run Runner, prog
 			progress(what)
 		}
 		return true
+	}
+	if c := best.clone(); dropLoad(c) { // calls take most of the time of a run
+		accept(c, "no load")
 	}
 	for smaller := true; smaller && ctx.Err() == nil; {
 		smaller = shrinkFaults(&best, accept)
@@ -105,11 +108,7 @@ func shrinkSteps() []shrinkStep {
 			s.Workload.Rate = float64(int(s.Workload.Rate / 2))
 			return s.Workload.Rate >= 10
 		}},
-		{"no load", func(s *Scenario) bool {
-			had := s.Workload.Rate > 0
-			s.Workload = Workload{}
-			return had
-		}},
+		{"no load", dropLoad},
 		{"earlier", func(s *Scenario) bool {
 			first := s.Duration
 			for _, f := range s.Timeline {
@@ -136,6 +135,13 @@ func shrinkSteps() []shrinkStep {
 			return less
 		}},
 	}
+}
+
+// dropLoad removes the workload, and reports whether there was one.
+func dropLoad(s *Scenario) bool {
+	had := s.Workload.Rate > 0
+	s.Workload = Workload{}
+	return had
 }
 
 // clone returns a copy that shares nothing that Shrink changes.
