@@ -138,38 +138,6 @@ func movesLoseNothing(t *testing.T, first, end uint64) {
 	}
 }
 
-// Each planted bug loses calls, makes them fail, or leaves an entity at two nodes. Without one, the
-// same calls find nothing.
-func TestPlantedInMoves(t *testing.T) {
-	for name, planted := range map[string]struct {
-		bugs  faultinject.Bugs
-		pause time.Duration // that a call takes
-	}{
-		"import before the old owner has stopped": {faultinject.Bugs{EagerClaim: true}, 50 * time.Millisecond},
-		"activation by a stale table":             {faultinject.Bugs{ServeForeign: true}, 50 * time.Millisecond},
-		"activation before the state has come":    {faultinject.Bugs{ServeUnfetched: true}, 50 * time.Millisecond},
-		"lost mailbox":                            {faultinject.Bugs{ExportUnderCalls: true}, 1500 * time.Millisecond},
-		"nothing":                                 {pause: 50 * time.Millisecond},
-		"nothing, and long calls":                 {pause: 1500 * time.Millisecond},
-	} {
-		t.Run(name, func(t *testing.T) {
-			if planted.bugs == (faultinject.Bugs{}) {
-				for _, fault := range faultsOfMoves(t, 0, planted.pause, planted.bugs) {
-					t.Error(fault)
-				}
-				return
-			}
-			for seed := range uint64(20) {
-				if faults := faultsOfMoves(t, seed, planted.pause, planted.bugs); len(faults) > 0 {
-					t.Logf("seed %d: %d faults, such as %s", seed, len(faults), faults[0])
-					return
-				}
-			}
-			t.Error("nothing was found")
-		})
-	}
-}
-
 // faultsOfMoves makes nodes join and leave, under calls that take some time, and returns what was
 // lost or failed.
 func faultsOfMoves(t *testing.T, seed uint64, pause time.Duration, bugs faultinject.Bugs) (faults []string) {

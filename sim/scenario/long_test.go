@@ -21,6 +21,8 @@ func TestRandomHoldsMore(t *testing.T) {
 
 func TestPlantedMore(t *testing.T) {
 	plantedBreaks(t, map[string]string{
+		"":                   "",
+		"serve-foreign":      InvOwnership,
 		"retry-ambiguous":    InvOnce,
 		"no-refutation":      InvAlive,
 		"let-in-unreachable": InvReach,

@@ -26,7 +26,7 @@ timeline:
 
 // TestPlanted checks that each planted bug breaks an invariant that is meant to detect it.
 func TestPlanted(t *testing.T) {
-	plantedBreaks(t, map[string]string{"": "", "stale-table": InvAgreement, "serve-foreign": InvOwnership})
+	plantedBreaks(t, map[string]string{"stale-table": InvAgreement})
 }
 
 // plantedBreaks checks that each bug breaks its invariant.
