@@ -101,3 +101,19 @@ func TestAfterFailedTransfer(t *testing.T) {
 		}
 	})
 }
+
+// A partition that comes back is not imported while its former state is still being dropped.
+func TestImportWaitsForDrop(t *testing.T) {
+	simulated(t, "", func(t *testing.T, l *harness, _ *simnet.Net) {
+		dropping, dropped := make(chan struct{}), atomic.Bool{}
+		n, _ := l.tallying("a", func(h *Handover) {
+			h.Drop = func(uint32) { close(dropping); <-time.After(time.Second); dropped.Store(true) }
+		})
+		m := n.routing.findSpace("tally").mover.Load()
+		go m.drop("b", 7, func() bool { return true })
+		<-dropping
+		if err := m.take(&Arrival{Gain: Gain{Partition: 7}}); err != nil || !dropped.Load() {
+			t.Errorf("Import returned %v; Drop had returned: %v", err, dropped.Load())
+		}
+	})
+}
