@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -172,13 +171,19 @@ func (k *keyspace) renewWitnesses(hook *ownershipHook, table *router.Table) {
 		return
 	}
 	k.hooksRun.Go(func() { // the running hook keeps the count above zero
-		if _, gone, _ := compare(before, table); len(gone) > 0 || pause.For(k.ctx, witnessDelay) {
+		delay, cancel := context.WithTimeout(k.ctx, witnessDelay)
+		defer cancel()
+		_ = k.waitView(delay, func(v *view) bool {
+			_, gone, _ := compare(before, k.tableIn(v))
+			return len(gone) > 0 || before.Len() <= maxWitnesses
+		})
+		if k.ctx.Err() == nil {
 			k.confirm(k.ctx, k.newWitnesses(hook, before, table))
 		}
 	})
 }
 
-// witnessDelay is how long new witnesses can wait while all former ones are still there. A node
+// witnessDelay is how long new witnesses can wait while enough former ones are still there. A node
 // that has just joined has calls waiting for it.
 const witnessDelay = 250 * time.Millisecond
 
