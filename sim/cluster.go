@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/internal/simulation/simnet"
 	"github.com/meshnode/meshnode/node"
@@ -169,9 +171,10 @@ func (c *Cluster) Boot(i int) error {
 }
 
 func (c *Cluster) boot(ctx context.Context, m *Member, seeds []string, bootstrap bool) error {
+	stack := m.host.Boot()
 	cfg := node.Config{
 		Name: m.Name, Bind: fmt.Sprintf("%s:%d", m.host.Addr(), meshPort), Seeds: seeds, Join: node.Join{Bootstrap: bootstrap}, Zone: m.Zone,
-		Profile: c.cfg.Profile, Table: c.cfg.Table, Network: m.host.Boot(), Logger: c.cfg.Logger,
+		Profile: c.cfg.Profile, Table: c.cfg.Table, Network: stack, Logger: c.logOf(stack),
 		Sim: node.Simulation{Seed: c.cfg.Seed*1_000_003 + uint64(m.Index)*1009 + uint64(m.process) + 1, Hooks: c.hooks(m)},
 	}
 	if c.cfg.Node != nil {
@@ -212,6 +215,16 @@ func (c *Cluster) boot(ctx context.Context, m *Member, seeds []string, bootstrap
 		}
 	})
 	return nil
+}
+
+// logOf returns the log of a process. It ends with the process, although the simulator has yet to
+// close the node then.
+func (c *Cluster) logOf(process *simnet.Stack) zerolog.Logger {
+	return c.cfg.Logger.Hook(zerolog.HookFunc(func(e *zerolog.Event, _ zerolog.Level, _ string) {
+		if process.Dead() {
+			e.Discard()
+		}
+	}))
 }
 
 // hooks returns the simulator's changes to a node.

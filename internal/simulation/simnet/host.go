@@ -253,6 +253,13 @@ type Stack struct {
 // Host returns the host the process runs on.
 func (s *Stack) Host() *Host { return s.host }
 
+// Dead reports whether the process has ended.
+func (s *Stack) Dead() bool {
+	s.host.net.mu.Lock()
+	defer s.host.net.mu.Unlock()
+	return s.dead
+}
+
 // end closes all sockets of the process. If polite is true, the kernel is still alive and notifies
 // the other ends.
 func (s *Stack) end(polite bool) {
