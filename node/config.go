@@ -170,7 +170,7 @@ func (c Config) withDefaults() (Config, error) {
 		c.Cluster = DefaultCluster
 	}
 	if err := membership.CheckZone(c.Zone); err != nil {
-		return c, bad("%w", err)
+		return c, bad("%s", strings.TrimPrefix(err.Error(), membership.ErrConfig.Error()+": "))
 	}
 	if c.Bind == "" {
 		c.Bind = DefaultBind

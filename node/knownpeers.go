@@ -208,7 +208,7 @@ func (r *routing) looksFor() string {
 	if c != nil && c.Listening() {
 		return "it listens for members of its cluster before it founds one"
 	}
-	if c != nil && errors.Is(c.JoinError(), membership.ErrUnreachable) {
+	if c != nil && (errors.Is(c.JoinError(), membership.ErrUnreachable) || errors.Is(c.JoinError(), membership.ErrNameListed)) {
 		return fmt.Sprintf("its cluster does not let it in: %v", c.JoinError())
 	}
 	var options []string

@@ -196,7 +196,7 @@ func (n *Node) openLocked(ctx context.Context) error {
 	if n.cfg.Join.PeerStore != nil {
 		n.tasks.Go(func() { n.routing.storePeers(n.ctx) })
 	}
-	n.log.Info().Stringer("addr", n.Addr()).Str("cluster", n.cfg.Cluster).Msg("listening")
+	n.log.Info().Stringer("addr", n.Addr()).Str("bind", n.cfg.Bind).Str("cluster", n.cfg.Cluster).Msg("listening")
 	if n.routing.known.first > 0 {
 		n.log.Info().Int("peers", n.routing.known.first).Str("kept_in", n.routing.known.where).
 			Msg("joining by the peers that this node knew; it founds no cluster while they are remembered")

@@ -114,7 +114,11 @@ func (g *viewGroup) lines(most int, digest bool) []string {
 		return cmp.Compare(min(len(explainNote(&b)), 1), min(len(explainNote(&a)), 1))
 	})
 	for _, m := range members[:min(len(members), most)] {
-		t.add(m.Node, fmt.Sprint(m.Members), age(m.AgeSeconds)+" ago", explainNote(&m))
+		changed := "never"
+		if m.LastChange != nil {
+			changed = age(m.AgeSeconds) + " ago"
+		}
+		t.add(m.Node, fmt.Sprint(m.Members), changed, explainNote(&m))
 	}
 	lines = append(lines, t.lines()...)
 	if more := len(members) - most; more > 0 {

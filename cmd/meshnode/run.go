@@ -48,11 +48,12 @@ files are noticed within a second; connections that are open stay.
 With --data-dir the node keeps its name, its cluster and the peers it knew in a
 directory of its own. Started again it needs no --join: it tries those peers, and
 while none of them answers it goes on looking rather than begin a second cluster. If
-they are gone for good, remove peers.json from the directory. Another --name or
---cluster in the same directory is refused, and so is a second process. The directory
-is the node's outbox as well: it takes durable calls ('meshnode call --durable'), and
-says at the start what it recovered. Start the first nodes with --bootstrap-expect, so
-that they know each other before they decide who holds which keys.
+they are gone for good, remove peers.json from the directory and start it once with
+--bootstrap. Another --name or --cluster in the same directory is refused, and so is a
+second process. The directory is the node's outbox as well: it takes durable calls
+('meshnode call --durable'), and says at the start what it recovered. Start the first
+nodes with --bootstrap-expect, so that they know each other before they decide who
+holds which keys.
 
 With --http the node serves HTTP as well, for programs in any language and for curl:
 
