@@ -45,6 +45,7 @@ type candidates struct {
 
 	strangers throttle // targets that were not joined, as another cluster may be there
 
+	absent        absentees
 	probingFormer atomic.Bool // former members are being contacted
 
 	mu    sync.Mutex
@@ -53,6 +54,7 @@ type candidates struct {
 
 func (c *candidates) init(t *tuning, disabled bool) {
 	c.queue, c.disabled = make(chan candidate, candidateBacklog), disabled
+	c.absent.until = make(map[netip.AddrPort]time.Time)
 	c.recent.period, c.strangers.period = 4*t.probeInterval, strangerPeriod
 }
 
@@ -222,19 +224,25 @@ func (c *Cluster) probeFormer() {
 	})
 }
 
-// sendBeacons sends an empty message to the addresses of former members, except where another
-// cluster answers.
+// sendBeacons sends an empty message to the addresses of former members and of absentees, except
+// where another cluster answers.
 func (c *Cluster) sendBeacons(former []Member) {
-	if len(former) == 0 {
+	addrs := c.absent()
+	for _, m := range former[:min(len(former), maxBeacons)] {
+		if !slices.Contains(addrs, m.Addr) {
+			addrs = append(addrs, m.Addr)
+		}
+	}
+	if len(addrs) == 0 {
 		return
 	}
 	packet, err := c.sealPacket([]byte{userMessage})
 	if err != nil {
 		return // gossip does not work either, and logs it
 	}
-	for _, m := range former[:min(len(former), maxBeacons)] {
-		if !c.candidates.strangers.recently(m.Addr.String(), time.Now()) {
-			_, _ = c.gossip.Load().WriteTo(packet, m.Addr.String()) // it is sent again
+	for _, addr := range addrs {
+		if !c.candidates.strangers.recently(addr.String(), time.Now()) {
+			_, _ = c.gossip.Load().WriteTo(packet, addr.String()) // it is sent again
 		}
 	}
 }

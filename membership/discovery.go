@@ -151,6 +151,9 @@ func (d *discovery) findCluster(ctx context.Context) time.Duration {
 func (d *discovery) succeed(ctx context.Context) {
 	d.found = time.Now()
 	d.joinRest(ctx)
+	if !d.founder {
+		d.listenTogether(ctx)
+	}
 	_ = d.c.Sync(ctx) // fails only when the Cluster stops
 	d.c.join.succeed()
 }
@@ -177,6 +180,7 @@ func (d *discovery) joinRest(ctx context.Context) {
 	results := c.probeAll(ctx, targets, &wg)
 	for range targets {
 		out := <-results
+		c.noteAbsence(targets[out.index], out.err)
 		if out.err != nil || d.isMember(out.peer) {
 			continue
 		}

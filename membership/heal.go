@@ -164,6 +164,9 @@ func (d *discovery) healGroup(ctx context.Context, group []missingPeer) bool {
 // joinMissing joins a missing peer that can be joined, or records why it cannot.
 func (d *discovery) joinMissing(ctx context.Context, missing *missingPeer, out probeResult) {
 	err := out.err
+	if missing.member == "" {
+		d.c.noteAbsence(missing.target, err)
+	}
 	if err == nil {
 		if d.isMember(out.peer) {
 			return

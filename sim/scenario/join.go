@@ -44,29 +44,30 @@ func (r *run) stranded(i int) bool {
 	return !joined && r.cluster.Len() > 1 && (r.scenario.Join != joinFirst || i > 0)
 }
 
-// alone checks a node's first table before the node uses it. If only processes fail, that table
-// must not contain just the node itself while another node has been serving for a while.
+// alone checks a node's first table before the node uses it. If only processes fail, and other
+// nodes have been serving for a while, that table must contain one of them.
 func (r *run) alone(i int, old, next *router.Table) {
-	if !r.onlyProcesses || old.Len() > 0 || next.Len() != 1 {
+	if !r.onlyProcesses || old.Len() > 0 || next.Len() == 0 {
 		return
 	}
-	now := time.Now()
+	now, missed := time.Now(), ""
 	for j := range r.cluster.Len() {
 		n := r.cluster.Node(j)
 		if j == i || n == nil || r.isClient(j) || r.truth.stopped(j, time.Second, now) {
 			continue
 		}
-		if ready, _ := n.Ready(); !ready {
+		// Nodes that start together may each serve for a moment before they learn of each other.
+		_, since := r.cluster.Member(j).Ready()
+		if ready, _ := n.Ready(); !ready || since.IsZero() || now.Sub(since) <= time.Second || !n.Table().Has(n.Name()) {
 			continue
 		}
-		// Nodes that start together may each serve for a moment before they learn of each other.
-		if _, since := r.cluster.Member(j).Ready(); !since.IsZero() && now.Sub(since) > time.Second {
-			r.check.broke(InvAlone, "%s serves all keys alone, and %s, which it reaches, serves as well",
-				r.cluster.Member(i).Name, r.cluster.Member(j).Name)
-			return
+		if missed = n.Name(); next.Has(missed) {
+			missed = ""
+			break
 		}
 	}
-	r.check.looked(InvAlone)
+	r.check.check(InvAlone, missed == "", "%s begins with a table of %d that lacks all who serve already, such as %s",
+		r.cluster.Member(i).Name, next.Len(), missed)
 }
 
 // onlyProcessesFail reports whether all links are good throughout the run.

@@ -145,8 +145,9 @@ timeline:
   - {at: 1s, do: stop, nodes: 1, for: 8885ms}
   - {at: 2495ms, do: impostor, nodes: 1}
 `
-	if got, want := happened(t, script, "n001"), "2 kill, 2 left, 10 boot"; got != want {
-		t.Errorf("%s; want %s", got, want)
+	got := happened(t, script, "n001") // how long the leave takes depends on the rounds of gossip
+	if got != "1 kill, 1 left, 10 boot" && got != "2 kill, 2 left, 10 boot" {
+		t.Errorf("%s; want that it has left before the other process comes", got)
 	}
 }
 

@@ -186,8 +186,8 @@ func (r *run) impostor(i int) {
 	})
 }
 
-// endReplaced ends the processes whose nodes have stopped because another process had their name. A
-// node that stops for any other reason still counts as alive, and so breaks an invariant.
+// endReplaced ends the processes whose nodes have stopped after another process had their name. Any
+// other node that stops by itself still counts as alive, and so breaks an invariant.
 func (r *run) endReplaced() {
 	for i := range r.cluster.Len() {
 		if !r.truth.wasReplaced(i) {

@@ -106,3 +106,45 @@ func TestJoiningVirtualAddress(t *testing.T) {
 		}
 	}
 }
+
+// Both seeds of a cluster leave, and start again at once. They find each other first, and must not
+// be ready before they have found the others.
+func TestJoiningSeedsRestart(t *testing.T) {
+	l := newJoinLab(t, 4)
+	start := func(i int) *process {
+		return l.daemon(l.hosts[i], fmt.Sprint("node-", i+1), "--join", l.hosts[0].addr()+","+l.hosts[1].addr())
+	}
+	members := []*process{start(0), start(1), start(2), start(3)}
+	l.agree(20*time.Second, members...)
+	members[0].term(t)
+	members[1].term(t)
+	began := time.Now()
+	members[0], members[1] = start(0), start(1)
+	l.agree(20*time.Second, members...)
+	row(t, "both seeds restart together", time.Since(began), 5*time.Second)
+	for _, p := range members[:2] {
+		for line := range strings.Lines(p.log.String()) {
+			if strings.Contains(line, `"message":"ready"`) && strings.Contains(line, `"members":2`) {
+				t.Errorf("%s was ready before it had found the others:\n%s", p.name, p.log)
+			}
+		}
+	}
+}
+
+// Two clusters share the default name, and one gets an address that a node of the other remembers.
+// They stay apart.
+func TestJoiningAddressReused(t *testing.T) {
+	l, dir := newJoinLab(t, 3), t.TempDir()
+	ours := []*process{
+		l.daemon(l.hosts[0], "ours-1", "--bootstrap"),
+		l.daemon(l.hosts[1], "ours-2", "--join", l.hosts[0].addr(), "--data-dir", dir),
+	}
+	l.agree(20*time.Second, ours...)
+	ours[1].term(t)
+	ours[0].kill()
+	theirs := []*process{l.daemon(l.hosts[0], "theirs-1", "--bootstrap"), l.daemon(l.hosts[2], "theirs-2", "--join", l.hosts[0].addr())}
+	l.agree(20*time.Second, theirs...)
+	back := l.daemon(l.hosts[1], "ours-2", "--data-dir", dir)
+	eventually(t, 20*time.Second, func() bool { return strings.Contains(back.log.String(), "if it is another cluster") }, back.log.String)
+	l.agree(5*time.Second, theirs...)
+}
