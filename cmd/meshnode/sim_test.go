@@ -89,6 +89,7 @@ func TestSimUsage(t *testing.T) {
 		{[]string{"sim", "steady", "--nodes", "-1"}, exitFailure, "nodes: -1"},
 		{[]string{"sim", "steady", "--plant", "fleas"}, exitFailure, "stale-table"},
 		{[]string{"sim", "fuzz", "--runs", "0"}, exitUsage, "above 0"},
+		{[]string{"sim", "fuzz", "--workers", "1", "--set", "workload.rat=0"}, exitUsage, `unknown field "rat"`},
 	} {
 		r := program(t, "", c.args...)
 		if r.status != c.status || !strings.Contains(r.errOut, c.want) {

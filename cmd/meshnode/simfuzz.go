@@ -25,6 +25,9 @@ still breaks, and writes it to a file that 'meshnode sim FILE' runs again.
 A scenario may break only now and then, because events at the same instant change their
 order. Such a one is kept, and the search goes on for one that breaks every time.
 
+Calls take most of the time. Without them, the search tries joining and healing alone,
+in several times as many scenarios.
+
 The exit status is 1 if something broke.`
 
 // fuzzFlags are the flags of sim fuzz.
@@ -34,7 +37,26 @@ type fuzzFlags struct {
 	seed    uint64
 	out     string
 	workers int
+	set     []string
 	plant   []string
+}
+
+// draw returns the scenario of a seed, changed as the flags say.
+func (f *fuzzFlags) draw(seed uint64) (*scenario.Scenario, error) {
+	s := scenario.Random(seed)
+	s.Plant = f.plant
+	if len(f.set) == 0 {
+		return s, nil
+	}
+	var text bytes.Buffer
+	if err := s.Write(&text); err != nil {
+		return nil, err
+	}
+	s, err := scenario.ParseWith(text.Bytes(), f.set)
+	if err != nil {
+		return nil, usagef("%w", err)
+	}
+	return s, nil
 }
 
 func newSimFuzz(a *app) *cobra.Command {
@@ -44,7 +66,8 @@ func newSimFuzz(a *app) *cobra.Command {
 		Short: "Look for scenarios that break an invariant",
 		Long:  simFuzzLong,
 		Example: `  meshnode sim fuzz --runs 1000 --minutes 5
-  meshnode sim fuzz --seed 20000 --out found.yaml`,
+  meshnode sim fuzz --seed 20000 --out found.yaml
+  meshnode sim fuzz --set workload.rate=0`,
 		Args: noArgs,
 		RunE: action(func(ctx context.Context, _ *cobra.Command, _ []string) error { return a.simFuzz(ctx, &f) }),
 	}
@@ -54,6 +77,7 @@ func newSimFuzz(a *app) *cobra.Command {
 	flags.Uint64Var(&f.seed, "seed", 1, "begin with the scenario of this `number`, and go on with the next ones")
 	flags.StringVar(&f.out, "out", "", "write what broke, made small, to this `file`; default sim-fuzz-SEED.yaml")
 	flags.IntVar(&f.workers, "workers", 0, "run so many `processes` at once; 0: one for each processor")
+	flags.StringArrayVar(&f.set, "set", nil, "replace a value of every scenario, as `path=value`; may be repeated")
 	flags.StringArrayVar(&f.plant, "plant", nil, "plant a `bug` in the nodes")
 	_ = flags.MarkHidden("plant") // it is for tests of the simulator
 	a.outputFlag(cmd)
@@ -231,14 +255,17 @@ func (a *app) search(ctx context.Context, pool *workers, f *fuzzFlags, done *sea
 				if k > int64(f.runs) {
 					return
 				}
-				s := scenario.Random(f.seed + uint64(k) - 1)
-				s.Plant = f.plant
-				r, err := pool.run(ctx, s)
+				seed := f.seed + uint64(k) - 1
+				var r *scenario.Result
+				s, err := f.draw(seed)
+				if err == nil {
+					r, err = pool.run(ctx, s)
+				}
 				mu.Lock()
 				switch {
 				case err != nil && ctx.Err() != nil:
 				case err != nil:
-					failed = fmt.Errorf("seed %d: %w", s.Seed, err)
+					failed = fmt.Errorf("seed %d: %w", seed, err)
 					stop()
 				default:
 					done.runs++

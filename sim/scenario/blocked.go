@@ -64,7 +64,7 @@ func (r *run) checkHeal(took time.Duration, agreed bool) {
 
 // graves checks that a member that has left does not become an owner again once no table has it.
 // Another process may take over its name. The check skips processes that were down or halted: they
-// go on listing the member until they hear that it left.
+// go on listing the member until they hear that it left. Nor does it blame one that is cut off.
 func (s *sampler) graves(now time.Time) {
 	left := s.run.truth.haveLeft()
 	if len(left) == 0 {
@@ -72,7 +72,7 @@ func (s *sampler) graves(now time.Time) {
 	}
 	grace := s.run.scenario.Profile.DetectionTime(s.run.cluster.Len())
 	for _, l := range left {
-		name, lists, looked := s.run.cluster.Member(l.index).Name, "", false
+		name, lists, listing, looked := s.run.cluster.Member(l.index).Name, "", false, false
 		for i := range s.run.cluster.Len() {
 			n := s.run.cluster.Node(i)
 			if n == nil || s.run.cluster.Member(i).Paused() || s.run.truth.stopped(i, grace, now) {
@@ -81,15 +81,18 @@ func (s *sampler) graves(now time.Time) {
 			looked = true
 			m, listed := n.Members().Find(name)
 			if successor := listed && m.Boot != l.boot; n.Table().Has(name) && !successor {
-				lists = n.Name()
+				listing = true
+				if !s.run.truth.hit(i, grace, now) {
+					lists = n.Name()
+				}
 			}
 		}
 		switch {
 		case !looked:
-		case lists == "":
+		case !listing:
 			s.buried[l.index] = l.since
 			s.run.check.looked(InvGrave)
-		case s.buried[l.index].Equal(l.since):
+		case lists != "" && s.buried[l.index].Equal(l.since):
 			s.run.check.broke(InvGrave, "%s, which left %v ago, is an owner by the table of %s", name, now.Sub(l.since).Round(time.Millisecond), lists)
 		}
 	}

@@ -58,12 +58,13 @@ func (r *run) unreachable(ctx context.Context, a *act) {
 	r.acts.Go(func() {
 		ctx, cancel := context.WithDeadline(ctx, r.start.Add(a.until))
 		defer cancel()
+		began := time.Now()
 		name, err := r.cluster.Outcast(ctx, at)
 		r.trace.note("unreachable", name, "")
-		if _, calm := r.truth.calm(); !calm || r.truth.always {
-			return // it may not have found any member at all
-		}
-		r.check.check(InvReach, errors.Is(err, membership.ErrUnreachable), "%s, which nobody reaches, got %v; want %v",
+		// With other faults, its last round may have found no member that could refuse it.
+		since, calm := r.truth.calm()
+		disturbed := !calm || since.After(began) || r.truth.always || r.owners() < r.scenario.Nodes
+		r.check.check(InvReach, errors.Is(err, membership.ErrUnreachable) || disturbed && err != nil, "%s, which nobody reaches, got %v; want %v",
 			name, err, membership.ErrUnreachable)
 	})
 }
