@@ -2,8 +2,8 @@ package scenario
 
 import (
 	"context"
-	"fmt"
 	"math/rand/v2"
+	"strconv"
 	"sync"
 	"time"
 
@@ -81,7 +81,7 @@ func (w *workload) serve(i int, n *node.Node) {
 		return func(ctx context.Context, req *workRequest) (*workReply, error) {
 			w.execute(ctx, i, n, req, writes)
 			if !w.spec.Work.IsZero() {
-				if !pause.For(ctx, w.spec.Work.Draw(mix(w.run.scenario.Seed^req.ID))) {
+				if !sleep(ctx, w.spec.Work.Draw(mix(w.run.scenario.Seed^req.ID))) {
 					return nil, ctx.Err()
 				}
 			}
@@ -128,11 +128,11 @@ func (w *workload) dispatch(ctx context.Context) {
 	for id := uint64(1); ; id++ {
 		// Exponential gaps model calls from many independent callers.
 		gap := time.Duration(w.rnd.ExpFloat64() / w.spec.Rate * float64(time.Second))
-		if !pause.For(ctx, gap) {
+		if !sleep(ctx, gap) {
 			return
 		}
 		from, n := w.run.caller(w.rnd)
-		key := fmt.Sprintf("key-%d", w.key())
+		key := "key-" + strconv.FormatUint(w.key(), 10)
 		writes := w.rnd.Float64() < w.spec.Writes
 		to := w.services[0]
 		if len(w.services) > 1 {
@@ -176,9 +176,7 @@ func (w *workload) call(from int, n *node.Node, to *service, req *workRequest, w
 		method = to.write
 	}
 	begun := time.Now()
-	ctx, cancel := context.WithTimeout(context.Background(), w.spec.Timeout.D())
-	defer cancel()
-	_, err := method.Call(ctx, n, req, rpc.Key(req.Key))
+	err := w.send(n, method, req)
 	took := time.Since(begun)
 	code := "OK"
 	if err != nil {
@@ -192,6 +190,19 @@ func (w *workload) call(from int, n *node.Node, to *service, req *workRequest, w
 		"a call from %s for key %q took %v of %v and ended with %s", n.Name(), req.Key, took, w.spec.Timeout, code)
 	w.run.check.check(InvServed, code != rpc.Unimplemented.String(), "a call of %s from %s for key %q: %v", method.Name(), n.Name(), req.Key, err)
 	w.ended(code, took, err != nil)
+}
+
+// send makes a call within the scenario's timeout. Some calls have it in their context, and the
+// others as an option, which costs less.
+func (w *workload) send(n *node.Node, method rpc.Method[workRequest, workReply], req *workRequest) (err error) {
+	if req.ID%4 != 0 {
+		_, err = method.Call(context.Background(), n, req, rpc.Key(req.Key), rpc.Timeout(w.spec.Timeout.D()))
+		return err
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), w.spec.Timeout.D())
+	defer cancel()
+	_, err = method.Call(ctx, n, req, rpc.Key(req.Key))
+	return err
 }
 
 // deadlineSlack is how far a call may exceed its deadline.
@@ -249,6 +260,16 @@ func (w *workload) await() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.underWay
+}
+
+// sleep is pause.For, but lets a short time pass whatever becomes of ctx. That saves two timers and
+// a channel for each call.
+func sleep(ctx context.Context, d time.Duration) bool {
+	if d > 25*time.Millisecond {
+		return pause.For(ctx, d)
+	}
+	time.Sleep(d)
+	return ctx.Err() == nil
 }
 
 // mix scrambles the bits of a number.

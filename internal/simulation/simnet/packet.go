@@ -212,7 +212,7 @@ func (p *packetConn) push(d datagram) bool {
 	d.order = p.order
 	heap.Push(&p.in, d)
 	if p.in[0].order == d.order { // otherwise the reader's timer is set for an earlier one
-		p.cond.Broadcast()
+		p.wakeAtLocked(d.due)
 	}
 	return true
 }

@@ -92,7 +92,7 @@ func (p *pipe) sendLocked(s segment, at, now time.Time) {
 	s.due, p.last = due, due
 	p.queue = append(p.queue, s)
 	if len(p.queue) == 1 {
-		p.cond.Broadcast()
+		p.wakeAtLocked(due)
 	}
 }
 

@@ -24,16 +24,23 @@ func (d *timedCond) init() { d.cond.L = &d.mu }
 // waitLocked waits for a broadcast or until the given time, whichever comes first. A zero time
 // means no limit. The caller holds mu and checks its condition again afterwards.
 func (d *timedCond) waitLocked(until time.Time) {
-	if !until.IsZero() && (d.at.IsZero() || until.Before(d.at)) {
-		d.at = until
-		wait := max(time.Until(until), 0)
-		if d.timer == nil {
-			d.timer = time.AfterFunc(wait, d.fire)
-		} else {
-			d.timer.Reset(wait)
-		}
+	if !until.IsZero() {
+		d.wakeAtLocked(until)
 	}
 	d.cond.Wait()
+}
+
+// wakeAtLocked makes all waiters check their condition at the given time, or before.
+func (d *timedCond) wakeAtLocked(at time.Time) {
+	if !d.at.IsZero() && !at.Before(d.at) {
+		return
+	}
+	d.at = at
+	if wait := max(time.Until(at), 0); d.timer == nil {
+		d.timer = time.AfterFunc(wait, d.fire)
+	} else {
+		d.timer.Reset(wait)
+	}
 }
 
 func (d *timedCond) fire() {
