@@ -54,7 +54,6 @@ type candidates struct {
 
 func (c *candidates) init(t *tuning, disabled bool) {
 	c.queue, c.disabled = make(chan candidate, candidateBacklog), disabled
-	c.absent.until = make(map[netip.AddrPort]time.Time)
 	c.recent.period, c.strangers.period = 4*t.probeInterval, strangerPeriod
 }
 
@@ -201,6 +200,7 @@ func (c *Cluster) probeFormer() {
 	if !c.Joined() || c.candidates.disabled || c.hasLeft() || c.cfg.Planted.HealRarely || c.cfg.Planted.HealOne {
 		return
 	}
+	c.probeAbsent()
 	former := c.roster.former(c.cfg.Name)
 	c.sendBeacons(former)
 	if !c.updates.packetLoss.any(c.roster) {
@@ -224,25 +224,19 @@ func (c *Cluster) probeFormer() {
 	})
 }
 
-// sendBeacons sends an empty message to the addresses of former members and of absentees, except
-// where another cluster answers.
+// sendBeacons sends an empty message to the addresses of former members, except where another
+// cluster answers.
 func (c *Cluster) sendBeacons(former []Member) {
-	addrs := c.absent()
-	for _, m := range former[:min(len(former), maxBeacons)] {
-		if !slices.Contains(addrs, m.Addr) {
-			addrs = append(addrs, m.Addr)
-		}
-	}
-	if len(addrs) == 0 {
+	if len(former) == 0 {
 		return
 	}
 	packet, err := c.sealPacket([]byte{userMessage})
 	if err != nil {
 		return // gossip does not work either, and logs it
 	}
-	for _, addr := range addrs {
-		if !c.candidates.strangers.recently(addr.String(), time.Now()) {
-			_, _ = c.gossip.Load().WriteTo(packet, addr.String()) // it is sent again
+	for _, m := range former[:min(len(former), maxBeacons)] {
+		if !c.candidates.strangers.recently(m.Addr.String(), time.Now()) {
+			_, _ = c.gossip.Load().WriteTo(packet, m.Addr.String()) // it is sent again
 		}
 	}
 }

@@ -23,14 +23,15 @@ type joiner struct {
 	active    bool // Join was called and has not failed for good
 	done      bool // this node has joined or founded its cluster
 	last      error
-	listening bool      // there is no address to try
+	listening bool      // see Listening
 	waitUntil time.Time // until when this node waits for a cluster that exists to let it in
 	waiters   map[chan error]struct{}
 }
 
 // Join returns when a seed or a known peer has taken this node in and the snapshot shows the
 // members found. It also returns when this node has founded its cluster. See JoinConfig. Until then
-// it keeps trying, and so does the Cluster by itself after ctx ends.
+// it keeps trying, and so does the Cluster by itself after ctx ends. If all members are in
+// StateJoining, it first listens for a running cluster, for 2.25 probe intervals.
 //
 // Join fails early for a reason that a retry will not change. That is ErrNameTaken, or an error
 // that wraps those of all seeds, if each is ErrClusterMismatch, ErrGossipKeyMismatch,
@@ -69,8 +70,8 @@ func (c *Cluster) Joined() bool {
 	return c.join.done
 }
 
-// Listening reports whether this node has no address to try and listens for gossip of its cluster.
-// See JoinConfig.
+// Listening reports whether this node listens for its cluster before it begins one. It has no
+// address to try then, or has found only nodes that are joining themselves. See JoinConfig.
 func (c *Cluster) Listening() bool {
 	c.join.mu.Lock()
 	defer c.join.mu.Unlock()
@@ -124,7 +125,7 @@ func (j *joiner) status() (active, done bool) {
 	return j.active, j.done
 }
 
-// listen records whether there is no address to try.
+// listen records whether this node listens.
 func (j *joiner) listen(on bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

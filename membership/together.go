@@ -3,8 +3,6 @@ package membership
 import (
 	"context"
 	"errors"
-	"maps"
-	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -14,12 +12,13 @@ import (
 
 // listenTogether listens for a running cluster if this node has found only nodes that are joining
 // themselves. They may be the seeds of that cluster, restarted at the same time. It returns as soon
-// as some member has joined, or else once a beacon would have come.
+// as some member has joined, or else once a running cluster would have asked here.
 func (d *discovery) listenTogether(ctx context.Context) {
 	c := d.c
-	if c.cfg.Join.Bootstrap || c.cfg.Join.FreePort || c.cfg.Planted.FoundAlone {
+	if c.cfg.Join.Bootstrap && len(c.join.known) == 0 || c.cfg.Join.FreePort || c.cfg.Planted.FoundAlone {
 		return
 	}
+	c.join.note(nil)
 	defer c.join.listen(false)
 	until := time.Now().Add(c.formerInterval() * 9 / 8)
 	for waited := false; ; waited = true {
@@ -35,7 +34,7 @@ func (d *discovery) listenTogether(ctx context.Context) {
 			return
 		}
 		c.join.listen(true)
-		d.followHints(ctx)
+		d.followHints(ctx, until.Add(c.tune.probeTimeout))
 		if !pause.For(ctx, c.tune.gossipInterval/8) {
 			return
 		}
@@ -43,28 +42,35 @@ func (d *discovery) listenTogether(ctx context.Context) {
 }
 
 // followHints joins the processes at the hints that are no members yet, and drops all hints.
-func (d *discovery) followHints(ctx context.Context) {
+func (d *discovery) followHints(ctx context.Context, due time.Time) {
 	c := d.c
+	ctx, cancel := context.WithDeadline(ctx, due)
+	defer cancel()
 	for _, addr := range c.candidates.hints() {
 		c.candidates.dropHint(addr)
 		if _, member := c.roster.at(addr); member {
 			continue
 		}
-		// Without known peers, this node has no past by which to tell its cluster from another.
-		p, err := c.inspect(ctx, target{unverified: len(c.join.known) > 0}, addr)
+		p, err := c.inspect(ctx, target{unverified: true}, addr)
 		if err == nil && c.joinPeer(ctx, p) == nil {
 			d.joinedBy(p)
 		}
 	}
 }
 
-// absentees are the addresses of seeds and known peers at which nobody has answered lately. They
-// get beacons like former members: a node that starts there may have no way to find this one.
+// absentees are seeds and known peers at which nobody has answered lately. They are asked as often
+// as former members: a node that starts there may have no way to find this one, and listens only
+// for a short time.
 //
-// Invariant: until has at most maxBeacons addresses.
+// Invariant: list has at most maxFormerProbes targets, each once.
 type absentees struct {
-	mu    sync.Mutex
-	until map[netip.AddrPort]time.Time
+	mu   sync.Mutex
+	list []absentee
+}
+
+type absentee struct {
+	target
+	until time.Time // heal renews it as long as the target is a seed or a known peer
 }
 
 // noteAbsence records whether anybody has answered at a seed or a known peer.
@@ -72,22 +78,24 @@ func (c *Cluster) noteAbsence(t target, err error) {
 	a := &c.candidates.absent
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for _, addr := range t.addrs {
-		delete(a.until, addr)
-		if unanswered(err) && !errors.Is(err, ErrLedBack) && len(a.until) < maxBeacons {
-			a.until[addr] = time.Now().Add(4 * c.tune.rejoin) // heal renews it
-		}
+	a.list = slices.DeleteFunc(a.list, func(one absentee) bool { return slices.Equal(one.addrs, t.addrs) })
+	if unanswered(err) && !errors.Is(err, ErrLedBack) && len(a.list) < maxFormerProbes {
+		a.list = append(a.list, absentee{t, time.Now().Add(4 * c.tune.rejoin)})
 	}
 }
 
-// absent returns the absentees that have not become members, in order.
-func (c *Cluster) absent() []netip.AddrPort {
+// probeAbsent brings processes that have started at absentees into the cluster. It does not wait
+// for that. A large cluster leaves it to heal, which its many members run often enough.
+func (c *Cluster) probeAbsent() {
 	a := &c.candidates.absent
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	maps.DeleteFunc(a.until, func(addr netip.AddrPort, until time.Time) bool {
-		_, member := c.roster.at(addr)
-		return member || time.Now().After(until)
-	})
-	return slices.SortedFunc(maps.Keys(a.until), netip.AddrPort.Compare)
+	if len(a.list) == 0 || c.roster.others(c.cfg.Name) >= largeCluster {
+		return
+	}
+	live := c.roster.addrs()
+	a.list = slices.DeleteFunc(a.list, func(one absentee) bool { return livesAtOneOf(live, one.addrs) || time.Now().After(one.until) })
+	for _, one := range a.list {
+		c.tasks.Go(func() { c.reconnect(one.target) })
+	}
 }

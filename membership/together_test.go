@@ -34,3 +34,20 @@ func TestAbsenteeIsLedBack(t *testing.T) {
 		}
 	}
 }
+
+// Another node that begins a cluster at the address of a known peer is left alone.
+func TestStrangerAtAbsentee(t *testing.T) {
+	virtual(t, func(t *testing.T, h *harness) {
+		gone := h.open(h.config("c"), netip.AddrPort{})
+		gone.crash()
+		a := h.start("a")
+		cfg := h.config("b", a.seed())
+		cfg.Join.KnownPeers = []KnownPeer{gone.known()}
+		b := h.startConfig(cfg)
+		stranger := h.open(h.config("x"), gone.addr)
+		stranger.mustJoin()
+		h.pass(20 * time.Second)
+		agree(t, 0, []*testNode{a, b}, "a", "b")
+		agree(t, 0, []*testNode{stranger}, "x")
+	})
+}

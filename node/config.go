@@ -49,7 +49,8 @@ type Config struct {
 	// nodes the same seeds, including the first node: a node skips its own addresses. A node
 	// without other seeds listens for its cluster before it founds one: 3 s with the profile LAN,
 	// 10 s with WAN and 0.75 s with Local. It is not ready meanwhile. A node on a free port does
-	// not listen, because no member can know that port.
+	// not listen, because no member can know that port. Nodes that start together and find only
+	// each other listen for about as long.
 	Seeds []string
 	// Join says when the node is ready, and when it may found a cluster.
 	Join Join

@@ -35,6 +35,7 @@ as --bootstrap-expect says.
 A node that has nobody to ask, because it has no seeds but itself, listens for a few
 seconds (lan 3 s, wan 10 s, local 0.75 s) before it begins a cluster. So it is found if
 it was killed and is started again at its address; nothing finds it at another one.
+Nodes that start together and find only each other listen for about as long.
 --bootstrap is for the first start of the first of several seeds: it begins the cluster
 if none of them answers, at once.
 
