@@ -72,13 +72,14 @@ func (s *sampler) graves(now time.Time) {
 	}
 	grace := s.run.scenario.Profile.DetectionTime(s.run.cluster.Len())
 	for _, l := range left {
-		name, lists, listing, looked := s.run.cluster.Member(l.index).Name, "", false, false
+		name, lists, listing, witnessed := s.run.cluster.Member(l.index).Name, "", false, false
 		for i := range s.run.cluster.Len() {
 			n := s.run.cluster.Node(i)
 			if n == nil || s.run.cluster.Member(i).Paused() || s.run.truth.stopped(i, grace, now) {
 				continue
 			}
-			looked = true
+			ready, since := s.run.cluster.Member(i).Ready()
+			witnessed = witnessed || ready && since.Before(l.since)
 			m, listed := n.Members().Find(name)
 			if successor := listed && m.Boot != l.boot; n.Table().Has(name) && !successor {
 				listing = true
@@ -88,7 +89,7 @@ func (s *sampler) graves(now time.Time) {
 			}
 		}
 		switch {
-		case !looked:
+		case !witnessed: // all who heard it leave have ended, so perhaps nobody knows
 		case !listing:
 			s.buried[l.index] = l.since
 			s.run.check.looked(InvGrave)

@@ -63,7 +63,10 @@ func simulatedRounds(t *testing.T) (detect, back []time.Duration) {
 		defer c.Close()
 		ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 		defer cancel()
-		if err := c.Start(ctx); err != nil {
+		if err = c.Start(ctx); err == nil {
+			_, err = c.WaitConverged(ctx) // else the first node to be killed is in no table yet
+		}
+		if err != nil {
 			t.Error(err)
 			return
 		}
