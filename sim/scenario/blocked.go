@@ -64,7 +64,7 @@ func (r *run) checkHeal(took time.Duration, agreed bool) {
 
 // graves checks that a member that has left does not become an owner again once no table has it.
 // Another process may take over its name. The check skips processes that were down or halted: they
-// go on listing the member until they hear that it left. Nor does it blame one that is cut off.
+// go on listing the member until they hear that it left. So may one that is cut off.
 func (s *sampler) graves(now time.Time) {
 	left := s.run.truth.haveLeft()
 	if len(left) == 0 {
@@ -81,11 +81,13 @@ func (s *sampler) graves(now time.Time) {
 			ready, since := s.run.cluster.Member(i).Ready()
 			witnessed = witnessed || ready && since.Before(l.since)
 			m, listed := n.Members().Find(name)
-			if successor := listed && m.Boot != l.boot; n.Table().Has(name) && !successor {
-				listing = true
-				if !s.run.truth.hit(i, grace, now) {
-					lists = n.Name()
-				}
+			if successor := listed && m.Boot != l.boot; !n.Table().Has(name) || successor {
+				s.dropped[[2]int{i, l.index}] = l.since
+				continue
+			}
+			listing = true
+			if s.dropped[[2]int{i, l.index}].Equal(l.since) || !s.run.truth.hit(i, grace, now) {
+				lists = n.Name()
 			}
 		}
 		switch {

@@ -21,9 +21,10 @@ type sampler struct {
 
 	series     Series
 	mu         sync.Mutex
-	calmFor    time.Time         // guarded by mu: start of the calm in which all nodes last agreed
-	buried     map[int]time.Time // by node: when it left, for those that no table had any more
-	converged  []float64         // seconds
+	calmFor    time.Time            // guarded by mu: start of the calm in which all nodes last agreed
+	buried     map[int]time.Time    // by node: when it left, for those that no table had any more
+	dropped    map[[2]int]time.Time // the same for the table of one node, by that node and the one that left
+	converged  []float64            // seconds
 	detected   []float64
 	first      []float64
 	goroutines int
@@ -42,7 +43,10 @@ func sampleStep(nodes int) time.Duration {
 }
 
 func newSampler(r *run) *sampler {
-	return &sampler{run: r, step: sampleStep(r.cluster.Len()), end: make(chan struct{}), gossip: map[int]uint64{}, buried: map[int]time.Time{}}
+	return &sampler{
+		run: r, step: sampleStep(r.cluster.Len()), end: make(chan struct{}),
+		gossip: map[int]uint64{}, buried: map[int]time.Time{}, dropped: map[[2]int]time.Time{},
+	}
 }
 
 func (s *sampler) start() {
