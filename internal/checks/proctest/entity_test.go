@@ -19,15 +19,17 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/outbox"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // The entities of command entityworker.
 const (
-	entityCount = 100_000
-	entityRate  = 2000 // calls per second
-	entityNodes = 5
+	entityCount   = 100_000
+	entityRate    = 2000 // calls per second
+	entityNodes   = 5
+	entityBacklog = 5000 // calls under way at most; a machine that cannot keep up gets fewer
 )
 
 type (
@@ -48,6 +50,7 @@ type counting struct {
 	t       *testing.T
 	n       *node.Node
 	store   entity.Memory
+	box     *outbox.Box // makes the calls durable; may be nil
 	args    []string
 	members []*process
 
@@ -79,6 +82,9 @@ func startCounting(t *testing.T, args ...string) *counting {
 		version, err := c.store.Save(ctx, "", r.Key, r.State, r.Version)
 		return &storeReply{Version: version, Conflict: err != nil}, nil
 	})
+	if slices.Contains(args, "-data") {
+		c.openBox()
+	}
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	if err := n.Start(ctx); err != nil {
@@ -88,7 +94,9 @@ func startCounting(t *testing.T, args ...string) *counting {
 		c.add(fmt.Sprint("node-", i), freeAddrs(t, 1)[0], first.addr)
 	}
 	c.settle(entityNodes)
-	c.each(0) // so that all of them are in memory, and move
+	if c.box == nil {
+		c.each(0) // so that all of them are in memory, and move
+	}
 	return c
 }
 
@@ -115,6 +123,7 @@ func (c *counting) settle(members int) {
 // run sends calls at a fixed rate until stop is closed.
 func (c *counting) run(stop <-chan struct{}) {
 	var calls sync.WaitGroup
+	var underWay atomic.Int64
 	defer calls.Wait()
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
@@ -126,10 +135,12 @@ func (c *counting) run(stop <-chan struct{}) {
 		}
 		for due := int(time.Since(began).Seconds() * entityRate); sent < due; sent++ {
 			i := rand.IntN(entityCount)
-			if !c.busy[i].TryLock() {
+			if underWay.Load() >= entityBacklog || !c.busy[i].TryLock() {
 				continue
 			}
+			underWay.Add(1)
 			calls.Go(func() {
+				defer underWay.Add(-1)
 				defer c.busy[i].Unlock()
 				c.bump(i, 1)
 			})
@@ -224,12 +235,24 @@ var bump = rpc.NewMethod[int, int]("counter.Bump")
 
 func counterKey(i int) string { return fmt.Sprint("counter-", i) }
 
+// call adds to a counter: by a durable call if there is a box.
+func (c *counting) call(key string, by int) (*int, error) {
+	if c.box == nil {
+		return bump.Call(context.Background(), c.n, &by, rpc.Key(key), rpc.Timeout(20*time.Second))
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+	defer cancel()
+	id, err := bump.Enqueue(ctx, c.box, &by, rpc.Key(key))
+	if err != nil {
+		return nil, err
+	}
+	return bump.Await(ctx, c.box, id)
+}
+
 // bump makes one call and compares the answer with what is known.
 func (c *counting) bump(i, by int) {
 	key, began := counterKey(i), time.Now()
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-	defer cancel()
-	got, err := bump.Call(ctx, c.n, &by, rpc.Key(key))
+	got, err := c.call(key, by)
 	c.calls.Add(1)
 	if err != nil {
 		c.failed.Add(1)

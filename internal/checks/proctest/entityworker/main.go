@@ -1,6 +1,6 @@
 // Command entityworker is a member with counters as entities, for the process tests of entities. It
 // leaves gracefully on SIGTERM. With -stored, the node named "load" keeps the counters in its
-// memory, in the place of a database.
+// memory, in the place of a database. With -data, they are durable entities.
 package main
 
 import (
@@ -8,13 +8,16 @@ import (
 	"flag"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"syscall"
 
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/entity/durable"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/outbox"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -76,22 +79,29 @@ func main() {
 	flag.StringVar(&cfg.Bind, "bind", "", "address")
 	flag.StringVar(&join, "join", "", "address of a member")
 	stored := flag.Bool("stored", false, "keep the counters at the node named load")
+	data := flag.String("data", "", "keep the counters on the disk, in a folder below this one")
 	flag.Parse()
+	if *data != "" { // the same members are killed again and again
+		cfg.Limits.Damping = -1
+	}
 	if join != "" {
 		cfg.Seeds = []string{join}
 	}
-	if err := serve(cfg, *stored); err != nil {
+	if err := serve(cfg, *stored, *data); err != nil {
 		cfg.Logger.Error().Err(err).Msg("ended")
 		os.Exit(1)
 	}
 }
 
-func serve(cfg node.Config, stored bool) error {
+func serve(cfg node.Config, stored bool, data string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
 	n, err := node.New(cfg)
 	if err != nil {
 		return err
+	}
+	if data != "" {
+		return serveDurable(ctx, n, filepath.Join(data, cfg.Name))
 	}
 	host := entity.NewHost(n)
 	if stored {
@@ -101,5 +111,21 @@ func serve(cfg node.Config, stored bool) error {
 		c.N += *by
 		return &c.N, nil
 	})
+	return n.Run(ctx)
+}
+
+func serveDurable(ctx context.Context, n *node.Node, dir string) error {
+	box, err := outbox.Open(dir, outbox.Config{Logger: n.Logger()})
+	if err != nil {
+		return err
+	}
+	defer box.Close()
+	durable.Handle(box, n, bump, func(_ *durable.Context, c *Counter, by *int) (*int, error) {
+		c.N += *by
+		return &c.N, nil
+	})
+	if err := box.Start(n); err != nil {
+		return err
+	}
 	return n.Run(ctx)
 }
