@@ -187,7 +187,7 @@ func housePackages() map[string]Row {
 		"internal/simulation/exact/sockaddr":    {},
 		"internal/simulation/exact/embed":       {Internal: []string{"internal/simulation/exact"}},
 		"internal/simulation/exact/simulator":   {Internal: []string{"sim/scenario"}},
-		"internal/checks/proctest":              {Internal: []string{"entity", "node", "rpc", "membership"}, Tests: []string{"sim", "github.com/coder/websocket", "golang.org/x/sys"}},
+		"internal/checks/proctest":              {Internal: []string{"entity", "node", "rpc", "membership"}, Tests: []string{"outbox", "sim", "github.com/coder/websocket", "golang.org/x/sys"}},
 		"internal/checks/proctest/entityworker": {Internal: []string{"entity", "entity/durable", "node", "outbox", "rpc", "membership"}, External: []string{zerolog}},
 		"internal/checks/proctest/worker":       {Internal: []string{"node", "rpc", "membership"}, External: []string{zerolog}},
 		"internal/checks/proctest/bankworker": {

@@ -13,7 +13,7 @@ import (
 	"github.com/meshnode/meshnode/outbox"
 )
 
-// openBox gives the node of the test a box, before that node starts.
+// openBox opens a box for the node of the test, before that node starts.
 func (c *counting) openBox() {
 	box, err := outbox.Open(c.t.TempDir(), outbox.Config{})
 	if err != nil {
