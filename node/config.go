@@ -171,7 +171,7 @@ func (c Config) withDefaults() (Config, error) {
 		c.Cluster = DefaultCluster
 	}
 	if err := membership.CheckZone(c.Zone); err != nil {
-		return c, bad("%s", strings.TrimPrefix(err.Error(), membership.ErrConfig.Error()+": "))
+		return c, bad("%w", err)
 	}
 	if c.Bind == "" {
 		c.Bind = DefaultBind

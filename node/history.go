@@ -95,7 +95,7 @@ func (r *routing) recordLocked(next *view, old, table *router.Table, services []
 		case m.From:
 			c.Lost++
 		}
-		if old.Len() == 0 || table.Len() == 0 || slices.Contains(gone, m.From) || slices.Contains(c.Joined, m.To) {
+		if old.Len() == 0 || !table.Has(m.From) || !old.Has(m.To) {
 			c.Required++
 		}
 	}

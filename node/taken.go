@@ -183,12 +183,12 @@ func (k *keyspace) renewWitnesses(hook *ownershipHook, table *router.Table) {
 	})
 }
 
-// witnessDelay is how long new witnesses can wait while enough former ones are still there. A node
-// that has just joined has calls waiting for it.
+// witnessDelay is how long this node waits before it tells new witnesses, if enough former ones are
+// still there. A node that has just joined should serve the calls that wait for it first.
 const witnessDelay = 250 * time.Millisecond
 
-// newWitnesses returns the partitions that the first hook has, by the name of each witness by table
-// that was none before.
+// newWitnesses returns, for each member, the partitions that it witnesses by table but did not by
+// before. It returns nil for all hooks but the first.
 func (k *keyspace) newWitnesses(hook *ownershipHook, before, table *router.Table) map[string][]uint32 {
 	k.chain.mu.Lock()
 	first, done := k.chain.hooks[0] == hook, slices.Clone(hook.done)

@@ -41,7 +41,7 @@ func (t *Table) Diff(old *Table) (Moves, error) {
 		}
 		return kept[was[p]] != int(is[p])
 	}
-	n := 0 // counting first is several times as fast as a slice that grows
+	n := 0 // count first, so that the slice is allocated once
 	for p := range t.params.Partitions {
 		if moved(p) {
 			n++

@@ -12,6 +12,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/report"
 )
@@ -154,5 +156,6 @@ func invalidValue(what, given string, why error) error {
 // withoutPackages removes the names of this project's packages from an error text, as they mean
 // nothing to a user of the command line.
 func withoutPackages(text string) string {
+	text = strings.Replace(text, node.ErrConfig.Error()+": "+membership.ErrConfig.Error(), node.ErrConfig.Error(), 1) // both read the same
 	return strings.NewReplacer("node: ", "", "membership: ", "", "transport: ", "", "router: ", "", "certs: ", "", "datadir: ", "").Replace(text)
 }

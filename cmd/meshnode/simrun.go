@@ -12,9 +12,8 @@ import (
 	"runtime/debug"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"github.com/rs/zerolog"
+	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/report"
