@@ -72,7 +72,7 @@ func (s *sampler) graves(now time.Time) {
 	}
 	grace := s.run.scenario.Profile.DetectionTime(s.run.cluster.Len())
 	for _, l := range left {
-		name, lists, listing, witnessed := s.run.cluster.Member(l.index).Name, "", false, false
+		name, blamed, inTable, witnessed := s.run.cluster.Member(l.index).Name, "", false, false
 		for i := range s.run.cluster.Len() {
 			n := s.run.cluster.Node(i)
 			if n == nil || s.run.cluster.Member(i).Paused() || s.run.truth.stopped(i, grace, now) {
@@ -85,18 +85,18 @@ func (s *sampler) graves(now time.Time) {
 				s.dropped[[2]int{i, l.index}] = l.since
 				continue
 			}
-			listing = true
+			inTable = true
 			if s.dropped[[2]int{i, l.index}].Equal(l.since) || !s.run.truth.hit(i, grace, now) {
-				lists = n.Name()
+				blamed = n.Name()
 			}
 		}
 		switch {
 		case !witnessed: // all who heard it leave have ended, so perhaps nobody knows
-		case !listing:
+		case !inTable:
 			s.buried[l.index] = l.since
 			s.run.check.looked(InvGrave)
-		case lists != "" && s.buried[l.index].Equal(l.since):
-			s.run.check.broke(InvGrave, "%s, which left %v ago, is an owner by the table of %s", name, now.Sub(l.since).Round(time.Millisecond), lists)
+		case blamed != "" && s.buried[l.index].Equal(l.since):
+			s.run.check.broke(InvGrave, "%s, which left %v ago, is an owner by the table of %s", name, now.Sub(l.since).Round(time.Millisecond), blamed)
 		}
 	}
 }

@@ -42,7 +42,7 @@ func Invariants() []Checked {
 		{Invariant: InvFlapping, Meaning: "no table changes once all have had the time to agree after the last fault"},
 		{Invariant: InvGrave, Meaning: "a member that left, and that no table has any more, is in none again"},
 		{Invariant: InvBlocked, Meaning: "where TCP is blocked, members says that calls do not get through"},
-		{Invariant: InvAlone, Meaning: "no node begins with a table that lacks all nodes that serve already"},
+		{Invariant: InvAlone, Meaning: "if some nodes already serve, a new node's first table has one of them"},
 		{Invariant: InvServed, Meaning: "no call reaches a node that does not serve its service"},
 		{Invariant: InvExpect, Meaning: "the scenario's own expectations"},
 	}

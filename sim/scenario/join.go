@@ -58,7 +58,10 @@ func (r *run) alone(i int, old, next *router.Table) {
 		}
 		// Nodes that start together may each serve for a moment before they learn of each other.
 		_, since := r.cluster.Member(j).Ready()
-		if ready, _ := n.Ready(); !ready || since.IsZero() || now.Sub(since) <= time.Second || !n.Table().Has(n.Name()) {
+		if ready, _ := n.Ready(); !ready || since.IsZero() || now.Sub(since) <= time.Second {
+			continue
+		}
+		if next.Len() > 1 && !n.Table().Has(n.Name()) { // it stands by
 			continue
 		}
 		if missed = n.Name(); next.Has(missed) {
@@ -66,7 +69,7 @@ func (r *run) alone(i int, old, next *router.Table) {
 			break
 		}
 	}
-	r.check.check(InvAlone, missed == "", "%s begins with a table of %d that lacks all who serve already, such as %s",
+	r.check.check(InvAlone, missed == "", "the first table of %s has %d members, and none of those that already serve, such as %s",
 		r.cluster.Member(i).Name, next.Len(), missed)
 }
 

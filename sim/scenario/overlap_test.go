@@ -142,12 +142,11 @@ duration: 12s
 partitions: 1024
 join: name
 timeline:
-  - {at: 1s, do: stop, nodes: 1, for: 8885ms}
+  - {at: 1400ms, do: stop, nodes: 1, for: 8485ms}
   - {at: 2495ms, do: impostor, nodes: 1}
 `
-	got := happened(t, script, "n001") // how long the leave takes depends on the rounds of gossip
-	if got != "1 kill, 1 left, 10 boot" && got != "2 kill, 2 left, 10 boot" {
-		t.Errorf("%s; want that it has left before the other process comes", got)
+	if got, want := happened(t, script, "n001"), "2 kill, 2 left, 10 boot"; got != want {
+		t.Errorf("%s; want %s", got, want)
 	}
 }
 

@@ -29,7 +29,7 @@ const (
 	entityCount   = 100_000
 	entityRate    = 2000 // calls per second
 	entityNodes   = 5
-	entityBacklog = 5000 // calls under way at most; a machine that cannot keep up gets fewer
+	entityBacklog = 5000 // durable calls under way at most, in case the disk cannot keep up
 )
 
 type (
@@ -135,7 +135,7 @@ func (c *counting) run(stop <-chan struct{}) {
 		}
 		for due := int(time.Since(began).Seconds() * entityRate); sent < due; sent++ {
 			i := rand.IntN(entityCount)
-			if underWay.Load() >= entityBacklog || !c.busy[i].TryLock() {
+			if c.box != nil && underWay.Load() >= entityBacklog || !c.busy[i].TryLock() {
 				continue
 			}
 			underWay.Add(1)

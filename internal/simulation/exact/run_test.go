@@ -13,7 +13,7 @@ import (
 
 const probe = "./internal/simulation/exact/testdata/probe"
 
-func TestGuest(t *testing.T) {
+func TestRun(t *testing.T) {
 	slow(t)
 	l := newLab(t)
 	p := l.program(t, probe)
