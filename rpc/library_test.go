@@ -184,3 +184,54 @@ type (
 
 func (*onlyRead) UnmarshalText([]byte) error     { return nil }
 func (onlyWrite) MarshalBinary() ([]byte, error) { return nil, errors.New("never") }
+
+type (
+	// color has no text for its zero value.
+	color int
+	tags  []string
+	// Tree embeds itself.
+	Tree struct {
+		*Tree
+		N uint8
+	}
+	loop *loop
+)
+
+func (color) MarshalText() ([]byte, error) { return nil, errors.New("no such color") }
+
+// A type that the library cannot encode is not registered for that. The rules of types hold for it.
+func TestTypesThatTheLibraryFailsOn(t *testing.T) {
+	t.Parallel()
+	const tooLarge = "\x81\xa1N\xcd\x01\x2c"
+	for _, v := range []any{
+		&struct {
+			dto
+			C color
+			N uint8
+		}{},
+		&struct {
+			tags
+			N uint8
+		}{},
+		&Tree{},
+		&struct {
+			In [1]Tree
+			N  uint8
+		}{},
+	} {
+		if err := Decode([]byte(tooLarge), v); err == nil || !strings.Contains(err.Error(), "300 does not fit") {
+			t.Errorf("%T: %v", v, err)
+		}
+	}
+	for _, v := range []any{
+		&struct {
+			dto
+			F func()
+		}{},
+		&struct{ P loop }{},
+	} {
+		if err := types().Check(reflect.TypeOf(v)); err == nil {
+			t.Errorf("%T can travel", v)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"encoding"
 	"errors"
 	"fmt"
@@ -15,12 +16,15 @@ import (
 // differently from one of an identical type without a name.
 func (library) Registered(t reflect.Type) bool {
 	if marshaller(t) {
-		return probe(t, false) != marshalled(t)
+		return probe(t) != marshalled(t)
+	}
+	if endless(t, map[reflect.Type]bool{}) {
+		return false
 	}
 	plain, ok := nameless(t)
 	switch {
 	case !ok: // the library encodes a struct as an array only if t is not registered
-		head := probe(t, true)
+		head, _ := encodeZero(t, true) // a field that fails comes after the head
 		return head == "" || (head[0] < 0x90 || head[0] >= 0xa0) && head[0] != 0xdc && head[0] != 0xdd
 	case plain == t:
 		return false
@@ -39,7 +43,7 @@ type observation struct {
 }
 
 func watch(t reflect.Type) observation {
-	o := observation{encoded: probe(t, false)}
+	o := observation{encoded: probe(t)}
 	for i, b := range [...]byte{0x01, 0xc0, 0x80} {
 		if err := probeDecode(t, b); err != nil {
 			o.decoded[i] = textOf(err)
@@ -70,13 +74,46 @@ func (s *short) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// probe returns the library's encoding of a zero value of t. If arrays is set, the library encodes
-// structs as arrays.
-func probe(t reflect.Type, arrays bool) (encoded string) {
+// endless reports whether the library would overflow the stack on a zero value of t: it holds a
+// struct that embeds a pointer to itself, or a pointer type that points to itself. open has the
+// types that were seen, and is true for those that lead to t.
+func endless(t reflect.Type, open map[reflect.Type]bool) bool {
+	if leads, seen := open[t]; seen {
+		return leads
+	}
+	open[t] = true
+	defer func() { open[t] = false }()
+	switch t.Kind() {
+	case reflect.Pointer:
+		return t.Elem().Kind() == reflect.Pointer && endless(t.Elem(), open)
+	case reflect.Array:
+		return endless(t.Elem(), open)
+	case reflect.Struct:
+		for f := range t.Fields() {
+			if f.Anonymous && f.Type.Kind() == reflect.Pointer {
+				f.Type = f.Type.Elem()
+			}
+			if (f.Anonymous || f.IsExported()) && endless(f.Type, open) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// probe returns the library's encoding of a zero value of t, or "error: " and the reason.
+func probe(t reflect.Type) string {
+	encoded, failure := encodeZero(t, false)
+	return cmp.Or(failure, encoded)
+}
+
+// encodeZero returns what the library writes for a zero value of t, up to a failure. If arrays is
+// set, the library encodes structs as arrays.
+func encodeZero(t reflect.Type, arrays bool) (encoded, failure string) {
 	var s short
 	defer func() {
 		if p := recover(); p != nil { // registered functions may panic
-			encoded = "error: panic"
+			encoded, failure = string(s.buf), "error: panic"
 		}
 	}()
 	e := msgpack.NewEncoder(&s)
@@ -84,9 +121,9 @@ func probe(t reflect.Type, arrays bool) (encoded string) {
 	e.UseArrayEncodedStructs(arrays)
 	e.SetCustomStructTag(fallbackTag)
 	if err := e.EncodeValue(reflect.New(t).Elem()); err != nil && !errors.Is(err, errShort) {
-		return "error: " + textOf(err)
+		failure = "error: " + textOf(err)
 	}
-	return string(s.buf)
+	return string(s.buf), failure
 }
 
 func probeDecode(t reflect.Type, b byte) (err error) {
