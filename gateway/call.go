@@ -50,6 +50,9 @@ func (g *Gateway) call(w http.ResponseWriter, r *http.Request, q url.Values) err
 	}
 	g.describe(w.Header(), call)
 	reply, _ := call.Reply.(*[]byte)
+	if reply == nil { // an interceptor has answered without one
+		reply = new([]byte)
+	}
 	writeReply(w, out, *reply)
 	return nil
 }

@@ -156,6 +156,11 @@ func (b *base) drainHandlers() <-chan struct{} { return b.running.Swap(newInFlig
 
 // handle runs a handler behind the server interceptors. The caller provides the guard.
 func (s *serving) handle(ctx handlerContext, h *handler, req any) (any, error) {
+	if h.intercepted {
+		runs := ctx.Value(execution.RunsKey{}).(*execution.Runs)
+		runs.Open() // inline calls share their context
+		defer runs.Close(func() { rpc.CancelCall(ctx) })
+	}
 	reply, err := dispatch.ChainServer(ctx, s.cfg.Interceptors.Server, ctx.about(), h.Handler, req)
 	if err == context.DeadlineExceeded || err == context.Canceled {
 		// As it is, the caller would take it for the end of its own patience.

@@ -43,17 +43,30 @@ func (c *calling) intercepted(ctx context.Context, call *rpc.Call) (err error) {
 			broken := execution.Broken(recover(), failed)
 			err = c.panicked(broken, "client interceptors", call.Spec.Name()).MarkNotExecuted(!call.Reached())
 		}
+		if err != nil && call.Stream != nil { // the caller does not get it, so it cannot close it
+			closeStream(call)
+		}
 	}()
 	if call.Crashes == nil {
 		failed = c.invoker(ctx, call)
 	} else {
 		failed = c.watched(ctx, call)
 	}
+	if failed == nil && call.Spec.Streams() && call.Stream == nil {
+		failed = rpc.Errorf(rpc.Internal, "%s: a client interceptor has returned neither a stream nor an error", call.Spec.Name())
+	}
 	if failed != nil {
 		err = rpc.AsError(execution.Unguarded{Err: failed}).MarkNotExecuted(!call.Reached())
 	}
 	returned = true
 	return err
+}
+
+// closeStream closes the stream of a call that has failed. An interceptor may have put a stream of
+// its own there.
+func closeStream(call *rpc.Call) {
+	_, _ = dispatch.Guard(func() (any, error) { call.Stream.Close(); return nil, nil })
+	call.Stream = nil
 }
 
 // watched makes a call behind the client interceptors, and tells its CrashWatch when they run.

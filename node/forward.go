@@ -182,7 +182,7 @@ func (n *Node) forwardOne(ctx context.Context, call *rpc.Call) ForwardAnswer {
 		a.Pushback, a.NotExecuted = e.Pushback(), rpc.NotExecuted(e)
 		return a
 	}
-	if reply, ok := call.Reply.(*[]byte); ok {
+	if reply, ok := call.Reply.(*[]byte); ok && reply != nil {
 		a.Body = *reply
 	}
 	return a

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
@@ -28,6 +29,17 @@ type handler struct {
 	stats *methodStats
 	class *admission.Class // limits its calls; nil: they are not limited
 	made  bool             // for a method of a whole service, at its first call
+
+	intercepted bool // interceptors run it, and its calls wait for it; see execution.Runs
+}
+
+func (s *serving) newHandler(h *rpc.Handler) *handler {
+	one := &handler{Handler: h, stats: s.methods.of(h.Spec.Name()), class: s.classOf(h.Spec)}
+	// The handler of a stream may wait for a message, which only the end of its call interrupts.
+	if len(s.cfg.Interceptors.Server) > 0 && !h.Spec.Streams() {
+		one.Handler, one.intercepted = dispatch.WithinCall(h), true
+	}
+	return one
 }
 
 func (h *handlers) add(one *handler) error {
@@ -160,7 +172,7 @@ func (n *Node) HandleService(service string, fn ServiceFunc) error {
 		if err != nil {
 			return nil
 		}
-		return &handler{made: true, stats: n.methods.of(method), class: n.serving.classOf(spec), Handler: &rpc.Handler{
+		h := n.serving.newHandler(&rpc.Handler{
 			Spec: spec,
 			Serve: func(ctx context.Context, req any) (any, error) {
 				reply, err := fn(ctx, method, *req.(*[]byte))
@@ -169,7 +181,9 @@ func (n *Node) HandleService(service string, fn ServiceFunc) error {
 				}
 				return &reply, err
 			},
-		}}
+		})
+		h.made = true
+		return h
 	})
 	if err != nil {
 		return err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/meshnode/meshnode/rpc"
@@ -87,4 +88,85 @@ func TestInterceptorsGiveAnything(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A handler runs within its call, on whatever goroutine an interceptor starts it.
+func TestInterceptorsLeaveHandlersBehind(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	began, late := make(chan struct{}), make(chan func() error, 1)
+	var running atomic.Int32
+	l.do["linger"] = func(ctx context.Context, n *Node, _ *job) (*report, error) {
+		running.Add(1)
+		defer running.Add(-1)
+		began <- struct{}{}
+		<-ctx.Done()
+		for range 10 { // an answer that did not wait would be there by now
+			_, _ = Ping.Call(t.Context(), l.nodes[0], nil, rpc.Peer("b"))
+		}
+		return nil, ctx.Err()
+	}
+	l.edit = func(cfg *Config) {
+		cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
+			if info.Method != work.Name() {
+				return next(ctx, req)
+			}
+			go func() { _, _ = next(ctx, req) }()
+			<-began
+			again := func() error { return errOf(next(ctx, &job{})) }
+			if again() == nil {
+				t.Error("the handler has run twice at once")
+			}
+			late <- again
+			return nil, rpc.Errorf(rpc.NotFound, "too slow")
+		})
+	}
+	both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
+		wantCode(t, errOf(work.Call(t.Context(), from, &job{Do: "linger"}, to)), rpc.NotFound)
+		if running.Load() != 0 {
+			t.Error("the handler has outlived its call")
+		}
+		wantCode(t, await(t, "the interceptor", late)(), rpc.Internal)
+	})
+}
+
+// A client interceptor may report success without a result, or drop a stream that it has opened.
+func TestClientInterceptorsGiveNothing(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.edit = func(cfg *Config) {
+		cfg.Interceptors.Client = append(cfg.Interceptors.Client, func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
+			if call.Metadata["give"] == "nothing" {
+				call.Reply = (*[]byte)(nil)
+				return nil
+			}
+			err := next(ctx, call)
+			switch call.Metadata["give"] {
+			case "error":
+				return rpc.Internal
+			case "panic":
+				panic("interceptor")
+			}
+			return err
+		})
+	}
+	nodes := l.cluster("a", "b")
+	feed, ended := rpc.NewStream[int, int]("lab.Dropped"), make(chan struct{}, 1)
+	for _, n := range nodes {
+		feed.Handle(n, func(ctx context.Context, _ *rpc.ServerStream[int, int]) error {
+			<-ctx.Done()
+			ended <- struct{}{}
+			return nil
+		})
+		for _, give := range []string{"nothing", "error", "panic"} {
+			wantCode(t, errOf(feed.Open(t.Context(), nodes[0], rpc.Peer(n.Name()), rpc.WithMetadata("give", give))), rpc.Internal)
+			if give != "nothing" {
+				await(t, "the end of the handler", ended)
+			}
+		}
+	}
+	reply, err := Forward.Call(t.Context(), nodes[0], &ForwardRequest{Method: work.Name(), All: true, Metadata: rpc.Metadata{"give": "nothing"}})
+	if err != nil || len(reply.Answers) != 2 {
+		t.Errorf("%+v, %v", reply, err)
+	}
 }

@@ -74,7 +74,7 @@ func (n *Node) Invoke(ctx context.Context, call *rpc.Call) error {
 // Register serves a method. It implements rpc.Registrar. Handlers may be added at any time. The
 // error means that the name is taken, or that there are too many services.
 func (n *Node) Register(h *rpc.Handler) error {
-	if err := n.serving.handlers.add(&handler{Handler: h, stats: n.methods.of(h.Spec.Name()), class: n.serving.classOf(h.Spec)}); err != nil {
+	if err := n.serving.handlers.add(n.serving.newHandler(h)); err != nil {
 		return err
 	}
 	return n.routing.announceService(h.Spec.Service())

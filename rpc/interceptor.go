@@ -14,6 +14,7 @@ type Invoker func(ctx context.Context, call *Call) error
 
 // ClientInterceptor is called for each call that this node makes, before the call is routed. It may
 // change the metadata, the context and the result. It may also return without calling next.
+// Success without a reply stands for the zero reply. Success without a stream is Internal.
 type ClientInterceptor func(ctx context.Context, call *Call, next Invoker) error
 
 // ServerHandler serves a call. It is the next server interceptor or the handler.
@@ -22,6 +23,11 @@ type ServerHandler func(ctx context.Context, req any) (reply any, err error)
 // ServerInterceptor is called for each call that this node serves, including the node's own. It
 // runs after the node has decided that it is responsible for the call. info is the same as
 // InfoFrom(ctx).
+//
+// Pass next a context that is derived from ctx. next may run again once it has returned, but not
+// twice at once. If the interceptor returns while next still runs on another goroutine, the node
+// cancels the handler's context and answers once the handler has returned; a stream ends at once.
+// The node cannot recover a panic on such a goroutine.
 type ServerInterceptor func(ctx context.Context, info *Info, req any, next ServerHandler) (reply any, err error)
 
 // Info is what a handler can know about the call that it serves.
@@ -31,8 +37,9 @@ type Info struct {
 	// permissions. If a handler makes a call, the caller is the handler's node.
 	Caller Identity
 	// Peer is the name of the node that sent the call to this one: the caller itself, or the member
-	// that carried the call for it. It is empty for a client. It names the other end of the
-	// connection, not the caller.
+	// that carried the call for it. That may be this node, if a client has asked it to route the
+	// call. It is empty if a client has sent the call straight here. Peer does not tell members
+	// from clients; Caller does.
 	Peer     string
 	Metadata Metadata // read only; nil when none was sent
 	Keyed    bool     // the call was sent to the owner of a key

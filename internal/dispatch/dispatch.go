@@ -36,6 +36,21 @@ func ChainServer(ctx context.Context, all []rpc.ServerInterceptor, info *rpc.Inf
 	})
 }
 
+// WithinCall returns a handler like h that runs only while the execution.Runs of its call lets it.
+func WithinCall(h *rpc.Handler) *rpc.Handler {
+	within := *h
+	within.Serve = func(ctx context.Context, req any) (any, error) {
+		if runs, ok := ctx.Value(execution.RunsKey{}).(*execution.Runs); ok {
+			if !runs.Begin() {
+				return nil, rpc.Errorf(rpc.Internal, "%s: an interceptor has called next after the call has ended, or twice at once", h.Spec.Name())
+			}
+			defer runs.End()
+		}
+		return h.Serve(ctx, req)
+	}
+	return &within
+}
+
 // Guard runs the program's code. The error that it returns is nil, an *rpc.Error or an
 // *execution.PanicError. It is a PanicError if f panicked, or if a method of the error that f
 // returned did. Other errors of f are converted, so that none of their own methods are called

@@ -84,6 +84,7 @@ type CallKey struct{}
 type ServerContext[I any] struct {
 	context.Context
 	Info I
+	Runs Runs
 }
 
 // Value implements context.Context.
@@ -91,6 +92,8 @@ func (c *ServerContext[I]) Value(key any) any {
 	switch key {
 	case InfoKey{}:
 		return &c.Info
+	case RunsKey{}:
+		return &c.Runs
 	case CallKey{}:
 		return c.Context
 	}
