@@ -3,6 +3,7 @@ package entity
 import (
 	"context"
 	"errors"
+	"fmt"
 	"hash/maphash"
 	"slices"
 	"strconv"
@@ -102,7 +103,7 @@ func (c *Context) load() error {
 	if raw == nil && p.store != nil {
 		var err error
 		if raw, e.version, err = p.store.Load(c, p.name, e.key); err != nil {
-			return rpc.Errorf(rpc.Unavailable, "the state of %s %.128q could not be loaded: %v", p.name, e.key, err).MarkNotExecuted(true)
+			return rpc.Errorf(rpc.Unavailable, "the state of %s %.128q could not be loaded: %v", p.name, e.key, storeText(err)).MarkNotExecuted(true)
 		}
 		e.saved = sum(raw)
 	}
@@ -163,10 +164,10 @@ func (c *Context) save() error {
 	if hash := sum(raw); hash != e.saved {
 		next, err := p.store.Save(c, p.name, e.key, raw, e.version)
 		switch {
-		case errors.Is(err, ErrConflict):
+		case err != nil && finite(err) && errors.Is(err, ErrConflict):
 			return rpc.Errorf(rpc.Unavailable, "another node has served %s %.128q meanwhile; nothing was changed", p.name, e.key)
 		case err != nil:
-			return rpc.Errorf(rpc.Unavailable, "the state of %s %.128q could not be saved: %v", p.name, e.key, err)
+			return rpc.Errorf(rpc.Unavailable, "the state of %s %.128q could not be saved: %v", p.name, e.key, storeText(err))
 		}
 		e.version, e.saved = next, hash
 		if c.about.Failover {
@@ -175,6 +176,17 @@ func (c *Context) save() error {
 	}
 	c.kept = !c.forget && !c.about.Failover // the owner may be back and change it at any time
 	return nil
+}
+
+// finite reports whether there is an end to the errors that err wraps.
+func finite(err error) bool { return execution.Walk(err, func(error) {}) }
+
+// storeText returns the text of a store's error, even if that wraps itself.
+func storeText(err error) string {
+	if !finite(err) {
+		return execution.Endless(err)
+	}
+	return fmt.Sprint(err)
 }
 
 var seed = maphash.MakeSeed()

@@ -29,11 +29,9 @@ func NewHost(n *node.Node) *Host {
 
 // Store keeps the states of a kind in a store. Call it before the node starts, on every node that
 // serves the kind, with the same store behind it. Store panics if a method of the kind was
-// registered with the host before.
+// registered with the host before, or another store.
 func (k Kind[S]) Store(h *Host, s Store) {
-	if h.populationOf(k.kind, s).store != s {
-		panic("entity: call Store of " + k.name + " before any of its methods is registered")
-	}
+	h.populationOf(k.kind, s)
 }
 
 // populationOf returns the entities of a kind. If there are none yet, it makes the node serve the
@@ -44,6 +42,9 @@ func (h *Host) populationOf(k *kind, store Store) *population {
 	if p := h.all[k.name]; p != nil {
 		if p.kind != k {
 			panic(fmt.Sprintf("entity: two kinds are called %q", k.name))
+		}
+		if store != nil {
+			panic("entity: call Store of " + k.name + " before any of its methods is registered, and only once")
 		}
 		return p
 	}

@@ -1,7 +1,6 @@
 package entity
 
 import (
-	"fmt"
 	"reflect"
 	"time"
 
@@ -59,11 +58,11 @@ func Takeovers() Option { return func(k *kind) { k.takeovers = true } }
 // cart.Add and cart.Show.
 //
 // New panics if values of S cannot be sent, or if S has fields that would be lost when an entity
-// moves because they are not exported. If that is meant, tag such a field `msgpack:"-"`.
+// moves, such as those not exported. If that is meant, tag such a field `msgpack:"-"`.
 func New[S any](name string, opts ...Option) Kind[S] {
 	rpc.NewMethod[S, S](name + ".State") // panics on a bad name or type
-	if path := lostField(reflect.TypeFor[S](), name, nil); path != "" {
-		panic(fmt.Sprintf(`entity: %s is not exported, so it would be lost when the entity moves; export it, or tag it msgpack:"-"`, path))
+	if err := (stateCheck{}).check(reflect.TypeFor[S](), name); err != nil {
+		panic("entity: " + err.Error())
 	}
 	k := &kind{
 		name: name, mailbox: DefaultMailbox, most: DefaultMost,
@@ -81,48 +80,3 @@ func New[S any](name string, opts ...Option) Kind[S] {
 
 // Name returns the name of the kind.
 func (k Kind[S]) Name() string { return k.name }
-
-// lostField returns the path of a field that is not encoded because it is not exported. Structs
-// without any exported field encode themselves, or could not be sent.
-func lostField(t reflect.Type, path string, seen []reflect.Type) string {
-	for _, s := range seen {
-		if s == t {
-			return ""
-		}
-	}
-	seen = append(seen, t)
-	switch t.Kind() {
-	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
-		return lostField(t.Elem(), path, seen)
-	case reflect.Struct:
-	default:
-		return ""
-	}
-	exported, lost := len(seen) == 1, ""
-	for f := range t.Fields() {
-		switch {
-		case f.Tag.Get("msgpack") == "-" || f.Tag.Get("json") == "-":
-		case f.Anonymous || f.IsExported():
-			exported = true
-			if inner := lostField(f.Type, path+"."+f.Name, seen); inner != "" {
-				return inner
-			}
-		case lost == "":
-			lost = path + "." + f.Name
-		}
-	}
-	if !exported || encodesItself(t) {
-		return ""
-	}
-	return lost
-}
-
-// encodesItself reports whether a type has methods by which it is encoded.
-func encodesItself(t reflect.Type) bool {
-	for _, name := range []string{"EncodeMsgpack", "MarshalMsgpack", "MarshalBinary", "MarshalText"} {
-		if _, ok := reflect.PointerTo(t).MethodByName(name); ok {
-			return true
-		}
-	}
-	return false
-}

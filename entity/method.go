@@ -68,7 +68,8 @@ func (m Method[S, Req, Reply]) Await(ctx context.Context, q rpc.Queue, id string
 
 // Handle serves the method on the host's node. fn runs for one call of an entity at a time, in the
 // order in which the calls came. It may change state, and may return parts of it: they are sent
-// before the next call begins. It must not use state after it has returned.
+// before the next call begins. It must not use state after it has returned. It may keep req, even
+// a []byte.
 //
 // If fn returns an error, and the kind has a store, its changes are undone. Without a store they
 // stay.
@@ -80,6 +81,9 @@ func (m Method[S, Req, Reply]) Handle(h *Host, fn func(ctx *Context, state *S, r
 		c, err := p.begin(ctx)
 		if c == nil || err != nil {
 			return nil, err
+		}
+		if raw, borrowed := any(req).(*[]byte); borrowed { // it may become part of the state
+			*raw = slices.Clone(*raw)
 		}
 		c.running = true
 		reply, err := fn(c, c.entity.state.(*S), req)
