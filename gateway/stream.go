@@ -147,7 +147,9 @@ func (s *socketStream) upload(ctx context.Context, cancel context.CancelFunc) {
 			}
 		}
 		if err := s.stream.Send(msg); err != nil && !errors.Is(err, io.EOF) {
-			return // download says why
+			e := rpc.AsError(err)
+			s.close(closeStatus(e.Code), e.Message)
+			return
 		}
 	}
 }

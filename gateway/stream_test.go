@@ -71,6 +71,11 @@ func TestWebSocket(t *testing.T) {
 			t.Errorf("bad JSON ends the socket with %v", err)
 		}
 	}
+	conn, ctx := l.socket(l.urls[0] + "/v1/stream/cart.Sums?peer=b")
+	say(conn, ctx, websocket.MessageBinary, strings.Repeat("x", 5<<20), "")
+	if _, _, err := conn.Read(ctx); websocket.CloseStatus(err) != closeStatus(rpc.ResourceExhausted) {
+		t.Errorf("a message that is too long ends the socket with %v", err)
+	}
 }
 
 // event is one server-sent event.

@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"iter"
@@ -37,16 +38,18 @@ func (m Stream[In, Out]) Follow(ctx context.Context, c StreamCaller, key string,
 			ended = c.Done()
 		}
 		for wait := minFollowWait; ; wait = min(2*wait, maxFollowWait) {
-			more := true
-			err := m.each(ctx, c, key, resume(last), opts, func(out *Out) bool {
+			more, began := true, time.Now()
+			opened, err := m.each(ctx, c, key, resume(last), opts, func(out *Out) bool {
 				last, wait = out, minFollowWait/2
 				more = yield(out, nil)
 				return more
 			})
-			switch code := CodeOf(err); {
+			code := CodeOf(err)
+			broke := code == Unavailable || code == DeadlineExceeded && (!opened || m.timedOut(opts, time.Since(began)))
+			switch {
 			case !more || err == nil:
 				return
-			case ctx.Err() != nil || code != Unavailable && code != DeadlineExceeded:
+			case ctx.Err() != nil || !broke:
 				yield(nil, err)
 				return
 			}
@@ -64,26 +67,35 @@ func (m Stream[In, Out]) Follow(ctx context.Context, c StreamCaller, key string,
 	}
 }
 
+// timedOut reports whether a stream that has lasted so long was ended by its own timeout. If not,
+// DeadlineExceeded is the handler's answer. The clock of the other node may run a little faster.
+func (m Stream[In, Out]) timedOut(opts []CallOption, lasted time.Duration) bool {
+	call := Call{Spec: m.spec}
+	_ = call.apply(opts) // Open has accepted them
+	timeout := cmp.Or(call.Timeout, m.spec.Timeout())
+	return timeout > 0 && lasted >= timeout-timeout/10
+}
+
 // each opens the stream once and passes on its messages, until take returns false.
-func (m Stream[In, Out]) each(ctx context.Context, c StreamCaller, key string, req *In, opts []CallOption, take func(*Out) bool) error {
+func (m Stream[In, Out]) each(ctx context.Context, c StreamCaller, key string, req *In, opts []CallOption, take func(*Out) bool) (opened bool, err error) {
 	s, err := m.Open(ctx, c, append(opts[:len(opts):len(opts)], Key(key))...)
 	if err != nil {
-		return err
+		return false, err
 	}
 	defer s.Close()
 	if err := s.Send(orZero(req)); err != nil && err != io.EOF { // after EOF, Recv says why
-		return err
+		return true, err
 	}
 	if err := s.CloseSend(); err != nil {
-		return err
+		return true, err
 	}
 	for out, err := range s.All() {
 		if err != nil {
-			return err
+			return true, err
 		}
 		if !take(out) {
-			return nil
+			return true, nil
 		}
 	}
-	return nil
+	return true, nil
 }

@@ -103,10 +103,10 @@ type messages[Send, Recv any] struct {
 func (m *messages[Send, Recv]) send(msg *Send) error {
 	var b []byte
 	if raw, ok := any(msg).(*[]byte); ok {
-		b = *raw
+		b = *orZero(raw)
 	} else {
 		var err error
-		if b, err = m.out.append(m.buf[:0], msg, bounds(messageLimit(m.raw))); err != nil {
+		if b, err = m.out.append(m.buf[:0], orZero(msg), bounds(messageLimit(m.raw))); err != nil {
 			e := AsError(err)
 			if e.Code == ResourceExhausted {
 				return Errorf(e.Code, "a message exceeds what one of the nodes accepts")

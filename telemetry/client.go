@@ -69,7 +69,7 @@ func (t *Tracer) call(ctx context.Context, call *rpc.Call, next rpc.Invoker) err
 		ctx = w3c.Extract(ctx, carrier(call.Metadata))
 	}
 	ctx, span := t.tracer.Start(ctx, call.Spec.Name(), startOptions(trace.SpanKindClient, call.Spec.Name(), call.Metadata)...)
-	defer span.End()
+	defer end(span)
 	if !span.IsRecording() {
 		return next(ctx, call)
 	}

@@ -30,7 +30,7 @@ func (t *Tracer) serve(ctx context.Context, info *rpc.Info, req any, next rpc.Se
 	now := time.Now()
 	began := trace.WithTimestamp(now.Add(-info.Waited))
 	ctx, span := t.tracer.Start(ctx, info.Method, append(startOptions(trace.SpanKindServer, info.Method, info.Metadata), began)...)
-	defer span.End()
+	defer end(span)
 	if !span.IsRecording() {
 		return next(ctx, req)
 	}
@@ -59,3 +59,7 @@ func (t *Tracer) serve(ctx context.Context, info *rpc.Info, req any, next rpc.Se
 	finish(span, err, true)
 	return reply, err
 }
+
+// end ends a span. If End itself were deferred, it would print the value of a panic, and overflow
+// the stack if that contains itself.
+func end(span trace.Span) { span.End() }

@@ -239,3 +239,17 @@ func TestRatio(t *testing.T) {
 		}
 	}
 }
+
+// A panic with a value that contains itself ends its call only, also in a span.
+func TestCyclicPanic(t *testing.T) {
+	l := newLab(t, 1)
+	boom := rpc.NewMethod[text, text]("lab.Boom")
+	boom.Handle(l.a, func(context.Context, *text) (*text, error) {
+		self := map[string]any{}
+		self["self"] = self
+		panic(self)
+	})
+	if _, err := boom.Call(t.Context(), l.a, nil, rpc.Peer("a")); rpc.CodeOf(err) != rpc.Internal {
+		t.Error(err)
+	}
+}
