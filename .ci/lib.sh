@@ -136,6 +136,7 @@ in_spare_time() {
   set -m # a process group, which cleanup can end
   (
     set +m
+    export GOGC=400 GOMEMLIMIT=2GiB # compilers and analysers spend much of their time collecting garbage
     { chrt --idle -p 0 "$BASHPID" || renice -n 19 -p "$BASHPID" || true; } >/dev/null 2>&1
     for name in "$@"; do step "run_$name" "$(title "$name") (in spare time)"; done
   ) >"$work/spare.log" 2>&1 </dev/null &
