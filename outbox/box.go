@@ -229,7 +229,7 @@ func (b *Box) Add(ctx context.Context, call rpc.DurableCall) (string, error) {
 
 // Await implements rpc.Queue. It waits for the end of a call, and returns its reply, or the reason
 // why it is a dead letter. Results are kept for Config.Retention, and at most Config.MaxResults of
-// them.
+// them. If ctx ends first, the error says what holds the call up, and the call goes on.
 func (b *Box) Await(ctx context.Context, id string) (rpc.DurableOutcome, error) {
 	return b.sender.await(ctx, id)
 }

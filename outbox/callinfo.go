@@ -50,7 +50,11 @@ type Blocker struct {
 
 // String describes the blocker in one line.
 func (w *Blocker) String() string {
-	text := fmt.Sprintf("waits for %s (%s, key %q, %d attempts)", w.ID, w.Method, w.Key, w.Attempts)
+	tried := ""
+	if w.Attempts > 0 { // 0 says nothing about the time before the box was opened
+		tried = fmt.Sprintf(", %d attempts", w.Attempts)
+	}
+	text := fmt.Sprintf("waits for %s (%s, key %q%s)", w.ID, w.Method, w.Key, tried)
 	if w.Reason != "" {
 		text += ": " + w.Reason
 	}
@@ -77,7 +81,7 @@ func (s *sender) callInfoLocked(e *entry) CallInfo {
 			info.Behind = &Blocker{ID: first.id, Method: first.method, Key: first.key, Attempts: first.attempts, Reason: first.lastErr}
 			info.Reason = info.Behind.String()
 		} else if s.cfg.ReadOnly {
-			info.Reason = "the process that makes it knows how its attempts end"
+			info.Reason = "attempts are not on the disk: ask the node while it runs"
 		}
 		if e.refusing {
 			info.GivesUp = time.UnixMilli(e.refusedAt).Add(s.cfg.GiveUpAfter)
@@ -137,4 +141,6 @@ func (s *sender) show(id string) (CallInfo, error) {
 	return info, nil
 }
 
-func unknown(id string) error { return rpc.Errorf(rpc.NotFound, "no durable call %s is known", id) }
+func unknown(id string) error {
+	return rpc.Errorf(rpc.NotFound, "no durable call %s is known here; a call is kept by the node that took it", id)
+}

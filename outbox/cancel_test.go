@@ -58,6 +58,11 @@ func TestBlockedSaysBy(t *testing.T) {
 			}
 		}
 	}
+	over, cancel := context.WithTimeout(t.Context(), 0)
+	defer cancel()
+	if _, err := a.box.Await(over, first); rpc.CodeOf(err) != rpc.DeadlineExceeded || !strings.Contains(err.Error(), "waits for "+poison) {
+		t.Errorf("a wait that has run out: %v", err)
+	}
 	if info := a.show(poison); info.Behind != nil || info.MayHaveRun || time.Until(info.GivesUp) < DefaultGiveUpAfter/2 {
 		t.Errorf("the first: %+v", info)
 	}

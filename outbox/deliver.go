@@ -172,7 +172,7 @@ func (s *sender) warnOfPlain(e *entry, k handlerKind, peer string) {
 	s.plain[e.method] = true
 	s.mu.Unlock()
 	if !known {
-		s.cfg.Logger.Warn().Str("method", e.method).Str("node", peer).
+		s.cfg.Logger.Warn().Str("method", e.method).Str("peer", peer).
 			Msg("durable calls of this method meet a plain handler: each takes effect at least once, perhaps more often; see outbox.Handle and Box.Guard")
 	}
 }

@@ -300,7 +300,7 @@ func (h *harness) saysWhere(by *machine, id, owner, holder string) {
 	h.Helper()
 	h.until("it says where the state is", func() error {
 		info := by.show(id)
-		for _, want := range []string{"node " + owner + " owns partition", holder + ", which is down, seen from here since 20"} {
+		for _, want := range []string{"node " + owner + " owns partition", holder + ", which is down, and has been at least since 20"} {
 			if info.State != "pending" || !strings.Contains(info.Reason, want) {
 				return fmt.Errorf("%q is not in %+v", want, info)
 			}

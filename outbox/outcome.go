@@ -3,6 +3,7 @@ package outbox
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/meshnode/meshnode/rpc"
@@ -177,9 +178,21 @@ func (s *sender) await(ctx context.Context, id string) (rpc.DurableOutcome, erro
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return rpc.DurableOutcome{}, rpc.AsError(ctx.Err())
+			return rpc.DurableOutcome{}, s.stillPending(e, ctx.Err())
 		}
 	}
+}
+
+// stillPending adds what holds a call up to the error that has ended a wait for it.
+func (s *sender) stillPending(e *entry, err error) *rpc.Error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.index[e.id] == e && e.status == pending {
+		if why := s.callInfoLocked(e).Reason; why != "" {
+			err = fmt.Errorf("%w; the call is still pending: %s", err, why)
+		}
+	}
+	return rpc.AsError(err)
 }
 
 // outcomeLocked returns how a call ended. The caller owns the reply.

@@ -140,7 +140,7 @@ type Silence struct {
 func (s Silence) String() string {
 	how := "is a member and has not answered since "
 	if s.Down {
-		how = "is down, seen from here since "
+		how = "is down, and has been at least since "
 	}
 	return s.Name + " " + how + s.Since.UTC().Format(time.RFC3339)
 }
@@ -177,7 +177,7 @@ func (m *partitionManager) whoHolds(p uint64) string {
 	case len(silences) == 0:
 		return "it is on its way here, or another node looks for it as well"
 	case len(silences) == 1:
-		return fmt.Sprintf("no other node has it, so it is with %s if with anybody%s", silences[0].Name, standing(silences[0].Name, silences))
+		return fmt.Sprintf("no other node has it, so it can only be with %s%s", silences[0].Name, standing(silences[0].Name, silences))
 	}
 	names := make([]string, len(silences))
 	for i, s := range silences {

@@ -90,7 +90,8 @@ func (m Method[Req, Reply]) Enqueue(ctx context.Context, q Queue, req *Req, opts
 }
 
 // Await waits for the reply of a durable call. If the call was refused for good or has expired,
-// Await returns the call's own error.
+// Await returns the call's own error. NotExecuted is false for it, because a dead letter can be
+// tried again.
 func (m Method[Req, Reply]) Await(ctx context.Context, q Queue, id string) (*Reply, error) {
 	out, err := q.Await(ctx, id)
 	if err == nil {

@@ -99,6 +99,9 @@ func (a *app) explain(ctx context.Context, key string, timeout time.Duration, al
 	if err != nil {
 		return err
 	}
+	if len(answers) > 0 && !slices.ContainsFunc(answers, func(a node.ForwardAnswer) bool { return a.Code != rpc.NotFound }) {
+		return answers[0].Err() // all agree that there is no such service
+	}
 	x := explainAnswers(key, answers)
 	if a.json() {
 		err = a.printJSON(x)

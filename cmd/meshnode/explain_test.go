@@ -248,3 +248,17 @@ func TestExplainOfMany(t *testing.T) {
 		})
 	}
 }
+
+// A node that is alone agrees with nobody, and a typo in the service is no disagreement.
+func TestExplainAlone(t *testing.T) {
+	a := start(t, "run", "--bind", "127.0.0.1:0", "--bootstrap", "--profile", "local")
+	addr := a.running(t)
+	waitFor(t, func() bool { return logged(a.errOut.String(), "ready", "time") != "" })
+	if text := succeeds(t, "explain", "k", "--addr", addr); !strings.HasPrefix(text, "this member is alone") {
+		t.Errorf("%s", text)
+	}
+	r := program(t, "", "explain", "k", "--service", "typo", "--addr", addr)
+	if r.status != exitFailure || !strings.Contains(r.errOut, `no member serves "typo"`) || r.out != "" {
+		t.Errorf("%+v", r)
+	}
+}

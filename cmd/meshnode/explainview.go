@@ -26,6 +26,9 @@ func (x *explanation) heading() string {
 	for _, g := range x.Groups {
 		total += len(g.Members)
 	}
+	if x.Agree && total == 1 {
+		return "this member is alone: key " + printable(x.Key)
+	}
 	if x.Agree {
 		return fmt.Sprintf("all %s agree on key %s", plural(total, "member", "members"), printable(x.Key))
 	}

@@ -20,8 +20,8 @@ that it has accepted, and stops. Its keys go to others without a call lost.
 
 The command returns as soon as the node has agreed to leave. With --wait it returns
 when the node has given up its port, so that another process can listen there.
-'meshnode run' gives it up last: its --data-dir is free by then, too. The command
-fails after --timeout: then the node is still leaving, or frozen.`
+'meshnode run' gives it up last: its --data-dir is free by then, too. --timeout counts
+from when the node has agreed. If it runs out, the node is still leaving, or frozen.`
 
 func newLeave(a *app) *cobra.Command {
 	var wait bool

@@ -23,11 +23,12 @@ it, or it is refused for good, expires or is cancelled: then it is a dead letter
 which waits for 'retry' or 'drop'. The calls of one key are made one after the other:
 'list' shows under REASON which call a pending one waits for, and how that one fares. RAN is whether a call was
 executed: "maybe" if an attempt may have, such as one that a handler without a
-transaction answered with an error.
+transaction answered with an error. A call whose method nobody serves holds up its key
+until you cancel it, or for the time of 'meshnode run --give-up-after'.
 
 --addr asks a node that runs; --dir reads the directory of one (its --data-dir),
-whether it runs or not. 'cancel', 'retry' and 'drop' of a directory need it to be
-stopped.`
+whether it runs or not. Only the node knows how the attempts of a pending call have
+ended. 'cancel', 'retry' and 'drop' of a directory need the node to be stopped.`
 
 const outboxExample = `  meshnode outbox status --dir /var/lib/meshnode
   meshnode outbox list --state dead --addr 127.0.0.1:7101
@@ -212,7 +213,11 @@ func (a *app) boxList(ctx context.Context, v boxView, f *outboxFlags) error {
 	}
 	t := newTable("ID", "STATE", "METHOD", "KEY", ">AGE", ">TRIED", "RAN", "REASON")
 	for _, l := range letters {
-		t.add(l.ID, l.State, l.Method, l.Key, brief(time.Since(l.Enqueued)), thousands(l.Attempts), ran(l), l.Reason)
+		tried := thousands(l.Attempts)
+		if f.dir != "" && l.State == "pending" { // attempts are counted in memory
+			tried = "?"
+		}
+		t.add(l.ID, l.State, l.Method, l.Key, brief(time.Since(l.Enqueued)), tried, ran(l), l.Reason)
 	}
 	return a.printLines(t.lines()...)
 }
@@ -333,7 +338,11 @@ func (a *app) enqueue(ctx context.Context, req *outbox.EnqueueRequest, wait bool
 	fmt.Fprintf(a.stderr, "%s is on the disk; waiting for its end\n", taken.ID)
 	out, err := outbox.AwaitMethod.Call(ctx, c, &outbox.AwaitRequest{ID: taken.ID}, rpc.Timeout(timeout))
 	if errors.Is(err, rpc.DeadlineExceeded) {
-		return failf(rpc.DeadlineExceeded, "%s has not ended within %v; it goes on: 'meshnode outbox show %s'", taken.ID, timeout, taken.ID)
+		why := ""
+		if l, err := outbox.ShowMethod.Call(ctx, c, &outbox.ShowRequest{ID: taken.ID}, rpc.Timeout(lookTimeout)); err == nil && l.Reason != "" {
+			why = " (" + l.Reason + ")"
+		}
+		return failf(rpc.DeadlineExceeded, "%s has not ended within %v%s; it goes on: 'meshnode outbox show %s --addr %s'", taken.ID, timeout, why, taken.ID, a.addr)
 	}
 	if err != nil {
 		return err

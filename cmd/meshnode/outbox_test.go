@@ -99,6 +99,28 @@ func TestOutbox(t *testing.T) {
 	}
 }
 
+// A call with a typo says why it does not end, and its node gives it up in the time that was set.
+func TestDurableTypo(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "data")
+	run := []string{"run", "--bind", "127.0.0.1:0", "--bootstrap", "--profile", "local", "--data-dir", dir, "--name", "a"}
+	a := start(t, run...)
+	addr := a.running(t)
+	waitFor(t, func() bool { return logged(a.errOut.String(), "ready", "time") != "" })
+	waitFor(t, func() bool {
+		r := program(t, "", "call", "mesh.Ecko", "--key", "k", "--durable", "--id", "typo", "--timeout", "20ms", "--addr", addr)
+		return strings.Contains(r.errOut, "(Unimplemented: ") && strings.Contains(r.errOut, "show typo --addr "+addr)
+	})
+	a.stop()
+	a.status(t)
+	if list := succeeds(t, "outbox", "list", "--dir", dir); !strings.Contains(list, " ? ") || !strings.Contains(list, "ask the node") {
+		t.Errorf("the directory does not know the attempts:\n%s", list)
+	}
+	a = start(t, append(run, "--give-up-after", "1ms")...)
+	waitFor(t, func() bool {
+		return logged(a.errOut.String(), "a durable call is given up: it is a dead letter now", "node") == "a"
+	})
+}
+
 // For a node without a data directory, the commands say how it gets an outbox.
 func TestNoOutbox(t *testing.T) {
 	n := cluster(t, 1)[0]

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
@@ -96,6 +95,7 @@ type runFlags struct {
 	socket    string
 
 	orphansAfter time.Duration
+	giveUpAfter  time.Duration
 	ephemeral    bool
 	damping      time.Duration
 	clustered    bool // --cluster was given
@@ -132,6 +132,8 @@ func newRun(a *app) *cobra.Command {
 	flags.BoolVar(&f.ephemeral, "ephemeral", false, "the --data-dir does not outlive this process, as in a container without a volume: when it leaves, other nodes take its durable calls that are not due yet")
 	flagOf(cmd, &f.orphansAfter, "orphans-after", "", "0s",
 		"serve durable calls of keys whose holder is gone after this `time`, without what it alone knew; 0 waits for it", parseWait)
+	flagOf(cmd, &f.giveUpAfter, "give-up-after", "", outbox.DefaultGiveUpAfter.String(),
+		"a durable call whose method nobody serves becomes a dead letter after this `time`; allow for a rolling upgrade", parseTimeout)
 	flags.StringVar(&f.gossipKey, "gossip-key", "", "encrypt gossip with this `key`: base64 as keygen prints it, or @file")
 	f.tls.add(cmd)
 	flags.BoolVar(&c.Gossip.Insecure, "insecure-gossip", false, "allow TLS without --gossip-key, though anyone can gossip then")
@@ -178,7 +180,7 @@ func (a *app) runNode(ctx context.Context, f *runFlags) error {
 	if err != nil {
 		return err
 	}
-	err = a.runConfig(ctx, f, cfg)
+	err = a.runConfig(ctx, f, &cfg)
 	var usage *usageError
 	if err != nil && f.log.json(a.stderr) && !errors.As(err, &usage) {
 		cfg.Logger.Error().Err(err).Msg("the node ended")
@@ -189,35 +191,33 @@ func (a *app) runNode(ctx context.Context, f *runFlags) error {
 
 // runConfig runs the node with its data directory open. It frees the port only after it has closed
 // the directory.
-func (a *app) runConfig(ctx context.Context, f *runFlags, cfg node.Config) (err error) {
+func (a *app) runConfig(ctx context.Context, f *runFlags, cfg *node.Config) (err error) {
 	port := newLastPort()
 	defer port.release()
 	cfg.Network = port
 	if f.dataDir != "" {
-		dir, openErr := openDataDir(f.dataDir, &cfg, f.clustered)
+		dir, openErr := openDataDir(f.dataDir, cfg, f.clustered)
 		if openErr != nil {
 			return openErr
 		}
 		defer func() { err = errors.Join(err, dir.Close()) }()
 	}
-	traces, err := f.trace.open(ctx, &cfg)
+	traces, err := f.trace.open(ctx, cfg)
 	if err != nil {
 		return err
 	}
 	defer traces.close()
 	f.http.traced, f.app.proxy.traced = traces.handler, traces.joins()
-	n, err := node.New(cfg)
+	n, err := node.New(*cfg)
 	if err != nil {
 		return badConfig(err)
 	}
+	cfg.Logger = n.Logger() // from here on, every line names the node
 	addProcessMetrics(n)
-	if cfg.Cluster == node.DefaultCluster && !f.clustered {
-		cfg.Logger.Info().Str("cluster", cfg.Cluster).
-			Msg("no --cluster given: whoever else gives none has the same name for theirs, and the two become one if they ever meet")
-	}
+	f.noteDefaultCluster(cfg)
 	var queue rpc.Queue
 	if f.dataDir != "" {
-		box, openErr := f.openBox(n, cfg.Logger)
+		box, openErr := f.openBox(n)
 		if openErr != nil {
 			n.Close()
 			return openErr
@@ -225,12 +225,12 @@ func (a *app) runConfig(ctx context.Context, f *runFlags, cfg node.Config) (err 
 		defer func() { err = errors.Join(err, box.Close()) }()
 		queue = box
 	}
-	program, err := f.app.open(ctx, a, n, &cfg)
+	program, err := f.app.open(ctx, a, n, cfg)
 	if err != nil {
 		n.Close()
 		return err
 	}
-	ways, shut, err := f.openWays(ctx, a, n, queue, program, &cfg)
+	ways, shut, err := f.openWays(ctx, a, n, queue, program, cfg)
 	if err != nil {
 		n.Close()
 		shut()
@@ -248,6 +248,14 @@ func (a *app) runConfig(ctx context.Context, f *runFlags, cfg node.Config) (err 
 		return err
 	}
 	return nil
+}
+
+// noteDefaultCluster says that the default name is shared, unless the user has chosen it.
+func (f *runFlags) noteDefaultCluster(cfg *node.Config) {
+	if cfg.Cluster == node.DefaultCluster && !f.clustered {
+		cfg.Logger.Info().Str("cluster", cfg.Cluster).
+			Msg("no --cluster given: whoever else gives none has the same name for theirs, and the two become one if they ever meet")
+	}
 }
 
 // openWays opens the further ways to the node: HTTP, the proxy for its program, and the socket.
@@ -274,9 +282,10 @@ func (f *runFlags) openWays(ctx context.Context, a *app, n *node.Node, queue rpc
 }
 
 // openBox opens the outbox in the data directory and starts it on the node.
-func (f *runFlags) openBox(n *node.Node, logger zerolog.Logger) (*outbox.Box, error) {
+func (f *runFlags) openBox(n *node.Node) (*outbox.Box, error) {
 	box, err := outbox.Open(filepath.Join(f.dataDir, outboxDir), outbox.Config{
-		Logger: logger, Orphans: outbox.Orphans{ServeAfter: f.orphansAfter}, Ephemeral: f.ephemeral, OnAdd: telemetry.Enqueue,
+		Logger: n.Logger(), GiveUpAfter: f.giveUpAfter,
+		Orphans: outbox.Orphans{ServeAfter: f.orphansAfter}, Ephemeral: f.ephemeral, OnAdd: telemetry.Enqueue,
 	})
 	if err != nil {
 		return nil, err

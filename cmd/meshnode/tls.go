@@ -76,6 +76,8 @@ func (f *tlsFlags) hint(err error) string {
 		return "the node takes TLS only: give --tls-cert, --tls-key and --tls-ca"
 	case errors.Is(err, transport.ErrNoTLS):
 		return "the node speaks no TLS: leave --tls-cert, --tls-key and --tls-ca out"
+	case errors.Is(err, mesh.ErrUnknownCA):
+		return "are --tls-ca and --tls-cert from the node's CA?"
 	case errors.Is(err, mesh.ErrTLS):
 		return "its log says more"
 	}

@@ -113,7 +113,7 @@ func foreign(nc net.Conn, first byte) *ForeignError {
 // received the answer, for refusalTimeout at most.
 func answerHTTP(nc net.Conn, err error, secure bool) {
 	const plain = "This port speaks the protocol of a meshnode mesh, not HTTP."
-	text := plain + " 'meshnode stats --prometheus' prints its metrics.\n"
+	text := plain + " 'meshnode run --http' serves calls and metrics at another port; 'meshnode stats --prometheus' prints the metrics too.\n"
 	if secure {
 		text = plain + " It takes TLS with a client's certificate only." + text[len(plain):]
 	}
