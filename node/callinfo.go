@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/execution"
@@ -217,6 +218,27 @@ func (s *serving) believes(in *mesh.Incoming) bool {
 		code, refusal = rpc.PermissionDenied, s.refusal(v, "a client calls for itself; only a member may say for whom it carries a call")
 	}
 	_ = in.Reply(uint64(code), refusal, nil)
+	return false
+}
+
+// mayDeliver refuses a durable call that does not come from a member, and reports whether the call
+// may go on. Anybody else could take the ID of another's call. The outbox cannot check this itself,
+// because a relay hides the sender.
+func (s *serving) mayDeliver(in *mesh.Incoming) bool {
+	durable := slices.ContainsFunc(in.Meta.User, func(p mesh.Pair) bool { return string(p.Key) == execution.DurableKey })
+	if !durable || s.routing.vouches(in.Peer()) {
+		return true
+	}
+	if s.awaitMember(in); s.routing.vouches(in.Peer()) {
+		return true
+	}
+	s.stats.add(CallersRefused)
+	v := s.routing.view.Load()
+	if in.PeerName() == "" {
+		_ = in.Reply(uint64(rpc.PermissionDenied), s.refusal(v, "the metadata %s is the outbox's own: enqueue the call", execution.DurableKey), nil)
+	} else { // it may have just joined
+		_ = in.Reply(uint64(rpc.NotOwner), s.refusal(v, "node %s takes durable calls from members only, and does not know %s as one yet", s.cfg.Name, in.PeerName()), nil)
+	}
 	return false
 }
 

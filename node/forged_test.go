@@ -44,6 +44,8 @@ func TestCallerCannotBeForged(t *testing.T) {
 			{"a client, all bits", client, meta(mesh.Meta{Caller: 255, CallerName: []byte("b")}), rpc.PermissionDenied, x},
 			{"a client, the name alone", client, meta(mesh.Meta{CallerName: []byte("b")}), rpc.OK, cli},
 			{"a client, by metadata", client, meta(mesh.Meta{User: user("caller", "caller-name", "mesh-caller", "\x11", "17", "Caller")}), rpc.OK, cli},
+			{"a client with a durable call", client, meta(mesh.Meta{User: user("mesh-durable")}), rpc.PermissionDenied, x},
+			{"a stranger with a durable call", named, meta(mesh.Meta{User: user("mesh-durable")}), rpc.NotOwner, x},
 			{"a client", client, meta(mesh.Meta{}), rpc.OK, cli},
 			{"a node that is no member", named, meta(mesh.Meta{Caller: all, CallerName: []byte("b")}), rpc.NotOwner, x},
 			{"such a node, for itself", named, meta(mesh.Meta{}), rpc.OK, x},
@@ -133,4 +135,26 @@ func mustMarshal(t *testing.T, v any) []byte {
 		t.Fatal(err)
 	}
 	return b
+}
+
+// One small request must not become ever more calls.
+func TestForwardDoesNotMultiply(t *testing.T) {
+	t.Parallel()
+	a := newLab(t).start("a")
+	wrap := func(inner *ForwardRequest, all bool) *ForwardRequest {
+		body, err := rpc.Encode(nil, inner)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return &ForwardRequest{Method: Forward.Name(), Body: body, All: all}
+	}
+	ping := &ForwardRequest{Method: Ping.Name(), All: true}
+	deepest := wrap(wrap(wrap(ping, false), false), false)
+	for req, want := range map[*ForwardRequest]rpc.Code{
+		deepest: rpc.OK, wrap(wrap(ping, true), false): rpc.InvalidArgument, wrap(deepest, false): rpc.InvalidArgument,
+	} {
+		if reply, err := Forward.Call(t.Context(), a, req); err != nil || reply.Answers[0].Code != want {
+			t.Errorf("%+v, %v; want %v", reply, err, want)
+		}
+	}
 }

@@ -128,6 +128,9 @@ func (n *Node) forward(ctx context.Context, req *ForwardRequest) (*ForwardReply,
 	if err := req.checkMetadata(); err != nil {
 		return unforwarded(err), nil
 	}
+	if err := req.checkNesting(); err != nil {
+		return unforwarded(err), nil
+	}
 	call := rpc.Call{
 		Spec: spec, Dest: dest, Req: &req.Body, OneWay: req.OneWay, Metadata: req.Metadata,
 		Timeout: forwardTimeout(ctx), OwnerOnly: req.OwnerOnly,
@@ -156,6 +159,25 @@ func (r *ForwardRequest) checkMetadata() error {
 		if strings.HasPrefix(k, ownMetadata) {
 			return rpc.Errorf(rpc.InvalidArgument, "the metadata %.64q: what begins with %s is the mesh's own", k, ownMetadata)
 		}
+	}
+	return nil
+}
+
+// maxForwards is how many requests of Forward may lie within each other.
+const maxForwards = 4
+
+// checkNesting bounds requests that forward Forward itself. Each level holds another copy of the
+// body, and one with several destinations multiplies the calls.
+func (r *ForwardRequest) checkNesting() error {
+	for depth := 1; r.Method == Forward.Name(); depth++ {
+		if r.All || r.Owners > 0 || depth == maxForwards {
+			return rpc.Errorf(rpc.InvalidArgument, "%s nests at most %d deep, and only the innermost may go to several nodes", r.Method, maxForwards)
+		}
+		inner := new(ForwardRequest)
+		if err := rpc.Decode(r.Body, inner); err != nil {
+			return rpc.Errorf(rpc.InvalidArgument, "request of %s: %v", r.Method, err)
+		}
+		r = inner
 	}
 	return nil
 }

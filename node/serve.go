@@ -145,7 +145,7 @@ func (s *serving) admit(in *mesh.Incoming, h *handler) (info, bool) {
 	if (in.Meta.Caller != 0 || len(s.cfg.Interceptors.Server) > 0) && h.Spec != Claim.Spec() && h.Spec != Reach.Spec() {
 		s.awaitMember(in)
 	}
-	if in.Meta.Caller != 0 && !s.believes(in) {
+	if in.Meta.Caller != 0 && !s.believes(in) || len(in.Meta.User) > 0 && !s.mayDeliver(in) {
 		return info{}, false
 	}
 	if in.Meta.Partition == mesh.NoPartition {

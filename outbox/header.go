@@ -5,11 +5,12 @@ import (
 	"encoding/binary"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // headerKey is the metadata key under which a delivery identifies its durable call.
-const headerKey = "mesh-durable"
+const headerKey = execution.DurableKey
 
 const headerVersion = 1
 

@@ -78,6 +78,9 @@ type InfoKey struct{}
 // those that interceptors have made of it.
 type CallKey struct{}
 
+// DurableKey names the metadata that make a call a durable one. Only members may send them.
+const DurableKey = "mesh-durable"
+
 // ServerContext is the context of a handler. It adds Info, which is an rpc.Info, to its parent. It
 // is a type of its own, not context.WithValue, for two reasons. Packages that serve calls can
 // allocate it together with the parent, and it keeps the parent's AfterFunc.
