@@ -170,3 +170,32 @@ func TestClientInterceptorsGiveNothing(t *testing.T) {
 		t.Errorf("%+v, %v", reply, err)
 	}
 }
+
+// Inline calls of a connection share a context. A next that comes late must not run as the next
+// call, with its key and its caller.
+func TestLateNextOfInlineCall(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	quick, kept := rpc.NewMethod[int, int]("lab.Quick", rpc.Inline()), make(chan func() error, 1)
+	l.edit = func(cfg *Config) {
+		cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
+			switch info.Metadata["next"] {
+			case "keep":
+				kept <- func() error { return errOf(next(ctx, req)) }
+				return nil, nil
+			case "use":
+				if (<-kept)() == nil {
+					t.Error("a handler has run after its call")
+				}
+			}
+			return next(ctx, req)
+		})
+	}
+	nodes := l.cluster("a", "b")
+	quick.Handle(nodes[1], func(_ context.Context, n *int) (*int, error) { return n, nil })
+	for _, what := range []string{"keep", "use"} {
+		if _, err := quick.Call(t.Context(), nodes[0], nil, rpc.Peer("b"), rpc.WithMetadata("next", what)); err != nil {
+			t.Fatal(err)
+		}
+	}
+}

@@ -5,10 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/mprpc"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -29,6 +32,27 @@ func (p *programs) find(service string) *program {
 	one, _ := p.all.Load(service)
 	found, _ := one.(*program)
 	return found
+}
+
+// mayOffer lets the server interceptors decide about mesh.Serve, as about any built-in method. Its
+// request is a *[]string of the services.
+func (s *serving) mayOffer(ctx context.Context, about rpc.Info, services []string) (err error) {
+	ctx, info := rpc.WithInfo(ctx, about)
+	var passed atomic.Bool
+	last := &rpc.Handler{Serve: func(context.Context, any) (any, error) {
+		passed.Store(true)
+		return &struct{}{}, nil
+	}}
+	s.protect(info, func() (any, error) {
+		return dispatch.ChainServer(ctx, s.cfg.Interceptors.Server, info, last, new(slices.Clone(services)))
+	}, func(_ any, e *rpc.Error) {
+		if e != nil {
+			err = e
+		} else if !passed.Load() {
+			err = rpc.Errorf(rpc.PermissionDenied, "an interceptor of node %s has not let %s pass", s.cfg.Name, about.Method)
+		}
+	})
+	return err
 }
 
 // offer makes this node serve services by a program. The function that it returns ends that.
@@ -67,6 +91,12 @@ func (n *Node) canOfferLocked(service string) error {
 	}
 	if err := n.serving.handlers.canAddService(service); err != nil {
 		return rpc.Errorf(rpc.FailedPrecondition, "%v", err)
+	}
+	// When a program disconnects, the whole service is taken down.
+	for method := range *n.serving.handlers.all.Load() {
+		if rpc.ServiceOf(method) == service {
+			return rpc.Errorf(rpc.FailedPrecondition, "node %s serves %q itself", n.cfg.Name, service)
+		}
 	}
 	return nil
 }

@@ -80,6 +80,32 @@ func TestProgramsServeKeys(t *testing.T) {
 	eventually(t, "another takes its place", served(map[string]string{"a": "four", "b": "two", "c": "three"}))
 }
 
+// Interceptors decide who may serve. Nobody may serve what the node does. Clients reach a program
+// by its own node as by any other.
+func TestProgramsAreChecked(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.edit = func(cfg *Config) {
+		cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
+			if info.Method == "mesh.Serve" && !info.Caller.Member && (*req.(*[]string))[0] == "bank" {
+				return nil, rpc.PermissionDenied
+			}
+			return next(ctx, req)
+		})
+	}
+	a := l.start("a")
+	for service, want := range map[string]string{"bank": "PermissionDenied", work.Spec().Service(): "FailedPrecondition"} {
+		if code, _ := dialForeign(t, a).ask("mesh.Serve", map[string]any{"services": []string{service}}); code != want {
+			t.Errorf("%s: %s, want %s", service, code, want)
+		}
+	}
+	dialForeign(t, a).runProgram("one", "cart")
+	code, got := dialForeign(t, a).ask("cart.Add", map[string]any{"item": "tea"})
+	if code != "OK" || got["by"] != "one" {
+		t.Errorf("%s, %v", code, got)
+	}
+}
+
 // A Unix socket is another way in.
 func TestSocket(t *testing.T) {
 	t.Parallel()

@@ -33,7 +33,8 @@ type serving struct {
 // newMsgpackRPC returns the gateway that serves MessagePack-RPC clients.
 func (n *Node) newMsgpackRPC() *mprpc.Gateway {
 	return mprpc.New(mprpc.Config{
-		Invoke: n.Invoke, Served: n.serving.served, Offer: n.offer, Self: n.cfg.Name, Logger: n.log,
+		Invoke: n.Invoke, Served: n.serving.served, Untyped: n.serving.untyped, MayOffer: n.serving.mayOffer, Offer: n.offer,
+		Self: n.cfg.Name, Logger: n.log,
 		Limits: mprpc.Limits{
 			MaxMessage: n.cfg.Limits.Transport.MaxBody,
 			MaxCalls:   min(n.cfg.Limits.Transport.MaxCalls, mprpc.DefaultMaxCalls),
@@ -47,6 +48,12 @@ func (s *serving) served(method string) *rpc.Spec {
 		return h.Spec
 	}
 	return nil
+}
+
+// untyped reports whether this node serves a method as part of a whole service.
+func (s *serving) untyped(method string) bool {
+	h := s.handlers.find(method)
+	return h != nil && h.made
 }
 
 // msgpackRPCStreams returns the function that serves streams of MessagePack-RPC clients. It returns
@@ -137,7 +144,8 @@ func (s *service) end(_ any, e *rpc.Error) {
 		n.recycle(s.buffer)
 	}
 	if in.Inline() { // the context ends with the handler
-		if s.ctx.call.Reset() {
+		late := s.h.intercepted && (e != nil || s.ctx.Runs.Abandoned()) // next may yet be called
+		if s.ctx.call.Reset() && !late {
 			s.ctx.Info.Metadata = nil
 			s.ctx.Info.SetKey("")
 		} else { // another goroutine may still use the context

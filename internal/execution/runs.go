@@ -12,31 +12,33 @@ type RunsKey struct{}
 // Invariant: at most one run is under way, and none once Close has returned. The zero value is
 // open. It takes one word, because every call has one.
 type Runs struct {
-	state atomic.Pointer[runState] // nil, running, closed, or one with which Close waits
+	state atomic.Pointer[runState] // nil before the first run; else one of those below, or Close's
 }
 
-// runState is known by its address. Only the one that Close makes has a channel.
+// runState is known by its address. Only the one with which Close waits has a channel.
 type runState struct{ ended chan struct{} }
 
-var running, closed = &runState{}, &runState{}
+var running, returned, closed, abandoned = &runState{}, &runState{}, &runState{}, &runState{}
 
 // Open makes a closed Runs ready for another call.
 func (r *Runs) Open() { r.state.Store(nil) }
 
 // Begin reports whether a run may begin. If so, End must follow.
-func (r *Runs) Begin() bool { return r.state.CompareAndSwap(nil, running) }
+func (r *Runs) Begin() bool {
+	return r.state.CompareAndSwap(nil, running) || r.state.CompareAndSwap(returned, running)
+}
 
 // End ends the run.
 func (r *Runs) End() {
-	if !r.state.CompareAndSwap(running, nil) {
-		close(r.state.Swap(closed).ended)
+	if !r.state.CompareAndSwap(running, returned) {
+		close(r.state.Swap(abandoned).ended)
 	}
 }
 
 // Close refuses further runs. If one is under way, Close calls cancel and waits for it. Call it
 // once for each call.
 func (r *Runs) Close(cancel func()) {
-	for !r.state.CompareAndSwap(nil, closed) {
+	for !r.state.CompareAndSwap(returned, closed) && !r.state.CompareAndSwap(nil, abandoned) {
 		ended := make(chan struct{})
 		if r.state.CompareAndSwap(running, &runState{ended}) {
 			cancel()
@@ -45,3 +47,7 @@ func (r *Runs) Close(cancel func()) {
 		}
 	}
 }
+
+// Abandoned reports whether Close came before or during the run. A goroutine may then still try to
+// begin one, so r must stay closed.
+func (r *Runs) Abandoned() bool { return r.state.Load() == abandoned }

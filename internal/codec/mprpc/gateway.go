@@ -32,6 +32,12 @@ type Config struct {
 	Invoke func(ctx context.Context, call *rpc.Call) error
 	// Served returns the spec of a method that this node serves itself, or nil.
 	Served func(method string) *rpc.Spec
+	// Untyped reports whether this node serves a method without knowing its types. Nil: it knows
+	// those of all.
+	Untyped func(method string) bool
+	// MayOffer returns an error if a client may not serve the services. Nil: Client.MayServe alone
+	// decides.
+	MayOffer func(ctx context.Context, about rpc.Info, services []string) error
 	// Offer makes this node serve services with a client's program, which do calls. The function
 	// that it returns ends that. Nil: no client may serve.
 	Offer func(services []string, do ServeFunc) (withdraw func(), err error)

@@ -40,6 +40,7 @@ func (g *Gateway) plan(method, params []byte) (plan, error) {
 }
 
 func (g *Gateway) assemble(method string, arg []byte, opts *options) (p plan, err error) {
+	p.errorMap = opts.errorMap
 	served := g.cfg.Served(method)
 	var promises []rpc.MethodOption
 	if served != nil {
@@ -52,11 +53,13 @@ func (g *Gateway) assemble(method string, arg []byte, opts *options) (p plan, er
 	if err != nil {
 		return p, err
 	}
-	p.errorMap = opts.errorMap
 	p.call.Timeout = opts.timeout
 	p.call.Dest, p.call.Metadata = opts.dest, opts.meta
 	if opts.dest.Kind == rpc.ToAny && served != nil {
 		p.call.Dest = rpc.Dest{Kind: rpc.ToPeer, Peer: g.cfg.Self}
+	}
+	if served != nil && served.RawRequest() && g.cfg.Untyped != nil && g.cfg.Untyped(method) {
+		served = nil // the request decides, as at a node that does not serve the method
 	}
 	var rawRequest bool
 	rawRequest, p.rawReply = opts.raw(served, arg)

@@ -47,6 +47,11 @@ func (c *conn) offer(params []byte) reply {
 		return reply{err: rpc.Errorf(rpc.PermissionDenied,
 			"only programs on the host of node %s may serve methods here; connect by its own address, 127.0.0.1 or its socket", c.g.cfg.Self)}
 	}
+	if may := c.g.cfg.MayOffer; may != nil {
+		if err := may(c.ctx, rpc.Info{Method: serveMethod, Caller: c.who.Identity}, offer.services); err != nil {
+			return reply{err: rpc.AsError(err)}
+		}
+	}
 	c.mu.Lock()
 	if c.program == nil {
 		c.program = &program{waiting: make(map[uint64]chan<- reply)}
