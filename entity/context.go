@@ -71,6 +71,9 @@ func (p *population) begin(ctx context.Context) (*Context, error) {
 	if !ok || !about.Keyed {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "a call of %s needs the key of the entity", p.name)
 	}
+	if !about.Caller.Member && about.Metadata[timerMetadata] != "" {
+		return nil, rpc.Errorf(rpc.PermissionDenied, "the metadata %s is the mesh's own", timerMetadata)
+	}
 	key := about.BorrowedKey()
 	if err := p.checkPath(about, key); err != nil {
 		return nil, err

@@ -41,7 +41,7 @@ func (p *population) serveReload() {
 	p.reloads.method = rpc.NewMethod[struct{}, bool](p.name+reloadMethod, rpc.Idempotent())
 	p.reloads.method.Handle(p.host.node, func(ctx context.Context, _ *struct{}) (*bool, error) {
 		c, err := p.begin(ctx) // at the end of the call, a state that was not kept leaves memory
-		if err != nil {
+		if c == nil || err != nil {
 			return nil, err
 		}
 		return &c.about.Failover, nil

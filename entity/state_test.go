@@ -27,14 +27,27 @@ type (
 		netip.Addr
 		Port int
 	}
+	shadowed struct {
+		base
+		N int
+	}
+	locked struct {
+		sync.Mutex
+		time.Time
+	}
+	tagged struct {
+		S stamp `json:"-" msgpack:"s"`
+	}
+	level int
 	// labeled has its own encoding in place of the one that it would inherit.
-	labeled struct {
+	labeled[T any] struct {
 		netip.Addr
-		Label string
+		Label T
 	}
 )
 
-func (l labeled) MarshalBinary() ([]byte, error) { return []byte(l.String() + " " + l.Label), nil }
+func (labeled[T]) MarshalBinary() ([]byte, error) { return nil, nil }
+func (level) MarshalText() ([]byte, error)        { return []byte("low"), nil }
 
 // refusal returns why a state cannot have a field of type T, or "".
 func refusal[T any]() (why string) {
@@ -51,7 +64,12 @@ func TestStatesThatWouldLoseData(t *testing.T) {
 		{refusal[struct{ *base }](), "a.F.base is not exported"},
 		{refusal[[]event](), "embedded time.Time"},
 		{refusal[endpoint](), "embedded netip.Addr"},
-		{refusal[labeled](), ""},
+		{refusal[struct{ *big.Int }](), "embedded *big.Int"},
+		{refusal[shadowed](), "a.F.base.N and a.F.N have one name"},
+		{refusal[tagged](), "a.F.S.wall is not exported"},
+		{refusal[level](), "no method that decodes it"},
+		{refusal[locked](), ""},
+		{refusal[labeled[string]](), ""},
 		{refusal[struct{ base }](), ""},
 		{refusal[struct{ time.Time }](), ""},
 		{refusal[map[netip.Addr]*big.Int](), ""},
@@ -113,6 +131,16 @@ func TestStoreErrorThatWrapsItself(t *testing.T) {
 	l := newLab(t)
 	l.store = failingStore{&entity.Memory{}, func() error { return circular{} }}
 	if _, err := l.add.Call(t.Context(), l.start("a"), "k", new(1)); rpc.CodeOf(err) != rpc.Unavailable {
+		t.Error(err)
+	}
+}
+
+// A call that names a timer which has ended succeeds without its handler. Clients may not.
+func TestClientIsNoTimer(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	_, err := l.add.Call(t.Context(), l.start("a"), "k", new(1), rpc.OnBehalf(rpc.Identity{}), rpc.WithMetadata("mesh-entity-timer", "x"))
+	if rpc.CodeOf(err) != rpc.PermissionDenied {
 		t.Error(err)
 	}
 }
