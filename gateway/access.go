@@ -3,6 +3,7 @@ package gateway
 import (
 	"crypto/sha256"
 	"crypto/subtle"
+	"crypto/x509"
 	"fmt"
 	"net"
 	"net/http"
@@ -10,6 +11,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/rpc"
@@ -59,8 +61,13 @@ func (a *access) check(r *http.Request, open bool) error {
 	return no
 }
 
-// verified reports whether the client has shown a certificate that the server trusts.
-func verified(r *http.Request) bool { return r.TLS != nil && len(r.TLS.VerifiedChains) > 0 }
+// verified reports whether the client has shown a certificate that the server trusts. A
+// connection may outlast its certificate, so each request checks that it has not expired.
+func verified(r *http.Request) bool {
+	expired := func(c *x509.Certificate) bool { return time.Now().After(c.NotAfter) }
+	valid := func(chain []*x509.Certificate) bool { return !slices.ContainsFunc(chain, expired) }
+	return r.TLS != nil && slices.ContainsFunc(r.TLS.VerifiedChains, valid)
+}
 
 // identityOf returns the client as handlers see it. It is never a member, whatever its certificate
 // says.

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"time"
 
 	"github.com/meshnode/meshnode/node"
 )
@@ -75,7 +76,7 @@ func TestAccess(t *testing.T) {
 			r.Header.Set(k, v)
 		}
 		if c.certificate {
-			leaf := &x509.Certificate{DNSNames: []string{"shop"}}
+			leaf := &x509.Certificate{NotAfter: time.Now().Add(time.Hour), DNSNames: []string{"shop"}}
 			r.TLS = &tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf}, VerifiedChains: [][]*x509.Certificate{{leaf}}}
 		}
 		g := New(n, Config{Access: c.access})
@@ -88,6 +89,25 @@ func TestAccess(t *testing.T) {
 			if allowed := c.headers["Origin"] == "https://app.example.com"; what == "gateway" && (w.Header().Get("Access-Control-Allow-Origin") != "") != allowed {
 				t.Errorf("%s: the page may read it: %v", name, !allowed)
 			}
+		}
+	}
+}
+
+// A certificate that has expired since the handshake opens nothing, and its connection is closed.
+func TestExpiredCertificate(t *testing.T) {
+	t.Parallel()
+	n, err := node.New(node.Config{Name: "a"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(n.Close)
+	good, old := &x509.Certificate{NotAfter: time.Now().Add(time.Hour)}, &x509.Certificate{NotAfter: time.Now().Add(-time.Second)}
+	for _, chain := range [][]*x509.Certificate{{old, good}, {good, old}} {
+		r, w := httptest.NewRequest(http.MethodGet, "/v1/members", nil), httptest.NewRecorder()
+		r.TLS = &tls.ConnectionState{PeerCertificates: chain, VerifiedChains: [][]*x509.Certificate{chain}}
+		New(n, Config{Access: Access{Certificates: true}}).ServeHTTP(w, r)
+		if w.Code != http.StatusUnauthorized || w.Header().Get("Connection") != "close" || identityOf(r).Verified {
+			t.Errorf("status %d, %v", w.Code, w.Header())
 		}
 	}
 }

@@ -127,6 +127,9 @@ func problemOf(h http.Header, err error) problem {
 		if err.allow != "" {
 			h.Set("Allow", err.allow)
 		}
+		if err.status == http.StatusUnauthorized { // only a new connection can show another certificate
+			h.Set("Connection", "close")
+		}
 		if err.auth != "" {
 			h.Set("WWW-Authenticate", err.auth)
 		}
