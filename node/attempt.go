@@ -82,6 +82,9 @@ func (cc *clientCall) exchange(ctx context.Context, t *attempt) (*mesh.Reply, er
 		return nil, err
 	}
 	t.boot = conn.Peer().Boot
+	if cc.last != nil || cc.pauses > 0 { // the call has waited, or was tried on this node
+		cc.left = 0
+	}
 	req := mesh.Request{
 		Method: cc.call.Spec.Name(), Body: cc.body, Deadline: cc.due, Left: cc.left, Into: cc.call.Into,
 		Watch: cc.watch(t),
@@ -106,6 +109,7 @@ func (cc *clientCall) connect(ctx context.Context, t *attempt) (*mesh.Conn, erro
 	if c := t.peer.Current(); c != nil {
 		return c, nil
 	}
+	cc.left = 0 // the dial takes some of it
 	due := cc.due
 	if t.hasty {
 		if soon := time.Now().Add(cc.calling.cfg.Limits.ProbeTimeout); soon.Before(due) {

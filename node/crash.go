@@ -73,6 +73,8 @@ func (cc *clientCall) poisonous(ctx context.Context, cause error) *rpc.Error {
 	if len(broken) < maxDowned {
 		return nil
 	}
+	ctx, cancel := context.WithDeadline(ctx, cc.due)
+	defer cancel()
 	var down []string
 	for _, p := range broken {
 		if cc.calling.routing.wentDown(ctx, p) {
@@ -80,6 +82,9 @@ func (cc *clientCall) poisonous(ctx context.Context, cause error) *rpc.Error {
 		}
 	}
 	if len(down) < maxDowned {
+		if ctx.Err() != nil {
+			return rpc.AsError(cc.ended(ctx))
+		}
 		return nil
 	}
 	names := strings.Join(down, ", ")

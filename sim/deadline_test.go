@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
 )
@@ -67,4 +68,53 @@ func TestCallsEndByTheirDeadline(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A call that has lost two connections asks whether their processes went down. It does not wait for
+// the answer beyond its timeout.
+func TestPoisonCheckEndsWithTheCall(t *testing.T) {
+	const timeout = time.Second
+	var due time.Time
+	first := -1
+	p := &poisoned{most: 2, how: func(c *sim.Cluster, i int) {
+		if first < 0 {
+			first = i
+		} else {
+			time.Sleep(time.Until(due) - 10*time.Millisecond)
+			c.Isolate(first) // nothing answers in its place
+		}
+		c.Crash(i)
+	}}
+	sim.Test(t, sim.Config{Nodes: 6, Seed: 3, Setup: p.serve}, func(t *testing.T, c *sim.Cluster) {
+		p.c, due = c, time.Now().Add(timeout)
+		_, err := poison.Call(t.Context(), c.Node(0), &poisonRequest{}, rpc.Key(keyOfOthers(c)), rpc.Timeout(timeout))
+		if late := time.Since(due); late > time.Millisecond || rpc.CodeOf(err) != rpc.DeadlineExceeded {
+			t.Errorf("%v after its deadline: %v", late, err)
+		}
+		c.Heal()
+	})
+}
+
+// The time that a call waits for a connection counts against the deadline of its handler too.
+func TestHandlerDeadlineAfterDial(t *testing.T) {
+	const timeout = 10 * time.Second
+	deadline := rpc.NewMethod[struct{}, time.Time]("test.Deadline")
+	serve := func(_ int, n *node.Node) {
+		deadline.Handle(n, func(ctx context.Context, _ *struct{}) (*time.Time, error) {
+			due, _ := ctx.Deadline()
+			return &due, nil
+		})
+	}
+	sim.Test(t, sim.Config{Nodes: 6, Seed: 3, Setup: serve}, func(t *testing.T, c *sim.Cluster) {
+		c.Pause(4)
+		time.AfterFunc(200*time.Millisecond, func() { c.Resume(4) })
+		due := time.Now().Add(timeout)
+		got, err := deadline.Call(t.Context(), c.Node(5), nil, rpc.Peer(c.Node(4).Name()), rpc.Timeout(timeout))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if later := got.Sub(due); later > 10*time.Millisecond {
+			t.Errorf("the handler may take %v longer than its caller waits", later)
+		}
+	})
 }

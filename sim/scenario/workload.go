@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"strconv"
@@ -187,7 +188,7 @@ func (w *workload) call(from int, n *node.Node, to *service, req *workRequest, w
 		return
 	}
 	w.run.check.check(InvDeadline, took <= w.spec.Timeout.D()+deadlineSlack,
-		"a call from %s for key %q took %v of %v and ended with %s", n.Name(), req.Key, took, w.spec.Timeout, code)
+		"a call from %s for key %q took %v of %v and ended with %v", n.Name(), req.Key, took, w.spec.Timeout, cmp.Or[any](err, code))
 	w.run.check.check(InvServed, code != rpc.Unimplemented.String(), "a call of %s from %s for key %q: %v", method.Name(), n.Name(), req.Key, err)
 	w.ended(code, took, err != nil)
 }
