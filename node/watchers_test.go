@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -142,6 +143,15 @@ func TestWatchThatSleeps(t *testing.T) {
 	if events >= changes {
 		t.Errorf("%d events for %d changes", events, changes)
 	}
+	// Reading before the stall would prevent it. Changes may have come as one, so more follow.
+	serving := true
+	eventually(t, "the hasty node gives up", func() error {
+		if nodes[1].Stats()["streams_stalled"] > 0 {
+			return nil
+		}
+		serving = !serving
+		return errors.Join(errors.New("no stream has stalled"), nodes[2].SetServing(serving))
+	})
 	var err error
 	for err == nil {
 		_, err = sleepers[1].Recv()

@@ -74,19 +74,18 @@ func TestCallsEndByTheirDeadline(t *testing.T) {
 // the answer beyond its timeout.
 func TestPoisonCheckEndsWithTheCall(t *testing.T) {
 	const timeout = time.Second
-	var due time.Time
-	first := -1
-	p := &poisoned{most: 2, how: func(c *sim.Cluster, i int) {
-		if first < 0 {
-			first = i
-		} else {
-			time.Sleep(time.Until(due) - 10*time.Millisecond)
-			c.Isolate(first) // nothing answers in its place
-		}
-		c.Crash(i)
-	}}
+	p := &poisoned{most: 2}
 	sim.Test(t, sim.Config{Nodes: 6, Seed: 3, Setup: p.serve}, func(t *testing.T, c *sim.Cluster) {
-		p.c, due = c, time.Now().Add(timeout)
+		first, due := -1, time.Now().Add(timeout)
+		p.c, p.how = c, func(c *sim.Cluster, i int) {
+			if first < 0 {
+				first = i
+			} else {
+				time.Sleep(time.Until(due) - 10*time.Millisecond)
+				c.Isolate(first) // nothing answers in its place
+			}
+			c.Crash(i)
+		}
 		_, err := poison.Call(t.Context(), c.Node(0), &poisonRequest{}, rpc.Key(keyOfOthers(c)), rpc.Timeout(timeout))
 		if late := time.Since(due); late > time.Millisecond || rpc.CodeOf(err) != rpc.DeadlineExceeded {
 			t.Errorf("%v after its deadline: %v", late, err)
