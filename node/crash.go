@@ -172,7 +172,8 @@ func (n *Node) Alone(ctx context.Context, key string) (done func(), err error) {
 func (n *Node) giveTurns() {
 	taken := make(chan struct{}, 1)
 	turnStream.Handle(n, func(ctx context.Context, s *rpc.ServerStream[turnRequest, turnReply]) error {
-		if about, ok := rpc.InfoFrom(ctx); !ok || about.Peer == "" {
+		// A gateway is the peer of its clients' streams.
+		if about, ok := rpc.InfoFrom(ctx); !ok || about.Peer == "" || about.Caller.Name != about.Peer {
 			return rpc.Errorf(rpc.PermissionDenied, "%s is for nodes", turnStream.Name())
 		}
 		select {

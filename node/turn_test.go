@@ -52,10 +52,14 @@ func TestAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	s, err := turnStream.Open(t.Context(), client)
-	if err == nil {
-		defer s.Close()
-		_, err = s.Recv()
+	refused := func(s *rpc.ClientStream[turnRequest, turnReply], err error) {
+		t.Helper()
+		if err == nil {
+			defer s.Close()
+			_, err = s.Recv()
+		}
+		wantCode(t, err, rpc.PermissionDenied)
 	}
-	wantCode(t, err, rpc.PermissionDenied)
+	refused(turnStream.Open(t.Context(), client))
+	refused(turnStream.Open(t.Context(), b, rpc.Peer(b.Name()), rpc.OnBehalf(rpc.Identity{})))
 }
