@@ -29,7 +29,7 @@ func NewHost(n *node.Node) *Host {
 
 // Store keeps the states of a kind in a store. Call it before the node starts, on every node that
 // serves the kind, with the same store behind it. Store panics if a method of the kind was
-// registered with the host before, or another store.
+// registered with the host before, or if Store was called before.
 func (k Kind[S]) Store(h *Host, s Store) {
 	h.populationOf(k.kind, s)
 }

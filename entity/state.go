@@ -84,9 +84,11 @@ func checkNames(t reflect.Type, path string, names map[string]string, outer []re
 
 // checkMethods checks a type that encodes itself by a method.
 func checkMethods(t reflect.Type, method, path string) error {
-	if zero := encodeZero(t); methodOf(t, "DecodeMsgpack", "UnmarshalMsgpack", "UnmarshalBinary", "UnmarshalText") == "" &&
-		(zero == nil || rpc.Decode(zero, reflect.New(t).Interface()) != nil) {
-		return fmt.Errorf("%s has %s but no method that decodes it, so it could not be read again", path, method)
+	if methodOf(t, "DecodeMsgpack", "UnmarshalMsgpack", "UnmarshalBinary", "UnmarshalText") == "" {
+		// Such a type is decoded by its kind, which may or may not fit what the method writes.
+		if zero := encodeZero(t); zero == nil || rpc.Decode(zero, reflect.New(t).Interface()) != nil {
+			return fmt.Errorf("%s has %s but no method that decodes it, so it could not be read again", path, method)
+		}
 	}
 	if t.Kind() != reflect.Struct || declares(t, method) || declares(reflect.PointerTo(t), method) {
 		return nil

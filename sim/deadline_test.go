@@ -81,8 +81,8 @@ func TestPoisonCheckEndsWithTheCall(t *testing.T) {
 			if first < 0 {
 				first = i
 			} else {
-				time.Sleep(time.Until(due) - 10*time.Millisecond)
-				c.Isolate(first) // nothing answers in its place
+				time.Sleep(time.Until(due) - 10*time.Millisecond) // virtual time
+				c.Isolate(first)                                  // nothing answers in its place
 			}
 			c.Crash(i)
 		}

@@ -99,7 +99,8 @@ func TestOutbox(t *testing.T) {
 	}
 }
 
-// A call with a typo says why it does not end, and its node gives it up in the time that was set.
+// The command reports why a call to a misspelled method is pending. The call becomes a dead letter
+// when --give-up-after has passed.
 func TestDurableTypo(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	run := []string{"run", "--bind", "127.0.0.1:0", "--bootstrap", "--profile", "local", "--data-dir", dir, "--name", "a"}
