@@ -135,6 +135,9 @@ func checkMetadata(call *rpc.Call) error {
 	if n := len(call.Dest.Key); n > rpc.MaxKey {
 		return rpc.Errorf(rpc.InvalidArgument, "%s: a key of %d bytes; want at most %d", call.Spec.Name(), n, rpc.MaxKey)
 	}
+	if len(call.Metadata) == 0 { // even an empty range over a map calls into the runtime
+		return nil
+	}
 	size := 0
 	for k, v := range call.Metadata {
 		size += len(k) + len(v)

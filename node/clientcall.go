@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -97,6 +98,11 @@ func (cc *clientCall) run(ctx context.Context) error {
 
 // policy returns the policy that the call is made by.
 func (cc *clientCall) policy() rpc.CallPolicy { return cc.call.Spec.Policy().Or(cc.calling.cfg.Calls) }
+
+// retries is policy().Retries, without the cost of the other fields.
+func (cc *clientCall) retries() int {
+	return cmp.Or(cc.call.Spec.Policy().Retries, cc.calling.cfg.Calls.Retries)
+}
 
 // carry brings the call to its destination. If the policy says so, it makes a second attempt beside
 // the first.

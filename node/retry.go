@@ -97,7 +97,7 @@ func (cc *clientCall) next(ctx context.Context, v *view, o outcome, owner string
 
 // allowance fills in whether the call may be sent again where that adds to the load.
 func (cc *clientCall) allowance(e *event) {
-	e.idempotent, e.nested, e.retries = cc.call.Spec.Idempotent(), cc.nested, cc.policy().Retries
+	e.idempotent, e.nested, e.retries = cc.call.Spec.Idempotent(), cc.nested, cc.retries()
 }
 
 // askBudget asks the node's budget for one more attempt, and charges it.

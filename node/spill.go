@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"slices"
 
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
@@ -96,7 +95,7 @@ func (cc *clientCall) spillTo(ctx context.Context, v *view, partition uint32, at
 
 // checkPolicy refuses a policy that keyed calls do not support.
 func checkPolicy(call *rpc.Call) error {
-	if p := call.Dest.Policy; !slices.Contains([]rpc.Policy{"", rpc.Bounded}, p) {
+	if p := call.Dest.Policy; p != "" && p != rpc.Bounded {
 		return rpc.Errorf(rpc.InvalidArgument, "no policy for calls with a key is called %q; there is %q", p, rpc.Bounded)
 	}
 	return nil

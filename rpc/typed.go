@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"reflect"
 	"sync"
+	"sync/atomic"
 
 	"github.com/meshnode/meshnode/internal/codec/pack"
 )
@@ -13,60 +14,49 @@ var types = sync.OnceValue(func() *pack.Types {
 	return pack.New(pack.Config{Tag: "msgpack", Fallback: fallbackTag, MaxDepth: MaxDepth, Library: library{}})
 })
 
-// typed is the codec of one type, or the reason why there is none.
-type typed[T any] struct {
-	codec *pack.Codec[T]
-	err   error // the reason why codec is nil
+// typed holds the codec of one type, once it has been made.
+type typed[T any] struct{ made atomic.Pointer[pack.Codec[T]] }
+
+// plan returns the codec. It makes it at the first use, not when the method is declared, because a
+// program may register its types with the msgpack library in an init.
+func (t *typed[T]) plan() (*pack.Codec[T], error) {
+	if c := t.made.Load(); c != nil {
+		return c, nil
+	}
+	c, err := pack.For[T](types())
+	t.made.Store(c)
+	return c, err
 }
 
-// typedCodec returns the codec of *T. It makes the plan at the first use, not when the method is
-// declared, because a program may register its types with the msgpack library in an init.
+// typedCodec returns the codec of *T.
 func typedCodec[T any]() codec {
-	plan := sync.OnceValue(func() typed[T] {
-		c, err := pack.For[T](types())
-		return typed[T]{c, err}
-	})
+	t := new(typed[T])
 	return codec{
-		own: func() bool { t := plan(); return t.err != nil || !t.codec.Plain() },
+		own: func() bool { c, err := t.plan(); return err != nil || !c.Plain() },
 		append: func(dst []byte, v any, b pack.Bounds) ([]byte, error) {
-			// An interceptor may have stored a value of another type.
-			p, ok := v.(*T)
-			if !ok || p == nil {
+			c, err := t.plan()
+			p, _ := v.(*T) // an interceptor may have stored a value of another type
+			if p == nil || err != nil {
 				return encode(dst, v, b)
 			}
-			if t := plan(); t.err == nil {
-				return t.append(dst, p, b)
+			out, err := c.Append(dst, p, b)
+			if err != nil {
+				return dst, encodeError(p, b, err)
 			}
-			return encode(dst, v, b)
+			return out, nil
 		},
 		decode: func(b []byte) (any, error) {
-			t := plan()
-			if t.err != nil {
-				return nil, fmt.Errorf("%v: %w", reflect.TypeFor[T](), t.err)
-			}
-			v, err := t.decode(b)
+			c, err := t.plan()
 			if err != nil {
-				return nil, err
+				return nil, fmt.Errorf("%v: %w", reflect.TypeFor[T](), err)
+			}
+			v, err := c.Decode(b)
+			if err != nil {
+				return nil, explain(b, err)
 			}
 			return v, nil
 		},
 	}
-}
-
-func (t *typed[T]) append(dst []byte, v *T, b pack.Bounds) ([]byte, error) {
-	out, err := t.codec.Append(dst, v, b)
-	if err != nil {
-		return dst, encodeError(v, b, err)
-	}
-	return out, nil
-}
-
-func (t *typed[T]) decode(b []byte) (*T, error) {
-	v, err := t.codec.Decode(b)
-	if err != nil {
-		return nil, explain(b, err)
-	}
-	return v, nil
 }
 
 // mustTravel panics if values of T cannot travel, as a bad name does.

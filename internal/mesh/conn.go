@@ -92,6 +92,7 @@ type readerState struct {
 	inBatch bool      // frames of one read are being dispatched
 	inline  bool      // some of them were calls served inline
 	used    bool      // some of them were for calls or streams
+	worker  bool      // the last call went to a worker
 	now     time.Time // when that read returned
 	heard   int64     // latest value of life.heardAt
 	head    wire.Header

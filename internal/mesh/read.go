@@ -38,15 +38,19 @@ func (f *frameReader) ready() bool {
 // Errors are ErrFrameTooLarge, io.EOF between frames, io.ErrUnexpectedEOF inside one, and those of
 // the stream. After an error of the stream, next may be called again if the stream continues.
 func (f *frameReader) next() (frame []byte, err error) {
-	if err := f.fill(wire.Prefix); err != nil {
-		return nil, err
+	if f.end-f.pos < wire.Prefix { // most frames are there already, and need no call of fill
+		if err := f.fill(wire.Prefix); err != nil {
+			return nil, err
+		}
 	}
 	n := wire.Length(f.buf[f.pos:])
 	if n > f.limit {
 		return nil, ErrFrameTooLarge
 	}
-	if err := f.fill(wire.Prefix + n); err != nil {
-		return nil, noEOF(err)
+	if f.end-f.pos < wire.Prefix+n {
+		if err := f.fill(wire.Prefix + n); err != nil {
+			return nil, noEOF(err)
+		}
 	}
 	start := f.pos + wire.Prefix
 	f.pos = start + n
@@ -107,7 +111,7 @@ func (c *Conn) readLoop(f *frameReader) error {
 			}
 		}
 		frame, err := f.next()
-		if errors.Is(err, os.ErrDeadlineExceeded) { // maintain woke the reader
+		if err != nil && errors.Is(err, os.ErrDeadlineExceeded) { // maintain woke the reader
 			f.releaseBuffers()
 			_ = c.nc.SetReadDeadline(time.Time{})
 			c.life.readBuffer.Store(int64(len(f.buf)))

@@ -164,6 +164,13 @@ func (c *Conn) accept(frame []byte) error {
 		in = c.ep.getIncoming(c)
 	}
 	c.reader.next = nil
+	// A worker needs a copy of the frame. Most calls are served like the one before, and a frame
+	// that is copied first need not be parsed again.
+	copied := c.reader.worker && len(frame) <= keepFrame
+	if copied {
+		in.frame = append(in.frame[:0], frame...)
+		frame = in.frame
+	}
 	body, err := wire.Parse(frame, &in.head)
 	if err != nil {
 		c.ep.putIncoming(in)
@@ -176,7 +183,7 @@ func (c *Conn) accept(frame []byte) error {
 		in.Due = c.reader.now.Add(in.Meta.Timeout)
 	}
 	in.inline = c.runsInline(in)
-	if !in.inline {
+	if c.reader.worker = !in.inline; !in.inline && !copied {
 		in.keep(frame)
 	}
 	if err := c.admit(in); err != nil {

@@ -139,15 +139,18 @@ func (r *reader) structure(n *node, p unsafe.Pointer) error {
 	if err := r.open(); err != nil {
 		return err
 	}
-	next := 0
+	next := 0 // senders mostly write the fields in order, so the one after the last is tried first
 	for range count {
-		f, err := r.name(n, &next)
-		switch {
-		case err != nil:
-		case f == nil:
+		i := next
+		if i < len(n.fields) && n.fields[i].head.begins(r.buf[r.pos:]) {
+			r.pos += len(n.fields[i].head.text)
+		} else if i, err = r.name(n); err != nil {
+			return err
+		}
+		if i < 0 {
 			err = r.skip()
-		default:
-			err = r.field(f, p)
+		} else {
+			err, next = r.field(&n.fields[i], p), i+1
 		}
 		if err != nil {
 			return err
@@ -157,28 +160,14 @@ func (r *reader) structure(n *node, p unsafe.Pointer) error {
 	return nil
 }
 
-// name reads the name of a field and returns the field, or nil if the struct has no field with that
-// name. Senders mostly write the fields in order. So name first tries the field with the index
-// next, which follows the last one, and compares the whole encoding of its name at once.
-func (r *reader) name(n *node, next *int) (*field, error) {
-	if *next < len(n.fields) {
-		f := &n.fields[*next]
-		if end := r.pos + len(f.head); end <= len(r.buf) && string(r.buf[r.pos:end]) == f.head {
-			r.pos = end
-			*next++
-			return f, nil
-		}
-	}
+// name reads the name of a field and returns the field's index, or -1 if the struct has no field
+// with that name.
+func (r *reader) name(n *node) (int, error) {
 	name, err := r.text()
 	if err != nil {
-		return nil, err
+		return 0, err
 	}
-	i := n.find(name)
-	if i < 0 {
-		return nil, nil
-	}
-	*next = i + 1
-	return &n.fields[i], nil
+	return n.find(name), nil
 }
 
 // open enters an array or map that is not empty.

@@ -163,7 +163,7 @@ func (n *node) appendStruct(dst []byte, p unsafe.Pointer, end int) []byte {
 	dst = wire.AppendMapHeader(dst, len(n.fields))
 	for i := range n.fields {
 		f := &n.fields[i]
-		dst = append(dst, f.head...)
+		dst = f.head.append(dst)
 		if at := unsafe.Add(p, f.offset); f.op <= opBytes { // calling append would cost one more call
 			dst = f.appendOne(dst, at)
 		} else {
@@ -190,7 +190,7 @@ func (n *node) appendSome(dst []byte, p unsafe.Pointer, end int) []byte {
 		case n.asArray:
 			dst = f.append(dst, at, end)
 		case !f.left(at):
-			dst = f.append(append(dst, f.head...), at, end)
+			dst = f.append(f.head.append(dst), at, end)
 		}
 	}
 	return dst

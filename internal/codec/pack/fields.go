@@ -6,18 +6,15 @@ import (
 	"reflect"
 	"slices"
 	"unsafe"
-
-	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
 // fewFields is the largest number of fields that is searched one by one.
 const fewFields = 8
 
-// field is an encoded field of a struct, or of a struct that is embedded in it. head is the
-// encoding of its name.
+// field is an encoded field of a struct, or of a struct that is embedded in it.
 type field struct {
 	*node
-	head   string
+	head   head
 	offset uintptr // from the struct, or from where the last of hops points
 	hops   []hop   // embedded pointers on the way to the field
 	name   string
@@ -94,7 +91,7 @@ func (c *compiler) field(from *candidate, whole tag) (field, error) {
 		return field{}, err
 	}
 	f := field{
-		node: n, name: from.name, head: string(wire.AppendStr(nil, from.name)), offset: from.offset, hops: from.hops,
+		node: n, name: from.name, head: headFor(from.name), offset: from.offset, hops: from.hops,
 		omit: from.omitEmpty || whole.omitEmpty,
 	}
 	if from.omitZero {

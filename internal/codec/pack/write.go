@@ -151,7 +151,7 @@ func (w *writer) structure(n *node, p unsafe.Pointer) error {
 		case f.left(at):
 			continue
 		default:
-			w.dst = append(w.dst, f.head...)
+			w.dst = f.head.append(w.dst)
 		}
 		if err := w.value(f.node, at); err != nil {
 			return atField(err, f.name)

@@ -103,10 +103,13 @@ func (m *Meta) Reset() {
 	*m = Meta{Partition: NoPartition, User: m.User[:0]}
 }
 
+// emptyMap is the encoding of a map without pairs.
+const emptyMap = 0x80
+
 // appendMeta appends m as a msgpack map, with the integer keys first. m may be nil.
 func appendMeta(dst []byte, m *Meta) []byte {
 	if m == nil {
-		return append(dst, 0x80)
+		return append(dst, emptyMap)
 	}
 	return appendMetaWith(dst, m, m.Timeout, m.Length)
 }
@@ -204,8 +207,10 @@ func appendBytes(dst, b []byte) []byte {
 // understands newer senders.
 func (c *cursor) meta(m *Meta) {
 	m.Reset()
-	n := c.mapping()
-	for ; n > 0 && c.err == nil; n-- {
+	if c.accept(emptyMap) { // as in most replies
+		return
+	}
+	for n := c.mapping(); n > 0 && c.err == nil; n-- {
 		if c.isStr() {
 			if len(m.User) == MaxPairs {
 				c.fail(ErrHeaderTooLarge)

@@ -74,6 +74,8 @@ func appendArrayHeader(dst []byte, n int) []byte { return append(dst, 0x90|byte(
 
 // cursor reads msgpack values one after the other. It keeps its first error, and every later read
 // fails too. So one check after several reads is enough.
+//
+// Invariant: once err is set, no input is left. So reads need not look at err.
 type cursor struct {
 	buf []byte
 	pos int
@@ -82,16 +84,13 @@ type cursor struct {
 
 func (c *cursor) fail(err error) {
 	if c.err == nil {
-		c.err = err
+		c.err, c.pos = err, len(c.buf)
 	}
 }
 
 // next returns the next n bytes, or nil if the cursor has failed.
 func (c *cursor) next(n int) []byte {
-	if c.err != nil {
-		return nil
-	}
-	if n < 0 || len(c.buf)-c.pos < n {
+	if n < 0 || len(c.buf)-c.pos < n || c.err != nil {
 		c.fail(ErrTruncated)
 		return nil
 	}
@@ -101,7 +100,7 @@ func (c *cursor) next(n int) []byte {
 }
 
 func (c *cursor) byte() byte {
-	if c.err != nil || c.pos >= len(c.buf) {
+	if uint(c.pos) >= uint(len(c.buf)) {
 		c.fail(ErrTruncated)
 		return 0
 	}
@@ -112,11 +111,24 @@ func (c *cursor) byte() byte {
 
 // be reads an unsigned big-endian integer of n bytes (1, 2, 4 or 8).
 func (c *cursor) be(n int) uint64 {
+	if rest := c.buf[c.pos:]; len(rest) >= 8 { // one load for any n
+		c.pos += n
+		return binary.BigEndian.Uint64(rest) >> ((64 - 8*n) & 63)
+	}
 	var u uint64
 	for _, b := range c.next(n) {
 		u = u<<8 | uint64(b)
 	}
 	return u
+}
+
+// accept reads the next byte if it is b, and reports whether it was.
+func (c *cursor) accept(b byte) bool {
+	if uint(c.pos) < uint(len(c.buf)) && c.buf[c.pos] == b {
+		c.pos++
+		return true
+	}
+	return false
 }
 
 // uint reads a non-negative integer in any form of msgpack.
@@ -127,9 +139,9 @@ func (c *cursor) uint() uint64 {
 	}
 	switch b {
 	case 0xcc, 0xcd, 0xce, 0xcf:
-		return c.be(1 << (b - 0xcc))
+		return c.be(1 << (b & 3))
 	case 0xd0, 0xd1, 0xd2, 0xd3:
-		width := 1 << (b - 0xd0)
+		width := 1 << (b & 3)
 		u := c.be(width)
 		if u>>(8*width-1) == 0 {
 			return u
@@ -188,11 +200,11 @@ func (c *cursor) mapping() int {
 
 // isStr reports whether the next value is a string or binary value.
 func (c *cursor) isStr() bool {
-	if c.err != nil || c.pos >= len(c.buf) {
+	if c.pos >= len(c.buf) {
 		return false
 	}
 	b := c.buf[c.pos]
-	return b&0xe0 == 0xa0 || (b >= 0xc4 && b <= 0xc6) || (b >= 0xd9 && b <= 0xdb)
+	return b >= 0xa0 && (b < 0xc0 || (b >= 0xc4 && b <= 0xc6) || (b >= 0xd9 && b <= 0xdb))
 }
 
 // skip skips one value of any type.
