@@ -173,7 +173,7 @@ func (c *Cluster) reconnect(targets ...target) []error {
 			errs[out.index] = err
 			continue
 		}
-		c.log.Info().Str("peer", id.Name).Stringer("addr", out.peer.addr).Msg("led a process back that did not find its cluster")
+		c.log.Info().Str("peer", id.Name).Stringer("addr", out.peer.addr).Msg("found a process of this cluster that was not a member here, and joined it")
 	}
 	return errs
 }

@@ -133,7 +133,7 @@ func (d *discovery) findCluster(ctx context.Context) time.Duration {
 		return listen
 	}
 	c.join.note(err)
-	d.logRound(err)
+	d.logRefusals(err)
 	var seeds seedErrors
 	taken := errors.Is(err, ErrNameTaken)
 	if taken || errors.As(err, &seeds) && seeds.permanent() {
@@ -142,8 +142,10 @@ func (d *discovery) findCluster(ctx context.Context) time.Duration {
 		}
 		if taken {
 			c.fail(err)
+			return d.backoff(err)
 		}
 	}
+	d.logRetry(err)
 	return d.backoff(err)
 }
 
@@ -199,11 +201,13 @@ func (d *discovery) rejoin(ctx context.Context) time.Duration {
 	if err == nil || errors.Is(err, errAlone) {
 		return d.healInterval()
 	}
+	d.logRefusals(err)
 	var taken *NameTakenError
 	if errors.As(err, &taken) && c.younger(taken) {
 		c.fail(err)
+	} else {
+		d.logRetry(err)
 	}
-	d.logRound(err)
 	d.heal(ctx, maxContacts) // the seeds may be gone while lost members are there
 	if c.roster.others(c.cfg.Name) > 0 {
 		return d.healInterval()
@@ -319,19 +323,19 @@ func (c *Cluster) contactedBy(name string) {
 	}
 }
 
-// logRound logs why no seed could be joined. It logs errors that a retry will not change once per
-// seed, and the others now and then.
-func (d *discovery) logRound(err error) {
-	if d.c.ctx.Err() != nil {
-		return
-	}
+// logRefusals logs the refusals among the errors of a round, once for each seed and reason.
+func (d *discovery) logRefusals(err error) {
 	var seeds seedErrors
-	if errors.As(err, &seeds) {
+	if errors.As(err, &seeds) && d.c.ctx.Err() == nil {
 		for _, se := range seeds {
 			d.logRefusal(se)
 		}
 	}
-	if d.c.log.allow("round", time.Now()) {
+}
+
+// logRetry logs now and then why a round has failed. Call it only if another round will follow.
+func (d *discovery) logRetry(err error) {
+	if d.c.ctx.Err() == nil && d.c.log.allow("round", time.Now()) {
 		d.c.log.Warn().Err(err).Int("round", d.failures+1).Msg("no " + d.c.joinsBy() + " could be joined; trying again")
 	}
 }

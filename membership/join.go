@@ -86,6 +86,17 @@ func (c *Cluster) JoinError() error {
 	return c.join.last
 }
 
+// Refusals returns the part of JoinError that a retry will not change, such as ErrClusterMismatch,
+// or nil. Join goes on in spite of them while other seeds do not answer.
+func (c *Cluster) Refusals() error {
+	var all seedErrors
+	errors.As(c.JoinError(), &all)
+	if refused := slices.DeleteFunc(slices.Clone(all), func(se *seedError) bool { return !permanent(se.err) }); len(refused) > 0 {
+		return refused
+	}
+	return nil
+}
+
 // wait starts the search and returns the channel that will receive its result.
 func (j *joiner) wait() chan error {
 	result := make(chan error, 1)

@@ -56,6 +56,9 @@ func TestPermanentRefusals(t *testing.T) {
 			if n := strings.Count(c.logs.String(), `"level":"error"`); n != 2 {
 				t.Errorf("want one error line per seed, got %d:\n%s", n, c.logs)
 			}
+			if strings.Contains(c.logs.String(), "trying again") {
+				t.Errorf("it has given up, and says that it tries again:\n%s", c.logs)
+			}
 			if names := a.Snapshot().Names(); !slices.Equal(names, []string{"a", "b"}) {
 				t.Errorf("a sees %v", names)
 			}

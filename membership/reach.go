@@ -161,10 +161,10 @@ func (c *Cluster) AnswerReach(ctx context.Context, req ReachRequest) (ReachReply
 	if reached != ReachedFully && ctx.Err() != context.Canceled && c.log.allow("reach "+req.Name+reached.String(), time.Now()) {
 		if reached == ReachedByTCP {
 			c.log.Warn().Err(tried).Str("peer", req.Name).Stringer("addr", req.Addr).Stringer("outcome", reached).
-				Msg("a process does not answer by UDP where it says, and is let in: who is dead is noticed later so")
+				Msg("a process does not answer by UDP where it says, and is let in: crashes will be noticed later")
 		} else {
 			c.log.Error().Err(tried).Str("peer", req.Name).Stringer("addr", req.Addr).Stringer("outcome", reached).
-				Msg("kept out a process that cannot be reached where it says: it must advertise another address")
+				Msg("kept out a process that cannot be reached at its advertised address: it must advertise another, or open its port")
 		}
 	}
 	return reply, nil

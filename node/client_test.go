@@ -193,7 +193,7 @@ func TestDialErrors(t *testing.T) {
 			t.Errorf("%s: the error speaks of sending: %v", what, err)
 		}
 	}
-	l.log("a").wait(t, "warn", "connection refused", "other")
+	l.log("a").wait(t, "warn", "refused a connection", "other")
 }
 
 // noNames resolves every name to nothing.

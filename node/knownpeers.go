@@ -176,7 +176,7 @@ func (r *routing) storePeers(ctx context.Context) {
 	save := func() time.Duration {
 		err := r.guarded("Config.Join.PeerStore", a.save)
 		if err != nil && !failing {
-			r.log.Error().Err(err).Msg("trying again")
+			r.log.Error().Err(err).Msg("the known peers could not be stored; trying again")
 		}
 		if failing = err != nil; failing {
 			return rememberRetry
@@ -215,8 +215,16 @@ func (r *routing) looksFor() string {
 	if len(r.cfg.Seeds) > 0 {
 		options = append(options, "a seed")
 	}
-	if a := &r.known; a.first > 0 {
+	if a := &r.known; a.first == 1 {
+		options = append(options, "the peer in "+a.where)
+	} else if a.first > 1 {
 		options = append(options, fmt.Sprintf("one of the %d peers in %s", a.first, a.where))
 	}
-	return "it looks for " + cmp.Or(strings.Join(options, ", or "), "a seed") + " that answers"
+	wanted := "it looks for " + cmp.Or(strings.Join(options, ", or "), "a seed")
+	if c != nil {
+		if refusals := c.Refusals(); refusals != nil {
+			return fmt.Sprintf("%s that lets it in; refused by %v", wanted, refusals)
+		}
+	}
+	return wanted + " that answers"
 }

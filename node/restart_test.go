@@ -189,22 +189,22 @@ func TestRefused(t *testing.T) {
 	}{
 		"cluster": {
 			func(cfg *Config) { cfg.Cluster = "other" }, membership.ErrClusterMismatch,
-			[]string{"warn", "cluster", `\"lab-`, `\"other\"`},
+			[]string{"error", "cluster", `\"lab-`, `\"other\"`},
 			[]string{"warn", "cluster", `\"lab-`, `\"other\"`},
 		},
 		"key where none is": {
 			func(cfg *Config) { cfg.Gossip.Key = membership.GenerateKey() }, membership.ErrGossipKeyMismatch,
-			[]string{"warn", "gossip key"},
+			[]string{"error", "gossip key"},
 			[]string{"warn", "gossip key"},
 		},
 		"partitions": {
 			func(cfg *Config) { cfg.Table.Partitions = 1 << 9 }, membership.ErrParamsMismatch,
-			[]string{"warn", "table parameters"},
+			[]string{"error", "table parameters"},
 			nil,
 		},
 		"slack": {
 			func(cfg *Config) { cfg.Table.SlackPermille = 100 }, membership.ErrParamsMismatch,
-			[]string{"warn", "table parameters"},
+			[]string{"error", "table parameters"},
 			nil,
 		},
 	}
@@ -230,7 +230,7 @@ func TestWrongGossipKey(t *testing.T) {
 	if !errors.Is(err, membership.ErrGossipKeyMismatch) || !errors.Is(err, mesh.ErrGossipKey) {
 		t.Errorf("Start gives %v", err)
 	}
-	l.log("c").wait(t, "warn", "gossip key")
+	l.log("c").wait(t, "error", "gossip key")
 	for _, key := range [][]byte{one, two} {
 		for _, text := range []string{string(key), membership.FormatKey(key)} {
 			if strings.Contains(err.Error(), text) || strings.Contains(l.log("c").String(), text) {

@@ -77,12 +77,19 @@ func TestStartGivesUp(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	addr, nowhere := fixedAddr(t), fixedAddr(t)
+	other := l.config("other")
+	other.Cluster = "other"
+	foreign := l.build(other)
+	if err := foreign.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
 	for _, c := range []struct {
 		edit func(*Config)
 		why  string // as Ready says it
 		want string // in the error
 	}{
 		{func(cfg *Config) { cfg.Seeds = []string{nowhere} }, "a seed that answers", nowhere},
+		{func(cfg *Config) { cfg.Seeds = []string{nowhere, foreign.Addr().String()} }, "lets it in; refused by seed " + foreign.Addr().String(), "another cluster"},
 		{func(cfg *Config) { cfg.Join.MinMembers = 3 }, "1 of the 3 members", "1 of the 3 members"},
 	} {
 		cfg := l.config("a")

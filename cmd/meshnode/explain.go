@@ -1,9 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -109,9 +112,24 @@ func (a *app) explain(ctx context.Context, key string, timeout time.Duration, al
 		err = a.printLines(x.lines(all)...)
 	}
 	if err == nil && !x.Agree {
-		err = failf(rpc.FailedPrecondition, "the members do not agree on key %s, or not all are ready and have answered", printable(key))
+		err = failf(rpc.FailedPrecondition, "no agreement on key %s: %s", printable(key), x.obstacles())
 	}
 	return err
+}
+
+// obstacles says why the members do not count as agreed.
+func (x *explanation) obstacles() string {
+	var all []string
+	if len(x.Groups) > 1 {
+		all = append(all, fmt.Sprintf("the members have %d different views", len(x.Groups)))
+	}
+	if n := x.unready(); n > 0 {
+		all = append(all, plural(n, "member is", "members are")+" not ready")
+	}
+	if n := len(x.Silent); n > 0 {
+		all = append(all, plural(n, "member", "members")+" did not answer")
+	}
+	return cmp.Or(strings.Join(all, ", "), "no member was asked")
 }
 
 // explainAnswers groups the answers of the members.

@@ -148,8 +148,9 @@ func TestExplainDisagreement(t *testing.T) {
 	if x.Agree || len(x.Groups) != 2 || x.Groups[0].Fingerprint != "1111" || len(x.Silent) != 1 {
 		t.Fatalf("got %+v", x)
 	}
-	text := strings.Join(x.lines(false), "\n")
+	text := strings.Join(x.lines(false), "\n") + x.obstacles()
 	for _, want := range []string{
+		"the members have 2 different views, 1 member is not ready, 1 member did not answer",
 		"4 members, 2 different tables, 1 not ready, 1 without an answer: key k", "no answer from c: DeadlineExceeded: no answer within the deadline",
 		"goes past y, which it could not reach", "not ready: it looks for a seed", "d, e, f and 1 more joined; 100 partitions moved",
 	} {

@@ -214,7 +214,7 @@ func (ep *Endpoint) ServeConn(nc net.Conn) {
 			ep.crowded(err)
 			return
 		}
-		ep.log.Warn().Err(err).Stringer("remote", nc.RemoteAddr()).Msg("connection refused")
+		ep.log.Warn().Err(err).Stringer("remote", nc.RemoteAddr()).Msg("refused a connection")
 		return
 	}
 	c.run()
