@@ -126,7 +126,7 @@ func onlyOnce(spec *rpc.Spec, e *rpc.Error) *rpc.Error {
 	if e.Code != rpc.Unavailable || e.RetryAfter != 0 || spec.Idempotent() {
 		return e
 	}
-	return e.After(rpc.NeverRetry)
+	return e.MarkUnanswered()
 }
 
 // repeated continues a call that was answered with an error. It sends the call again as long as

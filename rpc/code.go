@@ -67,6 +67,7 @@ type Error struct {
 	RetryAfter time.Duration
 
 	notExecuted bool // see NotExecuted
+	unanswered  bool // see MarkUnanswered
 }
 
 // Errorf returns an *Error with code and a formatted message. It does not wrap the operand of a %w

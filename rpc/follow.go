@@ -29,7 +29,8 @@ const (
 //	}) { ... }
 //
 // The iterator ends when the handler returns nil. If it returns another error than Unavailable, or
-// ctx ends, or c has stopped, the last pair is a nil message and the error.
+// one that says NeverRetry, or ctx ends, or c has stopped, the last pair is a nil message and the
+// error. After any other RetryAfter, Follow waits at least that long.
 func (m Stream[In, Out]) Follow(ctx context.Context, c StreamCaller, key string, resume func(last *Out) *In, opts ...CallOption) iter.Seq2[*Out, error] {
 	return func(yield func(*Out, error) bool) {
 		var last *Out
@@ -44,16 +45,17 @@ func (m Stream[In, Out]) Follow(ctx context.Context, c StreamCaller, key string,
 				more = yield(out, nil)
 				return more
 			})
-			code := CodeOf(err)
-			broke := code == Unavailable || code == DeadlineExceeded && (!opened || m.timedOut(opts, time.Since(began)))
-			switch {
-			case !more || err == nil:
+			if !more || err == nil {
 				return
-			case ctx.Err() != nil || !broke:
+			}
+			e := AsError(err)
+			broke := e.Code == Unavailable || e.Code == DeadlineExceeded && (!opened || m.timedOut(opts, time.Since(began)))
+			forbidden := e.RetryAfter < 0 && !e.unanswered // resume makes it safe to repeat a stream that broke
+			if ctx.Err() != nil || !broke || forbidden {
 				yield(nil, err)
 				return
 			}
-			timer := time.NewTimer(wait)
+			timer := time.NewTimer(max(wait, e.RetryAfter))
 			select {
 			case <-timer.C:
 			case <-ctx.Done():

@@ -164,6 +164,15 @@ func (e *Error) Pushback() uint32 {
 //	return nil, rpc.Errorf(rpc.Unavailable, "the shard is loading").After(time.Second)
 func (e *Error) After(d time.Duration) *Error {
 	later := *e
-	later.RetryAfter = d
+	later.RetryAfter, later.unanswered = d, false
 	return &later
+}
+
+// MarkUnanswered returns a copy of e that says NeverRetry only because nobody has answered the
+// call. Stream.Follow goes on after such an error, unless it comes from a handler. It is for
+// packages that carry calls.
+func (e *Error) MarkUnanswered() *Error {
+	once := e.After(NeverRetry)
+	once.unanswered = true
+	return once
 }

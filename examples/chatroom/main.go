@@ -34,8 +34,8 @@ type Room struct{ Messages []Message }
 var (
 	rooms = entity.New[Room]("room")
 	say   = entity.NewMethod[string, Message](rooms, "Say")
-	since = entity.NewMethod[int, []Message](rooms, "Since")     // messages after an ID
-	watch = rpc.NewStream[int, Message](rooms.Name() + ".Watch") // the same, and those to come
+	since = entity.NewMethod[int, []Message](rooms, "Since", rpc.Idempotent()) // messages after an ID
+	watch = rpc.NewStream[int, Message](rooms.Name() + ".Watch")               // the same, and those to come
 )
 
 // bells ring when a room of this process has a new message.
