@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"reflect"
 	"strings"
 	"testing"
@@ -33,6 +34,8 @@ func TestDestinations(t *testing.T) {
 		{"empty key", "far.Method", m{"key": ""}, rpc.Dest{Kind: rpc.ToKey}, 0},
 		{"peer", "lab.Typed", m{"peer": "p"}, rpc.Dest{Kind: rpc.ToPeer, Peer: "p"}, 0},
 		{"timeout", "far.Method", m{"timeout_ms": 1500}, rpc.Dest{}, 1500 * time.Millisecond},
+		{"timeout as a double", "far.Method", m{"timeout_ms": 1000.0}, rpc.Dest{}, time.Second},
+		{"timeout as a float", "far.Method", m{"timeout_ms": float32(1000)}, rpc.Dest{}, time.Second},
 		{"all nil", "far.Method", m{"key": nil, "peer": nil, "timeout_ms": nil, "raw": nil}, rpc.Dest{}, 0},
 		{"method as bin", []byte("far.Method"), m{}, rpc.Dest{}, 0},
 		{"names as bin", "far.Method", map[[3]byte]any{{'k', 'e', 'y'}: "k"}, key, 0},
@@ -102,6 +105,10 @@ func TestBadRequests(t *testing.T) {
 		{"timeout 0", "x", []any{1, m{"timeout_ms": 0}}},
 		{"timeout negative", "x", []any{1, m{"timeout_ms": -1}}},
 		{"timeout huge", "x", []any{1, m{"timeout_ms": uint64(1) << 63}}},
+		{"timeout a fraction", "x", []any{1, m{"timeout_ms": 1000.5}}},
+		{"timeout a negative float", "x", []any{1, m{"timeout_ms": -1000.0}}},
+		{"timeout a huge float", "x", []any{1, m{"timeout_ms": 1e300}}},
+		{"timeout NaN", "x", []any{1, m{"timeout_ms": math.NaN()}}},
 		{"timeout a string", "x", []any{1, m{"timeout_ms": "1s"}}},
 		{"raw a number", "x", []any{1, m{"raw": 1}}},
 		{"errors in a color", "x", []any{1, m{"errors": "red"}}},

@@ -1,6 +1,9 @@
 package wire
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+	"math"
+)
 
 // The kinds of MessagePack-RPC messages. They have the same numbers as KindCall, KindReply and
 // KindNotify.
@@ -108,11 +111,25 @@ func Text(b []byte) (text []byte, ok bool) {
 	return text, c.err == nil
 }
 
-// Uint returns the value of b if it is a non-negative integer.
+// Uint returns the value of b if it is a non-negative integer, or a float that equals one. Some
+// languages have only one type of number.
 func Uint(b []byte) (u uint64, ok bool) {
 	c := cursor{buf: b}
-	u = c.uint()
-	return u, c.err == nil
+	var f float64
+	switch c.byte() {
+	case 0xca:
+		f = float64(math.Float32frombits(uint32(c.be(4))))
+	case 0xcb:
+		f = math.Float64frombits(c.be(8))
+	default:
+		c.pos = 0
+		u = c.uint()
+		return u, c.err == nil
+	}
+	if c.err != nil || f != math.Trunc(f) || f < 0 || f >= 1<<64 { // NaN equals nothing
+		return 0, false
+	}
+	return uint64(f), true
 }
 
 // IsNil reports whether b is nil in msgpack.
