@@ -162,7 +162,11 @@ func (r *reader) extension(dst []byte) ([]byte, error) {
 	if err := r.dec.ReadFull(data); err != nil {
 		return dst, err
 	}
-	if t, ok := timestamp(kind, data); ok {
+	t, ok, err := timestamp(kind, data)
+	if err != nil {
+		return dst, err
+	}
+	if ok {
 		return appendString(dst, t.UTC().Format(time.RFC3339Nano)), nil
 	}
 	dst = fmt.Appendf(dst, `{"ext":%d,"data":`, kind)
@@ -173,13 +177,13 @@ func (r *reader) extension(dst []byte) ([]byte, error) {
 const timestampExt = -1
 
 // timestamp decodes the three formats of a timestamp. It returns false for anything else, and for
-// years that RFC 3339 cannot express.
-func timestamp(kind int8, data []byte) (time.Time, bool) {
+// years that RFC 3339 cannot express. The error is for nanoseconds that msgpack forbids.
+func timestamp(kind int8, data []byte) (time.Time, bool, error) {
 	var sec int64
 	var nsec uint32
 	switch {
 	case kind != timestampExt:
-		return time.Time{}, false
+		return time.Time{}, false, nil
 	case len(data) == 4:
 		sec = int64(binary.BigEndian.Uint32(data))
 	case len(data) == 8:
@@ -189,13 +193,16 @@ func timestamp(kind int8, data []byte) (time.Time, bool) {
 		nsec = binary.BigEndian.Uint32(data)
 		sec = int64(binary.BigEndian.Uint64(data[4:]))
 	default:
-		return time.Time{}, false
+		return time.Time{}, false, nil
+	}
+	if nsec >= 1e9 {
+		return time.Time{}, false, fmt.Errorf("a timestamp with %d nanoseconds; want at most 999999999", nsec)
 	}
 	const first, last = -62167219200, 253402300799 // the years 0 to 9999
-	if nsec >= 1e9 || sec < first || sec > last {
-		return time.Time{}, false
+	if sec < first || sec > last {
+		return time.Time{}, false, nil
 	}
-	return time.Unix(sec, int64(nsec)), true
+	return time.Unix(sec, int64(nsec)), true, nil
 }
 
 // appendString appends s as JSON. Invalid UTF-8 becomes U+FFFD.

@@ -87,7 +87,8 @@ func TestToJSON(t *testing.T) {
 		{when, `"2026-02-03T04:05:06.000000789Z"`},
 		{msgpack.RawMessage{0xd4, 5, 0xff}, `{"ext":5,"data":"/w=="}`},
 		{msgpack.RawMessage{0xd6, 0xff, 0, 0, 0, 1}, `"1970-01-01T00:00:01Z"`},
-		{msgpack.RawMessage{0xd7, 0xff, 0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0}, `{"ext":-1,"data":"/////wAAAAA="}`},
+		{msgpack.RawMessage{0xd7, 0xff, 0xee, 0x6b, 0x27, 0xfc, 0, 0, 0, 0}, `"1970-01-01T00:00:00.999999999Z"`},
+		{msgpack.RawMessage{0xc7, 12, 0xff, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0}, `{"ext":-1,"data":"AAAAAAEAAAAAAAAA"}`},
 		{msgpack.RawMessage{0x81, 0x92, 1, 2, 0xc0}, `{"[1,2]":null}`},
 	} {
 		b, err := msgpack.Marshal(c.value)
@@ -97,6 +98,19 @@ func TestToJSON(t *testing.T) {
 		got, err := ToJSON(b)
 		if err != nil || string(got) != c.want {
 			t.Errorf("ToJSON(%v) = %s, %v; want %s", c.value, got, err, c.want)
+		}
+	}
+}
+
+// The specification of msgpack forbids timestamps with 10^9 nanoseconds or more.
+func TestNanosecondsOfTimestamps(t *testing.T) {
+	for _, b := range []string{
+		"\xd7\xff\xee\x6b\x28\x00\x00\x00\x00\x00",
+		"\xd7\xff\xff\xff\xff\xff\x00\x00\x00\x00",
+		"\xc7\x0c\xff\x3b\x9a\xca\x00\x00\x00\x00\x00\x00\x00\x00\x00",
+	} {
+		if got, err := ToJSON([]byte(b)); err == nil {
+			t.Errorf("ToJSON(%x) = %s; want an error", b, got)
 		}
 	}
 }

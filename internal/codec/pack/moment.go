@@ -81,18 +81,22 @@ func (r *reader) timestamp() (time.Time, error) {
 	if kind != timeExt && kind != nodeExt {
 		return time.Time{}, errTimestamp
 	}
-	var t time.Time
+	var sec, nsec int64
 	switch len(b) {
 	case 4:
-		t = time.Unix(int64(binary.BigEndian.Uint32(b)), 0)
+		sec = int64(binary.BigEndian.Uint32(b))
 	case 8:
 		both := binary.BigEndian.Uint64(b)
-		t = time.Unix(int64(both&(1<<34-1)), int64(both>>34))
+		sec, nsec = int64(both&(1<<34-1)), int64(both>>34)
 	case 12:
-		t = time.Unix(int64(binary.BigEndian.Uint64(b[4:])), int64(binary.BigEndian.Uint32(b)))
+		sec, nsec = int64(binary.BigEndian.Uint64(b[4:])), int64(binary.BigEndian.Uint32(b))
 	default:
 		return time.Time{}, errTimestamp
 	}
+	if nsec >= 1e9 {
+		return time.Time{}, fmt.Errorf("a timestamp with %d nanoseconds; want at most 999999999", nsec)
+	}
+	t := time.Unix(sec, nsec)
 	if t.IsZero() {
 		return time.Time{}, nil
 	}
