@@ -25,7 +25,7 @@ type answerJSON struct {
 func readAnswer(a *node.ForwardAnswer) answerJSON {
 	out := answerJSON{Node: a.Node, ElapsedUS: a.ElapsedUS}
 	if a.Code != rpc.OK {
-		out.Error = &errorJSON{Code: a.Code.String(), Message: a.Message}
+		out.Error = &errorJSON{Code: a.Code.String(), Message: a.Message, NotExecuted: new(a.NotExecuted)}
 		return out
 	}
 	reply, err := jsonpack.ToJSON(a.Body)
@@ -53,9 +53,10 @@ func (a *app) printAnswer(answer answerJSON) error {
 // printAnswers prints the answers of all nodes. The error says how many nodes failed.
 func (a *app) printAnswers(answers []node.ForwardAnswer) error {
 	all := make([]answerJSON, len(answers))
-	failed := 0
+	failed, notExecuted := 0, true
 	for i := range answers {
 		all[i] = readAnswer(&answers[i])
+		notExecuted = notExecuted && rpc.NotExecuted(answers[i].Err())
 		if all[i].Error != nil {
 			failed++
 		}
@@ -72,7 +73,8 @@ func (a *app) printAnswers(answers []node.ForwardAnswer) error {
 		}
 	}
 	if failed > 0 {
-		return failf(rpc.Unavailable, "%d of %d nodes did not answer as they should; their errors are in the output", failed, len(all))
+		err := failf(rpc.Unavailable, "%d of %d nodes did not answer as they should; their errors are in the output", failed, len(all))
+		return callFailure(err, notExecuted)
 	}
 	return nil
 }

@@ -41,7 +41,9 @@ end for as long as --timeout says; --no-wait prints the call's id at once, and s
 With -o json the output is {"node","reply","elapsed_us"}: who answered, and how
 long that took as the node at --addr saw it. With --all it is an array of those
 (in text one on each line) where a failed one has "error" in place of "reply",
-and the exit status is 1 if any failed.`
+and the exit status is 1 if any failed. An error is {"code","message",
+"not_executed"}. The last is true if the call was provably not executed, so that
+it is safe to make it again. It is false once a durable call is on the disk.`
 
 const callExample = `  meshnode call mesh.Ping --any
   meshnode call mesh.Ping --any least-loaded
@@ -93,12 +95,12 @@ func newCall(a *app) *cobra.Command {
 			}
 			req, err := a.request(cmd, f, args)
 			if err != nil {
-				return err
+				return callFailure(err, true)
 			}
 			if f.durable {
-				return a.callDurably(ctx, req, f)
+				return callFailure(a.callDurably(ctx, req, f), false)
 			}
-			return a.call(ctx, req, f.timeout)
+			return callFailure(a.call(ctx, req, f.timeout), false)
 		}),
 		ValidArgsFunction: completeMethods,
 	}
@@ -215,18 +217,18 @@ func (a *app) callDurably(ctx context.Context, req *node.ForwardRequest, f *call
 func (a *app) call(ctx context.Context, req *node.ForwardRequest, timeout time.Duration) error {
 	c, err := a.dial(ctx)
 	if err != nil {
-		return err
+		return callFailure(err, true)
 	}
 	defer c.Close()
 	answers, err := forward(ctx, c, req, rpc.Timeout(timeout))
 	if err != nil {
-		return err
+		return callFailure(err, rpc.NotExecuted(err))
 	}
 	if req.All {
 		return a.printAnswers(answers)
 	}
 	if err := answers[0].Err(); err != nil {
-		return err
+		return callFailure(err, rpc.NotExecuted(err))
 	}
 	return a.printAnswer(readAnswer(&answers[0]))
 }

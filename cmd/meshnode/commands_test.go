@@ -65,6 +65,7 @@ func TestCommands(t *testing.T) {
 	t.Run("call", func(t *testing.T) { testCall(t, nodes) })
 	t.Run("call all", testCallAll)
 	t.Run("call fails", testCallFails)
+	t.Run("not executed", testNotExecuted)
 	t.Run("request", testRequest)
 	t.Run("route", func(t *testing.T) { testRoute(t, nodes) })
 	t.Run("route fails", testRouteFails)

@@ -32,5 +32,5 @@
 // The exit status is 0 for success, 1 for a failure and 2 for an invalid command line. It is 130 if
 // a second signal ends the program before it has stopped gracefully after the first. A failure is
 // one line on stderr or, with -o json, {"error":{"code":"NotFound","message":"..."}}. The code is
-// one of package rpc's.
+// one of package rpc's. The errors of call also have "not_executed".
 package main

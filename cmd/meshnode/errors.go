@@ -31,6 +31,8 @@ type failure struct {
 	code   rpc.Code // if OK, the code follows from err
 	err    error
 	logged bool // the error has been printed or logged already
+
+	notExecuted *bool // see rpc.NotExecuted; nil unless the command is call
 }
 
 // Error implements error.
@@ -42,6 +44,24 @@ func (f *failure) Unwrap() error { return f.err }
 // failf returns a failure with a formatted message.
 func failf(code rpc.Code, format string, args ...any) error {
 	return &failure{code: code, err: fmt.Errorf(format, args...)}
+}
+
+// callFailure returns the error of the command call as a failure that says whether the call was
+// provably not executed. It does not change nil, a usage error, or a failure that says so already.
+func callFailure(err error, notExecuted bool) error {
+	var u *usageError
+	if err == nil || errors.As(err, &u) {
+		return err
+	}
+	var f *failure
+	if !errors.As(err, &f) {
+		f = &failure{err: err}
+		err = f
+	}
+	if f.notExecuted == nil {
+		f.notExecuted = &notExecuted
+	}
+	return err
 }
 
 // usageError is the error of an invalid command line.
@@ -104,19 +124,20 @@ func (a *app) reportJSON(f *failure) {
 
 // errorJSON is a failure in JSON output.
 type errorJSON struct {
-	Code    string `json:"code"`
-	Message string `json:"message"`
+	Code        string `json:"code"`
+	Message     string `json:"message"`
+	NotExecuted *bool  `json:"not_executed,omitempty"` // only in the errors of call
 }
 
 func (f *failure) json() errorJSON {
 	if f.code != rpc.OK {
-		return errorJSON{Code: f.code.String(), Message: f.Error()}
+		return errorJSON{Code: f.code.String(), Message: f.Error(), NotExecuted: f.notExecuted}
 	}
 	if errors.Is(f.err, fs.ErrNotExist) {
-		return errorJSON{Code: rpc.NotFound.String(), Message: f.Error()}
+		return errorJSON{Code: rpc.NotFound.String(), Message: f.Error(), NotExecuted: f.notExecuted}
 	}
 	e := rpc.AsError(f.err)
-	return errorJSON{Code: e.Code.String(), Message: e.Message}
+	return errorJSON{Code: e.Code.String(), Message: e.Message, NotExecuted: f.notExecuted}
 }
 
 // unknownCommand adds the most similar command to an error about an unknown one.

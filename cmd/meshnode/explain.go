@@ -144,7 +144,7 @@ func explainAnswers(key string, answers []node.ForwardAnswer) *explanation {
 		}
 		if err != nil {
 			e := rpc.AsError(err)
-			x.Silent = append(x.Silent, silentNode{answer.Node, errorJSON{e.Code.String(), e.Message}})
+			x.Silent = append(x.Silent, silentNode{answer.Node, errorJSON{Code: e.Code.String(), Message: e.Message}})
 			continue
 		}
 		at := slices.IndexFunc(x.Groups, func(g viewGroup) bool {

@@ -225,7 +225,7 @@ func TestExplainOfMany(t *testing.T) {
 			for i := range 1000 {
 				who := fmt.Sprintf("node-%04d", i)
 				if i < c.silent {
-					x.Silent = append(x.Silent, silentNode{who, errorJSON{"Unavailable", "gone"}})
+					x.Silent = append(x.Silent, silentNode{who, errorJSON{Code: "Unavailable", Message: "gone"}})
 					continue
 				}
 				at := i % c.groups

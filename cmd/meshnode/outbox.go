@@ -319,15 +319,16 @@ func bodyJSON(body []byte) json.RawMessage {
 func (a *app) enqueue(ctx context.Context, req *outbox.EnqueueRequest, wait bool, timeout time.Duration) error {
 	c, err := a.dial(ctx)
 	if err != nil {
-		return err
+		return callFailure(err, true)
 	}
 	defer c.Close()
 	taken, err := outbox.EnqueueMethod.Call(ctx, c, req)
+	notTaken := rpc.NotExecuted(err)
 	if errors.Is(err, rpc.Unimplemented) {
-		return failf(rpc.Unimplemented, "the node at %s has no outbox: run it with --data-dir", a.addr)
+		err = failf(rpc.Unimplemented, "the node at %s has no outbox: run it with --data-dir", a.addr)
 	}
 	if err != nil {
-		return err
+		return callFailure(err, notTaken)
 	}
 	if !wait {
 		if a.json() {
