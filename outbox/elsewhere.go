@@ -32,6 +32,7 @@ type remote struct {
 const (
 	maxRemote  = 100_000
 	awaitRound = 30 * time.Second // of one question for the end of a call
+	lastRound  = time.Second      // at most this long before its deadline, a wait asks what holds the call up
 )
 
 // Add implements rpc.Queue.
@@ -60,7 +61,8 @@ func (r *remote) Add(ctx context.Context, call rpc.DurableCall) (string, error) 
 	return reply.ID, nil
 }
 
-// Await implements rpc.Queue. It follows a call that a leaving node passes on to another.
+// Await implements rpc.Queue. It follows a call that a leaving node passes on to another. If
+// the deadline of ctx passes, the error says what held the call up a moment before.
 func (r *remote) Await(ctx context.Context, id string) (out rpc.DurableOutcome, err error) {
 	r.mu.Lock()
 	by := cmp.Or(r.at[id], r.older[id])
@@ -83,8 +85,40 @@ func (r *remote) Await(ctx context.Context, id string) (out rpc.DurableOutcome, 
 	return out, rpc.AsError(err).MarkNotExecuted(false) // only the question has failed, not the call
 }
 
-// awaitAt waits for the end of a call at the node that keeps it.
+// awaitAt waits for the end of a call at the node that keeps it. It asks for the reason shortly
+// before the deadline of ctx, because no time is left afterwards.
 func (r *remote) awaitAt(ctx context.Context, node, id string) (rpc.DurableOutcome, error) {
+	deadline, bounded := ctx.Deadline()
+	if !bounded {
+		return r.waitAt(ctx, node, id)
+	}
+	last := min(time.Until(deadline)/4, lastRound)
+	early, cancel := context.WithDeadline(ctx, deadline.Add(-last))
+	defer cancel()
+	out, err := r.waitAt(early, node, id)
+	if rpc.CodeOf(err) != rpc.DeadlineExceeded {
+		return out, err
+	}
+	why := r.holdUp(ctx, node, id, last/2)
+	if out, err = r.waitAt(ctx, node, id); err != nil && ctx.Err() != nil && why != "" {
+		err = pendingError(err, why)
+	}
+	return out, err
+}
+
+// holdUp returns what holds a call up, or "" if the node does not say so within the time.
+func (r *remote) holdUp(ctx context.Context, node, id string, within time.Duration) string {
+	ctx, cancel := context.WithTimeout(ctx, within)
+	defer cancel()
+	info, err := ShowMethod.Call(ctx, r.c, &ShowRequest{ID: id}, rpc.Peer(node))
+	if err != nil || info.State != pending.String() && info.State != laterState {
+		return ""
+	}
+	return info.Reason
+}
+
+// waitAt asks a node for the end of a call, round after round, until ctx ends.
+func (r *remote) waitAt(ctx context.Context, node, id string) (rpc.DurableOutcome, error) {
 	for {
 		reply, err := AwaitMethod.Call(ctx, r.c, &AwaitRequest{ID: id}, rpc.Peer(node), rpc.Timeout(awaitRound))
 		switch {

@@ -189,10 +189,15 @@ func (s *sender) stillPending(e *entry, err error) *rpc.Error {
 	defer s.mu.Unlock()
 	if s.index[e.id] == e && e.status == pending {
 		if why := s.callInfoLocked(e).Reason; why != "" {
-			err = fmt.Errorf("%w; the call is still pending: %s", err, why)
+			err = pendingError(err, why)
 		}
 	}
 	return rpc.AsError(err)
+}
+
+// pendingError returns the error of a wait that has ended while the call is held up.
+func pendingError(err error, why string) error {
+	return fmt.Errorf("%w; the call is still pending: %s", err, why)
 }
 
 // outcomeLocked returns how a call ended. The caller owns the reply.
