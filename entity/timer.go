@@ -28,7 +28,8 @@ type timer struct {
 // comes first. It replaces an earlier After of the same method. The call moves with the entity. It
 // is lost if the entity's process crashes, also if the kind has a store. It is lost as well if it
 // was set during a takeover, and the owner comes back. An entity that waits for such a call stays
-// in memory. After fails if the method is of another kind, or req cannot be encoded.
+// in memory. After fails if the method is of another kind, or req cannot be encoded. It fails with
+// ResourceExhausted if req is longer than the node accepts (node.Node.MaxBody).
 func (m Method[S, Req, Reply]) After(ctx *Context, d time.Duration, req *Req) error {
 	if m.kind != ctx.population.kind {
 		return rpc.Errorf(rpc.InvalidArgument, "%s is not a method of %s: an entity sets timers for itself only", m.Name(), ctx.population.name)
@@ -36,7 +37,7 @@ func (m Method[S, Req, Reply]) After(ctx *Context, d time.Duration, req *Req) er
 	if req == nil {
 		req = new(Req)
 	}
-	body, err := m.rpc.Spec().EncodeRequest(nil, req, 0)
+	body, err := m.rpc.Spec().EncodeRequest(nil, req, ctx.population.host.node.MaxBody())
 	if err != nil {
 		return err
 	}

@@ -86,6 +86,10 @@ func (n *Node) Name() string { return n.cfg.Name }
 // Logger returns the node's logger, whose lines have the node's name.
 func (n *Node) Logger() zerolog.Logger { return n.log }
 
+// MaxBody returns how many bytes a request or a reply may have at this node. That is
+// Limits.Transport.MaxBody, or its default.
+func (n *Node) MaxBody() int { return n.bodies.limit }
+
 // Addr returns the address where others reach the node. It is zero before Start.
 func (n *Node) Addr() netip.AddrPort {
 	if c := n.routing.chosen.Load(); c != nil {
