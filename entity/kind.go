@@ -28,6 +28,7 @@ type kind struct {
 
 	fresh  func() any
 	decode func([]byte) (any, error)
+	own    func() bool // reports whether encoding a state may call the program's own code
 }
 
 // Option is a property of a kind.
@@ -60,12 +61,12 @@ func Takeovers() Option { return func(k *kind) { k.takeovers = true } }
 // New panics if values of S cannot be sent, or if S has fields that would be lost when an entity
 // moves, such as those not exported. If that is meant, tag such a field `msgpack:"-"`.
 func New[S any](name string, opts ...Option) Kind[S] {
-	rpc.NewMethod[S, S](name + ".State") // panics on a bad name or type
+	spec := rpc.NewMethod[S, S](name + ".State").Spec() // panics on a bad name or type
 	if err := (stateCheck{}).check(reflect.TypeFor[S](), name); err != nil {
 		panic("entity: " + err.Error())
 	}
 	k := &kind{
-		name: name, mailbox: DefaultMailbox, most: DefaultMost,
+		name: name, mailbox: DefaultMailbox, most: DefaultMost, own: spec.OwnReply,
 		fresh: func() any { return new(S) },
 		decode: func(b []byte) (any, error) {
 			s := new(S)

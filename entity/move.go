@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -42,24 +43,46 @@ func (p *population) export(partition uint32, w io.Writer) error {
 	at.mu.Lock()
 	all := slices.Collect(maps.Values(at.all)) // the lock is not held while somebody reads slowly
 	at.mu.Unlock()
-	var out, one []byte // what is not written yet, and one entity
-	for _, e := range all {
-		var err error
-		if one, err = p.appendMoved(one[:0], at, e); err != nil {
-			log := p.host.node.Logger()
-			log.Error().Err(err).Str("kind", p.name).Str("key", e.key).Bool("stored", p.store != nil).Msg("an entity does not move with its key")
-			continue
-		}
-		out = append(binary.AppendUvarint(out, uint64(len(one))), one...)
-		if len(out) >= exportSize {
-			if _, err := w.Write(out); err != nil {
-				return err
-			}
-			out = out[:0]
+	var out []byte
+	for len(all) > 0 {
+		out, all = p.appendSome(out[:0], at, all)
+		if _, err := w.Write(out); err != nil {
+			return err
 		}
 	}
-	_, err := w.Write(out)
-	return err
+	return nil
+}
+
+// appendSome appends entities until out has exportSize bytes, or one of them fails. It returns
+// those that are still to do.
+func (p *population) appendSome(out []byte, at *part, all []*entity) ([]byte, []*entity) {
+	err := p.encoding(func() (err error) {
+		var one []byte
+		for ; len(all) > 0 && len(out) < exportSize; all = all[1:] {
+			if one, err = p.appendMoved(one[:0], at, all[0]); err != nil {
+				return err
+			}
+			out = append(binary.AppendUvarint(out, uint64(len(one))), one...)
+		}
+		return nil
+	})
+	if err != nil {
+		log := p.host.node.Logger()
+		log.Error().Err(err).Str("kind", p.name).Str("key", all[0].key).Bool("stored", p.store != nil).Msg("an entity does not move with its key")
+		return out, all[1:]
+	}
+	return out, all
+}
+
+// encoding runs f, which encodes states. If that may call a marshaller of the program, f gets a
+// goroutine of its own, because the marshaller may end it.
+func (k *kind) encoding(f func() error) error {
+	if !k.own() {
+		return f()
+	}
+	ended := make(chan error, 1)
+	go dispatch.GuardTo(func() (any, error) { return nil, f() }, func(_ any, err error) { ended <- err })
+	return <-ended
 }
 
 // interrupt ends the calls of a partition that has to move. Those that wait are refused, so that

@@ -1,0 +1,69 @@
+package entity_test
+
+import (
+	"fmt"
+	"runtime"
+	"strings"
+	"testing"
+
+	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/sim"
+)
+
+// moody is a state whose marshaller ends its goroutine if the text says so.
+type moody struct{ Text string }
+
+func (m moody) MarshalText() ([]byte, error) {
+	if m.Text == "exit" {
+		runtime.Goexit()
+	}
+	return []byte(m.Text), nil
+}
+
+func (m *moody) UnmarshalText(b []byte) error { m.Text = string(b); return nil }
+
+// A marshaller that ends its goroutine costs its own entity only. The others of its partition move.
+func TestExitingMarshallerSparesOthers(t *testing.T) {
+	swap := entity.NewMethod[string, string](entity.New[moody]("moody"), "Swap")
+	l := newLab(t)
+	cfg := l.simulation(2)
+	cfg.Table.Partitions = 16
+	cfg.Setup = func(_ int, n *node.Node) {
+		swap.Handle(entity.NewHost(n), func(_ *entity.Context, m *moody, text *string) (*string, error) {
+			m.Text, *text = *text, m.Text
+			return text, nil
+		})
+	}
+	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+		texts := map[string]string{}
+		for i := 0; len(texts) < 100; i++ {
+			key := fmt.Sprint(i)
+			if _, owner := c.Node(1).TableOf("moody").Lookup(key); owner != c.Node(1).Name() {
+				continue
+			}
+			if texts[key] = strings.Repeat(key, 3000); len(texts)%5 == 0 { // a partition takes several writes
+				texts[key] = "exit"
+			}
+			if _, err := swap.Call(t.Context(), c.Node(1), key, new(texts[key])); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := c.Stop(1); err != nil {
+			t.Error(err)
+		}
+		lost := 0
+		for key, want := range texts {
+			got, err := swap.Call(t.Context(), c.Node(0), key, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if *got != want {
+				lost++
+			}
+		}
+		if logged := strings.Count(l.log.String(), "an entity does not move with its key"); lost != 20 || logged != 20 {
+			t.Errorf("%d entities are lost, and the log names %d; want 20", lost, logged)
+		}
+	})
+}
