@@ -23,7 +23,7 @@ import (
 
 const patience = 20 * time.Second
 
-func TestMain(m *testing.M) { os.Exit(testkit.RunSims(m, patience)) }
+func TestMain(m *testing.M) { os.Exit(testkit.Run(m, patience)) }
 
 // Account is the state of the tests' entities.
 type Account struct {

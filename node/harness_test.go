@@ -17,7 +17,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-func TestMain(m *testing.M) { os.Exit(testkit.RunSims(m, patience)) }
+func TestMain(m *testing.M) { os.Exit(testkit.Run(m, patience)) }
 
 // patience is how long a test waits for what must happen in the end.
 const patience = 20 * time.Second

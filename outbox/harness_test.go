@@ -19,7 +19,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-func TestMain(m *testing.M) { os.Exit(testkit.RunSims(m, patience)) }
+func TestMain(m *testing.M) { os.Exit(testkit.Run(m, patience)) }
 
 // patience is how long a test waits for an expected event.
 const patience = 30 * time.Second

@@ -24,8 +24,14 @@ import (
 // It lets more tests run in parallel than there are processors, because tests that use Run mostly
 // wait. -parallel overrides that. Fuzzing does not wait: it gets a worker for each processor. Nor
 // do tests under the race detector, where twelve at once make a call on loopback take 60 ms.
+//
+// It collects garbage at five times the live heap, unless GOGC says otherwise. The live heap of a
+// test is small, so that the default would spend a third of the time on that.
 func Run(m *testing.M, grace time.Duration) int {
 	flag.Parse()
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(400)
+	}
 	if f := flag.Lookup("test.parallel"); f.Value.String() == f.DefValue && flag.Lookup("test.fuzz").Value.String() == "" && !raceDetector() {
 		_ = f.Value.Set(strconv.Itoa(min(6*runtime.GOMAXPROCS(0), 12)))
 	}
@@ -48,16 +54,6 @@ func Run(m *testing.M, grace time.Duration) int {
 func raceDetector() bool {
 	info, ok := debug.ReadBuildInfo()
 	return ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
-}
-
-// RunSims is Run for a package whose tests mostly simulate clusters. It collects garbage at five
-// times the live heap, unless GOGC says otherwise. The live heap of a simulation is small, so that
-// the default would spend a fifth of its time on that.
-func RunSims(m *testing.M, grace time.Duration) int {
-	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(400)
-	}
-	return Run(m, grace)
 }
 
 // Await waits until a channel has a value or is closed, and returns the value. It fails the test

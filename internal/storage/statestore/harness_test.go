@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/goleak"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // childEnv makes the test binary act as the child that TestKill kills. See crash_test.go.
@@ -21,7 +21,7 @@ func TestMain(m *testing.M) {
 	if path := os.Getenv(childEnv); path != "" {
 		os.Exit(child(path))
 	}
-	goleak.VerifyTestMain(m)
+	os.Exit(testkit.Run(m, time.Second))
 }
 
 // open opens a state store and closes it at the end of the test if it is still open.
