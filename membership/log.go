@@ -14,6 +14,7 @@ import (
 type logWriter struct {
 	log   zerolog.Logger
 	muted atomic.Bool // set after Stop, when timers of memberlist may still run
+	sends throttle    // lines about packets that could not be sent
 
 	onPacketLoss func(name string) // called for members that answer by TCP only; may be nil
 	onSuspect    func(name string) // called for members that do not answer a probe; may be nil
@@ -26,7 +27,7 @@ func newLogWriter(log zerolog.Logger) *logWriter {
 	burst := func() zerolog.Sampler {
 		return &zerolog.BurstSampler{Burst: linesPerSecond, Period: time.Second}
 	}
-	return &logWriter{log: log.Sample(zerolog.LevelSampler{
+	return &logWriter{sends: throttle{period: reportEvery}, log: log.Sample(zerolog.LevelSampler{
 		DebugSampler: burst(), InfoSampler: burst(), WarnSampler: burst(),
 	})}
 }
@@ -54,7 +55,9 @@ func (w *logWriter) Write(line []byte) (int, error) {
 	if name, ok := suspected(text); ok && w.onSuspect != nil {
 		w.onSuspect(name)
 	}
-	if routine(text) {
+	// A member without a route, such as one of another address family, causes this at each round.
+	unsent := bytes.HasPrefix(text, []byte("Failed to send "))
+	if routine(text) || unsent && !w.sends.allow("", time.Now()) {
 		level = zerolog.DebugLevel
 	}
 	w.log.WithLevel(level).Str("from", "gossip").Msg(string(text))

@@ -65,6 +65,17 @@ func TestRoutineLines(t *testing.T) {
 	}
 }
 
+func TestUnsentPacketsAreLoggedOnce(t *testing.T) {
+	var out testkit.Log
+	w := newLogWriter(zerolog.New(&out).Level(zerolog.InfoLevel))
+	for i := range 5 {
+		_, _ = fmt.Fprintf(w, "[ERR] memberlist: Failed to send gossip to [fd00::%d]:7101: no route", i)
+	}
+	if n := strings.Count(out.String(), "\n"); n != 1 {
+		t.Errorf("%d lines:\n%s", n, out.String())
+	}
+}
+
 // tcpOnly recognises memberlist's text about a member that answers by TCP only. TestPacketsBlocked
 // checks that memberlist still uses this text.
 func TestTCPOnly(t *testing.T) {

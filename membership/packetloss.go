@@ -42,6 +42,18 @@ func (c *Cluster) pingTwice(m Member) bool {
 	return false
 }
 
+// Ping reports whether a live member answers one UDP packet from this node. It waits for as long as
+// a probe does: 0.5 s with LAN.
+func (c *Cluster) Ping(name string) bool {
+	m, live := c.roster.get(name)
+	_, list, err := c.running()
+	if !live || err != nil {
+		return false
+	}
+	_, err = list.Ping(m.Name, net.UDPAddrFromAddrPort(m.Addr))
+	return err == nil
+}
+
 // addPacketLoss records that packets to a live member do not get through.
 func (c *Cluster) addPacketLoss(name string) {
 	m, ok := c.roster.get(name)

@@ -48,11 +48,12 @@ func (r *routing) callsTo(p *peer) called {
 
 // reach returns how live members can be reached, by name. It leaves out this node, and members of
 // which nothing is known. If check is true, it first probes the members, as calls do when a member
-// falls silent.
+// falls silent. Those that do not answer get a ping by UDP. Gossip cannot say whether packets reach
+// them, because it is content if other members do.
 func (r *routing) reach(ctx context.Context, v *view, members []membership.Member, check bool) map[string]string {
 	var asking sync.WaitGroup
 	slots := make(chan struct{}, maxCheckedOnce)
-	found := make([]called, len(members))
+	found, lost := make([]called, len(members)), make([]bool, len(members))
 	asked := 0
 	for i := range members {
 		m := &members[i]
@@ -70,18 +71,19 @@ func (r *routing) reach(ctx context.Context, v *view, members []membership.Membe
 		asked++
 		slots <- struct{}{}
 		asking.Go(func() {
-			defer func() { <-slots }()
-			if alive, err := r.signOfLife(ctx, p); err == nil && alive {
+			alive, err := r.signOfLife(ctx, p)
+			<-slots
+			if err == nil && alive {
 				found[i] = callsReach
 			} else if err == nil {
-				found[i] = callsFail
+				found[i], lost[i] = callsFail, !r.cluster.Load().Ping(m.Name)
 			}
 		})
 	}
 	asking.Wait()
 	by := make(map[string]string, len(members))
 	for i := range members {
-		if text := reachText(found[i], members[i].PacketsLost); text != "" {
+		if text := reachText(found[i], lost[i] || members[i].PacketsLost); text != "" {
 			by[members[i].Name] = text
 		}
 	}

@@ -34,8 +34,9 @@ func TestMembersShowReach(t *testing.T) {
 		apply         func(*sim.Link)
 		want, unasked string
 	}{
-		"udp": {func(l *sim.Link) { l.NoPackets = true }, "n000: n001:tcp only n002:tcp only", "n000: n001:tcp only n002:tcp only"},
-		"tcp": {func(l *sim.Link) { l.NoStreams = true }, "n000: n001:udp only n002:ok", ""},
+		"udp":  {func(l *sim.Link) { l.NoPackets = true }, "n000: n001:tcp only n002:tcp only", "n000: n001:tcp only n002:tcp only"},
+		"tcp":  {func(l *sim.Link) { l.NoStreams = true }, "n000: n001:udp only n002:ok", ""},
+		"both": {func(l *sim.Link) { l.NoStreams, l.NoPackets = true, true }, "n000: n001:none n002:ok", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			sim.Test(t, sim.Config{Nodes: 3, Seed: 5, Setup: serveWhere}, func(t *testing.T, c *sim.Cluster) {

@@ -25,8 +25,7 @@ process was started, by its clock; it is - for one that is dead or has left.
 REACH is how the asked node itself reaches a member, which it asks for a sign of
 life: ok; "tcp only" (UDP packets do not get there: news travels slowly, open the
 port for UDP too); "udp only" (calls do not get there and go round by other
-members; a member that has just crashed or frozen also shows this for some
-seconds); none. If anything is not ok, it takes the place of WEIGHT and AGE.
+members); none. If anything is not ok, it takes the place of WEIGHT and AGE.
 
 --wide shows all columns. INCARNATION grows when a member refutes a suspicion or
 changes what it says of itself; BOOT is another one for each process; IDENTITY, with
