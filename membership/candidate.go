@@ -214,7 +214,7 @@ func (c *Cluster) probeFormer() {
 		defer c.candidates.probingFormer.Store(false)
 		targets := make([]target, len(former))
 		for i, m := range former {
-			targets[i] = target{name: m.Addr.String(), addrs: []netip.AddrPort{m.Addr}, unverified: true, memberName: m.Name}
+			targets[i] = formerTarget(m)
 		}
 		for i, err := range c.reconnect(targets...) {
 			if errors.Is(err, ErrClusterMismatch) {
@@ -222,6 +222,11 @@ func (c *Cluster) probeFormer() {
 			}
 		}
 	})
+}
+
+// formerTarget returns the target for the address of a member, where any process may be by now.
+func formerTarget(m Member) target {
+	return target{name: m.Addr.String(), addrs: []netip.AddrPort{m.Addr}, unverified: true, memberName: m.Name}
 }
 
 // sendBeacons sends an empty message to the addresses of former members, except where another

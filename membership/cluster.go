@@ -46,6 +46,7 @@ type Cluster struct {
 	roster     *roster
 	tombstones tombstones
 	publish    publisher
+	awakeUntil atomic.Pointer[time.Time] // when a pause that began at the last check would be too long; see Overslept
 
 	// How it finds members, and they find it.
 	join       joiner

@@ -194,8 +194,8 @@ func (c *Cluster) inspectBehindVIP(ctx context.Context, t target, addr netip.Add
 //
 // Elsewhere the process must know a process that this node knows, too. If all processes of a
 // cluster were restarted, there is none, and a name that both know is enough. It is not enough if
-// two live processes have the same name and each side knows a different one. The error is
-// ErrStranger.
+// two live processes have the same name and each side knows a different one. A process that
+// has contacted this node and has no cluster yet may be joined as well. The error is ErrStranger.
 func (c *Cluster) checkSameCluster(ctx context.Context, t target, p peer) error {
 	if !t.unverified || !c.roster.hadOthers(c.cfg.Name) && len(c.join.known) == 0 || slices.ContainsFunc(p.listed, c.knowsProcess) {
 		return nil
@@ -206,7 +206,7 @@ func (c *Cluster) checkSameCluster(ctx context.Context, t target, p peer) error 
 	}
 	if name, here, there := c.conflictingName(ctx, p); name != "" {
 		two = fmt.Sprintf("; %q is the process at %v there, and the one at %v here", name, there, here)
-	} else if slices.ContainsFunc(p.listed, c.knowsName) || t.memberName == "" && p.others == 0 {
+	} else if slices.ContainsFunc(p.listed, c.knowsName) || t.memberName == "" && p.others == 0 && !p.clusterExists {
 		return nil
 	}
 	return fmt.Errorf("%w: %q, with %d more members, answers at %v, where this node knew %s%s; if it is another cluster, "+

@@ -49,6 +49,9 @@ func (cc *clientCall) local(ctx context.Context, key info) (outcome, error) {
 	n, call := cc.calling, cc.call
 	cc.pass = key.pass
 	defer cc.leave()
+	if key.keyed && n.routing.overslept(time.Now()) {
+		return unsent, rpc.Errorf(rpc.Unavailable, "node %s is not ready: %s", n.cfg.Name, whyPaused)
+	}
 	if !call.Spec.Streams() {
 		if err := cc.encodeHere(); err != nil {
 			return done, err

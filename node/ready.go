@@ -162,7 +162,7 @@ func (r *routing) why(v *view) string {
 	case len(v.members.Members) < r.cfg.Join.MinMembers:
 		return fmt.Sprintf("it sees %d of the %d members that it expects", len(v.members.Members), r.cfg.Join.MinMembers)
 	case r.life.paused.Load():
-		return "it did not run for a while, and asks others whether they still count it in"
+		return whyPaused
 	case !r.certified():
 		return fmt.Sprintf("its own certificate is good no more: %v", *r.prover.own.Load())
 	case v.pending() != "":
@@ -175,6 +175,16 @@ func (r *routing) why(v *view) string {
 		return fmt.Sprintf("%d of the %d members that it expects serve already", serve, r.cfg.Join.MinMembers)
 	}
 	return "it has just joined"
+}
+
+// whyPaused is why a node serves no key after a pause.
+const whyPaused = "it did not run for a while, and asks others whether they still count it in"
+
+// overslept reports whether this node must serve no key although its view is ready, because it has
+// only just continued after a pause. now is when the call has arrived.
+func (r *routing) overslept(now time.Time) bool {
+	cluster := r.cluster.Load()
+	return cluster != nil && cluster.Overslept(now)
 }
 
 // mayServe reports whether nothing keeps a node that has joined from serving and routing keys.

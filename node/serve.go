@@ -155,6 +155,11 @@ func (s *serving) admit(in *mesh.Incoming, h *handler) (info, bool) {
 		_ = in.Reply(uint64(rpc.InvalidArgument), refusal, nil)
 		return info{}, false
 	}
+	if s.routing.overslept(in.Arrived) {
+		s.stats.add(NotOwnerSent)
+		_ = in.Reply(uint64(rpc.NotOwner), s.refusal(s.routing.view.Load(), "node %s is not ready: %s", s.cfg.Name, whyPaused), nil)
+		return info{}, false
+	}
 	if in.Meta.Takeover == mesh.ServedByOwner {
 		return s.admitOwned(in, h)
 	}

@@ -32,7 +32,9 @@ type Incoming struct {
 	Meta   *Meta     // the caller's metadata
 	Body   []byte    // the encoded request, as the peer sent it
 	Due    time.Time // the caller's deadline; zero: none
-	Found  any       // stored by the Handler, for this call or an earlier one
+	// Arrived is when the call's first frame was read.
+	Arrived time.Time
+	Found   any // stored by the Handler, for this call or an earlier one
 	// Scratch belongs to the Handler and is for inline calls. A value that one call stores may be
 	// there for the next one on the same connection, or Scratch is nil.
 	Scratch any

@@ -179,8 +179,8 @@ func (c *Conn) accept(frame []byte) error {
 	in.id = in.head.ID
 	in.oneWay = in.head.Kind == wire.KindNotify
 	in.Method, in.Meta, in.Body = in.head.Method, &in.head.Meta, body
-	if in.Meta.Timeout > 0 {
-		in.Due = c.reader.now.Add(in.Meta.Timeout)
+	if in.Arrived = c.reader.now; in.Meta.Timeout > 0 {
+		in.Due = in.Arrived.Add(in.Meta.Timeout)
 	}
 	in.inline = c.runsInline(in)
 	if c.reader.worker = !in.inline; !in.inline && !copied {

@@ -67,7 +67,7 @@ func start(t *testing.T, name, addr string, args ...string) *process {
 	args = append([]string{"run", "--name", name, "--bind", addr, "--profile", "local", "--log-format", "json"}, args...)
 	p.cmd = exec.Command(daemon, args...)
 	p.cmd.Stdout, p.cmd.Stderr = p.log, p.log
-	p.cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
+	p.cmd.Env = append([]string{"GOMAXPROCS=1"}, os.Environ()...) // the last value counts
 	p.launch(t)
 	return p
 }

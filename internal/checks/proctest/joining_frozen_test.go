@@ -3,10 +3,19 @@
 package proctest
 
 import (
+	"bytes"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/rpc"
 )
 
 // signal sends a signal to a process.
@@ -17,22 +26,77 @@ func (p *process) signal(t *testing.T, s syscall.Signal) {
 	}
 }
 
+// backlogAt opens connections to a member. pile sends calls on them for a key that the member owns
+// now: as a peer does, and as a client that lets the member route them. served waits for their end,
+// and returns how many have succeeded.
+func (c *cluster) backlogAt(p *process) (pile func() (served func() int64)) {
+	t, key := c.t, ""
+	for k, owner := range owners(t, c.client(p), keysOf(100)) {
+		if owner == p.name {
+			key = k
+		}
+	}
+	table, _ := router.New(nil, router.Params{})
+	body, _ := rpc.Encode(nil, &node.EchoRequest{Data: "piled up"})
+	forward, _ := rpc.Encode(nil, &node.ForwardRequest{Method: node.Echo.Name(), Body: body, Keyed: true, Key: key})
+	requests := []mesh.Request{
+		{Method: node.Echo.Name(), Body: body, Meta: mesh.Meta{Partition: int64(table.Partition(key)), Key: []byte(key)}},
+		{Method: node.Forward.Name(), Body: forward, Meta: mesh.Meta{Partition: mesh.NoPartition}},
+	}
+	ep, err := mesh.NewEndpoint(mesh.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(ep.Close)
+	conns := make([]*mesh.Conn, 32)
+	for i := range conns {
+		if conns[i], err = ep.Dial(t.Context(), p.addr, p.name); err != nil {
+			t.Fatal(err)
+		}
+	}
+	pile = func() func() int64 {
+		var calls sync.WaitGroup
+		var served atomic.Int64
+		sent := ep.Stats().Get(mesh.CallsSent) + uint64(len(conns))
+		for i, conn := range conns {
+			calls.Go(func() {
+				if reply, err := conn.Call(t.Context(), &requests[i%2]); err == nil && bytes.Contains(reply.Body, []byte("piled up")) {
+					served.Add(1)
+				}
+			})
+		}
+		testkit.Eventually(t, 5*time.Second, "the calls are sent", func() bool { return ep.Stats().Get(mesh.CallsSent) == sent })
+		return func() int64 { calls.Wait(); return served.Load() }
+	}
+	if n := pile()(); n != int64(len(conns)) {
+		t.Fatalf("only %d of %d calls are served before the pause", n, len(conns))
+	}
+	return pile
+}
+
 // A process is frozen, replaced under its name at another address, and resumed. It must end as soon
-// as it has contacted one of the others, and its successor must stay.
+// as it has contacted one of the others, and its successor must stay. It must serve none of the
+// calls that have piled up on its connections.
 func TestJoiningReplaced(t *testing.T) {
+	t.Setenv("GOMAXPROCS", "8") // with one processor, timers always run before sockets are read
 	c := startCluster(t, 3, "--profile", "lan")
 	old := c.members[2]
+	pile := c.backlogAt(old)
 	old.signal(t, syscall.SIGSTOP)
 	c.drop(old)
 	c.agree(2, 30*time.Second)
 	c.add(old.name, freeAddrs(t, 1)[0], "--profile", "lan")
 	c.agree(3, 20*time.Second)
+	served := pile()
 	began := time.Now()
 	old.signal(t, syscall.SIGCONT)
 	if status := old.exit(t); status != 1 {
 		t.Errorf("it ended with %d; want 1", status)
 	}
 	row(t, "a process that was frozen and replaced ends", time.Since(began), 2*time.Second)
+	if n := served(); n > 0 {
+		t.Errorf("it has served %d calls for a key of its successor", n)
+	}
 	if log := old.log.String(); !strings.Contains(log, "this process did not run for a while") || !strings.Contains(log, "node name is taken") {
 		t.Errorf("it does not say why:\n%s", log)
 	}
