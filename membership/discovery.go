@@ -30,6 +30,7 @@ type discovery struct {
 	lastTried string            // key of the missing peer that heal contacted last in its rotation
 
 	listenUntil time.Time // until when a node without seeds listens for its cluster; zero: not yet
+	caughtUp    bool      // it has read all packets that arrived until then
 	founder     bool      // it founded its cluster and did not find one
 }
 

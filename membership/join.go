@@ -233,6 +233,11 @@ func (d *discovery) decideFounding(err error) (reason string, listen time.Durati
 	if left := time.Until(d.listenUntil); left > 0 {
 		return "", left
 	}
+	if !d.caughtUp { // one more round tries the signs that have been waiting
+		d.caughtUp = true
+		c.catchUp()
+		return "", time.Millisecond
+	}
 	return fmt.Sprintf("%s, and no member gave a sign within %v", nobody, c.tune.listen), 0
 }
 

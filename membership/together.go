@@ -21,7 +21,7 @@ func (d *discovery) listenTogether(ctx context.Context) {
 	c.join.note(nil)
 	defer c.join.listen(false)
 	until := time.Now().Add(c.formerInterval() * 9 / 8)
-	for waited := false; ; waited = true {
+	for waited, caughtUp := false, false; ; waited = true {
 		members := c.roster.members()
 		if i := slices.IndexFunc(members, func(m Member) bool { return m.State != StateJoining }); i >= 0 {
 			if waited { // news of that one may have come before news of those that it has found
@@ -29,9 +29,13 @@ func (d *discovery) listenTogether(ctx context.Context) {
 			}
 			return
 		}
-		if !time.Now().Before(until) {
+		if caughtUp {
 			c.log.Info().Msg("no running cluster gave a sign: it begins one with the nodes that it has found")
 			return
+		}
+		if caughtUp = !time.Now().Before(until); caughtUp {
+			c.catchUp()
+			until = time.Now()
 		}
 		c.join.listen(true)
 		d.followHints(ctx, until.Add(c.tune.probeTimeout))
@@ -39,6 +43,14 @@ func (d *discovery) listenTogether(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// catchUp returns when the packets that have arrived so far have become hints. A process that was
+// frozen while it listened has not read them, although the time is up. Packets are read in order,
+// so catchUp waits for one that this node sends to itself.
+func (c *Cluster) catchUp() {
+	c.Ping(c.cfg.Name)
+	pause.For(c.ctx, c.tune.gossipInterval/8) // for candidateLoop
 }
 
 // followHints joins the processes at the hints that are no members yet, and drops all hints.
