@@ -182,7 +182,7 @@ func (c *Cluster) reconnect(targets ...target) []error {
 // restarted.
 const formerWindow = 5 * time.Minute
 
-// maxBeacons is how many former members are sent a packet at once.
+// maxBeacons is how many members are sent a packet at once.
 const maxBeacons = 64
 
 // formerInterval is the time between two calls of probeFormer.
@@ -196,13 +196,16 @@ func (c *Cluster) formerInterval() time.Duration { return 2 * c.tune.probeInterv
 // while it listens for its cluster joins by itself. For a while, and where packets do not get
 // through, they also ask the address by a stream. That takes long at an address that silently drops
 // everything.
+//
+// Live members get the packets too. One that was restarted at once is never missed, and gossip's
+// probes are random: in a large cluster, one restart of twenty would get none while it listens.
 func (c *Cluster) probeFormer() {
 	if !c.Joined() || c.candidates.disabled || c.hasLeft() || c.cfg.Planted.HealRarely || c.cfg.Planted.HealOne {
 		return
 	}
 	c.probeAbsent()
 	former := c.roster.former(c.cfg.Name)
-	c.sendBeacons(former)
+	c.sendBeacons(append(c.roster.before(c.cfg.Name), former...))
 	if !c.updates.packetLoss.any(c.roster) {
 		former = slices.DeleteFunc(former, func(m Member) bool { return time.Since(m.Since) > formerWindow })
 	}
@@ -229,17 +232,17 @@ func formerTarget(m Member) target {
 	return target{name: m.Addr.String(), addrs: []netip.AddrPort{m.Addr}, unverified: true, memberName: m.Name}
 }
 
-// sendBeacons sends an empty message to the addresses of former members, except where another
-// cluster answers.
-func (c *Cluster) sendBeacons(former []Member) {
-	if len(former) == 0 {
+// sendBeacons sends an empty message to the addresses of members, except where another cluster
+// answers.
+func (c *Cluster) sendBeacons(members []Member) {
+	if len(members) == 0 {
 		return
 	}
 	packet, err := c.sealPacket([]byte{userMessage})
 	if err != nil {
 		return // gossip does not work either, and logs it
 	}
-	for _, m := range former[:min(len(former), maxBeacons)] {
+	for _, m := range members[:min(len(members), maxBeacons)] {
 		if !c.candidates.strangers.recently(m.Addr.String(), time.Now()) {
 			_, _ = c.gossip.Load().WriteTo(packet, m.Addr.String()) // it is sent again
 		}
@@ -279,6 +282,19 @@ func (r *roster) former(self string) []Member {
 		return cmp.Or(b.Since.Compare(a.Since), cmp.Compare(a.Name, b.Name))
 	})
 	return former
+}
+
+// before returns the live members that self is one of the first to follow, in the circular order of
+// names.
+func (r *roster) before(self string) []Member {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	at, _ := r.findLocked(self)
+	var members []Member
+	for i, n := 1, len(r.sorted); i <= min(formerProbers, n-1); i++ {
+		members = append(members, *r.sorted[(at-i+n)%n])
+	}
+	return members
 }
 
 // followsLocked reports whether self is one of the first live members after name, in the circular
