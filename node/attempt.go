@@ -44,16 +44,16 @@ func (cc *clientCall) send(ctx context.Context, t attempt) (f outcome, owner str
 		start = cc.calling.since()
 	}
 	cc.sent++
-	f, owner, err = cc.ask(ctx, &t, start)
+	reply, err := cc.exchange(ctx, &t)
+	f, owner, err = cc.conclude(ctx, &t, start, reply, err)
 	if cc.call.Attempts != nil {
 		cc.observe(&t, start, f, owner, err)
 	}
 	return f, owner, err
 }
 
-// ask exchanges the messages of an attempt and draws the conclusions.
-func (cc *clientCall) ask(ctx context.Context, t *attempt, start time.Duration) (f outcome, owner string, err error) {
-	reply, err := cc.exchange(ctx, t)
+// conclude evaluates what exchange has returned, and releases the reply.
+func (cc *clientCall) conclude(ctx context.Context, t *attempt, start time.Duration, reply *mesh.Reply, err error) (outcome, string, error) {
 	if err == nil || ctx.Err() == nil {
 		cc.recordOutcome(t, start, reply, err)
 	} else if t.counted {
@@ -85,10 +85,9 @@ func (cc *clientCall) exchange(ctx context.Context, t *attempt) (*mesh.Reply, er
 	if cc.last != nil || cc.pauses > 0 { // the call has waited, or was tried on this node
 		cc.left = 0
 	}
-	req := mesh.Request{
-		Method: cc.call.Spec.Name(), Body: cc.body, Deadline: cc.due, Left: cc.left, Into: cc.call.Into,
-		Watch: cc.watch(t),
-	}
+	var req mesh.Request // a literal would be built elsewhere and copied
+	req.Method, req.Body, req.Into = cc.call.Spec.Name(), cc.body, cc.call.Into
+	req.Deadline, req.Left, req.Watch = cc.due, cc.left, cc.watch(t)
 	cc.left = 0
 	if cc.limit = conn.MaxBody(); len(cc.body) <= cc.limit { // a longer body is refused as it is
 		req.Body = cc.shrunk(cc.call.Spec.Compression())

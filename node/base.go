@@ -187,7 +187,8 @@ func (b *base) protect(about *rpc.Info, work func() (any, error), then func(repl
 
 // run runs a handler, and then calls then with the outcome, as protect does.
 func (s *serving) run(ctx handlerContext, h *handler, req any, then func(reply any, e *rpc.Error)) {
-	watch := s.startWatch(h, ctx.about())
+	var watch watch
+	watch.begin(s, h, ctx.about())
 	s.protect(ctx.about(), func() (any, error) { return s.handle(ctx, h, req) }, func(reply any, e *rpc.Error) {
 		watch.stop(e)
 		then(reply, e)

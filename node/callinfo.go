@@ -35,7 +35,7 @@ type keyedContext struct {
 const keyRoom = 40
 
 // contextOf returns the context for a handler. Inline calls of a connection share one.
-func (s *serving) contextOf(in *mesh.Incoming, h *handler, key info) *servedContext {
+func (s *serving) contextOf(in *mesh.Incoming, h *handler, key *info) *servedContext {
 	ctx, reused := in.Scratch.(*servedContext)
 	var room []byte
 	if !reused {

@@ -106,15 +106,10 @@ func (cc *clientCall) retries() int {
 
 // carry brings the call to its destination. If the policy says so, it makes a second attempt beside
 // the first.
-func (cc *clientCall) carry(ctx context.Context) error {
+func (cc *clientCall) carry(ctx context.Context) (err error) {
 	if after := cc.hedgeAfter(); after > 0 {
 		return cc.withHedge(ctx, after)
 	}
-	return cc.direct(ctx)
-}
-
-// direct brings the call to its destination.
-func (cc *clientCall) direct(ctx context.Context) (err error) {
 	switch cc.call.Dest.Kind {
 	case rpc.ToKey:
 		if err = checkPolicy(cc.call); err == nil {

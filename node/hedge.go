@@ -46,6 +46,9 @@ func (cc *clientCall) hedgeAfter() time.Duration {
 	if after == rpc.NoHedge || after == 0 || cc.nested || cc.call.OneWay || !cc.call.Spec.Idempotent() || cc.call.Spec.Streams() {
 		return 0
 	}
+	if cc.hedge != nil && cc.hedge.first == cc { // this is the first of the two attempts
+		return 0
+	}
 	if after != rpc.HedgeP95 {
 		return after
 	}
@@ -82,7 +85,7 @@ func (cc *clientCall) hedged(ctx context.Context, after time.Duration) error {
 			<-h.ended
 		}
 	}()
-	err := cc.direct(bounded)
+	err := cc.carry(bounded)
 	if returned = true; timer.Stop() {
 		return err
 	}

@@ -180,14 +180,16 @@ func (c *localCall) run() {
 	if c.crashes != nil && (c.h.Effect == execution.Plain || len(n.cfg.Interceptors.Server) > 0 || c.h.Spec.OwnRequest() || c.h.Spec.OwnReply()) {
 		defer c.crashes.Running()()
 	}
-	watch := n.startWatch(c.h, &c.Info)
+	var watch watch
+	watch.begin(n, c.h, &c.Info)
 	var body *[]byte
 	n.protect(&c.Info, func() (_ any, err error) {
 		if !began {
 			if c.req, err = c.h.Spec.DecodeRequest(*c.buffer); err != nil {
 				return nil, rpc.Errorf(rpc.InvalidArgument, "%v", err)
 			}
-			began, watch = true, n.startWatch(c.h, &c.Info)
+			began = true
+			watch.begin(n, c.h, &c.Info)
 		}
 		reply, err := n.handle(&c.servedContext, c.h, c.req)
 		if err != nil || c.waiter == nil {

@@ -45,17 +45,18 @@ func (s *serving) ServeCall(in *mesh.Incoming) {
 		_ = in.Reply(uint64(rpc.Unimplemented), refusal, nil)
 		return
 	}
-	key, ok := s.admit(in, h)
-	if !ok {
+	var call service // filled in where it lies: a copy of what was just written stalls the processor
+	call.serving, call.in, call.h = s, in, h
+	if !s.admit(in, h, &call.key) {
 		return
 	}
 	if h.Spec.Streams() {
-		s.serveStream(in, h, key)
+		s.serveStream(in, h, call.key)
 		return
 	}
-	ticket, refused := s.take(h, rpc.Priority(in.Meta.Priority))
-	if refused != nil {
-		key.pass.leave()
+	var refused *rpc.Error
+	if call.ticket, refused = s.take(h, rpc.Priority(in.Meta.Priority)); refused != nil {
+		call.key.pass.leave()
 		s.shed(in, refused)
 		return
 	}
@@ -64,7 +65,7 @@ func (s *serving) ServeCall(in *mesh.Incoming) {
 			defer g.leave()
 		}
 	}
-	call := service{serving: s, in: in, h: h, key: key, ticket: ticket, ctx: s.contextOf(in, h, key)}
+	call.ctx = s.contextOf(in, h, &call.key)
 	s.protect(&call.ctx.Info, call.work, call.end)
 }
 
@@ -108,7 +109,7 @@ func (s *serving) unencodable(h *handler, err error) *rpc.Error {
 // replyBody sends an encoded reply, compressed if the method says so. Metadata cost time, so
 // uncompressed replies go without them if the call is inline, or if it is keyed and the owner
 // serves it.
-func (s *serving) replyBody(in *mesh.Incoming, h *handler, key info, body []byte) {
+func (s *serving) replyBody(in *mesh.Incoming, h *handler, key *info, body []byte) {
 	how := h.Spec.Compression()
 	if len(body) > in.MaxReply() {
 		how = rpc.NoCompression // it is refused anyway
@@ -138,62 +139,64 @@ type handlerContext interface {
 func (c *servedContext) about() *rpc.Info { return &c.Info }
 
 // admit decides whether this node serves a call. It checks the caller that the call is carried for,
-// and the key. If the node does not serve the call, admit has answered it.
-func (s *serving) admit(in *mesh.Incoming, h *handler) (info, bool) {
+// and the key, which it describes in key. If the node does not serve the call, admit has answered
+// it.
+func (s *serving) admit(in *mesh.Incoming, h *handler, key *info) bool {
 	// The sender of a claim may not be known as a member yet, and will ask again. The sender of a
 	// Reach is no member yet.
 	if (in.Meta.Caller != 0 || len(s.cfg.Interceptors.Server) > 0) && h.Spec != Claim.Spec() && h.Spec != Reach.Spec() {
 		s.awaitMember(in)
 	}
 	if in.Meta.Caller != 0 && !s.believes(in) || len(in.Meta.User) > 0 && !s.mayDeliver(in) {
-		return info{}, false
+		return false
 	}
 	if in.Meta.Partition == mesh.NoPartition {
-		return info{}, true
+		return true
 	}
 	if refusal := s.wrongKey(in.Meta); refusal != nil {
 		_ = in.Reply(uint64(rpc.InvalidArgument), refusal, nil)
-		return info{}, false
+		return false
 	}
 	if s.routing.overslept(in.Arrived) {
 		s.stats.add(NotOwnerSent)
 		_ = in.Reply(uint64(rpc.NotOwner), s.refusal(s.routing.view.Load(), "node %s is not ready: %s", s.cfg.Name, whyPaused), nil)
-		return info{}, false
+		return false
 	}
 	if in.Meta.Takeover == mesh.ServedByOwner {
-		return s.admitOwned(in, h)
+		return s.admitOwned(in, h, key)
 	}
-	key, alive, refusal := s.admitTakeover(in.Context(), h.Spec, in.Meta)
+	taken, alive, refusal := s.admitTakeover(in.Context(), h.Spec, in.Meta)
 	switch {
 	case alive != nil:
 		s.relay(in, alive)
 	case refusal != nil:
 		_ = in.Reply(uint64(rpc.NotOwner), refusal, nil)
-	case key.takeover == mesh.ServedByOwner: // the caller did not know that this node is the owner
-		return s.admitOwned(in, h)
+	case taken.takeover == mesh.ServedByOwner: // the caller did not know that this node is the owner
+		return s.admitOwned(in, h, key)
 	default:
-		return key, true
+		*key = taken
+		return true
 	}
-	return info{}, false
+	return false
 }
 
 // admitOwned decides about a call to an owner. The call waits while the node is not ready to serve
 // a partition that it has just gained.
-func (s *serving) admitOwned(in *mesh.Incoming, h *handler) (info, bool) {
+func (s *serving) admitOwned(in *mesh.Incoming, h *handler, key *info) bool {
+	key.keyed, key.partition = true, uint32(in.Meta.Partition)
 	var waits time.Duration // when the call began to wait, since the node's start; 0: it does not
 	for {
 		v := s.routing.view.Load()
-		key, refusal := s.admitKey(v, h.Spec, in.Meta)
-		if refusal != nil {
+		if refusal := s.checkOwner(v, h.Spec, in.Meta); refusal != nil {
 			_ = in.Reply(uint64(rpc.NotOwner), refusal, nil)
-			return key, false
+			return false
 		}
-		again := s.enterPartition(v, h.Spec.ServiceID(), &key)
+		again := s.enterPartition(v, h.Spec.ServiceID(), key)
 		if again == nil {
 			if waits != 0 {
 				key.waited = s.since() - waits
 			}
-			return key, true
+			return true
 		}
 		if waits == 0 {
 			waits = s.since()
@@ -202,22 +205,22 @@ func (s *serving) admitOwned(in *mesh.Incoming, h *handler) (info, bool) {
 			}
 		}
 		if !s.awaitServing(in, v, again) {
-			return key, false
+			return false
 		}
 	}
 }
 
-// admitKey checks a keyed call against this node's own table. The refusal names the owner by that
+// checkOwner checks a keyed call against this node's own table. The refusal names the owner by that
 // table, if the node has a table to trust.
-func (s *serving) admitKey(v *view, spec *rpc.Spec, m *mesh.Meta) (info, *mesh.Meta) {
+func (s *serving) checkOwner(v *view, spec *rpc.Spec, m *mesh.Meta) *mesh.Meta {
 	if refusal := s.refuseKeyed(v, m); refusal != nil {
-		return info{}, refusal
+		return refusal
 	}
 	partition := uint32(m.Partition)
 	if owner := v.of(spec.ServiceID()).table.Owner(partition); owner != s.cfg.Name && !s.cfg.Sim.Hooks.Planted().ServeForeign {
-		return info{}, s.notOwner(v, partition, owner)
+		return s.notOwner(v, partition, owner)
 	}
-	return info{keyed: true, partition: partition}, nil
+	return nil
 }
 
 // refuseKeyed returns the refusal of a keyed call that this node cannot even look up, or nil.

@@ -94,7 +94,8 @@ func (s *service) work() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.began, s.watch = true, s.serving.startWatch(s.h, &s.ctx.Info)
+	s.began = true
+	s.watch.begin(s.serving, s.h, &s.ctx.Info)
 	reply, err := s.serving.handle(s.ctx, s.h, req)
 	if err != nil || s.in.OneWay() {
 		return nil, err
@@ -138,7 +139,7 @@ func (s *service) end(_ any, e *rpc.Error) {
 		meta.Effect = uint8(s.ctx.Info.Failed(s.h.Handler))
 		_ = in.Reply(uint64(e.Code), meta, e.Detail)
 	default:
-		n.replyBody(in, s.h, s.key, s.body)
+		n.replyBody(in, s.h, &s.key, s.body)
 	}
 	if s.buffer != nil {
 		n.recycle(s.buffer)
@@ -163,12 +164,11 @@ type watch struct {
 	trace   string // of the call, if that is sampled
 }
 
-func (s *serving) startWatch(h *handler, about *rpc.Info) watch {
-	w := watch{serving: s, h: h}
+func (w *watch) begin(s *serving, h *handler, about *rpc.Info) {
+	w.serving, w.h = s, h
 	if !h.Spec.Inline() {
 		w.start, w.trace = s.since(), traceOf(about.Metadata)
 	}
-	return w
 }
 
 // stop counts the call by its outcome.

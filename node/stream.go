@@ -231,7 +231,7 @@ func (cc *clientCall) localStream(ctx context.Context, key info, h *handler) err
 
 // serveStream serves a stream that a peer opened.
 func (s *serving) serveStream(in *mesh.Incoming, h *handler, key info) {
-	ctx := s.contextOf(in, h, key)
+	ctx := s.contextOf(in, h, &key)
 	g := s.enter()
 	stream := in.Stream()
 	stream.Accept()

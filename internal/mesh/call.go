@@ -44,7 +44,10 @@ func (c *Conn) Call(ctx context.Context, req *Request) (*Reply, error) {
 	r := c.ep.getReply(c)
 	r.into = req.Into
 	err := c.start(ctx, r, req)
-	if err == nil {
+	if ended := ctx.Done(); err == nil && ended == nil {
+		<-r.done // here, because each function on the stack of a call that waits costs it time
+		err = r.err
+	} else if err == nil {
 		err = c.wait(ctx, r)
 	}
 	if err == nil {
@@ -281,16 +284,12 @@ func headerBound(method int, m *Meta) int {
 	return n
 }
 
+// wait waits for the reply, or for the end of ctx.
 func (c *Conn) wait(ctx context.Context, r *Reply) error {
-	ended := ctx.Done()
-	if ended == nil {
-		<-r.done
-		return r.err
-	}
 	select {
 	case <-r.done:
 		return r.err
-	case <-ended:
+	case <-ctx.Done():
 	}
 	if mine, _ := c.outCalls.take(r.id); mine == nil {
 		<-r.done // another goroutine took it and is about to finish it

@@ -58,7 +58,7 @@ func (c *Conn) serve(in *Incoming) {
 	if in.parts != nil {
 		in.Body = in.parts.join()
 	}
-	if !in.inline && !in.Due.IsZero() && !time.Now().Before(in.Due) {
+	if !in.inline && !in.Due.IsZero() && time.Until(in.Due) <= 0 { // Until reads one clock, Now reads two
 		c.ep.stats.add(CallsExpired, 1)
 		_ = in.Reply(CodeDeadlineExceeded, refusal(fmt.Sprintf("no answer to %.128s within the deadline: it passed before the call could start", in.Method)), nil)
 		return

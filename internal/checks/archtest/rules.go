@@ -99,7 +99,6 @@ func oversized() []Exception {
 		{Rule: "fields", File: "bench/scaling_sim.go", Name: "simRow", Why: flat},
 		{Rule: "fields", File: "internal/codec/pack/json_test.go", Name: "omitAll", Why: flat},
 		{Rule: "function", File: "internal/checks/archtest/rules.go", Name: "housePackages", Why: flat},
-		{Rule: "function", File: "internal/codec/wire/meta.go", Name: "appendMetaWith", Why: flat},
 	}
 }
 

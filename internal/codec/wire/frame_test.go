@@ -269,3 +269,11 @@ func TestKindNames(t *testing.T) {
 	}
 	same(t, "beyond", Kind(200).String(), "unknown")
 }
+
+// one returns 1 for true, and 0 for false.
+func one(b bool) int {
+	if b {
+		return 1
+	}
+	return 0
+}

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"math"
+	"slices"
 	"time"
 )
 
@@ -114,88 +115,55 @@ func appendMeta(dst []byte, m *Meta) []byte {
 	return appendMetaWith(dst, m, m.Timeout, m.Length)
 }
 
-// appendMetaWith appends m with timeout and length in place of its own.
+// appendMetaWith appends m with timeout and length in place of its own. It counts the pairs as it
+// writes them, and fills in the header of the map afterwards.
 func appendMetaWith(dst []byte, m *Meta, timeout time.Duration, length uint64) []byte {
-	n := len(m.User) + one(timeout > 0) + one(m.Partition >= 0) + one(m.Fingerprint != 0) +
-		one(m.Hops != 0) + one(m.Attempt != 0) + one(len(m.Owner) > 0) + one(len(m.Message) > 0) +
-		one(length != 0) + one(m.Encoding != 0) + one(m.Priority != 0) + one(m.Takeover != 0) +
-		one(m.Pushback != 0) + one(m.Load != 0) + one(len(m.Key) > 0) +
-		one(m.Caller != 0) + one(len(m.CallerName) > 0) + one(m.Refused) + one(m.Effect != 0) +
-		one(m.Victim != 0)
-	dst = AppendMapHeader(dst, n)
-	if timeout > 0 {
-		// Round up, so that a short remaining time does not arrive as no deadline.
-		dst = appendField(dst, keyTimeout, uint64((timeout-1)/time.Microsecond)+1)
+	at, n := len(dst), len(m.User)
+	dst = append(dst, emptyMap)
+	number := func(key byte, v uint64) {
+		if v != 0 {
+			dst, n = AppendUint(append(dst, key), v), n+1
+		}
+	}
+	text := func(key byte, b []byte) {
+		if len(b) > 0 {
+			dst, n = appendBytes(append(dst, key), b), n+1
+		}
+	}
+	if timeout > 0 { // rounded up, so that a short remaining time does not arrive as no deadline
+		number(keyTimeout, uint64((timeout-1)/time.Microsecond)+1)
 	}
 	if m.Partition >= 0 {
-		dst = appendField(dst, keyPartition, uint64(m.Partition))
+		dst, n = AppendUint(append(dst, keyPartition), uint64(m.Partition)), n+1
 	}
-	if m.Fingerprint != 0 {
-		dst = appendField(dst, keyFingerprint, m.Fingerprint)
-	}
-	if m.Hops != 0 {
-		dst = appendField(dst, keyHops, uint64(m.Hops))
-	}
-	if m.Attempt != 0 {
-		dst = appendField(dst, keyAttempt, uint64(m.Attempt))
-	}
-	if len(m.Owner) > 0 {
-		dst = appendBytes(append(dst, keyOwner), m.Owner)
-	}
-	if len(m.Message) > 0 {
-		dst = appendBytes(append(dst, keyMessage), m.Message)
-	}
-	if length != 0 {
-		dst = appendField(dst, keyLength, length)
-	}
-	if m.Encoding != 0 {
-		dst = appendField(dst, keyEncoding, uint64(m.Encoding))
-	}
-	if m.Priority != 0 {
-		dst = appendField(dst, keyPriority, uint64(m.Priority))
-	}
-	if m.Takeover != 0 {
-		dst = appendField(dst, keyTakeover, uint64(m.Takeover))
-	}
-	if m.Pushback != 0 {
-		dst = appendField(dst, keyPushback, uint64(m.Pushback))
-	}
-	if m.Load != 0 {
-		dst = appendField(dst, keyLoad, uint64(m.Load))
-	}
-	if len(m.Key) > 0 {
-		dst = appendBytes(append(dst, keyText), m.Key)
-	}
-	if m.Caller != 0 {
-		dst = appendField(dst, keyCaller, uint64(m.Caller))
-	}
-	if len(m.CallerName) > 0 {
-		dst = appendBytes(append(dst, keyCallerName), m.CallerName)
-	}
+	number(keyFingerprint, m.Fingerprint)
+	number(keyHops, uint64(m.Hops))
+	number(keyAttempt, uint64(m.Attempt))
+	text(keyOwner, m.Owner)
+	text(keyMessage, m.Message)
+	number(keyLength, length)
+	number(keyEncoding, uint64(m.Encoding))
+	number(keyPriority, uint64(m.Priority))
+	number(keyTakeover, uint64(m.Takeover))
+	number(keyPushback, uint64(m.Pushback))
+	number(keyLoad, uint64(m.Load))
+	text(keyText, m.Key)
+	number(keyCaller, uint64(m.Caller))
+	text(keyCallerName, m.CallerName)
 	if m.Refused {
-		dst = appendField(dst, keyRefused, 1)
+		number(keyRefused, 1)
 	}
-	if m.Effect != 0 {
-		dst = appendField(dst, keyEffect, uint64(m.Effect))
-	}
-	if m.Victim != 0 {
-		dst = appendField(dst, keyVictim, m.Victim)
-	}
+	number(keyEffect, uint64(m.Effect))
+	number(keyVictim, m.Victim)
 	for _, p := range m.User {
 		dst = appendBytes(appendBytes(dst, p.Key), p.Value)
 	}
-	return dst
-}
-
-func one(present bool) int {
-	if present {
-		return 1
+	if n < 16 {
+		dst[at] |= byte(n)
+		return dst
 	}
-	return 0
-}
-
-func appendField(dst []byte, key byte, v uint64) []byte {
-	return AppendUint(append(dst, key), v)
+	var head [5]byte
+	return slices.Replace(dst, at, at+1, AppendMapHeader(head[:0], n)...)
 }
 
 // appendBytes appends b as a msgpack string.

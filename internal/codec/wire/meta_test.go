@@ -129,7 +129,7 @@ func TestUserPairsLimit(t *testing.T) {
 	for _, c := range []struct {
 		pairs int
 		want  error
-	}{{MaxPairs, nil}, {MaxPairs + 1, ErrHeaderTooLarge}} {
+	}{{14, nil}, {15, nil}, {16, nil}, {MaxPairs, nil}, {MaxPairs + 1, ErrHeaderTooLarge}} {
 		m := Meta{Partition: NoPartition}
 		for i := range c.pairs {
 			m.User = append(m.User, Pair{fmt.Appendf(nil, "key%d", i), []byte("v")})
