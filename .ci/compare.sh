@@ -1,0 +1,50 @@
+# shellcheck shell=bash
+# The step compare of .ci/run, which runs only when it is named: the time of a call in this tree against that in a commit.
+#
+# The speed of a shared machine drifts by a fifth within seconds, so two runs one after the other cannot show a difference of
+# 3 %. Here both programs run at once, and take turns of 15 ms: one is stopped while the other runs. Drift then slows both alike.
+#
+#   COMPARE_BASE=HEAD       the commit
+#   COMPARE_ROUNDS=9        runs of each benchmark; the step prints the median, the least and the most
+#   COMPARE_CALLS=1000000   calls in each run
+#   COMPARE_BENCH='raw/c=64 raw-worker/c=64 typed-keyed/c=64'   of BenchmarkMesh in ./node
+
+# compare_once BENCHMARK: prints by how many percent the new program took longer than the old one.
+compare_once() {
+  local side began
+  local -A pid=() took=([old]=0 [new]=0)
+  for side in old new; do
+    # The variable keeps the tests' own setting of the collector, which has changed over time, out of the comparison.
+    GOGC=100 "$work/$side.test" -test.run '^$' -test.bench "Mesh/^${1/\//\$/^}\$" -test.benchtime "${COMPARE_CALLS:-1000000}x" >"$work/$side.out" &
+    pid[$side]=$!
+    printf '%s\n' "$!" >>"$work/pids"
+    kill -STOP "${pid[$side]}"
+  done
+  while ((${#pid[@]} > 0)); do
+    for side in "${!pid[@]}"; do
+      began=${EPOCHREALTIME/./}
+      kill -CONT "${pid[$side]}" 2>/dev/null || true
+      read -r -t 0.015 <>"$work/never" || true # sleep would start a process
+      kill -STOP "${pid[$side]}" 2>/dev/null || { sed -i "/^${pid[$side]}\$/d" "$work/pids" && unset "pid[$side]"; }
+      took[$side]=$((took[$side] + ${EPOCHREALTIME/./} - began))
+    done
+  done
+  grep -q 'ns/op' "$work/old.out" && grep -q 'ns/op' "$work/new.out" || { cat "$work/old.out" "$work/new.out" >&2; return 1; }
+  awk -v old="${took[old]}" -v new="${took[new]}" 'BEGIN { print 100 * (new / old - 1) }'
+}
+
+run_compare() {
+  local base=${COMPARE_BASE:-HEAD} name round
+  mkdir "$work/base"
+  mkfifo "$work/never"
+  git archive "$base" | tar -x -C "$work/base"
+  go -C "$work/base" test -c -o "$work/old.test" ./node
+  go test -c -o "$work/new.test" ./node
+  printf 'time of a call against %s\n' "$base"
+  for name in ${COMPARE_BENCH:-raw/c=64 raw-worker/c=64 typed-keyed/c=64}; do
+    for ((round = 0; round < ${COMPARE_ROUNDS:-9}; round++)); do compare_once "$name"; done >"$work/percents"
+    sort -g "$work/percents" | awk -v name="$name" '
+      { p[NR] = $1 }
+      END { printf "%-18s %+5.1f %%  (%+.1f to %+.1f in %d rounds)\n", name, p[int((NR + 1) / 2)], p[1], p[NR], NR }'
+  done
+}
