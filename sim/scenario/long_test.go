@@ -32,8 +32,10 @@ func TestPlantedMore(t *testing.T) {
 // TestPlantedInShipped checks that scenarios fail with the bugs that they are about.
 func TestPlantedInShipped(t *testing.T) {
 	for name, test := range map[string]struct{ bug, broken string }{
-		"tcp-only": {"packets-only", InvAlive},
-		"ghosts":   {"heal-one", InvExpect},
+		"tcp-only":      {"packets-only", InvAlive},
+		"ghosts":        {"heal-one", InvExpect},
+		"udp-only":      {"trust-gossip", InvBlocked},
+		"frozen-leaver": {"forget-left", InvGrave},
 	} {
 		s, err := Shipped(name)
 		if err != nil {
@@ -44,4 +46,21 @@ func TestPlantedInShipped(t *testing.T) {
 			t.Errorf("%s: %s does not break with %s", name, test.broken, test.bug)
 		}
 	}
+}
+
+// The random scenarios with many dead members find a node that looks for one member at a time.
+// About every third of them does.
+func TestPlantedInRandomGhosts(t *testing.T) {
+	for seed := uint64(ghostsAt); seed < 40*ghostsEvery; seed += ghostsEvery {
+		s := Random(seed)
+		s.Plant = []string{"heal-one"}
+		r, err := Run(s, Options{StopAtBroken: true})
+		if err != nil {
+			t.Fatal(seed, err)
+		}
+		if r.Broke(InvExpect) {
+			return
+		}
+	}
+	t.Error("none of 40 has found it")
 }

@@ -13,8 +13,12 @@ import (
 // Random returns a scenario drawn from a seed: a small mesh under load, with one to eight faults of
 // any kind. All invariants should hold in it. Every lasting fault ends before the script does,
 // except that in one scenario of three a node crashes for good. In every sixth, a fault lasts
-// until gossip has forgotten whom it cuts off.
+// until gossip has forgotten whom it cuts off. Every thirtieth is of another kind: most of a larger
+// mesh dies, and a cut between the others must heal in time.
 func Random(seed uint64) *Scenario {
+	if seed%ghostsEvery == ghostsAt {
+		return randomGhosts(seed)
+	}
 	rnd := rand.New(rand.NewPCG(seed, 0x66757a7a))
 	s := &Scenario{
 		Name: fmt.Sprintf("random-%d", seed), Seed: seed, Nodes: 3 + rnd.IntN(6), Profile: membership.Local,
@@ -51,6 +55,33 @@ func Random(seed uint64) *Scenario {
 		s.outlastGossip(rand.New(rand.NewPCG(seed, 0x666f7267)))
 	}
 	return s
+}
+
+// The seeds for randomGhosts leave this remainder by this divisor.
+const ghostsAt, ghostsEvery = 27, 30
+
+// randomGhosts returns a scenario like ghosts, with fewer nodes.
+func randomGhosts(seed uint64) *Scenario {
+	rnd := rand.New(rand.NewPCG(seed, 0x67686f73))
+	left, dead := 4+rnd.IntN(2), 20+rnd.IntN(9)
+	seconds := func(least, more int) Duration {
+		return Duration(time.Duration(least*1000+rnd.IntN(more*1000)) * time.Millisecond)
+	}
+	first := 2 + rnd.IntN(left-3) // of the second side; a node that is alone would just ask its seeds
+	cut := Fault{
+		At: seconds(35, 5), For: seconds(45, 5), Do: "partition",
+		Nodes: Nodes{fmt.Sprintf("%d-%d", first, left-1)}, To: Nodes{fmt.Sprintf("0-%d", first-1)},
+	}
+	return &Scenario{
+		Name: fmt.Sprintf("random-%d", seed), Seed: seed, Nodes: left + dead, Profile: membership.Local,
+		Duration: cut.At + cut.For + seconds(6, 1), Partitions: 1024,
+		Workload: Workload{Rate: 20, Writes: 0.5, Keys: Keys{Count: 200}},
+		Timeline: []Fault{
+			{At: seconds(1, 4), Do: []string{"crash", "power-off"}[rnd.IntN(2)], Nodes: Nodes{fmt.Sprintf("%d-%d", left, left+dead-1)}},
+			cut,
+		},
+		Expect: Expect{Heal: Duration(5 * time.Second)},
+	}
 }
 
 // outlastGossip adds a cut, or a frozen node that misses the leave of another. Either lasts until
