@@ -9,7 +9,7 @@
 //	security, err := transport.NewTLS(transport.TLSConfig{
 //		Load: transport.CredentialFiles("node.crt", "node.key", "ca.crt"),
 //	})
-//	n, err := node.New(node.Config{Name: "node-1", TLS: security, Gossip: node.Gossip{Key: key}})
+//	n, err := node.New(node.Config{Seeds: seeds, TLS: security, Gossip: node.Gossip{Key: key}})
 //
 // The connections themselves are internal. docs/protocol.md describes their bytes.
 package transport

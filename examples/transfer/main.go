@@ -53,7 +53,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	if o.data == "" {
-		log.Fatal("usage: transfer -data DIR [-nodes N | -name NAME [-bind IP:PORT] [-join IP:PORT]] [-transfers N]")
+		log.Fatal("usage: transfer -data DIR [-nodes N | -name NAME [-bind IP:PORT] -join IP:PORT] [-transfers N]")
 	}
 	if err := o.run(ctx); err != nil {
 		log.Fatal(err)
