@@ -19,7 +19,7 @@ const (
 	candidateBacklog = 8 // candidates that wait to be checked; further ones are dropped, and come again
 	maxHints         = 8 // addresses that a node tries while it looks for its cluster
 	maxFormerProbes  = 8 // former members contacted in one round
-	formerProbers    = 2 // members that probe the address of a former member
+	formerProbers    = 2 // members that look after the address of another, live or former
 )
 
 // strangerPeriod is the time between two log lines about one process that was not joined.
@@ -192,10 +192,10 @@ func (c *Cluster) formerInterval() time.Duration { return 2 * c.tune.probeInterv
 // is restarted without seeds and known peers cannot find the cluster itself. For each former
 // member, the two live members that follow it in the order of names do this.
 //
-// As long as the member is remembered, they send packets to its address. A node that hears one
-// while it listens for its cluster joins by itself. For a while, and where packets do not get
-// through, they also ask the address by a stream. That takes long at an address that silently drops
-// everything.
+// As long as the member is remembered, they send packets to its address, unless another cluster
+// answers there. A node that hears one while it listens for its cluster joins by itself. For a
+// while, and where packets do not get through, they also ask the address by a stream. That takes
+// long at an address that silently drops everything.
 //
 // Live members get the packets too. One that was restarted at once is never missed, and gossip's
 // probes are random: in a large cluster, one restart of twenty would get none while it listens.
@@ -205,7 +205,8 @@ func (c *Cluster) probeFormer() {
 	}
 	c.probeAbsent()
 	former := c.roster.former(c.cfg.Name)
-	c.sendBeacons(append(c.roster.before(c.cfg.Name), former...))
+	foreign := func(m Member) bool { return c.candidates.strangers.recently(m.Addr.String(), time.Now()) }
+	c.sendBeacons(append(c.roster.before(c.cfg.Name), slices.DeleteFunc(slices.Clone(former), foreign)...))
 	if !c.updates.packetLoss.any(c.roster) {
 		former = slices.DeleteFunc(former, func(m Member) bool { return time.Since(m.Since) > formerWindow })
 	}
@@ -232,8 +233,7 @@ func formerTarget(m Member) target {
 	return target{name: m.Addr.String(), addrs: []netip.AddrPort{m.Addr}, unverified: true, memberName: m.Name}
 }
 
-// sendBeacons sends an empty message to the addresses of members, except where another cluster
-// answers.
+// sendBeacons sends an empty message to the addresses of members.
 func (c *Cluster) sendBeacons(members []Member) {
 	if len(members) == 0 {
 		return
@@ -243,9 +243,7 @@ func (c *Cluster) sendBeacons(members []Member) {
 		return // gossip does not work either, and logs it
 	}
 	for _, m := range members[:min(len(members), maxBeacons)] {
-		if !c.candidates.strangers.recently(m.Addr.String(), time.Now()) {
-			_, _ = c.gossip.Load().WriteTo(packet, m.Addr.String()) // it is sent again
-		}
+		_, _ = c.gossip.Load().WriteTo(packet, m.Addr.String()) // it is sent again
 	}
 }
 

@@ -226,7 +226,7 @@ func (d *discovery) decideFounding(err error) (reason string, listen time.Durati
 		return nobody + ", and no member can know its port", 0
 	}
 	if d.listenUntil.IsZero() {
-		d.listenUntil = time.Now().Add(c.tune.listen)
+		d.listenUntil, d.caughtUp = time.Now().Add(c.tune.listen), false
 		c.log.Info().Int64("listen_ms", c.tune.listen.Milliseconds()).
 			Msg("nobody to ask: listening for members of its cluster before it founds one")
 	}

@@ -41,9 +41,9 @@ func (c *Cluster) pauseLoop() {
 func (c *Cluster) renewAwake(at time.Time) { c.awakeUntil.Store(new(at.Add(c.tune.pauseBound()))) }
 
 // Overslept reports whether this process has continued after a pause, and has not yet made sure
-// that it is still a member. now is the present, as time.Now returns it. Requests that piled up
-// during the pause may be read before Events.OnPaused is called, so check this for each of them. It
-// takes no lock.
+// that it is still a member. Requests that piled up during the pause may be read before
+// Events.OnPaused is called, so check this for each of them. now is a recent result of time.Now,
+// such as when the request was read. Overslept takes no lock.
 func (c *Cluster) Overslept(now time.Time) bool {
 	until := c.awakeUntil.Load()
 	// The wall clock counts too, because the monotonic one stands still while a machine sleeps.

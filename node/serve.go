@@ -158,8 +158,7 @@ func (s *serving) admit(in *mesh.Incoming, h *handler, key *info) bool {
 		return false
 	}
 	if s.routing.overslept(in.Arrived) {
-		s.stats.add(NotOwnerSent)
-		_ = in.Reply(uint64(rpc.NotOwner), s.refusal(s.routing.view.Load(), "node %s is not ready: %s", s.cfg.Name, whyPaused), nil)
+		s.refusePaused(in)
 		return false
 	}
 	if in.Meta.Takeover == mesh.ServedByOwner {
@@ -207,7 +206,17 @@ func (s *serving) admitOwned(in *mesh.Incoming, h *handler, key *info) bool {
 		if !s.awaitServing(in, v, again) {
 			return false
 		}
+		if s.routing.overslept(time.Now()) {
+			s.refusePaused(in)
+			return false
+		}
 	}
+}
+
+// refusePaused answers a keyed call for a node that has only just continued after a pause.
+func (s *serving) refusePaused(in *mesh.Incoming) {
+	s.stats.add(NotOwnerSent)
+	_ = in.Reply(uint64(rpc.NotOwner), s.refusal(s.routing.view.Load(), "node %s is not ready: %s", s.cfg.Name, whyPaused), nil)
 }
 
 // checkOwner checks a keyed call against this node's own table. The refusal names the owner by that

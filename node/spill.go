@@ -76,7 +76,10 @@ func (cc *clientCall) spillTo(ctx context.Context, v *view, partition uint32, at
 		cc.calling.stats.add(SpillsServed)
 		cc.calling.routing.self.Begin()
 		defer cc.calling.routing.self.Done()
-		_, err := cc.local(ctx, info{keyed: true, partition: partition, takeover: mesh.Spilled})
+		o, err := cc.local(ctx, info{keyed: true, partition: partition, takeover: mesh.Spilled})
+		if o == unsent {
+			return errNowhere
+		}
 		return err
 	}
 	p := v.peers[name]
