@@ -47,7 +47,7 @@ func (r *run) stranded(i int) bool {
 // alone checks a node's first table before the node uses it. If only processes fail, and other
 // nodes have been serving for a while, that table must contain one of them.
 func (r *run) alone(i int, old, next *router.Table) {
-	if !r.onlyProcesses || old.Len() > 0 || next.Len() == 0 {
+	if old.Len() > 0 || next.Len() == 0 || !r.scenario.onlyProcessesFail() {
 		return
 	}
 	now, missed := time.Now(), ""

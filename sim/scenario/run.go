@@ -71,6 +71,7 @@ type run struct {
 	work     *workload
 	tables   *tables
 	series   *sampler
+	book     *addressBook
 	stopped  context.CancelFunc // ends the script early
 
 	mu     sync.Mutex
@@ -80,8 +81,6 @@ type run struct {
 	virtual time.Duration // length of the run, without the wait for leftovers
 
 	calmed calmTime
-	// onlyProcesses is true if all links are good throughout the run.
-	onlyProcesses bool
 
 	processes processes
 	acts      sync.WaitGroup // pending ends of faults and starts of nodes
@@ -92,7 +91,7 @@ func inside(s *Scenario, opts *Options) (*Result, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	r := &run{scenario: s, opts: opts, began: time.Now(), stopped: cancel, processes: processes{lasting: map[int][]*act{}}}
-	r.trace, r.onlyProcesses = newTrace(opts.Trace), s.onlyProcessesFail()
+	r.trace, r.book = newTrace(opts.Trace), newAddressBook(s)
 	r.check = newChecker(r.began, r.broke)
 	r.truth = newTruth(r.began, s.badLinks())
 	r.work = newWorkload(r)
@@ -123,6 +122,7 @@ func (r *run) config() sim.Config {
 		Node: func(i int, cfg *node.Config) {
 			cfg.Observer = r.isClient(i)
 			r.seeds(i, cfg)
+			r.book.boot(i, cfg.Seeds)
 		},
 		Inside: sim.Inside{Bugs: bugs, Published: r.tables.published},
 	}

@@ -112,6 +112,7 @@ func (s *sampler) look(now time.Time) look {
 			continue
 		}
 		l.live++
+		s.run.book.sample(i, n)
 		s.run.calmed.note(n.DampedUntil())
 		members := n.Members().Members
 		l.seen = append(l.seen, len(members))
@@ -184,7 +185,7 @@ func (s *sampler) agreement(l *look, now time.Time) {
 	if !s.agreedSince(since) {
 		s.run.checkHeal(now.Sub(since), false)
 	}
-	if since, _ := s.run.calm(); now.Sub(since) <= s.run.bound() {
+	if since, _ := s.run.calm(); now.Sub(since) <= s.run.bound() || s.run.book.severed(s.run.cluster) {
 		return
 	}
 	switch {
