@@ -170,11 +170,5 @@ func TestNoForeignClients(t *testing.T) {
 	l := newLab(t)
 	l.edit = func(cfg *Config) { cfg.NoMsgpackRPC = true }
 	a := l.start("a")
-	talk(t, a, "\x94\x00\x01\xa5hello\x90")
-	eventually(t, "it is counted", func() error {
-		if got := a.Stats()["streams_refused"]; got != 1 {
-			return fmt.Errorf("streams_refused is %d", got)
-		}
-		return nil
-	})
+	countedOnce(t, a, "a client", "\x94\x00\x01\xa5hello\x90", "streams_refused")
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/simulation/simnet"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -35,14 +36,7 @@ func TestStrangersOnThePort(t *testing.T) {
 		{"garbled hello", "mesh\x00\x00\x00\x04\x93\x0b\x01\xc1", "conns_refused"},
 	}
 	for _, c := range cases {
-		before := a.Stats()[c.counter]
-		talk(t, a, c.sent)
-		eventually(t, c.name+" is counted", func() error {
-			if got := a.Stats()[c.counter] - before; got != 1 {
-				return fmt.Errorf("%s rose by %d", c.counter, got)
-			}
-			return nil
-		})
+		countedOnce(t, a, c.name, c.sent, c.counter)
 	}
 	talk(t, a, "\xf4"+string(rune(len(l.name)))+l.name+"\xff\xff\xff\xff\xff") // as gossip of this cluster, but none
 	talk(t, a, "\xf4\x05other\x06\x83")
@@ -142,4 +136,20 @@ func floodPort(t *testing.T, l *harness, network *simnet.Net) {
 		t.Errorf("a member: %v", err)
 	}
 	l.log("a").wait(t, "warn", "strangers crowd the port", "10.9.9.9")
+}
+
+// countedOnce sends text to the port of n, and checks that this adds 1 to a counter. Nodes of other
+// tests may be counted meanwhile: they look for a lost member that had this port before. So it
+// tries again after a higher count. What is counted twice is so each time.
+func countedOnce(t *testing.T, n *Node, what, text, counter string) {
+	t.Helper()
+	eventually(t, what+" is counted once", func() error {
+		before := n.Stats()[counter]
+		talk(t, n, text)
+		testkit.Eventually(t, patience, what+" is counted", func() bool { return n.Stats()[counter] > before })
+		if got := n.Stats()[counter] - before; got != 1 {
+			return fmt.Errorf("%s rose by %d", counter, got)
+		}
+		return nil
+	})
 }
