@@ -80,6 +80,7 @@ func (l *lab) add(cfg Config) {
 	freeze := func(ctx context.Context, _ *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
 		if l.frozen.Load() == name {
 			<-ctx.Done()
+			return nil, ctx.Err() // an answer now could still beat the timer of the caller
 		}
 		return next(ctx, req)
 	}
