@@ -46,6 +46,10 @@ func suspicion(n float64) float64 {
 // for random probes, expects 1/(1-e^-1) = e/(e-1) = 1.58 of them. The time itself is one period.
 func firstProbe(float64) float64 { return probeEvery.Seconds() }
 
+// signsPerSecond is how many empty packets a node sends so that restarted members find their
+// cluster: two in every two probe intervals (membership/candidate.go).
+const signsPerSecond = 1
+
 // quietFor returns how long a node waits for more news before it uses what it has heard, in
 // seconds.
 func quietFor(n float64) float64 { return quietLeast.Seconds() * max(1, n/quietFlat) }

@@ -244,7 +244,7 @@ func (r *nodeRow) memory() error {
 	for sent := uint64(0); ; {
 		time.Sleep(window)
 		now := c.host.Traffic().Packets
-		if float64(now-sent) <= 1.1*window.Seconds() { // one probe per second
+		if float64(now-sent) <= (1.1+signsPerSecond)*window.Seconds() { // and one probe per second
 			break
 		}
 		if sent = now; ctx.Err() != nil {

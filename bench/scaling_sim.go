@@ -127,12 +127,12 @@ func (r *simRun) form(ctx context.Context) error {
 	return err
 }
 
-// quiet waits until the nodes send only probes and their answers.
+// quiet waits until the nodes send only probes, their answers, and signs.
 func (r *simRun) quiet() error {
 	for end := time.Now().Add(simPatience); time.Now().Before(end); {
 		before := r.sent().Packets
 		time.Sleep(simQuiet)
-		if float64(r.sent().Packets-before) <= 2.05*float64(r.row.Nodes)*simQuiet.Seconds() {
+		if float64(r.sent().Packets-before) <= (2.05+signsPerSecond)*float64(r.row.Nodes)*simQuiet.Seconds() {
 			return nil
 		}
 	}

@@ -20,8 +20,8 @@ func TestSimulatedNodesKeepToTheFunctions(t *testing.T) {
 	}
 	every := pushPullEvery(nodes).Seconds()
 	switch {
-	case math.Abs(r.IdlePackets-2) > 0.02:
-		t.Errorf("%v packets a second, want a probe and an answer", r.IdlePackets)
+	case math.Abs(r.IdlePackets-2-signsPerSecond) > 0.02:
+		t.Errorf("%v packets a second, want a probe, an answer and a sign", r.IdlePackets)
 	case math.Abs(r.SyncEvery-every) > 0.05*every:
 		t.Errorf("a push/pull every %v s, want %v", r.SyncEvery, every)
 	case r.First < suspicion(nodes) || r.First > suspicion(nodes)+6 || r.All < r.First:
