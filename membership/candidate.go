@@ -197,8 +197,8 @@ func (c *Cluster) formerInterval() time.Duration { return 2 * c.tune.probeInterv
 // while, and where packets do not get through, they also ask the address by a stream. That takes
 // long at an address that silently drops everything.
 //
-// Live members get the packets too. One that was restarted at once is never missed, and gossip's
-// probes are random: in a large cluster, one restart of twenty would get none while it listens.
+// Live members get the packets too. Nobody notices a restart that happens at once, and gossip's
+// probes are random, so the new process might get none while it listens.
 func (c *Cluster) probeFormer() {
 	if !c.Joined() || c.candidates.disabled || c.hasLeft() || c.cfg.Planted.HealRarely || c.cfg.Planted.HealOne {
 		return
@@ -282,8 +282,7 @@ func (r *roster) former(self string) []Member {
 	return former
 }
 
-// before returns the live members that self is one of the first to follow, in the circular order of
-// names.
+// before returns up to formerProbers live members that precede self in the circular order of names.
 func (r *roster) before(self string) []Member {
 	r.mu.Lock()
 	defer r.mu.Unlock()

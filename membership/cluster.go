@@ -46,7 +46,7 @@ type Cluster struct {
 	roster     *roster
 	tombstones tombstones
 	publish    publisher
-	awakeUntil atomic.Pointer[time.Time] // when a pause that began at the last check would be too long; see Overslept
+	awakeUntil atomic.Pointer[time.Time] // the last check for a pause, plus pauseBound; see Overslept
 
 	// How it finds members, and they find it.
 	join       joiner

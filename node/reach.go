@@ -49,7 +49,7 @@ func (r *routing) callsTo(p *peer) called {
 // reach returns how live members can be reached, by name. It leaves out this node, and members of
 // which nothing is known. If check is true, it first probes the members, as calls do when a member
 // falls silent. Those that do not answer get a ping by UDP. Gossip cannot say whether packets reach
-// them, because it is content if other members do.
+// them, because its probe also succeeds by way of other members.
 func (r *routing) reach(ctx context.Context, v *view, members []membership.Member, check bool) map[string]string {
 	var asking sync.WaitGroup
 	slots := make(chan struct{}, maxCheckedOnce)
