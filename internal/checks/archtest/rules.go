@@ -193,11 +193,12 @@ func housePackages() map[string]Row {
 			Internal: []string{"node", "outbox", "router", "rpc", "membership", "examples/transfer/bank", "internal/pause"}, External: []string{zerolog},
 		},
 		"cmd/meshnode/internal/sidecar": {
-			Internal: []string{"gateway", "internal/codec/jsonpack", "internal/codec/wire", "internal/pause", "node", "rpc", "transport"}, External: []string{zerolog},
+			Internal: []string{"gateway", "internal/codec/jsonpack", "internal/codec/wire", "internal/pause", "node", "rpc", "transport", "cmd/meshnode/internal/socket"}, External: []string{zerolog},
 		},
 		"cmd/meshnode/internal/proxy": {
-			Internal: []string{"cmd/meshnode/internal/sidecar", "internal/metrics", "node", "router", "rpc"}, External: []string{zerolog, "golang.org/x/sys"}, Forbid: []string{"os/exec"},
+			Internal: []string{"cmd/meshnode/internal/sidecar", "cmd/meshnode/internal/socket", "internal/metrics", "node", "router", "rpc"}, External: []string{zerolog}, Forbid: []string{"os/exec"},
 		},
+		"cmd/meshnode/internal/socket":    {External: []string{"golang.org/x/sys"}},
 		"cmd/meshnode/internal/datadir":   {Internal: []string{"internal/storage/disk"}, Forbid: []string{"net", "net/http/...", "net/rpc/...", "crypto/tls", "os/exec"}},
 		"internal/simulation/faultinject": {Forbid: append(clocks, sockets...)},
 		"internal/simulation/simhook":     {Internal: []string{"router", "internal/simulation/faultinject"}, Forbid: append([]string{"time", "runtime"}, sockets...)},

@@ -13,6 +13,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/socket"
 )
 
 const (
@@ -58,7 +60,7 @@ func (a *appConns) take(ctx context.Context, matters bool) (*appConn, error) {
 	if n := len(a.idle); n > 0 {
 		last := a.idle[n-1]
 		idle := time.Since(last.used)
-		if idle < appIdle && (!matters && idle < busy || look(last.Conn) == isQuiet) {
+		if idle < appIdle && (!matters && idle < busy || socket.Look(last.Conn) == socket.Quiet) {
 			a.idle = a.idle[:n-1]
 			a.mu.Unlock()
 			return last, nil
@@ -140,15 +142,6 @@ func (a *appConns) exchange(ctx context.Context, request, dst []byte, by string)
 	}
 	return nil, other, nil
 }
-
-// sight is what can be read from a connection.
-type sight uint8
-
-const (
-	isQuiet sight = iota // nothing yet
-	hasData
-	isGone // the other side has closed it
-)
 
 // errNotPlain means that a response is for net/http to read. All of it is in the buffer of its
 // connection, or has yet to come.

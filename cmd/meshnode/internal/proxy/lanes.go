@@ -8,6 +8,8 @@ import (
 	"runtime/debug"
 	"sync"
 	"time"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/socket"
 )
 
 // maxLanes bounds the connections with plain requests. At the limit, a new one takes the place of
@@ -170,7 +172,7 @@ func (s *lanes) lookAtClients() {
 		}
 		go func() { // it waits if the request has just ended and the lane reads the next one
 			defer l.looked.Store(false)
-			if look(l.first) == isGone {
+			if socket.Look(l.first) == socket.Gone {
 				l.cancel()
 			}
 		}()

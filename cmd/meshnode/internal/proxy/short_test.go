@@ -150,38 +150,6 @@ func TestOddClients(t *testing.T) {
 	})
 }
 
-// The end of a client is seen behind what it has sent last, and after a deadline.
-func TestLook(t *testing.T) {
-	t.Parallel()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	for _, c := range []struct {
-		sends string
-		ends  bool
-		want  sight
-	}{{"", false, isQuiet}, {"x", false, hasData}, {"", true, isGone}, {"x", true, isGone}} {
-		client, err := net.Dial("tcp", l.Addr().String())
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer client.Close()
-		conn, err := l.Accept()
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer conn.Close()
-		_ = conn.SetReadDeadline(past)
-		_, _ = io.WriteString(client, c.sends)
-		if c.ends {
-			_ = client.Close()
-		}
-		testkit.Eventually(t, limit, fmt.Sprintf("%+v", c), func() bool { return look(conn) == c.want })
-	}
-}
-
 // A request ends when its client goes away, and the proxy ends though a program does not answer.
 func TestRequestsThatNobodyWaitsFor(t *testing.T) {
 	bothWays(t, func(t *testing.T, short bool) {

@@ -66,10 +66,10 @@ func New(cfg Config) (*App, error) {
 	a := &App{cfg: cfg, host: u.Host, failed: make(chan struct{}, 1)}
 	a.cfg.URL = "http://" + u.Host
 	a.client = http.Client{
-		Transport: &http.Transport{
+		Transport: checkedTransport{&http.Transport{
 			DialContext:         func(ctx context.Context, _, addr string) (net.Conn, error) { return cfg.Network.Dial(ctx, addr) },
 			MaxIdleConnsPerHost: 1024, IdleConnTimeout: idleTimeout, DisableCompression: true, MaxResponseHeaderBytes: 64 << 10,
-		},
+		}},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	return a, nil

@@ -1,6 +1,6 @@
 //go:build unix && !linux
 
-package proxy
+package socket
 
 // endsBehind returns false, as only Linux says so.
 func endsBehind(int) bool { return false }

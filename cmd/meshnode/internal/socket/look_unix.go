@@ -1,34 +1,34 @@
 //go:build unix
 
-package proxy
+package socket
 
 import (
 	"net"
 	"syscall"
 )
 
-// look returns what can be read from a connection, without reading it.
-func look(conn net.Conn) sight {
+// Look returns what can be read from a connection, without reading it.
+func Look(conn net.Conn) Sight {
 	from, ok := conn.(syscall.Conn)
 	if !ok {
-		return isQuiet
+		return Quiet
 	}
 	raw, err := from.SyscallConn()
 	if err != nil {
-		return isGone
+		return Gone
 	}
-	seen := isGone
+	seen := Gone
 	err = raw.Control(func(fd uintptr) { // Read would fail after a deadline
 		n, _, err := syscall.Recvfrom(int(fd), make([]byte, 1), syscall.MSG_PEEK|syscall.MSG_DONTWAIT)
 		switch {
 		case err == syscall.EAGAIN || err == syscall.EWOULDBLOCK:
-			seen = isQuiet
+			seen = Quiet
 		case err == nil && n > 0 && !endsBehind(int(fd)):
-			seen = hasData
+			seen = HasData
 		}
 	})
 	if err != nil { // this side has closed it
-		return isGone
+		return Gone
 	}
 	return seen
 }

@@ -1,0 +1,131 @@
+//go:build unix
+
+package sidecar
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+)
+
+// late is a network in which a reader learns of the end of a connection only when the connection is
+// used again. So it is on a busy machine.
+type late struct {
+	transport.Network
+	ended chan struct{} // gets a value when the end of a connection has arrived
+}
+
+type lateConn struct {
+	*net.TCPConn
+	ended chan<- struct{}
+	mu    sync.Mutex
+	used  chan struct{} // nil unless a reader waits
+	done  bool
+}
+
+func (l late) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	conn, err := l.Network.Dial(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	return &lateConn{TCPConn: conn.(*net.TCPConn), ended: l.ended}, nil
+}
+
+func (c *lateConn) Read(p []byte) (int, error) {
+	n, err := c.TCPConn.Read(p)
+	if used := make(chan struct{}); err == io.EOF && c.await(used) {
+		c.ended <- struct{}{}
+		<-used
+	}
+	return n, err
+}
+
+func (c *lateConn) await(used chan struct{}) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.done {
+		c.used = used
+	}
+	return !c.done
+}
+
+func (c *lateConn) use(last bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.used != nil {
+		close(c.used)
+	}
+	c.used, c.done = nil, c.done || last
+}
+
+func (c *lateConn) Write(p []byte) (int, error) {
+	defer c.use(false)
+	return c.TCPConn.Write(p)
+}
+
+func (c *lateConn) Close() error {
+	defer c.use(true)
+	return c.TCPConn.Close()
+}
+
+// A connection that the program has closed gets no request. If the program still runs, the request
+// takes a new one. If not, the caller learns that nothing was executed.
+func TestClosedConnectionsAreNotUsed(t *testing.T) {
+	t.Parallel()
+	const text = `"tea"`
+	post := func(length int64) func(*App) (string, bool, error) {
+		return func(a *App) (string, bool, error) {
+			r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "/", io.NopCloser(strings.NewReader(text)))
+			r.ContentLength = length
+			resp, err := a.RoundTrip(r)
+			if err != nil {
+				return "", errors.Is(err, ErrNotRunning), err
+			}
+			defer resp.Body.Close()
+			got, err := io.ReadAll(resp.Body)
+			return string(got), false, err
+		}
+	}
+	for name, send := range map[string]func(*App) (got string, notExecuted bool, err error){
+		"a body of known length": post(int64(len(text))),
+		"a body in chunks":       post(-1),
+		"a call": func(a *App) (string, bool, error) {
+			got, err := a.call(t.Context(), "shop.Add", []byte("\xa3tea"))
+			return string(got), rpc.NotExecuted(err), err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				body, _ := io.ReadAll(r.Body)
+				_, _ = w.Write(body)
+			}))
+			defer server.Close()
+			network := late{transport.System(), make(chan struct{}, 8)}
+			a, err := New(Config{URL: server.URL, Network: network})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer a.client.CloseIdleConnections()
+			for _, end := range []func(){server.CloseClientConnections, server.Close} {
+				if got, _, err := send(a); err != nil || !strings.Contains(got, "tea") {
+					t.Fatalf("%q, %v", got, err)
+				}
+				end()
+				testkit.Await(t, patience, "the end of the connection", network.ended)
+			}
+			if _, notExecuted, err := send(a); !notExecuted {
+				t.Errorf("with the program gone: %v", err)
+			}
+		})
+	}
+}
