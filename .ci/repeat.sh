@@ -16,15 +16,15 @@
 repeat_read() {
   if [[ $1 == internal/checks/* ]]; then
     git ls-files -z '*.go' '*.md' | xargs -0 cat
-  elif grep -q 'docs/' "$1"/*_test.go; then
-    cat docs/*.md
+  else # the pages that its tests name
+    grep -ohE '[a-z-]+\.md' "$1"/*_test.go | sort -u | (cd docs && xargs -r cat 2>/dev/null) || true
   fi
 }
 
 # repeat_one DIR MODE PACKAGE: runs one package in one mode, unless its result is there already.
 repeat_one() {
   local dir=$1/$2 mode=$2 pkg=$3 name program hash start status=0 failures log
-  local -a build=(-trimpath) run=(env)
+  local -a build=() run=(env)
   name=${pkg#github.com/meshnode/meshnode}
   name=${name#/}
   name=${name:-root}

@@ -223,7 +223,7 @@ func TestBytesOfTheState(t *testing.T) {
 	var calls sync.WaitGroup
 	for i := range 8 {
 		calls.Go(func() {
-			for range 30 {
+			for range testkit.Size(5, 30) {
 				got, err := flip.Call(context.Background(), []*node.Node{a, b}[i%2], "x", nil)
 				if err != nil {
 					t.Error(err)

@@ -15,6 +15,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/simulation/faultinject"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -159,7 +160,7 @@ func faultsOfMoves(t *testing.T, seed uint64, pause time.Duration, bugs faultinj
 		callers := l.callers(c, lab, rand.IntN, stop, bad)
 		callers.Go(func() { lab.watch(c, stop, bad) })
 		var stopping sync.WaitGroup
-		for i := 3; i < 23; i++ {
+		for i := 3; i < testkit.Size(7, 23); i++ {
 			if _, err := c.Add(); err != nil {
 				t.Fatal(err)
 			}
@@ -207,7 +208,7 @@ func storedOutlivesCrashes(t *testing.T, first, end uint64) {
 						t.Error(why)
 					}
 				})
-				for range 15 {
+				for range testkit.Size(4, 15) {
 					i := random.IntN(6)
 					switch random.IntN(5) {
 					case 0:
@@ -274,7 +275,7 @@ func TestTakeovers(t *testing.T) {
 	for name, opts := range map[string][]entity.Option{"with": {entity.Takeovers()}, "without": nil} {
 		t.Run(name, func(t *testing.T) {
 			lab := newLab(t, opts...)
-			cfg := sim.Config{Nodes: 3, Seed: 1, Profile: membership.Local, Setup: func(_ int, n *node.Node) { lab.serve(n) }}
+			cfg := sim.Config{Nodes: 3, Seed: 1, Table: router.Params{Partitions: 1 << 8}, Profile: membership.Local, Setup: func(_ int, n *node.Node) { lab.serve(n) }}
 			sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 				key, amount := "0", 5
 				for i := 1; !ownedBy(c.Node(2), key); i++ {
@@ -312,7 +313,7 @@ func TestTimerOfNoMethod(t *testing.T) {
 		return "", gone.After(ctx, time.Second, nil)
 	}
 	cfg := sim.Config{
-		Nodes: 1, Seed: 1, Profile: membership.Local, Logger: zerolog.New(&lab.log),
+		Nodes: 1, Seed: 1, Table: router.Params{Partitions: 1 << 8}, Profile: membership.Local, Logger: zerolog.New(&lab.log),
 		Setup: func(_ int, n *node.Node) { lab.serve(n) },
 	}
 	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
@@ -337,7 +338,7 @@ func TestOwnerSeesTakeovers(t *testing.T) {
 	lab := newLab(t)
 	lab.store = new(entity.Memory)
 	lab.acts["read"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) { return fmt.Sprint(a.Balance), nil }
-	cfg := sim.Config{Nodes: 3, Seed: 1, Profile: membership.LAN, Setup: func(_ int, n *node.Node) { lab.serve(n) }}
+	cfg := sim.Config{Nodes: 3, Seed: 1, Table: router.Params{Partitions: 1 << 8}, Profile: membership.LAN, Setup: func(_ int, n *node.Node) { lab.serve(n) }}
 	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		key, amount, read := "0", 5, "read"
 		for i := 1; !ownedBy(c.Node(2), key); i++ {

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // crowd returns a roster of live members with these names.
@@ -172,7 +174,7 @@ func TestDampingIsBounded(t *testing.T) {
 // A member that is cut off again and again is told to wait when it comes back. The others are not,
 // and a partition into halves makes nobody wait.
 func TestFlappingMemberIsDamped(t *testing.T) {
-	for _, p := range []Profile{Local, LAN} {
+	for _, p := range testkit.Size([]Profile{LAN}, []Profile{Local, LAN}) {
 		for _, cutOff := range []int{1, 3} {
 			t.Run(fmt.Sprintf("%v-%d", p, cutOff), func(t *testing.T) {
 				virtual(t, func(t *testing.T, h *harness) {

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // isolate cuts one node off from all others.
@@ -114,11 +116,12 @@ func (h *harness) addCrashed(nodes []*testNode, crashed int) {
 // A partition heals as fast among many members that crashed for good as without any. They may have
 // crashed before it or, up to the size of a round, during it.
 func TestPartitionHealsAmongCrashed(t *testing.T) {
-	for _, tt := range []struct {
+	cases := []struct {
 		profile Profile
 		during  int // how many of them crash during the partition
 		within  time.Duration
-	}{{Local, 0, 5 * time.Second}, {LAN, 0, 20 * time.Second}, {LAN, 24, 20 * time.Second}, {LAN, 120, 45 * time.Second}} {
+	}{{Local, 0, 5 * time.Second}, {LAN, 0, 20 * time.Second}, {LAN, 24, 20 * time.Second}, {LAN, 120, 45 * time.Second}}
+	for _, tt := range testkit.Size(cases[2:3], cases) {
 		t.Run(fmt.Sprintf("%v-%d", tt.profile, tt.during), func(t *testing.T) {
 			virtual(t, func(t *testing.T, h *harness) {
 				nodes, names := startMany(h, tt.profile, 4)
@@ -210,9 +213,9 @@ func TestWhoIsLookedFor(t *testing.T) {
 		eventually(t, time.Minute, "only the dead one is looked for", func() bool {
 			return slices.Equal(lost(), names[3:])
 		})
-		h.pass(time.Hour)
+		h.pass(testkit.Size(5*time.Minute, time.Hour))
 		if !slices.Equal(lost(), names[3:]) {
-			t.Errorf("after an hour: %v", lost())
+			t.Errorf("much later: %v", lost())
 		}
 		nodes[0].roster.prune(time.Now().Add(rememberDead))
 		if len(lost()) > 0 {

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // pairOf starts two nodes that form a cluster.
@@ -108,7 +110,7 @@ func TestLostAddressOfSameNames(t *testing.T) {
 				next.mustJoin()
 				staging = append(staging, next)
 				agree(t, 5*time.Second, staging, names...)
-				h.pass(10 * time.Minute)
+				h.pass(testkit.Size(time.Minute, 10*time.Minute))
 				agree(t, time.Second, prod, names[:2]...)
 				agree(t, time.Second, staging, names...)
 				said := 0
@@ -187,7 +189,7 @@ func TestKnownNamesLeadBack(t *testing.T) {
 // A node starts where another cluster has lost a member. It hears from that cluster before it has
 // joined its own. It joins by its seeds.
 func TestSeedsComeBeforeHints(t *testing.T) {
-	for range 10 {
+	for range testkit.Size(1, 10) {
 		virtual(t, func(t *testing.T, h *harness) {
 			ours, theirs := pairOf(h, "mesh-0", "mesh-1"), pairOf(h, "mesh-0", "mesh-1")
 			for i := range 10 {

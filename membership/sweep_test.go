@@ -4,20 +4,22 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // When most members are lost at once, gossip goes to the dead and probes take their turn. The
 // others look at all members then, so nobody keeps one that is gone.
 func TestMassLoss(t *testing.T) {
 	virtual(t, func(t *testing.T, h *harness) {
-		nodes, names := startMany(h, LAN, 40)
+		nodes, names := startMany(h, LAN, testkit.Size(20, 40))
 		live, gone := nodes[:4], nodes[4:]
 		for _, n := range gone {
 			n.crash()
 		}
 		start := time.Now()
 		agree(t, 100*time.Second, live, names[:4]...)
-		t.Logf("36 of 40 members were lost: the other 4 agree after %v", time.Since(start))
+		t.Logf("%d members were lost: the other 4 agree after %v", len(gone), time.Since(start))
 	})
 }
 

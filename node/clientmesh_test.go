@@ -205,7 +205,7 @@ func TestClientFollowsMoves(t *testing.T) {
 			}
 		})
 	}
-	for i := range 4 {
+	for i := range testkit.Size(2, 4) {
 		n, s := l.tallying(fmt.Sprint("more-", i))
 		all = append(all, s)
 		before := calls.Load()

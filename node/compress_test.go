@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/compress"
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/rpc"
@@ -75,8 +76,8 @@ func TestCompressionBomb(t *testing.T) {
 	}{
 		{"S2 within", compress.S2, 64 << 10, rpc.OK},
 		{"S2 bomb", compress.S2, 64<<10 + 1, rpc.ResourceExhausted},
-		{"S2 large bomb", compress.S2, 100 << 20, rpc.ResourceExhausted},
-		{"zstd bomb", compress.Zstd, 100 << 20, rpc.ResourceExhausted},
+		{"S2 large bomb", compress.S2, testkit.Size(10<<20, 100<<20), rpc.ResourceExhausted},
+		{"zstd bomb", compress.Zstd, testkit.Size(10<<20, 100<<20), rpc.ResourceExhausted},
 		{"corrupt", compress.S2, -1, rpc.InvalidArgument},
 		{"unknown", 77, -1, rpc.InvalidArgument},
 	} {

@@ -5,10 +5,12 @@ import (
 	"math"
 	"math/rand/v2"
 	"testing"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 func TestBalance(t *testing.T) {
-	for _, n := range []int{3, 10, 100, 1000} {
+	for _, n := range testkit.Size([]int{3, 10, 100}, []int{3, 10, 100, 1000}) {
 		table := mustNew(t, named(n), paramsFor(n))
 		t.Logf("%d members: peak/avg %.4f", n, table.Spread())
 		if table.Spread() > 1.06 {
@@ -29,7 +31,7 @@ func paramsFor(n int) Params {
 // is rounded to a whole partition, so a member with few partitions may exceed the slack by half a
 // partition.
 func TestBalanceByRandomWeights(t *testing.T) {
-	for _, n := range []int{3, 10, 100, 1000} {
+	for _, n := range testkit.Size([]int{3, 10, 100}, []int{3, 10, 100, 1000}) {
 		random := rand.New(rand.NewPCG(uint64(n), 6))
 		members := named(n)
 		for i := range members {
@@ -88,8 +90,8 @@ func TestMovement(t *testing.T) {
 	members := named(100)
 	table := mustNew(t, members, Params{})
 	var worstJoin, worstLeave, sumJoin, sumLeave float64
-	const rounds = 8
-	for i := range rounds {
+	rounds := testkit.Size(2.0, 8)
+	for i := range int(rounds) {
 		joined := mustNew(t, append(members[:100:100], Member{Name: fmt.Sprintf("new-%d", i), Zone: "zone-0"}), Params{})
 		join := float64(countMoves(t, joined, table)) / (DefaultPartitions / 101.0)
 

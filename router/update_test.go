@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // sameAsNew checks that a table is identical to the one that New returns for its members, in every
@@ -112,7 +114,7 @@ func TestWithEqualsNewAtScale(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for step := range 40 {
+		for step := range testkit.Size(3, 40) {
 			members = slices.Clone(members)
 			for range 1 + random.IntN(4) {
 				switch at := random.IntN(len(members)); random.IntN(6) {
@@ -139,7 +141,7 @@ func TestWithEqualsNewAtScale(t *testing.T) {
 // partition is searched for in a list of all.
 func TestWithFewMembersOfManyPartitions(t *testing.T) {
 	members := named(3)
-	table := mustNew(t, members[:1], Params{Partitions: 1 << 18})
+	table := mustNew(t, members[:1], Params{Partitions: testkit.Size[uint32](1<<14, 1<<18)})
 	for _, n := range []int{2, 3, 2, 1} {
 		next, err := table.With(members[:n])
 		if err != nil {

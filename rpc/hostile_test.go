@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
@@ -71,7 +72,7 @@ func TestHostileBodies(t *testing.T) {
 
 // A single value may take more memory than its bytes, but only by a fixed factor.
 func TestAmplification(t *testing.T) {
-	const n = 1 << 18
+	n := testkit.Size(1<<15, 1<<18)
 	sized := func(head byte, count int) []byte {
 		return binary.BigEndian.AppendUint32([]byte{head}, uint32(count))
 	}

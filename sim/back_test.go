@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
@@ -13,7 +14,7 @@ import (
 // Two nodes cannot reach an owner for a while. The owner gets its calls back soon after they can
 // reach it again, even after many failed attempts and under constant traffic.
 func TestOwnerIsBackSoon(t *testing.T) {
-	for name, outage := range map[string]time.Duration{"short": time.Second, "long": 30 * time.Second} {
+	for name, outage := range map[string]time.Duration{"short": time.Second, "long": testkit.Size(10*time.Second, 30*time.Second)} {
 		t.Run(name, func(t *testing.T) {
 			sim.Test(t, sim.Config{Nodes: 6, Seed: 5, Setup: serveWhere}, func(t *testing.T, c *sim.Cluster) {
 				const caller, owner, next = 0, 1, 2

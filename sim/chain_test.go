@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
@@ -186,7 +187,7 @@ func gainsComeFromWhoServedLast(t *testing.T, first, end uint64) {
 						}
 					}
 				}
-				for range 30 {
+				for range testkit.Size(8, 30) {
 					for range 1 + random.IntN(2) {
 						switch what := random.IntN(6); {
 						case what < 3 || c.Len()-len(down) < 6:
@@ -222,7 +223,7 @@ func gainsComeFromWhoServedLast(t *testing.T, first, end uint64) {
 						t.Error(f)
 					}
 				}
-				if len(all.faults) > 0 || all.gains < 1000 {
+				if len(all.faults) > 0 || all.gains < testkit.Size(300, 1000) {
 					t.Errorf("%d of %d gains are wrong", len(all.faults), all.gains)
 				}
 				t.Logf("%d gains; of %d no node knew who had them", all.gains, all.other)
@@ -236,7 +237,7 @@ func gainsComeFromWhoServedLast(t *testing.T, first, end uint64) {
 // learn that the partition has arrived, so that none waits for that when it leaves.
 func TestChainsWhenManyJoin(t *testing.T) {
 	all := &chains{had: make(map[uint32][]holder), lives: make(map[int]*life)}
-	cfg := sim.Config{Nodes: 30, Table: router.Params{Partitions: 1 << 10}, Setup: all.follow}
+	cfg := sim.Config{Nodes: testkit.Size(10, 30), Table: router.Params{Partitions: 1 << 10}, Setup: all.follow}
 	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		time.Sleep(10 * time.Second)
 		all.mu.Lock()
@@ -246,7 +247,7 @@ func TestChainsWhenManyJoin(t *testing.T) {
 			}
 		}
 		all.mu.Unlock()
-		for _, i := range []int{1, 7, 20} {
+		for _, i := range []int{1, 7, cfg.Nodes * 2 / 3} {
 			begun := c.Now()
 			if err := c.Stop(i); err != nil {
 				t.Error(err)

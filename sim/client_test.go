@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -50,7 +51,7 @@ func TestClientFollowsMoves(t *testing.T) {
 				}
 			})
 		}
-		for range 20 {
+		for range testkit.Size(3, 20) {
 			i, err := c.Add()
 			if err != nil {
 				t.Fatal(err)

@@ -75,7 +75,7 @@ func TestCallsEndByTheirDeadline(t *testing.T) {
 func TestPoisonCheckEndsWithTheCall(t *testing.T) {
 	const timeout = time.Second
 	p := &poisoned{most: 2}
-	sim.Test(t, sim.Config{Nodes: 6, Seed: 3, Setup: p.serve}, func(t *testing.T, c *sim.Cluster) {
+	sim.Test(t, p.sixNodes(), func(t *testing.T, c *sim.Cluster) {
 		first, due := -1, time.Now().Add(timeout)
 		p.c, p.how = c, func(c *sim.Cluster, i int) {
 			if first < 0 {

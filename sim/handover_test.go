@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
@@ -111,7 +112,7 @@ func TestSessionsMoveWithTheirPartitions(t *testing.T) {
 }
 
 func moveSessions(t *testing.T, edit func(*sim.Config)) {
-	const sessions, rounds = 300, 3
+	sessions, rounds := testkit.Size(100, 300), testkit.Size(1, 3)
 	var mu sync.Mutex
 	programs := make(map[int]*program)
 	cfg := sim.Config{
@@ -133,7 +134,7 @@ func moveSessions(t *testing.T, edit func(*sim.Config)) {
 		check := func(after string) {
 			t.Helper()
 			c.MustConverge(t, time.Minute)
-			time.Sleep(30 * time.Second) // until the hooks have ended
+			time.Sleep(testkit.Size(5*time.Second, 30*time.Second)) // until the hooks have ended
 			table, missing := c.Node(0).Table(), 0
 			for i := range sessions {
 				key := fmt.Sprintf("key-%d", i)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
 )
@@ -106,6 +107,11 @@ func crashAndBoot(c *sim.Cluster, i int) {
 	_ = c.Boot(i)
 }
 
+// sixNodes is a mesh that serves the methods of p.
+func (p *poisoned) sixNodes() sim.Config {
+	return sim.Config{Nodes: 6, Seed: 3, Table: router.Params{Partitions: 1 << 8}, Setup: p.serve}
+}
+
 // If processes go down under a call, the call is not repeated after the second one.
 func TestPoisonCalls(t *testing.T) {
 	// Without a destination, the call goes to the key.
@@ -139,7 +145,7 @@ func TestPoisonCalls(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := &poisoned{how: x.how, most: 100}
-			sim.Test(t, sim.Config{Nodes: 6, Seed: 3, Setup: p.serve}, func(t *testing.T, c *sim.Cluster) {
+			sim.Test(t, p.sixNodes(), func(t *testing.T, c *sim.Cluster) {
 				p.c = c
 				err := x.call(t.Context(), c, keyOfOthers(c))
 				e := rpc.AsError(err)
@@ -169,7 +175,7 @@ func TestPoisonCallsOfHandlers(t *testing.T) {
 	for by, down := range map[string]int64{"not idempotent": 1, "without retries": 2, "a stream": 1} {
 		t.Run(by, func(t *testing.T) {
 			p := &poisoned{how: (*sim.Cluster).Crash, most: 100}
-			sim.Test(t, sim.Config{Nodes: 6, Seed: 3, Setup: p.serve}, func(t *testing.T, c *sim.Cluster) {
+			sim.Test(t, p.sixNodes(), func(t *testing.T, c *sim.Cluster) {
 				p.c = c
 				_, err := onward.Call(t.Context(), c.Node(0), &poisonRequest{Key: keyOfOthers(c), By: by}, rpc.Peer("n001"), rpc.Timeout(20*time.Second))
 				if e := rpc.AsError(err); e == nil || e.Code != rpc.Unavailable || e.RetryAfter != rpc.NeverRetry || rpc.NotExecuted(e) {
@@ -206,7 +212,7 @@ func TestCallsThatAreNotPoison(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := &poisoned{how: how, most: 2}
-			sim.Test(t, sim.Config{Nodes: 6, Seed: 3, Setup: p.serve}, func(t *testing.T, c *sim.Cluster) {
+			sim.Test(t, p.sixNodes(), func(t *testing.T, c *sim.Cluster) {
 				p.c = c
 				if _, err := poison.Call(t.Context(), c.Node(0), &poisonRequest{}, rpc.Key(keyOfOthers(c)), rpc.Timeout(time.Minute)); err != nil {
 					t.Errorf("%v", err)
@@ -219,14 +225,14 @@ func TestCallsThatAreNotPoison(t *testing.T) {
 		})
 	}
 	p := &poisoned{how: (*sim.Cluster).Crash, most: 1}
-	sim.Test(t, sim.Config{Nodes: 6, Seed: 3, Setup: p.serve}, func(t *testing.T, c *sim.Cluster) {
+	sim.Test(t, p.sixNodes(), func(t *testing.T, c *sim.Cluster) {
 		p.c = c
 		if _, err := poison.Call(t.Context(), c.Node(0), &poisonRequest{}, rpc.Key(keyOfOthers(c))); err != nil {
 			t.Errorf("one that goes down: %v", err)
 		}
 	})
 	q := &poisoned{how: (*sim.Cluster).Crash, most: 3}
-	sim.Test(t, sim.Config{Nodes: 6, Seed: 3, Setup: q.serve}, func(t *testing.T, c *sim.Cluster) {
+	sim.Test(t, q.sixNodes(), func(t *testing.T, c *sim.Cluster) {
 		q.c = c
 		var lost losses
 		call := rpc.Call{

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
@@ -78,7 +79,7 @@ func TestServicesOfDifferentNodes(t *testing.T) {
 		members("chat", 6)
 		joined := calls.Load()
 		c.Eventually(t, time.Minute, func() error {
-			if n := calls.Load() - joined; n < 5000 {
+			if n := calls.Load() - joined; n < testkit.Size[int64](500, 5000) {
 				return fmt.Errorf("%d calls since the node has joined", n)
 			}
 			return nil

@@ -12,6 +12,7 @@ import (
 
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -99,7 +100,7 @@ func (v *variant) round(ctx context.Context, b testing.TB, calls int) {
 // Tracing costs a call no allocation if Config.Ratio leaves it out, or if its trace is not sampled.
 // The test runs alone, because it counts those of the whole process.
 func TestUnsampledCallsAllocateNothing(t *testing.T) {
-	const calls = 64 * 100
+	calls := 64 * testkit.Size(10, 100)
 	allocs := func(v *variant, ctx context.Context) float64 { // the least, because what runs in the background adds some
 		least := math.Inf(1)
 		for range 5 {

@@ -31,7 +31,7 @@ type app struct {
 // execute runs the command that args name, and returns the exit status.
 func (a *app) execute(ctx context.Context, args []string) int {
 	root := newRoot(a)
-	root.SetArgs(args)
+	root.SetArgs(append([]string{}, args...)) // cobra takes nil for os.Args
 	cmd, err := root.ExecuteContextC(ctx)
 	return a.report(cmd, err)
 }

@@ -43,7 +43,7 @@ func TestSimJSON(t *testing.T) {
 // The output names a broken invariant and the command to run the scenario again. The exit status is
 // 1.
 func TestSimBroken(t *testing.T) {
-	args := []string{"sim", "crash-one", "--nodes", "4", "--duration", "15s", "--set", "profile=local", "--plant", "retry-ambiguous", "--set", "workload={rate: 400, writes: 1, work: 20ms}"}
+	args := []string{"sim", "crash-one", "--nodes", "4", "--duration", "15s", "--set", "profile=local", "--plant", "retry-ambiguous", "--set", "workload={rate: 40, writes: 1, work: 1s, timeout: 5s}"}
 	r := program(t, "", args...)
 	if r.status != exitFailure || !strings.Contains(r.out, "BROKEN "+scenario.InvOnce) || !strings.Contains(r.out, "--plant retry-ambiguous") {
 		t.Errorf("status %d\n%s%s", r.status, r.out, r.errOut)

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
@@ -67,7 +68,7 @@ func (d *ledger) check(l *harness, outcome []bool) {
 
 // TestDrainUnderLoad checks that draining under load loses no call. Each call either succeeds, or
 // it is unsent and was not executed. Calls go in both directions, and one side or both drain.
-func TestDrainUnderLoad(t *testing.T) { drainUnderLoad(t, 3) }
+func TestDrainUnderLoad(t *testing.T) { drainUnderLoad(t, testkit.Size(3, 15)) }
 
 func drainUnderLoad(t *testing.T, rounds int) {
 	const most = 200_000
@@ -120,7 +121,7 @@ func drainSome(round int, b, a *Endpoint) {
 
 // TestDrainWhileDialling lets peers dial while a host drains. Calls on connections that come up
 // during the drain must not be lost either.
-func TestDrainWhileDialling(t *testing.T) { drainWhileDialling(t, 5) }
+func TestDrainWhileDialling(t *testing.T) { drainWhileDialling(t, testkit.Size(1, 15)) }
 
 func drainWhileDialling(t *testing.T, rounds int) {
 	overAll(t, func(l *harness) {

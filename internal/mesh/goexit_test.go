@@ -6,6 +6,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
@@ -44,7 +45,7 @@ func TestHandlersThatEndTheirGoroutine(t *testing.T) {
 		var wg sync.WaitGroup
 		for range 8 {
 			wg.Go(func() {
-				for range 5 {
+				for range testkit.Size(1, 5) {
 					want("inline", 1, CodeInternal)
 					want("inline", 0, CodeOK)
 					want("inline fine", 9, CodeOK)

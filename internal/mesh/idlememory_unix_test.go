@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // idleTarget is how much memory an idle connection may use on one side, in bytes. Under TLS,
@@ -79,7 +81,7 @@ func TestIdleMemory(t *testing.T) {
 	for name, target := range idleTarget {
 		t.Run(name, func(t *testing.T) {
 			l := &harness{t, networks(t)[name]()}
-			atRest, used := idleMemory(l, 400)
+			atRest, used := idleMemory(l, testkit.Size(100, 400))
 			t.Logf("%s: %.0f bytes for both sides of an idle connection, %.0f just after a call", name, atRest, used)
 			if atRest > 2*target {
 				t.Errorf("an idle connection takes %.0f bytes on both sides together, more than %.0f", atRest, 2*target)

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
@@ -36,8 +37,9 @@ func TestLongBodies(t *testing.T) {
 		}}})
 		c := l.dial(l.endpoint(Config{Name: "a"}), h)
 		sizes := []int{wire.Chunk, wire.Chunk + 1, 2 * wire.Chunk, DefaultWindow - 1, DefaultWindow + 1, 3 << 20, DefaultMaxBody}
+		sizes = testkit.Size(sizes[:5], sizes)
 		if l.narrow() {
-			sizes = sizes[:5]
+			sizes = sizes[:testkit.Size(3, 5)]
 		}
 		var wg sync.WaitGroup
 		for i, n := range sizes {

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
@@ -55,7 +56,7 @@ func TestCancelMeetsReply(t *testing.T) {
 
 // TestCloseMeetsEverything calls Close while the endpoint does everything else that it can do.
 // Close must return, and no part of the endpoint may still run then.
-func TestCloseMeetsEverything(t *testing.T) { closeMeetsEverything(t, 10) }
+func TestCloseMeetsEverything(t *testing.T) { closeMeetsEverything(t, testkit.Size(2, 30)) }
 
 func closeMeetsEverything(t *testing.T, rounds int) {
 	r := seeded(t)

@@ -13,9 +13,11 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
-var soakFlag = flag.Duration("soak", time.Second, "how long TestSoak runs, over all its networks")
+var soakFlag = flag.Duration("soak", testkit.Size(300*time.Millisecond, time.Second), "how long TestSoak runs, over all its networks")
 
 // soak makes calls and streams of every kind over connections that are cut every second, and counts
 // the outcomes.
@@ -75,8 +77,8 @@ func (l *ledgerOf) check(t testing.TB) {
 	}
 }
 
-// TestSoak runs for a second by default. The real test is -soak 10m. It checks each answer, and
-// that no call is lost and everything used is released.
+// TestSoak runs only for a moment by default. The real test is -soak 10m. It checks each answer,
+// and that no call is lost and everything used is released.
 func TestSoak(t *testing.T) {
 	seed := *seedFlag
 	if seed == 0 {

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
@@ -171,7 +172,10 @@ func TestOneWayStreams(t *testing.T) {
 	overAll(t, func(l *harness) {
 		c, h := l.pair(streamKinds())
 		for _, shape := range []struct{ n, size int }{{0, 0}, {1, 0}, {2000, 64}, {300, 5000}, {20, 100_000}} {
-			n, size := shape.n, shape.size
+			n, size := testkit.Size(min(shape.n, 1+shape.n/8), shape.n), shape.size
+			if l.narrow() {
+				size = testkit.Size(size/20, size)
+			}
 			args := binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(nil, uint32(n)), uint32(size))
 			s := l.stream(c, "list", args)
 			for i := range n {

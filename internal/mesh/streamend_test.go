@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
@@ -221,7 +222,7 @@ func TestDrainWithOpenStreams(t *testing.T) {
 		eventually(l, "goaway", func() bool { return c.goaway.Load() })
 		_, _, err := c.Open(context.Background(), &Request{Method: "echo"})
 		is(l, "new stream", err, ErrShutdown, true)
-		for n := range 30 {
+		for n := range testkit.Size(6, 30) {
 			msg := pattern(n*10_000, 1)
 			if l.narrow() {
 				msg = msg[:n]

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
@@ -70,7 +71,7 @@ func TestSlowReaderStopsItsOwnStream(t *testing.T) {
 				l.Errorf("%d bytes lie unread, more than %d", there.in.memory(), most)
 			}
 			other := l.stream(side, "echo", nil)
-			for i := range 20 {
+			for i := range testkit.Size(4, 20) {
 				msg := pattern(3000*i, 1)
 				if err := other.Send(msg); err != nil {
 					l.Fatal(err)
@@ -338,7 +339,7 @@ func TestRandomStreams(t *testing.T) {
 		for range 8 {
 			seed := r.Uint64()
 			wg.Go(func() {
-				for n := range uint64(12) {
+				for n := range testkit.Size[uint64](2, 12) {
 					if err := callDuplex(c, seed+2*n); err != nil {
 						l.Error(err)
 					}

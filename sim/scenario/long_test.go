@@ -15,13 +15,11 @@ func TestShippedOthers(t *testing.T) {
 	}
 }
 
-func TestRandomHoldsMore(t *testing.T) {
-	randomHold(t, 10)
-}
-
-func TestPlantedMore(t *testing.T) {
+// TestPlanted checks that each planted bug breaks an invariant that is meant to detect it.
+func TestPlanted(t *testing.T) {
 	plantedBreaks(t, map[string]string{
 		"":                   "",
+		"stale-table":        InvAgreement,
 		"serve-foreign":      InvOwnership,
 		"retry-ambiguous":    InvOnce,
 		"no-refutation":      InvAlive,

@@ -52,6 +52,7 @@ name: leaver
 nodes: 6
 profile: local
 duration: 12s
+partitions: 256
 workload: {rate: 20, work: 3s, timeout: 5s}
 timeline:
   - {at: 2s, do: stop, nodes: 5, for: 4s}
@@ -80,6 +81,8 @@ name: overlap
 nodes: 4
 profile: local
 duration: 12s
+partitions: 256
+workload: {rate: 10}
 timeline:
 `
 	for name, test := range map[string]struct{ timeline, want string }{

@@ -1,3 +1,5 @@
+//go:build long
+
 package scenario
 
 import (
@@ -23,11 +25,6 @@ timeline:
   - {at: 22s, do: crash, nodes: last}
   - {at: 24s, do: unreachable, for: 14s}
 `
-
-// TestPlanted checks that each planted bug breaks an invariant that is meant to detect it.
-func TestPlanted(t *testing.T) {
-	plantedBreaks(t, map[string]string{"stale-table": InvAgreement})
-}
 
 // plantedBreaks checks that each bug breaks its invariant.
 func plantedBreaks(t *testing.T, bugs map[string]string) {

@@ -4,12 +4,14 @@ import (
 	"os"
 	"strconv"
 	"testing"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // TestRandomHolds checks that all invariants hold in random scenarios. FUZZ=N runs the first N. The
 // step sim of .ci/run runs more.
 func TestRandomHolds(t *testing.T) {
-	n := uint64(2)
+	n := testkit.Size[uint64](1, 10)
 	if text := os.Getenv("FUZZ"); text != "" {
 		n, _ = strconv.ParseUint(text, 10, 64)
 	}

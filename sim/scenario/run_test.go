@@ -1,7 +1,6 @@
 package scenario
 
 import (
-	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
@@ -13,13 +12,14 @@ nodes: 6
 profile: local
 duration: 20s
 workload:
-  rate: 200
+  rate: 30
   writes: 0.3
 timeline:
   - {at: 3s, do: crash, nodes: 2, for: 6s}
   - {at: 12s, do: partition, nodes: 1/2, for: 4s}
 `
 
+// A run with a crash and a partition holds its invariants, and measures what happened.
 func TestQuick(t *testing.T) {
 	s, err := Parse(strings.NewReader(quick))
 	if err != nil {
@@ -29,9 +29,9 @@ func TestQuick(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.Series = Series{}
-	b, _ := json.MarshalIndent(r, "", " ")
-	t.Logf("%s", b)
+	if u := r.Summary; len(r.Broken) > 0 || u.Calls < 400 || u.DetectionS == nil || u.MovedPartitions == 0 {
+		t.Errorf("broken: %+v; summary: %+v", r.Broken, u)
+	}
 }
 
 func sprint(s *Spread) string { return fmt.Sprintf("%.2f/%.2f/%.2f", s.Min, s.P50, s.Max) }

@@ -2,9 +2,9 @@ package scenario
 
 import "testing"
 
-// brief are the shipped scenarios that run with the other tests: one of each kind, and those that
-// take little time. The others run with -tags long. The step sim of .ci/run runs them all.
-var brief = []string{"crash-one", "first-restarts", "join-storm", "many-services", "name-conflict", "steady"}
+// brief are the shipped scenarios that run with the other tests, because they take little time.
+// The others run with -tags long. The step sim of .ci/run runs them all.
+var brief = []string{"many-services", "name-conflict"}
 
 // TestShipped checks that all invariants hold in shipped scenarios.
 func TestShipped(t *testing.T) {

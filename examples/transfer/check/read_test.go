@@ -13,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/examples/transfer/bank"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/outbox"
+	"github.com/meshnode/meshnode/router"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -23,7 +24,7 @@ func keep(t *testing.T, dir string) *outbox.Box {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	n, err := node.New(node.Config{Name: "a"})
+	n, err := node.New(node.Config{Name: "a", Table: router.Params{Partitions: 64}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,14 +8,18 @@ import (
 	"os/exec"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 )
 
 const repository = "../../.."
 
+// loaded returns the packages of the repository, which no test may change.
+var loaded = sync.OnceValues(func() ([]*Package, error) { return Load(repository) })
+
 // TestRepository checks the whole tree against the rules of the repository.
 func TestRepository(t *testing.T) {
-	pkgs, err := Load(repository)
+	pkgs, err := loaded()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,7 +41,7 @@ type listed struct {
 // TestGraphMatchesGoList compares the imports that Load finds with those of the go command. Load
 // must find each of them, or the checks would miss violations.
 func TestGraphMatchesGoList(t *testing.T) {
-	pkgs, err := Load(repository)
+	pkgs, err := loaded()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,11 +21,11 @@ const otherLines = "## All other lines"
 // TestLogsDocumented holds docs/logs.md against the code. The page has a row for each line that a
 // node logs at the level info or above, with its level and fields.
 func TestLogsDocumented(t *testing.T) {
-	pkgs, err := Load(repository)
+	pkgs, err := loaded()
 	if err != nil {
 		t.Fatal(err)
 	}
-	rows := logRows(LogLines(slices.DeleteFunc(pkgs, func(p *Package) bool { return !matchAny(logged, p.Path) })))
+	rows := logRows(LogLines(slices.DeleteFunc(slices.Clone(pkgs), func(p *Package) bool { return !matchAny(logged, p.Path) })))
 	if len(rows) < 50 {
 		t.Fatalf("the code has %d lines only", len(rows))
 	}

@@ -68,7 +68,6 @@ func House() Rules {
 		BadNames: []string{"util", "common", "helper", "manager"},
 		MaxLines: 400, MaxFields: 20, MaxFunction: 60, MaxColumns: 100, Unused: true,
 		Exceptions: slices.Concat(oversized(), seams(), []Exception{
-			{Rule: "skip", File: "internal/simulation/exact/harness_test.go", Name: "slow", Why: "-short leaves out building for wasip1"},
 			{Rule: "global", File: "internal/simulation/simtime/race_on.go", Name: "bubbles", Why: "the number of processors belongs to the process"},
 			{Rule: "use", File: "cmd/meshnode/socket.go", Name: "net.DialTimeout", Why: "a Unix socket is on no network"},
 			{Rule: "use", File: "cmd/meshnode/socket.go", Name: "net.Listen", Why: "a Unix socket is on no network"},

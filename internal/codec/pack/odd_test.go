@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
@@ -136,7 +137,7 @@ func fieldsOf(k kit) []string {
 	return names
 }
 
-func TestOddInput(t *testing.T) { oddInput(t, 25) }
+func TestOddInput(t *testing.T) { oddInput(t, testkit.Size(200, 5)) }
 
 // oddInput compares the codec with the model on odd input. It tries each value in each field. It
 // also puts two values into the same field, where the second is every step-th one. The choice of
@@ -213,7 +214,7 @@ func TestTruncated(t *testing.T) {
 			t.Fatalf("the first %d of %d bytes are %+v", n, len(b), v)
 		}
 		compare(t, k, b[:n])
-		for _, c := range []byte{0, 0xc0, 0xc1, 0x91, 0xdd, 0xff} {
+		for _, c := range testkit.Size([]byte{0xdd}, []byte{0, 0xc0, 0xc1, 0x91, 0xdd, 0xff}) {
 			other := bytes.Clone(b)
 			other[n] = c
 			compare(t, k, other)

@@ -10,6 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
@@ -49,7 +50,8 @@ func TestBounds(t *testing.T) {
 		MS map[string]string
 	}
 	ct := codecOf[texts](t)
-	for _, n := range []int{0, 1, 15, 16, 31, 32, 63, 64, 65, 127, 255, 256, 257, 4096, 65535, 65536} {
+	lengths := []int{0, 1, 15, 16, 31, 32, 63, 64, 65, 127, 255, 256, 257}
+	for _, n := range testkit.Size(lengths, append(lengths, 4096, 65535, 65536)) {
 		v := texts{
 			S: strings.Repeat("s", n), B: bytes.Repeat([]byte{1}, n), N: make([]int8, n), L: make([]string, n),
 			M: map[int]bool{}, MS: map[string]string{},

@@ -1,3 +1,5 @@
+//go:build long
+
 package exact
 
 import (
@@ -12,7 +14,6 @@ import (
 
 // A program is built only once for the same sources. Only the files that it consists of count.
 func TestBuildOnce(t *testing.T) {
-	slow(t)
 	m, cache := newModule(t), t.TempDir()
 	first, compiled, err := m.build(cache)
 	if err != nil || compiled != 1 {
@@ -51,7 +52,6 @@ func TestBuildOnce(t *testing.T) {
 }
 
 func TestBuildErrors(t *testing.T) {
-	slow(t)
 	ctx, cache := t.Context(), t.TempDir()
 	other := module{t, t.TempDir()}
 	other.write("go.mod", "module example.com/other\n\ngo 1.26.0\n")
@@ -96,7 +96,6 @@ func TestBuildWithoutGo(t *testing.T) {
 // Outside of all modules, only an executable of a released version can find its sources, and this
 // test is none. In a module that requires this one, go list finds them.
 func TestBuildFindsTheSources(t *testing.T) {
-	slow(t)
 	ctx := t.Context()
 	here, err := findSource(ctx, filepath.Join("..", "..", ".."))
 	if err != nil {

@@ -9,7 +9,11 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"go.uber.org/goleak"
 )
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func testProgram(text string) *Program { return NewProgram([]byte("\x00asm"+text), "go1.99") }
 
@@ -107,4 +111,14 @@ func TestPruneEndsBrokenBuilds(t *testing.T) {
 	if len(left) != 2 || filepath.Base(left[0]) != buildPrefix+"new" || filepath.Base(left[1]) != "foreign" {
 		t.Errorf("left: %v", left)
 	}
+}
+
+// entries returns the names in a cache that begin with prefix.
+func entries(t *testing.T, cache, prefix string) []string {
+	t.Helper()
+	names, err := filepath.Glob(filepath.Join(cache, prefix+"*"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return names
 }

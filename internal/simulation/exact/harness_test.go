@@ -1,3 +1,5 @@
+//go:build long
+
 package exact
 
 import (
@@ -7,11 +9,7 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
-
-	"go.uber.org/goleak"
 )
-
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // harness is a separate cache with the programs built into it.
 type harness struct {
@@ -23,14 +21,6 @@ type harness struct {
 
 func newLab(t *testing.T) *harness {
 	return &harness{cache: t.TempDir(), built: make(map[string]*Program)}
-}
-
-// slow skips a test that builds programs in short mode.
-func slow(t *testing.T) {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("NOT TESTED with -short: building programs for wasip1 and running them, which takes up to a minute")
-	}
 }
 
 // program returns the program of a main package of this module.
@@ -106,14 +96,4 @@ func (m module) build(cache string) (p *Program, compiled int, err error) {
 		Dir: m.dir, Package: "./tiny", Cache: cache, Progress: func(string) { compiled++ },
 	})
 	return p, compiled, err
-}
-
-// entries returns the names in a cache that begin with prefix.
-func entries(t *testing.T, cache, prefix string) []string {
-	t.Helper()
-	names, err := filepath.Glob(filepath.Join(cache, prefix+"*"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return names
 }

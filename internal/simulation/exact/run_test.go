@@ -1,3 +1,5 @@
+//go:build long
+
 package exact
 
 import (
@@ -14,7 +16,6 @@ import (
 const probe = "./internal/simulation/exact/testdata/probe"
 
 func TestRun(t *testing.T) {
-	slow(t)
 	l := newLab(t)
 	p := l.program(t, probe)
 	for name, test := range map[string]func(*testing.T, *harness, *Program){

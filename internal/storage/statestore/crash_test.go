@@ -11,6 +11,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 const (
@@ -63,9 +65,10 @@ func child(path string) int {
 // call must have its effect exactly once, with its outcome and its follow-up. Failed calls must
 // leave nothing.
 func TestKill(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "store")
 	done := map[string]uint64{}
-	for round := range 5 {
+	for round := range testkit.Size(2, 5) {
 		acknowledged := kill(t, path, round, 300+round*200)
 		for _, id := range acknowledged {
 			var caller int

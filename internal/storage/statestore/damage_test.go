@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"go.etcd.io/bbolt"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 var (
@@ -109,6 +111,8 @@ func viaBolt(t *testing.T, file []byte) map[string]string {
 // in the headers of other pages, and few elsewhere.
 func worth(r *rand.Rand, i int) bool {
 	switch page, at := i/os.Getpagesize(), i%os.Getpagesize(); {
+	case r.IntN(testkit.Size(5, 1)) > 0: // the short form takes a sample of them
+		return false
 	case at < 96 && page < 2:
 		return true
 	case at < 96:
@@ -137,7 +141,8 @@ func TestPointers(t *testing.T) {
 		}
 		for _, at := range at {
 			was := order.Uint64(file[at:])
-			for _, to := range []uint64{uint64(id), 0, was - 1, was + 1, uint64(r.IntN(70)), r.Uint64()} {
+			wrong := []uint64{uint64(id), 0, was - 1, was + 1, uint64(r.IntN(70)), r.Uint64()}
+			for _, to := range testkit.Size(wrong[tried%len(wrong):][:1], wrong) {
 				order.PutUint64(file[at:], to)
 				got, err := content(file)
 				if err == nil && !maps.Equal(got, want) {
@@ -154,7 +159,7 @@ func TestPointers(t *testing.T) {
 		}
 	}
 	t.Logf("%d of %d found", found, tried)
-	if found < 30 {
+	if found < testkit.Size(10, 30) {
 		t.Errorf("%d of %d found", found, tried)
 	}
 }
@@ -202,7 +207,7 @@ func TestSectors(t *testing.T) {
 	check(t, err)
 	r := source(t)
 	found := 0
-	const tries = 600
+	tries := testkit.Size(150, 600)
 	for range tries {
 		damaged := bytes.Clone(file)
 		size := []int{sectorLen, os.Getpagesize()}[r.IntN(2)]
@@ -231,6 +236,7 @@ func TestSectors(t *testing.T) {
 
 // TestOpenDamaged opens files with a flipped byte, and uses those that can be opened.
 func TestOpenDamaged(t *testing.T) {
+	t.Parallel()
 	file := sample(t)
 	r := source(t)
 	path := filepath.Join(t.TempDir(), "store")

@@ -72,6 +72,7 @@ func TestForeign(t *testing.T) {
 
 // TestUnborn interrupts the creation of a file at each sector, in both orders.
 func TestUnborn(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	db, err := bbolt.Open(filepath.Join(dir, "new"), 0o600, nil)
 	check(t, err)

@@ -24,6 +24,7 @@ func carry(t testing.TB, from, to *Store, p uint64, epoch uint64, limit int) {
 }
 
 func TestHandover(t *testing.T) {
+	t.Parallel()
 	for _, limit := range []int{1, 100, 5000, 1 << 20} {
 		t.Run(fmt.Sprint(limit), func(t *testing.T) {
 			a := fresh(t, 2, Config{})
@@ -302,6 +303,7 @@ func TestNewerStage(t *testing.T) {
 
 // TestPurge deletes outcomes. Their calls must then be refused, here and where the partition goes.
 func TestPurge(t *testing.T) {
+	t.Parallel()
 	ctx := t.Context()
 	l := fresh(t, 600, Config{Retention: time.Minute})
 	soon, late := time.Now().Add(time.Hour), time.Now().Add(2*time.Hour)

@@ -307,6 +307,7 @@ func (m *model) check(rt *rapid.T) {
 // TestModel lets three state stores hand over two partitions to each other, mixed with calls,
 // crashes, and lost and late chunks. rapid prints the seed of a failure and how to repeat it.
 func TestModel(t *testing.T) {
+	t.Parallel()
 	total := map[string]int{}
 	rapid.Check(t, func(rt *rapid.T) {
 		m := newModel(rt)

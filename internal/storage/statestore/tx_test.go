@@ -17,6 +17,7 @@ import (
 
 // TestBucket compares buckets with a map, within transactions that succeed or fail.
 func TestBucket(t *testing.T) {
+	t.Parallel()
 	l := fresh(t, 1, Config{})
 	round := 0
 	rapid.Check(t, func(rt *rapid.T) {
@@ -242,6 +243,7 @@ func TestNoFolder(t *testing.T) {
 
 // TestPurgeMany deletes more outcomes of one partition than fit into one transaction.
 func TestPurgeMany(t *testing.T) {
+	t.Parallel()
 	l := fresh(t, 2, Config{Retention: time.Minute})
 	const n = purgeBatch + 5
 	end := time.Now().Add(2 * time.Hour)

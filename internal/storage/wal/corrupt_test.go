@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/storage/disk/faulty"
 )
 
@@ -57,13 +58,14 @@ func smallLog(t testing.TB) (*faulty.FS, *actor) {
 // named reports whether an error is one that a damaged log may return.
 func named(err error) bool { return errors.Is(err, ErrCorrupt) || errors.Is(err, ErrNewerFormat) }
 
-// TestFlips flips bits in every byte of a log, one byte at a time. Opening the log must return
+// TestFlips flips bits in a log, one byte at a time: in the long form, in every one.
+// Opening the log must return
 // everything, or an error that names the file.
 func TestFlips(t *testing.T) {
 	fsys, a := smallLog(t)
 	outcome := make(map[string]int)
 	for _, name := range fsys.Names("/data") {
-		for offset := range fsys.Get(name) {
+		for offset := 0; offset < len(fsys.Get(name)); offset += testkit.Size(7, 1) {
 			mask := []byte{0x01, 0x80, 0xff, 0x10}[offset%4]
 			damaged := fsys.Kill()
 			damaged.Flip(name, int64(offset), mask)

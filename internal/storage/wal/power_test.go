@@ -6,6 +6,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/internal/storage/disk/faulty"
 )
@@ -62,10 +63,7 @@ func film(t *testing.T, seed uint64, steps, each int) (images []image) {
 // several ways each. The log must then hold a prefix of what was appended, including everything
 // acknowledged. Afterwards the log continues, and the power fails again.
 func TestPowerFailure(t *testing.T) {
-	seeds, each := 6, 4
-	if testing.Short() {
-		seeds = 2
-	}
+	seeds, each := testkit.Size(1, 6), testkit.Size(2, 4)
 	images, cut := 0, 0
 	for seed := range uint64(seeds) {
 		for i, m := range film(t, seed, 25, each) {
@@ -108,7 +106,7 @@ func TestPowerFailure(t *testing.T) {
 // TestPowerFailureInRecovery cuts the power at each operation while the log is being opened after a
 // power failure.
 func TestPowerFailureInRecovery(t *testing.T) {
-	for i, m := range film(t, 3, 12, 2) {
+	for i, m := range film(t, 3, testkit.Size(6, 12), testkit.Size(1, 2)) {
 		var images []image
 		m.fsys.Inject(func(op faulty.Op) error {
 			images = append(images, image{m.fsys.Crash(uint64(i + op.N)), m.story.clone(), fmt.Sprintf("%s, and %v", m.what, op)})

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // job is a call inside the simulated service. end is a time. For a cpu, it is the amount of work
@@ -277,9 +279,9 @@ func TestOverload(t *testing.T) {
 		{"ours", func() limiter { return newOurs(1) }},
 	}
 	for _, kind := range []string{"slots", "cpu", "hasty"} {
-		for _, lim := range limiters {
+		for _, lim := range testkit.Size(limiters[3:], limiters) { // the others are there to compare
 			peak := 0.0
-			for _, times := range []float64{0.5, 0.8, 1, 1.5, 2, 3, 4} {
+			for _, times := range testkit.Size([]float64{1, 3}, []float64{0.5, 0.8, 1, 1.5, 2, 3, 4}) {
 				c := kinds()[kind]()
 				capacity := c.rate
 				c.rate, c.length, c.warmUp = capacity*times, 32*time.Second, 2*time.Second

@@ -54,10 +54,10 @@ func echo(name string) http.Handler {
 func TestRequests(t *testing.T) {
 	bothWays(t, func(t *testing.T, short bool) {
 		all := sites(t, 3, short, echo)
-		for _, owner := range all {
+		for _, owner := range testkit.Size(all[1:2], all) {
 			user := userOf(owner)
 			for _, through := range all {
-				for _, size := range []int{0, 1, chunk, maxKept + 1, 3 << 20} {
+				for _, size := range []int{0, 1, chunk, maxKept + 1, testkit.Size(maxReply+1, 3<<20)} {
 					sent := strings.Repeat("x", size)
 					got := through.request(t, "POST", "/echo?a=%2F&b", user, strings.NewReader(sent))
 					if got.StatusCode != 200 || got.body != sent || got.Header.Get("X-By") != owner.name || got.Header.Get("Mesh-Node") != owner.name {
