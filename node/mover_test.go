@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -152,6 +153,7 @@ func TestCallsAmongMovingKeys(t *testing.T) {
 				case <-stop:
 					return
 				default:
+					runtime.Gosched() // local calls never wait, and with one processor no node could join
 				}
 				key, at := fmt.Sprint(i), time.Now()
 				got, err := relay.Call(context.Background(), a, &key, rpc.Key(fmt.Sprint(count)))
