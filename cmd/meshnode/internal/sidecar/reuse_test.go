@@ -80,8 +80,9 @@ func (c *lateConn) Close() error {
 
 // A connection that the program has closed gets no request. If the program still runs, the request
 // takes a new one. If not, the caller learns that nothing was executed.
+//
+// Not parallel: a child of another test holds a closed port open between its fork and its exec.
 func TestClosedConnectionsAreNotUsed(t *testing.T) {
-	t.Parallel()
 	const text = `"tea"`
 	post := func(length int64) func(*App) (string, bool, error) {
 		return func(a *App) (string, bool, error) {
