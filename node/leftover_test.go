@@ -121,8 +121,9 @@ func TestEndedCallsKeepNothing(t *testing.T) {
 				eventually(t, "handlers end", func() error { return busy(nodes) })
 			}
 			var sizes []float64
-			for range 5 { // gossip makes some noise, but not each time; what is kept is there each time
-				sizes = append(sizes, keptByEach(quiet, 25))
+			// Gossip and the runtime's caches add bytes that do not grow with n. What is kept does.
+			for n := 25; n <= 800; n *= 2 {
+				sizes = append(sizes, keptByEach(quiet, n))
 				if slices.Min(sizes) <= 200 {
 					return
 				}

@@ -45,6 +45,7 @@ func tellingLab(t *testing.T) (a, b *Node, infos chan rpc.Info) {
 			return nil, nil
 		}
 	}
+	agree(t, nodes...) // on the service that is new
 	return nodes[0], nodes[1], infos
 }
 

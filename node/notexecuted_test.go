@@ -29,13 +29,14 @@ type executedLab struct {
 	gone  chan string // what a handler that waits has begun
 }
 
-func newExecutedLab(t *testing.T) *executedLab {
+// newExecutedLab starts the nodes. Each serves at most maxServed calls at once; 0 is the default.
+func newExecutedLab(t *testing.T, maxServed int) *executedLab {
 	l := &executedLab{harness: newLab(t), wires: newWires(), gone: make(chan string, 100)}
 	l.edit = func(cfg *Config) {
 		if cfg.Name == "a" {
 			cfg.Network = l.wires
 		}
-		cfg.Limits.Transport = transport.Limits{MaxBody: 64 << 10, MaxServed: 2}
+		cfg.Limits.Transport = transport.Limits{MaxBody: 64 << 10, MaxServed: maxServed}
 	}
 	l.do["fail"] = func(_ context.Context, _ *Node, req *job) (*report, error) {
 		for _, code := range rpc.Codes() {
@@ -81,7 +82,7 @@ func (l *executedLab) call(req *job, opts ...rpc.CallOption) error {
 // NotExecuted is true exactly when no handler can have begun.
 func TestNotExecuted(t *testing.T) {
 	t.Parallel()
-	l := newExecutedLab(t)
+	l := newExecutedLab(t, 0)
 	client := dial(t, l.a, ClientConfig{HomeOnly: true})
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -165,7 +166,7 @@ func TestNotExecuted(t *testing.T) {
 // A node that already serves as many calls as it accepts has not executed the call that it refuses.
 func TestNotExecutedWhenFull(t *testing.T) {
 	t.Parallel()
-	l := newExecutedLab(t)
+	l := newExecutedLab(t, 2)
 	ctx, cancel := context.WithCancel(t.Context())
 	calls := make(chan error, 2)
 	for range cap(calls) {
@@ -192,7 +193,7 @@ func TestNotExecutedWhenFull(t *testing.T) {
 // later attempts that fail do not change that.
 func TestNotExecutedOutOfReach(t *testing.T) {
 	t.Parallel()
-	l := newExecutedLab(t)
+	l := newExecutedLab(t, 0)
 	key := rpc.Key(keysOf(l.a, "b", 1)[0])
 	soon := rpc.Timeout(300 * time.Millisecond)
 	under := func(m rpc.Method[job, report], opts ...rpc.CallOption) error {
@@ -236,7 +237,7 @@ func TestNotExecutedOutOfReach(t *testing.T) {
 // A hedge that may have been executed counts, however the first attempt ended.
 func TestNotExecutedWithHedges(t *testing.T) {
 	t.Parallel()
-	l := newExecutedLab(t)
+	l := newExecutedLab(t, 0)
 	hedged := rpc.NewMethod[job, report](safe.Name(), rpc.Idempotent(), rpc.Hedge(time.Millisecond))
 	_, err := hedged.Call(t.Context(), l.a, &job{Do: "wait"}, rpc.Timeout(50*time.Millisecond))
 	if wantCode(t, err, rpc.DeadlineExceeded); rpc.NotExecuted(err) {
@@ -247,7 +248,7 @@ func TestNotExecutedWithHedges(t *testing.T) {
 // MessagePack-RPC clients are told, too.
 func TestNotExecutedForeign(t *testing.T) {
 	t.Parallel()
-	l := newExecutedLab(t)
+	l := newExecutedLab(t, 0)
 	f := dialForeign(t, l.a)
 	for _, c := range []struct {
 		method string

@@ -41,18 +41,21 @@ func streamDeadlines() []streamCase {
 			}
 			defer cancel()
 			s := open(ctx, how.call...)
+			if s == nil {
+				return tooSlow
+			}
 			_, err := s.Recv()
 			return ending(err) + ", " + untilSendFails(s.Send)
 		}
 		all = append(
 			all,
-			streamCase{name: "deadline of the " + name, opts: how.opts, call: func(t *testing.T, open opener) string {
+			streamCase{name: "deadline of the " + name, opts: how.opts, timed: true, call: func(t *testing.T, open opener) string {
 				got := read(t, open)
 				code, _, _ := strings.Cut(got, ":") // what the handler makes of it may arrive first
 				return code
 			}, serve: observeEnd, want: "DeadlineExceeded | " + late + ", " + late + ", context deadline exceeded, context deadline exceeded"},
 			streamCase{
-				name: "deadline of the " + name + ", ignored", opts: how.opts, call: read, want: late + ", " + late + " | gone on",
+				name: "deadline of the " + name + ", ignored", opts: how.opts, timed: true, call: read, want: late + ", " + late + " | gone on",
 				serve: func(ctx context.Context, s *rawServer, told chan<- string) error {
 					for { // until the caller's end is known here, too, but never because of ctx
 						if _, err := s.Recv(); err != nil {
@@ -67,15 +70,21 @@ func streamDeadlines() []streamCase {
 		)
 	}
 	return append(all, streamCase{
-		name: "unread behind the deadline", opts: []rpc.MethodOption{rpc.DefaultTimeout(soon)},
+		name: "unread behind the deadline", opts: []rpc.MethodOption{rpc.DefaultTimeout(soon)}, timed: true,
 		want: "[0 1 2 3 4 5 6 7 8 9] EOF, EOF | fine",
 		serve: func(_ context.Context, s *rawServer, told chan<- string) error {
 			told <- ending(sendTen(s.Send))
 			return nil
 		},
 		call: func(t *testing.T, open opener) string {
+			began := time.Now()
 			s := open(t.Context())
-			untilSendFails(s.Send) // the handler's end is known here
+			if s != nil {
+				untilSendFails(s.Send) // the handler's end is known here
+			}
+			if s == nil || time.Since(began) >= soon {
+				return tooSlow
+			}
 			<-time.After(soon + soon/2)
 			return drain(s.Recv)
 		},

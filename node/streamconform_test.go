@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/netip"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -23,7 +24,13 @@ type streamCase struct {
 	// serve is the handler. Its last word to told is what it has observed.
 	serve func(ctx context.Context, s *rpc.ServerStream[[]byte, []byte], told chan<- string) error
 	call  func(t *testing.T, open opener) string
+	// timed says that the stream has a short deadline. If that passes before the stream is open, the
+	// opener returns nil. A call that returns tooSlow is made again.
+	timed bool
 }
+
+// tooSlow is what a call returns if the deadline passed before what it is about could happen.
+const tooSlow = "the machine was too slow"
 
 type (
 	rawClient = rpc.ClientStream[[]byte, []byte]
@@ -87,16 +94,17 @@ func TestStreamsStallAlike(t *testing.T) {
 }
 
 func conformStreams(t *testing.T, paths map[string][2]*Node, cases []streamCase) {
-	told := make(map[string]chan string) // of each path and case, so that no late word is taken for another's
+	var told sync.Map // a channel for each run of a case, so that no late word is taken for another's
 	var streams []rpc.Stream[[]byte, []byte]
 	for i, c := range cases {
 		m := rpc.NewStream[[]byte, []byte](fmt.Sprint("conform.S", i), c.opts...)
 		streams = append(streams, m)
 		for path, nodes := range paths {
-			told[path+c.name] = make(chan string, 1)
 			if path != "local" { // which the node of tcp serves
 				m.Handle(nodes[1], func(ctx context.Context, s *rpc.ServerStream[[]byte, []byte]) error {
-					return c.serve(ctx, s, told[pathOf(ctx)+c.name])
+					info, _ := rpc.InfoFrom(ctx)
+					to, _ := told.Load(info.Metadata["run"])
+					return c.serve(ctx, s, to.(chan string))
 				})
 			}
 		}
@@ -106,15 +114,27 @@ func conformStreams(t *testing.T, paths map[string][2]*Node, cases []streamCase)
 			t.Parallel()
 			for i, c := range cases {
 				t.Run(c.name, func(t *testing.T) {
-					open := func(ctx context.Context, opts ...rpc.CallOption) *rawClient {
-						s, err := streams[i].Open(ctx, nodes[0], append(opts, rpc.Peer("b"), rpc.WithMetadata("path", path))...)
-						if err != nil {
-							t.Fatal(err)
+					got, handler := tooSlow, make(chan string)
+					for try := 0; got == tooSlow; try++ {
+						if try == 20 {
+							t.Fatalf("%s, %d times", tooSlow, try)
 						}
-						t.Cleanup(s.Close)
-						return s
+						run := fmt.Sprint(path, " ", i, " ", try)
+						handler = make(chan string, 1)
+						told.Store(run, handler)
+						got = c.call(t, func(ctx context.Context, opts ...rpc.CallOption) *rawClient {
+							s, err := streams[i].Open(ctx, nodes[0], append(opts, rpc.Peer("b"), rpc.WithMetadata("path", path), rpc.WithMetadata("run", run))...)
+							if c.timed && rpc.CodeOf(err) == rpc.DeadlineExceeded {
+								return nil
+							}
+							if err != nil {
+								t.Fatal(err)
+							}
+							t.Cleanup(s.Close)
+							return s
+						})
 					}
-					got := c.call(t, open) + " | " + await(t, "the handler's end", told[path+c.name])
+					got += " | " + await(t, "the handler's end", handler)
 					if got = strings.ReplaceAll(got, streams[i].Name(), "M"); got != c.want {
 						t.Errorf("observed %q, want %q", got, c.want)
 					}
