@@ -24,8 +24,8 @@ type streamCase struct {
 	// serve is the handler. Its last word to told is what it has observed.
 	serve func(ctx context.Context, s *rpc.ServerStream[[]byte, []byte], told chan<- string) error
 	call  func(t *testing.T, open opener) string
-	// timed says that the stream has a short deadline. If that passes before the stream is open, the
-	// opener returns nil. A call that returns tooSlow is made again.
+	// timed says that the stream has a short deadline. If that passes before the stream is open,
+	// the opener returns nil. A call that returns tooSlow is made again.
 	timed bool
 }
 

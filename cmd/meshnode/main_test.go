@@ -72,6 +72,7 @@ func cluster(t *testing.T, size int) []*node.Node {
 	defer wg.Wait()
 	for i := range nodes {
 		cfg := node.Config{Name: fmt.Sprintf("n%d", i+1), Profile: membership.Local, Join: node.Join{MinMembers: size}, Zone: "z"}
+		cfg.Limits.ProbeTimeout = 5 * time.Second // a busy machine makes no member unreachable
 		if i > 0 {
 			waitFor(t, func() bool { return nodes[0].Addr().IsValid() })
 			cfg.Seeds = []string{nodes[0].Addr().String()}

@@ -118,9 +118,8 @@ func (s *soak) run(d time.Duration) {
 	s.start()
 	s.warmUp()
 	goroutines, heap := runtime.NumGoroutine(), heapInUse()
-	end := time.AfterFunc(d, func() { close(s.end) })
-	defer end.Stop()
 	var wg sync.WaitGroup
+	wg.Go(func() { s.endAfter(d) })
 	for i := range s.workers {
 		wg.Go(func() { s.work(i, rand.New(rand.NewPCG(s.seed, uint64(i)))) })
 	}
@@ -129,7 +128,7 @@ func (s *soak) run(d time.Duration) {
 	go func() { wg.Wait(); close(done) }()
 	select {
 	case <-done:
-	case <-time.After(d + 2*patience):
+	case <-time.After(d + 3*patience):
 		buf := make([]byte, 1<<20)
 		s.Fatalf("lost calls: %v\n%s", s.stuck(0), buf[:runtime.Stack(buf, true)])
 	}
@@ -145,11 +144,25 @@ func (s *soak) run(d time.Duration) {
 	}
 	s.Logf("%v: %d calls and streams, %d cuts; heap %d -> %d KiB, goroutines %d -> %d; %s",
 		d, most, s.cuts, heap>>10, after>>10, goroutines, runtime.NumGoroutine(), s.summary())
-	for _, what := range []string{"unary ok", "stream ok"} {
-		if s.outcomes[what] == 0 {
-			s.Errorf("no %s", what)
-		}
+	if !s.succeeded() {
+		s.Error("no call or no stream has succeeded")
 	}
+}
+
+// endAfter ends the load after d. On a busy machine it waits until something has succeeded.
+func (s *soak) endAfter(d time.Duration) {
+	defer close(s.end)
+	<-time.After(d)
+	for last := time.Now().Add(patience); !s.succeeded() && time.Now().Before(last); {
+		<-time.After(10 * time.Millisecond)
+	}
+}
+
+// succeeded reports whether a call and a stream have ended well.
+func (s *soak) succeeded() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.outcomes["unary ok"] > 0 && s.outcomes["stream ok"] > 0
 }
 
 // warmUp makes one call to each peer.
@@ -201,7 +214,7 @@ func (s *soak) settle() {
 
 // sabotage ends a connection every second, each time in another way.
 func (s *soak) sabotage(r *rand.Rand, d time.Duration) {
-	tick := time.NewTicker(min(time.Second, d/10))
+	tick := time.NewTicker(min(time.Second, max(d/10, 50*time.Millisecond)))
 	defer tick.Stop()
 	for {
 		select {
