@@ -226,6 +226,7 @@ func TestPassOnInTrouble(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	h.cfg.Ephemeral = true
+	h.node = func(cfg *node.Config) { cfg.Limits.ProbeTimeout = patience } // a slow b is not passed by
 	a, b := h.start("a"), h.start("b")
 	h.node = func(cfg *node.Config) {
 		cfg.Interceptors.Server = []rpc.ServerInterceptor{func(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
@@ -262,6 +263,7 @@ func TestPassOnInTrouble(t *testing.T) {
 		defer close(listed)
 		for ctx.Err() == nil {
 			a.box.List(0, nil)
+			<-time.After(time.Millisecond) // with one processor, the calls to b would time out
 		}
 	}()
 	box := a.box
