@@ -36,6 +36,7 @@ type memberEnd struct {
 	at         time.Time
 	liveBefore int  // number of live members before the end, including this one
 	replaced   bool // another process has its name, so it did end and was not just cut off
+	joining    bool // it had not owned any keys yet
 }
 
 const (
@@ -64,10 +65,21 @@ func (t *tuning) calmPeriod() time.Duration { return 600 * t.probeInterval }
 // ended records that a member ended unannounced. A life that was replaced by another process ends
 // only once. So ended records nothing if an end of the same life is recorded already and either of
 // the two is sure.
-func (f *damping) ended(name string, boot uint64, sure bool, before int, now time.Time) {
+func (f *damping) ended(m *Member, sure bool, before int, now time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.endedLocked(memberEnd{name: name, boot: boot, replaced: sure, liveBefore: before, at: now})
+	f.endedLocked(memberEnd{name: m.Name, boot: m.Boot, replaced: sure, joining: m.State == StateJoining, liveBefore: before, at: now})
+}
+
+// refutedLocked drops the ends of a process that was taken for dead while it joined, and is alive.
+// They moved no keys. Gossip knows only names, so the late news of a crash can hit the next process
+// of that name. That crash must not count twice.
+func (f *damping) refutedLocked(name string, boot uint64) {
+	before := len(f.ends)
+	f.ends = slices.DeleteFunc(f.ends, func(e memberEnd) bool { return e.joining && e.name == name && e.boot == boot })
+	if len(f.ends) < before {
+		delete(f.returnedAt, name)
+	}
 }
 
 func (f *damping) endedLocked(e memberEnd) {
@@ -116,19 +128,20 @@ func (f *damping) returned(name string, boot uint64, r *roster, now time.Time) t
 	if live && m.Boot != boot && m.State != StateDraining {
 		f.endedLocked(memberEnd{name: name, boot: m.Boot, replaced: true, liveBefore: others + 1, at: now})
 	}
-	f.cameBackLocked(name, now)
+	f.cameBackLocked(name, boot, now)
 	return f.waitLocked(name, now)
 }
 
 // cameBack records that a member is live again, and returns how long it should own nothing.
-func (f *damping) cameBack(name string, now time.Time) time.Duration {
+func (f *damping) cameBack(name string, boot uint64, now time.Time) time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.cameBackLocked(name, now)
+	f.cameBackLocked(name, boot, now)
 	return f.waitLocked(name, now)
 }
 
-func (f *damping) cameBackLocked(name string, now time.Time) {
+func (f *damping) cameBackLocked(name string, boot uint64, now time.Time) {
+	f.refutedLocked(name, boot)
 	if _, known := f.returnedAt[name]; known {
 		return
 	}
@@ -272,12 +285,12 @@ const dampers = 3
 
 // cameBack records that a member is live again, and makes dampLoop tell it if it should own nothing
 // for a while. It never blocks.
-func (c *Cluster) cameBack(name string, now time.Time) {
-	if c.damping.cameBack(name, now) <= 0 {
+func (c *Cluster) cameBack(m *Member, now time.Time) {
+	if c.damping.cameBack(m.Name, m.Boot, now) <= 0 {
 		return
 	}
 	select {
-	case c.damping.returns <- name:
+	case c.damping.returns <- m.Name:
 	default: // the other dampers tell it as well
 	}
 }

@@ -28,7 +28,7 @@ func TestDampingGrows(t *testing.T) {
 	now := time.Unix(1000, 0)
 	var waits []time.Duration
 	for i := range 9 {
-		f.ended("x", 4, false, 4, now)
+		f.ended(&Member{Name: "x", Boot: 4}, false, 4, now)
 		now = now.Add(20 * time.Second)
 		wait := f.returned("x", 4, r, now)
 		waits = append(waits, wait)
@@ -45,7 +45,7 @@ func TestDampingGrows(t *testing.T) {
 		t.Errorf("another member waits %v", wait)
 	}
 	now = now.Add(tune.calmPeriod())
-	f.ended("x", 4, false, 4, now)
+	f.ended(&Member{Name: "x", Boot: 4}, false, 4, now)
 	if wait := f.returned("x", 4, r, now); wait != 0 {
 		t.Errorf("after a calm: %v", wait)
 	}
@@ -69,8 +69,8 @@ func TestDampingOfRestarts(t *testing.T) {
 				t.Errorf("restart %d: %v; want %v", i+1, got, want)
 			}
 		}
-		f.ended("x", old, i%2 == 0, 2, now)
-		f.cameBack("x", now)
+		f.ended(&Member{Name: "x", Boot: old}, i%2 == 0, 2, now)
+		f.cameBack("x", 99, now)
 		r.set(Member{Name: "x", Boot: boot}, now)
 		now = now.Add(time.Minute)
 	}
@@ -120,12 +120,12 @@ func TestDeafNodeDoesNotDamp(t *testing.T) {
 		{[]string{"a", "b"}, 8 * time.Second, true},
 	} {
 		f, r, now := newDamping(&tune, 0), crowd(tt.names...), time.Unix(1000, 0)
-		f.ended("x", 9, true, 4, now)
-		f.ended("x", 10, true, 4, now)
+		f.ended(&Member{Name: "x", Boot: 9}, true, 4, now)
+		f.ended(&Member{Name: "x", Boot: 10}, true, 4, now)
 		f.heard(r, "a", now)
 		now = now.Add(tt.silent)
 		f.heard(r, "a", now)
-		if wait := f.cameBack("x", now.Add(time.Second)); wait > 0 != tt.waits {
+		if wait := f.cameBack("x", 99, now.Add(time.Second)); wait > 0 != tt.waits {
 			t.Errorf("%v, silent for %v: a wait of %v", tt.names, tt.silent, wait)
 		}
 	}
@@ -142,7 +142,7 @@ func TestNoDampingAfterPartition(t *testing.T) {
 		now := time.Unix(1000, 0)
 		for range 3 {
 			for i := range c.lost {
-				f.ended(fmt.Sprint("n", i), uint64(i+1), false, c.of-i, now.Add(time.Duration(i)*3*time.Second))
+				f.ended(&Member{Name: fmt.Sprint("n", i), Boot: uint64(i + 1)}, false, c.of-i, now.Add(time.Duration(i)*3*time.Second))
 			}
 			now = now.Add(2 * time.Minute)
 		}
@@ -159,13 +159,13 @@ func TestDampingIsBounded(t *testing.T) {
 	now := time.Unix(1000, 0)
 	for i := range 5 * maxEnds {
 		name := fmt.Sprint("n", i)
-		f.ended(name, 1, i%2 == 0, 5000, now)
-		f.cameBack(name, now)
+		f.ended(&Member{Name: name, Boot: 1}, i%2 == 0, 5000, now)
+		f.cameBack(name, 99, now)
 	}
 	if len(f.ends) > maxEnds || len(f.returnedAt) > maxEnds {
 		t.Errorf("%d ends and %d returns are remembered", len(f.ends), len(f.returnedAt))
 	}
-	f.ended("x", 1, false, 3, now.Add(time.Hour))
+	f.ended(&Member{Name: "x", Boot: 1}, false, 3, now.Add(time.Hour))
 	if len(f.ends) != 1 {
 		t.Errorf("an hour later %d ends are remembered", len(f.ends))
 	}
@@ -200,6 +200,29 @@ func TestFlappingMemberIsDamped(t *testing.T) {
 					}
 				})
 			})
+		}
+	}
+}
+
+// The news of a crash may arrive again when the next process of that name is joining. That is no
+// second crash. It counts if that process has owned keys, or does not come back itself.
+func TestLateNewsOfACrash(t *testing.T) {
+	for name, tt := range map[string]struct {
+		state State
+		back  uint64 // the process that is live afterwards
+		waits bool
+	}{
+		"it refutes the news":    {StateJoining, 5, false},
+		"it has owned keys":      {StateServing, 5, true},
+		"it has crashed as well": {StateJoining, 6, true},
+	} {
+		tune, now := LAN.tuning(), time.Unix(1000, 0)
+		f := newDamping(&tune, 0)
+		f.ended(&Member{Name: "x", Boot: 4}, false, 4, now)
+		f.cameBack("x", 5, now)
+		f.ended(&Member{Name: "x", Boot: 5, State: tt.state}, false, 4, now)
+		if wait := f.cameBack("x", tt.back, now); wait > 0 != tt.waits {
+			t.Errorf("%s: it waits %v", name, wait)
 		}
 	}
 }

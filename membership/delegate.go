@@ -72,7 +72,7 @@ func (d delegate) NotifyLeave(n *memberlist.Node) {
 	m, live := d.c.roster.get(n.Name)
 	announced := live && m.State == StateDraining
 	if live && !announced {
-		d.c.damping.ended(m.Name, m.Boot, false, d.c.roster.others(""), now)
+		d.c.damping.ended(&m, false, d.c.roster.others(""), now)
 	}
 	d.c.roster.end(n.Name, now)
 	doubted := m.Name != d.c.cfg.Name && d.c.damping.cutOff(now)
@@ -94,10 +94,10 @@ func (d delegate) set(n *memberlist.Node) {
 	}
 	now := time.Now()
 	if old, live := d.c.roster.get(m.Name); live && old.Boot != m.Boot && old.State != StateDraining {
-		d.c.damping.ended(old.Name, old.Boot, true, 0, now)
-		d.c.cameBack(m.Name, now)
+		d.c.damping.ended(&old, true, 0, now)
+		d.c.cameBack(&m, now)
 	} else if !live {
-		d.c.cameBack(m.Name, now)
+		d.c.cameBack(&m, now)
 	}
 	back := d.c.roster.set(m, now)
 	d.c.publish.poke()
