@@ -37,6 +37,7 @@ type memberEnd struct {
 	liveBefore int  // number of live members before the end, including this one
 	replaced   bool // another process has its name, so it did end and was not just cut off
 	joining    bool // it had not owned any keys yet
+	refuted    bool // it was joining, and the same process is back
 }
 
 const (
@@ -71,14 +72,14 @@ func (f *damping) ended(m *Member, sure bool, before int, now time.Time) {
 	f.endedLocked(memberEnd{name: m.Name, boot: m.Boot, replaced: sure, joining: m.State == StateJoining, liveBefore: before, at: now})
 }
 
-// refutedLocked drops the ends of a process that was taken for dead while it joined, and is alive.
-// They moved no keys. Gossip knows only names, so the late news of a crash can hit the next process
-// of that name. That crash must not count twice.
-func (f *damping) refutedLocked(name string, boot uint64) {
-	before := len(f.ends)
-	f.ends = slices.DeleteFunc(f.ends, func(e memberEnd) bool { return e.joining && e.name == name && e.boot == boot })
-	if len(f.ends) < before {
-		delete(f.returnedAt, name)
+// refuteLocked marks the ends of a process that was taken for dead while it joined, and is alive.
+// Gossip knows only names, so the late news of a crash can hit the next process of that name. Such
+// an end moved no keys and causes no wait. It still shows how many members a cut has taken.
+func (f *damping) refuteLocked(name string, boot uint64) {
+	for i := range f.ends {
+		if e := &f.ends[i]; e.joining && e.name == name && e.boot == boot {
+			e.refuted = true
+		}
 	}
 }
 
@@ -141,7 +142,7 @@ func (f *damping) cameBack(name string, boot uint64, now time.Time) time.Duratio
 }
 
 func (f *damping) cameBackLocked(name string, boot uint64, now time.Time) {
-	f.refutedLocked(name, boot)
+	f.refuteLocked(name, boot)
 	if _, known := f.returnedAt[name]; known {
 		return
 	}
@@ -192,7 +193,7 @@ func (f *damping) waitLocked(name string, now time.Time) time.Duration {
 	n, last := 0, now
 	for _, e := range slices.Backward(f.ends) {
 		switch {
-		case e.name != name || !f.ownFaultLocked(e):
+		case e.name != name || e.refuted || !f.ownFaultLocked(e):
 			continue
 		case last.Sub(e.at) > f.tune.calmPeriod():
 			return f.remainingLocked(name, n, now)

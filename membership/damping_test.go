@@ -226,3 +226,20 @@ func TestLateNewsOfACrash(t *testing.T) {
 		}
 	}
 }
+
+// A cut that takes half of the members is nobody's fault, also if one of them was joining.
+func TestCutWithAJoiningMember(t *testing.T) {
+	tune, now := LAN.tuning(), time.Unix(1000, 0)
+	f := newDamping(&tune, 0)
+	x, y, joiner := &Member{Name: "x", Boot: 1}, &Member{Name: "y", Boot: 2}, &Member{Name: "z", Boot: 3, State: StateJoining}
+	f.ended(x, false, 6, now)
+	f.cameBack(x.Name, x.Boot, now)
+	now = now.Add(2 * time.Minute)
+	for i, m := range []*Member{x, y, joiner} {
+		f.ended(m, false, 6-i, now)
+	}
+	f.cameBack(joiner.Name, joiner.Boot, now)
+	if wait := f.cameBack(x.Name, x.Boot, now); wait != 0 {
+		t.Errorf("x waits %v", wait)
+	}
+}

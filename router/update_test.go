@@ -141,7 +141,7 @@ func TestWithEqualsNewAtScale(t *testing.T) {
 // partition is searched for in a list of all.
 func TestWithFewMembersOfManyPartitions(t *testing.T) {
 	members := named(3)
-	table := mustNew(t, members[:1], Params{Partitions: testkit.Size[uint32](1<<14, 1<<18)})
+	table := mustNew(t, members[:1], Params{Partitions: 1 << 18})
 	for _, n := range []int{2, 3, 2, 1} {
 		next, err := table.With(members[:n])
 		if err != nil {

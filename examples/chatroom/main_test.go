@@ -9,13 +9,13 @@ import (
 	"github.com/meshnode/meshnode/sim"
 )
 
-// Watchers of several rooms get every message once and in order, while nodes join and leave.
+// Watchers of 20 rooms get every message once and in order, while nodes join and leave.
 func TestWatchersMissNothing(t *testing.T) {
-	const messages, rooms = 40, 12
+	const messages = 200
 	setup := func(_ int, n *node.Node) { serve(n) }
 	sim.Test(t, sim.Config{Nodes: 3, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
 		ended := make(chan error)
-		for room := range rooms {
+		for room := range 20 {
 			go func() {
 				next := 0
 				for m, err := range watch.Follow(t.Context(), c.Node(room%2), fmt.Sprint(room), resume) {
@@ -31,25 +31,25 @@ func TestWatchersMissNothing(t *testing.T) {
 			}()
 		}
 		for i := range messages {
-			for room := range rooms {
+			for room := range 20 {
 				text := fmt.Sprint(i)
 				if _, err := say.Call(t.Context(), c.Node(0), fmt.Sprint(room), &text); err != nil {
 					t.Fatal(err)
 				}
 			}
-			time.Sleep(500 * time.Millisecond) // of virtual time
+			time.Sleep(100 * time.Millisecond) // of virtual time
 			switch i {
-			case 10, 20:
+			case 50, 100:
 				if _, err := c.Add(); err != nil {
 					t.Fatal(err)
 				}
-			case 15, 30:
-				if err := c.Stop(2 + i/15); err != nil {
+			case 75, 150:
+				if err := c.Stop(2 + i/75); err != nil {
 					t.Fatal(err)
 				}
 			}
 		}
-		for range rooms {
+		for range 20 {
 			if err := <-ended; err != nil {
 				t.Error(err)
 			}

@@ -28,7 +28,7 @@ func seeded(t *testing.T) *rand.Rand {
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("repeat with: go test ./internal/mesh -run '^%s$' -seed %d", t.Name(), seed)
+			t.Logf("repeat with: go test %s./internal/mesh -run '^%s$' -seed %d", testkit.Size("", "-tags long "), t.Name(), seed)
 		}
 	})
 	return rand.New(rand.NewPCG(seed, 1))

@@ -5,8 +5,6 @@ import (
 	"context"
 	"testing"
 	"time"
-
-	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // unreadKinds returns handlers for streams that one side does not read: the server's side of
@@ -126,7 +124,7 @@ func echoes(l *harness, c *Conn, body []byte) {
 	}
 }
 
-// TestUnreadStreamsByDefault opens many streams that nobody reads, with the default windows, and
+// TestUnreadStreamsByDefault opens 400 streams that nobody reads, with the default windows, and
 // makes calls of a megabyte beside them.
 func TestUnreadStreamsByDefault(t *testing.T) {
 	l := &harness{t, System()}
@@ -134,14 +132,13 @@ func TestUnreadStreamsByDefault(t *testing.T) {
 	kinds := unreadKinds(release)
 	h := l.host(Config{Name: "b", Handler: kinds})
 	c := l.dial(l.endpoint(Config{Name: "a", Handler: kinds}), h)
-	n := testkit.Size(150, 400)
-	streams := fillUp(l, c, h.far(l), n)
+	streams := fillUp(l, c, h.far(l), 400)
 	for _, side := range []*Conn{c, h.far(l)} {
 		body := pattern(1<<20, 3)
 		if got := call(l, side, "unary", body); !bytes.Equal(got, body) {
 			l.Errorf("%d bytes came back as %d", len(body), len(got))
 		}
-		if got, most := side.unread(), int64(DefaultMaxUnread+2*n*streamFloor); got > most {
+		if got, most := side.unread(), int64(DefaultMaxUnread+800*streamFloor); got > most {
 			l.Errorf("%d bytes lie unread, more than %d", got, most)
 		}
 	}

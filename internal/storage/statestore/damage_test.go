@@ -28,7 +28,7 @@ func source(t testing.TB) *rand.Rand {
 	if seed == 0 {
 		seed = uint64(time.Now().UnixNano())
 	}
-	t.Logf("seed %d; to repeat: go test -run='^%s$' ./internal/storage/statestore -statestore.seed=%d", seed, t.Name(), seed)
+	t.Logf("seed %d; to repeat: go test %s-run='^%s$' ./internal/storage/statestore -statestore.seed=%d", seed, testkit.Size("", "-tags long "), t.Name(), seed)
 	return rand.New(rand.NewPCG(seed, 0))
 }
 

@@ -29,8 +29,11 @@ func (t checkedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 			to.Body = try // it can be read only once
 		}
 		resp, err := t.Transport.RoundTrip(to)
-		if err == nil || !try.stale.Load() {
+		if !try.stale.Load() {
 			return resp, err
+		}
+		if err == nil { // what the program said before the request, such as 408
+			_ = resp.Body.Close()
 		}
 		if r.GetBody != nil {
 			if body, err = r.GetBody(); err != nil {
