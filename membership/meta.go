@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"bytes"
 	"fmt"
 	"iter"
 	"math"
@@ -322,13 +323,26 @@ func (c *Cluster) announce() {
 	c.gossipMeta()
 }
 
+// maxUpdateTries bounds how often an update is made. A peer can push this node's incarnation to the
+// end of its range, and memberlist then drops every update.
+const maxUpdateTries = 100
+
 // gossipMeta queues the metadata for gossip. The caller holds updating.
 func (c *Cluster) gossipMeta() {
-	// Some time after a leave, memberlist forgets this node and cannot update it.
-	if _, list, err := c.running(); err == nil && !c.hasLeft() {
+	for range maxUpdateTries {
+		// Some time after a leave, memberlist forgets this node and cannot update it.
+		_, list, err := c.running()
+		if err != nil || c.hasLeft() {
+			return
+		}
 		// The timeout limits the wait until the update is out, which nobody here needs. The error
 		// says only that it is not out yet.
 		_ = list.UpdateNode(time.Nanosecond)
-		c.updates.add(metaChanged)
+		// memberlist picks the update's incarnation before it takes its lock. A refutation in
+		// between repeats the old metadata with a higher one, and the update is dropped silently.
+		if bytes.Equal(list.LocalNode().Meta, c.own.bytes()) {
+			c.updates.add(metaChanged)
+			return
+		}
 	}
 }

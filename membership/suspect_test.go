@@ -1,10 +1,14 @@
 package membership
 
 import (
+	"context"
+	"runtime"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
@@ -95,4 +99,36 @@ func TestSuspectOfTheWrong(t *testing.T) {
 			t.Errorf("gossip was told %d times:\n%s", got, a.logs)
 		}
 	})
+}
+
+// A refutation repeats the old metadata with a new incarnation. It must not cancel an update that
+// is made in the same moment.
+func TestUpdatesOutliveRefutations(t *testing.T) {
+	h := newHarness(t)
+	a := h.start("a")
+	states, err := a.localStates(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	var accuser sync.WaitGroup
+	defer accuser.Wait()
+	defer cancel()
+	accuser.Go(func() {
+		// An incarnation far ahead hits the node whatever its own is by then.
+		for inc := states[0].Incarnation + 1<<20; ctx.Err() == nil; inc += 2 {
+			packet, _ := a.sealPacket(faultMessage(suspectMessage, inc, "a", "b"))
+			a.gossip.Load().inject(packet)
+			runtime.Gosched()
+		}
+	})
+	for i := range testkit.Size(3000, 50000) {
+		weight := float64(i%2 + 2)
+		if err := a.UpdateMeta(func(m *Meta) { m.Weight = weight }); err != nil {
+			t.Fatal(err)
+		}
+		if m, _ := a.roster.get("a"); m.Weight != weight {
+			t.Fatalf("update %d is lost: gossip has weight %v, want %v", i, m.Weight, weight)
+		}
+	}
 }
