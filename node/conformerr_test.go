@@ -203,7 +203,13 @@ func contexts() []behaviour {
 			c.t.Cleanup(func() { close(release) })
 			m := serves(c, func(context.Context, *int) (*int, error) { <-release; return nil, nil })
 			return func(from *Node, to rpc.CallOption) string {
-				_, err := m.Call(c.t.Context(), from, nil, to, rpc.Timeout(30*time.Millisecond))
+				var err error
+				eventually(c.t, "a call that starts before its deadline", func() error {
+					if _, err = m.Call(c.t.Context(), from, nil, to, rpc.Timeout(30*time.Millisecond)); rpc.NotExecuted(err) {
+						return err
+					}
+					return nil
+				})
 				return told(err)
 			}
 		}},

@@ -57,8 +57,9 @@ func TestHedgePastAFrozenOwner(t *testing.T) {
 	nodes, f := frozenLab(t, "a", "b", "c", "d")
 	a := nodes["a"]
 	keys := append(keysOwned(a, 5, "b", "c"), keysOwned(a, 5, "b", "a")...)
+	// These calls are not hedged. A hedge would probe b, and its answer would outlast the freeze.
 	for _, key := range keys {
-		if _, err := hedgedWork.Call(t.Context(), a, &job{Key: "before " + key}, rpc.Key(key)); err != nil {
+		if _, err := work.Call(t.Context(), a, &job{Key: "before " + key}, rpc.Key(key)); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -27,6 +28,7 @@ type executedLab struct {
 	a, b  *Node
 	wires *wires
 	gone  chan string // what a handler that waits has begun
+	tries atomic.Int64
 }
 
 // newExecutedLab starts the nodes. Each serves at most maxServed calls at once; 0 is the default.
@@ -79,6 +81,26 @@ func (l *executedLab) call(req *job, opts ...rpc.CallOption) error {
 	return err
 }
 
+// late returns the error of a call whose handler waits for the deadline. On a busy machine the
+// deadline can pass before the call is sent, so late calls again until a handler has begun.
+func (l *executedLab) late(m rpc.Method[job, report], from rpc.Caller, opts ...rpc.CallOption) (err error) {
+	eventually(l.t, "a handler begins before its deadline", func() error {
+		key := fmt.Sprint(l.tries.Add(1))
+		_, err = m.Call(l.t.Context(), from, &job{Do: "wait", Key: key}, append(opts, rpc.Timeout(50*time.Millisecond))...)
+		for {
+			select {
+			case begun := <-l.gone:
+				if begun == key {
+					return nil
+				}
+			case <-time.After(time.Second):
+				return fmt.Errorf("none began: %w", err)
+			}
+		}
+	})
+	return err
+}
+
 // NotExecuted is true exactly when no handler can have begun.
 func TestNotExecuted(t *testing.T) {
 	t.Parallel()
@@ -113,10 +135,10 @@ func TestNotExecuted(t *testing.T) {
 			"time that is up":      {true, rpc.DeadlineExceeded, l.call(&job{}, to, rpc.Timeout(1))},
 			"stream, time is up":   {true, rpc.DeadlineExceeded, of(sums.Open(t.Context(), l.a, to, rpc.Timeout(1)))},
 			"a call within fails":  {false, rpc.NotFound, l.call(&job{Do: "nested"}, to)},
-			"the handler is late":  {false, rpc.DeadlineExceeded, l.call(&job{Do: "wait"}, to, rpc.Timeout(20*time.Millisecond))},
+			"the handler is late":  {false, rpc.DeadlineExceeded, l.late(work, l.a, to)},
 			"client, no method":    {true, rpc.Unimplemented, of(nowhere.Call(t.Context(), client, nil, to))},
 			"client, a call fails": {false, rpc.NotFound, of(work.Call(t.Context(), client, &job{Do: "nested"}, to))},
-			"client, too late":     {false, rpc.DeadlineExceeded, of(work.Call(t.Context(), client, &job{Do: "wait"}, to, rpc.Timeout(300*time.Millisecond)))},
+			"client, too late":     {false, rpc.DeadlineExceeded, l.late(work, client, to)},
 			"client, wrong":        {true, rpc.InvalidArgument, of(wrongWork.Call(t.Context(), client, &[]string{"x"}, toKey))},
 		}
 		for _, code := range rpc.Codes()[1:] {
@@ -239,7 +261,7 @@ func TestNotExecutedWithHedges(t *testing.T) {
 	t.Parallel()
 	l := newExecutedLab(t, 0)
 	hedged := rpc.NewMethod[job, report](safe.Name(), rpc.Idempotent(), rpc.Hedge(time.Millisecond))
-	_, err := hedged.Call(t.Context(), l.a, &job{Do: "wait"}, rpc.Timeout(50*time.Millisecond))
+	err := l.late(hedged, l.a)
 	if wantCode(t, err, rpc.DeadlineExceeded); rpc.NotExecuted(err) {
 		t.Errorf("%v", err)
 	}

@@ -72,11 +72,13 @@ func TestAttemptsAreObserved(t *testing.T) {
 	persuade(t, nodes[2], "b")
 	persuade(t, nodes[1], "c")
 	seen.panic, seen.all = false, nil
-	_, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key), rpc.Timeout(200*time.Millisecond))
-	wantCode(t, err, rpc.DeadlineExceeded)
-	if !slices.Contains(seen.all, "waited  ") {
-		t.Errorf("no wait among %q", seen.all)
-	}
+	eventually(t, "a call that gets as far as the wait", func() error {
+		_, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key), rpc.Timeout(200*time.Millisecond))
+		if wantCode(t, err, rpc.DeadlineExceeded); !slices.Contains(seen.all, "waited  ") {
+			return fmt.Errorf("no wait among %q", seen.all)
+		}
+		return nil
+	})
 }
 
 // observed makes a call and returns its attempts.

@@ -16,9 +16,10 @@ import (
 func TestLateLocalAnswers(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
-	release, late := make(chan struct{}), make(chan struct{}, 3)
+	release, begun, late := make(chan struct{}), make(chan struct{}, 100), make(chan struct{}, 100)
 	l.do["late"] = func(context.Context, *Node, *job) (*report, error) {
 		defer func() { late <- struct{}{} }()
+		begun <- struct{}{}
 		<-release
 		return &report{Node: "late"}, nil
 	}
@@ -27,12 +28,20 @@ func TestLateLocalAnswers(t *testing.T) {
 	a := l.start("a")
 	ended, cancel := context.WithCancel(t.Context())
 	calls := []func() error{
-		func() error {
-			_, err := work.Call(t.Context(), a, &job{Do: "late"}, rpc.Peer("a"), rpc.Timeout(10*time.Millisecond))
+		func() (err error) {
+			eventually(t, "a handler begins before its deadline", func() error {
+				_, err = work.Call(t.Context(), a, &job{Do: "late"}, rpc.Peer("a"), rpc.Timeout(10*time.Millisecond))
+				select {
+				case <-begun:
+					return nil
+				case <-time.After(time.Second):
+					return err
+				}
+			})
 			return err
 		},
 		func() error {
-			time.AfterFunc(10*time.Millisecond, cancel)
+			go func() { <-begun; cancel() }()
 			_, err := work.Call(ended, a, &job{Do: "late"}, rpc.Peer("a"))
 			return err
 		},
@@ -46,7 +55,7 @@ func TestLateLocalAnswers(t *testing.T) {
 		}
 	}
 	close(release)
-	for range cap(late) {
+	for range 3 {
 		<-late
 	}
 	var all sync.WaitGroup

@@ -179,7 +179,7 @@ func TestStreamRefusals(t *testing.T) {
 func TestStreamIsCancelled(t *testing.T) {
 	nodes := newLab(t).cluster("a", "b")
 	wait := rpc.NewStream[countRequest, countReply]("test.Wait")
-	ended := make(chan error, 1)
+	ended := make(chan error, 100)
 	for _, n := range nodes {
 		wait.Handle(n, func(ctx context.Context, s *rpc.ServerStream[countRequest, countReply]) error {
 			_, err := s.Recv()
@@ -188,9 +188,9 @@ func TestStreamIsCancelled(t *testing.T) {
 			return err
 		})
 	}
-	open := func(ctx context.Context, where string, opts ...rpc.CallOption) *rpc.ClientStream[countRequest, countReply] {
+	open := func(ctx context.Context, where string) *rpc.ClientStream[countRequest, countReply] {
 		t.Helper()
-		s, err := wait.Open(ctx, nodes[0], append(opts, rpc.Peer(where))...)
+		s, err := wait.Open(ctx, nodes[0], rpc.Peer(where))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -214,7 +214,13 @@ func TestStreamIsCancelled(t *testing.T) {
 		cancel()
 		check("cancelled, at "+where, s, context.Canceled)
 		s.Close()
-		s = open(t.Context(), where, rpc.Timeout(50*time.Millisecond))
+	}
+	for _, where := range []string{"a", "b"} {
+		var s *rpc.ClientStream[countRequest, countReply]
+		eventually(t, "a stream opens before its deadline", func() (err error) {
+			s, err = wait.Open(t.Context(), nodes[0], rpc.Peer(where), rpc.Timeout(50*time.Millisecond))
+			return err
+		})
 		check("late, at "+where, s, context.DeadlineExceeded)
 		s.Close()
 	}

@@ -22,6 +22,16 @@ func observeEnd(ctx context.Context, s *rawServer, told chan<- string) error {
 	return ctx.Err()
 }
 
+// untilRecvFails receives until the end of the stream is known on this side. The two directions do
+// not end in the same instant, so what observeEnd sends in between may still arrive.
+func untilRecvFails(recv func() (*[]byte, error)) string {
+	for {
+		if _, err := recv(); err != nil {
+			return ending(err)
+		}
+	}
+}
+
 // streamDeadlines tests the effect of a deadline, whoever has set it.
 func streamDeadlines() []streamCase {
 	const soon = 80 * time.Millisecond
@@ -44,8 +54,7 @@ func streamDeadlines() []streamCase {
 			if s == nil {
 				return tooSlow
 			}
-			_, err := s.Recv()
-			return ending(err) + ", " + untilSendFails(s.Send)
+			return untilRecvFails(s.Recv) + ", " + untilSendFails(s.Send)
 		}
 		all = append(
 			all,
@@ -100,8 +109,7 @@ func streamCancels() []streamCase {
 			ctx, cancel := context.WithCancelCause(t.Context())
 			s := open(ctx)
 			cancel(errors.New("a cause"))
-			_, err := s.Recv()
-			return ending(err) + ", " + untilSendFails(s.Send)
+			return untilRecvFails(s.Recv) + ", " + untilSendFails(s.Send)
 		}},
 		{name: "Close", serve: observeEnd, want: "Canceled: this side has ended the stream, " + canceled + " | " + told, call: func(t *testing.T, open opener) string {
 			s := open(t.Context())
