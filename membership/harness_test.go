@@ -241,6 +241,9 @@ func listen(t testing.TB, at netip.AddrPort) (net.Listener, net.PacketConn) {
 		if err == nil {
 			p, err := mesh.System().ListenPacket(t.Context(), l.Addr().String())
 			if err == nil {
+				if !at.IsValid() {
+					reserve(t, l)
+				}
 				return l, p
 			}
 			_ = l.Close()
@@ -251,6 +254,28 @@ func listen(t testing.TB, at netip.AddrPort) (net.Listener, net.PacketConn) {
 	}
 	t.Fatal(last)
 	return nil, nil
+}
+
+// reserve keeps the port of l for the test, so that a node can come back at it. The system gives no
+// port that has a connection to another listener that asks for any.
+func reserve(t testing.TB, l net.Listener) {
+	t.Helper()
+	near, err := mesh.System().Dial(t.Context(), l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = near.Close() })
+	for { // a node of another test may still dial a member that had this port
+		far, err := l.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if far.RemoteAddr().String() == near.LocalAddr().String() {
+			t.Cleanup(func() { _ = far.Close() })
+			return
+		}
+		_ = far.Close()
+	}
 }
 
 // eventually waits until cond is true.

@@ -10,13 +10,31 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
+// keepsConn returns a check that n still has the connection to b that it has now. The counter of
+// dials would not do, because membership dials as well.
+func keepsConn(t *testing.T, n *Node) (check func()) {
+	t.Helper()
+	b := n.routing.view.Load().peers["b"]
+	before, err := b.Conn(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return func() {
+		t.Helper()
+		if b.Current() != before {
+			t.Error("the connection to b has ended")
+		}
+	}
+}
+
 // More pairs than the protocol allows are refused here. A peer would end the connection for all its
 // calls.
 func TestMetadataLimits(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
-		opts, before := []rpc.CallOption{to}, from.Stats()["conns_dialled"]
+		defer keepsConn(t, from)()
+		opts := []rpc.CallOption{to}
 		for i := range rpc.MaxMetadata {
 			opts = append(opts, rpc.WithMetadata(fmt.Sprint(i), ""))
 		}
@@ -25,9 +43,6 @@ func TestMetadataLimits(t *testing.T) {
 		}
 		_, err := work.Call(t.Context(), from, &job{}, append(opts, rpc.WithMetadata("one", "more"))...)
 		wantCode(t, err, rpc.InvalidArgument)
-		if again := from.Stats()["conns_dialled"] - before; again > 1 { // one to b, at most
-			t.Errorf("a connection has ended: %d were dialled", again)
-		}
 	})
 	a := l.nodes[0]
 	_, err := work.Call(t.Context(), a, &job{}, rpc.Peer("b"), rpc.WithMetadata("k", strings.Repeat("x", 64<<10)))
@@ -69,7 +84,7 @@ func TestFrameLimits(t *testing.T) {
 	}
 	l.edit = func(cfg *Config) { cfg.Limits.Transport.MaxBody = 32 << 10 }
 	a := l.cluster("a", "b")[0]
-	before := a.Stats()["conns_dialled"]
+	defer keepsConn(t, a)()
 	for size, want := range map[int]rpc.Code{0: rpc.OK, 31 << 10: rpc.OK, 33 << 10: rpc.ResourceExhausted, 8 << 20: rpc.ResourceExhausted} {
 		_, err := work.Call(t.Context(), a, &job{Key: "big", Data: make([]byte, size)}, rpc.Peer("b"))
 		if rpc.CodeOf(err) != want {
@@ -88,9 +103,6 @@ func TestFrameLimits(t *testing.T) {
 	}
 	if _, err := work.Call(t.Context(), a, &job{}, rpc.Peer("b")); err != nil {
 		t.Errorf("afterwards: %v", err)
-	}
-	if again := a.Stats()["conns_dialled"] - before; again > 1 { // one to b, at most
-		t.Errorf("a connection has ended: %d were dialled", again)
 	}
 }
 

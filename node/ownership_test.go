@@ -150,10 +150,11 @@ func holdLab(t *testing.T, hold time.Duration) (l *harness, a, c *Node, key stri
 			close(release)
 		}
 	})
-	first := true
+	first, told := true, make(chan struct{})
 	a.OnOwnership("lab", func(OwnershipChange) {
 		if first {
 			first = false
+			close(told)
 			return
 		}
 		select {
@@ -161,6 +162,7 @@ func holdLab(t *testing.T, hold time.Duration) (l *harness, a, c *Node, key stri
 		case <-a.Done():
 		}
 	}, HoldServing(hold))
+	await(t, "the first change", told) // or the leave could become part of it
 	after, err := router.New([]router.Member{{Name: "a"}, {Name: "c"}}, a.cfg.Table)
 	if err != nil {
 		t.Fatal(err)
@@ -231,7 +233,10 @@ func TestHoldTimesOut(t *testing.T) {
 	if got, err := work.Call(t.Context(), c, &job{Key: key}, rpc.Key(key)); err != nil || got.Node != "a" {
 		t.Errorf("%+v, %v", got, err)
 	}
-	if got := a.Stats()["hold_timeouts"]; got != 1 {
-		t.Errorf("%d holds timed out", got)
-	}
+	eventually(t, "the timeout is counted", func() error { // that happens after the calls go on
+		if got := a.Stats()["hold_timeouts"]; got != 1 {
+			return fmt.Errorf("%d holds timed out", got)
+		}
+		return nil
+	})
 }

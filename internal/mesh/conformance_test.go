@@ -12,21 +12,26 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
 )
 
-// networks returns the implementations of Network that the suite uses.
+// networks returns the implementations of Network that the suite uses. The short form has TLS over
+// two of them, the long form over three.
 func networks(t testing.TB) map[string]func() Network {
-	return map[string]func() Network{
+	all := map[string]func() Network{
 		"tcp":           System,
 		"tls":           func() Network { return newTLSNet(t, System()) },
-		"tls in memory": func() Network { return newTLSNet(t, newMemNet(64<<10)) },
 		"memory":        func() Network { return newMemNet(64 << 10) },
 		"narrow memory": func() Network { return newMemNet(7) },
 		"simulator":     newSimNet,
 		"tls simulator": func() Network { return newTLSNet(t, newSimNet()) },
 	}
+	if testkit.Size(false, true) {
+		all["tls in memory"] = func() Network { return newTLSNet(t, newMemNet(64<<10)) }
+	}
+	return all
 }
 
 // overAll runs a test on each network.

@@ -133,13 +133,16 @@ func TestFrameReaderLimit(t *testing.T) {
 func TestDeclaredLengthCostsNothing(t *testing.T) {
 	for _, come := range []int{0, 1, 1000, 10_000, 100_000} {
 		data := stream([][]byte{make([]byte, wire.MaxFrame)})[:wire.Prefix+come]
-		grown := allocated(func() {
+		read := func() {
 			f := frameReader{r: bytes.NewReader(data), limit: wire.MaxFrame}
 			_, err := f.next()
 			if err != io.ErrUnexpectedEOF && err != io.EOF {
 				t.Error(err)
 			}
-		})
+		}
+		// The count is that of the whole process. What the runtime allocates now and then, such as a
+		// thread, is more than the smallest bound.
+		grown := min(allocated(read), allocated(read), allocated(read), allocated(read))
 		if most := uint64(6*come + 3*minReadBuffer); grown > most {
 			t.Errorf("%d bytes of a frame came and cost %d bytes, more than %d", come, grown, most)
 		}
