@@ -173,18 +173,31 @@ func TestDialSeveral(t *testing.T) {
 	}
 }
 
-// While members join and leave, nearly all calls of a client go to the owner in one hop, and none
-// fails or is lost.
+// detours returns how many calls of a client were redirected, or carried by its home.
+func detours(c *Client, all []*tallies) int {
+	n := int(c.n.Count(Redirects))
+	for _, s := range all {
+		s.mu.Lock()
+		n += s.carried
+		s.mu.Unlock()
+	}
+	return n
+}
+
+// While members join and leave, no call of a client fails or is lost. After each change, its calls
+// go to the owner in one hop again.
 func TestClientFollowsMoves(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	a, atA := l.tallying("a")
-	_, atB := l.tallying("b")
+	b, atB := l.tallying("b")
 	all := []*tallies{atA, atB}
 	c := dial(t, a, ClientConfig{})
 	knows(t, c, 2)
 	var calls atomic.Int64
 	stop, callers := make(chan struct{}), sync.WaitGroup{}
+	defer callers.Wait()
+	defer close(stop)
 	for i := range 8 {
 		callers.Go(func() {
 			for at := 0; ; at++ {
@@ -205,29 +218,27 @@ func TestClientFollowsMoves(t *testing.T) {
 			}
 		})
 	}
+	// How many calls take a detour during a change depends on how fast the news is handled.
+	goStraight := func() error {
+		made, before := calls.Load(), detours(c, all)
+		testkit.Eventually(t, patience, "calls go on", func() bool { return calls.Load() > made+500 })
+		if n := detours(c, all) - before; n > 5 {
+			return fmt.Errorf("%d of 500 calls did not", n)
+		}
+		return nil
+	}
 	for i := range testkit.Size(2, 4) {
 		n, s := l.tallying(fmt.Sprint("more-", i))
 		all = append(all, s)
-		before := calls.Load()
-		testkit.Eventually(t, patience, "calls go on", func() bool { return calls.Load() > before+1000 })
+		agree(t, a, b, n)
+		eventually(t, "calls go straight after a join", goStraight)
 		if err := n.Stop(t.Context()); err != nil {
 			t.Error(err)
 		}
 		l.nodes = l.nodes[:2]
+		eventually(t, "calls go straight after a leave", goStraight)
 	}
-	close(stop)
-	callers.Wait()
-	further := int(c.n.Count(Redirects))
-	for _, s := range all {
-		s.mu.Lock()
-		further += s.carried
-		s.mu.Unlock()
-	}
-	straight := 1 - float64(further)/float64(calls.Load())
-	t.Logf("%d calls, %.4f of them in one hop", calls.Load(), straight)
-	if straight < 0.95 {
-		t.Errorf("%.3f of the calls went straight", straight)
-	}
+	t.Logf("%d calls, %.4f of them in one hop", calls.Load(), 1-float64(detours(c, all))/float64(calls.Load()))
 }
 
 // Following ends with the node or the client that follows.

@@ -31,7 +31,11 @@ func TestHandoverFails(t *testing.T) {
 			t.Run(fmt.Sprintf("%s, export %v", name, exporting), func(t *testing.T) {
 				t.Parallel()
 				l := newLab(t)
-				brief := func(h *Handover) { h.Within = 2 * time.Second }
+				brief := func(h *Handover) { // only a call that blocks is waited for to the end
+					if h.Within = patience; name == "blocked" {
+						h.Within = 2 * time.Second
+					}
+				}
 				a, _ := l.tallying("a", brief, func(h *Handover) {
 					export := h.Export
 					h.Export = func(p uint32, w io.Writer) error {
