@@ -20,7 +20,9 @@ func TestQuickRestartGetsSign(t *testing.T) {
 			return (a == again.addr || b == again.addr) && a != follower.addr && b != follower.addr
 		})
 		h.pass(follower.formerInterval() + 10*time.Millisecond)
-		if hints := again.candidates.hints(); !slices.Contains(hints, follower.addr) {
+		// Now and then the follower's periodic push/pull comes first. It is a member then, and no hint.
+		_, met := again.roster.at(follower.addr)
+		if hints := again.candidates.hints(); !met && !slices.Contains(hints, follower.addr) {
 			t.Errorf("no sign from %v among %v", follower.addr, hints)
 		}
 	})

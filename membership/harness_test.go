@@ -256,8 +256,9 @@ func listen(t testing.TB, at netip.AddrPort) (net.Listener, net.PacketConn) {
 	return nil, nil
 }
 
-// reserve keeps the port of l for the test, so that a node can come back at it. The system gives no
-// port that has a connection to another listener that asks for any.
+// reserve keeps the TCP port of l for the test, so that a node can come back at it. Linux gives no
+// port that has a connection to another listener that asks for any. Other nodes take the number of
+// their UDP port from TCP.
 func reserve(t testing.TB, l net.Listener) {
 	t.Helper()
 	near, err := mesh.System().Dial(t.Context(), l.Addr().String())

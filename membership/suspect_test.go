@@ -1,10 +1,7 @@
 package membership
 
 import (
-	"context"
-	"runtime"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -110,19 +107,14 @@ func TestUpdatesOutliveRefutations(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithCancel(t.Context())
-	var accuser sync.WaitGroup
-	defer accuser.Wait()
-	defer cancel()
-	accuser.Go(func() {
-		// An incarnation far ahead hits the node whatever its own is by then.
-		for inc := states[0].Incarnation + 1<<20; ctx.Err() == nil; inc += 2 {
-			packet, _ := a.sealPacket(faultMessage(suspectMessage, inc, "a", "b"))
-			a.gossip.Load().inject(packet)
-			runtime.Gosched()
-		}
-	})
 	for i := range testkit.Size(3000, 50000) {
+		// memberlist refutes on a goroutine of its own. The step keeps each accusation ahead of
+		// the node's incarnation, so that it is not ignored.
+		packet, err := a.sealPacket(faultMessage(suspectMessage, states[0].Incarnation+uint32(i)*1000, "a", "b"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		a.gossip.Load().inject(packet)
 		weight := float64(i%2 + 2)
 		if err := a.UpdateMeta(func(m *Meta) { m.Weight = weight }); err != nil {
 			t.Fatal(err)
