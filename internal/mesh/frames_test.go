@@ -140,8 +140,8 @@ func TestDeclaredLengthCostsNothing(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		// The count is that of the whole process. What the runtime allocates now and then, such as a
-		// thread, is more than the smallest bound.
+		// The count is that of the whole process. What the runtime allocates now and then, such
+		// as a thread, is more than the smallest bound.
 		grown := min(allocated(read), allocated(read), allocated(read), allocated(read))
 		if most := uint64(6*come + 3*minReadBuffer); grown > most {
 			t.Errorf("%d bytes of a frame came and cost %d bytes, more than %d", come, grown, most)
