@@ -20,7 +20,7 @@ func TestQuickRestartGetsSign(t *testing.T) {
 			return (a == again.addr || b == again.addr) && a != follower.addr && b != follower.addr
 		})
 		h.pass(follower.formerInterval() + 10*time.Millisecond)
-		// If the follower's periodic push/pull comes first, it is a member and no hint.
+		// If a periodic push/pull comes first, the follower is a member already and needs no hint.
 		_, met := again.roster.at(follower.addr)
 		if hints := again.candidates.hints(); !met && !slices.Contains(hints, follower.addr) {
 			t.Errorf("no sign from %v among %v", follower.addr, hints)

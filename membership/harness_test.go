@@ -256,9 +256,9 @@ func listen(t testing.TB, at netip.AddrPort) (net.Listener, net.PacketConn) {
 	return nil, nil
 }
 
-// reserve keeps the TCP port of l for the test, so that a node can come back at it. Linux gives no
-// port that has a connection to another listener that asks for any. Other nodes take the number of
-// their UDP port from TCP.
+// reserve keeps a connection to l open until the test ends, so that a node can restart on its port.
+// Linux skips ports with connections when it picks one for a listener. This protects the UDP port
+// from other nodes too, because they pick their TCP port first.
 func reserve(t testing.TB, l net.Listener) {
 	t.Helper()
 	near, err := mesh.System().Dial(t.Context(), l.Addr().String())

@@ -223,7 +223,7 @@ func TestClientFollowsMoves(t *testing.T) {
 		made, before := calls.Load(), detours(c, all)
 		testkit.Eventually(t, patience, "calls go on", func() bool { return calls.Load() > made+500 })
 		if n := detours(c, all) - before; n > 5 {
-			return fmt.Errorf("%d of 500 calls did not", n)
+			return fmt.Errorf("%d of 500 calls took a detour", n)
 		}
 		return nil
 	}

@@ -31,8 +31,9 @@ func TestHandoverFails(t *testing.T) {
 			t.Run(fmt.Sprintf("%s, export %v", name, exporting), func(t *testing.T) {
 				t.Parallel()
 				l := newLab(t)
-				brief := func(h *Handover) { // only a call that blocks is waited for to the end
-					if h.Within = patience; name == "blocked" {
+				brief := func(h *Handover) { // only the blocked case has to run into the limit
+					h.Within = patience
+					if name == "blocked" {
 						h.Within = 2 * time.Second
 					}
 				}
