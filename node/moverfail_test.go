@@ -15,66 +15,79 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
+// failingMove lets "b" join "a", while fail takes the place of Export or Import in the bad
+// partitions. It returns an error if another partition lost its state.
+func failingMove(t *testing.T, within time.Duration, exporting bool, bad func(uint32) bool, fail func() error) (lost error) {
+	l := newLab(t)
+	a, _ := l.tallying("a", func(h *Handover) {
+		export := h.Export
+		h.Within = within
+		h.Export = func(p uint32, w io.Writer) error {
+			if exporting && bad(p) {
+				return fail()
+			}
+			return export(p, w)
+		}
+	})
+	if failed := count(t, a, 1); len(failed) > 0 {
+		t.Fatal(failed)
+	}
+	b, counts := l.tallying("b", func(h *Handover) {
+		take := h.Import
+		h.Within = within
+		h.Import = func(a *Arrival) error {
+			if !exporting && bad(a.Partition) && a.State != nil {
+				_ = take(&Arrival{Gain: a.Gain})
+				return fail()
+			}
+			return take(a)
+		}
+	})
+	agree(t, a, b)
+	for p, err := range count(t, a, 2) {
+		if !bad(p) || err.Error() != "1" {
+			lost = errors.Join(lost, fmt.Errorf("partition %d: %w", p, err))
+		}
+	}
+	if a.Count(HandoverFailures)+b.Count(HandoverFailures) == 0 {
+		t.Error("no failure was counted")
+	}
+	counts.mu.Lock()
+	defer counts.mu.Unlock()
+	if exporting && !slices.ContainsFunc(counts.arrivals, func(a Arrival) bool { return a.Err != nil && a.From == "a" }) {
+		t.Error("Import was not told of the failure")
+	}
+	return lost
+}
+
 // A partition that cannot be exported or imported begins anew. The others are not affected.
 func TestHandoverFails(t *testing.T) {
 	t.Parallel()
-	bad := func(p uint32) bool { return p%8 == 3 }
 	hang := make(chan struct{})
 	t.Cleanup(func() { close(hang) })
-	for name, fail := range map[string]func() error{
-		"error":   func() error { return errors.New("no") },
-		"panic":   func() error { panic("no") },
-		"exit":    func() error { runtime.Goexit(); return nil },
-		"blocked": func() error { <-hang; return nil },
-	} {
-		for _, exporting := range []bool{true, false} {
+	for _, exporting := range []bool{true, false} {
+		for name, fail := range map[string]func() error{
+			"error": func() error { return errors.New("no") },
+			"panic": func() error { panic("no") },
+			"exit":  func() error { runtime.Goexit(); return nil },
+		} {
 			t.Run(fmt.Sprintf("%s, export %v", name, exporting), func(t *testing.T) {
 				t.Parallel()
-				l := newLab(t)
-				brief := func(h *Handover) { // only the blocked case has to run into the limit
-					h.Within = patience
-					if name == "blocked" {
-						h.Within = 2 * time.Second
-					}
-				}
-				a, _ := l.tallying("a", brief, func(h *Handover) {
-					export := h.Export
-					h.Export = func(p uint32, w io.Writer) error {
-						if exporting && bad(p) && (name != "blocked" || p == 3) {
-							return fail()
-						}
-						return export(p, w)
-					}
-				})
-				if failed := count(t, a, 1); len(failed) > 0 {
-					t.Fatal(failed)
-				}
-				b, counts := l.tallying("b", brief, func(h *Handover) {
-					take := h.Import
-					h.Import = func(a *Arrival) error {
-						if !exporting && bad(a.Partition) && a.State != nil && (name != "blocked" || a.Partition == 3) {
-							_ = take(&Arrival{Gain: a.Gain})
-							return fail()
-						}
-						return take(a)
-					}
-				})
-				agree(t, a, b)
-				for p, err := range count(t, a, 2) {
-					if !bad(p) || err.Error() != "1" {
-						t.Errorf("partition %d: %v", p, err)
-					}
-				}
-				if a.Count(HandoverFailures)+b.Count(HandoverFailures) == 0 {
-					t.Error("no failure was counted")
-				}
-				counts.mu.Lock()
-				defer counts.mu.Unlock()
-				if exporting && !slices.ContainsFunc(counts.arrivals, func(a Arrival) bool { return a.Err != nil && a.From == "a" }) {
-					t.Error("Import was not told of the failure")
+				if err := failingMove(t, patience, exporting, func(p uint32) bool { return p%8 == 3 }, fail); err != nil {
+					t.Error(err)
 				}
 			})
 		}
+		t.Run(fmt.Sprintf("blocked, export %v", exporting), func(t *testing.T) {
+			t.Parallel()
+			// The test has to wait for the limit, so it begins with a short one. A busy machine can
+			// make other partitions miss it. If the blocked one held them up, they would miss any.
+			within := time.Second
+			eventually(t, "the other partitions arrive", func() error {
+				within *= 2
+				return failingMove(t, within, exporting, func(p uint32) bool { return p == 3 }, func() error { <-hang; return nil })
+			})
+		})
 	}
 }
 

@@ -81,12 +81,14 @@ func (l *executedLab) call(req *job, opts ...rpc.CallOption) error {
 	return err
 }
 
-// late returns the error of a call whose handler waits for the deadline. On a busy machine the
-// deadline can pass before the call is sent, so late calls again until a handler has begun.
-func (l *executedLab) late(m rpc.Method[job, report], from rpc.Caller, opts ...rpc.CallOption) (err error) {
+// underWay returns the error of a call whose handler waits, and runs meanwhile once that handler
+// has begun. On a busy machine a deadline can pass before the call is sent, so it calls again until
+// a handler has begun.
+func (l *executedLab) underWay(call func(*job) error, meanwhile func()) error {
+	ended := make(chan error, 1)
 	eventually(l.t, "a handler begins before its deadline", func() error {
 		key := fmt.Sprint(l.tries.Add(1))
-		_, err = m.Call(l.t.Context(), from, &job{Do: "wait", Key: key}, append(opts, rpc.Timeout(50*time.Millisecond))...)
+		go func() { ended <- call(&job{Do: "wait", Key: key}) }()
 		for {
 			select {
 			case begun := <-l.gone:
@@ -94,11 +96,20 @@ func (l *executedLab) late(m rpc.Method[job, report], from rpc.Caller, opts ...r
 					return nil
 				}
 			case <-time.After(time.Second):
-				return fmt.Errorf("none began: %w", err)
+				return fmt.Errorf("none began: %w", await(l.t, "the call", ended))
 			}
 		}
 	})
-	return err
+	meanwhile()
+	return await(l.t, "the call", ended)
+}
+
+// late returns the error of a call whose handler waits for the deadline.
+func (l *executedLab) late(m rpc.Method[job, report], from rpc.Caller, opts ...rpc.CallOption) error {
+	return l.underWay(func(req *job) error {
+		_, err := m.Call(l.t.Context(), from, req, append(opts, rpc.Timeout(50*time.Millisecond))...)
+		return err
+	}, func() {})
 }
 
 // NotExecuted is true exactly when no handler can have begun.
@@ -220,15 +231,11 @@ func TestNotExecutedOutOfReach(t *testing.T) {
 	soon := rpc.Timeout(300 * time.Millisecond)
 	under := func(m rpc.Method[job, report], opts ...rpc.CallOption) error {
 		l.wires.failing(nil)
-		ended := make(chan error, 1)
 		eventually(t, "b is in reach", func() error { return l.call(&job{}, rpc.Peer("b"), soon) })
-		go func() {
-			_, err := m.Call(t.Context(), l.a, &job{Do: "wait"}, append(opts, soon)...)
-			ended <- err
-		}()
-		await(t, "the handler", l.gone)
-		l.cutOff()
-		return await(t, "the call", ended)
+		return l.underWay(func(req *job) error {
+			_, err := m.Call(t.Context(), l.a, req, append(opts, soon)...)
+			return err
+		}, l.cutOff)
 	}
 	for what, err := range map[string]error{
 		"it broke under the call":              under(work, rpc.Peer("b")),
@@ -242,13 +249,18 @@ func TestNotExecutedOutOfReach(t *testing.T) {
 	l.cutOff()
 	send := work.Send(t.Context(), l.a, &job{}, rpc.Peer("b"), soon)
 	_, open := sums.Open(t.Context(), l.a, rpc.Peer("b"), soon)
-	results, err := work.Gather(t.Context(), l.a, &job{}, soon)
-	if err != nil || len(results) != 2 || results[0].Err != nil {
-		t.Fatalf("%+v, %v", results, err)
-	}
+	var gather error
+	eventually(t, "a answers in time", func() error {
+		results, err := work.Gather(t.Context(), l.a, &job{}, soon)
+		if err != nil || len(results) != 2 {
+			t.Fatalf("%+v, %v", results, err)
+		}
+		gather = results[1].Err
+		return results[0].Err
+	})
 	for what, err := range map[string]error{
 		"call": l.call(&job{}, rpc.Peer("b"), soon), "by key": l.call(&job{}, key, rpc.OwnerOnly(), soon),
-		"send": send, "open": open, "gather": results[1].Err,
+		"send": send, "open": open, "gather": gather,
 	} {
 		if err == nil || !rpc.NotExecuted(err) {
 			t.Errorf("%s: %v: may have been executed", what, err)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"runtime"
+	"sync"
 	"testing"
 	"time"
 
@@ -179,24 +180,30 @@ func TestStreamRefusals(t *testing.T) {
 func TestStreamIsCancelled(t *testing.T) {
 	nodes := newLab(t).cluster("a", "b")
 	wait := rpc.NewStream[countRequest, countReply]("test.Wait")
-	ended := make(chan error, 100)
+	var ends sync.Map // by stream, as one that was opened too late can have a handler all the same
 	for _, n := range nodes {
 		wait.Handle(n, func(ctx context.Context, s *rpc.ServerStream[countRequest, countReply]) error {
 			_, err := s.Recv()
 			<-ctx.Done()
-			ended <- err
+			info, _ := rpc.InfoFrom(ctx)
+			ended, _ := ends.Load(info.Metadata["stream"])
+			ended.(chan error) <- err
 			return err
 		})
 	}
-	open := func(ctx context.Context, where string) *rpc.ClientStream[countRequest, countReply] {
+	var s *rpc.ClientStream[countRequest, countReply] // the latest stream
+	var ended chan error                              // its handler's result
+	open := func(ctx context.Context, where string, opts ...rpc.CallOption) {
 		t.Helper()
-		s, err := wait.Open(ctx, nodes[0], rpc.Peer(where))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return s
+		eventually(t, "a stream opens before its deadline", func() (err error) {
+			ended = make(chan error, 1)
+			id := fmt.Sprint(ended)
+			ends.Store(id, ended)
+			s, err = wait.Open(ctx, nodes[0], append(opts, rpc.Peer(where), rpc.WithMetadata("stream", id))...)
+			return err
+		})
 	}
-	check := func(what string, s *rpc.ClientStream[countRequest, countReply], want error) {
+	check := func(what string, want error) {
 		t.Helper()
 		if err := await(t, "end of the handler", ended); !errors.Is(err, want) {
 			t.Errorf("%s: the handler's Recv gives %v, want %v", what, err, want)
@@ -204,25 +211,18 @@ func TestStreamIsCancelled(t *testing.T) {
 		if _, err := s.Recv(); err == nil {
 			t.Errorf("%s: the caller's Recv goes on", what)
 		}
+		s.Close()
 	}
 	for _, where := range []string{"a", "b"} {
-		s := open(t.Context(), where)
+		open(t.Context(), where)
 		s.Close()
-		check("closed, at "+where, s, context.Canceled)
+		check("closed, at "+where, context.Canceled)
 		ctx, cancel := context.WithCancel(t.Context())
-		s = open(ctx, where)
+		open(ctx, where)
 		cancel()
-		check("cancelled, at "+where, s, context.Canceled)
-		s.Close()
-	}
-	for _, where := range []string{"a", "b"} {
-		var s *rpc.ClientStream[countRequest, countReply]
-		eventually(t, "a stream opens before its deadline", func() (err error) {
-			s, err = wait.Open(t.Context(), nodes[0], rpc.Peer(where), rpc.Timeout(50*time.Millisecond))
-			return err
-		})
-		check("late, at "+where, s, context.DeadlineExceeded)
-		s.Close()
+		check("cancelled, at "+where, context.Canceled)
+		open(t.Context(), where, rpc.Timeout(50*time.Millisecond))
+		check("late, at "+where, context.DeadlineExceeded)
 	}
 }
 
