@@ -14,14 +14,16 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
-// idleTarget is how much memory an idle connection may use on one side, in bytes. Under TLS,
-// package tls uses 16 KiB of its own.
-var idleTarget = map[string]float64{"tcp": 24 << 10, "tls": 36 << 10}
+// footprint is what the process holds, or one connection on both sides together.
+type footprint struct {
+	bytes      float64 // heap and stacks, with the gaps in the heap
+	live       float64 // bytes of live objects on the heap
+	goroutines float64
+}
 
 // idleMemory opens n connections over loopback, makes a call on each and lets them become idle. It
-// returns the bytes of heap and stacks that one connection uses on both sides together: at rest,
-// and just after its call.
-func idleMemory(l *harness, n int) (atRest, used float64) {
+// returns the footprint of one connection: at rest, and just after its call.
+func idleMemory(l *harness, n int) (atRest, used footprint) {
 	l.Helper()
 	limits := Limits{Keepalive: time.Hour, IdleTimeout: -1} // the test calls maintain itself
 	h := l.host(Config{Name: "b", Handler: echo{}, Limits: limits})
@@ -47,7 +49,7 @@ func idleMemory(l *harness, n int) (atRest, used float64) {
 	if l.Failed() {
 		l.FailNow()
 	}
-	used = inUse() - before
+	used = inUse().each(n, before)
 	for _, ep := range []*Endpoint{a, h.Endpoint} {
 		now := ep.tick.Add(3)
 		for _, c := range ep.open() {
@@ -59,32 +61,45 @@ func idleMemory(l *harness, n int) (atRest, used float64) {
 			eventually(l, "small buffers", func() bool { return c.life.readBuffer.Load() <= minReadBuffer })
 		}
 	}
-	atRest = inUse() - before
+	atRest = inUse().each(n, before)
 	call(l, conns[n-1], "echo", []byte("still there"))
 	a.Close()
 	h.Close()
-	return atRest / float64(n), used / float64(n)
+	return atRest, used
 }
 
-func inUse() float64 {
+// each returns what one of n connections has added since before.
+func (f footprint) each(n int, before footprint) footprint {
+	return footprint{
+		bytes:      (f.bytes - before.bytes) / float64(n),
+		live:       (f.live - before.live) / float64(n),
+		goroutines: (f.goroutines - before.goroutines) / float64(n),
+	}
+}
+
+func inUse() footprint {
 	for range 4 { // each one may halve the stacks
 		runtime.GC()
 	}
 	debug.FreeOSMemory()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
-	return float64(m.HeapInuse + m.StackInuse)
+	return footprint{float64(m.HeapInuse + m.StackInuse), float64(m.HeapAlloc), float64(runtime.NumGoroutine())}
 }
 
-// TestIdleMemory checks the memory of an idle connection, over TCP and under TLS.
+// An idle connection holds little on the heap, and one goroutine on each side. The total is left to
+// BenchmarkIdleConns: gaps in the heap depend on earlier tests, and -race doubles the stacks.
 func TestIdleMemory(t *testing.T) {
-	for name, target := range idleTarget {
+	for name, most := range map[string]float64{"tcp": 10 << 10, "tls": 32 << 10} {
 		t.Run(name, func(t *testing.T) {
 			l := &harness{t, networks(t)[name]()}
 			atRest, used := idleMemory(l, testkit.Size(100, 400))
-			t.Logf("%s: %.0f bytes for both sides of an idle connection, %.0f just after a call", name, atRest, used)
-			if atRest > 2*target {
-				t.Errorf("an idle connection takes %.0f bytes on both sides together, more than %.0f", atRest, 2*target)
+			t.Logf("%.0f bytes live at rest, %.0f just after a call", atRest.live, used.live)
+			if atRest.live > most {
+				t.Errorf("an idle connection holds %.0f bytes on both sides together, more than %.0f", atRest.live, most)
+			}
+			if atRest.goroutines >= 3 { // a few workers that all share come on top of the two
+				t.Errorf("an idle connection has %.1f goroutines, want 2", atRest.goroutines)
 			}
 		})
 	}
@@ -99,9 +114,9 @@ func BenchmarkIdleConns(b *testing.B) {
 			for b.Loop() {
 				atRest, used := idleMemory(&harness{b, networks(b)[name]()}, n)
 				b.ReportMetric(float64(n), "conns")
-				b.ReportMetric(atRest, "B/conn-both-sides")
-				b.ReportMetric(atRest/2, "B/conn-per-side")
-				b.ReportMetric(used, "B/conn-after-call")
+				b.ReportMetric(atRest.bytes, "B/conn-both-sides")
+				b.ReportMetric(atRest.bytes/2, "B/conn-per-side")
+				b.ReportMetric(used.bytes, "B/conn-after-call")
 			}
 			b.ReportMetric(0, "ns/op")
 		})
