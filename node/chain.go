@@ -102,6 +102,13 @@ func (c *chain) hasLocked(p uint32) bool {
 	return slices.ContainsFunc(c.hooks, func(k *ownershipHook) bool { return k.has.contains(p) })
 }
 
+// hookHas reports whether the hook k was told of a partition's gain and not yet of its loss.
+func (c *chain) hookHas(k *ownershipHook, p uint32) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return k.has.contains(p)
+}
+
 // accept records that a partition has come here.
 func (c *chain) accept(p uint32, r record) {
 	c.mu.Lock()
@@ -180,7 +187,7 @@ func (c *chain) begin(k *ownershipHook, gained []uint32) []Gain {
 // finish records that the hook k has returned from gains. It returns the partitions that all hooks
 // now have, by the name of each node to tell: those that passed them on, those that their state
 // comes from, and the witnesses.
-func (c *chain) finish(k *ownershipHook, v *view, gained []uint32) map[string][]uint32 {
+func (c *chain) finish(k *ownershipHook, table *router.Table, gained []uint32) map[string][]uint32 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	confirmed := make(map[string][]uint32)
@@ -194,7 +201,7 @@ func (c *chain) finish(k *ownershipHook, v *view, gained []uint32) map[string][]
 			continue
 		}
 		r := c.records[p]
-		witnesses = k.keyspace.appendWitnesses(k.keyspace.tableIn(v), p, witnesses[:0])
+		witnesses = k.keyspace.appendWitnesses(table, p, witnesses[:0])
 		for _, name := range slices.Concat(r.creditors(), witnesses, []string{r.from.name}) {
 			if list := confirmed[name]; name != "" && name != c.self.name && (len(list) == 0 || list[len(list)-1] != p) {
 				confirmed[name] = append(list, p)

@@ -30,7 +30,7 @@ func (r *routing) transfer(ctx context.Context, s *rpc.ServerStream[TransferRequ
 	m := k.mover.Load()
 	m.gave(req.Node, req.Arrived)
 	x := &exporter{
-		ctx: ctx, mover: m, stream: s, hand: &hand{base: r.base, what: "Export of " + k.service},
+		ctx: ctx, mover: m, to: req.Node, stream: s, hand: &hand{base: r.base, what: "Export of " + k.service},
 		stalled: time.NewTicker(m.Within / 8), window: newReplyWindow(m.Within / 100),
 	}
 	x.first.Store(&req.First)
@@ -60,6 +60,7 @@ func (r *routing) transfer(ctx context.Context, s *rpc.ServerStream[TransferRequ
 type exporter struct {
 	ctx     context.Context
 	mover   *mover
+	to      string // the node that gains them
 	stream  *rpc.ServerStream[TransferRequest, TransferReply]
 	hand    *hand
 	stalled *time.Ticker
@@ -99,7 +100,7 @@ func (x *exporter) run(partitions []uint32) error {
 	}
 	for p := range x.ordered(partitions) {
 		switch {
-		case m.gate.isOpen(p) && !planted.EagerClaim: // the hook here has yet to be told of the loss
+		case m.keeps(p) && !planted.EagerClaim: // the other node asks again
 		case m.gate.trySeal(p) || planted.ExportUnderCalls || planted.EagerClaim:
 			if err := x.send(p); err != nil {
 				return err
@@ -226,7 +227,7 @@ func (x *exporter) send(partition uint32) error {
 	to, before := m.given[partition], m.exports[partition]
 	ended := make(chan struct{})
 	if to == "" && before == nil {
-		m.exports[partition] = ended
+		m.exports[partition], m.sent[partition] = ended, x.to
 	}
 	m.mu.Unlock()
 	switch {

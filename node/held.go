@@ -42,7 +42,7 @@ func (r *routing) holdLocked(old, next *view) []*heldPartitions {
 func (k *keyspace) holdLocked(old, next *view) *heldPartitions {
 	var hooks []*ownershipHook
 	for _, h := range k.hooks {
-		if h.hold > 0 && !h.gated {
+		if h.hold > 0 && h.arriving == nil {
 			hooks = append(hooks, h)
 		}
 	}

@@ -12,12 +12,12 @@ import (
 // Invariant: at most one goroutine runs fn, and there is one as long as fn was not told of the
 // latest table. A partition enters has before fn is told of the gain, and leaves it when fn has
 // returned from being told of the loss. It is in done while it is in has and fn does not run with
-// its gain.
+// its gain. Only the gains of a mover run on goroutines of their own: see arriving.
 type ownershipHook struct {
 	keyspace   *keyspace
 	fn         func(OwnershipChange)
 	hold       time.Duration // 0: it holds nothing up
-	gated      bool          // a gate holds calls up, not the view
+	arriving   *arriving     // only for a mover, whose gate holds calls up instead of the view
 	tablesOnly bool
 	late       bool // the node was ready when the hook was registered
 
@@ -74,18 +74,27 @@ func (h *ownershipHook) poke() {
 
 // next tells the hook of one change. It returns false when there is none.
 func (h *ownershipHook) next() bool {
+	if h.arriving.busy() {
+		h.finish(h.arriving.take(h.keyspace.tableIn(h.keyspace.view.Load())))
+	}
 	h.mu.Lock()
 	v := h.keyspace.view.Load() // under mu: a newer view is always followed by a poke
 	table := h.keyspace.tableIn(v)
 	gained, lost := h.pending(v)
 	first := h.told == nil && table.Len() > 0
-	if v.joined && same(h.told, table) && len(gained) == 0 && v.waitsFor(h) {
+	knows := same(h.told, table) && len(gained) == 0 && len(lost) == 0
+	if knows && h.arriving.busy() && h.keyspace.ctx.Err() == nil {
+		h.mu.Unlock()
+		h.arriving.wait(h.keyspace, v)
+		return true
+	}
+	if v.joined && knows && v.waitsFor(h) {
 		// Partitions came back before fn could be told of their loss. There is nothing to fetch.
 		h.mu.Unlock()
 		h.release(v)
 		return true
 	}
-	if !v.joined || h.keyspace.ctx.Err() != nil || same(h.told, table) && len(gained) == 0 || h.told == nil && !first {
+	if !v.joined || h.keyspace.ctx.Err() != nil || knows || h.told == nil && !first {
 		h.running = false
 		close(h.idle)
 		h.mu.Unlock()
@@ -96,6 +105,7 @@ func (h *ownershipHook) next() bool {
 	case len(gained) == 0:
 		h.lose(v, lost)
 		h.before = table
+		h.arriving.forgetSearch()
 		h.release(v)
 	case len(lost) > 0:
 		h.lose(v, lost)
@@ -110,7 +120,7 @@ func (h *ownershipHook) next() bool {
 
 // pending compares v with what the hook knows. gained are the partitions that this node owns and
 // the hook does not know of, lost is the reverse. Both are ascending, and empty if the node is not
-// ready.
+// ready. A partition whose state is still arriving is not lost yet.
 func (h *ownershipHook) pending(v *view) (gained []uint32, lost router.Moves) {
 	if !v.joined {
 		return nil, nil
@@ -122,7 +132,7 @@ func (h *ownershipHook) pending(v *view) (gained []uint32, lost router.Moves) {
 		switch owner, has := table.Owner(p), h.has.contains(p); {
 		case owner == h.keyspace.cfg.Name && !has:
 			gained = append(gained, p)
-		case owner != h.keyspace.cfg.Name && has:
+		case owner != h.keyspace.cfg.Name && has && (h.arriving == nil || h.done.contains(p)):
 			lost = append(lost, router.Move{Partition: p, From: h.keyspace.cfg.Name, To: owner})
 		}
 	}
@@ -145,29 +155,51 @@ func (h *ownershipHook) lose(v *view, lost router.Moves) {
 // table changes meanwhile.
 func (h *ownershipHook) gain(v *view, gained []uint32) {
 	table := h.keyspace.tableIn(v)
-	gains := make([]Gain, 0, len(gained))
-	if h.tablesOnly {
+	gains, end := h.begin(v, gained)
+	if end == searchDropped {
+		return
+	}
+	c, err := h.keyspace.changeOf(h.told, table)
+	c.Gained, h.told = gains, table
+	if end == searchDone {
+		h.before, h.late = table, false
+	}
+	switch {
+	case err == nil && len(gains) > 0 && h.arriving != nil:
+		h.arriving.fetch(h, c)
+		return
+	case err == nil && (len(gains) > 0 || c.Old != c.New):
+		h.tell(c)
+	}
+	h.release(v)
+	if !h.tablesOnly {
+		h.finish(gained)
+	}
+}
+
+// begin finds the former owners of gained, and returns the gains that the hook has from now on.
+func (h *ownershipHook) begin(v *view, gained []uint32) (gains []Gain, end searchEnd) {
+	switch {
+	case h.tablesOnly:
 		for _, p := range gained {
 			gains = append(gains, Gain{Partition: p})
 			h.has.add(p)
 		}
-	} else {
-		if !h.keyspace.resolveOwners(v, h.before, gained, h.patience()) {
-			return
-		}
-		gains = h.keyspace.chain.begin(h, gained)
+		return gains, searchDone
+	case h.arriving != nil:
+		end = h.arriving.resolve(h, v, gained)
+	default:
+		end = h.keyspace.resolveOwners(v, h.before, gained, h.patience(), nil)
 	}
-	c, err := h.keyspace.changeOf(h.told, table)
-	h.told = table
-	if err == nil && (len(gains) > 0 || c.Old != c.New) {
-		c.Gained = gains
-		h.tell(c)
+	if end == searchDropped {
+		return nil, end
 	}
-	h.release(v)
-	h.before, h.late = table, false
-	if !h.tablesOnly {
-		h.keyspace.confirm(h.keyspace.ctx, h.keyspace.chain.finish(h, v, gained))
-	}
+	return h.keyspace.chain.begin(h, gained), end
+}
+
+// finish records that fn is done with gained partitions, and tells the nodes that should know.
+func (h *ownershipHook) finish(gained []uint32) {
+	h.keyspace.confirm(h.keyspace.ctx, h.keyspace.chain.finish(h, h.told, gained))
 }
 
 // Bounds of the time for which former owners are asked.

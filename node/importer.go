@@ -79,8 +79,5 @@ func (m *mover) settle(a *Arrival, err error) {
 			line.Err(a.Err).Msg("a partition begins without its state")
 		}
 	}
-	m.mu.Lock()
-	delete(m.given, a.Partition)
-	m.mu.Unlock()
-	m.gate.open(a.Partition)
+	m.open(a.Partition)
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -82,7 +83,7 @@ func (n *Node) HandOver(service string, h Handover) error {
 	}
 	h.Within = cmp.Or(h.Within, DefaultHandoverTime)
 	m := &mover{
-		Handover: h, gate: newGate(n.cfg.Table.Partitions, h.Takeovers), given: make(map[uint32]string),
+		Handover: h, gate: newGate(n.cfg.Table.Partitions, h.Takeovers), given: make(map[uint32]string), sent: make(map[uint32]string),
 		exports: make(map[uint32]chan struct{}), drops: make(map[uint32]chan struct{}),
 		fetches: make(map[*fetch]struct{}), repeats: repeats.Bound(n.log, 10),
 	}
@@ -93,21 +94,27 @@ func (n *Node) HandOver(service string, h Handover) error {
 		return fmt.Errorf("node: the state of %q has a Handover already", service)
 	}
 	n.serving.addGate(m.keyspace.id, m.gate)
-	n.OnOwnership(service, m.changed, func(h *ownershipHook) { h.hold, h.gated = m.Within, true })
+	n.OnOwnership(service, m.changed, func(h *ownershipHook) {
+		h.hold, h.arriving = m.Within, &arriving{gate: m.gate, returned: make(chan struct{}, 1)}
+		m.hook.Store(h)
+	})
 	return nil
 }
 
 // mover moves the state of one service.
 //
-// Invariant: a partition's state is here if its gate is open, or was open and given does not have
-// the partition.
+// Invariant: a partition's state is here while stored has the partition. That is from when its gate
+// opens until Drop or the next Import begins.
 type mover struct {
 	Handover
 	keyspace *keyspace
 	gate     *gate
+	hook     atomic.Pointer[ownershipHook]
 	repeats  zerolog.Logger // for what may go wrong in thousands of partitions at once
 
 	mu      sync.Mutex
+	stored  bitset
+	sent    map[uint32]string        // partitions exported since their last Import, with the receiver
 	given   map[uint32]string        // partitions whose state another node has, with its name
 	exports map[uint32]chan struct{} // partitions that are being exported; closed at the end
 	drops   map[uint32]chan struct{} // the same for those that are being dropped
@@ -169,7 +176,7 @@ func (m *mover) begin(ctx context.Context, imports *importer, g Gain) {
 	self, to := m.keyspace.cfg.Name, m.givenTo(ctx, g.Partition)
 	switch {
 	case g.From == self && to == "":
-		m.gate.open(g.Partition)
+		m.open(g.Partition)
 		return
 	case g.From == self: // nobody has heard that the next node had it
 		g.From, g.Fate = to, FateCrashed
@@ -179,6 +186,26 @@ func (m *mover) begin(ctx context.Context, imports *importer, g Gain) {
 		a.Err = fmt.Errorf("node %s had the state and is gone", g.From)
 	}
 	imports.run(a)
+}
+
+// open serves a partition whose state is here.
+func (m *mover) open(p uint32) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.given, p)
+	delete(m.sent, p)
+	m.stored.add(p)
+	m.gate.open(p)
+}
+
+// keeps reports whether a partition cannot be exported yet. Either the hook has yet to be told of
+// its loss, or its state is still on its way here.
+func (m *mover) keeps(p uint32) bool {
+	hook := m.hook.Load()
+	has := hook != nil && m.keyspace.chain.hookHas(hook, p)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.gate.isOpen(p) || has && !m.stored.contains(p)
 }
 
 // givenTo returns which node has taken a partition's state from here, if one has. It waits for the
@@ -195,11 +222,12 @@ func (m *mover) givenTo(ctx context.Context, partition uint32) string {
 	}
 }
 
-// gave records that another node has the state of partitions, and drops it here.
+// gave records that another node has the state of partitions, and drops it here. It ignores news
+// that comes after the state has come back.
 func (m *mover) gave(to string, partitions []uint32) {
 	for _, p := range partitions {
 		if p < m.keyspace.cfg.Table.Partitions {
-			m.drop(to, p, func() bool { return !m.gate.isOpen(p) })
+			m.drop(to, p, func() bool { return m.sent[p] == to && !m.gate.isOpen(p) })
 		}
 	}
 }
@@ -218,6 +246,8 @@ func (m *mover) drop(to string, p uint32, may func() bool) {
 	first := false
 	if may() {
 		first, m.given[p] = m.given[p] == "", to
+		delete(m.sent, p)
+		m.stored.remove(p)
 	}
 	if !first || m.Drop == nil {
 		m.mu.Unlock()
@@ -237,6 +267,8 @@ func (m *mover) drop(to string, p uint32, may func() bool) {
 func (m *mover) take(a *Arrival) error {
 	m.mu.Lock()
 	dropped := m.drops[a.Partition]
+	delete(m.sent, a.Partition)
+	m.stored.remove(a.Partition)
 	m.mu.Unlock()
 	if dropped != nil {
 		<-dropped

@@ -13,8 +13,9 @@ import (
 const (
 	minClaimPause = 10 * time.Millisecond // after a round without progress, doubling each time
 	maxClaimPause = 100 * time.Millisecond
-	maxClaimHops  = 8 // pointers that are followed in a row
-	finalRounds   = 4 // after the time is up
+	stuckPause    = 8 * minClaimPause // a search that has come to it counts as stuck
+	maxClaimHops  = 8                 // pointers that are followed in a row
+	finalRounds   = 4                 // after the time is up
 )
 
 // search finds out who last served the partitions that this node has just gained.
@@ -56,16 +57,25 @@ func (e *chainEnd) later(last process, fate Fate, term uint64) {
 	}
 }
 
+// searchEnd is how a search has ended.
+type searchEnd uint8
+
+const (
+	searchDone    searchEnd = iota // every partition has a record here
+	searchPaused                   // some may have none yet
+	searchDropped                  // the table has changed, or the node is ending
+)
+
 // resolveOwners makes this node the end of the chain of every partition in gained, within its
-// patience. It returns false if the table changed meanwhile or the node is ending. before is the
-// table before v's, or nil if there was none.
-func (k *keyspace) resolveOwners(v *view, before *router.Table, gained []uint32, patience time.Duration) bool {
+// patience. before is the table before v's, or nil if there was none. While the search is stuck, it
+// asks pauses, with the number of open partitions, whether to return early. pauses may be nil.
+func (k *keyspace) resolveOwners(v *view, before *router.Table, gained []uint32, patience time.Duration, pauses func(open int) bool) searchEnd {
 	h := &k.chain
 	select {
 	case h.resolving <- struct{}{}:
 		defer func() { <-h.resolving }()
 	case <-k.ctx.Done():
-		return false
+		return searchDropped
 	}
 	s := &search{
 		keyspace: k, v: v, silent: make(map[string]bool), plain: make(map[string]bool),
@@ -77,7 +87,7 @@ func (k *keyspace) resolveOwners(v *view, before *router.Table, gained []uint32,
 		progress := s.round()
 		switch {
 		case k.ctx.Err() != nil || !same(k.tableIn(k.view.Load()), k.tableIn(v)):
-			return false
+			return searchDropped
 		case s.final && (!progress || left == 0):
 			s.giveUp()
 		case s.final:
@@ -86,12 +96,14 @@ func (k *keyspace) resolveOwners(v *view, before *router.Table, gained []uint32,
 			s.final = true
 		case progress:
 			pause = minClaimPause
+		case pause >= stuckPause && pauses != nil && pauses(len(s.open)):
+			return searchPaused
 		default:
 			s.wait(pause)
 			pause = min(2*pause, maxClaimPause)
 		}
 	}
-	return true
+	return searchDone
 }
 
 // wait waits for a change of the view, but no longer than pause.

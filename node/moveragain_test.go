@@ -1,0 +1,204 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/simulation/simnet"
+	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// countLate waits for a while, and then counts the key that it is given.
+var countLate = rpc.NewMethod[string, int]("tally.Late")
+
+// lateLab is a cluster of nodes that count, and whose calls of countLate run wait first.
+type lateLab struct {
+	*harness
+	wait func()
+}
+
+func (l *lateLab) join(name string) *Node {
+	n := l.build(l.config(name))
+	tallied(l.t, n)
+	countLate.Handle(n, func(ctx context.Context, key *string) (*int, error) {
+		l.wait()
+		return countUp.Call(ctx, n, nil, rpc.Key(*key))
+	})
+	if err := n.Start(l.t.Context()); err != nil {
+		l.t.Fatal(err)
+	}
+	l.nodes = append(l.nodes, n)
+	return n
+}
+
+// keyOnTheWay returns a key with these owners, one for each list of members.
+func keyOnTheWay(t *testing.T, params router.Params, members [3]string, owners string) string {
+	var tables []*router.Table
+	for _, names := range members {
+		var list []router.Member
+		for _, name := range names {
+			list = append(list, router.Member{Name: string(name)})
+		}
+		table, err := router.New(list, params)
+		if err != nil {
+			t.Fatal(err)
+		}
+		tables = append(tables, table)
+	}
+	for i := range 2000 {
+		key, way := fmt.Sprint(i), ""
+		for _, table := range tables {
+			_, owner := table.Lookup(key)
+			way += owner
+		}
+		if way == owners {
+			return key
+		}
+	}
+	t.Fatalf("no key goes the way %s", owners)
+	return ""
+}
+
+// A partition waits for a slow call on its way from a to b, and the members change once more. It
+// holds up no other partition, not even the one that the call needs, and keeps its state.
+func TestSlowCallAndASecondChange(t *testing.T) {
+	for _, c := range []struct {
+		then        string // the members after the second change
+		slow, other string // the owners of the call's key, and of the key that it counts
+	}{
+		{"abcz", "abb", "zbc"},
+		{"abcz", "abc", "zbc"},
+		{"ab", "abb", "zzb"},
+		{"az", "aba", "zbz"},
+	} {
+		for _, slow := range []time.Duration{time.Second, DefaultHandoverTime * 7 / 10} {
+			t.Run(fmt.Sprint(c, slow), func(t *testing.T) {
+				simulated(t, "", func(t *testing.T, h *harness, _ *simnet.Net) {
+					running := make(chan struct{})
+					l := &lateLab{h, func() { close(running); <-time.After(slow) }}
+					a, z := l.join("a"), l.join("z")
+					agree(t, a, z)
+					count(t, a, 1)
+					members := [3]string{"az", "abz", c.then}
+					key, other := keyOnTheWay(t, a.Table().Params(), members, c.slow), keyOnTheWay(t, a.Table().Params(), members, c.other)
+					ended := make(chan error, 1)
+					go func() {
+						_, err := countLate.Call(t.Context(), a, &other, rpc.Key(key), rpc.Timeout(time.Minute))
+						ended <- err
+					}()
+					await(t, "the slow call", running)
+					l.join("b")
+					agree(t, l.nodes...)
+					<-time.After(100 * time.Millisecond)
+					l.change(c.then)
+					began := time.Now()
+					if got, err := countUp.Call(t.Context(), a, nil, rpc.Key(other)); err != nil || *got != 2 || time.Since(began) > 500*time.Millisecond {
+						t.Errorf("another key: %v after %v", err, time.Since(began))
+					}
+					if err := await(t, "the slow call", ended); err != nil {
+						t.Errorf("the slow call: %v", err)
+					}
+					failed := count(t, a, 2)
+					if err := failed[a.Table().Partition(other)]; len(failed) != 1 || err == nil || err.Error() != "4" {
+						t.Errorf("the counts that are not 2: %v", failed)
+					}
+				})
+			})
+		}
+	}
+}
+
+// change lets nodes join and begin to leave, until those with these letters own the keys.
+func (l *lateLab) change(names string) {
+	l.nodes = slices.DeleteFunc(l.nodes, func(n *Node) bool {
+		leaves := !slices.Contains([]byte(names), n.Name()[0])
+		if leaves {
+			go func() { _ = n.Stop(context.Background()) }()
+		}
+		return leaves
+	})
+	if len(l.nodes) < len(names) {
+		l.join("c")
+	}
+	agree(l.t, l.nodes...)
+}
+
+// Members join and leave faster than slow calls end. No call fails, and no count is lost.
+func TestSlowCallsAndManyChanges(t *testing.T) {
+	for seed := range testkit.Size(2, 40) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			simulated(t, "", func(t *testing.T, h *harness, _ *simnet.Net) {
+				l := &lateLab{h, func() { <-time.After(700 * time.Millisecond) }}
+				a, random := l.join("a"), rand.New(rand.NewPCG(uint64(seed), 1))
+				ctx, stop := context.WithCancel(t.Context())
+				var all sync.WaitGroup
+				for caller := range 16 {
+					all.Go(func() { keepCounting(ctx, t, a, caller) })
+				}
+				for i := range 12 {
+					if len(l.nodes) < 3 || len(l.nodes) < 6 && random.IntN(2) == 0 {
+						l.join(fmt.Sprint("n", i))
+					} else {
+						at := 1 + random.IntN(len(l.nodes)-1)
+						leaving := l.nodes[at]
+						l.nodes = slices.Delete(l.nodes, at, at+1)
+						all.Go(func() { _ = leaving.Stop(context.Background()) })
+					}
+					<-time.After(time.Duration(random.IntN(400)) * time.Millisecond)
+				}
+				<-time.After(2 * time.Second)
+				stop()
+				all.Wait()
+			})
+		})
+	}
+}
+
+// keepCounting counts a key of its own by countLate until ctx ends. The slow calls run in even
+// partitions and count in odd ones, so that no two wait for each other.
+func keepCounting(ctx context.Context, t *testing.T, n *Node, caller int) {
+	keyIn := func(name string, odd uint32) string {
+		for n.Table().Partition(name)%2 != odd {
+			name += "+"
+		}
+		return name
+	}
+	counted := keyIn(fmt.Sprint("counted ", caller), 1)
+	<-time.After(time.Duration(caller) * 40 * time.Millisecond)
+	for want := 1; ctx.Err() == nil; want++ {
+		got, err := countLate.Call(t.Context(), n, &counted, rpc.Key(keyIn(fmt.Sprint(caller, " ", want), 0)))
+		if err != nil {
+			t.Errorf("call %d of caller %d: %v", want, caller, err)
+			return
+		}
+		if *got != want {
+			t.Errorf("caller %d counts %d, want %d", caller, *got, want)
+			return
+		}
+	}
+}
+
+// The news that another node has a partition may come when the partition is back.
+func TestLateNewsOfAnArrival(t *testing.T) {
+	simulated(t, "", func(t *testing.T, l *harness, _ *simnet.Net) {
+		n, counts := l.tallying("a")
+		count(t, n, 1)
+		m := n.routing.findSpace("tally").mover.Load()
+		m.gate.shut([]uint32{7})
+		m.sent[7] = "b"
+		if err := m.take(&Arrival{Gain: Gain{Partition: 7}}); err != nil {
+			t.Fatal(err)
+		}
+		m.gave("b", []uint32{7})
+		if counts.of[7] == nil {
+			t.Error("the partition was dropped between its Import and its first call")
+		}
+	})
+}
