@@ -57,6 +57,7 @@ func (l *stopLab) node(name string, number byte) *Node {
 	}
 	idle.Handle(n, func(ctx context.Context, s *rpc.ServerStream[int, int]) error {
 		_, err := s.Recv()
+		<-ctx.Done() // Recv may return a moment earlier
 		l.ends <- fmt.Sprintf("handler: %s, %v", ending(err), ctx.Err())
 		return err
 	})
