@@ -8,17 +8,34 @@ import (
 )
 
 // arriving is what the hook of a mover has been told to fetch and has not confirmed yet. That hook
-// goes on with later tables meanwhile. A partition can wait for a call at its former owner, and the
-// call for another partition that a later table moves to or from this node.
+// goes on with later tables meanwhile. A partition can wait for a call at its former owner, and
+// that call can wait for another partition, which a later table moves to or from this node.
 //
 // Invariant: a partition is in one batch as long as the hook has it and is not done with it. The
-// hook is not told of its loss before that. Only the hook's goroutine uses an arriving.
+// hook is not told of its loss before that. Only the hook's goroutine uses the fields before owed.
 type arriving struct {
 	gate     *gate
 	batches  []*gainBatch
 	returned chan struct{} // gets a value when the mover has returned from a batch
-	due      time.Time     // when the search by the table dueFor ends, however often it pauses
-	dueFor   *router.Table // nil: no search has paused
+	search   *searchTime   // of the search that runs or has paused
+	searchBy *router.Table // its table; nil: there is no such search
+
+	// owed has the records of gains that another hook was told of first. The chain now leads here,
+	// so the mover fetches them even if the table has changed. It is guarded by chain.mu.
+	owed map[uint32]record
+}
+
+func newArriving(g *gate) *arriving {
+	return &arriving{gate: g, returned: make(chan struct{}, 1), owed: make(map[uint32]record)}
+}
+
+// owes reports whether a partition is in owed. A nil arriving owes nothing.
+func (a *arriving) owes(p uint32) bool {
+	if a == nil {
+		return false
+	}
+	_, ok := a.owed[p]
+	return ok
 }
 
 // gainBatch is what is left of the gains of one change.
@@ -49,7 +66,7 @@ func (a *arriving) fetch(h *ownershipHook, c OwnershipChange) {
 func (a *arriving) busy() bool { return a != nil && len(a.batches) > 0 }
 
 // here returns a function that reports whether a partition of b is ready to be confirmed. While b's
-// table is the latest one, nobody waits for that, so the batch is confirmed as a whole.
+// table is the latest one, none has to move on, so the batch is confirmed as a whole.
 func (a *arriving) here(b *gainBatch, latest *router.Table) func(uint32) bool {
 	select {
 	case <-b.returned:
@@ -101,10 +118,10 @@ func (a *arriving) wait(k *keyspace, v *view) {
 // partitions were found, or have arrived. The next one by the same table has the rest of its time.
 func (a *arriving) resolve(h *ownershipHook, v *view, gained []uint32) searchEnd {
 	table := h.keyspace.tableIn(v)
-	if !same(a.dueFor, table) {
-		a.due, a.dueFor = time.Now().Add(h.patience()), table
+	if !same(a.searchBy, table) {
+		a.search, a.searchBy = newSearchTime(h.patience()), table
 	}
-	end := h.keyspace.resolveOwners(v, h.before, gained, time.Until(a.due), func(open int) bool {
+	end := h.keyspace.resolveOwners(v, h.before, gained, a.search, func(open int) bool {
 		return open < len(gained) || a.ready(table)
 	})
 	if end != searchPaused {
@@ -116,6 +133,6 @@ func (a *arriving) resolve(h *ownershipHook, v *view, gained []uint32) searchEnd
 // forgetSearch gives the next search its whole time. It does nothing if a is nil.
 func (a *arriving) forgetSearch() {
 	if a != nil {
-		a.dueFor = nil
+		a.searchBy = nil
 	}
 }

@@ -44,12 +44,13 @@ type chain struct {
 	mu      sync.Mutex
 	records map[uint32]record // nil: this node takes no part
 	hooks   []*ownershipHook  // those that take part
+	mover   *ownershipHook    // the one of them that belongs to a mover; may be nil
 	changed chan struct{}     // closed when a record changes
 	// asking holds the partitions that may be on their way here: some node was asked to pass them
 	// on, and the result has no record yet.
 	asking bitset
 
-	resolving chan struct{} // held by the hook that searches for former owners
+	resolving chan struct{} // held by a hook for one step of its search for former owners
 }
 
 func (c *chain) init(self process) {
@@ -83,6 +84,9 @@ func (c *chain) setHooks(hooks []*ownershipHook) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.hooks = slices.DeleteFunc(slices.Clone(hooks), func(k *ownershipHook) bool { return k.tablesOnly })
+	if i := slices.IndexFunc(hooks, func(k *ownershipHook) bool { return k.arriving != nil }); i >= 0 {
+		c.mover = hooks[i]
+	}
 }
 
 // nextTerm returns a term above the given one. It follows the clock, so that terms are in order
@@ -102,11 +106,27 @@ func (c *chain) hasLocked(p uint32) bool {
 	return slices.ContainsFunc(c.hooks, func(k *ownershipHook) bool { return k.has.contains(p) })
 }
 
-// hookHas reports whether the hook k was told of a partition's gain and not yet of its loss.
-func (c *chain) hookHas(k *ownershipHook, p uint32) bool {
+// comingLocked reports whether the mover still fetches a partition's state, or is about to.
+func (c *chain) comingLocked(p uint32) bool {
+	m := c.mover
+	return m != nil && (m.arriving.owes(p) || m.has.contains(p) && !m.done.contains(p))
+}
+
+// moverHas reports whether the mover was told of a partition's gain and not yet of its loss.
+func (c *chain) moverHas(p uint32) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return k.has.contains(p)
+	return c.mover != nil && c.mover.has.contains(p)
+}
+
+// pokeMover makes the mover fetch what it owes. The caller is the goroutine of a hook.
+func (c *chain) pokeMover() {
+	c.mu.Lock()
+	m := c.mover
+	c.mu.Unlock()
+	if m != nil {
+		m.poke()
+	}
 }
 
 // accept records that a partition has come here.
@@ -169,15 +189,23 @@ func (c *chain) begin(k *ownershipHook, gained []uint32) []Gain {
 	gains := make([]Gain, 0, len(gained))
 	for _, p := range gained {
 		r, ok := c.records[p]
+		source := r
+		if k.arriving.owes(p) { // the other hook may have lost it by now, which changes the record
+			source = k.arriving.owed[p]
+			delete(k.arriving.owed, p)
+		}
 		if !ok || r.to != (process{}) {
 			continue
 		}
-		g := Gain{Partition: p, From: r.from.name, Fate: k.keyspace.departed.since(v, r.from, r.fate)}
+		g := Gain{Partition: p, From: source.from.name, Fate: k.keyspace.departed.since(v, source.from, source.fate)}
 		if k.late && r.told {
 			g.From, g.Fate = c.self.name, FateMoved
 		}
 		gains = append(gains, g)
 		k.has.add(p)
+		if m := c.mover; m != nil && !m.has.contains(p) && !m.arriving.owes(p) {
+			m.arriving.owed[p] = r
+		}
 		r.told = true
 		c.records[p] = r
 	}

@@ -37,8 +37,9 @@ type (
 		Node       string     `json:"node"` // see ClaimState; Boot is its boot id, if known
 		Boot       uint64     `json:"boot"`
 		Fate       Fate       `json:"fate"`
-		Taken      bool       `json:"taken"` // with ClaimGone: Node has confirmed that it has them
-		Owed       []string   `json:"owed"`  // with ClaimHere: others to tell that the caller has them
+		Taken      bool       `json:"taken"`            // with ClaimGone: Node has confirmed that it has them
+		Coming     bool       `json:"coming,omitempty"` // with ClaimBusy: their state is on its way to the asked node
+		Owed       []string   `json:"owed"`             // with ClaimHere: others to tell that the caller has them
 		Partitions []uint32   `json:"partitions"`
 		Terms      []uint64   `json:"terms"` // one for each partition; they grow along the chain
 	}
@@ -65,11 +66,12 @@ const (
 
 // claimAnswer is a node's answer about one partition.
 type claimAnswer struct {
-	state ClaimState
-	node  process
-	fate  Fate
-	taken bool
-	owed  string // names, each followed by a newline
+	state  ClaimState
+	node   process
+	fate   Fate
+	taken  bool
+	coming bool
+	owed   string // names, each followed by a newline
 }
 
 // claim answers a node that has gained partitions.
@@ -138,7 +140,7 @@ func (a claimAnswer) group() ClaimGroup {
 	if a.owed == "" {
 		owed = nil
 	}
-	return ClaimGroup{State: a.state, Node: a.node.name, Boot: a.node.boot, Fate: a.fate, Taken: a.taken, Owed: owed}
+	return ClaimGroup{State: a.state, Node: a.node.name, Boot: a.node.boot, Fate: a.fate, Taken: a.taken, Coming: a.coming, Owed: owed}
 }
 
 // answerLocked answers about one partition. ok is false if this node knows nothing of it. The
@@ -149,6 +151,8 @@ func (k *keyspace) answerLocked(v *view, req *ClaimRequest, p uint32) (a claimAn
 	owned := v.joined && k.tableIn(v).Owner(p) == k.cfg.Name
 	isMember := v.lives(asker)
 	switch {
+	case v.joined && h.comingLocked(p) && !k.cfg.Sim.Hooks.Planted().EagerClaim: // there is nothing to pass on yet
+		return claimAnswer{state: ClaimBusy, node: h.self, coming: true}, max(rec.term, rec.toTerm), true
 	case !req.Final && (owned || h.hasLocked(p) || known && !isMember), h.asking.contains(p):
 		return claimAnswer{state: ClaimBusy, node: h.self}, max(rec.term, rec.toTerm), true
 	case !known:

@@ -28,9 +28,10 @@ func (r *routing) transfer(ctx context.Context, s *rpc.ServerStream[TransferRequ
 		return rpc.Errorf(rpc.FailedPrecondition, "node %s hands over no state of %.128q", r.cfg.Name, req.Service)
 	}
 	m := k.mover.Load()
-	m.gave(req.Node, req.Arrived)
+	to := receiver{req.Node, req.Fetch}
+	m.gave(to, req.Arrived)
 	x := &exporter{
-		ctx: ctx, mover: m, to: req.Node, stream: s, hand: &hand{base: r.base, what: "Export of " + k.service},
+		ctx: ctx, mover: m, to: to, stream: s, hand: &hand{base: r.base, what: "Export of " + k.service},
 		stalled: time.NewTicker(m.Within / 8), window: newReplyWindow(m.Within / 100),
 	}
 	x.first.Store(&req.First)
@@ -42,7 +43,7 @@ func (r *routing) transfer(ctx context.Context, s *rpc.ServerStream[TransferRequ
 				arrived <- err
 				return
 			}
-			m.gave(req.Node, ack.Arrived)
+			m.gave(to, ack.Arrived)
 			x.first.Store(&ack.First)
 			x.window.answered()
 		}
@@ -56,11 +57,17 @@ func (r *routing) transfer(ctx context.Context, s *rpc.ServerStream[TransferRequ
 	return nil
 }
 
+// receiver is one fetch of another node.
+type receiver struct {
+	node  string
+	fetch uint64
+}
+
 // exporter sends the state of partitions over one stream.
 type exporter struct {
 	ctx     context.Context
 	mover   *mover
-	to      string // the node that gains them
+	to      receiver
 	stream  *rpc.ServerStream[TransferRequest, TransferReply]
 	hand    *hand
 	stalled *time.Ticker

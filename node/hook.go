@@ -9,10 +9,10 @@ import (
 
 // ownershipHook is one hook, together with what it was told.
 //
-// Invariant: at most one goroutine runs fn, and there is one as long as fn was not told of the
-// latest table. A partition enters has before fn is told of the gain, and leaves it when fn has
-// returned from being told of the loss. It is in done while it is in has and fn does not run with
-// its gain. Only the gains of a mover run on goroutines of their own: see arriving.
+// Invariant: the hook has at most one goroutine, and has one as long as fn was not told of the
+// latest table. That goroutine runs fn, except for the gains of a mover (see arriving). A partition
+// enters has before fn is told of the gain, and leaves it when fn has returned from being told of
+// the loss. It is in done while it is in has and fn has finished with its gain.
 type ownershipHook struct {
 	keyspace   *keyspace
 	fn         func(OwnershipChange)
@@ -25,13 +25,13 @@ type ownershipHook struct {
 	running bool
 	idle    chan struct{} // closed when running ends; nil: it never ran
 
-	// Used only by the goroutine that runs fn:
+	// Used only by the hook's goroutine:
 	told   *router.Table // nil: nothing yet
-	before *router.Table // the latest table whose gains it was told of as well
+	before *router.Table // the latest table of whose gains it was told in full
 	// witnessed is the latest table whose witnesses were told what the hook has.
 	witnessed *router.Table
 
-	// Guarded by routing.chain.mu. With tablesOnly, used only by the goroutine that runs fn:
+	// Guarded by routing.chain.mu. With tablesOnly, used only by the hook's goroutine:
 	has, done bitset
 }
 
@@ -55,8 +55,8 @@ func (b bitset) remove(p uint32) {
 	}
 }
 
-// poke makes the hook's goroutine tell fn what it does not know yet. The caller holds viewMu, so
-// that shut knows when no more hooks will start.
+// poke makes the hook's goroutine tell fn what it does not know yet. The caller holds viewMu or is
+// a hook's goroutine, so that shut knows when no more hooks will start.
 func (h *ownershipHook) poke() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -83,7 +83,7 @@ func (h *ownershipHook) next() bool {
 	gained, lost := h.pending(v)
 	first := h.told == nil && table.Len() > 0
 	knows := same(h.told, table) && len(gained) == 0 && len(lost) == 0
-	if knows && h.arriving.busy() && h.keyspace.ctx.Err() == nil {
+	if (knows || !v.joined) && h.arriving.busy() && h.keyspace.ctx.Err() == nil {
 		h.mu.Unlock()
 		h.arriving.wait(h.keyspace, v)
 		return true
@@ -120,7 +120,7 @@ func (h *ownershipHook) next() bool {
 
 // pending compares v with what the hook knows. gained are the partitions that this node owns and
 // the hook does not know of, lost is the reverse. Both are ascending, and empty if the node is not
-// ready. A partition whose state is still arriving is not lost yet.
+// ready. A mover also gains what it owes, and does not lose what is still arriving.
 func (h *ownershipHook) pending(v *view) (gained []uint32, lost router.Moves) {
 	if !v.joined {
 		return nil, nil
@@ -130,7 +130,7 @@ func (h *ownershipHook) pending(v *view) (gained []uint32, lost router.Moves) {
 	table := h.keyspace.tableIn(v)
 	for p := range table.Params().Partitions {
 		switch owner, has := table.Owner(p), h.has.contains(p); {
-		case owner == h.keyspace.cfg.Name && !has:
+		case !has && (owner == h.keyspace.cfg.Name || h.arriving.owes(p)):
 			gained = append(gained, p)
 		case owner != h.keyspace.cfg.Name && has && (h.arriving == nil || h.done.contains(p)):
 			lost = append(lost, router.Move{Partition: p, From: h.keyspace.cfg.Name, To: owner})
@@ -189,11 +189,12 @@ func (h *ownershipHook) begin(v *view, gained []uint32) (gains []Gain, end searc
 	case h.arriving != nil:
 		end = h.arriving.resolve(h, v, gained)
 	default:
-		end = h.keyspace.resolveOwners(v, h.before, gained, h.patience(), nil)
+		end = h.keyspace.resolveOwners(v, h.before, gained, newSearchTime(h.patience()), nil)
 	}
 	if end == searchDropped {
 		return nil, end
 	}
+	defer h.keyspace.chain.pokeMover()
 	return h.keyspace.chain.begin(h, gained), end
 }
 

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -83,7 +82,7 @@ func (n *Node) HandOver(service string, h Handover) error {
 	}
 	h.Within = cmp.Or(h.Within, DefaultHandoverTime)
 	m := &mover{
-		Handover: h, gate: newGate(n.cfg.Table.Partitions, h.Takeovers), given: make(map[uint32]string), sent: make(map[uint32]string),
+		Handover: h, gate: newGate(n.cfg.Table.Partitions, h.Takeovers), given: make(map[uint32]string), sent: make(map[uint32]receiver),
 		exports: make(map[uint32]chan struct{}), drops: make(map[uint32]chan struct{}),
 		fetches: make(map[*fetch]struct{}), repeats: repeats.Bound(n.log, 10),
 	}
@@ -94,31 +93,28 @@ func (n *Node) HandOver(service string, h Handover) error {
 		return fmt.Errorf("node: the state of %q has a Handover already", service)
 	}
 	n.serving.addGate(m.keyspace.id, m.gate)
-	n.OnOwnership(service, m.changed, func(h *ownershipHook) {
-		h.hold, h.arriving = m.Within, &arriving{gate: m.gate, returned: make(chan struct{}, 1)}
-		m.hook.Store(h)
-	})
+	n.OnOwnership(service, m.changed, func(h *ownershipHook) { h.hold, h.arriving = m.Within, newArriving(m.gate) })
 	return nil
 }
 
 // mover moves the state of one service.
 //
-// Invariant: a partition's state is here while stored has the partition. That is from when its gate
-// opens until Drop or the next Import begins.
+// Invariant: a copy of a partition's state is here while stored has the partition. That is from
+// when its gate opens until Drop or the next Import begins.
 type mover struct {
 	Handover
 	keyspace *keyspace
 	gate     *gate
-	hook     atomic.Pointer[ownershipHook]
 	repeats  zerolog.Logger // for what may go wrong in thousands of partitions at once
 
 	mu      sync.Mutex
 	stored  bitset
-	sent    map[uint32]string        // partitions exported since their last Import, with the receiver
+	sent    map[uint32]receiver      // partitions exported since their last Import
 	given   map[uint32]string        // partitions whose state another node has, with its name
 	exports map[uint32]chan struct{} // partitions that are being exported; closed at the end
 	drops   map[uint32]chan struct{} // the same for those that are being dropped
 	fetches map[*fetch]struct{}      // that are under way
+	fetched uint64                   // how many have begun
 	paced   time.Time                // until when what was sent uses up Rate
 }
 
@@ -201,8 +197,7 @@ func (m *mover) open(p uint32) {
 // keeps reports whether a partition cannot be exported yet. Either the hook has yet to be told of
 // its loss, or its state is still on its way here.
 func (m *mover) keeps(p uint32) bool {
-	hook := m.hook.Load()
-	has := hook != nil && m.keyspace.chain.hookHas(hook, p)
+	has := m.keyspace.chain.moverHas(p)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.gate.isOpen(p) || has && !m.stored.contains(p)
@@ -222,12 +217,12 @@ func (m *mover) givenTo(ctx context.Context, partition uint32) string {
 	}
 }
 
-// gave records that another node has the state of partitions, and drops it here. It ignores news
-// that comes after the state has come back.
-func (m *mover) gave(to string, partitions []uint32) {
+// gave records that another node has the state of partitions, and drops it here. Only news of a
+// partition's latest export counts, because the partition may have come back since an earlier one.
+func (m *mover) gave(to receiver, partitions []uint32) {
 	for _, p := range partitions {
 		if p < m.keyspace.cfg.Table.Partitions {
-			m.drop(to, p, func() bool { return m.sent[p] == to && !m.gate.isOpen(p) })
+			m.drop(to.node, p, func() bool { return m.sent[p] == to && !m.gate.isOpen(p) })
 		}
 	}
 }

@@ -3,9 +3,11 @@ package node
 import (
 	"context"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,20 +17,26 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// countLate waits for a while, and then counts the key that it is given.
+// countLate waits for a while, and then counts the key that it is given, if any.
 var countLate = rpc.NewMethod[string, int]("tally.Late")
 
 // lateLab is a cluster of nodes that count, and whose calls of countLate run wait first.
 type lateLab struct {
 	*harness
 	wait func()
+	hook bool // each node has an ownership hook besides its Handover
 }
 
-func (l *lateLab) join(name string) *Node {
+func (l *lateLab) join(name string, edit ...func(*Handover)) *Node {
 	n := l.build(l.config(name))
-	tallied(l.t, n)
+	if l.hook {
+		n.OnOwnership("tally", func(OwnershipChange) {})
+	}
+	tallied(l.t, n, edit...)
 	countLate.Handle(n, func(ctx context.Context, key *string) (*int, error) {
-		l.wait()
+		if l.wait(); *key == "" {
+			return new(int), nil
+		}
 		return countUp.Call(ctx, n, nil, rpc.Key(*key))
 	})
 	if err := n.Start(l.t.Context()); err != nil {
@@ -36,6 +44,17 @@ func (l *lateLab) join(name string) *Node {
 	}
 	l.nodes = append(l.nodes, n)
 	return n
+}
+
+// slowCall begins a call of countLate, and returns when its handler runs.
+func (l *lateLab) slowCall(key, counted string) <-chan error {
+	ended := make(chan error, 1)
+	go func() {
+		_, err := countLate.Call(l.t.Context(), l.nodes[0], &counted, rpc.Key(key), rpc.Timeout(time.Minute))
+		ended <- err
+	}()
+	<-time.After(10 * time.Millisecond)
+	return ended
 }
 
 // keyOnTheWay returns a key with these owners, one for each list of members.
@@ -72,28 +91,24 @@ func TestSlowCallAndASecondChange(t *testing.T) {
 	for _, c := range []struct {
 		then        string // the members after the second change
 		slow, other string // the owners of the call's key, and of the key that it counts
+		hook        bool
 	}{
-		{"abcz", "abb", "zbc"},
-		{"abcz", "abc", "zbc"},
-		{"ab", "abb", "zzb"},
-		{"az", "aba", "zbz"},
+		{"abcz", "abb", "zbc", false},
+		{"abcz", "abc", "zbc", false},
+		{"abcz", "abc", "zbc", true},
+		{"ab", "abb", "zzb", false},
+		{"az", "aba", "zbz", false},
 	} {
 		for _, slow := range []time.Duration{time.Second, DefaultHandoverTime * 7 / 10} {
 			t.Run(fmt.Sprint(c, slow), func(t *testing.T) {
 				simulated(t, "", func(t *testing.T, h *harness, _ *simnet.Net) {
-					running := make(chan struct{})
-					l := &lateLab{h, func() { close(running); <-time.After(slow) }}
+					l := &lateLab{h, func() { <-time.After(slow) }, c.hook}
 					a, z := l.join("a"), l.join("z")
 					agree(t, a, z)
 					count(t, a, 1)
 					members := [3]string{"az", "abz", c.then}
 					key, other := keyOnTheWay(t, a.Table().Params(), members, c.slow), keyOnTheWay(t, a.Table().Params(), members, c.other)
-					ended := make(chan error, 1)
-					go func() {
-						_, err := countLate.Call(t.Context(), a, &other, rpc.Key(key), rpc.Timeout(time.Minute))
-						ended <- err
-					}()
-					await(t, "the slow call", running)
+					ended := l.slowCall(key, other)
 					l.join("b")
 					agree(t, l.nodes...)
 					<-time.After(100 * time.Millisecond)
@@ -135,7 +150,7 @@ func TestSlowCallsAndManyChanges(t *testing.T) {
 	for seed := range testkit.Size(2, 40) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			simulated(t, "", func(t *testing.T, h *harness, _ *simnet.Net) {
-				l := &lateLab{h, func() { <-time.After(700 * time.Millisecond) }}
+				l := &lateLab{h, func() { <-time.After(700 * time.Millisecond) }, seed%2 == 1}
 				a, random := l.join("a"), rand.New(rand.NewPCG(uint64(seed), 1))
 				ctx, stop := context.WithCancel(t.Context())
 				var all sync.WaitGroup
@@ -185,6 +200,64 @@ func keepCounting(ctx context.Context, t *testing.T, n *Node, caller int) {
 	}
 }
 
+// serve lets a node take keys of the counts or not, and then lets time pass.
+func (l *lateLab) serve(n *Node, serves bool, then time.Duration) {
+	if err := n.SetServiceServing("tally", serves); err != nil {
+		l.t.Fatal(err)
+	}
+	<-time.After(then)
+}
+
+// A node gains a partition that is still on its way to the former owner, and loses it again before
+// it has come. It does not take itself for the holder later.
+func TestGainThatNeverArrives(t *testing.T) {
+	simulated(t, "", func(t *testing.T, h *harness, _ *simnet.Net) {
+		l := &lateLab{harness: h, wait: func() { <-time.After(7 * time.Second) }}
+		a := l.join("a")
+		count(t, a, 1)
+		l.slowCall(keyOnTheWay(t, a.Table().Params(), [3]string{"a", "ab", "abc"}, "abc"), "")
+		agree(t, a, l.join("b"))
+		<-time.After(100 * time.Millisecond)
+		c := l.join("c")
+		<-time.After(maxPatience + time.Second/2)
+		for i, serves := range []bool{false, true} {
+			l.serve(c, serves, 2*DefaultHandoverTime)
+			if failed := count(t, a, i+2); len(failed) > 0 {
+				t.Errorf("c serves %v: %v", serves, failed)
+			}
+		}
+	})
+}
+
+// A fetch whose connection breaks says again what has arrived. That does not count for partitions
+// that have gone back since, and are being exported once more.
+func TestOldNewsAfterABrokenConnection(t *testing.T) {
+	simulated(t, "", func(t *testing.T, h *harness, network *simnet.Net) {
+		l := &lateLab{harness: h, wait: func() { <-time.After(4 * time.Second) }}
+		var breaks atomic.Bool
+		a := l.join("a", func(h *Handover) {
+			export := h.Export
+			h.Export = func(p uint32, w io.Writer) error {
+				if breaks.Swap(false) {
+					network.Reset(network.Hosts()[0], network.Hosts()[1])
+					<-time.After(200 * time.Millisecond)
+				}
+				return export(p, w)
+			}
+		})
+		count(t, a, 1)
+		l.slowCall(keyOnTheWay(t, a.Table().Params(), [3]string{"a", "ab", "a"}, "aba"), "")
+		b := l.join("b")
+		l.serve(b, true, 300*time.Millisecond)
+		l.serve(b, false, 700*time.Millisecond)
+		breaks.Store(true)
+		l.serve(b, true, 2*DefaultHandoverTime)
+		if failed := count(t, a, 2); len(failed) > 0 || breaks.Load() {
+			t.Errorf("%v; the connection broke: %v", failed, !breaks.Load())
+		}
+	})
+}
+
 // The news that another node has a partition may come when the partition is back.
 func TestLateNewsOfAnArrival(t *testing.T) {
 	simulated(t, "", func(t *testing.T, l *harness, _ *simnet.Net) {
@@ -192,11 +265,11 @@ func TestLateNewsOfAnArrival(t *testing.T) {
 		count(t, n, 1)
 		m := n.routing.findSpace("tally").mover.Load()
 		m.gate.shut([]uint32{7})
-		m.sent[7] = "b"
+		m.sent[7] = receiver{"b", 1}
 		if err := m.take(&Arrival{Gain: Gain{Partition: 7}}); err != nil {
 			t.Fatal(err)
 		}
-		m.gave("b", []uint32{7})
+		m.gave(receiver{"b", 1}, []uint32{7})
 		if counts.of[7] == nil {
 			t.Error("the partition was dropped between its Import and its first call")
 		}

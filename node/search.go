@@ -4,19 +4,12 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
 )
 
-const (
-	minClaimPause = 10 * time.Millisecond // after a round without progress, doubling each time
-	maxClaimPause = 100 * time.Millisecond
-	stuckPause    = 8 * minClaimPause // a search that has come to it counts as stuck
-	maxClaimHops  = 8                 // pointers that are followed in a row
-	finalRounds   = 4                 // after the time is up
-)
+const maxClaimHops = 8 // pointers that are followed in a row
 
 // search finds out who last served the partitions that this node has just gained.
 //
@@ -29,6 +22,7 @@ type search struct {
 	silent   map[string]bool // peers that did not answer
 	plain    map[string]bool // peers without ownership hooks
 	final    bool            // the time is up
+	coming   bool            // in this round, a peer has said that state is still on its way to it
 }
 
 // wanted is one partition that is searched for.
@@ -54,66 +48,6 @@ type chainEnd struct {
 func (e *chainEnd) later(last process, fate Fate, term uint64) {
 	if e.process == (process{}) || term > e.term {
 		*e = chainEnd{last, fate, term}
-	}
-}
-
-// searchEnd is how a search has ended.
-type searchEnd uint8
-
-const (
-	searchDone    searchEnd = iota // every partition has a record here
-	searchPaused                   // some may have none yet
-	searchDropped                  // the table has changed, or the node is ending
-)
-
-// resolveOwners makes this node the end of the chain of every partition in gained, within its
-// patience. before is the table before v's, or nil if there was none. While the search is stuck, it
-// asks pauses, with the number of open partitions, whether to return early. pauses may be nil.
-func (k *keyspace) resolveOwners(v *view, before *router.Table, gained []uint32, patience time.Duration, pauses func(open int) bool) searchEnd {
-	h := &k.chain
-	select {
-	case h.resolving <- struct{}{}:
-		defer func() { <-h.resolving }()
-	case <-k.ctx.Done():
-		return searchDropped
-	}
-	s := &search{
-		keyspace: k, v: v, silent: make(map[string]bool), plain: make(map[string]bool),
-		final: k.cfg.Sim.Hooks.Planted().EagerClaim,
-	}
-	s.begin(before, gained)
-	deadline, pause, left := time.Now().Add(patience), minClaimPause, finalRounds
-	for len(s.open) > 0 {
-		progress := s.round()
-		switch {
-		case k.ctx.Err() != nil || !same(k.tableIn(k.view.Load()), k.tableIn(v)):
-			return searchDropped
-		case s.final && (!progress || left == 0):
-			s.giveUp()
-		case s.final:
-			left--
-		case !time.Now().Before(deadline):
-			s.final = true
-		case progress:
-			pause = minClaimPause
-		case pause >= stuckPause && pauses != nil && pauses(len(s.open)):
-			return searchPaused
-		default:
-			s.wait(pause)
-			pause = min(2*pause, maxClaimPause)
-		}
-	}
-	return searchDone
-}
-
-// wait waits for a change of the view, but no longer than pause.
-func (s *search) wait(pause time.Duration) {
-	timer := time.NewTimer(pause)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-s.keyspace.view.Load().changed:
-	case <-s.keyspace.ctx.Done():
 	}
 }
 
@@ -236,9 +170,13 @@ func (s *search) round() (progress bool) {
 	if everybody := groups[""]; len(everybody) > 0 {
 		progress = s.askEverybody(everybody) || progress
 	}
-	h := &s.keyspace.chain
-	s.open = slices.DeleteFunc(s.open, func(w *wanted) bool { return h.here(w.partition) })
+	s.forgetFound()
 	return progress
+}
+
+// forgetFound removes from open what has a record here.
+func (s *search) forgetFound() {
+	s.open = slices.DeleteFunc(s.open, func(w *wanted) bool { return s.keyspace.chain.here(w.partition) })
 }
 
 // askEverybody asks all peers about partitions for which no node to ask is known, and decides whom
@@ -384,6 +322,9 @@ func (s *search) conclude(w *wanted) {
 
 // giveUp concludes the search for all open partitions without waiting any longer.
 func (s *search) giveUp() {
+	if len(s.open) == 0 {
+		return
+	}
 	s.keyspace.log.Warn().Int("partitions", len(s.open)).Msg("it stays unknown who served partitions before: their former owners do not answer")
 	for _, w := range s.open {
 		s.conclude(w)

@@ -22,6 +22,7 @@ type claimAnswers struct {
 	seen map[uint32]termedAnswer // the owners that it saw end
 	// tracks reports whether the peer has ownership hooks.
 	tracks bool
+	coming bool // the state of some partition is on its way to the peer
 }
 
 type termedAnswer struct {
@@ -66,6 +67,7 @@ func (a *claimAnswers) take(reply *ClaimReply) {
 		for _, name := range g.Owed {
 			answer.owed += name + "\n"
 		}
+		a.coming = a.coming || g.Coming
 		to := a.by
 		if g.State == ClaimEnded {
 			to = a.seen
@@ -117,8 +119,9 @@ func (s *search) heard(ws []*wanted, a *claimAnswers) (progress bool) {
 	return progress
 }
 
-// note remembers peers that cannot help.
+// note remembers peers that cannot help, and that one is worth waiting for.
 func (s *search) note(a *claimAnswers) {
+	s.coming = s.coming || a.coming
 	switch {
 	case errors.Is(a.err, errStranger):
 	case a.err != nil:

@@ -149,7 +149,7 @@ func (c *chain) outstandingLocked(v *view, table *router.Table, takers map[proce
 // still known who had what, unless the crash takes all of them at once.
 const maxWitnesses = 2
 
-// appendWitnesses appends the witnesses of a partition by a table in which this node is an owner.
+// appendWitnesses appends the witnesses of a partition: its first owners other than this node.
 func (r *routing) appendWitnesses(table *router.Table, p uint32, to []string) []string {
 	own := 0
 	for _, name := range table.Owners(p, maxWitnesses+1, make([]string, 0, maxWitnesses+1)) {

@@ -24,6 +24,7 @@ type (
 	TransferRequest struct {
 		Node       string   `json:"node"`
 		Service    string   `json:"service"`
+		Fetch      uint64   `json:"fetch,omitempty"` // the same in all streams for one set of gains
 		Partitions []uint32 `json:"partitions,omitempty"`
 		Arrived    []uint32 `json:"arrived,omitempty"`
 		First      []uint32 `json:"first,omitempty"` // partitions that calls wait for
@@ -49,6 +50,7 @@ type (
 // and of which the former owner may not know that.
 type fetch struct {
 	mover   *mover
+	id      uint64 // no other fetch of the mover has it
 	from    string
 	left    map[uint32]Gain
 	acks    []uint32
@@ -65,7 +67,8 @@ func (f *fetch) run(ctx context.Context) {
 	f.imports = m.newImporter(len(f.left))
 	f.waiting.Store(int64(len(f.left)))
 	m.mu.Lock()
-	m.fetches[f] = struct{}{}
+	m.fetched++
+	f.id, m.fetches[f] = m.fetched, struct{}{}
 	m.mu.Unlock()
 	var err error
 	for wait, idle := minClaimPause, 0; len(f.left) > 0 || len(f.acks) > 0 && idle < 3; wait = min(2*wait, maxClaimPause) {
@@ -99,7 +102,10 @@ func (f *fetch) once(ctx context.Context) error {
 		return err
 	}
 	defer s.Close()
-	req := &TransferRequest{Node: k.cfg.Name, Service: k.service, Partitions: slices.Sorted(maps.Keys(f.left)), Arrived: f.acks, First: f.awaited()}
+	req := &TransferRequest{
+		Node: k.cfg.Name, Service: k.service, Fetch: f.id,
+		Partitions: slices.Sorted(maps.Keys(f.left)), Arrived: f.acks, First: f.awaited(),
+	}
 	sent := len(f.acks)
 	for end := false; !end; {
 		if err := s.Send(req); err != nil && err != io.EOF { // EOF: Recv says why
@@ -127,7 +133,7 @@ func (f *fetch) once(ctx context.Context) error {
 		return err
 	}
 	if f.acks = nil; len(f.left) > 0 {
-		return errors.New("it still serves the partition")
+		return errors.New("it still serves the partition, or has yet to get it")
 	}
 	return nil
 }
