@@ -11,6 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/simulation/simtime"
 )
 
 // handshakes are pairs of processes, and the error that both sides must return. nil means that they
@@ -135,18 +136,20 @@ func TestStrangers(t *testing.T) {
 		{"silence in the hello", valid[:len(valid)-1], ErrHandshakeTimeout},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			l := &harness{t, newMemNet(1000)}
-			cfg := Config{Name: "b"}
-			if c.want == ErrHandshakeTimeout {
-				cfg.HandshakeTimeout = 20 * time.Millisecond
-			}
-			h := l.host(cfg)
-			r := l.raw(h)
-			r.write([]byte(c.bytes))
-			is(t, "refusal", r.refusal(), c.want, false)
-			counts(t, h.Endpoint, ConnsRefused, 1)
-			same(t, "connections", h.Conns()+h.greetings(), 0)
-			l.greeted(h) // others still get in
+			simtime.Test(t, func(t *testing.T) {
+				l := &harness{t, newMemNet(1000)}
+				cfg := Config{Name: "b"}
+				if c.want == ErrHandshakeTimeout {
+					cfg.HandshakeTimeout = 20 * time.Millisecond
+				}
+				h := l.host(cfg)
+				r := l.raw(h)
+				r.write([]byte(c.bytes))
+				is(t, "refusal", r.refusal(), c.want, false)
+				counts(t, h.Endpoint, ConnsRefused, 1)
+				same(t, "connections", h.Conns()+h.greetings(), 0)
+				l.greeted(h) // others still get in
+			})
 		})
 	}
 }

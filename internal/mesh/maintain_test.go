@@ -13,19 +13,18 @@ import (
 // deadline has passed and must not count any more.
 func TestOldWriteDeadline(t *testing.T) {
 	l := &harness{t, System()}
-	h := l.host(Config{Name: "b", Handler: echo{}, Limits: Limits{WriteTimeout: time.Millisecond}})
-	c := l.dial(l.endpoint(Config{Name: "a", Limits: Limits{WriteTimeout: time.Millisecond}}), h)
+	h := l.host(Config{Name: "b", Handler: echo{}})
+	c := l.dial(l.endpoint(Config{Name: "a"}), h)
 	far := h.far(t)
 	for range 5 {
-		for _, side := range []*Conn{c, far} { // as the flusher does
+		for _, side := range []*Conn{c, far} { // as the flusher has left it long ago
 			side.out.mu.Lock()
 			if !side.out.busy {
-				side.out.setDeadlineLocked()
+				side.out.deadline = time.Now().Add(-time.Second)
+				_ = side.out.nc.SetWriteDeadline(side.out.deadline)
 			}
 			side.out.mu.Unlock()
 		}
-		passed := time.After(10 * time.Millisecond)
-		receive(t, "end of the timeout", passed)
 		same(t, "echo", string(call(t, c, "echo", []byte("x"))), "x")
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/simulation/simtime"
 )
 
 // TestCutUnderACall breaks the stream under a call that the peer already has. The outcome of that
@@ -81,21 +82,23 @@ func TestUnsentAfterFailedWrite(t *testing.T) {
 		"peer's close": func(r *raw) { _ = r.nc.Close() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := &harness{TB: t}
-			cfg := Config{Limits: Limits{WriteTimeout: time.Hour}}
-			if name == "timeout" {
-				cfg.WriteTimeout = 50 * time.Millisecond
-			}
-			_, r, calls := stalled(l, cfg)
-			fail(r)
-			// The second call depends on which side notices the end first, the reader or the
-			// writer. If it is the reader, it is not known how far the write got, and the call is
-			// ambiguous.
-			is(t, "whole", receive(t, "first", calls[0]).err, ErrClosed, false)
-			if err := receive(t, "second", calls[1]).err; name == "timeout" {
-				is(t, "part", err, ErrClosed, true)
-			}
-			is(t, "queued", receive(t, "third", calls[2]).err, ErrClosed, true)
+			simtime.Test(t, func(t *testing.T) {
+				l := &harness{TB: t}
+				cfg := Config{Limits: Limits{WriteTimeout: time.Hour}}
+				if name == "timeout" {
+					cfg.WriteTimeout = 50 * time.Millisecond
+				}
+				_, r, calls := stalled(l, cfg)
+				fail(r)
+				// The second call depends on which side notices the end first, the reader or the
+				// writer. If it is the reader, it is not known how far the write got, and the call
+				// is ambiguous.
+				is(t, "whole", receive(t, "first", calls[0]).err, ErrClosed, false)
+				if err := receive(t, "second", calls[1]).err; name == "timeout" {
+					is(t, "part", err, ErrClosed, true)
+				}
+				is(t, "queued", receive(t, "third", calls[2]).err, ErrClosed, true)
+			})
 		})
 	}
 }
