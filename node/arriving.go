@@ -40,7 +40,7 @@ func (a *arriving) owes(p uint32) bool {
 
 // gainBatch is what is left of the gains of one change.
 type gainBatch struct {
-	table      *router.Table
+	table      *router.Table // by which they all stay here; nil if there is none
 	partitions []uint32
 	returned   chan struct{} // closed when the mover has opened them all
 }
@@ -50,6 +50,9 @@ func (a *arriving) fetch(h *ownershipHook, c OwnershipChange) {
 	b := &gainBatch{table: c.New, returned: make(chan struct{})}
 	for _, g := range c.Gained {
 		b.partitions = append(b.partitions, g.Partition)
+		if c.New.Owner(g.Partition) != h.keyspace.cfg.Name { // it was owed
+			b.table = nil
+		}
 	}
 	a.batches = append(a.batches, b)
 	h.keyspace.hooksRun.Go(func() { // the running hook keeps the count above zero
@@ -116,16 +119,23 @@ func (a *arriving) wait(k *keyspace, v *view) {
 
 // resolve searches for the former owners of gained. A search that is stuck pauses if other
 // partitions were found, or have arrived. The next one by the same table has the rest of its time.
+//
+// Other hooks of the service wait for the whole search, and a record says the same for all hooks.
+// So a mover that has them beside it does not begin with what it has found.
 func (a *arriving) resolve(h *ownershipHook, v *view, gained []uint32) searchEnd {
 	table := h.keyspace.tableIn(v)
 	if !same(a.searchBy, table) {
 		a.search, a.searchBy = newSearchTime(h.patience()), table
 	}
+	shared := h.keyspace.chain.shared()
 	end := h.keyspace.resolveOwners(v, h.before, gained, a.search, func(open int) bool {
-		return open < len(gained) || a.ready(table)
+		return open < len(gained) && !shared || a.ready(table)
 	})
-	if end != searchPaused {
+	switch {
+	case end != searchPaused:
 		a.forgetSearch()
+	case shared:
+		return searchDropped
 	}
 	return end
 }

@@ -27,13 +27,16 @@ type record struct {
 	toTerm  uint64  // when it was passed on to that node; below the term of that node's record
 	taken   bool    // the hooks of the next node have returned
 	early   bool    // with taken: the next node said so before this one had heard of it as a member
-	told    bool    // a hook here was told of the gain: the state is here, and before with from
+	told    bool    // a hook here was told of the gain: the state is here or coming
 	from    process // served it before; zero: nobody known; the boot id may be unknown
 	fate    Fate    // the fate of from
 	granter string  // the node that passed it on to this one
 	// owed are other nodes that passed the partition on, now or earlier, without their hooks being
 	// told of it. They have yet to learn that somebody has it.
 	owed []string
+	// waiting are the nodes that it came from, if a hook here lost it before all were done with its
+	// gain. They learn that it has arrived when the other hooks are done, or have lost it as well.
+	waiting []string
 }
 
 // chain keeps the chain of nodes that serve each partition: what this node has, and to whom it
@@ -117,6 +120,13 @@ func (c *chain) moverHas(p uint32) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.mover != nil && c.mover.has.contains(p)
+}
+
+// shared reports whether more than one hook takes part.
+func (c *chain) shared() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.hooks) > 1
 }
 
 // pokeMover makes the mover fetch what it owes. The caller is the goroutine of a hook.
@@ -225,34 +235,61 @@ func (c *chain) finish(k *ownershipHook, table *router.Table, gained []uint32) m
 			continue
 		}
 		k.done.add(p)
-		if slices.ContainsFunc(c.hooks, func(k *ownershipHook) bool { return !k.done.contains(p) }) {
+		if !c.doneLocked(p) {
 			continue
 		}
 		r := c.records[p]
 		witnesses = k.keyspace.appendWitnesses(table, p, witnesses[:0])
-		for _, name := range slices.Concat(r.creditors(), witnesses, []string{r.from.name}) {
-			if list := confirmed[name]; name != "" && name != c.self.name && (len(list) == 0 || list[len(list)-1] != p) {
-				confirmed[name] = append(list, p)
-			}
+		for _, name := range slices.Concat(r.creditors(), r.waiting, witnesses, []string{r.from.name}) {
+			c.addConfirmed(confirmed, name, p)
 		}
+		r.waiting = nil
+		c.records[p] = r
 	}
 	return confirmed
 }
 
-// lost records that the hook k has returned from losses.
-func (c *chain) lost(k *ownershipHook, lost router.Moves) {
+// doneLocked reports whether all hooks are done with the gain of a partition.
+func (c *chain) doneLocked(p uint32) bool {
+	return !slices.ContainsFunc(c.hooks, func(k *ownershipHook) bool { return !k.done.contains(p) })
+}
+
+// addConfirmed adds a partition to those that another node is told of, once.
+func (c *chain) addConfirmed(confirmed map[string][]uint32, name string, p uint32) {
+	if list := confirmed[name]; name != "" && name != c.self.name && (len(list) == 0 || list[len(list)-1] != p) {
+		confirmed[name] = append(list, p)
+	}
+}
+
+// lost records that the hook k has returned from losses. It returns the partitions that go on
+// without having been confirmed, by the name of each node that waits for that.
+func (c *chain) lost(k *ownershipHook, lost router.Moves) map[string][]uint32 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	confirmed := make(map[string][]uint32)
 	for _, m := range lost {
 		p := m.Partition
+		done := c.doneLocked(p)
 		k.has.remove(p)
 		k.done.remove(p)
-		if r, ok := c.records[p]; ok && r.told {
-			r.from, r.fate, r.granter, r.owed = c.self, FateMoved, "", nil
-			c.records[p] = r
+		r, ok := c.records[p]
+		if !ok || !r.told {
+			continue
 		}
+		if !done {
+			r.waiting = slices.Concat(r.waiting, r.creditors(), []string{r.from.name})
+		}
+		if !c.hasLocked(p) && !c.comingLocked(p) {
+			for _, name := range r.waiting {
+				c.addConfirmed(confirmed, name, p)
+			}
+			r.waiting = nil
+		}
+		r.from, r.fate, r.granter, r.owed = c.self, FateMoved, "", nil
+		c.records[p] = r
 	}
 	c.pokeLocked()
+	return confirmed
 }
 
 func (c *chain) pokeLocked() {

@@ -20,7 +20,7 @@ type (
 		Service    string   `json:"service"` // whose partitions; see OnOwnership
 		Partitions []uint32 `json:"partitions"`
 		Take       bool     `json:"take"`  // pass them on to the caller
-		Final      bool     `json:"final"` // the caller waits no longer: answer as if nothing were busy
+		Final      bool     `json:"final"` // the caller waits no longer: only what is coming counts as busy
 		Done       bool     `json:"done"`  // no question: the caller's hooks have the partitions
 		Terms      []uint64 `json:"terms"` // with Done: the terms of the caller's records
 	}
@@ -38,7 +38,7 @@ type (
 		Boot       uint64     `json:"boot"`
 		Fate       Fate       `json:"fate"`
 		Taken      bool       `json:"taken"`            // with ClaimGone: Node has confirmed that it has them
-		Coming     bool       `json:"coming,omitempty"` // with ClaimBusy: their state is on its way to the asked node
+		Coming     bool       `json:"coming,omitempty"` // with ClaimBusy: the asked node has yet to confirm their state
 		Owed       []string   `json:"owed"`             // with ClaimHere: others to tell that the caller has them
 		Partitions []uint32   `json:"partitions"`
 		Terms      []uint64   `json:"terms"` // one for each partition; they grow along the chain

@@ -55,6 +55,17 @@ func (b bitset) remove(p uint32) {
 	}
 }
 
+// keep removes the partitions that are not in other.
+func (b bitset) keep(other bitset) {
+	for i := range b {
+		if i < len(other) {
+			b[i] &= other[i]
+		} else {
+			b[i] = 0
+		}
+	}
+}
+
 // poke makes the hook's goroutine tell fn what it does not know yet. The caller holds viewMu or is
 // a hook's goroutine, so that shut knows when no more hooks will start.
 func (h *ownershipHook) poke() {
@@ -148,7 +159,7 @@ func (h *ownershipHook) lose(v *view, lost router.Moves) {
 		c.Lost = lost
 		h.tell(c)
 	}
-	h.keyspace.chain.lost(h, lost)
+	h.keyspace.confirm(h.keyspace.ctx, h.keyspace.chain.lost(h, lost))
 }
 
 // gain tells the hook what was gained, once the former owners are known. It tells nothing if the

@@ -48,9 +48,9 @@ func (l *lateLab) join(name string, edit ...func(*Handover)) *Node {
 
 // slowCall begins a call of countLate, and returns when its handler runs.
 func (l *lateLab) slowCall(key, counted string) <-chan error {
-	ended := make(chan error, 1)
+	from, ended := l.nodes[0], make(chan error, 1)
 	go func() {
-		_, err := countLate.Call(l.t.Context(), l.nodes[0], &counted, rpc.Key(key), rpc.Timeout(time.Minute))
+		_, err := countLate.Call(l.t.Context(), from, &counted, rpc.Key(key), rpc.Timeout(time.Minute))
 		ended <- err
 	}()
 	<-time.After(10 * time.Millisecond)
@@ -93,13 +93,13 @@ func TestSlowCallAndASecondChange(t *testing.T) {
 		slow, other string // the owners of the call's key, and of the key that it counts
 		hook        bool
 	}{
-		{"abcz", "abb", "zbc", false},
 		{"abcz", "abc", "zbc", false},
-		{"abcz", "abc", "zbc", true},
 		{"ab", "abb", "zzb", false},
+		{"abcz", "abb", "zbc", false},
+		{"abcz", "abb", "zbc", true},
 		{"az", "aba", "zbz", false},
-	} {
-		for _, slow := range []time.Duration{time.Second, DefaultHandoverTime * 7 / 10} {
+	}[:testkit.Size(2, 5)] {
+		for _, slow := range []time.Duration{DefaultHandoverTime * 7 / 10, time.Second}[:testkit.Size(1, 2)] {
 			t.Run(fmt.Sprint(c, slow), func(t *testing.T) {
 				simulated(t, "", func(t *testing.T, h *harness, _ *simnet.Net) {
 					l := &lateLab{h, func() { <-time.After(slow) }, c.hook}
@@ -155,7 +155,7 @@ func TestSlowCallsAndManyChanges(t *testing.T) {
 				ctx, stop := context.WithCancel(t.Context())
 				var all sync.WaitGroup
 				for caller := range 16 {
-					all.Go(func() { keepCounting(ctx, t, a, caller) })
+					all.Go(func() { l.keepCounting(ctx, a, caller) })
 				}
 				for i := range 12 {
 					if len(l.nodes) < 3 || len(l.nodes) < 6 && random.IntN(2) == 0 {
@@ -177,8 +177,10 @@ func TestSlowCallsAndManyChanges(t *testing.T) {
 }
 
 // keepCounting counts a key of its own by countLate until ctx ends. The slow calls run in even
-// partitions and count in odd ones, so that no two wait for each other.
-func keepCounting(ctx context.Context, t *testing.T, n *Node, caller int) {
+// partitions and count in odd ones, so that no two wait for each other. Beside another hook,
+// partitions may hold each other up, so the key is counted by a call of its own.
+func (l *lateLab) keepCounting(ctx context.Context, n *Node, caller int) {
+	t := l.t
 	keyIn := func(name string, odd uint32) string {
 		for n.Table().Partition(name)%2 != odd {
 			name += "+"
@@ -186,9 +188,18 @@ func keepCounting(ctx context.Context, t *testing.T, n *Node, caller int) {
 		return name
 	}
 	counted := keyIn(fmt.Sprint("counted ", caller), 1)
+	countIn := func(slow rpc.CallOption) (*int, error) {
+		if !l.hook {
+			return countLate.Call(t.Context(), n, &counted, slow)
+		}
+		if _, err := countLate.Call(t.Context(), n, nil, slow, rpc.Timeout(time.Minute)); err != nil {
+			return nil, err
+		}
+		return countUp.Call(t.Context(), n, nil, rpc.Key(counted), rpc.Timeout(time.Minute))
+	}
 	<-time.After(time.Duration(caller) * 40 * time.Millisecond)
 	for want := 1; ctx.Err() == nil; want++ {
-		got, err := countLate.Call(t.Context(), n, &counted, rpc.Key(keyIn(fmt.Sprint(caller, " ", want), 0)))
+		got, err := countIn(rpc.Key(keyIn(fmt.Sprint(caller, " ", want), 0)))
 		if err != nil {
 			t.Errorf("call %d of caller %d: %v", want, caller, err)
 			return
@@ -254,6 +265,29 @@ func TestOldNewsAfterABrokenConnection(t *testing.T) {
 		l.serve(b, true, 2*DefaultHandoverTime)
 		if failed := count(t, a, 2); len(failed) > 0 || breaks.Load() {
 			t.Errorf("%v; the connection broke: %v", failed, !breaks.Load())
+		}
+	})
+}
+
+// A hook is told of a loss while the Handover beside it still fetches the partition. The former
+// owner learns all the same that the partition has arrived, and looks for it when it comes back.
+func TestLossBeforeAllHooksAreDone(t *testing.T) {
+	simulated(t, "", func(t *testing.T, h *harness, _ *simnet.Net) {
+		l := &lateLab{h, func() { <-time.After(1800 * time.Millisecond) }, true}
+		a, z := l.join("a"), l.join("z")
+		agree(t, a, z)
+		count(t, a, 1)
+		l.slowCall(keyOnTheWay(t, a.Table().Params(), [3]string{"az", "abz", "abcz"}, "zbc"), "")
+		b := l.join("b")
+		l.serve(b, true, 100*time.Millisecond)
+		l.join("c")
+		l.serve(z, false, 3*time.Second)
+		if err := b.Stop(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		l.serve(z, true, DefaultHandoverTime)
+		if failed := count(t, a, 2); len(failed) > 0 {
+			t.Error(failed)
 		}
 	})
 }

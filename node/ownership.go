@@ -100,10 +100,10 @@ func TablesOnly() OwnershipOption {
 // a chain. The next node's hook is told of the gain only after the former node's hook was told of
 // the loss and has returned. From is that former node. The node waits for that, but not for ever.
 // It passes over a former owner that falls silent or takes longer than half of HoldServing (2 s
-// without it, at most 5 s). That time does not run while a Handover still fetches a partition for
-// the former owner. Register hooks on every node that owns keys, because a node without hooks takes
-// no part in the chain. If a hook is registered on a ready node, it is told that the partitions
-// already served there come from the node itself.
+// without it, at most 5 s). That time begins only when no Handover fetches one of the partitions
+// for a former owner any more. Register hooks on every node that owns keys, because a node without
+// hooks takes no part in the chain. If a hook is registered on a ready node, it is told that the
+// partitions already served there come from the node itself.
 //
 // A node that leaves gracefully is told that it loses everything. Stop waits for fn, and for the
 // hooks of the nodes that gain the partitions, within its context. Close does not wait for them for

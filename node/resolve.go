@@ -19,7 +19,7 @@ type searchEnd uint8
 const (
 	searchDone    searchEnd = iota // every partition has a record here
 	searchPaused                   // some may have none yet
-	searchDropped                  // the table has changed, or the node is ending
+	searchDropped                  // nothing is to be told: the table has changed, for example
 )
 
 // searchTime is how long a search waits for former owners.
@@ -73,8 +73,8 @@ func (k *keyspace) resolveOwners(v *view, before *router.Table, gained []uint32,
 	return searchDone
 }
 
-// alone runs one step of the search while the searches of other hooks wait. They take turns step by
-// step, so that one that is stuck holds up no other. It reports whether the search is still of use.
+// alone runs one step of the search while the searches of other hooks wait. So none has to wait
+// for the end of another. It reports whether the search is still of use.
 func (s *search) alone(step func()) bool {
 	k := s.keyspace
 	select {

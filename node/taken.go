@@ -192,6 +192,9 @@ const witnessDelay = 250 * time.Millisecond
 func (k *keyspace) newWitnesses(hook *ownershipHook, before, table *router.Table) map[string][]uint32 {
 	k.chain.mu.Lock()
 	first, done := k.chain.hooks[0] == hook, slices.Clone(hook.done)
+	for _, other := range k.chain.hooks { // a former owner that hears of it drops its state
+		done.keep(other.done)
+	}
 	k.chain.mu.Unlock() // claims must not wait for the rest
 	if !first {
 		return nil
