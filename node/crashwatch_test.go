@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"runtime"
 	"slices"
 	"sync"
 	"testing"
@@ -54,8 +55,11 @@ func TestCrashWatch(t *testing.T) {
 	}
 	var watch *runs
 	var open int
-	l.do["look"] = func(context.Context, *Node, *job) (*report, error) {
-		_, open, _ = watch.now()
+	l.do["look"] = func(ctx context.Context, _ *Node, _ *job) (*report, error) {
+		// The run of an earlier handler ends a moment after its answer.
+		for _, open, _ = watch.now(); open > 1 && ctx.Err() == nil; _, open, _ = watch.now() {
+			runtime.Gosched()
+		}
 		return &report{}, nil
 	}
 	twice := func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
