@@ -140,7 +140,7 @@ func (a *arriving) resolve(h *ownershipHook, v *view, gained []uint32) searchEnd
 	return end
 }
 
-// forgetSearch gives the next search its whole time. It does nothing if a is nil.
+// forgetSearch resets the deadline for the next search. It does nothing if a is nil.
 func (a *arriving) forgetSearch() {
 	if a != nil {
 		a.searchBy = nil

@@ -27,7 +27,7 @@ type ownershipHook struct {
 
 	// Used only by the hook's goroutine:
 	told   *router.Table // nil: nothing yet
-	before *router.Table // the latest table of whose gains it was told in full
+	before *router.Table // the latest table for which it was told of all gains
 	// witnessed is the latest table whose witnesses were told what the hook has.
 	witnessed *router.Table
 
