@@ -220,6 +220,9 @@ func TestClientsCertificateExpires(t *testing.T) {
 				if err == nil {
 					reply.Release()
 				}
+				if mesh.IsUnsent(err) { // the connection has just ended; the next dial says why
+					return nil
+				}
 				return err
 			},
 		} {
