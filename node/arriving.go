@@ -117,27 +117,31 @@ func (a *arriving) wait(k *keyspace, v *view) {
 	}
 }
 
-// resolve searches for the former owners of gained. A search that is stuck pauses if other
-// partitions were found, or have arrived. The next one by the same table has the rest of its time.
+// resolve searches for the former owners of gained, and returns the partitions to begin with. A
+// search that is stuck pauses if there are any, or if others have arrived. The next one by the same
+// table has the rest of its time.
 //
 // Other hooks of the service wait for the whole search, and a record says the same for all hooks.
-// So a mover that has them beside it does not begin with what it has found.
-func (a *arriving) resolve(h *ownershipHook, v *view, gained []uint32) searchEnd {
+// So a mover that has them beside it begins early only with what it owes. That must not wait: the
+// search of another node may wait for it, while this search waits for that node.
+func (a *arriving) resolve(h *ownershipHook, v *view, gained []uint32) ([]uint32, searchEnd) {
 	table := h.keyspace.tableIn(v)
 	if !same(a.searchBy, table) {
 		a.search, a.searchBy = newSearchTime(h.patience()), table
 	}
 	shared := h.keyspace.chain.shared()
 	end := h.keyspace.resolveOwners(v, h.before, gained, a.search, func(open int) bool {
-		return open < len(gained) && !shared || a.ready(table)
+		return open < len(gained) && !shared || a.ready(table) || len(h.keyspace.chain.owedOf(gained)) > 0
 	})
 	switch {
 	case end != searchPaused:
 		a.forgetSearch()
 	case shared:
-		return searchDropped
+		if gained = h.keyspace.chain.owedOf(gained); len(gained) == 0 {
+			return nil, searchDropped
+		}
 	}
-	return end
+	return gained, end
 }
 
 // forgetSearch resets the deadline for the next search. It does nothing if a is nil.

@@ -122,6 +122,18 @@ func (c *chain) moverHas(p uint32) bool {
 	return c.mover != nil && c.mover.has.contains(p)
 }
 
+// owedOf returns those of partitions that the mover owes.
+func (c *chain) owedOf(partitions []uint32) (owed []uint32) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, p := range partitions {
+		if c.mover.arriving.owes(p) {
+			owed = append(owed, p)
+		}
+	}
+	return owed
+}
+
 // shared reports whether more than one hook takes part.
 func (c *chain) shared() bool {
 	c.mu.Lock()
@@ -224,12 +236,14 @@ func (c *chain) begin(k *ownershipHook, gained []uint32) []Gain {
 
 // finish records that the hook k has returned from gains. It returns the partitions that all hooks
 // now have, by the name of each node to tell: those that passed them on, those that their state
-// comes from, and the witnesses.
+// comes from, and the witnesses by table. Witnesses by the latest table are told as well, because
+// another hook may have renewed them while k was busy.
 func (c *chain) finish(k *ownershipHook, table *router.Table, gained []uint32) map[string][]uint32 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	confirmed := make(map[string][]uint32)
 	var witnesses []string
+	latest := k.keyspace.tableIn(k.keyspace.view.Load())
 	for _, p := range gained {
 		if !k.has.contains(p) {
 			continue
@@ -240,6 +254,9 @@ func (c *chain) finish(k *ownershipHook, table *router.Table, gained []uint32) m
 		}
 		r := c.records[p]
 		witnesses = k.keyspace.appendWitnesses(table, p, witnesses[:0])
+		if len(c.hooks) > 1 && latest != table {
+			witnesses = k.keyspace.appendWitnesses(latest, p, witnesses)
+		}
 		for _, name := range slices.Concat(r.creditors(), r.waiting, witnesses, []string{r.from.name}) {
 			c.addConfirmed(confirmed, name, p)
 		}

@@ -198,7 +198,7 @@ func (h *ownershipHook) begin(v *view, gained []uint32) (gains []Gain, end searc
 		}
 		return gains, searchDone
 	case h.arriving != nil:
-		end = h.arriving.resolve(h, v, gained)
+		gained, end = h.arriving.resolve(h, v, gained)
 	default:
 		end = h.keyspace.resolveOwners(v, h.before, gained, newSearchTime(h.patience()), nil)
 	}

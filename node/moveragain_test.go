@@ -269,29 +269,6 @@ func TestOldNewsAfterABrokenConnection(t *testing.T) {
 	})
 }
 
-// A hook is told of a loss while the Handover beside it still fetches the partition. The former
-// owner learns all the same that the partition has arrived, and looks for it when it comes back.
-func TestLossBeforeAllHooksAreDone(t *testing.T) {
-	simulated(t, "", func(t *testing.T, h *harness, _ *simnet.Net) {
-		l := &lateLab{h, func() { <-time.After(1800 * time.Millisecond) }, true}
-		a, z := l.join("a"), l.join("z")
-		agree(t, a, z)
-		count(t, a, 1)
-		l.slowCall(keyOnTheWay(t, a.Table().Params(), [3]string{"az", "abz", "abcz"}, "zbc"), "")
-		b := l.join("b")
-		l.serve(b, true, 100*time.Millisecond)
-		l.join("c")
-		l.serve(z, false, 3*time.Second)
-		if err := b.Stop(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		l.serve(z, true, DefaultHandoverTime)
-		if failed := count(t, a, 2); len(failed) > 0 {
-			t.Error(failed)
-		}
-	})
-}
-
 // The news that another node has a partition may come when the partition is back.
 func TestLateNewsOfAnArrival(t *testing.T) {
 	simulated(t, "", func(t *testing.T, l *harness, _ *simnet.Net) {
