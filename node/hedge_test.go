@@ -1,12 +1,15 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/simulation/simnet"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -34,9 +37,13 @@ func (l *harness) hedging(names ...string) (map[string]*Node, *freezer) {
 	t.Helper()
 	f := newFreezer()
 	t.Cleanup(f.goOn)
+	edit := l.edit
 	l.edit = func(cfg *Config) {
+		if edit != nil {
+			edit(cfg)
+		}
 		if cfg.Name == "b" {
-			cfg.Network = f
+			f.Network, cfg.Network = cmp.Or[mesh.Network](cfg.Network, f.Network), f
 		}
 	}
 	l.do["tell"] = func(ctx context.Context, n *Node, _ *job) (*report, error) {
@@ -51,39 +58,69 @@ func (l *harness) hedging(names ...string) (map[string]*Node, *freezer) {
 	return nodes, f
 }
 
-// A frozen owner holds up only calls that are not hedged. The next owner finds it silent, too.
+// inFreezer runs a test in virtual time, where only a frozen node misses a probe.
+func inFreezer(t *testing.T, test func(t *testing.T, l *harness, a *Node, f *freezer)) {
+	simulated(t, "", func(t *testing.T, l *harness, _ *simnet.Net) {
+		l.silence = true
+		nodes, f := l.hedging("a", "b", "c", "d")
+		test(t, l, nodes["a"], f)
+	})
+}
+
+// A hedge gets past a frozen owner sooner than the three probe timeouts that a repeat takes.
 func TestHedgePastAFrozenOwner(t *testing.T) {
-	t.Parallel()
-	nodes, f := frozenLab(t, "a", "b", "c", "d")
-	a := nodes["a"]
-	keys := append(keysOwned(a, 5, "b", "c"), keysOwned(a, 5, "b", "a")...)
-	// These calls are not hedged. A hedge would probe b, and its answer would outlast the freeze.
-	for _, key := range keys {
-		if _, err := work.Call(t.Context(), a, &job{Key: "before " + key}, rpc.Key(key)); err != nil {
+	inFreezer(t, func(t *testing.T, _ *harness, a *Node, f *freezer) {
+		keys := append(keysOwned(a, 5, "b", "c"), keysOwned(a, 5, "b", "a")...)
+		if _, err := work.Call(t.Context(), a, &job{Key: "before"}, rpc.Key(keys[0])); err != nil {
 			t.Fatal(err)
 		}
-	}
-	f.freeze()
-	for _, key := range keys {
-		got, err := hedgedWork.Call(t.Context(), a, &job{Key: key, Do: "tell"}, rpc.Key(key))
-		if err != nil {
-			t.Fatalf("%s: %v", key, err)
+		f.freeze()
+		for _, key := range keys {
+			began := time.Now()
+			got, err := hedgedWork.Call(t.Context(), a, &job{Key: key, Do: "tell"}, rpc.Key(key))
+			if took := time.Since(began); err != nil || took >= 3*a.cfg.Limits.ProbeTimeout {
+				t.Fatalf("%s: %v after %v", key, err, took)
+			}
+			if got.Node == "b" || string(got.Data) != "true" {
+				t.Errorf("%s was answered by %s, as a takeover: %s", key, got.Node, got.Data)
+			}
 		}
-		if got.Node == "b" || string(got.Data) != "true" {
-			t.Errorf("%s was answered by %s, as a takeover: %s", key, got.Node, got.Data)
+		if got := a.Stats(); got["hedges"] == 0 || got["failovers"] == 0 {
+			t.Errorf("%d hedges, %d failovers", got["hedges"], got["failovers"])
 		}
-	}
-	if got := a.Stats(); got["hedges_won"] == 0 || got["failovers"] == 0 {
-		t.Errorf("%d hedges won, %d failovers", got["hedges_won"], got["failovers"])
-	}
-	f.goOn()
-	eventually(t, "the owner serves again", func() error {
-		got, err := hedgedWork.Call(t.Context(), a, &job{Key: "after", Do: "tell"}, rpc.Key(keys[0]))
-		if err != nil || got.Node != "b" {
-			return fmt.Errorf("answered by %+v, %v", got, err)
-		}
-		return nil
+		f.goOn()
+		eventually(t, "the owner serves again", func() error {
+			got, err := hedgedWork.Call(t.Context(), a, &job{Key: "after", Do: "tell"}, rpc.Key(keys[0]))
+			if err != nil || got.Node != "b" {
+				return fmt.Errorf("answered by %+v, %v", got, err)
+			}
+			return nil
+		})
 	})
+}
+
+// An owner that freezes holds up a hedged call no longer than any other idempotent call, even if
+// the hedge is over by then, or is not due yet.
+func TestHedgedCallIsRepeated(t *testing.T) {
+	for name, after := range map[string]time.Duration{"over": time.Millisecond, "not due": time.Minute} {
+		t.Run(name, func(t *testing.T) {
+			inFreezer(t, func(t *testing.T, l *harness, a *Node, f *freezer) {
+				l.do["freeze b"] = func(ctx context.Context, n *Node, _ *job) (*report, error) {
+					if n.Name() == "b" {
+						<-time.After(30 * time.Millisecond)
+						f.freeze()
+						<-ctx.Done()
+					}
+					return &report{Node: n.Name()}, nil
+				}
+				method := rpc.NewMethod[job, report](hedgedWork.Name(), rpc.Idempotent(), rpc.Hedge(after))
+				got, err := method.Call(t.Context(), a, &job{Do: "freeze b"}, rpc.Key(keysOwned(a, 1, "b", "c")[0]), rpc.Timeout(300*time.Millisecond))
+				if err != nil || got.Node != "c" {
+					t.Errorf("%+v, %v", got, err)
+				}
+			})
+		})
+	}
 }
 
 // A slow node holds up only the first attempt. The call has one answer, and the other attempt is
@@ -165,8 +202,8 @@ func TestHedgeOfASlowOwner(t *testing.T) {
 	}
 	key := keysOwned(a, 1, "b", "c")[0]
 	got, err := spread.Call(t.Context(), a, &job{Key: "spread", Do: "slow on b"}, rpc.Key(key), rpc.Timeout(patience))
-	if err != nil || got.Node != "c" || string(got.Data) != "true" {
-		t.Errorf("a method that may spill: %+v, %v", got, err)
+	if won := a.Stats()["hedges_won"]; err != nil || got.Node != "c" || string(got.Data) != "true" || won != 1 {
+		t.Errorf("a method that may spill: %+v, %v, %d hedges won", got, err, won)
 	}
 	before := a.Stats()["hedges"]
 	link := a.routing.view.Load().peers["b"].link

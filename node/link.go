@@ -197,7 +197,7 @@ func (cc *clientCall) watch(t *attempt) mesh.Watch {
 	switch {
 	case !t.hasty: // there is no other node to ask
 		return mesh.Unwatched
-	case !cc.call.Spec.Idempotent(), cc.nested, cc.hedge != nil, cc.route.repeats >= cc.retries():
+	case !cc.call.Spec.Idempotent(), cc.nested, cc.route.repeats >= cc.retries():
 		return mesh.Watched
 	}
 	return mesh.Yielding
