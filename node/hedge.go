@@ -85,11 +85,13 @@ func (cc *clientCall) hedged(ctx context.Context, after time.Duration) error {
 			<-h.ended
 		}
 	}()
+	repeats := cc.route.repeats
 	err := cc.carry(bounded)
 	if returned = true; timer.Stop() {
 		return err
 	}
-	if err == nil || err == error(cc.answer) {
+	crowdedOut := cc.route.repeats > repeats && isTurnedAway(err) // perhaps by the second attempt
+	if err == nil || err == error(cc.answer) && !crowdedOut {
 		h.finish()
 	}
 	<-h.ended
@@ -103,6 +105,11 @@ func (cc *clientCall) hedged(ctx context.Context, after time.Duration) error {
 	cc.call.AnsweredBy(h.second.call.Peer)
 	cc.answer, cc.refused = h.second.answer, h.second.refused
 	return h.err
+}
+
+// isTurnedAway reports whether err is an answer that another attempt may improve on.
+func isTurnedAway(err error) bool {
+	return errors.Is(err, rpc.Unavailable) || errors.Is(err, rpc.ResourceExhausted)
 }
 
 // note records where the first attempt goes, for tried.
@@ -143,7 +150,7 @@ func (h *hedge) run(ctx context.Context) {
 	second := h.first.hedgeCall()
 	err := second.elsewhere(ctx)
 	h.reached = second.reached
-	if err != nil && (err != error(second.answer) || errors.Is(err, rpc.Unavailable) || errors.Is(err, rpc.ResourceExhausted)) {
+	if err != nil && (err != error(second.answer) || isTurnedAway(err)) {
 		return // the first may still do better
 	}
 	h.mu.Lock()

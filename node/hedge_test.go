@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -121,6 +122,30 @@ func TestHedgedCallIsRepeated(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The next owner gets the hedge and the repeat, and has room for one. Its refusal of the repeat
+// does not end the hedge.
+func TestRefusedRepeatLeavesTheHedge(t *testing.T) {
+	inFreezer(t, func(t *testing.T, l *harness, a *Node, f *freezer) {
+		var taken atomic.Bool
+		l.do["one slot"] = func(_ context.Context, n *Node, _ *job) (*report, error) {
+			if taken.Swap(true) {
+				return nil, rpc.Errorf(rpc.ResourceExhausted, "busy")
+			}
+			<-time.After(200 * time.Millisecond)
+			return &report{Node: n.Name()}, nil
+		}
+		key := rpc.Key(keysOwned(a, 1, "b", "c")[0])
+		if _, err := work.Call(t.Context(), a, &job{Key: "before"}, key); err != nil {
+			t.Fatal(err)
+		}
+		f.freeze()
+		_, err := hedgedWork.Call(t.Context(), a, &job{Key: "k", Do: "one slot"}, key)
+		if ran := l.executed("k"); err != nil || len(ran) != 2 {
+			t.Errorf("%v; executed on %v", err, ran)
+		}
+	})
 }
 
 // A slow node holds up only the first attempt. The call has one answer, and the other attempt is
