@@ -45,6 +45,7 @@ func (c *mprpcClient) send(message ...any) {
 	c.t.Helper()
 	b, err := msgpack.Marshal(message)
 	if err == nil {
+		_ = c.SetDeadline(time.Now().Add(patience)) // for each request, however long the test takes
 		_, err = c.Write(b)
 	}
 	if err != nil {
