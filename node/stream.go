@@ -161,7 +161,7 @@ func recvError(err error) error {
 	case errors.Is(err, mesh.ErrShutdown):
 		return rpc.Errorf(rpc.Unavailable, "the other node stopped before the stream had ended")
 	case errors.Is(err, context.DeadlineExceeded):
-		return rpc.Errorf(rpc.DeadlineExceeded, "the stream did not end within its deadline")
+		return errStreamLate()
 	case errors.Is(err, context.Canceled):
 		return rpc.Errorf(rpc.Canceled, "the stream was canceled")
 	}
@@ -205,7 +205,7 @@ func (cc *clientCall) localStream(ctx context.Context, key info, h *handler) err
 			forget()
 			way.leave()
 			var status error
-			if e != nil {
+			if e = endOfStream(hctx, e); e != nil {
 				status = carried(e, min(n.bodies.limit, mesh.MaxStreamDetail))
 			}
 			p.End(status)
@@ -246,7 +246,7 @@ func (s *serving) serveStream(in *mesh.Incoming, h *handler, key info) {
 		if moved.Load() {
 			e = errStreamMoved(h.Spec.Name(), key.partition)
 		}
-		if e == nil {
+		if e = endOfStream(ctx, e); e == nil {
 			_ = in.Reply(mesh.CodeOK, nil, nil)
 		} else {
 			_ = in.Reply(uint64(e.Code), failure(key, e), e.Detail)
@@ -276,6 +276,21 @@ func streamFailure(err error) *rpc.Error {
 		return nil
 	}
 	return rpc.AsError(err)
+}
+
+// endOfStream returns how a stream ends whose handler has returned e. A handler that returns nil
+// after the deadline may have been cut short, and its end can arrive before the caller's own timer
+// fires. The caller must not take that for a complete stream.
+func endOfStream(ctx context.Context, e *rpc.Error) *rpc.Error {
+	if e == nil && ctx.Err() == context.DeadlineExceeded {
+		return errStreamLate()
+	}
+	return e
+}
+
+// errStreamLate is how a stream ends at its deadline.
+func errStreamLate() *rpc.Error {
+	return rpc.Errorf(rpc.DeadlineExceeded, "the stream did not end within its deadline")
 }
 
 // errStreamMoved is how a stream ends whose key moves to another node.

@@ -54,7 +54,11 @@ func streamDeadlines() []streamCase {
 			if s == nil {
 				return tooSlow
 			}
-			return untilRecvFails(s.Recv) + ", " + untilSendFails(s.Send)
+			received, sent := untilRecvFails(s.Recv), untilSendFails(s.Send)
+			if sent == "EOF" { // the handler's end came first, and Recv says how it ended
+				sent = late
+			}
+			return received + ", " + sent
 		}
 		all = append(
 			all,
@@ -71,8 +75,15 @@ func streamDeadlines() []streamCase {
 							break
 						}
 					}
-					<-time.After(soon / 2)
 					told <- "gone on"
+					return nil
+				},
+			},
+			streamCase{
+				name: "deadline of the " + name + ", taken for the end", opts: how.opts, timed: true, call: read, want: late + ", " + late + " | done",
+				serve: func(ctx context.Context, _ *rawServer, told chan<- string) error {
+					<-ctx.Done()
+					told <- "done"
 					return nil
 				},
 			},
