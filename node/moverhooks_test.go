@@ -46,7 +46,7 @@ func holdBack(n *Node) (resume func()) {
 }
 
 // The Handovers of s and y are late. Each has yet to fetch a partition that the hook beside it has
-// gained, and that the latest table gives to the other node. They do not wait for each other.
+// gained. By the latest table, the other node owns that partition. Neither waits for the other.
 func TestLateMoversThatSwapPartitions(t *testing.T) {
 	simulated(t, "", func(t *testing.T, h *harness, _ *simnet.Net) {
 		l := &lateLab{harness: h, hook: true}
