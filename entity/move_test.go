@@ -58,11 +58,20 @@ func TestTimers(t *testing.T) {
 }
 
 // Entities move with their keys while members join and leave, and no change is lost.
+//
+// Callers that never wait for the network can keep one processor from reading it for a second.
+// Members then count as crashed. So the test runs alone, and half of its calls are remote from the
+// start.
 func TestEntitiesMove(t *testing.T) {
-	t.Parallel()
 	l := newLab(t)
 	first := l.start("a")
 	l.start("b")
+	testkit.Eventually(t, patience, "both serve", func() bool { return first.TableOf("account").Len() == 2 })
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(l.log.String())
+		}
+	})
 	stop, calls, callers := make(chan struct{}), atomic.Int64{}, sync.WaitGroup{}
 	for i := range 8 {
 		callers.Go(func() {

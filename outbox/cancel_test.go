@@ -77,6 +77,7 @@ func TestBlockedSaysBy(t *testing.T) {
 func TestCancel(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
+	h.cfg.BackoffMin, h.cfg.BackoffMax = time.Hour, time.Hour // the first pause lasts until the cancel
 	inside, out := make(chan struct{}), make(chan struct{})
 	h.serve = func(m *machine) {
 		addMethodSlow.Handle(m.box.Guard(m.n), func(context.Context, *add) (*sum, error) {
@@ -87,6 +88,7 @@ func TestCancel(t *testing.T) {
 	}
 	a := h.start("a")
 	t.Cleanup(func() { close(out) }) // before the machine stops
+	h.sumOf(a, "k")                  // the partition is held, so no other call fails and pauses
 	poison := a.poison("k")
 	behind, last := a.enqueue("k", &add{N: 1}), a.enqueue("k", &add{N: 2})
 	heard := make(chan error, 1)

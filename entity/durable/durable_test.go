@@ -13,10 +13,16 @@ import (
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/outbox"
+	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-func TestMain(m *testing.M) { os.Exit(testkit.Run(m, 20*time.Second)) }
+const (
+	patience   = 20 * time.Second
+	partitions = 64
+)
+
+func TestMain(m *testing.M) { os.Exit(testkit.Run(m, patience)) }
 
 // Account is the state of the tests' entities.
 type Account struct{ Balance int }
@@ -30,7 +36,9 @@ var (
 // open starts a node with the entities of a directory. serve registers further methods.
 func open(t *testing.T, dir string, serve ...func(*node.Node, *outbox.Box)) (*node.Node, *outbox.Box) {
 	t.Helper()
-	n, err := node.New(node.Config{Name: "a", Cluster: "durable-entities", Profile: membership.Local})
+	n, err := node.New(node.Config{
+		Name: "a", Cluster: "durable-entities", Profile: membership.Local, Table: router.Params{Partitions: partitions},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,6 +68,7 @@ func open(t *testing.T, dir string, serve ...func(*node.Node, *outbox.Box)) (*no
 	if err := n.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+	testkit.Eventually(t, patience, "the box holds the partitions", func() bool { return box.Status().Holds >= partitions })
 	return n, box
 }
 
