@@ -202,6 +202,27 @@ func (c *chain) conclude(k *keyspace, v *view, p uint32, r record) {
 	}
 }
 
+// takeBack makes this node the end of the chain again, and reports whether it did. It does so if
+// the next node never confirmed the partition, and the chain is not known beyond that node. latest
+// is the highest term that is known. As in conclude, this node must still use v's table.
+func (c *chain) takeBack(k *keyspace, v *view, p uint32, latest uint64) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r := c.records[p]
+	if r.to == (process{}) || r.taken || latest > r.toTerm || !same(k.tableIn(k.view.Load()), k.tableIn(v)) {
+		return false
+	}
+	r.owed = slices.Concat(r.owed, []string{r.to.name}) // it may live, and still expect the state
+	c.records[p] = r.takenBack()
+	return true
+}
+
+// takenBack returns the record of a partition that has not reached the next node after all.
+func (r record) takenBack() record {
+	r.to, r.term = process{}, nextTerm(r.toTerm)
+	return r
+}
+
 // begin prepares the hook k to be told of gains. It leaves out partitions that were passed on since
 // they came here.
 func (c *chain) begin(k *ownershipHook, gained []uint32) []Gain {

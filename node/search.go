@@ -35,6 +35,7 @@ type wanted struct {
 	guess     string       // the owner by the table before
 	ended     chainEnd     // the last known node of the chain, if it has ended
 	seen      chainEnd     // the latest owner, by some table, that other nodes saw end
+	confirmed uint64       // the highest term that some node has confirmed to a peer
 }
 
 // chainEnd is a node that has ended. The zero value means none.
@@ -67,8 +68,7 @@ func (s *search) begin(before *router.Table, gained []uint32) {
 		case known && r.to == process{}:
 			continue
 		case known && !r.taken && !s.v.lives(r.to): // that node never had it
-			r.to, r.term = process{}, nextTerm(r.toTerm)
-			h.records[p] = r
+			h.records[p] = r.takenBack()
 			continue
 		}
 		w := &wanted{partition: p, guess: before.Owner(p)}
@@ -215,6 +215,9 @@ func (s *search) decide(w *wanted, answers []*claimAnswers) bool {
 		if !ok {
 			continue
 		}
+		if answer.taken {
+			w.confirmed = max(w.confirmed, answer.term)
+		}
 		next := a.peer
 		switch {
 		case answer.state == ClaimGone && s.over(w, answer):
@@ -289,9 +292,12 @@ func heardOf(answers []*claimAnswers, name string, p uint32, term uint64) (answe
 	return false, false
 }
 
-// conclude records that nobody has a partition, unless the table has changed. Nodes that asked this
-// one since the change were told that it has nothing.
+// conclude records that no other node has a partition, unless the table has changed. Nodes that
+// asked this one since the change were told that it has nothing.
 func (s *search) conclude(w *wanted) {
+	if w.ask == "" && s.keyspace.chain.takeBack(s.keyspace, s.v, w.partition, max(w.ended.term, w.confirmed)) {
+		return
+	}
 	last := w.ended
 	if a, at, ok := s.keyspace.departed.owner(s.v, s.keyspace.id, w.partition); ok {
 		w.seen.later(a.node, a.fate, at)

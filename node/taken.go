@@ -132,11 +132,11 @@ func (c *chain) outstandingLocked(v *view, table *router.Table, takers map[proce
 	for p, r := range c.records {
 		switch {
 		case !r.told: // the state was never here
-		case r.to == (process{}):
+		case r.to == (process{}), !r.taken && !v.lives(r.to): // the next owner has yet to claim it
 			if owner := v.peers[table.Owner(p)]; owner != nil && takers[process{owner.Name(), owner.boot}] {
 				waiting++
 			}
-		case !r.taken && v.lives(r.to):
+		case !r.taken:
 			waiting++
 			claimed++
 		}
