@@ -1,3 +1,8 @@
+//go:build !race
+
+// With the race detector, pools drop values at random. The allocations of a call then vary by more
+// than what these tests look for.
+
 package telemetry
 
 import (
