@@ -10,8 +10,8 @@ import (
 	"github.com/meshnode/meshnode/internal/simulation/simnet"
 )
 
-// A slow call keeps the state of a partition at a, which has passed the partition on to b. Then b
-// gives up its keys, and ends while a asks it for them. The state that never left a is kept.
+// Node a passes a partition on to node b, but a slow call delays the transfer of its state. Node b
+// then stops serving, and crashes while node a asks for the partition back. Node a keeps the state.
 func TestNextNodeEndsDuringTheSearch(t *testing.T) {
 	for _, hook := range []bool{false, true} {
 		t.Run(fmt.Sprint("another hook ", hook), func(t *testing.T) {
