@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -87,12 +86,17 @@ func listen(t *testing.T, p *Proxy, short bool) string {
 	return "http://" + l.Addr().String()
 }
 
-// fixedPort listens on a port that nobody gets by chance once the test has closed it, because free
-// ports begin at 32768.
+// portsTried counts the ports that fixedPort has tried.
+var portsTried atomic.Int64
+
+// fixedPort listens on a port that stays free once the test has closed it. The system's own choices
+// begin at 32768, and the tests take their ports in turn.
 func fixedPort(t *testing.T) net.Listener {
 	t.Helper()
-	for range 1000 {
-		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", 12_000+rand.IntN(8000))); err == nil {
+	const from, ports = 12_000, 8000
+	for range ports {
+		port := from + (int64(os.Getpid())*997+portsTried.Add(1))%ports
+		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
 			return l
 		}
 	}
