@@ -48,9 +48,12 @@ func TestOutbox(t *testing.T) {
 	poison := strings.TrimSpace(succeeds(t, at("call", "no.Such", "--key", "k", "--durable", "--no-wait")...))
 	behind := strings.TrimSpace(succeeds(t, at("call", "mesh.Echo", "--key", "k", "--durable", "--no-wait")...))
 	waitFor(t, func() bool {
-		return strings.Contains(succeeds(t, at("outbox", "list", "--state", "pending")...), "waits for "+poison+" (no.Such")
+		return strings.Contains(succeeds(t, at("outbox", "status")...), "1 of them failed when last tried")
 	})
-	if text := succeeds(t, at("outbox", "status")...); !strings.Contains(text, "1 of them wait for another call") || !strings.Contains(text, "failed when last tried") {
+	if list := succeeds(t, at("outbox", "list", "--state", "pending")...); !strings.Contains(list, "waits for "+poison+" (no.Such") {
+		t.Errorf("%s", list)
+	}
+	if text := succeeds(t, at("outbox", "status")...); !strings.Contains(text, "1 of them wait for another call") {
 		t.Errorf("%s", text)
 	}
 	if text := succeeds(t, at("outbox", "cancel", poison)...); !strings.Contains(text, "it was not executed") || !strings.Contains(text, "no.Such") {
