@@ -265,9 +265,7 @@ func (n *Node) ownersOfKeys(_ context.Context, req *OwnerRequest) (*OwnerReply, 
 // leaveOnRequest answers first, because the drain waits for this call like for any other.
 func (n *Node) leaveOnRequest(context.Context, *LeaveRequest) (*LeaveReply, error) {
 	go func() {
-		ctx, cancel := context.WithTimeout(context.Background(), n.cfg.Limits.DrainTimeout)
-		defer cancel()
-		if err := n.Stop(ctx); err != nil {
+		if err := n.Stop(context.Background()); err != nil {
 			n.log.Warn().Err(err).Msg("leave asked for by a peer")
 		}
 	}()

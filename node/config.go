@@ -133,6 +133,10 @@ type Simulation struct {
 // Limits bound time and memory. Zero fields mean the defaults.
 type Limits struct {
 	DrainTimeout time.Duration // how long Stop and Run let a leaving node finish; default 10 s
+	// ShutdownDelay is how long a stopping node reports that it is not ready while it still owns
+	// and serves its keys, so that load balancers can take it out of rotation. DrainTimeout starts
+	// after it. Default 0.
+	ShutdownDelay time.Duration
 	// ProbeTimeout is how long a node may take to answer before another owner of the key is asked.
 	// That owner takes over if it gets no answer for as long either. Default 50 ms with the
 	// profiles LAN and Local, 500 ms with WAN. Negative: no other owner is ever asked.

@@ -27,12 +27,14 @@ type lifecycle struct {
 	started  bool
 	stopping bool
 	cause    error         // why the node stops, if it was not asked to
+	leaving  chan struct{} // closed when stopping is set
 	stopped  chan struct{} // closed when stopped
+	drains   []func(context.Context)
 
 	paused atomic.Bool // the process did not run for a while, and checks that it is still a member
 }
 
-func (l *lifecycle) init() { l.stopped = make(chan struct{}) }
+func (l *lifecycle) init() { l.leaving, l.stopped = make(chan struct{}), make(chan struct{}) }
 
 // start moves from new to running. If it succeeds, it locks opening.
 func (l *lifecycle) start() error {
@@ -55,6 +57,9 @@ func (l *lifecycle) stop() (first, running bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	first, l.stopping = !l.stopping, true
+	if first {
+		close(l.leaving)
+	}
 	return first, l.started
 }
 
@@ -147,6 +152,9 @@ func (n *Node) Run(ctx context.Context) error {
 
 // Done returns a channel that is closed when the node has stopped, for whatever reason.
 func (n *Node) Done() <-chan struct{} { return n.life.stopped }
+
+// Stopping returns a channel that is closed when the node begins to stop, for whatever reason.
+func (n *Node) Stopping() <-chan struct{} { return n.life.leaving }
 
 // open opens the port and starts to answer. On an error it closes what it has opened.
 func (n *Node) open(ctx context.Context) error {

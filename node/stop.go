@@ -11,12 +11,16 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Stop leaves gracefully. It announces that the node leaves, waits until the others route past it,
-// lets in-flight calls and streams finish, and closes everything. If ctx or Limits.DrainTimeout
-// ends first, or Close is called, Stop cuts the rest short, and the error says so. Calls then fail
-// because their connection has ended, and both ends of a stream get Unavailable. In any case, Stop
-// returns within the drain timeout and a second or two. Further calls of Stop wait for the first
-// one. A handler that calls Stop waits for itself until then. Handlers should call Leave instead.
+// Stop leaves gracefully. It reports that the node is not ready, keeps serving for
+// Limits.ShutdownDelay, announces that the node leaves, and waits until the others route past it.
+// Then it runs the OnDrain functions, lets in-flight calls and streams finish, and closes
+// everything.
+//
+// If ctx is done, Limits.DrainTimeout expires or Close is called first, Stop aborts the rest and
+// returns an error. Calls then fail because their connection is closed, and both ends of a stream
+// get Unavailable. Stop returns at most a second or two after the drain timeout. Further calls of
+// Stop wait for the first one. A handler that calls Stop waits for itself until the drain timeout;
+// call Leave instead.
 func (n *Node) Stop(ctx context.Context) error {
 	first, running := n.life.stop()
 	if !first {
@@ -27,6 +31,7 @@ func (n *Node) Stop(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
+	n.delayShutdown(ctx)
 	due := time.Now().Add(n.cfg.Limits.DrainTimeout)
 	bounded, cancel := context.WithDeadline(ctx, due)
 	defer cancel()
@@ -50,6 +55,47 @@ func (n *Node) Stop(ctx context.Context) error {
 	return fmt.Errorf("node %s stopped before all calls had finished: %w", n.cfg.Name, n.life.reason(err))
 }
 
+// OnDrain registers a function that Stop runs once the node has given up its keys. Use it to drain
+// a server in front of the node: stop accepting, and return when the accepted requests are
+// complete. The node makes and serves calls until drain returns. drain's context is done at the
+// drain timeout. Several functions run concurrently. Close runs none.
+func (n *Node) OnDrain(drain func(ctx context.Context)) {
+	n.life.mu.Lock()
+	defer n.life.mu.Unlock()
+	n.life.drains = append(n.life.drains, drain)
+}
+
+// runDrains starts the OnDrain functions. The channel is closed when all have returned.
+func (n *Node) runDrains(ctx context.Context) <-chan struct{} {
+	n.life.mu.Lock()
+	drains := n.life.drains
+	n.life.mu.Unlock()
+	var all sync.WaitGroup
+	for _, drain := range drains {
+		all.Go(func() {
+			_ = n.guarded("OnDrain function", func() error { drain(ctx); return nil }) // logs a panic
+		})
+	}
+	done := make(chan struct{})
+	n.routing.hooksRun.Go(func() {
+		defer close(done)
+		all.Wait()
+	})
+	return done
+}
+
+// delayShutdown waits for Limits.ShutdownDelay, unless the node was never ready.
+func (n *Node) delayShutdown(ctx context.Context) {
+	delay := n.cfg.Limits.ShutdownDelay
+	if delay <= 0 || !n.routing.view.Load().joined {
+		return
+	}
+	n.log.Info().Dur("delay_ms", delay).Msg("not ready; still serving until the shutdown delay expires")
+	ctx, cancel := context.WithTimeout(ctx, delay)
+	defer cancel()
+	awaitAll(ctx, n.ctx.Done())
+}
+
 const (
 	// partingShare is the part of the drain time, one tenth at its end, in which peers are told to
 	// send no new calls. It begins even if handlers that already run take longer.
@@ -71,7 +117,8 @@ func (n *Node) leave(ctx context.Context, cluster *membership.Cluster) (handlers
 	early, cancel := sooner(ctx, partingShare)
 	defer cancel()
 	handlers = n.drainHandlers()
-	awaitAll(early, handlers)
+	drained := n.runDrains(ctx)
+	awaitAll(early, handlers, drained)
 	n.routing.waitHooks(early)                            // they learn that this node lost everything
 	n.aside(early, func() { n.routing.waitTaken(early) }) // the hooks of others fetch it
 	n.serving.msgpackRPC.Drain(early)                     // first: its calls are calls of this process
@@ -79,7 +126,7 @@ func (n *Node) leave(ctx context.Context, cluster *membership.Cluster) (handlers
 	n.endpoint.Drain(ctx)
 	n.routing.waitHooks(ctx)
 	n.serving.msgpackRPC.Drain(ctx)
-	awaitAll(ctx, handlers, late, calls)
+	awaitAll(ctx, handlers, drained, late, calls)
 	if ctx.Err() != nil {
 		n.log.Warn().Dur("drain_timeout_ms", n.cfg.Limits.DrainTimeout).Msg("ending calls and streams that have not finished")
 	}

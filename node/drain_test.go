@@ -1,0 +1,84 @@
+package node
+
+import (
+	"context"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/simulation/simnet"
+	"github.com/meshnode/meshnode/internal/simulation/simtime"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// startPair starts the nodes a and b on a simulated network, with the given limits for b.
+func startPair(t *testing.T, limits Limits) (a, b *Node) {
+	network := simnet.New(simnet.Config{Seed: 1})
+	start := func(name string, host byte, cfg Config) *Node {
+		addr := netip.AddrFrom4([4]byte{10, 0, 0, host})
+		cfg.Name, cfg.Network, cfg.Bind = name, network.Host(name, addr).Boot(), netip.AddrPortFrom(addr, 7101).String()
+		cfg.Profile, cfg.Sim.Seed = membership.Local, uint64(host)
+		n, err := New(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(n.Close)
+		if err := n.Start(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		return n
+	}
+	a = start("a", 1, Config{Join: Join{Bootstrap: true}})
+	b = start("b", 2, Config{Seeds: []string{a.Addr().String()}, Limits: limits})
+	time.Sleep(time.Second)
+	return a, b
+}
+
+func TestShutdownOrder(t *testing.T) {
+	const delay, work = 3 * time.Second, 4 * time.Second
+	triggers := map[string]func(a, b *Node){
+		"Stop":       func(_, b *Node) { _ = b.Stop(context.Background()) },
+		"mesh.Leave": func(a, _ *Node) { _, _ = Leave.Call(context.Background(), a, nil, rpc.Peer("b")) },
+	}
+	for name, trigger := range triggers {
+		t.Run(name, func(t *testing.T) {
+			simtime.Test(t, func(t *testing.T) {
+				a, b := startPair(t, Limits{ShutdownDelay: delay, DrainTimeout: work + time.Second})
+				key := keysOf(a, "b", 1)[0]
+				wantServedBy := func(ctx context.Context, from *Node, want string) {
+					if reply, err := Echo.Call(ctx, from, nil, rpc.Key(key)); err != nil || reply.Node != want {
+						t.Errorf("call from %s: %+v, %v; want a reply from %s", from.Name(), reply, err, want)
+					}
+				}
+				drained := false
+				b.OnDrain(func(ctx context.Context) {
+					time.Sleep(work)
+					wantServedBy(ctx, b, "a")
+					drained = true
+				})
+				b.OnDrain(func(context.Context) { panic("must not stop the other function") })
+				go trigger(a, b)
+				<-b.Stopping()
+				time.Sleep(delay - time.Millisecond)
+				if ready, _ := b.Ready(); ready {
+					t.Error("ready during the shutdown delay")
+				}
+				wantServedBy(t.Context(), a, "b")
+				if <-b.Done(); !drained {
+					t.Error("stopped before the OnDrain function returned")
+				}
+			})
+		})
+	}
+}
+
+func TestStopReportsUnfinishedDrain(t *testing.T) {
+	simtime.Test(t, func(t *testing.T) {
+		_, b := startPair(t, Limits{DrainTimeout: time.Second})
+		b.OnDrain(func(ctx context.Context) { <-ctx.Done() })
+		if err := b.Stop(t.Context()); err == nil {
+			t.Error("Stop returned nil although the drain timed out")
+		}
+	})
+}
