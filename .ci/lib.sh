@@ -164,5 +164,6 @@ finish() {
   printf '\nmissing or skipped: %d\n' "$missing"
   sed 's/^/  - /' "$work/missing"
   printf '%d passed, %d failed\n' "$passed" "$failed"
-  ((failed == 0))
+  # A step that could not run has not passed.
+  ((failed == 0)) && ! grep -q '^missing' "$work/summary"
 }

@@ -11,6 +11,7 @@ run_metrics() {
   promtool test rules deploy/prometheus/alerts_test.yml
   go_test "metrics" -timeout 5m -run '^TestPrometheus' -tags process ./internal/checks/proctest/ || status=$?
   figures metrics
+  ((full)) || return "$status"
   go test -timeout 5m -run='^$' -bench='Metrics/.*/c=64' -benchtime="${METRICS_CALLS:-160000}x" ./node || status=$?
   return "$status"
 }

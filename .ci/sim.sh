@@ -69,7 +69,7 @@ sim_breaks() {
 # Each planted bug is found and made small; without one nothing is.
 sim_fuzz() {
   local bug status faults
-  for bug in stale-table serve-foreign retry-ambiguous no-refutation let-in-unreachable found-alone; do
+  for bug in stale-table $(size '' 'serve-foreign retry-ambiguous no-refutation let-in-unreachable found-alone'); do
     status=0
     rm -f "$work/found.yaml"
     "$1" sim fuzz --plant "$bug" --out "$work/found.yaml" -o json >"$work/fuzz.json" 2>/dev/null || status=$?
@@ -83,7 +83,7 @@ sim_fuzz() {
     fi
     sim_breaks "$1" "$work/found.yaml" || return 1
   done
-  "$1" sim fuzz --runs "${SIM_FUZZ:-60}" --minutes 5 --out "$work/clean.yaml" || { cat "$work/clean.yaml"; return 1; }
+  "$1" sim fuzz --runs "${SIM_FUZZ:-$(size 10 60)}" --minutes 5 --out "$work/clean.yaml" || { cat "$work/clean.yaml"; return 1; }
 }
 
 run_sim() {
@@ -92,9 +92,11 @@ run_sim() {
   sim_shipped "$program" || return 1
   printf 'scenarios that held: %d\n' "$sim_held"
   ((sim_held > 0)) || return 1
-  "$program" sim crash-one --nodes "${SIM_NODES:-100}" -o json >"$work/sim.json"
-  sim_fields "$work/sim.json"
-  sim_exact "$program" || return 1
+  if ((full)); then
+    "$program" sim crash-one --nodes "${SIM_NODES:-100}" -o json >"$work/sim.json"
+    sim_fields "$work/sim.json"
+    sim_exact "$program" || return 1
+  fi
   sim_fuzz "$program" || return 1
   go_test "sim" -timeout 5m -run '^TestSimulator$' -tags process ./internal/checks/proctest/ || return 1
   figures sim

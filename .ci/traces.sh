@@ -10,6 +10,7 @@ run_traces() {
     return 75
   fi
   (cd "$dir" && go_test "traces" -timeout 5m -count=1 -tags process ./...) || status=$?
+  ((full)) || return "$status"
   go test -timeout 5m -run='^$' -bench=Tracing -benchtime="${TRACE_CALLS:-320000}x" ./telemetry || status=$?
   return "$status"
 }
