@@ -75,7 +75,7 @@ func (t *Tracer) call(ctx context.Context, call *rpc.Call, next rpc.Invoker) err
 	}
 	call.Metadata = withSpan(ctx, call.Metadata)
 	before := call.Attempts
-	call.Attempts = &attempts{tracer: t.tracer, ctx: ctx}
+	call.Attempts = &attempts{tracer: t.tracer, ctx: ctx, next: before}
 	err := next(ctx, call)
 	call.Attempts = before
 	if call.Peer != "" {
@@ -90,11 +90,15 @@ func (t *Tracer) call(ctx context.Context, call *rpc.Call, next rpc.Invoker) err
 type attempts struct {
 	tracer trace.Tracer
 	ctx    context.Context
-	more   atomic.Bool // there was another outcome
+	more   atomic.Bool         // there was another outcome
+	next   rpc.AttemptObserver // that the call had already; may be nil
 }
 
 // Attempted implements rpc.AttemptObserver.
 func (a *attempts) Attempted(at rpc.Attempt) {
+	if a.next != nil {
+		a.next.Attempted(at)
+	}
 	if at.Outcome == rpc.AttemptAnswered && !at.Hedge && !a.more.Load() {
 		return
 	}
