@@ -31,7 +31,9 @@ func startPair(t *testing.T, limits Limits) (a, b *Node) {
 	}
 	a = start("a", 1, Config{Join: Join{Bootstrap: true}})
 	b = start("b", 2, Config{Seeds: []string{a.Addr().String()}, Limits: limits})
-	time.Sleep(time.Second)
+	if err := a.routing.waitView(t.Context(), func(v *view) bool { return v.table.Len() == 2 }); err != nil {
+		t.Fatal(err)
+	}
 	return a, b
 }
 
