@@ -77,12 +77,12 @@ func (g *Gateway) oneEnd(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if f, ok := r.Context().Value(framedKey{}).(*framed); ok && r.ProtoMajor == 1 {
 			f.handled++
-			if from := f.lost.Load(); from != 0 && f.handled >= from || r.ProtoMinor == 0 && f.coded.Load() {
+			if from := f.lost.Load(); from != 0 && f.handled >= from || r.ProtoMinor == 0 && f.coded.Load() || g.stopping() {
 				w.Header().Set("Connection", "close")
 			}
-			if first := f.doubtful.Load(); first != 0 && f.handled >= first {
+			if reason := f.rejection(); reason != "" {
 				g.stats.byStatus.Add(http.StatusBadRequest)
-				writeProblem(w, badRequest("the request has both Content-Length and Transfer-Encoding, so its end is in doubt"))
+				writeProblem(w, badRequest(reason))
 				return
 			}
 		}
@@ -92,6 +92,17 @@ func (g *Gateway) oneEnd(next http.Handler) http.Handler {
 		}
 		next.ServeHTTP(w, r)
 	})
+}
+
+// rejection returns why the request being handled must not be served, or "".
+func (f *framed) rejection() string {
+	if first := f.doubtful.Load(); first != 0 && f.handled >= first {
+		return "the request has both Content-Length and Transfer-Encoding, so its end is in doubt"
+	}
+	if from := f.lost.Load(); from != 0 && f.handled > from {
+		return "the previous request on this connection was malformed"
+	}
+	return ""
 }
 
 // part is what comes next on a connection.
@@ -138,7 +149,11 @@ func (f *frames) read(b []byte) (doubtful bool) {
 			return false
 		}
 		b = rest
-		text := bytes.TrimSuffix(f.line[:f.n], []byte("\r"))
+		text, crlf := bytes.CutSuffix(f.line[:f.n], []byte("\r"))
+		if !crlf && f.n < len(f.line) && f.next != atRequest { // parsers disagree about a bare LF
+			f.next = atUnknown
+			return false
+		}
 		f.n = 0
 		if f.take(text) {
 			return true

@@ -119,16 +119,20 @@ func (a *asked) setHeader(header string, values []string, q url.Values) error {
 	if len(values) > 1 {
 		return fmt.Errorf("it comes %d times; want it once", len(values))
 	}
+	value, err := url.PathUnescape(values[0]) // as an app gets it, so that it can pass it on
+	if err != nil {
+		return errors.New("its value is percent-encoded; write % as %25")
+	}
 	if key, ok := strings.CutPrefix(header, metaPrefix); ok {
-		return a.setMetadata(strings.ToLower(key), values[0])
+		return a.setMetadata(strings.ToLower(key), value)
 	}
 	name := strings.ToLower(header[len(headerPrefix):])
-	if given, twice := q[name]; twice && given[0] != values[0] {
+	if given, twice := q[name]; twice && given[0] != value {
 		return fmt.Errorf("the query has another value for %s", name)
 	} else if twice {
 		return nil
 	}
-	return a.set(name, values[0])
+	return a.set(name, value)
 }
 
 func (a *asked) setMetadata(key, value string) error {

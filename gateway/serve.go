@@ -4,7 +4,6 @@ import (
 	"container/list"
 	"context"
 	"crypto/tls"
-	"errors"
 	"log"
 	"net"
 	"net/http"
@@ -12,18 +11,27 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/internal/pause"
 )
 
 const (
 	maxHeader   = 80 << 10 // enough for a key and all metadata
 	idleTimeout = 2 * time.Minute
-	graceful    = 5 * time.Second // for requests under way when Serve ends
+	// graceful is how long in-flight requests may take after the context of Serve is done.
+	graceful = 5 * time.Second
+	// lastRequest is how long open connections may start a request after the listener has closed.
+	lastRequest = 100 * time.Millisecond
 )
 
 // Serve serves handler at l until ctx ends, within the limits of the gateway. handler is the
 // gateway itself if it is nil. Clients speak HTTP/1.1 or HTTP/2. If security is nil, they do so
-// without TLS. Serve closes l. It returns nil after ctx has ended, and waits 5 s at most for
-// requests under way.
+// without TLS. Serve closes l.
+//
+// When ctx is done, Serve stops accepting, closes idle connections, WebSockets and event streams
+// that answer a GET, and waits for the other requests. It aborts them after 5 s or, if the node is
+// stopping, 5 s after the node has stopped. Then it returns nil. To drain the gateway with its
+// node, cancel ctx in a function given to node.Node.OnDrain, and wait there for Serve to return.
 func (g *Gateway) Serve(ctx context.Context, l net.Listener, handler http.Handler, security *tls.Config) error {
 	if handler == nil {
 		handler = g
@@ -52,16 +60,41 @@ func (g *Gateway) Serve(ctx context.Context, l net.Listener, handler http.Handle
 		return err
 	case <-ctx.Done():
 	}
+	_ = l.Close()
+	<-ended
+	g.shutdown(s)
+	return nil
+}
+
+// shutdown waits for the in-flight requests of a server that no longer accepts, and closes it.
+func (g *Gateway) shutdown(s *http.Server) {
 	g.end()
-	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), graceful)
+	grace, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	if err := s.Shutdown(grace); err != nil {
+	go func() {
+		defer cancel()
+		if g.stopping() {
+			select {
+			case <-g.node.Done():
+			case <-grace.Done():
+			}
+		}
+		pause.For(grace, graceful)
+	}()
+	pause.For(grace, lastRequest) // Shutdown drops a request that it has not begun to serve
+	if s.Shutdown(grace) != nil {
 		_ = s.Close()
 	}
-	if err := <-ended; !errors.Is(err, http.ErrServerClosed) {
-		return err
+}
+
+// stopping reports whether the node has begun to stop.
+func (g *Gateway) stopping() bool {
+	select {
+	case <-g.node.Stopping():
+		return true
+	default:
+		return false
 	}
-	return nil
 }
 
 // debugLog writes the complaints of net/http about clients to the log, for those who look for them.

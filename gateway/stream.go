@@ -46,7 +46,9 @@ func (g *Gateway) stream(w http.ResponseWriter, r *http.Request, q url.Values) e
 	defer g.streams.Add(-1)
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
-	defer context.AfterFunc(g.ctx, cancel)()
+	if r.Method != http.MethodPost { // the client of a POST cannot reconnect, so its stream is drained
+		defer context.AfterFunc(g.ctx, cancel)()
+	}
 	call := a.call(r, spec)
 	err = g.node.Open(ctx, call)
 	g.describe(w.Header(), call)
