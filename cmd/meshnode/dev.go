@@ -116,7 +116,7 @@ func (f *devFlags) profileOf(processors int) string {
 }
 
 func (a *app) dev(ctx context.Context, f *devFlags) (err error) {
-	if f.program == "" && (len(f.app.services) > 0 || f.app.health != "" || len(f.app.proxy.routes) > 0) {
+	if f.program == "" && (len(f.app.services) > 0 || f.app.health != "" || f.app.proxy.routed()) {
 		return usagef("--serve and --route are about a program: say what starts it, as in --app-command 'python3 cart.py' --serve 'cart.*'")
 	}
 	addrs, err := devAddrs(ctx, f)
@@ -208,6 +208,9 @@ func (f *devFlags) programArgs(proxy string) []string {
 	}
 	if proxy != "" {
 		args = append(args, "--proxy", proxy)
+	}
+	if f.app.proxy.affinity != "" {
+		args = append(args, "--affinity", f.app.proxy.affinity)
 	}
 	for _, route := range f.app.proxy.routes {
 		args = append(args, "--route", route)

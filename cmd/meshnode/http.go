@@ -210,7 +210,7 @@ const (
 // devWeb returns where the nodes of dev serve HTTP, and where their proxies take requests. The
 // latter are empty if there are no routes.
 func devWeb(ctx context.Context, f *devFlags) (web, proxies []string, err error) {
-	if web, err = devPorts(ctx, f, firstHTTP); err != nil || len(f.app.proxy.routes) == 0 {
+	if web, err = devPorts(ctx, f, firstHTTP); err != nil || !f.app.proxy.routed() {
 		return web, make([]string, f.nodes), err
 	}
 	proxies, err = devPorts(ctx, f, firstProxy)

@@ -4,49 +4,75 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
+	"net/netip"
 	"os"
 
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/proxy"
-	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
 
-// proxyFlags say where a node takes requests for the programs of all nodes, and how it finds their
-// keys.
+// proxyFlags configure the sharding proxy.
 type proxyFlags struct {
-	addr    string
-	routes  []string
-	service string
-	onMove  string
-	log     string
-	repeat  bool
-	traced  func(ctx context.Context, parent string) context.Context // see proxy.Config.Trace
+	cfg      proxy.Config
+	addr     string
+	routes   []string
+	affinity string
+	trusted  []string
+	onMove   string
+	log      string
+	traced   func(ctx context.Context, parent string) context.Context // see proxy.Config.Trace
 }
 
-// What happens to long connections when their key moves.
+// The values of --on-move.
 const (
 	moveClose = "close"
 	moveKeep  = "keep"
 )
 
 func (f *proxyFlags) add(cmd *cobra.Command) {
-	flagOf(cmd, &f.addr, "proxy", "", "", "pass HTTP requests at `ip:port` to the program beside the node that owns their key, which --route finds", parseBind)
+	flags := cmd.Flags()
+	flagOf(cmd, &f.addr, "proxy", "", "", "accept HTTP requests at `ip:port`, and pass each to the app of the node that owns its key; see --route and --affinity", parseBind)
 	f.addRoute(cmd)
-	flagOf(cmd, &f.service, "proxy-service", "", "web", "the keys of requests are dealt out as those of this `service`", parseService)
-	choiceFlag(cmd, &f.onMove, "on-move", "", moveClose, "`what` to do with WebSockets and event streams whose key moves: close, so that clients come back to the new owner, or keep", moveClose, moveKeep)
-	cmd.Flags().StringVar(&f.log, "proxy-log", "", "write a line of JSON for each response of --proxy to `file`; - is standard output")
-	cmd.Flags().BoolVar(&f.repeat, "retry-idempotent", false, "send PUT and DELETE requests to --proxy again if their outcome is unknown, as GET requests are")
+	flags.BoolVar(&f.cfg.RequireKey, "require-key", false, "reject requests in which no --route finds a key, with status 400")
+	flags.Var(&list{items: &f.trusted, check: func(text string) error { _, err := parseNetwork(text); return err }, commas: true}, "trusted-proxies",
+		"believe and pass on the X-Forwarded-* headers of peers in this `network`, such as 10.0.0.0/8; several with commas, or the flag again")
+	flagOf(cmd, &f.cfg.Service, "proxy-service", "", "web", "the keys of requests are dealt out as those of this `service`", parseService)
+	choiceFlag(cmd, &f.onMove, "on-move", "", moveClose, "`what` to do with WebSockets and GET event streams whose key moves: close, so that clients reconnect to the new owner, or keep", moveClose, moveKeep)
+	flags.StringVar(&f.log, "proxy-log", "", "write a line of JSON for each response of --proxy to `file`; - is standard output")
+	flagOf(cmd, &f.cfg.Retries, "proxy-retries", "", "1", "send a GET, HEAD, OPTIONS or TRACE request again at most `n` times after an app may have executed it", parseCount(0, 10))
+	flags.BoolVar(&f.cfg.RetryIdempotent, "retry-idempotent", false, "apply --proxy-retries to PUT and DELETE too")
+	flagOf(cmd, &f.cfg.Timeout, "proxy-timeout", "", "0s", "answer 504 if the app has not started its response this `time` after the end of the request; 0: no limit", parseWait)
 }
 
+// addRoute adds the flags that say where a request goes.
 func (f *proxyFlags) addRoute(cmd *cobra.Command) {
 	cmd.Flags().Var(&list{items: &f.routes, check: checkRoute}, "route",
-		"the key of an HTTP request, as a `route`: header:X-User, query:user, cookie:session, path:/rooms/{key}/**, host or client-ip; the flag again for more, of which the first that finds one counts")
+		"the key of an HTTP request, as a `route`: header:X-User, query:user, cookie:tenant, path:/rooms/{key}/**, host or client-ip; the flag again for more, of which the first that finds a key wins")
+	flagOf(cmd, &f.affinity, "affinity", "", "", "keep sessions whose id the app chooses on their node, by a `carrier`: cookie:NAME or header:NAME",
+		func(text string) (_ string, err error) {
+			f.cfg.Affinity, err = proxy.ParseAffinity(text)
+			return text, err
+		})
+}
+
+// routed reports whether the flags say where requests go.
+func (f *proxyFlags) routed() bool { return len(f.routes) > 0 || f.affinity != "" }
+
+// parseNetwork parses a CIDR prefix or a single address.
+func parseNetwork(text string) (netip.Prefix, error) {
+	if addr, err := netip.ParseAddr(text); err == nil {
+		return addr.Unmap().Prefix(addr.Unmap().BitLen())
+	}
+	network, err := netip.ParsePrefix(text)
+	if err != nil {
+		return network, errors.New("want an address or a network, such as 10.0.0.0/8")
+	}
+	return network, nil
 }
 
 func checkRoute(text string) error {
@@ -61,58 +87,65 @@ func parseService(text string) (string, error) {
 	return text, nil
 }
 
-// check refuses flags that have no effect without others. program reports whether there is one.
-func (f *proxyFlags) check(program bool) error {
-	switch {
-	case f.addr == "" && f.log != "":
-		return usagef("--proxy-log is about a proxy: say where it listens, as in --proxy 127.0.0.1:8080")
-	case f.addr == "" && len(f.routes) == 0:
+// check rejects flags that have no effect without others. hasApp reports whether there is an app.
+func (f *proxyFlags) check(hasApp bool) error {
+	if f.addr == "" {
+		for _, flag := range []struct {
+			name  string
+			given bool
+		}{
+			{"route", len(f.routes) > 0},
+			{"affinity", f.affinity != ""},
+			{"require-key", f.cfg.RequireKey},
+			{"trusted-proxies", len(f.trusted) > 0},
+			{"proxy-log", f.log != ""},
+			{"proxy-timeout", f.cfg.Timeout > 0},
+		} {
+			if flag.given {
+				return usagef("--%s is about a proxy: say where it listens, as in --proxy 127.0.0.1:8080", flag.name)
+			}
+		}
 		return nil
-	case f.addr == "":
-		return usagef("--route is about a proxy: say where it listens, as in --proxy 127.0.0.1:8080")
-	case len(f.routes) == 0:
-		return usagef("say how --proxy finds the key of a request, as in --route header:X-User")
-	case !program:
+	}
+	switch {
+	case !f.routed():
+		return usagef("say how --proxy finds the key of a request, as in --route header:X-User, or give --affinity")
+	case f.cfg.RequireKey && f.affinity != "":
+		return usagef("--affinity is for requests without a key, which --require-key rejects; give one of them")
+	case !hasApp:
 		return usagef("--proxy passes requests to a program: say where it is with --app URL, or start it with '-- COMMAND'")
 	}
 	return nil
 }
 
-// serve passes requests on until the function that it returns is called, which waits for those
-// under way.
-func (f *proxyFlags) serve(ctx context.Context, a *app, n *node.Node, program *appSide, cfg *node.Config) (stop func(), err error) {
-	nothing := func() {}
+// serve starts the proxy, or returns nil if there is none. The caller calls stop, also after an
+// error.
+func (f *proxyFlags) serve(ctx context.Context, a *app, n *node.Node, program *appSide, log zerolog.Logger) (p *proxy.Proxy, stop func(), err error) {
 	if f.addr == "" {
-		return nothing, nil
+		return nil, func() {}, nil
 	}
-	routes := make([]proxy.Route, len(f.routes))
-	for i, text := range f.routes {
-		if routes[i], err = proxy.ParseRoute(text); err != nil {
-			return nothing, usagef("--route: %w", err)
-		}
+	cfg := f.cfg
+	cfg.Node, cfg.App, cfg.KeepOnMove, cfg.Trace, cfg.Logger = n, program.app, f.onMove == moveKeep, f.traced, log
+	for _, text := range f.routes {
+		route, _ := proxy.ParseRoute(text) // the flag has checked it
+		cfg.Routes = append(cfg.Routes, route)
 	}
-	access, closeLog, err := f.openLog(a)
-	if err != nil {
-		return nothing, err
+	for _, text := range f.trusted {
+		network, _ := parseNetwork(text) // the flag has checked it
+		cfg.TrustedProxies = append(cfg.TrustedProxies, network)
+	}
+	var closeLog func()
+	if cfg.Access, closeLog, err = f.openLog(a); err != nil {
+		return nil, closeLog, err
 	}
 	l, err := transport.System().Listen(ctx, f.addr)
 	if err != nil {
-		return closeLog, failf(rpc.Unavailable, "cannot take requests at %s: %w", f.addr, err)
+		return nil, closeLog, failf(rpc.Unavailable, "cannot take requests at %s: %w", f.addr, err)
 	}
-	p := proxy.New(proxy.Config{
-		Node: n, App: program.app, Service: f.service, Routes: routes, Keep: f.onMove == moveKeep, RetryIdempotent: f.repeat, Trace: f.traced, Logger: cfg.Logger, Access: access,
-	})
-	cfg.Logger.Info().Str("url", "http://"+l.Addr().String()).Strs("routes", f.routes).Msg("taking requests for the owners of their keys")
-	serving, end := context.WithCancel(context.WithoutCancel(ctx)) // while the node leaves, too
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		rest := gateway.New(n, gateway.Config{Logger: cfg.Logger})
-		if err := p.Serve(serving, l, func(l net.Listener) error { return rest.Serve(serving, l, p, nil) }); err != nil {
-			cfg.Logger.Error().Err(err).Msg("the proxy takes requests no more")
-		}
-	}()
-	return func() { end(); <-ended; closeLog() }, nil
+	p = proxy.New(cfg)
+	p.Start(l)
+	log.Info().Str("url", "http://"+l.Addr().String()).Strs("routes", f.routes).Msg("taking requests for the owners of their keys")
+	return p, func() { p.Close(); closeLog() }, nil
 }
 
 // openLog opens the access log. It returns nil if there is none.

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/proxy"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/outbox"
@@ -38,8 +39,9 @@ Nodes that start together and find only each other listen for about as long.
 --bootstrap is for the first start of the first of several seeds: it begins the cluster
 if none of them answers, at once.
 
-SIGINT and SIGTERM make it leave gracefully: the others route past it before it
-stops, and no call is lost. A second signal ends it at once, with status 130.
+SIGINT and SIGTERM make it leave gracefully. It reports that it is not ready, serves
+on for --shutdown-delay, gives up its keys, and waits up to --drain-timeout for
+in-flight requests. A second signal makes it exit at once, with status 130.
 
 With --tls-cert, --tls-key and --tls-ca all streams are TLS, and whoever has no
 certificate of that CA is refused. The certificate must bear the node's name. New
@@ -154,6 +156,7 @@ func newRun(a *app) *cobra.Command {
 	flags.BoolVar(&c.Limits.Admission.Adaptive, "adaptive-admission", false, "refuse calls early beyond what the node can serve at a time, which it finds out by itself")
 	flags.BoolVar(&c.NoMsgpackRPC, "no-msgpack-rpc", false, "refuse plain MessagePack-RPC clients on the node's port")
 	flags.StringVar(&f.socket, "socket", "", "serve MessagePack-RPC at the Unix socket `path` too, for programs of this user, which may serve methods")
+	addShutdownFlags(cmd, &c.Limits)
 	f.http.add(cmd)
 	f.trace.add(cmd)
 	f.app.add(cmd)
@@ -272,9 +275,11 @@ func (f *runFlags) openWays(ctx context.Context, a *app, n *node.Node, queue rpc
 	if server, err = f.http.serve(ctx, a, n, queue, cfg); err != nil {
 		return nil, shut, err
 	}
-	if stopProxy, err = f.app.proxy.serve(ctx, a, n, program, cfg); err != nil {
+	var front *proxy.Proxy
+	if front, stopProxy, err = f.app.proxy.serve(ctx, a, n, program, cfg.Logger); err != nil {
 		return nil, shut, err
 	}
+	n.OnDrain(func(ctx context.Context) { drain(ctx, front, program, server) })
 	if awaitSocket, err = serveSocket(f.socket, n, cfg); err != nil {
 		return nil, shut, err
 	}

@@ -31,7 +31,7 @@ type appFlags struct {
 
 func (f *appFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVar(&f.url, "app", "", "the program at this `url`, such as http://127.0.0.1:3000, serves methods of the mesh over HTTP")
+	flags.StringVar(&f.url, "app", "", "the program at this `url`, such as http://127.0.0.1:3000 (h2c://… for gRPC), serves methods of the mesh over HTTP")
 	f.addServe(cmd)
 	choiceFlag(cmd, &f.format, "app-format", "", formatJSON, "the `format` in which the program gets its calls: json or msgpack; it may answer in either", formatJSON, formatMsgpack)
 	f.proxy.add(cmd)
@@ -125,7 +125,7 @@ func (f *appFlags) overHTTP(ctx context.Context, s *appSide, n *node.Node, cfg *
 	}
 	proxied := ""
 	if f.proxy.addr != "" {
-		proxied = f.proxy.service
+		proxied = f.proxy.cfg.Service
 	}
 	var err error
 	if s.app, err = sidecar.New(sidecar.Config{URL: at, Services: services, Proxied: proxied, Msgpack: f.format == formatMsgpack, Health: f.health, Logger: cfg.Logger}); err != nil {

@@ -167,7 +167,7 @@ func housePackages() map[string]Row {
 		},
 		"entity/durable": {Internal: []string{"entity", "outbox", "rpc"}, Tests: []string{"node", "membership"}},
 		"gateway": {
-			Internal: []string{"node", "rpc", "membership", "certs", "internal/codec/jsonpack", "internal/codec/wire", "internal/metrics", "internal/console", "internal/overview"},
+			Internal: []string{"node", "rpc", "membership", "certs", "internal/codec/jsonpack", "internal/codec/wire", "internal/metrics", "internal/console", "internal/overview", "internal/pause"},
 			External: []string{zerolog, "github.com/coder/websocket", prometheus}, Forbid: []string{"os/exec", "net/http/pprof"},
 		},
 		"telemetry": {
@@ -195,8 +195,9 @@ func housePackages() map[string]Row {
 			Internal: []string{"gateway", "internal/codec/jsonpack", "internal/codec/wire", "internal/pause", "node", "rpc", "transport", "cmd/meshnode/internal/socket"}, External: []string{zerolog},
 		},
 		"cmd/meshnode/internal/proxy": {
-			Internal: []string{"cmd/meshnode/internal/sidecar", "cmd/meshnode/internal/socket", "internal/metrics", "node", "router", "rpc"}, External: []string{zerolog}, Forbid: []string{"os/exec"},
+			Internal: []string{"cmd/meshnode/internal/sidecar", "cmd/meshnode/internal/socket", "cmd/meshnode/internal/http1", "internal/metrics", "internal/pause", "membership", "node", "router", "rpc"}, External: []string{zerolog}, Forbid: []string{"os/exec"},
 		},
+		"cmd/meshnode/internal/http1":     {Forbid: []string{"net", "os", "os/...", "sync", "time"}},
 		"cmd/meshnode/internal/socket":    {External: []string{"golang.org/x/sys"}},
 		"cmd/meshnode/internal/datadir":   {Internal: []string{"internal/storage/disk"}, Forbid: []string{"net", "net/http/...", "net/rpc/...", "crypto/tls", "os/exec"}},
 		"internal/simulation/faultinject": {Forbid: append(clocks, sockets...)},

@@ -1,14 +1,17 @@
 package proxy
 
 import (
+	"bufio"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"slices"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -20,7 +23,6 @@ import (
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
 )
 
 func TestMain(m *testing.M) { os.Exit(testkit.Run(m, limit)) }
@@ -40,50 +42,35 @@ type site struct {
 	access  testkit.Log
 }
 
-// bothWays runs a test with proxies whose requests all take the long way, and with those that know
-// the short one.
-func bothWays(t *testing.T, test func(t *testing.T, short bool)) {
+// bothPaths runs a test with proxies that forward on the fast path where they can, and with proxies
+// that always take the slow path.
+func bothPaths(t *testing.T, test func(t *testing.T, cfg Config)) {
 	t.Parallel()
-	for _, short := range []bool{false, true} {
-		t.Run(fmt.Sprint("short=", short), func(t *testing.T) {
+	for name, slow := range map[string]bool{"fast": false, "slow": true} {
+		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			test(t, short)
+			test(t, Config{Routes: routes(t, "header:X-User"), Retries: 1, slowPath: slow})
 		})
 	}
 }
 
-// listen serves a proxy on a free port, and returns its URL.
-func listen(t *testing.T, p *Proxy, short bool) string {
+func routes(t testing.TB, texts ...string) (all []Route) {
 	t.Helper()
-	p.lanes.patience = 200 * time.Millisecond
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
+	for _, text := range texts {
+		route, err := ParseRoute(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, route)
 	}
-	ctx, stop := context.WithCancel(context.Background())
-	rest := func(l net.Listener) error {
-		server := &http.Server{Handler: p}
-		defer context.AfterFunc(ctx, func() { _ = server.Close() })()
-		if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
-			return err
-		}
-		return nil
-	}
-	ended := make(chan error, 1)
-	go func() {
-		if short {
-			ended <- p.Serve(ctx, l, rest)
-		} else {
-			ended <- rest(l)
-		}
-	}()
-	t.Cleanup(func() {
-		stop()
-		if err := testkit.Await(t, limit, "the end of the proxy", ended); err != nil {
-			t.Error(err)
-		}
-	})
-	return "http://" + l.Addr().String()
+	return all
+}
+
+// h2c returns the protocols of a client or server that speaks only HTTP/2.
+func h2c() *http.Protocols {
+	p := new(http.Protocols)
+	p.SetUnencryptedHTTP2(true)
+	return p
 }
 
 // portsTried counts the ports that fixedPort has tried.
@@ -91,7 +78,7 @@ var portsTried atomic.Int64
 
 // fixedPort listens on a port that stays free once the test has closed it. The system's own choices
 // begin at 32768, and the tests take their ports in turn.
-func fixedPort(t *testing.T) net.Listener {
+func fixedPort(t testing.TB) net.Listener {
 	t.Helper()
 	const from, ports = 12_000, 8000
 	for range ports {
@@ -104,69 +91,103 @@ func fixedPort(t *testing.T) net.Listener {
 	return nil
 }
 
-// sites starts nodes with a program each, and with proxies that find the key in the header X-User.
-func sites(t *testing.T, n int, short bool, program func(name string) http.Handler) []*site {
+// sites starts n nodes, each with an app and a proxy. The apps also serve the mesh service "cart".
+func sites(t testing.TB, n int, cfg Config, app func(name string) http.Handler) []*site {
 	t.Helper()
-	all := make([]*site, n)
-	var seeds []string
-	for i := range all {
-		s := &site{name: fmt.Sprint("n", i)}
-		s.program = httptest.NewUnstartedServer(program(s.name))
-		_ = s.program.Listener.Close()
-		s.program.Listener = fixedPort(t)
-		s.program.Start()
-		t.Cleanup(s.program.Close)
-		var err error
-		if s.node, err = node.New(node.Config{
-			Name: s.name, Seeds: seeds, Profile: membership.Local, Join: node.Join{MinMembers: i + 1},
-			Limits: node.Limits{ProbeTimeout: limit}, // who is only slow is not passed by
-		}); err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(s.node.Close)
-		app, err := sidecar.New(sidecar.Config{URL: s.program.URL, Proxied: "web", Network: transport.System()})
-		if err != nil {
-			t.Fatal(err)
-		}
-		route, err := ParseRoute("header:X-User")
-		if err != nil {
-			t.Fatal(err)
-		}
-		access := zerolog.New(&s.access)
-		p := New(Config{Node: s.node, App: app, Service: "web", Routes: []Route{route}, Logger: zerolog.New(zerolog.NewTestWriter(t)), Access: &access, Trace: func(ctx context.Context, parent string) context.Context {
-			s.trace.Store(parent)
-			return ctx
-		}})
-		s.p = p
-		s.url, s.client = listen(t, p, short), &http.Client{Transport: &http.Transport{}}
-		t.Cleanup(s.client.CloseIdleConnections)
-		if err := s.node.Start(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		watched := t.Context()
-		done := make(chan struct{})
-		go func() {
-			defer close(done)
-			app.Watch(watched, s.node)
-		}()
-		t.Cleanup(func() { <-done })
-		seeds, all[i] = []string{s.node.Addr().String()}, s
+	var all []*site
+	for range n {
+		all = join(t, all, cfg, "http", app)
 	}
+	return all
+}
+
+// join adds a site whose app speaks the given scheme, and waits until all share the keys.
+func join(t testing.TB, all []*site, cfg Config, scheme string, handler func(name string) http.Handler) []*site {
+	t.Helper()
+	s := &site{name: fmt.Sprint("n", len(all)), client: &http.Client{Transport: &http.Transport{}}}
+	s.program = &httptest.Server{Listener: fixedPort(t), Config: &http.Server{Handler: handler(s.name)}}
+	if scheme == "h2c" {
+		s.program.Config.Protocols = h2c()
+	}
+	s.program.Start()
+	t.Cleanup(func() { s.program.CloseClientConnections(); s.program.Close() })
+	nodeCfg := node.Config{Name: s.name, Profile: membership.Local, Limits: node.Limits{ProbeTimeout: limit, DrainTimeout: limit}}
+	if len(all) > 0 {
+		nodeCfg.Seeds = []string{all[0].node.Addr().String()}
+	}
+	var err error
+	if s.node, err = node.New(nodeCfg); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(s.node.Close)
+	app, err := sidecar.New(sidecar.Config{URL: scheme + "://" + s.program.Listener.Addr().String(), Services: []string{"cart"}, Proxied: "web"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	cfg.Node, cfg.App, cfg.Service, cfg.Access = s.node, app, "web", new(zerolog.New(&s.access))
+	cfg.Trace = func(ctx context.Context, parent string) context.Context {
+		s.trace.Store(parent)
+		return ctx
+	}
+	l := fixedPort(t)
+	s.p, s.url = New(cfg), "http://"+l.Addr().String()
+	s.p.Start(l)
+	s.node.OnDrain(func(ctx context.Context) { s.p.Drain(ctx); app.AwaitIdle(ctx) })
+	t.Cleanup(s.p.Close)
+	t.Cleanup(func() { s.client.CloseIdleConnections() })
+	if err := s.node.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	var watching sync.WaitGroup
+	watched := t.Context()
+	watching.Go(func() { app.Watch(watched, s.node) })
+	t.Cleanup(watching.Wait)
+	all = append(all, s)
 	testkit.Eventually(t, limit, "all share the keys", func() bool {
-		for _, s := range all {
-			members := s.node.Members().Members
-			if len(members) != n || s.node.TableOf("web").Len() != n {
-				return false
-			}
-			for _, m := range members {
-				if _, can := m.Services.Has(rpc.ServiceID("web")); !can {
-					return false
-				}
-			}
-		}
-		return true
+		return !slices.ContainsFunc(all, func(s *site) bool {
+			return s.node.TableOf("web").Len() != len(all) || slices.ContainsFunc(s.node.Members().Members, func(m membership.Member) bool {
+				_, healthy := m.Services.Has(rpc.ServiceID("web"))
+				return !healthy
+			})
+		})
 	})
 	return all
+}
+
+// dial connects to a proxy.
+func (s *site) dial(t testing.TB) (net.Conn, *bufio.Reader) {
+	t.Helper()
+	conn, err := net.Dial("tcp", strings.TrimPrefix(s.url, "http://"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = conn.Close() })
+	_ = conn.SetDeadline(time.Now().Add(limit))
+	return conn, bufio.NewReader(conn)
+}
+
+// raw sends text on a new connection and returns the first response.
+func (s *site) raw(t testing.TB, text string) (answered, *bufio.Reader) {
+	t.Helper()
+	conn, in := s.dial(t)
+	_, _ = io.WriteString(conn, text)
+	return readAnswer(t, in), in
+}
+
+func readAnswer(t testing.TB, in *bufio.Reader) answered {
+	t.Helper()
+	resp, err := http.ReadResponse(in, nil)
+	for err == nil && resp.StatusCode == http.StatusContinue {
+		resp, err = http.ReadResponse(in, nil)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	body, err := io.ReadAll(resp.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return answered{resp, string(body)}
 }
 
 // userOf returns a user whom a node owns.

@@ -1,18 +1,21 @@
 package proxy
 
 import (
+	"bufio"
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"io"
-	"log"
 	"net/http"
-	"net/http/httputil"
-	"strings"
+	"net/netip"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/internal/metrics"
 	"github.com/meshnode/meshnode/node"
@@ -23,221 +26,220 @@ import (
 // Config describes a proxy.
 type Config struct {
 	Node    *node.Node
-	App     *sidecar.App // the program beside the node
-	Service string       // whose members share the keys
-	Routes  []Route      // the first that finds a key counts
-	Keep    bool         // long connections stay when their key moves
-	// RetryIdempotent sends PUT and DELETE again too, as RFC 9110 allows, if their outcome is
-	// unknown.
+	App     *sidecar.App
+	Service string // whose members share the keys
+
+	Routes     []Route  // the first that finds a key wins
+	RequireKey bool     // reject requests in which no route finds a key
+	Affinity   Affinity // for requests without a key; zero: none
+	KeepOnMove bool     // WebSockets and event streams stay open when their key moves
+
+	// TrustedProxies are the peers whose X-Forwarded-* headers are believed and passed on.
+	TrustedProxies []netip.Prefix
+	// Retries is how often a safe request is sent again after it may have been executed.
+	Retries int
+	// RetryIdempotent extends Retries to PUT and DELETE, as RFC 9110 allows.
 	RetryIdempotent bool
-	// Trace returns a context within the trace that a request names in its header traceparent,
-	// which may be empty. Nil: nothing is traced.
+	// Timeout limits the time from the end of a request to the start of its response. 0: no limit.
+	Timeout time.Duration
+
+	// Trace returns a context within the trace of a traceparent header, which may be empty. Nil:
+	// nothing is traced.
 	Trace  func(ctx context.Context, parent string) context.Context
 	Logger zerolog.Logger
 	Access *zerolog.Logger // gets a line for each response; may be nil
+
+	slowPath bool // tests set it to forward every request as a stream
 }
 
-// Proxy takes requests of HTTP clients. All methods are safe for concurrent use.
+// Proxy serves HTTP clients, and the requests that other nodes forward. All methods are safe for
+// concurrent use.
 type Proxy struct {
-	cfg      Config
-	service  uint64 // id
-	requests rpc.Stream[part, part]
-	reverse  httputil.ReverseProxy
+	cfg       Config
+	service   uint64   // id of cfg.Service
+	routed    []string // the headers that the routes and the affinity read
+	methods   methods
+	exchanges sync.Pool
 
-	// For plain requests, which take a shorter way:
-	plain  plainMethods
-	apps   appConns
-	held   held
-	lanes  lanes
-	others *handoff // for connections with other requests
-	wanted []string // names of the headers that the routes look at, in lower case
-	stats  stats
-	short  bool // the routes look at nothing that the short way leaves out
+	server    server
+	pool      appPool
+	held      heldResponses
+	followers followers
+	tokens    atomic.Pointer[nodeTokens]
+	stats     stats
 }
 
-// New returns a proxy, and makes the node serve the requests that others hand to it. It panics if
-// the node has a proxy for this service already.
+// New returns a proxy and registers its methods with the node. It panics if the node already has a
+// proxy for the service.
 func New(cfg Config) *Proxy {
-	p := newProxy(cfg)
-	p.requests.Handle(cfg.Node, p.serve)
-	p.plain.safe.Handle(cfg.Node, p.servePlain)
-	p.plain.other.Handle(cfg.Node, p.servePlain)
+	p := &Proxy{cfg: cfg, service: rpc.ServiceID(cfg.Service), methods: methodsOf(cfg.Service)}
+	p.exchanges.New = func() any { return new(exchange) }
+	p.routed = []string{cfg.Affinity.header}
+	for _, route := range cfg.Routes {
+		p.routed = append(p.routed, route.header)
+	}
+	p.pool.dial = cfg.App.Dial
+	p.server.init(p)
+	p.methods.call.Handle(cfg.Node, p.serveCall)
+	p.methods.stream.Handle(cfg.Node, p.serveStream)
+	p.methods.fetch.Handle(cfg.Node, p.serveFetch)
 	cfg.Node.AddMetrics(metrics.Collect(p.collect))
 	return p
 }
 
-// newProxy returns a proxy that serves no requests of others.
-func newProxy(cfg Config) *Proxy {
-	p := &Proxy{cfg: cfg, service: rpc.ServiceID(cfg.Service), requests: requestsOf(cfg.Service)}
-	p.reverse = httputil.ReverseProxy{
-		Rewrite: p.rewrite, Transport: p, ModifyResponse: keepSwitched, ErrorHandler: p.fail, ErrorLog: log.New(debugLog{cfg.Logger}, "", 0),
-	}
-	p.plain = plainMethodsOf(cfg.Service)
-	p.apps.dial = cfg.App.Dial
-	p.lanes.patience = 5 * time.Second
-	p.lanes.ctx, p.lanes.cancel = context.WithCancel(context.Background())
-	p.short = true
-	for _, route := range cfg.Routes {
-		if route.header != "" {
-			p.wanted = append(p.wanted, route.header)
-			p.short = p.short && kindOf([]byte(route.header)) == passed
-		}
-	}
-	return p
-}
-
-// asked is what the proxy knows of a request before it looks for a node.
-type asked struct {
-	key   string // empty: no route has found one
-	whole bool   // body is the whole body
-	body  []byte // kept, so that it can be sent more than once
-
-	program followedConn // that speaks another protocol now
-	head    http.Header  // of its response
-}
-
-type askedKey struct{}
-
-func askedOf(r *http.Request) asked {
-	if a, ok := r.Context().Value(askedKey{}).(*asked); ok {
-		return *a
-	}
-	return asked{}
-}
-
-// ServeHTTP implements http.Handler.
-func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	seen := &observed{ResponseWriter: w}
-	began, key := time.Now(), p.keyOf(r)
-	defer func() {
-		switch {
-		case seen.status != 0:
-		case r.Context().Err() != nil:
-			seen.status = statusClientGone
-		default: // the connection belongs to another protocol now
-			seen.status = http.StatusSwitchingProtocols
-		}
-		p.stats.all.Add(seen.status)
-		p.log(entry{hostOf(r.RemoteAddr), r.Method, r.RequestURI, key, w.Header().Get("Mesh-Node"), seen.status, seen.bytes, began})
-	}()
-	p.pass(seen, r, key)
-}
-
-// pass sends a request on, and its response back.
-func (p *Proxy) pass(w http.ResponseWriter, r *http.Request, key string) {
-	a := &asked{whole: r.ContentLength == 0, key: key}
-	if len(a.key) > rpc.MaxKey {
-		p.answer(w, http.StatusBadRequest, "the key of the request is too long", "")
-		return
-	}
-	if r.ContentLength > 0 && r.ContentLength <= maxKept {
-		if err := a.keep(w, r); err != nil {
-			p.answer(w, http.StatusRequestTimeout, "the body did not arrive: "+err.Error(), "")
-			return
-		}
-	}
-	_ = http.NewResponseController(w).EnableFullDuplex() // a program may answer before it has the whole request
-	p.reverse.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), askedKey{}, a)))
-}
-
-const (
-	// maxKept is the longest body that is kept to send it again, in bytes.
-	maxKept = 64 << 10
-	// bodyPatience is how long a body that is kept may take to arrive.
-	bodyPatience = 20 * time.Second
-)
-
-// keep reads the body of a request.
-func (a *asked) keep(w http.ResponseWriter, r *http.Request) error {
-	control := http.NewResponseController(w)
-	_ = control.SetReadDeadline(time.Now().Add(bodyPatience))
-	a.body = make([]byte, r.ContentLength)
-	if _, err := io.ReadFull(r.Body, a.body); err != nil {
-		return err
-	}
-	a.whole = true
-	return control.SetReadDeadline(time.Time{})
-}
-
-// keyOf returns the key of a request, or "" if no route finds one.
-func (p *Proxy) keyOf(r *http.Request) string {
-	for _, route := range p.cfg.Routes {
-		if key := route.key(r); key != "" {
-			return key
-		}
-	}
-	return ""
-}
-
-// rewrite prepares a request for the program. What clients say of themselves as proxies is not
-// trusted.
-func (p *Proxy) rewrite(r *httputil.ProxyRequest) {
-	for name := range r.Out.Header {
-		if strings.HasPrefix(name, "Mesh-") {
-			delete(r.Out.Header, name)
-		}
-	}
-	if r.In.ContentLength != 0 { // the body would have to end before the other protocol begins
-		r.Out.Header.Del("Connection")
-		r.Out.Header.Del("Upgrade")
-	}
-	r.SetXForwarded()
-	if a := askedOf(r.In); a.key != "" {
-		r.Out.Header.Set("Mesh-Key", sidecar.Escaped(a.key))
-	}
-}
-
-// table returns who owns which key.
+// table returns the current owners of the keys.
 func (p *Proxy) table() *router.Table { return p.cfg.Node.TableOfID(p.service) }
 
-// fail answers a request that no program has answered.
-func (p *Proxy) fail(w http.ResponseWriter, r *http.Request, err error) {
-	switch {
-	case errors.Is(err, errSwitched):
-		p.hijack(w, r)
-	case r.Context().Err() != nil: // the client is gone, or will not send more; returning would mean success
-		panic(http.ErrAbortHandler)
+// stopping reports whether the node has begun to stop.
+func (p *Proxy) stopping() bool {
+	select {
+	case <-p.cfg.Node.Stopping():
+		return true
 	default:
-		status, outcome := failure(err)
-		p.answer(w, status, err.Error(), outcome)
+		return false
 	}
 }
 
-// failure returns how a client learns that no program has answered.
-func failure(err error) (status int, outcome string) {
-	if notExecuted(err) {
-		return http.StatusServiceUnavailable, "not-executed"
-	}
-	return http.StatusBadGateway, "unknown"
+// exchange is one request and its response.
+//
+// Invariant: upstream is set exactly if resp has a Body or switches protocols. Whoever writes the
+// response closes it.
+type exchange struct {
+	req, resp http1.Message
+	upstream  io.Closer // aborts the rest of the response; a duplex after 101
+	node      string    // that has answered
+
+	client  netip.Addr // of the original client, if known
+	secure  bool       // the client used HTTPS to a trusted proxy
+	key     string     // empty: no route has found one
+	route   *Route     // that has found the key
+	owner   string     // of the key when the request was sent
+	session session
+	upload  *upload // reads req.Body; nil: the request is buffered
+	began   time.Time
+
+	attempts attempts
+	scratch  scratch
 }
 
-func notExecuted(err error) bool {
-	return errors.Is(err, sidecar.ErrNotRunning) || rpc.NotExecuted(err)
+// scratch is memory that successive exchanges reuse.
+type scratch struct {
+	out, reply []byte
+	source     bytes.Reader
+	in         *bufio.Reader // reads source
 }
 
-// answer writes a problem (RFC 9457).
-func (p *Proxy) answer(w http.ResponseWriter, status int, detail, outcome string) {
-	w.Header().Set("Content-Type", "application/problem+json")
-	if outcome != "" {
-		w.Header().Set("Mesh-Outcome", outcome)
+// reader returns a reader of b that is valid until the next call.
+func (s *scratch) reader(b []byte) *bufio.Reader {
+	if s.in == nil {
+		s.in = bufio.NewReader(nil)
 	}
+	s.source.Reset(b)
+	s.in.Reset(&s.source)
+	return s.in
+}
+
+// encode returns the head and the buffered body of m. The bytes are valid until the next call.
+func (x *exchange) encode(m *http1.Message) []byte {
+	x.scratch.out = m.Append(x.scratch.out[:0])
+	return x.scratch.out
+}
+
+// write writes all of m.
+func (x *exchange) write(w io.Writer, m *http1.Message) error {
+	if _, err := w.Write(x.encode(m)); err != nil {
+		return errors.Join(http1.ErrWrite, err)
+	}
+	return m.WriteBody(w)
+}
+
+func (p *Proxy) newExchange() *exchange {
+	x := p.exchanges.Get().(*exchange)
+	x.began = time.Now()
+	return x
+}
+
+// release closes the upstream of x, and recycles x unless other goroutines may still use it.
+func (p *Proxy) release(x *exchange) {
+	if x.upstream != nil {
+		_ = x.upstream.Close()
+	}
+	if x.upstream == nil && x.req.Body == nil && cap(x.resp.Data) <= 2*maxBufferedRequest {
+		x.req.Reset()
+		x.resp.Reset()
+		*x = exchange{req: x.req, resp: x.resp, scratch: x.scratch}
+		p.exchanges.Put(x)
+	}
+}
+
+// handle gets the response to x.req, which came from the given peer: that of an app, or a problem.
+// It returns false if the client has disconnected.
+func (p *Proxy) handle(ctx context.Context, x *exchange, peer netip.Addr) bool {
+	err := p.prepare(x, peer)
+	if err == nil {
+		err = p.send(ctx, x)
+	}
+	switch {
+	case err == nil:
+		x.resp.Fields.Add("Mesh-Node", x.node)
+		p.pinSession(x)
+	case ctx.Err() != nil:
+		p.record(x, statusClientGone, 0)
+		return false
+	default:
+		p.fail(x, err)
+	}
+	return true
+}
+
+// prepare finds the key of a request and rewrites its headers for the app.
+func (p *Proxy) prepare(x *exchange, peer netip.Addr) error {
+	trusted := p.trusts(peer)
+	x.client = peer
+	if trusted {
+		x.client = p.clientOf(x.req.Fields, peer)
+	}
+	p.readSession(x)
+	for i := 0; i < len(p.cfg.Routes) && x.key == ""; i++ {
+		x.route = &p.cfg.Routes[i]
+		x.key = x.route.key(&x.req, x.client)
+	}
+	if x.key == "" && len(p.cfg.Routes) > 0 {
+		p.stats.keyless.Add(1)
+	}
+	switch {
+	case len(x.key) > rpc.MaxKey:
+		x.key = ""
+		return rejected(http.StatusBadRequest, "the key of the request is too long")
+	case x.key == "" && p.cfg.RequireKey:
+		return rejected(http.StatusBadRequest, "the request has no key")
+	}
+	p.rewriteHeaders(x, peer, trusted)
+	return nil
+}
+
+// rejected returns the error of a request that is at fault itself, and that no app has executed.
+func rejected(status int, reason string) error { return &http1.Error{Status: status, Reason: reason} }
+
+// fail makes x.resp a problem (RFC 9457) that describes err.
+func (p *Proxy) fail(x *exchange, err error) {
+	status, outcome := http.StatusServiceUnavailable, "not-executed"
+	if x.attempts.executed > 0 {
+		status, outcome = http.StatusBadGateway, "unknown"
+	}
+	if e := new(*http1.Error); errors.As(err, e) {
+		status = (*e).Status
+	}
+	r := &x.resp
+	r.Reset()
+	r.Status, r.Reason, r.NoBody = status, http.StatusText(status), x.req.Method == http.MethodHead
+	r.Fields.Add("Content-Type", "application/problem+json")
+	r.Fields.Add("Mesh-Outcome", outcome)
 	if status == http.StatusServiceUnavailable {
-		w.Header().Set("Retry-After", "1")
+		r.Fields.Add("Retry-After", "1")
 	}
-	p.stats.own.Add(status)
-	w.WriteHeader(status)
-	_, _ = w.Write(problemText(status, detail))
-}
-
-func problemText(status int, detail string) []byte {
-	text, _ := json.Marshal(map[string]any{"title": http.StatusText(status), "status": status, "detail": detail}) // always works
-	return append(text, '\n')
-}
-
-// debugLog writes the complaints of net/http about clients to the log, for those who look for them.
-type debugLog struct{ zerolog.Logger }
-
-func (d debugLog) Write(line []byte) (int, error) {
-	d.Debug().Str("problem", strings.TrimSpace(string(line))).Msg("proxy")
-	return len(line), nil
+	text, _ := json.Marshal(map[string]any{"title": r.Reason, "status": status, "detail": err.Error()}) // cannot fail
+	r.Data = append(append(r.Data, text...), '\n')
+	r.Length, x.node = int64(len(r.Data)), ""
+	p.stats.problems.Add(status)
 }

@@ -52,12 +52,12 @@ func echo(name string) http.Handler {
 
 // A request reaches the program of its owner, whichever proxy takes it, and nothing of it is lost.
 func TestRequests(t *testing.T) {
-	bothWays(t, func(t *testing.T, short bool) {
-		all := sites(t, 3, short, echo)
+	bothPaths(t, func(t *testing.T, cfg Config) {
+		all := sites(t, 3, cfg, echo)
 		for _, owner := range testkit.Size(all[1:2], all) {
 			user := userOf(owner)
 			for _, through := range all {
-				for _, size := range []int{0, 1, chunk, maxKept + 1, testkit.Size(maxReply+1, 3<<20)} {
+				for _, size := range []int{0, 1, maxBufferedRequest, maxBufferedRequest + 1, testkit.Size(maxBufferedResponse+1, 3<<20)} {
 					sent := strings.Repeat("x", size)
 					got := through.request(t, "POST", "/echo?a=%2F&b", user, strings.NewReader(sent))
 					if got.StatusCode != 200 || got.body != sent || got.Header.Get("X-By") != owner.name || got.Header.Get("Mesh-Node") != owner.name {
@@ -115,8 +115,8 @@ func (s *site) upgrade(t *testing.T, user string) (net.Conn, *bufio.Reader, stri
 
 // While no program runs, requests fail after a while, whoever owns their keys.
 func TestNobodyRuns(t *testing.T) {
-	bothWays(t, func(t *testing.T, short bool) {
-		all := sites(t, 2, short, echo)
+	bothPaths(t, func(t *testing.T, cfg Config) {
+		all := sites(t, 2, cfg, echo)
 		users := []string{"", userOf(all[0]), userOf(all[1])}
 		for _, s := range all {
 			s.program.Close()
@@ -139,8 +139,8 @@ func TestNobodyRuns(t *testing.T) {
 // What a client sends last reaches the program, and what the program then answers reaches the
 // client.
 func TestLastWords(t *testing.T) {
-	bothWays(t, func(t *testing.T, short bool) {
-		all := sites(t, 2, short, func(string) http.Handler {
+	bothPaths(t, func(t *testing.T, cfg Config) {
+		all := sites(t, 2, cfg, func(string) http.Handler {
 			return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				conn, rw, err := http.NewResponseController(w).Hijack()
 				if err != nil {
@@ -152,10 +152,7 @@ func TestLastWords(t *testing.T) {
 				fmt.Fprintf(conn, "%d bytes", n)
 			})
 		})
-		early := "" // ReverseProxy drops what comes before the protocol has changed
-		if short {
-			early = "early"
-		}
+		const early = "early"
 		for _, owner := range all {
 			for i := range 30 {
 				conn, in := all[0].dial(t)
@@ -175,9 +172,9 @@ func TestLastWords(t *testing.T) {
 
 // All that a program has said reaches a client that still talks.
 func TestLastWordsOfPrograms(t *testing.T) {
-	bothWays(t, func(t *testing.T, short bool) {
+	bothPaths(t, func(t *testing.T, cfg Config) {
 		const size = 300_000
-		all := sites(t, 2, short, func(string) http.Handler {
+		all := sites(t, 2, cfg, func(string) http.Handler {
 			return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				conn, rw, err := http.NewResponseController(w).Hijack()
 				if err != nil {
@@ -216,10 +213,10 @@ func TestLastWordsOfPrograms(t *testing.T) {
 // A request with a body has its answer, though it asks for another protocol too, as those of curl
 // do.
 func TestUpgradeWithBody(t *testing.T) {
-	bothWays(t, func(t *testing.T, short bool) {
-		all := sites(t, 2, short, echo)
+	bothPaths(t, func(t *testing.T, cfg Config) {
+		all := sites(t, 2, cfg, echo)
 		for _, owner := range all {
-			for _, size := range []int{1, maxKept + 1} {
+			for _, size := range []int{1, maxBufferedRequest + 1} {
 				r, err := http.NewRequestWithContext(t.Context(), "POST", all[0].url+"/echo", strings.NewReader(strings.Repeat("x", size)))
 				if err != nil {
 					t.Fatal(err)
@@ -241,8 +238,8 @@ func TestUpgradeWithBody(t *testing.T) {
 
 // A program that switches to a protocol that nobody wants, or half, is not passed on.
 func TestWrongUpgrades(t *testing.T) {
-	bothWays(t, func(t *testing.T, short bool) {
-		all := sites(t, 2, short, func(string) http.Handler {
+	bothPaths(t, func(t *testing.T, cfg Config) {
+		all := sites(t, 2, cfg, func(string) http.Handler {
 			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				conn, _, err := http.NewResponseController(w).Hijack()
 				if err != nil {
@@ -267,8 +264,8 @@ func TestWrongUpgrades(t *testing.T) {
 // Other protocols pass in both directions. When the owner of the key leaves, the connection ends,
 // and the client comes back to the next owner.
 func TestUpgradesFollowTheirKey(t *testing.T) {
-	bothWays(t, func(t *testing.T, short bool) {
-		all := sites(t, 3, short, echo)
+	bothPaths(t, func(t *testing.T, cfg Config) {
+		all := sites(t, 3, cfg, echo)
 		user := userOf(all[2])
 		conn, in, by := all[0].upgrade(t, user)
 		if by != "n2" {
@@ -317,13 +314,14 @@ func TestUpgradesFollowTheirKey(t *testing.T) {
 // A request that did not reach a program goes on to another one, whatever its method. No
 // other test runs meanwhile: one of its programs could get the port of the one that is gone.
 func TestProgramIsGone(t *testing.T) {
-	for _, short := range []bool{false, true} {
-		all := sites(t, 3, short, echo)
+	for _, slow := range []bool{false, true} {
+		cfg := Config{Routes: routes(t, "header:X-User"), slowPath: slow}
+		all := sites(t, 3, cfg, echo)
 		for _, gone := range all[1:] {
 			user := userOf(gone)
 			gone.program.Close()
 			for _, through := range all {
-				for _, size := range []int{1, maxKept} {
+				for _, size := range []int{1, maxBufferedRequest + 1} {
 					if got := through.request(t, "POST", "/echo", user, strings.NewReader(strings.Repeat("x", size))); got.StatusCode != 200 || len(got.body) != size {
 						t.Errorf("%d bytes through %s: %s %s", size, through.name, got.Status, got.body)
 					}
@@ -336,9 +334,9 @@ func TestProgramIsGone(t *testing.T) {
 // When a node crashes with a request, one that changes nothing is sent again. Others may have been
 // executed, and the client is told.
 func TestNodeCrashes(t *testing.T) {
-	bothWays(t, func(t *testing.T, short bool) {
+	bothPaths(t, func(t *testing.T, cfg Config) {
 		began := make(chan struct{}, 8)
-		all := sites(t, 3, short, func(name string) http.Handler {
+		all := sites(t, 3, cfg, func(name string) http.Handler {
 			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if name == "n2" {
 					began <- struct{}{}

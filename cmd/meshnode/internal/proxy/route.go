@@ -4,20 +4,24 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/http"
+	"net/netip"
+	"slices"
+	"strconv"
 	"strings"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
 )
 
 // Route finds the key of a request.
 type Route struct {
-	text   string
-	key    func(r *http.Request) string // empty: the request has none
-	header string                       // the one that key looks at, in lower case; empty: none
-	whole  bool                         // the key is the value of that header
+	key    keyFunc
+	header string // that key reads; empty: none
+	query  string // the parameter that key reads; empty: none
+	secret bool   // the key may be a credential, and must not be logged
 }
 
-// String returns the text that the route was parsed from.
-func (r Route) String() string { return r.text }
+// keyFunc returns the key of a request, or "" if it has none.
+type keyFunc func(r *http1.Message, client netip.Addr) string
 
 // RouteError is an error in the text of a route.
 type RouteError struct {
@@ -31,71 +35,123 @@ func (e *RouteError) Error() string {
 	return fmt.Sprintf("%s\n  %s\n  %s^", e.Reason, e.Text, strings.Repeat(" ", e.At))
 }
 
-// kinds are the ways to find a key, with what stands behind the colon.
-var kinds = map[string]func(arg string) (func(*http.Request) string, error){
-	"header":    named("the name of a header, as in header:X-User", func(r *http.Request, name string) string { return r.Header.Get(name) }),
-	"query":     named("the name of a parameter, as in query:user", func(r *http.Request, name string) string { return r.URL.Query().Get(name) }),
-	"cookie":    named("the name of a cookie, as in cookie:session", cookie),
-	"path":      pathPattern,
-	"host":      alone(func(r *http.Request) string { return strings.ToLower(hostOf(r.Host)) }),
-	"client-ip": alone(func(r *http.Request) string { return hostOf(r.RemoteAddr) }),
-}
-
 // ParseRoute parses a route such as "header:X-User" or "path:/rooms/{key}/**". Its error is a
 // *RouteError.
-func ParseRoute(text string) (Route, error) {
+func ParseRoute(text string) (r Route, err error) {
 	kind, arg, _ := strings.Cut(text, ":")
-	make, known := kinds[kind]
-	if !known {
-		return Route{}, &RouteError{text, 0, "want header:NAME, query:NAME, cookie:NAME, path:PATTERN, host or client-ip"}
-	}
-	key, err := make(arg)
-	var wrong *RouteError
-	if errors.As(err, &wrong) {
-		wrong.Text, wrong.At = text, wrong.At+min(len(kind)+1, len(text))
-		return Route{}, wrong
-	}
-	r := Route{text: text, key: key}
 	switch kind {
 	case "header":
-		r.header, r.whole = strings.ToLower(arg), true
+		r.header, r.secret, err = arg, looksSecret(arg), checkName(arg, "a header, as in header:X-User")
+		r.key = func(m *http1.Message, _ netip.Addr) string { return m.Fields.Get(arg) }
+		if strings.EqualFold(arg, "Mesh-Key") { // always percent-encoded
+			r.key = func(m *http1.Message, _ netip.Addr) string { return unescape(m.Fields.Get(arg)) }
+		}
+	case "query":
+		r.query, r.secret, err = arg, looksSecret(arg), checkName(arg, "a parameter, as in query:user")
+		r.key = func(m *http1.Message, _ netip.Addr) string { return unescapeQuery(parameter(m.Target, arg)) }
 	case "cookie":
-		r.header = "cookie"
+		r.header, r.secret, err = "Cookie", true, checkName(arg, "a cookie, as in cookie:tenant")
+		r.key = func(m *http1.Message, _ netip.Addr) string { return cookie(m.Fields, arg) }
+	case "path":
+		r.key, err = pathPattern(arg)
+	case "host":
+		r.key, err = func(m *http1.Message, _ netip.Addr) string { return strings.ToLower(hostOf(m.Host)) }, checkEmpty(arg)
+	case "client-ip":
+		r.key, err = func(_ *http1.Message, client netip.Addr) string { return client.String() }, checkEmpty(arg)
+	default:
+		return Route{}, &RouteError{text, 0, "want header:NAME, query:NAME, cookie:NAME, path:PATTERN, host or client-ip"}
 	}
-	return r, nil
+	return r, locate(err, text, kind)
 }
 
-// named returns the parser of a kind that needs a name.
-func named(want string, find func(r *http.Request, name string) string) func(string) (func(*http.Request) string, error) {
-	return func(name string) (func(*http.Request) string, error) {
-		if name == "" {
-			return nil, &RouteError{Reason: "want " + want}
-		}
-		if at := strings.IndexFunc(name, func(c rune) bool { return c <= ' ' || c > '~' || strings.ContainsRune(`(),/:;<=>?@[\]{}"`, c) }); at >= 0 {
-			return nil, &RouteError{At: at, Reason: "no name has this character: want " + want}
-		}
-		return func(r *http.Request) string { return find(r, name) }, nil
+// locate completes a *RouteError about the text after the colon. It returns nil for nil.
+func locate(err error, text, kind string) error {
+	if e := new(*RouteError); errors.As(err, e) {
+		(*e).Text, (*e).At = text, (*e).At+min(len(kind)+1, len(text))
 	}
+	return err
 }
 
-// alone returns the parser of a kind with nothing behind it.
-func alone(find func(*http.Request) string) func(string) (func(*http.Request) string, error) {
-	return func(arg string) (func(*http.Request) string, error) {
-		if arg != "" {
-			return nil, &RouteError{Reason: "nothing stands behind this kind"}
-		}
-		return find, nil
+func checkName(name, of string) error {
+	if name == "" {
+		return &RouteError{Reason: "want the name of " + of}
 	}
+	if at := strings.IndexFunc(name, func(c rune) bool { return !http1.IsToken(string(c)) }); at >= 0 {
+		return &RouteError{At: at, Reason: "invalid character: want the name of " + of}
+	}
+	return nil
 }
 
-func cookie(r *http.Request, name string) string {
-	if c, err := r.Cookie(name); err == nil {
-		return c.Value
+func checkEmpty(arg string) error {
+	if arg != "" {
+		return &RouteError{Reason: "this kind of route takes no argument"}
+	}
+	return nil
+}
+
+// looksSecret reports whether the name of a header or a parameter suggests a credential.
+func looksSecret(name string) bool {
+	name = strings.ToLower(name)
+	return slices.ContainsFunc([]string{"auth", "cookie", "jwt", "key", "pass", "secret", "sess", "sid", "token"},
+		func(word string) bool { return strings.Contains(name, word) })
+}
+
+// splitTarget returns the path and the query of a request target, both still percent-encoded.
+func splitTarget(target string) (path, query string) {
+	target, _, _ = strings.Cut(target, "#")
+	path, query, _ = strings.Cut(target, "?")
+	return path, query
+}
+
+// parameter returns the first value of a query parameter, still percent-encoded. Only "&"
+// separates parameters, as in the URL Standard of the WHATWG.
+func parameter(target, name string) string {
+	_, query := splitTarget(target)
+	for pair := range strings.SplitSeq(query, "&") {
+		if key, value, _ := strings.Cut(pair, "="); unescapeQuery(key) == name {
+			return value
+		}
 	}
 	return ""
 }
 
-// hostOf returns the host of "host:port", or what there is.
+func unescapeQuery(text string) string { return unescape(strings.ReplaceAll(text, "+", " ")) }
+
+// unescape decodes percent-encoding. Like browsers and most apps, and unlike net/url, it keeps a
+// "%" that starts no escape.
+func unescape(text string) string {
+	if !strings.Contains(text, "%") {
+		return text
+	}
+	out := make([]byte, 0, len(text))
+	for i := 0; i < len(text); i++ {
+		c := text[i]
+		if c == '%' && i+2 < len(text) {
+			if n, err := strconv.ParseUint(text[i+1:i+3], 16, 8); err == nil {
+				c, i = byte(n), i+2
+			}
+		}
+		out = append(out, c)
+	}
+	return string(out)
+}
+
+// cookie returns the value of the first cookie of a name, without quotes.
+func cookie(fields http1.Fields, name string) string {
+	for _, f := range fields {
+		if !f.Is("Cookie") {
+			continue
+		}
+		for pair := range strings.SplitSeq(f.Value, ";") {
+			if key, value, _ := strings.Cut(strings.TrimSpace(pair), "="); key == name {
+				return strings.Trim(value, `"`)
+			}
+		}
+	}
+	return ""
+}
+
+// hostOf returns the host of "host:port" or "host".
 func hostOf(addr string) string {
 	if host, _, err := net.SplitHostPort(addr); err == nil {
 		return host
@@ -103,7 +159,7 @@ func hostOf(addr string) string {
 	return strings.Trim(addr, "[]")
 }
 
-// wild are the segments of a pattern that match more than themselves.
+// The wildcards of a path pattern.
 const (
 	keySegment = "{key}"
 	anySegment = "*"
@@ -112,11 +168,11 @@ const (
 
 // pathPattern parses a pattern such as "/rooms/{key}/**". {key} is one segment of the path, * is
 // any one, and ** at the end is any rest, also none.
-func pathPattern(pattern string) (func(*http.Request) string, error) {
+func pathPattern(pattern string) (keyFunc, error) {
 	if !strings.HasPrefix(pattern, "/") {
 		return nil, &RouteError{Reason: "want a pattern that begins with a slash, as in path:/rooms/{key}/**"}
 	}
-	segments, keyAt, at := strings.Split(pattern[1:], "/"), -1, 1
+	segments, keyAt, at := strings.Split(strings.TrimSuffix(pattern[1:], "/"), "/"), -1, 1
 	for i, s := range segments {
 		switch {
 		case s == keySegment && keyAt >= 0:
@@ -133,12 +189,27 @@ func pathPattern(pattern string) (func(*http.Request) string, error) {
 	if keyAt < 0 {
 		return nil, &RouteError{At: len(pattern), Reason: "say which segment is the key, as in path:/rooms/{key}/**"}
 	}
-	return func(r *http.Request) string {
-		return keyIn(strings.Split(strings.TrimPrefix(r.URL.Path, "/"), "/"), segments, keyAt)
-	}, nil
+	return func(m *http1.Message, _ netip.Addr) string { return keyIn(pathSegments(m.Target), segments, keyAt) }, nil
 }
 
-// keyIn returns the key in a path, or "" if the pattern does not match.
+// pathSegments returns the decoded segments of a target's path, without empty ones and with dot
+// segments resolved. "%2F" is part of a segment.
+func pathSegments(target string) (segments []string) {
+	path, _ := splitTarget(target)
+	for segment := range strings.SplitSeq(path, "/") {
+		switch segment = unescape(segment); segment {
+		case "", ".":
+		case "..":
+			segments = segments[:max(len(segments)-1, 0)]
+		default:
+			segments = append(segments, segment)
+		}
+	}
+	return segments
+}
+
+// keyIn returns the key in a path, or "" if the pattern does not match. Literal segments
+// match in any case, as they do in Express and ASP.NET.
 func keyIn(path, pattern []string, keyAt int) string {
 	if pattern[len(pattern)-1] == anyRest {
 		pattern = pattern[:len(pattern)-1]
@@ -148,7 +219,7 @@ func keyIn(path, pattern []string, keyAt int) string {
 		return ""
 	}
 	for i, want := range pattern {
-		if i != keyAt && want != anySegment && want != path[i] {
+		if i != keyAt && want != anySegment && !strings.EqualFold(unescape(want), path[i]) {
 			return ""
 		}
 	}

@@ -2,42 +2,51 @@ package proxy
 
 import (
 	"errors"
-	"net/http/httptest"
+	"net/netip"
 	"strings"
 	"testing"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 )
 
 func TestRoutes(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct{ route, key string }{
-		{"header:X-User", "alice"},
-		{"header:x-user", "alice"},
-		{"header:X-Other", ""},
-		{"query:user", "bob smith"},
-		{"query:other", ""},
-		{"cookie:session", "c1"},
-		{"cookie:other", ""},
-		{"host", "example.com"},
-		{"client-ip", "192.0.2.1"},
-		{"path:/rooms/{key}/**", "blue"},
-		{"path:/rooms/{key}", ""},
-		{"path:/rooms/{key}/*", "blue"},
-		{"path:/*/{key}/messages", "blue"},
-		{"path:/*/*/{key}/**", "messages"},
-		{"path:/*/*/*/{key}/**", ""},
-		{"path:/{key}/**", "rooms"},
-		{"path:/halls/{key}/**", ""},
+	const usual = "/rooms/blue/messages?user=bob+smith"
+	for _, c := range []struct{ route, target, key string }{
+		{"header:X-User", usual, "a%2Fb"},
+		{"header:x-user", usual, "a%2Fb"},
+		{"header:Mesh-Key", usual, "käse 100%"},
+		{"header:X-Other", usual, ""},
+		{"query:user", usual, "bob smith"},
+		{"query:other", usual, ""},
+		{"query:user", "/?f=id;name&user=a;b&user=c", "a;b"},
+		{"query:user", "/?x=%zz&us%65r=k%C3%A4se+100%", "käse 100%"},
+		{"cookie:session", usual, "c1"},
+		{"cookie:other", usual, ""},
+		{"host", usual, "example.com"},
+		{"client-ip", usual, "192.0.2.1"},
+		{"path:/rooms/{key}/**", usual, "blue"},
+		{"path:/rooms/{key}", usual, ""},
+		{"path:/rooms/{key}/*", usual, "blue"},
+		{"path:/*/{key}/messages", usual, "blue"},
+		{"path:/*/*/{key}/**", usual, "messages"},
+		{"path:/*/*/*/{key}/**", usual, ""},
+		{"path:/{key}/**", usual, "rooms"},
+		{"path:/halls/{key}/**", usual, ""},
+		{"path:/rooms/{key}", "/rooms/a%2Fb", "a/b"},
+		{"path:/rooms/{key}", "/rooms/abc/", "abc"},
+		{"path:/rooms/{key}/", "/rooms/abc", "abc"},
+		{"path:/rooms/{key}", "//Rooms/x/../%61bc?q#f", "abc"},
+		{"path:/rooms/{key}", "/rooms/k%C3%A4se%20100%25", "käse 100%"},
+		{"path:/rooms/{key}", "/rooms/", ""},
 	} {
-		r := httptest.NewRequest("GET", "http://Example.com:80/rooms/blue/messages?user=bob+smith", nil)
-		r.Header.Set("X-User", "alice")
-		r.Header.Set("Cookie", "session=c1")
-		route, err := ParseRoute(c.route)
-		if err != nil {
-			t.Errorf("%s: %v", c.route, err)
-			continue
-		}
-		if got := route.key(r); got != c.key {
-			t.Errorf("%s: key %q, want %q", c.route, got, c.key)
+		r := &http1.Message{Target: c.target, Host: "Example.com:80"}
+		r.Fields.Add("X-User", "a%2Fb")
+		r.Fields.Add("Mesh-Key", sidecar.Escaped("käse 100%"))
+		r.Fields.Add("Cookie", `my-session=x; session="c1"`)
+		if got := routes(t, c.route)[0].key(r, netip.MustParseAddr("192.0.2.1")); got != c.key {
+			t.Errorf("%s in %s: key %q, want %q", c.route, c.target, got, c.key)
 		}
 	}
 }
@@ -88,8 +97,6 @@ func FuzzParseRoute(f *testing.F) {
 			}
 			return
 		}
-		r := httptest.NewRequest("GET", "/", nil)
-		r.URL.Path, r.Host, r.RemoteAddr = path, path, path
-		route.key(r)
+		route.key(&http1.Message{Target: path, Host: path, Fields: http1.Fields{{Name: "Cookie", Value: path}}}, netip.Addr{})
 	})
 }

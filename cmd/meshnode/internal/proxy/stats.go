@@ -1,71 +1,55 @@
 package proxy
 
 import (
-	"net/http"
+	"crypto/sha256"
+	"encoding/hex"
+	"strings"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/metrics"
 )
 
-// stats counts the responses that clients get, by status.
+// stats counts what clients ask for and get.
 type stats struct {
-	all metrics.ByStatus
-	own metrics.ByStatus // no program has given them
+	responses metrics.ByStatus
+	problems  metrics.ByStatus // responses of the proxy itself
+	keyless   metrics.Counter
 }
 
-// statusClientGone stands in the log and the metrics for a client that did not wait for its
-// response.
+// statusClientGone is logged and counted for a client that disconnected before its response.
 const statusClientGone = 499
 
-// collect adds the proxy's own metrics.
+// collect adds the proxy's metrics.
 func (p *Proxy) collect(s *metrics.Sink) {
 	s.Family("meshnode_proxy_responses_total", "Responses to clients of the sharding proxy, by status; 101 is a WebSocket or the like, and 499 a client that did not wait.", "status")
-	s.Counters(&p.stats.all)
-	s.Family("meshnode_proxy_problems_total", "Responses that the sharding proxy gave in the place of a program, by status. A rise of 502 or 503 means programs that break off or do not run, one of 400 or 408 means clients that send what nobody can pass on.", "status")
-	s.Counters(&p.stats.own)
+	s.Counters(&p.stats.responses)
+	s.Family("meshnode_proxy_problems_total", "Responses that the sharding proxy gave instead of an app, by status. A rise of 5xx means apps that fail, time out or do not run; a rise of 4xx means invalid requests.", "status")
+	s.Counters(&p.stats.problems)
+	s.Family("meshnode_proxy_keyless_requests_total", "Requests in which no route found a key. An unexpected rise means that a route does not match what clients send.")
+	s.Counter(p.stats.keyless.Load())
 }
 
-// entry is one response, for the access log.
-type entry struct {
-	client, method, target, key, node string
-	status                            int
-	bytes                             int64 // of the body, or with the head where the proxy has both in one piece
-	began                             time.Time
-}
-
-// log writes a line of the access log, if there is one.
-func (p *Proxy) log(a entry) {
+// record counts a response and writes it to the access log.
+func (p *Proxy) record(x *exchange, status int, written int64) {
+	p.stats.responses.Add(status)
 	if p.cfg.Access == nil {
 		return
 	}
-	p.cfg.Access.Log().Timestamp().Str("client", a.client).Str("method", a.method).Str("target", a.target).
-		Int("status", a.status).Int64("bytes", a.bytes).Dur("took_ms", time.Since(a.began)).Str("key", a.key).Str("node", a.node).Send()
-}
-
-// observed notes what is written to a client.
-type observed struct {
-	http.ResponseWriter
-	status int
-	bytes  int64
-}
-
-// WriteHeader implements http.ResponseWriter.
-func (o *observed) WriteHeader(status int) {
-	if o.status < 200 { // others come before the response, such as 103
-		o.status = status
+	key, target := x.key, x.req.Target
+	if key != "" && x.route.secret {
+		key = redact(key)
 	}
-	o.ResponseWriter.WriteHeader(status)
-}
-
-// Write implements http.ResponseWriter.
-func (o *observed) Write(b []byte) (int, error) {
-	if o.status < 200 {
-		o.status = http.StatusOK
+	for _, route := range p.cfg.Routes {
+		if value := parameter(target, route.query); route.secret && route.query != "" && value != "" {
+			target = strings.ReplaceAll(target, "="+value, "="+redact(unescapeQuery(value)))
+		}
 	}
-	n, err := o.ResponseWriter.Write(b)
-	o.bytes += int64(n)
-	return n, err
+	p.cfg.Access.Log().Timestamp().Stringer("client", x.client).Str("method", x.req.Method).Str("target", target).
+		Int("status", status).Int64("bytes", written).Dur("took_ms", time.Since(x.began)).Str("key", key).Str("node", x.node).Send()
 }
 
-// Unwrap lets http.ResponseController find the methods of the server's own writer.
-func (o *observed) Unwrap() http.ResponseWriter { return o.ResponseWriter }
+// redact returns a digest that identifies a credential in the log without revealing it.
+func redact(secret string) string {
+	sum := sha256.Sum256([]byte(secret))
+	return "sha256:" + hex.EncodeToString(sum[:8])
+}

@@ -13,13 +13,13 @@ import (
 
 // Each response has a line in the access log and counts once, whichever way it took.
 func TestAccounts(t *testing.T) {
-	bothWays(t, func(t *testing.T, short bool) {
-		all := sites(t, 2, short, func(name string) http.Handler {
+	bothPaths(t, func(t *testing.T, cfg Config) {
+		all := sites(t, 2, cfg, func(name string) http.Handler {
 			mux := http.NewServeMux()
 			mux.Handle("/", echo(name))
 			mux.HandleFunc("/broken", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
 			mux.HandleFunc("/long", func(w http.ResponseWriter, _ *http.Request) {
-				_, _ = io.WriteString(w, strings.Repeat("x", maxReply+1))
+				_, _ = io.WriteString(w, strings.Repeat("x", maxBufferedResponse+1))
 			})
 			return mux
 		})
@@ -34,10 +34,13 @@ func TestAccounts(t *testing.T) {
 			_, _ = io.Copy(io.Discard, in)
 		}
 		at.request(t, "GET", "/echo", strings.Repeat("k", 9000), nil)
-		want := `meshnode_proxy_problems_total{status="400"} 1
+		at.request(t, "GET", "/nothing", "", nil)
+		want := `meshnode_proxy_keyless_requests_total 1
+meshnode_proxy_problems_total{status="400"} 1
 meshnode_proxy_problems_total{status="502"} 2
 meshnode_proxy_responses_total{status="101"} 2
 meshnode_proxy_responses_total{status="200"} 4
+meshnode_proxy_responses_total{status="204"} 1
 meshnode_proxy_responses_total{status="400"} 1
 meshnode_proxy_responses_total{status="502"} 2
 `
@@ -53,7 +56,7 @@ meshnode_proxy_responses_total{status="502"} 2
 					got += line
 				}
 			}
-			return got == want || strings.Count(at.access.String(), "\n") > 9
+			return got == want || strings.Count(at.access.String(), "\n") > 10
 		})
 		if got != want {
 			t.Errorf("counted\n%swant\n%s", got, want)

@@ -7,8 +7,8 @@ import (
 
 // A request that goes to another node joins the trace of its client.
 func TestTracesAreJoined(t *testing.T) {
-	bothWays(t, func(t *testing.T, short bool) {
-		all := sites(t, 2, short, echo)
+	bothPaths(t, func(t *testing.T, cfg Config) {
+		all := sites(t, 2, cfg, echo)
 		const parent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, all[0].url+"/echo", nil)
 		if err != nil {

@@ -12,6 +12,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -20,6 +21,7 @@ import (
 	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -27,7 +29,7 @@ import (
 
 // Config describes the program.
 type Config struct {
-	URL      string   // where it serves HTTP, without a path
+	URL      string   // "http://host:port", or "h2c://host:port" for HTTP/2 without TLS
 	Services []string // what it serves
 	Proxied  string   // a service that somebody else serves with it, by RoundTrip; may be empty
 	Msgpack  bool     // calls have msgpack instead of JSON
@@ -40,7 +42,9 @@ type Config struct {
 type App struct {
 	cfg    Config
 	host   string // of the URL: "host:port"
+	h2c    bool
 	client http.Client
+	active atomic.Int64  // in-flight requests of the mesh
 	failed chan struct{} // a call could not reach the program
 }
 
@@ -54,8 +58,8 @@ const maxReply = 64 << 20
 // New returns the program at cfg.URL, which need not run yet.
 func New(cfg Config) (*App, error) {
 	u, err := url.Parse(cfg.URL)
-	if err != nil || u.Scheme != "http" || u.Host == "" || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
-		return nil, fmt.Errorf("%q; want http, host and port, such as http://127.0.0.1:3000", cfg.URL)
+	if err != nil || u.Scheme != "http" && u.Scheme != "h2c" || u.Host == "" || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
+		return nil, fmt.Errorf("%q; want http or h2c, host and port, such as http://127.0.0.1:3000", cfg.URL)
 	}
 	if u.Port() == "" {
 		u.Host = net.JoinHostPort(u.Hostname(), "80")
@@ -65,12 +69,18 @@ func New(cfg Config) (*App, error) {
 	}
 	a := &App{cfg: cfg, host: u.Host, failed: make(chan struct{}, 1)}
 	a.cfg.URL = "http://" + u.Host
+	pool := &http.Transport{
+		DialContext:         func(ctx context.Context, _, addr string) (net.Conn, error) { return cfg.Network.Dial(ctx, addr) },
+		MaxIdleConnsPerHost: 1024, IdleConnTimeout: idleTimeout, DisableCompression: true, MaxResponseHeaderBytes: 64 << 10,
+	}
 	a.client = http.Client{
-		Transport: checkedTransport{&http.Transport{
-			DialContext:         func(ctx context.Context, _, addr string) (net.Conn, error) { return cfg.Network.Dial(ctx, addr) },
-			MaxIdleConnsPerHost: 1024, IdleConnTimeout: idleTimeout, DisableCompression: true, MaxResponseHeaderBytes: 64 << 10,
-		}},
+		Transport:     checkedTransport{pool},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+	if a.h2c = u.Scheme == "h2c"; a.h2c {
+		pool.Protocols = new(http.Protocols)
+		pool.Protocols.SetUnencryptedHTTP2(true)
+		a.client.Transport = pool
 	}
 	return a, nil
 }
@@ -85,6 +95,24 @@ func (a *App) Register(n *node.Node) error {
 	return nil
 }
 
+// Services returns the services whose calls the app serves. The caller must not change the slice.
+func (a *App) Services() []string { return a.cfg.Services }
+
+// H2C reports whether the app speaks HTTP/2 instead of HTTP/1.
+func (a *App) H2C() bool { return a.h2c }
+
+// Track counts a request as in flight until done is called.
+func (a *App) Track() (done func()) {
+	a.active.Add(1)
+	return func() { a.active.Add(-1) }
+}
+
+// AwaitIdle waits until no request is in flight, or ctx is done.
+func (a *App) AwaitIdle(ctx context.Context) {
+	for a.active.Load() > 0 && pause.For(ctx, 10*time.Millisecond) {
+	}
+}
+
 // The types of bodies.
 const (
 	mediaJSON    = "application/json"
@@ -93,6 +121,7 @@ const (
 
 // call carries one call to the program. The program may answer in either format.
 func (a *App) call(ctx context.Context, method string, body []byte) ([]byte, error) {
+	defer a.Track()()
 	media, text := mediaMsgpack, body
 	err := wire.Scan(body, wire.MaxDepth)
 	if err == nil && !a.cfg.Msgpack {
@@ -223,8 +252,8 @@ func (a *App) refused(err error) bool {
 	return true
 }
 
-// ErrNotRunning is the error of a request that did not reach the program, because it does not run.
-var ErrNotRunning = errors.New("the program does not run")
+// ErrNotRunning means that a request did not reach the app because nothing listens on its port.
+var ErrNotRunning = errors.New("the app is not running")
 
 // Dial returns a new connection to the program. Its error is ErrNotRunning if nobody listens.
 func (a *App) Dial(ctx context.Context) (net.Conn, error) {
@@ -235,8 +264,8 @@ func (a *App) Dial(ctx context.Context) (net.Conn, error) {
 	return conn, err
 }
 
-// RoundTrip sends a request to the program, whatever the host in its URL. It implements
-// http.RoundTripper.
+// RoundTrip sends a request to an app that speaks HTTP/2, whatever the host in its URL. Its error
+// is ErrNotRunning if nothing listens.
 func (a *App) RoundTrip(r *http.Request) (*http.Response, error) {
 	to, u := r.WithContext(r.Context()), *r.URL
 	u.Scheme, u.Host = "http", a.host
@@ -248,32 +277,43 @@ func (a *App) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
-// maxDetail is the longest text of an error that a program returns without saying that it is one.
-const maxDetail = 1000
+const (
+	// maxDetail is the size limit in bytes for the message of an app's error.
+	maxDetail = 1000
+	// maxErrorBody is the size limit in bytes for the body of an error that reaches the caller.
+	maxErrorBody = 64 << 10
+)
 
-// failure returns the error that a response stands for. Its text is the detail of a problem
-// (RFC 9457), or the body if that is plain text.
+// failure returns the error for a response whose status is not 2xx. Its detail is the body or, of
+// a problem (RFC 9457) with a member "data", that member.
 func failure(resp *http.Response, body []byte) error {
 	e := rpc.Errorf(gateway.CodeOf(resp.StatusCode), "%s", http.StatusText(resp.StatusCode))
 	kind := resp.Header.Get("Content-Type")
-	switch {
-	case strings.Contains(kind, "json"):
-		var p struct {
-			Detail string          `json:"detail"`
-			Data   json.RawMessage `json:"data"`
+	if strings.HasPrefix(kind, mediaMsgpack) && wire.Scan(body, wire.MaxDepth) == nil {
+		body, _ = jsonpack.ToJSON(body)
+	}
+	body = bytes.TrimSpace(body)
+	text := strings.ToValidUTF8(string(body[:min(len(body), maxErrorBody)]), "")
+	if text != "" && (kind == "" || strings.HasPrefix(kind, "text/plain")) {
+		e.Message = text
+	}
+	if len(body) > maxErrorBody || len(body) > 0 && !json.Valid(body) {
+		body, _ = json.Marshal(text)
+	}
+	var fields map[string]json.RawMessage
+	_ = json.Unmarshal(body, &fields) // other values have no members
+	for _, text := range []json.RawMessage{fields["detail"], fields["message"], fields["error"], fields["title"]} {
+		if message := ""; json.Unmarshal(text, &message) == nil && message != "" {
+			e.Message = message
+			break
 		}
-		if json.Unmarshal(body, &p) == nil {
-			if p.Detail != "" {
-				e.Message = p.Detail
-			}
-			if len(p.Data) > 0 {
-				e.Detail, _ = jsonpack.FromJSON(p.Data)
-			}
-		}
-	case strings.HasPrefix(kind, "text/plain"):
-		if text := strings.TrimSpace(string(body[:min(len(body), maxDetail)])); text != "" {
-			e.Message = strings.ToValidUTF8(text, "")
-		}
+	}
+	e.Message = strings.ToValidUTF8(e.Message[:min(len(e.Message), maxDetail)], "")
+	if data := fields["data"]; data != nil && (strings.Contains(kind, "problem+json") || len(fields) == 2 && fields["detail"] != nil) {
+		body = data
+	}
+	if len(body) > 0 {
+		e.Detail, _ = jsonpack.FromJSON(body)
 	}
 	if seconds, err := strconv.Atoi(resp.Header.Get("Retry-After")); err == nil && seconds > 0 {
 		e = e.After(time.Duration(min(seconds, 3600)) * time.Second)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -202,6 +203,26 @@ func TestBadURL(t *testing.T) {
 	for _, text := range []string{"", "127.0.0.1:3000", "ftp://x", "http://x/path", "http://x?q", "https://x", "http://"} {
 		if _, err := New(Config{URL: text}); err == nil {
 			t.Errorf("%q was accepted", text)
+		}
+	}
+}
+
+func TestErrorBodiesReachTheCaller(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ kind, body, message, detail string }{
+		{"application/json", `{"message":"sold out"}`, "sold out", `{"message":"sold out"}`},
+		{"application/json", `{"error":{"code":7}}`, "Conflict", `{"error":{"code":7}}`},
+		{"application/json", `{"detail":[{"loc":"item"}]}`, "Conflict", `{"detail":[{"loc":"item"}]}`},
+		{"application/json", `{"data":1,"error":"no"}`, "no", `{"data":1,"error":"no"}`},
+		{"application/problem+json", `{"title":"t","detail":"no cart","data":{"x":1}}`, "no cart", `{"x":1}`},
+		{"application/msgpack", "\x81\xa7message\xa2no", "no", `{"message":"no"}`},
+		{"", "sold out\n", "sold out", `"sold out"`},
+		{"text/html", "sold out", "Conflict", `"sold out"`},
+		{"text/plain", "404", "404", `404`},
+	} {
+		e := rpc.AsError(failure(&http.Response{StatusCode: 409, Header: http.Header{"Content-Type": {c.kind}}}, []byte(c.body)))
+		if detail, _ := jsonpack.ToJSON(e.Detail); e.Message != c.message || strings.TrimSpace(string(detail)) != c.detail {
+			t.Errorf("%q: message %q and detail %s; want %q and %s", c.body, e.Message, detail, c.message, c.detail)
 		}
 	}
 }

@@ -4,7 +4,6 @@ package sidecar
 
 import (
 	"context"
-	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -83,50 +82,29 @@ func (c *lateConn) Close() error {
 //
 // Not parallel: a child of another test holds a closed port open between its fork and its exec.
 func TestClosedConnectionsAreNotUsed(t *testing.T) {
-	const text = `"tea"`
-	post := func(length int64) func(*App) (string, bool, error) {
-		return func(a *App) (string, bool, error) {
-			r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "/", io.NopCloser(strings.NewReader(text)))
-			r.ContentLength = length
-			resp, err := a.RoundTrip(r)
-			if err != nil {
-				return "", errors.Is(err, ErrNotRunning), err
-			}
-			defer resp.Body.Close()
-			got, err := io.ReadAll(resp.Body)
-			return string(got), false, err
-		}
+	send := func(a *App) (got string, notExecuted bool, err error) {
+		reply, err := a.call(t.Context(), "shop.Add", []byte("\xa3tea"))
+		return string(reply), rpc.NotExecuted(err), err
 	}
-	for name, send := range map[string]func(*App) (got string, notExecuted bool, err error){
-		"a body of known length": post(int64(len(text))),
-		"a body in chunks":       post(-1),
-		"a call": func(a *App) (string, bool, error) {
-			got, err := a.call(t.Context(), "shop.Add", []byte("\xa3tea"))
-			return string(got), rpc.NotExecuted(err), err
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				body, _ := io.ReadAll(r.Body)
-				_, _ = w.Write(body)
-			}))
-			defer server.Close()
-			network := late{transport.System(), make(chan struct{}, 8)}
-			a, err := New(Config{URL: server.URL, Network: network})
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer a.client.CloseIdleConnections()
-			for _, end := range []func(){server.CloseClientConnections, server.Close} {
-				if got, _, err := send(a); err != nil || !strings.Contains(got, "tea") {
-					t.Fatalf("%q, %v", got, err)
-				}
-				end()
-				testkit.Await(t, patience, "the end of the connection", network.ended)
-			}
-			if _, notExecuted, err := send(a); !notExecuted {
-				t.Errorf("with the program gone: %v", err)
-			}
-		})
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		_, _ = w.Write(body)
+	}))
+	defer server.Close()
+	network := late{transport.System(), make(chan struct{}, 8)}
+	a, err := New(Config{URL: server.URL, Network: network})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer a.client.CloseIdleConnections()
+	for _, end := range []func(){server.CloseClientConnections, server.Close} {
+		if got, _, err := send(a); err != nil || !strings.Contains(got, "tea") {
+			t.Fatalf("%q, %v", got, err)
+		}
+		end()
+		testkit.Await(t, patience, "the end of the connection", network.ended)
+	}
+	if _, notExecuted, err := send(a); !notExecuted {
+		t.Errorf("with the program gone: %v", err)
 	}
 }

@@ -1,0 +1,230 @@
+package proxy
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/socket"
+)
+
+const (
+	// Bodies up to these sizes in bytes are buffered. A buffered request can be retried, and takes
+	// the fast path.
+	maxBufferedRequest  = 64 << 10
+	maxBufferedResponse = 256 << 10
+	// bufferWait is how long the proxy waits for the rest of a body before it starts to stream it.
+	bufferWait = 10 * time.Millisecond
+	// appIdleTimeout is how long an idle connection to the app is kept. Many servers close theirs
+	// after 2 to 5 s.
+	appIdleTimeout = time.Second
+	// justUsed is the idle time below which a GET skips the check that the connection is open.
+	justUsed = 100 * time.Microsecond
+)
+
+// callApp sends x.req to the app beside this node and sets x.resp. It calls connected before it
+// first reads x.req.Body.
+func (p *Proxy) callApp(ctx context.Context, x *exchange, connected func()) (err error) {
+	if callsMethod(x.req.Target, p.cfg.App.Services()) {
+		return rejected(http.StatusForbidden, "this path belongs to a service of the mesh, which the proxy does not expose")
+	}
+	if p.cfg.App.H2C() && x.req.Upgrade == "" {
+		err = p.callH2C(ctx, x, connected)
+	} else {
+		err = p.callHTTP1(ctx, x, connected)
+	}
+	x.resp.Fields = slices.DeleteFunc(x.resp.Fields, func(f http1.Field) bool { return isMeshHeader(f.Name) })
+	x.resp.Close, x.resp.HTTP10 = false, false
+	return err
+}
+
+func (p *Proxy) callHTTP1(ctx context.Context, x *exchange, connected func()) error {
+	c, err := p.pool.get(ctx, x.req.Method == http.MethodGet && p.cfg.Retries > x.attempts.executed)
+	if err != nil {
+		return fmt.Errorf("%w: %v", sidecar.ErrNotRunning, err)
+	}
+	connected()
+	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
+	c.send(x)
+	if err = c.receive(x); !stop() {
+		err = ctx.Err()
+	}
+	if err != nil {
+		_ = c.Close()
+		return dropped(err)
+	}
+	// The app may not have read all of a streamed request.
+	reusable := x.req.Body == nil && !x.req.Close && !x.resp.Close
+	switch {
+	case x.resp.Status == http.StatusSwitchingProtocols:
+		x.upstream = halfCloser{c.Conn}
+	case x.resp.Body == nil:
+		p.pool.put(c, reusable)
+	default:
+		body := &appBody{Reader: x.resp.Body, release: func(complete bool) { p.pool.put(c, reusable && complete) }}
+		x.resp.Body, x.upstream = body, body
+	}
+	return nil
+}
+
+// appConn is an HTTP/1 connection to the app.
+type appConn struct {
+	net.Conn
+	in   *bufio.Reader
+	used time.Time
+}
+
+// send starts to write the request. It ignores write errors, because the app may have responded
+// before it closed the connection.
+func (c *appConn) send(x *exchange) {
+	r := &x.req
+	// Many apps ignore the body of these methods, and would parse it as the next request.
+	r.Close = (r.Body != nil || len(r.Data) > 0) && r.Method != http.MethodPost && r.Method != http.MethodPut && r.Method != http.MethodPatch
+	if _, err := c.Write(x.encode(r)); err != nil || r.Body == nil {
+		return
+	}
+	go func() {
+		if err := r.WriteBody(c); err != nil && !errors.Is(err, http1.ErrWrite) {
+			_ = c.Close() // the app must not take the request for complete
+		}
+	}()
+}
+
+// receive reads the head of the response, and the body if it is short and arrives promptly.
+func (c *appConn) receive(x *exchange) error {
+	if err := readResponse(c.in, x); err != nil || x.resp.Body == nil || isEventStream(&x.resp) {
+		return err
+	}
+	if x.resp.Length >= 0 && x.resp.Length <= int64(c.in.Buffered()) {
+		return x.resp.Buffer(maxBufferedResponse)
+	}
+	return bufferBriefly(c, &x.resp, maxBufferedResponse)
+}
+
+// readResponse reads the head of the response. After 101, x.resp.Data has the bytes of the new
+// protocol that in has buffered.
+func readResponse(in *bufio.Reader, x *exchange) error {
+	r := &x.resp
+	if err := http1.ReadResponse(in, r, x.req.Method); err != nil {
+		return err
+	}
+	if r.Status != http.StatusSwitchingProtocols {
+		r.Upgrade = ""
+		return nil
+	}
+	offered := slices.Collect(http1.Fields{{Name: "Upgrade", Value: strings.ToLower(x.req.Upgrade)}}.List("Upgrade"))
+	if !slices.Contains(offered, strings.ToLower(r.Upgrade)) {
+		return fmt.Errorf("it switches to the protocol %.64q, and the client asked for %.64q", r.Upgrade, x.req.Upgrade)
+	}
+	r.Data = buffered(in)
+	return nil
+}
+
+// buffered returns a copy of what in has buffered.
+func buffered(in *bufio.Reader) []byte {
+	b, _ := in.Peek(in.Buffered())
+	return bytes.Clone(b)
+}
+
+// bufferBriefly buffers what arrives of a body within bufferWait. It clears the read deadline.
+func bufferBriefly(conn net.Conn, m *http1.Message, limit int) error {
+	_ = conn.SetReadDeadline(time.Now().Add(bufferWait))
+	err := m.Buffer(limit)
+	_ = conn.SetReadDeadline(time.Time{})
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		return nil
+	}
+	return err
+}
+
+// appBody is the streamed body of a response. It calls release once: at EOF or when it is closed.
+type appBody struct {
+	io.Reader
+	once    sync.Once
+	release func(complete bool)
+}
+
+// Read implements io.Reader.
+func (b *appBody) Read(p []byte) (int, error) {
+	n, err := b.Reader.Read(p)
+	if err == io.EOF {
+		b.once.Do(func() { b.release(true) })
+	}
+	return n, err
+}
+
+// Close implements io.Closer. It interrupts Read.
+func (b *appBody) Close() error {
+	b.once.Do(func() { b.release(false) })
+	return nil
+}
+
+// appPool holds the idle HTTP/1 connections to the app.
+//
+// Invariant: each has had a complete request and a complete response, and nothing is buffered.
+type appPool struct {
+	dial func(ctx context.Context) (net.Conn, error)
+
+	mu   sync.Mutex
+	idle []*appConn // the most recently used last
+}
+
+// get returns an idle connection that the app has not closed, or a new one. If the request is
+// retryable, it does not check a connection that was in use a moment ago.
+func (a *appPool) get(ctx context.Context, retryable bool) (*appConn, error) {
+	for c := a.pop(); c != nil; c = a.pop() {
+		if idle := time.Since(c.used); retryable && idle < justUsed || idle < appIdleTimeout && socket.Look(c.Conn) == socket.Quiet {
+			return c, nil
+		}
+		_ = c.Close()
+	}
+	conn, err := a.dial(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &appConn{Conn: conn, in: bufio.NewReader(conn)}, nil
+}
+
+func (a *appPool) pop() (c *appConn) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if n := len(a.idle); n > 0 {
+		c, a.idle = a.idle[n-1], slices.Delete(a.idle, n-1, n)
+	}
+	return c
+}
+
+// put keeps a connection if it is reusable, and closes it otherwise.
+func (a *appPool) put(c *appConn, reusable bool) {
+	if !reusable || c.in.Buffered() > 0 {
+		_ = c.Close()
+		return
+	}
+	c.used = time.Now()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.idle = append(a.idle, c)
+}
+
+// closeIdle closes the connections that have been idle for at least the given time.
+func (a *appPool) closeIdle(idle time.Duration) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	n := 0
+	for ; n < len(a.idle) && time.Since(a.idle[n].used) >= idle; n++ {
+		_ = a.idle[n].Close()
+	}
+	a.idle = slices.Delete(a.idle, 0, n)
+}

@@ -1,0 +1,293 @@
+package proxy
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"runtime/debug"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
+)
+
+const (
+	// idleTimeout is how long a client may leave its connection idle.
+	idleTimeout = 2 * time.Minute
+	// clientTimeout is how long a client may take to send a buffered request, or to read 64 KiB.
+	clientTimeout = 20 * time.Second
+	// uploadTimeout is how long a client may pause in a streamed request.
+	uploadTimeout = time.Minute
+	// lingerTimeout is how long the proxy discards input before it closes a connection. Unread
+	// input would cause a reset, and the client could lose the last response.
+	lingerTimeout = 2 * time.Second
+	// watchDelay is how long a request runs before the proxy watches for a disconnect.
+	watchDelay = 100 * time.Millisecond
+)
+
+// clientConn is the connection of a client.
+//
+// Invariant: a request is parsed only if the one before it was well-formed and was read to its
+// end. Otherwise the connection closes, so no part of a body can be taken for a request.
+type clientConn struct {
+	halfCloser
+	p    *Proxy
+	in   *bufio.Reader
+	peer netip.Addr
+
+	ctx    context.Context // done when the client has disconnected
+	cancel context.CancelFunc
+	// idleSince is when the connection became idle, in Unix nanoseconds. It is 0 during a request,
+	// and -1 once closeIfIdle has closed the connection.
+	idleSince   atomic.Int64
+	written     int64 // bytes of the current response
+	releaseSlot func()
+	watcher     watcher
+}
+
+func (p *Proxy) startConn(conn net.Conn) {
+	s := &p.server
+	c := &clientConn{halfCloser: halfCloser{conn}, p: p, in: bufio.NewReader(conn), peer: addrOf(conn.RemoteAddr().String())}
+	c.ctx, c.cancel = context.WithCancel(s.ctx)
+	c.releaseSlot = sync.OnceFunc(func() { <-s.slots })
+	s.mu.Lock()
+	s.conns[c] = struct{}{}
+	s.mu.Unlock()
+	s.tasks.Go(c.serve)
+}
+
+// Close implements net.Conn.
+func (c *clientConn) Close() error {
+	s := &c.p.server
+	c.cancel()
+	c.releaseSlot()
+	s.mu.Lock()
+	delete(s.conns, c)
+	s.mu.Unlock()
+	return c.Conn.Close()
+}
+
+// Write implements net.Conn. It fails if the client reads too slowly.
+func (c *clientConn) Write(b []byte) (n int, err error) {
+	for n < len(b) && err == nil {
+		_ = c.SetWriteDeadline(time.Now().Add(clientTimeout))
+		var m int
+		m, err = c.Conn.Write(b[n:min(len(b), n+64<<10)])
+		n += m
+	}
+	c.written += int64(n)
+	return n, err
+}
+
+// closeIfIdle closes the connection if it has been idle for at least the given time.
+func (c *clientConn) closeIfIdle(idle time.Duration) {
+	if since := c.idleSince.Load(); since > 0 && time.Since(time.Unix(0, since)) >= idle && c.idleSince.CompareAndSwap(since, -1) {
+		_ = c.Close()
+	}
+}
+
+// next is what follows a request on a connection.
+type next uint8
+
+const (
+	nextRequest next = iota
+	closeNow
+	closeAfterLinger // the client may still be sending
+	handedOver       // to a tunnel or the HTTP/2 server
+)
+
+func (c *clientConn) serve() {
+	then := nextRequest
+	defer func() {
+		if r := recover(); r != nil {
+			c.p.cfg.Logger.Error().Interface("panic", r).Bytes("stack", debug.Stack()).Msg("the proxy panicked while serving a request")
+		}
+		if then != handedOver {
+			_ = c.Close()
+		}
+	}()
+	for first := true; then == nextRequest && c.awaitRequest(); first = false {
+		if first && c.isH2() {
+			c.p.server.h2In.add(&h2Conn{c})
+			then = handedOver
+		} else {
+			then = c.serveRequest()
+		}
+	}
+	if then == closeAfterLinger && c.CloseWrite() == nil {
+		defer time.AfterFunc(lingerTimeout, func() { _ = c.Close() }).Stop()
+		_ = c.SetReadDeadline(time.Time{})
+		_, _ = io.Copy(io.Discard, c.Conn)
+	}
+}
+
+// awaitRequest waits for the first byte of a request.
+func (c *clientConn) awaitRequest() bool {
+	now := time.Now()
+	c.idleSince.Store(now.UnixNano())
+	_ = c.SetReadDeadline(now.Add(idleTimeout))
+	if _, err := c.in.Peek(1); err != nil || c.idleSince.Swap(0) < 0 {
+		return false
+	}
+	return c.SetReadDeadline(time.Now().Add(clientTimeout)) == nil
+}
+
+// serveRequest reads one request and writes its response.
+func (c *clientConn) serveRequest() next {
+	p, x := c.p, c.p.newExchange()
+	x.client = c.peer
+	body, err := c.readRequest(&x.req)
+	// The app's connection gets values of its own.
+	closing, http10, upgrade := x.req.Close || x.req.Upgrade != "", x.req.HTTP10, x.req.Upgrade != ""
+	x.req.Close = false
+	if err != nil {
+		p.fail(x, readError(err))
+	} else if !p.handle(c.ctx, x, c.peer) {
+		return closeNow
+	}
+	if x.resp.Status == http.StatusSwitchingProtocols {
+		c.startTunnel(x)
+		return handedOver
+	}
+	defer p.release(x)
+	unread := err != nil || body != nil && !body.complete.Load()
+	x.resp.HTTP10 = http10
+	x.resp.Close = closing || unread || p.stopping() || http10 && x.resp.ContentLength() < 0 && !x.resp.NoBody
+	if c.writeResponse(x) != nil {
+		return closeNow
+	}
+	if !unread {
+		c.stopWatching()
+	}
+	switch {
+	case !x.resp.Close:
+		return nextRequest
+	case unread || upgrade || !closing:
+		return closeAfterLinger
+	}
+	return closeNow
+}
+
+// readRequest reads the head of a request, and buffers a short body. It returns the body if the
+// rest has to be streamed.
+func (c *clientConn) readRequest(r *http1.Message) (*clientBody, error) {
+	err := http1.ReadRequest(c.in, r, http1.MaxRequestHead)
+	if err == nil && r.Continue && r.Body != nil {
+		_, err = io.WriteString(c, "HTTP/1.1 100 Continue\r\n\r\n")
+	}
+	switch {
+	case err != nil || r.Body == nil:
+	case r.Length >= 0:
+		err = r.Buffer(maxBufferedRequest)
+	default: // the client may wait for the response before it sends more
+		err = bufferBriefly(c, r, maxBufferedRequest)
+	}
+	switch {
+	case err != nil:
+		return nil, err
+	case r.Host == "":
+		r.Host = c.LocalAddr().String()
+	}
+	if r.Body == nil {
+		c.startWatching()
+		return nil, nil
+	}
+	body := &clientBody{conn: c, body: r.Body}
+	r.Body = body
+	return body, nil
+}
+
+func (c *clientConn) writeResponse(x *exchange) error {
+	if upstream := x.upstream; upstream != nil {
+		defer context.AfterFunc(c.ctx, func() { _ = upstream.Close() })()
+		defer c.p.follow(x)()
+	}
+	c.written = 0
+	err := x.write(c, &x.resp)
+	c.p.record(x, x.resp.Status, c.written)
+	return err
+}
+
+// startTunnel hands the connection over to a tunnel. That gets a new goroutine and keeps no buffer
+// of the request, because thousands of tunnels may be idle.
+func (c *clientConn) startTunnel(x *exchange) {
+	c.stopWatching()
+	c.p.record(x, x.resp.Status, 0)
+	c.releaseSlot()
+	_ = c.SetReadDeadline(time.Time{})
+	app, toClient, toApp, unfollow := x.upstream.(duplex), switchHead(x), buffered(c.in), c.p.follow(x)
+	c.in = nil
+	c.p.server.tasks.Go(func() {
+		defer unfollow()
+		tunnel(c, app, toClient, toApp)
+	})
+}
+
+// clientBody is the streamed part of a request's body.
+type clientBody struct {
+	conn     *clientConn
+	body     io.Reader
+	complete atomic.Bool // Read no longer uses the connection
+}
+
+// Read implements io.Reader.
+func (b *clientBody) Read(p []byte) (int, error) {
+	if b.complete.Load() {
+		return 0, io.EOF
+	}
+	_ = b.conn.SetReadDeadline(time.Now().Add(uploadTimeout))
+	n, err := b.body.Read(p)
+	if err == io.EOF {
+		b.conn.startWatching()
+		b.complete.Store(true)
+	}
+	return n, err
+}
+
+// watcher notices that a client disconnects while it waits for its response. It reads ahead on the
+// connection, from watchDelay after the end of the request until stopWatching.
+type watcher struct {
+	timer   *time.Timer
+	exited  chan struct{} // gets a value when a run of watch returns
+	stopped atomic.Bool
+}
+
+func (c *clientConn) startWatching() {
+	w := &c.watcher
+	if w.timer == nil {
+		w.exited = make(chan struct{}, 1)
+		w.timer = time.AfterFunc(watchDelay, c.watch)
+		return
+	}
+	w.timer.Reset(watchDelay)
+}
+
+func (c *clientConn) watch() {
+	w := &c.watcher
+	defer func() { w.exited <- struct{}{} }()
+	_ = c.SetReadDeadline(time.Time{})
+	for !w.stopped.Load() && c.in.Buffered() < c.in.Size() {
+		if _, err := c.in.Peek(c.in.Buffered() + 1); err != nil {
+			if !errors.Is(err, os.ErrDeadlineExceeded) {
+				c.cancel()
+			}
+			return
+		}
+	}
+}
+
+// stopWatching returns when the watcher no longer uses the connection.
+func (c *clientConn) stopWatching() {
+	if w := &c.watcher; !w.timer.Stop() {
+		w.stopped.Store(true)
+		_ = c.SetReadDeadline(time.Unix(1, 0))
+		<-w.exited
+		w.stopped.Store(false)
+	}
+}

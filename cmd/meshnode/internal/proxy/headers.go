@@ -1,0 +1,131 @@
+package proxy
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
+)
+
+func (p *Proxy) trusts(addr netip.Addr) bool {
+	return slices.ContainsFunc(p.cfg.TrustedProxies, func(net netip.Prefix) bool { return net.Contains(addr) })
+}
+
+// clientOf returns the client behind a trusted peer: the last address in X-Forwarded-For that is
+// not a trusted proxy. The client itself may have sent the addresses before that one.
+func (p *Proxy) clientOf(fields http1.Fields, peer netip.Addr) netip.Addr {
+	client := peer
+	for _, hop := range slices.Backward(slices.Collect(fields.List("X-Forwarded-For"))) {
+		addr := addrOf(hop)
+		if !addr.IsValid() {
+			break
+		}
+		if client = addr; !p.trusts(client) {
+			break
+		}
+	}
+	return client
+}
+
+// addrOf returns the IP address in "ip" or "ip:port", or the zero value.
+func addrOf(text string) netip.Addr {
+	addr, _ := netip.ParseAddr(hostOf(text))
+	return addr.Unmap().WithZone("")
+}
+
+// rewriteHeaders removes the headers that a client must not set, and adds those of the proxy.
+func (p *Proxy) rewriteHeaders(x *exchange, peer netip.Addr, trusted bool) {
+	r := &x.req
+	r.Fields = slices.DeleteFunc(r.Fields, func(f http1.Field) bool { return p.reserved(f.Name, trusted) })
+	if r.Body == nil {
+		p.filterTrailer(r)
+	}
+	chain := peer.String()
+	if trusted {
+		chain = strings.Join(append(slices.Collect(r.Fields.List("X-Forwarded-For")), chain), ", ")
+		r.Fields.Del("X-Forwarded-For")
+		x.secure = strings.HasPrefix(strings.ToLower(r.Fields.Get("X-Forwarded-Proto")), "https")
+	}
+	r.Fields.Add("X-Forwarded-For", chain)
+	if !trusted || r.Fields.Get("X-Forwarded-Proto") == "" {
+		r.Fields.Add("X-Forwarded-Proto", "http")
+	}
+	if !trusted || r.Fields.Get("X-Forwarded-Host") == "" {
+		r.Fields.Add("X-Forwarded-Host", r.Host)
+	}
+	if x.key != "" {
+		r.Fields.Add("Mesh-Key", sidecar.Escaped(x.key))
+	}
+	// A body would have to be complete before the new protocol starts. After an upgrade to HTTP/2
+	// or TLS, the client could send the app requests that the proxy never sees.
+	protocols := strings.ToLower(r.Upgrade)
+	if r.Body != nil || len(r.Data) > 0 || strings.Contains(protocols, "h2") || strings.Contains(protocols, "http") || strings.Contains(protocols, "tls") {
+		r.Upgrade = ""
+	}
+}
+
+// filterTrailer removes the trailers of a request that an app could mistake for the headers which
+// the proxy sets or routes by.
+func (p *Proxy) filterTrailer(r *http1.Message) {
+	r.Trailer = slices.DeleteFunc(r.Trailer, func(f http1.Field) bool {
+		return p.reserved(f.Name, false) || slices.ContainsFunc(p.routed, f.Is)
+	})
+}
+
+// reserved reports whether the proxy drops a request header of this name.
+//
+// CGI, WSGI, Rack and PHP map "Mesh_Key", and some "Mesh.Key", to the same variable as "Mesh-Key".
+// So such an alias is dropped for every header that the proxy sets or interprets.
+func (p *Proxy) reserved(name string, trusted bool) bool {
+	canonical := dashed(name)
+	alias := canonical != name
+	switch {
+	case isMeshHeader(canonical):
+		return true
+	case http1.Forwarding(canonical):
+		return alias || !trusted
+	case alias && http1.HopByHop(http1.Field{Name: canonical}):
+		return true
+	}
+	return slices.ContainsFunc(p.routed, func(routed string) bool {
+		return len(routed) == len(name) && !strings.EqualFold(routed, name) && strings.EqualFold(dashed(routed), canonical)
+	})
+}
+
+// dashed replaces every character other than letters and digits by a dash.
+func dashed(name string) string {
+	return strings.Map(func(c rune) rune {
+		if c|0x20 >= 'a' && c|0x20 <= 'z' || c >= '0' && c <= '9' {
+			return c
+		}
+		return '-'
+	}, name)
+}
+
+func isMeshHeader(name string) bool {
+	const prefix = "Mesh-"
+	return len(name) >= len(prefix) && strings.EqualFold(name[:len(prefix)], prefix)
+}
+
+// callsMethod reports whether an app could interpret a request target as "/SERVICE.METHOD" for one
+// of the given services. Frameworks decode, normalise and fold case in different ways. So if the
+// path is not in normal form, any segment counts.
+func callsMethod(target string, services []string) bool {
+	if len(services) == 0 {
+		return false
+	}
+	path, _ := splitTarget(target)
+	path = strings.ToLower(strings.ReplaceAll(unescape(path), `\`, "/"))
+	normal := !strings.Contains(path, "//") && !strings.Contains(path, "/.") && !strings.Contains(path, ";")
+	for segment := range strings.SplitSeq(strings.TrimPrefix(path, "/"), "/") {
+		if slices.ContainsFunc(services, func(s string) bool { return strings.HasPrefix(segment, strings.ToLower(s)+".") }) {
+			return true
+		}
+		if normal {
+			break
+		}
+	}
+	return false
+}

@@ -1,0 +1,334 @@
+package proxy
+
+import (
+	"bufio"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// methods carry requests between the proxies of one service.
+type methods struct {
+	// call carries a buffered request. The reply is the response or, if that is not buffered, an id
+	// of 8 bytes for fetch.
+	call rpc.Method[[]byte, []byte]
+	// retryable is call for a request that has a retry left. The mesh may use that retry to bypass
+	// a node that has gone silent.
+	retryable rpc.Method[[]byte, []byte]
+	// stream carries any request. The server sends an empty message once it is connected to its
+	// app. The caller streams the body only after that, so until then it can try another node.
+	stream rpc.Stream[segment, segment]
+	// fetch takes an id and streams that response.
+	fetch rpc.Stream[segment, segment]
+}
+
+func methodsOf(service string) methods {
+	const timeout = 24 * time.Hour // a call needs one; Config.Timeout is the real limit
+	call := func(opts ...rpc.MethodOption) rpc.Method[[]byte, []byte] {
+		return rpc.NewMethod[[]byte, []byte](service+".ProxyCall", append(opts, rpc.DefaultTimeout(timeout))...)
+	}
+	return methods{
+		call:      call(),
+		retryable: call(rpc.Idempotent(), rpc.WithPolicy(rpc.CallPolicy{Retries: 1})),
+		stream:    rpc.NewStream[segment, segment](service + ".ProxyStream"),
+		fetch:     rpc.NewStream[segment, segment](service + ".ProxyFetch"),
+	}
+}
+
+// forwardCall is the fast path to another node.
+func (p *Proxy) forwardCall(ctx context.Context, x *exchange, dest rpc.Dest) error {
+	x.encode(&x.req)
+	call := &rpc.Call{Spec: p.methods.call.Spec(), Dest: dest, Req: &x.scratch.out, Into: &x.scratch.reply}
+	if x.attempts.executed < p.retries(x) {
+		call.Spec, call.Attempts = p.methods.retryable.Spec(), &x.attempts
+	}
+	err := p.cfg.Node.Invoke(ctx, call)
+	if x.node = call.Peer; err != nil {
+		return fromMesh(err, x.node)
+	}
+	reply := *call.Reply.(*[]byte)
+	if len(reply) == heldIDLength {
+		err = p.openStream(ctx, x, p.methods.fetch, rpc.Peer(x.node), func(s *pipe) error {
+			_, err := s.Write(reply)
+			return err
+		})
+	} else if err = readResponse(x.scratch.reader(reply), x); err == nil {
+		err = x.resp.Buffer(len(reply))
+	}
+	if err != nil { // %v, because the app has executed the request whatever err says
+		return fmt.Errorf("the response of %s was lost: %v", x.node, err)
+	}
+	return nil
+}
+
+// forwardStream is the slow path to another node.
+func (p *Proxy) forwardStream(ctx context.Context, x *exchange, dest rpc.Dest) error {
+	to := map[rpc.DestKind]rpc.CallOption{rpc.ToKey: rpc.Key(dest.Key), rpc.ToPeer: rpc.Peer(dest.Peer), rpc.ToAny: rpc.Any("")}[dest.Kind]
+	return p.openStream(ctx, x, p.methods.stream, to, func(s *pipe) error {
+		_, _ = s.Write(x.encode(&x.req)) // Recv reports the reason of a failure
+		if _, err := s.stream.Recv(); err != nil || x.req.Body == nil {
+			return err
+		}
+		x.upload.start()
+		go func() {
+			if err := x.req.WriteBody(s); err != nil && !errors.Is(err, http1.ErrWrite) {
+				_ = s.Close() // the app must not take the request for complete
+			}
+		}()
+		return nil
+	})
+}
+
+// openStream opens a stream, lets start send on it, and reads the head of the response.
+func (p *Proxy) openStream(ctx context.Context, x *exchange, method rpc.Stream[segment, segment], to rpc.CallOption, start func(*pipe) error) error {
+	life, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer context.AfterFunc(ctx, cancel)()
+	stream, err := method.Open(life, p.cfg.Node, to)
+	if err != nil {
+		cancel()
+		return err
+	}
+	x.node = stream.Peer()
+	s := &pipe{stream: stream, closeWrite: stream.CloseSend, close: sync.OnceFunc(func() { stream.Close(); cancel() })}
+	if err = start(s); err == nil {
+		err = readResponse(bufio.NewReader(s), x)
+	}
+	if err != nil || x.resp.Body == nil && x.resp.Status != http.StatusSwitchingProtocols {
+		_ = s.Close()
+		return fromMesh(err, x.node)
+	}
+	x.upstream = s
+	return nil
+}
+
+// toMesh encodes an error of callApp, and fromMesh decodes it.
+func toMesh(err error) error {
+	var invalid *http1.Error
+	switch {
+	case errors.Is(err, sidecar.ErrNotRunning):
+		return rpc.Errorf(rpc.FailedPrecondition, "%v", err)
+	case errors.As(err, &invalid):
+		return &rpc.Error{Code: rpc.InvalidArgument, Message: invalid.Reason, Detail: []byte(strconv.Itoa(invalid.Status))}
+	}
+	// The detail distinguishes this from a failure of the mesh. Retries are up to the caller.
+	return &rpc.Error{Code: rpc.Unavailable, Message: err.Error(), Detail: []byte("app"), RetryAfter: rpc.NeverRetry}
+}
+
+func fromMesh(err error, node string) error {
+	var e *rpc.Error
+	if err == nil {
+		return nil
+	} else if !errors.As(err, &e) {
+		return fmt.Errorf("the response of %s was lost: %v", node, err)
+	}
+	status, _ := strconv.Atoi(string(e.Detail))
+	switch {
+	case e.Code == rpc.FailedPrecondition && node != "":
+		return fmt.Errorf("%w on %s", sidecar.ErrNotRunning, node)
+	case e.Code == rpc.InvalidArgument && status >= 400 && status < 600:
+		return rejected(status, e.Message)
+	case string(e.Detail) == "app":
+		return remoteDrop{e.Message}
+	}
+	return err
+}
+
+// remoteDrop is an errDropped of another node.
+type remoteDrop struct{ message string }
+
+func (e remoteDrop) Error() string { return e.message }
+func (remoteDrop) Unwrap() error   { return errDropped }
+
+// callAppFor is callApp for a request of another node. The node itself has checked the owner of a
+// key. A request without one is refused if this node no longer takes new work.
+func (p *Proxy) callAppFor(ctx context.Context, x *exchange, connected func()) error {
+	if info, _ := rpc.InfoFrom(ctx); !info.Keyed && !p.table().Has(p.cfg.Node.Name()) {
+		return toMesh(sidecar.ErrNotRunning)
+	}
+	if err := p.callApp(ctx, x, connected); err != nil {
+		return toMesh(err)
+	}
+	return nil
+}
+
+// serveCall serves methods.call.
+func (p *Proxy) serveCall(ctx context.Context, request *[]byte) (*[]byte, error) {
+	defer p.cfg.App.Track()()
+	x := p.newExchange()
+	if http1.ReadRequest(x.scratch.reader(*request), &x.req, http1.MaxHead) != nil || x.req.Buffer(len(*request)) != nil || x.req.Body != nil || x.req.Upgrade != "" {
+		return nil, toMesh(rejected(http.StatusBadRequest, "the call is not one whole HTTP request"))
+	}
+	if err := p.callAppFor(ctx, x, func() {}); err != nil {
+		return nil, err
+	}
+	if x.upstream != nil {
+		return new(binary.BigEndian.AppendUint64(nil, p.hold(x))), nil
+	}
+	defer p.release(x)
+	return new(x.resp.Append(make([]byte, 0, 512+len(x.resp.Data)))), nil
+}
+
+// serveStream serves methods.stream.
+func (p *Proxy) serveStream(ctx context.Context, stream *rpc.ServerStream[segment, segment]) error {
+	defer p.cfg.App.Track()()
+	s, x := &pipe{stream: stream}, new(exchange)
+	if err := http1.ReadRequest(bufio.NewReader(s), &x.req, http1.MaxHead); err != nil {
+		return toMesh(readError(err))
+	}
+	if err := p.callAppFor(ctx, x, func() { _ = stream.Send(&segment{}) }); err != nil {
+		return err
+	}
+	return p.respondTo(ctx, s, x)
+}
+
+// serveFetch serves methods.fetch.
+func (p *Proxy) serveFetch(ctx context.Context, stream *rpc.ServerStream[segment, segment]) error {
+	defer p.cfg.App.Track()()
+	s := &pipe{stream: stream}
+	var id uint64
+	if err := binary.Read(s, binary.BigEndian, &id); err != nil {
+		return err
+	}
+	x := p.held.take(id)
+	if x == nil {
+		return rpc.Errorf(rpc.NotFound, "the response has expired")
+	}
+	return p.respondTo(ctx, s, x)
+}
+
+// respondTo streams the response to another node.
+func (p *Proxy) respondTo(ctx context.Context, s *pipe, x *exchange) error {
+	if upstream := x.upstream; upstream != nil {
+		defer upstream.Close()
+		defer context.AfterFunc(ctx, func() { _ = upstream.Close() })()
+		defer p.follow(x)()
+	}
+	if x.resp.Status == http.StatusSwitchingProtocols {
+		tunnel(s, x.upstream.(duplex), switchHead(x), nil)
+		return nil
+	}
+	if err := x.write(s, &x.resp); err != nil {
+		return toMesh(dropped(err))
+	}
+	return nil
+}
+
+const (
+	heldIDLength = 8
+	holdTimeout  = 10 * time.Second
+)
+
+// heldResponses are responses that wait for methods.fetch.
+//
+// Invariant: each counts as an in-flight request of the app until it is taken, which happens after
+// holdTimeout at the latest.
+type heldResponses struct {
+	mu     sync.Mutex
+	lastID uint64
+	byID   map[uint64]func() *exchange
+}
+
+// hold keeps the response of x for methods.fetch, and returns its id.
+func (p *Proxy) hold(x *exchange) uint64 {
+	h, done := &p.held, p.cfg.App.Track()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.byID == nil {
+		h.byID = make(map[uint64]func() *exchange)
+	}
+	h.lastID++
+	id := h.lastID
+	timer := time.AfterFunc(holdTimeout, func() {
+		if x := h.take(id); x != nil {
+			p.release(x)
+		}
+	})
+	h.byID[id] = func() *exchange { timer.Stop(); done(); return x }
+	return id
+}
+
+// take removes and returns a response. It returns nil if there is none with that id.
+func (h *heldResponses) take(id uint64) *exchange {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	take := h.byID[id]
+	if take == nil {
+		return nil
+	}
+	delete(h.byID, id)
+	return take()
+}
+
+// segment is one message of a stream.
+type segment struct {
+	Data []byte `msgpack:"d,omitempty"`
+}
+
+// maxSegment is the size limit in bytes for a segment.
+const maxSegment = 64 << 10
+
+// pipe adapts either end of a stream to a duplex. The server's end has no close functions: it
+// closes when the handler returns.
+type pipe struct {
+	stream interface {
+		Send(*segment) error
+		Recv() (*segment, error)
+	}
+	unread     []byte
+	closeWrite func() error
+	close      func()
+}
+
+// Read implements io.Reader.
+func (s *pipe) Read(b []byte) (int, error) {
+	for len(s.unread) == 0 {
+		next, err := s.stream.Recv()
+		if err != nil {
+			return 0, err
+		}
+		s.unread = next.Data
+	}
+	n := copy(b, s.unread)
+	if s.unread = s.unread[n:]; len(s.unread) == 0 {
+		s.unread = nil
+	}
+	return n, nil
+}
+
+// Write implements io.Writer.
+func (s *pipe) Write(b []byte) (n int, err error) {
+	for data := range slices.Chunk(b, maxSegment) {
+		if err := s.stream.Send(&segment{data}); err != nil {
+			return n, err
+		}
+		n += len(data)
+	}
+	return n, nil
+}
+
+// CloseWrite implements duplex.
+func (s *pipe) CloseWrite() error {
+	if s.closeWrite == nil {
+		return io.ErrClosedPipe
+	}
+	return s.closeWrite()
+}
+
+// Close implements io.Closer.
+func (s *pipe) Close() error {
+	if s.close != nil {
+		s.close()
+	}
+	return nil
+}

@@ -1,0 +1,229 @@
+package proxy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+const (
+	// appWait is how long a request waits for an app that can take it.
+	appWait = 5 * time.Second
+	// restartWait is how long a retry waits for the app that dropped the request. If the request
+	// has crashed that app, sending it elsewhere would crash another.
+	restartWait = 3 * time.Second
+	// The wait between two attempts doubles within these bounds. A new table interrupts it.
+	minBackoff, maxBackoff = 5 * time.Millisecond, 250 * time.Millisecond
+)
+
+// errDropped wraps the error of an app that got a request and gave no valid response.
+var errDropped = errors.New("the app gave no valid response")
+
+func dropped(cause error) error { return fmt.Errorf("%w: %v", errDropped, cause) }
+
+// attempts is the retry state of a request.
+//
+// Invariant: executed counts the failed attempts, in any layer, that an app may have executed. It
+// never exceeds 1 + Config.Retries.
+type attempts struct {
+	executed  int
+	waitStart time.Time // of the current wait for an app
+	droppedBy string    // the node whose app has dropped the request; empty: none
+	unpinned  bool      // the node of the session no longer serves
+}
+
+// Attempted implements rpc.AttemptObserver. It counts the attempts that the mesh loses.
+func (a *attempts) Attempted(at rpc.Attempt) {
+	if at.Outcome == rpc.AttemptUnknown {
+		a.executed++
+	}
+}
+
+// upload reads the streamed part of a request's body.
+type upload struct {
+	body    io.Reader
+	started atomic.Bool // an attempt has begun to read, so there can be no other
+	done    func(error) // gets the error of body, or io.EOF
+}
+
+// Read implements io.Reader.
+func (u *upload) Read(b []byte) (int, error) {
+	n, err := u.body.Read(b)
+	if err != nil {
+		u.done(err)
+	}
+	return n, err
+}
+
+// start records that an attempt is about to read. A nil upload ignores it.
+func (u *upload) start() {
+	if u != nil {
+		u.started.Store(true)
+	}
+}
+
+// readError returns the error to answer with when a request could not be read.
+func readError(err error) error {
+	switch {
+	case errors.As(err, new(*http1.Error)):
+		return err
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return rejected(http.StatusRequestTimeout, "the request did not arrive in time")
+	}
+	return rejected(http.StatusBadRequest, "the request is incomplete: "+err.Error())
+}
+
+// send gets the response of an app, within Config.Timeout. Here and below, ctx covers the wait for
+// the response. The rest of its body depends on x.upstream alone.
+func (p *Proxy) send(ctx context.Context, x *exchange) error {
+	if x.req.Body == nil && p.cfg.Timeout == 0 {
+		return p.retry(ctx, x)
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	startTimer := func() {
+		if p.cfg.Timeout > 0 {
+			timer := time.AfterFunc(p.cfg.Timeout, func() {
+				cancel(rejected(http.StatusGatewayTimeout, fmt.Sprint("the app did not respond within ", p.cfg.Timeout)))
+			})
+			context.AfterFunc(ctx, func() { timer.Stop() })
+		}
+	}
+	if x.req.Body == nil {
+		startTimer()
+	} else {
+		x.upload = &upload{body: x.req.Body, done: func(err error) {
+			if err != io.EOF {
+				cancel(readError(err))
+				return
+			}
+			p.filterTrailer(&x.req)
+			startTimer()
+		}}
+		x.req.Body = x.upload
+	}
+	err := p.retry(ctx, x)
+	if err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return err
+}
+
+// retry makes attempts until one succeeds or no other is allowed.
+func (p *Proxy) retry(ctx context.Context, x *exchange) error {
+	a := &x.attempts
+	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
+		changed, before := p.cfg.Node.Changed(), a.executed
+		err := p.attempt(ctx, x)
+		if err == nil {
+			return nil
+		}
+		if errors.Is(err, errDropped) {
+			a.executed, a.droppedBy = a.executed+1, x.node
+		} else if a.executed == before && !notExecuted(err) {
+			a.executed++
+		}
+		if a.executed > before || a.waitStart.IsZero() {
+			a.waitStart = time.Now()
+		}
+		if ctx.Err() != nil || !p.mayRetry(x, err) {
+			return err
+		}
+		a.unpinned = a.unpinned || !p.table().Has(x.session.node)
+		select {
+		case <-changed:
+		case <-time.After(backoff):
+		case <-ctx.Done():
+			return err
+		case <-p.cfg.Node.Done():
+			return err
+		}
+	}
+}
+
+// mayRetry reports whether another attempt may follow one that has failed with err.
+func (p *Proxy) mayRetry(x *exchange, err error) bool {
+	if errors.As(err, new(*http1.Error)) || x.upload != nil && x.upload.started.Load() {
+		return false
+	}
+	return x.attempts.executed <= p.retries(x) && time.Since(x.attempts.waitStart) < appWait
+}
+
+func notExecuted(err error) bool {
+	return errors.Is(err, sidecar.ErrNotRunning) || errors.As(err, new(*http1.Error)) || rpc.NotExecuted(err)
+}
+
+// retries returns how often a request may be sent again after an app may have executed it.
+func (p *Proxy) retries(x *exchange) int {
+	switch x.req.Method {
+	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:
+		return p.cfg.Retries
+	case http.MethodPut, http.MethodDelete:
+		if p.cfg.RetryIdempotent {
+			return p.cfg.Retries
+		}
+	}
+	return 0
+}
+
+// attempt sends a request to one app.
+func (p *Proxy) attempt(ctx context.Context, x *exchange) error {
+	dest, err := p.destination(x)
+	switch {
+	case err != nil:
+		return err
+	case dest.Peer == p.cfg.Node.Name():
+		x.node = dest.Peer
+		return p.callApp(ctx, x, x.upload.start)
+	case p.cfg.Trace != nil:
+		ctx = p.cfg.Trace(ctx, x.req.Fields.Get("Traceparent"))
+	}
+	if x.req.Body == nil && x.req.Upgrade == "" && !p.cfg.slowPath {
+		return p.forwardCall(ctx, x, dest)
+	}
+	return p.forwardStream(ctx, x, dest)
+}
+
+// destination returns where the next attempt goes. If that is this node, Peer is its name.
+func (p *Proxy) destination(x *exchange) (rpc.Dest, error) {
+	table, self, a := p.table(), p.cfg.Node.Name(), &x.attempts
+	if table.Len() == 0 && p.stopping() { // no other node remains
+		return rpc.Dest{Kind: rpc.ToPeer, Peer: self}, nil
+	}
+	if table.Len() == 0 {
+		_, why := p.cfg.Node.Ready()
+		return rpc.Dest{}, fmt.Errorf("%w on any node that this one knows: %s", sidecar.ErrNotRunning, why)
+	}
+	restarting := a.droppedBy != "" && time.Since(a.waitStart) < restartWait && p.cfg.Node.Table().Has(a.droppedBy)
+	node := ""
+	switch {
+	case x.key != "":
+		_, x.owner = table.Lookup(x.key)
+		if restarting && !table.Has(a.droppedBy) {
+			return rpc.Dest{}, fmt.Errorf("%w on %s", sidecar.ErrNotRunning, a.droppedBy)
+		}
+		if x.owner != self {
+			return rpc.Dest{Kind: rpc.ToKey, Key: x.key}, nil
+		}
+		node = self
+	case restarting:
+		node = a.droppedBy
+	case x.session.node != "" && !a.unpinned: // it may be missing from the table because it has just joined
+		node = x.session.node
+	case p.cfg.Affinity == Affinity{} && table.Has(self):
+		node = self
+	}
+	if node == "" || node == self && !table.Has(self) && !restarting {
+		return rpc.Dest{Kind: rpc.ToAny}, nil
+	}
+	return rpc.Dest{Kind: rpc.ToPeer, Peer: node}, nil
+}

@@ -1,0 +1,162 @@
+package proxy
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"math"
+	"net"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/pause"
+)
+
+const (
+	// maxConns limits the connections of clients, other than upgraded ones. At the limit, a new one
+	// evicts the one that has been idle longest.
+	maxConns = 10_000
+	// acceptBackoff is the wait after a temporary error of Accept, and for a free connection.
+	acceptBackoff = 50 * time.Millisecond
+	// drainIdle is how long a connection must have been idle for Drain to close it. A client that
+	// was active more recently may be sending its next request.
+	drainIdle = 500 * time.Millisecond
+	drainPoll = 10 * time.Millisecond
+)
+
+// server holds the listener and the connections of clients.
+//
+// Invariant: conns has every open connection. None is added once ctx is done.
+type server struct {
+	ctx    context.Context // done after Close
+	cancel context.CancelFunc
+	slots  chan struct{} // has an element for each connection that counts against maxConns
+	h2     *http.Server
+	h2In   *connListener
+
+	mu        sync.Mutex
+	listener  net.Listener
+	accepting sync.WaitGroup
+	conns     map[*clientConn]struct{}
+	tasks     sync.WaitGroup
+}
+
+func (s *server) init(p *Proxy) {
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.slots, s.conns = make(chan struct{}, maxConns), make(map[*clientConn]struct{})
+	s.h2 = p.newH2Server()
+}
+
+// Start serves the clients of l in the background, until Drain or Close. Call it once.
+func (p *Proxy) Start(l net.Listener) {
+	s := &p.server
+	s.listener, s.h2In = l, newConnListener(l.Addr())
+	s.accepting.Go(p.accept)
+	s.tasks.Go(func() { _ = s.h2.Serve(s.h2In) }) // fails only when it is closed
+	s.tasks.Go(p.maintain)
+}
+
+func (p *Proxy) accept() {
+	s := &p.server
+	for {
+		conn, err := s.listener.Accept()
+		switch {
+		case errors.Is(err, net.ErrClosed):
+			return
+		case err != nil: // such as too many open files
+			pause.For(s.ctx, acceptBackoff)
+		case !s.acquireSlot():
+			_ = conn.Close()
+		default:
+			p.startConn(conn)
+		}
+	}
+}
+
+// acquireSlot waits until another connection is allowed. It returns false after Close.
+func (s *server) acquireSlot() bool {
+	for s.ctx.Err() == nil {
+		if len(s.slots) == maxConns {
+			s.evictIdlest()
+		}
+		select {
+		case s.slots <- struct{}{}:
+			return true
+		case <-time.After(acceptBackoff):
+		}
+	}
+	return false
+}
+
+func (s *server) evictIdlest() {
+	var idlest *clientConn
+	earliest := int64(math.MaxInt64)
+	for _, c := range s.openConns() {
+		if since := c.idleSince.Load(); since > 0 && since < earliest {
+			idlest, earliest = c, since
+		}
+	}
+	if idlest != nil {
+		idlest.closeIfIdle(0)
+	}
+}
+
+func (s *server) openConns() []*clientConn {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Keys(s.conns))
+}
+
+// maintain closes followers whose key has moved, and idle connections to the app.
+func (p *Proxy) maintain() {
+	tick := time.NewTicker(appIdleTimeout)
+	defer tick.Stop()
+	for changed := p.cfg.Node.Changed(); ; {
+		select {
+		case <-changed:
+			changed = p.cfg.Node.Changed()
+			p.checkFollowers(false)
+		case <-tick.C:
+			p.pool.closeIdle(appIdleTimeout)
+		case <-p.server.ctx.Done():
+			return
+		}
+	}
+}
+
+// Drain stops accepting connections, and closes the idle ones, WebSockets and event streams. It
+// returns when the requests of all clients are complete, or ctx is done. Call it from a function
+// given to node.Node.OnDrain, so that the node can still forward requests.
+func (p *Proxy) Drain(ctx context.Context) {
+	s := &p.server
+	_ = s.listener.Close()
+	s.tasks.Go(func() { _ = s.h2.Shutdown(ctx) }) // sends GOAWAY
+	p.checkFollowers(true)
+	for pause.For(ctx, drainPoll) { // the first wait lets accept register its last connection
+		conns := s.openConns()
+		if len(conns) == 0 {
+			return
+		}
+		for _, c := range conns {
+			c.closeIfIdle(drainIdle)
+		}
+	}
+	p.cfg.Logger.Warn().Int("connections", len(s.openConns())).Msg("the drain timeout expired: aborting the requests of proxy clients")
+}
+
+// Close closes the listener and all connections, and waits for the proxy's goroutines.
+func (p *Proxy) Close() {
+	s := &p.server
+	s.cancel()
+	_ = s.listener.Close()
+	s.accepting.Wait()
+	_ = s.h2.Close()
+	p.checkFollowers(true)
+	for _, c := range s.openConns() {
+		_ = c.Close()
+	}
+	s.tasks.Wait()
+	p.pool.closeIdle(0)
+}

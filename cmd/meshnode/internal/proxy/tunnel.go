@@ -1,0 +1,154 @@
+package proxy
+
+import (
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
+)
+
+// duplex is a connection whose directions close separately.
+type duplex interface {
+	io.ReadWriteCloser
+	CloseWrite() error
+}
+
+// halfCloser makes a duplex of any connection.
+type halfCloser struct{ net.Conn }
+
+// CloseWrite implements duplex. It fails if the connection cannot be half-closed.
+func (h halfCloser) CloseWrite() error {
+	if half, ok := h.Conn.(duplex); ok {
+		return half.CloseWrite()
+	}
+	return errors.ErrUnsupported
+}
+
+// switchHead returns the 101 response of x, followed by what the app has sent after it.
+func switchHead(x *exchange) []byte { return append(x.resp.Append(nil), x.resp.Data...) }
+
+// tunnel copies in both directions after an upgrade, starting with toClient and toApp. It closes
+// both connections when the app has closed its direction. If the client closes its direction first,
+// the app may send until it has been silent for clientTimeout.
+func tunnel(client, app duplex, toClient, toApp []byte) {
+	defer client.Close()
+	defer app.Close()
+	down := &activityWriter{Writer: client}
+	appDone, clientDone := make(chan struct{}), make(chan struct{})
+	go func() {
+		err := relay(app, client, toApp)
+		if errors.Is(err, http1.ErrWrite) { // the app has stopped reading, but may still send
+			err = http1.Copy(io.Discard, client)
+		}
+		close(clientDone)
+		if err == nil {
+			_ = app.CloseWrite()
+			down.awaitSilence(appDone)
+		}
+		_ = app.Close()
+	}()
+	err := relay(down, app, toClient)
+	close(appDone)
+	if err == nil && client.CloseWrite() == nil {
+		// Closing while the client still sends would reset the connection and lose the last bytes.
+		select {
+		case <-clientDone:
+		case <-time.After(lingerTimeout):
+		}
+	}
+}
+
+// relay writes first, and then copies until EOF.
+func relay(to io.Writer, from io.Reader, first []byte) error {
+	if _, err := to.Write(first); err != nil {
+		return errors.Join(http1.ErrWrite, err)
+	}
+	return http1.Copy(to, from)
+}
+
+// activityWriter records whether it has been written to.
+type activityWriter struct {
+	io.Writer
+	active atomic.Bool
+}
+
+// Write implements io.Writer.
+func (w *activityWriter) Write(b []byte) (int, error) {
+	w.active.Store(true)
+	return w.Writer.Write(b)
+}
+
+// awaitSilence returns when done is closed, or nothing has been written for clientTimeout.
+func (w *activityWriter) awaitSilence(done <-chan struct{}) {
+	for w.active.Store(true); w.active.Swap(false); {
+		select {
+		case <-done:
+			return
+		case <-time.After(clientTimeout):
+		}
+	}
+}
+
+func isEventStream(resp *http1.Message) bool {
+	return strings.HasPrefix(resp.Fields.Get("Content-Type"), "text/event-stream")
+}
+
+// followers are the responses that never complete and whose clients reconnect: upgrades, and event
+// streams that answer a GET. The proxy closes them when their key moves and when it drains. Every
+// other response runs to completion, because its client could not resume it.
+type followers struct {
+	mu       sync.Mutex
+	all      map[*follower]struct{}
+	draining bool
+}
+
+type follower struct {
+	upstream io.Closer
+	key      string // empty: only a drain closes it
+	owner    string // of the key when the request was sent
+	node     string // that serves it; not the owner after a failover
+}
+
+// follow adds the response of x to the followers if it is one. The result removes it.
+func (p *Proxy) follow(x *exchange) (unfollow func()) {
+	if x.upstream == nil || x.resp.Status != http.StatusSwitchingProtocols && (x.req.Method != http.MethodGet || !isEventStream(&x.resp)) {
+		return func() {}
+	}
+	f, fs := &follower{x.upstream, x.key, x.owner, x.node}, &p.followers
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if fs.all == nil {
+		fs.all = make(map[*follower]struct{})
+	}
+	fs.all[f] = struct{}{}
+	p.checkFollowerLocked(f)
+	return func() {
+		fs.mu.Lock()
+		defer fs.mu.Unlock()
+		delete(fs.all, f)
+	}
+}
+
+// checkFollowers closes the followers whose key has moved, or all of them once drain was true.
+func (p *Proxy) checkFollowers(drain bool) {
+	fs := &p.followers
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	fs.draining = fs.draining || drain
+	for f := range fs.all {
+		p.checkFollowerLocked(f)
+	}
+}
+
+func (p *Proxy) checkFollowerLocked(f *follower) {
+	_, owner := p.table().Lookup(f.key)
+	if moved := f.key != "" && owner != f.owner && owner != f.node; p.followers.draining || moved && !p.cfg.KeepOnMove {
+		_ = f.upstream.Close()
+	}
+}
