@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"math/big"
 	"net/url"
+	"slices"
 	"time"
 )
 
@@ -112,16 +113,25 @@ func (a *Authority) IssueNodeAt(name string, from, to time.Time) (*Pair, error) 
 	return a.issue(template)
 }
 
-// IssueClient issues a certificate for a client that calls the mesh from outside. The name is for
-// people. No node can use the certificate.
+// IssueClient is IssueClientWithRole with the role "call".
 func (a *Authority) IssueClient(name string, valid time.Duration) (*Pair, error) {
+	return a.IssueClientWithRole(name, "call", valid)
+}
+
+// IssueClientWithRole issues a certificate for a client that calls the mesh from outside, with the
+// role "read", "call" or "admin". The name is for people. No node can use the certificate.
+func (a *Authority) IssueClientWithRole(name, role string, valid time.Duration) (*Pair, error) {
 	if err := checkName(name); err != nil {
 		return nil, err
+	}
+	if !slices.Contains(roles(), role) {
+		return nil, fmt.Errorf("certs: role %q; want one of %v", role, roles())
 	}
 	now := time.Now()
 	return a.issue(&x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, NotBefore: now.Add(-backdate), NotAfter: now.Add(valid),
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+		URIs:        []*url.URL{{Scheme: roleScheme, Opaque: role}},
 	})
 }
 

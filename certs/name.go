@@ -4,6 +4,7 @@ import (
 	"crypto/x509"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 )
 
@@ -32,13 +33,14 @@ func Names(node *x509.Certificate) []string {
 // the common name or, if there is none, the first of its DNS names, URIs and e-mail addresses. It
 // is empty if there is none of these. Subject does not identify nodes; see Names.
 func Subject(client *x509.Certificate) string {
+	uri := slices.IndexFunc(client.URIs, func(u *url.URL) bool { return u.Scheme != roleScheme })
 	switch {
 	case client.Subject.CommonName != "":
 		return client.Subject.CommonName
 	case len(client.DNSNames) > 0:
 		return client.DNSNames[0]
-	case len(client.URIs) > 0:
-		return client.URIs[0].String()
+	case uri >= 0:
+		return client.URIs[uri].String()
 	case len(client.EmailAddresses) > 0:
 		return client.EmailAddresses[0]
 	}

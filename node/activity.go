@@ -11,7 +11,7 @@ import (
 
 // Activity returns what a node does: the calls that it serves and makes, and what it has noticed
 // lately. Whoever asks again learns what has happened in between.
-var Activity = rpc.NewMethod[ActivityRequest, ActivityReply]("mesh.Activity", rpc.Idempotent())
+var Activity = rpc.NewMethod[ActivityRequest, ActivityReply]("mesh.Activity", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 
 type (
 	// ActivityRequest says which events the caller knows.

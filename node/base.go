@@ -26,6 +26,7 @@ type base struct {
 	outside bool // it is the calling part of a Client, and no member
 	log     zerolog.Logger
 	repeats zerolog.Logger // for lines that calls can cause at any rate
+	audit   zerolog.Logger // for admin calls; separate, so that a flood of other lines cannot hide them
 	boot    uint64
 	started time.Time // when New made the node
 
@@ -46,7 +47,7 @@ type base struct {
 
 func newBase(cfg Config) *base {
 	b := &base{cfg: cfg, log: cfg.Logger.With().Str("node", cfg.Name).Logger(), started: time.Now()}
-	b.repeats = repeats.Bound(b.log, 100)
+	b.repeats, b.audit = repeats.Bound(b.log, 100), repeats.Bound(b.log, 1000)
 	b.boot = membership.NewBootID(time.Now(), rand.New(rand.NewPCG(cfg.Sim.Seed, 0)))
 	b.running.Store(newInFlight())
 	b.methods.init()
@@ -60,7 +61,7 @@ func (b *base) since() time.Duration { return time.Since(b.started) + 1 }
 
 // identity returns this node's identity as a caller.
 func (b *base) identity() rpc.Identity {
-	return rpc.Identity{Name: b.cfg.Name, Member: true, Verified: b.cfg.TLS != nil}
+	return rpc.Identity{Name: b.cfg.Name, Member: true, Verified: b.cfg.TLS != nil, Role: rpc.RoleAdmin}
 }
 
 // notRunning is the error of a call that this node cannot make: it has not been started, or it

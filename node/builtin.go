@@ -16,24 +16,24 @@ import (
 var (
 	// Ping asks a node for its state. The goroutine that reads the connection answers it, so a live
 	// process answers even when it is busy.
-	Ping = rpc.NewMethod[PingRequest, PingReply]("mesh.Ping", rpc.Idempotent(), rpc.Inline())
+	Ping = rpc.NewMethod[PingRequest, PingReply]("mesh.Ping", rpc.Idempotent(), rpc.Inline(), rpc.Requires(rpc.RoleRead))
 	// Echo returns the data that it gets, and the name of the node that answered. Requests need not
 	// be an EchoRequest: any value is returned whole.
-	Echo = rpc.NewMethod[EchoRequest, EchoReply]("mesh.Echo", rpc.Idempotent())
+	Echo = rpc.NewMethod[EchoRequest, EchoReply]("mesh.Echo", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 	// echoAny is Echo as nodes serve it.
-	echoAny = rpc.NewMethod[any, EchoReply](Echo.Name(), rpc.Idempotent())
+	echoAny = rpc.NewMethod[any, EchoReply](Echo.Name(), rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 	// Members lists the members that a node knows, including dead ones.
-	Members = rpc.NewMethod[MembersRequest, MembersReply]("mesh.Members", rpc.Idempotent())
+	Members = rpc.NewMethod[MembersRequest, MembersReply]("mesh.Members", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 	// Owner returns the owners of keys by a node's table.
-	Owner = rpc.NewMethod[OwnerRequest, OwnerReply]("mesh.Owner", rpc.Idempotent())
+	Owner = rpc.NewMethod[OwnerRequest, OwnerReply]("mesh.Owner", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 	// Methods lists the methods that a node serves.
-	Methods = rpc.NewMethod[MethodsRequest, MethodsReply]("mesh.Methods", rpc.Idempotent())
+	Methods = rpc.NewMethod[MethodsRequest, MethodsReply]("mesh.Methods", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 	// Leave makes a node leave gracefully. It answers before the node leaves.
-	Leave = rpc.NewMethod[LeaveRequest, LeaveReply]("mesh.Leave", rpc.Idempotent())
-	// Forward makes a node carry a call into the mesh.
-	Forward = rpc.NewMethod[ForwardRequest, ForwardReply]("mesh.Forward")
+	Leave = rpc.NewMethod[LeaveRequest, LeaveReply]("mesh.Leave", rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
+	// Forward makes a node carry a call into the mesh. That call keeps the caller's role.
+	Forward = rpc.NewMethod[ForwardRequest, ForwardReply]("mesh.Forward", rpc.Requires(rpc.RoleRead))
 	// Statistics returns a node's counters.
-	Statistics = rpc.NewMethod[StatisticsRequest, StatisticsReply]("mesh.Stats", rpc.Idempotent())
+	Statistics = rpc.NewMethod[StatisticsRequest, StatisticsReply]("mesh.Stats", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 )
 
 type (
@@ -263,7 +263,10 @@ func (n *Node) ownersOfKeys(_ context.Context, req *OwnerRequest) (*OwnerReply, 
 }
 
 // leaveOnRequest answers first, because the drain waits for this call like for any other.
-func (n *Node) leaveOnRequest(context.Context, *LeaveRequest) (*LeaveReply, error) {
+func (n *Node) leaveOnRequest(ctx context.Context, _ *LeaveRequest) (*LeaveReply, error) {
+	if info, ok := rpc.InfoFrom(ctx); ok { // members too, whose admin calls are not otherwise logged
+		n.audit.Info().Stringer("caller", info.Caller).Str("peer", info.Peer).Msg("leave requested")
+	}
 	go func() {
 		if err := n.Stop(context.Background()); err != nil {
 			n.log.Warn().Err(err).Msg("leave asked for by a peer")

@@ -158,10 +158,15 @@ func (s *serving) awaitMember(in *mesh.Incoming) {
 // Somebody outside the cluster can hold a certificate of the CA, or claim any name where there are
 // no certificates.
 func (v *view) identityOf(p mesh.Identity) rpc.Identity {
-	who := rpc.Identity{Name: p.Subject, Verified: p.Verified}
+	who := rpc.Identity{Name: p.Subject, Verified: p.Verified, Role: directRole(p.Verified, p.Role)}
 	if known := v.lifeOf(p); known != nil {
 		who.Member = known.proof == proven
 		who.Verified = who.Verified && known.proof != lapsed
+		if who.Member {
+			who.Role = rpc.RoleAdmin
+		} else if known.proof == lapsed { // its connections outlive its certificate
+			who.Role = rpc.RoleCall
+		}
 	}
 	return who
 }
@@ -190,7 +195,7 @@ func (s *serving) callerOf(in *mesh.Incoming) rpc.Identity {
 	}
 	return rpc.Identity{
 		Name: string(m.CallerName), Member: m.Caller&mesh.CallerMember != 0,
-		Verified: m.Caller&mesh.CallerVerified != 0 && in.Peer().Verified,
+		Verified: m.Caller&mesh.CallerVerified != 0 && in.Peer().Verified, Role: carriedRole(m.Caller),
 	}
 }
 
@@ -248,6 +253,7 @@ func (cc *clientCall) caller() rpc.Identity {
 	if cc.call.For != nil {
 		who := *cc.call.For
 		who.Verified = who.Verified && cc.calling.cfg.TLS != nil // as another node would see it
+		who.Role = who.Role.Effective()
 		return who
 	}
 	return cc.calling.identity()

@@ -10,7 +10,7 @@ import (
 
 // Claim asks a node who served partitions last. With Take, the node also passes those that it
 // served itself on to the caller. Only members may call it, and only for themselves.
-var Claim = rpc.NewMethod[ClaimRequest, ClaimReply]("mesh.Claim", rpc.Idempotent(), rpc.Unlimited())
+var Claim = rpc.NewMethod[ClaimRequest, ClaimReply]("mesh.Claim", rpc.Idempotent(), rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
 
 type (
 	// ClaimRequest asks about partitions.

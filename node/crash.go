@@ -130,7 +130,7 @@ func isTimeout(err error) bool {
 
 // turnStream is open while its caller waits for the turn and while it has the turn. The one message
 // says that the turn has come.
-var turnStream = rpc.NewStream[turnRequest, turnReply]("mesh.Turn", rpc.Unlimited())
+var turnStream = rpc.NewStream[turnRequest, turnReply]("mesh.Turn", rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
 
 type (
 	turnRequest struct{}

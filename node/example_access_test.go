@@ -22,15 +22,15 @@ var (
 	Report = rpc.NewMethod[struct{}, struct{}]("counter.Report")
 )
 
-// access allows members to report, and the client admin to reset and to make nodes leave. Anybody
-// with a certificate may call the rest. It checks info.Caller, which is the same whichever member
+// access allows members to report, and the client admin to reset. Anybody
+// with the role call may call the rest. It checks info.Caller, which is the same whichever member
 // has carried the call, and not info.Peer.
 func access(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
 	may := true
 	switch info.Method {
 	case Report.Name():
 		may = info.Caller.Member
-	case Reset.Name(), node.Leave.Name():
+	case Reset.Name():
 		may = info.Caller.Name == "admin" && info.Caller.Verified && !info.Caller.Member
 	}
 	if !may {

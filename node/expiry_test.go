@@ -175,7 +175,10 @@ func TestIdentityByProof(t *testing.T) {
 		r := new(routing)
 		r.view.Store(&view{peers: map[string]*peer{"x": {boot: 7, proof: c.proof}}})
 		id := mesh.Identity{Name: "x", Subject: "x", Boot: c.boot, Verified: true}
-		want := rpc.Identity{Name: "x", Member: c.member, Verified: c.verified}
+		want := rpc.Identity{Name: "x", Member: c.member, Verified: c.verified, Role: rpc.RoleCall}
+		if c.member {
+			want.Role = rpc.RoleAdmin
+		}
 		if got, vouched := r.view.Load().identityOf(id), r.vouches(id); got != want || vouched != c.vouched {
 			t.Errorf("%v, boot id %d: %+v, vouched for: %v", c.proof, c.boot, got, vouched)
 		}

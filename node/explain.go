@@ -12,11 +12,11 @@ import (
 // These methods explain where keys go.
 var (
 	// Explain returns how a node sees one key.
-	Explain = rpc.NewMethod[ExplainRequest, ExplainReply]("mesh.Explain", rpc.Idempotent())
+	Explain = rpc.NewMethod[ExplainRequest, ExplainReply]("mesh.Explain", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 	// Ring returns how a node's table divides the keys, and the latest changes of the table.
-	Ring = rpc.NewMethod[RingRequest, RingReply]("mesh.Ring", rpc.Idempotent())
+	Ring = rpc.NewMethod[RingRequest, RingReply]("mesh.Ring", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 	// Metrics returns everything that a node counts and times, in the text format of Prometheus.
-	Metrics = rpc.NewMethod[MetricsRequest, MetricsReply]("mesh.Metrics", rpc.Idempotent())
+	Metrics = rpc.NewMethod[MetricsRequest, MetricsReply]("mesh.Metrics", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 )
 
 type (

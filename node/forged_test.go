@@ -18,9 +18,10 @@ func TestCallerCannotBeForged(t *testing.T) {
 	bothWays(t, func(t *testing.T, l *whoLab) {
 		secure := l.pki != nil
 		const all = mesh.Carried | mesh.CallerMember | mesh.CallerVerified
-		cli, x := rpc.Identity{}, rpc.Identity{Name: "x", Verified: secure}
+		cli, x := rpc.Identity{Role: rpc.RoleAdmin}, rpc.Identity{Name: "x", Role: rpc.RoleAdmin}
 		if secure {
-			cli = rpc.Identity{Name: "cli", Verified: true}
+			cli = rpc.Identity{Name: "cli", Verified: true, Role: rpc.RoleCall}
+			x.Verified, x.Role = true, rpc.RoleCall
 		}
 		client, named := l.stranger(t, "", 0, l.a), l.stranger(t, "x", 7, l.a)
 		meta := func(m mesh.Meta) mesh.Meta { m.Partition = mesh.NoPartition; return m }
@@ -121,7 +122,7 @@ func TestCallerCannotBeForged(t *testing.T) {
 			if err := errOf(who.Call(t.Context(), node, &whoRequest{ID: "node"})); err != nil {
 				t.Fatal(err)
 			}
-			if got, want := l.sightings(t, "node", 1)[0].Caller, (rpc.Identity{Name: "b", Verified: true}); got != want {
+			if got, want := l.sightings(t, "node", 1)[0].Caller, (rpc.Identity{Name: "b", Verified: true, Role: rpc.RoleCall}); got != want {
 				t.Errorf("a client with the certificate of a node is %+v, want %+v", got, want)
 			}
 		}

@@ -40,7 +40,7 @@ func asMembership(err error) error {
 // Reach asks a node to test whether it can reach the caller at the address that the caller
 // advertises. A joining node asks this before it is let in. Only nodes may call it, and only about
 // themselves. The answer says no more than whether the caller can be reached, and how.
-var Reach = rpc.NewMethod[ReachRequest, ReachReply]("mesh.Reach", rpc.Idempotent(), rpc.Unlimited())
+var Reach = rpc.NewMethod[ReachRequest, ReachReply]("mesh.Reach", rpc.Idempotent(), rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
 
 type (
 	// ReachRequest says who the caller is and where it can be reached.

@@ -18,12 +18,12 @@ func TestCaller(t *testing.T) {
 	t.Parallel()
 	bothWays(t, func(t *testing.T, l *whoLab) {
 		secure := l.pki != nil
-		a, cli := rpc.Identity{Name: "a", Member: true, Verified: secure}, rpc.Identity{}
+		a, cli := rpc.Identity{Name: "a", Member: true, Verified: secure, Role: rpc.RoleAdmin}, rpc.Identity{Role: rpc.RoleAdmin}
 		if secure {
-			cli = rpc.Identity{Name: "cli", Verified: true}
+			cli = rpc.Identity{Name: "cli", Verified: true, Role: rpc.RoleCall}
 		}
 		guest := rpc.Identity{Name: "guest", Verified: true} // which nobody believes without TLS
-		believed := rpc.Identity{Name: "guest", Verified: secure}
+		believed := rpc.Identity{Name: "guest", Verified: secure, Role: rpc.RoleCall}
 		keys := map[string]string{"a": keysOwned(l.a, 1, "a")[0], "b": keysOwned(l.a, 1, "b", "c")[0], "c": keysOwned(l.a, 1, "c", "b")[0]}
 		remote, here := keys["b"], keys["a"]
 		c := l.client(t, l.a, "")
@@ -132,7 +132,7 @@ func TestCaller(t *testing.T) {
 			}, 1, cli, "a", remote},
 			{"handler", func(id string) error { // whose call is its node's own
 				return errOf(who.Call(t.Context(), c, &whoRequest{ID: id + " first", On: keys["c"]}, rpc.Peer("b")))
-			}, 0, rpc.Identity{Name: "b", Member: true, Verified: secure}, "b", keys["c"]},
+			}, 0, rpc.Identity{Name: "b", Member: true, Verified: secure, Role: rpc.RoleAdmin}, "b", keys["c"]},
 		} {
 			id := p.what
 			if p.times == 0 {
@@ -175,9 +175,9 @@ func TestCallerThroughOthers(t *testing.T) {
 	t.Parallel()
 	bothWays(t, func(t *testing.T, l *whoLab) {
 		secure := l.pki != nil
-		a, cli := rpc.Identity{Name: "a", Member: true, Verified: secure}, rpc.Identity{}
+		a, cli := rpc.Identity{Name: "a", Member: true, Verified: secure, Role: rpc.RoleAdmin}, rpc.Identity{Role: rpc.RoleAdmin}
 		if secure {
-			cli = rpc.Identity{Name: "cli", Verified: true}
+			cli = rpc.Identity{Name: "cli", Verified: true, Role: rpc.RoleCall}
 		}
 		c := l.client(t, l.a, "")
 		l.wires.lose(l.b)
@@ -250,7 +250,7 @@ func TestMemberByTheView(t *testing.T) {
 			t.Fatal(err)
 		}
 		reply.Release()
-		want := rpc.Identity{Name: "x", Member: c.want}
+		want := rpc.Identity{Name: "x", Member: c.want, Role: rpc.RoleAdmin}
 		if got := l.sightings(t, id, 1)[0].Caller; got != want {
 			t.Errorf("%d: %+v, want %+v", i, got, want)
 		}
@@ -299,7 +299,7 @@ func TestCallerThatHasJustJoined(t *testing.T) {
 		}
 		know(l.b, "x", nil)
 		for id, want := range map[string]rpc.Identity{
-			"itself": {Name: "x", Member: true, Verified: l.pki != nil}, "for another": {Name: "guest"},
+			"itself": {Name: "x", Member: true, Verified: l.pki != nil, Role: rpc.RoleAdmin}, "for another": {Name: "guest", Role: rpc.RoleCall},
 		} {
 			if got := l.sightings(t, id, 1)[0].Caller; got != want {
 				t.Errorf("%s: %+v, want %+v", id, got, want)

@@ -63,7 +63,13 @@ func (cc *clientCall) local(ctx context.Context, key info) (outcome, error) {
 		return missing, cc.refusedHere(rpc.Errorf(rpc.Unimplemented, "%s", n.serving.whyUnserved(call.Spec.Name(), key)))
 	case h.Spec.Streams() != call.Spec.Streams():
 		return missing, cc.refusedHere(rpc.Errorf(rpc.Unimplemented, "%s is %s", h.Spec.Name(), shapeOf(h.Spec)))
-	case h.Spec.Streams():
+	}
+	if call.For != nil { // this node itself is admin
+		if denied := n.serving.authorize(h.Spec.Name(), h.Spec.Role(), cc.caller()); denied != nil {
+			return done, cc.refusedHere(denied)
+		}
+	}
+	if h.Spec.Streams() {
 		return done, cc.localStream(ctx, key, h)
 	}
 	ticket, refused := n.serving.take(h, cc.priority)

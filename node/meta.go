@@ -23,7 +23,7 @@ func ownMeta(ctx context.Context, call *rpc.Call) mesh.Meta {
 
 // state writes into m the identity of the caller that this node carries a call for.
 func state(m *mesh.Meta, who *rpc.Identity) {
-	m.Caller, m.CallerName = mesh.Carried, []byte(who.Name)
+	m.Caller, m.CallerName = mesh.Carried+mesh.CallerRole*mesh.Caller(who.Role.Effective()), []byte(who.Name)
 	if who.Member {
 		m.Caller |= mesh.CallerMember
 	}

@@ -215,6 +215,7 @@ const (
 	BadBodies                         // requests that could not be expanded or decoded
 	KeyedUnserved                     // calls to keys of this node for methods that it does not serve
 	CallersRefused                    // calls whose sender was not believed about the caller
+	CallsDenied                       // calls whose caller lacked the required role
 
 	IdentitiesProven  // members that proved their identity by TLS
 	IdentitiesRefused // failed tries of a member to prove it
@@ -255,6 +256,7 @@ var counters = [counterCount]struct{ name, help string }{
 	BadBodies:          {"bad_bodies", "Requests that could not be expanded or decoded. A rise means callers with other types or a broken encoder."},
 	KeyedUnserved:      {"keyed_unserved", "Calls by key for keys that this node owns, of methods that it does not serve. Either nobody serves the service, or its members serve different methods of it."},
 	CallersRefused:     {"callers_refused", "Calls whose sender was not believed for whom it carries them. Any rise means a member that is not proven, or a liar."},
+	CallsDenied:        {"calls_denied", "Calls rejected because the caller lacks the role that the method requires. An increase means a misconfigured or misused credential; the log names the caller."},
 	IdentitiesProven:   {"identities_proven", "Members that proved by their certificate who they are. A rise goes with members that join or restart."},
 	IdentitiesRefused:  {"identities_refused", "Tries at which a member did not prove who it is. A rise means wrong or expired certificates; the log names the member."},
 	IdentitiesLapsed:   {"identities_lapsed", "Members that were proven and are no more: their certificate has expired, or its CA is not trusted any more. Any rise means a certificate to replace; the log names the member."},

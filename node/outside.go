@@ -16,7 +16,7 @@ import (
 
 // Watch tells a client which members there are, and what they serve: all of them first, and then
 // each change. From that, a client computes the same tables as the members.
-var Watch = rpc.NewStream[WatchRequest, WatchEvent]("mesh.Watch")
+var Watch = rpc.NewStream[WatchRequest, WatchEvent]("mesh.Watch", rpc.Requires(rpc.RoleRead))
 
 type (
 	// WatchRequest is empty. A watch ends when its caller closes the stream.

@@ -34,9 +34,12 @@ func (p *programs) find(service string) *program {
 	return found
 }
 
-// mayOffer lets the server interceptors decide about mesh.Serve, as about any built-in method. Its
-// request is a *[]string of the services.
+// mayOffer checks the role and runs the server interceptors for mesh.Serve, as for any built-in
+// method. Its request is a *[]string of the services.
 func (s *serving) mayOffer(ctx context.Context, about rpc.Info, services []string) (err error) {
+	if denied := s.authorize(about.Method, rpc.RoleCall, about.Caller); denied != nil {
+		return denied
+	}
 	ctx, info := rpc.WithInfo(ctx, about)
 	var passed atomic.Bool
 	last := &rpc.Handler{Serve: func(context.Context, any) (any, error) {
@@ -139,8 +142,8 @@ func sameHost(local, remote net.Addr) bool {
 }
 
 // ServeMsgpackRPC serves MessagePack-RPC clients that connect to l, until the node ends. It is for
-// a Unix socket, whose file says who may connect. Its clients may serve methods. It closes l, and
-// returns nil when the node has ended, and otherwise the error of l.
+// a Unix socket, whose file says who may connect. Its clients are admin and may serve methods. It
+// closes l, and returns nil when the node has ended, and otherwise the error of l.
 func (n *Node) ServeMsgpackRPC(l net.Listener) error {
 	defer l.Close()
 	defer context.AfterFunc(n.ctx, func() { _ = l.Close() })()
@@ -148,7 +151,7 @@ func (n *Node) ServeMsgpackRPC(l net.Listener) error {
 		nc, err := l.Accept()
 		switch {
 		case err == nil:
-			go n.serving.msgpackRPC.ServeConn(nc, mprpc.Client{MayServe: true})
+			go n.serving.msgpackRPC.ServeConn(nc, mprpc.Client{Identity: rpc.Identity{Role: rpc.RoleAdmin}, MayServe: true})
 		case n.ctx.Err() != nil:
 			return nil
 		case errors.Is(err, net.ErrClosed):

@@ -138,7 +138,7 @@ type handlerContext interface {
 
 func (c *servedContext) about() *rpc.Info { return &c.Info }
 
-// admit decides whether this node serves a call. It checks the caller that the call is carried for,
+// admit decides whether this node serves a call. It checks the caller and its role,
 // and the key, which it describes in key. If the node does not serve the call, admit has answered
 // it.
 func (s *serving) admit(in *mesh.Incoming, h *handler, key *info) bool {
@@ -147,7 +147,7 @@ func (s *serving) admit(in *mesh.Incoming, h *handler, key *info) bool {
 	if (in.Meta.Caller != 0 || len(s.cfg.Interceptors.Server) > 0) && h.Spec != Claim.Spec() && h.Spec != Reach.Spec() {
 		s.awaitMember(in)
 	}
-	if in.Meta.Caller != 0 && !s.believes(in) || len(in.Meta.User) > 0 && !s.mayDeliver(in) {
+	if in.Meta.Caller != 0 && !s.believes(in) || len(in.Meta.User) > 0 && !s.mayDeliver(in) || !s.authorizeRemote(in, h.Spec) {
 		return false
 	}
 	if in.Meta.Partition == mesh.NoPartition {

@@ -64,7 +64,8 @@ func (s *serving) msgpackRPCStreams() func(net.Conn) {
 	}
 	return func(nc net.Conn) {
 		who := mprpc.Client{Until: mesh.CertificateEnd(nc), MayServe: sameHost(nc.LocalAddr(), nc.RemoteAddr())}
-		who.Name, who.Verified = mesh.CertificateName(nc)
+		id := mesh.CertificateIdentity(nc)
+		who.Identity = rpc.Identity{Name: id.Subject, Verified: id.Verified, Role: directRole(id.Verified, id.Role)}
 		s.msgpackRPC.ServeConn(nc, who)
 	}
 }

@@ -16,7 +16,7 @@ import (
 
 // Transfer brings the state of partitions from their former owner. Only members may open it, and
 // only for themselves.
-var Transfer = rpc.NewStream[TransferRequest, TransferReply]("mesh.Transfer")
+var Transfer = rpc.NewStream[TransferRequest, TransferReply]("mesh.Transfer", rpc.Requires(rpc.RoleAdmin))
 
 type (
 	// TransferRequest asks for partitions. Later ones only say what has arrived, and what is

@@ -65,7 +65,7 @@ func TestCallerOfDurableCalls(t *testing.T) {
 			if *then == "" {
 				return then, nil
 			}
-			_, err := who.Enqueue(ctx, tx, new(string), rpc.Key(*then), rpc.OnBehalf(rpc.Identity{Name: "child"}))
+			_, err := who.Enqueue(ctx, tx, new(string), rpc.Key(*then), rpc.OnBehalf(rpc.Identity{Name: "child", Role: rpc.RoleCall}))
 			if err == nil {
 				_, err = who.Enqueue(ctx, tx, new(string), rpc.Key(*then))
 			}
@@ -75,13 +75,13 @@ func TestCallerOfDurableCalls(t *testing.T) {
 	a, b := h.start("a"), h.start("b")
 	h.allHeld(a, b)
 	here, there := keyOf(a, "a"), keyOf(a, "b")
-	self, other := rpc.Identity{Name: "a", Member: true}, rpc.Identity{Name: "b", Member: true}
+	self, other := rpc.Identity{Name: "a", Member: true, Role: rpc.RoleAdmin}, rpc.Identity{Name: "b", Member: true, Role: rpc.RoleAdmin}
 	c, err := node.Dial(t.Context(), a.n.Addr().String(), node.ClientConfig{HomeOnly: true})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(c.Close)
-	admin := rpc.Identity{Name: "admin", Verified: true}
+	admin := rpc.Identity{Name: "admin", Verified: true, Role: rpc.RoleAdmin}
 	for _, key := range []string{here, there} {
 		for what, one := range map[string]struct {
 			enqueue func() error
@@ -90,16 +90,16 @@ func TestCallerOfDurableCalls(t *testing.T) {
 			"the node": {func() error { return errOf(who.Enqueue(t.Context(), a.box, new(string), rpc.Key(key))) }, self},
 			"for somebody": {func() error {
 				return errOf(who.Enqueue(t.Context(), a.box, new(string), rpc.Key(key), rpc.OnBehalf(rpc.Identity{Name: "x", Member: true})))
-			}, rpc.Identity{Name: "x", Member: true}},
+			}, rpc.Identity{Name: "x", Member: true, Role: rpc.RoleCall}},
 			"a client": {func() error {
 				return errOf(EnqueueMethod.Call(t.Context(), c, &EnqueueRequest{Method: who.Name(), Key: key, Body: []byte{0xa0}}))
-			}, rpc.Identity{}},
+			}, rpc.Identity{Role: rpc.RoleAdmin}},
 			"a member by its box": {func() error {
 				return errOf(EnqueueMethod.Call(t.Context(), b.n, &EnqueueRequest{Method: who.Name(), Key: key, Body: []byte{0xa0}}, rpc.Peer("a")))
 			}, other},
 			"a gateway": {func() error {
 				return errOf(EnqueueMethod.Call(t.Context(), b.n, &EnqueueRequest{Method: who.Name(), Key: key, Body: []byte{0xa0}}, rpc.Peer("a"), rpc.OnBehalf(admin)))
-			}, rpc.Identity{Name: "admin"}}, // not verified, because there is no TLS
+			}, rpc.Identity{Name: "admin", Role: rpc.RoleAdmin}}, // not verified, because there is no TLS
 		} {
 			if err := one.enqueue(); err != nil {
 				t.Fatalf("%s: %v", what, err)
@@ -109,12 +109,12 @@ func TestCallerOfDurableCalls(t *testing.T) {
 			}
 		}
 	}
-	if _, err := who.Enqueue(t.Context(), a.box, &there, rpc.Key(here), rpc.OnBehalf(rpc.Identity{Name: "parent"})); err != nil {
+	if _, err := who.Enqueue(t.Context(), a.box, &there, rpc.Key(here), rpc.OnBehalf(rpc.Identity{Name: "parent", Role: rpc.RoleCall})); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []sighting{
-		{rpc.Identity{Name: "parent"}, rpc.Identity{Name: "parent"}, "a", here},
-		{rpc.Identity{Name: "child"}, rpc.Identity{Name: "child"}, "a", there},
+		{rpc.Identity{Name: "parent", Role: rpc.RoleCall}, rpc.Identity{Name: "parent", Role: rpc.RoleCall}, "a", here},
+		{rpc.Identity{Name: "child", Role: rpc.RoleCall}, rpc.Identity{Name: "child", Role: rpc.RoleCall}, "a", there},
 		{self, self, "a", there}, // calls enqueued by a handler belong to its node
 	} {
 		if got := receive(t, seen); got != want {
@@ -124,7 +124,7 @@ func TestCallerOfDurableCalls(t *testing.T) {
 	if _, err := who.Call(t.Context(), c, new(string), rpc.Key(there)); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := receive(t, seen), (sighting{peer: "a", key: there}); got != want {
+	if got, want := receive(t, seen), (sighting{ofInfo: rpc.Identity{Role: rpc.RoleAdmin}, caller: rpc.Identity{Role: rpc.RoleAdmin}, peer: "a", key: there}); got != want {
 		t.Errorf("an ordinary call: %+v, want %+v", got, want)
 	}
 }
@@ -137,7 +137,7 @@ func TestCallerOutlivesTheProcess(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	admin := rpc.Identity{Name: "admin", Verified: true}
+	admin := rpc.Identity{Name: "admin", Verified: true, Role: rpc.RoleAdmin}
 	if _, err := addMethod.Enqueue(t.Context(), box, &add{N: 1}, rpc.Key("k"), rpc.ID("x"), rpc.OnBehalf(admin)); err != nil {
 		t.Fatal(err)
 	}

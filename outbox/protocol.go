@@ -12,9 +12,9 @@ import (
 // bounded, and the next request says which partitions have reached the caller's disk. Refuse makes
 // a box promise not to take a partition that was being handed to it.
 var (
-	whereMethod  = rpc.NewMethod[whereRequest, whereReply]("outbox.Where", rpc.Idempotent(), rpc.Unlimited())
-	fetchMethod  = rpc.NewMethod[fetchRequest, fetchReply]("outbox.Fetch", rpc.Idempotent(), rpc.Unlimited())
-	refuseMethod = rpc.NewMethod[moving, refuseReply]("outbox.Refuse", rpc.Idempotent(), rpc.Unlimited())
+	whereMethod  = rpc.NewMethod[whereRequest, whereReply]("outbox.Where", rpc.Idempotent(), rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
+	fetchMethod  = rpc.NewMethod[fetchRequest, fetchReply]("outbox.Fetch", rpc.Idempotent(), rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
+	refuseMethod = rpc.NewMethod[moving, refuseReply]("outbox.Refuse", rpc.Idempotent(), rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
 )
 
 type (

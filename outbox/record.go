@@ -135,13 +135,14 @@ const (
 	callerGiven    = 1
 	callerMember   = 2
 	callerVerified = 4
+	callerRole     = 8 // times the role; 0 in old records, which stands for rpc.RoleCall
 )
 
 func appendCaller(b []byte, who *rpc.Identity) []byte {
 	if who == nil {
 		return append(b, 0)
 	}
-	bits := byte(callerGiven)
+	bits := callerGiven + callerRole*byte(who.Role.Effective())
 	if who.Member {
 		bits |= callerMember
 	}
@@ -161,7 +162,10 @@ func (d *reader) caller() *rpc.Identity {
 		d.bad = true
 		return nil
 	}
-	return &rpc.Identity{Name: d.text(), Member: bits[0]&callerMember != 0, Verified: bits[0]&callerVerified != 0}
+	return &rpc.Identity{
+		Name: d.text(), Member: bits[0]&callerMember != 0, Verified: bits[0]&callerVerified != 0,
+		Role: rpc.Role(bits[0] / callerRole).Effective(),
+	}
 }
 
 // ending is how a call ended. A done call has a reply, a dead one a code and a message.

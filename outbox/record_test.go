@@ -22,6 +22,7 @@ func drawCall(t *rapid.T) callRecord {
 	copy(r.hash[:], rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "hash"))
 	if rapid.Bool().Draw(t, "for somebody") {
 		r.caller = &rpc.Identity{Name: rapid.String().Draw(t, "caller"), Member: rapid.Bool().Draw(t, "member"), Verified: rapid.Bool().Draw(t, "verified")}
+		r.caller.Role = rpc.Role(rapid.IntRange(1, 3).Draw(t, "role"))
 	}
 	if m := rapid.MapOf(rapid.String(), rapid.String()).Draw(t, "metadata"); len(m) > 0 {
 		r.metadata = rpc.Metadata(m)

@@ -14,15 +14,15 @@ var (
 	// EnqueueMethod enqueues a call in the node's box.
 	EnqueueMethod = rpc.NewMethod[EnqueueRequest, EnqueueReply]("outbox.Enqueue", rpc.Unlimited())
 	// AwaitMethod waits for the end of a call.
-	AwaitMethod = rpc.NewMethod[AwaitRequest, AwaitReply]("outbox.Await", rpc.Idempotent(), rpc.Unlimited())
+	AwaitMethod = rpc.NewMethod[AwaitRequest, AwaitReply]("outbox.Await", rpc.Idempotent(), rpc.Unlimited(), rpc.Requires(rpc.RoleRead))
 	// StatusMethod returns the state of the box.
-	StatusMethod = rpc.NewMethod[StatusRequest, Status]("outbox.Status", rpc.Idempotent())
+	StatusMethod = rpc.NewMethod[StatusRequest, Status]("outbox.Status", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 	// ListMethod lists calls.
-	ListMethod = rpc.NewMethod[ListRequest, ListReply]("outbox.List", rpc.Idempotent())
+	ListMethod = rpc.NewMethod[ListRequest, ListReply]("outbox.List", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 	// ShowMethod returns one call with its request and reply.
-	ShowMethod = rpc.NewMethod[ShowRequest, CallInfo]("outbox.Show", rpc.Idempotent())
+	ShowMethod = rpc.NewMethod[ShowRequest, CallInfo]("outbox.Show", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 	// DecideMethod retries or drops a dead letter, or cancels a pending call.
-	DecideMethod = rpc.NewMethod[DecideRequest, DecideReply]("outbox.Decide")
+	DecideMethod = rpc.NewMethod[DecideRequest, DecideReply]("outbox.Decide", rpc.Requires(rpc.RoleAdmin))
 )
 
 type (

@@ -9,8 +9,8 @@ package rpc
 // Invariant: an identity with Member set has a Name.
 type Identity struct {
 	// Name is the name of the calling node. For a client with TLS it comes from the client's
-	// certificate: the common name, else the first of the DNS names, URIs and e-mail addresses. It
-	// is empty for a client without TLS.
+	// certificate: the common name, else the first of the DNS names, URIs and e-mail addresses. For
+	// an HTTP client with a token it is the token's name. Otherwise it is empty.
 	Name string
 	// Member reports whether the caller is a live member of the cluster, as the serving node sees
 	// it. With TLS, the caller must also have proved it. A member that has just joined does not
@@ -19,6 +19,9 @@ type Identity struct {
 	// Verified reports whether Name comes from a certificate that the cluster trusts. It is false
 	// without TLS, where a name is only a claim.
 	Verified bool
+	// Role is the caller's level of access. Members have RoleAdmin, and so has every caller where
+	// no credentials are configured. A handler never sees zero; in OnBehalf it means RoleCall.
+	Role Role
 }
 
 // String describes the identity for people, such as "member node-1" or `client "admin"`.

@@ -19,6 +19,7 @@ type Spec struct {
 	unlimited  bool
 	compress   Compression
 	priority   Priority
+	role       Role
 	policy     CallPolicy
 	request    codec
 	reply      codec

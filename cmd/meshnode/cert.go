@@ -24,7 +24,7 @@ ends of a connection (extended key usages serverAuth and clientAuth).`
 
 const certExample = `  meshnode cert ca
   meshnode cert issue node-1 node-2 node-3
-  meshnode cert issue --client admin`
+  meshnode cert issue --client admin --role admin`
 
 const certCALong = `Makes a CA: its certificate, ca.crt, which every node and client needs, and its
 private key, ca.key, which only 'meshnode cert issue' needs. Whoever has the key
@@ -37,6 +37,8 @@ new certificate alone. Nodes notice new files by themselves.`
 const certIssueLong = `Makes a certificate with a private key for each NAME, signed by the CA in --dir:
 NAME.crt and NAME.key, for the node that runs as --name NAME. With --client they
 are for callers from outside: the name is for people, and no node can use them.
+Their --role is read (inspect the cluster), call (also call its methods) or admin
+(also make nodes leave, and decide on dead letters).
 
 Files that are there are never overwritten without --force. A node notices new
 files within a second, and no connection is dropped.`
@@ -47,6 +49,7 @@ type certFlags struct {
 	days   int
 	name   string
 	client bool
+	role   string
 	force  bool
 }
 
@@ -99,7 +102,7 @@ func newCertIssue(a *app) *cobra.Command {
 		Short: "Make certificates for nodes or clients",
 		Long:  certIssueLong,
 		Example: `  meshnode cert issue node-1 node-2 node-3
-  meshnode cert issue --client admin
+  meshnode cert issue --client admin --role admin
   meshnode cert issue node-1 --force --days 30
   meshnode run --name node-1 --join 127.0.0.1:7101 --gossip-key @gossip.key \
     --tls-ca certs/ca.crt --tls-cert certs/node-1.crt --tls-key certs/node-1.key`,
@@ -109,10 +112,16 @@ func newCertIssue(a *app) *cobra.Command {
 			}
 			return nil
 		},
-		RunE: action(func(_ context.Context, _ *cobra.Command, args []string) error { return a.certIssue(f, args) }),
+		RunE: action(func(_ context.Context, cmd *cobra.Command, args []string) error {
+			if given(cmd, "role") && !f.client {
+				return usagef("--role needs --client; a node is admin as a member of its cluster")
+			}
+			return a.certIssue(f, args)
+		}),
 	}
 	f.add(cmd, certs.DefaultValid)
 	cmd.Flags().BoolVar(&f.client, "client", false, "make certificates for callers from outside, not for nodes")
+	choiceFlag(cmd, &f.role, "role", "", "call", "the `role` of a client: read, call or admin", "read", "call", "admin")
 	a.outputFlag(cmd)
 	return cmd
 }
@@ -203,7 +212,9 @@ func (a *app) certIssue(f *certFlags, names []string) error {
 func (f *certFlags) issue(ca *certs.Authority, name string, one *issued) (*certs.Pair, error) {
 	issue := ca.IssueNode
 	if f.client {
-		issue = ca.IssueClient
+		issue = func(name string, valid time.Duration) (*certs.Pair, error) {
+			return ca.IssueClientWithRole(name, f.role, valid)
+		}
 	}
 	if strings.EqualFold(name, "ca") {
 		return nil, usagef("the name %q would take the files of the CA", name)

@@ -65,6 +65,6 @@ func writeDevTLS(dir string, procs []*process) (*tlsFlags, error) {
 		}
 		p.args = append(p.args, "--gossip-key", "@"+gossip, "--tls-ca", f.ca, "--tls-cert", f.cert, "--tls-key", f.key)
 	}
-	pair, err := ca.IssueClient(devClient, certs.DefaultValid)
+	pair, err := ca.IssueClientWithRole(devClient, "admin", certs.DefaultValid)
 	return write(devClient, pair, err)
 }

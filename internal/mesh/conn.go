@@ -33,6 +33,7 @@ type Identity struct {
 	Cluster  string
 	Boot     uint64 // distinguishes successive processes with the same name
 	Subject  string // Name or, for a client, the name in its certificate; empty: none
+	Role     string // in its certificate, as certs.Role returns it
 	Verified bool   // by TLS
 }
 

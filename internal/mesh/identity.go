@@ -56,25 +56,26 @@ func (ep *Endpoint) provenFirst(nc net.Conn, want string) error {
 
 // identityOf returns the identity of the peer that has sent h on the stream.
 func identityOf(nc net.Conn, h *wire.Hello) Identity {
-	id := Identity{Name: h.Name, Cluster: h.Cluster, Boot: h.Boot, Subject: h.Name}
-	var name string
-	if name, id.Verified = CertificateName(nc); h.Name == "" {
-		id.Subject = name
+	id := CertificateIdentity(nc)
+	id.Name, id.Cluster, id.Boot = h.Name, h.Cluster, h.Boot
+	if h.Name != "" {
+		id.Subject = h.Name
 	}
 	return id
 }
 
-// CertificateName returns the name in the certificate of the client at the other end of a stream
-// that a Port has handed over. See certs.Subject. verified is false for a stream without TLS.
-func CertificateName(nc net.Conn) (name string, verified bool) {
+// CertificateIdentity returns the Subject and Role in the certificate of the client at the other
+// end of a stream that a Port has handed over. It is zero for a stream without TLS.
+func CertificateIdentity(nc net.Conn) Identity {
 	if p, ok := nc.(*prefixed); ok {
 		nc = p.Conn
 	}
 	s, ok := nc.(*tlsStream)
 	if !ok {
-		return "", false
+		return Identity{}
 	}
-	return certs.Subject(s.ConnectionState().PeerCertificates[0]), true
+	leaf := s.ConnectionState().PeerCertificates[0]
+	return Identity{Subject: certs.Subject(leaf), Role: certs.Role(leaf), Verified: true}
 }
 
 // Certificates returns the certificates with which the peer has proved its name, its own

@@ -36,6 +36,7 @@ type Caller = wire.Caller
 // The bits of Caller.
 const (
 	Carried        = wire.Carried
+	CallerRole     = wire.CallerRole
 	CallerMember   = wire.CallerMember
 	CallerVerified = wire.CallerVerified
 )

@@ -182,6 +182,9 @@ func isNode(leaf *x509.Certificate, name string) error {
 
 // forNodes returns nil if a certificate may be used at both ends of a connection, as nodes need.
 func forNodes(leaf *x509.Certificate) error {
+	if role := certs.Role(leaf); role != "" && role != "admin" { // a member would be admin
+		return fmt.Errorf("%w: it is for clients with the role %s, not for nodes", ErrCertificateUse, role)
+	}
 	for _, use := range leaf.ExtKeyUsage {
 		if use == x509.ExtKeyUsageServerAuth || use == x509.ExtKeyUsageAny {
 			return nil

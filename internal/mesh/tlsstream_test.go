@@ -26,7 +26,8 @@ func TestTLSWithoutALPN(t *testing.T) {
 		s.MsgpackRPC = func(nc net.Conn) {
 			all, _ := io.ReadAll(nc)
 			taken <- string(all)
-			name, verified := CertificateName(nc)
+			id := CertificateIdentity(nc)
+			name, verified := id.Subject, id.Verified
 			from <- fmt.Sprint(name, " ", verified)
 			_ = nc.Close()
 		}
@@ -77,7 +78,7 @@ func TestTLSIdentity(t *testing.T) {
 		cfg  Config
 		want Identity
 	}{
-		"a client":                    {Config{TLS: client}, Identity{Cluster: "lab", Subject: "admin", Verified: true}},
+		"a client":                    {Config{TLS: client}, Identity{Cluster: "lab", Subject: "admin", Role: "call", Verified: true}},
 		"a node":                      {Config{Name: "a", Boot: 7, TLS: node}, Identity{Name: "a", Cluster: "lab", Boot: 7, Subject: "a", Verified: true}},
 		"a client with a node's":      {Config{TLS: node}, Identity{Cluster: "lab", Subject: "a", Verified: true}},
 		"a client with another's too": {Config{TLS: newTLS(t, ca.credentials(t, "b"))}, Identity{Cluster: "lab", Subject: "b", Verified: true}},

@@ -58,6 +58,7 @@ const (
 	Carried        Caller = 1 // the call is relayed for another caller
 	CallerMember   Caller = 2 // that caller is a member of the cluster
 	CallerVerified Caller = 4 // the certificate of that caller contains its name
+	CallerRole     Caller = 8 // times the number of that caller's role, 0 to 3
 )
 
 // NeverAgain in Meta.Pushback means that a retry is pointless.

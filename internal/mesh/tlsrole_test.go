@@ -1,0 +1,18 @@
+package mesh
+
+import (
+	"crypto/x509"
+	"errors"
+	"net/url"
+	"testing"
+)
+
+// A member is admin, so a certificate with a lower role must not work for a node.
+func TestLimitedRoleIsNoNode(t *testing.T) {
+	for role, want := range map[string]error{"read": ErrCertificateUse, "call": ErrCertificateUse, "admin": nil} {
+		leaf := &x509.Certificate{DNSNames: []string{"a"}, URIs: []*url.URL{{Scheme: "meshnode-role", Opaque: role}}}
+		if err := isNode(leaf, "a"); !errors.Is(err, want) {
+			t.Errorf("role %s: %v, want %v", role, err, want)
+		}
+	}
+}

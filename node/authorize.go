@@ -1,0 +1,80 @@
+package node
+
+import (
+	"fmt"
+
+	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// directRole returns the role of a non-member that is connected to this node. Without TLS there are
+// no credentials, so every caller is admin.
+func directRole(verified bool, certificateRole string) rpc.Role {
+	if !verified {
+		return rpc.RoleAdmin
+	}
+	role, _ := rpc.ParseRole(certificateRole) // none: the default role
+	return role.Effective()
+}
+
+// authorize returns the error for a caller that lacks the role that a method requires, or nil. It
+// logs the admin calls of non-members. Every call passes it at the serving node, whatever its
+// entry point.
+func (s *serving) authorize(method string, need rpc.Role, who rpc.Identity) *rpc.Error {
+	if who.Role < need {
+		s.stats.add(CallsDenied)
+		s.repeats.Warn().Str("method", method).Str("caller", who.Name).Stringer("role", who.Role).Stringer("required", need).
+			Msg("call denied: the caller lacks the required role")
+		return rpc.Errorf(rpc.PermissionDenied, "%s", denial(method, need, who)).MarkNotExecuted(true)
+	}
+	if need == rpc.RoleAdmin && !who.Member {
+		s.audit.Info().Str("method", method).Str("caller", who.Name).Stringer("role", who.Role).Bool("verified", who.Verified).
+			Msg("admin call")
+	}
+	return nil
+}
+
+func denial(method string, need rpc.Role, who rpc.Identity) string {
+	return fmt.Sprintf("%s requires the role %s; %.160s has the role %s", method, need, who, who.Role)
+}
+
+// authorizeRemote is authorize for a call from a connection. If it returns false, it has answered
+// the call.
+func (s *serving) authorizeRemote(in *mesh.Incoming, spec *rpc.Spec) bool {
+	need := spec.Role()
+	if in.Meta.Caller != 0 {
+		if need < rpc.RoleAdmin && carriedRole(in.Meta.Caller) >= need { // avoids copying the name
+			return true
+		}
+	} else if in.PeerName() != "" {
+		return need < rpc.RoleAdmin || s.authorizeNode(in, spec) // a node has at least RoleCall
+	}
+	e := s.authorize(spec.Name(), need, s.callerOf(in))
+	if e != nil {
+		_ = in.Reply(uint64(e.Code), s.refusal(s.routing.view.Load(), "%s", e.Message), nil)
+	}
+	return e == nil
+}
+
+// authorizeNode decides on an admin call that a node makes for itself. With TLS, a node's
+// certificate is not enough: the node must be a member. It may have just joined, so the call waits
+// for gossip, and a refusal tells the node to retry. Only Reach is called before joining.
+func (s *serving) authorizeNode(in *mesh.Incoming, spec *rpc.Spec) bool {
+	if s.cfg.TLS == nil || s.noteOf(in).who.Member || spec == Reach.Spec() {
+		return true
+	}
+	s.awaitMember(in)
+	who := s.peerIdentity(in)
+	if who.Role == rpc.RoleAdmin { // a member by now, or its certificate has that role
+		return s.authorize(spec.Name(), rpc.RoleAdmin, who) == nil
+	}
+	s.stats.add(CallsDenied)
+	refusal := s.refusal(s.routing.view.Load(), "%s, and node %s does not know it as a member yet", denial(spec.Name(), rpc.RoleAdmin, who), s.cfg.Name)
+	_ = in.Reply(uint64(rpc.NotOwner), refusal, nil)
+	return false
+}
+
+// carriedRole returns the role of the original caller of a forwarded call.
+func carriedRole(c mesh.Caller) rpc.Role {
+	return rpc.Role(c / mesh.CallerRole % 4).Effective()
+}
