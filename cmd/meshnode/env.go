@@ -49,7 +49,28 @@ func applyEnv(cmd *cobra.Command) error {
 			failed = invalidValue(envName(f.Name), text, err)
 		}
 	})
-	return failed
+	if failed != nil {
+		return failed
+	}
+	return rejectEmptySecurity(flags)
+}
+
+// rejectEmptySecurity fails if a security setting is set but empty, as after a secret failed to
+// expand. Treating it as unset would silently turn the protection off.
+func rejectEmptySecurity(flags *pflag.FlagSet) error {
+	for _, name := range []string{"gossip-key", "tls-cert", "tls-key", "tls-ca", "http-token", "http-cert", "http-key"} {
+		f := flags.Lookup(name)
+		if f == nil || strings.TrimSpace(f.Value.String()) != "" {
+			continue
+		}
+		if f.Changed && f.Annotations[fromEnv] == nil {
+			return usagef("--%s is empty; give it a value, or leave it out", name)
+		}
+		if _, set := os.LookupEnv(envName(name)); set {
+			return usagef("%s is set but empty; give it a value, or unset it", envName(name))
+		}
+	}
+	return nil
 }
 
 // fromEnv marks flags that were set from their environment variables.
