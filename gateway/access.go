@@ -1,8 +1,6 @@
 package gateway
 
 import (
-	"crypto/sha256"
-	"crypto/subtle"
 	"crypto/x509"
 	"fmt"
 	"net"
@@ -17,12 +15,13 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Access says who may make requests. With neither Token nor Certificates, everybody may who reaches
-// the port.
+// Access says who may make requests, and with which role. With neither Tokens nor Certificates,
+// everybody who reaches the port is admin.
 type Access struct {
-	// Token lets clients in that send "Authorization: Bearer" and this token.
-	Token string
+	// Tokens are the accepted bearer tokens. Gateway.SetTokens replaces them.
+	Tokens []Token
 	// Certificates lets clients in that have shown a certificate, which the server has verified.
+	// Their role is that of certs.Role, or rpc.RoleCall if the certificate has none.
 	Certificates bool
 	// Origins lets web pages of these origins make requests from browsers, such as
 	// "https://app.example.com". Pages of other sites are refused, whatever they send.
@@ -30,35 +29,80 @@ type Access struct {
 }
 
 // access is Access, ready to check requests.
+//
+// Invariant: guarded never changes, so removing the last token does not open the gateway.
 type access struct {
 	Access
-	token [sha256.Size]byte
+	guarded bool // clients need a credential
+	tokens  tokenSet
 }
 
-func newAccess(a Access) access { return access{Access: a, token: sha256.Sum256([]byte(a.Token))} }
+func newAccess(cfg Access) *access {
+	a := &access{Access: cfg, guarded: len(cfg.Tokens) > 0 || cfg.Certificates}
+	a.tokens.replace(cfg.Tokens)
+	return a
+}
 
-// guarded reports whether clients must prove something.
-func (a *access) guarded() bool { return a.Token != "" || a.Certificates }
+// client is the authenticated sender of a request.
+//
+// Invariant: it has a role, and is never a member, whatever its certificate says.
+type client struct {
+	rpc.Identity
+	token *activeToken // nil if no token authenticated it
+}
 
-// check refuses requests of web pages that may not make them, and of clients that have neither
-// token nor certificate. An open route needs neither.
-func (a *access) check(r *http.Request, open bool) error {
-	if err := a.checkPage(r); err != nil {
-		return err
+const bearerChallenge = `Bearer realm="meshnode"`
+
+// authenticate returns the client of a request. Of a token and a certificate, the one with the
+// higher role applies. tickets allows a ticket in place of both.
+func (a *access) authenticate(r *http.Request, tickets bool) (client, error) {
+	var c client
+	if verified(r) && (a.Certificates || !a.guarded) {
+		leaf := r.TLS.PeerCertificates[0]
+		role, _ := rpc.ParseRole(certs.Role(leaf)) // none: the default role
+		c.Identity = rpc.Identity{Name: certs.Subject(leaf), Verified: true, Role: role.Effective()}
 	}
-	if open || !a.guarded() || a.Certificates && verified(r) {
+	if !a.guarded {
+		c.Role = rpc.RoleAdmin
+		return c, nil
+	}
+	if tickets && r.Method == http.MethodGet {
+		if ticket := r.URL.Query().Get(ticketParameter); ticket != "" {
+			return a.redeem(r, ticket)
+		}
+	}
+	if token := a.bearer(r); token != nil && token.Role.Effective() > c.Role {
+		c = client{token.identity(), token}
+	}
+	if c.Role != 0 {
+		return c, nil
+	}
+	if len(a.tokens.all()) == 0 && a.Certificates {
+		return c, &refusal{status: http.StatusUnauthorized, text: "this gateway wants a client certificate"}
+	}
+	no := &refusal{status: http.StatusUnauthorized, auth: bearerChallenge, text: `this gateway wants the header "Authorization: Bearer" with a token`}
+	if a.Certificates {
+		no.text += ", or mutual TLS"
+	}
+	return c, no
+}
+
+// bearer returns the token in a request's Authorization header, or nil if it has no valid one.
+func (a *access) bearer(r *http.Request) *activeToken {
+	scheme, secret, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	if !strings.EqualFold(scheme, "Bearer") {
 		return nil
 	}
-	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
-	sum := sha256.Sum256([]byte(strings.TrimSpace(token)))
-	if a.Token != "" && strings.EqualFold(scheme, "Bearer") && subtle.ConstantTimeCompare(sum[:], a.token[:]) == 1 {
+	return a.tokens.find(strings.TrimSpace(secret))
+}
+
+// requireRole checks the role for an action that is no call of the mesh. The serving node checks
+// calls.
+func requireRole(who rpc.Identity, need rpc.Role, action string) error {
+	if who.Role >= need {
 		return nil
 	}
-	no := &refusal{status: http.StatusUnauthorized, text: "this gateway wants a client certificate"}
-	if a.Token != "" {
-		no.auth, no.text = `Bearer realm="meshnode"`, `this gateway wants the header "Authorization: Bearer" with its token`
-	}
-	return no
+	return &callError{rpc.Errorf(rpc.PermissionDenied, "%s requires the role %s; %s has the role %s", action, need, who, who.Role).MarkNotExecuted(true)}
 }
 
 // verified reports whether the client has shown a certificate that the server trusts. A
@@ -69,13 +113,12 @@ func verified(r *http.Request) bool {
 	return r.TLS != nil && slices.ContainsFunc(r.TLS.VerifiedChains, valid)
 }
 
-// identityOf returns the client as handlers see it. It is never a member, whatever its certificate
-// says.
+// identityKey is the context key of a request's rpc.Identity.
+type identityKey struct{}
+
+// identityOf returns the client of a request to a route that is not open.
 func identityOf(r *http.Request) rpc.Identity {
-	if !verified(r) {
-		return rpc.Identity{}
-	}
-	return rpc.Identity{Name: certs.Subject(r.TLS.PeerCertificates[0]), Verified: true}
+	return r.Context().Value(identityKey{}).(rpc.Identity)
 }
 
 // checkPage refuses requests that a browser makes for a page of another site. Browsers send cookies
@@ -89,7 +132,7 @@ func (a *access) checkPage(r *http.Request) error {
 	if origin != "" && !sameOrigin(origin, r.Host) || site != "" && site != "same-origin" && site != "none" {
 		return &refusal{status: http.StatusForbidden, text: "web pages of other sites may not make requests here; the gateway must name their origin"}
 	}
-	if !a.guarded() && onLoopback(r) && !a.localName(r.Host) {
+	if !a.guarded && onLoopback(r) && !a.localName(r.Host) {
 		return &refusal{
 			status: http.StatusMisdirectedRequest,
 			text:   fmt.Sprintf("the host %.64q is not this one; want localhost, an IP address, or the host of an allowed origin", r.Host),

@@ -94,6 +94,9 @@ func (g *Gateway) enqueue(w http.ResponseWriter, r *http.Request, a *asked, out 
 		return &refusal{status: http.StatusNotImplemented, text: "this node keeps no durable calls: it has no directory for them (meshnode run --data-dir)"}
 	}
 	who := identityOf(r)
+	if err := requireRole(who, rpc.RoleCall, "a durable call"); err != nil { // as for outbox.Enqueue
+		return err
+	}
 	call.ID, call.Key, call.Metadata, call.For = a.id, a.dest.Key, a.metadata, &who
 	if a.delay > 0 {
 		call.NotBefore = time.Now().Add(a.delay)
@@ -129,9 +132,7 @@ func (g *Gateway) enqueue(w http.ResponseWriter, r *http.Request, a *asked, out 
 func accepted(w http.ResponseWriter, id string) error {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Location", "/v1/outbox?id="+url.QueryEscape(id))
-	writeBody(w, http.StatusAccepted, marshal(struct {
-		ID string `json:"id"`
-	}{id}))
+	writeBody(w, http.StatusAccepted, marshal(outboxID{id}))
 	return nil
 }
 

@@ -28,7 +28,7 @@ func TestCallsReachTheOwner(t *testing.T) {
 				l.send("POST", url+"/v1/call/cart.Add?key="+key, `{"item":"tea","n":2}`, "Content-Type", "application/x-www-form-urlencoded", "Mesh-Meta-Shop", "1"),
 				l.send("POST", url+"/v1/call/cart.Add", `{"item":"tea","n":2}`, "Mesh-Key", key, "Content-Type", "application/json; charset=UTF-8", "mesh-meta-shop", "1"),
 			} {
-				want := basket{Node: owner, Key: key, Item: "tea", N: 2, Meta: map[string]string{"shop": "1"}}
+				want := basket{Node: owner, Key: key, Item: "tea", N: 2, Meta: map[string]string{"shop": "1"}, Caller: rpc.Identity{Role: rpc.RoleAdmin}}
 				if got := decoded[basket](t, a); a.StatusCode != 200 || !reflect.DeepEqual(got, want) {
 					t.Fatalf("%s: %d %s; want %+v", url, a.StatusCode, a.body, want)
 				}

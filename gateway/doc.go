@@ -15,8 +15,8 @@
 //
 // Config.Access says who may make requests. Without it, everybody may who reaches the port, except
 // for web pages of other sites: their browsers say where a request comes from, and the gateway
-// refuses it. Handlers see a client under the name in its certificate, or without a name. They
-// never take it for a member of the mesh.
+// refuses it. Handlers see a client under the name and with the role of its token or certificate.
+// They never take it for a member of the mesh. The serving node enforces the role.
 //
 // # Limits
 //

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/console"
+	"github.com/meshnode/meshnode/internal/repeats"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/rs/zerolog"
@@ -26,7 +28,7 @@ type Config struct {
 	Queue rpc.Queue
 	// Limits bound what clients can cost.
 	Limits Limits
-	// Logger receives what goes wrong. Zero: nothing is logged.
+	// Logger receives errors and admin requests. Zero: nothing is logged.
 	Logger zerolog.Logger
 }
 
@@ -58,7 +60,8 @@ func orDefault[T int | int64 | time.Duration](field *T, value T) {
 type Gateway struct {
 	node   *node.Node
 	cfg    Config
-	access access
+	access *access
+	audit  zerolog.Logger // for admin requests
 	mux    http.ServeMux
 	stats  stats
 	scrape http.Handler // of the metrics
@@ -77,7 +80,7 @@ type Gateway struct {
 func New(n *node.Node, cfg Config) *Gateway {
 	cfg.Limits = cfg.Limits.withDefaults()
 	g := &Gateway{node: n, cfg: cfg, access: newAccess(cfg.Access), page: sync.OnceValues(console.New)}
-	g.scrape = g.scraper()
+	g.scrape, g.audit = g.scraper(), repeats.Bound(cfg.Logger, 1000)
 	g.ctx, g.end = context.WithCancel(context.Background())
 	for _, r := range g.routes() {
 		g.mux.HandleFunc(r.path, func(w http.ResponseWriter, req *http.Request) { g.serve(w, req, &r) })
@@ -87,9 +90,12 @@ func New(n *node.Node, cfg Config) *Gateway {
 
 // route is one thing that the gateway offers.
 type route struct {
+	id      string   // operationId in the OpenAPI document
 	path    string   // pattern of http.ServeMux, without a method
 	methods []string // of HTTP
 	open    bool     // needs no token
+	events  bool     // responds with a stream, and accepts tickets
+	reply   object   // schema of the JSON response; nil if it has none
 	what    string   // for people
 	query   []string // names of the query parameters
 	serve   func(w http.ResponseWriter, r *http.Request, q url.Values) error
@@ -103,14 +109,18 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	g.mux.ServeHTTP(seen, r)
 }
 
-// Protect returns a handler that is open to those who may use the gateway, and to nobody else. It
-// is for what you serve beside the gateway, such as profiles.
+// Protect returns a handler that only clients with rpc.RoleAdmin may use, and that logs each
+// request. It is for what you serve beside the gateway, such as profiles.
 func (g *Gateway) Protect(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if err := g.access.check(r, false); err != nil {
-			writeProblem(w, err)
+		c, err := g.access.authenticate(r, false)
+		if err = cmp.Or(g.access.checkPage(r), err, requireRole(c.Identity, rpc.RoleAdmin, "this path")); err != nil {
+			seen := &observed{ResponseWriter: w, patience: g.cfg.Limits.Patience}
+			writeProblem(seen, err)
+			g.stats.byStatus.Add(seen.status)
 			return
 		}
+		g.audit.Info().Str("path", r.URL.Path).Str("caller", c.Name).Stringer("role", c.Role).Msg("admin request")
 		next.ServeHTTP(w, r)
 	})
 }
@@ -130,11 +140,25 @@ func (g *Gateway) serve(w http.ResponseWriter, r *http.Request, to *route) {
 }
 
 func (g *Gateway) answer(w http.ResponseWriter, r *http.Request, to *route) error {
-	if err := g.access.check(r, to.open); err != nil {
+	if err := g.access.checkPage(r); err != nil {
 		return err
 	}
-	if g.access.welcome(w, r) {
+	if g.access.welcome(w, r) { // browsers send no credentials with a preflight request
 		return nil
+	}
+	if !to.open {
+		c, err := g.access.authenticate(r, to.events)
+		if err != nil {
+			return err
+		}
+		ctx := context.WithValue(r.Context(), identityKey{}, c.Identity)
+		if to.events && c.token != nil { // a stream closes when its token is revoked
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithCancel(ctx)
+			defer cancel()
+			defer context.AfterFunc(c.token.ctx, cancel)()
+		}
+		r = r.WithContext(ctx)
 	}
 	if err := to.accepts(r); err != nil {
 		return err

@@ -53,7 +53,7 @@ func TestMesh(t *testing.T) {
 // TestConsole checks who gets the page, and that it lets nothing else run.
 func TestConsole(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, 1, Config{Access: Access{Token: "secret"}})
+	l := newLab(t, 1, Config{Access: Access{Tokens: []Token{{Secret: "secret"}}}})
 	const browser = "text/html,application/xhtml+xml,*/*;q=0.8"
 	page := l.send("GET", l.urls[0]+"/", "", "Accept", browser, "Sec-Fetch-Site", "cross-site")
 	if page.StatusCode != 200 || !strings.Contains(page.body, "./console/app.js") || !strings.Contains(page.Header.Get("Content-Security-Policy"), "default-src 'none'; script-src 'self';") {

@@ -79,7 +79,7 @@ type asked struct {
 func read(r *http.Request, q url.Values) (*asked, error) {
 	a := &asked{}
 	for name, values := range q {
-		if name == "message" {
+		if name == "message" || name == ticketParameter {
 			continue
 		}
 		if err := a.set(name, values[0]); err != nil {

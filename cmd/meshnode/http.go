@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -10,7 +11,9 @@ import (
 	"net/http/pprof"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 
@@ -28,19 +31,20 @@ type httpFlags struct {
 	origins   []string
 	insecure  bool
 	profiles  bool
+	child     bool                            // the node starts an app, which needs access
 	traced    func(http.Handler) http.Handler // adds spans to what is served
 }
 
 func (f *httpFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flagOf(cmd, &f.addr, "http", "", "", "serve HTTP at `ip:port`: the console, calls with JSON, members, events, metrics, health; curl lists it all at /", parseBind)
-	flags.StringVar(&f.token, "http-token", "", "let HTTP clients in that send this `token` as \"Authorization: Bearer\"; @file reads it")
+	flags.StringVar(&f.token, "http-token", "", "let HTTP clients in that send this `token` as \"Authorization: Bearer\", with the role call; @file holds one, or lines of ROLE NAME SECRET, and is reloaded")
 	flags.StringVar(&f.cert, "http-cert", "", "speak HTTPS, with the certificate in `file` (PEM), not that of --tls-cert")
 	flags.StringVar(&f.key, "http-key", "", "the private key for --http-cert is in `file` (PEM)")
 	flags.Var(&list{items: &f.origins, check: checkOrigin, commas: true}, "http-origin",
 		"let web pages of this `origin` make requests, such as https://app.example.com; several with commas, or the flag again")
 	flags.BoolVar(&f.insecure, "insecure-http", false, "let everybody in who reaches --http, also on other addresses than loopback")
-	flags.BoolVar(&f.profiles, "pprof", false, "serve profiles of this process at /debug/pprof/ of --http")
+	flags.BoolVar(&f.profiles, "pprof", false, "serve profiles of this process at /debug/pprof/ of --http, to admins")
 }
 
 func checkOrigin(text string) error {
@@ -53,24 +57,25 @@ func checkOrigin(text string) error {
 
 // httpServer is the HTTP side of a node.
 type httpServer struct {
-	url   string
-	stop  context.CancelFunc
-	ended chan struct{}
+	appURL, appToken string // with which the node's child app calls it
+	stop             context.CancelFunc
+	tasks            sync.WaitGroup
 }
 
-// address returns the URL of the server, or nothing for a nil one.
-func (s *httpServer) address() string {
+// appEnv returns the variables by which the child app reaches the server, without their prefix. A
+// nil server has none.
+func (s *httpServer) appEnv() map[string]string {
 	if s == nil {
-		return ""
+		return map[string]string{}
 	}
-	return s.url
+	return map[string]string{"HTTP": s.appURL, "APP_TOKEN": s.appToken}
 }
 
 // close ends the server and waits for requests under way. A nil server needs none.
 func (s *httpServer) close() {
 	if s != nil {
 		s.stop()
-		<-s.ended
+		s.tasks.Wait()
 	}
 }
 
@@ -79,34 +84,72 @@ func (f *httpFlags) serve(ctx context.Context, a *app, n *node.Node, queue rpc.Q
 	if f.addr == "" {
 		return nil, f.unused()
 	}
+	tokens, text, err := f.tokens(a)
+	if err != nil {
+		return nil, err
+	}
 	l, err := transport.System().Listen(ctx, f.addr)
 	if err != nil {
 		return nil, failf(rpc.Unavailable, "cannot serve HTTP at %s: %w", f.addr, err)
 	}
-	access, security, err := f.access(a, l.Addr(), cfg.TLS)
+	access, security, err := f.access(tokens, l.Addr(), cfg.TLS)
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
+	s := &httpServer{appURL: "http://" + localAddr(l.Addr()), appToken: rand.Text()}
+	scheme, listeners := "http", map[net.Listener]*tls.Config{l: security}
+	if security != nil {
+		scheme = "https"
+	}
+	if security != nil && f.child { // the app can rarely verify the certificate at a local address
+		plain, err := transport.System().Listen(ctx, "127.0.0.1:0")
+		if err != nil {
+			return nil, errors.Join(failf(rpc.Unavailable, "cannot serve HTTP for the app: %w", err), l.Close())
+		}
+		s.appURL, listeners[plain] = "http://"+plain.Addr().String(), nil
+	}
+	cfg.Logger.Info().Str("url", scheme+"://"+l.Addr().String()).Str("for", whoMay(access, l.Addr())).Msg("serving HTTP")
+	var appTokens []gateway.Token
+	if f.child && (len(tokens) > 0 || access.Certificates) {
+		appTokens = []gateway.Token{{Name: "app@" + n.Name(), Role: rpc.RoleCall, Secret: s.appToken}}
+	}
+	access.Tokens = slices.Concat(tokens, appTokens)
 	g := gateway.New(n, gateway.Config{Access: access, Queue: queue, Logger: cfg.Logger})
 	handler := http.Handler(g)
 	if f.profiles {
 		handler = withProfiles(g)
 	}
-	scheme := "http"
-	if security != nil {
-		scheme = "https"
+	ctx, s.stop = context.WithCancel(context.WithoutCancel(ctx)) // while the node leaves, too
+	for l, security := range listeners {
+		s.tasks.Go(func() {
+			if err := g.Serve(ctx, l, f.traced(handler), security); err != nil {
+				cfg.Logger.Error().Err(err).Msg("HTTP is served no more")
+			}
+		})
 	}
-	at := scheme + "://" + l.Addr().String()
-	cfg.Logger.Info().Str("url", at).Str("for", whoMay(access, l.Addr())).Msg("serving HTTP")
-	serving, stop := context.WithCancel(context.WithoutCancel(ctx)) // while the node leaves, too
-	s := &httpServer{url: at, stop: stop, ended: make(chan struct{})}
-	go func() {
-		defer close(s.ended)
-		if err := g.Serve(serving, l, f.traced(handler), security); err != nil {
-			cfg.Logger.Error().Err(err).Msg("HTTP is served no more")
-		}
-	}()
+	if path, ok := strings.CutPrefix(f.token, "@"); ok {
+		file := &tokenFile{path: path, text: text, reloads: newTokenReloads(), log: cfg.Logger}
+		file.apply = func(tokens []gateway.Token) { g.SetTokens(slices.Concat(tokens, appTokens)) }
+		n.AddMetrics(file.reloads)
+		s.tasks.Go(func() { file.watch(ctx) })
+	}
 	return s, nil
+}
+
+// tokens returns the tokens of --http-token, and the text that defines them.
+func (f *httpFlags) tokens(a *app) ([]gateway.Token, string, error) {
+	if f.token == "" {
+		return nil, "", nil
+	}
+	text, err := a.load(f.token)
+	if err != nil {
+		return nil, "", fmt.Errorf("--http-token: %w", err)
+	}
+	tokens, err := parseTokens(string(text), 0)
+	if err != nil {
+		return nil, "", usagef("--http-token: %w", err)
+	}
+	return tokens, string(text), nil
 }
 
 // unused refuses flags that have no effect without --http.
@@ -118,23 +161,14 @@ func (f *httpFlags) unused() error {
 }
 
 // access returns who may make requests at an address, and the configuration of TLS, if any.
-func (f *httpFlags) access(a *app, at net.Addr, mesh *transport.TLS) (gateway.Access, *tls.Config, error) {
-	access := gateway.Access{Origins: f.origins}
-	if f.token != "" {
-		token, err := a.load(f.token)
-		if err != nil {
-			return access, nil, fmt.Errorf("--http-token: %w", err)
-		}
-		if access.Token = strings.TrimSpace(string(token)); access.Token == "" {
-			return access, nil, usagef("--http-token is empty")
-		}
-	}
+func (f *httpFlags) access(tokens []gateway.Token, at net.Addr, mesh *transport.TLS) (gateway.Access, *tls.Config, error) {
+	access := gateway.Access{Tokens: tokens, Origins: f.origins}
 	security, err := f.tls(at, mesh)
 	if err != nil {
 		return access, nil, err
 	}
 	access.Certificates = security != nil && f.cert == "" && !f.insecure
-	if !isLoopback(at) && access.Token == "" && !access.Certificates && !f.insecure {
+	if !isLoopback(at) && len(tokens) == 0 && !access.Certificates && !f.insecure {
 		return access, nil, usagef("--http %s lets everybody in who reaches it: give --http-token @FILE, or certificates (--tls-cert), or --insecure-http", f.addr)
 	}
 	return access, security, nil
@@ -175,10 +209,10 @@ func isLoopback(at net.Addr) bool {
 // whoMay says in the log who may make requests.
 func whoMay(access gateway.Access, at net.Addr) string {
 	switch {
-	case access.Token != "" && access.Certificates:
-		return "clients with the token or a certificate"
-	case access.Token != "":
-		return "clients with the token"
+	case len(access.Tokens) > 0 && access.Certificates:
+		return "clients with a token or a certificate"
+	case len(access.Tokens) > 0:
+		return "clients with a token"
 	case access.Certificates:
 		return "clients with a certificate"
 	case isLoopback(at):
@@ -187,7 +221,7 @@ func whoMay(access gateway.Access, at net.Addr) string {
 	return "everybody who reaches it"
 }
 
-// withProfiles serves the profiles of this process beside the gateway, to the same clients.
+// withProfiles serves the profiles of this process beside the gateway, to admins.
 func withProfiles(g *gateway.Gateway) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/", g)

@@ -47,6 +47,7 @@ func everyMetric(t *testing.T) (text string) {
 	}
 	a := open("a")
 	addProcessMetrics(a)
+	a.AddMetrics(newTokenReloads())
 	box, err := outbox.Open(t.TempDir(), outbox.Config{})
 	if err != nil {
 		t.Fatal(err)

@@ -67,7 +67,8 @@ token (--http-token) or, with --tls-cert, certificates of its clients.
 With --app a program beside the node serves methods of the mesh, in any language: a
 call of cart.Add becomes POST /cart.Add with JSON. Behind -- stands the command that
 starts it. Then the node starts it again when it ends, and ends it last. It finds the
-port to listen on in PORT, and the node in MESHNODE_ADDR and MESHNODE_HTTP:
+port to listen on in PORT, the node in MESHNODE_ADDR and MESHNODE_HTTP, and its bearer
+token for the latter in MESHNODE_APP_TOKEN:
 
   meshnode run --join 127.0.0.1:7101 --http 127.0.0.1:7180 --serve 'cart.*' -- python3 cart.py
 
@@ -117,7 +118,7 @@ func newRun(a *app) *cobra.Command {
 		Example: runExample,
 		Args:    f.app.afterDash,
 		RunE: action(func(ctx context.Context, cmd *cobra.Command, _ []string) error {
-			f.clustered = cmd.Flags().Changed("cluster")
+			f.clustered, f.http.child = cmd.Flags().Changed("cluster"), len(f.app.command) > 0
 			return a.runNode(ctx, f)
 		}),
 	}
@@ -283,7 +284,9 @@ func (f *runFlags) openWays(ctx context.Context, a *app, n *node.Node, queue rpc
 	if awaitSocket, err = serveSocket(f.socket, n, cfg); err != nil {
 		return nil, shut, err
 	}
-	return map[string]string{"HTTP": server.address(), "SOCKET": f.socket}, shut, nil
+	ways = server.appEnv()
+	ways["SOCKET"] = f.socket
+	return ways, shut, nil
 }
 
 // openBox opens the outbox in the data directory and starts it on the node.

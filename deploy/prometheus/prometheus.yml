@@ -19,6 +19,7 @@ scrape_configs:
           - 127.0.0.1:7182
           - 127.0.0.1:7183
           - 127.0.0.1:7184
-    # For nodes with --http-token @FILE:
+    # For nodes with --http-token @FILE: add the line "read prometheus SECRET" to that file, and put
+    # the secret alone into this one.
     # authorization:
     #   credentials_file: /etc/prometheus/meshnode.token

@@ -30,8 +30,12 @@ def call(method, params):
         return "Internal: %r" % error, None
 
 
-host, port = os.environ.get("MESHNODE_ADDR", "127.0.0.1:7101").rsplit(":", 1)
-mesh = socket.create_connection((host.strip("[]"), int(port)))
+if "MESHNODE_SOCKET" in os.environ:  # needs no certificate, even if the node uses TLS
+    mesh = socket.socket(socket.AF_UNIX)
+    mesh.connect(os.environ["MESHNODE_SOCKET"])
+else:
+    host, port = os.environ.get("MESHNODE_ADDR", "127.0.0.1:7101").rsplit(":", 1)
+    mesh = socket.create_connection((host.strip("[]"), int(port)))
 mesh.sendall(msgpack.packb([0, 1, "mesh.Serve", [{"services": ["sessions"]}]]))
 messages = msgpack.Unpacker()
 while data := mesh.recv(65536):  # nothing: the node has ended

@@ -167,8 +167,9 @@ func housePackages() map[string]Row {
 		},
 		"entity/durable": {Internal: []string{"entity", "outbox", "rpc"}, Tests: []string{"node", "membership"}},
 		"gateway": {
-			Internal: []string{"node", "rpc", "membership", "certs", "internal/codec/jsonpack", "internal/codec/wire", "internal/metrics", "internal/console", "internal/overview", "internal/pause"},
+			Internal: []string{"node", "rpc", "membership", "certs", "internal/codec/jsonpack", "internal/codec/wire", "internal/metrics", "internal/console", "internal/overview", "internal/pause", "internal/repeats"},
 			External: []string{zerolog, "github.com/coder/websocket", prometheus}, Forbid: []string{"os/exec", "net/http/pprof"},
+			Tests: []string{"outbox", "github.com/google/jsonschema-go"},
 		},
 		"telemetry": {
 			Internal: []string{"rpc"}, External: []string{otel, zerolog}, Forbid: sockets, Tests: []string{"node", "membership"},

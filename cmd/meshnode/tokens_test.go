@@ -1,0 +1,184 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/gateway"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/simulation/simtime"
+)
+
+const (
+	readSecret  = "read-0123456789abcdef"
+	adminSecret = "admin-0123456789abcdef"
+)
+
+func writeFile(t *testing.T, path, text string) {
+	t.Helper()
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestParseTokens(t *testing.T) {
+	for text, want := range map[string]string{
+		" s3cret\n": "[{token call s3cret}]",
+		"# ops\r\nread prom " + readSecret + "\r\n\n admin\tops " + adminSecret: "[{prom read " + readSecret + "} {ops admin " + adminSecret + "}]",
+		"":                       "it is empty",
+		"#revoked\n":             "it is empty",
+		"admin " + adminSecret:   "line 1: want ROLE NAME SECRET",
+		"admin ops short":        "line 1: the secret is shorter than 16 characters",
+		adminSecret + " a admin": "line 1: the secret is shorter than 16 characters",
+		"root ops " + readSecret: "line 1: want the role read, call or admin",
+		"read a " + readSecret + "\nadmin b " + readSecret: "line 2: an earlier line has the same secret",
+	} {
+		tokens, err := parseTokens(text, 0)
+		got := fmt.Sprint(tokens)
+		if err != nil {
+			got = err.Error()
+		}
+		if got != want {
+			t.Errorf("%q: %s; want %s", text, got, want)
+		}
+	}
+}
+
+func TestTokenFileReload(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "tokens")
+	simtime.Test(t, func(t *testing.T) {
+		var log testkit.Log
+		applied := make(chan string, 16)
+		file := &tokenFile{path: path, text: "first", reloads: newTokenReloads(), log: zerolog.New(&log)}
+		file.apply = func(tokens []gateway.Token) { applied <- tokens[0].Name }
+		writeFile(t, path, file.text)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		go file.watch(ctx)
+		time.Sleep(tokenPoll / 2)
+		for _, step := range []struct {
+			text  string
+			polls time.Duration
+		}{
+			{"first", 3},
+			{"admin partial " + adminSecret[:17], 1},
+			{"", 3},
+			{"admin", 3},
+			{"admin ops a", 3},
+			{"admin ops " + adminSecret, 3},
+		} {
+			writeFile(t, path, step.text)
+			time.Sleep(step.polls * tokenPoll)
+		}
+		if err := os.Remove(path); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(5 * tokenPoll)
+		if len(applied) != 1 || <-applied != "ops" || strings.Count(log.String(), "reload failed") != 4 {
+			t.Errorf("want one reload and four failures:\n%s", log.String())
+		}
+	})
+}
+
+func TestEmptySecuritySettings(t *testing.T) {
+	empty := filepath.Join(t.TempDir(), "empty")
+	writeFile(t, empty, "\n")
+	refused := func(t *testing.T, args ...string) {
+		t.Helper()
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel() // a node that does start exits at once
+		var out strings.Builder
+		if status := run(ctx, args, strings.NewReader(""), io.Discard, &out); status != exitUsage || !strings.Contains(out.String(), "empty") {
+			t.Errorf("%q: status %d: %s", args, status, out.String())
+		}
+	}
+	node := []string{"run", "--bind", "127.0.0.1:0", "--http", "127.0.0.1:0"}
+	for _, flag := range []string{"gossip-key", "http-token", "http-cert", "http-key", "tls-cert", "tls-key", "tls-ca"} {
+		t.Run(flag, func(t *testing.T) {
+			refused(t, append(node, "--"+flag+"=")...)
+			if flag == "gossip-key" || flag == "http-token" {
+				refused(t, append(node, "--"+flag+"=@"+empty)...)
+			}
+			t.Setenv(envName(flag), "")
+			refused(t, node...)
+			if strings.HasPrefix(flag, "tls") {
+				refused(t, "members")
+			}
+		})
+	}
+}
+
+// httpStatus makes a request with a bearer token.
+func httpStatus(t *testing.T, method, url, token string) int {
+	t.Helper()
+	r, err := http.NewRequestWithContext(t.Context(), method, url, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Header.Set("Authorization", "Bearer "+token)
+	resp, err := (&http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}).RoundTrip(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	return resp.StatusCode
+}
+
+func TestAppCredential(t *testing.T) {
+	dir, procs := t.TempDir(), []*process{{name: "a"}}
+	if _, err := writeDevTLS(dir, procs); err != nil {
+		t.Fatal(err)
+	}
+	tokens := filepath.Join(dir, "tokens")
+	token := []string{"--http-token", "@" + tokens}
+	app := []string{"--", "sh", "-c", `echo "$MESHNODE_HTTP $MESHNODE_APP_TOKEN"; exec sleep 600`}
+	if runtime.GOOS == "windows" {
+		app = []string{"--", "cmd", "/c", "echo %MESHNODE_HTTP% %MESHNODE_APP_TOKEN%"}
+	}
+	for name, flags := range map[string][]string{
+		"token":     token,
+		"TLS":       procs[0].args,
+		"http-cert": append([]string{"--http-cert", filepath.Join(dir, "a.crt"), "--http-key", filepath.Join(dir, "a.key")}, token...),
+	} {
+		t.Run(name, func(t *testing.T) {
+			writeFile(t, tokens, "read prom "+readSecret)
+			b := start(t, slices.Concat([]string{"run", "--name", "a", "--bind", "127.0.0.1:0", "--profile", "local", "--bootstrap", "--http", "0.0.0.0:0"}, flags, app)...)
+			waitFor(t, func() bool {
+				return strings.Contains(b.out.String(), "\n") && logged(b.errOut.String(), "ready", "time") != ""
+			})
+			env := strings.Fields(b.out.String())
+			if len(env) < 2 || !strings.HasPrefix(env[0], "http://127.0.0.1:") {
+				t.Fatalf("the app's environment has %q", env)
+			}
+			leave := env[0] + "/v1/call/mesh.Leave?peer=a"
+			if name == "token" {
+				if got := httpStatus(t, "POST", leave, readSecret); got != 403 {
+					t.Errorf("mesh.Leave with a read token: %d", got)
+				}
+				writeFile(t, tokens, "admin ops "+adminSecret)
+				waitFor(t, func() bool { return httpStatus(t, "GET", env[0]+"/metrics", readSecret) == 401 })
+			}
+			echo := env[0] + "/v1/call/mesh.Echo?peer=a"
+			got := []int{httpStatus(t, "POST", echo, env[1]), httpStatus(t, "POST", echo, ""), httpStatus(t, "POST", leave, env[1])}
+			if !slices.Equal(got, []int{200, 401, 403}) {
+				t.Errorf("a call, a call without a token, and mesh.Leave: %v", got)
+			}
+			b.stop()
+			if status := b.status(t); status != exitOK {
+				t.Errorf("status %d: %s", status, b.errOut.String())
+			}
+		})
+	}
+}

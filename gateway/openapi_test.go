@@ -1,0 +1,196 @@
+package gateway
+
+import (
+	"encoding/json"
+	"flag"
+	"maps"
+	"mime"
+	"os"
+	"reflect"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/google/jsonschema-go/jsonschema"
+
+	"github.com/meshnode/meshnode/internal/overview"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/outbox"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+var update = flag.Bool("update", false, "rewrite schemas.json")
+
+// deriveSchemas returns the contents of schemas.json.
+func deriveSchemas(t *testing.T) string {
+	types := map[string]any{
+		"Accepted": outboxID{}, "Counters": map[string]uint64{}, "DurableCall": outbox.CallInfo{}, "DurableCalls": durableCalls{},
+		"DurableNode": durableNode{}, "Explanation": explanation{}, "KeyOwner": node.KeyOwner{}, "MemberInfo": node.MemberInfo{},
+		"Mesh": overview.Mesh{}, "OutboxStatus": outbox.Status{}, "Problem": problem{}, "Rates": overview.Rates{},
+		"Ring": node.RingReply{}, "TableChange": node.TableChange{}, "Ticket": ticketReply{},
+	}
+	ref := func(name string) *jsonschema.Schema { return &jsonschema.Schema{Ref: "#/components/schemas/" + name} }
+	known := map[reflect.Type]*jsonschema.Schema{
+		reflect.TypeFor[[]byte]():          {Type: "string", ContentEncoding: "base64"},
+		reflect.TypeFor[json.RawMessage](): {Description: "Any JSON value."},
+	}
+	for _, name := range []string{"Rates", "TableChange", "DurableNode"} { // parts of other types
+		known[reflect.TypeOf(types[name])] = ref(name)
+	}
+	all := map[string]*jsonschema.Schema{}
+	for name, v := range types {
+		others := maps.Clone(known)
+		delete(others, reflect.TypeOf(v))
+		s, err := jsonschema.ForType(reflect.TypeOf(v), &jsonschema.ForOptions{TypeSchemas: others})
+		if err != nil {
+			t.Fatal(err)
+		}
+		all[name] = loosened(s)
+	}
+	// The gateway passes these values of package outbox on without their types.
+	all["DurableNode"].Properties["status"], all["DurableNode"].Properties["calls"].Items = ref("OutboxStatus"), ref("DurableCall")
+	all["Problem"].Properties["outcome"].Enum = []any{outcomeNot, outcomeAnswered, outcomeUnknown}
+	// One line for each schema: the file is for programs.
+	text, err := json.Marshal(all)
+	if err != nil {
+		t.Fatal(err)
+	}
+	lines := string(text)
+	for name := range all {
+		lines = strings.Replace(lines, `"`+name+`":`, "\n"+`"`+name+`":`, 1)
+	}
+	return lines + "\n"
+}
+
+// loosened allows unknown fields in s, so that generated clients work with later versions.
+func loosened(s *jsonschema.Schema) *jsonschema.Schema {
+	if s == nil {
+		return nil
+	}
+	if s.Properties != nil {
+		s.AdditionalProperties = nil
+	}
+	if s.Ref != "" {
+		s.Types = nil // pointers to these types are omitted when nil
+	}
+	loosened(s.Items)
+	loosened(s.AdditionalProperties)
+	for _, property := range s.Properties {
+		loosened(property)
+	}
+	return s
+}
+
+func TestSchemas(t *testing.T) {
+	t.Parallel()
+	want := deriveSchemas(t)
+	if *update {
+		if err := os.WriteFile("schemas.json", []byte(want), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	} else if strings.ReplaceAll(schemas, "\r\n", "\n") != want {
+		t.Error("schemas.json does not match the Go types; run go test ./gateway -run TestSchemas -update")
+	}
+}
+
+// openAPIDocument is the part of the OpenAPI document that describes responses.
+type openAPIDocument struct {
+	Components struct{ Schemas map[string]*jsonschema.Schema }
+	Paths      map[string]map[string]struct {
+		OperationID string
+		Responses   map[string]struct {
+			Content map[string]struct{ Schema *jsonschema.Schema }
+		}
+	}
+}
+
+// validate checks a response against the document.
+func (doc *openAPIDocument) validate(t *testing.T, path, method string, a answer) {
+	t.Helper()
+	responses := doc.Paths[path][strings.ToLower(method)].Responses
+	response, ok := responses[strconv.Itoa(a.StatusCode)]
+	if a.StatusCode >= 400 {
+		response, ok = responses["default"]
+	}
+	media, _, _ := mime.ParseMediaType(a.Header.Get("Content-Type"))
+	schema := response.Content[media].Schema
+	if !ok || schema == nil && a.StatusCode != 204 {
+		t.Errorf("%s %s: no schema for %d %s", method, path, a.StatusCode, media)
+	} else if strings.HasSuffix(media, "json") {
+		resolved, err := (&jsonschema.Schema{AllOf: []*jsonschema.Schema{schema}, Defs: doc.Components.Schemas}).Resolve(nil)
+		if err == nil {
+			err = resolved.Validate(decoded[any](t, a))
+		}
+		if err != nil {
+			t.Errorf("%s %s: %v\n%s", method, path, err, a.body)
+		}
+	}
+}
+
+// The requests that only read use a read token, as the console may.
+func TestResponsesMatchOpenAPI(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, 2, Config{Access: Access{Tokens: testTokens()}})
+	box, err := outbox.Open(t.TempDir(), outbox.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = box.Close() })
+	if err := box.Start(l.nodes[0]); err != nil {
+		t.Fatal(err)
+	}
+	g := New(l.nodes[0], Config{Access: Access{Tokens: testTokens()}, Queue: box})
+	at := l.listen(g)
+	text := l.send("GET", at+"/v1/openapi.json", "", bearerOf(rpc.RoleRead)...)
+	text.body = strings.ReplaceAll(text.body, "#/components/schemas/", "#/$defs/")
+	doc := decoded[openAPIDocument](t, text)
+	const read, call, admin = rpc.RoleRead, rpc.RoleCall, rpc.RoleAdmin
+	untested := map[string]bool{}
+	for _, item := range doc.Paths {
+		for _, op := range item {
+			if op.OperationID == "" || untested[op.OperationID] {
+				t.Errorf("operationId %q is missing or not unique", op.OperationID)
+			}
+			untested[op.OperationID] = true
+		}
+	}
+	for _, c := range []struct {
+		role     rpc.Role
+		status   int
+		requests string
+	}{
+		{read, 403, "POST /v1/call/cart.Add?key=k&durable=x, POST /v1/outbox/drop?id=x"},
+		{call, 403, "POST /v1/call/mesh.Leave?key=k&durable=dead, POST /v1/call/mesh.Leave?key=k&durable=dead2, POST /v1/outbox/retry?id=dead"},
+		{call, 202, "POST /v1/call/cart.Add?key=k&durable=later&delay=1h"},
+		{call, 200, "POST /v1/call/cart.Add?key=k, GET /v1/stream/cart.Sums?any, POST /v1/stream/cart.Sums?any"},
+		{read, 200, "POST /v1/tickets?url=/v1/events, GET /v1/members, GET /v1/owner?key=a&key=b, GET /v1/ring, GET /v1/explain?key=k, GET /v1/stats"},
+		{read, 200, "GET /v1/outbox, GET /v1/outbox?id=dead, GET /v1/outbox?id=later, GET /v1/outbox/calls, GET /v1/outbox/calls?state=later, GET /v1/mesh"},
+		{read, 200, "GET /livez, GET /readyz, GET /metrics, GET /v1/openapi.json, GET /"},
+		{read, 200, "GET /v1/events, GET /v1/mesh/events"},
+		{admin, 204, "POST /v1/outbox/drop?id=dead, POST /v1/outbox/retry?id=dead2"},
+	} {
+		for request := range strings.SplitSeq(c.requests, ", ") {
+			method, target, _ := strings.Cut(request, " ")
+			var a answer
+			if strings.HasSuffix(request, "events") && method == "GET" { // its body is endless
+				if a.Response, err = l.client.Get(at + l.ticket(t, c.role, target)); err != nil {
+					t.Fatal(err)
+				}
+				_ = a.Body.Close()
+			} else {
+				a = l.send(method, at+target, "", bearerOf(c.role)...)
+			}
+			if a.StatusCode != c.status || strings.Contains(a.body, `"silent":[{`) {
+				t.Errorf("%s as %s: %d %s; want %d", request, c.role, a.StatusCode, a.body, c.status)
+			}
+			_, path := g.mux.Handler(a.Request)
+			doc.validate(t, path, method, a)
+			if a.StatusCode < 400 {
+				delete(untested, doc.Paths[path][strings.ToLower(method)].OperationID)
+			}
+		}
+	}
+	if len(untested) > 0 {
+		t.Errorf("operations without a validated success: %v", untested)
+	}
+}

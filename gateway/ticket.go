@@ -1,0 +1,93 @@
+package gateway
+
+import (
+	"cmp"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// A ticket authenticates the GET of one stream URL, for browser APIs that cannot set headers. It is
+// "EXPIRY.MAC", where the MAC covers expiry, path and query, and is keyed by the issuing token. So
+// no node keeps state, every node with that token accepts it, and it is revoked with the token.
+const (
+	ticketParameter  = "ticket"
+	defaultTicketTTL = "1m"
+	// minTicketSecret is in bytes. A ticket lets its holder guess the token's secret offline.
+	minTicketSecret = 16
+)
+
+// ticketReply is the response of /v1/tickets.
+type ticketReply struct {
+	URL     string    `json:"url"` // path and query, including the ticket
+	Expires time.Time `json:"expires"`
+}
+
+// signTicket returns the ticket for a URL. It ignores the order of the query's parameters.
+func signTicket(secret string, u *url.URL, expiry int64) string {
+	query := u.Query()
+	query.Del(ticketParameter)
+	mac := hmac.New(sha256.New, []byte(secret))
+	fmt.Fprintf(mac, "meshnode ticket %d %q %q", expiry, u.Path, query.Encode())
+	return fmt.Sprintf("%d.%s", expiry, base64.RawURLEncoding.EncodeToString(mac.Sum(nil)))
+}
+
+func (g *Gateway) issueTicket(w http.ResponseWriter, r *http.Request, q url.Values) error {
+	ttl, err := duration(cmp.Or(q.Get("ttl"), defaultTicketTTL))
+	if err != nil {
+		return badRequest("the query parameter ttl: " + err.Error())
+	}
+	target, err := url.Parse(q.Get("url"))
+	if err != nil || target.Host != "" || !slices.ContainsFunc(g.routes(), func(to route) bool { return to.streamsAt(target.Path) }) {
+		return badRequest("the query parameter url: want the path and query of a stream, such as /v1/stream/chat.Join?key=lobby")
+	}
+	query, err := url.ParseQuery(target.RawQuery)
+	if err != nil {
+		return badRequest("the query parameter url: " + err.Error())
+	}
+	secret := "" // without credentials, clients still get a ticket, which nobody checks
+	if token := g.access.bearer(r); token != nil {
+		secret = token.Secret
+	}
+	if g.access.guarded && len(secret) < minTicketSecret {
+		return &refusal{status: http.StatusForbidden, text: fmt.Sprintf("a ticket requires a token of at least %d characters", minTicketSecret)}
+	}
+	expires := time.Now().Add(ttl + time.Second - 1).Truncate(time.Second)
+	query.Set(ticketParameter, signTicket(secret, target, expires.Unix()))
+	return writeJSON(w, ticketReply{URL: target.EscapedPath() + "?" + query.Encode(), Expires: expires.UTC()})
+}
+
+// streamsAt reports whether the route serves a stream at path.
+func (to *route) streamsAt(path string) bool {
+	prefix, _, variable := strings.Cut(to.path, "{")
+	return to.events && (path == to.path || variable && strings.HasPrefix(path, prefix))
+}
+
+// redeem returns the client that a ticket stands for. Its role is at most rpc.RoleCall.
+func (a *access) redeem(r *http.Request, ticket string) (client, error) {
+	for name := range r.Header {
+		if strings.HasPrefix(name, headerPrefix) { // the ticket does not cover headers
+			return client{}, badRequest("a request with a ticket takes its parameters from the URL, not from Mesh- headers")
+		}
+	}
+	text, _, _ := strings.Cut(ticket, ".")
+	if expiry, err := strconv.ParseInt(text, 10, 64); err == nil && time.Now().Unix() < expiry {
+		for _, token := range a.tokens.all() {
+			if hmac.Equal([]byte(ticket), []byte(signTicket(token.Secret, r.URL, expiry))) {
+				who := token.identity()
+				who.Role = min(who.Role, rpc.RoleCall)
+				return client{who, token}, nil
+			}
+		}
+	}
+	return client{}, &refusal{status: http.StatusUnauthorized, auth: bearerChallenge, text: "the ticket is expired, revoked, or for another URL"}
+}
