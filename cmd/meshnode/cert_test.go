@@ -112,7 +112,7 @@ func TestCommandsWithTLS(t *testing.T) {
 	dir := t.TempDir()
 	succeeds(t, "cert", "ca", "--dir", dir)
 	succeeds(t, "cert", "issue", "a", "--dir", dir)
-	succeeds(t, "cert", "issue", "--client", "cli", "--dir", dir)
+	succeeds(t, "cert", "issue", "--client", "cli", "--role", "admin", "--dir", dir)
 	key := filepath.Join(dir, "gossip.key")
 	if err := os.WriteFile(key, []byte(membership.FormatKey(membership.GenerateKey())), 0o600); err != nil {
 		t.Fatal(err)

@@ -38,7 +38,7 @@ func newPKI(t *testing.T, nodes int) *pki {
 	for i := range nodes {
 		p.issue("first", fmt.Sprintf("node-%d", i+1))
 	}
-	p.issue("first", "--client", "client", "--role", "admin")
+	p.issue("first", "--role", "admin", "--client", "client")
 	var err error
 	p.client, err = transport.NewTLS(transport.TLSConfig{
 		Load: transport.CredentialFiles(p.at("client.crt"), p.at("client.key"), p.at("trusted.crt")), Recheck: 10 * time.Millisecond,
@@ -158,7 +158,7 @@ func (c *cluster) rotate() {
 		for _, m := range c.members {
 			p.issue(ca, m.name)
 		}
-		p.issue(ca, "--client", "client", "--role", "admin")
+		p.issue(ca, "--role", "admin", "--client", "client")
 	}
 	p.makeCA("second")
 	for i, change := range []func(){
