@@ -1,7 +1,7 @@
 package main
 
 import (
-	"context"
+	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
@@ -62,7 +62,7 @@ func everyMetric(t *testing.T) (text string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	requests := proxy.New(proxy.Config{Node: a, App: app, Service: "web"})
+	requests := proxy.New(proxy.Config{Node: a, App: app, Service: "web", RequireKey: true})
 	if err := a.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -74,9 +74,15 @@ func everyMetric(t *testing.T) (text string) {
 	if _, err := node.Ping.Call(t.Context(), a, &node.PingRequest{}, rpc.Peer("b")); err != nil {
 		t.Fatal(err)
 	}
-	impatient, end := context.WithCancel(t.Context())
-	end()
-	requests.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(impatient, "POST", "/", strings.NewReader("x")))
+	front := httptest.NewUnstartedServer(nil).Listener
+	requests.Start(front)
+	defer requests.Close()
+	resp, err := http.Get("http://" + front.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = resp.Body.Close()
+	requests.Drain(t.Context()) // the response is counted by then
 
 	g := gateway.New(a, gateway.Config{})
 	for range 2 { // the second response counts the first

@@ -34,15 +34,16 @@ type methods struct {
 }
 
 func methodsOf(service string) methods {
-	const timeout = 24 * time.Hour // a call needs one; Config.Timeout is the real limit
+	const timeout = 24 * time.Hour             // a call needs one; Config.Timeout is the real limit
+	membersOnly := rpc.Requires(rpc.RoleAdmin) // the caller sets Mesh-Key and X-Forwarded-For
 	call := func(opts ...rpc.MethodOption) rpc.Method[[]byte, []byte] {
-		return rpc.NewMethod[[]byte, []byte](service+".ProxyCall", append(opts, rpc.DefaultTimeout(timeout))...)
+		return rpc.NewMethod[[]byte, []byte](service+".ProxyCall", append(opts, membersOnly, rpc.DefaultTimeout(timeout))...)
 	}
 	return methods{
 		call:      call(),
 		retryable: call(rpc.Idempotent(), rpc.WithPolicy(rpc.CallPolicy{Retries: 1})),
-		stream:    rpc.NewStream[segment, segment](service + ".ProxyStream"),
-		fetch:     rpc.NewStream[segment, segment](service + ".ProxyFetch"),
+		stream:    rpc.NewStream[segment, segment](service+".ProxyStream", membersOnly),
+		fetch:     rpc.NewStream[segment, segment](service+".ProxyFetch", membersOnly),
 	}
 }
 
