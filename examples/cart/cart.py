@@ -34,6 +34,7 @@ METHODS = {"/cart.Add": add, "/cart.Show": show}
 
 class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"  # keeps connections open
+    disable_nagle_algorithm = True  # or the body waits 40 ms for the ACK of the headers
 
     def do_POST(self):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))

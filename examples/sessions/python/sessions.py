@@ -36,9 +36,10 @@ if "MESHNODE_SOCKET" in os.environ:  # needs no certificate, even if the node us
 else:
     host, port = os.environ.get("MESHNODE_ADDR", "127.0.0.1:7101").rsplit(":", 1)
     mesh = socket.create_connection((host.strip("[]"), int(port)))
+    mesh.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # or a reply may wait 40 ms for the ACK of the previous one
 mesh.sendall(msgpack.packb([0, 1, "mesh.Serve", [{"services": ["sessions"]}]]))
 messages = msgpack.Unpacker()
-while data := mesh.recv(65536):  # nothing: the node has ended
+while data := mesh.recv(65536):  # nothing: the node has exited
     messages.feed(data)
     for kind, number, *rest in messages:
         if kind == 0:  # a call of a method
