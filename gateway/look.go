@@ -147,7 +147,7 @@ func (g *Gateway) live(w http.ResponseWriter, _ *http.Request, _ url.Values) err
 }
 
 func (g *Gateway) ready(w http.ResponseWriter, _ *http.Request, _ url.Values) error {
-	if ready, why := g.node.Ready(); !ready {
+	if ready, why := g.node.Readiness(); !ready {
 		return writeText(w, http.StatusServiceUnavailable, "not ready: "+why+"\n")
 	}
 	return writeText(w, http.StatusOK, "ready\n")

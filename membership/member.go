@@ -52,6 +52,8 @@ type Member struct {
 	Params      TableParams
 	// Services are what the member serves, besides the mesh's own methods.
 	Services Services
+	// AppUnhealthy is shown to operators. It does not affect ownership.
+	AppUnhealthy bool
 	// Since is when this node learned of this process. For a member that is dead or left, it is
 	// when this node learned of its end. It is zero if this node does not remember.
 	Since time.Time

@@ -39,6 +39,8 @@ type Meta struct {
 	Params   TableParams
 	// Services are what the member serves, besides the mesh's own methods.
 	Services Services
+	// AppUnhealthy is shown to operators. It does not affect ownership.
+	AppUnhealthy bool
 }
 
 // State is what a member publishes about its own readiness.

@@ -26,6 +26,8 @@ func anyMeta() *rapid.Generator[Meta] {
 				SlackPermille: rapid.Uint16().Draw(t, "slack"),
 			},
 			Services: ServicesOf(rapid.SliceOfN(rapid.StringMatching(`[a-z]{1,8}`), 0, 5).Draw(t, "services")...),
+
+			AppUnhealthy: rapid.Bool().Draw(t, "app unhealthy"),
 		}
 	})
 }
@@ -130,7 +132,7 @@ func TestMetaSize(t *testing.T) {
 	for i := range 69 {
 		names = append(names, fmt.Sprint("service-", i))
 	}
-	m.Zone, m.Services = strings.Repeat("z", MaxZone), ServicesOf(names...)
+	m.Zone, m.Services, m.AppUnhealthy = strings.Repeat("z", MaxZone), ServicesOf(names...), true
 	if b, err := m.Encode(); err != nil {
 		t.Errorf("the largest zone leaves no room for services: %v", err)
 	} else if got, err := decodeMeta(b); err != nil || got.Zone != m.Zone || got.Services != m.Services {

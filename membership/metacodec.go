@@ -18,8 +18,8 @@ const metaFormat = 1
 const metaFields = 8
 
 // Encode returns the metadata as a msgpack array: format, boot, zone, weight, state, protocol,
-// partitions and slack. The services follow as the last element, if there are any. Errors:
-// ErrBadMeta for a weight out of range or an unprintable zone, ErrMetaTooLarge with the
+// partitions and slack. The services and AppUnhealthy follow, unless they are zero and last.
+// Errors: ErrBadMeta for a weight out of range or an unprintable zone, ErrMetaTooLarge with the
 // sizes.
 func (m Meta) Encode() ([]byte, error) {
 	if m.Weight == 0 {
@@ -32,7 +32,9 @@ func (m Meta) Encode() ([]byte, error) {
 		return nil, err
 	}
 	fields := metaFields
-	if m.Services != "" {
+	if m.AppUnhealthy {
+		fields += 2
+	} else if m.Services != "" {
 		fields++
 	}
 	var buf bytes.Buffer // never fails a write
@@ -46,8 +48,11 @@ func (m Meta) Encode() ([]byte, error) {
 	_ = enc.EncodeUint(uint64(m.Protocol))
 	_ = enc.EncodeUint(uint64(m.Params.Partitions))
 	_ = enc.EncodeUint(uint64(m.Params.SlackPermille))
-	if m.Services != "" {
+	if fields > metaFields {
 		_ = enc.EncodeString(string(m.Services))
+	}
+	if m.AppUnhealthy {
+		_ = enc.EncodeBool(true)
 	}
 	if buf.Len() > metaLimit {
 		return nil, fmt.Errorf("%w: %d bytes, of which the zone is %d and the services are %d; the limit is %d, "+
@@ -85,6 +90,7 @@ func decodeMeta(b []byte) (Meta, error) {
 	if n > metaFields {
 		m.Services = Services(in.text("services"))
 	}
+	m.AppUnhealthy = n > metaFields+1 && in.code() == msgpcode.True
 	if in.err == nil && n <= metaFields+1 && in.r.Len() > 0 {
 		in.fail(fmt.Sprintf("%d bytes after the last element", in.r.Len()))
 	}

@@ -33,6 +33,9 @@ type (
 		Services      []string         `json:"services,omitempty"` // with handlers, by name
 		Methods       []MethodActivity `json:"methods"`            // by name; "other" is all beyond the first 200
 		Events        []Event          `json:"events"`             // the oldest first
+		App           *AppStatus       `json:"app,omitempty"`      // nil: the node has no app
+		// Proxy counts the responses of the node's HTTP proxy. Failed has those that no app gave.
+		Proxy CallCounts `json:"proxy"`
 	}
 	// MethodActivity counts the calls of one method.
 	MethodActivity struct {
@@ -62,6 +65,7 @@ func (n *Node) activity(_ context.Context, req *ActivityRequest) (*ActivityReply
 		Fingerprint: v.table.Fingerprint().String(), MembersDigest: router.Fingerprint(v.members.Digest).String(),
 		Partitions: v.table.Params().Partitions, AgeSeconds: n.since().Seconds(), Serving: n.endpoint.Serving(),
 		Methods: n.methods.activity(), Events: n.routing.journal.since(req.After),
+		App: n.appStatus(), Proxy: n.proxyActivity(),
 	}
 	reply.Ready, reply.Why = n.routing.readyBy(v)
 	n.routing.announcedMu.Lock()

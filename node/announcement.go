@@ -17,6 +17,8 @@ type announcement struct {
 	damped bool         // the node has come and gone repeatedly, and owns nothing for a while
 	served serviceNames // services with handlers
 	down   serviceNames // those that the application cannot serve now
+
+	appUnhealthy bool // see SetAppStatus
 }
 
 // serviceNames is a set of names, sorted and separated by spaces. It is comparable.
@@ -94,7 +96,7 @@ func (r *routing) edited(edit func(*announcement)) (news bool, err error) {
 	next := r.announced
 	edit(&next)
 	largest := membership.Meta{
-		Boot: math.MaxUint64, Zone: r.cfg.Zone, Protocol: math.MaxUint16, Services: next.services(),
+		Boot: math.MaxUint64, Zone: r.cfg.Zone, Protocol: math.MaxUint16, Services: next.services(), AppUnhealthy: true,
 		Params: membership.TableParams{Partitions: math.MaxUint32, SlackPermille: math.MaxUint16},
 	}
 	if _, err := largest.Encode(); err != nil {
@@ -110,7 +112,7 @@ func (r *routing) edited(edit func(*announcement)) (news bool, err error) {
 func (r *routing) describe(m *membership.Meta) {
 	r.announcedMu.Lock()
 	defer r.announcedMu.Unlock()
-	m.Services = r.announced.services()
+	m.Services, m.AppUnhealthy = r.announced.services(), r.announced.appUnhealthy
 	if m.State != membership.StateServing && !ownsNothing(m.State) || r.life.isStopping() {
 		return
 	}

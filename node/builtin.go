@@ -54,6 +54,8 @@ type (
 		// processes. The fingerprint alone does not distinguish a restarted member from its former
 		// process.
 		MembersDigest string `json:"members_digest"`
+		// App is nil if the node has no app. Ready does not depend on it; see Node.Readiness.
+		App *AppStatus `json:"app,omitempty"`
 	}
 	// EchoRequest carries any value.
 	EchoRequest struct {
@@ -102,6 +104,9 @@ type (
 		// them) or "none". It is empty if that is unknown, for members that are not live, and for
 		// the node itself.
 		Reach string `json:"reach,omitempty"`
+		// AppUnhealthy reports whether the member is live and has an unhealthy app. The member's
+		// PingReply has the reason.
+		AppUnhealthy bool `json:"app_unhealthy,omitempty"`
 	}
 	// OwnerRequest asks for the owners of keys.
 	OwnerRequest struct {
@@ -173,7 +178,7 @@ func (n *Node) ping(context.Context, *PingRequest) (*PingReply, error) {
 	reply := &PingReply{
 		Node: n.cfg.Name, Boot: bootText(n.boot), Cluster: n.cfg.Cluster, Members: len(v.members.Members),
 		Owners: v.table.Len(), Fingerprint: v.table.Fingerprint().String(),
-		MembersDigest: router.Fingerprint(v.members.Digest).String(),
+		MembersDigest: router.Fingerprint(v.members.Digest).String(), App: n.appStatus(),
 	}
 	reply.Ready, reply.Why = n.routing.readyBy(v)
 	return reply, nil
@@ -221,7 +226,7 @@ func (n *Node) listMembers(ctx context.Context, req *MembersRequest) (*MembersRe
 			one.Identity, one.Doubt = lapsed.String(), (*own).Error()
 		}
 		if m.Health == membership.HealthAlive || m.Health == membership.HealthSuspect {
-			one.Serving, one.Share = m.State.String(), shares[m.Name]
+			one.Serving, one.Share, one.AppUnhealthy = m.State.String(), shares[m.Name], m.AppUnhealthy
 			if m.State == membership.StateServing && one.Identity != "" && one.Identity != proven.String() {
 				one.Serving = one.Identity
 			}

@@ -39,6 +39,7 @@ func (n *Node) WriteMetrics(out io.Writer) error { return metrics.WriteText(out,
 func (n *Node) collect(s *metrics.Sink) {
 	n.collectCalls(s)
 	n.collectState(s)
+	n.collectApp(s)
 	n.collectGossip(s)
 	n.serving.collectAdmission(s)
 	help := CounterHelp()
@@ -143,7 +144,7 @@ func (n *Node) collectState(s *metrics.Sink) {
 	s.Family("meshnode_info", "Always 1. The labels name the node, its cluster and its zone, for joins with other metrics.", "name", "cluster", "zone")
 	s.Gauge(1, n.cfg.Name, n.cfg.Cluster, n.cfg.Zone)
 	v := n.routing.view.Load()
-	ready, _ := n.routing.readyBy(v)
+	ready, _ := n.Readiness()
 	unreachable, now := 0, n.since()
 	for _, p := range v.peers {
 		if p.link.passed(now) {
@@ -158,7 +159,7 @@ func (n *Node) collectState(s *metrics.Sink) {
 		{"meshnode_unreachable_members", "Members that calls of this node go past now, because it could not reach them. A value above 0 for longer than a crash takes to be noticed means a network that is cut in part.", float64(unreachable)},
 		{"meshnode_owners", "Members that own partitions by the table of this node. A value that differs between nodes for long means that they do not agree.", float64(v.table.Len())},
 		{"meshnode_owned_partitions", "Partitions that this node owns by its table. A change goes with members that join or leave.", float64(len(v.table.Owned(n.cfg.Name)))},
-		{"meshnode_ready", "1 if the node routes and serves calls with a key, 0 if it is still joining, leaving or cannot serve.", oneIf(ready)},
+		{"meshnode_ready", "1 if the node passes its readiness probe. 0 while it joins or leaves, or while its app is unhealthy.", oneIf(ready)},
 		{"meshnode_retry_budget", "Retries and hedges that the budget allows now. A fall to 0 means that many calls fail.", n.calling.budget.Left(now)},
 		{"meshnode_serving", "Calls of peers and clients that this node is serving now. A steady rise means handlers that hang or overload.", float64(n.endpoint.Serving())},
 	} {

@@ -252,6 +252,7 @@ type routing struct {
 
 	announcedMu sync.Mutex
 	announced   announcement
+	app         atomic.Pointer[AppStatus] // written under announcedMu; nil: the node has no app
 
 	viewMu  sync.Mutex // serialises changes of view
 	view    atomic.Pointer[view]

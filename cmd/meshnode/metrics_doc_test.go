@@ -48,6 +48,7 @@ func everyMetric(t *testing.T) (text string) {
 	a := open("a")
 	addProcessMetrics(a)
 	a.AddMetrics(newTokenReloads())
+	a.SetAppStatus(node.AppStatus{Healthy: true})
 	box, err := outbox.Open(t.TempDir(), outbox.Config{})
 	if err != nil {
 		t.Fatal(err)

@@ -21,20 +21,30 @@ func (c Collect) Describe(chan<- *prometheus.Desc) {}
 // Collect implements prometheus.Collector.
 func (c Collect) Collect(to chan<- prometheus.Metric) { c(&Sink{to: to}) }
 
+// EachCounter runs c and calls visit for each sample of a counter, instead of exporting it.
+func (c Collect) EachCounter(visit func(family string, count uint64, labels []string)) {
+	c(&Sink{visit: visit})
+}
+
 // Sink takes the metrics of one scrape.
 type Sink struct {
-	to   chan<- prometheus.Metric
-	desc *prometheus.Desc // of the current family
+	to    chan<- prometheus.Metric
+	desc  *prometheus.Desc // of the current family
+	name  string
+	visit func(family string, count uint64, labels []string) // set instead of to by EachCounter
 }
 
 // Family begins a metric family. Each sample that follows has a value for each of the labels. A
 // family can begin again with other labels, but the same help.
 func (s *Sink) Family(name, help string, labels ...string) {
-	s.desc = prometheus.NewDesc(name, help, labels, nil)
+	s.name, s.desc = name, prometheus.NewDesc(name, help, labels, nil)
 }
 
 // Counter adds a sample of a number that only grows.
 func (s *Sink) Counter(v uint64, labels ...string) {
+	if s.visit != nil {
+		s.visit(s.name, v, labels)
+	}
 	s.send(prometheus.NewConstMetric(s.desc, prometheus.CounterValue, float64(v), valid(labels)...))
 }
 
@@ -80,7 +90,7 @@ func (e *examples) exemplars() (all []prometheus.Exemplar) {
 // Add adds metrics of a collector.
 func (s *Sink) Add(all []prometheus.Metric) {
 	for _, m := range all {
-		s.to <- m
+		s.send(m, nil)
 	}
 }
 
@@ -88,7 +98,9 @@ func (s *Sink) send(m prometheus.Metric, err error) {
 	if err != nil {
 		m = prometheus.NewInvalidMetric(s.desc, err)
 	}
-	s.to <- m
+	if s.to != nil {
+		s.to <- m
+	}
 }
 
 // valid replaces what no label may hold.
