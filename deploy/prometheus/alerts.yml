@@ -12,7 +12,7 @@ groups:
           description: 'Prometheus cannot get the metrics of the node. Other nodes have taken over its keys if it is gone.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodedown
       - alert: MeshnodeNotReady
-        expr: meshnode_ready == 0
+        expr: meshnode_ready == 0 unless meshnode_app_healthy == 0
         for: 5m
         labels:
           severity: warning
@@ -20,6 +20,34 @@ groups:
           summary: '{{ $labels.instance }} serves no keyed calls.'
           description: 'The node runs, but it is still joining, leaving or waiting for something.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodenotready
+      - alert: MeshnodeAppUnhealthy
+        expr: meshnode_app_healthy == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'The app of {{ $labels.instance }} is unhealthy.'
+          description: 'Nodes with a healthy app serve its keys. If there are none, requests fail.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodeappunhealthy
+      - alert: MeshnodeAppRestarts
+        expr: increase(meshnode_app_restarts_total[15m]) > 3
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The app of {{ $labels.instance }} keeps exiting.'
+          description: 'Each exit fails the in-flight requests and loses the state in memory.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodeapprestarts
+      - alert: MeshnodeProxyErrors
+        expr: |
+          sum by (job, instance) (rate(meshnode_proxy_problems_total{status=~"5.."}[5m]))
+            / sum by (job, instance) (rate(meshnode_proxy_responses_total[5m])) > 0.01
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $value | humanizePercentage }} of the requests at {{ $labels.instance }} get no response from an app.'
+          description: 'The proxy answers them with a 5xx status itself.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodeproxyerrors
       - alert: MeshnodeMembersDiffer
         expr: max by (job) (meshnode_members) != min by (job) (meshnode_members)
         for: 5m

@@ -1,5 +1,5 @@
 # Tests of the alerts: promtool test rules deploy/prometheus/alerts_test.yml
-# Node a is well, and node b has every trouble. After an hour each alert is about b, or about the method that fails.
+# Node a is healthy, node c has an unhealthy app, and node b has every other problem. The alerts are checked after an hour.
 rule_files:
   - alerts.yml
 
@@ -16,6 +16,26 @@ tests:
         values: 1+0x70
       - series: 'meshnode_ready{job="meshnode", instance="b"}'
         values: 0+0x70
+      - series: 'meshnode_app_healthy{job="meshnode", instance="a"}'
+        values: 1+0x70
+      - series: 'meshnode_app_healthy{job="meshnode", instance="c"}'
+        values: 0+0x70
+      - series: 'meshnode_ready{job="meshnode", instance="c"}'
+        values: 0+0x70
+      - series: 'meshnode_app_restarts_total{job="meshnode", instance="a"}'
+        values: 0+0x55 1+0x15
+      - series: 'meshnode_app_restarts_total{job="meshnode", instance="b"}'
+        values: 0+6x70
+      - series: 'meshnode_proxy_responses_total{job="meshnode", instance="a", status="400"}'
+        values: 0+60x70
+      - series: 'meshnode_proxy_problems_total{job="meshnode", instance="a", status="400"}'
+        values: 0+60x70
+      - series: 'meshnode_proxy_responses_total{job="meshnode", instance="b", status="200"}'
+        values: 0+180x70
+      - series: 'meshnode_proxy_responses_total{job="meshnode", instance="b", status="503"}'
+        values: 0+60x70
+      - series: 'meshnode_proxy_problems_total{job="meshnode", instance="b", status="503"}'
+        values: 0+60x70
       - series: 'meshnode_members{job="meshnode", instance="a"}'
         values: 5+0x70
       - series: 'meshnode_members{job="meshnode", instance="b"}'
@@ -219,3 +239,27 @@ tests:
               summary: 'The certificate of b expires in 1d 0h 0m 0s.'
               description: 'Without a valid one, the others refuse the node.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodecertificateexpires
+      - eval_time: 1h
+        alertname: MeshnodeAppUnhealthy
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: c, severity: critical}
+            exp_annotations:
+              summary: 'The app of c is unhealthy.'
+              description: 'Nodes with a healthy app serve its keys. If there are none, requests fail.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodeappunhealthy
+      - eval_time: 1h
+        alertname: MeshnodeAppRestarts
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, severity: warning}
+            exp_annotations:
+              summary: 'The app of b keeps exiting.'
+              description: 'Each exit fails the in-flight requests and loses the state in memory.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodeapprestarts
+      - eval_time: 1h
+        alertname: MeshnodeProxyErrors
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, severity: critical}
+            exp_annotations:
+              summary: '25% of the requests at b get no response from an app.'
+              description: 'The proxy answers them with a 5xx status itself.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodeproxyerrors
