@@ -11,6 +11,7 @@ type lineView struct {
 	app     *app
 	known   map[string]string // the last printed state of each member, by name
 	summary string
+	shown   *appFailure // the last one printed; nil once all apps are healthy
 }
 
 func (v *lineView) show(s *sight) error {
@@ -41,32 +42,43 @@ func (v *lineView) show(s *sight) error {
 		v.summary = summary
 		lines = append(lines, now+"  "+summary)
 	}
+	if s.app == nil {
+		v.shown = nil
+	} else if v.shown == nil || s.app.exited && !v.shown.exited {
+		v.shown = s.app
+		lines = append(append(lines, now+"  "+s.app.summary()), s.app.quoted()...)
+	}
 	return v.app.printLines(lines...)
 }
 
 // jsonView prints one JSON object for each change.
 type jsonView struct {
-	app  *app
-	last []liveRow
+	app    *app
+	last   []liveRow
+	reason string // of the last appFailure printed
 }
 
 // liveJSON is the state of the cluster in JSON output.
 type liveJSON struct {
-	At          time.Time `json:"at"`
-	Fingerprint string    `json:"fingerprint"` // the most common one
-	Agree       int       `json:"agree"`       // number of processes that have it
-	Ready       int       `json:"ready"`
-	Members     []liveRow `json:"members"`
+	At          time.Time   `json:"at"`
+	Fingerprint string      `json:"fingerprint"` // the most common one
+	Agree       int         `json:"agree"`       // number of processes that have it
+	Ready       int         `json:"ready"`
+	Members     []liveRow   `json:"members"`
+	App         *appFailure `json:"app_failure,omitempty"`
 }
 
 func (v *jsonView) show(s *sight) error {
-	rows := s.rows()
-	if slices.Equal(rows, v.last) {
+	rows, reason := s.rows(), ""
+	if s.app != nil {
+		reason = s.app.Reason
+	}
+	if slices.Equal(rows, v.last) && reason == v.reason {
 		return nil
 	}
-	v.last = rows
+	v.last, v.reason = rows, reason
 	fingerprint, have, ready := s.common()
 	return v.app.printJSONLine(liveJSON{
-		At: time.Now().UTC(), Fingerprint: fingerprint, Agree: have, Ready: ready, Members: rows,
+		At: time.Now().UTC(), Fingerprint: fingerprint, Agree: have, Ready: ready, Members: rows, App: s.app,
 	})
 }

@@ -40,6 +40,9 @@ names, prints the result and stops. The exit status is 1 if anything is wrong. A
 that the next owner served, because its owner gave no sign of life in time, is counted
 apart: on a busy machine that is as it should be.
 
+With --app-command it shows why an app is unhealthy, and the app's last lines of
+output. --once fails if an app exits, or is not healthy within the 30 s.
+
 Without a terminal it prints a line for each change; with -o json too.`
 
 const devExample = `  meshnode dev
@@ -193,8 +196,7 @@ func devProcesses(addrs, web []string, profile string) []*process {
 	return all
 }
 
-// programArgs returns the arguments of run for the program beside a node, and for its proxy, if
-// any.
+// programArgs returns the arguments of run for the app and its proxy, if any.
 func (f *devFlags) programArgs(proxy string) []string {
 	if f.program == "" {
 		return nil

@@ -4,7 +4,7 @@
 //	meshnode dev         runs a cluster of processes on this machine
 //	meshnode sim         runs a whole mesh in virtual time, with faults
 //	meshnode members     lists the members that a node knows
-//	meshnode health      says by its exit status whether a node is well
+//	meshnode health      says by its exit status whether a node is healthy
 //	meshnode owner       shows who owns keys
 //	meshnode explain     asks every member where a key belongs
 //	meshnode ring        shows how keys are divided, and what the last changes moved

@@ -12,19 +12,19 @@ import (
 	"github.com/meshnode/meshnode/sim/report"
 )
 
-const healthLong = `Asks the node at --addr how it is, for probes and scripts. The exit status is the
-answer: 0 if it is well, 1 if not.
+const healthLong = `Checks the node at --addr, for probes and scripts. The exit status is 0 if the check
+passes and 1 if it fails.
 
-Without --ready a node is well that answers at all, as a liveness probe asks. With
---ready it must route and serve calls by key too, as a readiness probe asks: a node
-is not ready while it joins and from the moment it begins to leave.`
+Without --ready this is a liveness probe: it passes if the node answers. With --ready
+it is a readiness probe, like /readyz: it fails while the node joins, once it begins
+to leave, and while its app is unhealthy.`
 
 func newHealth(a *app) *cobra.Command {
 	var ready bool
 	var timeout time.Duration
 	cmd := &cobra.Command{
 		Use:   "health",
-		Short: "Say by the exit status whether a node is well",
+		Short: "Say by the exit status whether a node is healthy",
 		Long:  healthLong,
 		Example: `  meshnode health
   meshnode health --ready --addr 10.0.0.7:7101 --timeout 1s
@@ -37,7 +37,7 @@ func newHealth(a *app) *cobra.Command {
 		}),
 	}
 	a.addrFlag(cmd, "ask the node at `host:port`")
-	cmd.Flags().BoolVar(&ready, "ready", false, "fail unless the node routes and serves calls by key")
+	cmd.Flags().BoolVar(&ready, "ready", false, "fail unless the node routes and serves calls by key, and its app is healthy")
 	flagOf(cmd, &timeout, "timeout", "t", "2s", "`time` that the node may take to answer", parseTimeout)
 	a.outputFlag(cmd)
 	return cmd
@@ -47,6 +47,9 @@ func (a *app) health(ctx context.Context, ready bool) error {
 	p, err := a.ping(ctx)
 	if err != nil {
 		return err
+	}
+	if p.Ready && p.App != nil {
+		p.Ready, p.Why = p.App.Healthy, p.App.Reason
 	}
 	if a.json() {
 		err = a.printJSON(p)

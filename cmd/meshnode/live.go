@@ -17,10 +17,13 @@ func (a *app) devLive(ctx context.Context, w *watcher, f *devFlags) error {
 	show := a.viewFor(f)
 	ticker := time.NewTicker(liveInterval)
 	defer ticker.Stop()
-	for {
+	for began := time.Now(); ; {
 		s := w.look(ctx)
 		if ctx.Err() != nil {
 			return nil // the user has asked dev to stop
+		}
+		if s.app != nil && !s.app.exited && time.Since(began) < appStartGrace {
+			s.app = nil // still starting
 		}
 		if err := show(s); err != nil {
 			return err
@@ -85,6 +88,8 @@ func (s *sight) rows() []liveRow {
 			row.Note = "no answer yet"
 		case !p.ping.Ready:
 			row.Table, row.Note = p.ping.Fingerprint, p.condition()
+		case p.ping.App != nil && !p.ping.App.Healthy:
+			row.Table, row.Note = p.ping.Fingerprint, appDown
 		default:
 			row.Table = p.ping.Fingerprint
 		}
@@ -146,9 +151,15 @@ func liveLines(s *sight) []liveLine {
 		}
 		lines = append(lines, liveLine{text, colour})
 	}
+	if s.app != nil {
+		lines = append(lines, liveLine{}, liveLine{s.app.summary(), red})
+		for _, text := range s.app.quoted() {
+			lines = append(lines, liveLine{text: text})
+		}
+	}
 	first := s.procs[0]
 	if first.proxy != "" {
-		lines = append(lines, liveLine{}, liveLine{fmt.Sprintf("Requests for the programs go to http://%s, or to the next ports.", first.proxy), dim})
+		lines = append(lines, liveLine{}, liveLine{fmt.Sprintf("Requests for the apps go to http://%s, or to the next ports.", first.proxy), dim})
 	}
 	return append(lines, liveLine{}, liveLine{fmt.Sprintf("Ctrl-C stops all. Open http://%s in a browser, or try: meshnode owner alice --addr %s", first.http, first.addr), dim})
 }

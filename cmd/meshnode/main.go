@@ -6,9 +6,12 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 )
 
 func main() {
+	sidecar.RunSupervisor()
 	ctx, cancel := context.WithCancel(context.Background())
 	go obeySignals(cancel)
 	os.Exit(run(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
@@ -20,8 +23,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	return a.execute(ctx, args)
 }
 
-// obeySignals calls stop at the first signal that asks the program to end. At the second one it
-// ends the process.
+// obeySignals calls stop at the first termination signal, and exits at the second.
 func obeySignals(stop func()) {
 	asked := []os.Signal{os.Interrupt, syscall.SIGTERM}
 	if !signal.Ignored(syscall.SIGHUP) { // it is ignored under nohup

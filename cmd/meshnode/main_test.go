@@ -14,6 +14,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -24,6 +25,7 @@ import (
 const actAsProgram = "ACT_AS_MESHNODE"
 
 func TestMain(m *testing.M) {
+	sidecar.RunSupervisor()
 	if os.Getenv(actAsProgram) != "" {
 		main()
 	}

@@ -22,6 +22,9 @@ not) or expired (its certificate is good no more). SHARE is the fraction of the 
 space that it owns by the asked node's table. AGE is how long ago the member's
 process was started, by its clock; it is - for one that is dead or has left.
 
+SERVING is "app down" while a member's app is unhealthy (app_unhealthy in JSON). The
+member still routes calls. 'meshnode health --addr' of that member says why.
+
 REACH is how the asked node itself reaches a member, which it asks for a sign of
 life: ok; "tcp only" (UDP packets do not get there: news travels slowly, open the
 port for UDP too); "udp only" (calls do not get there and go round by other
@@ -79,7 +82,7 @@ func membersTable(members []node.MemberInfo, wide bool) *table {
 		{"NAME", true, func(m *node.MemberInfo) string { return m.Name }},
 		{"ADDRESS", true, func(m *node.MemberInfo) string { return m.Addr }},
 		{"STATE", true, func(m *node.MemberInfo) string { return m.State }},
-		{"SERVING", true, func(m *node.MemberInfo) string { return dash(m.Serving) }},
+		{"SERVING", true, func(m *node.MemberInfo) string { return dash(servingText(m)) }},
 		{"ZONE", true, func(m *node.MemberInfo) string { return dash(report.OneLine(m.Zone)) }},
 		{">WEIGHT", wide || !unreached, func(m *node.MemberInfo) string { return strconv.FormatFloat(m.Weight, 'f', -1, 64) }},
 		{">SHARE", true, func(m *node.MemberInfo) string { return percent(m.Share) }},
@@ -106,6 +109,16 @@ func membersTable(members []node.MemberInfo, wide bool) *table {
 		t.add(row...)
 	}
 	return t
+}
+
+// appDown replaces "serving" for a member whose app is unhealthy.
+const appDown = "app down"
+
+func servingText(m *node.MemberInfo) string {
+	if m.AppUnhealthy && m.Serving == standingHealthy {
+		return appDown
+	}
+	return m.Serving
 }
 
 // memberAge returns the age of a member's process, or - if the member is dead or has left.

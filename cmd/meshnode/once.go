@@ -41,11 +41,15 @@ type mismatch struct {
 	Error    string `json:"error,omitempty"`
 }
 
-// devOnce waits until all nodes agree, then checks which nodes serve a sample of keys.
+// devOnce waits until all nodes agree and their apps are healthy, then checks which nodes serve a
+// sample of keys.
 func (a *app) devOnce(ctx context.Context, w *watcher, began time.Time) error {
 	s, fingerprint, err := w.await(ctx, oncePatience)
 	if err != nil {
 		return err
+	}
+	if s.app != nil {
+		return a.failOnce(s.app)
 	}
 	r := &onceReport{
 		Nodes: len(s.procs), Fingerprint: fingerprint, AgreedMS: time.Since(began).Milliseconds(),

@@ -25,7 +25,7 @@ type process struct {
 
 	cmd  *exec.Cmd
 	log  *os.File      // nil: not written to a file
-	done chan struct{} // closed when the process has ended and its exit status is known
+	done chan struct{} // closed when the process has exited and its exit status is known
 }
 
 // fleet holds all processes of dev.
@@ -41,8 +41,8 @@ type fleet struct {
 func (f *fleet) start() error {
 	started := make(chan error)
 	go func() {
-		// On Linux the kernel kills the processes when the thread that started them ends. So this
-		// thread must stay until they have ended.
+		// On Linux the kernel kills the processes when the thread that started them exits. So this
+		// thread must outlive them.
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		err := f.startEach()
@@ -86,6 +86,7 @@ func (f *fleet) startOne(p *process) error {
 			cmd.Stderr = io.MultiWriter(p.log, cmd.Stderr)
 		}
 	}
+	cmd.Stdout = cmd.Stderr // only the app writes there
 	if err := cmd.Start(); err != nil {
 		return errors.Join(err, p.closeLog())
 	}
@@ -105,7 +106,7 @@ func (p *process) closeLog() error {
 	return p.log.Close()
 }
 
-// running reports whether the process has been started and has not ended.
+// running reports whether the process has been started and has not exited.
 func (p *process) running() bool {
 	if p.cmd == nil {
 		return false
@@ -118,7 +119,7 @@ func (p *process) running() bool {
 	}
 }
 
-// ending returns how the process ended, or "" while it runs.
+// ending returns how the process exited, or "" while it runs.
 func (p *process) ending() string {
 	if p.cmd == nil || p.running() {
 		return ""
@@ -140,15 +141,15 @@ func (p *process) lastWords() string {
 	return report.OneLine(string(lines[len(lines)-1]))
 }
 
-// stop ends all processes and kills those that still run after patience. The first process goes
-// last, so that the others can tell it that they leave. stop returns when all have ended, with the
-// names of those that it had to kill.
-func (f *fleet) stop(patience time.Duration) (killed []string) {
-	late := time.After(patience)
+// stop stops all processes and kills those that still run after timeout. The first process stops
+// last, so that the others can notify it. stop returns when all have exited, with the names of
+// those that it had to kill.
+func (f *fleet) stop(timeout time.Duration) (killed []string) {
+	late := time.After(timeout)
 	return append(end(f.all[1:], late), end(f.all[:1], late)...)
 }
 
-// end asks processes to end, and kills those that still run when late fires.
+// end asks processes to exit, and kills those that still run when late fires.
 func end(procs []*process, late <-chan time.Time) (killed []string) {
 	for _, p := range procs {
 		if p.running() && askToEnd(p.cmd.Process) != nil {

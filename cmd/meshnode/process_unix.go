@@ -13,5 +13,5 @@ func childAttributes() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true}
 }
 
-// askToEnd asks a process to end gracefully.
+// askToEnd asks a process to exit gracefully.
 func askToEnd(p *os.Process) error { return p.Signal(syscall.SIGTERM) }

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/proxy"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/outbox"
@@ -180,6 +181,7 @@ func profileFlag(cmd *cobra.Command, to *membership.Profile) {
 
 func (a *app) runNode(ctx context.Context, f *runFlags) error {
 	defer rareGarbageCollection()()
+	defer sidecar.ReapZombies()()
 	cfg, err := a.nodeConfig(ctx, f)
 	if err != nil {
 		return err

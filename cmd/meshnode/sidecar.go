@@ -7,7 +7,6 @@ import (
 	"net/netip"
 	"net/url"
 	"os"
-	"os/signal"
 	"strings"
 	"sync"
 
@@ -19,7 +18,7 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// appFlags describe a program beside the node that serves methods of the mesh.
+// appFlags describe the node's app.
 type appFlags struct {
 	url      string
 	services []string
@@ -37,17 +36,17 @@ func (f *appFlags) add(cmd *cobra.Command) {
 	f.proxy.add(cmd)
 }
 
-// The formats of calls to a program.
+// The formats of calls to an app.
 const (
 	formatJSON    = "json"
 	formatMsgpack = "msgpack"
 )
 
-// addServe adds the flags that say what the program serves.
+// addServe adds the flags that say what the app serves.
 func (f *appFlags) addServe(cmd *cobra.Command) {
 	cmd.Flags().Var(&list{items: &f.services, check: checkService, commas: true}, "serve",
 		"the program serves this `service`, such as 'cart.*'; several with commas, or the flag again")
-	flagOf(cmd, &f.health, "app-health", "", "", "a `path` that answers 2xx while the program is well; without it, its port is open then", parsePath)
+	flagOf(cmd, &f.health, "app-health", "", "", "a `path` that answers 2xx while the app is healthy; without it, the app is healthy while its port is open", parsePath)
 }
 
 func checkService(text string) error {
@@ -74,16 +73,16 @@ func (f *appFlags) afterDash(cmd *cobra.Command, args []string) error {
 	return noArgs(cmd, args[:at])
 }
 
-// appSide is the program beside a node, with what runs for it in the background. A nil one is none.
+// appSide is the node's app and the goroutines that run and monitor it. It is nil without an app.
 type appSide struct {
-	app   *sidecar.App   // nil: the program says by itself what it serves
-	child *sidecar.Child // nil: somebody else starts it
-	port  string         // for the child to take calls at; empty: none
+	app   *sidecar.App   // nil: the app serves over MessagePack-RPC
+	child *sidecar.Child // nil: the node does not start the app
+	port  string         // the child's PORT; empty: none
 	stop  context.CancelFunc
 	ended sync.WaitGroup
 }
 
-// open prepares the program, and registers what it serves. It returns nil if there is none.
+// open prepares the app and registers its services. It returns nil if there is none.
 func (f *appFlags) open(ctx context.Context, a *app, n *node.Node, cfg *node.Config) (*appSide, error) {
 	if err := f.proxy.check(f.url != "" || len(f.command) > 0); err != nil {
 		return nil, err
@@ -97,19 +96,18 @@ func (f *appFlags) open(ctx context.Context, a *app, n *node.Node, cfg *node.Con
 	case !overHTTP && (f.url != "" || f.health != ""):
 		return nil, usagef("say what the program serves, as in --serve 'cart.*', or take requests for it with --proxy")
 	}
+	n.SetAppStatus(node.AppStatus{Reason: sidecar.Starting})
 	s := &appSide{}
 	if len(f.command) > 0 {
-		s.child = &sidecar.Child{
-			Command: f.command, Out: a.stdout, Err: a.stderr, Attributes: childAttributes(), Signal: signalGroup, Logger: cfg.Logger,
-		}
+		s.child = &sidecar.Child{Command: f.command, Out: a.stdout, Err: a.stderr, Logger: cfg.Logger}
 	}
-	if !overHTTP { // it says what it serves itself
+	if !overHTTP { // the app registers its services over MessagePack-RPC
 		return s, nil
 	}
 	return s, f.overHTTP(ctx, s, n, cfg)
 }
 
-// overHTTP registers the services of a program that takes its calls over HTTP.
+// overHTTP registers the services of an HTTP app.
 func (f *appFlags) overHTTP(ctx context.Context, s *appSide, n *node.Node, cfg *node.Config) error {
 	at := f.url
 	if at == "" {
@@ -127,8 +125,12 @@ func (f *appFlags) overHTTP(ctx context.Context, s *appSide, n *node.Node, cfg *
 	if f.proxy.addr != "" {
 		proxied = f.proxy.cfg.Service
 	}
+	network := transport.System()
+	if s.child != nil {
+		network = s.child.Gate(network)
+	}
 	var err error
-	if s.app, err = sidecar.New(sidecar.Config{URL: at, Services: services, Proxied: proxied, Msgpack: f.format == formatMsgpack, Health: f.health, Logger: cfg.Logger}); err != nil {
+	if s.app, err = sidecar.New(sidecar.Config{URL: at, Services: services, Proxied: proxied, Msgpack: f.format == formatMsgpack, Health: f.health, Network: network, Logger: cfg.Logger}); err != nil {
 		return usagef("--app %w", err)
 	}
 	if err := s.app.Register(n); err != nil {
@@ -144,27 +146,25 @@ func (f *appFlags) overHTTP(ctx context.Context, s *appSide, n *node.Node, cfg *
 func freePort(ctx context.Context) (string, error) {
 	l, err := transport.System().Listen(ctx, "127.0.0.1:0")
 	if err != nil {
-		return "", failf(rpc.Unavailable, "no port is free for the program: %w", err)
+		return "", failf(rpc.Unavailable, "no port is free for the app: %w", err)
 	}
 	_, port, err := net.SplitHostPort(l.Addr().String())
 	return port, errors.Join(err, l.Close())
 }
 
-// start starts the program once the node listens, and watches it. ways are further variables of its
-// environment, on how to reach the node; empty ones are left out. fail is called if the program
-// cannot be started.
+// start starts the app once the node listens, and monitors its health. ways are environment
+// variables with the node's addresses; empty ones are omitted. fail is called if the app cannot be
+// started.
 func (s *appSide) start(ctx context.Context, n *node.Node, listens <-chan net.Addr, ways map[string]string, fail func(error)) {
 	if s == nil {
 		return
 	}
 	ctx, s.stop = context.WithCancel(context.WithoutCancel(ctx)) // it serves while the node drains
-	if s.app != nil {
-		s.ended.Go(func() { s.app.Watch(ctx, n) })
-	}
 	if s.child == nil {
+		s.ended.Go(func() { s.app.Watch(ctx, n) })
 		return
 	}
-	s.ended.Go(func() { s.passSignals(ctx) })
+	s.child.App = s.app
 	s.ended.Go(func() {
 		var at net.Addr
 		select {
@@ -181,31 +181,13 @@ func (s *appSide) start(ctx context.Context, n *node.Node, listens <-chan net.Ad
 				s.child.Env = append(s.child.Env, envPrefix+name+"="+way)
 			}
 		}
-		if err := s.child.Run(ctx); err != nil {
-			fail(failf(rpc.FailedPrecondition, "cannot start the program: %w", err))
+		if err := s.child.Run(ctx, n); err != nil {
+			fail(failf(rpc.FailedPrecondition, "cannot start the app: %w", err))
 		}
 	})
 }
 
-// passSignals passes signals that mean nothing to a node on to the program.
-func (s *appSide) passSignals(ctx context.Context) {
-	if len(passedSignals()) == 0 {
-		return
-	}
-	signals := make(chan os.Signal, 8)
-	signal.Notify(signals, passedSignals()...)
-	defer signal.Stop(signals)
-	for {
-		select {
-		case one := <-signals:
-			s.child.Pass(one)
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// close ends the program.
+// close stops the app and waits until it has exited.
 func (s *appSide) close() {
 	if s != nil && s.stop != nil {
 		s.stop()

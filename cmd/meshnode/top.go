@@ -60,7 +60,7 @@ func (a *app) top(ctx context.Context, once bool) error {
 		mesh, err := survey.Look(ctx)
 		switch {
 		case ctx.Err() != nil:
-			return nil // the user has asked it to end
+			return nil // interrupted by the user
 		case err != nil:
 			return err
 		case once && !mesh.First:
@@ -138,19 +138,31 @@ func topSummary(m *overview.Mesh) []liveLine {
 	if timed.P99 == 0 { // as inline handlers are
 		timed = made
 	}
-	return []liveLine{
+	return append([]liveLine{
 		{fmt.Sprintf("%s  %s, %s  %s", report.OneLine(m.Cluster), plural(live, "member", "members"), agree, m.At.Local().Format(time.TimeOnly)), bold},
 		{text: fmt.Sprintf("%s calls/s  %s errors/s  p50 %s  p99 %s", perSecond(max(served.Calls, made.Calls)), perSecond(max(served.Errors, made.Errors)), millis(timed.P50), millis(timed.P99))},
-		{},
+	}, topApps(m)...)
+}
+
+// topApps returns a line about unhealthy apps, if there are any, and an empty line.
+func topApps(m *overview.Mesh) []liveLine {
+	down := slices.DeleteFunc(slices.Clone(m.Members), func(one overview.Member) bool { return !one.AppUnhealthy })
+	if len(down) == 0 {
+		return []liveLine{{}}
 	}
+	text := plural(len(down), "app is", "apps are") + " unhealthy. " + down[0].Name
+	if app := down[0].App; app != nil {
+		text += ": " + report.OneLine(app.Reason)
+	}
+	return []liveLine{{text, red}, {}}
 }
 
 // topMembers returns a table of members, of at most so many lines.
 func topMembers(m *overview.Mesh, most int) []liveLine {
 	members := slices.Clone(m.Members)
 	slices.SortStableFunc(members, func(x, y overview.Member) int {
-		if well := standing(&x) == standingWell; well != (standing(&y) == standingWell) {
-			if well {
+		if healthy := standing(&x) == standingHealthy; healthy != (standing(&y) == standingHealthy) {
+			if healthy {
 				return 1
 			}
 			return -1
@@ -178,6 +190,9 @@ func topMembers(m *overview.Mesh, most int) []liveLine {
 		colour := dim
 		if i > 0 {
 			colour = stateColour(shown[i-1].State)
+			if shown[i-1].AppUnhealthy {
+				colour = red
+			}
 		}
 		lines = append(lines, liveLine{text, colour})
 	}
@@ -187,10 +202,10 @@ func topMembers(m *overview.Mesh, most int) []liveLine {
 	return lines
 }
 
-// standingWell is the standing of a member that owns keys and answers.
-const standingWell = "serving"
+// standingHealthy is the standing of a member that owns keys and answers.
+const standingHealthy = "serving"
 
-// standing returns how a member fares, in a word or two.
+// standing returns a member's condition in a word or two.
 func standing(m *overview.Member) string {
 	switch {
 	case m.State != stateAlive:
@@ -198,7 +213,7 @@ func standing(m *overview.Member) string {
 	case !m.Answered:
 		return "no answer"
 	}
-	return cmp.Or(m.Serving, m.State)
+	return cmp.Or(servingText(&m.MemberInfo), m.State)
 }
 
 func topCalls(methods []overview.Method) []liveLine {

@@ -40,6 +40,7 @@ const lookTimeout = time.Second
 type sight struct {
 	procs   []procSight
 	members []node.MemberInfo // according to the first process that is ready
+	app     *appFailure       // nil: no app is unhealthy
 }
 
 // procSight is the state of one process.
@@ -61,7 +62,7 @@ func (w *watcher) look(ctx context.Context) *sight {
 		}
 	}
 	wg.Wait()
-	s.members = w.members(ctx, s)
+	s.members, s.app = w.members(ctx, s), s.appFailure()
 	return s
 }
 
@@ -148,17 +149,24 @@ func (p *procSight) condition() string {
 	return fmt.Sprintf("is ready, sees %d members, has table %s", p.ping.Members, p.ping.Fingerprint)
 }
 
-// await waits until all processes agree. The error says what differs.
+// await waits until all processes agree and their apps are healthy, or an app has exited. The error
+// says what differs. If the apps are the cause, it is nil and the sight has the failure.
 func (w *watcher) await(ctx context.Context, patience time.Duration) (*sight, string, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	ticker := time.NewTicker(awaitInterval)
 	defer ticker.Stop()
+	var unhealthy *sight // the latest sight, if only the apps were missing
 	for {
 		s := w.look(ctx)
 		fingerprint, ok := s.agreed()
-		if ok && s.members != nil {
+		if ok && s.members != nil && s.app == nil || s.app != nil && s.app.exited {
 			return s, fingerprint, nil
+		}
+		if ok && s.app != nil {
+			unhealthy = s
+		} else if ctx.Err() == nil { // otherwise the timeout interrupted the pings
+			unhealthy = nil
 		}
 		failed := slices.ContainsFunc(s.procs, func(p procSight) bool { return p.ended != "" })
 		if ctx.Err() == nil && !failed {
@@ -170,6 +178,9 @@ func (w *watcher) await(ctx context.Context, patience time.Duration) (*sight, st
 		}
 		if context.Cause(ctx) == context.Canceled {
 			return s, "", ctx.Err()
+		}
+		if unhealthy != nil {
+			return unhealthy, "", nil
 		}
 		return s, "", s.disagreement(patience, failed)
 	}

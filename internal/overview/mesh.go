@@ -33,10 +33,11 @@ type (
 	// Member is one member.
 	Member struct {
 		node.MemberInfo
-		Answered bool    `json:"answered"`
-		Why      string  `json:"why,omitempty"` // what it waits for, if it is not ready
-		Calls    float64 `json:"calls_s"`       // that it serves in a second, without the mesh's own
-		Running  int     `json:"running"`       // calls of peers and clients that it is serving now
+		Answered bool            `json:"answered"`
+		Why      string          `json:"why,omitempty"` // what it waits for, if it is not ready
+		App      *node.AppStatus `json:"app,omitempty"` // nil: it has none, or did not answer
+		Calls    float64         `json:"calls_s"`       // that it serves in a second, without the mesh's own
+		Running  int             `json:"running"`       // calls of peers and clients that it is serving now
 	}
 	// Silent is a member that did not answer.
 	Silent struct {

@@ -164,6 +164,9 @@ func (s *Survey) add(m *Mesh, answers []answer) {
 		s.events.add(now)
 		sum.serves(now.Services)
 		member.Answered, member.Running, member.Why = true, now.Serving, now.Why
+		if member.App = now.App; now.App != nil { // more recent than gossip
+			member.AppUnhealthy = !now.App.Healthy
+		}
 		before := s.past[member.Name].of(now.Boot)
 		if len(before.replies) > 0 {
 			m.Seconds = max(m.Seconds, now.AgeSeconds-before.replies[0].AgeSeconds)
@@ -173,5 +176,5 @@ func (s *Survey) add(m *Mesh, answers []answer) {
 	}
 	m.Agree = m.Agree && len(m.Silent) == 0
 	s.past = next
-	m.Total, m.Methods, m.Services = sum.total.traffic(), sum.list(), sum.services()
+	m.Total, m.Methods, m.Services = sum.totals(), sum.list(), sum.services()
 }

@@ -22,6 +22,7 @@ func own(method string) bool {
 // sum adds up the traffic of members.
 type sum struct {
 	total   ends
+	proxy   tally // responses of the members' HTTP proxies
 	methods map[string]*ends
 	served  map[string]int // members by service
 }
@@ -63,6 +64,7 @@ func (s *sum) add(now, before *node.ActivityReply) (served float64) {
 	if seconds < 1e-6 { // a rate must not be infinite
 		return 0
 	}
+	s.proxy.add(&now.Proxy, &before.Proxy, seconds)
 	earlier := make(map[string]*node.MethodActivity, len(before.Methods))
 	for i := range before.Methods {
 		earlier[before.Methods[i].Method] = &before.Methods[i]
@@ -93,9 +95,23 @@ func (s *sum) add(now, before *node.ActivityReply) (served float64) {
 	return served
 }
 
-// list returns the methods that were called, by name.
+// totals returns the traffic of all methods. A forwarded proxy request is also a call, so the
+// proxy's rates are a lower limit and not a summand.
+func (s *sum) totals() Traffic {
+	t, proxy := s.total.traffic(), s.proxy.rates()
+	t.Made.Calls = max(t.Made.Calls, proxy.Calls)
+	if proxy.Errors > t.Made.Errors {
+		t.Made.Errors, t.Made.Codes = proxy.Errors, proxy.Codes
+	}
+	return t
+}
+
+// list returns the methods that were called, by name. The HTTP proxy is listed like a method.
 func (s *sum) list() []Method {
 	list := []Method{}
+	if proxy := s.proxy.rates(); proxy.Calls > 0 {
+		list = append(list, Method{Name: "(HTTP proxy)", Traffic: Traffic{Made: proxy}})
+	}
 	for _, name := range slices.Sorted(maps.Keys(s.methods)) {
 		if t := s.methods[name].traffic(); t.Served.Calls+t.Made.Calls > 0 {
 			list = append(list, Method{Name: name, Own: own(name), Traffic: t})

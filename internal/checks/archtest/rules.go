@@ -193,7 +193,8 @@ func housePackages() map[string]Row {
 			Internal: []string{"node", "outbox", "router", "rpc", "membership", "examples/transfer/bank", "internal/pause"}, External: []string{zerolog},
 		},
 		"cmd/meshnode/internal/sidecar": {
-			Internal: []string{"gateway", "internal/codec/jsonpack", "internal/codec/wire", "internal/pause", "node", "rpc", "transport", "cmd/meshnode/internal/socket"}, External: []string{zerolog},
+			Internal: []string{"gateway", "internal/codec/jsonpack", "internal/codec/wire", "internal/pause", "node", "rpc", "transport", "cmd/meshnode/internal/socket"}, External: []string{zerolog, "golang.org/x/sys"},
+			Tests: []string{"internal/simulation/simnet"},
 		},
 		"cmd/meshnode/internal/proxy": {
 			Internal: []string{"cmd/meshnode/internal/sidecar", "cmd/meshnode/internal/socket", "cmd/meshnode/internal/http1", "internal/metrics", "internal/pause", "membership", "node", "router", "rpc"}, External: []string{zerolog}, Forbid: []string{"os/exec"},

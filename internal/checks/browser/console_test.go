@@ -42,11 +42,34 @@ func TestConsole(t *testing.T) {
 		name string
 		run  func(*testing.T, *cluster, *tab)
 	}{
-		{"keyboard", keyboard}, {"durable", durable}, {"layouts", layouts}, {"silence", silent}, {"crash", crashed}, {"injection", injected},
+		{"keyboard", keyboard},
+		{"durable", durable},
+		{"layouts", layouts},
+		{"silence", silent},
+		{"crash", crashed},
+		{"injection", injected},
+		{"broken app", brokenApp},
 	} {
 		t.Run(step.name, func(t *testing.T) { step.run(t, c, b) })
 	}
 	b.checkRequests()
+}
+
+// brokenApp checks that the console shows another member's crashing app, and the requests that
+// fail at that member's proxy.
+func brokenApp(t *testing.T, c *cluster, b *tab) {
+	free := freeAddrs(t, 2)
+	c.start("broken", "west", free[0], "--proxy", free[1], "--route", "host", "--", "sh", "-c", "exit 3")
+	b.open("cluster", 1280, 860, "light")
+	b.until("the state", `document.querySelector('[data-member="broken"] .state')?.innerText == 'app down'`)
+	b.until("the reason", `document.querySelector('[data-apps]')?.innerText.includes('broken: the app exited with status 3')`)
+	go func() {
+		for ; t.Context().Err() == nil; <-time.After(100 * time.Millisecond) {
+			go c.status("GET", "http://"+free[1], "")
+		}
+	}()
+	b.until("failed requests", `document.querySelector('.figures .note.bad')`)
+	b.picture("LAYOUTS", "broken-app.png")
 }
 
 // injected checks that what members say of themselves is text, and that no script gets in. The

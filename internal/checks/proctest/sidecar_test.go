@@ -79,17 +79,15 @@ func (c *sidecars) add(name, addr string, args ...string) *process {
 func (c *cluster) programsWell() {
 	c.t.Helper()
 	for _, p := range c.members {
-		eventually(c.t, 20*time.Second, func() bool { return strings.Contains(p.log.String(), "the program is well") },
-			func() string { return "the program beside " + p.name + " is not well" })
+		eventually(c.t, 20*time.Second, func() bool { return strings.Contains(p.log.String(), "the app is healthy") },
+			func() string { return "the app of " + p.name + " is not healthy" })
 	}
 }
 
 // serves waits until the program beside a node serves its calls.
 func (c *sidecars) serves(name string) {
 	c.t.Helper()
-	if len(c.flags) > 0 { // else it connects to the node, which does not look at it
-		c.programsWell()
-	}
+	c.programsWell()
 	var last string
 	eventually(c.t, 20*time.Second, func() bool {
 		status, text, err := c.call(c.http[name], c.ready+"?peer="+name)

@@ -73,7 +73,7 @@ func callOnce(t *testing.T, cmd *exec.Cmd) {
 	lines := bufio.NewScanner(log)
 	for ready, well := false, false; !(ready && well) && lines.Scan(); {
 		ready = ready || strings.Contains(lines.Text(), `"message":"ready"`)
-		well = well || strings.Contains(lines.Text(), "the program is well")
+		well = well || strings.Contains(lines.Text(), "the app is healthy")
 		if strings.Contains(lines.Text(), "serving HTTP") {
 			url = at.FindString(lines.Text())
 		}

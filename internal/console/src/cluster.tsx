@@ -178,7 +178,7 @@ function Row({ m, colour, most, zoned }: { m: Member; colour?: string; most: { s
           </span>
         </div>
       </th>
-      <td><span class={'state ' + standing.tone} title={m.why}>{standing.text}</span></td>
+      <td><span class={'state ' + standing.tone} title={m.why ?? m.app?.reason}>{standing.text}</span></td>
       {zoned && <td class="roomy"><span class="cut" title={m.zone}>{m.zone || '–'}</span></td>}
       <td class="number wide">{live ? m.weight : '–'}</td>
       <td class="number">{live ? percent(m.share) : '–'}<Bar part={live ? m.share / most.share : 0} /></td>

@@ -8,6 +8,7 @@ import { plural, time } from './format'
 import { Keys } from './keys'
 import { retry, start, state } from './state'
 import { Traffic } from './traffic'
+import type { Member } from './types'
 import './style.css'
 
 const views: { name: string; title: string; more?: string; icon: string }[] = [
@@ -64,12 +65,29 @@ function Content({ view, words }: { view: string; words: URLSearchParams }) {
           {plural(mesh.silent.length, 'member does', 'members do')} not answer: {mesh.silent.slice(0, 5).map((s) => s.node).join(', ')}{mesh.silent.length > 5 && ' and others'}
         </p>
       )}
+      {link === 'live' && <UnhealthyApps members={mesh.members} />}
       {view === 'cluster' && <Cluster {...state} mesh={mesh} />}
       {view === 'keys' && <Keys mesh={mesh} words={words} />}
       {view === 'traffic' && <Traffic {...state} mesh={mesh} />}
       {view === 'events' && <Events events={events} />}
       {view === 'durable' && <Durable />}
     </>
+  )
+}
+
+// UnhealthyApps names the members whose app is unhealthy, with one line for each of the first reasons.
+function UnhealthyApps({ members }: { members: Member[] }) {
+  const down = members.filter((m) => m.app_unhealthy)
+  if (down.length === 0) return null
+  const reasonOf = (m: Member) => m.app?.reason ?? 'reason unknown'
+  return (
+    <div class="problem" role="alert" data-apps>
+      <b>{plural(down.length, 'app is', 'apps are')} unhealthy</b>
+      {[...new Set(down.map(reasonOf))].slice(0, 3).map((reason) => {
+        const names = down.filter((m) => reasonOf(m) === reason).map((m) => m.name)
+        return <p key={reason}>{names.slice(0, 5).join(', ')}{names.length > 5 && ' and others'}: {reason}</p>
+      })}
+    </div>
   )
 }
 

@@ -14,6 +14,7 @@ export function standingOf(m: Member): Standing {
   if (m.state === 'left') return { text: 'left', tone: 'calm' }
   if (m.state === 'suspect') return { text: 'suspect', tone: 'warn' }
   if (!m.answered) return { text: 'no answer', tone: 'warn' }
+  if (m.serving === 'serving' && m.app_unhealthy) return { text: 'app down', tone: 'bad' }
   if (m.serving === 'serving') return m.why ? { text: 'not ready', tone: 'warn' } : { text: 'serving', tone: 'good' }
   return { text: m.serving || m.state, tone: 'calm' }
 }

@@ -12,6 +12,8 @@ export interface Member {
   age_s: number
   answered: boolean
   why?: string
+  app_unhealthy?: boolean
+  app?: { healthy: boolean; reason?: string; restarts: number }
   calls_s: number
   running: number
 }

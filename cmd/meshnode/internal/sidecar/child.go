@@ -2,97 +2,204 @@ package sidecar
 
 import (
 	"context"
+	"fmt"
 	"io"
+	"net"
 	"os"
-	"os/exec"
-	"runtime"
+	"os/signal"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/transport"
 )
-
-// Child is a program that runs as long as its node.
-type Child struct {
-	Command    []string // program and arguments
-	Env        []string // its whole environment
-	Out, Err   io.Writer
-	Attributes *syscall.SysProcAttr
-	Signal     func(*os.Process, syscall.Signal) error // sends a signal to the program and all that it has started
-	Logger     zerolog.Logger
-
-	now atomic.Pointer[os.Process] // nil: it does not run
-}
-
-// Pass sends a signal to the program, if it runs.
-func (c *Child) Pass(s os.Signal) {
-	number, ok := s.(syscall.Signal)
-	if p := c.now.Load(); p != nil && ok {
-		_ = c.Signal(p, number)
-	}
-}
 
 const (
 	firstBackoff = 100 * time.Millisecond
 	maxBackoff   = 10 * time.Second
-	steady       = 10 * time.Second // a program that ran for so long is started again at once
-	endPatience  = 10 * time.Second // for a program that was asked to end
+	stableAfter  = 10 * time.Second // uptime that resets the backoff and clears a crash loop
+	stopTimeout  = 10 * time.Second // between SIGTERM and SIGKILL
 )
 
-// Run keeps the program running until ctx ends, and then ends it. The error means that it could not
-// be started at all.
-func (c *Child) Run(ctx context.Context) error {
-	// On Linux the kernel may be told to kill a process with the thread that started it.
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	for backoff := firstBackoff; ; {
-		began := time.Now()
-		cmd := exec.Command(c.Command[0], c.Command[1:]...)
-		cmd.Env, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = c.Env, c.Out, c.Err, c.Attributes
-		if err := cmd.Start(); err != nil {
-			return err
-		}
-		c.Logger.Info().Int("pid", cmd.Process.Pid).Str("command", strings.Join(c.Command, " ")).Msg("started the program")
-		c.now.Store(cmd.Process)
-		ended := make(chan struct{})
-		go func() {
-			defer close(ended)
-			_ = cmd.Wait() // ProcessState has the same information
-			c.now.Store(nil)
-		}()
-		select {
-		case <-ended:
-		case <-ctx.Done():
-			c.stop(cmd, ended)
-			return nil
-		}
-		if time.Since(began) > steady {
-			backoff = firstBackoff
-		}
-		c.Logger.Warn().Str("status", cmd.ProcessState.String()).Int64("again_in_ms", backoff.Milliseconds()).Msg("the program ended: it is started again")
-		if !pause.For(ctx, backoff) {
-			return nil
-		}
-		backoff = min(2*backoff, maxBackoff)
+// Child is an app that the node starts, restarts and stops.
+//
+// Invariant: at most one process tree of the app exists. All of its processes have exited before
+// the next start, and before Run returns.
+type Child struct {
+	Command  []string // program and arguments
+	Env      []string // the complete environment
+	Out, Err io.Writer
+	App      *App // made with Gate; nil: the app serves over MessagePack-RPC
+	Logger   zerolog.Logger
+
+	state   atomic.Pointer[childState]
+	changed chan struct{}     // wakes the monitor
+	network transport.Network // without the gate
+	start   func(*Child) (processTree, error)
+}
+
+// childState is an immutable snapshot of a Child.
+type childState struct {
+	running   bool
+	started   time.Time
+	exits     uint64
+	crashLoop bool   // the app exited again within stableAfter of a restart
+	reason    string // why the app is not running, or was not before this start
+}
+
+// processTree is one run of the app: its main process and all descendants. They are killed when the
+// main process exits unasked, and when the node's process exits for any reason.
+type processTree interface {
+	pid() int
+	signal(syscall.Signal)
+	// wait blocks until all processes have exited, and describes the exit of the main one.
+	wait() string
+}
+
+// snapshot returns the current state. An app without a Child always counts as running.
+func (c *Child) snapshot() childState {
+	if c == nil {
+		return childState{running: true}
+	}
+	if s := c.state.Load(); s != nil {
+		return *s
+	}
+	return childState{reason: Starting}
+}
+
+// Gate returns the Network for the Config of c.App. It refuses connections while the app is not
+// running, so that no request reaches another process on the app's port.
+func (c *Child) Gate(network transport.Network) transport.Network {
+	c.network = network
+	return gatedNetwork{network, c}
+}
+
+// gatedNetwork dials only while child is running.
+type gatedNetwork struct {
+	transport.Network
+	child *Child
+}
+
+// Dial implements transport.Network.
+func (g gatedNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	if !g.child.snapshot().running {
+		return nil, syscall.ECONNREFUSED
+	}
+	return g.Network.Dial(ctx, addr)
+}
+
+func (c *Child) publish(s childState) {
+	c.state.Store(&s)
+	select {
+	case c.changed <- struct{}{}:
+	default:
 	}
 }
 
-// stop asks the program to end, and kills it if it does not.
-func (c *Child) stop(cmd *exec.Cmd, ended <-chan struct{}) {
-	if c.Signal(cmd.Process, syscall.SIGTERM) != nil {
-		_ = cmd.Process.Kill()
+// Run keeps the app running and reports its health to n until ctx is done. Then it stops the app.
+// Once n is stopping, an app that exits is not restarted. An error means that the command cannot be
+// executed.
+func (c *Child) Run(ctx context.Context, n *node.Node) error {
+	signals := make(chan os.Signal, 8)
+	for _, s := range forwardedSignals() {
+		signal.Notify(signals, s)
 	}
-	late := time.NewTimer(endPatience)
-	defer late.Stop()
+	defer signal.Stop(signals)
+	c.start = startTree
+	return c.run(ctx, n, signals)
+}
+
+// Starting is the reason why an app is unhealthy before its first health check.
+const Starting = "the app is starting"
+
+func (c *Child) run(ctx context.Context, n *node.Node, signals <-chan os.Signal) error {
+	c.changed = make(chan struct{}, 1)
+	var monitoring sync.WaitGroup
+	defer monitoring.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	monitoring.Go(func() { (&monitor{node: n, app: c.App, child: c, log: c.Logger}).run(ctx) })
+	for backoff := firstBackoff; ctx.Err() == nil && !stopping(n); backoff = min(2*backoff, maxBackoff) {
+		s := c.snapshot()
+		if c.portInUse(ctx) {
+			s.reason = fmt.Sprintf("port %s is in use by another process, so the app was not started", c.App.port())
+			c.Logger.Error().Str("port", c.App.port()).Dur("retry_in_ms", backoff).Msg("the app's port is in use by another process; not starting the app")
+		} else {
+			exit, err := c.runOnce(ctx, signals)
+			if err != nil || ctx.Err() != nil {
+				return err
+			}
+			s = c.snapshot()
+			stable := time.Since(s.started) >= stableAfter
+			if stable {
+				backoff = firstBackoff
+			}
+			s.running, s.crashLoop, s.reason = false, s.exits > 0 && !stable, "the app "+exit
+			if stopping(n) {
+				c.Logger.Info().Str("status", exit).Msg("the app exited during shutdown; not restarting it")
+			} else {
+				s.exits++
+				c.Logger.Warn().Str("status", exit).Dur("retry_in_ms", backoff).Msg("the app exited; restarting it")
+			}
+		}
+		c.publish(s)
+		select {
+		case <-time.After(backoff):
+		case <-ctx.Done():
+		}
+	}
+	<-ctx.Done() // the monitor has yet to report the exit
+	return nil
+}
+
+func stopping(n *node.Node) bool {
 	select {
-	case <-ended:
-		return
-	case <-late.C:
+	case <-n.Stopping():
+		return true
+	default:
+		return false
 	}
-	c.Logger.Warn().Int("pid", cmd.Process.Pid).Msg("the program does not end: killing it")
-	_ = c.Signal(cmd.Process, syscall.SIGKILL)
-	<-ended
+}
+
+// portInUse reports whether another process listens on the app's port. It would pass the app's
+// health checks and receive its requests.
+func (c *Child) portInUse(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	return c.App != nil && connect(ctx, c.network, c.App.host) == nil
+}
+
+// runOnce starts the app and returns when all of its processes have exited. It stops them when ctx
+// is done.
+func (c *Child) runOnce(ctx context.Context, signals <-chan os.Signal) (exit string, err error) {
+	tree, err := c.start(c)
+	if err != nil {
+		return "", err
+	}
+	c.Logger.Info().Int("pid", tree.pid()).Str("command", strings.Join(c.Command, " ")).Msg("started the app")
+	s := c.snapshot()
+	s.running, s.started = true, time.Now()
+	c.publish(s)
+	exited := make(chan string, 1)
+	go func() { exited <- tree.wait() }()
+	var timeout <-chan time.Time
+	for done := ctx.Done(); ; {
+		select {
+		case exit := <-exited:
+			return exit, nil
+		case s := <-signals:
+			tree.signal(s.(syscall.Signal))
+		case <-done:
+			tree.signal(syscall.SIGTERM)
+			done, timeout = nil, time.After(stopTimeout)
+		case <-timeout:
+			c.Logger.Warn().Int("pid", tree.pid()).Msg("the app did not exit after SIGTERM; killing it")
+			tree.signal(syscall.SIGKILL)
+		}
+	}
 }

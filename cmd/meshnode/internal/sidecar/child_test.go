@@ -1,39 +1,190 @@
-//go:build unix
-
 package sidecar
 
 import (
 	"context"
-	"os"
+	"io"
+	"net"
+	"net/netip"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
+
+	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/simulation/simnet"
+	"github.com/meshnode/meshnode/internal/simulation/simtime"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
 )
 
-// TestChild checks that a program is started again when it ends, and asked to end at last.
-func TestChild(t *testing.T) {
-	t.Parallel()
-	var out testkit.Log
-	dir := t.TempDir()
-	script := `trap 'echo asked; exit 0' TERM; trap 'echo told' USR1; if mkdir ` + dir + `/once 2>/dev/null; then echo "first $PORT"; exit 3; fi; echo second; while :; do sleep 0.01; done`
-	c := &Child{
-		Command: []string{"/bin/sh", "-c", script}, Env: append(os.Environ(), "PORT=7"), Out: &out, Err: &out,
-		Attributes: &syscall.SysProcAttr{Setpgid: true}, Signal: func(p *os.Process, s syscall.Signal) error { return syscall.Kill(-p.Pid, s) },
+const appAddr = "10.0.0.1:3000"
+
+// fakeTree is a simulated run of an app. It ignores all signals but SIGKILL if stubborn is set.
+type fakeTree struct {
+	exit     chan string
+	port     io.Closer // nil: it does not listen
+	stubborn bool
+}
+
+func (f *fakeTree) pid() int { return 1 }
+
+func (f *fakeTree) signal(s syscall.Signal) {
+	if s == syscall.SIGKILL || !f.stubborn {
+		f.exit <- "exited on a signal"
 	}
-	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan error, 1)
-	go func() { ended <- c.Run(ctx) }()
-	testkit.Eventually(t, patience, "the second life", func() bool { return strings.Contains(out.String(), "second") })
-	c.Pass(syscall.SIGUSR1)
-	testkit.Eventually(t, patience, "the signal", func() bool { return strings.Contains(out.String(), "told") })
-	cancel()
-	if err := testkit.Await(t, patience, "end", ended); err != nil || !strings.HasPrefix(out.String(), "first 7\nsecond\n") || !strings.Contains(out.String(), "asked") {
-		t.Errorf("%v: %q", err, out.String())
+}
+
+func (f *fakeTree) wait() string {
+	exit := <-f.exit
+	if f.port != nil {
+		_ = f.port.Close()
 	}
-	c.Command = []string{dir + "/missing"}
-	if err := c.Run(t.Context()); err == nil {
-		t.Error("a program that does not exist was started")
+	return exit
+}
+
+// childTest is a node with a simulated Child.
+type childTest struct {
+	*testing.T
+	node    *node.Node
+	network transport.Network
+	log     testkit.Log
+	starts  atomic.Int32
+	stop    func()
+}
+
+func newChildTest(t *testing.T) *childTest {
+	c := &childTest{T: t, network: simnet.New(simnet.Config{Seed: 1}).Host("a", netip.MustParseAddr("10.0.0.1")).Boot()}
+	var err error
+	c.node, err = node.New(node.Config{
+		Name: "a", Network: c.network, Bind: "10.0.0.1:7101", Profile: membership.Local,
+		Join: node.Join{Bootstrap: true}, Limits: node.Limits{ShutdownDelay: time.Minute},
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
+	t.Cleanup(c.node.Close)
+	if err := c.node.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+// listen opens the app's port, and closes each connection that it accepts.
+func (c *childTest) listen() net.Listener {
+	l, err := c.network.Listen(c.Context(), appAddr)
+	if err != nil {
+		panic(err)
+	}
+	go func() {
+		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
+			_ = conn.Close()
+		}
+	}()
+	return l
+}
+
+// run runs a Child. behave sets up each run of the app, counted from 1.
+func (c *childTest) run(behave func(run int32, f *fakeTree)) {
+	child := &Child{Logger: zerolog.New(&c.log), start: func(*Child) (processTree, error) {
+		f := &fakeTree{exit: make(chan string, 2)}
+		behave(c.starts.Add(1), f)
+		return f, nil
+	}}
+	var err error
+	if child.App, err = New(Config{URL: "http://" + appAddr, Services: []string{"shop"}, Network: child.Gate(c.network)}); err != nil {
+		c.Fatal(err)
+	}
+	if err := child.App.Register(c.node); err != nil {
+		c.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(c.Context())
+	var running sync.WaitGroup
+	running.Go(func() { _ = child.run(ctx, c.node, nil) })
+	c.stop = func() { cancel(); running.Wait() }
+	c.Cleanup(c.stop)
+}
+
+// exitAfter makes the app exit with status 1.
+func (f *fakeTree) exitAfter(d time.Duration) {
+	time.AfterFunc(d, func() { f.exit <- "exited with status 1" })
+}
+
+// expect checks the node's readiness continuously between two times from now. An empty reason
+// means ready.
+func (c *childTest) expect(from, until time.Duration, reason string) {
+	c.Helper()
+	began := time.Now()
+	for <-time.After(from); time.Since(began) < until; <-time.After(23 * time.Millisecond) {
+		if ready, why := c.node.Readiness(); ready != (reason == "") || why != reason {
+			c.Fatalf("after %v: ready is %v, %q; want the reason %q", time.Since(began), ready, why, reason)
+		}
+	}
+}
+
+func TestAppThatNeverListensIsReported(t *testing.T) {
+	simtime.Test(t, func(t *testing.T) {
+		c := newChildTest(t)
+		c.run(func(int32, *fakeTree) {})
+		c.expect(time.Second, 70*time.Second, "nothing listens on port 3000")
+		if n := strings.Count(c.log.String(), `"reason":"nothing listens on port 3000"`); n != 3 {
+			t.Errorf("%d warnings in 70 s, want 3:\n%s", n, c.log.String())
+		}
+	})
+}
+
+func TestCrashLoopIsNeverReady(t *testing.T) {
+	simtime.Test(t, func(t *testing.T) {
+		c := newChildTest(t)
+		c.run(func(run int32, f *fakeTree) {
+			if f.port = c.listen(); run <= 6 {
+				f.exitAfter(3 * time.Second)
+			}
+		})
+		c.expect(3500*time.Millisecond, 6*time.Second, "") // one exit is no crash loop
+		c.expect(500*time.Millisecond, 27*time.Second, "the app exited with status 1")
+		c.expect(3*time.Second, time.Minute, "")
+	})
+}
+
+func TestStaleProcessOnTheAppsPortIsNotUsed(t *testing.T) {
+	simtime.Test(t, func(t *testing.T) {
+		c := newChildTest(t)
+		stale := c.listen()
+		c.run(func(_ int32, f *fakeTree) { f.port = c.listen() })
+		c.expect(time.Second, time.Minute, "port 3000 is in use by another process, so the app was not started")
+		if _, err := add.Call(t.Context(), c.node, nil, rpc.Key("k"), rpc.Timeout(time.Second)); !rpc.NotExecuted(err) {
+			t.Errorf("a call reached the stale process: %v", err)
+		}
+		_ = stale.Close()
+		c.expect(maxBackoff+time.Second, time.Minute, "")
+	})
+}
+
+func TestAppIsNotRestartedDuringShutdown(t *testing.T) {
+	simtime.Test(t, func(t *testing.T) {
+		c := newChildTest(t)
+		c.run(func(_ int32, f *fakeTree) { f.exitAfter(5 * time.Second) })
+		time.Sleep(time.Second)
+		if err := c.node.Stop(t.Context()); err != nil || c.starts.Load() != 1 {
+			t.Errorf("%d starts, %v", c.starts.Load(), err)
+		}
+	})
+}
+
+func TestAppThatIgnoresSIGTERMIsKilled(t *testing.T) {
+	simtime.Test(t, func(t *testing.T) {
+		c := newChildTest(t)
+		c.run(func(_ int32, f *fakeTree) { f.stubborn = true })
+		time.Sleep(time.Second)
+		began := time.Now()
+		if c.stop(); time.Since(began) != stopTimeout {
+			t.Errorf("stopped after %v, want %v", time.Since(began), stopTimeout)
+		}
+	})
 }

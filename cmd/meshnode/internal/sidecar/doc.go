@@ -1,16 +1,17 @@
-// Package sidecar lets a program beside a node serve methods of the mesh over HTTP, in any
+// Package sidecar lets an app beside a node serve methods of the mesh over HTTP, in any
 // language.
 //
 //	app := sidecar.New(sidecar.Config{URL: "http://127.0.0.1:3000", Services: []string{"cart"}})
 //	err := app.Register(n)
 //	go app.Watch(ctx, n)
 //
-// A call of cart.Add reaches the program as POST /cart.Add, with the request as JSON. Headers say
+// A call of cart.Add reaches the app as POST /cart.Add, with the request as JSON. Headers say
 // what a Go handler learns from rpc.Info. The status of the response becomes the code of the call.
 // docs/sidecar.md has the details.
 //
-// Watch asks the program whether it is well. While it is not, its services leave this node, and
-// other nodes own their keys.
+// Watch checks the app's health. While the app is unhealthy, the node is not ready and other nodes
+// own the keys of its services.
 //
-// A Child is the program itself, started and stopped with the node.
+// A Child is an app that the node starts itself. On Unix it runs below a supervisor process, which
+// is this executable again: main must call RunSupervisor first.
 package sidecar

@@ -2,86 +2,183 @@ package sidecar
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"slices"
+	"syscall"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/transport"
 )
 
 const (
-	watchInterval  = time.Second
-	returnInterval = 100 * time.Millisecond // while the program is not well
-	probeTimeout   = time.Second
-	maxFailures    = 3
+	healthyInterval   = time.Second            // between health checks
+	unhealthyInterval = 100 * time.Millisecond // between health checks after a failed one
+	probeTimeout      = time.Second
+	maxFailures       = 3 // consecutive failed checks that make a healthy app unhealthy
+
+	startupGrace = 5 * time.Second  // before the first warning about an app that was never healthy
+	warnInterval = 30 * time.Second // between warnings about an app that stays unhealthy
 )
 
-// Watch keeps the services of the program at n while the program is well, and takes them away after
-// three failures in a row. It returns when ctx ends. Call Withdraw before n starts, so that it owns
-// no keys before the program is well for the first time.
+// Watch checks the health of an app that the node did not start, and reports it to n, until ctx is
+// done. Call Withdraw before n starts.
 func (a *App) Watch(ctx context.Context, n *node.Node) {
-	well, failures := false, maxFailures
-	for {
-		err := a.probe(ctx)
-		if ctx.Err() != nil {
-			return
-		}
-		if err == nil {
-			failures = 0
-		} else {
-			failures++
-		}
-		if now := failures < maxFailures; now != well {
-			well = now
-			if well {
-				a.cfg.Logger.Info().Str("url", a.cfg.URL).Strs("services", a.cfg.Services).Msg("the program is well: this node serves it")
-			} else {
-				a.cfg.Logger.Warn().Err(err).Str("url", a.cfg.URL).Strs("services", a.cfg.Services).Msg("the program is not well: others serve its keys")
-			}
-			a.set(n, well)
-		}
-		interval := watchInterval
-		if !well || failures > 0 {
-			interval = returnInterval
-		}
-		timer := time.NewTimer(interval)
-		select {
-		case <-timer.C:
-		case <-a.failed:
-			timer.Stop()
-		case <-ctx.Done():
-			timer.Stop()
-			return
-		}
-	}
+	(&monitor{node: n, app: a, log: a.cfg.Logger}).run(ctx)
 }
 
-// Withdraw takes the services of the program away from n.
+// Withdraw marks the app's services as down, so that n owns none of their keys until the app is
+// healthy.
 func (a *App) Withdraw(n *node.Node) { a.set(n, false) }
 
-func (a *App) set(n *node.Node, can bool) {
+func (a *App) set(n *node.Node, healthy bool) {
 	for _, service := range append(slices.Clip(a.cfg.Services), a.cfg.Proxied) {
 		if service == "" {
 			continue
 		}
-		if err := n.SetServiceServing(service, can); err != nil {
-			a.cfg.Logger.Error().Err(err).Str("service", service).Msg("the others cannot be told whether this node serves it")
+		if err := n.SetServiceServing(service, healthy); err != nil {
+			a.cfg.Logger.Error().Err(err).Str("service", service).Msg("cannot announce the health of a service")
 		}
 	}
 }
 
-// probe asks the program whether it is well.
+// monitor checks the health of an app and reports it to the node.
+//
+// Invariant: the app's services are announced as up only while status.Healthy is set.
+type monitor struct {
+	node  *node.Node
+	app   *App   // nil: the app serves over MessagePack-RPC
+	child *Child // nil: the node did not start the app
+	log   zerolog.Logger
+
+	status   node.AppStatus
+	failures int       // consecutive failed checks
+	warnAt   time.Time // of the next warning, if the app is unhealthy then
+}
+
+func (m *monitor) run(ctx context.Context) {
+	var refused, changed <-chan struct{}
+	if m.app != nil {
+		refused = m.app.failed
+	}
+	if m.child != nil {
+		changed = m.child.changed
+	}
+	m.warnAt = time.Now().Add(startupGrace)
+	for {
+		status := m.check(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		m.report(status)
+		interval := healthyInterval
+		if !status.Healthy || m.failures > 0 || m.app == nil { // without an App, a check is free
+			interval = unhealthyInterval
+		}
+		select {
+		case <-time.After(interval):
+		case <-refused:
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// check returns the app's current status. A healthy app may fail a few probes, but is unhealthy as
+// soon as its process exits.
+func (m *monitor) check(ctx context.Context) node.AppStatus {
+	before := m.child.snapshot()
+	err := m.probe(ctx)
+	process := m.child.snapshot()
+	if m.failures++; err == nil {
+		m.failures = 0
+	}
+	status := node.AppStatus{Restarts: process.exits}
+	recent := process.exits > 0 && time.Since(process.started) < stableAfter
+	switch {
+	case !process.running || !before.running || before.exits != process.exits:
+		status.Reason = process.reason // whatever answered the probe, it was not this process
+	case recent && process.crashLoop:
+		status.Reason = process.reason
+	case err == nil, m.status.Healthy && m.failures < maxFailures && m.status.Restarts == process.exits:
+		status.Healthy = true
+	case recent && !m.status.Healthy && m.status.Reason == process.reason:
+		status.Reason = process.reason // still restarting: the exit explains more than the probe
+	default:
+		status.Reason = err.Error()
+	}
+	return status
+}
+
+func (m *monitor) report(status node.AppStatus) {
+	changed := status.Healthy != m.status.Healthy
+	if changed && m.app != nil {
+		m.app.set(m.node, status.Healthy)
+	}
+	if status != m.status {
+		m.status = status
+		m.node.SetAppStatus(status)
+	}
+	switch {
+	case stopping(m.node): // the app is expected to disconnect
+	case status.Healthy && changed:
+		m.log.Info().Msg("the app is healthy")
+	case !status.Healthy && (changed || !time.Now().Before(m.warnAt)):
+		m.warnAt = time.Now().Add(warnInterval)
+		m.log.Warn().Str("reason", status.Reason).Msg("the app is unhealthy; this node is not ready")
+	}
+}
+
+func (m *monitor) probe(ctx context.Context) error {
+	switch {
+	case m.app != nil:
+		return m.app.probe(ctx)
+	case len(m.node.AppServices()) == 0:
+		return errors.New("the app serves nothing over MessagePack-RPC (an HTTP app needs --serve or --proxy)")
+	}
+	return nil
+}
+
+// probe runs one health check. Its error is the reason that operators see.
 func (a *App) probe(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
+	switch err := a.checkHealth(ctx); {
+	case err == nil:
+		return nil
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return fmt.Errorf("nothing listens on port %s", a.port())
+	case ctx.Err() != nil:
+		return fmt.Errorf("the app's health check timed out after %v", probeTimeout)
+	default:
+		return fmt.Errorf("the app's health check failed: %w", err)
+	}
+}
+
+func (a *App) port() string {
+	_, port, _ := net.SplitHostPort(a.host) // New has validated it
+	return port
+}
+
+// connect succeeds if any process listens on addr.
+func connect(ctx context.Context, network transport.Network, addr string) error {
+	conn, err := network.Dial(ctx, addr)
+	if err != nil {
+		return err
+	}
+	return conn.Close()
+}
+
+func (a *App) checkHealth(ctx context.Context) error {
 	if a.cfg.Health == "" {
-		conn, err := a.cfg.Network.Dial(ctx, a.host)
-		if err != nil {
-			return err
-		}
-		return conn.Close()
+		return connect(ctx, a.cfg.Network, a.host)
 	}
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, a.cfg.URL+a.cfg.Health, nil)
 	if err != nil {
@@ -92,9 +189,9 @@ func (a *App) probe(ctx context.Context) error {
 		return err
 	}
 	defer resp.Body.Close()
-	_, _ = io.Copy(io.Discard, io.LimitReader(resp.Body, maxDetail))
+	_, _ = io.Copy(io.Discard, io.LimitReader(resp.Body, 1<<10)) // so that the connection is reused
 	if resp.StatusCode < 200 || resp.StatusCode > 299 {
-		return fmt.Errorf("%s answers %s", a.cfg.Health, resp.Status)
+		return fmt.Errorf("%s returned status %d", a.cfg.Health, resp.StatusCode)
 	}
 	return nil
 }
