@@ -75,7 +75,7 @@ func TestDecodeMeta(t *testing.T) {
 		text string // of the error; empty: decoding succeeds
 	}{
 		{"good", metaArray(t, good...), ""},
-		{"later version", metaArray(t, append(good, "", "new", []any{1, map[string]any{"a": nil}})...), ""},
+		{"later version", metaArray(t, append(good, "", false, "new", []any{1, map[string]any{"a": nil}})...), ""},
 		{"services out of order", metaArray(t, append(good, "b a")...), "no sorted set"},
 		{"services twice", metaArray(t, append(good, "a a")...), "no sorted set"},
 		{"services with odd spaces", metaArray(t, append(good, " a")...), "no sorted set"},

@@ -90,8 +90,10 @@ func decodeMeta(b []byte) (Meta, error) {
 	if n > metaFields {
 		m.Services = Services(in.text("services"))
 	}
-	m.AppUnhealthy = n > metaFields+1 && in.code() == msgpcode.True
-	if in.err == nil && n <= metaFields+1 && in.r.Len() > 0 {
+	if n > metaFields+1 {
+		m.AppUnhealthy = in.bool("app health")
+	}
+	if in.err == nil && n <= metaFields+2 && in.r.Len() > 0 {
 		in.fail(fmt.Sprintf("%d bytes after the last element", in.r.Len()))
 	}
 	if in.err != nil {
@@ -148,6 +150,15 @@ func (in *metaReader) uint(what string, most uint64) uint64 {
 		in.fail(what + " is cut off or out of range")
 		return 0
 	}
+	return v
+}
+
+func (in *metaReader) bool(what string) bool {
+	if c := in.code(); c != msgpcode.True && c != msgpcode.False {
+		in.fail(what + " is not a boolean")
+		return false
+	}
+	v, _ := in.dec.DecodeBool() // its only byte has been checked
 	return v
 }
 

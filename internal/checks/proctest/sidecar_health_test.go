@@ -153,8 +153,8 @@ func TestSidecarExamplesAvoidDelayedACK(t *testing.T) {
 	}
 }
 
-// Nagle's algorithm delays this example only when calls overlap, so the test reads the socket option
-// at the first recv.
+// Nagle's algorithm delays this example only when calls overlap, so the test reads the socket
+// option at the first recv.
 func TestSidecarSessionsDisablesNagle(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
