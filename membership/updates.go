@@ -154,11 +154,24 @@ func (c *Cluster) pushPullInterval() time.Duration {
 	return d
 }
 
-// sendMeta sends this node's metadata to every member at once, unless the cluster is large. Keys
-// that move are served by nobody while some tables have changed and others have not. Gossip would
-// take one or more of its intervals. It still makes up for packets that are lost.
+// Neighbors returns the members that UpdateMeta notifies directly, without waiting for gossip. In a
+// cluster of up to 64 these are all other live members. In a larger one it is the member that this
+// node joined through, if that is still live.
+func (c *Cluster) Neighbors() []Member {
+	c.updates.mu.Lock()
+	contact := c.updates.pending.peer.id.Name
+	c.updates.mu.Unlock()
+	members := c.roster.members()
+	large := len(members) > largeCluster
+	return slices.DeleteFunc(members, func(m Member) bool { return m.Name == c.cfg.Name || large && m.Name != contact })
+}
+
+// sendMeta sends this node's metadata to its Neighbors. Keys that move are served by nobody while
+// some tables have changed and others have not. Gossip would take one or more of its intervals. It
+// still makes up for packets that are lost.
 func (c *Cluster) sendMeta() {
-	if others := c.roster.others(c.cfg.Name); others == 0 || others >= largeCluster {
+	neighbors := c.Neighbors()
+	if len(neighbors) == 0 {
 		return
 	}
 	states, _ := c.localStates(c.ctx) // none if the node has stopped
@@ -170,10 +183,8 @@ func (c *Cluster) sendMeta() {
 	if err != nil {
 		return
 	}
-	for i, s := range states {
-		if i != own && s.live() {
-			_, _ = c.gossip.Load().WriteTo(packet, s.Addr.String())
-		}
+	for _, m := range neighbors {
+		_, _ = c.gossip.Load().WriteTo(packet, m.Addr.String())
 	}
 }
 

@@ -54,6 +54,9 @@ type (
 		// WaitMillis is for how long, in ms, the asked node should own nothing, because the caller
 		// has seen it come and go repeatedly.
 		WaitMillis uint64 `json:"wait_ms,omitempty"`
+		// Routed replaces the test: the node replies once it routes to the caller, or fails with
+		// Unavailable after 2 s.
+		Routed bool `json:"routed,omitempty"`
 	}
 	// ReachReply is the result of the test.
 	ReachReply struct {
@@ -73,6 +76,9 @@ func (r *routing) answerReach(ctx context.Context, req *ReachRequest) (*ReachRep
 	}
 	if cluster == nil || r.life.isStopping() {
 		return nil, rpc.Errorf(rpc.Unavailable, "node %s is stopping", r.cfg.Name)
+	}
+	if req.Routed {
+		return &ReachReply{}, r.awaitRoute(ctx, req.Node, req.Boot)
 	}
 	ask := membership.ReachRequest{Name: req.Node, Boot: req.Boot, Wait: waitOf(req.WaitMillis)}
 	for _, text := range []struct {
@@ -114,7 +120,12 @@ func (r *routing) askReach(ctx context.Context, addr netip.AddrPort, ask members
 	if ask.Yours.IsValid() {
 		req.Yours = ask.Yours.String()
 	}
-	body, err := Reach.Spec().AppendRequest(nil, &req)
+	return r.callReach(ctx, conn, &req)
+}
+
+// callReach calls Reach on a connection, which may lead to a node that is not a member yet.
+func (r *routing) callReach(ctx context.Context, conn *mesh.Conn, req *ReachRequest) (membership.ReachReply, error) {
+	body, err := Reach.Spec().AppendRequest(nil, req)
 	if err != nil {
 		return membership.ReachReply{}, err
 	}
@@ -131,7 +142,7 @@ func (r *routing) askReach(ctx context.Context, addr netip.AddrPort, ask members
 		err := errorOf(reply)
 		switch rpc.CodeOf(err) {
 		case rpc.Unimplemented, rpc.PermissionDenied, rpc.Unauthenticated:
-			r.log.Debug().Stringer("addr", addr).Err(err).Msg("a member does not try whether it reaches this node")
+			r.log.Debug().Str("member", conn.Peer().Name).Err(err).Msg("a member does not try whether it reaches this node")
 			return membership.ReachReply{}, nil
 		}
 		return membership.ReachReply{}, err

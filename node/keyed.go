@@ -128,6 +128,9 @@ func (cc *clientCall) toNamed(ctx context.Context, v *view) (outcome, error) {
 	}
 	p := v.peers[name]
 	if p == nil {
+		p = cc.awaitSender(ctx, name)
+	}
+	if p == nil {
 		return done, rpc.Errorf(rpc.NotFound, "no live member is called %q", name)
 	}
 	o, _, err := cc.send(ctx, attempt{name: name, peer: p, partition: mesh.NoPartition})

@@ -100,6 +100,10 @@ func (l *lifecycle) isStopped() bool {
 // if the cluster refuses it (its name is taken, or it has another cluster or key), or if ctx ends
 // first. The error says why. ctx does not bound the node's life. Stop ends it, or an older process
 // of the same name that turns up later: see Done.
+//
+// When Start returns, the other members route to the node: all of them in a cluster of up to 64,
+// and the seed in a larger one, where the rest follow by gossip. Start skips a member that does not
+// accept a connection within ten times Limits.ProbeTimeout, and waits at most 2 s for all of them.
 func (n *Node) Start(ctx context.Context) error {
 	if err := n.open(ctx); err != nil {
 		return err
@@ -107,6 +111,7 @@ func (n *Node) Start(ctx context.Context) error {
 	if err := n.join(ctx); err != nil {
 		return n.giveUp(ctx, err)
 	}
+	n.routing.awaitRouted(ctx)
 	return nil
 }
 
