@@ -53,8 +53,6 @@ type Config struct {
 	// GossipKey encrypts gossip: 16, 24 or 32 bytes, or nil for no encryption. The caller must not
 	// change the bytes.
 	GossipKey []byte
-	// Protocols are the protocol versions that this node accepts from others.
-	Protocols ProtocolRange
 	// Damping is the longest time for which a flapping member should own nothing. See DampedUntil.
 	// 0: 5 min. Negative: no damping.
 	Damping time.Duration
@@ -128,10 +126,6 @@ type Identity struct {
 	Boot uint64
 }
 
-// ProtocolRange is a range of protocol versions, both ends included. The zero value stands for the
-// node's own version alone.
-type ProtocolRange struct{ Min, Max uint16 }
-
 // validate returns nil or an ErrConfig. It also fills in the defaults of optional fields.
 func (cfg *Config) validate() error {
 	bad := func(format string, args ...any) error {
@@ -162,12 +156,6 @@ func (cfg *Config) validate() error {
 	}
 	if cfg.Meta.Weight == 0 {
 		cfg.Meta.Weight = 1
-	}
-	if cfg.Protocols == (ProtocolRange{}) {
-		cfg.Protocols = ProtocolRange{Min: cfg.Meta.Protocol, Max: cfg.Meta.Protocol}
-	}
-	if p := cfg.Meta.Protocol; p < cfg.Protocols.Min || p > cfg.Protocols.Max {
-		return bad("own protocol %d is outside %d to %d", p, cfg.Protocols.Min, cfg.Protocols.Max)
 	}
 	return nil
 }

@@ -175,12 +175,13 @@ func (c *Cluster) mergeable(states []nodeState) error {
 // Errors: ErrBadMeta, ErrProtocolMismatch, ErrParamsMismatch.
 func (c *Cluster) compatible(name string, encoded []byte) (Meta, error) {
 	meta, err := decodeMeta(encoded)
+	// The version comes first, because another version may define the rest differently.
+	if own := c.cfg.Meta.Protocol; meta.Protocol != own && (err == nil || meta.Protocol != 0) {
+		return meta, fmt.Errorf("%w: member %q speaks protocol %d, this node protocol %d; run the same release on all nodes",
+			ErrProtocolMismatch, name, meta.Protocol, own)
+	}
 	if err != nil {
 		return meta, fmt.Errorf("member %q: %w", name, err)
-	}
-	if want := c.cfg.Protocols; meta.Protocol < want.Min || meta.Protocol > want.Max {
-		return meta, fmt.Errorf("%w: member %q speaks version %d, this node %d to %d",
-			ErrProtocolMismatch, name, meta.Protocol, want.Min, want.Max)
 	}
 	if meta.Params != c.cfg.Meta.Params {
 		return meta, fmt.Errorf("%w: member %q has %s", ErrParamsMismatch, name, meta.Params.against(c.cfg.Meta.Params))

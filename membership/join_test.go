@@ -35,7 +35,7 @@ func TestPermanentRefusals(t *testing.T) {
 		{"key", func(c *Config) { c.GossipKey = key }, ErrGossipKeyMismatch, ""},
 		{"params", func(c *Config) { c.Meta.Params.Partitions = 64 }, ErrParamsMismatch, "16384 partitions, this node 64"},
 		{"slack", func(c *Config) { c.Meta.Params.SlackPermille = 7 }, ErrParamsMismatch, "a slack of 50‰, this node 7‰"},
-		{"protocol", func(c *Config) { c.Meta.Protocol = 9 }, ErrProtocolMismatch, ""},
+		{"protocol", func(c *Config) { c.Meta.Protocol = 9 }, ErrProtocolMismatch, "speaks protocol 1, this node protocol 9"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			h := newHarness(t)
@@ -198,7 +198,6 @@ func TestNewChecksItsConfig(t *testing.T) {
 		{"profile", func(c *Config) { c.Profile = 9 }, ErrConfig, "profile"},
 		{"key", func(c *Config) { c.GossipKey = []byte("short") }, ErrKey, "5 bytes, want 16, 24 or 32"},
 		{"seed", func(c *Config) { c.Join.Seeds = []string{"a:1", "b"} }, ErrSeed, `"b": missing port, want host:port`},
-		{"protocol", func(c *Config) { c.Protocols = ProtocolRange{2, 3} }, ErrConfig, "own protocol 1 is outside 2 to 3"},
 		{"weight", func(c *Config) { c.Meta.Weight = 1e9 }, ErrBadMeta, "weight"},
 		{"zone", func(c *Config) { c.Meta.Zone = "a\nb" }, ErrBadMeta, "zone"},
 		{"large", func(c *Config) { c.Meta.Zone = strings.Repeat("z", 500) }, ErrMetaTooLarge, "the zone is 500 bytes; the limit is 128"},

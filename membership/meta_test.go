@@ -75,12 +75,13 @@ func TestDecodeMeta(t *testing.T) {
 		text string // of the error; empty: decoding succeeds
 	}{
 		{"good", metaArray(t, good...), ""},
-		{"later version", metaArray(t, append(good, "", false, "new", []any{1, map[string]any{"a": nil}})...), ""},
-		{"services out of order", metaArray(t, append(good, "b a")...), "no sorted set"},
-		{"services twice", metaArray(t, append(good, "a a")...), "no sorted set"},
-		{"services with odd spaces", metaArray(t, append(good, " a")...), "no sorted set"},
-		{"services unprintable", metaArray(t, append(good, "a\x00")...), "no sorted set"},
-		{"services type", metaArray(t, append(good, 7)...), "services is not a string"},
+		{"later version", metaArray(t, append(good, "", "", false, "new", []any{1, map[string]any{"a": nil}})...), ""},
+		{"ninth element of protocol 1", metaArray(t, append(good, "cart")...), ""},
+		{"services out of order", metaArray(t, append(good, "", "b a")...), "no sorted set"},
+		{"services twice", metaArray(t, append(good, "", "a a")...), "no sorted set"},
+		{"services with odd spaces", metaArray(t, append(good, "", " a")...), "no sorted set"},
+		{"services unprintable", metaArray(t, append(good, "", "a\x00")...), "no sorted set"},
+		{"services type", metaArray(t, append(good, "", 7)...), "services is not a string"},
 		{"empty", nil, "array"},
 		{"nil", []byte{0xc0}, "array"},
 		{"map", []byte{0x80}, "array"},
@@ -192,5 +193,14 @@ func TestServices(t *testing.T) {
 		if _, err := (Meta{Boot: 1, Services: bad}).Encode(); !errors.Is(err, ErrBadMeta) {
 			t.Errorf("%x: %v", string(bad), err)
 		}
+	}
+}
+
+// A member of another version is refused for its version, whatever else its metadata holds.
+func TestVersionMismatchComesFirst(t *testing.T) {
+	c := &Cluster{cfg: Config{Meta: Meta{Protocol: 2}}}
+	_, err := c.compatible("a", metaArray(t, 1, 7, "z", 1.5, 0, 3, 16384, 50, "", []any{"a new form"}))
+	if !errors.Is(err, ErrProtocolMismatch) || !strings.Contains(err.Error(), "protocol 3, this node protocol 2") {
+		t.Errorf("got %v", err)
 	}
 }

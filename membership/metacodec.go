@@ -18,9 +18,10 @@ const metaFormat = 1
 const metaFields = 8
 
 // Encode returns the metadata as a msgpack array: format, boot, zone, weight, state, protocol,
-// partitions and slack. The services and AppUnhealthy follow, unless they are zero and last.
-// Errors: ErrBadMeta for a weight out of range or an unprintable zone, ErrMetaTooLarge with the
-// sizes.
+// partitions and slack. An empty string, the services and AppUnhealthy follow, unless they are zero
+// and last. Builds of protocol 1 validate the ninth element before the version, and only an empty
+// one passes in all of them. Errors: ErrBadMeta for a weight out of range or an unprintable zone,
+// ErrMetaTooLarge with the sizes.
 func (m Meta) Encode() ([]byte, error) {
 	if m.Weight == 0 {
 		m.Weight = 1
@@ -33,9 +34,9 @@ func (m Meta) Encode() ([]byte, error) {
 	}
 	fields := metaFields
 	if m.AppUnhealthy {
-		fields += 2
+		fields += 3
 	} else if m.Services != "" {
-		fields++
+		fields += 2
 	}
 	var buf bytes.Buffer // never fails a write
 	enc := msgpack.NewEncoder(&buf)
@@ -49,6 +50,7 @@ func (m Meta) Encode() ([]byte, error) {
 	_ = enc.EncodeUint(uint64(m.Params.Partitions))
 	_ = enc.EncodeUint(uint64(m.Params.SlackPermille))
 	if fields > metaFields {
+		_ = enc.EncodeString("")
 		_ = enc.EncodeString(string(m.Services))
 	}
 	if m.AppUnhealthy {
@@ -62,7 +64,8 @@ func (m Meta) Encode() ([]byte, error) {
 }
 
 // decodeMeta reads what Encode wrote, or what a later version wrote that added elements at the end.
-// It allocates no more than the length of the input. The error is ErrBadMeta.
+// It allocates no more than the length of the input. The error is ErrBadMeta. With it, the
+// result holds only the protocol version, if that could be read.
 func decodeMeta(b []byte) (Meta, error) {
 	if len(b) > metaLimit {
 		return Meta{}, fmt.Errorf("%w: %d bytes, the limit is %d", ErrBadMeta, len(b), metaLimit)
@@ -88,19 +91,22 @@ func decodeMeta(b []byte) (Meta, error) {
 		},
 	}
 	if n > metaFields {
-		m.Services = Services(in.text("services"))
+		in.text("the reserved element")
 	}
 	if n > metaFields+1 {
+		m.Services = Services(in.text("services"))
+	}
+	if n > metaFields+2 {
 		m.AppUnhealthy = in.bool("app health")
 	}
-	if in.err == nil && n <= metaFields+2 && in.r.Len() > 0 {
+	if in.err == nil && n <= metaFields+3 && in.r.Len() > 0 {
 		in.fail(fmt.Sprintf("%d bytes after the last element", in.r.Len()))
 	}
-	if in.err != nil {
-		return Meta{}, in.err
+	if in.err == nil {
+		in.err = m.validate()
 	}
-	if err := m.validate(); err != nil {
-		return Meta{}, err
+	if in.err != nil {
+		return Meta{Protocol: m.Protocol}, in.err
 	}
 	return m, nil
 }

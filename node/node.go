@@ -14,9 +14,10 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Protocol is the version of what nodes say to each other above the framing: the built-in methods
-// and the meaning of their fields.
-const Protocol = 1
+// Protocol is the version of everything that members must agree on above the framing: gossip
+// metadata, key hashing, ownership tables and the methods that members call on each other. Nodes
+// with different versions refuse to join each other. Clients are not affected.
+const Protocol = 2
 
 // Node is one member of the mesh. Make it with New, register handlers, and start it with Start or
 // Run. All methods are safe for concurrent use.

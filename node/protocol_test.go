@@ -1,0 +1,115 @@
+package node
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// TestProtocolIsPinned fails if a change makes this build incompatible with earlier builds of the
+// same Protocol. Every line of the golden file must still hold. New lines, such as a new optional
+// field, are compatible. There is no -update flag on purpose.
+func TestProtocolIsPinned(t *testing.T) {
+	t.Parallel()
+	n, err := New(Config{Name: "a"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	facts := slices.Concat(placementFacts(t, n), methodFacts(n))
+	file := fmt.Sprintf("testdata/protocol-%d.txt", Protocol)
+	golden, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatalf("%v\nFor a new version, replace the old file with this one:\n%s", err, strings.Join(facts, "\n"))
+	}
+	for line := range strings.Lines(string(golden)) {
+		if line = strings.TrimSpace(line); !slices.Contains(facts, line) {
+			t.Errorf("incompatible with protocol %d: %q no longer holds. Undo the change, or raise node.Protocol; do not edit %s",
+				Protocol, line, file)
+		}
+	}
+}
+
+// placementFacts describes how members are encoded, and which keys they get with default settings.
+func placementFacts(t *testing.T, n *Node) (facts []string) {
+	add := func(format string, args ...any) { facts = append(facts, fmt.Sprintf(format, args...)) }
+	params := n.Table().Params()
+	both := membership.ServicesOf("cart", "example.v1.Orders")
+	var owners []server
+	for i, meta := range []membership.Meta{
+		{Zone: "z1", Weight: 1, Services: both},
+		{Zone: "z1", Weight: 2.5, Services: both},
+		{Zone: "z2", Weight: 1, Services: both.WithDown("cart")},
+		{Zone: "z2", Weight: 0.5, Services: membership.ServicesOf("cart")},
+		{Zone: "z3", Weight: 1, Services: membership.ServicesOf("cart")},
+		{Weight: 1},
+	} {
+		meta.Boot, meta.Protocol = 1<<60+uint64(i), Protocol
+		meta.Params = membership.TableParams{Partitions: params.Partitions, SlackPermille: uint16(params.SlackPermille)}
+		encoded, err := meta.Encode()
+		if err != nil {
+			t.Fatal(err)
+		}
+		m := membership.Member{Name: fmt.Sprint("node-", i), Zone: meta.Zone, Weight: meta.Weight, Services: meta.Services}
+		owners = append(owners, serverOf(&m))
+		add("metadata %s %x", m.Name, encoded)
+	}
+	for s := membership.StateServing; s <= membership.StateObserver; s++ {
+		add("state %d %v", s, s)
+	}
+	for _, key := range []string{"", "a", "user-42", "ключ", "\x00\xff", strings.Repeat("long", 20)} {
+		add("key %+q partition %d", key, n.Table().Partition(key))
+	}
+	placed := n.routing.place(&n.routing.view.Load().placements, owners)
+	for _, service := range []string{"mesh", "cart", "example.v1.Orders", "unserved"} {
+		id := rpc.ServiceID(rpc.ServiceOf(service + ".Get"))
+		table, sum := placed.of(id).table, sha256.New()
+		for p := range params.Partitions {
+			fmt.Fprintln(sum, table.Owners(p, maxOwners, nil))
+		}
+		add("service %s id %x fingerprint %v owners %x", service, id, table.Fingerprint(), sum.Sum(nil)[:12])
+	}
+	return facts
+}
+
+// methodFacts describes the built-in methods, and the messages that members send each other.
+func methodFacts(n *Node) (facts []string) {
+	for _, name := range n.serving.handlers.names() {
+		facts = append(facts, fmt.Sprintf("method %s stream=%v", name, n.serving.handlers.find(name).Spec.Streams()))
+	}
+	var describe func(path string, typ reflect.Type)
+	describe = func(path string, typ reflect.Type) {
+		switch typ.Kind() {
+		case reflect.Pointer:
+			describe(path, typ.Elem())
+		case reflect.Slice:
+			describe(path+"[]", typ.Elem())
+		case reflect.Struct:
+			for f := range typ.Fields() {
+				name, _, _ := strings.Cut(cmp.Or(f.Tag.Get("msgpack"), f.Tag.Get("json")), ",")
+				describe(path+"."+cmp.Or(name, f.Name), f.Type)
+			}
+		default:
+			facts = append(facts, fmt.Sprintf("field %s %v", path, typ.Kind()))
+		}
+	}
+	for name, messages := range map[string][2]any{
+		Ping.Name():            {PingRequest{}, PingReply{}},
+		Reach.Name():           {ReachRequest{}, ReachReply{}},
+		Claim.Name():           {ClaimRequest{}, ClaimReply{}},
+		Transfer.Spec().Name(): {TransferRequest{}, TransferReply{}},
+	} {
+		describe(name+" request", reflect.TypeOf(messages[0]))
+		describe(name+" reply", reflect.TypeOf(messages[1]))
+	}
+	slices.Sort(facts)
+	return facts
+}
