@@ -106,8 +106,8 @@ func (d *discovery) backoff(err error) time.Duration {
 	t := &d.c.tune
 	wait := min(t.backoffMin<<min(d.failures, 16), t.backoffMax)
 	d.failures++
-	if errors.Is(err, ErrNameListed) || errors.Is(err, ErrNotAccepted) || errors.Is(err, ErrLedBack) {
-		wait = min(wait, 2*t.probeInterval) // this reason will go away soon
+	if errors.Is(err, ErrNameListed) || errors.Is(err, ErrNotAccepted) || errors.Is(err, ErrLedBack) || errors.Is(err, errCutOff) {
+		wait = min(wait, 2*t.probeInterval) // this reason may go away soon
 	}
 	return d.jitter(wait)
 }
@@ -354,13 +354,17 @@ func (c *Cluster) joinsBy() string {
 
 func (d *discovery) logRefusal(se *seedError) {
 	text := se.err.Error()
-	if errors.Is(se.err, ErrUnreachable) && d.refusals[se.seed] != text {
-		d.refusals[se.seed] = text
+	switch {
+	case d.refusals[se.seed] == text:
+		return
+	case errors.Is(se.err, errCutOff):
+		d.c.log.Error().Str("seed", se.seed).Err(se.err).Msg("not joining until this node reaches most members; trying again")
+	case errors.Is(se.err, ErrUnreachable):
 		d.c.log.Error().Str("seed", se.seed).Err(se.err).Msg("seed refuses this node until the two reach each other; trying again")
+	case permanent(se.err):
+		d.c.log.Error().Str("seed", se.seed).Err(se.err).Msg("seed refuses for a reason that will not pass by itself")
+	default:
 		return
 	}
-	if permanent(se.err) && d.refusals[se.seed] != text {
-		d.refusals[se.seed] = text
-		d.c.log.Error().Str("seed", se.seed).Err(se.err).Msg("seed refuses for a reason that will not pass by itself")
-	}
+	d.refusals[se.seed] = text
 }

@@ -30,7 +30,7 @@ var (
 	ErrGossipKeyMismatch = errors.New("membership: gossip keys differ")
 	// ErrParamsMismatch means that a peer has other table parameters.
 	ErrParamsMismatch = errors.New("membership: table parameters differ")
-	// ErrProtocolMismatch means that a protocol version is outside Config.Protocols.
+	// ErrProtocolMismatch means that a peer has another protocol version.
 	ErrProtocolMismatch = errors.New("membership: protocol version is not supported")
 	// ErrBadMeta means that metadata cannot be decoded or holds a value out of range.
 	ErrBadMeta = errors.New("membership: bad metadata")
@@ -76,6 +76,8 @@ var (
 	// errAlone means that a round has found only this node, and that no other node can be there:
 	// there are no seeds, or all their addresses are this node's own.
 	errAlone = errors.New("membership: there is nobody but this node")
+	// errCutOff is the ErrUnreachable of a node that reaches its seed but too few other members.
+	errCutOff = fmt.Errorf("%w", ErrUnreachable)
 	// errDuplicate refuses a merge of two views that have one name at two addresses.
 	errDuplicate = errors.New("membership: name is in use at another address")
 	// errTombstone refuses a process that has left for good but is reported as live.

@@ -25,6 +25,7 @@ type joiner struct {
 	last      error
 	listening bool      // see Listening
 	waitUntil time.Time // until when this node waits for a cluster that exists to let it in
+	cutOff    []listing // members that the last failed checkLinks found cut off from this node
 	waiters   map[chan error]struct{}
 }
 

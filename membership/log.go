@@ -14,7 +14,7 @@ import (
 type logWriter struct {
 	log   zerolog.Logger
 	muted atomic.Bool // set after Stop, when timers of memberlist may still run
-	sends throttle    // lines about packets that could not be sent
+	kinds throttle    // see repeated
 
 	onPacketLoss func(name string) // called for members that answer by TCP only; may be nil
 	onSuspect    func(name string) // called for members that do not answer a probe; may be nil
@@ -27,7 +27,7 @@ func newLogWriter(log zerolog.Logger) *logWriter {
 	burst := func() zerolog.Sampler {
 		return &zerolog.BurstSampler{Burst: linesPerSecond, Period: time.Second}
 	}
-	return &logWriter{sends: throttle{period: reportEvery}, log: log.Sample(zerolog.LevelSampler{
+	return &logWriter{kinds: throttle{period: reportEvery}, log: log.Sample(zerolog.LevelSampler{
 		DebugSampler: burst(), InfoSampler: burst(), WarnSampler: burst(),
 	})}
 }
@@ -55,13 +55,22 @@ func (w *logWriter) Write(line []byte) (int, error) {
 	if name, ok := suspected(text); ok && w.onSuspect != nil {
 		w.onSuspect(name)
 	}
-	// A member without a route, such as one of another address family, causes this at each round.
-	unsent := bytes.HasPrefix(text, []byte("Failed to send "))
-	if routine(text) || unsent && !w.sends.allow("", time.Now()) {
+	if routine(text) || w.repeated(text) {
 		level = zerolog.DebugLevel
 	}
 	w.log.WithLevel(level).Str("from", "gossip").Msg(string(text))
 	return len(line), nil
+}
+
+// repeated reports whether a line is of a kind that was logged within the last minute. A member
+// without a route, such as one of another IP family, causes these lines in every round.
+func (w *logWriter) repeated(text []byte) bool {
+	for _, kind := range [...]string{"Failed to send ", "Refuting a suspect ", "Push/Pull with "} {
+		if bytes.HasPrefix(text, []byte(kind)) {
+			return !w.kinds.allow(kind, time.Now())
+		}
+	}
+	return false
 }
 
 // routine reports whether a line is about something that happens whenever a node comes back under

@@ -40,6 +40,8 @@ type listing struct {
 	boot uint64 // 0: its metadata cannot be decoded
 	addr netip.AddrPort
 	live bool
+
+	draining bool
 }
 
 // list records which members a peer knows. self is this node's name.
@@ -48,7 +50,7 @@ func (p *peer) list(states []nodeState, self string) {
 	for i := range states {
 		s := &states[i]
 		meta, err := decodeMeta(s.Meta) // compatible reports what is wrong with it
-		p.listed[i] = listing{name: s.Name, boot: meta.Boot, addr: s.Addr, live: s.live()}
+		p.listed[i] = listing{name: s.Name, boot: meta.Boot, addr: s.Addr, live: s.live(), draining: meta.State == StateDraining}
 		p.clusterExists = p.clusterExists || s.live() && s.Name != self && err == nil && meta.State != StateJoining
 		if s.Name == p.id.Name && s.live() {
 			p.advertised = s.Addr

@@ -20,6 +20,11 @@ type ReachRequest struct {
 	Yours netip.AddrPort
 	// Wait is how long the member should own nothing because it flaps. It is 0 or more.
 	Wait time.Duration
+	// Probe, if set, limits the test to one TCP connection. It names the process to connect to:
+	// the requester itself (Name, at Addr), or a live member.
+	Probe string
+	// To, if set, is the name that the receiver must have. It is not sent.
+	To string
 }
 
 // Reachability is the outcome of an attempt to reach a process at the address that it advertises.
@@ -139,6 +144,9 @@ func (c *Cluster) AnswerReach(ctx context.Context, req ReachRequest) (ReachReply
 	if !validNodeName(req.Name) || req.Addr.IsValid() && !validAdvertise(req.Addr) {
 		return ReachReply{}, fmt.Errorf("%w: name %q or address %v", ErrBadMeta, req.Name, req.Addr)
 	}
+	if req.Probe != "" && req.Probe != req.Name {
+		return ReachReply{Reached: c.probeMember(ctx, req.Probe)}, nil
+	}
 	now := time.Now()
 	if req.Yours.IsValid() && c.log.allow("yours "+req.Name, now) {
 		c.log.Error().Str("peer", req.Name).Stringer("addr", c.cfg.Advertise).
@@ -150,13 +158,13 @@ func (c *Cluster) AnswerReach(ctx context.Context, req ReachRequest) (ReachReply
 	reached, tried := c.tryReach(ctx, req)
 	reply := ReachReply{Reached: reached}
 	switch {
+	case reached == ReachedBusy || reached == ReachedByTCP && req.Probe != "":
+		return reply, nil
 	case reached == ReachedFully || reached == ReachedByTCP:
 		reply.Wait = c.damping.returned(req.Name, req.Boot, c.roster, time.Now())
 		if c.roster.knowsName(req.Name) {
 			c.damp(req.Wait)
 		}
-	case reached == ReachedBusy:
-		return reply, nil
 	}
 	if reached != ReachedFully && ctx.Err() != context.Canceled && c.log.allow("reach "+req.Name+reached.String(), time.Now()) {
 		if reached == ReachedByTCP {
@@ -193,7 +201,7 @@ func (c *Cluster) tryReach(ctx context.Context, req ReachRequest) (Reachability,
 		return reached, fmt.Errorf("%q with boot id %016x answers there", id.Name, id.Boot)
 	}
 	reached = ReachedByTCP
-	if c.answersPing(ctx, req.Name, req.Addr) {
+	if req.Probe == "" && c.answersPing(ctx, req.Name, req.Addr) {
 		reached = ReachedFully
 	}
 	return reached, nil
@@ -225,22 +233,31 @@ func (c *Cluster) checkReach(ctx context.Context, p peer) error {
 		return fmt.Errorf("%w: that of member %q, %v, and this node's, %v, is none; start the member with --bind or --advertise at an address that others reach, "+
 			"or, if all nodes are on this machine, this node with --bind 127.0.0.1:%d", ErrLoopback, p.id.Name, p.advertised, c.cfg.Advertise, c.cfg.Advertise.Port())
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*c.tune.contact)
-	defer cancel()
 	req := ReachRequest{Name: c.cfg.Name, Boot: c.cfg.Meta.Boot, Addr: c.cfg.Advertise}
 	if there := c.checkPeerAddr(ctx, p); there != nil {
 		req.Yours, req.Addr = p.advertised, netip.AddrPort{}
-		_, _ = c.cfg.Reach(ctx, p.addr, req) // so that the peer logs it
+		_ = c.askReach(ctx, p, req) // so that the peer logs it
 		return there
 	}
+	// This comes before the peer's UDP ping, whose piggybacked gossip makes this node a member.
+	if err := c.checkLinks(ctx, p); err != nil {
+		return err
+	}
 	req.Wait = c.damping.returned(p.id.Name, p.id.Boot, c.roster, time.Now())
+	return c.askReach(ctx, p, req)
+}
+
+// askReach sends a request about this node to a peer, and turns the reply into an error.
+func (c *Cluster) askReach(ctx context.Context, p peer, req ReachRequest) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*c.tune.contact)
+	defer cancel()
 	reply, err := c.cfg.Reach(ctx, p.addr, req)
 	switch {
 	case err != nil:
 		return fmt.Errorf("asking %q to reach this node at %v: %w", p.id.Name, c.cfg.Advertise, err)
 	case reply.Reached == ReachedFully:
 	case reply.Reached == ReachedByTCP:
-		if c.log.allow("udp "+p.id.Name, time.Now()) {
+		if req.Probe == "" && c.log.allow("udp "+p.id.Name, time.Now()) {
 			c.log.Warn().Str("peer", p.id.Name).Stringer("addr", c.cfg.Advertise).
 				Msg("UDP between this node and a member does not get through: the dead are noticed later, and news travels slowly; open UDP on the port")
 		}

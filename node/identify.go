@@ -39,7 +39,7 @@ func asMembership(err error) error {
 
 // Reach asks a node to test whether it can reach the caller at the address that the caller
 // advertises. A joining node asks this before it is let in. Only nodes may call it, and only about
-// themselves. The answer says no more than whether the caller can be reached, and how.
+// themselves or a member. The answer says no more than whether that node can be reached, and how.
 var Reach = rpc.NewMethod[ReachRequest, ReachReply]("mesh.Reach", rpc.Idempotent(), rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
 
 type (
@@ -54,6 +54,9 @@ type (
 		// WaitMillis is for how long, in ms, the asked node should own nothing, because the caller
 		// has seen it come and go repeatedly.
 		WaitMillis uint64 `json:"wait_ms,omitempty"`
+		// Probe limits the test to one TCP connection, and may name a member to test instead of the
+		// caller. See membership.ReachRequest.
+		Probe string `json:"probe,omitempty"`
 		// Routed replaces the test: the node replies once it routes to the caller, or fails with
 		// Unavailable after 2 s.
 		Routed bool `json:"routed,omitempty"`
@@ -80,7 +83,7 @@ func (r *routing) answerReach(ctx context.Context, req *ReachRequest) (*ReachRep
 	if req.Routed {
 		return &ReachReply{}, r.awaitRoute(ctx, req.Node, req.Boot)
 	}
-	ask := membership.ReachRequest{Name: req.Node, Boot: req.Boot, Wait: waitOf(req.WaitMillis)}
+	ask := membership.ReachRequest{Name: req.Node, Boot: req.Boot, Wait: waitOf(req.WaitMillis), Probe: req.Probe}
 	for _, text := range []struct {
 		from string
 		to   *netip.AddrPort
@@ -108,12 +111,12 @@ func waitOf(millis uint64) time.Duration {
 
 // askReach sends Reach to the node at addr. Membership calls it before this node joins by that one.
 func (r *routing) askReach(ctx context.Context, addr netip.AddrPort, ask membership.ReachRequest) (membership.ReachReply, error) {
-	conn, err := r.endpoint.Dial(ctx, addr.String(), "")
+	conn, err := r.endpoint.Dial(ctx, addr.String(), ask.To)
 	if err != nil {
 		return membership.ReachReply{}, asMembership(err)
 	}
 	defer conn.Close()
-	req := ReachRequest{Node: ask.Name, Boot: ask.Boot, WaitMillis: uint64(ask.Wait.Milliseconds())}
+	req := ReachRequest{Node: ask.Name, Boot: ask.Boot, WaitMillis: uint64(ask.Wait.Milliseconds()), Probe: ask.Probe}
 	if ask.Addr.IsValid() {
 		req.Addr = ask.Addr.String()
 	}

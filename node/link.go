@@ -20,6 +20,8 @@ type link struct {
 	// count from the node's start.
 	avoid, gone atomic.Int64
 
+	relayLog, takeoverLog logLimit
+
 	attempts byCode        // how attempts at calls ended
 	health   *outlier.Peer // outlier statistics of calls to the process
 
@@ -27,6 +29,15 @@ type link struct {
 	asking  chan struct{} // closed when the probe in flight has its answer; nil: there is none
 	alive   bool          // the last answer
 	askedAt time.Duration // when it came, since the node's start; 0: never
+}
+
+// logLimit allows a log line once per minute. It holds the earliest time of the next line, counted
+// from the node's start.
+type logLimit struct{ next atomic.Int64 }
+
+func (l *logLimit) allow(now time.Duration) bool {
+	next := l.next.Load()
+	return int64(now) >= next && l.next.CompareAndSwap(next, int64(now+time.Minute))
 }
 
 const (

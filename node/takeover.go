@@ -248,7 +248,7 @@ func (r *routing) confirmGone(v *view, names []string) {
 	now := r.since()
 	for _, name := range names {
 		if p := v.peers[name]; p != nil {
-			if !p.link.confirmed(now) {
+			if !p.link.confirmed(now) && p.link.takeoverLog.allow(now) {
 				r.repeats.Warn().Str("member", name).Msg("a member answers neither this node nor another: the next owners take over its keys")
 			}
 			p.link.confirmGone(now)
@@ -266,7 +266,9 @@ func (r *routing) cutOff(v *view, owner string) {
 	case p.link.confirmed(now):
 		p.link.isBack()
 	case !p.link.passed(now): // else this call did not even try the owner
-		r.repeats.Warn().Str("member", owner).Msg("a member cannot be reached from here, and another one reaches it: that one passes calls on")
+		if p.link.relayLog.allow(now) {
+			r.repeats.Warn().Str("member", owner).Msg("a member cannot be reached from here, and another one reaches it: that one passes calls on")
+		}
 		p.link.cutOff(now)
 	}
 }

@@ -228,7 +228,7 @@ func TestJoiningWaitsForProofs(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	l.secure()
-	nodes := l.cluster("a", "c")
+	nodes := l.cluster("a", "c", "d") // b joins only if it reaches most members
 	cfg := l.config("b")
 	cfg.Seeds = cfg.Seeds[:1] // a
 	gate := &gated{Network: mesh.System(), addr: nodes[1].Addr().String(), open: make(chan struct{})}
@@ -260,7 +260,7 @@ func TestJoiningWaitsForProofs(t *testing.T) {
 		t.Fatal(err)
 	}
 	agree(t, append(nodes, b)...)
-	if c := await(t, "a change", changes); c.New.Len() != 3 || len(c.Gained) == 0 {
+	if c := await(t, "a change", changes); c.New.Len() != 4 || len(c.Gained) == 0 {
 		t.Errorf("the first change of b is to a table of %d, with %d gains", c.New.Len(), len(c.Gained))
 	}
 }

@@ -134,3 +134,33 @@ func TestJoiningCrashLoop(t *testing.T) {
 		t.Errorf("it owned its share again after %v; want about 10 s", took)
 	}
 }
+
+// Two members advertise IPv6 addresses, the seed advertises IPv4, and the joining node has only
+// IPv4. It must stay out and say why, until it gets an IPv6 address.
+func TestJoiningOnlyBySeed(t *testing.T) {
+	l := newJoinLab(t, 4)
+	start := func(i int, args ...string) *process {
+		return l.daemon(l.hosts[i], fmt.Sprint("node-", i+1), append(args, "--bind", "[::]:7101", "--join", l.hosts[0].addr())...)
+	}
+	addIPv6 := func(i int) string {
+		ip := fmt.Sprint("fd77::", i+1)
+		l.wires.run("ip", "-n", l.hosts[i].ns, "addr", "add", ip+"/64", "dev", "eth0", "nodad")
+		return "[" + ip + "]:7101"
+	}
+	addIPv6(0)
+	members := []*process{start(0, "--advertise", l.hosts[0].addr(), "--bootstrap")}
+	members = append(members, start(1, "--advertise", addIPv6(1)), start(2, "--advertise", addIPv6(2)))
+	l.agree(20*time.Second, members...)
+
+	p := start(3, "--advertise", l.hosts[3].addr())
+	const unreachable = "node-2 at [fd77::2]:7101, node-3 at [fd77::3]:7101"
+	row(t, "a node without IPv6 among members with it says why it waits",
+		says(t, 15*time.Second, p, "not joining until this node reaches most members", unreachable), 5*time.Second)
+	if r, err := l.ping(p); err != nil || r.Ready || !strings.Contains(r.Why, unreachable) {
+		t.Errorf("%s: %+v, %v", p.name, r, err)
+	}
+	l.agree(5*time.Second, members...)
+
+	addIPv6(3)
+	row(t, "it joins once it has an IPv6 address", l.agree(20*time.Second, append(members, p)...), 10*time.Second)
+}
