@@ -118,7 +118,7 @@ func TestDecodeMeta(t *testing.T) {
 }
 
 func TestMetaSize(t *testing.T) {
-	m := Meta{Boot: math.MaxUint64, State: 255, Protocol: math.MaxUint16, Params: TableParams{math.MaxUint32, math.MaxUint16}}
+	m := Meta{Boot: math.MaxUint64, State: math.MaxInt8, Protocol: math.MaxUint16, Params: TableParams{math.MaxUint32, math.MaxUint16}}
 	b, err := m.Encode()
 	if err != nil {
 		t.Fatal(err)
