@@ -82,5 +82,15 @@ func TestStopReportsUnfinishedDrain(t *testing.T) {
 		if err := b.Stop(t.Context()); err == nil {
 			t.Error("Stop returned nil although the drain timed out")
 		}
+		cfg := Config{Name: "c", Network: simnet.New(simnet.Config{Seed: 1}).Host("c", netip.MustParseAddr("10.0.0.3")).Boot(), Bind: "10.0.0.3:7101"}
+		c, err := New(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.OnDrain(func(ctx context.Context) { <-ctx.Done() })
+		time.AfterFunc(time.Minute, func() { _, _ = Leave.Call(t.Context(), c, nil, rpc.Peer("c")) })
+		if err := c.Run(t.Context()); err == nil {
+			t.Error("Run returned nil although the drain after mesh.Leave timed out")
+		}
 	})
 }

@@ -31,6 +31,8 @@ type lifecycle struct {
 	stopped  chan struct{} // closed when stopped
 	drains   []func(context.Context)
 
+	drainErr error // set by a Stop that times out, before stopped is closed
+
 	paused atomic.Bool // the process did not run for a while, and checks that it is still a member
 }
 
@@ -147,7 +149,7 @@ func (n *Node) Run(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 	case <-n.life.stopped:
-		return n.life.reason(nil)
+		return n.life.reason(n.life.drainErr)
 	case err := <-refused:
 		n.Close()
 		return n.life.reason(err)

@@ -42,15 +42,17 @@ func (n *Node) Stop(ctx context.Context) error {
 		handlers = append(handlers, n.leave(bounded, cluster))
 		err = bounded.Err()
 	}
+	timedOut := ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded)
+	if timedOut {
+		err = fmt.Errorf("node %s stopped before all calls had finished, by its drain timeout of %v: %w",
+			n.cfg.Name, n.cfg.Limits.DrainTimeout, err)
+		n.life.drainErr = err
+	}
 	patience, cancel := context.WithDeadline(ctx, due) // bounded ends with the node
 	defer cancel()
 	n.shut(patience, handlers...)
-	switch {
-	case err == nil:
-		return nil
-	case ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded):
-		return fmt.Errorf("node %s stopped before all calls had finished, by its drain timeout of %v: %w",
-			n.cfg.Name, n.cfg.Limits.DrainTimeout, err)
+	if err == nil || timedOut {
+		return err
 	}
 	return fmt.Errorf("node %s stopped before all calls had finished: %w", n.cfg.Name, n.life.reason(err))
 }
