@@ -25,6 +25,9 @@ const (
 	// the fast path.
 	maxBufferedRequest  = 64 << 10
 	maxBufferedResponse = 256 << 10
+	// largeReadBuffer is the size in bytes to which a connection's read buffer grows after a long
+	// response. That saves a system call for each such response.
+	largeReadBuffer = 32 << 10
 	// bufferWait is how long the proxy waits for the rest of a body before it starts to stream it.
 	bufferWait = 10 * time.Millisecond
 	// appIdleTimeout is how long an idle connection to the app is kept. Many servers close theirs
@@ -71,6 +74,9 @@ func (p *Proxy) callHTTP1(ctx context.Context, x *exchange, connected func()) er
 	case x.resp.Status == http.StatusSwitchingProtocols:
 		x.upstream = halfCloser{c.Conn}
 	case x.resp.Body == nil:
+		if len(x.resp.Data) > c.in.Size() && c.in.Size() < largeReadBuffer && c.in.Buffered() == 0 {
+			c.in = bufio.NewReaderSize(c.Conn, largeReadBuffer)
+		}
 		p.pool.put(c, reusable)
 	default:
 		body := &appBody{Reader: x.resp.Body, release: func(complete bool) { p.pool.put(c, reusable && complete) }}
@@ -201,7 +207,8 @@ func (a *appPool) pop() (c *appConn) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if n := len(a.idle); n > 0 {
-		c, a.idle = a.idle[n-1], slices.Delete(a.idle, n-1, n)
+		c = a.idle[n-1]
+		a.idle = slices.Delete(a.idle, n-1, n)
 	}
 	return c
 }

@@ -124,3 +124,16 @@ func TestRequestsThatNobodyWaitsFor(t *testing.T) {
 		testkit.Await(t, limit, "the last request", began)
 	})
 }
+
+func TestConnectionsToTheAppAreReused(t *testing.T) {
+	bothPaths(t, func(t *testing.T, cfg Config) {
+		all := sites(t, 2, cfg, func(string) http.Handler {
+			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.RemoteAddr) })
+		})
+		for _, owner := range all {
+			testkit.Eventually(t, limit, "two requests on one connection", func() bool {
+				return all[0].request(t, "POST", "/", userOf(owner), nil).body == all[0].request(t, "POST", "/", userOf(owner), nil).body
+			})
+		}
+	})
+}
