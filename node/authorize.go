@@ -18,8 +18,8 @@ func directRole(verified bool, certificateRole string) rpc.Role {
 }
 
 // authorize returns the error for a caller that lacks the role that a method requires, or nil. It
-// logs the admin calls of non-members. Every call passes it at the serving node, whatever its
-// entry point.
+// logs the admin calls of non-members. It runs at the serving node, whatever the entry point;
+// callers skip it only where it would neither deny nor log.
 func (s *serving) authorize(method string, need rpc.Role, who rpc.Identity) *rpc.Error {
 	if who.Role < need {
 		s.stats.add(CallsDenied)
@@ -66,7 +66,8 @@ func (s *serving) authorizeNode(in *mesh.Incoming, spec *rpc.Spec) bool {
 	s.awaitMember(in)
 	who := s.peerIdentity(in)
 	if who.Role == rpc.RoleAdmin { // a member by now, or its certificate has that role
-		return s.authorize(spec.Name(), rpc.RoleAdmin, who) == nil
+		_ = s.authorize(spec.Name(), rpc.RoleAdmin, who) // only logs
+		return true
 	}
 	s.stats.add(CallsDenied)
 	refusal := s.refusal(s.routing.view.Load(), "%s, and node %s does not know it as a member yet", denial(spec.Name(), rpc.RoleAdmin, who), s.cfg.Name)

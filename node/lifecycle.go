@@ -130,8 +130,8 @@ func (n *Node) giveUp(ctx context.Context, err error) error {
 
 // Run starts the node and serves until ctx ends, a Leave arrives, or the cluster refuses the node.
 // Unlike Start, it looks for its seeds as long as it takes. Meanwhile the node answers that it is
-// not ready. When ctx ends, the node leaves gracefully, within Limits.DrainTimeout. Run returns nil
-// after a graceful end.
+// not ready. When ctx ends, the node leaves gracefully, as Stop describes. Run returns nil if the
+// drain completes in time.
 func (n *Node) Run(ctx context.Context) error {
 	if err := n.open(ctx); err != nil {
 		return err

@@ -16,8 +16,8 @@ func addShutdownFlags(cmd *cobra.Command, limits *node.Limits) {
 		"after the shutdown delay, wait at most this `time` for in-flight requests and handoffs", parseTimeout)
 }
 
-// drain completes the HTTP requests of a node that has given up its keys. Any of its arguments may
-// be nil. The gateway drains last, because the app may call it while it serves a request.
+// drain completes the HTTP requests of a node that has given up its keys. front, side and gateway
+// may be nil. The gateway drains last, because the app may call it while it serves a request.
 func drain(ctx context.Context, front *proxy.Proxy, side *appSide, gateway *httpServer) {
 	if front != nil {
 		front.Drain(ctx)

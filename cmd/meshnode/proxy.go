@@ -41,7 +41,7 @@ func (f *proxyFlags) add(cmd *cobra.Command) {
 	flags.BoolVar(&f.cfg.RequireKey, "require-key", false, "reject requests in which no --route finds a key, with status 400")
 	flags.Var(&list{items: &f.trusted, check: func(text string) error { _, err := parseNetwork(text); return err }, commas: true}, "trusted-proxies",
 		"believe and pass on the X-Forwarded-* headers of peers in this `network`, such as 10.0.0.0/8; several with commas, or the flag again")
-	flagOf(cmd, &f.cfg.Service, "proxy-service", "", "web", "the keys of requests are dealt out as those of this `service`", parseService)
+	flagOf(cmd, &f.cfg.Service, "proxy-service", "", "web", "the keys of requests are sharded like those of this `service`", parseService)
 	choiceFlag(cmd, &f.onMove, "on-move", "", moveClose, "`what` to do with WebSockets and GET event streams whose key moves: close, so that clients reconnect to the new owner, or keep", moveClose, moveKeep)
 	flags.StringVar(&f.log, "proxy-log", "", "write a line of JSON for each response of --proxy to `file`; - is standard output")
 	flagOf(cmd, &f.cfg.Retries, "proxy-retries", "", "1", "send a GET, HEAD, OPTIONS or TRACE request again at most `n` times after an app may have executed it", parseCount(0, 10))
@@ -100,6 +100,8 @@ func (f *proxyFlags) check(hasApp bool) error {
 			{"trusted-proxies", len(f.trusted) > 0},
 			{"proxy-log", f.log != ""},
 			{"proxy-timeout", f.cfg.Timeout > 0},
+			{"retry-idempotent", f.cfg.RetryIdempotent},
+			{"on-move", f.onMove == moveKeep},
 		} {
 			if flag.given {
 				return usagef("--%s is about a proxy: say where it listens, as in --proxy 127.0.0.1:8080", flag.name)
@@ -113,7 +115,7 @@ func (f *proxyFlags) check(hasApp bool) error {
 	case f.cfg.RequireKey && f.affinity != "":
 		return usagef("--affinity is for requests without a key, which --require-key rejects; give one of them")
 	case !hasApp:
-		return usagef("--proxy passes requests to a program: say where it is with --app URL, or start it with '-- COMMAND'")
+		return usagef("--proxy passes requests to an app: say where it is with --app URL, or start it with '-- COMMAND'")
 	}
 	return nil
 }

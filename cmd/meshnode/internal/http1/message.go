@@ -11,8 +11,8 @@ import (
 
 // Message is a request or a response.
 //
-// Invariant: Fields has no framing or hop-by-hop field. The body is Data followed by what Body
-// yields.
+// Invariant: Fields has no framing or hop-by-hop field, except "TE: trailers". The body is Data
+// followed by what Body yields.
 type Message struct {
 	Method string // of a request; empty in a response
 	Target string // of a request: the path and query as received, or "*"

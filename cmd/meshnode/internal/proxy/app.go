@@ -55,7 +55,9 @@ func (p *Proxy) callApp(ctx context.Context, x *exchange, connected func()) (err
 
 func (p *Proxy) callHTTP1(ctx context.Context, x *exchange, connected func()) error {
 	c, err := p.pool.get(ctx, x.req.Method == http.MethodGet && p.cfg.Retries > x.attempts.executed)
-	if err != nil {
+	if errors.Is(err, sidecar.ErrNotRunning) {
+		return err
+	} else if err != nil {
 		return fmt.Errorf("%w: %v", sidecar.ErrNotRunning, err)
 	}
 	connected()

@@ -206,7 +206,7 @@ func (c *clientConn) readRequest(r *http1.Message) (*clientBody, error) {
 func (c *clientConn) writeResponse(x *exchange) error {
 	if upstream := x.upstream; upstream != nil {
 		defer context.AfterFunc(c.ctx, func() { _ = upstream.Close() })()
-		defer c.p.follow(x)()
+		defer c.p.trackLongLived(x)()
 	}
 	c.written = 0
 	err := x.write(c, &x.resp)
@@ -221,10 +221,10 @@ func (c *clientConn) startTunnel(x *exchange) {
 	c.p.record(x, x.resp.Status, 0)
 	c.releaseSlot()
 	_ = c.SetReadDeadline(time.Time{})
-	app, toClient, toApp, unfollow := x.upstream.(duplex), switchHead(x), buffered(c.in), c.p.follow(x)
+	app, toClient, toApp, untrack := x.upstream.(duplex), switchHead(x), buffered(c.in), c.p.trackLongLived(x)
 	c.in = nil
 	c.p.server.tasks.Go(func() {
-		defer unfollow()
+		defer untrack()
 		tunnel(c, app, toClient, toApp)
 	})
 }

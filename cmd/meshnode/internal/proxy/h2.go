@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -58,7 +59,7 @@ func (p *Proxy) newH2Server() *http.Server {
 func (p *Proxy) serveH2(w http.ResponseWriter, r *http.Request) {
 	x, control := p.newExchange(), http.NewResponseController(w)
 	x.client = addrOf(r.RemoteAddr)
-	if err := readH2(x, r, control); err != nil {
+	if err := readH2(x, r); err != nil {
 		p.fail(x, readError(err))
 	} else if !p.handle(r.Context(), x, x.client) {
 		panic(http.ErrAbortHandler)
@@ -66,7 +67,7 @@ func (p *Proxy) serveH2(w http.ResponseWriter, r *http.Request) {
 	defer p.release(x)
 	if upstream := x.upstream; upstream != nil {
 		defer context.AfterFunc(r.Context(), func() { _ = upstream.Close() })()
-		defer p.follow(x)()
+		defer p.trackLongLived(x)()
 	}
 	out := &h2Writer{w: w, control: control}
 	err := out.writeResponse(&x.resp)
@@ -78,7 +79,7 @@ func (p *Proxy) serveH2(w http.ResponseWriter, r *http.Request) {
 
 // readH2 sets x.req. The head passes through the HTTP/1 parser, because HTTP/2 can express
 // requests that HTTP/1 cannot, such as a target with a space.
-func readH2(x *exchange, r *http.Request, control *http.ResponseController) error {
+func readH2(x *exchange, r *http.Request) error {
 	m := &x.req
 	head := http1.Message{Method: r.Method, Target: r.RequestURI, Host: r.Host, Fields: fieldsOf(r.Header), Length: -1}
 	if te := r.Header.Get("Te"); te != "" {
@@ -88,12 +89,27 @@ func readH2(x *exchange, r *http.Request, control *http.ResponseController) erro
 		return err
 	}
 	m.Length, m.Body = r.ContentLength, &trailerReader{r.Body, &r.Trailer, &m.Trailer}
-	if m.Length < 0 {
+	if m.Length < 0 { // a gRPC stream may be idle for any time
 		return nil
 	}
-	_ = control.SetReadDeadline(time.Now().Add(clientTimeout))
-	defer control.SetReadDeadline(time.Time{}) //nolint:errcheck // HTTP/2 supports deadlines
+	m.Body = timedReader{m.Body, r.Body}
 	return m.Buffer(maxBufferedRequest)
+}
+
+// timedReader closes the body of a request if a read takes longer than uploadTimeout.
+type timedReader struct {
+	io.Reader
+	body io.Closer
+}
+
+// Read implements io.Reader.
+func (t timedReader) Read(b []byte) (int, error) {
+	timer := time.AfterFunc(uploadTimeout, func() { _ = t.body.Close() })
+	n, err := t.Reader.Read(b)
+	if !timer.Stop() {
+		err = os.ErrDeadlineExceeded
+	}
+	return n, err
 }
 
 // fieldsOf returns the end-to-end fields of a header, sorted by name.

@@ -75,7 +75,13 @@ func (p *Proxy) forwardCall(ctx context.Context, x *exchange, dest rpc.Dest) err
 
 // forwardStream is the slow path to another node.
 func (p *Proxy) forwardStream(ctx context.Context, x *exchange, dest rpc.Dest) error {
-	to := map[rpc.DestKind]rpc.CallOption{rpc.ToKey: rpc.Key(dest.Key), rpc.ToPeer: rpc.Peer(dest.Peer), rpc.ToAny: rpc.Any("")}[dest.Kind]
+	to := rpc.Any("")
+	switch dest.Kind {
+	case rpc.ToKey:
+		to = rpc.Key(dest.Key)
+	case rpc.ToPeer:
+		to = rpc.Peer(dest.Peer)
+	}
 	return p.openStream(ctx, x, p.methods.stream, to, func(s *pipe) error {
 		_, _ = s.Write(x.encode(&x.req)) // Recv reports the reason of a failure
 		if _, err := s.stream.Recv(); err != nil || x.req.Body == nil {
@@ -213,7 +219,7 @@ func (p *Proxy) respondTo(ctx context.Context, s *pipe, x *exchange) error {
 	if upstream := x.upstream; upstream != nil {
 		defer upstream.Close()
 		defer context.AfterFunc(ctx, func() { _ = upstream.Close() })()
-		defer p.follow(x)()
+		defer p.trackLongLived(x)()
 	}
 	if x.resp.Status == http.StatusSwitchingProtocols {
 		tunnel(s, x.upstream.(duplex), switchHead(x), nil)

@@ -64,7 +64,7 @@ type Proxy struct {
 	server    server
 	pool      appPool
 	held      heldResponses
-	followers followers
+	longLived longLivedSet
 	tokens    atomic.Pointer[nodeTokens]
 	stats     stats
 }

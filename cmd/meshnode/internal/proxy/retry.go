@@ -203,6 +203,7 @@ func (p *Proxy) destination(x *exchange) (rpc.Dest, error) {
 		_, why := p.cfg.Node.Ready()
 		return rpc.Dest{}, fmt.Errorf("%w on any node that this one knows: %s", sidecar.ErrNotRunning, why)
 	}
+	// While its app restarts, a node is in the table of the mesh, but not in that of the service.
 	restarting := a.droppedBy != "" && time.Since(a.waitStart) < restartWait && p.cfg.Node.Table().Has(a.droppedBy)
 	node := ""
 	switch {

@@ -43,7 +43,9 @@ func ParseRoute(text string) (r Route, err error) {
 	case "header":
 		r.header, r.secret, err = arg, looksSecret(arg), checkName(arg, "a header, as in header:X-User")
 		r.key = func(m *http1.Message, _ netip.Addr) string { return m.Fields.Get(arg) }
-		if strings.EqualFold(arg, "Mesh-Key") { // always percent-encoded
+		if strings.EqualFold(arg, "Host") { // it is not among the fields
+			r.key = func(m *http1.Message, _ netip.Addr) string { return m.Host }
+		} else if strings.EqualFold(arg, "Mesh-Key") { // always percent-encoded
 			r.key = func(m *http1.Message, _ netip.Addr) string { return unescape(m.Fields.Get(arg)) }
 		}
 	case "query":

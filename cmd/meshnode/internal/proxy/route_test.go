@@ -24,6 +24,7 @@ func TestRoutes(t *testing.T) {
 		{"query:user", "/?x=%zz&us%65r=k%C3%A4se+100%", "käse 100%"},
 		{"cookie:session", usual, "c1"},
 		{"cookie:other", usual, ""},
+		{"header:Host", usual, "Example.com:80"},
 		{"host", usual, "example.com"},
 		{"client-ip", usual, "192.0.2.1"},
 		{"path:/rooms/{key}/**", usual, "blue"},

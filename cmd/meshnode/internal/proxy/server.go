@@ -109,7 +109,7 @@ func (s *server) openConns() []*clientConn {
 	return slices.Collect(maps.Keys(s.conns))
 }
 
-// maintain closes followers whose key has moved, and idle connections to the app.
+// maintain closes long-lived responses whose key has moved, and idle connections to the app.
 func (p *Proxy) maintain() {
 	tick := time.NewTicker(appIdleTimeout)
 	defer tick.Stop()
@@ -117,7 +117,7 @@ func (p *Proxy) maintain() {
 		select {
 		case <-changed:
 			changed = p.cfg.Node.Changed()
-			p.checkFollowers(false)
+			p.closeLongLived(false)
 		case <-tick.C:
 			p.pool.closeIdle(appIdleTimeout)
 		case <-p.server.ctx.Done():
@@ -133,7 +133,7 @@ func (p *Proxy) Drain(ctx context.Context) {
 	s := &p.server
 	_ = s.listener.Close()
 	s.tasks.Go(func() { _ = s.h2.Shutdown(ctx) }) // sends GOAWAY
-	p.checkFollowers(true)
+	p.closeLongLived(true)
 	for pause.For(ctx, drainPoll) { // the first wait lets accept register its last connection
 		conns := s.openConns()
 		if len(conns) == 0 {
@@ -153,7 +153,7 @@ func (p *Proxy) Close() {
 	_ = s.listener.Close()
 	s.accepting.Wait()
 	_ = s.h2.Close()
-	p.checkFollowers(true)
+	p.closeLongLived(true)
 	for _, c := range s.openConns() {
 		_ = c.Close()
 	}

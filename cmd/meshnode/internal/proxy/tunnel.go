@@ -99,35 +99,35 @@ func isEventStream(resp *http1.Message) bool {
 	return strings.HasPrefix(resp.Fields.Get("Content-Type"), "text/event-stream")
 }
 
-// followers are the responses that never complete and whose clients reconnect: upgrades, and event
-// streams that answer a GET. The proxy closes them when their key moves and when it drains. Every
-// other response runs to completion, because its client could not resume it.
-type followers struct {
+// longLivedSet has the responses that never complete and whose clients reconnect: upgrades, and
+// event streams that answer a GET. The proxy closes them when their key moves and when it drains.
+// Every other response runs to completion, because its client could not resume it.
+type longLivedSet struct {
 	mu       sync.Mutex
-	all      map[*follower]struct{}
+	all      map[*longLived]struct{}
 	draining bool
 }
 
-type follower struct {
+type longLived struct {
 	upstream io.Closer
 	key      string // empty: only a drain closes it
 	owner    string // of the key when the request was sent
 	node     string // that serves it; not the owner after a failover
 }
 
-// follow adds the response of x to the followers if it is one. The result removes it.
-func (p *Proxy) follow(x *exchange) (unfollow func()) {
+// trackLongLived registers the response of x if it is long-lived. The result removes it.
+func (p *Proxy) trackLongLived(x *exchange) (untrack func()) {
 	if x.upstream == nil || x.resp.Status != http.StatusSwitchingProtocols && (x.req.Method != http.MethodGet || !isEventStream(&x.resp)) {
 		return func() {}
 	}
-	f, fs := &follower{x.upstream, x.key, x.owner, x.node}, &p.followers
+	f, fs := &longLived{x.upstream, x.key, x.owner, x.node}, &p.longLived
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	if fs.all == nil {
-		fs.all = make(map[*follower]struct{})
+		fs.all = make(map[*longLived]struct{})
 	}
 	fs.all[f] = struct{}{}
-	p.checkFollowerLocked(f)
+	p.closeIfDueLocked(f)
 	return func() {
 		fs.mu.Lock()
 		defer fs.mu.Unlock()
@@ -135,20 +135,20 @@ func (p *Proxy) follow(x *exchange) (unfollow func()) {
 	}
 }
 
-// checkFollowers closes the followers whose key has moved, or all of them once drain was true.
-func (p *Proxy) checkFollowers(drain bool) {
-	fs := &p.followers
+// closeLongLived closes the responses whose key has moved, or all of them once drain was true.
+func (p *Proxy) closeLongLived(drain bool) {
+	fs := &p.longLived
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	fs.draining = fs.draining || drain
 	for f := range fs.all {
-		p.checkFollowerLocked(f)
+		p.closeIfDueLocked(f)
 	}
 }
 
-func (p *Proxy) checkFollowerLocked(f *follower) {
+func (p *Proxy) closeIfDueLocked(f *longLived) {
 	_, owner := p.table().Lookup(f.key)
-	if moved := f.key != "" && owner != f.owner && owner != f.node; p.followers.draining || moved && !p.cfg.KeepOnMove {
+	if moved := f.key != "" && owner != f.owner && owner != f.node; p.longLived.draining || moved && !p.cfg.KeepOnMove {
 		_ = f.upstream.Close()
 	}
 }

@@ -31,7 +31,7 @@ import (
 type Config struct {
 	URL      string   // "http://host:port", or "h2c://host:port" for HTTP/2 without TLS
 	Services []string // what it serves
-	Proxied  string   // a service that somebody else serves with it, by RoundTrip; may be empty
+	Proxied  string   // the proxy's service; empty: none
 	Msgpack  bool     // calls have msgpack instead of JSON
 	Health   string   // a path that answers 2xx while the program is well; empty: it is well if its port is open
 	Network  transport.Network
@@ -240,7 +240,7 @@ func (a *App) lost(ctx context.Context, method string, err error) error {
 	return rpc.Errorf(rpc.Unavailable, "the program that serves %s broke off: %v", method, err)
 }
 
-// refused reports whether err means that the program does not run. Watch then looks at once.
+// refused reports whether err means that the program does not run. It triggers a health check.
 func (a *App) refused(err error) bool {
 	if !errors.Is(err, syscall.ECONNREFUSED) {
 		return false
@@ -252,7 +252,7 @@ func (a *App) refused(err error) bool {
 	return true
 }
 
-// ErrNotRunning means that a request did not reach the app because nothing listens on its port.
+// ErrNotRunning means that a request reached no app, so it is safe to retry.
 var ErrNotRunning = errors.New("the app is not running")
 
 // Dial returns a new connection to the program. Its error is ErrNotRunning if nobody listens.
