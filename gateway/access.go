@@ -81,7 +81,9 @@ func (a *access) authenticate(r *http.Request, tickets bool) (client, error) {
 		return c, &refusal{status: http.StatusUnauthorized, text: "this gateway wants a client certificate"}
 	}
 	no := &refusal{status: http.StatusUnauthorized, auth: bearerChallenge, text: `this gateway wants the header "Authorization: Bearer" with a token`}
-	if a.Certificates {
+	if r.Header.Get("Authorization") != "" {
+		no.text += "; the one sent is unknown or revoked"
+	} else if a.Certificates {
 		no.text += ", or mutual TLS"
 	}
 	return c, no
