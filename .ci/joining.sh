@@ -11,7 +11,8 @@ run_joining() {
     note_missing 'joining: root, ip and iptables'
     return 75
   fi
-  go_test "joining" -timeout 15m -count="${JOINING_COUNT:-1}" -run '^TestJoining' -tags process ./internal/checks/proctest/ || status=$?
+  # Two tests mostly wait for membership to forget members, for over three minutes. Only a full run has them.
+  go_test "joining" -timeout 15m -count="${JOINING_COUNT:-1}" -run '^TestJoining' -skip "$(size 'AmongGhosts|FrozenLeaver' '^$')" -tags process ./internal/checks/proctest/ || status=$?
   sed -nE 's/^[[:space:]]+[a-z0-9_]+_test\.go:[0-9]+: joining \| /  /p' "$work/test-joining.log"
   return "$status"
 }
