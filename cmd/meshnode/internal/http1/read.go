@@ -18,8 +18,6 @@ const (
 	MaxHead = 1 << 20
 	// maxTokens limits the elements of a Connection field, each of which costs a scan of the head.
 	maxTokens = 32
-	// maxInterim limits the 1xx responses before a final one.
-	maxInterim = 16
 )
 
 // ReadRequest reads the head of a request, of at most limit bytes, into m. m.Body reads the body
@@ -62,7 +60,7 @@ func ReadRequest(in *bufio.Reader, m *Message, limit int) error {
 // ReadResponse reads into m the head of the response to a request with the given method. It skips
 // interim responses other than 101. m.Body reads the body from in.
 func ReadResponse(in *bufio.Reader, m *Message, method string) error {
-	for range maxInterim {
+	for {
 		m.Reset()
 		head, err := readHead(in, MaxHead)
 		if err != nil {
@@ -93,7 +91,6 @@ func ReadResponse(in *bufio.Reader, m *Message, method string) error {
 		}
 		return nil
 	}
-	return malformed("more than %d interim responses", maxInterim)
 }
 
 // Bodyless reports whether a response has no body, by its status and the method of its request.

@@ -112,7 +112,8 @@ func (p *Proxy) pinSession(x *exchange) {
 	if a == (Affinity{}) {
 		return
 	}
-	needsCookie := a.cookie != "" && x.key == "" && x.session.node != x.node
+	// Only the app can renew a cookie that has its value, because only it knows the attributes.
+	needsCookie := a.cookie != "" && x.key == "" && x.session.node != x.node && x.session.value == ""
 	for i, f := range x.resp.Fields {
 		if f.Is(a.header) {
 			x.resp.Fields[i].Value = wrap(x.node, f.Value)
@@ -125,6 +126,6 @@ func (p *Proxy) pinSession(x *exchange) {
 		if x.secure {
 			attributes += "; Secure"
 		}
-		x.resp.Fields.Add("Set-Cookie", a.cookie+"="+wrap(x.node, x.session.value)+attributes)
+		x.resp.Fields.Add("Set-Cookie", a.cookie+"="+wrap(x.node, "")+attributes)
 	}
 }

@@ -62,6 +62,7 @@ func (p *Proxy) callHTTP1(ctx context.Context, x *exchange, connected func()) er
 	}
 	connected()
 	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
+	x.req.Close = mayHideRequest(&x.req)
 	c.send(x)
 	if err = c.receive(x); !stop() {
 		err = ctx.Err()
@@ -70,8 +71,8 @@ func (p *Proxy) callHTTP1(ctx context.Context, x *exchange, connected func()) er
 		_ = c.Close()
 		return dropped(err)
 	}
-	// The app may not have read all of a streamed request.
-	reusable := x.req.Body == nil && !x.req.Close && !x.resp.Close
+	// An app that rejects a request may not have read its body.
+	reusable := !x.req.Close && !x.resp.Close && (len(x.req.Data) == 0 || x.resp.Status < 300)
 	switch {
 	case x.resp.Status == http.StatusSwitchingProtocols:
 		x.upstream = halfCloser{c.Conn}
@@ -87,6 +88,16 @@ func (p *Proxy) callHTTP1(ctx context.Context, x *exchange, connected func()) er
 	return nil
 }
 
+// mayHideRequest reports whether an app that ignores the body of r could parse that body as the
+// next request, as Python's http.server does. Such a request is the last on its connection.
+func mayHideRequest(r *http1.Message) bool {
+	if r.Body != nil || len(r.Data) == 0 {
+		return r.Body != nil
+	}
+	expectsBody := r.Method == http.MethodPost || r.Method == http.MethodPut || r.Method == http.MethodPatch
+	return !expectsBody || bytes.Contains(r.Data, []byte("HTTP/")) || bytes.Contains(r.Data, []byte("GET"))
+}
+
 // appConn is an HTTP/1 connection to the app.
 type appConn struct {
 	net.Conn
@@ -98,8 +109,6 @@ type appConn struct {
 // before it closed the connection.
 func (c *appConn) send(x *exchange) {
 	r := &x.req
-	// Many apps ignore the body of these methods, and would parse it as the next request.
-	r.Close = (r.Body != nil || len(r.Data) > 0) && r.Method != http.MethodPost && r.Method != http.MethodPut && r.Method != http.MethodPatch
 	if _, err := c.Write(x.encode(r)); err != nil || r.Body == nil {
 		return
 	}

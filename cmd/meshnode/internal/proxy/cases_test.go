@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // mirror is an app that answers with the request as it sees it, one line for each part.
@@ -57,6 +59,8 @@ func httpCases() []httpCase {
 		{name: "upgrade to h2c", request: get + "Connection: Upgrade\r\nUpgrade: h2c\r\n\r\n", closes: true, lacks: []string{"h2c"}},
 		{name: "refused upgrade", request: get + "Connection: Upgrade\r\nUpgrade: x\r\n\r\n" + smuggled, closes: true},
 		{name: "GET with a body", request: get + "Content-Length: 2\r\n\r\nab", has: []string{"Connection: close"}},
+		{name: "request in a body", request: post + "Content-Length: 18\r\n\r\nPUT / HTTP/1.1\r\n\r\n", has: []string{"Connection: close"}},
+		{name: "two keys", request: get + "X-User: bob\r\n\r\n", status: 400},
 		{name: "other underscores", request: get + "X_Custom: 1\r\n\r\n", has: []string{"X_custom: 1"}},
 		{name: "no header is added", request: get + "\r\n", lacks: []string{"User-Agent", "Accept-Encoding"}},
 	}
@@ -64,7 +68,7 @@ func httpCases() []httpCase {
 		cases = append(cases, httpCase{name: target, request: "GET " + target + " HTTP/1.1\r\n@\r\n", has: []string{"GET " + target + "\r\n"}})
 	}
 	for _, name := range strings.Fields(`Mesh-Key Mesh_Key mesh.key Mesh_Caller X_User X-Forwarded-For X_Forwarded_For X-Forwarded_Proto
-		X-Forwarded-Host X-Forwarded-Port Forwarded X-Real-IP X_Real_IP Content_Length Transfer_Encoding`) {
+		X-Forwarded-Host X-Forwarded-Port Forwarded X-Real-IP X_Real_IP Content_Length Transfer_Encoding SCRIPT_NAME PATH_INFO X-Original-URL`) {
 		cases = append(cases, httpCase{name: name, request: get + name + ": admin\r\n\r\n", lacks: []string{"admin"}})
 	}
 	for _, target := range strings.Fields(`/cart.Import /cart%2EImport?x /CART.import/ //cart.Import //h/cart.Import /x/../cart.Import
@@ -224,9 +228,7 @@ func TestRetryWaitsForTheCrashedApp(t *testing.T) {
 	all := sites(t, 2, Config{Routes: routes(t, "header:X-User")}, echo)
 	x := &exchange{key: userOf(all[1]), attempts: attempts{executed: 1, droppedBy: "n1", waitStart: time.Now().Add(time.Hour)}}
 	all[1].program.Close()
-	for changed := all[0].node.Changed(); all[0].p.table().Has("n1"); changed = all[0].node.Changed() {
-		<-changed
-	}
+	testkit.Eventually(t, limit, "n1 gives up its keys", func() bool { return !all[0].p.table().Has("n1") })
 	if dest, err := all[0].p.destination(x); err == nil {
 		t.Errorf("the retry goes to %+v at once", dest)
 	}
@@ -240,17 +242,21 @@ func TestTimeout(t *testing.T) {
 	bothPaths(t, func(t *testing.T, cfg Config) {
 		cfg.Timeout = 50 * time.Millisecond
 		all := sites(t, 2, cfg, func(string) http.Handler {
-			return http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-				_, _ = io.Copy(io.Discard, r.Body)
-				<-r.Context().Done()
-			})
+			return http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-t.Context().Done() })
 		})
 		for _, owner := range all {
-			for _, size := range []int{0, maxBufferedRequest + 1} {
-				if got := all[0].request(t, "GET", "/", userOf(owner), strings.NewReader(strings.Repeat("x", size))); got.StatusCode != 504 {
+			for _, size := range []int{0, maxBufferedRequest + 1, 64 << 20} { // the app never reads
+				conn, in := all[0].dial(t)
+				fmt.Fprintf(conn, "GET / HTTP/1.1\r\nHost: h\r\nX-User: %s\r\nContent-Length: %d\r\n\r\n", userOf(owner), size)
+				go func() { _, _ = io.CopyN(conn, zeros{}, int64(size)) }()
+				if got := readAnswer(t, in); got.StatusCode != 504 {
 					t.Errorf("%d bytes to %s: %s %s", size, owner.name, got.Status, got.body)
 				}
 			}
 		}
 	})
 }
+
+type zeros struct{}
+
+func (zeros) Read(b []byte) (int, error) { clear(b); return len(b), nil }

@@ -22,7 +22,8 @@ const (
 	idleTimeout = 2 * time.Minute
 	// clientTimeout is how long a client may take to send a buffered request, or to read 64 KiB.
 	clientTimeout = 20 * time.Second
-	// uploadTimeout is how long a client may pause in a streamed request.
+	// uploadTimeout is how long a streamed request may stall. Config.Timeout replaces it for a
+	// stall of the app.
 	uploadTimeout = time.Minute
 	// lingerTimeout is how long the proxy discards input before it closes a connection. Unread
 	// input would cause a reset, and the client could lose the last response.

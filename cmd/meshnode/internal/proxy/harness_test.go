@@ -124,6 +124,7 @@ func join(t testing.TB, all []*site, cfg Config, scheme string, handler func(nam
 	if err != nil {
 		t.Fatal(err)
 	}
+	app.Withdraw(s.node) // until it is healthy, as in the daemon
 	cfg.Node, cfg.App, cfg.Service, cfg.Access = s.node, app, "web", new(zerolog.New(&s.access))
 	cfg.Trace = func(ctx context.Context, parent string) context.Context {
 		s.trace.Store(parent)

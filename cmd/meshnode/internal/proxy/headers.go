@@ -86,11 +86,24 @@ func (p *Proxy) reserved(name string, trusted bool) bool {
 		return true
 	case http1.Forwarding(canonical):
 		return alias || !trusted
+	case slices.ContainsFunc([]string{"Script-Name", "Path-Info", "X-Original-URL", "X-Rewrite-URL"}, http1.Field{Name: canonical}.Is):
+		// Some servers take the path from these, which would bypass callsMethod.
+		return !trusted || len(p.cfg.App.Services()) > 0
 	case alias && http1.HopByHop(http1.Field{Name: canonical}):
 		return true
 	}
 	return slices.ContainsFunc(p.routed, func(routed string) bool {
 		return len(routed) == len(name) && !strings.EqualFold(routed, name) && strings.EqualFold(dashed(routed), canonical)
+	})
+}
+
+// repeatsRoutedHeader reports whether the header of a route comes twice. The app could then see
+// another key than the proxy.
+func (p *Proxy) repeatsRoutedHeader(fields http1.Fields) bool {
+	return slices.ContainsFunc(p.cfg.Routes, func(r Route) bool {
+		is := func(f http1.Field) bool { return f.Is(r.header) }
+		first := slices.IndexFunc(fields, is)
+		return first >= 0 && r.header != "Cookie" && slices.ContainsFunc(fields[first+1:], is)
 	})
 }
 

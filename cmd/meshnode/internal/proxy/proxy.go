@@ -40,7 +40,8 @@ type Config struct {
 	Retries int
 	// RetryIdempotent extends Retries to PUT and DELETE, as RFC 9110 allows.
 	RetryIdempotent bool
-	// Timeout limits the time from the end of a request to the start of its response. 0: no limit.
+	// Timeout limits the time from the end of a request to the start of its response, and how
+	// long the app may stall an upload. 0: no limit for the response.
 	Timeout time.Duration
 
 	// Trace returns a context within the trace of a traceparent header, which may be empty. Nil:
@@ -211,6 +212,8 @@ func (p *Proxy) prepare(x *exchange, peer netip.Addr) error {
 	case len(x.key) > rpc.MaxKey:
 		x.key = ""
 		return rejected(http.StatusBadRequest, "the key of the request is too long")
+	case p.repeatsRoutedHeader(x.req.Fields):
+		return rejected(http.StatusBadRequest, "the request repeats a header that it is routed by")
 	case x.key == "" && p.cfg.RequireKey:
 		return rejected(http.StatusBadRequest, "the request has no key")
 	}

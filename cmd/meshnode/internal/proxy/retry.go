@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -50,19 +51,12 @@ func (a *attempts) Attempted(at rpc.Attempt) {
 
 // upload reads the streamed part of a request's body.
 type upload struct {
-	body    io.Reader
+	read    func([]byte) (int, error)
 	started atomic.Bool // an attempt has begun to read, so there can be no other
-	done    func(error) // gets the error of body, or io.EOF
 }
 
 // Read implements io.Reader.
-func (u *upload) Read(b []byte) (int, error) {
-	n, err := u.body.Read(b)
-	if err != nil {
-		u.done(err)
-	}
-	return n, err
-}
+func (u *upload) Read(b []byte) (int, error) { return u.read(b) }
 
 // start records that an attempt is about to read. A nil upload ignores it.
 func (u *upload) start() {
@@ -90,24 +84,25 @@ func (p *Proxy) send(ctx context.Context, x *exchange) error {
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	startTimer := func() {
-		if p.cfg.Timeout > 0 {
-			timer := time.AfterFunc(p.cfg.Timeout, func() {
-				cancel(rejected(http.StatusGatewayTimeout, fmt.Sprint("the app did not respond within ", p.cfg.Timeout)))
-			})
-			context.AfterFunc(ctx, func() { timer.Stop() })
-		}
-	}
-	if x.req.Body == nil {
-		startTimer()
-	} else {
-		x.upload = &upload{body: x.req.Body, done: func(err error) {
-			if err != io.EOF {
+	// The timer runs while the request waits for the app, and not while it waits for the client.
+	limit := cmp.Or(p.cfg.Timeout, uploadTimeout)
+	timer := time.AfterFunc(limit, func() {
+		cancel(rejected(http.StatusGatewayTimeout, fmt.Sprint("the app did not respond within ", limit)))
+	})
+	defer timer.Stop()
+	if body := x.req.Body; body != nil {
+		x.upload = &upload{read: func(b []byte) (int, error) {
+			timer.Stop()
+			n, err := body.Read(b)
+			if err == io.EOF {
+				p.filterTrailer(&x.req)
+			} else if err != nil {
 				cancel(readError(err))
-				return
 			}
-			p.filterTrailer(&x.req)
-			startTimer()
+			if ctx.Err() == nil && (err == nil || p.cfg.Timeout > 0) {
+				timer.Reset(limit)
+			}
+			return n, err
 		}}
 		x.req.Body = x.upload
 	}

@@ -61,8 +61,8 @@ func TestAffinity(t *testing.T) {
 					t.Fatal(err)
 				}
 				got := resume(all[0], "n1")
-				if c.send == "Cookie" && !strings.Contains(got.Header.Get("Set-Cookie"), tokenOf(got.Header.Get("Mesh-Node"))) {
-					t.Errorf("the session is not placed anew: %v", got.Header)
+				if pinned := strings.Contains(got.Header.Get("Set-Cookie"), tokenOf(got.Header.Get("Mesh-Node"))); pinned != (c.affinity == "cookie:mesh") {
+					t.Errorf("the proxy must renew its own cookie, and no other: %v", got.Header)
 				}
 			})
 		})

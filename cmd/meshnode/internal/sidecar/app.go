@@ -80,7 +80,7 @@ func New(cfg Config) (*App, error) {
 	if a.h2c = u.Scheme == "h2c"; a.h2c {
 		pool.Protocols = new(http.Protocols)
 		pool.Protocols.SetUnencryptedHTTP2(true)
-		a.client.Transport = pool
+		a.client.Transport = onceTransport{pool}
 	}
 	return a, nil
 }

@@ -226,3 +226,42 @@ func TestErrorBodiesReachTheCaller(t *testing.T) {
 		}
 	}
 }
+
+// resetStreams is an HTTP/2 server that resets every stream with PROTOCOL_ERROR, and counts them.
+func resetStreams(l net.Listener, streams *atomic.Int32) {
+	for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
+		go func() {
+			defer conn.Close()
+			_, _ = io.CopyN(io.Discard, conn, 24)                // the preface
+			_, _ = conn.Write([]byte{0, 0, 0, 4, 0, 0, 0, 0, 0}) // SETTINGS
+			for head := make([]byte, 9); ; {
+				if _, err := io.ReadFull(conn, head); err != nil {
+					return
+				}
+				_, _ = io.CopyN(io.Discard, conn, int64(head[1])<<8|int64(head[2]))
+				if head[3] == 1 { // HEADERS
+					streams.Add(1)
+					_, _ = conn.Write([]byte{0, 0, 4, 3, 0, head[5], head[6], head[7], head[8], 0, 0, 0, 1})
+				}
+			}
+		}()
+	}
+}
+
+func TestResetStreamIsNotRetried(t *testing.T) {
+	t.Parallel()
+	l := httptest.NewUnstartedServer(nil).Listener
+	defer l.Close()
+	var streams atomic.Int32
+	go resetStreams(l, &streams)
+	a, err := New(Config{URL: "h2c://" + l.Addr().String()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer a.client.CloseIdleConnections()
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	if _, err := a.call(ctx, "shop.Add", []byte{1}); rpc.CodeOf(err) != rpc.Unavailable || rpc.NotExecuted(err) || streams.Load() != 1 {
+		t.Errorf("%v, after %d streams", err, streams.Load())
+	}
+}

@@ -29,7 +29,8 @@ const (
 // Child is an app that the node starts, restarts and stops.
 //
 // Invariant: at most one process tree of the app exists. All of its processes have exited before
-// the next start, and before Run returns.
+// the next start, and before Run returns. If the supervisor itself is killed, that holds only for
+// the processes in the app's process group.
 type Child struct {
 	Command  []string // program and arguments
 	Env      []string // the complete environment

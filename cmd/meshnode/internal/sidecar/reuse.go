@@ -1,6 +1,8 @@
 package sidecar
 
 import (
+	"context"
+	"errors"
 	"net/http"
 	"net/http/httptrace"
 	"sync/atomic"
@@ -40,4 +42,30 @@ func (t checkedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 			}
 		}
 	}
+}
+
+// onceTransport sends a request over HTTP/2 at most once. net/http would send it again, without a
+// limit, whenever the app resets the stream with PROTOCOL_ERROR, even after it has executed it.
+type onceTransport struct{ *http.Transport }
+
+var errStreamReset = errors.New("the app reset the stream")
+
+// RoundTrip implements http.RoundTripper. The caller must eventually cancel the request's context.
+func (t onceTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	ctx, cancel := context.WithCancelCause(r.Context())
+	var sent atomic.Bool
+	abortIfSent := func() {
+		if sent.Load() {
+			cancel(errStreamReset)
+		}
+	}
+	resp, err := t.Transport.RoundTrip(r.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		WroteHeaderField: func(string, []string) { sent.Store(true) },
+		GetConn:          func(string) { abortIfSent() },
+		GotConn:          func(httptrace.GotConnInfo) { abortIfSent() },
+	})))
+	if err != nil && context.Cause(ctx) == errStreamReset {
+		return nil, errStreamReset
+	}
+	return resp, err
 }
