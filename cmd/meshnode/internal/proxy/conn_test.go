@@ -132,7 +132,8 @@ func TestConnectionsToTheAppAreReused(t *testing.T) {
 		})
 		for _, owner := range all {
 			testkit.Eventually(t, limit, "two requests on one connection", func() bool {
-				return all[0].request(t, "POST", "/", userOf(owner), nil).body == all[0].request(t, "POST", "/", userOf(owner), nil).body
+				first := all[0].request(t, "POST", "/", userOf(owner), nil)
+				return first.body == all[0].request(t, "POST", "/", userOf(owner), nil).body
 			})
 		}
 	})
