@@ -122,7 +122,7 @@ func states(first, count int, incarnation uint32, state membership.State) []byte
 	params := router.Params{}.WithDefaults()
 	for i := first; i < first+count; i++ {
 		meta, _ := membership.Meta{
-			Boot: uint64(i) + 1<<60, Zone: "zone-" + string(rune('a'+i%3)), State: state, Protocol: 1,
+			Boot: uint64(i) + 1<<60, Zone: "zone-" + string(rune('a'+i%3)), State: state, Protocol: node.Protocol,
 			Params: membership.TableParams{Partitions: params.Partitions, SlackPermille: uint16(params.SlackPermille)},
 		}.Encode() // the fields are valid
 		put(map[string]any{
