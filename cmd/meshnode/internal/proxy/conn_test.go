@@ -45,7 +45,7 @@ func TestLongResponseOfALeavingNode(t *testing.T) {
 		}()
 		got := all[0].request(t, "POST", "/", user, strings.NewReader("pay"))
 		if got.StatusCode != 200 || len(got.body) != 2+300<<10 || ran.Load() != 1 {
-			t.Errorf("%s by %.2s, %d bytes; executed %d times", got.Status, got.body, len(got.body), ran.Load())
+			t.Errorf("%s, %d bytes that begin with %.200q; executed %d times", got.Status, len(got.body), got.body, ran.Load())
 		}
 		if err := testkit.Await(t, limit, "the node leaves", left); err != nil {
 			t.Error(err)
