@@ -20,6 +20,8 @@ func TestLongResponseOfALeavingNode(t *testing.T) {
 		began, leaving := make(chan struct{}, 8), make(chan struct{})
 		all := sites(t, 3, cfg, func(name string) http.Handler {
 			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				// Closing a socket with unread bytes resets it, and discards the unsent response.
+				_, _ = io.Copy(io.Discard, r.Body)
 				ran.Add(1)
 				began <- struct{}{}
 				if name == "n2" {
