@@ -57,14 +57,17 @@ func House() Rules {
 	return Rules{
 		Module:   "github.com/meshnode/meshnode",
 		Packages: housePackages(),
-		TestLibs: []string{"go.uber.org/goleak", "pgregory.net/rapid", "internal/checks/testkit", "internal/simulation/simtime"},
+		TestLibs: []string{"go.uber.org/goleak", "pgregory.net/rapid", "internal/checks/testkit", "internal/simulation/simtime", "internal/testcluster"},
 		Bans:     houseBans(),
 		Pure:     []string{"router/...", "internal/codec/wire", "internal/codec/pack", "internal/traffic/budget", "internal/metrics", "internal/traffic/admission"},
 		Public: []string{
 			"certs", "transport", "rpc", "router", "membership", "node", "gateway", "entity", "entity/durable", "telemetry",
 			"outbox", "sim", "sim/scenario", "sim/report",
 		},
-		Virtual:  []string{"testing/synctest", "github.com/meshnode/meshnode/sim", "github.com/meshnode/meshnode/internal/simulation/simtime"},
+		Virtual: []string{
+			"testing/synctest", "github.com/meshnode/meshnode/sim", "github.com/meshnode/meshnode/internal/simulation/simtime",
+			"github.com/meshnode/meshnode/internal/testcluster",
+		},
 		BadNames: []string{"util", "common", "helper", "manager"},
 		MaxLines: 400, MaxFields: 20, MaxFunction: 60, MaxColumns: 100, Unused: true,
 		Exceptions: slices.Concat(oversized(), seams(), []Exception{
@@ -217,6 +220,11 @@ func housePackages() map[string]Row {
 			External: []string{zerolog},
 			Forbid:   []string{"net", "net/http/...", "net/rpc/...", "crypto/tls", "os/exec"},
 			Tests:    []string{"outbox"},
+		},
+		"internal/testcluster": {
+			Internal: []string{"membership", "router", "transport", "internal/checks/testkit", "internal/simulation/simnet", "internal/simulation/simtime"},
+			External: []string{zerolog},
+			Tests:    []string{"node", "rpc"},
 		},
 		"sim/scenario": {
 			Internal: []string{"internal/pause", "sim", "node", "rpc", "router", "membership", "internal/simulation/faultinject", "internal/simulation/simtime"},
