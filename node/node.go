@@ -43,6 +43,7 @@ func New(cfg Config) (*Node, error) {
 		return nil, err
 	}
 	n.serving = &serving{base: n.base, routing: n.routing, overload: repeats.Bound(n.log, 1)}
+	n.serving.programs.changing = make(chan struct{}, 1)
 	n.calling = newCalling(n.base, n.routing, n.serving)
 	n.endpoint, err = mesh.NewEndpoint(mesh.Config{
 		Network: cfg.Network, Name: cfg.Name, Cluster: cfg.Cluster, Boot: n.boot,

@@ -20,8 +20,10 @@ import (
 // Invariant: all has each service that was ever offered, with its *program, or with a nil one if it
 // has gone. The service is registered, and announced while it has a program.
 type programs struct {
-	mu  sync.Mutex // serialises changes
-	all sync.Map   // by service
+	// changing has room for one value and serialises changes. It is not a mutex, because announcing a
+	// service waits for a timer, and virtual time stands still while a goroutine waits for a mutex.
+	changing chan struct{}
+	all      sync.Map // by service
 }
 
 // program is one offer of a MessagePack-RPC client.
@@ -61,8 +63,8 @@ func (s *serving) mayOffer(ctx context.Context, about rpc.Info, services []strin
 // offer makes this node serve services by a program. The function that it returns ends that.
 func (n *Node) offer(services []string, do mprpc.ServeFunc) (withdraw func(), err error) {
 	p, one := &n.serving.programs, &program{do: do}
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	p.changing <- struct{}{}
+	defer func() { <-p.changing }()
 	for _, service := range services { // before any is announced
 		if err := n.canOfferLocked(service); err != nil {
 			return nil, err
@@ -76,8 +78,8 @@ func (n *Node) offer(services []string, do mprpc.ServeFunc) (withdraw func(), er
 	}
 	n.log.Info().Strs("services", services).Msg("a program serves these services")
 	return func() {
-		p.mu.Lock()
-		defer p.mu.Unlock()
+		p.changing <- struct{}{}
+		defer func() { <-p.changing }()
 		n.withdrawLocked(services, one)
 		n.log.Info().Strs("services", services).Msg("the program that served these services has disconnected")
 	}, nil
