@@ -157,7 +157,7 @@ func (c *Cluster[C, N]) Nodes() []N {
 		case <-n.Stopping():
 			return true
 		default:
-			return c.sim != nil && c.host(n.Name()).Paused()
+			return c.sim != nil && c.Machine(n.Name()).Paused()
 		}
 	})
 }

@@ -64,12 +64,18 @@ func (n *Net) Dial(ctx context.Context, _, addr string) (net.Conn, error) {
 	return n.Network("client").Dial(ctx, addr)
 }
 
+// Machine returns a simulated machine, for its address and for rarer faults such as a power failure.
+func (n *Net) Machine(name string) *simnet.Host { return n.stack(name).Host() }
+
+// SetName makes a DNS name resolve to a machine.
+func (n *Net) SetName(dns, machine string) { n.simulated().SetName(dns, 0, nil, n.Machine(machine).Addr()) }
+
 // Freeze stops a node at its next use of the network, like SIGSTOP. Its timers and local calls
 // keep running.
-func (n *Net) Freeze(name string) { n.host(name).Pause() }
+func (n *Net) Freeze(name string) { n.Machine(name).Pause() }
 
 // Resume continues a frozen node.
-func (n *Net) Resume(name string) { n.host(name).Resume() }
+func (n *Net) Resume(name string) { n.Machine(name).Resume() }
 
 // Cut drops all traffic between two machines until Heal. The name "" matches every machine.
 func (n *Net) Cut(a, b string) {
@@ -105,8 +111,6 @@ func (n *Net) simulated() *simnet.Net {
 	return n.sim
 }
 
-func (n *Net) host(name string) *simnet.Host { return n.stack(name).Host() }
-
 func (n *Net) stack(name string) *simnet.Stack {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -121,7 +125,7 @@ func (n *Net) freePort(name string) string {
 	if n.sim == nil {
 		return "127.0.0.1:0"
 	}
-	return netip.AddrPortFrom(n.host(name).Addr(), 0).String()
+	return netip.AddrPortFrom(n.Machine(name).Addr(), 0).String()
 }
 
 // kill closes all sockets of a machine's process, and prepares the machine for the next one.
@@ -129,7 +133,7 @@ func (n *Net) kill(name string) {
 	if n.sim == nil {
 		return
 	}
-	next := n.host(name).Boot()
+	next := n.Machine(name).Boot()
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.stacks[name] = next
