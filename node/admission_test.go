@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/internal/traffic/budget"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -35,120 +36,123 @@ func overLab(t *testing.T, most int) (l *harness, nodes []*Node, began chan stri
 // A full node refuses at once, says when to try again, and has executed nothing. Critical calls are
 // admitted the longest.
 func TestAdmissionRefuses(t *testing.T) {
-	t.Parallel()
-	l, nodes, began, release := overLab(t, 4)
-	once := rpc.WithPolicy(rpc.CallPolicy{Retries: rpc.NoRetries})
-	hold := rpc.NewMethod[job, report]("lab.Work", once)
-	var wg sync.WaitGroup
-	start := func(p rpc.Priority) {
-		wg.Go(func() {
-			if _, err := hold.Call(t.Context(), nodes[0], &job{Do: "wait"}, rpc.Peer("b"), rpc.AtPriority(p)); err != nil {
-				t.Error(err)
-			}
-		})
-		await(t, "a handler", began)
-	}
-	refused := func(p rpc.Priority) {
-		t.Helper()
-		for _, from := range nodes { // b itself is one of its callers
-			_, err := hold.Call(t.Context(), from, &job{Key: "refused"}, rpc.Peer("b"), rpc.AtPriority(p))
-			if e := wantCode(t, err, rpc.ResourceExhausted); e.RetryAfter <= 0 {
-				t.Errorf("from %s, %v: no word when to try again: %v", from.Name(), p, e)
+	testcluster.Run(t, func(t *testing.T) {
+		l, nodes, began, release := overLab(t, 4)
+		once := rpc.WithPolicy(rpc.CallPolicy{Retries: rpc.NoRetries})
+		hold := rpc.NewMethod[job, report]("lab.Work", once)
+		var wg sync.WaitGroup
+		start := func(p rpc.Priority) {
+			wg.Go(func() {
+				if _, err := hold.Call(t.Context(), nodes[0], &job{Do: "wait"}, rpc.Peer("b"), rpc.AtPriority(p)); err != nil {
+					t.Error(err)
+				}
+			})
+			await(t, "a handler", began)
+		}
+		refused := func(p rpc.Priority) {
+			t.Helper()
+			for _, from := range nodes { // b itself is one of its callers
+				_, err := hold.Call(t.Context(), from, &job{Key: "refused"}, rpc.Peer("b"), rpc.AtPriority(p))
+				if e := wantCode(t, err, rpc.ResourceExhausted); e.RetryAfter <= 0 {
+					t.Errorf("from %s, %v: no word when to try again: %v", from.Name(), p, e)
+				}
 			}
 		}
-	}
-	start(rpc.Critical)
-	start(rpc.Critical)
-	start(rpc.Critical)
-	refused(rpc.Sheddable)
-	start(rpc.Critical)
-	refused(rpc.PriorityDefault)
-	refused(rpc.Critical)
-	if ran := l.executed("refused"); len(ran) != 0 {
-		t.Errorf("executed on %v", ran)
-	}
-	var metrics bytes.Buffer
-	if err := nodes[1].WriteMetrics(&metrics); err != nil {
-		t.Fatal(err)
-	}
-	for _, line := range []string{
-		`meshnode_admission_limit{service="lab"} 4`, `meshnode_admission_inflight{service="lab"} 4`,
-		`meshnode_admission_refused_total{priority="sheddable",service="lab"} 2`,
-	} {
-		if !strings.Contains(metrics.String(), line+"\n") {
-			t.Errorf("no %s in the metrics", line)
+		start(rpc.Critical)
+		start(rpc.Critical)
+		start(rpc.Critical)
+		refused(rpc.Sheddable)
+		start(rpc.Critical)
+		refused(rpc.PriorityDefault)
+		refused(rpc.Critical)
+		if ran := l.executed("refused"); len(ran) != 0 {
+			t.Errorf("executed on %v", ran)
 		}
-	}
-	close(release)
-	wg.Wait()
-	if _, err := hold.Call(t.Context(), nodes[0], &job{}, rpc.Peer("b")); err != nil {
-		t.Error(err)
-	}
+		var metrics bytes.Buffer
+		if err := nodes[1].WriteMetrics(&metrics); err != nil {
+			t.Fatal(err)
+		}
+		for _, line := range []string{
+			`meshnode_admission_limit{service="lab"} 4`, `meshnode_admission_inflight{service="lab"} 4`,
+			`meshnode_admission_refused_total{priority="sheddable",service="lab"} 2`,
+		} {
+			if !strings.Contains(metrics.String(), line+"\n") {
+				t.Errorf("no %s in the metrics", line)
+			}
+		}
+		close(release)
+		wg.Wait()
+		if _, err := hold.Call(t.Context(), nodes[0], &job{}, rpc.Peer("b")); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // A refused call is sent again when the node says so, whatever its method, because nothing was
 // executed.
 func TestAdmissionIsRetried(t *testing.T) {
-	t.Parallel()
-	l, nodes, began, release := overLab(t, 1)
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		_, _ = work.Call(t.Context(), nodes[0], &job{Do: "wait"}, rpc.Peer("b"), rpc.Timeout(patience))
-	})
-	await(t, "a handler", began)
-	patient := rpc.NewMethod[job, report]("lab.Work", rpc.WithPolicy(rpc.CallPolicy{Retries: 50}))
-	answered := make(chan error, 1)
-	wg.Go(func() {
-		_, err := patient.Call(t.Context(), nodes[0], &job{Key: "again"}, rpc.Peer("b"), rpc.Timeout(patience))
-		answered <- err
-	})
-	eventually(t, "a retry", func() error {
-		if nodes[0].Stats()["retries"] == 0 {
-			return context.DeadlineExceeded
+	testcluster.Run(t, func(t *testing.T) {
+		l, nodes, began, release := overLab(t, 1)
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			_, _ = work.Call(t.Context(), nodes[0], &job{Do: "wait"}, rpc.Peer("b"), rpc.Timeout(patience))
+		})
+		await(t, "a handler", began)
+		patient := rpc.NewMethod[job, report]("lab.Work", rpc.WithPolicy(rpc.CallPolicy{Retries: 50}))
+		answered := make(chan error, 1)
+		wg.Go(func() {
+			_, err := patient.Call(t.Context(), nodes[0], &job{Key: "again"}, rpc.Peer("b"), rpc.Timeout(patience))
+			answered <- err
+		})
+		eventually(t, "a retry", func() error {
+			if nodes[0].Stats()["retries"] == 0 {
+				return context.DeadlineExceeded
+			}
+			return nil
+		})
+		close(release)
+		if err := await(t, "an answer", answered); err != nil {
+			t.Error(err)
 		}
-		return nil
+		wg.Wait()
+		if ran := l.executed("again"); len(ran) != 1 {
+			t.Errorf("executed on %v", ran)
+		}
 	})
-	close(release)
-	if err := await(t, "an answer", answered); err != nil {
-		t.Error(err)
-	}
-	wg.Wait()
-	if ran := l.executed("again"); len(ran) != 1 {
-		t.Errorf("executed on %v", ran)
-	}
 }
 
 // The budget bounds what retries add when half of all replies fail.
 func TestRetryStorm(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	var mu sync.Mutex
-	arrived := 0
-	l.do["half"] = func(context.Context, *Node, *job) (*report, error) {
-		mu.Lock()
-		defer mu.Unlock()
-		if arrived++; arrived%2 == 0 {
-			return nil, rpc.Errorf(rpc.Unavailable, "out of order").After(time.Millisecond)
-		}
-		return nil, nil
-	}
-	a := l.cluster("a", "b")[0]
-	const calls = 4000
-	var wg sync.WaitGroup
-	began := time.Now()
-	for range 8 {
-		wg.Go(func() {
-			for range calls / 8 {
-				_, _ = safe.Call(t.Context(), a, &job{Do: "half"}, rpc.Peer("b"))
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		var mu sync.Mutex
+		arrived := 0
+		l.do["half"] = func(context.Context, *Node, *job) (*report, error) {
+			mu.Lock()
+			defer mu.Unlock()
+			if arrived++; arrived%2 == 0 {
+				return nil, rpc.Errorf(rpc.Unavailable, "out of order").After(time.Millisecond)
 			}
-		})
-	}
-	wg.Wait()
-	added := float64(arrived) / calls
-	t.Logf("%d calls were %d at the server: %.2f times as many", calls, arrived, added)
-	// The budget also grows with time: on a busy machine by more than the calls add.
-	most := calls*(1+budget.DefaultRatio) + budget.DefaultRate*(time.Since(began)+budget.DefaultSaved).Seconds()
-	if float64(arrived) > most+0.05*calls || added < 1.1 {
-		t.Errorf("%d calls were %d at the server; want at most %.0f", calls, arrived, most)
-	}
+			return nil, nil
+		}
+		a := l.cluster("a", "b")[0]
+		const calls = 4000
+		var wg sync.WaitGroup
+		began := time.Now()
+		for range 8 {
+			wg.Go(func() {
+				for range calls / 8 {
+					_, _ = safe.Call(t.Context(), a, &job{Do: "half"}, rpc.Peer("b"))
+				}
+			})
+		}
+		wg.Wait()
+		added := float64(arrived) / calls
+		t.Logf("%d calls were %d at the server: %.2f times as many", calls, arrived, added)
+		// The budget also grows with time: on a busy machine by more than the calls add.
+		most := calls*(1+budget.DefaultRatio) + budget.DefaultRate*(time.Since(began)+budget.DefaultSaved).Seconds()
+		if float64(arrived) > most+0.05*calls || added < 1.1 {
+			t.Errorf("%d calls were %d at the server; want at most %.0f", calls, arrived, most)
+		}
+	})
 }

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/mesh"
-	"github.com/meshnode/meshnode/internal/simulation/simnet"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 )
 
@@ -158,7 +158,8 @@ func TestAdvertiseThatIsNone(t *testing.T) {
 
 // A node that is kept out for its address says so when asked why it is not ready.
 func TestKeptOutSaysWhy(t *testing.T) {
-	simulated(t, "", func(t *testing.T, l *harness, _ *simnet.Net) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
 		l.start("a")
 		cfg := l.config("b")
 		cfg.Advertise = "10.0.9.9:7101"

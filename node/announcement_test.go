@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -30,40 +31,41 @@ func sees(t *testing.T, nodes []*Node, name string, want func(membership.Member)
 
 // A node that cannot serve owns nothing, and gets only calls that name it. It still makes calls.
 func TestSetServing(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	nodes := l.cluster("a", "b", "c")
-	b := nodes[1]
-	if err := b.SetServing(false); err != nil {
-		t.Fatal(err)
-	}
-	sees(t, nodes, "b", func(m membership.Member) bool { return m.State == membership.StateStandby })
-	eventually(t, "tables without b", func() error {
-		for _, n := range nodes {
-			if n.Table().Has("b") || n.Table().Fingerprint() != nodes[0].Table().Fingerprint() {
-				return fmt.Errorf("%s: %v", n.Name(), n.Table())
-			}
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		nodes := l.cluster("a", "b", "c")
+		b := nodes[1]
+		if err := b.SetServing(false); err != nil {
+			t.Fatal(err)
 		}
-		return nil
-	})
-	for i := range 30 {
-		key := fmt.Sprint("key-", i)
-		for _, n := range nodes {
-			for _, to := range []rpc.CallOption{rpc.Key(key), rpc.Any("")} {
-				got, err := work.Call(t.Context(), n, &job{Key: key}, to)
-				if err != nil || got.Node == "b" {
-					t.Fatalf("from %s: %+v, %v", n.Name(), got, err)
+		sees(t, nodes, "b", func(m membership.Member) bool { return m.State == membership.StateStandby })
+		eventually(t, "tables without b", func() error {
+			for _, n := range nodes {
+				if n.Table().Has("b") || n.Table().Fingerprint() != nodes[0].Table().Fingerprint() {
+					return fmt.Errorf("%s: %v", n.Name(), n.Table())
+				}
+			}
+			return nil
+		})
+		for i := range 30 {
+			key := fmt.Sprint("key-", i)
+			for _, n := range nodes {
+				for _, to := range []rpc.CallOption{rpc.Key(key), rpc.Any("")} {
+					got, err := work.Call(t.Context(), n, &job{Key: key}, to)
+					if err != nil || got.Node == "b" {
+						t.Fatalf("from %s: %+v, %v", n.Name(), got, err)
+					}
 				}
 			}
 		}
-	}
-	if got, err := work.Call(t.Context(), nodes[0], &job{}, rpc.Peer("b")); err != nil || got.Node != "b" {
-		t.Errorf("by name: %+v, %v", got, err)
-	}
-	if err := b.SetServing(true); err != nil {
-		t.Fatal(err)
-	}
-	agree(t, nodes...)
+		if got, err := work.Call(t.Context(), nodes[0], &job{}, rpc.Peer("b")); err != nil || got.Node != "b" {
+			t.Errorf("by name: %+v, %v", got, err)
+		}
+		if err := b.SetServing(true); err != nil {
+			t.Fatal(err)
+		}
+		agree(t, nodes...)
+	})
 }
 
 // canServe reports whether a member says that it can serve a service now.
@@ -74,257 +76,265 @@ func canServe(m membership.Member, service string) bool {
 
 // If a node cannot serve one service, the next owners do. Other services stay.
 func TestSetServiceServing(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	nodes := l.cluster("a", "b", "c")
-	for _, n := range nodes {
-		otherWork.Handle(n, func(ctx context.Context, req *job) (*report, error) { return l.serve(ctx, n, req) })
-	}
-	agree(t, nodes...)
-	down := func(yes bool) func(membership.Member) bool {
-		return func(m membership.Member) bool { return canServe(m, "lab") != yes }
-	}
-	if err := nodes[1].SetServiceServing("lab", false); err != nil {
-		t.Fatal(err)
-	}
-	sees(t, nodes, "b", down(true))
-	for _, n := range nodes {
-		for _, key := range keysOf(n, "b", 20) {
-			_, second := n.TableOf("lab").Lookup(key)
-			if got, err := work.Call(t.Context(), n, &job{Key: key}, rpc.Key(key)); err != nil || got.Node != second {
-				t.Fatalf("from %s: %+v, %v; want %s", n.Name(), got, err, second)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		nodes := l.cluster("a", "b", "c")
+		for _, n := range nodes {
+			otherWork.Handle(n, func(ctx context.Context, req *job) (*report, error) { return l.serve(ctx, n, req) })
+		}
+		agree(t, nodes...)
+		down := func(yes bool) func(membership.Member) bool {
+			return func(m membership.Member) bool { return canServe(m, "lab") != yes }
+		}
+		if err := nodes[1].SetServiceServing("lab", false); err != nil {
+			t.Fatal(err)
+		}
+		sees(t, nodes, "b", down(true))
+		for _, n := range nodes {
+			for _, key := range keysOf(n, "b", 20) {
+				_, second := n.TableOf("lab").Lookup(key)
+				if got, err := work.Call(t.Context(), n, &job{Key: key}, rpc.Key(key)); err != nil || got.Node != second {
+					t.Fatalf("from %s: %+v, %v; want %s", n.Name(), got, err, second)
+				}
+				if got, err := otherWork.Call(t.Context(), n, &job{Key: key}, rpc.Key(key)); err != nil || got.Node != "b" {
+					t.Fatalf("another service, from %s: %+v, %v", n.Name(), got, err)
+				}
 			}
-			if got, err := otherWork.Call(t.Context(), n, &job{Key: key}, rpc.Key(key)); err != nil || got.Node != "b" {
-				t.Fatalf("another service, from %s: %+v, %v", n.Name(), got, err)
+			if got := anyOf(t, n, work, 12, rpc.Any("")); got["b"] > 0 {
+				t.Errorf("calls to any, from %s: %v", n.Name(), got)
 			}
 		}
-		if got := anyOf(t, n, work, 12, rpc.Any("")); got["b"] > 0 {
-			t.Errorf("calls to any, from %s: %v", n.Name(), got)
+		if err := nodes[1].SetServiceServing("lab", true); err != nil {
+			t.Fatal(err)
 		}
-	}
-	if err := nodes[1].SetServiceServing("lab", true); err != nil {
-		t.Fatal(err)
-	}
-	sees(t, nodes, "b", down(false))
-	key := keysOf(nodes[0], "b", 1)[0]
-	if got, err := work.Call(t.Context(), nodes[0], &job{}, rpc.Key(key)); err != nil || got.Node != "b" {
-		t.Errorf("once it can: %+v, %v", got, err)
-	}
+		sees(t, nodes, "b", down(false))
+		key := keysOf(nodes[0], "b", 1)[0]
+		if got, err := work.Call(t.Context(), nodes[0], &job{}, rpc.Key(key)); err != nil || got.Node != "b" {
+			t.Errorf("once it can: %+v, %v", got, err)
+		}
+	})
 }
 
 // If none of the nodes that serve it can, they keep its keys, and report themselves what is wrong.
 // If they own nothing at all, callers hear that nobody can serve now.
 func TestServiceDownEverywhere(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	nodes := l.cluster("a", "b", "c")
-	some := rpc.NewMethod[job, report]("some.Method")
-	for _, n := range nodes[1:] {
-		some.Handle(n, func(context.Context, *job) (*report, error) { return &report{Node: n.Name()}, nil })
-		if err := n.SetServiceServing("some", false); err != nil {
-			t.Fatal(err)
-		}
-	}
-	eventually(t, "b and c share the keys", func() error {
-		for _, n := range nodes {
-			if table := n.TableOf("some"); table.Len() != 2 || table.Has("a") {
-				return fmt.Errorf("%s: %v", n.Name(), table.Members())
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		nodes := l.cluster("a", "b", "c")
+		some := rpc.NewMethod[job, report]("some.Method")
+		for _, n := range nodes[1:] {
+			some.Handle(n, func(context.Context, *job) (*report, error) { return &report{Node: n.Name()}, nil })
+			if err := n.SetServiceServing("some", false); err != nil {
+				t.Fatal(err)
 			}
 		}
-		return nil
-	})
-	for i := range 20 {
-		key := fmt.Sprint(i)
-		_, owner := nodes[0].TableOf("some").Lookup(key)
-		if got, err := some.Call(t.Context(), nodes[0], &job{}, rpc.Key(key)); err != nil || got.Node != owner {
-			t.Errorf("%+v, %v; want %s", got, err, owner)
+		eventually(t, "b and c share the keys", func() error {
+			for _, n := range nodes {
+				if table := n.TableOf("some"); table.Len() != 2 || table.Has("a") {
+					return fmt.Errorf("%s: %v", n.Name(), table.Members())
+				}
+			}
+			return nil
+		})
+		for i := range 20 {
+			key := fmt.Sprint(i)
+			_, owner := nodes[0].TableOf("some").Lookup(key)
+			if got, err := some.Call(t.Context(), nodes[0], &job{}, rpc.Key(key)); err != nil || got.Node != owner {
+				t.Errorf("%+v, %v; want %s", got, err, owner)
+			}
 		}
-	}
-	for _, n := range nodes[1:] {
-		if err := n.SetServing(false); err != nil {
-			t.Fatal(err)
+		for _, n := range nodes[1:] {
+			if err := n.SetServing(false); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	eventually(t, "a is told at once", func() error {
-		_, err := some.Call(t.Context(), nodes[0], &job{}, rpc.Key("k"))
-		if rpc.CodeOf(err) != rpc.Unavailable || !strings.Contains(err.Error(), "2 of 2 have said") {
-			return fmt.Errorf("%v", err)
-		}
-		return nil
+		eventually(t, "a is told at once", func() error {
+			_, err := some.Call(t.Context(), nodes[0], &job{}, rpc.Key("k"))
+			if rpc.CodeOf(err) != rpc.Unavailable || !strings.Contains(err.Error(), "2 of 2 have said") {
+				return fmt.Errorf("%v", err)
+			}
+			return nil
+		})
 	})
 }
 
 // A call that went past its owner reaches a node that knows of no owner at all.
 func TestTakeoverWithoutOwners(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	nodes := l.cluster("a", "b")
-	for _, n := range nodes {
-		if err := n.SetServing(false); err != nil {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		nodes := l.cluster("a", "b")
+		for _, n := range nodes {
+			if err := n.SetServing(false); err != nil {
+				t.Fatal(err)
+			}
+		}
+		eventually(t, "nobody owns anything", func() error {
+			if n := nodes[0].Table().Len() + nodes[1].Table().Len(); n > 0 {
+				return fmt.Errorf("%d owners", n)
+			}
+			return nil
+		})
+		conn, err := nodes[0].routing.view.Load().peers["b"].Conn(t.Context())
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	eventually(t, "nobody owns anything", func() error {
-		if n := nodes[0].Table().Len() + nodes[1].Table().Len(); n > 0 {
-			return fmt.Errorf("%d owners", n)
+		for _, way := range []mesh.Takeover{mesh.ServedByOwner, mesh.ForFailover, mesh.ForSpill, 99} {
+			reply, err := conn.Call(t.Context(), &mesh.Request{Method: work.Name(), Meta: mesh.Meta{
+				Partition: int64(nodes[0].Table().Partition("k")), Key: []byte("k"), Takeover: way,
+			}})
+			if err != nil {
+				t.Fatalf("as %d: %v", way, err)
+			}
+			if rpc.Code(reply.Code) != rpc.NotOwner || len(reply.Meta.Owner) > 0 {
+				t.Errorf("as %d: %v, owner %q", way, rpc.Code(reply.Code), reply.Meta.Owner)
+			}
+			reply.Release()
 		}
-		return nil
 	})
-	conn, err := nodes[0].routing.view.Load().peers["b"].Conn(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, way := range []mesh.Takeover{mesh.ServedByOwner, mesh.ForFailover, mesh.ForSpill, 99} {
-		reply, err := conn.Call(t.Context(), &mesh.Request{Method: work.Name(), Meta: mesh.Meta{
-			Partition: int64(nodes[0].Table().Partition("k")), Key: []byte("k"), Takeover: way,
-		}})
-		if err != nil {
-			t.Fatalf("as %d: %v", way, err)
-		}
-		if rpc.Code(reply.Code) != rpc.NotOwner || len(reply.Meta.Owner) > 0 {
-			t.Errorf("as %d: %v, owner %q", way, rpc.Code(reply.Code), reply.Meta.Owner)
-		}
-		reply.Release()
-	}
 }
 
 func TestSetServiceServingRefuses(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	a := l.start("a")
-	for _, name := range []string{"", "a b", "a\nb", "caf\u00e9", strings.Repeat("s", 128)} {
-		if a.SetServiceServing(name, false) == nil {
-			t.Errorf("%q was taken", name)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		a := l.start("a")
+		for _, name := range []string{"", "a b", "a\nb", "caf\u00e9", strings.Repeat("s", 128)} {
+			if a.SetServiceServing(name, false) == nil {
+				t.Errorf("%q was taken", name)
+			}
 		}
-	}
-	served := 0
-	for err := error(nil); err == nil; served++ {
-		err = a.HandleService(fmt.Sprintf("service-%d", served), func(context.Context, string, []byte) ([]byte, error) { return nil, nil })
-		if err != nil && !strings.Contains(err.Error(), "too many services") {
-			t.Errorf("the error is %v", err)
+		served := 0
+		for err := error(nil); err == nil; served++ {
+			err = a.HandleService(fmt.Sprintf("service-%d", served), func(context.Context, string, []byte) ([]byte, error) { return nil, nil })
+			if err != nil && !strings.Contains(err.Error(), "too many services") {
+				t.Errorf("the error is %v", err)
+			}
 		}
-	}
-	if served < 69 {
-		t.Errorf("%d services are too many", served)
-	}
-	sees(t, []*Node{a}, "a", func(m membership.Member) bool { return m.Services.Len() >= 69 })
+		if served < 69 {
+			t.Errorf("%d services are too many", served)
+		}
+		sees(t, []*Node{a}, "a", func(m membership.Member) bool { return m.Services.Len() >= 69 })
+	})
 }
 
 // What the program announces before Start holds from the beginning.
 func TestSetServingBeforeStart(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	a := l.start("a")
-	b := l.build(l.config("b"))
-	if err := b.SetServing(false); err != nil {
-		t.Fatal(err)
-	}
-	if err := b.Start(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	sees(t, []*Node{a, b}, "b", func(m membership.Member) bool { return m.State == membership.StateStandby })
-	if a.Table().Has("b") {
-		t.Error("b owns keys")
-	}
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		a := l.start("a")
+		b := l.build(l.config("b"))
+		if err := b.SetServing(false); err != nil {
+			t.Fatal(err)
+		}
+		if err := b.Start(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		sees(t, []*Node{a, b}, "b", func(m membership.Member) bool { return m.State == membership.StateStandby })
+		if a.Table().Has("b") {
+			t.Error("b owns keys")
+		}
+	})
 }
 
 // The name of a service may hold dots, as those of Protobuf and gRPC do.
 func TestServiceWithDots(t *testing.T) {
-	t.Parallel()
-	const service = "com.example.orders.v1.Orders"
-	get := rpc.NewMethod[job, report](service+".Get", rpc.Idempotent())
-	l := newLab(t)
-	nodes := l.cluster("a", "b")
-	for _, n := range nodes {
-		get.Handle(n, func(ctx context.Context, req *job) (*report, error) { return l.serve(ctx, n, req) })
-	}
-	agree(t, nodes...)
-	if err := nodes[1].SetServiceServing(service, false); err != nil {
-		t.Fatal(err)
-	}
-	sees(t, nodes, "b", func(m membership.Member) bool { return !canServe(m, service) })
-	for _, n := range nodes {
-		key := keysOf(n, "b", 1)[0]
-		if got, err := get.Call(t.Context(), n, &job{Key: key}, rpc.Key(key)); err != nil || got.Node != "a" {
-			t.Errorf("from %s: %+v, %v; want a", n.Name(), got, err)
+	testcluster.Run(t, func(t *testing.T) {
+		const service = "com.example.orders.v1.Orders"
+		get := rpc.NewMethod[job, report](service+".Get", rpc.Idempotent())
+		l := newLab(t)
+		nodes := l.cluster("a", "b")
+		for _, n := range nodes {
+			get.Handle(n, func(ctx context.Context, req *job) (*report, error) { return l.serve(ctx, n, req) })
 		}
-	}
+		agree(t, nodes...)
+		if err := nodes[1].SetServiceServing(service, false); err != nil {
+			t.Fatal(err)
+		}
+		sees(t, nodes, "b", func(m membership.Member) bool { return !canServe(m, service) })
+		for _, n := range nodes {
+			key := keysOf(n, "b", 1)[0]
+			if got, err := get.Call(t.Context(), n, &job{Key: key}, rpc.Key(key)); err != nil || got.Node != "a" {
+				t.Errorf("from %s: %+v, %v; want a", n.Name(), got, err)
+			}
+		}
+	})
 }
 
 // Even with the longest zone there is room for 69 services, and to announce that one is down.
 func TestZoneLeavesRoomForServices(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	cfg := l.config("a")
-	cfg.Zone = strings.Repeat("z", membership.MaxZone)
-	a := l.launch(cfg)
-	var service string
-	for i := range 69 - 1 { // and that of the lab
-		service = strings.Repeat("s", maxService-2) + fmt.Sprintf("%02d", i)
-		if err := a.HandleService(service, func(context.Context, string, []byte) ([]byte, error) { return nil, nil }); err != nil {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		cfg := l.config("a")
+		cfg.Zone = strings.Repeat("z", membership.MaxZone)
+		a := l.launch(cfg)
+		var service string
+		for i := range 69 - 1 { // and that of the lab
+			service = strings.Repeat("s", maxService-2) + fmt.Sprintf("%02d", i)
+			if err := a.HandleService(service, func(context.Context, string, []byte) ([]byte, error) { return nil, nil }); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := a.SetServiceServing(service, false); err != nil {
 			t.Fatal(err)
 		}
-	}
-	if err := a.SetServiceServing(service, false); err != nil {
-		t.Fatal(err)
-	}
-	sees(t, []*Node{a}, "a", func(m membership.Member) bool {
-		there, can := m.Services.Has(rpc.ServiceID(service))
-		return m.Services.Len() == 69 && there && !can
+		sees(t, []*Node{a}, "a", func(m membership.Member) bool {
+			there, can := m.Services.Has(rpc.ServiceID(service))
+			return m.Services.Len() == 69 && there && !can
+		})
+		cfg = l.config("b")
+		cfg.Zone = strings.Repeat("z", membership.MaxZone+1)
+		if _, err := New(cfg); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "129 bytes; the limit is 128") {
+			t.Errorf("a longer zone: %v", err)
+		}
 	})
-	cfg = l.config("b")
-	cfg.Zone = strings.Repeat("z", membership.MaxZone+1)
-	if _, err := New(cfg); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "129 bytes; the limit is 128") {
-		t.Errorf("a longer zone: %v", err)
-	}
 }
 
 // Where no member serves, calls to any and by key fail at once with that reason.
 func TestNobodyServes(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	nodes := l.cluster("a", "b")
-	cfg := l.config("eye")
-	cfg.Observer = true
-	nodes = append(nodes, l.launch(cfg))
-	for _, n := range nodes[:2] {
-		if err := n.SetServing(false); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for _, n := range nodes[:2] {
-		sees(t, nodes, n.Name(), func(m membership.Member) bool { return m.State == membership.StateStandby })
-	}
-	late := l.config("late") // is not ready, and knows as well as the others
-	late.Observer = true
-	unready := l.build(late)
-	go func() { _ = unready.Start(t.Context()) }()
-	eventually(t, "an observer that is not ready", func() error {
-		if m, _ := unready.Members().Find("late"); m.State != membership.StateObserver {
-			return fmt.Errorf("it is %v", m.State)
-		}
-		return nil
-	})
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // longer than the test waits
-	defer cancel()
-	for _, n := range append(nodes, unready) {
-		for _, to := range []rpc.CallOption{rpc.Key("k"), rpc.Any("")} {
-			_, err := work.Call(ctx, n, &job{}, to)
-			if rpc.CodeOf(err) != rpc.Unavailable || !rpc.NotExecuted(err) ||
-				!strings.Contains(err.Error(), "no member serves: 2 of") {
-				t.Errorf("from %s: %v", n.Name(), err)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		nodes := l.cluster("a", "b")
+		cfg := l.config("eye")
+		cfg.Observer = true
+		nodes = append(nodes, l.launch(cfg))
+		for _, n := range nodes[:2] {
+			if err := n.SetServing(false); err != nil {
+				t.Fatal(err)
 			}
 		}
-	}
-	if err := nodes[0].SetServing(true); err != nil {
-		t.Fatal(err)
-	}
-	sees(t, nodes, "a", func(m membership.Member) bool { return m.State == membership.StateServing })
-	for _, n := range nodes {
-		if got, err := work.Call(ctx, n, &job{}, rpc.Key("k")); err != nil || got.Node != "a" {
-			t.Errorf("from %s: %+v, %v; want a", n.Name(), got, err)
+		for _, n := range nodes[:2] {
+			sees(t, nodes, n.Name(), func(m membership.Member) bool { return m.State == membership.StateStandby })
 		}
-	}
+		late := l.config("late") // is not ready, and knows as well as the others
+		late.Observer = true
+		unready := l.build(late)
+		go func() { _ = unready.Start(t.Context()) }()
+		eventually(t, "an observer that is not ready", func() error {
+			if m, _ := unready.Members().Find("late"); m.State != membership.StateObserver {
+				return fmt.Errorf("it is %v", m.State)
+			}
+			return nil
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // longer than the test waits
+		defer cancel()
+		for _, n := range append(nodes, unready) {
+			for _, to := range []rpc.CallOption{rpc.Key("k"), rpc.Any("")} {
+				_, err := work.Call(ctx, n, &job{}, to)
+				if rpc.CodeOf(err) != rpc.Unavailable || !rpc.NotExecuted(err) ||
+					!strings.Contains(err.Error(), "no member serves: 2 of") {
+					t.Errorf("from %s: %v", n.Name(), err)
+				}
+			}
+		}
+		if err := nodes[0].SetServing(true); err != nil {
+			t.Fatal(err)
+		}
+		sees(t, nodes, "a", func(m membership.Member) bool { return m.State == membership.StateServing })
+		for _, n := range nodes {
+			if got, err := work.Call(ctx, n, &job{}, rpc.Key("k")); err != nil || got.Node != "a" {
+				t.Errorf("from %s: %+v, %v; want a", n.Name(), got, err)
+			}
+		}
+	})
 }
 
 // Calls wait if a member may serve them soon.

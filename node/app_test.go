@@ -5,12 +5,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/simulation/simtime"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 func TestAppStatusAffectsReadinessButNotRouting(t *testing.T) {
-	simtime.Test(t, func(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
 		a, b := startPair(t, Limits{})
 		for _, status := range []AppStatus{{Reason: "the app exited with status 1", Restarts: 2}, {Healthy: true, Restarts: 2}} {
 			b.SetAppStatus(status)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -128,7 +129,6 @@ func (l *whoLab) entryPoints(t *testing.T, role rpc.Role) map[string]func(m guar
 }
 
 func TestRolesAtEveryEntryPoint(t *testing.T) {
-	t.Parallel()
 	bothWays(t, func(t *testing.T, l *whoLab) {
 		roles := []rpc.Role{rpc.RoleRead, rpc.RoleCall, rpc.RoleAdmin}
 		methods, denials := map[rpc.Role]guardedMethods{}, uint64(0)
@@ -173,41 +173,38 @@ func TestRolesAtEveryEntryPoint(t *testing.T) {
 }
 
 func TestRolesOverMessagePackRPC(t *testing.T) {
-	t.Parallel()
-	l := newWhoLab(t, true)
-	type m = map[string]any
-	for _, c := range []struct{ role, call, serve, leave string }{
-		{"read", "PermissionDenied", "PermissionDenied", "PermissionDenied"},
-		{"call", "OK", "OK", "PermissionDenied"},
-		{"admin", "OK", "OK", "OK"},
-	} {
-		pair, err := l.pki.ca.IssueClientWithRole("ops", c.role, time.Hour)
-		l.pki.made("ops", pair, err)
-		cert, err := tls.LoadX509KeyPair(l.pki.at("ops.crt"), l.pki.at("ops.key"))
-		if err != nil {
-			t.Fatal(err)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newWhoLab(t, true)
+		type m = map[string]any
+		for _, c := range []struct{ role, call, serve, leave string }{
+			{"read", "PermissionDenied", "PermissionDenied", "PermissionDenied"},
+			{"call", "OK", "OK", "PermissionDenied"},
+			{"admin", "OK", "OK", "OK"},
+		} {
+			pair, err := l.pki.ca.IssueClientWithRole("ops", c.role, time.Hour)
+			l.pki.made("ops", pair, err)
+			cert, err := tls.LoadX509KeyPair(l.pki.at("ops.crt"), l.pki.at("ops.key"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			nc := tls.Client(connect(t, l.a), &tls.Config{Certificates: []tls.Certificate{cert}, InsecureSkipVerify: true})
+			f := newForeign(t, nc)
+			call, _ := f.ask(who.Name(), m{}, m{"peer": "b"})
+			serve, _ := f.ask("mesh.Serve", m{"services": []string{c.role}})
+			leave, _ := f.ask(Leave.Name(), m{}, m{"peer": "c"})
+			if call != c.call || serve != c.serve || leave != c.leave {
+				t.Errorf("call %s, serve %s, leave %s; want %+v", call, serve, leave, c)
+			}
 		}
-		nc, err := tls.Dial("tcp", l.a.Addr().String(), &tls.Config{Certificates: []tls.Certificate{cert}, InsecureSkipVerify: true})
-		if err != nil {
-			t.Fatal(err)
+		if log := l.log("c").String(); !strings.Contains(log, `"method":"mesh.Leave","caller":"ops","role":"admin"`) {
+			t.Errorf("the log names no caller:\n%s", log)
 		}
-		f := newForeign(t, nc)
-		call, _ := f.ask(who.Name(), m{}, m{"peer": "b"})
-		serve, _ := f.ask("mesh.Serve", m{"services": []string{c.role}})
-		leave, _ := f.ask(Leave.Name(), m{}, m{"peer": "c"})
-		if call != c.call || serve != c.serve || leave != c.leave {
-			t.Errorf("call %s, serve %s, leave %s; want %+v", call, serve, leave, c)
-		}
-	}
-	if log := l.log("c").String(); !strings.Contains(log, `"method":"mesh.Leave","caller":"ops","role":"admin"`) {
-		t.Errorf("the log names no caller:\n%s", log)
-	}
+	})
 }
 
 // A node's certificate and name do not make a caller admin. Membership does, and a member that has
 // just joined is neither denied nor logged.
 func TestAdminRequiresMembership(t *testing.T) {
-	t.Parallel()
 	bothWays(t, func(t *testing.T, l *whoLab) {
 		m := l.serveGuarded(rpc.RoleAdmin)
 		l.b.routing.prover.wait = patience

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -61,7 +62,7 @@ func newWhoLab(t *testing.T, secure bool) *whoLab {
 	}
 	l.edit = func(cfg *Config) {
 		if equip(cfg); cfg.Name == "a" {
-			cfg.Network = l.wires
+			l.wires.attach(cfg)
 		}
 		cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, _ *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
 			return next(ctx, req)
@@ -142,17 +143,13 @@ func (l *whoLab) foreign(t *testing.T, at *Node) *mprpcClient {
 	if err != nil {
 		t.Fatal(err)
 	}
-	nc, err := tls.Dial("tcp", at.Addr().String(), &tls.Config{Certificates: []tls.Certificate{cert}, InsecureSkipVerify: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return newForeign(t, nc)
+	return newForeign(t, tls.Client(connect(t, at), &tls.Config{Certificates: []tls.Certificate{cert}, InsecureSkipVerify: true}))
 }
 
 // stranger is an endpoint that claims any name, with the certificate of that name.
 func (l *whoLab) stranger(t *testing.T, name string, boot uint64, at *Node) *mesh.Conn {
 	t.Helper()
-	cfg := mesh.Config{Network: mesh.System(), Name: name, Cluster: l.name, Boot: boot}
+	cfg := mesh.Config{Network: machineOf(at), Name: name, Cluster: l.name, Boot: boot}
 	if name != "" {
 		cfg.KeyID = membership.KeyID(l.a.cfg.Gossip.Key)
 	}
@@ -179,8 +176,7 @@ func bothWays(t *testing.T, test func(t *testing.T, l *whoLab)) {
 	t.Helper()
 	for _, secure := range []bool{false, true} {
 		t.Run(map[bool]string{false: "plain", true: "TLS"}[secure], func(t *testing.T) {
-			t.Parallel()
-			test(t, newWhoLab(t, secure))
+			testcluster.Run(t, func(t *testing.T) { test(t, newWhoLab(t, secure)) })
 		})
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -27,129 +28,132 @@ func knows(t *testing.T, c *Client, members int) {
 
 // A client calls owners and peers itself, and streams with them.
 func TestClientGoesStraight(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	l.do["from"] = func(ctx context.Context, n *Node, _ *job) (*report, error) {
-		about, _ := rpc.InfoFrom(ctx)
-		if about.Peer != "" {
-			return nil, errors.New("carried by " + about.Peer)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		l.do["from"] = func(ctx context.Context, n *Node, _ *job) (*report, error) {
+			about, _ := rpc.InfoFrom(ctx)
+			if about.Peer != "" {
+				return nil, errors.New("carried by " + about.Peer)
+			}
+			return &report{Node: n.Name()}, nil
 		}
-		return &report{Node: n.Name()}, nil
-	}
-	nodes := l.cluster("a", "b", "c")
-	for _, n := range nodes {
-		handleSums(n)
-	}
-	agree(t, nodes...)
-	c := dial(t, nodes[0], ClientConfig{Cluster: l.name})
-	knows(t, c, 3)
-	for i := range 50 {
-		key := fmt.Sprint(i)
-		_, owner := nodes[1].TableOf("lab").Lookup(key)
-		got, err := work.Call(t.Context(), c, &job{Do: "from"}, rpc.Key(key))
-		if err != nil || got.Node != owner {
-			t.Errorf("%s: %+v, %v; want %s", key, got, err, owner)
+		nodes := l.cluster("a", "b", "c")
+		for _, n := range nodes {
+			handleSums(n)
 		}
-		s, err := sums.Open(t.Context(), c, rpc.Key(key))
-		if err != nil {
-			t.Fatal(err)
+		agree(t, nodes...)
+		c := dial(t, nodes[0], ClientConfig{Cluster: l.name})
+		knows(t, c, 3)
+		for i := range 50 {
+			key := fmt.Sprint(i)
+			_, owner := nodes[1].TableOf("lab").Lookup(key)
+			got, err := work.Call(t.Context(), c, &job{Do: "from"}, rpc.Key(key))
+			if err != nil || got.Node != owner {
+				t.Errorf("%s: %+v, %v; want %s", key, got, err, owner)
+			}
+			s, err := sums.Open(t.Context(), c, rpc.Key(key))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, owner := nodes[1].TableOf(rpc.ServiceOf(sums.Name())).Lookup(key); s.Peer() != owner {
+				t.Errorf("stream to %s: %s; want %s", key, s.Peer(), owner)
+			}
+			s.Close()
 		}
-		if _, owner := nodes[1].TableOf(rpc.ServiceOf(sums.Name())).Lookup(key); s.Peer() != owner {
-			t.Errorf("stream to %s: %s; want %s", key, s.Peer(), owner)
+		if got, err := work.Call(t.Context(), c, &job{Do: "from"}, rpc.Peer("b")); err != nil || got.Node != "b" {
+			t.Errorf("to b: %+v, %v", got, err)
 		}
-		s.Close()
-	}
-	if got, err := work.Call(t.Context(), c, &job{Do: "from"}, rpc.Peer("b")); err != nil || got.Node != "b" {
-		t.Errorf("to b: %+v, %v", got, err)
-	}
-	if _, err := sums.Open(t.Context(), c, rpc.Peer("nobody"), rpc.Timeout(time.Second)); rpc.CodeOf(err) != rpc.NotFound {
-		t.Errorf("to nobody: %v", err)
-	}
+		if _, err := sums.Open(t.Context(), c, rpc.Peer("nobody"), rpc.Timeout(time.Second)); rpc.CodeOf(err) != rpc.NotFound {
+			t.Errorf("to nobody: %v", err)
+		}
+	})
 }
 
 // A client outlives its home, whether that leaves or crashes.
 func TestClientFindsAnotherHome(t *testing.T) {
-	t.Parallel()
 	for _, crash := range []bool{false, true} {
 		t.Run(fmt.Sprintf("crash %v", crash), func(t *testing.T) {
-			t.Parallel()
-			l := newLab(t)
-			nodes := l.cluster("a", "b", "c")
-			release := make(chan struct{})
-			l.do["slow"] = func(context.Context, *Node, *job) (*report, error) { <-release; return nil, nil }
-			c := dial(t, nodes[0], ClientConfig{})
-			if _, err := work.Call(t.Context(), c, &job{}); err != nil { // to any node: that is enough to learn the others
-				t.Fatal(err)
-			}
-			eventually(t, "the client knows the members", func() error {
-				if c.n.Table().Len() != 3 {
-					return errors.New("not yet")
+			testcluster.Run(t, func(t *testing.T) {
+				l := newLab(t)
+				nodes := l.cluster("a", "b", "c")
+				release := make(chan struct{})
+				l.do["slow"] = func(context.Context, *Node, *job) (*report, error) { <-release; return nil, nil }
+				c := dial(t, nodes[0], ClientConfig{})
+				if _, err := work.Call(t.Context(), c, &job{}); err != nil { // to any node: that is enough to learn the others
+					t.Fatal(err)
 				}
-				return nil
-			})
-			if !crash { // a call that runs at the home when it leaves finishes there
-				ended := make(chan error, 1)
-				go func() {
-					_, err := work.Call(context.Background(), c, &job{Do: "slow"}, rpc.Timeout(patience))
-					ended <- err
-				}()
-				time.AfterFunc(500*time.Millisecond, func() { close(release) })
-				defer func() {
-					if err := await(t, "the slow call", ended); err != nil {
-						t.Error(err)
+				eventually(t, "the client knows the members", func() error {
+					if c.n.Table().Len() != 3 {
+						return errors.New("not yet")
 					}
-				}()
-				eventually(t, "the slow call begins", func() error { return map[bool]error{true: nil, false: errors.New("not yet")}[len(l.executed("")) > 1] })
-			}
-			if crash {
-				nodes[0].Close()
-			} else if err := nodes[0].Stop(t.Context()); err != nil {
-				t.Fatal(err)
-			}
-			eventually(t, "calls to any node", func() error {
-				_, err := work.Call(t.Context(), c, &job{})
-				return err
-			})
-			knows(t, c, 2)
-			for i := range 20 {
-				if _, err := work.Call(t.Context(), c, &job{}, rpc.Key(fmt.Sprint(i))); err != nil {
-					t.Errorf("%d: %v", i, err)
+					return nil
+				})
+				if !crash { // a call that runs at the home when it leaves finishes there
+					ended := make(chan error, 1)
+					go func() {
+						_, err := work.Call(context.Background(), c, &job{Do: "slow"}, rpc.Timeout(patience))
+						ended <- err
+					}()
+					time.AfterFunc(500*time.Millisecond, func() { close(release) })
+					defer func() {
+						if err := await(t, "the slow call", ended); err != nil {
+							t.Error(err)
+						}
+					}()
+					eventually(t, "the slow call begins", func() error { return map[bool]error{true: nil, false: errors.New("not yet")}[len(l.executed("")) > 1] })
 				}
-			}
+				if crash {
+					nodes[0].Close()
+				} else if err := nodes[0].Stop(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+				eventually(t, "calls to any node", func() error {
+					_, err := work.Call(t.Context(), c, &job{})
+					return err
+				})
+				knows(t, c, 2)
+				for i := range 20 {
+					if _, err := work.Call(t.Context(), c, &job{}, rpc.Key(fmt.Sprint(i))); err != nil {
+						t.Errorf("%d: %v", i, err)
+					}
+				}
+			})
 		})
 	}
 }
 
 // If a client can reach only its home, that carries the calls. Nobody carries streams.
 func TestClientReachesOnlyItsHome(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	nodes := l.cluster("a", "b")
-	for _, n := range nodes {
-		handleSums(n)
-	}
-	agree(t, nodes...)
-	outside := newWires()
-	outside.failing(func(addr string) error {
-		if addr != nodes[0].Addr().String() {
-			return syscall.ECONNREFUSED
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		nodes := l.cluster("a", "b")
+		for _, n := range nodes {
+			handleSums(n)
 		}
-		return nil
-	})
-	c := dial(t, nodes[0], ClientConfig{Network: outside})
-	knows(t, c, 2)
-	for _, to := range []rpc.CallOption{rpc.Key(keysOf(nodes[0], "b", 1)[0]), rpc.Peer("b")} {
-		c.indirect.Store(0)
-		_, err := sums.Open(t.Context(), c, to)
-		if wantCode(t, err, rpc.Unavailable); !rpc.NotExecuted(err) {
-			t.Errorf("a stream: %v", err)
-		}
-		for range 2 {
-			if got, err := work.Call(t.Context(), c, &job{}, to); err != nil || got == nil || got.Node != "b" {
-				t.Errorf("%+v, %v", got, err)
+		agree(t, nodes...)
+		outside := newWires()
+		outside.Network = l.Network("client")
+		outside.failing(func(addr string) error {
+			if addr != nodes[0].Addr().String() {
+				return syscall.ECONNREFUSED
+			}
+			return nil
+		})
+		c := dial(t, nodes[0], ClientConfig{Network: outside})
+		knows(t, c, 2)
+		for _, to := range []rpc.CallOption{rpc.Key(keysOf(nodes[0], "b", 1)[0]), rpc.Peer("b")} {
+			c.indirect.Store(0)
+			_, err := sums.Open(t.Context(), c, to)
+			if wantCode(t, err, rpc.Unavailable); !rpc.NotExecuted(err) {
+				t.Errorf("a stream: %v", err)
+			}
+			for range 2 {
+				if got, err := work.Call(t.Context(), c, &job{}, to); err != nil || got == nil || got.Node != "b" {
+					t.Errorf("%+v, %v", got, err)
+				}
 			}
 		}
-	}
+	})
 }
 
 // Dial takes the first address that answers.
@@ -187,116 +191,120 @@ func detours(c *Client, all []*tallies) int {
 // While members join and leave, no call of a client fails or is lost. After each change, its calls
 // go to the owner in one hop again.
 func TestClientFollowsMoves(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	a, atA := l.tallying("a")
-	b, atB := l.tallying("b")
-	all := []*tallies{atA, atB}
-	c := dial(t, a, ClientConfig{})
-	knows(t, c, 2)
-	var calls atomic.Int64
-	stop, callers := make(chan struct{}), sync.WaitGroup{}
-	defer callers.Wait()
-	defer close(stop)
-	for i := range 8 {
-		callers.Go(func() {
-			for at := 0; ; at++ {
-				select {
-				case <-stop:
-					return
-				default:
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		l.slowLinks(2 * time.Millisecond)
+		a, atA := l.tallying("a")
+		b, atB := l.tallying("b")
+		all := []*tallies{atA, atB}
+		c := l.dialSeeds(a.Addr().String())
+		knows(t, c, 2)
+		var calls atomic.Int64
+		stop, callers := make(chan struct{}), sync.WaitGroup{}
+		defer callers.Wait()
+		defer close(stop)
+		for i := range 8 {
+			callers.Go(func() {
+				for at := 0; ; at++ {
+					select {
+					case <-stop:
+						return
+					default:
+					}
+					got, err := countUp.Call(context.Background(), c, nil, rpc.Key(fmt.Sprintf("%d/%d", i, at%100)))
+					if err == nil && *got != at/100+1 {
+						err = fmt.Errorf("%d; want %d", *got, at/100+1)
+					}
+					if err != nil {
+						t.Error(err)
+						return
+					}
+					calls.Add(1)
 				}
-				got, err := countUp.Call(context.Background(), c, nil, rpc.Key(fmt.Sprintf("%d/%d", i, at%100)))
-				if err == nil && *got != at/100+1 {
-					err = fmt.Errorf("%d; want %d", *got, at/100+1)
-				}
-				if err != nil {
-					t.Error(err)
-					return
-				}
-				calls.Add(1)
+			})
+		}
+		// How many calls take a detour during a change depends on how fast the news is handled.
+		goStraight := func() error {
+			made, before := calls.Load(), detours(c, all)
+			testkit.Eventually(t, patience, "calls go on", func() bool { return calls.Load() > made+500 })
+			if n := detours(c, all) - before; n > 5 {
+				return fmt.Errorf("%d of 500 calls took a detour", n)
 			}
-		})
-	}
-	// How many calls take a detour during a change depends on how fast the news is handled.
-	goStraight := func() error {
-		made, before := calls.Load(), detours(c, all)
-		testkit.Eventually(t, patience, "calls go on", func() bool { return calls.Load() > made+500 })
-		if n := detours(c, all) - before; n > 5 {
-			return fmt.Errorf("%d of 500 calls took a detour", n)
+			return nil
 		}
-		return nil
-	}
-	for i := range testkit.Size(2, 4) {
-		n, s := l.tallying(fmt.Sprint("more-", i))
-		all = append(all, s)
-		agree(t, a, b, n)
-		eventually(t, "calls go straight after a join", goStraight)
-		if err := n.Stop(t.Context()); err != nil {
-			t.Error(err)
+		for i := range testkit.Size(2, 4) {
+			n, s := l.tallying(fmt.Sprint("more-", i))
+			all = append(all, s)
+			agree(t, a, b, n)
+			eventually(t, "calls go straight after a join", goStraight)
+			if err := n.Stop(t.Context()); err != nil {
+				t.Error(err)
+			}
+			l.nodes = l.nodes[:2]
+			eventually(t, "calls go straight after a leave", goStraight)
 		}
-		l.nodes = l.nodes[:2]
-		eventually(t, "calls go straight after a leave", goStraight)
-	}
-	t.Logf("%d calls, %.4f of them in one hop", calls.Load(), 1-float64(detours(c, all))/float64(calls.Load()))
+		t.Logf("%d calls, %.4f of them in one hop", calls.Load(), 1-float64(detours(c, all))/float64(calls.Load()))
+	})
 }
 
 // Following ends with the node or the client that follows.
 func TestFollowEnds(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	a, b := l.start("a"), l.start("b")
-	forever := rpc.NewStream[int, int]("lab.Forever")
-	for _, n := range []*Node{a, b} {
-		forever.Handle(n, func(ctx context.Context, s *rpc.ServerStream[int, int]) error {
-			_ = s.Send(new(int))
-			<-ctx.Done()
-			return ctx.Err()
-		})
-	}
-	agree(t, a, b)
-	c := dial(t, a, ClientConfig{})
-	for who, from := range map[rpc.StreamCaller]func(){c: c.Close, b: b.Close} {
-		ended := make(chan error, 1)
-		began := make(chan struct{})
-		go func() {
-			var last error
-			for _, err := range forever.Follow(context.Background(), who, keysOf(a, "a", 1)[0], func(*int) *int { return nil }) {
-				if last = err; err == nil {
-					close(began)
-				}
-			}
-			ended <- last
-		}()
-		await(t, "the first message", began)
-		from()
-		if err := await(t, "the end", ended); rpc.CodeOf(err) != rpc.Unavailable {
-			t.Errorf("%v", err)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		a, b := l.start("a"), l.start("b")
+		forever := rpc.NewStream[int, int]("lab.Forever")
+		for _, n := range []*Node{a, b} {
+			forever.Handle(n, func(ctx context.Context, s *rpc.ServerStream[int, int]) error {
+				_ = s.Send(new(int))
+				<-ctx.Done()
+				return ctx.Err()
+			})
 		}
-	}
+		agree(t, a, b)
+		c := dial(t, a, ClientConfig{})
+		for who, from := range map[rpc.StreamCaller]func(){c: c.Close, b: b.Close} {
+			ended := make(chan error, 1)
+			began := make(chan struct{})
+			go func() {
+				var last error
+				for _, err := range forever.Follow(context.Background(), who, keysOf(a, "a", 1)[0], func(*int) *int { return nil }) {
+					if last = err; err == nil {
+						close(began)
+					}
+				}
+				ended <- last
+			}()
+			await(t, "the first message", began)
+			from()
+			if err := await(t, "the end", ended); rpc.CodeOf(err) != rpc.Unavailable {
+				t.Errorf("%v", err)
+			}
+		}
+	})
 }
 
 // If Interceptors.Skip panics, the interceptors run, and the process lives on.
 func TestSkipThatPanics(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	var seen atomic.Int64
-	l.edit = func(cfg *Config) {
-		cfg.Interceptors.Client = []rpc.ClientInterceptor{func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
-			if call.Spec.Name() == work.Name() {
-				seen.Add(1)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		var seen atomic.Int64
+		l.edit = func(cfg *Config) {
+			cfg.Interceptors.Client = []rpc.ClientInterceptor{func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
+				if call.Spec.Name() == work.Name() {
+					seen.Add(1)
+				}
+				return next(ctx, call)
+			}}
+			cfg.Interceptors.Skip = func(_ context.Context, call *rpc.Call) bool {
+				if call.Spec.Name() == work.Name() {
+					panic("a bug")
+				}
+				return false
 			}
-			return next(ctx, call)
-		}}
-		cfg.Interceptors.Skip = func(_ context.Context, call *rpc.Call) bool {
-			if call.Spec.Name() == work.Name() {
-				panic("a bug")
-			}
-			return false
 		}
-	}
-	a := l.start("a")
-	if _, err := work.Call(t.Context(), a, &job{}, rpc.Peer("a")); err != nil || seen.Load() != 1 || a.Stats()["panics"] != 1 {
-		t.Errorf("%v; interceptors ran %d times, %d panics", err, seen.Load(), a.Stats()["panics"])
-	}
+		a := l.start("a")
+		if _, err := work.Call(t.Context(), a, &job{}, rpc.Peer("a")); err != nil || seen.Load() != 1 || a.Stats()["panics"] != 1 {
+			t.Errorf("%v; interceptors ran %d times, %d panics", err, seen.Load(), a.Stats()["panics"])
+		}
+	})
 }

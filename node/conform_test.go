@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -42,38 +43,37 @@ const conformLimit = 100 << 10
 
 // A program cannot observe whether a call was served by its own node or over a connection.
 func TestLocalCallsConform(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	l.edit = func(cfg *Config) { cfg.Limits.Transport.MaxBody = conformLimit }
-	nodes := l.cluster("a", "b")
-	variants := map[string][]rpc.MethodOption{
-		"plain": nil, "inline": {rpc.Inline()}, "compressed": {rpc.Compress(rpc.S2)},
-		"hedged": {rpc.Idempotent(), rpc.Hedge(time.Millisecond)},
-	}
-	var all []behaviour
-	for _, some := range [][]behaviour{ownership(), values(), limits(), failures(), contexts(), oneWays()} {
-		all = append(all, some...)
-	}
-	for variant, opts := range variants {
-		for _, b := range all {
-			if b.blocks && variant == "inline" {
-				continue
-			}
-			t.Run(variant+"/"+b.name, func(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		l.edit = func(cfg *Config) { cfg.Limits.Transport.MaxBody = conformLimit }
+		nodes := l.cluster("a", "b")
+		variants := map[string][]rpc.MethodOption{
+			"plain": nil, "inline": {rpc.Inline()}, "compressed": {rpc.Compress(rpc.S2)},
+			"hedged": {rpc.Idempotent(), rpc.Hedge(time.Millisecond)},
+		}
+		var all []behaviour
+		for _, some := range [][]behaviour{ownership(), values(), limits(), failures(), contexts(), oneWays()} {
+			all = append(all, some...)
+		}
+		for variant, opts := range variants {
+			for _, b := range all {
+				if b.blocks && variant == "inline" {
+					continue
+				}
 				c := &conform{t: t, n: nodes[1], opts: opts, name: fmt.Sprintf("conform.%s-%x", variant, b.name)}
 				observe := b.make(c)
 				for path, to := range map[string]rpc.CallOption{"peer": rpc.Peer("b"), "key": rpc.Key(keysOf(nodes[1], "b", 1)[0])} {
 					remote := observe(nodes[0], to)
 					if b.want != "" && remote != b.want {
-						t.Errorf("remote by %s: %q, want %q", path, remote, b.want)
+						t.Errorf("%s, %s: remote by %s: %q, want %q", variant, b.name, path, remote, b.want)
 					}
 					if local := observe(nodes[1], to); local != remote {
-						t.Errorf("local by %s: %q, remote %q", path, local, remote)
+						t.Errorf("%s, %s: local by %s: %q, remote %q", variant, b.name, path, local, remote)
 					}
 				}
-			})
+			}
 		}
-	}
+	})
 }
 
 // told returns all that a caller can learn from an error.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -282,47 +283,49 @@ func (c *conform) inline() bool { return strings.Contains(c.name, ".inline") }
 
 // Gather encodes its request while a handler on the same node runs and may change it.
 func TestGatherAndALocalHandlerThatChangesItsRequest(t *testing.T) {
-	t.Parallel()
-	nodes := newLab(t).cluster("a", "b", "c")
-	sorts := rpc.NewMethod[[]int, int]("test.Sorts")
-	var ran atomic.Int64
-	for _, n := range nodes {
-		sorts.Handle(n, func(_ context.Context, req *[]int) (*int, error) {
-			for i := range *req {
-				(*req)[i] = 0
-			}
-			ran.Add(1)
-			return nil, nil
-		})
-	}
-	req := make([]int, 1000)
-	for i := range req {
-		req[i] = i
-	}
-	results, err := sorts.Gather(t.Context(), nodes[0], &req)
-	if err != nil || len(results) != 3 || ran.Load() != 3 || req[7] != 7 {
-		t.Errorf("%d results, %d ran, request %d, %v", len(results), ran.Load(), req[7], err)
-	}
+	testcluster.Run(t, func(t *testing.T) {
+		nodes := newLab(t).cluster("a", "b", "c")
+		sorts := rpc.NewMethod[[]int, int]("test.Sorts")
+		var ran atomic.Int64
+		for _, n := range nodes {
+			sorts.Handle(n, func(_ context.Context, req *[]int) (*int, error) {
+				for i := range *req {
+					(*req)[i] = 0
+				}
+				ran.Add(1)
+				return nil, nil
+			})
+		}
+		req := make([]int, 1000)
+		for i := range req {
+			req[i] = i
+		}
+		results, err := sorts.Gather(t.Context(), nodes[0], &req)
+		if err != nil || len(results) != 3 || ran.Load() != 3 || req[7] != 7 {
+			t.Errorf("%d results, %d ran, request %d, %v", len(results), ran.Load(), req[7], err)
+		}
+	})
 }
 
 // What is known of a failure survives the node that forwards a client's call.
 func TestClientLearnsWhenToTryAgain(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	l.do["later"] = func(context.Context, *Node, *job) (*report, error) {
-		return nil, rpc.Errorf(rpc.FailedPrecondition, "later").After(3 * time.Second)
-	}
-	nodes := l.cluster("a", "b")
-	client := dial(t, nodes[0], ClientConfig{})
-	for where, to := range map[string]rpc.CallOption{"direct": rpc.Any(rpc.RoundRobin), "forwarded": rpc.Peer("b")} {
-		_, err := work.Call(t.Context(), client, &job{Do: "later"}, to)
-		if e := wantCode(t, err, rpc.FailedPrecondition); e.RetryAfter != 3*time.Second {
-			t.Errorf("%s: retry after %v", where, e.RetryAfter)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		l.do["later"] = func(context.Context, *Node, *job) (*report, error) {
+			return nil, rpc.Errorf(rpc.FailedPrecondition, "later").After(3 * time.Second)
 		}
-	}
-	long := &job{Data: make([]byte, mesh.DefaultMaxBody)}
-	_, err := work.Call(t.Context(), client, long, rpc.Any(rpc.RoundRobin))
-	if e := wantCode(t, err, rpc.ResourceExhausted); !strings.Contains(e.Message, "limit of 4194304 bytes") {
-		t.Errorf("a long request: %v", e)
-	}
+		nodes := l.cluster("a", "b")
+		client := dial(t, nodes[0], ClientConfig{})
+		for where, to := range map[string]rpc.CallOption{"direct": rpc.Any(rpc.RoundRobin), "forwarded": rpc.Peer("b")} {
+			_, err := work.Call(t.Context(), client, &job{Do: "later"}, to)
+			if e := wantCode(t, err, rpc.FailedPrecondition); e.RetryAfter != 3*time.Second {
+				t.Errorf("%s: retry after %v", where, e.RetryAfter)
+			}
+		}
+		long := &job{Data: make([]byte, mesh.DefaultMaxBody)}
+		_, err := work.Call(t.Context(), client, long, rpc.Any(rpc.RoundRobin))
+		if e := wantCode(t, err, rpc.ResourceExhausted); !strings.Contains(e.Message, "limit of 4194304 bytes") {
+			t.Errorf("a long request: %v", e)
+		}
+	})
 }

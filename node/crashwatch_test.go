@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -45,66 +46,67 @@ func (r *runs) now() (began, open int, lost []string) {
 // A caller that watches crashes hears when code of the program's runs on its own node: handlers,
 // but for those that are known to keep what they do, and interceptors, without what they wait for.
 func TestCrashWatch(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	keeps := rpc.NewMethod[job, report]("lab.Keeps")
-	call := func(n *Node, m rpc.Method[job, report], to string, watch *runs) error {
-		return n.Invoke(t.Context(), &rpc.Call{
-			Spec: m.Spec(), Dest: rpc.Dest{Kind: rpc.ToPeer, Peer: to}, Req: &job{Do: "look"}, Crashes: watch, Timeout: patience,
-		})
-	}
-	var watch *runs
-	var open int
-	l.do["look"] = func(ctx context.Context, _ *Node, _ *job) (*report, error) {
-		// The run of an earlier handler ends a moment after its answer.
-		for _, open, _ = watch.now(); open > 1 && ctx.Err() == nil; _, open, _ = watch.now() {
-			runtime.Gosched()
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		keeps := rpc.NewMethod[job, report]("lab.Keeps")
+		call := func(n *Node, m rpc.Method[job, report], to string, watch *runs) error {
+			return n.Invoke(t.Context(), &rpc.Call{
+				Spec: m.Spec(), Dest: rpc.Dest{Kind: rpc.ToPeer, Peer: to}, Req: &job{Do: "look"}, Crashes: watch, Timeout: patience,
+			})
 		}
-		return &report{}, nil
-	}
-	twice := func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
-		if err := next(ctx, call); err != nil {
-			return err
-		}
-		return next(ctx, call)
-	}
-	plain := l.start("a")
-	l.edit = func(cfg *Config) { cfg.Interceptors.Client = []rpc.ClientInterceptor{twice} }
-	intercepted := l.start("b")
-	agree(t, plain, intercepted)
-	for _, n := range []*Node{plain, intercepted} {
-		err := n.Register(&rpc.Handler{Spec: keeps.Spec(), Effect: execution.Transactional, Serve: func(ctx context.Context, req any) (any, error) {
-			return l.serve(ctx, n, req.(*job))
-		}})
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	for _, c := range []struct {
-		what         string
-		by           *Node
-		m            rpc.Method[job, report]
-		to           string
-		began, while int
-	}{
-		{"a plain handler here", plain, work, "a", 1, 1},
-		{"one that keeps what it does", plain, keeps, "a", 0, 0},
-		{"a handler elsewhere", plain, work, "b", 0, 0},
-		{"interceptors, and a handler elsewhere", intercepted, work, "a", 3, 0},
-		{"interceptors, and one here", intercepted, work, "b", 5, 1},
-	} {
-		watch = &runs{}
-		if err := call(c.by, c.m, c.to, watch); err != nil {
-			t.Errorf("%s: %v", c.what, err)
-		}
-		if open != c.while {
-			t.Errorf("%s: %d run while the handler does, want %d", c.what, open, c.while)
-		}
-		eventually(t, c.what+" has ended", func() error {
-			if began, open, lost := watch.now(); began != c.began || open != 0 || lost != nil {
-				return rpc.Errorf(rpc.Internal, "%d began, %d run, %v lost; want %d", began, open, lost, c.began)
+		var watch *runs
+		var open int
+		l.do["look"] = func(ctx context.Context, _ *Node, _ *job) (*report, error) {
+			// The run of an earlier handler ends a moment after its answer.
+			for _, open, _ = watch.now(); open > 1 && ctx.Err() == nil; _, open, _ = watch.now() {
+				runtime.Gosched()
 			}
-			return nil
-		})
-	}
+			return &report{}, nil
+		}
+		twice := func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
+			if err := next(ctx, call); err != nil {
+				return err
+			}
+			return next(ctx, call)
+		}
+		plain := l.start("a")
+		l.edit = func(cfg *Config) { cfg.Interceptors.Client = []rpc.ClientInterceptor{twice} }
+		intercepted := l.start("b")
+		agree(t, plain, intercepted)
+		for _, n := range []*Node{plain, intercepted} {
+			err := n.Register(&rpc.Handler{Spec: keeps.Spec(), Effect: execution.Transactional, Serve: func(ctx context.Context, req any) (any, error) {
+				return l.serve(ctx, n, req.(*job))
+			}})
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, c := range []struct {
+			what         string
+			by           *Node
+			m            rpc.Method[job, report]
+			to           string
+			began, while int
+		}{
+			{"a plain handler here", plain, work, "a", 1, 1},
+			{"one that keeps what it does", plain, keeps, "a", 0, 0},
+			{"a handler elsewhere", plain, work, "b", 0, 0},
+			{"interceptors, and a handler elsewhere", intercepted, work, "a", 3, 0},
+			{"interceptors, and one here", intercepted, work, "b", 5, 1},
+		} {
+			watch = &runs{}
+			if err := call(c.by, c.m, c.to, watch); err != nil {
+				t.Errorf("%s: %v", c.what, err)
+			}
+			if open != c.while {
+				t.Errorf("%s: %d run while the handler does, want %d", c.what, open, c.while)
+			}
+			eventually(t, c.what+" has ended", func() error {
+				if began, open, lost := watch.now(); began != c.began || open != 0 || lost != nil {
+					return rpc.Errorf(rpc.Internal, "%d began, %d run, %v lost; want %d", began, open, lost, c.began)
+				}
+				return nil
+			})
+		}
+	})
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+
+	"github.com/meshnode/meshnode/internal/testcluster"
 )
 
 // deafStore does not return from one of its methods until it is released.
@@ -28,7 +30,6 @@ func (m deafStore) String() string         { m.wait("String"); return "nowhere" 
 // A memory may never return, such as a file on a server that is gone. Stop and Close return all the
 // same, and so do Start and Run at the end of their context.
 func TestStopWhileMemoryIsDeaf(t *testing.T) {
-	t.Parallel()
 	ends := map[string]func(*testing.T, *Node, context.CancelFunc){
 		"Stop":    func(t *testing.T, n *Node, _ context.CancelFunc) { stopNode(t, n) },
 		"Close":   func(_ *testing.T, n *Node, _ context.CancelFunc) { n.Close() },
@@ -38,26 +39,27 @@ func TestStopWhileMemoryIsDeaf(t *testing.T) {
 		for end, stop := range ends {
 			for _, method := range []string{"Known", "String"} {
 				t.Run(fmt.Sprintf("%s of %s in %s", end, start, method), func(t *testing.T) {
-					t.Parallel()
-					l := newLab(t)
-					cfg, release := l.config("a"), make(chan struct{})
-					defer close(release)
-					memory := deafStore{asked: make(chan string, 1), deaf: method, release: release}
-					cfg.Join.PeerStore = memory
-					n := l.build(cfg)
-					ctx, cancel := context.WithCancel(t.Context())
-					defer cancel()
-					ended := make(chan error, 1)
-					go func() { ended <- begin(n, ctx) }()
-					await(t, "the question", memory.asked)
-					stopped := make(chan struct{})
-					go func() { defer close(stopped); stop(t, n, cancel) }()
-					await(t, end, stopped)
-					err := await(t, "the end of "+start, ended)
-					if want := map[bool]error{true: context.Canceled, false: ErrStopped}[end == "context"]; !errors.Is(err, want) {
-						t.Errorf("%s gives %v, want %v", start, err, want)
-					}
-					await(t, "the end", n.Done())
+					testcluster.Run(t, func(t *testing.T) {
+						l := newLab(t)
+						cfg, release := l.config("a"), make(chan struct{})
+						defer close(release)
+						memory := deafStore{asked: make(chan string, 1), deaf: method, release: release}
+						cfg.Join.PeerStore = memory
+						n := l.build(cfg)
+						ctx, cancel := context.WithCancel(t.Context())
+						defer cancel()
+						ended := make(chan error, 1)
+						go func() { ended <- begin(n, ctx) }()
+						await(t, "the question", memory.asked)
+						stopped := make(chan struct{})
+						go func() { defer close(stopped); stop(t, n, cancel) }()
+						await(t, end, stopped)
+						err := await(t, "the end of "+start, ended)
+						if want := map[bool]error{true: context.Canceled, false: ErrStopped}[end == "context"]; !errors.Is(err, want) {
+							t.Errorf("%s gives %v, want %v", start, err, want)
+						}
+						await(t, "the end", n.Done())
+					})
 				})
 			}
 		}

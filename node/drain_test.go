@@ -2,38 +2,19 @@ package node
 
 import (
 	"context"
-	"net/netip"
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/simulation/simnet"
-	"github.com/meshnode/meshnode/internal/simulation/simtime"
-	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// startPair starts the nodes a and b on a simulated network, with the given limits for b.
+// startPair starts the nodes a and b, with the given limits for b.
 func startPair(t *testing.T, limits Limits) (a, b *Node) {
-	network := simnet.New(simnet.Config{Seed: 1})
-	start := func(name string, host byte, cfg Config) *Node {
-		addr := netip.AddrFrom4([4]byte{10, 0, 0, host})
-		cfg.Name, cfg.Network, cfg.Bind = name, network.Host(name, addr).Boot(), netip.AddrPortFrom(addr, 7101).String()
-		cfg.Profile, cfg.Sim.Seed = membership.Local, uint64(host)
-		n, err := New(cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(n.Close)
-		if err := n.Start(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		return n
-	}
-	a = start("a", 1, Config{Join: Join{Bootstrap: true}})
-	b = start("b", 2, Config{Seeds: []string{a.Addr().String()}, Limits: limits})
-	if err := a.routing.waitView(t.Context(), func(v *view) bool { return v.table.Len() == 2 }); err != nil {
-		t.Fatal(err)
-	}
+	l := newLab(t)
+	l.silence = true
+	a, b = l.Start("a"), l.Start("b", func(cfg *Config) { cfg.Limits = limits })
+	l.Agree()
 	return a, b
 }
 
@@ -45,7 +26,7 @@ func TestShutdownOrder(t *testing.T) {
 	}
 	for name, trigger := range triggers {
 		t.Run(name, func(t *testing.T) {
-			simtime.Test(t, func(t *testing.T) {
+			testcluster.Run(t, func(t *testing.T) {
 				a, b := startPair(t, Limits{ShutdownDelay: delay, DrainTimeout: work + time.Second})
 				key := keysOf(a, "b", 1)[0]
 				wantServedBy := func(ctx context.Context, from *Node, want string) {
@@ -76,17 +57,14 @@ func TestShutdownOrder(t *testing.T) {
 }
 
 func TestStopReportsUnfinishedDrain(t *testing.T) {
-	simtime.Test(t, func(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
 		_, b := startPair(t, Limits{DrainTimeout: time.Second})
 		b.OnDrain(func(ctx context.Context) { <-ctx.Done() })
 		if err := b.Stop(t.Context()); err == nil {
 			t.Error("Stop returned nil although the drain timed out")
 		}
-		cfg := Config{Name: "c", Network: simnet.New(simnet.Config{Seed: 1}).Host("c", netip.MustParseAddr("10.0.0.3")).Boot(), Bind: "10.0.0.3:7101"}
-		c, err := New(cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
+		l := newLab(t)
+		c := l.build(l.config("c"))
 		c.OnDrain(func(ctx context.Context) { <-ctx.Done() })
 		time.AfterFunc(time.Minute, func() { _, _ = Leave.Call(t.Context(), c, nil, rpc.Peer("c")) })
 		if err := c.Run(t.Context()); err == nil {

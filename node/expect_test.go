@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 )
 
@@ -55,40 +56,41 @@ func TestExpectWaitsForTheWholeTable(t *testing.T) {
 // A joining node makes one table, however many nodes join with it. Tables of the few that serve
 // first would be of no use.
 func TestOneTablePerJoin(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	l.edit = func(cfg *Config) { cfg.Join.MinMembers = 4 }
-	nodes := make([]*Node, 4)
-	var started sync.WaitGroup
-	var seeds []string
-	for i := range nodes {
-		cfg := l.config(fmt.Sprintf("n%d", i))
-		cfg.Seeds = seeds
-		nodes[i] = l.build(cfg)
-		if err := nodes[i].open(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		seeds = []string{nodes[0].Addr().String()}
-		started.Go(func() {
-			if err := nodes[i].join(t.Context()); err != nil {
-				t.Error(err)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		l.edit = func(cfg *Config) { cfg.Join.MinMembers = 4 }
+		nodes := make([]*Node, 4)
+		var started sync.WaitGroup
+		var seeds []string
+		for i := range nodes {
+			cfg := l.config(fmt.Sprintf("n%d", i))
+			cfg.Seeds = seeds
+			nodes[i] = l.build(cfg)
+			if err := nodes[i].open(t.Context()); err != nil {
+				t.Fatal(err)
 			}
-		})
-	}
-	started.Wait()
-	agree(t, nodes...)
-	l.edit = nil
-	cfg := l.config("late")
-	cfg.Seeds = seeds
-	nodes = append(nodes, l.launch(cfg))
-	agree(t, nodes...)
-	for _, n := range nodes {
-		want := 2 // its own, and the late one's
-		if n.Name() == "late" {
-			want = 1
+			seeds = []string{nodes[0].Addr().String()}
+			started.Go(func() {
+				if err := nodes[i].join(t.Context()); err != nil {
+					t.Error(err)
+				}
+			})
 		}
-		if h := n.History(); len(h) != want {
-			t.Errorf("%s has made %d tables, want %d: %+v", n.Name(), len(h), want, h)
+		started.Wait()
+		agree(t, nodes...)
+		l.edit = nil
+		cfg := l.config("late")
+		cfg.Seeds = seeds
+		nodes = append(nodes, l.launch(cfg))
+		agree(t, nodes...)
+		for _, n := range nodes {
+			want := 2 // its own, and the late one's
+			if n.Name() == "late" {
+				want = 1
+			}
+			if h := n.History(); len(h) != want {
+				t.Errorf("%s has made %d tables, want %d: %+v", n.Name(), len(h), want, h)
+			}
 		}
-	}
+	})
 }

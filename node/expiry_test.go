@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/netip"
 	"strings"
 	"sync"
 	"testing"
@@ -16,7 +15,7 @@ import (
 	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/simulation/simnet"
-	"github.com/meshnode/meshnode/internal/simulation/simtime"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -30,10 +29,8 @@ const life = 4 * time.Second
 // certificates end. It is small, as the race detector does not get on with much of that (golang/go
 // issue 76691).
 type expiryLab struct {
-	t     *testing.T
-	net   *simnet.Net
+	*harness
 	ca    *certs.Authority
-	hosts byte
 	a     *Node
 	begun time.Time
 
@@ -49,7 +46,7 @@ func newExpiryLab(t *testing.T) *expiryLab {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := &expiryLab{t: t, net: simnet.New(simnet.Config{Seed: 1}), ca: ca, begun: time.Now(), seen: make(map[string]time.Duration)}
+	l := &expiryLab{harness: newLab(t), ca: ca, begun: time.Now(), seen: make(map[string]time.Duration)}
 	l.a = l.node("a")
 	agree(t, l.a)
 	return l
@@ -90,23 +87,11 @@ func (l *expiryLab) client(name string) func(time.Duration) (*certs.Pair, error)
 	return func(valid time.Duration) (*certs.Pair, error) { return l.ca.IssueClient(name, valid) }
 }
 
-func (l *expiryLab) host(name string) (*simnet.Stack, netip.Addr) {
-	l.hosts++
-	addr := netip.AddrFrom4([4]byte{10, 0, 0, l.hosts})
-	return l.net.Host(name, addr).Boot(), addr
-}
-
 func (l *expiryLab) node(name string) *Node {
-	network, addr := l.host(name)
-	n, err := New(Config{
-		Name: name, Network: network, Bind: netip.AddrPortFrom(addr, 7101).String(), Profile: membership.Local,
-		Join: Join{Bootstrap: true}, Limits: Limits{Transport: transport.Limits{Keepalive: time.Second}},
-		TLS: l.security(l.named(name), 24*time.Hour), Gossip: Gossip{Key: []byte(strings.Repeat("k", 32))},
+	n := l.Start(name, func(cfg *Config) {
+		cfg.Limits = Limits{Transport: transport.Limits{Keepalive: time.Second}}
+		cfg.TLS, cfg.Gossip.Key = l.security(l.named(name), 24*time.Hour), []byte(strings.Repeat("k", 32))
 	})
-	if err != nil {
-		l.t.Fatal(err)
-	}
-	l.t.Cleanup(n.Close)
 	seems.Handle(n, func(ctx context.Context, _ *struct{}) (*rpc.Identity, error) {
 		info, _ := rpc.InfoFrom(ctx)
 		who := info.Caller
@@ -117,9 +102,6 @@ func (l *expiryLab) node(name string) *Node {
 		}
 		return &who, nil
 	})
-	if err := n.Start(l.t.Context()); err != nil {
-		l.t.Fatal(err)
-	}
 	return n
 }
 
@@ -138,8 +120,7 @@ func (l *expiryLab) until(end, every time.Duration, call func() error) error {
 
 // foreign makes a call of a MessagePack-RPC client on one connection.
 func (l *expiryLab) foreign(name string) func() error {
-	network, _ := l.host(name)
-	raw, err := network.Dial(l.t.Context(), l.a.Addr().String())
+	raw, err := l.Network(name).Dial(l.t.Context(), l.a.Addr().String())
 	if err != nil {
 		l.t.Fatal(err)
 	}
@@ -191,18 +172,16 @@ func TestIdentityByProof(t *testing.T) {
 // Whoever keeps a connection beyond the end of its certificate is not taken for verified for longer
 // than the rounds of the endpoint take, and the next connection needs a good certificate.
 func TestClientsCertificateExpires(t *testing.T) {
-	simtime.Test(t, func(t *testing.T) {
-		t.Cleanup(func() { time.Sleep(time.Minute) }) // memberlist does not wait for its last probes
+	testcluster.Run(t, func(t *testing.T) {
 		l := newExpiryLab(t)
-		network, _ := l.host("admin")
-		admin, err := Dial(t.Context(), l.a.Addr().String(), ClientConfig{Network: network, TLS: l.security(l.client("admin"), life)})
+		admin, err := Dial(t.Context(), l.a.Addr().String(), ClientConfig{Network: l.Network("admin"), TLS: l.security(l.client("admin"), life)})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer admin.Close()
-		network, _ = l.host("x") // no member, but it has the certificate of a node
+		// x is no member, but it has the certificate of a node.
 		x, err := mesh.NewEndpoint(mesh.Config{
-			Network: network, Name: "x", Cluster: l.a.cfg.Cluster, Boot: 7, KeyID: membership.KeyID(l.a.cfg.Gossip.Key),
+			Network: l.Network("x"), Name: "x", Cluster: l.a.cfg.Cluster, Boot: 7, KeyID: membership.KeyID(l.a.cfg.Gossip.Key),
 			TLS: (*mesh.TLS)(l.security(l.named("x"), life)),
 		})
 		if err != nil {
@@ -248,16 +227,12 @@ func TestClientsCertificateExpires(t *testing.T) {
 // A client that has a new certificate in time goes on without an error, whatever it does at that
 // moment, and so do calls and streams that are under way.
 func TestRenewedClientGoesOn(t *testing.T) {
-	simtime.Test(t, func(t *testing.T) {
-		t.Cleanup(func() { time.Sleep(time.Minute) }) // memberlist does not wait for its last probes
+	testcluster.Run(t, func(t *testing.T) {
 		l := newExpiryLab(t)
-		l.net.AddRule(simnet.Rule{ // so that a request is on its way at almost any time
-			Match: func(from, _ *simnet.Host) bool { return from.Name() == "admin" },
-			Apply: func(link *simnet.Link) { link.Latency = simnet.Uniform(20*time.Millisecond, 21*time.Millisecond) },
-		})
+		// A request is in flight at almost any time.
+		l.Shape("admin", "", func(link *simnet.Link) { link.Latency = simnet.Uniform(20*time.Millisecond, 21*time.Millisecond) })
 		handleSums(l.a)
-		network, _ := l.host("admin")
-		admin, err := Dial(t.Context(), l.a.Addr().String(), ClientConfig{Network: network, TLS: l.security(l.client("admin"), life, 24*time.Hour)})
+		admin, err := Dial(t.Context(), l.a.Addr().String(), ClientConfig{Network: l.Network("admin"), TLS: l.security(l.client("admin"), life, 24*time.Hour)})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -20,7 +21,7 @@ func failLab(t *testing.T) (*harness, map[string]*Node, *wires) {
 	w := newWires()
 	l.edit = func(cfg *Config) {
 		if cfg.Name == "a" {
-			cfg.Network = w
+			w.attach(cfg)
 		}
 	}
 	l.do["tell"] = func(ctx context.Context, n *Node, _ *job) (*report, error) {
@@ -60,141 +61,146 @@ func keysOwned(n *Node, count int, owners ...string) (keys []string) {
 
 // A crashed owner's keys are served by the next owner, before gossip knows.
 func TestFailover(t *testing.T) {
-	t.Parallel()
-	l, nodes, _ := failLab(t)
-	a := nodes["a"]
-	keys := keysOwned(a, 20, "b", "c")
-	for _, key := range keys { // so that there is a connection that breaks
-		if _, err := safe.Call(t.Context(), a, &job{Key: "before " + key}, rpc.Key(key)); err != nil {
+	testcluster.Run(t, func(t *testing.T) {
+		l, nodes, _ := failLab(t)
+		a := nodes["a"]
+		keys := keysOwned(a, 20, "b", "c")
+		for _, key := range keys { // so that there is a connection that breaks
+			if _, err := safe.Call(t.Context(), a, &job{Key: "before " + key}, rpc.Key(key)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		nodes["b"].Close()
+		// The connection may break under the first call, which only an idempotent
+		// method survives.
+		if _, err := safe.Call(t.Context(), a, &job{Key: "first"}, rpc.Key(keys[0])); err != nil {
 			t.Fatal(err)
 		}
-	}
-	nodes["b"].Close()
-	// The connection may break under the first call, which only an idempotent
-	// method survives.
-	if _, err := safe.Call(t.Context(), a, &job{Key: "first"}, rpc.Key(keys[0])); err != nil {
-		t.Fatal(err)
-	}
-	for _, key := range keys {
-		got, err := work.Call(t.Context(), a, &job{Key: key, Do: "tell"}, rpc.Key(key))
-		if err != nil {
-			t.Fatalf("%s: %v", key, err)
-		}
-		if a.Table().Has("b") && (got.Node != "c" || string(got.Data) != "true") {
-			t.Errorf("%s was answered by %s, as a takeover: %s", key, got.Node, got.Data)
-		}
-		if ran := l.executed(key); len(ran) != 1 {
-			t.Errorf("%s was executed on %v", key, ran)
-		}
-	}
-	if got := a.Stats()["failovers"]; got == 0 {
-		t.Error("no failover was counted: gossip was faster, or nothing stood in")
-	}
-	if got := nodes["c"].Stats()["failovers_served"]; got == 0 {
-		t.Error("c counted none that it served")
-	}
-	agree(t, a, nodes["c"], nodes["d"])
-}
-
-// A caller that cannot reach a live owner gets help from the next owner, which does not serve the
-// call itself.
-func TestFailoverRelays(t *testing.T) {
-	t.Parallel()
-	l, nodes, w := failLab(t)
-	a := nodes["a"]
-	w.lose(nodes["b"])
-	for _, owners := range [][]string{{"b", "c"}, {"b", "a"}} { // the caller itself may be the next
-		for _, key := range keysOwned(a, 10, owners...) {
-			var by string
-			got, err := work.Call(t.Context(), a, &job{Key: key, Do: "tell"}, rpc.Key(key), rpc.Answered(&by))
+		for _, key := range keys {
+			got, err := work.Call(t.Context(), a, &job{Key: key, Do: "tell"}, rpc.Key(key))
 			if err != nil {
 				t.Fatalf("%s: %v", key, err)
 			}
-			if got.Node != "b" || by != "b" || string(got.Data) != "false" {
-				t.Errorf("%s of %v was answered by %s (%s), as a takeover: %s", key, owners, got.Node, by, got.Data)
+			if a.Table().Has("b") && (got.Node != "c" || string(got.Data) != "true") {
+				t.Errorf("%s was answered by %s, as a takeover: %s", key, got.Node, got.Data)
 			}
 			if ran := l.executed(key); len(ran) != 1 {
 				t.Errorf("%s was executed on %v", key, ran)
 			}
 		}
-	}
-	if got := a.Stats(); got["relayed_calls"] < 20 || got["failovers"] != 0 {
-		t.Errorf("%d calls were relayed, %d failed over", got["relayed_calls"], got["failovers"])
-	}
-	w.failing(nil)
-	key := keysOwned(a, 1, "b", "c")[0]
-	eventually(t, "calls go straight again", func() error {
-		before := a.Stats()["relayed_calls"]
-		if _, err := safe.Call(t.Context(), a, &job{}, rpc.Key(key)); err != nil {
-			t.Fatal(err)
+		if got := a.Stats()["failovers"]; got == 0 {
+			t.Error("no failover was counted: gossip was faster, or nothing stood in")
 		}
-		if a.Stats()["relayed_calls"] != before {
-			return errors.New("it was relayed")
+		if got := nodes["c"].Stats()["failovers_served"]; got == 0 {
+			t.Error("c counted none that it served")
 		}
-		return nil
+		agree(t, a, nodes["c"], nodes["d"])
+	})
+}
+
+// A caller that cannot reach a live owner gets help from the next owner, which does not serve the
+// call itself.
+func TestFailoverRelays(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l, nodes, w := failLab(t)
+		a := nodes["a"]
+		w.lose(nodes["b"])
+		for _, owners := range [][]string{{"b", "c"}, {"b", "a"}} { // the caller itself may be the next
+			for _, key := range keysOwned(a, 10, owners...) {
+				var by string
+				got, err := work.Call(t.Context(), a, &job{Key: key, Do: "tell"}, rpc.Key(key), rpc.Answered(&by))
+				if err != nil {
+					t.Fatalf("%s: %v", key, err)
+				}
+				if got.Node != "b" || by != "b" || string(got.Data) != "false" {
+					t.Errorf("%s of %v was answered by %s (%s), as a takeover: %s", key, owners, got.Node, by, got.Data)
+				}
+				if ran := l.executed(key); len(ran) != 1 {
+					t.Errorf("%s was executed on %v", key, ran)
+				}
+			}
+		}
+		if got := a.Stats(); got["relayed_calls"] < 20 || got["failovers"] != 0 {
+			t.Errorf("%d calls were relayed, %d failed over", got["relayed_calls"], got["failovers"])
+		}
+		w.failing(nil)
+		key := keysOwned(a, 1, "b", "c")[0]
+		eventually(t, "calls go straight again", func() error {
+			before := a.Stats()["relayed_calls"]
+			if _, err := safe.Call(t.Context(), a, &job{}, rpc.Key(key)); err != nil {
+				t.Fatal(err)
+			}
+			if a.Stats()["relayed_calls"] != before {
+				return errors.New("it was relayed")
+			}
+			return nil
+		})
 	})
 }
 
 // A node that is itself the next owner does not take over on its own word.
 func TestFailoverToTheCallerIsConfirmed(t *testing.T) {
-	t.Parallel()
-	l, nodes, _ := failLab(t)
-	a := nodes["a"]
-	keys := keysOwned(a, 10, "b", "a", "c")
-	nodes["b"].Close()
-	for _, key := range keys {
-		got, err := work.Call(t.Context(), a, &job{Key: key, Do: "tell"}, rpc.Key(key))
-		if err != nil {
-			t.Fatalf("%s: %v", key, err)
+	testcluster.Run(t, func(t *testing.T) {
+		l, nodes, _ := failLab(t)
+		a := nodes["a"]
+		keys := keysOwned(a, 10, "b", "a", "c")
+		nodes["b"].Close()
+		for _, key := range keys {
+			got, err := work.Call(t.Context(), a, &job{Key: key, Do: "tell"}, rpc.Key(key))
+			if err != nil {
+				t.Fatalf("%s: %v", key, err)
+			}
+			if a.Table().Has("b") && (got.Node != "a" || string(got.Data) != "true") {
+				t.Errorf("%s was answered by %s, as a takeover: %s", key, got.Node, got.Data)
+			}
+			if ran := l.executed(key); len(ran) != 1 {
+				t.Errorf("%s was executed on %v", key, ran)
+			}
 		}
-		if a.Table().Has("b") && (got.Node != "a" || string(got.Data) != "true") {
-			t.Errorf("%s was answered by %s, as a takeover: %s", key, got.Node, got.Data)
+		if got := nodes["c"].Stats()["relays"]; got == 0 {
+			t.Error("nobody else was asked")
 		}
-		if ran := l.executed(key); len(ran) != 1 {
-			t.Errorf("%s was executed on %v", key, ran)
-		}
-	}
-	if got := nodes["c"].Stats()["relays"]; got == 0 {
-		t.Error("nobody else was asked")
-	}
+	})
 }
 
 // Two owners in a row may be gone.
 func TestFailoverPastTwo(t *testing.T) {
-	t.Parallel()
-	l, nodes, _ := failLab(t)
-	a := nodes["a"]
-	keys := keysOwned(a, 5, "b", "c", "d")
-	nodes["b"].Close()
-	nodes["c"].Close()
-	for _, key := range keys {
-		got, err := work.Call(t.Context(), a, &job{Key: key, Do: "tell"}, rpc.Key(key))
-		if err != nil {
-			t.Fatalf("%s: %v", key, err)
+	testcluster.Run(t, func(t *testing.T) {
+		l, nodes, _ := failLab(t)
+		a := nodes["a"]
+		keys := keysOwned(a, 5, "b", "c", "d")
+		nodes["b"].Close()
+		nodes["c"].Close()
+		for _, key := range keys {
+			got, err := work.Call(t.Context(), a, &job{Key: key, Do: "tell"}, rpc.Key(key))
+			if err != nil {
+				t.Fatalf("%s: %v", key, err)
+			}
+			if a.Table().Has("b") && a.Table().Has("c") && (got.Node != "d" || string(got.Data) != "true") {
+				t.Errorf("%s was answered by %s, as a takeover: %s", key, got.Node, got.Data)
+			}
+			if ran := l.executed(key); len(ran) != 1 {
+				t.Errorf("%s was executed on %v", key, ran)
+			}
 		}
-		if a.Table().Has("b") && a.Table().Has("c") && (got.Node != "d" || string(got.Data) != "true") {
-			t.Errorf("%s was answered by %s, as a takeover: %s", key, got.Node, got.Data)
-		}
-		if ran := l.executed(key); len(ran) != 1 {
-			t.Errorf("%s was executed on %v", key, ran)
-		}
-	}
+	})
 }
 
 func TestOwnerOnly(t *testing.T) {
-	t.Parallel()
-	l, nodes, w := failLab(t)
-	a := nodes["a"]
-	w.lose(nodes["b"])
-	key := keysOwned(a, 1, "b", "c")[0]
-	_, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key), rpc.OwnerOnly(), rpc.Timeout(300*time.Millisecond))
-	wantCode(t, err, rpc.DeadlineExceeded)
-	if ran := l.executed(key); len(ran) != 0 {
-		t.Errorf("executed on %v", ran)
-	}
-	if got, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key)); err != nil || got.Node != "b" {
-		t.Errorf("without the option: %v, %v", got, err)
-	}
+	testcluster.Run(t, func(t *testing.T) {
+		l, nodes, w := failLab(t)
+		a := nodes["a"]
+		w.lose(nodes["b"])
+		key := keysOwned(a, 1, "b", "c")[0]
+		_, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key), rpc.OwnerOnly(), rpc.Timeout(300*time.Millisecond))
+		wantCode(t, err, rpc.DeadlineExceeded)
+		if ran := l.executed(key); len(ran) != 0 {
+			t.Errorf("executed on %v", ran)
+		}
+		if got, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key)); err != nil || got.Node != "b" {
+			t.Errorf("without the option: %v, %v", got, err)
+		}
+	})
 }
 
 // An answer from a live process is never a loss, whatever it says.

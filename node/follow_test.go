@@ -7,41 +7,43 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // Follow opens a stream again when its timeout has ended it, but not when the handler says that
 // something else took too long.
 func TestFollowTellsDeadlinesApart(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	a := l.start("a")
-	feed := rpc.NewStream[bool, []byte]("lab.Late")
-	feed.Handle(a, func(ctx context.Context, s *rpc.ServerStream[bool, []byte]) error {
-		waits, err := s.Recv()
-		if err != nil {
-			return err
-		}
-		if err := s.Send(nil); err != nil {
-			return err
-		}
-		if *waits {
-			<-ctx.Done()
-		}
-		return fmt.Errorf("database: %w", context.DeadlineExceeded)
-	})
-	firstTwo := func(waits bool, opts ...rpc.CallOption) (codes []rpc.Code) {
-		for _, err := range feed.Follow(t.Context(), a, "k", func(*[]byte) *bool { return &waits }, opts...) {
-			if codes = append(codes, rpc.CodeOf(err)); len(codes) == 2 {
-				break
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		a := l.start("a")
+		feed := rpc.NewStream[bool, []byte]("lab.Late")
+		feed.Handle(a, func(ctx context.Context, s *rpc.ServerStream[bool, []byte]) error {
+			waits, err := s.Recv()
+			if err != nil {
+				return err
 			}
+			if err := s.Send(nil); err != nil {
+				return err
+			}
+			if *waits {
+				<-ctx.Done()
+			}
+			return fmt.Errorf("database: %w", context.DeadlineExceeded)
+		})
+		firstTwo := func(waits bool, opts ...rpc.CallOption) (codes []rpc.Code) {
+			for _, err := range feed.Follow(t.Context(), a, "k", func(*[]byte) *bool { return &waits }, opts...) {
+				if codes = append(codes, rpc.CodeOf(err)); len(codes) == 2 {
+					break
+				}
+			}
+			return codes
 		}
-		return codes
-	}
-	if got := firstTwo(false); !slices.Equal(got, []rpc.Code{rpc.OK, rpc.DeadlineExceeded}) {
-		t.Errorf("the handler's error: %v", got)
-	}
-	if got := firstTwo(true, rpc.Timeout(50*time.Millisecond)); !slices.Equal(got, []rpc.Code{rpc.OK, rpc.OK}) {
-		t.Errorf("the stream's timeout: %v", got)
-	}
+		if got := firstTwo(false); !slices.Equal(got, []rpc.Code{rpc.OK, rpc.DeadlineExceeded}) {
+			t.Errorf("the handler's error: %v", got)
+		}
+		if got := firstTwo(true, rpc.Timeout(50*time.Millisecond)); !slices.Equal(got, []rpc.Code{rpc.OK, rpc.OK}) {
+			t.Errorf("the stream's timeout: %v", got)
+		}
+	})
 }

@@ -9,12 +9,12 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // Only members can say for whom they carry a call, whatever others try.
 func TestCallerCannotBeForged(t *testing.T) {
-	t.Parallel()
 	bothWays(t, func(t *testing.T, l *whoLab) {
 		secure := l.pki != nil
 		const all = mesh.Carried | mesh.CallerMember | mesh.CallerVerified
@@ -140,22 +140,23 @@ func mustMarshal(t *testing.T, v any) []byte {
 
 // One small request must not become ever more calls.
 func TestForwardDoesNotMultiply(t *testing.T) {
-	t.Parallel()
-	a := newLab(t).start("a")
-	wrap := func(inner *ForwardRequest, all bool) *ForwardRequest {
-		body, err := rpc.Encode(nil, inner)
-		if err != nil {
-			t.Fatal(err)
+	testcluster.Run(t, func(t *testing.T) {
+		a := newLab(t).start("a")
+		wrap := func(inner *ForwardRequest, all bool) *ForwardRequest {
+			body, err := rpc.Encode(nil, inner)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return &ForwardRequest{Method: Forward.Name(), Body: body, All: all}
 		}
-		return &ForwardRequest{Method: Forward.Name(), Body: body, All: all}
-	}
-	ping := &ForwardRequest{Method: Ping.Name(), All: true}
-	deepest := wrap(wrap(wrap(ping, false), false), false)
-	for req, want := range map[*ForwardRequest]rpc.Code{
-		deepest: rpc.OK, wrap(wrap(ping, true), false): rpc.InvalidArgument, wrap(deepest, false): rpc.InvalidArgument,
-	} {
-		if reply, err := Forward.Call(t.Context(), a, req); err != nil || reply.Answers[0].Code != want {
-			t.Errorf("%+v, %v; want %v", reply, err, want)
+		ping := &ForwardRequest{Method: Ping.Name(), All: true}
+		deepest := wrap(wrap(wrap(ping, false), false), false)
+		for req, want := range map[*ForwardRequest]rpc.Code{
+			deepest: rpc.OK, wrap(wrap(ping, true), false): rpc.InvalidArgument, wrap(deepest, false): rpc.InvalidArgument,
+		} {
+			if reply, err := Forward.Call(t.Context(), a, req); err != nil || reply.Answers[0].Code != want {
+				t.Errorf("%+v, %v; want %v", reply, err, want)
+			}
 		}
-	}
+	})
 }

@@ -17,8 +17,6 @@ type freezer struct {
 	thaw chan struct{} // closed when it goes on; nil: it runs
 }
 
-func newFreezer() *freezer { return &freezer{Network: mesh.System()} }
-
 func (f *freezer) freeze() {
 	f.mu.Lock()
 	defer f.mu.Unlock()

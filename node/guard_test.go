@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -118,210 +119,215 @@ func misCall(t *testing.T, kind string, from *Node, how string, to rpc.CallOptio
 // Whatever a handler does, its caller learns of it at once, no other call is affected, and the
 // call's resources are released.
 func TestHandlersThatDoNotReturn(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	l.edit = func(cfg *Config) { cfg.Limits.Admission = Admission{Adaptive: true, Min: 2, Initial: 2, Max: 2} }
-	var ran atomic.Int64
-	both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
-		for _, n := range l.nodes {
-			if n.serving.handlers.find(misWork.Name()) == nil {
-				handleMis(n, &ran)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		l.edit = func(cfg *Config) { cfg.Limits.Admission = Admission{Adaptive: true, Min: 2, Initial: 2, Max: 2} }
+		var ran atomic.Int64
+		both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
+			for _, n := range l.nodes {
+				if n.serving.handlers.find(misWork.Name()) == nil {
+					handleMis(n, &ran)
+				}
 			}
-		}
-		agree(t, l.nodes...)
-		for _, kind := range []string{"call", "inline", "stream"} {
-			for range 3 { // more often than there are slots
-				for _, how := range manners {
-					e := wantCode(t, misCall(t, kind, from, how, to), rpc.Internal)
-					if rpc.NotExecuted(e) || strings.Contains(e.Message, "guard_test.go") {
-						t.Errorf("%s %s: %v", kind, how, e)
+			agree(t, l.nodes...)
+			for _, kind := range []string{"call", "inline", "stream"} {
+				for range 3 { // more often than there are slots
+					for _, how := range manners {
+						e := wantCode(t, misCall(t, kind, from, how, to), rpc.Internal)
+						if rpc.NotExecuted(e) || strings.Contains(e.Message, "guard_test.go") {
+							t.Errorf("%s %s: %v", kind, how, e)
+						}
+					}
+					if err := misCall(t, kind, from, "fine", to); err != nil {
+						t.Errorf("%s: after all these: %v", kind, err)
 					}
 				}
-				if err := misCall(t, kind, from, "fine", to); err != nil {
-					t.Errorf("%s: after all these: %v", kind, err)
-				}
 			}
+		})
+		for _, n := range l.nodes {
+			eventually(t, "everything is given back", func() error {
+				var held []string
+				n.serving.limiters.each(func(service string, limiter *admission.Limiter) {
+					if limiter.InFlight() > 0 {
+						held = append(held, service)
+					}
+				})
+				if running := n.running.Load().state.Load(); running != 0 || n.endpoint.Serving() != 0 || len(held) > 0 {
+					return fmt.Errorf("%s: %d handlers, %d calls, slots of %v", n.Name(), running, n.endpoint.Serving(), held)
+				}
+				return nil
+			})
+			// Three kinds, three times, in two subtests, and of the manners all but the loop.
+			if got, want := n.Stats()["panics"], uint64(3*3*2*(len(manners)-1)); got != want {
+				t.Errorf("%s counts %d panics, want %d", n.Name(), got, want)
+			}
+			log := l.log(n.Name())
+			log.wait(t, "handler panicked", `"panic":"a value of type map[string]interface {}"`, "mis.Work", "guard_test.go")
+			log.wait(t, "handler panicked", `"returned_error":"*node.shopError, a nil pointer"`, "mis.Inline", "guard_test.go")
+			log.wait(t, "handler ended its goroutine", "mis.Stream", "guard_test.go")
+		}
+		if got := ran.Load(); got != 4*3*3*int64(len(manners)+1) {
+			t.Errorf("%d handlers ran", got)
 		}
 	})
-	for _, n := range l.nodes {
-		eventually(t, "everything is given back", func() error {
-			var held []string
-			n.serving.limiters.each(func(service string, limiter *admission.Limiter) {
-				if limiter.InFlight() > 0 {
-					held = append(held, service)
-				}
-			})
-			if running := n.running.Load().state.Load(); running != 0 || n.endpoint.Serving() != 0 || len(held) > 0 {
-				return fmt.Errorf("%s: %d handlers, %d calls, slots of %v", n.Name(), running, n.endpoint.Serving(), held)
-			}
-			return nil
-		})
-		// Three kinds, three times, in two subtests, and of the manners all but the loop.
-		if got, want := n.Stats()["panics"], uint64(3*3*2*(len(manners)-1)); got != want {
-			t.Errorf("%s counts %d panics, want %d", n.Name(), got, want)
-		}
-		log := l.log(n.Name())
-		log.wait(t, "handler panicked", `"panic":"a value of type map[string]interface {}"`, "mis.Work", "guard_test.go")
-		log.wait(t, "handler panicked", `"returned_error":"*node.shopError, a nil pointer"`, "mis.Inline", "guard_test.go")
-		log.wait(t, "handler ended its goroutine", "mis.Stream", "guard_test.go")
-	}
-	if got := ran.Load(); got != 4*3*3*int64(len(manners)+1) {
-		t.Errorf("%d handlers ran", got)
-	}
 }
 
 // One-way calls have no caller to inform, and leave nothing behind.
 func TestOneWayHandlersThatDoNotReturn(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	l.edit = func(cfg *Config) { cfg.Limits.Admission = Admission{Adaptive: true, Min: 1, Initial: 1, Max: 1} }
-	var ran atomic.Int64
-	both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		l.edit = func(cfg *Config) { cfg.Limits.Admission = Admission{Adaptive: true, Min: 1, Initial: 1, Max: 1} }
+		var ran atomic.Int64
+		both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
+			for _, n := range l.nodes {
+				if n.serving.handlers.find(misWork.Name()) == nil {
+					handleMis(n, &ran)
+				}
+			}
+			agree(t, l.nodes...)
+			for _, m := range []rpc.Method[string, string]{misWork, misInline} {
+				for _, how := range append(slices.Clone(manners), "fine") {
+					before := ran.Load()
+					eventually(t, "a one-way call", func() error {
+						if err := m.Send(t.Context(), from, &how, to); err != nil && !errors.Is(err, rpc.ResourceExhausted) {
+							t.Fatal(err)
+						}
+						if ran.Load() == before {
+							return errors.New("it did not run")
+						}
+						return nil
+					})
+				}
+			}
+		})
 		for _, n := range l.nodes {
-			if n.serving.handlers.find(misWork.Name()) == nil {
-				handleMis(n, &ran)
-			}
-		}
-		agree(t, l.nodes...)
-		for _, m := range []rpc.Method[string, string]{misWork, misInline} {
-			for _, how := range append(slices.Clone(manners), "fine") {
-				before := ran.Load()
-				eventually(t, "a one-way call", func() error {
-					if err := m.Send(t.Context(), from, &how, to); err != nil && !errors.Is(err, rpc.ResourceExhausted) {
-						t.Fatal(err)
-					}
-					if ran.Load() == before {
-						return errors.New("it did not run")
-					}
-					return nil
-				})
-			}
+			eventually(t, "everything is given back", func() error {
+				if running := n.running.Load().state.Load(); running != 0 || n.endpoint.Serving() != 0 {
+					return fmt.Errorf("%s: %d handlers, %d calls", n.Name(), running, n.endpoint.Serving())
+				}
+				return nil
+			})
 		}
 	})
-	for _, n := range l.nodes {
-		eventually(t, "everything is given back", func() error {
-			if running := n.running.Load().state.Load(); running != 0 || n.endpoint.Serving() != 0 {
-				return fmt.Errorf("%s: %d handlers, %d calls", n.Name(), running, n.endpoint.Serving())
-			}
-			return nil
-		})
-	}
 }
 
 // An inline handler that ends its goroutine ends the connection's reader. Calls in the same batch,
 // and all later ones, are served all the same.
 func TestReaderOutlivesInlineHandlers(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	nodes := l.cluster("a", "b")
-	var ran atomic.Int64
-	handleMis(nodes[1], &ran)
-	const calls = 200
-	answers := make(chan error, calls)
-	for i := range calls {
-		go func() {
-			how := "exit"
-			if i%2 == 0 {
-				how = "fine"
-			}
-			_, err := misInline.Call(t.Context(), nodes[0], &how, rpc.Peer("b"), rpc.Timeout(patience))
-			if how == "exit" && errors.Is(err, rpc.Internal) {
-				err = nil
-			}
-			answers <- err
-		}()
-	}
-	for range calls {
-		if err := await(t, "an answer", answers); err != nil {
-			t.Error(err)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		nodes := l.cluster("a", "b")
+		var ran atomic.Int64
+		handleMis(nodes[1], &ran)
+		const calls = 200
+		answers := make(chan error, calls)
+		for i := range calls {
+			go func() {
+				how := "exit"
+				if i%2 == 0 {
+					how = "fine"
+				}
+				_, err := misInline.Call(t.Context(), nodes[0], &how, rpc.Peer("b"), rpc.Timeout(patience))
+				if how == "exit" && errors.Is(err, rpc.Internal) {
+					err = nil
+				}
+				answers <- err
+			}()
 		}
-	}
-	if got := ran.Load(); got != calls {
-		t.Errorf("%d calls were served", got)
-	}
+		for range calls {
+			if err := await(t, "an answer", answers); err != nil {
+				t.Error(err)
+			}
+		}
+		if got := ran.Load(); got != calls {
+			t.Errorf("%d calls were served", got)
+		}
+	})
 }
 
 // A server interceptor is guarded as a handler is, whether it runs before or after that.
 func TestServerInterceptorsThatDoNotReturn(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	l.edit = func(cfg *Config) {
-		cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
-			reply, err := next(ctx, req)
-			if how := info.Metadata["mis"]; how != "" {
-				return reply, misbehave(how)
-			}
-			return reply, err
-		})
-	}
-	both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
-		for _, how := range manners {
-			_, err := work.Call(t.Context(), from, &job{}, to, rpc.WithMetadata("mis", how), rpc.Timeout(patience))
-			wantCode(t, err, rpc.Internal)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		l.edit = func(cfg *Config) {
+			cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
+				reply, err := next(ctx, req)
+				if how := info.Metadata["mis"]; how != "" {
+					return reply, misbehave(how)
+				}
+				return reply, err
+			})
 		}
+		both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
+			for _, how := range manners {
+				_, err := work.Call(t.Context(), from, &job{}, to, rpc.WithMetadata("mis", how), rpc.Timeout(patience))
+				wantCode(t, err, rpc.Internal)
+			}
+		})
 	})
 }
 
 // A client interceptor that panics ends its own call, on whatever goroutine of the library.
 func TestClientInterceptorsThatDoNotReturn(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	l.edit = func(cfg *Config) {
-		cfg.Interceptors.Client = append(cfg.Interceptors.Client, func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
-			if how := call.Metadata["before"]; how != "" {
-				return misbehave(how)
-			}
-			err := next(ctx, call)
-			if how := call.Metadata["after"]; how != "" {
-				return misbehave(how)
-			}
-			return err
-		})
-	}
-	nodes := l.cluster("a", "b")
-	for _, n := range nodes {
-		handleSums(n)
-	}
-	a, client := nodes[0], dial(t, nodes[0], ClientConfig{HomeOnly: true})
-	for _, when := range []string{"before", "after"} {
-		for _, how := range manners {
-			mis := rpc.WithMetadata(when, how)
-			calls := map[string]func() error{
-				"Gather": func() error {
-					results, err := work.Gather(t.Context(), a, &job{}, mis)
-					for _, r := range results {
-						err = r.Err
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		l.edit = func(cfg *Config) {
+			cfg.Interceptors.Client = append(cfg.Interceptors.Client, func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
+				if how := call.Metadata["before"]; how != "" {
+					return misbehave(how)
+				}
+				err := next(ctx, call)
+				if how := call.Metadata["after"]; how != "" {
+					return misbehave(how)
+				}
+				return err
+			})
+		}
+		nodes := l.cluster("a", "b")
+		for _, n := range nodes {
+			handleSums(n)
+		}
+		a, client := nodes[0], dial(t, nodes[0], ClientConfig{HomeOnly: true})
+		for _, when := range []string{"before", "after"} {
+			for _, how := range manners {
+				mis := rpc.WithMetadata(when, how)
+				calls := map[string]func() error{
+					"Gather": func() error {
+						results, err := work.Gather(t.Context(), a, &job{}, mis)
+						for _, r := range results {
+							err = r.Err
+						}
+						return err
+					},
+					"forwarded": func() error {
+						_, err := work.Call(t.Context(), client, &job{}, rpc.Peer("b"), mis, rpc.Timeout(patience))
+						return err
+					},
+				}
+				if !strings.HasPrefix(how, "exit") { // that is the caller's own goroutine
+					calls["Call"] = func() error { _, err := work.Call(t.Context(), a, &job{}, rpc.Peer("b"), mis); return err }
+					calls["Send"] = func() error { return work.Send(t.Context(), a, &job{}, rpc.Peer("b"), mis) }
+					calls["Open"] = func() error { _, err := sums.Open(t.Context(), a, rpc.Peer("b"), mis); return err }
+					calls["local"] = func() error { _, err := work.Call(t.Context(), a, &job{}, rpc.Peer("a"), mis); return err }
+				}
+				for kind, call := range calls {
+					err := call()
+					wantCode(t, err, rpc.Internal)
+					if kind != "forwarded" && !strings.HasPrefix(how, "exit") && rpc.NotExecuted(err) != (when == "before") {
+						t.Errorf("%s, %s %s: not executed: %v", kind, how, when, rpc.NotExecuted(err))
 					}
-					return err
-				},
-				"forwarded": func() error {
-					_, err := work.Call(t.Context(), client, &job{}, rpc.Peer("b"), mis, rpc.Timeout(patience))
-					return err
-				},
-			}
-			if !strings.HasPrefix(how, "exit") { // that is the caller's own goroutine
-				calls["Call"] = func() error { _, err := work.Call(t.Context(), a, &job{}, rpc.Peer("b"), mis); return err }
-				calls["Send"] = func() error { return work.Send(t.Context(), a, &job{}, rpc.Peer("b"), mis) }
-				calls["Open"] = func() error { _, err := sums.Open(t.Context(), a, rpc.Peer("b"), mis); return err }
-				calls["local"] = func() error { _, err := work.Call(t.Context(), a, &job{}, rpc.Peer("a"), mis); return err }
-			}
-			for kind, call := range calls {
-				err := call()
-				wantCode(t, err, rpc.Internal)
-				if kind != "forwarded" && !strings.HasPrefix(how, "exit") && rpc.NotExecuted(err) != (when == "before") {
-					t.Errorf("%s, %s %s: not executed: %v", kind, how, when, rpc.NotExecuted(err))
 				}
 			}
 		}
-	}
-	l.log("a").wait(t, "client interceptors panicked", "lab.Work", "guard_test.go")
-	f := dialForeign(t, a)
-	for _, how := range manners {
-		// A foreign client has no metadata; another interceptor stands for its call.
-		a.cfg.Interceptors.Client = []rpc.ClientInterceptor{func(context.Context, *rpc.Call, rpc.Invoker) error { return misbehave(how) }}
-		a.calling.invoker = dispatch.ChainClient(a.cfg.Interceptors.Client, a.calling.dispatch)
-		if code, _ := f.ask(work.Name(), &job{}); code != rpc.Internal.String() {
-			t.Errorf("MessagePack-RPC, %s: %v", how, code)
+		l.log("a").wait(t, "client interceptors panicked", "lab.Work", "guard_test.go")
+		f := dialForeign(t, a)
+		for _, how := range manners {
+			// A foreign client has no metadata; another interceptor stands for its call.
+			a.cfg.Interceptors.Client = []rpc.ClientInterceptor{func(context.Context, *rpc.Call, rpc.Invoker) error { return misbehave(how) }}
+			a.calling.invoker = dispatch.ChainClient(a.cfg.Interceptors.Client, a.calling.dispatch)
+			if code, _ := f.ask(work.Name(), &job{}); code != rpc.Internal.String() {
+				t.Errorf("MessagePack-RPC, %s: %v", how, code)
+			}
 		}
-	}
+	})
 }

@@ -4,14 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
+	"slices"
 	"sync"
 	"testing"
 	"time"
 
-	"github.com/rs/zerolog"
-
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/simulation/simnet"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -43,8 +45,10 @@ var (
 	safe = rpc.NewMethod[job, report]("lab.Safe", rpc.Idempotent())
 )
 
-// harness is a cluster in this process. Every node serves work and safe.
+// harness is a test cluster whose nodes serve work and safe. Inside testcluster.Run it is simulated,
+// otherwise it runs on loopback.
 type harness struct {
+	*testcluster.Cluster[Config, *Node]
 	t    testing.TB
 	name string // of the cluster
 	do   map[string]workFunc
@@ -54,26 +58,26 @@ type harness struct {
 	silence bool
 
 	mu    sync.Mutex
-	nodes []*Node
-	logs  map[string]*logs
+	nodes []*Node             // the seeds of later nodes, unless they have stopped
 	runs  map[string][]string // by key: the nodes that executed it
 }
 
-// newLab gives its cluster a name of its own. Another lab may soon use a port that this one gives
-// up, and its nodes must not be taken for the lost ones.
 func newLab(t testing.TB) *harness {
-	name := fmt.Sprintf("lab-%d-%s", os.Getpid(), t.Name())
-	return &harness{
-		t: t, name: name[:min(len(name), 120)], do: make(map[string]workFunc),
-		logs: make(map[string]*logs), runs: make(map[string][]string),
+	l := &harness{t: t, do: make(map[string]workFunc), runs: make(map[string][]string)}
+	l.Cluster = testcluster.New(t, New, l.defaults)
+	l.name = l.Name()
+	l.Setup = func(n *Node) {
+		for _, m := range []rpc.Method[job, report]{work, safe} {
+			m.Handle(n, func(ctx context.Context, req *job) (*report, error) { return l.serve(ctx, n, req) })
+		}
 	}
+	return l
 }
 
-// config returns a configuration that joins by the first node of the lab, if there is one.
-func (l *harness) config(name string) Config {
+func (l *harness) defaults(h testcluster.Host) Config {
 	cfg := Config{
-		Name: name, Cluster: l.name, Profile: membership.Local, Logger: zerolog.New(l.log(name)),
-		Table: router.Params{Partitions: 1 << 8},
+		Name: h.Name, Cluster: l.name, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network, Logger: h.Logger,
+		Sim: Simulation{Seed: h.Seed}, Profile: membership.Local, Table: router.Params{Partitions: 1 << 8},
 	}
 	if !l.silence {
 		cfg.Limits.ProbeTimeout = patience
@@ -81,8 +85,8 @@ func (l *harness) config(name string) Config {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, n := range l.nodes {
-		if !n.life.isStopping() {
-			cfg.Seeds = append(cfg.Seeds, n.Addr().String())
+		if addr := n.Addr().String(); !n.life.isStopping() && !slices.Contains(cfg.Seeds, addr) {
+			cfg.Seeds = append(cfg.Seeds, addr)
 		}
 	}
 	if l.edit != nil {
@@ -91,29 +95,23 @@ func (l *harness) config(name string) Config {
 	return cfg
 }
 
-// log is the log of a node, over all its lives.
-func (l *harness) log(name string) *logs {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.logs[name] == nil {
-		l.logs[name] = &logs{}
-	}
-	return l.logs[name]
+func (l *harness) config(name string) Config { return l.Config(name) }
+
+// addr returns an address with a fixed port on a simulated machine.
+func (l *harness) addr(machine string) string {
+	return netip.AddrPortFrom(l.Machine(machine).Addr(), 7101).String()
 }
 
-// build returns a node that was not started.
-func (l *harness) build(cfg Config) *Node {
-	l.t.Helper()
-	n, err := New(cfg)
-	if err != nil {
-		l.t.Fatal(err)
-	}
-	l.t.Cleanup(n.Close)
-	for _, m := range []rpc.Method[job, report]{work, safe} {
-		m.Handle(n, func(ctx context.Context, req *job) (*report, error) { return l.serve(ctx, n, req) })
-	}
-	return n
+// slowLinks sets the latency of all links. Callers in a closed loop then make fewer calls per
+// second of virtual time, and more calls are in flight during a change.
+func (l *harness) slowLinks(latency time.Duration) {
+	l.Shape("", "", func(link *testcluster.Link) { link.Latency = simnet.Constant(latency) })
 }
+
+// log is the log of a node, over all its restarts.
+func (l *harness) log(name string) *logs { return (*logs)(l.Log(name)) }
+
+func (l *harness) build(cfg Config) *Node { return l.Build(cfg) }
 
 func (l *harness) serve(ctx context.Context, n *Node, req *job) (*report, error) {
 	l.mu.Lock()
@@ -137,9 +135,7 @@ func (l *harness) executed(key string) []string {
 func (l *harness) launch(cfg Config) *Node {
 	l.t.Helper()
 	n := l.build(cfg)
-	ctx, cancel := context.WithTimeout(l.t.Context(), patience)
-	defer cancel()
-	if err := n.Start(ctx); err != nil {
+	if err := l.Launch(n); err != nil {
 		l.t.Fatalf("node %s: %v", cfg.Name, err)
 	}
 	l.mu.Lock()
@@ -197,14 +193,13 @@ func agree(t testing.TB, nodes ...*Node) {
 // eventually waits until cond returns nil.
 func eventually(t testing.TB, what string, cond func() error) {
 	t.Helper()
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	for end := time.Now().Add(patience); ; <-tick.C {
+	// The pauses grow, because in virtual time a long wait costs only its polls.
+	for began := time.Now(); ; <-time.After(min(2*time.Millisecond+time.Since(began)/16, 50*time.Millisecond)) {
 		err := cond()
 		if err == nil {
 			return
 		}
-		if time.Now().After(end) {
+		if time.Since(began) > patience {
 			t.Fatalf("%s: not after %v: %v", what, patience, err)
 		}
 	}

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,8 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
-	"github.com/meshnode/meshnode/internal/simulation/simnet"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -36,7 +34,7 @@ func frozenLab(t *testing.T, names ...string) (map[string]*Node, *freezer) {
 func (l *harness) hedging(names ...string) (map[string]*Node, *freezer) {
 	t := l.t
 	t.Helper()
-	f := newFreezer()
+	f := &freezer{}
 	t.Cleanup(f.goOn)
 	edit := l.edit
 	l.edit = func(cfg *Config) {
@@ -44,7 +42,7 @@ func (l *harness) hedging(names ...string) (map[string]*Node, *freezer) {
 			edit(cfg)
 		}
 		if cfg.Name == "b" {
-			f.Network, cfg.Network = cmp.Or[mesh.Network](cfg.Network, f.Network), f
+			f.Network, cfg.Network = cfg.Network, f
 		}
 	}
 	l.do["tell"] = func(ctx context.Context, n *Node, _ *job) (*report, error) {
@@ -61,7 +59,8 @@ func (l *harness) hedging(names ...string) (map[string]*Node, *freezer) {
 
 // inFreezer runs a test in virtual time, where only a frozen node misses a probe.
 func inFreezer(t *testing.T, test func(t *testing.T, l *harness, a *Node, f *freezer)) {
-	simulated(t, "", func(t *testing.T, l *harness, _ *simnet.Net) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
 		l.silence = true
 		nodes, f := l.hedging("a", "b", "c", "d")
 		test(t, l, nodes["a"], f)
@@ -151,111 +150,114 @@ func TestRefusedRepeatLeavesTheHedge(t *testing.T) {
 // A slow node holds up only the first attempt. The call has one answer, and the other attempt is
 // ended.
 func TestHedgeOfAny(t *testing.T) {
-	t.Parallel()
-	l, nodes := hedgeLab(t, "a", "b", "c")
-	a := nodes["a"]
-	ended := make(chan struct{}, 100)
-	l.do["slow on b"] = func(ctx context.Context, n *Node, req *job) (*report, error) {
-		if n.Name() == "b" {
-			<-ctx.Done()
-			ended <- struct{}{}
-			return nil, ctx.Err()
+	testcluster.Run(t, func(t *testing.T) {
+		l, nodes := hedgeLab(t, "a", "b", "c")
+		a := nodes["a"]
+		ended := make(chan struct{}, 100)
+		l.do["slow on b"] = func(ctx context.Context, n *Node, req *job) (*report, error) {
+			if n.Name() == "b" {
+				<-ctx.Done()
+				ended <- struct{}{}
+				return nil, ctx.Err()
+			}
+			return &report{Node: n.Name(), Data: req.Data}, nil
 		}
-		return &report{Node: n.Name(), Data: req.Data}, nil
-	}
-	slow := 0
-	for i := range 12 {
-		key := fmt.Sprint("any ", i)
-		got, err := hedgedWork.Call(t.Context(), a, &job{Key: key, Do: "slow on b", Data: []byte(key)})
-		if err != nil || got.Node == "b" || string(got.Data) != key {
-			t.Errorf("%+v, %v", got, err)
-		}
-		for _, ran := range l.executed(key) {
-			if ran == "b" {
-				slow++
+		slow := 0
+		for i := range 12 {
+			key := fmt.Sprint("any ", i)
+			got, err := hedgedWork.Call(t.Context(), a, &job{Key: key, Do: "slow on b", Data: []byte(key)})
+			if err != nil || got.Node == "b" || string(got.Data) != key {
+				t.Errorf("%+v, %v", got, err)
+			}
+			for _, ran := range l.executed(key) {
+				if ran == "b" {
+					slow++
+				}
 			}
 		}
-	}
-	if slow == 0 {
-		t.Fatal("no call went to the slow node")
-	}
-	for range slow {
-		await(t, "the end of a slow attempt", ended)
-	}
-	if got := a.Stats()["hedges"]; got == 0 || got > 12 {
-		t.Errorf("%d hedges for 12 calls", got)
-	}
+		if slow == 0 {
+			t.Fatal("no call went to the slow node")
+		}
+		for range slow {
+			await(t, "the end of a slow attempt", ended)
+		}
+		if got := a.Stats()["hedges"]; got == 0 || got > 12 {
+			t.Errorf("%d hedges for 12 calls", got)
+		}
+	})
 }
 
 // A quick answer costs no second attempt.
 func TestHedgeNotNeeded(t *testing.T) {
-	t.Parallel()
-	_, nodes := hedgeLab(t, "a", "b", "c")
-	quick := rpc.NewMethod[job, report]("lab.Hedged", rpc.Idempotent(), rpc.Hedge(time.Minute))
-	for i := range 50 {
-		key := fmt.Sprint("key-", i)
-		if _, err := quick.Call(t.Context(), nodes["a"], &job{Key: key}, rpc.Key(key)); err != nil {
-			t.Fatal(err)
+	testcluster.Run(t, func(t *testing.T) {
+		_, nodes := hedgeLab(t, "a", "b", "c")
+		quick := rpc.NewMethod[job, report]("lab.Hedged", rpc.Idempotent(), rpc.Hedge(time.Minute))
+		for i := range 50 {
+			key := fmt.Sprint("key-", i)
+			if _, err := quick.Call(t.Context(), nodes["a"], &job{Key: key}, rpc.Key(key)); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	if got := nodes["a"].Stats()["hedges"]; got != 0 {
-		t.Errorf("%d hedges", got)
-	}
+		if got := nodes["a"].Stats()["hedges"]; got != 0 {
+			t.Errorf("%d hedges", got)
+		}
+	})
 }
 
 // A live but slow owner is not asked twice. If calls of the method may spill, the next owner
 // answers.
 func TestHedgeOfASlowOwner(t *testing.T) {
-	t.Parallel()
-	l, nodes := hedgeLab(t, "a", "b", "c", "d")
-	a := nodes["a"]
-	spread := rpc.NewMethod[job, report]("lab.Spread", rpc.Idempotent(),
-		rpc.WithPolicy(rpc.CallPolicy{Spill: 1.25, Hedge: 20 * time.Millisecond}))
-	for _, n := range nodes {
-		spread.Handle(n, func(ctx context.Context, req *job) (*report, error) { return l.serve(ctx, n, req) })
-	}
-	release := make(chan struct{})
-	l.do["slow on b"] = func(ctx context.Context, n *Node, _ *job) (*report, error) {
-		if n.Name() == "b" {
-			select {
-			case <-release:
-			case <-ctx.Done():
+	testcluster.Run(t, func(t *testing.T) {
+		l, nodes := hedgeLab(t, "a", "b", "c", "d")
+		a := nodes["a"]
+		spread := rpc.NewMethod[job, report]("lab.Spread", rpc.Idempotent(),
+			rpc.WithPolicy(rpc.CallPolicy{Spill: 1.25, Hedge: 20 * time.Millisecond}))
+		for _, n := range nodes {
+			spread.Handle(n, func(ctx context.Context, req *job) (*report, error) { return l.serve(ctx, n, req) })
+		}
+		release := make(chan struct{})
+		l.do["slow on b"] = func(ctx context.Context, n *Node, _ *job) (*report, error) {
+			if n.Name() == "b" {
+				select {
+				case <-release:
+				case <-ctx.Done():
+				}
 			}
+			info, _ := rpc.InfoFrom(ctx)
+			return &report{Node: n.Name(), Data: fmt.Append(nil, info.Spilled)}, nil
 		}
-		info, _ := rpc.InfoFrom(ctx)
-		return &report{Node: n.Name(), Data: fmt.Append(nil, info.Spilled)}, nil
-	}
-	key := keysOwned(a, 1, "b", "c")[0]
-	got, err := spread.Call(t.Context(), a, &job{Key: "spread", Do: "slow on b"}, rpc.Key(key), rpc.Timeout(patience))
-	if won := a.Stats()["hedges_won"]; err != nil || got.Node != "c" || string(got.Data) != "true" || won != 1 {
-		t.Errorf("a method that may spill: %+v, %v, %d hedges won", got, err, won)
-	}
-	before := a.Stats()["hedges"]
-	link := a.routing.view.Load().peers["b"].link
-	link.mu.Lock()
-	link.askedAt = 0 // forget the probe's answer
-	link.mu.Unlock()
-	answered := make(chan *report, 1)
-	go func() {
-		got, err := hedgedWork.Call(t.Context(), a, &job{Key: "slow", Do: "slow on b"}, rpc.Key(key), rpc.Timeout(patience))
-		if err != nil {
-			t.Error(err)
+		key := keysOwned(a, 1, "b", "c")[0]
+		got, err := spread.Call(t.Context(), a, &job{Key: "spread", Do: "slow on b"}, rpc.Key(key), rpc.Timeout(patience))
+		if won := a.Stats()["hedges_won"]; err != nil || got.Node != "c" || string(got.Data) != "true" || won != 1 {
+			t.Errorf("a method that may spill: %+v, %v, %d hedges won", got, err, won)
 		}
-		answered <- got
-	}()
-	eventually(t, "the hedge is due, and the owner was asked for a sign of life", func() error {
+		before := a.Stats()["hedges"]
+		link := a.routing.view.Load().peers["b"].link
 		link.mu.Lock()
-		defer link.mu.Unlock()
-		if !link.alive || link.askedAt == 0 {
-			return errors.New("it was not")
+		link.askedAt = 0 // forget the probe's answer
+		link.mu.Unlock()
+		answered := make(chan *report, 1)
+		go func() {
+			got, err := hedgedWork.Call(t.Context(), a, &job{Key: "slow", Do: "slow on b"}, rpc.Key(key), rpc.Timeout(patience))
+			if err != nil {
+				t.Error(err)
+			}
+			answered <- got
+		}()
+		eventually(t, "the hedge is due, and the owner was asked for a sign of life", func() error {
+			link.mu.Lock()
+			defer link.mu.Unlock()
+			if !link.alive || link.askedAt == 0 {
+				return errors.New("it was not")
+			}
+			return nil
+		})
+		close(release)
+		if got := await(t, "the answer", answered); got == nil || got.Node != "b" {
+			t.Errorf("answered by %+v", got)
 		}
-		return nil
+		if ran := l.executed("slow"); len(ran) != 1 || a.Stats()["hedges"] != before {
+			t.Errorf("executed on %v, %d hedges", ran, a.Stats()["hedges"]-before)
+		}
 	})
-	close(release)
-	if got := await(t, "the answer", answered); got == nil || got.Node != "b" {
-		t.Errorf("answered by %+v", got)
-	}
-	if ran := l.executed("slow"); len(ran) != 1 || a.Stats()["hedges"] != before {
-		t.Errorf("executed on %v, %d hedges", ran, a.Stats()["hedges"]-before)
-	}
 }

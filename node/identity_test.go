@@ -10,12 +10,12 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // However a call arrives, its handler learns the caller's identity and the key.
 func TestCaller(t *testing.T) {
-	t.Parallel()
 	bothWays(t, func(t *testing.T, l *whoLab) {
 		secure := l.pki != nil
 		a, cli := rpc.Identity{Name: "a", Member: true, Verified: secure, Role: rpc.RoleAdmin}, rpc.Identity{Role: rpc.RoleAdmin}
@@ -172,7 +172,6 @@ func long(n *Node, owner string) string {
 // If an owner gets a call through another node, or a node serves it in a takeover, the handler is
 // told of the first caller.
 func TestCallerThroughOthers(t *testing.T) {
-	t.Parallel()
 	bothWays(t, func(t *testing.T, l *whoLab) {
 		secure := l.pki != nil
 		a, cli := rpc.Identity{Name: "a", Member: true, Verified: secure, Role: rpc.RoleAdmin}, rpc.Identity{Role: rpc.RoleAdmin}
@@ -224,44 +223,44 @@ func know(n *Node, name string, p *peer) {
 
 // The current view decides who is a member, even on open connections.
 func TestMemberByTheView(t *testing.T) {
-	t.Parallel()
-	l := newWhoLab(t, false)
-	conn := l.stranger(t, "x", 7, l.a)
-	for i, c := range []struct {
-		p    *peer
-		want bool
-	}{
-		{nil, false},
-		{&peer{boot: 7, proof: proven}, true},
-		{&peer{boot: 7, proof: unproven}, false},
-		{&peer{boot: 7, proof: doubted}, false},
-		{&peer{boot: 8, proof: proven}, false}, // another life of the name
-		{&peer{boot: 7, proof: proven}, true},
-		{nil, false}, // it has left
-	} {
-		know(l.a, "x", c.p)
-		id := fmt.Sprint(i)
-		body, err := who.Spec().AppendRequest(nil, &whoRequest{ID: id})
-		if err != nil {
-			t.Fatal(err)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newWhoLab(t, false)
+		conn := l.stranger(t, "x", 7, l.a)
+		for i, c := range []struct {
+			p    *peer
+			want bool
+		}{
+			{nil, false},
+			{&peer{boot: 7, proof: proven}, true},
+			{&peer{boot: 7, proof: unproven}, false},
+			{&peer{boot: 7, proof: doubted}, false},
+			{&peer{boot: 8, proof: proven}, false}, // another life of the name
+			{&peer{boot: 7, proof: proven}, true},
+			{nil, false}, // it has left
+		} {
+			know(l.a, "x", c.p)
+			id := fmt.Sprint(i)
+			body, err := who.Spec().AppendRequest(nil, &whoRequest{ID: id})
+			if err != nil {
+				t.Fatal(err)
+			}
+			reply, err := conn.Call(t.Context(), &mesh.Request{Method: who.Name(), Body: body, Meta: mesh.Meta{Partition: mesh.NoPartition}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			reply.Release()
+			want := rpc.Identity{Name: "x", Member: c.want, Role: rpc.RoleAdmin}
+			if got := l.sightings(t, id, 1)[0].Caller; got != want {
+				t.Errorf("%d: %+v, want %+v", i, got, want)
+			}
+			know(l.a, "x", nil)
 		}
-		reply, err := conn.Call(t.Context(), &mesh.Request{Method: who.Name(), Body: body, Meta: mesh.Meta{Partition: mesh.NoPartition}})
-		if err != nil {
-			t.Fatal(err)
-		}
-		reply.Release()
-		want := rpc.Identity{Name: "x", Member: c.want, Role: rpc.RoleAdmin}
-		if got := l.sightings(t, id, 1)[0].Caller; got != want {
-			t.Errorf("%d: %+v, want %+v", i, got, want)
-		}
-		know(l.a, "x", nil)
-	}
+	})
 }
 
 // A node may call before gossip has announced it. If somebody decides by the caller, its calls wait
 // until it is known, and are not turned away.
 func TestCallerThatHasJustJoined(t *testing.T) {
-	t.Parallel()
 	bothWays(t, func(t *testing.T, l *whoLab) {
 		l.b.routing.prover.wait = patience
 		conn := l.stranger(t, "x", 7, l.b)

@@ -7,15 +7,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/simulation/simtime"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // In a large cluster Start waits for the seed only. The other members can still call back.
 func TestStartInLargeCluster(t *testing.T) {
-	simtime.Test(t, func(t *testing.T) {
-		c := newSimCluster(t)
-		callBack(c.harness)
+	testcluster.Run(t, func(t *testing.T) {
+		c := newLANLab(t)
+		callBack(c)
 		for i := range 65 {
 			c.start(fmt.Sprint("n", i))
 		}

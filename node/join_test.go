@@ -4,43 +4,28 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/internal/simulation/simnet"
-	"github.com/meshnode/meshnode/internal/simulation/simtime"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// simCluster is a test cluster on a simulated network, with the LAN profile. The first node that
+// newLANLab is a simulated cluster with the LAN profile and a latency of 1 ms. The first node that
 // starts is the seed of all others.
-type simCluster struct {
-	*harness
-	network *simnet.Net
-	hosts   map[string]*simnet.Host
-}
-
-func newSimCluster(t *testing.T) *simCluster {
-	c := &simCluster{
-		harness: newLab(t), hosts: map[string]*simnet.Host{},
-		network: simnet.New(simnet.Config{Seed: 1, Link: simnet.Link{Latency: simnet.Constant(time.Millisecond)}}),
-	}
-	c.silence = true
-	t.Cleanup(func() { pause.For(context.Background(), time.Minute) }) // memberlist's probes outlive their nodes
-	c.edit = func(cfg *Config) {
-		if c.hosts[cfg.Name] == nil {
-			c.hosts[cfg.Name] = c.network.Host(cfg.Name, netip.AddrFrom4([4]byte{10, 0, 0, byte(len(c.hosts) + 1)}))
-		}
-		host := c.hosts[cfg.Name]
-		cfg.Network, cfg.Bind, cfg.Profile = host.Boot(), netip.AddrPortFrom(host.Addr(), 7101).String(), membership.LAN
+func newLANLab(t *testing.T) *harness {
+	l := newLab(t)
+	l.silence = true
+	l.slowLinks(time.Millisecond)
+	l.edit = func(cfg *Config) {
+		cfg.Bind, cfg.Profile = l.addr(cfg.Name), membership.LAN
 		cfg.Join.Bootstrap, cfg.Seeds = len(cfg.Seeds) == 0, cfg.Seeds[:min(len(cfg.Seeds), 1)]
 	}
-	return c
+	return l
 }
 
 // callBack makes the action "call back" call the sender by name.
@@ -93,7 +78,7 @@ func TestMembersRouteToNodeWhenStartReturns(t *testing.T) {
 	}
 	for _, secure := range []bool{false, true} {
 		t.Run(fmt.Sprintf("simulated/tls=%v", secure), func(t *testing.T) {
-			simtime.Test(t, func(t *testing.T) { run(t, newSimCluster(t).harness, secure) })
+			testcluster.Run(t, func(t *testing.T) { run(t, newLANLab(t), secure) })
 		})
 		t.Run(fmt.Sprintf("loopback/tls=%v", secure), func(t *testing.T) { run(t, newLab(t), secure) })
 	}
@@ -101,9 +86,9 @@ func TestMembersRouteToNodeWhenStartReturns(t *testing.T) {
 
 // Run does not wait for the other members, so a call can overtake the news of the join.
 func TestCallBackToNodeThatIsNotListedYet(t *testing.T) {
-	simtime.Test(t, func(t *testing.T) {
-		c := newSimCluster(t)
-		callBack(c.harness)
+	testcluster.Run(t, func(t *testing.T) {
+		c := newLANLab(t)
+		callBack(c)
 		other := c.cluster("a", "c")[1]
 		n := c.build(c.config("b"))
 		go func() { _ = n.Run(t.Context()) }()
@@ -118,8 +103,8 @@ func TestCallBackToNodeThatIsNotListedYet(t *testing.T) {
 }
 
 func TestUnknownNameFailsAtOnce(t *testing.T) {
-	simtime.Test(t, func(t *testing.T) {
-		c := newSimCluster(t)
+	testcluster.Run(t, func(t *testing.T) {
+		c := newLANLab(t)
 		c.do["call nobody"] = func(ctx context.Context, n *Node, _ *job) (*report, error) {
 			return safe.Call(ctx, n, &job{}, rpc.Peer("nobody"))
 		}
@@ -134,41 +119,31 @@ func TestUnknownNameFailsAtOnce(t *testing.T) {
 	})
 }
 
-// cut drops everything between one host and the others that are named.
-func (c *simCluster) cut(one string, others ...string) simnet.RuleID {
-	between := func(a, b *simnet.Host) bool { return a.Name() == one && slices.Contains(others, b.Name()) }
-	return c.network.AddRule(simnet.Rule{
-		Match: func(from, to *simnet.Host) bool { return between(from, to) || between(to, from) },
-		Apply: func(l *simnet.Link) { l.Cut = true },
-	})
-}
-
 func TestFaultyMembersDoNotBlockStart(t *testing.T) {
-	each := func(fault func(*simnet.Host)) func(*simCluster) {
-		return func(c *simCluster) {
+	each := func(fault func(*simnet.Host)) func(*harness) {
+		return func(c *harness) {
 			for _, name := range []string{"b", "c", "d"} {
-				fault(c.hosts[name])
+				fault(c.Machine(name))
 			}
 		}
 	}
 	for name, tt := range map[string]struct {
-		fault func(*simCluster)
+		fault func(*harness)
 		limit time.Duration
 	}{
-		"no fault":             {func(*simCluster) {}, 100 * time.Millisecond},
+		"no fault":             {func(*harness) {}, 100 * time.Millisecond},
 		"most have crashed":    {each((*simnet.Host).Kill), 100 * time.Millisecond},
-		"one bad link":         {func(c *simCluster) { c.cut("joiner", "b") }, 600 * time.Millisecond},
-		"one is frozen":        {func(c *simCluster) { c.hosts["b"].Pause() }, 600 * time.Millisecond},
+		"one bad link":         {func(c *harness) { c.Cut("joiner", "b") }, 600 * time.Millisecond},
+		"one is frozen":        {func(c *harness) { c.Freeze("b") }, 600 * time.Millisecond},
 		"most are frozen":      {each((*simnet.Host).Pause), 1200 * time.Millisecond},
 		"most have lost power": {each((*simnet.Host).PowerOff), 1200 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
-			simtime.Test(t, func(t *testing.T) {
-				c := newSimCluster(t)
-				callBack(c.harness)
+			testcluster.Run(t, func(t *testing.T) {
+				c := newLANLab(t)
+				callBack(c)
 				a := c.cluster("a", "b", "c", "d")[0]
 				tt.fault(c)
-				defer each((*simnet.Host).Resume)(c)
 				began := time.Now()
 				n := c.start("joiner")
 				if took := time.Since(began); took > tt.limit {
@@ -194,16 +169,17 @@ func TestNodeThatReachesOnlyItsSeedIsNotReady(t *testing.T) {
 		"two that reach each other": {members: []string{"a", "b", "c", "d"}, joiners: []string{"x", "y"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			simtime.Test(t, func(t *testing.T) {
-				c := newSimCluster(t)
+			testcluster.Run(t, func(t *testing.T) {
+				c := newLANLab(t)
 				members := c.cluster(tt.members...)
 				if tt.restart {
 					c.start("x").Close()
 				}
 				var joiners []*Node
-				var cuts []simnet.RuleID
 				for _, name := range tt.joiners {
-					cuts = append(cuts, c.cut(name, tt.members[1:]...))
+					for _, member := range tt.members[1:] {
+						c.Cut(name, member)
+					}
 					cfg := c.config(name)
 					for _, other := range joiners {
 						cfg.Seeds = append(cfg.Seeds, other.cfg.Bind)
@@ -215,15 +191,13 @@ func TestNodeThatReachesOnlyItsSeedIsNotReady(t *testing.T) {
 				for _, wait := range []time.Duration{10 * time.Second, 80 * time.Second} {
 					time.Sleep(wait)
 					for _, n := range joiners {
-						c.wantKeptOut(n, members)
+						wantKeptOut(c, n, members)
 					}
 				}
 				if names := members[0].Members().Names(); !tt.restart && len(names) != len(members) {
 					t.Errorf("the seed lists %v", names)
 				}
-				for _, id := range cuts {
-					c.network.RemoveRule(id)
-				}
+				c.Heal()
 				agree(t, append(members, joiners...)...)
 			})
 		})
@@ -231,7 +205,7 @@ func TestNodeThatReachesOnlyItsSeedIsNotReady(t *testing.T) {
 }
 
 // wantKeptOut checks that n owns no keys, and names the members that it cannot reach.
-func (c *simCluster) wantKeptOut(n *Node, members []*Node) {
+func wantKeptOut(c *harness, n *Node, members []*Node) {
 	c.t.Helper()
 	ready, why := n.Ready()
 	log := c.log(n.Name()).String()
@@ -253,10 +227,10 @@ func (c *simCluster) wantKeptOut(n *Node, members []*Node) {
 }
 
 func TestRelayWarningIsLoggedOncePerMinute(t *testing.T) {
-	simtime.Test(t, func(t *testing.T) {
-		c := newSimCluster(t)
+	testcluster.Run(t, func(t *testing.T) {
+		c := newLANLab(t)
 		a := c.cluster("a", "b", "c", "d")[0]
-		c.cut("a", "b")
+		c.Cut("a", "b")
 		key := keysOf(a, "b", 1)[0]
 		for end := time.Now().Add(90 * time.Second); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 			_, _ = safe.Call(t.Context(), a, &job{}, rpc.Key(key))

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/rs/zerolog"
@@ -86,7 +87,7 @@ func newRemembering(t *testing.T) *remembering {
 	r := &remembering{harness: newLab(t), books: map[string]*notebook{}, addrs: map[string]string{}}
 	r.edit = func(cfg *Config) {
 		if r.books[cfg.Name] == nil {
-			r.books[cfg.Name], r.addrs[cfg.Name] = &notebook{}, fixedAddr(t)
+			r.books[cfg.Name], r.addrs[cfg.Name] = &notebook{}, r.addr(cfg.Name)
 		}
 		cfg.Bind, cfg.Join.PeerStore = r.addrs[cfg.Name], r.books[cfg.Name]
 		if r.alone {
@@ -99,40 +100,40 @@ func newRemembering(t *testing.T) *remembering {
 // A crashed node comes back without seeds, or with dead ones, and owns what it owned. So does a
 // whole cluster whose nodes are started at the same time.
 func TestRememberedPeersLeadBack(t *testing.T) {
-	t.Parallel()
 	for name, seeds := range map[string][]string{"no seeds": nil, "dead seeds": {"127.0.0.1:1"}} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			r := newRemembering(t)
-			r.seeds = seeds
-			nodes := r.cluster("a", "b", "c")
-			r.books["a"].has(t, "b", "c")
-			r.books["b"].has(t, "a", "c")
-			r.books["c"].has(t, "a", "b")
-			key := keysOf(nodes[0], "a", 1)[0]
-			r.alone = true
-			nodes[0].Close()
-			nodes[0] = r.start("a")
-			agree(t, nodes...)
-			got, err := work.Call(t.Context(), nodes[2], &job{Key: key}, rpc.Key(key))
-			if err != nil || got.Node != "a" {
-				t.Errorf("%+v, %v", got, err)
-			}
+			testcluster.Run(t, func(t *testing.T) {
+				r := newRemembering(t)
+				r.seeds = seeds
+				nodes := r.cluster("a", "b", "c")
+				r.books["a"].has(t, "b", "c")
+				r.books["b"].has(t, "a", "c")
+				r.books["c"].has(t, "a", "b")
+				key := keysOf(nodes[0], "a", 1)[0]
+				r.alone = true
+				nodes[0].Close()
+				nodes[0] = r.start("a")
+				agree(t, nodes...)
+				got, err := work.Call(t.Context(), nodes[2], &job{Key: key}, rpc.Key(key))
+				if err != nil || got.Node != "a" {
+					t.Errorf("%+v, %v", got, err)
+				}
 
-			for _, n := range nodes {
-				n.Close()
-			}
-			var started sync.WaitGroup
-			for i, name := range []string{"a", "b", "c"} {
-				nodes[i] = r.build(r.config(name))
-				started.Go(func() {
-					if err := nodes[i].Start(t.Context()); err != nil {
-						t.Errorf("%s: %v", name, err)
-					}
-				})
-			}
-			started.Wait()
-			agree(t, nodes...)
+				for _, n := range nodes {
+					n.Close()
+				}
+				var started sync.WaitGroup
+				for i, name := range []string{"a", "b", "c"} {
+					nodes[i] = r.build(r.config(name))
+					started.Go(func() {
+						if err := nodes[i].Start(t.Context()); err != nil {
+							t.Errorf("%s: %v", name, err)
+						}
+					})
+				}
+				started.Wait()
+				agree(t, nodes...)
+			})
 		})
 	}
 }
@@ -140,64 +141,66 @@ func TestRememberedPeersLeadBack(t *testing.T) {
 // A node with known peers founds no cluster while it finds none of them, and says whom it looks
 // for. A node that never had peers, or saw all others leave, does found one.
 func TestRememberedPeersAreWaitedFor(t *testing.T) {
-	t.Parallel()
-	r := newRemembering(t)
-	nodes := r.cluster("a", "b")
-	r.books["b"].has(t, "a")
-	r.alone = true
-	for _, n := range nodes {
-		n.Close()
-	}
-	b := r.build(r.config("b"))
-	ctx, cancel := context.WithCancel(t.Context())
-	failed := make(chan error, 1)
-	go func() { failed <- b.Start(ctx) }()
-	r.log("b").wait(t, "warn", "no peer that this node knew could be joined", r.addrs["a"])
-	if ready, why := b.Ready(); ready || !strings.Contains(why, "the peer in the notebook") {
-		t.Errorf("ready: %v, %q", ready, why)
-	}
-	cancel()
-	if err := await(t, "the end of Start", failed); !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "known peer a") {
-		t.Errorf("Start gives %v", err)
-	}
-	r.books["b"].has(t, "a") // it forgets nobody for not being there
+	testcluster.Run(t, func(t *testing.T) {
+		r := newRemembering(t)
+		nodes := r.cluster("a", "b")
+		r.books["b"].has(t, "a")
+		r.alone = true
+		for _, n := range nodes {
+			n.Close()
+		}
+		b := r.build(r.config("b"))
+		ctx, cancel := context.WithCancel(t.Context())
+		failed := make(chan error, 1)
+		go func() { failed <- b.Start(ctx) }()
+		r.log("b").wait(t, "warn", "no peer that this node knew could be joined", r.addrs["a"])
+		if ready, why := b.Ready(); ready || !strings.Contains(why, "the peer in the notebook") {
+			t.Errorf("ready: %v, %q", ready, why)
+		}
+		cancel()
+		if err := await(t, "the end of Start", failed); !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "known peer a") {
+			t.Errorf("Start gives %v", err)
+		}
+		r.books["b"].has(t, "a") // it forgets nobody for not being there
 
-	r.books["b"].peers = nil // as somebody who knows that a is gone for good does
-	b = r.start("b")
-	r.alone = false
-	a := r.start("a")
-	agree(t, a, b)
-	r.books["b"].has(t, "a")
-	if err := a.Stop(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	r.books["b"].has(t)
-	r.alone = true
-	b.Close()
-	agree(t, r.start("b"))
+		r.books["b"].peers = nil // as somebody who knows that a is gone for good does
+		b = r.start("b")
+		r.alone = false
+		a := r.start("a")
+		agree(t, a, b)
+		r.books["b"].has(t, "a")
+		if err := a.Stop(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		r.books["b"].has(t)
+		r.alone = true
+		b.Close()
+		agree(t, r.start("b"))
+	})
 }
 
 // Nodes that leave together remember each other. The last one to stop does not forget the others
 // because they left.
 func TestLeavingTogether(t *testing.T) {
-	t.Parallel()
-	r := newRemembering(t)
-	nodes := r.cluster("a", "b", "c")
-	for name, others := range map[string][]string{"a": {"b", "c"}, "b": {"a", "c"}, "c": {"a", "b"}} {
-		r.books[name].has(t, others...)
-	}
-	for _, n := range nodes {
-		n.life.stop() // all are told before any has left
-	}
-	for _, n := range nodes {
-		n.leave(t.Context(), n.routing.cluster.Load())
-	}
-	for _, n := range nodes {
-		n.shut(t.Context())
-	}
-	for name, others := range map[string][]string{"a": {"b", "c"}, "b": {"a", "c"}, "c": {"a", "b"}} {
-		r.books[name].has(t, others...)
-	}
+	testcluster.Run(t, func(t *testing.T) {
+		r := newRemembering(t)
+		nodes := r.cluster("a", "b", "c")
+		for name, others := range map[string][]string{"a": {"b", "c"}, "b": {"a", "c"}, "c": {"a", "b"}} {
+			r.books[name].has(t, others...)
+		}
+		for _, n := range nodes {
+			n.life.stop() // all are told before any has left
+		}
+		for _, n := range nodes {
+			n.leave(t.Context(), n.routing.cluster.Load())
+		}
+		for _, n := range nodes {
+			n.shut(t.Context())
+		}
+		for name, others := range map[string][]string{"a": {"b", "c"}, "b": {"a", "c"}, "c": {"a", "b"}} {
+			r.books[name].has(t, others...)
+		}
+	})
 }
 
 // Save is called when something has changed, at most once a second. It is called again some

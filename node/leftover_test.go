@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -37,100 +38,99 @@ func keptByEach(f func(), n int) float64 {
 // calls to another node, to the same node, from a client, and over MessagePack-RPC. It does not
 // matter which side ended the stream, or whether the caller received to the end.
 func TestEndedCallsKeepNothing(t *testing.T) {
-	l := newLab(t)
-	nodes := l.cluster("a", "b")
-	for _, n := range nodes {
-		handleSums(n)
-	}
-	client := dial(t, nodes[1], ClientConfig{HomeOnly: true})
-	if _, err := work.Call(t.Context(), client, &job{}); err != nil { // from now on it follows the members
-		t.Fatal(err)
-	}
-	foreign := dialForeign(t, nodes[0])
-	if code, _ := foreign.ask("mesh.Ping"); code != "OK" { // silent, it would be cut before its turn
-		t.Fatal(code)
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	begin := func(c rpc.StreamCaller, to rpc.CallOption, opts ...rpc.CallOption) *rpc.ClientStream[countRequest, countReply] {
-		s, err := sums.Open(ctx, c, append(opts, to)...)
-		if err != nil {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		nodes := l.cluster("a", "b")
+		for _, n := range nodes {
+			handleSums(n)
+		}
+		client := dial(t, nodes[1], ClientConfig{HomeOnly: true})
+		if _, err := work.Call(t.Context(), client, &job{}); err != nil { // from now on it follows the members
 			t.Fatal(err)
 		}
-		return s
-	}
-	ways := map[string]func(){
-		"MessagePack-RPC": func() {
-			if code, _ := foreign.ask("mesh.Ping"); code != "OK" {
-				t.Fatal(code)
-			}
-		},
-	}
-	for name, c := range map[string]struct {
-		from interface {
-			rpc.Caller
-			rpc.StreamCaller
+		foreign := dialForeign(t, nodes[0])
+		if code, _ := foreign.ask("mesh.Ping"); code != "OK" { // silent, it would be cut before its turn
+			t.Fatal(code)
 		}
-		to, stream rpc.CallOption
-	}{
-		"remote": {nodes[0], rpc.Peer("b"), rpc.Peer("b")},
-		"local":  {nodes[0], rpc.Peer("a"), rpc.Peer("a")},
-		"client": {client, rpc.Peer("b"), rpc.Any("")},
-	} {
-		ways["call, "+name] = func() {
-			if _, err := work.Call(ctx, c.from, &job{}, c.to); err != nil {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		begin := func(c rpc.StreamCaller, to rpc.CallOption, opts ...rpc.CallOption) *rpc.ClientStream[countRequest, countReply] {
+			s, err := sums.Open(ctx, c, append(opts, to)...)
+			if err != nil {
 				t.Fatal(err)
 			}
+			return s
 		}
-		ways["stream ended by its server, "+name] = func() {
-			s := begin(c.from, c.stream)
-			if err := s.Send(&countRequest{N: -1}); err != nil {
-				t.Fatal(err)
-			}
-			for {
-				if err := s.Send(&countRequest{}); err != nil {
-					return // it has ended, and that is all we want to know
+		ways := map[string]func(){
+			"MessagePack-RPC": func() {
+				if code, _ := foreign.ask("mesh.Ping"); code != "OK" {
+					t.Fatal(code)
 				}
-				runtime.Gosched()
-			}
+			},
 		}
-		ways["stream received to the end, "+name] = func() {
-			s := begin(c.from, c.stream)
-			if err := s.CloseSend(); err != nil {
-				t.Fatal(err)
+		for name, c := range map[string]struct {
+			from interface {
+				rpc.Caller
+				rpc.StreamCaller
 			}
-			if _, err := s.Recv(); err != io.EOF {
-				t.Fatal(err)
+			to, stream rpc.CallOption
+		}{
+			"remote": {nodes[0], rpc.Peer("b"), rpc.Peer("b")},
+			"local":  {nodes[0], rpc.Peer("a"), rpc.Peer("a")},
+			"client": {client, rpc.Peer("b"), rpc.Any("")},
+		} {
+			ways["call, "+name] = func() {
+				if _, err := work.Call(ctx, c.from, &job{}, c.to); err != nil {
+					t.Fatal(err)
+				}
 			}
+			ways["stream ended by its server, "+name] = func() {
+				s := begin(c.from, c.stream)
+				if err := s.Send(&countRequest{N: -1}); err != nil {
+					t.Fatal(err)
+				}
+				for {
+					if err := s.Send(&countRequest{}); err != nil {
+						return // it has ended, and that is all we want to know
+					}
+					<-time.After(testcluster.Latency)
+				}
+			}
+			ways["stream received to the end, "+name] = func() {
+				s := begin(c.from, c.stream)
+				if err := s.CloseSend(); err != nil {
+					t.Fatal(err)
+				}
+				if _, err := s.Recv(); err != io.EOF {
+					t.Fatal(err)
+				}
+			}
+			ways["stream past its deadline, "+name] = func() {
+				s, err := sums.Open(ctx, c.from, c.stream, rpc.Timeout(5*time.Millisecond))
+				if err == nil {
+					_, err = s.Recv()
+				}
+				if rpc.CodeOf(err) != rpc.DeadlineExceeded {
+					t.Fatal(err)
+				}
+			}
+			ways["stream closed, "+name] = func() { begin(c.from, c.stream).Close() }
 		}
-		ways["stream past its deadline, "+name] = func() {
-			s, err := sums.Open(ctx, c.from, c.stream, rpc.Timeout(5*time.Millisecond))
-			if err == nil {
-				_, err = s.Recv()
-			}
-			if rpc.CodeOf(err) != rpc.DeadlineExceeded { // on a busy machine Open's
-				t.Fatal(err)
-			}
-		}
-		ways["stream closed, "+name] = func() { begin(c.from, c.stream).Close() }
-	}
-	for name, run := range ways {
-		t.Run(name, func(t *testing.T) {
+		for name, run := range ways {
 			quiet := func() {
 				run()
 				eventually(t, "handlers end", func() error { return busy(nodes) })
 			}
 			var sizes []float64
 			// Gossip and the runtime's caches add bytes that do not grow with n. What is kept does.
-			for n := 25; n <= 800; n *= 2 {
+			for n := 25; n <= 800 && (n == 25 || slices.Min(sizes) > 200); n *= 2 {
 				sizes = append(sizes, keptByEach(quiet, n))
-				if slices.Min(sizes) <= 200 {
-					return
-				}
 			}
-			t.Errorf("each keeps %.0f bytes", sizes)
-		})
-	}
+			if slices.Min(sizes) > 200 {
+				t.Errorf("%s: each keeps %.0f bytes", name, sizes)
+			}
+		}
+	})
 }
 
 // busy reports whether some node still serves calls of others, apart from the client that follows

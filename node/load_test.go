@@ -6,7 +6,9 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -93,17 +95,19 @@ func stopNode(t *testing.T, n *Node) {
 
 // Joins and graceful leaves lose no call and execute none twice.
 func TestJoinAndLeaveUnderLoad(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	nodes := l.cluster("a", "b", "c")
-	ld := newLoad(t, "", nodes[0], nodes[1])
-	d := l.start("d")
-	agree(t, nodes[0], nodes[1], nodes[2], d)
-	ld.more(t, 200)
-	stopNode(t, nodes[2])
-	ld.more(t, 200)
-	stopNode(t, d)
-	ld.more(t, 200)
-	ld.end(t, l)
-	agree(t, nodes[:2]...)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		l.slowLinks(2 * time.Millisecond)
+		nodes := l.cluster("a", "b", "c")
+		ld := newLoad(t, "", nodes[0], nodes[1])
+		d := l.start("d")
+		agree(t, nodes[0], nodes[1], nodes[2], d)
+		ld.more(t, 200)
+		stopNode(t, nodes[2])
+		ld.more(t, 200)
+		stopNode(t, d)
+		ld.more(t, 200)
+		ld.end(t, l)
+		agree(t, nodes[:2]...)
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -29,7 +30,7 @@ func tellingLab(t *testing.T) (a, b *Node, infos chan rpc.Info) {
 				note(ctx)
 				return nil, nil
 			}
-			c, err := Dial(ctx, n.Addr().String(), ClientConfig{})
+			c, err := Dial(ctx, n.Addr().String(), ClientConfig{Network: l.Network("client")})
 			if err != nil {
 				return nil, err
 			}
@@ -51,76 +52,78 @@ func tellingLab(t *testing.T) (a, b *Node, infos chan rpc.Info) {
 
 // What a caller says of a call reaches the handler, whoever calls and in whatever way.
 func TestCallsAreToldOf(t *testing.T) {
-	t.Parallel()
-	a, _, infos := tellingLab(t)
-	client := dial(t, a, ClientConfig{})
-	remote, here := rpc.Key(keysOf(a, "b", 1)[0]), rpc.Key(keysOf(a, "a", 1)[0])
-	type caller interface {
-		rpc.Caller
-		rpc.StreamCaller
-	}
-	open := func(c caller, opts ...rpc.CallOption) error {
-		s, err := tellingStream.Open(t.Context(), c, opts...)
-		if err == nil {
-			_, _ = s.Recv() // io.EOF
-			s.Close()
-			return nil
+	testcluster.Run(t, func(t *testing.T) {
+		a, _, infos := tellingLab(t)
+		client := dial(t, a, ClientConfig{})
+		remote, here := rpc.Key(keysOf(a, "b", 1)[0]), rpc.Key(keysOf(a, "a", 1)[0])
+		type caller interface {
+			rpc.Caller
+			rpc.StreamCaller
 		}
-		return err
-	}
-	for from, c := range map[string]caller{"node": a, "client": client} {
-		for _, way := range []struct {
-			what string
-			make func(...rpc.CallOption) error
-			to   []rpc.CallOption
-		}{
-			{"call", func(o ...rpc.CallOption) error { return errOf(telling.Call(t.Context(), c, nil, o...)) }, []rpc.CallOption{rpc.Any(""), rpc.Peer("a"), rpc.Peer("b"), remote, here}},
-			{"send", func(o ...rpc.CallOption) error { return telling.Send(t.Context(), c, nil, o...) }, []rpc.CallOption{rpc.Any(""), rpc.Peer("a"), rpc.Peer("b"), remote, here}},
-			{"gather", func(o ...rpc.CallOption) error { return errOf(telling.Gather(t.Context(), c, nil, o...)) }, []rpc.CallOption{rpc.Owners("k", 1)}},
-			{"stream", func(o ...rpc.CallOption) error { return open(c, o...) }, []rpc.CallOption{rpc.Any(""), rpc.Peer("a"), rpc.Peer("b"), remote, here}},
-		} {
-			for i, to := range way.to {
-				if from == "client" && way.what == "stream" && i > 0 {
-					continue // clients stream with the node that they are connected to
-				}
-				for want, say := range map[rpc.Priority][]rpc.CallOption{
-					rpc.Sheddable: nil, rpc.Critical: {rpc.AtPriority(rpc.Critical)}, rpc.PriorityDefault: {rpc.AtPriority(rpc.PriorityDefault)},
-				} {
-					if err := way.make(append(say, to, rpc.WithMetadata("k", "v"))...); err != nil {
-						t.Fatalf("%s of a %s, %d: %v", way.what, from, i, err)
+		open := func(c caller, opts ...rpc.CallOption) error {
+			s, err := tellingStream.Open(t.Context(), c, opts...)
+			if err == nil {
+				_, _ = s.Recv() // io.EOF
+				s.Close()
+				return nil
+			}
+			return err
+		}
+		for from, c := range map[string]caller{"node": a, "client": client} {
+			for _, way := range []struct {
+				what string
+				make func(...rpc.CallOption) error
+				to   []rpc.CallOption
+			}{
+				{"call", func(o ...rpc.CallOption) error { return errOf(telling.Call(t.Context(), c, nil, o...)) }, []rpc.CallOption{rpc.Any(""), rpc.Peer("a"), rpc.Peer("b"), remote, here}},
+				{"send", func(o ...rpc.CallOption) error { return telling.Send(t.Context(), c, nil, o...) }, []rpc.CallOption{rpc.Any(""), rpc.Peer("a"), rpc.Peer("b"), remote, here}},
+				{"gather", func(o ...rpc.CallOption) error { return errOf(telling.Gather(t.Context(), c, nil, o...)) }, []rpc.CallOption{rpc.Owners("k", 1)}},
+				{"stream", func(o ...rpc.CallOption) error { return open(c, o...) }, []rpc.CallOption{rpc.Any(""), rpc.Peer("a"), rpc.Peer("b"), remote, here}},
+			} {
+				for i, to := range way.to {
+					if from == "client" && way.what == "stream" && i > 0 {
+						continue // clients stream with the node that they are connected to
 					}
-					if got := await(t, "the handler", infos); got.Priority != want || got.Attempt != 0 || !maps.Equal(got.Metadata, rpc.Metadata{"k": "v"}) {
-						t.Errorf("%s of a %s, %d: the handler knows %+v, want priority %v", way.what, from, i, got, want)
+					for want, say := range map[rpc.Priority][]rpc.CallOption{
+						rpc.Sheddable: nil, rpc.Critical: {rpc.AtPriority(rpc.Critical)}, rpc.PriorityDefault: {rpc.AtPriority(rpc.PriorityDefault)},
+					} {
+						if err := way.make(append(say, to, rpc.WithMetadata("k", "v"))...); err != nil {
+							t.Fatalf("%s of a %s, %d: %v", way.what, from, i, err)
+						}
+						if got := await(t, "the handler", infos); got.Priority != want || got.Attempt != 0 || !maps.Equal(got.Metadata, rpc.Metadata{"k": "v"}) {
+							t.Errorf("%s of a %s, %d: the handler knows %+v, want priority %v", way.what, from, i, got, want)
+						}
 					}
 				}
 			}
 		}
-	}
+	})
 }
 
 // Calls that a handler makes through a client, and those of MessagePack-RPC clients, have a
 // priority like others.
 func TestPriorityByOtherWays(t *testing.T) {
-	t.Parallel()
-	a, _, infos := tellingLab(t)
-	for _, owner := range []string{"a", "b"} {
-		req := &job{Do: "through a client", Key: keysOf(a, owner, 1)[0]}
-		for want, say := range map[rpc.Priority][]rpc.CallOption{rpc.Sheddable: nil, rpc.Critical: {rpc.AtPriority(rpc.Critical)}} {
-			if _, err := telling.Call(t.Context(), a, req, append(say, rpc.Peer("a"))...); err != nil {
-				t.Fatal(err)
+	testcluster.Run(t, func(t *testing.T) {
+		a, _, infos := tellingLab(t)
+		for _, owner := range []string{"a", "b"} {
+			req := &job{Do: "through a client", Key: keysOf(a, owner, 1)[0]}
+			for want, say := range map[rpc.Priority][]rpc.CallOption{rpc.Sheddable: nil, rpc.Critical: {rpc.AtPriority(rpc.Critical)}} {
+				if _, err := telling.Call(t.Context(), a, req, append(say, rpc.Peer("a"))...); err != nil {
+					t.Fatal(err)
+				}
+				if got := await(t, "the handler", infos); got.Priority != want {
+					t.Errorf("a client of a handler, to %s: priority %v, want %v", owner, got.Priority, want)
+				}
 			}
-			if got := await(t, "the handler", infos); got.Priority != want {
-				t.Errorf("a client of a handler, to %s: priority %v, want %v", owner, got.Priority, want)
+		}
+		f := dialForeign(t, a)
+		for _, peer := range []string{"a", "b"} {
+			if code, _ := f.ask(telling.Name(), map[string]any{}, map[string]any{"peer": peer}); code != "OK" {
+				t.Fatal(errors.New(code))
+			}
+			if got := await(t, "the handler", infos); got.Priority != rpc.Sheddable {
+				t.Errorf("MessagePack-RPC, to %s: priority %v", peer, got.Priority)
 			}
 		}
-	}
-	f := dialForeign(t, a)
-	for _, peer := range []string{"a", "b"} {
-		if code, _ := f.ask(telling.Name(), map[string]any{}, map[string]any{"peer": peer}); code != "OK" {
-			t.Fatal(errors.New(code))
-		}
-		if got := await(t, "the handler", infos); got.Priority != rpc.Sheddable {
-			t.Errorf("MessagePack-RPC, to %s: priority %v", peer, got.Priority)
-		}
-	}
+	})
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5"
 
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -23,11 +24,7 @@ type mprpcClient struct {
 
 func dialForeign(t *testing.T, n *Node) *mprpcClient {
 	t.Helper()
-	nc, err := net.Dial("tcp", n.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	return newForeign(t, nc)
+	return newForeign(t, connect(t, n))
 }
 
 func newForeign(t *testing.T, nc net.Conn) *mprpcClient {
@@ -79,97 +76,100 @@ func (c *mprpcClient) answer() (code string, result map[string]any) {
 
 // A foreign client reaches owners, peers and any node through one of them.
 func TestForeignCalls(t *testing.T) {
-	t.Parallel()
-	type m = map[string]any
-	l := newLab(t)
-	nodes := l.cluster("a", "b", "c")
-	a := nodes[0]
-	solo := rpc.NewMethod[[]byte, []byte]("lab.Solo")
-	solo.Handle(nodes[2], func(_ context.Context, req *[]byte) (*[]byte, error) { return req, nil })
-	c := dialForeign(t, a)
-	for _, owner := range []string{"a", "b", "c"} {
-		for _, key := range keysOf(a, owner, 3) {
-			code, got := c.ask("lab.Work", m{"Key": key, "Data": []byte("x")}, m{"key": key})
-			if code != "OK" || got["Node"] != owner || got["Keyed"] != true || got["Data"] != "x" {
-				t.Errorf("key %q of %s: %s, %v", key, owner, code, got)
+	testcluster.Run(t, func(t *testing.T) {
+		type m = map[string]any
+		l := newLab(t)
+		nodes := l.cluster("a", "b", "c")
+		a := nodes[0]
+		solo := rpc.NewMethod[[]byte, []byte]("lab.Solo")
+		solo.Handle(nodes[2], func(_ context.Context, req *[]byte) (*[]byte, error) { return req, nil })
+		c := dialForeign(t, a)
+		for _, owner := range []string{"a", "b", "c"} {
+			for _, key := range keysOf(a, owner, 3) {
+				code, got := c.ask("lab.Work", m{"Key": key, "Data": []byte("x")}, m{"key": key})
+				if code != "OK" || got["Node"] != owner || got["Keyed"] != true || got["Data"] != "x" {
+					t.Errorf("key %q of %s: %s, %v", key, owner, code, got)
+				}
+				if ran := l.executed(key); len(ran) != 1 {
+					t.Errorf("key %q ran on %v", key, ran)
+				}
 			}
-			if ran := l.executed(key); len(ran) != 1 {
-				t.Errorf("key %q ran on %v", key, ran)
+			code, got := c.ask("lab.Work", nil, m{"peer": owner})
+			if code != "OK" || got["Node"] != owner || got["Keyed"] != false {
+				t.Errorf("peer %s: %s, %v", owner, code, got)
+			}
+			if code, got := c.ask("lab.Work"); code != "OK" || got["Node"] != "a" {
+				t.Errorf("served here: %s, %v", code, got)
 			}
 		}
-		code, got := c.ask("lab.Work", nil, m{"peer": owner})
-		if code != "OK" || got["Node"] != owner || got["Keyed"] != false {
-			t.Errorf("peer %s: %s, %v", owner, code, got)
+		if code, _ := c.ask("lab.Solo", []byte("x")); code != "OK" {
+			t.Errorf("served by one other: %s", code)
 		}
-		if code, got := c.ask("lab.Work"); code != "OK" || got["Node"] != "a" {
-			t.Errorf("served here: %s, %v", code, got)
+		for what, code := range map[string]string{
+			"lab.Nope": "Unimplemented", "lab Work": "InvalidArgument", "lab.Safe": "OK",
+		} {
+			if got, _ := c.ask(what); got != code {
+				t.Errorf("%s: %s, want %s", what, got, code)
+			}
 		}
-	}
-	if code, _ := c.ask("lab.Solo", []byte("x")); code != "OK" {
-		t.Errorf("served by one other: %s", code)
-	}
-	for what, code := range map[string]string{
-		"lab.Nope": "Unimplemented", "lab Work": "InvalidArgument", "lab.Safe": "OK",
-	} {
-		if got, _ := c.ask(what); got != code {
-			t.Errorf("%s: %s, want %s", what, got, code)
+		if code, _ := c.ask("lab.Work", nil, m{"peer": "z"}); code != "NotFound" {
+			t.Errorf("unknown peer: %s", code)
 		}
-	}
-	if code, _ := c.ask("lab.Work", nil, m{"peer": "z"}); code != "NotFound" {
-		t.Errorf("unknown peer: %s", code)
-	}
-	stats := a.Stats()
-	if stats["mprpc_conns"] != 1 || stats["mprpc_calls"] != 20 || stats["mprpc_errors"] != 3 {
-		t.Errorf("counters %v", stats)
-	}
+		stats := a.Stats()
+		if stats["mprpc_conns"] != 1 || stats["mprpc_calls"] != 20 || stats["mprpc_errors"] != 3 {
+			t.Errorf("counters %v", stats)
+		}
+	})
 }
 
 // A leaving node answers the calls that its foreign clients have already sent.
 func TestForeignDrain(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	running, release := make(chan struct{}, 8), make(chan struct{})
-	l.do["block"] = func(_ context.Context, n *Node, _ *job) (*report, error) {
-		running <- struct{}{}
-		<-release
-		return &report{Node: n.Name()}, nil
-	}
-	nodes := l.cluster("a", "b")
-	a := nodes[0]
-	c := dialForeign(t, a)
-	for i, peer := range []string{"a", "b"} {
-		c.send(0, i, "lab.Work", []any{map[string]any{"Do": "block"}, map[string]any{"peer": peer}})
-	}
-	await(t, "one call runs", running)
-	await(t, "both calls run", running)
-	stopped := make(chan error, 1)
-	go func() { stopped <- a.Stop(t.Context()) }()
-	eventually(t, "it drains", func() error {
-		if nodes[1].Table().Has("a") {
-			return fmt.Errorf("b still routes to a")
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		running, release := make(chan struct{}, 8), make(chan struct{})
+		l.do["block"] = func(_ context.Context, n *Node, _ *job) (*report, error) {
+			running <- struct{}{}
+			<-release
+			return &report{Node: n.Name()}, nil
 		}
-		return nil
+		nodes := l.cluster("a", "b")
+		a := nodes[0]
+		c := dialForeign(t, a)
+		for i, peer := range []string{"a", "b"} {
+			c.send(0, i, "lab.Work", []any{map[string]any{"Do": "block"}, map[string]any{"peer": peer}})
+		}
+		await(t, "one call runs", running)
+		await(t, "both calls run", running)
+		stopped := make(chan error, 1)
+		go func() { stopped <- a.Stop(t.Context()) }()
+		eventually(t, "it drains", func() error {
+			if nodes[1].Table().Has("a") {
+				return fmt.Errorf("b still routes to a")
+			}
+			return nil
+		})
+		close(release)
+		for range 2 {
+			if code, _ := c.answer(); code != "OK" {
+				t.Errorf("a call that was under way: %s", code)
+			}
+		}
+		if _, err := c.Read(make([]byte, 1)); err != io.EOF {
+			t.Errorf("then the client sees %v", err)
+		}
+		_ = c.Close()
+		if err := await(t, "Stop", stopped); err != nil {
+			t.Errorf("Stop: %v", err)
+		}
 	})
-	close(release)
-	for range 2 {
-		if code, _ := c.answer(); code != "OK" {
-			t.Errorf("a call that was under way: %s", code)
-		}
-	}
-	if _, err := c.Read(make([]byte, 1)); err != io.EOF {
-		t.Errorf("then the client sees %v", err)
-	}
-	_ = c.Close()
-	if err := await(t, "Stop", stopped); err != nil {
-		t.Errorf("Stop: %v", err)
-	}
 }
 
 // A node that is configured without such clients hangs up on them.
 func TestNoForeignClients(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	l.edit = func(cfg *Config) { cfg.NoMsgpackRPC = true }
-	a := l.start("a")
-	countedOnce(t, a, "a client", "\x94\x00\x01\xa5hello\x90", "streams_refused")
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		l.edit = func(cfg *Config) { cfg.NoMsgpackRPC = true }
+		a := l.start("a")
+		countedOnce(t, a, "a client", "\x94\x00\x01\xa5hello\x90", "streams_refused")
+	})
 }

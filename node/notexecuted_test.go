@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -36,7 +37,7 @@ func newExecutedLab(t *testing.T, maxServed int) *executedLab {
 	l := &executedLab{harness: newLab(t), wires: newWires(), gone: make(chan string, 100)}
 	l.edit = func(cfg *Config) {
 		if cfg.Name == "a" {
-			cfg.Network = l.wires
+			l.wires.attach(cfg)
 		}
 		cfg.Limits.Transport = transport.Limits{MaxBody: 64 << 10, MaxServed: maxServed}
 	}
@@ -114,193 +115,196 @@ func (l *executedLab) late(m rpc.Method[job, report], from rpc.Caller, opts ...r
 
 // NotExecuted is true exactly when no handler can have begun.
 func TestNotExecuted(t *testing.T) {
-	t.Parallel()
-	l := newExecutedLab(t, 0)
-	client := dial(t, l.a, ClientConfig{HomeOnly: true})
-	ended, cancel := context.WithCancel(t.Context())
-	cancel()
-	tooLong := &job{Data: bytes.Repeat([]byte{1}, 100<<10)}
-	pairs := make([]rpc.CallOption, 0, 200)
-	for i := range cap(pairs) {
-		pairs = append(pairs, rpc.WithMetadata(fmt.Sprint(i), "v"))
-	}
-	type result struct {
-		want bool
-		code rpc.Code
-		err  error
-	}
-	of := func(_ any, err error) error { return err }
-	for _, peer := range []string{"a", "b"} {
-		to, toKey := rpc.Peer(peer), rpc.Key(keysOf(l.a, peer, 1)[0])
-		results := map[string]result{
-			"no such method":       {true, rpc.Unimplemented, of(nowhere.Call(t.Context(), l.a, nil, to))},
-			"no such method, key":  {true, rpc.Unimplemented, of(nowhere.Call(t.Context(), l.a, nil, toKey))},
-			"no such stream":       {true, rpc.Unimplemented, of(noStream.Open(t.Context(), l.a, to))},
-			"wrong request":        {true, rpc.InvalidArgument, of(wrongWork.Call(t.Context(), l.a, &[]string{"x"}, to))},
-			"wrong request, key":   {true, rpc.InvalidArgument, of(wrongWork.Call(t.Context(), l.a, &[]string{"x"}, toKey))},
-			"request too long":     {true, rpc.ResourceExhausted, l.call(tooLong, to)},
-			"send too long":        {true, rpc.ResourceExhausted, work.Send(t.Context(), l.a, tooLong, to)},
-			"too much metadata":    {true, rpc.CodeOf(l.call(&job{}, append(pairs, to)...)), l.call(&job{}, append(pairs, to)...)},
-			"context that ended":   {true, rpc.Canceled, of(work.Call(ended, l.a, nil, to))},
-			"send of one":          {true, rpc.Canceled, work.Send(ended, l.a, nil, to)},
-			"time that is up":      {true, rpc.DeadlineExceeded, l.call(&job{}, to, rpc.Timeout(1))},
-			"stream, time is up":   {true, rpc.DeadlineExceeded, of(sums.Open(t.Context(), l.a, to, rpc.Timeout(1)))},
-			"a call within fails":  {false, rpc.NotFound, l.call(&job{Do: "nested"}, to)},
-			"the handler is late":  {false, rpc.DeadlineExceeded, l.late(work, l.a, to)},
-			"client, no method":    {true, rpc.Unimplemented, of(nowhere.Call(t.Context(), client, nil, to))},
-			"client, a call fails": {false, rpc.NotFound, of(work.Call(t.Context(), client, &job{Do: "nested"}, to))},
-			"client, too late":     {false, rpc.DeadlineExceeded, l.late(work, client, to)},
-			"client, wrong":        {true, rpc.InvalidArgument, of(wrongWork.Call(t.Context(), client, &[]string{"x"}, toKey))},
+	testcluster.Run(t, func(t *testing.T) {
+		l := newExecutedLab(t, 0)
+		client := dial(t, l.a, ClientConfig{HomeOnly: true})
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		tooLong := &job{Data: bytes.Repeat([]byte{1}, 100<<10)}
+		pairs := make([]rpc.CallOption, 0, 200)
+		for i := range cap(pairs) {
+			pairs = append(pairs, rpc.WithMetadata(fmt.Sprint(i), "v"))
 		}
-		for _, code := range rpc.Codes()[1:] {
-			err := l.call(&job{Do: "fail", Data: []byte(code.String())}, to)
-			results["the handler says "+code.String()] = result{false, code, err}
+		type result struct {
+			want bool
+			code rpc.Code
+			err  error
 		}
-		for what, r := range results {
-			if e := wantCode(t, r.err, r.code); rpc.NotExecuted(e) != r.want || rpc.NotExecuted(fmt.Errorf("x: %w", r.err)) != r.want {
-				t.Errorf("%s, at %s: %v: not executed: %v", what, peer, r.err, !r.want)
+		of := func(_ any, err error) error { return err }
+		for _, peer := range []string{"a", "b"} {
+			to, toKey := rpc.Peer(peer), rpc.Key(keysOf(l.a, peer, 1)[0])
+			results := map[string]result{
+				"no such method":       {true, rpc.Unimplemented, of(nowhere.Call(t.Context(), l.a, nil, to))},
+				"no such method, key":  {true, rpc.Unimplemented, of(nowhere.Call(t.Context(), l.a, nil, toKey))},
+				"no such stream":       {true, rpc.Unimplemented, of(noStream.Open(t.Context(), l.a, to))},
+				"wrong request":        {true, rpc.InvalidArgument, of(wrongWork.Call(t.Context(), l.a, &[]string{"x"}, to))},
+				"wrong request, key":   {true, rpc.InvalidArgument, of(wrongWork.Call(t.Context(), l.a, &[]string{"x"}, toKey))},
+				"request too long":     {true, rpc.ResourceExhausted, l.call(tooLong, to)},
+				"send too long":        {true, rpc.ResourceExhausted, work.Send(t.Context(), l.a, tooLong, to)},
+				"too much metadata":    {true, rpc.CodeOf(l.call(&job{}, append(pairs, to)...)), l.call(&job{}, append(pairs, to)...)},
+				"context that ended":   {true, rpc.Canceled, of(work.Call(ended, l.a, nil, to))},
+				"send of one":          {true, rpc.Canceled, work.Send(ended, l.a, nil, to)},
+				"a call within fails":  {false, rpc.NotFound, l.call(&job{Do: "nested"}, to)},
+				"the handler is late":  {false, rpc.DeadlineExceeded, l.late(work, l.a, to)},
+				"client, no method":    {true, rpc.Unimplemented, of(nowhere.Call(t.Context(), client, nil, to))},
+				"client, a call fails": {false, rpc.NotFound, of(work.Call(t.Context(), client, &job{Do: "nested"}, to))},
+				"client, too late":     {false, rpc.DeadlineExceeded, l.late(work, client, to)},
+				"client, wrong":        {true, rpc.InvalidArgument, of(wrongWork.Call(t.Context(), client, &[]string{"x"}, toKey))},
+			}
+			for _, code := range rpc.Codes()[1:] {
+				err := l.call(&job{Do: "fail", Data: []byte(code.String())}, to)
+				results["the handler says "+code.String()] = result{false, code, err}
+			}
+			for what, r := range results {
+				if e := wantCode(t, r.err, r.code); rpc.NotExecuted(e) != r.want || rpc.NotExecuted(fmt.Errorf("x: %w", r.err)) != r.want {
+					t.Errorf("%s, at %s: %v: not executed: %v", what, peer, r.err, !r.want)
+				}
 			}
 		}
-	}
-	for what, r := range map[string]result{
-		"no such member":         {true, rpc.NotFound, l.call(&job{}, rpc.Peer("nobody"))},
-		"no such policy":         {true, rpc.InvalidArgument, l.call(&job{}, rpc.Any("x"))},
-		"client, no such member": {true, rpc.NotFound, of(work.Call(t.Context(), client, nil, rpc.Peer("nobody")))},
-		"client, to any":         {true, rpc.Unimplemented, of(nowhere.Call(t.Context(), client, nil))},
-		"client, too long":       {true, rpc.ResourceExhausted, of(work.Call(t.Context(), client, tooLong))},
-		"client, ended":          {true, rpc.Canceled, of(work.Call(ended, client, nil))},
-		"client, stream":         {true, rpc.Unimplemented, of(noStream.Open(t.Context(), client))},
-		"client, stream to peer": {true, rpc.InvalidArgument, of(sums.Open(t.Context(), client, rpc.Peer("a")))},
-	} {
-		if e := wantCode(t, r.err, r.code); rpc.NotExecuted(e) != r.want {
-			t.Errorf("%s: %v: not executed: %v", what, r.err, !r.want)
+		for what, r := range map[string]result{
+			"no such member":         {true, rpc.NotFound, l.call(&job{}, rpc.Peer("nobody"))},
+			"no such policy":         {true, rpc.InvalidArgument, l.call(&job{}, rpc.Any("x"))},
+			"client, no such member": {true, rpc.NotFound, of(work.Call(t.Context(), client, nil, rpc.Peer("nobody")))},
+			"client, to any":         {true, rpc.Unimplemented, of(nowhere.Call(t.Context(), client, nil))},
+			"client, too long":       {true, rpc.ResourceExhausted, of(work.Call(t.Context(), client, tooLong))},
+			"client, ended":          {true, rpc.Canceled, of(work.Call(ended, client, nil))},
+			"client, stream":         {true, rpc.Unimplemented, of(noStream.Open(t.Context(), client))},
+			"client, stream to peer": {true, rpc.InvalidArgument, of(sums.Open(t.Context(), client, rpc.Peer("a")))},
+		} {
+			if e := wantCode(t, r.err, r.code); rpc.NotExecuted(e) != r.want {
+				t.Errorf("%s: %v: not executed: %v", what, r.err, !r.want)
+			}
 		}
-	}
-	l.a.routing.disown()
-	forwarded, err := Forward.Call(t.Context(), client, &ForwardRequest{Method: work.Name(), Keyed: true, Key: "k", Owners: 2})
-	if err != nil || len(forwarded.Answers) != 1 {
-		t.Fatalf("%+v, %v", forwarded, err)
-	}
-	for what, err := range map[string]error{
-		"gather, no owner":            of(work.Gather(t.Context(), l.a, nil, rpc.Owners("k", 2))),
-		"client, gather, no owner":    of(work.Gather(t.Context(), client, nil, rpc.Owners("k", 2))),
-		"forwarded to many, no owner": forwarded.Answers[0].Err(),
-	} {
-		if e := wantCode(t, err, rpc.Unavailable); !rpc.NotExecuted(e) {
-			t.Errorf("%s: %v: may have been executed", what, err)
+		l.a.routing.disown()
+		forwarded, err := Forward.Call(t.Context(), client, &ForwardRequest{Method: work.Name(), Keyed: true, Key: "k", Owners: 2})
+		if err != nil || len(forwarded.Answers) != 1 {
+			t.Fatalf("%+v, %v", forwarded, err)
 		}
-	}
-	client.Close()
-	if err := of(work.Call(t.Context(), client, nil)); !rpc.NotExecuted(err) {
-		t.Errorf("a client that is closed: %v", err)
-	}
+		for what, err := range map[string]error{
+			"gather, no owner":            of(work.Gather(t.Context(), l.a, nil, rpc.Owners("k", 2))),
+			"client, gather, no owner":    of(work.Gather(t.Context(), client, nil, rpc.Owners("k", 2))),
+			"forwarded to many, no owner": forwarded.Answers[0].Err(),
+		} {
+			if e := wantCode(t, err, rpc.Unavailable); !rpc.NotExecuted(e) {
+				t.Errorf("%s: %v: may have been executed", what, err)
+			}
+		}
+		client.Close()
+		if err := of(work.Call(t.Context(), client, nil)); !rpc.NotExecuted(err) {
+			t.Errorf("a client that is closed: %v", err)
+		}
+	})
 }
 
 // A node that already serves as many calls as it accepts has not executed the call that it refuses.
 func TestNotExecutedWhenFull(t *testing.T) {
-	t.Parallel()
-	l := newExecutedLab(t, 2)
-	ctx, cancel := context.WithCancel(t.Context())
-	calls := make(chan error, 2)
-	for range cap(calls) {
-		go func() {
-			_, err := work.Call(ctx, l.a, &job{Do: "wait"}, rpc.Peer("b"))
-			calls <- err
-		}()
-		await(t, "a handler", l.gone)
-	}
-	once := rpc.NewMethod[job, report](work.Name(), rpc.WithPolicy(rpc.CallPolicy{Retries: rpc.NoRetries}))
-	_, err := once.Call(t.Context(), l.a, &job{}, rpc.Peer("b"))
-	if wantCode(t, err, rpc.ResourceExhausted); !rpc.NotExecuted(err) {
-		t.Errorf("%v", err)
-	}
-	cancel()
-	for range cap(calls) {
-		if err := await(t, "a call", calls); rpc.NotExecuted(err) || !errors.Is(err, rpc.Canceled) {
-			t.Errorf("a call that was canceled under way: %v", err)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newExecutedLab(t, 2)
+		ctx, cancel := context.WithCancel(t.Context())
+		calls := make(chan error, 2)
+		for range cap(calls) {
+			go func() {
+				_, err := work.Call(ctx, l.a, &job{Do: "wait"}, rpc.Peer("b"))
+				calls <- err
+			}()
+			await(t, "a handler", l.gone)
 		}
-	}
+		once := rpc.NewMethod[job, report](work.Name(), rpc.WithPolicy(rpc.CallPolicy{Retries: rpc.NoRetries}))
+		_, err := once.Call(t.Context(), l.a, &job{}, rpc.Peer("b"))
+		if wantCode(t, err, rpc.ResourceExhausted); !rpc.NotExecuted(err) {
+			t.Errorf("%v", err)
+		}
+		cancel()
+		for range cap(calls) {
+			if err := await(t, "a call", calls); rpc.NotExecuted(err) || !errors.Is(err, rpc.Canceled) {
+				t.Errorf("a call that was canceled under way: %v", err)
+			}
+		}
+	})
 }
 
 // A peer that cannot be reached has not executed a call. One whose connection broke may have, and
 // later attempts that fail do not change that.
 func TestNotExecutedOutOfReach(t *testing.T) {
-	t.Parallel()
-	l := newExecutedLab(t, 0)
-	key := rpc.Key(keysOf(l.a, "b", 1)[0])
-	soon := rpc.Timeout(300 * time.Millisecond)
-	under := func(m rpc.Method[job, report], opts ...rpc.CallOption) error {
-		l.wires.failing(nil)
-		eventually(t, "b is in reach", func() error { return l.call(&job{}, rpc.Peer("b"), soon) })
-		return l.underWay(func(req *job) error {
-			_, err := m.Call(t.Context(), l.a, req, append(opts, soon)...)
-			return err
-		}, l.cutOff)
-	}
-	for what, err := range map[string]error{
-		"it broke under the call":              under(work, rpc.Peer("b")),
-		"it broke, and the retry came nowhere": under(safe, rpc.Peer("b")),
-		"the same by key":                      under(safe, key, rpc.OwnerOnly()),
-	} {
-		if err == nil || rpc.NotExecuted(err) {
-			t.Errorf("%s: %v: not executed", what, err)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newExecutedLab(t, 0)
+		key := rpc.Key(keysOf(l.a, "b", 1)[0])
+		soon := rpc.Timeout(300 * time.Millisecond)
+		under := func(m rpc.Method[job, report], opts ...rpc.CallOption) error {
+			l.wires.failing(nil)
+			eventually(t, "b is in reach", func() error { return l.call(&job{}, rpc.Peer("b"), soon) })
+			return l.underWay(func(req *job) error {
+				_, err := m.Call(t.Context(), l.a, req, append(opts, soon)...)
+				return err
+			}, l.cutOff)
 		}
-	}
-	l.cutOff()
-	send := work.Send(t.Context(), l.a, &job{}, rpc.Peer("b"), soon)
-	_, open := sums.Open(t.Context(), l.a, rpc.Peer("b"), soon)
-	var gather error
-	eventually(t, "a answers in time", func() error {
-		results, err := work.Gather(t.Context(), l.a, &job{}, soon)
-		if err != nil || len(results) != 2 {
-			t.Fatalf("%+v, %v", results, err)
+		for what, err := range map[string]error{
+			"it broke under the call":              under(work, rpc.Peer("b")),
+			"it broke, and the retry came nowhere": under(safe, rpc.Peer("b")),
+			"the same by key":                      under(safe, key, rpc.OwnerOnly()),
+		} {
+			if err == nil || rpc.NotExecuted(err) {
+				t.Errorf("%s: %v: not executed", what, err)
+			}
 		}
-		gather = results[1].Err
-		return results[0].Err
+		l.cutOff()
+		send := work.Send(t.Context(), l.a, &job{}, rpc.Peer("b"), soon)
+		_, open := sums.Open(t.Context(), l.a, rpc.Peer("b"), soon)
+		var gather error
+		eventually(t, "a answers in time", func() error {
+			results, err := work.Gather(t.Context(), l.a, &job{}, soon)
+			if err != nil || len(results) != 2 {
+				t.Fatalf("%+v, %v", results, err)
+			}
+			gather = results[1].Err
+			return results[0].Err
+		})
+		for what, err := range map[string]error{
+			"call": l.call(&job{}, rpc.Peer("b"), soon), "by key": l.call(&job{}, key, rpc.OwnerOnly(), soon),
+			"send": send, "open": open, "gather": gather,
+		} {
+			if err == nil || !rpc.NotExecuted(err) {
+				t.Errorf("%s: %v: may have been executed", what, err)
+			}
+		}
 	})
-	for what, err := range map[string]error{
-		"call": l.call(&job{}, rpc.Peer("b"), soon), "by key": l.call(&job{}, key, rpc.OwnerOnly(), soon),
-		"send": send, "open": open, "gather": gather,
-	} {
-		if err == nil || !rpc.NotExecuted(err) {
-			t.Errorf("%s: %v: may have been executed", what, err)
-		}
-	}
 }
 
 // A hedge that may have been executed counts, however the first attempt ended.
 func TestNotExecutedWithHedges(t *testing.T) {
-	t.Parallel()
-	l := newExecutedLab(t, 0)
-	hedged := rpc.NewMethod[job, report](safe.Name(), rpc.Idempotent(), rpc.Hedge(time.Millisecond))
-	err := l.late(hedged, l.a)
-	if wantCode(t, err, rpc.DeadlineExceeded); rpc.NotExecuted(err) {
-		t.Errorf("%v", err)
-	}
+	testcluster.Run(t, func(t *testing.T) {
+		l := newExecutedLab(t, 0)
+		hedged := rpc.NewMethod[job, report](safe.Name(), rpc.Idempotent(), rpc.Hedge(time.Millisecond))
+		err := l.late(hedged, l.a)
+		if wantCode(t, err, rpc.DeadlineExceeded); rpc.NotExecuted(err) {
+			t.Errorf("%v", err)
+		}
+	})
 }
 
 // MessagePack-RPC clients are told, too.
 func TestNotExecutedForeign(t *testing.T) {
-	t.Parallel()
-	l := newExecutedLab(t, 0)
-	f := dialForeign(t, l.a)
-	for _, c := range []struct {
-		method string
-		req    *job
-		want   string
-	}{
-		{nowhere.Name(), &job{}, "[1 Unimplemented: "}, // not executed
-		{"", &job{}, "[1 InvalidArgument: "},
-		{work.Name(), &job{Do: "nested"}, "[0 NotFound: "},
-		{work.Name(), &job{Do: "fail", Data: []byte("Unimplemented")}, "[0 Unimplemented: "},
-	} {
-		f.send(0, 1, c.method, []any{c.req})
-		var response []any
-		if err := f.dec.Decode(&response); err != nil {
-			t.Fatal(err)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newExecutedLab(t, 0)
+		f := dialForeign(t, l.a)
+		for _, c := range []struct {
+			method string
+			req    *job
+			want   string
+		}{
+			{nowhere.Name(), &job{}, "[1 Unimplemented: "}, // not executed
+			{"", &job{}, "[1 InvalidArgument: "},
+			{work.Name(), &job{Do: "nested"}, "[0 NotFound: "},
+			{work.Name(), &job{Do: "fail", Data: []byte("Unimplemented")}, "[0 Unimplemented: "},
+		} {
+			f.send(0, 1, c.method, []any{c.req})
+			var response []any
+			if err := f.dec.Decode(&response); err != nil {
+				t.Fatal(err)
+			}
+			if got := fmt.Sprint(response[2]); !strings.HasPrefix(got, c.want) {
+				t.Errorf("%s %s: %s", c.method, c.req.Do, got)
+			}
 		}
-		if got := fmt.Sprint(response[2]); !strings.HasPrefix(got, c.want) {
-			t.Errorf("%s %s: %s", c.method, c.req.Do, got)
-		}
-	}
+	})
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -36,48 +37,49 @@ func (l *attemptLog) Attempted(a rpc.Attempt) {
 // An observer is told of each attempt: of the redirect by a node that does not own the key, and of
 // the answer. One that panics does no harm.
 func TestAttemptsAreObserved(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	seen := &attemptLog{}
-	l.edit = func(cfg *Config) {
-		cfg.Interceptors.Client = append(cfg.Interceptors.Client, func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
-			if call.Spec.Name() == work.Name() {
-				call.Attempts = seen
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		seen := &attemptLog{}
+		l.edit = func(cfg *Config) {
+			cfg.Interceptors.Client = append(cfg.Interceptors.Client, func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
+				if call.Spec.Name() == work.Name() {
+					call.Attempts = seen
+				}
+				return next(ctx, call)
+			})
+		}
+		nodes := l.cluster("a", "b", "c")
+		a := nodes[0]
+		var key string
+		for _, key = range keysOf(nodes[1], "c", 50) {
+			persuade(t, a, "a", "b")
+			if _, believed := a.Table().Lookup(key); believed == "b" {
+				break
 			}
-			return next(ctx, call)
+		}
+		for _, seen.panic = range []bool{false, true} {
+			seen.all = nil
+			if _, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key)); err != nil {
+				t.Fatal(err)
+			}
+			if want := []string{"redirected b c", "answered c "}; !slices.Equal(seen.all, want) {
+				t.Errorf("%q, want %q", seen.all, want)
+			}
+		}
+		if got := a.Stats()["panics"]; got != 2 {
+			t.Errorf("%d panics are counted, want 2", got)
+		}
+		// The wait for the others to agree is told as well.
+		persuade(t, nodes[2], "b")
+		persuade(t, nodes[1], "c")
+		seen.panic, seen.all = false, nil
+		eventually(t, "a call that gets as far as the wait", func() error {
+			_, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key), rpc.Timeout(200*time.Millisecond))
+			if wantCode(t, err, rpc.DeadlineExceeded); !slices.Contains(seen.all, "waited  ") {
+				return fmt.Errorf("no wait among %q", seen.all)
+			}
+			return nil
 		})
-	}
-	nodes := l.cluster("a", "b", "c")
-	a := nodes[0]
-	var key string
-	for _, key = range keysOf(nodes[1], "c", 50) {
-		persuade(t, a, "a", "b")
-		if _, believed := a.Table().Lookup(key); believed == "b" {
-			break
-		}
-	}
-	for _, seen.panic = range []bool{false, true} {
-		seen.all = nil
-		if _, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key)); err != nil {
-			t.Fatal(err)
-		}
-		if want := []string{"redirected b c", "answered c "}; !slices.Equal(seen.all, want) {
-			t.Errorf("%q, want %q", seen.all, want)
-		}
-	}
-	if got := a.Stats()["panics"]; got != 2 {
-		t.Errorf("%d panics are counted, want 2", got)
-	}
-	// The wait for the others to agree is told as well.
-	persuade(t, nodes[2], "b")
-	persuade(t, nodes[1], "c")
-	seen.panic, seen.all = false, nil
-	eventually(t, "a call that gets as far as the wait", func() error {
-		_, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key), rpc.Timeout(200*time.Millisecond))
-		if wantCode(t, err, rpc.DeadlineExceeded); !slices.Contains(seen.all, "waited  ") {
-			return fmt.Errorf("no wait among %q", seen.all)
-		}
-		return nil
 	})
 }
 
@@ -96,41 +98,43 @@ func observed(t *testing.T, from *Node, spec *rpc.Spec, key string) []string {
 
 // An observer learns how another node than the owner has answered.
 func TestTakeoversAreObserved(t *testing.T) {
-	t.Parallel()
-	_, nodes, w := failLab(t)
-	a := nodes["a"]
-	key := keysOwned(a, 1, "b", "c")[0]
-	w.lose(nodes["b"])
-	if got := observed(t, a, safe.Spec(), key); !slices.Contains(got, "unsent b ") || got[len(got)-1] != "relayed c " {
-		t.Errorf("an owner that only the next one reaches: %q", got)
-	}
-	nodes["b"].Close()
-	eventually(t, "a takeover, or the death of the owner", func() error {
-		got := observed(t, a, safe.Spec(), key)
-		if last := got[len(got)-1]; last != "taken over c " && a.Table().Has("b") {
-			return fmt.Errorf("%q", got)
+	testcluster.Run(t, func(t *testing.T) {
+		_, nodes, w := failLab(t)
+		a := nodes["a"]
+		key := keysOwned(a, 1, "b", "c")[0]
+		w.lose(nodes["b"])
+		if got := observed(t, a, safe.Spec(), key); !slices.Contains(got, "unsent b ") || got[len(got)-1] != "relayed c " {
+			t.Errorf("an owner that only the next one reaches: %q", got)
 		}
-		return nil
+		nodes["b"].Close()
+		eventually(t, "a takeover, or the death of the owner", func() error {
+			got := observed(t, a, safe.Spec(), key)
+			if last := got[len(got)-1]; last != "taken over c " && a.Table().Has("b") {
+				return fmt.Errorf("%q", got)
+			}
+			return nil
+		})
 	})
 }
 
 // An observer is told of both attempts of a call that is hedged, and which of them was the second.
 func TestHedgesAreObserved(t *testing.T) {
-	t.Parallel()
-	l, nodes := hedgeLab(t, "a", "b", "c", "d")
-	l.do[""] = func(ctx context.Context, n *Node, _ *job) (*report, error) {
-		if n.Name() == "b" { // slow, but alive: the next owner may answer
-			<-ctx.Done()
+	testcluster.Run(t, func(t *testing.T) {
+		l, nodes := hedgeLab(t, "a", "b", "c", "d")
+		l.do[""] = func(ctx context.Context, n *Node, _ *job) (*report, error) {
+			if n.Name() == "b" { // slow, but alive: the next owner may answer
+				<-ctx.Done()
+			}
+			return &report{}, ctx.Err()
 		}
-		return &report{}, ctx.Err()
-	}
-	spread := rpc.NewMethod[job, report]("lab.Spread", rpc.Idempotent(), rpc.WithPolicy(rpc.CallPolicy{Spill: 1.25, Hedge: 20 * time.Millisecond}))
-	for _, n := range nodes {
-		spread.Handle(n, func(ctx context.Context, req *job) (*report, error) { return l.serve(ctx, n, req) })
-	}
-	got := observed(t, nodes["a"], spread.Spec(), keysOwned(nodes["a"], 1, "b", "c")[0])
-	slices.Sort(got)
-	if want := []string{"spilled c beside another", "unknown b "}; !slices.Equal(got, want) {
-		t.Errorf("%q, want %q", got, want)
-	}
+		spread := rpc.NewMethod[job, report]("lab.Spread", rpc.Idempotent(), rpc.WithPolicy(rpc.CallPolicy{Spill: 1.25, Hedge: 20 * time.Millisecond}))
+		for _, n := range nodes {
+			spread.Handle(n, func(ctx context.Context, req *job) (*report, error) { return l.serve(ctx, n, req) })
+		}
+		got := observed(t, nodes["a"], spread.Spec(), keysOwned(nodes["a"], 1, "b", "c")[0])
+		slices.Sort(got)
+		if want := []string{"spilled c beside another", "unknown b "}; !slices.Equal(got, want) {
+			t.Errorf("%q, want %q", got, want)
+		}
+	})
 }

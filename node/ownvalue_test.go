@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -73,67 +74,68 @@ func observeRude(ctx context.Context, m rpc.Method[rudeJob, rudeReport], from *N
 // The server decodes a request, even on the caller's own node. Whatever the methods of its values
 // do, the caller gets an error, and the call was not executed. The caller decodes the reply.
 func TestValuesDoNotReturn(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	hedged := rpc.NewMethod[rudeJob, rudeReport]("rude.Hedged", rpc.Idempotent(), rpc.Hedge(time.Microsecond))
-	later := rpc.NewMethod[rudeJob, rudeReport]("rude.Later", rpc.Idempotent(), rpc.Hedge(time.Millisecond))
-	methods := []rpc.Method[rudeJob, rudeReport]{
-		rpc.NewMethod[rudeJob, rudeReport]("rude.Plain"), rpc.NewMethod[rudeJob, rudeReport]("rude.Inline", rpc.Inline()), hedged, later,
-	}
-	serve := func(n *Node) *Node {
-		for _, m := range methods {
-			m.Handle(n, rudeHandler)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		hedged := rpc.NewMethod[rudeJob, rudeReport]("rude.Hedged", rpc.Idempotent(), rpc.Hedge(time.Microsecond))
+		later := rpc.NewMethod[rudeJob, rudeReport]("rude.Later", rpc.Idempotent(), rpc.Hedge(time.Millisecond))
+		methods := []rpc.Method[rudeJob, rudeReport]{
+			rpc.NewMethod[rudeJob, rudeReport]("rude.Plain"), rpc.NewMethod[rudeJob, rudeReport]("rude.Inline", rpc.Inline()), hedged, later,
 		}
-		return n
-	}
-	nodes := []*Node{serve(l.build(l.config("a"))), nil}
-	for i := range nodes {
-		if i == 1 {
-			nodes[1] = serve(l.build(l.config("b")))
+		serve := func(n *Node) *Node {
+			for _, m := range methods {
+				m.Handle(n, rudeHandler)
+			}
+			return n
 		}
-		if err := nodes[i].Start(t.Context()); err != nil {
-			t.Fatal(err)
+		nodes := []*Node{serve(l.build(l.config("a"))), nil}
+		for i := range nodes {
+			if i == 1 {
+				nodes[1] = serve(l.build(l.config("b")))
+			}
+			if err := nodes[i].Start(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			l.nodes = append(l.nodes, nodes[i])
 		}
-		l.nodes = append(l.nodes, nodes[i])
-	}
-	agree(t, nodes...)
-	a := nodes[0]
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	for how, want := range map[string][2]string{
-		"panic":         {"InvalidArgument, executed false", "Internal, executed true"},
-		"exit":          {"Internal, executed false", "the caller's goroutine ended"},
-		"nil error":     {"InvalidArgument, executed false", "Internal, executed true"},
-		"endless error": {"InvalidArgument, executed false", "Internal, executed true"},
-		"error":         {"InvalidArgument, executed false", "Internal, executed true"},
-		"nothing":       {"OK, executed true", "OK, executed true"},
-	} {
-		for _, m := range methods {
-			for _, to := range []string{"a", "b"} {
-				if got := observeRude(ctx, m, a, how, "nothing", rpc.Peer(to)); got != want[0] {
-					t.Errorf("%s to %s, request: %s: %s, want %s", m.Spec().Name(), to, how, got, want[0])
-				}
-				if got := observeRude(ctx, m, a, "nothing", how, rpc.Peer(to)); got != want[1] {
-					t.Errorf("%s to %s, reply: %s: %s, want %s", m.Spec().Name(), to, how, got, want[1])
+		agree(t, nodes...)
+		a := nodes[0]
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		for how, want := range map[string][2]string{
+			"panic":         {"InvalidArgument, executed false", "Internal, executed true"},
+			"exit":          {"Internal, executed false", "the caller's goroutine ended"},
+			"nil error":     {"InvalidArgument, executed false", "Internal, executed true"},
+			"endless error": {"InvalidArgument, executed false", "Internal, executed true"},
+			"error":         {"InvalidArgument, executed false", "Internal, executed true"},
+			"nothing":       {"OK, executed true", "OK, executed true"},
+		} {
+			for _, m := range methods {
+				for _, to := range []string{"a", "b"} {
+					if got := observeRude(ctx, m, a, how, "nothing", rpc.Peer(to)); got != want[0] {
+						t.Errorf("%s to %s, request: %s: %s, want %s", m.Spec().Name(), to, how, got, want[0])
+					}
+					if got := observeRude(ctx, m, a, "nothing", how, rpc.Peer(to)); got != want[1] {
+						t.Errorf("%s to %s, reply: %s: %s, want %s", m.Spec().Name(), to, how, got, want[1])
+					}
 				}
 			}
 		}
-	}
-	// The second attempt of a call whose caller has gone must never begin, because it would find
-	// another call.
-	for _, m := range []rpc.Method[rudeJob, rudeReport]{hedged, later} {
-		for range 20 {
-			observeRude(ctx, m, a, "nothing", "exit")
+		// The second attempt of a call whose caller has gone must never begin, because it would find
+		// another call.
+		for _, m := range []rpc.Method[rudeJob, rudeReport]{hedged, later} {
+			for range 20 {
+				observeRude(ctx, m, a, "nothing", "exit")
+			}
 		}
-	}
-	eventually(t, "all is given back", func() error {
-		if s := a.running.Load().state.Load() + a.calling.calls.state.Load(); s != 0 {
-			return fmt.Errorf("%d calls under way", s)
+		eventually(t, "all is given back", func() error {
+			if s := a.running.Load().state.Load() + a.calling.calls.state.Load(); s != 0 {
+				return fmt.Errorf("%d calls under way", s)
+			}
+			return nil
+		})
+		<-time.After(2 * time.Millisecond) // a timer that was left would go off
+		if got := observeRude(ctx, later, a, "nothing", "nothing"); got != "OK, executed true" {
+			t.Error(got)
 		}
-		return nil
 	})
-	<-time.After(2 * time.Millisecond) // a timer that was left would go off
-	if got := observeRude(ctx, later, a, "nothing", "nothing"); got != "OK, executed true" {
-		t.Error(got)
-	}
 }

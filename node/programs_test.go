@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -40,70 +41,72 @@ var addToCart = rpc.NewMethod[map[string]any, served]("cart.Add")
 // Programs serve the keys of their nodes. When one is gone, the other takes its keys, and gives
 // them back when it returns.
 func TestProgramsServeKeys(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	nodes := l.cluster("a", "b", "c")
-	a, b, c := nodes[0], nodes[1], nodes[2]
-	served := func(want map[string]string) func() error { // program by owner of the key in the mesh
-		return func() error {
-			for owner, program := range want {
-				for _, key := range keysOf(a, owner, 3) {
-					for _, from := range nodes {
-						got, err := addToCart.Call(t.Context(), from, &map[string]any{}, rpc.Key(key))
-						if err != nil || program != "" && got.By != program || got.Key != key || got.Method != "cart.Add" {
-							return fmt.Errorf("key %s of %s from %s: %+v, %v", key, owner, from.Name(), got, err)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		nodes := l.cluster("a", "b", "c")
+		a, b, c := nodes[0], nodes[1], nodes[2]
+		served := func(want map[string]string) func() error { // program by owner of the key in the mesh
+			return func() error {
+				for owner, program := range want {
+					for _, key := range keysOf(a, owner, 3) {
+						for _, from := range nodes {
+							got, err := addToCart.Call(t.Context(), from, &map[string]any{}, rpc.Key(key))
+							if err != nil || program != "" && got.By != program || got.Key != key || got.Method != "cart.Add" {
+								return fmt.Errorf("key %s of %s from %s: %+v, %v", key, owner, from.Name(), got, err)
+							}
 						}
 					}
 				}
+				return nil
 			}
-			return nil
 		}
-	}
-	first := dialForeign(t, a)
-	first.runProgram("one", "cart")
-	eventually(t, "the only program serves every key", served(map[string]string{"a": "one", "b": "one", "c": "one"}))
-	if code, _ := dialForeign(t, a).ask("mesh.Serve", map[string]any{"services": []string{"cart"}}); code != "AlreadyExists" {
-		t.Errorf("a second program at the same node: %s", code)
-	}
-	if code, _ := dialForeign(t, a).ask("mesh.Serve", map[string]any{"services": []string{"new", "mesh"}}); code != "FailedPrecondition" {
-		t.Errorf("the mesh's own service: %s", code)
-	}
-	if got := a.TableOf("new").Len(); got != 0 {
-		t.Errorf("%d nodes serve what was refused", got)
-	}
-	dialForeign(t, b).runProgram("two", "cart")
-	dialForeign(t, c).runProgram("three", "cart")
-	eventually(t, "each serves its keys", served(map[string]string{"a": "one", "b": "two", "c": "three"}))
-	_ = first.Close()
-	eventually(t, "the others take over", served(map[string]string{"a": "", "b": "two", "c": "three"}))
-	dialForeign(t, a).runProgram("four", "cart")
-	eventually(t, "another takes its place", served(map[string]string{"a": "four", "b": "two", "c": "three"}))
+		first := dialForeign(t, a)
+		first.runProgram("one", "cart")
+		eventually(t, "the only program serves every key", served(map[string]string{"a": "one", "b": "one", "c": "one"}))
+		if code, _ := dialForeign(t, a).ask("mesh.Serve", map[string]any{"services": []string{"cart"}}); code != "AlreadyExists" {
+			t.Errorf("a second program at the same node: %s", code)
+		}
+		if code, _ := dialForeign(t, a).ask("mesh.Serve", map[string]any{"services": []string{"new", "mesh"}}); code != "FailedPrecondition" {
+			t.Errorf("the mesh's own service: %s", code)
+		}
+		if got := a.TableOf("new").Len(); got != 0 {
+			t.Errorf("%d nodes serve what was refused", got)
+		}
+		dialForeign(t, b).runProgram("two", "cart")
+		dialForeign(t, c).runProgram("three", "cart")
+		eventually(t, "each serves its keys", served(map[string]string{"a": "one", "b": "two", "c": "three"}))
+		_ = first.Close()
+		eventually(t, "the others take over", served(map[string]string{"a": "", "b": "two", "c": "three"}))
+		dialForeign(t, a).runProgram("four", "cart")
+		eventually(t, "another takes its place", served(map[string]string{"a": "four", "b": "two", "c": "three"}))
+	})
 }
 
 // Interceptors decide who may serve. Nobody may serve what the node does. Clients reach a program
 // by its own node as by any other.
 func TestProgramsAreChecked(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	l.edit = func(cfg *Config) {
-		cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
-			if info.Method == "mesh.Serve" && !info.Caller.Member && (*req.(*[]string))[0] == "bank" {
-				return nil, rpc.PermissionDenied
-			}
-			return next(ctx, req)
-		})
-	}
-	a := l.start("a")
-	for service, want := range map[string]string{"bank": "PermissionDenied", work.Spec().Service(): "FailedPrecondition"} {
-		if code, _ := dialForeign(t, a).ask("mesh.Serve", map[string]any{"services": []string{service}}); code != want {
-			t.Errorf("%s: %s, want %s", service, code, want)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		l.edit = func(cfg *Config) {
+			cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
+				if info.Method == "mesh.Serve" && !info.Caller.Member && (*req.(*[]string))[0] == "bank" {
+					return nil, rpc.PermissionDenied
+				}
+				return next(ctx, req)
+			})
 		}
-	}
-	dialForeign(t, a).runProgram("one", "cart")
-	code, got := dialForeign(t, a).ask("cart.Add", map[string]any{"item": "tea"})
-	if code != "OK" || got["by"] != "one" {
-		t.Errorf("%s, %v", code, got)
-	}
+		a := l.start("a")
+		for service, want := range map[string]string{"bank": "PermissionDenied", work.Spec().Service(): "FailedPrecondition"} {
+			if code, _ := dialForeign(t, a).ask("mesh.Serve", map[string]any{"services": []string{service}}); code != want {
+				t.Errorf("%s: %s, want %s", service, code, want)
+			}
+		}
+		dialForeign(t, a).runProgram("one", "cart")
+		code, got := dialForeign(t, a).ask("cart.Add", map[string]any{"item": "tea"})
+		if code != "OK" || got["by"] != "one" {
+			t.Errorf("%s, %v", code, got)
+		}
+	})
 }
 
 // A Unix socket is another way in.

@@ -3,12 +3,12 @@ package node
 import (
 	"context"
 	"errors"
-	"net"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -16,13 +16,8 @@ import (
 // Only nodes can ask a node to test whether it reaches them, and only about themselves. Strangers
 // learn no more than a fixed outcome.
 func TestWhoMayAskToBeReached(t *testing.T) {
-	t.Parallel()
 	bothWays(t, func(t *testing.T, l *whoLab) {
-		silent, err := net.Listen("tcp", "127.0.0.1:0") // accepts, and says nothing
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer silent.Close()
+		silent := l.Listen("x") // accepts, and says nothing
 		b := l.b.Addr().String()
 		for _, c := range []struct {
 			name, caller string // caller is empty for a client
@@ -36,7 +31,7 @@ func TestWhoMayAskToBeReached(t *testing.T) {
 			{"no address", "x", ReachRequest{Node: "x", Boot: 7, Addr: "host:1"}, rpc.InvalidArgument, 0},
 			{"an address that is none", "x", ReachRequest{Node: "x", Boot: 7, Addr: "255.255.255.255:1"}, rpc.InvalidArgument, 0},
 			{"the address of another node", "x", ReachRequest{Node: "x", Boot: 7, Addr: b}, rpc.OK, membership.ReachedAnother},
-			{"a port that is shut", "x", ReachRequest{Node: "x", Boot: 7, Addr: "127.0.0.1:1"}, rpc.OK, membership.ReachedNobody},
+			{"a port that is shut", "x", ReachRequest{Node: "x", Boot: 7, Addr: l.addr("x")}, rpc.OK, membership.ReachedNobody},
 			{"a port of something else", "x", ReachRequest{Node: "x", Boot: 7, Addr: silent.Addr().String()}, rpc.OK, membership.ReachedNobody},
 			{"no address but a complaint", "x", ReachRequest{Node: "x", Boot: 7, Yours: b}, rpc.OK, membership.ReachedNobody},
 		} {
@@ -67,40 +62,42 @@ func TestWhoMayAskToBeReached(t *testing.T) {
 // A node that nobody can reach is not let in. It reports what was tried, and is not ready
 // meanwhile.
 func TestUnreachableNodeIsNotLetIn(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	a := l.start("a")
-	cfg := l.config("b")
-	cfg.Advertise = "127.0.0.1:1"
-	b := l.build(cfg)
-	ctx, cancel := context.WithTimeout(t.Context(), 700*time.Millisecond)
-	defer cancel()
-	err := b.Start(ctx)
-	if !errors.Is(err, membership.ErrUnreachable) || !strings.Contains(err.Error(), "127.0.0.1:1") {
-		t.Errorf("got %v", err)
-	}
-	eventually(t, "the member says why it kept b out", func() error {
-		if logs := l.log("a").String(); !strings.Contains(logs, "kept out a process that cannot be reached") {
-			return errors.New(logs)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		a := l.start("a")
+		cfg := l.config("b")
+		cfg.Advertise = l.addr("b") // b listens on another port
+		b := l.build(cfg)
+		ctx, cancel := context.WithTimeout(t.Context(), 700*time.Millisecond)
+		defer cancel()
+		err := b.Start(ctx)
+		if !errors.Is(err, membership.ErrUnreachable) || !strings.Contains(err.Error(), cfg.Advertise) {
+			t.Errorf("got %v", err)
 		}
-		return nil
+		eventually(t, "the member says why it kept b out", func() error {
+			if logs := l.log("a").String(); !strings.Contains(logs, "kept out a process that cannot be reached") {
+				return errors.New(logs)
+			}
+			return nil
+		})
+		if v := a.Members().Version; len(a.Members().Members) != 1 || a.Table().Len() != 1 {
+			t.Errorf("the member has %v, version %d", a.Members().Names(), v)
+		}
 	})
-	if v := a.Members().Version; len(a.Members().Members) != 1 || a.Table().Len() != 1 {
-		t.Errorf("the member has %v, version %d", a.Members().Names(), v)
-	}
 }
 
 // A member may not know the question, or its interceptors may refuse it. It still lets nodes in.
 func TestMemberThatIsNotAsked(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	l.edit = func(cfg *Config) {
-		cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, about *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
-			if about.Method == Reach.Name() {
-				return nil, rpc.Errorf(rpc.PermissionDenied, "not here")
-			}
-			return next(ctx, req)
-		})
-	}
-	l.cluster("a", "b")
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		l.edit = func(cfg *Config) {
+			cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, about *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
+				if about.Method == Reach.Name() {
+					return nil, rpc.Errorf(rpc.PermissionDenied, "not here")
+				}
+				return next(ctx, req)
+			})
+		}
+		l.cluster("a", "b")
+	})
 }

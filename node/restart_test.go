@@ -3,12 +3,14 @@ package node
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -17,35 +19,35 @@ import (
 // A crashed process comes back under its name at once, at its address or at another one, and owns
 // what it owned before.
 func TestRestart(t *testing.T) {
-	t.Parallel()
 	for where, same := range map[string]bool{"same address": true, "another address": false} {
 		t.Run(where, func(t *testing.T) {
-			t.Parallel()
-			l := newLab(t)
-			addr := fixedAddr(t)
-			l.edit = func(cfg *Config) {
-				if cfg.Name == "b" {
-					cfg.Bind = addr
+			testcluster.Run(t, func(t *testing.T) {
+				l := newLab(t)
+				addr := l.addr("b")
+				l.edit = func(cfg *Config) {
+					if cfg.Name == "b" {
+						cfg.Bind = addr
+					}
 				}
-			}
-			nodes := l.cluster("a", "b", "c")
-			a, b := nodes[0], nodes[1]
-			keys := keysOf(a, "b", 20)
-			b.Close()
-			if !same {
-				addr = fixedAddr(t)
-			}
-			again := l.start("b")
-			if again.Addr().String() != addr || again.boot == b.boot {
-				t.Errorf("it is at %v with boot %d, was %d", again.Addr(), again.boot, b.boot)
-			}
-			agree(t, a, again, nodes[2])
-			for _, key := range keys {
-				got, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key))
-				if err != nil || got.Node != "b" {
-					t.Errorf("%q: %+v, %v", key, got, err)
+				nodes := l.cluster("a", "b", "c")
+				a, b := nodes[0], nodes[1]
+				keys := keysOf(a, "b", 20)
+				b.Close()
+				if !same {
+					addr = netip.AddrPortFrom(b.Addr().Addr(), 7102).String()
 				}
-			}
+				again := l.start("b")
+				if again.Addr().String() != addr || again.boot == b.boot {
+					t.Errorf("it is at %v with boot %d, was %d", again.Addr(), again.boot, b.boot)
+				}
+				agree(t, a, again, nodes[2])
+				for _, key := range keys {
+					got, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key))
+					if err != nil || got.Node != "b" {
+						t.Errorf("%q: %+v, %v", key, got, err)
+					}
+				}
+			})
 		})
 	}
 }
@@ -54,33 +56,34 @@ func TestRestart(t *testing.T) {
 // depends on gossip. If it does, its hook is told of both changes, and never of one alone. The new
 // process gains all its partitions anew.
 func TestQuickRestartIsTold(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	addr := fixedAddr(t)
-	l.edit = func(cfg *Config) {
-		if cfg.Name == "a" {
-			cfg.Bind = addr
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		addr := l.addr("a")
+		l.edit = func(cfg *Config) {
+			if cfg.Name == "a" {
+				cfg.Bind = addr
+			}
 		}
-	}
-	nodes := l.cluster("a", "b", "c")
-	before := nodes[0].Table()
-	hooks := map[string]*tally{"b": watchOwnership(nodes[1]), "c": watchOwnership(nodes[2])}
-	for name, h := range hooks {
-		h.owns(t, name, before)
-	}
-	nodes[0].Close()
-	nodes[0] = l.build(l.config("a"))
-	hooks["a"] = watchOwnership(nodes[0])
-	if err := nodes[0].Start(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	agree(t, nodes...)
-	if nodes[0].Table().Fingerprint() != before.Fingerprint() {
-		t.Error("the table is another one than before")
-	}
-	for name, h := range hooks {
-		h.owns(t, name, before)
-	}
+		nodes := l.cluster("a", "b", "c")
+		before := nodes[0].Table()
+		hooks := map[string]*tally{"b": watchOwnership(nodes[1]), "c": watchOwnership(nodes[2])}
+		for name, h := range hooks {
+			h.owns(t, name, before)
+		}
+		nodes[0].Close()
+		nodes[0] = l.build(l.config("a"))
+		hooks["a"] = watchOwnership(nodes[0])
+		if err := nodes[0].Start(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		agree(t, nodes...)
+		if nodes[0].Table().Fingerprint() != before.Fingerprint() {
+			t.Error("the table is another one than before")
+		}
+		for name, h := range hooks {
+			h.owns(t, name, before)
+		}
+	})
 }
 
 // tally is the set of partitions that a node owns according to its hook.
@@ -136,27 +139,28 @@ func (y *tally) owns(t *testing.T, name string, table *router.Table) {
 
 // A second live process with the same name is refused. The first does not notice.
 func TestNameTaken(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	nodes := l.cluster("a", "b")
-	a, b := nodes[0], nodes[1]
-	before := a.Table().Fingerprint()
-	stop, calls := keepCalling(t, nodes)
-	for _, name := range []string{"a", "b"} {
-		twin := l.build(l.config(name))
-		err := twin.Start(t.Context())
-		if !errors.Is(err, membership.ErrNameTaken) || !strings.Contains(err.Error(), name) {
-			t.Errorf("the second %q starts with %v", name, err)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		nodes := l.cluster("a", "b")
+		a, b := nodes[0], nodes[1]
+		before := a.Table().Fingerprint()
+		stop, calls := keepCalling(t, nodes)
+		for _, name := range []string{"a", "b"} {
+			twin := l.build(l.config(name))
+			err := twin.Start(t.Context())
+			if !errors.Is(err, membership.ErrNameTaken) || !strings.Contains(err.Error(), name) {
+				t.Errorf("the second %q starts with %v", name, err)
+			}
+			await(t, "the end of the second "+name, twin.Done())
 		}
-		await(t, "the end of the second "+name, twin.Done())
-	}
-	close(stop)
-	if failed := await(t, "the calls", calls); failed != nil {
-		t.Errorf("meanwhile a call failed: %v", failed)
-	}
-	if agree(t, a, b); a.Table().Fingerprint() != before {
-		t.Error("the table changed")
-	}
+		close(stop)
+		if failed := await(t, "the calls", calls); failed != nil {
+			t.Errorf("meanwhile a call failed: %v", failed)
+		}
+		if agree(t, a, b); a.Table().Fingerprint() != before {
+			t.Error("the table changed")
+		}
+	})
 }
 
 // refused starts a node that the node before cannot accept. It checks that both report the reason
@@ -181,7 +185,6 @@ func refused(t *testing.T, edit func(*Config), want error, theirs, ours []string
 }
 
 func TestRefused(t *testing.T) {
-	t.Parallel()
 	cases := map[string]struct {
 		edit         func(*Config)
 		want         error
@@ -189,8 +192,8 @@ func TestRefused(t *testing.T) {
 	}{
 		"cluster": {
 			func(cfg *Config) { cfg.Cluster = "other" }, membership.ErrClusterMismatch,
-			[]string{"error", "cluster", `\"lab-`, `\"other\"`},
-			[]string{"warn", "cluster", `\"lab-`, `\"other\"`},
+			[]string{"error", "cluster", `\"test-`, `\"other\"`},
+			[]string{"warn", "cluster", `\"test-`, `\"other\"`},
 		},
 		"key where none is": {
 			func(cfg *Config) { cfg.Gossip.Key = membership.GenerateKey() }, membership.ErrGossipKeyMismatch,
@@ -210,38 +213,40 @@ func TestRefused(t *testing.T) {
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			refused(t, c.edit, c.want, c.theirs, c.ours)
+			testcluster.Run(t, func(t *testing.T) {
+				refused(t, c.edit, c.want, c.theirs, c.ours)
+			})
 		})
 	}
 }
 
 // The error about a wrong gossip key contains no part of the key.
 func TestWrongGossipKey(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	one, two := membership.GenerateKey(), membership.GenerateKey()
-	l.edit = func(cfg *Config) { cfg.Gossip.Key = one }
-	nodes := l.cluster("a", "b")
-	cfg := l.config("c")
-	cfg.Gossip.Key = two
-	c := l.build(cfg)
-	err := c.Start(t.Context())
-	if !errors.Is(err, membership.ErrGossipKeyMismatch) || !errors.Is(err, mesh.ErrGossipKey) {
-		t.Errorf("Start gives %v", err)
-	}
-	l.log("c").wait(t, "error", "gossip key")
-	for _, key := range [][]byte{one, two} {
-		for _, text := range []string{string(key), membership.FormatKey(key)} {
-			if strings.Contains(err.Error(), text) || strings.Contains(l.log("c").String(), text) {
-				t.Error("a key is in the error or the log")
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		one, two := membership.GenerateKey(), membership.GenerateKey()
+		l.edit = func(cfg *Config) { cfg.Gossip.Key = one }
+		nodes := l.cluster("a", "b")
+		cfg := l.config("c")
+		cfg.Gossip.Key = two
+		c := l.build(cfg)
+		err := c.Start(t.Context())
+		if !errors.Is(err, membership.ErrGossipKeyMismatch) || !errors.Is(err, mesh.ErrGossipKey) {
+			t.Errorf("Start gives %v", err)
+		}
+		l.log("c").wait(t, "error", "gossip key")
+		for _, key := range [][]byte{one, two} {
+			for _, text := range []string{string(key), membership.FormatKey(key)} {
+				if strings.Contains(err.Error(), text) || strings.Contains(l.log("c").String(), text) {
+					t.Error("a key is in the error or the log")
+				}
 			}
 		}
-	}
-	agree(t, nodes...)
-	if _, err := work.Call(t.Context(), nodes[0], &job{}, rpc.Peer("b")); err != nil {
-		t.Error(err)
-	}
+		agree(t, nodes...)
+		if _, err := work.Call(t.Context(), nodes[0], &job{}, rpc.Peer("b")); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // keepCalling calls random keys from all nodes until stop is closed. calls then returns the first

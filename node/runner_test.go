@@ -8,112 +8,115 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // The waiters of local calls are reused. A waiter whose answer comes after its caller has gone, or
 // never comes, is not.
 func TestLateLocalAnswers(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	release, begun, late := make(chan struct{}), make(chan struct{}, 100), make(chan struct{}, 100)
-	l.do["late"] = func(context.Context, *Node, *job) (*report, error) {
-		defer func() { late <- struct{}{} }()
-		begun <- struct{}{}
-		<-release
-		return &report{Node: "late"}, nil
-	}
-	l.do["exit"] = func(context.Context, *Node, *job) (*report, error) { runtime.Goexit(); return nil, nil }
-	l.do["name"] = func(_ context.Context, _ *Node, req *job) (*report, error) { return &report{Node: req.Key}, nil }
-	a := l.start("a")
-	ended, cancel := context.WithCancel(t.Context())
-	calls := []func() error{
-		func() (err error) {
-			eventually(t, "a handler begins before its deadline", func() error {
-				_, err = work.Call(t.Context(), a, &job{Do: "late"}, rpc.Peer("a"), rpc.Timeout(10*time.Millisecond))
-				select {
-				case <-begun:
-					return nil
-				case <-time.After(time.Second):
-					return err
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		release, begun, late := make(chan struct{}), make(chan struct{}, 100), make(chan struct{}, 100)
+		l.do["late"] = func(context.Context, *Node, *job) (*report, error) {
+			defer func() { late <- struct{}{} }()
+			begun <- struct{}{}
+			<-release
+			return &report{Node: "late"}, nil
+		}
+		l.do["exit"] = func(context.Context, *Node, *job) (*report, error) { runtime.Goexit(); return nil, nil }
+		l.do["name"] = func(_ context.Context, _ *Node, req *job) (*report, error) { return &report{Node: req.Key}, nil }
+		a := l.start("a")
+		ended, cancel := context.WithCancel(t.Context())
+		calls := []func() error{
+			func() (err error) {
+				eventually(t, "a handler begins before its deadline", func() error {
+					_, err = work.Call(t.Context(), a, &job{Do: "late"}, rpc.Peer("a"), rpc.Timeout(10*time.Millisecond))
+					select {
+					case <-begun:
+						return nil
+					case <-time.After(time.Second):
+						return err
+					}
+				})
+				return err
+			},
+			func() error {
+				go func() { <-begun; cancel() }()
+				_, err := work.Call(ended, a, &job{Do: "late"}, rpc.Peer("a"))
+				return err
+			},
+			func() error { return work.Send(t.Context(), a, &job{Do: "late"}, rpc.Peer("a")) },
+			func() error { _, err := work.Call(t.Context(), a, &job{Do: "exit"}, rpc.Peer("a")); return err },
+		}
+		codes := []rpc.Code{rpc.DeadlineExceeded, rpc.Canceled, rpc.OK, rpc.Internal}
+		for i, call := range calls {
+			if err := call(); rpc.CodeOf(err) != codes[i] {
+				t.Errorf("call %d: %v, want %v", i, err, codes[i])
+			}
+		}
+		close(release)
+		for range 3 {
+			<-late
+		}
+		var all sync.WaitGroup
+		for caller := range 8 {
+			all.Go(func() {
+				for i := range 200 {
+					want := fmt.Sprint(caller, " ", i)
+					got, err := work.Call(t.Context(), a, &job{Do: "name", Key: want}, rpc.Peer("a"))
+					if err != nil || got.Node != want {
+						t.Errorf("%v, %v, want %s", got, err, want)
+					}
 				}
 			})
-			return err
-		},
-		func() error {
-			go func() { <-begun; cancel() }()
-			_, err := work.Call(ended, a, &job{Do: "late"}, rpc.Peer("a"))
-			return err
-		},
-		func() error { return work.Send(t.Context(), a, &job{Do: "late"}, rpc.Peer("a")) },
-		func() error { _, err := work.Call(t.Context(), a, &job{Do: "exit"}, rpc.Peer("a")); return err },
-	}
-	codes := []rpc.Code{rpc.DeadlineExceeded, rpc.Canceled, rpc.OK, rpc.Internal}
-	for i, call := range calls {
-		if err := call(); rpc.CodeOf(err) != codes[i] {
-			t.Errorf("call %d: %v, want %v", i, err, codes[i])
 		}
-	}
-	close(release)
-	for range 3 {
-		<-late
-	}
-	var all sync.WaitGroup
-	for caller := range 8 {
-		all.Go(func() {
-			for i := range 200 {
-				want := fmt.Sprint(caller, " ", i)
-				got, err := work.Call(t.Context(), a, &job{Do: "name", Key: want}, rpc.Peer("a"))
-				if err != nil || got.Node != want {
-					t.Errorf("%v, %v, want %s", got, err, want)
-				}
-			}
-		})
-	}
-	all.Wait()
+		all.Wait()
+	})
 }
 
 // However many calls run at once, few of their goroutines are kept, and a stopped node keeps none.
 func TestIdleRunnersAreBounded(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	const calls = maxIdleRunners + 64
-	release, running := make(chan struct{}), make(chan struct{}, calls)
-	l.do["wait"] = func(context.Context, *Node, *job) (*report, error) {
-		running <- struct{}{}
-		<-release
-		return nil, nil
-	}
-	a := l.start("a")
-	for range 2 { // the second time on goroutines that were kept
-		var all sync.WaitGroup
-		for range calls {
-			all.Go(func() {
-				if _, err := work.Call(t.Context(), a, &job{Do: "wait"}, rpc.Peer("a")); err != nil {
-					t.Error(err)
-				}
-			})
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		const calls = maxIdleRunners + 64
+		release, running := make(chan struct{}), make(chan struct{}, calls)
+		l.do["wait"] = func(context.Context, *Node, *job) (*report, error) {
+			running <- struct{}{}
+			<-release
+			return nil, nil
 		}
-		for range calls {
-			<-running
+		a := l.start("a")
+		for range 2 { // the second time on goroutines that were kept
+			var all sync.WaitGroup
+			for range calls {
+				all.Go(func() {
+					if _, err := work.Call(t.Context(), a, &job{Do: "wait"}, rpc.Peer("a")); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+			for range calls {
+				<-running
+			}
+			close(release)
+			all.Wait()
+			release = make(chan struct{})
 		}
-		close(release)
-		all.Wait()
-		release = make(chan struct{})
-	}
-	idle := func() int {
-		a.serving.runners.mu.Lock()
-		defer a.serving.runners.mu.Unlock()
-		return len(a.serving.runners.idle)
-	}
-	eventually(t, "the goroutines that are kept", func() error {
-		if n := idle(); n != maxIdleRunners {
-			return fmt.Errorf("%d, want %d", n, maxIdleRunners)
+		idle := func() int {
+			a.serving.runners.mu.Lock()
+			defer a.serving.runners.mu.Unlock()
+			return len(a.serving.runners.idle)
 		}
-		return nil
+		eventually(t, "the goroutines that are kept", func() error {
+			if n := idle(); n != maxIdleRunners {
+				return fmt.Errorf("%d, want %d", n, maxIdleRunners)
+			}
+			return nil
+		})
+		a.Close()
+		if n := idle(); n != 0 {
+			t.Errorf("a node that has stopped keeps %d goroutines", n)
+		}
 	})
-	a.Close()
-	if n := idle(); n != 0 {
-		t.Errorf("a node that has stopped keeps %d goroutines", n)
-	}
 }

@@ -6,37 +6,39 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // The handlers of a whole service cope with names that no method can have, and give way to a
 // handler of one method.
 func TestHandleService(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	nodes := l.cluster("a", "b")
-	a, b := nodes[0], nodes[1]
-	if err := b.HandleService("cart", func(context.Context, string, []byte) ([]byte, error) { return []byte{0xc0}, nil }); err != nil {
-		t.Fatal(err)
-	}
-	conn, err := a.routing.view.Load().peers["b"].Conn(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	reply, err := conn.Call(t.Context(), &mesh.Request{Method: "cart.a b", Meta: mesh.Meta{Partition: mesh.NoPartition}})
-	if err != nil || rpc.Code(reply.Code) != rpc.Unimplemented {
-		t.Errorf("a bad name: %+v, %v", reply, err)
-	}
-	add := rpc.NewMethod[job, report]("cart.Add")
-	if got, err := add.Call(t.Context(), a, &job{}, rpc.Peer("b")); err != nil || got.Node != "" {
-		t.Errorf("by the service: %+v, %v", got, err)
-	}
-	add.Handle(b, func(context.Context, *job) (*report, error) { return &report{Node: "its own"}, nil })
-	if got, err := add.Call(t.Context(), a, &job{}, rpc.Peer("b")); err != nil || got.Node != "its own" {
-		t.Errorf("by its own handler: %+v, %v", got, err)
-	}
-	methods, err := Methods.Call(t.Context(), a, &MethodsRequest{}, rpc.Peer("b"))
-	if err != nil || !slices.Contains(methods.Methods, "cart.*") || !slices.Contains(methods.Methods, "cart.Add") {
-		t.Errorf("%+v, %v", methods, err)
-	}
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		nodes := l.cluster("a", "b")
+		a, b := nodes[0], nodes[1]
+		if err := b.HandleService("cart", func(context.Context, string, []byte) ([]byte, error) { return []byte{0xc0}, nil }); err != nil {
+			t.Fatal(err)
+		}
+		conn, err := a.routing.view.Load().peers["b"].Conn(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		reply, err := conn.Call(t.Context(), &mesh.Request{Method: "cart.a b", Meta: mesh.Meta{Partition: mesh.NoPartition}})
+		if err != nil || rpc.Code(reply.Code) != rpc.Unimplemented {
+			t.Errorf("a bad name: %+v, %v", reply, err)
+		}
+		add := rpc.NewMethod[job, report]("cart.Add")
+		if got, err := add.Call(t.Context(), a, &job{}, rpc.Peer("b")); err != nil || got.Node != "" {
+			t.Errorf("by the service: %+v, %v", got, err)
+		}
+		add.Handle(b, func(context.Context, *job) (*report, error) { return &report{Node: "its own"}, nil })
+		if got, err := add.Call(t.Context(), a, &job{}, rpc.Peer("b")); err != nil || got.Node != "its own" {
+			t.Errorf("by its own handler: %+v, %v", got, err)
+		}
+		methods, err := Methods.Call(t.Context(), a, &MethodsRequest{}, rpc.Peer("b"))
+		if err != nil || !slices.Contains(methods.Methods, "cart.*") || !slices.Contains(methods.Methods, "cart.Add") {
+			t.Errorf("%+v, %v", methods, err)
+		}
+	})
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -18,147 +19,146 @@ import (
 // A node whose seed does not answer keeps looking, reports that, and joins as soon as the seed is
 // there.
 func TestRunWithoutItsSeed(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	nowhere := fixedAddr(t)
-	cfg := l.config("b")
-	cfg.Seeds = []string{nowhere}
-	b := l.build(cfg)
-	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan error, 1)
-	go func() { ended <- b.Run(ctx) }()
-	l.log("b").wait(t, "warn", "no seed could be joined", nowhere)
-	if ready, why := b.Ready(); ready || !strings.Contains(why, "seed") {
-		t.Errorf("ready: %v, %q", ready, why)
-	}
-	_, err := work.Call(t.Context(), b, &job{}, rpc.Key("k"), rpc.Timeout(50*time.Millisecond))
-	if e := wantCode(t, err, rpc.DeadlineExceeded); !strings.Contains(e.Message, "looks for a seed") {
-		t.Errorf("a keyed call does not say what it waited for: %v", e)
-	}
-	if got, err := work.Call(t.Context(), b, &job{}, rpc.Any("")); err != nil || got.Node != "b" {
-		t.Errorf("its own call to any, which it can serve: %+v, %v", got, err)
-	}
-	c, err := Dial(t.Context(), b.Addr().String(), ClientConfig{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	pong, err := Ping.Call(t.Context(), c, nil)
-	if err != nil || pong.Ready || !strings.Contains(pong.Why, "seed") || pong.Owners != 0 || pong.Members != 1 {
-		t.Errorf("ping says %+v, %v", pong, err)
-	}
-	eventually(t, "a client hears what its keyed call waited for", func() error {
-		_, err := work.Call(t.Context(), c, &job{}, rpc.Key("k"), rpc.Timeout(300*time.Millisecond))
-		if strings.Contains(fmt.Sprint(err), "looks for a seed") {
-			err = nil
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		nowhere := l.addr("a")
+		cfg := l.config("b")
+		cfg.Seeds = []string{nowhere}
+		b := l.build(cfg)
+		ctx, cancel := context.WithCancel(t.Context())
+		ended := make(chan error, 1)
+		go func() { ended <- b.Run(ctx) }()
+		l.log("b").wait(t, "warn", "no seed could be joined", nowhere)
+		if ready, why := b.Ready(); ready || !strings.Contains(why, "seed") {
+			t.Errorf("ready: %v, %q", ready, why)
 		}
-		return err
+		_, err := work.Call(t.Context(), b, &job{}, rpc.Key("k"), rpc.Timeout(50*time.Millisecond))
+		if e := wantCode(t, err, rpc.DeadlineExceeded); !strings.Contains(e.Message, "looks for a seed") {
+			t.Errorf("a keyed call does not say what it waited for: %v", e)
+		}
+		if got, err := work.Call(t.Context(), b, &job{}, rpc.Any("")); err != nil || got.Node != "b" {
+			t.Errorf("its own call to any, which it can serve: %+v, %v", got, err)
+		}
+		c := dial(t, b, ClientConfig{})
+		pong, err := Ping.Call(t.Context(), c, nil)
+		if err != nil || pong.Ready || !strings.Contains(pong.Why, "seed") || pong.Owners != 0 || pong.Members != 1 {
+			t.Errorf("ping says %+v, %v", pong, err)
+		}
+		eventually(t, "a client hears what its keyed call waited for", func() error {
+			_, err := work.Call(t.Context(), c, &job{}, rpc.Key("k"), rpc.Timeout(300*time.Millisecond))
+			if strings.Contains(fmt.Sprint(err), "looks for a seed") {
+				err = nil
+			}
+			return err
+		})
+		waiting := make(chan error, 1)
+		go func() {
+			_, err := work.Call(t.Context(), b, &job{}, rpc.Key("k"), rpc.Timeout(patience))
+			waiting <- err
+		}()
+		l.edit = func(cfg *Config) { cfg.Bind = nowhere }
+		a := l.start("a")
+		agree(t, a, b)
+		if err := await(t, "the call that waited", waiting); err != nil {
+			t.Error(err)
+		}
+		cancel()
+		if err := await(t, "the end of Run", ended); err != nil {
+			t.Errorf("Run ended with %v", err)
+		}
+		agree(t, a)
 	})
-	waiting := make(chan error, 1)
-	go func() {
-		_, err := work.Call(t.Context(), b, &job{}, rpc.Key("k"), rpc.Timeout(patience))
-		waiting <- err
-	}()
-	l.edit = func(cfg *Config) { cfg.Bind = nowhere }
-	a := l.start("a")
-	agree(t, a, b)
-	if err := await(t, "the call that waited", waiting); err != nil {
-		t.Error(err)
-	}
-	cancel()
-	if err := await(t, "the end of Run", ended); err != nil {
-		t.Errorf("Run ended with %v", err)
-	}
-	agree(t, a)
 }
 
 // Start returns at the end of its context, reports the reason, and leaves nothing open.
 func TestStartGivesUp(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	addr, nowhere := fixedAddr(t), fixedAddr(t)
-	other := l.config("other")
-	other.Cluster = "other"
-	foreign := l.build(other)
-	if err := foreign.Start(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	for _, c := range []struct {
-		edit func(*Config)
-		why  string // as Ready says it
-		want string // in the error
-	}{
-		{func(cfg *Config) { cfg.Seeds = []string{nowhere} }, "a seed that answers", nowhere},
-		{func(cfg *Config) { cfg.Seeds = []string{nowhere, foreign.Addr().String()} }, "lets it in; refused by seed " + foreign.Addr().String(), "another cluster"},
-		{func(cfg *Config) { cfg.Join.MinMembers = 3 }, "1 of the 3 members", "1 of the 3 members"},
-	} {
-		cfg := l.config("a")
-		cfg.Bind = addr
-		c.edit(&cfg)
-		n := l.build(cfg)
-		ctx, cancel := context.WithCancel(t.Context())
-		failed := make(chan error, 1)
-		go func() { failed <- n.Start(ctx) }()
-		eventually(t, "it says what it waits for", func() error {
-			if _, why := n.Ready(); !strings.Contains(why, c.why) {
-				return errors.New(why)
-			}
-			return nil
-		})
-		if len(cfg.Seeds) > 0 {
-			l.log("a").wait(t, "no seed could be joined")
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		addr, nowhere := l.addr("a"), l.addr("nowhere")
+		other := l.config("other")
+		other.Cluster = "other"
+		foreign := l.build(other)
+		if err := foreign.Start(t.Context()); err != nil {
+			t.Fatal(err)
 		}
-		cancel()
-		err := await(t, "the end of Start", failed)
-		if !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "node a") || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("Start gives %v, want it to name %q", err, c.want)
-		}
-		await(t, "the end", n.Done())
-		if err := n.Start(t.Context()); !errors.Is(err, ErrStopped) {
-			t.Errorf("a second Start gives %v", err)
-		}
-	}
-	cfg := l.config("a")
-	cfg.Bind = addr // free again
-	l.launch(cfg)
-}
-
-// A node waits for as many members as it expects.
-func TestExpect(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	l.edit = func(cfg *Config) { cfg.Join.MinMembers = 3 }
-	cfg := l.config("a")
-	cfg.Bind = fixedAddr(t)
-	nodes := []*Node{l.build(cfg)}
-	for _, name := range []string{"b", "c"} {
-		next := l.config(name)
-		next.Seeds = []string{cfg.Bind}
-		nodes = append(nodes, l.build(next))
-	}
-	var started sync.WaitGroup
-	for i, n := range nodes {
-		if i == 2 {
-			eventually(t, "a and b see each other", func() error {
-				if _, why := nodes[0].Ready(); !strings.Contains(why, "2 of the 3 members") {
+		for _, c := range []struct {
+			edit func(*Config)
+			why  string // as Ready says it
+			want string // in the error
+		}{
+			{func(cfg *Config) { cfg.Seeds = []string{nowhere} }, "a seed that answers", nowhere},
+			{func(cfg *Config) { cfg.Seeds = []string{nowhere, foreign.Addr().String()} }, "lets it in; refused by seed " + foreign.Addr().String(), "another cluster"},
+			{func(cfg *Config) { cfg.Join.MinMembers = 3 }, "1 of the 3 members", "1 of the 3 members"},
+		} {
+			cfg := l.config("a")
+			cfg.Bind = addr
+			c.edit(&cfg)
+			n := l.build(cfg)
+			ctx, cancel := context.WithCancel(t.Context())
+			failed := make(chan error, 1)
+			go func() { failed <- n.Start(ctx) }()
+			eventually(t, "it says what it waits for", func() error {
+				if _, why := n.Ready(); !strings.Contains(why, c.why) {
 					return errors.New(why)
 				}
 				return nil
 			})
-			for _, n := range nodes[:2] {
-				if ready, _ := n.Ready(); ready || n.Table().Len() != 0 {
-					t.Errorf("%s is ready (%v) before the third came, with %d owners", n.Name(), ready, n.Table().Len())
-				}
+			if len(cfg.Seeds) > 0 {
+				l.log("a").wait(t, "no seed could be joined")
+			}
+			cancel()
+			err := await(t, "the end of Start", failed)
+			if !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "node a") || !strings.Contains(err.Error(), c.want) {
+				t.Errorf("Start gives %v, want it to name %q", err, c.want)
+			}
+			await(t, "the end", n.Done())
+			if err := n.Start(t.Context()); !errors.Is(err, ErrStopped) {
+				t.Errorf("a second Start gives %v", err)
 			}
 		}
-		started.Go(func() {
-			if err := n.Start(t.Context()); err != nil {
-				t.Errorf("%s: %v", n.Name(), err)
+		cfg := l.config("a")
+		cfg.Bind = addr // free again
+		l.launch(cfg)
+	})
+}
+
+// A node waits for as many members as it expects.
+func TestExpect(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		l.edit = func(cfg *Config) { cfg.Join.MinMembers = 3 }
+		cfg := l.config("a")
+		cfg.Bind = l.addr("a")
+		nodes := []*Node{l.build(cfg)}
+		for _, name := range []string{"b", "c"} {
+			next := l.config(name)
+			next.Seeds = []string{cfg.Bind}
+			nodes = append(nodes, l.build(next))
+		}
+		var started sync.WaitGroup
+		for i, n := range nodes {
+			if i == 2 {
+				eventually(t, "a and b see each other", func() error {
+					if _, why := nodes[0].Ready(); !strings.Contains(why, "2 of the 3 members") {
+						return errors.New(why)
+					}
+					return nil
+				})
+				for _, n := range nodes[:2] {
+					if ready, _ := n.Ready(); ready || n.Table().Len() != 0 {
+						t.Errorf("%s is ready (%v) before the third came, with %d owners", n.Name(), ready, n.Table().Len())
+					}
+				}
 			}
-		})
-	}
-	started.Wait()
-	agree(t, nodes...)
+			started.Go(func() {
+				if err := n.Start(t.Context()); err != nil {
+					t.Errorf("%s: %v", n.Name(), err)
+				}
+			})
+		}
+		started.Wait()
+		agree(t, nodes...)
+	})
 }
 
 func TestPortTaken(t *testing.T) {
@@ -177,35 +177,37 @@ func TestPortTaken(t *testing.T) {
 }
 
 func TestStartTwice(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	a := l.start("a")
-	if err := a.Start(t.Context()); !errors.Is(err, ErrStarted) {
-		t.Errorf("a second Start gives %v", err)
-	}
-	if err := a.Run(t.Context()); !errors.Is(err, ErrStarted) {
-		t.Errorf("a Run after Start gives %v", err)
-	}
-	if ready, _ := a.Ready(); !ready {
-		t.Error("it is not ready any more")
-	}
-	if err := a.Register(&rpc.Handler{Spec: work.Spec()}); err == nil || !strings.Contains(err.Error(), work.Name()) {
-		t.Errorf("a second handler for one name: %v", err)
-	}
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		a := l.start("a")
+		if err := a.Start(t.Context()); !errors.Is(err, ErrStarted) {
+			t.Errorf("a second Start gives %v", err)
+		}
+		if err := a.Run(t.Context()); !errors.Is(err, ErrStarted) {
+			t.Errorf("a Run after Start gives %v", err)
+		}
+		if ready, _ := a.Ready(); !ready {
+			t.Error("it is not ready any more")
+		}
+		if err := a.Register(&rpc.Handler{Spec: work.Spec()}); err == nil || !strings.Contains(err.Error(), work.Name()) {
+			t.Errorf("a second handler for one name: %v", err)
+		}
+	})
 }
 
 // A handler may be added to a running node.
 func TestRegisterLate(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	nodes := l.cluster("a", "b")
-	late := rpc.NewMethod[job, report]("lab.Late")
-	_, err := late.Call(t.Context(), nodes[0], nil, rpc.Peer("b"))
-	wantCode(t, err, rpc.Unimplemented)
-	late.Handle(nodes[1], func(context.Context, *job) (*report, error) { return nil, nil })
-	if _, err := late.Call(t.Context(), nodes[0], nil, rpc.Peer("b")); err != nil {
-		t.Error(err)
-	}
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		nodes := l.cluster("a", "b")
+		late := rpc.NewMethod[job, report]("lab.Late")
+		_, err := late.Call(t.Context(), nodes[0], nil, rpc.Peer("b"))
+		wantCode(t, err, rpc.Unimplemented)
+		late.Handle(nodes[1], func(context.Context, *job) (*report, error) { return nil, nil })
+		if _, err := late.Call(t.Context(), nodes[0], nil, rpc.Peer("b")); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // New, or at the latest Start, refuses each configuration that cannot work. The error has the field

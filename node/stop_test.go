@@ -10,87 +10,90 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // Calls that the leaving node itself has made finish too. So do those that a handler makes while
 // the node waits for it.
 func TestLeaveFinishesNestedCalls(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	began, release := make(chan struct{}, 2), make(chan struct{})
-	l.do["nest"] = func(ctx context.Context, n *Node, req *job) (*report, error) {
-		began <- struct{}{}
-		<-release
-		for i := range 100 {
-			key := fmt.Sprintf("%s/%d", req.Key, i)
-			if _, err := work.Call(ctx, n, &job{Key: key}, rpc.Key(key)); err != nil {
-				return nil, fmt.Errorf("nested call %d: %w", i, err)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		began, release := make(chan struct{}, 2), make(chan struct{})
+		l.do["nest"] = func(ctx context.Context, n *Node, req *job) (*report, error) {
+			began <- struct{}{}
+			<-release
+			for i := range 100 {
+				key := fmt.Sprintf("%s/%d", req.Key, i)
+				if _, err := work.Call(ctx, n, &job{Key: key}, rpc.Key(key)); err != nil {
+					return nil, fmt.Errorf("nested call %d: %w", i, err)
+				}
 			}
+			return &report{Node: n.Name()}, nil
 		}
-		return &report{Node: n.Name()}, nil
-	}
-	nodes := l.cluster("a", "b", "c")
-	var wg sync.WaitGroup
-	for from, n := range map[string]*Node{"elsewhere": nodes[0], "here": nodes[2]} {
-		wg.Go(func() {
-			got, err := work.Call(t.Context(), n, &job{Do: "nest", Key: from}, rpc.Peer("c"), rpc.Timeout(patience))
-			if err != nil || got.Node != "c" {
-				t.Errorf("called from %s: %+v, %v", from, got, err)
-			}
-		})
-		await(t, "the handler's begin", began)
-	}
-	wg.Go(func() { stopNode(t, nodes[2]) })
-	agree(t, nodes[:2]...)
-	l.log("c").wait(t, "leaving")
-	close(release)
-	wg.Wait()
+		nodes := l.cluster("a", "b", "c")
+		var wg sync.WaitGroup
+		for from, n := range map[string]*Node{"elsewhere": nodes[0], "here": nodes[2]} {
+			wg.Go(func() {
+				got, err := work.Call(t.Context(), n, &job{Do: "nest", Key: from}, rpc.Peer("c"), rpc.Timeout(patience))
+				if err != nil || got.Node != "c" {
+					t.Errorf("called from %s: %+v, %v", from, got, err)
+				}
+			})
+			await(t, "the handler's begin", began)
+		}
+		wg.Go(func() { stopNode(t, nodes[2]) })
+		agree(t, nodes[:2]...)
+		l.log("c").wait(t, "leaving")
+		close(release)
+		wg.Wait()
+	})
 }
 
 // Stop waits for handlers, then ends.
 func TestStopWaitsForCalls(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	began, release := make(chan struct{}, 4), make(chan struct{})
-	l.do["slow"] = func(_ context.Context, n *Node, _ *job) (*report, error) {
-		began <- struct{}{}
-		<-release
-		return &report{Node: n.Name()}, nil
-	}
-	nodes := l.cluster("a", "b")
-	var wg sync.WaitGroup
-	for _, n := range nodes {
-		wg.Go(func() {
-			got, err := work.Call(t.Context(), n, &job{Do: "slow"}, rpc.Peer("b"), rpc.Timeout(patience))
-			if err != nil || got.Node != "b" {
-				t.Errorf("called from %s: %+v, %v", n.Name(), got, err)
-			}
-		})
-		await(t, "the handler's begin", began)
-	}
-	stopped := make(chan struct{})
-	go func() {
-		defer close(stopped)
-		stopNode(t, nodes[1])
-	}()
-	agree(t, nodes[0])
-	select {
-	case <-stopped:
-		t.Error("Stop did not wait")
-	case <-time.After(100 * time.Millisecond):
-	}
-	callsByName(t, nodes[0], "b", 10)
-	close(release)
-	last := callsByName(t, nodes[0], "b", math.MaxInt)
-	if code := rpc.CodeOf(last); code != rpc.Unavailable && code != rpc.NotFound || !rpc.NotExecuted(last) {
-		t.Errorf("the first call that a leaving node does not take: %v", last)
-	}
-	await(t, "the end of Stop", stopped)
-	wg.Wait()
-	if _, err := work.Call(t.Context(), nodes[1], &job{}, rpc.Peer("b")); !errors.Is(err, rpc.Unavailable) {
-		t.Errorf("a call on a stopped node: %v", err)
-	}
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		began, release := make(chan struct{}, 4), make(chan struct{})
+		l.do["slow"] = func(_ context.Context, n *Node, _ *job) (*report, error) {
+			began <- struct{}{}
+			<-release
+			return &report{Node: n.Name()}, nil
+		}
+		nodes := l.cluster("a", "b")
+		var wg sync.WaitGroup
+		for _, n := range nodes {
+			wg.Go(func() {
+				got, err := work.Call(t.Context(), n, &job{Do: "slow"}, rpc.Peer("b"), rpc.Timeout(patience))
+				if err != nil || got.Node != "b" {
+					t.Errorf("called from %s: %+v, %v", n.Name(), got, err)
+				}
+			})
+			await(t, "the handler's begin", began)
+		}
+		stopped := make(chan struct{})
+		go func() {
+			defer close(stopped)
+			stopNode(t, nodes[1])
+		}()
+		agree(t, nodes[0])
+		select {
+		case <-stopped:
+			t.Error("Stop did not wait")
+		case <-time.After(100 * time.Millisecond):
+		}
+		callsByName(t, nodes[0], "b", 10)
+		close(release)
+		last := callsByName(t, nodes[0], "b", math.MaxInt)
+		if code := rpc.CodeOf(last); code != rpc.Unavailable && code != rpc.NotFound || !rpc.NotExecuted(last) {
+			t.Errorf("the first call that a leaving node does not take: %v", last)
+		}
+		await(t, "the end of Stop", stopped)
+		wg.Wait()
+		if _, err := work.Call(t.Context(), nodes[1], &job{}, rpc.Peer("b")); !errors.Is(err, rpc.Unavailable) {
+			t.Errorf("a call on a stopped node: %v", err)
+		}
+	})
 }
 
 // callsByName calls a node by its name, so often or until a call fails, and returns why.
@@ -132,7 +135,6 @@ func deafLab(t *testing.T) (a, b *Node, l *harness, failed chan error, release c
 
 // Handlers that ignore their contexts hold up neither Stop beyond its context nor Close.
 func TestDeafHandlers(t *testing.T) {
-	t.Parallel()
 	ends := map[string]func(t *testing.T, n *Node){
 		"Stop": func(t *testing.T, n *Node) {
 			ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
@@ -159,83 +161,85 @@ func TestDeafHandlers(t *testing.T) {
 	}
 	for name, end := range ends {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			_, b, l, failed, release := deafLab(t)
-			defer close(release)
-			within(t, handlerGrace, func() { end(t, b) })
-			l.log("b").wait(t, "handlers still run")
-			for range 2 {
-				if err := await(t, "the end of a call", failed); !errors.Is(err, rpc.Unavailable) {
-					t.Errorf("a call ended with %v", err)
+			testcluster.Run(t, func(t *testing.T) {
+				_, b, l, failed, release := deafLab(t)
+				defer close(release)
+				within(t, handlerGrace, func() { end(t, b) })
+				l.log("b").wait(t, "handlers still run")
+				for range 2 {
+					if err := await(t, "the end of a call", failed); !errors.Is(err, rpc.Unavailable) {
+						t.Errorf("a call ended with %v", err)
+					}
 				}
-			}
+			})
 		})
 	}
 }
 
 // The contexts of handlers end with the node, whoever made the calls.
 func TestCloseEndsHandlers(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	began, ended := make(chan struct{}, 3), make(chan error, 3)
-	l.do["heed"] = func(ctx context.Context, _ *Node, _ *job) (*report, error) {
-		began <- struct{}{}
-		<-ctx.Done()
-		ended <- ctx.Err()
-		return nil, ctx.Err()
-	}
-	nodes := l.cluster("a", "b")
-	failed := make(chan error, 2)
-	for _, n := range nodes {
-		go func() {
-			_, err := work.Call(context.Background(), n, &job{Do: "heed"}, rpc.Peer("b"), rpc.Timeout(time.Hour))
-			failed <- err
-		}()
-	}
-	if err := work.Send(t.Context(), nodes[1], &job{Do: "heed"}, rpc.Peer("b"), rpc.Timeout(time.Hour)); err != nil {
-		t.Fatal(err)
-	}
-	for range 3 {
-		await(t, "the handler's begin", began)
-	}
-	nodes[1].Close()
-	for range 3 {
-		select {
-		case err := <-ended:
-			if !errors.Is(err, context.Canceled) {
-				t.Errorf("a handler's context ended with %v", err)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		began, ended := make(chan struct{}, 3), make(chan error, 3)
+		l.do["heed"] = func(ctx context.Context, _ *Node, _ *job) (*report, error) {
+			began <- struct{}{}
+			<-ctx.Done()
+			ended <- ctx.Err()
+			return nil, ctx.Err()
+		}
+		nodes := l.cluster("a", "b")
+		failed := make(chan error, 2)
+		for _, n := range nodes {
+			go func() {
+				_, err := work.Call(context.Background(), n, &job{Do: "heed"}, rpc.Peer("b"), rpc.Timeout(time.Hour))
+				failed <- err
+			}()
+		}
+		if err := work.Send(t.Context(), nodes[1], &job{Do: "heed"}, rpc.Peer("b"), rpc.Timeout(time.Hour)); err != nil {
+			t.Fatal(err)
+		}
+		for range 3 {
+			await(t, "the handler's begin", began)
+		}
+		nodes[1].Close()
+		for range 3 {
+			select {
+			case err := <-ended:
+				if !errors.Is(err, context.Canceled) {
+					t.Errorf("a handler's context ended with %v", err)
+				}
+			default:
+				t.Error("Close did not wait for a handler")
 			}
-		default:
-			t.Error("Close did not wait for a handler")
 		}
-	}
-	for range 2 {
-		if err := await(t, "the end of a call", failed); err == nil {
-			t.Error("a call succeeded")
+		for range 2 {
+			if err := await(t, "the end of a call", failed); err == nil {
+				t.Error("a call succeeded")
+			}
 		}
-	}
-	if strings.Contains(l.log("b").String(), "handlers still run") {
-		t.Error("the log blames handlers that heeded their contexts")
-	}
+		if strings.Contains(l.log("b").String(), "handlers still run") {
+			t.Error("the log blames handlers that heeded their contexts")
+		}
+	})
 }
 
 // A handler may stop its own node.
 func TestCloseInsideHandler(t *testing.T) {
-	t.Parallel()
 	for _, from := range []string{"a", "b"} {
 		t.Run("called from "+from, func(t *testing.T) {
-			t.Parallel()
-			l := newLab(t)
-			l.do["die"] = func(_ context.Context, n *Node, _ *job) (*report, error) { n.Close(); return nil, nil }
-			nodes := l.cluster("a", "b")
-			for _, n := range nodes {
-				if n.Name() != from {
-					continue
+			testcluster.Run(t, func(t *testing.T) {
+				l := newLab(t)
+				l.do["die"] = func(_ context.Context, n *Node, _ *job) (*report, error) { n.Close(); return nil, nil }
+				nodes := l.cluster("a", "b")
+				for _, n := range nodes {
+					if n.Name() != from {
+						continue
+					}
+					_, err := work.Call(t.Context(), n, &job{Do: "die"}, rpc.Peer("b"), rpc.Timeout(patience))
+					wantCode(t, err, rpc.Unavailable)
 				}
-				_, err := work.Call(t.Context(), n, &job{Do: "die"}, rpc.Peer("b"), rpc.Timeout(patience))
-				wantCode(t, err, rpc.Unavailable)
-			}
-			await(t, "the end of b", nodes[1].Done())
+				await(t, "the end of b", nodes[1].Done())
+			})
 		})
 	}
 }

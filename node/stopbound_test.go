@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/netip"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -13,21 +12,17 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/simulation/simnet"
-	"github.com/meshnode/meshnode/internal/simulation/simtime"
-	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/rs/zerolog"
 	"github.com/vmihailenco/msgpack/v5"
 )
 
 // stopLab is a node a that stays and a node b that stops, in virtual time.
 type stopLab struct {
 	t       *testing.T
-	net     *simnet.Net
+	cluster *harness
 	a, b    *Node
 	release chan struct{} // closed when what is deaf may end
-	log     *logs         // of b
 	ends    chan string   // how what was open has ended
 	edit    func(cfg *Config)
 	deaf    atomic.Bool // client interceptors of the mesh's own calls wait for release
@@ -35,23 +30,13 @@ type stopLab struct {
 
 const drainTime = 7 * time.Second
 
-func (l *stopLab) node(name string, number byte) *Node {
-	addr := netip.AddrFrom4([4]byte{10, 0, 0, number})
-	cfg := Config{
-		Name: name, Network: l.net.Host(name, addr).Boot(), Bind: netip.AddrPortFrom(addr, 7101).String(),
-		Profile: membership.Local, Sim: Simulation{Seed: uint64(number)}, Join: Join{Bootstrap: true}, Limits: Limits{DrainTimeout: drainTime},
+func (l *stopLab) node(name string) *Node {
+	cfg := l.cluster.config(name)
+	cfg.Limits = Limits{DrainTimeout: drainTime}
+	if name == "b" && l.edit != nil {
+		l.edit(&cfg)
 	}
-	if name == "b" {
-		cfg.Seeds, cfg.Join.MinMembers, cfg.Logger = []string{l.a.Addr().String()}, 2, zerolog.New(l.log)
-		if l.edit != nil {
-			l.edit(&cfg)
-		}
-	}
-	n, err := New(cfg)
-	if err != nil {
-		l.t.Fatal(err)
-	}
-	l.t.Cleanup(n.Close)
+	n := l.cluster.build(cfg)
 	for _, m := range []rpc.Method[int, int]{deaf, deafInline} {
 		m.Handle(n, func(context.Context, *int) (*int, error) { <-l.release; return nil, nil })
 	}
@@ -61,7 +46,7 @@ func (l *stopLab) node(name string, number byte) *Node {
 		l.ends <- fmt.Sprintf("handler: %s, %v", ending(err), ctx.Err())
 		return err
 	})
-	if err := n.Start(l.t.Context()); err != nil {
+	if err := l.cluster.Launch(n); err != nil {
 		l.t.Fatal(err)
 	}
 	return n
@@ -96,7 +81,7 @@ func (l *stopLab) call(from *Node, m rpc.Method[int, int]) {
 
 // client is a MessagePack-RPC client that sends a message unless the message is nil.
 func (l *stopLab) client(message []any) {
-	nc, err := l.net.Host("client", netip.MustParseAddr("10.0.0.9")).Boot().Dial(l.t.Context(), l.b.Addr().String())
+	nc, err := l.cluster.Dial(l.t.Context(), "tcp", l.b.Addr().String())
 	if err != nil {
 		l.t.Fatal(err)
 	}
@@ -185,13 +170,13 @@ func TestStopIsBounded(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			simtime.Test(t, func(t *testing.T) {
-				l := &stopLab{t: t, net: simnet.New(simnet.Config{Seed: 1}), release: make(chan struct{}), log: &logs{}, ends: make(chan string, 9)}
+			testcluster.Run(t, func(t *testing.T) {
+				l := &stopLab{t: t, cluster: newLab(t), release: make(chan struct{}), ends: make(chan string, 9)}
 				if c.edit != nil {
 					l.edit = func(cfg *Config) { c.edit(l, cfg) }
 				}
-				l.a = l.node("a", 1)
-				l.b = l.node("b", 2)
+				l.a = l.node("a")
+				l.b = l.node("b")
 				agree(t, l.a, l.b)
 				if c.open != nil {
 					c.open(l)
@@ -223,7 +208,7 @@ func (l *stopLab) stops(least, most time.Duration) {
 	if cut := least > 0 && !strings.HasSuffix(l.t.Name(), "memory"); cut != errors.Is(err, context.DeadlineExceeded) || err != nil && !strings.Contains(err.Error(), "drain timeout of 7s") {
 		l.t.Errorf("Stop returns %v", err)
 	}
-	if strings.Contains(l.log.String(), "left without word") {
+	if strings.Contains(l.cluster.log("b").String(), "left without word") {
 		l.t.Error("the others were not told")
 	}
 	if ready, why := l.b.Ready(); ready || why != "it has stopped" {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -79,74 +80,75 @@ func (l *harness) secure() *pki {
 
 // A cluster with TLS works like one without. A client needs a certificate.
 func TestTLSCluster(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	p := l.secure()
-	nodes := l.cluster("a", "b", "c")
-	for _, owner := range nodes {
-		for _, key := range keysOf(nodes[0], owner.Name(), 5) {
-			if got, err := work.Call(t.Context(), nodes[0], &job{Key: key}, rpc.Key(key)); err != nil || got.Node != owner.Name() {
-				t.Errorf("%s: %+v, %v; want %s", key, got, err, owner.Name())
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		p := l.secure()
+		nodes := l.cluster("a", "b", "c")
+		for _, owner := range nodes {
+			for _, key := range keysOf(nodes[0], owner.Name(), 5) {
+				if got, err := work.Call(t.Context(), nodes[0], &job{Key: key}, rpc.Key(key)); err != nil || got.Node != owner.Name() {
+					t.Errorf("%s: %+v, %v; want %s", key, got, err, owner.Name())
+				}
 			}
 		}
-	}
-	far := dial(t, nodes[1], ClientConfig{TLS: p.client()})
-	knows(t, far, 3)
-	for _, owner := range nodes { // the client calls each member itself
-		if got, err := work.Call(t.Context(), far, &job{}, rpc.Key(keysOf(nodes[0], owner.Name(), 1)[0])); err != nil || got.Node != owner.Name() {
-			t.Errorf("a client gets %+v, %v; want %s", got, err, owner.Name())
+		far := dial(t, nodes[1], ClientConfig{TLS: p.client()})
+		knows(t, far, 3)
+		for _, owner := range nodes { // the client calls each member itself
+			if got, err := work.Call(t.Context(), far, &job{}, rpc.Key(keysOf(nodes[0], owner.Name(), 1)[0])); err != nil || got.Node != owner.Name() {
+				t.Errorf("a client gets %+v, %v; want %s", got, err, owner.Name())
+			}
 		}
-	}
-	c := dial(t, nodes[1], ClientConfig{TLS: p.client(), HomeOnly: true})
-	if got, err := work.Call(t.Context(), c, &job{}, rpc.Peer("c")); err != nil || got.Node != "c" {
-		t.Errorf("a client with a certificate gets %+v, %v", got, err)
-	}
-	if _, err := Dial(t.Context(), nodes[1].Addr().String(), ClientConfig{}); !errors.Is(err, mesh.ErrTLSRequired) {
-		t.Errorf("a client without TLS gets %v", err)
-	}
-	stats := nodes[1].Stats()
-	if stats["tls_handshakes_failed"] == 0 || stats["identities_proven"] != 2 {
-		t.Errorf("%d failed handshakes, %d proven identities; want some, and 2", stats["tls_handshakes_failed"], stats["identities_proven"])
-	}
-	known, err := Members.Call(t.Context(), c, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, m := range known.Members {
-		if want := map[string]string{"a": "proven", "b": "", "c": "proven"}[m.Name]; m.Identity != want {
-			t.Errorf("b lists %s as %q, want %q", m.Name, m.Identity, want)
+		c := dial(t, nodes[1], ClientConfig{TLS: p.client(), HomeOnly: true})
+		if got, err := work.Call(t.Context(), c, &job{}, rpc.Peer("c")); err != nil || got.Node != "c" {
+			t.Errorf("a client with a certificate gets %+v, %v", got, err)
 		}
-	}
-	stopNode(t, nodes[0])
-	agree(t, nodes[1:]...)
+		if _, err := Dial(t.Context(), nodes[1].Addr().String(), ClientConfig{Network: l.Network("client")}); !errors.Is(err, mesh.ErrTLSRequired) {
+			t.Errorf("a client without TLS gets %v", err)
+		}
+		stats := nodes[1].Stats()
+		if stats["tls_handshakes_failed"] == 0 || stats["identities_proven"] != 2 {
+			t.Errorf("%d failed handshakes, %d proven identities; want some, and 2", stats["tls_handshakes_failed"], stats["identities_proven"])
+		}
+		known, err := Members.Call(t.Context(), c, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range known.Members {
+			if want := map[string]string{"a": "proven", "b": "", "c": "proven"}[m.Name]; m.Identity != want {
+				t.Errorf("b lists %s as %q, want %q", m.Name, m.Identity, want)
+			}
+		}
+		stopNode(t, nodes[0])
+		agree(t, nodes[1:]...)
+	})
 }
 
 // A member that comes back with its name is another process, and proves its identity anew.
 func TestTLSRestart(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	l.secure()
-	nodes := l.cluster("a", "b", "c")
-	addr := nodes[2].Addr().String()
-	nodes[2].Close()
-	cfg := l.config("c")
-	cfg.Bind = addr
-	nodes[2] = l.launch(cfg)
-	for _, n := range nodes[:2] { // who may not have noticed yet
-		eventually(t, "the proof of each other and of c, twice", func() error {
-			if got := n.Stats()["identities_proven"]; got != 3 {
-				return fmt.Errorf("%s has %d", n.Name(), got)
-			}
-			return nil
-		})
-	}
-	agree(t, nodes...)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		l.secure()
+		nodes := l.cluster("a", "b", "c")
+		addr := nodes[2].Addr().String()
+		nodes[2].Close()
+		cfg := l.config("c")
+		cfg.Bind = addr
+		nodes[2] = l.launch(cfg)
+		for _, n := range nodes[:2] { // who may not have noticed yet
+			eventually(t, "the proof of each other and of c, twice", func() error {
+				if got := n.Stats()["identities_proven"]; got != 3 {
+					return fmt.Errorf("%s has %d", n.Name(), got)
+				}
+				return nil
+			})
+		}
+		agree(t, nodes...)
+	})
 }
 
 // A node with the gossip key but without the certificate of its name is visible, and gets neither
 // keys nor calls. It holds up no other node.
 func TestImpostorOwnsNothing(t *testing.T) {
-	t.Parallel()
 	for what, disguise := range map[string]func(*Node){
 		"certificate of another node": func(n *Node) { n.cfg.Name = "c" },
 		"plain streams": func(n *Node) { // but for the gossip that it dials
@@ -154,52 +156,53 @@ func TestImpostorOwnsNothing(t *testing.T) {
 		},
 	} {
 		t.Run(what, func(t *testing.T) {
-			t.Parallel()
-			l := newLab(t)
-			l.secure()
-			nodes := l.cluster("a", "b")
-			impostor := l.build(l.config("x"))
-			disguise(impostor)
-			go func() { _ = impostor.Start(t.Context()) }()
-			for _, n := range nodes {
-				l.log(n.Name()).wait(t, "warn", ErrIdentity.Error(), `"member":"c"`)
-				eventually(t, "the impostor is seen to serve, and doubted", func() error {
-					m, _ := n.Members().Find("c")
-					p := n.routing.view.Load().peers["c"]
-					if m.State != membership.StateServing || p == nil || p.proof != doubted {
-						return fmt.Errorf("%+v, %+v", m, p)
-					}
-					return nil
-				})
-			}
-			agree(t, nodes...) // and no third
-			var calls sync.WaitGroup
-			for i := range 60 {
-				calls.Go(func() {
-					key := fmt.Sprintf("key-%d", i)
-					got, err := work.Call(t.Context(), nodes[i%2], &job{Key: key}, rpc.Key(key))
-					if err != nil || got.Node == "x" || got.Node == "c" {
-						t.Errorf("%s: %+v, %v", key, got, err)
-					}
-				})
-			}
-			calls.Wait()
-			_, err := work.Call(t.Context(), nodes[0], &job{}, rpc.Peer("c"))
-			wantCode(t, err, rpc.Unavailable)
-			if names, _ := nodes[0].Targets(t.Context(), rpc.Dest{Kind: rpc.ToAll}); fmt.Sprint(names) != "[a b]" {
-				t.Errorf("all are %v", names)
-			}
-			if nodes[0].Stats()["identities_refused"] == 0 {
-				t.Error("nothing is counted")
-			}
-			// One who joins later is not held up, and one who leaves neither.
-			nodes = append(nodes, l.start("d"))
-			agree(t, nodes...)
-			stopNode(t, nodes[0])
-			agree(t, nodes[1:]...)
-			if served := impostor.Stats()["calls_received"] + impostor.Stats()["local_calls"]; served > 0 {
-				t.Errorf("the impostor served %d calls", served)
-			}
+			testcluster.Run(t, func(t *testing.T) {
+				l := newLab(t)
+				l.secure()
+				nodes := l.cluster("a", "b")
+				impostor := l.build(l.config("x"))
+				disguise(impostor)
+				go func() { _ = impostor.Start(t.Context()) }()
+				for _, n := range nodes {
+					l.log(n.Name()).wait(t, "warn", ErrIdentity.Error(), `"member":"c"`)
+					eventually(t, "the impostor is seen to serve, and doubted", func() error {
+						m, _ := n.Members().Find("c")
+						p := n.routing.view.Load().peers["c"]
+						if m.State != membership.StateServing || p == nil || p.proof != doubted {
+							return fmt.Errorf("%+v, %+v", m, p)
+						}
+						return nil
+					})
+				}
+				agree(t, nodes...) // and no third
+				var calls sync.WaitGroup
+				for i := range 60 {
+					calls.Go(func() {
+						key := fmt.Sprintf("key-%d", i)
+						got, err := work.Call(t.Context(), nodes[i%2], &job{Key: key}, rpc.Key(key))
+						if err != nil || got.Node == "x" || got.Node == "c" {
+							t.Errorf("%s: %+v, %v", key, got, err)
+						}
+					})
+				}
+				calls.Wait()
+				_, err := work.Call(t.Context(), nodes[0], &job{}, rpc.Peer("c"))
+				wantCode(t, err, rpc.Unavailable)
+				if names, _ := nodes[0].Targets(t.Context(), rpc.Dest{Kind: rpc.ToAll}); fmt.Sprint(names) != "[a b]" {
+					t.Errorf("all are %v", names)
+				}
+				if nodes[0].Stats()["identities_refused"] == 0 {
+					t.Error("nothing is counted")
+				}
+				// One who joins later is not held up, and one who leaves neither.
+				nodes = append(nodes, l.start("d"))
+				agree(t, nodes...)
+				stopNode(t, nodes[0])
+				agree(t, nodes[1:]...)
+				if served := impostor.Stats()["calls_received"] + impostor.Stats()["local_calls"]; served > 0 {
+					t.Errorf("the impostor served %d calls", served)
+				}
+			})
 		})
 	}
 }
@@ -225,44 +228,45 @@ func (g *gated) Dial(ctx context.Context, addr string) (net.Conn, error) {
 // A joining node is not ready before the serving members have proved their identity. Until then its
 // table would give it their keys.
 func TestJoiningWaitsForProofs(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	l.secure()
-	nodes := l.cluster("a", "c", "d") // b joins only if it reaches most members
-	cfg := l.config("b")
-	cfg.Seeds = cfg.Seeds[:1] // a
-	gate := &gated{Network: mesh.System(), addr: nodes[1].Addr().String(), open: make(chan struct{})}
-	cfg.Network = gate
-	b := l.build(cfg)
-	changes := make(chan OwnershipChange, 10)
-	b.OnOwnership("lab", func(c OwnershipChange) { changes <- c })
-	ended := make(chan error, 1)
-	go func() { ended <- b.Start(t.Context()) }()
-	eventually(t, "b to wait for the proof of c", func() error {
-		ready, why := b.Ready()
-		if ready || !strings.Contains(why, "identity of c") {
-			return fmt.Errorf("ready %v: %s", ready, why)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		l.secure()
+		nodes := l.cluster("a", "c", "d") // b joins only if it reaches most members
+		cfg := l.config("b")
+		cfg.Seeds = cfg.Seeds[:1] // a
+		gate := &gated{Network: cfg.Network, addr: nodes[1].Addr().String(), open: make(chan struct{})}
+		cfg.Network = gate
+		b := l.build(cfg)
+		changes := make(chan OwnershipChange, 10)
+		b.OnOwnership("lab", func(c OwnershipChange) { changes <- c })
+		ended := make(chan error, 1)
+		go func() { ended <- b.Start(t.Context()) }()
+		eventually(t, "b to wait for the proof of c", func() error {
+			ready, why := b.Ready()
+			if ready || !strings.Contains(why, "identity of c") {
+				return fmt.Errorf("ready %v: %s", ready, why)
+			}
+			if p := b.routing.view.Load().peers["a"]; p == nil || p.proof != proven {
+				return errors.New("a is not proven")
+			}
+			return nil
+		})
+		// The node makes no table of a alone, and does not announce that it serves.
+		if table := b.Table(); table.Len() != 0 {
+			t.Errorf("b has a table of %v", table.Members())
 		}
-		if p := b.routing.view.Load().peers["a"]; p == nil || p.proof != proven {
-			return errors.New("a is not proven")
+		if m, seen := nodes[0].Members().Find("b"); seen && m.State != membership.StateJoining {
+			t.Errorf("b is seen as %v", m.State)
 		}
-		return nil
+		close(gate.open)
+		if err := await(t, "the end of Start", ended); err != nil {
+			t.Fatal(err)
+		}
+		agree(t, append(nodes, b)...)
+		if c := await(t, "a change", changes); c.New.Len() != 4 || len(c.Gained) == 0 {
+			t.Errorf("the first change of b is to a table of %d, with %d gains", c.New.Len(), len(c.Gained))
+		}
 	})
-	// The node makes no table of a alone, and does not announce that it serves.
-	if table := b.Table(); table.Len() != 0 {
-		t.Errorf("b has a table of %v", table.Members())
-	}
-	if m, seen := nodes[0].Members().Find("b"); seen && m.State != membership.StateJoining {
-		t.Errorf("b is seen as %v", m.State)
-	}
-	close(gate.open)
-	if err := await(t, "the end of Start", ended); err != nil {
-		t.Fatal(err)
-	}
-	agree(t, append(nodes, b)...)
-	if c := await(t, "a change", changes); c.New.Len() != 4 || len(c.Gained) == 0 {
-		t.Errorf("the first change of b is to a table of %d, with %d gains", c.New.Len(), len(c.Gained))
-	}
 }
 
 // A configuration that cannot work is refused before anything begins.

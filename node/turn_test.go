@@ -5,61 +5,59 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // One caller at a time has the turn at a node, from any node. A caller that is gone gives it back.
 func TestAlone(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	nodes := l.cluster("a", "b", "c")
-	a, b, c := nodes[0], nodes[1], nodes[2]
-	key := keysOf(a, "b", 1)[0]
-	take := func(n *Node, atMost time.Duration) (func(), error) {
-		ctx, cancel := context.WithTimeout(t.Context(), atMost)
-		defer cancel()
-		return n.Alone(ctx, key)
-	}
-	done, err := take(a, patience)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, n := range nodes {
-		_, err := take(n, 50*time.Millisecond)
-		wantCode(t, err, rpc.DeadlineExceeded)
-	}
-	if other, err := a.Alone(t.Context(), keysOf(a, "c", 1)[0]); err != nil {
-		t.Errorf("at another node: %v", err)
-	} else {
-		other()
-	}
-	done()
-	for _, n := range []*Node{b, a, c} {
-		if done, err = take(n, patience); err != nil {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		nodes := l.cluster("a", "b", "c")
+		a, b, c := nodes[0], nodes[1], nodes[2]
+		key := keysOf(a, "b", 1)[0]
+		take := func(n *Node, atMost time.Duration) (func(), error) {
+			ctx, cancel := context.WithTimeout(t.Context(), atMost)
+			defer cancel()
+			return n.Alone(ctx, key)
+		}
+		done, err := take(a, patience)
+		if err != nil {
 			t.Fatal(err)
 		}
-		if n != c {
-			done()
+		for _, n := range nodes {
+			_, err := take(n, 50*time.Millisecond)
+			wantCode(t, err, rpc.DeadlineExceeded)
 		}
-	}
-	c.Close()
-	if done, err = take(a, patience); err != nil {
-		t.Fatal(err)
-	}
-	done()
-	client, err := Dial(t.Context(), b.Addr().String(), ClientConfig{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
-	refused := func(s *rpc.ClientStream[turnRequest, turnReply], err error) {
-		t.Helper()
-		if err == nil {
-			defer s.Close()
-			_, err = s.Recv()
+		if other, err := a.Alone(t.Context(), keysOf(a, "c", 1)[0]); err != nil {
+			t.Errorf("at another node: %v", err)
+		} else {
+			other()
 		}
-		wantCode(t, err, rpc.PermissionDenied)
-	}
-	refused(turnStream.Open(t.Context(), client))
-	refused(turnStream.Open(t.Context(), b, rpc.Peer(b.Name()), rpc.OnBehalf(rpc.Identity{})))
+		done()
+		for _, n := range []*Node{b, a, c} {
+			if done, err = take(n, patience); err != nil {
+				t.Fatal(err)
+			}
+			if n != c {
+				done()
+			}
+		}
+		c.Close()
+		if done, err = take(a, patience); err != nil {
+			t.Fatal(err)
+		}
+		done()
+		client := dial(t, b, ClientConfig{})
+		refused := func(s *rpc.ClientStream[turnRequest, turnReply], err error) {
+			t.Helper()
+			if err == nil {
+				defer s.Close()
+				_, err = s.Recv()
+			}
+			wantCode(t, err, rpc.PermissionDenied)
+		}
+		refused(turnStream.Open(t.Context(), client))
+		refused(turnStream.Open(t.Context(), b, rpc.Peer(b.Name()), rpc.OnBehalf(rpc.Identity{})))
+	})
 }

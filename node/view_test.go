@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -52,116 +53,121 @@ func hanging(t *testing.T) (a *Node, release chan struct{}, answered chan error)
 // A call that waits for a dead member fails at once, even if the dead member's machine no longer
 // resets the connection.
 func TestDeathEndsCalls(t *testing.T) {
-	t.Parallel()
-	a, _, answered := hanging(t)
-	tell(a, gone)
-	wantCode(t, await(t, "the end of the call", answered), rpc.Unavailable)
-	if _, err := work.Call(t.Context(), a, &job{}, rpc.Peer("b")); !errors.Is(err, rpc.NotFound) {
-		t.Errorf("a call to the dead one: %v", err)
-	}
+	testcluster.Run(t, func(t *testing.T) {
+		a, _, answered := hanging(t)
+		tell(a, gone)
+		wantCode(t, await(t, "the end of the call", answered), rpc.Unavailable)
+		if _, err := work.Call(t.Context(), a, &job{}, rpc.Peer("b")); !errors.Is(err, rpc.NotFound) {
+			t.Errorf("a call to the dead one: %v", err)
+		}
+	})
 }
 
 // A member that has announced that it leaves finishes its calls.
 func TestLeavingFinishesCalls(t *testing.T) {
-	t.Parallel()
-	a, release, answered := hanging(t)
-	tell(a, func(m *membership.Member) bool { m.State = membership.StateDraining; return true })
-	if a.Table().Has("b") || a.routing.view.Load().peers["b"] == nil {
-		t.Error("who drains owns keys still, or cannot be called")
-	}
-	tell(a, gone)
-	select {
-	case err := <-answered:
-		t.Errorf("the call ended with %v", err)
-	case <-time.After(50 * time.Millisecond):
-	}
-	close(release)
-	if err := await(t, "the end of the call", answered); err != nil {
-		t.Error(err)
-	}
+	testcluster.Run(t, func(t *testing.T) {
+		a, release, answered := hanging(t)
+		tell(a, func(m *membership.Member) bool { m.State = membership.StateDraining; return true })
+		if a.Table().Has("b") || a.routing.view.Load().peers["b"] == nil {
+			t.Error("who drains owns keys still, or cannot be called")
+		}
+		tell(a, gone)
+		select {
+		case err := <-answered:
+			t.Errorf("the call ended with %v", err)
+		case <-time.After(50 * time.Millisecond):
+		}
+		close(release)
+		if err := await(t, "the end of the call", answered); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // A member that was restarted at its address gets a new connection. Other news about a member does
 // not cause that.
 func TestNewLifeNewConnection(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	a := l.cluster("a", "b")[0]
-	peer := func() *peer { return a.routing.view.Load().peers["b"] }
-	first := peer().Peer
-	tell(a, func(m *membership.Member) bool { m.Weight = 3; return true })
-	if peer().Peer != first {
-		t.Error("a new weight made a new connection")
-	}
-	if m, _ := a.Table().Member("b"); m.Weight != 3 {
-		t.Errorf("the table has the weight %v", m.Weight)
-	}
-	tell(a, func(m *membership.Member) bool { m.Boot++; return true })
-	if peer().Peer == first || peer().Addr() != first.Addr() {
-		t.Error("a new life has the old connection")
-	}
-	if _, err := first.Conn(t.Context()); err == nil {
-		t.Error("the old handle still connects")
-	}
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		a := l.cluster("a", "b")[0]
+		peer := func() *peer { return a.routing.view.Load().peers["b"] }
+		first := peer().Peer
+		tell(a, func(m *membership.Member) bool { m.Weight = 3; return true })
+		if peer().Peer != first {
+			t.Error("a new weight made a new connection")
+		}
+		if m, _ := a.Table().Member("b"); m.Weight != 3 {
+			t.Errorf("the table has the weight %v", m.Weight)
+		}
+		tell(a, func(m *membership.Member) bool { m.Boot++; return true })
+		if peer().Peer == first || peer().Addr() != first.Addr() {
+			t.Error("a new life has the old connection")
+		}
+		if _, err := first.Conn(t.Context()); err == nil {
+			t.Error("the old handle still connects")
+		}
+	})
 }
 
 // A leaving node waits until the others have noticed: here, as long as b answers that its table is
 // another one.
 func TestLeavingWaitsToBeForgotten(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	var old atomic.Bool
-	old.Store(true)
-	l.edit = func(cfg *Config) {
-		if cfg.Name != "b" {
-			return
-		}
-		cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, _ *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
-			reply, err := next(ctx, req)
-			if pong, ok := reply.(*PingReply); ok && old.Load() {
-				pong.Fingerprint = "old"
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		var old atomic.Bool
+		old.Store(true)
+		l.edit = func(cfg *Config) {
+			if cfg.Name != "b" {
+				return
 			}
-			return reply, err
-		})
-	}
-	nodes := l.cluster("a", "b", "c")
-	stopped := make(chan struct{})
-	go func() {
-		defer close(stopped)
-		stopNode(t, nodes[0])
-	}()
-	agree(t, nodes[1:]...)
-	select {
-	case <-stopped:
-		t.Error("it did not wait for b")
-	case <-time.After(100 * time.Millisecond):
-	}
-	if got, err := work.Call(t.Context(), nodes[2], &job{}, rpc.Peer("a")); err != nil || got.Node != "a" {
-		t.Errorf("meanwhile it gives %+v, %v", got, err)
-	}
-	old.Store(false)
-	await(t, "the end of Stop", stopped)
-	if strings.Contains(l.log("a").String(), "may still route") {
-		t.Error("it gave up waiting")
-	}
+			cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, _ *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
+				reply, err := next(ctx, req)
+				if pong, ok := reply.(*PingReply); ok && old.Load() {
+					pong.Fingerprint = "old"
+				}
+				return reply, err
+			})
+		}
+		nodes := l.cluster("a", "b", "c")
+		stopped := make(chan struct{})
+		go func() {
+			defer close(stopped)
+			stopNode(t, nodes[0])
+		}()
+		agree(t, nodes[1:]...)
+		select {
+		case <-stopped:
+			t.Error("it did not wait for b")
+		case <-time.After(100 * time.Millisecond):
+		}
+		if got, err := work.Call(t.Context(), nodes[2], &job{}, rpc.Peer("a")); err != nil || got.Node != "a" {
+			t.Errorf("meanwhile it gives %+v, %v", got, err)
+		}
+		old.Store(false)
+		await(t, "the end of Stop", stopped)
+		if strings.Contains(l.log("a").String(), "may still route") {
+			t.Error("it gave up waiting")
+		}
+	})
 }
 
 // A node that is being stopped does not begin to serve.
 func TestNoServingAfterStop(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	a := l.build(l.config("a"))
-	if err := a.open(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	first, _ := a.life.stop()
-	defer a.shut(t.Context())
-	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-	defer cancel()
-	if err := a.join(ctx); !first || !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("join gives %v", err)
-	}
-	if ready, _ := a.Ready(); ready || a.Table().Len() > 0 {
-		t.Errorf("ready %v with %d owners", ready, a.Table().Len())
-	}
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		a := l.build(l.config("a"))
+		if err := a.open(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		first, _ := a.life.stop()
+		defer a.shut(t.Context())
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		if err := a.join(ctx); !first || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("join gives %v", err)
+		}
+		if ready, _ := a.Ready(); ready || a.Table().Len() > 0 {
+			t.Errorf("ready %v with %d owners", ready, a.Table().Len())
+		}
+	})
 }

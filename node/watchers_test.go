@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -59,102 +60,105 @@ func (f forgetful) Send(msg []byte) error {
 
 // A client whose table differs from its home's asks for all members anew.
 func TestWatchThatLacksSomething(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	l.edit = func(cfg *Config) {
-		cfg.Interceptors.Server = []rpc.ServerInterceptor{func(ctx context.Context, about *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
-			if about.Method == Watch.Name() {
-				req = forgetful{req.(rpc.RawStream)}
-			}
-			return next(ctx, req)
-		}}
-	}
-	a := l.start("a")
-	c := dial(t, a, ClientConfig{})
-	knows(t, c, 1)
-	b := l.start("b")
-	knows(t, c, 2)
-	if err := b.Stop(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	knows(t, c, 1)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		l.edit = func(cfg *Config) {
+			cfg.Interceptors.Server = []rpc.ServerInterceptor{func(ctx context.Context, about *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
+				if about.Method == Watch.Name() {
+					req = forgetful{req.(rpc.RawStream)}
+				}
+				return next(ctx, req)
+			}}
+		}
+		a := l.start("a")
+		c := dial(t, a, ClientConfig{})
+		knows(t, c, 1)
+		b := l.start("b")
+		knows(t, c, 2)
+		if err := b.Stop(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		knows(t, c, 1)
+	})
 }
 
 // A client follows the members behind an interceptor that returns no reply for streams, as they
 // have none.
 func TestWatchBehindInterceptor(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	l.edit = func(cfg *Config) {
-		cfg.Interceptors.Server = []rpc.ServerInterceptor{func(ctx context.Context, _ *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
-			reply, err := next(ctx, req)
-			if _, stream := req.(rpc.RawStream); stream {
-				return nil, err
-			}
-			return reply, err
-		}}
-	}
-	nodes := l.cluster("a", "b")
-	knows(t, dial(t, nodes[0], ClientConfig{}), 2)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		l.edit = func(cfg *Config) {
+			cfg.Interceptors.Server = []rpc.ServerInterceptor{func(ctx context.Context, _ *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
+				reply, err := next(ctx, req)
+				if _, stream := req.(rpc.RawStream); stream {
+					return nil, err
+				}
+				return reply, err
+			}}
+		}
+		nodes := l.cluster("a", "b")
+		knows(t, dial(t, nodes[0], ClientConfig{}), 2)
+	})
 }
 
 // A client that does not read what it watches holds up nobody. It gets many changes as one when it
 // reads again, or an error if it slept for too long.
 func TestWatchThatSleeps(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	l.edit = func(cfg *Config) {
-		if cfg.Name == "hasty" {
-			cfg.Limits.Transport.StallTimeout = 200 * time.Millisecond
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		l.edit = func(cfg *Config) {
+			if cfg.Name == "hasty" {
+				cfg.Limits.Transport.StallTimeout = 200 * time.Millisecond
+			}
 		}
-	}
-	nodes := l.cluster("patient", "hasty", "changing")
-	small := ClientConfig{Limits: transport.Limits{Window: 1 << 10}} // a few events fill it
-	var sleepers []*rpc.ClientStream[WatchRequest, WatchEvent]
-	for _, n := range nodes[:2] {
-		s, err := Watch.Open(t.Context(), dial(t, n, small))
-		if err != nil {
-			t.Fatal(err)
+		nodes := l.cluster("patient", "hasty", "changing")
+		small := ClientConfig{Limits: transport.Limits{Window: 1 << 10}} // a few events fill it
+		var sleepers []*rpc.ClientStream[WatchRequest, WatchEvent]
+		for _, n := range nodes[:2] {
+			s, err := Watch.Open(t.Context(), dial(t, n, small))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer s.Close()
+			sleepers = append(sleepers, s)
 		}
-		defer s.Close()
-		sleepers = append(sleepers, s)
-	}
-	awake := dial(t, nodes[0], ClientConfig{})
-	knows(t, awake, 3)
-	const changes = 20
-	for i := range changes {
-		if err := nodes[2].SetServing(i%2 == 1); err != nil {
-			t.Fatal(err)
+		awake := dial(t, nodes[0], ClientConfig{})
+		knows(t, awake, 3)
+		const changes = 20
+		for i := range changes {
+			if err := nodes[2].SetServing(i%2 == 1); err != nil {
+				t.Fatal(err)
+			}
+			knows(t, awake, 2+i%2)
+			if _, err := work.Call(t.Context(), awake, &job{}, rpc.Key(fmt.Sprint(i))); err != nil {
+				t.Error(err)
+			}
 		}
-		knows(t, awake, 2+i%2)
-		if _, err := work.Call(t.Context(), awake, &job{}, rpc.Key(fmt.Sprint(i))); err != nil {
-			t.Error(err)
+		agree(t, append(nodes, l.start("late"))...)
+		events, last := 0, ""
+		for want := nodes[0].Table().Fingerprint().String(); last != want; events++ {
+			e, err := sleepers[0].Recv()
+			if err != nil {
+				t.Fatalf("after %d events: %v", events, err)
+			}
+			last = e.Fingerprint
 		}
-	}
-	agree(t, append(nodes, l.start("late"))...)
-	events, last := 0, ""
-	for want := nodes[0].Table().Fingerprint().String(); last != want; events++ {
-		e, err := sleepers[0].Recv()
-		if err != nil {
-			t.Fatalf("after %d events: %v", events, err)
+		if events >= changes {
+			t.Errorf("%d events for %d changes", events, changes)
 		}
-		last = e.Fingerprint
-	}
-	if events >= changes {
-		t.Errorf("%d events for %d changes", events, changes)
-	}
-	// Reading before the stall would prevent it. Changes may have come as one, so more follow.
-	serving := true
-	eventually(t, "the hasty node gives up", func() error {
-		if nodes[1].Stats()["streams_stalled"] > 0 {
-			return nil
+		// Reading before the stall would prevent it. Changes may have come as one, so more follow.
+		serving := true
+		eventually(t, "the hasty node gives up", func() error {
+			if nodes[1].Stats()["streams_stalled"] > 0 {
+				return nil
+			}
+			serving = !serving
+			return errors.Join(errors.New("no stream has stalled"), nodes[2].SetServing(serving))
+		})
+		var err error
+		for err == nil {
+			_, err = sleepers[1].Recv()
 		}
-		serving = !serving
-		return errors.Join(errors.New("no stream has stalled"), nodes[2].SetServing(serving))
+		wantCode(t, err, rpc.Unavailable)
 	})
-	var err error
-	for err == nil {
-		_, err = sleepers[1].Recv()
-	}
-	wantCode(t, err, rpc.Unavailable)
 }

@@ -38,7 +38,10 @@ func fixedAddr(t testing.TB) string {
 }
 
 // logs collects the lines of a logger.
-type logs struct{ testkit.Log }
+type logs testkit.Log
+
+func (l *logs) Write(p []byte) (int, error) { return (*testkit.Log)(l).Write(p) }
+func (l *logs) String() string              { return (*testkit.Log)(l).String() }
 
 // wait waits for one line that has all these parts.
 func (l *logs) wait(t testing.TB, parts ...string) {
@@ -69,6 +72,32 @@ type wires struct {
 }
 
 func newWires() *wires { return &wires{Network: mesh.System(), conns: make(map[net.Conn]bool)} }
+
+// attach puts w between a node and its network.
+func (w *wires) attach(cfg *Config) { w.Network, cfg.Network = cfg.Network, w }
+
+// machineOf returns the network of n's machine, without the faults that a test has put before it.
+func machineOf(n *Node) mesh.Network {
+	switch network := n.cfg.Network.(type) {
+	case *wires:
+		return network.Network
+	case *freezer:
+		return network.Network
+	default:
+		return network
+	}
+}
+
+// connect opens a raw connection to n from its own machine.
+func connect(t testing.TB, n *Node) net.Conn {
+	t.Helper()
+	nc, err := machineOf(n).Dial(t.Context(), n.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = nc.Close() })
+	return nc
+}
 
 func (w *wires) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	w.mu.Lock()
