@@ -26,23 +26,12 @@ var (
 // keys.
 func BenchmarkCall(b *testing.B) {
 	l := newLab(b)
-	var nodes []*node.Node
-	for _, name := range []string{"a", "b"} {
-		n, err := node.New(l.config(name))
-		if err != nil {
-			b.Fatal(err)
-		}
-		b.Cleanup(n.Close)
+	l.Setup = func(n *node.Node) {
 		bump.Handle(entity.NewHost(n), func(_ *entity.Context, c *Counter, by *int) (*int, error) { c.N += *by; return &c.N, nil })
 		plain.Handle(n, func(_ context.Context, by *int) (*int, error) { return by, nil })
-		if err := n.Start(b.Context()); err != nil {
-			b.Fatal(err)
-		}
-		nodes, l.nodes = append(nodes, n), append(l.nodes, n)
 	}
-	for nodes[0].TableOf("counter").Len() != 2 || nodes[1].TableOf("plain").Len() != 2 {
-		runtime.Gosched()
-	}
+	nodes := []*node.Node{l.Start("a"), l.Start("b")}
+	l.Agree()
 	var keys []string
 	for i := 0; len(keys) < 10_000; i++ {
 		if _, owner := nodes[0].TableOf("counter").Lookup(fmt.Sprint(i)); owner == "b" {
@@ -80,16 +69,12 @@ func BenchmarkCall(b *testing.B) {
 // keys of 16 bytes.
 func BenchmarkMemory(b *testing.B) {
 	l := newLab(b)
-	n, err := node.New(l.config("a"))
-	if err != nil {
-		b.Fatal(err)
+	var host *entity.Host
+	l.Setup = func(n *node.Node) {
+		host = entity.NewHost(n)
+		bump.Handle(host, func(_ *entity.Context, c *Counter, by *int) (*int, error) { c.N += *by; return &c.N, nil })
 	}
-	b.Cleanup(n.Close)
-	host := entity.NewHost(n)
-	bump.Handle(host, func(_ *entity.Context, c *Counter, by *int) (*int, error) { c.N += *by; return &c.N, nil })
-	if err := n.Start(b.Context()); err != nil {
-		b.Fatal(err)
-	}
+	n := l.Start("a")
 	used := func() float64 {
 		var m runtime.MemStats
 		runtime.GC()
@@ -125,7 +110,6 @@ func BenchmarkMove(b *testing.B) {
 		if err := n.Stop(b.Context()); err != nil {
 			b.Fatal(err)
 		}
-		l.nodes = l.nodes[:1]
 	}
 	var in float64
 	for line := range strings.Lines(l.log.String()) {

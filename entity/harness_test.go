@@ -1,20 +1,18 @@
 package entity_test
 
 import (
-	"context"
 	"fmt"
+	"io"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
 	"weak"
 
-	"github.com/rs/zerolog"
-
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
@@ -33,6 +31,8 @@ type Account struct {
 
 // lab has a kind of its own for each test, with methods that do what the test says.
 type lab struct {
+	*testcluster.Cluster[node.Config, *node.Node]
+
 	t          testing.TB
 	kind       entity.Kind[Account]
 	add        entity.Method[Account, int, Account]
@@ -51,6 +51,13 @@ type lab struct {
 
 func newLab(t testing.TB, opts ...entity.Option) *lab {
 	l := &lab{t: t, partitions: 1 << 10, kind: entity.New[Account]("account", opts...), acts: map[string]func(*entity.Context, *node.Node, *Account) (string, error){}}
+	l.Cluster = testcluster.New(t, node.New, l.defaults)
+	l.Setup = func(n *node.Node) {
+		l.host = l.serve(n)
+		if l.extra != nil {
+			l.extra(n)
+		}
+	}
 	l.add = entity.NewMethod[int, Account](l.kind, "Add")
 	l.do = entity.NewMethod[string, string](l.kind, "Do")
 	return l
@@ -82,40 +89,25 @@ func (l *lab) serve(n *node.Node) *entity.Host {
 	return h
 }
 
-// config returns the configuration of a node that joins the others.
-func (l *lab) config(name string) node.Config {
+func (l *lab) defaults(h testcluster.Host) node.Config {
 	cfg := node.Config{
-		Name: name, Cluster: fmt.Sprintf("%d-%.80s", os.Getpid(), l.t.Name()), Profile: membership.Local,
+		Name: h.Name, Cluster: h.Cluster, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network, Sim: node.Simulation{Seed: h.Seed},
+		Logger: h.Logger.Output(io.MultiWriter(&l.log, l.Log(h.Name))), Profile: membership.Local,
 		Limits: node.Limits{ProbeTimeout: patience}, Table: router.Params{Partitions: l.partitions},
-		Logger: zerolog.New(&l.log),
 	}
-	cfg.Cluster = strings.ReplaceAll(cfg.Cluster, " ", "_")
 	if l.client != nil {
 		cfg.Interceptors.Client = []rpc.ClientInterceptor{l.client}
-	}
-	for _, n := range l.nodes {
-		cfg.Seeds = append(cfg.Seeds, n.Addr().String())
 	}
 	return cfg
 }
 
+// config returns the configuration of a node that joins the others.
+func (l *lab) config(name string) node.Config { return l.Config(name) }
+
 // start starts a node that serves the lab's methods.
 func (l *lab) start(name string) *node.Node {
 	l.t.Helper()
-	n, err := node.New(l.config(name))
-	if err != nil {
-		l.t.Fatal(err)
-	}
-	l.t.Cleanup(n.Close)
-	l.host = l.serve(n)
-	if l.extra != nil {
-		l.extra(n)
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	if err := n.Start(ctx); err != nil {
-		l.t.Fatal(err)
-	}
+	n := l.Start(name)
 	l.nodes = append(l.nodes, n)
 	return n
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -84,30 +85,31 @@ func TestStatesThatWouldLoseData(t *testing.T) {
 
 // An entity may keep the bytes of a request, and sets timers for its own kind only.
 func TestStateKeepsRawRequests(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	swap := entity.NewMethod[[]byte, string](entity.New[[]byte]("blob"), "Swap")
-	l.extra = func(*node.Node) {
-		swap.Handle(l.host, func(ctx *entity.Context, state, req *[]byte) (*string, error) {
-			if err := l.add.After(ctx, 0, nil); rpc.CodeOf(err) != rpc.InvalidArgument {
-				t.Errorf("a timer of another kind: %v", err)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		swap := entity.NewMethod[[]byte, string](entity.New[[]byte]("blob"), "Swap")
+		l.extra = func(*node.Node) {
+			swap.Handle(l.host, func(ctx *entity.Context, state, req *[]byte) (*string, error) {
+				if err := l.add.After(ctx, 0, nil); rpc.CodeOf(err) != rpc.InvalidArgument {
+					t.Errorf("a timer of another kind: %v", err)
+				}
+				before := string(*state)
+				*state = *req
+				return &before, nil
+			})
+		}
+		a := l.start("a")
+		for i := range 20 {
+			key := fmt.Sprint("key ", i%10)
+			got, err := swap.Call(t.Context(), a, key, new([]byte(key)))
+			if err != nil {
+				t.Fatal(err)
 			}
-			before := string(*state)
-			*state = *req
-			return &before, nil
-		})
-	}
-	a := l.start("a")
-	for i := range 20 {
-		key := fmt.Sprint("key ", i%10)
-		got, err := swap.Call(t.Context(), a, key, new([]byte(key)))
-		if err != nil {
-			t.Fatal(err)
+			if i >= 10 && *got != key {
+				t.Errorf("%s has %q", key, *got)
+			}
 		}
-		if i >= 10 && *got != key {
-			t.Errorf("%s has %q", key, *got)
-		}
-	}
+	})
 }
 
 // circular is an error that wraps itself.
@@ -127,20 +129,22 @@ func (s failingStore) Save(context.Context, string, string, []byte, uint64) (uin
 }
 
 func TestStoreErrorThatWrapsItself(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	l.store = failingStore{&entity.Memory{}, func() error { return circular{} }}
-	if _, err := l.add.Call(t.Context(), l.start("a"), "k", new(1)); rpc.CodeOf(err) != rpc.Unavailable {
-		t.Error(err)
-	}
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		l.store = failingStore{&entity.Memory{}, func() error { return circular{} }}
+		if _, err := l.add.Call(t.Context(), l.start("a"), "k", new(1)); rpc.CodeOf(err) != rpc.Unavailable {
+			t.Error(err)
+		}
+	})
 }
 
 // A call that names a timer which has ended succeeds without its handler. Clients may not.
 func TestClientIsNoTimer(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	_, err := l.add.Call(t.Context(), l.start("a"), "k", new(1), rpc.OnBehalf(rpc.Identity{}), rpc.WithMetadata("mesh-entity-timer", "x"))
-	if rpc.CodeOf(err) != rpc.PermissionDenied {
-		t.Error(err)
-	}
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		_, err := l.add.Call(t.Context(), l.start("a"), "k", new(1), rpc.OnBehalf(rpc.Identity{}), rpc.WithMetadata("mesh-entity-timer", "x"))
+		if rpc.CodeOf(err) != rpc.PermissionDenied {
+			t.Error(err)
+		}
+	})
 }
