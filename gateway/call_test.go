@@ -10,126 +10,131 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // TestCallsReachTheOwner checks that each gateway routes a key to the same node, whatever form the
 // request has.
 func TestCallsReachTheOwner(t *testing.T) {
-	t.Parallel()
-	l := newLab(t, 3, Config{})
-	seen := map[string]bool{}
-	for i := range 20 {
-		key := "user-" + strconv.Itoa(i)
-		partition, owner := l.nodes[0].Table().Lookup(key)
-		seen[owner] = true
-		for _, url := range l.urls {
-			for _, a := range []answer{
-				l.send("POST", url+"/v1/call/cart.Add?key="+key, `{"item":"tea","n":2}`, "Content-Type", "application/x-www-form-urlencoded", "Mesh-Meta-Shop", "1"),
-				l.send("POST", url+"/v1/call/cart.Add", `{"item":"tea","n":2}`, "Mesh-Key", key, "Content-Type", "application/json; charset=UTF-8", "mesh-meta-shop", "1"),
-			} {
-				want := basket{Node: owner, Key: key, Item: "tea", N: 2, Meta: map[string]string{"shop": "1"}, Caller: rpc.Identity{Role: rpc.RoleAdmin}}
-				if got := decoded[basket](t, a); a.StatusCode != 200 || !reflect.DeepEqual(got, want) {
-					t.Fatalf("%s: %d %s; want %+v", url, a.StatusCode, a.body, want)
-				}
-				h := a.Header
-				if h.Get("Mesh-Node") != owner || h.Get("Mesh-Partition") != strconv.Itoa(int(partition)) ||
-					h.Get("Mesh-Fingerprint") != l.nodes[0].Table().Fingerprint().String() || h.Get("Content-Type") != "application/json" {
-					t.Fatalf("headers %v", h)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t, 3, Config{})
+		seen := map[string]bool{}
+		for i := range 20 {
+			key := "user-" + strconv.Itoa(i)
+			partition, owner := l.nodes[0].Table().Lookup(key)
+			seen[owner] = true
+			for _, url := range l.urls {
+				for _, a := range []answer{
+					l.send("POST", url+"/v1/call/cart.Add?key="+key, `{"item":"tea","n":2}`, "Content-Type", "application/x-www-form-urlencoded", "Mesh-Meta-Shop", "1"),
+					l.send("POST", url+"/v1/call/cart.Add", `{"item":"tea","n":2}`, "Mesh-Key", key, "Content-Type", "application/json; charset=UTF-8", "mesh-meta-shop", "1"),
+				} {
+					want := basket{Node: owner, Key: key, Item: "tea", N: 2, Meta: map[string]string{"shop": "1"}, Caller: rpc.Identity{Role: rpc.RoleAdmin}}
+					if got := decoded[basket](t, a); a.StatusCode != 200 || !reflect.DeepEqual(got, want) {
+						t.Fatalf("%s: %d %s; want %+v", url, a.StatusCode, a.body, want)
+					}
+					h := a.Header
+					if h.Get("Mesh-Node") != owner || h.Get("Mesh-Partition") != strconv.Itoa(int(partition)) ||
+						h.Get("Mesh-Fingerprint") != l.nodes[0].Table().Fingerprint().String() || h.Get("Content-Type") != "application/json" {
+						t.Fatalf("headers %v", h)
+					}
 				}
 			}
 		}
-	}
-	if len(seen) != 3 {
-		t.Errorf("the keys belong to %v only", seen)
-	}
-	if a := l.send("POST", l.urls[0]+"/v1/call/cart.Add?peer=c", ""); decoded[basket](t, a).Node != "c" {
-		t.Errorf("with a peer: %s", a.body)
-	}
-	if a := l.send("POST", l.urls[0]+"/v1/call/cart.Add?any", ""); a.StatusCode != 200 {
-		t.Errorf("with any: %d %s", a.StatusCode, a.body)
-	}
+		if len(seen) != 3 {
+			t.Errorf("the keys belong to %v only", seen)
+		}
+		if a := l.send("POST", l.urls[0]+"/v1/call/cart.Add?peer=c", ""); decoded[basket](t, a).Node != "c" {
+			t.Errorf("with a peer: %s", a.body)
+		}
+		if a := l.send("POST", l.urls[0]+"/v1/call/cart.Add?any", ""); a.StatusCode != 200 {
+			t.Errorf("with any: %d %s", a.StatusCode, a.body)
+		}
+	})
 }
 
 func TestFormats(t *testing.T) {
-	t.Parallel()
-	l := newLab(t, 1, Config{})
-	packed, err := rpc.Encode(nil, &item{Item: "tea", N: 3})
-	if err != nil {
-		t.Fatal(err)
-	}
-	a := l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k", string(packed), "Content-Type", "application/msgpack", "Accept", "*/*")
-	var got basket
-	if err := rpc.Decode([]byte(a.body), &got); err != nil || got.N != 3 || a.Header.Get("Content-Type") != "application/msgpack" {
-		t.Errorf("msgpack: %d, %+v, %v", a.StatusCode, got, err)
-	}
-	a = l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k", string(packed), "Content-Type", "application/x-msgpack", "Accept", "text/html, application/json;q=0.9, application/msgpack;q=0.1")
-	if decoded[basket](t, a).N != 3 {
-		t.Errorf("msgpack to JSON: %s", a.body)
-	}
-	a = l.send("POST", l.urls[0]+"/v1/call/cart.Raw?key=k", "\x00x", "Content-Type", "application/octet-stream")
-	if a.body != "\x00x\xc1" || a.Header.Get("Content-Type") != "application/octet-stream" {
-		t.Errorf("raw: %q, %v", a.body, a.Header)
-	}
-	a = l.send("POST", l.urls[0]+"/v1/call/cart.Raw?key=k", "\x00x", "Content-Type", "application/octet-stream", "Accept", "application/json")
-	if a.body != "\"AHjB\"\n" || a.Header.Get("Mesh-Encoding") != "base64" {
-		t.Errorf("raw to JSON: %q, %v", a.body, a.Header)
-	}
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t, 1, Config{})
+		packed, err := rpc.Encode(nil, &item{Item: "tea", N: 3})
+		if err != nil {
+			t.Fatal(err)
+		}
+		a := l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k", string(packed), "Content-Type", "application/msgpack", "Accept", "*/*")
+		var got basket
+		if err := rpc.Decode([]byte(a.body), &got); err != nil || got.N != 3 || a.Header.Get("Content-Type") != "application/msgpack" {
+			t.Errorf("msgpack: %d, %+v, %v", a.StatusCode, got, err)
+		}
+		a = l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k", string(packed), "Content-Type", "application/x-msgpack", "Accept", "text/html, application/json;q=0.9, application/msgpack;q=0.1")
+		if decoded[basket](t, a).N != 3 {
+			t.Errorf("msgpack to JSON: %s", a.body)
+		}
+		a = l.send("POST", l.urls[0]+"/v1/call/cart.Raw?key=k", "\x00x", "Content-Type", "application/octet-stream")
+		if a.body != "\x00x\xc1" || a.Header.Get("Content-Type") != "application/octet-stream" {
+			t.Errorf("raw: %q, %v", a.body, a.Header)
+		}
+		a = l.send("POST", l.urls[0]+"/v1/call/cart.Raw?key=k", "\x00x", "Content-Type", "application/octet-stream", "Accept", "application/json")
+		if a.body != "\"AHjB\"\n" || a.Header.Get("Mesh-Encoding") != "base64" {
+			t.Errorf("raw to JSON: %q, %v", a.body, a.Header)
+		}
+	})
 }
 
 // TestProblems checks that errors of handlers keep their code, message and detail.
 func TestProblems(t *testing.T) {
-	t.Parallel()
-	l := newLab(t, 2, Config{})
-	for _, code := range rpc.Codes()[1:] {
-		if code == rpc.NotOwner || code == rpc.Unavailable || code == rpc.ResourceExhausted {
-			continue // the node answers these by trying again
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t, 2, Config{})
+		for _, code := range rpc.Codes()[1:] {
+			if code == rpc.NotOwner || code == rpc.Unavailable || code == rpc.ResourceExhausted {
+				continue // the node answers these by trying again
+			}
+			a := l.send("POST", l.urls[0]+"/v1/call/cart.Fail?peer=b", `{"code":`+strconv.Itoa(int(code))+`,"detail":{"sku":[7,"x"]}}`)
+			p, outcome := decoded[problem](t, a), outcomeAnswered
+			if code == rpc.Canceled || code == rpc.DeadlineExceeded {
+				outcome = outcomeUnknown
+			}
+			if a.StatusCode != statusOf(code) || p.Status != a.StatusCode || p.Code != code.String() || p.Detail != "as you wish" ||
+				string(p.Data) != `{"sku":[7,"x"]}` || p.Outcome != outcome || a.Header.Get("Mesh-Outcome") != outcome ||
+				a.Header.Get("Mesh-Node") != "b" || a.Header.Get("Retry-After") != "2" || a.Header.Get("Content-Type") != "application/problem+json" {
+				t.Errorf("%v: %d %s %v", code, a.StatusCode, a.body, a.Header)
+			}
 		}
-		a := l.send("POST", l.urls[0]+"/v1/call/cart.Fail?peer=b", `{"code":`+strconv.Itoa(int(code))+`,"detail":{"sku":[7,"x"]}}`)
-		p, outcome := decoded[problem](t, a), outcomeAnswered
-		if code == rpc.Canceled || code == rpc.DeadlineExceeded {
-			outcome = outcomeUnknown
+		a := l.send("POST", l.urls[0]+"/v1/call/no.Such?key=k", "")
+		if p := decoded[problem](t, a); a.StatusCode != 501 || p.Outcome != outcomeNot || strings.Contains(a.body, "rpc.") {
+			t.Errorf("an unknown method: %d %s", a.StatusCode, a.body)
 		}
-		if a.StatusCode != statusOf(code) || p.Status != a.StatusCode || p.Code != code.String() || p.Detail != "as you wish" ||
-			string(p.Data) != `{"sku":[7,"x"]}` || p.Outcome != outcome || a.Header.Get("Mesh-Outcome") != outcome ||
-			a.Header.Get("Mesh-Node") != "b" || a.Header.Get("Retry-After") != "2" || a.Header.Get("Content-Type") != "application/problem+json" {
-			t.Errorf("%v: %d %s %v", code, a.StatusCode, a.body, a.Header)
+		a = l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k", `{"n":"many"}`)
+		if a.StatusCode != 400 || !strings.Contains(a.body, "n: ") {
+			t.Errorf("a wrong type: %d %s", a.StatusCode, a.body)
 		}
-	}
-	a := l.send("POST", l.urls[0]+"/v1/call/no.Such?key=k", "")
-	if p := decoded[problem](t, a); a.StatusCode != 501 || p.Outcome != outcomeNot || strings.Contains(a.body, "rpc.") {
-		t.Errorf("an unknown method: %d %s", a.StatusCode, a.body)
-	}
-	a = l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k", `{"n":"many"}`)
-	if a.StatusCode != 400 || !strings.Contains(a.body, "n: ") {
-		t.Errorf("a wrong type: %d %s", a.StatusCode, a.body)
-	}
-	a = l.send("POST", l.urls[0]+"/v1/call/cart.Hang?key=k&timeout=50ms", "")
-	if p := decoded[problem](t, a); a.StatusCode != 504 || p.Outcome != outcomeUnknown {
-		t.Errorf("a timeout: %d %s", a.StatusCode, a.body)
-	}
+		a = l.send("POST", l.urls[0]+"/v1/call/cart.Hang?key=k&timeout=50ms", "")
+		if p := decoded[problem](t, a); a.StatusCode != 504 || p.Outcome != outcomeUnknown {
+			t.Errorf("a timeout: %d %s", a.StatusCode, a.body)
+		}
+	})
 }
 
 // TestClientThatGoesAway checks that its call is cancelled.
 func TestClientThatGoesAway(t *testing.T) {
-	t.Parallel()
-	l := newLab(t, 2, Config{})
-	for _, url := range l.urls {
-		ctx, cancel := context.WithCancel(t.Context())
-		r, err := http.NewRequestWithContext(ctx, "POST", url+"/v1/call/cart.Hang?peer=b&timeout=1m", strings.NewReader(`{"item":"x"}`))
-		if err != nil {
-			t.Fatal(err)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t, 2, Config{})
+		for _, url := range l.urls {
+			ctx, cancel := context.WithCancel(t.Context())
+			r, err := http.NewRequestWithContext(ctx, "POST", url+"/v1/call/cart.Hang?peer=b&timeout=1m", strings.NewReader(`{"item":"x"}`))
+			if err != nil {
+				t.Fatal(err)
+			}
+			go func() {
+				<-l.hangs
+				cancel()
+			}()
+			if resp, err := l.client.Do(r); err == nil {
+				resp.Body.Close()
+				t.Errorf("status %d", resp.StatusCode)
+			}
+			testkit.Await(t, patience, "end of the handler", l.hung)
 		}
-		go func() {
-			<-l.hangs
-			cancel()
-		}()
-		if resp, err := l.client.Do(r); err == nil {
-			resp.Body.Close()
-			t.Errorf("status %d", resp.StatusCode)
-		}
-		testkit.Await(t, patience, "end of the handler", l.hung)
-	}
+	})
 }
 
 // queue is a queue of durable calls that ends each call as its id says.
@@ -155,37 +160,38 @@ func (q *queue) Await(ctx context.Context, id string) (rpc.DurableOutcome, error
 }
 
 func TestDurableCalls(t *testing.T) {
-	t.Parallel()
-	q := &queue{}
-	l := newLab(t, 1, Config{Queue: q})
-	for _, c := range []struct {
-		id, prefer, more string
-		status           int
-		body             string
-	}{
-		{"one", "", "", 200, "42\n"},
-		{"one", "respond-async", "", 202, `{"id":"one"}` + "\n"},
-		{"slow", "", "", 202, `{"id":"slow"}` + "\n"},
-		{"dead", "", "", 404, "no cart"},
-		{"refused", "", "", 412, "another call has the id"},
-		{"later", "", "&delay=72h", 202, `{"id":"later"}` + "\n"},
-	} {
-		a := l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k&timeout=50ms"+c.more, `{"n":1}`, "Mesh-Durable", c.id, "Prefer", c.prefer)
-		if a.StatusCode != c.status || !strings.Contains(a.body, c.body) {
-			t.Errorf("%+v: %d %s", c, a.StatusCode, a.body)
+	testcluster.Run(t, func(t *testing.T) {
+		q := &queue{}
+		l := newLab(t, 1, Config{Queue: q})
+		for _, c := range []struct {
+			id, prefer, more string
+			status           int
+			body             string
+		}{
+			{"one", "", "", 200, "42\n"},
+			{"one", "respond-async", "", 202, `{"id":"one"}` + "\n"},
+			{"slow", "", "", 202, `{"id":"slow"}` + "\n"},
+			{"dead", "", "", 404, "no cart"},
+			{"refused", "", "", 412, "another call has the id"},
+			{"later", "", "&delay=72h", 202, `{"id":"later"}` + "\n"},
+		} {
+			a := l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k&timeout=50ms"+c.more, `{"n":1}`, "Mesh-Durable", c.id, "Prefer", c.prefer)
+			if a.StatusCode != c.status || !strings.Contains(a.body, c.body) {
+				t.Errorf("%+v: %d %s", c, a.StatusCode, a.body)
+			}
 		}
-	}
-	if q.got.Method != "cart.Add" || q.got.Key != "k" || len(q.got.Body) == 0 || q.got.For == nil {
-		t.Errorf("the queue got %+v", q.got)
-	}
-	if wait := time.Until(q.got.NotBefore); wait < 71*time.Hour || wait > 72*time.Hour {
-		t.Errorf("the last call waits %v", wait)
-	}
-	l = newLab(t, 1, Config{})
-	if a := l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k&durable", ""); a.StatusCode != 501 || !strings.Contains(a.body, "--data-dir") {
-		t.Errorf("without a queue: %d %s", a.StatusCode, a.body)
-	}
-	if a := l.send("GET", l.urls[0]+"/v1/outbox", ""); a.StatusCode != 404 || !strings.Contains(a.body, "--data-dir") {
-		t.Errorf("without an outbox: %d %s", a.StatusCode, a.body)
-	}
+		if q.got.Method != "cart.Add" || q.got.Key != "k" || len(q.got.Body) == 0 || q.got.For == nil {
+			t.Errorf("the queue got %+v", q.got)
+		}
+		if wait := time.Until(q.got.NotBefore); wait < 71*time.Hour || wait > 72*time.Hour {
+			t.Errorf("the last call waits %v", wait)
+		}
+		l = newLab(t, 1, Config{})
+		if a := l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k&durable", ""); a.StatusCode != 501 || !strings.Contains(a.body, "--data-dir") {
+			t.Errorf("without a queue: %d %s", a.StatusCode, a.body)
+		}
+		if a := l.send("GET", l.urls[0]+"/v1/outbox", ""); a.StatusCode != 404 || !strings.Contains(a.body, "--data-dir") {
+			t.Errorf("without an outbox: %d %s", a.StatusCode, a.body)
+		}
+	})
 }

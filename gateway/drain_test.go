@@ -4,81 +4,81 @@ import (
 	"bufio"
 	"context"
 	"io"
-	"net"
 	"net/http"
 	"strings"
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // A draining gateway closes the event stream of a GET, and completes that of a POST.
 func TestDrainCompletesPOSTStreams(t *testing.T) {
-	t.Parallel()
-	l, finish := newLab(t, 1, Config{}), make(chan struct{})
-	rpc.NewStream[item, item]("cart.Slow").Handle(l.nodes[0], func(ctx context.Context, _ *rpc.ServerStream[item, item]) error {
-		select {
-		case <-finish:
-		case <-ctx.Done():
+	testcluster.Run(t, func(t *testing.T) {
+		l, finish := newLab(t, 1, Config{}), make(chan struct{})
+		rpc.NewStream[item, item]("cart.Slow").Handle(l.nodes[0], func(ctx context.Context, _ *rpc.ServerStream[item, item]) error {
+			select {
+			case <-finish:
+			case <-ctx.Done():
+			}
+			return ctx.Err()
+		})
+		at := l.Listen("gateway")
+		ctx, drain := context.WithCancel(t.Context())
+		served := make(chan error, 1)
+		go func() { served <- New(l.nodes[0], Config{}).Serve(ctx, at, nil, nil) }()
+		open := func(method string) io.Reader {
+			r, _ := http.NewRequest(method, "http://"+at.Addr().String()+"/v1/stream/cart.Slow?key=k", nil)
+			resp, err := l.client.Do(r)
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { _ = resp.Body.Close() })
+			return resp.Body
 		}
-		return ctx.Err()
+		get, post := open("GET"), open("POST")
+		drain()
+		if text, _ := io.ReadAll(get); strings.Contains(string(text), "event: end") {
+			t.Errorf("GET: %s", text)
+		}
+		close(finish)
+		if text, err := io.ReadAll(post); err != nil || !strings.Contains(string(text), "event: end") {
+			t.Errorf("POST: %s, %v", text, err)
+		}
+		if err := testkit.Await(t, patience, "Serve returns", served); err != nil {
+			t.Error(err)
+		}
 	})
-	at, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, drain := context.WithCancel(t.Context())
-	served := make(chan error, 1)
-	go func() { served <- New(l.nodes[0], Config{}).Serve(ctx, at, nil, nil) }()
-	open := func(method string) io.Reader {
-		r, _ := http.NewRequest(method, "http://"+at.Addr().String()+"/v1/stream/cart.Slow?key=k", nil)
-		resp, err := l.client.Do(r)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { _ = resp.Body.Close() })
-		return resp.Body
-	}
-	get, post := open("GET"), open("POST")
-	drain()
-	if text, _ := io.ReadAll(get); strings.Contains(string(text), "event: end") {
-		t.Errorf("GET: %s", text)
-	}
-	close(finish)
-	if text, err := io.ReadAll(post); err != nil || !strings.Contains(string(text), "event: end") {
-		t.Errorf("POST: %s, %v", text, err)
-	}
-	if err := testkit.Await(t, patience, "Serve returns", served); err != nil {
-		t.Error(err)
-	}
 }
 
 // Nothing after a malformed body is served, whether or not the handler reads that body.
 func TestNoRequestAfterMalformedBody(t *testing.T) {
-	t.Parallel()
-	l := newLab(t, 1, Config{})
-	for _, path := range []string{"/v1/call/mesh.Echo?key=k", "/nothing"} {
-		for _, body := range []string{"0\r\nbad\r\n", "0\r\n\n", "2\n{}\r\n0\r\n\r\n", "2\r\n{}\n0\r\n\r\n", "zz\r\n"} {
-			nc := dial(t, l.urls[0])
-			_, _ = io.WriteString(nc, "POST "+path+" HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n"+body+
-				"GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\nGET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
-			if all, _ := io.ReadAll(bufio.NewReader(nc)); strings.Contains(string(all), "ready\n") {
-				t.Errorf("%s with %q:\n%s", path, body, all)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t, 1, Config{})
+		for _, path := range []string{"/v1/call/mesh.Echo?key=k", "/nothing"} {
+			for _, body := range []string{"0\r\nbad\r\n", "0\r\n\n", "2\n{}\r\n0\r\n\r\n", "2\r\n{}\n0\r\n\r\n", "zz\r\n"} {
+				nc := l.dial()
+				_, _ = io.WriteString(nc, "POST "+path+" HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n"+body+
+					"GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\nGET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
+				if all, _ := io.ReadAll(bufio.NewReader(nc)); strings.Contains(string(all), "ready\n") {
+					t.Errorf("%s with %q:\n%s", path, body, all)
+				}
 			}
 		}
-	}
+	})
 }
 
 func TestMeshHeadersArePercentEncoded(t *testing.T) {
-	t.Parallel()
-	l := newLab(t, 1, Config{})
-	const encoded = "k%C3%A4se%20100%25"
-	got := decoded[basket](t, l.send("POST", l.urls[0]+"/v1/call/cart.Add?key="+encoded, "{}", "Mesh-Key", encoded, "Mesh-Meta-Shop", encoded))
-	if got.Key != "käse 100%" || got.Meta["shop"] != got.Key {
-		t.Errorf("%+v", got)
-	}
-	if got := l.send("POST", l.urls[0]+"/v1/call/cart.Add", "{}", "Mesh-Key", "100%"); got.StatusCode != 400 {
-		t.Errorf("a bare %%: %s", got.Status)
-	}
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t, 1, Config{})
+		const encoded = "k%C3%A4se%20100%25"
+		got := decoded[basket](t, l.send("POST", l.urls[0]+"/v1/call/cart.Add?key="+encoded, "{}", "Mesh-Key", encoded, "Mesh-Meta-Shop", encoded))
+		if got.Key != "käse 100%" || got.Meta["shop"] != got.Key {
+			t.Errorf("%+v", got)
+		}
+		if got := l.send("POST", l.urls[0]+"/v1/call/cart.Add", "{}", "Mesh-Key", "100%"); got.StatusCode != 400 {
+			t.Errorf("a bare %%: %s", got.Status)
+		}
+	})
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -53,6 +53,8 @@ var (
 
 // lab is a mesh with a gateway at each node.
 type lab struct {
+	*testcluster.Cluster[node.Config, *node.Node]
+
 	t      testing.TB
 	nodes  []*node.Node
 	urls   []string
@@ -65,7 +67,10 @@ type lab struct {
 // newLab starts a mesh of so many nodes, whose gateways have this configuration.
 func newLab(t testing.TB, count int, cfg Config) *lab {
 	t.Helper()
-	l := &lab{t: t, hangs: make(chan string, 100), hung: make(chan string, 100), client: &http.Client{Transport: &http.Transport{}}}
+	l := &lab{t: t, hangs: make(chan string, 100), hung: make(chan string, 100)}
+	l.Cluster = testcluster.New(t, node.New, l.defaults)
+	l.Setup = l.serve
+	l.client = &http.Client{Transport: &http.Transport{DialContext: l.Dial}}
 	t.Cleanup(l.client.CloseIdleConnections)
 	for range count {
 		l.add(cfg)
@@ -73,53 +78,35 @@ func newLab(t testing.TB, count int, cfg Config) *lab {
 	return l
 }
 
-// add starts one more node, with its gateway.
-func (l *lab) add(cfg Config) {
-	l.t.Helper()
-	name := string(rune('a' + len(l.nodes)))
+func (l *lab) defaults(h testcluster.Host) node.Config {
 	freeze := func(ctx context.Context, _ *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
-		if l.frozen.Load() == name {
+		if l.frozen.Load() == h.Name {
 			<-ctx.Done()
 			return nil, ctx.Err() // an answer now could still beat the timer of the caller
 		}
 		return next(ctx, req)
 	}
-	nodeCfg := node.Config{
-		Name: name, Profile: membership.Local, Join: node.Join{MinMembers: len(l.nodes) + 1},
+	return node.Config{
+		Name: h.Name, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network, Logger: h.Logger,
+		Sim: node.Simulation{Seed: h.Seed}, Profile: membership.Local,
 		Limits:       node.Limits{ProbeTimeout: patience}, // who is only slow is not passed by
 		Interceptors: node.Interceptors{Server: []rpc.ServerInterceptor{freeze}},
 	}
-	if len(l.nodes) > 0 {
-		nodeCfg.Seeds = []string{l.nodes[0].Addr().String()}
-	}
-	n, err := node.New(nodeCfg)
-	if err != nil {
-		l.t.Fatal(err)
-	}
-	l.t.Cleanup(n.Close)
-	l.serve(n)
-	if err := n.Start(l.t.Context()); err != nil {
-		l.t.Fatal(err)
-	}
+}
+
+// add starts one more node, with its gateway.
+func (l *lab) add(cfg Config) {
+	l.t.Helper()
+	n := l.Start(string(rune('a' + len(l.nodes))))
 	l.nodes = append(l.nodes, n)
 	l.urls = append(l.urls, l.listen(New(n, cfg)))
-	testkit.Eventually(l.t, patience, "the same table at all", func() bool {
-		for _, other := range l.nodes {
-			if ready, _ := other.Ready(); !ready || other.Table().Fingerprint() != n.Table().Fingerprint() || other.Table().Len() != len(l.nodes) {
-				return false
-			}
-		}
-		return true
-	})
+	l.Agree()
 }
 
 // listen serves a gateway on a free port and returns its URL.
 func (l *lab) listen(g *Gateway) string {
 	l.t.Helper()
-	at, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		l.t.Fatal(err)
-	}
+	at := l.Listen("gateway")
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- g.Serve(ctx, at, nil, nil) }()

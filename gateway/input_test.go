@@ -8,79 +8,81 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // TestBadInput checks that each mistake of a client has its own status, and says what is wrong.
 func TestBadInput(t *testing.T) {
-	t.Parallel()
-	l := newLab(t, 1, Config{Limits: Limits{MaxBody: 1000}})
-	long := strings.Repeat("x", 2000)
-	for _, c := range []struct {
-		method, path, body string
-		headers            []string
-		status             int
-		says               string
-	}{
-		{"POST", "/v1/call/cart.Add", "", nil, 400, "no destination"},
-		{"POST", "/v1/call/cart.Add?key=k&peer=a", "", nil, 400, "key and peer are different destinations"},
-		{"POST", "/v1/call/cart.Add?key=k", "", []string{"Mesh-Any", "random"}, 400, "any and key are different destinations"},
-		{"POST", "/v1/call/cart.Add?key=k", "", []string{"Mesh-Key", "other"}, 400, "another value for key"},
-		{"POST", "/v1/call/cart.Add?key=k&key=l", "", nil, 400, "2 times"},
-		{"POST", "/v1/call/cart.Add?kay=k", "", nil, 400, "there are key, peer, any"},
-		{"POST", "/v1/call/cart.Add?key=%zz", "", nil, 400, "query"},
-		{"POST", "/v1/call/cart.Add?key=k", "", []string{"Mesh-Colour", "red"}, 400, "there are key, peer, any"},
-		{"POST", "/v1/call/cart.Add?key=k", "", []string{"Mesh-Meta-Mesh-Durable", "x"}, 400, "mesh's own"},
-		{"POST", "/v1/call/cart.Add?key=k&timeout=5", "", nil, 400, "500ms"},
-		{"POST", "/v1/call/cart.Add?key=k&timeout=-5s", "", nil, 400, "500ms"},
-		{"POST", "/v1/call/cart.Add?any=fastest", "", nil, 400, "round-robin"},
-		{"POST", "/v1/call/cart.Add?peer", "", nil, 400, "name of a node"},
-		{"POST", "/v1/call/cart.Add?peer=nobody", "", nil, 404, "nobody"},
-		{"POST", "/v1/call/cart.Add?key=k&hedge=10ms", "", nil, 400, "idempotent"},
-		{"POST", "/v1/call/cart.Add?key=k&priority=high", "", nil, 400, "critical"},
-		{"POST", "/v1/call/cart.Add?key=k&idempotent=maybe", "", nil, 400, "true or false"},
-		{"POST", "/v1/call/cart.Add?any&owner-only", "", nil, 400, "owner-only"},
-		{"POST", "/v1/call/cart.Add?key=k&delay=1h", "", nil, 400, "add durable"},
-		{"POST", "/v1/call/cart.Add?key=k&durable&delay=-1h", "", nil, 400, "delay"},
-		{"POST", "/v1/call/cart.Add?key=" + strings.Repeat("k", rpc.MaxKey+1), "", nil, 400, "at most 8192"},
-		{"POST", "/v1/call/cart.Add?key=k", "{", nil, 400, "not JSON"},
-		{"POST", "/v1/call/cart.Add?key=k", `{"a":1,"a":2}`, nil, 400, "twice"},
-		{"POST", "/v1/call/cart.Add?key=k", "\xff", nil, 400, "UTF-8"},
-		{"POST", "/v1/call/cart.Add?key=k", "\xc1", []string{"Content-Type", "application/msgpack"}, 400, "msgpack"},
-		{"POST", "/v1/call/cart.Add?key=k", "\x01\x01", []string{"Content-Type", "application/msgpack"}, 400, "msgpack"},
-		{"POST", "/v1/call/cart.Add?key=k", "<a/>", []string{"Content-Type", "text/xml"}, 415, "application/json"},
-		{"POST", "/v1/call/cart.Add?key=k", "{}", []string{"Content-Type", "application/json; charset=latin1"}, 415, "application/json"},
-		{"POST", "/v1/call/cart.Add?key=k", "{}", []string{"Accept", "text/html"}, 406, "application/json"},
-		{"POST", "/v1/call/cart.Add?key=k", long, nil, 413, "1000 bytes"},
-		{"GET", "/v1/call/cart.Add?key=k", "", nil, 405, "want POST"},
-		{"DELETE", "/v1/members", "", nil, 405, "want GET"},
-		{"GET", "/v1/stream/cart.Sums?key=k", "{}", nil, 400, "no body"},
-		{"POST", "/v1/call/bad%20name?key=k", "", nil, 400, "bad method name"},
-		{"GET", "/v1/nothing", "", nil, 404, "/ lists"},
-		{"GET", "/v1/owner", "", nil, 400, "?key=KEY"},
-		{"GET", "/v1/owner?key=a&n=0", "", nil, 400, "1 to 1000"},
-		{"GET", "/v1/explain?key=a&service=nope", "", nil, 404, "no member serves"},
-		{"GET", "/v1/explain", "", nil, 400, "?key=KEY"},
-		{"GET", "/v1/stream/cart.Sums?key=k&message=%7B", "", nil, 400, "not JSON"},
-		{"GET", "/v1/stream/cart.Sums?key=k", "", []string{"Accept", "application/json"}, 406, "text/event-stream"},
-		{"GET", "/v1/stream/cart.Add?key=k", "", nil, 501, "no stream"},
-		{"POST", "/v1/call/cart.Sums?key=k", "", nil, 501, "a stream"},
-	} {
-		a := l.send(c.method, l.urls[0]+c.path, c.body, c.headers...)
-		if p := decoded[problem](t, a); a.StatusCode != c.status || p.Status != c.status || !strings.Contains(p.Detail, c.says) {
-			t.Errorf("%s %.80s %.20q %v: %d %s; want %d with %q", c.method, c.path, c.body, c.headers, a.StatusCode, a.body, c.status, c.says)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t, 1, Config{Limits: Limits{MaxBody: 1000}})
+		long := strings.Repeat("x", 2000)
+		for _, c := range []struct {
+			method, path, body string
+			headers            []string
+			status             int
+			says               string
+		}{
+			{"POST", "/v1/call/cart.Add", "", nil, 400, "no destination"},
+			{"POST", "/v1/call/cart.Add?key=k&peer=a", "", nil, 400, "key and peer are different destinations"},
+			{"POST", "/v1/call/cart.Add?key=k", "", []string{"Mesh-Any", "random"}, 400, "any and key are different destinations"},
+			{"POST", "/v1/call/cart.Add?key=k", "", []string{"Mesh-Key", "other"}, 400, "another value for key"},
+			{"POST", "/v1/call/cart.Add?key=k&key=l", "", nil, 400, "2 times"},
+			{"POST", "/v1/call/cart.Add?kay=k", "", nil, 400, "there are key, peer, any"},
+			{"POST", "/v1/call/cart.Add?key=%zz", "", nil, 400, "query"},
+			{"POST", "/v1/call/cart.Add?key=k", "", []string{"Mesh-Colour", "red"}, 400, "there are key, peer, any"},
+			{"POST", "/v1/call/cart.Add?key=k", "", []string{"Mesh-Meta-Mesh-Durable", "x"}, 400, "mesh's own"},
+			{"POST", "/v1/call/cart.Add?key=k&timeout=5", "", nil, 400, "500ms"},
+			{"POST", "/v1/call/cart.Add?key=k&timeout=-5s", "", nil, 400, "500ms"},
+			{"POST", "/v1/call/cart.Add?any=fastest", "", nil, 400, "round-robin"},
+			{"POST", "/v1/call/cart.Add?peer", "", nil, 400, "name of a node"},
+			{"POST", "/v1/call/cart.Add?peer=nobody", "", nil, 404, "nobody"},
+			{"POST", "/v1/call/cart.Add?key=k&hedge=10ms", "", nil, 400, "idempotent"},
+			{"POST", "/v1/call/cart.Add?key=k&priority=high", "", nil, 400, "critical"},
+			{"POST", "/v1/call/cart.Add?key=k&idempotent=maybe", "", nil, 400, "true or false"},
+			{"POST", "/v1/call/cart.Add?any&owner-only", "", nil, 400, "owner-only"},
+			{"POST", "/v1/call/cart.Add?key=k&delay=1h", "", nil, 400, "add durable"},
+			{"POST", "/v1/call/cart.Add?key=k&durable&delay=-1h", "", nil, 400, "delay"},
+			{"POST", "/v1/call/cart.Add?key=" + strings.Repeat("k", rpc.MaxKey+1), "", nil, 400, "at most 8192"},
+			{"POST", "/v1/call/cart.Add?key=k", "{", nil, 400, "not JSON"},
+			{"POST", "/v1/call/cart.Add?key=k", `{"a":1,"a":2}`, nil, 400, "twice"},
+			{"POST", "/v1/call/cart.Add?key=k", "\xff", nil, 400, "UTF-8"},
+			{"POST", "/v1/call/cart.Add?key=k", "\xc1", []string{"Content-Type", "application/msgpack"}, 400, "msgpack"},
+			{"POST", "/v1/call/cart.Add?key=k", "\x01\x01", []string{"Content-Type", "application/msgpack"}, 400, "msgpack"},
+			{"POST", "/v1/call/cart.Add?key=k", "<a/>", []string{"Content-Type", "text/xml"}, 415, "application/json"},
+			{"POST", "/v1/call/cart.Add?key=k", "{}", []string{"Content-Type", "application/json; charset=latin1"}, 415, "application/json"},
+			{"POST", "/v1/call/cart.Add?key=k", "{}", []string{"Accept", "text/html"}, 406, "application/json"},
+			{"POST", "/v1/call/cart.Add?key=k", long, nil, 413, "1000 bytes"},
+			{"GET", "/v1/call/cart.Add?key=k", "", nil, 405, "want POST"},
+			{"DELETE", "/v1/members", "", nil, 405, "want GET"},
+			{"GET", "/v1/stream/cart.Sums?key=k", "{}", nil, 400, "no body"},
+			{"POST", "/v1/call/bad%20name?key=k", "", nil, 400, "bad method name"},
+			{"GET", "/v1/nothing", "", nil, 404, "/ lists"},
+			{"GET", "/v1/owner", "", nil, 400, "?key=KEY"},
+			{"GET", "/v1/owner?key=a&n=0", "", nil, 400, "1 to 1000"},
+			{"GET", "/v1/explain?key=a&service=nope", "", nil, 404, "no member serves"},
+			{"GET", "/v1/explain", "", nil, 400, "?key=KEY"},
+			{"GET", "/v1/stream/cart.Sums?key=k&message=%7B", "", nil, 400, "not JSON"},
+			{"GET", "/v1/stream/cart.Sums?key=k", "", []string{"Accept", "application/json"}, 406, "text/event-stream"},
+			{"GET", "/v1/stream/cart.Add?key=k", "", nil, 501, "no stream"},
+			{"POST", "/v1/call/cart.Sums?key=k", "", nil, 501, "a stream"},
+		} {
+			a := l.send(c.method, l.urls[0]+c.path, c.body, c.headers...)
+			if p := decoded[problem](t, a); a.StatusCode != c.status || p.Status != c.status || !strings.Contains(p.Detail, c.says) {
+				t.Errorf("%s %.80s %.20q %v: %d %s; want %d with %q", c.method, c.path, c.body, c.headers, a.StatusCode, a.body, c.status, c.says)
+			}
+			if c.status == 405 && a.Header.Get("Allow") == "" {
+				t.Errorf("%s %s: no header Allow", c.method, c.path)
+			}
 		}
-		if c.status == 405 && a.Header.Get("Allow") == "" {
-			t.Errorf("%s %s: no header Allow", c.method, c.path)
+		if a := l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k", ""); a.StatusCode != 200 {
+			t.Errorf("afterwards: %d %s", a.StatusCode, a.body)
 		}
-	}
-	if a := l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k", ""); a.StatusCode != 200 {
-		t.Errorf("afterwards: %d %s", a.StatusCode, a.body)
-	}
-	if a := l.send("GET", l.urls[0]+"/metrics", ""); !strings.Contains(a.body, `meshnode_http_responses_total{status="415"} 2`) {
-		t.Error("the metrics do not count the responses")
-	}
+		if a := l.send("GET", l.urls[0]+"/metrics", ""); !strings.Contains(a.body, `meshnode_http_responses_total{status="415"} 2`) {
+			t.Error("the metrics do not count the responses")
+		}
+	})
 }
 
 // TestParametersAreKnown checks that each parameter of the documentation can be set, with each of

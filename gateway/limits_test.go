@@ -11,12 +11,14 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/testcluster"
 )
 
-// dial opens a plain connection to a gateway.
-func dial(t *testing.T, url string) net.Conn {
+// dial opens a plain connection to the first gateway.
+func (l *lab) dial() net.Conn {
+	t := l.t
 	t.Helper()
-	c, err := net.Dial("tcp", strings.TrimPrefix(url, "http://"))
+	c, err := l.Dial(t.Context(), "tcp", strings.TrimPrefix(l.urls[0], "http://"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,14 +29,13 @@ func dial(t *testing.T, url string) net.Conn {
 
 // TestSlowAndEndlessClients checks that clients which send too slowly, or too much, are refused.
 func TestSlowAndEndlessClients(t *testing.T) {
-	t.Parallel()
-	hasty := newLab(t, 1, Config{Limits: Limits{Patience: 200 * time.Millisecond}})
-	patient := newLab(t, 1, Config{Limits: Limits{MaxBody: 1 << 20}})
+	hasty := Limits{Patience: 200 * time.Millisecond}
+	patient := Limits{MaxBody: 1 << 20}
 	head := "POST /v1/call/cart.Add?key=k HTTP/1.1\r\nHost: localhost\r\n"
 	chunk := "10000\r\n" + strings.Repeat(" ", 1<<16) + "\r\n"
 	for _, c := range []struct {
 		what, send, want string
-		at               *lab
+		limits           Limits
 	}{
 		{"a body that does not come", head + "Content-Length: 10\r\n\r\n{", "408", hasty},
 		{"an endless body", head + "Transfer-Encoding: chunked\r\n\r\n" + strings.Repeat(chunk, 17), "413", patient},
@@ -46,17 +47,18 @@ func TestSlowAndEndlessClients(t *testing.T) {
 		{"no host", "GET /livez HTTP/1.1\r\n\r\n", "400", patient},
 	} {
 		t.Run(c.what, func(t *testing.T) {
-			t.Parallel()
-			nc := dial(t, c.at.urls[0])
-			go func() { _, _ = io.WriteString(nc, c.send) }()
-			got := "EOF"
-			if resp, err := http.ReadResponse(bufio.NewReader(nc), nil); err == nil {
-				got = resp.Status
-				resp.Body.Close()
-			}
-			if !strings.HasPrefix(got, c.want) {
-				t.Errorf("%s; want %s", got, c.want)
-			}
+			testcluster.Run(t, func(t *testing.T) {
+				nc := newLab(t, 1, Config{Limits: c.limits}).dial()
+				go func() { _, _ = io.WriteString(nc, c.send) }()
+				got := "EOF"
+				if resp, err := http.ReadResponse(bufio.NewReader(nc), nil); err == nil {
+					got = resp.Status
+					resp.Body.Close()
+				}
+				if !strings.HasPrefix(got, c.want) {
+					t.Errorf("%s; want %s", got, c.want)
+				}
+			})
 		})
 	}
 }
@@ -64,70 +66,72 @@ func TestSlowAndEndlessClients(t *testing.T) {
 // TestBodiesShareMemory checks that requests are refused while others take all the memory for them,
 // and served again afterwards.
 func TestBodiesShareMemory(t *testing.T) {
-	t.Parallel()
-	l := newLab(t, 1, Config{Limits: Limits{MaxBody: 1 << 20, MaxBodies: 300 << 10}})
-	slow := dial(t, l.urls[0])
-	if _, err := io.WriteString(slow, "POST /v1/call/cart.Add?key=k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 300000\r\n\r\n"+strings.Repeat(" ", 200<<10)); err != nil {
-		t.Fatal(err)
-	}
-	testkit.Eventually(t, patience, "what has come is in memory", func() bool { // before others take room that it needs
-		_, rest, _ := strings.Cut(l.send("GET", l.urls[0]+"/metrics", "").body, "\nmeshnode_http_body_bytes ")
-		text, _, _ := strings.Cut(rest, "\n")
-		n, err := strconv.ParseFloat(text, 64)
-		return err == nil && n > 200<<10
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t, 1, Config{Limits: Limits{MaxBody: 1 << 20, MaxBodies: 300 << 10}})
+		slow := l.dial()
+		if _, err := io.WriteString(slow, "POST /v1/call/cart.Add?key=k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 300000\r\n\r\n"+strings.Repeat(" ", 200<<10)); err != nil {
+			t.Fatal(err)
+		}
+		testkit.Eventually(t, patience, "what has come is in memory", func() bool { // before others take room that it needs
+			_, rest, _ := strings.Cut(l.send("GET", l.urls[0]+"/metrics", "").body, "\nmeshnode_http_body_bytes ")
+			text, _, _ := strings.Cut(rest, "\n")
+			n, err := strconv.ParseFloat(text, 64)
+			return err == nil && n > 200<<10
+		})
+		testkit.Eventually(t, patience, "a refusal", func() bool {
+			a := l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k", strings.Repeat(" ", 60<<10)+"{}")
+			return a.StatusCode == 503 && a.Header.Get("Retry-After") == "1"
+		})
+		slow.Close()
+		testkit.Eventually(t, patience, "an answer", func() bool {
+			return l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k", strings.Repeat(" ", 60<<10)+"{}").StatusCode == 200
+		})
+		if a := l.send("GET", l.urls[0]+"/metrics", ""); !strings.Contains(a.body, "meshnode_http_body_bytes 0\n") {
+			t.Error("some memory is still counted")
+		}
 	})
-	testkit.Eventually(t, patience, "a refusal", func() bool {
-		a := l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k", strings.Repeat(" ", 60<<10)+"{}")
-		return a.StatusCode == 503 && a.Header.Get("Retry-After") == "1"
-	})
-	slow.Close()
-	testkit.Eventually(t, patience, "an answer", func() bool {
-		return l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k", strings.Repeat(" ", 60<<10)+"{}").StatusCode == 200
-	})
-	if a := l.send("GET", l.urls[0]+"/metrics", ""); !strings.Contains(a.body, "meshnode_http_body_bytes 0\n") {
-		t.Error("some memory is still counted")
-	}
 }
 
 // TestIdleConnectionsMakeRoom checks that a flood of silent connections keeps nobody out.
 func TestIdleConnectionsMakeRoom(t *testing.T) {
-	t.Parallel()
-	l := newLab(t, 1, Config{Limits: Limits{MaxConns: 10}})
-	working := make(chan int, 1)
-	go func() { // a connection with a request under way stays
-		resp, err := http.Post(l.urls[0]+"/v1/call/cart.Hang?key=k&timeout=2s", "", nil)
-		if err != nil {
-			working <- 0
-			return
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t, 1, Config{Limits: Limits{MaxConns: 10}})
+		working := make(chan int, 1)
+		go func() { // a connection with a request under way stays
+			resp, err := l.client.Post(l.urls[0]+"/v1/call/cart.Hang?key=k&timeout=2s", "", nil)
+			if err != nil {
+				working <- 0
+				return
+			}
+			resp.Body.Close()
+			working <- resp.StatusCode
+		}()
+		testkit.Await(t, patience, "the call under way", l.hangs)
+		for range 30 {
+			l.dial()
 		}
-		resp.Body.Close()
-		working <- resp.StatusCode
-	}()
-	testkit.Await(t, patience, "the call under way", l.hangs)
-	for range 30 {
-		dial(t, l.urls[0])
-	}
-	if a := l.send("GET", l.urls[0]+"/livez", ""); a.StatusCode != 200 {
-		t.Errorf("status %d", a.StatusCode)
-	}
-	if status := testkit.Await(t, patience, "end of the call", working); status != 504 {
-		t.Errorf("the call under way ended with %d", status)
-	}
-	http.DefaultClient.CloseIdleConnections()
+		if a := l.send("GET", l.urls[0]+"/livez", ""); a.StatusCode != 200 {
+			t.Errorf("status %d", a.StatusCode)
+		}
+		if status := testkit.Await(t, patience, "end of the call", working); status != 504 {
+			t.Errorf("the call under way ended with %d", status)
+		}
+	})
 }
 
 func TestStreamsAreBounded(t *testing.T) {
-	t.Parallel()
-	l := newLab(t, 1, Config{Limits: Limits{MaxStreams: 1}})
-	resp, err := l.client.Get(l.urls[0] + "/v1/events")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if a := l.send("GET", l.urls[0]+"/v1/events", ""); a.StatusCode != 503 {
-		t.Errorf("a second follower: %d", a.StatusCode)
-	}
-	resp.Body.Close()
-	testkit.Eventually(t, patience, "room", func() bool {
-		return l.send("GET", l.urls[0]+"/v1/stream/cart.Sums?key=k", "").StatusCode == 200
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t, 1, Config{Limits: Limits{MaxStreams: 1}})
+		resp, err := l.client.Get(l.urls[0] + "/v1/events")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if a := l.send("GET", l.urls[0]+"/v1/events", ""); a.StatusCode != 503 {
+			t.Errorf("a second follower: %d", a.StatusCode)
+		}
+		resp.Body.Close()
+		testkit.Eventually(t, patience, "room", func() bool {
+			return l.send("GET", l.urls[0]+"/v1/stream/cart.Sums?key=k", "").StatusCode == 200
+		})
 	})
 }

@@ -6,103 +6,104 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node"
 )
 
 func TestLooks(t *testing.T) {
-	t.Parallel()
-	l := newLab(t, 3, Config{})
-	url := l.urls[1]
-	members := decoded[[]node.MemberInfo](t, l.send("GET", url+"/v1/members", ""))
-	if len(members) != 3 || members[2].Name != "c" || members[2].Serving != "serving" || len(members[2].Boot) != 16 {
-		t.Errorf("members %+v", members)
-	}
-	owners := decoded[[]node.KeyOwner](t, l.send("GET", url+"/v1/owner?key=alice&key=bob&n=2", ""))
-	_, want := l.nodes[0].Table().Lookup("bob")
-	if len(owners) != 2 || len(owners[1].Owners) != 2 || owners[1].Owners[0] != want || owners[1].Key != "bob" {
-		t.Errorf("owners %+v; want %s for bob", owners, want)
-	}
-	if ring := decoded[node.RingReply](t, l.send("GET", url+"/v1/ring", "")); len(ring.Shares) != 3 || ring.Node != "b" {
-		t.Errorf("ring %+v", ring)
-	}
-	x := decoded[explanation](t, l.send("GET", url+"/v1/explain?key=alice", ""))
-	if !x.Agree || len(x.Members) != 3 || len(x.Silent) != 0 || x.Members[0].Owners[0].Name != owners[0].Owners[0] {
-		t.Errorf("explanation %+v", x)
-	}
-	if stats := decoded[map[string]uint64](t, l.send("GET", url+"/v1/stats", "")); stats["table_changes"] == 0 {
-		t.Errorf("stats %v", stats)
-	}
-	metrics := l.send("GET", url+"/metrics", "")
-	if !strings.Contains(metrics.body, "\nmeshnode_ready 1\n") || !strings.HasPrefix(metrics.Header.Get("Content-Type"), "text/plain; version=0.0.4") {
-		t.Errorf("metrics: %v, %.200s", metrics.Header, metrics.body)
-	}
-	const trace = "4bf92f3577b34da6a3ce929d0e0e4736"
-	if a := l.send("POST", url+"/v1/call/cart.Add?peer=c", "{}", "Traceparent", "00-"+trace+"-00f067aa0ba902b7-01"); a.StatusCode != 200 {
-		t.Errorf("a traced call: %d %s", a.StatusCode, a.body)
-	}
-	for _, format := range []struct{ accept, has string }{
-		{"application/openmetrics-text; version=1.0.0", ` # {trace_id="` + trace + `"} `},
-		{"application/openmetrics-text; version=1.0.0", "\n# EOF\n"},
-		{"application/vnd.google.protobuf; proto=io.prometheus.client.MetricFamily; encoding=delimited", "\x0emeshnode_ready\x12"},
-	} {
-		a := l.send("GET", url+"/metrics", "", "Accept", format.accept)
-		if !strings.HasPrefix(a.Header.Get("Content-Type"), strings.SplitN(format.accept, ";", 2)[0]) || !strings.Contains(a.body, format.has) {
-			t.Errorf("%s: %v, %.200q", format.accept, a.Header, a.body)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t, 3, Config{})
+		url := l.urls[1]
+		members := decoded[[]node.MemberInfo](t, l.send("GET", url+"/v1/members", ""))
+		if len(members) != 3 || members[2].Name != "c" || members[2].Serving != "serving" || len(members[2].Boot) != 16 {
+			t.Errorf("members %+v", members)
 		}
-	}
-	if a := l.send("GET", url+"/", ""); !strings.Contains(a.body, "POST /v1/call/{method} ") {
-		t.Errorf("index: %s", a.body)
-	}
-	if a := l.send("HEAD", url+"/livez", ""); a.StatusCode != 200 || a.body != "" {
-		t.Errorf("HEAD: %d %q", a.StatusCode, a.body)
-	}
+		owners := decoded[[]node.KeyOwner](t, l.send("GET", url+"/v1/owner?key=alice&key=bob&n=2", ""))
+		_, want := l.nodes[0].Table().Lookup("bob")
+		if len(owners) != 2 || len(owners[1].Owners) != 2 || owners[1].Owners[0] != want || owners[1].Key != "bob" {
+			t.Errorf("owners %+v; want %s for bob", owners, want)
+		}
+		if ring := decoded[node.RingReply](t, l.send("GET", url+"/v1/ring", "")); len(ring.Shares) != 3 || ring.Node != "b" {
+			t.Errorf("ring %+v", ring)
+		}
+		x := decoded[explanation](t, l.send("GET", url+"/v1/explain?key=alice", ""))
+		if !x.Agree || len(x.Members) != 3 || len(x.Silent) != 0 || x.Members[0].Owners[0].Name != owners[0].Owners[0] {
+			t.Errorf("explanation %+v", x)
+		}
+		if stats := decoded[map[string]uint64](t, l.send("GET", url+"/v1/stats", "")); stats["table_changes"] == 0 {
+			t.Errorf("stats %v", stats)
+		}
+		metrics := l.send("GET", url+"/metrics", "")
+		if !strings.Contains(metrics.body, "\nmeshnode_ready 1\n") || !strings.HasPrefix(metrics.Header.Get("Content-Type"), "text/plain; version=0.0.4") {
+			t.Errorf("metrics: %v, %.200s", metrics.Header, metrics.body)
+		}
+		const trace = "4bf92f3577b34da6a3ce929d0e0e4736"
+		if a := l.send("POST", url+"/v1/call/cart.Add?peer=c", "{}", "Traceparent", "00-"+trace+"-00f067aa0ba902b7-01"); a.StatusCode != 200 {
+			t.Errorf("a traced call: %d %s", a.StatusCode, a.body)
+		}
+		for _, format := range []struct{ accept, has string }{
+			{"application/openmetrics-text; version=1.0.0", ` # {trace_id="` + trace + `"} `},
+			{"application/openmetrics-text; version=1.0.0", "\n# EOF\n"},
+			{"application/vnd.google.protobuf; proto=io.prometheus.client.MetricFamily; encoding=delimited", "\x0emeshnode_ready\x12"},
+		} {
+			a := l.send("GET", url+"/metrics", "", "Accept", format.accept)
+			if !strings.HasPrefix(a.Header.Get("Content-Type"), strings.SplitN(format.accept, ";", 2)[0]) || !strings.Contains(a.body, format.has) {
+				t.Errorf("%s: %v, %.200q", format.accept, a.Header, a.body)
+			}
+		}
+		if a := l.send("GET", url+"/", ""); !strings.Contains(a.body, "POST /v1/call/{method} ") {
+			t.Errorf("index: %s", a.body)
+		}
+		if a := l.send("HEAD", url+"/livez", ""); a.StatusCode != 200 || a.body != "" {
+			t.Errorf("HEAD: %d %q", a.StatusCode, a.body)
+		}
+	})
 }
 
 // TestSilentMembers checks that a member that does not answer delays nobody for long, and is named.
 func TestSilentMembers(t *testing.T) {
-	t.Parallel()
-	l := newLab(t, 3, Config{})
-	outboxStatus.Handle(l.nodes[2], func(context.Context, *struct{}) (*any, error) { return nil, nil })
-	l.frozen.Store("c")
-	defer l.frozen.Store("")
-	for _, path := range []string{"explain?key=alice", "outbox/calls"} {
-		began := time.Now()
-		got := decoded[struct{ Silent []silentMember }](t, l.send("GET", l.urls[0]+"/v1/"+path, ""))
-		if len(got.Silent) != 1 || got.Silent[0].Node != "c" || time.Since(began) >= node.DefaultCallTimeout {
-			t.Errorf("%s: after %v, %+v", path, time.Since(began), got.Silent)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t, 3, Config{})
+		outboxStatus.Handle(l.nodes[2], func(context.Context, *struct{}) (*any, error) { return nil, nil })
+		l.frozen.Store("c")
+		defer l.frozen.Store("")
+		for _, path := range []string{"explain?key=alice", "outbox/calls"} {
+			began := time.Now()
+			got := decoded[struct{ Silent []silentMember }](t, l.send("GET", l.urls[0]+"/v1/"+path, ""))
+			if len(got.Silent) != 1 || got.Silent[0].Node != "c" || time.Since(began) >= node.DefaultCallTimeout {
+				t.Errorf("%s: after %v, %+v", path, time.Since(began), got.Silent)
+			}
 		}
-	}
+	})
 }
 
 // TestReady checks that a node says why it is not ready, before its start and after its end.
 func TestReady(t *testing.T) {
-	t.Parallel()
-	n, err := node.New(node.Config{Name: "a"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	l := &lab{t: t, client: newLab(t, 0, Config{}).client}
-	url := l.listen(New(n, Config{}))
-	if a := l.send("GET", url+"/readyz", ""); a.StatusCode != 503 || a.body != "not ready: it was not started\n" {
-		t.Errorf("before the start: %d %s", a.StatusCode, a.body)
-	}
-	if a := l.send("POST", url+"/v1/call/mesh.Ping?any", ""); a.StatusCode < 400 {
-		t.Errorf("a call before the start: %d %s", a.StatusCode, a.body)
-	}
-	if a := l.send("GET", url+"/metrics", ""); a.StatusCode != 200 || !strings.Contains(a.body, "\nmeshnode_ready 0\n") {
-		t.Errorf("metrics before the start: %d %.200s", a.StatusCode, a.body)
-	}
-	if err := n.Start(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if a := l.send("GET", url+"/readyz", ""); a.StatusCode != 200 || a.body != "ready\n" {
-		t.Errorf("after the start: %d %s", a.StatusCode, a.body)
-	}
-	n.Close()
-	if a := l.send("GET", url+"/readyz", ""); a.StatusCode != 503 || a.body != "not ready: it has stopped\n" {
-		t.Errorf("after the end: %d %s", a.StatusCode, a.body)
-	}
-	if a := l.send("GET", url+"/livez", ""); a.StatusCode != 200 {
-		t.Errorf("alive after the end: %d", a.StatusCode)
-	}
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t, 0, Config{})
+		n := l.Build(l.Config("a"))
+		url := l.listen(New(n, Config{}))
+		if a := l.send("GET", url+"/readyz", ""); a.StatusCode != 503 || a.body != "not ready: it was not started\n" {
+			t.Errorf("before the start: %d %s", a.StatusCode, a.body)
+		}
+		if a := l.send("POST", url+"/v1/call/mesh.Ping?any", ""); a.StatusCode < 400 {
+			t.Errorf("a call before the start: %d %s", a.StatusCode, a.body)
+		}
+		if a := l.send("GET", url+"/metrics", ""); a.StatusCode != 200 || !strings.Contains(a.body, "\nmeshnode_ready 0\n") {
+			t.Errorf("metrics before the start: %d %.200s", a.StatusCode, a.body)
+		}
+		if err := n.Start(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if a := l.send("GET", url+"/readyz", ""); a.StatusCode != 200 || a.body != "ready\n" {
+			t.Errorf("after the start: %d %s", a.StatusCode, a.body)
+		}
+		n.Close()
+		if a := l.send("GET", url+"/readyz", ""); a.StatusCode != 503 || a.body != "not ready: it has stopped\n" {
+			t.Errorf("after the end: %d %s", a.StatusCode, a.body)
+		}
+		if a := l.send("GET", url+"/livez", ""); a.StatusCode != 200 {
+			t.Errorf("alive after the end: %d", a.StatusCode)
+		}
+	})
 }

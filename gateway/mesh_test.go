@@ -9,120 +9,124 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/overview"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // TestMesh checks what the console reads, and that nobody looks at the mesh once nobody reads.
 func TestMesh(t *testing.T) {
-	t.Parallel()
-	l := newLab(t, 2, Config{})
-	g := New(l.nodes[0], Config{})
-	url := l.listen(g)
-	m := decoded[overview.Mesh](t, l.send("GET", url+"/v1/mesh", ""))
-	if len(m.Members) != 2 || m.Node != "a" || m.Seconds <= 0 || len(m.Events) == 0 || !m.Members[1].Answered {
-		t.Errorf("mesh %+v", m)
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	r, err := http.NewRequestWithContext(ctx, "GET", url+"/v1/mesh/events", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	resp, err := l.client.Do(r)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	seen := ""
-	for lines := bufio.NewScanner(resp.Body); strings.Count(seen, "mesh") < 2 && lines.Scan(); {
-		if name, ok := strings.CutPrefix(lines.Text(), "event: "); ok {
-			seen += name + " "
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t, 2, Config{})
+		g := New(l.nodes[0], Config{})
+		url := l.listen(g)
+		m := decoded[overview.Mesh](t, l.send("GET", url+"/v1/mesh", ""))
+		if len(m.Members) != 2 || m.Node != "a" || m.Seconds <= 0 || len(m.Events) == 0 || !m.Members[1].Answered {
+			t.Errorf("mesh %+v", m)
 		}
-	}
-	if seen != "mesh events mesh " {
-		t.Errorf("events %q; want the mesh, what happened, and the mesh again", seen)
-	}
-	cancel()
-	testkit.Eventually(t, patience, "no survey", func() bool {
-		g.surveys.mu.Lock()
-		defer g.surveys.mu.Unlock()
-		return len(g.surveys.by) == 0
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		r, err := http.NewRequestWithContext(ctx, "GET", url+"/v1/mesh/events", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp, err := l.client.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		seen := ""
+		for lines := bufio.NewScanner(resp.Body); strings.Count(seen, "mesh") < 2 && lines.Scan(); {
+			if name, ok := strings.CutPrefix(lines.Text(), "event: "); ok {
+				seen += name + " "
+			}
+		}
+		if seen != "mesh events mesh " {
+			t.Errorf("events %q; want the mesh, what happened, and the mesh again", seen)
+		}
+		cancel()
+		testkit.Eventually(t, patience, "no survey", func() bool {
+			g.surveys.mu.Lock()
+			defer g.surveys.mu.Unlock()
+			return len(g.surveys.by) == 0
+		})
 	})
 }
 
 // TestConsole checks who gets the page, and that it lets nothing else run.
 func TestConsole(t *testing.T) {
-	t.Parallel()
-	l := newLab(t, 1, Config{Access: Access{Tokens: []Token{{Secret: "secret"}}}})
-	const browser = "text/html,application/xhtml+xml,*/*;q=0.8"
-	page := l.send("GET", l.urls[0]+"/", "", "Accept", browser, "Sec-Fetch-Site", "cross-site")
-	if page.StatusCode != 200 || !strings.Contains(page.body, "./console/app.js") || !strings.Contains(page.Header.Get("Content-Security-Policy"), "default-src 'none'; script-src 'self';") {
-		t.Errorf("page: %d %v %.200s", page.StatusCode, page.Header, page.body)
-	}
-	if again := l.send("GET", l.urls[0]+"/", "", "Accept", browser, "If-None-Match", page.Header.Get("ETag")); again.StatusCode != 304 {
-		t.Errorf("again: %d", again.StatusCode)
-	}
-	if script := l.send("GET", l.urls[0]+"/console/app.js", ""); script.StatusCode != 200 || script.Header.Get("Content-Type") != "text/javascript; charset=utf-8" {
-		t.Errorf("script: %d %v", script.StatusCode, script.Header)
-	}
-	for path, accept := range map[string]string{"/": "*/*", "/v1/mesh": browser, "/v1/mesh/events": browser, "/v1/outbox/calls": browser} {
-		if a := l.send("GET", l.urls[0]+path, "", "Accept", accept); a.StatusCode != 401 {
-			t.Errorf("%s without a token: %d %s", path, a.StatusCode, a.body)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t, 1, Config{Access: Access{Tokens: []Token{{Secret: "secret"}}}})
+		const browser = "text/html,application/xhtml+xml,*/*;q=0.8"
+		page := l.send("GET", l.urls[0]+"/", "", "Accept", browser, "Sec-Fetch-Site", "cross-site")
+		if page.StatusCode != 200 || !strings.Contains(page.body, "./console/app.js") || !strings.Contains(page.Header.Get("Content-Security-Policy"), "default-src 'none'; script-src 'self';") {
+			t.Errorf("page: %d %v %.200s", page.StatusCode, page.Header, page.body)
 		}
-	}
-	if a := l.send("GET", l.urls[0]+"/", "", "Authorization", "Bearer secret"); !strings.Contains(a.body, "POST /v1/call/{method} ") {
-		t.Errorf("/ for another program: %s", a.body)
-	}
+		if again := l.send("GET", l.urls[0]+"/", "", "Accept", browser, "If-None-Match", page.Header.Get("ETag")); again.StatusCode != 304 {
+			t.Errorf("again: %d", again.StatusCode)
+		}
+		if script := l.send("GET", l.urls[0]+"/console/app.js", ""); script.StatusCode != 200 || script.Header.Get("Content-Type") != "text/javascript; charset=utf-8" {
+			t.Errorf("script: %d %v", script.StatusCode, script.Header)
+		}
+		for path, accept := range map[string]string{"/": "*/*", "/v1/mesh": browser, "/v1/mesh/events": browser, "/v1/outbox/calls": browser} {
+			if a := l.send("GET", l.urls[0]+path, "", "Accept", accept); a.StatusCode != 401 {
+				t.Errorf("%s without a token: %d %s", path, a.StatusCode, a.body)
+			}
+		}
+		if a := l.send("GET", l.urls[0]+"/", "", "Authorization", "Bearer secret"); !strings.Contains(a.body, "POST /v1/call/{method} ") {
+			t.Errorf("/ for another program: %s", a.body)
+		}
+	})
 }
 
 // TestOutboxCalls checks the endpoints against methods as an outbox has them.
 func TestOutboxCalls(t *testing.T) {
-	t.Parallel()
-	l := newLab(t, 1, Config{})
-	url := l.urls[0] + "/v1/outbox/"
-	if a := decoded[durableCalls](t, l.send("GET", url+"calls", "")); len(a.Nodes)+len(a.Silent) != 0 {
-		t.Errorf("without an outbox: %+v", a)
-	}
-	if a := l.send("POST", url+"retry?id=x", ""); a.StatusCode != 501 {
-		t.Errorf("retry without an outbox: %d %s", a.StatusCode, a.body)
-	}
-	n, decided := l.nodes[0], make(chan outboxDecision, 1)
-	outboxStatus.Handle(n, func(context.Context, *struct{}) (*any, error) {
-		var status any = map[string]any{"dead": 1}
-		return &status, nil
-	})
-	outboxList.Handle(n, func(_ context.Context, f *outboxFilter) (*outboxCalls, error) {
-		return &outboxCalls{Calls: []any{map[string]any{"id": "order-1", "state": f.State, "limit": f.Limit}}}, nil
-	})
-	outboxDecide.Handle(n, func(_ context.Context, d *outboxDecision) (*any, error) {
-		if d.ID != "order-1" {
-			return nil, rpc.Errorf(rpc.NotFound, "no durable call %s is known", d.ID)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t, 1, Config{})
+		url := l.urls[0] + "/v1/outbox/"
+		if a := decoded[durableCalls](t, l.send("GET", url+"calls", "")); len(a.Nodes)+len(a.Silent) != 0 {
+			t.Errorf("without an outbox: %+v", a)
 		}
-		decided <- *d
-		return nil, nil
+		if a := l.send("POST", url+"retry?id=x", ""); a.StatusCode != 501 {
+			t.Errorf("retry without an outbox: %d %s", a.StatusCode, a.body)
+		}
+		n, decided := l.nodes[0], make(chan outboxDecision, 1)
+		outboxStatus.Handle(n, func(context.Context, *struct{}) (*any, error) {
+			var status any = map[string]any{"dead": 1}
+			return &status, nil
+		})
+		outboxList.Handle(n, func(_ context.Context, f *outboxFilter) (*outboxCalls, error) {
+			return &outboxCalls{Calls: []any{map[string]any{"id": "order-1", "state": f.State, "limit": f.Limit}}}, nil
+		})
+		outboxDecide.Handle(n, func(_ context.Context, d *outboxDecision) (*any, error) {
+			if d.ID != "order-1" {
+				return nil, rpc.Errorf(rpc.NotFound, "no durable call %s is known", d.ID)
+			}
+			decided <- *d
+			return nil, nil
+		})
+		testkit.Eventually(t, patience, "the list", func() bool {
+			a := l.send("GET", url+"calls?state=pending&limit=7", "")
+			return strings.Contains(a.body, `{"nodes":[{"node":"a","status":{"dead":1},"calls":[{"id":"order-1","limit":7,"state":"pending"}]}],"silent":[]}`)
+		})
+		for path, want := range map[string]outboxDecision{"retry?id=order-1": {ID: "order-1", Retry: true}, "drop?id=order-1&node=a": {ID: "order-1", Drop: true}} {
+			if a := l.send("POST", url+path, ""); a.StatusCode != 204 || a.body != "" {
+				t.Errorf("%s: %d %s", path, a.StatusCode, a.body)
+			} else if got := <-decided; got != want {
+				t.Errorf("%s: %+v", path, got)
+			}
+		}
+		for path, want := range map[string]int{"retry": 400, "retry?id=order-2": 404, "drop?id=order-1&node=nobody": 404} {
+			if a := l.send("POST", url+path, ""); a.StatusCode != want {
+				t.Errorf("%s: %d %s; want %d", path, a.StatusCode, a.body, want)
+			}
+		}
+		for _, path := range []string{"calls?state=lost", "calls?limit=0"} {
+			if a := l.send("GET", url+path, ""); a.StatusCode != 400 {
+				t.Errorf("%s: %d %s", path, a.StatusCode, a.body)
+			}
+		}
+		if a := l.send("POST", url+"drop?id=order-1", "", "Origin", "https://evil.example"); a.StatusCode != 403 {
+			t.Errorf("a page of another site: %d", a.StatusCode)
+		}
 	})
-	testkit.Eventually(t, patience, "the list", func() bool {
-		a := l.send("GET", url+"calls?state=pending&limit=7", "")
-		return strings.Contains(a.body, `{"nodes":[{"node":"a","status":{"dead":1},"calls":[{"id":"order-1","limit":7,"state":"pending"}]}],"silent":[]}`)
-	})
-	for path, want := range map[string]outboxDecision{"retry?id=order-1": {ID: "order-1", Retry: true}, "drop?id=order-1&node=a": {ID: "order-1", Drop: true}} {
-		if a := l.send("POST", url+path, ""); a.StatusCode != 204 || a.body != "" {
-			t.Errorf("%s: %d %s", path, a.StatusCode, a.body)
-		} else if got := <-decided; got != want {
-			t.Errorf("%s: %+v", path, got)
-		}
-	}
-	for path, want := range map[string]int{"retry": 400, "retry?id=order-2": 404, "drop?id=order-1&node=nobody": 404} {
-		if a := l.send("POST", url+path, ""); a.StatusCode != want {
-			t.Errorf("%s: %d %s; want %d", path, a.StatusCode, a.body, want)
-		}
-	}
-	for _, path := range []string{"calls?state=lost", "calls?limit=0"} {
-		if a := l.send("GET", url+path, ""); a.StatusCode != 400 {
-			t.Errorf("%s: %d %s", path, a.StatusCode, a.body)
-		}
-	}
-	if a := l.send("POST", url+"drop?id=order-1", "", "Origin", "https://evil.example"); a.StatusCode != 403 {
-		t.Errorf("a page of another site: %d", a.StatusCode)
-	}
 }

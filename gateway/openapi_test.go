@@ -14,6 +14,7 @@ import (
 	"github.com/google/jsonschema-go/jsonschema"
 
 	"github.com/meshnode/meshnode/internal/overview"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/outbox"
 	"github.com/meshnode/meshnode/rpc"
@@ -129,68 +130,69 @@ func (doc *openAPIDocument) validate(t *testing.T, path, method string, a answer
 
 // The requests that only read use a read token, as the console may.
 func TestResponsesMatchOpenAPI(t *testing.T) {
-	t.Parallel()
-	l := newLab(t, 2, Config{Access: Access{Tokens: testTokens()}})
-	box, err := outbox.Open(t.TempDir(), outbox.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = box.Close() })
-	if err := box.Start(l.nodes[0]); err != nil {
-		t.Fatal(err)
-	}
-	g := New(l.nodes[0], Config{Access: Access{Tokens: testTokens()}, Queue: box})
-	at := l.listen(g)
-	text := l.send("GET", at+"/v1/openapi.json", "", bearerOf(rpc.RoleRead)...)
-	text.body = strings.ReplaceAll(text.body, "#/components/schemas/", "#/$defs/")
-	doc := decoded[openAPIDocument](t, text)
-	const read, call, admin = rpc.RoleRead, rpc.RoleCall, rpc.RoleAdmin
-	untested := map[string]bool{}
-	for _, item := range doc.Paths {
-		for _, op := range item {
-			if op.OperationID == "" || untested[op.OperationID] {
-				t.Errorf("operationId %q is missing or not unique", op.OperationID)
-			}
-			untested[op.OperationID] = true
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t, 2, Config{Access: Access{Tokens: testTokens()}})
+		box, err := outbox.Open(t.TempDir(), outbox.Config{})
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	for _, c := range []struct {
-		role     rpc.Role
-		status   int
-		requests string
-	}{
-		{read, 403, "POST /v1/call/cart.Add?key=k&durable=x, POST /v1/outbox/drop?id=x"},
-		{call, 403, "POST /v1/call/mesh.Leave?key=k&durable=dead, POST /v1/call/mesh.Leave?key=k&durable=dead2, POST /v1/outbox/retry?id=dead"},
-		{call, 202, "POST /v1/call/cart.Add?key=k&durable=later&delay=1h"},
-		{call, 200, "POST /v1/call/cart.Add?key=k, GET /v1/stream/cart.Sums?any, POST /v1/stream/cart.Sums?any"},
-		{read, 200, "POST /v1/tickets?url=/v1/events, GET /v1/members, GET /v1/owner?key=a&key=b, GET /v1/ring, GET /v1/explain?key=k, GET /v1/stats"},
-		{read, 200, "GET /v1/outbox, GET /v1/outbox?id=dead, GET /v1/outbox?id=later, GET /v1/outbox/calls, GET /v1/outbox/calls?state=later, GET /v1/mesh"},
-		{read, 200, "GET /livez, GET /readyz, GET /metrics, GET /v1/openapi.json, GET /"},
-		{read, 200, "GET /v1/events, GET /v1/mesh/events"},
-		{admin, 204, "POST /v1/outbox/drop?id=dead, POST /v1/outbox/retry?id=dead2"},
-	} {
-		for request := range strings.SplitSeq(c.requests, ", ") {
-			method, target, _ := strings.Cut(request, " ")
-			var a answer
-			if strings.HasSuffix(request, "events") && method == "GET" { // its body is endless
-				if a.Response, err = l.client.Get(at + l.ticket(t, c.role, target)); err != nil {
-					t.Fatal(err)
+		t.Cleanup(func() { _ = box.Close() })
+		if err := box.Start(l.nodes[0]); err != nil {
+			t.Fatal(err)
+		}
+		g := New(l.nodes[0], Config{Access: Access{Tokens: testTokens()}, Queue: box})
+		at := l.listen(g)
+		text := l.send("GET", at+"/v1/openapi.json", "", bearerOf(rpc.RoleRead)...)
+		text.body = strings.ReplaceAll(text.body, "#/components/schemas/", "#/$defs/")
+		doc := decoded[openAPIDocument](t, text)
+		const read, call, admin = rpc.RoleRead, rpc.RoleCall, rpc.RoleAdmin
+		untested := map[string]bool{}
+		for _, item := range doc.Paths {
+			for _, op := range item {
+				if op.OperationID == "" || untested[op.OperationID] {
+					t.Errorf("operationId %q is missing or not unique", op.OperationID)
 				}
-				_ = a.Body.Close()
-			} else {
-				a = l.send(method, at+target, "", bearerOf(c.role)...)
-			}
-			if a.StatusCode != c.status || strings.Contains(a.body, `"silent":[{`) {
-				t.Errorf("%s as %s: %d %s; want %d", request, c.role, a.StatusCode, a.body, c.status)
-			}
-			_, path := g.mux.Handler(a.Request)
-			doc.validate(t, path, method, a)
-			if a.StatusCode < 400 {
-				delete(untested, doc.Paths[path][strings.ToLower(method)].OperationID)
+				untested[op.OperationID] = true
 			}
 		}
-	}
-	if len(untested) > 0 {
-		t.Errorf("operations without a validated success: %v", untested)
-	}
+		for _, c := range []struct {
+			role     rpc.Role
+			status   int
+			requests string
+		}{
+			{read, 403, "POST /v1/call/cart.Add?key=k&durable=x, POST /v1/outbox/drop?id=x"},
+			{call, 403, "POST /v1/call/mesh.Leave?key=k&durable=dead, POST /v1/call/mesh.Leave?key=k&durable=dead2, POST /v1/outbox/retry?id=dead"},
+			{call, 202, "POST /v1/call/cart.Add?key=k&durable=later&delay=1h"},
+			{call, 200, "POST /v1/call/cart.Add?key=k, GET /v1/stream/cart.Sums?any, POST /v1/stream/cart.Sums?any"},
+			{read, 200, "POST /v1/tickets?url=/v1/events, GET /v1/members, GET /v1/owner?key=a&key=b, GET /v1/ring, GET /v1/explain?key=k, GET /v1/stats"},
+			{read, 200, "GET /v1/outbox, GET /v1/outbox?id=dead, GET /v1/outbox?id=later, GET /v1/outbox/calls, GET /v1/outbox/calls?state=later, GET /v1/mesh"},
+			{read, 200, "GET /livez, GET /readyz, GET /metrics, GET /v1/openapi.json, GET /"},
+			{read, 200, "GET /v1/events, GET /v1/mesh/events"},
+			{admin, 204, "POST /v1/outbox/drop?id=dead, POST /v1/outbox/retry?id=dead2"},
+		} {
+			for request := range strings.SplitSeq(c.requests, ", ") {
+				method, target, _ := strings.Cut(request, " ")
+				var a answer
+				if strings.HasSuffix(request, "events") && method == "GET" { // its body is endless
+					if a.Response, err = l.client.Get(at + l.ticket(t, c.role, target)); err != nil {
+						t.Fatal(err)
+					}
+					_ = a.Body.Close()
+				} else {
+					a = l.send(method, at+target, "", bearerOf(c.role)...)
+				}
+				if a.StatusCode != c.status || strings.Contains(a.body, `"silent":[{`) {
+					t.Errorf("%s as %s: %d %s; want %d", request, c.role, a.StatusCode, a.body, c.status)
+				}
+				_, path := g.mux.Handler(a.Request)
+				doc.validate(t, path, method, a)
+				if a.StatusCode < 400 {
+					delete(untested, doc.Paths[path][strings.ToLower(method)].OperationID)
+				}
+			}
+		}
+		if len(untested) > 0 {
+			t.Errorf("operations without a validated success: %v", untested)
+		}
+	})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -31,62 +32,64 @@ func secretOf(role rpc.Role) string { return role.String() + "-0123456789abcdef"
 func bearerOf(role rpc.Role) []string { return []string{"Authorization", "Bearer " + secretOf(role)} }
 
 func TestTokenRoles(t *testing.T) {
-	t.Parallel()
-	l := newLab(t, 2, Config{Access: Access{Tokens: testTokens()}})
-	for _, c := range []struct {
-		request string
-		need    rpc.Role
-		status  int
-	}{
-		{"GET /metrics", rpc.RoleRead, 200},
-		{"GET /v1/members", rpc.RoleRead, 200},
-		{"GET /v1/explain?key=k", rpc.RoleRead, 200},
-		{"POST /v1/call/cart.Add?peer=a", rpc.RoleCall, 200},
-		{"POST /v1/call/cart.Add?peer=b", rpc.RoleCall, 200},
-		{"POST /v1/call/mesh.Leave?peer=b", rpc.RoleAdmin, 200},
-	} {
-		method, path, _ := strings.Cut(c.request, " ")
-		for role := rpc.RoleRead; role <= rpc.RoleAdmin; role++ {
-			a := l.send(method, l.urls[0]+path, "", bearerOf(role)...)
-			denied := a.StatusCode == 403 && a.Header.Get("Mesh-Outcome") == outcomeNot && strings.Contains(a.body, "requires the role "+c.need.String())
-			if role < c.need && !denied || role >= c.need && a.StatusCode != c.status {
-				t.Errorf("%s as %s: %d %s", c.request, role, a.StatusCode, a.body)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t, 2, Config{Access: Access{Tokens: testTokens()}})
+		for _, c := range []struct {
+			request string
+			need    rpc.Role
+			status  int
+		}{
+			{"GET /metrics", rpc.RoleRead, 200},
+			{"GET /v1/members", rpc.RoleRead, 200},
+			{"GET /v1/explain?key=k", rpc.RoleRead, 200},
+			{"POST /v1/call/cart.Add?peer=a", rpc.RoleCall, 200},
+			{"POST /v1/call/cart.Add?peer=b", rpc.RoleCall, 200},
+			{"POST /v1/call/mesh.Leave?peer=b", rpc.RoleAdmin, 200},
+		} {
+			method, path, _ := strings.Cut(c.request, " ")
+			for role := rpc.RoleRead; role <= rpc.RoleAdmin; role++ {
+				a := l.send(method, l.urls[0]+path, "", bearerOf(role)...)
+				denied := a.StatusCode == 403 && a.Header.Get("Mesh-Outcome") == outcomeNot && strings.Contains(a.body, "requires the role "+c.need.String())
+				if role < c.need && !denied || role >= c.need && a.StatusCode != c.status {
+					t.Errorf("%s as %s: %d %s", c.request, role, a.StatusCode, a.body)
+				}
 			}
 		}
-	}
+	})
 }
 
 func TestCertificateRolesAndProtect(t *testing.T) {
-	t.Parallel()
-	var log testkit.Log
-	l := newLab(t, 1, Config{})
-	g := New(l.nodes[0], Config{Access: Access{Tokens: testTokens(), Certificates: true}, Logger: zerolog.New(&log)})
-	for _, c := range []struct {
-		role, token   string
-		call, protect int
-	}{
-		{"read", "", 403, 403},
-		{"", "", 200, 403},
-		{"admin", secretOf(rpc.RoleRead), 200, 200},
-		{"read", secretOf(rpc.RoleCall), 200, 403},
-	} {
-		leaf := &x509.Certificate{NotAfter: time.Now().Add(time.Hour), DNSNames: []string{"ops"}}
-		if c.role != "" {
-			leaf.URIs = []*url.URL{{Scheme: "meshnode-role", Opaque: c.role}}
+	testcluster.Run(t, func(t *testing.T) {
+		var log testkit.Log
+		l := newLab(t, 1, Config{})
+		g := New(l.nodes[0], Config{Access: Access{Tokens: testTokens(), Certificates: true}, Logger: zerolog.New(&log)})
+		for _, c := range []struct {
+			role, token   string
+			call, protect int
+		}{
+			{"read", "", 403, 403},
+			{"", "", 200, 403},
+			{"admin", secretOf(rpc.RoleRead), 200, 200},
+			{"read", secretOf(rpc.RoleCall), 200, 403},
+		} {
+			leaf := &x509.Certificate{NotAfter: time.Now().Add(time.Hour), DNSNames: []string{"ops"}}
+			if c.role != "" {
+				leaf.URIs = []*url.URL{{Scheme: "meshnode-role", Opaque: c.role}}
+			}
+			r := httptest.NewRequest("POST", "/v1/call/cart.Add?peer=a", nil)
+			r.TLS = &tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf}, VerifiedChains: [][]*x509.Certificate{{leaf}}}
+			r.Header.Set("Authorization", "Bearer "+c.token)
+			call, protect := httptest.NewRecorder(), httptest.NewRecorder()
+			g.ServeHTTP(call, r)
+			g.Protect(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})).ServeHTTP(protect, r)
+			if call.Code != c.call || protect.Code != c.protect {
+				t.Errorf("%+v: call %d, protected %d", c, call.Code, protect.Code)
+			}
 		}
-		r := httptest.NewRequest("POST", "/v1/call/cart.Add?peer=a", nil)
-		r.TLS = &tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf}, VerifiedChains: [][]*x509.Certificate{{leaf}}}
-		r.Header.Set("Authorization", "Bearer "+c.token)
-		call, protect := httptest.NewRecorder(), httptest.NewRecorder()
-		g.ServeHTTP(call, r)
-		g.Protect(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})).ServeHTTP(protect, r)
-		if call.Code != c.call || protect.Code != c.protect {
-			t.Errorf("%+v: call %d, protected %d", c, call.Code, protect.Code)
+		if strings.Count(log.String(), `"caller":"ops","role":"admin"`) != 1 {
+			t.Errorf("want one admin request in the log:\n%s", log.String())
 		}
-	}
-	if strings.Count(log.String(), `"caller":"ops","role":"admin"`) != 1 {
-		t.Errorf("want one admin request in the log:\n%s", log.String())
-	}
+	})
 }
 
 // ticket returns the path and query with which a browser opens target.
@@ -96,85 +99,87 @@ func (l *lab) ticket(t *testing.T, role rpc.Role, target string) string {
 }
 
 func TestTickets(t *testing.T) {
-	t.Parallel()
-	l := newLab(t, 2, Config{Access: Access{Tokens: append(testTokens(), Token{Secret: "short"})}})
-	const target = "/v1/stream/cart.Sums?key=alice"
-	good := l.ticket(t, rpc.RoleCall, target)
-	_, ticket, _ := strings.Cut(good, "ticket=")
-	u, _ := url.Parse(target)
-	for name, c := range map[string]struct {
-		request string
-		status  int
-		headers []string
-	}{
-		"valid":                {"GET " + good, 200, nil},
-		"reconnect":            {"GET " + good, 200, []string{lastEventID, "7"}},
-		"POST":                 {"POST " + good, 401, nil},
-		"another key":          {"GET " + strings.Replace(good, "alice", "bob", 1), 401, nil},
-		"another method":       {"GET " + strings.Replace(good, "Sums", "Other", 1), 401, nil},
-		"another parameter":    {"GET " + good + "&message=1", 401, nil},
-		"a header":             {"GET " + good, 400, []string{"Mesh-Meta-User", "bob"}},
-		"extended":             {"GET " + target + "&ticket=9" + ticket, 401, nil},
-		"expired":              {"GET " + target + "&ticket=" + signTicket(secretOf(rpc.RoleCall), u, time.Now().Unix()), 401, nil},
-		"the token in the URL": {"GET " + target + "&ticket=" + secretOf(rpc.RoleCall), 401, nil},
-		"as a bearer token":    {"GET " + target, 401, []string{"Authorization", "Bearer " + ticket}},
-		"for more tickets":     {"POST /v1/tickets?url=/v1/events&ticket=" + ticket, 401, nil},
-		"for no stream":        {"POST /v1/tickets?url=/v1/call/mesh.Leave", 400, bearerOf(rpc.RoleAdmin)},
-		"for too long":         {"POST /v1/tickets?url=/v1/events&ttl=2h", 400, bearerOf(rpc.RoleAdmin)},
-		"of a weak token":      {"POST /v1/tickets?url=/v1/events", 403, []string{"Authorization", "Bearer short"}},
-	} {
-		method, path, _ := strings.Cut(c.request, " ")
-		if a := l.send(method, l.urls[1]+path, "", c.headers...); a.StatusCode != c.status {
-			t.Errorf("%s: %d %s; want %d", name, a.StatusCode, a.body, c.status)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t, 2, Config{Access: Access{Tokens: append(testTokens(), Token{Secret: "short"})}})
+		const target = "/v1/stream/cart.Sums?key=alice"
+		good := l.ticket(t, rpc.RoleCall, target)
+		_, ticket, _ := strings.Cut(good, "ticket=")
+		u, _ := url.Parse(target)
+		for name, c := range map[string]struct {
+			request string
+			status  int
+			headers []string
+		}{
+			"valid":                {"GET " + good, 200, nil},
+			"reconnect":            {"GET " + good, 200, []string{lastEventID, "7"}},
+			"POST":                 {"POST " + good, 401, nil},
+			"another key":          {"GET " + strings.Replace(good, "alice", "bob", 1), 401, nil},
+			"another method":       {"GET " + strings.Replace(good, "Sums", "Other", 1), 401, nil},
+			"another parameter":    {"GET " + good + "&message=1", 401, nil},
+			"a header":             {"GET " + good, 400, []string{"Mesh-Meta-User", "bob"}},
+			"extended":             {"GET " + target + "&ticket=9" + ticket, 401, nil},
+			"expired":              {"GET " + target + "&ticket=" + signTicket(secretOf(rpc.RoleCall), u, time.Now().Unix()), 401, nil},
+			"the token in the URL": {"GET " + target + "&ticket=" + secretOf(rpc.RoleCall), 401, nil},
+			"as a bearer token":    {"GET " + target, 401, []string{"Authorization", "Bearer " + ticket}},
+			"for more tickets":     {"POST /v1/tickets?url=/v1/events&ticket=" + ticket, 401, nil},
+			"for no stream":        {"POST /v1/tickets?url=/v1/call/mesh.Leave", 400, bearerOf(rpc.RoleAdmin)},
+			"for too long":         {"POST /v1/tickets?url=/v1/events&ttl=2h", 400, bearerOf(rpc.RoleAdmin)},
+			"of a weak token":      {"POST /v1/tickets?url=/v1/events", 403, []string{"Authorization", "Bearer short"}},
+		} {
+			method, path, _ := strings.Cut(c.request, " ")
+			if a := l.send(method, l.urls[1]+path, "", c.headers...); a.StatusCode != c.status {
+				t.Errorf("%s: %d %s; want %d", name, a.StatusCode, a.body, c.status)
+			}
 		}
-	}
-	for role, target := range map[rpc.Role]string{rpc.RoleRead: target, rpc.RoleAdmin: "/v1/stream/mesh.Turn?peer=a"} {
-		if a := l.send("GET", l.urls[1]+l.ticket(t, role, target), ""); !strings.Contains(a.body, "requires the role") {
-			t.Errorf("a ticket of the role %s opens %s: %s", role, target, a.body)
+		for role, target := range map[rpc.Role]string{rpc.RoleRead: target, rpc.RoleAdmin: "/v1/stream/mesh.Turn?peer=a"} {
+			if a := l.send("GET", l.urls[1]+l.ticket(t, role, target), ""); !strings.Contains(a.body, "requires the role") {
+				t.Errorf("a ticket of the role %s opens %s: %s", role, target, a.body)
+			}
 		}
-	}
+	})
 }
 
 func TestRevokedTokenClosesStreams(t *testing.T) {
-	t.Parallel()
-	cfg := Config{Access: Access{Tokens: testTokens()}}
-	l := newLab(t, 1, cfg)
-	g := New(l.nodes[0], cfg)
-	at := l.listen(g)
-	open := func(role rpc.Role) *websocket.Conn {
-		conn, _, err := websocket.Dial(t.Context(), at+l.ticket(t, role, "/v1/stream/cart.Sums?any"), nil)
-		if err != nil {
-			t.Fatal(err)
+	testcluster.Run(t, func(t *testing.T) {
+		cfg := Config{Access: Access{Tokens: testTokens()}}
+		l := newLab(t, 1, cfg)
+		g := New(l.nodes[0], cfg)
+		at := l.listen(g)
+		open := func(role rpc.Role) *websocket.Conn {
+			conn, _, err := websocket.Dial(t.Context(), at+l.ticket(t, role, "/v1/stream/cart.Sums?any"), &websocket.DialOptions{HTTPClient: l.client})
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { _ = conn.CloseNow() })
+			return conn
 		}
-		t.Cleanup(func() { _ = conn.CloseNow() })
-		return conn
-	}
-	revoked, kept := open(rpc.RoleCall), open(rpc.RoleAdmin)
-	eventsURL := at + l.ticket(t, rpc.RoleRead, "/v1/events")
-	events, err := l.client.Get(eventsURL)
-	if err != nil || events.StatusCode != 200 {
-		t.Fatal(events, err)
-	}
-	defer events.Body.Close()
+		revoked, kept := open(rpc.RoleCall), open(rpc.RoleAdmin)
+		eventsURL := at + l.ticket(t, rpc.RoleRead, "/v1/events")
+		events, err := l.client.Get(eventsURL)
+		if err != nil || events.StatusCode != 200 {
+			t.Fatal(events, err)
+		}
+		defer events.Body.Close()
 
-	g.SetTokens(testTokens()[2:])
-	closed := make(chan error, 1)
-	go func() {
-		_, _ = io.Copy(io.Discard, events.Body)
-		_, _, err := revoked.Read(t.Context())
-		closed <- err
-	}()
-	if testkit.Await(t, patience, "the streams to close", closed) == nil {
-		t.Error("the WebSocket of a revoked token is open")
-	}
-	_ = kept.Write(t.Context(), websocket.MessageText, []byte(`{"n":1}`))
-	if _, _, err := kept.Read(t.Context()); err != nil {
-		t.Errorf("the WebSocket of an unchanged token: %v", err)
-	}
-	g.SetTokens(nil)
-	for _, url := range []string{eventsURL, at + "/metrics"} {
-		if a := l.send("GET", url, "", bearerOf(rpc.RoleRead)...); a.StatusCode != 401 {
-			t.Errorf("%s without any tokens: %d", url, a.StatusCode)
+		g.SetTokens(testTokens()[2:])
+		closed := make(chan error, 1)
+		go func() {
+			_, _ = io.Copy(io.Discard, events.Body)
+			_, _, err := revoked.Read(t.Context())
+			closed <- err
+		}()
+		if testkit.Await(t, patience, "the streams to close", closed) == nil {
+			t.Error("the WebSocket of a revoked token is open")
 		}
-	}
+		_ = kept.Write(t.Context(), websocket.MessageText, []byte(`{"n":1}`))
+		if _, _, err := kept.Read(t.Context()); err != nil {
+			t.Errorf("the WebSocket of an unchanged token: %v", err)
+		}
+		g.SetTokens(nil)
+		for _, url := range []string{eventsURL, at + "/metrics"} {
+			if a := l.send("GET", url, "", bearerOf(rpc.RoleRead)...); a.StatusCode != 401 {
+				t.Errorf("%s without any tokens: %d", url, a.StatusCode)
+			}
+		}
+	})
 }

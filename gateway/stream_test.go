@@ -12,6 +12,7 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -33,49 +34,50 @@ func (l *lab) socket(url string) (*websocket.Conn, context.Context) {
 }
 
 func TestWebSocket(t *testing.T) {
-	t.Parallel()
-	l := newLab(t, 2, Config{})
-	say := func(conn *websocket.Conn, ctx context.Context, kind websocket.MessageType, msg, want string) {
-		t.Helper()
-		if err := conn.Write(ctx, kind, []byte(msg)); err != nil {
-			t.Fatal(err)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t, 2, Config{})
+		say := func(conn *websocket.Conn, ctx context.Context, kind websocket.MessageType, msg, want string) {
+			t.Helper()
+			if err := conn.Write(ctx, kind, []byte(msg)); err != nil {
+				t.Fatal(err)
+			}
+			if want == "" {
+				return
+			}
+			if got, text, err := conn.Read(ctx); err != nil || got != websocket.MessageText || strings.TrimSpace(string(text)) != want {
+				t.Fatalf("%q: got %s, %v; want %s", msg, text, err, want)
+			}
 		}
-		if want == "" {
-			return
+		for _, url := range l.urls {
+			conn, ctx := l.socket(url + "/v1/stream/cart.Sums?peer=b")
+			say(conn, ctx, websocket.MessageText, `{"n":2}`, `{"item":"","n":2}`)
+			packed, err := rpc.Encode(nil, &item{N: 5})
+			if err != nil {
+				t.Fatal(err)
+			}
+			say(conn, ctx, websocket.MessageBinary, string(packed), `{"item":"","n":7}`)
+			say(conn, ctx, websocket.MessageText, "", `{"item":"all","n":7}`)
+			if _, _, err := conn.Read(ctx); websocket.CloseStatus(err) != websocket.StatusNormalClosure {
+				t.Errorf("the end is %v", err)
+			}
+			conn, ctx = l.socket(url + "/v1/stream/cart.Sums?key=k")
+			say(conn, ctx, websocket.MessageText, `{"item":"fail"}`, "")
+			_, _, err = conn.Read(ctx)
+			if websocket.CloseStatus(err) != 4005 || !strings.Contains(err.Error(), "no such item") {
+				t.Errorf("an error ends the socket with %v", err)
+			}
+			conn, ctx = l.socket(url + "/v1/stream/cart.Sums?key=k")
+			say(conn, ctx, websocket.MessageText, `{`, "")
+			if _, _, err = conn.Read(ctx); websocket.CloseStatus(err) != websocket.StatusInvalidFramePayloadData {
+				t.Errorf("bad JSON ends the socket with %v", err)
+			}
 		}
-		if got, text, err := conn.Read(ctx); err != nil || got != websocket.MessageText || strings.TrimSpace(string(text)) != want {
-			t.Fatalf("%q: got %s, %v; want %s", msg, text, err, want)
+		conn, ctx := l.socket(l.urls[0] + "/v1/stream/cart.Sums?peer=b")
+		say(conn, ctx, websocket.MessageBinary, strings.Repeat("x", 5<<20), "")
+		if _, _, err := conn.Read(ctx); websocket.CloseStatus(err) != closeStatus(rpc.ResourceExhausted) {
+			t.Errorf("a message that is too long ends the socket with %v", err)
 		}
-	}
-	for _, url := range l.urls {
-		conn, ctx := l.socket(url + "/v1/stream/cart.Sums?peer=b")
-		say(conn, ctx, websocket.MessageText, `{"n":2}`, `{"item":"","n":2}`)
-		packed, err := rpc.Encode(nil, &item{N: 5})
-		if err != nil {
-			t.Fatal(err)
-		}
-		say(conn, ctx, websocket.MessageBinary, string(packed), `{"item":"","n":7}`)
-		say(conn, ctx, websocket.MessageText, "", `{"item":"all","n":7}`)
-		if _, _, err := conn.Read(ctx); websocket.CloseStatus(err) != websocket.StatusNormalClosure {
-			t.Errorf("the end is %v", err)
-		}
-		conn, ctx = l.socket(url + "/v1/stream/cart.Sums?key=k")
-		say(conn, ctx, websocket.MessageText, `{"item":"fail"}`, "")
-		_, _, err = conn.Read(ctx)
-		if websocket.CloseStatus(err) != 4005 || !strings.Contains(err.Error(), "no such item") {
-			t.Errorf("an error ends the socket with %v", err)
-		}
-		conn, ctx = l.socket(url + "/v1/stream/cart.Sums?key=k")
-		say(conn, ctx, websocket.MessageText, `{`, "")
-		if _, _, err = conn.Read(ctx); websocket.CloseStatus(err) != websocket.StatusInvalidFramePayloadData {
-			t.Errorf("bad JSON ends the socket with %v", err)
-		}
-	}
-	conn, ctx := l.socket(l.urls[0] + "/v1/stream/cart.Sums?peer=b")
-	say(conn, ctx, websocket.MessageBinary, strings.Repeat("x", 5<<20), "")
-	if _, _, err := conn.Read(ctx); websocket.CloseStatus(err) != closeStatus(rpc.ResourceExhausted) {
-		t.Errorf("a message that is too long ends the socket with %v", err)
-	}
+	})
 }
 
 // event is one server-sent event.
@@ -113,128 +115,131 @@ func follow(t *testing.T, lines *bufio.Scanner, visit func(event) bool) {
 
 // An event has the id of its message, and a browser that comes back returns it to the handler.
 func TestEventIDs(t *testing.T) {
-	t.Parallel()
-	for data, want := range map[string]string{
-		`{"id":7,"text":"x"}`:     "7",
-		`{"text":"x","id":"a b"}`: "a b",
-		`{"id":"a\nb"}`:           "",
-		`{"id":{"x":1}}`:          "",
-		`{"inner":{"id":3}}`:      "",
-		`[{"id":3}]`:              "",
-		`"id":`:                   "",
-	} {
-		if got := eventID("", []byte(data)); got != want {
-			t.Errorf("%s: %q, want %q", data, got, want)
+	testcluster.Run(t, func(t *testing.T) {
+		for data, want := range map[string]string{
+			`{"id":7,"text":"x"}`:     "7",
+			`{"text":"x","id":"a b"}`: "a b",
+			`{"id":"a\nb"}`:           "",
+			`{"id":{"x":1}}`:          "",
+			`{"inner":{"id":3}}`:      "",
+			`[{"id":3}]`:              "",
+			`"id":`:                   "",
+		} {
+			if got := eventID("", []byte(data)); got != want {
+				t.Errorf("%s: %q, want %q", data, got, want)
+			}
 		}
-	}
-	l := newLab(t, 1, Config{})
-	last := make(chan string, 1)
-	rpc.NewStream[any, any]("cart.Last").Handle(l.nodes[0], func(ctx context.Context, _ *rpc.ServerStream[any, any]) error {
-		about, _ := rpc.InfoFrom(ctx)
-		last <- about.Metadata["last-event-id"]
-		return nil
-	})
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, l.urls[0]+"/v1/stream/cart.Last?key=k", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	r.Header.Set("Last-Event-ID", "42")
-	resp, err := l.client.Do(r)
-	if err != nil {
-		t.Fatal(err)
-	}
-	resp.Body.Close()
-	if got := <-last; got != "42" {
-		t.Errorf("the handler got %q", got)
-	}
-}
-
-func TestStreamAsEvents(t *testing.T) {
-	t.Parallel()
-	l := newLab(t, 1, Config{})
-	for _, c := range []struct{ method, query, body, want string }{
-		{"GET", "&message=%7B%22n%22%3A3%7D", "", `{"item":"","n":3} {"item":"all","n":3} end {}`},
-		{"POST", "", `{"n":4}`, `{"item":"","n":4} {"item":"all","n":4} end {}`},
-		{"POST", "", `{"item":"fail"}`, `error {"title":"Not Found","status":404,"detail":"no such item","code":"NotFound","outcome":"answered"}`},
-	} {
-		r, err := http.NewRequestWithContext(t.Context(), c.method, l.urls[0]+"/v1/stream/cart.Sums?key=k"+c.query, strings.NewReader(c.body))
+		l := newLab(t, 1, Config{})
+		last := make(chan string, 1)
+		rpc.NewStream[any, any]("cart.Last").Handle(l.nodes[0], func(ctx context.Context, _ *rpc.ServerStream[any, any]) error {
+			about, _ := rpc.InfoFrom(ctx)
+			last <- about.Metadata["last-event-id"]
+			return nil
+		})
+		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, l.urls[0]+"/v1/stream/cart.Last?key=k", nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		r.Header.Set("Accept", "text/event-stream")
+		r.Header.Set("Last-Event-ID", "42")
 		resp, err := l.client.Do(r)
 		if err != nil {
 			t.Fatal(err)
 		}
-		var got []string
-		follow(t, eventsOf(t, resp), func(e event) bool {
-			got = append(got, strings.TrimSpace(e.name+" "+e.data))
-			return e.name != ""
-		})
 		resp.Body.Close()
-		if strings.Join(got, " ") != c.want {
-			t.Errorf("%+v: got %v", c, got)
+		if got := <-last; got != "42" {
+			t.Errorf("the handler got %q", got)
 		}
-	}
+	})
+}
+
+func TestStreamAsEvents(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t, 1, Config{})
+		for _, c := range []struct{ method, query, body, want string }{
+			{"GET", "&message=%7B%22n%22%3A3%7D", "", `{"item":"","n":3} {"item":"all","n":3} end {}`},
+			{"POST", "", `{"n":4}`, `{"item":"","n":4} {"item":"all","n":4} end {}`},
+			{"POST", "", `{"item":"fail"}`, `error {"title":"Not Found","status":404,"detail":"no such item","code":"NotFound","outcome":"answered"}`},
+		} {
+			r, err := http.NewRequestWithContext(t.Context(), c.method, l.urls[0]+"/v1/stream/cart.Sums?key=k"+c.query, strings.NewReader(c.body))
+			if err != nil {
+				t.Fatal(err)
+			}
+			r.Header.Set("Accept", "text/event-stream")
+			resp, err := l.client.Do(r)
+			if err != nil {
+				t.Fatal(err)
+			}
+			var got []string
+			follow(t, eventsOf(t, resp), func(e event) bool {
+				got = append(got, strings.TrimSpace(e.name+" "+e.data))
+				return e.name != ""
+			})
+			resp.Body.Close()
+			if strings.Join(got, " ") != c.want {
+				t.Errorf("%+v: got %v", c, got)
+			}
+		}
+	})
 }
 
 // TestEvents checks that a follower hears of a member that joins, and of one that leaves.
 func TestEvents(t *testing.T) {
-	t.Parallel()
-	l := newLab(t, 2, Config{})
-	seen := map[string]bool{}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	r, err := http.NewRequestWithContext(ctx, "GET", l.urls[0]+"/v1/events", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	resp, err := l.client.Do(r)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	defer func() {
-		if t.Failed() {
-			t.Logf("seen: %v", slices.Sorted(maps.Keys(seen)))
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t, 2, Config{})
+		seen := map[string]bool{}
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		r, err := http.NewRequestWithContext(ctx, "GET", l.urls[0]+"/v1/events", nil)
+		if err != nil {
+			t.Fatal(err)
 		}
-	}()
-	lines := eventsOf(t, resp)
-	follow(t, lines, func(e event) bool {
-		var s stateEvent
-		if err := json.Unmarshal([]byte(e.data), &s); err != nil || e.name != "state" || !s.Ready || len(s.Members) != 2 || s.Members[1].State != "serving" {
-			t.Fatalf("the first event is %+v", e)
+		resp, err := l.client.Do(r)
+		if err != nil {
+			t.Fatal(err)
 		}
-		return true
-	})
-	l.add(Config{})
-	until := func(all ...string) func(event) bool {
-		return func(e event) bool {
-			var m memberEvent
-			var c node.TableChange
-			switch e.name {
-			case "member":
-				if err := json.Unmarshal([]byte(e.data), &m); err != nil {
-					t.Fatal(err)
-				}
-				seen[m.Name+" "+m.State] = true
-			case "ownership":
-				if err := json.Unmarshal([]byte(e.data), &c); err != nil {
-					t.Fatal(err)
-				}
-				seen["joined "+strings.Join(c.Joined, ",")], seen["left "+strings.Join(c.Left, ",")] = true, true
+		defer resp.Body.Close()
+		defer func() {
+			if t.Failed() {
+				t.Logf("seen: %v", slices.Sorted(maps.Keys(seen)))
 			}
-			for _, what := range all {
-				if !seen[what] {
-					return false
-				}
+		}()
+		lines := eventsOf(t, resp)
+		follow(t, lines, func(e event) bool {
+			var s stateEvent
+			if err := json.Unmarshal([]byte(e.data), &s); err != nil || e.name != "state" || !s.Ready || len(s.Members) != 2 || s.Members[1].State != "serving" {
+				t.Fatalf("the first event is %+v", e)
 			}
 			return true
+		})
+		l.add(Config{})
+		until := func(all ...string) func(event) bool {
+			return func(e event) bool {
+				var m memberEvent
+				var c node.TableChange
+				switch e.name {
+				case "member":
+					if err := json.Unmarshal([]byte(e.data), &m); err != nil {
+						t.Fatal(err)
+					}
+					seen[m.Name+" "+m.State] = true
+				case "ownership":
+					if err := json.Unmarshal([]byte(e.data), &c); err != nil {
+						t.Fatal(err)
+					}
+					seen["joined "+strings.Join(c.Joined, ",")], seen["left "+strings.Join(c.Left, ",")] = true, true
+				}
+				for _, what := range all {
+					if !seen[what] {
+						return false
+					}
+				}
+				return true
+			}
 		}
-	}
-	follow(t, lines, until("c serving", "joined c"))
-	if err := l.nodes[2].Stop(t.Context()); err != nil {
-		t.Error(err)
-	}
-	follow(t, lines, until("c draining", "c left", "left c"))
+		follow(t, lines, until("c serving", "joined c"))
+		if err := l.nodes[2].Stop(t.Context()); err != nil {
+			t.Error(err)
+		}
+		follow(t, lines, until("c draining", "c left", "left c"))
+	})
 }
