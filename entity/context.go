@@ -25,8 +25,6 @@ type Context struct {
 	kept       bool   // the state is that of the store, if there is one
 	timer      string // the timer that makes the call; empty: none
 	timers     []timerChange
-
-	interrupted chan struct{} // closed when the turn ends; nil unless a move waits for that
 }
 
 // Key returns the key of the entity.
@@ -118,6 +116,9 @@ func (c *Context) load() error {
 			}
 		}
 		return nil
+	}
+	if isLost(raw) {
+		return rpc.Errorf(rpc.Internal, "the state of %s %.128q was lost in a move: %s", p.name, e.key, raw[1:])
 	}
 	state, err := p.decode(raw)
 	if err != nil { // raw stays, because another version of the program may know the type

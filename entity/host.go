@@ -10,6 +10,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/metrics"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
 )
 
 // Host has the entities of one node. Each node that serves a kind needs one, with the same methods.
@@ -49,9 +50,10 @@ func (h *Host) populationOf(k *kind, store Store) *population {
 		return p
 	}
 	p := &population{kind: k, host: h, store: store, parts: make([]atomic.Pointer[part], h.node.Table().Params().Partitions), began: time.Now()}
+	p.stampID = stamp(rpc.ServiceID(h.node.Name()) % stampTick)
 	err := h.node.HandOver(k.name, node.Handover{
 		Export: p.export, Import: p.take, Drop: p.drop, Interrupt: p.interrupt,
-		Within: k.within, Takeovers: k.takeovers || store != nil,
+		InterruptAfter: k.interruptAfter, Takeovers: k.takeovers || store != nil,
 	})
 	if err != nil {
 		panic(err.Error())

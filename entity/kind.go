@@ -2,6 +2,7 @@ package entity
 
 import (
 	"reflect"
+	"sync"
 	"time"
 
 	"github.com/meshnode/meshnode/rpc"
@@ -19,16 +20,18 @@ type Kind[S any] struct{ *kind }
 
 // kind is a Kind without its type.
 type kind struct {
-	name      string
-	idle      time.Duration
-	mailbox   int
-	most      int
-	within    time.Duration
-	takeovers bool
+	name           string
+	idle           time.Duration
+	mailbox        int
+	most           int
+	interruptAfter time.Duration
+	takeovers      bool
 
-	fresh  func() any
-	decode func([]byte) (any, error)
-	own    func() bool // reports whether encoding a state may call the program's own code
+	fresh    func() any
+	decode   func([]byte) (any, error)
+	own      func() bool                            // reports whether encoding a state may call the program's own code
+	freshSum func() uint64                          // returns the hash of a new state
+	resolve  func(key string, newer, older any) any // see Merge; may be nil
 }
 
 // Option is a property of a kind.
@@ -46,8 +49,10 @@ func Mailbox(calls int) Option { return func(k *kind) { k.mailbox = calls } }
 // that was idle for long. Without one, its calls get ResourceExhausted. The default is DefaultMost.
 func Most(entities int) Option { return func(k *kind) { k.most = entities } }
 
-// MoveWithin sets how long an entity may take to move. See node.Handover.Within.
-func MoveWithin(d time.Duration) Option { return func(k *kind) { k.within = d } }
+// InterruptAfter sets how long a move waits before it cancels the contexts of the running calls,
+// and sends those in the mailboxes to the new owner. It still waits until the handlers return. The
+// default is node.DefaultInterruptAfter.
+func InterruptAfter(d time.Duration) Option { return func(k *kind) { k.interruptAfter = d } }
 
 // Takeovers lets the next owner of a key serve it as soon as its owner crashes. Otherwise calls
 // wait until the members agree on the crash (1 to 5 s). Such an entity begins without its former
@@ -73,6 +78,10 @@ func New[S any](name string, opts ...Option) Kind[S] {
 			return s, rpc.Decode(b, s)
 		},
 	}
+	k.freshSum = sync.OnceValue(func() uint64 {
+		state, _ := k.encodeGuarded(k.fresh())
+		return sum(state)
+	})
 	for _, o := range opts {
 		o(k)
 	}

@@ -30,12 +30,9 @@ func TestPlantedInMoves(t *testing.T) {
 		bugs  faultinject.Bugs
 		pause time.Duration // that a call takes
 	}{
-		"import before the old owner has stopped": {faultinject.Bugs{EagerClaim: true}, 50 * time.Millisecond},
-		"activation by a stale table":             {faultinject.Bugs{ServeForeign: true}, 50 * time.Millisecond},
-		"activation before the state has come":    {faultinject.Bugs{ServeUnfetched: true}, 50 * time.Millisecond},
-		"lost mailbox":                            {faultinject.Bugs{ExportUnderCalls: true}, 1500 * time.Millisecond},
-		"nothing":                                 {pause: 50 * time.Millisecond},
-		"nothing, and long calls":                 {pause: 1500 * time.Millisecond},
+		"activation by a stale table": {faultinject.Bugs{ServeForeign: true}, 50 * time.Millisecond},
+		"nothing":                     {pause: 50 * time.Millisecond},
+		"nothing, and long calls":     {pause: 1500 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if planted.bugs == (faultinject.Bugs{}) {

@@ -1,6 +1,7 @@
 package entity_test
 
 import (
+	"errors"
 	"fmt"
 	"runtime"
 	"strings"
@@ -49,21 +50,17 @@ func TestExitingMarshallerSparesOthers(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := c.Stop(1); err != nil {
-			t.Error(err)
+		if err := c.Stop(1); !errors.Is(err, node.ErrStateLeft) {
+			t.Errorf("Stop returned %v; want ErrStateLeft", err)
 		}
-		lost := 0
 		for key, want := range texts {
 			got, err := swap.Call(t.Context(), c.Node(0), key, nil)
-			if err != nil {
-				t.Fatal(err)
+			if want != "exit" && (err != nil || *got != want) {
+				t.Errorf("entity %s has not moved: %v", key, err)
 			}
-			if *got != want {
-				lost++
+			if want == "exit" && (!strings.Contains(fmt.Sprint(err), "lost in a move") || !strings.Contains(l.log.String(), `moody \"`+key+`\"`)) {
+				t.Errorf("the loss of entity %s is silent; its call returned %v", key, err)
 			}
-		}
-		if logged := strings.Count(l.log.String(), "an entity does not move with its key"); lost != 20 || logged != 20 {
-			t.Errorf("%d entities are lost, and the log names %d; want 20", lost, logged)
 		}
 	})
 }

@@ -85,6 +85,9 @@ func (m Method[S, Req, Reply]) Handle(h *Host, fn func(ctx *Context, state *S, r
 		if raw, borrowed := any(req).(*[]byte); borrowed { // it may become part of the state
 			*raw = slices.Clone(*raw)
 		}
+		if p.store == nil {
+			p.noteCall(c.entity)
+		}
 		c.running = true
 		reply, err := fn(c, c.entity.state.(*S), req)
 		c.running = false

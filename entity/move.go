@@ -2,13 +2,11 @@ package entity
 
 import (
 	"bufio"
-	"cmp"
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
@@ -23,6 +21,8 @@ type moved struct {
 	State   []byte       `msgpack:"s"`
 	Version uint64       `msgpack:"v,omitempty"`
 	Timers  []movedTimer `msgpack:"t,omitempty"`
+	Written stamp        `msgpack:"w,omitempty"`
+	Base    stamp        `msgpack:"b,omitempty"`
 }
 
 type movedTimer struct {
@@ -32,62 +32,85 @@ type movedTimer struct {
 	Due    time.Time `msgpack:"d"`
 }
 
-// maxMoved is the longest entity that is taken from another node, in bytes.
-const maxMoved = rpc.MaxBody
+// lostMarker begins an encoded state that stands for one that could not be encoded. The reason
+// follows. MessagePack never uses this byte, so the entity's calls fail until it is deleted.
+const lostMarker = 0xc1
 
-// export writes the entities of a partition. An entity that cannot be written is left out, and the
-// log says so.
-func (p *population) export(partition uint32, w io.Writer) error {
-	p.interrupt(partition) // calls that began as takeovers, which the node does not wait for
-	at := p.part(partition)
+// errBusy makes the handoff try again. It does not wait for takeovers, because they hold no permit.
+var errBusy = errors.New("a call that began as a takeover is still running")
+
+// export writes the entities of a partition. A state that cannot be encoded must not keep the
+// others from moving, so a marker takes its place.
+func (p *population) export(partition uint32, w io.Writer) (partial error) {
+	at := p.parts[partition].Load()
+	if at == nil {
+		return nil
+	}
 	at.mu.Lock()
-	all := slices.Collect(maps.Values(at.all)) // the lock is not held while somebody reads slowly
-	at.mu.Unlock()
-	var out []byte
-	for len(all) > 0 {
-		out, all = p.appendSome(out[:0], at, all)
-		if _, err := w.Write(out); err != nil {
+	defer at.mu.Unlock()
+	var one []byte
+	var size [binary.MaxVarintLen64]byte
+	for _, e := range at.all {
+		if e.busy != nil {
+			select {
+			case <-p.host.node.Stopping(): // the drain timeout has expired
+				partial = errors.Join(partial, fmt.Errorf("%w: %s %.128q: its handler has not returned", node.ErrPartialExport, p.name, e.key))
+				continue
+			default:
+				return errBusy
+			}
+		}
+		m, err := p.snapshot(e)
+		if err != nil {
+			partial = errors.Join(partial, fmt.Errorf("%w: %s %.128q: %v", node.ErrPartialExport, p.name, e.key, err))
+			m.State = fmt.Appendf([]byte{lostMarker}, "node %s could not encode it: %v", p.host.node.Name(), err)
+		}
+		if one, err = rpc.Encode(one[:0], &m); err != nil {
+			return err
+		}
+		if _, err := w.Write(binary.AppendUvarint(size[:0], uint64(len(one)))); err != nil {
+			return err
+		}
+		if _, err := w.Write(one); err != nil {
 			return err
 		}
 	}
-	return nil
+	return partial
 }
 
-// appendSome appends entities until out has exportSize bytes, or one of them fails. It returns
-// those that are still to do.
-func (p *population) appendSome(out []byte, at *part, all []*entity) ([]byte, []*entity) {
-	err := p.encoding(func() (err error) {
-		var one []byte
-		for ; len(all) > 0 && len(out) < exportSize; all = all[1:] {
-			if one, err = p.appendMoved(one[:0], at, all[0]); err != nil {
-				return err
-			}
-			out = append(binary.AppendUvarint(out, uint64(len(one))), one...)
+// snapshot returns an idle entity as it travels. After an error, only its State is missing.
+func (p *population) snapshot(e *entity) (m moved, err error) {
+	p.dropDoubtful(e)
+	m = moved{Key: e.key, State: e.raw, Version: e.version, Timers: e.timers.moved()}
+	if e.state != nil {
+		m.State, err = p.encodeGuarded(e.state)
+		if p.store != nil && err != nil { // the store has it
+			m.State, err = nil, nil
 		}
-		return nil
-	})
-	if err != nil {
-		log := p.host.node.Logger()
-		log.Error().Err(err).Str("kind", p.name).Str("key", all[0].key).Bool("stored", p.store != nil).Msg("an entity does not move with its key")
-		return out, all[1:]
+		p.noteState(e, m.State)
 	}
-	return out, all
+	e.writes.shared = true
+	m.Written, m.Base = e.writes.last, e.writes.base
+	return m, err
 }
 
-// encoding runs f, which encodes states. If that may call a marshaller of the program, f gets a
-// goroutine of its own, because the marshaller may end it.
-func (k *kind) encoding(f func() error) error {
+// encodeGuarded encodes a state. A marshaller of the application gets a goroutine of its own,
+// because it may panic or exit it.
+func (k *kind) encodeGuarded(state any) (b []byte, err error) {
 	if !k.own() {
-		return f()
+		return rpc.EncodeSorted(nil, state)
 	}
-	ended := make(chan error, 1)
-	go dispatch.GuardTo(func() (any, error) { return nil, f() }, func(_ any, err error) { ended <- err })
-	return <-ended
+	done := make(chan error, 1)
+	go dispatch.GuardTo(func() (_ any, err error) {
+		b, err = rpc.EncodeSorted(nil, state)
+		return nil, err
+	}, func(_ any, err error) { done <- err })
+	err = <-done
+	return b, err
 }
 
-// interrupt ends the calls of a partition that has to move. Those that wait are refused, so that
-// their callers turn to the new owner. One-way calls have no caller to do so. Those that run are
-// canceled, and have a moment to give their entities back.
+// interrupt hurries the calls of a partition that has to move. Those in mailboxes are refused, so
+// that their callers turn to the new owner. Those that run are canceled.
 func (p *population) interrupt(partition uint32) {
 	var running []*Context
 	p.part(partition).each(func(e *entity) {
@@ -96,143 +119,90 @@ func (p *population) interrupt(partition uint32) {
 			w.call = nil
 			close(w.turn)
 		}
-		if c := e.busy; c != nil && c.interrupted == nil {
-			c.interrupted = make(chan struct{})
-			running = append(running, c)
+		if e.busy != nil {
+			running = append(running, e.busy)
 		}
 	})
-	if len(running) == 0 {
-		return
-	}
 	for _, c := range running {
 		rpc.CancelCall(c.Context)
 	}
-	patience := time.After(cmp.Or(p.within, node.DefaultHandoverTime) / 10)
-	for _, c := range running {
-		select {
-		case <-c.interrupted:
-		case <-patience:
-			return
-		}
-	}
 }
 
-// exportSize is after how many bytes the entities of a partition are sent on.
-const exportSize = 32 << 10
-
-// appendMoved appends an entity as it travels.
-func (p *population) appendMoved(b []byte, at *part, e *entity) ([]byte, error) {
+// take imports a partition. Without a state, it has what was called here during a takeover.
+func (p *population) take(a *node.Arrival) error {
+	if a.State == nil {
+		if p.store != nil { // the previous owner may have crashed before it reported its takeovers
+			p.reloads.epoch.Add(1)
+		}
+		if standing, ok := p.standing.LoadAndDelete(a.Partition); ok {
+			p.parts[a.Partition].Store(standing.(*part)) // with the calls that run there
+		}
+		return nil
+	}
+	all, err := p.read(a.State)
+	switch {
+	case err != nil:
+		return err
+	case a.Merge:
+		return p.merge(a, all)
+	case len(all) == 0:
+		return nil
+	}
+	at := p.part(a.Partition)
 	at.mu.Lock()
 	defer at.mu.Unlock()
-	if e.busy != nil {
-		return b, errors.New("a call does not give it back, though its context has ended")
-	}
-	p.dropDoubtful(e)
-	m := moved{Key: e.key, State: e.raw, Version: e.version, Timers: e.timers.moved()}
-	if e.state != nil {
-		encode := rpc.Encode
-		if p.store != nil { // the state is compared with the one in the store
-			encode = rpc.EncodeSorted
-		}
-		state, err := encode(nil, e.state)
-		if err != nil {
-			return b, err
-		}
-		m.State = state
-	}
-	return rpc.Encode(b, &m)
-}
-
-// take reads the entities of a partition that this node has gained. Without a state, the partition
-// has what was called here while its owner was gone.
-func (p *population) take(a *node.Arrival) error {
-	if a.Fate == node.FateCrashed && p.store != nil {
-		p.reloads.epoch.Add(1)
-	}
-	next := &part{all: make(map[string]*entity)}
-	if a.State == nil {
-		if standing, ok := p.standing.LoadAndDelete(a.Partition); ok {
-			next = standing.(*part) // with the calls that run there
-		}
-	} else if err := p.read(a.State, next.all); err != nil {
-		return err
-	} else {
-		p.active.Add(int64(len(next.all)))
-	}
-	if old := p.parts[a.Partition].Swap(next); old != nil {
-		p.clear(old)
-	}
-	next.mu.Lock()
-	defer next.mu.Unlock()
-	for _, e := range next.all {
-		e.timers.start(p, e.key)
+	for i := range all {
+		p.installLocked(at, &all[i])
 	}
 	return nil
 }
 
-// byteReader is what a state is read from.
-type byteReader interface {
-	io.Reader
-	io.ByteReader
+// installLocked adds an entity to a part, in the place of any other with its key.
+func (p *population) installLocked(at *part, m *moved) {
+	if old := at.all[m.Key]; old != nil {
+		old.timers.stop()
+		p.removeLocked(at, old)
+	}
+	e := &entity{key: m.Key, raw: m.State, version: m.Version, used: p.now(), epoch: p.reloads.epoch.Load(), saved: sum(m.State)}
+	e.writes = writes{last: m.Written, base: m.Base, shared: true}
+	for _, t := range m.Timers {
+		e.timers = e.timers.with(&timer{movedTimer: t})
+	}
+	p.addLocked(at, e)
+	e.timers.start(p, e.key)
 }
 
-// read adds the entities that r contains to all.
-func (p *population) read(r io.Reader, all map[string]*entity) error {
-	in, direct := r.(byteReader)
+// read returns the entities that export has written.
+func (p *population) read(r io.Reader) (all []moved, err error) {
+	in, direct := r.(io.ByteReader)
 	if !direct {
-		in = bufio.NewReader(r)
+		buffered := bufio.NewReader(r)
+		r, in = buffered, buffered
 	}
-	var buf []byte
-	now := p.now()
+	var buf bytes.Buffer // grows only as bytes arrive
 	for {
 		size, err := binary.ReadUvarint(in)
 		if err == io.EOF {
-			return nil
+			return all, nil
+		}
+		if buf.Reset(); err == nil {
+			_, err = io.CopyN(&buf, r, int64(min(size, rpc.MaxBody)))
+		}
+		if all = append(all, moved{}); err == nil {
+			err = rpc.Decode(buf.Bytes(), &all[len(all)-1])
 		}
 		if err != nil {
-			return err
+			return nil, fmt.Errorf("entity %d of %s in the partition: %w", len(all), p.name, err)
 		}
-		if size > maxMoved {
-			return fmt.Errorf("an entity of %s with %d bytes; want at most %d", p.name, size, maxMoved)
-		}
-		if buf, err = readAll(in, buf[:0], int(size)); err != nil {
-			return err
-		}
-		var m moved
-		if err := rpc.Decode(buf, &m); err != nil {
-			return fmt.Errorf("an entity of %s: %w", p.name, err)
-		}
-		e := &entity{key: m.Key, raw: m.State, version: m.Version, used: now, epoch: p.reloads.epoch.Load()}
-		if p.store != nil {
-			e.saved = sum(m.State)
-		}
-		for _, t := range m.Timers {
-			e.timers = e.timers.with(&timer{movedTimer: t})
-		}
-		all[m.Key] = e
 	}
 }
 
-// readAll appends size bytes of r to buf. Memory grows only as bytes arrive.
-func readAll(r io.Reader, buf []byte, size int) ([]byte, error) {
-	for len(buf) < size {
-		n := min(size-len(buf), max(len(buf), 4<<10))
-		buf = append(buf, make([]byte, n)...)
-		if _, err := io.ReadFull(r, buf[len(buf)-n:]); err != nil {
-			return buf, fmt.Errorf("an entity broke off: %w", err)
-		}
-	}
-	return buf, nil
-}
-
-// drop forgets a partition, because another node has it.
+// drop deletes a partition, because another node has it.
 func (p *population) drop(partition uint32) {
-	if old := p.parts[partition].Swap(nil); old != nil {
-		p.clear(old)
+	at := p.parts[partition].Swap(nil)
+	if at == nil {
+		return
 	}
-}
-
-func (p *population) clear(at *part) {
 	at.mu.Lock()
 	defer at.mu.Unlock()
 	for _, e := range at.all {

@@ -17,10 +17,11 @@ import (
 // part comes to parts as it is if this node becomes the owner without getting a state.
 type population struct {
 	*kind
-	host  *Host
-	store Store                  // may be nil
-	parts []atomic.Pointer[part] // nil: nothing yet
-	began time.Time
+	host    *Host
+	store   Store                  // may be nil
+	parts   []atomic.Pointer[part] // nil: nothing yet
+	began   time.Time
+	stampID stamp // the low bits of this node's stamps
 
 	standing sync.Map // partition → *part
 	reloads  reloads
@@ -33,8 +34,6 @@ type population struct {
 
 // part holds the entities of one partition.
 type part struct {
-	foreign uint32 // for how many seconds another node has owned it; only sweep uses it
-
 	mu  sync.Mutex
 	all map[string]*entity
 }
@@ -42,14 +41,15 @@ type part struct {
 // entity is one object with its mailbox.
 //
 // Invariant: busy is the call that has the entity, and only that call uses state, raw, version,
-// saved and epoch. The part's lock guards the rest. first and last are the calls that wait, in
-// their order.
+// saved, writes and epoch. The part's lock guards the rest. first and last are the calls that wait,
+// in their order.
 type entity struct {
 	key     string
-	state   any     // nil: nothing yet, or raw has it
-	raw     []byte  // the encoded state as it came from another node, until a call needs it
-	version uint64  // of the state in the store
-	saved   uint64  // hash of the state in the store
+	state   any    // nil: nothing yet, or raw has it
+	raw     []byte // the encoded state as it came from another node, until a call needs it
+	version uint64 // of the state in the store
+	saved   uint64 // hash of the state in the store, or else see writes
+	writes  writes
 	epoch   uint32  // reloads.epoch when the state came here
 	timers  *timers // nil: none
 
@@ -143,9 +143,6 @@ func (p *population) errMoved(key string) error {
 func (p *population) leave(at *part, e *entity) {
 	at.mu.Lock()
 	defer at.mu.Unlock()
-	if ended := e.busy.interrupted; ended != nil {
-		close(ended)
-	}
 	if w := e.first; w != nil {
 		e.removeLocked(w)
 		e.busy = w.call

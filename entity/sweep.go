@@ -9,8 +9,6 @@ const (
 	// standingFor is how long an entity of a takeover stays without a call. If its owner had
 	// crashed, the members would have agreed on that by then.
 	standingFor = 2 * time.Minute
-	// strandedAfter is how long a stored entity waits for the new owner of its key to fetch it.
-	strandedAfter = 2 * time.Second
 	// memoryShort is the share of the runtime's memory limit from which live objects are too many.
 	memoryShort = 0.8
 )
@@ -33,7 +31,6 @@ func (p *population) sweep() {
 		if p.store == nil {
 			continue
 		}
-		p.sweepStranded()
 		if memory.short() {
 			p.passivate(p.idlerThanMean())
 		}
@@ -107,34 +104,6 @@ func (p *population) sweepStanding() {
 			}
 			e.timers.stop()
 			p.removeLocked(at, e)
-		})
-	}
-}
-
-// sweepStranded removes stored states that the owner of their key does not fetch, and tells it to
-// load them. An owner that was given up for dead and comes back believes that it still has them.
-func (p *population) sweepStranded() {
-	table, self := p.host.node.TableOf(p.name), p.host.node.Name()
-	for i := range p.parts {
-		at := p.parts[i].Load()
-		if at == nil {
-			continue
-		}
-		if owner := table.Owner(uint32(i)); owner == self || owner == "" {
-			at.foreign = 0
-			continue
-		}
-		if at.foreign++; time.Duration(at.foreign)*time.Second <= strandedAfter {
-			continue
-		}
-		at.each(func(e *entity) {
-			if e.busy != nil || e.state == nil && e.raw == nil {
-				return
-			}
-			p.passOn(e.key)
-			if e.state, e.raw = nil, nil; e.timers == nil {
-				p.removeLocked(at, e)
-			}
 		})
 	}
 }

@@ -68,6 +68,7 @@ func (c *Context) applyTimers() {
 	c.at.mu.Lock()
 	defer c.at.mu.Unlock()
 	e := c.entity
+	c.population.noteWrite(&e.writes)
 	for _, change := range c.timers {
 		e.timers = e.timers.without(change.method)
 		if change.timer != nil {

@@ -26,7 +26,7 @@ func TestBuiltinRoles(t *testing.T) {
 	got, want := map[string]rpc.Role{}, map[string]rpc.Role{}
 	for role, names := range map[rpc.Role]string{
 		rpc.RoleRead:  "Activity Echo Explain Forward Members Methods Metrics Owner Ping Ring Stats Watch",
-		rpc.RoleAdmin: "Claim Leave Reach Transfer Turn",
+		rpc.RoleAdmin: "HandoffConfirm HandoffPush Leave Reach Turn",
 	} {
 		for name := range strings.FieldsSeq(names) {
 			want["mesh."+name] = role
@@ -224,7 +224,7 @@ func TestAdminRequiresMembership(t *testing.T) {
 		if l.pki != nil {
 			wantCode(t, errOf(m.plain.Call(t.Context(), l.client(t, l.a, "b"), nil)), rpc.PermissionDenied)
 			for _, name := range []string{"x", "b"} {
-				for _, method := range []string{m.plain.Name(), m.inline.Name(), Leave.Name(), Claim.Name()} {
+				for _, method := range []string{m.plain.Name(), m.inline.Name(), Leave.Name(), "mesh.HandoffConfirm"} {
 					if code := call(l.stranger(t, name, 7, l.a), method); code != rpc.NotOwner {
 						t.Errorf("%s by a non-member named %s: %v", method, name, code)
 					}

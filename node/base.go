@@ -239,63 +239,21 @@ func (b *base) guardedUntil(ctx context.Context, what string, f func() error) er
 // begin is guarded without the wait.
 func (b *base) begin(what string, f func() error) <-chan error {
 	ended := make(chan error, 1)
-	go b.guard(what, f, ended)
+	go b.guard(what, f, func(err error) { ended <- err })
 	return ended
 }
 
-// guard runs code of the program on this goroutine, which the code may end, and sends its error.
-func (b *base) guard(what string, f func() error, ended chan<- error) {
+// guard runs code of the program on this goroutine, which the code may exit, and then done.
+func (b *base) guard(what string, f func() error, done func(error)) {
 	dispatch.GuardTo(func() (any, error) { return nil, f() }, func(_ any, err error) {
 		switch err := err.(type) {
 		case *execution.PanicError:
 			b.panicked(err, what, "")
-			ended <- fmt.Errorf("%s: %w", what, err)
+			done(fmt.Errorf("%s: %w", what, err))
 		case *rpc.Error:
-			ended <- errors.New(cmp.Or(err.Message, err.Error()))
+			done(errors.New(cmp.Or(err.Message, err.Error())))
 		default:
-			ended <- nil
+			done(nil)
 		}
 	})
-}
-
-// hand runs functions of the program one after the other, without a goroutine for each.
-//
-// Invariant: the functions that were started run in their order, but beside one that was given up.
-type hand struct {
-	base  *base
-	what  string
-	jobs  chan func() error // nil: there is no goroutine
-	gone  chan struct{}     // closed when the goroutine has ended
-	ended chan error        // has the error of the last function
-}
-
-// start runs f. Its error must be received before the next start, unless f is given up.
-func (h *hand) start(f func() error) <-chan error {
-	for {
-		if h.jobs == nil {
-			h.jobs, h.gone, h.ended = make(chan func() error), make(chan struct{}), make(chan error, 1)
-			go h.work(h.jobs, h.gone, h.ended)
-		}
-		select {
-		case h.jobs <- f:
-			return h.ended
-		case <-h.gone: // the last function has ended its goroutine
-			h.jobs = nil
-		}
-	}
-}
-
-func (h *hand) work(jobs <-chan func() error, gone chan<- struct{}, ended chan<- error) {
-	defer close(gone)
-	for f := range jobs {
-		h.base.guard(h.what, f, ended)
-	}
-}
-
-// giveUp leaves the last function to itself. At the end, it lets the goroutine go.
-func (h *hand) giveUp() {
-	if h.jobs != nil {
-		close(h.jobs)
-		h.jobs = nil
-	}
 }

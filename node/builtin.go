@@ -155,8 +155,7 @@ func (n *Node) registerBuiltins() {
 	Owner.Handle(n, n.ownersOfKeys)
 	Leave.Handle(n, n.leaveOnRequest)
 	Forward.Handle(n, n.forward)
-	Claim.Handle(n, n.routing.claim)
-	Transfer.Handle(n, n.routing.transfer)
+	n.registerHandoff()
 	if err := n.Register(&rpc.Handler{Spec: Watch.Spec(), Serve: n.routing.watch}); err != nil {
 		panic(err) // as Handle does
 	}

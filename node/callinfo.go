@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -14,9 +15,9 @@ import (
 type info struct {
 	keyed     bool
 	partition uint32
-	takeover  mesh.Takeover // how a node that is not the owner serves it
-	pass      pass          // through the gate of a service whose state moves
-	waited    time.Duration // until this node served the partition
+	takeover  mesh.Takeover  // how a node that is not the owner serves it
+	pass      handoff.Permit // through the gate of a service whose state moves
+	waited    time.Duration  // until this node served the partition
 }
 
 // servedContext is everything that a handler gets besides its request, in one allocation.

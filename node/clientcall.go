@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -40,8 +41,8 @@ type clientCall struct {
 
 // entry is how a call enters a partition of this node.
 type entry struct {
-	pass   pass // while no handler on this node has it
-	waited bool // the call has waited for a partition that this node has just gained
+	pass   handoff.Permit // while no handler on this node has it
+	waited bool           // the call has waited for a partition that this node has just gained
 }
 
 // request is the request of a call in its encoded form.

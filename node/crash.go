@@ -18,6 +18,12 @@ import (
 // go down as well.
 const maxDowned = 2
 
+// process identifies one run of a node.
+type process struct {
+	name string
+	boot uint64
+}
+
 // victims are the processes whose connections broke while they served one call. Both attempts of a
 // hedged call share them.
 //

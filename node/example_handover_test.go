@@ -42,13 +42,21 @@ func (v *visitors) export(partition uint32, w io.Writer) error {
 // take reads the counts of a partition that this node has gained.
 func (v *visitors) take(a *node.Arrival) error {
 	counts := make(map[string]int)
-	if a.State != nil { // nil: the partition is new, or a.Err says why its state is lost
+	if a.State != nil { // nil: the partition is new, or its owner has crashed
 		if err := json.NewDecoder(a.State).Decode(&counts); err != nil {
 			return err
 		}
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
+	if a.Merge { // there were two copies: keep the higher count
+		for visitor, own := range v.counts[a.Partition] {
+			if counts[visitor] != 0 && counts[visitor] != own {
+				a.Conflicts++
+			}
+			counts[visitor] = max(counts[visitor], own)
+		}
+	}
 	v.counts[a.Partition] = counts
 	return nil
 }

@@ -3,15 +3,13 @@ package node_test
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 )
 
-// A hook fetches the state of the partitions that its node has gained, while calls for them wait.
-// It hands over the partitions that the node has lost.
+// A callback is notified of the partitions that its node gains and loses.
 func ExampleNode_OnOwnership() {
 	n, err := node.New(node.Config{
 		Name: "a", Cluster: "example-ownership", Profile: membership.Local, Table: router.Params{Partitions: 1 << 10},
@@ -24,7 +22,7 @@ func ExampleNode_OnOwnership() {
 	n.OnOwnership("mesh", func(c node.OwnershipChange) {
 		fmt.Printf("gained %d partitions, lost %d\n", len(c.Gained), len(c.Lost))
 		told <- struct{}{}
-	}, node.HoldServing(5*time.Second))
+	})
 	ctx := context.Background()
 	if err := n.Start(ctx); err != nil {
 		fmt.Println(err)

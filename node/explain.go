@@ -69,8 +69,9 @@ type (
 		// Changes are the latest, the last one last. There are none of a service that the asked
 		// node does not serve.
 		Changes []TableChange `json:"changes"`
-		// Moving is the state that is on its way to the asked node.
-		Moving []Moving `json:"moving,omitempty"`
+		// Waiting is the state that the asked node has yet to send or receive: that of all services
+		// if none was named.
+		Waiting []HandoffWait `json:"waiting,omitempty"`
 	}
 	// ShareInfo is the share of one member.
 	ShareInfo struct {
@@ -123,7 +124,9 @@ func (n *Node) explain(_ context.Context, req *ExplainRequest) (*ExplainReply, e
 		p := v.peers[name]
 		reply.Owners = append(reply.Owners, OwnerInfo{Name: name, Zone: m.Zone, Passed: p != nil && p.link.passed(now)})
 	}
-	reply.Held = v.holds(service, reply.Partition) != nil
+	if h := n.routing.handoffOf(service); h != nil && table.Owner(reply.Partition) == n.cfg.Name {
+		reply.Held = !h.Gate().IsOpen(reply.Partition)
+	}
 	if history := n.historyOf(service); len(history) > 0 {
 		last := history[len(history)-1]
 		reply.LastChange, reply.AgeSeconds = &last, time.Since(last.At).Seconds()
@@ -142,7 +145,7 @@ func (n *Node) ring(_ context.Context, req *RingRequest) (*RingReply, error) {
 		Node: n.cfg.Name, Fingerprint: table.Fingerprint().String(), Partitions: params.Partitions,
 		Slack: params.SlackPermille, Spread: table.Spread(), Bytes: table.Memory(),
 		Shares: make([]ShareInfo, 0, table.Len()), Changes: n.historyOf(service),
-		Moving: n.routing.moving(service),
+		Waiting: n.routing.handoffWaits(service),
 	}
 	for _, s := range table.Shares() {
 		reply.Shares = append(reply.Shares, shareInfo(&s))

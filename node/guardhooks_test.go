@@ -7,7 +7,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -22,7 +21,7 @@ func TestHooksThatDoNotReturn(t *testing.T) {
 		n.OnOwnership("lab", func(OwnershipChange) {
 			told.Add(1)
 			_ = misbehave(how)
-		}, HoldServing(time.Hour))
+		})
 		if err := n.Start(t.Context()); err != nil {
 			t.Fatal(err)
 		}

@@ -45,8 +45,8 @@ var (
 	safe = rpc.NewMethod[job, report]("lab.Safe", rpc.Idempotent())
 )
 
-// harness is a test cluster whose nodes serve work and safe. Inside testcluster.Run it is simulated,
-// otherwise it runs on loopback.
+// harness is a test cluster whose nodes serve work and safe. Inside testcluster.Run it is
+// simulated, otherwise it runs on loopback.
 type harness struct {
 	*testcluster.Cluster[Config, *Node]
 	t    testing.TB

@@ -154,151 +154,51 @@ func (n *Node) historyOf(service uint64) (changes []TableChange) {
 	})
 }
 
-// Bounds of what a node remembers of members that have ended.
-const (
-	maxDepartures      = 64
-	maxDepartureTables = 8 // only the latest ones keep their tables
-)
+// maxDepartures is how many departed members a node remembers.
+const maxDepartures = 64
 
-// departure records the end of a member's process.
+// departure records that a member's process is gone.
 type departure struct {
-	process
-	fate   Fate        // FateLeft or FateCrashed
-	at     time.Time   // when this node learned of it
-	tables *placements // this node's tables at that time; nil: not kept
+	name    string
+	crashed bool // it had not announced that it leaves
 }
 
-// departures remembers how members ended, the latest last.
+// departures remembers why members are gone, the latest last.
 type departures struct {
 	mu   sync.Mutex
 	list []departure
 }
 
-// note remembers the members of old that are gone, or that another process of the same name has
-// replaced. If keep is true, it also keeps the tables of old.
-func (d *departures) note(old *view, next *membership.Snapshot, keep bool) {
-	eachChange(old.members.Members, next.Members, func(was, now *membership.Member) {
-		if was == nil || now != nil && now.Boot == was.Boot {
-			return
+// note remembers the members of old that are gone, or that another process has replaced.
+func (d *departures) note(old, next *membership.Snapshot) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	eachChange(old.Members, next.Members, func(was, now *membership.Member) {
+		if was != nil && (now == nil || now.Boot != was.Boot) {
+			d.list = append(d.list[max(len(d.list)-maxDepartures+1, 0):], departure{was.Name, was.State != membership.StateDraining})
 		}
-		gone := departure{process: process{was.Name, was.Boot}, fate: FateCrashed, at: time.Now()}
-		if was.State == membership.StateDraining {
-			gone.fate = FateLeft
-		}
-		if keep {
-			gone.tables = &placements{old.placement, old.services}
-		}
-		d.add(gone)
 	})
 }
 
-func (d *departures) add(gone departure) {
+// sort divides the names that a table has lost into crashed members and others. The others are
+// leaving, have left, or are alive and own nothing for now. A joining member is a new process, so
+// its previous process counts.
+func (d *departures) sort(v *view, gone []string) (left, crashed []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.list = append(slices.Clone(d.list[max(len(d.list)-maxDepartures+1, 0):]), gone)
-	if i := len(d.list) - 1 - maxDepartureTables; i >= 0 {
-		d.list[i].tables = nil
-	}
-}
-
-// fate returns what became of the member called name. It is FateMoved if the member lives.
-func (d *departures) fate(v *view, name string) Fate {
-	if m, live := v.members.Find(name); live {
-		if m.State == membership.StateDraining {
-			return FateLeft
-		}
-		return FateMoved
-	}
-	fate, _ := d.fateOf(name)
-	return fate
-}
-
-// sort divides the names that a table has lost into crashed members and others. The others are
-// leaving, have left, or live and own nothing for now. A joining member is a new process, so the
-// fate of its former process decides. v is the view to judge by.
-func (d *departures) sort(v *view, gone []string) (left, crashed []string) {
 	for _, name := range gone {
-		fate := d.fate(v, name)
-		if m, live := v.members.Find(name); live && m.State == membership.StateJoining {
-			if former, known := d.fateOf(name); known {
-				fate = former
+		m, live := v.members.Find(name)
+		crash := !live
+		for _, past := range d.list {
+			if past.name == name && (!live || m.State == membership.StateJoining) {
+				crash = past.crashed
 			}
 		}
-		if fate == FateCrashed {
+		if crash {
 			crashed = append(crashed, name)
 		} else {
 			left = append(left, name)
 		}
 	}
 	return left, crashed
-}
-
-// fateOf returns how the latest ended process of a name ended, and whether this node remembers one.
-func (d *departures) fateOf(name string) (fate Fate, known bool) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, gone := range slices.Backward(d.list) {
-		if gone.name == name {
-			return gone.fate, true
-		}
-	}
-	return FateCrashed, false
-}
-
-// end returns how a process ended, and whether this node remembers it. For a live process it
-// returns FateMoved.
-func (d *departures) end(v *view, p process) (fate Fate, known bool) {
-	if v.lives(p) {
-		return FateMoved, true
-	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, gone := range slices.Backward(d.list) {
-		if gone.process == p {
-			return gone.fate, true
-		}
-	}
-	return FateCrashed, false
-}
-
-// heard reports whether this node has heard of a process as a member, and remembers it.
-func (d *departures) heard(v *view, p process) bool {
-	_, known := d.end(v, p)
-	return known
-}
-
-// since returns the present fate of a process, given the fate that was reported earlier.
-func (d *departures) since(v *view, p process, told Fate) Fate {
-	if told != FateMoved && told != FateLeft {
-		return told
-	}
-	m, live := v.members.Find(p.name)
-	switch {
-	case live && (p.boot == 0 || m.Boot == p.boot):
-		if m.State == membership.StateDraining {
-			return FateLeft
-		}
-	case p.boot == 0:
-		if fate, known := d.fateOf(p.name); known {
-			return fate
-		}
-	default:
-		if fate, known := d.end(v, p); known {
-			return fate
-		}
-	}
-	return told
-}
-
-// owner returns the ended process that owned a partition of a service last, and when this node
-// learned of its end, in Unix milliseconds.
-func (d *departures) owner(v *view, service uint64, p uint32) (a claimAnswer, term uint64, ok bool) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, gone := range slices.Backward(d.list) {
-		if gone.tables != nil && gone.tables.announced(service).Owner(p) == gone.name && !v.lives(gone.process) {
-			return claimAnswer{state: ClaimEnded, node: gone.process, fate: gone.fate}, uint64(gone.at.UnixMilli()), true
-		}
-	}
-	return claimAnswer{}, 0, false
 }

@@ -16,29 +16,31 @@ const (
 	EventReturned  = "returned"  // a member that was found dead is back, and was never restarted
 	EventMoved     = "moved"     // partitions have new owners
 	EventTakeover  = "takeover"  // the node served calls in the place of an owner that is gone
+	EventMerged    = "merged"    // the node merged a member's copies of partitions into its own
 )
 
 // Event is something that a node has noticed.
 type Event struct {
 	ID  uint64 `json:"id"`  // counts the events of the node's process, from 1
 	Seq uint64 `json:"seq"` // grows with every event, and when the Count of one grows
-	// At is when it happened, by the node's clock. Of a takeover, it is the first call.
-	At     time.Time    `json:"at"`
-	Kind   string       `json:"kind"`             // one of those above
-	Member string       `json:"member,omitempty"` // that the event is about
-	Boot   string       `json:"boot,omitempty"`   // boot id of its process, 16 hex digits; empty: unknown
-	Count  int          `json:"count,omitempty"`  // calls that were taken over
-	Change *TableChange `json:"change,omitempty"` // what moved
+	// At is when it happened, by the node's clock. Of a takeover or merge, it is the first.
+	At        time.Time    `json:"at"`
+	Kind      string       `json:"kind"`                // one of those above
+	Member    string       `json:"member,omitempty"`    // that the event is about
+	Boot      string       `json:"boot,omitempty"`      // boot id of its process, 16 hex digits; empty: unknown
+	Count     int          `json:"count,omitempty"`     // calls that were taken over, or partitions that were merged
+	Conflicts int          `json:"conflicts,omitempty"` // keys that had changed in both merged copies
+	Change    *TableChange `json:"change,omitempty"`    // what moved
 }
 
 const (
 	// maxEvents is how many events a node remembers.
 	maxEvents = 256
-	// takeoverSpan is for how long the takeovers for one owner are one event.
-	takeoverSpan = time.Second
-	// takeoverOwners is how many of the latest events are searched for that one. It bounds what a
+	// coalesceSpan is for how long the takeovers or merges for one member are one event.
+	coalesceSpan = time.Second
+	// coalesceDepth is how many of the latest events are searched for that one. It bounds what a
 	// takeover costs while several owners are gone.
-	takeoverOwners = 8
+	coalesceDepth = 8
 )
 
 // journal remembers the latest events of a node, so that somebody who looks later can see them.
@@ -66,20 +68,29 @@ func (j *journal) appendLocked(e Event) {
 }
 
 // takeover counts a call that the node served in the place of owner.
-func (j *journal) takeover(owner string) {
+func (j *journal) takeover(owner string) { j.count(EventTakeover, owner, 0) }
+
+// merged counts a partition that was merged. It reports whether that began a new event.
+func (j *journal) merged(from string, conflicts int) bool {
+	return j.count(EventMerged, from, conflicts)
+}
+
+// count adds to a recent event of the same kind and member. Otherwise it adds one and returns true.
+func (j *journal) count(kind, member string, conflicts int) bool {
 	now := time.Now()
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	for i := len(j.list) - 1; i >= max(len(j.list)-takeoverOwners, 0); i-- {
-		if e := j.list[i]; e.Kind == EventTakeover && e.Member == owner && now.Sub(e.At) < takeoverSpan {
-			e.Count++
+	for i := len(j.list) - 1; i >= max(len(j.list)-coalesceDepth, 0); i-- {
+		if e := j.list[i]; e.Kind == kind && e.Member == member && now.Sub(e.At) < coalesceSpan {
+			e.Count, e.Conflicts = e.Count+1, e.Conflicts+conflicts
 			j.list = slices.Delete(j.list, i, i+1)
 			j.appendLocked(e)
-			return
+			return false
 		}
 	}
 	j.ids++
-	j.appendLocked(Event{ID: j.ids, At: now, Kind: EventTakeover, Member: owner, Count: 1})
+	j.appendLocked(Event{ID: j.ids, At: now, Kind: kind, Member: member, Count: 1, Conflicts: conflicts})
+	return true
 }
 
 // members remembers which processes are gone or back. Both lists are sorted by name.

@@ -23,7 +23,7 @@ func TestJournal(t *testing.T) {
 		j.takeover("b")
 		j.takeover("a")
 		known := j.since(0)
-		time.Sleep(takeoverSpan)
+		time.Sleep(coalesceSpan)
 		j.takeover("a")
 		want := []struct {
 			kind, member string

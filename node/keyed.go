@@ -63,14 +63,15 @@ func (cc *clientCall) toOwner(ctx context.Context, v *view) (outcome, string, er
 	owner := table.Owner(partition)
 	if owner == self {
 		key := info{keyed: true, partition: partition}
-		if again := cc.calling.serving.enterPartition(v, cc.call.Spec.ServiceID(), &key); again != nil {
+		again := cc.calling.serving.enterPartition(v, cc.call.Spec.ServiceID(), &key)
+		if again != nil && !cc.calling.serving.enterNested(ctx, cc.call.Spec.ServiceID(), &key) {
 			return cc.awaitPartition(ctx, v, again)
 		}
 		// This node's own table decides what it executes, whatever a peer believes.
 		f, err := cc.local(ctx, key)
 		return f, "", err
 	}
-	if key := (info{keyed: true, partition: partition}); cc.calling.serving.enterFromInside(ctx, cc.call.Spec.ServiceID(), &key) {
+	if key := (info{keyed: true, partition: partition}); cc.calling.serving.enterNested(ctx, cc.call.Spec.ServiceID(), &key) {
 		f, err := cc.local(ctx, key)
 		return f, "", err
 	}

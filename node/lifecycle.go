@@ -31,7 +31,7 @@ type lifecycle struct {
 	stopped  chan struct{} // closed when stopped
 	drains   []func(context.Context)
 
-	drainErr error // set by a Stop that times out, before stopped is closed
+	drainErr error // the result of Stop; set before stopped is closed
 
 	paused atomic.Bool // the process did not run for a while, and checks that it is still a member
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -27,7 +28,7 @@ type localCall struct {
 	serving  *serving
 	inFlight *inFlight
 	crashes  execution.CrashWatch // may be nil
-	pass     pass                 // through the gate of the call's key
+	pass     handoff.Permit       // through the gate of the call's key
 	waiter   *waiter              // whose caller waits for the answer; nil: a one-way call's does not
 	unbind   func() bool          // a one-way call from the node's end
 }
@@ -90,8 +91,8 @@ func (cc *clientCall) local(ctx context.Context, key info) (outcome, error) {
 
 // leave returns the pass of a call whose handler did not run.
 func (cc *clientCall) leave() {
-	cc.pass.leave()
-	cc.pass = pass{}
+	cc.pass.Release()
+	cc.pass = handoff.Permit{}
 }
 
 // serveHere runs an admitted call.
@@ -108,7 +109,7 @@ func (cc *clientCall) serveHere(ctx context.Context, c *localCall) error {
 		return cc.over(ctx)
 	}
 	n.stats.add(LocalCalls)
-	c.pass, cc.pass = cc.pass, pass{}
+	c.pass, cc.pass = cc.pass, handoff.Permit{}
 	before, effect := cc.reached, cc.call.Effect
 	cc.reached, cc.call.Effect = true, execution.Plain
 	if cc.call.OneWay { // no caller waits who could end it when the node stops
@@ -205,9 +206,7 @@ func (c *localCall) run() {
 		return nil, err
 	}, func(_ any, e *rpc.Error) {
 		c.Info.End()
-		if !c.pass.leave() && e == nil {
-			e = errMoved(c.h.Spec.Name(), c.Info.Partition)
-		}
+		c.pass.Release()
 		if began {
 			watch.stop(e)
 		} else {

@@ -204,12 +204,14 @@ const (
 	MovedPartitions                   // partitions that changed their owner with these tables
 	GainedPartitions                  // those that this node gained
 	LostPartitions                    // those that it lost
-	HeldCalls                         // calls that waited for an ownership hook
-	HoldTimeouts                      // hooks that held up calls for longer than allowed
+	HeldCalls                         // calls that waited for the state of their partition
 	PartitionsSent                    // partitions whose state another node got from this one
 	PartitionsReceived                // partitions whose state came from another node
-	HandoverFailures                  // partitions whose state could not be handed over
-	CallsCut                          // partitions that moved while calls there took too long
+	HandoverFailures                  // exports and imports that failed
+	HandoverInterrupts                // partitions whose handoff waited long for in-flight calls
+	PartitionsOrphaned                // partitions opened empty, as their owner was declared dead
+	PartitionsMerged                  // copies that were merged into partitions of this node
+	MergeConflicts                    // keys that had changed in both copies
 	Panics                            // program code that panicked or ended its goroutine
 	PoisonCalls                       // calls given up, as processes went down serving them
 	BadBodies                         // requests that could not be expanded or decoded
@@ -245,12 +247,14 @@ var counters = [counterCount]struct{ name, help string }{
 	MovedPartitions:    {"moved_partitions", "Partitions that changed their owner, anywhere in the cluster. A rise goes with table_changes."},
 	GainedPartitions:   {"gained_partitions", "Partitions that this node came to own. A rise goes with members that leave or fail, or with its own start."},
 	LostPartitions:     {"lost_partitions", "Partitions that this node ceased to own. A rise goes with members that join."},
-	HeldCalls:          {"held_calls", "Calls that waited for an ownership hook to finish. A rise means that state takes its time to move."},
-	HoldTimeouts:       {"hold_timeouts", "Ownership hooks that held calls up for longer than they may. Any rise means a hook that hangs or is too slow."},
+	HeldCalls:          {"held_calls", "Calls that waited for the state of their partition. An increase accompanies every join and leave."},
 	PartitionsSent:     {"partitions_sent", "Partitions whose state this node has sent to their new owner. A rise goes with members that join, or with its own leave."},
 	PartitionsReceived: {"partitions_received", "Partitions whose state has come from their former owner. A rise goes with members that leave, or with this node's start."},
-	HandoverFailures:   {"handover_failures", "Partitions whose state could not be exported or imported, or was lost with a node. Any rise means lost state; the log names the partition and the reason."},
-	CallsCut:           {"calls_cut", "Partitions that moved while calls there took too long; their callers got Unavailable. A rise means slow handlers."},
+	HandoverFailures:   {"handover_failures", "Failed exports and imports of partitions. They are retried while calls wait. Alert on any increase; the log has the error."},
+	HandoverInterrupts: {"handover_interrupts", "Partitions whose handoff waited for in-flight calls longer than InterruptAfter. An increase means slow handlers."},
+	PartitionsOrphaned: {"partitions_orphaned", "Partitions that this node opened without their state, because their owner was declared dead. Any increase means lost in-memory state, unless that owner returns."},
+	PartitionsMerged:   {"partitions_merged", "Second copies of partitions that this node merged into its own. An increase follows a false death or a network partition."},
+	MergeConflicts:     {"merge_conflicts", "Keys that had changed in both copies of a merged partition. Any increase may mean overwritten writes; for entities, the log names the keys."},
 	Panics:             {"panics", "Handlers, interceptors and hooks that panicked or ended their goroutine; their callers got Internal. Any rise is a bug; the log has the stack."},
 	PoisonCalls:        {"poison_calls", "Calls of this node that it did not carry on, because two nodes went down while they served them. Any rise means requests that kill the process that serves them; the log names the method and the key."},
 	BadBodies:          {"bad_bodies", "Requests that could not be expanded or decoded. A rise means callers with other types or a broken encoder."},

@@ -117,7 +117,7 @@ func (n *Node) learn(e *WatchEvent) error {
 	}
 	slices.SortFunc(s.Members, func(a, b membership.Member) int { return strings.Compare(a.Name, b.Name) })
 	before := r.view.Load()
-	r.departed.note(before, s, false)
+	r.departed.note(before.members, s)
 	old.joined = true
 	r.replaceLocked(&old, s, r.peersOf(s, before))
 	now := r.view.Load().table.Fingerprint().String()

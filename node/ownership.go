@@ -2,217 +2,119 @@ package node
 
 import (
 	"context"
-	"fmt"
-	"sync/atomic"
-	"time"
 
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Fate is what became of the node that served a partition before this one.
-type Fate uint8
-
-// The fates.
-const (
-	// FateNew: no live member knows of a node that served the partition.
-	FateNew Fate = iota
-	// FateMoved: the node is alive and no longer serves the partition. It may be this node itself,
-	// if it lost the partition and nobody else has served it since.
-	FateMoved
-	// FateLeft: the node is leaving gracefully, or has left. Until it has left, it answers: it
-	// waits for the hooks of the nodes that gain its partitions, within the bounds of Node.Stop.
-	FateLeft
-	// FateCrashed: the node ended without announcing it, or does not answer. What it alone knew is
-	// lost, or comes back with it.
-	FateCrashed
-)
-
-// String returns "new", "moved", "left" or "crashed".
-func (f Fate) String() string {
-	if names := [...]string{"new", "moved", "left", "crashed"}; int(f) < len(names) {
-		return names[f]
-	}
-	return fmt.Sprintf("fate(%d)", uint8(f))
-}
-
-// Gain is a partition that came to this node.
-type Gain struct {
-	Partition uint32
-	// From is the node that served the partition last, which need not be the owner by this node's
-	// former table. It is empty if Fate is FateNew.
-	From string
-	Fate Fate
-}
-
 // OwnershipChange is what a new table means for this node. Several tables in quick succession may
-// be one change. If this node both loses and gains by a table, that makes two changes. It is told
-// of the losses at once, and of the gains once their former owners are known. Old and New of the
-// second change are the same table.
+// be one change.
 type OwnershipChange struct {
 	// Old and New are the tables before and after. They are immutable.
 	Old, New *router.Table
 	// OldFingerprint and NewFingerprint are the fingerprints of the two tables.
 	OldFingerprint, NewFingerprint router.Fingerprint
-	// Gained are the partitions that came to this node, ascending, with the nodes that served them
-	// last. The slice is the hook's.
-	Gained []Gain
-	// Lost are the partitions that left this node, ascending, with their owners by New. Another
-	// node may serve a partition in the end. That node learns from its Gained that the partition
-	// comes from this one. The slice is the hook's.
-	Lost router.Moves
+	// Gained and Lost are the partitions that this node owns only by New and only by Old,
+	// ascending, with their owners by both. The slices are the callback's.
+	Gained, Lost router.Moves
 	// Moved is how many partitions changed their owner in the whole cluster. New.Diff(Old) returns
 	// them all.
 	Moved int
 	// These members, by name, are the reason why partitions moved. Joined are only in New, and
 	// Changed have another weight or zone. Of the members that are only in Old, Crashed are those
-	// that ended without announcing it, and Left are the others.
+	// that exited without announcing it, and Left are the others.
 	Joined, Left, Crashed, Changed []string
 }
 
-// OwnershipOption is a property of a hook.
-type OwnershipOption func(*ownershipHook)
-
-// HoldServing makes calls with keys that this node has just gained wait until the hook has
-// returned, so that it can fetch their state. They wait at most atMost, and within their own
-// deadlines. Inline handlers cannot wait: their calls are refused, and the callers send them again.
-// The former owners are asked before the hook is called. That may take up to half of atMost, but no
-// more than 5 s.
-func HoldServing(atMost time.Duration) OwnershipOption {
-	return func(h *ownershipHook) { h.hold = atMost }
-}
-
-// TablesOnly makes a hook follow the tables alone. It is told of gains as soon as of losses, and
-// nobody is asked for the former owners. So every Gain has an empty From and FateNew. It is for
-// programs that find the state of a partition by themselves.
-func TablesOnly() OwnershipOption {
-	return func(h *ownershipHook) { h.tablesOnly = true }
-}
-
-// OnOwnership calls fn at each change of what this node owns of a service, once the node is ready.
-// The keys of a service belong to the members that serve it. "mesh" stands for the mesh itself,
-// whose keys belong to all members. The service of "cart.Add" is "cart". The first change is from
-// nothing to what it owns then. Changes come in order, one at a time, each from where the last one
-// ended. Those that come while fn runs are combined into one. If fn panics or ends its goroutine
-// (runtime.Goexit), that is logged and counted. fn must not call Stop, which would wait for it.
+// OnOwnership calls fn whenever the table of a service changes, once the node is ready. The service
+// of "cart.Add" is "cart"; "mesh" stands for the table of all members. The first change starts from
+// an empty table. Changes come in order and one at a time, and those that happen while fn runs are
+// combined. A panic in fn is logged and counted.
 //
-// What Gain.From promises: among nodes that have hooks, a partition passes from one to the next in
-// a chain. The next node's hook is told of the gain only after the former node's hook was told of
-// the loss and has returned. From is that former node. The node waits for that, but not for ever.
-// It passes over a former owner that falls silent or takes longer than half of HoldServing (2 s
-// without it, at most 5 s). That time begins only when no Handover fetches one of the partitions
-// for a former owner any more. Register hooks on every node that owns keys, because a node without
-// hooks takes no part in the chain. If a hook is registered on a ready node, it is told that the
-// partitions already served there come from the node itself.
+// fn only notifies: calls do not wait for it. To move state with its keys, use HandOver.
 //
-// A node that leaves gracefully is told that it loses everything. Stop waits for fn, and for the
-// hooks of the nodes that gain the partitions, within its context. Close does not wait for them for
-// long.
-func (n *Node) OnOwnership(service string, fn func(OwnershipChange), opts ...OwnershipOption) {
-	h := &ownershipHook{fn: fn}
-	for _, o := range opts {
-		o(h)
-	}
-	n.routing.viewMu.Lock()
-	defer n.routing.viewMu.Unlock()
-	v := n.routing.view.Load()
-	k := n.routing.spaceLocked(service)
-	h.keyspace = k
-	if !h.tablesOnly {
-		k.chain.join(k.tableIn(v), v.joined)
-	}
-	h.late = v.joined
-	k.hooks = append(k.hooks, h)
-	k.chain.setHooks(k.hooks)
-	h.poke()
-}
-
-// keyspace is the ownership of the keys of one service, as this node's hooks follow it.
-type keyspace struct {
-	*routing
-	service string
-	id      uint64           // of the service
-	hooks   []*ownershipHook // under viewMu
-	chain   chain
-	mover   atomic.Pointer[mover] // nil: the node does not hand over the service's state
-}
-
-// tableIn returns the table of the service in a view.
-func (k *keyspace) tableIn(v *view) *router.Table { return v.announced(k.id) }
-
-// spaceLocked returns the keyspace of a service, and makes it if there is none. The caller holds
-// viewMu.
-func (r *routing) spaceLocked(service string) *keyspace {
-	for _, k := range r.spaces {
-		if k.service == service {
-			return k
-		}
-	}
-	k := &keyspace{routing: r, service: service, id: rpc.ServiceID(service)}
-	k.chain.init(process{r.cfg.Name, r.boot})
-	r.spaces = append(r.spaces[:len(r.spaces):len(r.spaces)], k)
-	return k
-}
-
-// allSpaces returns the keyspaces with hooks. The caller must not change the slice.
-func (r *routing) allSpaces() []*keyspace {
+// A node that leaves gracefully loses all its partitions, and Stop waits for fn within its drain
+// timeout. So fn must not call Stop.
+func (n *Node) OnOwnership(service string, fn func(OwnershipChange)) {
+	r := n.routing
 	r.viewMu.Lock()
 	defer r.viewMu.Unlock()
-	return r.spaces
+	h := &ownershipHook{service: rpc.ServiceID(service), fn: fn}
+	h.table, _ = r.view.Load().table.With(nil) // a table without members can always be made
+	r.followers.hooks = append(r.followers.hooks, h)
+	r.notifyLocked(h)
 }
 
-// findSpace returns the keyspace of a service, or nil if it has no hooks.
-func (r *routing) findSpace(service string) *keyspace {
-	for _, k := range r.allSpaces() {
-		if k.service == service {
-			return k
+// ownershipHook is a callback of OnOwnership. routing.viewMu guards it.
+//
+// Invariant: while the node has joined and table is not the latest, a goroutine notifies fn.
+type ownershipHook struct {
+	service uint64
+	fn      func(OwnershipChange)
+	table   *router.Table // the latest that fn was given
+	running chan struct{} // closed when the goroutine exits; nil: there is none
+}
+
+// notifyLocked starts the hook's goroutine, unless it is running.
+func (r *routing) notifyLocked(h *ownershipHook) {
+	if h.running != nil || r.ctx.Err() != nil {
+		return
+	}
+	h.running = make(chan struct{})
+	r.followers.running.Go(func() {
+		for old, table := r.nextTable(h); table != nil; old, table = r.nextTable(h) {
+			c := r.changeOf(old, table)
+			_ = r.guarded("ownership hook", func() error { h.fn(c); return nil }) // logs a panic
+		}
+	})
+}
+
+// nextTable returns the next change for a hook. It returns nil if its goroutine must exit.
+func (r *routing) nextTable(h *ownershipHook) (old, table *router.Table) {
+	r.viewMu.Lock()
+	defer r.viewMu.Unlock()
+	v := r.view.Load()
+	if table = v.announced(h.service); v.joined && r.ctx.Err() == nil && !same(h.table, table) {
+		old, h.table = h.table, table
+		return old, table
+	}
+	close(h.running)
+	h.running = nil
+	return nil, nil
+}
+
+func (r *routing) changeOf(old, table *router.Table) OwnershipChange {
+	moves, _ := table.Diff(old) // all tables of a node have the same parameters
+	c := OwnershipChange{Old: old, New: table, OldFingerprint: old.Fingerprint(), NewFingerprint: table.Fingerprint(), Moved: len(moves)}
+	for _, m := range moves {
+		switch r.cfg.Name {
+		case m.To:
+			c.Gained = append(c.Gained, m)
+		case m.From:
+			c.Lost = append(c.Lost, m)
 		}
 	}
-	return nil
-}
-
-// changeOf returns what moved in the cluster from one table to the next. The caller adds the gains
-// and losses of this node.
-func (r *routing) changeOf(old, table *router.Table) (c OwnershipChange, err error) {
-	if old == nil {
-		old, _ = router.New(nil, table.Params())
-	}
-	c = OwnershipChange{
-		Old: old, New: table, OldFingerprint: old.Fingerprint(), NewFingerprint: table.Fingerprint(),
-	}
-	if old == table {
-		return c, nil
-	}
-	moves, err := table.Diff(old)
-	if err != nil {
-		return c, err
-	}
-	c.Moved = len(moves)
 	var gone []string
 	c.Joined, gone, c.Changed = compare(old, table)
 	c.Left, c.Crashed = r.departed.sort(r.view.Load(), gone)
-	return c, nil
+	return c
 }
 
-// waitHooks waits until every hook knows of the latest table, or ctx ends.
+// waitHooks waits until every hook has been given the latest table and has returned, or ctx is
+// done.
 func (r *routing) waitHooks(ctx context.Context) {
 	r.viewMu.Lock()
-	var hooks []*ownershipHook
-	for _, k := range r.spaces {
-		hooks = append(hooks, k.hooks...)
+	var running []<-chan struct{}
+	for _, h := range r.followers.hooks {
+		if h.running != nil {
+			running = append(running, h.running)
+		}
 	}
 	r.viewMu.Unlock()
-	for _, h := range hooks {
-		h.mu.Lock()
-		idle := h.idle
-		h.mu.Unlock()
-		if idle == nil {
-			continue
-		}
-		select {
-		case <-idle:
-		case <-ctx.Done():
-			return
-		}
-	}
+	awaitAll(ctx, running...)
+}
+
+// same reports whether two tables are equal. Nil equals only nil.
+func same(a, b *router.Table) bool {
+	return a == b || a != nil && b != nil && a.Fingerprint() == b.Fingerprint()
 }

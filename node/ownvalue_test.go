@@ -120,8 +120,8 @@ func TestValuesDoNotReturn(t *testing.T) {
 				}
 			}
 		}
-		// The second attempt of a call whose caller has gone must never begin, because it would find
-		// another call.
+		// The second attempt of a call whose caller has gone must never begin, because it would
+		// find another call.
 		for _, m := range []rpc.Method[rudeJob, rudeReport]{hedged, later} {
 			for range 20 {
 				observeRude(ctx, m, a, "nothing", "exit")

@@ -20,8 +20,9 @@ import (
 // Invariant: all has each service that was ever offered, with its *program, or with a nil one if it
 // has gone. The service is registered, and announced while it has a program.
 type programs struct {
-	// changing has room for one value and serialises changes. It is not a mutex, because announcing a
-	// service waits for a timer, and virtual time stands still while a goroutine waits for a mutex.
+	// changing has room for one value and serialises changes. It is not a mutex, because announcing
+	// a service waits for a timer, and virtual time stands still while a goroutine waits for a
+	// mutex.
 	changing chan struct{}
 	all      sync.Map // by service
 }

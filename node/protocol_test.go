@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -104,8 +105,8 @@ func methodFacts(n *Node) (facts []string) {
 	for name, messages := range map[string][2]any{
 		Ping.Name():            {PingRequest{}, PingReply{}},
 		Reach.Name():           {ReachRequest{}, ReachReply{}},
-		Claim.Name():           {ClaimRequest{}, ClaimReply{}},
-		Transfer.Spec().Name(): {TransferRequest{}, TransferReply{}},
+		handoff.Confirm.Name(): {handoff.ConfirmRequest{}, handoff.ConfirmReply{}},
+		handoff.Push.Name():    {handoff.PushRequest{}, handoff.PushReply{}},
 	} {
 		describe(name+" request", reflect.TypeOf(messages[0]))
 		describe(name+" reply", reflect.TypeOf(messages[1]))

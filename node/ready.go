@@ -193,6 +193,11 @@ func (r *routing) mayServe() bool { return r.certified() && !r.life.paused.Load(
 // onPaused stops this node from serving keys once it has noticed that it did not run for a while.
 // It may serve them again when it knows that the others still count it as a member.
 func (r *routing) onPaused(paused bool) {
+	if paused {
+		for _, h := range r.allHandoffs() {
+			h.Resumed()
+		}
+	}
 	r.life.paused.Store(paused)
 	r.rebuild()
 }

@@ -56,7 +56,7 @@ func (s *serving) ServeCall(in *mesh.Incoming) {
 	}
 	var refused *rpc.Error
 	if call.ticket, refused = s.take(h, rpc.Priority(in.Meta.Priority)); refused != nil {
-		call.key.pass.leave()
+		call.key.pass.Release()
 		s.shed(in, refused)
 		return
 	}
@@ -142,9 +142,8 @@ func (c *servedContext) about() *rpc.Info { return &c.Info }
 // and the key, which it describes in key. If the node does not serve the call, admit has answered
 // it.
 func (s *serving) admit(in *mesh.Incoming, h *handler, key *info) bool {
-	// The sender of a claim may not be known as a member yet, and will ask again. The sender of a
-	// Reach is no member yet.
-	if (in.Meta.Caller != 0 || len(s.cfg.Interceptors.Server) > 0) && h.Spec != Claim.Spec() && h.Spec != Reach.Spec() {
+	// The sender of a Reach is no member yet.
+	if (in.Meta.Caller != 0 || len(s.cfg.Interceptors.Server) > 0) && h.Spec != Reach.Spec() {
 		s.awaitMember(in)
 	}
 	if in.Meta.Caller != 0 && !s.believes(in) || len(in.Meta.User) > 0 && !s.mayDeliver(in) || !s.authorizeRemote(in, h.Spec) {

@@ -3,7 +3,6 @@ package node
 import (
 	"bytes"
 	"net"
-	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -26,8 +25,6 @@ type serving struct {
 	runners    localRunners   // run the calls that this node serves for itself
 	msgpackRPC *mprpc.Gateway // MessagePack-RPC clients
 	programs   programs       // those of them that serve methods
-
-	gates atomic.Pointer[map[uint64]*gate] // by service; see Node.HandOver
 }
 
 // newMsgpackRPC returns the gateway that serves MessagePack-RPC clients.
@@ -119,9 +116,7 @@ func (s *service) work() (any, error) {
 func (s *service) end(_ any, e *rpc.Error) {
 	n, in := s.serving, s.in
 	s.ctx.Info.End()
-	if !s.key.pass.leave() && e == nil {
-		e = errMoved(s.h.Spec.Name(), s.key.partition)
-	}
+	s.key.pass.Release()
 	if s.began {
 		s.watch.stop(e)
 	} else {

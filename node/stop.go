@@ -13,20 +13,22 @@ import (
 
 // Stop leaves gracefully. It reports that the node is not ready, keeps serving for
 // Limits.ShutdownDelay, announces that the node leaves, and waits until the others route past it.
-// Then it runs the OnDrain functions, lets in-flight calls and streams finish, and closes
-// everything.
+// Then it hands off its state, runs the OnDrain functions, lets in-flight calls and streams finish,
+// and closes everything.
+//
+// If state stays behind although another member serves its service, the error wraps ErrStateLeft.
 //
 // If ctx is done, Limits.DrainTimeout expires or Close is called first, Stop aborts the rest and
 // returns an error. Calls then fail because their connection is closed, and both ends of a stream
 // get Unavailable. Stop returns at most a second or two after the drain timeout. Further calls of
-// Stop wait for the first one. A handler that calls Stop waits for itself until the drain timeout;
-// call Leave instead.
+// Stop return the result of the first one. A handler that calls Stop waits for itself until the
+// drain timeout; call Leave instead.
 func (n *Node) Stop(ctx context.Context) error {
 	first, running := n.life.stop()
 	if !first {
 		select {
 		case <-n.life.stopped:
-			return nil
+			return n.life.drainErr
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -37,24 +39,34 @@ func (n *Node) Stop(ctx context.Context) error {
 	defer cancel()
 	defer context.AfterFunc(n.ctx, cancel)()
 	handlers := make([]<-chan struct{}, 0, 2)
-	var err error // why the leave was cut short; a node that has not started has none
+	var err error // a node that has not started has none
 	if cluster := n.routing.cluster.Load(); running && cluster != nil {
-		handlers = append(handlers, n.leave(bounded, cluster))
-		err = bounded.Err()
+		drained, stateErr := n.leave(bounded, cluster)
+		handlers, err = append(handlers, drained), n.leaveError(ctx, bounded.Err(), stateErr)
 	}
-	timedOut := ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded)
-	if timedOut {
-		err = fmt.Errorf("node %s stopped before all calls had finished, by its drain timeout of %v: %w",
-			n.cfg.Name, n.cfg.Limits.DrainTimeout, err)
-		n.life.drainErr = err
-	}
+	n.life.drainErr = err
 	patience, cancel := context.WithDeadline(ctx, due) // bounded ends with the node
 	defer cancel()
 	n.shut(patience, handlers...)
-	if err == nil || timedOut {
-		return err
+	return err
+}
+
+// leaveError returns the error of Stop. aborted is why the leave was aborted, and stateErr says
+// which state stays behind. Either may be nil.
+func (n *Node) leaveError(ctx context.Context, aborted, stateErr error) (err error) {
+	switch {
+	case aborted == nil:
+	case ctx.Err() == nil && errors.Is(aborted, context.DeadlineExceeded):
+		err = fmt.Errorf("node %s stopped before all calls had finished, by its drain timeout of %v: %w",
+			n.cfg.Name, n.cfg.Limits.DrainTimeout, aborted)
+	default:
+		err = fmt.Errorf("node %s stopped before all calls had finished: %w", n.cfg.Name, n.life.reason(aborted))
 	}
-	return fmt.Errorf("node %s stopped before all calls had finished: %w", n.cfg.Name, n.life.reason(err))
+	if stateErr != nil {
+		n.log.Error().Err(stateErr).Msg("stopping with state that no other node has")
+		err = errors.Join(fmt.Errorf("node %s: %w", n.cfg.Name, stateErr), err)
+	}
+	return err
 }
 
 // OnDrain registers a function that Stop runs once the node has given up its keys. Use it to drain
@@ -79,7 +91,7 @@ func (n *Node) runDrains(ctx context.Context) <-chan struct{} {
 		})
 	}
 	done := make(chan struct{})
-	n.routing.hooksRun.Go(func() {
+	n.routing.followers.running.Go(func() {
 		defer close(done)
 		all.Wait()
 	})
@@ -108,8 +120,9 @@ const (
 )
 
 // leave performs the graceful part of a stop that other nodes notice. It returns a channel that is
-// closed when the handlers that ran at its beginning have returned, which may be later.
-func (n *Node) leave(ctx context.Context, cluster *membership.Cluster) (handlers <-chan struct{}) {
+// closed when the handlers that ran at its beginning have returned, which may be later. The
+// error says which state was not handed off.
+func (n *Node) leave(ctx context.Context, cluster *membership.Cluster) (handlers <-chan struct{}, err error) {
 	n.log.Info().Msg("leaving")
 	if err := cluster.SetState(membership.StateDraining); err != nil {
 		n.log.Warn().Err(err).Msg("could not announce that this node drains")
@@ -120,10 +133,10 @@ func (n *Node) leave(ctx context.Context, cluster *membership.Cluster) (handlers
 	defer cancel()
 	handlers = n.drainHandlers()
 	drained := n.runDrains(ctx)
+	err = n.routing.drainHandoffs(ctx)
 	awaitAll(early, handlers, drained)
-	n.routing.waitHooks(early)                            // they learn that this node lost everything
-	n.aside(early, func() { n.routing.waitTaken(early) }) // the hooks of others fetch it
-	n.serving.msgpackRPC.Drain(early)                     // first: its calls are calls of this process
+	n.routing.waitHooks(early)        // they learn that this node lost everything
+	n.serving.msgpackRPC.Drain(early) // first: its calls are calls of this process
 	calls, late := n.calling.calls.close(), n.running.Load().close()
 	n.endpoint.Drain(ctx)
 	n.routing.waitHooks(ctx)
@@ -139,14 +152,14 @@ func (n *Node) leave(ctx context.Context, cluster *membership.Cluster) (handlers
 		n.log.Warn().Err(err).Msg("left without word")
 	}
 	n.serving.msgpackRPC.EndPrograms(ctx) // last, because handlers may have needed them
-	return handlers
+	return handlers, err
 }
 
 // aside runs f, which makes calls. It returns when f has returned or ctx ends, because client
 // interceptors of the program may ignore ctx. shut waits a moment longer for f.
 func (n *Node) aside(ctx context.Context, f func()) {
 	over := make(chan struct{})
-	n.routing.hooksRun.Go(func() {
+	n.routing.followers.running.Go(func() {
 		defer close(over)
 		f()
 	})
@@ -199,12 +212,9 @@ func (n *Node) shut(patience context.Context, handlers ...<-chan struct{}) {
 	n.cancel()
 	n.life.opening.Lock()
 	defer n.life.opening.Unlock()
-	n.routing.viewMu.Lock() // from here on nothing is held, and no hook begins
-	held := n.routing.view.Load().held
+	n.routing.viewMu.Lock()
+	n.routing.followers.hooks = nil // and no hook or handoff starts after this
 	n.routing.viewMu.Unlock()
-	for _, h := range held {
-		h.end()
-	}
 	n.calling.calls.close()
 	handlers = append(handlers, n.running.Load().close())
 	if cluster := n.routing.cluster.Load(); cluster != nil {
@@ -220,7 +230,7 @@ func (n *Node) shut(patience context.Context, handlers ...<-chan struct{}) {
 		all.Go(n.serving.msgpackRPC.Close)
 		all.Go(n.closePort)
 		all.Go(func() { awaitAll(context.Background(), handlers...) })
-		all.Go(n.routing.hooksRun.Wait)
+		all.Go(n.routing.followers.running.Wait)
 		all.Wait()
 	}()
 	select {

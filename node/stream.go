@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -194,8 +195,8 @@ func (cc *clientCall) localStream(ctx context.Context, key info, h *handler) err
 		context.AfterFunc(n.ctx, func() { p.Cut(mesh.ErrStopped) }),
 	}
 	way := cc.pass
-	cc.pass = pass{}
-	forget := way.endWhenShut(func() {
+	cc.pass = handoff.Permit{}
+	forget := way.OnClose(func() {
 		p.End(errStreamMoved(h.Spec.Name(), key.partition))
 		hctx.call.End(context.Canceled)
 	})
@@ -203,7 +204,7 @@ func (cc *clientCall) localStream(ctx context.Context, key info, h *handler) err
 		end := func(e *rpc.Error) {
 			defer g.leave()
 			forget()
-			way.leave()
+			way.Release()
 			var status error
 			if e = endOfStream(hctx, e); e != nil {
 				status = carried(e, min(n.bodies.limit, mesh.MaxStreamDetail))
@@ -236,13 +237,13 @@ func (s *serving) serveStream(in *mesh.Incoming, h *handler, key info) {
 	stream := in.Stream()
 	stream.Accept()
 	var moved atomic.Bool
-	forget := key.pass.endWhenShut(func() {
+	forget := key.pass.OnClose(func() {
 		moved.Store(true)
 		ctx.call.End(context.Canceled)
 	})
 	end := func(e *rpc.Error) {
 		forget()
-		key.pass.leave()
+		key.pass.Release()
 		if moved.Load() {
 			e = errStreamMoved(h.Spec.Name(), key.partition)
 		}

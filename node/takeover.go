@@ -74,7 +74,7 @@ func noTakeover(owner string) string {
 // the owner must not be surprised. So the node that serves the call has to agree, by the method's
 // policy or its own.
 func (s *serving) letsSpill(spec *rpc.Spec) bool {
-	return spec.Idempotent() && spec.Policy().Or(s.cfg.Calls).Spill > 0 && s.gateOf(spec.ServiceID()) == nil
+	return spec.Idempotent() && spec.Policy().Or(s.cfg.Calls).Spill > 0 && s.routing.handoffOf(spec.ServiceID()) == nil
 }
 
 // relay passes a call on to the member that should serve it and that only the caller cannot reach.

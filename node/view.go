@@ -27,10 +27,9 @@ import (
 type view struct {
 	placements
 	members *membership.Snapshot
-	peers   map[string]*peer  // all members but this node
-	held    []*heldPartitions // partitions that this node owns and does not serve yet
-	ready   bool              // this node may route and serve keyed calls
-	joined  bool              // it was ready once, and owns what the tables say
+	peers   map[string]*peer // all members but this node
+	ready   bool             // this node may route and serve keyed calls
+	joined  bool             // it was ready once, and owns what the tables say
 	changed chan struct{}
 }
 
@@ -60,7 +59,7 @@ func (r *routing) onMembers(s *membership.Snapshot) {
 	r.viewMu.Lock()
 	defer r.viewMu.Unlock()
 	old := r.view.Load()
-	r.departed.note(old, s, len(r.spaces) > 0)
+	r.departed.note(old.members, s)
 	if r.cfg.Sim.Hooks.Accounts() {
 		r.journal.members(old.members.Members, s.Members)
 	}
@@ -85,14 +84,11 @@ func (r *routing) replaceLocked(old *view, s *membership.Snapshot, peers map[str
 
 // publishLocked puts next in the place of old. The caller holds viewMu.
 func (r *routing) publishLocked(old, next *view) {
-	next.held = r.holdLocked(old, next)
 	r.cfg.Sim.Hooks.Publish(old.table, next.table)
 	r.view.Store(next)
 	close(old.changed)
-	for _, k := range r.spaces {
-		for _, h := range k.hooks {
-			h.poke()
-		}
+	for _, h := range r.followers.hooks {
+		r.notifyLocked(h)
 	}
 }
 
@@ -257,17 +253,23 @@ type routing struct {
 	viewMu  sync.Mutex // serialises changes of view
 	view    atomic.Pointer[view]
 	draft   atomic.Pointer[placements] // what the next tables are made from; nil: those of view
-	spaces  []*keyspace                // under viewMu: those with hooks
 	history []TableChange              // under viewMu: the latest last
 
-	departed departures
-	journal  journal
-	watchers watchers
-	hooksRun sync.WaitGroup // hooks, and calls that the node makes before it leaves
-	prover   prover
+	departed  departures
+	journal   journal
+	watchers  watchers
+	followers followers
+	prover    prover
 
 	self   *balance.Node     // this node's own load, for calls that may go to several
 	health *outlier.Detector // finds outliers among the peers by the results of calls
+}
+
+// followers are the parts of a node that follow its tables. They are added under routing.viewMu.
+type followers struct {
+	hooks    []*ownershipHook
+	handoffs atomic.Pointer[map[uint64]*serviceHandoff] // by service
+	running  sync.WaitGroup                             // their goroutines, and those of Stop that run the application's code
 }
 
 // caller makes calls and opens streams.

@@ -55,7 +55,7 @@ func (m *partitionManager) start() {
 	whereMethod.Handle(m.node, m.serveWhere)
 	fetchMethod.Handle(m.node, m.serveFetch)
 	refuseMethod.Handle(m.node, m.serveRefuse)
-	m.node.OnOwnership("mesh", m.changed, node.TablesOnly())
+	m.node.OnOwnership("mesh", m.changed)
 	m.tasks.Go(m.run)
 }
 

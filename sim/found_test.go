@@ -82,7 +82,7 @@ func TestFounderAloneGoesBackToJoining(t *testing.T) {
 				if ch != nil {
 					ch <- c
 				}
-			}, node.HoldServing(time.Second))
+			})
 		}
 	}
 	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {

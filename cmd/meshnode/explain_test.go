@@ -66,7 +66,6 @@ func TestRingShowsWhatMoves(t *testing.T) {
 		err = n.HandOver("rooms", node.Handover{
 			Export: func(uint32, io.Writer) error { <-arrive; return nil },
 			Import: func(*node.Arrival) error { return nil },
-			Within: time.Hour,
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -80,9 +79,9 @@ func TestRingShowsWhatMoves(t *testing.T) {
 		nodes = append(nodes, n)
 	}
 	ring := func() string { return succeeds(t, "ring", "--service", "rooms", "--addr", nodes[1].Addr().String()) }
-	waitFor(t, func() bool { return strings.Contains(ring(), "n2 waits for state from n1: 0 of ") })
+	waitFor(t, func() bool { return strings.Contains(ring(), " partitions wait for n1 to send them") })
 	release()
-	waitFor(t, func() bool { return !strings.Contains(ring(), "waits for state") })
+	waitFor(t, func() bool { return !strings.Contains(ring(), "partitions wait") })
 }
 
 func testStats(t *testing.T) {

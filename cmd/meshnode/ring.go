@@ -22,6 +22,9 @@ is the largest load of all. CAPACITY bounds the partitions of a member. Of the
 partitions that a change moved, REQUIRED had to move: they were those of a member
 that left, or became those of one that joined.
 
+Below the table stand the partitions whose state this node has yet to send or
+receive, and the members that they wait for.
+
 Of many members only the most and the least loaded are shown; --all shows all.`
 
 func newRing(a *app) *cobra.Command {
@@ -89,9 +92,8 @@ func ringLines(r *node.RingReply, all bool, now time.Time) []string {
 			thousands(s.Capacity), percent(s.Fraction), fmt.Sprintf("%.3f", s.Load), bar(s.Fraction/max(most, 1e-9)/2, barWidth))
 	}
 	lines = append(lines, t.lines()...)
-	for _, m := range r.Moving {
-		lines = append(lines, fmt.Sprintf("%s waits for state from %s: %s of %s partitions have come, %s KiB",
-			r.Node, m.From, thousands(m.Arrived), thousands(m.Arrived+m.Partitions), thousands(int64(m.Bytes+1023)/1024)))
+	for _, w := range r.Waiting {
+		lines = append(lines, fmt.Sprintf("%s at %s: %s", w.Service, r.Node, report.OneLine(w.Text)))
 	}
 	if len(r.Changes) == 0 {
 		return lines

@@ -247,6 +247,8 @@ func eventText(e *overview.Event) string {
 		return e.Member + " is back"
 	case node.EventTakeover:
 		return fmt.Sprintf("%s served %s in the place of %s", e.By, plural(e.Count, "call", "calls"), e.Member)
+	case node.EventMerged:
+		return fmt.Sprintf("%s merged %s from %s, with %s", e.By, plural(e.Count, "partition", "partitions"), e.Member, plural(e.Conflicts, "conflict", "conflicts"))
 	case node.EventMoved:
 		if of := e.Change.Services; of != nil {
 			return fmt.Sprintf("%s: %s", listed(of, 3), plural(e.Change.Owners, "owner", "owners"))
@@ -260,7 +262,7 @@ func eventColour(kind string) string {
 	switch kind {
 	case node.EventCrashed:
 		return red
-	case node.EventSuspected, node.EventTakeover:
+	case node.EventSuspected, node.EventTakeover, node.EventMerged:
 		return yellow
 	}
 	return ""

@@ -121,12 +121,12 @@ groups:
           description: 'The caller got Internal. The log of the node has the stack.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodepanics
       - alert: MeshnodeStateLost
-        expr: increase(meshnode_handover_failures_total[15m]) > 0 or increase(meshnode_outbox_orphans_served_total[15m]) > 0
+        expr: increase(meshnode_partitions_orphaned_total[15m]) > 0 or increase(meshnode_merge_conflicts_total[15m]) > 0 or increase(meshnode_handover_failures_total[15m]) > 0 or increase(meshnode_outbox_orphans_served_total[15m]) > 0
         labels:
           severity: critical
         annotations:
-          summary: '{{ $labels.instance }} serves partitions without their former state.'
-          description: 'It was lost with a node, or could not be handed over.'
+          summary: '{{ $labels.instance }} may have lost state.'
+          description: 'Its owner was declared dead, two copies were in conflict, or an export or import failed.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodestatelost
       - alert: MeshnodeDeadLetters
         expr: meshnode_outbox_calls{state="dead"} > 0

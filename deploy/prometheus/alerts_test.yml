@@ -196,8 +196,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: meshnode, instance: b, severity: critical}
             exp_annotations:
-              summary: 'b serves partitions without their former state.'
-              description: 'It was lost with a node, or could not be handed over.'
+              summary: 'b may have lost state.'
+              description: 'Its owner was declared dead, two copies were in conflict, or an export or import failed.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodestatelost
       - eval_time: 1h
         alertname: MeshnodeDeadLetters

@@ -72,14 +72,15 @@ type (
 	}
 	// Event is something that happened in the mesh. Nodes that noticed the same are one event.
 	Event struct {
-		ID     string            `json:"id"`
-		At     time.Time         `json:"at"`
-		Kind   string            `json:"kind"` // joined, or one of node.Event
-		Member string            `json:"member,omitempty"`
-		Count  int               `json:"count,omitempty"`  // calls taken over
-		Change *node.TableChange `json:"change,omitempty"` // what moved
-		By     string            `json:"by,omitempty"`     // the first node that noticed it
-		Seen   int               `json:"seen"`             // nodes that noticed it
+		ID        string            `json:"id"`
+		At        time.Time         `json:"at"`
+		Kind      string            `json:"kind"` // joined, or one of node.Event
+		Member    string            `json:"member,omitempty"`
+		Count     int               `json:"count,omitempty"`     // calls taken over, or partitions merged
+		Conflicts int               `json:"conflicts,omitempty"` // keys that had changed in both merged copies
+		Change    *node.TableChange `json:"change,omitempty"`    // what moved
+		By        string            `json:"by,omitempty"`        // the first node that noticed it
+		Seen      int               `json:"seen"`                // nodes that noticed it
 		// Version grows in a series of looks with each event that is new or has changed.
 		Version uint64 `json:"-"`
 	}

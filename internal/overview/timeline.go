@@ -60,7 +60,7 @@ func (t *timeline) add(r *node.ActivityReply) {
 		s.by[r.Node] = true
 		if s.Count != e.Count || s.Seen != len(s.by) {
 			t.version++
-			s.Count, s.Seen, s.Version = e.Count, len(s.by), t.version
+			s.Count, s.Conflicts, s.Seen, s.Version = e.Count, e.Conflicts, len(s.by), t.version
 		}
 	}
 }
@@ -69,7 +69,7 @@ func (t *timeline) add(r *node.ActivityReply) {
 // means that only this node can tell of it.
 func subjectOf(r *node.ActivityReply, e *node.Event) (subject string, alone bool) {
 	switch {
-	case e.Kind == node.EventTakeover:
+	case e.Kind == node.EventTakeover || e.Kind == node.EventMerged:
 		return fmt.Sprintf("%s/%s/%s/%d", e.Kind, r.Node, r.Boot, e.ID), true
 	case e.Change != nil && e.Change.Services == nil:
 		return strings.Join([]string{e.Kind, e.Change.Old, e.Change.New}, "/"), false

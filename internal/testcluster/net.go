@@ -64,7 +64,8 @@ func (n *Net) Dial(ctx context.Context, _, addr string) (net.Conn, error) {
 	return n.Network("client").Dial(ctx, addr)
 }
 
-// Machine returns a simulated machine, for its address and for rarer faults such as a power failure.
+// Machine returns a simulated machine, for its address and for rarer faults such as a power
+// failure.
 func (n *Net) Machine(name string) *simnet.Host { return n.stack(name).Host() }
 
 // SetName makes a DNS name resolve to a machine.

@@ -158,8 +158,9 @@ func housePackages() map[string]Row {
 		"internal/traffic/balance": {Forbid: append([]string{"sync", "runtime"}, sockets...)},
 		"internal/traffic/outlier": {Forbid: append([]string{"runtime"}, sockets...)},
 		"membership":               {Internal: []string{"internal/pause", "internal/codec/wire", "internal/mesh", "transport", "internal/simulation/faultinject"}, External: []string{memberlist, msgpack, zerolog}},
+		"node/internal/handoff":    {Internal: []string{"rpc", "router", "internal/pause"}, External: []string{"github.com/rs/zerolog"}},
 		"node": {
-			Internal: []string{"internal/pause", "internal/repeats", "rpc", "internal/dispatch", "internal/execution", "router", "internal/traffic/balance", "internal/traffic/outlier", "membership", "transport", "internal/mesh", "internal/traffic/admission", "internal/traffic/budget", "internal/codec/compress", "internal/metrics", "internal/codec/mprpc", "internal/simulation/simhook"},
+			Internal: []string{"node/internal/handoff", "internal/pause", "internal/repeats", "rpc", "internal/dispatch", "internal/execution", "router", "internal/traffic/balance", "internal/traffic/outlier", "membership", "transport", "internal/mesh", "internal/traffic/admission", "internal/traffic/budget", "internal/codec/compress", "internal/metrics", "internal/codec/mprpc", "internal/simulation/simhook"},
 			External: []string{zerolog, msgpack, prometheus},
 			Tests:    []string{"internal/simulation/simnet"},
 		},

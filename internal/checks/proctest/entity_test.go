@@ -280,7 +280,7 @@ func (c *counting) report(what string) {
 	at := func(share float64) time.Duration { return c.pauses[int(float64(len(c.pauses)-1)*share)] }
 	c.t.Logf("%s: %d calls, %d failed, %d lost or doubled; pauses of %d keys that moved: p50 %v, p99 %v, at most %v",
 		what, c.calls.Load(), c.failed.Load(), c.wrong.Load(), len(c.pauses), at(0.5), at(0.99), at(1))
-	if at(0.99) > node.DefaultHandoverTime/2 {
+	if at(0.99) > 5*time.Second {
 		c.t.Error("keys pause for too long when they move")
 	}
 }

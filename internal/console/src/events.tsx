@@ -11,6 +11,7 @@ const kinds: Record<string, { name: string; tone: string }> = {
   crashed: { name: 'Crashes', tone: 'bad' },
   moved: { name: 'Moves', tone: 'move' },
   takeover: { name: 'Takeovers', tone: 'warn' },
+  merged: { name: 'Merges', tone: 'warn' },
 }
 
 function Sentence({ e }: { e: MeshEvent }) {
@@ -28,6 +29,8 @@ function Sentence({ e }: { e: MeshEvent }) {
       return <>{name} was found dead</>
     case 'takeover':
       return <><b>{e.by}</b> served {plural(e.count ?? 0, 'call')} in the place of {name}</>
+    case 'merged':
+      return <><b>{e.by}</b> merged {plural(e.count ?? 0, 'partition')} from {name}</>
     case 'moved':
       return e.change!.services
         ? <><b>{list(e.change!.services)}</b> {e.change!.services.length > 1 ? 'have' : 'has'} {plural(e.change!.owners, 'owner')}</>
@@ -38,6 +41,7 @@ function Sentence({ e }: { e: MeshEvent }) {
 
 function detail(e: MeshEvent): string {
   const c = e.change
+  if (e.kind === 'merged') return plural(e.conflicts ?? 0, 'conflict')
   if (!c) return e.kind === 'joined' || e.kind === 'takeover' ? '' : e.seen > 1 ? `noticed by ${plural(e.seen, 'node')}` : `noticed by ${e.by}`
   const parts = ([['joined', c.joined], ['left', c.left], ['crashed', c.crashed], ['changed', c.changed]] as const)
     .filter(([, names]) => names?.length)

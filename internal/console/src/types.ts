@@ -53,6 +53,7 @@ export interface MeshEvent {
   kind: string
   member?: string
   count?: number
+  conflicts?: number
   change?: Change
   by?: string
   seen: number

@@ -23,9 +23,4 @@ type Bugs struct {
 	HealRarely   bool // a node looks for missing members only once a minute or less, and never visits them
 	HealOne      bool // a node looks for one missing member at a time, any of them, and never visits them
 	PacketsOnly  bool // a node tells of joins and leaves by packets, but makes no push/pulls for them
-
-	// These concern the handover of state. EagerClaim makes a node take partitions whose owner
-	// still serves them, ServeUnfetched makes it serve them before it has their state, and
-	// ExportUnderCalls makes the former owner send that while calls still run.
-	EagerClaim, ServeUnfetched, ExportUnderCalls bool
 }

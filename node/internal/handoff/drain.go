@@ -1,0 +1,108 @@
+package handoff
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// abandonGrace is how long Drain goes on after it has given up on in-flight calls.
+const abandonGrace = 500 * time.Millisecond
+
+// Drain waits until this node, which must be leaving the table, has handed off all partitions, or
+// no member is left to serve them. The error says what stays behind when ctx is done, or what was
+// exported only in part.
+//
+// What stays behind is lost. So Drain interrupts in-flight calls after half of the time at the
+// latest. At the deadline, if there is a State.Interrupt, it exports their partitions while they
+// still run.
+func (d *Driver) Drain(ctx context.Context) error {
+	if due, ok := ctx.Deadline(); ok {
+		defer time.AfterFunc(time.Until(due)/2, d.interruptAll).Stop()
+	}
+	err := d.awaitDrained(ctx)
+	if err == nil || ctx.Err() != context.DeadlineExceeded || !d.abandonCalls() {
+		return err
+	}
+	grace, cancel := context.WithTimeout(d.ctx, abandonGrace)
+	defer cancel()
+	return d.awaitDrained(grace)
+}
+
+func (d *Driver) awaitDrained(ctx context.Context) error {
+	for {
+		d.refresh()
+		progress, err := d.drainResult(ctx.Err() != nil)
+		if progress == nil {
+			return err
+		}
+		select {
+		case <-progress:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// drainResult returns the result of Drain. If there is none yet, and it is not late, it returns a
+// channel that is closed at the next step of the machine.
+func (d *Driver) drainResult(late bool) (progress <-chan struct{}, err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	holds := slices.ContainsFunc(d.machine.partitions, func(s partition) bool { return s.phase != absent && s.phase != dropping })
+	busy := holds || slices.ContainsFunc(d.machine.partitions, func(s partition) bool { return s.phase == dropping })
+	switch {
+	case holds && d.table.Len() == 0:
+		d.cfg.Log.Warn().Msg("no other member serves the service; its state is discarded")
+		return nil, nil
+	case busy && !late:
+		if d.progress == nil {
+			d.progress = make(chan struct{})
+		}
+		return d.progress, nil
+	case holds:
+		return nil, fmt.Errorf("%s: %s", d.cfg.Service, describe(d.waitsLocked()))
+	case d.partial != nil:
+		return nil, fmt.Errorf("%s: %w", d.cfg.Service, d.partial)
+	}
+	return nil, nil
+}
+
+func (d *Driver) interruptAll() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, timer := range d.draining {
+		if timer.Stop() {
+			timer.Reset(0)
+		}
+	}
+}
+
+// abandonCalls seals the closing partitions by force. It returns false if it seals none.
+func (d *Driver) abandonCalls() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.cfg.State.Interrupt == nil || len(d.draining) == 0 {
+		return false
+	}
+	for _, p := range slices.Sorted(maps.Keys(d.draining)) {
+		d.partial = fmt.Errorf("partition %d was exported while calls were still running", p)
+		d.gate.forceSeal(p)
+		d.stopDrainingLocked(p)
+		d.stepLocked(drained{p})
+	}
+	return true
+}
+
+func describe(waits []Wait) string {
+	if len(waits) == 0 {
+		return "this node still owns its partitions"
+	}
+	texts := make([]string, len(waits))
+	for i, w := range waits {
+		texts[i] = w.String()
+	}
+	return strings.Join(texts, "; ")
+}

@@ -1,0 +1,312 @@
+package handoff
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// ErrPartialExport is wrapped by the error of an export that has written all it can.
+var ErrPartialExport = errors.New("some state was not exported")
+
+// State is the application's state. Its functions may run concurrently for different partitions.
+// Only Interrupt runs while calls are in flight in the partition; but see Driver.Drain.
+type State struct {
+	Export func(partition uint32, w io.Writer) error
+	// Import gets a nil reader and an empty name for a partition that no member holds.
+	Import    func(partition uint32, from string, r io.Reader, merge bool) error
+	Drop      func(partition uint32)
+	Interrupt func(partition uint32) // may be nil
+}
+
+// Cluster is what the node knows of the members at one moment.
+type Cluster struct {
+	// Members serve the service and are not declared dead. They are sorted by name.
+	Members []Process
+	Table   *router.Table   // of the service; empty while the node has not joined
+	Changed <-chan struct{} // closed when there is a newer Cluster
+}
+
+// Config configures a Driver. All fields but Rate are required.
+type Config struct {
+	Service    string
+	Self       Process
+	Partitions uint32
+	State      State
+	// InterruptAfter is how long a closing partition waits before it calls State.Interrupt.
+	InterruptAfter time.Duration
+	Rate           int // limit of the bytes sent per second; 0: none
+
+	Cluster func() Cluster // returns the latest; must not block
+	Mesh    interface {
+		rpc.Caller
+		rpc.StreamCaller
+	}
+	// Guard runs f, which calls State, and then done, even if f panics or exits its goroutine.
+	Guard func(what string, f func() error, done func(error))
+	Count func(Stat)
+	Log   zerolog.Logger
+}
+
+// Stat is something that has happened to one partition.
+type Stat uint8
+
+// The stats.
+const (
+	Sent        Stat = iota // the receiver has acknowledged it
+	Received                // it was imported from another node
+	Lost                    // it was opened empty after its owner was declared dead
+	Failed                  // State.Export or State.Import has failed
+	Interrupted             // its calls were still in flight after Config.InterruptAfter
+)
+
+// The delay of the machine's timer doubles within these bounds until the view changes.
+const minRetry, maxRetry = 50 * time.Millisecond, time.Second
+
+// Driver runs the handoff of one service at one node.
+//
+// Invariant: mu serializes the steps of the machine, and their actions are started in order before
+// mu is released. Neither State nor the network is called with mu held. Nothing starts after ctx
+// is done.
+type Driver struct {
+	cfg   Config
+	ctx   context.Context
+	gate  *Gate
+	tasks sync.WaitGroup
+
+	mu       sync.Mutex
+	machine  *machine
+	table    *router.Table // of the machine's view
+	retry    time.Duration
+	progress chan struct{}          // closed at the next step; nil: nobody waits
+	draining map[uint32]*time.Timer // of closing partitions; calls State.Interrupt
+	jobs     jobQueue               // calls of State.Import and State.Drop
+	queues   map[Process]*sendQueue
+	arrivals map[transfer]*arrival
+	queries  map[Process]uint64 // the round of the query in flight to each member
+	orphans  map[uint32]string  // missing partitions whose owner was declared dead, with its name
+	failures map[string]error   // the latest one with each peer, and of this node's own imports
+	partial  error              // the latest ErrPartialExport since this node left the table
+	paced    time.Time          // until when the bytes sent so far use up Config.Rate
+}
+
+// New returns a driver whose gate is closed. It works until ctx is done.
+func New(ctx context.Context, cfg Config) *Driver {
+	d := &Driver{
+		cfg: cfg, ctx: ctx, machine: newMachine(cfg.Self, cfg.Partitions), table: cfg.Cluster().Table, retry: minRetry,
+		draining: map[uint32]*time.Timer{}, queues: map[Process]*sendQueue{}, arrivals: map[transfer]*arrival{},
+		queries: map[Process]uint64{}, orphans: map[uint32]string{}, failures: map[string]error{},
+	}
+	d.gate = newGate(cfg.Partitions, func(p uint32) {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.sealLocked(p)
+	})
+	return d
+}
+
+// Service returns the name of the service.
+func (d *Driver) Service() string { return d.cfg.Service }
+
+// Gate returns the gate that the service's keyed calls must pass.
+func (d *Driver) Gate() *Gate { return d.gate }
+
+// Run follows the cluster. It returns when the context is done and all goroutines have exited.
+func (d *Driver) Run() {
+	report := time.NewTicker(reportInterval)
+	defer report.Stop()
+	var before []Wait
+	for d.ctx.Err() == nil {
+		select {
+		case <-d.refresh():
+		case <-report.C:
+			before = d.logWaits(before)
+		case <-d.ctx.Done():
+		}
+	}
+	d.mu.Lock()
+	for _, timer := range d.draining {
+		timer.Stop()
+	}
+	d.mu.Unlock()
+	d.tasks.Wait()
+}
+
+// Resumed closes the gate until the members have confirmed that none has taken over a partition.
+// Call it when this process may have been declared dead, before it serves calls again.
+func (d *Driver) Resumed() { d.step(resumed{}) }
+
+// refresh gives the machine the latest view. The channel is closed when there is a newer one.
+func (d *Driver) refresh() <-chan struct{} {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	c, old := d.cfg.Cluster(), d.machine.view
+	next := newView(c.Members, c.Table.Owner)
+	if next.digest == old.digest && c.Table.Fingerprint() == d.table.Fingerprint() {
+		return c.Changed
+	}
+	for _, member := range old.members {
+		if next.has(member) {
+			continue
+		}
+		for _, p := range d.table.Owned(member.Name) {
+			if c.Table.Owner(p) == d.cfg.Self.Name {
+				d.orphans[p] = member.Name
+			}
+		}
+	}
+	for _, q := range d.queues { // the machine may have another receiver for them now
+		d.flushLocked(q)
+	}
+	if c.Table.Has(d.cfg.Self.Name) {
+		d.partial = nil
+	}
+	clear(d.failures)
+	d.table, d.retry = c.Table, minRetry
+	d.stepLocked(viewChanged{next})
+	return c.Changed
+}
+
+// awaitView waits until the machine's view satisfies ready, for at most timeout. A node that has
+// yet to hear of a membership change uses it to delay a message instead of rejecting it.
+func (d *Driver) awaitView(ctx context.Context, timeout time.Duration, ready func(*machine) bool) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	for ctx.Err() == nil {
+		changed := d.refresh()
+		d.mu.Lock()
+		ok := ready(d.machine)
+		d.mu.Unlock()
+		if ok {
+			return
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (d *Driver) step(e event) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.stepLocked(e)
+}
+
+// stepLocked applies an event and starts its actions. It also returns them.
+func (d *Driver) stepLocked(e event) []action {
+	if d.ctx.Err() != nil {
+		return nil
+	}
+	actions := d.machine.step(e)
+	for _, a := range actions {
+		d.startLocked(a)
+	}
+	for _, a := range actions { // only now, because a later action may have reopened the gate
+		if a, ok := a.(closeGate); ok {
+			d.sealLocked(a.partition)
+		}
+	}
+	if d.progress != nil {
+		close(d.progress)
+		d.progress = nil
+	}
+	return actions
+}
+
+func (d *Driver) startLocked(a action) {
+	switch a := a.(type) {
+	case openGate:
+		d.stopDrainingLocked(a.partition)
+		d.gate.open(a.partition)
+	case closeGate:
+		d.gate.close(a.partition)
+	case importCopy:
+		d.importLocked(a)
+	case dropCopy:
+		d.cfg.Count(Sent)
+		d.runLocked("Drop", func() error { d.cfg.State.Drop(a.partition); return nil }, func(error) { d.step(dropped(a)) })
+	case sendCopy:
+		d.enqueueLocked(a.transfer)
+	case sendOutcome:
+		d.arrivals[a.transfer].results <- Result{a.partition, a.outcome == accepted}
+		delete(d.arrivals, a.transfer)
+	case sendQuery:
+		d.queryLocked(a.to, a.query)
+	case sendAnswer: // the handler of the query returns it
+	case setTimer:
+		time.AfterFunc(d.retry, func() { d.step(timerFired{}) })
+		d.retry = min(2*d.retry, maxRetry)
+	}
+}
+
+// sealLocked tells the machine if a closing partition has no calls in flight. If it still has
+// some, they are interrupted later.
+func (d *Driver) sealLocked(p uint32) {
+	switch {
+	case d.machine.partitions[p].phase != closing || d.ctx.Err() != nil:
+	case d.gate.trySeal(p):
+		d.stopDrainingLocked(p)
+		d.stepLocked(drained{p})
+	case d.draining[p] == nil:
+		d.draining[p] = time.AfterFunc(d.cfg.InterruptAfter, func() { d.interrupt(p) })
+	}
+}
+
+func (d *Driver) stopDrainingLocked(p uint32) {
+	if timer := d.draining[p]; timer != nil {
+		timer.Stop()
+		delete(d.draining, p)
+	}
+}
+
+func (d *Driver) interrupt(p uint32) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.draining[p] == nil || d.ctx.Err() != nil {
+		return
+	}
+	d.cfg.Count(Interrupted)
+	d.cfg.Log.Warn().Uint32("partition", p).Dur("after_ms", d.cfg.InterruptAfter).Msg("a handoff waits for calls that are still in flight")
+	if d.cfg.State.Interrupt == nil {
+		return
+	}
+	permit, _ := d.gate.EnterNested(p) // so that no export runs beside State.Interrupt
+	d.runLocked("Interrupt", func() error { d.cfg.State.Interrupt(p); return nil }, func(error) { permit.Release() })
+}
+
+func (d *Driver) importLocked(a importCopy) {
+	var state io.Reader
+	if arrival := d.arrivals[a.transfer]; arrival != nil {
+		state = bytes.NewReader(arrival.data)
+	}
+	d.runLocked("Import", func() error { return d.cfg.State.Import(a.partition, a.peer.Name, state, a.merge) }, func(err error) {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		switch owner, orphan := d.orphans[a.partition]; {
+		case err != nil:
+			d.cfg.Count(Failed)
+			d.cfg.Log.Error().Err(err).Uint32("partition", a.partition).Str("from", a.peer.Name).Msg("import failed; it is retried")
+			d.failures[cmp.Or(a.peer.Name, d.cfg.Self.Name)] = fmt.Errorf("import of partition %d: %w", a.partition, err)
+		case state != nil:
+			d.cfg.Count(Received)
+		case orphan:
+			d.cfg.Count(Lost)
+			d.cfg.Log.Error().Uint32("partition", a.partition).Str("member", owner).Msg("a partition opens without its state, because its owner was declared dead")
+		}
+		if err == nil {
+			delete(d.orphans, a.partition)
+		}
+		d.stepLocked(imported{a.partition, err == nil})
+	})
+}

@@ -1,0 +1,251 @@
+package handoff
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+const (
+	// maxBatches is how many batches are in flight to one peer, so that a large or slow partition
+	// does not delay all others.
+	maxBatches = 4
+	// batchTime ends a batch whose exports are slow.
+	batchTime = 10 * time.Millisecond
+	// queryTimeout bounds one attempt at a query.
+	queryTimeout = 30 * time.Second
+)
+
+// sendQueue holds the transfers to one peer that are in no batch yet.
+//
+// Invariant: it has a worker for as long as it is in Driver.queues.
+type sendQueue struct {
+	to      Process
+	waiting []transfer
+	workers int
+}
+
+// export is a transfer with its state.
+type export struct {
+	transfer
+	data []byte
+}
+
+func (d *Driver) enqueueLocked(t transfer) {
+	q := d.queues[t.peer]
+	if q == nil {
+		q = &sendQueue{to: t.peer}
+		d.queues[t.peer] = q
+	}
+	if q.waiting = append(q.waiting, t); q.workers < maxBatches {
+		q.workers++
+		d.tasks.Go(func() {
+			for d.hasWork(q) {
+				d.sendBatch(q)
+			}
+		})
+	}
+}
+
+// hasWork returns false if the worker must exit.
+func (d *Driver) hasWork(q *sendQueue) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if len(q.waiting) > 0 && d.ctx.Err() == nil {
+		return true
+	}
+	if q.workers--; q.workers == 0 {
+		delete(d.queues, q.to)
+	}
+	return false
+}
+
+// flushLocked returns the waiting transfers to the machine.
+func (d *Driver) flushLocked(q *sendQueue) {
+	waiting := q.waiting
+	q.waiting = nil
+	for _, t := range waiting {
+		d.stepLocked(sent{t.partition, unsent})
+	}
+}
+
+func (d *Driver) sendBatch(q *sendQueue) {
+	s, err := Push.Open(d.ctx, d.cfg.Mesh, rpc.Peer(q.to.Name))
+	if err != nil {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.failures[q.to.Name] = err
+		d.flushLocked(q)
+		return
+	}
+	defer s.Close()
+	batch := d.exportBatch(q)
+	if len(batch) == 0 {
+		return
+	}
+	reply, err := d.exchange(s, q.to, batch)
+	outcomes := make(map[uint32]outcome, len(batch))
+	for _, r := range reply.Results {
+		if outcomes[r.Partition] = accepted; !r.Accepted {
+			outcomes[r.Partition], err = refused, fmt.Errorf("it refused partition %d: it is not the owner yet, or its import failed", r.Partition)
+		}
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, e := range batch {
+		if reply.NoHandoff {
+			outcomes[e.partition], err = refused, errors.New("it serves the service without a handoff")
+		}
+		d.stepLocked(sent{e.partition, outcomes[e.partition]})
+	}
+	if err != nil {
+		d.failures[q.to.Name] = err
+	}
+	q.prefer(reply.Awaited)
+}
+
+// prefer moves some partitions to the front. They are ascending.
+func (q *sendQueue) prefer(partitions []uint32) {
+	front := 0
+	for i, t := range q.waiting {
+		if _, found := slices.BinarySearch(partitions, t.partition); found {
+			q.waiting[front], q.waiting[i] = t, q.waiting[front]
+			front++
+		}
+	}
+}
+
+// exportBatch takes transfers from the queue and exports them.
+func (d *Driver) exportBatch(q *sendQueue) (batch []export) {
+	var buf bytes.Buffer
+	var ends []int
+	began := time.Now()
+	untilReturn(func() {
+		for len(batch) < batchPartitions && buf.Len() < batchBytes && time.Since(began) < batchTime {
+			t, ok := d.dequeue(q)
+			if !ok {
+				return
+			}
+			start, partial := buf.Len(), false
+			d.cfg.Guard("Export", func() error {
+				err := d.cfg.State.Export(t.partition, &buf)
+				partial = errors.Is(err, ErrPartialExport)
+				return err
+			}, func(err error) {
+				if err != nil {
+					d.exportFailed(t, err, partial)
+				}
+				if err != nil && !partial {
+					buf.Truncate(start)
+					return
+				}
+				batch, ends = append(batch, export{transfer: t}), append(ends, buf.Len())
+			})
+		}
+	})
+	start := 0
+	for i, end := range ends {
+		batch[i].data, start = buf.Bytes()[start:end], end
+	}
+	return batch
+}
+
+func (d *Driver) dequeue(q *sendQueue) (t transfer, ok bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if ok = len(q.waiting) > 0 && d.ctx.Err() == nil; ok {
+		t, q.waiting = q.waiting[0], q.waiting[1:]
+	}
+	return t, ok
+}
+
+func (d *Driver) exportFailed(t transfer, err error, partial bool) {
+	d.cfg.Count(Failed)
+	d.cfg.Log.Error().Err(err).Uint32("partition", t.partition).Bool("retried", !partial).Msg("export failed")
+	err = fmt.Errorf("export of partition %d: %w", t.partition, err)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !partial {
+		d.failures[t.peer.Name] = err
+		d.stepLocked(sent{t.partition, unsent})
+	} else if !d.table.Has(d.cfg.Self.Name) {
+		d.partial = err
+	}
+}
+
+// exchange sends a batch and waits for the reply, without a timeout. The stream fails when the
+// receiver is declared dead. The reply is empty if there is an error.
+func (d *Driver) exchange(s *rpc.ClientStream[PushRequest, PushReply], to Process, batch []export) (PushReply, error) {
+	req, room := PushRequest{Header: Header{d.cfg.Service, d.cfg.Self, to}}, messageBytes
+	var err error
+	for i := 0; i < len(batch) && err == nil; {
+		e := &batch[i]
+		n := min(room, len(e.data))
+		req.Chunks = append(req.Chunks, Chunk{e.partition, e.id, e.data[:n], n < len(e.data)})
+		if e.data, room = e.data[n:], room-n; len(e.data) == 0 {
+			i++
+		}
+		if room == 0 || i == len(batch) {
+			d.pace(messageBytes - room)
+			err = s.Send(&req)
+			req.Chunks, room = req.Chunks[:0], messageBytes
+		}
+	}
+	if err == nil {
+		err = s.CloseSend()
+	}
+	if err != nil && err != io.EOF { // after EOF, Recv has the reason
+		return PushReply{}, err
+	}
+	reply, err := s.Recv()
+	if err != nil {
+		return PushReply{}, err
+	}
+	return *reply, nil
+}
+
+// pace waits until Config.Rate allows n more bytes.
+func (d *Driver) pace(n int) {
+	if d.cfg.Rate == 0 {
+		return
+	}
+	d.mu.Lock()
+	wait := max(time.Until(d.paced), 0)
+	d.paced = time.Now().Add(wait + time.Duration(n)*time.Second/time.Duration(d.cfg.Rate))
+	d.mu.Unlock()
+	pause.For(d.ctx, wait)
+}
+
+// queryLocked sends a query, unless it is still in flight.
+func (d *Driver) queryLocked(to Process, q query) {
+	if d.queries[to] == q.round {
+		return
+	}
+	d.queries[to] = q.round
+	req := &ConfirmRequest{Header{d.cfg.Service, d.cfg.Self, to}, d.machine.view.digest, q.partitions, q.since}
+	d.tasks.Go(func() {
+		reply, err := Confirm.Call(d.ctx, d.cfg.Mesh, req, rpc.Peer(to.Name), rpc.Timeout(queryTimeout))
+		if err == nil {
+			err = d.checkRange(reply.Blocked...)
+		}
+		if err == nil && reply.Digest != req.Digest {
+			err = errors.New("it knows other members than this node")
+		}
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if d.queries[to] == q.round {
+			delete(d.queries, to)
+		}
+		if err != nil {
+			d.failures[to.Name] = err
+			return
+		}
+		d.stepLocked(answerReceived{to, answer{q.round, reply.Digest, reply.Clock, reply.Blocked}})
+	})
+}

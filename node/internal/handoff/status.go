@@ -1,0 +1,110 @@
+package handoff
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Wait is a group of partitions that are not served yet, for one reason.
+type Wait struct {
+	Reason     string // one of the constants below
+	Node       string // the member that is waited for; empty: none
+	Partitions int
+	Err        error // the latest failure with Node, or of an import; may be nil
+}
+
+// The reasons of a Wait.
+const (
+	WaitCalls   = "calls"   // in-flight calls have yet to finish
+	WaitOwner   = "owner"   // this node holds the state, and there is no owner to send it to
+	WaitSend    = "send"    // Node has yet to acknowledge the state
+	WaitReceive = "receive" // Node has yet to send the state, or to give up its claim
+	WaitConfirm = "confirm" // Node has yet to confirm that it holds no state
+	WaitImport  = "import"  // the import has yet to succeed
+)
+
+// String returns a phrase such as "3 partitions wait for b to acknowledge them".
+func (w Wait) String() string {
+	text := fmt.Sprintf("%d partitions wait for %s", w.Partitions, strings.TrimSpace(w.Node+" "+map[string]string{
+		WaitCalls: "in-flight calls", WaitOwner: "an owner", WaitSend: "to acknowledge them", WaitReceive: "to send them",
+		WaitConfirm: "to confirm that it does not hold them", WaitImport: "their import",
+	}[w.Reason]))
+	if w.Err != nil {
+		text += fmt.Sprintf(" (%v)", w.Err)
+	}
+	return text
+}
+
+// waits returns what the partitions wait for, sorted. A missing partition counts for each member
+// that has yet to confirm it.
+func (m *machine) waits() (all []Wait) {
+	counts, missing := map[Wait]int{}, 0
+	for i, s := range m.partitions {
+		switch p := uint32(i); {
+		case s.phase == closing:
+			counts[Wait{Reason: WaitCalls}]++
+		case s.phase == creating || s.phase == importing || s.phase == merging:
+			counts[Wait{Reason: WaitImport}]++
+		case m.missing(p):
+			missing++
+		case s.phase == sending || s.inDoubt:
+			counts[Wait{Reason: WaitSend, Node: m.outgoing[p].peer.Name}]++
+		case s.phase == closed && m.view.owner(p) != "":
+			counts[Wait{Reason: WaitSend, Node: m.view.owner(p)}]++
+		case s.phase == closed:
+			counts[Wait{Reason: WaitOwner}]++
+		}
+	}
+	unexplained := missing
+	for _, member := range m.view.members {
+		if blocked := min(m.blockers[member.Name], missing); blocked > 0 {
+			counts[Wait{Reason: WaitReceive, Node: member.Name}], unexplained = blocked, 0
+		} else if missing > 0 && m.confirming != nil && m.confirming.pending[member] {
+			counts[Wait{Reason: WaitConfirm, Node: member.Name}], unexplained = missing, 0
+		}
+	}
+	if unexplained > 0 { // they are expected from the previous owners, or their import has failed
+		counts[Wait{Reason: WaitImport}] += unexplained
+	}
+	for w, n := range counts {
+		w.Partitions = n
+		all = append(all, w)
+	}
+	slices.SortFunc(all, func(a, b Wait) int { return cmp.Or(cmp.Compare(a.Reason, b.Reason), cmp.Compare(a.Node, b.Node)) })
+	return all
+}
+
+// Waits returns what the partitions that this node holds or owns wait for. It is empty if all of
+// them are open.
+func (d *Driver) Waits() []Wait {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.waitsLocked()
+}
+
+func (d *Driver) waitsLocked() []Wait {
+	all := d.machine.waits()
+	for i, w := range all {
+		if all[i].Err = d.failures[w.Node]; w.Reason == WaitImport {
+			all[i].Err = d.failures[d.cfg.Self.Name]
+		}
+	}
+	return all
+}
+
+// reportInterval is how often a handoff that takes long is logged.
+const reportInterval = 10 * time.Second
+
+// logWaits logs the waits that were also among those of the previous call, and returns all.
+func (d *Driver) logWaits(before []Wait) []Wait {
+	now := d.Waits()
+	for _, w := range now {
+		if slices.ContainsFunc(before, func(b Wait) bool { return b.Reason == w.Reason && b.Node == w.Node }) {
+			d.cfg.Log.Warn().Str("reason", w.Reason).Str("member", w.Node).Int("partitions", w.Partitions).Err(w.Err).Msg("a handoff is still waiting")
+		}
+	}
+	return now
+}

@@ -1,0 +1,68 @@
+package handoff
+
+import "github.com/meshnode/meshnode/rpc"
+
+// The methods that members call on each other.
+var (
+	// Push carries a batch of partitions to their owner. The reply follows the last import.
+	Push = rpc.NewStream[PushRequest, PushReply]("mesh.HandoffPush", rpc.Requires(rpc.RoleAdmin))
+	// Confirm asks a member whether it holds partitions.
+	Confirm = rpc.NewMethod[ConfirmRequest, ConfirmReply]("mesh.HandoffConfirm", rpc.Requires(rpc.RoleAdmin))
+)
+
+// Limits of a batch and of its messages. A batch ends with the partition that exceeds batchBytes.
+const (
+	batchPartitions = 512
+	batchBytes      = 256 << 10
+	messageBytes    = 64 << 10 // of state
+)
+
+// Header names the service and both processes.
+type Header struct {
+	Service string  `json:"service"`
+	From    Process `json:"from"`
+	To      Process `json:"to"`
+}
+
+// PushRequest is one message of a batch. The chunks of a partition follow each other.
+type PushRequest struct {
+	Header Header  `json:"header"`
+	Chunks []Chunk `json:"chunks"`
+}
+
+// Chunk is a part of one partition's state.
+type Chunk struct {
+	Partition uint32 `json:"p"`
+	Transfer  uint64 `json:"t"`
+	Data      []byte `json:"d,omitempty"`
+	More      bool   `json:"m,omitempty"` // another chunk of the partition follows
+}
+
+// PushReply has the receiver's final decisions.
+type PushReply struct {
+	Results []Result `json:"results"`
+	// NoHandoff refuses the whole batch, because the receiver has no handoff for the service.
+	NoHandoff bool     `json:"no_handoff,omitempty"`
+	Awaited   []uint32 `json:"awaited,omitempty"` // partitions that calls wait for; send them first
+}
+
+// Result is the decision about one partition.
+type Result struct {
+	Partition uint32 `json:"p"`
+	Accepted  bool   `json:"a,omitempty"`
+}
+
+// ConfirmRequest is a query.
+type ConfirmRequest struct {
+	Header     Header   `json:"header"`
+	Digest     uint64   `json:"digest"` // of the sender's view
+	Partitions []uint32 `json:"partitions"`
+	Since      uint64   `json:"since"`
+}
+
+// ConfirmReply is an answer.
+type ConfirmReply struct {
+	Digest  uint64   `json:"digest"`
+	Clock   uint64   `json:"clock"`
+	Blocked []uint32 `json:"blocked"`
+}
