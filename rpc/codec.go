@@ -29,6 +29,9 @@ func panicText(p any) string { return (&execution.PanicError{Value: p}).Text() }
 // encodeError returns an *Error that explains why v cannot be encoded. Its code is
 // ResourceExhausted if v is too large, and InvalidArgument otherwise.
 func encodeError(v any, b pack.Bounds, err error) error {
+	if p, ok := err.(*pack.PathError); ok && p.Err == wire.ErrTooDeep {
+		return Errorf(InvalidArgument, "%s nests deeper than %d levels, or contains itself, at %.120s", typeName(v), MaxDepth, p.Path())
+	}
 	switch err { // not errors.Is: err may come from a value's own marshaller
 	case wire.ErrTooLarge:
 		return Errorf(ResourceExhausted, "%s takes more than %d bytes", typeName(v), b.Size).After(NeverRetry)

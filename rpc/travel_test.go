@@ -58,8 +58,8 @@ func TestEncodingErrors(t *testing.T) {
 		again   bool
 		message string
 	}{
-		{ring, InvalidArgument, true, "rpc.cartReq nests deeper than 64 levels, or contains itself"},
-		{list, InvalidArgument, true, "rpc.cartReq nests deeper than 64 levels, or contains itself"},
+		{ring, InvalidArgument, true, "rpc.cartReq nests deeper than 64 levels, or contains itself, at " + strings.Repeat("Next.", 24)},
+		{list, InvalidArgument, true, "rpc.cartReq nests deeper than 64 levels, or contains itself, at " + strings.Repeat("Next.", 24)},
 		{many, ResourceExhausted, false, "rpc.cartReq takes more than 9999 bytes"},
 		{odd, InvalidArgument, true, "rpc.cartReq cannot be encoded: Any: chan cannot travel"},
 	} {

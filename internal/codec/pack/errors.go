@@ -32,7 +32,7 @@ func at(err error, step string) error {
 		return p
 	}
 	switch err { // not errors.Is: the error of a value's own method may unwrap without end
-	case wire.ErrTooDeep, wire.ErrTooLarge, wire.ErrTruncated, wire.ErrLength, wire.ErrMalformed, wire.ErrTrailing:
+	case wire.ErrTooLarge, wire.ErrTruncated, wire.ErrLength, wire.ErrMalformed, wire.ErrTrailing:
 		return err
 	}
 	return &PathError{path: step, Err: err}
