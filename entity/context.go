@@ -5,9 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
-	"slices"
-	"strconv"
-	"strings"
+	"sync/atomic"
 
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/rpc"
@@ -25,6 +23,7 @@ type Context struct {
 	kept       bool   // the state is that of the store, if there is one
 	timer      string // the timer that makes the call; empty: none
 	timers     []timerChange
+	turn       atomic.Uint64 // id of the turn in call chains; 0 until it makes a call
 }
 
 // Key returns the key of the entity.
@@ -37,13 +36,10 @@ func (c *Context) Info() *rpc.Info { return c.about }
 // are gone, also from the store. Its next call begins with a new state.
 func (c *Context) Forget() { c.forget = true }
 
-// contextKey is the key by which a context returns the *Context that it belongs to.
-type contextKey struct{}
-
 // Value implements context.Context.
 func (c *Context) Value(key any) any {
-	if key == (contextKey{}) {
-		return c
+	if key == (execution.ChainKey{}) {
+		return c.chain()
 	}
 	return c.Context.Value(key)
 }
@@ -62,9 +58,8 @@ func (c *turnEnd) CallEnded(execution.Internal) {
 	c.population.leave(c.at, c.entity)
 }
 
-// begin waits for the turn of a call, and loads its entity. It returns a nil context if there is
-// nothing to do.
-func (p *population) begin(ctx context.Context) (*Context, error) {
+// begin waits for the turn of a call. It returns a nil context if there is nothing to do.
+func (p *population) begin(ctx context.Context, queued execution.Queued) (*Context, error) {
 	about, ok := rpc.InfoFrom(ctx)
 	if !ok || !about.Keyed {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "a call of %s needs the key of the entity", p.name)
@@ -73,7 +68,7 @@ func (p *population) begin(ctx context.Context) (*Context, error) {
 		return nil, rpc.Errorf(rpc.PermissionDenied, "the metadata %s is the mesh's own", timerMetadata)
 	}
 	key := about.BorrowedKey()
-	if err := p.checkPath(about, key); err != nil {
+	if err := checkChain(about); err != nil {
 		return nil, err
 	}
 	about.End()          // an interceptor may run the handler again, which must not wait for its own turn
@@ -82,31 +77,46 @@ func (p *population) begin(ctx context.Context) (*Context, error) {
 	}
 	at := p.partOf(about)
 	c := &Context{Context: ctx, population: p, at: at, about: about}
-	var err error
-	if c.entity, err = p.enter(ctx, at, key, c); err != nil {
+	if err := p.enter(c, key, queued); err != nil {
 		return nil, err
 	}
 	about.OnEnd((*turnEnd)(c))
+	if queued != nil {
+		queued.Running()
+	}
 	if c.timer = about.Metadata[timerMetadata]; c.timer != "" && !p.hasTimer(at, c.entity, c.timer) {
 		return nil, nil
 	}
-	return c, c.load()
+	return c, nil
+}
+
+// queuedOf returns what the node wants to be told of a call's progress, or nil.
+func queuedOf(ctx context.Context) execution.Queued {
+	queued, _ := ctx.Value(execution.QueuedKey{}).(execution.Queued)
+	return queued
+}
+
+// fetch returns the encoded state, from the store if necessary. It returns nil if the state is
+// decoded already, or if there is none.
+func (c *Context) fetch() (raw []byte, err error) {
+	e, p := c.entity, c.population
+	p.dropDoubtful(e)
+	if e.state != nil || e.raw != nil || p.store == nil {
+		return e.raw, nil
+	}
+	if raw, e.version, err = p.store.Load(c, p.name, e.key); err != nil {
+		return nil, rpc.Errorf(rpc.Unavailable, "the state of %s %.128q could not be loaded: %v", p.name, e.key, storeText(err)).MarkNotExecuted(true)
+	}
+	e.saved = sum(raw)
+	return raw, nil
 }
 
 // load sees to it that the entity has its state.
 func (c *Context) load() error {
 	e, p := c.entity, c.population
-	p.dropDoubtful(e)
-	if e.state != nil {
-		return nil
-	}
-	raw := e.raw
-	if raw == nil && p.store != nil {
-		var err error
-		if raw, e.version, err = p.store.Load(c, p.name, e.key); err != nil {
-			return rpc.Errorf(rpc.Unavailable, "the state of %s %.128q could not be loaded: %v", p.name, e.key, storeText(err)).MarkNotExecuted(true)
-		}
-		e.saved = sum(raw)
+	raw, err := c.fetch()
+	if err != nil || e.state != nil {
+		return err
 	}
 	if raw == nil {
 		e.state = p.fresh()
@@ -118,12 +128,12 @@ func (c *Context) load() error {
 		return nil
 	}
 	if isLost(raw) {
-		return rpc.Errorf(rpc.Internal, "the state of %s %.128q was lost in a move: %s", p.name, e.key, raw[1:])
+		return rpc.Errorf(rpc.Internal, "the state of %s %.128q was lost in a move: %s; %[1]s%[4]s deletes it", p.name, e.key, raw[1:], deleteMethod)
 	}
 	state, err := p.decode(raw)
 	if err != nil { // raw stays, because another version of the program may know the type
 		e.raw = raw
-		return rpc.Errorf(rpc.Internal, "the state of %s %.128q does not fit its type: %v", p.name, e.key, err)
+		return rpc.Errorf(rpc.Internal, "the state of %s %.128q does not fit its type: %v; %[1]s%[4]s deletes it", p.name, e.key, err, deleteMethod)
 	}
 	e.state, e.raw = state, nil
 	return nil
@@ -201,45 +211,4 @@ func sum(state []byte) uint64 {
 		return 0
 	}
 	return maphash.Bytes(seed, state) | 1
-}
-
-// pathMetadata holds the entities that wait for a call, one after the other. Each is the kind, a
-// slash and the key, quoted, and ends with a zero byte.
-const (
-	pathMetadata = "mesh-entities"
-	maxPath      = 32 << 10 // bytes
-)
-
-// onPath returns an entity as pathMetadata has it.
-func (p *population) onPath(key string) string {
-	quoted := strconv.Quote(p.name + "/" + key)
-	return quoted[1 : len(quoted)-1]
-}
-
-// pathOf returns the entities that would wait for a call with this context.
-func pathOf(ctx context.Context) string {
-	if c, ok := ctx.Value(contextKey{}).(*Context); ok {
-		return c.about.Metadata[pathMetadata] + c.population.onPath(c.entity.key) + "\x00"
-	}
-	if about, ok := rpc.InfoFrom(ctx); ok {
-		return about.Metadata[pathMetadata]
-	}
-	return ""
-}
-
-// checkPath refuses a call that its own entity waits for, directly or through others. It would wait
-// for ever.
-func (p *population) checkPath(about *rpc.Info, key string) error {
-	path := about.Metadata[pathMetadata]
-	if path == "" {
-		return nil
-	}
-	names := strings.Split(strings.TrimSuffix(path, "\x00"), "\x00")
-	if own := p.onPath(key); slices.Contains(names, own) {
-		return rpc.Errorf(rpc.FailedPrecondition, "%.128s would wait for itself: %.1024s → %.128[1]s", own, strings.Join(names, " → "))
-	}
-	if len(path) > maxPath {
-		return rpc.Errorf(rpc.ResourceExhausted, "%d entities wait for each other", len(names))
-	}
-	return nil
 }

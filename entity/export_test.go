@@ -33,3 +33,10 @@ func (h *Host) Active(kind string) (keys []string) {
 	}
 	return keys
 }
+
+// Shed returns how many calls of a kind were shed.
+func (h *Host) Shed(kind string) uint64 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.all[kind].shed.Load()
+}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/metrics"
+	"github.com/meshnode/meshnode/internal/repeats"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -51,6 +52,11 @@ func (h *Host) populationOf(k *kind, store Store) *population {
 	}
 	p := &population{kind: k, host: h, store: store, parts: make([]atomic.Pointer[part], h.node.Table().Params().Partitions), began: time.Now()}
 	p.stampID = stamp(rpc.ServiceID(h.node.Name()) % stampTick)
+	p.log = repeats.Bound(h.node.Logger(), 5)
+	p.turns.Store(rpc.ServiceID(h.node.Name()) + uint64(p.began.UnixNano()))
+	if p.checked = h.node.Simulation().Hooks.TestFailer() != nil; k.check != nil {
+		p.checked = *k.check
+	}
 	err := h.node.HandOver(k.name, node.Handover{
 		Export: p.export, Import: p.take, Drop: p.drop, Interrupt: p.interrupt,
 		InterruptAfter: k.interruptAfter, Takeovers: k.takeovers || store != nil,
@@ -59,6 +65,7 @@ func (h *Host) populationOf(k *kind, store Store) *population {
 		panic(err.Error())
 	}
 	p.serveKeys()
+	p.serveDelete()
 	if store != nil {
 		p.serveReload()
 	}
@@ -83,6 +90,7 @@ func (h *Host) collect(s *metrics.Sink) {
 		{"meshnode_entities_created_total", "Entities that a call has brought into the memory of this node. A rise far above that of new keys means that idle ones leave memory too early.", func(p *population) uint64 { return p.created.Load() }},
 		{"meshnode_entities_passivated_total", "Entities that left the memory of this node because they were idle, or too many. A rise beside that of created ones means that they come back.", func(p *population) uint64 { return p.passed.Load() }},
 		{"meshnode_entities_refused_total", "Calls refused because too many waited for their entity, or the node had too many entities. A rise means a hot key or slow handlers.", func(p *population) uint64 { return p.overflows.Load() }},
+		{"meshnode_entities_shed_total", "Calls that were refused because their entity could not serve them before their deadline, or that timed out in its mailbox. A rise means a hot key or slow handlers.", func(p *population) uint64 { return p.shed.Load() }},
 	} {
 		s.Family(f.name, f.help, "kind")
 		for _, p := range all {

@@ -26,6 +26,7 @@ type kind struct {
 	most           int
 	interruptAfter time.Duration
 	takeovers      bool
+	check          *bool // see CheckState; nil: only in sim.Test
 
 	fresh    func() any
 	decode   func([]byte) (any, error)
@@ -59,6 +60,12 @@ func InterruptAfter(d time.Duration) Option { return func(k *kind) { k.interrupt
 // state. If the owner was alive after all, what happened meanwhile is lost. Kinds with a Store
 // always do this, and lose no state.
 func Takeovers() Option { return func(k *kind) { k.takeovers = true } }
+
+// CheckState sets whether the state is encoded, decoded and compared after every call. If it would
+// not survive a move, the call fails with Internal, and the error and the log name the field. The
+// check is slow and meant for development. By default it runs only in sim.Test, where it also fails
+// the test.
+func CheckState(on bool) Option { return func(k *kind) { k.check = &on } }
 
 // New declares a kind of entities. The name is that of a service, such as "cart" for the methods
 // cart.Add and cart.Show.

@@ -26,7 +26,7 @@ func (m *moody) UnmarshalText(b []byte) error { m.Text = string(b); return nil }
 
 // A marshaller that ends its goroutine costs its own entity only. The others of its partition move.
 func TestExitingMarshallerSparesOthers(t *testing.T) {
-	swap := entity.NewMethod[string, string](entity.New[moody]("moody"), "Swap")
+	swap := entity.NewMethod[string, string](entity.New[moody]("moody", entity.CheckState(false)), "Swap")
 	l := newLab(t)
 	cfg := l.simulation(2)
 	cfg.Table.Partitions = 16

@@ -16,7 +16,7 @@ type Method[S, Req, Reply any] struct {
 // NewMethod declares a method of a kind. Its full name is that of the kind, a dot and name. Any
 // client of the mesh can call that with the entity's key. The options are those of rpc.NewMethod,
 // which also says when NewMethod panics. Handlers may wait for their turn, so rpc.Inline does not
-// work. The names ActiveKeys and ReloadState are taken.
+// work. The names ActiveKeys, DeleteState and ReloadState are taken.
 func NewMethod[Req, Reply, S any](k Kind[S], name string, opts ...rpc.MethodOption) Method[S, Req, Reply] {
 	m := Method[S, Req, Reply]{k.kind, rpc.NewMethod[Req, Reply](k.name+"."+name, opts...)}
 	if m.rpc.Spec().Inline() {
@@ -35,23 +35,19 @@ func (m Method[S, Req, Reply]) RPC() rpc.Method[Req, Reply] { return m.rpc }
 func (m Method[S, Req, Reply]) Kind() string { return m.kind.name }
 
 // Call calls the method on the entity with the key, wherever it is. Errors are those of
-// rpc.Method.Call, and ResourceExhausted if too many calls wait for the entity.
+// rpc.Method.Call, and ResourceExhausted if the entity is overloaded.
 //
-// A handler that calls other entities passes its ctx on. If the call would come back to an entity
-// that waits for it, it fails with FailedPrecondition instead of waiting for ever.
+// A handler that makes calls passes its ctx on. If a call comes back to an entity that waits for
+// it, through whatever methods, it fails with FailedPrecondition instead of timing out.
 func (m Method[S, Req, Reply]) Call(ctx context.Context, c rpc.Caller, key string, req *Req, opts ...rpc.CallOption) (*Reply, error) {
-	path := pathOf(ctx)
-	if path == "" && len(opts) == 0 {
+	if len(opts) == 0 {
 		return m.rpc.Call(ctx, c, req, rpc.Key(key))
 	}
-	opts = append(slices.Clip(opts), rpc.Key(key))
-	if path != "" {
-		opts = append(opts, rpc.WithMetadata(pathMetadata, path))
-	}
-	return m.rpc.Call(ctx, c, req, opts...)
+	return m.rpc.Call(ctx, c, req, append(slices.Clip(opts), rpc.Key(key))...)
 }
 
-// Send makes a one-way call. See rpc.Method.Send.
+// Send makes a one-way call. See rpc.Method.Send. If it is executed, it runs before the calls to
+// the same entity that are made through c after Send has returned.
 func (m Method[S, Req, Reply]) Send(ctx context.Context, c rpc.Caller, key string, req *Req, opts ...rpc.CallOption) error {
 	return m.rpc.Send(ctx, c, req, append(slices.Clip(opts), rpc.Key(key))...)
 }
@@ -77,10 +73,17 @@ func (m Method[S, Req, Reply]) Await(ctx context.Context, q rpc.Queue, id string
 // Handle panics if the host serves the method already.
 func (m Method[S, Req, Reply]) Handle(h *Host, fn func(ctx *Context, state *S, req *Req) (*Reply, error)) {
 	p := h.populationOf(m.kind, nil)
-	m.rpc.Handle(h.node, func(ctx context.Context, req *Req) (*Reply, error) {
-		c, err := p.begin(ctx)
+	m.rpc.Handle(mailboxes{h.node}, func(ctx context.Context, req *Req) (*Reply, error) {
+		queued := queuedOf(ctx)
+		c, err := p.begin(ctx, queued)
 		if c == nil || err != nil {
 			return nil, err
+		}
+		if err := c.load(); err != nil {
+			return nil, err
+		}
+		if queued != nil {
+			queued.Executing()
 		}
 		if raw, borrowed := any(req).(*[]byte); borrowed { // it may become part of the state
 			*raw = slices.Clone(*raw)
@@ -91,6 +94,20 @@ func (m Method[S, Req, Reply]) Handle(h *Host, fn func(ctx *Context, state *S, r
 		c.running = true
 		reply, err := fn(c, c.entity.state.(*S), req)
 		c.running = false
+		if p.checked && (err == nil && !c.forget || err != nil && p.store == nil) { // the state stays
+			if fault := c.checkState(); fault != nil {
+				err = fault
+			}
+		}
 		return reply, c.keep(err)
 	})
+}
+
+// mailboxes registers handlers that queue their calls by key.
+type mailboxes struct{ rpc.Registrar }
+
+// Register implements rpc.Registrar.
+func (m mailboxes) Register(h *rpc.Handler) error {
+	h.Mailbox = true
+	return m.Registrar.Register(h)
 }

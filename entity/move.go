@@ -94,19 +94,28 @@ func (p *population) snapshot(e *entity) (m moved, err error) {
 	return m, err
 }
 
-// encodeGuarded encodes a state. A marshaller of the application gets a goroutine of its own,
-// because it may panic or exit it.
+// encodeGuarded encodes a state. The error names the path of the field that cannot be encoded.
 func (k *kind) encodeGuarded(state any) (b []byte, err error) {
 	if !k.own() {
 		return rpc.EncodeSorted(nil, state)
 	}
+	var encoded []byte // b must not escape on the path above
+	err = k.guard(func() (err error) {
+		encoded, err = rpc.EncodeSorted(nil, state)
+		return err
+	})
+	return encoded, err
+}
+
+// guard runs fn, which encodes or decodes a state. If that calls a marshaller of the application,
+// fn gets a goroutine of its own, because the marshaller may panic or exit it.
+func (k *kind) guard(fn func() error) error {
+	if !k.own() {
+		return fn()
+	}
 	done := make(chan error, 1)
-	go dispatch.GuardTo(func() (_ any, err error) {
-		b, err = rpc.EncodeSorted(nil, state)
-		return nil, err
-	}, func(_ any, err error) { done <- err })
-	err = <-done
-	return b, err
+	go dispatch.GuardTo(func() (any, error) { return nil, fn() }, func(_ any, err error) { done <- err })
+	return <-done
 }
 
 // interrupt hurries the calls of a partition that has to move. Those in mailboxes are refused, so

@@ -1,11 +1,11 @@
 package entity
 
 import (
-	"context"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -21,7 +21,9 @@ type population struct {
 	store   Store                  // may be nil
 	parts   []atomic.Pointer[part] // nil: nothing yet
 	began   time.Time
-	stampID stamp // the low bits of this node's stamps
+	stampID stamp          // the low bits of this node's stamps
+	log     zerolog.Logger // for lines that calls can cause at any rate
+	checked bool           // states are checked after every call; see CheckState
 
 	standing sync.Map // partition → *part
 	reloads  reloads
@@ -30,6 +32,8 @@ type population struct {
 	created   atomic.Uint64
 	passed    atomic.Uint64 // left memory because they were idle or too many
 	overflows atomic.Uint64
+	shed      atomic.Uint64
+	turns     atomic.Uint64 // the last turn id; it starts at a value that other processes do not use
 }
 
 // part holds the entities of one partition.
@@ -54,16 +58,10 @@ type entity struct {
 	timers  *timers // nil: none
 
 	first, last *waiting
+	backlog     *backlog // not nil while calls wait
 	waits       int32
 	used        uint32   // when the last call ended, in seconds since the population's begin
 	busy        *Context // the call that has it; nil: none
-}
-
-// waiting is a call that waits for its turn.
-type waiting struct {
-	turn chan struct{} // closed when it has come
-	call *Context      // nil: it gets no turn, because the entity moves
-	next *waiting
 }
 
 func (p *population) now() uint32 { return uint32(time.Since(p.began) / time.Second) }
@@ -86,75 +84,6 @@ func (p *population) part(partition uint32) *part {
 	return p.parts[partition].Load()
 }
 
-// enter waits until it is the turn of a call, and returns the entity. leave ends the turn.
-func (p *population) enter(ctx context.Context, at *part, key string, call *Context) (*entity, error) {
-	at.mu.Lock()
-	e := at.all[key]
-	if e == nil {
-		if p.active.Load() >= int64(p.most) && !p.displaceLocked(at) {
-			at.mu.Unlock()
-			p.overflows.Add(1)
-			return nil, rpc.Errorf(rpc.ResourceExhausted, "node %s has %d entities of %s, as many as it may", p.host.node.Name(), p.most, p.name)
-		}
-		e = &entity{key: strings.Clone(key)}
-		p.addLocked(at, e)
-		p.created.Add(1)
-	}
-	if e.busy == nil {
-		e.busy = call
-		at.mu.Unlock()
-		return e, nil
-	}
-	if int(e.waits) >= p.mailbox {
-		at.mu.Unlock()
-		p.overflows.Add(1)
-		return nil, rpc.Errorf(rpc.ResourceExhausted, "%d calls wait for %s %.128q already", p.mailbox, p.name, key).After(100 * time.Millisecond)
-	}
-	w := &waiting{turn: make(chan struct{}), call: call}
-	e.pushLocked(w)
-	at.mu.Unlock()
-	select {
-	case <-w.turn:
-	case <-ctx.Done():
-	}
-	at.mu.Lock()
-	turn, dismissed := e.busy == call, w.call == nil
-	if !turn && !dismissed {
-		e.removeLocked(w)
-	}
-	at.mu.Unlock()
-	switch {
-	case dismissed:
-		call.about.SetRefused()
-		return nil, p.errMoved(key)
-	case ctx.Err() == nil:
-		return e, nil
-	case turn: // it has come at the same time
-		p.leave(at, e)
-	}
-	return nil, ctx.Err()
-}
-
-func (p *population) errMoved(key string) error {
-	return rpc.Errorf(rpc.Unavailable, "%s %.128q has moved while the call waited", p.name, key)
-}
-
-// leave ends the turn of a call. The entity goes to the next call that waits.
-func (p *population) leave(at *part, e *entity) {
-	at.mu.Lock()
-	defer at.mu.Unlock()
-	if w := e.first; w != nil {
-		e.removeLocked(w)
-		e.busy = w.call
-		close(w.turn)
-		return
-	}
-	e.busy, e.used = nil, p.now()
-	if e.state == nil && e.raw == nil && e.timers == nil {
-		p.removeLocked(at, e)
-	}
-}
-
 func (p *population) addLocked(at *part, e *entity) {
 	if at.all == nil {
 		at.all = make(map[string]*entity)
@@ -167,35 +96,5 @@ func (p *population) removeLocked(at *part, e *entity) {
 	if at.all[e.key] == e {
 		delete(at.all, e.key)
 		p.active.Add(-1)
-	}
-}
-
-func (e *entity) pushLocked(w *waiting) {
-	if e.last == nil {
-		e.first = w
-	} else {
-		e.last.next = w
-	}
-	e.last = w
-	e.waits++
-}
-
-// removeLocked takes a call out of the mailbox.
-func (e *entity) removeLocked(w *waiting) {
-	var before *waiting
-	for at := e.first; at != nil; before, at = at, at.next {
-		if at != w {
-			continue
-		}
-		if before == nil {
-			e.first = w.next
-		} else {
-			before.next = w.next
-		}
-		if e.last == w {
-			e.last = before
-		}
-		e.waits--
-		return
 	}
 }

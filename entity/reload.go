@@ -40,11 +40,11 @@ type reloads struct {
 func (p *population) serveReload() {
 	p.reloads.method = rpc.NewMethod[struct{}, bool](p.name+reloadMethod, rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
 	p.reloads.method.Handle(p.host.node, func(ctx context.Context, _ *struct{}) (*bool, error) {
-		c, err := p.begin(ctx) // at the end of the call, a state that was not kept leaves memory
+		c, err := p.begin(ctx, nil) // at the end of the call, a state that was not kept leaves memory
 		if c == nil || err != nil {
 			return nil, err
 		}
-		return &c.about.Failover, nil
+		return &c.about.Failover, c.load()
 	})
 }
 

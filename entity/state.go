@@ -45,12 +45,10 @@ func (seen stateCheck) checkFields(t reflect.Type, path string) error {
 	travels := func(f reflect.StructField) bool {
 		return f.IsExported() || f.Anonymous && f.Type.Kind() == reflect.Struct
 	}
-	visible := func(f reflect.StructField) bool { return f.IsExported() || f.Anonymous }
-	fields := dataFields(t)
-	if len(fields) > 0 && !slices.ContainsFunc(fields, visible) && !bytes.Equal(encodeZero(t), encodeZero(reflect.TypeFor[struct{}]())) {
-		return nil // an encoding is registered for it
+	if isRegistered(t) {
+		return nil
 	}
-	for _, f := range fields {
+	for _, f := range dataFields(t) {
 		if !travels(f) {
 			return fmt.Errorf(`%s.%s is not exported, so it would be lost when the entity moves; export it, or tag it msgpack:"-"`, path, f.Name)
 		}
@@ -59,6 +57,13 @@ func (seen stateCheck) checkFields(t reflect.Type, path string) error {
 		}
 	}
 	return checkNames(t, path, map[string]string{}, nil)
+}
+
+// isRegistered reports whether a struct has no visible fields, and a registered encoding.
+func isRegistered(t reflect.Type) bool {
+	visible := func(f reflect.StructField) bool { return f.IsExported() || f.Anonymous }
+	fields := dataFields(t)
+	return len(fields) > 0 && !slices.ContainsFunc(fields, visible) && !bytes.Equal(encodeZero(t), encodeZero(reflect.TypeFor[struct{}]()))
 }
 
 // checkNames looks for a field that another one of the same name hides. names has the paths of the

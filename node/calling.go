@@ -104,14 +104,23 @@ func (i *interceptedWatch) set(next *func()) {
 // dispatch makes a call that has passed the client interceptors.
 func (c *calling) dispatch(ctx context.Context, call *rpc.Call) error {
 	if c.port.Load() == nil || !c.calls.enter() {
-		return c.notRunning()
+		return c.failed(call, c.notRunning())
 	}
 	defer c.calls.leave()
 	cc := clientCall{calling: c, call: call, stats: c.methods.ofSpec(call.Spec)}
 	if err := cc.run(ctx); err != nil {
-		return rpc.AsError(err).MarkNotExecuted(!call.Reached())
+		return c.failed(call, rpc.AsError(err).MarkNotExecuted(!call.Reached()))
 	}
 	return nil
+}
+
+// failed returns the error of a call. It reports a one-way call as dropped, because the sender may
+// be a gateway that cannot pass the error on.
+func (c *calling) failed(call *rpc.Call, e *rpc.Error) error {
+	if call.OneWay {
+		c.endpoint.DropOneWay(call.Spec.Name(), e.Message)
+	}
+	return e
 }
 
 // priorityOf is what a call says of its priority, or its method, or else that of the call whose

@@ -164,6 +164,10 @@ func (c *Client) invoke(ctx context.Context, call *rpc.Call) error {
 		}
 		return c.direct(ctx, call)
 	case rpc.ToKey, rpc.ToPeer:
+		if call.OneWay && !c.homeOnly {
+			// A call that the home forwards could be overtaken by the next, direct one.
+			_ = c.awaitMembers(ctx, min(time.Until(c.due(ctx, call))/2, c.timeout))
+		}
 		if n := c.mesh(); n != nil {
 			beyond, err := n.attempt(ctx, call)
 			if !beyond {

@@ -79,6 +79,11 @@ func (cc *clientCall) run(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return cc.ended(ctx)
 	}
+	if served != nil {
+		own := call.Metadata
+		defer func() { call.Metadata = own }()
+		call.Metadata = withChain(ctx, call, served)
+	}
 	if err := checkMetadata(call); err != nil {
 		return err
 	}
@@ -123,8 +128,9 @@ func (cc *clientCall) carry(ctx context.Context) (err error) {
 	default:
 		return rpc.Errorf(rpc.InvalidArgument, "a call to rpc.%s has many destinations; use Gather", cc.call.Dest.Kind)
 	}
-	if err == cc.unheard {
-		return nil // a peer would have dropped the one-way call without a word
+	if err != nil && err == cc.unheard { // a peer would not have told the sender either
+		cc.calling.endpoint.DropOneWay(cc.call.Spec.Name(), cc.answer.Message)
+		return nil
 	}
 	return err
 }

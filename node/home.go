@@ -157,6 +157,18 @@ func (c *Client) mesh() *Node {
 	return c.n
 }
 
+// awaitMembers waits until the client knows the members, or cannot learn them. It returns an error
+// if they are still unknown.
+func (c *Client) awaitMembers(ctx context.Context, timeout time.Duration) error {
+	if c.learns(); c.n.routing.view.Load().ready {
+		return nil
+	}
+	bounded, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	defer context.AfterFunc(c.watching, cancel)()
+	return c.n.routing.waitView(bounded, func(v *view) bool { return v.ready })
+}
+
 // follow keeps the members up to date until the client is closed.
 func (c *Client) follow() {
 	ctx := c.n.ctx

@@ -73,16 +73,24 @@ func (cc *clientCall) local(ctx context.Context, key info) (outcome, error) {
 	if h.Spec.Streams() {
 		return done, cc.localStream(ctx, key, h)
 	}
+	place, err := cc.awaitPlace(ctx, h)
+	if err != nil {
+		return done, err
+	}
 	ticket, refused := n.serving.take(h, cc.priority)
 	if refused != nil {
+		place.Release()
 		return done, cc.refusedHere(refused)
 	}
 	c := &localCall{h: h, ticket: ticket, crashes: cc.call.Crashes}
 	c.init(cc, key, cc.due)
+	if h.Mailbox {
+		n.serving.trackQueued(&c.servedContext, place, &c.ticket)
+	}
 	if err := c.decode(cc); err != nil {
 		return done, cc.refusedHere(err)
 	}
-	err := cc.serveHere(ctx, c)
+	err = cc.serveHere(ctx, c)
 	if e, ok := err.(*rpc.Error); ok && cc.refused && e == cc.answer && e.Code == rpc.NotOwner {
 		return unsent, err
 	}
@@ -101,7 +109,7 @@ func (cc *clientCall) serveHere(ctx context.Context, c *localCall) error {
 	c.serving, c.inFlight = n.serving, n.enter()
 	if c.inFlight == nil || ctx.Err() != nil || left <= 0 {
 		c.call.End(context.Canceled)
-		n.serving.giveBack(c, c.ticket, rpc.AsError(context.Canceled))
+		n.serving.release(&c.servedContext, c.ticket, rpc.AsError(context.Canceled))
 		if c.inFlight == nil {
 			return cc.stopped()
 		}
@@ -172,7 +180,7 @@ func (c *localCall) decode(o *clientCall) (refused *rpc.Error) {
 	o.calling.protect(&c.Info, func() (any, error) { return c.h.Spec.DecodeRequest(o.body) }, func(req any, e *rpc.Error) {
 		if c.req = req; e != nil {
 			refused = rpc.Errorf(rpc.InvalidArgument, "request of %s: %s", c.h.Spec.Name(), e.Message)
-			o.calling.serving.giveBack(c, c.ticket, refused)
+			o.calling.serving.release(&c.servedContext, c.ticket, refused)
 			o.calling.stats.add(BadBodies)
 		}
 	})
@@ -213,11 +221,13 @@ func (c *localCall) run() {
 			e = rpc.Errorf(e.Code, "request of %s: %s", c.h.Spec.Name(), e.Message)
 			n.stats.add(BadBodies)
 		}
-		n.giveBack(c, c.ticket, e)
+		n.release(&c.servedContext, c.ticket, e)
 		if c.buffer != nil { // the reply may have been part of it
 			n.recycle(c.buffer)
 		}
 		switch {
+		case c.waiter == nil && e != nil:
+			n.failedOneWay(&c.servedContext, began, e)
 		case c.waiter == nil:
 		case e != nil && c.Info.Refused():
 			c.waiter.answer <- localAnswer{err: rpc.Errorf(rpc.NotOwner, "%s", e.Message), refused: true}

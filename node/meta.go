@@ -17,7 +17,7 @@ import (
 func ownMeta(ctx context.Context, call *rpc.Call) mesh.Meta {
 	served, _ := rpc.InfoFrom(ctx)
 	return mesh.Meta{
-		Partition: mesh.NoPartition, Priority: uint8(priorityOf(call, served)), User: pairsOf(call.Metadata),
+		Partition: mesh.NoPartition, Priority: uint8(priorityOf(call, served)), User: pairsOf(withChain(ctx, call, served)),
 	}
 }
 

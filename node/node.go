@@ -88,6 +88,9 @@ func (n *Node) Name() string { return n.cfg.Name }
 // Logger returns the node's logger, whose lines have the node's name.
 func (n *Node) Logger() zerolog.Logger { return n.log }
 
+// Simulation returns Config.Sim. It is for packages of this module.
+func (n *Node) Simulation() Simulation { return n.cfg.Sim }
+
 // MaxBody returns how many bytes a request or a reply may have at this node. That is
 // Limits.Transport.MaxBody, or its default.
 func (n *Node) MaxBody() int { return n.bodies.limit }

@@ -66,6 +66,9 @@ func (s *serving) ServeCall(in *mesh.Incoming) {
 		}
 	}
 	call.ctx = s.contextOf(in, h, &call.key)
+	if h.Mailbox {
+		s.trackQueued(call.ctx, in.Place(), &call.ticket)
+	}
 	s.protect(&call.ctx.Info, call.work, call.end)
 }
 

@@ -23,6 +23,7 @@ type serving struct {
 	unserved   unserved
 	overload   zerolog.Logger // for calls that admission refuses; one line every 10 s
 	runners    localRunners   // run the calls that this node serves for itself
+	localOrder mesh.Sequencer // orders those calls
 	msgpackRPC *mprpc.Gateway // MessagePack-RPC clients
 	programs   programs       // those of them that serve methods
 }
@@ -31,7 +32,7 @@ type serving struct {
 func (n *Node) newMsgpackRPC() *mprpc.Gateway {
 	return mprpc.New(mprpc.Config{
 		Invoke: n.Invoke, Served: n.serving.served, Untyped: n.serving.untyped, MayOffer: n.serving.mayOffer, Offer: n.offer,
-		Self: n.cfg.Name, Logger: n.log,
+		Dropped: n.endpoint.DropOneWay, Self: n.cfg.Name, Logger: n.log,
 		Limits: mprpc.Limits{
 			MaxMessage: n.cfg.Limits.Transport.MaxBody,
 			MaxCalls:   min(n.cfg.Limits.Transport.MaxCalls, mprpc.DefaultMaxCalls),
@@ -122,9 +123,12 @@ func (s *service) end(_ any, e *rpc.Error) {
 	} else {
 		n.stats.add(BadBodies)
 	}
-	n.giveBack(s.ctx, s.ticket, e)
+	n.release(s.ctx, s.ticket, e)
 	switch {
 	case in.OneWay():
+		if e != nil {
+			n.failedOneWay(s.ctx, s.began, e)
+		}
 	case !s.began:
 		refusal := n.refusal(n.routing.view.Load(), "request of %s: %s", s.h.Spec.Name(), e.Message)
 		_ = in.Reply(uint64(e.Code), refusal, nil)

@@ -351,17 +351,14 @@ func (c *Client) openDirect(ctx context.Context, call *rpc.Call) error {
 	if c.homeOnly {
 		return rpc.Errorf(rpc.InvalidArgument, "%s: a client with HomeOnly streams with the node that it is connected to, not by rpc.%s", call.Spec.Name(), call.Dest.Kind)
 	}
-	if c.mesh() == nil {
-		bounded, cancel := context.WithTimeout(ctx, c.timeout)
-		defer cancel()
-		defer context.AfterFunc(c.watching, cancel)()
-		err := c.n.routing.waitView(bounded, func(v *view) bool { return v.ready })
+	if err := c.awaitMembers(ctx, c.timeout); err != nil {
 		if refused := context.Cause(c.watching); refused != nil {
 			return rpc.Errorf(rpc.CodeOf(refused), "%s: a client needs %s for streams by rpc.%s: %v", call.Spec.Name(), Watch.Name(), call.Dest.Kind, refused)
 		}
-		if err != nil {
-			return endOf(bounded, call)
+		if ctx.Err() != nil {
+			return endOf(ctx, call)
 		}
+		return rpc.Errorf(rpc.DeadlineExceeded, "no answer to %s within the deadline", call.Spec.Name())
 	}
 	_, err := c.n.attempt(ctx, call)
 	return err

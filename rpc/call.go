@@ -31,6 +31,9 @@ type Handler struct {
 	// Effect says how the handler keeps its effects, for callers that repeat calls. It is set by
 	// packages that keep them; others leave it zero.
 	Effect execution.Effect
+	// Mailbox means that Serve queues calls by key. The node then delivers each sender's one-way
+	// calls to a key in order. It is set by package entity; others leave it false.
+	Mailbox bool
 }
 
 // Call is one call in progress, as client interceptors see it. It is reused once the call has

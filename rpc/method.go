@@ -289,7 +289,8 @@ func replyOf[Reply any](call *Call) (*Reply, error) {
 }
 
 // Send makes a one-way call. It returns once the request is on its way, and does not learn whether
-// the request was executed. An error means that it was not sent.
+// the request was executed. An error means that it was not sent. The node that drops a one-way call
+// counts and logs it.
 func (m Method[Req, Reply]) Send(ctx context.Context, c Caller, req *Req, opts ...CallOption) error {
 	call := Call{Spec: m.spec, Req: orZero(req), OneWay: true}
 	if err := call.apply(opts); err != nil {

@@ -229,7 +229,7 @@ func (c *Cluster) logOf(process *simnet.Stack) zerolog.Logger {
 
 // hooks returns the simulator's changes to a node.
 func (c *Cluster) hooks(m *Member) *simhook.Hooks {
-	h := &simhook.Hooks{Tables: c.tables, Bugs: c.cfg.Inside.Bugs}
+	h := &simhook.Hooks{Tables: c.tables, Bugs: c.cfg.Inside.Bugs, FailTest: c.cfg.failTest}
 	if c.cfg.Inside.Published != nil {
 		h.Published = func(old, next *router.Table) { c.cfg.Inside.Published(m.Index, old, next) }
 	}

@@ -56,6 +56,8 @@ type Config struct {
 	Stall time.Duration
 	// Inside is for package sim/scenario; others leave it zero.
 	Inside Inside
+
+	failTest func(error) // set by Test
 }
 
 // Inside holds options that only package sim/scenario needs.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"strconv"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -21,7 +22,8 @@ const startTimeout = 5 * time.Minute
 
 // Test runs f in virtual time, on a cluster whose nodes have started. If the test fails, it prints
 // the seed and the command that repeats the run. When f returns, Test ends the cluster. It fails
-// the test if a process has left goroutines behind.
+// the test if a process has left goroutines behind, or if a call leaves an entity with a state that
+// would not survive a move (see entity.CheckState).
 //
 // f and the goroutines that it starts must obey the rules of package testing/synctest: no blocking
 // on real sockets or files, and no channels made outside of f.
@@ -47,6 +49,8 @@ func Test(t *testing.T, cfg Config, f func(t *testing.T, c *Cluster)) {
 	defer w.Stop()
 	simtime.Test(t, func(t *testing.T) {
 		defer w.Pulse()()
+		var fault atomic.Pointer[error] // the first that a node reports
+		cfg.failTest = func(err error) { fault.CompareAndSwap(nil, &err) }
 		c, err := New(cfg)
 		if err != nil {
 			t.Fatal(err)
@@ -54,6 +58,9 @@ func Test(t *testing.T, cfg Config, f func(t *testing.T, c *Cluster)) {
 		defer func() {
 			if left = c.finish(); c.tracer.failed() != nil {
 				t.Error(c.tracer.failed())
+			}
+			if err := fault.Load(); err != nil {
+				t.Error(*err)
 			}
 		}()
 		ctx, cancel := context.WithTimeout(t.Context(), startTimeout)

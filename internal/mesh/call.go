@@ -386,6 +386,7 @@ func (c *Conn) Notify(req *Request) error {
 	buf, at := wire.Begin(c.out.buf)
 	buf = wire.AppendRequest(buf, wire.KindNotify, 0, req.Method, &req.Meta, left, 0)
 	c.out.buf = wire.End(append(buf, req.Body...), at)
+	c.out.notifies = append(c.out.notifies, queuedNotify{req.Method, c.out.queued + uint64(len(c.out.buf)-from)})
 	_ = c.sent(c.out.releaseLocked(from, byFlusher))
 	return nil
 }

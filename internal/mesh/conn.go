@@ -166,6 +166,7 @@ func (c *Conn) begin() {
 // run reads what comes on the connection until that has ended. It does so on the goroutine of the
 // caller, because each goroutine costs an idle connection several KiB.
 func (c *Conn) run() {
+	defer c.dropUnwritten()
 	defer c.loops.Wait()
 	c.read(&frameReader{r: c.nc, limit: wire.MaxFrame})
 }

@@ -116,9 +116,8 @@ const codeUnimplemented = 12
 // Endpoint is this process as its peers see it: all its connections, inbound and outbound. It is
 // first serving, then draining, then closed.
 type Endpoint struct {
-	cfg     Config
-	log     zerolog.Logger // for messages that strangers can trigger; limits bursts
-	crowd   zerolog.Logger // for floods; one line every 10 s
+	cfg Config
+	loggers
 	stats   Stats
 	inliner Inliner // the handler, if it implements Inliner
 
@@ -140,6 +139,13 @@ type Endpoint struct {
 	maintaining chan struct{}  // closed to stop maintain; nil: it is not running
 
 	closeOnce sync.Once
+}
+
+// loggers are rate-limited separately, so that one kind of line cannot hide another.
+type loggers struct {
+	log     zerolog.Logger // for messages that strangers can trigger; limits bursts
+	crowd   zerolog.Logger // for floods; one line every 10 s
+	dropped zerolog.Logger // for dropped one-way calls
 }
 
 // load is what the peers cost now.
@@ -171,11 +177,10 @@ func NewEndpoint(cfg Config) (*Endpoint, error) {
 	}
 	ep := &Endpoint{
 		cfg:   cfg,
-		log:   repeats.Bound(cfg.Logger, 20),
 		conns: make(map[*Conn]struct{}),
 		peers: make(map[*Peer]struct{}),
 
-		crowd:     repeats.Bound(cfg.Logger, 1),
+		loggers:   loggers{log: repeats.Bound(cfg.Logger, 20), crowd: repeats.Bound(cfg.Logger, 1), dropped: repeats.Bound(cfg.Logger, 5)},
 		strangers: NewStrangers(maxStrangers, cfg.Member),
 		guests:    NewGuests("connections", cfg.MaxConns, cfg.Member),
 		start:     time.Now(),

@@ -12,6 +12,8 @@ import (
 // Invariant: ids of admitted calls only grow. So lastID in a goaway separates the calls that run
 // from those that never will. More of the latter may arrive until the peer has read the goaway.
 type inCalls struct {
+	order Sequencer
+
 	mu       sync.Mutex
 	slots    []*Incoming
 	spill    map[uint64]*Incoming

@@ -45,6 +45,7 @@ type Incoming struct {
 	frame []byte
 	parts *bodyAssembler
 	head  wire.Header
+	place *Place
 
 	meta Meta // of the reply, for ReplyMeta
 
@@ -117,9 +118,15 @@ func (in *Incoming) Peer() Identity { return in.conn.peer }
 // returned. For a long body, it returns only once the body is sent. If the answer exceeds the
 // peer's limit, the caller gets CodeResourceExhausted instead. The same happens if the answer ends
 // a stream and is longer than one chunk (wire.MaxInline). An error means that the connection ended
-// first.
+// first. A one-way call gets no answer; a refusal counts it as dropped.
 func (in *Incoming) Reply(code uint64, meta *Meta, body []byte) error {
-	if in.oneWay || in.replied {
+	if in.replied {
+		return nil
+	}
+	if in.oneWay {
+		if code != CodeOK && meta != nil && meta.Refused {
+			in.conn.ep.DropOneWay(string(in.Method), string(meta.Message))
+		}
 		return nil
 	}
 	if len(body) > wire.MaxInline && !in.inline {
@@ -168,6 +175,6 @@ func (ep *Endpoint) putIncoming(in *Incoming) {
 func (in *Incoming) reset() {
 	unalias(&in.head)
 	in.Method, in.Meta, in.Body, in.Due = nil, nil, nil, time.Time{}
-	in.parts, in.ctx, in.cancelled, in.stream = nil, nil, nil, nil
+	in.parts, in.ctx, in.cancelled, in.stream, in.place = nil, nil, nil, nil, nil
 	in.oneWay, in.inline, in.replied, in.started, in.own = false, false, false, false, false
 }

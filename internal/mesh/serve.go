@@ -188,6 +188,9 @@ func (c *Conn) accept(frame []byte) error {
 	}
 	if err := c.admit(in); err != nil {
 		id, kind := in.id, in.head.Kind
+		if in.oneWay && err != ErrBodyLength { // that one is a protocol error
+			c.ep.DropOneWay(string(in.Method), err.Error())
+		}
 		c.ep.putIncoming(in)
 		return c.notAdmitted(id, kind, err)
 	}
@@ -195,6 +198,9 @@ func (c *Conn) accept(frame []byte) error {
 	if in.stream != nil {
 		c.ep.stats.add(StreamsOpened, 1)
 		c.addSender(in.stream.out) // the caller may widen its window at once
+	}
+	if !in.inline && c.inCalls.order.Needed(in.oneWay) {
+		c.sequence(in)
 	}
 	switch {
 	case in.inline:

@@ -35,6 +35,7 @@ const (
 	StrangersDisplaced // streams of strangers closed to make room for others
 	ConnsDisplaced     // connections closed to make room for others
 	ConnsExpired       // connections ended because the peer's certificate has
+	OneWayDropped      // one-way calls that were not executed
 	counterCount
 )
 
@@ -66,6 +67,7 @@ var counters = [counterCount]struct{ name, help string }{
 	HTTPRefused:        {"http_refused", "Streams refused because they spoke HTTP. A rise means a browser, a probe or a load balancer at the wrong port."},
 	StrangersDisplaced: {"strangers_displaced", "Streams of strangers closed to make room for others. A rise means a flood of connections that say nothing; the log names its address."},
 	ConnsExpired:       {"conns_expired", "Connections ended because the certificate has expired that the client had opened them with. A rise means clients that renew theirs, or fail to; the log names them."},
+	OneWayDropped:      {"one_way_dropped", "One-way calls that this node could not send, or refused before their handler ran. Any rise means lost messages; the log names the method and the reason."},
 	ConnsDisplaced:     {"conns_displaced", "Connections closed to make room for others, at MaxConns. A rise means more clients than that, or a flood of them; the log names its address."},
 }
 

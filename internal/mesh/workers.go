@@ -58,6 +58,9 @@ func (c *Conn) serve(in *Incoming) {
 	if in.parts != nil {
 		in.Body = in.parts.join()
 	}
+	if in.place != nil && !in.place.Ready() && !c.awaitPlace(in) {
+		return
+	}
 	if !in.inline && !in.Due.IsZero() && time.Until(in.Due) <= 0 { // Until reads one clock, Now reads two
 		c.ep.stats.add(CallsExpired, 1)
 		_ = in.Reply(CodeDeadlineExceeded, refusal(fmt.Sprintf("no answer to %.128s within the deadline: it passed before the call could start", in.Method)), nil)
@@ -89,6 +92,7 @@ func (c *Conn) served(in *Incoming) {
 		return
 	}
 	if in.oneWay {
+		in.place.Release()
 		if in.ctx != nil {
 			in.ctx.end(context.Canceled)
 		}

@@ -64,7 +64,8 @@ type writer struct {
 	poked    bool // the flusher runs or is about to
 	waiters  int  // in room.Wait
 	queue    writeQueue
-	ending   bool // end the connection once everything is written
+	notifies []queuedNotify // one-way calls that may not be written yet
+	ending   bool           // end the connection once everything is written
 	err      error
 	deadline time.Time // the write deadline now set on nc
 
@@ -223,6 +224,9 @@ func (w *writer) writtenLocked(out []byte) {
 		w.pool.put(out)
 	case cap(out) > cap(w.spare):
 		w.spare = out[:0]
+	}
+	if w.notifies != nil {
+		w.unwrittenLocked()
 	}
 	if w.err == nil && (len(w.buf) > 0 || w.ending) {
 		w.pokeLocked()

@@ -165,9 +165,10 @@ func housePackages() map[string]Row {
 			Tests:    []string{"internal/simulation/simnet"},
 		},
 		"entity": {
-			Internal: []string{"node", "rpc", "internal/dispatch", "internal/execution", "internal/metrics"},
+			Internal: []string{"node", "rpc", "internal/dispatch", "internal/execution", "internal/metrics", "internal/repeats"},
+			External: []string{zerolog},
 			Forbid:   []string{"net", "net/http/...", "net/rpc/...", "crypto/tls", "os/exec", "os/signal"},
-			Tests:    []string{"sim", "membership", "router", "internal/simulation/faultinject", zerolog},
+			Tests:    []string{"sim", "membership", "router", "internal/simulation/faultinject"},
 		},
 		"entity/durable": {Internal: []string{"entity", "outbox", "rpc"}, Tests: []string{"node", "membership"}},
 		"gateway": {

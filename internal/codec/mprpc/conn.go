@@ -40,6 +40,7 @@ type conn struct {
 	cancel context.CancelFunc
 	tasks  sync.WaitGroup // the writer and the calls
 	place  *mesh.Stranger
+	order  mesh.Sequencer
 	used   atomic.Bool // whether calls is not 0
 
 	mu      sync.Mutex
@@ -162,7 +163,9 @@ func (c *conn) take(msg []byte) error {
 	if refused != nil {
 		c.g.stats.add(overLimit)
 		c.g.stats.add(failures)
-		if !r.notify {
+		if r.notify {
+			c.g.dropped(m.Method, refused)
+		} else {
 			c.answer(r.id, reply{err: refused.MarkNotExecuted(true)})
 		}
 		return nil
@@ -171,6 +174,7 @@ func (c *conn) take(msg []byte) error {
 	own := make([]byte, 0, len(m.Method)+len(m.Params)) // a copy, because the inbox reuses its buffer
 	own = append(append(own, m.Method...), m.Params...)
 	r.method, r.params = own[:len(m.Method)], own[len(m.Method):]
+	r.sequence()
 	c.tasks.Go(r.serve)
 	return nil
 }

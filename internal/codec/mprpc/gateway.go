@@ -41,6 +41,8 @@ type Config struct {
 	// Offer makes this node serve services with a client's program, which do calls. The function
 	// that it returns ends that. Nil: no client may serve.
 	Offer func(services []string, do ServeFunc) (withdraw func(), err error)
+	// Dropped is told of each notification that is not passed to Invoke. It may be nil.
+	Dropped func(method, reason string)
 	// Self is this node's name. A call without a destination goes to this node if it serves the
 	// method.
 	Self   string

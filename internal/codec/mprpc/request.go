@@ -6,6 +6,7 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -17,6 +18,25 @@ type request struct {
 	id             uint64
 	method, params []byte
 	size           int // bytes of its message
+	place          *mesh.Place
+}
+
+// sequence orders the request after the client's earlier notifications to the same key. It runs on
+// the reader.
+func (r *request) sequence() {
+	if !r.c.order.Needed(r.notify) {
+		return
+	}
+	if p, err := r.c.g.plan(r.method, r.params); err == nil && p.call.Dest.Kind == rpc.ToKey {
+		r.place = r.c.order.Join(p.call.Spec.Service(), p.call.Dest.Key, r.notify)
+	}
+}
+
+// dropped reports a notification that the gateway itself refuses. method is an encoded value.
+func (g *Gateway) dropped(method []byte, err error) {
+	if name, _ := wire.Text(method); g.cfg.Dropped != nil {
+		g.cfg.Dropped(string(name), rpc.AsError(err).Message)
+	}
 }
 
 // serve makes the mesh call for a request and queues its answer. The request counts as in flight
@@ -24,6 +44,7 @@ type request struct {
 // after its client has disconnected, because many clients close right after they have sent one.
 func (r *request) serve() {
 	defer r.c.end(r)
+	defer r.place.Release()
 	ctx := r.c.ctx
 	if r.notify {
 		ctx = r.c.g.ctx
@@ -51,9 +72,12 @@ func (r *request) invoke(ctx context.Context) reply {
 	}
 	p, err := g.plan(r.method, r.params)
 	if err != nil {
-		g.stats.add(failures)
+		if g.stats.add(failures); r.notify {
+			g.dropped(r.method, err)
+		}
 		return reply{err: rpc.AsError(err).MarkNotExecuted(true), full: p.errorMap}
 	}
+	_ = r.place.Wait(ctx) // if ctx is done, the call fails with its error
 	p.call.OneWay, p.call.For = r.notify, &r.c.who.Identity
 	if err := g.call(ctx, &p.call); err != nil {
 		g.stats.add(failures)

@@ -14,6 +14,16 @@ type Hooks struct {
 	Published func(old, next *router.Table)
 	// Bugs are the planted faults.
 	Bugs faultinject.Bugs
+	// FailTest, if not nil, fails the test that runs the node. It turns on development checks.
+	FailTest func(error)
+}
+
+// TestFailer returns FailTest. A nil h has none.
+func (h *Hooks) TestFailer() func(error) {
+	if h == nil {
+		return nil
+	}
+	return h.FailTest
 }
 
 // Planted returns the planted bugs. A nil h has none.

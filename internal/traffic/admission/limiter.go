@@ -51,7 +51,7 @@ type Config struct {
 // Limiter limits how many calls of a service run at the same time. Create it with New.
 //
 // Invariant: the number of calls between Acquire and Release is at most the limit that applied when
-// the latest of them was admitted.
+// the latest of them was admitted, plus those that Resume has added.
 type Limiter struct {
 	inflight atomic.Int64
 	_        [56]byte // separates what every call writes from what it only reads
@@ -142,6 +142,10 @@ func (c *Class) Acquire(p Priority) (ok bool, retryAfter time.Duration) {
 	}
 	return true, 0
 }
+
+// Resume admits a call again that was released while it waited for something else. It never
+// refuses, because the call was admitted before. The call must be released again.
+func (c *Class) Resume() { c.limiter.inflight.Add(1) }
 
 // refuse counts a refused call and returns how long its caller should wait. Sheddable calls wait
 // twice as long.

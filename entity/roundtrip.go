@@ -1,0 +1,151 @@
+package entity
+
+import (
+	"bytes"
+	"fmt"
+	"reflect"
+	"time"
+
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// checkState returns an error, and reports it, if the state would not survive a move.
+func (c *Context) checkState() error {
+	p, e := c.population, c.entity
+	err := p.guard(func() error {
+		raw, err := rpc.EncodeSorted(nil, e.state)
+		if err != nil {
+			return err
+		}
+		decoded, err := p.decode(raw)
+		if err != nil {
+			return fmt.Errorf("it cannot be decoded: %w", err)
+		}
+		return stateDiff{}.compare(reflect.ValueOf(e.state), reflect.ValueOf(decoded), p.name)
+	})
+	if err == nil {
+		return nil
+	}
+	fault := rpc.Errorf(rpc.Internal, "after %s, the state of %s %.128q would not survive a move: %s", c.about.Method, p.name, e.key, rpc.AsError(err).Message)
+	p.log.Error().Str("kind", p.name).Str("key", e.key).Str("error", fault.Message).Msg("the state of an entity would not survive a move")
+	if fail := p.host.node.Simulation().Hooks.TestFailer(); fail != nil {
+		fail(fault)
+	}
+	return fault
+}
+
+// stateDiff compares a state with its decoded copy. It maps each pointer and map seen so far to its
+// path. The state must be encodable, which rules out cycles.
+type stateDiff map[reference]string
+
+type reference struct {
+	address uintptr
+	typ     reflect.Type
+}
+
+// compare returns an error that names the first difference that a handler could observe. It accepts
+// the losses that are harmless: nil for empty, the zone of a time, and the type of an error.
+func (seen stateDiff) compare(before, after reflect.Value, path string) error {
+	t := before.Type()
+	switch kind := t.Kind(); {
+	case kind == reflect.Interface:
+		return seen.compareHeld(before, after, path)
+	case kind == reflect.Pointer:
+		if before.IsNil() || after.IsNil() {
+			return changed(before.IsNil() != after.IsNil(), path)
+		}
+		if err := seen.visit(before, path); err != nil {
+			return err
+		}
+		return seen.compare(before.Elem(), after.Elem(), path)
+	case encoderOf(t) != "" || kind == reflect.Struct && isRegistered(t):
+		return changed(before.CanInterface() && !sameOpaque(before, after), path)
+	case kind == reflect.Struct:
+		for _, f := range dataFields(t) {
+			if err := seen.compare(before.Field(f.Index[0]), after.Field(f.Index[0]), path+"."+f.Name); err != nil {
+				return err
+			}
+		}
+		return nil
+	case kind == reflect.Map:
+		return seen.compareMaps(before, after, path)
+	case kind == reflect.Slice || kind == reflect.Array:
+		if before.Len() != after.Len() || kind == reflect.Slice && t.Elem().Kind() == reflect.Uint8 {
+			return changed(before.Len() != after.Len() || !bytes.Equal(before.Bytes(), after.Bytes()), path)
+		}
+		for i := range before.Len() {
+			if err := seen.compare(before.Index(i), after.Index(i), fmt.Sprintf("%s[%d]", path, i)); err != nil {
+				return err
+			}
+		}
+		return nil
+	case !before.Comparable(): // an unexported func
+		return changed(!before.IsZero(), path)
+	}
+	return changed(!before.Equal(after) && before.Equal(before), path) // NaN differs from itself
+}
+
+// compareHeld compares the values in two interfaces.
+func (seen stateDiff) compareHeld(before, after reflect.Value, path string) error {
+	switch {
+	case before.IsNil() || after.IsNil() || before.Type() == reflect.TypeFor[error]():
+		return changed(before.IsNil() != after.IsNil(), path)
+	case before.Elem().Type() != after.Elem().Type():
+		return fmt.Errorf("%s holds %v, which arrives as %v", path, before.Elem().Type(), after.Elem().Type())
+	}
+	return seen.compare(before.Elem(), after.Elem(), path)
+}
+
+func (seen stateDiff) compareMaps(before, after reflect.Value, path string) error {
+	if before.Len() == 0 || before.Len() != after.Len() {
+		return changed(before.Len() != after.Len(), path)
+	}
+	if err := seen.visit(before, path); err != nil {
+		return err
+	}
+	for key, value := range before.Seq2() {
+		at, other := fmt.Sprintf("%s[%.40s]", path, fmt.Sprintf("%#v", key)), after.MapIndex(key)
+		if !other.IsValid() {
+			return fmt.Errorf("%s arrives under a different key", at)
+		}
+		if err := seen.compare(value, other, at); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// visit records a pointer or map. A second reference to it would arrive as a separate copy.
+func (seen stateDiff) visit(v reflect.Value, path string) error {
+	if v.Kind() == reflect.Pointer && v.Type().Elem().Size() == 0 { // all have the same address
+		return nil
+	}
+	ref := reference{v.Pointer(), v.Type()}
+	if first, shared := seen[ref]; shared {
+		return fmt.Errorf("%s and %s share one value, and arrive as two copies", first, path)
+	}
+	seen[ref] = path
+	return nil
+}
+
+// sameOpaque compares two values of a type that encodes itself.
+func sameOpaque(before, after reflect.Value) bool {
+	if t, ok := before.Interface().(time.Time); ok {
+		return t.Equal(after.Interface().(time.Time))
+	}
+	encode := func(v reflect.Value) []byte {
+		addressable := reflect.New(v.Type())
+		addressable.Elem().Set(v)
+		b, _ := rpc.EncodeSorted(nil, addressable.Interface())
+		return b
+	}
+	// Compare lengths only, because a marshaller may write the entries of a map in any order.
+	return len(encode(before)) == len(encode(after))
+}
+
+func changed(differs bool, path string) error {
+	if differs {
+		return fmt.Errorf("%s arrives with a different value", path)
+	}
+	return nil
+}

@@ -1,0 +1,77 @@
+package mesh
+
+import (
+	"context"
+
+	"github.com/meshnode/meshnode/internal/codec/wire"
+)
+
+// Orderer is a Handler with methods whose calls keep their order. See Sequencer.
+type Orderer interface {
+	Handler
+	// Ordered reports whether in must wait for the earlier one-way calls of its connection with the
+	// same service and key. It runs on the reader.
+	Ordered(in *Incoming) bool
+}
+
+// Place returns the call's position among the calls to its key, or nil. It is released at the
+// latest when ServeCall returns.
+func (in *Incoming) Place() *Place { return in.place }
+
+// sequence gives an admitted call its place, if it is ordered.
+func (c *Conn) sequence(in *Incoming) {
+	if o, ok := c.ep.cfg.Handler.(Orderer); ok && o.Ordered(in) {
+		in.place = c.inCalls.order.Join(wire.ServiceOf(string(in.Method)), string(in.Meta.Key), in.oneWay)
+	}
+}
+
+// awaitPlace waits for the one-way calls before in. If it returns false, it has refused the call.
+func (c *Conn) awaitPlace(in *Incoming) bool {
+	ctx := new(CallContext)
+	in.Bind(ctx)
+	if err := in.place.Wait(ctx); err != nil {
+		_ = in.Reply(codeOf(err), refusal("the call waited for earlier one-way calls to its key: "+err.Error()), nil)
+		return false
+	}
+	c.inCalls.mu.Lock()
+	in.ctx = nil // the Handler binds its own
+	c.inCalls.mu.Unlock()
+	ctx.end(context.Canceled)
+	return true
+}
+
+// DropOneWay counts and logs a one-way call that will not be executed. Its sender gets no reply, so
+// this is the only trace of it. The method may be empty if it is unknown.
+func (ep *Endpoint) DropOneWay(method, reason string) {
+	ep.stats.add(OneWayDropped, 1)
+	ep.dropped.Warn().Str("method", method[:min(len(method), 128)]).Str("reason", reason).Msg("dropped a one-way call")
+}
+
+// queuedNotify is a one-way call in the write buffer.
+type queuedNotify struct {
+	method string
+	end    uint64 // position of the frame's end in the outgoing stream
+}
+
+// unwrittenLocked returns the one-way calls that were not handed to the operating system.
+func (w *writer) unwrittenLocked() []queuedNotify {
+	for len(w.notifies) > 0 && w.notifies[0].end <= w.handed {
+		w.notifies = w.notifies[1:]
+	}
+	if len(w.notifies) == 0 {
+		w.notifies = nil
+	}
+	return w.notifies
+}
+
+// dropUnwritten reports the one-way calls that a closed connection has not sent. No write may be in
+// progress.
+func (c *Conn) dropUnwritten() {
+	c.out.mu.Lock()
+	lost := c.out.unwrittenLocked()
+	c.out.notifies = nil
+	c.out.mu.Unlock()
+	for _, n := range lost {
+		c.ep.DropOneWay(n.method, "the connection closed before the call was written")
+	}
+}
