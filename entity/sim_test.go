@@ -65,7 +65,10 @@ func (l *ledger) count(ctx context.Context, lab *lab, n *node.Node, key string) 
 // callers makes calls from random nodes until stop is closed. bad gets what is wrong.
 func (l *ledger) callers(c *sim.Cluster, lab *lab, random func(int) int, stop <-chan struct{}, bad func(string)) *sync.WaitGroup {
 	var all sync.WaitGroup
-	keys := 50
+	keys, pace := 50, 5*time.Millisecond
+	if lab.store != nil { // these runs are long
+		pace = testkit.Size(25*time.Millisecond, pace)
+	}
 	if lab.pause > time.Second { // so that each is called more than once
 		keys = 3
 	}
@@ -75,7 +78,7 @@ func (l *ledger) callers(c *sim.Cluster, lab *lab, random func(int) int, stop <-
 				select {
 				case <-stop:
 					return
-				case <-time.After(5 * time.Millisecond):
+				case <-time.After(pace):
 				}
 				n := c.Node(random(3))
 				if n == nil {

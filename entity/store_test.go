@@ -52,7 +52,10 @@ func TestIdle(t *testing.T) {
 				}
 				n := l.start("a")
 				l.adds(n, "x", 5)
-				testkit.Eventually(t, patience, "it is gone", func() bool { return len(activeKeys(t, l, n)) == 0 })
+				testkit.Eventually(t, patience, "it is gone", func() bool { return len(l.host.Active("account")) == 0 })
+				if keys := activeKeys(t, l, n); len(keys) != 0 {
+					t.Errorf("still listed: %v", keys)
+				}
 				if got := l.adds(n, "x", 1); got != want {
 					t.Errorf("%d; want %d", got, want)
 				}

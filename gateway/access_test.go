@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"fmt"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -25,6 +26,7 @@ func TestAccess(t *testing.T) {
 	defer n.Close()
 	open, token := Access{Origins: []string{"https://app.example.com"}}, Access{Tokens: []Token{{Role: rpc.RoleAdmin, Secret: "secret"}}}
 	loopback, lan := "127.0.0.1:7180", "10.0.0.7:7180"
+	gateways := map[string]*Gateway{} // by Access; each one compresses the console anew
 	for name, c := range map[string]struct {
 		access      Access
 		at          string
@@ -82,7 +84,11 @@ func TestAccess(t *testing.T) {
 			leaf := &x509.Certificate{NotAfter: time.Now().Add(time.Hour), DNSNames: []string{"shop"}, URIs: []*url.URL{{Scheme: "meshnode-role", Opaque: "admin"}}}
 			r.TLS = &tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf}, VerifiedChains: [][]*x509.Certificate{{leaf}}}
 		}
-		g := New(n, Config{Access: c.access})
+		key := fmt.Sprint(c.access)
+		if gateways[key] == nil {
+			gateways[key] = New(n, Config{Access: c.access})
+		}
+		g := gateways[key]
 		for what, h := range map[string]http.Handler{"gateway": g, "protected": g.Protect(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))} {
 			w := httptest.NewRecorder()
 			h.ServeHTTP(w, r)

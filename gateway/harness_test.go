@@ -16,6 +16,7 @@ import (
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -88,7 +89,7 @@ func (l *lab) defaults(h testcluster.Host) node.Config {
 	}
 	return node.Config{
 		Name: h.Name, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network, Logger: h.Logger,
-		Sim: node.Simulation{Seed: h.Seed}, Profile: membership.Local,
+		Sim: node.Simulation{Seed: h.Seed}, Profile: membership.Local, Table: router.Params{Partitions: 1 << 8},
 		Limits:       node.Limits{ProbeTimeout: patience}, // who is only slow is not passed by
 		Interceptors: node.Interceptors{Server: []rpc.ServerInterceptor{freeze}},
 	}

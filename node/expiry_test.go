@@ -26,8 +26,7 @@ import (
 const life = 4 * time.Second
 
 // expiryLab is the node a, whose handler notes who calls, in virtual time, and others whose
-// certificates end. It is small, as the race detector does not get on with much of that (golang/go
-// issue 76691).
+// certificates expire.
 type expiryLab struct {
 	*harness
 	ca    *certs.Authority

@@ -157,37 +157,22 @@ func (l *harness) cluster(names ...string) []*Node {
 	return nodes
 }
 
-// agree waits until exactly these nodes own partitions by the tables of all of them. Each must also
-// know the present processes of the others, because a table is the same before and after a restart,
-// and what they serve. Tests that register further services later call it again.
+// agree waits until exactly these nodes own partitions, and each knows all services that the others
+// have registered. Tests that register further services later call it again.
 func agree(t testing.TB, nodes ...*Node) {
 	t.Helper()
-	eventually(t, "agreement", func() error {
-		want := nodes[0].Table().Fingerprint()
-		for _, n := range nodes {
-			ready, why := n.Ready()
-			switch table := n.Table(); {
-			case !ready:
-				return fmt.Errorf("%s is not ready: %s", n.Name(), why)
-			case table.Len() != len(nodes) || table.Fingerprint() != want:
-				return fmt.Errorf("%s has %d owners (%v), %s %v",
-					n.Name(), table.Len(), table.Fingerprint(), nodes[0].Name(), want)
+	for _, n := range nodes {
+		eventually(t, n.Name()+" announces its services", func() error {
+			n.routing.announcedMu.Lock()
+			services := n.routing.announced.services()
+			n.routing.announcedMu.Unlock()
+			if m, _ := n.Members().Find(n.Name()); m.Services != services || m.State != membership.StateServing {
+				return fmt.Errorf("it lists itself as %+v", m)
 			}
-			for _, other := range nodes {
-				m, _ := n.Members().Find(other.Name())
-				if m.Boot != other.boot || m.State != membership.StateServing {
-					return fmt.Errorf("%s knows %s as %v with boot id %x, want %x", n.Name(), m.Name, m.State, m.Boot, other.boot)
-				}
-				other.routing.announcedMu.Lock()
-				services := other.routing.announced.services()
-				other.routing.announcedMu.Unlock()
-				if m.Services != services {
-					return fmt.Errorf("%s has yet to hear what %s serves", n.Name(), m.Name)
-				}
-			}
-		}
-		return nil
-	})
+			return nil
+		})
+	}
+	testcluster.Agree(t, nodes...)
 }
 
 // eventually waits until cond returns nil.

@@ -133,7 +133,7 @@ func TestEndAtAnyMoment(t *testing.T) {
 			started := make(chan error, 1)
 			ctx, cancel := context.WithCancel(t.Context())
 			go func() { started <- n.Start(ctx) }()
-			<-time.After(time.Duration(random.IntN(30)) * time.Millisecond)
+			<-time.After(time.Duration(random.IntN(300>>(i%4*2))) * testcluster.Latency) // most steps of a join come early
 			switch how := i % 3; how {
 			case 0:
 				n.Close()
