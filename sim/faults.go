@@ -41,16 +41,14 @@ func (c *Cluster) buryLocked(m *Member, n *node.Node) {
 }
 
 // Stop makes a node leave gracefully and ends its process. It waits for that, for at most the
-// node's drain timeout.
+// node's drain timeout, and returns the error of node.Node.Stop.
 func (c *Cluster) Stop(i int) error {
 	m := c.Member(i)
 	n := c.Node(i)
 	if n == nil {
 		return ErrDown
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), node.DefaultDrainTimeout)
-	defer cancel()
-	err := n.Stop(ctx)
+	err := n.Stop(context.Background())
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if m.node == n { // not crashed meanwhile
