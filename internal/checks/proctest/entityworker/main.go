@@ -73,11 +73,13 @@ func (s store) Save(ctx context.Context, _, key string, state []byte, version ui
 }
 
 func main() {
-	cfg := node.Config{Cluster: "entities", Profile: membership.Local, Logger: zerolog.New(os.Stderr).With().Timestamp().Logger()}
+	cfg := node.Config{Cluster: "entities", Logger: zerolog.New(os.Stderr).With().Timestamp().Logger()}
 	var join string
 	flag.StringVar(&cfg.Name, "name", "", "name of the node")
 	flag.StringVar(&cfg.Bind, "bind", "", "address")
 	flag.StringVar(&join, "join", "", "address of a member")
+	flag.TextVar(&cfg.Profile, "profile", membership.Local, "profile of failure detection")
+	flag.DurationVar(&cfg.Limits.DrainTimeout, "drain-timeout", 0, "how long a leave may take; 0: the default")
 	stored := flag.Bool("stored", false, "keep the counters at the node named load")
 	data := flag.String("data", "", "keep the counters on the disk, in a folder below this one")
 	flag.Parse()
