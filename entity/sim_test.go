@@ -16,7 +16,6 @@ import (
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/simulation/faultinject"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
@@ -30,7 +29,6 @@ type ledger struct {
 	told    map[string]map[int]bool // by key: the counts that calls have returned
 	unknown map[string]int          // calls whose outcome is not known
 	calls   int
-	took    []time.Duration
 }
 
 func newLedger() *ledger {
@@ -39,12 +37,11 @@ func newLedger() *ledger {
 
 // count makes a call and records its outcome. It returns what is wrong with it.
 func (l *ledger) count(ctx context.Context, lab *lab, n *node.Node, key string) string {
-	one, began := 1, time.Now()
+	one := 1
 	got, err := lab.add.Call(ctx, n, key, &one)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.calls++
-	l.took = append(l.took, time.Since(began))
 	switch {
 	case err != nil && rpc.NotExecuted(err):
 		return err.Error()
@@ -65,13 +62,7 @@ func (l *ledger) count(ctx context.Context, lab *lab, n *node.Node, key string) 
 // callers makes calls from random nodes until stop is closed. bad gets what is wrong.
 func (l *ledger) callers(c *sim.Cluster, lab *lab, random func(int) int, stop <-chan struct{}, bad func(string)) *sync.WaitGroup {
 	var all sync.WaitGroup
-	keys, pace := 50, 5*time.Millisecond
-	if lab.store != nil { // these runs are long
-		pace = testkit.Size(25*time.Millisecond, pace)
-	}
-	if lab.pause > time.Second { // so that each is called more than once
-		keys = 3
-	}
+	keys, pace := 50, testkit.Size(25*time.Millisecond, 5*time.Millisecond)
 	for i := range 4 {
 		all.Go(func() {
 			for at := 0; ; at++ {
@@ -100,94 +91,6 @@ func (l *lab) active(n *node.Node) []string {
 	}
 	host, _ := l.hosts.Load(n.Name())
 	return host.(weak.Pointer[entity.Host]).Value().Active("account")
-}
-
-// watch tells bad of each entity that two nodes have in memory for a second, until stop is closed.
-// A move takes much less.
-func (l *lab) watch(c *sim.Cluster, stop <-chan struct{}, bad func(string)) {
-	for seen := map[string]int{}; ; { // how often in a row
-		select {
-		case <-stop:
-			return
-		case <-time.After(100 * time.Millisecond):
-		}
-		at, now := map[string]int{}, map[string]int{}
-		for i := range c.Len() {
-			for _, key := range l.active(c.Node(i)) {
-				first, twice := at[key]
-				if !twice {
-					at[key] = i
-					continue
-				}
-				what := fmt.Sprintf("%s is active at the nodes %d and %d", key, first, i)
-				if now[what] = seen[what] + 1; now[what] == 10 {
-					bad(what)
-				}
-			}
-		}
-		seen = now
-	}
-}
-
-// Entities in memory lose nothing, and no call fails, while nodes join and leave at random.
-func TestMovesLoseNothing(t *testing.T) { movesLoseNothing(t, 0, 1) }
-
-func movesLoseNothing(t *testing.T, first, end uint64) {
-	for seed := first; seed < end; seed++ {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			for _, fault := range faultsOfMoves(t, seed, time.Millisecond, faultinject.Bugs{}) {
-				t.Error(fault)
-			}
-		})
-	}
-}
-
-// faultsOfMoves makes nodes join and leave, under calls that take some time, and returns what was
-// lost or failed.
-func faultsOfMoves(t *testing.T, seed uint64, pause time.Duration, bugs faultinject.Bugs) (faults []string) {
-	lab := newLab(t)
-	lab.pause = pause
-	cfg := sim.Config{
-		Nodes: 5, Seed: seed + 1, Profile: membership.Local, Table: router.Params{Partitions: 1 << 8},
-		Setup: func(_ int, n *node.Node) { lab.serve(n) }, Inside: sim.Inside{Bugs: bugs}, Link: sim.DefaultLink(),
-	}
-	cfg.Link.Reorder, cfg.Link.Jitter = 0.5, 80*time.Millisecond // so that some tables lag behind
-	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
-		var mu sync.Mutex
-		bad := func(why string) {
-			mu.Lock()
-			defer mu.Unlock()
-			faults = append(faults, why)
-		}
-		random, l, stop := rand.New(rand.NewPCG(seed, 2)), newLedger(), make(chan struct{})
-		callers := l.callers(c, lab, rand.IntN, stop, bad)
-		callers.Go(func() { lab.watch(c, stop, bad) })
-		var stopping sync.WaitGroup
-		for i := 3; i < testkit.Size(7, 23); i++ {
-			if _, err := c.Add(); err != nil {
-				t.Fatal(err)
-			}
-			if random.IntN(5) > 0 {
-				stopping.Go(func() {
-					if err := c.Stop(i); err != nil {
-						bad(fmt.Sprintf("stop of %d: %v", i, err))
-					}
-				})
-			}
-			time.Sleep(time.Duration(random.Int64N(int64(2 * time.Second))))
-		}
-		stopping.Wait()
-		close(stop)
-		callers.Wait()
-		for key, told := range l.told {
-			if !told[len(told)] {
-				bad(fmt.Sprintf("%s: %d calls, and none was the last", key, len(told)))
-			}
-		}
-		slices.Sort(l.took)
-		t.Logf("%d calls; the slowest took %v", l.calls, l.took[len(l.took)-1])
-	})
-	return faults
 }
 
 // With a store, what a caller was told outlives crashes, frozen nodes and partitions, whatever else

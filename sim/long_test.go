@@ -8,8 +8,6 @@ import (
 	"github.com/meshnode/meshnode/sim"
 )
 
-func TestManyGainsComeFromWhoServedLast(t *testing.T) { gainsComeFromWhoServedLast(t, 1, 42) }
-
 func TestPlainDurableCallKillsFewMore(t *testing.T) {
 	t.Run("boxes", func(t *testing.T) { plainKillsFew(t, (*sim.Cluster).Crash, true) })
 	t.Run("no boxes", func(t *testing.T) { plainKillsFew(t, crashAndBoot, false) })

@@ -21,6 +21,7 @@ const simFuzzLong = `Looks for faults in the mesh itself: it draws scenarios fro
 load with one to eight faults of any kind, and runs them, one process for each core,
 until an invariant breaks. Then it makes that scenario smaller as long as the invariant
 still breaks, and writes it to a file that 'meshnode sim FILE' runs again.
+Every fourth scenario checks that in-memory entities keep their state in handoffs.
 
 A scenario may break only now and then, because events at the same instant change their
 order. Such a one is kept, and the search goes on for one that breaks every time.

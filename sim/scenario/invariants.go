@@ -23,6 +23,9 @@ const (
 	InvBlocked   = "blocked"
 	InvAlone     = "alone"
 	InvServed    = "served"
+	InvState     = "state"
+	InvCopies    = "copies"
+	InvStop      = "stop"
 	InvExpect    = "expectation"
 )
 
@@ -44,6 +47,9 @@ func Invariants() []Checked {
 		{Invariant: InvBlocked, Meaning: "where TCP is blocked, members says that calls do not get through"},
 		{Invariant: InvAlone, Meaning: "if some nodes already serve, a new node's first table has one of them"},
 		{Invariant: InvServed, Meaning: "no call reaches a node that does not serve its service"},
+		{Invariant: InvState, Meaning: "an entity keeps every acknowledged write, unless a later crash or a reported conflict discarded it"},
+		{Invariant: InvCopies, Meaning: "at the end each entity has exactly one copy"},
+		{Invariant: InvStop, Meaning: "once the faults are over, a node with entities stops without an error"},
 		{Invariant: InvExpect, Meaning: "the scenario's own expectations"},
 	}
 }

@@ -102,6 +102,8 @@ func (s *Scenario) Validate() error {
 		return bad("workload.keys.skew: %v; want more than 1", w.Keys.Skew)
 	case w.Keys.Count < 0 || w.Keys.Count > 10_000_000:
 		return bad("workload.keys.count: %d; want up to 10000000", w.Keys.Count)
+	case w.Entities && len(s.Services) > 0:
+		return bad("workload.entities: all nodes serve the entities; want no services")
 	case s.Join != "" && s.Join != joinFirst && s.Join != joinName:
 		return bad("join: %q; want %s or %s, or nothing", s.Join, joinFirst, joinName)
 	case s.Expect.Availability < 0 || s.Expect.Availability > 1:

@@ -87,6 +87,7 @@ func (r *run) killLocked(i int, how string) {
 		return
 	}
 	r.truth.killed(i, time.Now())
+	r.work.entities.crashed()
 	if how == "power-off" {
 		r.cluster.PowerOff(i)
 	} else {
@@ -110,12 +111,13 @@ func (r *run) stopNodes(a *act) (undo func()) {
 	var leaving sync.WaitGroup
 	for _, i := range a.nodes {
 		r.impose(i, a)
-		if !r.cluster.Member(i).Alive() {
+		n, began := r.cluster.Node(i), r.now()
+		if n == nil {
 			continue
 		}
 		life := r.truth.leaves(i, r.bootOf(i), r.heardByMost(i), time.Now())
 		leaving.Go(func() {
-			_ = r.cluster.Stop(i)
+			r.work.entities.stopped(n, began, r.cluster.Stop(i))
 			if r.truth.left(i, life, time.Now()) {
 				r.trace.note("left", r.cluster.Member(i).Name, "")
 			}

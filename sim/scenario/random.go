@@ -14,8 +14,12 @@ import (
 // any kind. All invariants should hold in it. Every lasting fault ends before the script does,
 // except that in one scenario of three a node crashes for good. In every sixth, a fault lasts
 // until gossip has forgotten whom it cuts off. Every thirtieth is of another kind: most of a larger
-// mesh dies, and a cut between the others must heal in time.
+// mesh dies, and a cut between the others must heal in time. Every fourth has entities, whose
+// handoffs coincide with faults, and ends with a rolling restart.
 func Random(seed uint64) *Scenario {
+	if seed%entitiesEvery == 0 {
+		return randomEntities(seed)
+	}
 	if seed%ghostsEvery == ghostsAt {
 		return randomGhosts(seed)
 	}

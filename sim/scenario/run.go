@@ -163,8 +163,11 @@ func (r *run) play(ctx context.Context) error {
 	if err := r.joinAll(ctx); err != nil {
 		return err
 	}
-	r.start = time.Now()
 	r.joinS = r.now().Seconds()
+	if r.work.entities != nil {
+		r.work.entities.populate()
+	}
+	r.start = time.Now()
 	r.truth.end(nil, false, r.start)
 	r.trace.note("joined", "", "")
 
@@ -180,6 +183,9 @@ func (r *run) play(ctx context.Context) error {
 	callers.Wait()
 	if left := r.work.await(); left > 0 {
 		r.check.broke(InvDeadline, "%d calls had not ended a second after their deadline", left)
+	}
+	if r.work.entities != nil {
+		r.work.entities.audit(ctx)
 	}
 	r.series.stop()
 	r.virtual = r.now()

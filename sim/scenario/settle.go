@@ -13,18 +13,20 @@ import (
 
 // bound returns how long after the last fault all nodes must agree: the time to detect a death,
 // plus the time for several attempts to rejoin.
-func (r *run) bound() time.Duration {
-	if c := r.scenario.Expect.Converge; c > 0 {
+func (r *run) bound() time.Duration { return r.scenario.bound(r.cluster.Len()) }
+
+func (s *Scenario) bound(nodes int) time.Duration {
+	if c := s.Expect.Converge; c > 0 {
 		return c.D()
 	}
 	rejoin := 15 * time.Second
-	switch r.scenario.Profile {
+	switch s.Profile {
 	case membership.WAN:
 		rejoin = time.Minute
 	case membership.Local:
 		rejoin = 2 * time.Second
 	}
-	return r.scenario.Profile.DetectionTime(r.cluster.Len()) + 6*rejoin
+	return s.Profile.DetectionTime(nodes) + 6*rejoin
 }
 
 // settle waits until all nodes agree or the bound has passed. So even after a short script, the run

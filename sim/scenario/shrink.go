@@ -137,10 +137,13 @@ func shrinkSteps() []shrinkStep {
 	}
 }
 
-// dropLoad removes the workload, and reports whether there was one.
+// dropLoad removes the calls, and reports whether there were any. Entities stay, with their first
+// write.
 func dropLoad(s *Scenario) bool {
 	had := s.Workload.Rate > 0
-	s.Workload = Workload{}
+	if s.Workload.Rate = 0; !s.Workload.Entities {
+		s.Workload = Workload{}
+	}
 	return had
 }
 

@@ -82,6 +82,9 @@ type Workload struct {
 	// Clients is the number of extra nodes that make the calls and own nothing. 0 means that the
 	// nodes themselves make them.
 	Clients int `yaml:"clients,omitempty"`
+	// Entities makes each key an in-memory entity that records its writes. Every entity gets one
+	// write before the script starts. It cannot be combined with Scenario.Services.
+	Entities bool `yaml:"entities,omitempty"`
 	// Keys are the keys of the calls.
 	Keys Keys `yaml:"keys,omitempty"`
 	// Writes is the fraction of calls that are not idempotent, 0 to 1.

@@ -36,6 +36,7 @@ workload:
   rate: 200              # calls a second, by all together
   writes: 0.3            # the part that must not be executed twice
   # clients: 2           # nodes that own nothing make the calls; 0: the nodes do
+  # entities: true       # each key is an in-memory entity, which must keep its writes
   # timeout: 2s
   # work: uniform 1ms 5ms            # of a handler
   # keys: {count: 1000, distribution: zipf, skew: 1.1}

@@ -34,6 +34,7 @@ type workload struct {
 	run      *run
 	spec     Workload
 	services []*service
+	entities *entities  // nil unless spec.Entities is set
 	rnd      *rand.Rand // used only by the dispatcher
 	zipf     *rand.Zipf
 
@@ -61,6 +62,10 @@ func newWorkload(r *run) *workload {
 		writes: map[uint64]executed{}, byCode: map[string]int{},
 	}
 	w.services, _ = r.scenario.resolveServices() // Validate has checked them
+	if w.spec.Entities {
+		w.entities = newEntities(r)
+		w.services[0].read, w.services[0].write = w.entities.read.RPC(), w.entities.write.RPC()
+	}
 	if w.spec.Timeout == 0 {
 		w.spec.Timeout = Duration(defaultTimeout)
 	}
@@ -78,15 +83,14 @@ func newWorkload(r *run) *workload {
 
 // serve registers the methods on a node.
 func (w *workload) serve(i int, n *node.Node) {
+	if w.entities != nil {
+		w.entities.serve(n)
+		return
+	}
 	handle := func(writes bool) func(context.Context, *workRequest) (*workReply, error) {
 		return func(ctx context.Context, req *workRequest) (*workReply, error) {
 			w.execute(ctx, i, n, req, writes)
-			if !w.spec.Work.IsZero() {
-				if !sleep(ctx, w.spec.Work.Draw(mix(w.run.scenario.Seed^req.ID))) {
-					return nil, ctx.Err()
-				}
-			}
-			return &workReply{Node: n.Name()}, nil
+			return w.reply(ctx, n, req)
 		}
 	}
 	for _, s := range w.services {
@@ -95,6 +99,14 @@ func (w *workload) serve(i int, n *node.Node) {
 			s.write.Handle(n, handle(true))
 		}
 	}
+}
+
+// reply takes as long as the scenario's handlers do, and returns the reply.
+func (w *workload) reply(ctx context.Context, n *node.Node, req *workRequest) (*workReply, error) {
+	if !w.spec.Work.IsZero() && !sleep(ctx, w.spec.Work.Draw(mix(w.run.scenario.Seed^req.ID))) {
+		return nil, ctx.Err()
+	}
+	return &workReply{Node: n.Name()}, nil
 }
 
 // execute checks one execution of a call.
@@ -106,9 +118,13 @@ func (w *workload) execute(ctx context.Context, i int, n *node.Node, req *workRe
 		w.standIns++
 		w.mu.Unlock()
 	}
-	if !writes {
-		return
+	if writes {
+		w.checkOnce(n, info, req)
 	}
+}
+
+// checkOnce records the execution of a write, and checks that it is the first.
+func (w *workload) checkOnce(n *node.Node, info *rpc.Info, req *workRequest) {
 	w.mu.Lock()
 	first, twice := w.writes[req.ID]
 	if !twice {
@@ -117,6 +133,12 @@ func (w *workload) execute(ctx context.Context, i int, n *node.Node, req *workRe
 	w.mu.Unlock()
 	w.run.check.check(InvOnce, !twice, "write %d of key %q ran on %s at %v, and on %s again (attempt %d)",
 		req.ID, req.Key, first.node, first.at, n.Name(), info.Attempt)
+}
+
+func (w *workload) executionOf(id uint64) executed {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.writes[id]
 }
 
 // dispatch makes calls at the rate of the scenario until ctx ends.
@@ -133,7 +155,7 @@ func (w *workload) dispatch(ctx context.Context) {
 			return
 		}
 		from, n := w.run.caller(w.rnd)
-		key := "key-" + strconv.FormatUint(w.key(), 10)
+		key := keyName(w.key())
 		writes := w.rnd.Float64() < w.spec.Writes
 		to := w.services[0]
 		if len(w.services) > 1 {
@@ -163,6 +185,8 @@ func (w *workload) begin(idle chan func(), call func()) {
 	}
 }
 
+func keyName(k uint64) string { return "key-" + strconv.FormatUint(k, 10) }
+
 func (w *workload) key() uint64 {
 	if w.zipf != nil {
 		return w.zipf.Uint64()
@@ -182,6 +206,8 @@ func (w *workload) call(from int, n *node.Node, to *service, req *workRequest, w
 	code := "OK"
 	if err != nil {
 		code = rpc.AsError(err).Code.String()
+	} else if writes && w.entities != nil {
+		w.entities.acknowledged(req)
 	}
 	if w.run.truth.stopped(from, took+time.Second, time.Now()) {
 		w.lost() // the time and outcome seen by a killed or frozen process say nothing

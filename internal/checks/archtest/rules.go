@@ -168,7 +168,7 @@ func housePackages() map[string]Row {
 			Internal: []string{"node", "rpc", "internal/dispatch", "internal/execution", "internal/metrics", "internal/repeats"},
 			External: []string{zerolog},
 			Forbid:   []string{"net", "net/http/...", "net/rpc/...", "crypto/tls", "os/exec", "os/signal"},
-			Tests:    []string{"sim", "membership", "router", "internal/simulation/faultinject"},
+			Tests:    []string{"sim", "membership", "router"},
 		},
 		"entity/durable": {Internal: []string{"entity", "outbox", "rpc"}, Tests: []string{"node", "membership"}},
 		"gateway": {
@@ -229,7 +229,7 @@ func housePackages() map[string]Row {
 			Tests:    []string{"node", "rpc"},
 		},
 		"sim/scenario": {
-			Internal: []string{"internal/pause", "sim", "node", "rpc", "router", "membership", "internal/simulation/faultinject", "internal/simulation/simtime"},
+			Internal: []string{"internal/pause", "sim", "entity", "node", "rpc", "router", "membership", "internal/simulation/faultinject", "internal/simulation/simtime"},
 			External: []string{yaml, zerolog},
 			Forbid:   []string{"net", "net/http/...", "net/rpc/...", "crypto/tls", "os/exec"},
 		},
