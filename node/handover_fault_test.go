@@ -72,25 +72,25 @@ func TestFailedExportsAndImportsAreRetried(t *testing.T) {
 }
 
 func TestStopReportsStateLeftBehind(t *testing.T) {
-	for want, other := range map[string]func(*harness){
-		"its import failed": func(l *harness) {
+	for want, other := range map[string]func(*testing.T, *harness){
+		"its import failed": func(t *testing.T, l *harness) {
 			broken := new(atomic.Bool)
 			l.tallying("b", faulty("Import", broken, func() error { return errors.New("no") }))
 			wantCounts(t, l.Node("b"), 2)
 			broken.Store(true)
 		},
-		"without a handoff": func(l *harness) {
+		"without a handoff": func(t *testing.T, l *harness) {
 			countUp.Handle(l.start("b"), func(context.Context, *string) (*int, error) { return nil, nil })
 			l.Agree()
 		},
-		"": func(l *harness) { l.start("b") }, // it does not serve the service, so nothing is left behind
+		"": func(t *testing.T, l *harness) { l.start("b") }, // it does not serve the service, so nothing is left behind
 	} {
 		t.Run(want, func(t *testing.T) {
 			testcluster.Run(t, func(t *testing.T) {
 				l := newLab(t)
 				a, _ := l.tallying("a")
 				wantCounts(t, a, 1)
-				other(l)
+				other(t, l)
 				err := l.Stop("a")
 				if want == "" && err != nil || want != "" && (!errors.Is(err, ErrStateLeft) || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "wait for b")) {
 					t.Errorf("Stop returned %v; want %q", err, want)
