@@ -14,7 +14,8 @@ const abandonGrace = 500 * time.Millisecond
 
 // Drain waits until this node, which must be leaving the table, has handed off all partitions, or
 // no member is left to serve them. The error says what stays behind when ctx is done, or what was
-// exported only in part.
+// exported only in part. If the last other member is declared dead meanwhile, Drain waits for its
+// return: the transfer itself may have starved its probes.
 //
 // What stays behind is lost. So Drain interrupts in-flight calls after half of the time at the
 // latest. At the deadline, if there is a State.Interrupt, it exports their partitions while they
@@ -54,7 +55,7 @@ func (d *Driver) drainResult(late bool) (progress <-chan struct{}, err error) {
 	holds := slices.ContainsFunc(d.machine.partitions, func(s partition) bool { return s.phase != absent && s.phase != dropping })
 	busy := holds || slices.ContainsFunc(d.machine.partitions, func(s partition) bool { return s.phase == dropping })
 	switch {
-	case holds && d.table.Len() == 0:
+	case holds && d.table.Len() == 0 && d.deadOwner == "":
 		d.cfg.Log.Warn().Msg("no other member serves the service; its state is discarded")
 		return nil, nil
 	case busy && !late:
@@ -62,6 +63,8 @@ func (d *Driver) drainResult(late bool) (progress <-chan struct{}, err error) {
 			d.progress = make(chan struct{})
 		}
 		return d.progress, nil
+	case holds && d.deadOwner != "":
+		return nil, fmt.Errorf("%s: its last other member, %s, was declared dead during the handoff", d.cfg.Service, d.deadOwner)
 	case holds:
 		return nil, fmt.Errorf("%s: %s", d.cfg.Service, describe(d.waitsLocked()))
 	case d.partial != nil:

@@ -97,7 +97,9 @@ type Driver struct {
 	orphans  map[uint32]string  // missing partitions whose owner was declared dead, with its name
 	failures map[string]error   // the latest one with each peer, and of this node's own imports
 	partial  error              // the latest ErrPartialExport since this node left the table
-	paced    time.Time          // until when the bytes sent so far use up Config.Rate
+	// deadOwner is the member whose death has emptied the table, if any. It may still be alive.
+	deadOwner string
+	paced     time.Time // until when the bytes sent so far use up Config.Rate
 }
 
 // New returns a driver whose gate is closed. It works until ctx is done.
@@ -164,6 +166,12 @@ func (d *Driver) refresh() <-chan struct{} {
 				d.orphans[p] = member.Name
 			}
 		}
+		if d.table.Has(member.Name) { // a member that leaves gives up its keys first
+			d.deadOwner = member.Name
+		}
+	}
+	if c.Table.Len() > 0 {
+		d.deadOwner = ""
 	}
 	for _, q := range d.queues { // the machine may have another receiver for them now
 		d.flushLocked(q)
