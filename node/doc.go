@@ -28,18 +28,16 @@
 // # Who executes a keyed call
 //
 // A node executes a keyed call if it owns the key by its own table at that moment. A next owner
-// does so in three cases only:
+// does so in two cases only:
 //
 //   - The caller and the next owner both found every earlier owner silent just now.
 //   - The method lets calls spill over from an overloaded owner.
-//   - The owner has taken the service down.
 //
 // docs/ownership.md has the details.
 //
 // Gossip provides no mutual exclusion. While the network is partitioned, both sides may serve the
 // same key. While the members change, two nodes may disagree for a moment.
 //
-// All serving members own keys, whatever methods they have. So register a method that is called by
-// key on each of them. A member without it must take its service down with SetServiceServing, or be
-// an Observer. Otherwise calls for its keys fail with Unimplemented.
+// The keys of a service belong to the members that serve it. To move in-memory state with its keys,
+// use Node.HandOver.
 package node

@@ -11,7 +11,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// A hook that panics or ends its goroutine is still told of the next change, and holds nothing up.
+// A hook that panics or ends its goroutine is still told of the next change.
 func TestHooksThatDoNotReturn(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"panic", "exit"} {
