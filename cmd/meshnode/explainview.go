@@ -137,7 +137,7 @@ func explainNote(m *node.ExplainReply) string {
 		notes = append(notes, "not ready: "+report.OneLine(m.Why))
 	}
 	if m.Held {
-		notes = append(notes, "holds the key up: a hook fetches its state")
+		notes = append(notes, "calls wait for the handoff of the key")
 	}
 	for _, o := range m.Owners {
 		if o.Passed {

@@ -13,7 +13,7 @@ import (
 var update = flag.Bool("update", false, "write the fields and the last table of docs/logs.md anew")
 
 // logged are the packages whose lines docs/logs.md lists.
-var logged = []string{"node", "membership", "outbox", "entity/...", "gateway", "transport", "telemetry", "internal/mesh", "internal/codec/mprpc", "cmd/meshnode/..."}
+var logged = []string{"node/...", "membership", "outbox", "entity/...", "gateway", "transport", "telemetry", "internal/mesh", "internal/codec/mprpc", "cmd/meshnode/..."}
 
 // otherLines is the heading above the table of the lines that need no explanation.
 const otherLines = "## All other lines"

@@ -1,0 +1,150 @@
+package entity_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/simulation/simnet"
+	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// splitKeys is how many entities a split test uses, so that each node owns some.
+const splitKeys = 20
+
+// splitAndHeal runs a script on two nodes that are partitioned from each other, and heals the
+// partition. A step such as "a+3" adds to all entities at one node, and "a?" reads them. Steps are
+// the given time apart.
+func (l *lab) splitAndHeal(t *testing.T, script string, pause time.Duration) (a, b *node.Node) {
+	l.acts["read"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) { return fmt.Sprint(a.Balance), nil }
+	a, b = l.start("a"), l.start("b")
+	l.Agree()
+	l.Cut("a", "b")
+	l.Agree(a)
+	l.Agree(b)
+	for step := range strings.FieldsSeq(script) {
+		n, amount := l.Node(step[:1]), 0
+		_, _ = fmt.Sscan(step[1:], &amount)
+		for key := range splitKeys {
+			if amount == 0 {
+				l.does(t, n, fmt.Sprint(key), "read")
+			} else {
+				l.adds(n, fmt.Sprint(key), amount)
+			}
+		}
+		<-time.After(pause)
+	}
+	l.Heal()
+	l.Agree()
+	return a, b
+}
+
+// awaitMerged waits until no handoff is pending. Before that, an owner serves its own copy.
+func awaitMerged(t *testing.T, nodes ...*node.Node) {
+	t.Helper()
+	testkit.Eventually(t, patience, "the copies are merged", func() bool {
+		return !slices.ContainsFunc(nodes, func(n *node.Node) bool {
+			ring, err := node.Ring.Call(t.Context(), n, &node.RingRequest{}, rpc.Peer(n.Name()))
+			return err != nil || len(ring.Waiting) > 0
+		})
+	})
+}
+
+func TestMergeKeepsTheLatestWrite(t *testing.T) {
+	for _, test := range []struct {
+		script             string
+		balance, conflicts int
+	}{
+		{"a+1", 1, 0},
+		{"b+1", 1, 0},
+		{"a+1 b?", 1, 0},
+		{"b? a+1 b?", 1, 0},
+		{"a+1 b+2", 2, splitKeys},
+		{"b+2 a+1", 1, splitKeys},
+		{"a+1 b+2 a? a?", 2, splitKeys},
+		{"a+1 b+2 a+4 b?", 5, splitKeys},
+	} {
+		t.Run(test.script, func(t *testing.T) {
+			testcluster.Run(t, func(t *testing.T) {
+				l := newLab(t)
+				a, b := l.splitAndHeal(t, test.script, 3*time.Second)
+				awaitMerged(t, a, b)
+				for key := range splitKeys {
+					l.wants(t, a, fmt.Sprint(key), test.balance)
+				}
+				counted := a.Stats()["merge_conflicts"] + b.Stats()["merge_conflicts"]
+				if logged := strings.Count(l.log.String(), "merge conflict:"); int(counted) != test.conflicts || logged != test.conflicts {
+					t.Errorf("%d conflicts were counted and %d logged; want %d", counted, logged, test.conflicts)
+				}
+			})
+		})
+	}
+}
+
+func TestMergeFunctionThatPanicsIsRetried(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		var calls atomic.Int64
+		l := newLab(t, entity.Merge(func(_ string, newer, older *Account) *Account {
+			newer.Balance += older.Balance
+			if calls.Add(1)%7 == 1 {
+				panic("a bug")
+			}
+			return nil
+		}))
+		a, b := l.splitAndHeal(t, "a+1 b+2", time.Second)
+		awaitMerged(t, a, b)
+		for key := range splitKeys {
+			l.wants(t, b, fmt.Sprint(key), 3)
+		}
+	})
+}
+
+func TestMergeOfStoredEntitiesReloadsThem(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t, noConflicts(t))
+		l.store = new(entity.Memory)
+		a, b := l.splitAndHeal(t, "a+1 b+2", time.Second)
+		awaitMerged(t, a, b)
+		for key := range splitKeys {
+			l.wants(t, a, fmt.Sprint(key), 3)
+		}
+	})
+}
+
+// The receiver imports the entity, but is declared dead before its ack arrives. Both nodes then
+// hold the same version, and a write to either descends from it.
+func TestMergeOfACopyWithItsDescendantIsNoConflict(t *testing.T) {
+	for _, writer := range []string{"a", "b"} {
+		testcluster.Run(t, func(t *testing.T) {
+			l := newLab(t, noConflicts(t))
+			l.partitions = 1 << 4
+			a, b := l.start("a"), l.start("b")
+			l.Agree()
+			key := l.funded(t, a, 1)[0]
+			l.Shape("b", "a", func(link *testcluster.Link) { link.Latency = simnet.Constant(100 * time.Millisecond) })
+			a.SetServing(false)
+			testkit.Eventually(t, patience, "b has imported it", func() bool { return len(l.active(b)) == 1 })
+			l.Cut("a", "b")
+			a.SetServing(true)
+			l.Agree(a)
+			l.Agree(b)
+			if len(l.active(a)) == 0 {
+				t.Fatal("the ack has arrived")
+			}
+			l.adds(l.Node(writer), key, 1)
+			l.Heal()
+			l.Agree()
+			awaitMerged(t, a, b)
+			if got := l.adds(a, key, 0); got != 6 {
+				t.Errorf("the balance is %d after a write at %s; want 6", got, writer)
+			}
+		})
+	}
+}
