@@ -10,7 +10,6 @@ import (
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/simulation/simnet"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -128,7 +127,7 @@ func TestMergeOfACopyWithItsDescendantIsNoConflict(t *testing.T) {
 			a, b := l.start("a"), l.start("b")
 			l.Agree()
 			key := l.funded(t, a, 1)[0]
-			l.Shape("b", "a", func(link *testcluster.Link) { link.Latency = simnet.Constant(100 * time.Millisecond) })
+			l.Shape("b", "a", func(link *testcluster.Link) { link.NoStreams = true })
 			a.SetServing(false)
 			testkit.Eventually(t, patience, "b has imported it", func() bool { return len(l.active(b)) == 1 })
 			l.Cut("a", "b")
