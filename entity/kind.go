@@ -86,7 +86,7 @@ func New[S any](name string, opts ...Option) Kind[S] {
 		},
 	}
 	k.freshSum = sync.OnceValue(func() uint64 {
-		state, _ := k.encodeGuarded(k.fresh())
+		state, _ := k.encodeGuarded(nil, k.fresh())
 		return sum(state)
 	})
 	for _, o := range opts {

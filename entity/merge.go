@@ -62,7 +62,7 @@ func (p *population) noteCall(e *entity) {
 	if w.called == 0 {
 		w.deadline = max(w.deadline, second+1)
 	} else if second >= w.deadline {
-		state, _ := p.encodeGuarded(e.state) // a state that cannot be encoded counts as changed
+		state, _ := p.encodeGuarded(nil, e.state) // a state that cannot be encoded counts as changed
 		p.noteState(e, state)
 		w.deadline = second + 1 + uint32(len(state)/checkRate)
 	}
@@ -117,7 +117,7 @@ func (p *population) merge(a *node.Arrival, theirs []moved) error {
 		var own moved
 		if e := at.all[other.Key]; e != nil {
 			var err error
-			if own, err = p.snapshot(e); err != nil { // it cannot be passed to Merge, so it stays
+			if own, err = p.snapshot(e, nil); err != nil { // it cannot be passed to Merge, so it stays
 				if other.Written != 0 {
 					conflicts = append(conflicts, other.Key)
 				}
@@ -169,7 +169,7 @@ func (p *population) resolveConflict(own, other moved) (m moved, err error) {
 	newState, newErr := p.decode(newer.State)
 	oldState, oldErr := p.decode(older.State)
 	if newErr == nil && oldErr == nil {
-		m.State, err = p.encodeGuarded(p.resolve(m.Key, newState, oldState))
+		m.State, err = p.encodeGuarded(nil, p.resolve(m.Key, newState, oldState))
 	}
 	return m, err
 }

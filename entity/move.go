@@ -1,36 +1,15 @@
 package entity
 
 import (
-	"bufio"
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
-	"time"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
-
-// moved is an entity on its way to another node. What is sent for a partition is a sequence of
-// these, each behind its length as a varint.
-type moved struct {
-	Key     string       `msgpack:"k"`
-	State   []byte       `msgpack:"s"`
-	Version uint64       `msgpack:"v,omitempty"`
-	Timers  []movedTimer `msgpack:"t,omitempty"`
-	Written stamp        `msgpack:"w,omitempty"`
-	Base    stamp        `msgpack:"b,omitempty"`
-}
-
-type movedTimer struct {
-	ID     string    `msgpack:"i"`
-	Method string    `msgpack:"m"`
-	Body   []byte    `msgpack:"b"`
-	Due    time.Time `msgpack:"d"`
-}
 
 // lostMarker begins an encoded state that stands for one that could not be encoded. The reason
 // follows. MessagePack never uses this byte, so the entity's calls fail until it is deleted.
@@ -48,8 +27,8 @@ func (p *population) export(partition uint32, w io.Writer) (partial error) {
 	}
 	at.mu.Lock()
 	defer at.mu.Unlock()
-	var one []byte
-	var size [binary.MaxVarintLen64]byte
+	scratch := make([]byte, 256)
+	state, record := scratch[:0:128], scratch[128:]
 	for _, e := range at.all {
 		if e.busy != nil {
 			select {
@@ -60,30 +39,28 @@ func (p *population) export(partition uint32, w io.Writer) (partial error) {
 				return errBusy
 			}
 		}
-		m, err := p.snapshot(e)
+		m, err := p.snapshot(e, state[:0])
 		if err != nil {
 			partial = errors.Join(partial, fmt.Errorf("%w: %s %.128q: %v", node.ErrPartialExport, p.name, e.key, err))
 			m.State = fmt.Appendf([]byte{lostMarker}, "node %s could not encode it: %v", p.host.node.Name(), err)
 		}
-		if one, err = rpc.Encode(one[:0], &m); err != nil {
+		if record, err = m.appendTo(record[:0]); err != nil {
 			return err
 		}
-		if _, err := w.Write(binary.AppendUvarint(size[:0], uint64(len(one)))); err != nil {
-			return err
-		}
-		if _, err := w.Write(one); err != nil {
+		if _, err := w.Write(record); err != nil {
 			return err
 		}
 	}
 	return partial
 }
 
-// snapshot returns an idle entity as it travels. After an error, only its State is missing.
-func (p *population) snapshot(e *entity) (m moved, err error) {
+// snapshot returns an idle entity as it travels. After an error, only its State is missing. The
+// State may use buf.
+func (p *population) snapshot(e *entity, buf []byte) (m moved, err error) {
 	p.dropDoubtful(e)
 	m = moved{Key: e.key, State: e.raw, Version: e.version, Timers: e.timers.moved()}
 	if e.state != nil {
-		m.State, err = p.encodeGuarded(e.state)
+		m.State, err = p.encodeGuarded(buf, e.state)
 		if p.store != nil && err != nil { // the store has it
 			m.State, err = nil, nil
 		}
@@ -94,14 +71,14 @@ func (p *population) snapshot(e *entity) (m moved, err error) {
 	return m, err
 }
 
-// encodeGuarded encodes a state. The error names the path of the field that cannot be encoded.
-func (k *kind) encodeGuarded(state any) (b []byte, err error) {
+// encodeGuarded appends a state to buf. The error names the field that cannot be encoded.
+func (k *kind) encodeGuarded(buf []byte, state any) ([]byte, error) {
 	if !k.own() {
-		return rpc.EncodeSorted(nil, state)
+		return rpc.EncodeSorted(buf, state)
 	}
-	var encoded []byte // b must not escape on the path above
-	err = k.guard(func() (err error) {
-		encoded, err = rpc.EncodeSorted(nil, state)
+	var encoded []byte
+	err := k.guard(func() (err error) {
+		encoded, err = rpc.EncodeSorted(buf, state)
 		return err
 	})
 	return encoded, err
@@ -148,7 +125,7 @@ func (p *population) take(a *node.Arrival) error {
 		}
 		return nil
 	}
-	all, err := p.read(a.State)
+	all, err := p.read(a.State, make([]moved, 0, 16))
 	switch {
 	case err != nil:
 		return err
@@ -160,6 +137,9 @@ func (p *population) take(a *node.Arrival) error {
 	at := p.part(a.Partition)
 	at.mu.Lock()
 	defer at.mu.Unlock()
+	if at.all == nil {
+		at.all = make(map[string]*entity, len(all))
+	}
 	for i := range all {
 		p.installLocked(at, &all[i])
 	}
@@ -181,29 +161,18 @@ func (p *population) installLocked(at *part, m *moved) {
 	e.timers.start(p, e.key)
 }
 
-// read returns the entities that export has written.
-func (p *population) read(r io.Reader) (all []moved, err error) {
-	in, direct := r.(io.ByteReader)
-	if !direct {
-		buffered := bufio.NewReader(r)
-		r, in = buffered, buffered
+// read appends the entities that export has written to all.
+func (p *population) read(state io.Reader, all []moved) ([]moved, error) {
+	var buf bytes.Buffer
+	if _, err := io.Copy(&buf, state); err != nil {
+		return nil, err
 	}
-	var buf bytes.Buffer // grows only as bytes arrive
-	for {
-		size, err := binary.ReadUvarint(in)
-		if err == io.EOF {
-			return all, nil
-		}
-		if buf.Reset(); err == nil {
-			_, err = io.CopyN(&buf, r, int64(min(size, rpc.MaxBody)))
-		}
-		if all = append(all, moved{}); err == nil {
-			err = rpc.Decode(buf.Bytes(), &all[len(all)-1])
-		}
-		if err != nil {
-			return nil, fmt.Errorf("entity %d of %s in the partition: %w", len(all), p.name, err)
+	for r := (recordReader{rest: buf.Bytes()}); len(r.rest) > 0; {
+		if all = append(all, r.next()); r.err != nil {
+			return nil, fmt.Errorf("entity %d of %s in the partition: %w", len(all), p.name, r.err)
 		}
 	}
+	return all, nil
 }
 
 // drop deletes a partition, because another node has it.

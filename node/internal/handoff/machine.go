@@ -152,8 +152,10 @@ func (m *machine) noteDeparted(member Process) {
 
 func (m *machine) retryAll() {
 	for p := range m.partitions {
-		m.partitions[p].backoff = false
-		m.advance(uint32(p))
+		s := &m.partitions[p]
+		if s.backoff = false; s.phase != absent || s.candidate || m.owns(uint32(p)) {
+			m.advance(uint32(p))
+		}
 	}
 }
 
