@@ -99,6 +99,7 @@ type Driver struct {
 	partial  error              // the latest ErrPartialExport since this node left the table
 	// deadOwner is the member whose death has emptied the table, if any. It may still be alive.
 	deadOwner string
+	received  time.Time // when a copy was last imported
 	paced     time.Time // until when the bytes sent so far use up Config.Rate
 }
 
@@ -253,9 +254,21 @@ func (d *Driver) startLocked(a action) {
 		d.queryLocked(a.to, a.query)
 	case sendAnswer: // the handler of the query returns it
 	case setTimer:
-		time.AfterFunc(d.retry, func() { d.step(timerFired{}) })
+		time.AfterFunc(d.retry, d.fireTimer)
 		d.retry = min(2*d.retry, maxRetry)
 	}
+}
+
+// fireTimer postpones the machine's timer while copies keep arriving. The missing partitions are then
+// probably on their way, and asking all members for them would slow the transfers down.
+func (d *Driver) fireTimer() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if wait := minRetry - time.Since(d.received); wait > 0 {
+		time.AfterFunc(wait, d.fireTimer)
+		return
+	}
+	d.stepLocked(timerFired{})
 }
 
 // sealLocked tells the machine if a closing partition has no calls in flight. If it still has
@@ -308,6 +321,7 @@ func (d *Driver) importLocked(a importCopy) {
 			d.failures[cmp.Or(a.peer.Name, d.cfg.Self.Name)] = fmt.Errorf("import of partition %d: %w", a.partition, err)
 		case state != nil:
 			d.cfg.Count(Received)
+			d.received = time.Now()
 		case orphan:
 			d.cfg.Count(Lost)
 			d.cfg.Log.Error().Uint32("partition", a.partition).Str("member", owner).Msg("a partition opens without its state, because its owner was declared dead")
