@@ -16,7 +16,7 @@ type info struct {
 	keyed     bool
 	partition uint32
 	takeover  mesh.Takeover  // how a node that is not the owner serves it
-	pass      handoff.Permit // through the gate of a service whose state moves
+	permit    handoff.Permit // through the gate of a service whose state moves
 	waited    time.Duration  // until this node served the partition
 }
 

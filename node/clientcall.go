@@ -41,7 +41,7 @@ type clientCall struct {
 
 // entry is how a call enters a partition of this node.
 type entry struct {
-	pass   handoff.Permit // while no handler on this node has it
+	permit handoff.Permit // while no handler on this node has it
 	waited bool           // the call has waited for a partition that this node has just gained
 }
 

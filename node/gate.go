@@ -11,7 +11,7 @@ import (
 // not open, it returns a channel that is closed when it opens.
 func (s *serving) enterPartition(v *view, service uint64, key *info) (opened <-chan struct{}) {
 	if h := s.routing.handoffOf(service); h != nil {
-		key.pass, opened = h.Gate().Enter(key.partition)
+		key.permit, opened = h.Gate().Enter(key.partition)
 	}
 	if opened != nil && s.cfg.Sim.Hooks.Planted().ServeForeign && v.of(service).table.Owner(key.partition) != s.cfg.Name {
 		return nil
@@ -30,7 +30,7 @@ func (s *serving) enterNested(ctx context.Context, service uint64, key *info) bo
 	if !ok || !served.Keyed || s.routing.handoffOf(rpc.ServiceID(rpc.ServiceOf(served.Method))) == nil {
 		return false
 	}
-	key.pass, ok = h.Gate().EnterNested(key.partition)
+	key.permit, ok = h.Gate().EnterNested(key.partition)
 	return ok
 }
 

@@ -28,7 +28,7 @@ type localCall struct {
 	serving  *serving
 	inFlight *inFlight
 	crashes  execution.CrashWatch // may be nil
-	pass     handoff.Permit       // through the gate of the call's key
+	permit   handoff.Permit       // through the gate of the call's key
 	waiter   *waiter              // whose caller waits for the answer; nil: a one-way call's does not
 	unbind   func() bool          // a one-way call from the node's end
 }
@@ -48,7 +48,7 @@ type localAnswer struct {
 // it.
 func (cc *clientCall) local(ctx context.Context, key info) (outcome, error) {
 	n, call := cc.calling, cc.call
-	cc.pass = key.pass
+	cc.permit = key.permit
 	defer cc.leave()
 	if key.keyed && n.routing.overslept(time.Now()) {
 		return unsent, rpc.Errorf(rpc.Unavailable, "node %s is not ready: %s", n.cfg.Name, whyPaused)
@@ -99,8 +99,8 @@ func (cc *clientCall) local(ctx context.Context, key info) (outcome, error) {
 
 // leave returns the pass of a call whose handler did not run.
 func (cc *clientCall) leave() {
-	cc.pass.Release()
-	cc.pass = handoff.Permit{}
+	cc.permit.Release()
+	cc.permit = handoff.Permit{}
 }
 
 // serveHere runs an admitted call.
@@ -117,7 +117,7 @@ func (cc *clientCall) serveHere(ctx context.Context, c *localCall) error {
 		return cc.over(ctx)
 	}
 	n.stats.add(LocalCalls)
-	c.pass, cc.pass = cc.pass, handoff.Permit{}
+	c.permit, cc.permit = cc.permit, handoff.Permit{}
 	before, effect := cc.reached, cc.call.Effect
 	cc.reached, cc.call.Effect = true, execution.Plain
 	if cc.call.OneWay { // no caller waits who could end it when the node stops
@@ -214,7 +214,7 @@ func (c *localCall) run() {
 		return nil, err
 	}, func(_ any, e *rpc.Error) {
 		c.Info.End()
-		c.pass.Release()
+		c.permit.Release()
 		if began {
 			watch.stop(e)
 		} else {

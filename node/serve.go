@@ -56,7 +56,7 @@ func (s *serving) ServeCall(in *mesh.Incoming) {
 	}
 	var refused *rpc.Error
 	if call.ticket, refused = s.take(h, rpc.Priority(in.Meta.Priority)); refused != nil {
-		call.key.pass.Release()
+		call.key.permit.Release()
 		s.shed(in, refused)
 		return
 	}

@@ -117,7 +117,7 @@ func (s *service) work() (any, error) {
 func (s *service) end(_ any, e *rpc.Error) {
 	n, in := s.serving, s.in
 	s.ctx.Info.End()
-	s.key.pass.Release()
+	s.key.permit.Release()
 	if s.began {
 		s.watch.stop(e)
 	} else {

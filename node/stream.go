@@ -194,8 +194,8 @@ func (cc *clientCall) localStream(ctx context.Context, key info, h *handler) err
 		context.AfterFunc(bounded, func() { p.Abort(bounded.Err()) }),
 		context.AfterFunc(n.ctx, func() { p.Cut(mesh.ErrStopped) }),
 	}
-	way := cc.pass
-	cc.pass = handoff.Permit{}
+	way := cc.permit
+	cc.permit = handoff.Permit{}
 	forget := way.OnClose(func() {
 		p.End(errStreamMoved(h.Spec.Name(), key.partition))
 		hctx.call.End(context.Canceled)
@@ -237,13 +237,13 @@ func (s *serving) serveStream(in *mesh.Incoming, h *handler, key info) {
 	stream := in.Stream()
 	stream.Accept()
 	var moved atomic.Bool
-	forget := key.pass.OnClose(func() {
+	forget := key.permit.OnClose(func() {
 		moved.Store(true)
 		ctx.call.End(context.Canceled)
 	})
 	end := func(e *rpc.Error) {
 		forget()
-		key.pass.Release()
+		key.permit.Release()
 		if moved.Load() {
 			e = errStreamMoved(h.Spec.Name(), key.partition)
 		}

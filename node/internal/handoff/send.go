@@ -16,6 +16,10 @@ const (
 	// maxBatches is how many batches are in flight to one peer, so that a large or slow partition
 	// does not delay all others.
 	maxBatches = 4
+	// For the time rampUp, one batch of firstPartitions is in flight instead. Each reply names the
+	// partitions that calls wait for, so these overtake the others.
+	rampUp          = 100 * time.Millisecond
+	firstPartitions = 32
 	// batchTime ends a batch whose exports are slow.
 	batchTime = 10 * time.Millisecond
 	// queryTimeout bounds one attempt at a query.
@@ -29,6 +33,8 @@ type sendQueue struct {
 	to      Process
 	waiting []transfer
 	workers int
+	// The current limits of the batches in flight, and of the partitions in each.
+	batches, partitions int
 }
 
 // export is a transfer with its state.
@@ -40,11 +46,21 @@ type export struct {
 func (d *Driver) enqueueLocked(t transfer) {
 	q := d.queues[t.peer]
 	if q == nil {
-		q = &sendQueue{to: t.peer}
+		q = &sendQueue{to: t.peer, batches: 1, partitions: firstPartitions}
 		d.queues[t.peer] = q
+		time.AfterFunc(rampUp, func() {
+			d.mu.Lock()
+			defer d.mu.Unlock()
+			q.batches, q.partitions = maxBatches, batchPartitions
+			d.startWorkersLocked(q)
+		})
 	}
-	if q.waiting = append(q.waiting, t); q.workers < maxBatches {
-		q.workers++
+	q.waiting = append(q.waiting, t)
+	d.startWorkersLocked(q)
+}
+
+func (d *Driver) startWorkersLocked(q *sendQueue) {
+	for ; q.workers < q.batches && len(q.waiting) > 0 && d.ctx.Err() == nil; q.workers++ {
 		d.tasks.Go(func() {
 			for d.hasWork(q) {
 				d.sendBatch(q)
@@ -127,8 +143,8 @@ func (d *Driver) exportBatch(q *sendQueue) (batch []export) {
 	var ends []int
 	began := time.Now()
 	untilReturn(func() {
-		for len(batch) < batchPartitions && buf.Len() < batchBytes && time.Since(began) < batchTime {
-			t, ok := d.dequeue(q)
+		for buf.Len() < batchBytes && time.Since(began) < batchTime {
+			t, ok := d.dequeue(q, len(batch))
 			if !ok {
 				return
 			}
@@ -156,10 +172,11 @@ func (d *Driver) exportBatch(q *sendQueue) (batch []export) {
 	return batch
 }
 
-func (d *Driver) dequeue(q *sendQueue) (t transfer, ok bool) {
+// dequeue returns the next transfer for a batch that has size of them.
+func (d *Driver) dequeue(q *sendQueue, size int) (t transfer, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if ok = len(q.waiting) > 0 && d.ctx.Err() == nil; ok {
+	if ok = len(q.waiting) > 0 && size < q.partitions && d.ctx.Err() == nil; ok {
 		t, q.waiting = q.waiting[0], q.waiting[1:]
 	}
 	return t, ok
