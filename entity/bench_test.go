@@ -4,9 +4,8 @@ import (
 	"context"
 	"fmt"
 	"runtime"
-	"strconv"
-	"strings"
 	"testing"
+	"time"
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/node"
@@ -92,7 +91,8 @@ func BenchmarkMemory(b *testing.B) {
 	runtime.KeepAlive(host)
 }
 
-// BenchmarkMove moves 10,000 entities to a node that joins, and reports how long that takes.
+// BenchmarkMove moves 10,000 entities to a node that joins, and reports how long its Stop takes to
+// hand them back.
 func BenchmarkMove(b *testing.B) {
 	l := newLab(b)
 	l.partitions = 1 << 14
@@ -100,26 +100,19 @@ func BenchmarkMove(b *testing.B) {
 	for i := range 20_000 { // half of them move
 		l.adds(stay, fmt.Sprint(i), 1)
 	}
-	moves := 0
+	var moves int
+	var took time.Duration
 	for b.Loop() {
 		moves++
 		n := l.start(fmt.Sprint("b", moves))
 		for i := range 20_000 {
 			l.adds(stay, fmt.Sprint(i), 1)
 		}
+		began := time.Now()
 		if err := n.Stop(b.Context()); err != nil {
 			b.Fatal(err)
 		}
+		took += time.Since(began)
 	}
-	var in float64
-	for line := range strings.Lines(l.log.String()) {
-		if _, took, ok := strings.Cut(line, `"took_ms":`); ok && strings.Contains(line, `"node":"b`) {
-			ms, err := strconv.ParseFloat(took[:strings.IndexByte(took, ',')], 64)
-			if err != nil {
-				b.Fatal(err)
-			}
-			in += ms
-		}
-	}
-	b.ReportMetric(in/float64(moves), "ms/move")
+	b.ReportMetric(took.Seconds()*1000/float64(moves), "ms/move")
 }
