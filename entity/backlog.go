@@ -6,9 +6,9 @@ import (
 )
 
 const (
-	// The mean duration of a method's turns covers between minSamples and maxSamples of them.
-	minSamples = 16
-	maxSamples = 64
+	// At maxSamples turns of a method, their history is reweighted to count as decayedSamples.
+	decayedSamples = 16
+	maxSamples     = 64
 	// overloadMemory is how long an entity keeps its estimates after it has shed a call, even if
 	// its mailbox empties meanwhile.
 	overloadMemory = 10 * time.Second
@@ -45,7 +45,7 @@ func (m *methodCost) mean() time.Duration {
 
 func (m *methodCost) observe(took time.Duration) {
 	if m.samples == maxSamples {
-		m.sum, m.longest, m.samples = m.mean()*minSamples, 0, minSamples+1
+		m.sum, m.longest, m.samples = m.mean()*decayedSamples, 0, decayedSamples+1
 	}
 	m.samples, m.sum, m.longest = m.samples+1, m.sum+took, max(m.longest, took)
 }

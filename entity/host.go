@@ -58,7 +58,7 @@ func (h *Host) populationOf(k *kind, store Store) *population {
 		p.checked = *k.check
 	}
 	err := h.node.HandOver(k.name, node.Handover{
-		Export: p.export, Import: p.take, Drop: p.drop, Interrupt: p.interrupt,
+		Export: p.export, Import: p.importPartition, Drop: p.drop, Interrupt: p.interrupt,
 		InterruptAfter: k.interruptAfter, Takeovers: k.takeovers || store != nil,
 	})
 	if err != nil {

@@ -28,11 +28,11 @@ type kind struct {
 	takeovers      bool
 	check          *bool // see CheckState; nil: only in sim.Test
 
-	fresh    func() any
-	decode   func([]byte) (any, error)
-	own      func() bool                            // reports whether encoding a state may call the program's own code
-	freshSum func() uint64                          // returns the hash of a new state
-	resolve  func(key string, newer, older any) any // see Merge; may be nil
+	fresh         func() any
+	decode        func([]byte) (any, error)
+	hasMarshaller func() bool                            // reports whether encoding a state may call the program's own code
+	freshSum      func() uint64                          // returns the hash of a new state
+	resolve       func(key string, newer, older any) any // see Merge; may be nil
 }
 
 // Option is a property of a kind.
@@ -56,9 +56,9 @@ func Most(entities int) Option { return func(k *kind) { k.most = entities } }
 func InterruptAfter(d time.Duration) Option { return func(k *kind) { k.interruptAfter = d } }
 
 // Takeovers lets the next owner of a key serve it as soon as its owner crashes. Otherwise calls
-// wait until the members agree on the crash (1 to 5 s). Such an entity begins without its former
-// state. If the owner was alive after all, what happened meanwhile is lost. Kinds with a Store
-// always do this, and lose no state.
+// wait until the members agree on the crash (usually 1 to 5 s). Such an entity begins without its
+// former state. If the owner was alive after all, what happened meanwhile is lost. Kinds with a
+// Store always do this, and lose no state.
 func Takeovers() Option { return func(k *kind) { k.takeovers = true } }
 
 // CheckState sets whether the state is encoded, decoded and compared after every call. If it would
@@ -78,7 +78,7 @@ func New[S any](name string, opts ...Option) Kind[S] {
 		panic("entity: " + err.Error())
 	}
 	k := &kind{
-		name: name, mailbox: DefaultMailbox, most: DefaultMost, own: spec.OwnReply,
+		name: name, mailbox: DefaultMailbox, most: DefaultMost, hasMarshaller: spec.OwnReply,
 		fresh: func() any { return new(S) },
 		decode: func(b []byte) (any, error) {
 			s := new(S)

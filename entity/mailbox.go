@@ -60,7 +60,7 @@ func (p *population) enter(call *Context, key string, queued execution.Queued) e
 	if e.backlog.work() > deadline.Sub(now) {
 		e.backlog.shedAt = now
 		at.mu.Unlock()
-		return p.errShed(key)
+		return p.recordShed(key)
 	}
 	w := &waiting{turn: make(chan struct{}), call: call, cost: e.backlog.costOf(call.about.Method), arrived: now, deadline: deadline}
 	e.pushLocked(w)
@@ -88,8 +88,8 @@ func (p *population) await(call *Context, w *waiting, running *Context) error {
 		}
 		err := call.Err()
 		at.mu.Lock()
-		turn, moved, shed := e.busy == call, w.call == nil, w.shed
-		inMailbox := !turn && !moved && !shed
+		hasTurn, moved, shed := e.busy == call, w.call == nil, w.shed
+		inMailbox := !hasTurn && !moved && !shed
 		if inMailbox && err == nil && e.busy != running { // the suspected turn has completed
 			at.mu.Unlock()
 			continue
@@ -105,17 +105,17 @@ func (p *population) await(call *Context, w *waiting, running *Context) error {
 		case moved:
 			call.about.SetRefused()
 			return p.errMoved(e.key)
-		case err == nil && turn:
+		case err == nil && hasTurn:
 			return nil
 		case err == nil && shed:
-			return p.errShed(e.key)
+			return p.recordShed(e.key)
 		case err == nil:
 			return cycle
-		case turn: // it came together with the error
+		case hasTurn: // it came together with the error
 			p.leave(at, e)
 		}
 		if expired {
-			_ = p.errShed(e.key)
+			_ = p.recordShed(e.key)
 		}
 		return err
 	}
@@ -128,8 +128,8 @@ func (p *population) refuse(key string, err *rpc.Error) error {
 	return err
 }
 
-// errShed counts and logs a call that gets no turn before its deadline, and returns its error.
-func (p *population) errShed(key string) error {
+// recordShed counts and logs a call that gets no turn before its deadline, and returns its error.
+func (p *population) recordShed(key string) error {
 	err := rpc.Errorf(rpc.ResourceExhausted, "%s %.128q is overloaded: the call would not complete before its deadline", p.name, key).After(retryAfter)
 	p.shed.Add(1)
 	p.logOverload(key, err)

@@ -43,28 +43,28 @@ const stampTick = 1 << 16
 // if that was not done for a while, and attributes a difference to the previous call.
 //
 // Invariant: entity.saved is the hash of the state as of last. Any later change was made by a call
-// that began between checked and checked + interval.
+// that began before the second nextCheck.
 type writes struct {
-	last     stamp
-	base     stamp         // of the latest version before last that another node may have too
-	called   time.Duration // when the latest call began, since population.began; 0: none since last
-	deadline uint32        // the second, as in entity.used, from which a call compares the hash
-	shared   bool          // another node may have the version last
+	last      stamp
+	base      stamp         // of the latest version before last that another node may have too
+	called    time.Duration // when the latest call began, since population.began; 0: none since last
+	nextCheck uint32        // the second, as in entity.used, from which a call compares the hash
+	shared    bool          // another node may have the version last
 }
 
 // checkRate is how many bytes of an entity's state are hashed per second, at most.
-const checkRate = 1 << 10
+const checkRate = 16 << 10
 
 // noteCall runs before the handler of an entity without a store.
 func (p *population) noteCall(e *entity) {
 	w, now := &e.writes, time.Since(p.began)+1
 	second := uint32(now / time.Second)
 	if w.called == 0 {
-		w.deadline = max(w.deadline, second+1)
-	} else if second >= w.deadline {
+		w.nextCheck = max(w.nextCheck, second+1)
+	} else if second >= w.nextCheck {
 		state, _ := p.encodeGuarded(nil, e.state) // a state that cannot be encoded counts as changed
 		p.noteState(e, state)
-		w.deadline = second + 1 + uint32(len(state)/checkRate)
+		w.nextCheck = second + 1 + uint32(len(state)/checkRate)
 	}
 	w.called = now
 }
@@ -97,8 +97,8 @@ func (p *population) stampAfter(before stamp, at time.Time) stamp {
 	return max(stamp(at.UnixNano()), before+stampTick)&^(stampTick-1) | p.stampID
 }
 
-// merge merges the entities of another node's copy into a partition. It changes nothing if it
-// fails.
+// merge merges the entities of another node's copy into a partition. If it fails, it installs
+// nothing, but may have evicted states that a store has.
 func (p *population) merge(a *node.Arrival, theirs []moved) error {
 	at := p.part(a.Partition)
 	at.mu.Lock()
@@ -117,7 +117,7 @@ func (p *population) merge(a *node.Arrival, theirs []moved) error {
 		var own moved
 		if e := at.all[other.Key]; e != nil {
 			var err error
-			if own, err = p.snapshot(e, nil); err != nil { // it cannot be passed to Merge, so it stays
+			if own, err = p.prepareRecord(e, nil); err != nil { // it cannot be passed to Merge, so it stays
 				if other.Written != 0 {
 					conflicts = append(conflicts, other.Key)
 				}
@@ -128,7 +128,8 @@ func (p *population) merge(a *node.Arrival, theirs []moved) error {
 		case p.store != nil:
 			install = append(install, moved{Key: other.Key, Timers: joinTimers(own.Timers, other.Timers)})
 		case other.Written == 0 || other.Written == own.Written || other.Written == own.Base:
-		case own.Written == 0 || own.Written == other.Base:
+			// The other copy is unchanged, equal or an ancestor.
+		case own.Written == 0 || own.Written == other.Base: // this copy is unchanged or an ancestor
 			install = append(install, other)
 		default:
 			resolved, err := p.resolveConflict(own, other)

@@ -1,6 +1,7 @@
 package entity_test
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -117,17 +118,32 @@ func TestMergeOfStoredEntitiesReloadsThem(t *testing.T) {
 	})
 }
 
+// lostReply is a stream whose replies do not arrive.
+type lostReply struct{ rpc.RawStream }
+
+func (s lostReply) Recv() ([]byte, error) {
+	_, _ = s.RawStream.Recv()
+	return nil, rpc.Errorf(rpc.Unavailable, "the reply is lost")
+}
+
 // The receiver imports the entity, but is declared dead before its ack arrives. Both nodes then
 // hold the same version, and a write to either descends from it.
 func TestMergeOfACopyWithItsDescendantIsNoConflict(t *testing.T) {
 	for _, writer := range []string{"a", "b"} {
 		testcluster.Run(t, func(t *testing.T) {
 			l := newLab(t, noConflicts(t))
-			l.partitions = 1 << 4
+			var losing atomic.Bool
+			l.client = func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
+				err := next(ctx, call)
+				if call.Stream != nil && losing.Load() {
+					call.Stream = lostReply{call.Stream}
+				}
+				return err
+			}
 			a, b := l.start("a"), l.start("b")
 			l.Agree()
 			key := l.funded(t, a, 1)[0]
-			l.Shape("b", "a", func(link *testcluster.Link) { link.NoStreams = true })
+			losing.Store(true)
 			a.SetServing(false)
 			testkit.Eventually(t, patience, "b has imported it", func() bool { return len(l.active(b)) == 1 })
 			l.Cut("a", "b")
@@ -138,6 +154,7 @@ func TestMergeOfACopyWithItsDescendantIsNoConflict(t *testing.T) {
 				t.Fatal("the ack has arrived")
 			}
 			l.adds(l.Node(writer), key, 1)
+			losing.Store(false)
 			l.Heal()
 			l.Agree()
 			awaitMerged(t, a, b)

@@ -30,16 +30,14 @@ func (p *population) export(partition uint32, w io.Writer) (partial error) {
 	scratch := make([]byte, 256)
 	state, record := scratch[:0:128], scratch[128:]
 	for _, e := range at.all {
-		if e.busy != nil {
-			select {
-			case <-p.host.node.Stopping(): // the drain timeout has expired
-				partial = errors.Join(partial, fmt.Errorf("%w: %s %.128q: its handler has not returned", node.ErrPartialExport, p.name, e.key))
-				continue
-			default:
-				return errBusy
-			}
+		if e.busy != nil && e.busy.about.Failover {
+			return errBusy
 		}
-		m, err := p.snapshot(e, state[:0])
+		if e.busy != nil { // it holds a permit, so the drain timeout has expired
+			partial = errors.Join(partial, fmt.Errorf("%w: %s %.128q: its handler has not returned", node.ErrPartialExport, p.name, e.key))
+			continue
+		}
+		m, err := p.prepareRecord(e, state[:0])
 		if err != nil {
 			partial = errors.Join(partial, fmt.Errorf("%w: %s %.128q: %v", node.ErrPartialExport, p.name, e.key, err))
 			m.State = fmt.Appendf([]byte{lostMarker}, "node %s could not encode it: %v", p.host.node.Name(), err)
@@ -54,9 +52,9 @@ func (p *population) export(partition uint32, w io.Writer) (partial error) {
 	return partial
 }
 
-// snapshot returns an idle entity as it travels. After an error, only its State is missing. The
-// State may use buf.
-func (p *population) snapshot(e *entity, buf []byte) (m moved, err error) {
+// prepareRecord returns the record of an idle entity, and marks its version as shared. After an
+// error, only its State is missing. The State may use buf.
+func (p *population) prepareRecord(e *entity, buf []byte) (m moved, err error) {
 	p.dropDoubtful(e)
 	m = moved{Key: e.key, State: e.raw, Version: e.version, Timers: e.timers.moved()}
 	if e.state != nil {
@@ -73,7 +71,7 @@ func (p *population) snapshot(e *entity, buf []byte) (m moved, err error) {
 
 // encodeGuarded appends a state to buf. The error names the field that cannot be encoded.
 func (k *kind) encodeGuarded(buf []byte, state any) ([]byte, error) {
-	if !k.own() {
+	if !k.hasMarshaller() { // avoids the closure
 		return rpc.EncodeSorted(buf, state)
 	}
 	var encoded []byte
@@ -87,7 +85,7 @@ func (k *kind) encodeGuarded(buf []byte, state any) ([]byte, error) {
 // guard runs fn, which encodes or decodes a state. If that calls a marshaller of the application,
 // fn gets a goroutine of its own, because the marshaller may panic or exit it.
 func (k *kind) guard(fn func() error) error {
-	if !k.own() {
+	if !k.hasMarshaller() {
 		return fn()
 	}
 	done := make(chan error, 1)
@@ -114,14 +112,15 @@ func (p *population) interrupt(partition uint32) {
 	}
 }
 
-// take imports a partition. Without a state, it has what was called here during a takeover.
-func (p *population) take(a *node.Arrival) error {
+// importPartition installs a partition. If no member holds it, it adopts the entities that were
+// created here during a takeover.
+func (p *population) importPartition(a *node.Arrival) error {
 	if a.State == nil {
 		if p.store != nil { // the previous owner may have crashed before it reported its takeovers
 			p.reloads.epoch.Add(1)
 		}
-		if standing, ok := p.standing.LoadAndDelete(a.Partition); ok {
-			p.parts[a.Partition].Store(standing.(*part)) // with the calls that run there
+		if takenOver, ok := p.takenOver.LoadAndDelete(a.Partition); ok {
+			p.parts[a.Partition].Store(takenOver.(*part)) // with the calls that run there
 		}
 		return nil
 	}

@@ -13,7 +13,7 @@ import (
 // population holds the entities of one kind that are in the memory of one node.
 //
 // Invariant: parts has the entities of each partition, and nothing of partitions whose state is at
-// another node. standing has those that were called while the owner of their key was gone. Their
+// another node. takenOver has those that were called while the owner of their key was gone. Their
 // part comes to parts as it is if this node becomes the owner without getting a state.
 type population struct {
 	*kind
@@ -25,8 +25,8 @@ type population struct {
 	log     zerolog.Logger // for lines that calls can cause at any rate
 	checked bool           // states are checked after every call; see CheckState
 
-	standing sync.Map // partition → *part
-	reloads  reloads
+	takenOver sync.Map // partition → *part
+	reloads   reloads
 
 	active    atomic.Int64
 	created   atomic.Uint64
@@ -71,7 +71,7 @@ func (p *population) partOf(about *rpc.Info) *part {
 	if !about.Failover {
 		return p.part(about.Partition)
 	}
-	at, _ := p.standing.LoadOrStore(about.Partition, new(part))
+	at, _ := p.takenOver.LoadOrStore(about.Partition, new(part))
 	return at.(*part)
 }
 

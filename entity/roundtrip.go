@@ -45,6 +45,7 @@ type reference struct {
 
 // compare returns an error that names the first difference that a handler could observe. It accepts
 // the losses that are harmless: nil for empty, the zone of a time, and the type of an error.
+// Types with their own marshaller are compared by encoded length only.
 func (seen stateDiff) compare(before, after reflect.Value, path string) error {
 	t := before.Type()
 	switch kind := t.Kind(); {
@@ -59,7 +60,7 @@ func (seen stateDiff) compare(before, after reflect.Value, path string) error {
 		}
 		return seen.compare(before.Elem(), after.Elem(), path)
 	case encoderOf(t) != "" || kind == reflect.Struct && isRegistered(t):
-		return changed(before.CanInterface() && !sameOpaque(before, after), path)
+		return changed(before.CanInterface() && !sameEncodedLength(before, after), path)
 	case kind == reflect.Struct:
 		for _, f := range dataFields(t) {
 			if err := seen.compare(before.Field(f.Index[0]), after.Field(f.Index[0]), path+"."+f.Name); err != nil {
@@ -128,8 +129,8 @@ func (seen stateDiff) visit(v reflect.Value, path string) error {
 	return nil
 }
 
-// sameOpaque compares two values of a type that encodes itself.
-func sameOpaque(before, after reflect.Value) bool {
+// sameEncodedLength compares two values of a type that encodes itself.
+func sameEncodedLength(before, after reflect.Value) bool {
 	if t, ok := before.Interface().(time.Time); ok {
 		return t.Equal(after.Interface().(time.Time))
 	}

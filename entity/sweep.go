@@ -44,7 +44,7 @@ func (p *population) allParts(yield func(*part) bool) {
 			return
 		}
 	}
-	p.standing.Range(func(_, at any) bool { return yield(at.(*part)) })
+	p.takenOver.Range(func(_, at any) bool { return yield(at.(*part)) })
 }
 
 // each calls f for the entities of a part, with its lock held.
@@ -92,8 +92,8 @@ func (p *population) passivate(idle func(*entity) bool) {
 // that owner would bring it back.
 func (p *population) sweepStanding() {
 	over := p.idleFor(standingFor)
-	for _, standing := range p.standing.Range {
-		at := standing.(*part)
+	for _, takenOver := range p.takenOver.Range {
+		at := takenOver.(*part)
 		at.each(func(e *entity) {
 			if !over(e) {
 				return

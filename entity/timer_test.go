@@ -12,7 +12,7 @@ import (
 
 // After takes the longest request that the node delivers, and no longer one.
 func TestTimerWithLongRequest(t *testing.T) {
-	const limit = 4 << 10
+	const limit = 64 << 10
 	l := newLab(t)
 	longest := string(make([]byte, limit-3)) // a string of this length has a header of 3 bytes
 	l.acts[longest] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) { a.Balance++; return "", nil }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -105,7 +106,11 @@ func (cc *clientCall) exchange(ctx context.Context, t *attempt) (*mesh.Reply, er
 
 // connect returns a connection to the target. It needs a context only if none is open.
 func (cc *clientCall) connect(ctx context.Context, t *attempt) (*mesh.Conn, error) {
-	if c := t.peer.Current(); c != nil {
+	to := t.peer.Peer
+	if spec := cc.call.Spec; cc.sent > 1 && (spec == handoff.Push.Spec() || spec == handoff.Confirm.Spec()) {
+		to = t.peer.link.spare // the first connection may be full of calls that wait for this handoff
+	}
+	if c := to.Current(); c != nil {
 		return c, nil
 	}
 	cc.left = 0 // the dial takes some of it
@@ -117,7 +122,7 @@ func (cc *clientCall) connect(ctx context.Context, t *attempt) (*mesh.Conn, erro
 	}
 	bounded, cancel := context.WithDeadline(ctx, due)
 	defer cancel()
-	conn, err := t.peer.Conn(bounded)
+	conn, err := to.Conn(bounded)
 	cc.calling.routing.met(t.peer, conn)
 	if err != nil && due != cc.due && bounded.Err() != nil && ctx.Err() == nil {
 		// The dial goes on. The next call may find it done.

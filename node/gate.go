@@ -14,20 +14,24 @@ func (s *serving) enterPartition(v *view, service uint64, key *info) (opened <-c
 		key.permit, opened = h.Gate().Enter(key.partition)
 	}
 	if opened != nil && s.cfg.Sim.Hooks.Planted().ServeForeign && v.of(service).table.Owner(key.partition) != s.cfg.Name {
-		return nil
+		return nil // a planted bug that the simulator must detect
 	}
 	return opened
 }
 
-// enterNested admits a local call to a partition that is closing, if a handler that holds a permit
-// makes it. The handoff may be waiting for that handler.
+// enterNested admits a local call to a closing partition, if it is made by a handler whose own
+// partition is closing too. Their handoffs could otherwise wait for each other. Other handlers
+// follow the key, or they could keep its partition from ever draining.
 func (s *serving) enterNested(ctx context.Context, service uint64, key *info) bool {
 	h := s.routing.handoffOf(service)
 	if h == nil || h.Gate().IsSealed(key.partition) {
 		return false
 	}
 	served, ok := rpc.InfoFrom(ctx)
-	if !ok || !served.Keyed || s.routing.handoffOf(rpc.ServiceID(rpc.ServiceOf(served.Method))) == nil {
+	if !ok || !served.Keyed || served.Failover {
+		return false
+	}
+	if own := s.routing.handoffOf(rpc.ServiceID(rpc.ServiceOf(served.Method))); own == nil || own.Gate().IsOpen(served.Partition) {
 		return false
 	}
 	key.permit, ok = h.Gate().EnterNested(key.partition)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -30,8 +31,8 @@ var (
 
 // Handover says how the state that you keep for the keys of a service moves with them. State moves
 // by partition: rpc.Info.Partition is that of a key. The functions run concurrently for different
-// partitions. While Export, Import or Drop runs, nothing else runs in that partition. A panic is
-// logged, and counts as an error.
+// partitions. While Export, Import or Drop runs, no call runs in that partition, except as
+// Interrupt and Takeovers describe. A panic is logged, and counts as an error.
 type Handover struct {
 	// Export writes the state of a partition that another node owns. It must not change the state,
 	// and may run more than once. If it fails, it is retried and the partition's calls wait.
@@ -73,9 +74,9 @@ type Arrival struct {
 }
 
 // HandOver moves the state of a service with its keys. When this node loses a partition, the calls
-// in it finish, Export runs, and Drop runs once the owner has imported the state. No timeout
-// discards state. Calls wait meanwhile, and fail without being executed at their deadline. Keyed
-// streams fail with Unavailable.
+// in it finish, Export runs, and Drop runs once the owner has imported the state. Only the drain
+// timeout of Stop discards state. Calls wait meanwhile, and fail without being executed at their
+// deadline. Keyed streams fail with Unavailable.
 //
 // Call HandOver once for a service, before Start, on all nodes that serve it. A crash loses the
 // state of the node's partitions. docs/handover.md has the details.
@@ -87,6 +88,8 @@ func (n *Node) HandOver(service string, h Handover) error {
 		return errors.New("node: a Handover needs Export and Import")
 	case h.InterruptAfter < 0 || h.Rate < 0:
 		return errors.New("node: a Handover with a negative InterruptAfter or Rate")
+	case n.bodies.limit < handoff.MinBody(n.cfg.Table.Partitions):
+		return fmt.Errorf("node: a Handover needs a Limits.Transport.MaxBody of at least %d bytes", handoff.MinBody(n.cfg.Table.Partitions))
 	}
 	r, id := n.routing, rpc.ServiceID(service)
 	r.viewMu.Lock()
@@ -172,6 +175,7 @@ func (v *view) clusterOf(service uint64) handoff.Cluster {
 		m := &v.members.Members[i]
 		if serves, _ := m.Services.Has(service); serves {
 			c.Members = append(c.Members, handoff.Process{Name: m.Name, Boot: m.Boot})
+			c.Successor = c.Successor || m.Name != v.members.Self && (m.State == membership.StateJoining || m.State == membership.StateStandby)
 		}
 	}
 	return c

@@ -73,7 +73,7 @@ func TestFailedExportsAndImportsAreRetried(t *testing.T) {
 
 func TestStopReportsStateLeftBehind(t *testing.T) {
 	for want, other := range map[string]func(*testing.T, *harness){
-		"its import failed": func(t *testing.T, l *harness) {
+		"import of partition": func(t *testing.T, l *harness) {
 			broken := new(atomic.Bool)
 			l.tallying("b", faulty("Import", broken, func() error { return errors.New("no") }))
 			wantCounts(t, l.Node("b"), 2)

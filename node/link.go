@@ -22,6 +22,8 @@ type link struct {
 
 	relayLog, takeoverLog logLimit
 
+	spare *mesh.Peer // a second connection, dialed only for handoffs that the first did not carry
+
 	attempts byCode        // how attempts at calls ended
 	health   *outlier.Peer // outlier statistics of calls to the process
 

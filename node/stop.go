@@ -56,6 +56,8 @@ func (n *Node) Stop(ctx context.Context) error {
 func (n *Node) leaveError(ctx context.Context, aborted, stateErr error) (err error) {
 	switch {
 	case aborted == nil:
+	case stateErr != nil: // the handoff has used up the time
+		err = aborted
 	case ctx.Err() == nil && errors.Is(aborted, context.DeadlineExceeded):
 		err = fmt.Errorf("node %s stopped before all calls had finished, by its drain timeout of %v: %w",
 			n.cfg.Name, n.cfg.Limits.DrainTimeout, aborted)
@@ -64,7 +66,10 @@ func (n *Node) leaveError(ctx context.Context, aborted, stateErr error) (err err
 	}
 	if stateErr != nil {
 		n.log.Error().Err(stateErr).Msg("stopping with state that no other node has")
-		err = errors.Join(fmt.Errorf("node %s: %w", n.cfg.Name, stateErr), err)
+		if err == nil {
+			return fmt.Errorf("node %s: %w", n.cfg.Name, stateErr)
+		}
+		return fmt.Errorf("node %s: %w: %w", n.cfg.Name, stateErr, err)
 	}
 	return err
 }

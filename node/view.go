@@ -172,10 +172,11 @@ func (r *routing) peerOf(m *membership.Member, old *peer) *peer {
 	}
 	p := &peer{
 		boot: m.Boot, state: m.State,
-		link: &link{health: r.health.Peer()}, load: loadOf(nil, m),
+		link: &link{health: r.health.Peer(), spare: r.endpoint.Peer(m.Name, addr)}, load: loadOf(nil, m),
 	}
 	if old != nil && old.Addr() == addr && old.leadsTo(m.Boot) {
 		r.health.Remove(old.link.health)
+		old.link.spare.Close()
 		p.Peer = old.Peer
 	} else {
 		p.Peer = r.endpoint.Peer(m.Name, addr)
@@ -199,6 +200,7 @@ func (r *routing) letGo(p *peer) {
 		return
 	}
 	r.health.Remove(p.link.health)
+	p.link.spare.Close()
 	if p.state != membership.StateDraining {
 		p.Close()
 		return

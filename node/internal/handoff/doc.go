@@ -1,5 +1,5 @@
-// Package handoff moves the in-memory state of a service's partitions to their owners. No timeout
-// discards state. The rules are:
+// Package handoff moves the in-memory state of a service's partitions to their owners. State is
+// discarded only if the node exits before it is handed off. The rules are:
 //
 //  1. A node that holds a copy of a partition that it does not own closes the partition's gate,
 //     waits for the in-flight calls, and pushes the copy to the owner by its current table.

@@ -13,9 +13,9 @@ import (
 const abandonGrace = 500 * time.Millisecond
 
 // Drain waits until this node, which must be leaving the table, has handed off all partitions, or
-// no member is left to serve them. The error says what stays behind when ctx is done, or what was
-// exported only in part. If the last other member is declared dead meanwhile, Drain waits for its
-// return: the transfer itself may have starved its probes.
+// no member is left that could serve them. The error says what stays behind when ctx is done, or
+// what was exported only in part. If the last other member is declared dead meanwhile, Drain waits
+// for its return: the transfer itself may have starved its probes.
 //
 // What stays behind is lost. So Drain interrupts in-flight calls after half of the time at the
 // latest. At the deadline, if there is a State.Interrupt, it exports their partitions while they
@@ -35,13 +35,14 @@ func (d *Driver) Drain(ctx context.Context) error {
 
 func (d *Driver) awaitDrained(ctx context.Context) error {
 	for {
-		d.refresh()
+		changed := d.refresh()
 		progress, err := d.drainResult(ctx.Err() != nil)
 		if progress == nil {
 			return err
 		}
 		select {
 		case <-progress:
+		case <-changed:
 		case <-ctx.Done():
 		}
 	}
@@ -55,7 +56,7 @@ func (d *Driver) drainResult(late bool) (progress <-chan struct{}, err error) {
 	holds := slices.ContainsFunc(d.machine.partitions, func(s partition) bool { return s.phase != absent && s.phase != dropping })
 	busy := holds || slices.ContainsFunc(d.machine.partitions, func(s partition) bool { return s.phase == dropping })
 	switch {
-	case holds && d.table.Len() == 0 && d.deadOwner == "":
+	case holds && d.table.Len() == 0 && d.deadOwner == "" && !d.cfg.Cluster().Successor:
 		d.cfg.Log.Warn().Msg("no other member serves the service; its state is discarded")
 		return nil, nil
 	case busy && !late:
@@ -76,6 +77,7 @@ func (d *Driver) drainResult(late bool) (progress <-chan struct{}, err error) {
 func (d *Driver) interruptAll() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.cfg.InterruptAfter = 0 // for partitions that close later
 	for _, timer := range d.draining {
 		if timer.Stop() {
 			timer.Reset(0)

@@ -35,6 +35,8 @@ type Cluster struct {
 	Members []Process
 	Table   *router.Table   // of the service; empty while the node has not joined
 	Changed <-chan struct{} // closed when there is a newer Cluster
+	// Successor says that another member may own partitions soon: it is joining or standing by.
+	Successor bool
 }
 
 // Config configures a Driver. All fields but Rate are required.
@@ -94,13 +96,19 @@ type Driver struct {
 	queues   map[Process]*sendQueue
 	arrivals map[transfer]*arrival
 	queries  map[Process]uint64 // the round of the query in flight to each member
-	orphans  map[uint32]string  // missing partitions whose owner was declared dead, with its name
-	failures map[string]error   // the latest one with each peer, and of this node's own imports
-	partial  error              // the latest ErrPartialExport since this node left the table
+	orphans  orphans
+	failures map[string]error // the latest one with each peer, and of this node's own imports
+	partial  error            // the latest ErrPartialExport since this node left the table
 	// deadOwner is the member whose death has emptied the table, if any. It may still be alive.
 	deadOwner string
 	received  time.Time // when a copy was last imported
 	paced     time.Time // until when the bytes sent so far use up Config.Rate
+}
+
+// orphans are the missing partitions whose owner was declared dead.
+type orphans struct {
+	owners map[uint32]string
+	logged string // the owner that was last logged in this view
 }
 
 // New returns a driver whose gate is closed. It works until ctx is done.
@@ -108,7 +116,7 @@ func New(ctx context.Context, cfg Config) *Driver {
 	d := &Driver{
 		cfg: cfg, ctx: ctx, machine: newMachine(cfg.Self, cfg.Partitions), table: cfg.Cluster().Table, retry: minRetry,
 		draining: map[uint32]*time.Timer{}, queues: map[Process]*sendQueue{}, arrivals: map[transfer]*arrival{},
-		queries: map[Process]uint64{}, orphans: map[uint32]string{}, failures: map[string]error{},
+		queries: map[Process]uint64{}, orphans: orphans{owners: map[uint32]string{}}, failures: map[string]error{},
 	}
 	d.gate = newGate(cfg.Partitions, func(p uint32) {
 		d.mu.Lock()
@@ -164,7 +172,7 @@ func (d *Driver) refresh() <-chan struct{} {
 		}
 		for _, p := range d.table.Owned(member.Name) {
 			if c.Table.Owner(p) == d.cfg.Self.Name {
-				d.orphans[p] = member.Name
+				d.orphans.owners[p] = member.Name
 			}
 		}
 		if d.table.Has(member.Name) { // a member that leaves gives up its keys first
@@ -175,12 +183,13 @@ func (d *Driver) refresh() <-chan struct{} {
 		d.deadOwner = ""
 	}
 	for _, q := range d.queues { // the machine may have another receiver for them now
-		d.flushLocked(q)
+		d.cancelQueuedLocked(q)
 	}
 	if c.Table.Has(d.cfg.Self.Name) {
 		d.partial = nil
 	}
 	clear(d.failures)
+	d.orphans.logged = ""
 	d.table, d.retry = c.Table, minRetry
 	d.stepLocked(viewChanged{next})
 	return c.Changed
@@ -259,8 +268,8 @@ func (d *Driver) startLocked(a action) {
 	}
 }
 
-// fireTimer postpones the machine's timer while copies keep arriving. The missing partitions are then
-// probably on their way, and asking all members for them would slow the transfers down.
+// fireTimer postpones the machine's timer while copies keep arriving. The missing partitions are
+// then probably on their way, and asking all members for them would slow the transfers down.
 func (d *Driver) fireTimer() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -314,7 +323,7 @@ func (d *Driver) importLocked(a importCopy) {
 	d.runLocked("Import", func() error { return d.cfg.State.Import(a.partition, a.peer.Name, state, a.merge) }, func(err error) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		switch owner, orphan := d.orphans[a.partition]; {
+		switch owner, orphan := d.orphans.owners[a.partition]; {
 		case err != nil:
 			d.cfg.Count(Failed)
 			d.cfg.Log.Error().Err(err).Uint32("partition", a.partition).Str("from", a.peer.Name).Msg("import failed; it is retried")
@@ -324,10 +333,13 @@ func (d *Driver) importLocked(a importCopy) {
 			d.received = time.Now()
 		case orphan:
 			d.cfg.Count(Lost)
-			d.cfg.Log.Error().Uint32("partition", a.partition).Str("member", owner).Msg("a partition opens without its state, because its owner was declared dead")
+			if d.orphans.logged != owner {
+				d.orphans.logged = owner
+				d.cfg.Log.Error().Int("partitions", len(d.orphans.owners)).Str("member", owner).Msg("partitions open without their state, because their owner was declared dead")
+			}
 		}
 		if err == nil {
-			delete(d.orphans, a.partition)
+			delete(d.orphans.owners, a.partition)
 		}
 		d.stepLocked(imported{a.partition, err == nil})
 	})

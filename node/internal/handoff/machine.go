@@ -134,7 +134,8 @@ func (m *machine) onView(next view) {
 		}
 	}
 	m.retryAll()
-	// Otherwise missing partitions are probably on their way, and the timer starts a confirmation.
+	// Confirm at once if a member was lost or this node is alone. Otherwise the missing partitions
+	// are probably in transit, so the timer starts the confirmation.
 	if lostMember || len(next.members) == 1 {
 		m.confirm()
 	}
@@ -217,7 +218,8 @@ func (m *machine) endTransfer(p uint32) {
 
 func (m *machine) onSent(p uint32, o outcome) {
 	s, to := &m.partitions[p], m.outgoing[p].peer
-	if s.inDoubt = o == unknown || o == unsent && s.inDoubt; !s.inDoubt {
+	s.inDoubt = o == unknown || (o == unsent && s.inDoubt)
+	if !s.inDoubt {
 		m.endTransfer(p)
 	}
 	if o == accepted {
@@ -226,7 +228,8 @@ func (m *machine) onSent(p uint32, o outcome) {
 		return
 	}
 	// The next attempt waits if it would go to the same receiver.
-	if s.backoff = m.view.has(to) && (s.inDoubt || m.view.owner(p) == to.Name); s.backoff {
+	s.backoff = m.view.has(to) && (s.inDoubt || m.view.owner(p) == to.Name)
+	if s.backoff {
 		m.setTimer()
 	}
 	m.enter(p, closed)
@@ -267,8 +270,10 @@ func (m *machine) onImported(p uint32, ok bool) {
 	if ok {
 		m.clock++
 		s.verified, s.acquired = true, m.clock
-	} else if result = refused; s.phase != merging {
-		next = absent
+	} else if s.phase == merging {
+		result = refused
+	} else {
+		next, result = absent, refused
 	}
 	if s.phase != creating {
 		m.decide(m.incoming[p], result)

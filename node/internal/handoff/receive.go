@@ -2,6 +2,7 @@ package handoff
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"time"
 
@@ -97,6 +98,11 @@ func (d *Driver) servePush(ctx context.Context, s *rpc.ServerStream[PushRequest,
 			return ctx.Err()
 		}
 	}
+	d.mu.Lock()
+	if err := d.failures[first.Header.From.Name]; err != nil {
+		reply.Error = fmt.Sprintf("%.*s", maxErrorBytes, err)
+	}
+	d.mu.Unlock()
 	reply.Awaited = d.gate.awaited()
 	reply.Awaited = reply.Awaited[:min(len(reply.Awaited), batchPartitions*maxBatches)]
 	return s.Send(&reply)

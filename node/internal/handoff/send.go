@@ -2,6 +2,7 @@ package handoff
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -22,6 +23,8 @@ const (
 	firstPartitions = 32
 	// batchTime ends a batch whose exports are slow.
 	batchTime = 10 * time.Millisecond
+	// exportStall is how long finished exports wait for a slow one in their batch.
+	exportStall = 100 * time.Millisecond
 	// queryTimeout bounds one attempt at a query.
 	queryTimeout = 30 * time.Second
 )
@@ -62,15 +65,15 @@ func (d *Driver) enqueueLocked(t transfer) {
 func (d *Driver) startWorkersLocked(q *sendQueue) {
 	for ; q.workers < q.batches && len(q.waiting) > 0 && d.ctx.Err() == nil; q.workers++ {
 		d.tasks.Go(func() {
-			for d.hasWork(q) {
+			for d.continueOrRetire(q) {
 				d.sendBatch(q)
 			}
 		})
 	}
 }
 
-// hasWork returns false if the worker must exit.
-func (d *Driver) hasWork(q *sendQueue) bool {
+// continueOrRetire returns true if there is work. Otherwise it deregisters the worker.
+func (d *Driver) continueOrRetire(q *sendQueue) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if len(q.waiting) > 0 && d.ctx.Err() == nil {
@@ -82,8 +85,8 @@ func (d *Driver) hasWork(q *sendQueue) bool {
 	return false
 }
 
-// flushLocked returns the waiting transfers to the machine.
-func (d *Driver) flushLocked(q *sendQueue) {
+// cancelQueuedLocked returns the waiting transfers to the machine.
+func (d *Driver) cancelQueuedLocked(q *sendQueue) {
 	waiting := q.waiting
 	q.waiting = nil
 	for _, t := range waiting {
@@ -92,24 +95,41 @@ func (d *Driver) flushLocked(q *sendQueue) {
 }
 
 func (d *Driver) sendBatch(q *sendQueue) {
-	s, err := Push.Open(d.ctx, d.cfg.Mesh, rpc.Peer(q.to.Name))
+	s, err := Push.Open(d.ctx, d.cfg.Mesh, rpc.Peer(q.to.Name)) // first, so that no export is in vain
 	if err != nil {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		d.failures[q.to.Name] = err
-		d.flushLocked(q)
+		d.cancelQueuedLocked(q)
 		return
 	}
 	defer s.Close()
-	batch := d.exportBatch(q)
-	if len(batch) == 0 {
+	if batch := d.exportBatch(q); len(batch) > 0 {
+		d.deliver(s, q, batch)
+	}
+}
+
+// sendEarly sends the exports that a batch had finished when one of the others stalled.
+func (d *Driver) sendEarly(q *sendQueue, batch []export) {
+	s, err := Push.Open(d.ctx, d.cfg.Mesh, rpc.Peer(q.to.Name))
+	if err != nil {
+		for _, e := range batch {
+			d.step(sent{e.partition, unsent})
+		}
 		return
 	}
+	defer s.Close()
+	d.deliver(s, q, batch)
+}
+
+// deliver sends a batch, and gives the machine the outcomes.
+func (d *Driver) deliver(s *rpc.ClientStream[PushRequest, PushReply], q *sendQueue, batch []export) {
 	reply, err := d.exchange(s, q.to, batch)
 	outcomes := make(map[uint32]outcome, len(batch))
 	for _, r := range reply.Results {
-		if outcomes[r.Partition] = accepted; !r.Accepted {
-			outcomes[r.Partition], err = refused, fmt.Errorf("it refused partition %d: it is not the owner yet, or its import failed", r.Partition)
+		outcomes[r.Partition] = accepted
+		if !r.Accepted {
+			outcomes[r.Partition], err = refused, fmt.Errorf("it refused partition %d: %s", r.Partition, cmp.Or(reply.Error, "it is not the owner yet"))
 		}
 	}
 	d.mu.Lock()
@@ -138,38 +158,57 @@ func (q *sendQueue) prefer(partitions []uint32) {
 }
 
 // exportBatch takes transfers from the queue and exports them.
-func (d *Driver) exportBatch(q *sendQueue) (batch []export) {
+func (d *Driver) exportBatch(q *sendQueue) []export {
+	var batch []export // guarded by mu
+	takeLocked := func() (taken []export) {
+		taken, batch = batch, nil
+		return taken
+	}
+	defer time.AfterFunc(exportStall, func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if finished := takeLocked(); finished != nil && d.ctx.Err() == nil {
+			d.tasks.Go(func() { d.sendEarly(q, finished) })
+		}
+	}).Stop()
 	var buf bytes.Buffer
-	var ends []int
-	began := time.Now()
+	began, size := time.Now(), 0
 	untilReturn(func() {
 		for buf.Len() < batchBytes && time.Since(began) < batchTime {
-			t, ok := d.dequeue(q, len(batch))
+			t, ok := d.dequeue(q, size)
 			if !ok {
 				return
 			}
-			start, partial := buf.Len(), false
-			d.cfg.Guard("Export", func() error {
-				err := d.cfg.State.Export(t.partition, &buf)
-				partial = errors.Is(err, ErrPartialExport)
-				return err
-			}, func(err error) {
-				if err != nil {
-					d.exportFailed(t, err, partial)
-				}
-				if err != nil && !partial {
-					buf.Truncate(start)
-					return
-				}
-				batch, ends = append(batch, export{transfer: t}), append(ends, buf.Len())
+			size++
+			d.export(t, &buf, func(data []byte) {
+				d.mu.Lock()
+				defer d.mu.Unlock()
+				batch = append(batch, export{t, data})
 			})
 		}
 	})
-	start := 0
-	for i, end := range ends {
-		batch[i].data, start = buf.Bytes()[start:end], end
-	}
-	return batch
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return takeLocked()
+}
+
+// export appends the state of a partition to buf, and calls done with it if it can be sent.
+func (d *Driver) export(t transfer, buf *bytes.Buffer, done func(data []byte)) {
+	start, partial := buf.Len(), false
+	d.cfg.Guard("Export", func() error {
+		err := d.cfg.State.Export(t.partition, buf)
+		partial = errors.Is(err, ErrPartialExport)
+		return err
+	}, func(err error) {
+		if err != nil {
+			d.exportFailed(t, err, partial)
+		}
+		if err == nil || partial {
+			done(buf.Bytes()[start:])
+		} else {
+			buf.Truncate(start)
+		}
+	})
 }
 
 // dequeue returns the next transfer for a batch that has size of them.

@@ -28,6 +28,9 @@ const (
 
 // String returns a phrase such as "3 partitions wait for b to acknowledge them".
 func (w Wait) String() string {
+	if w.Reason == WaitReceive && w.Node == "" {
+		w.Node = "their previous owner"
+	}
 	text := fmt.Sprintf("%d partitions wait for %s", w.Partitions, strings.TrimSpace(w.Node+" "+map[string]string{
 		WaitCalls: "in-flight calls", WaitOwner: "an owner", WaitSend: "to acknowledge them", WaitReceive: "to send them",
 		WaitConfirm: "to confirm that it does not hold them", WaitImport: "their import",
@@ -40,7 +43,7 @@ func (w Wait) String() string {
 
 // waits returns what the partitions wait for, sorted. A missing partition counts for each member
 // that has yet to confirm it.
-func (m *machine) waits() (all []Wait) {
+func (m *machine) waits(importFailed bool) (all []Wait) {
 	counts, missing := map[Wait]int{}, 0
 	for i, s := range m.partitions {
 		switch p := uint32(i); {
@@ -66,8 +69,10 @@ func (m *machine) waits() (all []Wait) {
 			counts[Wait{Reason: WaitConfirm, Node: member.Name}], unexplained = missing, 0
 		}
 	}
-	if unexplained > 0 { // they are expected from the previous owners, or their import has failed
+	if unexplained > 0 && importFailed {
 		counts[Wait{Reason: WaitImport}] += unexplained
+	} else if unexplained > 0 { // no member has been asked yet
+		counts[Wait{Reason: WaitReceive}] = unexplained
 	}
 	for w, n := range counts {
 		w.Partitions = n
@@ -86,9 +91,10 @@ func (d *Driver) Waits() []Wait {
 }
 
 func (d *Driver) waitsLocked() []Wait {
-	all := d.machine.waits()
+	all := d.machine.waits(d.failures[d.cfg.Self.Name] != nil)
 	for i, w := range all {
-		if all[i].Err = d.failures[w.Node]; w.Reason == WaitImport {
+		all[i].Err = d.failures[w.Node]
+		if w.Reason == WaitImport {
 			all[i].Err = d.failures[d.cfg.Self.Name]
 		}
 	}

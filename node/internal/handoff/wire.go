@@ -14,8 +14,18 @@ var (
 const (
 	batchPartitions = 512
 	batchBytes      = 256 << 10
-	messageBytes    = 64 << 10 // of state
+	messageBytes    = 32 << 10 // of state
+	maxErrorBytes   = 1 << 10
 )
+
+// MinBody returns the smallest limit on the size of messages that the protocol works with, in
+// bytes.
+func MinBody(partitions uint32) int {
+	if partitions <= 1<<14 {
+		return 64 << 10
+	}
+	return 5*int(partitions) + 1<<10 // a query may list all partitions
+}
 
 // Header names the service and both processes.
 type Header struct {
@@ -44,6 +54,7 @@ type PushReply struct {
 	// NoHandoff refuses the whole batch, because the receiver has no handoff for the service.
 	NoHandoff bool     `json:"no_handoff,omitempty"`
 	Awaited   []uint32 `json:"awaited,omitempty"` // partitions that calls wait for; send them first
+	Error     string   `json:"error,omitempty"`   // why the latest import from the sender has failed
 }
 
 // Result is the decision about one partition.

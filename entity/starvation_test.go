@@ -1,0 +1,148 @@
+package entity_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// withPair runs f on two nodes. The action "work" takes 20 ms.
+func withPair(t *testing.T, setup func(*lab), edit func(*node.Config), f func(t *testing.T, l *lab, a, b *node.Node)) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newLab(t)
+		l.partitions = 64
+		l.simulation(0) // defines the action "read"
+		l.acts["work"] = func(*entity.Context, *node.Node, *Account) (string, error) {
+			time.Sleep(20 * time.Millisecond)
+			return "", nil
+		}
+		setup(l)
+		a, b := l.Start("a", edit), l.Start("b", edit)
+		l.Agree()
+		awaitMerged(t, a, b)
+		f(t, l, a, b)
+	})
+}
+
+func (l *lab) wantHandoff(t *testing.T, from string, to *node.Node, keys []string) {
+	t.Helper()
+	if err := l.Stop(from); err != nil {
+		t.Error(err)
+	}
+	l.wantBalances(t, to, keys, 5)
+}
+
+func TestHandoffWithSmallMessages(t *testing.T) {
+	withPair(t, func(*lab) {}, func(c *node.Config) { c.Limits.Transport.MaxBody = 64 << 10 }, func(t *testing.T, l *lab, a, b *node.Node) {
+		random := rand.NewChaCha8([32]byte{})
+		l.acts["grow"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) {
+			incompressible := make([]byte, 1<<10)
+			_, err := random.Read(incompressible)
+			a.Log[string(incompressible)] = 1
+			return "", err
+		}
+		keys := l.funded(t, b, 200)
+		for _, key := range keys {
+			l.does(t, b, key, "grow")
+		}
+		l.wantHandoff(t, "b", a, keys)
+	})
+}
+
+func TestHandoffPassesAFullConnection(t *testing.T) {
+	const limit = 16
+	hold := rpc.NewStream[int, int]("other.Hold")
+	withPair(t, func(l *lab) {
+		l.extra = func(n *node.Node) {
+			hold.Handle(n, func(ctx context.Context, _ *rpc.ServerStream[int, int]) error { <-ctx.Done(); return nil })
+		}
+	}, func(c *node.Config) { c.Limits.Transport.MaxCalls = limit }, func(t *testing.T, l *lab, a, b *node.Node) {
+		keys := l.funded(t, b, 20)
+		for range limit {
+			s, err := hold.Open(t.Context(), b, rpc.Peer("a"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer s.Close()
+		}
+		if err := l.Stop("b"); errors.Is(err, node.ErrStateLeft) { // the streams may outlast the drain
+			t.Error(err)
+		}
+		l.wantBalances(t, a, keys, 5)
+	})
+}
+
+func TestStopWaitsForAMemberThatStandsBy(t *testing.T) {
+	withPair(t, func(*lab) {}, func(*node.Config) {}, func(t *testing.T, l *lab, a, b *node.Node) {
+		keys := l.funded(t, a, 20)
+		_ = b.SetServing(false)
+		time.AfterFunc(5*time.Second, func() { _ = b.SetServing(true) })
+		l.wantHandoff(t, "a", b, keys)
+	})
+}
+
+func TestLocalCallsDoNotKeepAPartitionFromMoving(t *testing.T) {
+	withPair(t, func(*lab) {}, func(*node.Config) {}, func(t *testing.T, l *lab, a, b *node.Node) {
+		target, callers := l.funded(t, b, 1)[0], l.funded(t, a, 3)
+		l.acts["outer"] = func(ctx *entity.Context, n *node.Node, _ *Account) (string, error) {
+			_, err := l.do.Call(ctx, n, target, new("work"))
+			return "", err
+		}
+		_ = b.SetServing(false)
+		<-time.After(time.Second)
+		var calls sync.WaitGroup
+		defer calls.Wait()
+		for _, key := range callers {
+			calls.Go(func() {
+				for range 100 {
+					l.does(t, a, key, "outer")
+				}
+			})
+		}
+		<-time.After(time.Second)
+		_ = b.SetServing(true)
+		<-time.After(500 * time.Millisecond)
+		if _, err := l.do.Call(t.Context(), b, target, new("read"), rpc.Timeout(time.Second)); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestBlockedExportSparesItsBatch(t *testing.T) {
+	var exports, imports atomic.Int64
+	var release chan struct{}
+	withPair(t, func(l *lab) {
+		release = make(chan struct{})
+		exports.Store(100) // not armed
+		l.extra = func(n *node.Node) {
+			_ = n.HandOver("raw", node.Handover{
+				Export: func(uint32, io.Writer) error {
+					if exports.Add(1) == 20 {
+						<-release
+					}
+					return nil
+				},
+				Import: func(*node.Arrival) error { imports.Add(1); return nil },
+			})
+			rpc.NewMethod[int, int]("raw.Nothing").Handle(n, func(context.Context, *int) (*int, error) { return nil, nil })
+		}
+	}, func(*node.Config) {}, func(t *testing.T, l *lab, _, b *node.Node) {
+		defer close(release)
+		owned := len(b.TableOf("raw").Owned("b"))
+		exports.Store(0)
+		imports.Store(0)
+		if err := l.Stop("b"); !errors.Is(err, node.ErrStateLeft) || int(imports.Load()) < owned-1 {
+			t.Errorf("%d of %d partitions arrived, and Stop returned %v", imports.Load(), owned, err)
+		}
+	})
+}
