@@ -57,7 +57,7 @@ func newCrowd(ctx context.Context) (*crowd, error) {
 	if c.packets, err = c.outside.ListenPacket(ctx, "10.0.0.2"+crowdPort); err != nil {
 		return nil, err
 	}
-	c.n, err = node.New(node.Config{Name: "node", Bind: "10.0.0.1" + crowdPort, Network: c.host.Boot(), Sim: node.Simulation{Seed: 1}, Join: node.Join{Bootstrap: true}})
+	c.n, err = node.New(node.Config{Name: "node", Bind: "10.0.0.1" + crowdPort, Network: c.host.Boot(), Join: node.Join{Bootstrap: true}})
 	if err != nil {
 		return nil, err
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -37,7 +38,7 @@ func BenchmarkCall(b *testing.B) {
 			keys = append(keys, fmt.Sprint(i))
 		}
 	}
-	client, err := node.Dial(b.Context(), nodes[0].Addr().String(), node.ClientConfig{})
+	client, err := client.Dial(b.Context(), nodes[0].Addr().String(), client.Config{})
 	if err != nil {
 		b.Fatal(err)
 	}

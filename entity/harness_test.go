@@ -91,7 +91,7 @@ func (l *lab) serve(n *node.Node) *entity.Host {
 
 func (l *lab) defaults(h testcluster.Host) node.Config {
 	cfg := node.Config{
-		Name: h.Name, Cluster: h.Cluster, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network, Sim: node.Simulation{Seed: h.Seed},
+		Name: h.Name, Cluster: h.Cluster, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network,
 		Logger: h.Logger.Output(io.MultiWriter(&l.log, l.Log(h.Name))), Profile: membership.Local,
 		Limits: node.Limits{ProbeTimeout: patience}, Table: router.Params{Partitions: l.partitions},
 	}

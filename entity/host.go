@@ -54,7 +54,7 @@ func (h *Host) populationOf(k *kind, store Store) *population {
 	p.stampID = stamp(rpc.ServiceID(h.node.Name()) % stampTick)
 	p.log = repeats.Bound(h.node.Logger(), 5)
 	p.turns.Store(rpc.ServiceID(h.node.Name()) + uint64(p.began.UnixNano()))
-	if p.checked = h.node.Simulation().Hooks.TestFailer() != nil; k.check != nil {
+	if p.checked = h.node.Internal().Hooks.TestFailer() != nil; k.check != nil {
 		p.checked = *k.check
 	}
 	err := h.node.HandOver(k.name, node.Handover{

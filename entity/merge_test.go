@@ -12,6 +12,7 @@ import (
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -51,7 +52,7 @@ func awaitMerged(t *testing.T, nodes ...*node.Node) {
 	t.Helper()
 	testkit.Eventually(t, patience, "the copies are merged", func() bool {
 		return !slices.ContainsFunc(nodes, func(n *node.Node) bool {
-			ring, err := node.Ring.Call(t.Context(), n, &node.RingRequest{}, rpc.Peer(n.Name()))
+			ring, err := admin.Ring.Call(t.Context(), n, &admin.RingRequest{}, rpc.Peer(n.Name()))
 			return err != nil || len(ring.Waiting) > 0
 		})
 	})

@@ -113,7 +113,7 @@ func TestHotKeySparesOtherKeys(t *testing.T) {
 				}
 				time.Sleep(50 * time.Millisecond)
 			}
-			if refused := c.Node(0).Count(node.Shed); refused > 0 {
+			if refused := c.Node(0).Stats()["shed"]; refused > 0 {
 				t.Errorf("from node %d: admission refused %d calls", from, refused)
 			}
 		})

@@ -28,7 +28,7 @@ func (c *Context) checkState() error {
 	}
 	fault := rpc.Errorf(rpc.Internal, "after %s, the state of %s %.128q would not survive a move: %s", c.about.Method, p.name, e.key, rpc.AsError(err).Message)
 	p.log.Error().Str("kind", p.name).Str("key", e.key).Str("error", fault.Message).Msg("the state of an entity would not survive a move")
-	if fail := p.host.node.Simulation().Hooks.TestFailer(); fail != nil {
+	if fail := p.host.node.Internal().Hooks.TestFailer(); fail != nil {
 		fail(fault)
 	}
 	return fault

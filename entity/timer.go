@@ -37,7 +37,7 @@ func (m Method[S, Req, Reply]) After(ctx *Context, d time.Duration, req *Req) er
 	if req == nil {
 		req = new(Req)
 	}
-	body, err := m.rpc.Spec().EncodeRequest(nil, req, ctx.population.host.node.MaxBody())
+	body, err := m.rpc.Spec().EncodeRequest(nil, req, ctx.population.host.node.Internal().MaxBody)
 	if err != nil {
 		return err
 	}

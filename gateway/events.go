@@ -182,7 +182,7 @@ func (f *follower) state() stateEvent {
 	for i := range f.members.Members {
 		s.Members = append(s.Members, memberEventOf(nil, &f.members.Members[i]))
 	}
-	if history := f.node.History(); len(history) > 0 {
+	if history := f.node.Internal().History(); len(history) > 0 {
 		f.changed = history[len(history)-1].At
 	}
 	f.made, f.served = f.takeovers()
@@ -198,7 +198,7 @@ func (f *follower) tell() error {
 			return err
 		}
 	}
-	for _, c := range f.node.History() {
+	for _, c := range f.node.Internal().History() {
 		if !c.At.After(f.changed) {
 			continue
 		}
@@ -254,7 +254,7 @@ func memberEventOf(old, now *membership.Member) memberEvent {
 
 // takeovers returns how many calls were served by another node than their owner.
 func (f *follower) takeovers() (made, served uint64) {
-	return f.node.Count(node.Failovers), f.node.Count(node.FailoversServed)
+	return f.node.Stats()["failovers"], f.node.Stats()["failovers_served"]
 }
 
 func (f *follower) tellTakeovers() error {

@@ -89,7 +89,7 @@ func (l *lab) defaults(h testcluster.Host) node.Config {
 	}
 	return node.Config{
 		Name: h.Name, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network, Logger: h.Logger,
-		Sim: node.Simulation{Seed: h.Seed}, Profile: membership.Local, Table: router.Params{Partitions: 1 << 8},
+		Profile: membership.Local, Table: router.Params{Partitions: 1 << 8},
 		Limits:       node.Limits{ProbeTimeout: patience}, // who is only slow is not passed by
 		Interceptors: node.Interceptors{Server: []rpc.ServerInterceptor{freeze}},
 	}

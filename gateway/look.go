@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/meshnode/meshnode/internal/overview"
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -30,7 +31,7 @@ func askAll[Req, Reply any](g *Gateway, r *http.Request, m rpc.Method[Req, Reply
 }
 
 func (g *Gateway) ring(w http.ResponseWriter, r *http.Request, q url.Values) error {
-	reply, err := ask(g, r, node.Ring, &node.RingRequest{Service: q.Get("service")})
+	reply, err := ask(g, r, admin.Ring, &admin.RingRequest{Service: q.Get("service")})
 	if err != nil {
 		return err
 	}
@@ -38,7 +39,7 @@ func (g *Gateway) ring(w http.ResponseWriter, r *http.Request, q url.Values) err
 }
 
 func (g *Gateway) members(w http.ResponseWriter, r *http.Request, _ url.Values) error {
-	reply, err := ask(g, r, node.Members, &node.MembersRequest{})
+	reply, err := ask(g, r, admin.Members, &admin.MembersRequest{})
 	if err != nil {
 		return err
 	}
@@ -46,7 +47,7 @@ func (g *Gateway) members(w http.ResponseWriter, r *http.Request, _ url.Values) 
 }
 
 func (g *Gateway) counters(w http.ResponseWriter, r *http.Request, _ url.Values) error {
-	reply, err := ask(g, r, node.Statistics, &node.StatisticsRequest{})
+	reply, err := ask(g, r, admin.Stats, &admin.StatsRequest{})
 	if err != nil {
 		return err
 	}
@@ -54,7 +55,7 @@ func (g *Gateway) counters(w http.ResponseWriter, r *http.Request, _ url.Values)
 }
 
 func (g *Gateway) owners(w http.ResponseWriter, r *http.Request, q url.Values) error {
-	req := node.OwnerRequest{Keys: q["key"], Service: q.Get("service")}
+	req := admin.OwnerRequest{Keys: q["key"], Service: q.Get("service")}
 	if len(req.Keys) == 0 {
 		return badRequest("no key; add ?key=KEY, several times for several keys")
 	}
@@ -65,7 +66,7 @@ func (g *Gateway) owners(w http.ResponseWriter, r *http.Request, q url.Values) e
 		}
 		req.N = n
 	}
-	reply, err := ask(g, r, node.Owner, &req)
+	reply, err := ask(g, r, admin.Owner, &req)
 	if err != nil {
 		return err
 	}
@@ -80,7 +81,7 @@ type (
 	explanation struct {
 		Key     string              `json:"key"`
 		Agree   bool                `json:"agree"` // all have answered, are ready, and route to the same processes
-		Members []node.ExplainReply `json:"members"`
+		Members []admin.ExplainReply `json:"members"`
 		Silent  []silentMember      `json:"silent"` // did not answer
 	}
 	silentMember struct {
@@ -94,14 +95,14 @@ func (g *Gateway) explain(w http.ResponseWriter, r *http.Request, q url.Values) 
 		return badRequest("no key; add ?key=KEY")
 	}
 	key := q.Get("key")
-	all, err := askAll(g, r, node.Explain, &node.ExplainRequest{Key: key, Service: q.Get("service")})
+	all, err := askAll(g, r, admin.Explain, &admin.ExplainRequest{Key: key, Service: q.Get("service")})
 	if err != nil {
 		return err
 	}
-	if len(all) > 0 && !slices.ContainsFunc(all, func(one rpc.Result[node.ExplainReply]) bool { return rpc.CodeOf(one.Err) != rpc.NotFound }) {
+	if len(all) > 0 && !slices.ContainsFunc(all, func(one rpc.Result[admin.ExplainReply]) bool { return rpc.CodeOf(one.Err) != rpc.NotFound }) {
 		return &callError{rpc.AsError(all[0].Err)} // nobody knows the service
 	}
-	x := explanation{Key: key, Agree: true, Members: []node.ExplainReply{}, Silent: []silentMember{}}
+	x := explanation{Key: key, Agree: true, Members: []admin.ExplainReply{}, Silent: []silentMember{}}
 	for _, one := range all {
 		if one.Err != nil {
 			x.Agree, x.Silent = false, append(x.Silent, silentMember{one.Peer, one.Err.Error()})

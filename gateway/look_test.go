@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 )
 
@@ -14,16 +15,16 @@ func TestLooks(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newLab(t, 3, Config{})
 		url := l.urls[1]
-		members := decoded[[]node.MemberInfo](t, l.send("GET", url+"/v1/members", ""))
+		members := decoded[[]admin.MemberInfo](t, l.send("GET", url+"/v1/members", ""))
 		if len(members) != 3 || members[2].Name != "c" || members[2].Serving != "serving" || len(members[2].Boot) != 16 {
 			t.Errorf("members %+v", members)
 		}
-		owners := decoded[[]node.KeyOwner](t, l.send("GET", url+"/v1/owner?key=alice&key=bob&n=2", ""))
+		owners := decoded[[]admin.KeyOwner](t, l.send("GET", url+"/v1/owner?key=alice&key=bob&n=2", ""))
 		_, want := l.nodes[0].Table().Lookup("bob")
 		if len(owners) != 2 || len(owners[1].Owners) != 2 || owners[1].Owners[0] != want || owners[1].Key != "bob" {
 			t.Errorf("owners %+v; want %s for bob", owners, want)
 		}
-		if ring := decoded[node.RingReply](t, l.send("GET", url+"/v1/ring", "")); len(ring.Shares) != 3 || ring.Node != "b" {
+		if ring := decoded[admin.RingReply](t, l.send("GET", url+"/v1/ring", "")); len(ring.Shares) != 3 || ring.Node != "b" {
 			t.Errorf("ring %+v", ring)
 		}
 		x := decoded[explanation](t, l.send("GET", url+"/v1/explain?key=alice", ""))

@@ -15,6 +15,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/overview"
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/outbox"
 	"github.com/meshnode/meshnode/rpc"
@@ -26,9 +27,9 @@ var update = flag.Bool("update", false, "rewrite schemas.json")
 func deriveSchemas(t *testing.T) string {
 	types := map[string]any{
 		"Accepted": outboxID{}, "Counters": map[string]uint64{}, "DurableCall": outbox.CallInfo{}, "DurableCalls": durableCalls{},
-		"DurableNode": durableNode{}, "Explanation": explanation{}, "KeyOwner": node.KeyOwner{}, "MemberInfo": node.MemberInfo{},
+		"DurableNode": durableNode{}, "Explanation": explanation{}, "KeyOwner": admin.KeyOwner{}, "MemberInfo": admin.MemberInfo{},
 		"Mesh": overview.Mesh{}, "OutboxStatus": outbox.Status{}, "Problem": problem{}, "Rates": overview.Rates{},
-		"Ring": node.RingReply{}, "TableChange": node.TableChange{}, "Ticket": ticketReply{},
+		"Ring": admin.RingReply{}, "TableChange": admin.TableChange{}, "Ticket": ticketReply{},
 	}
 	ref := func(name string) *jsonschema.Schema { return &jsonschema.Schema{Ref: "#/components/schemas/" + name} }
 	known := map[reflect.Type]*jsonschema.Schema{

@@ -13,6 +13,7 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -215,7 +216,7 @@ func TestEvents(t *testing.T) {
 		until := func(all ...string) func(event) bool {
 			return func(e event) bool {
 				var m memberEvent
-				var c node.TableChange
+				var c admin.TableChange
 				switch e.name {
 				case "member":
 					if err := json.Unmarshal([]byte(e.data), &m); err != nil {

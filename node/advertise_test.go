@@ -73,19 +73,19 @@ func TestChooseAddr(t *testing.T) {
 			cfg := Config{Bind: c.bind, Advertise: c.advertise, Seeds: c.seeds, Network: network}
 			got, err := cfg.chooseAddr(t.Context(), netip.MustParseAddrPort(c.bind), c.known)
 			if c.want == own {
-				if ip, none := hostAddr(c.bind[0] == '['); none != nil {
+				if ip, none := advertise.hostAddr(c.bind[0] == '['); none != nil {
 					if !errors.Is(err, ErrConfig) {
 						t.Errorf("got %v, %v on a host without addresses", got, err)
 					}
 					return
-				} else if got.addr != netip.AddrPortFrom(ip, 7101) {
-					t.Errorf("got %v; want %v", got.addr, ip)
+				} else if got.Addr != netip.AddrPortFrom(ip, 7101) {
+					t.Errorf("got %v; want %v", got.Addr, ip)
 				}
-			} else if err != nil || got.addr.String() != c.want {
-				t.Errorf("got %v, %v; want %s", got.addr, err, c.want)
+			} else if err != nil || got.Addr.String() != c.want {
+				t.Errorf("got %v, %v; want %s", got.Addr, err, c.want)
 			}
-			if !strings.Contains(got.why, c.says) || (got.why == "") != (c.says == "") {
-				t.Errorf("says %q; want %q", got.why, c.says)
+			if !strings.Contains(got.Why, c.says) || (got.Why == "") != (c.says == "") {
+				t.Errorf("says %q; want %q", got.Why, c.says)
 			}
 		})
 	}
@@ -112,11 +112,11 @@ func TestFirstAddr(t *testing.T) {
 			addrs = append(addrs, &net.IPNet{IP: ip, Mask: network.Mask})
 		}
 		cfg := Config{Bind: c.bind}
-		if got, err := firstAddr(addrs, cfg.prefersIPv6()); err != nil || got.String() != c.want {
+		if got, err := advertise.firstAddr(addrs, cfg.prefersIPv6()); err != nil || got.String() != c.want {
 			t.Errorf("bound to %s on %v: %v, %v; want %s", c.bind, c.host, got, err, c.want)
 		}
 	}
-	if got, err := firstAddr(nil, false); err == nil {
+	if got, err := advertise.firstAddr(nil, false); err == nil {
 		t.Errorf("got %v of a host without addresses", got)
 	}
 }

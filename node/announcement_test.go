@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -174,7 +175,7 @@ func TestTakeoverWithoutOwners(t *testing.T) {
 			}
 			return nil
 		})
-		conn, err := nodes[0].routing.view.Load().peers["b"].Conn(t.Context())
+		conn, err := nodes[0].router.View().Peers["b"].Conn(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -268,7 +269,7 @@ func TestZoneLeavesRoomForServices(t *testing.T) {
 		a := l.launch(cfg)
 		var service string
 		for i := range 69 - 1 { // and that of the lab
-			service = strings.Repeat("s", maxService-2) + fmt.Sprintf("%02d", i)
+			service = strings.Repeat("s", routing.maxService-2) + fmt.Sprintf("%02d", i)
 			if err := a.HandleService(service, func(context.Context, string, []byte) ([]byte, error) { return nil, nil }); err != nil {
 				t.Fatal(err)
 			}
@@ -360,7 +361,7 @@ func TestNobodyServesYet(t *testing.T) {
 		for _, state := range tt.states {
 			s.Members = append(s.Members, membership.Member{State: state})
 		}
-		if err := (&view{members: s}).nobodyServes(rpc.ServiceID("lab")); (err != nil) != tt.fails {
+		if err := (&routing.View{Members: s}).CheckServed(rpc.ServiceID("lab")); (err != nil) != tt.fails {
 			t.Errorf("%v: %v", tt.states, err)
 		}
 	}

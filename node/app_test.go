@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -12,20 +13,20 @@ import (
 func TestAppStatusAffectsReadinessButNotRouting(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		a, b := startPair(t, Limits{})
-		for _, status := range []AppStatus{{Reason: "the app exited with status 1", Restarts: 2}, {Healthy: true, Restarts: 2}} {
+		for _, status := range []admin.AppStatus{{Reason: "the app exited with status 1", Restarts: 2}, {Healthy: true, Restarts: 2}} {
 			b.SetAppStatus(status)
 			time.Sleep(time.Second)
 			if ready, why := b.Readiness(); ready != status.Healthy || why != status.Reason {
 				t.Errorf("%+v: Readiness is %v, %q", status, ready, why)
 			}
-			if ping, err := Ping.Call(t.Context(), a, nil, rpc.Peer("b")); err != nil || !ping.Ready || *ping.App != status {
+			if ping, err := admin.Ping.Call(t.Context(), a, nil, rpc.Peer("b")); err != nil || !ping.Ready || *ping.App != status {
 				t.Errorf("%+v: ping is %+v, %v", status, ping, err)
 			}
-			reply, err := Members.Call(t.Context(), a, nil, rpc.Peer("a"))
+			reply, err := admin.Members.Call(t.Context(), a, nil, rpc.Peer("a"))
 			if err != nil || reply.Members[0].AppUnhealthy || reply.Members[1].AppUnhealthy == status.Healthy {
 				t.Errorf("%+v: a lists %+v, %v", status, reply, err)
 			}
-			if echo, err := Echo.Call(t.Context(), b, nil, rpc.Key(keysOf(b, "a", 1)[0])); err != nil || echo.Node != "a" {
+			if echo, err := admin.Echo.Call(t.Context(), b, nil, rpc.Key(keysOf(b, "a", 1)[0])); err != nil || echo.Node != "a" {
 				t.Errorf("%+v: a call from b returned %+v, %v", status, echo, err)
 			}
 			var text strings.Builder

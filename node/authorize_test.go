@@ -11,8 +11,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node/client"
+	"github.com/meshnode/meshnode/node/internal/routing"
+	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -32,8 +37,8 @@ func TestBuiltinRoles(t *testing.T) {
 			want["mesh."+name] = role
 		}
 	}
-	for _, name := range n.serving.handlers.names() {
-		got[name] = n.serving.served(name).Role()
+	for _, name := range n.server.handlers.names() {
+		got[name] = n.server.Spec(name).Role()
 	}
 	if !maps.Equal(got, want) {
 		t.Errorf("built-in methods require %v, want %v", got, want)
@@ -103,23 +108,23 @@ func (l *whoLab) entryPoints(t *testing.T, role rpc.Role) map[string]func(m guar
 	}
 	pair, err := l.pki.ca.IssueClientWithRole("cli", role.String(), time.Hour)
 	security := l.pki.made("role", pair, err)
-	home := dial(t, l.a, ClientConfig{TLS: security, HomeOnly: true})
-	direct := dial(t, l.a, ClientConfig{TLS: security})
+	home := dial(t, l.a, client.Config{TLS: security, HomeOnly: true})
+	direct := dial(t, l.a, client.Config{TLS: security})
 	knows(t, direct, 3)
 	add("client, direct", direct, rpc.Peer("b"))
 	add("client, forwarded", home, rpc.Peer("b"))
 	delete(all, "client, forwarded, stream") // mesh.Forward carries no streams
 	all["client, forwarded twice"] = func(m guardedMethods, id string) error {
-		inner := ForwardRequest{Method: m.plain.Name(), Body: mustMarshal(t, whoRequest{ID: id}), Peer: "c"}
-		body, err := Forward.Spec().AppendRequest(nil, &inner)
+		inner := forward.Request{Method: m.plain.Name(), Body: mustMarshal(t, whoRequest{ID: id}), Peer: "c"}
+		body, err := forward.Method.Spec().AppendRequest(nil, &inner)
 		if err != nil {
 			return err
 		}
-		outer, err := Forward.Call(ctx, home, &ForwardRequest{Method: Forward.Name(), Body: body, Peer: "b"})
+		outer, err := forward.Method.Call(ctx, home, &forward.Request{Method: forward.Method.Name(), Body: body, Peer: "b"})
 		if err != nil {
 			return err
 		}
-		var reply ForwardReply
+		var reply forward.Reply
 		if err := errors.Join(outer.Answers[0].Err(), rpc.Decode(outer.Answers[0].Body, &reply)); err != nil {
 			return err
 		}
@@ -153,7 +158,9 @@ func TestRolesAtEveryEntryPoint(t *testing.T) {
 				}
 			}
 		}
-		denied := func() uint64 { return l.a.Count(CallsDenied) + l.b.Count(CallsDenied) + l.c.Count(CallsDenied) }
+		denied := func() uint64 {
+			return l.a.Stats()["calls_denied"] + l.b.Stats()["calls_denied"] + l.c.Stats()["calls_denied"]
+		}
 		if denied() != denials {
 			t.Errorf("%d denials counted, want %d", denied(), denials)
 		}
@@ -191,7 +198,7 @@ func TestRolesOverMessagePackRPC(t *testing.T) {
 			f := newForeign(t, nc)
 			call, _ := f.ask(who.Name(), m{}, m{"peer": "b"})
 			serve, _ := f.ask("mesh.Serve", m{"services": []string{c.role}})
-			leave, _ := f.ask(Leave.Name(), m{}, m{"peer": "c"})
+			leave, _ := f.ask(admin.Leave.Name(), m{}, m{"peer": "c"})
 			if call != c.call || serve != c.serve || leave != c.leave {
 				t.Errorf("call %s, serve %s, leave %s; want %+v", call, serve, leave, c)
 			}
@@ -207,9 +214,9 @@ func TestRolesOverMessagePackRPC(t *testing.T) {
 func TestAdminRequiresMembership(t *testing.T) {
 	bothWays(t, func(t *testing.T, l *whoLab) {
 		m := l.serveGuarded(rpc.RoleAdmin)
-		l.b.routing.prover.wait = patience
+		l.b.router.prover.wait = patience
 		call := func(conn *mesh.Conn, method string) rpc.Code {
-			reply, err := conn.Call(t.Context(), &mesh.Request{Method: method, Body: []byte{0x80}, Meta: nodeMeta()})
+			reply, err := conn.Call(t.Context(), &mesh.Request{Method: method, Body: []byte{0x80}, Meta: rpcwire.NodeMeta()})
 			if err != nil {
 				return rpc.Unavailable
 			}
@@ -224,7 +231,7 @@ func TestAdminRequiresMembership(t *testing.T) {
 		if l.pki != nil {
 			wantCode(t, errOf(m.plain.Call(t.Context(), l.client(t, l.a, "b"), nil)), rpc.PermissionDenied)
 			for _, name := range []string{"x", "b"} {
-				for _, method := range []string{m.plain.Name(), m.inline.Name(), Leave.Name(), "mesh.HandoffConfirm"} {
+				for _, method := range []string{m.plain.Name(), m.inline.Name(), admin.Leave.Name(), "mesh.HandoffConfirm"} {
 					if code := call(l.stranger(t, name, 7, l.a), method); code != rpc.NotOwner {
 						t.Errorf("%s by a non-member named %s: %v", method, name, code)
 					}
@@ -234,12 +241,12 @@ func TestAdminRequiresMembership(t *testing.T) {
 		conn, answered := l.stranger(t, "x", 7, l.b), make(chan rpc.Code, 1)
 		go func() { answered <- call(conn, m.plain.Name()) }()
 		eventually(t, "the call to arrive", func() error {
-			if l.b.endpoint.Serving() == 0 && len(answered) == 0 {
+			if l.b.router.Endpoint.Serving() == 0 && len(answered) == 0 {
 				return errors.New("not yet")
 			}
 			return nil
 		})
-		know(l.b, "x", &peer{boot: 7, proof: proven})
+		know(l.b, "x", &routing.Peer{boot: 7, proof: routing.proven})
 		if code := await(t, "an answer", answered); code != rpc.OK {
 			t.Errorf("a member that has just joined: %v", code)
 		}

@@ -9,7 +9,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node/client"
+	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -17,13 +21,13 @@ func TestPing(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newLab(t)
 		nodes := l.cluster("a", "b")
-		for _, r := range gatherAll(t, Ping, nodes[0], &PingRequest{}) {
-			want := PingReply{
+		for _, r := range gatherAll(t, admin.Ping, nodes[0], &admin.PingRequest{}) {
+			want := admin.PingReply{
 				Node: r.Peer, Cluster: l.name, Ready: true, Members: 2, Owners: 2,
 				Fingerprint: nodes[0].Table().Fingerprint().String(), MembersDigest: fmt.Sprintf("%016x", nodes[0].Members().Digest),
 			}
 			i := slices.IndexFunc(nodes, func(n *Node) bool { return n.Name() == r.Peer })
-			want.Boot = bootText(nodes[i].boot)
+			want.Boot = routing.FormatBoot(nodes[i].boot)
 			if *r.Reply != want {
 				t.Errorf("%s answers %+v, want %+v", r.Peer, *r.Reply, want)
 			}
@@ -35,7 +39,7 @@ func TestPing(t *testing.T) {
 func TestExplainTellsProcesses(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		nodes := newLab(t).cluster("a", "b")
-		for _, r := range gatherAll(t, Explain, nodes[0], &ExplainRequest{Key: "k"}) {
+		for _, r := range gatherAll(t, admin.Explain, nodes[0], &admin.ExplainRequest{Key: "k"}) {
 			if want := fmt.Sprintf("%016x", nodes[0].Members().Digest); r.Reply.MembersDigest != want || !r.Reply.Ready {
 				t.Errorf("%s knows the processes %s (ready %v); want %s", r.Peer, r.Reply.MembersDigest, r.Reply.Ready, want)
 			}
@@ -49,14 +53,14 @@ func TestEcho(t *testing.T) {
 		nodes := l.cluster("a", "b")
 		for _, size := range []int{0, 1, 100_000} {
 			data := make([]byte, size)
-			for _, r := range gatherAll(t, Echo, nodes[0], &EchoRequest{Data: data}) {
+			for _, r := range gatherAll(t, admin.Echo, nodes[0], &admin.EchoRequest{Data: data}) {
 				if got, _ := r.Reply.Data.([]byte); r.Reply.Node != r.Peer || !slices.Equal(got, data) {
 					t.Errorf("%s returns %d of %d bytes as %s", r.Peer, len(got), size, r.Reply.Node)
 				}
 			}
 		}
 		// Requests of other shapes come back whole.
-		other := rpc.NewMethod[any, EchoReply](Echo.Name())
+		other := rpc.NewMethod[any, admin.EchoReply](admin.Echo.Name())
 		for _, c := range []struct{ send, want any }{
 			{"hi", "hi"},
 			{nil, nil},
@@ -92,12 +96,12 @@ func TestMembers(t *testing.T) {
 		l := newLab(t)
 		l.edit = func(cfg *Config) { cfg.Zone = "zone of " + cfg.Name; cfg.Weight = float64(1 + len(cfg.Seeds)) }
 		nodes := l.cluster("a", "b", "c")
-		for _, r := range gatherAll(t, Members, nodes[0], nil) {
+		for _, r := range gatherAll(t, admin.Members, nodes[0], nil) {
 			share := 0.0
 			for i, m := range r.Reply.Members {
 				n := nodes[i]
 				if m.Name != n.Name() || m.Addr != n.Addr().String() || m.State != "alive" || m.Serving != "serving" ||
-					m.Zone != "zone of "+n.Name() || m.Weight != float64(1+i) || m.Boot != bootText(n.boot) || m.AgeSeconds < 0 || m.AgeSeconds > 60 {
+					m.Zone != "zone of "+n.Name() || m.Weight != float64(1+i) || m.Boot != routing.FormatBoot(n.boot) || m.AgeSeconds < 0 || m.AgeSeconds > 60 {
 					t.Errorf("%s lists %+v", r.Peer, m)
 				}
 				share += m.Share
@@ -108,7 +112,7 @@ func TestMembers(t *testing.T) {
 		}
 		nodes[2].Close()
 		eventually(t, "the dead one is listed as dead", func() error {
-			got, err := Members.Call(t.Context(), nodes[0], nil, rpc.Peer("a"))
+			got, err := admin.Members.Call(t.Context(), nodes[0], nil, rpc.Peer("a"))
 			if err != nil {
 				return err
 			}
@@ -127,7 +131,7 @@ func TestOwner(t *testing.T) {
 		table := nodes[0].Table()
 		keys := []string{"x", "", "y"}
 		for n, want := range map[int]int{0: 3, -1: 3, 1: 1, 4: 4, 100: 4} {
-			for _, r := range gatherAll(t, Owner, nodes[0], &OwnerRequest{Keys: keys, N: n}) {
+			for _, r := range gatherAll(t, admin.Owner, nodes[0], &admin.OwnerRequest{Keys: keys, N: n}) {
 				for i, key := range keys {
 					got, p := r.Reply.Owners[i], table.Partition(key)
 					if got.Key != key || got.Partition != p || !slices.Equal(got.Owners, table.Owners(p, want, nil)) ||
@@ -137,9 +141,9 @@ func TestOwner(t *testing.T) {
 				}
 			}
 		}
-		_, err := Owner.Call(t.Context(), nodes[0], &OwnerRequest{Keys: make([]string, maxOwnerKeys+1)})
+		_, err := admin.Owner.Call(t.Context(), nodes[0], &admin.OwnerRequest{Keys: make([]string, builtin.maxOwnerKeys+1)})
 		wantCode(t, err, rpc.InvalidArgument)
-		if got, err := Owner.Call(t.Context(), nodes[0], nil); err != nil || len(got.Owners) != 0 {
+		if got, err := admin.Owner.Call(t.Context(), nodes[0], nil); err != nil || len(got.Owners) != 0 {
 			t.Errorf("no keys: %+v, %v", got, err)
 		}
 	})
@@ -172,22 +176,22 @@ func TestStats(t *testing.T) {
 				}
 			}
 		}
-		reply, err := Statistics.Call(t.Context(), nodes[0], nil, rpc.Peer("b"))
+		reply, err := admin.Stats.Call(t.Context(), nodes[0], nil, rpc.Peer("b"))
 		if err != nil || reply.Counters["panics"] != 1 || len(reply.Counters) != len(nodes[1].Stats()) {
 			t.Errorf("mesh.Stats gives %+v, %v", reply, err)
 		}
 		names := make(map[string]bool)
-		for c := range counterCount {
+		for c := range stats.counterCount {
 			names[c.String()] = true
 		}
-		if len(names) != int(counterCount) {
-			t.Errorf("%d counters have %d names", counterCount, len(names))
+		if len(names) != int(stats.counterCount) {
+			t.Errorf("%d counters have %d names", stats.counterCount, len(names))
 		}
 	})
 }
 
 // forwarded asks a to carry a call.
-func forwarded(t *testing.T, a *Node, req *ForwardRequest) ([]ForwardAnswer, error) {
+func forwarded(t *testing.T, a *Node, req *forward.Request) ([]forward.Answer, error) {
 	t.Helper()
 	body, err := work.Spec().AppendRequest(nil, &job{Key: "forwarded"})
 	if err != nil {
@@ -196,7 +200,7 @@ func forwarded(t *testing.T, a *Node, req *ForwardRequest) ([]ForwardAnswer, err
 	if req.Body == nil {
 		req.Body = body
 	}
-	reply, err := Forward.Call(t.Context(), a, req, rpc.Peer(a.Name()))
+	reply, err := forward.Method.Call(t.Context(), a, req, rpc.Peer(a.Name()))
 	if err != nil {
 		return nil, err
 	}
@@ -211,18 +215,18 @@ func TestForward(t *testing.T) {
 		_, owner := a.Table().Lookup("k")
 		owners := a.Table().Owners(a.Table().Partition("k"), 2, nil)
 		cases := map[string]struct {
-			req   ForwardRequest
+			req   forward.Request
 			nodes []string
 			code  rpc.Code
 		}{
-			"key":     {ForwardRequest{Method: work.Name(), Keyed: true, Key: "k"}, []string{owner}, rpc.OK},
-			"owners":  {ForwardRequest{Method: work.Name(), Keyed: true, Key: "k", Owners: 2}, owners, rpc.OK},
-			"peer":    {ForwardRequest{Method: work.Name(), Peer: "b"}, []string{"b"}, rpc.OK},
-			"all":     {ForwardRequest{Method: work.Name(), All: true}, []string{"a", "b", "c"}, rpc.OK},
-			"nobody":  {ForwardRequest{Method: work.Name(), Peer: "z"}, []string{""}, rpc.NotFound},
-			"unknown": {ForwardRequest{Method: "lab.Nobody", All: true}, []string{"a", "b", "c"}, rpc.Unimplemented},
-			"garbage": {ForwardRequest{Method: work.Name(), Peer: "b", Body: []byte{0xc1}}, []string{"b"}, rpc.InvalidArgument},
-			"one way": {ForwardRequest{Method: work.Name(), Peer: "b", OneWay: true}, []string{""}, rpc.OK},
+			"key":     {forward.Request{Method: work.Name(), Keyed: true, Key: "k"}, []string{owner}, rpc.OK},
+			"owners":  {forward.Request{Method: work.Name(), Keyed: true, Key: "k", Owners: 2}, owners, rpc.OK},
+			"peer":    {forward.Request{Method: work.Name(), Peer: "b"}, []string{"b"}, rpc.OK},
+			"all":     {forward.Request{Method: work.Name(), All: true}, []string{"a", "b", "c"}, rpc.OK},
+			"nobody":  {forward.Request{Method: work.Name(), Peer: "z"}, []string{""}, rpc.NotFound},
+			"unknown": {forward.Request{Method: "lab.Nobody", All: true}, []string{"a", "b", "c"}, rpc.Unimplemented},
+			"garbage": {forward.Request{Method: work.Name(), Peer: "b", Body: []byte{0xc1}}, []string{"b"}, rpc.InvalidArgument},
+			"one way": {forward.Request{Method: work.Name(), Peer: "b", OneWay: true}, []string{""}, rpc.OK},
 		}
 		for what, c := range cases {
 			answers, err := forwarded(t, a, &c.req)
@@ -250,7 +254,7 @@ func TestForwardRefuses(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newLab(t)
 		a := l.start("a")
-		for what, req := range map[string]ForwardRequest{
+		for what, req := range map[string]forward.Request{
 			"no method":     {},
 			"bad method":    {Method: "a b"},
 			"two places":    {Method: work.Name(), Keyed: true, Peer: "a"},
@@ -277,7 +281,7 @@ func TestForwardKeepsTheDeadline(t *testing.T) {
 			return nil, nil
 		}
 		nodes := l.cluster("a", "b")
-		c := dial(t, nodes[0], ClientConfig{})
+		c := dial(t, nodes[0], client.Config{})
 		if _, err := work.Call(t.Context(), c, &job{Do: "look"}, rpc.Peer("b"), rpc.Timeout(time.Hour)); err != nil {
 			t.Fatal(err)
 		}

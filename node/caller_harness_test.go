@@ -12,6 +12,7 @@ import (
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -70,7 +71,7 @@ func newWhoLab(t *testing.T, secure bool) *whoLab {
 	}
 	nodes := l.cluster("a", "b", "c")
 	l.a, l.b, l.c = nodes[0], nodes[1], nodes[2]
-	l.a.routing.prover.wait = time.Millisecond // before any stranger calls
+	l.a.router.prover.wait = time.Millisecond // before any stranger calls
 	for _, n := range nodes {
 		serve := func(ctx context.Context, req *whoRequest) (*whoReply, error) { return l.note(ctx, n, req) }
 		for _, m := range []rpc.Method[whoRequest, whoReply]{who, whoInline, whoHedged, whoSpills} {
@@ -120,9 +121,9 @@ func (l *whoLab) sightings(t testing.TB, id string, count int) (all []sighting) 
 
 // client is a caller from outside, with the certificate of the client "cli" or, if node is given,
 // of that node.
-func (l *whoLab) client(t *testing.T, at *Node, node string) *Client {
+func (l *whoLab) client(t *testing.T, at *Node, node string) *client.Client {
 	t.Helper()
-	cfg := ClientConfig{HomeOnly: true, Cluster: l.name}
+	cfg := client.Config{HomeOnly: true, Cluster: l.name}
 	switch {
 	case l.pki != nil && node != "":
 		cfg.TLS = l.pki.of(node)

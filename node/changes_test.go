@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/internal/routing"
 )
 
 // eachChange finds every difference between two lists of members, at the beginning and the end as
@@ -32,7 +33,7 @@ func TestEachChange(t *testing.T) {
 		{[]string{"a"}, []string{"a2"}, []string{"=a"}},
 	} {
 		var got []string
-		eachChange(list(c.old...), list(c.next...), func(was, now *membership.Member) {
+		routing.DiffMembers(list(c.old...), list(c.next...), func(was, now *membership.Member) {
 			switch {
 			case was == nil:
 				got = append(got, "+"+now.Name)

@@ -13,15 +13,16 @@ import (
 
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
 
 // dial connects a client to n, by default from n's machine.
-func dial(t *testing.T, n *Node, cfg ClientConfig) *Client {
+func dial(t *testing.T, n *Node, cfg client.Config) *client.Client {
 	t.Helper()
 	cfg.Network = cmp.Or[transport.Network](cfg.Network, machineOf(n))
-	c, err := Dial(t.Context(), n.Addr().String(), cfg)
+	c, err := client.Dial(t.Context(), n.Addr().String(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +35,7 @@ func TestClientDestinations(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newLab(t)
 		nodes := l.cluster("a", "b", "c")
-		c := dial(t, nodes[0], ClientConfig{Cluster: l.name})
+		c := dial(t, nodes[0], client.Config{Cluster: l.name})
 		table := nodes[0].Table()
 		for range 3 {
 			var who string
@@ -81,7 +82,7 @@ func TestClientErrors(t *testing.T) {
 		l.do["deaf"] = func(context.Context, *Node, *job) (*report, error) { <-release; return nil, nil }
 		l.edit = func(cfg *Config) { cfg.Limits.Transport.MaxBody = 64 << 10 }
 		nodes := l.cluster("a", "b")
-		c := dial(t, nodes[0], ClientConfig{})
+		c := dial(t, nodes[0], client.Config{})
 		nobody := rpc.NewMethod[job, report]("lab.Nobody")
 		many := make([]rpc.CallOption, rpc.MaxMetadata+1)
 		for i := range many {
@@ -140,7 +141,7 @@ func TestClientMetadataAndSend(t *testing.T) {
 			return nil, ctx.Err()
 		}
 		nodes := l.cluster("a", "b")
-		c := dial(t, nodes[0], ClientConfig{})
+		c := dial(t, nodes[0], client.Config{})
 		for what, to := range map[string]rpc.CallOption{"any": rpc.Any(""), "peer": rpc.Peer("b"), "key": rpc.Key("k")} {
 			if _, err := work.Call(t.Context(), c, &job{Do: "look"}, to, rpc.WithMetadata("k", "v")); err != nil {
 				t.Fatal(err)
@@ -168,20 +169,20 @@ func TestDialErrors(t *testing.T) {
 	a := l.start("a")
 	cases := map[string]struct {
 		addr string
-		cfg  ClientConfig
+		cfg  client.Config
 		is   error
 		want []string
 	}{
-		"cluster":    {a.Addr().String(), ClientConfig{Cluster: "other"}, mesh.ErrCluster, []string{l.name, "other", a.Addr().String()}},
-		"no port":    {"127.0.0.1", ClientConfig{}, nil, []string{"127.0.0.1", "host:port"}},
-		"port 0":     {"127.0.0.1:0", ClientConfig{}, nil, []string{"1 to 65535"}},
-		"bad port":   {"127.0.0.1:http", ClientConfig{}, nil, []string{"http", "1 to 65535"}},
-		"nobody":     {fixedAddr(t), ClientConfig{}, nil, []string{"cannot reach a node at"}},
-		"no address": {"nowhere.invalid:1", ClientConfig{Network: noNames{mesh.System()}}, nil, []string{"nowhere.invalid:1", "no address"}},
-		"frame":      {a.Addr().String(), ClientConfig{Limits: transport.Limits{MaxBody: 1}}, nil, []string{"MaxBody"}},
+		"cluster":    {a.Addr().String(), client.Config{Cluster: "other"}, mesh.ErrCluster, []string{l.name, "other", a.Addr().String()}},
+		"no port":    {"127.0.0.1", client.Config{}, nil, []string{"127.0.0.1", "host:port"}},
+		"port 0":     {"127.0.0.1:0", client.Config{}, nil, []string{"1 to 65535"}},
+		"bad port":   {"127.0.0.1:http", client.Config{}, nil, []string{"http", "1 to 65535"}},
+		"nobody":     {fixedAddr(t), client.Config{}, nil, []string{"cannot reach a node at"}},
+		"no address": {"nowhere.invalid:1", client.Config{Network: noNames{mesh.System()}}, nil, []string{"nowhere.invalid:1", "no address"}},
+		"frame":      {a.Addr().String(), client.Config{Limits: transport.Limits{MaxBody: 1}}, nil, []string{"MaxBody"}},
 	}
 	for what, c := range cases {
-		client, err := Dial(t.Context(), c.addr, c.cfg)
+		client, err := client.Dial(t.Context(), c.addr, c.cfg)
 		if err == nil {
 			client.Close()
 			t.Errorf("%s: it connects", what)
@@ -223,7 +224,7 @@ func TestClientOutlivesItsNode(t *testing.T) {
 			return nil, ctx.Err()
 		}
 		a := l.start("a")
-		c := dial(t, a, ClientConfig{})
+		c := dial(t, a, client.Config{})
 		failed := make(chan error, 1)
 		go func() {
 			_, err := safe.Call(t.Context(), c, &job{Do: "hang"})
@@ -264,7 +265,7 @@ func TestClientOfALiar(t *testing.T) {
 			ep.ServeConn(nc)
 		}
 	}()
-	c, err := Dial(t.Context(), ln.Addr().String(), ClientConfig{})
+	c, err := client.Dial(t.Context(), ln.Addr().String(), client.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}

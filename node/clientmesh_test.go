@@ -12,15 +12,16 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // knows waits until a client routes by itself.
-func knows(t *testing.T, c *Client, members int) {
+func knows(t *testing.T, c *client.Client, members int) {
 	t.Helper()
 	eventually(t, "the client knows the members", func() error {
-		if c.mesh() == nil || c.n.Table().Len() != members {
-			return fmt.Errorf("%d members", c.n.Table().Len())
+		if c.mesh() == nil || c.core.Table().Len() != members {
+			return fmt.Errorf("%d members", c.core.Table().Len())
 		}
 		return nil
 	})
@@ -42,7 +43,7 @@ func TestClientGoesStraight(t *testing.T) {
 			handleSums(n)
 		}
 		agree(t, nodes...)
-		c := dial(t, nodes[0], ClientConfig{Cluster: l.name})
+		c := dial(t, nodes[0], client.Config{Cluster: l.name})
 		knows(t, c, 3)
 		for i := range 50 {
 			key := fmt.Sprint(i)
@@ -78,12 +79,12 @@ func TestClientFindsAnotherHome(t *testing.T) {
 				nodes := l.cluster("a", "b", "c")
 				release := make(chan struct{})
 				l.do["slow"] = func(context.Context, *Node, *job) (*report, error) { <-release; return nil, nil }
-				c := dial(t, nodes[0], ClientConfig{})
+				c := dial(t, nodes[0], client.Config{})
 				if _, err := work.Call(t.Context(), c, &job{}); err != nil { // to any node: that is enough to learn the others
 					t.Fatal(err)
 				}
 				eventually(t, "the client knows the members", func() error {
-					if c.n.Table().Len() != 3 {
+					if c.core.Table().Len() != 3 {
 						return errors.New("not yet")
 					}
 					return nil
@@ -139,7 +140,7 @@ func TestClientReachesOnlyItsHome(t *testing.T) {
 			}
 			return nil
 		})
-		c := dial(t, nodes[0], ClientConfig{Network: outside})
+		c := dial(t, nodes[0], client.Config{Network: outside})
 		knows(t, c, 2)
 		for _, to := range []rpc.CallOption{rpc.Key(keysOf(nodes[0], "b", 1)[0]), rpc.Peer("b")} {
 			c.indirect.Store(0)
@@ -161,7 +162,7 @@ func TestDialSeveral(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	n := l.start("a")
-	c, err := Dial(t.Context(), "127.0.0.1:1, dns+localhost:2,"+n.Addr().String(), ClientConfig{})
+	c, err := client.Dial(t.Context(), "127.0.0.1:1, dns+localhost:2,"+n.Addr().String(), client.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -170,7 +171,7 @@ func TestDialSeveral(t *testing.T) {
 		t.Error(err)
 	}
 	for _, wrong := range []string{"", "127.0.0.1", "127.0.0.1:1", "127.0.0.1:x,:0"} {
-		if c, err := Dial(t.Context(), wrong, ClientConfig{}); err == nil {
+		if c, err := client.Dial(t.Context(), wrong, client.Config{}); err == nil {
 			t.Errorf("%q: connected", wrong)
 			c.Close()
 		}
@@ -178,8 +179,8 @@ func TestDialSeveral(t *testing.T) {
 }
 
 // detours returns how many calls of a client were redirected, or carried by its home.
-func detours(c *Client, all []*tallies) int {
-	n := int(c.n.Count(Redirects))
+func detours(c *client.Client, all []*tallies) int {
+	n := int(c.core.Stats()["redirects"])
 	for _, s := range all {
 		s.mu.Lock()
 		n += s.carried
@@ -261,7 +262,7 @@ func TestFollowEnds(t *testing.T) {
 			})
 		}
 		agree(t, a, b)
-		c := dial(t, a, ClientConfig{})
+		c := dial(t, a, client.Config{})
 		for who, from := range map[rpc.StreamCaller]func(){c: c.Close, b: b.Close} {
 			ended := make(chan error, 1)
 			began := make(chan struct{})

@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/compress"
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -19,7 +20,7 @@ import (
 func TestCompressedBodies(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		nodes := newLab(t).cluster("a", "b")
-		client := dial(t, nodes[1], ClientConfig{})
+		client := dial(t, nodes[1], client.Config{})
 		for _, how := range []rpc.Compression{rpc.S2, rpc.Zstd} {
 			raw := rpc.NewMethod[[]byte, []byte](fmt.Sprint("test.Raw", how), rpc.Compress(how))
 			typed := rpc.NewMethod[job, job](fmt.Sprint("test.Typed", how), rpc.Compress(how))
@@ -27,7 +28,7 @@ func TestCompressedBodies(t *testing.T) {
 				raw.Handle(n, func(_ context.Context, req *[]byte) (*[]byte, error) { return req, nil })
 				typed.Handle(n, func(_ context.Context, req *job) (*job, error) { return req, nil })
 			}
-			for _, size := range []int{0, 1, minCompressed, 100_000, 1 << 20} {
+			for _, size := range []int{0, 1, rpcwire.minCompressed, 100_000, 1 << 20} {
 				body := bytes.Repeat([]byte("0123456789abcdef"), size/16+1)[:size]
 				for name, from := range map[string]rpc.Caller{"node": nodes[0], "client": client} {
 					opt := rpc.Peer("b")

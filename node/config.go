@@ -9,10 +9,13 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/node/internal/caller"
+	"github.com/meshnode/meshnode/node/internal/routing"
+
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/internal/advertise"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -22,7 +25,7 @@ import (
 const (
 	DefaultCluster      = "meshnode"
 	DefaultBind         = "127.0.0.1:0"
-	DefaultCallTimeout  = 5 * time.Second
+	DefaultCallTimeout  = caller.DefaultTimeout
 	DefaultDrainTimeout = 10 * time.Second
 )
 
@@ -85,8 +88,6 @@ type Config struct {
 	Network transport.Network
 	// Logger receives the node's log. Zero: nothing is logged.
 	Logger zerolog.Logger
-	// Sim is set by the simulator of this module. Others leave it zero.
-	Sim Simulation
 }
 
 // Join says when a node is ready, and when it may found a cluster.
@@ -122,12 +123,6 @@ type Interceptors struct {
 	// them. It is for interceptors that care for few calls, such as that of package telemetry. Nil:
 	// all calls go through them.
 	Skip func(ctx context.Context, call *rpc.Call) bool
-}
-
-// Simulation makes a node part of a simulated cluster.
-type Simulation struct {
-	Seed  uint64         // of everything random in the node; 0: the time of the start
-	Hooks *simhook.Hooks // nil outside the simulator
 }
 
 // Limits bound time and memory. Zero fields mean the defaults.
@@ -198,34 +193,22 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Join.MinMembers < 0 {
 		return c, bad("expect %d members; want 0 or more", c.Join.MinMembers)
 	}
-	c.Calls = c.Calls.Or(defaultPolicy())
 	if c.Limits.DrainTimeout <= 0 {
 		c.Limits.DrainTimeout = DefaultDrainTimeout
 	}
 	if c.Limits.ProbeTimeout == 0 {
-		c.Limits.ProbeTimeout = defaultProbeTimeout(c.Profile)
-	}
-	if c.Sim.Seed == 0 {
-		c.Sim.Seed = uint64(time.Now().UnixNano())
+		c.Limits.ProbeTimeout = routing.DefaultProbeTimeout(c.Profile)
 	}
 	if err := c.Table.Validate(); err != nil {
 		return c, bad("%w", err)
 	}
 	c.Table = c.Table.WithDefaults()
 	if c.Advertise != "" {
-		if _, err := parseAdvertise(c.Advertise); err != nil {
-			return c, err
+		if _, err := advertise.Parse(c.Advertise); err != nil {
+			return c, bad("%w", err)
 		}
 	}
 	return c, nil
-}
-
-// defaultProbeTimeout allows for a round trip or two on a busy network.
-func defaultProbeTimeout(p membership.Profile) time.Duration {
-	if p == membership.WAN {
-		return 500 * time.Millisecond
-	}
-	return 50 * time.Millisecond
 }
 
 // Outliers says when a peer is ejected: for a while it gets no calls to any node. Zero fields mean
@@ -239,4 +222,36 @@ type Outliers struct {
 	Base     time.Duration // length of the first ejection; default 5 s
 	Most     time.Duration // length of the longest ejection; default 5 min
 	Share    float64       // largest share of the peers that may be ejected at a time; default a third
+}
+
+// Admission configures adaptive admission: for each service, the node finds how many calls it can
+// serve at a time. It refuses calls beyond that limit at once, with ResourceExhausted and a time
+// after which to try again. Refused calls are never executed. Sheddable calls are refused first,
+// critical ones last. Inline methods, streams, rpc.Unlimited methods and the mesh's own methods are
+// not limited.
+type Admission struct {
+	Adaptive bool
+	// Min and Max bound the limit, which starts at Initial. Zeros mean 4, 64 and 8192.
+	Min, Initial, Max int
+}
+
+// KnownPeer is another member, as it is remembered.
+type KnownPeer = membership.KnownPeer
+
+// PeerStore keeps the known peers of a node for its next start. With them the node finds its
+// cluster again without seeds. See Join.PeerStore.
+type PeerStore interface {
+	// Load returns the peers as last remembered. Start or Run calls it once, and waits for it
+	// until their context ends or the node is stopped. The node does not change the slice. It
+	// ignores peers that cannot be tried, and those beyond membership.MaxKnownPeers.
+	Load() []KnownPeer
+	// Save replaces everything that was remembered. peers has at most membership.MaxKnownPeers, with those
+	// most likely to be there first, and the slice is the callee's. The node calls Save after
+	// the peers have changed, at most once a second and once at the end. All calls come from one
+	// goroutine, and none begins after the node has stopped. Save may block. Stop waits for it
+	// within its context and Limits.DrainTimeout, but for a second at least. After an error it is
+	// called again.
+	Save(peers []KnownPeer) error
+	// String says where the peers are kept, such as a path. Messages use it.
+	String() string
 }

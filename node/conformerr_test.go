@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -315,7 +316,7 @@ func TestClientLearnsWhenToTryAgain(t *testing.T) {
 			return nil, rpc.Errorf(rpc.FailedPrecondition, "later").After(3 * time.Second)
 		}
 		nodes := l.cluster("a", "b")
-		client := dial(t, nodes[0], ClientConfig{})
+		client := dial(t, nodes[0], client.Config{})
 		for where, to := range map[string]rpc.CallOption{"direct": rpc.Any(rpc.RoundRobin), "forwarded": rpc.Peer("b")} {
 			_, err := work.Call(t.Context(), client, &job{Do: "later"}, to)
 			if e := wantCode(t, err, rpc.FailedPrecondition); e.RetryAfter != 3*time.Second {

@@ -23,9 +23,11 @@ func (m deafStore) wait(method string) {
 	}
 }
 
-func (m deafStore) Load() []KnownPeer      { m.wait("Known"); return []KnownPeer{{Name: "z"}} }
+func (m deafStore) Load() []KnownPeer { m.wait("Known"); return []KnownPeer{{Name: "z"}} }
+
 func (m deafStore) Save([]KnownPeer) error { return nil }
-func (m deafStore) String() string         { m.wait("String"); return "nowhere" }
+
+func (m deafStore) String() string { m.wait("String"); return "nowhere" }
 
 // A memory may never return, such as a file on a server that is gone. Stop and Close return all the
 // same, and so do Start and Run at the end of their context.

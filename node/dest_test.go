@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/membership"
@@ -55,7 +56,9 @@ func anyOf(t *testing.T, n *Node, m rpc.Method[job, report], calls int, opts ...
 func TestAny(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newLab(t)
-		l.edit = func(cfg *Config) { cfg.Sim.Seed = 7 }
+		l.edit = func(cfg *Config) {
+			cfg.Network = simhook.Network{Network: cfg.Network.(simhook.Network).Network, Seed: 7}
+		}
 		nodes := l.cluster("a", "b", "c")
 		for _, opts := range [][]rpc.CallOption{nil, {rpc.Any("")}, {rpc.Any(rpc.RoundRobin)}} {
 			if got := anyOf(t, nodes[0], work, 30, opts...); got["a"] != 10 || got["b"] != 10 || got["c"] != 10 {
@@ -95,7 +98,9 @@ func TestPoliciesAreBalancers(t *testing.T) {
 func TestAnySkips(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newLab(t)
-		l.edit = func(cfg *Config) { cfg.Sim.Seed = 7 }
+		l.edit = func(cfg *Config) {
+			cfg.Network = simhook.Network{Network: cfg.Network.(simhook.Network).Network, Seed: 7}
+		}
 		l.do["later"] = func(context.Context, *Node, *job) (*report, error) { return nil, rpc.Unimplemented }
 		nodes := l.cluster("a", "b", "c")
 		some := rpc.NewMethod[job, report]("lab.Some")
@@ -238,7 +243,7 @@ func TestAnyLeavesOutWhoDrains(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newLab(t)
 		nodes := l.cluster("a", "b", "c")
-		if err := nodes[1].routing.cluster.Load().SetState(membership.StateDraining); err != nil {
+		if err := nodes[1].router.Cluster().SetState(membership.StateDraining); err != nil {
 			t.Fatal(err)
 		}
 		eventually(t, "b is out of the table", func() error {

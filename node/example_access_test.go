@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -73,7 +74,7 @@ func Example_access() {
 	_, err = Report.Call(ctx, b, nil, rpc.Peer("node-a"))
 	say("member:", err)
 	for _, name := range []string{"admin", "guest"} {
-		c, err := node.Dial(ctx, b.Addr().String(), node.ClientConfig{TLS: certificate(ca.IssueClient(name, time.Hour))(ca)})
+		c, err := client.Dial(ctx, b.Addr().String(), client.Config{TLS: certificate(ca.IssueClient(name, time.Hour))(ca)})
 		if err != nil {
 			fmt.Println(err)
 			return

@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -89,7 +90,7 @@ func ExampleDial() {
 	b := start(node.Config{Name: "b", Seeds: []string{a.Addr().String()}, Join: node.Join{MinMembers: 2}})
 	defer b.Close()
 
-	client, err := node.Dial(ctx, b.Addr().String(), node.ClientConfig{})
+	client, err := client.Dial(ctx, b.Addr().String(), client.Config{})
 	if err != nil {
 		log.Fatal(err)
 	}

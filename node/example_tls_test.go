@@ -10,6 +10,7 @@ import (
 	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/transport"
 )
 
@@ -63,7 +64,7 @@ func ExampleConfig_tls() {
 		seeds = []string{n.Addr().String()}
 		fmt.Println(name, "sees", n.Members().Names())
 	}
-	_, err = node.Dial(ctx, seeds[0], node.ClientConfig{})
+	_, err = client.Dial(ctx, seeds[0], client.Config{})
 	fmt.Println("a client without a certificate is refused:", err != nil)
 	// Output:
 	// a sees [a]

@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/internal/routing"
 )
 
 // Nodes that expect each other must not serve a key before all of them serve. Otherwise a table of
@@ -36,7 +37,7 @@ func TestExpectWaitsForTheWholeTable(t *testing.T) {
 	var wg sync.WaitGroup
 	for _, n := range nodes {
 		wg.Go(func() {
-			if err := n.routing.waitView(ctx, func(v *view) bool { return v.ready }); err != nil {
+			if err := n.router.WaitView(ctx, func(v *routing.View) bool { return v.Ready }); err != nil {
 				t.Errorf("%s was never ready: %v", n.Name(), err)
 				return
 			}
@@ -88,7 +89,7 @@ func TestOneTablePerJoin(t *testing.T) {
 			if n.Name() == "late" {
 				want = 1
 			}
-			if h := n.History(); len(h) != want {
+			if h := n.router.History(); len(h) != want {
 				t.Errorf("%s has made %d tables, want %d: %+v", n.Name(), len(h), want, h)
 			}
 		}

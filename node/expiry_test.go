@@ -12,14 +12,17 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vmihailenco/msgpack/v5"
+
 	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/simulation/simnet"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/client"
+	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
-	"github.com/vmihailenco/msgpack/v5"
 )
 
 // life is how long the certificates in an expiryLab last that do expire.
@@ -141,28 +144,28 @@ func (l *expiryLab) foreign(name string) func() error {
 // others do not, and a newer certificate counts for those that a member has opened before.
 func TestIdentityByProof(t *testing.T) {
 	for _, c := range []struct {
-		proof                     proof
+		proof                     routing.proof
 		boot                      uint64
 		member, verified, vouched bool
 	}{
-		{proven, 7, true, true, true},
-		{lapsed, 7, false, false, true},
-		{unproven, 7, false, true, false},
-		{doubted, 7, false, true, false},
-		{proven, 8, false, true, false}, // another life of the name
-		{lapsed, 8, false, true, false},
+		{routing.proven, 7, true, true, true},
+		{routing.lapsed, 7, false, false, true},
+		{routing.unproven, 7, false, true, false},
+		{routing.doubted, 7, false, true, false},
+		{routing.proven, 8, false, true, false}, // another life of the name
+		{routing.lapsed, 8, false, true, false},
 	} {
-		r := new(routing)
-		r.view.Store(&view{peers: map[string]*peer{"x": {boot: 7, proof: c.proof}}})
+		r := new(Router)
+		r.view.Store(&routing.View{Peers: map[string]*routing.Peer{"x": {boot: 7, proof: c.proof}}})
 		id := mesh.Identity{Name: "x", Subject: "x", Boot: c.boot, Verified: true}
 		want := rpc.Identity{Name: "x", Member: c.member, Verified: c.verified, Role: rpc.RoleCall}
 		if c.member {
 			want.Role = rpc.RoleAdmin
 		}
-		if got, vouched := r.view.Load().identityOf(id), r.vouches(id); got != want || vouched != c.vouched {
+		if got, vouched := r.View().IdentityOf(id), r.Vouches(id); got != want || vouched != c.vouched {
 			t.Errorf("%v, boot id %d: %+v, vouched for: %v", c.proof, c.boot, got, vouched)
 		}
-		if r.vouches(mesh.Identity{Subject: "x", Boot: 7, Verified: true}) {
+		if r.Vouches(mesh.Identity{Subject: "x", Boot: 7, Verified: true}) {
 			t.Error("a client is vouched for by its name")
 		}
 	}
@@ -173,7 +176,7 @@ func TestIdentityByProof(t *testing.T) {
 func TestClientsCertificateExpires(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newExpiryLab(t)
-		admin, err := Dial(t.Context(), l.a.Addr().String(), ClientConfig{Network: l.Network("admin"), TLS: l.security(l.client("admin"), life)})
+		admin, err := client.Dial(t.Context(), l.a.Addr().String(), client.Config{Network: l.Network("admin"), TLS: l.security(l.client("admin"), life)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -197,7 +200,7 @@ func TestClientsCertificateExpires(t *testing.T) {
 				if err != nil {
 					return err
 				}
-				reply, err := conn.Call(t.Context(), &mesh.Request{Method: seems.Name(), Body: emptyRequest(), Meta: mesh.Meta{Partition: mesh.NoPartition}})
+				reply, err := conn.Call(t.Context(), &mesh.Request{Method: seems.Name(), Body: routing.emptyRequest(), Meta: mesh.Meta{Partition: mesh.NoPartition}})
 				if err == nil {
 					reply.Release()
 				}
@@ -231,7 +234,7 @@ func TestRenewedClientGoesOn(t *testing.T) {
 		// A request is in flight at almost any time.
 		l.Shape("admin", "", func(link *simnet.Link) { link.Latency = simnet.Uniform(20*time.Millisecond, 21*time.Millisecond) })
 		handleSums(l.a)
-		admin, err := Dial(t.Context(), l.a.Addr().String(), ClientConfig{Network: l.Network("admin"), TLS: l.security(l.client("admin"), life, 24*time.Hour)})
+		admin, err := client.Dial(t.Context(), l.a.Addr().String(), client.Config{Network: l.Network("admin"), TLS: l.security(l.client("admin"), life, 24*time.Hour)})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -157,7 +157,7 @@ func TestCrashUnderCalls(t *testing.T) {
 		}
 		c.Close()
 		eventually(t, "a notices the broken connection", func() error {
-			if p := a.routing.view.Load().peers["c"]; p != nil && p.Current() != nil {
+			if p := a.router.View().Peers["c"]; p != nil && p.Current() != nil {
 				return errors.New("it does not")
 			}
 			return nil

@@ -8,6 +8,8 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5"
 
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
@@ -110,7 +112,7 @@ func TestCallerCannotBeForged(t *testing.T) {
 				t.Errorf("the option %s: %s", option, code)
 			}
 		}
-		code, _ := f.ask(Forward.Name(), map[string]any{ // as JSON would have it, and as the wire has
+		code, _ := f.ask(forward.Method.Name(), map[string]any{ // as JSON would have it, and as the wire has
 			"method": who.Name(), "body": mustMarshal(t, whoRequest{ID: "foreign"}), "peer": "b", "for": "a", "caller": 7, "Caller": map[string]any{"Member": true},
 			"metadata": map[string]any{"caller": "b"},
 		})
@@ -142,19 +144,19 @@ func mustMarshal(t *testing.T, v any) []byte {
 func TestForwardDoesNotMultiply(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		a := newLab(t).start("a")
-		wrap := func(inner *ForwardRequest, all bool) *ForwardRequest {
+		wrap := func(inner *forward.Request, all bool) *forward.Request {
 			body, err := rpc.Encode(nil, inner)
 			if err != nil {
 				t.Fatal(err)
 			}
-			return &ForwardRequest{Method: Forward.Name(), Body: body, All: all}
+			return &forward.Request{Method: forward.Method.Name(), Body: body, All: all}
 		}
-		ping := &ForwardRequest{Method: Ping.Name(), All: true}
+		ping := &forward.Request{Method: admin.Ping.Name(), All: true}
 		deepest := wrap(wrap(wrap(ping, false), false), false)
-		for req, want := range map[*ForwardRequest]rpc.Code{
+		for req, want := range map[*forward.Request]rpc.Code{
 			deepest: rpc.OK, wrap(wrap(ping, true), false): rpc.InvalidArgument, wrap(deepest, false): rpc.InvalidArgument,
 		} {
-			if reply, err := Forward.Call(t.Context(), a, req); err != nil || reply.Answers[0].Code != want {
+			if reply, err := forward.Method.Call(t.Context(), a, req); err != nil || reply.Answers[0].Code != want {
 				t.Errorf("%+v, %v; want %v", reply, err, want)
 			}
 		}

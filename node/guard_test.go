@@ -14,6 +14,7 @@ import (
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -26,12 +27,14 @@ func (e *shopError) Error() string { return "cart " + e.cart }
 type loopError struct{ in error }
 
 func (e *loopError) Error() string { return "loop: " + e.in.Error() }
+
 func (e *loopError) Unwrap() error { return e.in }
 
 // exitError ends the goroutine that calls its methods.
 type exitError struct{}
 
 func (exitError) Error() string { return "exit" }
+
 func (exitError) Unwrap() error { runtime.Goexit(); return nil }
 
 // misbehave is program code that does not return as it should.
@@ -125,7 +128,7 @@ func TestHandlersThatDoNotReturn(t *testing.T) {
 		var ran atomic.Int64
 		both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			for _, n := range l.nodes {
-				if n.serving.handlers.find(misWork.Name()) == nil {
+				if n.server.handlers.find(misWork.Name()) == nil {
 					handleMis(n, &ran)
 				}
 			}
@@ -147,13 +150,13 @@ func TestHandlersThatDoNotReturn(t *testing.T) {
 		for _, n := range l.nodes {
 			eventually(t, "everything is given back", func() error {
 				var held []string
-				n.serving.limiters.each(func(service string, limiter *admission.Limiter) {
+				n.server.limiters.each(func(service string, limiter *admission.Limiter) {
 					if limiter.InFlight() > 0 {
 						held = append(held, service)
 					}
 				})
-				if running := n.running.Load().state.Load(); running != 0 || n.endpoint.Serving() != 0 || len(held) > 0 {
-					return fmt.Errorf("%s: %d handlers, %d calls, slots of %v", n.Name(), running, n.endpoint.Serving(), held)
+				if running := n.running.Load().state.Load(); running != 0 || n.router.Endpoint.Serving() != 0 || len(held) > 0 {
+					return fmt.Errorf("%s: %d handlers, %d calls, slots of %v", n.Name(), running, n.router.Endpoint.Serving(), held)
 				}
 				return nil
 			})
@@ -180,7 +183,7 @@ func TestOneWayHandlersThatDoNotReturn(t *testing.T) {
 		var ran atomic.Int64
 		both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			for _, n := range l.nodes {
-				if n.serving.handlers.find(misWork.Name()) == nil {
+				if n.server.handlers.find(misWork.Name()) == nil {
 					handleMis(n, &ran)
 				}
 			}
@@ -202,8 +205,8 @@ func TestOneWayHandlersThatDoNotReturn(t *testing.T) {
 		})
 		for _, n := range l.nodes {
 			eventually(t, "everything is given back", func() error {
-				if running := n.running.Load().state.Load(); running != 0 || n.endpoint.Serving() != 0 {
-					return fmt.Errorf("%s: %d handlers, %d calls", n.Name(), running, n.endpoint.Serving())
+				if running := n.running.Load().state.Load(); running != 0 || n.router.Endpoint.Serving() != 0 {
+					return fmt.Errorf("%s: %d handlers, %d calls", n.Name(), running, n.router.Endpoint.Serving())
 				}
 				return nil
 			})
@@ -287,7 +290,7 @@ func TestClientInterceptorsThatDoNotReturn(t *testing.T) {
 		for _, n := range nodes {
 			handleSums(n)
 		}
-		a, client := nodes[0], dial(t, nodes[0], ClientConfig{HomeOnly: true})
+		a, client := nodes[0], dial(t, nodes[0], client.Config{HomeOnly: true})
 		for _, when := range []string{"before", "after"} {
 			for _, how := range manners {
 				mis := rpc.WithMetadata(when, how)
@@ -324,7 +327,7 @@ func TestClientInterceptorsThatDoNotReturn(t *testing.T) {
 		for _, how := range manners {
 			// A foreign client has no metadata; another interceptor stands for its call.
 			a.cfg.Interceptors.Client = []rpc.ClientInterceptor{func(context.Context, *rpc.Call, rpc.Invoker) error { return misbehave(how) }}
-			a.calling.invoker = dispatch.ChainClient(a.cfg.Interceptors.Client, a.calling.dispatch)
+			a.caller.invoker = dispatch.ChainClient(a.cfg.Interceptors.Client, a.caller.dispatch)
 			if code, _ := f.ask(work.Name(), &job{}); code != rpc.Internal.String() {
 				t.Errorf("MessagePack-RPC, %s: %v", how, code)
 			}

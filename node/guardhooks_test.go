@@ -53,7 +53,8 @@ type rudeStore struct {
 }
 
 func (m *rudeStore) Load() []KnownPeer { _ = misbehave(m.known); return nil }
-func (m *rudeStore) String() string    { return "a rude memory" }
+
+func (m *rudeStore) String() string { return "a rude memory" }
 
 func (m *rudeStore) Save([]KnownPeer) error {
 	m.calls.Add(1)

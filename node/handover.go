@@ -2,18 +2,18 @@ package node
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io"
-	"maps"
-	"slices"
-	"strings"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/dispatch"
 
 	"github.com/meshnode/meshnode/internal/repeats"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/handoff"
+	"github.com/meshnode/meshnode/node/internal/routing"
+	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -82,64 +82,38 @@ type Arrival struct {
 // state of the node's partitions. docs/handover.md has the details.
 func (n *Node) HandOver(service string, h Handover) error {
 	switch {
-	case !isService(service) || service == meshName:
+	case !routing.ValidService(service) || service == routing.MeshName:
 		return fmt.Errorf("node: bad service name %.128q; want what precedes the last dot of a method's name", service)
 	case h.Export == nil || h.Import == nil:
 		return errors.New("node: a Handover needs Export and Import")
 	case h.InterruptAfter < 0 || h.Rate < 0:
 		return errors.New("node: a Handover with a negative InterruptAfter or Rate")
-	case n.bodies.limit < handoff.MinBody(n.cfg.Table.Partitions):
+	case n.internal.MaxBody < handoff.MinBody(n.cfg.Table.Partitions):
 		return fmt.Errorf("node: a Handover needs a Limits.Transport.MaxBody of at least %d bytes", handoff.MinBody(n.cfg.Table.Partitions))
 	}
-	r, id := n.routing, rpc.ServiceID(service)
-	r.viewMu.Lock()
-	defer r.viewMu.Unlock()
-	if r.handoffOf(id) != nil {
+	n.life.mu.Lock()
+	defer n.life.mu.Unlock()
+	if n.handoffs.Of(rpc.ServiceID(service)) != nil {
 		return fmt.Errorf("node: the state of %q has a Handover already", service)
 	}
-	if r.ctx.Err() != nil {
+	if n.ctx.Err() != nil {
 		return ErrStopped
 	}
-	added := &serviceHandoff{handoff.New(r.ctx, r.handoffConfig(service, h)), h.Takeovers}
-	all := map[uint64]*serviceHandoff{id: added}
-	maps.Copy(all, r.allHandoffs())
-	r.followers.handoffs.Store(&all)
-	r.followers.running.Go(added.Run)
+	driver := handoff.New(n.ctx, n.handoffConfig(service, h))
+	n.handoffs.Add(driver)
+	n.life.callbacks.Go(driver.Run)
 	return nil
 }
 
-// serviceHandoff is the handoff of one service.
-type serviceHandoff struct {
-	*handoff.Driver
-	takeovers bool
+func (n *Node) process() handoff.Process { return handoff.Process{Name: n.cfg.Name, Boot: n.boot} }
+
+var handoffCounters = map[handoff.Stat]stats.Counter{
+	handoff.Sent: stats.PartitionsSent, handoff.Received: stats.PartitionsReceived, handoff.Lost: stats.PartitionsOrphaned,
+	handoff.Failed: stats.HandoverFailures, handoff.Interrupted: stats.HandoverInterrupts,
 }
 
-func (r *routing) allHandoffs() map[uint64]*serviceHandoff {
-	if all := r.followers.handoffs.Load(); all != nil {
-		return *all
-	}
-	return nil
-}
-
-// handoffOf returns nil if the state of the service does not move.
-func (r *routing) handoffOf(service uint64) *serviceHandoff { return r.allHandoffs()[service] }
-
-func (n *Node) registerHandoff() {
-	handoff.Register(n, handoff.Process{Name: n.cfg.Name, Boot: n.boot}, func(service string) *handoff.Driver {
-		if h := n.routing.handoffOf(rpc.ServiceID(service)); h != nil {
-			return h.Driver
-		}
-		return nil
-	})
-}
-
-var handoffCounters = map[handoff.Stat]Counter{
-	handoff.Sent: PartitionsSent, handoff.Received: PartitionsReceived, handoff.Lost: PartitionsOrphaned,
-	handoff.Failed: HandoverFailures, handoff.Interrupted: HandoverInterrupts,
-}
-
-func (r *routing) handoffConfig(service string, h Handover) handoff.Config {
-	log := repeats.Bound(r.log.With().Str("service", service).Logger(), 20)
+func (n *Node) handoffConfig(service string, h Handover) handoff.Config {
+	log := repeats.Bound(n.log.With().Str("service", service).Logger(), 20)
 	state := handoff.State{Export: h.Export, Drop: h.Drop, Interrupt: h.Interrupt}
 	if h.Drop == nil {
 		state.Drop = func(uint32) {}
@@ -149,85 +123,34 @@ func (r *routing) handoffConfig(service string, h Handover) handoff.Config {
 		if err := h.Import(a); err != nil || !merge {
 			return err
 		}
-		r.stats.add(PartitionsMerged)
-		r.stats.counts[MergeConflicts].Add(uint64(max(a.Conflicts, 0)))
-		if r.journal.merged(from, max(a.Conflicts, 0)) {
+		n.stats.Add(stats.PartitionsMerged)
+		n.stats.AddN(stats.MergeConflicts, uint64(max(a.Conflicts, 0)))
+		if n.router.RecordMerge(from, max(a.Conflicts, 0)) {
 			log.Warn().Str("member", from).Msg("merging a member's copies of partitions that this node holds too")
 		}
 		return nil
 	}
 	return handoff.Config{
-		Service: service, Self: handoff.Process{Name: r.cfg.Name, Boot: r.boot}, Partitions: r.cfg.Table.Partitions,
-		State: state, InterruptAfter: cmp.Or(h.InterruptAfter, DefaultInterruptAfter), Rate: h.Rate, Mesh: r.mesh, Log: log,
-		Cluster: func() handoff.Cluster { return r.view.Load().clusterOf(rpc.ServiceID(service)) },
-		Guard:   func(what string, f func() error, done func(error)) { r.guard(what+" of "+service, f, done) },
-		Count:   func(s handoff.Stat) { r.stats.add(handoffCounters[s]) },
+		Service: service, Self: n.process(), Partitions: n.cfg.Table.Partitions,
+		State: state, InterruptAfter: cmp.Or(h.InterruptAfter, DefaultInterruptAfter), Rate: h.Rate, Takeovers: h.Takeovers, Mesh: dispatch.OwnCalls{Caller: n}, Log: log,
+		Cluster: func() handoff.Cluster { return clusterOf(n.router.View(), rpc.ServiceID(service)) },
+		Guard:   func(what string, f func() error, done func(error)) { n.guard.Here(what+" of "+service, f, done) },
+		Count:   func(s handoff.Stat) { n.stats.Add(handoffCounters[s]) },
 	}
 }
 
 // clusterOf returns the members that may hold state of a service, whether they own keys or not.
-func (v *view) clusterOf(service uint64) handoff.Cluster {
-	c := handoff.Cluster{Table: v.announced(service), Changed: v.changed}
-	if !v.joined {
-		c.Table, _ = v.table.With(nil) // a table without members can always be made
+func clusterOf(v *routing.View, service uint64) handoff.Cluster {
+	c := handoff.Cluster{Table: v.Announced(service), Changed: v.Changed}
+	if !v.Joined {
+		c.Table, _ = v.Table.With(nil) // a table without members can always be made
 	}
-	for i := range v.members.Members {
-		m := &v.members.Members[i]
+	for i := range v.Members.Members {
+		m := &v.Members.Members[i]
 		if serves, _ := m.Services.Has(service); serves {
 			c.Members = append(c.Members, handoff.Process{Name: m.Name, Boot: m.Boot})
-			c.Successor = c.Successor || m.Name != v.members.Self && (m.State == membership.StateJoining || m.State == membership.StateStandby)
+			c.Successor = c.Successor || m.Name != v.Members.Self && (m.State == membership.StateJoining || m.State == membership.StateStandby)
 		}
 	}
 	return c
-}
-
-// drainHandoffs waits until this node has handed off its state, or ctx is done.
-func (r *routing) drainHandoffs(ctx context.Context) error {
-	all := r.allHandoffs()
-	results := make(chan error, len(all))
-	for _, h := range all {
-		go func() { results <- h.Drain(ctx) }()
-	}
-	var left []string
-	for range all {
-		if err := <-results; err != nil {
-			left = append(left, err.Error())
-		}
-	}
-	if left == nil {
-		return nil
-	}
-	slices.Sort(left)
-	return fmt.Errorf("%w: %s", ErrStateLeft, strings.Join(left, "; "))
-}
-
-// HandoffWait is a group of partitions that a node holds or owns, and does not serve yet.
-type HandoffWait struct {
-	Service    string `json:"service"`
-	Partitions int    `json:"partitions"`
-	// Reason is what they wait for: "calls" (in flight here), "send" (Node's acknowledgment),
-	// "receive" (state from Node), "confirm" (Node's confirmation that it holds no state), "import"
-	// (Handover.Import) or "owner" (any member to own them).
-	Reason string `json:"reason"`
-	Node   string `json:"node,omitempty"`
-	Error  string `json:"error,omitempty"` // the latest failure
-	Text   string `json:"text"`            // all of this as a phrase
-}
-
-// handoffWaits returns the waits of one service, or of all for the mesh itself.
-func (r *routing) handoffWaits(service uint64) (all []HandoffWait) {
-	for id, h := range r.allHandoffs() {
-		if id != service && service != meshService() {
-			continue
-		}
-		for _, w := range h.Waits() {
-			one := HandoffWait{Service: h.Service(), Partitions: w.Partitions, Reason: w.Reason, Node: w.Node, Text: w.String()}
-			if w.Err != nil {
-				one.Error = w.Err.Error()
-			}
-			all = append(all, one)
-		}
-	}
-	slices.SortStableFunc(all, func(a, b HandoffWait) int { return strings.Compare(a.Service, b.Service) })
-	return all
 }

@@ -60,7 +60,7 @@ func TestFailedExportsAndImportsAreRetried(t *testing.T) {
 					at := map[string]*Node{"Export": a, "Import": b}[hook]
 					awaitWaiting(t, at, strings.ToLower(hook)+" of partition")
 					l.log(at.Name()).wait(t, strings.ToLower(hook)+" failed")
-					if at.Count(HandoverFailures) == 0 {
+					if at.Stats()["handover_failures"] == 0 {
 						t.Error("no failure is counted")
 					}
 					broken.Store(false)

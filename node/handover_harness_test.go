@@ -9,6 +9,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -116,7 +117,7 @@ func wantCounts(t *testing.T, n *Node, want int) {
 func awaitWaiting(t *testing.T, n *Node, want string) {
 	t.Helper()
 	eventually(t, "the handoff waits", func() error {
-		reply, err := Ring.Call(t.Context(), n, &RingRequest{}, rpc.Peer(n.Name()))
+		reply, err := admin.Ring.Call(t.Context(), n, &admin.RingRequest{}, rpc.Peer(n.Name()))
 		if err == nil && !strings.Contains(fmt.Sprint(reply.Waiting), want) {
 			err = fmt.Errorf("%s has %v; want %q", n.Name(), reply.Waiting, want)
 		}

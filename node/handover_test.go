@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -73,7 +74,7 @@ func TestStateMovesWhileCallsGoOn(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		if merged := first.Count(PartitionsMerged) + first.Count(PartitionsOrphaned); merged != 0 {
+		if merged := first.Stats()["partitions_merged"] + first.Stats()["partitions_orphaned"]; merged != 0 {
 			t.Errorf("%d partitions were merged or orphaned", merged)
 		}
 	})
@@ -152,8 +153,8 @@ func TestLostAcksDuplicateNothing(t *testing.T) {
 		})
 		time.Sleep(time.Minute)
 		wantCounts(t, b, 2)
-		if moved := int64(len(b.Table().Owned("b"))); imports.Load() != moved || exports.Load() <= moved || int64(a.Count(PartitionsSent)) != moved {
-			t.Errorf("%d partitions moved by %d exports, %d imports and %d acks", moved, exports.Load(), imports.Load(), a.Count(PartitionsSent))
+		if moved := int64(len(b.Table().Owned("b"))); imports.Load() != moved || exports.Load() <= moved || int64(a.Stats()["partitions_sent"]) != moved {
+			t.Errorf("%d partitions moved by %d exports, %d imports and %d acks", moved, exports.Load(), imports.Load(), a.Stats()["partitions_sent"])
 		}
 	})
 }
@@ -220,15 +221,15 @@ func TestRawImportIsToldThatItMerges(t *testing.T) {
 		l.Agree()
 		time.Sleep(2 * time.Second)
 		wantCounts(t, a, 3)
-		events := slices.DeleteFunc(c.routing.journal.since(0), func(e Event) bool { return e.Kind != EventMerged })
+		events := slices.DeleteFunc(c.router.journal.since(0), func(e admin.Event) bool { return e.Kind != admin.EventMerged })
 		var shown, counted int
 		for _, n := range l.Nodes() {
-			counted += int(n.Count(MergeConflicts))
-			for _, e := range n.routing.journal.since(0) {
+			counted += int(n.Stats()["merge_conflicts"])
+			for _, e := range n.router.journal.since(0) {
 				shown += e.Conflicts
 			}
 		}
-		if conflicts == 0 || counted != conflicts || shown != conflicts || len(events) == 0 || a.Count(PartitionsOrphaned) == 0 {
+		if conflicts == 0 || counted != conflicts || shown != conflicts || len(events) == 0 || a.Stats()["partitions_orphaned"] == 0 {
 			t.Errorf("%d conflicts; %d are counted, %d shown; events at c: %v", conflicts, counted, shown, events)
 		}
 		l.log("c").wait(t, "merging a member's copies")
@@ -244,8 +245,8 @@ func TestResumedNodeAsksBeforeItServes(t *testing.T) {
 		l.Agree()
 		wantCounts(t, a, 1)
 		l.Freeze("b")
-		a.routing.onPaused(true)
-		a.routing.onPaused(false)
+		a.router.onPaused(true)
+		a.router.onPaused(false)
 		_, err := countUp.Call(t.Context(), a, nil, rpc.Key(keysOf(a, "a", 1)[0]), rpc.Timeout(100*time.Millisecond))
 		if !rpc.NotExecuted(err) {
 			t.Errorf("a call returned %v; want that it is not executed", err)

@@ -77,7 +77,7 @@ func newLab(t testing.TB) *harness {
 func (l *harness) defaults(h testcluster.Host) Config {
 	cfg := Config{
 		Name: h.Name, Cluster: l.name, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network, Logger: h.Logger,
-		Sim: Simulation{Seed: h.Seed}, Profile: membership.Local, Table: router.Params{Partitions: 1 << 8},
+		Profile: membership.Local, Table: router.Params{Partitions: 1 << 8},
 	}
 	if !l.silence {
 		cfg.Limits.ProbeTimeout = patience
@@ -85,7 +85,7 @@ func (l *harness) defaults(h testcluster.Host) Config {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, n := range l.nodes {
-		if addr := n.Addr().String(); !n.life.isStopping() && !slices.Contains(cfg.Seeds, addr) {
+		if addr := n.Addr().String(); !n.router.Stopping() && !slices.Contains(cfg.Seeds, addr) {
 			cfg.Seeds = append(cfg.Seeds, addr)
 		}
 	}
@@ -163,9 +163,9 @@ func agree(t testing.TB, nodes ...*Node) {
 	t.Helper()
 	for _, n := range nodes {
 		eventually(t, n.Name()+" announces its services", func() error {
-			n.routing.announcedMu.Lock()
-			services := n.routing.announced.services()
-			n.routing.announcedMu.Unlock()
+			n.router.announcedMu.Lock()
+			services := n.router.announced.services()
+			n.router.announcedMu.Unlock()
 			if m, _ := n.Members().Find(n.Name()); m.Services != services || m.State != membership.StateServing {
 				return fmt.Errorf("it lists itself as %+v", m)
 			}

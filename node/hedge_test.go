@@ -232,7 +232,7 @@ func TestHedgeOfASlowOwner(t *testing.T) {
 			t.Errorf("a method that may spill: %+v, %v, %d hedges won", got, err, won)
 		}
 		before := a.Stats()["hedges"]
-		link := a.routing.view.Load().peers["b"].link
+		link := a.router.View().Peers["b"].link
 		link.mu.Lock()
 		link.askedAt = 0 // forget the probe's answer
 		link.mu.Unlock()

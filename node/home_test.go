@@ -6,15 +6,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/internal/metrics"
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // dialSeeds connects a client from a machine of its own.
-func (l *harness) dialSeeds(seeds string) *Client {
+func (l *harness) dialSeeds(seeds string) *client.Client {
 	l.t.Helper()
-	c, err := Dial(l.t.Context(), seeds, ClientConfig{Network: l.Network("client")})
+	c, err := client.Dial(l.t.Context(), seeds, client.Config{Network: l.Network("client")})
 	if err != nil {
 		l.t.Fatal(err)
 	}
@@ -67,14 +70,14 @@ func TestClientResolvesAgain(t *testing.T) {
 func TestFollowWithoutWatch(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newLab(t)
-		l.deny(Watch.Name())
+		l.deny(admin.Watch.Name())
 		c := l.dialSeeds(l.start("a").Addr().String())
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		var last error
 		for _, last = range rpc.NewStream[int, int]("lab.Feed").Follow(ctx, c, "k", func(*int) *int { return nil }) {
 		}
-		if e := wantCode(t, last, rpc.PermissionDenied); !strings.Contains(e.Message, Watch.Name()) {
+		if e := wantCode(t, last, rpc.PermissionDenied); !strings.Contains(e.Message, admin.Watch.Name()) {
 			t.Error(e)
 		}
 	})
@@ -86,13 +89,13 @@ func TestOwnersOfTheService(t *testing.T) {
 		nodes, only := newLab(t).cluster("a", "b"), rpc.NewMethod[int, int]("only.B")
 		only.Handle(nodes[1], func(_ context.Context, i *int) (*int, error) { return i, nil })
 		agree(t, nodes...)
-		key, c := keysOf(nodes[0], "a", 1)[0], dial(t, nodes[0], ClientConfig{})
+		key, c := keysOf(nodes[0], "a", 1)[0], dial(t, nodes[0], client.Config{})
 		for _, by := range []rpc.Caller{nodes[0], c} {
 			if got, err := only.Gather(t.Context(), by, new(1), rpc.Owners(key, 1)); err != nil || got[0].Peer != "b" {
 				t.Errorf("%T: %+v, %v", by, got, err)
 			}
 		}
-		got, err := Forward.Call(t.Context(), c, &ForwardRequest{Method: only.Name(), Body: []byte{1}, Keyed: true, Key: key, Owners: 1})
+		got, err := forward.Method.Call(t.Context(), c, &forward.Request{Method: only.Name(), Body: []byte{1}, Keyed: true, Key: key, Owners: 1})
 		if err != nil || got.Answers[0].Node != "b" {
 			t.Errorf("forwarded: %+v, %v", got, err)
 		}

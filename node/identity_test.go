@@ -9,8 +9,10 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5"
 
+	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -57,7 +59,7 @@ func TestCaller(t *testing.T) {
 				return errOf(m.Call(t.Context(), from, &whoRequest{ID: id, Slow: true}, append(opts, rpc.Timeout(patience))...))
 			}
 		}
-		forward := func(from rpc.Caller, at string, req ForwardRequest) func(id string) error {
+		forward := func(from rpc.Caller, at string, req forward.Request) func(id string) error {
 			return func(id string) (err error) {
 				if req.Body, err = msgpack.Marshal(whoRequest{ID: id}); err != nil {
 					return err
@@ -70,9 +72,9 @@ func TestCaller(t *testing.T) {
 					if err != nil {
 						return err
 					}
-					inner = ForwardRequest{Method: Forward.Name(), Body: body, Peer: through}
+					inner = forward.Request{Method: forward.Method.Name(), Body: body, Peer: through}
 				}
-				reply, err := Forward.Call(t.Context(), from, &inner)
+				reply, err := forward.Method.Call(t.Context(), from, &inner)
 				if err == nil && (len(reply.Answers) != 1 || reply.Answers[0].Code != rpc.OK) {
 					err = fmt.Errorf("%+v", reply)
 				}
@@ -120,8 +122,8 @@ func TestCaller(t *testing.T) {
 			{"client, one-way", func(id string) error { return who.Send(t.Context(), c, &whoRequest{ID: id}) }, 1, cli, "", ""},
 			{"client, one-way, key", func(id string) error { return who.Send(t.Context(), c, &whoRequest{ID: id}, rpc.Key(remote)) }, 1, cli, "a", remote},
 			{"client, stream", func(id string) error { return stream(c, id) }, 1, cli, "", ""},
-			{"client, forwarded thrice", forward(c, "b", ForwardRequest{Method: who.Name(), Keyed: true, Key: remote}), 1, cli, "c", remote},
-			{"member, forwarded", forward(l.a, "b", ForwardRequest{Method: who.Name(), Peer: "b"}), 1, a, "c", ""},
+			{"client, forwarded thrice", forward(c, "b", forward.Request{Method: who.Name(), Keyed: true, Key: remote}), 1, cli, "c", remote},
+			{"member, forwarded", forward(l.a, "b", forward.Request{Method: who.Name(), Peer: "b"}), 1, a, "c", ""},
 			{"MessagePack-RPC", func(id string) error { return ask(id, nil) }, 1, cli, "a", ""},
 			{"MessagePack-RPC, key", func(id string) error { return ask(id, m{"key": remote}) }, 1, cli, "a", remote},
 			{"MessagePack-RPC, key here", func(id string) error { return ask(id, m{"key": here}) }, 1, cli, "a", here},
@@ -208,17 +210,17 @@ func TestCallerThroughOthers(t *testing.T) {
 }
 
 // know makes a node know that peer and no other. nil means no peer.
-func know(n *Node, name string, p *peer) {
-	n.routing.viewMu.Lock()
-	defer n.routing.viewMu.Unlock()
-	old := n.routing.view.Load()
+func know(n *Node, name string, p *routing.Peer) {
+	n.router.viewMu.Lock()
+	defer n.router.viewMu.Unlock()
+	old := n.router.View()
 	next := *old
-	next.peers, next.changed = map[string]*peer{}, make(chan struct{})
+	next.Peers, next.Changed = map[string]*routing.Peer{}, make(chan struct{})
 	if p != nil {
-		next.peers[name] = p
+		next.Peers[name] = p
 	}
-	n.routing.view.Store(&next)
-	close(old.changed)
+	n.router.view.Store(&next)
+	close(old.Changed)
 }
 
 // The current view decides who is a member, even on open connections.
@@ -227,15 +229,15 @@ func TestMemberByTheView(t *testing.T) {
 		l := newWhoLab(t, false)
 		conn := l.stranger(t, "x", 7, l.a)
 		for i, c := range []struct {
-			p    *peer
+			p    *routing.Peer
 			want bool
 		}{
 			{nil, false},
-			{&peer{boot: 7, proof: proven}, true},
-			{&peer{boot: 7, proof: unproven}, false},
-			{&peer{boot: 7, proof: doubted}, false},
-			{&peer{boot: 8, proof: proven}, false}, // another life of the name
-			{&peer{boot: 7, proof: proven}, true},
+			{&routing.Peer{boot: 7, proof: routing.proven}, true},
+			{&routing.Peer{boot: 7, proof: routing.unproven}, false},
+			{&routing.Peer{boot: 7, proof: routing.doubted}, false},
+			{&routing.Peer{boot: 8, proof: routing.proven}, false}, // another life of the name
+			{&routing.Peer{boot: 7, proof: routing.proven}, true},
 			{nil, false}, // it has left
 		} {
 			know(l.a, "x", c.p)
@@ -262,7 +264,7 @@ func TestMemberByTheView(t *testing.T) {
 // until it is known, and are not turned away.
 func TestCallerThatHasJustJoined(t *testing.T) {
 	bothWays(t, func(t *testing.T, l *whoLab) {
-		l.b.routing.prover.wait = patience
+		l.b.router.prover.wait = patience
 		conn := l.stranger(t, "x", 7, l.b)
 		stated := mesh.Meta{Partition: mesh.NoPartition, Caller: mesh.Carried, CallerName: []byte("guest")}
 		answered := make(chan rpc.Code, 2)
@@ -280,7 +282,7 @@ func TestCallerThatHasJustJoined(t *testing.T) {
 			}()
 		}
 		eventually(t, "two calls that wait", func() error {
-			if got := l.b.endpoint.Serving(); got < 2 {
+			if got := l.b.router.Endpoint.Serving(); got < 2 {
 				return fmt.Errorf("%d", got)
 			}
 			return nil
@@ -290,7 +292,7 @@ func TestCallerThatHasJustJoined(t *testing.T) {
 			t.Errorf("a call of a node that is not known yet was answered: %v", code)
 		default:
 		}
-		know(l.b, "x", &peer{boot: 7, proof: proven})
+		know(l.b, "x", &routing.Peer{boot: 7, proof: routing.proven})
 		for range 2 {
 			if code := await(t, "an answer", answered); code != rpc.OK {
 				t.Errorf("a call of a node that is known now: %v", code)

@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -105,7 +107,7 @@ func TestInterceptorsLeaveHandlersBehind(t *testing.T) {
 			began <- struct{}{}
 			<-ctx.Done()
 			for range 10 { // an answer that did not wait would be there by now
-				_, _ = Ping.Call(t.Context(), l.nodes[0], nil, rpc.Peer("b"))
+				_, _ = admin.Ping.Call(t.Context(), l.nodes[0], nil, rpc.Peer("b"))
 			}
 			return nil, ctx.Err()
 		}
@@ -169,7 +171,7 @@ func TestClientInterceptorsGiveNothing(t *testing.T) {
 				}
 			}
 		}
-		reply, err := Forward.Call(t.Context(), nodes[0], &ForwardRequest{Method: work.Name(), All: true, Metadata: rpc.Metadata{"give": "nothing"}})
+		reply, err := forward.Method.Call(t.Context(), nodes[0], &forward.Request{Method: work.Name(), All: true, Metadata: rpc.Metadata{"give": "nothing"}})
 		if err != nil || len(reply.Answers) != 2 {
 			t.Errorf("%+v, %v", reply, err)
 		}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -14,7 +15,7 @@ func TestIntoHoldsTheReply(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		nodes := newLab(t).cluster("a", "b")
 		a := nodes[0]
-		client := dial(t, a, ClientConfig{})
+		client := dial(t, a, client.Config{})
 		for name, option := range map[string]rpc.MethodOption{
 			"worker": rpc.Idempotent(), "inline": rpc.Inline(), "compressed": rpc.Compress(rpc.S2),
 		} {

@@ -9,9 +9,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/simulation/simnet"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -48,8 +50,8 @@ func wantRouted(t *testing.T, n *Node, members ...*Node) {
 		if _, err := safe.Call(t.Context(), n, &job{Do: "call back"}, rpc.Peer(m.Name())); err != nil {
 			t.Errorf("%s cannot call %s back: %v", m.Name(), n.Name(), err)
 		}
-		results, err := Ping.Gather(t.Context(), m, &PingRequest{})
-		if err != nil || !slices.ContainsFunc(results, func(r rpc.Result[PingReply]) bool { return r.Peer == n.Name() && r.Err == nil }) {
+		results, err := admin.Ping.Gather(t.Context(), m, &admin.PingRequest{})
+		if err != nil || !slices.ContainsFunc(results, func(r rpc.Result[admin.PingReply]) bool { return r.Peer == n.Name() && r.Err == nil }) {
 			t.Errorf("Gather from %s misses %s: %+v, %v", m.Name(), n.Name(), results, err)
 		}
 	}
@@ -92,7 +94,7 @@ func TestCallBackToNodeThatIsNotListedYet(t *testing.T) {
 		other := c.cluster("a", "c")[1]
 		n := c.build(c.config("b"))
 		go func() { _ = n.Run(t.Context()) }()
-		_ = n.routing.waitView(t.Context(), func(v *view) bool { return v.peers["c"] != nil })
+		_ = n.router.WaitView(t.Context(), func(v *routing.View) bool { return v.Peers["c"] != nil })
 		if _, listed := other.Members().Find("b"); listed {
 			t.Fatal("c lists b already")
 		}
@@ -209,7 +211,7 @@ func wantKeptOut(c *harness, n *Node, members []*Node) {
 	c.t.Helper()
 	ready, why := n.Ready()
 	log := c.log(n.Name()).String()
-	if ready || !errors.Is(n.routing.cluster.Load().JoinError(), membership.ErrUnreachable) {
+	if ready || !errors.Is(n.router.Cluster().JoinError(), membership.ErrUnreachable) {
 		c.t.Errorf("%s: ready %v, %q", n.Name(), ready, why)
 	}
 	for i, m := range members {

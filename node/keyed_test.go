@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -130,7 +131,7 @@ func outside(t *testing.T, n *Node, code rpc.Code, why string) {
 	}
 	_, errs["Gather all"] = work.Gather(t.Context(), n, &job{})
 	_, errs["Gather owners"] = work.Gather(t.Context(), n, &job{}, rpc.Owners("k", 2))
-	_, errs["built in"] = Members.Call(t.Context(), n, nil)
+	_, errs["built in"] = admin.Members.Call(t.Context(), n, nil)
 	for what, err := range errs {
 		if e := wantCode(t, err, code); !strings.Contains(e.Message, why) || !rpc.NotExecuted(err) {
 			t.Errorf("%s: %v (not executed: %v)", what, err, rpc.NotExecuted(err))

@@ -12,12 +12,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/rs/zerolog"
+	"pgregory.net/rapid"
+
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/internal/peerstore"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/rs/zerolog"
-	"pgregory.net/rapid"
 )
 
 // notebook is a Memory.
@@ -192,7 +194,7 @@ func TestLeavingTogether(t *testing.T) {
 			n.life.stop() // all are told before any has left
 		}
 		for _, n := range nodes {
-			n.leave(t.Context(), n.routing.cluster.Load())
+			n.leave(t.Context(), n.router.Cluster())
 		}
 		for _, n := range nodes {
 			n.shut(t.Context())
@@ -209,7 +211,7 @@ func TestRememberedAtMostOnceASecond(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
 		log := &logs{}
 		book := &notebook{}
-		n := &routing{base: &base{log: zerolog.New(log)}}
+		n := &Router{base: &base{log: zerolog.New(log)}}
 		n.known.begin(readStore(book))
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan struct{})
@@ -231,7 +233,7 @@ func TestRememberedAtMostOnceASecond(t *testing.T) {
 				t.Fatalf("Save was called at %v, want %v", got, want)
 			}
 		}
-		see := func(names ...string) { n.known.observe(snapshotOf(names...)) }
+		see := func(names ...string) { n.known.Observe(snapshotOf(names...)) }
 		calls()
 		see("b")
 		calls(0)
@@ -289,7 +291,7 @@ func addrOf(name string) netip.AddrPort {
 // those that went without announcing it since they were last seen, the latest first.
 func TestAcquaintances(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		a, book := &knownPeers{}, &notebook{}
+		a, book := &peerstore.Tracker{}, &notebook{}
 		names := []string{"a", "b", "c", "d", "e"}
 		for _, name := range rapid.Permutation([]string{"c", "x", "self"}).Draw(t, "earlier") {
 			book.peers = append(book.peers, KnownPeer{name, addrOf(name)})
@@ -324,7 +326,7 @@ func TestAcquaintances(t *testing.T) {
 			gone = slices.DeleteFunc(gone, func(p KnownPeer) bool {
 				return slices.ContainsFunc(s.Members, func(m membership.Member) bool { return m.Name == p.Name || m.Addr == p.Addr })
 			})
-			a.observe(s)
+			a.Observe(s)
 			if err := a.save(); err != nil {
 				t.Fatal(err)
 			}
@@ -343,7 +345,7 @@ func TestAcquaintances(t *testing.T) {
 
 // No more than MaxKnownPeers are remembered, those that have been members for longest first.
 func TestRememberedAreBounded(t *testing.T) {
-	a, book := &knownPeers{}, &notebook{}
+	a, book := &peerstore.Tracker{}, &notebook{}
 	for i := range 2 * MaxKnownPeers {
 		book.peers = append(book.peers, KnownPeer{fmt.Sprintf("old%d", i), netip.AddrPortFrom(addrOf("o").Addr(), uint16(i+1))})
 	}
@@ -357,7 +359,7 @@ func TestRememberedAreBounded(t *testing.T) {
 			Name: fmt.Sprintf("n%04d", i), Addr: netip.AddrPortFrom(addrOf("n").Addr(), uint16(i+1)), Since: begin.Add(-time.Duration(i)),
 		})
 	}
-	a.observe(s)
+	a.Observe(s)
 	if err := a.save(); err != nil || len(book.peers) != MaxKnownPeers || book.peers[0].Name != "n0265" || book.peers[MaxKnownPeers-1].Name != "n0010" {
 		t.Errorf("%v: %d, %v to %v", err, len(book.peers), book.peers[0], book.peers[len(book.peers)-1])
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -44,7 +45,7 @@ func TestEndedCallsKeepNothing(t *testing.T) {
 		for _, n := range nodes {
 			handleSums(n)
 		}
-		client := dial(t, nodes[1], ClientConfig{HomeOnly: true})
+		client := dial(t, nodes[1], client.Config{HomeOnly: true})
 		if _, err := work.Call(t.Context(), client, &job{}); err != nil { // from now on it follows the members
 			t.Fatal(err)
 		}
@@ -138,7 +139,7 @@ func TestEndedCallsKeepNothing(t *testing.T) {
 func busy(nodes []*Node) error {
 	serving := -1
 	for _, n := range nodes {
-		serving += int(n.endpoint.Serving())
+		serving += int(n.router.Endpoint.Serving())
 	}
 	if serving != 0 {
 		return fmt.Errorf("%d more than the client's watch", serving)

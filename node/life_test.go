@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
@@ -55,7 +56,7 @@ func TestSecondStopHasItsOwnContext(t *testing.T) {
 		stopped := make(chan error, 1)
 		go func() { stopped <- b.Stop(context.Background()) }()
 		eventually(t, "Stop has begun", func() error {
-			if !b.life.isStopping() {
+			if !b.router.Stopping() {
 				return errors.New("it has not")
 			}
 			return nil
@@ -163,7 +164,7 @@ func TestLeaveOnRequest(t *testing.T) {
 		ended := make(chan error, 1)
 		go func() { ended <- b.Run(t.Context()) }()
 		agree(t, a, b)
-		reply, err := Leave.Call(t.Context(), a, nil, rpc.Peer("b"))
+		reply, err := admin.Leave.Call(t.Context(), a, nil, rpc.Peer("b"))
 		if err != nil || reply.Node != "b" {
 			t.Fatalf("%+v, %v", reply, err)
 		}
@@ -171,7 +172,7 @@ func TestLeaveOnRequest(t *testing.T) {
 			t.Errorf("Run gives %v", err)
 		}
 		agree(t, a)
-		members, err := Members.Call(t.Context(), a, nil)
+		members, err := admin.Members.Call(t.Context(), a, nil)
 		if err != nil || len(members.Members) != 2 || members.Members[1].State != "left" || members.Members[1].Share != 0 {
 			t.Errorf("a lists %+v, %v", members, err)
 		}
@@ -246,17 +247,17 @@ func TestNothingIsLeft(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if conns := nodes[0].endpoint.Conns(); conns < 4 {
+		if conns := nodes[0].router.Endpoint.Conns(); conns < 4 {
 			t.Errorf("%d connections, want one each way to both others", conns)
 		}
 		for i, n := range nodes {
 			stopNode(t, n)
-			if left := n.endpoint.Conns(); left != 0 {
+			if left := n.router.Endpoint.Conns(); left != 0 {
 				t.Errorf("%s has %d connections after its end", n.Name(), left)
 			}
 			for _, other := range nodes[i+1:] {
 				eventually(t, other.Name()+" lets go", func() error {
-					if conns, others := other.endpoint.Conns(), len(nodes)-i-2; conns > 2*others {
+					if conns, others := other.router.Endpoint.Conns(), len(nodes)-i-2; conns > 2*others {
 						return fmt.Errorf("%d connections to %d others", conns, others)
 					}
 					return nil
@@ -273,7 +274,7 @@ func TestPausedServesNoKeys(t *testing.T) {
 		l := newLab(t)
 		nodes := l.cluster("a", "b")
 		b := nodes[1]
-		conn, err := nodes[0].routing.view.Load().peers["b"].Conn(t.Context())
+		conn, err := nodes[0].router.View().Peers["b"].Conn(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -288,14 +289,14 @@ func TestPausedServesNoKeys(t *testing.T) {
 			defer reply.Release()
 			return rpc.Code(reply.Code) == rpc.NotOwner
 		}
-		b.routing.onPaused(true)
+		b.router.onPaused(true)
 		if ready, why := b.Ready(); ready || !strings.Contains(why, "it did not run for a while") {
 			t.Errorf("ready %v: %q", ready, why)
 		}
 		if !refused() {
 			t.Error("it serves a key")
 		}
-		b.routing.onPaused(false)
+		b.router.onPaused(false)
 		if ready, why := b.Ready(); !ready || refused() {
 			t.Errorf("it does not go on: %q", why)
 		}

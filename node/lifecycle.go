@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"sync/atomic"
+
+	"github.com/meshnode/meshnode/node/internal/advertise"
+	"github.com/meshnode/meshnode/node/internal/peerstore"
 
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/membership"
@@ -30,10 +32,12 @@ type lifecycle struct {
 	leaving  chan struct{} // closed when stopping is set
 	stopped  chan struct{} // closed when stopped
 	drains   []func(context.Context)
+	hooks    []*ownershipHook
 
 	drainErr error // the result of Stop; set before stopped is closed
 
-	paused atomic.Bool // the process did not run for a while, and checks that it is still a member
+	tasks     sync.WaitGroup // the node's own goroutines
+	callbacks sync.WaitGroup // goroutines that run the application's code; added to under mu, or by Stop
 }
 
 func (l *lifecycle) init() { l.leaving, l.stopped = make(chan struct{}), make(chan struct{}) }
@@ -53,13 +57,15 @@ func (l *lifecycle) start() error {
 	return nil
 }
 
-// stop moves to stopping. Only the first caller gets first as true. running reports whether there
-// is something to stop.
-func (l *lifecycle) stop() (first, running bool) {
+// beginStop moves to stopping. Only the first caller gets first as true. running reports whether
+// the node was started.
+func (n *Node) beginStop() (first, running bool) {
+	l := &n.life
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	first, l.stopping = !l.stopping, true
 	if first {
+		n.router.MarkStopping()
 		close(l.leaving)
 	}
 	return first, l.started
@@ -82,21 +88,6 @@ func (l *lifecycle) reason(err error) error {
 	return err
 }
 
-func (l *lifecycle) isStopping() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.stopping
-}
-
-func (l *lifecycle) isStopped() bool {
-	select {
-	case <-l.stopped:
-		return true
-	default:
-		return false
-	}
-}
-
 // Start listens, joins the cluster, and returns when the node is ready. A ready node has found a
 // seed, if it was given any, and has seen as many members as it expects. Start stops the node again
 // if the cluster refuses it (its name is taken, or it has another cluster or key), or if ctx ends
@@ -110,17 +101,17 @@ func (n *Node) Start(ctx context.Context) error {
 	if err := n.open(ctx); err != nil {
 		return err
 	}
-	if err := n.join(ctx); err != nil {
+	if err := n.router.Join(ctx); err != nil {
 		return n.giveUp(ctx, err)
 	}
-	n.routing.awaitRouted(ctx)
+	n.router.AwaitRouted(ctx)
 	return nil
 }
 
 // giveUp ends a start that has failed with err, and returns the reason. That is ErrStopped if the
 // start failed because the node was stopped.
 func (n *Node) giveUp(ctx context.Context, err error) error {
-	if n.life.isStopping() && ctx.Err() == nil {
+	if n.router.Stopping() && ctx.Err() == nil {
 		<-n.life.stopped // not Close, which would cut a Stop short
 		return n.life.reason(ErrStopped)
 	}
@@ -142,7 +133,7 @@ func (n *Node) Run(ctx context.Context) error {
 	defer cancel()
 	refused := make(chan error, 1)
 	join.Go(func() {
-		if err := n.join(joining); err != nil && joining.Err() == nil && !n.life.isStopping() {
+		if err := n.router.Join(joining); err != nil && joining.Err() == nil && !n.router.Stopping() {
 			refused <- err
 		}
 	})
@@ -187,36 +178,59 @@ func (n *Node) openLocked(ctx context.Context) error {
 		return err
 	}
 	n.port.Store(port)
-	cluster, err := n.newCluster(ctx, port)
+	n.caller.Start()
+	cluster, err := n.startGossip(ctx, port)
 	if err != nil {
 		return err
 	}
-	n.routing.cluster.Store(cluster)
-	if err := cluster.Start(); err != nil {
-		return err
+	handlers := mesh.StreamHandlers{
+		Mesh: n.router.Endpoint.ServeConn, Gossip: cluster.ServeStream, Refused: n.router.Endpoint.Refused,
+		Member: n.router.IsMember, TLS: (*mesh.TLS)(n.cfg.TLS),
 	}
-	n.tasks.Go(func() {
-		if err := port.Serve(mesh.StreamHandlers{
-			Mesh: n.endpoint.ServeConn, Gossip: cluster.ServeStream,
-			MsgpackRPC: n.serving.msgpackRPCStreams(), Refused: n.endpoint.Refused, Member: n.routing.isMember,
-			TLS: (*mesh.TLS)(n.cfg.TLS),
-		}); err != nil {
+	if !n.cfg.NoMsgpackRPC {
+		handlers.MsgpackRPC = n.server.MsgpackRPCHandler()
+	}
+	n.life.tasks.Go(func() {
+		if err := port.Serve(handlers); err != nil {
 			n.log.Error().Err(err).Msg("listener failed")
 		}
 	})
-	n.tasks.Go(func() { n.watch(cluster.Failed()) })
-	if n.cfg.TLS != nil {
-		n.tasks.Go(n.routing.watchCertificates)
-	}
-	if n.cfg.Join.PeerStore != nil {
-		n.tasks.Go(func() { n.routing.storePeers(n.ctx) })
-	}
+	n.life.tasks.Go(func() { n.watch(cluster.Failed()) })
 	n.log.Info().Stringer("addr", n.Addr()).Str("bind", n.cfg.Bind).Str("cluster", n.cfg.Cluster).Msg("listening")
-	if n.routing.known.first > 0 {
-		n.log.Info().Int("peers", n.routing.known.first).Str("kept_in", n.routing.known.where).
-			Msg("joining by the peers that this node knew; it founds no cluster while they are remembered")
-	}
 	return nil
+}
+
+// startGossip loads the known peers, chooses the advertised address, and starts the membership.
+func (n *Node) startGossip(ctx context.Context, port *mesh.Port) (*membership.Cluster, error) {
+	host := advertise.Config{Bind: n.cfg.Bind, Advertise: n.cfg.Advertise, Seeds: n.cfg.Seeds, Network: n.cfg.Network}
+	cfg := membership.Config{
+		Cluster: n.cfg.Cluster, Network: n.cfg.Network, Packets: port.Packets(), GossipKey: n.cfg.Gossip.Key,
+		Meta: membership.Meta{Protocol: Protocol}, Damping: n.cfg.Limits.Damping,
+		Join: membership.JoinConfig{Seeds: n.cfg.Seeds, Bootstrap: n.cfg.Join.Bootstrap, FreePort: host.FreePort(), OnHost: host.OnHost()},
+	}
+	var knownAt string
+	if store := n.cfg.Join.PeerStore; store != nil {
+		tracker, known, err := peerstore.Load(ctx, n.guard, store)
+		if err != nil {
+			return nil, fmt.Errorf("node %s cannot start: %w", n.cfg.Name, err)
+		}
+		cfg.Join.KnownPeers, cfg.Events.OnChange, knownAt = known, tracker.Observe, tracker.Location()
+		n.life.tasks.Go(func() { tracker.Run(n.ctx, n.guard, n.log) })
+		if len(known) > 0 {
+			n.log.Info().Int("peers", len(known)).Str("kept_in", knownAt).
+				Msg("joining by the peers that this node knew; it founds no cluster while they are remembered")
+		}
+	}
+	at, err := host.Choose(ctx, port.Addr(), cfg.Join.KnownPeers)
+	if err != nil {
+		return nil, bad("%w", err)
+	}
+	cfg.Advertise = at.Addr
+	n.addr.Store(&at.Addr)
+	if at.Why != "" {
+		n.log.Info().Stringer("addr", at.Addr).Str("why", at.Why).Msg("advertising an address of this host; set Advertise (--advertise) for another")
+	}
+	return n.router.Start(cfg, knownAt)
 }
 
 // watch stops the node when membership finds that it must not go on.
@@ -227,93 +241,6 @@ func (n *Node) watch(failed <-chan error) {
 		go n.Close() // in a goroutine, because Close waits for this task
 	case <-n.ctx.Done():
 	}
-}
-
-func (n *Node) newCluster(ctx context.Context, port *mesh.Port) (*membership.Cluster, error) {
-	known, err := n.routing.loadKnownPeers(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("node %s cannot start: %w", n.cfg.Name, err)
-	}
-	at, err := n.cfg.chooseAddr(ctx, port.Addr(), known)
-	if err != nil {
-		return nil, err
-	}
-	n.routing.chosen.Store(&at)
-	if at.why != "" {
-		n.log.Info().Stringer("addr", at.addr).Str("why", at.why).Msg("advertising an address of this host; set Advertise (--advertise) for another")
-	}
-	return membership.New(membership.Config{
-		Name: n.cfg.Name, Cluster: n.cfg.Cluster, Network: n.gossipNetwork(),
-		Packets: port.Packets(), Advertise: at.addr, Profile: n.cfg.Profile, GossipKey: n.cfg.Gossip.Key,
-		Meta: membership.Meta{
-			Boot: n.boot, Zone: n.cfg.Zone, Weight: n.cfg.Weight,
-			State: membership.StateJoining, Protocol: Protocol,
-			Params: membership.TableParams{
-				Partitions:    n.cfg.Table.Partitions,
-				SlackPermille: uint16(n.cfg.Table.SlackPermille),
-			},
-		},
-		Join: membership.JoinConfig{
-			Seeds: n.cfg.Seeds, KnownPeers: known,
-			Bootstrap: n.cfg.Join.Bootstrap, FreePort: n.cfg.freePort(), OnHost: n.cfg.onHost(),
-		},
-		Identify: n.routing.identify, Reach: n.routing.askReach, Damping: n.cfg.Limits.Damping,
-		Events: membership.Events{
-			OnChange: n.routing.onMembers, OnSuspect: n.routing.onSuspect, OnRejoin: n.joinAgain, OnDamped: n.routing.onDamped, OnPaused: n.routing.onPaused,
-		},
-		Logger: n.log, RandSeed: n.cfg.Sim.Seed, Planted: n.cfg.Sim.Hooks.Planted(),
-	})
-}
-
-// join finds a seed, waits for the expected members, and makes the node ready.
-func (n *Node) join(ctx context.Context) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(n.ctx, cancel)() // Stop ends it too
-	for {
-		if err := n.joinOnce(ctx); err != nil {
-			return err
-		}
-		if n.routing.setReady() {
-			break
-		}
-	}
-	n.routing.onDamped() // in case damping was announced meanwhile
-	v := n.routing.view.Load()
-	n.log.Info().Int("members", len(v.members.Members)).
-		Stringer("fingerprint", v.table.Fingerprint()).Msg("ready")
-	return nil
-}
-
-// joinOnce does everything that must happen before a node is ready.
-func (n *Node) joinOnce(ctx context.Context) error {
-	cluster := n.routing.cluster.Load()
-	if err := cluster.Join(ctx); err != nil {
-		return fmt.Errorf("node %s cannot join: %w", n.cfg.Name, err)
-	}
-	enough := func(v *view) bool { return len(v.members.Members) >= n.cfg.Join.MinMembers }
-	if err := n.routing.waitView(ctx, enough); err != nil {
-		return fmt.Errorf("node %s: %s: %w", n.cfg.Name, n.routing.why(n.routing.view.Load()), err)
-	}
-	// A node that announces that it serves gets calls, so it must know the other nodes that serve.
-	if err := n.routing.waitProofs(ctx, cluster); err != nil {
-		return fmt.Errorf("node %s: %s: %w", n.cfg.Name, n.routing.why(n.routing.view.Load()), err)
-	}
-	if err := n.routing.waitDamped(ctx, cluster); err != nil {
-		return fmt.Errorf("node %s: %s: %w", n.cfg.Name, n.routing.why(n.routing.view.Load()), err)
-	}
-	if err := n.routing.announce(cluster); err != nil {
-		return err
-	}
-	// The members seen first may not serve yet. A table without the others would give their keys to
-	// the few.
-	complete := func(v *view) bool {
-		return n.routing.placed(v) && (v.pending() == "" || n.routing.prover.late.Load()) || !cluster.Joined()
-	}
-	if err := n.routing.waitView(ctx, complete); err != nil {
-		return fmt.Errorf("node %s: %s: %w", n.cfg.Name, n.routing.why(n.routing.view.Load()), err)
-	}
-	return nil
 }
 
 // fail stops the node because of an error that no caller waits for.

@@ -15,7 +15,7 @@ import (
 // dials would not do, because membership dials as well.
 func keepsConn(t *testing.T, n *Node) (check func()) {
 	t.Helper()
-	b := n.routing.view.Load().peers["b"]
+	b := n.router.View().Peers["b"]
 	before, err := b.Conn(t.Context())
 	if err != nil {
 		t.Fatal(err)

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -30,7 +31,7 @@ func tellingLab(t *testing.T) (a, b *Node, infos chan rpc.Info) {
 				note(ctx)
 				return nil, nil
 			}
-			c, err := Dial(ctx, n.Addr().String(), ClientConfig{Network: l.Network("client")})
+			c, err := client.Dial(ctx, n.Addr().String(), client.Config{Network: l.Network("client")})
 			if err != nil {
 				return nil, err
 			}
@@ -54,7 +55,7 @@ func tellingLab(t *testing.T) (a, b *Node, infos chan rpc.Info) {
 func TestCallsAreToldOf(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		a, _, infos := tellingLab(t)
-		client := dial(t, a, ClientConfig{})
+		client := dial(t, a, client.Config{})
 		remote, here := rpc.Key(keysOf(a, "b", 1)[0]), rpc.Key(keysOf(a, "a", 1)[0])
 		type caller interface {
 			rpc.Caller

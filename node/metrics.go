@@ -1,314 +1,96 @@
 package node
 
 import (
-	"encoding/hex"
+	"io"
 	"maps"
-	"slices"
-	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
-	"unsafe"
 
 	"github.com/meshnode/meshnode/internal/codec/mprpc"
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/node/internal/stats"
+
 	"github.com/meshnode/meshnode/internal/metrics"
-	"github.com/meshnode/meshnode/rpc"
 )
 
-const (
-	// maxMethods is how many methods have counters of their own. Names come from gateways and
-	// clients as well, so the methods beyond it share one set.
-	maxMethods = 200
-	// otherMethods is the name of that set.
-	otherMethods = "other"
-	// codeCount is the number of counters by code: one for each known code, at its number, and one
-	// for all others.
-	codeCount = int(rpc.NotOwner) + 2
-	destKinds = int(rpc.ToOwners) + 1
-)
-
-// byCode counts calls by how they ended.
-type byCode [codeCount]metrics.Counter
-
-func (c *byCode) add(code rpc.Code) { c[min(uint64(code), uint64(codeCount-1))].Add(1) }
-
-// each yields the counts that are not zero, with the names of their codes.
-func (c *byCode) each(yield func(code string, n uint64)) {
-	for i := range c {
-		if n := c[i].Load(); n > 0 {
-			name := "other"
-			if i < codeCount-1 {
-				name = rpc.Code(i).String()
-			}
-			yield(name, n)
-		}
+func (n *Node) collectApp(s *metrics.Sink) {
+	app := n.router.App()
+	if app == nil {
+		return
 	}
+	s.Family("meshnode_app_healthy", "1 while the node's app is healthy, otherwise 0. Nodes without an app do not have this metric.")
+	s.Gauge(oneIf(app.Healthy))
+	s.Family("meshnode_app_restarts_total", "Times that the node's app exited and had to be restarted. A steady increase means a crash loop.")
+	s.Counter(app.Restarts)
 }
 
-// methodStats holds what a node counts of one method, as a caller and as a server.
-type methodStats struct {
-	name   string
-	failed [destKinds]byCode          // calls made that failed
-	others [destKinds]metrics.Counter // calls made to other destinations than keys
-	took   metrics.Histogram          // calls made, from beginning to end
-	p95    *metrics.Recent            // of took
+// WriteMetrics writes the node's metrics in the Prometheus text format, version 0.0.4.
+// docs/metrics.md lists them. Package prom exports them to a Prometheus registry instead.
+func (n *Node) WriteMetrics(out io.Writer) error { return n.internal.Metrics.WriteText(out) }
 
-	served  byCode
-	running metrics.Histogram // handlers that are not inline
-}
-
-func newMethodStats(name string) *methodStats {
-	m := &methodStats{name: name}
-	m.p95 = metrics.NewRecent(&m.took, 0.95)
-	return m
-}
-
-// methods holds the counters of all methods. Reading is lock-free: the map is replaced, never
-// changed.
-//
-// Invariant: it has at most maxMethods entries and otherMethods.
-type methods struct {
-	latest [64]atomic.Pointer[knownMethod] // by address of the Spec: faster than by name
-
-	mu   sync.Mutex
-	all  atomic.Pointer[map[string]*methodStats]
-	more []programMetrics // of AddMetrics
-}
-
-// knownMethod holds the counters that were last used for the calls of one Spec.
-type knownMethod struct {
-	spec  *rpc.Spec
-	stats *methodStats
-}
-
-func (m *methods) init() {
-	m.all.Store(&map[string]*methodStats{otherMethods: newMethodStats(otherMethods)})
-}
-
-// ofSpec is of for the name of a spec.
-func (m *methods) ofSpec(s *rpc.Spec) *methodStats {
-	slot := &m.latest[uintptr(unsafe.Pointer(s))>>5%uintptr(len(m.latest))]
-	if known := slot.Load(); known != nil && known.spec == s {
-		return known.stats
-	}
-	stats := m.of(s.Name())
-	slot.Store(&knownMethod{s, stats})
-	return stats
-}
-
-// of returns the counters of a method.
-func (m *methods) of(name string) *methodStats {
-	if s := (*m.all.Load())[name]; s != nil {
-		return s
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	all := *m.all.Load()
-	if s := all[name]; s != nil {
-		return s
-	}
-	if len(all) > maxMethods {
-		return all[otherMethods]
-	}
-	next := maps.Clone(all)
-	next[name] = newMethodStats(name)
-	m.all.Store(&next)
-	return next[name]
-}
-
-// sorted returns the counters in the order of their names.
-func (m *methods) sorted() []*methodStats {
-	all := *m.all.Load()
-	sorted := make([]*methodStats, 0, len(all))
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		sorted = append(sorted, all[name])
-	}
-	return sorted
-}
-
-// traceOf returns the id of the trace that metadata name, if that is sampled. They may come from
-// strangers.
-func traceOf(m rpc.Metadata) string {
-	if len(m) == 0 {
-		return ""
-	}
-	parent := m["traceparent"] // version-trace-span-flags, as the W3C has it
-	if len(parent) < 55 || !strings.ContainsRune("13579bdf", rune(parent[54])) {
-		return ""
-	}
-	trace := parent[3:35]
-	if _, err := hex.DecodeString(trace); err != nil {
-		return ""
-	}
-	return strings.Clone(trace) // the rest need not stay
-}
-
-// made counts a call that this node made. Counting costs time, because processors compete for the
-// memory. So it does not count what can be derived.
-func (m *methodStats) made(kind rpc.DestKind, err error, took time.Duration) {
-	m.took.Observe(took)
-	if kind != rpc.ToKey {
-		m.others[kind].Add(1)
-	}
-	if err != nil {
-		m.failed[kind].add(rpc.CodeOf(err))
-	}
-}
-
-// eachMade yields how many calls were made, by destination and code.
-func (m *methodStats) eachMade(yield func(kind rpc.DestKind, code string, n uint64)) {
-	var s metrics.Snapshot
-	m.took.Snapshot(&s)
-	keyed := s.Count()
-	for kind := range m.others {
-		keyed -= min(m.others[kind].Load(), keyed)
-	}
-	for kind := range m.failed {
-		good := m.others[kind].Load()
-		if rpc.DestKind(kind) == rpc.ToKey {
-			good = keyed
-		}
-		m.failed[kind].each(func(code string, n uint64) {
-			good -= min(n, good) // the two counters do not change at the same instant
-			yield(rpc.DestKind(kind), code, n)
-		})
-		if good > 0 {
-			yield(rpc.DestKind(kind), rpc.OK.String(), good)
-		}
-	}
-}
-
-// Counter identifies a number that a Node counts since its start, in addition to the counters of
-// its transport.
-type Counter int
-
-// The counters.
-const (
-	LocalCalls         Counter = iota // calls that this node served for itself
-	Redirects                         // calls that a peer refused as NotOwner
-	NotOwnerSent                      // calls that this node refused as NotOwner
-	Retries                           // attempts after the first
-	Failovers                         // calls that a next owner answered, as the owner was gone
-	FailoversServed                   // calls that this node served, as the owner was gone
-	RelayedCalls                      // calls that reached their owner through another node
-	Relays                            // calls relayed to an owner that the caller could not reach
-	Spills                            // calls that went past an owner with more than its share
-	SpillsServed                      // calls that this node served for an owner with more than its share
-	Hedges                            // second attempts beside a first
-	HedgesWon                         // those whose answer came first
-	BudgetExhausted                   // retries that the budget did not allow
-	Shed                              // calls that this node refused because of overload
-	Suspicions                        // members that this node told gossip to suspect
-	TableChanges                      // new ownership tables
-	MovedPartitions                   // partitions that changed their owner with these tables
-	GainedPartitions                  // those that this node gained
-	LostPartitions                    // those that it lost
-	HeldCalls                         // calls that waited for the state of their partition
-	PartitionsSent                    // partitions whose state another node got from this one
-	PartitionsReceived                // partitions whose state came from another node
-	HandoverFailures                  // exports and imports that failed
-	HandoverInterrupts                // partitions whose handoff waited long for in-flight calls
-	PartitionsOrphaned                // partitions opened empty, as their owner was declared dead
-	PartitionsMerged                  // copies that were merged into partitions of this node
-	MergeConflicts                    // keys that had changed in both copies
-	Panics                            // program code that panicked or ended its goroutine
-	PoisonCalls                       // calls given up, as processes went down serving them
-	BadBodies                         // requests that could not be expanded or decoded
-	KeyedUnserved                     // calls to keys of this node for methods that it does not serve
-	CallersRefused                    // calls whose sender was not believed about the caller
-	CallsDenied                       // calls whose caller lacked the required role
-
-	IdentitiesProven  // members that proved their identity by TLS
-	IdentitiesRefused // failed tries of a member to prove it
-	IdentitiesLapsed  // members whose certificate has expired or is no longer trusted
-	counterCount
-)
-
-// counters holds the name of each counter, and a help text that says what it counts and what a rise
-// means.
-var counters = [counterCount]struct{ name, help string }{
-	LocalCalls:         {"local_calls", "Calls of this node that it served itself. A rise is traffic that needs no network."},
-	Redirects:          {"redirects", "Calls of this node that a peer refused as NotOwner. A rise for a moment goes with every change of the members; a steady one means tables that differ."},
-	NotOwnerSent:       {"not_owner_sent", "Calls that this node refused because it does not own their key. A rise for a moment goes with every change of the members; a steady one means tables that differ."},
-	Retries:            {"retries", "Attempts at calls after their first. A rise means peers that fail or are out of reach."},
-	Failovers:          {"failovers", "Calls of this node that another owner answered in the place of one that is gone. A rise means that an owner is out of reach."},
-	FailoversServed:    {"failovers_served", "Calls that this node served in the place of an owner that is gone. A rise means that an owner is out of reach."},
-	RelayedCalls:       {"relayed_calls", "Calls of this node that reached their owner through another one. A rise means that this node cannot reach an owner that lives."},
-	Relays:             {"relays", "Calls that this node passed on to an owner that their caller could not reach. A rise means a network that is cut in part."},
-	Spills:             {"spills", "Calls of this node that went past an owner with more than its share. A rise means hot keys or a slow owner."},
-	SpillsServed:       {"spills_served", "Calls that this node served for an owner with more than its share. A rise means hot keys or a slow owner."},
-	Hedges:             {"hedges", "Second attempts that this node made beside a first that took long. A rise means slow answers."},
-	HedgesWon:          {"hedges_won", "Second attempts whose answer came before that of the first. A rise means that hedges help."},
-	BudgetExhausted:    {"budget_exhausted", "Retries and hedges that the budget did not allow. A rise means that so many calls fail that more attempts would do harm."},
-	Shed:               {"shed", "Calls that this node refused because it had enough to do. A rise means overload."},
-	Suspicions:         {"suspicions", "Members that this node told gossip to suspect, because they did not answer. A rise means members that froze or crashed."},
-	TableChanges:       {"table_changes", "New ownership tables. A rise goes with members that join, leave or fail."},
-	MovedPartitions:    {"moved_partitions", "Partitions that changed their owner, anywhere in the cluster. A rise goes with table_changes."},
-	GainedPartitions:   {"gained_partitions", "Partitions that this node came to own. A rise goes with members that leave or fail, or with its own start."},
-	LostPartitions:     {"lost_partitions", "Partitions that this node ceased to own. A rise goes with members that join."},
-	HeldCalls:          {"held_calls", "Calls that waited for the state of their partition. An increase accompanies every join and leave."},
-	PartitionsSent:     {"partitions_sent", "Partitions whose state this node has sent to their new owner. A rise goes with members that join, or with its own leave."},
-	PartitionsReceived: {"partitions_received", "Partitions whose state has come from their former owner. A rise goes with members that leave, or with this node's start."},
-	HandoverFailures:   {"handover_failures", "Failed exports and imports of partitions. They are retried while calls wait. Alert on any increase; the log has the error."},
-	HandoverInterrupts: {"handover_interrupts", "Partitions whose handoff waited for in-flight calls longer than InterruptAfter. An increase means slow handlers."},
-	PartitionsOrphaned: {"partitions_orphaned", "Partitions that this node opened without their state, because their owner was declared dead. Any increase means lost in-memory state, unless that owner returns."},
-	PartitionsMerged:   {"partitions_merged", "Second copies of partitions that this node merged into its own. An increase follows a false death or a network partition."},
-	MergeConflicts:     {"merge_conflicts", "Keys that had changed in both copies of a merged partition. Any increase may mean overwritten writes; for entities, the log names the keys."},
-	Panics:             {"panics", "Handlers, interceptors and hooks that panicked or ended their goroutine; their callers got Internal. Any rise is a bug; the log has the stack."},
-	PoisonCalls:        {"poison_calls", "Calls of this node that it did not carry on, because two nodes went down while they served them. Any rise means requests that kill the process that serves them; the log names the method and the key."},
-	BadBodies:          {"bad_bodies", "Requests that could not be expanded or decoded. A rise means callers with other types or a broken encoder."},
-	KeyedUnserved:      {"keyed_unserved", "Calls by key for keys that this node owns, of methods that it does not serve. Either nobody serves the service, or its members serve different methods of it."},
-	CallersRefused:     {"callers_refused", "Calls whose sender was not believed for whom it carries them. Any rise means a member that is not proven, or a liar."},
-	CallsDenied:        {"calls_denied", "Calls rejected because the caller lacks the role that the method requires. An increase means a misconfigured or misused credential; the log names the caller."},
-	IdentitiesProven:   {"identities_proven", "Members that proved by their certificate who they are. A rise goes with members that join or restart."},
-	IdentitiesRefused:  {"identities_refused", "Tries at which a member did not prove who it is. A rise means wrong or expired certificates; the log names the member."},
-	IdentitiesLapsed:   {"identities_lapsed", "Members that were proven and are no more: their certificate has expired, or its CA is not trusted any more. Any rise means a certificate to replace; the log names the member."},
-}
-
-// String returns the counter's name in snake case, as metrics use it.
-func (c Counter) String() string { return counters[c].name }
-
-// Help returns a sentence or two on what is counted, and what a rise means.
-func (c Counter) Help() string { return counters[c].help }
-
-// ejectionsName is the name of the counter that package health keeps.
-const ejectionsName = "ejections"
-
-// CounterHelp returns, by name, what the counters of Node.Stats count and what a rise means. The
-// map is the caller's.
-func CounterHelp() map[string]string {
-	all := mprpc.Help()
-	maps.Copy(all, mesh.CounterHelp())
-	all[ejectionsName] = "Peers that were left out of calls to any node for a while, because they answered badly. A rise means peers in trouble."
-	for c := range counterCount {
-		all[c.String()] = c.Help()
-	}
-	return all
-}
-
-type stats struct{ counts [counterCount]atomic.Uint64 }
-
-func (s *stats) add(c Counter) { s.counts[c].Add(1) }
-
-// Count returns the value of one counter.
-func (n *Node) Count(c Counter) uint64 { return n.stats.counts[c].Load() }
-
-// Stats returns every counter of the node and its transport by name. The map is the caller's.
+// Stats returns a copy of the counters of the node and its transport. A counter named x is the
+// metric meshnode_x_total.
 func (n *Node) Stats() map[string]uint64 {
-	all := make(map[string]uint64)
-	if n.endpoint != nil {
-		maps.Copy(all, n.endpoint.Stats().All())
-	}
-	if n.serving.msgpackRPC != nil {
-		maps.Copy(all, n.serving.msgpackRPC.Stats())
-	}
+	all := n.stats.Values()
+	maps.Copy(all, n.router.Endpoint.Stats().All())
+	maps.Copy(all, n.server.Gateway.Stats())
 	if n.cfg.TLS != nil {
 		maps.Copy(all, n.cfg.TLS.Stats())
 	}
-	all[ejectionsName] = n.routing.health.Ejections()
-	for c := range counterCount {
-		all[c.String()] = n.stats.counts[c].Load()
-	}
 	return all
+}
+
+func (n *Node) collect(s *metrics.Sink) {
+	n.stats.Methods.Collect(s)
+	n.router.CollectAttempts(s)
+	n.router.CollectGossip(s)
+	n.server.CollectAdmission(s)
+	n.collectState(s)
+	n.collectApp(s)
+	help := stats.Help()
+	maps.Copy(help, mprpc.Help())
+	maps.Copy(help, mesh.CounterHelp())
+	for name, value := range n.Stats() {
+		s.Family("meshnode_"+name+"_total", help[name])
+		s.Counter(value)
+	}
+}
+
+// collectState adds the values that go up and down.
+func (n *Node) collectState(s *metrics.Sink) {
+	s.Family("meshnode_info", "Always 1. The labels name the node, its cluster and its zone, for joins with other metrics.", "name", "cluster", "zone")
+	s.Gauge(1, n.cfg.Name, n.cfg.Cluster, n.cfg.Zone)
+	v := n.router.View()
+	ready, _ := n.Readiness()
+	unreachable := 0
+	for _, p := range v.Peers {
+		if n.router.Bypasses(p) {
+			unreachable++
+		}
+	}
+	for _, g := range []struct {
+		name, help string
+		value      float64
+	}{
+		{"meshnode_members", "Members that this node takes for alive, itself included. A fall means members that left, crashed or are cut off.", float64(len(v.Members.Members))},
+		{"meshnode_unreachable_members", "Members that calls of this node go past now, because it could not reach them. A value above 0 for longer than a crash takes to be noticed means a network that is cut in part.", float64(unreachable)},
+		{"meshnode_owners", "Members that own partitions by the table of this node. A value that differs between nodes for long means that they do not agree.", float64(v.Table.Len())},
+		{"meshnode_owned_partitions", "Partitions that this node owns by its table. A change goes with members that join or leave.", float64(len(v.Table.Owned(n.cfg.Name)))},
+		{"meshnode_ready", "1 if the node passes its readiness probe. 0 while it joins or leaves, or while its app is unhealthy.", oneIf(ready)},
+		{"meshnode_retry_budget", "Retries and hedges that the budget allows now. A fall to 0 means that many calls fail.", n.caller.BudgetLeft()},
+		{"meshnode_serving", "Calls of peers and clients that this node is serving now. A steady rise means handlers that hang or overload.", float64(n.router.Endpoint.Serving())},
+	} {
+		s.Family(g.name, g.help)
+		s.Gauge(g.value)
+	}
+	if n.cfg.TLS != nil {
+		s.Family("meshnode_certificate_expiry_timestamp_seconds", "When this node's certificate expires, in seconds since 1970. Replace it before that time.")
+		s.Gauge(float64(n.cfg.TLS.Own().Certificate.Leaf.NotAfter.UnixMilli()) / float64(time.Second/time.Millisecond))
+	}
+}
+
+func oneIf(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/metrics"
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -42,7 +43,7 @@ func TestTraceOf(t *testing.T) {
 		"00-" + id + "-00f067aa0ba902b7-01": id, "00-" + id + "-00f067aa0ba902b7-03": id, "00-" + id + "-00f067aa0ba902b7-00": "",
 		"00-" + id + "-00f067aa0ba902b7": "", "": "", "00-" + id[:31] + "\xff-00f067aa0ba902b7-01": "",
 	} {
-		if got := traceOf(rpc.Metadata{"traceparent": parent}); got != want {
+		if got := stats.TraceOf(rpc.Metadata{"traceparent": parent}); got != want {
 			t.Errorf("%q is of the trace %q, want %q", parent, got, want)
 		}
 	}
@@ -61,8 +62,8 @@ func TestCollectorsAreGuarded(t *testing.T) {
 		if err := a.WriteMetrics(&out); err != nil {
 			t.Fatal(err)
 		}
-		if text := out.String(); !strings.Contains(text, "\nown 0\n") || !strings.Contains(text, "\nmeshnode_ready 1\n") || a.Count(Panics) != 2 {
-			t.Errorf("%d panics, and\n%s", a.Count(Panics), text)
+		if text := out.String(); !strings.Contains(text, "\nown 0\n") || !strings.Contains(text, "\nmeshnode_ready 1\n") || a.Stats()["panics"] != 2 {
+			t.Errorf("%d panics, and\n%s", a.Stats()["panics"], text)
 		}
 	})
 }
@@ -76,7 +77,7 @@ func TestCollectorsThatHang(t *testing.T) {
 		hung := metrics.Collect(func(s *metrics.Sink) {
 			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 			defer cancel()
-			s.Add(a.collectProgram(ctx, a.methods.more[0]))
+			s.Add(a.collectProgram(ctx, a.stats.Methods.more[0]))
 		})
 		for range 3 {
 			if err := metrics.WriteText(io.Discard, hung); err != nil {
@@ -96,7 +97,8 @@ func TestCollectorsThatHang(t *testing.T) {
 // broken is a collector of the program that does not return.
 type broken func()
 
-func (broken) Describe(chan<- *prometheus.Desc)   {}
+func (broken) Describe(chan<- *prometheus.Desc) {}
+
 func (b broken) Collect(chan<- prometheus.Metric) { b() }
 
 // Two nodes can share a registry.

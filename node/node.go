@@ -2,14 +2,32 @@ package node
 
 import (
 	"context"
+	"math/rand/v2"
 	"net/netip"
+	"sync/atomic"
+	"time"
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/codec/mprpc"
+	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/metrics"
+	"github.com/meshnode/meshnode/internal/plumbing"
 	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/internal/simulation/simhook"
+	"github.com/meshnode/meshnode/internal/traffic/admission"
+	"github.com/meshnode/meshnode/internal/traffic/outlier"
+	"github.com/meshnode/meshnode/internal/turn"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/internal/builtin"
+	"github.com/meshnode/meshnode/node/internal/caller"
+	"github.com/meshnode/meshnode/node/internal/guard"
+	"github.com/meshnode/meshnode/node/internal/handoff"
+	"github.com/meshnode/meshnode/node/internal/routing"
+	"github.com/meshnode/meshnode/node/internal/rpcwire"
+	"github.com/meshnode/meshnode/node/internal/server"
+	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -19,102 +37,149 @@ import (
 // with different versions refuse to join each other. Clients are not affected.
 const Protocol = 3
 
-// Node is one member of the mesh. Make it with New, register handlers, and start it with Start or
+// Node is one member of the mesh. Create it with New, register handlers, and start it with Start or
 // Run. All methods are safe for concurrent use.
 type Node struct {
-	// Routing knows the members and who owns what, calling makes the calls of this process, and
-	// serving answers those that arrive. Calling and serving use routing, and calling uses serving
-	// for calls that stay on this node. Routing uses neither.
-	*base
-	routing *routing
-	calling *calling
-	serving *serving
+	cfg  Config
+	log  zerolog.Logger
+	boot uint64 // identifies this run of the process
+	life lifecycle
+
+	ctx    context.Context // of all background work; canceled when the node closes
+	cancel context.CancelFunc
+
+	router   *routing.Router
+	server   *server.Server
+	caller   *caller.Caller
+	handoffs handoff.Set
+	guard    *guard.Guard
+	stats    *stats.Stats
+	internal plumbing.Node
+
+	port atomic.Pointer[mesh.Port]      // nil before Start
+	addr atomic.Pointer[netip.AddrPort] // nil before Start
 }
 
-// New checks cfg and returns a node that accepts handlers but does nothing yet. The error is
-// ErrConfig, or one of membership's or transport's, with details.
+// New validates cfg and returns a node that accepts handlers but is not started. The error wraps
+// ErrConfig.
 func New(cfg Config) (*Node, error) {
+	var sim simhook.Network
+	sim, cfg.Network = simhook.Unwrap(cfg.Network)
 	cfg, err := cfg.withDefaults()
 	if err != nil {
 		return nil, err
 	}
-	n := &Node{base: newBase(cfg)}
-	if n.routing, err = newRouting(n.base, dispatch.OwnCalls{Caller: n}); err != nil {
-		return nil, err
-	}
-	n.serving = &serving{base: n.base, routing: n.routing, overload: repeats.Bound(n.log, 1)}
-	n.serving.programs.changing = make(chan struct{}, 1)
-	n.calling = newCalling(n.base, n.routing, n.serving)
-	n.endpoint, err = mesh.NewEndpoint(mesh.Config{
-		Network: cfg.Network, Name: cfg.Name, Cluster: cfg.Cluster, Boot: n.boot,
-		KeyID: membership.KeyID(cfg.Gossip.Key), Handler: n.serving, Logger: n.log, TLS: (*mesh.TLS)(cfg.TLS),
-		Limits: mesh.Limits(cfg.Limits.Transport), RandSeed: cfg.Sim.Seed,
-		Liveness: mesh.Liveness{After: max(cfg.Limits.ProbeTimeout, 0), Yield: n.calling.mayYield},
-		Member:   n.routing.isMember, Vouched: n.routing.vouches,
-	})
-	if err != nil {
+	n := &Node{cfg: cfg, log: cfg.Logger.With().Str("node", cfg.Name).Logger(), stats: stats.New()}
+	n.boot = membership.NewBootID(time.Now(), rand.New(rand.NewPCG(sim.Seed, 0)))
+	n.guard = &guard.Guard{Node: cfg.Name, Log: repeats.Bound(n.log, 100), Stats: n.stats}
+	n.life.init()
+	n.ctx, n.cancel = context.WithCancel(context.Background())
+	if err := n.wire(sim.Seed, sim.Hooks); err != nil {
 		return nil, bad("%w", err)
 	}
-	n.bodies.limit = n.endpoint.Limits().MaxBody
-	n.serving.msgpackRPC = n.newMsgpackRPC()
-	n.registerBuiltins()
+	n.internal = plumbing.Node{
+		Routing: n.router, Metrics: metrics.NewRegistry(n.collect, n.guard.RunUntil, n.log), Hooks: sim.Hooks,
+		MaxBody: n.router.Endpoint.Limits().MaxBody, AppServices: n.server.AppServices,
+	}
+	builtin.Register(n.ctx, builtin.Config{
+		Name: cfg.Name, Cluster: cfg.Cluster, Boot: n.boot, Router: n.router, Server: n.server, Handoffs: &n.handoffs,
+		Stats: n.stats, Metrics: n.internal.Metrics, Counters: n.Stats, Stop: n.Stop, Log: repeats.Bound(n.log, 1000),
+	})
+	routing.Reach.Handle(n, n.router.AnswerReach)
+	n.handoffs.Register(n, n.process())
+	forward.Register(n, n.router.Identity())
+	turn.Register(n)
 	return n, nil
 }
 
-// Invoke carries one call to its destination. It implements rpc.Caller. Use the methods of
-// rpc.Method instead, except in gateways.
+// wire creates the router, the server, the caller and their endpoint.
+func (n *Node) wire(seed uint64, hooks *simhook.Hooks) (err error) {
+	cfg, limits, codec := &n.cfg, &n.cfg.Limits, new(rpcwire.Codec)
+	n.router, err = routing.New(n.ctx, routing.Config{
+		Name: cfg.Name, Zone: cfg.Zone, Boot: n.boot, Weight: cfg.Weight, Observer: cfg.Observer, MinMembers: cfg.Join.MinMembers,
+		Table: cfg.Table, Profile: cfg.Profile, ProbeTimeout: limits.ProbeTimeout, Outliers: outlier.Config(limits.Outliers), TLS: cfg.TLS,
+		OnResume: n.handoffs.Resumed, OnFailure: n.fail, Seed: seed, Hooks: hooks, Log: n.log, Stats: n.stats,
+	})
+	if err != nil {
+		return err
+	}
+	var adaptive *admission.Config
+	if a := limits.Admission; a.Adaptive {
+		adaptive = &admission.Config{Min: a.Min, Initial: a.Initial, Max: a.Max}
+	}
+	n.server = server.New(n.ctx, n.router, server.Config{
+		Name: cfg.Name, TLS: cfg.TLS != nil, Interceptors: cfg.Interceptors.Server, Admission: adaptive, Spill: cfg.Calls.Spill,
+		Handoffs: &n.handoffs, Invoke: n.Invoke, Codec: codec, Guard: n.guard, Stats: n.stats, Hooks: hooks, Log: n.log,
+		GatewayLimits: mprpc.Limits{MaxMessage: limits.Transport.MaxBody, MaxCalls: min(limits.Transport.MaxCalls, mprpc.DefaultMaxCalls)},
+	})
+	n.caller = caller.New(n.ctx, n.router, caller.Config{
+		Name: cfg.Name, Zone: cfg.Zone, Calls: cfg.Calls, ProbeTimeout: limits.ProbeTimeout,
+		Interceptors: cfg.Interceptors.Client, Skip: cfg.Interceptors.Skip,
+		Server: n.server, Codec: codec, Guard: n.guard, Stats: n.stats, Seed: seed, Hooks: hooks, Log: n.log,
+	})
+	n.router.Endpoint, err = mesh.NewEndpoint(mesh.Config{
+		Network: cfg.Network, Name: cfg.Name, Cluster: cfg.Cluster, Boot: n.boot,
+		KeyID: membership.KeyID(cfg.Gossip.Key), Handler: n.server, Logger: n.log, TLS: (*mesh.TLS)(cfg.TLS),
+		Limits: mesh.Limits(limits.Transport), RandSeed: seed,
+		Liveness: mesh.Liveness{After: max(limits.ProbeTimeout, 0), Yield: n.caller.MayYield},
+		Member:   n.router.IsMember, Vouched: n.router.Vouches,
+	})
+	if err == nil {
+		codec.Limit = n.router.Endpoint.Limits().MaxBody
+	}
+	return err
+}
+
+// Invoke makes a call. It implements rpc.Caller. Use the methods of rpc.Method instead, except in
+// gateways.
 func (n *Node) Invoke(ctx context.Context, call *rpc.Call) error {
 	if n == nil {
 		return rpc.Errorf(rpc.FailedPrecondition, "%s: a nil *Node makes no calls", call.Spec.Name()).MarkNotExecuted(true)
 	}
-	if around := &n.cfg.Interceptors; len(around.Client) == 0 || around.Skip != nil && n.calling.skips(ctx, call) {
-		return n.calling.dispatch(ctx, call)
-	}
-	return n.calling.intercepted(ctx, call)
+	return n.caller.Invoke(ctx, call)
 }
 
-// Register serves a method. It implements rpc.Registrar. Handlers may be added at any time. The
-// error means that the name is taken, or that there are too many services.
-func (n *Node) Register(h *rpc.Handler) error {
-	if err := n.serving.handlers.add(n.serving.newHandler(h)); err != nil {
-		return err
-	}
-	return n.routing.announceService(h.Spec.Service())
+// Open opens a stream. It implements rpc.StreamCaller. Use the methods of rpc.Stream instead.
+func (n *Node) Open(ctx context.Context, call *rpc.Call) error { return n.Invoke(ctx, call) }
+
+// Targets returns the names of the nodes that rpc.All or rpc.Owners selects. It implements
+// rpc.Caller.
+func (n *Node) Targets(_ context.Context, dest rpc.Dest) ([]string, error) {
+	return n.caller.Targets(dest)
 }
 
 // Name returns the node's name.
 func (n *Node) Name() string { return n.cfg.Name }
 
-// Logger returns the node's logger, whose lines have the node's name.
+// Logger returns Config.Logger with the node's name added as a field.
 func (n *Node) Logger() zerolog.Logger { return n.log }
 
-// Simulation returns Config.Sim. It is for packages of this module.
-func (n *Node) Simulation() Simulation { return n.cfg.Sim }
+// Internal is for other packages of this module. It is not part of the API.
+func (n *Node) Internal() *plumbing.Node { return &n.internal }
 
-// MaxBody returns how many bytes a request or a reply may have at this node. That is
-// Limits.Transport.MaxBody, or its default.
-func (n *Node) MaxBody() int { return n.bodies.limit }
-
-// Addr returns the address where others reach the node. It is zero before Start.
+// Addr returns the address that the node advertises. It is zero before Start.
 func (n *Node) Addr() netip.AddrPort {
-	if c := n.routing.chosen.Load(); c != nil {
-		return c.addr
+	if addr := n.addr.Load(); addr != nil {
+		return *addr
 	}
 	return netip.AddrPort{}
 }
 
-// Table returns the ownership table of the mesh itself: its members are all that serve anything. It
-// is immutable. TableOf returns the table of one service.
-func (n *Node) Table() *router.Table { return n.routing.view.Load().table }
+// Table returns the cluster-wide ownership table, whose members are all nodes that serve anything.
+// It is immutable. The keys of your services follow TableOf instead.
+func (n *Node) Table() *router.Table { return n.router.View().Table }
 
-// Members returns the live members that the node currently knows, itself included. The snapshot is
-// immutable.
-func (n *Node) Members() *membership.Snapshot { return n.routing.view.Load().members }
+// TableOf returns the ownership table of a service, such as "cart" for the method "cart.Add". Its
+// members are the nodes that serve the service; it is empty if there are none. It is immutable.
+func (n *Node) TableOf(service string) *router.Table { return n.router.TableOf(rpc.ServiceID(service)) }
 
-// Changed returns a channel that is closed at the next change of Members, Table or Ready. To follow
-// them, take the channel before you look at them.
-func (n *Node) Changed() <-chan struct{} { return n.routing.view.Load().changed }
+// Members returns the live members that the node knows, itself included. The snapshot is immutable.
+func (n *Node) Members() *membership.Snapshot { return n.router.View().Members }
+
+// Changed returns a channel that is closed at the next change of Members, a table or Ready. To miss
+// no change, get the channel before you read these.
+func (n *Node) Changed() <-chan struct{} { return n.router.View().Changed }
 
 // Ready reports whether the node routes and serves keyed calls, and if not, why. A node that is
 // leaving or has stopped is not ready, even if it still serves calls.
-func (n *Node) Ready() (ready bool, why string) { return n.routing.readyBy(n.routing.view.Load()) }
+func (n *Node) Ready() (ready bool, why string) { return n.router.Readiness(n.router.View()) }

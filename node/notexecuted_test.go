@@ -11,7 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -117,7 +119,7 @@ func (l *executedLab) late(m rpc.Method[job, report], from rpc.Caller, opts ...r
 func TestNotExecuted(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newExecutedLab(t, 0)
-		client := dial(t, l.a, ClientConfig{HomeOnly: true})
+		client := dial(t, l.a, client.Config{HomeOnly: true})
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
 		tooLong := &job{Data: bytes.Repeat([]byte{1}, 100<<10)}
@@ -175,8 +177,8 @@ func TestNotExecuted(t *testing.T) {
 				t.Errorf("%s: %v: not executed: %v", what, r.err, !r.want)
 			}
 		}
-		l.a.routing.disown()
-		forwarded, err := Forward.Call(t.Context(), client, &ForwardRequest{Method: work.Name(), Keyed: true, Key: "k", Owners: 2})
+		l.a.router.disown()
+		forwarded, err := forward.Method.Call(t.Context(), client, &forward.Request{Method: work.Name(), Keyed: true, Key: "k", Owners: 2})
 		if err != nil || len(forwarded.Answers) != 1 {
 			t.Fatalf("%+v, %v", forwarded, err)
 		}

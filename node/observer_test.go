@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
@@ -83,7 +84,7 @@ func TestAnyWaitsForServers(t *testing.T) {
 					}
 					return nil
 				})
-				if pong, err := Ping.Call(t.Context(), eye, nil); err != nil || pong.Node != "eye" {
+				if pong, err := admin.Ping.Call(t.Context(), eye, nil); err != nil || pong.Node != "eye" {
 					t.Errorf("what every node serves: %+v, %v", pong, err)
 				}
 				b := l.build(l.config("b"))

@@ -3,6 +3,8 @@ package node
 import (
 	"context"
 
+	"github.com/meshnode/meshnode/node/internal/deadline"
+	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -36,16 +38,16 @@ type OwnershipChange struct {
 // A node that leaves gracefully loses all its partitions, and Stop waits for fn within its drain
 // timeout. So fn must not call Stop.
 func (n *Node) OnOwnership(service string, fn func(OwnershipChange)) {
-	r := n.routing
-	r.viewMu.Lock()
-	defer r.viewMu.Unlock()
 	h := &ownershipHook{service: rpc.ServiceID(service), fn: fn}
-	h.table, _ = r.view.Load().table.With(nil) // a table without members can always be made
-	r.followers.hooks = append(r.followers.hooks, h)
-	r.notifyLocked(h)
+	h.table, _ = n.Table().With(nil) // a table without members can always be made
+	n.life.mu.Lock()
+	n.life.hooks = append(n.life.hooks, h)
+	n.life.mu.Unlock()
+	n.router.Subscribe(func(_, _ *routing.View) { n.notify(h) })
+	n.notify(h)
 }
 
-// ownershipHook is a callback of OnOwnership. routing.viewMu guards it.
+// ownershipHook is a callback of OnOwnership. lifecycle.mu guards it.
 //
 // Invariant: while the node has joined and table is not the latest, a goroutine notifies fn.
 type ownershipHook struct {
@@ -55,26 +57,28 @@ type ownershipHook struct {
 	running chan struct{} // closed when the goroutine exits; nil: there is none
 }
 
-// notifyLocked starts the hook's goroutine, unless it is running.
-func (r *routing) notifyLocked(h *ownershipHook) {
-	if h.running != nil || r.ctx.Err() != nil {
+// notify starts the hook's goroutine, unless it is running.
+func (n *Node) notify(h *ownershipHook) {
+	n.life.mu.Lock()
+	defer n.life.mu.Unlock()
+	if h.running != nil || n.ctx.Err() != nil {
 		return
 	}
 	h.running = make(chan struct{})
-	r.followers.running.Go(func() {
-		for old, table := r.nextTable(h); table != nil; old, table = r.nextTable(h) {
-			c := r.changeOf(old, table)
-			_ = r.guarded("ownership hook", func() error { h.fn(c); return nil }) // logs a panic
+	n.life.callbacks.Go(func() {
+		for old, table := n.nextTable(h); table != nil; old, table = n.nextTable(h) {
+			c := n.changeOf(old, table)
+			_ = n.guard.Run("ownership hook", func() error { h.fn(c); return nil }) // logs a panic
 		}
 	})
 }
 
 // nextTable returns the next change for a hook. It returns nil if its goroutine must exit.
-func (r *routing) nextTable(h *ownershipHook) (old, table *router.Table) {
-	r.viewMu.Lock()
-	defer r.viewMu.Unlock()
-	v := r.view.Load()
-	if table = v.announced(h.service); v.joined && r.ctx.Err() == nil && !same(h.table, table) {
+func (n *Node) nextTable(h *ownershipHook) (old, table *router.Table) {
+	n.life.mu.Lock()
+	defer n.life.mu.Unlock()
+	v := n.router.View()
+	if table = v.Announced(h.service); v.Joined && n.ctx.Err() == nil && h.table.Fingerprint() != table.Fingerprint() {
 		old, h.table = h.table, table
 		return old, table
 	}
@@ -83,38 +87,33 @@ func (r *routing) nextTable(h *ownershipHook) (old, table *router.Table) {
 	return nil, nil
 }
 
-func (r *routing) changeOf(old, table *router.Table) OwnershipChange {
+func (n *Node) changeOf(old, table *router.Table) OwnershipChange {
 	moves, _ := table.Diff(old) // all tables of a node have the same parameters
 	c := OwnershipChange{Old: old, New: table, OldFingerprint: old.Fingerprint(), NewFingerprint: table.Fingerprint(), Moved: len(moves)}
 	for _, m := range moves {
-		switch r.cfg.Name {
+		switch n.cfg.Name {
 		case m.To:
 			c.Gained = append(c.Gained, m)
 		case m.From:
 			c.Lost = append(c.Lost, m)
 		}
 	}
-	var gone []string
-	c.Joined, gone, c.Changed = compare(old, table)
-	c.Left, c.Crashed = r.departed.sort(r.view.Load(), gone)
+	c.Joined, c.Left, c.Crashed, c.Changed = n.router.Compare(old, table)
 	return c
 }
 
-// waitHooks waits until every hook has been given the latest table and has returned, or ctx is
-// done.
-func (r *routing) waitHooks(ctx context.Context) {
-	r.viewMu.Lock()
-	var running []<-chan struct{}
-	for _, h := range r.followers.hooks {
-		if h.running != nil {
-			running = append(running, h.running)
+// waitHooks waits until every hook has returned from the latest table, or ctx is done.
+func (n *Node) waitHooks(ctx context.Context) {
+	n.life.mu.Lock()
+	hooks := n.life.hooks
+	n.life.mu.Unlock()
+	for _, h := range hooks {
+		n.notify(h) // a view is published before its subscribers run
+		n.life.mu.Lock()
+		running := h.running
+		n.life.mu.Unlock()
+		if running != nil {
+			deadline.AwaitAll(ctx, running)
 		}
 	}
-	r.viewMu.Unlock()
-	awaitAll(ctx, running...)
-}
-
-// same reports whether two tables are equal. Nil equals only nil.
-func same(a, b *router.Table) bool {
-	return a == b || a != nil && b != nil && a.Fingerprint() == b.Fingerprint()
 }

@@ -41,8 +41,10 @@ type (
 	endless struct{}
 )
 
-func (e *exotic) Error() string  { return e.text }
+func (e *exotic) Error() string { return e.text }
+
 func (e *endless) Error() string { return "endless" }
+
 func (e *endless) Unwrap() error { return e }
 
 // rudeJob and rudeReport record what the server and the caller decode.
@@ -128,7 +130,7 @@ func TestValuesDoNotReturn(t *testing.T) {
 			}
 		}
 		eventually(t, "all is given back", func() error {
-			if s := a.running.Load().state.Load() + a.calling.calls.state.Load(); s != 0 {
+			if s := a.running.Load().state.Load() + a.caller.calls.state.Load(); s != 0 {
 				return fmt.Errorf("%d calls under way", s)
 			}
 			return nil

@@ -8,6 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -26,13 +27,13 @@ func TestPlacements(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer r.cancel()
-		now := r.view.Load().placements
+		now := r.View().placements
 		serves := map[int][]string{} // by member
 		down := map[int][]string{}   // those of them that it cannot serve now
 		for range rapid.IntRange(1, 12).Draw(t, "steps") {
 			before := map[string][]router.Member{}
 			for _, service := range names {
-				before[service] = now.announced(rpc.ServiceID(service)).Members()
+				before[service] = now.Announced(rpc.ServiceID(service)).Members()
 			}
 			i := rapid.IntRange(0, 6).Draw(t, "member")
 			if rapid.Bool().Draw(t, "stays") {
@@ -42,12 +43,12 @@ func TestPlacements(t *testing.T) {
 				delete(serves, i)
 			}
 			last := now
-			var owners []server
+			var owners []routing.serviceMember
 			want, idle := map[string][]router.Member{}, map[string][]router.Member{}
 			for i := range 7 {
 				if services, there := serves[i]; there {
 					m := router.Member{Name: fmt.Sprint("n", i), Weight: 1}
-					owners = append(owners, server{m, membership.ServicesOf(services...).WithDown(down[i]...)})
+					owners = append(owners, routing.serviceMember{m, membership.ServicesOf(services...).WithDown(down[i]...)})
 					want["mesh"] = append(want["mesh"], m)
 					for _, s := range services {
 						if idle[s] = append(idle[s], m); !slices.Contains(down[i], s) {
@@ -68,7 +69,7 @@ func TestPlacements(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				got := now.announced(id)
+				got := now.Announced(id)
 				if got.Fingerprint() != model.Fingerprint() || !slices.Equal(got.Members(), model.Members()) {
 					t.Fatalf("%s is served by %v, want %v", service, got.Members(), model.Members())
 				}
@@ -77,11 +78,11 @@ func TestPlacements(t *testing.T) {
 						t.Fatalf("%s: partition %d belongs to %v, want %v", service, p, a, b)
 					}
 				}
-				if len(want[service]) > 0 && slices.Equal(before[service], got.Members()) && !same(last.of(id).table, now.of(id).table) {
+				if len(want[service]) > 0 && slices.Equal(before[service], got.Members()) && !routing.SameTable(last.Of(id).Table, now.Of(id).Table) {
 					t.Fatalf("%s has another table of the same members", service)
 				}
 				for _, other := range names {
-					if o := now.services[rpc.ServiceID(other)]; o != nil && slices.Equal(want[other], want[service]) && o != now.of(id) {
+					if o := now.services[rpc.ServiceID(other)]; o != nil && slices.Equal(want[other], want[service]) && o != now.Of(id) {
 						t.Fatalf("%s and %s have the same members and two placements", service, other)
 					}
 				}

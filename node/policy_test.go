@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -180,7 +181,7 @@ func TestHedgeP95(t *testing.T) {
 			}
 		}
 		eventually(t, "the p95 is known", func() error {
-			if got := a.methods.of("lab.Safe").p95.Value(a.since()); got == 0 || got > firstHedge/2 {
+			if got := a.stats.Methods.Of("lab.Safe").P95.Value(a.router.Now()); got == 0 || got > caller.firstHedge/2 {
 				return fmt.Errorf("it is %v", got)
 			}
 			return nil
@@ -188,7 +189,7 @@ func TestHedgeP95(t *testing.T) {
 		slow.Store(true)
 		for range 6 {
 			start := time.Now()
-			if got, err := hedged.Call(t.Context(), a, &job{Do: "maybe slow"}, rpc.Timeout(patience)); err != nil || got.Node == "b" || time.Since(start) > firstHedge/2 {
+			if got, err := hedged.Call(t.Context(), a, &job{Do: "maybe slow"}, rpc.Timeout(patience)); err != nil || got.Node == "b" || time.Since(start) > caller.firstHedge/2 {
 				t.Errorf("after %v: %+v, %v", time.Since(start), got, err)
 			}
 		}
@@ -240,15 +241,15 @@ func TestWriteMetrics(t *testing.T) {
 
 // Names from outside do not fill the memory.
 func TestMethodsAreBounded(t *testing.T) {
-	var m methods
+	var m stats.Methods
 	m.init()
-	for i := range 3 * maxMethods {
-		m.of(fmt.Sprint("lab.Method", i))
+	for i := range 3 * stats.maxMethods {
+		m.Of(fmt.Sprint("lab.Method", i))
 	}
-	if got := len(*m.all.Load()); got > maxMethods+1 {
+	if got := len(*m.all.Load()); got > stats.maxMethods+1 {
 		t.Errorf("%d methods have counters of their own", got)
 	}
-	if m.of("lab.Method0").name != "lab.Method0" || m.of("lab.Another").name != otherMethods {
+	if m.Of("lab.Method0").name != "lab.Method0" || m.Of("lab.Another").name != stats.otherMethods {
 		t.Error("the first is to have its own counters, the last those of all others")
 	}
 }

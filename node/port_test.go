@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -72,7 +73,7 @@ func TestFramesOfABadPeer(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newLab(t)
 		a := l.start("a")
-		good := dial(t, a, ClientConfig{})
+		good := dial(t, a, client.Config{})
 		const hello = "mesh\x00\x00\x00\x04\x93\x0b\x01\x80" // of a client for any cluster
 		for what, frame := range map[string]string{
 			"too large":     "\x7f\xff\xff\xff",

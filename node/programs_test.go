@@ -149,7 +149,7 @@ func TestSameHost(t *testing.T) {
 		{"10.0.0.5", "::1", true},
 		{"10.0.0.5", "", false},
 	} {
-		if got := sameHost(&net.TCPAddr{IP: net.ParseIP(one.near)}, &net.TCPAddr{IP: net.ParseIP(one.far)}); got != one.want {
+		if got := server.sameHost(&net.TCPAddr{IP: net.ParseIP(one.near)}, &net.TCPAddr{IP: net.ParseIP(one.far)}); got != one.want {
 			t.Errorf("from %s to %s: %v", one.far, one.near, got)
 		}
 	}

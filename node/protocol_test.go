@@ -10,8 +10,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/handoff"
+	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -44,7 +46,7 @@ func placementFacts(t *testing.T, n *Node) (facts []string) {
 	add := func(format string, args ...any) { facts = append(facts, fmt.Sprintf(format, args...)) }
 	params := n.Table().Params()
 	both := membership.ServicesOf("cart", "example.v1.Orders")
-	var owners []server
+	var owners []routing.serviceMember
 	for i, meta := range []membership.Meta{
 		{Zone: "z1", Weight: 1, Services: both},
 		{Zone: "z1", Weight: 2.5, Services: both},
@@ -60,7 +62,7 @@ func placementFacts(t *testing.T, n *Node) (facts []string) {
 			t.Fatal(err)
 		}
 		m := membership.Member{Name: fmt.Sprint("node-", i), Zone: meta.Zone, Weight: meta.Weight, Services: meta.Services}
-		owners = append(owners, serverOf(&m))
+		owners = append(owners, routing.serverOf(&m))
 		add("metadata %s %x", m.Name, encoded)
 	}
 	for s := membership.StateServing; s <= membership.StateObserver; s++ {
@@ -69,12 +71,12 @@ func placementFacts(t *testing.T, n *Node) (facts []string) {
 	for _, key := range []string{"", "a", "user-42", "ключ", "\x00\xff", strings.Repeat("long", 20)} {
 		add("key %+q partition %d", key, n.Table().Partition(key))
 	}
-	placed := n.routing.place(&n.routing.view.Load().placements, owners)
+	placed := n.router.place(&n.router.View().placements, owners)
 	for _, service := range []string{"mesh", "cart", "example.v1.Orders", "unserved"} {
 		id := rpc.ServiceID(rpc.ServiceOf(service + ".Get"))
-		table, sum := placed.of(id).table, sha256.New()
+		table, sum := placed.Of(id).Table, sha256.New()
 		for p := range params.Partitions {
-			fmt.Fprintln(sum, table.Owners(p, maxOwners, nil))
+			fmt.Fprintln(sum, table.Owners(p, routing.MaxOwners, nil))
 		}
 		add("service %s id %x fingerprint %v owners %x", service, id, table.Fingerprint(), sum.Sum(nil)[:12])
 	}
@@ -83,8 +85,8 @@ func placementFacts(t *testing.T, n *Node) (facts []string) {
 
 // methodFacts describes the built-in methods, and the messages that members send each other.
 func methodFacts(n *Node) (facts []string) {
-	for _, name := range n.serving.handlers.names() {
-		facts = append(facts, fmt.Sprintf("method %s stream=%v", name, n.serving.handlers.find(name).Spec.Streams()))
+	for _, name := range n.server.handlers.names() {
+		facts = append(facts, fmt.Sprintf("method %s stream=%v", name, n.server.handlers.find(name).Spec.Streams()))
 	}
 	var describe func(path string, typ reflect.Type)
 	describe = func(path string, typ reflect.Type) {
@@ -103,8 +105,8 @@ func methodFacts(n *Node) (facts []string) {
 		}
 	}
 	for name, messages := range map[string][2]any{
-		Ping.Name():            {PingRequest{}, PingReply{}},
-		Reach.Name():           {ReachRequest{}, ReachReply{}},
+		admin.Ping.Name():      {admin.PingRequest{}, admin.PingReply{}},
+		routing.Reach.Name():   {routing.ReachRequest{}, routing.ReachReply{}},
 		handoff.Confirm.Name(): {handoff.ConfirmRequest{}, handoff.ConfirmReply{}},
 		handoff.Push.Name():    {handoff.PushRequest{}, handoff.PushReply{}},
 	} {

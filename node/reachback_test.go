@@ -10,6 +10,7 @@ import (
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -21,27 +22,27 @@ func TestWhoMayAskToBeReached(t *testing.T) {
 		b := l.b.Addr().String()
 		for _, c := range []struct {
 			name, caller string // caller is empty for a client
-			req          ReachRequest
+			req          routing.ReachRequest
 			code         rpc.Code
 			reached      membership.Reachability
 		}{
-			{"a client", "", ReachRequest{Node: "", Boot: 7, Addr: b}, rpc.PermissionDenied, 0},
-			{"a client that says it is a node", "", ReachRequest{Node: "x", Boot: 7, Addr: b}, rpc.PermissionDenied, 0},
-			{"a node about another", "x", ReachRequest{Node: "y", Boot: 7, Addr: b}, rpc.PermissionDenied, 0},
-			{"no address", "x", ReachRequest{Node: "x", Boot: 7, Addr: "host:1"}, rpc.InvalidArgument, 0},
-			{"an address that is none", "x", ReachRequest{Node: "x", Boot: 7, Addr: "255.255.255.255:1"}, rpc.InvalidArgument, 0},
-			{"the address of another node", "x", ReachRequest{Node: "x", Boot: 7, Addr: b}, rpc.OK, membership.ReachedAnother},
-			{"a port that is shut", "x", ReachRequest{Node: "x", Boot: 7, Addr: l.addr("x")}, rpc.OK, membership.ReachedNobody},
-			{"a port of something else", "x", ReachRequest{Node: "x", Boot: 7, Addr: silent.Addr().String()}, rpc.OK, membership.ReachedNobody},
-			{"no address but a complaint", "x", ReachRequest{Node: "x", Boot: 7, Yours: b}, rpc.OK, membership.ReachedNobody},
+			{"a client", "", routing.ReachRequest{Node: "", Boot: 7, Addr: b}, rpc.PermissionDenied, 0},
+			{"a client that says it is a node", "", routing.ReachRequest{Node: "x", Boot: 7, Addr: b}, rpc.PermissionDenied, 0},
+			{"a node about another", "x", routing.ReachRequest{Node: "y", Boot: 7, Addr: b}, rpc.PermissionDenied, 0},
+			{"no address", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: "host:1"}, rpc.InvalidArgument, 0},
+			{"an address that is none", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: "255.255.255.255:1"}, rpc.InvalidArgument, 0},
+			{"the address of another node", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: b}, rpc.OK, membership.ReachedAnother},
+			{"a port that is shut", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: l.addr("x")}, rpc.OK, membership.ReachedNobody},
+			{"a port of something else", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: silent.Addr().String()}, rpc.OK, membership.ReachedNobody},
+			{"no address but a complaint", "x", routing.ReachRequest{Node: "x", Boot: 7, Yours: b}, rpc.OK, membership.ReachedNobody},
 		} {
 			conn := l.stranger(t, c.caller, 7, l.b)
-			body, err := Reach.Spec().AppendRequest(nil, &c.req)
+			body, err := routing.Reach.Spec().AppendRequest(nil, &c.req)
 			if err != nil {
 				t.Fatal(err)
 			}
 			reply, err := conn.Call(t.Context(), &mesh.Request{
-				Method: Reach.Name(), Body: body, Meta: mesh.Meta{Partition: mesh.NoPartition},
+				Method: routing.Reach.Name(), Body: body, Meta: mesh.Meta{Partition: mesh.NoPartition},
 			})
 			if err != nil {
 				t.Fatalf("%s: %v", c.name, err)
@@ -49,8 +50,8 @@ func TestWhoMayAskToBeReached(t *testing.T) {
 			if rpc.Code(reply.Code) != c.code {
 				t.Errorf("%s: code %v, %s; want %v", c.name, rpc.Code(reply.Code), reply.Meta.Message, c.code)
 			} else if c.code == rpc.OK {
-				got, err := Reach.Spec().DecodeReply(reply.Body)
-				if err != nil || *got.(*ReachReply) != (ReachReply{Reached: c.reached}) {
+				got, err := routing.Reach.Spec().DecodeReply(reply.Body)
+				if err != nil || *got.(*routing.ReachReply) != (routing.ReachReply{Reached: c.reached}) {
 					t.Errorf("%s: %+v, %v; want %v", c.name, got, err, c.reached)
 				}
 			}
@@ -92,7 +93,7 @@ func TestMemberThatIsNotAsked(t *testing.T) {
 		l := newLab(t)
 		l.edit = func(cfg *Config) {
 			cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, about *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
-				if about.Method == Reach.Name() {
+				if about.Method == routing.Reach.Name() {
 					return nil, rpc.Errorf(rpc.PermissionDenied, "not here")
 				}
 				return next(ctx, req)

@@ -11,6 +11,8 @@ import (
 
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node/client"
+	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -27,13 +29,13 @@ func persuade(t *testing.T, n *Node, names ...string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n.routing.viewMu.Lock()
-	defer n.routing.viewMu.Unlock()
-	old := n.routing.view.Load()
+	n.router.viewMu.Lock()
+	defer n.router.viewMu.Unlock()
+	old := n.router.View()
 	next := *old
-	next.placements, next.changed = placements{placement: &placement{table: table, serving: names, set: old.set}}, make(chan struct{})
-	n.routing.view.Store(&next)
-	close(old.changed)
+	next.placements, next.Changed = routing.placements{Placement: &routing.Placement{Table: table, serving: names, Set: old.Set}}, make(chan struct{})
+	n.router.view.Store(&next)
+	close(old.Changed)
 }
 
 // A node with an old table asks the wrong owner, which names the right one.
@@ -96,7 +98,7 @@ func TestHandlerRefuses(t *testing.T) {
 		key := keysOf(nodes[0], "b", 1)[0]
 		callers := map[string]rpc.Caller{
 			"a": nodes[0], "b": nodes[1],
-			"a client": dial(t, nodes[0], ClientConfig{}), "its home": dial(t, nodes[0], ClientConfig{HomeOnly: true}),
+			"a client": dial(t, nodes[0], client.Config{}), "its home": dial(t, nodes[0], client.Config{HomeOnly: true}),
 		}
 		var wg sync.WaitGroup
 		for who, from := range callers {
@@ -242,7 +244,7 @@ func keyIn(n *Node, partition int64) string {
 // ask makes one keyed call with a partition that the test chooses.
 func ask(t *testing.T, from *Node, to string, partition int64) (code rpc.Code, owner string, fingerprint uint64) {
 	t.Helper()
-	conn, err := from.routing.view.Load().peers[to].Conn(t.Context())
+	conn, err := from.router.View().Peers[to].Conn(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -305,7 +307,7 @@ func TestKeyOfAnotherPartition(t *testing.T) {
 		key := keysOf(a, "b", 1)[0]
 		other := keysOf(a, "a", 1)[0]
 		partition := int64(a.Table().Partition(key))
-		conn, err := a.routing.view.Load().peers["b"].Conn(t.Context())
+		conn, err := a.router.View().Peers["b"].Conn(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -333,7 +335,7 @@ func TestKeyOfAnotherPartition(t *testing.T) {
 				t.Errorf("a call with a key that is %s was executed on %v", what, ran)
 			}
 		}
-		for _, from := range []rpc.Caller{a, b, dial(t, a, ClientConfig{})} {
+		for _, from := range []rpc.Caller{a, b, dial(t, a, client.Config{})} {
 			_, err := work.Call(t.Context(), from, &job{Key: "long"}, rpc.Key(long))
 			wantCode(t, err, rpc.InvalidArgument)
 		}
@@ -357,7 +359,7 @@ func TestNotReadyRefuses(t *testing.T) {
 		failed := make(chan error, 1)
 		go func() { failed <- b.Start(t.Context()) }()
 		eventually(t, "a sees b", func() error {
-			if a.routing.view.Load().peers["b"] == nil {
+			if a.router.View().Peers["b"] == nil {
 				return errors.New("it does not")
 			}
 			return nil

@@ -79,7 +79,7 @@ func TestLateLocalAnswers(t *testing.T) {
 func TestIdleRunnersAreBounded(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newLab(t)
-		const calls = maxIdleRunners + 64
+		const calls = server.maxIdleRunners + 64
 		release, running := make(chan struct{}), make(chan struct{}, calls)
 		l.do["wait"] = func(context.Context, *Node, *job) (*report, error) {
 			running <- struct{}{}
@@ -104,13 +104,13 @@ func TestIdleRunnersAreBounded(t *testing.T) {
 			release = make(chan struct{})
 		}
 		idle := func() int {
-			a.serving.runners.mu.Lock()
-			defer a.serving.runners.mu.Unlock()
-			return len(a.serving.runners.idle)
+			a.server.runners.mu.Lock()
+			defer a.server.runners.mu.Unlock()
+			return len(a.server.runners.idle)
 		}
 		eventually(t, "the goroutines that are kept", func() error {
-			if n := idle(); n != maxIdleRunners {
-				return fmt.Errorf("%d, want %d", n, maxIdleRunners)
+			if n := idle(); n != server.maxIdleRunners {
+				return fmt.Errorf("%d, want %d", n, server.maxIdleRunners)
 			}
 			return nil
 		})

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
@@ -20,7 +21,7 @@ func TestHandleService(t *testing.T) {
 		if err := b.HandleService("cart", func(context.Context, string, []byte) ([]byte, error) { return []byte{0xc0}, nil }); err != nil {
 			t.Fatal(err)
 		}
-		conn, err := a.routing.view.Load().peers["b"].Conn(t.Context())
+		conn, err := a.router.View().Peers["b"].Conn(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -36,7 +37,7 @@ func TestHandleService(t *testing.T) {
 		if got, err := add.Call(t.Context(), a, &job{}, rpc.Peer("b")); err != nil || got.Node != "its own" {
 			t.Errorf("by its own handler: %+v, %v", got, err)
 		}
-		methods, err := Methods.Call(t.Context(), a, &MethodsRequest{}, rpc.Peer("b"))
+		methods, err := admin.Methods.Call(t.Context(), a, &admin.MethodsRequest{}, rpc.Peer("b"))
 		if err != nil || !slices.Contains(methods.Methods, "cart.*") || !slices.Contains(methods.Methods, "cart.Add") {
 			t.Errorf("%+v, %v", methods, err)
 		}

@@ -39,7 +39,8 @@ level=INFO msg="no level" app=shop node=a
 // brokenSink is a handler that panics.
 type brokenSink struct{ slog.Handler }
 
-func (brokenSink) Enabled(context.Context, slog.Level) bool  { return true }
+func (brokenSink) Enabled(context.Context, slog.Level) bool { return true }
+
 func (brokenSink) Handle(context.Context, slog.Record) error { panic("handler") }
 
 // A handler that panics loses its lines, and a line that is no JSON is passed on as it is.

@@ -10,8 +10,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -39,8 +41,8 @@ func TestRunWithoutItsSeed(t *testing.T) {
 		if got, err := work.Call(t.Context(), b, &job{}, rpc.Any("")); err != nil || got.Node != "b" {
 			t.Errorf("its own call to any, which it can serve: %+v, %v", got, err)
 		}
-		c := dial(t, b, ClientConfig{})
-		pong, err := Ping.Call(t.Context(), c, nil)
+		c := dial(t, b, client.Config{})
+		pong, err := admin.Ping.Call(t.Context(), c, nil)
 		if err != nil || pong.Ready || !strings.Contains(pong.Why, "seed") || pong.Owners != 0 || pong.Members != 1 {
 			t.Errorf("ping says %+v, %v", pong, err)
 		}
@@ -282,7 +284,7 @@ func TestZeroConfig(t *testing.T) {
 	if err := n.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	got, err := Echo.Call(t.Context(), n, &EchoRequest{Data: "x"}, rpc.Key("k"))
+	got, err := admin.Echo.Call(t.Context(), n, &admin.EchoRequest{Data: "x"}, rpc.Key("k"))
 	if err != nil || got.Node != n.Name() || got.Data != "x" || n.Name() == "" {
 		t.Errorf("%+v, %v", got, err)
 	}

@@ -7,7 +7,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/internal/deadline"
+	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -24,7 +27,7 @@ import (
 // Stop return the result of the first one. A handler that calls Stop waits for itself until the
 // drain timeout; call Leave instead.
 func (n *Node) Stop(ctx context.Context) error {
-	first, running := n.life.stop()
+	first, running := n.beginStop()
 	if !first {
 		select {
 		case <-n.life.stopped:
@@ -40,7 +43,7 @@ func (n *Node) Stop(ctx context.Context) error {
 	defer context.AfterFunc(n.ctx, cancel)()
 	handlers := make([]<-chan struct{}, 0, 2)
 	var err error // a node that has not started has none
-	if cluster := n.routing.cluster.Load(); running && cluster != nil {
+	if cluster := n.router.Cluster(); running && cluster != nil {
 		drained, stateErr := n.leave(bounded, cluster)
 		handlers, err = append(handlers, drained), n.leaveError(ctx, bounded.Err(), stateErr)
 	}
@@ -92,11 +95,11 @@ func (n *Node) runDrains(ctx context.Context) <-chan struct{} {
 	var all sync.WaitGroup
 	for _, drain := range drains {
 		all.Go(func() {
-			_ = n.guarded("OnDrain function", func() error { drain(ctx); return nil }) // logs a panic
+			_ = n.guard.Run("OnDrain function", func() error { drain(ctx); return nil }) // logs a panic
 		})
 	}
 	done := make(chan struct{})
-	n.routing.followers.running.Go(func() {
+	n.life.callbacks.Go(func() {
 		defer close(done)
 		all.Wait()
 	})
@@ -106,13 +109,13 @@ func (n *Node) runDrains(ctx context.Context) <-chan struct{} {
 // delayShutdown waits for Limits.ShutdownDelay, unless the node was never ready.
 func (n *Node) delayShutdown(ctx context.Context) {
 	delay := n.cfg.Limits.ShutdownDelay
-	if delay <= 0 || !n.routing.view.Load().joined {
+	if delay <= 0 || !n.router.View().Joined {
 		return
 	}
 	n.log.Info().Dur("delay_ms", delay).Msg("not ready; still serving until the shutdown delay expires")
 	ctx, cancel := context.WithTimeout(ctx, delay)
 	defer cancel()
-	awaitAll(ctx, n.ctx.Done())
+	deadline.AwaitAll(ctx, n.ctx.Done())
 }
 
 const (
@@ -134,19 +137,21 @@ func (n *Node) leave(ctx context.Context, cluster *membership.Cluster) (handlers
 	} else {
 		n.waitForgotten(ctx)
 	}
-	early, cancel := sooner(ctx, partingShare)
+	early, cancel := deadline.Shorten(ctx, partingShare)
 	defer cancel()
-	handlers = n.drainHandlers()
+	handlers = n.server.DrainHandlers()
 	drained := n.runDrains(ctx)
-	err = n.routing.drainHandoffs(ctx)
-	awaitAll(early, handlers, drained)
-	n.routing.waitHooks(early)        // they learn that this node lost everything
-	n.serving.msgpackRPC.Drain(early) // first: its calls are calls of this process
-	calls, late := n.calling.calls.close(), n.running.Load().close()
-	n.endpoint.Drain(ctx)
-	n.routing.waitHooks(ctx)
-	n.serving.msgpackRPC.Drain(ctx)
-	awaitAll(ctx, handlers, drained, late, calls)
+	if err = n.handoffs.Drain(ctx); err != nil {
+		err = fmt.Errorf("%w: %w", ErrStateLeft, err)
+	}
+	deadline.AwaitAll(early, handlers, drained)
+	n.waitHooks(early)            // they learn that this node lost everything
+	n.server.Gateway.Drain(early) // first: its calls are calls of this process
+	calls, late := n.caller.Close(), n.server.CloseHandlers()
+	n.router.Endpoint.Drain(ctx)
+	n.waitHooks(ctx)
+	n.server.Gateway.Drain(ctx)
+	deadline.AwaitAll(ctx, handlers, drained, late, calls)
 	if ctx.Err() != nil {
 		n.log.Warn().Dur("drain_timeout_ms", n.cfg.Limits.DrainTimeout).Msg("ending calls and streams that have not finished")
 	}
@@ -156,7 +161,7 @@ func (n *Node) leave(ctx context.Context, cluster *membership.Cluster) (handlers
 	if err := cluster.Leave(word); err != nil {
 		n.log.Warn().Err(err).Msg("left without word")
 	}
-	n.serving.msgpackRPC.EndPrograms(ctx) // last, because handlers may have needed them
+	n.server.Gateway.EndPrograms(ctx) // last, because handlers may have needed them
 	return handlers, err
 }
 
@@ -164,38 +169,17 @@ func (n *Node) leave(ctx context.Context, cluster *membership.Cluster) (handlers
 // interceptors of the program may ignore ctx. shut waits a moment longer for f.
 func (n *Node) aside(ctx context.Context, f func()) {
 	over := make(chan struct{})
-	n.routing.followers.running.Go(func() {
+	n.life.callbacks.Go(func() {
 		defer close(over)
 		f()
 	})
-	awaitAll(ctx, over)
-}
-
-// awaitAll waits until all channels are closed, or ctx ends.
-func awaitAll(ctx context.Context, all ...<-chan struct{}) {
-	for _, c := range all {
-		select {
-		case <-c:
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// sooner returns ctx with an earlier deadline: it leaves out the last of so many parts of the
-// remaining time.
-func sooner(ctx context.Context, parts int) (context.Context, context.CancelFunc) {
-	due, bounded := ctx.Deadline()
-	if !bounded {
-		return context.WithCancel(ctx)
-	}
-	return context.WithDeadline(ctx, due.Add(-time.Until(due)/time.Duration(parts)))
+	deadline.AwaitAll(ctx, over)
 }
 
 // Close ends the node at once, as a crash would: the others are not told. It cuts short a Stop that
 // is in progress.
 func (n *Node) Close() {
-	if first, _ := n.life.stop(); !first {
+	if first, _ := n.beginStop(); !first {
 		n.cancel()
 		<-n.life.stopped
 		return
@@ -217,12 +201,12 @@ func (n *Node) shut(patience context.Context, handlers ...<-chan struct{}) {
 	n.cancel()
 	n.life.opening.Lock()
 	defer n.life.opening.Unlock()
-	n.routing.viewMu.Lock()
-	n.routing.followers.hooks = nil // and no hook or handoff starts after this
-	n.routing.viewMu.Unlock()
-	n.calling.calls.close()
-	handlers = append(handlers, n.running.Load().close())
-	if cluster := n.routing.cluster.Load(); cluster != nil {
+	n.life.mu.Lock()
+	n.life.hooks = nil // and no hook or handoff starts after this
+	n.life.mu.Unlock()
+	n.caller.Close()
+	handlers = append(handlers, n.server.CloseHandlers())
+	if cluster := n.router.Cluster(); cluster != nil {
 		cluster.Stop()
 	}
 	grace, cancel := context.WithTimeout(context.Background(), handlerGrace)
@@ -231,11 +215,11 @@ func (n *Node) shut(patience context.Context, handlers ...<-chan struct{}) {
 	go func() {
 		defer close(ended)
 		var all sync.WaitGroup
-		all.Go(n.endpoint.Close)
-		all.Go(n.serving.msgpackRPC.Close)
+		all.Go(n.router.Endpoint.Close)
+		all.Go(n.server.Gateway.Close)
 		all.Go(n.closePort)
-		all.Go(func() { awaitAll(context.Background(), handlers...) })
-		all.Go(n.routing.followers.running.Wait)
+		all.Go(func() { deadline.AwaitAll(context.Background(), handlers...) })
+		all.Go(n.life.callbacks.Wait)
 		all.Wait()
 	}()
 	select {
@@ -243,7 +227,7 @@ func (n *Node) shut(patience context.Context, handlers ...<-chan struct{}) {
 	case <-grace.Done():
 		n.log.Warn().Msg("stopped while handlers still run that do not heed their context")
 	}
-	n.serving.runners.stop()
+	n.server.Close()
 	n.awaitTasks(patience, grace)
 	close(n.life.stopped)
 	n.log.Info().Msg("stopped")
@@ -263,10 +247,11 @@ func (n *Node) awaitTasks(patience, grace context.Context) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		n.tasks.Wait()
+		n.router.Wait()
+		n.life.tasks.Wait()
 	}()
-	awaitAll(patience, done)
-	awaitAll(grace, done)
+	deadline.AwaitAll(patience, done)
+	deadline.AwaitAll(grace, done)
 	select {
 	case <-done:
 	case <-time.After(handlerGrace / 4): // the others end at once
@@ -285,8 +270,8 @@ const (
 func (n *Node) waitForgotten(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, forgetTimeout)
 	defer cancel()
-	out := func(v *view) bool { return !v.table.Has(n.cfg.Name) }
-	if n.routing.waitView(ctx, out) != nil {
+	out := func(v *routing.View) bool { return !v.Table.Has(n.cfg.Name) }
+	if n.router.WaitView(ctx, out) != nil {
 		return
 	}
 	for !n.othersAgree(ctx) {
@@ -314,7 +299,7 @@ func (n *Node) othersAgree(ctx context.Context) bool {
 
 // askFingerprints reports whether every other member has the fingerprint of this node's table.
 func (n *Node) askFingerprints(ctx context.Context) bool {
-	results, err := Ping.Gather(ctx, n, &PingRequest{}, rpc.Timeout(forgetPing))
+	results, err := admin.Ping.Gather(ctx, n, &admin.PingRequest{}, rpc.Timeout(forgetPing))
 	if err != nil {
 		return false
 	}

@@ -148,7 +148,7 @@ func TestDeafHandlers(t *testing.T) {
 			stopped := make(chan error, 1)
 			go func() { stopped <- n.Stop(context.Background()) }()
 			eventually(t, "Stop has begun", func() error {
-				if !n.life.isStopping() {
+				if !n.router.Stopping() {
 					return errors.New("it has not")
 				}
 				return nil

@@ -12,9 +12,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/vmihailenco/msgpack/v5"
+
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/vmihailenco/msgpack/v5"
 )
 
 // stopLab is a node a that stays and a node b that stops, in virtual time.
@@ -103,9 +104,11 @@ func (l *stopLab) client(message []any) {
 // blockedStore remembers nothing until it is released.
 type blockedStore struct{ release <-chan struct{} }
 
-func (m blockedStore) Load() []KnownPeer      { return nil }
+func (m blockedStore) Load() []KnownPeer { return nil }
+
 func (m blockedStore) Save([]KnownPeer) error { <-m.release; return nil }
-func (m blockedStore) String() string         { return "nowhere" }
+
+func (m blockedStore) String() string { return "nowhere" }
 
 // Stop returns by the drain timeout, whatever is open and whoever has opened it. Streams end on
 // both sides with a reason.

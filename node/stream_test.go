@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -74,7 +75,7 @@ func TestStreamReachesItsNode(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		nodes := streamLab(t)
 		a := nodes[0]
-		client := dial(t, a, ClientConfig{})
+		client := dial(t, a, client.Config{})
 		for _, c := range []struct {
 			name, want string
 			from       rpc.StreamCaller

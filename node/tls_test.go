@@ -13,10 +13,12 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -91,25 +93,25 @@ func TestTLSCluster(t *testing.T) {
 				}
 			}
 		}
-		far := dial(t, nodes[1], ClientConfig{TLS: p.client()})
+		far := dial(t, nodes[1], client.Config{TLS: p.client()})
 		knows(t, far, 3)
 		for _, owner := range nodes { // the client calls each member itself
 			if got, err := work.Call(t.Context(), far, &job{}, rpc.Key(keysOf(nodes[0], owner.Name(), 1)[0])); err != nil || got.Node != owner.Name() {
 				t.Errorf("a client gets %+v, %v; want %s", got, err, owner.Name())
 			}
 		}
-		c := dial(t, nodes[1], ClientConfig{TLS: p.client(), HomeOnly: true})
+		c := dial(t, nodes[1], client.Config{TLS: p.client(), HomeOnly: true})
 		if got, err := work.Call(t.Context(), c, &job{}, rpc.Peer("c")); err != nil || got.Node != "c" {
 			t.Errorf("a client with a certificate gets %+v, %v", got, err)
 		}
-		if _, err := Dial(t.Context(), nodes[1].Addr().String(), ClientConfig{Network: l.Network("client")}); !errors.Is(err, mesh.ErrTLSRequired) {
+		if _, err := client.Dial(t.Context(), nodes[1].Addr().String(), client.Config{Network: l.Network("client")}); !errors.Is(err, mesh.ErrTLSRequired) {
 			t.Errorf("a client without TLS gets %v", err)
 		}
 		stats := nodes[1].Stats()
 		if stats["tls_handshakes_failed"] == 0 || stats["identities_proven"] != 2 {
 			t.Errorf("%d failed handshakes, %d proven identities; want some, and 2", stats["tls_handshakes_failed"], stats["identities_proven"])
 		}
-		known, err := Members.Call(t.Context(), c, nil)
+		known, err := admin.Members.Call(t.Context(), c, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -167,8 +169,8 @@ func TestImpostorOwnsNothing(t *testing.T) {
 					l.log(n.Name()).wait(t, "warn", ErrIdentity.Error(), `"member":"c"`)
 					eventually(t, "the impostor is seen to serve, and doubted", func() error {
 						m, _ := n.Members().Find("c")
-						p := n.routing.view.Load().peers["c"]
-						if m.State != membership.StateServing || p == nil || p.proof != doubted {
+						p := n.router.View().Peers["c"]
+						if m.State != membership.StateServing || p == nil || p.proof != routing.doubted {
 							return fmt.Errorf("%+v, %+v", m, p)
 						}
 						return nil
@@ -246,7 +248,7 @@ func TestJoiningWaitsForProofs(t *testing.T) {
 			if ready || !strings.Contains(why, "identity of c") {
 				return fmt.Errorf("ready %v: %s", ready, why)
 			}
-			if p := b.routing.view.Load().peers["a"]; p == nil || p.proof != proven {
+			if p := b.router.View().Peers["a"]; p == nil || p.proof != routing.proven {
 				return errors.New("a is not proven")
 			}
 			return nil

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -57,7 +58,7 @@ func TestValuesWithoutEnd(t *testing.T) {
 			}
 			return s.Send(ringOf())
 		})
-		client := dial(t, nodes[1], ClientConfig{Limits: small})
+		client := dial(t, nodes[1], client.Config{Limits: small})
 		for name, from := range map[string]rpc.Caller{"local": nodes[0], "remote": nodes[1], "client": client} {
 			_, err := m.Call(t.Context(), from, ringOf(), rpc.Peer("a"))
 			if e := wantCode(t, err, rpc.InvalidArgument); !strings.Contains(e.Message, "node.ringed nests deeper than 64 levels, or contains itself") {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -48,8 +49,8 @@ func TestAlone(t *testing.T) {
 			t.Fatal(err)
 		}
 		done()
-		client := dial(t, b, ClientConfig{})
-		refused := func(s *rpc.ClientStream[turnRequest, turnReply], err error) {
+		client := dial(t, b, client.Config{})
+		refused := func(s *rpc.ClientStream[turn.turnRequest, turn.turnReply], err error) {
 			t.Helper()
 			if err == nil {
 				defer s.Close()
@@ -57,7 +58,7 @@ func TestAlone(t *testing.T) {
 			}
 			wantCode(t, err, rpc.PermissionDenied)
 		}
-		refused(turnStream.Open(t.Context(), client))
-		refused(turnStream.Open(t.Context(), b, rpc.Peer(b.Name()), rpc.OnBehalf(rpc.Identity{})))
+		refused(turn.stream.Open(t.Context(), client))
+		refused(turn.stream.Open(t.Context(), b, rpc.Peer(b.Name()), rpc.OnBehalf(rpc.Identity{})))
 	})
 }

@@ -14,13 +14,16 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/node/client"
+	"github.com/meshnode/meshnode/node/internal/routing"
+	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // recount is one more set of the metrics of a call.
 type recount struct {
-	*methodStats
-	attempts byCode
+	*stats.Method
+	attempts stats.ByCode
 }
 
 // BenchmarkMetrics measures how much of a typed keyed call goes into its metrics. Calls as they are
@@ -38,17 +41,17 @@ func BenchmarkMetrics(b *testing.B) {
 		var again atomic.Bool
 		more := make([]recount, 10)
 		for i := range more {
-			more[i].methodStats = newMethodStats("more")
+			more[i].Method = stats.newMethodStats("more")
 		}
 		method := rpc.NewMethod[benchRequest, benchRequest]("bench.Counted-"+handler.name, append(handler.opts, rpc.Idempotent())...)
 		method.Handle(z, func(_ context.Context, req *benchRequest) (*benchRequest, error) {
 			if again.Load() {
 				for i := range more {
 					if handler.opts == nil {
-						start := z.since()
-						more[i].running.Observe(z.since() - start)
+						start := z.router.Now()
+						more[i].Running.Observe(z.router.Now() - start)
 					}
-					more[i].served.add(rpc.OK)
+					more[i].Served.Add(rpc.OK)
 				}
 			}
 			return req, nil
@@ -57,8 +60,8 @@ func BenchmarkMetrics(b *testing.B) {
 			_, err := method.Call(b.Context(), a, typed, rpc.Key(key))
 			if again.Load() {
 				for i := range more {
-					more[i].attempts.add(rpc.OK)
-					more[i].made(rpc.ToKey, err, 20*time.Microsecond)
+					more[i].attempts.Add(rpc.OK)
+					more[i].RecordCall(rpc.ToKey, err, 20*time.Microsecond)
 				}
 			}
 			return err
@@ -93,13 +96,13 @@ func BenchmarkClient(b *testing.B) {
 	a, z := benchNodes(b)
 	typed := &benchRequest{ID: 1 << 40, Name: "a name of some length", Score: 0.5, Data: bytes.Repeat([]byte{7}, 24)}
 	key := keyOf(a, z.Name())
-	client, err := Dial(b.Context(), a.Addr().String(), ClientConfig{})
+	client, err := client.Dial(b.Context(), a.Addr().String(), client.Config{})
 	if err != nil {
 		b.Fatal(err)
 	}
 	defer client.Close()
 	client.learns() // until it has, its home carries the calls
-	if err := client.n.routing.waitView(b.Context(), func(v *view) bool { return v.ready }); err != nil {
+	if err := client.core.router.WaitView(b.Context(), func(v *routing.View) bool { return v.Ready }); err != nil {
 		b.Fatal(err)
 	}
 	const turns = 40
@@ -150,12 +153,12 @@ func processorTime(b *testing.B) time.Duration {
 // BenchmarkScrape measures a look at all metrics of a node that knows as many methods as it can.
 func BenchmarkScrape(b *testing.B) {
 	a, _ := benchNodes(b)
-	for i := range maxMethods {
-		m := a.methods.of(fmt.Sprint("bench.Method", i))
+	for i := range stats.maxMethods {
+		m := a.stats.Methods.Of(fmt.Sprint("bench.Method", i))
 		for _, took := range []time.Duration{time.Microsecond, time.Millisecond, time.Second} {
-			m.made(rpc.ToKey, nil, took)
-			m.running.Observe(took)
-			m.served.add(rpc.OK)
+			m.RecordCall(rpc.ToKey, nil, took)
+			m.Running.Observe(took)
+			m.Served.Add(rpc.OK)
 		}
 	}
 	b.ReportAllocs()

@@ -6,8 +6,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -26,7 +28,7 @@ func TestKeysGoToWhoServes(t *testing.T) {
 		serve(other, a)
 		agree(t, nodes...)
 		key := keysOf(a, "b", 1)[0]
-		callers := map[string]rpc.Caller{"a": a, "b": b, "a client of a": dial(t, a, ClientConfig{}), "a client of b": dial(t, b, ClientConfig{})}
+		callers := map[string]rpc.Caller{"a": a, "b": b, "a client of a": dial(t, a, client.Config{}), "a client of b": dial(t, b, client.Config{})}
 		for name, from := range callers {
 			if got, err := some.Call(t.Context(), from, &job{}, rpc.Key(key)); err != nil || got.Node != "a" {
 				t.Errorf("from %s: %+v, %v", name, got, err)
@@ -79,7 +81,7 @@ func TestUnservedAndNotOwned(t *testing.T) {
 			if got, err := some.Call(t.Context(), a, &job{}, rpc.Key(key)); err != nil || got.Node != "c" {
 				t.Fatalf("%+v, %v", got, err)
 			}
-			conn, err := a.routing.view.Load().peers["b"].Conn(t.Context())
+			conn, err := a.router.View().Peers["b"].Conn(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -107,17 +109,17 @@ func TestUnservedAndNotOwned(t *testing.T) {
 // Strangers cannot fill the log with names.
 func TestUnservedIsToldInMeasure(t *testing.T) {
 	t.Parallel()
-	var u unserved
+	var u server.unserved
 	told := 0
-	for i := range 3 * maxUnserved {
+	for i := range 3 * server.maxUnserved {
 		for range 2 {
 			if u.news(fmt.Sprint("m", i)) {
 				told++
 			}
 		}
 	}
-	if told != maxUnserved || len(u.told) != maxUnserved {
-		t.Errorf("%d lines, %d names, want %d", told, len(u.told), maxUnserved)
+	if told != server.maxUnserved || len(u.told) != server.maxUnserved {
+		t.Errorf("%d lines, %d names, want %d", told, len(u.told), server.maxUnserved)
 	}
 }
 
@@ -138,7 +140,7 @@ func TestTablesAreAskedByName(t *testing.T) {
 		eventually(t, "each knows whose the keys are", func() error {
 			for _, asked := range []string{"a", "b"} {
 				for service, owners := range map[string]string{"one": "a", "two": "b,c", "two.*": "b,c", "": "a,b,c", "mesh": "a,b,c"} {
-					ring, err := Ring.Call(t.Context(), nodes[0], &RingRequest{Service: service}, rpc.Peer(asked))
+					ring, err := admin.Ring.Call(t.Context(), nodes[0], &admin.RingRequest{Service: service}, rpc.Peer(asked))
 					if err != nil {
 						return err
 					}
@@ -159,9 +161,9 @@ func TestTablesAreAskedByName(t *testing.T) {
 		})
 		none := "nosuch"
 		for what, err := range map[string]error{
-			"ring":    errOf(Ring.Call(t.Context(), nodes[0], &RingRequest{Service: none})),
-			"owner":   errOf(Owner.Call(t.Context(), nodes[0], &OwnerRequest{Keys: []string{"k"}, Service: none})),
-			"explain": errOf(Explain.Call(t.Context(), nodes[0], &ExplainRequest{Key: "k", Service: none})),
+			"ring":    errOf(admin.Ring.Call(t.Context(), nodes[0], &admin.RingRequest{Service: none})),
+			"owner":   errOf(admin.Owner.Call(t.Context(), nodes[0], &admin.OwnerRequest{Keys: []string{"k"}, Service: none})),
+			"explain": errOf(admin.Explain.Call(t.Context(), nodes[0], &admin.ExplainRequest{Key: "k", Service: none})),
 		} {
 			if e := wantCode(t, err, rpc.NotFound); !strings.Contains(e.Message, `no member serves "nosuch"`) {
 				t.Errorf("%s: %v", what, e)

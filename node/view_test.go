@@ -8,8 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -22,7 +24,7 @@ func tell(n *Node, b func(*membership.Member) (stays bool)) {
 			next.Members = append(next.Members, m)
 		}
 	}
-	n.routing.onMembers(next)
+	n.router.onMembers(next)
 }
 
 func gone(*membership.Member) bool { return false }
@@ -68,7 +70,7 @@ func TestLeavingFinishesCalls(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		a, release, answered := hanging(t)
 		tell(a, func(m *membership.Member) bool { m.State = membership.StateDraining; return true })
-		if a.Table().Has("b") || a.routing.view.Load().peers["b"] == nil {
+		if a.Table().Has("b") || a.router.View().Peers["b"] == nil {
 			t.Error("who drains owns keys still, or cannot be called")
 		}
 		tell(a, gone)
@@ -90,7 +92,7 @@ func TestNewLifeNewConnection(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newLab(t)
 		a := l.cluster("a", "b")[0]
-		peer := func() *peer { return a.routing.view.Load().peers["b"] }
+		peer := func() *routing.Peer { return a.router.View().Peers["b"] }
 		first := peer().Peer
 		tell(a, func(m *membership.Member) bool { m.Weight = 3; return true })
 		if peer().Peer != first {
@@ -122,7 +124,7 @@ func TestLeavingWaitsToBeForgotten(t *testing.T) {
 			}
 			cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, _ *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
 				reply, err := next(ctx, req)
-				if pong, ok := reply.(*PingReply); ok && old.Load() {
+				if pong, ok := reply.(*admin.PingReply); ok && old.Load() {
 					pong.Fingerprint = "old"
 				}
 				return reply, err

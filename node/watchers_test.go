@@ -7,7 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -15,28 +17,28 @@ import (
 // What a member tells a client is checked.
 func TestWatchIsChecked(t *testing.T) {
 	t.Parallel()
-	n, err := newOutside(ClientConfig{})
+	n, err := newOutside(client.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer n.endpoint.Close()
-	good := WatchMember{Name: "a", Addr: "127.0.0.1:1", Weight: 1, State: "serving"}
-	for name, spoil := range map[string]func(*WatchEvent, *WatchMember){
-		"partitions": func(e *WatchEvent, _ *WatchMember) { e.Partitions = 3 },
-		"address":    func(_ *WatchEvent, m *WatchMember) { m.Addr = "x" },
-		"weight":     func(_ *WatchEvent, m *WatchMember) { m.Weight = -1 },
-		"state":      func(_ *WatchEvent, m *WatchMember) { m.State = "asleep" },
-		"services":   func(_ *WatchEvent, m *WatchMember) { m.Services = []byte("abc") },
-		"name":       func(_ *WatchEvent, m *WatchMember) { m.Name = "" },
+	defer n.router.Endpoint.Close()
+	good := admin.WatchMember{Name: "a", Addr: "127.0.0.1:1", Weight: 1, State: "serving"}
+	for name, spoil := range map[string]func(*admin.WatchEvent, *admin.WatchMember){
+		"partitions": func(e *admin.WatchEvent, _ *admin.WatchMember) { e.Partitions = 3 },
+		"address":    func(_ *admin.WatchEvent, m *admin.WatchMember) { m.Addr = "x" },
+		"weight":     func(_ *admin.WatchEvent, m *admin.WatchMember) { m.Weight = -1 },
+		"state":      func(_ *admin.WatchEvent, m *admin.WatchMember) { m.State = "asleep" },
+		"services":   func(_ *admin.WatchEvent, m *admin.WatchMember) { m.Services = []byte("abc") },
+		"name":       func(_ *admin.WatchEvent, m *admin.WatchMember) { m.Name = "" },
 	} {
-		e, m := &WatchEvent{All: true, Partitions: 64, Slack: 50}, good
+		e, m := &admin.WatchEvent{All: true, Partitions: 64, Slack: 50}, good
 		spoil(e, &m)
-		e.Changed = []WatchMember{m}
+		e.Changed = []admin.WatchMember{m}
 		if err := n.learn(e); err == nil {
 			t.Errorf("%s: accepted", name)
 		}
 	}
-	if err := n.learn(&WatchEvent{All: true, Partitions: 64, Slack: 50, Changed: []WatchMember{good}}); err != nil || n.Table().Len() != 1 {
+	if err := n.learn(&admin.WatchEvent{All: true, Partitions: 64, Slack: 50, Changed: []admin.WatchMember{good}}); err != nil || n.Table().Len() != 1 {
 		t.Errorf("%v, %d owners", err, n.Table().Len())
 	}
 }
@@ -45,13 +47,13 @@ func TestWatchIsChecked(t *testing.T) {
 type forgetful struct{ rpc.RawStream }
 
 func (f forgetful) Send(msg []byte) error {
-	event, err := Watch.Spec().DecodeReply(msg)
+	event, err := admin.Watch.Spec().DecodeReply(msg)
 	if err != nil {
 		return err
 	}
-	if e := event.(*WatchEvent); !e.All {
+	if e := event.(*admin.WatchEvent); !e.All {
 		e.Changed, e.Gone = nil, nil
-		if msg, err = Watch.Spec().AppendReply(nil, e); err != nil {
+		if msg, err = admin.Watch.Spec().AppendReply(nil, e); err != nil {
 			return err
 		}
 	}
@@ -64,14 +66,14 @@ func TestWatchThatLacksSomething(t *testing.T) {
 		l := newLab(t)
 		l.edit = func(cfg *Config) {
 			cfg.Interceptors.Server = []rpc.ServerInterceptor{func(ctx context.Context, about *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
-				if about.Method == Watch.Name() {
+				if about.Method == admin.Watch.Name() {
 					req = forgetful{req.(rpc.RawStream)}
 				}
 				return next(ctx, req)
 			}}
 		}
 		a := l.start("a")
-		c := dial(t, a, ClientConfig{})
+		c := dial(t, a, client.Config{})
 		knows(t, c, 1)
 		b := l.start("b")
 		knows(t, c, 2)
@@ -97,7 +99,7 @@ func TestWatchBehindInterceptor(t *testing.T) {
 			}}
 		}
 		nodes := l.cluster("a", "b")
-		knows(t, dial(t, nodes[0], ClientConfig{}), 2)
+		knows(t, dial(t, nodes[0], client.Config{}), 2)
 	})
 }
 
@@ -112,17 +114,17 @@ func TestWatchThatSleeps(t *testing.T) {
 			}
 		}
 		nodes := l.cluster("patient", "hasty", "changing")
-		small := ClientConfig{Limits: transport.Limits{Window: 1 << 10}} // a few events fill it
-		var sleepers []*rpc.ClientStream[WatchRequest, WatchEvent]
+		small := client.Config{Limits: transport.Limits{Window: 1 << 10}} // a few events fill it
+		var sleepers []*rpc.ClientStream[admin.WatchRequest, admin.WatchEvent]
 		for _, n := range nodes[:2] {
-			s, err := Watch.Open(t.Context(), dial(t, n, small))
+			s, err := admin.Watch.Open(t.Context(), dial(t, n, small))
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer s.Close()
 			sleepers = append(sleepers, s)
 		}
-		awake := dial(t, nodes[0], ClientConfig{})
+		awake := dial(t, nodes[0], client.Config{})
 		knows(t, awake, 3)
 		const changes = 20
 		for i := range changes {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -22,7 +23,7 @@ func TestWhoseDeadline(t *testing.T) {
 			return nil, short.Err()
 		}
 		nodes := l.cluster("a", "b")
-		client := dial(t, nodes[0], ClientConfig{Cluster: l.name})
+		client := dial(t, nodes[0], client.Config{Cluster: l.name})
 		for from, caller := range map[string]rpc.Caller{"node": nodes[0], "client": client} {
 			for _, to := range []string{"a", "b"} {
 				for range 20 {

@@ -41,7 +41,8 @@ func fixedAddr(t testing.TB) string {
 type logs testkit.Log
 
 func (l *logs) Write(p []byte) (int, error) { return (*testkit.Log)(l).Write(p) }
-func (l *logs) String() string              { return (*testkit.Log)(l).String() }
+
+func (l *logs) String() string { return (*testkit.Log)(l).String() }
 
 // wait waits for one line that has all these parts.
 func (l *logs) wait(t testing.TB, parts ...string) {

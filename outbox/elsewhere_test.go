@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -15,7 +16,7 @@ func TestRemote(t *testing.T) {
 	h := newHarness(t)
 	a, b := h.start("a"), h.start("b")
 	h.allHeld(a, b)
-	c, err := node.Dial(t.Context(), a.n.Addr().String(), node.ClientConfig{})
+	c, err := client.Dial(t.Context(), a.n.Addr().String(), client.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,7 +57,7 @@ func TestRemoteFollowsItsCall(t *testing.T) {
 	h.cfg.Ephemeral = true
 	a, b := h.start("a"), h.start("b")
 	h.allHeld(a, b)
-	c, err := node.Dial(t.Context(), b.n.Addr().String(), node.ClientConfig{})
+	c, err := client.Dial(t.Context(), b.n.Addr().String(), client.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}

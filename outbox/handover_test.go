@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/storage/statestore"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -264,7 +265,7 @@ func TestStrangers(t *testing.T) {
 	for _, p := range a.n.TableOf("test").Owned("a") {
 		parts = append(parts, testUnit(p))
 	}
-	client, err := node.Dial(h.within(), a.n.Addr().String(), node.ClientConfig{Cluster: h.cluster})
+	client, err := client.Dial(h.within(), a.n.Addr().String(), client.Config{Cluster: h.cluster})
 	if err != nil {
 		t.Fatal(err)
 	}

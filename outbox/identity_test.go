@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -18,7 +19,7 @@ func TestOnlyMembersMovePartitions(t *testing.T) {
 	h := newHarness(t)
 	a, b := h.start("a"), h.start("b")
 	h.allHeld(a, b)
-	c, err := node.Dial(t.Context(), a.n.Addr().String(), node.ClientConfig{HomeOnly: true})
+	c, err := client.Dial(t.Context(), a.n.Addr().String(), client.Config{HomeOnly: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,7 +77,7 @@ func TestCallerOfDurableCalls(t *testing.T) {
 	h.allHeld(a, b)
 	here, there := keyOf(a, "a"), keyOf(a, "b")
 	self, other := rpc.Identity{Name: "a", Member: true, Role: rpc.RoleAdmin}, rpc.Identity{Name: "b", Member: true, Role: rpc.RoleAdmin}
-	c, err := node.Dial(t.Context(), a.n.Addr().String(), node.ClientConfig{HomeOnly: true})
+	c, err := client.Dial(t.Context(), a.n.Addr().String(), client.Config{HomeOnly: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -168,7 +169,7 @@ func TestOnlyNodesDeliver(t *testing.T) {
 	h := newHarness(t)
 	a, b := h.start("a"), h.start("b")
 	h.allHeld(a, b)
-	c, err := node.Dial(t.Context(), a.n.Addr().String(), node.ClientConfig{HomeOnly: true})
+	c, err := client.Dial(t.Context(), a.n.Addr().String(), client.Config{HomeOnly: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -180,7 +181,7 @@ func TestLaterFromElsewhere(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := node.Dial(t.Context(), a.n.Addr().String(), node.ClientConfig{})
+	c, err := client.Dial(t.Context(), a.n.Addr().String(), client.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -207,7 +208,7 @@ func TestLaterFromElsewhere(t *testing.T) {
 func TestNeverDue(t *testing.T) {
 	t.Parallel()
 	a := newHarness(t).start("a")
-	c, err := node.Dial(t.Context(), a.n.Addr().String(), node.ClientConfig{})
+	c, err := client.Dial(t.Context(), a.n.Addr().String(), client.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/storage/statestore"
+	"github.com/meshnode/meshnode/internal/turn"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -174,7 +175,7 @@ func (s *sender) countOwnCrashes(calls []statestore.Call) error {
 // isDown reports whether a process has ended.
 func (s *sender) isDown(ctx context.Context, p process) bool {
 	if p.boot != 0 {
-		return s.node.WentDown(ctx, p.name, p.boot)
+		return s.node.Internal().HasExited(ctx, p.name, p.boot)
 	}
 	return !isMember(s.node, p.name)
 }
@@ -213,7 +214,7 @@ const turnWait = time.Second
 func (s *sender) turn(ctx context.Context, key string) (done func(), err *rpc.Error) {
 	ctx, cancel := context.WithTimeout(ctx, turnWait)
 	defer cancel()
-	done, failed := s.node.Alone(ctx, key)
+	done, failed := turn.Take(ctx, s.node, key)
 	if failed == nil {
 		return done, nil
 	}

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"testing"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -16,7 +17,7 @@ func TestRolesOfMethods(t *testing.T) {
 		"outbox.Enqueue": rpc.RoleCall,
 		"outbox.Decide":  rpc.RoleAdmin, "outbox.Fetch": rpc.RoleAdmin, "outbox.Refuse": rpc.RoleAdmin, "outbox.Where": rpc.RoleAdmin,
 	}
-	served, err := node.Methods.Call(t.Context(), a.n, nil)
+	served, err := admin.Methods.Call(t.Context(), a.n, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,9 +28,9 @@ func TestRolesOfMethods(t *testing.T) {
 		}
 		spec, _ := rpc.Untyped(method)
 		for role := rpc.RoleAdmin; role >= rpc.RoleRead; role-- {
-			before := a.n.Count(node.CallsDenied)
+			before := a.n.Stats()["calls_denied"]
 			_ = a.n.Invoke(t.Context(), &rpc.Call{Spec: spec, Req: &[]byte{0x80}, Dest: rpc.Dest{Kind: rpc.ToPeer, Peer: "a"}, For: &rpc.Identity{Role: role}})
-			if a.n.Count(node.CallsDenied) == before {
+			if a.n.Stats()["calls_denied"] == before {
 				got[method] = role
 			}
 		}
@@ -45,7 +46,7 @@ func TestEnqueuedLeaveKeepsRole(t *testing.T) {
 	a, b := h.start("a"), h.start("b")
 	h.allHeld(a, b)
 	for _, key := range []string{"k0", "k1", "k2", "k3"} {
-		req := &EnqueueRequest{Method: node.Leave.Name(), Key: key, Body: []byte{0x80}}
+		req := &EnqueueRequest{Method: admin.Leave.Name(), Key: key, Body: []byte{0x80}}
 		reply, err := EnqueueMethod.Call(t.Context(), b.n, req, rpc.Peer("a"), rpc.OnBehalf(rpc.Identity{Role: rpc.RoleCall}))
 		if err != nil {
 			t.Fatal(err)

@@ -64,7 +64,7 @@ func (s *services) text(unit uint64) string {
 
 // ownerOf returns the node that owns a unit by n's tables, or "" if nobody serves the service.
 func ownerOf(n *node.Node, unit uint64) string {
-	return n.TableOfID(unit >> unitShift).Owner(partitionOf(unit))
+	return n.Internal().TableOf(unit >> unitShift).Owner(partitionOf(unit))
 }
 
 // ownedBy returns the units that a node owns by its own tables, ascending. The state store writes

@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -80,7 +81,7 @@ func (c *certified) renewCALocked() {
 // lists returns an error unless node i lists the member name with the given identity and a reason
 // that contains why.
 func lists(t *testing.T, c *sim.Cluster, i int, name, identity, why string) error {
-	reply, err := node.Members.Call(t.Context(), c.Node(i), &node.MembersRequest{}, rpc.Peer(c.Member(i).Name))
+	reply, err := admin.Members.Call(t.Context(), c.Node(i), &admin.MembersRequest{}, rpc.Peer(c.Member(i).Name))
 	if err != nil {
 		return err
 	}

@@ -5,12 +5,13 @@ import (
 	"fmt"
 
 	"github.com/meshnode/meshnode/internal/simulation/simnet"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node"
 )
 
 // client is a connection from outside of the mesh, with its host.
 type client struct {
-	*node.Client
+	*client.Client
 	host *simnet.Host
 }
 
@@ -21,10 +22,10 @@ func (c client) close() {
 
 // Client connects to a node from a separate host, like a program that is not a member.
 // Cluster.Close closes the connection.
-func (c *Cluster) Client(ctx context.Context, i int) (*node.Client, error) {
+func (c *Cluster) Client(ctx context.Context, i int) (*client.Client, error) {
 	k := int(c.clientCount.Add(1)) - 1
 	host := c.net.Host(fmt.Sprintf("client%d", k), clientAddr(k))
-	cl, err := node.Dial(ctx, c.Member(i).Addr(), node.ClientConfig{Network: host.Boot(), Logger: c.cfg.Logger})
+	cl, err := client.Dial(ctx, c.Member(i).Addr(), client.Config{Network: host.Boot(), Logger: c.cfg.Logger})
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err != nil {

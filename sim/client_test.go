@@ -69,7 +69,7 @@ func TestClientFollowsMoves(t *testing.T) {
 		defer mu.Unlock()
 		refused := uint64(0)
 		for _, n := range nodes {
-			refused += n.Count(node.NotOwnerSent)
+			refused += n.Stats()["not_owner_sent"]
 		}
 		clear(nodes)
 		straight := 1 - float64(carried.Load()+int64(refused))/float64(calls.Load())

@@ -175,7 +175,6 @@ func (c *Cluster) boot(ctx context.Context, m *Member, seeds []string, bootstrap
 	cfg := node.Config{
 		Name: m.Name, Bind: fmt.Sprintf("%s:%d", m.host.Addr(), meshPort), Seeds: seeds, Join: node.Join{Bootstrap: bootstrap}, Zone: m.Zone,
 		Profile: c.cfg.Profile, Table: c.cfg.Table, Network: stack, Logger: c.logOf(stack),
-		Sim: node.Simulation{Seed: c.cfg.Seed*1_000_003 + uint64(m.Index)*1009 + uint64(m.process) + 1, Hooks: c.hooks(m)},
 	}
 	if c.cfg.Node != nil {
 		if err := guarded("Config.Node of "+m.Name, func() { c.cfg.Node(m.Index, &cfg) }); err != nil {
@@ -183,6 +182,8 @@ func (c *Cluster) boot(ctx context.Context, m *Member, seeds []string, bootstrap
 		}
 	}
 	cfg.Interceptors.Server = append(cfg.Interceptors.Server, m.frozen)
+	seed := c.cfg.Seed*1_000_003 + uint64(m.Index)*1009 + uint64(m.process) + 1
+	cfg.Network = simhook.Network{Network: cfg.Network, Seed: seed, Hooks: c.hooks(m)}
 	n, err := node.New(cfg)
 	if err != nil {
 		return fmt.Errorf("sim: %s: %w", m.Name, err)

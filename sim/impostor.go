@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/node"
+"github.com/meshnode/meshnode/internal/simulation/simhook"
 )
 
 // Impostor starts a second process under a node's name, at a different address. It returns the
@@ -21,10 +22,11 @@ func (c *Cluster) Impostor(ctx context.Context, i int) error {
 	c.mu.Unlock()
 	cfg := node.Config{
 		Name: m.Name, Bind: hostPort(host.Addr()), Seeds: seeds, Zone: m.Zone, Profile: c.cfg.Profile,
-		Table: c.cfg.Table, Network: host.Boot(), Logger: c.cfg.Logger,
-		Sim: node.Simulation{Seed: c.cfg.Seed*1_000_003 + uint64(k)*7919 + 500_000_009, Hooks: c.hooks(m)},
+		Table: c.cfg.Table, Logger: c.cfg.Logger,
 	}
-	cfg.Sim.Hooks.Published = nil
+	hooks := c.hooks(m)
+	hooks.Published = nil
+	cfg.Network = simhook.Network{Network: host.Boot(), Seed: c.cfg.Seed*1_000_003 + uint64(k)*7919 + 500_000_009, Hooks: hooks}
 	n, err := node.New(cfg)
 	if err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/node"
+"github.com/meshnode/meshnode/internal/simulation/simhook"
 )
 
 // Outcast starts an additional node that advertises an address at which nobody can reach it. That
@@ -27,10 +28,11 @@ func (c *Cluster) Outcast(ctx context.Context, i int) (name string, err error) {
 	c.mu.Unlock()
 	cfg := node.Config{
 		Name: name, Bind: hostPort(host.Addr()), Advertise: hostPort(at), Seeds: seeds, Profile: c.cfg.Profile,
-		Table: c.cfg.Table, Network: host.Boot(), Logger: c.cfg.Logger,
-		Sim: node.Simulation{Seed: c.cfg.Seed*1_000_003 + uint64(k)*7919 + 700_000_001, Hooks: c.hooks(&Member{Name: name})},
+		Table: c.cfg.Table, Logger: c.cfg.Logger,
 	}
-	cfg.Sim.Hooks.Published = nil
+	hooks := c.hooks(&Member{Name: name})
+	hooks.Published = nil
+	cfg.Network = simhook.Network{Network: host.Boot(), Seed: c.cfg.Seed*1_000_003 + uint64(k)*7919 + 700_000_001, Hooks: hooks}
 	n, err := node.New(cfg)
 	if err != nil {
 		return name, err

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
@@ -16,7 +17,7 @@ import (
 func reachOf(t *testing.T, c *sim.Cluster, i int, check bool) string {
 	t.Helper()
 	n := c.Node(i)
-	reply, err := node.Members.Call(t.Context(), n, &node.MembersRequest{Check: check}, rpc.Peer(n.Name()))
+	reply, err := admin.Members.Call(t.Context(), n, &admin.MembersRequest{Check: check}, rpc.Peer(n.Name()))
 	if err != nil {
 		t.Fatal(err)
 	}

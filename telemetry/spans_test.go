@@ -89,7 +89,7 @@ func TestRefusalsAreSpans(t *testing.T) {
 	go call()
 	testkit.Await(t, patience, "the first call", began)
 	go call()
-	testkit.Eventually(t, patience, "a retry of the second", func() bool { return l.a.Count(node.Retries) > 0 })
+	testkit.Eventually(t, patience, "a retry of the second", func() bool { return l.a.Stats()["retries"] > 0 })
 	close(release)
 	for range 2 {
 		if err := testkit.Await(t, patience, "an answer", answers); err != nil {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -168,7 +169,7 @@ func TestClientOutside(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, -1)
 	tracer := New(Config{Provider: sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(l.spans))})
-	client, err := node.Dial(t.Context(), l.a.Addr().String(), node.ClientConfig{Interceptors: []rpc.ClientInterceptor{tracer.Client}})
+	client, err := client.Dial(t.Context(), l.a.Addr().String(), client.Config{Interceptors: []rpc.ClientInterceptor{tracer.Client}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -22,7 +23,7 @@ type answerJSON struct {
 }
 
 // readAnswer converts an answer for JSON output.
-func readAnswer(a *node.ForwardAnswer) answerJSON {
+func readAnswer(a *forward.Answer) answerJSON {
 	out := answerJSON{Node: a.Node, ElapsedUS: a.ElapsedUS}
 	if a.Code != rpc.OK {
 		out.Error = &errorJSON{Code: a.Code.String(), Message: a.Message, NotExecuted: new(a.NotExecuted)}
@@ -51,7 +52,7 @@ func (a *app) printAnswer(answer answerJSON) error {
 }
 
 // printAnswers prints the answers of all nodes. The error says how many nodes failed.
-func (a *app) printAnswers(answers []node.ForwardAnswer) error {
+func (a *app) printAnswers(answers []forward.Answer) error {
 	all := make([]answerJSON, len(answers))
 	failed, notExecuted := 0, true
 	for i := range answers {

@@ -11,6 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/outbox"
 	"github.com/meshnode/meshnode/rpc"
@@ -137,17 +139,17 @@ func completeMethods(_ *cobra.Command, args []string, _ string) ([]string, cobra
 		return nil, cobra.ShellCompDirectiveDefault
 	}
 	return []string{
-		node.Ping.Name(), node.Echo.Name(), node.Members.Name(), node.Owner.Name(), node.Explain.Name(), node.Ring.Name(),
-		node.Statistics.Name(), node.Metrics.Name(),
+		admin.Ping.Name(), admin.Echo.Name(), admin.Members.Name(), admin.Owner.Name(), admin.Explain.Name(), admin.Ring.Name(),
+		admin.Stats.Name(), admin.Metrics.Name(),
 	}, cobra.ShellCompDirectiveNoFileComp
 }
 
 // request builds the request for a forwarded call from the flags and arguments.
-func (a *app) request(cmd *cobra.Command, f *callFlags, args []string) (*node.ForwardRequest, error) {
+func (a *app) request(cmd *cobra.Command, f *callFlags, args []string) (*forward.Request, error) {
 	if _, err := rpc.Untyped(args[0]); err != nil {
 		return nil, usagef("%s", rpc.AsError(err).Message)
 	}
-	req := &node.ForwardRequest{Method: args[0], Idempotent: f.idempotent}
+	req := &forward.Request{Method: args[0], Idempotent: f.idempotent}
 	if err := f.destination(cmd, req); err != nil {
 		return nil, err
 	}
@@ -177,7 +179,7 @@ func (a *app) request(cmd *cobra.Command, f *callFlags, args []string) (*node.Fo
 }
 
 // destination checks that exactly one destination was given, and puts it into req.
-func (f *callFlags) destination(cmd *cobra.Command, req *node.ForwardRequest) error {
+func (f *callFlags) destination(cmd *cobra.Command, req *forward.Request) error {
 	changed := cmd.Flags().Changed
 	var given []string
 	for name, meant := range map[string]bool{"key": true, "peer": true, "all": f.all, "any": true} {
@@ -201,7 +203,7 @@ func (f *callFlags) destination(cmd *cobra.Command, req *node.ForwardRequest) er
 }
 
 // callDurably enqueues the call in req in a node's outbox.
-func (a *app) callDurably(ctx context.Context, req *node.ForwardRequest, f *callFlags) error {
+func (a *app) callDurably(ctx context.Context, req *forward.Request, f *callFlags) error {
 	if !req.Keyed {
 		return usagef("a durable call goes to the owner of a key: give --key")
 	}
@@ -214,7 +216,7 @@ func (a *app) callDurably(ctx context.Context, req *node.ForwardRequest, f *call
 	}, !f.noWait && f.delay == 0, f.timeout)
 }
 
-func (a *app) call(ctx context.Context, req *node.ForwardRequest, timeout time.Duration) error {
+func (a *app) call(ctx context.Context, req *forward.Request, timeout time.Duration) error {
 	c, err := a.dial(ctx)
 	if err != nil {
 		return callFailure(err, true)

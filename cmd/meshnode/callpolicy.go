@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -35,7 +36,7 @@ func (f *policyFlags) add(cmd *cobra.Command) {
 }
 
 // put writes the flags into a request. Flags that contradict it are usage errors.
-func (f *policyFlags) put(req *node.ForwardRequest) error {
+func (f *policyFlags) put(req *forward.Request) error {
 	switch {
 	case f.ownerOnly && !req.Keyed:
 		return usagef("--owner-only is about the owner of a key; add --key KEY")

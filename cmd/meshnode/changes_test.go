@@ -3,13 +3,14 @@ package main
 import (
 	"testing"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 )
 
 // The text about a change says which members crashed and which left.
 func TestWhoChanged(t *testing.T) {
 	t.Parallel()
-	for want, c := range map[string]node.TableChange{
+	for want, c := range map[string]admin.TableChange{
 		"d joined":                           {Joined: []string{"d"}},
 		"a left":                             {Left: []string{"a"}},
 		"b crashed":                          {Crashed: []string{"b"}},

@@ -8,6 +8,9 @@ import (
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/node/client"
+	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -29,12 +32,12 @@ func (a *app) addrFlag(cmd *cobra.Command, usage string) {
 }
 
 // dial connects to the node at --addr.
-func (a *app) dial(ctx context.Context) (*node.Client, error) {
+func (a *app) dial(ctx context.Context) (*client.Client, error) {
 	security, err := a.tls.load(zerolog.Nop())
 	if err != nil {
 		return nil, err
 	}
-	c, err := node.Dial(ctx, a.addr, node.ClientConfig{TLS: security})
+	c, err := client.Dial(ctx, a.addr, client.Config{TLS: security})
 	switch {
 	case err == nil:
 		return c, nil
@@ -46,8 +49,8 @@ func (a *app) dial(ctx context.Context) (*node.Client, error) {
 
 // forward makes a call through the node that c is connected to. It returns one answer, or several
 // if the call goes to all nodes. The error is for a failure that prevents every answer.
-func forward(ctx context.Context, c rpc.Caller, req *node.ForwardRequest, opts ...rpc.CallOption) ([]node.ForwardAnswer, error) {
-	reply, err := node.Forward.Call(ctx, c, req, opts...)
+func forward(ctx context.Context, c rpc.Caller, req *forward.Request, opts ...rpc.CallOption) ([]forward.Answer, error) {
+	reply, err := forward.Method.Call(ctx, c, req, opts...)
 	if err != nil {
 		return nil, err
 	}
@@ -60,12 +63,12 @@ func forward(ctx context.Context, c rpc.Caller, req *node.ForwardRequest, opts .
 // echoKey calls Echo on the owner of key. It returns which node answered, and whether that was a
 // takeover. It also returns an error if the answer is wrong.
 func echoKey(ctx context.Context, c rpc.Caller, key string, opts ...rpc.CallOption) (echoed, error) {
-	body, err := rpc.Encode(nil, &node.EchoRequest{Data: key})
+	body, err := rpc.Encode(nil, &admin.EchoRequest{Data: key})
 	if err != nil {
 		return echoed{}, err
 	}
-	answers, err := forward(ctx, c, &node.ForwardRequest{
-		Method: node.Echo.Name(), Body: body, Keyed: true, Key: key, Idempotent: true,
+	answers, err := forward(ctx, c, &forward.Request{
+		Method: admin.Echo.Name(), Body: body, Keyed: true, Key: key, Idempotent: true,
 	}, opts...)
 	if err != nil {
 		return echoed{}, err
@@ -81,12 +84,12 @@ type echoed struct {
 
 // checkEcho checks that an answer of Echo is for this key, and comes from the node that it claims
 // to be from.
-func checkEcho(a *node.ForwardAnswer, key string) (echoed, error) {
+func checkEcho(a *forward.Answer, key string) (echoed, error) {
 	by := echoed{node: a.Node}
 	if err := a.Err(); err != nil {
 		return by, err
 	}
-	var echo node.EchoReply
+	var echo admin.EchoReply
 	if err := rpc.Decode(a.Body, &echo); err != nil {
 		return by, fmt.Errorf("reply of %s: %w", a.Node, err)
 	}

@@ -13,6 +13,8 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -35,7 +37,7 @@ func TestDevOnce(t *testing.T) {
 		if m.Zone != "" {
 			t.Errorf("%s is in zone %q", m.Name, m.Zone)
 		}
-		if _, err := node.Dial(t.Context(), m.Addr, node.ClientConfig{}); err == nil {
+		if _, err := client.Dial(t.Context(), m.Addr, client.Config{}); err == nil {
 			t.Errorf("%s still runs", m.Name)
 		}
 		log, err := os.ReadFile(filepath.Join(logs, m.Name+".log"))
@@ -153,14 +155,14 @@ func TestDevProcessEnds(t *testing.T) {
 // twoProcesses returns the sight of a cluster of two processes and a member that was started
 // elsewhere.
 func twoProcesses() *sight {
-	s := &sight{members: []node.MemberInfo{
+	s := &sight{members: []admin.MemberInfo{
 		{Name: "node-1", Addr: "127.0.0.1:1", State: stateAlive, Share: 0.5},
 		{Name: "node-2", Addr: "127.0.0.1:2", State: stateAlive, Share: 0.25},
 		{Name: "other", Addr: "127.0.0.1:3", State: stateSuspect, Share: 0.25},
 	}}
 	for i, name := range []string{"node-1", "node-2"} {
 		p := &process{name: name, addr: "127.0.0.1:" + strconv.Itoa(i+1), http: "127.0.0.1:" + strconv.Itoa(i+8), cmd: &exec.Cmd{Process: &os.Process{Pid: 10 + i}}}
-		s.procs = append(s.procs, procSight{process: p, ping: &node.PingReply{
+		s.procs = append(s.procs, procSight{process: p, ping: &admin.PingReply{
 			Ready: true, Members: 2, Owners: 2, Fingerprint: "0123456789abcdef", MembersDigest: "00000000000000aa",
 		}})
 	}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -75,9 +77,9 @@ type explanation struct {
 type viewGroup struct {
 	Fingerprint   string              `json:"fingerprint"`
 	MembersDigest string              `json:"members_digest"`
-	Owners        []node.OwnerInfo    `json:"owners"`
+	Owners        []admin.OwnerInfo    `json:"owners"`
 	Partition     uint32              `json:"partition"`
-	Members       []node.ExplainReply `json:"members"`
+	Members       []admin.ExplainReply `json:"members"`
 }
 
 // silentNode is a member that did not answer.
@@ -92,17 +94,17 @@ func (a *app) explain(ctx context.Context, key string, timeout time.Duration, al
 		return err
 	}
 	defer c.Close()
-	body, err := rpc.Encode(nil, &node.ExplainRequest{Key: key, Service: service})
+	body, err := rpc.Encode(nil, &admin.ExplainRequest{Key: key, Service: service})
 	if err != nil {
 		return err
 	}
-	answers, err := forward(ctx, c, &node.ForwardRequest{
-		Method: node.Explain.Name(), Body: body, All: true, Idempotent: true,
+	answers, err := forward(ctx, c, &forward.Request{
+		Method: admin.Explain.Name(), Body: body, All: true, Idempotent: true,
 	}, rpc.Timeout(timeout))
 	if err != nil {
 		return err
 	}
-	if len(answers) > 0 && !slices.ContainsFunc(answers, func(a node.ForwardAnswer) bool { return a.Code != rpc.NotFound }) {
+	if len(answers) > 0 && !slices.ContainsFunc(answers, func(a forward.Answer) bool { return a.Code != rpc.NotFound }) {
 		return answers[0].Err() // all agree that there is no such service
 	}
 	x := explainAnswers(key, answers)
@@ -133,11 +135,11 @@ func (x *explanation) obstacles() string {
 }
 
 // explainAnswers groups the answers of the members.
-func explainAnswers(key string, answers []node.ForwardAnswer) *explanation {
+func explainAnswers(key string, answers []forward.Answer) *explanation {
 	x := &explanation{Key: key, Groups: []viewGroup{}, Silent: []silentNode{}}
 	for i := range answers {
 		answer := &answers[i]
-		var reply node.ExplainReply
+		var reply admin.ExplainReply
 		err := answer.Err()
 		if err == nil {
 			err = rpc.Decode(answer.Body, &reply)

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/sim/report"
 )
@@ -113,7 +114,7 @@ func (g *viewGroup) lines(most int, digest bool) []string {
 	}
 	t := newTable("MEMBER", ">SEES", ">CHANGED", "NOTE")
 	members := slices.Clone(g.Members)
-	slices.SortStableFunc(members, func(a, b node.ExplainReply) int {
+	slices.SortStableFunc(members, func(a, b admin.ExplainReply) int {
 		return cmp.Compare(min(len(explainNote(&b)), 1), min(len(explainNote(&a)), 1))
 	})
 	for _, m := range members[:min(len(members), most)] {
@@ -131,7 +132,7 @@ func (g *viewGroup) lines(most int, digest bool) []string {
 }
 
 // explainNote returns what is unusual about one member's view.
-func explainNote(m *node.ExplainReply) string {
+func explainNote(m *admin.ExplainReply) string {
 	var notes []string
 	if !m.Ready {
 		notes = append(notes, "not ready: "+report.OneLine(m.Why))
@@ -148,12 +149,12 @@ func explainNote(m *node.ExplainReply) string {
 }
 
 // changeText describes a change of a table in a few words.
-func changeText(c *node.TableChange) string {
+func changeText(c *admin.TableChange) string {
 	return fmt.Sprintf("%s; %s", whoChanged(c), plural(c.Moved, "partition moved", "partitions moved"))
 }
 
 // whoChanged lists the members that a change is about.
-func whoChanged(c *node.TableChange) string {
+func whoChanged(c *admin.TableChange) string {
 	var parts []string
 	for _, p := range []struct {
 		what  string

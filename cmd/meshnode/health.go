@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/report"
@@ -63,16 +64,16 @@ func (a *app) health(ctx context.Context, ready bool) error {
 }
 
 // ping pings the node at --addr over a new connection.
-func (a *app) ping(ctx context.Context) (*node.PingReply, error) {
+func (a *app) ping(ctx context.Context) (*admin.PingReply, error) {
 	c, err := a.dial(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer c.Close()
-	return node.Ping.Call(ctx, c, &node.PingRequest{})
+	return admin.Ping.Call(ctx, c, &admin.PingRequest{})
 }
 
-func healthLine(p *node.PingReply) string {
+func healthLine(p *admin.PingReply) string {
 	if !p.Ready {
 		return fmt.Sprintf("%s answers and is not ready: %s", p.Node, report.OneLine(p.Why))
 	}

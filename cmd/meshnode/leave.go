@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -51,11 +52,11 @@ func (a *app) leave(ctx context.Context, wait bool, timeout time.Duration) error
 		return err
 	}
 	defer c.Close()
-	before, err := node.Ping.Call(ctx, c, &node.PingRequest{})
+	before, err := admin.Ping.Call(ctx, c, &admin.PingRequest{})
 	if err != nil {
 		return err
 	}
-	reply, err := node.Leave.Call(ctx, c, &node.LeaveRequest{})
+	reply, err := admin.Leave.Call(ctx, c, &admin.LeaveRequest{})
 	if err != nil {
 		return err
 	}
@@ -78,7 +79,7 @@ const stopPoll = 50 * time.Millisecond
 // awaitStop waits until the process that sent before has freed its port at --addr: nobody listens
 // there, or another process does. A node that turns callers away may still be leaving, and one that
 // does not answer may be frozen.
-func (a *app) awaitStop(ctx context.Context, before *node.PingReply, timeout time.Duration) error {
+func (a *app) awaitStop(ctx context.Context, before *admin.PingReply, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for {

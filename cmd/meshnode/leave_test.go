@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 )
 
@@ -33,7 +34,7 @@ func TestAwaitStopWaitsForThePort(t *testing.T) {
 			}()
 			a := &app{addr: ln.Addr().String()}
 			ended := make(chan error, 1)
-			go func() { ended <- a.awaitStop(t.Context(), &node.PingReply{Node: "a", Boot: "1"}, time.Minute) }()
+			go func() { ended <- a.awaitStop(t.Context(), &admin.PingReply{Node: "a", Boot: "1"}, time.Minute) }()
 			waitFor(t, func() bool { return came.Load() > 1 || len(ended) > 0 })
 			if len(ended) > 0 {
 				t.Fatalf("it ended while the port was taken: %v", <-ended)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/sim/report"
 )
@@ -59,7 +60,7 @@ func (a *app) members(ctx context.Context, wide bool) error {
 		return err
 	}
 	defer c.Close()
-	reply, err := node.Members.Call(ctx, c, &node.MembersRequest{Check: true})
+	reply, err := admin.Members.Call(ctx, c, &admin.MembersRequest{Check: true})
 	if err != nil {
 		return err
 	}
@@ -71,26 +72,26 @@ func (a *app) members(ctx context.Context, wide bool) error {
 
 // membersTable returns the table of members. Unless wide is set, it fits into 80 columns with names
 // of usual length.
-func membersTable(members []node.MemberInfo, wide bool) *table {
-	unreached := slices.ContainsFunc(members, func(m node.MemberInfo) bool { return m.Reach != "" && m.Reach != node.ReachOK })
-	secured := slices.ContainsFunc(members, func(m node.MemberInfo) bool { return m.Identity != "" })
+func membersTable(members []admin.MemberInfo, wide bool) *table {
+	unreached := slices.ContainsFunc(members, func(m admin.MemberInfo) bool { return m.Reach != "" && m.Reach != admin.ReachOK })
+	secured := slices.ContainsFunc(members, func(m admin.MemberInfo) bool { return m.Identity != "" })
 	columns := []struct {
 		head  string
 		shown bool
-		cell  func(*node.MemberInfo) string
+		cell  func(*admin.MemberInfo) string
 	}{
-		{"NAME", true, func(m *node.MemberInfo) string { return m.Name }},
-		{"ADDRESS", true, func(m *node.MemberInfo) string { return m.Addr }},
-		{"STATE", true, func(m *node.MemberInfo) string { return m.State }},
-		{"SERVING", true, func(m *node.MemberInfo) string { return dash(servingText(m)) }},
-		{"ZONE", true, func(m *node.MemberInfo) string { return dash(report.OneLine(m.Zone)) }},
-		{">WEIGHT", wide || !unreached, func(m *node.MemberInfo) string { return strconv.FormatFloat(m.Weight, 'f', -1, 64) }},
-		{">SHARE", true, func(m *node.MemberInfo) string { return percent(m.Share) }},
+		{"NAME", true, func(m *admin.MemberInfo) string { return m.Name }},
+		{"ADDRESS", true, func(m *admin.MemberInfo) string { return m.Addr }},
+		{"STATE", true, func(m *admin.MemberInfo) string { return m.State }},
+		{"SERVING", true, func(m *admin.MemberInfo) string { return dash(servingText(m)) }},
+		{"ZONE", true, func(m *admin.MemberInfo) string { return dash(report.OneLine(m.Zone)) }},
+		{">WEIGHT", wide || !unreached, func(m *admin.MemberInfo) string { return strconv.FormatFloat(m.Weight, 'f', -1, 64) }},
+		{">SHARE", true, func(m *admin.MemberInfo) string { return percent(m.Share) }},
 		{">AGE", wide || !unreached, memberAge},
-		{">INCARNATION", wide, func(m *node.MemberInfo) string { return strconv.FormatUint(uint64(m.Incarnation), 10) }},
-		{"BOOT", wide, func(m *node.MemberInfo) string { return m.Boot }},
-		{"IDENTITY", wide && secured, func(m *node.MemberInfo) string { return dash(m.Identity) }},
-		{"REACH", wide || unreached, func(m *node.MemberInfo) string { return dash(m.Reach) }},
+		{">INCARNATION", wide, func(m *admin.MemberInfo) string { return strconv.FormatUint(uint64(m.Incarnation), 10) }},
+		{"BOOT", wide, func(m *admin.MemberInfo) string { return m.Boot }},
+		{"IDENTITY", wide && secured, func(m *admin.MemberInfo) string { return dash(m.Identity) }},
+		{"REACH", wide || unreached, func(m *admin.MemberInfo) string { return dash(m.Reach) }},
 	}
 	var heads []string
 	for _, c := range columns {
@@ -114,7 +115,7 @@ func membersTable(members []node.MemberInfo, wide bool) *table {
 // appDown replaces "serving" for a member whose app is unhealthy.
 const appDown = "app down"
 
-func servingText(m *node.MemberInfo) string {
+func servingText(m *admin.MemberInfo) string {
 	if m.AppUnhealthy && m.Serving == standingHealthy {
 		return appDown
 	}
@@ -122,7 +123,7 @@ func servingText(m *node.MemberInfo) string {
 }
 
 // memberAge returns the age of a member's process, or - if the member is dead or has left.
-func memberAge(m *node.MemberInfo) string {
+func memberAge(m *admin.MemberInfo) string {
 	if m.State == stateDead || m.State == stateLeft {
 		return "-"
 	}

@@ -9,6 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -46,11 +48,11 @@ func (a *app) methods(ctx context.Context, own bool) error {
 		return err
 	}
 	defer c.Close()
-	body, err := rpc.Encode(nil, &node.MethodsRequest{})
+	body, err := rpc.Encode(nil, &admin.MethodsRequest{})
 	if err != nil {
 		return err
 	}
-	answers, err := forward(ctx, c, &node.ForwardRequest{Method: node.Methods.Name(), Body: body, All: true, Idempotent: true}, rpc.Timeout(5*time.Second))
+	answers, err := forward(ctx, c, &forward.Request{Method: admin.Methods.Name(), Body: body, All: true, Idempotent: true}, rpc.Timeout(5*time.Second))
 	if err != nil {
 		return err
 	}
@@ -77,10 +79,10 @@ func (a *app) methods(ctx context.Context, own bool) error {
 
 // serversOf returns the names of the nodes that serve each method, and of those that did not
 // answer.
-func serversOf(answers []node.ForwardAnswer, own bool) (by map[string][]string, silent []string) {
+func serversOf(answers []forward.Answer, own bool) (by map[string][]string, silent []string) {
 	by = make(map[string][]string)
 	for i := range answers {
-		var reply node.MethodsReply
+		var reply admin.MethodsReply
 		if answers[i].Err() != nil || rpc.Decode(answers[i].Body, &reply) != nil {
 			silent = append(silent, answers[i].Node)
 			continue

@@ -16,6 +16,7 @@ import (
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/outbox"
 	"github.com/meshnode/meshnode/rpc"
@@ -48,7 +49,7 @@ func everyMetric(t *testing.T) (text string) {
 	a := open("a")
 	addProcessMetrics(a)
 	a.AddMetrics(newTokenReloads())
-	a.SetAppStatus(node.AppStatus{Healthy: true})
+	a.SetAppStatus(admin.AppStatus{Healthy: true})
 	box, err := outbox.Open(t.TempDir(), outbox.Config{})
 	if err != nil {
 		t.Fatal(err)
@@ -72,7 +73,7 @@ func everyMetric(t *testing.T) (text string) {
 		t.Fatal(err)
 	}
 	waitFor(t, func() bool { return a.Table().Len() == 2 })
-	if _, err := node.Ping.Call(t.Context(), a, &node.PingRequest{}, rpc.Peer("b")); err != nil {
+	if _, err := admin.Ping.Call(t.Context(), a, &admin.PingRequest{}, rpc.Peer("b")); err != nil {
 		t.Fatal(err)
 	}
 	front := httptest.NewUnstartedServer(nil).Listener

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/report"
@@ -29,7 +30,7 @@ type onceReport struct {
 	Mismatches  []mismatch        `json:"mismatches"`
 	Takeovers   []mismatch        `json:"takeovers"` // keys whose owner did not answer, which the next owner served
 	PerNode     map[string]int    `json:"per_node"`  // number of keys that each node answered
-	Members     []node.MemberInfo `json:"members"`
+	Members     []admin.MemberInfo `json:"members"`
 }
 
 // mismatch is a key that was not served by its owner.
@@ -78,7 +79,7 @@ func (r *onceReport) check(ctx context.Context, w *watcher) error {
 	}
 	owners := make([]string, len(keys))
 	for i, c := range w.clients {
-		reply, err := node.Owner.Call(ctx, c, &node.OwnerRequest{Keys: keys, N: 1})
+		reply, err := admin.Owner.Call(ctx, c, &admin.OwnerRequest{Keys: keys, N: 1})
 		if err != nil {
 			return fmt.Errorf("%s does not tell owners: %w", w.procs[i].name, err)
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"path/filepath"
 
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/outbox"
 	"github.com/meshnode/meshnode/rpc"
@@ -82,7 +83,7 @@ func (l *localBox) cancel(ctx context.Context, id string) (outbox.CallInfo, erro
 func (l *localBox) close() error { return l.box.Close() }
 
 type remoteBox struct {
-	c    *node.Client
+	c    *client.Client
 	addr string
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 )
 
@@ -51,7 +52,7 @@ func (a *app) owner(ctx context.Context, keys []string, owners int, service stri
 		return err
 	}
 	defer c.Close()
-	reply, err := node.Owner.Call(ctx, c, &node.OwnerRequest{Keys: keys, N: owners, Service: service})
+	reply, err := admin.Owner.Call(ctx, c, &admin.OwnerRequest{Keys: keys, N: owners, Service: service})
 	if err != nil {
 		return err
 	}

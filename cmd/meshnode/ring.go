@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/sim/report"
 )
@@ -52,7 +53,7 @@ func (a *app) ring(ctx context.Context, all bool, service string) error {
 		return err
 	}
 	defer c.Close()
-	reply, err := node.Ring.Call(ctx, c, &node.RingRequest{Service: service})
+	reply, err := admin.Ring.Call(ctx, c, &admin.RingRequest{Service: service})
 	if err != nil {
 		return err
 	}
@@ -66,14 +67,14 @@ func (a *app) ring(ctx context.Context, all bool, service string) error {
 const shownShares = 8
 
 // ringLines returns the reply of mesh.Ring as text.
-func ringLines(r *node.RingReply, all bool, now time.Time) []string {
+func ringLines(r *admin.RingReply, all bool, now time.Time) []string {
 	lines := []string{fmt.Sprintf("table %s of %s: %s, %s partitions, slack %d‰, spread %.3f, %s KiB",
 		r.Fingerprint, r.Node, plural(len(r.Shares), "owner", "owners"), thousands(int64(r.Partitions)), r.Slack, r.Spread,
 		thousands((r.Bytes+1023)/1024))}
 	shares := slices.Clone(r.Shares)
 	cut := !all && len(shares) > 2*shownShares
 	if cut {
-		slices.SortStableFunc(shares, func(a, b node.ShareInfo) int { return cmp.Compare(b.Load, a.Load) })
+		slices.SortStableFunc(shares, func(a, b admin.ShareInfo) int { return cmp.Compare(b.Load, a.Load) })
 	}
 	t := newTable("NAME", "ZONE", ">WEIGHT", ">PARTITIONS", ">CAPACITY", ">SHARE", ">LOAD", "")
 	most := 0.0

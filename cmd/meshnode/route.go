@@ -8,6 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -56,7 +58,7 @@ func newRoute(a *app) *cobra.Command {
 	flags.StringVarP(&f.keys, "keys", "k", "", "`file` with a key on each line, or - for standard input")
 	a.anyAddrFlag(cmd)
 	flagOf(cmd, &f.parallel, "parallel", "p", "64", "keep `n` calls under way at a time", parseCount(1, 10_000))
-	flags.StringVar(&f.method, "method", node.Echo.Name(), "`name` of the method to call")
+	flags.StringVar(&f.method, "method", admin.Echo.Name(), "`name` of the method to call")
 	flagOf(cmd, &f.timeout, "timeout", "t", "5s", "`time` that one call may take", parseTimeout)
 	a.outputFlag(cmd)
 	return cmd
@@ -86,7 +88,7 @@ func (a *app) route(ctx context.Context, f *routeFlags) error {
 		return failf(rpc.InvalidArgument, "%s holds no keys", f.keys)
 	}
 	report := t.report(elapsed, keys.empty)
-	if shares, err := node.Members.Call(ctx, c, &node.MembersRequest{}); err == nil {
+	if shares, err := admin.Members.Call(ctx, c, &admin.MembersRequest{}); err == nil {
 		report.compare(shares.Members)
 	}
 	if err := a.printRoute(report); err != nil {
@@ -130,11 +132,11 @@ func routeAll(ctx context.Context, keys *keyReader, workers int, one func(key st
 
 // routeOne sends one key to its owner and returns the name of the node that answered.
 func routeOne(ctx context.Context, c rpc.Caller, f *routeFlags, key string) (string, error) {
-	if f.method == node.Echo.Name() {
+	if f.method == admin.Echo.Name() {
 		by, err := echoKey(ctx, c, key, rpc.Timeout(f.timeout))
 		return by.node, err
 	}
-	answers, err := forward(ctx, c, &node.ForwardRequest{
+	answers, err := forward(ctx, c, &forward.Request{
 		Method: f.method, Body: emptyMap(), Keyed: true, Key: key, Idempotent: true,
 	}, rpc.Timeout(f.timeout))
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 )
 
@@ -50,7 +51,7 @@ func TestRun(t *testing.T) {
 		waitFor(t, func() bool { return logged(one.errOut.String(), "ready", "time") != "" })
 	}
 	waitFor(t, func() bool {
-		members := decoded[[]node.MemberInfo](t, succeeds(t, "members", "--addr", addr, "-o", "json"))
+		members := decoded[[]admin.MemberInfo](t, succeeds(t, "members", "--addr", addr, "-o", "json"))
 		return len(members) == 2 && members[1].Zone == "east" && members[1].Weight == 3 && members[1].Share > 0.7
 	})
 

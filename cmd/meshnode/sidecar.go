@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -96,7 +97,7 @@ func (f *appFlags) open(ctx context.Context, a *app, n *node.Node, cfg *node.Con
 	case !overHTTP && (f.url != "" || f.health != ""):
 		return nil, usagef("say what the program serves, as in --serve 'cart.*', or take requests for it with --proxy")
 	}
-	n.SetAppStatus(node.AppStatus{Reason: sidecar.Starting})
+	n.SetAppStatus(admin.AppStatus{Reason: sidecar.Starting})
 	s := &appSide{}
 	if len(f.command) > 0 {
 		s.child = &sidecar.Child{Command: f.command, Out: a.stdout, Err: a.stderr, Logger: cfg.Logger}

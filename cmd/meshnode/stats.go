@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 )
 
@@ -44,13 +45,13 @@ func (a *app) stats(ctx context.Context, prometheus bool) error {
 	}
 	defer c.Close()
 	if prometheus {
-		reply, err := node.Metrics.Call(ctx, c, &node.MetricsRequest{})
+		reply, err := admin.Metrics.Call(ctx, c, &admin.MetricsRequest{})
 		if err != nil {
 			return err
 		}
 		return a.printLines(strings.TrimRight(reply.Text, "\n"))
 	}
-	reply, err := node.Statistics.Call(ctx, c, &node.StatisticsRequest{})
+	reply, err := admin.Stats.Call(ctx, c, &admin.StatsRequest{})
 	if err != nil {
 		return err
 	}

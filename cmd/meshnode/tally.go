@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/report"
@@ -91,7 +92,7 @@ func (t *tally) report(elapsed time.Duration, skipped int) *routeReport {
 }
 
 // compare adds the members' shares of the key space according to the table.
-func (r *routeReport) compare(members []node.MemberInfo) {
+func (r *routeReport) compare(members []admin.MemberInfo) {
 	r.Shares = make(map[string]float64)
 	for _, m := range members {
 		if m.Share > 0 {

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/internal/overview"
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/sim/report"
 )
@@ -239,17 +240,17 @@ func topCalls(methods []overview.Method) []liveLine {
 // eventText describes an event in a line.
 func eventText(e *overview.Event) string {
 	switch e.Kind {
-	case node.EventSuspected:
+	case admin.EventSuspected:
 		return e.Member + " did not answer"
-	case node.EventCrashed:
+	case admin.EventCrashed:
 		return e.Member + " was found dead"
-	case node.EventReturned:
+	case admin.EventReturned:
 		return e.Member + " is back"
-	case node.EventTakeover:
+	case admin.EventTakeover:
 		return fmt.Sprintf("%s served %s in the place of %s", e.By, plural(e.Count, "call", "calls"), e.Member)
-	case node.EventMerged:
+	case admin.EventMerged:
 		return fmt.Sprintf("%s merged %s from %s, with %s", e.By, plural(e.Count, "partition", "partitions"), e.Member, plural(e.Conflicts, "conflict", "conflicts"))
-	case node.EventMoved:
+	case admin.EventMoved:
 		if of := e.Change.Services; of != nil {
 			return fmt.Sprintf("%s: %s", listed(of, 3), plural(e.Change.Owners, "owner", "owners"))
 		}
@@ -260,9 +261,9 @@ func eventText(e *overview.Event) string {
 
 func eventColour(kind string) string {
 	switch kind {
-	case node.EventCrashed:
+	case admin.EventCrashed:
 		return red
-	case node.EventSuspected, node.EventTakeover, node.EventMerged:
+	case admin.EventSuspected, admin.EventTakeover, admin.EventMerged:
 		return yellow
 	}
 	return ""

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/report"
@@ -17,12 +19,12 @@ import (
 // watcher observes a cluster from outside, through each of its processes.
 type watcher struct {
 	procs   []*process
-	clients []*node.Client // by process; nil: not connected yet
+	clients []*client.Client // by process; nil: not connected yet
 	tls     *transport.TLS // nil: no TLS
 }
 
 func newWatcher(procs []*process, security *transport.TLS) *watcher {
-	return &watcher{tls: security, procs: procs, clients: make([]*node.Client, len(procs))}
+	return &watcher{tls: security, procs: procs, clients: make([]*client.Client, len(procs))}
 }
 
 func (w *watcher) close() {
@@ -39,7 +41,7 @@ const lookTimeout = time.Second
 // sight is the state of the cluster at one moment.
 type sight struct {
 	procs   []procSight
-	members []node.MemberInfo // according to the first process that is ready
+	members []admin.MemberInfo // according to the first process that is ready
 	app     *appFailure       // nil: no app is unhealthy
 }
 
@@ -47,7 +49,7 @@ type sight struct {
 type procSight struct {
 	*process
 	ended string // how it ended; empty: it is running
-	ping  *node.PingReply
+	ping  *admin.PingReply
 	err   error // why there is no ping
 }
 
@@ -66,22 +68,22 @@ func (w *watcher) look(ctx context.Context) *sight {
 	return s
 }
 
-func (w *watcher) ask(ctx context.Context, i int) (*node.PingReply, error) {
+func (w *watcher) ask(ctx context.Context, i int) (*admin.PingReply, error) {
 	if w.clients[i] == nil {
 		ctx, cancel := context.WithTimeout(ctx, lookTimeout)
 		defer cancel()
-		c, err := node.Dial(ctx, w.procs[i].addr, node.ClientConfig{TLS: w.tls})
+		c, err := client.Dial(ctx, w.procs[i].addr, client.Config{TLS: w.tls})
 		if err != nil {
 			return nil, err
 		}
 		w.clients[i] = c
 	}
-	return node.Ping.Call(ctx, w.clients[i], &node.PingRequest{}, rpc.Timeout(lookTimeout))
+	return admin.Ping.Call(ctx, w.clients[i], &admin.PingRequest{}, rpc.Timeout(lookTimeout))
 }
 
 // members asks the first process that is ready for the members. If none is, it asks the first one
 // that answers.
-func (w *watcher) members(ctx context.Context, s *sight) []node.MemberInfo {
+func (w *watcher) members(ctx context.Context, s *sight) []admin.MemberInfo {
 	from := slices.IndexFunc(s.procs, func(p procSight) bool { return p.ping != nil && p.ping.Ready })
 	if from < 0 {
 		from = slices.IndexFunc(s.procs, func(p procSight) bool { return p.ping != nil })
@@ -89,7 +91,7 @@ func (w *watcher) members(ctx context.Context, s *sight) []node.MemberInfo {
 	if from < 0 {
 		return nil
 	}
-	reply, err := node.Members.Call(ctx, w.clients[from], &node.MembersRequest{}, rpc.Timeout(lookTimeout))
+	reply, err := admin.Members.Call(ctx, w.clients[from], &admin.MembersRequest{}, rpc.Timeout(lookTimeout))
 	if err != nil {
 		return nil // the next look tries again
 	}

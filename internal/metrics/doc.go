@@ -1,21 +1,17 @@
-// Package metrics counts and times what a node does, cheaply enough for every call, and hands the
-// results to Prometheus's client library when somebody asks for them.
+// Package metrics provides counters and histograms that are cheap enough to update on every call,
+// and a Registry that collects them for a scrape.
 //
 //	var calls metrics.Counter
-//	var latency metrics.Histogram
 //	calls.Add(1)
-//	latency.Observe(time.Since(start))
 //
-//	registry.MustRegister(metrics.Collect(func(s *metrics.Sink) {
+//	registry.Add(func(s *metrics.Sink) {
 //		s.Family("meshnode_calls_total", "Calls made.", "method")
 //		s.Counter(calls.Load(), "greeter.Hello")
-//	}))
+//	})
 //
-// The counters of the client library would look up labels in a map on each use. Here the owner of
-// the counters resolves the labels: each method and each peer has its own struct of counters.
+// Counters and histograms have no labels, so an update needs neither a map lookup nor a lock. Their
+// owner keeps one per method or peer, and supplies the labels during a scrape.
 //
-// # Concurrency
-//
-// Counters and histograms are safe for concurrent use and take no locks. A Sink must be used by one
-// goroutine. The package has no clock and starts no goroutines.
+// The package writes the Prometheus text format itself, so that a node does not depend on the
+// Prometheus client library. Package prom is the adapter to that library.
 package metrics

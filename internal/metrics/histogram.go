@@ -1,54 +1,61 @@
 package metrics
 
 import (
+	"iter"
 	"math"
 	"sync/atomic"
 	"time"
 )
 
-// Counter is a number that only grows. The zero value is ready to use.
+// Counter is a monotonically increasing count. The zero value is ready to use.
 type Counter = atomic.Uint64
 
-// The buckets are those of a native histogram of Prometheus, so that it gets them as they are.
+// The bucket bounds match those of a Prometheus native histogram, so exporting loses no precision.
+// An octave is the range from one power of two to the next.
 const (
-	// perOctave is the number of buckets between one power of two and the next. With four, a
-	// quantile is off by at most a fifth.
-	perOctave    = 4
-	nativeSchema = 2 // log2 of perOctave
-	// firstOctave is the power of two of the seconds at which the first bucket ends, about 1 µs.
+	// perOctave is the number of buckets per octave. With four, a quantile is overestimated by at
+	// most 19%.
+	perOctave = 4
+	// NativeSchema is the resolution as a native histogram schema: log2 of perOctave.
+	NativeSchema = 2
+	// firstOctave is log2 of ZeroThreshold.
 	firstOctave = -20
-	// octaves is the number of powers of two that the other buckets cover. The last one begins at
-	// about 215 s.
+	// ZeroThreshold is the upper bound of the first bucket in seconds, about 1 µs.
+	ZeroThreshold = 1.0 / (1 << -firstOctave)
+	// octaves is the number of octaves that the buckets after the first one cover.
 	octaves = 28
-	// Buckets is the number of buckets of a histogram. The first one counts all durations up to its
-	// end, and the last one all that are longer than the others cover.
+	// Buckets is the number of buckets in a histogram. The last one counts all durations above
+	// about 215 s.
 	Buckets = 1 + octaves*perOctave
+	// firstClassic and lastClassic are log2 of the lowest and highest upper bound of a classic
+	// bucket in seconds: 15 µs and 64 s.
+	firstClassic, lastClassic = -16, 6
 )
 
-// The fractions of 2^(1/4), 2^(2/4) and 2^(3/4), as a float64 has them.
+// The float64 mantissas of 2^(1/4), 2^(2/4) and 2^(3/4).
 const (
-	fractionBits = 52
+	mantissaBits = 52
 	quarter1     = 0x306fe0a31b715
 	quarter2     = 0x6a09e667f3bcd
 	quarter3     = 0xae89f995ad3ad
 )
 
-// Histogram counts durations in buckets, four for each power of two. The zero value is ready to
-// use.
+// Histogram counts durations in exponential buckets. It is lock-free and safe for concurrent use.
+// The zero value is ready to use.
 type Histogram struct {
-	buckets  [Buckets]atomic.Uint64
-	sum      atomic.Int64             // nanoseconds
-	examples atomic.Pointer[examples] // nil until there is one
+	buckets   [Buckets]atomic.Uint64
+	sum       atomic.Int64              // nanoseconds
+	exemplars atomic.Pointer[exemplars] // nil until the first SetExemplar
 }
 
-// examples has the latest example of each power of two.
-type examples [1 + octaves]atomic.Pointer[example]
+// exemplars holds the latest exemplar of each octave.
+type exemplars [1 + octaves]atomic.Pointer[Exemplar]
 
-// example is a duration whose trace can be looked at.
-type example struct {
-	took  time.Duration
-	trace string
-	at    time.Time
+// Exemplar links an observed duration to the trace of its call.
+type Exemplar struct {
+	Duration time.Duration
+	TraceID  string
+	Time     time.Time
 }
 
 // Observe adds one duration. A negative one counts as 0.
@@ -57,39 +64,57 @@ func (h *Histogram) Observe(d time.Duration) {
 	h.sum.Add(int64(max(d, 0)))
 }
 
-// Example notes the trace of a duration that was observed. Prometheus calls that an exemplar.
-func (h *Histogram) Example(d time.Duration, trace string, at time.Time) {
-	if h.examples.Load() == nil {
-		h.examples.CompareAndSwap(nil, new(examples))
+// SetExemplar records the trace of an observed duration. It replaces the previous exemplar in the
+// same power-of-two range.
+func (h *Histogram) SetExemplar(d time.Duration, traceID string, at time.Time) {
+	if h.exemplars.Load() == nil {
+		h.exemplars.CompareAndSwap(nil, new(exemplars))
 	}
-	h.examples.Load()[(bucketOf(d)+perOctave-1)/perOctave].Store(&example{d, trace, at})
+	h.exemplars.Load()[(bucketOf(d)+perOctave-1)/perOctave].Store(&Exemplar{d, traceID, at})
 }
 
-// bucketOf returns the bucket of a duration. It reads the logarithm from the bits of a float64.
+// latestExemplars returns the stored exemplars, shortest duration first.
+func (h *Histogram) latestExemplars() (all []Exemplar) {
+	slots := h.exemplars.Load()
+	if slots == nil {
+		return nil
+	}
+	for i := range slots {
+		if e := slots[i].Load(); e != nil {
+			all = append(all, *e)
+		}
+	}
+	return all
+}
+
+// bucketOf returns the index of the bucket for d. For speed, it derives the logarithm from the
+// exponent and mantissa of a float64.
 func bucketOf(d time.Duration) int {
-	// The float just below, because a bucket includes its upper bound.
+	// Take the next lower float, because a bucket includes its upper bound.
 	seconds := math.Float64bits(float64(max(d, 1))*1e-9) - 1
-	octave := int(seconds>>fractionBits) - 1023 - firstOctave
-	fraction := seconds & (1<<fractionBits - 1)
-	// Each difference is negative, and so has its first bit set, from that quarter on.
-	quarter := (quarter1-1-fraction)>>63 + (quarter2-1-fraction)>>63 + (quarter3-1-fraction)>>63
+	octave := int(seconds>>mantissaBits) - 1023 - firstOctave
+	mantissa := seconds & (1<<mantissaBits - 1)
+	// Count the thresholds that the mantissa reaches, without branches: each subtraction wraps
+	// around, which sets the top bit, if the mantissa is at least that threshold.
+	quarter := (quarter1-1-mantissa)>>63 + (quarter2-1-mantissa)>>63 + (quarter3-1-mantissa)>>63
 	return min(max(1+octave*perOctave+int(quarter), 0), Buckets-1)
 }
 
-// UpperBound returns the longest duration in a bucket. The last bucket has none, so UpperBound
-// returns that of the previous one.
+// UpperBound returns the inclusive upper bound of a bucket. For the last bucket, which is
+// unbounded, it returns the bound of the previous one.
 func UpperBound(bucket int) time.Duration {
 	octave := firstOctave + float64(min(bucket, Buckets-2))/perOctave
 	return time.Duration(math.Exp2(octave) * float64(time.Second))
 }
 
-// Snapshot is the content of a histogram at one moment.
+// Snapshot is a copy of the bucket counts and the sum of a histogram.
 type Snapshot struct {
 	Counts [Buckets]uint64
 	Sum    time.Duration
 }
 
-// Snapshot copies the histogram into s. Durations observed during the copy may be included in part.
+// Snapshot copies the histogram into s. The copy is not atomic: a concurrent observation may be in
+// the counts but not in the sum, or the reverse.
 func (h *Histogram) Snapshot(s *Snapshot) {
 	for i := range h.buckets {
 		s.Counts[i] = h.buckets[i].Load()
@@ -97,7 +122,7 @@ func (h *Histogram) Snapshot(s *Snapshot) {
 	s.Sum = time.Duration(h.sum.Load())
 }
 
-// Count returns the number of durations.
+// Count returns the number of observations.
 func (s *Snapshot) Count() (n uint64) {
 	for _, c := range s.Counts {
 		n += c
@@ -105,17 +130,44 @@ func (s *Snapshot) Count() (n uint64) {
 	return n
 }
 
-// Since subtracts an earlier snapshot of the same histogram.
-func (s *Snapshot) Since(earlier *Snapshot) {
+// subtract removes the observations of an earlier snapshot of the same histogram.
+func (s *Snapshot) subtract(earlier *Snapshot) {
 	for i := range s.Counts {
 		s.Counts[i] -= min(earlier.Counts[i], s.Counts[i])
 	}
 	s.Sum -= earlier.Sum
 }
 
-// Quantile estimates the duration below which a fraction q of the durations lie. It returns the
-// upper bound of the bucket in which that fraction is reached, or 0 if there are no durations.
-func (s *Snapshot) Quantile(q float64) time.Duration {
+// NativeBuckets returns the non-zero counts by their native histogram index. It omits Counts[0],
+// which is the zero bucket of a native histogram.
+func (s *Snapshot) NativeBuckets() map[int]int64 {
+	buckets := make(map[int]int64)
+	for i, n := range s.Counts {
+		if i > 0 && n > 0 {
+			buckets[i+firstOctave*perOctave] = int64(n)
+		}
+	}
+	return buckets
+}
+
+// ClassicBuckets yields the upper bound in seconds and the cumulative count of each bucket of a
+// classic Prometheus histogram, except +Inf. The bounds are powers of two.
+func (s *Snapshot) ClassicBuckets() iter.Seq2[float64, uint64] {
+	return func(yield func(float64, uint64) bool) {
+		var sum uint64
+		for i, n := range s.Counts {
+			sum += n
+			octave := firstOctave + i/perOctave
+			if i%perOctave == 0 && octave >= firstClassic && octave <= lastClassic && !yield(math.Exp2(float64(octave)), sum) {
+				return
+			}
+		}
+	}
+}
+
+// quantile returns the upper bound of the bucket that contains the q-quantile, or 0 if the snapshot
+// is empty.
+func (s *Snapshot) quantile(q float64) time.Duration {
 	n := s.Count()
 	if n == 0 {
 		return 0

@@ -2,7 +2,7 @@ package metrics
 
 import "strconv"
 
-// ByStatus counts responses by their HTTP status. Status 0 stands for those without a known one.
+// ByStatus counts responses by HTTP status code. Index 0 counts missing and out-of-range codes.
 type ByStatus [600]Counter
 
 // Add counts a response.
@@ -13,7 +13,8 @@ func (b *ByStatus) Add(status int) {
 	b[status].Add(1)
 }
 
-// Counters adds the counts that are not zero to the current family, whose label is the status.
+// Counters adds the non-zero counts of b to the current family, whose only label must be the
+// status code.
 func (s *Sink) Counters(b *ByStatus) {
 	for status := range b {
 		if n := b[status].Load(); n > 0 {

@@ -3,6 +3,7 @@ package overview
 import (
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 )
 
@@ -32,10 +33,10 @@ type (
 	}
 	// Member is one member.
 	Member struct {
-		node.MemberInfo
+		admin.MemberInfo
 		Answered bool            `json:"answered"`
 		Why      string          `json:"why,omitempty"` // what it waits for, if it is not ready
-		App      *node.AppStatus `json:"app,omitempty"` // nil: it has none, or did not answer
+		App      *admin.AppStatus `json:"app,omitempty"` // nil: it has none, or did not answer
 		Calls    float64         `json:"calls_s"`       // that it serves in a second, without the mesh's own
 		Running  int             `json:"running"`       // calls of peers and clients that it is serving now
 	}
@@ -74,11 +75,11 @@ type (
 	Event struct {
 		ID        string            `json:"id"`
 		At        time.Time         `json:"at"`
-		Kind      string            `json:"kind"` // joined, or one of node.Event
+		Kind      string            `json:"kind"` // joined, or one of admin.Event
 		Member    string            `json:"member,omitempty"`
 		Count     int               `json:"count,omitempty"`     // calls taken over, or partitions merged
 		Conflicts int               `json:"conflicts,omitempty"` // keys that had changed in both merged copies
-		Change    *node.TableChange `json:"change,omitempty"`    // what moved
+		Change    *admin.TableChange `json:"change,omitempty"`    // what moved
 		By        string            `json:"by,omitempty"`        // the first node that noticed it
 		Seen      int               `json:"seen"`                // nodes that noticed it
 		// Version grows in a series of looks with each event that is new or has changed.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -41,7 +42,7 @@ type Survey struct {
 
 // past is what a member has said before.
 type past struct {
-	replies []*node.ActivityReply // of one process, at most span; the last one last
+	replies []*admin.ActivityReply // of one process, at most span; the last one last
 	seq     uint64                // of the last event that it has told
 }
 
@@ -54,7 +55,7 @@ func (p past) of(boot string) past {
 }
 
 // with returns the past with one more reply.
-func (p past) with(r *node.ActivityReply) past {
+func (p past) with(r *admin.ActivityReply) past {
 	next := past{append(p.replies[max(len(p.replies)-span+1, 0):len(p.replies):len(p.replies)], r), p.seq}
 	if n := len(r.Events); n > 0 {
 		next.seq = r.Events[n-1].Seq
@@ -79,7 +80,7 @@ func (s *Survey) Look(ctx context.Context) (*Mesh, error) {
 	if s.cfg.Node != "" {
 		home = rpc.Peer(s.cfg.Node)
 	}
-	known, err := node.Members.Call(ctx, s.cfg.Caller, &node.MembersRequest{}, s.options(home)...)
+	known, err := admin.Members.Call(ctx, s.cfg.Caller, &admin.MembersRequest{}, s.options(home)...)
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +101,7 @@ func (s *Survey) options(to rpc.CallOption) []rpc.CallOption {
 
 // answer is what a member has said. It has either a reply or an error.
 type answer struct {
-	reply *node.ActivityReply
+	reply *admin.ActivityReply
 	err   error
 }
 
@@ -112,8 +113,8 @@ func (s *Survey) ask(ctx context.Context, m *Mesh) []answer {
 		askers.Go(func() {
 			for i := range next {
 				a, name := &answers[i], m.Members[i].Name
-				req := node.ActivityRequest{After: s.past[name].of(m.Members[i].Boot).seq}
-				a.reply, a.err = node.Activity.Call(ctx, s.cfg.Caller, &req, s.options(rpc.Peer(name))...)
+				req := admin.ActivityRequest{After: s.past[name].of(m.Members[i].Boot).seq}
+				a.reply, a.err = admin.Activity.Call(ctx, s.cfg.Caller, &req, s.options(rpc.Peer(name))...)
 				if a.err == nil && !sane(a.reply, name) {
 					a.reply, a.err = nil, rpc.Errorf(rpc.Internal, "its answer makes no sense")
 				}
@@ -132,11 +133,11 @@ func (s *Survey) ask(ctx context.Context, m *Mesh) []answer {
 
 // sane reports whether a reply can be added to others and be written as JSON. It comes from a
 // program that may be of another version, or broken.
-func sane(r *node.ActivityReply, name string) bool {
+func sane(r *admin.ActivityReply, name string) bool {
 	year := func(at time.Time) bool { return at.Year() >= 1970 && at.Year() < 10_000 }
 	return r.Node == name && r.AgeSeconds >= 0 && r.AgeSeconds < math.MaxUint32 && // so neither is NaN
-		!slices.ContainsFunc(r.Events, func(e node.Event) bool {
-			return !year(e.At) || (e.Kind == node.EventMoved) != (e.Change != nil) || e.Change != nil && !year(e.Change.At)
+		!slices.ContainsFunc(r.Events, func(e admin.Event) bool {
+			return !year(e.At) || (e.Kind == admin.EventMoved) != (e.Change != nil) || e.Change != nil && !year(e.Change.At)
 		})
 }
 
@@ -144,7 +145,7 @@ func sane(r *node.ActivityReply, name string) bool {
 func (s *Survey) add(m *Mesh, answers []answer) {
 	var sum sum
 	next := make(map[string]past, len(answers))
-	var first *node.ActivityReply
+	var first *admin.ActivityReply
 	for i, a := range answers {
 		member := &m.Members[i]
 		switch {

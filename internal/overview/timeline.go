@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 )
 
@@ -39,7 +40,7 @@ type seen struct {
 func newTimeline() timeline { return timeline{latest: map[string]*seen{}} }
 
 // add adds the events of a reply.
-func (t *timeline) add(r *node.ActivityReply) {
+func (t *timeline) add(r *admin.ActivityReply) {
 	for _, e := range r.Events {
 		subject, alone := subjectOf(r, &e)
 		s := t.latest[subject]
@@ -67,9 +68,9 @@ func (t *timeline) add(r *node.ActivityReply) {
 
 // subjectOf returns what an event is about. Events of several nodes about the same are one. alone
 // means that only this node can tell of it.
-func subjectOf(r *node.ActivityReply, e *node.Event) (subject string, alone bool) {
+func subjectOf(r *admin.ActivityReply, e *admin.Event) (subject string, alone bool) {
 	switch {
-	case e.Kind == node.EventTakeover || e.Kind == node.EventMerged:
+	case e.Kind == admin.EventTakeover || e.Kind == admin.EventMerged:
 		return fmt.Sprintf("%s/%s/%s/%d", e.Kind, r.Node, r.Boot, e.ID), true
 	case e.Change != nil && e.Change.Services == nil:
 		return strings.Join([]string{e.Kind, e.Change.Old, e.Change.New}, "/"), false

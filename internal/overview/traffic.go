@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -51,7 +52,7 @@ func (s *sum) services() []Service {
 // ends counts calls at both ends.
 type ends struct{ served, made tally }
 
-func (e *ends) add(now, before *node.MethodActivity, seconds float64) {
+func (e *ends) add(now, before *admin.MethodActivity, seconds float64) {
 	e.served.add(&now.Served, &before.Served, seconds)
 	e.made.add(&now.Made, &before.Made, seconds)
 }
@@ -59,13 +60,13 @@ func (e *ends) add(now, before *node.MethodActivity, seconds float64) {
 func (e *ends) traffic() Traffic { return Traffic{Served: e.served.rates(), Made: e.made.rates()} }
 
 // add adds what a member did between two replies. It returns the calls that it served in a second.
-func (s *sum) add(now, before *node.ActivityReply) (served float64) {
+func (s *sum) add(now, before *admin.ActivityReply) (served float64) {
 	seconds := now.AgeSeconds - before.AgeSeconds
 	if seconds < 1e-6 { // a rate must not be infinite
 		return 0
 	}
 	s.proxy.add(&now.Proxy, &before.Proxy, seconds)
-	earlier := make(map[string]*node.MethodActivity, len(before.Methods))
+	earlier := make(map[string]*admin.MethodActivity, len(before.Methods))
 	for i := range before.Methods {
 		earlier[before.Methods[i].Method] = &before.Methods[i]
 	}
@@ -76,7 +77,7 @@ func (s *sum) add(now, before *node.ActivityReply) (served float64) {
 		m := &now.Methods[i]
 		was := earlier[m.Method]
 		if was == nil {
-			was = &node.MethodActivity{}
+			was = &admin.MethodActivity{}
 		}
 		e := s.methods[m.Method]
 		if e == nil && len(s.methods) >= maxMethods {
@@ -127,7 +128,7 @@ type tally struct {
 	took   map[time.Duration]uint64 // by the upper bound of the bucket
 }
 
-func (t *tally) add(now, before *node.CallCounts, seconds float64) {
+func (t *tally) add(now, before *admin.CallCounts, seconds float64) {
 	t.calls += float64(now.Calls-min(before.Calls, now.Calls)) / seconds
 	for code, n := range now.Failed {
 		if n -= min(before.Failed[code], n); n > 0 {

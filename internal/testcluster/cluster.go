@@ -15,6 +15,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/transport"
@@ -40,7 +41,6 @@ type Host struct {
 	Seeds         []string // the nodes that are running and not frozen
 	Network       transport.Network
 	Logger        zerolog.Logger
-	Seed          uint64 // differs for each process; 0 on loopback
 }
 
 // Cluster is a set of nodes of type N, with configurations of type C. Each name is a machine with
@@ -100,7 +100,7 @@ func (c *Cluster[C, N]) Config(name string) C {
 	if c.sim != nil {
 		c.mu.Lock()
 		c.processes++
-		h.Seed = c.processes
+		h.Network = simhook.Network{Network: h.Network, Seed: c.processes}
 		c.mu.Unlock()
 	}
 	return c.config(h)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -16,7 +17,7 @@ func start(t *testing.T, names ...string) *testcluster.Cluster[node.Config, *nod
 	c := testcluster.New(t, node.New, func(h testcluster.Host) node.Config {
 		return node.Config{
 			Name: h.Name, Cluster: h.Cluster, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network,
-			Logger: h.Logger, Sim: node.Simulation{Seed: h.Seed}, Profile: membership.Local,
+			Logger: h.Logger, Profile: membership.Local,
 		}
 	})
 	for _, name := range names {
@@ -29,7 +30,7 @@ func start(t *testing.T, names ...string) *testcluster.Cluster[node.Config, *nod
 func echo(from *node.Node, to string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 200*time.Millisecond)
 	defer cancel()
-	_, err := node.Echo.Call(ctx, from, nil, rpc.Peer(to))
+	_, err := admin.Echo.Call(ctx, from, nil, rpc.Peer(to))
 	return err
 }
 

@@ -4,7 +4,7 @@
 //		c := testcluster.New(t, node.New, func(h testcluster.Host) node.Config {
 //			return node.Config{
 //				Name: h.Name, Cluster: h.Cluster, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network,
-//				Logger: h.Logger, Sim: node.Simulation{Seed: h.Seed}, Profile: membership.Local,
+//				Logger: h.Logger, Profile: membership.Local,
 //			}
 //		})
 //		c.Setup = func(n *node.Node) { hello.Handle(n, serve) }

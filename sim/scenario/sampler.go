@@ -113,7 +113,7 @@ func (s *sampler) look(now time.Time) look {
 		}
 		l.live++
 		s.run.book.sample(i, n)
-		s.run.calmed.note(n.DampedUntil())
+		s.run.calmed.note(n.Internal().DampedUntil())
 		members := n.Members().Members
 		l.seen = append(l.seen, len(members))
 		if m.Paused() || s.run.truth.stopped(i, 0, now) {

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 )
 
@@ -53,7 +54,7 @@ type chaos struct {
 	loaders []*loader
 
 	enter func(name string) []string              // command prefix that runs a process elsewhere; nil runs it here
-	ask   func(*process) (*node.PingReply, error) // pings a member; nil uses process.ping
+	ask   func(*process) (*admin.PingReply, error) // pings a member; nil uses process.ping
 }
 
 // loader is one client process.

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -23,18 +25,18 @@ func TestEntityClients(t *testing.T) {
 	c := startCluster(t, 1)
 	home := c.members[0]
 	before := home.resident(t)
-	clients := make([]*node.Client, count)
+	clients := make([]*client.Client, count)
 	var wg sync.WaitGroup
 	for w := range 8 {
 		wg.Go(func() {
 			for i := w; i < count; i += 8 {
-				cl, err := node.Dial(t.Context(), home.addr, node.ClientConfig{})
+				cl, err := client.Dial(t.Context(), home.addr, client.Config{})
 				if err != nil {
 					t.Error(err)
 					return
 				}
 				clients[i] = cl
-				if _, err := node.Echo.Call(t.Context(), cl, &node.EchoRequest{}, rpc.Key("x")); err != nil {
+				if _, err := admin.Echo.Call(t.Context(), cl, &admin.EchoRequest{}, rpc.Key("x")); err != nil {
 					t.Error(err)
 					return
 				}

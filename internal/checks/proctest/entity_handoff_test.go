@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -26,7 +28,7 @@ type handoffCluster struct {
 	cluster
 	addrs []string // one for each member, and one for a member that joins later
 	args  []string
-	first *node.Client
+	first *client.Client
 }
 
 // startHandoffCluster makes the test parallel, starts the members and sets all counters.
@@ -90,7 +92,7 @@ func (c *handoffCluster) wantCounters(when string) {
 func (c *handoffCluster) awaitOwners(want int) {
 	c.t.Helper()
 	eventually(c.t, 30*time.Second, func() bool {
-		reply, err := node.Ping.Call(c.t.Context(), c.first, &node.PingRequest{})
+		reply, err := admin.Ping.Call(c.t.Context(), c.first, &admin.PingRequest{})
 		return err == nil && reply.Owners == want
 	}, func() string { return fmt.Sprintf("the first member does not have %d owners", want) })
 }

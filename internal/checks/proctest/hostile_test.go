@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node"
 )
 
@@ -18,7 +20,7 @@ import (
 func TestHostile(t *testing.T) {
 	c := startCluster(t, 2)
 	cl := c.client(c.members[0])
-	load := startLoad(t, []*node.Client{cl}, once)
+	load := startLoad(t, []*client.Client{cl}, once)
 	before := counters(t, cl)
 	huge := binary.BigEndian.AppendUint32([]byte("mesh"), 1<<31)
 	for what, attack := range map[string]struct {
@@ -68,9 +70,9 @@ func isTimeout(err error) bool {
 	return ok && ne.Timeout()
 }
 
-func counters(t *testing.T, cl *node.Client) map[string]uint64 {
+func counters(t *testing.T, cl *client.Client) map[string]uint64 {
 	t.Helper()
-	reply, err := node.Statistics.Call(context.Background(), cl, &node.StatisticsRequest{})
+	reply, err := admin.Stats.Call(context.Background(), cl, &admin.StatsRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}

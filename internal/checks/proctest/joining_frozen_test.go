@@ -13,6 +13,8 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -37,11 +39,11 @@ func (c *cluster) backlogAt(p *process) (pile func() (served func() int64)) {
 		}
 	}
 	table, _ := router.New(nil, router.Params{})
-	body, _ := rpc.Encode(nil, &node.EchoRequest{Data: "piled up"})
-	forward, _ := rpc.Encode(nil, &node.ForwardRequest{Method: node.Echo.Name(), Body: body, Keyed: true, Key: key})
+	body, _ := rpc.Encode(nil, &admin.EchoRequest{Data: "piled up"})
+	forward, _ := rpc.Encode(nil, &forward.Request{Method: admin.Echo.Name(), Body: body, Keyed: true, Key: key})
 	requests := []mesh.Request{
-		{Method: node.Echo.Name(), Body: body, Meta: mesh.Meta{Partition: int64(table.Partition(key)), Key: []byte(key)}},
-		{Method: node.Forward.Name(), Body: forward, Meta: mesh.Meta{Partition: mesh.NoPartition}},
+		{Method: admin.Echo.Name(), Body: body, Meta: mesh.Meta{Partition: int64(table.Partition(key)), Key: []byte(key)}},
+		{Method: forward.Method.Name(), Body: forward, Meta: mesh.Meta{Partition: mesh.NoPartition}},
 	}
 	ep, err := mesh.NewEndpoint(mesh.Config{})
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 )
 
@@ -62,9 +63,9 @@ func (l *joinLab) ask(p *process, reply any, args ...string) error {
 	return json.Unmarshal(out, reply)
 }
 
-func (l *joinLab) ping(p *process) (*node.PingReply, error) {
+func (l *joinLab) ping(p *process) (*admin.PingReply, error) {
 	var said struct {
-		Reply node.PingReply `json:"reply"`
+		Reply admin.PingReply `json:"reply"`
 	}
 	err := l.ask(p, &said, "call", "mesh.Ping", "--any", "--timeout", "2s")
 	return &said.Reply, err
@@ -85,7 +86,7 @@ func (l *joinLab) agree(within time.Duration, members ...*process) time.Duration
 
 // disagreement returns what keeps the members from sharing one table that contains all of them, or
 // "" if they do.
-func disagreement(ping func(*process) (*node.PingReply, error), members []*process) string {
+func disagreement(ping func(*process) (*admin.PingReply, error), members []*process) string {
 	var said []string
 	tables := map[string]bool{}
 	for _, p := range members {

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -32,10 +34,10 @@ func TestLife(t *testing.T) {
 
 // crash kills a member. Another member must serve each of its keys within the detection time, and
 // never a wrong one.
-func (c *cluster) crash(victim *process, cl *node.Client, keys []string, before map[string]string) {
+func (c *cluster) crash(victim *process, cl *client.Client, keys []string, before map[string]string) {
 	t := c.t
 	bound := membership.Local.DetectionTime(5)
-	load := startLoad(t, []*node.Client{cl, c.client(c.members[1])}, node.Echo)
+	load := startLoad(t, []*client.Client{cl, c.client(c.members[1])}, admin.Echo)
 	victim.kill()
 	c.drop(victim)
 	began := time.Now()
@@ -85,7 +87,7 @@ func (c *cluster) crash(victim *process, cl *node.Client, keys []string, before 
 }
 
 // restart restarts the killed member with the same name. It must get back exactly the keys it had.
-func (c *cluster) restart(victim *process, cl *node.Client, keys []string, before map[string]string) {
+func (c *cluster) restart(victim *process, cl *client.Client, keys []string, before map[string]string) {
 	t := c.t
 	again := start(t, victim.name, victim.addr, "--join", c.members[0].addr)
 	c.members = append(c.members, again)
@@ -99,7 +101,7 @@ func (c *cluster) restart(victim *process, cl *node.Client, keys []string, befor
 }
 
 // join adds a sixth member. Keys may move only to this member.
-func (c *cluster) join(cl *node.Client, keys []string, before map[string]string) {
+func (c *cluster) join(cl *client.Client, keys []string, before map[string]string) {
 	t := c.t
 	c.add("node-6", freeAddrs(t, 1)[0])
 	took := c.agree(6, 10*time.Second)
@@ -121,12 +123,12 @@ func (c *cluster) join(cl *node.Client, keys []string, before map[string]string)
 }
 
 // leave makes a member leave while non-idempotent calls run through two others. None may fail.
-func (c *cluster) leave(cl *node.Client) {
+func (c *cluster) leave(cl *client.Client) {
 	t := c.t
 	leaver := c.members[2]
 	size := len(c.members)
 	second := c.client(c.members[1])
-	load := startLoad(t, []*node.Client{cl, second}, once)
+	load := startLoad(t, []*client.Client{cl, second}, once)
 	if err := leaver.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
@@ -145,8 +147,8 @@ func (c *cluster) leave(cl *node.Client) {
 	t.Logf("graceful leave: %d calls of a non-idempotent method, %d failed", calls, failed)
 }
 
-func (c *cluster) stateOf(cl *node.Client, name string) string {
-	reply, err := node.Members.Call(context.Background(), cl, &node.MembersRequest{})
+func (c *cluster) stateOf(cl *client.Client, name string) string {
+	reply, err := admin.Members.Call(context.Background(), cl, &admin.MembersRequest{})
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -159,7 +161,7 @@ func (c *cluster) stateOf(cl *node.Client, name string) string {
 }
 
 // once is Echo declared as non-idempotent.
-var once = rpc.NewMethod[node.EchoRequest, node.EchoReply](node.Echo.Name())
+var once = rpc.NewMethod[admin.EchoRequest, admin.EchoReply](admin.Echo.Name())
 
 // load routes keys until it is stopped.
 type load struct {
@@ -168,7 +170,7 @@ type load struct {
 	wg            sync.WaitGroup
 }
 
-func startLoad(t *testing.T, clients []*node.Client, method rpc.Method[node.EchoRequest, node.EchoReply]) *load {
+func startLoad(t *testing.T, clients []*client.Client, method rpc.Method[admin.EchoRequest, admin.EchoReply]) *load {
 	l := &load{quit: make(chan struct{})}
 	keys := keysOf(1000)
 	for i := range 16 {
@@ -181,7 +183,7 @@ func startLoad(t *testing.T, clients []*node.Client, method rpc.Method[node.Echo
 				default:
 				}
 				key := keys[n*7%len(keys)]
-				_, err := method.Call(context.Background(), cl, &node.EchoRequest{}, rpc.Key(key))
+				_, err := method.Call(context.Background(), cl, &admin.EchoRequest{}, rpc.Key(key))
 				l.calls.Add(1)
 				if err != nil && l.failed.Add(1) <= 5 {
 					t.Errorf("key %s: %v", key, err)

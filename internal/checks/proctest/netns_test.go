@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 )
 
@@ -143,9 +144,9 @@ func (is *island) daemonSays(p *process, reply any, args ...string) error {
 }
 
 // ping asks a member for its state.
-func (is *island) ping(p *process) (*node.PingReply, error) {
+func (is *island) ping(p *process) (*admin.PingReply, error) {
 	var said struct {
-		Reply node.PingReply `json:"reply"`
+		Reply admin.PingReply `json:"reply"`
 	}
 	err := is.daemonSays(p, &said, "call", "mesh.Ping", "--any", "--timeout", "2s")
 	return &said.Reply, err

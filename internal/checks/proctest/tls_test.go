@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -129,7 +131,7 @@ func (c *cluster) refuseStrangers(p *process) {
 	t := c.t
 	cl := c.client(p)
 	before := counters(t, cl)
-	_, err := node.Dial(context.Background(), p.addr, node.ClientConfig{})
+	_, err := client.Dial(context.Background(), p.addr, client.Config{})
 	if !errors.Is(err, transport.ErrTLSRequired) {
 		t.Errorf("a plain client gets %v", err)
 	}
@@ -152,7 +154,7 @@ func (c *cluster) refuseStrangers(p *process) {
 // must stay open.
 func (c *cluster) rotate() {
 	t, p := c.t, c.pki
-	clients := []*node.Client{c.client(c.members[0]), c.client(c.members[1])}
+	clients := []*client.Client{c.client(c.members[0]), c.client(c.members[1])}
 	load := startLoad(t, clients, once)
 	reissue := func(ca string) {
 		for _, m := range c.members {
@@ -194,13 +196,13 @@ func (c *cluster) rotate() {
 func (c *cluster) reloads(p *process) uint64 {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
-	cl, err := node.Dial(ctx, p.addr, node.ClientConfig{TLS: p.tls})
+	cl, err := client.Dial(ctx, p.addr, client.Config{TLS: p.tls})
 	if err != nil {
 		c.t.Errorf("%s: %v", p.name, err)
 		return 0
 	}
 	defer cl.Close()
-	reply, err := node.Statistics.Call(ctx, cl, &node.StatisticsRequest{})
+	reply, err := admin.Stats.Call(ctx, cl, &admin.StatsRequest{})
 	if err != nil {
 		c.t.Errorf("%s: %v", p.name, err)
 		return 0

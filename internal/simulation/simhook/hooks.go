@@ -1,8 +1,11 @@
 package simhook
 
 import (
+	"time"
+
 	"github.com/meshnode/meshnode/internal/simulation/faultinject"
 	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/transport"
 )
 
 // Hooks are passed to a node by the simulator. A nil *Hooks changes nothing.
@@ -58,4 +61,24 @@ func (h *Hooks) Diff(old, next *router.Table) (router.Moves, error) {
 		return next.Diff(old)
 	}
 	return h.Tables.Diff(old, next)
+}
+
+// Network is the transport.Network of a simulated node. It carries the simulator's settings to the
+// node, so that they need no place in the public node.Config.
+type Network struct {
+	transport.Network
+	Seed  uint64 // of all randomness in the node; 0: the current time
+	Hooks *Hooks // may be nil
+}
+
+// Unwrap returns the settings that network carries, if any, and the network without them.
+func Unwrap(network transport.Network) (Network, transport.Network) {
+	sim, ok := network.(Network)
+	if ok {
+		network = sim.Network
+	}
+	if sim.Seed == 0 {
+		sim.Seed = uint64(time.Now().UnixNano())
+	}
+	return sim, network
 }

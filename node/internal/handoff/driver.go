@@ -39,7 +39,7 @@ type Cluster struct {
 	Successor bool
 }
 
-// Config configures a Driver. All fields but Rate are required.
+// Config configures a Driver. All fields but Rate and Takeovers are required.
 type Config struct {
 	Service    string
 	Self       Process
@@ -47,7 +47,8 @@ type Config struct {
 	State      State
 	// InterruptAfter is how long a closing partition waits before it calls State.Interrupt.
 	InterruptAfter time.Duration
-	Rate           int // limit of the bytes sent per second; 0: none
+	Rate           int  // limit of the bytes sent per second; 0: none
+	Takeovers      bool // fallback owners may serve the service's keys without their state
 
 	Cluster func() Cluster // returns the latest; must not block
 	Mesh    interface {
@@ -126,8 +127,8 @@ func New(ctx context.Context, cfg Config) *Driver {
 	return d
 }
 
-// Service returns the name of the service.
-func (d *Driver) Service() string { return d.cfg.Service }
+// Takeovers returns Config.Takeovers.
+func (d *Driver) Takeovers() bool { return d.cfg.Takeovers }
 
 // Gate returns the gate that the service's keyed calls must pass.
 func (d *Driver) Gate() *Gate { return d.gate }

@@ -22,9 +22,8 @@ type arrival struct {
 	results chan<- Result // of the latest batch that carried it; has room for the answer
 }
 
-// Register serves Push and Confirm for the process self. find returns the driver of a service, or
-// nil. A node without a driver holds nothing.
-func Register(r rpc.Registrar, self Process, find func(service string) *Driver) {
+// Register serves Push and Confirm for the process self. A service without a driver holds nothing.
+func (set *Set) Register(r rpc.Registrar, self Process) {
 	checkReceiver := func(h *Header) error {
 		if h.To != self {
 			return rpc.Errorf(rpc.FailedPrecondition, "node %s is not the process that the message is for", self.Name)
@@ -35,7 +34,7 @@ func Register(r rpc.Registrar, self Process, find func(service string) *Driver) 
 		if err := checkReceiver(&req.Header); err != nil {
 			return nil, err
 		}
-		if d := find(req.Header.Service); d != nil {
+		if d := set.Of(rpc.ServiceID(req.Header.Service)); d != nil {
 			return d.serveConfirm(ctx, req)
 		}
 		return &ConfirmReply{Digest: req.Digest, Clock: 1}, nil
@@ -51,7 +50,7 @@ func Register(r rpc.Registrar, self Process, find func(service string) *Driver) 
 		if err := checkReceiver(&req.Header); err != nil {
 			return err
 		}
-		if d := find(req.Header.Service); d != nil {
+		if d := set.Of(rpc.ServiceID(req.Header.Service)); d != nil {
 			return d.servePush(ctx, s, req)
 		}
 		return s.Send(&PushReply{NoHandoff: true})

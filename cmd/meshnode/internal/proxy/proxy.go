@@ -89,7 +89,7 @@ func New(cfg Config) *Proxy {
 }
 
 // table returns the current owners of the keys.
-func (p *Proxy) table() *router.Table { return p.cfg.Node.TableOfID(p.service) }
+func (p *Proxy) table() *router.Table { return p.cfg.Node.Internal().TableOf(p.service) }
 
 // stopping reports whether the node has begun to stop.
 func (p *Proxy) stopping() bool {

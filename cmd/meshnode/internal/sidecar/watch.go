@@ -13,6 +13,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -57,7 +58,7 @@ type monitor struct {
 	child *Child // nil: the node did not start the app
 	log   zerolog.Logger
 
-	status   node.AppStatus
+	status   admin.AppStatus
 	failures int       // consecutive failed checks
 	warnAt   time.Time // of the next warning, if the app is unhealthy then
 }
@@ -93,14 +94,14 @@ func (m *monitor) run(ctx context.Context) {
 
 // check returns the app's current status. A healthy app may fail a few probes, but is unhealthy as
 // soon as its process exits.
-func (m *monitor) check(ctx context.Context) node.AppStatus {
+func (m *monitor) check(ctx context.Context) admin.AppStatus {
 	before := m.child.snapshot()
 	err := m.probe(ctx)
 	process := m.child.snapshot()
 	if m.failures++; err == nil {
 		m.failures = 0
 	}
-	status := node.AppStatus{Restarts: process.exits}
+	status := admin.AppStatus{Restarts: process.exits}
 	recent := process.exits > 0 && time.Since(process.started) < stableAfter
 	switch {
 	case !process.running || !before.running || before.exits != process.exits:
@@ -117,7 +118,7 @@ func (m *monitor) check(ctx context.Context) node.AppStatus {
 	return status
 }
 
-func (m *monitor) report(status node.AppStatus) {
+func (m *monitor) report(status admin.AppStatus) {
 	changed := status.Healthy != m.status.Healthy
 	if changed && m.app != nil {
 		m.app.set(m.node, status.Healthy)
@@ -140,7 +141,7 @@ func (m *monitor) probe(ctx context.Context) error {
 	switch {
 	case m.app != nil:
 		return m.app.probe(ctx)
-	case len(m.node.AppServices()) == 0:
+	case len(m.node.Internal().AppServices()) == 0:
 		return errors.New("the app serves nothing over MessagePack-RPC (an HTTP app needs --serve or --proxy)")
 	}
 	return nil

@@ -1,0 +1,107 @@
+package admin
+
+import (
+	"time"
+
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Activity returns what a node does: the calls that it serves and makes, and what it has noticed
+// lately. Whoever asks again learns what has happened in between.
+var Activity = rpc.NewMethod[ActivityRequest, ActivityReply]("mesh.Activity", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+
+type (
+	// ActivityRequest says which events the caller knows.
+	ActivityRequest struct {
+		After uint64 `json:"after,omitempty"` // the Seq of the last one; 0: none
+	}
+	// ActivityReply is what a node does. Its counters count from the start of the node's process.
+	ActivityReply struct {
+		Node          string           `json:"node"`
+		Boot          string           `json:"boot"` // boot id of its process, 16 hex digits
+		Cluster       string           `json:"cluster"`
+		Ready         bool             `json:"ready"`
+		Why           string           `json:"why,omitempty"` // what it waits for, if not ready
+		Fingerprint   string           `json:"fingerprint"`   // of its table, 16 hex digits
+		MembersDigest string           `json:"members_digest"`
+		Partitions    uint32           `json:"partitions"`
+		AgeSeconds    float64          `json:"age_s"`              // since the start, to compare two replies
+		Serving       int              `json:"serving"`            // calls of peers and clients that it is serving now
+		Services      []string         `json:"services,omitempty"` // with handlers, by name
+		Methods       []MethodActivity `json:"methods"`            // by name; "other" is all beyond the first 200
+		Events        []Event          `json:"events"`             // the oldest first
+		App           *AppStatus       `json:"app,omitempty"`      // nil: the node has no app
+		// Proxy counts the responses of the node's HTTP proxy. Failed has those that no app gave.
+		Proxy CallCounts `json:"proxy"`
+	}
+	// MethodActivity counts the calls of one method.
+	MethodActivity struct {
+		Method string     `json:"method"`
+		Served CallCounts `json:"served"` // by handlers of the node
+		Made   CallCounts `json:"made"`   // by the node, each once, however many attempts it took
+	}
+	// CallCounts counts calls by how they ended and how long they took.
+	CallCounts struct {
+		Calls  uint64            `json:"calls"`
+		Failed map[string]uint64 `json:"failed,omitempty"` // by code
+		// Took has the calls that were timed: all that were made, and those served by handlers that
+		// are not inline.
+		Took []TimeCount `json:"took,omitempty"`
+	}
+	// TimeCount says how many calls took less than Below, and no less than the Below before it.
+	TimeCount struct {
+		Below time.Duration `json:"below_ns"`
+		Calls uint64        `json:"calls"`
+	}
+)
+
+// AppStatus is the health of an app that runs in its own process and serves through this node.
+//
+// Invariant: Reason is empty exactly when Healthy is set.
+type AppStatus struct {
+	Healthy  bool   `json:"healthy"`
+	Reason   string `json:"reason,omitempty"` // such as "the app exited with status 1"
+	Restarts uint64 `json:"restarts"`         // how often the app exited and had to be restarted
+}
+
+// TableChange is one change of a node's table.
+type TableChange struct {
+	At       time.Time `json:"at"`
+	Old      string    `json:"old"` // fingerprints, 16 hex digits
+	New      string    `json:"new"`
+	Owners   int       `json:"owners"`             // members in the new table
+	Services []string  `json:"services,omitempty"` // whose table it is, as far as the node knows their names; empty: of all
+	Joined   []string  `json:"joined,omitempty"`   // members that only the new table has
+	Left     []string  `json:"left,omitempty"`     // gone from the new table, but not crashed
+	Crashed  []string  `json:"crashed,omitempty"`  // members that ended without announcing it
+	Changed  []string  `json:"changed,omitempty"`  // members with another weight or zone
+	Moved    int       `json:"moved"`              // partitions that changed their owner
+	Required int       `json:"required"`           // those that had to: to or from members that came or went
+	Gained   int       `json:"gained"`             // by the node
+	Lost     int       `json:"lost"`               // by the node
+}
+
+// The kinds of events.
+const (
+	EventSuspected = "suspected" // a member did not answer; it may yet do so
+	EventCrashed   = "crashed"   // a member was found dead
+	EventLeft      = "left"      // a member has left gracefully
+	EventReturned  = "returned"  // a member that was found dead is back, and was never restarted
+	EventMoved     = "moved"     // partitions have new owners
+	EventTakeover  = "takeover"  // the node served calls in the place of an owner that is gone
+	EventMerged    = "merged"    // the node merged a member's copies of partitions into its own
+)
+
+// Event is something that a node has noticed.
+type Event struct {
+	ID  uint64 `json:"id"`  // counts the events of the node's process, from 1
+	Seq uint64 `json:"seq"` // grows with every event, and when the Count of one grows
+	// At is when it happened, by the node's clock. Of a takeover or merge, it is the first.
+	At        time.Time    `json:"at"`
+	Kind      string       `json:"kind"`                // one of those above
+	Member    string       `json:"member,omitempty"`    // that the event is about
+	Boot      string       `json:"boot,omitempty"`      // boot id of its process, 16 hex digits; empty: unknown
+	Count     int          `json:"count,omitempty"`     // calls that were taken over, or partitions that were merged
+	Conflicts int          `json:"conflicts,omitempty"` // keys that had changed in both merged copies
+	Change    *TableChange `json:"change,omitempty"`    // what moved
+}

@@ -1,0 +1,143 @@
+package admin
+
+import (
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// These are the methods that every node serves. The daemon's commands use them.
+var (
+	// Ping asks a node for its state. The goroutine that reads the connection answers it, so a live
+	// process answers even when it is busy.
+	Ping = rpc.NewMethod[PingRequest, PingReply]("mesh.Ping", rpc.Idempotent(), rpc.Inline(), rpc.Requires(rpc.RoleRead))
+	// Echo returns the data that it gets, and the name of the node that answered. Requests need not
+	// be an EchoRequest: any value is returned whole.
+	Echo = rpc.NewMethod[EchoRequest, EchoReply]("mesh.Echo", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+	// Members lists the members that a node knows, including dead ones.
+	Members = rpc.NewMethod[MembersRequest, MembersReply]("mesh.Members", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+	// Owner returns the owners of keys by a node's table.
+	Owner = rpc.NewMethod[OwnerRequest, OwnerReply]("mesh.Owner", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+	// Methods lists the methods that a node serves.
+	Methods = rpc.NewMethod[MethodsRequest, MethodsReply]("mesh.Methods", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+	// Leave makes a node leave gracefully. It answers before the node leaves.
+	Leave = rpc.NewMethod[LeaveRequest, LeaveReply]("mesh.Leave", rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
+	// Stats returns a node's counters.
+	Stats = rpc.NewMethod[StatsRequest, StatsReply]("mesh.Stats", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+)
+
+type (
+	// PingRequest is empty.
+	PingRequest struct{}
+	// PingReply is the state of a node.
+	PingReply struct {
+		Node        string `json:"node"`
+		Boot        string `json:"boot"` // boot id of its process, 16 hex digits
+		Cluster     string `json:"cluster"`
+		Ready       bool   `json:"ready"`
+		Why         string `json:"why,omitempty"` // what it waits for, if not ready
+		Members     int    `json:"members"`       // live ones
+		Owners      int    `json:"owners"`        // members in its table
+		Fingerprint string `json:"fingerprint"`   // of its table, 16 hex digits
+		// MembersDigest is the digest of the node's snapshot of live members, 16 hex digits. Nodes
+		// that are ready and have the same digest and the same fingerprint route to the same
+		// processes. The fingerprint alone does not distinguish a restarted member from its former
+		// process.
+		MembersDigest string `json:"members_digest"`
+		// App is nil if the node has no app. Ready does not depend on it; see Node.Readiness.
+		App *AppStatus `json:"app,omitempty"`
+	}
+	// EchoRequest carries any value.
+	EchoRequest struct {
+		Data any `json:"data"`
+	}
+	// EchoReply returns it.
+	EchoReply struct {
+		Node string `json:"node"`
+		Data any    `json:"data"`
+		// Failover reports whether the node answered in place of the key's owner. See rpc.Info.
+		Failover bool `json:"failover,omitempty"`
+	}
+	// MembersRequest asks for the members.
+	MembersRequest struct {
+		// Check makes the asked node probe the live members first, 256 at most, as it does before
+		// calls go past a silent one. Reach is then known and fresh.
+		Check bool `json:"check,omitempty"`
+	}
+	// MembersReply lists members, sorted by name.
+	MembersReply struct {
+		Members []MemberInfo `json:"members"`
+	}
+	// MemberInfo is one member as the asked node knows it.
+	MemberInfo struct {
+		Name  string `json:"name"`
+		Addr  string `json:"addr"`
+		State string `json:"state"` // alive, suspect, dead or left
+		// Serving is the state that the member announces: joining, serving, draining, standby or
+		// observer. It is empty if the member is dead or has left. A member that announces serving
+		// but is not proven gets no calls, and Serving is then the same as Identity.
+		Serving     string  `json:"serving"`
+		Zone        string  `json:"zone"`
+		Weight      float64 `json:"weight"`
+		Share       float64 `json:"share"` // fraction of all partitions, 0 to 1
+		Incarnation uint32  `json:"incarnation"`
+		Boot        string  `json:"boot"`  // boot id of its process, 16 hex digits
+		AgeSeconds  float64 `json:"age_s"` // since its process started
+		// Identity says, with TLS, whether the member has proved its identity to the asked node:
+		// proven, pending, refused or expired (its certificate is no longer valid). Only proven
+		// members own keys. For the asked node itself it is empty or expired.
+		Identity string `json:"identity,omitempty"`
+		// Doubt is the reason why the member is not proven.
+		Doubt string `json:"doubt,omitempty"`
+		// Reach says how the asked node can reach the member: "ok", "tcp only" (its UDP packets do
+		// not arrive, so gossip is slow), "udp only" (its calls do not arrive, so others relay
+		// them) or "none". It is empty if that is unknown, for members that are not live, and for
+		// the node itself.
+		Reach string `json:"reach,omitempty"`
+		// AppUnhealthy reports whether the member is live and has an unhealthy app. The member's
+		// PingReply has the reason.
+		AppUnhealthy bool `json:"app_unhealthy,omitempty"`
+	}
+	// OwnerRequest asks for the owners of keys.
+	OwnerRequest struct {
+		Keys    []string `json:"keys"`
+		N       int      `json:"n"`                 // owners to return for each key; 0: 3
+		Service string   `json:"service,omitempty"` // whose keys; empty: those of the mesh itself
+	}
+	// OwnerReply lists the owners in the order of the keys.
+	OwnerReply struct {
+		Owners []KeyOwner `json:"owners"`
+	}
+	// KeyOwner lists the owners of one key.
+	KeyOwner struct {
+		Key         string   `json:"key"`
+		Partition   uint32   `json:"partition"`
+		Owners      []string `json:"owners"` // primary first
+		Fingerprint string   `json:"fingerprint"`
+	}
+	// MethodsRequest is empty.
+	MethodsRequest struct{}
+	// MethodsReply lists methods by name, sorted. "cart.*" stands for all methods of a service.
+	MethodsReply struct {
+		Node    string   `json:"node"`
+		Methods []string `json:"methods"`
+	}
+	// LeaveRequest is empty.
+	LeaveRequest struct{}
+	// LeaveReply names the node that leaves.
+	LeaveReply struct {
+		Node string `json:"node"`
+	}
+	// StatsRequest is empty.
+	StatsRequest struct{}
+	// StatsReply holds every counter by name.
+	StatsReply struct {
+		Counters map[string]uint64 `json:"counters"`
+	}
+)
+
+// These constants say how a member can be reached by the node that is asked. See MemberInfo.Reach.
+const (
+	ReachOK   = "ok"
+	ReachTCP  = "tcp only"
+	ReachUDP  = "udp only"
+	ReachNone = "none"
+)

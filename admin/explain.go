@@ -1,0 +1,100 @@
+package admin
+
+import (
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// These methods explain where keys go.
+var (
+	// Explain returns how a node sees one key.
+	Explain = rpc.NewMethod[ExplainRequest, ExplainReply]("mesh.Explain", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+	// Ring returns how a node's table divides the keys, and the latest changes of the table.
+	Ring = rpc.NewMethod[RingRequest, RingReply]("mesh.Ring", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+	// Metrics returns everything that a node counts and times, in the text format of Prometheus.
+	Metrics = rpc.NewMethod[MetricsRequest, MetricsReply]("mesh.Metrics", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+)
+
+type (
+	// ExplainRequest names a key, and the service whose owners are meant. An empty Service stands
+	// for the mesh itself, whose keys belong to all members.
+	ExplainRequest struct {
+		Key     string `json:"key"`
+		Service string `json:"service,omitempty"`
+	}
+	// ExplainReply is one node's view of the key.
+	ExplainReply struct {
+		Node        string      `json:"node"`
+		Ready       bool        `json:"ready"`
+		Why         string      `json:"why,omitempty"` // what it waits for, if not ready
+		Key         string      `json:"key"`
+		Partition   uint32      `json:"partition"`
+		Owners      []OwnerInfo `json:"owners"` // the first is the owner; the others would take over in this order
+		Held        bool        `json:"held"`   // this node owns the key and does not serve it yet
+		Fingerprint string      `json:"fingerprint"`
+		// MembersDigest is the same as in PingReply. Members that are ready agree if they have the
+		// same digest and the same fingerprint.
+		MembersDigest string `json:"members_digest"`
+		Members       int    `json:"members"` // live members
+		InTable       int    `json:"in_table"`
+		Partitions    uint32 `json:"partitions"`
+		Slack         int    `json:"slack_permille"`
+		// LastChange is the latest change of the table, AgeSeconds ago. Nil: there was none.
+		LastChange *TableChange `json:"last_change,omitempty"`
+		AgeSeconds float64      `json:"age_s"`
+	}
+	// OwnerInfo is an owner as the asked node knows it.
+	OwnerInfo struct {
+		Name   string `json:"name"`
+		Zone   string `json:"zone,omitempty"`
+		Passed bool   `json:"passed,omitempty"` // calls go past it now: it could not be reached
+	}
+	// RingRequest names a service. An empty one stands for the mesh itself.
+	RingRequest struct {
+		Service string `json:"service,omitempty"`
+	}
+	// RingReply describes a node's table.
+	RingReply struct {
+		Node        string      `json:"node"`
+		Fingerprint string      `json:"fingerprint"`
+		Partitions  uint32      `json:"partitions"`
+		Slack       int         `json:"slack_permille"`
+		Spread      float64     `json:"spread"` // largest load of all: 1 is perfect balance
+		Bytes       int         `json:"bytes"`  // memory that the table takes
+		Shares      []ShareInfo `json:"shares"` // by name
+		// Changes are the latest, the last one last. There are none of a service that the asked
+		// node does not serve.
+		Changes []TableChange `json:"changes"`
+		// Waiting is the state that the asked node has yet to send or receive: that of all services
+		// if none was named.
+		Waiting []HandoffWait `json:"waiting,omitempty"`
+	}
+	// ShareInfo is the share of one member.
+	ShareInfo struct {
+		Name       string  `json:"name"`
+		Zone       string  `json:"zone"`
+		Weight     float64 `json:"weight"`
+		Partitions int     `json:"partitions"`
+		Capacity   int     `json:"capacity"`
+		Fraction   float64 `json:"fraction"` // of all partitions
+		Load       float64 `json:"load"`     // relative to the fair share
+	}
+	// MetricsRequest is empty.
+	MetricsRequest struct{}
+	// MetricsReply holds the text.
+	MetricsReply struct {
+		Text string `json:"text"`
+	}
+)
+
+// HandoffWait is a group of partitions that a node holds or owns, and does not serve yet.
+type HandoffWait struct {
+	Service    string `json:"service"`
+	Partitions int    `json:"partitions"`
+	// Reason is what they wait for: "calls" (in flight here), "send" (Node's acknowledgment),
+	// "receive" (state from Node), "confirm" (Node's confirmation that it holds no state), "import"
+	// (Handover.Import) or "owner" (any member to own them).
+	Reason string `json:"reason"`
+	Node   string `json:"node,omitempty"`
+	Error  string `json:"error,omitempty"` // the latest failure
+	Text   string `json:"text"`            // all of this as a phrase
+}

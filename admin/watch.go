@@ -1,0 +1,36 @@
+package admin
+
+import (
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Watch tells a client which members there are, and what they serve: all of them first, and then
+// each change. From that, a client computes the same tables as the members.
+var Watch = rpc.NewStream[WatchRequest, WatchEvent]("mesh.Watch", rpc.Requires(rpc.RoleRead))
+
+type (
+	// WatchRequest is empty. A watch ends when its caller closes the stream.
+	WatchRequest struct{}
+	// WatchEvent is a change of the members. If the reader is slow, one event has several changes.
+	// If it takes nothing for Limits.Transport.StallTimeout, the stream ends as Unavailable.
+	WatchEvent struct {
+		Node       string        `json:"node"` // who tells
+		All        bool          `json:"all,omitempty"`
+		Partitions uint32        `json:"partitions"`
+		Slack      int           `json:"slack_permille"`
+		Changed    []WatchMember `json:"changed,omitempty"` // or new; with All: every member
+		Gone       []string      `json:"gone,omitempty"`
+		// Fingerprint is that of the table of the mesh itself after the change, 16 hex digits.
+		Fingerprint string `json:"fingerprint"`
+	}
+	// WatchMember is a live member.
+	WatchMember struct {
+		Name     string  `json:"name"`
+		Addr     string  `json:"addr"`
+		Zone     string  `json:"zone,omitempty"`
+		Weight   float64 `json:"weight"`
+		State    string  `json:"state"` // as in MemberInfo.Serving; a member that is not proven is joining
+		Boot     uint64  `json:"boot"`
+		Services []byte  `json:"services,omitempty"` // ids of services, as gossip has them
+	}
+)

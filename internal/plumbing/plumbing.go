@@ -1,0 +1,35 @@
+// Package plumbing declares the parts of a node that other packages of this module use, and that
+// are not public API.
+package plumbing
+
+import (
+	"context"
+	"time"
+
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/metrics"
+	"github.com/meshnode/meshnode/internal/simulation/simhook"
+	"github.com/meshnode/meshnode/router"
+)
+
+// Node is the result of node.Node.Internal. That of a client has only Metrics.
+type Node struct {
+	Routing
+	Metrics *metrics.Registry
+	Hooks   *simhook.Hooks // nil outside the simulator
+	MaxBody int            // the limit on a request or reply, in bytes
+	// AppServices returns the services that connected MessagePack-RPC clients serve, sorted.
+	AppServices func() []string
+}
+
+// Routing is a node's knowledge of the cluster.
+type Routing interface {
+	// TableOf returns the table of the service with an rpc.ServiceID.
+	TableOf(service uint64) *router.Table
+	// History returns the latest table changes, oldest first.
+	History() []admin.TableChange
+	// HasExited reports whether a process is known to have exited. An unreachable one is not.
+	HasExited(ctx context.Context, name string, boot uint64) bool
+	// DampedUntil returns until when the node owns no keys because it has been flapping.
+	DampedUntil() time.Time
+}

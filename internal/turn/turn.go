@@ -1,0 +1,71 @@
+// Package turn lets callers in a cluster take turns at risky calls. It is best effort, and not a
+// distributed lock.
+package turn
+
+import (
+	"context"
+
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// stream is open while its caller waits for the turn and while it has the turn. The one message
+// says that the turn has come.
+var stream = rpc.NewStream[turnRequest, turnReply]("mesh.Turn", rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
+
+type (
+	turnRequest struct{}
+	turnReply   struct{}
+)
+
+// Take waits for the turn at the node that owns a key. Call done to give it back. One caller in
+// the cluster has the turn at a time. It is for calls that may end the process that serves them:
+// made in turns, no other such call is in flight when that happens. Other calls are not held up.
+//
+// ctx bounds the wait only. The turn also ends when this node does. Errors are *rpc.Error.
+func Take(ctx context.Context, n rpc.StreamCaller, key string) (done func(), err error) {
+	life, end := context.WithCancel(context.WithoutCancel(ctx))
+	waiting := context.AfterFunc(ctx, end)
+	s, err := stream.Open(life, n, rpc.Key(key), rpc.OwnerOnly())
+	if err != nil {
+		waiting()
+		end()
+		if ctx.Err() != nil { // not that life was canceled for it
+			err = ctx.Err()
+		}
+		return nil, rpc.AsError(err)
+	}
+	done = func() {
+		s.Close()
+		end()
+	}
+	if _, err = s.Recv(); err == nil && waiting() {
+		return done, nil
+	}
+	done()
+	if err == nil || ctx.Err() != nil {
+		err = ctx.Err()
+	}
+	return nil, rpc.AsError(err)
+}
+
+// Register makes a node hand out turns.
+func Register(n rpc.Registrar) {
+	taken := make(chan struct{}, 1)
+	stream.Handle(n, func(ctx context.Context, s *rpc.ServerStream[turnRequest, turnReply]) error {
+		// A gateway is the peer of its clients' streams.
+		if about, ok := rpc.InfoFrom(ctx); !ok || about.Peer == "" || about.Caller.Name != about.Peer {
+			return rpc.Errorf(rpc.PermissionDenied, "%s is for nodes", stream.Name())
+		}
+		select {
+		case taken <- struct{}{}:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		defer func() { <-taken }()
+		if err := s.Send(&turnReply{}); err != nil {
+			return err
+		}
+		_, _ = s.Recv() // returns when the caller is done or gone
+		return nil
+	})
+}

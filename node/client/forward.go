@@ -1,0 +1,93 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/forward"
+	"github.com/meshnode/meshnode/node/internal/rpcwire"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// forwarded makes the node carry the call.
+func (c *Client) forwarded(ctx context.Context, call *rpc.Call) error {
+	body, err := call.Spec.EncodeRequest(nil, call.Req, c.codec.EncodeLimit())
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithDeadline(ctx, c.due(ctx, call))
+	defer cancel()
+	served, _ := rpc.InfoFrom(ctx)
+	priority := rpcwire.PriorityOf(call, served)
+	reply, err := forward.Method.Call(ctx, c, forward.NewRequest(call, body, priority), rpc.AtPriority(priority))
+	if err != nil {
+		if !rpc.NotExecuted(err) {
+			call.MarkReached()
+		}
+		return asOf(call, err)
+	}
+	if len(reply.Answers) != 1 {
+		return rpc.Errorf(rpc.Internal, "%d answers to a call that went to one node", len(reply.Answers))
+	}
+	a := &reply.Answers[0]
+	if a.Node != "" {
+		call.AnsweredBy(a.Node)
+	}
+	if !a.NotExecuted {
+		call.MarkReached()
+	}
+	if err := a.Err(); err != nil {
+		return err
+	}
+	if call.OneWay {
+		return nil
+	}
+	if call.Reply, err = call.Spec.DecodeReply(a.Body); err != nil {
+		return rpc.Errorf(rpc.Internal, "reply of %s: %v", call.Spec.Name(), err)
+	}
+	return nil
+}
+
+// asOf turns an error of Forward into one of the call that it carried.
+func asOf(call *rpc.Call, err error) error {
+	e := rpc.AsError(err)
+	e.Message = strings.ReplaceAll(e.Message, forward.Method.Name(), call.Spec.Name())
+	return e
+}
+
+// Targets implements rpc.Caller. It asks the node.
+func (c *Client) Targets(ctx context.Context, dest rpc.Dest) ([]string, error) {
+	switch dest.Kind {
+	case rpc.ToAll:
+		return c.liveMembers(ctx)
+	case rpc.ToOwners:
+		reply, err := admin.Owner.Call(ctx, c, &admin.OwnerRequest{Keys: []string{dest.Key}, N: dest.N, Service: dest.Service})
+		if errors.Is(err, rpc.NotFound) { // nobody serves the service now
+			return nil, rpc.Errorf(rpc.Unavailable, "%s", rpc.AsError(err).Message)
+		}
+		if err != nil {
+			return nil, err
+		}
+		if len(reply.Owners) != 1 || len(reply.Owners[0].Owners) == 0 {
+			return nil, rpc.Errorf(rpc.Unavailable, "the node knows no owner of the key")
+		}
+		return reply.Owners[0].Owners, nil
+	}
+	return nil, rpc.Errorf(rpc.InvalidArgument, "rpc.%s is not a destination of many", dest.Kind)
+}
+
+func (c *Client) liveMembers(ctx context.Context) ([]string, error) {
+	reply, err := admin.Members.Call(ctx, c, &admin.MembersRequest{})
+	if err != nil {
+		return nil, err
+	}
+	var names []string
+	for _, m := range reply.Members {
+		if m.State == "alive" || m.State == "suspect" {
+			names = append(names, m.Name)
+		}
+	}
+	return names, nil
+}

@@ -1,0 +1,77 @@
+package client
+
+import (
+	"time"
+
+	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/metrics"
+	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/node/internal/caller"
+	"github.com/meshnode/meshnode/node/internal/guard"
+	"github.com/meshnode/meshnode/node/internal/routing"
+	"github.com/meshnode/meshnode/node/internal/rpcwire"
+	"github.com/meshnode/meshnode/node/internal/stats"
+
+	"context"
+	"io"
+
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// outsideName stands for a client in messages. No member can have it, because it has a space.
+const outsideName = "a client"
+
+// watch applies what the home says of the members until the stream ends. It returns nil if the home
+// leaves.
+func (c *Client) watch(ctx context.Context) error {
+	s, err := admin.Watch.Open(ctx, dispatch.OwnCalls{Caller: c})
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	for {
+		e, err := s.Recv()
+		if err == io.EOF {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if err := c.router.Apply(e); err != nil {
+			return err
+		}
+	}
+}
+
+// init creates the router, the caller and the endpoint. A client has no port and no gossip.
+func (c *Client) init(cfg Config) (err error) {
+	counters, seed, log := stats.New(), uint64(time.Now().UnixNano()), cfg.Logger.With().Str("node", outsideName).Logger()
+	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.router, err = routing.New(c.ctx, routing.Config{
+		Name: outsideName, Weight: 1, ProbeTimeout: outsidePatience, TLS: cfg.TLS, External: true, Seed: seed, Log: log, Stats: counters,
+	})
+	if err != nil {
+		return err
+	}
+	c.codec = new(rpcwire.Codec)
+	c.caller = caller.New(c.ctx, c.router, caller.Config{
+		Name: outsideName, Calls: rpc.CallPolicy{Timeout: cfg.Timeout}, ProbeTimeout: outsidePatience,
+		Interceptors: cfg.Interceptors, Next: c.carry, Codec: c.codec, Stats: counters, Seed: seed, Log: log,
+		Guard: &guard.Guard{Node: outsideName, Log: repeats.Bound(log, 100), Stats: counters},
+	})
+	c.router.Endpoint, err = mesh.NewEndpoint(mesh.Config{
+		Network: cfg.Network, Cluster: cfg.Cluster, TLS: (*mesh.TLS)(cfg.TLS), Limits: mesh.Limits(cfg.Limits), Logger: cfg.Logger,
+		Liveness: mesh.Liveness{After: outsidePatience, Yield: c.caller.MayYield},
+	})
+	if err != nil {
+		return err
+	}
+	c.codec.Limit = c.router.Endpoint.Limits().MaxBody
+	c.metrics = metrics.NewRegistry(func(s *metrics.Sink) {
+		counters.Methods.Collect(s)
+		c.router.CollectAttempts(s)
+	}, nil, log)
+	return nil
+}

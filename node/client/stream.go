@@ -1,0 +1,76 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/node/internal/rpcwire"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// openBy opens a stream on the connection that there is, or a new one.
+func (c *Client) openBy(ctx context.Context, req *mesh.Request) (*mesh.Conn, *mesh.Stream, *mesh.Reply, error) {
+	due := time.Now().Add(req.Accept)
+	if !req.Deadline.IsZero() && req.Deadline.Before(due) {
+		due = req.Deadline
+	}
+	conn, err := c.connect(ctx, due)
+	if err != nil {
+		return nil, nil, nil, err
+	}
+	s, refused, err := conn.Open(ctx, req)
+	return conn, s, refused, err
+}
+
+// Open implements rpc.StreamCaller.
+func (c *Client) Open(ctx context.Context, call *rpc.Call) error { return c.Invoke(ctx, call) }
+
+func (c *Client) open(ctx context.Context, call *rpc.Call) error {
+	if err := checkOwn(call); err != nil {
+		return err
+	}
+	if call.Dest.Kind != rpc.ToAny {
+		return c.openDirect(ctx, call)
+	}
+	due, _, _ := rpcwire.DeadlineOf(ctx, call, 0, c.router.Started)
+	req := mesh.Request{Method: call.Spec.Name(), Deadline: due, Accept: c.timeout, Meta: ownMeta(ctx, call)}
+	conn, s, refused, err := c.openBy(ctx, &req)
+	if c.retired(ctx, conn, err) {
+		conn, s, refused, err = c.openBy(ctx, &req)
+	}
+	if err != nil {
+		return failedAt(ctx, call, err)
+	}
+	call.AnsweredBy(conn.Peer().Name)
+	if refused != nil {
+		defer refused.Release()
+		if !refused.Meta.Refused {
+			call.MarkReached()
+		}
+		return rpcwire.ErrorOf(refused)
+	}
+	call.MarkReached()
+	call.Stream = rpcwire.RemoteStream(s, call.Spec)
+	return nil
+}
+
+// openDirect opens a stream to a key or a peer. The home carries no streams, so the client waits
+// until it knows the members.
+func (c *Client) openDirect(ctx context.Context, call *rpc.Call) error {
+	if c.homeOnly {
+		return rpc.Errorf(rpc.InvalidArgument, "%s: a client with HomeOnly streams with the node that it is connected to, not by rpc.%s", call.Spec.Name(), call.Dest.Kind)
+	}
+	if err := c.awaitMembers(ctx, c.timeout); err != nil {
+		if refused := context.Cause(c.watching); refused != nil {
+			return rpc.Errorf(rpc.CodeOf(refused), "%s: a client needs %s for streams by rpc.%s: %v", call.Spec.Name(), admin.Watch.Name(), call.Dest.Kind, refused)
+		}
+		if ctx.Err() != nil {
+			return endOf(ctx, call)
+		}
+		return rpc.Errorf(rpc.DeadlineExceeded, "no answer to %s within the deadline", call.Spec.Name())
+	}
+	_, err := c.caller.Direct(ctx, call)
+	return err
+}

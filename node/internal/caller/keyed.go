@@ -1,0 +1,161 @@
+package caller
+
+import (
+	"context"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/node/internal/deadline"
+	"github.com/meshnode/meshnode/node/internal/routing"
+	"github.com/meshnode/meshnode/node/internal/rpcwire"
+	"github.com/meshnode/meshnode/node/internal/server"
+	"github.com/meshnode/meshnode/node/internal/stats"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// toOne carries a call to one node: to the owner of its key, or to the node that it names. Both
+// wait and try again while the call is provably not executed.
+func (cc *clientCall) toOne(ctx context.Context) error {
+	keyed := cc.call.Dest.Kind == rpc.ToKey
+	cc.route = route{repeats: cc.route.repeats}
+	for try := 1; ; try++ {
+		v := cc.caller.router.View()
+		var o outcome
+		var owner string
+		var err error
+		if keyed {
+			o, owner, err = cc.toOwner(ctx, v)
+		} else {
+			o, err = cc.toNamed(ctx, v)
+		}
+		switch {
+		case o == done:
+			return err
+		case o == missing:
+			return cc.withServer(err)
+		case o == unsent && !keyed && try >= peerTries:
+			return rpc.Errorf(rpc.Unavailable, "%v", err)
+		}
+		cc.last = err
+		do, err := cc.next(ctx, v, o, owner, err)
+		if err != nil {
+			return err
+		}
+		if do == awaitChange && cc.caller.server == nil && (cc.lost != rpcwire.NotLost || !v.Ready) {
+			cc.beyond = true
+			return rpc.Errorf(rpc.Unavailable, "%v", cc.last)
+		}
+		if do == awaitChange {
+			if err := cc.pause(ctx, v); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// toOwner makes one attempt at an owner of the key: the one by v, the one that a peer named, or a
+// next one while those before it cannot be reached. The string is the owner that the peer named.
+func (cc *clientCall) toOwner(ctx context.Context, v *routing.View) (outcome, string, error) {
+	self, w := cc.caller.cfg.Name, &cc.route
+	cc.lost, cc.served = rpcwire.NotLost, mesh.ServedByOwner
+	if !v.Ready {
+		if err := v.CheckServed(cc.call.Spec.ServiceID()); err != nil {
+			return done, "", err
+		}
+		return unsent, "", rpc.Errorf(rpc.Unavailable, "node %s is not ready: %s", self, cc.caller.router.WhyNotReady(v))
+	}
+	table := v.Of(cc.call.Spec.ServiceID()).Table
+	partition := table.Partition(cc.call.Dest.Key)
+	owner := table.Owner(partition)
+	if owner == self {
+		key := server.Key{Keyed: true, Partition: partition}
+		again := cc.caller.server.EnterPartition(v, cc.call.Spec.ServiceID(), &key)
+		if again != nil && !cc.caller.server.EnterNested(ctx, cc.call.Spec.ServiceID(), &key) {
+			return cc.awaitPartition(ctx, v, again)
+		}
+		// This node's own table decides what it executes, whatever a peer believes.
+		f, err := cc.local(ctx, key)
+		return f, "", err
+	}
+	if key := (server.Key{Keyed: true, Partition: partition}); cc.caller.server != nil && cc.caller.server.EnterNested(ctx, cc.call.Spec.ServiceID(), &key) {
+		f, err := cc.local(ctx, key)
+		return f, "", err
+	}
+	if w.hint != "" {
+		owner = w.hint
+	}
+	p := v.Peers[owner]
+	if p == nil {
+		if err := v.CheckServed(cc.call.Spec.ServiceID()); err != nil {
+			return done, "", err
+		}
+		return unsent, "", rpc.Errorf(rpc.Unavailable, "no live node owns the key")
+	}
+	if w.past == 0 && w.hint == "" && cc.caller.router.Bypasses(p) && cc.mayFailOver(v) {
+		w.next(event{outcome: bypassed})
+	}
+	if w.past > 0 {
+		return cc.pastOwner(ctx, v, partition)
+	}
+	if w.hint == "" {
+		if f, did, err := cc.spilled(ctx, v, partition, p); did {
+			return f, "", err
+		}
+	}
+	return cc.send(ctx, attempt{
+		name: owner, peer: p, partition: int64(partition),
+		fingerprint: uint64(table.Fingerprint()), hops: w.hops, hasty: cc.mayFailOver(v),
+	})
+}
+
+// awaitPartition makes a call on this node wait until its partition is served.
+func (cc *clientCall) awaitPartition(ctx context.Context, v *routing.View, again <-chan struct{}) (outcome, string, error) {
+	if !cc.waited {
+		cc.waited = true
+		cc.caller.stats.Add(stats.HeldCalls)
+	}
+	defer cc.waitEnds(cc.waits())
+	ctx, cancel := context.WithDeadline(ctx, cc.due)
+	defer cancel()
+	if err := server.AwaitPartition(ctx, v, again); err != nil {
+		return done, "", cc.ended(ctx)
+	}
+	return unsent, "", rpc.Errorf(rpc.Unavailable, "the partition was held up")
+}
+
+// peerTries is how often a call to a named node is sent while it is provably not executed.
+const peerTries = 4
+
+// toNamed makes one attempt at the node that the call names.
+func (cc *clientCall) toNamed(ctx context.Context, v *routing.View) (outcome, error) {
+	name := cc.call.Dest.Peer
+	if name == cc.caller.cfg.Name && cc.caller.server != nil {
+		_, err := cc.local(ctx, server.Key{})
+		return done, err
+	}
+	p := v.Peers[name]
+	if p == nil {
+		p = cc.awaitSender(ctx, name)
+	}
+	if p == nil {
+		return done, rpc.Errorf(rpc.NotFound, "no live member is called %q", name)
+	}
+	o, _, err := cc.send(ctx, attempt{name: name, peer: p, partition: mesh.NoPartition})
+	return o, err
+}
+
+// awaitSender lets a handler call back a node that gossip has not announced here yet. It returns
+// the member with this name, or nil after memberWait. If name is not the sender of the call that
+// ctx belongs to, it returns nil at once.
+func (cc *clientCall) awaitSender(ctx context.Context, name string) (p *routing.Peer) {
+	if served, ok := rpc.InfoFrom(ctx); !ok || name == "" || served.Peer != name {
+		return nil
+	}
+	ctx, cancel := context.WithDeadline(ctx, deadline.Earlier(cc.due, time.Now().Add(routing.MemberWait)))
+	defer cancel()
+	_ = cc.caller.router.WaitView(ctx, func(v *routing.View) bool { // p stays nil on a timeout
+		p = v.Peers[name]
+		return p != nil
+	})
+	return p
+}

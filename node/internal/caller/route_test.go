@@ -1,0 +1,131 @@
+package caller
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/node/internal/rpcwire"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+var updateRoutes = flag.Bool("update", false, "write the decisions in testdata/route.txt anew")
+
+var (
+	outcomeNames = []string{"done", "unsent", "redirect", "missing", "ambiguous", "erred", "bypassed"}
+	lossNames    = []string{"", "no-connection", "broke", "silent"}
+	budgetNames  = []string{"", "allowed", "denied"}
+	actionNames  = []string{"finish", "give up", "send again", "await change", "ask budget"}
+)
+
+// TestRoute holds the decisions of a call against the transcripts in testdata/route.txt, which say
+// how to read and change them.
+func TestRoute(t *testing.T) {
+	const file = "testdata/route.txt"
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var r route
+	var call event
+	out := make([]string, 0, 200)
+	for i, line := range strings.Split(string(text), "\n") {
+		said, decided, _ := strings.Cut(line, "=>")
+		words := strings.Fields(said)
+		switch {
+		case len(words) == 0 || words[0] == "#":
+			out = append(out, line)
+			continue
+		case words[0] == "call":
+			r, call = route{}, event{}
+			if err := call.read(words[1:]); err != nil {
+				t.Fatalf("%s:%d: %v", file, i+1, err)
+			}
+			out = append(out, line)
+			continue
+		}
+		e := call
+		if err := e.read(words); err != nil {
+			t.Fatalf("%s:%d: %v", file, i+1, err)
+		}
+		do, why := r.next(e)
+		got := actionNames[do]
+		if do == sendAgain {
+			got = strings.TrimSpace(got + " " + r.place())
+		}
+		if why != "" {
+			got += ": " + why
+		}
+		if want := strings.TrimSpace(decided); got != want && !*updateRoutes {
+			t.Errorf("%s:%d: %s => %s, want %s", file, i+1, strings.TrimSpace(said), got, want)
+		}
+		out = append(out, fmt.Sprintf("%-52s => %s", strings.Join(words, " "), got))
+	}
+	if *updateRoutes {
+		if err := os.WriteFile(file, []byte(strings.Join(out, "\n")), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// place describes the node that the route leads to. It is empty for the owner.
+func (r *route) place() string {
+	switch {
+	case r.hint != "":
+		return "to " + r.hint
+	case r.past > 0:
+		return fmt.Sprintf("to next owner %d", r.past)
+	case r.redialed:
+		return "on a new connection"
+	}
+	return ""
+}
+
+// read sets the fields that the words name.
+func (e *event) read(words []string) (err error) {
+	for _, word := range words {
+		name, value, _ := strings.Cut(word, "=")
+		number, numberErr := strconv.Atoi(value)
+		switch name {
+		case "idempotent":
+			e.idempotent = true
+		case "nested":
+			e.nested = true
+		case "refused":
+			e.refused = true
+		case "owner":
+			e.owner = value
+		case "owners":
+			e.owners, err = number, numberErr
+		case "retries":
+			e.retries, err = number, numberErr
+		case "after":
+			e.after, err = time.ParseDuration(value)
+		case "budget":
+			e.budget = budgetAnswer(max(slices.Index(budgetNames, value), 0))
+		case "code":
+			i := slices.IndexFunc(rpc.Codes(), func(c rpc.Code) bool { return c.String() == value })
+			if i < 0 {
+				return fmt.Errorf("no code %q", value)
+			}
+			e.code = rpc.Codes()[i]
+		default:
+			if i := slices.Index(outcomeNames, word); i >= 0 {
+				e.outcome = outcome(i)
+			} else if i := slices.Index(lossNames, word); i > 0 {
+				e.lost = rpcwire.Loss(i)
+			} else {
+				return fmt.Errorf("unknown word %q", word)
+			}
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", word, err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,80 @@
+package handoff
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Set holds the drivers of a node, by rpc.ServiceID. The zero value is empty. Reads take no lock.
+type Set struct {
+	drivers atomic.Pointer[map[uint64]*Driver]
+}
+
+func (s *Set) all() map[uint64]*Driver {
+	if all := s.drivers.Load(); all != nil {
+		return *all
+	}
+	return nil
+}
+
+// Add adds a driver. Calls of Add must not overlap.
+func (s *Set) Add(d *Driver) {
+	all := map[uint64]*Driver{rpc.ServiceID(d.cfg.Service): d}
+	maps.Copy(all, s.all())
+	s.drivers.Store(&all)
+}
+
+// Of returns the driver of a service, or nil if its state does not move.
+func (s *Set) Of(service uint64) *Driver { return s.all()[service] }
+
+// Resumed calls Driver.Resumed of all drivers.
+func (s *Set) Resumed() {
+	for _, d := range s.all() {
+		d.Resumed()
+	}
+}
+
+// Drain runs Driver.Drain of all drivers concurrently, and combines their errors.
+func (s *Set) Drain(ctx context.Context) error {
+	all := s.all()
+	results := make(chan error, len(all))
+	for _, d := range all {
+		go func() { results <- d.Drain(ctx) }()
+	}
+	var left []string
+	for range all {
+		if err := <-results; err != nil {
+			left = append(left, err.Error())
+		}
+	}
+	if left == nil {
+		return nil
+	}
+	slices.Sort(left)
+	return errors.New(strings.Join(left, "; "))
+}
+
+// Waits returns what the partitions of the selected services wait for, by service.
+func (s *Set) Waits(selected func(service uint64) bool) (all []admin.HandoffWait) {
+	for id, d := range s.all() {
+		if !selected(id) {
+			continue
+		}
+		for _, w := range d.Waits() {
+			one := admin.HandoffWait{Service: d.cfg.Service, Partitions: w.Partitions, Reason: w.Reason, Node: w.Node, Text: w.String()}
+			if w.Err != nil {
+				one.Error = w.Err.Error()
+			}
+			all = append(all, one)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b admin.HandoffWait) int { return strings.Compare(a.Service, b.Service) })
+	return all
+}

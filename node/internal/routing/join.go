@@ -1,0 +1,164 @@
+package routing
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Join finds a seed, waits for the expected members, and makes the node ready.
+func (r *Router) Join(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(r.ctx, cancel)() // Stop ends it too
+	for {
+		if err := r.joinOnce(ctx); err != nil {
+			return err
+		}
+		if r.setReady() {
+			break
+		}
+	}
+	r.onDamped() // in case damping was announced meanwhile
+	v := r.view.Load()
+	r.log.Info().Int("members", len(v.Members.Members)).
+		Stringer("fingerprint", v.Table.Fingerprint()).Msg("ready")
+	return nil
+}
+
+// joinOnce does everything that must happen before a node is ready.
+func (r *Router) joinOnce(ctx context.Context) error {
+	cluster := r.cluster.Load()
+	if err := cluster.Join(ctx); err != nil {
+		return fmt.Errorf("node %s cannot join: %w", r.cfg.Name, err)
+	}
+	enough := func(v *View) bool { return len(v.Members.Members) >= r.cfg.MinMembers }
+	if err := r.WaitView(ctx, enough); err != nil {
+		return fmt.Errorf("node %s: %s: %w", r.cfg.Name, r.WhyNotReady(r.view.Load()), err)
+	}
+	// A node that announces that it serves gets calls, so it must know the other nodes that serve.
+	if err := r.waitProofs(ctx, cluster); err != nil {
+		return fmt.Errorf("node %s: %s: %w", r.cfg.Name, r.WhyNotReady(r.view.Load()), err)
+	}
+	if err := r.waitDamped(ctx, cluster); err != nil {
+		return fmt.Errorf("node %s: %s: %w", r.cfg.Name, r.WhyNotReady(r.view.Load()), err)
+	}
+	if err := r.announce(cluster); err != nil {
+		return err
+	}
+	// The members seen first may not serve yet. A table without the others would give their keys to
+	// the few.
+	complete := func(v *View) bool {
+		return r.placed(v) && (v.pending() == "" || r.prover.late.Load()) || !cluster.Joined()
+	}
+	if err := r.WaitView(ctx, complete); err != nil {
+		return fmt.Errorf("node %s: %s: %w", r.cfg.Name, r.WhyNotReady(r.view.Load()), err)
+	}
+	return nil
+}
+
+// setReady publishes a view that is ready. It returns false if the node has lost its cluster
+// meanwhile. See joinAgain.
+func (r *Router) setReady() bool {
+	r.viewMu.Lock()
+	defer r.viewMu.Unlock()
+	if !r.cluster.Load().Joined() {
+		return false
+	}
+	old := r.view.Load()
+	next := *old
+	next.Ready, next.Joined, next.Changed = r.mayServe(), true, make(chan struct{})
+	r.publishLocked(old, &next)
+	return true
+}
+
+// joinAgain returns this node to its state before it joined. It is called when this node has
+// founded a cluster, and members of the cluster that it belongs to turn up. The node owns nothing
+// until it has joined them.
+func (r *Router) joinAgain() {
+	cluster := r.cluster.Load()
+	if r.disown() {
+		r.tasks.Go(func() {
+			if err := r.Join(r.ctx); err != nil && r.ctx.Err() == nil && !r.Stopping() {
+				r.cfg.OnFailure(err)
+			}
+		})
+	}
+	err := cluster.UpdateMeta(func(m *membership.Meta) {
+		if m.State == membership.StateServing || ownsNothing(m.State) {
+			m.State = membership.StateJoining
+		}
+	})
+	if err != nil && r.ctx.Err() == nil {
+		r.log.Error().Err(err).Msg("the others cannot be told that this node joins")
+	}
+}
+
+// disown publishes a view in which this node owns nothing and is not ready. It returns false if
+// nothing changed because the node has yet to join.
+func (r *Router) disown() bool {
+	table, err := router.New(nil, r.cfg.Table)
+	if err != nil { // New has checked the parameters
+		r.log.Error().Err(err).Msg("no empty table can be made")
+		return false
+	}
+	r.viewMu.Lock()
+	defer r.viewMu.Unlock()
+	old := r.view.Load()
+	if !old.Joined {
+		return false
+	}
+	next := *old
+	next.placements = placements{Placement: &Placement{Table: table, Set: r.setOf(&next, nil)}}
+	next.Ready, next.Joined, next.Changed = false, false, make(chan struct{})
+	r.noteLocked(&next, old)
+	r.publishLocked(old, &next)
+	return true
+}
+
+// routedDialProbes is the dial timeout of awaitRouted, in multiples of Limits.ProbeTimeout. It
+// allows for a TLS handshake on a busy machine.
+const routedDialProbes = 10
+
+// AwaitRouted waits until this node's neighbors route to it. Each member batches membership changes
+// before it applies them, so this node can be ready before they know of it. Failures are ignored,
+// because gossip reaches those members later.
+func (r *Router) AwaitRouted(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, MemberWait)
+	defer cancel()
+	defer context.AfterFunc(r.ctx, cancel)()
+	dialing, stop := context.WithTimeout(ctx, routedDialProbes*max(r.cfg.ProbeTimeout, DefaultProbeTimeout(r.cfg.Profile)))
+	defer stop()
+	var all sync.WaitGroup
+	for _, m := range r.cluster.Load().Neighbors() {
+		all.Go(func() {
+			conn, err := r.Endpoint.Dial(dialing, m.Addr.String(), m.Name)
+			if err == nil {
+				defer conn.Close()
+				_, err = r.callReach(ctx, conn, &ReachRequest{Node: r.cfg.Name, Boot: r.cfg.Boot, Routed: true})
+			}
+			if err != nil {
+				r.log.Debug().Str("member", m.Name).Err(err).Msg("a member has not confirmed that it routes to this node")
+			}
+		})
+	}
+	all.Wait()
+}
+
+// awaitRoute is the receiving side of awaitRouted. It waits until the view shows that the process
+// has joined and, with TLS, has the result of its identity check.
+func (r *Router) awaitRoute(ctx context.Context, name string, boot uint64) error {
+	ctx, cancel := context.WithTimeout(ctx, MemberWait)
+	defer cancel()
+	if r.WaitView(ctx, func(v *View) bool {
+		p := v.Peers[name]
+		return p != nil && p.boot == boot && p.state != membership.StateJoining && p.proof != unproven
+	}) != nil {
+		return rpc.Errorf(rpc.Unavailable, "node %s does not route to %s yet", r.cfg.Name, name)
+	}
+	return nil
+}

@@ -1,0 +1,209 @@
+// Package routing maintains a node's view of the cluster: the members, the ownership table of each
+// service, and the connection to each peer. It joins the cluster, announces what the node serves,
+// verifies the members' identities, and probes peers that stop answering. It makes no calls for the
+// application and serves none.
+package routing
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/internal/simulation/simhook"
+	"github.com/meshnode/meshnode/internal/traffic/balance"
+	"github.com/meshnode/meshnode/internal/traffic/outlier"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/internal/inflight"
+	"github.com/meshnode/meshnode/node/internal/stats"
+	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+)
+
+// Config configures a Router. Fields without a comment are those of node.Config, with the defaults
+// filled in.
+type Config struct {
+	Name, Zone   string
+	Boot         uint64 // identifies this run of the process
+	Weight       float64
+	Observer     bool
+	MinMembers   int
+	Table        router.Params
+	Profile      membership.Profile
+	ProbeTimeout time.Duration
+	Outliers     outlier.Config
+	TLS          *transport.TLS
+	// External marks the router of a client. It is no member, and learns the members from Apply
+	// instead of Start.
+	External bool
+
+	OnResume  func()      // runs after a long pause of the process, before it serves keys again
+	OnFailure func(error) // runs if the node has to rejoin its cluster and is refused
+
+	Seed  uint64
+	Hooks *simhook.Hooks // nil outside the simulator
+	Log   zerolog.Logger
+	Stats *stats.Stats
+}
+
+// Router publishes the views of one node or client. It is safe for concurrent use.
+//
+// Invariant: view is never nil. Each view is derived from the previous one under viewMu.
+type Router struct {
+	// Endpoint opens the connections to peers. Set it before any other use of the Router. It is not
+	// in Config, because the endpoint calls back into the Router.
+	Endpoint *mesh.Endpoint
+	Started  time.Time     // the origin of Now
+	Self     *balance.Node // this node's own load
+
+	cfg          Config
+	log, repeats zerolog.Logger // repeats is rate-limited
+	stats        *stats.Stats
+	lifecycle
+	gossip
+
+	announcedMu sync.Mutex
+	announced   announcement
+	app         atomic.Pointer[admin.AppStatus] // written under announcedMu; nil: there is no app
+
+	viewMu sync.Mutex
+	views
+
+	departed departures
+	journal  journal
+	prover   prover
+	health   *outlier.Detector
+}
+
+type lifecycle struct {
+	ctx               context.Context
+	tasks             sync.WaitGroup
+	probes            *inflight.Counter
+	stopping, stopped atomic.Bool
+	paused            atomic.Bool // the process was paused, and checks that it is still a member
+}
+
+// gossip is set by Start. The other fields may be read once cluster is not nil.
+type gossip struct {
+	cluster    atomic.Pointer[membership.Cluster]
+	onSnapshot func(*membership.Snapshot)
+	hasSeeds   bool
+	knownPeers int    // how many peers of an earlier run there are
+	knownAt    string // where they are stored
+}
+
+// views is written under Router.viewMu.
+type views struct {
+	view        atomic.Pointer[View]
+	draft       atomic.Pointer[placements] // the next tables are derived from these; nil: from view
+	history     []admin.TableChange        // oldest first
+	subscribers []func(old, next *View)
+}
+
+// New returns a router with an empty view. Its background work stops when ctx is done.
+func New(ctx context.Context, cfg Config) (*Router, error) {
+	table, err := router.New(nil, cfg.Table)
+	if err != nil {
+		return nil, err
+	}
+	r := &Router{
+		Started: time.Now(), Self: balance.NewNode(cfg.Name, cfg.Zone, cfg.Weight),
+		cfg: cfg, log: cfg.Log, repeats: repeats.Bound(cfg.Log, 100), stats: cfg.Stats, health: outlier.New(cfg.Outliers),
+	}
+	r.ctx, r.probes = ctx, inflight.New()
+	r.health.OnEject(r.ejected)
+	r.view.Store(&View{
+		placements: placements{Placement: &Placement{Table: table, Set: balance.NewSet(nil, cfg.Zone)}},
+		Members:    &membership.Snapshot{}, Peers: map[string]*Peer{}, Changed: make(chan struct{}),
+	})
+	r.prover.init()
+	return r, nil
+}
+
+// Start starts gossip. It completes cfg with the router's own identity and callbacks. knownAt says
+// where cfg's known peers are stored. cfg.Events.OnChange, if set, is called until MarkStopping.
+func (r *Router) Start(cfg membership.Config, knownAt string) (*membership.Cluster, error) {
+	if r.onSnapshot = cfg.Events.OnChange; r.onSnapshot == nil {
+		r.onSnapshot = func(*membership.Snapshot) {}
+	}
+	r.hasSeeds, r.knownPeers, r.knownAt = len(cfg.Join.Seeds) > 0, len(cfg.Join.KnownPeers), knownAt
+	cfg.Name, cfg.Profile, cfg.Logger, cfg.RandSeed, cfg.Planted = r.cfg.Name, r.cfg.Profile, r.log, r.cfg.Seed, r.cfg.Hooks.Planted()
+	cfg.Meta.Boot, cfg.Meta.Zone, cfg.Meta.Weight, cfg.Meta.State = r.cfg.Boot, r.cfg.Zone, r.cfg.Weight, membership.StateJoining
+	cfg.Meta.Params = membership.TableParams{Partitions: r.cfg.Table.Partitions, SlackPermille: uint16(r.cfg.Table.SlackPermille)}
+	cfg.Identify, cfg.Reach = r.identify, r.askReach
+	cfg.Events = membership.Events{OnChange: r.onMembers, OnSuspect: r.onSuspect, OnRejoin: r.joinAgain, OnDamped: r.onDamped, OnPaused: r.onPaused}
+	if r.cfg.TLS != nil {
+		cfg.Network = (*mesh.TLS)(r.cfg.TLS).GossipNetwork(cfg.Network)
+	}
+	cluster, err := membership.New(cfg)
+	if err != nil {
+		return nil, err
+	}
+	r.cluster.Store(cluster)
+	if err := cluster.Start(); err != nil {
+		return nil, err
+	}
+	if r.cfg.TLS != nil {
+		r.tasks.Go(r.watchCertificates)
+	}
+	return cluster, nil
+}
+
+// Cluster returns the membership, or nil before Start.
+func (r *Router) Cluster() *membership.Cluster { return r.cluster.Load() }
+
+// View returns the current view.
+func (r *Router) View() *View { return r.view.Load() }
+
+// Subscribe calls notify for each later view, in order. notify must not block or change the view.
+func (r *Router) Subscribe(notify func(old, next *View)) {
+	r.viewMu.Lock()
+	defer r.viewMu.Unlock()
+	r.subscribers = append(r.subscribers, notify)
+}
+
+// TableOf returns the table of a service. It is empty if no member serves it.
+func (r *Router) TableOf(service uint64) *router.Table { return r.View().Announced(service) }
+
+// Now returns the time since Started. It is never 0.
+func (r *Router) Now() time.Duration { return time.Since(r.Started) + 1 }
+
+// Identity returns this node's identity as a caller.
+func (r *Router) Identity() rpc.Identity {
+	return rpc.Identity{Name: r.cfg.Name, Member: true, Verified: r.cfg.TLS != nil, Role: rpc.RoleAdmin}
+}
+
+// DampedUntil returns until when the node owns no keys because it has been flapping.
+func (r *Router) DampedUntil() time.Time {
+	if cluster := r.cluster.Load(); cluster != nil {
+		return cluster.DampedUntil()
+	}
+	return time.Time{}
+}
+
+// MarkStopping makes the node report that it is not ready. It still routes.
+func (r *Router) MarkStopping() { r.stopping.Store(true) }
+
+// Stopping reports whether MarkStopping was called.
+func (r *Router) Stopping() bool { return r.stopping.Load() }
+
+// Wait waits for the router's goroutines. Cancel its context and stop its Cluster first.
+func (r *Router) Wait() {
+	<-r.probes.Close()
+	r.tasks.Wait()
+	r.stopped.Store(true)
+}
+
+// DefaultProbeTimeout allows for a round trip or two on a busy network.
+func DefaultProbeTimeout(p membership.Profile) time.Duration {
+	if p == membership.WAN {
+		return 500 * time.Millisecond
+	}
+	return 50 * time.Millisecond
+}

@@ -1,0 +1,96 @@
+package routing
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/router"
+)
+
+// Apply updates the view of an External router from a member's event. The error means that the
+// event is wrong, or one before it was, so all members have to be told again.
+func (r *Router) Apply(e *admin.WatchEvent) error {
+	r.viewMu.Lock()
+	defer r.viewMu.Unlock()
+	old := *r.view.Load()
+	params := router.Params{Partitions: e.Partitions, SlackPermille: e.Slack}
+	if !old.Joined || old.Table.Params() != params {
+		table, err := router.New(nil, params)
+		if err != nil {
+			return err
+		}
+		old.placements = placements{Placement: &Placement{Table: table}}
+		r.fillSets(&old)
+	}
+	members := map[string]membership.Member{}
+	if !e.All {
+		for _, m := range old.Members.Members {
+			members[m.Name] = m
+		}
+	}
+	for _, name := range e.Gone {
+		delete(members, name)
+	}
+	for _, m := range e.Changed {
+		addr, err := netip.ParseAddrPort(m.Addr)
+		state, known := membership.StateOf(m.State)
+		services := membership.Services(m.Services)
+		if err != nil || !known || m.Name == "" || !services.Valid() || !(m.Weight >= router.MinWeight && m.Weight <= router.MaxWeight) {
+			return fmt.Errorf("node: member %s tells nonsense about member %.128q", e.Node, m.Name)
+		}
+		members[m.Name] = membership.Member{Name: m.Name, Addr: addr, Zone: m.Zone, Weight: m.Weight, State: state, Boot: m.Boot, Services: services}
+	}
+	s := &membership.Snapshot{Members: make([]membership.Member, 0, len(members))}
+	for _, m := range members {
+		s.Members = append(s.Members, m)
+	}
+	slices.SortFunc(s.Members, func(a, b membership.Member) int { return strings.Compare(a.Name, b.Name) })
+	before := r.view.Load()
+	r.departed.note(before.Members, s)
+	old.Joined = true
+	r.replaceLocked(&old, s, r.peersOf(s, before))
+	now := r.view.Load().Table.Fingerprint().String()
+	if e.All || now == e.Fingerprint { // who has told of all members can tell no more
+		return nil
+	}
+	return fmt.Errorf("node: member %s has the table %s; what it tells makes %s", e.Node, e.Fingerprint, now)
+}
+
+// Changes returns what has changed from one view to the next. If old is nil, that is everything.
+func (r *Router) Changes(old, v *View) *admin.WatchEvent {
+	e := &admin.WatchEvent{
+		Node: r.cfg.Name, All: old == nil, Partitions: v.Table.Params().Partitions, Slack: v.Table.Params().SlackPermille,
+		Fingerprint: v.Table.Fingerprint().String(),
+	}
+	var before []membership.Member
+	if old != nil {
+		before = r.membersFor(old)
+	}
+	DiffMembers(before, r.membersFor(v), func(was, now *membership.Member) {
+		if now == nil {
+			e.Gone = append(e.Gone, was.Name)
+			return
+		}
+		e.Changed = append(e.Changed, admin.WatchMember{
+			Name: now.Name, Addr: now.Addr.String(), Zone: now.Zone, Weight: now.Weight, State: now.State.String(),
+			Boot: now.Boot, Services: []byte(now.Services),
+		})
+	})
+	return e
+}
+
+// membersFor returns the members of v as clients need them.
+func (r *Router) membersFor(v *View) []membership.Member {
+	list := make([]membership.Member, len(v.Members.Members))
+	for i, m := range v.Members.Members {
+		if m.State == membership.StateServing && !r.isProven(v, m.Name) {
+			m.State = membership.StateJoining
+		}
+		list[i] = membership.Member{Name: m.Name, Addr: m.Addr, Zone: m.Zone, Weight: m.Weight, State: m.State, Boot: m.Boot, Services: m.Services}
+	}
+	return list
+}

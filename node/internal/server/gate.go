@@ -1,0 +1,82 @@
+package server
+
+import (
+	"context"
+
+	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/node/internal/deadline"
+	"github.com/meshnode/meshnode/node/internal/handoff"
+	"github.com/meshnode/meshnode/node/internal/routing"
+	"github.com/meshnode/meshnode/node/internal/stats"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// EnterPartition admits a keyed call to a partition that this node owns in v. If the partition is
+// not open, it returns a channel that is closed when it opens.
+func (s *Server) EnterPartition(v *routing.View, service uint64, key *Key) (opened <-chan struct{}) {
+	if h := s.cfg.Handoffs.Of(service); h != nil {
+		key.permit, opened = h.Gate().Enter(key.Partition)
+	}
+	if opened != nil && s.cfg.Hooks.Planted().ServeForeign && v.Of(service).Table.Owner(key.Partition) != s.cfg.Name {
+		return nil // a planted bug that the simulator must detect
+	}
+	return opened
+}
+
+// EnterNested admits a local call to a closing partition, if it is made by a handler whose own
+// partition is closing too. Their handoffs could otherwise wait for each other. Other handlers
+// follow the key, or they could keep its partition from ever draining.
+func (s *Server) EnterNested(ctx context.Context, service uint64, key *Key) bool {
+	h := s.cfg.Handoffs.Of(service)
+	if h == nil || h.Gate().IsSealed(key.Partition) {
+		return false
+	}
+	served, ok := rpc.InfoFrom(ctx)
+	if !ok || !served.Keyed || served.Failover {
+		return false
+	}
+	if own := s.cfg.Handoffs.Of(rpc.ServiceID(rpc.ServiceOf(served.Method))); own == nil || own.Gate().IsOpen(served.Partition) {
+		return false
+	}
+	key.permit, ok = h.Gate().EnterNested(key.Partition)
+	return ok
+}
+
+// MayTakeOver reports whether this node may serve calls of a service for an unreachable owner.
+func (s *Server) MayTakeOver(service uint64) bool {
+	h := s.cfg.Handoffs.Of(service)
+	return h == nil || h.Takeovers()
+}
+
+// AwaitPartition waits until a partition opens or v is replaced. It fails when ctx is done.
+func AwaitPartition(ctx context.Context, v *routing.View, opened <-chan struct{}) error {
+	select {
+	case <-opened:
+	case <-v.Changed:
+	case <-ctx.Done():
+	}
+	return ctx.Err() // several of these may have happened
+}
+
+// awaitServing is awaitPartition for a call from a peer. It returns false if it has answered the
+// call instead, because its deadline is near or its handler is inline.
+func (s *Server) awaitServing(in *mesh.Incoming, v *routing.View, opened <-chan struct{}) bool {
+	if in.Inline() {
+		s.stats.Add(stats.NotOwnerSent)
+		_ = in.Reply(uint64(rpc.NotOwner), s.refusal(v, "node %s has just gained partition %d and is not ready to serve it", s.cfg.Name, in.Meta.Partition), nil)
+		return false
+	}
+	ctx, cancel := deadline.Shorten(in.Context(), 10) // so that the caller learns that it was not executed
+	defer cancel()
+	if err := AwaitPartition(ctx, v, opened); err != nil {
+		_ = in.Reply(uint64(rpc.CodeOf(err)), s.refusal(v, "node %s was not ready to serve partition %d in time", s.cfg.Name, in.Meta.Partition), nil)
+		return false
+	}
+	return true
+}
+
+// Release returns the permit that EnterPartition or EnterNested has put into k, if it is still there.
+func (k *Key) Release() {
+	k.permit.Release()
+	k.permit = handoff.Permit{}
+}

@@ -1,0 +1,110 @@
+package server
+
+import (
+	"context"
+
+	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/traffic/admission"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// queuedCall is the context of a call whose handler has mailboxes, if the call is one-way or has an
+// admission ticket. It implements execution.Queued.
+//
+// Invariant: the call counts for admission unless it waits in a mailbox. Otherwise the backlog of
+// one key would use up the limit of its whole service.
+type queuedCall struct {
+	*mesh.CallContext
+	server   *Server
+	place    *mesh.Place
+	ticket   ticket
+	paused   *admission.Class // the ticket's class while the call waits
+	executed bool
+}
+
+// trackQueued lets the handler report the progress of its call. The ticket moves into the context.
+func (s *Server) trackQueued(ctx *servedContext, place *mesh.Place, t *ticket) {
+	if place.Held() || t.class != nil {
+		ctx.Context, *t = &queuedCall{CallContext: &ctx.call, server: s, place: place, ticket: *t}, ticket{}
+	}
+}
+
+// Value implements context.Context.
+func (q *queuedCall) Value(key any) any {
+	if key == (execution.QueuedKey{}) {
+		return q
+	}
+	return nil
+}
+
+// Waiting implements execution.Queued.
+func (q *queuedCall) Waiting() {
+	if class := q.ticket.class; class != nil {
+		class.Release(q.server.router.Now(), 0, admission.Ignored)
+		q.paused, q.ticket = class, ticket{}
+	}
+	q.place.Release()
+}
+
+// Running implements execution.Queued.
+func (q *queuedCall) Running() {
+	if class := q.paused; class != nil {
+		class.Resume()
+		q.paused, q.ticket = nil, ticket{class, q.server.router.Now()}
+	}
+	q.place.Release()
+}
+
+// Executing implements execution.Queued.
+func (q *queuedCall) Executing() { q.executed = true }
+
+// release returns the admission ticket and the place of a call that has completed or failed.
+func (s *Server) release(ctx *servedContext, t ticket, e *rpc.Error) {
+	if q, ok := ctx.Context.(*queuedCall); ok {
+		t = q.ticket
+		defer q.place.Release()
+	}
+	s.giveBack(ctx, t, e)
+}
+
+// failedOneWay reports a one-way call as dropped if it failed before the app's handler ran.
+func (s *Server) failedOneWay(ctx *servedContext, decoded bool, e *rpc.Error) {
+	dropped := !decoded || ctx.Info.Refused() || ctx.Runs.Abandoned()
+	if q, ok := ctx.Context.(*queuedCall); ok {
+		dropped = !q.executed
+	}
+	if dropped {
+		s.router.Endpoint.DropOneWay(ctx.Info.Method, e.Message)
+	}
+}
+
+// Ordered implements mesh.Orderer.
+func (s *Server) Ordered(in *mesh.Incoming) bool {
+	h := s.handlerOf(in)
+	return h != nil && h.Mailbox
+}
+
+// awaitPlace makes a local call wait for this node's earlier one-way calls to its key. The sender
+// itself waits, so a loop of Sends cannot pile up goroutines. ok is false if the wait is aborted.
+func (s *Server) awaitPlace(ctx context.Context, req *LocalRequest, h *handler) (_ *mesh.Place, ok bool) {
+	call := req.Call
+	if !h.Mailbox || !s.localOrder.Needed(call.OneWay) {
+		return nil, true
+	}
+	if q, ok := ctx.Value(execution.QueuedKey{}).(*queuedCall); ok && q.place.Held() && !call.OneWay {
+		return nil, true // a server interceptor makes the call, and may hold the place to wait for
+	}
+	place := s.localOrder.Join(call.Spec.Service(), call.Dest.Key, call.OneWay)
+	if place.Ready() {
+		return place, true
+	}
+	bounded, cancel := context.WithDeadline(ctx, req.Deadline)
+	defer cancel()
+	defer context.AfterFunc(s.ctx, cancel)()
+	if place.Wait(bounded) == nil {
+		return place, true
+	}
+	place.Release()
+	return nil, false
+}

@@ -1,0 +1,34 @@
+package stats
+
+import (
+	"github.com/meshnode/meshnode/internal/metrics"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// The roles of a node in a call, as labels.
+const (
+	roleClient = "client"
+	roleServer = "server"
+)
+
+// Collect adds the calls that this node has made and served.
+func (ms *Methods) Collect(s *metrics.Sink) {
+	all := ms.sorted()
+	const calls, callsHelp = "meshnode_calls_total", "Calls by method and code: with the role client those that this node made, each once, however many attempts it took, and with the role server those that its handlers served. A rise of codes other than OK means failures."
+	s.Family(calls, callsHelp, "role", "method", "code", "destination")
+	for _, m := range all {
+		m.eachMade(func(kind rpc.DestKind, code string, count uint64) {
+			s.Counter(count, roleClient, m.name, code, kind.String())
+		})
+	}
+	s.Family(calls, callsHelp, "role", "method", "code")
+	for _, m := range all {
+		m.Served.Each(func(code string, count uint64) { s.Counter(count, roleServer, m.name, code) })
+	}
+	s.Family("meshnode_call_duration_seconds", "How long calls took, by method: with the role client from beginning to end with all attempts, and with the role server in the handler, unless it is an inline one. A rise of both means slow handlers, and of the first alone slow peers, retries or a slow network.", "role", "method")
+	for _, m := range all {
+		for role, h := range map[string]*metrics.Histogram{roleClient: &m.Took, roleServer: &m.Running} {
+			s.Histogram(h, role, m.name)
+		}
+	}
+}

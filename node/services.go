@@ -1,0 +1,90 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/codec/mprpc"
+	"github.com/meshnode/meshnode/node/internal/routing"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Register serves a method. It implements rpc.Registrar; use rpc.Method.Handle instead. Handlers may
+// be added at any time. It fails if the method has a handler, or there are too many services.
+func (n *Node) Register(h *rpc.Handler) error { return n.server.Register(h) }
+
+// HandleService serves every method of a service that has no handler of its own. It is for gateways
+// to apps whose methods are not known in advance. It fails if the name is invalid, or the service
+// has such a function already.
+func (n *Node) HandleService(service string, fn ServiceFunc) error {
+	return n.server.HandleService(service, fn)
+}
+
+// SetServing says whether the application can serve. Use it when the process is well but its
+// database, for example, is not. While the application cannot serve, the node owns no keys and gets
+// no calls to rpc.Any. It still routes its own calls, and calls that name it still reach it. The
+// news spreads by gossip, and calls that arrive until then are served. SetServing may be called
+// before Start.
+func (n *Node) SetServing(can bool) error {
+	return n.router.SetServing(can)
+}
+
+// SetServiceServing is SetServing for one service. A service is what precedes the last dot of a
+// method's name: "greeter" for "greeter.Hello", and "example.orders.v1.Orders" for
+// "example.orders.v1.Orders.Get". If this node cannot serve it, the other members that serve it own
+// its keys. If none of them can, they keep its keys, and their handlers say what is wrong. Keys of
+// other services stay. The error means that no method can have such a service.
+func (n *Node) SetServiceServing(service string, can bool) error {
+	if !routing.ValidService(service) {
+		return fmt.Errorf("node: bad service name %.128q; want what precedes the last dot of a method's name", service)
+	}
+	return n.router.SetServiceServing(service, can)
+}
+
+// SetAppStatus publishes the health of the node's app: in Readiness, the metrics, mesh.Ping and
+// mesh.Activity, and by gossip in mesh.Members of every member. It does not affect routing; use
+// SetServiceServing to move keys away from an unhealthy app. It may be called before Start.
+func (n *Node) SetAppStatus(status admin.AppStatus) { n.router.SetApp(status) }
+
+// Readiness is the result of a readiness probe: the node is Ready, and its app, if it has one, is
+// healthy. A node that fails only because of its app still routes and forwards calls.
+func (n *Node) Readiness() (ready bool, why string) {
+	ready, why = n.Ready()
+	if app := n.router.App(); ready && app != nil {
+		return app.Healthy, app.Reason
+	}
+	return ready, why
+}
+
+// ServiceFunc serves the calls of a whole service. req and the reply are encoded: see rpc.Untyped.
+// req is valid until the function returns. The context has the rpc.Info of the call.
+//
+// An error that is marked as not executed (rpc.Error.MarkNotExecuted) means that the function could
+// not hand the call on. The caller then sends it again, whatever its method, until another node
+// serves it or its time is up.
+type ServiceFunc func(ctx context.Context, method string, req []byte) (reply []byte, err error)
+
+// ServeMsgpackRPC serves MessagePack-RPC clients that connect to l, until the node ends. It is for
+// a Unix socket, whose file says who may connect. Its clients are admin and may serve methods. It
+// closes l, and returns nil when the node has ended, and otherwise the error of l.
+func (n *Node) ServeMsgpackRPC(l net.Listener) error {
+	defer l.Close()
+	defer context.AfterFunc(n.ctx, func() { _ = l.Close() })()
+	for {
+		nc, err := l.Accept()
+		switch {
+		case err == nil:
+			go n.server.Gateway.ServeConn(nc, mprpc.Client{Identity: rpc.Identity{Role: rpc.RoleAdmin}, MayServe: true})
+		case n.ctx.Err() != nil:
+			return nil
+		case errors.Is(err, net.ErrClosed):
+			return fmt.Errorf("node: socket %v: %w", l.Addr(), err)
+		default: // such as too many open files
+			time.Sleep(50 * time.Millisecond)
+		}
+	}
+}
