@@ -269,7 +269,7 @@ func TestZoneLeavesRoomForServices(t *testing.T) {
 		a := l.launch(cfg)
 		var service string
 		for i := range 69 - 1 { // and that of the lab
-			service = strings.Repeat("s", routing.maxService-2) + fmt.Sprintf("%02d", i)
+			service = strings.Repeat("s", 125) + fmt.Sprintf("%02d", i)
 			if err := a.HandleService(service, func(context.Context, string, []byte) ([]byte, error) { return nil, nil }); err != nil {
 				t.Fatal(err)
 			}

@@ -37,7 +37,7 @@ func TestBuiltinRoles(t *testing.T) {
 			want["mesh."+name] = role
 		}
 	}
-	for _, name := range n.server.handlers.names() {
+	for _, name := range n.server.Methods() {
 		got[name] = n.server.Spec(name).Role()
 	}
 	if !maps.Equal(got, want) {
@@ -214,7 +214,6 @@ func TestRolesOverMessagePackRPC(t *testing.T) {
 func TestAdminRequiresMembership(t *testing.T) {
 	bothWays(t, func(t *testing.T, l *whoLab) {
 		m := l.serveGuarded(rpc.RoleAdmin)
-		l.b.router.prover.wait = patience
 		call := func(conn *mesh.Conn, method string) rpc.Code {
 			reply, err := conn.Call(t.Context(), &mesh.Request{Method: method, Body: []byte{0x80}, Meta: rpcwire.NodeMeta()})
 			if err != nil {
@@ -246,11 +245,11 @@ func TestAdminRequiresMembership(t *testing.T) {
 			}
 			return nil
 		})
-		know(l.b, "x", &routing.Peer{boot: 7, proof: routing.proven})
+		l.b.router.InjectPeer("x", 7, true)
 		if code := await(t, "an answer", answered); code != rpc.OK {
 			t.Errorf("a member that has just joined: %v", code)
 		}
-		know(l.b, "x", nil)
+		l.b.router.InjectPeer("x", 0, false)
 		if log := l.log("a").String() + l.log("b").String(); strings.Contains(log, "admin call") {
 			t.Errorf("a member's call was logged:\n%s", log)
 		}

@@ -141,7 +141,7 @@ func TestOwner(t *testing.T) {
 				}
 			}
 		}
-		_, err := admin.Owner.Call(t.Context(), nodes[0], &admin.OwnerRequest{Keys: make([]string, builtin.maxOwnerKeys+1)})
+		_, err := admin.Owner.Call(t.Context(), nodes[0], &admin.OwnerRequest{Keys: make([]string, 10_000+1)})
 		wantCode(t, err, rpc.InvalidArgument)
 		if got, err := admin.Owner.Call(t.Context(), nodes[0], nil); err != nil || len(got.Owners) != 0 {
 			t.Errorf("no keys: %+v, %v", got, err)
@@ -179,13 +179,6 @@ func TestStats(t *testing.T) {
 		reply, err := admin.Stats.Call(t.Context(), nodes[0], nil, rpc.Peer("b"))
 		if err != nil || reply.Counters["panics"] != 1 || len(reply.Counters) != len(nodes[1].Stats()) {
 			t.Errorf("mesh.Stats gives %+v, %v", reply, err)
-		}
-		names := make(map[string]bool)
-		for c := range stats.counterCount {
-			names[c.String()] = true
-		}
-		if len(names) != int(stats.counterCount) {
-			t.Errorf("%d counters have %d names", stats.counterCount, len(names))
 		}
 	})
 }

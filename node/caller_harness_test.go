@@ -71,7 +71,6 @@ func newWhoLab(t *testing.T, secure bool) *whoLab {
 	}
 	nodes := l.cluster("a", "b", "c")
 	l.a, l.b, l.c = nodes[0], nodes[1], nodes[2]
-	l.a.router.prover.wait = time.Millisecond // before any stranger calls
 	for _, n := range nodes {
 		serve := func(ctx context.Context, req *whoRequest) (*whoReply, error) { return l.note(ctx, n, req) }
 		for _, m := range []rpc.Method[whoRequest, whoReply]{who, whoInline, whoHedged, whoSpills} {

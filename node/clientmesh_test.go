@@ -14,14 +14,19 @@ import (
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/node/internal/routing"
 )
 
-// knows waits until a client routes by itself.
+// knows waits until a client has learned the members, and routes by itself.
 func knows(t *testing.T, c *client.Client, members int) {
 	t.Helper()
 	eventually(t, "the client knows the members", func() error {
-		if c.mesh() == nil || c.core.Table().Len() != members {
-			return fmt.Errorf("%d members", c.core.Table().Len())
+		if _, err := admin.Ping.Call(t.Context(), c, &admin.PingRequest{}, rpc.Key("k")); err != nil {
+			return err
+		}
+		if known := c.Internal().TableOf(routing.MeshService()).Len(); known != members {
+			return fmt.Errorf("%d members", known)
 		}
 		return nil
 	})
@@ -84,7 +89,7 @@ func TestClientFindsAnotherHome(t *testing.T) {
 					t.Fatal(err)
 				}
 				eventually(t, "the client knows the members", func() error {
-					if c.core.Table().Len() != 3 {
+					if c.Internal().TableOf(routing.MeshService()).Len() != 3 {
 						return errors.New("not yet")
 					}
 					return nil
@@ -143,7 +148,7 @@ func TestClientReachesOnlyItsHome(t *testing.T) {
 		c := dial(t, nodes[0], client.Config{Network: outside})
 		knows(t, c, 2)
 		for _, to := range []rpc.CallOption{rpc.Key(keysOf(nodes[0], "b", 1)[0]), rpc.Peer("b")} {
-			c.indirect.Store(0)
+			time.Sleep(11 * time.Second) // the client then tries the direct route again
 			_, err := sums.Open(t.Context(), c, to)
 			if wantCode(t, err, rpc.Unavailable); !rpc.NotExecuted(err) {
 				t.Errorf("a stream: %v", err)
@@ -179,8 +184,11 @@ func TestDialSeveral(t *testing.T) {
 }
 
 // detours returns how many calls of a client were redirected, or carried by its home.
-func detours(c *client.Client, all []*tallies) int {
-	n := int(c.core.Stats()["redirects"])
+func detours(servers []*Node, all []*tallies) int {
+	n := 0
+	for _, server := range servers {
+		n += int(server.Stats()["not_owner_sent"])
+	}
 	for _, s := range all {
 		s.mu.Lock()
 		n += s.carried
@@ -226,9 +234,9 @@ func TestClientFollowsMoves(t *testing.T) {
 		}
 		// How many calls take a detour during a change depends on how fast the news is handled.
 		goStraight := func() error {
-			made, before := calls.Load(), detours(c, all)
+			made, before := calls.Load(), detours(l.Nodes(), all)
 			testkit.Eventually(t, patience, "calls go on", func() bool { return calls.Load() > made+500 })
-			if n := detours(c, all) - before; n > 5 {
+			if n := detours(l.Nodes(), all) - before; n > 5 {
 				return fmt.Errorf("%d of 500 calls took a detour", n)
 			}
 			return nil
@@ -244,7 +252,7 @@ func TestClientFollowsMoves(t *testing.T) {
 			l.nodes = l.nodes[:2]
 			eventually(t, "calls go straight after a leave", goStraight)
 		}
-		t.Logf("%d calls, %.4f of them in one hop", calls.Load(), 1-float64(detours(c, all))/float64(calls.Load()))
+		t.Logf("%d calls, %.4f of them in one hop", calls.Load(), 1-float64(detours(l.Nodes(), all))/float64(calls.Load()))
 	})
 }
 

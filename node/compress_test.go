@@ -13,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/node/internal/rpcwire"
 )
 
 // Compressed bodies arrive as they were, raw and typed, between nodes and from
@@ -28,7 +29,7 @@ func TestCompressedBodies(t *testing.T) {
 				raw.Handle(n, func(_ context.Context, req *[]byte) (*[]byte, error) { return req, nil })
 				typed.Handle(n, func(_ context.Context, req *job) (*job, error) { return req, nil })
 			}
-			for _, size := range []int{0, 1, rpcwire.minCompressed, 100_000, 1 << 20} {
+			for _, size := range []int{0, 1, 512, 100_000, 1 << 20} {
 				body := bytes.Repeat([]byte("0123456789abcdef"), size/16+1)[:size]
 				for name, from := range map[string]rpc.Caller{"node": nodes[0], "client": client} {
 					opt := rpc.Peer("b")

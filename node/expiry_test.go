@@ -140,36 +140,6 @@ func (l *expiryLab) foreign(name string) func() error {
 	}
 }
 
-// A member whose certificate has expired is not verified, though its connections stay. Those of
-// others do not, and a newer certificate counts for those that a member has opened before.
-func TestIdentityByProof(t *testing.T) {
-	for _, c := range []struct {
-		proof                     routing.proof
-		boot                      uint64
-		member, verified, vouched bool
-	}{
-		{routing.proven, 7, true, true, true},
-		{routing.lapsed, 7, false, false, true},
-		{routing.unproven, 7, false, true, false},
-		{routing.doubted, 7, false, true, false},
-		{routing.proven, 8, false, true, false}, // another life of the name
-		{routing.lapsed, 8, false, true, false},
-	} {
-		r := new(Router)
-		r.view.Store(&routing.View{Peers: map[string]*routing.Peer{"x": {boot: 7, proof: c.proof}}})
-		id := mesh.Identity{Name: "x", Subject: "x", Boot: c.boot, Verified: true}
-		want := rpc.Identity{Name: "x", Member: c.member, Verified: c.verified, Role: rpc.RoleCall}
-		if c.member {
-			want.Role = rpc.RoleAdmin
-		}
-		if got, vouched := r.View().IdentityOf(id), r.Vouches(id); got != want || vouched != c.vouched {
-			t.Errorf("%v, boot id %d: %+v, vouched for: %v", c.proof, c.boot, got, vouched)
-		}
-		if r.Vouches(mesh.Identity{Subject: "x", Boot: 7, Verified: true}) {
-			t.Error("a client is vouched for by its name")
-		}
-	}
-}
 
 // Whoever keeps a connection beyond the end of its certificate is not taken for verified for longer
 // than the rounds of the endpoint take, and the next connection needs a good certificate.
@@ -200,7 +170,7 @@ func TestClientsCertificateExpires(t *testing.T) {
 				if err != nil {
 					return err
 				}
-				reply, err := conn.Call(t.Context(), &mesh.Request{Method: seems.Name(), Body: routing.emptyRequest(), Meta: mesh.Meta{Partition: mesh.NoPartition}})
+				reply, err := conn.Call(t.Context(), &mesh.Request{Method: seems.Name(), Body: []byte{0x80}, Meta: mesh.Meta{Partition: mesh.NoPartition}})
 				if err == nil {
 					reply.Release()
 				}

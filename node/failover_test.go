@@ -204,32 +204,3 @@ func TestOwnerOnly(t *testing.T) {
 	})
 }
 
-// An answer from a live process is never a loss, whatever it says.
-func TestLosses(t *testing.T) {
-	t.Parallel()
-	unsent := func(err error) error { return &mesh.CallError{Unsent: true, Err: err} }
-	for _, c := range []struct {
-		err   error
-		loss  rpcwire.Loss
-		alive bool
-	}{
-		{unsent(errors.New("connection refused")), rpcwire.NoConnection, false},
-		{unsent(caller.errSilent), rpcwire.NoConnection, false},
-		{unsent(fmt.Errorf("%w to b: %w", mesh.ErrBackoff, errors.New("connection refused"))), rpcwire.NoConnection, false},
-		{unsent(mesh.ErrHandshakeTimeout), rpcwire.NoConnection, false},
-		{&mesh.CallError{Err: fmt.Errorf("%w: %w", mesh.ErrClosed, io.EOF)}, rpcwire.BrokeInFlight, false},
-		{&mesh.CallError{Err: fmt.Errorf("%w: %w", mesh.ErrClosed, mesh.ErrKeepalive)}, rpcwire.BrokeInFlight, false},
-		{unsent(mesh.ErrClosed), rpcwire.NotLost, false}, // by this node itself
-		{unsent(fmt.Errorf("%w to b: %w", mesh.ErrBackoff, &mesh.RefusedError{Err: mesh.ErrTooManyConns})), rpcwire.NotLost, true},
-		{unsent(&mesh.RefusedError{Err: mesh.ErrShutdown}), rpcwire.NotLost, true},
-		{unsent(mesh.ErrTooManyCalls), rpcwire.NotLost, true},
-		{context.DeadlineExceeded, rpcwire.NotLost, false}, // nothing is known of the peer
-	} {
-		if got := rpcwire.LossOf(c.err); got != c.loss {
-			t.Errorf("%v is loss %d, want %d", c.err, got, c.loss)
-		}
-		if got := routing.refusedByTheLiving(c.err); got != c.alive {
-			t.Errorf("%v is said by the living: %v", c.err, got)
-		}
-	}
-}

@@ -128,7 +128,7 @@ func TestHandlersThatDoNotReturn(t *testing.T) {
 		var ran atomic.Int64
 		both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			for _, n := range l.nodes {
-				if n.server.handlers.find(misWork.Name()) == nil {
+				if n.server.Spec(misWork.Name()) == nil {
 					handleMis(n, &ran)
 				}
 			}
@@ -148,15 +148,12 @@ func TestHandlersThatDoNotReturn(t *testing.T) {
 			}
 		})
 		for _, n := range l.nodes {
+			await(t, "the handlers to return", n.server.DrainHandlers())
 			eventually(t, "everything is given back", func() error {
-				var held []string
-				n.server.limiters.each(func(service string, limiter *admission.Limiter) {
-					if limiter.InFlight() > 0 {
-						held = append(held, service)
-					}
-				})
-				if running := n.running.Load().state.Load(); running != 0 || n.router.Endpoint.Serving() != 0 || len(held) > 0 {
-					return fmt.Errorf("%s: %d handlers, %d calls, slots of %v", n.Name(), running, n.router.Endpoint.Serving(), held)
+				var text strings.Builder
+				_ = n.WriteMetrics(&text)
+				if held := regexp.MustCompile(`meshnode_admission_inflight.* [1-9]`).FindString(text.String()); held != "" || n.router.Endpoint.Serving() != 0 {
+					return fmt.Errorf("%s: %d calls, %s", n.Name(), n.router.Endpoint.Serving(), held)
 				}
 				return nil
 			})
@@ -183,7 +180,7 @@ func TestOneWayHandlersThatDoNotReturn(t *testing.T) {
 		var ran atomic.Int64
 		both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			for _, n := range l.nodes {
-				if n.server.handlers.find(misWork.Name()) == nil {
+				if n.server.Spec(misWork.Name()) == nil {
 					handleMis(n, &ran)
 				}
 			}
@@ -204,9 +201,10 @@ func TestOneWayHandlersThatDoNotReturn(t *testing.T) {
 			}
 		})
 		for _, n := range l.nodes {
+			await(t, "the handlers to return", n.server.DrainHandlers())
 			eventually(t, "everything is given back", func() error {
-				if running := n.running.Load().state.Load(); running != 0 || n.router.Endpoint.Serving() != 0 {
-					return fmt.Errorf("%s: %d handlers, %d calls", n.Name(), running, n.router.Endpoint.Serving())
+				if n.router.Endpoint.Serving() != 0 {
+					return fmt.Errorf("%s: %d calls", n.Name(), n.router.Endpoint.Serving())
 				}
 				return nil
 			})
@@ -323,11 +321,13 @@ func TestClientInterceptorsThatDoNotReturn(t *testing.T) {
 			}
 		}
 		l.log("a").wait(t, "client interceptors panicked", "lab.Work", "guard_test.go")
-		f := dialForeign(t, a)
 		for _, how := range manners {
 			// A foreign client has no metadata; another interceptor stands for its call.
-			a.cfg.Interceptors.Client = []rpc.ClientInterceptor{func(context.Context, *rpc.Call, rpc.Invoker) error { return misbehave(how) }}
-			a.caller.invoker = dispatch.ChainClient(a.cfg.Interceptors.Client, a.caller.dispatch)
+			l.edit = func(cfg *Config) {
+				cfg.Seeds, cfg.Cluster = nil, "other"
+				cfg.Interceptors.Client = []rpc.ClientInterceptor{func(context.Context, *rpc.Call, rpc.Invoker) error { return misbehave(how) }}
+			}
+			f := dialForeign(t, l.start(fmt.Sprint("foreign-", slices.Index(manners, how))))
 			if code, _ := f.ask(work.Name(), &job{}); code != rpc.Internal.String() {
 				t.Errorf("MessagePack-RPC, %s: %v", how, code)
 			}

@@ -221,11 +221,11 @@ func TestRawImportIsToldThatItMerges(t *testing.T) {
 		l.Agree()
 		time.Sleep(2 * time.Second)
 		wantCounts(t, a, 3)
-		events := slices.DeleteFunc(c.router.journal.since(0), func(e admin.Event) bool { return e.Kind != admin.EventMerged })
+		events := slices.DeleteFunc(c.router.Events(0), func(e admin.Event) bool { return e.Kind != admin.EventMerged })
 		var shown, counted int
 		for _, n := range l.Nodes() {
 			counted += int(n.Stats()["merge_conflicts"])
-			for _, e := range n.router.journal.since(0) {
+			for _, e := range n.router.Events(0) {
 				shown += e.Conflicts
 			}
 		}
@@ -245,8 +245,8 @@ func TestResumedNodeAsksBeforeItServes(t *testing.T) {
 		l.Agree()
 		wantCounts(t, a, 1)
 		l.Freeze("b")
-		a.router.onPaused(true)
-		a.router.onPaused(false)
+		a.router.SetPaused(true)
+		a.router.SetPaused(false)
 		_, err := countUp.Call(t.Context(), a, nil, rpc.Key(keysOf(a, "a", 1)[0]), rpc.Timeout(100*time.Millisecond))
 		if !rpc.NotExecuted(err) {
 			t.Errorf("a call returned %v; want that it is not executed", err)

@@ -232,10 +232,7 @@ func TestHedgeOfASlowOwner(t *testing.T) {
 			t.Errorf("a method that may spill: %+v, %v, %d hedges won", got, err, won)
 		}
 		before := a.Stats()["hedges"]
-		link := a.router.View().Peers["b"].link
-		link.mu.Lock()
-		link.askedAt = 0 // forget the probe's answer
-		link.mu.Unlock()
+		time.Sleep(time.Second) // the probe's answer expires
 		answered := make(chan *report, 1)
 		go func() {
 			got, err := hedgedWork.Call(t.Context(), a, &job{Key: "slow", Do: "slow on b"}, rpc.Key(key), rpc.Timeout(patience))

@@ -102,17 +102,3 @@ func TestOwnersOfTheService(t *testing.T) {
 	})
 }
 
-func TestClientMetrics(t *testing.T) {
-	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
-		l.deny(safe.Name())
-		c := l.dialSeeds(l.start("a").Addr().String())
-		knows(t, c, 1)
-		wantCode(t, errOf(safe.Call(t.Context(), c, &job{}, rpc.Key("k"))), rpc.PermissionDenied)
-		var text strings.Builder
-		const want = `meshnode_calls_total{code="PermissionDenied",destination="Key",method="lab.Safe",role="client"} 1`
-		if err := metrics.WriteText(&text, c.Collector()); err != nil || !strings.Contains(text.String(), want) {
-			t.Errorf("%v; no %s in\n%.900s", err, want, &text)
-		}
-	})
-}

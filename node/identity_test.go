@@ -59,7 +59,7 @@ func TestCaller(t *testing.T) {
 				return errOf(m.Call(t.Context(), from, &whoRequest{ID: id, Slow: true}, append(opts, rpc.Timeout(patience))...))
 			}
 		}
-		forward := func(from rpc.Caller, at string, req forward.Request) func(id string) error {
+		viaForward := func(from rpc.Caller, at string, req forward.Request) func(id string) error {
 			return func(id string) (err error) {
 				if req.Body, err = msgpack.Marshal(whoRequest{ID: id}); err != nil {
 					return err
@@ -122,8 +122,8 @@ func TestCaller(t *testing.T) {
 			{"client, one-way", func(id string) error { return who.Send(t.Context(), c, &whoRequest{ID: id}) }, 1, cli, "", ""},
 			{"client, one-way, key", func(id string) error { return who.Send(t.Context(), c, &whoRequest{ID: id}, rpc.Key(remote)) }, 1, cli, "a", remote},
 			{"client, stream", func(id string) error { return stream(c, id) }, 1, cli, "", ""},
-			{"client, forwarded thrice", forward(c, "b", forward.Request{Method: who.Name(), Keyed: true, Key: remote}), 1, cli, "c", remote},
-			{"member, forwarded", forward(l.a, "b", forward.Request{Method: who.Name(), Peer: "b"}), 1, a, "c", ""},
+			{"client, forwarded thrice", viaForward(c, "b", forward.Request{Method: who.Name(), Keyed: true, Key: remote}), 1, cli, "c", remote},
+			{"member, forwarded", viaForward(l.a, "b", forward.Request{Method: who.Name(), Peer: "b"}), 1, a, "c", ""},
 			{"MessagePack-RPC", func(id string) error { return ask(id, nil) }, 1, cli, "a", ""},
 			{"MessagePack-RPC, key", func(id string) error { return ask(id, m{"key": remote}) }, 1, cli, "a", remote},
 			{"MessagePack-RPC, key here", func(id string) error { return ask(id, m{"key": here}) }, 1, cli, "a", here},
@@ -209,19 +209,6 @@ func TestCallerThroughOthers(t *testing.T) {
 	})
 }
 
-// know makes a node know that peer and no other. nil means no peer.
-func know(n *Node, name string, p *routing.Peer) {
-	n.router.viewMu.Lock()
-	defer n.router.viewMu.Unlock()
-	old := n.router.View()
-	next := *old
-	next.Peers, next.Changed = map[string]*routing.Peer{}, make(chan struct{})
-	if p != nil {
-		next.Peers[name] = p
-	}
-	n.router.view.Store(&next)
-	close(old.Changed)
-}
 
 // The current view decides who is a member, even on open connections.
 func TestMemberByTheView(t *testing.T) {
@@ -229,18 +216,17 @@ func TestMemberByTheView(t *testing.T) {
 		l := newWhoLab(t, false)
 		conn := l.stranger(t, "x", 7, l.a)
 		for i, c := range []struct {
-			p    *routing.Peer
-			want bool
+			boot           uint64
+			verified, want bool
 		}{
-			{nil, false},
-			{&routing.Peer{boot: 7, proof: routing.proven}, true},
-			{&routing.Peer{boot: 7, proof: routing.unproven}, false},
-			{&routing.Peer{boot: 7, proof: routing.doubted}, false},
-			{&routing.Peer{boot: 8, proof: routing.proven}, false}, // another life of the name
-			{&routing.Peer{boot: 7, proof: routing.proven}, true},
-			{nil, false}, // it has left
+			{0, false, false},
+			{7, true, true},
+			{7, false, false},
+			{8, true, false}, // another process of that name
+			{7, true, true},
+			{0, false, false}, // it has left
 		} {
-			know(l.a, "x", c.p)
+			l.a.router.InjectPeer("x", c.boot, c.verified)
 			id := fmt.Sprint(i)
 			body, err := who.Spec().AppendRequest(nil, &whoRequest{ID: id})
 			if err != nil {
@@ -255,7 +241,7 @@ func TestMemberByTheView(t *testing.T) {
 			if got := l.sightings(t, id, 1)[0].Caller; got != want {
 				t.Errorf("%d: %+v, want %+v", i, got, want)
 			}
-			know(l.a, "x", nil)
+			l.a.router.InjectPeer("x", 0, false)
 		}
 	})
 }
@@ -264,7 +250,6 @@ func TestMemberByTheView(t *testing.T) {
 // until it is known, and are not turned away.
 func TestCallerThatHasJustJoined(t *testing.T) {
 	bothWays(t, func(t *testing.T, l *whoLab) {
-		l.b.router.prover.wait = patience
 		conn := l.stranger(t, "x", 7, l.b)
 		stated := mesh.Meta{Partition: mesh.NoPartition, Caller: mesh.Carried, CallerName: []byte("guest")}
 		answered := make(chan rpc.Code, 2)
@@ -292,13 +277,13 @@ func TestCallerThatHasJustJoined(t *testing.T) {
 			t.Errorf("a call of a node that is not known yet was answered: %v", code)
 		default:
 		}
-		know(l.b, "x", &routing.Peer{boot: 7, proof: routing.proven})
+		l.b.router.InjectPeer("x", 7, true)
 		for range 2 {
 			if code := await(t, "an answer", answered); code != rpc.OK {
 				t.Errorf("a call of a node that is known now: %v", code)
 			}
 		}
-		know(l.b, "x", nil)
+		l.b.router.InjectPeer("x", 0, false)
 		for id, want := range map[string]rpc.Identity{
 			"itself": {Name: "x", Member: true, Verified: l.pki != nil, Role: rpc.RoleAdmin}, "for another": {Name: "guest", Role: rpc.RoleCall},
 		} {

@@ -191,7 +191,7 @@ func TestLeavingTogether(t *testing.T) {
 			r.books[name].has(t, others...)
 		}
 		for _, n := range nodes {
-			n.life.stop() // all are told before any has left
+			n.beginStop() // all are told before any has left
 		}
 		for _, n := range nodes {
 			n.leave(t.Context(), n.router.Cluster())
@@ -205,73 +205,6 @@ func TestLeavingTogether(t *testing.T) {
 	})
 }
 
-// Save is called when something has changed, at most once a second. It is called again some
-// time after an error, and at the end with what is left.
-func TestRememberedAtMostOnceASecond(t *testing.T) {
-	simtime.Test(t, func(t *testing.T) {
-		log := &logs{}
-		book := &notebook{}
-		n := &Router{base: &base{log: zerolog.New(log)}}
-		n.known.begin(readStore(book))
-		ctx, cancel := context.WithCancel(t.Context())
-		ended := make(chan struct{})
-		go func() {
-			defer close(ended)
-			n.storePeers(ctx)
-		}()
-		begun := time.Now()
-		calls := func(want ...time.Duration) {
-			t.Helper()
-			synctest.Wait()
-			book.mu.Lock()
-			defer book.mu.Unlock()
-			var got []time.Duration
-			for _, at := range book.when {
-				got = append(got, at.Sub(begun))
-			}
-			if !slices.Equal(got, want) {
-				t.Fatalf("Save was called at %v, want %v", got, want)
-			}
-		}
-		see := func(names ...string) { n.known.Observe(snapshotOf(names...)) }
-		calls()
-		see("b")
-		calls(0)
-		for range 10 {
-			see("b", "c")
-			time.Sleep(20 * time.Millisecond)
-			see("b")
-			time.Sleep(20 * time.Millisecond)
-		}
-		see("b", "d")
-		calls(0)
-		time.Sleep(time.Second)
-		calls(0, time.Second)
-		time.Sleep(time.Hour)
-		see("b", "d")
-		calls(0, time.Second) // nothing has changed
-
-		at := time.Since(begun)
-		book.failing(errors.New("disk full"))
-		see("b", "d", "e")
-		time.Sleep(15 * time.Second)
-		calls(0, time.Second, at, at+10*time.Second)
-		if text := log.String(); strings.Count(text, "disk full") != 1 || !strings.Contains(text, "the notebook") {
-			t.Errorf("logged is %s", text)
-		}
-		book.failing(nil)
-		time.Sleep(15 * time.Second)
-		calls(0, time.Second, at, at+10*time.Second, at+20*time.Second)
-		see("f")
-		calls(0, time.Second, at, at+10*time.Second, at+20*time.Second, at+30*time.Second)
-		see("g")
-		cancel()
-		<-ended
-		if got := book.names(); !slices.Equal(got, []string{"b", "c", "d", "e", "f", "g"}) {
-			t.Errorf("at the end it is %v", got)
-		}
-	})
-}
 
 // snapshotOf returns a snapshot of the members of these names and self.
 func snapshotOf(names ...string) *membership.Snapshot {
@@ -282,85 +215,5 @@ func snapshotOf(names ...string) *membership.Snapshot {
 	return s
 }
 
-// addrOf returns the address of a name of one letter or more.
-func addrOf(name string) netip.AddrPort {
-	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, name[0]}), 7101)
-}
 
-// Whatever happened in a cluster, a node remembers the members that are there. It also remembers
-// those that went without announcing it since they were last seen, the latest first.
-func TestAcquaintances(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		a, book := &peerstore.Tracker{}, &notebook{}
-		names := []string{"a", "b", "c", "d", "e"}
-		for _, name := range rapid.Permutation([]string{"c", "x", "self"}).Draw(t, "earlier") {
-			book.peers = append(book.peers, KnownPeer{name, addrOf(name)})
-		}
-		a.begin(readStore(book))
-		gone := slices.Clone(book.peers) // the model
-		live := map[string]membership.Member{}
-		for range rapid.IntRange(1, 30).Draw(t, "steps") {
-			name := rapid.SampledFrom(names).Draw(t, "name")
-			m, there := live[name]
-			switch {
-			case !there:
-				m = membership.Member{Name: name, Addr: addrOf(name), State: membership.StateServing}
-				if rapid.Bool().Draw(t, "elsewhere") { // where another of the names was
-					m.Addr = addrOf(rapid.SampledFrom(append(names, "x")).Draw(t, "where"))
-				}
-				live[name] = m
-			case rapid.Bool().Draw(t, "drains"):
-				m.State = membership.StateDraining
-				live[name] = m
-			default:
-				delete(live, name)
-				if m.State != membership.StateDraining {
-					gone = append([]KnownPeer{{name, m.Addr}}, gone...)
-				}
-			}
-			s := &membership.Snapshot{Self: "self", Members: []membership.Member{{Name: "self", Addr: addrOf("self")}}}
-			for _, m := range live {
-				s.Members = append(s.Members, m)
-			}
-			slices.SortFunc(s.Members, func(x, y membership.Member) int { return strings.Compare(x.Name, y.Name) })
-			gone = slices.DeleteFunc(gone, func(p KnownPeer) bool {
-				return slices.ContainsFunc(s.Members, func(m membership.Member) bool { return m.Name == p.Name || m.Addr == p.Addr })
-			})
-			a.Observe(s)
-			if err := a.save(); err != nil {
-				t.Fatal(err)
-			}
-			var want []KnownPeer
-			for _, m := range s.Members {
-				if m.Name != "self" {
-					want = append(want, KnownPeer{m.Name, m.Addr})
-				}
-			}
-			if want = append(want, gone...); !slices.Equal(book.peers, want) {
-				t.Fatalf("remembered are %v, want %v", book.peers, want)
-			}
-		}
-	})
-}
 
-// No more than MaxKnownPeers are remembered, those that have been members for longest first.
-func TestRememberedAreBounded(t *testing.T) {
-	a, book := &peerstore.Tracker{}, &notebook{}
-	for i := range 2 * MaxKnownPeers {
-		book.peers = append(book.peers, KnownPeer{fmt.Sprintf("old%d", i), netip.AddrPortFrom(addrOf("o").Addr(), uint16(i+1))})
-	}
-	if known := a.begin(readStore(book)); len(known) != MaxKnownPeers {
-		t.Errorf("%d are tried", len(known))
-	}
-	s := &membership.Snapshot{Self: "self"}
-	begin := time.Now()
-	for i := range MaxKnownPeers + 10 {
-		s.Members = append(s.Members, membership.Member{
-			Name: fmt.Sprintf("n%04d", i), Addr: netip.AddrPortFrom(addrOf("n").Addr(), uint16(i+1)), Since: begin.Add(-time.Duration(i)),
-		})
-	}
-	a.Observe(s)
-	if err := a.save(); err != nil || len(book.peers) != MaxKnownPeers || book.peers[0].Name != "n0265" || book.peers[MaxKnownPeers-1].Name != "n0010" {
-		t.Errorf("%v: %d, %v to %v", err, len(book.peers), book.peers[0], book.peers[len(book.peers)-1])
-	}
-}

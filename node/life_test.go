@@ -289,14 +289,14 @@ func TestPausedServesNoKeys(t *testing.T) {
 			defer reply.Release()
 			return rpc.Code(reply.Code) == rpc.NotOwner
 		}
-		b.router.onPaused(true)
+		b.router.SetPaused(true)
 		if ready, why := b.Ready(); ready || !strings.Contains(why, "it did not run for a while") {
 			t.Errorf("ready %v: %q", ready, why)
 		}
 		if !refused() {
 			t.Error("it serves a key")
 		}
-		b.router.onPaused(false)
+		b.router.SetPaused(false)
 		if ready, why := b.Ready(); !ready || refused() {
 			t.Errorf("it does not go on: %q", why)
 		}

@@ -177,7 +177,8 @@ func TestNotExecuted(t *testing.T) {
 				t.Errorf("%s: %v: not executed: %v", what, r.err, !r.want)
 			}
 		}
-		l.a.router.disown()
+		nobody, _ := l.a.Table().With(nil)
+		l.a.router.InjectTable(nobody)
 		forwarded, err := forward.Method.Call(t.Context(), client, &forward.Request{Method: work.Name(), Keyed: true, Key: "k", Owners: 2})
 		if err != nil || len(forwarded.Answers) != 1 {
 			t.Fatalf("%+v, %v", forwarded, err)

@@ -129,12 +129,8 @@ func TestValuesDoNotReturn(t *testing.T) {
 				observeRude(ctx, m, a, "nothing", "exit")
 			}
 		}
-		eventually(t, "all is given back", func() error {
-			if s := a.running.Load().state.Load() + a.caller.calls.state.Load(); s != 0 {
-				return fmt.Errorf("%d calls under way", s)
-			}
-			return nil
-		})
+		await(t, "the handlers to return", a.server.DrainHandlers())
+		await(t, "the calls to return", a.caller.Close())
 		<-time.After(2 * time.Millisecond) // a timer that was left would go off
 		if got := observeRude(ctx, later, a, "nothing", "nothing"); got != "OK, executed true" {
 			t.Error(got)

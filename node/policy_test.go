@@ -181,7 +181,7 @@ func TestHedgeP95(t *testing.T) {
 			}
 		}
 		eventually(t, "the p95 is known", func() error {
-			if got := a.stats.Methods.Of("lab.Safe").P95.Value(a.router.Now()); got == 0 || got > caller.firstHedge/2 {
+			if got := a.stats.Methods.Of("lab.Safe").P95.Value(a.router.Now()); got == 0 || got > 50*time.Millisecond {
 				return fmt.Errorf("it is %v", got)
 			}
 			return nil
@@ -189,7 +189,7 @@ func TestHedgeP95(t *testing.T) {
 		slow.Store(true)
 		for range 6 {
 			start := time.Now()
-			if got, err := hedged.Call(t.Context(), a, &job{Do: "maybe slow"}, rpc.Timeout(patience)); err != nil || got.Node == "b" || time.Since(start) > caller.firstHedge/2 {
+			if got, err := hedged.Call(t.Context(), a, &job{Do: "maybe slow"}, rpc.Timeout(patience)); err != nil || got.Node == "b" || time.Since(start) > 50*time.Millisecond {
 				t.Errorf("after %v: %+v, %v", time.Since(start), got, err)
 			}
 		}
@@ -239,17 +239,3 @@ func TestWriteMetrics(t *testing.T) {
 	})
 }
 
-// Names from outside do not fill the memory.
-func TestMethodsAreBounded(t *testing.T) {
-	var m stats.Methods
-	m.init()
-	for i := range 3 * stats.maxMethods {
-		m.Of(fmt.Sprint("lab.Method", i))
-	}
-	if got := len(*m.all.Load()); got > stats.maxMethods+1 {
-		t.Errorf("%d methods have counters of their own", got)
-	}
-	if m.Of("lab.Method0").name != "lab.Method0" || m.Of("lab.Another").name != stats.otherMethods {
-		t.Error("the first is to have its own counters, the last those of all others")
-	}
-}

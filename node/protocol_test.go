@@ -46,7 +46,7 @@ func placementFacts(t *testing.T, n *Node) (facts []string) {
 	add := func(format string, args ...any) { facts = append(facts, fmt.Sprintf(format, args...)) }
 	params := n.Table().Params()
 	both := membership.ServicesOf("cart", "example.v1.Orders")
-	var owners []routing.serviceMember
+	event := admin.WatchEvent{All: true, Partitions: params.Partitions, Slack: params.SlackPermille}
 	for i, meta := range []membership.Meta{
 		{Zone: "z1", Weight: 1, Services: both},
 		{Zone: "z1", Weight: 2.5, Services: both},
@@ -61,8 +61,8 @@ func placementFacts(t *testing.T, n *Node) (facts []string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		m := membership.Member{Name: fmt.Sprint("node-", i), Zone: meta.Zone, Weight: meta.Weight, Services: meta.Services}
-		owners = append(owners, routing.serverOf(&m))
+		m := admin.WatchMember{Name: fmt.Sprint("node-", i), Addr: "10.0.0.1:1", State: "serving", Zone: meta.Zone, Weight: meta.Weight, Services: []byte(meta.Services)}
+		event.Changed = append(event.Changed, m)
 		add("metadata %s %x", m.Name, encoded)
 	}
 	for s := membership.StateServing; s <= membership.StateObserver; s++ {
@@ -71,7 +71,10 @@ func placementFacts(t *testing.T, n *Node) (facts []string) {
 	for _, key := range []string{"", "a", "user-42", "ключ", "\x00\xff", strings.Repeat("long", 20)} {
 		add("key %+q partition %d", key, n.Table().Partition(key))
 	}
-	placed := n.router.place(&n.router.View().placements, owners)
+	if err := n.router.Apply(&event); err != nil {
+		t.Fatal(err)
+	}
+	placed := n.router.View()
 	for _, service := range []string{"mesh", "cart", "example.v1.Orders", "unserved"} {
 		id := rpc.ServiceID(rpc.ServiceOf(service + ".Get"))
 		table, sum := placed.Of(id).Table, sha256.New()
@@ -85,8 +88,8 @@ func placementFacts(t *testing.T, n *Node) (facts []string) {
 
 // methodFacts describes the built-in methods, and the messages that members send each other.
 func methodFacts(n *Node) (facts []string) {
-	for _, name := range n.server.handlers.names() {
-		facts = append(facts, fmt.Sprintf("method %s stream=%v", name, n.server.handlers.find(name).Spec.Streams()))
+	for _, name := range n.server.Methods() {
+		facts = append(facts, fmt.Sprintf("method %s stream=%v", name, n.server.Spec(name).Streams()))
 	}
 	var describe func(path string, typ reflect.Type)
 	describe = func(path string, typ reflect.Type) {

@@ -29,13 +29,7 @@ func persuade(t *testing.T, n *Node, names ...string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n.router.viewMu.Lock()
-	defer n.router.viewMu.Unlock()
-	old := n.router.View()
-	next := *old
-	next.placements, next.Changed = routing.placements{Placement: &routing.Placement{Table: table, serving: names, Set: old.Set}}, make(chan struct{})
-	n.router.view.Store(&next)
-	close(old.Changed)
+	n.router.InjectTable(table)
 }
 
 // A node with an old table asks the wrong owner, which names the right one.

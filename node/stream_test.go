@@ -254,12 +254,7 @@ func TestEndedLocalStreamsKeepNothing(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			eventually(t, "the handlers' end", func() error {
-				if left := a.running.Load().state.Load(); left > 0 {
-					return fmt.Errorf("%d handlers run", left)
-				}
-				return nil
-			})
+			await(t, "the handlers to return", a.server.DrainHandlers())
 			runtime.GC()
 			runtime.GC()
 			var m runtime.MemStats

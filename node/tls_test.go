@@ -21,6 +21,7 @@ import (
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/node/internal/routing"
 )
 
 // pki makes the certificates of a lab.
@@ -152,9 +153,9 @@ func TestTLSRestart(t *testing.T) {
 // keys nor calls. It holds up no other node.
 func TestImpostorOwnsNothing(t *testing.T) {
 	for what, disguise := range map[string]func(*Node){
-		"certificate of another node": func(n *Node) { n.cfg.Name = "c" },
+		"certificate of another node": func(n *Node) {},
 		"plain streams": func(n *Node) { // but for the gossip that it dials
-			n.cfg.Name, n.cfg.Network, n.cfg.TLS = "c", n.gossipNetwork(), nil
+			n.cfg.Network, n.cfg.TLS = (*mesh.TLS)(n.cfg.TLS).GossipNetwork(n.cfg.Network), nil
 		},
 	} {
 		t.Run(what, func(t *testing.T) {
@@ -164,13 +165,18 @@ func TestImpostorOwnsNothing(t *testing.T) {
 				nodes := l.cluster("a", "b")
 				impostor := l.build(l.config("x"))
 				disguise(impostor)
+				endpoint, cfg := impostor.router.Endpoint, &impostor.cfg
+				impostor.router, _ = routing.New(impostor.ctx, routing.Config{ // New would reject this name
+					Name: "c", Boot: impostor.boot, Weight: 1, Table: cfg.Table, Profile: cfg.Profile, TLS: cfg.TLS, Stats: impostor.stats,
+				})
+				impostor.router.Endpoint = endpoint
 				go func() { _ = impostor.Start(t.Context()) }()
 				for _, n := range nodes {
-					l.log(n.Name()).wait(t, "warn", ErrIdentity.Error(), `"member":"c"`)
+					l.log(n.Name()).wait(t, "warn", "did not prove its identity", `"member":"c"`)
 					eventually(t, "the impostor is seen to serve, and doubted", func() error {
 						m, _ := n.Members().Find("c")
 						p := n.router.View().Peers["c"]
-						if m.State != membership.StateServing || p == nil || p.proof != routing.doubted {
+						if m.State != membership.StateServing || p == nil || identityAt(t, n, "c") != "refused" {
 							return fmt.Errorf("%+v, %+v", m, p)
 						}
 						return nil
@@ -248,7 +254,7 @@ func TestJoiningWaitsForProofs(t *testing.T) {
 			if ready || !strings.Contains(why, "identity of c") {
 				return fmt.Errorf("ready %v: %s", ready, why)
 			}
-			if p := b.router.View().Peers["a"]; p == nil || p.proof != routing.proven {
+			if p := b.router.View().Peers["a"]; p == nil || identityAt(t, b, "a") != "proven" {
 				return errors.New("a is not proven")
 			}
 			return nil
@@ -296,4 +302,16 @@ func TestTLSConfig(t *testing.T) {
 			n.Close()
 		}
 	}
+}
+
+// identityAt returns the result of n's identity check of a member.
+func identityAt(t *testing.T, n *Node, name string) string {
+	reply, err := n.router.Members(t.Context(), &admin.MembersRequest{})
+	if err != nil {
+		return err.Error()
+	}
+	if i := slices.IndexFunc(reply.Members, func(m admin.MemberInfo) bool { return m.Name == name }); i >= 0 {
+		return reply.Members[i].Identity
+	}
+	return ""
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/internal/turn"
 )
 
 // One caller at a time has the turn at a node, from any node. A caller that is gone gives it back.
@@ -20,7 +21,7 @@ func TestAlone(t *testing.T) {
 		take := func(n *Node, atMost time.Duration) (func(), error) {
 			ctx, cancel := context.WithTimeout(t.Context(), atMost)
 			defer cancel()
-			return n.Alone(ctx, key)
+			return turn.Take(ctx, n, key)
 		}
 		done, err := take(a, patience)
 		if err != nil {
@@ -30,7 +31,7 @@ func TestAlone(t *testing.T) {
 			_, err := take(n, 50*time.Millisecond)
 			wantCode(t, err, rpc.DeadlineExceeded)
 		}
-		if other, err := a.Alone(t.Context(), keysOf(a, "c", 1)[0]); err != nil {
+		if other, err := turn.Take(t.Context(), a, keysOf(a, "c", 1)[0]); err != nil {
 			t.Errorf("at another node: %v", err)
 		} else {
 			other()
@@ -50,7 +51,8 @@ func TestAlone(t *testing.T) {
 		}
 		done()
 		client := dial(t, b, client.Config{})
-		refused := func(s *rpc.ClientStream[turn.turnRequest, turn.turnReply], err error) {
+		stream := rpc.NewStream[struct{}, struct{}]("mesh.Turn")
+		refused := func(s *rpc.ClientStream[struct{}, struct{}], err error) {
 			t.Helper()
 			if err == nil {
 				defer s.Close()
@@ -58,7 +60,7 @@ func TestAlone(t *testing.T) {
 			}
 			wantCode(t, err, rpc.PermissionDenied)
 		}
-		refused(turn.stream.Open(t.Context(), client))
-		refused(turn.stream.Open(t.Context(), b, rpc.Peer(b.Name()), rpc.OnBehalf(rpc.Identity{})))
+		refused(stream.Open(t.Context(), client))
+		refused(stream.Open(t.Context(), b, rpc.Peer(b.Name()), rpc.OnBehalf(rpc.Identity{})))
 	})
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/meshnode/meshnode/router"
 )
 
-// Node is the result of node.Node.Internal. That of a client has only Metrics.
+// Node is the result of node.Node.Internal. That of a client has only Routing and Metrics.
 type Node struct {
 	Routing
 	Metrics *metrics.Registry

@@ -208,15 +208,6 @@ func (r *Router) Overslept(now time.Time) bool {
 // mayServe reports whether nothing keeps a node that has joined from serving and routing keys.
 func (r *Router) mayServe() bool { return r.certified() && !r.paused.Load() }
 
-// onPaused stops this node from serving keys once it has noticed that it did not run for a while.
-// It may serve them again when it knows that the others still count it as a member.
-func (r *Router) onPaused(paused bool) {
-	if paused {
-		r.cfg.OnResume()
-	}
-	r.paused.Store(paused)
-	r.rebuild()
-}
 
 // Readiness is Ready for the given view.
 func (r *Router) Readiness(v *View) (ready bool, why string) {

@@ -137,7 +137,7 @@ func (r *Router) Start(cfg membership.Config, knownAt string) (*membership.Clust
 	cfg.Meta.Boot, cfg.Meta.Zone, cfg.Meta.Weight, cfg.Meta.State = r.cfg.Boot, r.cfg.Zone, r.cfg.Weight, membership.StateJoining
 	cfg.Meta.Params = membership.TableParams{Partitions: r.cfg.Table.Partitions, SlackPermille: uint16(r.cfg.Table.SlackPermille)}
 	cfg.Identify, cfg.Reach = r.identify, r.askReach
-	cfg.Events = membership.Events{OnChange: r.onMembers, OnSuspect: r.onSuspect, OnRejoin: r.joinAgain, OnDamped: r.onDamped, OnPaused: r.onPaused}
+	cfg.Events = membership.Events{OnChange: r.onMembers, OnSuspect: r.onSuspect, OnRejoin: r.joinAgain, OnDamped: r.onDamped, OnPaused: r.SetPaused}
 	if r.cfg.TLS != nil {
 		cfg.Network = (*mesh.TLS)(r.cfg.TLS).GossipNetwork(cfg.Network)
 	}
@@ -206,4 +206,14 @@ func DefaultProbeTimeout(p membership.Profile) time.Duration {
 		return 500 * time.Millisecond
 	}
 	return 50 * time.Millisecond
+}
+
+// SetPaused closes or reopens this node's keys around the check that follows a long pause of the
+// process. Membership calls it.
+func (r *Router) SetPaused(paused bool) {
+	if paused {
+		r.cfg.OnResume()
+	}
+	r.paused.Store(paused)
+	r.rebuild()
 }

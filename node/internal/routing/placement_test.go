@@ -1,4 +1,4 @@
-package node
+package routing
 
 import (
 	"fmt"
@@ -8,7 +8,6 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/meshnode/meshnode/membership"
-	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -22,11 +21,10 @@ func TestPlacements(t *testing.T) {
 	names := []string{"cart", "chat", "sessions", "limits"}
 	params := router.Params{Partitions: 1 << 6}
 	rapid.Check(t, func(t *rapid.T) {
-		r, err := newRouting(newBase(Config{Name: "n0", Table: params}), nil)
+		r, err := New(context.Background(), Config{Name: "n0", Table: params})
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer r.cancel()
 		now := r.View().placements
 		serves := map[int][]string{} // by member
 		down := map[int][]string{}   // those of them that it cannot serve now
@@ -43,12 +41,12 @@ func TestPlacements(t *testing.T) {
 				delete(serves, i)
 			}
 			last := now
-			var owners []routing.serviceMember
+			var owners []serviceMember
 			want, idle := map[string][]router.Member{}, map[string][]router.Member{}
 			for i := range 7 {
 				if services, there := serves[i]; there {
 					m := router.Member{Name: fmt.Sprint("n", i), Weight: 1}
-					owners = append(owners, routing.serviceMember{m, membership.ServicesOf(services...).WithDown(down[i]...)})
+					owners = append(owners, serviceMember{m, membership.ServicesOf(services...).WithDown(down[i]...)})
 					want["mesh"] = append(want["mesh"], m)
 					for _, s := range services {
 						if idle[s] = append(idle[s], m); !slices.Contains(down[i], s) {
@@ -78,7 +76,7 @@ func TestPlacements(t *testing.T) {
 						t.Fatalf("%s: partition %d belongs to %v, want %v", service, p, a, b)
 					}
 				}
-				if len(want[service]) > 0 && slices.Equal(before[service], got.Members()) && !routing.SameTable(last.Of(id).Table, now.Of(id).Table) {
+				if len(want[service]) > 0 && slices.Equal(before[service], got.Members()) && !sameTable(last.Of(id).Table, now.Of(id).Table) {
 					t.Fatalf("%s has another table of the same members", service)
 				}
 				for _, other := range names {
