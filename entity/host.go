@@ -25,7 +25,7 @@ type Host struct {
 // NewHost returns the host of a node. Register all methods with it before the node starts.
 func NewHost(n *node.Node) *Host {
 	h := &Host{node: n, all: make(map[string]*population)}
-	n.AddMetrics(metrics.Collect(h.collect))
+	n.Internal().Metrics.Add(h.collect)
 	return h
 }
 

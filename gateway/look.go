@@ -6,9 +6,8 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/meshnode/meshnode/internal/overview"
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/internal/overview"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -79,10 +78,10 @@ func (g *Gateway) owners(w http.ResponseWriter, r *http.Request, q url.Values) e
 type (
 	// explanation is how the members see one key.
 	explanation struct {
-		Key     string              `json:"key"`
-		Agree   bool                `json:"agree"` // all have answered, are ready, and route to the same processes
+		Key     string               `json:"key"`
+		Agree   bool                 `json:"agree"` // all have answered, are ready, and route to the same processes
 		Members []admin.ExplainReply `json:"members"`
-		Silent  []silentMember      `json:"silent"` // did not answer
+		Silent  []silentMember       `json:"silent"` // did not answer
 	}
 	silentMember struct {
 		Node  string `json:"node"`

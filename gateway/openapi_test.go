@@ -13,10 +13,9 @@ import (
 
 	"github.com/google/jsonschema-go/jsonschema"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/overview"
 	"github.com/meshnode/meshnode/internal/testcluster"
-	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/outbox"
 	"github.com/meshnode/meshnode/rpc"
 )

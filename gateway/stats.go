@@ -9,6 +9,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/metrics"
+	"github.com/meshnode/meshnode/internal/plumbing"
+	"github.com/meshnode/meshnode/prom"
 )
 
 // stats counts what the gateway answers.
@@ -36,7 +38,8 @@ func (g *Gateway) collect(s *metrics.Sink) {
 // know. Scrapes that come at once share one look.
 func (g *Gateway) scraper() http.Handler {
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(g.node.Collector(), metrics.Collect(g.collect))
+	own := metricsSource{metrics.NewRegistry(g.collect, nil, g.cfg.Logger)}
+	registry.MustRegister(prom.Collector(g.node), prom.Collector(own))
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{
 		EnableOpenMetrics: true,
 		ErrorHandling:     promhttp.ContinueOnError, ErrorLog: log.New(scrapeLog{g.cfg.Logger}, "", 0),
@@ -50,3 +53,10 @@ func (s scrapeLog) Write(line []byte) (int, error) {
 	s.Warn().Str("problem", string(line)).Msg("some metrics are missing")
 	return len(line), nil
 }
+
+// metricsSource lets prom.Collector export the gateway's metrics. They are not added to the node's
+// registry, because a node can have several gateways.
+type metricsSource struct{ registry *metrics.Registry }
+
+// Internal returns the registry in the form that prom.Collector expects.
+func (m metricsSource) Internal() *plumbing.Node { return &plumbing.Node{Metrics: m.registry} }

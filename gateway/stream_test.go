@@ -12,9 +12,8 @@ import (
 
 	"github.com/coder/websocket"
 
-	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -1,25 +1,12 @@
 package node
 
 import (
-	"context"
 	"errors"
-	"net"
-	"net/netip"
 	"strings"
 	"testing"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/testcluster"
-	"github.com/meshnode/meshnode/membership"
 )
-
-
-
-
-
-
-
-
 
 // A node refuses to start with an address at which nobody can reach it.
 func TestAdvertiseThatIsNone(t *testing.T) {

@@ -10,12 +10,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node/client"
-	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node/internal/routing"
+	"github.com/meshnode/meshnode/rpc"
 )
 
 // knows waits until a client has learned the members, and routes by itself.

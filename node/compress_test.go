@@ -13,7 +13,6 @@ import (
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/node/internal/rpcwire"
 )
 
 // Compressed bodies arrive as they were, raw and typed, between nodes and from

@@ -20,7 +20,6 @@ import (
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/client"
-	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -139,7 +138,6 @@ func (l *expiryLab) foreign(name string) func() error {
 		return err
 	}
 }
-
 
 // Whoever keeps a connection beyond the end of its certificate is not taken for verified for longer
 // than the rounds of the endpoint take, and the next connection needs a good certificate.

@@ -12,7 +12,6 @@ import (
 	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/testcluster"
-	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -208,7 +207,6 @@ func TestCallerThroughOthers(t *testing.T) {
 		}
 	})
 }
-
 
 // The current view decides who is a member, even on open connections.
 func TestMemberByTheView(t *testing.T) {

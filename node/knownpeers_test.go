@@ -4,21 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"github.com/rs/zerolog"
-	"pgregory.net/rapid"
-
-	"github.com/meshnode/meshnode/internal/simulation/simtime"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
-	"github.com/meshnode/meshnode/node/internal/peerstore"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -205,7 +198,6 @@ func TestLeavingTogether(t *testing.T) {
 	})
 }
 
-
 // snapshotOf returns a snapshot of the members of these names and self.
 func snapshotOf(names ...string) *membership.Snapshot {
 	s := &membership.Snapshot{Self: "self"}
@@ -214,6 +206,3 @@ func snapshotOf(names ...string) *membership.Snapshot {
 	}
 	return s
 }
-
-
-

@@ -1,19 +1,11 @@
 package node
 
 import (
-	"context"
-	"io"
-	"runtime"
+	"regexp"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
-	"github.com/meshnode/meshnode/internal/metrics"
 	"github.com/meshnode/meshnode/internal/testcluster"
-	"github.com/meshnode/meshnode/node/internal/stats"
-	"github.com/meshnode/meshnode/rpc"
 )
 
 // Every counter of a node has a help text.
@@ -33,11 +25,3 @@ func TestCountersAreExplained(t *testing.T) {
 		}
 	})
 }
-
-
-
-
-
-
-
-

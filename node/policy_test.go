@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/testcluster"
-	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -238,4 +237,3 @@ func TestWriteMetrics(t *testing.T) {
 		}
 	})
 }
-

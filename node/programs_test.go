@@ -134,4 +134,3 @@ func TestSocket(t *testing.T) {
 		t.Errorf("it ended with %v", err)
 	}
 }
-

@@ -74,4 +74,3 @@ func TestLateLocalAnswers(t *testing.T) {
 		all.Wait()
 	})
 }
-

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/turn"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/internal/turn"
 )
 
 // One caller at a time has the turn at a node, from any node. A caller that is gone gives it back.

@@ -14,7 +14,6 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/internal/metrics"
 	"github.com/meshnode/meshnode/internal/repeats"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -159,7 +158,7 @@ func (b *Box) Start(n *node.Node) error {
 	b.serve(n)
 	b.sender.node = n
 	b.partitions.Store(m)
-	n.AddMetrics(metrics.Collect((&lookout{box: b}).collect))
+	n.Internal().Metrics.Add((&lookout{box: b}).collect)
 	m.start()
 	return nil
 }

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/storage/statestore"
-	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -274,7 +274,7 @@ func TestClientMetrics(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		_, _ = denied.Call(t.Context(), c, new(1), rpc.Any()) // makes the client fetch the routing table
+		_, _ = denied.Call(t.Context(), c, new(1)) // makes the client fetch the routing table
 		time.Sleep(time.Second)
 		if _, err := denied.Call(t.Context(), c, new(1), rpc.Key("k")); err == nil {
 			t.Fatal("the call succeeded")

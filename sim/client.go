@@ -5,8 +5,6 @@ import (
 	"fmt"
 
 	"github.com/meshnode/meshnode/internal/simulation/simnet"
-	"github.com/meshnode/meshnode/node/client"
-	"github.com/meshnode/meshnode/node"
 )
 
 // client is a connection from outside of the mesh, with its host.

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/node"
-"github.com/meshnode/meshnode/internal/simulation/simhook"
 )
 
 // Impostor starts a second process under a node's name, at a different address. It returns the

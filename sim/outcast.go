@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/node"
-"github.com/meshnode/meshnode/internal/simulation/simhook"
 )
 
 // Outcast starts an additional node that advertises an address at which nobody can reach it. That

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"

@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/node"
 )
 
 // The text about a change says which members crashed and which left.

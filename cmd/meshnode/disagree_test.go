@@ -6,9 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/membership"
 )
 
 // sightOf returns the sight of n processes. put fills in each of them.

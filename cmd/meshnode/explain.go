@@ -13,7 +13,6 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/forward"
-	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -75,10 +74,10 @@ type explanation struct {
 
 // viewGroup is a group of members that have the same table, with the same processes in it.
 type viewGroup struct {
-	Fingerprint   string              `json:"fingerprint"`
-	MembersDigest string              `json:"members_digest"`
+	Fingerprint   string               `json:"fingerprint"`
+	MembersDigest string               `json:"members_digest"`
 	Owners        []admin.OwnerInfo    `json:"owners"`
-	Partition     uint32              `json:"partition"`
+	Partition     uint32               `json:"partition"`
 	Members       []admin.ExplainReply `json:"members"`
 }
 

@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/forward"
+	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/sim/report"
 )
 

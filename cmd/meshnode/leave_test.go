@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/node"
 )
 
 // A node that turns callers away, or is frozen, has not stopped. It has stopped once its port is

@@ -11,14 +11,15 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/proxy"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/membership"
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/outbox"
+	"github.com/meshnode/meshnode/prom"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -48,7 +49,7 @@ func everyMetric(t *testing.T) (text string) {
 	}
 	a := open("a")
 	addProcessMetrics(a)
-	a.AddMetrics(newTokenReloads())
+	prom.Add(a, newTokenReloads())
 	a.SetAppStatus(admin.AppStatus{Healthy: true})
 	box, err := outbox.Open(t.TempDir(), outbox.Config{})
 	if err != nil {

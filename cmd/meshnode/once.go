@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/report"
 )
@@ -23,13 +22,13 @@ const (
 
 // onceReport is the result of dev --once.
 type onceReport struct {
-	Nodes       int               `json:"nodes"`
-	Fingerprint string            `json:"fingerprint"`
-	AgreedMS    int64             `json:"agreed_ms"` // from the start of the first process
-	Keys        int               `json:"keys"`
-	Mismatches  []mismatch        `json:"mismatches"`
-	Takeovers   []mismatch        `json:"takeovers"` // keys whose owner did not answer, which the next owner served
-	PerNode     map[string]int    `json:"per_node"`  // number of keys that each node answered
+	Nodes       int                `json:"nodes"`
+	Fingerprint string             `json:"fingerprint"`
+	AgreedMS    int64              `json:"agreed_ms"` // from the start of the first process
+	Keys        int                `json:"keys"`
+	Mismatches  []mismatch         `json:"mismatches"`
+	Takeovers   []mismatch         `json:"takeovers"` // keys whose owner did not answer, which the next owner served
+	PerNode     map[string]int     `json:"per_node"`  // number of keys that each node answered
 	Members     []admin.MemberInfo `json:"members"`
 }
 

@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 
 	"github.com/meshnode/meshnode/node/client"
-	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/outbox"
 	"github.com/meshnode/meshnode/rpc"
 )

@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/prom"
 )
 
 const statsLong = `Shows what a node has counted since it started: calls, retries, failovers, moved
@@ -67,7 +68,7 @@ func (a *app) stats(ctx context.Context, prometheus bool) error {
 
 // addProcessMetrics adds those of the Go runtime and of this process to the metrics of a node.
 func addProcessMetrics(n *node.Node) {
-	n.AddMetrics(collectors.NewGoCollector())
-	n.AddMetrics(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	n.AddMetrics(collectors.NewBuildInfoCollector())
+	prom.Add(n, collectors.NewGoCollector())
+	prom.Add(n, collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	prom.Add(n, collectors.NewBuildInfoCollector())
 }

@@ -6,9 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/overview"
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/internal/overview"
 )
 
 func testTop(t *testing.T) {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node/client"
-	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/report"
 	"github.com/meshnode/meshnode/transport"
@@ -20,7 +19,7 @@ import (
 type watcher struct {
 	procs   []*process
 	clients []*client.Client // by process; nil: not connected yet
-	tls     *transport.TLS // nil: no TLS
+	tls     *transport.TLS   // nil: no TLS
 }
 
 func newWatcher(procs []*process, security *transport.TLS) *watcher {
@@ -42,7 +41,7 @@ const lookTimeout = time.Second
 type sight struct {
 	procs   []procSight
 	members []admin.MemberInfo // according to the first process that is ready
-	app     *appFailure       // nil: no app is unhealthy
+	app     *appFailure        // nil: no app is unhealthy
 }
 
 // procSight is the state of one process.

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/node"
 )
 
 type (
@@ -34,11 +33,11 @@ type (
 	// Member is one member.
 	Member struct {
 		admin.MemberInfo
-		Answered bool            `json:"answered"`
-		Why      string          `json:"why,omitempty"` // what it waits for, if it is not ready
+		Answered bool             `json:"answered"`
+		Why      string           `json:"why,omitempty"` // what it waits for, if it is not ready
 		App      *admin.AppStatus `json:"app,omitempty"` // nil: it has none, or did not answer
-		Calls    float64         `json:"calls_s"`       // that it serves in a second, without the mesh's own
-		Running  int             `json:"running"`       // calls of peers and clients that it is serving now
+		Calls    float64          `json:"calls_s"`       // that it serves in a second, without the mesh's own
+		Running  int              `json:"running"`       // calls of peers and clients that it is serving now
 	}
 	// Silent is a member that did not answer.
 	Silent struct {
@@ -73,15 +72,15 @@ type (
 	}
 	// Event is something that happened in the mesh. Nodes that noticed the same are one event.
 	Event struct {
-		ID        string            `json:"id"`
-		At        time.Time         `json:"at"`
-		Kind      string            `json:"kind"` // joined, or one of admin.Event
-		Member    string            `json:"member,omitempty"`
-		Count     int               `json:"count,omitempty"`     // calls taken over, or partitions merged
-		Conflicts int               `json:"conflicts,omitempty"` // keys that had changed in both merged copies
+		ID        string             `json:"id"`
+		At        time.Time          `json:"at"`
+		Kind      string             `json:"kind"` // joined, or one of admin.Event
+		Member    string             `json:"member,omitempty"`
+		Count     int                `json:"count,omitempty"`     // calls taken over, or partitions merged
+		Conflicts int                `json:"conflicts,omitempty"` // keys that had changed in both merged copies
 		Change    *admin.TableChange `json:"change,omitempty"`    // what moved
-		By        string            `json:"by,omitempty"`        // the first node that noticed it
-		Seen      int               `json:"seen"`                // nodes that noticed it
+		By        string             `json:"by,omitempty"`        // the first node that noticed it
+		Seen      int                `json:"seen"`                // nodes that noticed it
 		// Version grows in a series of looks with each event that is new or has changed.
 		Version uint64 `json:"-"`
 	}

@@ -7,9 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -43,7 +42,7 @@ type Survey struct {
 // past is what a member has said before.
 type past struct {
 	replies []*admin.ActivityReply // of one process, at most span; the last one last
-	seq     uint64                // of the last event that it has told
+	seq     uint64                 // of the last event that it has told
 }
 
 // of returns the past of a process. It is empty if another process has said it.

@@ -115,7 +115,9 @@ func Dial(ctx context.Context, addr string, cfg Config) (*Client, error) {
 func (c *Client) Done() <-chan struct{} { return c.ctx.Done() }
 
 // Internal is for other packages of this module, such as prom. It is not part of the API.
-func (c *Client) Internal() *plumbing.Node { return &plumbing.Node{Routing: c.router, Metrics: c.metrics} }
+func (c *Client) Internal() *plumbing.Node {
+	return &plumbing.Node{Routing: c.router, Metrics: c.metrics}
+}
 
 // Close closes all connections.
 func (c *Client) Close() {

@@ -11,10 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/console"
 	"github.com/meshnode/meshnode/internal/overview"
-	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/node"
 )
 
 // manyMembers returns a mesh of n members, as the gateway of one of them would see it.

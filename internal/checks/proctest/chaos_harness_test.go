@@ -16,9 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // chaosNodes is the number of members in a chaos test.
@@ -53,7 +52,7 @@ type chaos struct {
 	started []*process
 	loaders []*loader
 
-	enter func(name string) []string              // command prefix that runs a process elsewhere; nil runs it here
+	enter func(name string) []string               // command prefix that runs a process elsewhere; nil runs it here
 	ask   func(*process) (*admin.PingReply, error) // pings a member; nil uses process.ping
 }
 

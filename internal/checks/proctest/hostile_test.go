@@ -12,7 +12,6 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node/client"
-	"github.com/meshnode/meshnode/node"
 )
 
 // TestHostile sends invalid bytes to a node that is serving other clients. Each such connection

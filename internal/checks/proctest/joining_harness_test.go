@@ -13,9 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // joinLab is a separate network (see wires) with one daemon on each host. Commands that query a

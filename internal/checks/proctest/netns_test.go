@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/node"
 )
 
 // wires is a separate network for a test. It consists of a bridge in one namespace, and one

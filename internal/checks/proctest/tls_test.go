@@ -13,10 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/client"
-	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/transport"
 )
 

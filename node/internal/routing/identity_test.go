@@ -1,27 +1,10 @@
 package routing
 
 import (
-	"context"
-	"crypto/tls"
-	"crypto/x509"
-	"errors"
-	"fmt"
-	"io"
-	"strings"
-	"sync"
 	"testing"
-	"time"
 
-	"github.com/vmihailenco/msgpack/v5"
-
-	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/internal/mesh"
-	"github.com/meshnode/meshnode/internal/simulation/simnet"
-	"github.com/meshnode/meshnode/internal/testcluster"
-	"github.com/meshnode/meshnode/membership"
-	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport"
 )
 
 // A member whose certificate has expired is not verified, though its connections stay. Those of

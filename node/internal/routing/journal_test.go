@@ -7,8 +7,6 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/membership"
-	"github.com/meshnode/meshnode/node/internal/stats"
-	"github.com/meshnode/meshnode/rpc"
 )
 
 func TestJournal(t *testing.T) {

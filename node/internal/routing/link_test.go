@@ -6,12 +6,9 @@ import (
 	"fmt"
 	"io"
 	"testing"
-	"time"
 
 	"github.com/meshnode/meshnode/internal/mesh"
-	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
-	"github.com/meshnode/meshnode/rpc"
 )
 
 // An answer from a live process is never a loss, whatever it says.

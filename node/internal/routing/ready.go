@@ -208,7 +208,6 @@ func (r *Router) Overslept(now time.Time) bool {
 // mayServe reports whether nothing keeps a node that has joined from serving and routing keys.
 func (r *Router) mayServe() bool { return r.certified() && !r.paused.Load() }
 
-
 // Readiness is Ready for the given view.
 func (r *Router) Readiness(v *View) (ready bool, why string) {
 	if v.Ready && !r.Stopping() {

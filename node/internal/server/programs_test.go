@@ -1,14 +1,8 @@
 package server
 
 import (
-	"context"
-	"fmt"
 	"net"
-	"path/filepath"
 	"testing"
-
-	"github.com/meshnode/meshnode/internal/testcluster"
-	"github.com/meshnode/meshnode/rpc"
 )
 
 func TestSameHost(t *testing.T) {

@@ -1,12 +1,10 @@
 package stats
 
 import (
+	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 )
 

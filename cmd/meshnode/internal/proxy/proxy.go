@@ -17,7 +17,6 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
-	"github.com/meshnode/meshnode/internal/metrics"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -84,7 +83,7 @@ func New(cfg Config) *Proxy {
 	p.methods.call.Handle(cfg.Node, p.serveCall)
 	p.methods.stream.Handle(cfg.Node, p.serveStream)
 	p.methods.fetch.Handle(cfg.Node, p.serveFetch)
-	cfg.Node.AddMetrics(metrics.Collect(p.collect))
+	cfg.Node.Internal().Metrics.Add(p.collect)
 	return p
 }
 
