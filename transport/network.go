@@ -1,15 +1,14 @@
-package transport
+package mesh
 
 import (
 	"context"
 	"net"
 	"net/netip"
-
-	"github.com/meshnode/meshnode/internal/mesh"
 )
 
-// Network is the source of sockets: the operating system, or a simulator. A node opens no socket
-// and resolves no name in another way.
+// Network is the source of sockets: the operating system, or a simulator. Everything above it is
+// the same code in production and in simulation. So nothing in this project opens a socket or
+// resolves a name in another way.
 //
 // Implementations are safe for concurrent use. Listeners and connections belong to the caller, who
 // closes them. Addresses are "host:port" with a literal IP, except for Resolve, which takes a host
@@ -26,5 +25,55 @@ type Network interface {
 	Resolve(ctx context.Context, host string) ([]netip.Addr, error)
 }
 
+// Sources is an optional extension of Network. It finds the local address from which packets to
+// another host are sent. A node that listens on all addresses announces the one that leads to its
+// seeds.
+type Sources interface {
+	// Source returns the local address that packets to the given address would have. It sends none.
+	Source(ctx context.Context, to netip.AddrPort) (netip.Addr, error)
+}
+
 // System returns the operating system's network.
-func System() Network { return mesh.System() }
+func System() Network { return systemNetwork{} }
+
+type systemNetwork struct{}
+
+func (systemNetwork) Listen(ctx context.Context, addr string) (net.Listener, error) {
+	var lc net.ListenConfig
+	return lc.Listen(ctx, "tcp", addr)
+}
+
+func (systemNetwork) ListenPacket(ctx context.Context, addr string) (net.PacketConn, error) {
+	var lc net.ListenConfig
+	return lc.ListenPacket(ctx, "udp", addr)
+}
+
+func (systemNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	var d net.Dialer
+	return d.DialContext(ctx, "tcp", addr)
+}
+
+func (systemNetwork) Resolve(ctx context.Context, host string) ([]netip.Addr, error) {
+	if ip, err := netip.ParseAddr(host); err == nil {
+		return []netip.Addr{ip}, nil
+	}
+	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	if err != nil {
+		return nil, err
+	}
+	for i, a := range addrs {
+		addrs[i] = a.Unmap()
+	}
+	return addrs, nil
+}
+
+func (systemNetwork) Source(ctx context.Context, to netip.AddrPort) (netip.Addr, error) {
+	var d net.Dialer
+	conn, err := d.DialContext(ctx, "udp", to.String()) // opening a datagram socket sends nothing
+	if err != nil {
+		return netip.Addr{}, err
+	}
+	defer conn.Close()
+	local, err := netip.ParseAddrPort(conn.LocalAddr().String())
+	return local.Addr().Unmap(), err
+}
