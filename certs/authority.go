@@ -15,21 +15,20 @@ import (
 	"time"
 )
 
-// The defaults of authorities, and of the certificates that they issue. Certificates are valid from
-// the time of issue.
+// Defaults for authorities and the certificates that they issue. Validity is counted from the time
+// of issue.
 const (
 	DefaultAuthorityName  = "meshnode development CA" // common name
 	DefaultAuthorityValid = 5 * 365 * 24 * time.Hour
 	DefaultValid          = 365 * 24 * time.Hour // for nodes and clients
 )
 
-// backdate is how long before its issue a certificate becomes valid, to allow for clocks that are
-// behind.
+// backdate is subtracted from a certificate's NotBefore, to allow for clock skew.
 const backdate = 5 * time.Minute
 
 // Authority is a certificate authority that issues certificates to nodes and clients.
 //
-// Invariant: key belongs to cert, which may sign certificates.
+// Invariant: cert is a CA certificate, and key is its private key.
 type Authority struct {
 	cert *x509.Certificate
 	key  crypto.Signer
@@ -68,35 +67,35 @@ func NewAuthority(o AuthorityOptions) (*Authority, error) {
 	return LoadAuthority(pair)
 }
 
-// LoadAuthority returns the authority with the certificate and key in p. It fails if the
-// certificate may not sign others.
+// LoadAuthority returns the authority with the certificate and key in p. It fails unless the
+// certificate is a CA certificate.
 func LoadAuthority(p *Pair) (*Authority, error) {
 	cert, key, err := p.parse()
 	if err != nil {
 		return nil, err
 	}
 	if !cert.IsCA || cert.KeyUsage != 0 && cert.KeyUsage&x509.KeyUsageCertSign == 0 {
-		return nil, errors.New("certs: the certificate is not that of an authority: it may not sign others")
+		return nil, errors.New("certs: not a CA certificate: it may not sign other certificates")
 	}
 	return &Authority{cert: cert, key: key, pair: p}, nil
 }
 
-// Pair returns the authority's own certificate and key. Anyone who has the key can create nodes.
-// Nodes need only the certificate.
+// Pair returns the authority's own certificate and key. Anyone who has the key can issue node
+// certificates. Nodes need only the certificate.
 func (a *Authority) Pair() *Pair { return a.pair }
 
-// NotAfter returns when the authority expires. No certificate that it issues is valid for longer.
+// NotAfter returns when the authority expires. The certificates that it issues expire no later.
 func (a *Authority) NotAfter() time.Time { return a.cert.NotAfter }
 
-// IssueNode issues a certificate, with a new key, for the node of that name. It is valid from five
-// minutes ago until valid from now, or until the authority expires if that is earlier.
+// IssueNode issues a certificate and a new key for the node called name. The certificate is
+// backdated by five minutes, and expires after valid or with the authority, whichever is earlier.
 func (a *Authority) IssueNode(name string, valid time.Duration) (*Pair, error) {
 	now := time.Now()
 	return a.IssueNodeAt(name, now.Add(-backdate), now.Add(valid))
 }
 
-// IssueNodeAt is IssueNode with an explicit period of validity. The period is cut short if the
-// authority expires earlier.
+// IssueNodeAt is like IssueNode with an explicit validity period, which is truncated to the
+// authority's expiry.
 func (a *Authority) IssueNodeAt(name string, from, to time.Time) (*Pair, error) {
 	if err := checkName(name); err != nil {
 		return nil, err
@@ -118,8 +117,8 @@ func (a *Authority) IssueClient(name string, valid time.Duration) (*Pair, error)
 	return a.IssueClientWithRole(name, "call", valid)
 }
 
-// IssueClientWithRole issues a certificate for a client that calls the mesh from outside, with the
-// role "read", "call" or "admin". The name is for people. No node can use the certificate.
+// IssueClientWithRole issues a certificate for an external client with the role "read", "call" or
+// "admin". name becomes its common name (see Subject). A node cannot use the certificate.
 func (a *Authority) IssueClientWithRole(name, role string, valid time.Duration) (*Pair, error) {
 	if err := checkName(name); err != nil {
 		return nil, err
@@ -142,7 +141,7 @@ func (a *Authority) issue(template *x509.Certificate) (*Pair, error) {
 		template.NotAfter = a.cert.NotAfter
 	}
 	if !template.NotBefore.Before(template.NotAfter) {
-		return nil, fmt.Errorf("certs: nothing to issue that ends at %v and begins at %v",
+		return nil, fmt.Errorf("certs: empty validity period: expires at %v but starts at %v",
 			template.NotAfter.Format(time.RFC3339), template.NotBefore.Format(time.RFC3339))
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -152,14 +151,14 @@ func (a *Authority) issue(template *x509.Certificate) (*Pair, error) {
 	return sign(template, a.cert, key, a.key)
 }
 
-// sign creates a certificate for key. by is the key of the parent.
-func sign(template, parent *x509.Certificate, key *ecdsa.PrivateKey, by crypto.Signer) (*Pair, error) {
+// sign creates a certificate for key, signed by parent with parentKey.
+func sign(template, parent *x509.Certificate, key *ecdsa.PrivateKey, parentKey crypto.Signer) (*Pair, error) {
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
 	if err != nil {
 		return nil, fmt.Errorf("certs: %w", err)
 	}
 	template.SerialNumber = serial.Add(serial, big.NewInt(1))
-	der, err := x509.CreateCertificate(rand.Reader, template, parent, key.Public(), by)
+	der, err := x509.CreateCertificate(rand.Reader, template, parent, key.Public(), parentKey)
 	if err != nil {
 		return nil, fmt.Errorf("certs: %w", err)
 	}

@@ -6,10 +6,9 @@
 //	pair, err := ca.IssueNode("node-1", certs.DefaultValid)
 //	err = pair.WriteFiles("certs/node-1.crt", "certs/node-1.key", false)
 //
-// A production cluster has its own authority. The mesh requires two things of a node's certificate.
-// It must name the node (see Names), and both ends of a connection must be allowed to use it
-// (extended key usages serverAuth and clientAuth). The certificate of a client needs only
-// clientAuth, and no name of a node.
+// A production cluster uses its own CA. A node's certificate must contain the node's name (see
+// Names) and allow both serverAuth and clientAuth as extended key usages. A client's certificate
+// needs only clientAuth, and no node name.
 //
 // # Concurrency
 //
@@ -17,6 +16,6 @@
 //
 // # Failures
 //
-// Errors say what is wrong and with which file. ErrExists means that a file would have been
-// overwritten. In that case nothing was written.
+// Errors name the file concerned. ErrExists means that a file would have been overwritten; nothing
+// was written in that case.
 package certs

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// A pair that cannot be written leaves nothing behind, and no certificate without its key.
-func TestFilesThatCannotBeWritten(t *testing.T) {
+// A failed WriteFiles leaves no temporary file, and no certificate without its key.
+func TestWriteFilesFailure(t *testing.T) {
 	t.Parallel()
 	pair, err := authority(t).IssueNode("a", DefaultValid)
 	if err != nil {
@@ -37,8 +37,8 @@ func TestFilesThatCannotBeWritten(t *testing.T) {
 	}
 }
 
-// The certificate of a node is no authority, and neither is half a pair.
-func TestNoAuthority(t *testing.T) {
+// LoadAuthority rejects a node's certificate and an incomplete pair.
+func TestLoadAuthorityRejectsInvalidPair(t *testing.T) {
 	t.Parallel()
 	node, err := authority(t).IssueNode("a", DefaultValid)
 	if err != nil {

@@ -8,16 +8,15 @@ import (
 	"strings"
 )
 
-// maxName is the largest length of a node name, in bytes.
+// maxName is the maximum length of a node name, in bytes.
 const maxName = 128
 
 // scheme is the URI scheme of node names that are not DNS names.
 const scheme = "meshnode"
 
-// Names returns the names of nodes that a certificate contains, in its order. These are its DNS
-// names, unchanged, followed by the names in its URIs. A name that cannot be a DNS name is stored,
-// percent-encoded, in a URI after "meshnode:". Names are case-sensitive, a wildcard matches only
-// itself, and the common name is ignored.
+// Names returns the node names in a certificate: its DNS names, followed by the names in its URIs.
+// A name that is not a valid DNS name is stored as the URI "meshnode:" plus the percent-encoded
+// name. Names are case-sensitive, a wildcard matches only itself, and the common name is ignored.
 func Names(node *x509.Certificate) []string {
 	names := append([]string(nil), node.DNSNames...)
 	for _, uri := range node.URIs {
@@ -29,9 +28,9 @@ func Names(node *x509.Certificate) []string {
 	return names
 }
 
-// Subject returns the name of a client from outside the mesh, taken from its certificate. This is
-// the common name or, if there is none, the first of its DNS names, URIs and e-mail addresses. It
-// is empty if there is none of these. Subject does not identify nodes; see Names.
+// Subject returns the name of an external client: the certificate's common name or else its first
+// DNS name, non-role URI or e-mail address, in that order. It is empty if there is none. Use Names
+// to identify nodes.
 func Subject(client *x509.Certificate) string {
 	uri := slices.IndexFunc(client.URIs, func(u *url.URL) bool { return u.Scheme != roleScheme })
 	switch {
@@ -47,12 +46,12 @@ func Subject(client *x509.Certificate) string {
 	return ""
 }
 
-// nameURI returns the only valid URI for a node name.
+// nameURI returns the canonical URI of a node name.
 func nameURI(name string) *url.URL {
 	return &url.URL{Scheme: scheme, Opaque: url.PathEscape(name)}
 }
 
-// checkName returns an error if no node can have that name.
+// checkName returns an error unless name is a valid node name.
 func checkName(name string) error {
 	ok := len(name) > 0 && len(name) <= maxName
 	for i := range len(name) {
@@ -64,7 +63,7 @@ func checkName(name string) error {
 	return nil
 }
 
-// isDNSName reports whether other programs also accept name as a DNS name.
+// isDNSName reports whether name can be stored as a DNS name in a certificate.
 func isDNSName(name string) bool {
 	for label := range strings.SplitSeq(name, ".") {
 		if label == "" || len(label) > 63 || label[0] == '-' || label[len(label)-1] == '-' {

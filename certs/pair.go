@@ -33,7 +33,7 @@ func newPair(der []byte, key *ecdsa.PrivateKey) (*Pair, error) {
 	}, nil
 }
 
-// parse returns the first certificate and the key. It fails if they do not belong together.
+// parse returns the leaf certificate and the key. It fails if they do not match.
 func (p *Pair) parse() (*x509.Certificate, crypto.Signer, error) {
 	both, err := tls.X509KeyPair(p.Cert, p.Key)
 	if err != nil {
@@ -52,7 +52,7 @@ func (p *Pair) Certificate() (*x509.Certificate, error) {
 	return cert, err
 }
 
-// ReadFiles reads the files that WriteFiles wrote.
+// ReadFiles reads a PEM certificate and its key, and checks that they match.
 func ReadFiles(certFile, keyFile string) (*Pair, error) {
 	cert, err := os.ReadFile(certFile)
 	if err != nil {
@@ -69,9 +69,9 @@ func ReadFiles(certFile, keyFile string) (*Pair, error) {
 	return p, nil
 }
 
-// WriteFiles writes both files and creates their folders. Only the owner can read the key file
-// (mode 0600). A concurrent reader finds each file complete, either old or new. If one of the files
-// exists, WriteFiles writes nothing and returns ErrExists, unless overwrite is set.
+// WriteFiles writes both files, creating directories as needed. The key file has mode 0600. Each
+// file is replaced atomically. If either file exists and overwrite is false, WriteFiles writes
+// nothing and returns ErrExists.
 func (p *Pair) WriteFiles(certFile, keyFile string, overwrite bool) error {
 	for _, file := range []string{certFile, keyFile} {
 		if _, err := os.Lstat(file); !overwrite && err == nil {
@@ -86,7 +86,7 @@ func (p *Pair) WriteFiles(certFile, keyFile string, overwrite bool) error {
 	return writeFile(certFile, p.Cert, 0o644)
 }
 
-// writeFile writes a new file completely and then moves it to path.
+// writeFile replaces path atomically, by renaming a temporary file.
 func writeFile(path string, data []byte, mode fs.FileMode) (err error) {
 	dir := filepath.Dir(path)
 	if err := os.MkdirAll(dir, 0o755); err != nil {

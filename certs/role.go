@@ -8,7 +8,7 @@ import (
 // roleScheme is the scheme of the URI that holds a client's role, as in "meshnode-role:admin".
 const roleScheme = "meshnode-role"
 
-// roles returns the names of the roles, in rising order.
+// roles returns the role names, from least to most privileged.
 func roles() []string { return []string{"read", "call", "admin"} }
 
 // Role returns the role in a certificate's URI "meshnode-role:ROLE": "read", "call" or "admin". It

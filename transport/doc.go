@@ -1,15 +1,16 @@
-// Package transport has what a program sets of a node's connections: the network that they use, the
-// certificates that protect them, and limits on the memory and time that peers can use. Its errors
-// say why a connection was refused or has ended; errors.Is finds them in the errors of package
-// node.
+// Package transport configures a node's connections: the Network that they use, their TLS
+// credentials, and Limits on the resources that peers can consume. It also defines the errors for
+// which a connection is rejected or closed.
 //
-// A node with certificates, which are files that may be replaced while it runs. The certificate
-// bears the node's name, and key is one that all members share (membership.GenerateKey):
+// This example starts a node whose certificate files may be replaced while it runs. The certificate
+// must contain the node's name, and all members share key (see membership.GenerateKey):
 //
 //	security, err := transport.NewTLS(transport.TLSConfig{
 //		Load: transport.CredentialFiles("node.crt", "node.key", "ca.crt"),
 //	})
 //	n, err := node.New(node.Config{Seeds: seeds, TLS: security, Gossip: node.Gossip{Key: key}})
 //
-// The connections themselves are internal. docs/protocol.md describes their bytes.
+// The subpackages implement the transport for package node, and applications do not need them:
+// portmux shares one port among all protocols, and mesh multiplexes calls over connections.
+// docs/protocol.md specifies the wire format.
 package transport

@@ -1,42 +1,49 @@
 package transport
 
-import "github.com/meshnode/meshnode/internal/mesh"
+import "github.com/meshnode/meshnode/transport/internal/connerr"
 
-// These errors say why a node cannot be reached, or why it refuses to talk. Both sides get the same
-// one.
+// Errors for which a connection is rejected or closed. The reason is sent to the peer, so errors.Is
+// matches the same error on both sides, including in the errors of package node.
 var (
 	// ErrCluster means that the other node belongs to another cluster.
-	ErrCluster = mesh.ErrCluster
+	ErrCluster = connerr.ErrCluster
 	// ErrGossipKey means that the two nodes have different gossip keys, or that one of them has
 	// none.
-	ErrGossipKey = mesh.ErrGossipKey
+	ErrGossipKey = connerr.ErrGossipKey
 	// ErrVersion means that the other node speaks another version of the protocol.
-	ErrVersion = mesh.ErrVersion
-	// ErrWrongPeer means that another node answers at this address than was expected.
-	ErrWrongPeer = mesh.ErrWrongPeer
-	// ErrTLSRequired means that the other node takes TLS only.
-	ErrTLSRequired = mesh.ErrTLSRequired
-	// ErrNoTLS means that the other node takes no TLS.
-	ErrNoTLS = mesh.ErrNoTLS
-	// ErrCertificate means that a certificate was refused. The next five say why, and match it too.
-	ErrCertificate = mesh.ErrCertificate
+	ErrVersion = connerr.ErrVersion
+	// ErrWrongPeer means that the node at this address does not have the expected name.
+	ErrWrongPeer = connerr.ErrWrongPeer
+	// ErrTLSRequired means that the other node accepts only TLS.
+	ErrTLSRequired = connerr.ErrTLSRequired
+	// ErrNoTLS means that the other node is not configured for TLS.
+	ErrNoTLS = connerr.ErrNoTLS
+	// ErrTLS means that a TLS handshake failed. ErrTLSVersion, ErrTLSProtocol and all certificate
+	// errors wrap it.
+	ErrTLS = connerr.ErrTLS
+	// ErrCertificate means that a certificate was rejected. The next five errors wrap it.
+	ErrCertificate = connerr.ErrCertificate
 	// ErrNoCertificate means that a client has no certificate.
-	ErrNoCertificate = mesh.ErrNoCertificate
+	ErrNoCertificate = connerr.ErrNoCertificate
 	// ErrUnknownCA means that no trusted CA has signed the certificate.
-	ErrUnknownCA = mesh.ErrUnknownCA
+	ErrUnknownCA = connerr.ErrUnknownCA
 	// ErrCertificateExpired means that the certificate has expired, or is not valid yet.
-	ErrCertificateExpired = mesh.ErrCertificateExpired
-	// ErrCertificateName means that the certificate bears another name than was claimed or dialled.
-	ErrCertificateName = mesh.ErrCertificateName
-	// ErrCertificateUse means that the certificate is for another use: a client's cannot be a
-	// node's.
-	ErrCertificateUse = mesh.ErrCertificateUse
-	// ErrTLSVersion means that the other side speaks no TLS 1.3.
-	ErrTLSVersion = mesh.ErrTLSVersion
+	ErrCertificateExpired = connerr.ErrCertificateExpired
+	// ErrCertificateName means that the certificate does not contain the expected node name.
+	ErrCertificateName = connerr.ErrCertificateName
+	// ErrCertificateUse means that the certificate is restricted to another use, for example a
+	// client certificate presented by a node.
+	ErrCertificateUse = connerr.ErrCertificateUse
+	// ErrTLSVersion means that the other side does not support TLS 1.3.
+	ErrTLSVersion = connerr.ErrTLSVersion
 	// ErrTLSProtocol means that the other side speaks another protocol over TLS.
-	ErrTLSProtocol = mesh.ErrTLSProtocol
+	ErrTLSProtocol = connerr.ErrTLSProtocol
 	// ErrTooManyConns means that the other node has reached its limit of connections.
-	ErrTooManyConns = mesh.ErrTooManyConns
+	ErrTooManyConns = connerr.ErrTooManyConns
+	// ErrHandshakeTimeout means that a dial or a handshake timed out.
+	ErrHandshakeTimeout = connerr.ErrHandshakeTimeout
+	// ErrIdle means that a connection was closed after IdleTimeout. The next call dials again.
+	ErrIdle = connerr.ErrIdle
 	// ErrShutdown means that a node is stopping. Calls that it has accepted still finish.
-	ErrShutdown = mesh.ErrShutdown
+	ErrShutdown = connerr.ErrShutdown
 )

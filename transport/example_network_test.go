@@ -23,7 +23,7 @@ func (h hosts) Resolve(ctx context.Context, host string) ([]netip.Addr, error) {
 	return h.Network.Resolve(ctx, host)
 }
 
-// A program can replace a part of the network, such as the look-up of names. The configurations of
+// A script can replace a part of the network, such as the look-up of names. The configurations of
 // nodes and clients take the result.
 func ExampleNetwork() {
 	var network transport.Network = hosts{transport.System(), map[string]netip.Addr{

@@ -1,4 +1,4 @@
-package mesh
+package transport
 
 import (
 	"context"
@@ -6,30 +6,28 @@ import (
 	"net/netip"
 )
 
-// Network is the source of sockets: the operating system, or a simulator. Everything above it is
-// the same code in production and in simulation. So nothing in this project opens a socket or
-// resolves a name in another way.
+// Network opens sockets and resolves names, using the operating system or a simulator. A node does
+// all its network I/O through it.
 //
 // Implementations are safe for concurrent use. Listeners and connections belong to the caller, who
 // closes them. Addresses are "host:port" with a literal IP, except for Resolve, which takes a host
 // name or a literal IP.
 type Network interface {
-	// Listen opens a stream listener, which lives until its Close. ctx covers only the opening.
+	// Listen opens a TCP listener. Canceling ctx afterwards does not close it.
 	Listen(ctx context.Context, addr string) (net.Listener, error)
-	// ListenPacket opens a datagram socket on addr.
+	// ListenPacket opens a UDP socket on addr.
 	ListenPacket(ctx context.Context, addr string) (net.PacketConn, error)
-	// Dial opens a stream to addr and gives up when ctx ends.
+	// Dial opens a TCP connection to addr, or fails when ctx is done.
 	Dial(ctx context.Context, addr string) (net.Conn, error)
 	// Resolve returns the addresses of host in no particular order. A literal IP resolves to
 	// itself.
 	Resolve(ctx context.Context, host string) ([]netip.Addr, error)
 }
 
-// Sources is an optional extension of Network. It finds the local address from which packets to
-// another host are sent. A node that listens on all addresses announces the one that leads to its
-// seeds.
-type Sources interface {
-	// Source returns the local address that packets to the given address would have. It sends none.
+// SourceResolver is an optional interface of a Network. A node that listens on all interfaces uses
+// it to advertise the local address that routes to its seeds.
+type SourceResolver interface {
+	// Source returns the local address that packets to the given address would use. It sends none.
 	Source(ctx context.Context, to netip.AddrPort) (netip.Addr, error)
 }
 
@@ -69,7 +67,7 @@ func (systemNetwork) Resolve(ctx context.Context, host string) ([]netip.Addr, er
 
 func (systemNetwork) Source(ctx context.Context, to netip.AddrPort) (netip.Addr, error) {
 	var d net.Dialer
-	conn, err := d.DialContext(ctx, "udp", to.String()) // opening a datagram socket sends nothing
+	conn, err := d.DialContext(ctx, "udp", to.String()) // connecting a UDP socket sends nothing
 	if err != nil {
 		return netip.Addr{}, err
 	}

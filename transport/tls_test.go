@@ -13,7 +13,7 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// identity holds the paths of the files that prove who a process is.
+// identity holds the paths of a process's PEM files.
 type identity struct{ cert, key, ca string }
 
 func newIdentity(t *testing.T, authority *certs.Authority) identity {
@@ -44,7 +44,7 @@ func newAuthority(t *testing.T) *certs.Authority {
 	return authority
 }
 
-// Credentials from files are new ones, by their pointer, exactly when the files have changed.
+// CredentialFiles returns a new pointer exactly when the files have changed.
 func TestCredentialFiles(t *testing.T) {
 	t.Parallel()
 	authority := newAuthority(t)
@@ -70,11 +70,11 @@ func TestCredentialFiles(t *testing.T) {
 	}
 }
 
-// NewTLS refuses what no peer would accept, and says why.
+// NewTLS rejects credentials that no peer would accept.
 func TestNewTLS(t *testing.T) {
 	t.Parallel()
 	id := newIdentity(t, newAuthority(t))
-	stranger := newIdentity(t, newAuthority(t))
+	foreign := newIdentity(t, newAuthority(t))
 	failed := errors.New("the disk is gone")
 	for _, c := range []struct {
 		name string
@@ -85,7 +85,7 @@ func TestNewTLS(t *testing.T) {
 		{"no load", nil, "Load"},
 		{"load fails", func() (*transport.Credentials, error) { return nil, failed }, failed.Error()},
 		{"no credentials", func() (*transport.Credentials, error) { return nil, nil }, "credentials"},
-		{"another authority", transport.CredentialFiles(id.cert, id.key, stranger.ca), "unknown authority"},
+		{"another authority", transport.CredentialFiles(id.cert, id.key, foreign.ca), "unknown authority"},
 	} {
 		x, err := transport.NewTLS(transport.TLSConfig{Load: c.load})
 		switch {
@@ -97,12 +97,11 @@ func TestNewTLS(t *testing.T) {
 	}
 }
 
-// A TLS judges the certificates of others as its handshakes do, and takes a new one of its own from
-// the files.
+// A TLS verifies peer certificates as a handshake would, and reloads its own from the files.
 func TestTLS(t *testing.T) {
 	t.Parallel()
 	authority := newAuthority(t)
-	id, stranger := newIdentity(t, authority), newIdentity(t, newAuthority(t))
+	id, foreign := newIdentity(t, authority), newIdentity(t, newAuthority(t))
 	x, err := transport.NewTLS(transport.TLSConfig{Load: transport.CredentialFiles(id.cert, id.key, id.ca), Recheck: time.Nanosecond})
 	if err != nil {
 		t.Fatal(err)
@@ -111,7 +110,7 @@ func TestTLS(t *testing.T) {
 	if err := x.Verify([]*x509.Certificate{first.Certificate.Leaf}); err != nil {
 		t.Errorf("its own certificate: %v", err)
 	}
-	theirs, err := transport.CredentialFiles(stranger.cert, stranger.key, stranger.ca)()
+	theirs, err := transport.CredentialFiles(foreign.cert, foreign.key, foreign.ca)()
 	if err != nil {
 		t.Fatal(err)
 	}

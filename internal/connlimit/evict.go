@@ -1,4 +1,4 @@
-package mesh
+package connlimit
 
 import (
 	"container/heap"
@@ -9,76 +9,75 @@ import (
 	"net/netip"
 )
 
-// ErrCrowded: the stream was closed to make room, because it was the one that had
-// been silent for longest, of the address with most.
-var ErrCrowded = errors.New("transport: closed to make room for others")
+// ErrEvicted means that a connection was closed to make room for a new one.
+var ErrEvicted = errors.New("transport: connection evicted")
 
-// CrowdedError says whose streams crowd a port. It is ErrCrowded too.
-type CrowdedError struct {
-	What  string       // they are, such as "streams that have not said who they are"
-	From  netip.Prefix // an address of IPv4, a /64 of IPv6
-	Count int          // its streams
-	All   int          // all of them
+// evictionError is ErrEvicted with the address that has the most connections.
+type evictionError struct {
+	what  string       // describes the connections
+	from  netip.Prefix // an IPv4 address or an IPv6 /64
+	count int          // connections from that address
+	total int          // connections from all addresses
 }
 
 // Error implements error.
-func (e *CrowdedError) Error() string {
+func (e *evictionError) Error() string {
 	from := "one address"
 	switch {
-	case e.From.IsSingleIP():
-		from = e.From.Addr().String()
-	case e.From.IsValid():
-		from = e.From.String()
+	case e.from.IsSingleIP():
+		from = e.from.Addr().String()
+	case e.from.IsValid():
+		from = e.from.String()
 	}
-	return fmt.Sprintf("%v: of %d %s %d come from %s", ErrCrowded, e.All, e.What, e.Count, from)
+	return fmt.Sprintf("%v: %d of %d %s are from %s", ErrEvicted, e.count, e.total, e.what, from)
 }
 
-// Unwrap returns ErrCrowded.
-func (e *CrowdedError) Unwrap() error { return ErrCrowded }
+// Unwrap returns ErrEvicted.
+func (e *evictionError) Unwrap() error { return ErrEvicted }
 
-// strangerGroup is the strangers of one address.
-type strangerGroup struct {
-	from  netip.Prefix
-	known bool
-	list  list.List // of *Stranger, silent for longest first
-	index int       // in its crowd, from 1; 0: it is not there
+// group holds the entries of one address, or of one IPv6 /64.
+type group struct {
+	from   netip.Prefix
+	member bool
+	list   list.List // of *Entry, least recently active first
+	index  int       // position in its heap, from 1; 0: not in a heap
 }
 
-// first is the one that has been silent for longest.
-func (g *strangerGroup) first() *Stranger { return g.list.Front().Value.(*Stranger) }
+// first returns the least recently active entry.
+func (g *group) first() *Entry { return g.list.Front().Value.(*Entry) }
 
-// before reports whether a stranger of g makes room before one of o.
-func (g *strangerGroup) before(o *strangerGroup) bool {
+// before reports whether an entry of g should be evicted before one of o.
+func (g *group) before(o *group) bool {
 	if n, m := g.list.Len(), o.list.Len(); n != m {
 		return n > m
 	}
-	return g.first().heard < o.first().heard
+	return g.first().lastActive < o.first().lastActive
 }
 
-// crowd is groups as a heap: the one with most strangers first and, of equals, that of the one that
-// has been silent for longest.
-type crowd []*strangerGroup
+// groupHeap orders groups for eviction: the largest first, and among equals the one with the least
+// recently active entry.
+type groupHeap []*group
 
 // Len implements heap.Interface.
-func (c crowd) Len() int { return len(c) }
+func (c groupHeap) Len() int { return len(c) }
 
 // Less implements heap.Interface.
-func (c crowd) Less(i, j int) bool { return c[i].before(c[j]) }
+func (c groupHeap) Less(i, j int) bool { return c[i].before(c[j]) }
 
 // Swap implements heap.Interface.
-func (c crowd) Swap(i, j int) {
+func (c groupHeap) Swap(i, j int) {
 	c[i], c[j] = c[j], c[i]
 	c[i].index, c[j].index = i+1, j+1
 }
 
 // Push implements heap.Interface.
-func (c *crowd) Push(g any) {
-	*c = append(*c, g.(*strangerGroup))
+func (c *groupHeap) Push(g any) {
+	*c = append(*c, g.(*group))
 	(*c)[len(*c)-1].index = len(*c)
 }
 
 // Pop implements heap.Interface.
-func (c *crowd) Pop() any {
+func (c *groupHeap) Pop() any {
 	last := len(*c) - 1
 	g := (*c)[last]
 	(*c)[last], *c = nil, (*c)[:last]
@@ -86,11 +85,11 @@ func (c *crowd) Pop() any {
 	return g
 }
 
-// sortLocked puts a group that has changed to its place.
-func (s *Strangers) sortLocked(g *strangerGroup) {
-	c := &s.unknown
-	if g.known {
-		c = &s.known
+// fixLocked restores the heap order after g has changed.
+func (l *Limiter) fixLocked(g *group) {
+	c := &l.others
+	if g.member {
+		c = &l.members
 	}
 	switch {
 	case g.index == 0:
@@ -102,50 +101,49 @@ func (s *Strangers) sortLocked(g *strangerGroup) {
 	}
 }
 
-// chances is how many that are in use are passed by to find one that is not. Those come last, but
-// for some that have only begun to be.
-const chances = 8
+// maxSkipped is how many in-use connections victimLocked skips to find an idle one. A few suffice,
+// because in-use connections sort last unless they have only just become active.
+const maxSkipped = 8
 
-// victimLocked returns whom to close: of the address that has most, whoever has been
-// silent for longest. What is kept for members is not touched.
-func (s *Strangers) victimLocked() *Stranger {
-	victim := s.firstLocked()
-	for range chances {
+// victimLocked returns the entry to evict. It spares members while they are within their reserve.
+func (l *Limiter) victimLocked() *Entry {
+	victim := l.firstLocked()
+	for range maxSkipped {
 		if !victim.used() {
 			break
 		}
-		s.touchLocked(victim)
-		victim = s.firstLocked()
+		l.touchLocked(victim)
+		victim = l.firstLocked()
 	}
 	return victim
 }
 
-func (s *Strangers) firstLocked() *Stranger {
-	keep := s.all < s.limit || s.ofMembers <= s.reserve
-	if len(s.known) > 0 && !keep && (len(s.unknown) == 0 || s.known[0].before(s.unknown[0])) {
-		return s.known[0].first()
+func (l *Limiter) firstLocked() *Entry {
+	keep := l.total < l.limit || l.fromMembers <= l.reserve
+	if len(l.members) > 0 && !keep && (len(l.others) == 0 || l.members[0].before(l.others[0])) {
+		return l.members[0].first()
 	}
-	return s.unknown[0].first()
+	return l.others[0].first()
 }
 
-// groupLocked returns the group of an address.
-func (s *Strangers) groupLocked(remote net.Addr) *strangerGroup {
+// groupLocked returns the group of an address, or a new one that is not yet in l.groups.
+func (l *Limiter) groupLocked(remote net.Addr) *group {
 	addr := addrOf(remote)
 	from := netip.PrefixFrom(addr, addr.BitLen())
-	if g := s.groups[from]; g != nil {
+	if g := l.groups[from]; g != nil {
 		return g
 	}
-	known := s.member != nil && s.member(addr)
-	if addr.Is6() && !known {
+	member := l.isMember != nil && l.isMember(addr)
+	if addr.Is6() && !member {
 		from, _ = addr.Prefix(64)
-		if g := s.groups[from]; g != nil {
+		if g := l.groups[from]; g != nil {
 			return g
 		}
 	}
-	return &strangerGroup{from: from, known: known}
+	return &group{from: from, member: member}
 }
 
-// addrOf returns the address of a stream's other end; the zero one if it has none.
+// addrOf returns the IP address of remote, or the zero Addr if it has none.
 func addrOf(remote net.Addr) netip.Addr {
 	if tcp, ok := remote.(*net.TCPAddr); ok {
 		return tcp.AddrPort().Addr().Unmap().WithZone("")
@@ -157,14 +155,13 @@ func addrOf(remote net.Addr) netip.Addr {
 	return at.Addr().Unmap().WithZone("")
 }
 
-// cut closes a stream without a word, which could take its time. Others may be reading
-// from it, so it looks at nothing that they change.
-func cut(nc net.Conn) {
-	if p, ok := nc.(*prefixed); ok {
-		nc = p.Conn
+// abort closes nc without a TLS close_notify, which could block.
+func abort(nc net.Conn) {
+	if peeked, ok := nc.(interface{ Unwrap() net.Conn }); ok {
+		nc = peeked.Unwrap()
 	}
-	if s, ok := nc.(*tlsStream); ok {
-		nc = s.raw
+	if secure, ok := nc.(interface{ NetConn() net.Conn }); ok {
+		nc = secure.NetConn()
 	}
 	_ = nc.Close()
 }

@@ -1,4 +1,6 @@
-package mesh
+// Package connlimit bounds the number of inbound connections, so that a flood from some addresses
+// cannot lock out the others.
+package connlimit
 
 import (
 	"container/list"
@@ -7,210 +9,203 @@ import (
 	"sync"
 )
 
-// maxStrangers bounds each set of strangers. memberReserve is the part of it that is reserved for
-// the addresses of members.
 const (
-	maxStrangers  = 1024
+	// MaxUnauthenticated is the transport's limit for each stage before a peer is identified.
+	MaxUnauthenticated = 1024
+	// memberReserve is the largest part of such a limit that is reserved for members.
 	memberReserve = 128
 )
 
-// Strangers is a bounded set of streams from arbitrary peers, which may open too many of them. It
-// accepts every new stream. At the limit it first closes another one: of the address with the most
-// streams, the one that has been silent the longest. A flood from some addresses therefore
-// displaces only its own streams, however fast they come again. A part of the limit is reserved for
-// the addresses of members.
+// Limiter is a bounded set of inbound connections. When it is full, it makes room for a new
+// connection by evicting the least recently active one of the address with the most connections. A
+// flood therefore evicts only its own connections, however fast it reconnects. Part of the limit is
+// reserved for the addresses of cluster members.
 //
-// There are two kinds of sets. NewStrangers is for streams whose peers have not identified
-// themselves. NewGuests is for guests, which have done so. A guest may be in use, and a new guest
-// is refused if accepting it would cost others their calls.
+// A Limiter is safe for concurrent use.
 //
-// A Strangers is safe for concurrent use.
-//
-// Invariant: all is the number of strangers in groups, at most limit. At most limit - reserve of
-// them are from unknown addresses. A stranger is in the list of its address until Leave, or until
-// it is closed to make room. Every group is in the heap of its kind and has at least one stranger.
-type Strangers struct {
-	what           string // what the streams are, for messages
+// Invariant: total is the number of entries in groups, and at most limit. At most limit - reserve
+// of them are from non-members. An entry stays in its group until it is removed or evicted. Every
+// group is non-empty and in exactly one of the two heaps.
+type Limiter struct {
+	what           string // describes the connections in errors
 	limit, reserve int
 
-	mu        sync.Mutex
-	member    func(netip.Addr) bool // may be nil
-	groups    map[netip.Prefix]*strangerGroup
-	unknown   crowd // groups of other addresses; the one to make room is first
-	known     crowd // groups of members' addresses, likewise
-	all       int
-	ofMembers int    // number of streams from members' addresses
-	clock     uint64 // counts arrivals and calls of Heard
-	closed    bool
+	mu          sync.Mutex
+	isMember    func(netip.Addr) bool // may be nil
+	groups      map[netip.Prefix]*group
+	others      groupHeap // groups of non-members
+	members     groupHeap // groups of members
+	total       int
+	fromMembers int    // number of entries from members
+	clock       uint64 // logical clock, advanced by Add and Touch
+	closed      bool
 }
 
-// Stranger is one stream in the set.
-type Stranger struct {
-	set   *Strangers
-	nc    net.Conn
-	inUse func() bool // nil: never in use
-	group *strangerGroup
-	place *list.Element // nil: no longer in the set
-	heard uint64
-	out   *CrowdedError // set when the stream is closed to make room
+// Entry is one connection in a Limiter.
+type Entry struct {
+	limiter    *Limiter
+	nc         net.Conn
+	inUse      func() bool // nil: never in use
+	group      *group
+	elem       *list.Element // position in group.list; nil once removed
+	lastActive uint64
+	evicted    *evictionError // set on eviction
 }
 
-// NewStrangers returns an empty set for up to limit streams. A part of the limit is reserved for
-// the addresses of members. member reports whether an address belongs to a member. It must not
-// block. Nil means that no address does.
-func NewStrangers(limit int, member func(netip.Addr) bool) *Strangers {
-	return newStrangers("streams that have not said who they are", limit, min(memberReserve, limit/4), member)
+// NewUnauthenticated returns a Limiter for up to limit connections whose peers have not identified
+// themselves yet. isMember reports whether an address belongs to a member. It must not block, and
+// may be nil.
+func NewUnauthenticated(limit int, member func(netip.Addr) bool) *Limiter {
+	return newLimiter("unauthenticated connections", limit, min(memberReserve, limit/4), member)
 }
 
-// NewGuests returns an empty set for up to limit streams of peers that have identified themselves.
-// what describes them in messages. If member is not nil, a sixteenth of the limit is reserved for
-// members. See NewStrangers for member.
-func NewGuests(what string, limit int, member func(netip.Addr) bool) *Strangers {
+// NewEstablished returns a Limiter for up to limit established connections, which what describes in
+// errors. If isMember is not nil, a sixteenth of the limit is reserved for members.
+func NewEstablished(what string, limit int, member func(netip.Addr) bool) *Limiter {
 	reserve := 0
 	if member != nil {
 		reserve = limit / 16
 	}
-	return newStrangers(what, limit, reserve, member)
+	return newLimiter(what, limit, reserve, member)
 }
 
-func newStrangers(what string, limit, reserve int, member func(netip.Addr) bool) *Strangers {
-	return &Strangers{
-		what: what, limit: limit, reserve: reserve, member: member, groups: make(map[netip.Prefix]*strangerGroup),
+func newLimiter(what string, limit, reserve int, member func(netip.Addr) bool) *Limiter {
+	return &Limiter{
+		what: what, limit: limit, reserve: reserve, isMember: member, groups: make(map[netip.Prefix]*group),
 	}
 }
 
-func (s *Strangers) setMember(member func(netip.Addr) bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.member = member
+// SetMember replaces the function that reports whether an address belongs to a member.
+func (l *Limiter) SetMember(member func(netip.Addr) bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.isMember = member
 }
 
-// Admit adds a stream, and closes another one if there are too many. It returns nil once the set is
-// closed.
-func (s *Strangers) Admit(nc net.Conn) *Stranger {
-	p, _ := s.AdmitGuest(nc, nil)
-	return p
+// Add adds a connection, and evicts another one if the Limiter is full. It returns nil after Close.
+func (l *Limiter) Add(nc net.Conn) *Entry {
+	e, _ := l.TryAdd(nc, nil)
+	return e
 }
 
-// AdmitGuest is like Admit for a stream that may be in use. inUse reports whether it is, and must
-// not block. To make room, AdmitGuest closes a stream that is not in use, if there is one. It
-// closes a stream in use only if that stream's address still has at least as many streams
-// afterwards as the new one's. Otherwise it returns a *CrowdedError. Once the set is closed, it
-// returns ErrClosed.
-func (s *Strangers) AdmitGuest(nc net.Conn, inUse func() bool) (*Stranger, error) {
-	s.mu.Lock()
-	if s.closed {
-		s.mu.Unlock()
-		return nil, ErrClosed
+// TryAdd is like Add for a connection that may carry calls. inUse reports whether it does, and must
+// not block. Idle connections are evicted first. One that is in use is evicted only if its address
+// still has at least as many connections afterwards as the new one's; otherwise TryAdd returns an
+// error that wraps ErrEvicted. After Close it returns net.ErrClosed.
+func (l *Limiter) TryAdd(nc net.Conn, inUse func() bool) (*Entry, error) {
+	l.mu.Lock()
+	if l.closed {
+		l.mu.Unlock()
+		return nil, net.ErrClosed
 	}
-	g := s.groupLocked(nc.RemoteAddr())
-	var victim *Stranger
-	if s.all >= s.limit || !g.known && s.all-s.ofMembers >= s.limit-s.reserve {
-		victim = s.victimLocked()
+	g := l.groupLocked(nc.RemoteAddr())
+	var victim *Entry
+	if l.total >= l.limit || !g.member && l.total-l.fromMembers >= l.limit-l.reserve {
+		victim = l.victimLocked()
 		from := victim.group
-		crowded := &CrowdedError{What: s.what, From: from.from, Count: from.list.Len(), All: s.all}
+		evicted := &evictionError{what: l.what, from: from.from, count: from.list.Len(), total: l.total}
 		if victim.used() && from.list.Len() <= g.list.Len()+1 {
-			s.mu.Unlock()
-			return nil, crowded
+			l.mu.Unlock()
+			return nil, evicted
 		}
-		victim.out = crowded
-		s.removeLocked(victim)
+		victim.evicted = evicted
+		l.removeLocked(victim)
 	}
-	s.clock++
-	p := &Stranger{set: s, nc: nc, inUse: inUse, group: g, heard: s.clock}
-	s.groups[g.from] = g // needed if the victim was the last stream of this group
-	p.place = g.list.PushBack(p)
-	s.sortLocked(g)
-	s.all++
-	if g.known {
-		s.ofMembers++
+	l.clock++
+	e := &Entry{limiter: l, nc: nc, inUse: inUse, group: g, lastActive: l.clock}
+	l.groups[g.from] = g // evicting the group's last entry has deleted it
+	e.elem = g.list.PushBack(e)
+	l.fixLocked(g)
+	l.total++
+	if g.member {
+		l.fromMembers++
 	}
-	s.mu.Unlock()
+	l.mu.Unlock()
 	if victim != nil {
-		cut(victim.nc)
+		abort(victim.nc)
 	}
-	return p, nil
+	return e, nil
 }
 
-func (s *Strangers) removeLocked(p *Stranger) {
-	if p.place == nil {
+func (l *Limiter) removeLocked(e *Entry) {
+	if e.elem == nil {
 		return
 	}
-	g := p.group
-	g.list.Remove(p.place)
-	p.place = nil
-	s.all--
-	if g.known {
-		s.ofMembers--
+	g := e.group
+	g.list.Remove(e.elem)
+	e.elem = nil
+	l.total--
+	if g.member {
+		l.fromMembers--
 	}
-	s.sortLocked(g)
+	l.fixLocked(g)
 	if g.list.Len() == 0 {
-		delete(s.groups, g.from)
+		delete(l.groups, g.from)
 	}
 }
 
-// Len returns the number of streams.
-func (s *Strangers) Len() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.all
+// Len returns the number of connections.
+func (l *Limiter) Len() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.total
 }
 
-// Close closes all streams. No stream is admitted afterwards.
-func (s *Strangers) Close() {
-	s.mu.Lock()
-	s.closed = true
+// Close closes all connections and rejects new ones.
+func (l *Limiter) Close() {
+	l.mu.Lock()
+	l.closed = true
 	var open []net.Conn
-	for _, g := range s.groups {
+	for _, g := range l.groups {
 		for e := g.list.Front(); e != nil; e = e.Next() {
-			open = append(open, e.Value.(*Stranger).nc)
+			open = append(open, e.Value.(*Entry).nc)
 		}
 	}
-	s.mu.Unlock()
+	l.mu.Unlock()
 	for _, nc := range open {
 		_ = nc.Close()
 	}
 }
 
-// Touch records that the peer has sent something or the stream was used.
-func (p *Stranger) Touch() {
-	s := p.set
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.touchLocked(p)
+// Touch records activity on the connection, which makes it the last of its address to be evicted.
+func (e *Entry) Touch() {
+	l := e.limiter
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.touchLocked(e)
 }
 
-func (s *Strangers) touchLocked(p *Stranger) {
-	if p.place == nil {
+func (l *Limiter) touchLocked(e *Entry) {
+	if e.elem == nil {
 		return
 	}
-	s.clock++
-	p.heard = s.clock
-	p.group.list.MoveToBack(p.place)
-	s.sortLocked(p.group)
+	l.clock++
+	e.lastActive = l.clock
+	e.group.list.MoveToBack(e.elem)
+	l.fixLocked(e.group)
 }
 
-// used reports whether closing the stream would cost its peer a call.
-func (p *Stranger) used() bool { return p.inUse != nil && p.inUse() }
+// used reports whether the connection has calls in flight.
+func (e *Entry) used() bool { return e.inUse != nil && e.inUse() }
 
-// Leave removes the stream from the set. Its error is that of Displaced.
-func (p *Stranger) Leave() error {
-	p.set.mu.Lock()
-	defer p.set.mu.Unlock()
-	p.set.removeLocked(p)
-	return p.displacedLocked()
+// Leave removes the connection from the Limiter, and returns the result of Evicted.
+func (e *Entry) Leave() error {
+	e.limiter.mu.Lock()
+	defer e.limiter.mu.Unlock()
+	e.limiter.removeLocked(e)
+	return e.evictedLocked()
 }
 
-// Displaced returns a *CrowdedError if the stream was closed to make room.
-func (p *Stranger) Displaced() error {
-	p.set.mu.Lock()
-	defer p.set.mu.Unlock()
-	return p.displacedLocked()
+// Evicted returns an error that wraps ErrEvicted if the connection was evicted, else nil.
+func (e *Entry) Evicted() error {
+	e.limiter.mu.Lock()
+	defer e.limiter.mu.Unlock()
+	return e.evictedLocked()
 }
 
-func (p *Stranger) displacedLocked() error {
-	if p.out == nil {
+func (e *Entry) evictedLocked() error {
+	if e.evicted == nil {
 		return nil
 	}
-	return p.out
+	return e.evicted
 }

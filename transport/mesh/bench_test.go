@@ -5,6 +5,10 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/portmux"
 )
 
 // echo answers every call with its own body.
@@ -22,11 +26,11 @@ func benchPair(b testing.TB) *Conn {
 	if err != nil {
 		b.Fatal(err)
 	}
-	port, err := OpenPort(context.Background(), System(), "127.0.0.1:0")
+	port, err := portmux.Open(context.Background(), transport.System(), "127.0.0.1:0")
 	if err != nil {
 		b.Fatal(err)
 	}
-	go func() { _ = port.Serve(StreamHandlers{Mesh: server.ServeConn}) }()
+	go func() { _ = port.Serve(portmux.Handlers{Mesh: server.ServeConn}) }()
 	b.Cleanup(func() {
 		client.Close()
 		server.Close()
@@ -66,7 +70,7 @@ func BenchmarkCall(b *testing.B) {
 			c := benchPair(b)
 			body := make([]byte, 64)
 			parallel(b, callers, func() {
-				r, err := c.Call(context.Background(), &Request{Method: "echo", Body: body, Meta: Meta{Partition: NoPartition}})
+				r, err := c.Call(context.Background(), &Request{Method: "echo", Body: body, Meta: wire.Meta{Partition: wire.NoPartition}})
 				if err != nil {
 					b.Error(err)
 					return

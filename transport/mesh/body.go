@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
 // Segment sizes, in bytes, of a body that arrives in parts: the first one and the largest.
@@ -14,28 +15,27 @@ const (
 	maxSegment   = 1 << 20
 )
 
-// bodyAssembler is a body that arrives in parts. It is kept in segments, so that the connection's
-// reader never copies what has already arrived while other frames wait. The goroutine that uses the
-// body joins the segments.
+// bodyAssembler collects a multi-part body. It stores segments, so that the reader never recopies
+// earlier parts while other frames wait. The goroutine that consumes the body joins them.
 //
 // Invariant: have is the sum of the segments' lengths, and memory is at most have + maxSegment +
 // firstSegment.
 type bodyAssembler struct {
 	total    int // declared length; 0: none was declared
-	have     int
-	left     int64 // credit that the peer still has on this stream
-	owed     int64 // arrived, but not granted again yet
+	received int
+	credit   int64 // the peer's remaining credit, in bytes
+	consumed int64 // bytes received but not yet granted back
 	segments [][]byte
-	tick     atomic.Int64 // when the last part arrived
+	tick     atomic.Int64 // endpoint tick of the last part
 }
 
 // add appends a part. It returns the credit to grant to the peer, or 0.
 func (b *bodyAssembler) add(part []byte, window int64) (grant int64, err error) {
 	cost := int64(len(part) + frameCost)
-	if b.left -= cost; b.left < 0 {
-		return 0, ErrWindowOverflow
+	if b.credit -= cost; b.credit < 0 {
+		return 0, connerr.ErrWindowOverflow
 	}
-	b.have += len(part)
+	b.received += len(part)
 	for len(part) > 0 {
 		last := len(b.segments) - 1
 		if last < 0 || len(b.segments[last]) == cap(b.segments[last]) {
@@ -47,21 +47,21 @@ func (b *bodyAssembler) add(part []byte, window int64) (grant int64, err error) 
 		b.segments[last] = append(seg, part[:n]...)
 		part = part[n:]
 	}
-	if b.owed += cost; b.owed < window/2 {
+	if b.consumed += cost; b.consumed < window/2 {
 		return 0, nil
 	}
-	grant = b.owed
-	b.left += grant
-	b.owed = 0
+	grant = b.consumed
+	b.credit += grant
+	b.consumed = 0
 	return grant, nil
 }
 
-// segmentSize returns the size of the next segment. It equals what has arrived so far, within
-// bounds, and never exceeds what is still to come.
+// segmentSize returns the size of the next segment: the bytes received so far, clamped to
+// [firstSegment, maxSegment] and to the remaining length.
 func (b *bodyAssembler) segmentSize(part int) int {
-	size := min(max(b.have, firstSegment), maxSegment)
+	size := min(max(b.received, firstSegment), maxSegment)
 	if b.total > 0 {
-		size = min(size, b.total-b.have+part)
+		size = min(size, b.total-b.received+part)
 	}
 	return max(size, part)
 }
@@ -71,7 +71,7 @@ func (b *bodyAssembler) join() []byte {
 	if len(b.segments) == 1 {
 		return b.segments[0]
 	}
-	whole := make([]byte, 0, b.have)
+	whole := make([]byte, 0, b.received)
 	for _, seg := range b.segments {
 		whole = append(whole, seg...)
 	}
@@ -89,14 +89,14 @@ func (c *Conn) sendBody(ctx context.Context, s *sender, body []byte) (rest []byt
 	}
 }
 
-// data handles a data frame, which belongs to a stream or to a body in parts. It drops data for a
-// call that has ended in the meantime.
-func (c *Conn) data(h *wire.Header, part []byte) error {
+// handleData handles a data frame of a stream or a multi-part body. It drops data for completed
+// calls.
+func (c *Conn) handleData(h *wire.Header, part []byte) error {
 	c.reader.used = true
 	cost := int64(len(part) + frameCost)
 	stream, body, known := c.receiver(h.ID)
 	if !known {
-		return ErrUnexpectedFrame
+		return errUnexpectedFrame
 	}
 	grant, err := c.in.arrived(cost)
 	if err != nil {
@@ -113,7 +113,7 @@ func (c *Conn) data(h *wire.Header, part []byte) error {
 }
 
 // receiver returns the stream or the body that receives the data frames of id. Both are nil if the
-// call has ended. known reports whether id was ever used.
+// call has completed. known reports whether id was ever used.
 func (c *Conn) receiver(id uint64) (s *Stream, b *bodyAssembler, known bool) {
 	if id&1 == c.inCalls.odd {
 		return c.inCalls.receiver(id)
@@ -121,7 +121,7 @@ func (c *Conn) receiver(id uint64) (s *Stream, b *bodyAssembler, known bool) {
 	return c.outCalls.receiver(id, c.ownWindow)
 }
 
-// receiver returns what receives the data frames of a call that the peer made.
+// receiver returns the stream or the request body of an inbound call.
 func (s *inCalls) receiver(id uint64) (*Stream, *bodyAssembler, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -133,8 +133,7 @@ func (s *inCalls) receiver(id uint64) (*Stream, *bodyAssembler, bool) {
 	return in.stream, in.parts, true
 }
 
-// receiver returns what receives the data frames of a call made here: its stream, or the body of
-// its reply.
+// receiver returns the stream or the reply body of an outbound call.
 func (t *outCalls) receiver(id uint64, window int64) (*Stream, *bodyAssembler, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -147,20 +146,20 @@ func (t *outCalls) receiver(id uint64, window int64) (*Stream, *bodyAssembler, b
 		return r.stream, nil, true
 	}
 	if r.parts == nil {
-		r.parts = &bodyAssembler{left: window}
+		r.parts = &bodyAssembler{credit: window}
 	}
 	return nil, r.parts, true
 }
 
-// addPart adds a part to a body. The body of a request starts its call once it is complete. The
-// body of a reply ends with the reply frame.
+// addPart adds a part to a body. A complete request body starts its call. A reply body is completed
+// by the reply frame.
 func (c *Conn) addPart(id uint64, b *bodyAssembler, part []byte) error {
 	request := id&1 == c.inCalls.odd
-	if request && (len(part) == 0 || b.have+len(part) > b.total) {
-		return ErrBodyLength
+	if request && (len(part) == 0 || b.received+len(part) > b.total) {
+		return errBodyLength
 	}
-	if !request && b.have+len(part) > c.ep.cfg.MaxBody {
-		c.tooMuch(id)
+	if !request && b.received+len(part) > c.ep.cfg.MaxBody {
+		c.failOversized(id)
 		return nil
 	}
 	b.tick.Store(c.ep.tick.Load())
@@ -168,9 +167,9 @@ func (c *Conn) addPart(id uint64, b *bodyAssembler, part []byte) error {
 	if err != nil {
 		return err
 	}
-	if request && b.have == b.total {
+	if request && b.received == b.total {
 		if in := c.inCalls.start(id); in != nil {
-			c.ep.workers.run(in)
+			c.ep.workers.Submit(in)
 		}
 		return nil
 	}
@@ -178,18 +177,18 @@ func (c *Conn) addPart(id uint64, b *bodyAssembler, part []byte) error {
 	return nil
 }
 
-// tooMuch ends a call made here whose reply is larger than this side accepts.
-func (c *Conn) tooMuch(id uint64) {
+// failOversized fails and cancels an outbound call whose reply exceeds MaxBody.
+func (c *Conn) failOversized(id uint64) {
 	r, _ := c.outCalls.take(id)
 	if r == nil {
 		return
 	}
-	c.ep.stats.add(BodiesTooLarge, 1)
+	c.ep.stats.add(bodiesTooLarge, 1)
 	c.cancel(id, ErrBodyTooLarge)
 	r.finish(&CallError{Err: ErrBodyTooLarge})
-	c.left()
+	c.closeIfDrained()
 }
 
-// never stands for the end of a frame that is not wholly queued yet. It is greater than any
-// position in the outgoing stream.
-const never = math.MaxUint64
+// notQueued is the end offset of a request that is not fully queued yet. It is greater than any
+// real offset in the outgoing byte stream.
+const notQueued = math.MaxUint64

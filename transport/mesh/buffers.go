@@ -4,16 +4,16 @@ import "sync"
 
 // bufferSizes are the sizes of the buffers kept for reuse, in bytes. Larger buffers are left to the
 // garbage collector.
-var bufferSizes = [...]int{16 << 10, 68 << 10, 132 << 10, gather + 132<<10, 4 * gather}
+var bufferSizes = [...]int{16 << 10, 68 << 10, 132 << 10, batchLimit + 132<<10, 4 * batchLimit}
 
-// buffers keeps byte slices for reuse, by size. The garbage collector empties it when it is not
-// used, so a burst of large bodies does not hold memory for long.
-type buffers struct {
+// bufferPool pools byte slices by size class. The garbage collector frees unused ones, so a burst
+// of large bodies does not hold memory for long.
+type bufferPool struct {
 	tiers [len(bufferSizes)]sync.Pool // of *[]byte, each at least of its tier's size
 }
 
-// get returns an empty slice with room for n bytes.
-func (b *buffers) get(n int) []byte {
+// get returns an empty slice with a capacity of at least n bytes.
+func (b *bufferPool) get(n int) []byte {
 	for i, size := range bufferSizes {
 		if n > size {
 			continue
@@ -27,7 +27,7 @@ func (b *buffers) get(n int) []byte {
 }
 
 // put returns a slice for reuse. The caller must not use it any more.
-func (b *buffers) put(buf []byte) {
+func (b *bufferPool) put(buf []byte) {
 	for i := len(bufferSizes) - 1; i >= 0; i-- {
 		if cap(buf) < bufferSizes[i] {
 			continue

@@ -6,46 +6,45 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// Request is a call to send. It remains the caller's: Call, Open and Notify only read it, and do
-// not use any part of it after they have returned.
+// Request is an outbound call. Call, Open and Notify do not modify or retain it.
 type Request struct {
 	Method   string
-	Meta     Meta
+	Meta     wire.Meta
 	Body     []byte
-	Deadline time.Time // zero: none. The peer gets it as time left, and it is enforced here too
-	// Left is the time until Deadline, if the caller already knows it. Reading the clock once more
-	// costs as much as the call's header.
+	Deadline time.Time // zero: none. Enforced locally, and sent to the peer as a timeout
+	// Left is the time until Deadline, if the caller already knows it. It saves a clock read, which
+	// costs as much as encoding the header.
 	Left time.Duration
-	// Into, if not nil, provides memory for the reply's body. The slice that it points to is
-	// overwritten, grown if necessary, and then holds the body. Reply.TakeBody returns it too.
+	// Into, if not nil, is the buffer for the reply's body. The slice is overwritten and grown as
+	// needed. Reply.TakeBody returns it too.
 	Into *[]byte
-	// Accept bounds how long the peer may take to accept a stream. 0 sets no bound other than the
-	// stream's own. For Open only.
-	Accept time.Duration
-	// Watch says whether the call should notice that the peer is silent. For Call only.
+	// AcceptTimeout limits how long Open waits for the peer to accept the stream. If it is 0, only
+	// the stream's deadline applies.
+	AcceptTimeout time.Duration
+	// Watch selects how Call reacts to an unresponsive peer.
 	Watch Watch
 }
 
-// Bodies that are never sent in parts, and their largest sizes in bytes.
+// Size limits, in bytes, of the bodies that must fit into a single frame.
 const (
 	MaxOneWay       = wire.MaxInline // the body of a one-way call
 	MaxStreamDetail = wire.MaxInline // the body of the reply that ends a stream
 )
 
-// Call sends req and waits for the reply, for req.Deadline or for the end of ctx, whichever comes
-// first. In the latter two cases it tells the peer to cancel.
+// Call sends req and waits for the reply. If req.Deadline passes or ctx is done first, it sends the
+// peer a cancel frame.
 //
-// A reply with a code other than 0 is a reply, not an error. Errors are *CallError,
-// context.DeadlineExceeded, or ctx's own. The latter two are wrapped in an unsent *CallError if the
-// time was up before the call was sent.
+// A reply with a non-zero code is not an error. The error is a *CallError, context.DeadlineExceeded
+// or ctx.Err(). The last two are wrapped in an unsent *CallError if the call was never sent.
 func (c *Conn) Call(ctx context.Context, req *Request) (*Reply, error) {
 	r := c.ep.getReply(c)
 	r.into = req.Into
 	err := c.start(ctx, r, req)
 	if ended := ctx.Done(); err == nil && ended == nil {
-		<-r.done // here, because each function on the stack of a call that waits costs it time
+		<-r.done // not in wait, because a deeper stack slows down a blocked call
 		err = r.err
 	} else if err == nil {
 		err = c.wait(ctx, r)
@@ -71,13 +70,13 @@ func (c *Conn) start(ctx context.Context, r *Reply, req *Request) error {
 	return c.queueCall(ctx, r, req, asCall)
 }
 
-// callShape says what the first frame of a call contains.
+// callShape selects the content of a call's first frame.
 type callShape uint8
 
 const (
 	asCall   callShape = iota // a call with its whole body
-	asHeader                  // a call whose body follows in parts
-	asOpen                    // a stream, with its first body
+	asHeader                  // a call whose body follows in data frames
+	asOpen                    // a stream, with its initial body
 )
 
 // append appends the call's first frame, without its length prefix.
@@ -98,12 +97,12 @@ func (c *Conn) queueCall(ctx context.Context, r *Reply, req *Request, shape call
 	if err != nil {
 		return err
 	}
-	r.due, r.end, r.watch = 0, never, Unwatched
+	r.deadline, r.end, r.watch = 0, notQueued, Unwatched
 	if c.outCalls.probe.after > 0 && shape != asOpen {
 		r.watch = req.Watch
 	}
 	if left > 0 && left < forever {
-		r.due = int64(req.Deadline.Sub(c.outCalls.start))
+		r.deadline = int64(req.Deadline.Sub(c.outCalls.start))
 	}
 	c.out.mu.Lock()
 	if shape == asCall {
@@ -118,14 +117,14 @@ func (c *Conn) queueCall(ctx context.Context, r *Reply, req *Request, shape call
 		waiting, err = c.register(r, left)
 	}
 	if err != nil {
-		c.out.queue.letGo() // if it was our turn, the next one gets it
+		c.out.turns.wakeNext() // pass the turn to the next large-body sender
 		c.out.mu.Unlock()
 		return unsent(err)
 	}
-	c.ep.stats.add(CallsSent, 1)
-	// If the write fails, the connection ends, and that reports the error to the call.
+	c.ep.stats.add(callsSent, 1)
+	// A failed write closes the connection, which fails the call.
 	if shape == asCall && c.out.directLocked(req.Body) {
-		_ = c.sent(c.directCallLocked(r, req, left))
+		_ = c.checkWrite(c.directCallLocked(r, req, left))
 		return nil
 	}
 	if shape == asCall {
@@ -144,11 +143,11 @@ func (c *Conn) queueCall(ctx context.Context, r *Reply, req *Request, shape call
 	if shape == asOpen {
 		c.out.buf = r.stream.in.appendWindow(c.out.buf, r.id)
 	}
-	who := byFlusher
+	mode := byFlusher
 	if waiting == 1 && !c.busy.Load() {
-		who = byCaller
+		mode = byCaller
 	}
-	_ = c.sent(c.out.releaseLocked(from, who))
+	_ = c.checkWrite(c.out.commitLocked(from, mode))
 	return nil
 }
 
@@ -161,8 +160,8 @@ func (c *Conn) directCallLocked(r *Reply, req *Request, left time.Duration) erro
 	return c.out.writeDirectLocked(buf, req.Body)
 }
 
-// startInParts sends a call whose body is too long for one frame. The call's header goes first,
-// then its body under flow control. The call is unsent until the last part is sent.
+// startInParts sends a call whose body exceeds one frame: first the header, then the body in
+// flow-controlled data frames. The call counts as unsent until the last part is written.
 func (c *Conn) startInParts(ctx context.Context, r *Reply, req *Request) error {
 	s := c.newSender(0)
 	s.end, r.sending = &r.end, s
@@ -174,29 +173,29 @@ func (c *Conn) startInParts(ctx context.Context, r *Reply, req *Request) error {
 	_, err := c.sendBody(ctx, s, req.Body)
 	c.stopSender(s, ErrStreamEnded)
 	if err == nil || err == ErrStreamEnded || err == ErrClosed {
-		return nil // or there was an early reply, or the connection ended: wait reports which
+		return nil // sent, answered early or disconnected: wait reports which
 	}
 	if mine, _ := c.outCalls.take(r.id); mine == nil {
 		return nil
 	}
 	c.cancel(r.id, err)
-	c.left()
+	c.closeIfDrained()
 	return unsent(err) // the peer starts the call only when its body is complete
 }
 
-func withDeadline(ctx context.Context, due time.Time) (context.Context, context.CancelFunc) {
-	if due.IsZero() {
+func withDeadline(ctx context.Context, deadline time.Time) (context.Context, context.CancelFunc) {
+	if deadline.IsZero() {
 		return ctx, func() {}
 	}
-	return context.WithDeadline(ctx, due)
+	return context.WithDeadline(ctx, deadline)
 }
 
-// forever is a timeout so long that nobody waits for its end. Beyond it, the nanoseconds of a
-// deadline would overflow.
+// forever is the timeout from which a call is treated as having no deadline. Much longer ones would
+// overflow int64 nanoseconds.
 const forever = 100 * 365 * 24 * time.Hour
 
-// shortLeft is the remaining time below which timeLeft reads the clock again.
-const shortLeft = 10 * time.Millisecond
+// recheckThreshold is the value of Request.Left below which timeLeft reads the clock.
+const recheckThreshold = 10 * time.Millisecond
 
 // timeLeft returns the time until the call's deadline, or 0 if it has none.
 func (c *Conn) timeLeft(req *Request) (time.Duration, error) {
@@ -204,7 +203,7 @@ func (c *Conn) timeLeft(req *Request) (time.Duration, error) {
 		return 0, nil
 	}
 	left := req.Left
-	if left < shortLeft { // it may have passed in the meantime
+	if left < recheckThreshold { // the deadline may have passed in the meantime
 		left = time.Until(req.Deadline)
 	}
 	if left <= 0 {
@@ -213,9 +212,9 @@ func (c *Conn) timeLeft(req *Request) (time.Duration, error) {
 	return left, nil
 }
 
-// register puts r into the table of pending calls and returns how many calls are in it. The caller
-// holds the writer's lock, so that ids grow in the order of the outgoing stream. A goaway relies on
-// that order. left is the time until r's deadline, if it has one.
+// register adds r to the table of pending calls and returns the table's size. left is the time
+// until r's deadline, if any. The caller holds the writer's lock, so that IDs increase in wire
+// order, which goaway handling relies on.
 func (c *Conn) register(r *Reply, left time.Duration) (waiting int, err error) {
 	c.outCalls.mu.Lock()
 	defer c.outCalls.mu.Unlock()
@@ -223,7 +222,7 @@ func (c *Conn) register(r *Reply, left time.Duration) (waiting int, err error) {
 	case c.outCalls.closed:
 		return 0, ErrClosed
 	case c.goaway.Load():
-		return 0, ErrShutdown
+		return 0, connerr.ErrShutdown
 	case c.outCalls.n >= c.maxCalls:
 		return 0, ErrTooManyCalls
 	}
@@ -231,26 +230,26 @@ func (c *Conn) register(r *Reply, left time.Duration) (waiting int, err error) {
 	return c.outCalls.n, nil
 }
 
-// sent ends the connection if a write failed that the calling goroutine made itself.
-func (c *Conn) sent(err error) error {
+// checkWrite closes the connection if err, the result of a synchronous write, is not nil. It
+// returns err.
+func (c *Conn) checkWrite(err error) error {
 	if err != nil {
-		c.lost(err)
+		c.ioFailed(err)
 	}
 	return err
 }
 
-// callsWait is how many times the queue's limit may be queued before calls are refused. Replies
-// wait at the limit itself. Calls may exceed it because the local callers already bound how much
-// they queue.
-const callsWait = 4
+// callQueueFactor is the multiple of MaxQueued at which new calls are rejected. Replies block at
+// MaxQueued itself. Calls get more room because local callers already limit how much they queue.
+const callQueueFactor = 4
 
 // writableLocked returns an error if nothing can be queued now.
 func (c *Conn) writableLocked() error {
 	if c.out.err != nil {
 		return ErrClosed
 	}
-	if len(c.out.buf) >= callsWait*c.out.limit {
-		c.ep.stats.add(WriteQueueFull, 1)
+	if len(c.out.buf) >= callQueueFactor*c.out.limit {
+		c.ep.stats.add(writeQueueFull, 1)
 		return ErrWriteQueueFull
 	}
 	return nil
@@ -259,7 +258,7 @@ func (c *Conn) writableLocked() error {
 // checkSize returns an error for a call that exceeds the peer's limits.
 func (c *Conn) checkSize(req *Request) error {
 	if !c.fits(len(req.Method), &req.Meta, len(req.Body)) {
-		c.ep.stats.add(BodiesTooLarge, 1)
+		c.ep.stats.add(bodiesTooLarge, 1)
 		return unsent(ErrBodyTooLarge)
 	}
 	return nil
@@ -267,12 +266,12 @@ func (c *Conn) checkSize(req *Request) error {
 
 // fits reports whether the peer accepts a call or reply with these parts. method and body are
 // lengths in bytes. m may be nil.
-func (c *Conn) fits(method int, m *Meta, body int) bool {
+func (c *Conn) fits(method int, m *wire.Meta, body int) bool {
 	return headerBound(method, m) <= wire.MaxHeader && body <= c.maxBody && (m == nil || len(m.User) <= wire.MaxPairs)
 }
 
 // headerBound returns an upper bound, in bytes, for a header with these parts. m may be nil.
-func headerBound(method int, m *Meta) int {
+func headerBound(method int, m *wire.Meta) int {
 	const fixed, perString = 128, 5
 	if m == nil {
 		return fixed + method
@@ -284,7 +283,7 @@ func headerBound(method int, m *Meta) int {
 	return n
 }
 
-// wait waits for the reply, or for the end of ctx.
+// wait blocks until the reply arrives or ctx is done.
 func (c *Conn) wait(ctx context.Context, r *Reply) error {
 	select {
 	case <-r.done:
@@ -292,25 +291,25 @@ func (c *Conn) wait(ctx context.Context, r *Reply) error {
 	case <-ctx.Done():
 	}
 	if mine, _ := c.outCalls.take(r.id); mine == nil {
-		<-r.done // another goroutine took it and is about to finish it
+		<-r.done // another goroutine has removed the call and is about to complete it
 		return r.err
 	}
 	c.cancel(r.id, ctx.Err())
-	c.left()
+	c.closeIfDrained()
 	return ctx.Err()
 }
 
-// cancel tells the peer that nobody waits for id any more, and why.
+// cancel sends a cancel frame for call id.
 func (c *Conn) cancel(id uint64, why error) {
-	c.ep.stats.add(CallsCanceled, 1)
-	code := uint64(CodeCanceled)
+	c.ep.stats.add(callsCanceled, 1)
+	code := uint64(codeCanceled)
 	if errors.Is(why, context.DeadlineExceeded) {
-		code = CodeDeadlineExceeded
+		code = codeDeadlineExceeded
 	}
 	c.control(func(buf []byte) []byte { return wire.AppendCancel(buf, id, code) })
 }
 
-// control queues a small frame of the protocol itself, unless the queue is full.
+// control queues a control frame. It drops the frame if the queue is full.
 func (c *Conn) control(build func([]byte) []byte) {
 	c.out.mu.Lock()
 	if c.writableLocked() != nil {
@@ -320,52 +319,51 @@ func (c *Conn) control(build func([]byte) []byte) {
 	c.controlLocked(byFlusher, build)
 }
 
-// controlLocked queues a small frame and releases the writer's lock.
-func (c *Conn) controlLocked(who release, build func([]byte) []byte) {
+// controlLocked queues a control frame and releases the writer's lock.
+func (c *Conn) controlLocked(mode flushMode, build func([]byte) []byte) {
 	from := len(c.out.buf)
 	buf, at := wire.Begin(c.out.buf)
 	c.out.buf = wire.End(build(buf), at)
-	_ = c.sent(c.out.releaseLocked(from, who))
+	_ = c.checkWrite(c.out.commitLocked(from, mode))
 }
 
-// sweepCalls ends the calls whose deadline has passed, and probes a peer that leaves calls
-// unanswered.
+// sweepCalls fails the calls whose deadline has passed, and probes a peer that does not reply.
 func (c *Conn) sweepCalls() {
 	late, found := c.outCalls.expired()
 	for _, r := range late {
 		c.cancel(r.id, errDeadline)
-		if c.cutShort(r) {
+		if c.abortBody(r) {
 			r.finish(unsent(errDeadline))
 		} else {
 			r.finish(errDeadline)
 		}
 	}
-	if found != nothing {
-		c.actOn(found)
+	if found != probeNone {
+		c.applyProbe(found)
 	}
-	c.left()
+	c.closeIfDrained()
 }
 
-// cutShort stops sending the body of a call that has ended. It reports whether part of the request
-// was still unsent.
-func (c *Conn) cutShort(r *Reply) bool {
+// abortBody stops sending the body of an expired call. It reports whether part of the body was
+// still unsent.
+func (c *Conn) abortBody(r *Reply) bool {
 	if r.sending == nil || r.stream != nil {
 		return false
 	}
 	c.stopSender(r.sending, ErrStreamEnded)
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
-	return r.end == never
+	return r.end == notQueued
 }
 
-// Notify sends a one-way call, which has no reply and no confirmation that it arrived. If it
-// returns an error, the call was not sent. The body is at most one chunk (wire.MaxInline).
+// Notify sends a one-way call, which is neither answered nor acknowledged. An error means that the
+// call was not sent. The body is limited to MaxOneWay bytes.
 func (c *Conn) Notify(req *Request) error {
 	if err := c.checkSize(req); err != nil {
 		return err
 	}
 	if len(req.Body) > wire.MaxInline {
-		c.ep.stats.add(BodiesTooLarge, 1)
+		c.ep.stats.add(bodiesTooLarge, 1)
 		return unsent(ErrBodyTooLarge)
 	}
 	left, err := c.timeLeft(req)
@@ -375,18 +373,18 @@ func (c *Conn) Notify(req *Request) error {
 	c.out.mu.Lock()
 	err = c.writableLocked()
 	if err == nil && c.goaway.Load() {
-		err = ErrShutdown
+		err = connerr.ErrShutdown
 	}
 	if err != nil {
 		c.out.mu.Unlock()
 		return unsent(err)
 	}
-	c.life.active.Store(c.ep.tick.Load())
+	c.activity.active.Store(c.ep.tick.Load())
 	from := len(c.out.buf)
 	buf, at := wire.Begin(c.out.buf)
 	buf = wire.AppendRequest(buf, wire.KindNotify, 0, req.Method, &req.Meta, left, 0)
 	c.out.buf = wire.End(append(buf, req.Body...), at)
 	c.out.notifies = append(c.out.notifies, queuedNotify{req.Method, c.out.queued + uint64(len(c.out.buf)-from)})
-	_ = c.sent(c.out.releaseLocked(from, byFlusher))
+	_ = c.checkWrite(c.out.commitLocked(from, byFlusher))
 	return nil
 }

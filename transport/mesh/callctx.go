@@ -6,14 +6,14 @@ import (
 	"time"
 )
 
-// CallContext is the context of a call being served. It creates its channel and its timer only on
-// demand, so an unused one costs only its own memory. A Handler may embed it in a value of its own
-// and pass it to Incoming.Bind.
+// CallContext is the context of an inbound call. It creates its channel and timer lazily, so an
+// unused one allocates nothing. A Handler may embed it in its own value and pass it to
+// Incoming.Bind.
 //
 // Invariant: err is set once. After that, done is closed (if it exists), and every function in
 // after has been started.
 type CallContext struct {
-	due time.Time // zero: no deadline
+	deadline time.Time // zero: no deadline
 
 	mu    sync.Mutex
 	err   error
@@ -21,19 +21,15 @@ type CallContext struct {
 	timer *time.Timer
 	after map[*func()]struct{}
 
-	watched bool // a function is or was in after
+	watched bool // AfterFunc has been called
 }
 
-// SetDeadline sets the deadline of a new context that belongs to no Incoming, for a call that does
-// not come over a connection. The zero time means no deadline.
-func (c *CallContext) SetDeadline(due time.Time) { c.due = due }
-
-// End ends a context that belongs to no Incoming. why is context.Canceled or
-// context.DeadlineExceeded. Only the first reason counts.
-func (c *CallContext) End(why error) { c.end(why) }
+// SetDeadline sets the deadline of a new context for a local call, which has no Incoming. The zero
+// time means no deadline.
+func (c *CallContext) SetDeadline(deadline time.Time) { c.deadline = deadline }
 
 // Deadline implements context.Context.
-func (c *CallContext) Deadline() (time.Time, bool) { return c.due, !c.due.IsZero() }
+func (c *CallContext) Deadline() (time.Time, bool) { return c.deadline, !c.deadline.IsZero() }
 
 // Value implements context.Context. The transport stores no values.
 func (c *CallContext) Value(any) any { return nil }
@@ -47,7 +43,7 @@ func (c *CallContext) Done() <-chan struct{} {
 		if c.err != nil {
 			close(c.done)
 		}
-		c.watchLocked()
+		c.startTimerLocked()
 	}
 	return c.done
 }
@@ -57,15 +53,14 @@ func (c *CallContext) Err() error {
 	c.mu.Lock()
 	err := c.err
 	c.mu.Unlock()
-	if err == nil && !c.due.IsZero() && !time.Now().Before(c.due) {
-		c.end(context.DeadlineExceeded)
+	if err == nil && !c.deadline.IsZero() && !time.Now().Before(c.deadline) {
+		c.End(context.DeadlineExceeded)
 		return c.Err()
 	}
 	return err
 }
 
-// AfterFunc lets derived contexts end with this one without a goroutine of their own. Package
-// context looks for this method.
+// AfterFunc is used by package context to cancel derived contexts without a goroutine for each.
 func (c *CallContext) AfterFunc(f func()) (stop func() bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -80,7 +75,7 @@ func (c *CallContext) AfterFunc(f func()) (stop func() bool) {
 	c.watched = true
 	key := &f
 	c.after[key] = struct{}{}
-	c.watchLocked()
+	c.startTimerLocked()
 	return func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -90,27 +85,28 @@ func (c *CallContext) AfterFunc(f func()) (stop func() bool) {
 	}
 }
 
-// Reset ends a context that its call no longer needs. If nothing has ever waited for its end, the
-// context is like new afterwards, and reusable is true. Otherwise it must not be reused, because
-// the waiters may still ask why it ended.
+// Reset releases the context after its call has completed. If Done and AfterFunc were never called,
+// it clears the context for reuse and returns true. Otherwise it cancels the context and returns
+// false, because other goroutines may still call Err.
 func (c *CallContext) Reset() (reusable bool) {
 	if c.done != nil || c.watched {
-		c.end(context.Canceled)
+		c.End(context.Canceled)
 		return false
 	}
-	c.due, c.err = time.Time{}, nil
+	c.deadline, c.err = time.Time{}, nil
 	return true
 }
 
-// watchLocked starts the timer for the deadline, now that something waits for it.
-func (c *CallContext) watchLocked() {
-	if c.timer == nil && c.err == nil && !c.due.IsZero() {
-		c.timer = time.AfterFunc(time.Until(c.due), func() { c.end(context.DeadlineExceeded) })
+// startTimerLocked starts the deadline timer, if there is a deadline and no timer yet.
+func (c *CallContext) startTimerLocked() {
+	if c.timer == nil && c.err == nil && !c.deadline.IsZero() {
+		c.timer = time.AfterFunc(time.Until(c.deadline), func() { c.End(context.DeadlineExceeded) })
 	}
 }
 
-// end ends the context. Only the first reason counts.
-func (c *CallContext) end(err error) {
+// End cancels the context with err, which is context.Canceled or context.DeadlineExceeded. Only the
+// first call has an effect.
+func (c *CallContext) End(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.err != nil {

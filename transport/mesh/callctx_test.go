@@ -12,7 +12,7 @@ import (
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
 )
 
-func TestCallCtxWithoutDeadline(t *testing.T) {
+func TestCallContextWithoutDeadline(t *testing.T) {
 	c := &CallContext{}
 	_, ok := c.Deadline()
 	same(t, "has a deadline", ok, false)
@@ -25,19 +25,19 @@ func TestCallCtxWithoutDeadline(t *testing.T) {
 		t.Error("done before its end")
 	default:
 	}
-	c.end(context.Canceled)
+	c.End(context.Canceled)
 	receive(t, "end", done)
 	same(t, "error", c.Err(), context.Canceled)
-	c.end(context.DeadlineExceeded)
+	c.End(context.DeadlineExceeded)
 	same(t, "first reason", c.Err(), context.Canceled)
 	same(t, "cause", context.Cause(c), context.Canceled)
 }
 
-// TestCallCtxEndedBeforeAsked checks that it does not matter whether a context ends before or after
+// TestCallContextCanceledBeforeUse checks that it does not matter whether a context is done before or after
 // its methods are called.
-func TestCallCtxEndedBeforeAsked(t *testing.T) {
-	c := &CallContext{due: time.Now().Add(time.Hour)}
-	c.end(context.Canceled)
+func TestCallContextCanceledBeforeUse(t *testing.T) {
+	c := &CallContext{deadline: time.Now().Add(time.Hour)}
+	c.End(context.Canceled)
 	receive(t, "end", c.Done())
 	ran := make(chan struct{})
 	stop := c.AfterFunc(func() { close(ran) })
@@ -48,9 +48,9 @@ func TestCallCtxEndedBeforeAsked(t *testing.T) {
 	}
 }
 
-// TestCallCtxDeadline checks that the deadline ends the context exactly on time, by whichever
+// TestCallContextDeadline checks that the deadline ends the context exactly on time, by whichever
 // method a caller waits. Time is virtual.
-func TestCallCtxDeadline(t *testing.T) {
+func TestCallContextDeadline(t *testing.T) {
 	for name, ask := range map[string]func(*CallContext) error{
 		"Done":   func(c *CallContext) error { <-c.Done(); return c.Err() },
 		"select": func(c *CallContext) error { _ = c.Err(); <-c.Done(); return context.Cause(c) },
@@ -82,10 +82,10 @@ func TestCallCtxDeadline(t *testing.T) {
 	} {
 		simtime.Test(t, func(t *testing.T) {
 			start := time.Now()
-			c := &CallContext{due: start.Add(time.Second)}
-			due, ok := c.Deadline()
-			if !ok || !due.Equal(c.due) {
-				t.Errorf("%s: deadline %v, %v", name, due, ok)
+			c := &CallContext{deadline: start.Add(time.Second)}
+			deadline, ok := c.Deadline()
+			if !ok || !deadline.Equal(c.deadline) {
+				t.Errorf("%s: deadline %v, %v", name, deadline, ok)
 			}
 			same(t, name, ask(c), context.DeadlineExceeded)
 			same(t, name+" after", time.Since(start), time.Second)
@@ -94,7 +94,7 @@ func TestCallCtxDeadline(t *testing.T) {
 	}
 }
 
-func TestCallCtxAfterFunc(t *testing.T) {
+func TestCallContextAfterFunc(t *testing.T) {
 	c := &CallContext{}
 	var ran atomic.Int32
 	var wg sync.WaitGroup
@@ -107,16 +107,16 @@ func TestCallCtxAfterFunc(t *testing.T) {
 	same(t, "stopped", stop(), true)
 	same(t, "stopped again", stop(), false)
 	late := c.AfterFunc(func() {})
-	c.end(context.Canceled)
+	c.End(context.Canceled)
 	wg.Wait()
 	same(t, "ran", ran.Load(), 3)
 	same(t, "stopped after the end", late(), false)
 }
 
-// TestCallCtxChildrenCostNoGoroutine checks that contexts derived from a call's context end with it
+// TestDerivedContextsNeedNoGoroutine checks that contexts derived from a call's context end with it
 // and need no goroutine.
-func TestCallCtxChildrenCostNoGoroutine(t *testing.T) {
-	c := &CallContext{due: time.Now().Add(time.Hour)}
+func TestDerivedContextsNeedNoGoroutine(t *testing.T) {
+	c := &CallContext{deadline: time.Now().Add(time.Hour)}
 	before := runtime.NumGoroutine()
 	var children [50]context.Context
 	for i := range children {
@@ -131,33 +131,33 @@ func TestCallCtxChildrenCostNoGoroutine(t *testing.T) {
 	_, cancel := context.WithCancel(c)
 	cancel()
 	same(t, "watchers after a child's cancel", len(c.after), len(children))
-	c.end(context.Canceled)
+	c.End(context.Canceled)
 	for _, child := range children {
 		receive(t, "end of a child", child.Done())
 		same(t, "child", child.Err(), context.Canceled)
 	}
 }
 
-// TestCallCtxAllocations checks that a context is a single allocation until its channel or timer is
+// TestCallContextAllocations checks that a context is a single allocation until its channel or timer is
 // needed.
-func TestCallCtxAllocations(t *testing.T) {
+func TestCallContextAllocations(t *testing.T) {
 	var c *CallContext
-	due := time.Now().Add(time.Hour)
+	deadline := time.Now().Add(time.Hour)
 	n := testing.AllocsPerRun(100, func() {
-		c = &CallContext{due: due}
+		c = &CallContext{deadline: deadline}
 		_ = c.Err()
-		c.end(context.Canceled)
+		c.End(context.Canceled)
 	})
 	same(t, "allocations", n, 1)
 }
 
-// TestCallCtxConcurrently uses all methods concurrently, for the race detector, and checks that
+// TestCallContextConcurrentUse uses all methods concurrently, for the race detector, and checks that
 // every waiter wakes up.
-func TestCallCtxConcurrently(t *testing.T) {
+func TestCallContextConcurrentUse(t *testing.T) {
 	for round := range 200 {
 		c := &CallContext{}
 		if round%2 == 0 {
-			c.due = time.Now().Add(time.Duration(round) * time.Microsecond)
+			c.deadline = time.Now().Add(time.Duration(round) * time.Microsecond)
 		}
 		var wg sync.WaitGroup
 		var ran atomic.Int32
@@ -174,7 +174,7 @@ func TestCallCtxConcurrently(t *testing.T) {
 			wg.Go(func() { c.AfterFunc(func() {})() })
 			wg.Go(func() { _ = c.Err() })
 		}
-		wg.Go(func() { c.end(context.Canceled) })
+		wg.Go(func() { c.End(context.Canceled) })
 		wg.Wait()
 		same(t, "functions run", ran.Load(), each)
 	}

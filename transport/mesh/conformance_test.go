@@ -12,24 +12,26 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/memnet"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
+	"github.com/meshnode/meshnode/transport"
 )
 
-// networks returns the implementations of Network that the suite uses. The short form has TLS over
-// two of them, the long form over three.
-func networks(t testing.TB) map[string]func() Network {
-	all := map[string]func() Network{
-		"tcp":           System,
-		"tls":           func() Network { return newTLSNet(t, System()) },
-		"memory":        func() Network { return newMemNet(64 << 10) },
-		"narrow memory": func() Network { return newMemNet(7) },
+// networks returns the implementations of Network that the suite uses. The short test mode has TLS over
+// two of them, the long mode over three.
+func networks(t testing.TB) map[string]func() transport.Network {
+	all := map[string]func() transport.Network{
+		"tcp":           transport.System,
+		"tls":           func() transport.Network { return newTLSNet(t, transport.System()) },
+		"memory":        func() transport.Network { return memnet.New(64 << 10) },
+		"narrow memory": func() transport.Network { return memnet.New(7) },
 		"simulator":     newSimNet,
-		"tls simulator": func() Network { return newTLSNet(t, newSimNet()) },
+		"tls simulator": func() transport.Network { return newTLSNet(t, newSimNet()) },
 	}
 	if testkit.Size(false, true) {
-		all["tls in memory"] = func() Network { return newTLSNet(t, newMemNet(64<<10)) }
+		all["tls in memory"] = func() transport.Network { return newTLSNet(t, memnet.New(64<<10)) }
 	}
 	return all
 }
@@ -41,25 +43,24 @@ func overAll(t *testing.T, test func(*harness)) {
 	}
 }
 
-// overTimes is like overAll, for tests that wait for the clock. On networks without sockets, they
-// run on virtual time. That does not work with a load that continues until something else happens,
-// because such a load keeps the clock from moving.
-func overTimes(t *testing.T, test func(*harness)) {
+// overAllVirtual is like overAll, but uses virtual time on the networks without sockets. It does
+// not suit a test whose load runs until another event, because the load would stop the clock.
+func overAllVirtual(t *testing.T, test func(*harness)) {
 	for name := range networks(t) {
-		overTime(t, name, test)
+		overVirtual(t, name, test)
 	}
 }
 
-// overPlain is like overTimes, for tests of streams before there is any TLS.
+// overPlain is like overAllVirtual, without the TLS networks.
 func overPlain(t *testing.T, test func(*harness)) {
 	for name := range networks(t) {
 		if !strings.HasPrefix(name, "tls") {
-			overTime(t, name, test)
+			overVirtual(t, name, test)
 		}
 	}
 }
 
-func overTime(t *testing.T, name string, test func(*harness)) {
+func overVirtual(t *testing.T, name string, test func(*harness)) {
 	run := func(t *testing.T) { test(&harness{t, networks(t)[name]()}) }
 	t.Run(name, func(t *testing.T) {
 		if name == "tcp" || name == "tls" {
@@ -79,25 +80,25 @@ func TestEcho(t *testing.T) {
 				l.Errorf("%d bytes came back as %d", n, len(got))
 			}
 		}
-		same(l, "calls sent", c.ep.stats.Get(CallsSent), 5)
-		same(l, "calls received", h.stats.Get(CallsReceived), 5)
-		same(l, "peer", c.Peer(), Identity{Name: "b", Cluster: "lab", Subject: "b", Verified: l.secure()})
-		same(l, "peer of the peer", h.far(l).Peer(), Identity{Name: "a", Cluster: "lab", Subject: "a", Verified: l.secure()})
+		same(l, "calls sent", c.ep.stats.get(callsSent), 5)
+		same(l, "calls received", h.stats.get(callsReceived), 5)
+		same(l, "peer", c.Peer(), Identity{Name: "b", Cluster: "test", Subject: "b", Verified: l.secure()})
+		same(l, "peer of the peer", h.far(l).Peer(), Identity{Name: "a", Cluster: "test", Subject: "a", Verified: l.secure()})
 	})
 }
 
-// TestMetaTravels checks that every field of a header arrives, in both directions.
-func TestMetaTravels(t *testing.T) {
-	sent := Meta{
+// TestMetadataRoundTrip checks that every field of a header arrives, in both directions.
+func TestMetadataRoundTrip(t *testing.T) {
+	sent := wire.Meta{
 		Partition: 77, Fingerprint: 1 << 63, Hops: 2, Attempt: 3,
-		User: []Pair{{Key: []byte("k"), Value: []byte("v")}, {}},
+		User: []wire.Pair{{Key: []byte("k"), Value: []byte("v")}, {}},
 	}
 	overAll(t, func(l *harness) {
 		got := make(chan string, 1)
 		c, _ := l.pair(methods{"m": func(in *Incoming) {
 			got <- fmt.Sprintf("%s %d %x %d %d %q", in.Method, in.Meta.Partition, in.Meta.Fingerprint,
 				in.Meta.Hops, in.Meta.Attempt, in.Meta.User)
-			reply := &Meta{Partition: NoPartition, Owner: []byte("c"), Message: []byte("why"), User: in.Meta.User}
+			reply := &wire.Meta{Partition: wire.NoPartition, Owner: []byte("c"), Message: []byte("why"), User: in.Meta.User}
 			_ = in.Reply(42, reply, []byte("detail"))
 			_ = in.Reply(0, nil, []byte("a second reply counts for nothing"))
 		}})
@@ -134,14 +135,14 @@ func TestConcurrentCallers(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		same(l, "calls received", h.stats.Get(CallsReceived), callers*calls)
+		same(l, "calls received", h.stats.get(callsReceived), callers*calls)
 		same(l, "waiting", c.outCalls.count(), 0)
 		eventually(l, "rest", h.far(l).inCalls.empty)
 	})
 }
 
-// TestBothWays makes calls in both directions of one connection at the same time.
-func TestBothWays(t *testing.T) {
+// TestBidirectionalCalls makes calls in both directions of one connection at the same time.
+func TestBidirectionalCalls(t *testing.T) {
 	overAll(t, func(l *harness) {
 		h := l.host(Config{Name: "b", Handler: echo{}})
 		c := l.dial(l.endpoint(Config{Name: "a", Handler: echo{}}), h)
@@ -179,7 +180,7 @@ func TestNotify(t *testing.T) {
 			seen[receive(l, "notification", got)] = true
 		}
 		same(l, "different ones", len(seen), 100)
-		counts(l, h.Endpoint, CallsReceived, 100)
+		counts(l, h.Endpoint, callsReceived, 100)
 		same(l, "calls that wait", c.outCalls.count(), 0)
 	})
 }
@@ -217,17 +218,16 @@ func TestBodyLimit(t *testing.T) {
 		h := l.host(Config{Name: "b", Handler: methods{
 			"echo": echo{}.ServeCall,
 			"long": func(in *Incoming) { _ = in.Reply(CodeOK, nil, make([]byte, limit)) },
-		}, Limits: Limits{MaxBody: limit}})
+		}, Limits: transport.Limits{MaxBody: limit}})
 		c := l.dial(l.endpoint(Config{Name: "a"}), h) // its own limit is larger: the host's counts
-		const most = limit
-		body := bytes.Repeat([]byte("b"), most)
+		body := bytes.Repeat([]byte("b"), limit)
 		if got := call(l, c, "echo", body); !bytes.Equal(got, body) {
-			l.Errorf("%d bytes came back as %d", most, len(got))
+			l.Errorf("%d bytes came back as %d", limit, len(got))
 		}
 		_, err := c.Call(context.Background(), &Request{Method: "echo", Body: append(body, 'x')})
 		is(l, "one byte more", err, ErrBodyTooLarge, true)
 		is(l, "one-way", c.Notify(&Request{Method: "echo", Body: make([]byte, limit)}), ErrBodyTooLarge, true)
-		counts(l, c.ep, BodiesTooLarge, 2)
+		counts(l, c.ep, bodiesTooLarge, 2)
 		call(l, c, "echo", []byte("still there"))
 
 		r, err := h.far(l).Call(context.Background(), &Request{Method: "any", Body: make([]byte, limit-200)})
@@ -245,11 +245,11 @@ func TestReplyOverTheLimit(t *testing.T) {
 	big := strings.Repeat("m", wire.MaxHeader)
 	for name, reply := range map[string]func(*Incoming){
 		"body":    func(in *Incoming) { _ = in.Reply(CodeOK, nil, make([]byte, 5000)) },
-		"message": func(in *Incoming) { _ = in.Reply(5, &Meta{Message: []byte(big)}, nil) },
-		"pairs":   func(in *Incoming) { _ = in.Reply(CodeOK, &Meta{User: make([]Pair, wire.MaxPairs+1)}, nil) },
+		"message": func(in *Incoming) { _ = in.Reply(5, &wire.Meta{Message: []byte(big)}, nil) },
+		"pairs":   func(in *Incoming) { _ = in.Reply(CodeOK, &wire.Meta{User: make([]wire.Pair, wire.MaxPairs+1)}, nil) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := &harness{t, System()}
+			l := &harness{t, transport.System()}
 			h := l.host(Config{Name: "b", Handler: methods{"long": reply, "echo": echo{}.ServeCall}})
 			client := Config{Name: "a"}
 			if name == "body" {
@@ -260,10 +260,10 @@ func TestReplyOverTheLimit(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			same(t, "code", r.Code, CodeResourceExhausted)
+			same(t, "code", r.Code, codeResourceExhausted)
 			same(t, "body", len(r.Body), 0)
 			r.Release()
-			counts(t, h.Endpoint, BodiesTooLarge, 1)
+			counts(t, h.Endpoint, bodiesTooLarge, 1)
 			call(t, c, "echo", []byte("still there"))
 		})
 	}
@@ -272,29 +272,29 @@ func TestReplyOverTheLimit(t *testing.T) {
 // TestHeaderOverTheLimit checks that the caller's side refuses a header that the peer would not
 // accept. If it were sent, it would end the connection for all calls.
 func TestHeaderOverTheLimit(t *testing.T) {
-	l := &harness{t, System()}
+	l := &harness{t, transport.System()}
 	c, _ := l.pair(echo{})
 	for name, req := range map[string]*Request{
 		"method":   {Method: strings.Repeat("m", wire.MaxHeader)},
-		"metadata": {Method: "m", Meta: Meta{User: []Pair{{Key: make([]byte, wire.MaxHeader)}}}},
-		"pairs":    {Method: "m", Meta: Meta{User: make([]Pair, wire.MaxPairs+1)}},
+		"metadata": {Method: "m", Meta: wire.Meta{User: []wire.Pair{{Key: make([]byte, wire.MaxHeader)}}}},
+		"pairs":    {Method: "m", Meta: wire.Meta{User: make([]wire.Pair, wire.MaxPairs+1)}},
 	} {
 		_, err := c.Call(context.Background(), req)
 		is(t, name, err, ErrBodyTooLarge, true)
 		is(t, name+" one-way", c.Notify(req), ErrBodyTooLarge, true)
 	}
-	most := &Request{Method: "m", Meta: Meta{User: make([]Pair, wire.MaxPairs)}}
-	r, err := c.Call(context.Background(), most)
+	limit := &Request{Method: "m", Meta: wire.Meta{User: make([]wire.Pair, wire.MaxPairs)}}
+	r, err := c.Call(context.Background(), limit)
 	if err != nil {
 		t.Fatal(err)
 	}
 	r.Release()
-	counts(t, c.ep, BodiesTooLarge, 6)
+	counts(t, c.ep, bodiesTooLarge, 6)
 }
 
-// TestRequestIsShared sends one request to many peers at the same time, because Call only reads it.
-func TestRequestIsShared(t *testing.T) {
-	l := &harness{t, System()}
+// TestRequestIsNotModified sends one request to many peers at the same time, because Call only reads it.
+func TestRequestIsNotModified(t *testing.T) {
+	l := &harness{t, transport.System()}
 	c, _ := l.pair(echo{})
 	req := &Request{Method: "echo", Body: []byte("shared"), Deadline: time.Now().Add(time.Hour)}
 	var wg sync.WaitGroup

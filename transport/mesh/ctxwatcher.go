@@ -5,25 +5,25 @@ import (
 	"sync"
 )
 
-// watching makes a stream end with a context. A stream can end in many ways, even while it is being
-// opened. In every case the context must drop its reference to the stream, because a context may
-// live as long as the process.
+// ctxWatcher runs a function when a context is done. Unlike context.AfterFunc, it may be stopped
+// before or while it starts, because a stream can close while it is still being opened. A context
+// may live as long as the process, so it must not retain closed streams.
 //
-// Invariant: after stop, the context holds no reference to the stream.
-type watching struct {
-	mu    sync.Mutex
-	unset func() bool // nil: nothing is watched
-	over  bool
+// Invariant: after stop, the context holds no reference to the function.
+type ctxWatcher struct {
+	mu         sync.Mutex
+	unregister func() bool // unregisters the function; nil if none is registered
+	stopped    bool
 }
 
-// start makes f run on a goroutine of its own if ctx ends before stop is called. It must be called
-// at most once.
-func (w *watching) start(ctx context.Context, f func()) {
+// start arranges for f to run on its own goroutine if ctx is done before stop is called. It must be
+// called at most once.
+func (w *ctxWatcher) start(ctx context.Context, f func()) {
 	unset := context.AfterFunc(ctx, f)
 	w.mu.Lock()
-	over := w.over
+	over := w.stopped
 	if !over {
-		w.unset = unset
+		w.unregister = unset
 	}
 	w.mu.Unlock()
 	if over {
@@ -31,11 +31,11 @@ func (w *watching) start(ctx context.Context, f func()) {
 	}
 }
 
-// stop ends the watch. A second call does nothing.
-func (w *watching) stop() {
+// stop unregisters the function. It is idempotent.
+func (w *ctxWatcher) stop() {
 	w.mu.Lock()
-	unset := w.unset
-	w.unset, w.over = nil, true
+	unset := w.unregister
+	w.unregister, w.stopped = nil, true
 	w.mu.Unlock()
 	if unset != nil {
 		unset()

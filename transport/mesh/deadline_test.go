@@ -8,50 +8,53 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport"
 )
 
-// ends is a handler that waits for its context to end, reports how it ended, and returns when it is
-// released.
-type ends struct {
+// ctxRecorder is a handler that waits until its context is done, reports the error, and returns
+// when it is released.
+type ctxRecorder struct {
 	started chan Incoming // its Due and context
 	ended   chan error
 	release chan struct{} // must be closed, or no call returns
 }
 
-func newEnds() *ends {
-	return &ends{make(chan Incoming, 100), make(chan error, 100), make(chan struct{})}
+func newCtxRecorder() *ctxRecorder {
+	return &ctxRecorder{make(chan Incoming, 100), make(chan error, 100), make(chan struct{})}
 }
 
-func (e *ends) ServeCall(in *Incoming) {
+func (e *ctxRecorder) ServeCall(in *Incoming) {
 	ctx := in.Context()
-	e.started <- Incoming{Due: in.Due, ctx: in.ctx}
+	e.started <- Incoming{Deadline: in.Deadline, ctx: in.ctx}
 	<-ctx.Done()
 	e.ended <- ctx.Err()
 	hold(e.release)
 }
 
-func TestDeadlineTravels(t *testing.T) {
-	overTimes(t, func(l *harness) {
-		e := newEnds()
+func TestDeadlinePropagation(t *testing.T) {
+	overAllVirtual(t, func(l *harness) {
+		e := newCtxRecorder()
 		c, h := l.pair(e)
-		due := time.Now().Add(50 * time.Millisecond)
-		_, err := c.Call(context.Background(), &Request{Method: "m", Deadline: due})
+		deadline := time.Now().Add(50 * time.Millisecond)
+		_, err := c.Call(context.Background(), &Request{Method: "m", Deadline: deadline})
 		is(l, "caller", err, context.DeadlineExceeded, false)
-		if time.Now().Before(due) {
+		if time.Now().Before(deadline) {
 			l.Error("the call ended before its deadline")
 		}
 		in := receive(l, "call", e.started)
-		if off := in.Due.Sub(due); off < -time.Millisecond || off > 5*time.Second {
+		if off := in.Deadline.Sub(deadline); off < -time.Millisecond || off > 5*time.Second {
 			l.Errorf("the deadline arrived %v off", off)
 		}
-		if got, ok := in.ctx.Deadline(); !ok || got != in.Due {
-			l.Errorf("context's deadline %v, %v, want %v", got, ok, in.Due)
+		if got, ok := in.ctx.Deadline(); !ok || got != in.Deadline {
+			l.Errorf("context's deadline %v, %v, want %v", got, ok, in.Deadline)
 		}
 		same(l, "handler's context", receive(l, "end", e.ended), context.DeadlineExceeded)
 		close(e.release)
-		same(l, "calls canceled", c.ep.stats.Get(CallsCanceled), 1)
+		same(l, "calls canceled", c.ep.stats.get(callsCanceled), 1)
 		same(l, "waiting", c.outCalls.count(), 0)
-		eventually(l, "late reply", func() bool { return c.ep.stats.Get(RepliesUnexpected) == 1 })
+		eventually(l, "late reply", func() bool { return c.ep.stats.get(repliesUnexpected) == 1 })
 		eventually(l, "rest at the server", h.far(l).inCalls.empty)
 	})
 }
@@ -60,8 +63,8 @@ func TestDeadlineTravels(t *testing.T) {
 // none is forgotten.
 func TestManyDeadlines(t *testing.T) {
 	r := seeded(t)
-	l := &harness{t, System()}
-	e := newEnds()
+	l := &harness{t, transport.System()}
+	e := newCtxRecorder()
 	c, h := l.pair(e)
 	var wg sync.WaitGroup
 	var told atomic.Uint64 // calls whose reply said that the deadline had passed
@@ -69,64 +72,64 @@ func TestManyDeadlines(t *testing.T) {
 	for range calls {
 		left := time.Duration(1+r.IntN(60)) * time.Millisecond
 		wg.Go(func() {
-			due := time.Now().Add(left)
-			reply, err := c.Call(context.Background(), &Request{Method: "m", Deadline: due})
+			deadline := time.Now().Add(left)
+			reply, err := c.Call(context.Background(), &Request{Method: "m", Deadline: deadline})
 			if err == nil { // the peer's reply came first
-				same(t, "code", reply.Code, CodeDeadlineExceeded)
+				same(t, "code", reply.Code, codeDeadlineExceeded)
 				told.Add(1)
 				reply.Release()
 			} else if !errors.Is(err, context.DeadlineExceeded) { // before or after the call was sent
 				t.Errorf("the caller gets %v", err)
 			}
-			if time.Now().Before(due) {
+			if time.Now().Before(deadline) {
 				t.Errorf("a call with %v ended early", left)
 			}
 		})
 	}
 	wg.Wait()
 	close(e.release)
-	if expired := h.stats.Get(CallsExpired); told.Load() > expired {
+	if expired := h.stats.get(callsExpired); told.Load() > expired {
 		t.Errorf("%d calls were told that they came too late, %d did", told.Load(), expired)
 	}
 	eventually(t, "end of every handler's context", func() bool {
-		return len(e.ended)+int(h.stats.Get(CallsExpired)) == int(c.ep.stats.Get(CallsSent))
+		return len(e.ended)+int(h.stats.get(callsExpired)) == int(c.ep.stats.get(callsSent))
 	})
 }
 
 // TestPastDeadline checks that a call whose deadline has passed sends no frame.
 func TestPastDeadline(t *testing.T) {
-	l := &harness{t, System()}
+	l := &harness{t, transport.System()}
 	c, _ := l.pair(echo{})
 	req := &Request{Method: "echo", Deadline: time.Now().Add(-time.Second)}
 	_, err := c.Call(context.Background(), req)
 	is(t, "call", err, context.DeadlineExceeded, true)
 	is(t, "one-way", c.Notify(req), context.DeadlineExceeded, true)
-	same(t, "calls sent", c.ep.stats.Get(CallsSent), 0)
+	same(t, "calls sent", c.ep.stats.get(callsSent), 0)
 	call(t, c, "echo", nil)
 }
 
-// TestDeadlineOfTheFarFuture checks that a deadline too late for nanoseconds since 1970 counts as
+// TestFarFutureDeadline checks that a deadline too late for nanoseconds since 1970 counts as
 // none.
-func TestDeadlineOfTheFarFuture(t *testing.T) {
-	l := &harness{t, System()}
+func TestFarFutureDeadline(t *testing.T) {
+	l := &harness{t, transport.System()}
 	c, _ := l.pair(echo{})
-	for _, due := range []time.Time{
+	for _, deadline := range []time.Time{
 		time.Now().Add(math.MaxInt64), time.Date(2300, 1, 1, 0, 0, 0, 0, time.UTC),
 		time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC),
 	} {
-		r, err := c.Call(context.Background(), &Request{Method: "echo", Deadline: due})
+		r, err := c.Call(context.Background(), &Request{Method: "echo", Deadline: deadline})
 		if err != nil {
-			t.Errorf("deadline %v: %v", due, err)
+			t.Errorf("deadline %v: %v", deadline, err)
 			continue
 		}
 		r.Release()
 	}
-	same(t, "canceled", c.ep.stats.Get(CallsCanceled), 0)
+	same(t, "canceled", c.ep.stats.get(callsCanceled), 0)
 }
 
 func TestCancel(t *testing.T) {
 	overAll(t, func(l *harness) {
-		e := newEnds()
+		e := newCtxRecorder()
 		c, h := l.pair(e)
 		ctx, cancel := context.WithCancel(context.Background())
 		ended := goCall(ctx, c, &Request{Method: "m"})
@@ -137,8 +140,8 @@ func TestCancel(t *testing.T) {
 		is(l, "caller", receive(l, "end of the call", ended).err, context.Canceled, false)
 		same(l, "handler's context", receive(l, "end", e.ended), context.Canceled)
 		close(e.release)
-		same(l, "calls canceled", c.ep.stats.Get(CallsCanceled), 1)
-		eventually(l, "late reply", func() bool { return c.ep.stats.Get(RepliesUnexpected) == 1 })
+		same(l, "calls canceled", c.ep.stats.get(callsCanceled), 1)
+		eventually(l, "late reply", func() bool { return c.ep.stats.get(repliesUnexpected) == 1 })
 		same(l, "other calls", len(other), 0)
 		c.Close()
 		is(l, "the other", receive(l, "end of the other call", other).err, ErrClosed, false)
@@ -147,10 +150,10 @@ func TestCancel(t *testing.T) {
 	})
 }
 
-// TestContextDeadline checks that a deadline in ctx alone ends the call, and that the peer is told.
+// TestContextDeadline checks that a deadline in ctx alone ends the call, and that the peer is notified.
 func TestContextDeadline(t *testing.T) {
-	l := &harness{t, System()}
-	e := newEnds()
+	l := &harness{t, transport.System()}
+	e := newCtxRecorder()
 	c, _ := l.pair(e)
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
 	defer cancel()
@@ -159,63 +162,63 @@ func TestContextDeadline(t *testing.T) {
 	same(t, "handler's context", receive(t, "end", e.ended), context.DeadlineExceeded)
 	close(e.release)
 	in := receive(t, "call", e.started)
-	same(t, "deadline on the wire", in.Due.IsZero(), true)
+	same(t, "deadline on the wire", in.Deadline.IsZero(), true)
 }
 
 // TestExpiredCallIsNotStarted checks that a call that arrives after its deadline is not started.
 func TestExpiredCallIsNotStarted(t *testing.T) {
-	l := &harness{t, System()}
+	l := &harness{t, transport.System()}
 	started := make(chan struct{}, 1)
 	c, h := l.pair(methods{"m": func(*Incoming) { started <- struct{}{} }})
-	r, err := c.Call(context.Background(), &Request{Method: "m", Meta: Meta{Timeout: 1}}) // a microsecond
+	r, err := c.Call(context.Background(), &Request{Method: "m", Meta: wire.Meta{Timeout: 1}}) // a microsecond
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer r.Release()
 	switch len(started) {
 	case 0:
-		same(t, "code", r.Code, CodeDeadlineExceeded)
-		same(t, "expired", h.stats.Get(CallsExpired), 1)
+		same(t, "code", r.Code, codeDeadlineExceeded)
+		same(t, "expired", h.stats.get(callsExpired), 1)
 	default: // a very fast machine
-		same(t, "code", r.Code, CodeInternal)
+		same(t, "code", r.Code, codeInternal)
 	}
 }
 
-// TestCarelessHandlers checks that a handler harms only its own call if it never replies, ignores
+// TestMisbehavingHandlers checks that a handler harms only its own call if it never replies, ignores
 // its context, or replies too often.
-func TestCarelessHandlers(t *testing.T) {
+func TestMisbehavingHandlers(t *testing.T) {
 	overAll(t, func(l *harness) {
 		release := make(chan struct{})
 		c, h := l.pair(methods{
-			"silent": func(*Incoming) {},
-			"deaf":   func(*Incoming) { hold(release) },
+			"silent":  func(*Incoming) {},
+			"blocked": func(*Incoming) { hold(release) },
 			"twice": func(in *Incoming) {
 				_ = in.Reply(CodeOK, nil, []byte("1"))
-				_ = in.Reply(CodeInternal, nil, []byte("2"))
+				_ = in.Reply(codeInternal, nil, []byte("2"))
 			},
 			"echo": echo{}.ServeCall,
 		})
-		same(l, "code without a reply", receive(l, "answer", goCall(context.Background(), c, &Request{Method: "silent"})).code, CodeInternal)
+		same(l, "code without a reply", receive(l, "answer", goCall(context.Background(), c, &Request{Method: "silent"})).code, codeInternal)
 		same(l, "first of two replies", string(call(l, c, "twice", nil)), "1")
 		ctx, cancel := context.WithCancel(context.Background())
-		deaf := goCall(ctx, c, &Request{Method: "deaf"})
-		eventually(l, "call", func() bool { return h.stats.Get(CallsReceived) == 3 })
+		deaf := goCall(ctx, c, &Request{Method: "blocked"})
+		eventually(l, "call", func() bool { return h.stats.get(callsReceived) == 3 })
 		cancel()
 		is(l, "caller of the deaf", receive(l, "end", deaf).err, context.Canceled, false)
 		same(l, "meanwhile", string(call(l, c, "echo", []byte("e"))), "e")
 		close(release)
-		eventually(l, "late reply", func() bool { return c.ep.stats.Get(RepliesUnexpected) == 1 })
-		same(l, "protocol errors", c.ep.stats.Get(ProtocolErrors)+h.stats.Get(ProtocolErrors), 0)
+		eventually(l, "late reply", func() bool { return c.ep.stats.get(repliesUnexpected) == 1 })
+		same(l, "protocol errors", c.ep.stats.get(protocolErrors)+h.stats.get(protocolErrors), 0)
 	})
 }
 
-// TestCloseEndsHandlers checks that Close ends the contexts of all handlers, even those of one-way
-// calls and those that have replied. Otherwise it would wait for them forever.
-func TestCloseEndsHandlers(t *testing.T) {
+// TestCloseCancelsHandlers checks that Close cancels the contexts of all handlers, including those
+// of one-way calls and those that have replied. Otherwise it would wait for them forever.
+func TestCloseCancelsHandlers(t *testing.T) {
 	for name, reply := range map[string]bool{"waiting": false, "replied": true} {
 		t.Run(name, func(t *testing.T) {
-			l := &harness{t, System()}
-			e := newEnds()
+			l := &harness{t, transport.System()}
+			e := newCtxRecorder()
 			close(e.release)
 			c, h := l.pair(methods{"m": func(in *Incoming) {
 				if reply {

@@ -8,8 +8,10 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/checks/memnet"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport"
 )
 
 // ledger counts how often the call of each number was executed.
@@ -71,11 +73,11 @@ func (d *ledger) check(l *harness, outcome []bool) {
 func TestDrainUnderLoad(t *testing.T) { drainUnderLoad(t, testkit.Size(3, 15)) }
 
 func drainUnderLoad(t *testing.T, rounds int) {
-	const most = 200_000
+	const limit = 200_000
 	r := seeded(t)
 	overAll(t, func(l *harness) {
 		for round := range rounds {
-			books := [2]ledger{{make([]atomic.Int32, most)}, {make([]atomic.Int32, most)}}
+			books := [2]ledger{{make([]atomic.Int32, limit)}, {make([]atomic.Int32, limit)}}
 			h := l.host(Config{Name: "b", Handler: &books[0]})
 			a := l.endpoint(Config{Name: "a", Handler: &books[1]})
 			near := l.dial(a, h)
@@ -84,7 +86,7 @@ func drainUnderLoad(t *testing.T, rounds int) {
 			var numbers [2]atomic.Uint32
 			var loads [2]*sync.WaitGroup
 			for i, c := range conns {
-				outcomes[i] = make([]bool, most)
+				outcomes[i] = make([]bool, limit)
 				loads[i] = books[i].load(l, c, &numbers[i], outcomes[i])
 			}
 			begin := uint32(r.IntN(2000))
@@ -95,7 +97,7 @@ func drainUnderLoad(t *testing.T, rounds int) {
 				books[i].check(l, outcomes[i])
 			}
 			for _, ep := range []*Endpoint{h.Endpoint, a} {
-				same(l, "protocol errors", ep.stats.Get(ProtocolErrors), 0)
+				same(l, "protocol errors", ep.stats.get(protocolErrors), 0)
 				eventually(l, "end of the connection", func() bool { return ep.Conns() == 0 })
 			}
 			if l.Failed() {
@@ -107,7 +109,7 @@ func drainUnderLoad(t *testing.T, rounds int) {
 
 // drainSome drains one side, the other, or both.
 func drainSome(round int, b, a *Endpoint) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
 	if round%3 != 1 {
@@ -151,7 +153,7 @@ func drainWhileDialling(t *testing.T, rounds int) {
 				})
 			}
 			eventually(l, "dials", func() bool { return begun.Load() > 10 })
-			ctx, cancel := context.WithTimeout(context.Background(), patience)
+			ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 			h.Drain(ctx)
 			cancel()
 			wg.Wait()
@@ -159,22 +161,22 @@ func drainWhileDialling(t *testing.T, rounds int) {
 	})
 }
 
-// TestDrainWritesRepliesThatWait checks that replies that wait for room in the queue when a drain
+// TestDrainFlushesBlockedReplies checks that replies that wait for room in the queue when a drain
 // begins are still written.
-func TestDrainWritesRepliesThatWait(t *testing.T) {
-	l := &harness{t, newMemNet(1024)}
+func TestDrainFlushesBlockedReplies(t *testing.T) {
+	l := &harness{t, memnet.New(1024)}
 	const calls = 40
 	body := make([]byte, 4<<10)
-	h := l.host(Config{Name: "b", Limits: Limits{MaxQueued: 32 << 10}, Handler: methods{
+	h := l.host(Config{Name: "b", Limits: transport.Limits{MaxQueued: 32 << 10}, Handler: methods{
 		"m": func(in *Incoming) { _ = in.Reply(CodeOK, nil, body) },
 	}})
-	r := l.greeted(h)
+	r := l.rawClient(h)
 	for id := range uint64(calls) {
 		r.sendCall(2*id+1, "m")
 	}
 	far := h.far(t)
 	eventually(t, "full queue", func() bool {
-		return h.stats.Get(CallsReceived) == calls && far.out.waiting() >= far.out.limit
+		return h.stats.get(callsReceived) == calls && far.out.waiting() >= far.out.limit
 	})
 	drained := make(chan struct{})
 	go func() { h.Drain(context.Background()); close(drained) }()

@@ -13,84 +13,45 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/connlimit"
 	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/internal/workerpool"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
+	"github.com/meshnode/meshnode/transport/internal/mtls"
 )
 
-// Defaults of Config.
-const (
-	DefaultMaxBody          = 4 << 20 // bytes
-	DefaultMaxCalls         = 16384   // in flight on one connection
-	DefaultMaxConns         = 32768
-	DefaultMaxServed        = 65536              // in flight over all connections
-	DefaultWindow           = wire.DefaultWindow // bytes, for one stream
-	DefaultConnWindow       = 256 << 10          // bytes, for one connection
-	DefaultMaxUnread        = 64 << 20           // bytes, for one connection
-	DefaultMaxQueued        = 16 << 20           // bytes, for one connection
-	DefaultMaxIncomplete    = 1 << 30            // bytes, over all connections
-	DefaultKeepalive        = 15 * time.Second   // of silence before a ping
-	DefaultKeepaliveTimeout = 10 * time.Second   // for the answer
-	DefaultIdleTimeout      = 10 * time.Minute
-	DefaultStallTimeout     = 60 * time.Second
-	DefaultWriteTimeout     = 10 * time.Second // a write that takes longer ends the connection
-	DefaultHandshakeTimeout = 5 * time.Second
-	DefaultDialTimeout      = 3 * time.Second // connect and handshake
-	// MaxMaxBody is the largest MaxBody that Config accepts, in bytes.
-	MaxMaxBody = 1 << 30
-)
-
-// Config configures an Endpoint. Each limit that is zero has its default. A nil Handler refuses
-// every call.
+// Config configures an Endpoint. Zero limits use their defaults. A nil Handler rejects every call.
 type Config struct {
-	Network Network
+	Network transport.Network
 	Name    string // empty: a client, which other nodes never call
 	Cluster string // empty: a client that accepts any cluster
 	Boot    uint64 // distinguishes successive processes with the same name
 	KeyID   uint64 // identifies the gossip key; 0: none
 	Handler Handler
-	TLS     *TLS // nil: plain streams
-	// Member reports whether an address belongs to a member. A flood of strangers from other
-	// addresses cannot keep members out. Member must not block. It may be nil.
-	Member func(netip.Addr) bool
-	// Vouched reports whether a peer's connection stays open although the certificate that it was
-	// opened with has expired. It is for a Handler that has other evidence of the peer's identity.
-	// It must not block. Nil: no connection stays open.
-	Vouched func(Identity) bool
-	Logger  zerolog.Logger
+	TLS     *transport.TLS // nil: plaintext
+	// IsMember reports whether an address belongs to a cluster member. Part of each connection
+	// limit is reserved for members. It must not block, and may be nil.
+	IsMember func(netip.Addr) bool
+	// AllowExpired reports whether a connection may stay open after the peer's certificate has
+	// expired, because the caller has other proof of the peer's identity. It must not block. If it
+	// is nil, all such connections are closed.
+	AllowExpired func(Identity) bool
+	Logger       zerolog.Logger
 
-	Limits
+	transport.Limits
 	Liveness Liveness
-	RandSeed uint64 // for the jitter between dials
-}
-
-// Limits bound the memory and time that peers can cost.
-type Limits struct {
-	MaxBody       int // bytes of one request, reply or message, 1 KiB to MaxMaxBody
-	MaxCalls      int // calls in flight on one connection, in each direction
-	MaxConns      int // inbound connections; for one more, the longest idle one is closed
-	MaxServed     int // calls being served, over all connections
-	MaxIncomplete int // bytes of partly received requests, over all connections
-	MaxQueued     int // bytes queued for writing; beyond that replies wait, and beyond four times that calls are refused
-	MaxUnread     int // bytes of one connection's streams that arrived and were not read yet, beyond 4 KiB of each
-	Window        int // bytes in transit on one stream, 1 KiB or more
-	ConnWindow    int // bytes in transit on one connection, in all streams and long bodies, 1 KiB or more
-
-	WriteTimeout     time.Duration // for one write; then the connection ends
-	HandshakeTimeout time.Duration
-	DialTimeout      time.Duration
-	Keepalive        time.Duration // of silence before a ping
-	KeepaliveTimeout time.Duration // for the answer; then the connection ends
-	IdleTimeout      time.Duration // without calls; then the connection ends. Negative: never
-	StallTimeout     time.Duration // for the other side to accept or send more of a stream or body
+	RandSeed uint64 // seeds the jitter of the dial backoff
 }
 
 func (c *Config) setDefaults() error {
 	if c.Network == nil {
-		c.Network = System()
+		c.Network = transport.System()
 	}
 	if c.Handler == nil {
-		c.Handler = refuser{}
+		c.Handler = rejectAll{}
 	}
-	if err := c.Limits.setDefaults(); err != nil {
+	if err := setDefaultLimits(&c.Limits); err != nil {
 		return err
 	}
 	for what, name := range map[string]string{"node name": c.Name, "cluster name": c.Cluster} {
@@ -99,78 +60,75 @@ func (c *Config) setDefaults() error {
 		}
 	}
 	if c.TLS != nil {
-		return c.TLS.bind(c.Name)
+		return mtls.RequireName(c.TLS, c.Name)
 	}
 	return nil
 }
 
-// refuser is the handler of processes that serve no methods.
-type refuser struct{}
+// rejectAll is the Handler of endpoints that serve no methods.
+type rejectAll struct{}
 
-func (refuser) ServeCall(in *Incoming) {
-	_ = in.Reply(codeUnimplemented, refusal("this process serves no methods"), nil)
+func (rejectAll) ServeCall(in *Incoming) {
+	_ = in.Reply(codeUnimplemented, refusalMeta("this process serves no methods"), nil)
 }
 
-const codeUnimplemented = 12
-
-// Endpoint is this process as its peers see it: all its connections, inbound and outbound. It is
-// first serving, then draining, then closed.
+// Endpoint owns all inbound and outbound connections of a process. Its state goes from serving to
+// draining to closed.
 type Endpoint struct {
 	cfg Config
 	loggers
-	stats   Stats
+	stats   stats
 	inliner Inliner // the handler, if it implements Inliner
 
-	strangers *Strangers // streams without a valid hello so far
-	guests    *Strangers // inbound connections
-	workers   workers
+	handshaking *connlimit.Limiter // inbound connections that have not sent a valid hello yet
+	inbound     *connlimit.Limiter // inbound connections
+	workers     *workerpool.Pool[*Incoming]
 	pools
 
 	start time.Time    // the deadlines of calls are relative to it
-	tick  atomic.Int64 // number of rounds of maintain so far
+	tick  atomic.Int64 // coarse clock: the number of maintenance rounds so far
 	load
 
 	mu          sync.Mutex
 	conns       map[*Conn]struct{}
 	peers       map[*Peer]struct{}
 	state       endpointState
-	dialN       uint64         // number of dials so far; seeds each peer's jitter
+	peerSeq     uint64         // number of dials so far; seeds each peer's jitter
 	active      sync.WaitGroup // handshakes, dials, connections, and maintain
 	maintaining chan struct{}  // closed to stop maintain; nil: it is not running
 
 	closeOnce sync.Once
 }
 
-// loggers are rate-limited separately, so that one kind of line cannot hide another.
+// loggers are rate-limited separately, so that one kind of message cannot suppress another.
 type loggers struct {
-	log     zerolog.Logger // for messages that strangers can trigger; limits bursts
-	crowd   zerolog.Logger // for floods; one line every 10 s
-	dropped zerolog.Logger // for dropped one-way calls
+	log      zerolog.Logger // for messages that unauthenticated peers can trigger
+	evictLog zerolog.Logger // for evictions; one line every 10 s
+	dropLog  zerolog.Logger // for dropped one-way calls
 }
 
-// load is what the peers cost now.
+// load is the current resource usage of inbound calls, over all connections.
 type load struct {
 	served     atomic.Int64 // calls being served
 	incomplete atomic.Int64 // declared bytes of partly received requests
 }
 
-// pools hold what calls use again. They belong to an endpoint, so that a simulation shares none.
+// pools hold reusable objects. They are per endpoint, so that simulated nodes share no state.
 type pools struct {
 	replies sync.Pool // of *Reply
 	calls   sync.Pool // of *Incoming
-	buffers buffers
+	buffers bufferPool
 }
 
 type endpointState uint8
 
 const (
-	serving_ endpointState = iota
-	draining
-	closed
+	stateServing endpointState = iota
+	stateDraining
+	stateClosed
 )
 
-// NewEndpoint checks cfg and returns an endpoint that is ready to accept and to dial. Errors say
-// which field is wrong.
+// NewEndpoint validates cfg and returns an endpoint that is ready to accept and dial connections.
 func NewEndpoint(cfg Config) (*Endpoint, error) {
 	if err := cfg.setDefaults(); err != nil {
 		return nil, err
@@ -180,71 +138,74 @@ func NewEndpoint(cfg Config) (*Endpoint, error) {
 		conns: make(map[*Conn]struct{}),
 		peers: make(map[*Peer]struct{}),
 
-		loggers:   loggers{log: repeats.Bound(cfg.Logger, 20), crowd: repeats.Bound(cfg.Logger, 1), dropped: repeats.Bound(cfg.Logger, 5)},
-		strangers: NewStrangers(maxStrangers, cfg.Member),
-		guests:    NewGuests("connections", cfg.MaxConns, cfg.Member),
-		start:     time.Now(),
+		loggers: loggers{
+			log:      repeats.Bound(cfg.Logger, 20),
+			evictLog: repeats.Bound(cfg.Logger, 1),
+			dropLog:  repeats.Bound(cfg.Logger, 5),
+		},
+		handshaking: connlimit.NewUnauthenticated(connlimit.MaxUnauthenticated, cfg.IsMember),
+		inbound:     connlimit.NewEstablished("connections", cfg.MaxConns, cfg.IsMember),
+		start:       time.Now(),
 	}
 	ep.inliner, _ = cfg.Handler.(Inliner)
 	ep.tick.Store(1)
-	ep.workers.init()
+	ep.workers = workerpool.New(func(in *Incoming) { in.conn.serve(in) })
 	return ep, nil
 }
 
-// Stats returns the endpoint's counters since its start.
-func (ep *Endpoint) Stats() *Stats { return &ep.stats }
+// Stats returns a snapshot of the endpoint's counters, by name.
+func (ep *Endpoint) Stats() map[string]uint64 { return ep.stats.snapshot() }
 
 // Limits returns the limits in effect, including defaults.
-func (ep *Endpoint) Limits() Limits { return ep.cfg.Limits }
+func (ep *Endpoint) Limits() transport.Limits { return ep.cfg.Limits }
 
-// ServeConn performs the handshake with the process that opened nc, and serves it until the
-// connection ends. It takes ownership of nc.
+// ServeConn performs the server side of the handshake on nc and serves the connection until it
+// closes. It takes ownership of nc.
 func (ep *Endpoint) ServeConn(nc net.Conn) {
-	if !ep.enter() {
+	if !ep.acquire() {
 		_ = nc.Close()
 		return
 	}
 	defer ep.active.Done()
-	ep.stats.add(ConnsAccepted, 1)
-	c, err := ep.receive(nc)
+	ep.stats.add(connsAccepted, 1)
+	c, err := ep.accept(nc)
 	if err == nil {
 		if err = ep.add(c); err != nil {
-			refuse(nc, err)
+			connerr.Send(nc, err)
 		}
 	}
 	if err != nil {
 		_ = nc.Close()
-		ep.stats.add(ConnsRefused, 1)
-		if errors.Is(err, ErrCrowded) {
-			ep.crowded(err)
+		ep.stats.add(connsRefused, 1)
+		if errors.Is(err, connlimit.ErrEvicted) {
+			ep.logEviction(err)
 			return
 		}
-		ep.log.Warn().Err(err).Stringer("remote", nc.RemoteAddr()).Msg("refused a connection")
+		ep.log.Warn().Err(err).Stringer("remote", nc.RemoteAddr()).Msg("rejected connection: handshake failed")
 		return
 	}
 	c.run()
 }
 
-// Dial opens a connection to addr ("ip:port"). If want is not empty, the process there must have
-// that name. Errors are those of the network, of ctx and of TLS, and ErrVersion, ErrCluster,
-// ErrGossipKey, ErrWrongPeer, ErrHandshakeTimeout and ErrClosed.
+// Dial opens a connection to addr ("ip:port"). If want is not empty, the peer must have that name.
+// It returns a network, context or handshake error (see package transport), or ErrClosed.
 func (ep *Endpoint) Dial(ctx context.Context, addr, want string) (*Conn, error) {
-	if !ep.enter() {
+	if !ep.acquire() {
 		return nil, ErrClosed
 	}
-	bounded, cancel := context.WithTimeout(ctx, ep.cfg.DialTimeout)
+	limited, cancel := context.WithTimeout(ctx, ep.cfg.DialTimeout)
 	defer cancel()
-	c, err := ep.dial(bounded, addr, want)
+	c, err := ep.dial(limited, addr, want)
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-		// This is the endpoint's own limit, which must not look like the caller's deadline.
-		err = fmt.Errorf("%w: no answer within %v: %v", ErrHandshakeTimeout, ep.cfg.DialTimeout, err)
+		// DialTimeout expired. The error must not look like the caller's own deadline.
+		err = fmt.Errorf("%w: no response within %v: %v", connerr.ErrHandshakeTimeout, ep.cfg.DialTimeout, err)
 	}
 	if err != nil {
 		ep.active.Done()
-		ep.stats.add(DialsFailed, 1)
+		ep.stats.add(dialsFailed, 1)
 		return nil, err
 	}
-	ep.stats.add(ConnsDialled, 1)
+	ep.stats.add(connsDialled, 1)
 	if ep.add(c) != nil {
 		_ = c.nc.Close()
 		ep.active.Done()
@@ -257,12 +218,12 @@ func (ep *Endpoint) Dial(ctx context.Context, addr, want string) (*Conn, error) 
 	return c, nil
 }
 
-// enter adds one to the goroutines that Close waits for. It returns false if the endpoint is not
-// serving.
-func (ep *Endpoint) enter() bool {
+// acquire registers a goroutine that Close must wait for. It returns false if the endpoint is no
+// longer serving.
+func (ep *Endpoint) acquire() bool {
 	ep.mu.Lock()
 	defer ep.mu.Unlock()
-	if ep.state != serving_ {
+	if ep.state != stateServing {
 		return false
 	}
 	ep.active.Add(1)
@@ -272,19 +233,19 @@ func (ep *Endpoint) enter() bool {
 func (ep *Endpoint) isServing() bool {
 	ep.mu.Lock()
 	defer ep.mu.Unlock()
-	return ep.state == serving_
+	return ep.state == stateServing
 }
 
-// add makes a connection known after its handshake. The caller must run it then. It returns
-// ErrShutdown if the endpoint is ending, and ErrTooManyConns if there are too many connections.
+// add registers a connection after its handshake. On success the caller must call c.run. It returns
+// ErrShutdown if the endpoint is draining or closed, and ErrTooManyConns at the connection limit.
 func (ep *Endpoint) add(c *Conn) error {
 	ep.mu.Lock()
 	defer ep.mu.Unlock()
-	if ep.state != serving_ {
-		return ErrShutdown
+	if ep.state != stateServing {
+		return connerr.ErrShutdown
 	}
-	if !c.life.dialled {
-		if err := ep.placeLocked(c); err != nil {
+	if !c.activity.dialled {
+		if err := ep.admitLocked(c); err != nil {
 			return err
 		}
 	}
@@ -294,15 +255,15 @@ func (ep *Endpoint) add(c *Conn) error {
 		ep.active.Add(1)
 		go ep.maintain(ep.maintaining)
 	}
-	c.life.heard.Store(ep.tick.Load())
-	c.life.active.Store(ep.tick.Load())
+	c.activity.lastReadTick.Store(ep.tick.Load())
+	c.activity.active.Store(ep.tick.Load())
 	c.begin()
 	return nil
 }
 
-func (ep *Endpoint) forget(c *Conn) {
-	ep.stats.add(ConnsClosed, 1)
-	c.leave()
+func (ep *Endpoint) remove(c *Conn) {
+	ep.stats.add(connsClosed, 1)
+	c.leaveLimiter()
 	ep.mu.Lock()
 	defer ep.mu.Unlock()
 	delete(ep.conns, c)
@@ -311,30 +272,22 @@ func (ep *Endpoint) forget(c *Conn) {
 // Serving returns the number of calls being served, over all connections.
 func (ep *Endpoint) Serving() int { return int(ep.served.Load()) }
 
-// Conns returns the number of open connections.
-func (ep *Endpoint) Conns() int {
-	ep.mu.Lock()
-	defer ep.mu.Unlock()
-	return len(ep.conns)
-}
-
-// Drain tells every peer that this endpoint accepts no new calls, waits for the calls in flight,
-// and closes the connections. When ctx ends, it cuts off the rest. New connections are refused from
-// the start of Drain.
+// Drain sends a goaway to every peer, waits for in-flight calls, and closes the connections. If ctx
+// is done first, the remaining calls are aborted. New connections are rejected once Drain starts.
 func (ep *Endpoint) Drain(ctx context.Context) {
 	var wg sync.WaitGroup
-	for _, c := range ep.leave(draining) {
+	for _, c := range ep.advance(stateDraining) {
 		wg.Go(func() { c.drain(ctx) })
 	}
 	wg.Wait()
 }
 
-// leave moves to a later state and returns the open connections.
-func (ep *Endpoint) leave(to endpointState) []*Conn {
+// advance moves the endpoint to a later state and returns the open connections.
+func (ep *Endpoint) advance(to endpointState) []*Conn {
 	ep.mu.Lock()
 	defer ep.mu.Unlock()
 	ep.state = max(ep.state, to)
-	return ep.openLocked()
+	return ep.openConnsLocked()
 }
 
 func (ep *Endpoint) stopMaintaining() {
@@ -345,18 +298,19 @@ func (ep *Endpoint) stopMaintaining() {
 	}
 }
 
-// Close ends all connections at once and waits for every goroutine, including handlers. Further
-// calls do nothing.
+// Close closes all connections immediately and waits for every goroutine, including handlers. It is
+// idempotent.
 func (ep *Endpoint) Close() {
 	ep.closeOnce.Do(func() {
-		for _, c := range ep.leave(closed) {
+		for _, c := range ep.advance(stateClosed) {
 			c.Close()
 		}
-		ep.strangers.Close()
+		ep.handshaking.Close()
 		ep.closePeers()
 		ep.stopMaintaining()
 		ep.active.Wait()
-		ep.workers.stop()
+		ep.workers.Close()
+		ep.workers.Wait()
 	})
 }
 

@@ -7,8 +7,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/memnet"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/connlimit"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
 // silent returns the address of a listener that never answers.
@@ -22,23 +26,23 @@ func (l *harness) silent() string {
 	return ln.Addr().String()
 }
 
-// TestSilentServer checks that a client gives up on a silent server. The error must say what ended
-// the attempt: our own limit, the caller's deadline or its cancel.
-func TestSilentServer(t *testing.T) {
+// TestHandshakeTimeout checks that a dial to a server that never responds fails, and that the error
+// distinguishes the endpoint's timeout from the caller's deadline or cancellation.
+func TestHandshakeTimeout(t *testing.T) {
 	const soon = 20 * time.Millisecond
-	overTimes(t, func(l *harness) {
+	overAllVirtual(t, func(l *harness) {
 		addr := l.silent()
 		for name, cfg := range map[string]Config{
-			"handshake": {Limits: Limits{HandshakeTimeout: soon, DialTimeout: time.Hour}},
-			"dial":      {Limits: Limits{HandshakeTimeout: time.Hour, DialTimeout: soon}},
+			"handshake": {Limits: transport.Limits{HandshakeTimeout: soon, DialTimeout: time.Hour}},
+			"dial":      {Limits: transport.Limits{HandshakeTimeout: time.Hour, DialTimeout: soon}},
 		} {
 			ep := l.endpoint(cfg)
 			_, err := ep.Dial(context.Background(), addr, "")
-			is(l, name+" timeout", err, ErrHandshakeTimeout, false)
+			is(l, name+" timeout", err, connerr.ErrHandshakeTimeout, false)
 			isNot(l, name+" timeout", err, context.DeadlineExceeded)
-			counts(l, ep, DialsFailed, 1)
+			counts(l, ep, dialsFailed, 1)
 		}
-		ep := l.endpoint(Config{Limits: Limits{HandshakeTimeout: time.Hour, DialTimeout: time.Hour}})
+		ep := l.endpoint(Config{Limits: transport.Limits{HandshakeTimeout: time.Hour, DialTimeout: time.Hour}})
 		ctx, cancel := context.WithTimeout(context.Background(), soon)
 		_, err := ep.Dial(ctx, addr, "")
 		cancel()
@@ -47,49 +51,48 @@ func TestSilentServer(t *testing.T) {
 		time.AfterFunc(soon, cancel)
 		_, err = ep.Dial(ctx, addr, "")
 		is(l, "caller's cancel", err, context.Canceled, false)
-		isNot(l, "caller's cancel", err, ErrHandshakeTimeout)
+		isNot(l, "caller's cancel", err, connerr.ErrHandshakeTimeout)
 	})
 }
 
-// TestDialTimeoutOfTheNetwork checks that a network that does not connect counts as our limit, not
-// as the caller's.
-func TestDialTimeoutOfTheNetwork(t *testing.T) {
-	l := &harness{t, hung{newMemNet(100)}}
-	ep := l.endpoint(Config{Limits: Limits{DialTimeout: 20 * time.Millisecond}})
+// TestConnectTimeout checks that DialTimeout during connect is not reported as the caller's
+// deadline.
+func TestConnectTimeout(t *testing.T) {
+	l := &harness{t, hung{memnet.New(100)}}
+	ep := l.endpoint(Config{Limits: transport.Limits{DialTimeout: 20 * time.Millisecond}})
 	_, err := ep.Dial(context.Background(), "127.0.0.1:1", "")
-	is(t, "dial", err, ErrHandshakeTimeout, false)
+	is(t, "dial", err, connerr.ErrHandshakeTimeout, false)
 	isNot(t, "dial", err, context.DeadlineExceeded)
 }
 
 // hung is a network whose dials wait for their context.
-type hung struct{ Network }
+type hung struct{ transport.Network }
 
 func (hung) Dial(ctx context.Context, _ string) (net.Conn, error) {
 	<-ctx.Done()
 	return nil, ctx.Err()
 }
 
-// TestTooManyStrangers checks that the number of strangers that do not finish their greeting is
-// limited. One more closes the first.
-func TestTooManyStrangers(t *testing.T) { simtime.Test(t, tooManyStrangers) }
+// TestPendingHandshakeLimit checks that the oldest unfinished handshake is evicted at the limit.
+func TestPendingHandshakeLimit(t *testing.T) { simtime.Test(t, pendingHandshakeLimit) }
 
-func tooManyStrangers(t *testing.T) {
-	l := &harness{t, newMemNet(1000)}
-	h := l.host(Config{Name: "b", Limits: Limits{HandshakeTimeout: time.Hour}})
-	strangers := make([]*raw, maxStrangers-memberReserve)
-	for i := range strangers {
-		strangers[i] = l.raw(h)
-		strangers[i].write([]byte("m"))
-		eventually(t, "stranger", func() bool { return h.greetings() == i+1 })
+func pendingHandshakeLimit(t *testing.T) {
+	l := &harness{t, memnet.New(1000)}
+	h := l.host(Config{Name: "b", Limits: transport.Limits{HandshakeTimeout: time.Hour}})
+	pending := make([]*raw, connlimit.MaxUnauthenticated-128) // the rest is reserved for members
+	for i := range pending {
+		pending[i] = l.raw(h)
+		pending[i].write([]byte("m"))
+		eventually(t, "client", func() bool { return h.pendingHandshakes() == i+1 })
 	}
-	l.greeted(h)
-	counts(t, h.Endpoint, ConnsRefused, 1)
-	counts(t, h.Endpoint, StrangersDisplaced, 1)
-	strangers[0].ended()
+	l.rawClient(h)
+	counts(t, h.Endpoint, connsRefused, 1)
+	counts(t, h.Endpoint, unauthenticatedEvicted, 1)
+	pending[0].ended()
 	closed := make(chan struct{})
 	go func() { h.Close(); close(closed) }()
 	receive(t, "end of Close, which cuts them all", closed)
-	same(t, "greetings", h.greetings(), 0)
+	same(t, "pendingHandshakes", h.pendingHandshakes(), 0)
 }
 
 // TestEndpointClose checks that Close ends everything, may be called again, and prevents new
@@ -111,16 +114,16 @@ func TestEndpointClose(t *testing.T) {
 		late := l.raw(h)
 		_, _ = late.nc.Write([]byte(wire.Preface)) // may arrive after the end
 		late.ended()
-		counts(l, h.Endpoint, ConnsAccepted, 1)
+		counts(l, h.Endpoint, connsAccepted, 1)
 	})
 }
 
 func TestConfig(t *testing.T) {
 	for name, cfg := range map[string]Config{
-		"MaxBody":      {Limits: Limits{MaxBody: 1023}},
-		"MaxBody ":     {Limits: Limits{MaxBody: MaxMaxBody + 1}},
-		"MaxBody  ":    {Limits: Limits{MaxBody: -1}},
-		"MaxCalls":     {Limits: Limits{MaxCalls: -1}},
+		"MaxBody":      {Limits: transport.Limits{MaxBody: 1023}},
+		"MaxBody ":     {Limits: transport.Limits{MaxBody: maxBodyLimit + 1}},
+		"MaxBody  ":    {Limits: transport.Limits{MaxBody: -1}},
+		"MaxCalls":     {Limits: transport.Limits{MaxCalls: -1}},
 		"node name":    {Name: "a b"},
 		"cluster name": {Cluster: strings.Repeat("c", wire.MaxName+1)},
 	} {
@@ -130,15 +133,15 @@ func TestConfig(t *testing.T) {
 	}
 	ep := newEndpoint(t, Config{})
 	same(t, "body limit", ep.cfg.MaxBody, 4<<20)
-	same(t, "call limit", ep.cfg.MaxCalls, DefaultMaxCalls)
-	same(t, "write timeout", ep.cfg.WriteTimeout, DefaultWriteTimeout)
-	same(t, "handshake timeout", ep.cfg.HandshakeTimeout, DefaultHandshakeTimeout)
-	same(t, "dial timeout", ep.cfg.DialTimeout, DefaultDialTimeout)
+	same(t, "call limit", ep.cfg.MaxCalls, defaultMaxCalls)
+	same(t, "write timeout", ep.cfg.WriteTimeout, defaultWriteTimeout)
+	same(t, "handshake timeout", ep.cfg.HandshakeTimeout, defaultHandshakeTimeout)
+	same(t, "dial timeout", ep.cfg.DialTimeout, defaultDialTimeout)
 }
 
 // TestNoHandler checks that an endpoint without a handler tells its callers so.
 func TestNoHandler(t *testing.T) {
-	l := &harness{t, System()}
+	l := &harness{t, transport.System()}
 	c, _ := l.pair(nil)
 	r, err := c.Call(context.Background(), &Request{Method: "m"})
 	if err != nil {
@@ -153,7 +156,7 @@ func TestNoHandler(t *testing.T) {
 
 func TestCounters(t *testing.T) {
 	ep := newEndpoint(t, Config{})
-	all := ep.Stats().All()
+	all := ep.Stats()
 	same(t, "counters", len(all), int(counterCount))
 	for c := range counterCount {
 		ep.stats.add(c, uint64(c)+1)
@@ -162,6 +165,6 @@ func TestCounters(t *testing.T) {
 		}
 	}
 	for c := range counterCount {
-		same(t, c.String(), ep.Stats().All()[c.String()], uint64(c)+1)
+		same(t, c.String(), ep.Stats()[c.String()], uint64(c)+1)
 	}
 }

@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mesh"
+	"github.com/meshnode/meshnode/transport/portmux"
 )
 
 // greeter answers calls of greeter.Hello.
@@ -21,11 +23,11 @@ func Example() {
 	if err != nil {
 		panic(err)
 	}
-	port, err := mesh.OpenPort(ctx, mesh.System(), "127.0.0.1:0")
+	port, err := portmux.Open(ctx, transport.System(), "127.0.0.1:0")
 	if err != nil {
 		panic(err)
 	}
-	go func() { _ = port.Serve(mesh.StreamHandlers{Mesh: b.ServeConn}) }()
+	go func() { _ = port.Serve(portmux.Handlers{Mesh: b.ServeConn}) }()
 	defer func() {
 		b.Close()
 		_ = port.Close()

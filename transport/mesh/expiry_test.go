@@ -5,23 +5,26 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/memnet"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// A peer whose certificate has expired is told so, and none of its calls is served any more, even
-// if it goes on with them. What is under way is finished first.
-func TestExpiredPeer(t *testing.T) {
+// When a peer's certificate expires, it gets a goaway and its later calls are not served, even if
+// it keeps sending them. In-flight calls complete.
+func TestCertificateExpiryClosesConnection(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
-		l := &harness{t, newTLSNet(t, newMemNet(64<<10))}
+		l := &harness{t, newTLSNet(t, memnet.New(64<<10))}
 		var served atomic.Int32
 		release := make(chan struct{})
-		h := l.host(Config{Name: "b", Limits: Limits{IdleTimeout: -1}, Handler: methods{
+		h := l.host(Config{Name: "b", Limits: transport.Limits{IdleTimeout: -1}, Handler: methods{
 			"count": func(in *Incoming) { served.Add(1); _ = in.Reply(CodeOK, nil, nil) },
 			"long":  func(in *Incoming) { <-release; _ = in.Reply(CodeOK, nil, []byte("done")) },
 		}})
-		expires := time.Now().Add(time.Hour) // of all certificates of the lab
-		r := l.greeted(h)
+		expires := time.Now().Add(time.Hour) // of all certificates of the harness
+		r := l.rawClient(h)
 		_ = r.nc.SetDeadline(time.Time{})
 		r.sendCall(1, "long")
 		r.sendCall(3, "count")
@@ -44,44 +47,44 @@ func TestExpiredPeer(t *testing.T) {
 				replies = append(replies, head.ID)
 			case wire.KindGoAway:
 				told = time.Now()
-				is(t, "goaway", reason(head.Code).err(""), ErrCertificateExpired, false)
+				is(t, "goaway", connerr.FromCode(head.Code, ""), connerr.ErrCertificateExpired, false)
 				r.sendCall(id, "count")
-				time.Sleep(DefaultKeepaliveTimeout)
+				time.Sleep(defaultKeepaliveTimeout)
 				r.sendCall(id+2, "count")
 				close(release)
 			}
 		}
-		if late := told.Sub(expires); late < 0 || late > DefaultKeepalive/ticksPerKeepalive+time.Second {
+		if late := told.Sub(expires); late < 0 || late > defaultKeepalive/ticksPerKeepalive+time.Second {
 			t.Errorf("told %v after the end", late)
 		}
-		if took := ended.Sub(told); took < DefaultKeepaliveTimeout || took > 2*DefaultKeepaliveTimeout+DefaultKeepalive {
+		if took := ended.Sub(told); took < defaultKeepaliveTimeout || took > 2*defaultKeepaliveTimeout+defaultKeepalive {
 			t.Errorf("closed %v after it was told", took)
 		}
 		same(t, "calls that were served", served.Load(), 1)
 		same(t, "replies", len(replies), 2)
-		counts(t, h.Endpoint, ConnsExpired, 1)
+		counts(t, h.Endpoint, connsExpired, 1)
 		eventually(t, "no connection", func() bool { return h.Conns() == 0 })
 	})
 }
 
-// Who is vouched for stays for as long as that holds.
-func TestExpiredPeerIsVouchedFor(t *testing.T) {
+// A connection outlives the peer's certificate for as long as AllowExpired returns true.
+func TestAllowExpired(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
-		l := &harness{t, newTLSNet(t, newMemNet(64<<10))}
-		var vouched atomic.Bool
-		vouched.Store(true)
+		l := &harness{t, newTLSNet(t, memnet.New(64<<10))}
+		var allow atomic.Bool
+		allow.Store(true)
 		h := l.host(Config{
-			Name: "b", Handler: echo{}, Limits: Limits{IdleTimeout: -1},
-			Vouched: func(id Identity) bool { return id.Name == "a" && vouched.Load() },
+			Name: "b", Handler: echo{}, Limits: transport.Limits{IdleTimeout: -1},
+			AllowExpired: func(id Identity) bool { return id.Name == "a" && allow.Load() },
 		})
-		a, client := l.dial(l.endpoint(Config{Name: "a", Limits: Limits{IdleTimeout: -1}}), h), l.dial(l.endpoint(Config{Limits: Limits{IdleTimeout: -1}}), h)
+		a, client := l.dial(l.endpoint(Config{Name: "a", Limits: transport.Limits{IdleTimeout: -1}}), h), l.dial(l.endpoint(Config{Limits: transport.Limits{IdleTimeout: -1}}), h)
 		for range 100 {
 			time.Sleep(time.Minute)
 			call(t, a, "echo", nil)
 		}
-		is(t, "the client", client.Err(), ErrCertificateExpired, false)
-		vouched.Store(false)
-		time.Sleep(DefaultKeepalive)
-		is(t, "the member", a.Err(), ErrCertificateExpired, false)
+		is(t, "the client", client.Err(), connerr.ErrCertificateExpired, false)
+		allow.Store(false)
+		time.Sleep(defaultKeepalive)
+		is(t, "the member", a.Err(), connerr.ErrCertificateExpired, false)
 	})
 }

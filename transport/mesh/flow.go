@@ -6,19 +6,19 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// Flow control works on two windows. Each data frame uses up the size of its body plus frameCost,
-// both of its stream's window and of the connection's.
+// Flow control is credit-based, with one window per stream and one per connection. Each data frame
+// consumes its body size plus frameCost from both.
 //
-// A stream's window starts small. The receiver widens it at once, from a pool that belongs to the
-// connection (windowPool). For a body in parts, and for the connection itself, the hello sets the
-// window.
+// A stream's window starts small, and the receiver immediately enlarges it from the connection's
+// windowPool. The hello sets the windows of multi-part bodies and of the connection.
 //
-// The receiver grants used credit again once it adds up to half a window. For a stream, bytes count
-// when its reader takes them. For the connection, they count when they arrive. So a slow reader
-// stops only its own stream. The connection's window also bounds how much data is in flight at any
-// moment, and so how long small calls have to wait behind it.
+// The receiver returns credit once half a window is consumed. Stream credit is consumed when the
+// application reads the data, and connection credit when the data arrives, so a slow reader blocks
+// only its own stream. The connection window also limits the data in flight, and therefore the
+// head-of-line delay of small calls.
 const (
 	frameCost = 32 // bytes
 	// minWindow is the smallest window that works, in bytes: parts are at most half of it.
@@ -29,54 +29,46 @@ const (
 
 // sender is the sending half of a stream or of a body in parts.
 //
-// Invariant: the writer's mu guards credit, err and waits. credit is never negative.
+// Invariant: the writer's mu guards credit, err and blocked. credit is never negative.
 type sender struct {
-	id     uint64
-	least  int // size of the smallest part that is worth sending, in bytes
-	credit int64
-	err    error         // why nothing more is sent
-	end    *uint64       // set to where the last part ends in the outgoing stream; may be nil
-	waits  bool          // waits for the connection's credit
-	wake   chan struct{} // capacity 1: credit or err has changed
+	id      uint64
+	minPart int // size of the smallest part that is worth sending, in bytes
+	credit  int64
+	err     error         // once set, every send fails with it
+	end     *uint64       // receives the end offset of the last part; may be nil
+	blocked bool          // is in outflow.waiting
+	wake    chan struct{} // capacity 1: credit or err has changed
 }
 
 // newSender returns the sender of a body in parts. It sends full-size parts only, except for the
 // last.
 func (c *Conn) newSender(id uint64) *sender {
-	return &sender{id: id, credit: c.window, least: c.part, wake: make(chan struct{}, 1)}
+	return &sender{id: id, credit: c.window, minPart: c.maxPart, wake: make(chan struct{}, 1)}
 }
 
 // newStreamSender returns the sender of a stream. The stream's window may be much smaller than the
 // one in the hello, and so may its parts.
 func (c *Conn) newStreamSender(id uint64) *sender {
 	floor := min(c.window, streamFloor)
-	least := min(c.part, int(floor/2)-frameCost)
-	return &sender{id: id, credit: floor, least: least, wake: make(chan struct{}, 1)}
+	least := min(c.maxPart, int(floor/2)-frameCost)
+	return &sender{id: id, credit: floor, minPart: least, wake: make(chan struct{}, 1)}
 }
 
-func (s *sender) poke() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
-}
-
-// outflow is the connection's credit for sending. The writer's mu guards it.
+// outflow is the connection-level state of send flow control. The writer's mu guards it.
 type outflow struct {
 	credit  int64
-	waiting []*sender          // wait for the connection's credit
-	senders map[uint64]*sender // the open ones, by id
+	waiting []*sender          // senders blocked on connection credit
+	senders map[uint64]*sender // open senders, by call ID
 }
 
-// sendPart sends one data frame with the beginning of body and returns the rest. The frame contains
-// as much as fits into a frame and the windows. sendPart waits for credit until ctx ends, the
-// connection ends, or stopSender stops s. It also waits for room in the queue, because the peer's
-// credit does not limit the memory used here.
+// sendPart sends as much of body as one data frame and the windows allow, and returns the rest. It
+// waits for credit until ctx is done, the connection closes, or s is stopped. It also waits for
+// room in the write queue, because the peer's credit does not limit local memory.
 func (c *Conn) sendPart(ctx context.Context, s *sender, body []byte) (rest []byte, err error) {
 	c.out.mu.Lock()
 	for {
-		n := min(int64(len(body)), int64(c.part), s.credit-frameCost, c.flow.credit-frameCost)
-		least := int64(min(len(body), s.least))
+		n := min(int64(len(body)), int64(c.maxPart), s.credit-frameCost, c.flow.credit-frameCost)
+		least := int64(min(len(body), s.minPart))
 		switch {
 		case c.out.err != nil:
 			c.out.mu.Unlock()
@@ -94,8 +86,8 @@ func (c *Conn) sendPart(ctx context.Context, s *sender, body []byte) (rest []byt
 			s.credit -= n + frameCost
 			c.flow.credit -= n + frameCost
 			return body[n:], c.sendDataLocked(s, body[:n], n < int64(len(body)))
-		case s.credit-frameCost >= least && !s.waits:
-			s.waits = true
+		case s.credit-frameCost >= least && !s.blocked:
+			s.blocked = true
 			c.flow.waiting = append(c.flow.waiting, s)
 		}
 		c.out.mu.Unlock()
@@ -109,7 +101,7 @@ func (c *Conn) sendPart(ctx context.Context, s *sender, body []byte) (rest []byt
 // awaitCredit waits until the credit or the state of s changes. It returns ErrStalled if the peer
 // grants nothing for StallTimeout, because the sender could otherwise wait forever.
 func (c *Conn) awaitCredit(ctx context.Context, s *sender) error {
-	select { // usually the wait is short
+	select { // avoid the timer if possible
 	case <-s.wake:
 		return nil
 	default:
@@ -124,7 +116,7 @@ func (c *Conn) awaitCredit(ctx context.Context, s *sender) error {
 	case <-c.closed:
 		return ErrClosed
 	case <-stalled.C:
-		c.ep.stats.add(StreamsStalled, 1)
+		c.ep.stats.add(streamsStalled, 1)
 		return ErrStalled
 	}
 }
@@ -135,20 +127,20 @@ func (c *Conn) sendDataLocked(s *sender, part []byte, more bool) error {
 		var head [32]byte
 		buf, at := wire.Begin(head[:0])
 		buf = wire.EndSplit(wire.AppendData(buf, s.id, more), at, len(part))
-		s.endsLocked(c.out.queued+uint64(len(buf)+len(part)), more)
-		return c.sent(c.out.writeDirectLocked(buf, part))
+		s.recordEndLocked(c.out.queued+uint64(len(buf)+len(part)), more)
+		return c.checkWrite(c.out.writeDirectLocked(buf, part))
 	}
 	c.out.makeRoomLocked(len(part) + frameCost)
 	from := len(c.out.buf)
 	buf, at := wire.Begin(c.out.buf)
 	buf = wire.AppendData(buf, s.id, more)
 	c.out.buf = wire.End(append(buf, part...), at)
-	s.endsLocked(c.out.queued+uint64(len(c.out.buf)-from), more)
-	return c.sent(c.out.releaseLocked(from, byFlusher))
+	s.recordEndLocked(c.out.queued+uint64(len(c.out.buf)-from), more)
+	return c.checkWrite(c.out.commitLocked(from, byFlusher))
 }
 
-// endsLocked records where the last part ends.
-func (s *sender) endsLocked(at uint64, more bool) {
+// recordEndLocked stores the end offset of the last part in s.end.
+func (s *sender) recordEndLocked(at uint64, more bool) {
 	if s.end != nil && !more {
 		*s.end = at
 	}
@@ -168,7 +160,7 @@ func (c *Conn) addSenderLocked(s *sender) {
 	c.flow.senders[s.id] = s
 }
 
-// stopSender ends s for the given reason, which a goroutine that is sending on s then returns.
+// stopSender unregisters s and makes current and future sends on it fail with why.
 func (c *Conn) stopSender(s *sender, why error) {
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
@@ -176,15 +168,16 @@ func (c *Conn) stopSender(s *sender, why error) {
 		s.err = why
 	}
 	delete(c.flow.senders, s.id)
-	if s.waits {
-		s.waits = false
+	if s.blocked {
+		s.blocked = false
 		c.flow.waiting = slices.DeleteFunc(c.flow.waiting, func(other *sender) bool { return other == s })
 	}
-	s.poke()
+	signal(s.wake)
 }
 
-// granted handles a window frame. It ignores credit for a stream that has ended in the meantime.
-func (c *Conn) granted(id, credit uint64) error {
+// addCredit adds send credit to stream id or, for id 0, to the connection. It ignores closed
+// streams.
+func (c *Conn) addCredit(id, credit uint64) error {
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
 	to := &c.flow.credit
@@ -196,57 +189,70 @@ func (c *Conn) granted(id, credit uint64) error {
 		to = &s.credit
 	}
 	if credit > maxCredit || *to+int64(credit) > maxCredit {
-		return ErrWindowOverflow
+		return connerr.ErrWindowOverflow
 	}
 	*to += int64(credit)
 	if s != nil {
-		s.poke()
+		signal(s.wake)
 		return nil
 	}
 	for _, s := range c.flow.waiting {
-		s.waits = false
-		s.poke()
+		s.blocked = false
+		signal(s.wake)
 	}
 	c.flow.waiting = c.flow.waiting[:0]
 	return nil
 }
 
-// inflow counts the data frames that arrive, to know how much the peer may still send on the
-// connection. Only the connection's reader uses it.
+// inflow is the connection-level state of receive flow control. Only the reader uses it.
 //
-// Invariant: left + owed is the connection's window.
+// Invariant: credit + consumed == window.
 type inflow struct {
-	window int64
-	left   int64 // what the peer may still send
-	owed   int64 // arrived, but not granted again yet
+	window   int64
+	credit   int64 // the peer's remaining credit, in bytes
+	consumed int64 // bytes received but not yet granted back
 }
 
 // arrived counts a data frame. It returns the credit to grant to the peer, or 0.
 func (f *inflow) arrived(cost int64) (grant int64, err error) {
-	f.left -= cost
-	f.owed += cost
-	if f.left < 0 {
-		return 0, ErrWindowOverflow
+	f.credit -= cost
+	f.consumed += cost
+	if f.credit < 0 {
+		return 0, connerr.ErrWindowOverflow
 	}
-	if f.owed < f.window/2 {
+	if f.consumed < f.window/2 {
 		return 0, nil
 	}
-	grant = f.owed
-	f.left += grant
-	f.owed = 0
+	grant = f.consumed
+	f.credit += grant
+	f.consumed = 0
 	return grant, nil
 }
 
 // grant gives the peer credit on a stream or, with id 0, on the connection.
-func (c *Conn) grant(id uint64, credit int64, who release) {
+func (c *Conn) grant(id uint64, credit int64, mode flushMode) {
 	if credit == 0 {
 		return
 	}
-	// The queue's limit does not apply: the peer paid for this frame with data.
+	// The queue's limit does not apply: window frames are bounded by the data received.
 	c.out.mu.Lock()
 	if c.out.err != nil {
 		c.out.mu.Unlock()
 		return
 	}
-	c.controlLocked(who, func(buf []byte) []byte { return wire.AppendWindow(buf, id, uint64(credit)) })
+	c.controlLocked(mode, func(buf []byte) []byte { return wire.AppendWindow(buf, id, uint64(credit)) })
+}
+
+// largestPart returns the size, in bytes, of the longest body of a data frame that the windows
+// allow.
+func largestPart(window, connWindow int64) int {
+	return int(min(window, connWindow, 2*(wire.Chunk+frameCost)))/2 - frameCost
+}
+
+// signal sends on a channel of capacity 1 without blocking.
+func signal(wake chan<- struct{}) {
+	select {
+	case wake <- struct{}{}:
+	default:
+	}
 }

@@ -12,12 +12,16 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/transport/internal/mtls"
 )
 
-// httpClient returns an HTTP client that connects through the lab's network. wrap may put TLS
+// httpClient returns an HTTP client that connects through the harness's network. wrap may put TLS
 // around the stream.
 func httpClient(l *harness, wrap func(net.Conn) net.Conn) *http.Client {
-	return &http.Client{Timeout: patience, Transport: &http.Transport{
+	return &http.Client{Timeout: waitTimeout, Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
 			raw := l.net
@@ -33,16 +37,16 @@ func httpClient(l *harness, wrap func(net.Conn) net.Conn) *http.Client {
 	}}
 }
 
-// TestHTTPIsAnswered checks that an HTTP client is told what it has reached, whatever it requests.
+// TestHTTPIsAnswered checks that an HTTP client is notified what it has reached, whatever it requests.
 // It tries plain ports, ports with TLS, and streams inside TLS, with and without ALPN.
 func TestHTTPIsAnswered(t *testing.T) {
 	overAll(t, func(l *harness) {
-		var log logText
+		var log testkit.Log
 		h := l.host(Config{Name: "b", Handler: echo{}, Logger: zerolog.New(&log)})
 		wraps := map[string]func(net.Conn) net.Conn{"plain": nil}
 		if n, ok := l.net.(*tlsNet); ok {
 			for name, protocols := range map[string][]string{"TLS": nil, "TLS and ALPN": {"h2", "http/1.1"}} {
-				config := n.of(anyone).current().mesh.Clone()
+				config := mtls.ClientConfig(n.of(clientName), mtls.ProtoMesh)
 				config.NextProtos = protocols
 				wraps[name] = func(nc net.Conn) net.Conn { return tls.Client(nc, config) }
 			}
@@ -79,8 +83,8 @@ func TestHTTPIsAnswered(t *testing.T) {
 				}
 			}
 		}
-		counts(l, h.Endpoint, HTTPRefused, asked)
-		counts(l, h.Endpoint, StreamsRefused, asked)
+		counts(l, h.Endpoint, httpRefused, asked)
+		counts(l, h.Endpoint, streamsRefused, asked)
 		for _, line := range []string{"another protocol: HTTP", "GET /me"} {
 			if !strings.Contains(log.String(), line) {
 				l.Errorf("the log does not say %q: %s", line, log.String())
@@ -89,14 +93,14 @@ func TestHTTPIsAnswered(t *testing.T) {
 	})
 }
 
-// TestForeignStreamsAreNamed checks that the log names other protocols that arrive at the wrong
+// TestForeignProtocolsAreLogged checks that the log names other protocols that arrive at the wrong
 // port.
-func TestForeignStreamsAreNamed(t *testing.T) {
-	l := &harness{t, newMemNet(1000)}
-	var log logText
+func TestForeignProtocolsAreLogged(t *testing.T) {
+	l := &harness{t, memnet.New(1000)}
+	var log testkit.Log
 	h := l.host(Config{Name: "b", Logger: zerolog.New(&log)})
 	n := uint64(0)
-	for begin, says := range map[string]string{
+	for prefix, says := range map[string]string{
 		"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n":             "HTTP/2, beginning",
 		"SSH-2.0-OpenSSH_9.6\r\n":                      "SSH, beginning",
 		"PROXY TCP4 10.0.0.1 10.0.0.2 1 2\r\nmesh":     "PROXY protocol; turn it off",
@@ -108,27 +112,27 @@ func TestForeignStreamsAreNamed(t *testing.T) {
 		"GETAWAY":                                      `the stream begins with \"GETAWAY`,
 		"\x00" + strings.Repeat("z", 100):              `the stream begins with \"\\x00z`,
 		"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03": "TLS where only plain streams are taken",
-		"\x94\x00\x01":                                 "not taken here",
+		"\x94\x00\x01":                                 "protocol not enabled",
 		"menu, please":                                 "bad preface",
 	} {
 		nc, err := l.net.Dial(t.Context(), h.addr)
 		if err != nil {
 			t.Fatal(err)
 		}
-		_ = nc.SetDeadline(time.Now().Add(patience))
-		_, _ = io.WriteString(nc, begin)
+		_ = nc.SetDeadline(time.Now().Add(waitTimeout))
+		_, _ = io.WriteString(nc, prefix)
 		closeWrite(nc)
 		told, _ := io.ReadAll(nc)
-		if strings.HasPrefix(begin, "PRI") != strings.HasPrefix(string(told), "HTTP/1.1 400 ") {
-			t.Errorf("%q was told %q", begin, told)
+		if strings.HasPrefix(prefix, "PRI") != strings.HasPrefix(string(told), "HTTP/1.1 400 ") {
+			t.Errorf("%q was told %q", prefix, told)
 		}
 		_ = nc.Close()
 		n++
-		eventually(t, "refusal", func() bool { return h.stats.Get(StreamsRefused)+h.stats.Get(ConnsRefused) == n })
+		eventually(t, "refusal", func() bool { return h.stats.get(streamsRefused)+h.stats.get(connsRefused) == n })
 		eventually(t, "line", func() bool { return strings.Count(log.String(), "\n") >= int(n) })
 		lines := strings.Split(strings.TrimSpace(log.String()), "\n")
 		if !strings.Contains(lines[n-1], says) {
-			t.Errorf("%q is logged as %s, want %s", begin, lines[n-1], says)
+			t.Errorf("%q is logged as %s, want %s", prefix, lines[n-1], says)
 		}
 	}
 }

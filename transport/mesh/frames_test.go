@@ -10,7 +10,9 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/meshnode/meshnode/internal/checks/memnet"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
 // chunks reads a stream in pieces of the given sizes, over and over.
@@ -42,8 +44,8 @@ func stream(bodies [][]byte) []byte {
 	return b
 }
 
-// TestFramesFromAnyChunks checks that the same frames result, however a stream is split into reads.
-func TestFramesFromAnyChunks(t *testing.T) {
+// TestFrameReaderWithSplitReads checks that the same frames result, however a stream is split into reads.
+func TestFrameReaderWithSplitReads(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		sizes := rapid.SliceOfN(rapid.OneOf(rapid.IntRange(0, 200), rapid.IntRange(3000, 5000),
 			rapid.IntRange(wire.MaxFrame-10, wire.MaxFrame), rapid.Just(wire.Chunk)), 1, 12).Draw(t, "frames")
@@ -73,9 +75,9 @@ func TestFramesFromAnyChunks(t *testing.T) {
 	})
 }
 
-// TestFrameCutAnywhere checks that a stream that ends or breaks inside a frame gives another error
+// TestTruncatedFrames checks that a stream that ends or breaks inside a frame gives another error
 // than one that ends between frames.
-func TestFrameCutAnywhere(t *testing.T) {
+func TestTruncatedFrames(t *testing.T) {
 	for _, size := range []int{0, 5, wire.MaxFrame} {
 		whole := stream([][]byte{make([]byte, size)})
 		for _, n := range []int{0, 1, 3, 4, 5, 8, minReadBuffer, wire.MaxFrame, len(whole) - 1} {
@@ -115,7 +117,7 @@ func TestFrameReaderLimit(t *testing.T) {
 	for _, c := range []struct {
 		size int
 		want error
-	}{{999, nil}, {1000, nil}, {1001, ErrFrameTooLarge}} {
+	}{{999, nil}, {1000, nil}, {1001, connerr.ErrFrameTooLarge}} {
 		f := frameReader{r: bytes.NewReader(stream([][]byte{make([]byte, c.size)})), limit: 1000}
 		_, err := f.next()
 		same(t, "error", err, c.want)
@@ -124,13 +126,13 @@ func TestFrameReaderLimit(t *testing.T) {
 	for _, length := range []string{"\x80\x00\x00\x00", "\xff\xff\xff\xff", "\xff\xff\xff\xfc"} {
 		f := frameReader{r: bytes.NewReader([]byte(length + "xxxx")), limit: 1000}
 		_, err := f.next()
-		same(t, "error", err, ErrFrameTooLarge)
+		same(t, "error", err, connerr.ErrFrameTooLarge)
 	}
 }
 
-// TestDeclaredLengthCostsNothing checks that declaring a long frame costs no memory: the buffer
+// TestDeclaredFrameLengthAllocatesNothing checks that declaring a long frame costs no memory: the buffer
 // grows only with the bytes that arrive.
-func TestDeclaredLengthCostsNothing(t *testing.T) {
+func TestDeclaredFrameLengthAllocatesNothing(t *testing.T) {
 	for _, come := range []int{0, 1, 1000, 10_000, 100_000} {
 		data := stream([][]byte{make([]byte, wire.MaxFrame)})[:wire.Prefix+come]
 		read := func() {
@@ -143,8 +145,8 @@ func TestDeclaredLengthCostsNothing(t *testing.T) {
 		// The count is that of the whole process. What the runtime allocates now and then, such
 		// as a thread, is more than the smallest bound.
 		grown := min(allocated(read), allocated(read), allocated(read), allocated(read))
-		if most := uint64(6*come + 3*minReadBuffer); grown > most {
-			t.Errorf("%d bytes of a frame came and cost %d bytes, more than %d", come, grown, most)
+		if limit := uint64(6*come + 3*minReadBuffer); grown > limit {
+			t.Errorf("%d bytes of a frame came and cost %d bytes, more than %d", come, grown, limit)
 		}
 	}
 }
@@ -158,39 +160,39 @@ func allocated(f func()) uint64 {
 	return after.TotalAlloc - before.TotalAlloc
 }
 
-// TestDeclaredLengthsOfMany opens many connections that declare the largest frame and then send
+// TestDeclaredFrameLengthsOnManyConnections opens many connections that declare the largest frame and then send
 // nothing.
-func TestDeclaredLengthsOfMany(t *testing.T) {
-	l := &harness{t, newMemNet(1000)}
+func TestDeclaredFrameLengthsOnManyConnections(t *testing.T) {
+	l := &harness{t, memnet.New(1000)}
 	h := l.host(Config{Name: "b"})
-	const strangers = 100
-	raws := make([]*raw, strangers)
+	const pending = 100
+	raws := make([]*raw, pending)
 	for i := range raws {
-		raws[i] = l.greeted(h)
+		raws[i] = l.rawClient(h)
 	}
-	eventually(t, "connections", func() bool { return h.Conns() == strangers })
+	eventually(t, "connections", func() bool { return h.Conns() == pending })
 	grown := allocated(func() {
 		for _, r := range raws {
 			r.write(append(binaryLength(wire.MaxFrame), "\x93\x02\xa1m\x80"...))
 		}
 		for _, r := range raws {
-			eventually(t, "read", func() bool { return r.nc.(*memConn).out.buffered() == 0 })
+			eventually(t, "read", func() bool { return r.nc.(*memnet.Conn).Unacked() == 0 })
 		}
 	})
-	if most := uint64(strangers * 3 * minReadBuffer); grown > most {
-		t.Errorf("%d strangers who declared the longest frame cost %d bytes, more than %d", strangers, grown, most)
+	if limit := uint64(pending * 3 * minReadBuffer); grown > limit {
+		t.Errorf("%d pending who declared the longest frame cost %d bytes, more than %d", pending, grown, limit)
 	}
-	same(t, "protocol errors", h.stats.Get(ProtocolErrors), 0)
+	same(t, "protocol errors", h.stats.get(protocolErrors), 0)
 }
 
 // TestPoolsKeepNoLargeFrames checks that no pooled object keeps a large frame alive, not even
 // through a slice of it.
 func TestPoolsKeepNoLargeFrames(t *testing.T) {
 	ep := newEndpoint(t, Config{})
-	r := &Reply{conn: &Conn{ep: ep}, frame: make([]byte, keepFrame+1)}
-	r.head.Meta.User = []Pair{{Key: r.frame[:1]}}
+	r := &Reply{conn: &Conn{ep: ep}, frame: make([]byte, maxPooledFrame+1)}
+	r.head.Meta.User = []wire.Pair{{Key: r.frame[:1]}}
 	ep.putReply(r)
-	in := &Incoming{conn: r.conn, frame: make([]byte, keepFrame+1)}
+	in := &Incoming{conn: r.conn, frame: make([]byte, maxPooledFrame+1)}
 	in.head.Method = in.frame[:1]
 	ep.putIncoming(in)
 	if r.frame != nil || r.head.Meta.User[0].Key != nil || in.frame != nil || in.head.Method != nil {

@@ -10,10 +10,10 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
-// TestHandlersThatEndTheirGoroutine checks that a Handler that ends its goroutine ends only its own
+// TestHandlerCallsGoexit checks that a Handler that ends its goroutine ends only its own
 // call. Workers and the reader must be replaced, and everything that the call reserved must be
 // released.
-func TestHandlersThatEndTheirGoroutine(t *testing.T) {
+func TestHandlerCallsGoexit(t *testing.T) {
 	t.Parallel()
 	overAll(t, func(l *harness) {
 		c, h := l.pair(inliner{methods{
@@ -31,7 +31,7 @@ func TestHandlersThatEndTheirGoroutine(t *testing.T) {
 				runtime.Goexit()
 			},
 		}})
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 		defer cancel()
 		want := func(method string, size int, code uint64) {
 			r, err := c.Call(ctx, &Request{Method: method, Body: make([]byte, size)})
@@ -46,11 +46,11 @@ func TestHandlersThatEndTheirGoroutine(t *testing.T) {
 		for range 8 {
 			wg.Go(func() {
 				for range testkit.Size(1, 5) {
-					want("inline", 1, CodeInternal)
+					want("inline", 1, codeInternal)
 					want("inline", 0, CodeOK)
 					want("inline fine", 9, CodeOK)
-					want("worker", 1, CodeInternal)
-					want("worker", 2*wire.MaxInline, CodeInternal)
+					want("worker", 1, codeInternal)
+					want("worker", 2*wire.MaxInline, codeInternal)
 					for _, method := range []string{"inline", "worker"} {
 						if err := c.Notify(&Request{Method: method, Body: []byte{1}}); err != nil {
 							l.Error(err)
@@ -70,7 +70,7 @@ func TestHandlersThatEndTheirGoroutine(t *testing.T) {
 						l.Errorf("status: %v", err)
 						return
 					}
-					same(l, "status", status.Code, CodeInternal)
+					same(l, "status", status.Code, codeInternal)
 					s.Close()
 				}
 			})

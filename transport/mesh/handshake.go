@@ -11,24 +11,23 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/connlimit"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
+	"github.com/meshnode/meshnode/transport/internal/mtls"
 )
 
-const (
-	// maxHello bounds what is read from a stranger before a valid hello, in bytes.
-	maxHello = 4 << 10
-	// refusalTimeout is the time for telling a stranger why it is refused.
-	refusalTimeout = time.Second
-)
+// maxHello is the size limit of a hello frame, in bytes.
+const maxHello = 4 << 10
 
-// dial connects and sends the first hello.
+// dial connects and performs the client side of the handshake.
 func (ep *Endpoint) dial(ctx context.Context, addr, want string) (*Conn, error) {
 	nc, err := ep.connect(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
-	// The end of ctx also interrupts the handshake.
+	// Canceling ctx interrupts the handshake.
 	stop := context.AfterFunc(ctx, func() { _ = nc.Close() })
-	c, err := ep.handshake(nc, want)
+	c, err := ep.clientHandshake(nc, want)
 	if !stop() && err == nil {
 		err = ctx.Err()
 	}
@@ -37,49 +36,33 @@ func (ep *Endpoint) dial(ctx context.Context, addr, want string) (*Conn, error) 
 		if end := ctx.Err(); end != nil {
 			err = fmt.Errorf("%w: %w", end, err)
 		}
-		return nil, fmt.Errorf("greeting %s: %w", addr, err)
+		return nil, fmt.Errorf("handshake with %s: %w", addr, err)
 	}
 	return c, nil
 }
 
-// receive performs the handshake with a stranger, or tells it why it is refused. Close can
-// interrupt the handshake, and so can other strangers if there are too many.
-func (ep *Endpoint) receive(nc net.Conn) (*Conn, error) {
-	var stranger *Stranger
+// accept performs the server side of the handshake. It is interrupted if the endpoint closes, or if
+// the connection is evicted because too many handshakes are pending.
+func (ep *Endpoint) accept(nc net.Conn) (*Conn, error) {
+	var entry *connlimit.Entry
 	if ep.isServing() {
-		stranger = ep.strangers.Admit(nc)
+		entry = ep.handshaking.Add(nc)
 	}
-	if stranger == nil {
-		refuse(nc, ErrShutdown)
-		return nil, ErrShutdown
+	if entry == nil {
+		connerr.Send(nc, connerr.ErrShutdown)
+		return nil, connerr.ErrShutdown
 	}
-	c, err := ep.handshakeBack(nc)
-	if crowded := stranger.Leave(); crowded != nil {
-		err = crowded
+	c, err := ep.serverHandshake(nc)
+	if evicted := entry.Leave(); evicted != nil {
+		err = evicted
 	}
 	return c, err
 }
 
-// refuse sends a goaway with the reason.
-func refuse(nc net.Conn, why error) {
-	buf, at := wire.Begin(nil)
-	buf = wire.AppendGoAway(buf, 0, uint64(reasonOf(why)))
-	_ = nc.SetWriteDeadline(time.Now().Add(refusalTimeout))
-	_, _ = nc.Write(wire.End(append(buf, why.Error()...), at))
-}
-
-// linger continues to read for a moment. Closing the stream with unread bytes would reset it, and
-// the goaway might be lost.
-func linger(nc net.Conn) {
-	closeWrite(unwrap(nc))
-	_ = nc.SetReadDeadline(time.Now().Add(refusalTimeout))
-	_, _ = io.CopyN(io.Discard, nc, maxHello)
-}
-
-// handshake sends the preface and this side's hello, and reads the peer's hello.
-func (ep *Endpoint) handshake(nc net.Conn, want string) (*Conn, error) {
+// clientHandshake sends the preface and the local hello, then reads and validates the peer's hello.
+func (ep *Endpoint) clientHandshake(nc net.Conn, want string) (*Conn, error) {
 	_ = nc.SetDeadline(time.Now().Add(ep.cfg.HandshakeTimeout))
-	if err := ep.provenFirst(nc, want); err != nil {
+	if err := ep.verifyServerName(nc, want); err != nil {
 		return nil, err
 	}
 	mine := ep.hello(want)
@@ -87,44 +70,44 @@ func (ep *Endpoint) handshake(nc net.Conn, want string) (*Conn, error) {
 		return nil, handshakeError(err)
 	}
 	h, err := readHello(nc)
-	if said := new(RefusedError); errors.As(err, &said) {
-		said.By = want
+	if refused := new(connerr.RefusedError); errors.As(err, &refused) {
+		refused.By = want
 	}
 	if err != nil {
 		return nil, handshakeError(err)
 	}
-	if err := ep.check(&h, want); err != nil {
+	if err := ep.checkHello(&h, want); err != nil {
 		return nil, err
 	}
-	if err := ep.proven(nc, h.Name); err != nil {
-		refuse(nc, err)
+	if err := ep.verifyName(nc, h.Name); err != nil {
+		connerr.Send(nc, err)
 		return nil, err
 	}
 	return ep.connOf(nc, &h, true), nil
 }
 
-// handshakeBack reads the preface and the hello of a peer. It answers with this side's hello, or
-// with a goaway that has the reason for the refusal.
-func (ep *Endpoint) handshakeBack(nc net.Conn) (*Conn, error) {
+// serverHandshake reads and validates the peer's preface and hello. It responds with the local
+// hello, or with a goaway that gives the reason for the rejection.
+func (ep *Endpoint) serverHandshake(nc net.Conn) (*Conn, error) {
 	_ = nc.SetDeadline(time.Now().Add(ep.cfg.HandshakeTimeout))
 	h, err := readPreface(nc)
 	if err == nil {
-		err = ep.check(&h, "")
+		err = ep.checkHello(&h, "")
 	}
 	if err == nil {
-		err = ep.proven(nc, h.Name)
+		err = ep.verifyName(nc, h.Name)
 	}
 	if err == nil && h.To != "" && h.To != ep.cfg.Name {
-		err = fmt.Errorf("%w: it is %q, not %q", ErrWrongPeer, ep.cfg.Name, h.To)
+		err = fmt.Errorf("%w: it is %q, not %q", connerr.ErrWrongPeer, ep.cfg.Name, h.To)
 	}
 	if err != nil {
 		err = handshakeError(err)
-		refuse(nc, err)
-		linger(nc)
+		connerr.Send(nc, err)
+		connerr.Linger(nc, maxHello)
 		return nil, err
 	}
-	// Our hello is only queued here, so that it is sent only if the endpoint adds the connection. A
-	// peer that has received our hello may send calls, and would then need a goaway.
+	// Only queue the hello, so that it is not sent unless Endpoint.add succeeds. A peer that has
+	// received it may send calls, and would then need an orderly goaway.
 	c, mine := ep.connOf(nc, &h, false), ep.hello("")
 	c.out.buf = helloFrame(c.out.buf, &mine)
 	c.out.queued = uint64(len(c.out.buf))
@@ -150,27 +133,27 @@ func helloFrame(dst []byte, h *wire.Hello) []byte {
 	return wire.End(wire.AppendHello(buf, h), at)
 }
 
-// check returns an error if this side cannot talk to the sender of h. Clients have no key and may
-// have no cluster name.
-func (ep *Endpoint) check(h *wire.Hello, want string) error {
+// checkHello returns an error if the sender of h is incompatible with this endpoint. Clients have
+// no gossip key and may omit the cluster name.
+func (ep *Endpoint) checkHello(h *wire.Hello, want string) error {
 	member := h.Name != "" && ep.cfg.Name != ""
 	switch {
 	case h.Version != wire.Version:
-		return fmt.Errorf("%w: %s speaks %d, %s %d", ErrVersion, called(h.Name), h.Version, called(ep.cfg.Name), wire.Version)
+		return fmt.Errorf("%w: %s speaks %d, %s %d", connerr.ErrVersion, describe(h.Name), h.Version, describe(ep.cfg.Name), wire.Version)
 	case h.Cluster != ep.cfg.Cluster && h.Cluster != "" && ep.cfg.Cluster != "":
-		return fmt.Errorf("%w: %s is in %q, %s in %q", ErrCluster, called(h.Name), h.Cluster, called(ep.cfg.Name), ep.cfg.Cluster)
+		return fmt.Errorf("%w: %s is in %q, %s in %q", connerr.ErrCluster, describe(h.Name), h.Cluster, describe(ep.cfg.Name), ep.cfg.Cluster)
 	case member && h.KeyID != ep.cfg.KeyID:
-		return fmt.Errorf("%w: %s", ErrGossipKey, keyDifference(h.Name, h.KeyID, ep.cfg.Name, ep.cfg.KeyID))
+		return fmt.Errorf("%w: %s", connerr.ErrGossipKey, keyDifference(h.Name, h.KeyID, ep.cfg.Name, ep.cfg.KeyID))
 	case want != "" && h.Name != want:
-		return fmt.Errorf("%w: it is %q, not %q", ErrWrongPeer, h.Name, want)
-	case credit(h.Window) < minWindow || credit(h.ConnWindow) < minWindow:
-		return fmt.Errorf("%w: a window of less than %d bytes", ErrProtocol, minWindow)
+		return fmt.Errorf("%w: it is %q, not %q", connerr.ErrWrongPeer, h.Name, want)
+	case windowSize(h.Window) < minWindow || windowSize(h.ConnWindow) < minWindow:
+		return fmt.Errorf("%w: a window of less than %d bytes", connerr.ErrProtocol, minWindow)
 	}
 	return nil
 }
 
-// called returns a description of a node or a client that makes sense on both sides.
-func called(name string) string {
+// describe names a node or a client in an error that both sides will read.
+func describe(name string) string {
 	if name == "" {
 		return "the client"
 	}
@@ -193,7 +176,7 @@ func readPreface(nc net.Conn) (wire.Hello, error) {
 		return wire.Hello{}, err
 	}
 	if string(preface[:]) != wire.Preface {
-		return wire.Hello{}, fmt.Errorf("%w: bad preface", ErrProtocol)
+		return wire.Hello{}, fmt.Errorf("%w: bad preface", connerr.ErrProtocol)
 	}
 	return readHello(nc)
 }
@@ -207,7 +190,7 @@ func readHello(nc net.Conn) (wire.Hello, error) {
 	}
 	n := wire.Length(prefix[:])
 	if n > maxHello {
-		return wire.Hello{}, fmt.Errorf("%w: a hello of %d bytes", ErrFrameTooLarge, n)
+		return wire.Hello{}, fmt.Errorf("%w: a hello of %d bytes", connerr.ErrFrameTooLarge, n)
 	}
 	frame := make([]byte, n)
 	if _, err := io.ReadFull(nc, frame); err != nil {
@@ -216,11 +199,11 @@ func readHello(nc net.Conn) (wire.Hello, error) {
 	var head wire.Header
 	body, err := wire.Parse(frame, &head)
 	if err == nil && head.Kind == wire.KindGoAway {
-		return wire.Hello{}, reason(head.Code).err(printable(body))
+		return wire.Hello{}, connerr.FromCode(head.Code, printable(body))
 	}
 	h, err := wire.ParseHello(frame)
 	if err != nil {
-		return wire.Hello{}, fmt.Errorf("%w: %w", ErrProtocol, err)
+		return wire.Hello{}, fmt.Errorf("%w: %w", connerr.ErrProtocol, err)
 	}
 	return h, nil
 }
@@ -228,7 +211,30 @@ func readHello(nc net.Conn) (wire.Hello, error) {
 // handshakeError wraps a timeout in ErrHandshakeTimeout. It returns other errors unchanged.
 func handshakeError(err error) error {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		return fmt.Errorf("%w: %w", ErrHandshakeTimeout, err)
+		return fmt.Errorf("%w: %w", connerr.ErrHandshakeTimeout, err)
 	}
 	return err
+}
+
+// connect dials addr, and performs the TLS handshake if TLS is configured.
+func (ep *Endpoint) connect(ctx context.Context, addr string) (net.Conn, error) {
+	nc, err := ep.cfg.Network.Dial(ctx, addr)
+	if err != nil || ep.cfg.TLS == nil {
+		return nc, err
+	}
+	_ = nc.SetDeadline(time.Now().Add(ep.cfg.HandshakeTimeout))
+	s, err := mtls.Client(ctx, ep.cfg.TLS, nc, mtls.ClientConfig(ep.cfg.TLS, mtls.ProtoMesh))
+	if err != nil {
+		return nil, fmt.Errorf("handshake with %s: %w", addr, err)
+	}
+	return s, nil
+}
+
+// unwrap removes the wrapper that portmux adds to replay the first byte, so that the writer can use
+// the socket directly.
+func unwrap(nc net.Conn) net.Conn {
+	if peeked, ok := nc.(interface{ Unwrap() net.Conn }); ok {
+		return peeked.Unwrap()
+	}
+	return nc
 }

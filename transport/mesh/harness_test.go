@@ -11,12 +11,15 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
+	"github.com/meshnode/meshnode/transport/portmux"
 )
 
 func TestMain(m *testing.M) { os.Exit(testkit.Run(m, time.Second)) }
 
-// patience is how long a test waits for what must happen.
-const patience = 20 * time.Second
+// waitTimeout is how long a test waits for what must happen.
+const waitTimeout = 20 * time.Second
 
 var seedFlag = flag.Uint64("seed", 0, "seed of random tests; 0: one of the clock")
 
@@ -28,7 +31,7 @@ func seeded(t *testing.T) *rand.Rand {
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("repeat with: go test %s./internal/mesh -run '^%s$' -seed %d", testkit.Size("", "-tags long "), t.Name(), seed)
+			t.Logf("repeat with: go test %s./transport/mesh -run '^%s$' -seed %d", testkit.Size("", "-tags long "), t.Name(), seed)
 		}
 	})
 	return rand.New(rand.NewPCG(seed, 1))
@@ -37,10 +40,10 @@ func seeded(t *testing.T) *rand.Rand {
 // harness is a network and the endpoints that a test creates on it.
 type harness struct {
 	testing.TB
-	net Network
+	net transport.Network
 }
 
-// secure reports whether the lab's endpoints use TLS.
+// secure reports whether the harness's endpoints use TLS.
 func (l *harness) secure() bool {
 	_, ok := l.net.(*tlsNet)
 	return ok
@@ -54,13 +57,13 @@ func (m methods) ServeCall(in *Incoming) {
 		serve(in)
 		return
 	}
-	refuser{}.ServeCall(in)
+	rejectAll{}.ServeCall(in)
 }
 
 // host is an endpoint with its port.
 type host struct {
 	*Endpoint
-	port    *Port
+	port    *portmux.Port
 	addr    string
 	refused atomic.Int64 // streams that the port refused
 }
@@ -70,10 +73,10 @@ func (l *harness) endpoint(cfg Config) *Endpoint {
 	l.Helper()
 	cfg.Network = l.net
 	if n, ok := l.net.(*tlsNet); ok {
-		n.equip(&cfg)
+		n.configure(&cfg)
 	}
 	if cfg.Cluster == "" {
-		cfg.Cluster = "lab"
+		cfg.Cluster = "test"
 	}
 	ep, err := NewEndpoint(cfg)
 	if err != nil {
@@ -84,9 +87,9 @@ func (l *harness) endpoint(cfg Config) *Endpoint {
 }
 
 // host returns an endpoint that listens. more may change which streams its port accepts.
-func (l *harness) host(cfg Config, more ...func(*StreamHandlers)) *host {
+func (l *harness) host(cfg Config, more ...func(*portmux.Handlers)) *host {
 	l.Helper()
-	port, err := OpenPort(context.Background(), l.net, "127.0.0.1:0")
+	port, err := portmux.Open(context.Background(), l.net, "127.0.0.1:0")
 	if err != nil {
 		l.Fatal(err)
 	}
@@ -98,7 +101,7 @@ func (l *harness) host(cfg Config, more ...func(*StreamHandlers)) *host {
 		}
 	})
 	h.Endpoint = l.endpoint(cfg)
-	streams := StreamHandlers{Mesh: h.ServeConn, TLS: h.cfg.TLS, Refused: func(r Refusal) {
+	streams := portmux.Handlers{Mesh: h.ServeConn, TLS: h.cfg.TLS, Refused: func(r portmux.Refusal) {
 		h.refused.Add(1)
 		h.Refused(r)
 	}}
@@ -112,7 +115,7 @@ func (l *harness) host(cfg Config, more ...func(*StreamHandlers)) *host {
 // dial connects ep to h.
 func (l *harness) dial(ep *Endpoint, h *host) *Conn {
 	l.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	c, err := ep.Dial(ctx, h.addr, h.cfg.Name)
 	if err != nil {
@@ -148,8 +151,8 @@ func receive[T any](t testing.TB, what string, ch <-chan T) T {
 	select {
 	case v := <-ch:
 		return v
-	case <-time.After(patience):
-		t.Fatalf("no %s within %v", what, patience)
+	case <-time.After(waitTimeout):
+		t.Fatalf("no %s within %v", what, waitTimeout)
 		panic("unreachable")
 	}
 }
@@ -159,14 +162,14 @@ func receive[T any](t testing.TB, what string, ch <-chan T) T {
 func hold(release <-chan struct{}) {
 	select {
 	case <-release:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 	}
 }
 
 // eventually waits until ok returns true, for conditions that send no signal.
 func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	testkit.Eventually(t, patience, what, ok)
+	testkit.Eventually(t, waitTimeout, what, ok)
 }
 
 // same fails the test unless got is want.
@@ -186,16 +189,16 @@ func is(t testing.TB, what string, err, target error, unsent bool) {
 }
 
 // counts fails the test unless a counter reaches n and stays there.
-func counts(t testing.TB, ep *Endpoint, c Counter, n uint64) {
+func counts(t testing.TB, ep *Endpoint, c counter, n uint64) {
 	t.Helper()
-	eventually(t, c.String()+" to count", func() bool { return ep.stats.Get(c) >= n })
-	same(t, c.String(), ep.stats.Get(c), n)
+	eventually(t, c.String()+" to count", func() bool { return ep.stats.get(c) >= n })
+	same(t, c.String(), ep.stats.get(c), n)
 }
 
 // call makes a call that must succeed and returns the reply's body.
 func call(t testing.TB, c *Conn, method string, body []byte) []byte {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	r, err := c.Call(ctx, &Request{Method: method, Body: body})
 	if err != nil {
@@ -241,4 +244,23 @@ func (s *inCalls) count() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.n
+}
+
+// Conns returns the number of open connections.
+func (ep *Endpoint) Conns() int {
+	ep.mu.Lock()
+	defer ep.mu.Unlock()
+	return len(ep.conns)
+}
+
+func (s *stats) get(c counter) uint64 { return s.counts[c].Load() }
+
+func (c counter) String() string { return counters[c].name }
+
+// reasons returns the errors that have a goaway code, indexed by code.
+func reasons() (errs []error) {
+	for code := uint64(0); connerr.Code(connerr.FromCode(code, "")) == code; code++ {
+		errs = append(errs, connerr.FromCode(code, "").Err)
+	}
+	return errs
 }

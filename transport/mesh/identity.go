@@ -1,60 +1,59 @@
 package mesh
 
 import (
-	"context"
 	"crypto/x509"
-	"errors"
-	"fmt"
 	"net"
 	"time"
 
 	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
+	"github.com/meshnode/meshnode/transport/internal/mtls"
 )
 
-// connect opens a stream to addr, with TLS if the endpoint is configured for it.
-func (ep *Endpoint) connect(ctx context.Context, addr string) (net.Conn, error) {
-	nc, err := ep.cfg.Network.Dial(ctx, addr)
-	if err != nil || ep.cfg.TLS == nil {
-		return nc, err
-	}
-	_ = nc.SetDeadline(time.Now().Add(ep.cfg.HandshakeTimeout))
-	s, err := ep.cfg.TLS.dialTLS(ctx, nc, ep.cfg.TLS.current().mesh)
-	if err != nil {
-		return nil, fmt.Errorf("greeting %s: %w", addr, err)
-	}
-	return s, nil
+// Identity is the identity of a peer, from its hello and, with TLS, from its certificate.
+//
+// Invariant: a Verified peer holds the key of a certificate for Name or, if Name is empty, for
+// Subject. The certificate was valid during the handshake. An inbound connection is closed when the
+// certificate expires, unless Config.AllowExpired permits it.
+type Identity struct {
+	Name     string // empty: a client, not a member
+	Cluster  string
+	Boot     uint64 // distinguishes successive processes with the same name
+	Subject  string // Name or, for a client, the name in its certificate; empty: none
+	Role     string // from the certificate; see certs.Role
+	Verified bool   // authenticated by TLS
 }
 
-// proven returns an error unless the peer at nc has proved that it is the node called name. An
-// empty name stands for any client, which need not prove a name. Without TLS nothing is checked.
-func (ep *Endpoint) proven(nc net.Conn, name string) error {
+// verifyName returns an error unless the peer's certificate is valid for the node called name. An
+// empty name means a client, for which any trusted certificate will do. Without TLS it returns nil.
+func (ep *Endpoint) verifyName(nc net.Conn, name string) error {
 	if ep.cfg.TLS == nil {
 		return nil
 	}
-	s, ok := nc.(*tlsStream)
+	s, ok := nc.(*mtls.Conn)
 	if !ok {
-		return ErrTLSRequired
+		return connerr.ErrTLSRequired
 	}
 	if name == "" {
 		return nil
 	}
-	return isNode(s.ConnectionState().PeerCertificates[0], name)
+	return s.VerifyName(name)
 }
 
-// provenFirst is proven for a node that was dialled by name. If the node is refused, it learns the
-// reason, and nothing else is sent to it.
-func (ep *Endpoint) provenFirst(nc net.Conn, want string) error {
-	err := ep.proven(nc, want)
+// verifyServerName runs verifyName before the local hello is sent, so that a server with the wrong
+// certificate receives only a goaway.
+func (ep *Endpoint) verifyServerName(nc net.Conn, want string) error {
+	err := ep.verifyName(nc, want)
 	if err != nil {
 		_, _ = nc.Write([]byte(wire.Preface))
-		refuse(nc, err)
-		linger(nc)
+		connerr.Send(nc, err)
+		connerr.Linger(nc, maxHello)
 	}
 	return err
 }
 
-// identityOf returns the identity of the peer that has sent h on the stream.
+// identityOf combines the peer's hello with its certificate, if any.
 func identityOf(nc net.Conn, h *wire.Hello) Identity {
 	id := CertificateIdentity(nc)
 	id.Name, id.Cluster, id.Boot = h.Name, h.Cluster, h.Boot
@@ -64,13 +63,10 @@ func identityOf(nc net.Conn, h *wire.Hello) Identity {
 	return id
 }
 
-// CertificateIdentity returns the Subject and Role in the certificate of the client at the other
-// end of a stream that a Port has handed over. It is zero for a stream without TLS.
+// CertificateIdentity returns the Subject and Role in the client certificate of a connection from a
+// portmux.Port. It returns the zero Identity without TLS.
 func CertificateIdentity(nc net.Conn) Identity {
-	if p, ok := nc.(*prefixed); ok {
-		nc = p.Conn
-	}
-	s, ok := nc.(*tlsStream)
+	s, ok := unwrap(nc).(*mtls.Conn)
 	if !ok {
 		return Identity{}
 	}
@@ -78,33 +74,53 @@ func CertificateIdentity(nc net.Conn) Identity {
 	return Identity{Subject: certs.Subject(leaf), Role: certs.Role(leaf), Verified: true}
 }
 
-// Certificates returns the certificates with which the peer has proved its name, its own
-// certificate first. It returns nil without TLS. The caller must not modify them.
+// Certificates returns the peer's certificate chain, leaf first, or nil without TLS. The caller
+// must not modify it.
 func (c *Conn) Certificates() []*x509.Certificate {
-	if s, ok := c.nc.(*tlsStream); ok {
+	if s, ok := c.nc.(*mtls.Conn); ok {
 		return s.ConnectionState().PeerCertificates
 	}
 	return nil
 }
 
-// Refused counts and logs a stream that the port refused. Use it as StreamHandlers.Refused.
-func (ep *Endpoint) Refused(r Refusal) {
-	ep.stats.add(StreamsRefused, 1)
-	switch {
-	case errors.Is(r.Err, ErrCrowded):
-		ep.crowded(r.Err)
-		return
-	case r.Err == ErrSaidNothing || r.Err == ErrClosed:
-		ep.log.Debug().Err(r.Err).Stringer("remote", r.Remote).Msg("stream refused")
-		return
-	case isHTTP(r.Err):
-		ep.stats.add(HTTPRefused, 1)
+// CertificateExpiry returns when the client certificate chain of a connection from a portmux.Port
+// expires. It returns the zero time without TLS.
+func CertificateExpiry(nc net.Conn) (end time.Time) {
+	s, ok := unwrap(nc).(*mtls.Conn)
+	if !ok {
+		return end
 	}
-	ep.log.Warn().Err(r.Err).Stringer("remote", r.Remote).Stringer("kind", r.Kind).Msg("stream refused")
+	for _, chain := range s.ConnectionState().VerifiedChains { // one valid chain is enough
+		if one := chainExpiry(chain); one.After(end) {
+			end = one
+		}
+	}
+	return end
 }
 
-// crowded counts and logs that a stranger was closed to make room.
-func (ep *Endpoint) crowded(why error) {
-	ep.stats.add(StrangersDisplaced, 1)
-	ep.crowd.Warn().Err(why).Msg("strangers crowd the port: those silent for longest make room")
+// chainExpiry returns the earliest NotAfter in chain.
+func chainExpiry(chain []*x509.Certificate) time.Time {
+	end := chain[0].NotAfter
+	for _, c := range chain[1:] {
+		if c.NotAfter.Before(end) {
+			end = c.NotAfter
+		}
+	}
+	return end
+}
+
+// checkExpiry sends a goaway if the peer's certificate has expired, so that no further call is
+// admitted on the connection. In-flight calls and streams continue. The peer can redial with a
+// renewed certificate.
+func (c *Conn) checkExpiry(now int64) {
+	if c.expires.IsZero() || c.activity.retiredAt > 0 || time.Now().Before(c.expires) {
+		return
+	}
+	if allow := c.ep.cfg.AllowExpired; allow != nil && allow(c.peer) {
+		return
+	}
+	c.ep.stats.add(connsExpired, 1)
+	c.ep.log.Info().Str("peer", c.peer.Subject).Stringer("remote", c.RemoteAddr()).Time("not_after", c.expires).
+		Msg("closing connection: peer certificate expired")
+	c.retire(now, connerr.ErrCertificateExpired)
 }

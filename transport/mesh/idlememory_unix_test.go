@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/transport"
 )
 
 // footprint is what the process holds, or one connection on both sides together.
@@ -25,7 +26,7 @@ type footprint struct {
 // returns the footprint of one connection: at rest, and just after its call.
 func idleMemory(l *harness, n int) (atRest, used footprint) {
 	l.Helper()
-	limits := Limits{Keepalive: time.Hour, IdleTimeout: -1} // the test calls maintain itself
+	limits := transport.Limits{Keepalive: time.Hour, IdleTimeout: -1} // the test calls maintain itself
 	h := l.host(Config{Name: "b", Handler: echo{}, Limits: limits})
 	a := l.endpoint(Config{Name: "a", Limits: limits})
 	l.dial(a, h).Close() // allocates what all connections share
@@ -52,13 +53,13 @@ func idleMemory(l *harness, n int) (atRest, used footprint) {
 	used = inUse().each(n, before)
 	for _, ep := range []*Endpoint{a, h.Endpoint} {
 		now := ep.tick.Add(3)
-		for _, c := range ep.open() {
+		for _, c := range ep.openConns() {
 			c.maintain(now)
 		}
 	}
 	for _, ep := range []*Endpoint{a, h.Endpoint} {
-		for _, c := range ep.open() {
-			eventually(l, "small buffers", func() bool { return c.life.readBuffer.Load() <= minReadBuffer })
+		for _, c := range ep.openConns() {
+			eventually(l, "small buffers", func() bool { return c.activity.readBuffer.Load() <= minReadBuffer })
 		}
 	}
 	atRest = inUse().each(n, before)
@@ -90,13 +91,13 @@ func inUse() footprint {
 // An idle connection holds little on the heap, and one goroutine on each side. The total is left to
 // BenchmarkIdleConns: gaps in the heap depend on earlier tests, and -race doubles the stacks.
 func TestIdleMemory(t *testing.T) {
-	for name, most := range map[string]float64{"tcp": 10 << 10, "tls": 32 << 10} {
+	for name, limit := range map[string]float64{"tcp": 10 << 10, "tls": 32 << 10} {
 		t.Run(name, func(t *testing.T) {
 			l := &harness{t, networks(t)[name]()}
 			atRest, used := idleMemory(l, testkit.Size(100, 400))
 			t.Logf("%.0f bytes live at rest, %.0f just after a call", atRest.live, used.live)
-			if atRest.live > most {
-				t.Errorf("an idle connection holds %.0f bytes on both sides together, more than %.0f", atRest.live, most)
+			if atRest.live > limit {
+				t.Errorf("an idle connection holds %.0f bytes on both sides together, more than %.0f", atRest.live, limit)
 			}
 			if atRest.goroutines >= 3 { // a few workers that all share come on top of the two
 				t.Errorf("an idle connection has %.1f goroutines, want 2", atRest.goroutines)

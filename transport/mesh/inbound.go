@@ -1,61 +1,88 @@
 package mesh
 
 import (
+	"errors"
 	"fmt"
 	"net"
+
+	"github.com/meshnode/meshnode/internal/connlimit"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
+	"github.com/meshnode/meshnode/transport/portmux"
 )
 
-// guest is a connection that somebody else has opened, as the set of these has it: to close it is
-// to make room for another one.
-type guest struct {
+// inboundConn adapts a Conn to the connection limiter, which calls Close to evict it.
+type inboundConn struct {
 	net.Conn
 	c *Conn
 }
 
-// Close implements net.Conn. The endpoint is about to add a connection and holds mu, which the end
-// of this one needs.
-func (g guest) Close() error {
+// Close evicts the connection asynchronously, because the caller holds Endpoint.mu, which closing
+// needs.
+func (g inboundConn) Close() error {
 	ep := g.c.ep
 	ep.active.Add(1)
 	go func() {
 		defer ep.active.Done()
-		g.c.makeRoom()
+		g.c.evict()
 	}()
 	return nil
 }
 
-// placeLocked registers an accepted connection. If there is no room, it closes an idle one. The
-// error is ErrTooManyConns if all are in use.
-func (ep *Endpoint) placeLocked(c *Conn) error {
-	place, err := ep.guests.AdmitGuest(guest{c.nc, c}, func() bool { return !c.unused() })
+// admitLocked adds an inbound connection to the limiter, which may evict another one. It returns
+// ErrTooManyConns if none can be evicted.
+func (ep *Endpoint) admitLocked(c *Conn) error {
+	entry, err := ep.inbound.TryAdd(inboundConn{c.nc, c}, func() bool { return !c.isIdle() })
 	if err != nil {
-		return fmt.Errorf("%w: %s has %d, all with calls under way", ErrTooManyConns, called(ep.cfg.Name), ep.cfg.MaxConns)
+		return fmt.Errorf("%w: %s has %d, all with calls under way", connerr.ErrTooManyConns, describe(ep.cfg.Name), ep.cfg.MaxConns)
 	}
-	c.place = place
+	c.limiterEntry = entry
 	return nil
 }
 
-// makeRoom ends a connection for another one.
-func (c *Conn) makeRoom() {
+// evict closes the connection to make room for a new one.
+func (c *Conn) evict() {
 	ep := c.ep
-	ep.stats.add(ConnsDisplaced, 1)
-	ep.crowd.Warn().Err(c.place.Displaced()).Msg("as many connections are open as may be: those idle for longest make room")
-	why := fmt.Errorf("%w: %s has %d, and this one was idle for longest", ErrTooManyConns, called(ep.cfg.Name), ep.cfg.MaxConns)
+	ep.stats.add(connsEvicted, 1)
+	ep.evictLog.Warn().Err(c.limiterEntry.Evicted()).Msg("connection limit reached; evicting the least recently used")
+	why := fmt.Errorf("%w: %s has %d, and this one was idle for longest", connerr.ErrTooManyConns, describe(ep.cfg.Name), ep.cfg.MaxConns)
 	c.sendGoAway(why)
-	c.cut(why)
+	c.abort(why)
 }
 
-// leave frees the place of a connection that has ended.
-func (c *Conn) leave() {
-	if c.place != nil {
-		_ = c.place.Leave()
+// leaveLimiter removes a closed inbound connection from the limiter.
+func (c *Conn) leaveLimiter() {
+	if c.limiterEntry != nil {
+		_ = c.limiterEntry.Leave()
 	}
 }
 
-// renewPlace notes that a connection was used since it was last looked at.
-func (c *Conn) renewPlace() {
-	if at := c.life.active.Load(); c.place != nil && at > c.life.placed {
-		c.life.placed = at
-		c.place.Touch()
+// touchLimiter reports new activity to the limiter, which evicts the least recently used
+// connections.
+func (c *Conn) touchLimiter() {
+	if at := c.activity.active.Load(); c.limiterEntry != nil && at > c.activity.touchedAt {
+		c.activity.touchedAt = at
+		c.limiterEntry.Touch()
 	}
+}
+
+// Refused counts and logs a connection that the port rejected. Use it as portmux.Handlers.Refused.
+func (ep *Endpoint) Refused(r portmux.Refusal) {
+	ep.stats.add(streamsRefused, 1)
+	switch {
+	case errors.Is(r.Err, connlimit.ErrEvicted):
+		ep.logEviction(r.Err)
+		return
+	case r.Benign():
+		ep.log.Debug().Err(r.Err).Stringer("remote", r.Remote).Msg("rejected connection")
+		return
+	case r.HTTP():
+		ep.stats.add(httpRefused, 1)
+	}
+	ep.log.Warn().Err(r.Err).Stringer("remote", r.Remote).Str("kind", r.Protocol).Msg("rejected connection")
+}
+
+// logEviction counts and logs the eviction of an unauthenticated connection.
+func (ep *Endpoint) logEviction(why error) {
+	ep.stats.add(unauthenticatedEvicted, 1)
+	ep.evictLog.Warn().Err(why).Msg("too many unauthenticated connections; evicting the least recently active")
 }

@@ -5,50 +5,61 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/connlimit"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
+	"github.com/meshnode/meshnode/transport/portmux"
 )
 
-// away is a network as another host sees it.
-type away struct {
-	*memNet
+// remoteNetwork dials from a different source address.
+type remoteNetwork struct {
+	*memnet.Network
 	ip string
 }
 
-func (n away) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	return n.dialFrom(ctx, n.ip, addr)
+func (n remoteNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	return n.DialFrom(ctx, n.ip, addr)
 }
 
-// from is the lab as seen from another address.
-func (l *harness) from(ip string) *harness { return &harness{l.TB, away{l.net.(*memNet), ip}} }
+// from returns a harness that dials from ip.
+func (l *harness) from(ip string) *harness {
+	return &harness{l.TB, remoteNetwork{l.net.(*memnet.Network), ip}}
+}
 
-// At MaxConns the connection that was idle for longest makes room. Who had it is told, and dials
-// anew.
+// At MaxConns, the least recently used connection is evicted, and its peer learns the reason.
 func TestMaxConns(t *testing.T) {
 	overAll(t, func(l *harness) {
-		h := l.host(Config{Name: "b", Handler: echo{}, Limits: Limits{MaxConns: 2}})
+		h := l.host(Config{Name: "b", Handler: echo{}, Limits: transport.Limits{MaxConns: 2}})
 		ep := l.endpoint(Config{})
 		first, second := l.dial(ep, h), l.dial(ep, h)
 		call(l, second, "echo", []byte("x"))
 		third := l.dial(ep, h)
 		receive(l, "end of the first", first.Closed())
-		is(l, "the first", first.Err(), ErrTooManyConns, false)
+		is(l, "the first", first.Err(), connerr.ErrTooManyConns, false)
 		call(l, second, "echo", []byte("go on"))
 		call(l, third, "echo", []byte("in place of the first"))
-		counts(l, h.Endpoint, ConnsDisplaced, 1)
+		counts(l, h.Endpoint, connsEvicted, 1)
 		eventually(l, "two connections", func() bool { return h.Conns() == 2 })
 	})
 }
 
-// A connection with a call under way makes no room for another one of its own address: that is told
-// why it is not served.
+// A connection with an in-flight call is not evicted for another one from the same address. The new
+// one is rejected with ErrTooManyConns.
 func TestMaxConnsInUse(t *testing.T) {
 	overAll(t, func(l *harness) {
 		release, held := make(chan struct{}), make(chan struct{}, 2)
-		h := l.host(Config{Name: "b", Limits: Limits{MaxConns: 2}, Handler: methods{
+		h := l.host(Config{Name: "b", Limits: transport.Limits{MaxConns: 2}, Handler: methods{
 			"echo": echo{}.ServeCall,
 			"hold": func(in *Incoming) { held <- struct{}{}; hold(release); _ = in.Reply(CodeOK, nil, nil) },
 		}})
@@ -61,8 +72,8 @@ func TestMaxConnsInUse(t *testing.T) {
 			receive(l, "call", held)
 		}
 		_, err := ep.Dial(context.Background(), h.addr, "b")
-		is(l, "third", err, ErrTooManyConns, false)
-		counts(l, h.Endpoint, ConnsRefused, 1)
+		is(l, "third", err, connerr.ErrTooManyConns, false)
+		counts(l, h.Endpoint, connsRefused, 1)
 		close(release)
 		for i, c := range calls {
 			is(l, "call", receive(l, "answer", c).err, nil, false)
@@ -71,18 +82,18 @@ func TestMaxConnsInUse(t *testing.T) {
 	})
 }
 
-// However many connections one address opens, with and without calls under way, others get in and
-// stay, and so do members when they come from everywhere.
-func TestCrowdOfConns(t *testing.T) {
-	l := &harness{t, newMemNet(64 << 10)}
+// A flood of connections from one address does not lock out other addresses, and a flood from many
+// addresses does not evict members.
+func TestConnectionFloodEvictsOnlyItself(t *testing.T) {
+	l := &harness{t, memnet.New(64 << 10)}
 	begun := make(chan struct{}, 100)
 	h := l.host(Config{
-		Name: "b", Limits: Limits{MaxConns: 32},
-		Member: func(a netip.Addr) bool { return a == netip.MustParseAddr("10.0.0.1") },
+		Name: "b", Limits: transport.Limits{MaxConns: 32},
+		IsMember: func(a netip.Addr) bool { return a == netip.MustParseAddr("10.0.0.1") },
 		Handler: methods{"echo": echo{}.ServeCall, "hang": func(in *Incoming) {
 			begun <- struct{}{}
 			<-in.Context().Done()
-			_ = in.Reply(CodeCanceled, nil, nil)
+			_ = in.Reply(codeCanceled, nil, nil)
 		}},
 	})
 	friend, member := l.from("10.0.0.2"), l.from("10.0.0.1")
@@ -110,22 +121,49 @@ func TestCrowdOfConns(t *testing.T) {
 	eventually(t, "as many as may be", func() bool { return h.Conns() <= 32 })
 }
 
-// Who makes calls now and then is not the one that was idle for longest.
-func TestIdlestMakesRoom(t *testing.T) {
+// Connections with occasional calls are not evicted before an idle one.
+func TestLeastRecentlyUsedIsEvicted(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
-		l := &harness{t, newMemNet(64 << 10)}
-		h := l.host(Config{Name: "b", Handler: echo{}, Limits: Limits{MaxConns: 3}})
+		l := &harness{t, memnet.New(64 << 10)}
+		h := l.host(Config{Name: "b", Handler: echo{}, Limits: transport.Limits{MaxConns: 3}})
 		ep := l.endpoint(Config{})
 		conns := []*Conn{l.dial(ep, h), l.dial(ep, h), l.dial(ep, h)}
 		for _, i := range []int{0, 2} {
-			time.Sleep(DefaultKeepalive)
+			time.Sleep(defaultKeepalive)
 			call(t, conns[i], "echo", nil)
 		}
-		time.Sleep(DefaultKeepalive)
+		time.Sleep(defaultKeepalive)
 		l.dial(ep, h)
 		synctest.Wait()
 		for i, c := range conns {
 			same(t, fmt.Sprint("connection ", i, " lives"), c.Err() == nil, i != 1)
 		}
+	})
+}
+
+// TestHandshakeFloodEvictsOnlyItself checks that a flood of unfinished handshakes from one address
+// evicts none from another, and that evictions at either stage are counted and logged once.
+func TestHandshakeFloodEvictsOnlyItself(t *testing.T) {
+	simtime.Test(t, func(t *testing.T) {
+		const limit, unreserved, flood = 40, 30, 200
+		l := &harness{t, memnet.New(64 << 10)}
+		var log testkit.Log
+		h := l.host(Config{Name: "b", Handler: echo{}, Logger: zerolog.New(&log)})
+		h.handshaking = connlimit.NewUnauthenticated(limit, nil)
+		slow := l.raw(h)
+		slow.write([]byte(wire.Preface))
+		for range flood {
+			synctest.Wait()
+			l.from("10.9.9.9").raw(h).write([]byte(wire.Preface))
+		}
+		synctest.Wait()
+		same(t, "pending handshakes", h.handshaking.Len(), unreserved)
+		slow.write(helloFrame(nil, &wire.Hello{Version: wire.Version}))
+		_, head, _ := slow.next()
+		same(t, "response to the oldest handshake", head.Kind, wire.KindHello)
+		call(t, l.dial(l.endpoint(Config{Name: "a"}), h), "echo", nil)
+		h.Refused(portmux.Refusal{Err: connlimit.ErrEvicted})
+		counts(t, h.Endpoint, unauthenticatedEvicted, flood+1-unreserved+1)
+		same(t, "log lines", strings.Count(log.String(), "too many unauthenticated connections"), 1)
 	})
 }

@@ -3,35 +3,37 @@ package mesh
 import (
 	"context"
 	"sync"
+
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// inCalls is the table of the calls that one connection is serving. Like pending, it is a ring of
-// slots indexed by sequence number. But here the peer chooses the ids, and a call whose slot is
-// taken goes into a map.
+// inCalls is the table of a connection's inbound calls. Like outCalls, it is a ring indexed by
+// sequence number. The peer chooses the IDs, so a call whose slot is occupied goes into a map.
 //
-// Invariant: ids of admitted calls only grow. So lastID in a goaway separates the calls that run
-// from those that never will. More of the latter may arrive until the peer has read the goaway.
+// Invariant: the IDs of admitted calls only increase, so lastID in a goaway separates the calls
+// that run from those that never will. More of the latter may arrive until the peer reads the
+// goaway.
 type inCalls struct {
 	order Sequencer
 
 	mu       sync.Mutex
 	slots    []*Incoming
-	spill    map[uint64]*Incoming
+	overflow map[uint64]*Incoming
 	oneWay   map[*Incoming]struct{}
 	n        int    // calls and one-way calls
 	inline   bool   // the reader has served inline calls whose replies may not be queued yet
-	lastID   uint64 // the last call that was admitted, or refused with an answer
-	seen     uint64 // the last call that arrived
+	lastID   uint64 // ID of the last call that was admitted, or rejected with a reply
+	seen     uint64 // ID of the last call received
 	odd      uint64 // lowest bit of the peer's ids
 	stopped  bool
-	idleness chan struct{} // closed when stopped and empty
+	idleCh   chan struct{} // closed when stopped and empty
 }
 
-func (s *inCalls) init() { s.idleness = make(chan struct{}) }
+func (s *inCalls) init() { s.idleCh = make(chan struct{}) }
 
-// admit registers a call. It does not register an inline call, because nothing can reach that while
-// the reader is busy with it. Instead, the field inline stands for all inline calls of a batch.
-// Errors are ErrTooManyCalls, ErrShutdown, ErrDuplicateID and ErrWrongSide.
+// admit registers a call. Inline calls only set s.inline, because no frame can refer to one while
+// the reader is running it. Errors are ErrTooManyCalls, ErrShutdown, errDuplicateID and
+// errWrongSide.
 func (s *inCalls) admit(in *Incoming, limit int, inline bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -48,7 +50,7 @@ func (s *inCalls) admit(in *Incoming, limit int, inline bool) error {
 	return nil
 }
 
-// adopt registers a call that replaces an inline one being served.
+// adopt registers a call that takes over the reply of an inline call.
 func (s *inCalls) adopt(in *Incoming) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -63,7 +65,7 @@ func (s *inCalls) inlineDone() (last bool) {
 	defer s.mu.Unlock()
 	last = s.inline && s.n == 0
 	s.inline = false
-	s.settledLocked()
+	s.notifyIfIdleLocked()
 	return last
 }
 
@@ -79,15 +81,15 @@ func (s *inCalls) skip(in *Incoming) error {
 func (s *inCalls) nextLocked(in *Incoming) error {
 	switch {
 	case !in.oneWay && in.id <= s.seen:
-		return ErrDuplicateID
+		return errDuplicateID
 	case !in.oneWay && in.id&1 != s.odd:
-		return ErrWrongSide
+		return errWrongSide
 	}
 	if !in.oneWay {
 		s.seen = in.id
 	}
 	if s.stopped {
-		return ErrShutdown
+		return connerr.ErrShutdown
 	}
 	if !in.oneWay {
 		s.lastID = in.id
@@ -111,10 +113,10 @@ func (s *inCalls) putLocked(in *Incoming) {
 		*slot = in
 		return
 	}
-	if s.spill == nil {
-		s.spill = make(map[uint64]*Incoming)
+	if s.overflow == nil {
+		s.overflow = make(map[uint64]*Incoming)
 	}
-	s.spill[in.id] = in
+	s.overflow[in.id] = in
 }
 
 func (s *inCalls) indexOf(id uint64) uint64 { return sequence(id) & uint64(len(s.slots)-1) }
@@ -138,7 +140,7 @@ func (s *inCalls) findLocked(id uint64) *Incoming {
 	if in := s.slots[s.indexOf(id)]; in != nil && in.id == id {
 		return in
 	}
-	return s.spill[id]
+	return s.overflow[id]
 }
 
 // done removes a call and returns how many are left.
@@ -157,26 +159,26 @@ func (s *inCalls) removeLocked(in *Incoming) {
 		if slot := &s.slots[s.indexOf(in.id)]; *slot == in {
 			*slot = nil
 		} else {
-			delete(s.spill, in.id)
+			delete(s.overflow, in.id)
 		}
 	}
 }
 
-// settled tells drain if the last reply is queued.
-func (s *inCalls) settled() {
+// notifyIfIdle wakes drain if the table is stopped and empty.
+func (s *inCalls) notifyIfIdle() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.settledLocked()
+	s.notifyIfIdleLocked()
 }
 
-func (s *inCalls) settledLocked() {
+func (s *inCalls) notifyIfIdleLocked() {
 	if !s.stopped || s.n > 0 || s.inline {
 		return
 	}
 	select {
-	case <-s.idleness:
+	case <-s.idleCh:
 	default:
-		close(s.idleness)
+		close(s.idleCh)
 	}
 }
 
@@ -185,12 +187,12 @@ func (s *inCalls) stop() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.stopped = true
-	s.settledLocked()
+	s.notifyIfIdleLocked()
 	return s.lastID
 }
 
 // idle returns a channel that is closed once stop was called and no call is left.
-func (s *inCalls) idle() <-chan struct{} { return s.idleness }
+func (s *inCalls) idle() <-chan struct{} { return s.idleCh }
 
 func (s *inCalls) empty() bool {
 	s.mu.Lock()
@@ -198,7 +200,7 @@ func (s *inCalls) empty() bool {
 	return s.n == 0 && !s.inline
 }
 
-// bind makes ctx the context of a call. If the call was cancelled before, bind ends ctx.
+// bind sets the context of a call. If the call is already canceled, bind cancels ctx.
 func (s *inCalls) bind(in *Incoming, ctx *CallContext) {
 	if in.inline {
 		in.ctx = ctx
@@ -206,14 +208,14 @@ func (s *inCalls) bind(in *Incoming, ctx *CallContext) {
 	}
 	s.mu.Lock()
 	in.ctx = ctx
-	why := in.cancelled
+	why := in.cancelErr
 	s.mu.Unlock()
 	if why != nil {
-		ctx.end(why)
+		ctx.End(why)
 	}
 }
 
-// releaseBuffers releases a ring that grew in a burst, if it is empty now.
+// releaseBuffers frees the ring if it is empty.
 func (s *inCalls) releaseBuffers() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -234,7 +236,7 @@ func (s *inCalls) start(id uint64) *Incoming {
 	return in
 }
 
-// cancel ends a call if it is still being served. If the call has not started, cancel removes and
+// cancel cancels call id if it is running. If its body is still incomplete, cancel removes and
 // returns it.
 func (s *inCalls) cancel(id uint64, why error) (abandoned *Incoming) {
 	s.mu.Lock()
@@ -248,9 +250,9 @@ func (s *inCalls) cancel(id uint64, why error) (abandoned *Incoming) {
 		s.mu.Unlock()
 		return in
 	}
-	e := in.endLocked(why)
+	e := in.cancelLocked(why)
 	s.mu.Unlock()
-	e.tell(why, why)
+	e.apply(why, why)
 	return nil
 }
 
@@ -266,7 +268,7 @@ func (s *inCalls) drop(id uint64) *Incoming {
 	return in
 }
 
-// stalled returns the ids of calls whose bodies have not grown since tick.
+// stalled returns the IDs of the calls that have received no part of their body since tick.
 func (s *inCalls) stalled(tick int64) (ids []uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -284,7 +286,7 @@ func (s *inCalls) eachLocked(f func(*Incoming)) {
 			f(in)
 		}
 	}
-	for _, in := range s.spill {
+	for _, in := range s.overflow {
 		f(in)
 	}
 	for in := range s.oneWay {
@@ -292,15 +294,15 @@ func (s *inCalls) eachLocked(f func(*Incoming)) {
 	}
 }
 
-// closeAll ends the contexts of all calls, and their streams for the given reason. It removes and
-// returns the calls that had not started.
+// closeAll cancels the contexts of all running calls and fails their streams with why. It removes
+// and returns the calls that have not started.
 func (s *inCalls) closeAll(why error) (abandoned []*Incoming) {
 	s.mu.Lock()
 	s.stopped = true
-	var ends []ending
+	var ends []cancellation
 	s.eachLocked(func(in *Incoming) {
 		if in.started {
-			ends = append(ends, in.endLocked(context.Canceled))
+			ends = append(ends, in.cancelLocked(context.Canceled))
 		} else {
 			abandoned = append(abandoned, in)
 		}
@@ -310,31 +312,33 @@ func (s *inCalls) closeAll(why error) (abandoned []*Incoming) {
 	}
 	s.mu.Unlock()
 	for _, e := range ends {
-		e.tell(context.Canceled, why)
+		e.apply(context.Canceled, why)
 	}
 	return abandoned
 }
 
-// ending is what has to end together with a call.
-type ending struct {
+// cancellation holds the context and stream of a call, so that they can be canceled after
+// inCalls.mu is released.
+type cancellation struct {
 	ctx    *CallContext
 	stream *Stream
 }
 
-// endLocked records that a call ends. The caller holds the lock of serving.
-func (in *Incoming) endLocked(why error) ending {
-	if in.cancelled == nil {
-		in.cancelled = why
+// cancelLocked marks the call as canceled. The caller holds inCalls.mu.
+func (in *Incoming) cancelLocked(why error) cancellation {
+	if in.cancelErr == nil {
+		in.cancelErr = why
 	}
-	return ending{in.ctx, in.stream}
+	return cancellation{in.ctx, in.stream}
 }
 
-// tell ends the stream before the context, because the handler may notice the context's end first.
-func (e ending) tell(why, streamWhy error) {
+// apply fails the stream and cancels the context. The stream goes first, so that a handler woken by
+// the context sees the stream's error.
+func (e cancellation) apply(why, streamWhy error) {
 	if e.stream != nil {
 		e.stream.fail(streamWhy)
 	}
 	if e.ctx != nil {
-		e.ctx.end(why)
+		e.ctx.End(why)
 	}
 }

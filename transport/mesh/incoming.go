@@ -8,91 +8,89 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
-// Handler serves the calls that peers send.
+// Handler serves inbound calls.
 type Handler interface {
-	// ServeCall answers in with in.Reply, at most once. A one-way call gets no answer. ServeCall
-	// runs on a goroutine of its own and may block, unless an Inliner says otherwise. in and
-	// everything obtained from it are invalid once ServeCall has returned.
+	// ServeCall answers in by calling in.Reply at most once. It runs on its own goroutine and may
+	// block, unless an Inliner has chosen to run it inline. in and everything obtained from it are
+	// invalid once ServeCall returns, unless it called in.Detach.
 	ServeCall(in *Incoming)
 }
 
-// Inliner is a Handler that knows which calls never block. Such a call is served on the
-// connection's reader, which saves the switch to another goroutine and back. Until the call
-// returns, nothing else on that connection is read.
+// Inliner is a Handler that knows which calls never block. Those run on the connection's reader
+// goroutine, which saves two goroutine switches. No other frame is read in the meantime.
 type Inliner interface {
 	Handler
-	// Inline reports whether serving in will never block. It runs on the reader, before ServeCall,
-	// and may store its findings in in.Found.
+	// Inline reports whether serving in will never block. It runs on the reader before ServeCall,
+	// and may cache its method lookup in in.Found.
 	Inline(in *Incoming) bool
 }
 
-// Incoming is one call from a peer.
+// Incoming is an inbound call.
 type Incoming struct {
-	Method []byte    // the method's name
-	Meta   *Meta     // the caller's metadata
-	Body   []byte    // the encoded request, as the peer sent it
-	Due    time.Time // the caller's deadline; zero: none
+	Method   []byte     // the method's name
+	Meta     *wire.Meta // the caller's metadata
+	Body     []byte     // the encoded request, as the peer sent it
+	Deadline time.Time  // the caller's deadline; zero: none
 	// Arrived is when the call's first frame was read.
 	Arrived time.Time
-	Found   any // stored by the Handler, for this call or an earlier one
-	// Scratch belongs to the Handler and is for inline calls. A value that one call stores may be
-	// there for the next one on the same connection, or Scratch is nil.
+	Found   any // the Handler's cache; may be left over from an earlier call
+	// Scratch lets the Handler reuse a value across the inline calls of a connection. It may be
+	// reset to nil between calls.
 	Scratch any
 
 	conn *Conn
 	id   uint64
-	progress
+	callState
 	frame []byte
 	parts *bodyAssembler
 	head  wire.Header
 	place *Place
 
-	meta Meta // of the reply, for ReplyMeta
+	meta wire.Meta // returned by ReplyMeta
 
-	ctx       *CallContext // under serving.mu until the call is done
-	cancelled error        // the same
-	stream    *Stream      // the same; nil: a call with one request and one reply
+	ctx       *CallContext // guarded by inCalls.mu until the call completes
+	cancelErr error        // guarded likewise
+	stream    *Stream      // guarded likewise; nil for a unary call
 }
 
-// progress says what has happened to a call.
-type progress struct {
+// callState holds the flags of an inbound call.
+type callState struct {
 	oneWay  bool
 	inline  bool
 	replied bool
-	started bool         // a goroutine runs it; under serving.mu
-	own     bool         // ctx was made by Context, not by the Handler
-	halves  atomic.Int32 // after Detach, who has yet to end the call: ServeCall and the Handler
+	started bool         // the body is complete; guarded by inCalls.mu
+	ownsCtx bool         // ctx was created by Context, not bound by the Handler
+	refs    atomic.Int32 // after Detach: how many of ServeCall and Finish are outstanding
 }
 
-// Context returns the call's context. It ends with the caller's deadline or cancel, with the
-// connection, with Reply, or when ServeCall returns.
+// Context returns the call's context. It is done when the deadline passes, the caller cancels, the
+// connection closes, Reply is called, or ServeCall returns.
 func (in *Incoming) Context() context.Context {
 	if in.ctx == nil {
 		in.Bind(new(CallContext))
-		in.own = true
+		in.ownsCtx = true
 	}
 	return in.ctx
 }
 
-// Bind makes ctx the call's context. ctx must be new. Bind lets a Handler embed the context in a
-// larger value of its own. For an inline call, the Handler must end the context with Reset.
+// Bind sets the call's context to ctx, which must be new. It lets a Handler embed the context in a
+// larger allocation. For an inline call, the Handler must call ctx.Reset afterwards.
 func (in *Incoming) Bind(ctx *CallContext) {
-	ctx.due = in.Due
-	if in.replied { // the reply ended the call, and nothing else can end ctx any more
+	ctx.deadline = in.Deadline
+	if in.replied { // the call is unregistered, so nothing else would cancel ctx
 		in.ctx = ctx
-		ctx.end(context.Canceled)
+		ctx.End(context.Canceled)
 		return
 	}
 	in.conn.inCalls.bind(in, ctx)
 }
 
-// Detach lets ServeCall return before the call has ended. A stream that waits for something then
-// needs no goroutine. The Handler calls Finish once, after Reply, when nothing uses in any more. It
-// is not for inline calls.
-func (in *Incoming) Detach() { in.halves.Store(2) }
+// Detach lets the call outlive ServeCall, so that an idle stream needs no goroutine. The Handler
+// must call Finish once, after Reply and its last use of in. Inline calls cannot be detached.
+func (in *Incoming) Detach() { in.refs.Store(2) }
 
-// Finish ends a call after Detach.
-func (in *Incoming) Finish() { in.conn.served(in) }
+// Finish releases a detached call.
+func (in *Incoming) Finish() { in.conn.finishCall(in) }
 
 // Inline reports whether the call runs on the connection's reader.
 func (in *Incoming) Inline() bool { return in.inline }
@@ -100,26 +98,25 @@ func (in *Incoming) Inline() bool { return in.inline }
 // OneWay reports whether the caller expects no reply.
 func (in *Incoming) OneWay() bool { return in.oneWay }
 
-// Stream returns the stream that the peer opened with this call, or nil for a call with one request
-// and one reply. Reply ends the stream. See Stream.Accept.
+// Stream returns the stream that this call opened, or nil for a unary call. Reply closes the
+// stream. See Stream.Accept.
 func (in *Incoming) Stream() *Stream { return in.stream }
 
-// ConnValue returns a value that belongs to the Handler and that all calls of one connection share.
-// It can store what the Handler knows of the peer.
+// ConnValue returns storage for the Handler that all calls of the connection share, for example to
+// cache facts about the peer.
 func (in *Incoming) ConnValue() *atomic.Value { return &in.conn.value }
 
-// PeerName returns the name in Peer, without copying the rest.
+// PeerName returns Peer().Name without copying the Identity.
 func (in *Incoming) PeerName() string { return in.conn.peer.Name }
 
 // Peer returns the identity of the caller.
 func (in *Incoming) Peer() Identity { return in.conn.peer }
 
-// Reply answers the call. meta may be nil, and it is not kept. Reply does not use body after it has
-// returned. For a long body, it returns only once the body is sent. If the answer exceeds the
-// peer's limit, the caller gets CodeResourceExhausted instead. The same happens if the answer ends
-// a stream and is longer than one chunk (wire.MaxInline). An error means that the connection ended
-// first. A one-way call gets no answer; a refusal counts it as dropped.
-func (in *Incoming) Reply(code uint64, meta *Meta, body []byte) error {
+// Reply answers the call. meta may be nil, and neither meta nor body is retained. For a multi-part
+// body, Reply blocks until it is sent. If body exceeds the peer's limit, or MaxStreamDetail for a
+// stream, the caller gets ResourceExhausted instead. An error means that the connection has closed.
+// For a one-way call nothing is sent, but a refusal is counted as a drop.
+func (in *Incoming) Reply(code uint64, meta *wire.Meta, body []byte) error {
 	if in.replied {
 		return nil
 	}
@@ -130,7 +127,7 @@ func (in *Incoming) Reply(code uint64, meta *Meta, body []byte) error {
 		return nil
 	}
 	if len(body) > wire.MaxInline && !in.inline {
-		in.Context() // sending ends with this context, and it is too late to create it afterwards
+		in.Context() // sendBody needs the context, which would be born canceled once replied is set
 	}
 	in.replied = true
 	if in.stream != nil {
@@ -138,7 +135,7 @@ func (in *Incoming) Reply(code uint64, meta *Meta, body []byte) error {
 	}
 	err := in.conn.reply(in, code, meta, body)
 	if in.ctx != nil && !in.inline {
-		in.ctx.end(context.Canceled) // the connection's end no longer reaches it
+		in.ctx.End(context.Canceled) // the call is unregistered, so closing the connection would not cancel it
 	}
 	return err
 }
@@ -148,8 +145,8 @@ func (in *Incoming) MaxReply() int { return in.conn.maxBody }
 
 // ReplyMeta returns an empty meta for Reply without allocating. It belongs to the call and is valid
 // until ServeCall returns.
-func (in *Incoming) ReplyMeta() *Meta {
-	in.meta = Meta{Partition: NoPartition}
+func (in *Incoming) ReplyMeta() *wire.Meta {
+	in.meta = wire.Meta{Partition: wire.NoPartition}
 	return &in.meta
 }
 
@@ -162,7 +159,7 @@ func (ep *Endpoint) getIncoming(c *Conn) *Incoming {
 }
 
 func (ep *Endpoint) putIncoming(in *Incoming) {
-	if cap(in.frame) > keepFrame {
+	if cap(in.frame) > maxPooledFrame {
 		ep.buffers.put(in.frame)
 		in.frame = nil
 	}
@@ -171,10 +168,10 @@ func (ep *Endpoint) putIncoming(in *Incoming) {
 	ep.calls.Put(in)
 }
 
-// reset prepares a call that has ended for reuse by the next one on its connection.
+// reset clears a completed call for reuse on the same connection.
 func (in *Incoming) reset() {
-	unalias(&in.head)
-	in.Method, in.Meta, in.Body, in.Due = nil, nil, nil, time.Time{}
-	in.parts, in.ctx, in.cancelled, in.stream, in.place = nil, nil, nil, nil, nil
-	in.oneWay, in.inline, in.replied, in.started, in.own = false, false, false, false, false
+	clearHeader(&in.head)
+	in.Method, in.Meta, in.Body, in.Deadline = nil, nil, nil, time.Time{}
+	in.parts, in.ctx, in.cancelErr, in.stream, in.place = nil, nil, nil, nil, nil
+	in.oneWay, in.inline, in.replied, in.started, in.ownsCtx = false, false, false, false, false
 }

@@ -8,13 +8,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/memnet"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport"
 )
 
 // TestInlineHandlers mixes inline calls, one-way calls and calls on workers on one connection. Each
 // must get its own answer, and inline calls must run one at a time.
 func TestInlineHandlers(t *testing.T) {
-	overTimes(t, func(l *harness) {
+	overAllVirtual(t, func(l *harness) {
 		var running, oneWay atomic.Int32
 		c, h := l.pair(inliner{methods{
 			"inline": func(in *Incoming) {
@@ -27,7 +29,7 @@ func TestInlineHandlers(t *testing.T) {
 					oneWay.Add(1)
 				}
 				_ = in.Reply(CodeOK, nil, in.Body)
-				_ = in.Reply(CodeInternal, nil, nil)
+				_ = in.Reply(codeInternal, nil, nil)
 			},
 			"inline none": func(*Incoming) {},
 			"echo":        echo{}.ServeCall,
@@ -51,7 +53,7 @@ func TestInlineHandlers(t *testing.T) {
 		if err != nil {
 			l.Fatal(err)
 		}
-		same(l, "no reply", r.Code, CodeInternal)
+		same(l, "no reply", r.Code, codeInternal)
 		r.Release()
 		eventually(l, "rest", h.far(l).inCalls.empty)
 		same(l, "served", h.served.Load(), 0)
@@ -79,8 +81,8 @@ func TestInlineContext(t *testing.T) {
 			}
 			r.Release()
 			ctx := receive(l, "context", contexts)
-			if due, ok := ctx.Deadline(); !ok || time.Until(due) > time.Hour || time.Until(due) < time.Hour-time.Minute {
-				l.Errorf("%s: deadline %v, %v", method, due, ok)
+			if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > time.Hour || time.Until(deadline) < time.Hour-time.Minute {
+				l.Errorf("%s: deadline %v, %v", method, deadline, ok)
 			}
 			receive(l, "end of the context", ctx.Done())
 			same(l, method, ctx.Err(), context.Canceled)
@@ -92,7 +94,7 @@ func TestInlineContext(t *testing.T) {
 // it.
 func TestDrainWhileInline(t *testing.T) {
 	overAll(t, func(l *harness) {
-		for _, size := range []int{10, wire.Chunk + 1, 2 * DefaultWindow} {
+		for _, size := range []int{10, wire.Chunk + 1, 2 * defaultWindow} {
 			started, release := make(chan struct{}), make(chan struct{})
 			h := l.host(Config{Name: "b", Handler: inliner{methods{"inline": func(in *Incoming) {
 				close(started)
@@ -114,19 +116,19 @@ func TestDrainWhileInline(t *testing.T) {
 	})
 }
 
-// TestInlineWhileCrowded checks that inline calls move to workers when much data is queued. Workers
+// TestInlineFallsBackWhenCongested checks that inline calls move to workers when much data is queued. Workers
 // may wait for room, but the reader must not.
-func TestInlineWhileCrowded(t *testing.T) {
-	l := &harness{t, newMemNet(1024)}
-	h := l.host(Config{Name: "b", Limits: Limits{MaxQueued: 64 << 10, MaxCalls: 50, WriteTimeout: time.Hour}, Handler: inliner{methods{
+func TestInlineFallsBackWhenCongested(t *testing.T) {
+	l := &harness{t, memnet.New(1024)}
+	h := l.host(Config{Name: "b", Limits: transport.Limits{MaxQueued: 64 << 10, MaxCalls: 50, WriteTimeout: time.Hour}, Handler: inliner{methods{
 		"inline": func(in *Incoming) { _ = in.Reply(CodeOK, nil, make([]byte, 10_000)) },
 	}}})
-	r := l.greeted(h)
+	r := l.rawClient(h)
 	const calls = 40
 	for id := range uint64(calls) {
 		r.sendCall(2*id+1, "inline")
 	}
-	eventually(t, "all calls", func() bool { return h.stats.Get(CallsReceived) == calls })
+	eventually(t, "all calls", func() bool { return h.stats.get(callsReceived) == calls })
 	if queued := h.far(t).out.waiting(); queued > 2*64<<10 {
 		t.Errorf("%d bytes are queued", queued)
 	}
@@ -141,11 +143,11 @@ func TestInlineWhileCrowded(t *testing.T) {
 // waiter may ask for its error at any time after its end.
 func TestReusedContext(t *testing.T) {
 	for range 300 {
-		ctx := &CallContext{due: time.Now().Add(20 * time.Microsecond)}
+		ctx := &CallContext{deadline: time.Now().Add(20 * time.Microsecond)}
 		_ = ctx.Err()
 		same(t, "reusable", ctx.Reset(), true)
 		same(t, "error of a reused one", ctx.Err(), nil)
-		ctx.due = time.Now().Add(20 * time.Microsecond)
+		ctx.deadline = time.Now().Add(20 * time.Microsecond)
 		child, cancel := context.WithCancel(ctx)
 		if time.Now().UnixNano()%2 == 0 {
 			<-child.Done()

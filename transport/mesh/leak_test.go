@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/memnet"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
 )
 
@@ -34,17 +35,17 @@ func kept(f func(), n int) (size, objects float64) {
 	return per(after.HeapAlloc, before.HeapAlloc), per(after.HeapObjects, before.HeapObjects)
 }
 
-// leftovers are the ways in which calls and streams end, including what their callers then do. ctx
-// outlives them.
-var leftovers = map[string]func(l *harness, ctx context.Context, c *Conn){
+// leakCases are all the ways in which a call or stream can complete, with the caller's subsequent
+// actions. ctx outlives them.
+var leakCases = map[string]func(l *harness, ctx context.Context, c *Conn){
 	"ended by the server, nothing received": func(l *harness, ctx context.Context, c *Conn) {
-		ended(l, leftOpen(l, ctx, c, "list", 0, time.Time{}))
+		ended(l, leakOpen(l, ctx, c, "list", 0, time.Time{}))
 	},
 	"ended by the server, messages not received": func(l *harness, ctx context.Context, c *Conn) {
-		ended(l, leftOpen(l, ctx, c, "list", 20, time.Time{}))
+		ended(l, leakOpen(l, ctx, c, "list", 20, time.Time{}))
 	},
 	"received to the end": func(l *harness, ctx context.Context, c *Conn) {
-		s := leftOpen(l, ctx, c, "list", 2, time.Time{})
+		s := leakOpen(l, ctx, c, "list", 2, time.Time{})
 		for {
 			if _, err := s.Recv(); err != nil {
 				same(l, "end", err, io.EOF)
@@ -53,22 +54,22 @@ var leftovers = map[string]func(l *harness, ctx context.Context, c *Conn){
 		}
 	},
 	"deadline passed": func(l *harness, ctx context.Context, c *Conn) {
-		ended(l, leftOpen(l, ctx, c, "wait", 0, time.Now().Add(2*time.Millisecond)))
+		ended(l, leakOpen(l, ctx, c, "wait", 0, time.Now().Add(2*time.Millisecond)))
 	},
 	"context of its own ended": func(l *harness, ctx context.Context, c *Conn) {
 		own, cancel := context.WithCancel(ctx)
-		s := leftOpen(l, own, c, "wait", 0, time.Time{})
+		s := leakOpen(l, own, c, "wait", 0, time.Time{})
 		cancel()
 		ended(l, s)
 	},
 	"half-closed, then ended by the server": func(l *harness, ctx context.Context, c *Conn) {
-		s := leftOpen(l, ctx, c, "count", 0, time.Time{})
+		s := leakOpen(l, ctx, c, "count", 0, time.Time{})
 		_ = s.Send(make([]byte, 2000))
 		_ = s.CloseSend()
 		ended(l, s)
 	},
 	"closed": func(l *harness, ctx context.Context, c *Conn) {
-		leftOpen(l, ctx, c, "wait", 0, time.Time{}).Close()
+		leakOpen(l, ctx, c, "wait", 0, time.Time{}).Close()
 	},
 	"refused": func(l *harness, ctx context.Context, c *Conn) {
 		_, r, err := c.Open(ctx, &Request{Method: "unknown"})
@@ -78,26 +79,26 @@ var leftovers = map[string]func(l *harness, ctx context.Context, c *Conn){
 		r.Release()
 	},
 	"not accepted in time": func(l *harness, ctx context.Context, c *Conn) {
-		_, _, err := c.Open(ctx, &Request{Method: "deaf", Accept: time.Millisecond})
+		_, _, err := c.Open(ctx, &Request{Method: "blocked", AcceptTimeout: time.Millisecond})
 		same(l, "open", err, context.DeadlineExceeded)
 	},
 	"call": func(l *harness, ctx context.Context, c *Conn) {
-		leftCall(l, ctx, c, &Request{Method: "unary", Body: make([]byte, 100)})
+		leakCall(l, ctx, c, &Request{Method: "unary", Body: make([]byte, 100)})
 	},
 	"long call": func(l *harness, ctx context.Context, c *Conn) {
-		leftCall(l, ctx, c, &Request{Method: "unary", Body: make([]byte, 70_000), Deadline: time.Now().Add(patience)})
+		leakCall(l, ctx, c, &Request{Method: "unary", Body: make([]byte, 70_000), Deadline: time.Now().Add(waitTimeout)})
 	},
 	"call whose deadline passed": func(l *harness, ctx context.Context, c *Conn) {
-		if r, err := c.Call(ctx, &Request{Method: "deaf", Deadline: time.Now().Add(time.Millisecond)}); err == nil {
+		if r, err := c.Call(ctx, &Request{Method: "blocked", Deadline: time.Now().Add(time.Millisecond)}); err == nil {
 			r.Release() // the server noticed first
 		}
 	},
 }
 
-func leftOpen(l *harness, ctx context.Context, c *Conn, method string, n uint32, due time.Time) *Stream {
+func leakOpen(l *harness, ctx context.Context, c *Conn, method string, n uint32, deadline time.Time) *Stream {
 	l.Helper()
 	body := binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(nil, n), 1000)
-	s, r, err := c.Open(ctx, &Request{Method: method, Body: body, Deadline: due})
+	s, r, err := c.Open(ctx, &Request{Method: method, Body: body, Deadline: deadline})
 	if errors.Is(err, context.DeadlineExceeded) { // on a busy machine
 		return nil
 	}
@@ -107,7 +108,7 @@ func leftOpen(l *harness, ctx context.Context, c *Conn, method string, n uint32,
 	return s
 }
 
-func leftCall(l *harness, ctx context.Context, c *Conn, req *Request) {
+func leakCall(l *harness, ctx context.Context, c *Conn, req *Request) {
 	r, err := c.Call(ctx, req)
 	if err != nil {
 		l.Fatal(err)
@@ -123,33 +124,32 @@ func ended(l *harness, s *Stream) {
 	eventually(l, "end of the stream", func() bool {
 		s.in.mu.Lock()
 		defer s.in.mu.Unlock()
-		return s.in.ended || s.in.err != nil
+		return s.in.eof || s.in.err != nil
 	})
 }
 
-// TestEndedStreamsKeepNothing checks that an ended stream or call leaves nothing in memory while
-// the caller's context lives. It covers every way of ending, and everything that a caller may do
-// afterwards.
-func TestEndedStreamsKeepNothing(t *testing.T) {
-	for name, run := range leftovers {
+// TestCompletedStreamsDoNotLeak checks that a long-lived context retains no completed stream or
+// call.
+func TestCompletedStreamsDoNotLeak(t *testing.T) {
+	for name, run := range leakCases {
 		t.Run(name, func(t *testing.T) {
-			simtime.Test(t, func(t *testing.T) { keepsNothing(t, run) })
+			simtime.Test(t, func(t *testing.T) { checkNoLeak(t, run) })
 		})
 	}
 }
 
-// keepsNothing fails the test unless a call or stream that run ends leaves nothing on the heap.
-func keepsNothing(t *testing.T, run func(*harness, context.Context, *Conn)) {
-	l := &harness{t, newMemNet(100 << 10)}
+// checkNoLeak fails the test if repeating run grows the heap.
+func checkNoLeak(t *testing.T, run func(*harness, context.Context, *Conn)) {
+	l := &harness{t, memnet.New(100 << 10)}
 	kinds := streamKinds()
 	kinds["wait"] = func(in *Incoming) {
 		in.Stream().Accept()
 		<-in.Context().Done()
-		_ = in.Reply(CodeCanceled, nil, nil)
+		_ = in.Reply(codeCanceled, nil, nil)
 	}
-	kinds["deaf"] = func(in *Incoming) {
+	kinds["blocked"] = func(in *Incoming) {
 		<-in.Context().Done()
-		_ = in.Reply(CodeCanceled, nil, nil)
+		_ = in.Reply(codeCanceled, nil, nil)
 	}
 	c, h := l.pair(kinds)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -166,12 +166,12 @@ func keepsNothing(t *testing.T, run func(*harness, context.Context, *Conn)) {
 			t.Fatalf("each keeps %.0f bytes in %.1f objects", size, objects)
 		}
 	}
-	quietAfterStreams(l, c, h)
+	checkStreamsReleased(l, c, h)
 }
 
-// TestEndedConnectionKeepsNothing checks the same for streams that end with their connection.
-func TestEndedConnectionKeepsNothing(t *testing.T) {
-	l := &harness{t, newMemNet(100 << 10)}
+// TestClosedConnectionDoesNotLeak checks the same for streams that end with their connection.
+func TestClosedConnectionDoesNotLeak(t *testing.T) {
+	l := &harness{t, memnet.New(100 << 10)}
 	kinds := streamKinds()
 	h := l.host(Config{Name: "b", Handler: kinds})
 	ep := l.endpoint(Config{Name: "a"})
@@ -179,7 +179,7 @@ func TestEndedConnectionKeepsNothing(t *testing.T) {
 	defer cancel()
 	size, objects := kept(func() {
 		c := l.dial(ep, h)
-		s := leftOpen(l, ctx, c, "echo", 0, time.Time{})
+		s := leakOpen(l, ctx, c, "echo", 0, time.Time{})
 		c.Close()
 		ended(l, s)
 		eventually(l, "end at the server", func() bool { return h.served.Load() == 0 && h.Conns() == 0 })

@@ -4,28 +4,52 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport"
 )
 
-// setDefaults replaces zero fields with their defaults. The error names a field that is out of
-// range.
-func (l *Limits) setDefaults() error {
+// Defaults of transport.Limits.
+const (
+	DefaultMaxBody          = 4 << 20 // bytes
+	defaultMaxCalls         = 16384   // in flight on one connection
+	defaultMaxConns         = 32768
+	defaultMaxServed        = 65536              // in flight over all connections
+	defaultWindow           = wire.DefaultWindow // bytes, for one stream
+	defaultConnWindow       = 256 << 10          // bytes, for one connection
+	defaultMaxUnread        = 64 << 20           // bytes, for one connection
+	defaultMaxQueued        = 16 << 20           // bytes, for one connection
+	defaultMaxIncomplete    = 1 << 30            // bytes, over all connections
+	defaultKeepalive        = 15 * time.Second   // idle time before a ping
+	defaultKeepaliveTimeout = 10 * time.Second   // for the pong
+	defaultIdleTimeout      = 10 * time.Minute
+	defaultStallTimeout     = 60 * time.Second
+	defaultWriteTimeout     = 10 * time.Second // per write
+	defaultHandshakeTimeout = 5 * time.Second
+	defaultDialTimeout      = 3 * time.Second // connect and handshake
+	// maxBodyLimit is the largest MaxBody that Config accepts, in bytes.
+	maxBodyLimit = 1 << 30
+)
+
+// setDefaultLimits replaces the zero fields of l with their defaults, and validates the others.
+func setDefaultLimits(l *transport.Limits) error {
 	for _, d := range []struct {
 		field *time.Duration
 		value time.Duration
 	}{
-		{&l.WriteTimeout, DefaultWriteTimeout},
-		{&l.HandshakeTimeout, DefaultHandshakeTimeout},
-		{&l.DialTimeout, DefaultDialTimeout},
-		{&l.Keepalive, DefaultKeepalive},
-		{&l.KeepaliveTimeout, DefaultKeepaliveTimeout},
-		{&l.StallTimeout, DefaultStallTimeout},
+		{&l.WriteTimeout, defaultWriteTimeout},
+		{&l.HandshakeTimeout, defaultHandshakeTimeout},
+		{&l.DialTimeout, defaultDialTimeout},
+		{&l.Keepalive, defaultKeepalive},
+		{&l.KeepaliveTimeout, defaultKeepaliveTimeout},
+		{&l.StallTimeout, defaultStallTimeout},
 	} {
 		if *d.field <= 0 {
 			*d.field = d.value
 		}
 	}
 	if l.IdleTimeout == 0 {
-		l.IdleTimeout = DefaultIdleTimeout
+		l.IdleTimeout = defaultIdleTimeout
 	}
 	for _, n := range []struct {
 		name         string
@@ -33,14 +57,14 @@ func (l *Limits) setDefaults() error {
 		value, least int
 	}{
 		{"MaxBody", &l.MaxBody, DefaultMaxBody, 1 << 10},
-		{"MaxCalls", &l.MaxCalls, DefaultMaxCalls, 1},
-		{"MaxConns", &l.MaxConns, DefaultMaxConns, 1},
-		{"MaxServed", &l.MaxServed, DefaultMaxServed, 1},
-		{"MaxIncomplete", &l.MaxIncomplete, DefaultMaxIncomplete, 1},
-		{"MaxQueued", &l.MaxQueued, DefaultMaxQueued, 1},
-		{"MaxUnread", &l.MaxUnread, DefaultMaxUnread, 1},
-		{"Window", &l.Window, DefaultWindow, minWindow},
-		{"ConnWindow", &l.ConnWindow, DefaultConnWindow, minWindow},
+		{"MaxCalls", &l.MaxCalls, defaultMaxCalls, 1},
+		{"MaxConns", &l.MaxConns, defaultMaxConns, 1},
+		{"MaxServed", &l.MaxServed, defaultMaxServed, 1},
+		{"MaxIncomplete", &l.MaxIncomplete, defaultMaxIncomplete, 1},
+		{"MaxQueued", &l.MaxQueued, defaultMaxQueued, 1},
+		{"MaxUnread", &l.MaxUnread, defaultMaxUnread, 1},
+		{"Window", &l.Window, defaultWindow, minWindow},
+		{"ConnWindow", &l.ConnWindow, defaultConnWindow, minWindow},
 	} {
 		if *n.field == 0 {
 			*n.field = n.value
@@ -50,7 +74,7 @@ func (l *Limits) setDefaults() error {
 		}
 	}
 	switch {
-	case l.MaxBody > MaxMaxBody:
+	case l.MaxBody > maxBodyLimit:
 		return errors.New("transport: MaxBody must be at most 1 GiB")
 	case int64(l.Window) > maxCredit || int64(l.ConnWindow) > maxCredit:
 		return errors.New("transport: a window must be at most 2 GiB")

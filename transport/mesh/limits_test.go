@@ -5,23 +5,27 @@ import (
 	"errors"
 	"io"
 	"testing"
+
+	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport"
 )
 
-// A connection that declares long requests and brings nothing takes its share
-// of MaxIncomplete, not that of others.
+// A connection that declares large requests and never sends them uses only its own share of
+// MaxIncomplete.
 func TestIncompleteShare(t *testing.T) {
-	l := &harness{t, newMemNet(64 << 10)}
+	l := &harness{t, memnet.New(64 << 10)}
 	const body = 100_000
-	h := l.host(Config{Name: "b", Handler: echo{}, Limits: Limits{MaxBody: body, MaxIncomplete: 8 * body}})
-	greedy := l.greeted(h)
+	h := l.host(Config{Name: "b", Handler: echo{}, Limits: transport.Limits{MaxBody: body, MaxIncomplete: 8 * body}})
+	greedy := l.rawClient(h)
 	for i := range uint64(8) {
 		greedy.write(partsCall(2*i+1, body))
 	}
 	for range 6 { // a quarter of 8 is 2
 		_, head, _ := greedy.next()
-		same(t, "code", head.Code, CodeResourceExhausted)
+		same(t, "code", head.Code, codeResourceExhausted)
 	}
-	counts(t, h.Endpoint, CallsOverLimit, 6)
+	counts(t, h.Endpoint, callsOverLimit, 6)
 	same(t, "reserved", h.incomplete.Load(), 2*body)
 	other := l.dial(l.endpoint(Config{}), h)
 	same(t, "others", len(call(t, other, "echo", make([]byte, body))), body)
@@ -29,14 +33,14 @@ func TestIncompleteShare(t *testing.T) {
 	eventually(t, "what was reserved", func() bool { return h.incomplete.Load() == 0 })
 }
 
-// TestCloseMeetsRecv calls Close while other goroutines are in Recv and Send. Both must return, and
+// TestCloseRacesWithRecv calls Close while other goroutines are in Recv and Send. Both must return, and
 // no unread byte may still count against the connection.
-func TestCloseMeetsRecv(t *testing.T) {
+func TestCloseRacesWithRecv(t *testing.T) {
 	r := seeded(t)
-	overTimes(t, func(l *harness) {
+	overAllVirtual(t, func(l *harness) {
 		c, _ := l.pair(methods{"echo": streamEcho})
 		for range 100 {
-			s, refusal, err := c.Open(context.Background(), &Request{Method: "echo", Meta: Meta{Partition: NoPartition}})
+			s, refusal, err := c.Open(context.Background(), &Request{Method: "echo", Meta: wire.Meta{Partition: wire.NoPartition}})
 			if err != nil || refusal != nil {
 				l.Fatal(err, refusal)
 			}

@@ -12,10 +12,10 @@ import (
 
 const after = 50 * time.Millisecond // Silence.After of these tests
 
-// TestSilentPeer checks that a peer that leaves a call unanswered is probed once. If it does not
+// TestUnresponsivePeer checks that a peer that leaves a call unanswered is probed once. If it does not
 // answer that either, its connection must accept no new calls. Calls with Yielding then end, as far
 // as Yield allows it, and the others wait for their deadline.
-func TestSilentPeer(t *testing.T) {
+func TestUnresponsivePeer(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
 		allowed := atomic.Int32{}
 		allowed.Store(1)
@@ -28,7 +28,7 @@ func TestSilentPeer(t *testing.T) {
 		first := ask(Yielding)
 		synctest.Wait()
 		same(t, "takes calls", c.usable(), true)
-		is(t, "call", (<-first).err, ErrSilent, false)
+		is(t, "call", (<-first).err, ErrUnresponsive, false)
 		same(t, "given up after", time.Since(start), 2*after)
 		same(t, "takes calls", c.usable(), false)
 		same(t, "pings", pings.Load(), 1)
@@ -37,19 +37,19 @@ func TestSilentPeer(t *testing.T) {
 		same(t, "asked about it", allowed.Load() < -1, true)
 		same(t, "given up beyond what is allowed", len(second), 0)
 		allowed.Store(1)
-		is(t, "second call", (<-second).err, ErrSilent, false)
+		is(t, "second call", (<-second).err, ErrUnresponsive, false)
 		for _, other := range others {
 			same(t, "other call", (<-other).err, context.DeadlineExceeded)
 			same(t, "ended after", time.Since(start), time.Second)
 		}
-		counts(t, c.ep, PeersSilent, 1)
+		counts(t, c.ep, peersUnresponsive, 1)
 		c.ep.Close()
 	})
 }
 
-// TestSlowPeerIsNotSilent checks that a peer that answers pings is not silent, however long its
+// TestSlowPeerIsResponsive checks that a peer that answers pings is not silent, however long its
 // calls take. It must be probed less and less often about the same calls, but soon about a new one.
-func TestSlowPeerIsNotSilent(t *testing.T) {
+func TestSlowPeerIsResponsive(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
 		c, pings := silentPeer(t, Config{Liveness: Liveness{After: after, Yield: func() bool { return true }}}, true)
 		ctx, cancel := context.WithCancel(context.Background())
@@ -59,8 +59,8 @@ func TestSlowPeerIsNotSilent(t *testing.T) {
 			t.Errorf("%d pings in two seconds", n)
 		}
 		time.Sleep(time.Hour)
-		if n, most := pings.Load(), int32(time.Hour/(maxPatience*after))+20; n < most/2 || n > most {
-			t.Errorf("%d pings in an hour, want at most %d", n, most)
+		if n, limit := pings.Load(), int32(time.Hour/(maxProbeBackoff*after))+20; n < limit/2 || n > limit {
+			t.Errorf("%d pings in an hour, want at most %d", n, limit)
 		}
 		before := pings.Load()
 		second := goCall(ctx, c, &Request{Method: "m", Watch: Watched})
@@ -75,43 +75,43 @@ func TestSlowPeerIsNotSilent(t *testing.T) {
 		before = pings.Load()
 		time.Sleep(10 * time.Second) // less than the first keepalive
 		same(t, "pings without calls", pings.Load(), before)
-		counts(t, c.ep, PeersSilent, 0)
+		counts(t, c.ep, peersUnresponsive, 0)
 		c.ep.Close()
 	})
 }
 
-// TestSilentPeerIsHeardAgain checks that a silent peer accepts calls again once something arrives
+// TestUnresponsivePeerRecovers checks that a silent peer accepts calls again once something arrives
 // from it.
-func TestSilentPeerIsHeardAgain(t *testing.T) {
-	c := &Conn{ep: &Endpoint{}, connEnd: connEnd{closed: make(chan struct{})}}
-	c.life.heardAt.Store(10)
-	c.actOn(noLife)
+func TestUnresponsivePeerRecovers(t *testing.T) {
+	c := &Conn{ep: &Endpoint{}, closeState: closeState{closed: make(chan struct{})}}
+	c.activity.lastRead.Store(10)
+	c.applyProbe(probeTimedOut)
 	same(t, "silent", c.unresponsive(), true)
-	c.actOn(noLife)
-	c.life.heardAt.Store(11)
+	c.applyProbe(probeTimedOut)
+	c.activity.lastRead.Store(11)
 	same(t, "silent", c.unresponsive(), false)
 	same(t, "takes calls", c.usable(), true)
-	c.actOn(noLife)
+	c.applyProbe(probeTimedOut)
 	same(t, "silent once more", c.unresponsive(), true)
-	counts(t, c.ep, PeersSilent, 2)
+	counts(t, c.ep, peersUnresponsive, 2)
 }
 
-// TestLateLook checks that a check that runs late proves nothing, because this process was stopped
-// itself.
-func TestLateLook(t *testing.T) {
-	heard := atomic.Int64{}
-	q := livenessProbe{after: 100, heard: &heard}
+// TestLateLivenessCheckIsIgnored checks that a check that runs late does not mark the peer as
+// unresponsive, because this process may have been paused.
+func TestLateLivenessCheckIsIgnored(t *testing.T) {
+	lastRead := atomic.Int64{}
+	q := livenessProbe{after: 100, lastRead: &lastRead}
 	q.addLocked(1000)
-	look := func(at int64, want verdict) {
+	look := func(at int64, want probeAction) {
 		t.Helper()
-		same(t, "verdict", q.lookLocked(at, 1), want)
+		same(t, "verdict", q.checkLocked(at, 1), want)
 	}
-	look(1099, nothing)
-	look(1100, askPeer)
-	look(1500, nothing) // 300 late
+	look(1099, probeNone)
+	look(1100, probePing)
+	look(1500, probeNone) // 300 late
 	same(t, "next look", q.next, 1600)
-	look(1600, noLife)
-	heard.Store(1650)
-	look(1700, nothing)
-	same(t, "next look", q.next, 1750+q.patience-100)
+	look(1600, probeTimedOut)
+	lastRead.Store(1650)
+	look(1700, probeNone)
+	same(t, "next look", q.next, 1750+q.threshold-100)
 }

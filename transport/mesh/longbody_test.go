@@ -8,14 +8,17 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/memnet"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// narrow reports whether the lab's streams have tiny buffers, so that long bodies take much time.
+// narrow reports whether the harness's streams have tiny buffers, so that long bodies take much time.
 func (l *harness) narrow() bool {
-	n, ok := l.net.(*memNet)
-	return ok && n.buffer < 100
+	n, ok := l.net.(*memnet.Network)
+	return ok && n.Buffer() < 100
 }
 
 // inliner serves calls on the reader, if their method begins with "inline".
@@ -36,7 +39,7 @@ func TestLongBodies(t *testing.T) {
 			},
 		}}})
 		c := l.dial(l.endpoint(Config{Name: "a"}), h)
-		sizes := []int{wire.Chunk, wire.Chunk + 1, 2 * wire.Chunk, DefaultWindow - 1, DefaultWindow + 1, 3 << 20, DefaultMaxBody}
+		sizes := []int{wire.Chunk, wire.Chunk + 1, 2 * wire.Chunk, defaultWindow - 1, defaultWindow + 1, 3 << 20, DefaultMaxBody}
 		sizes = testkit.Size(sizes[:5], sizes)
 		if l.narrow() {
 			sizes = sizes[:testkit.Size(3, 5)]
@@ -55,18 +58,18 @@ func TestLongBodies(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		quietAfterStreams(l, c, h)
+		checkStreamsReleased(l, c, h)
 	})
 }
 
 // requestMidway starts a call whose body exceeds the window, to a peer that grants no more credit.
 // It returns when the window is used up.
-func requestMidway(l *harness, c *Conn, r *raw, ctx context.Context, due time.Time) (ended <-chan answer, id uint64) {
-	ended = goCall(ctx, c, &Request{Method: "long", Body: make([]byte, 2*DefaultWindow), Deadline: due})
+func requestMidway(l *harness, c *Conn, r *raw, ctx context.Context, deadline time.Time) (ended <-chan answer, id uint64) {
+	ended = goCall(ctx, c, &Request{Method: "long", Body: make([]byte, 2*defaultWindow), Deadline: deadline})
 	_, h, _ := r.next()
-	same(l, "first frame", fmt.Sprint(h.Kind, " ", h.Meta.Length), fmt.Sprint("call ", 2*DefaultWindow))
+	same(l, "first frame", fmt.Sprint(h.Kind, " ", h.Meta.Length), fmt.Sprint("call ", 2*defaultWindow))
 	id = h.ID
-	for got := 0; got+wire.Chunk+frameCost <= DefaultWindow; {
+	for got := 0; got+wire.Chunk+frameCost <= defaultWindow; {
 		_, h, body := r.next()
 		same(l, "frame", fmt.Sprint(h.Kind, " ", h.ID, " ", h.More), fmt.Sprint("data ", id, " true"))
 		got += len(body) + frameCost
@@ -84,9 +87,9 @@ func (r *raw) skipTo(kind wire.Kind) wire.Header {
 	}
 }
 
-// TestRequestEndsMidway checks every way in which a call can end while its request is being sent.
+// TestCallFailsDuringRequestBody checks every way in which a call can end while its request is being sent.
 // It must end at once, and always as unsent.
-func TestRequestEndsMidway(t *testing.T) {
+func TestCallFailsDuringRequestBody(t *testing.T) {
 	bg := context.Background()
 	for name, test := range map[string]func(*harness, *Conn, *raw){
 		"cancel": func(l *harness, c *Conn, r *raw) {
@@ -95,29 +98,29 @@ func TestRequestEndsMidway(t *testing.T) {
 			cancel()
 			is(l, "call", receive(l, "end", ended).err, context.Canceled, true)
 			h := r.skipTo(wire.KindCancel)
-			same(l, "told", fmt.Sprint(h.ID, " ", h.Code), fmt.Sprint(id, " ", CodeCanceled))
+			same(l, "told", fmt.Sprint(h.ID, " ", h.Code), fmt.Sprint(id, " ", codeCanceled))
 		},
 		"deadline": func(l *harness, c *Conn, r *raw) {
 			ended, id := requestMidway(l, c, r, bg, time.Now().Add(100*time.Millisecond))
 			is(l, "call", receive(l, "end", ended).err, context.DeadlineExceeded, true)
 			h := r.skipTo(wire.KindCancel)
-			same(l, "told", fmt.Sprint(h.ID, " ", h.Code), fmt.Sprint(id, " ", CodeDeadlineExceeded))
+			same(l, "told", fmt.Sprint(h.ID, " ", h.Code), fmt.Sprint(id, " ", codeDeadlineExceeded))
 		},
 		"stall": func(l *harness, c *Conn, r *raw) {
 			ended, id := requestMidway(l, c, r, bg, time.Time{})
 			is(l, "call", receive(l, "end", ended).err, ErrStalled, true)
 			same(l, "told", r.skipTo(wire.KindCancel).ID, id)
-			counts(l, c.ep, StreamsStalled, 1)
+			counts(l, c.ep, streamsStalled, 1)
 		},
 		"refusal": func(l *harness, c *Conn, r *raw) {
 			ended, id := requestMidway(l, c, r, bg, time.Time{})
-			r.send(func(b []byte) []byte { return wire.AppendReply(b, id, CodeResourceExhausted, nil) })
-			same(l, "answer", receive(l, "answer", ended), answer{code: CodeResourceExhausted})
+			r.send(func(b []byte) []byte { return wire.AppendReply(b, id, codeResourceExhausted, nil) })
+			same(l, "answer", receive(l, "answer", ended), answer{code: codeResourceExhausted})
 		},
 		"goaway": func(l *harness, c *Conn, r *raw) {
 			ended, _ := requestMidway(l, c, r, bg, time.Time{})
 			r.send(goAway(0, 0, ""))
-			is(l, "call", receive(l, "end", ended).err, ErrShutdown, true)
+			is(l, "call", receive(l, "end", ended).err, connerr.ErrShutdown, true)
 		},
 		"cut": func(l *harness, c *Conn, r *raw) {
 			ended, _ := requestMidway(l, c, r, bg, time.Time{})
@@ -131,8 +134,8 @@ func TestRequestEndsMidway(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			overTimes(t, func(l *harness) {
-				limits := Limits{StallTimeout: time.Minute}
+			overAllVirtual(t, func(l *harness) {
+				limits := transport.Limits{StallTimeout: time.Minute}
 				if name == "stall" {
 					limits.StallTimeout = 100 * time.Millisecond
 				}
@@ -147,11 +150,11 @@ func TestRequestEndsMidway(t *testing.T) {
 	}
 }
 
-// TestCutAfterTheLastPart checks that a request may count as executed once its last part has been
+// TestDisconnectAfterRequestBody checks that a request may count as executed once its last part has been
 // sent.
-func TestCutAfterTheLastPart(t *testing.T) {
+func TestDisconnectAfterRequestBody(t *testing.T) {
 	overAll(t, func(l *harness) {
-		e := newEnds()
+		e := newCtxRecorder()
 		close(e.release)
 		c, h := l.pair(e)
 		ended := goCall(context.Background(), c, &Request{Method: "m", Body: make([]byte, 3*wire.Chunk)})
@@ -165,9 +168,9 @@ func TestCutAfterTheLastPart(t *testing.T) {
 // id when the window is used up.
 func replyMidway(l *harness, r *raw, method string, length int, timeout time.Duration) (id uint64) {
 	r.send(func(b []byte) []byte {
-		return wire.AppendCall(b, 1, method, &Meta{Partition: NoPartition, Timeout: timeout})
+		return wire.AppendCall(b, 1, method, &wire.Meta{Partition: wire.NoPartition, Timeout: timeout})
 	})
-	for got := 0; got+wire.Chunk+frameCost <= min(length, DefaultWindow); {
+	for got := 0; got+wire.Chunk+frameCost <= min(length, defaultWindow); {
 		_, h, body := r.next()
 		same(l, "frame", fmt.Sprint(h.Kind, " ", h.ID, " ", h.More), "data 1 true")
 		got += len(body) + frameCost
@@ -175,30 +178,30 @@ func replyMidway(l *harness, r *raw, method string, length int, timeout time.Dur
 	return 1
 }
 
-// TestReplyEndsMidway checks every way in which a call can end while its reply is being sent. The
+// TestCallFailsDuringReplyBody checks every way in which a call can end while its reply is being sent. The
 // handler must then return.
-func TestReplyEndsMidway(t *testing.T) {
-	const length = 2 * DefaultWindow
+func TestCallFailsDuringReplyBody(t *testing.T) {
+	const length = 2 * defaultWindow
 	for name, test := range map[string]struct {
 		stall, timeout time.Duration
 		do             func(*raw)
 		code           uint64
 	}{
-		"cancel":            {time.Minute, 0, func(r *raw) { r.send(func(b []byte) []byte { return wire.AppendCancel(b, 1, 1) }) }, CodeCanceled},
-		"deadline's cancel": {time.Minute, 0, func(r *raw) { r.send(func(b []byte) []byte { return wire.AppendCancel(b, 1, 4) }) }, CodeDeadlineExceeded},
-		"deadline":          {time.Minute, 300 * time.Millisecond, func(*raw) {}, CodeDeadlineExceeded},
-		"stall":             {200 * time.Millisecond, 0, func(*raw) {}, CodeUnavailable},
+		"cancel":            {time.Minute, 0, func(r *raw) { r.send(func(b []byte) []byte { return wire.AppendCancel(b, 1, 1) }) }, codeCanceled},
+		"deadline's cancel": {time.Minute, 0, func(r *raw) { r.send(func(b []byte) []byte { return wire.AppendCancel(b, 1, 4) }) }, codeDeadlineExceeded},
+		"deadline":          {time.Minute, 300 * time.Millisecond, func(*raw) {}, codeDeadlineExceeded},
+		"stall":             {200 * time.Millisecond, 0, func(*raw) {}, codeUnavailable},
 		"cut":               {time.Minute, 0, func(r *raw) { _ = r.nc.Close() }, CodeOK},
 	} {
 		for _, method := range []string{"worker", "inline"} {
 			t.Run(name+" of "+method, func(t *testing.T) {
-				overTimes(t, func(l *harness) {
+				overAllVirtual(t, func(l *harness) {
 					long := func(in *Incoming) { _ = in.Reply(CodeOK, nil, make([]byte, length)) }
 					h := l.host(Config{
 						Name: "b", Handler: inliner{methods{"worker": long, "inline": long, "echo": echo{}.ServeCall}},
-						Limits: Limits{StallTimeout: test.stall},
+						Limits: transport.Limits{StallTimeout: test.stall},
 					})
-					r := l.greeted(h)
+					r := l.rawClient(h)
 					far := h.far(l)
 					replyMidway(l, r, method, length, test.timeout)
 					test.do(r)
@@ -208,18 +211,18 @@ func TestReplyEndsMidway(t *testing.T) {
 						same(l, "next", r.skipTo(wire.KindReply).ID, 3)
 					}
 					eventually(l, "end of the handler", func() bool { return far.inCalls.empty() && h.served.Load() == 0 })
-					same(l, "protocol errors", h.stats.Get(ProtocolErrors), 0)
+					same(l, "protocol errors", h.stats.get(protocolErrors), 0)
 				})
 			})
 		}
 	}
 }
 
-// TestReplyBreaksOff checks the client's side of a reply that breaks off in the middle of its body.
-func TestReplyBreaksOff(t *testing.T) {
+// TestIncompleteReplyBody checks the client's side of a reply that breaks off in the middle of its body.
+func TestIncompleteReplyBody(t *testing.T) {
 	overAll(t, func(l *harness) {
 		const limit = 100_000
-		c, r := l.rawPair(Config{Limits: Limits{MaxBody: limit}})
+		c, r := l.rawPair(Config{Limits: transport.Limits{MaxBody: limit}})
 		part := func(id uint64, n int) []byte { return dataFrame(id, n) }
 		begin := func() <-chan answer {
 			ended := goCall(context.Background(), c, &Request{Method: "m"})
@@ -228,30 +231,30 @@ func TestReplyBreaksOff(t *testing.T) {
 		}
 		ended := begin() // a status code instead of the rest
 		r.write(part(1, 50_000))
-		r.send(func(b []byte) []byte { return wire.AppendReply(b, 1, CodeUnavailable, nil) })
-		same(l, "broken off", receive(l, "answer", ended), answer{code: CodeUnavailable})
+		r.send(func(b []byte) []byte { return wire.AppendReply(b, 1, codeUnavailable, nil) })
+		same(l, "broken off", receive(l, "answer", ended), answer{code: codeUnavailable})
 
 		ended = begin() // more than the limit
 		r.write(append(part(3, 50_000), part(3, 50_001)...))
 		is(l, "over the limit", receive(l, "end", ended).err, ErrBodyTooLarge, false)
 		same(l, "told", r.skipTo(wire.KindCancel).ID, 3)
-		counts(l, c.ep, BodiesTooLarge, 1)
+		counts(l, c.ep, bodiesTooLarge, 1)
 
 		ended = begin() // as long as the limit; the rest of the last body is dropped
 		r.write(append(part(3, 9), append(part(5, 50_000), part(5, 50_000)...)...))
 		r.send(func(b []byte) []byte {
-			return wire.AppendReply(b, 5, 0, &Meta{Partition: NoPartition, Length: limit})
+			return wire.AppendReply(b, 5, 0, &wire.Meta{Partition: wire.NoPartition, Length: limit})
 		})
 		same(l, "whole", receive(l, "answer", ended), answer{})
 
 		ended, other := begin(), begin() // a length that differs from the bytes received
 		r.write(part(7, 10))
 		r.send(func(b []byte) []byte {
-			return wire.AppendReply(b, 7, 0, &Meta{Partition: NoPartition, Length: 11})
+			return wire.AppendReply(b, 7, 0, &wire.Meta{Partition: wire.NoPartition, Length: 11})
 		})
-		is(l, "said", r.refusal(), ErrProtocol, false)
-		is(l, "call", receive(l, "end", ended).err, ErrBodyLength, false)
-		is(l, "another", receive(l, "end", other).err, ErrProtocol, false)
+		is(l, "said", r.refusal(), connerr.ErrProtocol, false)
+		is(l, "call", receive(l, "end", ended).err, errBodyLength, false)
+		is(l, "another", receive(l, "end", other).err, connerr.ErrProtocol, false)
 	})
 }
 
@@ -260,11 +263,11 @@ func TestReplyBreaksOff(t *testing.T) {
 func TestDrainWithBodiesInParts(t *testing.T) {
 	overAll(t, func(l *harness) {
 		h := l.host(Config{Name: "b", Handler: echo{}})
-		r := l.greeted(h)
+		r := l.rawClient(h)
 		far := h.far(l)
 		r.write(partsCall(1, 20))
 		r.write(dataFrame(1, 10))
-		eventually(l, "call", func() bool { return h.stats.Get(CallsReceived) == 1 })
+		eventually(l, "call", func() bool { return h.stats.get(callsReceived) == 1 })
 		drained := make(chan struct{})
 		go func() { h.Drain(context.Background()); close(drained) }()
 		same(l, "goaway's last id", r.skipTo(wire.KindGoAway).ID, 1)
@@ -276,6 +279,6 @@ func TestDrainWithBodiesInParts(t *testing.T) {
 		same(l, "reply", fmt.Sprint(head.ID, " ", head.Code), "1 0")
 		_ = r.nc.Close()
 		receive(l, "end of Drain", drained)
-		isNot(l, "cause", far.Err(), ErrProtocol)
+		isNot(l, "cause", far.Err(), connerr.ErrProtocol)
 	})
 }

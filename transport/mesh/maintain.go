@@ -7,31 +7,32 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// connActivity is what maintain needs to know of a connection. Times are in ticks of the endpoint,
-// unless noted otherwise.
+// connActivity tracks a connection's activity for keepalive and idle detection. Times are in
+// endpoint ticks, unless noted otherwise.
 type connActivity struct {
-	dialled    bool
-	heard      atomic.Int64          // when bytes last arrived
-	active     atomic.Int64          // when a call, or a part of one, was last sent or received, if maintain cannot see that itself
-	readBuffer atomic.Int64          // size of the reader's buffer, in bytes
-	why        atomic.Pointer[error] // this side sent a goaway for this reason and waits for the peer to close; nil: it did not
-	heardAt    atomic.Int64          // when bytes last arrived, in time since the endpoint's start; grows whenever some arrive
-	silent     atomic.Int64          // heardAt + 1 at the time when the peer was found silent; 0: it never was
+	dialled        bool
+	lastReadTick   atomic.Int64          // when bytes last arrived
+	active         atomic.Int64          // last call traffic that maintain cannot infer from the call tables
+	readBuffer     atomic.Int64          // size of the reader's buffer, in bytes
+	retireErr      atomic.Pointer[error] // the reason passed to retire; nil if the connection is not retiring
+	lastRead       atomic.Int64          // like lastReadTick, but in ns since the endpoint's start; strictly increasing
+	unresponsiveAt atomic.Int64          // lastRead + 1 when the peer was marked unresponsive; 0: never
 
 	// The following fields are used only by maintain.
-	probed int64  // when it last sent a ping; 0: bytes have arrived since
-	issued uint64 // number of the last call made by this side
-	placed int64  // value of active when the connection's place was last renewed
-	parted int64  // when it sent a goaway; 0: never
+	pingedAt  int64  // when the outstanding keepalive ping was sent; 0: none
+	issued    uint64 // sequence number of the last outbound call
+	touchedAt int64  // value of active at the last touchLimiter
+	retiredAt int64  // when retire was called; 0: never
 }
 
 // ticksPerKeepalive is how often maintain checks each connection in one keepalive interval.
 const ticksPerKeepalive = 4
 
-// maintain maintains all connections until stopped is closed. One goroutine serves all of them,
-// because a timer for each would cost more than the connections.
+// maintain runs periodic maintenance on all connections until stopped is closed. It is one
+// goroutine per endpoint, because a timer per connection would cost more than the connection.
 func (ep *Endpoint) maintain(stopped <-chan struct{}) {
 	defer ep.active.Done()
 	ticker := time.NewTicker(ep.tickLength())
@@ -43,20 +44,20 @@ func (ep *Endpoint) maintain(stopped <-chan struct{}) {
 			return
 		}
 		now := ep.tick.Add(1)
-		for _, c := range ep.open() {
+		for _, c := range ep.openConns() {
 			c.maintain(now)
 		}
 	}
 }
 
-// open returns the open connections.
-func (ep *Endpoint) open() []*Conn {
+// openConns returns the open connections.
+func (ep *Endpoint) openConns() []*Conn {
 	ep.mu.Lock()
 	defer ep.mu.Unlock()
-	return ep.openLocked()
+	return ep.openConnsLocked()
 }
 
-func (ep *Endpoint) openLocked() []*Conn {
+func (ep *Endpoint) openConnsLocked() []*Conn {
 	conns := make([]*Conn, 0, len(ep.conns))
 	for c := range ep.conns {
 		conns = append(conns, c)
@@ -64,18 +65,18 @@ func (ep *Endpoint) openLocked() []*Conn {
 	return conns
 }
 
-// maintain probes a silent connection, and ends one that does not answer or has been idle for too
-// long. It releases buffers that are not needed, and drops calls whose bodies do not arrive.
+// maintain runs one round of keepalive, certificate and idle checks. It also frees unused buffers
+// and drops calls whose bodies have stalled.
 func (c *Conn) maintain(now int64) {
 	cfg := &c.ep.cfg
-	if !c.probe(now) {
+	if !c.keepalive(now) {
 		return
 	}
-	if now-c.life.heard.Load() >= 2 {
+	if now-c.activity.lastReadTick.Load() >= 2 {
 		c.out.releaseBuffers()
 		c.outCalls.releaseBuffers()
 		c.inCalls.releaseBuffers()
-		if c.life.readBuffer.Load() > minReadBuffer {
+		if c.activity.readBuffer.Load() > minReadBuffer {
 			_ = c.nc.SetReadDeadline(time.Now()) // makes the reader release its buffer
 		}
 	}
@@ -86,115 +87,114 @@ func (c *Conn) maintain(now int64) {
 	for _, id := range c.inCalls.stalled(now - int64((cfg.StallTimeout+tick-1)/tick)) {
 		c.dropStalled(id)
 	}
-	c.endExpired(now)
-	c.endIdle(now)
-	c.renewPlace()
+	c.checkExpiry(now)
+	c.checkIdle(now)
+	c.touchLimiter()
 }
 
 // tickLength returns the time between two ticks.
 func (ep *Endpoint) tickLength() time.Duration { return ep.cfg.Keepalive / ticksPerKeepalive }
 
-// probe sends a ping to a silent peer, and ends the connection if the last ping was not answered.
-// It reports whether the connection is still open.
-func (c *Conn) probe(now int64) bool {
-	heard := c.life.heard.Load()
+// keepalive pings a silent peer, and closes the connection if the ping times out. It reports
+// whether the connection is still open.
+func (c *Conn) keepalive(now int64) bool {
+	lastRead := c.activity.lastReadTick.Load()
 	switch {
-	case c.life.probed > 0 && heard >= c.life.probed:
-		c.life.probed = 0
-	case c.life.probed > 0 && time.Duration(now-c.life.probed)*c.ep.tickLength() >= c.ep.cfg.KeepaliveTimeout:
-		c.ep.stats.add(KeepaliveTimeouts, 1)
+	case c.activity.pingedAt > 0 && lastRead >= c.activity.pingedAt:
+		c.activity.pingedAt = 0
+	case c.activity.pingedAt > 0 && time.Duration(now-c.activity.pingedAt)*c.ep.tickLength() >= c.ep.cfg.KeepaliveTimeout:
+		c.ep.stats.add(keepaliveTimeouts, 1)
 		c.fail(ErrKeepalive)
 		return false
-	case c.life.probed == 0 && now-heard >= ticksPerKeepalive:
-		c.life.probed = now
+	case c.activity.pingedAt == 0 && now-lastRead >= ticksPerKeepalive:
+		c.activity.pingedAt = now
 		c.control(func(buf []byte) []byte { return wire.AppendPing(buf, 0) })
 	}
 	return true
 }
 
-// endIdle sends a goaway on a connection that has been idle for too long. The peer then closes it,
-// as after any goaway. A call that crosses the goaway is certainly unsent, and one that arrived
-// just before it is served. If the peer does not close within KeepaliveTimeout, this side does.
-func (c *Conn) endIdle(now int64) {
+// checkIdle sends a goaway once the connection has been idle for IdleTimeout. A call that crosses
+// the goaway fails as unsent, and one that arrived before it is served. If the peer does not close
+// a retired connection within KeepaliveTimeout, this side does.
+func (c *Conn) checkIdle(now int64) {
 	cfg := &c.ep.cfg
-	last, unused := c.outCalls.issued(), c.unused()
-	if last != c.life.issued || !unused {
-		c.life.issued = last
-		c.life.active.Store(now)
+	last, unused := c.outCalls.issued(), c.isIdle()
+	if last != c.activity.issued || !unused {
+		c.activity.issued = last
+		c.activity.active.Store(now)
 	}
 	since := func(tick int64) time.Duration { return time.Duration(now-tick) * c.ep.tickLength() }
 	switch {
 	case !unused:
-	case c.life.parted > 0:
-		if since(c.life.parted) >= cfg.KeepaliveTimeout {
-			c.fail(*c.life.why.Load())
+	case c.activity.retiredAt > 0:
+		if since(c.activity.retiredAt) >= cfg.KeepaliveTimeout {
+			c.fail(*c.activity.retireErr.Load())
 		}
-	case cfg.IdleTimeout > 0 && since(c.life.active.Load()) >= cfg.IdleTimeout && !c.goaway.Load():
-		c.ep.stats.add(ConnsIdled, 1)
-		c.retire(now, ErrIdle)
+	case cfg.IdleTimeout > 0 && since(c.activity.active.Load()) >= cfg.IdleTimeout && !c.goaway.Load():
+		c.ep.stats.add(connsIdled, 1)
+		c.retire(now, connerr.ErrIdle)
 	}
 }
 
-// retire sends a goaway for a reason that the peer has not caused. The connection closes once no
-// call is in flight. See endIdle.
+// retire starts a graceful close by sending a goaway. The connection closes once no call is in
+// flight; see checkIdle.
 func (c *Conn) retire(now int64, why error) {
-	c.life.parted = now
-	c.life.why.Store(&why)
+	c.activity.retiredAt = now
+	c.activity.retireErr.Store(&why)
 	c.sendGoAway(why)
 }
 
-// unused reports whether no call is in flight in either direction.
-func (c *Conn) unused() bool { return c.outCalls.count() == 0 && c.inCalls.empty() }
+// isIdle reports whether no call is in flight in either direction.
+func (c *Conn) isIdle() bool { return c.outCalls.count() == 0 && c.inCalls.empty() }
 
-// dropStalled answers a call whose body has stopped arriving.
+// dropStalled rejects a call whose body has stopped arriving.
 func (c *Conn) dropStalled(id uint64) {
 	in := c.inCalls.drop(id)
 	if in == nil {
 		return
 	}
 	c.abandon(in)
-	c.ep.stats.add(StreamsStalled, 1)
+	c.ep.stats.add(streamsStalled, 1)
 	c.control(func(buf []byte) []byte {
-		return wire.AppendReply(buf, id, CodeDeadlineExceeded, refusal("the rest of the request did not come"))
+		return wire.AppendReply(buf, id, codeDeadlineExceeded, refusalMeta("the rest of the request did not come"))
 	})
 }
 
-// pings has the pings that wait for their pong, and the budget for the peer's pings.
+// pings tracks outstanding pings and rate-limits those of the peer.
 type pings struct {
 	mu    sync.Mutex
 	last  uint64
 	waits map[uint64]chan struct{}
 
-	// The following fields are used only by the reader: a token bucket that fills with time.
+	// A token bucket, used only by the reader.
 	tokens  int
 	counted time.Time
 }
 
 const (
-	// pingBurst is how many pings a peer may send at once. pingEvery is how long it then takes
-	// until it may send another one.
+	// A peer may send pingBurst pings at once, and then one per pingEvery.
 	pingBurst = 200
 	pingEvery = 20 * time.Millisecond
 )
 
-// pinged answers a ping. It returns ErrPingFlood if the peer has sent too many.
-func (c *Conn) pinged(n uint64) error {
+// handlePing answers a ping. It returns ErrPingFlood if the peer has sent too many.
+func (c *Conn) handlePing(n uint64) error {
 	p := &c.pings
 	if refill := int(c.reader.now.Sub(p.counted) / pingEvery); refill > 0 {
 		p.tokens = min(p.tokens+refill, pingBurst)
 		p.counted = c.reader.now
 	}
 	if p.tokens == 0 {
-		c.ep.stats.add(PingFloods, 1)
-		return ErrPingFlood
+		c.ep.stats.add(pingFloods, 1)
+		return connerr.ErrPingFlood
 	}
 	p.tokens--
 	c.control(func(buf []byte) []byte { return wire.AppendPong(buf, n) })
 	return nil
 }
 
-// Ping measures the round-trip time to the peer's reader. A peer accepts up to 200 pings at once
-// and 50 per second. It ends the connection if there are more.
+// Ping measures the round-trip time to the peer's reader. The peer closes the connection if it gets
+// more than a burst of 200 pings plus 50 per second.
 func (c *Conn) Ping(ctx context.Context) (time.Duration, error) {
 	n, pong := c.pings.add()
 	defer c.pings.remove(n)
@@ -228,7 +228,7 @@ func (p *pings) remove(n uint64) {
 	delete(p.waits, n)
 }
 
-// pong wakes the caller that waits for ping n, if there still is one. Number 0 is used by maintain.
+// pong wakes the goroutine that waits for ping n, if any. Keepalive and liveness pings use 0.
 func (p *pings) pong(n uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

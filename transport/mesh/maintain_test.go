@@ -6,13 +6,16 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/memnet"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// TestOldWriteDeadline checks that a write succeeds long after the last write with a deadline. That
+// TestStaleWriteDeadline checks that a write succeeds long after the last write with a deadline. That
 // deadline has passed and must not count any more.
-func TestOldWriteDeadline(t *testing.T) {
-	l := &harness{t, System()}
+func TestStaleWriteDeadline(t *testing.T) {
+	l := &harness{t, transport.System()}
 	h := l.host(Config{Name: "b", Handler: echo{}})
 	c := l.dial(l.endpoint(Config{Name: "a"}), h)
 	far := h.far(t)
@@ -32,7 +35,7 @@ func TestOldWriteDeadline(t *testing.T) {
 // silentPeer returns a client's connection on virtual time, and the number of pings that its peer
 // has received. The peer answers them only if answers is true.
 func silentPeer(t *testing.T, cfg Config, answers bool) (c *Conn, pings *atomic.Int32) {
-	l := &harness{t, newMemNet(10 << 10)}
+	l := &harness{t, memnet.New(10 << 10)}
 	c, r := l.rawPair(cfg)
 	_ = r.nc.SetDeadline(time.Time{})
 	pings = new(atomic.Int32)
@@ -53,29 +56,29 @@ func silentPeer(t *testing.T, cfg Config, answers bool) (c *Conn, pings *atomic.
 	return c, pings
 }
 
-// TestKeepaliveEndsASilentPeer checks that a peer that does not answer a ping is given up, and that
+// TestKeepaliveTimeout checks that a peer that does not answer a ping is disconnected, and that
 // its calls are ambiguous.
-func TestKeepaliveEndsASilentPeer(t *testing.T) {
+func TestKeepaliveTimeout(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
 		c, pings := silentPeer(t, Config{}, false)
 		start := time.Now()
 		ended := goCall(context.Background(), c, &Request{Method: "m"})
 		is(t, "call", (<-ended).err, ErrKeepalive, false)
 		same(t, "cause", c.Err(), ErrKeepalive)
-		took, most := time.Since(start), DefaultKeepalive+DefaultKeepaliveTimeout+2*DefaultKeepalive/ticksPerKeepalive
-		if took < DefaultKeepalive+DefaultKeepaliveTimeout || took > most {
-			t.Errorf("given up after %v, want between %v and %v", took, DefaultKeepalive+DefaultKeepaliveTimeout, most)
+		took, limit := time.Since(start), defaultKeepalive+defaultKeepaliveTimeout+2*defaultKeepalive/ticksPerKeepalive
+		if took < defaultKeepalive+defaultKeepaliveTimeout || took > limit {
+			t.Errorf("given up after %v, want between %v and %v", took, defaultKeepalive+defaultKeepaliveTimeout, limit)
 		}
 		same(t, "pings", pings.Load(), 1)
-		counts(t, c.ep, KeepaliveTimeouts, 1)
+		counts(t, c.ep, keepaliveTimeouts, 1)
 		c.ep.Close()
 	})
 }
 
-// TestKeepaliveKeepsAPeerThatAnswers checks that a peer that answers keeps its connection, whatever
+// TestKeepaliveWithResponsivePeer checks that a peer that answers keeps its connection, whatever
 // the two times are.
-func TestKeepaliveKeepsAPeerThatAnswers(t *testing.T) {
-	for _, limits := range []Limits{
+func TestKeepaliveWithResponsivePeer(t *testing.T) {
+	for _, limits := range []transport.Limits{
 		{IdleTimeout: -1},
 		{IdleTimeout: -1, Keepalive: time.Second, KeepaliveTimeout: time.Hour},
 		{IdleTimeout: -1, Keepalive: time.Second, KeepaliveTimeout: time.Millisecond},
@@ -85,20 +88,20 @@ func TestKeepaliveKeepsAPeerThatAnswers(t *testing.T) {
 			time.Sleep(time.Hour)
 			same(t, "end", c.Err(), nil)
 			every := max(c.ep.cfg.Keepalive, time.Second)
-			if most, least := int32(time.Hour/every), int32(time.Hour/every)*2/3; pings.Load() > most || pings.Load() < least {
-				t.Errorf("%d pings in an hour, want %d to %d", pings.Load(), least, most)
+			if limit, least := int32(time.Hour/every), int32(time.Hour/every)*2/3; pings.Load() > limit || pings.Load() < least {
+				t.Errorf("%d pings in an hour, want %d to %d", pings.Load(), least, limit)
 			}
-			same(t, "connections given up", c.ep.stats.Get(KeepaliveTimeouts), 0)
+			same(t, "connections given up", c.ep.stats.get(keepaliveTimeouts), 0)
 			c.ep.Close()
 		})
 	}
 }
 
-// TestIdleConnectionEnds checks that an idle connection between two endpoints ends after
+// TestIdleTimeout checks that an idle connection between two endpoints ends after
 // IdleTimeout. The next call must dial again.
-func TestIdleConnectionEnds(t *testing.T) {
+func TestIdleTimeout(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
-		l := &harness{t, newMemNet(10 << 10)}
+		l := &harness{t, memnet.New(10 << 10)}
 		h := l.host(Config{Name: "b", Handler: echo{}})
 		a := l.endpoint(Config{Name: "a"})
 		p := a.Peer("b", h.addr)
@@ -110,14 +113,14 @@ func TestIdleConnectionEnds(t *testing.T) {
 		start := time.Now()
 		<-c.Closed()
 		took := time.Since(start)
-		if least, most := DefaultIdleTimeout-DefaultKeepalive, DefaultIdleTimeout+DefaultKeepalive; took < least || took > most {
-			t.Errorf("ended after %v, want %v to %v", took, least, most)
+		if least, limit := defaultIdleTimeout-defaultKeepalive, defaultIdleTimeout+defaultKeepalive; took < least || took > limit {
+			t.Errorf("ended after %v, want %v to %v", took, least, limit)
 		}
-		is(t, "cause", c.Err(), ErrIdle, false)
-		if n := h.stats.Get(ConnsIdled) + a.stats.Get(ConnsIdled); n != 1 && n != 2 {
+		is(t, "cause", c.Err(), connerr.ErrIdle, false)
+		if n := h.stats.get(connsIdled) + a.stats.get(connsIdled); n != 1 && n != 2 {
 			t.Errorf("%d connections were found idle", n)
 		}
-		same(t, "given up", h.stats.Get(KeepaliveTimeouts)+a.stats.Get(KeepaliveTimeouts), 0)
+		same(t, "given up", h.stats.get(keepaliveTimeouts)+a.stats.get(keepaliveTimeouts), 0)
 		_, err = c.Call(t.Context(), &Request{Method: "echo"})
 		same(t, "unsent on the old connection", IsUnsent(err), true)
 		again, err := p.Conn(t.Context())
@@ -125,7 +128,7 @@ func TestIdleConnectionEnds(t *testing.T) {
 			t.Fatalf("no new connection: %v", err)
 		}
 		call(t, again, "echo", nil)
-		same(t, "protocol errors", h.stats.Get(ProtocolErrors)+a.stats.Get(ProtocolErrors), 0)
+		same(t, "protocol errors", h.stats.get(protocolErrors)+a.stats.get(protocolErrors), 0)
 		l.closeAll(h, a)
 	})
 }
@@ -139,13 +142,13 @@ func (l *harness) closeAll(h *host, eps ...*Endpoint) {
 	_ = h.port.Close()
 }
 
-// TestUsedConnectionStays checks that a connection is not idle if it has occasional calls, one long
+// TestActiveConnectionIsNotIdle checks that a connection is not idle if it has occasional calls, one long
 // call, an open stream, or one-way calls.
-func TestUsedConnectionStays(t *testing.T) {
+func TestActiveConnectionIsNotIdle(t *testing.T) {
 	for name, use := range map[string]func(t *testing.T, c *Conn){
 		"calls now and then": func(t *testing.T, c *Conn) {
 			for range 20 {
-				pass(DefaultIdleTimeout / 3)
+				pass(defaultIdleTimeout / 3)
 				if r, err := c.Call(t.Context(), &Request{Method: "unary"}); err == nil {
 					r.Release()
 				}
@@ -153,20 +156,20 @@ func TestUsedConnectionStays(t *testing.T) {
 		},
 		"one-way calls now and then": func(_ *testing.T, c *Conn) {
 			for range 20 {
-				pass(DefaultIdleTimeout / 3)
+				pass(defaultIdleTimeout / 3)
 				_ = c.Notify(&Request{Method: "unary"})
 			}
 		},
 		"a stream that says nothing": func(t *testing.T, c *Conn) {
 			s := (&harness{TB: t}).stream(c, "echo", nil)
-			pass(5 * DefaultIdleTimeout)
+			pass(5 * defaultIdleTimeout)
 			s.Close()
-			pass(DefaultIdleTimeout / 2) // the idle time starts when the call ends
+			pass(defaultIdleTimeout / 2) // the idle time starts when the call ends
 		},
 		"calls of the other side": func(t *testing.T, c *Conn) {
 			for range 20 {
-				pass(DefaultIdleTimeout / 3)
-				for _, far := range c.ep.cfg.Handler.(*hostOf).open() {
+				pass(defaultIdleTimeout / 3)
+				for _, far := range c.ep.cfg.Handler.(*hostOf).openConns() {
 					if r, err := far.Call(t.Context(), &Request{Method: "unary"}); err == nil {
 						r.Release()
 					}
@@ -176,7 +179,7 @@ func TestUsedConnectionStays(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			simtime.Test(t, func(t *testing.T) {
-				l := &harness{t, newMemNet(10 << 10)}
+				l := &harness{t, memnet.New(10 << 10)}
 				h := l.host(Config{Name: "b", Handler: streamKinds()})
 				c := l.dial(l.endpoint(Config{Name: "a", Handler: &hostOf{echo{}, h}}), h)
 				use(t, c)
@@ -195,10 +198,10 @@ type hostOf struct {
 
 func (h *hostOf) ServeCall(in *Incoming) { h.echo.ServeCall(in) }
 
-// TestCallMeetsIdleEnd checks that an idle end loses no call. A call that crosses the goaway must
-// be unsent, and one made just before must be served.
-func TestCallMeetsIdleEnd(t *testing.T) {
-	l := &harness{t, newMemNet(10 << 10)}
+// TestCallRacesWithIdleTimeout checks that closing an idle connection loses no call. A call that
+// crosses the goaway must be unsent, and one made just before must be served.
+func TestCallRacesWithIdleTimeout(t *testing.T) {
+	l := &harness{t, memnet.New(10 << 10)}
 	for range 200 {
 		h := l.host(Config{Name: "b", Handler: echo{}})
 		c := l.dial(l.endpoint(Config{Name: "a", Handler: echo{}}), h)
@@ -208,7 +211,7 @@ func TestCallMeetsIdleEnd(t *testing.T) {
 			goCall(context.Background(), c, &Request{Method: "echo"}),
 			goCall(context.Background(), far, &Request{Method: "echo"}),
 		}
-		now := far.ep.tick.Load() + int64(DefaultIdleTimeout/DefaultKeepalive+1)*ticksPerKeepalive
+		now := far.ep.tick.Load() + int64(defaultIdleTimeout/defaultKeepalive+1)*ticksPerKeepalive
 		far.maintain(now)
 		for _, ch := range calls {
 			if err := receive(t, "answer", ch).err; err != nil && !IsUnsent(err) {
@@ -220,11 +223,11 @@ func TestCallMeetsIdleEnd(t *testing.T) {
 	}
 }
 
-// TestBuffersOfIdleConnections checks that idle connections keep no buffers, not even after a long
+// TestIdleConnectionsReleaseBuffers checks that idle connections keep no buffers, not even after a long
 // call. They must still work afterwards, with and without TLS.
-func TestBuffersOfIdleConnections(t *testing.T) {
-	overTimes(t, func(l *harness) {
-		limits := Limits{Keepalive: 40 * time.Millisecond, KeepaliveTimeout: patience, IdleTimeout: -1}
+func TestIdleConnectionsReleaseBuffers(t *testing.T) {
+	overAllVirtual(t, func(l *harness) {
+		limits := transport.Limits{Keepalive: 40 * time.Millisecond, KeepaliveTimeout: waitTimeout, IdleTimeout: -1}
 		h := l.host(Config{Name: "b", Handler: echo{}, Limits: limits})
 		c := l.dial(l.endpoint(Config{Name: "a", Limits: limits}), h)
 		far := h.far(l)
@@ -234,7 +237,7 @@ func TestBuffersOfIdleConnections(t *testing.T) {
 				eventually(l, "small buffers", func() bool {
 					side.out.mu.Lock()
 					defer side.out.mu.Unlock()
-					return side.life.readBuffer.Load() <= minReadBuffer && cap(side.out.buf)+cap(side.out.spare) <= minReadBuffer
+					return side.activity.readBuffer.Load() <= minReadBuffer && cap(side.out.buf)+cap(side.out.spare) <= minReadBuffer
 				})
 			}
 		}

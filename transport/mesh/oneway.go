@@ -30,21 +30,21 @@ func (c *Conn) awaitPlace(in *Incoming) bool {
 	ctx := new(CallContext)
 	in.Bind(ctx)
 	if err := in.place.Wait(ctx); err != nil {
-		_ = in.Reply(codeOf(err), refusal("the call waited for earlier one-way calls to its key: "+err.Error()), nil)
+		_ = in.Reply(codeOf(err), refusalMeta("the call waited for earlier one-way calls to its key: "+err.Error()), nil)
 		return false
 	}
 	c.inCalls.mu.Lock()
 	in.ctx = nil // the Handler binds its own
 	c.inCalls.mu.Unlock()
-	ctx.end(context.Canceled)
+	ctx.End(context.Canceled)
 	return true
 }
 
 // DropOneWay counts and logs a one-way call that will not be executed. Its sender gets no reply, so
 // this is the only trace of it. The method may be empty if it is unknown.
 func (ep *Endpoint) DropOneWay(method, reason string) {
-	ep.stats.add(OneWayDropped, 1)
-	ep.dropped.Warn().Str("method", method[:min(len(method), 128)]).Str("reason", reason).Msg("dropped a one-way call")
+	ep.stats.add(oneWayDropped, 1)
+	ep.dropLog.Warn().Str("method", method[:min(len(method), 128)]).Str("reason", reason).Msg("dropped a one-way call")
 }
 
 // queuedNotify is a one-way call in the write buffer.
@@ -55,7 +55,7 @@ type queuedNotify struct {
 
 // unwrittenLocked returns the one-way calls that were not handed to the operating system.
 func (w *writer) unwrittenLocked() []queuedNotify {
-	for len(w.notifies) > 0 && w.notifies[0].end <= w.handed {
+	for len(w.notifies) > 0 && w.notifies[0].end <= w.written {
 		w.notifies = w.notifies[1:]
 	}
 	if len(w.notifies) == 0 {

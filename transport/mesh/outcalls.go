@@ -7,74 +7,39 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// Meta is the metadata of a call or reply.
-type Meta = wire.Meta
-
-// Pair is one entry of the user's metadata.
-type Pair = wire.Pair
-
-// Takeover describes a takeover: why a keyed call goes to a node other than its owner, or in a
-// reply, how that node served it.
-type Takeover = wire.Takeover
-
-// The values of Takeover. The first three are for calls, the others for replies.
-const (
-	ServedByOwner = wire.ServedByOwner
-	ForFailover   = wire.ForFailover
-	ForSpill      = wire.ForSpill
-
-	ServedByReplica = wire.ServedByReplica
-	Relayed         = wire.Relayed
-	Spilled         = wire.Spilled
-)
-
-// Caller says for which caller a member relays a call. See wire.Caller.
-type Caller = wire.Caller
-
-// The bits of Caller.
-const (
-	Carried        = wire.Carried
-	CallerRole     = wire.CallerRole
-	CallerMember   = wire.CallerMember
-	CallerVerified = wire.CallerVerified
-)
-
-// NoPartition in Meta.Partition means that a call has no key.
-const NoPartition = wire.NoPartition
-
-// Reply is a peer's answer. It belongs to the caller until Release, and Meta and Body are valid
-// until then.
+// Reply is the response to a call. Meta and Body are valid until Release.
 type Reply struct {
 	Code uint64 // 0 is success
-	Meta *Meta
+	Meta *wire.Meta
 	Body []byte
 
-	conn    *Conn
-	id      uint64
-	end     uint64 // position just behind the call's frame in the outgoing stream
-	due     int64  // the caller's deadline, since the endpoint's start; 0: none
-	watch   Watch
-	frame   []byte  // the header, and a small body
-	body    []byte  // a longer one
-	into    *[]byte // the caller's memory for the body; may be nil
-	parts   *bodyAssembler
-	stream  *Stream // the stream that the call opened, if any; it ends with the call
-	sending *sender // of a stream or a request in parts
-	head    wire.Header
-	err     error
-	done    chan struct{} // capacity 1: signalled once the reply is filled and out of the table
+	conn     *Conn
+	id       uint64
+	end      uint64 // offset of the end of the request in the outgoing byte stream
+	deadline int64  // deadline in ns since the endpoint's start; 0: none
+	watch    Watch
+	frame    []byte  // the header, and a small body
+	body     []byte  // a body that is too large for frame
+	into     *[]byte // Request.Into
+	parts    *bodyAssembler
+	stream   *Stream // the stream that the call opened, if any
+	sending  *sender // sends the stream's messages or a multi-part request
+	head     wire.Header
+	err      error
+	done     chan struct{} // capacity 1: signalled once the reply is filled and out of the table
 }
 
-// keepFrame is the largest frame buffer that a pooled object keeps, in bytes.
-const keepFrame = 4 << 10
+// maxPooledFrame is the largest frame buffer that a pooled object retains, in bytes.
+const maxPooledFrame = 4 << 10
 
-// Release returns the reply for reuse. No part of it may be used afterwards.
+// Release returns the reply to the pool. It must not be used afterwards.
 func (r *Reply) Release() { r.conn.ep.putReply(r) }
 
-// TakeBody hands the body over to the caller if that needs no copy. taken reports whether it did.
-// Such a body stays valid after Release.
+// TakeBody returns the body. If taken is true, the caller owns it, and it stays valid after
+// Release.
 func (r *Reply) TakeBody() (body []byte, taken bool) {
 	return r.Body, r.parts != nil || r.body != nil || r.into != nil
 }
@@ -88,49 +53,48 @@ func (ep *Endpoint) getReply(c *Conn) *Reply {
 }
 
 func (ep *Endpoint) putReply(r *Reply) {
-	if cap(r.frame) > keepFrame {
+	if cap(r.frame) > maxPooledFrame {
 		r.frame = nil
 	}
 	r.body, r.into = nil, nil
-	unalias(&r.head)
+	clearHeader(&r.head)
 	r.conn, r.Body, r.parts, r.stream, r.sending, r.err = nil, nil, nil, nil, nil, nil
 	ep.replies.Put(r)
 }
 
-// unalias drops a header's references to other memory.
-func unalias(h *wire.Header) {
+// clearHeader drops h's references to frame buffers, so that a pooled header does not retain them.
+func clearHeader(h *wire.Header) {
 	h.Method, h.Meta.Owner, h.Meta.Message, h.Meta.Key, h.Meta.CallerName = nil, nil, nil, nil, nil
-	if cap(h.Meta.User) > keepPairs {
+	if cap(h.Meta.User) > maxPooledPairs {
 		h.Meta.User = nil
 	}
 	clear(h.Meta.User)
 }
 
-// keepPairs is the largest capacity for metadata pairs that a pooled object keeps.
-const keepPairs = 16
+// maxPooledPairs is the largest metadata capacity that a pooled object retains.
+const maxPooledPairs = 16
 
-// outCalls is the table of calls that wait for a reply. It is a ring of slots indexed by sequence
-// number, so no hashing is needed. Sequence numbers only grow. A number whose slot an older call
-// still holds is skipped, and the ring doubles when it is half full. The id of call n is 2n-1 on
-// the side that dialled and 2n on the other. This tells the data frames of the two directions
-// apart.
+// outCalls is the table of pending outbound calls. It is a ring indexed by sequence number, so
+// lookups need no hashing. Sequence numbers only increase. A number whose slot is still occupied is
+// skipped, and the ring doubles when it is half full. Call n has ID 2n-1 on the dialling side and
+// 2n on the accepting side, which keeps the data frames of the two directions apart.
 //
-// Invariant: a call is in the table, or exactly one of reply, sweep, goaway, abandon and close has
-// taken it out. Only that one finishes the call.
+// Invariant: a call is removed exactly once (by its reply, deadline, cancellation, a goaway or
+// close), and only the goroutine that removed it completes it.
 type outCalls struct {
-	start time.Time // the zero point of due
+	start time.Time // origin of all timestamps in the table
 
-	mu     sync.Mutex
-	slots  []*Reply
-	n      int
-	last   uint64      // sequence number
-	odd    uint64      // 1 on the side that dialled, else 0
-	timer  *time.Timer // sweeps calls past their deadline; nil until needed
-	sweep  int64       // when the timer fires, since start; 0: it doesn't
-	due    int64       // at or before the earliest deadline of the waiting calls; 0: none has one
-	sweepf func()
-	probe  livenessProbe
-	closed bool
+	mu       sync.Mutex
+	slots    []*Reply
+	n        int
+	last     uint64      // latest sequence number
+	odd      uint64      // 1 on the side that dialled, else 0
+	timer    *time.Timer // sweeps calls past their deadline; nil until needed
+	sweepAt  int64       // when the timer fires; 0: not armed
+	earliest int64       // lower bound of the pending calls' deadlines; 0: none has one
+	onSweep  func()
+	probe    livenessProbe
+	closed   bool
 }
 
 const minSlots = 8
@@ -138,8 +102,8 @@ const minSlots = 8
 // sequence returns the sequence number of the call with that id.
 func sequence(id uint64) uint64 { return (id + 1) / 2 }
 
-// addLocked gives r an id and a slot. left is the time until r.due, if r has one. It saves a look
-// at the clock.
+// addLocked assigns r an ID and a slot. left is the time until r's deadline, if any; it saves a
+// clock read.
 func (t *outCalls) addLocked(r *Reply, left time.Duration) {
 	if 2*t.n >= len(t.slots) {
 		t.growLocked()
@@ -152,12 +116,12 @@ func (t *outCalls) addLocked(r *Reply, left time.Duration) {
 	t.last, r.id = n, 2*n-t.odd
 	t.slots[n&mask] = r
 	t.n++
-	if r.due != 0 && (t.due == 0 || r.due < t.due) {
-		t.due = r.due
+	if r.deadline != 0 && (t.earliest == 0 || r.deadline < t.earliest) {
+		t.earliest = r.deadline
 	}
 	if r.watch != Unwatched {
-		now := r.due - int64(left)
-		if r.due == 0 {
+		now := r.deadline - int64(left)
+		if r.deadline == 0 {
 			now = int64(time.Since(t.start))
 		}
 		t.probe.addLocked(now)
@@ -165,13 +129,13 @@ func (t *outCalls) addLocked(r *Reply, left time.Duration) {
 	t.rearmLocked()
 }
 
-// rearmLocked moves the next sweep forward if there is something to do before it.
+// rearmLocked moves the timer forward if a deadline or a liveness check is due before it fires.
 func (t *outCalls) rearmLocked() {
-	next := t.due
+	next := t.earliest
 	if q := t.probe.next; q != 0 && (next == 0 || q < next) {
 		next = q
 	}
-	if next != 0 && (t.sweep == 0 || next < t.sweep) {
+	if next != 0 && (t.sweepAt == 0 || next < t.sweepAt) {
 		t.armLocked(next)
 	}
 }
@@ -180,7 +144,7 @@ func (t *outCalls) growLocked() {
 	size := max(minSlots, 2*len(t.slots))
 	for {
 		slots := make([]*Reply, size)
-		if place(slots, t.slots) {
+		if rehash(slots, t.slots) {
 			t.slots = slots
 			return
 		}
@@ -188,8 +152,8 @@ func (t *outCalls) growLocked() {
 	}
 }
 
-// place puts all calls of old into slots. It reports whether none collided.
-func place(slots, old []*Reply) bool {
+// rehash copies the calls in old to slots. It returns false on a collision.
+func rehash(slots, old []*Reply) bool {
 	mask := uint64(len(slots) - 1)
 	for _, r := range old {
 		if r == nil {
@@ -204,8 +168,8 @@ func place(slots, old []*Reply) bool {
 	return true
 }
 
-// take removes the call of id and returns it, or nil if it is not in the table. known reports
-// whether id was ever used: a reply to a call that was never made breaks the protocol.
+// take removes and returns call id, or nil if it is not pending. known reports whether id was ever
+// issued: a reply to any other ID is a protocol violation.
 func (t *outCalls) take(id uint64) (r *Reply, known bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -254,7 +218,7 @@ func (t *outCalls) issued() uint64 {
 	return t.last
 }
 
-// releaseBuffers releases a ring that grew in a burst, if it is empty now.
+// releaseBuffers frees the ring if it is empty.
 func (t *outCalls) releaseBuffers() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -263,7 +227,7 @@ func (t *outCalls) releaseBuffers() {
 	}
 }
 
-// count returns the number of waiting calls.
+// count returns the number of pending calls.
 func (t *outCalls) count() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -290,46 +254,46 @@ func (t *outCalls) takeIfLocked(match func(*Reply) bool) (taken []*Reply) {
 }
 
 // armLocked sets the timer for a sweep at due.
-func (t *outCalls) armLocked(due int64) {
+func (t *outCalls) armLocked(deadline int64) {
 	if t.closed {
 		return
 	}
-	t.sweep = due
-	wait := time.Duration(due) - time.Since(t.start)
+	t.sweepAt = deadline
+	wait := time.Duration(deadline) - time.Since(t.start)
 	if t.timer == nil {
-		t.timer = time.AfterFunc(wait, t.sweepf)
+		t.timer = time.AfterFunc(wait, t.onSweep)
 	} else {
 		t.timer.Reset(wait)
 	}
 }
 
-// expired removes and returns the calls whose deadline has passed. It also checks whether the peer
-// is silent, and schedules the next sweep.
-func (t *outCalls) expired() (late []*Reply, found verdict) {
-	// Deadlines within one grain share a sweep.
+// expired removes and returns the calls whose deadline has passed. It also runs the liveness check
+// and schedules the next sweep.
+func (t *outCalls) expired() (late []*Reply, found probeAction) {
+	// Deadlines within one millisecond share a sweep.
 	const grain = int64(time.Millisecond)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := int64(time.Since(t.start))
-	t.sweep = 0
-	if t.due != 0 && t.due <= now {
-		late = t.takeIfLocked(func(r *Reply) bool { return r.due != 0 && r.due <= now })
-		t.due = 0
+	t.sweepAt = 0
+	if t.earliest != 0 && t.earliest <= now {
+		late = t.takeIfLocked(func(r *Reply) bool { return r.deadline != 0 && r.deadline <= now })
+		t.earliest = 0
 		for _, r := range t.slots {
-			if r != nil && r.due != 0 && (t.due == 0 || r.due < t.due) {
-				t.due = r.due
+			if r != nil && r.deadline != 0 && (t.earliest == 0 || r.deadline < t.earliest) {
+				t.earliest = r.deadline
 			}
 		}
-		if t.due != 0 {
-			t.due = max(t.due, now+grain)
+		if t.earliest != 0 {
+			t.earliest = max(t.earliest, now+grain)
 		}
 	}
-	found = t.probe.lookLocked(now, t.last)
+	found = t.probe.checkLocked(now, t.last)
 	t.rearmLocked()
 	return late, found
 }
 
-// closeAll removes and returns every call. No sweep follows.
+// closeAll removes and returns all calls, and stops the timer.
 func (t *outCalls) closeAll() []*Reply {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -340,12 +304,12 @@ func (t *outCalls) closeAll() []*Reply {
 	return t.takeIfLocked(func(*Reply) bool { return true })
 }
 
-// finish wakes the caller of a call that was taken out of the table.
+// finish completes a call that was removed from the table, and wakes its caller.
 func (r *Reply) finish(err error) {
 	r.err = err
 	if r.stream != nil {
 		r.stream.finished(err)
-	} else if r.sending != nil { // the peer takes no more of the request
+	} else if r.sending != nil { // stop sending the request body
 		r.conn.stopSender(r.sending, ErrStreamEnded)
 	}
 	r.done <- struct{}{}
@@ -356,10 +320,10 @@ func (r *Reply) parse() error {
 	body, err := wire.Parse(r.frame, &r.head)
 	inParts := err == nil && r.head.Meta.Length > 0
 	if inParts && (len(body) > 0 || r.head.Meta.Length != r.partsLength()) {
-		err = ErrBodyLength
+		err = errBodyLength
 	}
 	if err != nil {
-		err = errors.Join(ErrProtocol, err)
+		err = errors.Join(connerr.ErrProtocol, err)
 		r.conn.protocolError(err)
 		return &CallError{Err: err}
 	}
@@ -386,8 +350,8 @@ func (r *Reply) partsLength() uint64 {
 	if r.parts == nil {
 		return 0
 	}
-	return uint64(r.parts.have)
+	return uint64(r.parts.received)
 }
 
-// errDeadline is the error of a call whose deadline passed while it waited.
+// errDeadline is the error of a pending call whose deadline has passed.
 var errDeadline = context.DeadlineExceeded

@@ -7,17 +7,18 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/simulation/simtime"
 	"pgregory.net/rapid"
+
+	"github.com/meshnode/meshnode/internal/simulation/simtime"
 )
 
-func newPending() *outCalls { return &outCalls{start: time.Now(), sweepf: func() {}, odd: 1} }
+func newPending() *outCalls { return &outCalls{start: time.Now(), onSweep: func() {}, odd: 1} }
 
 // put adds a call with the given deadline, in nanoseconds since the table's start.
-func (t *outCalls) put(due int64) *Reply {
+func (t *outCalls) put(deadline int64) *Reply {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	r := &Reply{due: due, done: make(chan struct{}, 1)}
+	r := &Reply{deadline: deadline, done: make(chan struct{}, 1)}
 	t.addLocked(r, 0)
 	return r
 }
@@ -30,11 +31,11 @@ type ring struct {
 }
 
 func (g *ring) add(t *rapid.T) {
-	due := int64(0)
+	deadline := int64(0)
 	if rapid.Bool().Draw(t, "has a deadline") {
-		due = rapid.SampledFrom([]int64{1, math.MaxInt64}).Draw(t, "due") // long past, or never
+		deadline = rapid.SampledFrom([]int64{1, math.MaxInt64}).Draw(t, "due") // long past, or never
 	}
-	r := g.table.put(due)
+	r := g.table.put(deadline)
 	if r.id <= g.last {
 		t.Fatalf("id %d follows %d", r.id, g.last)
 	}
@@ -84,7 +85,7 @@ func (g *ring) above(t *rapid.T) {
 
 func (g *ring) expire(t *rapid.T) {
 	late, _ := g.table.expired()
-	g.check(t, late, func(r *Reply) bool { return r.due == 1 })
+	g.check(t, late, func(r *Reply) bool { return r.deadline == 1 })
 }
 
 // check compares the calls taken with those that should have been.
@@ -124,8 +125,8 @@ func (g *ring) invariants(t *rapid.T) {
 	}
 }
 
-// TestPendingIsAMap checks that the ring behaves like a map, in whatever order calls come and go.
-func TestPendingIsAMap(t *testing.T) {
+// TestOutCallsBehavesLikeMap checks that the ring behaves like a map, in whatever order calls come and go.
+func TestOutCallsBehavesLikeMap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		g := &ring{newPending(), map[uint64]*Reply{}, 0}
 		t.Repeat(map[string]func(*rapid.T){
@@ -136,9 +137,9 @@ func TestPendingIsAMap(t *testing.T) {
 	})
 }
 
-// TestOldCallIsPassedOver checks that one old call among many short ones occupies only its own
+// TestOccupiedSlotIsSkipped checks that one old call among many short ones occupies only its own
 // slot. The ring must remain as small as the number of waiting calls allows.
-func TestOldCallIsPassedOver(t *testing.T) {
+func TestOccupiedSlotIsSkipped(t *testing.T) {
 	table := newPending()
 	old := table.put(0)
 	for range 10_000 {
@@ -160,10 +161,10 @@ func TestSweepTimes(t *testing.T) {
 		start := time.Now()
 		swept := make(chan string, 100)
 		table := newPending()
-		table.sweepf = func() {
+		table.onSweep = func() {
 			late, _ := table.expired()
 			for _, r := range late {
-				swept <- fmt.Sprintf("%v at %v", time.Duration(r.due), time.Since(start))
+				swept <- fmt.Sprintf("%v at %v", time.Duration(r.deadline), time.Since(start))
 			}
 		}
 		at := func(d time.Duration) int64 { return int64(d) }

@@ -14,9 +14,8 @@ const (
 	maxRedial = 3 * time.Second
 )
 
-// Peer keeps one connection to one other process. It dials when the connection is first needed, and
-// again after the connection has ended. It runs one dial at a time, with jittered backoff after
-// dials that fail.
+// Peer maintains one connection to another process. It dials on first use and again after the
+// connection has closed. It runs one dial at a time, with jittered backoff after failures.
 //
 // Invariant: no lock is held while dialling. Callers that need the connection in the meantime wait
 // for the same dial.
@@ -25,28 +24,28 @@ type Peer struct {
 	name string
 	addr string
 
-	conn atomic.Pointer[Conn] // the latest connection; may have ended
+	conn atomic.Pointer[Conn] // the latest connection; may be closed
 
 	mu       sync.Mutex
-	dialling chan struct{} // closed when the dial in flight ends; nil: there is none
-	failures int           // dials failed in a row
+	dialling chan struct{} // closed when the current dial completes; nil if there is none
+	failures int           // consecutive failed dials
 	lastErr  error         // of the last dial
-	retryAt  time.Time     // no dial before
+	retryAt  time.Time     // end of the backoff
 	closed   bool
 	rand     *rand.Rand
-	ctx      context.Context // of dials; ended by Close
+	ctx      context.Context // for dials; canceled by Close
 	cancel   context.CancelFunc
 }
 
-// Peer returns a handle for the process called name at addr ("ip:port"). With an empty name, any
-// process may answer there. Close the handle when it is no longer needed.
+// Peer returns a handle for the process called name at addr ("ip:port"). An empty name matches any
+// process. Close the handle when it is no longer needed.
 func (ep *Endpoint) Peer(name, addr string) *Peer {
 	p := &Peer{ep: ep, name: name, addr: addr}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	ep.mu.Lock()
 	defer ep.mu.Unlock()
-	ep.dialN++
-	p.rand = rand.New(rand.NewPCG(ep.cfg.RandSeed, ep.dialN))
+	ep.peerSeq++
+	p.rand = rand.New(rand.NewPCG(ep.cfg.RandSeed, ep.peerSeq))
 	if ep.peers == nil {
 		p.closed = true
 	} else {
@@ -58,12 +57,11 @@ func (ep *Endpoint) Peer(name, addr string) *Peer {
 // Addr returns the peer's address, "ip:port".
 func (p *Peer) Addr() string { return p.addr }
 
-// Name returns the name that the peer must have. It may be empty.
+// Name returns the peer's expected name, which may be empty.
 func (p *Peer) Name() string { return p.name }
 
-// Failing returns the error of the last dial, as long as there is no connection that accepts new
-// calls. It returns nil if there is such a connection, or if none was dialled. It never dials or
-// waits.
+// Failing returns the error of the last dial, or nil if there is a usable connection or no dial has
+// failed. It never dials or blocks.
 func (p *Peer) Failing() error {
 	if p.Current() != nil {
 		return nil
@@ -82,15 +80,15 @@ func (p *Peer) Current() *Conn {
 }
 
 // Conn returns a connection that accepts new calls, and dials if there is none. A connection that
-// ended right after its dial is returned all the same, and its calls are unsent.
+// closed right after the dial is still returned; calls on it fail as unsent.
 //
-// All errors are unsent (see IsUnsent). They are ErrBackoff with the last dial's error while the
-// next dial has to wait, ErrClosed after Close, ctx's own, or the dial's own.
+// All errors are unsent (see IsUnsent): ErrBackoff wrapping the last dial error during the backoff,
+// ErrClosed after Close, ctx.Err(), or the dial error.
 func (p *Peer) Conn(ctx context.Context) (*Conn, error) {
 	if c := p.Current(); c != nil {
 		return c, nil
 	}
-	wait, err := p.begin()
+	wait, err := p.startDial()
 	if err != nil {
 		return nil, unsent(err)
 	}
@@ -119,9 +117,9 @@ func (p *Peer) Probe(ctx context.Context) (*Conn, error) {
 	}
 	p.mu.Lock()
 	p.retryAt = time.Time{}
-	underWay := p.dialling != nil
+	dialling := p.dialling != nil
 	p.mu.Unlock()
-	if !underWay { // Conn's dial continues after ctx has ended, for the next caller
+	if !dialling { // Conn's dial outlives ctx, so the next caller can use it
 		return p.Conn(ctx)
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -132,22 +130,22 @@ func (p *Peer) Probe(ctx context.Context) (*Conn, error) {
 	case err == nil:
 	case p.ctx.Err() != nil:
 		return nil, unsent(ErrClosed)
-	case late != nil: // from the other dial
+	case late != nil: // the concurrent dial succeeded
 		return late, nil
 	default:
 		return nil, unsent(err)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if c = p.takeLocked(c); c == nil {
+	if c = p.adoptLocked(c); c == nil {
 		return nil, unsent(ErrClosed)
 	}
 	return c, nil
 }
 
-// takeLocked makes c, which was just dialled, the peer's connection. It returns the connection to
-// use, which is another one if that came up in the meantime. It returns nil if the peer is closed.
-func (p *Peer) takeLocked(c *Conn) *Conn {
+// adoptLocked installs the newly dialled c and returns it. If another dial has succeeded in the
+// meantime, it closes c and returns that connection. It returns nil if the peer is closed.
+func (p *Peer) adoptLocked(c *Conn) *Conn {
 	old := p.Current()
 	switch {
 	case p.closed:
@@ -159,14 +157,14 @@ func (p *Peer) takeLocked(c *Conn) *Conn {
 	}
 	p.failures, p.lastErr, p.retryAt = 0, nil, time.Time{}
 	if last := p.conn.Swap(c); last != nil {
-		last.replace()
+		last.retireIfUnresponsive()
 	}
 	return c
 }
 
-// begin starts a dial or joins the one in flight. wait is closed when that dial ends. It is nil if
-// a usable connection came up in the meantime.
-func (p *Peer) begin() (wait <-chan struct{}, err error) {
+// startDial starts a dial or joins the current one. wait is closed when the dial completes. It is
+// nil if a usable connection already exists.
+func (p *Peer) startDial() (wait <-chan struct{}, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
@@ -186,8 +184,8 @@ func (p *Peer) begin() (wait <-chan struct{}, err error) {
 	return p.dialling, nil
 }
 
-// dial runs one dial. The endpoint's DialTimeout bounds it, not the context of the caller that
-// needed it first.
+// dial runs one dial. It is limited by DialTimeout, not by the context of the caller that started
+// it.
 func (p *Peer) dial(done chan struct{}) {
 	c, err := p.ep.Dial(p.ctx, p.addr, p.name)
 	p.mu.Lock()
@@ -196,12 +194,12 @@ func (p *Peer) dial(done chan struct{}) {
 	p.dialling, p.lastErr = nil, err
 	switch {
 	case err == nil:
-		if p.takeLocked(c) == nil {
+		if p.adoptLocked(c) == nil {
 			p.lastErr = ErrClosed
 		}
 	case p.closed:
 		p.lastErr = ErrClosed
-	case p.Current() != nil: // Ask has connected in the meantime
+	case p.Current() != nil: // Probe has connected in the meantime
 		p.lastErr = nil
 	default:
 		backoff := min(minRedial<<min(p.failures, 10), maxRedial)
@@ -210,14 +208,14 @@ func (p *Peer) dial(done chan struct{}) {
 	}
 }
 
-// Close ends the connection and any dial. In-flight calls fail.
-func (p *Peer) Close() { p.end(func(c *Conn) { c.Close() }) }
+// Close closes the connection and cancels any dial. In-flight calls fail.
+func (p *Peer) Close() { p.shutdown(func(c *Conn) { c.Close() }) }
 
-// Retire lets the in-flight calls finish, then ends the connection. New calls are refused. If ctx
-// ends first, the remaining calls are cut off.
-func (p *Peer) Retire(ctx context.Context) { p.end(func(c *Conn) { c.drain(ctx) }) }
+// Retire rejects new calls, waits for in-flight calls, and closes the connection. If ctx is done
+// first, the remaining calls are aborted.
+func (p *Peer) Retire(ctx context.Context) { p.shutdown(func(c *Conn) { c.drain(ctx) }) }
 
-func (p *Peer) end(how func(*Conn)) {
+func (p *Peer) shutdown(how func(*Conn)) {
 	p.mu.Lock()
 	p.closed = true
 	p.mu.Unlock()

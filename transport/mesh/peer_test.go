@@ -10,12 +10,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/memnet"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
 // counted is a network that counts dials, and can delay them or make them fail.
 type counted struct {
-	Network
+	transport.Network
 	dials, now, most atomic.Int32 // begun, in flight, most in flight at a time
 
 	mu   sync.Mutex
@@ -32,7 +35,7 @@ func (n *counted) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	n.dials.Add(1)
 	now := n.now.Add(1)
 	defer n.now.Add(-1)
-	for most := n.most.Load(); now > most && !n.most.CompareAndSwap(most, now); most = n.most.Load() {
+	for limit := n.most.Load(); now > limit && !n.most.CompareAndSwap(limit, now); limit = n.most.Load() {
 	}
 	n.mu.Lock()
 	hook := n.hook
@@ -45,8 +48,8 @@ func (n *counted) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return n.Network.Dial(ctx, addr)
 }
 
-// peerLab returns a lab whose dials are counted, a host, and a Peer for that host.
-func peerLab(t testing.TB, network Network, handler Handler) (*harness, *counted, *host, *Peer) {
+// peerHarness returns a harness whose dials are counted, a host, and a Peer for that host.
+func peerHarness(t testing.TB, network transport.Network, handler Handler) (*harness, *counted, *host, *Peer) {
 	n := &counted{Network: network}
 	l := &harness{t, n}
 	if x, ok := network.(*tlsNet); ok { // count the dials below TLS
@@ -62,7 +65,7 @@ func peerLab(t testing.TB, network Network, handler Handler) (*harness, *counted
 func TestPeerDialsOnce(t *testing.T) {
 	for name, network := range networks(t) {
 		t.Run(name, func(t *testing.T) {
-			_, n, h, p := peerLab(t, network(), echo{})
+			_, n, h, p := peerHarness(t, network(), echo{})
 			same(t, "name", p.Name(), "b")
 			same(t, "address", p.Addr(), h.addr)
 			same(t, "before anybody needs it", p.Current(), nil)
@@ -89,7 +92,7 @@ func TestPeerDialsOnce(t *testing.T) {
 // TestPeerReconnects checks that the next caller dials again at once after the connection has
 // broken.
 func TestPeerReconnects(t *testing.T) {
-	_, n, h, p := peerLab(t, System(), echo{})
+	_, n, h, p := peerHarness(t, transport.System(), echo{})
 	for round := range int32(5) {
 		c, err := p.Conn(context.Background())
 		if err != nil {
@@ -103,10 +106,10 @@ func TestPeerReconnects(t *testing.T) {
 	}
 }
 
-// TestPeerWhileADialHangs checks that no lock is held while a dial hangs. Callers can then give up,
+// TestPeerDuringBlockedDial checks that no lock is held while a dial hangs. Callers can then give up,
 // and all other methods return. Close must end the dial and release its waiters.
-func TestPeerWhileADialHangs(t *testing.T) {
-	_, n, _, p := peerLab(t, newMemNet(1000), echo{})
+func TestPeerDuringBlockedDial(t *testing.T) {
+	_, n, _, p := peerHarness(t, memnet.New(1000), echo{})
 	dialling := make(chan struct{}, 10)
 	n.set(func(ctx context.Context, _ string) error {
 		dialling <- struct{}{}
@@ -141,10 +144,10 @@ func TestPeerWhileADialHangs(t *testing.T) {
 	same(t, "dials at a time", n.most.Load(), 1)
 }
 
-// TestPeerCloseDuringGreeting checks that Close during the greeting leaves no connection.
-func TestPeerCloseDuringGreeting(t *testing.T) {
+// TestPeerCloseDuringHandshake checks that Close during the handshake leaves no connection.
+func TestPeerCloseDuringHandshake(t *testing.T) {
 	for range 50 {
-		_, n, h, p := peerLab(t, newMemNet(1000), echo{})
+		_, n, h, p := peerHarness(t, memnet.New(1000), echo{})
 		waiting := make(chan error, 1)
 		go func() {
 			_, err := p.Conn(context.Background())
@@ -164,7 +167,7 @@ func TestPeerCloseDuringGreeting(t *testing.T) {
 // the reason at once in the meantime. Time is virtual.
 func TestPeerBackoff(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
-		n := &counted{Network: newMemNet(1000)} // nobody listens there
+		n := &counted{Network: memnet.New(1000)} // nobody listens there
 		ep := (&harness{t, n}).endpoint(Config{RandSeed: 1})
 		p := ep.Peer("b", "127.0.0.1:1")
 		start := time.Now()
@@ -178,9 +181,9 @@ func TestPeerBackoff(t *testing.T) {
 			is(t, "a moment later", err, syscall.ECONNREFUSED, true)
 			same(t, "dials", n.dials.Load(), try)
 			wait := time.Until(p.retryAt)
-			most := min(minRedial<<(try-1), maxRedial)
-			if wait < most/2 || wait > most {
-				t.Errorf("pause %d is %v, want %v to %v", try, wait, most/2, most)
+			limit := min(minRedial<<(try-1), maxRedial)
+			if wait < limit/2 || wait > limit {
+				t.Errorf("pause %d is %v, want %v to %v", try, wait, limit/2, limit)
 			}
 			time.Sleep(wait)
 		}
@@ -193,13 +196,13 @@ func TestPeerBackoff(t *testing.T) {
 		_, err = p.Conn(t.Context())
 		isNot(t, "after the backoff is forgotten", err, ErrBackoff)
 		same(t, "dials", n.dials.Load(), 16)
-		counts(t, ep, DialsFailed, 16)
+		counts(t, ep, dialsFailed, 16)
 	})
 }
 
 // TestPeerRecovers checks that a successful dial ends the backoff.
 func TestPeerRecovers(t *testing.T) {
-	_, n, _, p := peerLab(t, newMemNet(1000), echo{})
+	_, n, _, p := peerHarness(t, memnet.New(1000), echo{})
 	broken := errors.New("no route")
 	n.set(func(context.Context, string) error { return broken })
 	for range 5 {
@@ -220,16 +223,16 @@ func TestPeerRecovers(t *testing.T) {
 // TestPeerRefused checks that a dial returns the named error with which the other process refused,
 // and distinguishes it from other failures.
 func TestPeerRefused(t *testing.T) {
-	l := &harness{t, newMemNet(1000)}
+	l := &harness{t, memnet.New(1000)}
 	h := l.host(Config{Name: "b", Cluster: "one", KeyID: 1})
 	for _, c := range []struct {
 		cfg  Config
 		name string
 		want error
 	}{
-		{Config{Name: "a", Cluster: "two"}, "b", ErrCluster},
-		{Config{Name: "a", Cluster: "one"}, "b", ErrGossipKey},
-		{Config{Name: "a", Cluster: "one", KeyID: 1}, "c", ErrWrongPeer},
+		{Config{Name: "a", Cluster: "two"}, "b", connerr.ErrCluster},
+		{Config{Name: "a", Cluster: "one"}, "b", connerr.ErrGossipKey},
+		{Config{Name: "a", Cluster: "one", KeyID: 1}, "c", connerr.ErrWrongPeer},
 	} {
 		p := l.endpoint(c.cfg).Peer(c.name, h.addr)
 		_, err := p.Conn(context.Background())

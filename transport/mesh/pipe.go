@@ -2,44 +2,42 @@ package mesh
 
 import (
 	"context"
-	"encoding/binary"
 	"io"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport"
 )
 
-// Pipe is a stream with both ends in this process. It keeps the windows, limits and errors of a
-// stream over a connection, so neither end can tell the difference.
+// Pipe is an in-process stream. It has the same windows, limits and errors as a Stream, so local
+// and remote calls behave alike.
 //
-// Invariant: a pipe ends once, by the first call of End, Abort or Cut. After End, the caller's end
-// still returns the messages sent before, then io.EOF. After Abort or Cut, neither end returns any
-// more messages.
+// Invariant: a pipe completes once, at the first call of End, Abort or Cut. After End, the caller
+// still receives the buffered messages and then io.EOF. After Abort or Cut, neither side receives
+// any more messages.
 type Pipe struct {
 	down pipeHalf // to the server
 	up   pipeHalf // to the caller
 
-	ending func(why error) // ends the handler's context
+	cancel func(why error) // cancels the handler's context
 
 	mu     sync.Mutex
 	ended  bool
 	status error // from End
 }
 
-// NewPipe returns a stream within the limits l. Their defaults must be filled in, as in the result
-// of Endpoint.Limits. Abort and Cut call ending once, with context.Canceled or
-// context.DeadlineExceeded. ending ends the handler's context and must not block.
-func NewPipe(l Limits, ending func(why error)) *Pipe {
-	p := &Pipe{ending: ending}
+// NewPipe returns a pipe with the limits l, which must include defaults, as Endpoint.Limits does.
+// Abort and Cut call cancel once, with context.Canceled or context.DeadlineExceeded. It cancels the
+// handler's context and must not block.
+func NewPipe(l transport.Limits, ending func(why error)) *Pipe {
+	p := &Pipe{cancel: ending}
 	p.down.init(&l)
 	p.up.init(&l)
 	return p
 }
 
-// End ends the stream as the return of its handler does. status is nil for success. Status returns
-// it.
+// End completes the stream after the handler has returned. status is nil for success.
 func (p *Pipe) End(status error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -52,11 +50,11 @@ func (p *Pipe) End(status error) {
 	p.up.stopSending(ErrStreamEnded)
 }
 
-// Abort ends the stream as the caller's cancel or deadline does. why is the error of the caller's
-// context. Abort does nothing to a stream that has ended.
+// Abort fails the stream because the caller canceled or timed out. why is the caller's context
+// error. Abort does nothing if the stream has completed.
 func (p *Pipe) Abort(why error) { p.cut(why, why) }
 
-// Cut ends the stream as the loss of a connection does. Both ends fail with why.
+// Cut fails both sides with why, as a lost connection would.
 func (p *Pipe) Cut(why error) { p.cut(why, context.Canceled) }
 
 func (p *Pipe) cut(why, ctxErr error) {
@@ -66,7 +64,7 @@ func (p *Pipe) cut(why, ctxErr error) {
 		return
 	}
 	p.ended = true
-	p.ending(ctxErr) // first, so that the context has ended by the time either end fails
+	p.cancel(ctxErr) // first, so that the context is done before either side fails
 	for _, h := range []*pipeHalf{&p.down, &p.up} {
 		h.stopSending(why)
 		h.stopReceiving(why)
@@ -96,7 +94,7 @@ func (c *PipeCaller) Send(msg []byte) error { return c.p.down.send(msg) }
 // Recv returns the next message, like Stream.Recv.
 func (c *PipeCaller) Recv() ([]byte, error) { return c.p.up.recv() }
 
-// CloseSend says that no more messages follow, like Stream.CloseSend.
+// CloseSend half-closes the stream, like Stream.CloseSend.
 func (c *PipeCaller) CloseSend() error {
 	if c.p.down.stopSending(ErrSendClosed) {
 		c.p.down.finish()
@@ -120,45 +118,39 @@ func (s *PipeServer) Send(msg []byte) error { return s.p.up.send(msg) }
 // Recv returns the next message, like Stream.Recv.
 func (s *PipeServer) Recv() ([]byte, error) { return s.p.down.recv() }
 
-// pipeHalf is one direction of a Pipe: a queue of parts that the credit of a window limits. It
-// swaps two buffers, as recvQueue does.
+// pipeHalf is one direction of a Pipe: a flow-controlled queue of parts. It is double-buffered like
+// recvQueue.
 //
-// Invariant: the window is the sum of credit, takenCost and the cost of the parts in both buffers.
-// So it bounds the memory.
+// Invariant: window is the sum of credit, consumed and the cost of the parts in both buffers, so it
+// bounds memory.
 type pipeHalf struct {
-	limits Limits
-	window int64
-	part   int           // the largest part, in bytes
-	sender chan struct{} // capacity 1: credit or sendErr has changed
-	taker  chan struct{} // signalled when there is something to take, or at the end; capacity 1
-	closed atomic.Bool   // set by close: nothing is received any more
+	limits  transport.Limits
+	window  int64
+	part    int           // the largest part, in bytes
+	canSend chan struct{} // capacity 1: credit or sendErr has changed
+	canRecv chan struct{} // capacity 1; signalled on data, EOF or failure
+	closed  atomic.Bool   // set by close
 
 	mu       sync.Mutex
-	fresh    []byte // parts, as in recvQueue
+	filling  []byte // parts, as in recvQueue
 	credit   int64  // bytes that may still be sent
-	sendErr  error  // why nothing more is sent
-	finished bool   // nothing more follows what is in the buffers
-	recvErr  error  // why nothing more is received
+	sendErr  error  // once set, send fails with it
+	finished bool   // the sender has sent its last message
+	recvErr  error  // once set, recv fails with it
 
 	// Used only by the receiving goroutine.
-	taking, spare []byte
-	takenCost     int64
-	whole         []byte
-	midway        bool
+	draining, spare []byte
+	consumed        int64
+	message         []byte
+	partial         bool
 }
 
-func (h *pipeHalf) init(l *Limits) {
+func (h *pipeHalf) init(l *transport.Limits) {
 	h.limits = *l
 	h.window = int64(l.Window)
 	h.credit = h.window
 	h.part = largestPart(h.window, int64(l.ConnWindow))
-	h.sender, h.taker = make(chan struct{}, 1), make(chan struct{}, 1)
-}
-
-// largestPart returns the size, in bytes, of the longest body of a data frame that the windows
-// allow.
-func largestPart(window, connWindow int64) int {
-	return int(min(window, connWindow, 2*(wire.Chunk+frameCost)))/2 - frameCost
+	h.canSend, h.canRecv = make(chan struct{}, 1), make(chan struct{}, 1)
 }
 
 // MaxMessage returns the largest size of a message, in bytes.
@@ -176,7 +168,7 @@ func (h *pipeHalf) send(msg []byte) error {
 		n := min(len(msg), h.part)
 		if err := h.sendPart(msg[:n], n < len(msg)); err != nil {
 			if len(msg) < whole {
-				h.stopSending(err) // the next message would pass for the rest
+				h.stopSending(err) // the receiver would read the next message as the rest of this one
 			}
 			return err
 		}
@@ -196,13 +188,13 @@ func (h *pipeHalf) sendPart(part []byte, more bool) error {
 			return h.sendErr
 		case h.credit >= cost:
 			h.credit -= cost
-			h.fresh = appendPart(h.fresh, part, more)
+			h.filling = appendPart(h.filling, part, more)
 			h.mu.Unlock()
-			poke(h.taker)
+			signal(h.canRecv)
 			return nil
 		}
 		h.mu.Unlock()
-		if !awaitPoke(h.sender, h.limits.StallTimeout) {
+		if !awaitSignal(h.canSend, h.limits.StallTimeout) {
 			return ErrStalled
 		}
 	}
@@ -216,16 +208,16 @@ func (h *pipeHalf) stopSending(why error) bool {
 		return false
 	}
 	h.sendErr = why
-	poke(h.sender)
+	signal(h.canSend)
 	return true
 }
 
-// finish says that nothing more follows what is already in the buffers.
+// finish marks the end of the sender's messages.
 func (h *pipeHalf) finish() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.finished = true
-	poke(h.taker)
+	signal(h.canRecv)
 }
 
 // stopReceiving makes the receiver fail with why and drops unread parts. Only the first reason
@@ -236,11 +228,11 @@ func (h *pipeHalf) stopReceiving(why error) {
 	if h.recvErr == nil {
 		h.recvErr = why
 	}
-	h.fresh = nil
-	poke(h.taker)
+	h.filling = nil
+	signal(h.canRecv)
 }
 
-// close drops unread parts.
+// close drops unread parts and makes recv fail.
 func (h *pipeHalf) close() {
 	h.closed.Store(true)
 	h.stopReceiving(ErrStreamEnded)
@@ -251,48 +243,48 @@ func (h *pipeHalf) recv() ([]byte, error) {
 	if h.closed.Load() {
 		return nil, ErrStreamEnded
 	}
-	if !h.midway {
-		h.whole = h.whole[:0]
+	if !h.partial {
+		h.message = h.message[:0]
 	}
 	for {
 		if err := h.await(); err != nil {
-			if err == io.EOF && h.midway {
+			if err == io.EOF && h.partial {
 				err = io.ErrUnexpectedEOF
 			}
 			return nil, err
 		}
 		var part []byte
 		var more bool
-		part, more, h.taking = cutPart(h.taking)
-		h.took(int64(len(part) + frameCost))
-		if !more && !h.midway {
+		part, more, h.draining = cutPart(h.draining)
+		h.consume(int64(len(part) + frameCost))
+		if !more && !h.partial {
 			return part, nil
 		}
-		h.whole = append(h.whole, part...)
-		if h.midway = more; !more {
-			msg := h.whole
-			if cap(h.whole) > wholeKept {
-				h.whole = nil
+		h.message = append(h.message, part...)
+		if h.partial = more; !more {
+			msg := h.message
+			if cap(h.message) > maxMessageBuffer {
+				h.message = nil
 			}
 			return msg, nil
 		}
 	}
 }
 
-// await waits until there is a part to take. An error means that no more parts come, and says why.
+// await blocks until a part is available. It returns io.EOF or recvErr if none will arrive.
 func (h *pipeHalf) await() error {
 	for {
 		h.mu.Lock()
 		switch {
 		case h.recvErr != nil:
 			defer h.mu.Unlock()
-			h.taking, h.spare = nil, nil
+			h.draining, h.spare = nil, nil
 			return h.recvErr
-		case len(h.taking) > 0:
+		case len(h.draining) > 0:
 			h.mu.Unlock()
 			return nil
-		case len(h.fresh) > 0:
-			h.taking, h.fresh, h.spare = h.fresh, h.spare[:0], h.fresh
+		case len(h.filling) > 0:
+			h.draining, h.filling, h.spare = h.filling, h.spare[:0], h.filling
 			h.mu.Unlock()
 			return nil
 		case h.finished:
@@ -301,51 +293,26 @@ func (h *pipeHalf) await() error {
 			return io.EOF
 		}
 		h.mu.Unlock()
-		<-h.taker
+		<-h.canRecv
 	}
 }
 
-// took grants the sender credit for bytes that were taken, once they add up to half a window.
-func (h *pipeHalf) took(cost int64) {
-	if h.takenCost += cost; h.takenCost < h.window/2 {
+// consume records that cost bytes were read, and returns them as credit once they reach half a
+// window.
+func (h *pipeHalf) consume(cost int64) {
+	if h.consumed += cost; h.consumed < h.window/2 {
 		return
 	}
 	h.mu.Lock()
-	h.credit += h.takenCost
+	h.credit += h.consumed
 	h.mu.Unlock()
-	h.takenCost = 0
-	poke(h.sender)
+	h.consumed = 0
+	signal(h.canSend)
 }
 
-// appendPart appends a part to a queue of parts. Its 4-byte head holds its length and whether more
-// parts of the message follow.
-func appendPart(queue, part []byte, more bool) []byte {
-	head := uint32(len(part)) << 1
-	if more {
-		head |= 1
-	}
-	return append(binary.LittleEndian.AppendUint32(queue, head), part...)
-}
-
-// cutPart returns the first part of a queue, and the rest of the queue. The queue must not be
-// empty.
-func cutPart(queue []byte) (part []byte, more bool, rest []byte) {
-	head := binary.LittleEndian.Uint32(queue)
-	end := partHead + int(head>>1)
-	return queue[partHead:end], head&1 != 0, queue[end:]
-}
-
-// poke wakes the goroutine that waits on a channel of capacity 1.
-func poke(wake chan<- struct{}) {
-	select {
-	case wake <- struct{}{}:
-	default:
-	}
-}
-
-// awaitPoke waits for a poke, for d at most. It reports whether one came.
-func awaitPoke(wake <-chan struct{}, d time.Duration) bool {
-	select { // usually the wait is short
+// awaitSignal waits up to d for a signal, and reports whether it arrived.
+func awaitSignal(wake <-chan struct{}, d time.Duration) bool {
+	select { // avoid the timer if possible
 	case <-wake:
 		return true
 	default:

@@ -10,13 +10,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/simulation/simtime"
 	"pgregory.net/rapid"
+
+	"github.com/meshnode/meshnode/internal/simulation/simtime"
+	"github.com/meshnode/meshnode/transport"
 )
 
 // pipeLimits returns small limits, so that few bytes reach them.
-func pipeLimits() Limits {
-	return Limits{MaxBody: 10 << 10, Window: 2 << 10, ConnWindow: 2 << 10, StallTimeout: time.Minute}
+func pipeLimits() transport.Limits {
+	return transport.Limits{MaxBody: 10 << 10, Window: 2 << 10, ConnWindow: 2 << 10, StallTimeout: time.Minute}
 }
 
 func newPipe() (*Pipe, *CallContext) {
@@ -48,8 +50,8 @@ func TestPipeCarriesMessages(t *testing.T) {
 						t.Errorf("message %d of %d bytes arrives with %d, %v", i, size, len(msg), err)
 					}
 					h.mu.Lock()
-					if h.credit < 0 || len(h.fresh) > int(h.window) {
-						t.Errorf("credit %d, %d bytes unread", h.credit, len(h.fresh))
+					if h.credit < 0 || len(h.filling) > int(h.window) {
+						t.Errorf("credit %d, %d bytes unread", h.credit, len(h.filling))
 					}
 					h.mu.Unlock()
 				}
@@ -68,8 +70,8 @@ func TestPipeCarriesMessages(t *testing.T) {
 	})
 }
 
-// TestPipeEndsOnce checks that a stream ends only once: later attempts to end it change nothing.
-func TestPipeEndsOnce(t *testing.T) {
+// TestPipeCompletesOnce checks that a stream ends only once: later attempts to end it change nothing.
+func TestPipeCompletesOnce(t *testing.T) {
 	t.Parallel()
 	failed, broken := errors.New("failed"), errors.New("broken")
 	ends := map[string]func(p *Pipe){

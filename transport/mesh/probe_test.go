@@ -5,11 +5,13 @@ import (
 	"errors"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/memnet"
 )
 
-// TestAskHeedsNoBackoff checks that Ask dials even if an earlier dial failed a moment ago.
-func TestAskHeedsNoBackoff(t *testing.T) {
-	_, n, _, p := peerLab(t, newMemNet(1000), echo{})
+// TestProbeIgnoresBackoff checks that Probe dials even if an earlier dial failed a moment ago.
+func TestProbeIgnoresBackoff(t *testing.T) {
+	_, n, _, p := peerHarness(t, memnet.New(1000), echo{})
 	broken := errors.New("no route")
 	n.set(func(context.Context, string) error { return broken })
 	for try := range int32(8) {
@@ -30,12 +32,12 @@ func TestAskHeedsNoBackoff(t *testing.T) {
 	same(t, "error", err, nil)
 }
 
-// TestAskWhileADialHangs checks that Ask does not wait for a dial that hangs. If that dial succeeds
+// TestProbeDuringBlockedDial checks that Probe does not wait for a dial that hangs. If that dial succeeds
 // later, its connection must not replace the one in use.
-func TestAskWhileADialHangs(t *testing.T) {
+func TestProbeDuringBlockedDial(t *testing.T) {
 	for name, network := range networks(t) {
 		t.Run(name, func(t *testing.T) {
-			_, n, h, p := peerLab(t, network(), echo{})
+			_, n, h, p := peerHarness(t, network(), echo{})
 			hanging, release := make(chan struct{}, 1), make(chan struct{})
 			n.set(func(context.Context, string) error {
 				select {
@@ -66,9 +68,9 @@ func TestAskWhileADialHangs(t *testing.T) {
 	}
 }
 
-// TestAskEndsWithThePeer checks that Close also ends the dials of Ask.
-func TestAskEndsWithThePeer(t *testing.T) {
-	_, n, _, p := peerLab(t, newMemNet(1000), echo{})
+// TestCloseCancelsProbe checks that Close also ends the dials of Probe.
+func TestCloseCancelsProbe(t *testing.T) {
+	_, n, _, p := peerHarness(t, memnet.New(1000), echo{})
 	dialling := make(chan struct{}, 10)
 	n.set(func(ctx context.Context, _ string) error {
 		dialling <- struct{}{}

@@ -14,7 +14,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/memnet"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/connlimit"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
+	"github.com/meshnode/meshnode/transport/internal/mtls"
 )
 
 // docTable returns the rows of a table in docs/protocol.md. title is the heading of the table's
@@ -44,7 +49,7 @@ func docTable(t *testing.T, title string) (rows [][]string) {
 // reasonNames reads the names of the errors in reasons from the source code.
 func reasonNames(t *testing.T) map[int]string {
 	t.Helper()
-	file, err := parser.ParseFile(token.NewFileSet(), "errors.go", nil, 0)
+	file, err := parser.ParseFile(token.NewFileSet(), "../internal/connerr/goaway.go", nil, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -69,11 +74,11 @@ func reasonNames(t *testing.T) map[int]string {
 
 func TestProtocolReasons(t *testing.T) {
 	names, rows := reasonNames(t), docTable(t, "code | name | words")
-	same(t, "reasons", len(rows), len(reasons))
+	same(t, "reasons", len(rows), len(names))
 	for i, row := range rows {
 		same(t, "code", row[0], strconv.Itoa(i))
 		same(t, "name", row[1], names[i])
-		same(t, "words", "transport: "+row[2], reasons[i].Error())
+		same(t, "words", "transport: "+row[2], connerr.FromCode(uint64(i), "").Err.Error())
 	}
 	for _, row := range docTable(t, "what | reason") {
 		for name := range strings.SplitSeq(row[1], ", ") {
@@ -86,9 +91,9 @@ func TestProtocolReasons(t *testing.T) {
 var namedErrors = map[string]error{
 	"wire.ErrTruncated": wire.ErrTruncated, "wire.ErrMalformed": wire.ErrMalformed, "wire.ErrLength": wire.ErrLength,
 	"wire.ErrTooDeep": wire.ErrTooDeep, "wire.ErrUnknownKind": wire.ErrUnknownKind,
-	"wire.ErrHeaderTooLarge": wire.ErrHeaderTooLarge, "ErrDuplicateID": ErrDuplicateID, "ErrWrongSide": ErrWrongSide,
-	"ErrUnexpectedFrame": ErrUnexpectedFrame, "ErrBodyLength": ErrBodyLength, "ErrFrameTooLarge": ErrFrameTooLarge,
-	"ErrWindowOverflow": ErrWindowOverflow, "ErrPingFlood": ErrPingFlood,
+	"wire.ErrHeaderTooLarge": wire.ErrHeaderTooLarge, "ErrDuplicateID": errDuplicateID, "ErrWrongSide": errWrongSide,
+	"ErrUnexpectedFrame": errUnexpectedFrame, "ErrBodyLength": errBodyLength, "ErrFrameTooLarge": connerr.ErrFrameTooLarge,
+	"ErrWindowOverflow": connerr.ErrWindowOverflow, "ErrPingFlood": connerr.ErrPingFlood,
 }
 
 // TestProtocolViolations commits each violation of TestViolations and compares the result with the
@@ -124,7 +129,7 @@ var otherViolations = []struct {
 	want  error
 	said  error
 }{
-	{"newer element that lies", []byte("\x00\x00\x00\x08\x93\x08\x01\xdd\xff\xff\xff\xff"), wire.ErrLength, ErrProtocol},
+	{"newer element that lies", []byte("\x00\x00\x00\x08\x93\x08\x01\xdd\xff\xff\xff\xff"), wire.ErrLength, connerr.ErrProtocol},
 }
 
 func nameOf(err error) string {
@@ -145,24 +150,24 @@ func sorting(list string) string {
 // commit sends a violation to a host, as TestViolations does. It returns the code in the goaway and
 // the names of the counters that moved.
 func commit(t *testing.T, violation []byte) (code uint64, moved []string) {
-	l := &harness{t, newMemNet(100 << 10)}
-	h := l.host(Config{Name: "b", Limits: Limits{MaxBody: hostileLimit, Window: 8 << 10}, Handler: methods{
+	l := &harness{t, memnet.New(100 << 10)}
+	h := l.host(Config{Name: "b", Limits: transport.Limits{MaxBody: hostileLimit, Window: 8 << 10}, Handler: methods{
 		"echo": echo{}.ServeCall, "stream": streamEcho,
 	}})
-	r := l.greeted(h)
+	r := l.rawClient(h)
 	far := h.far(t)
 	r.sendCall(7, "echo")
 	r.next()
 	r.sendCall(9, "echo")
 	r.next()
-	before := h.stats.All()
+	before := h.stats.snapshot()
 	r.write(violation)
 	for head := (wire.Header{}); head.Kind != wire.KindGoAway; {
 		_, head, _ = r.next()
 		code = head.Code
 	}
 	receive(t, "end", far.Closed())
-	for name, n := range h.stats.All() {
+	for name, n := range h.stats.snapshot() {
 		if n > before[name] && !slices.Contains([]string{"conns_closed", "calls_received", "streams_opened"}, name) {
 			moved = append(moved, name)
 		}
@@ -173,8 +178,8 @@ func commit(t *testing.T, violation []byte) (code uint64, moved []string) {
 
 // TestProtocolLimits checks that the document lists every limit with its default.
 func TestProtocolLimits(t *testing.T) {
-	var l Limits
-	if err := l.setDefaults(); err != nil {
+	var l transport.Limits
+	if err := setDefaultLimits(&l); err != nil {
 		t.Fatal(err)
 	}
 	rows := docTable(t, "limit | default | bounds")
@@ -188,13 +193,12 @@ func TestProtocolLimits(t *testing.T) {
 		}
 		same(t, row[0], quantity(t, row[1]), field.Int())
 	}
-	for _, row := range docTable(t, "bound | value | beyond it") {
+	for _, row := range docTable(t, "bound | value | beyond it")[2:] { // package portmux checks the first two
 		want := map[string]int64{
-			"first byte": int64(firstByteTimeout), "TLS handshake, from the first byte on": int64(firstByteTimeout),
-			"preface and hello, from then on":          int64(DefaultHandshakeTimeout),
+			"preface and hello, from then on":          int64(defaultHandshakeTimeout),
 			"one hello frame, its length not counted":  maxHello,
-			"streams that have not said what they are": maxStrangers,
-			"streams that have not said hello":         maxStrangers,
+			"streams that have not said what they are": connlimit.MaxUnauthenticated,
+			"streams that have not said hello":         connlimit.MaxUnauthenticated,
 		}[row[0]]
 		same(t, row[0], quantity(t, row[1]), want)
 	}
@@ -227,37 +231,18 @@ func TestProtocolNumbers(t *testing.T) {
 		fmt.Sprintf("a window is under %d,024", minWindow>>10),
 		fmt.Sprintf("A window above 2^%d counts as", len(strconv.FormatInt(maxCredit, 2))-1),
 		fmt.Sprintf("a budget for pings: %d at first and at most, and one more every %d ms", pingBurst, pingEvery.Milliseconds()),
-		fmt.Sprintf("After %d s without a byte", int(DefaultKeepalive.Seconds())),
-		fmt.Sprintf("If %d s later", int(DefaultKeepaliveTimeout.Seconds())),
-		fmt.Sprintf("After %d min without a call", int(DefaultIdleTimeout.Minutes())),
-		fmt.Sprintf("A write that takes longer than %d s", int(DefaultWriteTimeout.Seconds())),
-		fmt.Sprintf("gets no credit for %d s", int(DefaultStallTimeout.Seconds())),
-		fmt.Sprintf("gives up after %d s", int(DefaultDialTimeout.Seconds())),
-		fmt.Sprintf("Once %d MiB (four times MaxQueued)", callsWait*DefaultMaxQueued>>20),
+		fmt.Sprintf("After %d s without a byte", int(defaultKeepalive.Seconds())),
+		fmt.Sprintf("If %d s later", int(defaultKeepaliveTimeout.Seconds())),
+		fmt.Sprintf("After %d min without a call", int(defaultIdleTimeout.Minutes())),
+		fmt.Sprintf("A write that takes longer than %d s", int(defaultWriteTimeout.Seconds())),
+		fmt.Sprintf("gets no credit for %d s", int(defaultStallTimeout.Seconds())),
+		fmt.Sprintf("gives up after %d s", int(defaultDialTimeout.Seconds())),
+		fmt.Sprintf("Once %d MiB (four times MaxQueued)", callQueueFactor*defaultMaxQueued>>20),
 		fmt.Sprintf("repeats at most %d bytes", maxReasonText),
-		"| " + "`" + protoMesh + "`" + " | mesh", "| " + "`" + protoGossip + "`" + " | gossip",
+		"| " + "`" + mtls.ProtoMesh + "`" + " | mesh", "| " + "`" + mtls.ProtoGossip + "`" + " | gossip",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("the document does not say %q", want)
 		}
-	}
-}
-
-func TestProtocolFirstBytes(t *testing.T) {
-	named := map[byte]bool{}
-	for _, row := range docTable(t, "first byte | what the stream is")[:4] {
-		kind, _, _ := strings.Cut(strings.ReplaceAll(row[1], "-RPC", "-rpc"), ":")
-		for digits := range strings.FieldsSeq(strings.Split(row[0], "(")[0]) {
-			b, err := strconv.ParseUint(digits, 16, 8)
-			if err != nil {
-				t.Fatal(err)
-			}
-			named[byte(b)] = true
-			same(t, "a stream of "+digits, Classify(byte(b)).String(), map[string]string{"MessagePack-rpc": "msgpack-rpc", "TLS": "tls"}[kind]+
-				map[string]string{"mesh": "mesh", "gossip": "gossip"}[kind])
-		}
-	}
-	for b := range 256 {
-		same(t, fmt.Sprintf("byte %#x is known", b), Classify(byte(b)) != StreamUnknown, named[byte(b)])
 	}
 }

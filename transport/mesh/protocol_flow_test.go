@@ -10,7 +10,7 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
-// TestProtocolParts checks that the document's largest parts are those that limitsOf returns.
+// TestProtocolParts checks that the document's largest parts are those that negotiateLimits returns.
 func TestProtocolParts(t *testing.T) {
 	var cfg Config
 	if err := cfg.setDefaults(); err != nil {
@@ -18,7 +18,7 @@ func TestProtocolParts(t *testing.T) {
 	}
 	for _, row := range docTable(t, "window | conn_window | largest part") {
 		h := wire.Hello{Window: uint64(quantity(t, row[0])), ConnWindow: uint64(quantity(t, row[1]))}
-		same(t, "part for "+strings.Join(row[:2], ", "), int64(limitsOf(&h, &cfg).part), quantity(t, row[2]))
+		same(t, "part for "+strings.Join(row[:2], ", "), int64(negotiateLimits(&h, &cfg).maxPart), quantity(t, row[2]))
 	}
 }
 
@@ -26,9 +26,9 @@ func TestProtocolParts(t *testing.T) {
 // document's worked example.
 func TestProtocolFlowExample(t *testing.T) {
 	const size = 300_000
-	stream, conn := int64(DefaultWindow), int64(DefaultConnWindow)
-	body := bodyAssembler{left: stream}
-	in := inflow{window: conn, left: conn}
+	stream, conn := int64(defaultWindow), int64(defaultConnWindow)
+	body := bodyAssembler{credit: stream}
+	in := inflow{window: conn, credit: conn}
 	var owed, owedConn []int64 // granted, but not received by the sender yet
 	rows := docTable(t, "step | frame | cost or credit | stream | connection")
 	for i, row := range rows {
@@ -36,11 +36,11 @@ func TestProtocolFlowExample(t *testing.T) {
 		same(t, "step", row[0], strconv.Itoa(i+1))
 		switch row[1] {
 		case "data":
-			part := min(size-body.have, wire.Chunk)
+			part := min(size-body.received, wire.Chunk)
 			same(t, "cost", n, int64(part+frameCost))
 			stream, conn = stream-n, conn-n
 			grantConn, err1 := in.arrived(n)
-			grant, err2 := body.add(bytes.Repeat([]byte("x"), part), DefaultWindow)
+			grant, err2 := body.add(bytes.Repeat([]byte("x"), part), defaultWindow)
 			if err := errors.Join(err1, err2); err != nil || stream < 0 || conn < 0 {
 				t.Fatal(err, stream, conn)
 			}
@@ -59,7 +59,7 @@ func TestProtocolFlowExample(t *testing.T) {
 		same(t, "stream after step "+row[0], stream, quantity(t, row[3]))
 		same(t, "connection after step "+row[0], conn, quantity(t, row[4]))
 	}
-	same(t, "length", body.have, size)
+	same(t, "length", body.received, size)
 	same(t, "grants left", len(owed)+len(owedConn), 0)
 }
 

@@ -11,13 +11,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/memnet"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// TestCancelMeetsReply lets replies and cancels of the same calls race. Each call must return its
+// TestCancelRacesWithReply lets replies and cancels of the same calls race. Each call must return its
 // own reply or the error of its own context, and the pools must not give one object to two users.
-func TestCancelMeetsReply(t *testing.T) {
+func TestCancelRacesWithReply(t *testing.T) {
 	seed := seeded(t).Uint64()
 	overAll(t, func(l *harness) {
 		c, h := l.pair(echo{})
@@ -39,7 +41,7 @@ func TestCancelMeetsReply(t *testing.T) {
 						same(l, "body", string(reply.Body), string(req.Body))
 						reply.Release()
 					case err == nil:
-						same(l, "code", reply.Code, CodeDeadlineExceeded)
+						same(l, "code", reply.Code, codeDeadlineExceeded)
 						reply.Release()
 					case !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded):
 						l.Errorf("call: %v", err)
@@ -50,15 +52,15 @@ func TestCancelMeetsReply(t *testing.T) {
 		wg.Wait()
 		same(l, "waiting", c.outCalls.count(), 0)
 		eventually(l, "rest", h.far(l).inCalls.empty)
-		same(l, "protocol errors", c.ep.stats.Get(ProtocolErrors)+h.stats.Get(ProtocolErrors), 0)
+		same(l, "protocol errors", c.ep.stats.get(protocolErrors)+h.stats.get(protocolErrors), 0)
 	})
 }
 
-// TestCloseMeetsEverything calls Close while the endpoint does everything else that it can do.
+// TestCloseRacesWithAllOperations calls Close while the endpoint does everything else that it can do.
 // Close must return, and no part of the endpoint may still run then.
-func TestCloseMeetsEverything(t *testing.T) { closeMeetsEverything(t, testkit.Size(2, 30)) }
+func TestCloseRacesWithAllOperations(t *testing.T) { closeRacesWithAll(t, testkit.Size(2, 30)) }
 
-func closeMeetsEverything(t *testing.T, rounds int) {
+func closeRacesWithAll(t *testing.T, rounds int) {
 	r := seeded(t)
 	overAll(t, func(l *harness) {
 		for range rounds {
@@ -112,37 +114,9 @@ func closeMeetsEverything(t *testing.T, rounds int) {
 	})
 }
 
-// TestWorkersAreReusedAndLimited checks that goroutines that have served calls are reused. After a
-// burst, only a limited number of them may remain.
-func TestWorkersAreReusedAndLimited(t *testing.T) {
-	l := &harness{t, System()}
-	const crowd = 2 * maxIdleWorkers
-	release := make(chan struct{})
-	c, h := l.pair(methods{
-		"wait": func(in *Incoming) {
-			hold(release)
-			_ = in.Reply(CodeOK, nil, nil)
-		},
-		"echo": echo{}.ServeCall,
-	})
-	answers := make([]<-chan answer, crowd)
-	for i := range answers {
-		answers[i] = goCall(context.Background(), c, &Request{Method: "wait"})
-	}
-	eventually(t, "crowd", func() bool { return h.stats.Get(CallsReceived) == crowd })
-	close(release)
-	for _, ch := range answers {
-		same(t, "answer", receive(t, "answer", ch), answer{})
-	}
-	idle := func() int { return int(h.workers.idle.Load()) }
-	eventually(t, "most workers at rest", func() bool { return idle() == maxIdleWorkers })
-	call(t, c, "echo", nil)
-	eventually(t, "the worker back at rest", func() bool { return idle() == maxIdleWorkers })
-}
-
-// TestForeignStreams checks that streams of other protocols are refused and counted while mesh
+// TestForeignProtocolsAreRejected checks that streams of other protocols are refused and counted while mesh
 // connections continue.
-func TestForeignStreams(t *testing.T) {
+func TestForeignProtocolsAreRejected(t *testing.T) {
 	overPlain(t, func(l *harness) {
 		who := make(chan Identity, 1)
 		c, h := l.pair(methods{"who": func(in *Incoming) {
@@ -153,36 +127,13 @@ func TestForeignStreams(t *testing.T) {
 			r := l.raw(h)
 			_, _ = r.nc.Write([]byte(first))
 			r.ended()
-			counts(l, h.Endpoint, StreamsRefused, uint64(n)+1)
+			counts(l, h.Endpoint, streamsRefused, uint64(n)+1)
 		}
 		call(l, c, "who", nil)
-		same(l, "caller", receive(l, "call", who), Identity{Name: "a", Cluster: "lab", Subject: "a", Verified: l.secure()})
-		same(l, "handshakes refused", h.stats.Get(ConnsRefused), 0)
-		same(l, "protocol errors", h.stats.Get(ProtocolErrors), 0)
+		same(l, "caller", receive(l, "call", who), Identity{Name: "a", Cluster: "test", Subject: "a", Verified: l.secure()})
+		same(l, "handshakes refused", h.stats.get(connsRefused), 0)
+		same(l, "protocol errors", h.stats.get(protocolErrors), 0)
 	})
-}
-
-func TestSystemResolve(t *testing.T) {
-	for _, host := range []string{"127.0.0.1", "::1", "10.1.2.3"} {
-		got, err := System().Resolve(context.Background(), host)
-		if err != nil || len(got) != 1 || got[0] != netip.MustParseAddr(host) {
-			t.Errorf("%s: %v, %v", host, got, err)
-		}
-	}
-	got, err := System().Resolve(context.Background(), "localhost")
-	if err != nil || len(got) == 0 {
-		t.Errorf("localhost: %v, %v", got, err)
-	}
-	for _, addr := range got {
-		if !addr.IsLoopback() || addr.Is4In6() {
-			t.Errorf("localhost: %v", addr)
-		}
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	if _, err := System().Resolve(ctx, "no.such.host.invalid"); err == nil {
-		t.Error("a name that cannot exist has an address")
-	}
 }
 
 func TestRemoteAddr(t *testing.T) {
@@ -198,7 +149,7 @@ func TestRemoteAddr(t *testing.T) {
 
 // TestBytesOnTheWire checks byte by byte that this package sends what the specification says.
 func TestBytesOnTheWire(t *testing.T) {
-	l := &harness{t, newMemNet(1000)}
+	l := &harness{t, memnet.New(1000)}
 	c, r := l.rawPair(Config{})
 	for _, step := range []struct {
 		do   func()
@@ -206,15 +157,15 @@ func TestBytesOnTheWire(t *testing.T) {
 	}{
 		{
 			func() {
-				goCall(context.Background(), c, &Request{Method: "a.B", Meta: Meta{Partition: 7}, Body: []byte("xy")})
+				goCall(context.Background(), c, &Request{Method: "a.B", Meta: wire.Meta{Partition: 7}, Body: []byte("xy")})
 			},
 			"940001a3612e428102077879",
 		},
-		{func() { _ = c.Notify(&Request{Method: "n", Meta: Meta{Partition: NoPartition}}) }, "9302a16e80"},
+		{func() { _ = c.Notify(&Request{Method: "n", Meta: wire.Meta{Partition: wire.NoPartition}}) }, "9302a16e80"},
 		{func() { c.cancel(300, context.Canceled) }, "9306cd012c01"},
 		{func() { c.cancel(1, context.DeadlineExceeded) }, "93060104"},
 		{func() { c.control(func(b []byte) []byte { return wire.AppendPing(b, 5) }) }, "920805"},
-		{func() { c.sendGoAway(ErrFrameTooLarge) }, "930a0006" + fmt.Sprintf("%x", ErrFrameTooLarge.Error())},
+		{func() { c.sendGoAway(connerr.ErrFrameTooLarge) }, "930a0006" + fmt.Sprintf("%x", connerr.ErrFrameTooLarge.Error())},
 	} {
 		step.do()
 		frame, _, _ := r.next()

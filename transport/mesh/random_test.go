@@ -10,14 +10,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/memnet"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
+	"github.com/meshnode/meshnode/transport"
 )
 
-// program is a string of bytes that says what a hostile peer does on one connection: an operation,
-// its operands, the next operation, and so on. The random test and the fuzz target use the same
-// runner.
-type program struct {
+// script encodes a hostile peer's behavior on one connection as a sequence of operations and
+// operands. The random test and the fuzz target share its runner.
+type script struct {
 	*raw
 	far     *Conn // the host's side
 	left    []byte
@@ -33,11 +34,11 @@ type program struct {
 
 const (
 	programLimit = 160 << 10 // body limit of the host
-	programSize  = 1 << 20   // most bytes that a program writes
+	programSize  = 1 << 20   // most bytes that a script writes
 )
 
-// programLimits are the host's limits. They are small, so that programs reach them.
-var programLimits = Limits{
+// scriptLimits are the host's limits. They are small, so that scripts reach them.
+var scriptLimits = transport.Limits{
 	MaxBody: programLimit, MaxCalls: 8, MaxServed: 100, MaxIncomplete: 3 * programLimit,
 	Window: 2 << 10, ConnWindow: 5 << 10, MaxUnread: 3 << 10, MaxQueued: 256 << 10,
 }
@@ -46,7 +47,7 @@ var programLimits = Limits{
 func streamEcho(in *Incoming) {
 	s := in.Stream()
 	if s == nil {
-		_ = in.Reply(3, message("no stream"), nil)
+		_ = in.Reply(3, errorMeta("no stream"), nil)
 		return
 	}
 	s.Accept()
@@ -60,15 +61,15 @@ func streamEcho(in *Incoming) {
 			return
 		}
 		if err != nil {
-			_ = in.Reply(CodeCanceled, nil, nil)
+			_ = in.Reply(codeCanceled, nil, nil)
 			return
 		}
 	}
 }
 
-// programHost returns a host whose handlers do everything that handlers are allowed to do.
-func (l *harness) programHost() *host {
-	return l.host(Config{Name: "b", Limits: programLimits, Handler: programHandler{methods{
+// scriptHost returns a host whose handlers do everything that handlers are allowed to do.
+func (l *harness) scriptHost() *host {
+	return l.host(Config{Name: "b", Limits: scriptLimits, Handler: scriptHandler{methods{
 		"r": streamEcho, "q": func(in *Incoming) {
 			if s := in.Stream(); s != nil {
 				s.Accept()
@@ -81,19 +82,19 @@ func (l *harness) programHost() *host {
 		"i": func(in *Incoming) { _ = in.Reply(CodeOK, nil, make([]byte, len(in.Body)*len(in.Body))) },
 		"w": func(in *Incoming) { <-in.Context().Done() },
 		"s": func(*Incoming) {},
-		"t": func(in *Incoming) { _ = in.Reply(3, message("no"), nil); _ = in.Reply(4, in.Meta, in.Body) },
+		"t": func(in *Incoming) { _ = in.Reply(3, errorMeta("no"), nil); _ = in.Reply(4, in.Meta, in.Body) },
 		"b": func(in *Incoming) { _ = in.Reply(CodeOK, nil, make([]byte, 2*programLimit)) },
 		"l": func(in *Incoming) { _ = in.Reply(CodeOK, nil, make([]byte, programLimit)) },
 	}}})
 }
 
-// programHandler serves the method "i" inline.
-type programHandler struct{ methods }
+// scriptHandler serves the method "i" inline.
+type scriptHandler struct{ methods }
 
-func (programHandler) Inline(in *Incoming) bool { return string(in.Method) == "i" }
+func (scriptHandler) Inline(in *Incoming) bool { return string(in.Method) == "i" }
 
-// run writes the frames of the program, and damages those that it says.
-func (p *program) run() {
+// run writes the script's frames, corrupting those that the script selects.
+func (p *script) run() {
 	for len(p.left) > 0 && p.size < programSize {
 		op := p.next()
 		b := p.frame(op)
@@ -111,18 +112,18 @@ func (p *program) run() {
 	}
 }
 
-// lastPing is a number that no other ping of a program uses.
+// lastPing is a number that no other ping of a script uses.
 const lastPing = 1 << 40
 
 // finish ends the stream in such a way that the host can read all of it. If no frame was damaged,
 // it first waits until the host has read everything.
-func (p *program) finish() {
+func (p *script) finish() {
 	if !p.damaged {
 		_, _ = p.nc.Write(frame(func(b []byte) []byte { return wire.AppendPing(b, lastPing) }))
 		select {
 		case <-p.ponged:
 		case <-p.far.Closed():
-		case <-time.After(patience):
+		case <-time.After(waitTimeout):
 			p.Error("the host does not answer a ping")
 		}
 	}
@@ -131,7 +132,7 @@ func (p *program) finish() {
 
 // listen reads the host's frames until the stream ends. All of them must be well-formed, and no
 // call may be answered twice.
-func (p *program) listen() error {
+func (p *script) listen() error {
 	answered := map[uint64]bool{}
 	for {
 		b, err := p.frames.next()
@@ -163,10 +164,10 @@ func (p *program) listen() error {
 	}
 }
 
-// hostCalls is how many calls the host makes to the program.
+// hostCalls is how many calls the host makes to the script.
 const hostCalls = 4
 
-// callAll makes calls of every kind to the program. ended is closed when all of them have ended.
+// callAll makes calls of every kind to the script. ended is closed when all of them have ended.
 func callAll(far *Conn) (ended <-chan struct{}) {
 	all := make(chan struct{})
 	var wg sync.WaitGroup
@@ -199,21 +200,21 @@ func callAll(far *Conn) (ended <-chan struct{}) {
 	return all
 }
 
-// runProgram runs a program against a host. The host must neither hang nor fail. Its own calls on
+// runScript runs a script against a host. The host must neither hang nor fail. Its own calls on
 // that connection must end, the connection must end, and new connections must work.
-func runProgram(l *harness, h *host, steps []byte) {
-	p := &program{left: steps, id: 1, replies: make(map[uint64]uint64), ponged: make(chan struct{})}
+func runScript(l *harness, h *host, steps []byte) {
+	p := &script{left: steps, id: 1, replies: make(map[uint64]uint64), ponged: make(chan struct{})}
 	hello := wire.Hello{Version: wire.Version, Window: minWindow << (p.next() % 10), ConnWindow: minWindow << (p.next() % 10)}
-	p.raw = l.greetedWith(h, &hello)
+	p.raw = l.rawClientWith(h, &hello)
 	far := h.far(l)
 	p.far = far
 	calls := callAll(far)
 	eventually(l, "calls", func() bool { return far.outCalls.issued() == hostCalls })
-	heard := make(chan error, 1)
-	go func() { heard <- p.listen() }()
+	lastRead := make(chan error, 1)
+	go func() { lastRead <- p.listen() }()
 	p.run()
 	p.finish()
-	if err := receive(l, "end of listening", heard); err != nil {
+	if err := receive(l, "end of listening", lastRead); err != nil {
 		l.Error(err)
 	}
 	_ = p.nc.Close()
@@ -221,7 +222,7 @@ func runProgram(l *harness, h *host, steps []byte) {
 	receive(l, "end of the host's own calls", calls)
 	eventually(l, "end of all handlers", func() bool { return far.inCalls.count() == 0 && h.Conns() == 0 && h.served.Load() == 0 })
 	eventually(l, "no bodies under way", func() bool { return h.incomplete.Load() == 0 })
-	fresh := l.greeted(h)
+	fresh := l.rawClient(h)
 	fresh.sendCall(1, "e")
 	if _, head, _ := fresh.next(); head.Kind != wire.KindReply || head.Code != CodeOK {
 		l.Errorf("a fresh connection got a %v with code %d", head.Kind, head.Code)
@@ -230,9 +231,9 @@ func runProgram(l *harness, h *host, steps []byte) {
 	eventually(l, "end of the fresh connection", func() bool { return h.Conns() == 0 })
 }
 
-// randomProgram returns a mostly valid program, because the host would end the connection early
+// randomScript returns a mostly valid script, because the host would end the connection early
 // otherwise.
-func randomProgram(r *rand.Rand) []byte {
+func randomScript(r *rand.Rand) []byte {
 	steps := make([]byte, 0, 1000)
 	for range 1 + r.IntN(100) {
 		op := byte(r.IntN(32))
@@ -245,21 +246,21 @@ func randomProgram(r *rand.Rand) []byte {
 	return steps
 }
 
-func TestRandomPrograms(t *testing.T) {
+func TestRandomScripts(t *testing.T) {
 	r := seeded(t)
 	for _, buffer := range []int{13, 4096} {
-		simtime.Test(t, func(t *testing.T) { randomPrograms(t, r, buffer) })
+		simtime.Test(t, func(t *testing.T) { randomScripts(t, r, buffer) })
 	}
 }
 
-// randomPrograms runs random programs over streams that accept buffer bytes before a write blocks.
-func randomPrograms(t *testing.T, r *rand.Rand, buffer int) {
-	l := &harness{t, newMemNet(buffer)}
-	h := l.programHost()
+// randomScripts runs random scripts over streams that accept buffer bytes before a write blocks.
+func randomScripts(t *testing.T, r *rand.Rand, buffer int) {
+	l := &harness{t, memnet.New(buffer)}
+	h := l.scriptHost()
 	for range 150 {
-		steps := randomProgram(r)
-		if runProgram(l, h, steps); t.Failed() {
-			t.Fatalf("program: %x", steps)
+		steps := randomScript(r)
+		if runScript(l, h, steps); t.Failed() {
+			t.Fatalf("script: %x", steps)
 		}
 	}
 }

@@ -2,8 +2,8 @@ package mesh
 
 import "github.com/meshnode/meshnode/internal/codec/wire"
 
-// next returns the next operand, or 0 if the program has ended.
-func (p *program) next() uint64 {
+// next returns the next operand, or 0 if the script has ended.
+func (p *script) next() uint64 {
 	if len(p.left) == 0 {
 		return 0
 	}
@@ -12,41 +12,41 @@ func (p *program) next() uint64 {
 	return uint64(b)
 }
 
-// text returns up to n bytes of the program unchanged.
-func (p *program) text(n uint64) []byte {
+// text returns up to n bytes of the script unchanged.
+func (p *script) text(n uint64) []byte {
 	b := p.left[:min(n, uint64(len(p.left)))]
 	p.left = p.left[len(b):]
 	return b
 }
 
-func (p *program) method() string { return string("ewstbrqil?"[p.next()%10]) }
+func (p *script) method() string { return string("ewstbrqil?"[p.next()%10]) }
 
 // anID returns an id near the last one.
-func (p *program) anID() uint64 { return p.id + 2*(p.next()%8) - 8 }
+func (p *script) anID() uint64 { return p.id + 2*(p.next()%8) - 8 }
 
-func (p *program) meta() *Meta {
+func (p *script) meta() *wire.Meta {
 	bits := p.next()
-	m := &Meta{Partition: int64(bits%3) - 1, Hops: uint8(bits)}
+	m := &wire.Meta{Partition: int64(bits%3) - 1, Hops: uint8(bits)}
 	if bits&16 != 0 {
 		m.Timeout = 1 << (bits % 40)
 	}
 	if bits&32 != 0 {
-		m.User = make([]Pair, bits%64*2)
+		m.User = make([]wire.Pair, bits%64*2)
 	}
 	return m
 }
 
 // aStream returns the id of a stream that was opened before.
-func (p *program) aStream() uint64 {
+func (p *script) aStream() uint64 {
 	return p.streams[p.next()%uint64(len(p.streams))]
 }
 
 // theirs returns the id of one of the host's own calls.
-func (p *program) theirs() uint64 { return 2 + 2*(p.next()%hostCalls) }
+func (p *script) theirs() uint64 { return 2 + 2*(p.next()%hostCalls) }
 
-// frame builds the frame for an operation. Most frames do not end the connection, because programs
+// frame builds the frame for an operation. Most frames do not end the connection, because scripts
 // would otherwise not get far.
-func (p *program) frame(op uint64) []byte {
+func (p *script) frame(op uint64) []byte {
 	op %= 32
 	switch {
 	case op > 28 && p.next()%8 != 0,
@@ -79,7 +79,7 @@ func (p *program) frame(op uint64) []byte {
 }
 
 // dataFrame builds a frame for streams or for bodies in parts.
-func (p *program) dataFrame(op uint64, b []byte) []byte {
+func (p *script) dataFrame(op uint64, b []byte) []byte {
 	switch op {
 	case 8, 9:
 		id := p.theirs()
@@ -122,7 +122,7 @@ func (p *program) dataFrame(op uint64, b []byte) []byte {
 }
 
 // end builds a frame that announces the end of the connection or causes it.
-func (p *program) end(b []byte) []byte {
+func (p *script) end(b []byte) []byte {
 	switch p.next() % 3 {
 	case 0:
 		return append(wire.AppendGoAway(b, p.anID(), p.next()), p.text(p.next())...)
@@ -133,7 +133,7 @@ func (p *program) end(b []byte) []byte {
 }
 
 // strange builds a frame with an arbitrary id or number.
-func (p *program) strange(b []byte) []byte {
+func (p *script) strange(b []byte) []byte {
 	switch p.next() % 6 {
 	case 0:
 		return wire.AppendCall(b, p.anID(), p.method(), nil)

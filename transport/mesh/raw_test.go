@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
+	"github.com/meshnode/meshnode/transport/internal/mtls"
 )
 
 // raw is the far end of a connection, on which the test writes the bytes itself.
@@ -19,7 +21,7 @@ type raw struct {
 }
 
 func newRaw(t testing.TB, nc net.Conn) *raw {
-	_ = nc.SetDeadline(time.Now().Add(patience))
+	_ = nc.SetDeadline(time.Now().Add(waitTimeout))
 	return &raw{t, nc, frameReader{r: nc, limit: wire.MaxFrame}}
 }
 
@@ -34,19 +36,19 @@ func (l *harness) raw(h *host) *raw {
 	return newRaw(l, nc)
 }
 
-// greeted opens a connection to a host and exchanges hellos as a client.
-func (l *harness) greeted(h *host) *raw {
+// rawClient opens a connection to a host and exchanges hellos as a client.
+func (l *harness) rawClient(h *host) *raw {
 	l.Helper()
-	return l.greetedWith(h, &wire.Hello{Version: wire.Version, Window: DefaultWindow, ConnWindow: DefaultConnWindow})
+	return l.rawClientWith(h, &wire.Hello{Version: wire.Version, Window: defaultWindow, ConnWindow: defaultConnWindow})
 }
 
-// greetedWith is like greeted, with the given hello.
-func (l *harness) greetedWith(h *host, hello *wire.Hello) *raw {
+// rawClientWith is like rawClient, with the given hello.
+func (l *harness) rawClientWith(h *host, hello *wire.Hello) *raw {
 	l.Helper()
 	r := l.raw(h)
 	r.write(helloFrame([]byte(wire.Preface), hello))
 	if _, head, _ := r.next(); head.Kind != wire.KindHello {
-		l.Fatalf("greeted with %v", head.Kind)
+		l.Fatalf("rawClient with %v", head.Kind)
 	}
 	return r
 }
@@ -67,7 +69,7 @@ func (l *harness) rawHost(mine wire.Hello) (addr string, accepted <-chan *raw) {
 			return
 		}
 		if n, ok := l.net.(*tlsNet); ok {
-			if nc, _, err = n.of(mine.Name).accept(nc); err != nil {
+			if nc, err = mtls.Server(n.of(mine.Name), nc, waitTimeout); err != nil {
 				l.Errorf("TLS: %v", err)
 				return
 			}
@@ -87,7 +89,7 @@ func (l *harness) rawHost(mine wire.Hello) (addr string, accepted <-chan *raw) {
 func (l *harness) rawPair(cfg Config) (*Conn, *raw) {
 	l.Helper()
 	addr, accepted := l.rawHost(wire.Hello{
-		Version: wire.Version, Name: "raw", Cluster: "lab", Window: DefaultWindow, ConnWindow: DefaultConnWindow,
+		Version: wire.Version, Name: "raw", Cluster: "test", Window: defaultWindow, ConnWindow: defaultConnWindow,
 	})
 	c, err := l.endpoint(cfg).Dial(context.Background(), addr, "raw")
 	if err != nil {
@@ -147,7 +149,7 @@ func (r *raw) refusal() error {
 		}
 		r.ended()
 		_ = r.nc.Close()
-		return reason(h.Code).err(body)
+		return connerr.FromCode(h.Code, body)
 	}
 }
 

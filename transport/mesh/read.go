@@ -8,17 +8,18 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
 const (
-	// minReadBuffer is the read buffer that an idle connection keeps, in bytes.
+	// minReadBuffer is the size of an idle connection's read buffer, in bytes.
 	minReadBuffer = 1 << 10
 	// maxReadBuffer is large enough for the largest frame, in bytes.
 	maxReadBuffer = wire.Prefix + wire.MaxFrame
 )
 
-// frameReader splits a stream into frames. Its buffer grows only as data arrives, so declaring a
-// large frame costs no memory.
+// frameReader splits a byte stream into frames. Its buffer grows only as data arrives, so merely
+// declaring a large frame costs no memory.
 type frameReader struct {
 	r     io.Reader
 	limit int // largest frame without its length prefix, in bytes; at most wire.MaxFrame
@@ -35,17 +36,17 @@ func (f *frameReader) ready() bool {
 
 // next returns the next frame without its length prefix. It is valid until the following call.
 //
-// Errors are ErrFrameTooLarge, io.EOF between frames, io.ErrUnexpectedEOF inside one, and those of
-// the stream. After an error of the stream, next may be called again if the stream continues.
+// Errors are ErrFrameTooLarge, io.EOF between frames, io.ErrUnexpectedEOF inside one, and read
+// errors. After a read timeout, next may be called again.
 func (f *frameReader) next() (frame []byte, err error) {
-	if f.end-f.pos < wire.Prefix { // most frames are there already, and need no call of fill
+	if f.end-f.pos < wire.Prefix { // fast path: most frames are already buffered
 		if err := f.fill(wire.Prefix); err != nil {
 			return nil, err
 		}
 	}
 	n := wire.Length(f.buf[f.pos:])
 	if n > f.limit {
-		return nil, ErrFrameTooLarge
+		return nil, connerr.ErrFrameTooLarge
 	}
 	if f.end-f.pos < wire.Prefix+n {
 		if err := f.fill(wire.Prefix + n); err != nil {
@@ -73,8 +74,8 @@ func (f *frameReader) fill(n int) error {
 	return nil
 }
 
-// makeRoom makes room behind the unread bytes. It doubles the buffer if it is full, because the
-// stream is then fast or the frame long.
+// evict frees space after the unread bytes. If the last read filled the buffer, data is arriving
+// fast or the frame is large, so it doubles the buffer.
 func (f *frameReader) makeRoom() {
 	if f.end == len(f.buf) && len(f.buf) < maxReadBuffer {
 		bigger := make([]byte, min(max(2*len(f.buf), minReadBuffer), maxReadBuffer))
@@ -88,7 +89,7 @@ func (f *frameReader) makeRoom() {
 	}
 }
 
-// releaseBuffers replaces a large buffer that is empty with a small one.
+// releaseBuffers shrinks the buffer if it is empty.
 func (f *frameReader) releaseBuffers() {
 	if f.pos == f.end && len(f.buf) > minReadBuffer {
 		f.buf, f.pos, f.end = make([]byte, minReadBuffer), 0, 0
@@ -102,7 +103,7 @@ func noEOF(err error) error {
 	return err
 }
 
-// readLoop reads and dispatches frames until the stream ends or the peer breaks the protocol.
+// readLoop reads and dispatches frames until a read fails or the peer violates the protocol.
 func (c *Conn) readLoop(f *frameReader) error {
 	for {
 		if !f.ready() {
@@ -114,13 +115,13 @@ func (c *Conn) readLoop(f *frameReader) error {
 		if err != nil && errors.Is(err, os.ErrDeadlineExceeded) { // maintain woke the reader
 			f.releaseBuffers()
 			_ = c.nc.SetReadDeadline(time.Time{})
-			c.life.readBuffer.Store(int64(len(f.buf)))
+			c.activity.readBuffer.Store(int64(len(f.buf)))
 			continue
 		}
 		if err == nil {
 			c.afterRead(f)
 			err = c.dispatch(frame)
-		} else if err != ErrFrameTooLarge {
+		} else if err != connerr.ErrFrameTooLarge {
 			return err
 		}
 		if err != nil {
@@ -130,24 +131,24 @@ func (c *Conn) readLoop(f *frameReader) error {
 	}
 }
 
-// beforeRead does the reader's work that must be done before it may block.
+// beforeRead completes a batch of frames and flushes its replies, before the reader may block.
 func (c *Conn) beforeRead() error {
 	c.reader.inBatch = false
 	c.busy.Store(false)
 	if c.reader.used {
 		c.reader.used = false
-		c.life.active.Store(c.ep.tick.Load())
+		c.activity.active.Store(c.ep.tick.Load())
 	}
 	if c.reader.inline {
 		c.reader.inline = false
 		if c.inCalls.inlineDone() {
-			c.left()
+			c.closeIfDrained()
 		}
 	}
 	err := c.out.flushByReader()
-	// Let the goroutines that we woke run now, not after we find that there is nothing to read.
-	// With one call at a time, this also keeps both ends on one thread. Otherwise each end would
-	// have to wake the other's thread, which costs a quarter of the round trip.
+	// Let the goroutines that the batch woke run now, not after a read that finds no data. With one
+	// call at a time, this also keeps both ends on one thread. Waking the other end's thread would
+	// cost a quarter of the round trip.
 	runtime.Gosched()
 	return err
 }
@@ -160,12 +161,12 @@ func (c *Conn) afterRead(f *frameReader) {
 	c.reader.inBatch = true
 	c.busy.Store(f.ready())
 	c.reader.now = time.Now()
-	c.life.heard.Store(c.ep.tick.Load())
-	// heard must grow with every read, even if a coarse clock shows the same time for two of them.
-	c.reader.heard = max(int64(c.reader.now.Sub(c.ep.start)), c.reader.heard+1)
-	c.life.heardAt.Store(c.reader.heard)
+	c.activity.lastReadTick.Store(c.ep.tick.Load())
+	// lastRead must increase with every read, even if a coarse clock returns the same time twice.
+	c.reader.lastRead = max(int64(c.reader.now.Sub(c.ep.start)), c.reader.lastRead+1)
+	c.activity.lastRead.Store(c.reader.lastRead)
 	c.out.unanswered.Store(0)
-	c.life.readBuffer.Store(int64(len(f.buf)))
+	c.activity.readBuffer.Store(int64(len(f.buf)))
 }
 
 // dispatch handles one frame.
@@ -176,9 +177,9 @@ func (c *Conn) dispatch(frame []byte) error {
 	}
 	switch kind {
 	case wire.KindReply:
-		return c.deliver(frame)
+		return c.handleReply(frame)
 	case wire.KindCall, wire.KindNotify, wire.KindOpen:
-		return c.accept(frame)
+		return c.handleCall(frame)
 	}
 	h := &c.reader.head
 	body, err := wire.Parse(frame, h)
@@ -187,29 +188,29 @@ func (c *Conn) dispatch(frame []byte) error {
 	}
 	switch kind {
 	case wire.KindData:
-		return c.data(h, body)
+		return c.handleData(h, body)
 	case wire.KindHalfClose:
-		return c.halfClosed(h.ID)
+		return c.handleHalfClose(h.ID)
 	case wire.KindWindow:
-		return c.windowFrame(h.ID, h.Code)
+		return c.handleWindow(h.ID, h.Code)
 	case wire.KindCancel:
-		c.cancelled(h.ID, h.Code)
+		c.handleCancel(h.ID, h.Code)
 	case wire.KindPing:
-		return c.pinged(h.Code)
+		return c.handlePing(h.Code)
 	case wire.KindPong:
 		c.pings.pong(h.Code)
 	case wire.KindGoAway:
-		said := reason(h.Code).err(printable(body))
-		said.By = c.peer.Name
-		c.gone(h.ID, said)
+		refused := connerr.FromCode(h.Code, printable(body))
+		refused.By = c.peer.Name
+		c.handleGoAway(h.ID, refused)
 	default:
-		return ErrUnexpectedFrame
+		return errUnexpectedFrame
 	}
 	return nil
 }
 
-// deliver passes a reply to its caller, which parses it.
-func (c *Conn) deliver(frame []byte) error {
+// handleReply passes a reply frame to the waiting caller, which parses it.
+func (c *Conn) handleReply(frame []byte) error {
 	id, err := wire.PeekID(frame)
 	if err != nil {
 		return err
@@ -217,27 +218,27 @@ func (c *Conn) deliver(frame []byte) error {
 	r, known := c.outCalls.take(id)
 	if r == nil {
 		if !known {
-			return ErrUnexpectedFrame
+			return errUnexpectedFrame
 		}
-		c.ep.stats.add(RepliesUnexpected, 1)
+		c.ep.stats.add(repliesUnexpected, 1)
 		return nil
 	}
 	c.reader.used = true
-	if err := r.keep(frame, &c.reader.head); err != nil {
-		r.finish(&CallError{Err: errors.Join(ErrProtocol, err)})
+	if err := r.copyFrame(frame, &c.reader.head); err != nil {
+		r.finish(&CallError{Err: errors.Join(connerr.ErrProtocol, err)})
 		return err
 	}
 	r.finish(nil)
 	if c.goaway.Load() {
-		c.left()
+		c.closeIfDrained()
 	}
 	return nil
 }
 
-// keep copies a reply's frame. A longer body gets memory of its own, so that the caller can keep
-// it.
-func (r *Reply) keep(frame []byte, h *wire.Header) error {
-	if len(frame) <= keepFrame {
+// copyFrame copies a reply's frame. A large body gets its own buffer, so that TakeBody can hand it
+// over.
+func (r *Reply) copyFrame(frame []byte, h *wire.Header) error {
+	if len(frame) <= maxPooledFrame {
 		r.frame = append(r.frame[:0], frame...)
 		return nil
 	}
@@ -254,11 +255,11 @@ func (r *Reply) keep(frame []byte, h *wire.Header) error {
 	return nil
 }
 
-// maxReasonText bounds how much of a peer's text is repeated, in bytes.
+// maxReasonText limits how much of a goaway's text is kept, in bytes.
 const maxReasonText = 200
 
-// printable returns the printable ASCII characters of a peer's text, cut to maxReasonText so that
-// it fits into a log line.
+// printable sanitizes a peer's text for logs: it keeps up to maxReasonText printable ASCII
+// characters.
 func printable(b []byte) string {
 	clean := make([]byte, 0, min(len(b), maxReasonText))
 	for _, ch := range b {

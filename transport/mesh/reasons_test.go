@@ -5,22 +5,22 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/checks/memnet"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// bothSay returns the error of a handshake on both sides: that of the process that was dialled, and
+// handshakeErrors returns the error of a handshake on both sides: that of the process that was dialled, and
 // that of the dialler.
-func bothSay(t *testing.T, server, client Config, want string) (dialled, dialler string) {
+func handshakeErrors(t *testing.T, server, client Config, want string) (dialled, dialler string) {
 	t.Helper()
-	network := newMemNet(1000)
-	a, _ := network.bindLocked("127.0.0.1:0")
-	near, far := newMemPair(1000, a, a)
+	near, far := memnet.Pair(1000)
 	served := make(chan error, 1)
 	go func() {
-		_, err := newEndpoint(t, server).receive(far)
+		_, err := newEndpoint(t, server).accept(far)
 		served <- err
 	}()
-	_, err := newEndpoint(t, client).handshake(near, want)
+	_, err := newEndpoint(t, client).clientHandshake(near, want)
 	_ = near.Close()
 	back := receive(t, "end of the handshake", served)
 	if err == nil || back == nil {
@@ -29,9 +29,9 @@ func bothSay(t *testing.T, server, client Config, want string) (dialled, dialler
 	return back.Error(), err.Error()
 }
 
-// TestRefusalsReadRightOnBothSides checks that the reason for a refusal is correct on both sides,
-// whichever side found it. The side that is told must also name the other one.
-func TestRefusalsReadRightOnBothSides(t *testing.T) {
+// TestRejectionTextOnBothSides checks that the text of a rejection is accurate on both sides. The
+// receiver of the goaway must also name its sender.
+func TestRejectionTextOnBothSides(t *testing.T) {
 	for name, c := range map[string]struct {
 		server, client Config
 		says           string
@@ -44,7 +44,7 @@ func TestRefusalsReadRightOnBothSides(t *testing.T) {
 		"another name":            {Config{Name: "c"}, Config{Name: "a"}, `another node answers at this address: it is "c", not "b"`},
 	} {
 		t.Run(name, func(t *testing.T) {
-			dialled, dialler := bothSay(t, c.server, c.client, "b")
+			dialled, dialler := handshakeErrors(t, c.server, c.client, "b")
 			same(t, "the one who was dialled says", dialled, "transport: "+c.says)
 			same(t, "the dialler says", dialler, "transport: "+c.says+` (said by "b")`)
 		})
@@ -54,7 +54,7 @@ func TestRefusalsReadRightOnBothSides(t *testing.T) {
 // TestReasonsAreNeutral checks that no text sent over the wire contains "the peer" or "this node".
 func TestReasonsAreNeutral(t *testing.T) {
 	texts := []string{ErrTooManyCalls.Error(), ErrTooManyServed.Error(), ErrTooManyBytes.Error(), ReplyTooLong(2, 1)}
-	for _, err := range reasons {
+	for _, err := range reasons() {
 		texts = append(texts, err.Error())
 	}
 	b := newEndpoint(t, Config{Name: "b", Cluster: "x", KeyID: 7})
@@ -65,7 +65,7 @@ func TestReasonsAreNeutral(t *testing.T) {
 		{Version: wire.Version, Name: "a", KeyID: 3},
 		{Version: wire.Version, Name: "a", KeyID: 7, Window: 1},
 	} {
-		err := b.check(&h, "")
+		err := b.checkHello(&h, "")
 		if err == nil {
 			t.Fatalf("%+v is taken", h)
 		}
@@ -80,16 +80,16 @@ func TestReasonsAreNeutral(t *testing.T) {
 	}
 }
 
-// TestPartingNamesThePeer checks that the errors of dropped calls name the peer that ended the
+// TestGoAwayErrorNamesPeer checks that the errors of dropped calls name the peer that ended the
 // connection.
-func TestPartingNamesThePeer(t *testing.T) {
-	l := &harness{t, newMemNet(1000)}
+func TestGoAwayErrorNamesPeer(t *testing.T) {
+	l := &harness{t, memnet.New(1000)}
 	c, h := l.pair(echo{})
 	call(t, c, "echo", nil)
 	go h.Drain(t.Context())
 	receive(t, "end", c.Closed())
-	var said *RefusedError
-	if !errors.As(c.Err(), &said) || said.By != "b" || c.Err().Error() != `transport: shutting down (said by "b")` {
+	var refused *connerr.RefusedError
+	if !errors.As(c.Err(), &refused) || refused.By != "b" || c.Err().Error() != `transport: shutting down (said by "b")` {
 		t.Errorf("the connection ended with %v", c.Err())
 	}
 }

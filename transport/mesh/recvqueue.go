@@ -5,60 +5,59 @@ import (
 	"sync"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// recvQueue is the receiving half of a stream. It holds messages that have arrived and are not yet
-// received. It swaps two buffers: the connection's reader fills one while the receiving goroutine
-// empties the other.
+// recvQueue is the receiving half of a stream: it buffers messages until Recv returns them. It is
+// double-buffered: the connection's reader fills one buffer while Recv drains the other.
 //
-// Invariant: window is the sum of left, takenCost and the cost of the parts in both buffers. So it
-// bounds the memory. window is at least the pool's floor. The pool lends the excess until over is
-// set.
+// Invariant: window is the sum of credit, consumed and the cost of the parts in both buffers, so it
+// bounds memory. window is at least the pool's floor; the excess is borrowed from the pool until
+// released is set.
 type recvQueue struct {
 	conn *Conn
 	out  *sender       // the sending half, which knows the stream's id
-	wake chan struct{} // signalled when there is something to take, or at the end; capacity 1
+	wake chan struct{} // capacity 1; signalled on data, EOF or failure
 
-	mu     sync.Mutex
-	window int64  // bytes; changed only by the receiving goroutine, which may read it without mu
-	over   bool   // nothing more is granted
-	fresh  []byte // parts: 4 bytes of length and whether more follow, then bytes
-	left   int64  // what the peer may still send, in bytes
-	kept   []byte // whole, while the receiver waits on wake
-	waits  bool   // the receiver waits on wake
-	used   bool   // data has arrived since the last rest
-	ended  bool   // nothing more arrives
-	err    error  // why nothing more is received
+	mu       sync.Mutex
+	window   int64  // bytes; changed only by the receiving goroutine, which may read it without mu
+	released bool   // the window was returned to the pool; no more credit is granted
+	filling  []byte // received parts, encoded by appendPart
+	credit   int64  // the peer's remaining credit, in bytes
+	parked   []byte // holds message while the receiver is blocked
+	blocked  bool   // the receiver is blocked on wake
+	used     bool   // data has arrived since the last releaseBuffers
+	eof      bool   // the peer has sent its last message
+	err      error  // once set, next fails with it
 
 	// Used only by the receiving goroutine.
-	taking    []byte // the unread part of the buffer that was swapped out
-	spare     []byte // that buffer as a whole
-	takenCost int64  // received, but not granted again yet
-	whole     []byte // a message assembled from parts
-	midway    bool   // whole contains only the beginning of a message
+	draining []byte // the unread part of the buffer that was swapped out
+	spare    []byte // that buffer as a whole
+	consumed int64  // bytes read but not yet granted back
+	message  []byte // a message assembled from parts
+	partial  bool   // message is incomplete
 }
 
 func (q *recvQueue) init(c *Conn, out *sender) {
 	q.conn, q.out, q.wake = c, out, make(chan struct{}, 1)
-	q.window, q.left = c.pool.floor, c.pool.floor
+	q.window, q.credit = c.pool.floor, c.pool.floor
 }
 
-// widen borrows from the pool to enlarge the window of a stream that is about to begin. It returns
-// the credit to grant, in bytes.
+// widen enlarges the window of a new stream from the pool. It returns the credit to grant, in
+// bytes.
 func (q *recvQueue) widen() int64 {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.over {
+	if q.released {
 		return 0
 	}
 	more := q.conn.pool.lend(q.window)
 	q.window += more
-	q.left += more
+	q.credit += more
 	return more
 }
 
-// appendWindow appends the frame that grants what widen has borrowed. If that is 0, it appends
-// nothing.
+// appendWindow calls widen and appends a window frame for the new credit, if there is any.
 func (q *recvQueue) appendWindow(dst []byte, id uint64) []byte {
 	credit := q.widen()
 	if credit == 0 {
@@ -68,79 +67,66 @@ func (q *recvQueue) appendWindow(dst []byte, id uint64) []byte {
 	return wire.End(wire.AppendWindow(dst, id, uint64(credit)), at)
 }
 
-// settleLocked returns to the pool what it has lent. Nothing more is granted afterwards.
-func (q *recvQueue) settleLocked() {
-	if !q.over {
-		q.over = true
-		q.conn.pool.giveBack(q.window - q.conn.pool.floor)
+// releaseWindowLocked returns the borrowed window to the pool. No credit is granted afterwards.
+func (q *recvQueue) releaseWindowLocked() {
+	if !q.released {
+		q.released = true
+		q.conn.pool.release(q.window - q.conn.pool.floor)
 	}
 }
 
-const partHead = 4
-
-// put adds a part that the connection's reader received. An error ends the connection.
+// put adds a received part. An error is a protocol violation.
 func (q *recvQueue) put(part []byte, more bool) error {
 	cost := int64(len(part) + frameCost)
 	q.mu.Lock()
-	if q.ended || q.err != nil {
+	if q.eof || q.err != nil {
 		q.mu.Unlock()
 		return nil
 	}
-	if q.left -= cost; q.left < 0 {
+	if q.credit -= cost; q.credit < 0 {
 		q.mu.Unlock()
-		return ErrWindowOverflow
-	}
-	head := uint32(len(part)) << 1
-	if more {
-		head |= 1
+		return connerr.ErrWindowOverflow
 	}
 	q.used = true
-	q.fresh = append(binary.LittleEndian.AppendUint32(q.fresh, head), part...)
-	wake := q.waits
-	q.waits = false
+	q.filling = appendPart(q.filling, part, more)
+	wake := q.blocked
+	q.blocked = false
 	q.mu.Unlock()
 	if wake {
-		q.poke()
+		signal(q.wake)
 	}
 	return nil
 }
 
-func (q *recvQueue) poke() {
-	select {
-	case q.wake <- struct{}{}:
-	default:
-	}
-}
-
-// end says that nothing more follows what has already arrived. On the caller's side this ends the
-// stream, and settle is true: the unread data then no longer counts against the pool.
-func (q *recvQueue) end(settle bool) {
+// setEOF marks the end of the peer's messages. release is true on the caller's side, where this
+// completes the stream: unread data then no longer counts against the pool.
+func (q *recvQueue) setEOF(release bool) {
 	q.mu.Lock()
-	q.ended = true
-	if settle {
-		q.settleLocked()
+	q.eof = true
+	if release {
+		q.releaseWindowLocked()
 	}
 	q.mu.Unlock()
-	q.poke()
+	signal(q.wake)
 }
 
-// fail makes next return err and drops what was not received. Only the first reason counts.
+// fail drops unread data and makes next return err. Only the first error is kept.
 func (q *recvQueue) fail(err error) {
 	q.mu.Lock()
 	if q.err == nil {
 		q.err = err
 	}
-	q.fresh = nil
-	q.settleLocked()
+	q.filling = nil
+	q.releaseWindowLocked()
 	q.mu.Unlock()
-	q.poke()
+	signal(q.wake)
 }
 
-// next returns the next message, which is valid until the following call. most is the largest size
-// allowed, in bytes. state says what there is if it is not a message.
-func (q *recvQueue) next(most int) (msg []byte, state recvState, err error) {
-	if !q.midway {
-		q.whole = q.whole[:0]
+// next returns the next message without blocking. The message is valid until the following call,
+// and only if state is recvReady. limit is the maximum message size, in bytes.
+func (q *recvQueue) next(limit int) (msg []byte, state recvState, err error) {
+	if !q.partial {
+		q.message = q.message[:0]
 	}
 	for {
 		part, more, ok := q.part()
@@ -151,19 +137,19 @@ func (q *recvQueue) next(most int) (msg []byte, state recvState, err error) {
 			}
 			continue
 		}
-		if len(q.whole)+len(part) > most {
+		if len(q.message)+len(part) > limit {
 			q.drop()
 			return nil, recvFailed, ErrBodyTooLarge
 		}
-		if !more && !q.midway {
+		if !more && !q.partial {
 			return part, recvReady, nil
 		}
-		q.whole = append(q.whole, part...)
-		q.midway = more
+		q.message = append(q.message, part...)
+		q.partial = more
 		if !more {
-			msg = q.whole
-			if cap(q.whole) > wholeKept {
-				q.whole = nil
+			msg = q.message
+			if cap(q.message) > maxMessageBuffer {
+				q.message = nil
 			}
 			return msg, recvReady, nil
 		}
@@ -177,12 +163,11 @@ func (q *recvQueue) drop() {
 	}
 }
 
-// Buffers that a stream keeps, in bytes. wholeKept is the largest one for assembling parts that is
-// kept between messages. keepStream is the largest one of any kind that is kept while no data
-// arrives.
+// Limits of the buffers that a stream retains, in bytes: the reassembly buffer between messages,
+// and any buffer while the stream is idle.
 const (
-	wholeKept  = 256 << 10
-	keepStream = 16 << 10
+	maxMessageBuffer = 256 << 10
+	maxIdleBuffer    = 16 << 10
 )
 
 type recvState uint8
@@ -190,103 +175,119 @@ type recvState uint8
 const (
 	recvReady  recvState = iota
 	recvEmpty            // wait on wake
-	recvEnded            // nothing is left, and nothing more arrives
-	recvFailed           // err says why
+	recvEnded            // EOF
+	recvFailed           // see the error
 )
 
 // part takes the next part from the buffer that was swapped out.
 func (q *recvQueue) part() (part []byte, more, ok bool) {
-	if len(q.taking) == 0 {
+	if len(q.draining) == 0 {
 		return nil, false, false
 	}
-	head := binary.LittleEndian.Uint32(q.taking)
-	n := int(head >> 1)
-	part = q.taking[partHead : partHead+n]
-	q.taking = q.taking[partHead+n:]
-	if q.takenCost += int64(n + frameCost); q.takenCost >= q.window/2 {
-		q.giveBack()
+	part, more, q.draining = cutPart(q.draining)
+	if q.consumed += int64(len(part) + frameCost); q.consumed >= q.window/2 {
+		q.replenish()
 	}
-	return part, head&1 != 0, true
+	return part, more, true
 }
 
-// giveBack grants the peer new credit for what was received. The amount may be more or less than
-// that, depending on the pool.
-func (q *recvQueue) giveBack() {
-	credit := q.takenCost
-	q.takenCost = 0
+// replenish grants the peer credit for the consumed bytes. The pool may grow or shrink the window
+// at the same time.
+func (q *recvQueue) replenish() {
+	credit := q.consumed
+	q.consumed = 0
 	q.mu.Lock()
-	if q.over || q.ended {
+	if q.released || q.eof {
 		q.mu.Unlock()
 		return
 	}
 	change := q.conn.pool.adjust(q.window, credit)
 	credit += change
 	q.window += change
-	q.left += credit
+	q.credit += credit
 	q.mu.Unlock()
 	q.conn.grant(q.out.id, credit, byFlusher)
 }
 
-// swap fetches what has arrived, once everything fetched before has been received.
+// swap swaps the buffers. The receiver calls it after it has drained its own.
 func (q *recvQueue) swap() (recvState, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	switch {
 	case q.err != nil:
-		q.forgetLocked()
+		q.freeLocked()
 		return recvFailed, q.err
-	case len(q.fresh) > 0:
-		q.taking, q.fresh, q.spare = q.fresh, q.spare[:0], q.fresh
-		if q.kept != nil {
-			q.whole, q.kept = q.kept[:0], nil
+	case len(q.filling) > 0:
+		q.draining, q.filling, q.spare = q.filling, q.spare[:0], q.filling
+		if q.parked != nil {
+			q.message, q.parked = q.parked[:0], nil
 		}
 		return recvReady, nil
-	case q.ended:
-		q.forgetLocked()
+	case q.eof:
+		q.freeLocked()
 		return recvEnded, nil
 	}
-	q.waits = true
+	q.blocked = true
 	q.parkLocked()
 	return recvEmpty, nil
 }
 
-// parkLocked moves the receiving goroutine's buffers to where rest can find them.
+// parkLocked hands the receiver's buffers over to mu, so that releaseBuffers can free them.
 func (q *recvQueue) parkLocked() {
-	q.taking = nil
-	if !q.midway {
-		q.kept, q.whole = q.whole, nil
+	q.draining = nil
+	if !q.partial {
+		q.parked, q.message = q.message, nil
 	}
 }
 
-// releaseBuffers releases the large buffers of a stream that is empty and was already empty at the
-// last call. It may stay empty for long.
+// releaseBuffers frees the large buffers of a stream that has been idle since the previous call.
 func (q *recvQueue) releaseBuffers() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if used := q.used || len(q.fresh) > 0; used || !q.waits {
+	if used := q.used || len(q.filling) > 0; used || !q.blocked {
 		q.used = false
 		return
 	}
-	for _, buf := range []*[]byte{&q.fresh, &q.spare, &q.kept} {
-		if cap(*buf) > keepStream {
+	for _, buf := range []*[]byte{&q.filling, &q.spare, &q.parked} {
+		if cap(*buf) > maxIdleBuffer {
 			*buf = nil
 		}
 	}
 }
 
-// forgetLocked releases the buffers of a stream from which nothing more is received.
-func (q *recvQueue) forgetLocked() {
-	q.fresh, q.taking, q.spare, q.whole, q.kept = nil, nil, nil, nil, nil
+// freeLocked frees all buffers.
+func (q *recvQueue) freeLocked() {
+	q.filling, q.draining, q.spare, q.message, q.parked = nil, nil, nil, nil, nil
 }
 
-// discard drops what has arrived and what may still arrive. Nobody receives from the stream any
-// more.
+// discard drops buffered and future data. It must not run concurrently with next.
 func (q *recvQueue) discard() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.err == nil {
 		q.err = ErrStreamEnded
 	}
-	q.forgetLocked()
-	q.settleLocked()
+	q.freeLocked()
+	q.releaseWindowLocked()
+}
+
+// partHead is the size of the header that appendPart writes, in bytes.
+const partHead = 4
+
+// appendPart appends a part to a queue of parts. Its 4-byte head holds its length and whether more
+// parts of the message follow.
+func appendPart(queue, part []byte, more bool) []byte {
+	head := uint32(len(part)) << 1
+	if more {
+		head |= 1
+	}
+	return append(binary.LittleEndian.AppendUint32(queue, head), part...)
+}
+
+// cutPart returns the first part of a queue, and the rest of the queue. The queue must not be
+// empty.
+func cutPart(queue []byte) (part []byte, more bool, rest []byte) {
+	head := binary.LittleEndian.Uint32(queue)
+	end := partHead + int(head>>1)
+	return queue[partHead:end], head&1 != 0, queue[end:]
 }

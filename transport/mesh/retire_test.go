@@ -6,7 +6,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/memnet"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
+	"github.com/meshnode/meshnode/transport/portmux"
 )
 
 // TestPeerRetire checks that Retire lets in-flight calls finish, refuses new ones, and returns at
@@ -15,7 +19,7 @@ func TestPeerRetire(t *testing.T) {
 	for name, network := range networks(t) {
 		t.Run(name, func(t *testing.T) {
 			release, started := make(chan struct{}), make(chan struct{})
-			_, _, h, p := peerLab(t, network(), methods{"m": func(in *Incoming) {
+			_, _, h, p := peerHarness(t, network(), methods{"m": func(in *Incoming) {
 				close(started)
 				hold(release)
 				_ = in.Reply(CodeOK, nil, nil)
@@ -30,7 +34,7 @@ func TestPeerRetire(t *testing.T) {
 			go func() { p.Retire(context.Background()); close(retired) }()
 			eventually(t, "retirement", func() bool { return p.Current() == nil })
 			_, err = c.Call(context.Background(), &Request{Method: "m"})
-			is(t, "call on the old connection", err, ErrShutdown, true)
+			is(t, "call on the old connection", err, connerr.ErrShutdown, true)
 			_, err = p.Conn(context.Background())
 			is(t, "new connection", err, ErrClosed, true)
 			same(t, "retired", len(retired), 0)
@@ -42,10 +46,10 @@ func TestPeerRetire(t *testing.T) {
 	}
 }
 
-func TestPeerRetireIsBounded(t *testing.T) {
-	e := newEnds()
+func TestPeerRetireTimeout(t *testing.T) {
+	e := newCtxRecorder()
 	close(e.release)
-	_, _, _, p := peerLab(t, System(), e)
+	_, _, _, p := peerHarness(t, transport.System(), e)
 	c, err := p.Conn(context.Background())
 	if err != nil {
 		t.Fatal(err)
@@ -57,17 +61,17 @@ func TestPeerRetireIsBounded(t *testing.T) {
 	p.Retire(ctx)
 	is(t, "call", receive(t, "answer", answered).err, ErrClosed, false)
 	receive(t, "end of its handler", e.ended)
-	l := &harness{t, newMemNet(10)}
+	l := &harness{t, memnet.New(10)}
 	l.endpoint(Config{}).Peer("never dialled", "127.0.0.1:1").Retire(context.Background())
 }
 
-// TestPeerOfAServerThatHangsUp checks that callers do not dial in a loop if a server exchanges
+// TestNoRedialLoopAfterDisconnect checks that callers do not dial in a loop if a server exchanges
 // hellos and then hangs up.
-func TestPeerOfAServerThatHangsUp(t *testing.T) {
-	n := &counted{Network: newMemNet(1000)}
+func TestNoRedialLoopAfterDisconnect(t *testing.T) {
+	n := &counted{Network: memnet.New(1000)}
 	l := &harness{t, n}
 	hello := helloFrame(nil, &wire.Hello{Version: wire.Version, Name: "b"})
-	h := l.host(Config{Name: "b"}, func(s *StreamHandlers) {
+	h := l.host(Config{Name: "b"}, func(s *portmux.Handlers) {
 		s.Mesh = func(nc net.Conn) {
 			_, _ = readPreface(nc)
 			_, _ = nc.Write(hello)

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/memnet"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
 )
 
@@ -29,7 +30,7 @@ func TestSequencerReleaseOutOfOrder(t *testing.T) {
 
 func TestUnwrittenOneWayCallsAreCounted(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
-		l := &harness{TB: t, net: newMemNet(4096)}
+		l := &harness{TB: t, net: memnet.New(4096)}
 		c, _ := l.rawPair(Config{})
 		for _, size := range []int{10, 10_000, 10} { // only the first fits, because the peer does not read
 			if err := c.Notify(&Request{Method: "m", Body: make([]byte, size)}); err != nil {
@@ -39,6 +40,6 @@ func TestUnwrittenOneWayCallsAreCounted(t *testing.T) {
 		time.Sleep(time.Second)
 		c.Close()
 		time.Sleep(time.Second)
-		counts(l, c.ep, OneWayDropped, 2)
+		counts(l, c.ep, oneWayDropped, 2)
 	})
 }

@@ -6,167 +6,21 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// reply queues a reply and removes its call from those being served. It waits for room in the queue
-// if the peer does not read. The call counts as being served until its reply is queued. Otherwise
-// drain could end the connection too early, and calls that wait for room would escape the limit.
-func (c *Conn) reply(in *Incoming, code uint64, meta *Meta, body []byte) error {
-	// A stream's data frames are its messages, so its status cannot be sent in parts.
-	if !c.fits(0, meta, len(body)) || in.stream != nil && len(body) > wire.MaxInline {
-		c.ep.stats.add(BodiesTooLarge, 1)
-		limit := c.maxBody
-		if in.stream != nil {
-			limit = min(limit, MaxStreamDetail)
-		}
-		code, meta, body = CodeResourceExhausted, hopeless(ReplyTooLong(len(body), limit)), nil
-	}
-	if len(body) > wire.MaxInline {
-		if in.inline {
-			return c.replyLongInline(in, code, meta, body)
-		}
-		code, meta, body = c.replyInParts(in, code, meta, body)
-	}
-	if in.inline {
-		return c.replyInline(in, code, meta, body)
-	}
-	c.out.mu.Lock()
-	_ = c.awaitTurnLocked(context.Background(), time.Time{}, body)
-	err := c.out.waitRoomLocked(context.Background())
-	left := c.inCalls.done(in)
-	c.ep.served.Add(-1)
-	if err != nil {
-		c.out.mu.Unlock()
-		return ErrClosed
-	}
-	if c.out.directLocked(body) {
-		err = c.directReplyLocked(in, code, meta, body)
-	} else {
-		from := c.appendReplyLocked(in, code, meta, body)
-		who := byFlusher
-		if left == 0 && !c.busy.Load() {
-			who = byCaller
-		}
-		err = c.sent(c.out.releaseLocked(from, who))
-	}
-	if left == 0 {
-		c.inCalls.settled()
-		c.left()
-	}
-	return err
-}
-
-// replyInline queues a reply that the reader will write together with the others of its batch.
-func (c *Conn) replyInline(in *Incoming, code uint64, meta *Meta, body []byte) error {
-	c.out.mu.Lock()
-	if c.out.err != nil {
-		c.out.mu.Unlock()
-		return ErrClosed
-	}
-	if c.out.directLocked(body) && !c.out.poked {
-		return c.directReplyLocked(in, code, meta, body)
-	}
-	from := c.appendReplyLocked(in, code, meta, body)
-	return c.sent(c.out.releaseLocked(from, byReader))
-}
-
-// directReplyLocked writes a reply whose body is too large to be worth copying.
-func (c *Conn) directReplyLocked(in *Incoming, code uint64, meta *Meta, body []byte) error {
-	buf, at := wire.Begin(make([]byte, 0, headerBound(0, meta)))
-	buf = wire.EndSplit(wire.AppendReply(buf, in.id, code, meta), at, len(body))
-	return c.sent(c.out.writeDirectLocked(buf, body))
-}
-
-func (c *Conn) appendReplyLocked(in *Incoming, code uint64, meta *Meta, body []byte) (from int) {
-	c.out.makeRoomLocked(len(body) + headerBound(0, meta))
-	from = len(c.out.buf)
-	buf, at := wire.Begin(c.out.buf)
-	buf = wire.AppendReply(buf, in.id, code, meta)
-	c.out.buf = wire.End(append(buf, body...), at)
-	return from
-}
-
-// replyInParts sends a long body before its reply frame. It returns the contents of that frame,
-// which say that the body came before, or what went wrong.
-func (c *Conn) replyInParts(in *Incoming, code uint64, meta *Meta, body []byte) (uint64, *Meta, []byte) {
-	s := c.newSender(in.id)
-	c.addSender(s)
-	_, err := c.sendBody(in.Context(), s, body)
-	c.stopSender(s, ErrStreamEnded)
-	if err != nil {
-		return codeOf(err), message("the reply could not be sent: " + err.Error()), nil
-	}
-	var m Meta
-	if meta == nil {
-		m.Partition = NoPartition
-	} else {
-		m = *meta
-	}
-	m.Length = uint64(len(body))
-	return code, &m, nil
-}
-
-// replyLongInline answers an inline call whose reply is too long for one frame. The reader cannot
-// wait for credit, because it would have to read that credit itself. So another goroutine sends a
-// copy of the reply.
-func (c *Conn) replyLongInline(in *Incoming, code uint64, meta *Meta, body []byte) error {
-	long := &Incoming{conn: c, id: in.id, progress: progress{started: true}, Due: in.Due}
-	c.inCalls.adopt(long)
-	c.ep.served.Add(1)
-	if meta != nil {
-		copied := *meta
-		meta = &copied
-	}
-	body = append([]byte(nil), body...)
-	c.loops.Go(func() { _ = long.Reply(code, meta, body) })
-	return nil
-}
-
-// codeOf returns the status code that reports a failure to send.
-func codeOf(err error) uint64 {
-	switch err {
-	case context.DeadlineExceeded:
-		return CodeDeadlineExceeded
-	case context.Canceled:
-		return CodeCanceled
-	}
-	return CodeUnavailable
-}
-
-// ReplyTooLong returns the text that a caller gets in place of a reply, or of an error's detail,
-// that exceeds its limit. Both lengths are in bytes.
-func ReplyTooLong(length, limit int) string {
-	return fmt.Sprintf("the reply (%d bytes) exceeds the caller's limit of %d bytes", length, limit)
-}
-
-func message(text string) *Meta {
-	return &Meta{Partition: NoPartition, Message: []byte(text)}
-}
-
-// hopeless is like message, for a call that would be refused again on every retry.
-func hopeless(text string) *Meta {
-	m := message(text)
-	m.Pushback = wire.NeverAgain
-	return m
-}
-
-// refusal returns the meta of a reply to a call that was not executed.
-func refusal(text string) *Meta {
-	return &Meta{Partition: NoPartition, Message: []byte(text), Refused: true}
-}
-
-// accept admits a call, a one-way call or a stream, and starts it. A worker serves it or, if the
-// Handler says that it never blocks, the reader.
-func (c *Conn) accept(frame []byte) error {
+// handleCall admits and starts a call, a one-way call or a stream. It runs on a worker or, if the
+// Inliner allows it, on the reader.
+func (c *Conn) handleCall(frame []byte) error {
 	c.reader.used = true
 	in := c.reader.next
 	if in == nil {
 		in = c.ep.getIncoming(c)
 	}
 	c.reader.next = nil
-	// A worker needs a copy of the frame. Most calls are served like the one before, and a frame
-	// that is copied first need not be parsed again.
-	copied := c.reader.worker && len(frame) <= keepFrame
+	// A worker needs its own copy of the frame. If the previous call went to a worker, this one
+	// probably will too, and copying before parsing saves a second parse.
+	copied := c.reader.worker && len(frame) <= maxPooledFrame
 	if copied {
 		in.frame = append(in.frame[:0], frame...)
 		frame = in.frame
@@ -180,24 +34,24 @@ func (c *Conn) accept(frame []byte) error {
 	in.oneWay = in.head.Kind == wire.KindNotify
 	in.Method, in.Meta, in.Body = in.head.Method, &in.head.Meta, body
 	if in.Arrived = c.reader.now; in.Meta.Timeout > 0 {
-		in.Due = in.Arrived.Add(in.Meta.Timeout)
+		in.Deadline = in.Arrived.Add(in.Meta.Timeout)
 	}
 	in.inline = c.runsInline(in)
 	if c.reader.worker = !in.inline; !in.inline && !copied {
-		in.keep(frame)
+		in.copyFrame(frame)
 	}
 	if err := c.admit(in); err != nil {
 		id, kind := in.id, in.head.Kind
-		if in.oneWay && err != ErrBodyLength { // that one is a protocol error
+		if in.oneWay && err != errBodyLength { // errBodyLength is a protocol violation
 			c.ep.DropOneWay(string(in.Method), err.Error())
 		}
 		c.ep.putIncoming(in)
-		return c.notAdmitted(id, kind, err)
+		return c.replyRejected(id, kind, err)
 	}
-	c.ep.stats.add(CallsReceived, 1)
+	c.ep.stats.add(callsReceived, 1)
 	if in.stream != nil {
-		c.ep.stats.add(StreamsOpened, 1)
-		c.addSender(in.stream.out) // the caller may widen its window at once
+		c.ep.stats.add(streamsOpened, 1)
+		c.addSender(in.stream.out) // the caller may grant credit immediately
 	}
 	if !in.inline && c.inCalls.order.Needed(in.oneWay) {
 		c.sequence(in)
@@ -208,7 +62,7 @@ func (c *Conn) accept(frame []byte) error {
 		c.serve(in)
 		c.reader.next = in
 	case in.parts == nil:
-		c.ep.workers.run(in)
+		c.ep.workers.Submit(in)
 	}
 	return nil
 }
@@ -216,12 +70,12 @@ func (c *Conn) accept(frame []byte) error {
 // runsInline reports whether a call can be served on the reader.
 func (c *Conn) runsInline(in *Incoming) bool {
 	return c.ep.inliner != nil && in.head.Kind != wire.KindOpen && in.Meta.Length == 0 &&
-		c.ep.inliner.Inline(in) && !c.out.crowded.Load()
+		c.ep.inliner.Inline(in) && !c.out.congested.Load()
 }
 
-// keep copies the frame of a call, because the reader reuses its buffer.
-func (in *Incoming) keep(frame []byte) {
-	if len(frame) > keepFrame {
+// copyFrame copies the call's frame, because the reader reuses its buffer.
+func (in *Incoming) copyFrame(frame []byte) {
+	if len(frame) > maxPooledFrame {
 		in.frame = in.conn.ep.buffers.get(len(frame))
 	}
 	in.frame = append(in.frame[:0], frame...)
@@ -229,22 +83,22 @@ func (in *Incoming) keep(frame []byte) {
 	in.Method, in.Meta = in.head.Method, &in.head.Meta
 }
 
-// admit checks a call against the limits and registers it. If it returns an error, nothing of the
-// call remains. But its id is used up if the peer is to learn that this call was refused.
+// admit checks a call against the limits and registers it. On error it releases everything reserved
+// for the call, but a rejected call still consumes its ID.
 func (c *Conn) admit(in *Incoming) error {
 	if err := c.admitBody(in); err != nil {
-		return c.skipped(in, err)
+		return c.reject(in, err)
 	}
 	if in.head.Kind == wire.KindOpen {
 		in.stream = newServerStream(c, in)
 	}
 	in.started = in.parts == nil
-	if in.inline { // it ends before anything else is read
+	if in.inline { // completes before the next frame is read
 		return c.inCalls.admit(in, c.ep.cfg.MaxCalls, true)
 	}
 	var err error
 	if c.ep.served.Add(1) > int64(c.ep.cfg.MaxServed) {
-		err = c.skipped(in, ErrTooManyServed)
+		err = c.reject(in, ErrTooManyServed)
 	} else {
 		err = c.inCalls.admit(in, c.ep.cfg.MaxCalls, false)
 	}
@@ -261,7 +115,7 @@ func (c *Conn) admitBody(in *Incoming) error {
 	limits, n := &c.ep.cfg.Limits, in.Meta.Length
 	switch {
 	case n > 0 && (in.head.Kind != wire.KindCall || len(in.Body) > 0):
-		return ErrBodyLength
+		return errBodyLength
 	case n > uint64(limits.MaxBody) || len(in.Body) > limits.MaxBody:
 		return ErrBodyTooLarge
 	case n == 0:
@@ -269,7 +123,7 @@ func (c *Conn) admitBody(in *Incoming) error {
 	case !c.reserve(int64(n)):
 		return ErrTooManyBytes
 	}
-	in.parts = &bodyAssembler{total: int(n), left: c.ownWindow}
+	in.parts = &bodyAssembler{total: int(n), credit: c.ownWindow}
 	in.parts.tick.Store(c.ep.tick.Load())
 	return nil
 }
@@ -281,9 +135,9 @@ const incompleteShare = 4
 // reserve reserves n bytes for a request that will arrive in parts. It reports whether the limits
 // allow that.
 func (c *Conn) reserve(n int64) bool {
-	most := int64(c.ep.cfg.MaxIncomplete)
-	mine := c.incomplete.Add(n) <= max(most/incompleteShare, int64(c.ep.cfg.MaxBody))
-	if all := c.ep.incomplete.Add(n) <= most; mine && all {
+	limit := int64(c.ep.cfg.MaxIncomplete)
+	mine := c.incomplete.Add(n) <= max(limit/incompleteShare, int64(c.ep.cfg.MaxBody))
+	if all := c.ep.incomplete.Add(n) <= limit; mine && all {
 		return true
 	}
 	c.unreserve(int(n))
@@ -304,61 +158,113 @@ func (in *Incoming) declared() int {
 	return in.parts.total
 }
 
-// skipped uses up the id of a call that is refused, and returns why. It returns another error if
-// the id is not allowed, or if no more calls are admitted.
-func (c *Conn) skipped(in *Incoming, why error) error {
+// reject consumes the ID of a rejected call and returns why. It returns a different error if the ID
+// is invalid or the connection no longer admits calls.
+func (c *Conn) reject(in *Incoming, why error) error {
 	if err := c.inCalls.skip(in); err != nil {
 		return err
 	}
 	return why
 }
 
-// notAdmitted answers a call that was not admitted, if it needs an answer. An error means that the
-// connection must end. notAdmitted runs on the reader, so it does not wait for room in the queue. A
-// peer that floods and does not read gets no answer.
-func (c *Conn) notAdmitted(id uint64, kind wire.Kind, err error) error {
+// replyRejected replies to a call that was not admitted, unless it is one-way. An error is a
+// protocol violation. It runs on the reader and must not block, so the reply is dropped if the
+// write queue is full.
+func (c *Conn) replyRejected(id uint64, kind wire.Kind, err error) error {
 	switch err {
 	case ErrTooManyCalls, ErrTooManyServed, ErrTooManyBytes:
-		c.ep.stats.add(CallsOverLimit, 1)
+		c.ep.stats.add(callsOverLimit, 1)
 	case ErrBodyTooLarge:
-		c.ep.stats.add(BodiesTooLarge, 1)
-	case ErrShutdown:
-		return nil // its id is above our goaway's last one: the peer knows that it never ran
+		c.ep.stats.add(bodiesTooLarge, 1)
+	case connerr.ErrShutdown:
+		return nil // its ID is above the last one in the goaway, so the peer knows that it never ran
 	default:
 		return err
 	}
 	if kind != wire.KindNotify {
-		meta := refusal(err.Error())
+		meta := refusalMeta(err.Error())
 		if err == ErrBodyTooLarge {
 			meta.Pushback = wire.NeverAgain
 		}
 		c.control(func(buf []byte) []byte {
-			return wire.AppendReply(buf, id, CodeResourceExhausted, meta)
+			return wire.AppendReply(buf, id, codeResourceExhausted, meta)
 		})
 	}
 	return nil
 }
 
-// abandon ends a call that was admitted but never started, because its body will not be completed.
+// abandon releases the resources of an admitted call whose body will never be complete.
 func (c *Conn) abandon(in *Incoming) {
 	c.ep.served.Add(-1)
 	c.unreserve(in.declared())
-	c.inCalls.settled()
+	c.inCalls.notifyIfIdle()
 }
 
-// cancelled handles a cancel frame: the peer gives up a call that is being served here. It ignores
-// a call that is no longer being served.
-func (c *Conn) cancelled(id, code uint64) {
+// handleCancel handles a cancel frame. It ignores calls that have already completed.
+func (c *Conn) handleCancel(id, code uint64) {
 	if in := c.inCalls.cancel(id, causeOf(code)); in != nil {
 		c.abandon(in)
-		c.left()
+		c.closeIfDrained()
 	}
 }
 
-// causeOf returns the error for a context that a cancel frame ends.
+// causeOf converts the code of a cancel frame to a context error.
 func causeOf(code uint64) error {
-	if code == CodeDeadlineExceeded {
+	if code == codeDeadlineExceeded {
 		return context.DeadlineExceeded
 	}
 	return context.Canceled
+}
+
+// serve runs one admitted call. The call is cleaned up even if the Handler calls runtime.Goexit.
+func (c *Conn) serve(in *Incoming) {
+	defer c.finishCall(in)
+	if in.parts != nil {
+		in.Body = in.parts.join()
+	}
+	if in.place != nil && !in.place.Ready() && !c.awaitPlace(in) {
+		return
+	}
+	if !in.inline && !in.Deadline.IsZero() && time.Until(in.Deadline) <= 0 { // Until reads one clock, Now reads two
+		c.ep.stats.add(callsExpired, 1)
+		_ = in.Reply(codeDeadlineExceeded, refusalMeta(fmt.Sprintf("no answer to %.128s within the deadline: it passed before the call could start", in.Method)), nil)
+		return
+	}
+	c.ep.cfg.Handler.ServeCall(in)
+}
+
+// finishCall cleans up after serve. A detached call gets here twice, from serve and from
+// Incoming.Finish, and the later one cleans up.
+func (c *Conn) finishCall(in *Incoming) {
+	if in.refs.Load() > 0 && in.refs.Add(-1) > 0 {
+		return
+	}
+	if !in.replied {
+		_ = in.Reply(codeInternal, errorMeta("the handler gave no reply"), nil)
+	}
+	if in.stream != nil {
+		in.stream.discard()
+	}
+	if in.parts != nil {
+		c.unreserve(in.declared())
+	}
+	if in.inline {
+		if in.ownsCtx {
+			in.ctx.End(context.Canceled)
+		}
+		in.reset() // the reader reuses it
+		return
+	}
+	if in.oneWay {
+		in.place.Release()
+		if in.ctx != nil {
+			in.ctx.End(context.Canceled)
+		}
+		c.ep.served.Add(-1)
+		if c.inCalls.done(in) == 0 {
+			c.inCalls.notifyIfIdle()
+			c.closeIfDrained()
+		}
+	}
+	c.ep.putIncoming(in)
 }

@@ -5,8 +5,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/memnet"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
 // trickle writes b at one byte per second, until a write fails or b is sent.
@@ -20,110 +23,110 @@ func (r *raw) trickle(b []byte) error {
 	return nil
 }
 
-// patientRaw returns a connection after its hellos that has no deadline of its own.
-func (l *harness) patientRaw(h *host) *raw {
-	r := l.greeted(h)
+// rawWithoutDeadline returns a connection after its hellos that has no deadline of its own.
+func (l *harness) rawWithoutDeadline(h *host) *raw {
+	r := l.rawClient(h)
 	_ = r.nc.SetDeadline(time.Time{})
 	return r
 }
 
-// TestHelloByteByByte checks that a greeting that arrives byte by byte is cut off when it takes too
+// TestHelloByteByByte checks that a handshake that arrives byte by byte is aborted when it takes too
 // long in total.
 func TestHelloByteByByte(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
-		l := &harness{t, newMemNet(1000)}
+		l := &harness{t, memnet.New(1000)}
 		h := l.host(Config{Name: "b"})
 		r := l.raw(h)
 		_ = r.nc.SetDeadline(time.Time{})
 		start := time.Now()
-		said := make(chan error, 1)
-		go func() { said <- r.refusal() }()
-		err := r.trickle(helloFrame([]byte(wire.Preface), &wire.Hello{Version: wire.Version, Cluster: "lab"}))
-		if took := time.Since(start); err == nil || took > DefaultHandshakeTimeout+firstByteTimeout+refusalTimeout+2*time.Second {
+		refused := make(chan error, 1)
+		go func() { refused <- r.refusal() }()
+		err := r.trickle(helloFrame([]byte(wire.Preface), &wire.Hello{Version: wire.Version, Cluster: "test"}))
+		if took := time.Since(start); err == nil || took > defaultHandshakeTimeout+firstByteTimeout+connerr.SendTimeout+2*time.Second {
 			t.Errorf("cut after %v: %v", took, err)
 		}
-		is(t, "said", <-said, ErrHandshakeTimeout, false)
-		counts(t, h.Endpoint, ConnsRefused, 1)
+		is(t, "said", <-refused, connerr.ErrHandshakeTimeout, false)
+		counts(t, h.Endpoint, connsRefused, 1)
 		l.closeAll(h)
 	})
 }
 
-// TestFrameByteByByte checks that a peer that sends a frame byte by byte is given up, because it
+// TestFrameByteByByte checks that a peer that sends a frame byte by byte is disconnected, because it
 // answers no ping in the meantime.
 func TestFrameByteByByte(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
-		l := &harness{t, newMemNet(1000)}
+		l := &harness{t, memnet.New(1000)}
 		h := l.host(Config{Name: "b"})
-		r := l.patientRaw(h)
+		r := l.rawWithoutDeadline(h)
 		far := h.far(t)
 		start := time.Now()
 		_ = r.trickle(frame(func(b []byte) []byte { return wire.AppendCall(b, 1, string(make([]byte, 1000)), nil) }))
-		if took := time.Since(start); took > 2*(DefaultKeepalive+DefaultKeepaliveTimeout) {
+		if took := time.Since(start); took > 2*(defaultKeepalive+defaultKeepaliveTimeout) {
 			t.Errorf("cut after %v", took)
 		}
 		same(t, "cause", far.Err(), ErrKeepalive)
-		counts(t, h.Endpoint, KeepaliveTimeouts, 1)
+		counts(t, h.Endpoint, keepaliveTimeouts, 1)
 		l.closeAll(h)
 	})
 }
 
-// TestBodyThatStalls checks that a request whose body stops arriving is dropped, answered and
+// TestStalledRequestBody checks that a request whose body stops arriving is dropped, answered and
 // counted, and that its declared bytes are free again. A body that arrives slowly must be allowed
 // to take its time.
-func TestBodyThatStalls(t *testing.T) {
+func TestStalledRequestBody(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
-		l := &harness{t, newMemNet(100_000)}
-		const most = 1 << 20
-		h := l.host(Config{Name: "b", Handler: echo{}, Limits: Limits{MaxBody: most, MaxIncomplete: most}})
-		r := l.patientRaw(h)
+		l := &harness{t, memnet.New(100_000)}
+		const limit = 1 << 20
+		h := l.host(Config{Name: "b", Handler: echo{}, Limits: transport.Limits{MaxBody: limit, MaxIncomplete: limit}})
+		r := l.rawWithoutDeadline(h)
 		go func() { // the pongs keep the connection open
 			pong := frame(func(b []byte) []byte { return wire.AppendPong(b, 0) })
 			for err := error(nil); err == nil; _, err = r.nc.Write(pong) {
-				time.Sleep(DefaultKeepalive / 2)
+				time.Sleep(defaultKeepalive / 2)
 			}
 		}()
 		start := time.Now()
-		r.write(partsCall(1, most))
+		r.write(partsCall(1, limit))
 		r.write(dataFrame(1, 1000))
 		r.write(partsCall(3, 1)) // the limit leaves no room for one more byte
 		head := r.skipTo(wire.KindReply)
-		same(t, "refusal", fmt.Sprint(head.ID, " ", head.Code), fmt.Sprint("3 ", CodeResourceExhausted))
-		counts(t, h.Endpoint, CallsOverLimit, 1)
+		same(t, "refusal", fmt.Sprint(head.ID, " ", head.Code), fmt.Sprint("3 ", codeResourceExhausted))
+		counts(t, h.Endpoint, callsOverLimit, 1)
 		r.write(dataFrame(3, 1)) // already on its way
 
 		head = r.skipTo(wire.KindReply)
-		same(t, "reply", fmt.Sprint(head.ID, " ", head.Code), fmt.Sprint("1 ", CodeDeadlineExceeded))
-		if took := time.Since(start); took < DefaultStallTimeout || took > DefaultStallTimeout+DefaultKeepalive {
+		same(t, "reply", fmt.Sprint(head.ID, " ", head.Code), fmt.Sprint("1 ", codeDeadlineExceeded))
+		if took := time.Since(start); took < defaultStallTimeout || took > defaultStallTimeout+defaultKeepalive {
 			t.Errorf("dropped after %v", took)
 		}
-		counts(t, h.Endpoint, StreamsStalled, 1)
+		counts(t, h.Endpoint, streamsStalled, 1)
 		same(t, "bytes under way", h.incomplete.Load(), 0)
 		same(t, "calls served", h.served.Load(), 0)
 		r.write(dataFrame(1, 1000)) // too late
 
 		r.write(partsCall(5, 3))
 		for range 3 {
-			time.Sleep(DefaultStallTimeout - 2*DefaultKeepalive)
+			time.Sleep(defaultStallTimeout - 2*defaultKeepalive)
 			r.write(dataFrame(5, 1))
 		}
 		head = r.skipTo(wire.KindReply)
 		same(t, "slow one", fmt.Sprint(head.ID, " ", head.Code), "5 0")
-		same(t, "protocol errors", h.stats.Get(ProtocolErrors), 0)
+		same(t, "protocol errors", h.stats.get(protocolErrors), 0)
 		_ = r.nc.Close()
-		time.Sleep(DefaultKeepalive) // until the pongs have ended
+		time.Sleep(defaultKeepalive) // until the pongs have ended
 		l.closeAll(h)
 	})
 }
 
-// TestDeclaredBodyCostsNothing checks that declaring a long body costs no memory: it is allocated
+// TestDeclaredBodyLengthAllocatesNothing checks that declaring a long body costs no memory: it is allocated
 // as bytes arrive.
-func TestDeclaredBodyCostsNothing(t *testing.T) {
-	l := &harness{t, newMemNet(100_000)}
-	h := l.host(Config{Name: "b", Limits: Limits{MaxBody: MaxMaxBody, MaxIncomplete: MaxMaxBody}})
-	r := l.greeted(h)
+func TestDeclaredBodyLengthAllocatesNothing(t *testing.T) {
+	l := &harness{t, memnet.New(100_000)}
+	h := l.host(Config{Name: "b", Limits: transport.Limits{MaxBody: maxBodyLimit, MaxIncomplete: maxBodyLimit}})
+	r := l.rawClient(h)
 	grown := allocated(func() {
-		r.write(partsCall(1, MaxMaxBody))
-		eventually(t, "call", func() bool { return h.stats.Get(CallsReceived) == 1 })
+		r.write(partsCall(1, maxBodyLimit))
+		eventually(t, "call", func() bool { return h.stats.get(callsReceived) == 1 })
 	})
 	if grown > 64<<10 {
 		t.Errorf("a declared GiB cost %d bytes", grown)
@@ -132,14 +135,14 @@ func TestDeclaredBodyCostsNothing(t *testing.T) {
 		for range 100 {
 			r.write(dataFrame(1, 10))
 		}
-		eventually(t, "parts", func() bool { return r.nc.(*memConn).out.buffered() == 0 })
+		eventually(t, "parts", func() bool { return r.nc.(*memnet.Conn).Unacked() == 0 })
 	})
 	if grown > 2*firstSegment+100<<10 {
 		t.Errorf("a KiB of a declared GiB cost %d bytes", grown)
 	}
-	r.write(partsCall(3, MaxMaxBody+1))
-	same(t, "more than the limit", r.skipTo(wire.KindReply).Code, CodeResourceExhausted)
-	counts(t, h.Endpoint, BodiesTooLarge, 1)
+	r.write(partsCall(3, maxBodyLimit+1))
+	same(t, "more than the limit", r.skipTo(wire.KindReply).Code, codeResourceExhausted)
+	counts(t, h.Endpoint, bodiesTooLarge, 1)
 	_ = r.nc.Close()
 	eventually(t, "nothing under way", func() bool { return h.incomplete.Load() == 0 && h.served.Load() == 0 })
 }
@@ -147,7 +150,7 @@ func TestDeclaredBodyCostsNothing(t *testing.T) {
 // TestInboundMemory checks that a partly received body uses no more memory than its bytes and one
 // segment.
 func TestInboundMemory(t *testing.T) {
-	b := &bodyAssembler{left: 1 << 40}
+	b := &bodyAssembler{credit: 1 << 40}
 	for range 5000 {
 		if _, err := b.add(make([]byte, 777), 1<<40); err != nil {
 			t.Fatal(err)
@@ -156,8 +159,8 @@ func TestInboundMemory(t *testing.T) {
 		for _, seg := range b.segments {
 			total += cap(seg)
 		}
-		if most := b.have + maxSegment + firstSegment; total > most {
-			t.Fatalf("%d bytes take %d, more than %d", b.have, total, most)
+		if limit := b.received + maxSegment + firstSegment; total > limit {
+			t.Fatalf("%d bytes take %d, more than %d", b.received, total, limit)
 		}
 	}
 	same(t, "length", len(b.join()), 5000*777)
@@ -167,15 +170,15 @@ func TestInboundMemory(t *testing.T) {
 func TestStreamCreditOverflow(t *testing.T) {
 	overAll(t, func(l *harness) {
 		h := l.host(Config{Name: "b", Handler: methods{"echo": streamEcho}})
-		r := l.greeted(h)
+		r := l.rawClient(h)
 		far := h.far(l)
 		r.write(openFrame(1, "echo"))
 		same(l, "acceptance", r.skipTo(wire.KindWindow).ID, 1)
 		r.send(func(b []byte) []byte { return wire.AppendWindow(b, 1, maxCredit) })
-		is(l, "said", r.refusal(), ErrWindowOverflow, false)
+		is(l, "said", r.refusal(), connerr.ErrWindowOverflow, false)
 		receive(l, "end", far.Closed())
-		is(l, "cause", far.Err(), ErrWindowOverflow, false)
-		counts(l, h.Endpoint, WindowOverflows, 1)
+		is(l, "cause", far.Err(), connerr.ErrWindowOverflow, false)
+		counts(l, h.Endpoint, windowOverflows, 1)
 		eventually(l, "end of the handler", func() bool { return h.served.Load() == 0 })
 	})
 }
@@ -185,15 +188,15 @@ func TestStreamCreditOverflow(t *testing.T) {
 func TestConnectionWindowOverflow(t *testing.T) {
 	overAll(t, func(l *harness) {
 		release := make(chan struct{})
-		limits := Limits{Window: 32 << 10, ConnWindow: 8 << 10}
+		limits := transport.Limits{Window: 32 << 10, ConnWindow: 8 << 10}
 		h := l.host(Config{Name: "b", Limits: limits, Handler: methods{"m": func(*Incoming) { hold(release) }}})
-		r := l.greeted(h)
+		r := l.rawClient(h)
 		far := h.far(l)
 		go func() { _, _ = r.nc.Write(append(partsCall(1, 20_000), dataFrame(1, 9000)...)) }()
-		is(l, "said", r.refusal(), ErrWindowOverflow, false)
+		is(l, "said", r.refusal(), connerr.ErrWindowOverflow, false)
 		receive(l, "end", far.Closed())
-		is(l, "cause", far.Err(), ErrWindowOverflow, false)
-		counts(l, h.Endpoint, WindowOverflows, 1)
+		is(l, "cause", far.Err(), connerr.ErrWindowOverflow, false)
+		counts(l, h.Endpoint, windowOverflows, 1)
 		close(release)
 		eventually(l, "end of the handlers", func() bool { return h.served.Load() == 0 })
 	})
@@ -205,8 +208,8 @@ func TestLargeCreditWithoutReading(t *testing.T) {
 	for _, method := range []string{"stream", "reply"} {
 		t.Run(method, func(t *testing.T) {
 			const queue = 256 << 10
-			l := &harness{t, newMemNet(1000)}
-			h := l.host(Config{Name: "b", Limits: Limits{MaxQueued: queue, WriteTimeout: time.Hour}, Handler: methods{
+			l := &harness{t, memnet.New(1000)}
+			h := l.host(Config{Name: "b", Limits: transport.Limits{MaxQueued: queue, WriteTimeout: time.Hour}, Handler: methods{
 				"stream": func(in *Incoming) {
 					in.Stream().Accept()
 					for in.Stream().Send(make([]byte, wire.Chunk)) == nil {
@@ -214,7 +217,7 @@ func TestLargeCreditWithoutReading(t *testing.T) {
 				},
 				"reply": func(in *Incoming) { _ = in.Reply(CodeOK, nil, make([]byte, DefaultMaxBody)) },
 			}})
-			r := l.greetedWith(h, &wire.Hello{Version: wire.Version, Window: maxCredit, ConnWindow: maxCredit})
+			r := l.rawClientWith(h, &wire.Hello{Version: wire.Version, Window: maxCredit, ConnWindow: maxCredit})
 			far := h.far(t)
 			if method == "stream" {
 				r.write(append(openFrame(1, method), frame(func(b []byte) []byte {
@@ -228,8 +231,8 @@ func TestLargeCreditWithoutReading(t *testing.T) {
 				defer far.out.mu.Unlock()
 				return far.out.waiters > 0
 			})
-			if most := queue + 2*(wire.Chunk+frameCost); far.out.waiting() > most {
-				t.Errorf("%d bytes are queued, more than %d", far.out.waiting(), most)
+			if limit := queue + 2*(wire.Chunk+frameCost); far.out.waiting() > limit {
+				t.Errorf("%d bytes are queued, more than %d", far.out.waiting(), limit)
 			}
 			_ = r.nc.Close()
 			eventually(t, "end of the handler", func() bool { return h.served.Load() == 0 })
@@ -240,13 +243,13 @@ func TestLargeCreditWithoutReading(t *testing.T) {
 // TestShortStallTimeout checks that a short StallTimeout does not end a body too early.
 func TestShortStallTimeout(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
-		l := &harness{t, newMemNet(100_000)}
-		h := l.host(Config{Name: "b", Handler: echo{}, Limits: Limits{StallTimeout: time.Second}})
-		r := l.patientRaw(h)
-		time.Sleep(DefaultKeepalive/ticksPerKeepalive - time.Millisecond) // just before maintain runs
+		l := &harness{t, memnet.New(100_000)}
+		h := l.host(Config{Name: "b", Handler: echo{}, Limits: transport.Limits{StallTimeout: time.Second}})
+		r := l.rawWithoutDeadline(h)
+		time.Sleep(defaultKeepalive/ticksPerKeepalive - time.Millisecond) // just before maintain runs
 		start := time.Now()
 		r.write(partsCall(1, 100))
-		same(t, "code", r.skipTo(wire.KindReply).Code, CodeDeadlineExceeded)
+		same(t, "code", r.skipTo(wire.KindReply).Code, codeDeadlineExceeded)
 		if took := time.Since(start); took < time.Second {
 			t.Errorf("dropped after %v", took)
 		}
@@ -254,3 +257,6 @@ func TestShortStallTimeout(t *testing.T) {
 		l.closeAll(h)
 	})
 }
+
+// firstByteTimeout is portmux's timeout for the first byte of a connection.
+const firstByteTimeout = 5 * time.Second

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/transport"
 )
 
 var soakFlag = flag.Duration("soak", testkit.Size(300*time.Millisecond, time.Second), "how long TestSoak runs, over all its networks")
@@ -29,7 +30,7 @@ type soak struct {
 	end   chan struct{}
 
 	ids      atomic.Uint64
-	ledger   ledgerOf
+	ledger   soakLedger
 	mu       sync.Mutex
 	outcomes map[string]int
 	cuts     int
@@ -39,16 +40,16 @@ type soak struct {
 	}
 }
 
-// ledgerOf records how often each call was executed, and whether its caller was told that it was
+// soakLedger records how often each call was executed, and whether its caller was told that it was
 // unsent. The index is the call's number.
-type ledgerOf struct {
+type soakLedger struct {
 	mu     sync.RWMutex
 	chunks []*[1 << 16]atomic.Uint32
 }
 
 const ledgerUnsent = 1 << 16
 
-func (l *ledgerOf) add(id uint64, n uint32) {
+func (l *soakLedger) add(id uint64, n uint32) {
 	l.mu.RLock()
 	if id>>16 < uint64(len(l.chunks)) {
 		l.chunks[id>>16][id&0xffff].Add(n)
@@ -66,7 +67,7 @@ func (l *ledgerOf) add(id uint64, n uint32) {
 
 // check fails the test for each call that was executed although it was unsent, and for each one
 // that was executed more than once. Each call is sent only once.
-func (l *ledgerOf) check(t testing.TB) {
+func (l *soakLedger) check(t testing.TB) {
 	for i, chunk := range l.chunks {
 		for j := range chunk {
 			n := chunk[j].Load()
@@ -84,7 +85,7 @@ func TestSoak(t *testing.T) {
 	if seed == 0 {
 		seed = uint64(time.Now().UnixNano())
 	}
-	t.Logf("seed %d; repeat with: go test -timeout 0 ./internal/mesh -run '^TestSoak$' -soak %v -seed %d", seed, *soakFlag, seed)
+	t.Logf("seed %d; repeat with: go test -timeout 0 ./transport/mesh -run '^TestSoak$' -soak %v -seed %d", seed, *soakFlag, seed)
 	for i, name := range []string{"tcp", "tls"} {
 		t.Run(name, func(t *testing.T) {
 			s := &soak{
@@ -101,12 +102,12 @@ func (s *soak) start() {
 	handler := &soakHandler{s}
 	for _, cfg := range []Config{
 		{Name: "b1"},
-		{Name: "b2", Limits: Limits{Window: 4 << 10, ConnWindow: 16 << 10, MaxUnread: 64 << 10, MaxCalls: 20, MaxIncomplete: 6 << 20, MaxQueued: 64 << 10}},
+		{Name: "b2", Limits: transport.Limits{Window: 4 << 10, ConnWindow: 16 << 10, MaxUnread: 64 << 10, MaxCalls: 20, MaxIncomplete: 6 << 20, MaxQueued: 64 << 10}},
 	} {
 		cfg.Handler = handler
 		s.hosts = append(s.hosts, s.host(cfg))
 	}
-	a := s.endpoint(Config{Name: "a", Handler: handler, Limits: Limits{Keepalive: 400 * time.Millisecond, KeepaliveTimeout: patience}})
+	a := s.endpoint(Config{Name: "a", Handler: handler, Limits: transport.Limits{Keepalive: 400 * time.Millisecond, KeepaliveTimeout: waitTimeout}})
 	for _, h := range s.hosts {
 		for range 2 {
 			s.peers = append(s.peers, a.Peer(h.cfg.Name, h.addr))
@@ -128,13 +129,13 @@ func (s *soak) run(d time.Duration) {
 	go func() { wg.Wait(); close(done) }()
 	select {
 	case <-done:
-	case <-time.After(d + 3*patience):
+	case <-time.After(d + 3*waitTimeout):
 		buf := make([]byte, 1<<20)
 		s.Fatalf("lost calls: %v\n%s", s.stuck(0), buf[:runtime.Stack(buf, true)])
 	}
 	s.settle()
 	s.ledger.check(s)
-	most := s.ids.Load()
+	limit := s.ids.Load()
 	s.ledger.chunks = nil
 	s.warmUp()
 	after := heapInUse()
@@ -143,7 +144,7 @@ func (s *soak) run(d time.Duration) {
 		s.Errorf("the heap has grown from %d to %d KiB", heap>>10, after>>10)
 	}
 	s.Logf("%v: %d calls and streams, %d cuts; heap %d -> %d KiB, goroutines %d -> %d; %s",
-		d, most, s.cuts, heap>>10, after>>10, goroutines, runtime.NumGoroutine(), s.summary())
+		d, limit, s.cuts, heap>>10, after>>10, goroutines, runtime.NumGoroutine(), s.summary())
 	if !s.succeeded() {
 		s.Error("no call or no stream has succeeded")
 	}
@@ -153,12 +154,12 @@ func (s *soak) run(d time.Duration) {
 func (s *soak) endAfter(d time.Duration) {
 	defer close(s.end)
 	<-time.After(d)
-	for last := time.Now().Add(patience); !s.succeeded() && time.Now().Before(last); {
+	for last := time.Now().Add(waitTimeout); !s.succeeded() && time.Now().Before(last); {
 		<-time.After(10 * time.Millisecond)
 	}
 }
 
-// succeeded reports whether a call and a stream have ended well.
+// succeeded reports whether at least one call and one stream have succeeded.
 func (s *soak) succeeded() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -200,15 +201,15 @@ func (s *soak) settle() {
 	}
 	eps := []*Endpoint{s.hosts[0].Endpoint, s.hosts[1].Endpoint, s.peers[0].ep}
 	for _, ep := range eps {
-		for _, c := range ep.open() {
-			eventually(s, "rest", c.unused)
+		for _, c := range ep.openConns() {
+			eventually(s, "rest", c.isIdle)
 			c.out.mu.Lock()
 			same(s, "senders", len(c.flow.senders)+len(c.flow.waiting), 0)
 			c.out.mu.Unlock()
 			eventually(s, "no window lent", func() bool { return c.pool.lent.Load() == 0 })
 		}
-		same(s, "protocol errors", ep.stats.Get(ProtocolErrors), 0)
-		same(s, "keepalive timeouts", ep.stats.Get(KeepaliveTimeouts), 0)
+		same(s, "protocol errors", ep.stats.get(protocolErrors), 0)
+		same(s, "keepalive timeouts", ep.stats.get(keepaliveTimeouts), 0)
 	}
 }
 
@@ -222,11 +223,11 @@ func (s *soak) sabotage(r *rand.Rand, d time.Duration) {
 		case <-s.end:
 			return
 		}
-		if stuck := s.stuck(patience * 3); stuck != nil {
+		if stuck := s.stuck(waitTimeout * 3); stuck != nil {
 			s.Errorf("calls that do not return: %v", stuck)
 		}
 		eps := []*Endpoint{s.hosts[r.IntN(len(s.hosts))].Endpoint, s.peers[0].ep}
-		conns := eps[r.IntN(2)].open()
+		conns := eps[r.IntN(2)].openConns()
 		if len(conns) == 0 {
 			continue
 		}
@@ -272,3 +273,6 @@ func (s *soak) summary() string {
 	slices.Sort(parts)
 	return strings.Join(parts, ", ")
 }
+
+// maxIdleWorkers is how many idle goroutines the worker pool of an endpoint keeps.
+const maxIdleWorkers = 256

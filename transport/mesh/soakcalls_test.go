@@ -32,7 +32,7 @@ func (h *soakHandler) ServeCall(in *Incoming) {
 	}
 	if len(in.Body) < soakHead {
 		h.Errorf("a request of %d bytes arrived", len(in.Body))
-		_ = in.Reply(CodeInternal, nil, nil)
+		_ = in.Reply(codeInternal, nil, nil)
 		return
 	}
 	id := binary.BigEndian.Uint64(in.Body)
@@ -92,7 +92,7 @@ func (s *soak) work(i int, r *rand.Rand) {
 func (s *soak) once(kind string, r *rand.Rand) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	req := &Request{Method: kind, Meta: Meta{Partition: NoPartition}}
+	req := &Request{Method: kind, Meta: wire.Meta{Partition: wire.NoPartition}}
 	cancels := r.IntN(8) == 0
 	if cancels {
 		stop := time.AfterFunc(time.Duration(r.IntN(20_000))*time.Microsecond, cancel)
@@ -216,16 +216,16 @@ func (s *soak) ended(kind string, id uint64, req *Request, cancels bool, err err
 		s.note(kind + " ok")
 	case errors.As(err, &code):
 		switch code {
-		case CodeResourceExhausted:
+		case codeResourceExhausted:
 			s.note(kind + " exhausted")
 			s.ledger.add(id, ledgerUnsent)
 			return
-		case CodeDeadlineExceeded:
+		case codeDeadlineExceeded:
 			if !req.Deadline.IsZero() {
 				s.note(kind + " deadline there")
 				return
 			}
-		case CodeCanceled, CodeUnavailable:
+		case codeCanceled, codeUnavailable:
 			s.note(kind + " cancelled there")
 			return
 		}

@@ -13,18 +13,18 @@ import (
 // Stream is a call with many messages in each direction. One goroutine may send while another
 // receives. Neither half is safe for concurrent use.
 //
-// Invariant: out and in end separately. On the caller's side, the stream ends once, by the reply, a
-// cancel, the deadline or the end of the connection. On the server's side, it ends by
-// Incoming.Reply, the caller's cancel or the end of the connection.
+// Invariant: out and in close independently. On the caller's side, the stream completes once: by
+// the reply, cancellation, the deadline or connection loss. On the server's side, it completes by
+// Incoming.Reply, the caller's cancellation or connection loss.
 type Stream struct {
 	conn *Conn
 	out  *sender
 	in   recvQueue
 
 	receiving atomic.Int32    // recvIdle, recvBusy or recvClosed
-	ctx       context.Context // for sending; ends with the stream
+	ctx       context.Context // for sending; canceled when the stream completes
 	cancel    context.CancelCauseFunc
-	watching  watching
+	watcher   ctxWatcher
 
 	// On the caller's side only.
 	reply    *Reply
@@ -46,9 +46,9 @@ func newServerStream(c *Conn, in *Incoming) *Stream {
 	return s
 }
 
-// Open opens a stream. It waits until the peer accepts or refuses it, or until the stream ends. If
-// the peer refuses it, Open returns no stream but a Reply whose Code is not 0. ctx and req.Deadline
-// bound the stream's whole life, and the peer is told when they end it. Errors are those of Call.
+// Open opens a stream and waits until the peer accepts or rejects it. On rejection it returns a nil
+// stream and a Reply with a non-zero Code. ctx and req.Deadline apply to the stream's whole
+// lifetime. Errors are those of Call.
 func (c *Conn) Open(ctx context.Context, req *Request) (*Stream, *Reply, error) {
 	r := c.ep.getReply(c)
 	s := newStream(c, 0)
@@ -59,10 +59,10 @@ func (c *Conn) Open(ctx context.Context, req *Request) (*Stream, *Reply, error) 
 		c.ep.putReply(r)
 		return nil, nil, err
 	}
-	s.watching.start(ctx, func() { s.abort(ctx.Err()) })
+	s.watcher.start(ctx, func() { s.abort(ctx.Err()) })
 	var late <-chan time.Time
-	if req.Accept > 0 {
-		timer := time.NewTimer(req.Accept)
+	if req.AcceptTimeout > 0 {
+		timer := time.NewTimer(req.AcceptTimeout)
 		defer timer.Stop()
 		late = timer.C
 	}
@@ -74,7 +74,7 @@ func (c *Conn) Open(ctx context.Context, req *Request) (*Stream, *Reply, error) 
 		<-r.done
 	case <-r.done:
 	}
-	select { // both may have happened
+	select { // the stream may have been accepted before it completed
 	case <-s.accepted:
 		r.done <- struct{}{}
 		return s, nil, nil
@@ -88,7 +88,7 @@ func (c *Conn) Open(ctx context.Context, req *Request) (*Stream, *Reply, error) 
 		return nil, nil, err
 	}
 	if r.Code == CodeOK {
-		r.Code, r.Meta = CodeInternal, message("the peer ended the stream without accepting it")
+		r.Code, r.Meta = codeInternal, errorMeta("the peer ended the stream without accepting it")
 	}
 	return nil, r, nil
 }
@@ -104,17 +104,16 @@ func (c *Conn) startStream(ctx context.Context, r *Reply, s *Stream, req *Reques
 	r.sending = s.out
 	err := c.queueCall(ctx, r, req, asOpen)
 	if err == nil {
-		c.ep.stats.add(StreamsOpened, 1)
+		c.ep.stats.add(streamsOpened, 1)
 	}
 	return err
 }
 
-// Accept tells the caller that the stream is served here. Nothing can be sent or received before.
-// It must be called once, on the server's side.
+// Accept acknowledges the stream to the caller. The server must call it once, before Send or Recv.
 func (s *Stream) Accept() {
 	c := s.conn
 	s.ctx = s.call.Context()
-	s.watching.start(s.ctx, func() { s.fail(s.ctx.Err()) })
+	s.watcher.start(s.ctx, func() { s.fail(s.ctx.Err()) })
 	credit := s.in.widen()
 	c.out.mu.Lock()
 	if c.out.err != nil {
@@ -124,19 +123,18 @@ func (s *Stream) Accept() {
 	c.controlLocked(byFlusher, func(buf []byte) []byte { return wire.AppendWindow(buf, s.out.id, uint64(credit)) })
 }
 
-// Send sends a message, and waits while the peer's window is full. It does not use msg after it has
-// returned. Errors are ErrStreamEnded if the other side has ended the stream (Recv then says how),
-// ErrBodyTooLarge, ErrStalled, ErrClosed, and that of the context. After an error in the middle of
-// a message, nothing more can be sent.
+// Send sends a message, and blocks while the peer's window is full. It does not retain msg. Errors
+// are ErrStreamEnded if the peer has closed the stream (Recv returns the reason), ErrBodyTooLarge,
+// ErrStalled, ErrClosed and context errors. After a partly sent message, every Send fails.
 func (s *Stream) Send(msg []byte) error {
 	c := s.conn
 	if len(msg) > c.maxBody {
-		c.ep.stats.add(BodiesTooLarge, 1)
+		c.ep.stats.add(bodiesTooLarge, 1)
 		return ErrBodyTooLarge
 	}
 	rest, err := c.sendBody(s.ctx, s.out, msg)
 	if err != nil && len(rest) < len(msg) {
-		c.stopSender(s.out, err) // the next message would pass for the rest
+		c.stopSender(s.out, err) // the peer would read the next message as the rest of this one
 	}
 	return s.sendError(err)
 }
@@ -151,8 +149,8 @@ func (s *Stream) sendError(err error) error {
 	return err
 }
 
-// CloseSend says that no more messages follow from the caller's side. On the server's side it does
-// nothing, because that side ends with the reply.
+// CloseSend half-closes the caller's side of the stream. On the server's side it does nothing,
+// because the reply closes that direction.
 func (s *Stream) CloseSend() error {
 	if s.call != nil {
 		return nil
@@ -171,16 +169,16 @@ func (s *Stream) CloseSend() error {
 
 // Recv returns the next message, which is valid until the following call.
 //
-// io.EOF means that the other side has sent its last message. On the caller's side, Status then
-// returns how the stream ended. On the server's side, io.ErrUnexpectedEOF means that the caller
-// stopped in the middle of a message. Other errors say why nothing more arrives.
+// io.EOF means that the peer has sent its last message. On the caller's side, Status then returns
+// the result. On the server's side, io.ErrUnexpectedEOF means that the caller stopped in the middle
+// of a message.
 func (s *Stream) Recv() ([]byte, error) {
 	if !s.receiving.CompareAndSwap(recvIdle, recvBusy) {
 		return nil, ErrStreamEnded // closed
 	}
 	defer func() {
 		if !s.receiving.CompareAndSwap(recvBusy, recvIdle) {
-			s.in.discard() // Close ran in the meantime and left this to us
+			s.in.discard() // a concurrent Close left the cleanup to this goroutine
 		}
 	}()
 	for {
@@ -189,13 +187,13 @@ func (s *Stream) Recv() ([]byte, error) {
 		case recvReady:
 			return msg, nil
 		case recvEnded:
-			if s.in.midway && s.call != nil {
+			if s.in.partial && s.call != nil {
 				return nil, io.ErrUnexpectedEOF
 			}
 			return nil, io.EOF
 		case recvFailed:
 			if err == ErrBodyTooLarge {
-				s.conn.ep.stats.add(BodiesTooLarge, 1)
+				s.conn.ep.stats.add(bodiesTooLarge, 1)
 				s.abort(err)
 			}
 			return nil, err
@@ -204,8 +202,8 @@ func (s *Stream) Recv() ([]byte, error) {
 	}
 }
 
-// Status returns the reply that ended the stream. It may be called on the caller's side, after Recv
-// has returned io.EOF. The reply is valid until Close.
+// Status returns the stream's final reply, which is valid until Close. Call it on the caller's
+// side, after Recv has returned io.EOF.
 func (s *Stream) Status() (*Reply, error) {
 	if s.reply.err != nil {
 		return nil, s.reply.err
@@ -213,22 +211,21 @@ func (s *Stream) Status() (*Reply, error) {
 	return s.reply, s.reply.parse()
 }
 
-// Close releases the stream, on the caller's side. It cancels a stream that has not ended. A Send
-// or Recv in progress returns, and later ones fail. Close must be called, and may be called more
-// than once.
+// Close releases the caller's side of the stream, and cancels the stream if it is still open. It
+// unblocks Send and Recv, and later calls of these fail. Close must be called, and is idempotent.
 func (s *Stream) Close() {
 	s.abort(context.Canceled)
 	s.discard()
 }
 
-// The states of receiving.
+// Values of Stream.receiving.
 const (
 	recvIdle   = iota
 	recvBusy   // a goroutine is in Recv
-	recvClosed // nobody may call Recv, and one still in it discards what is left
+	recvClosed // Recv fails; a Recv in progress discards the buffers when it returns
 )
 
-// discard drops what was not received.
+// discard stops sending and drops unread messages.
 func (s *Stream) discard() {
 	s.conn.stopSender(s.out, ErrStreamEnded)
 	if s.receiving.Swap(recvClosed) == recvIdle {
@@ -236,8 +233,7 @@ func (s *Stream) discard() {
 	}
 }
 
-// abort ends a stream from this side, if it has not ended yet. On the caller's side, it also tells
-// the peer.
+// abort fails the stream if it is still open. On the caller's side, it also sends a cancel frame.
 func (s *Stream) abort(why error) {
 	if s.call != nil {
 		s.fail(why)
@@ -250,12 +246,12 @@ func (s *Stream) abort(why error) {
 	}
 	c.cancel(r.id, why)
 	r.finish(why)
-	c.left()
+	c.closeIfDrained()
 }
 
-// fail ends both halves for the given reason.
+// fail makes both Send and Recv fail with why.
 func (s *Stream) fail(why error) {
-	s.watching.stop()
+	s.watcher.stop()
 	s.conn.stopSender(s.out, why)
 	if s.cancel != nil {
 		s.cancel(why)
@@ -263,39 +259,39 @@ func (s *Stream) fail(why error) {
 	s.in.fail(why)
 }
 
-// replied ends the server's side before its reply is queued, because no other frame of the stream
-// may follow the reply.
+// replied closes the server's side before the reply is queued, because no frame of the stream may
+// follow the reply.
 func (s *Stream) replied() {
 	s.fail(ErrStreamEnded)
 }
 
-// finished handles the end of the caller's side: with a reply, or with err.
+// finished completes the caller's side. err is nil if the reply has arrived.
 func (s *Stream) finished(err error) {
 	if err != nil {
 		s.fail(err)
 		return
 	}
-	s.watching.stop()
+	s.watcher.stop()
 	s.conn.stopSender(s.out, ErrStreamEnded)
 	s.cancel(ErrStreamEnded)
-	s.in.end(true)
+	s.in.setEOF(true)
 }
 
-// halfClosed handles a half-close frame.
-func (c *Conn) halfClosed(id uint64) error {
+// handleHalfClose handles a half-close frame.
+func (c *Conn) handleHalfClose(id uint64) error {
 	s, _, known := c.inCalls.receiver(id)
 	if !known || id&1 != c.inCalls.odd {
-		return ErrUnexpectedFrame
+		return errUnexpectedFrame
 	}
 	if s != nil {
-		s.in.end(false)
+		s.in.setEOF(false)
 	}
 	return nil
 }
 
-// windowFrame handles a window frame, which grants credit. On a stream that was opened here, it
-// also means that the peer accepts the stream, even if the credit is 0.
-func (c *Conn) windowFrame(id, credit uint64) error {
+// handleWindow handles a window frame, which grants credit. For an outbound stream, the frame also
+// signals acceptance, even if the credit is 0.
+func (c *Conn) handleWindow(id, credit uint64) error {
 	var s *Stream
 	known := true
 	switch {
@@ -306,23 +302,20 @@ func (c *Conn) windowFrame(id, credit uint64) error {
 		s, known = c.outCalls.stream(id)
 	}
 	if !known {
-		return ErrUnexpectedFrame
+		return errUnexpectedFrame
 	}
 	if credit > 0 {
-		if err := c.granted(id, credit); err != nil {
+		if err := c.addCredit(id, credit); err != nil {
 			return err
 		}
 	}
 	if s != nil {
-		select {
-		case s.accepted <- struct{}{}:
-		default:
-		}
+		signal(s.accepted)
 	}
 	return nil
 }
 
-// streams appends the streams that were opened here.
+// streams appends the outbound streams to to.
 func (t *outCalls) streams(to []*Stream) []*Stream {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -334,7 +327,7 @@ func (t *outCalls) streams(to []*Stream) []*Stream {
 	return to
 }
 
-// streams appends the streams that the peer has opened.
+// streams appends the inbound streams to to.
 func (s *inCalls) streams(to []*Stream) []*Stream {
 	s.mu.Lock()
 	defer s.mu.Unlock()

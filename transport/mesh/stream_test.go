@@ -13,6 +13,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport"
 )
 
 // streamKinds returns handlers for every kind of stream.
@@ -36,7 +37,7 @@ func streamCount(in *Incoming) {
 			break
 		}
 		if err != nil {
-			_ = in.Reply(CodeCanceled, message(err.Error()), nil)
+			_ = in.Reply(codeCanceled, errorMeta(err.Error()), nil)
 			return
 		}
 		messages, size = messages+1, size+len(msg)
@@ -52,7 +53,7 @@ func streamList(in *Incoming) {
 	s.Accept()
 	for i := range n {
 		if err := s.Send(pattern(int(size), uint64(i))); err != nil {
-			_ = in.Reply(codeOf(err), message(err.Error()), nil)
+			_ = in.Reply(codeOf(err), errorMeta(err.Error()), nil)
 			return
 		}
 	}
@@ -99,20 +100,20 @@ func status(t testing.TB, s *Stream) (code uint64, body string) {
 }
 
 // messageSizes returns the sizes at which the behaviour changes.
-func messageSizes(most, part int) []int {
-	return []int{0, 1, 100, part - 1, part, part + 1, wire.Chunk - 1, wire.Chunk, wire.Chunk + 1, 2*part + 5, most - 1, most}
+func messageSizes(limit, part int) []int {
+	return []int{0, 1, 100, part - 1, part, part + 1, wire.Chunk - 1, wire.Chunk, wire.Chunk + 1, 2*part + 5, limit - 1, limit}
 }
 
 // TestStreamEcho checks that messages of every size come back unchanged, one by one and many at
 // once.
 func TestStreamEcho(t *testing.T) {
-	const most = 300_000
+	const limit = 300_000
 	overAll(t, func(l *harness) {
-		h := l.host(Config{Name: "b", Handler: streamKinds(), Limits: Limits{MaxBody: most}})
-		c := l.dial(l.endpoint(Config{Name: "a", Limits: Limits{MaxBody: most}}), h)
+		h := l.host(Config{Name: "b", Handler: streamKinds(), Limits: transport.Limits{MaxBody: limit}})
+		c := l.dial(l.endpoint(Config{Name: "a", Limits: transport.Limits{MaxBody: limit}}), h)
 		s := l.stream(c, "echo", nil)
 		defer s.Close()
-		sizes := messageSizes(most, c.part)
+		sizes := messageSizes(limit, c.maxPart)
 		for i, n := range sizes {
 			msg := pattern(n, uint64(i))
 			if err := s.Send(msg); err != nil {
@@ -122,8 +123,8 @@ func TestStreamEcho(t *testing.T) {
 				l.Fatalf("%d bytes came back as %d, %v", n, len(got), err)
 			}
 		}
-		is(l, "one byte more", s.Send(make([]byte, most+1)), ErrBodyTooLarge, false)
-		counts(l, c.ep, BodiesTooLarge, 1)
+		is(l, "one byte more", s.Send(make([]byte, limit+1)), ErrBodyTooLarge, false)
+		counts(l, c.ep, bodiesTooLarge, 1)
 
 		sent := make(chan error, 1)
 		go func() {
@@ -145,16 +146,16 @@ func TestStreamEcho(t *testing.T) {
 		same(l, "code", code, CodeOK)
 		is(l, "sending after CloseSend", s.Send([]byte("x")), ErrSendClosed, false)
 		s.Close()
-		quietAfterStreams(l, c, h)
+		checkStreamsReleased(l, c, h)
 	})
 }
 
-// quietAfterStreams fails the test if anything of the streams is left.
-func quietAfterStreams(l *harness, c *Conn, h *host) {
+// checkStreamsReleased fails the test if anything of the streams is left.
+func checkStreamsReleased(l *harness, c *Conn, h *host) {
 	l.Helper()
 	far := h.far(l)
 	for _, side := range []*Conn{c, far} {
-		eventually(l, "rest", side.unused)
+		eventually(l, "rest", side.isIdle)
 		eventually(l, "no sender", func() bool {
 			side.out.mu.Lock()
 			defer side.out.mu.Unlock()
@@ -163,7 +164,7 @@ func quietAfterStreams(l *harness, c *Conn, h *host) {
 		eventually(l, "no window lent", func() bool { return side.pool.lent.Load() == 0 })
 		eventually(l, "nothing served", func() bool { return side.ep.served.Load() == 0 })
 		eventually(l, "no bodies under way", func() bool { return side.ep.incomplete.Load() == 0 })
-		same(l, "protocol errors", side.ep.stats.Get(ProtocolErrors), 0)
+		same(l, "protocol errors", side.ep.stats.get(protocolErrors), 0)
 	}
 }
 
@@ -203,16 +204,16 @@ func TestOneWayStreams(t *testing.T) {
 			same(l, "count", fmt.Sprint(code, " ", body), fmt.Sprintf("0 %d %d %x", n, n*size, sum.Sum32()))
 			s.Close()
 		}
-		counts(l, h.Endpoint, StreamsOpened, 10)
-		counts(l, c.ep, StreamsOpened, 10)
-		quietAfterStreams(l, c, h)
+		counts(l, h.Endpoint, streamsOpened, 10)
+		counts(l, c.ep, streamsOpened, 10)
+		checkStreamsReleased(l, c, h)
 	})
 }
 
-// TestStreamsBothWays opens streams in both directions of one connection, and makes calls in the
+// TestBidirectionalStreamOpens opens streams in both directions of one connection, and makes calls in the
 // meantime.
-func TestStreamsBothWays(t *testing.T) {
-	overTimes(t, func(l *harness) {
+func TestBidirectionalStreamOpens(t *testing.T) {
+	overAllVirtual(t, func(l *harness) {
 		h := l.host(Config{Name: "b", Handler: streamKinds()})
 		c := l.dial(l.endpoint(Config{Name: "a", Handler: streamKinds()}), h)
 		var wg sync.WaitGroup
@@ -239,13 +240,13 @@ func TestStreamsBothWays(t *testing.T) {
 			}
 		}
 		wg.Wait()
-		quietAfterStreams(l, c, h)
+		checkStreamsReleased(l, c, h)
 	})
 }
 
-// TestOddStreamHandlers covers unusual handlers: they reply without accepting, reply without
+// TestUnusualStreamHandlers covers unusual handlers: they reply without accepting, reply without
 // reading what has arrived, close their half, or do nothing at all.
-func TestOddStreamHandlers(t *testing.T) {
+func TestUnusualStreamHandlers(t *testing.T) {
 	overAll(t, func(l *harness) {
 		c, h := l.pair(methods{
 			"reply": func(in *Incoming) { _ = in.Reply(7, nil, []byte("no")) },
@@ -276,7 +277,7 @@ func TestOddStreamHandlers(t *testing.T) {
 				}
 			},
 		})
-		for method, code := range map[string]uint64{"reply": 7, "ok": CodeInternal, "none": CodeInternal, "?": codeUnimplemented} {
+		for method, code := range map[string]uint64{"reply": 7, "ok": codeInternal, "none": codeInternal, "?": codeUnimplemented} {
 			s, r, err := c.Open(context.Background(), &Request{Method: method})
 			if err != nil || s != nil {
 				l.Fatalf("%s: %v, %v", method, s, err)
@@ -284,7 +285,7 @@ func TestOddStreamHandlers(t *testing.T) {
 			same(l, "refusal of "+method, r.Code, code)
 			r.Release()
 		}
-		for method, want := range map[string]uint64{"accept": CodeInternal, "unread": CodeOK, "half": CodeOK, "late": CodeOK} {
+		for method, want := range map[string]uint64{"accept": codeInternal, "unread": CodeOK, "half": CodeOK, "late": CodeOK} {
 			s := l.stream(c, method, nil)
 			for range 50 {
 				_ = s.Send(make([]byte, 1000))
@@ -293,13 +294,13 @@ func TestOddStreamHandlers(t *testing.T) {
 			same(l, "code of "+method, code, want)
 			s.Close()
 		}
-		quietAfterStreams(l, c, h)
+		checkStreamsReleased(l, c, h)
 	})
 }
 
 // TestOpenBody checks that an opening body of up to one chunk is part of the open frame.
 func TestOpenBody(t *testing.T) {
-	l := &harness{t, System()}
+	l := &harness{t, transport.System()}
 	c, _ := l.pair(methods{"first": func(in *Incoming) {
 		in.Stream().Accept()
 		_ = in.Stream().Send(in.Body)

@@ -10,22 +10,24 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// patientStream is a handler that accepts a stream and receives until an error. It reports both
+// drainingStream is a handler that accepts a stream and receives until an error. It reports both
 // events.
-type patientStream struct {
+type drainingStream struct {
 	accepted chan *Stream
 	ended    chan error
 	code     uint64
 	release  chan struct{} // closed to let it reply; nil: it replies at once
 }
 
-func newPatient() *patientStream {
-	return &patientStream{accepted: make(chan *Stream, 100), ended: make(chan error, 100)}
+func newDrainingStream() *drainingStream {
+	return &drainingStream{accepted: make(chan *Stream, 100), ended: make(chan error, 100)}
 }
 
-func (p *patientStream) ServeCall(in *Incoming) {
+func (p *drainingStream) ServeCall(in *Incoming) {
 	s := in.Stream()
 	if s == nil {
 		echo{}.ServeCall(in)
@@ -46,9 +48,9 @@ func (p *patientStream) ServeCall(in *Incoming) {
 	}
 }
 
-// TestStreamEndsForBothSides checks that both halves on both sides notice the end of a stream,
+// TestStreamFailureReachesBothSides checks that both halves on both sides notice the end of a stream,
 // whatever ends it.
-func TestStreamEndsForBothSides(t *testing.T) {
+func TestStreamFailureReachesBothSides(t *testing.T) {
 	type ends struct{ recv, status, there error }
 	for name, test := range map[string]struct {
 		end  func(s *Stream, cancel func(), far *Conn)
@@ -65,7 +67,7 @@ func TestStreamEndsForBothSides(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			overAll(t, func(l *harness) {
-				p := newPatient()
+				p := newDrainingStream()
 				p.release = make(chan struct{})
 				c, h := l.pair(p)
 				far := h.far(l)
@@ -110,28 +112,28 @@ func TestStreamEndsForBothSides(t *testing.T) {
 // TestCloseCancels checks that Close cancels a stream that has not ended.
 func TestCloseCancels(t *testing.T) {
 	overAll(t, func(l *harness) {
-		p := newPatient()
+		p := newDrainingStream()
 		c, h := l.pair(p)
 		s := l.stream(c, "m", nil)
 		_ = s.Send(make([]byte, 100_000))
 		s.Close()
 		s.Close()
 		is(l, "there", receive(l, "end there", p.ended), context.Canceled, false)
-		counts(l, c.ep, CallsCanceled, 1)
-		quietAfterStreams(l, c, h)
+		counts(l, c.ep, callsCanceled, 1)
+		checkStreamsReleased(l, c, h)
 	})
 }
 
-// TestStreamDeadlineOfASilentCaller checks that the deadline ends a stream whose caller sends
+// TestStreamDeadlineWithIdleCaller checks that the deadline ends a stream whose caller sends
 // nothing at all.
-func TestStreamDeadlineOfASilentCaller(t *testing.T) {
-	overTimes(t, func(l *harness) {
-		p := newPatient()
-		p.code = CodeDeadlineExceeded
+func TestStreamDeadlineWithIdleCaller(t *testing.T) {
+	overAllVirtual(t, func(l *harness) {
+		p := newDrainingStream()
+		p.code = codeDeadlineExceeded
 		h := l.host(Config{Name: "b", Handler: p})
-		r := l.greeted(h)
+		r := l.rawClient(h)
 		r.send(func(b []byte) []byte {
-			return wire.AppendOpen(b, 1, "m", &Meta{Partition: NoPartition, Timeout: 50 * time.Millisecond})
+			return wire.AppendOpen(b, 1, "m", &wire.Meta{Partition: wire.NoPartition, Timeout: 50 * time.Millisecond})
 		})
 		is(l, "there", receive(l, "end there", p.ended), context.DeadlineExceeded, false)
 		head := r.skipTo(wire.KindReply)
@@ -143,9 +145,9 @@ func TestStreamDeadlineOfASilentCaller(t *testing.T) {
 	})
 }
 
-// TestServerEndsWhileTheCallerSends lets the server end a stream while the caller sends. Send must
+// TestServerRepliesDuringSend lets the server end a stream while the caller sends. Send must
 // fail, Recv must reach the end, and Status must return the reply.
-func TestServerEndsWhileTheCallerSends(t *testing.T) {
+func TestServerRepliesDuringSend(t *testing.T) {
 	overAll(t, func(l *harness) {
 		c, h := l.pair(methods{"m": func(in *Incoming) {
 			s := in.Stream()
@@ -154,7 +156,7 @@ func TestServerEndsWhileTheCallerSends(t *testing.T) {
 				_, _ = s.Recv()
 			}
 			_ = s.Send([]byte("enough"))
-			_ = in.Reply(9, message("no more"), []byte("detail"))
+			_ = in.Reply(9, errorMeta("no more"), []byte("detail"))
 		}})
 		s := l.stream(c, "m", nil)
 		var err error
@@ -168,7 +170,7 @@ func TestServerEndsWhileTheCallerSends(t *testing.T) {
 		same(l, "status", fmt.Sprint(code, " ", body), "9 detail")
 		same(l, "CloseSend", s.CloseSend(), nil)
 		s.Close()
-		quietAfterStreams(l, c, h)
+		checkStreamsReleased(l, c, h)
 	})
 }
 
@@ -176,8 +178,8 @@ func TestServerEndsWhileTheCallerSends(t *testing.T) {
 // that there is room again when others end.
 func TestStreamsOverTheLimit(t *testing.T) {
 	overAll(t, func(l *harness) {
-		p := newPatient()
-		h := l.host(Config{Name: "b", Handler: p, Limits: Limits{MaxCalls: 3}})
+		p := newDrainingStream()
+		h := l.host(Config{Name: "b", Handler: p, Limits: transport.Limits{MaxCalls: 3}})
 		c := l.dial(l.endpoint(Config{Name: "a"}), h)
 		var open []*Stream
 		for range 3 {
@@ -192,18 +194,18 @@ func TestStreamsOverTheLimit(t *testing.T) {
 		c.Close()
 		eventually(l, "no connection", func() bool { return h.Conns() == 0 })
 
-		r := l.greeted(h)
+		r := l.rawClient(h)
 		go func() {
 			for id := range uint64(10) {
 				r.send(func(b []byte) []byte { return wire.AppendOpen(b, 2*id+1, "m", nil) })
 			}
 		}()
 		for range 7 {
-			same(l, "refusal", r.skipTo(wire.KindReply).Code, CodeResourceExhausted)
+			same(l, "refusal", r.skipTo(wire.KindReply).Code, codeResourceExhausted)
 		}
-		counts(l, h.Endpoint, CallsOverLimit, 7)
-		counts(l, h.Endpoint, StreamsOpened, 6)
-		r.send(func(b []byte) []byte { return wire.AppendCancel(b, 1, CodeCanceled) })
+		counts(l, h.Endpoint, callsOverLimit, 7)
+		counts(l, h.Endpoint, streamsOpened, 6)
+		r.send(func(b []byte) []byte { return wire.AppendCancel(b, 1, codeCanceled) })
 		r.skipTo(wire.KindReply)
 		r.send(func(b []byte) []byte { return wire.AppendOpen(b, 99, "m", nil) })
 		for r.skipTo(wire.KindWindow).ID != 99 { // with room again; earlier answers may be late
@@ -214,14 +216,14 @@ func TestStreamsOverTheLimit(t *testing.T) {
 // TestDrainWithOpenStreams checks that a draining server lets streams finish at any pace, and
 // refuses new ones as unsent.
 func TestDrainWithOpenStreams(t *testing.T) {
-	overTimes(t, func(l *harness) {
+	overAllVirtual(t, func(l *harness) {
 		c, h := l.pair(streamKinds())
 		s := l.stream(c, "echo", nil)
 		drained := make(chan struct{})
 		go func() { h.Drain(context.Background()); close(drained) }()
 		eventually(l, "goaway", func() bool { return c.goaway.Load() })
 		_, _, err := c.Open(context.Background(), &Request{Method: "echo"})
-		is(l, "new stream", err, ErrShutdown, true)
+		is(l, "new stream", err, connerr.ErrShutdown, true)
 		for n := range testkit.Size(6, 30) {
 			msg := pattern(n*10_000, 1)
 			if l.narrow() {
@@ -244,8 +246,8 @@ func TestDrainWithOpenStreams(t *testing.T) {
 	})
 }
 
-// TestAcceptAfterTheEnd covers a stream that is cancelled before its handler accepts it.
-func TestAcceptAfterTheEnd(t *testing.T) {
+// TestAcceptAfterCancel covers a stream that is cancelled before its handler accepts it.
+func TestAcceptAfterCancel(t *testing.T) {
 	for name, end := range map[string]func(cancel func(), far *Conn){
 		"cancel": func(cancel func(), _ *Conn) { cancel() },
 		"cut":    func(_ func(), far *Conn) { far.Close() },
@@ -260,7 +262,7 @@ func TestAcceptAfterTheEnd(t *testing.T) {
 					s.Accept()
 					_, err := s.Recv()
 					results <- err
-					results <- s.Send(make([]byte, 2*DefaultWindow))
+					results <- s.Send(make([]byte, 2*defaultWindow))
 				}})
 				ctx, cancel := context.WithCancel(context.Background())
 				defer cancel()
@@ -285,9 +287,9 @@ func TestAcceptAfterTheEnd(t *testing.T) {
 	}
 }
 
-// TestStreamOfAStrangeCaller checks that a caller's mistake inside a stream ends that stream, but
+// TestCallerErrorFailsOnlyItsStream checks that a caller's mistake inside a stream ends that stream, but
 // not the connection.
-func TestStreamOfAStrangeCaller(t *testing.T) {
+func TestCallerErrorFailsOnlyItsStream(t *testing.T) {
 	for name, test := range map[string]struct {
 		frames []byte
 		want   error
@@ -305,7 +307,7 @@ func TestStreamOfAStrangeCaller(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			overAll(t, func(l *harness) {
 				ended := make(chan error, 1)
-				h := l.host(Config{Name: "b", Limits: Limits{MaxBody: 2048}, Handler: methods{
+				h := l.host(Config{Name: "b", Limits: transport.Limits{MaxBody: 2048}, Handler: methods{
 					"echo": echo{}.ServeCall,
 					"m": func(in *Incoming) {
 						s := in.Stream()
@@ -315,7 +317,7 @@ func TestStreamOfAStrangeCaller(t *testing.T) {
 						_ = in.Reply(3, nil, nil)
 					},
 				}})
-				r := l.greeted(h)
+				r := l.rawClient(h)
 				r.send(func(b []byte) []byte { return wire.AppendOpen(b, 1, "m", nil) })
 				r.write(test.frames)
 				same(l, "Recv", receive(l, "end", ended), test.want)
@@ -324,7 +326,7 @@ func TestStreamOfAStrangeCaller(t *testing.T) {
 				r.sendCall(3, "echo")
 				same(l, "next", r.skipTo(wire.KindReply).ID, 3)
 				eventually(l, "no window lent", func() bool { return h.far(l).pool.lent.Load() == 0 })
-				same(l, "protocol errors", h.stats.Get(ProtocolErrors), 0)
+				same(l, "protocol errors", h.stats.get(protocolErrors), 0)
 			})
 		})
 	}

@@ -14,13 +14,14 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport"
 )
 
 // memory returns how many bytes a stream's unread messages take.
 func (q *recvQueue) memory() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return cap(q.fresh)
+	return cap(q.filling)
 }
 
 // sendUntilStuck sends n messages on a new goroutine. That blocks when the window is full, and
@@ -40,15 +41,15 @@ func sendUntilStuck(l *harness, s *Stream, n, size int) (done <-chan error) {
 	eventually(l, "full window", func() bool {
 		s.conn.out.mu.Lock()
 		defer s.conn.out.mu.Unlock()
-		return s.out.credit < int64(min(size, s.out.least)+frameCost)
+		return s.out.credit < int64(min(size, s.out.minPart)+frameCost)
 	})
 	return ended
 }
 
-// TestSlowReaderStopsItsOwnStream checks that a slow reader stops only its own stream, after one
+// TestSlowReaderBlocksOnlyItsStream checks that a slow reader stops only its own stream, after one
 // window of memory. It covers a reader on either side.
-func TestSlowReaderStopsItsOwnStream(t *testing.T) {
-	overTimes(t, func(l *harness) {
+func TestSlowReaderBlocksOnlyItsStream(t *testing.T) {
+	overAllVirtual(t, func(l *harness) {
 		const n, size = 700, 1000
 		slow := make(chan *Stream, 1)
 		release := make(chan struct{})
@@ -67,8 +68,8 @@ func TestSlowReaderStopsItsOwnStream(t *testing.T) {
 			s := l.stream(side, "slow", nil)
 			sent := sendUntilStuck(l, s, n, size)
 			there := receive(l, "stream there", slow)
-			if most := 2 * DefaultWindow; there.in.memory() > most {
-				l.Errorf("%d bytes lie unread, more than %d", there.in.memory(), most)
+			if limit := 2 * defaultWindow; there.in.memory() > limit {
+				l.Errorf("%d bytes lie unread, more than %d", there.in.memory(), limit)
 			}
 			other := l.stream(side, "echo", nil)
 			for i := range testkit.Size(4, 20) {
@@ -82,7 +83,7 @@ func TestSlowReaderStopsItsOwnStream(t *testing.T) {
 				call(l, side, "unary", msg)
 			}
 			other.Close()
-			call(l, side, "unary", make([]byte, 2*DefaultWindow))
+			call(l, side, "unary", make([]byte, 2*defaultWindow))
 			same(l, "still stuck", len(sent), 0)
 			release <- struct{}{}
 			same(l, "sending", receive(l, "end of sending", sent), nil)
@@ -91,7 +92,7 @@ func TestSlowReaderStopsItsOwnStream(t *testing.T) {
 			same(l, "code", code, CodeOK)
 			s.Close()
 		}
-		quietAfterStreams(l, c, h)
+		checkStreamsReleased(l, c, h)
 	})
 }
 
@@ -111,8 +112,8 @@ func streamRest(l *harness, s *Stream, n, size int) {
 // TestManyIdleStreams checks that streams that are read use none of the memory for unread data,
 // even if each has received less than half a window.
 func TestManyIdleStreams(t *testing.T) {
-	overTimes(t, func(l *harness) {
-		limits := Limits{Window: 4 << 10, ConnWindow: 16 << 10, MaxUnread: 8 << 10}
+	overAllVirtual(t, func(l *harness) {
+		limits := transport.Limits{Window: 4 << 10, ConnWindow: 16 << 10, MaxUnread: 8 << 10}
 		h := l.host(Config{Name: "b", Handler: streamKinds(), Limits: limits})
 		c := l.dial(l.endpoint(Config{Name: "a", Limits: limits}), h)
 		var streams []*Stream
@@ -130,17 +131,17 @@ func TestManyIdleStreams(t *testing.T) {
 		for _, s := range streams {
 			s.Close()
 		}
-		quietAfterStreams(l, c, h)
+		checkStreamsReleased(l, c, h)
 	})
 }
 
-// TestUnreadOfAConnectionIsBounded checks that the unread data of all streams of a connection is
+// TestMaxUnread checks that the unread data of all streams of a connection is
 // bounded. Each stream must stop at the bound, and continue when it is read.
-func TestUnreadOfAConnectionIsBounded(t *testing.T) {
-	overTimes(t, func(l *harness) {
-		const n, messages, most = 20, 9, 8 << 10
+func TestMaxUnread(t *testing.T) {
+	overAllVirtual(t, func(l *harness) {
+		const n, messages, limit = 20, 9, 8 << 10
 		release := make(chan struct{})
-		limits := Limits{Window: 8 << 10, ConnWindow: 8 << 10, MaxUnread: most}
+		limits := transport.Limits{Window: 8 << 10, ConnWindow: 8 << 10, MaxUnread: limit}
 		h := l.host(Config{Name: "b", Limits: limits, Handler: methods{
 			"slow": func(in *Incoming) {
 				in.Stream().Accept()
@@ -168,20 +169,20 @@ func TestUnreadOfAConnectionIsBounded(t *testing.T) {
 			})
 		}
 		eventually(l, "full windows", func() bool { return far.unread() >= n*(streamFloor-1000-frameCost) })
-		if got := far.unread(); got > most+n*streamFloor {
-			l.Errorf("%d bytes lie unread, more than %d", got, most+n*streamFloor)
+		if got := far.unread(); got > limit+n*streamFloor {
+			l.Errorf("%d bytes lie unread, more than %d", got, limit+n*streamFloor)
 		}
 		call(l, c, "echo", []byte("small calls need no credit"))
 		close(release)
 		wg.Wait()
-		quietAfterStreams(l, c, h)
+		checkStreamsReleased(l, c, h)
 	})
 }
 
 // TestSmallestWindows checks that everything works with the smallest windows.
 func TestSmallestWindows(t *testing.T) {
-	overTimes(t, func(l *harness) {
-		limits := Limits{Window: minWindow, ConnWindow: minWindow, MaxUnread: 1}
+	overAllVirtual(t, func(l *harness) {
+		limits := transport.Limits{Window: minWindow, ConnWindow: minWindow, MaxUnread: 1}
 		h := l.host(Config{Name: "b", Handler: streamKinds(), Limits: limits})
 		c := l.dial(l.endpoint(Config{Name: "a", Limits: limits}), h)
 		var wg sync.WaitGroup
@@ -207,7 +208,7 @@ func TestSmallestWindows(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		quietAfterStreams(l, c, h)
+		checkStreamsReleased(l, c, h)
 	})
 }
 
@@ -219,12 +220,12 @@ type duplex struct {
 	quit  int // index of the message before which this side leaves; -1: never
 }
 
-func newDuplex(seed uint64, most int) *duplex {
+func newDuplex(seed uint64, limit int) *duplex {
 	r := rand.New(rand.NewPCG(seed, 7))
 	d := &duplex{seed: seed, sizes: make([]int, r.IntN(40)), quit: -1}
 	for i := range d.sizes {
 		if d.sizes[i] = r.IntN(300); r.IntN(8) == 0 {
-			d.sizes[i] = r.IntN(most)
+			d.sizes[i] = r.IntN(limit)
 		}
 	}
 	if r.IntN(5) == 0 && len(d.sizes) > 0 {
@@ -281,13 +282,13 @@ func serveDuplex(in *Incoming) {
 	left := <-sent
 	switch {
 	case left:
-		_ = in.Reply(CodeUnavailable, nil, nil)
+		_ = in.Reply(codeUnavailable, nil, nil)
 	case err == io.EOF && n == len(theirs.sizes):
 		_ = in.Reply(CodeOK, nil, nil)
 	case errors.Is(err, context.Canceled):
-		_ = in.Reply(CodeCanceled, nil, nil)
+		_ = in.Reply(codeCanceled, nil, nil)
 	default:
-		_ = in.Reply(CodeInternal, message(fmt.Sprintf("%d of %d messages: %v", n, len(theirs.sizes), err)), nil)
+		_ = in.Reply(codeInternal, errorMeta(fmt.Sprintf("%d of %d messages: %v", n, len(theirs.sizes), err)), nil)
 	}
 }
 
@@ -322,7 +323,7 @@ func callDuplex(c *Conn, seed uint64) error {
 	switch {
 	case err != nil:
 		return err
-	case r.Code == CodeOK && n == len(theirs.sizes), r.Code == CodeUnavailable && theirs.quit >= 0:
+	case r.Code == CodeOK && n == len(theirs.sizes), r.Code == codeUnavailable && theirs.quit >= 0:
 		return nil
 	}
 	return fmt.Errorf("seed %d: code %d after %d of %d messages: %s", seed, r.Code, n, len(theirs.sizes), r.Meta.Message)
@@ -332,9 +333,9 @@ func callDuplex(c *Conn, seed uint64) error {
 // arrives.
 func TestRandomStreams(t *testing.T) {
 	r := seeded(t)
-	overTimes(t, func(l *harness) {
-		h := l.host(Config{Name: "b", Handler: methods{"m": serveDuplex}, Limits: Limits{Window: minWindow + r.IntN(3000), ConnWindow: minWindow + r.IntN(9000)}})
-		c := l.dial(l.endpoint(Config{Name: "a", Limits: Limits{Window: minWindow + r.IntN(3000), ConnWindow: minWindow + r.IntN(9000), MaxUnread: 1 + r.IntN(9000)}}), h)
+	overAllVirtual(t, func(l *harness) {
+		h := l.host(Config{Name: "b", Handler: methods{"m": serveDuplex}, Limits: transport.Limits{Window: minWindow + r.IntN(3000), ConnWindow: minWindow + r.IntN(9000)}})
+		c := l.dial(l.endpoint(Config{Name: "a", Limits: transport.Limits{Window: minWindow + r.IntN(3000), ConnWindow: minWindow + r.IntN(9000), MaxUnread: 1 + r.IntN(9000)}}), h)
 		var wg sync.WaitGroup
 		for range 8 {
 			seed := r.Uint64()
@@ -349,30 +350,30 @@ func TestRandomStreams(t *testing.T) {
 		done := make(chan struct{})
 		go func() { wg.Wait(); close(done) }()
 		receive(l, "end of all streams", done)
-		quietAfterStreams(l, c, h)
+		checkStreamsReleased(l, c, h)
 	})
 }
 
-// TestStreamStalls checks that a side that takes no data is given up after StallTimeout.
+// TestStreamStalls checks that a side that takes no data is disconnected after StallTimeout.
 func TestStreamStalls(t *testing.T) {
-	overTimes(t, func(l *harness) {
-		p := newPatient()
+	overAllVirtual(t, func(l *harness) {
+		p := newDrainingStream()
 		block := make(chan struct{})
 		h := l.host(Config{Name: "b", Handler: methods{
 			"block": func(in *Incoming) { in.Stream().Accept(); hold(block) },
 			"p":     p.ServeCall,
 		}})
-		c := l.dial(l.endpoint(Config{Name: "a", Limits: Limits{StallTimeout: 100 * time.Millisecond}}), h)
+		c := l.dial(l.endpoint(Config{Name: "a", Limits: transport.Limits{StallTimeout: 100 * time.Millisecond}}), h)
 		s := l.stream(c, "block", nil)
 		var err error
 		for err == nil {
 			err = s.Send(make([]byte, 2*wire.Chunk))
 		}
 		is(l, "Send", err, ErrStalled, false)
-		counts(l, c.ep, StreamsStalled, 1)
+		counts(l, c.ep, streamsStalled, 1)
 		is(l, "the next one", s.Send(nil), ErrStalled, false) // it would continue the other
 		s.Close()
 		close(block)
-		quietAfterStreams(l, c, h)
+		checkStreamsReleased(l, c, h)
 	})
 }

@@ -5,7 +5,7 @@ import (
 	"unsafe"
 )
 
-// writeBoth writes a and then b in one system call. It returns how many bytes fd has taken.
+// writeBoth writes a and then b in one system call, and returns the number of bytes written.
 func writeBoth(fd int, a, b []byte) (int, error) {
 	if len(b) == 0 {
 		return syscall.Write(fd, a)

@@ -4,5 +4,5 @@ package mesh
 
 import "net"
 
-// tryWriter returns nil, because here every write waits until all bytes are taken.
+// tryWriter returns nil, because this platform has no non-blocking writes.
 func tryWriter(net.Conn) func(a, b []byte) (int, error) { return nil }

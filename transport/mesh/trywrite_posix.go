@@ -4,7 +4,7 @@ package mesh
 
 import "syscall"
 
-// writeBoth writes a, or b if a is empty. It returns how many bytes fd has taken.
+// writeBoth writes a, or b if a is empty, and returns the number of bytes written.
 func writeBoth(fd int, a, b []byte) (int, error) {
 	if len(a) == 0 {
 		return syscall.Write(fd, b)

@@ -7,9 +7,9 @@ import (
 	"syscall"
 )
 
-// tryWriter returns a function that writes a and then b without waiting. That function writes as
-// much as the operating system takes at once, and returns how many bytes that was. It is not safe
-// for concurrent use. tryWriter returns nil if nc does not support this.
+// tryWriter returns a function that writes as much of a and then b as it can without blocking, and
+// returns the number of bytes written. The function is not safe for concurrent use. tryWriter
+// returns nil unless nc is a plain TCP connection.
 func tryWriter(nc net.Conn) func(a, b []byte) (int, error) {
 	tcp, ok := nc.(*net.TCPConn)
 	if !ok {
@@ -20,7 +20,7 @@ func tryWriter(nc net.Conn) func(a, b []byte) (int, error) {
 		return nil
 	}
 	// All writes share one closure, so that none allocates.
-	w := &attempt{}
+	w := &rawWrite{}
 	step := w.step
 	return func(a, b []byte) (int, error) {
 		w.a, w.b, w.n, w.err = a, b, 0, nil
@@ -33,16 +33,16 @@ func tryWriter(nc net.Conn) func(a, b []byte) (int, error) {
 	}
 }
 
-// attempt is one write that does not wait.
-type attempt struct {
+// rawWrite is the state of one non-blocking write.
+type rawWrite struct {
 	a, b []byte
 	n    int
 	err  error
 }
 
-// step writes until all bytes are taken or the operating system takes no more. It always returns
-// true, because the runtime would otherwise wait until fd is writable.
-func (w *attempt) step(fd uintptr) bool {
+// step writes until it is done or would block. It always returns true, because the runtime would
+// otherwise wait until fd is writable.
+func (w *rawWrite) step(fd uintptr) bool {
 	for w.n < len(w.a)+len(w.b) {
 		a, b := w.a[min(w.n, len(w.a)):], w.b[max(0, w.n-len(w.a)):]
 		n, err := writeBoth(int(fd), a, b)

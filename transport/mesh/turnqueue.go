@@ -6,28 +6,27 @@ import (
 	"time"
 )
 
-// gather is how many bytes may be queued before more large bodies have to wait for their turn. Data
-// that outgrows the CPU caches takes longer to write than the wait costs.
-const gather = 256 << 10
+// batchLimit is the queue size, in bytes, above which senders of large bodies wait for their turn.
+// Writing batches that outgrow the CPU caches costs more than the wait.
+const batchLimit = 256 << 10
 
-// writeQueue is the queue of callers that wait to queue a large body, first come, first served.
-// When one gets its turn and there is still room, the next one gets its turn too. The writer's mu
-// guards it.
-type writeQueue struct {
+// turnQueue is a FIFO of goroutines that wait to queue a large body. Each wakes the next if the
+// write queue still has room. The writer's mu guards it.
+type turnQueue struct {
 	waiting []chan struct{} // each of capacity 1
-	head    int             // index of the first one that still waits
+	head    int             // index of the first remaining waiter
 }
 
-func (t *writeQueue) any() bool { return t.head < len(t.waiting) }
+func (t *turnQueue) any() bool { return t.head < len(t.waiting) }
 
-func (t *writeQueue) enlist() chan struct{} {
+func (t *turnQueue) add() chan struct{} {
 	ch := make(chan struct{}, 1)
 	t.waiting = append(t.waiting, ch)
 	return ch
 }
 
-// letGo gives the next waiting caller its turn.
-func (t *writeQueue) letGo() {
+// wakeNext gives the next waiter its turn.
+func (t *turnQueue) wakeNext() {
 	for t.any() {
 		next := t.waiting[t.head]
 		t.waiting[t.head] = nil
@@ -41,42 +40,41 @@ func (t *writeQueue) letGo() {
 	}
 }
 
-// leave removes a caller that no longer waits. If it already had its turn, the next one gets it.
-func (t *writeQueue) leave(ch chan struct{}) {
+// remove removes a waiter that gave up. If it has already been woken, its turn passes to the next.
+func (t *turnQueue) remove(ch chan struct{}) {
 	if i := slices.Index(t.waiting[t.head:], ch); i >= 0 {
 		t.waiting[t.head+i] = nil
 		return
 	}
-	t.letGo()
+	t.wakeNext()
 }
 
-// awaitTurnLocked waits until body may be queued, or until due, or until ctx or the connection
-// ends. It releases the writer's lock while it waits, and holds it again when it returns. If it
-// returns an error, nothing was sent.
-func (c *Conn) awaitTurnLocked(ctx context.Context, due time.Time, body []byte) error {
-	if len(body) < directBody || c.out.err != nil || len(c.out.buf) < gather && !c.out.queue.any() {
+// awaitTurnLocked blocks until body may be queued or the connection closes. It returns an error if
+// the deadline passes or ctx is done first. It releases the writer's lock while it waits.
+func (c *Conn) awaitTurnLocked(ctx context.Context, deadline time.Time, body []byte) error {
+	if len(body) < directBody || c.out.err != nil || len(c.out.buf) < batchLimit && !c.out.turns.any() {
 		return nil
 	}
-	turn := c.out.queue.enlist()
+	turn := c.out.turns.add()
 	c.out.mu.Unlock()
-	err := c.awaitTurn(ctx, due, turn)
+	err := c.awaitTurn(ctx, deadline, turn)
 	c.out.mu.Lock()
 	if err != nil {
-		c.out.queue.leave(turn)
+		c.out.turns.remove(turn)
 	}
 	return err
 }
 
-func (c *Conn) awaitTurn(ctx context.Context, due time.Time, turn <-chan struct{}) error {
+func (c *Conn) awaitTurn(ctx context.Context, deadline time.Time, turn <-chan struct{}) error {
 	var late <-chan time.Time
-	if !due.IsZero() {
-		timer := time.NewTimer(time.Until(due))
+	if !deadline.IsZero() {
+		timer := time.NewTimer(time.Until(deadline))
 		defer timer.Stop()
 		late = timer.C
 	}
 	select {
 	case <-turn:
-	case <-c.closed: // queueing then reports why
+	case <-c.closed: // the caller finds the error when it tries to queue
 	case <-late:
 		return context.DeadlineExceeded
 	case <-ctx.Done():

@@ -5,13 +5,15 @@ import (
 	"errors"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/memnet"
 )
 
-// TestTurnsAreNotLost checks that callers that wait with large bodies behind a peer that does not
+// TestCanceledWaiterPassesItsTurn checks that callers that wait with large bodies behind a peer that does not
 // read give up in time. A caller that gives up must not lose the turn of another one: the rest
 // continue when the peer reads again.
-func TestTurnsAreNotLost(t *testing.T) {
-	l := &harness{t, newMemNet(1000)}
+func TestCanceledWaiterPassesItsTurn(t *testing.T) {
+	l := &harness{t, memnet.New(1000)}
 	h := l.host(Config{Name: "b", Handler: echo{}})
 	c := l.dial(l.endpoint(Config{Name: "a"}), h)
 	far := h.far(t)
@@ -41,5 +43,5 @@ func TestTurnsAreNotLost(t *testing.T) {
 	}
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
-	same(t, "waiting", c.out.queue.any(), false)
+	same(t, "waiting", c.out.turns.any(), false)
 }

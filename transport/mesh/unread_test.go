@@ -5,6 +5,8 @@ import (
 	"context"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/transport"
 )
 
 // unreadKinds returns handlers for streams that one side does not read: the server's side of
@@ -58,7 +60,7 @@ func (c *Conn) unread() (n int64) {
 	count := func(s *Stream) {
 		if s != nil {
 			s.in.mu.Lock()
-			n += s.in.window - s.in.left
+			n += s.in.window - s.in.credit
 			s.in.mu.Unlock()
 		}
 	}
@@ -75,13 +77,13 @@ func (c *Conn) unread() (n int64) {
 	return n
 }
 
-// TestUnreadStreamsStarveNobody checks that streams that nobody reads stop only themselves. It
+// TestUnreadStreamsBlockNoOthers checks that streams that nobody reads stop only themselves. It
 // covers both directions and both sides. Long requests, long replies and other streams must
 // continue, and the unread data must stay bounded.
-func TestUnreadStreamsStarveNobody(t *testing.T) {
-	overTimes(t, func(l *harness) {
-		const n, most = 24, 64 << 10
-		limits := Limits{Window: 16 << 10, ConnWindow: 16 << 10, MaxUnread: most}
+func TestUnreadStreamsBlockNoOthers(t *testing.T) {
+	overAllVirtual(t, func(l *harness) {
+		const n, limit = 24, 64 << 10
+		limits := transport.Limits{Window: 16 << 10, ConnWindow: 16 << 10, MaxUnread: limit}
 		release := make(chan struct{})
 		kinds := unreadKinds(release)
 		h := l.host(Config{Name: "b", Handler: kinds, Limits: limits})
@@ -91,8 +93,8 @@ func TestUnreadStreamsStarveNobody(t *testing.T) {
 			side := sides[0]
 			streams := fillUp(l, side, sides[1], n)
 			for _, at := range sides {
-				if got := at.unread(); got > most+2*n*streamFloor || got < n*streamFloor/2 {
-					l.Errorf("%d bytes lie unread, want %d to %d", got, n*streamFloor/2, most+2*n*streamFloor)
+				if got := at.unread(); got > limit+2*n*streamFloor || got < n*streamFloor/2 {
+					l.Errorf("%d bytes lie unread, want %d to %d", got, n*streamFloor/2, limit+2*n*streamFloor)
 				}
 			}
 			body := pattern(300_000, 3)
@@ -105,7 +107,7 @@ func TestUnreadStreamsStarveNobody(t *testing.T) {
 			}
 		}
 		close(release)
-		quietAfterStreams(l, c, h)
+		checkStreamsReleased(l, c, h)
 	})
 }
 
@@ -124,10 +126,10 @@ func echoes(l *harness, c *Conn, body []byte) {
 	}
 }
 
-// TestUnreadStreamsByDefault opens 400 streams that nobody reads, with the default windows, and
+// TestUnreadStreamsWithDefaultLimits opens 400 streams that nobody reads, with the default windows, and
 // makes calls of a megabyte beside them.
-func TestUnreadStreamsByDefault(t *testing.T) {
-	l := &harness{t, System()}
+func TestUnreadStreamsWithDefaultLimits(t *testing.T) {
+	l := &harness{t, transport.System()}
 	release := make(chan struct{})
 	kinds := unreadKinds(release)
 	h := l.host(Config{Name: "b", Handler: kinds})
@@ -138,30 +140,30 @@ func TestUnreadStreamsByDefault(t *testing.T) {
 		if got := call(l, side, "unary", body); !bytes.Equal(got, body) {
 			l.Errorf("%d bytes came back as %d", len(body), len(got))
 		}
-		if got, most := side.unread(), int64(DefaultMaxUnread+800*streamFloor); got > most {
-			l.Errorf("%d bytes lie unread, more than %d", got, most)
+		if got, limit := side.unread(), int64(defaultMaxUnread+800*streamFloor); got > limit {
+			l.Errorf("%d bytes lie unread, more than %d", got, limit)
 		}
 	}
 	for _, s := range streams {
 		s.Close()
 	}
 	close(release)
-	quietAfterStreams(l, c, h)
+	checkStreamsReleased(l, c, h)
 }
 
-// TestWindowsComeBack checks that a stream that is read again after others used up the pool gets
+// TestWindowRegrows checks that a stream that is read again after others used up the pool gets
 // its full window back.
-func TestWindowsComeBack(t *testing.T) {
-	overTimes(t, func(l *harness) {
-		const most = 128 << 10
-		limits := Limits{Window: 12 << 10, MaxUnread: most}
+func TestWindowRegrows(t *testing.T) {
+	overAllVirtual(t, func(l *harness) {
+		const limit = 128 << 10
+		limits := transport.Limits{Window: 12 << 10, MaxUnread: limit}
 		release := make(chan struct{})
 		kinds := unreadKinds(release)
 		h := l.host(Config{Name: "b", Handler: kinds, Limits: limits})
 		c := l.dial(l.endpoint(Config{Name: "a", Handler: kinds, Limits: limits}), h)
 		streams := fillUp(l, c, h.far(l), 24)
 		s := l.stream(c, "flood", nil)
-		if w := s.in.window; w > streamFloor+most/poolShare/2 {
+		if w := s.in.window; w > streamFloor+limit/poolShare/2 {
 			l.Errorf("a window of %d bytes while the pool is empty", w)
 		}
 		for _, s := range streams {
@@ -175,7 +177,7 @@ func TestWindowsComeBack(t *testing.T) {
 		})
 		s.Close()
 		close(release)
-		quietAfterStreams(l, c, h)
+		checkStreamsReleased(l, c, h)
 	})
 }
 
@@ -184,7 +186,7 @@ func TestWindowsComeBack(t *testing.T) {
 func TestIdleStreamsKeepNoBuffers(t *testing.T) {
 	overAll(t, func(l *harness) {
 		h := l.host(Config{Name: "b", Handler: streamKinds()})
-		c := l.dial(l.endpoint(Config{Name: "a", Limits: Limits{Keepalive: 8 * time.Millisecond, KeepaliveTimeout: time.Minute}}), h)
+		c := l.dial(l.endpoint(Config{Name: "a", Limits: transport.Limits{Keepalive: 8 * time.Millisecond, KeepaliveTimeout: time.Minute}}), h)
 		s := l.stream(c, "echo", nil)
 		for _, n := range []int{200_000, 90_000, 1} {
 			if err := s.Send(make([]byte, n)); err != nil {
@@ -202,14 +204,14 @@ func TestIdleStreamsKeepNoBuffers(t *testing.T) {
 		kept := func() int {
 			s.in.mu.Lock()
 			defer s.in.mu.Unlock()
-			if !s.in.waits {
+			if !s.in.blocked {
 				return 1 << 30
 			}
-			return max(cap(s.in.fresh), cap(s.in.spare), cap(s.in.kept))
+			return max(cap(s.in.filling), cap(s.in.spare), cap(s.in.parked))
 		}
-		eventually(l, "small buffers", func() bool { return kept() <= keepStream })
+		eventually(l, "small buffers", func() bool { return kept() <= maxIdleBuffer })
 		s.Close()
 		<-ctx.Done()
-		quietAfterStreams(l, c, h)
+		checkStreamsReleased(l, c, h)
 	})
 }

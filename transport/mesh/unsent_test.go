@@ -7,13 +7,16 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/memnet"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// TestCutUnderACall breaks the stream under a call that the peer already has. The outcome of that
+// TestDisconnectDuringCall breaks the stream under a call that the peer already has. The outcome of that
 // call must be unknown, and later calls must be unsent.
-func TestCutUnderACall(t *testing.T) {
+func TestDisconnectDuringCall(t *testing.T) {
 	overAll(t, func(l *harness) {
 		for name, cut := range map[string]func(c, far *Conn){
 			"by the peer":      func(_, far *Conn) { far.Close() },
@@ -23,7 +26,7 @@ func TestCutUnderACall(t *testing.T) {
 			"of its endpoint":  func(_, far *Conn) { far.ep.Close() },
 			"of this endpoint": func(c, _ *Conn) { c.ep.Close() },
 		} {
-			e := newEnds()
+			e := newCtxRecorder()
 			close(e.release)
 			c, h := l.pair(e)
 			far := h.far(l)
@@ -39,7 +42,7 @@ func TestCutUnderACall(t *testing.T) {
 			_, err := c.Call(context.Background(), &Request{Method: "m"})
 			is(l, "after the cut "+name, err, ErrClosed, true)
 			is(l, "one-way, after the cut "+name, c.Notify(&Request{Method: "m"}), ErrClosed, true)
-			counts(l, c.ep, ConnsClosed, 1)
+			counts(l, c.ep, connsClosed, 1)
 			eventually(l, "no connection", func() bool { return c.ep.Conns() == 0 })
 		}
 	})
@@ -49,13 +52,13 @@ func TestCutUnderACall(t *testing.T) {
 // left completely, the second one in part, and the third one not at all.
 func stalled(l *harness, cfg Config) (c *Conn, r *raw, calls [3]<-chan answer) {
 	const room = 4096
-	l.net = newMemNet(room)
+	l.net = memnet.New(room)
 	c, r = l.rawPair(cfg)
-	pipe := r.nc.(*memConn).in
+	far := r.nc.(*memnet.Conn)
 	calls[0] = goCall(context.Background(), c, &Request{Method: "whole"})
-	eventually(l, "first frame on the wire", func() bool { return pipe.buffered() > 0 && !c.out.isBusy() })
+	eventually(l, "first frame on the wire", func() bool { return far.Unread() > 0 && !c.out.isBusy() })
 	calls[1] = goCall(context.Background(), c, &Request{Method: "part", Body: make([]byte, 10*room)})
-	eventually(l, "write that blocks", func() bool { return pipe.buffered() == room && c.out.isBusy() })
+	eventually(l, "write that blocks", func() bool { return far.Unread() == room && c.out.isBusy() })
 	calls[2] = goCall(context.Background(), c, &Request{Method: "queued"})
 	eventually(l, "frame in the queue", func() bool { return c.out.waiting() > 0 })
 	return c, r, calls
@@ -78,13 +81,13 @@ func (w *writer) waiting() int {
 func TestUnsentAfterFailedWrite(t *testing.T) {
 	for name, fail := range map[string]func(*raw){
 		"timeout":      func(*raw) {},
-		"reset":        func(r *raw) { r.nc.(*memConn).in.reset() },
+		"reset":        func(r *raw) { r.nc.(*memnet.Conn).ResetIncoming() },
 		"peer's close": func(r *raw) { _ = r.nc.Close() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			simtime.Test(t, func(t *testing.T) {
 				l := &harness{TB: t}
-				cfg := Config{Limits: Limits{WriteTimeout: time.Hour}}
+				cfg := Config{Limits: transport.Limits{WriteTimeout: time.Hour}}
 				if name == "timeout" {
 					cfg.WriteTimeout = 50 * time.Millisecond
 				}
@@ -117,8 +120,8 @@ func TestUnsentAfterClose(t *testing.T) {
 // TestWriteQueueFull checks that a peer that does not read fills the queue, which then accepts no
 // more calls. When the peer reads again, calls must work again.
 func TestWriteQueueFull(t *testing.T) {
-	l := &harness{TB: t, net: newMemNet(1024)}
-	c, r := l.rawPair(Config{Limits: Limits{MaxQueued: 64 << 10, WriteTimeout: time.Hour}})
+	l := &harness{TB: t, net: memnet.New(1024)}
+	c, r := l.rawPair(Config{Limits: transport.Limits{MaxQueued: 64 << 10, WriteTimeout: time.Hour}})
 	big := &Request{Method: "m", Body: make([]byte, 60<<10)}
 	if err := c.Notify(big); err != nil {
 		t.Fatal(err)
@@ -137,9 +140,9 @@ func TestWriteQueueFull(t *testing.T) {
 	}
 	_, err := c.Call(context.Background(), &Request{Method: "m"})
 	is(t, "call", err, ErrWriteQueueFull, true)
-	counts(t, c.ep, WriteQueueFull, 2)
-	if most := callsWait*(64<<10) + wire.Chunk; c.out.waiting() > most {
-		t.Errorf("%d bytes are queued, more than %d", c.out.waiting(), most)
+	counts(t, c.ep, writeQueueFull, 2)
+	if limit := callQueueFactor*(64<<10) + wire.Chunk; c.out.waiting() > limit {
+		t.Errorf("%d bytes are queued, more than %d", c.out.waiting(), limit)
 	}
 	for range sent {
 		if _, h, body := r.next(); h.Kind != wire.KindNotify || len(body) != len(big.Body) {
@@ -156,21 +159,21 @@ func TestWriteQueueFull(t *testing.T) {
 // TestRepliesWaitForRoom checks that replies wait for room, and still count against the limit while
 // they wait. Otherwise a peer that calls and never reads could make work pile up here.
 func TestRepliesWaitForRoom(t *testing.T) {
-	l := &harness{TB: t, net: newMemNet(1024)}
+	l := &harness{TB: t, net: memnet.New(1024)}
 	const limit, room = 30, 16 // room: more replies than fit into the queue
 	body := bytes.Repeat([]byte("r"), 4096)
-	h := l.host(Config{Name: "b", Limits: Limits{MaxQueued: 32 << 10, MaxCalls: limit, WriteTimeout: time.Hour}, Handler: methods{
+	h := l.host(Config{Name: "b", Limits: transport.Limits{MaxQueued: 32 << 10, MaxCalls: limit, WriteTimeout: time.Hour}, Handler: methods{
 		"m": func(in *Incoming) { _ = in.Reply(CodeOK, nil, body) },
 	}})
-	r := l.greeted(h)
+	r := l.rawClient(h)
 	const calls = 200
 	for id := range uint64(calls) {
 		r.sendCall(2*id+1, "m")
 	}
 	eventually(t, "all calls", func() bool {
-		return h.stats.Get(CallsReceived)+h.stats.Get(CallsOverLimit) == calls
+		return h.stats.get(callsReceived)+h.stats.get(callsOverLimit) == calls
 	})
-	admitted := int(h.stats.Get(CallsReceived))
+	admitted := int(h.stats.get(callsReceived))
 	if admitted < limit || admitted > limit+room {
 		t.Errorf("%d calls of a peer that does not read were admitted, the limit is %d", admitted, limit)
 	}
@@ -178,7 +181,7 @@ func TestRepliesWaitForRoom(t *testing.T) {
 	answered := map[uint64]bool{}
 	for len(answered) < admitted {
 		_, head, got := r.next()
-		if head.Code == CodeResourceExhausted {
+		if head.Code == codeResourceExhausted {
 			continue
 		}
 		if got != string(body) || answered[head.ID] {
@@ -193,13 +196,13 @@ func TestErrorTexts(t *testing.T) {
 		err  error
 		want string
 	}{
-		{unsent(ErrShutdown), "transport: shutting down (not sent)"},
+		{unsent(connerr.ErrShutdown), "transport: shutting down (not sent)"},
 		{&CallError{Err: ErrClosed}, "transport: closed (outcome unknown)"},
-		{reason(2).err(""), "transport: protocol version mismatch (said by the peer)"},
-		{reason(2).err("x"), "transport: protocol version mismatch (the peer says: x)"},
-		{&RefusedError{Err: ErrVersion, Text: "x", By: "b"}, `transport: protocol version mismatch ("b" says: x)`},
-		{&RefusedError{Err: ErrVersion, By: "b"}, `transport: protocol version mismatch (said by "b")`},
-		{&RefusedError{Err: ErrVersion, Text: ErrVersion.Error() + ": y", By: "b"}, `transport: protocol version mismatch: y (said by "b")`},
+		{connerr.FromCode(2, ""), "transport: protocol version mismatch (said by the peer)"},
+		{connerr.FromCode(2, "x"), "transport: protocol version mismatch (the peer says: x)"},
+		{&connerr.RefusedError{Err: connerr.ErrVersion, Text: "x", By: "b"}, `transport: protocol version mismatch ("b" says: x)`},
+		{&connerr.RefusedError{Err: connerr.ErrVersion, By: "b"}, `transport: protocol version mismatch (said by "b")`},
+		{&connerr.RefusedError{Err: connerr.ErrVersion, Text: connerr.ErrVersion.Error() + ": y", By: "b"}, `transport: protocol version mismatch: y (said by "b")`},
 	} {
 		same(t, "text", c.err.Error(), c.want)
 		if strings.Contains(c.err.Error(), "\n") {

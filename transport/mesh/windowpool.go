@@ -7,24 +7,23 @@ import (
 )
 
 const (
-	// streamFloor is the smallest window of a stream, and its first one, in bytes.
+	// streamFloor is the initial and minimum window of a stream, in bytes.
 	streamFloor = wire.StreamWindow
-	// poolShare limits how much one window may take at once: 1/poolShare of the pool's free bytes.
-	// So 192 streams get full windows, and some hundred more get smaller ones. Later streams get
-	// only the floor.
+	// poolShare limits one loan to 1/poolShare of the pool's free bytes. With the defaults, 192
+	// streams get full windows, several hundred more get smaller ones, and the rest get the floor.
 	poolShare = 64
 	// poolScarce defines when a pool's free bytes are scarce: below 1/poolScarce of its size.
 	// Windows then shrink as they are used, so that later streams get their share.
 	poolScarce = 16
 )
 
-// windowPool is shared by the windows of a connection's streams. It limits the bytes that may
-// arrive and stay unread. A stream can always use its floor, so no stream waits for the reader of
-// another one. The pool lends what a window has beyond the floor, for as long as more data can
-// arrive.
+// windowPool is the budget that a connection's streams share for their receive windows. It limits
+// the bytes that are received but unread. Every stream always has the floor, so none is blocked by
+// another's slow reader. The part of a window above the floor is borrowed from the pool while the
+// stream can receive data.
 //
-// Invariant: lent is the sum of what the open windows have beyond floor, and is at most size. So at
-// most size bytes, plus floor for each open stream, are unread.
+// Invariant: lent is the sum of the open windows' bytes above floor, and is at most size. Unread
+// data is therefore at most size, plus floor per open stream.
 type windowPool struct {
 	size  int64 // bytes that can be lent
 	floor int64 // smallest window of a stream, in bytes
@@ -61,9 +60,9 @@ func (p *windowPool) adjust(window, taken int64) (change int64) {
 	if free/poolShare > less {
 		return p.lend(window)
 	}
-	p.giveBack(less)
+	p.release(less)
 	return -less
 }
 
-// giveBack counts n bytes as no longer lent.
-func (p *windowPool) giveBack(n int64) { p.lent.Add(-n) }
+// release counts n bytes as no longer lent.
+func (p *windowPool) release(n int64) { p.lent.Add(-n) }

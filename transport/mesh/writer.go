@@ -9,157 +9,155 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
 const (
-	// smallFlush is the largest write, in bytes, that a caller makes by itself. Larger ones are
-	// left to the flusher, which yields first, so that callers about to queue get into the same
-	// write.
+	// smallFlush is the largest frame, in bytes, that a caller writes synchronously. Larger ones go
+	// to the flusher, which yields first so that it can batch other callers' frames.
 	smallFlush = 16 << 10
-	// inlineWindow is how many unanswered bytes may be in flight when a caller writes by itself on
-	// a stream without try. The stream's buffer certainly has room for that many.
-	inlineWindow = 32 << 10
-	// readerBatch is how many bytes the reader gathers before the flusher starts to write them
-	// while the reader continues.
+	// syncWriteWindow limits the bytes written since the last read for which a caller may still
+	// write synchronously on a connection without non-blocking writes. The socket buffer always
+	// holds that many, so the write does not block.
+	syncWriteWindow = 32 << 10
+	// readerBatch is how many bytes the reader queues before writing starts in mid-batch.
 	readerBatch = 128 << 10
-	// keepBuffer is the largest write buffer, in bytes, that a busy connection keeps for itself.
-	// All connections share the larger ones. An idle connection keeps none.
-	keepBuffer = 128 << 10
-	// flushYields is how often the flusher lets other goroutines run first while the reader is at
-	// work.
+	// maxRetainedBuffer is the largest write buffer, in bytes, that a busy connection retains.
+	// Larger ones return to the endpoint's pool. An idle connection retains none.
+	maxRetainedBuffer = 128 << 10
+	// flushYields is how often the flusher yields while the reader is dispatching a batch.
 	flushYields = 4
-	// directBody is the smallest body, in bytes, that is written from where it is instead of being
-	// copied into the queue. This applies only while nobody else writes.
+	// directBody is the smallest body, in bytes, that is written without being copied into the
+	// queue. This applies only while no other write is in progress.
 	directBody = 8 << 10
 )
 
-// release says which goroutine writes the appended frame.
-type release uint8
+// flushMode selects the goroutine that writes a queued frame.
+type flushMode uint8
 
 const (
-	// byFlusher: the flusher writes it, after other callers had a chance to append.
-	byFlusher release = iota
-	// byCaller: the caller writes it, because nothing else is in flight.
+	// byFlusher leaves it to the flusher goroutine, which batches frames of concurrent callers.
+	byFlusher flushMode = iota
+	// byCaller writes it synchronously, because no other call is in flight.
 	byCaller
-	// byReader: the reader has appended it, and writes it before it blocks.
+	// byReader leaves it to the reader, which flushes before it blocks.
 	byReader
 )
 
-// writer gathers frames and writes all gathered ones at once. It swaps two buffers: one receives
-// frames while the other is written.
+// writer batches frames into as few writes as possible. It is double-buffered: frames are appended
+// to one buffer while the other is being written.
 //
-// Invariant: frames leave whole and in the order in which they were appended, and at most one
-// goroutine writes (busy). A goroutine that finds busy set leaves its frame in buf. The goroutine
-// that clears busy wakes the flusher if buf is not empty.
+// Invariant: frames are written whole and in order, by at most one goroutine at a time (busy). A
+// goroutine that finds busy set leaves its frame in buf. The goroutine that clears busy starts the
+// flusher if buf is not empty.
 type writer struct {
-	outlet
+	writerConfig
 
 	mu       sync.Mutex
 	room     *sync.Cond // broadcast when buf shrinks, busy clears, or err is set
 	buf      []byte
 	spare    []byte
 	queued   uint64 // bytes appended since the start
-	handed   uint64 // how many of these may have reached the operating system
+	written  uint64 // how many of these may have reached the operating system
 	busy     bool
-	poked    bool // the flusher runs or is about to
+	flushing bool // a flusher goroutine has been started
 	waiters  int  // in room.Wait
-	queue    writeQueue
+	turns    turnQueue
 	notifies []queuedNotify // one-way calls that may not be written yet
-	ending   bool           // end the connection once everything is written
+	closing  bool           // close the connection once everything is written
 	err      error
 	deadline time.Time // the write deadline now set on nc
 
-	unanswered atomic.Int64 // bytes written since the peer was last heard from
-	crowded    atomic.Bool  // so much is queued that the reader should not add to it
+	unanswered atomic.Int64 // bytes written since the last read
+	congested  atomic.Bool  // the queue is too long for inline calls to add to it
 }
 
-// outlet is where a writer writes to, and what it shares with the rest of its connection. It does
-// not change.
-type outlet struct {
+// writerConfig holds the immutable fields of a writer.
+type writerConfig struct {
 	nc      net.Conn
-	pool    *buffers
+	pool    *bufferPool
 	timeout time.Duration
 	limit   int                            // the limit of writer.buf, in bytes
-	try     func(a, b []byte) (int, error) // writes without waiting; nil: nc does not support that
+	try     func(a, b []byte) (int, error) // non-blocking write; nil if nc does not support it
 
-	reading  *atomic.Bool    // the reader hands out frames; those it wakes may append soon
+	reading  *atomic.Bool    // the reader is dispatching a batch, so more frames may follow soon
 	flushers *sync.WaitGroup // the connection's goroutines; none is added after err is set
-	failed   func(error)     // called for the flusher's own failures and at the end
+	failed   func(error)     // called by the flusher to close the connection
 }
 
-func (w *writer) init(nc net.Conn, pool *buffers, timeout time.Duration, limit int, flushers *sync.WaitGroup, failed func(error)) {
+func (w *writer) init(nc net.Conn, pool *bufferPool, timeout time.Duration, limit int, flushers *sync.WaitGroup, failed func(error)) {
 	w.nc, w.pool, w.timeout, w.limit, w.flushers, w.failed = nc, pool, timeout, limit, flushers, failed
 	w.try = tryWriter(nc)
 	w.room = sync.NewCond(&w.mu)
 }
 
-// releaseLocked finishes an append. The caller holds mu and has put a whole frame into buf,
-// starting at from. releaseLocked releases mu. An error means that a write made by this call
-// failed. handed then tells whether the frame was sent.
-func (w *writer) releaseLocked(from int, who release) error {
+// commitLocked commits the frame that the caller has appended at buf[from:], writes or schedules it
+// according to mode, and releases mu. An error means that a synchronous write failed; written then
+// shows whether the frame was sent.
+func (w *writer) commitLocked(from int, mode flushMode) error {
 	size := len(w.buf) - from
 	w.queued += uint64(size)
-	if len(w.buf) >= min(w.limit/2, 2*gather) {
-		w.crowded.Store(true)
+	if len(w.buf) >= min(w.limit/2, 2*batchLimit) {
+		w.congested.Store(true)
 	}
-	if len(w.buf) < gather && w.queue.any() {
-		w.queue.letGo()
+	if len(w.buf) < batchLimit && w.turns.any() {
+		w.turns.wakeNext()
 	}
 	switch {
 	case w.busy:
-	case who == byCaller && size <= smallFlush && (w.try != nil || w.unanswered.Load() < inlineWindow):
-		err := w.promptLocked()
+	case mode == byCaller && size <= smallFlush && (w.try != nil || w.unanswered.Load() < syncWriteWindow):
+		err := w.writeNowLocked()
 		w.mu.Unlock()
 		return err
-	case who == byReader && len(w.buf) < readerBatch:
-	case who == byReader && w.try != nil && !w.poked:
+	case mode == byReader && len(w.buf) < readerBatch:
+	case mode == byReader && w.try != nil && !w.flushing:
 		err := w.tryLocked(nil)
 		w.mu.Unlock()
 		return err
 	default:
-		w.pokeLocked()
+		w.startFlusherLocked()
 	}
 	w.mu.Unlock()
 	return nil
 }
 
-// pokeLocked makes sure that a flusher runs. The flusher is a goroutine that ends when nothing is
-// left to write, so an idle connection has none.
-func (w *writer) pokeLocked() {
-	if w.poked || w.err != nil {
+// startFlusherLocked starts the flusher goroutine unless it is running. The flusher exits when the
+// queue is empty, so an idle connection has none.
+func (w *writer) startFlusherLocked() {
+	if w.flushing || w.err != nil {
 		return
 	}
-	w.poked = true
+	w.flushing = true
 	w.flushers.Add(1)
 	go w.flush()
 }
 
-// flushByReader writes what the reader left in buf, as far as that is possible without waiting. The
-// reader calls it before it blocks. The flusher writes the rest. If readers waited to write, the
-// readers of both ends could wait for each other forever.
+// flushByReader writes as much of buf as possible without blocking, and leaves the rest to the
+// flusher. The reader calls it before each read. Blocking here could deadlock the readers of both
+// ends.
 func (w *writer) flushByReader() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
-	case len(w.buf) == 0 || w.busy || w.poked:
+	case len(w.buf) == 0 || w.busy || w.flushing:
 	case w.try == nil:
-		w.pokeLocked()
+		w.startFlusherLocked()
 	default:
 		return w.tryLocked(nil)
 	}
 	return nil
 }
 
-// promptLocked writes buf at once, without waiting if nc supports that.
-func (w *writer) promptLocked() error {
+// writeNowLocked writes buf synchronously, without blocking if nc supports that.
+func (w *writer) writeNowLocked() error {
 	if w.try != nil {
 		return w.tryLocked(nil)
 	}
 	return w.writeLocked()
 }
 
-// tryLocked writes buf and then body without waiting. What the operating system does not take
-// remains in buf for the flusher.
+// tryLocked writes buf and then body without blocking. Unwritten bytes stay in buf for the flusher.
 func (w *writer) tryLocked(body []byte) error {
 	if w.err != nil {
 		return w.err
@@ -168,7 +166,7 @@ func (w *writer) tryLocked(body []byte) error {
 	size := len(out)
 	w.mu.Unlock()
 	n, err := w.try(out, body)
-	if errors.Is(err, os.ErrDeadlineExceeded) { // a deadline that the flusher set long ago
+	if errors.Is(err, os.ErrDeadlineExceeded) { // a stale deadline of an earlier blocking write
 		_ = w.nc.SetWriteDeadline(time.Time{})
 		w.mu.Lock()
 		w.deadline = time.Time{}
@@ -182,7 +180,7 @@ func (w *writer) tryLocked(body []byte) error {
 		w.err = err
 	}
 	if n < size+len(body) {
-		w.handed = start + uint64(n)
+		w.written = start + uint64(n)
 		late := w.buf
 		w.buf, out = out[:copy(out, out[min(n, size):])], late
 		rest := body[max(0, n-size):]
@@ -193,17 +191,17 @@ func (w *writer) tryLocked(body []byte) error {
 	return err
 }
 
-// beginLocked takes buf, to write it and more bytes after it. start is the position of that write
-// in the outgoing stream.
+// beginLocked swaps out buf for a write that also includes more extra bytes. start is the offset of
+// that write in the outgoing byte stream.
 func (w *writer) beginLocked(more int) (out []byte, start uint64) {
-	out, start = w.buf, w.handed
+	out, start = w.buf, w.written
 	w.buf, w.spare = w.spare[:0], nil
 	w.busy = true
-	w.handed += uint64(len(out) + more)
+	w.written += uint64(len(out) + more)
 	if w.waiters > 0 && len(out) >= w.limit {
 		w.room.Broadcast()
 	}
-	w.queue.letGo()
+	w.turns.wakeNext()
 	return out, start
 }
 
@@ -220,7 +218,7 @@ func (w *writer) makeRoomLocked(n int) {
 // writtenLocked finishes a write and makes out available for reuse.
 func (w *writer) writtenLocked(out []byte) {
 	switch {
-	case cap(out) > keepBuffer:
+	case cap(out) > maxRetainedBuffer:
 		w.pool.put(out)
 	case cap(out) > cap(w.spare):
 		w.spare = out[:0]
@@ -228,26 +226,26 @@ func (w *writer) writtenLocked(out []byte) {
 	if w.notifies != nil {
 		w.unwrittenLocked()
 	}
-	if w.err == nil && (len(w.buf) > 0 || w.ending) {
-		w.pokeLocked()
+	if w.err == nil && (len(w.buf) > 0 || w.closing) {
+		w.startFlusherLocked()
 	}
-	if len(w.buf) < min(w.limit/2, 2*gather) && w.crowded.Load() {
-		w.crowded.Store(false)
+	if len(w.buf) < min(w.limit/2, 2*batchLimit) && w.congested.Load() {
+		w.congested.Store(false)
 	}
 	if w.waiters > 0 {
 		w.room.Broadcast()
 	}
 }
 
-// endWhenWritten ends the connection with ErrShutdown once nothing is left to write.
-func (w *writer) endWhenWritten() {
+// closeWhenFlushed closes the connection with ErrShutdown once the queue is empty.
+func (w *writer) closeWhenFlushed() {
 	w.mu.Lock()
-	w.ending = true
-	w.pokeLocked()
+	w.closing = true
+	w.startFlusherLocked()
 	w.mu.Unlock()
 }
 
-// flush is the flusher. It writes what is queued until nothing is left.
+// flush is the flusher goroutine. It writes until the queue is empty.
 func (w *writer) flush() {
 	defer w.flushers.Done()
 	runtime.Gosched()
@@ -262,10 +260,10 @@ func (w *writer) flush() {
 			break
 		}
 	}
-	w.poked = false
+	w.flushing = false
 	err := w.err
-	if err == nil && w.ending && len(w.buf) == 0 && !w.busy {
-		err = ErrShutdown
+	if err == nil && w.closing && len(w.buf) == 0 && !w.busy {
+		err = connerr.ErrShutdown
 	}
 	w.mu.Unlock()
 	if err != nil {
@@ -273,18 +271,17 @@ func (w *writer) flush() {
 	}
 }
 
-// directLocked reports whether body should be written from where it is, without a copy.
+// directLocked reports whether body should be written without being copied into the queue.
 func (w *writer) directLocked(body []byte) bool {
 	return len(body) >= directBody && w.try != nil && !w.busy
 }
 
-// writeDirectLocked appends a frame that consists of head and body. It writes as much as is taken
-// at once, without copying body. The caller holds mu, and directLocked has returned true.
-// writeDirectLocked releases mu.
+// writeDirectLocked writes a frame of head and body, and copies only the part of body that cannot
+// be written without blocking. It requires that directLocked has returned true, and releases mu.
 func (w *writer) writeDirectLocked(head, body []byte) error {
 	w.buf = append(w.buf, head...)
 	w.queued += uint64(len(head) + len(body))
-	w.queue.letGo()
+	w.turns.wakeNext()
 	err := w.tryLocked(body)
 	w.mu.Unlock()
 	return err
@@ -304,7 +301,7 @@ func (w *writer) writeLocked() error {
 	w.mu.Lock()
 	w.busy = false
 	if err != nil {
-		w.handed = start + uint64(n)
+		w.written = start + uint64(n)
 		if w.err == nil {
 			w.err = err
 		}
@@ -330,8 +327,8 @@ func (w *writer) waitLocked() {
 	w.waiters--
 }
 
-// waitRoomLocked waits until buf is below the limit, or until ctx ends. It releases mu while it
-// waits.
+// waitRoomLocked blocks until buf is below the limit, the writer is closed, or ctx is done. It
+// releases mu while it waits.
 func (w *writer) waitRoomLocked(ctx context.Context) error {
 	if len(w.buf) < w.limit || w.err != nil {
 		return w.err
@@ -353,14 +350,14 @@ func (w *writer) waitRoomLocked(ctx context.Context) error {
 
 // close makes all further writes fail with err. It returns how many bytes may have reached the
 // peer.
-func (w *writer) close(err error) (handed uint64) {
+func (w *writer) close(err error) (written uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.err == nil {
 		w.err = err
 	}
 	w.room.Broadcast()
-	return w.handed
+	return w.written
 }
 
 // drain waits until everything that was appended is written, or until the writer is closed.
@@ -372,7 +369,7 @@ func (w *writer) drain() {
 	}
 }
 
-// releaseBuffers releases the buffers of a writer that has nothing to do.
+// releaseBuffers frees the buffers if the writer is idle.
 func (w *writer) releaseBuffers() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

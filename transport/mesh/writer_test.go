@@ -12,19 +12,20 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/memnet"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
 // writerPair returns a writer and the far end of its stream. stop ends the writer and returns the
 // error that its flusher reported.
-func writerPair(buffer, limit int) (w *writer, far *memConn, stop func() error) {
-	a, _ := newMemNet(0).bindLocked("127.0.0.1:1")
-	near, far := newMemPair(buffer, a, a)
-	w = &writer{outlet: outlet{reading: new(atomic.Bool)}}
+func writerPair(buffer, limit int) (w *writer, far *memnet.Conn, stop func() error) {
+	near, far := memnet.Pair(buffer)
+	w = &writer{writerConfig: writerConfig{reading: new(atomic.Bool)}}
 	told := make(chan error, 1)
 	var flushers sync.WaitGroup
-	w.init(near, new(buffers), time.Hour, limit, &flushers, func(err error) {
+	w.init(near, new(bufferPool), time.Hour, limit, &flushers, func(err error) {
 		select {
 		case told <- err:
 		default:
@@ -43,10 +44,10 @@ func writerPair(buffer, limit int) (w *writer, far *memConn, stop func() error) 
 	})
 }
 
-// lone returns a writer whose failures are ignored.
-func lone(nc net.Conn, timeout time.Duration, limit int) *writer {
-	w := &writer{outlet: outlet{reading: new(atomic.Bool)}}
-	w.init(nc, new(buffers), timeout, limit, new(sync.WaitGroup), func(error) {})
+// loneWriter returns a writer whose failures are ignored.
+func loneWriter(nc net.Conn, timeout time.Duration, limit int) *writer {
+	w := &writer{writerConfig: writerConfig{reading: new(atomic.Bool)}}
+	w.init(nc, new(bufferPool), timeout, limit, new(sync.WaitGroup), func(error) {})
 	return w
 }
 
@@ -64,7 +65,7 @@ func (w *writer) put(body []byte, alone bool) error {
 	if alone {
 		who = byCaller
 	}
-	return w.releaseLocked(from, who)
+	return w.commitLocked(from, who)
 }
 
 // TestWriterKeepsFramesWhole writes frames from many goroutines, some of which write by themselves.
@@ -91,7 +92,7 @@ func TestWriterKeepsFramesWhole(t *testing.T) {
 			}
 			wg.Wait()
 			w.drain()
-			w.endWhenWritten()
+			w.closeWhenFlushed()
 		}()
 		var seen [authors]int
 		total := uint64(0)
@@ -108,17 +109,17 @@ func TestWriterKeepsFramesWhole(t *testing.T) {
 			}
 			seen[author]++
 		}
-		if err := stop(); err != nil && err != ErrShutdown && err != ErrClosed {
+		if err := stop(); err != nil && err != connerr.ErrShutdown && err != ErrClosed {
 			t.Errorf("flusher: %v", err)
 		}
 		same(t, "queued", w.queued, total)
-		same(t, "handed", w.handed, total)
+		same(t, "handed", w.written, total)
 	}
 }
 
-// TestEndWhenWritten checks that endWhenWritten ends the connection, but not before everything is
+// TestCloseWhenFlushed checks that closeWhenFlushed ends the connection, but not before everything is
 // written.
-func TestEndWhenWritten(t *testing.T) {
+func TestCloseWhenFlushed(t *testing.T) {
 	w, far, stop := writerPair(10, 1<<20)
 	defer func() { _ = stop() }()
 	for range 100 {
@@ -126,18 +127,18 @@ func TestEndWhenWritten(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	w.endWhenWritten()
+	w.closeWhenFlushed()
 	n, err := io.CopyN(io.Discard, far, 100*104)
 	if err != nil || n != 100*104 {
 		t.Errorf("%d bytes came, %v", n, err)
 	}
 	w.drain()
-	same(t, "flusher", stop(), ErrShutdown)
+	same(t, "flusher", stop(), connerr.ErrShutdown)
 }
 
-// TestWriterCountsWhatWasTaken breaks the stream after the peer has taken part of a write. handed
+// TestWriterCountsPartialWrite breaks the stream after the peer has taken part of a write. handed
 // must count exactly the bytes taken, and no goroutine may still wait.
-func TestWriterCountsWhatWasTaken(t *testing.T) {
+func TestWriterCountsPartialWrite(t *testing.T) {
 	for _, taken := range []int{0, 1, 103, 104, 105, 1039} {
 		w, far, stop := writerPair(taken, 1<<20)
 		w.mu.Lock() // so that everything goes out in one write
@@ -145,12 +146,12 @@ func TestWriterCountsWhatWasTaken(t *testing.T) {
 			buf, at := wire.Begin(w.buf)
 			w.buf = wire.End(append(buf, make([]byte, 100)...), at)
 		}
-		_ = w.releaseLocked(0, byFlusher)
-		eventually(t, "write that blocks", func() bool { return far.in.buffered() == taken && w.isBusy() })
+		_ = w.commitLocked(0, byFlusher)
+		eventually(t, "write that blocks", func() bool { return far.Unread() == taken && w.isBusy() })
 		drained := make(chan struct{})
 		go func() { w.drain(); close(drained) }()
 		_ = far.SetReadDeadline(time.Time{})
-		far.in.reset()
+		far.ResetIncoming()
 		receive(t, "end of drain", drained)
 		same(t, "handed", w.close(ErrClosed), uint64(taken))
 		if err := w.put([]byte("x"), true); err == nil {
@@ -212,7 +213,7 @@ func (d *deadlines) Write(b []byte) (int, error) {
 func TestWriteDeadline(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
 		d := &deadlines{}
-		w := lone(d, time.Second, 1<<20)
+		w := loneWriter(d, time.Second, 1<<20)
 		for range 1000 {
 			if err := w.put([]byte("x"), true); err != nil {
 				t.Fatal(err)
@@ -226,12 +227,12 @@ func TestWriteDeadline(t *testing.T) {
 	})
 }
 
-// TestInlineWrites checks that a caller writes by itself only as much as the socket's buffer can
+// TestSynchronousWrites checks that a caller writes by itself only as much as the socket's buffer can
 // certainly take.
-func TestInlineWrites(t *testing.T) {
+func TestSynchronousWrites(t *testing.T) {
 	var out bytes.Buffer
-	w := lone(&sink{Writer: &out}, time.Hour, 1<<20)
-	w.poked = true // prevents the flusher from running, so that only writes by the caller are seen
+	w := loneWriter(&sink{Writer: &out}, time.Hour, 1<<20)
+	w.flushing = true // prevents the flusher from running, so that only writes by the caller are seen
 	for _, c := range []struct {
 		size       int
 		unanswered int64
@@ -241,8 +242,8 @@ func TestInlineWrites(t *testing.T) {
 		{100, 0, true, true},
 		{100, 0, false, false},
 		{smallFlush + 1, 0, true, false},
-		{100, inlineWindow, true, false},
-		{100, inlineWindow - 1, true, true},
+		{100, syncWriteWindow, true, false},
+		{100, syncWriteWindow - 1, true, true},
 	} {
 		out.Reset()
 		w.buf = nil
@@ -262,12 +263,12 @@ type sink struct {
 func (s *sink) Write(b []byte) (int, error)      { return s.Writer.Write(b) }
 func (s *sink) SetWriteDeadline(time.Time) error { return nil }
 
-// TestInlineWriteFails checks that a failed write by a caller also ends the connection.
-func TestInlineWriteFails(t *testing.T) {
+// TestSynchronousWriteFails checks that a failed write by a caller also ends the connection.
+func TestSynchronousWriteFails(t *testing.T) {
 	broken := errors.New("broken")
-	w := lone(&sink{Writer: &failingWriter{3, broken}}, time.Hour, 1<<20)
+	w := loneWriter(&sink{Writer: &failingWriter{3, broken}}, time.Hour, 1<<20)
 	same(t, "its own write", w.put([]byte("0123456789"), true), broken)
-	same(t, "handed", w.handed, 3)
+	same(t, "handed", w.written, 3)
 	same(t, "the next", w.put([]byte("x"), true), broken)
 }
 
@@ -278,8 +279,8 @@ type failingWriter struct {
 
 func (f *failingWriter) Write([]byte) (int, error) { return f.n, f.err }
 
-// TestWaitForRoomHeedsContext checks that a goroutine stops waiting for room when its context ends.
-func TestWaitForRoomHeedsContext(t *testing.T) {
+// TestWaitRoomRespectsContext checks that a goroutine stops waiting for room when its context is done.
+func TestWaitRoomRespectsContext(t *testing.T) {
 	w, _, stop := writerPair(10, 500)
 	defer func() { _ = stop() }()
 	if err := w.put(make([]byte, 600), false); err != nil { // is being written

@@ -1,74 +1,71 @@
-package mesh
+package portmux
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"strings"
 	"time"
+
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// ErrForeign means that the stream speaks a protocol that does not belong on this port.
-var ErrForeign = errors.New("transport: another protocol")
+// errForeign means that the peer speaks a protocol that the port does not serve.
+var errForeign = errors.New("transport: another protocol")
 
-// ForeignError says which protocol a stream speaks that the port does not accept. It wraps
-// ErrForeign.
-type ForeignError struct {
-	Protocol string // "HTTP", "SSH", …; empty: an unknown one
-	Begin    string // the first bytes, at most maxBegin
+// foreignError is errForeign with the protocol that was recognized.
+type foreignError struct {
+	protocol string // "HTTP", "SSH", …; empty: an unknown one
+	prefix   string // the first bytes, at most maxPrefix
 }
 
 // Error implements error.
-func (e *ForeignError) Error() string {
-	switch e.Protocol {
+func (e *foreignError) Error() string {
+	switch e.protocol {
 	case "":
-		return fmt.Sprintf("%v: the stream begins with %q", ErrForeign, e.Begin)
-	case proxyProtocol:
-		return fmt.Sprintf("%v: PROXY protocol; turn it off at the load balancer before this port", ErrForeign)
+		return fmt.Sprintf("%v: the stream begins with %q", errForeign, e.prefix)
+	case namePROXY:
+		return fmt.Sprintf("%v: PROXY protocol; turn it off at the load balancer before this port", errForeign)
 	}
-	return fmt.Sprintf("%v: %s, beginning with %q", ErrForeign, e.Protocol, e.Begin)
+	return fmt.Sprintf("%v: %s, beginning with %q", errForeign, e.protocol, e.prefix)
 }
 
-// Unwrap returns ErrForeign.
-func (e *ForeignError) Unwrap() error { return ErrForeign }
+// Unwrap returns errForeign.
+func (e *foreignError) Unwrap() error { return errForeign }
 
-// HTTP reports whether the protocol is HTTP, in any version.
-func (e *ForeignError) HTTP() bool { return e.Protocol == protoHTTP || e.Protocol == protoHTTP2 }
-
-// isHTTP reports whether a stream was refused because it speaks HTTP.
+// isHTTP reports whether err is a foreignError for any version of HTTP.
 func isHTTP(err error) bool {
-	var foreign *ForeignError
-	return errors.As(err, &foreign) && foreign.HTTP()
+	var foreign *foreignError
+	return errors.As(err, &foreign) && (foreign.protocol == nameHTTP || foreign.protocol == nameHTTP2)
 }
 
 const (
-	protoHTTP     = "HTTP"
-	protoHTTP2    = "HTTP/2"
-	proxyProtocol = "PROXY protocol"
-	// maxBegin is how many bytes of a foreign stream are read to recognise its protocol.
-	maxBegin = 32
-	// maxHTTPRequest is how much of an HTTP request is read before the stream is closed, in bytes.
-	// Closing with bytes unread could reset the stream and lose the answer.
+	nameHTTP  = "HTTP"
+	nameHTTP2 = "HTTP/2"
+	namePROXY = "PROXY protocol"
+	// maxPrefix is how many bytes are read to recognize a foreign protocol.
+	maxPrefix = 32
+	// maxHTTPRequest is how many bytes of an HTTP request are discarded before the connection is
+	// closed. Closing with unread data could cause a TCP reset that discards the response.
 	maxHTTPRequest = 256 << 10
 )
 
-// foreignBegins are the first bytes of common protocols.
-var foreignBegins = [...]struct{ begin, protocol string }{
-	{"PRI * HTTP/2.0", protoHTTP2},
-	{"GET ", protoHTTP},
-	{"HEAD ", protoHTTP},
-	{"POST ", protoHTTP},
-	{"PUT ", protoHTTP},
-	{"PATCH ", protoHTTP},
-	{"DELETE ", protoHTTP},
-	{"OPTIONS ", protoHTTP},
-	{"CONNECT ", protoHTTP},
-	{"TRACE ", protoHTTP},
+// foreignPrefixes are the first bytes of common protocols.
+var foreignPrefixes = [...]struct{ prefix, protocol string }{
+	{"PRI * HTTP/2.0", nameHTTP2},
+	{"GET ", nameHTTP},
+	{"HEAD ", nameHTTP},
+	{"POST ", nameHTTP},
+	{"PUT ", nameHTTP},
+	{"PATCH ", nameHTTP},
+	{"DELETE ", nameHTTP},
+	{"OPTIONS ", nameHTTP},
+	{"CONNECT ", nameHTTP},
+	{"TRACE ", nameHTTP},
 	{"SSH-", "SSH"},
-	{"PROXY ", proxyProtocol},
-	{"\r\n\r\n\x00\r\nQUIT\n", proxyProtocol},
+	{"PROXY ", namePROXY},
+	{"\r\n\r\n\x00\r\nQUIT\n", namePROXY},
 	{"*1\r\n$", "Redis"},
 	{"*2\r\n$", "Redis"},
 	{"*3\r\n$", "Redis"},
@@ -79,38 +76,38 @@ var foreignBegins = [...]struct{ begin, protocol string }{
 	{"AMQP", "AMQP"},
 }
 
-// recognise returns the name of the protocol that starts with begin. more reports whether further
-// bytes could decide it.
-func recognise(begin []byte) (protocol string, more bool) {
-	for _, known := range foreignBegins {
+// recognize returns the protocol that starts with prefix. more reports whether a longer prefix
+// could still match.
+func recognize(prefix []byte) (protocol string, more bool) {
+	for _, known := range foreignPrefixes {
 		switch {
-		case strings.HasPrefix(string(begin), known.begin):
+		case strings.HasPrefix(string(prefix), known.prefix):
 			return known.protocol, false
-		case strings.HasPrefix(known.begin, string(begin)):
+		case strings.HasPrefix(known.prefix, string(prefix)):
 			more = true
 		}
 	}
 	return "", more
 }
 
-// foreign reads from a stream that speaks none of this port's protocols, until it recognises the
-// protocol or refusalTimeout has passed. first is the byte that was already read.
-func foreign(nc net.Conn, first byte) *ForeignError {
-	buf := make([]byte, 1, maxBegin)
+// sniffForeign reads from nc until it can name or rule out the known foreign protocols, or until a
+// timeout. first is the byte that was already read.
+func sniffForeign(nc net.Conn, first byte) *foreignError {
+	buf := make([]byte, 1, maxPrefix)
 	buf[0] = first
-	_ = nc.SetReadDeadline(time.Now().Add(refusalTimeout))
-	protocol, more := recognise(buf)
+	_ = nc.SetReadDeadline(time.Now().Add(connerr.SendTimeout))
+	protocol, more := recognize(buf)
 	for enough := false; more && !enough; {
 		n, err := nc.Read(buf[len(buf):cap(buf)])
 		buf = buf[:len(buf)+n]
-		protocol, more = recognise(buf)
+		protocol, more = recognize(buf)
 		enough = err != nil || len(buf) == cap(buf)
 	}
-	return &ForeignError{Protocol: protocol, Begin: string(buf)}
+	return &foreignError{protocol: protocol, prefix: string(buf)}
 }
 
-// answerHTTP tells an HTTP client which port it has reached. It then reads on until the client has
-// received the answer, for refusalTimeout at most.
+// answerHTTP sends a 400 response that explains that this is not an HTTP port, and then discards
+// the request.
 func answerHTTP(nc net.Conn, err error, secure bool) {
 	const plain = "This port speaks the protocol of a meshnode mesh, not HTTP."
 	text := plain + " 'meshnode run --http' serves calls and metrics at another port; 'meshnode stats --prometheus' prints the metrics too.\n"
@@ -119,14 +116,13 @@ func answerHTTP(nc net.Conn, err error, secure bool) {
 	}
 	answer := "HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Type: text/plain; charset=utf-8\r\n" +
 		fmt.Sprintf("Content-Length: %d\r\n\r\n", len(text))
-	var foreign *ForeignError
-	if !errors.As(err, &foreign) || !bytes.HasPrefix([]byte(foreign.Begin), []byte("HEAD ")) {
+	var foreign *foreignError
+	if !errors.As(err, &foreign) || !strings.HasPrefix(foreign.prefix, "HEAD ") {
 		answer += text
 	}
-	_ = nc.SetDeadline(time.Now().Add(refusalTimeout))
+	_ = nc.SetDeadline(time.Now().Add(connerr.SendTimeout))
 	if _, err := io.WriteString(nc, answer); err != nil {
 		return
 	}
-	closeWrite(unwrap(nc))
-	_, _ = io.CopyN(io.Discard, nc, maxHTTPRequest)
+	connerr.Linger(nc, maxHTTPRequest)
 }

@@ -1,4 +1,9 @@
-package mesh
+// Package portmux serves all of a node's protocols on one port number, in TCP and UDP.
+//
+// It identifies the protocol of each TCP connection by its first byte or, with TLS, by ALPN, and
+// passes the connection to that protocol's handler. Other connections are rejected, with an
+// explanation if the peer can understand one. All methods are safe for concurrent use.
+package portmux
 
 import (
 	"context"
@@ -10,93 +15,46 @@ import (
 	"strconv"
 	"sync"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/connlimit"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/internal/mtls"
 )
 
-// StreamKind is the protocol of a stream on the shared port.
-type StreamKind uint8
-
-// The kinds of streams, which their first byte tells apart.
-const (
-	StreamUnknown    StreamKind = iota
-	StreamMesh                  // the mesh preface
-	StreamGossip                // memberlist, whose streams begin with a label
-	StreamMsgpackRPC            // a plain MessagePack-RPC client
-	StreamTLS                   // TLS, whatever is inside
-)
-
-// String returns the kind's name for logs and counters.
-func (k StreamKind) String() string {
-	switch k {
-	case StreamMesh:
-		return "mesh"
-	case StreamGossip:
-		return "gossip"
-	case StreamMsgpackRPC:
-		return "msgpack-rpc"
-	case StreamTLS:
-		return "tls"
-	}
-	return "unknown"
-}
-
-// Classify returns a stream's kind, which its first byte determines:
-//
-//   - 'm' begins the mesh preface.
-//   - 244 begins memberlist's label header. It is always there, because clusters always have a
-//     name.
-//   - 0x93, 0x94, 0xdc and 0xdd begin the array of a MessagePack-RPC message. The first two mean
-//     three or four elements. The other two precede a length of two or four bytes, which some
-//     encoders use.
-//   - 0x16 begins a TLS record.
-func Classify(first byte) StreamKind {
-	switch first {
-	case 'm':
-		return StreamMesh
-	case 244:
-		return StreamGossip
-	case 0x93, 0x94, 0xdc, 0xdd:
-		return StreamMsgpackRPC
-	case firstOfTLS:
-		return StreamTLS
-	}
-	return StreamUnknown
-}
-
-// Port is one port number in UDP and TCP. It owns both sockets until Close.
+// Port is a TCP listener and a UDP socket with the same port number.
 type Port struct {
 	listener net.Listener
 	packets  net.PacketConn
 	addr     netip.AddrPort
 
-	fresh *Strangers // streams whose kind is not known yet, or that are in a TLS handshake
+	pending *connlimit.Limiter // connections whose protocol is not known yet
 
 	mu     sync.Mutex
 	closed bool
 	wg     sync.WaitGroup
 }
 
-// portTries is how many free ports OpenPort tries if addr has port 0. A port that is free in TCP
-// may be taken in UDP.
-const portTries = 16
+// bindAttempts is how many ports Open tries for port 0. A port that is free in TCP may be in use in
+// UDP.
+const bindAttempts = 16
 
-// OpenPort opens addr in TCP and UDP. addr is "ip:port", or "host:port" with a name of this host.
-// Of a name's addresses, the first one counts, IPv4 before IPv6. Port 0 selects any free port. The
-// error names the address, and says what to do if the port is taken.
-func OpenPort(ctx context.Context, network Network, addr string) (*Port, error) {
+// Open binds addr in TCP and UDP. addr is "ip:port" or "host:port". A host name resolves to its
+// first IPv4 address, or else its first address. Port 0 selects a free port.
+func Open(ctx context.Context, network transport.Network, addr string) (*Port, error) {
 	want, err := bindAddr(ctx, network, addr)
 	if err != nil {
 		return nil, fmt.Errorf("bind address %q: %w", addr, err)
 	}
 	for try := 1; ; try++ {
 		p, err := openBoth(ctx, network, want.String())
-		if err == nil || want.Port() != 0 || try == portTries {
+		if err == nil || want.Port() != 0 || try == bindAttempts {
 			return p, err
 		}
 	}
 }
 
 // bindAddr returns the address to bind for addr.
-func bindAddr(ctx context.Context, network Network, addr string) (netip.AddrPort, error) {
+func bindAddr(ctx context.Context, network transport.Network, addr string) (netip.AddrPort, error) {
 	if literal, err := netip.ParseAddrPort(addr); err == nil {
 		return literal, nil
 	}
@@ -116,7 +74,7 @@ func bindAddr(ctx context.Context, network Network, addr string) (netip.AddrPort
 	return netip.AddrPortFrom(ips[max(first, 0)], uint16(port)), nil
 }
 
-func openBoth(ctx context.Context, network Network, addr string) (*Port, error) {
+func openBoth(ctx context.Context, network transport.Network, addr string) (*Port, error) {
 	ln, err := network.Listen(ctx, addr)
 	if err != nil {
 		return nil, bindError("TCP", addr, err)
@@ -130,10 +88,10 @@ func openBoth(ctx context.Context, network Network, addr string) (*Port, error) 
 	if err != nil {
 		return nil, errors.Join(bindError("UDP", bound.String(), err), ln.Close())
 	}
-	return &Port{listener: ln, packets: pc, addr: bound, fresh: NewStrangers(maxStrangers, nil)}, nil
+	return &Port{listener: ln, packets: pc, addr: bound, pending: connlimit.NewUnauthenticated(connlimit.MaxUnauthenticated, nil)}, nil
 }
 
-// bindError says which port could not be opened. It wraps the cause.
+// bindError wraps a listen error with the protocol and address.
 func bindError(proto, addr string, err error) error {
 	return fmt.Errorf("cannot listen on %s %s (is another process using that port?): %w", proto, addr, err)
 }
@@ -144,60 +102,62 @@ func (p *Port) Addr() netip.AddrPort { return p.addr }
 // Packets returns the UDP socket. The port owns it: do not close it.
 func (p *Port) Packets() net.PacketConn { return p.packets }
 
-// StreamHandlers has one function for each kind of stream. Each call runs on a goroutine of its
-// own. The function gets the whole stream, including the first byte, and must close it. If it is
-// nil, the port refuses streams of that kind.
-type StreamHandlers struct {
+// Handlers has one handler per protocol. A handler runs on its own goroutine, reads the connection
+// from its first byte, and must close it. If a handler is nil, its protocol is rejected.
+type Handlers struct {
 	Mesh       func(net.Conn)
 	Gossip     func(net.Conn)
 	MsgpackRPC func(net.Conn)
-	// TLS, if not nil, restricts the port to TLS from clients with a certificate. The functions
-	// then get the streams inside TLS.
-	TLS *TLS
-	// Member reports whether an address belongs to a member. A flood of streams from other
-	// addresses cannot lock members out. It must not block. May be nil.
-	Member func(netip.Addr) bool
-	// Refused is called for each stream that was refused. May be nil.
+	// TLS, if not nil, requires mutual TLS on every connection. Handlers get the decrypted stream.
+	TLS *transport.TLS
+	// IsMember reports whether an address belongs to a cluster member, so that a flood from other
+	// addresses cannot lock members out. It must not block, and may be nil.
+	IsMember func(netip.Addr) bool
+	// Refused, if not nil, is called for each rejected connection.
 	Refused func(Refusal)
 }
 
-// Refusal describes a stream that a port refused.
+// Refusal describes a rejected connection.
 type Refusal struct {
-	Remote net.Addr
-	Kind   StreamKind // as far as it was recognised; StreamUnknown also if the stream was silent
-	// Err is the reason: ErrSaidNothing, ErrNotTaken, ErrForeign, ErrCrowded, ErrClosed, or an
-	// error of TLS.
-	Err error
+	Remote   net.Addr
+	Protocol string // "unknown" if it was not recognized or the peer sent nothing
+	Err      error
 }
 
+// Benign reports whether the peer sent nothing, as in a TCP health check, or the port was closing.
+func (r Refusal) Benign() bool { return r.Err == errNoData || r.Err == errClosed }
+
+// HTTP reports whether the peer sent an HTTP request.
+func (r Refusal) HTTP() bool { return isHTTP(r.Err) }
+
 var (
-	// ErrSaidNothing means that the stream ended, or took too long, before its first byte.
-	ErrSaidNothing = errors.New("transport: a stream that said nothing")
-	// ErrNotTaken means that this port does not accept streams of that kind.
-	ErrNotTaken = errors.New("transport: streams of this kind are not taken here")
+	// errNoData means that a connection closed or timed out before its first byte.
+	errNoData = errors.New("transport: connection sent no data")
+	// errClosed means that a connection was accepted while the port was closing.
+	errClosed = errors.New("transport: closed")
+	// errNoHandler means that the protocol has no handler.
+	errNoHandler = errors.New("transport: protocol not enabled on this port")
 )
 
-func (h *StreamHandlers) taker(k StreamKind) func(net.Conn) {
+func (h *Handlers) handler(k protocol) func(net.Conn) {
 	switch k {
-	case StreamMesh:
+	case protoMesh:
 		return h.Mesh
-	case StreamGossip:
+	case protoGossip:
 		return h.Gossip
-	case StreamMsgpackRPC:
+	case protoMsgpackRPC:
 		return h.MsgpackRPC
 	}
 	return nil
 }
 
-const (
-	// firstByteTimeout is how long a new stream may be silent before it is closed.
-	firstByteTimeout = 5 * time.Second
-)
+// firstByteTimeout limits the wait for a connection's first byte, and then its TLS handshake.
+const firstByteTimeout = 5 * time.Second
 
-// Serve accepts streams until Close and passes each to the function for its kind. It returns nil
-// after Close, else the listener's error.
-func (p *Port) Serve(h StreamHandlers) error {
-	p.fresh.setMember(h.Member)
+// Serve accepts connections and passes each to the handler of its protocol. It returns nil after
+// Close, or an error if the listener is closed in another way.
+func (p *Port) Serve(h Handlers) error {
+	p.pending.SetMember(h.IsMember)
 	backoff := 5 * time.Millisecond
 	for {
 		nc, err := p.listener.Accept()
@@ -214,59 +174,59 @@ func (p *Port) Serve(h StreamHandlers) error {
 			continue
 		}
 		backoff = 5 * time.Millisecond
-		p.take(nc, &h)
+		p.accept(nc, &h)
 	}
 }
 
-// refused counts and reports a refused stream.
-func (h *StreamHandlers) refused(nc net.Conn, k StreamKind, why error) {
-	if h.TLS != nil && !errors.Is(why, ErrSaidNothing) && !errors.Is(why, ErrCrowded) && why != ErrClosed {
-		h.TLS.count(TLSHandshakesFailed)
+// refused counts and reports a rejected connection.
+func (h *Handlers) refused(nc net.Conn, k protocol, why error) {
+	if h.TLS != nil && !errors.Is(why, errNoData) && !errors.Is(why, connlimit.ErrEvicted) && why != errClosed {
+		mtls.CountRejected(h.TLS)
 	}
 	if h.Refused != nil {
-		h.Refused(Refusal{nc.RemoteAddr(), k, why})
+		h.Refused(Refusal{nc.RemoteAddr(), k.String(), why})
 	}
 }
 
-// take finds out, on another goroutine, which kind a stream is.
-func (p *Port) take(nc net.Conn, h *StreamHandlers) {
-	var stranger *Stranger
+// accept registers a new connection and starts a goroutine to dispatch it.
+func (p *Port) accept(nc net.Conn, h *Handlers) {
+	var entry *connlimit.Entry
 	p.mu.Lock()
 	if !p.closed {
 		p.wg.Add(1)
-		stranger = p.fresh.Admit(nc) // not nil, because Close needs mu to close fresh
+		entry = p.pending.Add(nc) // not nil, because Close holds mu while it closes pending
 	}
 	p.mu.Unlock()
-	if stranger == nil {
+	if entry == nil {
 		_ = nc.Close()
-		h.refused(nc, StreamUnknown, ErrClosed)
+		h.refused(nc, protoUnknown, errClosed)
 		return
 	}
-	go p.sort(nc, stranger, h)
+	go p.dispatch(nc, entry, h)
 }
 
-// sort finds out which kind a new stream is and hands it over. A refused stream counts as new until
-// it has been told the reason.
-func (p *Port) sort(nc net.Conn, stranger *Stranger, h *StreamHandlers) {
+// dispatch detects the protocol of nc and calls its handler. A rejected connection stays in
+// p.pending until the reason has been sent.
+func (p *Port) dispatch(nc net.Conn, entry *connlimit.Entry, h *Handlers) {
 	defer p.wg.Done()
-	stream, kind, err := h.tell(nc, stranger)
-	take := h.taker(kind)
-	if err == nil && take == nil {
-		err = ErrNotTaken
+	stream, kind, err := h.detect(nc, entry)
+	handle := h.handler(kind)
+	if err == nil && handle == nil {
+		err = errNoHandler
 	}
 	if err == nil {
-		err = stranger.Leave()
+		err = entry.Leave()
 	}
 	if err == nil {
-		take(stream)
+		handle(stream)
 		return
 	}
-	if crowded := stranger.Displaced(); crowded != nil {
-		err = crowded
+	if evicted := entry.Evicted(); evicted != nil {
+		err = evicted
 	}
 	h.refused(nc, kind, err)
 	explain(stream, kind, err, h.TLS != nil)
-	_ = stranger.Leave()
+	_ = entry.Leave()
 	_ = nc.Close()
 }
 
@@ -276,13 +236,13 @@ func (p *Port) isClosed() bool {
 	return p.closed
 }
 
-// Close closes both sockets and every stream whose kind is not known yet. Then it waits until the
-// functions for all other streams have returned, so close those streams first. It closes UDP before
-// TCP: once a TCP dial to the port is refused, the whole port is free.
+// Close closes both sockets and all connections that have not reached a handler. It then waits for
+// the handlers to return, so close their connections first. UDP is closed before TCP, so that a
+// refused TCP dial implies that the whole port is free.
 func (p *Port) Close() error {
 	p.mu.Lock()
 	p.closed = true
-	p.fresh.Close()
+	p.pending.Close()
 	p.mu.Unlock()
 	err := errors.Join(ignoreClosed(p.packets.Close()), ignoreClosed(p.listener.Close()))
 	p.wg.Wait()
@@ -294,41 +254,4 @@ func ignoreClosed(err error) error {
 		return nil
 	}
 	return err
-}
-
-// prefixed is a stream with its first byte put back.
-type prefixed struct {
-	net.Conn
-	first    [1]byte
-	read     bool
-	stranger *Stranger // told of each read until the kind of the stream is known; then nil
-}
-
-// unwrap returns the stream under nc if the first byte has been read again.
-func unwrap(nc net.Conn) net.Conn {
-	if p, ok := nc.(*prefixed); ok && p.read {
-		return p.Conn
-	}
-	return nc
-}
-
-// CloseWrite half-closes the stream if the stream supports it.
-func (c *prefixed) CloseWrite() error {
-	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
-		return half.CloseWrite()
-	}
-	return errors.ErrUnsupported
-}
-
-func (c *prefixed) Read(b []byte) (int, error) {
-	if c.read || len(b) == 0 {
-		n, err := c.Conn.Read(b)
-		if c.stranger != nil && n > 0 {
-			c.stranger.Touch()
-		}
-		return n, err
-	}
-	c.read = true
-	b[0] = c.first[0]
-	return 1, nil
 }

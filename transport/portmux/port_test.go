@@ -1,4 +1,4 @@
-package mesh
+package portmux
 
 import (
 	"context"
@@ -13,13 +13,15 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/memnet"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
+	"github.com/meshnode/meshnode/transport"
 )
 
-func openPort(t testing.TB, network Network, addr string) *Port {
+func openPort(t testing.TB, network transport.Network, addr string) *Port {
 	t.Helper()
-	p, err := OpenPort(context.Background(), network, addr)
+	p, err := Open(context.Background(), network, addr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,8 +29,8 @@ func openPort(t testing.TB, network Network, addr string) *Port {
 	return p
 }
 
-func TestPortIsOneNumber(t *testing.T) {
-	overAll(t, func(l *harness) {
+func TestTCPAndUDPSharePort(t *testing.T) {
+	overNetworks(t, func(l *harness) {
 		p := openPort(l, l.net, "127.0.0.1:0")
 		same(l, "UDP", p.Packets().LocalAddr().String(), p.Addr().String())
 		same(l, "TCP", p.listener.Addr().String(), p.Addr().String())
@@ -47,14 +49,14 @@ func TestPortIsOneNumber(t *testing.T) {
 	})
 }
 
-// TestPortTaken checks that the error names the port that is taken, and that no socket remains
+// TestPortInUse checks that the error names the port that is taken, and that no socket remains
 // open.
-func TestPortTaken(t *testing.T) {
+func TestPortInUse(t *testing.T) {
 	ctx := context.Background()
-	overAll(t, func(l *harness) {
+	overNetworks(t, func(l *harness) {
 		p := openPort(l, l.net, "127.0.0.1:0")
 		addr := p.Addr().String()
-		_, err := OpenPort(ctx, l.net, addr)
+		_, err := Open(ctx, l.net, addr)
 		if !errors.Is(err, syscall.EADDRINUSE) || !strings.Contains(err.Error(), "TCP "+addr) {
 			l.Errorf("taken in both: %v", err)
 		}
@@ -65,7 +67,7 @@ func TestPortTaken(t *testing.T) {
 		if err != nil {
 			l.Fatal(err)
 		}
-		_, err = OpenPort(ctx, l.net, addr)
+		_, err = Open(ctx, l.net, addr)
 		if !errors.Is(err, syscall.EADDRINUSE) || !strings.Contains(err.Error(), "UDP "+addr) {
 			l.Errorf("taken in UDP: %v", err)
 		}
@@ -73,16 +75,16 @@ func TestPortTaken(t *testing.T) {
 		_ = openPort(l, l.net, addr).Close() // the failed attempt has released TCP again
 	})
 	for _, addr := range []string{"", "localhost", "localhost:x", "127.0.0.1", "127.0.0.1:99999", ":7101"} {
-		_, err := OpenPort(ctx, System(), addr)
+		_, err := Open(ctx, transport.System(), addr)
 		if err == nil || !strings.Contains(err.Error(), fmt.Sprintf("%q", addr)) || !strings.Contains(err.Error(), "ip:port") {
 			t.Errorf("%q: %v", addr, err)
 		}
 	}
 }
 
-// TestPortByName checks that OpenPort accepts a name of this host as well as its address.
+// TestPortByName checks that Open accepts a name of this host as well as its address.
 func TestPortByName(t *testing.T) {
-	p, err := OpenPort(t.Context(), System(), "localhost:0")
+	p, err := Open(t.Context(), transport.System(), "localhost:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -92,19 +94,19 @@ func TestPortByName(t *testing.T) {
 	if err := p.Close(); err != nil {
 		t.Error(err)
 	}
-	if _, err := OpenPort(t.Context(), nowhere{System()}, "mesh.test:7101"); err == nil || !strings.Contains(err.Error(), `"mesh.test:7101": the name has no address`) {
+	if _, err := Open(t.Context(), nowhere{transport.System()}, "mesh.test:7101"); err == nil || !strings.Contains(err.Error(), `"mesh.test:7101": the name has no address`) {
 		t.Errorf("a name without addresses: %v", err)
 	}
 }
 
 // nowhere is a network in which names have no addresses.
-type nowhere struct{ Network }
+type nowhere struct{ transport.Network }
 
 func (nowhere) Resolve(context.Context, string) ([]netip.Addr, error) { return nil, nil }
 
 // takenUDP is a network in which the first ports are taken in UDP.
 type takenUDP struct {
-	Network
+	transport.Network
 	left atomic.Int32
 }
 
@@ -115,40 +117,40 @@ func (n *takenUDP) ListenPacket(ctx context.Context, addr string) (net.PacketCon
 	return n.Network.ListenPacket(ctx, addr)
 }
 
-func TestPortLooksForAFreeNumber(t *testing.T) {
-	n := &takenUDP{Network: newMemNet(100)}
-	n.left.Store(portTries - 1)
+func TestOpenRetriesIfUDPPortInUse(t *testing.T) {
+	n := &takenUDP{Network: memnet.New(100)}
+	n.left.Store(bindAttempts - 1)
 	openPort(t, n, "127.0.0.1:0")
-	n.left.Store(portTries)
-	if _, err := OpenPort(context.Background(), n, "127.0.0.1:0"); !errors.Is(err, syscall.EADDRINUSE) {
+	n.left.Store(bindAttempts)
+	if _, err := Open(context.Background(), n, "127.0.0.1:0"); !errors.Is(err, syscall.EADDRINUSE) {
 		t.Errorf("all are taken: %v", err)
 	}
 }
 
 func TestClassify(t *testing.T) {
-	want := map[byte]StreamKind{
-		wire.Preface[0]: StreamMesh, 244: StreamGossip, 0x93: StreamMsgpackRPC, 0x94: StreamMsgpackRPC,
-		0xdc: StreamMsgpackRPC, 0xdd: StreamMsgpackRPC,
-		0x16: StreamTLS,
+	want := map[byte]protocol{
+		wire.Preface[0]: protoMesh, 244: protoGossip, 0x93: protoMsgpackRPC, 0x94: protoMsgpackRPC,
+		0xdc: protoMsgpackRPC, 0xdd: protoMsgpackRPC,
+		0x16: protoTLS,
 	}
 	for b := range 256 {
-		same(t, fmt.Sprintf("first byte %#x", b), Classify(byte(b)), want[byte(b)])
+		same(t, fmt.Sprintf("first byte %#x", b), classify(byte(b)), want[byte(b)])
 	}
-	for k, name := range map[StreamKind]string{
-		StreamUnknown: "unknown", StreamMesh: "mesh", StreamGossip: "gossip", StreamMsgpackRPC: "msgpack-rpc", StreamTLS: "tls", 77: "unknown",
+	for k, name := range map[protocol]string{
+		protoUnknown: "unknown", protoMesh: "mesh", protoGossip: "gossip", protoMsgpackRPC: "msgpack-rpc", protoTLS: "tls", 77: "unknown",
 	} {
 		same(t, "name", k.String(), name)
 	}
 }
 
-// TestServeOutlivesErrors checks that Serve tries again after a temporary error of the listener. If
+// TestServeRetriesAcceptErrors checks that Serve tries again after a temporary error of the listener. If
 // something else closes the listener, Serve must return an error.
-func TestServeOutlivesErrors(t *testing.T) {
+func TestServeRetriesAcceptErrors(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
-		p := openPort(t, newMemNet(100), "127.0.0.1:0")
+		p := openPort(t, memnet.New(100), "127.0.0.1:0")
 		p.listener = &failing{Listener: p.listener, left: 12}
 		start, ended := time.Now(), make(chan error, 1)
-		go func() { ended <- p.Serve(StreamHandlers{}) }()
+		go func() { ended <- p.Serve(Handlers{}) }()
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if f := p.listener.(*failing); f.left != 0 {

@@ -1,4 +1,4 @@
-package mesh
+package portmux
 
 import (
 	"bytes"
@@ -10,20 +10,22 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/connlimit"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
 )
 
-// sorted is a port that records which handler function received each stream.
-type sorted struct {
+// recordingPort is a port that records which handler function received each stream.
+type recordingPort struct {
 	*harness
 	port    *Port
 	taken   chan string // the kind, then all bytes read
-	refused chan StreamKind
+	refused chan string
 	ended   chan error
 }
 
-func newSorted(l *harness) *sorted {
-	s := &sorted{l, openPort(l, l.net, "127.0.0.1:0"), make(chan string, 10), make(chan StreamKind, 2*maxStrangers), make(chan error, 1)}
+func newRecordingPort(l *harness) *recordingPort {
+	s := &recordingPort{l, openPort(l, l.net, "127.0.0.1:0"), make(chan string, 10), make(chan string, 2*connlimit.MaxUnauthenticated), make(chan error, 1)}
 	taker := func(kind string) func(net.Conn) {
 		return func(nc net.Conn) {
 			defer func() { _ = nc.Close() }()
@@ -35,16 +37,16 @@ func newSorted(l *harness) *sorted {
 		}
 	}
 	go func() {
-		s.ended <- s.port.Serve(StreamHandlers{
+		s.ended <- s.port.Serve(Handlers{
 			Mesh: taker("mesh"), Gossip: taker("gossip"),
-			Refused: func(r Refusal) { s.refused <- r.Kind },
+			Refused: func(r Refusal) { s.refused <- r.Protocol },
 		})
 	}()
 	return s
 }
 
 // send opens a stream, writes data and closes its own direction.
-func (s *sorted) send(data string) net.Conn {
+func (s *recordingPort) send(data string) net.Conn {
 	s.Helper()
 	nc, err := s.net.Dial(context.Background(), s.port.Addr().String())
 	if err != nil {
@@ -52,29 +54,29 @@ func (s *sorted) send(data string) net.Conn {
 	}
 	s.Cleanup(func() { _ = nc.Close() })
 	_, _ = nc.Write([]byte(data)) // fails if the stream is refused in the meantime
-	closeWrite(nc)
+	_ = nc.(interface{ CloseWrite() error }).CloseWrite()
 	return nc
 }
 
-// TestPortSorts checks that each stream reaches the function for its kind, including the first
+// TestDispatchByProtocol checks that each stream reaches the function for its kind, including the first
 // byte. Other streams must be closed and reported.
-func TestPortSorts(t *testing.T) {
-	overPlain(t, func(l *harness) {
-		s := newSorted(l)
+func TestDispatchByProtocol(t *testing.T) {
+	overNetworks(t, func(l *harness) {
+		s := newRecordingPort(l)
 		for _, data := range []string{"m", "mesh and more", strings.Repeat("m", 10_000)} {
 			s.send(data)
 			same(l, "taken", receive(l, "mesh stream", s.taken), "mesh "+data)
 		}
 		s.send("\xf4label")
 		same(l, "taken", receive(l, "gossip stream", s.taken), "gossip \xf4label")
-		for data, kind := range map[string]StreamKind{
-			"\x00":         StreamUnknown,
-			"\x94\x00\x01": StreamMsgpackRPC, // a known kind without a function
-			"":             StreamUnknown,    // ended before its first byte
+		for data, kind := range map[string]protocol{
+			"\x00":         protoUnknown,
+			"\x94\x00\x01": protoMsgpackRPC, // a known kind without a function
+			"":             protoUnknown,    // ended before its first byte
 		} {
 			nc := s.send(data)
-			same(l, fmt.Sprintf("refused %q as", data), receive(l, "refusal", s.refused), kind)
-			_ = nc.SetReadDeadline(time.Now().Add(patience))
+			same(l, fmt.Sprintf("refused %q as", data), receive(l, "refusal", s.refused), kind.String())
+			_ = nc.SetReadDeadline(time.Now().Add(waitTimeout))
 			if n, _ := nc.Read(make([]byte, 1)); n != 0 {
 				l.Error("a refused stream is answered")
 			}
@@ -87,11 +89,11 @@ func TestPortSorts(t *testing.T) {
 	})
 }
 
-// TestSilentStreams checks that a silent stream is closed after five seconds, which are virtual
+// TestFirstByteTimeout checks that a silent stream is closed after five seconds, which are virtual
 // here.
-func TestSilentStreams(t *testing.T) {
+func TestFirstByteTimeout(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
-		s := newSorted(&harness{t, newMemNet(100)})
+		s := newRecordingPort(&harness{t, memnet.New(100)})
 		start := time.Now()
 		nc, err := s.net.Dial(t.Context(), s.port.Addr().String())
 		if err != nil {
@@ -100,7 +102,7 @@ func TestSilentStreams(t *testing.T) {
 		_, err = nc.Read(make([]byte, 1))
 		same(t, "end", err, io.EOF)
 		same(t, "after", time.Since(start), firstByteTimeout)
-		same(t, "refused as", <-s.refused, StreamUnknown)
+		same(t, "refused as", <-s.refused, "unknown")
 		_ = nc.Close()
 		_ = s.port.Close()
 		same(t, "end of Serve", <-s.ended, nil)
@@ -111,7 +113,7 @@ func TestSilentStreams(t *testing.T) {
 // must not apply to the handler function.
 func TestSlowFirstByte(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
-		s := newSorted(&harness{t, newMemNet(100)})
+		s := newRecordingPort(&harness{t, memnet.New(100)})
 		nc, err := s.net.Dial(t.Context(), s.port.Addr().String())
 		if err != nil {
 			t.Fatal(err)
@@ -120,7 +122,7 @@ func TestSlowFirstByte(t *testing.T) {
 		_, _ = nc.Write([]byte("m"))
 		time.Sleep(10 * firstByteTimeout)
 		_, _ = nc.Write([]byte("esh"))
-		_ = nc.(*memConn).CloseWrite()
+		_ = nc.(*memnet.Conn).CloseWrite()
 		same(t, "taken", <-s.taken, "mesh mesh")
 		_ = nc.Close()
 		_ = s.port.Close()
@@ -128,10 +130,10 @@ func TestSlowFirstByte(t *testing.T) {
 	})
 }
 
-// TestTooManySilentStreams checks that the number of silent streams is limited. One more closes the
+// TestPendingConnectionLimit checks that the number of silent streams is limited. One more closes the
 // first.
-func TestTooManySilentStreams(t *testing.T) {
-	s := newSorted(&harness{t, newMemNet(10)})
+func TestPendingConnectionLimit(t *testing.T) {
+	s := newRecordingPort(&harness{t, memnet.New(10)})
 	dial := func() net.Conn {
 		nc, err := s.net.Dial(context.Background(), s.port.Addr().String())
 		if err != nil {
@@ -139,16 +141,16 @@ func TestTooManySilentStreams(t *testing.T) {
 		}
 		return nc
 	}
-	room := maxStrangers - memberReserve
+	room := connlimit.MaxUnauthenticated - 128 // the rest is reserved for members
 	silent := make([]net.Conn, room)
 	for i := range silent {
 		silent[i] = dial()
 		defer func() { _ = silent[i].Close() }()
 	}
-	eventually(t, "strangers", func() bool { return s.port.fresh.Len() == room })
+	eventually(t, "strangers", func() bool { return s.port.pending.Len() == room })
 	s.send("mesh after all")
 	same(t, "taken", receive(t, "one more", s.taken), "mesh mesh after all")
-	same(t, "refused as", receive(t, "refusal", s.refused), StreamUnknown)
+	same(t, "refused as", receive(t, "refusal", s.refused), "unknown")
 	_, err := silent[0].Read(make([]byte, 1))
 	same(t, "the first", err, io.EOF)
 	_ = s.port.Close()
@@ -160,12 +162,12 @@ func TestTooManySilentStreams(t *testing.T) {
 // TestPortCloseWaits checks that Close waits for the handler functions, and that a later stream is
 // refused.
 func TestPortCloseWaits(t *testing.T) {
-	overPlain(t, func(l *harness) {
+	overNetworks(t, func(l *harness) {
 		p := openPort(l, l.net, "127.0.0.1:0")
 		taken, release := make(chan struct{}), make(chan struct{})
 		ended := make(chan error, 1)
 		go func() {
-			ended <- p.Serve(StreamHandlers{Mesh: func(nc net.Conn) {
+			ended <- p.Serve(Handlers{Mesh: func(nc net.Conn) {
 				close(taken)
 				hold(release)
 				_ = nc.Close()
@@ -194,20 +196,19 @@ func TestPortCloseWaits(t *testing.T) {
 // FuzzClassify opens streams with any first bytes. Each must be refused, or reach the function for
 // its kind completely.
 func FuzzClassify(f *testing.F) {
-	for _, data := range []string{"", "m", "mesh\x00\x00\x00\x03", "\xf4\x01l", "\x93\x02\xa1m\x90", "\x94\x00", "GET /", "\x16\x03\x03", "\x16" + strings.Repeat("a", maxHello+1)} {
+	for _, data := range []string{"", "m", "mesh\x00\x00\x00\x03", "\xf4\x01l", "\x93\x02\xa1m\x90", "\x94\x00", "GET /", "\x16\x03\x03", "\x16" + strings.Repeat("a", maxLinger+1)} {
 		f.Add([]byte(data))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		a, _ := newMemNet(0).bindLocked("127.0.0.1:1")
-		near, far := newMemPair(len(data)+512, a, a) // with room for the reason of a refusal
+		near, far := memnet.Pair(len(data) + 512) // with room for the reason of a refusal
 		_, _ = near.Write(data)
 		_ = near.CloseWrite()
-		want := StreamUnknown
+		want := protoUnknown
 		if len(data) > 0 {
-			want = Classify(data[0])
+			want = classify(data[0])
 		}
 		var got []string
-		note := func(k StreamKind) func(net.Conn) {
+		note := func(k protocol) func(net.Conn) {
 			return func(nc net.Conn) {
 				all, _ := io.ReadAll(nc)
 				if k != want || !bytes.Equal(all, data) {
@@ -217,24 +218,24 @@ func FuzzClassify(f *testing.F) {
 				_ = nc.Close()
 			}
 		}
-		p := &Port{fresh: NewStrangers(1, nil)}
+		p := &Port{pending: connlimit.NewUnauthenticated(1, nil)}
 		var why error
-		p.take(far, &StreamHandlers{
-			Mesh: note(StreamMesh), Gossip: note(StreamGossip), MsgpackRPC: note(StreamMsgpackRPC),
+		p.accept(far, &Handlers{
+			Mesh: note(protoMesh), Gossip: note(protoGossip), MsgpackRPC: note(protoMsgpackRPC),
 			Refused: func(r Refusal) {
-				if r.Kind != want || want != StreamUnknown && want != StreamTLS {
-					t.Errorf("% x was refused as %v", data, r.Kind)
+				if r.Protocol != want.String() || want != protoUnknown && want != protoTLS {
+					t.Errorf("% x was refused as %v", data, r.Protocol)
 				}
 				got, why = append(got, "refused"), r.Err
 			},
 		})
 		p.wg.Wait()
-		if len(got) != 1 || p.fresh.Len() != 0 {
-			t.Errorf("% x: %v, %d fresh streams", data, got, p.fresh.Len())
+		if len(got) != 1 || p.pending.Len() != 0 {
+			t.Errorf("% x: %v, %d fresh streams", data, got, p.pending.Len())
 		}
 		// Who sends more than the port reads after a refusal may not learn the reason.
 		told, _ := io.ReadAll(near)
-		if len(told) > 0 != (want == StreamTLS || isHTTP(why)) && len(data) <= maxHello {
+		if len(told) > 0 != (want == protoTLS || isHTTP(why)) && len(data) <= maxLinger {
 			t.Errorf("% x: it was told %q", data, told)
 		}
 	})

@@ -1,4 +1,4 @@
-package mesh
+package memnet
 
 import (
 	"io"
@@ -10,20 +10,22 @@ import (
 	"time"
 )
 
-// memConn is one end of a stream of a memNet.
-type memConn struct {
-	in, out       *memPipe
+// Conn is one end of an in-memory connection.
+type Conn struct {
+	in, out       *pipe
 	local, remote netip.AddrPort
 }
 
-func newMemPair(buffer int, a, b netip.AddrPort) (near, far *memConn) {
-	there, back := newMemPipe(buffer), newMemPipe(buffer)
-	return &memConn{back, there, a, b}, &memConn{there, back, b, a}
+func newPair(buffer int, a, b netip.AddrPort) (near, far *Conn) {
+	there, back := makePipe(buffer), makePipe(buffer)
+	return &Conn{back, there, a, b}, &Conn{there, back, b, a}
 }
 
-func (c *memConn) Read(b []byte) (int, error) { return c.in.read(b) }
+// Read implements net.Conn.
+func (c *Conn) Read(b []byte) (int, error) { return c.in.read(b) }
 
-func (c *memConn) Write(b []byte) (int, error) {
+// Write implements net.Conn.
+func (c *Conn) Write(b []byte) (int, error) {
 	n, err := c.out.write(b)
 	if err == errPeerGone {
 		c.in.reset()
@@ -31,8 +33,8 @@ func (c *memConn) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// Close ends both directions. If there are unread bytes, it resets the stream.
-func (c *memConn) Close() error {
+// Close closes both directions. If there are unread bytes, it resets the connection.
+func (c *Conn) Close() error {
 	unread, err := c.in.closeRead()
 	if unread {
 		c.out.reset()
@@ -41,34 +43,49 @@ func (c *memConn) Close() error {
 	return err
 }
 
-// CloseWrite ends only the outgoing direction.
-func (c *memConn) CloseWrite() error {
+// CloseWrite closes only the outgoing direction.
+func (c *Conn) CloseWrite() error {
 	c.out.closeWrite()
 	return nil
 }
 
-func (c *memConn) LocalAddr() net.Addr  { return net.TCPAddrFromAddrPort(c.local) }
-func (c *memConn) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(c.remote) }
+// Unread returns the number of bytes that have arrived and were not read yet.
+func (c *Conn) Unread() int { return c.in.buffered() }
 
-func (c *memConn) SetDeadline(t time.Time) error {
+// Unacked returns the number of written bytes that the peer has not read yet.
+func (c *Conn) Unacked() int { return c.out.buffered() }
+
+// ResetIncoming discards the unread bytes, and fails reads and the peer's writes with ECONNRESET.
+func (c *Conn) ResetIncoming() { c.in.reset() }
+
+// LocalAddr implements net.Conn.
+func (c *Conn) LocalAddr() net.Addr { return net.TCPAddrFromAddrPort(c.local) }
+
+// RemoteAddr implements net.Conn.
+func (c *Conn) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(c.remote) }
+
+// SetDeadline implements net.Conn.
+func (c *Conn) SetDeadline(t time.Time) error {
 	_ = c.SetReadDeadline(t)
 	return c.SetWriteDeadline(t)
 }
 
-func (c *memConn) SetReadDeadline(t time.Time) error {
+// SetReadDeadline implements net.Conn.
+func (c *Conn) SetReadDeadline(t time.Time) error {
 	c.in.setDeadline(&c.in.readBy, t)
 	return nil
 }
 
-func (c *memConn) SetWriteDeadline(t time.Time) error {
+// SetWriteDeadline implements net.Conn.
+func (c *Conn) SetWriteDeadline(t time.Time) error {
 	c.out.setDeadline(&c.out.writeBy, t)
 	return nil
 }
 
 var errPeerGone error = syscall.EPIPE
 
-// memPipe is one direction of a stream.
-type memPipe struct {
+// pipe is one direction of a connection.
+type pipe struct {
 	mu       sync.Mutex
 	changed  *sync.Cond
 	buf      []byte
@@ -76,22 +93,22 @@ type memPipe struct {
 	noWriter bool // reads fail once buf is empty
 	noReader bool // writes fail
 	broken   error
-	readBy   memDeadline
-	writeBy  memDeadline
+	readBy   deadline
+	writeBy  deadline
 }
 
-type memDeadline struct {
+type deadline struct {
 	timer  *time.Timer
 	passed bool
 }
 
-func newMemPipe(limit int) *memPipe {
-	p := &memPipe{limit: limit}
+func makePipe(limit int) *pipe {
+	p := &pipe{limit: limit}
 	p.changed = sync.NewCond(&p.mu)
 	return p
 }
 
-func (p *memPipe) read(b []byte) (int, error) {
+func (p *pipe) read(b []byte) (int, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for {
@@ -114,7 +131,7 @@ func (p *memPipe) read(b []byte) (int, error) {
 	}
 }
 
-func (p *memPipe) write(b []byte) (n int, err error) {
+func (p *pipe) write(b []byte) (n int, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for {
@@ -141,13 +158,13 @@ func (p *memPipe) write(b []byte) (n int, err error) {
 }
 
 // buffered returns how many bytes are written but not read yet.
-func (p *memPipe) buffered() int {
+func (p *pipe) buffered() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.buf)
 }
 
-func (p *memPipe) closeRead() (unread bool, err error) {
+func (p *pipe) closeRead() (unread bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.noReader {
@@ -160,7 +177,7 @@ func (p *memPipe) closeRead() (unread bool, err error) {
 	return unread, nil
 }
 
-func (p *memPipe) closeWrite() {
+func (p *pipe) closeWrite() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.noWriter = true
@@ -169,22 +186,22 @@ func (p *memPipe) closeWrite() {
 }
 
 // reset discards the bytes in flight.
-func (p *memPipe) reset() {
+func (p *pipe) reset() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.broken, p.buf = syscall.ECONNRESET, nil
 	p.changed.Broadcast()
 }
 
-func (p *memPipe) stopTimersLocked() {
-	for _, d := range []*memDeadline{&p.readBy, &p.writeBy} {
+func (p *pipe) stopTimersLocked() {
+	for _, d := range []*deadline{&p.readBy, &p.writeBy} {
 		if d.timer != nil {
 			d.timer.Stop()
 		}
 	}
 }
 
-func (p *memPipe) setDeadline(d *memDeadline, t time.Time) {
+func (p *pipe) setDeadline(d *deadline, t time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if d.timer != nil {

@@ -1,4 +1,6 @@
-package mesh
+// Package memnet is an in-memory transport.Network for tests. Unlike the simulator it has no latency,
+// and its buffers can be made small enough to split every frame.
+package memnet
 
 import (
 	"context"
@@ -10,27 +12,36 @@ import (
 	"time"
 )
 
-// memNet is a Network in memory, for tests that look at the bytes on the wire or run on virtual
-// time. Its streams are as unforgiving as TCP. A stream is reset if one side closes it with bytes
-// unread, or receives data after its close. A reset destroys what the other side has not read yet.
-type memNet struct {
+// Network is an in-memory network. As in TCP, a connection is reset if one side closes it with
+// unread data or receives data after closing, and a reset discards what the other side has not read.
+type Network struct {
 	buffer int // bytes that a stream accepts before a write blocks
 
 	mu        sync.Mutex
-	listeners map[string]*memListener
-	packets   map[string]*memPackets
+	listeners map[string]*listener
+	packets   map[string]*packetConn
 	port      uint16
 }
 
-func newMemNet(buffer int) *memNet {
-	return &memNet{
+// New returns a network whose connections buffer that many bytes in each direction.
+func New(buffer int) *Network {
+	return &Network{
 		buffer: buffer, port: 40000,
-		listeners: map[string]*memListener{}, packets: map[string]*memPackets{},
+		listeners: map[string]*listener{}, packets: map[string]*packetConn{},
 	}
 }
 
+// Buffer returns the number of bytes that a connection buffers in each direction.
+func (n *Network) Buffer() int { return n.buffer }
+
+// Pair returns both ends of a connection that belongs to no network.
+func Pair(buffer int) (near, far *Conn) {
+	addr := netip.MustParseAddrPort("127.0.0.1:1")
+	return newPair(buffer, addr, addr)
+}
+
 // bindLocked returns addr with a real port number.
-func (n *memNet) bindLocked(addr string) (netip.AddrPort, error) {
+func (n *Network) bindLocked(addr string) (netip.AddrPort, error) {
 	ap, err := netip.ParseAddrPort(addr)
 	if err == nil && ap.Port() == 0 {
 		n.port++
@@ -39,7 +50,8 @@ func (n *memNet) bindLocked(addr string) (netip.AddrPort, error) {
 	return ap, err
 }
 
-func (n *memNet) Listen(_ context.Context, addr string) (net.Listener, error) {
+// Listen implements transport.Network.
+func (n *Network) Listen(_ context.Context, addr string) (net.Listener, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	ap, err := n.bindLocked(addr)
@@ -49,16 +61,18 @@ func (n *memNet) Listen(_ context.Context, addr string) (net.Listener, error) {
 	if n.listeners[ap.String()] != nil {
 		return nil, &net.OpError{Op: "listen", Net: "mem", Err: os.NewSyscallError("bind", syscall.EADDRINUSE)}
 	}
-	l := &memListener{net: n, addr: ap, queue: make(chan net.Conn, 64), closed: make(chan struct{})}
+	l := &listener{net: n, addr: ap, queue: make(chan net.Conn, 64), closed: make(chan struct{})}
 	n.listeners[ap.String()] = l
 	return l, nil
 }
 
-func (n *memNet) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	return n.dialFrom(ctx, "127.0.0.1", addr)
+// Dial implements transport.Network.
+func (n *Network) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	return n.DialFrom(ctx, "127.0.0.1", addr)
 }
 
-func (n *memNet) dialFrom(ctx context.Context, ip, addr string) (net.Conn, error) {
+// DialFrom is like Dial, with ip as the source address.
+func (n *Network) DialFrom(ctx context.Context, ip, addr string) (net.Conn, error) {
 	n.mu.Lock()
 	l := n.listeners[addr]
 	local, _ := n.bindLocked(net.JoinHostPort(ip, "0"))
@@ -67,7 +81,7 @@ func (n *memNet) dialFrom(ctx context.Context, ip, addr string) (net.Conn, error
 	if l == nil {
 		return nil, refused
 	}
-	near, far := newMemPair(n.buffer, local, l.addr)
+	near, far := newPair(n.buffer, local, l.addr)
 	select {
 	case l.queue <- far:
 		return near, nil
@@ -78,12 +92,14 @@ func (n *memNet) dialFrom(ctx context.Context, ip, addr string) (net.Conn, error
 	}
 }
 
-func (n *memNet) Resolve(_ context.Context, host string) ([]netip.Addr, error) {
+// Resolve implements transport.Network.
+func (n *Network) Resolve(_ context.Context, host string) ([]netip.Addr, error) {
 	ip, err := netip.ParseAddr(host)
 	return []netip.Addr{ip}, err
 }
 
-func (n *memNet) ListenPacket(_ context.Context, addr string) (net.PacketConn, error) {
+// ListenPacket implements transport.Network.
+func (n *Network) ListenPacket(_ context.Context, addr string) (net.PacketConn, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	ap, err := n.bindLocked(addr)
@@ -93,21 +109,21 @@ func (n *memNet) ListenPacket(_ context.Context, addr string) (net.PacketConn, e
 	if n.packets[ap.String()] != nil {
 		return nil, &net.OpError{Op: "listen", Net: "mem", Err: os.NewSyscallError("bind", syscall.EADDRINUSE)}
 	}
-	p := &memPackets{net: n, addr: ap, queue: make(chan memPacket, 64), closed: make(chan struct{})}
+	p := &packetConn{net: n, addr: ap, queue: make(chan packet, 64), closed: make(chan struct{})}
 	n.packets[ap.String()] = p
 	return p, nil
 }
 
-// memListener is one listening port.
-type memListener struct {
-	net    *memNet
+// listener is one listening port.
+type listener struct {
+	net    *Network
 	addr   netip.AddrPort
 	queue  chan net.Conn
 	once   sync.Once
 	closed chan struct{}
 }
 
-func (l *memListener) Accept() (net.Conn, error) {
+func (l *listener) Accept() (net.Conn, error) {
 	select {
 	case c := <-l.queue:
 		return c, nil
@@ -116,7 +132,7 @@ func (l *memListener) Accept() (net.Conn, error) {
 	}
 }
 
-func (l *memListener) Close() error {
+func (l *listener) Close() error {
 	l.once.Do(func() {
 		l.net.mu.Lock()
 		delete(l.net.listeners, l.addr.String())
@@ -126,23 +142,23 @@ func (l *memListener) Close() error {
 	return nil
 }
 
-func (l *memListener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.addr) }
+func (l *listener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.addr) }
 
-// memPackets is one datagram port.
-type memPackets struct {
-	net    *memNet
+// packetConn is one datagram port.
+type packetConn struct {
+	net    *Network
 	addr   netip.AddrPort
-	queue  chan memPacket
+	queue  chan packet
 	once   sync.Once
 	closed chan struct{}
 }
 
-type memPacket struct {
+type packet struct {
 	from netip.AddrPort
 	data string
 }
 
-func (p *memPackets) ReadFrom(b []byte) (int, net.Addr, error) {
+func (p *packetConn) ReadFrom(b []byte) (int, net.Addr, error) {
 	select {
 	case got := <-p.queue:
 		return copy(b, got.data), net.UDPAddrFromAddrPort(got.from), nil
@@ -151,20 +167,20 @@ func (p *memPackets) ReadFrom(b []byte) (int, net.Addr, error) {
 	}
 }
 
-func (p *memPackets) WriteTo(b []byte, to net.Addr) (int, error) {
+func (p *packetConn) WriteTo(b []byte, to net.Addr) (int, error) {
 	p.net.mu.Lock()
 	far := p.net.packets[to.String()]
 	p.net.mu.Unlock()
 	if far != nil {
 		select {
-		case far.queue <- memPacket{p.addr, string(b)}:
+		case far.queue <- packet{p.addr, string(b)}:
 		default: // datagrams may be lost
 		}
 	}
 	return len(b), nil
 }
 
-func (p *memPackets) Close() error {
+func (p *packetConn) Close() error {
 	p.once.Do(func() {
 		p.net.mu.Lock()
 		delete(p.net.packets, p.addr.String())
@@ -174,7 +190,7 @@ func (p *memPackets) Close() error {
 	return nil
 }
 
-func (p *memPackets) LocalAddr() net.Addr              { return net.UDPAddrFromAddrPort(p.addr) }
-func (p *memPackets) SetDeadline(time.Time) error      { return nil }
-func (p *memPackets) SetReadDeadline(time.Time) error  { return nil }
-func (p *memPackets) SetWriteDeadline(time.Time) error { return nil }
+func (p *packetConn) LocalAddr() net.Addr              { return net.UDPAddrFromAddrPort(p.addr) }
+func (p *packetConn) SetDeadline(time.Time) error      { return nil }
+func (p *packetConn) SetReadDeadline(time.Time) error  { return nil }
+func (p *packetConn) SetWriteDeadline(time.Time) error { return nil }

@@ -1,54 +1,60 @@
-package mesh
+package mtls
 
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"slices"
 	"time"
+
+	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// tlsCloseTimeout bounds the closing message of a TLS stream to a peer that does not read. Package
-// tls itself would allow five seconds.
-const tlsCloseTimeout = time.Second
+// ALPN protocol names.
+const (
+	ProtoMesh   = "meshnode/1"
+	ProtoGossip = "meshnode-gossip/1"
+	protoHTTP1  = "http/1.1" // accepted only to send an error response
+)
 
-// tlsStream is a TLS stream after its handshake. Its Read turns the peer's alerts into named
-// errors. A client needs this, because in TLS 1.3 it learns only from its first read that its
-// certificate was refused.
-type tlsStream struct {
+// closeTimeout limits how long Close blocks on sending close_notify to a peer that does not read.
+// crypto/tls alone would wait five seconds.
+const closeTimeout = time.Second
+
+// Conn is an established TLS connection. Read converts the peer's alerts to connerr errors, because
+// a TLS 1.3 client learns only from its first read that its certificate was rejected.
+type Conn struct {
 	*tls.Conn
-	raw net.Conn
 }
 
 // Read implements net.Conn.
-func (s *tlsStream) Read(b []byte) (int, error) {
-	n, err := s.Conn.Read(b)
+func (c *Conn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
 	if err != nil && err != io.EOF {
-		if said := saidByPeer(err); said != nil {
-			err = said
+		if refused := peerAlert(err); refused != nil {
+			err = refused
 		}
 	}
 	return n, err
 }
 
 // Close implements net.Conn.
-func (s *tlsStream) Close() error {
-	late := time.AfterFunc(tlsCloseTimeout, func() { _ = s.raw.Close() })
-	defer late.Stop()
-	return s.Conn.Close()
+func (c *Conn) Close() error {
+	timer := time.AfterFunc(closeTimeout, func() { _ = c.NetConn().Close() })
+	defer timer.Stop()
+	return c.Conn.Close()
 }
 
-// dialTLS performs a handshake as a client, until ctx ends. It owns raw.
-func (t *TLS) dialTLS(ctx context.Context, raw net.Conn, config *tls.Config) (*tlsStream, error) {
+// Client performs the client side of a handshake, with a config from ClientConfig. It closes raw on
+// failure.
+func Client(ctx context.Context, t *TLS, raw net.Conn, config *tls.Config) (*Conn, error) {
 	tc := tls.Client(raw, config)
 	err := tc.HandshakeContext(ctx)
 	if err == nil {
 		if got := tc.ConnectionState().NegotiatedProtocol; got != config.NextProtos[0] {
-			err = fmt.Errorf("%w: the server took %q, not %q", ErrTLSProtocol, got, config.NextProtos[0])
+			err = fmt.Errorf("%w: the server selected %q, not %q", connerr.ErrTLSProtocol, got, config.NextProtos[0])
 		}
 	} else if end := ctx.Err(); end != nil {
 		err = end
@@ -57,113 +63,78 @@ func (t *TLS) dialTLS(ctx context.Context, raw net.Conn, config *tls.Config) (*t
 	}
 	if err != nil {
 		_ = raw.Close()
-		t.count(TLSHandshakesFailed)
+		t.handshakesFailed.Add(1)
 		return nil, err
 	}
-	t.count(TLSHandshakes)
-	return &tlsStream{tc, raw}, nil
+	t.handshakes.Add(1)
+	return &Conn{tc}, nil
 }
 
-func clientError(err error) error {
-	var plain tls.RecordHeaderError
-	if errors.As(err, &plain) {
-		return fmt.Errorf("%w: the answer was no TLS: %w", ErrNoTLS, err)
-	}
-	late := errors.Is(err, os.ErrDeadlineExceeded)
-	if saidByPeer(err) == nil && isIO(err) && !late && !errors.Is(err, ErrTLS) {
-		return fmt.Errorf("the peer ended it, and may not speak TLS: %w", tlsError(err))
-	}
-	return tlsError(err)
-}
-
-// GossipNetwork returns a Network like n that adds TLS to the streams that it dials, for gossip.
-// The peer must be a node with a certificate from a trusted CA. Its name is not checked.
-func (t *TLS) GossipNetwork(n Network) Network { return &gossipNetwork{n, t} }
-
-type gossipNetwork struct {
-	Network
-	tls *TLS
-}
-
-// Dial implements Network.
-func (n *gossipNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	raw, err := n.Network.Dial(ctx, addr)
-	if err != nil {
-		return nil, err
-	}
-	s, err := n.tls.dialTLS(ctx, raw, n.tls.current().gossip)
-	if err != nil {
-		return nil, fmt.Errorf("gossip with %s: %w", addr, err)
-	}
-	return s, nil
-}
-
-// offer is what a client offered in its first message.
-type offer struct {
-	seen      bool
-	tls13     bool
-	protocols bool // it named no protocols, or at least one that we speak
-}
-
-// accept performs a handshake as a server and returns the kind of the stream inside. The first byte
-// of raw must be that of TLS. The kind follows from ALPN. Clients of MessagePack-RPC do not use
-// ALPN, so their first byte decides. The handshake must finish within firstByteTimeout.
-//
-// If accept returns an error, the caller still owns raw. The returned stream is then the one on
-// which the client can be told the reason.
-func (t *TLS) accept(raw net.Conn) (net.Conn, StreamKind, error) {
-	var o offer
-	state := t.current()
+// Server performs the server side of a handshake, within timeout. The caller must close raw on
+// failure, and must clear its deadline on success.
+func Server(t *TLS, raw net.Conn, timeout time.Duration) (*Conn, error) {
+	var offer clientOffer
+	config := serverConfig(t.Own())
+	supported := func(proto string) bool { return slices.Contains(config.NextProtos, proto) }
 	tc := tls.Server(raw, &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		o = offer{seen: true, tls13: slices.Contains(hello.SupportedVersions, tls.VersionTLS13)}
-		o.protocols = len(hello.SupportedProtos) == 0 ||
-			slices.ContainsFunc(hello.SupportedProtos, func(p string) bool { return slices.Contains(state.server.NextProtos, p) })
-		return state.server, nil
-	}})
-	_ = raw.SetDeadline(time.Now().Add(firstByteTimeout))
-	if err := tc.Handshake(); err != nil {
-		return raw, StreamTLS, serverError(err, o, tc)
-	}
-	s := &tlsStream{tc, raw}
-	t.count(TLSHandshakes)
-	defer func() { _ = raw.SetDeadline(time.Time{}) }()
-	protocol := tc.ConnectionState().NegotiatedProtocol
-	switch protocol {
-	case protoMesh:
-		return s, StreamMesh, nil
-	case protoGossip:
-		return s, StreamGossip, nil
-	}
-	var first [1]byte
-	if _, err := io.ReadFull(s, first[:]); err != nil {
-		return s, StreamTLS, fmt.Errorf("%w: no first byte: %w", ErrTLSProtocol, err)
-	}
-	kind := Classify(first[0])
-	if kind == StreamMsgpackRPC && protocol == "" {
-		return &prefixed{Conn: s, first: first}, kind, nil
-	}
-	if kind == StreamUnknown {
-		if other := foreign(s, first[0]); other.Protocol != "" {
-			return s, kind, other
+		offer = clientOffer{
+			seen:      true,
+			tls13:     slices.Contains(hello.SupportedVersions, tls.VersionTLS13),
+			protocols: len(hello.SupportedProtos) == 0 || slices.ContainsFunc(hello.SupportedProtos, supported),
 		}
+		return config, nil
+	}})
+	_ = raw.SetDeadline(time.Now().Add(timeout))
+	if err := tc.Handshake(); err != nil {
+		return nil, serverError(err, offer, tc)
 	}
-	return s, kind, fmt.Errorf("%w: %q was asked for by a stream of kind %v", ErrTLSProtocol, protocol, kind)
+	t.handshakes.Add(1)
+	return &Conn{tc}, nil
 }
 
-// serverError returns the named reason why a client was refused. Package tls has error types for
-// only some reasons. The others follow from what the client offered.
-func serverError(err error, o offer, tc *tls.Conn) error {
-	var chain *tls.CertificateVerificationError
-	state := tc.ConnectionState()
-	switch {
-	case isIO(err) || errors.Is(err, ErrTLS) || errors.As(err, &chain) || !o.seen:
-		return tlsError(err)
-	case !o.tls13:
-		return fmt.Errorf("%w: %w", ErrTLSVersion, err)
-	case !o.protocols:
-		return fmt.Errorf("%w: %w", ErrTLSProtocol, err)
-	case state.Version == tls.VersionTLS13 && len(state.PeerCertificates) == 0:
-		return fmt.Errorf("%w: %w", ErrNoCertificate, err)
+// VerifyName returns an error unless the peer's certificate is that of the node called name.
+func (c *Conn) VerifyName(name string) error {
+	return checkNodeName(c.ConnectionState().PeerCertificates[0], name)
+}
+
+func baseConfig() *tls.Config {
+	return &tls.Config{
+		MinVersion: tls.VersionTLS13,
+		// Session resumption would skip the certificate check, and connections are long-lived.
+		SessionTicketsDisabled: true,
+		// Small first records help browsers. Here they only cost time.
+		DynamicRecordSizingDisabled: true,
 	}
-	return tlsError(err)
+}
+
+func serverConfig(creds *Credentials) *tls.Config {
+	config := baseConfig()
+	config.Certificates = []tls.Certificate{creds.Certificate}
+	config.ClientAuth, config.ClientCAs = tls.RequireAndVerifyClientCert, creds.CAs
+	config.NextProtos = []string{ProtoMesh, ProtoGossip, protoHTTP1}
+	config.VerifyConnection = func(cs tls.ConnectionState) error {
+		if cs.NegotiatedProtocol == ProtoGossip {
+			return checkNodeUsage(cs.PeerCertificates[0])
+		}
+		return nil
+	}
+	return config
+}
+
+// ClientConfig returns the configuration for one handshake with t's current credentials. proto is
+// ProtoMesh or ProtoGossip.
+func ClientConfig(t *TLS, proto string) *tls.Config {
+	creds, config := t.Own(), baseConfig()
+	config.NextProtos = []string{proto}
+	// By default, a client sends no certificate if the server's list of CAs does not match it. The
+	// server could then not report what is wrong with the certificate.
+	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		return &creds.Certificate, nil
+	}
+	// Node names are not host names, so VerifyConnection checks the chain and VerifyName the name.
+	config.InsecureSkipVerify = true
+	config.VerifyConnection = func(cs tls.ConnectionState) error {
+		return verifyServer(cs.PeerCertificates, creds.CAs)
+	}
+	return config
 }

@@ -1,10 +1,11 @@
-package mesh
+package mtls
 
 import (
 	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -14,9 +15,7 @@ import (
 // maxCredentialFile is the largest file that is accepted, in bytes.
 const maxCredentialFile = 1 << 20
 
-// CredentialFiles returns a TLSConfig.Load that reads PEM files. cert contains a certificate and
-// any intermediate ones up to its CA, key contains the private key, and ca contains the
-// certificates of all trusted CAs.
+// CredentialFiles returns a Config.Load that reads PEM files; see transport.CredentialFiles.
 //
 // Each call reads the files again and compares their contents. So the files may be replaced in any
 // way: by a rename, in place, or behind a symbolic link. If the files do not match each other, for
@@ -26,7 +25,7 @@ func CredentialFiles(cert, key, ca string) func() (*Credentials, error) {
 	return f.load
 }
 
-// credentialFiles remembers the last contents of the files.
+// credentialFiles caches the parsed credentials until the content of the files changes.
 //
 // Invariant: creds and err are the result of parsing text.
 type credentialFiles struct {
@@ -85,8 +84,8 @@ func (f *credentialFiles) parse() (*Credentials, error) {
 	return &Credentials{Certificate: pair, CAs: cas}, nil
 }
 
-// parseCAs accepts either the whole file or nothing. A CA that was silently left out would be
-// missed only when it is too late.
+// parseCAs parses a CA bundle and fails on any invalid block. A silently skipped CA would be
+// noticed only when a peer is rejected.
 func parseCAs(text []byte) (*x509.CertPool, error) {
 	pool, found := x509.NewCertPool(), 0
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
@@ -101,7 +100,7 @@ func parseCAs(text []byte) (*x509.CertPool, error) {
 		found++
 	}
 	if found == 0 {
-		return nil, fmt.Errorf("it holds no PEM certificate")
+		return nil, errors.New("it holds no PEM certificate")
 	}
 	return pool, nil
 }
