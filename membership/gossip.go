@@ -9,8 +9,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/connlimit"
 	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/transport"
 )
 
 const (
@@ -23,7 +24,7 @@ const (
 // gossip is memberlist's transport on the shared port. Packets use the UDP socket. Inbound streams
 // come from the owner of the port, and outbound ones from Network.
 type gossip struct {
-	network   mesh.Network
+	network   transport.Network
 	packets   net.PacketConn
 	advertise netip.AddrPort
 	cluster   string
@@ -34,7 +35,7 @@ type gossip struct {
 	packetCh chan *memberlist.Packet
 	streamCh chan net.Conn
 	conns    connSet
-	inbound  *mesh.Strangers // streams opened by others
+	inbound  *connlimit.Limiter // streams opened by others
 	stats    packetStats
 	ctx      context.Context // canceled by Shutdown
 	cancel   context.CancelFunc
@@ -53,7 +54,7 @@ func newGossip(ctx context.Context, cfg *Config, member func(netip.Addr) bool, o
 		onPacket: onPacket,
 		packetCh: make(chan *memberlist.Packet, packetBacklog),
 		streamCh: make(chan net.Conn),
-		inbound:  mesh.NewStrangers(maxStreams, member),
+		inbound:  connlimit.NewUnauthenticated(maxStreams, member),
 	}
 	g.conns.onEvict = func(err error) {
 		if g.log.allow("crowd", time.Now()) {
@@ -134,7 +135,7 @@ func (g *gossip) dial(ctx context.Context, addr string) (net.Conn, error) {
 // accept passes a stream to memberlist, which closes it. It blocks only until memberlist receives
 // it.
 func (g *gossip) accept(conn net.Conn) {
-	tracked, err := g.conns.add(conn, g.inbound.Admit(conn))
+	tracked, err := g.conns.add(conn, g.inbound.Add(conn))
 	if err != nil {
 		return // conns is closed, and has closed it
 	}

@@ -18,7 +18,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/transport"
 	"github.com/rs/zerolog"
 )
 
@@ -237,9 +237,9 @@ func listen(t testing.TB, at netip.AddrPort) (net.Listener, net.PacketConn) {
 	}
 	var last error
 	for range 50 {
-		l, err := mesh.System().Listen(t.Context(), want)
+		l, err := transport.System().Listen(t.Context(), want)
 		if err == nil {
-			p, err := mesh.System().ListenPacket(t.Context(), l.Addr().String())
+			p, err := transport.System().ListenPacket(t.Context(), l.Addr().String())
 			if err == nil {
 				if !at.IsValid() {
 					reserve(t, l)
@@ -261,7 +261,7 @@ func listen(t testing.TB, at netip.AddrPort) (net.Listener, net.PacketConn) {
 // from other nodes too, because they pick their TCP port first.
 func reserve(t testing.TB, l net.Listener) {
 	t.Helper()
-	near, err := mesh.System().Dial(t.Context(), l.Addr().String())
+	near, err := transport.System().Dial(t.Context(), l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}

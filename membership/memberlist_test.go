@@ -9,8 +9,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/meshnode/meshnode/transport"
 )
 
 // told is a broadcast for testing a queue on its own.
@@ -201,7 +202,7 @@ func TestPacketsBeforeTheStart(t *testing.T) {
 		if _, err := packets.WriteTo(packet, net.UDPAddrFromAddrPort(addr)); err != nil {
 			t.Fatal(err)
 		}
-		cfg.Network, cfg.Packets, cfg.Advertise = mesh.System(), packets, addr
+		cfg.Network, cfg.Packets, cfg.Advertise = transport.System(), packets, addr
 		cfg.Identify = (&testNode{harness: h}).identify
 		c, err := New(cfg)
 		if err != nil {

@@ -7,7 +7,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/transport"
 )
 
 // testNetwork is the network as one node sees it.
@@ -32,7 +32,7 @@ func (w testNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		return nil, errCut
 	}
 	if h.mem == nil {
-		return mesh.System().Dial(ctx, to.String())
+		return transport.System().Dial(ctx, to.String())
 	}
 	h.mu.Lock()
 	n := h.nodes[to]

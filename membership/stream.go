@@ -10,8 +10,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/meshnode/meshnode/internal/connlimit"
 )
 
 // maxStreams is how many gossip streams opened by others may be open at once. Beyond it, one of
@@ -29,7 +30,7 @@ type connSet struct {
 
 // add tracks conn and returns it wrapped. stranger is nil for a stream that this node dialled.
 // After close, add closes conn and returns an error.
-func (s *connSet) add(conn net.Conn, stranger *mesh.Stranger) (net.Conn, error) {
+func (s *connSet) add(conn net.Conn, stranger *connlimit.Entry) (net.Conn, error) {
 	st := &stream{Conn: conn, set: s, stranger: stranger}
 	s.mu.Lock()
 	closed := s.closed
@@ -71,7 +72,7 @@ func (s *connSet) close() {
 type stream struct {
 	net.Conn
 	set      *connSet
-	stranger *mesh.Stranger // nil if this node dialled it
+	stranger *connlimit.Entry // nil if this node dialled it
 }
 
 // Read implements net.Conn.

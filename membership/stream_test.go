@@ -8,15 +8,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/meshnode/meshnode/internal/connlimit"
 )
 
 // Streams of strangers that claim to be gossip but send nothing more do not keep others out.
 func TestGossipStreamsMakeRoom(t *testing.T) {
 	told := 0
 	s := connSet{onEvict: func(error) { told++ }}
-	others := mesh.NewStrangers(4, nil)
+	others := connlimit.NewUnauthenticated(4, nil)
 	var near []net.Conn
 	var tracked []net.Conn
 	for range 6 {

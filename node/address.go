@@ -10,8 +10,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/transport"
 )
 
 // sourceTimeout bounds the look-up of one seed's name while this node chooses its address.
@@ -69,7 +69,7 @@ func (c *Config) prefersIPv6() bool {
 // host. If there is none, the first such member of an earlier run takes its place. to describes the
 // destination, for the log.
 func (c *Config) sourceToSeeds(ctx context.Context, known []membership.KnownPeer) (from netip.Addr, to string) {
-	network, ok := c.Network.(mesh.Sources)
+	network, ok := c.Network.(transport.SourceResolver)
 	if !ok {
 		return from, ""
 	}
@@ -133,7 +133,7 @@ func firstAddr(addrs []net.Addr, preferIPv6 bool) (found netip.Addr, err error) 
 }
 
 // resolve turns "host:port" into "ip:port", once for each address of the host.
-func resolve(ctx context.Context, network mesh.Network, addr string) ([]string, error) {
+func resolve(ctx context.Context, network transport.Network, addr string) ([]string, error) {
 	host, portText, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, fmt.Errorf("address %q: want host:port, such as 127.0.0.1:7101", addr)
@@ -169,7 +169,7 @@ func (c *Config) freePort() bool {
 // returns nil on a network that does not know where packets of this host come from, such as a
 // simulated one.
 func (c *Config) onHost() func(netip.Addr) bool {
-	if _, real := c.Network.(mesh.Sources); !real {
+	if _, real := c.Network.(transport.SourceResolver); !real {
 		return nil
 	}
 	return func(addr netip.Addr) bool {

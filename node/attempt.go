@@ -6,9 +6,10 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // attempt is the destination of one attempt.
@@ -18,7 +19,7 @@ type attempt struct {
 	partition   int64
 	fingerprint uint64
 	hops        int
-	takeover    mesh.Takeover
+	takeover    wire.Takeover
 	boot        uint64 // boot id of the process that was reached
 	counted     bool   // whether it counts among the peer's in-flight calls
 	hasty       bool   // others can be asked: wait for a connection no longer than Limits.ProbeTimeout
@@ -135,7 +136,7 @@ var errSilent = errors.New("no sign of life")
 // answered evaluates the reply of a peer. The string is the owner to go to after a redirect.
 func (cc *clientCall) answered(peer string, reply *mesh.Reply) (outcome, string, error) {
 	cc.served = reply.Meta.Takeover
-	if cc.served != mesh.ServedByOwner && !reply.Meta.Refused && len(reply.Meta.Owner) > 0 {
+	if cc.served != wire.ServedByOwner && !reply.Meta.Refused && len(reply.Meta.Owner) > 0 {
 		peer = string(reply.Meta.Owner)
 	}
 	cc.noteEffect(execution.Effect(reply.Meta.Effect), reply.Meta.Refused)
@@ -152,7 +153,7 @@ func (cc *clientCall) answered(peer string, reply *mesh.Reply) (outcome, string,
 	e := errorOf(reply)
 	executed := !reply.Meta.Refused
 	cc.reached = cc.reached || executed
-	if cc.served == mesh.Relayed && executed && (len(reply.Meta.Owner) == 0 || reply.Meta.Victim != 0) {
+	if cc.served == wire.Relayed && executed && (len(reply.Meta.Owner) == 0 || reply.Meta.Victim != 0) {
 		if reply.Meta.Victim != 0 {
 			cc.fell(process{peer, reply.Meta.Victim})
 		}

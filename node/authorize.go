@@ -3,8 +3,9 @@ package node
 import (
 	"fmt"
 
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // directRole returns the role of a non-member that is connected to this node. Without TLS there are
@@ -76,6 +77,6 @@ func (s *serving) authorizeNode(in *mesh.Incoming, spec *rpc.Spec) bool {
 }
 
 // carriedRole returns the role of the original caller of a forwarded call.
-func carriedRole(c mesh.Caller) rpc.Role {
-	return rpc.Role(c / mesh.CallerRole % 4).Effective()
+func carriedRole(c wire.Caller) rpc.Role {
+	return rpc.Role(c / wire.CallerRole % 4).Effective()
 }

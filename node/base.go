@@ -12,10 +12,11 @@ import (
 
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/repeats"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
+	"github.com/meshnode/meshnode/transport/portmux"
 	"github.com/rs/zerolog"
 )
 
@@ -32,8 +33,8 @@ type base struct {
 
 	life     lifecycle
 	endpoint *mesh.Endpoint
-	port     atomic.Pointer[mesh.Port] // nil before open
-	running  atomic.Pointer[inFlight]  // handlers and probes that run
+	port     atomic.Pointer[portmux.Port] // nil before open
+	running  atomic.Pointer[inFlight]     // handlers and probes that run
 
 	stats   stats
 	methods methods

@@ -5,17 +5,18 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // info is what a call says about its key.
 type info struct {
 	keyed     bool
 	partition uint32
-	takeover  mesh.Takeover  // how a node that is not the owner serves it
+	takeover  wire.Takeover  // how a node that is not the owner serves it
 	permit    handoff.Permit // through the gate of a service whose state moves
 	waited    time.Duration  // until this node served the partition
 }
@@ -56,7 +57,7 @@ func (s *serving) contextOf(in *mesh.Incoming, h *handler, key *info) *servedCon
 		Method: h.Spec.Name(), Peer: in.PeerName(), Metadata: metadataOf(in.Meta.User),
 		Keyed: key.keyed, Partition: key.partition, Attempt: int(in.Meta.Attempt),
 		Priority: rpc.Priority(in.Meta.Priority),
-		Failover: key.takeover == mesh.ServedByReplica, Spilled: key.takeover == mesh.Spilled, Waited: key.waited,
+		Failover: key.takeover == wire.ServedByReplica, Spilled: key.takeover == wire.Spilled, Waited: key.waited,
 	}
 	if in.Meta.Caller == 0 {
 		ctx.Info.Caller = s.noteOf(in).who
@@ -86,7 +87,7 @@ func (c *servedContext) tellKey(in *mesh.Incoming, room []byte) {
 // wrongKey returns the refusal of a call whose partition does not match its key, or nil. Handlers
 // and interceptors decide by the key, but the partition decides which node serves the call. A
 // caller must not be able to combine one key with the partition of another.
-func (s *serving) wrongKey(m *mesh.Meta) *mesh.Meta {
+func (s *serving) wrongKey(m *wire.Meta) *wire.Meta {
 	v := s.routing.view.Load()
 	switch partition := v.table.PartitionBytes(m.Key); {
 	case len(m.Key) > rpc.MaxKey:
@@ -195,8 +196,8 @@ func (s *serving) callerOf(in *mesh.Incoming) rpc.Identity {
 		return s.peerIdentity(in)
 	}
 	return rpc.Identity{
-		Name: string(m.CallerName), Member: m.Caller&mesh.CallerMember != 0,
-		Verified: m.Caller&mesh.CallerVerified != 0 && in.Peer().Verified, Role: carriedRole(m.Caller),
+		Name: string(m.CallerName), Member: m.Caller&wire.CallerMember != 0,
+		Verified: m.Caller&wire.CallerVerified != 0 && in.Peer().Verified, Role: carriedRole(m.Caller),
 	}
 }
 
@@ -206,7 +207,7 @@ func (s *serving) callerOf(in *mesh.Incoming) rpc.Identity {
 // differ.
 func (s *serving) believes(in *mesh.Incoming) bool {
 	v, m := s.routing.view.Load(), in.Meta
-	badly := m.Caller&mesh.Carried == 0 || m.Caller&mesh.CallerMember != 0 && len(m.CallerName) == 0
+	badly := m.Caller&wire.Carried == 0 || m.Caller&wire.CallerMember != 0 && len(m.CallerName) == 0
 	if !badly && s.peerIdentity(in).Member {
 		return true
 	}
@@ -231,7 +232,7 @@ func (s *serving) believes(in *mesh.Incoming) bool {
 // may go on. Anybody else could take the ID of another's call. The outbox cannot check this itself,
 // because a relay hides the sender.
 func (s *serving) mayDeliver(in *mesh.Incoming) bool {
-	durable := slices.ContainsFunc(in.Meta.User, func(p mesh.Pair) bool { return string(p.Key) == execution.DurableKey })
+	durable := slices.ContainsFunc(in.Meta.User, func(p wire.Pair) bool { return string(p.Key) == execution.DurableKey })
 	if !durable || s.routing.vouches(in.Peer()) {
 		return true
 	}

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 const (

@@ -13,10 +13,10 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/metrics"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // ClientConfig says how a Client connects. The zero value works.
@@ -71,7 +71,7 @@ const onlyHome = 10 * time.Second
 // begin with "dns+", as a seed may. It is resolved again whenever no known node answers.
 func Dial(ctx context.Context, addr string, cfg ClientConfig) (*Client, error) {
 	if cfg.Network == nil {
-		cfg.Network = mesh.System()
+		cfg.Network = transport.System()
 	}
 	if cfg.Timeout <= 0 {
 		cfg.Timeout = DefaultCallTimeout

@@ -4,8 +4,8 @@ import (
 	"errors"
 
 	"github.com/meshnode/meshnode/internal/codec/compress"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // minCompressed is the smallest body that is worth compressing, in bytes.

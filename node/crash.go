@@ -9,8 +9,9 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // maxDowned is how many processes may go down while they serve a call before the call is given up.
@@ -131,7 +132,7 @@ func (r *routing) wentDown(ctx context.Context, p process) bool {
 // isTimeout reports whether err means that nothing came in time.
 func isTimeout(err error) bool {
 	var timed net.Error
-	return errors.Is(err, mesh.ErrHandshakeTimeout) || errors.As(err, &timed) && timed.Timeout()
+	return errors.Is(err, transport.ErrHandshakeTimeout) || errors.As(err, &timed) && timed.Timeout()
 }
 
 // turnStream is open while its caller waits for the turn and while it has the turn. The one message

@@ -8,9 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // failLab returns four nodes by name. Their handlers report in Data whether they serve in a
@@ -215,12 +216,12 @@ func TestLosses(t *testing.T) {
 		{unsent(errors.New("connection refused")), noConnection, false},
 		{unsent(errSilent), noConnection, false},
 		{unsent(fmt.Errorf("%w to b: %w", mesh.ErrBackoff, errors.New("connection refused"))), noConnection, false},
-		{unsent(mesh.ErrHandshakeTimeout), noConnection, false},
+		{unsent(transport.ErrHandshakeTimeout), noConnection, false},
 		{&mesh.CallError{Err: fmt.Errorf("%w: %w", mesh.ErrClosed, io.EOF)}, brokeUnderCall, false},
 		{&mesh.CallError{Err: fmt.Errorf("%w: %w", mesh.ErrClosed, mesh.ErrKeepalive)}, brokeUnderCall, false},
 		{unsent(mesh.ErrClosed), notLost, false}, // by this node itself
-		{unsent(fmt.Errorf("%w to b: %w", mesh.ErrBackoff, &mesh.RefusedError{Err: mesh.ErrTooManyConns})), notLost, true},
-		{unsent(&mesh.RefusedError{Err: mesh.ErrShutdown}), notLost, true},
+		{unsent(fmt.Errorf("%w to b: %w", mesh.ErrBackoff, fmt.Errorf("%w (said by the peer)", transport.ErrTooManyConns))), notLost, true},
+		{unsent(fmt.Errorf("%w (said by the peer)", transport.ErrShutdown)), notLost, true},
 		{unsent(mesh.ErrTooManyCalls), notLost, true},
 		{context.DeadlineExceeded, notLost, false}, // nothing is known of the peer
 	} {

@@ -3,8 +3,8 @@ package node
 import (
 	"context"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // enterPartition admits a keyed call to a partition that this node owns in v. If the partition is

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // handlers holds the methods that a node serves. Reading is lock-free: the maps are replaced, never

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -224,7 +224,7 @@ func (cc *clientCall) atNextOwner(ctx context.Context) error {
 		return cc.spillTo(ctx, v, partition, 1)
 	}
 	for {
-		cc.lost, cc.served = notLost, mesh.ServedByOwner
+		cc.lost, cc.served = notLost, wire.ServedByOwner
 		o, _, err := cc.pastOwner(ctx, v, partition)
 		if o == done || o == missing {
 			return err

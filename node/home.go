@@ -9,10 +9,11 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // homes is where a client looks for a home, besides the members that it knows.
@@ -26,7 +27,7 @@ type homes struct {
 }
 
 // resolve looks up the given addresses. If none is found, those from before stay.
-func (h *homes) resolve(ctx context.Context, network mesh.Network) (err error) {
+func (h *homes) resolve(ctx context.Context, network transport.Network) (err error) {
 	var all, some []string
 	for one := range strings.SplitSeq(h.given, ",") {
 		some, err = resolve(ctx, network, strings.TrimPrefix(strings.TrimSpace(one), "dns+"))

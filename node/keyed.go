@@ -3,7 +3,7 @@ package node
 import (
 	"context"
 
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -51,7 +51,7 @@ func (cc *clientCall) toOne(ctx context.Context) error {
 // next one while those before it cannot be reached. The string is the owner that the peer named.
 func (cc *clientCall) toOwner(ctx context.Context, v *view) (outcome, string, error) {
 	self, w := cc.calling.cfg.Name, &cc.route
-	cc.lost, cc.served = notLost, mesh.ServedByOwner
+	cc.lost, cc.served = notLost, wire.ServedByOwner
 	if !v.ready {
 		if err := v.nobodyServes(cc.call.Spec.ServiceID()); err != nil {
 			return done, "", err
@@ -134,6 +134,6 @@ func (cc *clientCall) toNamed(ctx context.Context, v *view) (outcome, error) {
 	if p == nil {
 		return done, rpc.Errorf(rpc.NotFound, "no live member is called %q", name)
 	}
-	o, _, err := cc.send(ctx, attempt{name: name, peer: p, partition: mesh.NoPartition})
+	o, _, err := cc.send(ctx, attempt{name: name, peer: p, partition: wire.NoPartition})
 	return o, err
 }

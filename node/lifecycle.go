@@ -7,8 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/transport/portmux"
 )
 
 // Errors of the lifecycle.
@@ -182,7 +182,7 @@ func (n *Node) open(ctx context.Context) error {
 // openLocked runs with life.opening held, which keeps shut waiting. So it returns soon after the
 // end of ctx, whatever the program's own code does.
 func (n *Node) openLocked(ctx context.Context) error {
-	port, err := mesh.OpenPort(ctx, n.cfg.Network, n.cfg.Bind)
+	port, err := portmux.Open(ctx, n.cfg.Network, n.cfg.Bind)
 	if err != nil {
 		return err
 	}
@@ -196,10 +196,10 @@ func (n *Node) openLocked(ctx context.Context) error {
 		return err
 	}
 	n.tasks.Go(func() {
-		if err := port.Serve(mesh.StreamHandlers{
+		if err := port.Serve(portmux.Handlers{
 			Mesh: n.endpoint.ServeConn, Gossip: cluster.ServeStream,
-			MsgpackRPC: n.serving.msgpackRPCStreams(), Refused: n.endpoint.Refused, Member: n.routing.isMember,
-			TLS: (*mesh.TLS)(n.cfg.TLS),
+			MsgpackRPC: n.serving.msgpackRPCStreams(), Refused: n.endpoint.Refused, IsMember: n.routing.isMember,
+			TLS: n.cfg.TLS,
 		}); err != nil {
 			n.log.Error().Err(err).Msg("listener failed")
 		}
@@ -229,7 +229,7 @@ func (n *Node) watch(failed <-chan error) {
 	}
 }
 
-func (n *Node) newCluster(ctx context.Context, port *mesh.Port) (*membership.Cluster, error) {
+func (n *Node) newCluster(ctx context.Context, port *portmux.Port) (*membership.Cluster, error) {
 	known, err := n.routing.loadKnownPeers(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("node %s cannot start: %w", n.cfg.Name, err)

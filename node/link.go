@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/traffic/outlier"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // link is what this node has experienced with one other process. It outlives views: a process keeps

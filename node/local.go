@@ -5,11 +5,12 @@ import (
 	"context"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // localCall is a call that this node serves for itself. Its context is of the same kind as that of
@@ -153,7 +154,7 @@ func (cc *clientCall) about(key info) rpc.Info {
 	about := rpc.Info{
 		Method: cc.call.Spec.Name(), Caller: cc.caller(), Peer: cc.calling.cfg.Name, Metadata: copyOf(cc.call.Metadata),
 		Keyed: key.keyed, Partition: key.partition, Attempt: cc.route.repeats, Priority: cc.priority,
-		Failover: key.takeover == mesh.ServedByReplica, Spilled: key.takeover == mesh.Spilled,
+		Failover: key.takeover == wire.ServedByReplica, Spilled: key.takeover == wire.Spilled,
 	}
 	if key.keyed {
 		about.SetKey(cc.call.Dest.Key)

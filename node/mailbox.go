@@ -5,9 +5,9 @@ import (
 	"maps"
 
 	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // queuedCall is the context of a call whose handler has mailboxes, if the call is one-way or has an

@@ -11,9 +11,9 @@ import (
 	"unsafe"
 
 	"github.com/meshnode/meshnode/internal/codec/mprpc"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/metrics"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 const (
@@ -298,7 +298,7 @@ func (n *Node) Count(c Counter) uint64 { return n.stats.counts[c].Load() }
 func (n *Node) Stats() map[string]uint64 {
 	all := make(map[string]uint64)
 	if n.endpoint != nil {
-		maps.Copy(all, n.endpoint.Stats().All())
+		maps.Copy(all, n.endpoint.Stats())
 	}
 	if n.serving.msgpackRPC != nil {
 		maps.Copy(all, n.serving.msgpackRPC.Stats())

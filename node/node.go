@@ -7,11 +7,11 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/repeats"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // Protocol is the version of everything that members must agree on above the framing: gossip
@@ -47,10 +47,10 @@ func New(cfg Config) (*Node, error) {
 	n.calling = newCalling(n.base, n.routing, n.serving)
 	n.endpoint, err = mesh.NewEndpoint(mesh.Config{
 		Network: cfg.Network, Name: cfg.Name, Cluster: cfg.Cluster, Boot: n.boot,
-		KeyID: membership.KeyID(cfg.Gossip.Key), Handler: n.serving, Logger: n.log, TLS: (*mesh.TLS)(cfg.TLS),
-		Limits: mesh.Limits(cfg.Limits.Transport), RandSeed: cfg.Sim.Seed,
+		KeyID: membership.KeyID(cfg.Gossip.Key), Handler: n.serving, Logger: n.log, TLS: cfg.TLS,
+		Limits: cfg.Limits.Transport, RandSeed: cfg.Sim.Seed,
 		Liveness: mesh.Liveness{After: max(cfg.Limits.ProbeTimeout, 0), Yield: n.calling.mayYield},
-		Member:   n.routing.isMember, Vouched: n.routing.vouches,
+		IsMember: n.routing.isMember, AllowExpired: n.routing.vouches,
 	})
 	if err != nil {
 		return nil, bad("%w", err)

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // Watch tells a client which members there are, and what they serve: all of them first, and then
@@ -67,7 +67,7 @@ func newOutside(c ClientConfig) (*Node, error) {
 	n.serving = &serving{base: n.base, routing: n.routing}
 	n.calling = newCalling(n.base, n.routing, n.serving)
 	n.endpoint, err = mesh.NewEndpoint(mesh.Config{
-		Network: cfg.Network, Cluster: c.Cluster, TLS: (*mesh.TLS)(c.TLS), Limits: mesh.Limits(c.Limits), Logger: c.Logger,
+		Network: cfg.Network, Cluster: c.Cluster, TLS: c.TLS, Limits: c.Limits, Logger: c.Logger,
 		Liveness: mesh.Liveness{After: outsidePatience, Yield: n.calling.mayYield},
 	})
 	if err != nil {

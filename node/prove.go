@@ -10,8 +10,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mesh"
+	"github.com/meshnode/meshnode/transport/portmux"
 )
 
 // ErrIdentity means that a member known by gossip did not prove its identity, or no longer does. It
@@ -72,11 +74,11 @@ func (p *prover) init() {
 }
 
 // gossipNetwork returns the network that gossip dials through.
-func (b *base) gossipNetwork() mesh.Network {
+func (b *base) gossipNetwork() transport.Network {
 	if b.cfg.TLS == nil {
 		return b.cfg.Network
 	}
-	return (*mesh.TLS)(b.cfg.TLS).GossipNetwork(b.cfg.Network)
+	return portmux.GossipNetwork(b.cfg.TLS, b.cfg.Network)
 }
 
 // wantProof makes a new peer prove its identity. Without TLS every peer counts as proven. So does
@@ -147,7 +149,7 @@ func (r *routing) ask(slots chan struct{}, p *mesh.Peer, boot uint64) ([]*x509.C
 // boot id.
 func shown(conn *mesh.Conn, boot uint64) ([]*x509.Certificate, error) {
 	if got := conn.Peer().Boot; got != boot {
-		return nil, fmt.Errorf("%w: boot id %x answers, not %x", mesh.ErrWrongPeer, got, boot)
+		return nil, fmt.Errorf("%w: boot id %x answers, not %x", transport.ErrWrongPeer, got, boot)
 	}
 	return conn.Certificates(), nil
 }
@@ -156,7 +158,7 @@ func shown(conn *mesh.Conn, boot uint64) ([]*x509.Certificate, error) {
 // reached.
 func isRefusal(err error) bool {
 	for _, known := range []error{
-		mesh.ErrCertificate, mesh.ErrWrongPeer, mesh.ErrNoTLS, mesh.ErrTLSRequired,
+		transport.ErrCertificate, transport.ErrWrongPeer, transport.ErrNoTLS, transport.ErrTLSRequired,
 	} {
 		if errors.Is(err, known) {
 			return true

@@ -7,10 +7,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // Only nodes can ask a node to test whether it reaches them, and only about themselves. Strangers
@@ -41,7 +42,7 @@ func TestWhoMayAskToBeReached(t *testing.T) {
 				t.Fatal(err)
 			}
 			reply, err := conn.Call(t.Context(), &mesh.Request{
-				Method: Reach.Name(), Body: body, Meta: mesh.Meta{Partition: mesh.NoPartition},
+				Method: Reach.Name(), Body: body, Meta: wire.Meta{Partition: wire.NoPartition},
 			})
 			if err != nil {
 				t.Fatalf("%s: %v", c.name, err)

@@ -7,9 +7,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // Inline implements mesh.Inliner. It looks up the method, for ServeCall as well, and reports
@@ -17,7 +18,7 @@ import (
 func (s *serving) Inline(in *mesh.Incoming) bool {
 	h := s.handlerOf(in)
 	// A next owner must probe the owner before it serves the call, which blocks.
-	return h != nil && h.Spec.Inline() && in.Meta.Takeover == mesh.ServedByOwner
+	return h != nil && h.Spec.Inline() && in.Meta.Takeover == wire.ServedByOwner
 }
 
 // handlerOf returns the handler of a call's method, or nil. It first tries the handler of an
@@ -117,7 +118,7 @@ func (s *serving) replyBody(in *mesh.Incoming, h *handler, key *info, body []byt
 	if len(body) > in.MaxReply() {
 		how = rpc.NoCompression // it is refused anyway
 	}
-	if how == rpc.NoCompression && h.Effect == execution.Plain && (key.keyed && key.takeover == mesh.ServedByOwner || in.Inline()) {
+	if how == rpc.NoCompression && h.Effect == execution.Plain && (key.keyed && key.takeover == wire.ServedByOwner || in.Inline()) {
 		_ = in.Reply(mesh.CodeOK, nil, body)
 		return
 	}
@@ -152,7 +153,7 @@ func (s *serving) admit(in *mesh.Incoming, h *handler, key *info) bool {
 	if in.Meta.Caller != 0 && !s.believes(in) || len(in.Meta.User) > 0 && !s.mayDeliver(in) || !s.authorizeRemote(in, h.Spec) {
 		return false
 	}
-	if in.Meta.Partition == mesh.NoPartition {
+	if in.Meta.Partition == wire.NoPartition {
 		return true
 	}
 	if refusal := s.wrongKey(in.Meta); refusal != nil {
@@ -163,7 +164,7 @@ func (s *serving) admit(in *mesh.Incoming, h *handler, key *info) bool {
 		s.refusePaused(in)
 		return false
 	}
-	if in.Meta.Takeover == mesh.ServedByOwner {
+	if in.Meta.Takeover == wire.ServedByOwner {
 		return s.admitOwned(in, h, key)
 	}
 	taken, alive, refusal := s.admitTakeover(in.Context(), h.Spec, in.Meta)
@@ -172,7 +173,7 @@ func (s *serving) admit(in *mesh.Incoming, h *handler, key *info) bool {
 		s.relay(in, alive)
 	case refusal != nil:
 		_ = in.Reply(uint64(rpc.NotOwner), refusal, nil)
-	case taken.takeover == mesh.ServedByOwner: // the caller did not know that this node is the owner
+	case taken.takeover == wire.ServedByOwner: // the caller did not know that this node is the owner
 		return s.admitOwned(in, h, key)
 	default:
 		*key = taken
@@ -223,7 +224,7 @@ func (s *serving) refusePaused(in *mesh.Incoming) {
 
 // checkOwner checks a keyed call against this node's own table. The refusal names the owner by that
 // table, if the node has a table to trust.
-func (s *serving) checkOwner(v *view, spec *rpc.Spec, m *mesh.Meta) *mesh.Meta {
+func (s *serving) checkOwner(v *view, spec *rpc.Spec, m *wire.Meta) *wire.Meta {
 	if refusal := s.refuseKeyed(v, m); refusal != nil {
 		return refusal
 	}
@@ -235,7 +236,7 @@ func (s *serving) checkOwner(v *view, spec *rpc.Spec, m *mesh.Meta) *mesh.Meta {
 }
 
 // refuseKeyed returns the refusal of a keyed call that this node cannot even look up, or nil.
-func (s *serving) refuseKeyed(v *view, m *mesh.Meta) *mesh.Meta {
+func (s *serving) refuseKeyed(v *view, m *wire.Meta) *wire.Meta {
 	partitions := v.table.Params().Partitions
 	switch {
 	case !v.ready:
@@ -250,7 +251,7 @@ func (s *serving) refuseKeyed(v *view, m *mesh.Meta) *mesh.Meta {
 
 // notOwner returns the refusal of a call that another node should get. An empty owner means that
 // nobody owns any key now.
-func (s *serving) notOwner(v *view, partition uint32, owner string) *mesh.Meta {
+func (s *serving) notOwner(v *view, partition uint32, owner string) *wire.Meta {
 	s.stats.add(NotOwnerSent)
 	refusal := s.refusal(v, "node %s does not own partition %d; by its table %s does", s.cfg.Name, partition, owner)
 	refusal.Owner = []byte(owner)
@@ -288,7 +289,7 @@ func (u *unserved) news(method string) bool {
 // so only if this node owns the key. Otherwise the owner may well serve the method.
 func (s *serving) refuseUnserved(in *mesh.Incoming) {
 	v, method := s.routing.view.Load(), string(in.Method)
-	key := info{keyed: in.Meta.Partition != mesh.NoPartition, partition: uint32(in.Meta.Partition)}
+	key := info{keyed: in.Meta.Partition != wire.NoPartition, partition: uint32(in.Meta.Partition)}
 	if key.keyed {
 		refusal := s.refuseKeyed(v, in.Meta)
 		if refusal == nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/codec/mprpc"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // serving is the room that answers calls, from peers, from MessagePack-RPC clients and from this
@@ -61,7 +61,7 @@ func (s *serving) msgpackRPCStreams() func(net.Conn) {
 		return nil
 	}
 	return func(nc net.Conn) {
-		who := mprpc.Client{Until: mesh.CertificateEnd(nc), MayServe: sameHost(nc.LocalAddr(), nc.RemoteAddr())}
+		who := mprpc.Client{Until: mesh.CertificateExpiry(nc), MayServe: sameHost(nc.LocalAddr(), nc.RemoteAddr())}
 		id := mesh.CertificateIdentity(nc)
 		who.Identity = rpc.Identity{Name: id.Subject, Verified: id.Verified, Role: directRole(id.Verified, id.Role)}
 		s.msgpackRPC.ServeConn(nc, who)

@@ -3,7 +3,7 @@ package node
 import (
 	"context"
 
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -76,7 +76,7 @@ func (cc *clientCall) spillTo(ctx context.Context, v *view, partition uint32, at
 		cc.calling.stats.add(SpillsServed)
 		cc.calling.routing.self.Begin()
 		defer cc.calling.routing.self.Done()
-		o, err := cc.local(ctx, info{keyed: true, partition: partition, takeover: mesh.Spilled})
+		o, err := cc.local(ctx, info{keyed: true, partition: partition, takeover: wire.Spilled})
 		if o == unsent {
 			return errNowhere
 		}
@@ -88,7 +88,7 @@ func (cc *clientCall) spillTo(ctx context.Context, v *view, partition uint32, at
 	}
 	f, _, err := cc.send(ctx, attempt{
 		name: name, peer: p, partition: int64(partition),
-		fingerprint: uint64(place.table.Fingerprint()), takeover: mesh.ForSpill, hasty: true,
+		fingerprint: uint64(place.table.Fingerprint()), takeover: wire.ForSpill, hasty: true,
 	})
 	if f != done {
 		return errNowhere

@@ -7,9 +7,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // Open opens a stream. It implements rpc.StreamCaller. Use the methods of rpc.Stream instead.
@@ -18,7 +19,7 @@ func (n *Node) Open(ctx context.Context, call *rpc.Call) error { return n.Invoke
 // openAt opens the stream at one peer, as exchange does for a call. A reply means that the peer
 // refuses it.
 func (cc *clientCall) openAt(ctx context.Context, conn *mesh.Conn, peer string, req *mesh.Request) (*mesh.Reply, error) {
-	if req.Accept = time.Until(cc.due); req.Accept <= 0 {
+	if req.AcceptTimeout = time.Until(cc.due); req.AcceptTimeout <= 0 {
 		return nil, errLate
 	}
 	if cc.endless {
@@ -159,7 +160,7 @@ func recvError(err error) error {
 		return rpc.Errorf(rpc.Canceled, "this side has ended the stream")
 	case errors.Is(err, mesh.ErrStopped):
 		return rpc.Errorf(rpc.Unavailable, "this node stopped before the stream had ended")
-	case errors.Is(err, mesh.ErrShutdown):
+	case errors.Is(err, transport.ErrShutdown):
 		return rpc.Errorf(rpc.Unavailable, "the other node stopped before the stream had ended")
 	case errors.Is(err, context.DeadlineExceeded):
 		return errStreamLate()
@@ -301,7 +302,7 @@ func errStreamMoved(method string, partition uint32) *rpc.Error {
 
 // openBy opens a stream on the connection that there is, or a new one.
 func (c *Client) openBy(ctx context.Context, req *mesh.Request) (*mesh.Conn, *mesh.Stream, *mesh.Reply, error) {
-	due := time.Now().Add(req.Accept)
+	due := time.Now().Add(req.AcceptTimeout)
 	if !req.Deadline.IsZero() && req.Deadline.Before(due) {
 		due = req.Deadline
 	}
@@ -324,7 +325,7 @@ func (c *Client) open(ctx context.Context, call *rpc.Call) error {
 		return c.openDirect(ctx, call)
 	}
 	due, _, _ := dueOf(ctx, call, 0, c.started)
-	req := mesh.Request{Method: call.Spec.Name(), Deadline: due, Accept: c.timeout, Meta: ownMeta(ctx, call)}
+	req := mesh.Request{Method: call.Spec.Name(), Deadline: due, AcceptTimeout: c.timeout, Meta: ownMeta(ctx, call)}
 	conn, s, refused, err := c.openBy(ctx, &req)
 	if c.retired(ctx, conn, err) {
 		conn, s, refused, err = c.openBy(ctx, &req)

@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // admitTakeover decides about a call that went past its owner. It returns one of three results:
@@ -15,7 +17,7 @@ import (
 //
 // Invariant: this node takes over from other owners only if it is among the first maxOwners of the
 // partition by its own table, and none of the owners before it answered a probe just now.
-func (s *serving) admitTakeover(ctx context.Context, spec *rpc.Spec, m *mesh.Meta) (key info, alive *peer, refusal *mesh.Meta) {
+func (s *serving) admitTakeover(ctx context.Context, spec *rpc.Spec, m *wire.Meta) (key info, alive *peer, refusal *wire.Meta) {
 	v := s.routing.view.Load()
 	if refusal := s.refuseKeyed(v, m); refusal != nil {
 		return info{}, nil, refusal
@@ -30,11 +32,11 @@ func (s *serving) admitTakeover(ctx context.Context, spec *rpc.Spec, m *mesh.Met
 		return key, nil, nil
 	case rank < 0:
 		return info{}, nil, s.notOwner(v, partition, place.table.Owner(partition))
-	case m.Takeover == mesh.ForSpill && s.letsSpill(spec):
+	case m.Takeover == wire.ForSpill && s.letsSpill(spec):
 		s.stats.add(SpillsServed)
-		key.takeover = mesh.Spilled
+		key.takeover = wire.Spilled
 		return key, nil, nil
-	case m.Takeover != mesh.ForFailover:
+	case m.Takeover != wire.ForFailover:
 		return info{}, nil, s.notOwner(v, partition, place.table.Owner(partition))
 	}
 	for i, name := range owners[:rank] {
@@ -61,7 +63,7 @@ func (s *serving) admitTakeover(ctx context.Context, spec *rpc.Spec, m *mesh.Met
 	}
 	s.stats.add(FailoversServed)
 	s.routing.journal.takeover(owners[0])
-	key.takeover = mesh.ServedByReplica
+	key.takeover = wire.ServedByReplica
 	return key, nil, nil
 }
 
@@ -108,7 +110,7 @@ func (s *serving) relay(in *mesh.Incoming, p *peer) {
 		}
 	}
 	meta := said("%s", e.Message)
-	meta.Takeover = mesh.Relayed
+	meta.Takeover = wire.Relayed
 	if victim != 0 {
 		meta.Owner, meta.Victim = []byte(conn.Peer().Name), victim
 	}
@@ -117,7 +119,7 @@ func (s *serving) relay(in *mesh.Incoming, p *peer) {
 
 // relayBy relays the call over a connection. The error means that there was no answer to return.
 func (s *serving) relayBy(ctx context.Context, conn *mesh.Conn, in *mesh.Incoming) error {
-	req := mesh.Request{Method: string(in.Method), Body: in.Body, Deadline: in.Due}
+	req := mesh.Request{Method: string(in.Method), Body: in.Body, Deadline: in.Deadline}
 	s.relayedMeta(&req.Meta, in)
 	if in.OneWay() {
 		return conn.Notify(&req)
@@ -154,12 +156,12 @@ func lossOf(err error) loss {
 	switch {
 	case !errors.As(err, &call), call.Err == mesh.ErrClosed:
 		return notLost // ErrClosed: this node closed the connection, because the member is gone
-	case call.Err == mesh.ErrSilent:
+	case call.Err == mesh.ErrUnresponsive:
 		return fellSilent
 	}
 	for _, alive := range []error{
-		mesh.ErrShutdown, mesh.ErrStopped, mesh.ErrIdle, mesh.ErrTooManyCalls, mesh.ErrTooManyServed,
-		mesh.ErrTooManyBytes, mesh.ErrTooManyConns, mesh.ErrWriteQueueFull,
+		transport.ErrShutdown, mesh.ErrStopped, transport.ErrIdle, mesh.ErrTooManyCalls, mesh.ErrTooManyServed,
+		mesh.ErrTooManyBytes, transport.ErrTooManyConns, mesh.ErrWriteQueueFull,
 		mesh.ErrBodyTooLarge, mesh.ErrStalled,
 	} {
 		if errors.Is(err, alive) {
@@ -189,17 +191,17 @@ func (cc *clientCall) pastOwner(ctx context.Context, v *view, partition uint32) 
 	}
 	f, owner, err := cc.send(ctx, attempt{
 		name: name, peer: p, partition: int64(partition), hops: cc.route.hops,
-		fingerprint: uint64(place.table.Fingerprint()), takeover: mesh.ForFailover, hasty: true,
+		fingerprint: uint64(place.table.Fingerprint()), takeover: wire.ForFailover, hasty: true,
 	})
 	// The node that was asked may have relayed the call to another one.
 	if by := slices.Index(before, cc.call.Peer); by >= 0 && f == done {
 		before = before[:by]
 	}
 	switch cc.served {
-	case mesh.ServedByReplica:
+	case wire.ServedByReplica:
 		cc.calling.stats.add(Failovers)
 		cc.calling.routing.confirmGone(v, before)
-	case mesh.Relayed:
+	case wire.Relayed:
 		cc.calling.stats.add(RelayedCalls)
 		cc.calling.routing.cutOff(v, owners[0])
 	}
@@ -238,7 +240,7 @@ func (cc *clientCall) takeover(ctx context.Context, v *view, partition uint32, b
 	}
 	cc.calling.stats.add(Failovers)
 	cc.calling.stats.add(FailoversServed)
-	f, err := cc.local(ctx, info{keyed: true, partition: partition, takeover: mesh.ServedByReplica})
+	f, err := cc.local(ctx, info{keyed: true, partition: partition, takeover: wire.ServedByReplica})
 	return f, "", err
 }
 

@@ -14,7 +14,6 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/certs"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
@@ -102,7 +101,7 @@ func TestTLSCluster(t *testing.T) {
 		if got, err := work.Call(t.Context(), c, &job{}, rpc.Peer("c")); err != nil || got.Node != "c" {
 			t.Errorf("a client with a certificate gets %+v, %v", got, err)
 		}
-		if _, err := Dial(t.Context(), nodes[1].Addr().String(), ClientConfig{Network: l.Network("client")}); !errors.Is(err, mesh.ErrTLSRequired) {
+		if _, err := Dial(t.Context(), nodes[1].Addr().String(), ClientConfig{Network: l.Network("client")}); !errors.Is(err, transport.ErrTLSRequired) {
 			t.Errorf("a client without TLS gets %v", err)
 		}
 		stats := nodes[1].Stats()
@@ -209,7 +208,7 @@ func TestImpostorOwnsNothing(t *testing.T) {
 
 // gated is a network whose dials to one address wait.
 type gated struct {
-	mesh.Network
+	transport.Network
 	addr string
 	open chan struct{}
 }
@@ -280,8 +279,8 @@ func TestTLSConfig(t *testing.T) {
 		text string
 	}{
 		"no gossip key":           {Config{Name: "a", TLS: p.of("a")}, ErrConfig, "--insecure-gossip"},
-		"another name":            {Config{Name: "a", TLS: p.of("b"), Gossip: Gossip{Key: key}}, mesh.ErrCertificateName, `"a"`},
-		"a client's certificate":  {Config{Name: "a", TLS: p.client(), Gossip: Gossip{Key: key}}, mesh.ErrCertificateName, `it is that of the client "cli", which no node can use; want one of the node "a"`},
+		"another name":            {Config{Name: "a", TLS: p.of("b"), Gossip: Gossip{Key: key}}, transport.ErrCertificateName, `"a"`},
+		"a client's certificate":  {Config{Name: "a", TLS: p.client(), Gossip: Gossip{Key: key}}, transport.ErrCertificateName, `it is that of the client "cli", which no node can use; want one of the node "a"`},
 		"none, and that is meant": {Config{Name: "a", TLS: p.of("a"), Gossip: Gossip{Insecure: true}}, nil, ""},
 	} {
 		n, err := New(c.cfg)

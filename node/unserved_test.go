@@ -6,9 +6,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // The keys of a service belong to the members that serve it, whoever asks. A member that serves the
@@ -83,8 +84,8 @@ func TestUnservedAndNotOwned(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, way := range []mesh.Takeover{mesh.ServedByOwner, mesh.ForFailover, mesh.ForSpill} {
-				reply, err := conn.Call(t.Context(), &mesh.Request{Method: some.Name(), Meta: mesh.Meta{
+			for _, way := range []wire.Takeover{wire.ServedByOwner, wire.ForFailover, wire.ForSpill} {
+				reply, err := conn.Call(t.Context(), &mesh.Request{Method: some.Name(), Meta: wire.Meta{
 					Partition: int64(b.Table().Partition(key)), Key: []byte(key), Takeover: way,
 				}})
 				if err != nil {

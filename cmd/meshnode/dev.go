@@ -15,11 +15,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/portmux"
 )
 
 const devLong = `Runs a cluster on this machine: as many processes of this program as --nodes
@@ -270,7 +270,7 @@ func devAddrs(ctx context.Context, f *devFlags) ([]string, error) {
 		if f.basePort != 0 {
 			port = f.basePort + i
 		}
-		open, err := openQuiet(port, func(addr string) (*mesh.Port, error) { return mesh.OpenPort(ctx, transport.System(), addr) })
+		open, err := openQuiet(port, func(addr string) (*portmux.Port, error) { return portmux.Open(ctx, transport.System(), addr) })
 		if err != nil {
 			return nil, portTaken(port, f, err)
 		}

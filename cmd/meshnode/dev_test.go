@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/portmux"
 )
 
 func TestDevOnce(t *testing.T) {
@@ -115,7 +115,7 @@ func TestDevText(t *testing.T) {
 }
 
 func TestDevPortTaken(t *testing.T) {
-	port, err := mesh.OpenPort(t.Context(), transport.System(), "127.0.0.1:0")
+	port, err := portmux.Open(t.Context(), transport.System(), "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,7 +7,6 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/transport"
 )
 
@@ -39,9 +38,9 @@ func (p *lastPort) Listen(ctx context.Context, addr string) (net.Listener, error
 	return deafListener{tcp}, nil
 }
 
-// Source implements mesh.Sources, as the system's network does.
+// Source implements transport.SourceResolver, as the system's network does.
 func (p *lastPort) Source(ctx context.Context, to netip.AddrPort) (netip.Addr, error) {
-	if system, ok := p.Network.(mesh.Sources); ok {
+	if system, ok := p.Network.(transport.SourceResolver); ok {
 		return system.Source(ctx, to)
 	}
 	return netip.Addr{}, errors.ErrUnsupported

@@ -9,7 +9,6 @@ import (
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/transport"
 )
 
@@ -76,9 +75,9 @@ func (f *tlsFlags) hint(err error) string {
 		return "the node takes TLS only: give --tls-cert, --tls-key and --tls-ca"
 	case errors.Is(err, transport.ErrNoTLS):
 		return "the node speaks no TLS: leave --tls-cert, --tls-key and --tls-ca out"
-	case errors.Is(err, mesh.ErrUnknownCA):
+	case errors.Is(err, transport.ErrUnknownCA):
 		return "are --tls-ca and --tls-cert from the node's CA?"
-	case errors.Is(err, mesh.ErrTLS):
+	case errors.Is(err, transport.ErrTLS):
 		return "its log says more"
 	}
 	return "is one running there? --addr or " + envName("addr") + " says where"

@@ -11,7 +11,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/connlimit"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 const (
@@ -39,7 +40,7 @@ type conn struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 	tasks  sync.WaitGroup // the writer and the calls
-	place  *mesh.Stranger
+	place  *connlimit.Entry
 	order  mesh.Sequencer
 	used   atomic.Bool // whether calls is not 0
 
@@ -230,7 +231,7 @@ func (c *conn) fail(err error) {
 
 // report counts and logs the reason why the stream ended.
 func (c *conn) report() {
-	if crowded := c.place.Displaced(); crowded != nil && c.err == mesh.ErrCrowded {
+	if crowded := c.place.Evicted(); crowded != nil && c.err == connlimit.ErrEvicted {
 		c.err = crowded // this error names the address with too many clients
 	}
 	for _, known := range []struct {
@@ -242,7 +243,7 @@ func (c *conn) report() {
 		{errSlowMessage, timeouts},
 		{errSlowReader, timeouts},
 		{errOverloaded, overLimit},
-		{mesh.ErrCrowded, displaced},
+		{connlimit.ErrEvicted, displaced},
 	} {
 		if errors.Is(c.err, known.err) {
 			c.g.stats.add(known.as)

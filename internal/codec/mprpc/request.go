@@ -6,8 +6,8 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // request is one request or notification in flight. method and params are encoded values, which it
