@@ -55,31 +55,31 @@ type Entry struct {
 // NewUnauthenticated returns a Limiter for up to limit connections whose peers have not identified
 // themselves yet. isMember reports whether an address belongs to a member. It must not block, and
 // may be nil.
-func NewUnauthenticated(limit int, member func(netip.Addr) bool) *Limiter {
-	return newLimiter("unauthenticated connections", limit, min(memberReserve, limit/4), member)
+func NewUnauthenticated(limit int, isMember func(netip.Addr) bool) *Limiter {
+	return newLimiter("unauthenticated connections", limit, min(memberReserve, limit/4), isMember)
 }
 
 // NewEstablished returns a Limiter for up to limit established connections, which what describes in
 // errors. If isMember is not nil, a sixteenth of the limit is reserved for members.
-func NewEstablished(what string, limit int, member func(netip.Addr) bool) *Limiter {
+func NewEstablished(what string, limit int, isMember func(netip.Addr) bool) *Limiter {
 	reserve := 0
-	if member != nil {
+	if isMember != nil {
 		reserve = limit / 16
 	}
-	return newLimiter(what, limit, reserve, member)
+	return newLimiter(what, limit, reserve, isMember)
 }
 
-func newLimiter(what string, limit, reserve int, member func(netip.Addr) bool) *Limiter {
+func newLimiter(what string, limit, reserve int, isMember func(netip.Addr) bool) *Limiter {
 	return &Limiter{
-		what: what, limit: limit, reserve: reserve, isMember: member, groups: make(map[netip.Prefix]*group),
+		what: what, limit: limit, reserve: reserve, isMember: isMember, groups: make(map[netip.Prefix]*group),
 	}
 }
 
 // SetMember replaces the function that reports whether an address belongs to a member.
-func (l *Limiter) SetMember(member func(netip.Addr) bool) {
+func (l *Limiter) SetMember(isMember func(netip.Addr) bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.isMember = member
+	l.isMember = isMember
 }
 
 // Add adds a connection, and evicts another one if the Limiter is full. It returns nil after Close.

@@ -31,7 +31,7 @@ type Request struct {
 // Size limits, in bytes, of the bodies that must fit into a single frame.
 const (
 	MaxOneWay       = wire.MaxInline // the body of a one-way call
-	MaxStreamDetail = wire.MaxInline // the body of the reply that ends a stream
+	MaxStreamDetail = wire.MaxInline // the body of a stream's final reply
 )
 
 // Call sends req and waits for the reply. If req.Deadline passes or ctx is done first, it sends the

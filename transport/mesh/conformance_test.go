@@ -36,42 +36,71 @@ func networks(t testing.TB) map[string]func() transport.Network {
 	return all
 }
 
-// overAll runs a test on each network.
+// overAll runs a test on each network, in real time. The simulator's latency is slow then, so TLS
+// over it is left to the long mode.
 func overAll(t *testing.T, test func(*harness)) {
 	for name, network := range networks(t) {
+		if name == "tls simulator" && testkit.Size(true, false) {
+			continue
+		}
 		t.Run(name, func(t *testing.T) { test(&harness{t, network()}) })
 	}
 }
 
-// overAllVirtual is like overAll, but uses virtual time on the networks without sockets. It does
-// not suit a test whose load runs until another event, because the load would stop the clock.
+// overAllVirtual is like overAll, but uses virtual time on the networks without sockets. It does not
+// suit a test whose load runs until another event, because the load would stop the clock.
 func overAllVirtual(t *testing.T, test func(*harness)) {
-	for name := range networks(t) {
-		overVirtual(t, name, test)
-	}
+	overVirtual(t, test)
+	overSockets(t, test)
+}
+
+// overAllParallel is like overAllVirtual, and runs the part with sockets in parallel with t's
+// siblings. The virtual part runs before that, because it would starve the sockets of other tests.
+func overAllParallel(t *testing.T, test func(*harness)) {
+	overVirtual(t, test)
+	t.Parallel()
+	overSockets(t, test)
 }
 
 // overPlain is like overAllVirtual, without the TLS networks.
 func overPlain(t *testing.T, test func(*harness)) {
-	for name := range networks(t) {
-		if !strings.HasPrefix(name, "tls") {
-			overVirtual(t, name, test)
+	overAllVirtual(t, func(l *harness) {
+		if !l.secure() {
+			test(l)
 		}
-	}
-}
-
-func overVirtual(t *testing.T, name string, test func(*harness)) {
-	run := func(t *testing.T) { test(&harness{t, networks(t)[name]()}) }
-	t.Run(name, func(t *testing.T) {
-		if name == "tcp" || name == "tls" {
-			run(t)
-			return
-		}
-		simtime.Test(t, run)
 	})
 }
 
+func overVirtual(t *testing.T, test func(*harness)) {
+	t.Run("virtual", func(t *testing.T) {
+		for name := range networks(t) {
+			if name == "tcp" || name == "tls" {
+				continue
+			}
+			t.Run(name, func(t *testing.T) {
+				t.Parallel()
+				simtime.Test(t, func(t *testing.T) { test(&harness{t, networks(t)[name]()}) })
+			})
+		}
+	})
+}
+
+func overSockets(t *testing.T, test func(*harness)) {
+	for _, name := range []string{"tcp", "tls"} {
+		t.Run(name, func(t *testing.T) { test(&harness{t, networks(t)[name]()}) })
+	}
+}
+
+// bulk prepares for a test that moves much data. Outside the long mode, it widens the narrow
+// network from 7 bytes to a size that still splits frames at arbitrary offsets.
+func (l *harness) bulk() {
+	if l.narrow() {
+		l.net = memnet.New(testkit.Size(509, 7))
+	}
+}
+
 func TestEcho(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		c, h := l.pair(echo{})
 		for _, n := range []int{0, 1, 100, 5000, 100_000} {
@@ -89,6 +118,7 @@ func TestEcho(t *testing.T) {
 
 // TestMetadataRoundTrip checks that every field of a header arrives, in both directions.
 func TestMetadataRoundTrip(t *testing.T) {
+	t.Parallel()
 	sent := wire.Meta{
 		Partition: 77, Fingerprint: 1 << 63, Hops: 2, Attempt: 3,
 		User: []wire.Pair{{Key: []byte("k"), Value: []byte("v")}, {}},
@@ -117,10 +147,12 @@ func TestMetadataRoundTrip(t *testing.T) {
 // TestConcurrentCallers makes calls from many goroutines, each with its own bodies, and checks that
 // every reply reaches its caller.
 func TestConcurrentCallers(t *testing.T) {
+	t.Parallel()
 	seed := seeded(t).Uint64()
 	overAll(t, func(l *harness) {
 		c, h := l.pair(echo{})
-		const callers, calls = 50, 40
+		const callers = 50
+		calls := testkit.Size(10, 40)
 		var wg sync.WaitGroup
 		for caller := range uint64(callers) {
 			r := rand.New(rand.NewPCG(seed, caller))
@@ -135,7 +167,7 @@ func TestConcurrentCallers(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		same(l, "calls received", h.stats.get(callsReceived), callers*calls)
+		same(l, "calls received", h.stats.get(callsReceived), uint64(callers*calls))
 		same(l, "waiting", c.outCalls.count(), 0)
 		eventually(l, "rest", h.far(l).inCalls.empty)
 	})
@@ -143,6 +175,7 @@ func TestConcurrentCallers(t *testing.T) {
 
 // TestBidirectionalCalls makes calls in both directions of one connection at the same time.
 func TestBidirectionalCalls(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		h := l.host(Config{Name: "b", Handler: echo{}})
 		c := l.dial(l.endpoint(Config{Name: "a", Handler: echo{}}), h)
@@ -163,6 +196,7 @@ func TestBidirectionalCalls(t *testing.T) {
 }
 
 func TestNotify(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		got := make(chan string, 100)
 		c, h := l.pair(methods{"log": func(in *Incoming) {
@@ -186,6 +220,7 @@ func TestNotify(t *testing.T) {
 }
 
 func TestPing(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		c, _ := l.pair(echo{})
 		var wg sync.WaitGroup
@@ -213,8 +248,10 @@ func TestPing(t *testing.T) {
 // TestBodyLimit checks that a body as large as the limit passes in both directions. One more byte
 // must be refused before it is sent, without affecting other calls.
 func TestBodyLimit(t *testing.T) {
+	t.Parallel()
 	const limit = 200_000
 	overAll(t, func(l *harness) {
+		l.bulk()
 		h := l.host(Config{Name: "b", Handler: methods{
 			"echo": echo{}.ServeCall,
 			"long": func(in *Incoming) { _ = in.Reply(CodeOK, nil, make([]byte, limit)) },

@@ -128,6 +128,7 @@ func TestFarFutureDeadline(t *testing.T) {
 }
 
 func TestCancel(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		e := newCtxRecorder()
 		c, h := l.pair(e)
@@ -187,6 +188,7 @@ func TestExpiredCallIsNotStarted(t *testing.T) {
 // TestMisbehavingHandlers checks that a handler harms only its own call if it never replies, ignores
 // its context, or replies too often.
 func TestMisbehavingHandlers(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		release := make(chan struct{})
 		c, h := l.pair(methods{

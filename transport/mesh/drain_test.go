@@ -70,7 +70,10 @@ func (d *ledger) check(l *harness, outcome []bool) {
 
 // TestDrainUnderLoad checks that draining under load loses no call. Each call either succeeds, or
 // it is unsent and was not executed. Calls go in both directions, and one side or both drain.
-func TestDrainUnderLoad(t *testing.T) { drainUnderLoad(t, testkit.Size(3, 15)) }
+func TestDrainUnderLoad(t *testing.T) {
+	t.Parallel()
+	drainUnderLoad(t, testkit.Size(3, 15))
+}
 
 func drainUnderLoad(t *testing.T, rounds int) {
 	const limit = 200_000
@@ -123,7 +126,10 @@ func drainSome(round int, b, a *Endpoint) {
 
 // TestDrainWhileDialling lets peers dial while a host drains. Calls on connections that come up
 // during the drain must not be lost either.
-func TestDrainWhileDialling(t *testing.T) { drainWhileDialling(t, testkit.Size(1, 15)) }
+func TestDrainWhileDialling(t *testing.T) {
+	t.Parallel()
+	drainWhileDialling(t, testkit.Size(1, 15))
+}
 
 func drainWhileDialling(t *testing.T, rounds int) {
 	overAll(t, func(l *harness) {

@@ -269,6 +269,13 @@ func (ep *Endpoint) remove(c *Conn) {
 	delete(ep.conns, c)
 }
 
+// Conns returns the number of open connections.
+func (ep *Endpoint) Conns() int {
+	ep.mu.Lock()
+	defer ep.mu.Unlock()
+	return len(ep.conns)
+}
+
 // Serving returns the number of calls being served, over all connections.
 func (ep *Endpoint) Serving() int { return int(ep.served.Load()) }
 

@@ -98,6 +98,7 @@ func pendingHandshakeLimit(t *testing.T) {
 // TestEndpointClose checks that Close ends everything, may be called again, and prevents new
 // connections.
 func TestEndpointClose(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		h := l.host(Config{Name: "b", Handler: echo{}})
 		ep := l.endpoint(Config{})

@@ -7,8 +7,7 @@ import (
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// Errors of calls, streams and connections. Unlike those of package transport, they are never the
-// reason in a goaway.
+// Errors of calls, streams and connections. Package transport has those of the handshake.
 var (
 	// ErrClosed means that the connection, peer or endpoint is closed.
 	ErrClosed = errors.New("transport: closed")

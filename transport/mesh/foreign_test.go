@@ -40,13 +40,14 @@ func httpClient(l *harness, wrap func(net.Conn) net.Conn) *http.Client {
 // TestHTTPIsAnswered checks that an HTTP client is notified what it has reached, whatever it requests.
 // It tries plain ports, ports with TLS, and streams inside TLS, with and without ALPN.
 func TestHTTPIsAnswered(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		var log testkit.Log
 		h := l.host(Config{Name: "b", Handler: echo{}, Logger: zerolog.New(&log)})
 		wraps := map[string]func(net.Conn) net.Conn{"plain": nil}
 		if n, ok := l.net.(*tlsNet); ok {
 			for name, protocols := range map[string][]string{"TLS": nil, "TLS and ALPN": {"h2", "http/1.1"}} {
-				config := mtls.ClientConfig(n.of(clientName), mtls.ProtoMesh)
+				config := mtls.ClientConfig(n.of(clientName), mtls.ProtoMesh).Clone()
 				config.NextProtos = protocols
 				wraps[name] = func(nc net.Conn) net.Conn { return tls.Client(nc, config) }
 			}

@@ -24,6 +24,7 @@ func reply(id uint64, body string) func([]byte) []byte {
 // TestGoAwayFailsLaterCallsAsUnsent checks that calls above the id in a goaway were never executed, and that
 // the others finish. Then the connection must end with the peer's reason.
 func TestGoAwayFailsLaterCallsAsUnsent(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		c, r := l.rawPair(Config{})
 		var calls [3]<-chan answer
@@ -58,6 +59,7 @@ func TestGoAwayFailsLaterCallsAsUnsent(t *testing.T) {
 
 // TestDisconnectAfterGoAway breaks the stream after a goaway, before the promised replies.
 func TestDisconnectAfterGoAway(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		c, r := l.rawPair(Config{})
 		first := goCall(context.Background(), c, &Request{Method: "m"})
@@ -112,6 +114,7 @@ func TestPrintable(t *testing.T) {
 // TestGoAwayWhileServing checks that a side that receives a goaway still finishes the calls that it
 // serves.
 func TestGoAwayWhileServing(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		release, started := make(chan struct{}), make(chan struct{})
 		c, r := l.rawPair(Config{Handler: methods{"m": func(in *Incoming) {
@@ -134,6 +137,7 @@ func TestGoAwayWhileServing(t *testing.T) {
 // TestDrainFrameSequence checks that a draining side answers no call above the id in its goaway, and
 // ends the stream only after the peer has done so.
 func TestDrainFrameSequence(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		release := make(chan struct{})
 		h := l.host(Config{Name: "b", Handler: methods{"m": func(in *Incoming) {
@@ -205,6 +209,7 @@ func TestDrainTimeout(t *testing.T) {
 
 // TestDrainRejectsNewConnections checks that after Drain no connection can be opened in either direction.
 func TestDrainRejectsNewConnections(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		h := l.host(Config{Name: "b", Handler: echo{}})
 		late := l.raw(h) // connected, but without a hello yet

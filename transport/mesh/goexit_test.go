@@ -16,6 +16,7 @@ import (
 func TestHandlerCallsGoexit(t *testing.T) {
 	t.Parallel()
 	overAll(t, func(l *harness) {
+		l.bulk()
 		c, h := l.pair(inliner{methods{
 			"inline": func(in *Incoming) {
 				if len(in.Body) == 0 {

@@ -91,6 +91,7 @@ func newEndpoint(t *testing.T, cfg Config) *Endpoint {
 // TestRejectedHandshakeIsReported checks that a refusal is counted and logged at the server, and returned by name
 // to the dialler.
 func TestRejectedHandshakeIsReported(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		var log bytes.Buffer
 		h := l.host(Config{Name: "b", Cluster: "one", Logger: zerolog.New(&log)})
@@ -157,7 +158,7 @@ func TestInvalidHello(t *testing.T) {
 
 // TestDisconnectDuringHandshake checks that an unauthenticated peer that leaves during its handshake leaves nothing behind.
 func TestDisconnectDuringHandshake(t *testing.T) {
-	overAllVirtual(t, func(l *harness) {
+	overAllParallel(t, func(l *harness) {
 		h := l.host(Config{Name: "b", Limits: transport.Limits{HandshakeTimeout: time.Hour}})
 		bytes := helloFrame([]byte(wire.Preface), &wire.Hello{Version: wire.Version})
 		for n := 1; n < len(bytes); n += 7 {

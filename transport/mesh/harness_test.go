@@ -246,13 +246,6 @@ func (s *inCalls) count() int {
 	return s.n
 }
 
-// Conns returns the number of open connections.
-func (ep *Endpoint) Conns() int {
-	ep.mu.Lock()
-	defer ep.mu.Unlock()
-	return len(ep.conns)
-}
-
 func (s *stats) get(c counter) uint64 { return s.counts[c].Load() }
 
 func (c counter) String() string { return counters[c].name }

@@ -137,6 +137,7 @@ func TestViolations(t *testing.T) {
 
 // TestHarmlessFrames checks that frames that come too late or have no effect are not violations.
 func TestHarmlessFrames(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		h := l.host(Config{Name: "b", Handler: echo{}})
 		r := l.rawClient(h)
@@ -163,6 +164,7 @@ func TestHarmlessFrames(t *testing.T) {
 
 // TestEOFIsNoViolation checks that a peer may disconnect at any byte, without causing a goaway.
 func TestEOFIsNoViolation(t *testing.T) {
+	t.Parallel()
 	for cut, want := range map[int]error{0: io.EOF, 1: io.ErrUnexpectedEOF, 4: io.ErrUnexpectedEOF, 9: io.ErrUnexpectedEOF} {
 		overAll(t, func(l *harness) {
 			h := l.host(Config{Name: "b"})
@@ -182,6 +184,7 @@ func TestEOFIsNoViolation(t *testing.T) {
 // TestMalformedReply checks that an unreadable reply ends the connection, although only the caller
 // parses it. All calls are then ambiguous, and their errors name the violation.
 func TestMalformedReply(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		c, r := l.rawPair(Config{})
 		first := goCall(context.Background(), c, &Request{Method: "m"})
@@ -211,6 +214,7 @@ func TestMalformedReplyError(t *testing.T) {
 // TestLateReplies checks that replies to calls that were canceled are counted and dropped, whatever
 // their body is.
 func TestLateReplies(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		c, r := l.rawPair(Config{})
 		ctx, cancel := context.WithCancel(context.Background())
@@ -235,6 +239,7 @@ func TestLateReplies(t *testing.T) {
 // refusal for each excess call. The admitted calls must be served, and then there must be room
 // again.
 func TestFloodOverTheCallLimit(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		const limit, calls = 10, 25
 		release := make(chan struct{})

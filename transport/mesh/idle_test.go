@@ -36,6 +36,7 @@ func TestCallerIsNotIdle(t *testing.T) {
 // TestStreamStatusIsOneFrame checks that a stream's status is never sent in parts, because data
 // frames would count as messages. A status that is too long must fail its own stream only.
 func TestStreamStatusIsOneFrame(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		c, _ := l.pair(methods{
 			"echo": echo{}.ServeCall,

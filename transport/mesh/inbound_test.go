@@ -39,7 +39,8 @@ func (l *harness) from(ip string) *harness {
 
 // At MaxConns, the least recently used connection is evicted, and its peer learns the reason.
 func TestMaxConns(t *testing.T) {
-	overAll(t, func(l *harness) {
+	// Not parallel: the goaway must be written within abortFlushTimeout.
+	overAllVirtual(t, func(l *harness) {
 		h := l.host(Config{Name: "b", Handler: echo{}, Limits: transport.Limits{MaxConns: 2}})
 		ep := l.endpoint(Config{})
 		first, second := l.dial(ep, h), l.dial(ep, h)
@@ -57,6 +58,7 @@ func TestMaxConns(t *testing.T) {
 // A connection with an in-flight call is not evicted for another one from the same address. The new
 // one is rejected with ErrTooManyConns.
 func TestMaxConnsInUse(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		release, held := make(chan struct{}), make(chan struct{}, 2)
 		h := l.host(Config{Name: "b", Limits: transport.Limits{MaxConns: 2}, Handler: methods{

@@ -16,7 +16,7 @@ import (
 // TestInlineHandlers mixes inline calls, one-way calls and calls on workers on one connection. Each
 // must get its own answer, and inline calls must run one at a time.
 func TestInlineHandlers(t *testing.T) {
-	overAllVirtual(t, func(l *harness) {
+	overAllParallel(t, func(l *harness) {
 		var running, oneWay atomic.Int32
 		c, h := l.pair(inliner{methods{
 			"inline": func(in *Incoming) {
@@ -63,6 +63,7 @@ func TestInlineHandlers(t *testing.T) {
 // TestInlineContext checks that the context of an inline call has its deadline and ends with the
 // call.
 func TestInlineContext(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		contexts := make(chan context.Context, 2)
 		serve := func(in *Incoming) {
@@ -93,7 +94,9 @@ func TestInlineContext(t *testing.T) {
 // TestDrainWhileInline checks that a drain waits for a running inline call, and for a long reply to
 // it.
 func TestDrainWhileInline(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
+		l.bulk()
 		for _, size := range []int{10, wire.Chunk + 1, 2 * defaultWindow} {
 			started, release := make(chan struct{}), make(chan struct{})
 			h := l.host(Config{Name: "b", Handler: inliner{methods{"inline": func(in *Incoming) {

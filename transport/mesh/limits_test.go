@@ -37,7 +37,7 @@ func TestIncompleteShare(t *testing.T) {
 // no unread byte may still count against the connection.
 func TestCloseRacesWithRecv(t *testing.T) {
 	r := seeded(t)
-	overAllVirtual(t, func(l *harness) {
+	overAllParallel(t, func(l *harness) {
 		c, _ := l.pair(methods{"echo": streamEcho})
 		for range 100 {
 			s, refusal, err := c.Open(context.Background(), &Request{Method: "echo", Meta: wire.Meta{Partition: wire.NoPartition}})

@@ -29,7 +29,9 @@ func (inliner) Inline(in *Incoming) bool { return bytes.HasPrefix(in.Method, []b
 // TestLongBodies sends bodies of any length in both directions, many at once, as calls and as
 // replies of inline handlers. It makes small calls in the meantime.
 func TestLongBodies(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
+		l.bulk()
 		h := l.host(Config{Name: "b", Handler: inliner{methods{
 			"echo": echo{}.ServeCall,
 			"inline": func(in *Incoming) {
@@ -134,7 +136,8 @@ func TestCallFailsDuringRequestBody(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			overAllVirtual(t, func(l *harness) {
+			overAllParallel(t, func(l *harness) {
+				l.bulk()
 				limits := transport.Limits{StallTimeout: time.Minute}
 				if name == "stall" {
 					limits.StallTimeout = 100 * time.Millisecond
@@ -153,6 +156,7 @@ func TestCallFailsDuringRequestBody(t *testing.T) {
 // TestDisconnectAfterRequestBody checks that a request may count as executed once its last part has been
 // sent.
 func TestDisconnectAfterRequestBody(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		e := newCtxRecorder()
 		close(e.release)
@@ -195,7 +199,8 @@ func TestCallFailsDuringReplyBody(t *testing.T) {
 	} {
 		for _, method := range []string{"worker", "inline"} {
 			t.Run(name+" of "+method, func(t *testing.T) {
-				overAllVirtual(t, func(l *harness) {
+				overAllParallel(t, func(l *harness) {
+					l.bulk()
 					long := func(in *Incoming) { _ = in.Reply(CodeOK, nil, make([]byte, length)) }
 					h := l.host(Config{
 						Name: "b", Handler: inliner{methods{"worker": long, "inline": long, "echo": echo{}.ServeCall}},
@@ -220,7 +225,9 @@ func TestCallFailsDuringReplyBody(t *testing.T) {
 
 // TestIncompleteReplyBody checks the client's side of a reply that breaks off in the middle of its body.
 func TestIncompleteReplyBody(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
+		l.bulk()
 		const limit = 100_000
 		c, r := l.rawPair(Config{Limits: transport.Limits{MaxBody: limit}})
 		part := func(id uint64, n int) []byte { return dataFrame(id, n) }
@@ -261,6 +268,7 @@ func TestIncompleteReplyBody(t *testing.T) {
 // TestDrainWithBodiesInParts checks that a draining connection still serves the bodies that it has
 // accepted, to their end. It must ignore the rest without counting a violation.
 func TestDrainWithBodiesInParts(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		h := l.host(Config{Name: "b", Handler: echo{}})
 		r := l.rawClient(h)

@@ -227,6 +227,7 @@ func TestCallRacesWithIdleTimeout(t *testing.T) {
 // call. They must still work afterwards, with and without TLS.
 func TestIdleConnectionsReleaseBuffers(t *testing.T) {
 	overAllVirtual(t, func(l *harness) {
+		l.bulk()
 		limits := transport.Limits{Keepalive: 40 * time.Millisecond, KeepaliveTimeout: waitTimeout, IdleTimeout: -1}
 		h := l.host(Config{Name: "b", Handler: echo{}, Limits: limits})
 		c := l.dial(l.endpoint(Config{Name: "a", Limits: limits}), h)

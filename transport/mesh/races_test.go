@@ -137,6 +137,7 @@ func TestForeignProtocolsAreRejected(t *testing.T) {
 }
 
 func TestRemoteAddr(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		c, h := l.pair(echo{})
 		same(l, "server", c.RemoteAddr().String(), h.addr)

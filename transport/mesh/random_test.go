@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
 	"github.com/meshnode/meshnode/transport"
@@ -210,11 +211,11 @@ func runScript(l *harness, h *host, steps []byte) {
 	p.far = far
 	calls := callAll(far)
 	eventually(l, "calls", func() bool { return far.outCalls.issued() == hostCalls })
-	lastRead := make(chan error, 1)
-	go func() { lastRead <- p.listen() }()
+	listened := make(chan error, 1)
+	go func() { listened <- p.listen() }()
 	p.run()
 	p.finish()
-	if err := receive(l, "end of listening", lastRead); err != nil {
+	if err := receive(l, "end of listening", listened); err != nil {
 		l.Error(err)
 	}
 	_ = p.nc.Close()
@@ -257,7 +258,7 @@ func TestRandomScripts(t *testing.T) {
 func randomScripts(t *testing.T, r *rand.Rand, buffer int) {
 	l := &harness{t, memnet.New(buffer)}
 	h := l.scriptHost()
-	for range 150 {
+	for range testkit.Size(50, 150) {
 		steps := randomScript(r)
 		if runScript(l, h, steps); t.Failed() {
 			t.Fatalf("script: %x", steps)

@@ -168,6 +168,7 @@ func TestInboundMemory(t *testing.T) {
 
 // TestStreamCreditOverflow checks that the credit for a stream is bounded too.
 func TestStreamCreditOverflow(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		h := l.host(Config{Name: "b", Handler: methods{"echo": streamEcho}})
 		r := l.rawClient(h)
@@ -186,6 +187,7 @@ func TestStreamCreditOverflow(t *testing.T) {
 // TestConnectionWindowOverflow sends more data at once than the connection's window allows, but
 // less than the body's.
 func TestConnectionWindowOverflow(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		release := make(chan struct{})
 		limits := transport.Limits{Window: 32 << 10, ConnWindow: 8 << 10}

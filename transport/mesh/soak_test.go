@@ -135,7 +135,7 @@ func (s *soak) run(d time.Duration) {
 	}
 	s.settle()
 	s.ledger.check(s)
-	limit := s.ids.Load()
+	calls := s.ids.Load()
 	s.ledger.chunks = nil
 	s.warmUp()
 	after := heapInUse()
@@ -144,7 +144,7 @@ func (s *soak) run(d time.Duration) {
 		s.Errorf("the heap has grown from %d to %d KiB", heap>>10, after>>10)
 	}
 	s.Logf("%v: %d calls and streams, %d cuts; heap %d -> %d KiB, goroutines %d -> %d; %s",
-		d, limit, s.cuts, heap>>10, after>>10, goroutines, runtime.NumGoroutine(), s.summary())
+		d, calls, s.cuts, heap>>10, after>>10, goroutines, runtime.NumGoroutine(), s.summary())
 	if !s.succeeded() {
 		s.Error("no call or no stream has succeeded")
 	}

@@ -107,8 +107,10 @@ func messageSizes(limit, part int) []int {
 // TestStreamEcho checks that messages of every size come back unchanged, one by one and many at
 // once.
 func TestStreamEcho(t *testing.T) {
+	t.Parallel()
 	const limit = 300_000
 	overAll(t, func(l *harness) {
+		l.bulk()
 		h := l.host(Config{Name: "b", Handler: streamKinds(), Limits: transport.Limits{MaxBody: limit}})
 		c := l.dial(l.endpoint(Config{Name: "a", Limits: transport.Limits{MaxBody: limit}}), h)
 		s := l.stream(c, "echo", nil)
@@ -170,6 +172,7 @@ func checkStreamsReleased(l *harness, c *Conn, h *host) {
 
 // TestOneWayStreams sends messages in one direction only: from the server, and from the caller.
 func TestOneWayStreams(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		c, h := l.pair(streamKinds())
 		for _, shape := range []struct{ n, size int }{{0, 0}, {1, 0}, {2000, 64}, {300, 5000}, {20, 100_000}} {
@@ -213,7 +216,8 @@ func TestOneWayStreams(t *testing.T) {
 // TestBidirectionalStreamOpens opens streams in both directions of one connection, and makes calls in the
 // meantime.
 func TestBidirectionalStreamOpens(t *testing.T) {
-	overAllVirtual(t, func(l *harness) {
+	overAllParallel(t, func(l *harness) {
+		l.bulk()
 		h := l.host(Config{Name: "b", Handler: streamKinds()})
 		c := l.dial(l.endpoint(Config{Name: "a", Handler: streamKinds()}), h)
 		var wg sync.WaitGroup
@@ -247,6 +251,7 @@ func TestBidirectionalStreamOpens(t *testing.T) {
 // TestUnusualStreamHandlers covers unusual handlers: they reply without accepting, reply without
 // reading what has arrived, close their half, or do nothing at all.
 func TestUnusualStreamHandlers(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		c, h := l.pair(methods{
 			"reply": func(in *Incoming) { _ = in.Reply(7, nil, []byte("no")) },

@@ -111,6 +111,7 @@ func TestStreamFailureReachesBothSides(t *testing.T) {
 
 // TestCloseCancels checks that Close cancels a stream that has not ended.
 func TestCloseCancels(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		p := newDrainingStream()
 		c, h := l.pair(p)
@@ -148,6 +149,7 @@ func TestStreamDeadlineWithIdleCaller(t *testing.T) {
 // TestServerRepliesDuringSend lets the server end a stream while the caller sends. Send must
 // fail, Recv must reach the end, and Status must return the reply.
 func TestServerRepliesDuringSend(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		c, h := l.pair(methods{"m": func(in *Incoming) {
 			s := in.Stream()
@@ -177,6 +179,7 @@ func TestServerRepliesDuringSend(t *testing.T) {
 // TestStreamsOverTheLimit checks that streams over a limit are refused at once and counted, and
 // that there is room again when others end.
 func TestStreamsOverTheLimit(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		p := newDrainingStream()
 		h := l.host(Config{Name: "b", Handler: p, Limits: transport.Limits{MaxCalls: 3}})
@@ -216,7 +219,7 @@ func TestStreamsOverTheLimit(t *testing.T) {
 // TestDrainWithOpenStreams checks that a draining server lets streams finish at any pace, and
 // refuses new ones as unsent.
 func TestDrainWithOpenStreams(t *testing.T) {
-	overAllVirtual(t, func(l *harness) {
+	overAllParallel(t, func(l *harness) {
 		c, h := l.pair(streamKinds())
 		s := l.stream(c, "echo", nil)
 		drained := make(chan struct{})
@@ -248,6 +251,7 @@ func TestDrainWithOpenStreams(t *testing.T) {
 
 // TestAcceptAfterCancel covers a stream that is cancelled before its handler accepts it.
 func TestAcceptAfterCancel(t *testing.T) {
+	t.Parallel()
 	for name, end := range map[string]func(cancel func(), far *Conn){
 		"cancel": func(cancel func(), _ *Conn) { cancel() },
 		"cut":    func(_ func(), far *Conn) { far.Close() },
@@ -290,6 +294,7 @@ func TestAcceptAfterCancel(t *testing.T) {
 // TestCallerErrorFailsOnlyItsStream checks that a caller's mistake inside a stream ends that stream, but
 // not the connection.
 func TestCallerErrorFailsOnlyItsStream(t *testing.T) {
+	t.Parallel()
 	for name, test := range map[string]struct {
 		frames []byte
 		want   error

@@ -49,7 +49,8 @@ func sendUntilStuck(l *harness, s *Stream, n, size int) (done <-chan error) {
 // TestSlowReaderBlocksOnlyItsStream checks that a slow reader stops only its own stream, after one
 // window of memory. It covers a reader on either side.
 func TestSlowReaderBlocksOnlyItsStream(t *testing.T) {
-	overAllVirtual(t, func(l *harness) {
+	overAllParallel(t, func(l *harness) {
+		l.bulk()
 		const n, size = 700, 1000
 		slow := make(chan *Stream, 1)
 		release := make(chan struct{})
@@ -112,7 +113,8 @@ func streamRest(l *harness, s *Stream, n, size int) {
 // TestManyIdleStreams checks that streams that are read use none of the memory for unread data,
 // even if each has received less than half a window.
 func TestManyIdleStreams(t *testing.T) {
-	overAllVirtual(t, func(l *harness) {
+	overAllParallel(t, func(l *harness) {
+		l.bulk()
 		limits := transport.Limits{Window: 4 << 10, ConnWindow: 16 << 10, MaxUnread: 8 << 10}
 		h := l.host(Config{Name: "b", Handler: streamKinds(), Limits: limits})
 		c := l.dial(l.endpoint(Config{Name: "a", Limits: limits}), h)
@@ -138,7 +140,8 @@ func TestManyIdleStreams(t *testing.T) {
 // TestMaxUnread checks that the unread data of all streams of a connection is
 // bounded. Each stream must stop at the bound, and continue when it is read.
 func TestMaxUnread(t *testing.T) {
-	overAllVirtual(t, func(l *harness) {
+	overAllParallel(t, func(l *harness) {
+		l.bulk()
 		const n, messages, limit = 20, 9, 8 << 10
 		release := make(chan struct{})
 		limits := transport.Limits{Window: 8 << 10, ConnWindow: 8 << 10, MaxUnread: limit}
@@ -182,13 +185,14 @@ func TestMaxUnread(t *testing.T) {
 // TestSmallestWindows checks that everything works with the smallest windows.
 func TestSmallestWindows(t *testing.T) {
 	overAllVirtual(t, func(l *harness) {
+		l.bulk()
 		limits := transport.Limits{Window: minWindow, ConnWindow: minWindow, MaxUnread: 1}
 		h := l.host(Config{Name: "b", Handler: streamKinds(), Limits: limits})
 		c := l.dial(l.endpoint(Config{Name: "a", Limits: limits}), h)
 		var wg sync.WaitGroup
 		for i := range uint64(4) {
 			wg.Go(func() {
-				body := pattern(70_000, i)
+				body := pattern(wire.MaxInline+1000, i)
 				if got := call(l, c, "unary", body); !bytes.Equal(got, body) {
 					l.Errorf("%d bytes came back as %d", len(body), len(got))
 				}
@@ -333,7 +337,7 @@ func callDuplex(c *Conn, seed uint64) error {
 // arrives.
 func TestRandomStreams(t *testing.T) {
 	r := seeded(t)
-	overAllVirtual(t, func(l *harness) {
+	overAllParallel(t, func(l *harness) {
 		h := l.host(Config{Name: "b", Handler: methods{"m": serveDuplex}, Limits: transport.Limits{Window: minWindow + r.IntN(3000), ConnWindow: minWindow + r.IntN(9000)}})
 		c := l.dial(l.endpoint(Config{Name: "a", Limits: transport.Limits{Window: minWindow + r.IntN(3000), ConnWindow: minWindow + r.IntN(9000), MaxUnread: 1 + r.IntN(9000)}}), h)
 		var wg sync.WaitGroup
@@ -357,6 +361,7 @@ func TestRandomStreams(t *testing.T) {
 // TestStreamStalls checks that a side that takes no data is disconnected after StallTimeout.
 func TestStreamStalls(t *testing.T) {
 	overAllVirtual(t, func(l *harness) {
+		l.bulk()
 		p := newDrainingStream()
 		block := make(chan struct{})
 		h := l.host(Config{Name: "b", Handler: methods{

@@ -44,7 +44,7 @@ func TestTLSWithoutALPN(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = raw.Close() })
-		config := mtls.ClientConfig(client, mtls.ProtoMesh)
+		config := mtls.ClientConfig(client, mtls.ProtoMesh).Clone()
 		config.NextProtos = nil
 		tc := tls.Client(raw, config)
 		if _, err := tc.Write([]byte(data)); err != nil {

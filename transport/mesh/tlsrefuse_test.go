@@ -40,7 +40,7 @@ func (n customTLS) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	config := mtls.ClientConfig(n.tls, mtls.ProtoMesh)
+	config := mtls.ClientConfig(n.tls, mtls.ProtoMesh).Clone()
 	n.change(config)
 	return mtls.Client(ctx, n.tls, raw, config)
 }

@@ -81,7 +81,8 @@ func (c *Conn) unread() (n int64) {
 // covers both directions and both sides. Long requests, long replies and other streams must
 // continue, and the unread data must stay bounded.
 func TestUnreadStreamsBlockNoOthers(t *testing.T) {
-	overAllVirtual(t, func(l *harness) {
+	overAllParallel(t, func(l *harness) {
+		l.bulk()
 		const n, limit = 24, 64 << 10
 		limits := transport.Limits{Window: 16 << 10, ConnWindow: 16 << 10, MaxUnread: limit}
 		release := make(chan struct{})
@@ -154,7 +155,8 @@ func TestUnreadStreamsWithDefaultLimits(t *testing.T) {
 // TestWindowRegrows checks that a stream that is read again after others used up the pool gets
 // its full window back.
 func TestWindowRegrows(t *testing.T) {
-	overAllVirtual(t, func(l *harness) {
+	overAllParallel(t, func(l *harness) {
+		l.bulk()
 		const limit = 128 << 10
 		limits := transport.Limits{Window: 12 << 10, MaxUnread: limit}
 		release := make(chan struct{})
@@ -185,6 +187,7 @@ func TestWindowRegrows(t *testing.T) {
 // them.
 func TestIdleStreamsKeepNoBuffers(t *testing.T) {
 	overAll(t, func(l *harness) {
+		l.bulk()
 		h := l.host(Config{Name: "b", Handler: streamKinds()})
 		c := l.dial(l.endpoint(Config{Name: "a", Limits: transport.Limits{Keepalive: 8 * time.Millisecond, KeepaliveTimeout: time.Minute}}), h)
 		s := l.stream(c, "echo", nil)

@@ -17,6 +17,7 @@ import (
 // TestDisconnectDuringCall breaks the stream under a call that the peer already has. The outcome of that
 // call must be unknown, and later calls must be unsent.
 func TestDisconnectDuringCall(t *testing.T) {
+	t.Parallel()
 	overAll(t, func(l *harness) {
 		for name, cut := range map[string]func(c, far *Conn){
 			"by the peer":      func(_, far *Conn) { far.Close() },

@@ -49,9 +49,9 @@ func (p *windowPool) lend(window int64) (more int64) {
 	}
 }
 
-// adjust returns by how many bytes a stream's window changes after its reader has taken some. The
-// window grows while the pool has enough free bytes. It shrinks when they are scarce, but by no
-// more than taken. So the windows of active streams approach the same size.
+// adjust returns by how many bytes a window changes after its stream has consumed taken bytes. The
+// window grows while the pool has enough free bytes, and shrinks by up to taken/2 when they are
+// scarce, so the windows of active streams converge.
 func (p *windowPool) adjust(window, taken int64) (change int64) {
 	free, less := p.size-p.lent.Load(), int64(0)
 	if free < p.size/poolScarce {

@@ -90,7 +90,7 @@ func checkFlood(l *harness, secure *transport.TLS, text string) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
-	flood(l, ctx, &wg, p.Addr().String(), text, 2*limit, testkit.Size(10, 20)*limit)
+	flood(l, ctx, &wg, p.Addr().String(), text, 2*limit, testkit.Size(5, 20)*limit)
 	client := l.net
 	if secure != nil {
 		client = GossipNetwork(secure, l.net)

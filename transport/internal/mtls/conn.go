@@ -74,7 +74,7 @@ func Client(ctx context.Context, t *TLS, raw net.Conn, config *tls.Config) (*Con
 // failure, and must clear its deadline on success.
 func Server(t *TLS, raw net.Conn, timeout time.Duration) (*Conn, error) {
 	var offer clientOffer
-	config := serverConfig(t.Own())
+	config := t.currentConfigs().server
 	supported := func(proto string) bool { return slices.Contains(config.NextProtos, proto) }
 	tc := tls.Server(raw, &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		offer = clientOffer{
@@ -95,6 +95,31 @@ func Server(t *TLS, raw net.Conn, timeout time.Duration) (*Conn, error) {
 // VerifyName returns an error unless the peer's certificate is that of the node called name.
 func (c *Conn) VerifyName(name string) error {
 	return checkNodeName(c.ConnectionState().PeerCertificates[0], name)
+}
+
+// configs are the TLS configurations for one set of credentials. Connections share them, because
+// each connection retains its configuration.
+type configs struct {
+	creds                *Credentials
+	server, mesh, gossip *tls.Config
+}
+
+func (t *TLS) currentConfigs() *configs {
+	creds, c := t.Own(), t.configs.Load()
+	if c == nil || c.creds != creds {
+		c = &configs{creds, serverConfig(creds), clientConfig(creds, ProtoMesh), clientConfig(creds, ProtoGossip)}
+		t.configs.Store(c)
+	}
+	return c
+}
+
+// ClientConfig returns the client configuration for t's current credentials. proto is ProtoMesh or
+// ProtoGossip. The caller must not modify the result.
+func ClientConfig(t *TLS, proto string) *tls.Config {
+	if proto == ProtoGossip {
+		return t.currentConfigs().gossip
+	}
+	return t.currentConfigs().mesh
 }
 
 func baseConfig() *tls.Config {
@@ -121,10 +146,8 @@ func serverConfig(creds *Credentials) *tls.Config {
 	return config
 }
 
-// ClientConfig returns the configuration for one handshake with t's current credentials. proto is
-// ProtoMesh or ProtoGossip.
-func ClientConfig(t *TLS, proto string) *tls.Config {
-	creds, config := t.Own(), baseConfig()
+func clientConfig(creds *Credentials, proto string) *tls.Config {
+	config := baseConfig()
 	config.NextProtos = []string{proto}
 	// By default, a client sends no certificate if the server's list of CAs does not match it. The
 	// server could then not report what is wrong with the certificate.

@@ -51,6 +51,7 @@ type Config struct {
 type TLS struct {
 	cfg     Config
 	creds   atomic.Pointer[Credentials]
+	configs atomic.Pointer[configs] // cache; may lag behind creds
 	start   time.Time
 	checkAt atomic.Int64 // time of the next reload, in ns since start
 	loading atomic.Bool  // a reload is in progress
