@@ -6,7 +6,8 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
-// Orderer is a Handler with methods whose calls keep their order. See Sequencer.
+// Orderer is a Handler with methods whose calls must start in the order in which they were sent.
+// See Sequencer.
 type Orderer interface {
 	Handler
 	// Ordered reports whether in must wait for the earlier one-way calls of its connection with the
@@ -14,18 +15,19 @@ type Orderer interface {
 	Ordered(in *Incoming) bool
 }
 
-// Place returns the call's position among the calls to its key, or nil. It is released at the
-// latest when ServeCall returns.
+// Place returns the call's position among the calls to its key, or nil if it is not ordered. It is
+// released when ServeCall returns, if the Handler has not released it before.
 func (in *Incoming) Place() *Place { return in.place }
 
-// sequence gives an admitted call its place, if it is ordered.
+// sequence assigns an admitted call its Place, if its method is ordered.
 func (c *Conn) sequence(in *Incoming) {
 	if o, ok := c.ep.cfg.Handler.(Orderer); ok && o.Ordered(in) {
 		in.place = c.inCalls.order.Join(wire.ServiceOf(string(in.Method)), string(in.Meta.Key), in.oneWay)
 	}
 }
 
-// awaitPlace waits for the one-way calls before in. If it returns false, it has refused the call.
+// awaitPlace blocks until the earlier one-way calls to in's key are released. If the call is
+// canceled or times out first, it rejects the call and returns false.
 func (c *Conn) awaitPlace(in *Incoming) bool {
 	ctx := new(CallContext)
 	in.Bind(ctx)
@@ -53,7 +55,7 @@ type queuedNotify struct {
 	end    uint64 // position of the frame's end in the outgoing stream
 }
 
-// unwrittenLocked returns the one-way calls that were not handed to the operating system.
+// unwrittenLocked drops the written one-way calls from w.notifies, and returns the rest.
 func (w *writer) unwrittenLocked() []queuedNotify {
 	for len(w.notifies) > 0 && w.notifies[0].end <= w.written {
 		w.notifies = w.notifies[1:]

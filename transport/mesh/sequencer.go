@@ -6,10 +6,10 @@ import (
 	"sync/atomic"
 )
 
-// Sequencer keeps the order of one sender's calls to one key, although each call is served on its
-// own goroutine. A one-way call holds a Place until it is queued at its destination or has failed.
-// Later calls wait for that. Other calls hold nothing, because their sender waits for the reply.
-// The zero value is ready.
+// Sequencer preserves the order of one sender's calls to one key, although each call runs on its
+// own goroutine. A one-way call holds a Place until it is queued at its destination or has failed,
+// and later calls to the key wait for it. Two-way calls delay no others, because their sender can
+// wait for the reply. The zero value is ready to use.
 //
 // Invariant: last has the newest place of each key with an unfinished place, and keys is its size.
 // A place is finished once it and all earlier places of its key are released.
@@ -34,10 +34,12 @@ type Place struct {
 	next     *Place // guarded by owner.mu
 }
 
-// Needed reports whether a call has to Join. It is cheap, and false unless one-way calls are used.
+// Needed reports whether a call must Join. It takes no lock, and is false unless the call is
+// one-way or a one-way call is pending.
 func (s *Sequencer) Needed(oneWay bool) bool { return oneWay || s.keys.Load() > 0 }
 
-// Join returns the place of a call. A one-way call must release it.
+// Join appends a call to the sequence of its service and key, and returns its Place. A one-way call
+// must Release it.
 func (s *Sequencer) Join(service, key string, oneWay bool) *Place {
 	id := sequenceKey{service, key}
 	s.mu.Lock()
