@@ -22,7 +22,7 @@ func TestGossipStreamsMakeRoom(t *testing.T) {
 	var tracked []net.Conn
 	for range 6 {
 		a, b := net.Pipe()
-		st, err := s.add(b, others.Admit(b))
+		st, err := s.add(b, others.Add(b))
 		if err != nil {
 			t.Fatal(err)
 		}
