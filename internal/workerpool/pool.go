@@ -1,5 +1,5 @@
-// Package workerpool runs tasks on reused goroutines, which saves growing a new stack for each task.
-// It does not limit concurrency.
+// Package workerpool runs tasks on reused goroutines, which saves growing a new stack for each
+// task. It does not limit concurrency.
 package workerpool
 
 import "sync"

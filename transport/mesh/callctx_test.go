@@ -33,8 +33,8 @@ func TestCallContextWithoutDeadline(t *testing.T) {
 	same(t, "cause", context.Cause(c), context.Canceled)
 }
 
-// TestCallContextCanceledBeforeUse checks that it does not matter whether a context is done before or after
-// its methods are called.
+// TestCallContextCanceledBeforeUse checks that it does not matter whether a context is done before
+// or after its methods are called.
 func TestCallContextCanceledBeforeUse(t *testing.T) {
 	c := &CallContext{deadline: time.Now().Add(time.Hour)}
 	c.End(context.Canceled)
@@ -138,8 +138,8 @@ func TestDerivedContextsNeedNoGoroutine(t *testing.T) {
 	}
 }
 
-// TestCallContextAllocations checks that a context is a single allocation until its channel or timer is
-// needed.
+// TestCallContextAllocations checks that a context is a single allocation until its channel or
+// timer is needed.
 func TestCallContextAllocations(t *testing.T) {
 	var c *CallContext
 	deadline := time.Now().Add(time.Hour)
@@ -151,8 +151,8 @@ func TestCallContextAllocations(t *testing.T) {
 	same(t, "allocations", n, 1)
 }
 
-// TestCallContextConcurrentUse uses all methods concurrently, for the race detector, and checks that
-// every waiter wakes up.
+// TestCallContextConcurrentUse uses all methods concurrently, for the race detector, and checks
+// that every waiter wakes up.
 func TestCallContextConcurrentUse(t *testing.T) {
 	for round := range 200 {
 		c := &CallContext{}

@@ -19,8 +19,8 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// networks returns the implementations of Network that the suite uses. The short test mode has TLS over
-// two of them, the long mode over three.
+// networks returns the implementations of Network that the suite uses. The short test mode has TLS
+// over two of them, the long mode over three.
 func networks(t testing.TB) map[string]func() transport.Network {
 	all := map[string]func() transport.Network{
 		"tcp":           transport.System,
@@ -47,8 +47,8 @@ func overAll(t *testing.T, test func(*harness)) {
 	}
 }
 
-// overAllVirtual is like overAll, but uses virtual time on the networks without sockets. It does not
-// suit a test whose load runs until another event, because the load would stop the clock.
+// overAllVirtual is like overAll, but uses virtual time on the networks without sockets. It does
+// not suit a test whose load runs until another event, because the load would stop the clock.
 func overAllVirtual(t *testing.T, test func(*harness)) {
 	overVirtual(t, test)
 	overSockets(t, test)
@@ -329,7 +329,8 @@ func TestHeaderOverTheLimit(t *testing.T) {
 	counts(t, c.ep, bodiesTooLarge, 6)
 }
 
-// TestRequestIsNotModified sends one request to many peers at the same time, because Call only reads it.
+// TestRequestIsNotModified sends one request to many peers at the same time, because Call only
+// reads it.
 func TestRequestIsNotModified(t *testing.T) {
 	l := &harness{t, transport.System()}
 	c, _ := l.pair(echo{})

@@ -151,7 +151,8 @@ func TestCancel(t *testing.T) {
 	})
 }
 
-// TestContextDeadline checks that a deadline in ctx alone ends the call, and that the peer is notified.
+// TestContextDeadline checks that a deadline in ctx alone ends the call, and that the peer is
+// notified.
 func TestContextDeadline(t *testing.T) {
 	l := &harness{t, transport.System()}
 	e := newCtxRecorder()
@@ -185,8 +186,8 @@ func TestExpiredCallIsNotStarted(t *testing.T) {
 	}
 }
 
-// TestMisbehavingHandlers checks that a handler harms only its own call if it never replies, ignores
-// its context, or replies too often.
+// TestMisbehavingHandlers checks that a handler harms only its own call if it never replies,
+// ignores its context, or replies too often.
 func TestMisbehavingHandlers(t *testing.T) {
 	t.Parallel()
 	overAll(t, func(l *harness) {

@@ -37,8 +37,8 @@ func httpClient(l *harness, wrap func(net.Conn) net.Conn) *http.Client {
 	}}
 }
 
-// TestHTTPIsAnswered checks that an HTTP client is notified what it has reached, whatever it requests.
-// It tries plain ports, ports with TLS, and streams inside TLS, with and without ALPN.
+// TestHTTPIsAnswered checks that an HTTP client is notified what it has reached, whatever it
+// requests. It tries plain ports, ports with TLS, and streams inside TLS, with and without ALPN.
 func TestHTTPIsAnswered(t *testing.T) {
 	t.Parallel()
 	overAll(t, func(l *harness) {

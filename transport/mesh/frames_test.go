@@ -44,7 +44,8 @@ func stream(bodies [][]byte) []byte {
 	return b
 }
 
-// TestFrameReaderWithSplitReads checks that the same frames result, however a stream is split into reads.
+// TestFrameReaderWithSplitReads checks that the same frames result, however a stream is split into
+// reads.
 func TestFrameReaderWithSplitReads(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		sizes := rapid.SliceOfN(rapid.OneOf(rapid.IntRange(0, 200), rapid.IntRange(3000, 5000),
@@ -130,8 +131,8 @@ func TestFrameReaderLimit(t *testing.T) {
 	}
 }
 
-// TestDeclaredFrameLengthAllocatesNothing checks that declaring a long frame costs no memory: the buffer
-// grows only with the bytes that arrive.
+// TestDeclaredFrameLengthAllocatesNothing checks that declaring a long frame costs no memory: the
+// buffer grows only with the bytes that arrive.
 func TestDeclaredFrameLengthAllocatesNothing(t *testing.T) {
 	for _, come := range []int{0, 1, 1000, 10_000, 100_000} {
 		data := stream([][]byte{make([]byte, wire.MaxFrame)})[:wire.Prefix+come]
@@ -160,8 +161,8 @@ func allocated(f func()) uint64 {
 	return after.TotalAlloc - before.TotalAlloc
 }
 
-// TestDeclaredFrameLengthsOnManyConnections opens many connections that declare the largest frame and then send
-// nothing.
+// TestDeclaredFrameLengthsOnManyConnections opens many connections that declare the largest frame
+// and then send nothing.
 func TestDeclaredFrameLengthsOnManyConnections(t *testing.T) {
 	l := &harness{t, memnet.New(1000)}
 	h := l.host(Config{Name: "b"})

@@ -21,8 +21,8 @@ func reply(id uint64, body string) func([]byte) []byte {
 	return func(b []byte) []byte { return append(wire.AppendReply(b, id, 0, nil), body...) }
 }
 
-// TestGoAwayFailsLaterCallsAsUnsent checks that calls above the id in a goaway were never executed, and that
-// the others finish. Then the connection must end with the peer's reason.
+// TestGoAwayFailsLaterCallsAsUnsent checks that calls above the id in a goaway were never executed,
+// and that the others finish. Then the connection must end with the peer's reason.
 func TestGoAwayFailsLaterCallsAsUnsent(t *testing.T) {
 	t.Parallel()
 	overAll(t, func(l *harness) {
@@ -134,8 +134,8 @@ func TestGoAwayWhileServing(t *testing.T) {
 	})
 }
 
-// TestDrainFrameSequence checks that a draining side answers no call above the id in its goaway, and
-// ends the stream only after the peer has done so.
+// TestDrainFrameSequence checks that a draining side answers no call above the id in its goaway,
+// and ends the stream only after the peer has done so.
 func TestDrainFrameSequence(t *testing.T) {
 	t.Parallel()
 	overAll(t, func(l *harness) {
@@ -207,7 +207,8 @@ func TestDrainTimeout(t *testing.T) {
 	}
 }
 
-// TestDrainRejectsNewConnections checks that after Drain no connection can be opened in either direction.
+// TestDrainRejectsNewConnections checks that after Drain no connection can be opened in either
+// direction.
 func TestDrainRejectsNewConnections(t *testing.T) {
 	t.Parallel()
 	overAll(t, func(l *harness) {

@@ -88,8 +88,8 @@ func newEndpoint(t *testing.T, cfg Config) *Endpoint {
 	return ep
 }
 
-// TestRejectedHandshakeIsReported checks that a refusal is counted and logged at the server, and returned by name
-// to the dialler.
+// TestRejectedHandshakeIsReported checks that a refusal is counted and logged at the server, and
+// returned by name to the dialler.
 func TestRejectedHandshakeIsReported(t *testing.T) {
 	t.Parallel()
 	overAll(t, func(l *harness) {
@@ -112,7 +112,8 @@ func TestRejectedHandshakeIsReported(t *testing.T) {
 	})
 }
 
-// TestInvalidHello checks how a host refuses unauthenticated peers that send something other than a hello.
+// TestInvalidHello checks how a host refuses unauthenticated peers that send something other than a
+// hello.
 func TestInvalidHello(t *testing.T) {
 	hello := func(h wire.Hello) string { return wire.Preface + string(helloFrame(nil, &h)) }
 	valid := hello(wire.Hello{Version: wire.Version})
@@ -156,7 +157,8 @@ func TestInvalidHello(t *testing.T) {
 	}
 }
 
-// TestDisconnectDuringHandshake checks that an unauthenticated peer that leaves during its handshake leaves nothing behind.
+// TestDisconnectDuringHandshake checks that an unauthenticated peer that leaves during its
+// handshake leaves nothing behind.
 func TestDisconnectDuringHandshake(t *testing.T) {
 	overAllParallel(t, func(l *harness) {
 		h := l.host(Config{Name: "b", Limits: transport.Limits{HandshakeTimeout: time.Hour}})
@@ -171,7 +173,8 @@ func TestDisconnectDuringHandshake(t *testing.T) {
 	})
 }
 
-// TestClientValidatesHello checks that the dialler itself refuses a server that should have refused it.
+// TestClientValidatesHello checks that the dialler itself refuses a server that should have refused
+// it.
 func TestClientValidatesHello(t *testing.T) {
 	for _, c := range []struct {
 		hello wire.Hello

@@ -93,9 +93,9 @@ func binaryLength(n uint32) []byte {
 	return []byte{byte(n >> 24), byte(n >> 16), byte(n >> 8), byte(n)}
 }
 
-// TestViolations checks that a violation ends its connection with a specific error, which is counted
-// and sent to the peer. The calls served there must be cancelled, and other connections must
-// continue.
+// TestViolations checks that a violation ends its connection with a specific error, which is
+// counted and sent to the peer. The calls served there must be cancelled, and other connections
+// must continue.
 func TestViolations(t *testing.T) {
 	for _, v := range violations {
 		t.Run(v.name, func(t *testing.T) {

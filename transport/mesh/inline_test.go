@@ -119,8 +119,8 @@ func TestDrainWhileInline(t *testing.T) {
 	})
 }
 
-// TestInlineFallsBackWhenCongested checks that inline calls move to workers when much data is queued. Workers
-// may wait for room, but the reader must not.
+// TestInlineFallsBackWhenCongested checks that inline calls move to workers when much data is
+// queued. Workers may wait for room, but the reader must not.
 func TestInlineFallsBackWhenCongested(t *testing.T) {
 	l := &harness{t, memnet.New(1024)}
 	h := l.host(Config{Name: "b", Limits: transport.Limits{MaxQueued: 64 << 10, MaxCalls: 50, WriteTimeout: time.Hour}, Handler: inliner{methods{

@@ -33,8 +33,8 @@ func TestIncompleteShare(t *testing.T) {
 	eventually(t, "what was reserved", func() bool { return h.incomplete.Load() == 0 })
 }
 
-// TestCloseRacesWithRecv calls Close while other goroutines are in Recv and Send. Both must return, and
-// no unread byte may still count against the connection.
+// TestCloseRacesWithRecv calls Close while other goroutines are in Recv and Send. Both must return,
+// and no unread byte may still count against the connection.
 func TestCloseRacesWithRecv(t *testing.T) {
 	r := seeded(t)
 	overAllParallel(t, func(l *harness) {

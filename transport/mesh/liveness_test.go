@@ -12,9 +12,9 @@ import (
 
 const after = 50 * time.Millisecond // Silence.After of these tests
 
-// TestUnresponsivePeer checks that a peer that leaves a call unanswered is probed once. If it does not
-// answer that either, its connection must accept no new calls. Calls with Yielding then end, as far
-// as Yield allows it, and the others wait for their deadline.
+// TestUnresponsivePeer checks that a peer that leaves a call unanswered is probed once. If it does
+// not answer that either, its connection must accept no new calls. Calls with Yielding then end, as
+// far as Yield allows it, and the others wait for their deadline.
 func TestUnresponsivePeer(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
 		allowed := atomic.Int32{}

@@ -15,7 +15,8 @@ import (
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// narrow reports whether the harness's streams have tiny buffers, so that long bodies take much time.
+// narrow reports whether the harness's streams have tiny buffers, so that long bodies take much
+// time.
 func (l *harness) narrow() bool {
 	n, ok := l.net.(*memnet.Network)
 	return ok && n.Buffer() < 100
@@ -89,8 +90,8 @@ func (r *raw) skipTo(kind wire.Kind) wire.Header {
 	}
 }
 
-// TestCallFailsDuringRequestBody checks every way in which a call can end while its request is being sent.
-// It must end at once, and always as unsent.
+// TestCallFailsDuringRequestBody checks every way in which a call can end while its request is
+// being sent. It must end at once, and always as unsent.
 func TestCallFailsDuringRequestBody(t *testing.T) {
 	bg := context.Background()
 	for name, test := range map[string]func(*harness, *Conn, *raw){
@@ -153,8 +154,8 @@ func TestCallFailsDuringRequestBody(t *testing.T) {
 	}
 }
 
-// TestDisconnectAfterRequestBody checks that a request may count as executed once its last part has been
-// sent.
+// TestDisconnectAfterRequestBody checks that a request may count as executed once its last part has
+// been sent.
 func TestDisconnectAfterRequestBody(t *testing.T) {
 	t.Parallel()
 	overAll(t, func(l *harness) {
@@ -182,8 +183,8 @@ func replyMidway(l *harness, r *raw, method string, length int, timeout time.Dur
 	return 1
 }
 
-// TestCallFailsDuringReplyBody checks every way in which a call can end while its reply is being sent. The
-// handler must then return.
+// TestCallFailsDuringReplyBody checks every way in which a call can end while its reply is being
+// sent. The handler must then return.
 func TestCallFailsDuringReplyBody(t *testing.T) {
 	const length = 2 * defaultWindow
 	for name, test := range map[string]struct {
@@ -223,7 +224,8 @@ func TestCallFailsDuringReplyBody(t *testing.T) {
 	}
 }
 
-// TestIncompleteReplyBody checks the client's side of a reply that breaks off in the middle of its body.
+// TestIncompleteReplyBody checks the client's side of a reply that breaks off in the middle of its
+// body.
 func TestIncompleteReplyBody(t *testing.T) {
 	t.Parallel()
 	overAll(t, func(l *harness) {

@@ -12,8 +12,8 @@ import (
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// TestStaleWriteDeadline checks that a write succeeds long after the last write with a deadline. That
-// deadline has passed and must not count any more.
+// TestStaleWriteDeadline checks that a write succeeds long after the last write with a deadline.
+// That deadline has passed and must not count any more.
 func TestStaleWriteDeadline(t *testing.T) {
 	l := &harness{t, transport.System()}
 	h := l.host(Config{Name: "b", Handler: echo{}})
@@ -142,8 +142,8 @@ func (l *harness) closeAll(h *host, eps ...*Endpoint) {
 	_ = h.port.Close()
 }
 
-// TestActiveConnectionIsNotIdle checks that a connection is not idle if it has occasional calls, one long
-// call, an open stream, or one-way calls.
+// TestActiveConnectionIsNotIdle checks that a connection is not idle if it has occasional calls,
+// one long call, an open stream, or one-way calls.
 func TestActiveConnectionIsNotIdle(t *testing.T) {
 	for name, use := range map[string]func(t *testing.T, c *Conn){
 		"calls now and then": func(t *testing.T, c *Conn) {
@@ -223,8 +223,8 @@ func TestCallRacesWithIdleTimeout(t *testing.T) {
 	}
 }
 
-// TestIdleConnectionsReleaseBuffers checks that idle connections keep no buffers, not even after a long
-// call. They must still work afterwards, with and without TLS.
+// TestIdleConnectionsReleaseBuffers checks that idle connections keep no buffers, not even after a
+// long call. They must still work afterwards, with and without TLS.
 func TestIdleConnectionsReleaseBuffers(t *testing.T) {
 	overAllVirtual(t, func(l *harness) {
 		l.bulk()

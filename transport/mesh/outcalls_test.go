@@ -125,7 +125,8 @@ func (g *ring) invariants(t *rapid.T) {
 	}
 }
 
-// TestOutCallsBehavesLikeMap checks that the ring behaves like a map, in whatever order calls come and go.
+// TestOutCallsBehavesLikeMap checks that the ring behaves like a map, in whatever order calls come
+// and go.
 func TestOutCallsBehavesLikeMap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		g := &ring{newPending(), map[uint64]*Reply{}, 0}

@@ -106,8 +106,8 @@ func TestPeerReconnects(t *testing.T) {
 	}
 }
 
-// TestPeerDuringBlockedDial checks that no lock is held while a dial hangs. Callers can then give up,
-// and all other methods return. Close must end the dial and release its waiters.
+// TestPeerDuringBlockedDial checks that no lock is held while a dial hangs. Callers can then give
+// up, and all other methods return. Close must end the dial and release its waiters.
 func TestPeerDuringBlockedDial(t *testing.T) {
 	_, n, _, p := peerHarness(t, memnet.New(1000), echo{})
 	dialling := make(chan struct{}, 10)

@@ -70,7 +70,8 @@ func TestPipeCarriesMessages(t *testing.T) {
 	})
 }
 
-// TestPipeCompletesOnce checks that a stream ends only once: later attempts to end it change nothing.
+// TestPipeCompletesOnce checks that a stream ends only once: later attempts to end it change
+// nothing.
 func TestPipeCompletesOnce(t *testing.T) {
 	t.Parallel()
 	failed, broken := errors.New("failed"), errors.New("broken")

@@ -32,8 +32,8 @@ func TestProbeIgnoresBackoff(t *testing.T) {
 	same(t, "error", err, nil)
 }
 
-// TestProbeDuringBlockedDial checks that Probe does not wait for a dial that hangs. If that dial succeeds
-// later, its connection must not replace the one in use.
+// TestProbeDuringBlockedDial checks that Probe does not wait for a dial that hangs. If that dial
+// succeeds later, its connection must not replace the one in use.
 func TestProbeDuringBlockedDial(t *testing.T) {
 	for name, network := range networks(t) {
 		t.Run(name, func(t *testing.T) {

@@ -10,7 +10,8 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
-// TestProtocolParts checks that the document's largest parts are those that negotiateLimits returns.
+// TestProtocolParts checks that the document's largest parts are those that negotiateLimits
+// returns.
 func TestProtocolParts(t *testing.T) {
 	var cfg Config
 	if err := cfg.setDefaults(); err != nil {

@@ -17,8 +17,9 @@ import (
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// TestCancelRacesWithReply lets replies and cancels of the same calls race. Each call must return its
-// own reply or the error of its own context, and the pools must not give one object to two users.
+// TestCancelRacesWithReply lets replies and cancels of the same calls race. Each call must return
+// its own reply or the error of its own context, and the pools must not give one object to two
+// users.
 func TestCancelRacesWithReply(t *testing.T) {
 	seed := seeded(t).Uint64()
 	overAll(t, func(l *harness) {
@@ -56,8 +57,8 @@ func TestCancelRacesWithReply(t *testing.T) {
 	})
 }
 
-// TestCloseRacesWithAllOperations calls Close while the endpoint does everything else that it can do.
-// Close must return, and no part of the endpoint may still run then.
+// TestCloseRacesWithAllOperations calls Close while the endpoint does everything else that it can
+// do. Close must return, and no part of the endpoint may still run then.
 func TestCloseRacesWithAllOperations(t *testing.T) { closeRacesWithAll(t, testkit.Size(2, 30)) }
 
 func closeRacesWithAll(t *testing.T, rounds int) {
@@ -114,8 +115,8 @@ func closeRacesWithAll(t *testing.T, rounds int) {
 	})
 }
 
-// TestForeignProtocolsAreRejected checks that streams of other protocols are refused and counted while mesh
-// connections continue.
+// TestForeignProtocolsAreRejected checks that streams of other protocols are refused and counted
+// while mesh connections continue.
 func TestForeignProtocolsAreRejected(t *testing.T) {
 	overPlain(t, func(l *harness) {
 		who := make(chan Identity, 1)

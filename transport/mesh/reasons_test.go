@@ -10,8 +10,8 @@ import (
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// handshakeErrors returns the error of a handshake on both sides: that of the process that was dialled, and
-// that of the dialler.
+// handshakeErrors returns the error of a handshake on both sides: that of the process that was
+// dialled, and that of the dialler.
 func handshakeErrors(t *testing.T, server, client Config, want string) (dialled, dialler string) {
 	t.Helper()
 	near, far := memnet.Pair(1000)

@@ -30,8 +30,8 @@ func (l *harness) rawWithoutDeadline(h *host) *raw {
 	return r
 }
 
-// TestHelloByteByByte checks that a handshake that arrives byte by byte is aborted when it takes too
-// long in total.
+// TestHelloByteByByte checks that a handshake that arrives byte by byte is aborted when it takes
+// too long in total.
 func TestHelloByteByByte(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
 		l := &harness{t, memnet.New(1000)}
@@ -51,8 +51,8 @@ func TestHelloByteByByte(t *testing.T) {
 	})
 }
 
-// TestFrameByteByByte checks that a peer that sends a frame byte by byte is disconnected, because it
-// answers no ping in the meantime.
+// TestFrameByteByByte checks that a peer that sends a frame byte by byte is disconnected, because
+// it answers no ping in the meantime.
 func TestFrameByteByByte(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
 		l := &harness{t, memnet.New(1000)}
@@ -118,8 +118,8 @@ func TestStalledRequestBody(t *testing.T) {
 	})
 }
 
-// TestDeclaredBodyLengthAllocatesNothing checks that declaring a long body costs no memory: it is allocated
-// as bytes arrive.
+// TestDeclaredBodyLengthAllocatesNothing checks that declaring a long body costs no memory: it is
+// allocated as bytes arrive.
 func TestDeclaredBodyLengthAllocatesNothing(t *testing.T) {
 	l := &harness{t, memnet.New(100_000)}
 	h := l.host(Config{Name: "b", Limits: transport.Limits{MaxBody: maxBodyLimit, MaxIncomplete: maxBodyLimit}})

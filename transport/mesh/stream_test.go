@@ -213,8 +213,8 @@ func TestOneWayStreams(t *testing.T) {
 	})
 }
 
-// TestBidirectionalStreamOpens opens streams in both directions of one connection, and makes calls in the
-// meantime.
+// TestBidirectionalStreamOpens opens streams in both directions of one connection, and makes calls
+// in the meantime.
 func TestBidirectionalStreamOpens(t *testing.T) {
 	overAllParallel(t, func(l *harness) {
 		l.bulk()

@@ -48,8 +48,8 @@ func (p *drainingStream) ServeCall(in *Incoming) {
 	}
 }
 
-// TestStreamFailureReachesBothSides checks that both halves on both sides notice the end of a stream,
-// whatever ends it.
+// TestStreamFailureReachesBothSides checks that both halves on both sides notice the end of a
+// stream, whatever ends it.
 func TestStreamFailureReachesBothSides(t *testing.T) {
 	type ends struct{ recv, status, there error }
 	for name, test := range map[string]struct {
@@ -291,8 +291,8 @@ func TestAcceptAfterCancel(t *testing.T) {
 	}
 }
 
-// TestCallerErrorFailsOnlyItsStream checks that a caller's mistake inside a stream ends that stream, but
-// not the connection.
+// TestCallerErrorFailsOnlyItsStream checks that a caller's mistake inside a stream ends that
+// stream, but not the connection.
 func TestCallerErrorFailsOnlyItsStream(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {

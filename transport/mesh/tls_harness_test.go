@@ -14,8 +14,8 @@ import (
 // clientName is the name in the certificate of a client that has no name in the mesh.
 const clientName = "clientName"
 
-// tlsNet makes the endpoints of a harness use TLS. Streams that the test itself dials use TLS too, with
-// the certificate of anyone.
+// tlsNet makes the endpoints of a harness use TLS. Streams that the test itself dials use TLS too,
+// with the certificate of anyone.
 type tlsNet struct {
 	transport.Network
 	t  testing.TB

@@ -80,8 +80,8 @@ func refusals(t *testing.T) map[string]tlsRefusal {
 	}
 }
 
-// TestTLSRefusals checks that a process that must not get in is refused with a specific error on both
-// sides, is counted, and is not served.
+// TestTLSRefusals checks that a process that must not get in is refused with a specific error on
+// both sides, is counted, and is not served.
 func TestTLSRefusals(t *testing.T) {
 	for name, c := range refusals(t) {
 		for kind, network := range map[string]transport.Network{"sockets": transport.System(), "memory": memnet.New(64 << 10)} {
@@ -128,8 +128,8 @@ func (l *harness) open(log *testkit.Log, x *mtls.TLS) *host {
 	return h
 }
 
-// TestCertificateMustMatchNodeName checks that a node does not start if its certificate lacks its name or
-// is not for nodes.
+// TestCertificateMustMatchNodeName checks that a node does not start if its certificate lacks its
+// name or is not for nodes.
 func TestCertificateMustMatchNodeName(t *testing.T) {
 	ca := testca.New(t)
 	pair, err := ca.IssueClient("a", time.Hour)

@@ -9,9 +9,9 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/memnet"
 )
 
-// TestCanceledWaiterPassesItsTurn checks that callers that wait with large bodies behind a peer that does not
-// read give up in time. A caller that gives up must not lose the turn of another one: the rest
-// continue when the peer reads again.
+// TestCanceledWaiterPassesItsTurn checks that callers that wait with large bodies behind a peer
+// that does not read give up in time. A caller that gives up must not lose the turn of another one:
+// the rest continue when the peer reads again.
 func TestCanceledWaiterPassesItsTurn(t *testing.T) {
 	l := &harness{t, memnet.New(1000)}
 	h := l.host(Config{Name: "b", Handler: echo{}})

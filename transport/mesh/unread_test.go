@@ -127,8 +127,8 @@ func echoes(l *harness, c *Conn, body []byte) {
 	}
 }
 
-// TestUnreadStreamsWithDefaultLimits opens 400 streams that nobody reads, with the default windows, and
-// makes calls of a megabyte beside them.
+// TestUnreadStreamsWithDefaultLimits opens 400 streams that nobody reads, with the default windows,
+// and makes calls of a megabyte beside them.
 func TestUnreadStreamsWithDefaultLimits(t *testing.T) {
 	l := &harness{t, transport.System()}
 	release := make(chan struct{})

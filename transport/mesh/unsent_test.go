@@ -14,8 +14,8 @@ import (
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// TestDisconnectDuringCall breaks the stream under a call that the peer already has. The outcome of that
-// call must be unknown, and later calls must be unsent.
+// TestDisconnectDuringCall breaks the stream under a call that the peer already has. The outcome of
+// that call must be unknown, and later calls must be unsent.
 func TestDisconnectDuringCall(t *testing.T) {
 	t.Parallel()
 	overAll(t, func(l *harness) {

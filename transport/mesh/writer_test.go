@@ -117,8 +117,8 @@ func TestWriterKeepsFramesWhole(t *testing.T) {
 	}
 }
 
-// TestCloseWhenFlushed checks that closeWhenFlushed ends the connection, but not before everything is
-// written.
+// TestCloseWhenFlushed checks that closeWhenFlushed ends the connection, but not before everything
+// is written.
 func TestCloseWhenFlushed(t *testing.T) {
 	w, far, stop := writerPair(10, 1<<20)
 	defer func() { _ = stop() }()
@@ -227,8 +227,8 @@ func TestWriteDeadline(t *testing.T) {
 	})
 }
 
-// TestSynchronousWrites checks that a caller writes by itself only as much as the socket's buffer can
-// certainly take.
+// TestSynchronousWrites checks that a caller writes by itself only as much as the socket's buffer
+// can certainly take.
 func TestSynchronousWrites(t *testing.T) {
 	var out bytes.Buffer
 	w := loneWriter(&sink{Writer: &out}, time.Hour, 1<<20)
@@ -279,7 +279,8 @@ type failingWriter struct {
 
 func (f *failingWriter) Write([]byte) (int, error) { return f.n, f.err }
 
-// TestWaitRoomRespectsContext checks that a goroutine stops waiting for room when its context is done.
+// TestWaitRoomRespectsContext checks that a goroutine stops waiting for room when its context is
+// done.
 func TestWaitRoomRespectsContext(t *testing.T) {
 	w, _, stop := writerPair(10, 500)
 	defer func() { _ = stop() }()

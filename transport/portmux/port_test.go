@@ -143,8 +143,8 @@ func TestClassify(t *testing.T) {
 	}
 }
 
-// TestServeRetriesAcceptErrors checks that Serve tries again after a temporary error of the listener. If
-// something else closes the listener, Serve must return an error.
+// TestServeRetriesAcceptErrors checks that Serve tries again after a temporary error of the
+// listener. If something else closes the listener, Serve must return an error.
 func TestServeRetriesAcceptErrors(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
 		p := openPort(t, memnet.New(100), "127.0.0.1:0")

@@ -58,8 +58,8 @@ func (s *recordingPort) send(data string) net.Conn {
 	return nc
 }
 
-// TestDispatchByProtocol checks that each stream reaches the function for its kind, including the first
-// byte. Other streams must be closed and reported.
+// TestDispatchByProtocol checks that each stream reaches the function for its kind, including the
+// first byte. Other streams must be closed and reported.
 func TestDispatchByProtocol(t *testing.T) {
 	overNetworks(t, func(l *harness) {
 		s := newRecordingPort(l)
@@ -130,8 +130,8 @@ func TestSlowFirstByte(t *testing.T) {
 	})
 }
 
-// TestPendingConnectionLimit checks that the number of silent streams is limited. One more closes the
-// first.
+// TestPendingConnectionLimit checks that the number of silent streams is limited. One more closes
+// the first.
 func TestPendingConnectionLimit(t *testing.T) {
 	s := newRecordingPort(&harness{t, memnet.New(10)})
 	dial := func() net.Conn {

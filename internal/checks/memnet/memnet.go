@@ -1,5 +1,5 @@
-// Package memnet is an in-memory transport.Network for tests. Unlike the simulator it has no latency,
-// and its buffers can be made small enough to split every frame.
+// Package memnet is an in-memory transport.Network for tests. Unlike the simulator it has no
+// latency, and its buffers can be made small enough to split every frame.
 package memnet
 
 import (
@@ -13,7 +13,8 @@ import (
 )
 
 // Network is an in-memory network. As in TCP, a connection is reset if one side closes it with
-// unread data or receives data after closing, and a reset discards what the other side has not read.
+// unread data or receives data after closing, and a reset discards what the other side has not
+// read.
 type Network struct {
 	buffer int // bytes that a stream accepts before a write blocks
 

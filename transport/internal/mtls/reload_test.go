@@ -23,8 +23,8 @@ import (
 	"github.com/meshnode/meshnode/transport/internal/testca"
 )
 
-// TestInvalidReloadKeepsCredentials checks that invalid credentials are logged once and counted once, and that the
-// old ones stay until valid ones come.
+// TestInvalidReloadKeepsCredentials checks that invalid credentials are logged once and counted
+// once, and that the old ones stay until valid ones come.
 func TestInvalidReloadKeepsCredentials(t *testing.T) {
 	dir, ca, other := t.TempDir(), testca.New(t), testca.New(t)
 	f := testca.NewFiles(dir, "a")
@@ -81,8 +81,8 @@ func TestInvalidReloadKeepsCredentials(t *testing.T) {
 	same(t, "counters", fmt.Sprint(x.Stats()), "map[tls_handshakes:0 tls_handshakes_failed:0 tls_reloads:1 tls_reloads_failed:10]")
 }
 
-// TestReloadOfFutureCertificate checks that a certificate that is not valid yet is accepted when its time has
-// come. The files must not be read more often than once per Recheck.
+// TestReloadOfFutureCertificate checks that a certificate that is not valid yet is accepted when
+// its time has come. The files must not be read more often than once per Recheck.
 func TestReloadOfFutureCertificate(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
 		ca, reloads := testca.New(t), 0
