@@ -1,0 +1,27 @@
+// Package mesh implements the mesh protocol: calls and streams, multiplexed in both directions over
+// framed connections. It is the connection core of package node, not an API for applications, and
+// may change in any release. docs/protocol.md specifies the wire format.
+//
+// An Endpoint owns all connections of a process. It performs handshakes, passes inbound calls to a
+// Handler, and drains on shutdown. A Peer maintains one lazily dialled Conn to another process.
+// With TLS, a peer's certificate must contain the name in its hello.
+//
+//	ep, err := mesh.NewEndpoint(mesh.Config{Name: "a", Cluster: "c", Handler: h})
+//	conn, err := ep.Peer("b", "10.0.0.2:7101").Conn(ctx)
+//	reply, err := conn.Call(ctx, &mesh.Request{Method: "greeter.Hello", Body: body})
+//	defer reply.Release()
+//
+// # Concurrency
+//
+// All methods of Endpoint, Peer and Conn are safe for concurrent use. A connection has one reader
+// goroutine, and a flusher goroutine while data is queued. Frames that are queued during one write
+// are batched into the next.
+//
+// # Failures
+//
+// A failed call is either unsent or ambiguous. It is unsent (see IsUnsent) if the peer cannot have
+// executed it: the dial failed, the request was never fully written, or a goaway excludes it. It is
+// ambiguous if the connection broke after the write. If ctx is done first, the call returns
+// ctx.Err() and sends the peer a cancel frame. A protocol violation closes only the connection on
+// which it occurred, and is counted in Endpoint.Stats.
+package mesh
