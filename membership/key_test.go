@@ -1,7 +1,6 @@
 package membership
 
 import (
-	"bytes"
 	"encoding/base64"
 	"errors"
 	"slices"
@@ -50,40 +49,5 @@ func TestKeyID(t *testing.T) {
 	}
 	if KeyID(nil) != 0 || KeyID([]byte("0123456789abcdef")) == KeyID([]byte("0123456789abcdeg")) {
 		t.Error("ids do not tell keys apart")
-	}
-}
-
-func TestSealing(t *testing.T) {
-	for _, size := range []int{16, 24, 32} {
-		key := bytes.Repeat([]byte{7}, size)
-		sealed, err := seal(key, "c", []byte("message"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		open := func(key []byte, cluster string, b []byte) ([]byte, error) {
-			return unseal(key, cluster, bytes.NewReader(b[1:]))
-		}
-		if plain, err := open(key, "c", sealed); err != nil || string(plain) != "message" {
-			t.Errorf("got %q, %v", plain, err)
-		}
-		if _, err := open(key, "d", sealed); !errors.Is(err, ErrGossipKeyMismatch) {
-			t.Errorf("other cluster: %v", err)
-		}
-		if _, err := open(bytes.Repeat([]byte{8}, size), "c", sealed); !errors.Is(err, ErrGossipKeyMismatch) {
-			t.Errorf("other key: %v", err)
-		}
-		for i := 1; i < len(sealed); i++ {
-			if _, err := open(key, "c", sealed[:i]); err == nil {
-				t.Fatalf("%d of %d bytes can be opened", i, len(sealed))
-			}
-			bent := bytes.Clone(sealed)
-			bent[i] ^= 0x40
-			if _, err := open(key, "c", bent); err == nil {
-				t.Fatalf("byte %d may be changed", i)
-			}
-		}
-	}
-	if _, err := seal([]byte("short"), "c", nil); !errors.Is(err, ErrKey) {
-		t.Errorf("short key: %v", err)
 	}
 }

@@ -1,26 +1,21 @@
 package membership
 
 import (
-	"bytes"
 	"fmt"
 	"iter"
 	"math"
 	"math/rand/v2"
 	"slices"
-	"strings"
-	"sync"
 	"time"
-
-	"github.com/hashicorp/memberlist"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
-// metaLimit is the maximum size of encoded metadata, in bytes.
-const metaLimit = memberlist.MetaMaxSize
+// metaLimit is memberlist's limit on encoded metadata, in bytes.
+const metaLimit = 512
 
-// MaxZone is the maximum length of a zone's name, in bytes. Of the 512 bytes for all metadata, it
-// leaves 345 to the services of a member, which is room for 69.
+// MaxZone is the maximum length of a zone name in bytes. It leaves 345 of the 512 bytes of metadata
+// for services, which is enough for 69.
 const MaxZone = 128
 
 // Limits of Meta.Weight.
@@ -29,7 +24,8 @@ const (
 	maxWeight = 100
 )
 
-// Meta is what every member publishes about itself, besides its name and address.
+// Meta is the metadata that each member publishes through gossip, in addition to its name and
+// address.
 type Meta struct {
 	Boot     uint64  // distinguishes two processes of one name; see NewBootID
 	Zone     string  // the failure domain of the member, at most MaxZone bytes; may be empty
@@ -37,33 +33,33 @@ type Meta struct {
 	State    State
 	Protocol uint16 // version of the mesh protocol
 	Params   TableParams
-	// Services are what the member serves, besides the mesh's own methods.
+	// Services are the member's registered services, excluding the built-in ones.
 	Services Services
 	// AppUnhealthy is shown to operators. It does not affect ownership.
 	AppUnhealthy bool
 }
 
-// State is what a member publishes about its own readiness.
+// State is a member's role in serving calls, as published by the member itself.
 type State uint8
 
-// The states. Readers must expect numbers that are not listed here.
+// The states, as sent on the wire. Newer versions may send other values.
 const (
 	// StateServing: the member owns its share of partitions.
 	StateServing State = iota
-	// StateDraining: the member finishes its current work and will leave. It should own nothing.
-	// Once it was found dead in this state, the others do not take it back in another.
+	// StateDraining: the member is finishing in-flight work before it leaves, and owns no keys. If
+	// it is declared dead in this state, it can return only in the same state.
 	StateDraining
-	// StateJoining: the member has not found its cluster yet. It should own nothing.
+	// StateJoining: the member has not found its cluster yet, and owns no keys.
 	StateJoining
-	// StateStandby: the member takes part in gossip and routes calls, but owns nothing and serves
-	// no calls to rpc.Any. Its application has said that it cannot serve at present.
+	// StateStandby: the member gossips and routes calls, but owns no keys and serves no calls to
+	// rpc.Any, because its app reported that it is temporarily unable to serve.
 	StateStandby
 	// StateObserver: like StateStandby, but permanently, as the member is not meant to serve.
 	StateObserver
 )
 
-// StateOf returns the state that String calls so. It returns false if there is none.
-func StateOf(name string) (State, bool) {
+// ParseState is the inverse of State.String. It returns false for an unknown name.
+func ParseState(name string) (State, bool) {
 	for s := StateServing; s <= StateObserver; s++ {
 		if s.String() == name {
 			return s, true
@@ -72,7 +68,7 @@ func StateOf(name string) (State, bool) {
 	return 0, false
 }
 
-// String returns a word for the state.
+// String returns the lowercase name of the state.
 func (s State) String() string {
 	switch s {
 	case StateServing:
@@ -96,32 +92,20 @@ type TableParams struct {
 	SlackPermille uint16 // how far a member may exceed its share, in thousandths
 }
 
-// String returns both parameters in words.
+// String formats both parameters for messages.
 func (p TableParams) String() string {
 	return fmt.Sprintf("%d partitions with %d‰ slack", p.Partitions, p.SlackPermille)
 }
 
-// against describes how p differs from the parameters of this node.
-func (p TableParams) against(own TableParams) string {
-	var parts []string
-	if p.Partitions != own.Partitions {
-		parts = append(parts, fmt.Sprintf("%d partitions, this node %d", p.Partitions, own.Partitions))
-	}
-	if p.SlackPermille != own.SlackPermille {
-		parts = append(parts, fmt.Sprintf("a slack of %d‰, this node %d‰", p.SlackPermille, own.SlackPermille))
-	}
-	return strings.Join(parts, "; ")
-}
-
-// Services is a set of services, as members gossip it: the ids of the services (wire.ServiceID),
-// ascending, with serviceBytes bytes each. The last bit of each is 1 if the member has handlers for
-// the service but cannot serve it now. The type is comparable, and its zero value is the empty set.
+// Services is a set of services in its gossip encoding: ascending 5-byte ids (see rpc.ServiceID).
+// The lowest bit of an id is set if the member has handlers for the service but is temporarily
+// unable to serve it. The type is comparable, and its zero value is the empty set.
 type Services string
 
 const serviceBytes = 5
 
-// ServicesOf returns the set of the services with these names.
-func ServicesOf(names ...string) Services {
+// NewServices returns the set of the services with these names.
+func NewServices(names ...string) Services {
 	ids := make([]uint64, len(names))
 	for i, name := range names {
 		ids[i] = wire.ServiceID(name)
@@ -136,8 +120,8 @@ func ServicesOf(names ...string) Services {
 	return Services(set)
 }
 
-// WithDown returns the set with a mark at the services with these names: the member cannot serve
-// them now. Names of other services have no effect.
+// WithDown returns a copy of s in which the named services are marked as unavailable. Names that
+// are not in s are ignored.
 func (s Services) WithDown(names ...string) Services {
 	set := []byte(s)
 	for _, name := range names {
@@ -151,8 +135,7 @@ func (s Services) WithDown(names ...string) Services {
 	return Services(set)
 }
 
-// All returns an iterator over the ids in the set, ascending. With each comes whether the member
-// can serve the service now.
+// All iterates over the ids in ascending order, each with whether the service is available.
 func (s Services) All() iter.Seq2[uint64, bool] {
 	return func(yield func(uint64, bool) bool) {
 		for at := 0; at+serviceBytes <= len(s); at += serviceBytes {
@@ -170,9 +153,8 @@ func (s Services) All() iter.Seq2[uint64, bool] {
 // Len returns how many services are in the set.
 func (s Services) Len() int { return len(s) / serviceBytes }
 
-// Has reports whether the service with an id is in the set, and whether the member can serve it
-// now.
-func (s Services) Has(id uint64) (there, can bool) {
+// Has reports whether the service with this id is in the set, and whether it is available.
+func (s Services) Has(id uint64) (found, available bool) {
 	for one, up := range s.All() {
 		if one >= id {
 			return one == id, one == id && up
@@ -181,7 +163,7 @@ func (s Services) Has(id uint64) (there, can bool) {
 	return false, false
 }
 
-// Valid reports whether s is a set: whole ids, ascending.
+// Valid reports whether s consists of complete ids in strictly ascending order.
 func (s Services) Valid() bool {
 	last, first := uint64(0), true
 	for id := range s.All() {
@@ -193,7 +175,7 @@ func (s Services) Valid() bool {
 	return len(s)%serviceBytes == 0
 }
 
-// validate returns nil, or an ErrBadMeta that says what is wrong.
+// validate returns an error that wraps ErrBadMeta if a field is out of range.
 func (m *Meta) validate() error {
 	if w := m.Weight; math.IsNaN(w) || w < minWeight || w > maxWeight {
 		return fmt.Errorf("%w: weight %v is not within %v to %v", ErrBadMeta, w, minWeight, maxWeight)
@@ -202,12 +184,12 @@ func (m *Meta) validate() error {
 		return fmt.Errorf("%w: %s", ErrBadMeta, problem)
 	}
 	if !m.Services.Valid() {
-		return fmt.Errorf("%w: the services %x are no sorted set of ids", ErrBadMeta, string(m.Services))
+		return fmt.Errorf("%w: the services %x are not a sorted set of ids", ErrBadMeta, string(m.Services))
 	}
 	return nil
 }
 
-// zoneProblem returns why a zone cannot have this name, or "" if it can.
+// zoneProblem returns why a zone name is invalid, or "" if it is valid.
 func zoneProblem(zone string) string {
 	for _, r := range zone {
 		if r < ' ' || r == 0x7f || r == '\uFFFD' {
@@ -239,112 +221,4 @@ func NewBootID(now time.Time, rnd *rand.Rand) uint64 {
 // BootTime returns the start time in a boot id, to the millisecond.
 func BootTime(bootID uint64) time.Time {
 	return time.UnixMilli(int64(bootID >> bootRandomBits))
-}
-
-// ownMeta is the metadata that this node publishes about itself.
-type ownMeta struct {
-	updating chan struct{} // one slot; its holder may gossip new metadata
-
-	mu      sync.Mutex
-	meta    Meta
-	encoded []byte
-}
-
-func (o *ownMeta) init(meta Meta) error {
-	o.updating = make(chan struct{}, 1)
-	return o.set(meta)
-}
-
-func (o *ownMeta) set(meta Meta) error {
-	encoded, err := meta.Encode()
-	if err != nil {
-		return err
-	}
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.meta, o.encoded = meta, encoded
-	return nil
-}
-
-func (o *ownMeta) get() Meta {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.meta
-}
-
-// bytes returns the encoded metadata. The caller must not modify it.
-func (o *ownMeta) bytes() []byte {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.encoded
-}
-
-// SetState changes the state that this node publishes, for example to StateDraining. See
-// UpdateMeta.
-func (c *Cluster) SetState(s State) error {
-	return c.UpdateMeta(func(m *Meta) { m.State = s })
-}
-
-// UpdateMeta changes this node's zone, weight, state or services and gossips the change. It ignores
-// changes to the boot id, the protocol and the table parameters. It does not wait until the change
-// has spread. Before Start it changes what Start publishes. Errors: ErrBadMeta, ErrMetaTooLarge,
-// ErrLeft, ErrNotRunning after Stop.
-func (c *Cluster) UpdateMeta(edit func(*Meta)) error {
-	// Allow one update at a time, so that the last one to change the metadata is also the last one
-	// to gossip it. This is a channel and not a mutex because memberlist blocks, if only for a
-	// moment.
-	c.own.updating <- struct{}{}
-	defer func() { <-c.own.updating }()
-	c.life.mu.Lock()
-	phase, left := c.life.phase, c.life.leaving != nil
-	c.life.mu.Unlock()
-	switch {
-	case phase == phaseStopped:
-		return ErrNotRunning
-	case left:
-		return ErrLeft
-	}
-	old := c.own.get()
-	meta := old
-	edit(&meta)
-	meta.Boot, meta.Protocol, meta.Params = old.Boot, old.Protocol, old.Params
-	if meta == old {
-		return nil
-	}
-	if err := c.own.set(meta); err != nil {
-		return fmt.Errorf("membership: update: %w", err)
-	}
-	c.gossipMeta()
-	return nil
-}
-
-// announce gossips the metadata again, with a new incarnation.
-func (c *Cluster) announce() {
-	c.own.updating <- struct{}{}
-	defer func() { <-c.own.updating }()
-	c.gossipMeta()
-}
-
-// maxUpdateTries bounds how often an update is made. A peer can push this node's incarnation to the
-// end of its range, and memberlist then drops every update.
-const maxUpdateTries = 100
-
-// gossipMeta queues the metadata for gossip. The caller holds updating.
-func (c *Cluster) gossipMeta() {
-	for range maxUpdateTries {
-		// Some time after a leave, memberlist forgets this node and cannot update it.
-		_, list, err := c.running()
-		if err != nil || c.hasLeft() {
-			return
-		}
-		// The timeout limits the wait until the update is out, which nobody here needs. The error
-		// says only that it is not out yet.
-		_ = list.UpdateNode(time.Nanosecond)
-		// memberlist picks the update's incarnation before it takes its lock. A refutation in
-		// between repeats the old metadata with a higher one, and the update is dropped silently.
-		if bytes.Equal(list.LocalNode().Meta, c.own.bytes()) {
-			c.updates.add(metaChanged)
-			return
-		}
-	}
 }

@@ -25,7 +25,7 @@ func anyMeta() *rapid.Generator[Meta] {
 				Partitions:    rapid.Uint32().Draw(t, "partitions"),
 				SlackPermille: rapid.Uint16().Draw(t, "slack"),
 			},
-			Services: ServicesOf(rapid.SliceOfN(rapid.StringMatching(`[a-z]{1,8}`), 0, 5).Draw(t, "services")...),
+			Services: NewServices(rapid.SliceOfN(rapid.StringMatching(`[a-z]{1,8}`), 0, 5).Draw(t, "services")...),
 
 			AppUnhealthy: rapid.Bool().Draw(t, "app unhealthy"),
 		}
@@ -39,11 +39,11 @@ func TestMetaRoundTrip(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := decodeMeta(b); err != nil || got != want {
+		if got, err := DecodeMeta(b); err != nil || got != want {
 			t.Fatalf("got %+v, %v; want %+v", got, err, want)
 		}
 		for i := range b { // every prefix must be an error, and must not panic
-			if _, err := decodeMeta(b[:i]); !errors.Is(err, ErrBadMeta) {
+			if _, err := DecodeMeta(b[:i]); !errors.Is(err, ErrBadMeta) {
 				t.Fatalf("%d of %d bytes: %v", i, len(b), err)
 			}
 		}
@@ -77,10 +77,10 @@ func TestDecodeMeta(t *testing.T) {
 		{"good", metaArray(t, good...), ""},
 		{"later version", metaArray(t, append(good, "", "", false, "new", []any{1, map[string]any{"a": nil}})...), ""},
 		{"ninth element of protocol 1", metaArray(t, append(good, "cart")...), ""},
-		{"services out of order", metaArray(t, append(good, "", "b a")...), "no sorted set"},
-		{"services twice", metaArray(t, append(good, "", "a a")...), "no sorted set"},
-		{"services with odd spaces", metaArray(t, append(good, "", " a")...), "no sorted set"},
-		{"services unprintable", metaArray(t, append(good, "", "a\x00")...), "no sorted set"},
+		{"services out of order", metaArray(t, append(good, "", "b a")...), "not a sorted set"},
+		{"services twice", metaArray(t, append(good, "", "a a")...), "not a sorted set"},
+		{"services with odd spaces", metaArray(t, append(good, "", " a")...), "not a sorted set"},
+		{"services unprintable", metaArray(t, append(good, "", "a\x00")...), "not a sorted set"},
 		{"services type", metaArray(t, append(good, "", 7)...), "services is not a string"},
 		{"empty", nil, "array"},
 		{"nil", []byte{0xc0}, "array"},
@@ -90,10 +90,10 @@ func TestDecodeMeta(t *testing.T) {
 		{"format", with(0, 2), "format 2, this version reads 1"},
 		{"nil number", with(1, nil), "boot is not an unsigned integer"},
 		{"negative", with(4, -1), "state is not an unsigned integer"},
-		{"large state", with(4, 256), "state is cut off or out of range"},
+		{"large state", with(4, 256), "state is truncated or out of range"},
 		{"large protocol", with(5, 1<<16), "protocol"},
 		{"zone type", with(2, 3), "zone is not a string"},
-		{"zone length", append([]byte{0x98, 1, 2, 0xdb, 0xff, 0xff, 0xff, 0xff}, "z"...), "zone is cut off"},
+		{"zone length", append([]byte{0x98, 1, 2, 0xdb, 0xff, 0xff, 0xff, 0xff}, "z"...), "zone is truncated"},
 		{"zone newline", with(2, "a\nb"), "zone"},
 		{"weight type", with(3, 1), "weight is not a 64-bit float"},
 		{"weight NaN", with(3, math.NaN()), "weight NaN"},
@@ -103,7 +103,7 @@ func TestDecodeMeta(t *testing.T) {
 		{"too long", make([]byte, metaLimit+1), "513 bytes"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			got, err := decodeMeta(tt.in)
+			got, err := DecodeMeta(tt.in)
 			if tt.text == "" {
 				if err != nil || got != want {
 					t.Errorf("got %+v, %v", got, err)
@@ -126,17 +126,17 @@ func TestMetaSize(t *testing.T) {
 	if len(b) > 48 {
 		t.Errorf("without a zone it takes %d bytes", len(b))
 	}
-	if got, _ := decodeMeta(b); got.Weight != 1 {
+	if got, _ := DecodeMeta(b); got.Weight != 1 {
 		t.Errorf("weight 0 became %v", got.Weight)
 	}
 	var names []string
 	for i := range 69 {
 		names = append(names, fmt.Sprint("service-", i))
 	}
-	m.Zone, m.Services, m.AppUnhealthy = strings.Repeat("z", MaxZone), ServicesOf(names...), true
+	m.Zone, m.Services, m.AppUnhealthy = strings.Repeat("z", MaxZone), NewServices(names...), true
 	if b, err := m.Encode(); err != nil {
 		t.Errorf("the largest zone leaves no room for services: %v", err)
-	} else if got, err := decodeMeta(b); err != nil || got.Zone != m.Zone || got.Services != m.Services {
+	} else if got, err := DecodeMeta(b); err != nil || got.Zone != m.Zone || got.Services != m.Services {
 		t.Errorf("got %+v, %v", got, err)
 	}
 	m.Zone, m.Services = strings.Repeat("z", MaxZone+1), ""
@@ -151,7 +151,7 @@ func FuzzDecodeMeta(f *testing.F) {
 	f.Add(metaArray(f, 1, 2, "z", 1.5, 1, 2, 16384, 50, "extra", nil))
 	f.Add([]byte{0xdd, 0xff, 0xff, 0xff, 0xff})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		m, err := decodeMeta(b)
+		m, err := DecodeMeta(b)
 		if err != nil {
 			if !errors.Is(err, ErrBadMeta) {
 				t.Fatalf("unnamed error %v", err)
@@ -162,14 +162,14 @@ func FuzzDecodeMeta(f *testing.F) {
 		if err != nil {
 			t.Fatalf("%+v decodes but does not encode: %v", m, err)
 		}
-		if back, err := decodeMeta(again); err != nil || back != m {
+		if back, err := DecodeMeta(again); err != nil || back != m {
 			t.Fatalf("%+v became %+v, %v", m, back, err)
 		}
 	})
 }
 
 func TestServices(t *testing.T) {
-	s := ServicesOf("greeter", "cart", "greeter", "a")
+	s := NewServices("greeter", "cart", "greeter", "a")
 	id := wire.ServiceID
 	down := s.WithDown("cart", "other")
 	for name, want := range map[string][3]bool{"a": {true, true, true}, "cart": {true, true, false}, "greeter": {true, true, true}, "other": {}} {
@@ -183,7 +183,7 @@ func TestServices(t *testing.T) {
 			t.Errorf("%x is in %x", none, string(s))
 		}
 	}
-	if s.Len() != 3 || s != ServicesOf("a", "cart", "greeter") {
+	if s.Len() != 3 || s != NewServices("a", "cart", "greeter") {
 		t.Errorf("it depends on the order: %x", string(s))
 	}
 	if there, _ := Services("").Has(id("")); there || Services("").Len() != 0 || !Services("").Valid() {
@@ -193,14 +193,5 @@ func TestServices(t *testing.T) {
 		if _, err := (Meta{Boot: 1, Services: bad}).Encode(); !errors.Is(err, ErrBadMeta) {
 			t.Errorf("%x: %v", string(bad), err)
 		}
-	}
-}
-
-// A member of another version is refused for its version, whatever else its metadata holds.
-func TestVersionMismatchComesFirst(t *testing.T) {
-	c := &Cluster{cfg: Config{Meta: Meta{Protocol: 2}}}
-	_, err := c.compatible("a", metaArray(t, 1, 7, "z", 1.5, 0, 3, 16384, 50, "", []any{"a new form"}))
-	if !errors.Is(err, ErrProtocolMismatch) || !strings.Contains(err.Error(), "protocol 3, this node protocol 2") {
-		t.Errorf("got %v", err)
 	}
 }

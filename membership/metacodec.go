@@ -13,15 +13,15 @@ import (
 // new format, as readers skip those that they do not know.
 const metaFormat = 1
 
-// metaFields is how many elements this version requires. It writes as many for a member without
-// services.
+// metaFields is the minimum number of elements, which is the number written for a healthy member
+// without services.
 const metaFields = 8
 
 // Encode returns the metadata as a msgpack array: format, boot, zone, weight, state, protocol,
-// partitions and slack. An empty string, the services and AppUnhealthy follow, unless they are zero
-// and last. Builds of protocol 1 validate the ninth element before the version, and only an empty
-// one passes in all of them. Errors: ErrBadMeta for a weight out of range or an unprintable zone,
-// ErrMetaTooLarge with the sizes.
+// partitions and slack. A reserved empty string, Services and AppUnhealthy follow; trailing zero
+// values among these are omitted. The reserved element must be empty because builds of protocol 1
+// validate it before they check the version. Errors: ErrBadMeta for an invalid field, and
+// ErrMetaTooLarge.
 func (m Meta) Encode() ([]byte, error) {
 	if m.Weight == 0 {
 		m.Weight = 1
@@ -63,10 +63,10 @@ func (m Meta) Encode() ([]byte, error) {
 	return buf.Bytes(), nil
 }
 
-// decodeMeta reads what Encode wrote, or what a later version wrote that added elements at the end.
-// It allocates no more than the length of the input. The error is ErrBadMeta. With it, the
-// result holds only the protocol version, if that could be read.
-func decodeMeta(b []byte) (Meta, error) {
+// DecodeMeta decodes the output of Meta.Encode, ignoring elements that a newer version has
+// appended. It allocates no more than the length of the input. On failure the error wraps
+// ErrBadMeta, and the result holds only the protocol version, if that could be read.
+func DecodeMeta(b []byte) (Meta, error) {
 	if len(b) > metaLimit {
 		return Meta{}, fmt.Errorf("%w: %d bytes, the limit is %d", ErrBadMeta, len(b), metaLimit)
 	}
@@ -145,54 +145,54 @@ func (in *metaReader) code() byte {
 	return c
 }
 
-func (in *metaReader) uint(what string, most uint64) uint64 {
+func (in *metaReader) uint(field string, limit uint64) uint64 {
 	c := in.code()
 	if c > msgpcode.PosFixedNumHigh && (c < msgpcode.Uint8 || c > msgpcode.Uint64) {
-		in.fail(what + " is not an unsigned integer")
+		in.fail(field + " is not an unsigned integer")
 		return 0
 	}
 	v, err := in.dec.DecodeUint64()
-	if err != nil || v > most {
-		in.fail(what + " is cut off or out of range")
+	if err != nil || v > limit {
+		in.fail(field + " is truncated or out of range")
 		return 0
 	}
 	return v
 }
 
-func (in *metaReader) bool(what string) bool {
+func (in *metaReader) bool(field string) bool {
 	if c := in.code(); c != msgpcode.True && c != msgpcode.False {
-		in.fail(what + " is not a boolean")
+		in.fail(field + " is not a boolean")
 		return false
 	}
 	v, _ := in.dec.DecodeBool() // its only byte has been checked
 	return v
 }
 
-func (in *metaReader) float(what string) float64 {
+func (in *metaReader) float(field string) float64 {
 	if in.code() != msgpcode.Double {
-		in.fail(what + " is not a 64-bit float")
+		in.fail(field + " is not a 64-bit float")
 		return 0
 	}
 	v, err := in.dec.DecodeFloat64()
 	if err != nil {
-		in.fail(what + " is cut off")
+		in.fail(field + " is truncated")
 	}
 	return v
 }
 
-func (in *metaReader) text(what string) string {
+func (in *metaReader) text(field string) string {
 	if c := in.code(); !msgpcode.IsString(c) {
-		in.fail(what + " is not a string")
+		in.fail(field + " is not a string")
 		return ""
 	}
 	n, err := in.dec.DecodeBytesLen()
 	if err != nil || n > in.r.Len() {
-		in.fail(what + " is cut off")
+		in.fail(field + " is truncated")
 		return ""
 	}
 	b := make([]byte, n)
 	if _, err := in.r.Read(b); err != nil && n > 0 {
-		in.fail(what + " is cut off")
+		in.fail(field + " is truncated")
 	}
 	return string(b)
 }

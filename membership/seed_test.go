@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+
+	"github.com/meshnode/meshnode/membership/internal/endpoint"
 )
 
 // Addresses at which no process can be reached are refused, whatever their source.
@@ -14,11 +16,11 @@ func TestAddrProblem(t *testing.T) {
 		"fe80::1%eth0", "::ffff:255.255.255.255",
 	} {
 		ip := netip.MustParseAddr(text)
-		if AddrProblem(ip) == "" || validAdvertise(netip.AddrPortFrom(ip, 1)) {
-			t.Errorf("%s is taken", text)
+		if AddrProblem(ip) == "" || endpoint.ValidAddr(netip.AddrPortFrom(ip, 1)) {
+			t.Errorf("%s is accepted", text)
 		}
 		if _, err := ParseSeed(netip.AddrPortFrom(ip, 1).String()); err == nil {
-			t.Errorf("the seed %s is taken", text)
+			t.Errorf("the seed %s is accepted", text)
 		}
 	}
 	for _, text := range []string{"10.0.0.1", "127.0.0.1", "::1", "169.254.1.1", "2001:db8::1", "192.168.1.255"} {
@@ -62,10 +64,10 @@ func TestParseSeed(t *testing.T) {
 		"[fe80::1%e0]:7101":             "zone",
 		"dns+10.0.0.1:7101":             "dns+ goes before a name",
 		"http://x:7101":                 "want host:port",
-		"a/b:7101":                      `'/' does not belong into a host name`,
-		"a b:7101":                      `' ' does not belong into a host name`,
-		"a,b:7101":                      `',' does not belong into a host name`,
-		"dns+dns+x:1":                   `'+' does not belong into a host name`,
+		"a/b:7101":                      `'/' is not valid in a host name`,
+		"a b:7101":                      `' ' is not valid in a host name`,
+		"a,b:7101":                      `',' is not valid in a host name`,
+		"dns+dns+x:1":                   `'+' is not valid in a host name`,
 		strings.Repeat("x", 254) + ":1": "more than 253",
 	} {
 		_, err := ParseSeed(text)

@@ -1,83 +1,90 @@
-package membership
+package gossip
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"log"
 	"math/rand/v2"
 	"net"
+	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/memberlist"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/internal/damping"
+	"github.com/meshnode/meshnode/membership/internal/discovery"
+	"github.com/meshnode/meshnode/membership/internal/roster"
+	"github.com/meshnode/meshnode/membership/internal/swim"
+	"github.com/meshnode/meshnode/membership/internal/throttle"
+	"github.com/meshnode/meshnode/membership/internal/timing"
 )
 
-// Cluster is this process's view of a cluster and its part in it. Start takes it from new to
-// running, and Stop to stopped, once each. Its methods are safe for concurrent use.
+// Errors of Cluster methods.
+var (
+	// ErrNotRunning means that a method was called before Start or after Stop.
+	ErrNotRunning = swim.ErrStopped
+	// ErrLeft means that Join or UpdateMeta was called after Leave.
+	ErrLeft = errors.New("membership: node has left the cluster")
+)
+
+// Cluster is this node's membership in a cluster. It can be started and stopped once. Its methods
+// are safe for concurrent use.
 //
 // # Names
 //
-// A name belongs to one live process. The Join of a second one fails with ErrNameTaken, before the
-// first one hears of it. A process that crashed may come back under its name. At the same address
-// it can do so at once. At another address it can do so as soon as the cluster has noticed the
-// crash, and Join waits for that.
+// A name belongs to one live process. A second process with that name fails Join with ErrNameTaken,
+// without affecting the first. A crashed node can restart under its name immediately at the same
+// address. At another address, Join waits until the cluster has detected the crash.
 //
-// Two live processes of one name can still meet, for example when two clusters or the two sides of
-// a partition merge. Then the one that is younger by boot id gets ErrNameTaken on Failed. The older
-// one gets it only if no member knows it any more, as after a long pause in which another process
-// took its place.
+// Two live processes with one name can still meet, for example when two clusters or the sides of a
+// partition merge. The younger one by boot id then receives ErrNameTaken on Failed. The older one
+// receives it instead if no member lists it any more, as after a long pause during which it was
+// replaced.
 //
 // # Crashes and partitions
 //
-// Until a crash is noticed, the member stays in the snapshot, even while it is suspect. Every
-// rejoin interval (Local 2 s, LAN 15 s, WAN 60 s) each node tries up to 32 missing processes: seeds
-// and lost members. So the sides of a partition merge again however long they were apart, up to a
-// day. A node that all others are gone from tries its seeds as it did at the start.
+// A crashed member stays in the snapshot until it is declared dead, even while it is suspect. Every
+// 2 s (Local), 15 s (LAN) or 60 s (WAN), each node tries to reconnect to up to 32 missing seeds and
+// dead members, so partitions of up to a day heal automatically. A node that has lost all other
+// members retries its seeds as it did at startup.
 type Cluster struct {
-	cfg    Config
-	tune   tuning
-	log    limitedLog
-	gossip atomic.Pointer[gossip] // nil before Start; callbacks of memberlist must not take life.mu
+	cfg  Config
+	tune timing.Config
+	log  *throttle.Logger
 
-	// What this node knows.
+	list      *swim.List
+	discovery *discovery.Controller
+
 	own        ownMeta
-	roster     *roster
-	tombstones tombstones
+	roster     *roster.Roster
+	tombstones roster.Tombstones
+	damping    *damping.Damper
 	publish    publisher
-	awakeUntil atomic.Pointer[time.Time] // the last check for a pause, plus pauseBound; see Overslept
+	awakeUntil atomic.Pointer[time.Time] // time of the last pause check plus MaxPause; see Paused
 
-	// How it finds members, and they find it.
-	join       joiner
-	candidates candidates
-	merges     mergeDetector
-	conflicts  conflicts
-	reachLimit *reachLimiter
-
-	// What it tells others itself, besides gossip.
+	// Queues of the background goroutines.
 	updates    *updateQueue
 	suspicions chan suspicion
-	damping    *damping
+	flapping   chan string // names of flapping members that have returned
 
-	ctx   context.Context // from New to Stop
+	ctx   context.Context // canceled by Stop
 	tasks sync.WaitGroup
 	life  lifecycle
 }
 
-// lifecycle is the part of a Cluster that changes when it starts, leaves and stops.
+// lifecycle is the state that Start, Leave and Stop change.
 type lifecycle struct {
-	cancel  context.CancelFunc // ends the context of the Cluster
-	lines   *logWriter         // memberlist's log
+	cancel  context.CancelFunc // cancels Cluster.ctx
 	failed  chan error         // see Failed
 	stopped chan struct{}      // closed when Stop is done
-	news    atomic.Pointer[broadcasts]
 
-	mu      sync.Mutex
+	mu      sync.Mutex // held by Start, so Delegate methods must not take it
 	phase   phase
-	list    *memberlist.Memberlist // nil before Start
-	leaving chan struct{}          // nil before Leave; closed when the leave message is out
-	leftErr error                  // the error of Leave; read it only once leaving is closed
+	leaving chan struct{} // nil before Leave; closed when the leave message is out
+	leftErr error         // the error of Leave; read it only once leaving is closed
 }
 
 type phase uint8
@@ -88,49 +95,43 @@ const (
 	phaseStopped // or stopping
 )
 
-// quietPeriod is how long one kind of event stays out of the log after it was logged.
-const quietPeriod = 10 * time.Second
-
-// New checks the configuration and returns a Cluster that does nothing yet. If Start succeeds, the
-// caller must call Stop. Errors: ErrConfig, ErrSeed, ErrKey, ErrBadMeta, and ErrMetaTooLarge with
-// the sizes.
+// New validates cfg and returns a Cluster that has not started. If Start succeeds, the caller must
+// call Stop. Errors: ErrConfig, ErrSeed, ErrKey, ErrBadMeta and ErrMetaTooLarge.
 func New(cfg Config) (*Cluster, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
 	c := &Cluster{
-		cfg: cfg, tune: cfg.Profile.tuning(), log: limitedLog{Logger: cfg.Logger, throttle: throttle{period: quietPeriod}},
-		roster:     newRoster(),
+		cfg: cfg, tune: timing.Of(cfg.Profile.String()), log: throttle.NewLogger(cfg.Logger),
+		roster:     roster.New(),
 		publish:    newPublisher(),
-		join:       joiner{wake: make(chan struct{}, 1), known: usablePeers(&cfg)},
-		conflicts:  conflicts{ch: make(chan conflict, conflictBacklog)},
-		reachLimit: newReachLimiter(),
 		updates:    newUpdateQueue(),
 		suspicions: make(chan suspicion, suspicionBacklog),
-		life: lifecycle{
-			lines: newLogWriter(cfg.Logger), failed: make(chan error, 1), stopped: make(chan struct{}),
-		},
+		flapping:   make(chan string, flappingBacklog),
+		life:       lifecycle{failed: make(chan error, 1), stopped: make(chan struct{})},
 	}
-	c.life.lines.onPacketLoss, c.life.lines.onSuspect = c.addPacketLoss, cfg.Events.OnSuspect
-	for _, text := range cfg.Join.Seeds {
-		seed, err := ParseSeed(text)
-		if err != nil {
-			return nil, err
-		}
-		c.join.seeds = append(c.join.seeds, seed)
+	c.damping = damping.New(&c.tune, cfg.Damping)
+	c.publish.snap.Store(&membership.Snapshot{Self: cfg.Name})
+	c.ctx, c.life.cancel = context.WithCancel(context.Background())
+	var err error
+	c.list, err = swim.New(c.ctx, swim.Config{
+		Name: cfg.Name, Cluster: cfg.Cluster, Boot: cfg.Meta.Boot, Advertise: cfg.Advertise, Key: cfg.GossipKey,
+		Network: cfg.Network, Packets: cfg.Packets, Timing: &c.tune, Logger: cfg.Logger, Delegate: delegate{c},
+	})
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", membership.ErrConfig, err)
 	}
-	c.damping = newDamping(&c.tune, cfg.Damping)
-	c.candidates.init(&c.tune, cfg.Planted.FoundAlone)
+	if c.discovery, err = discovery.New(c.ctx, c.discoveryConfig()); err != nil {
+		return nil, err
+	}
 	if err := c.own.init(cfg.Meta); err != nil {
 		return nil, err
 	}
-	c.publish.snap.Store(&Snapshot{Self: cfg.Name})
-	c.ctx, c.life.cancel = context.WithCancel(context.Background())
 	return c, nil
 }
 
-// Start begins to gossip, alone. When it returns, the first snapshot is published and holds this
-// node. Errors: ErrNotRunning if the Cluster was started or stopped before.
+// Start starts gossip with this node as the only member, and publishes the first snapshot. It
+// returns ErrNotRunning if the Cluster was already started or stopped.
 func (c *Cluster) Start() error {
 	if err := c.start(); err != nil {
 		return err
@@ -144,34 +145,12 @@ func (c *Cluster) start() error {
 	if c.life.phase != phaseNew {
 		return fmt.Errorf("%w: Start after Start or Stop", ErrNotRunning)
 	}
-	conf := c.tune.config()
-	conf.Name, conf.Label, conf.SecretKey = c.cfg.Name, c.cfg.Cluster, c.cfg.GossipKey
-	conf.BindAddr, conf.BindPort = c.cfg.Advertise.Addr().String(), int(c.cfg.Advertise.Port())
-	conf.AdvertiseAddr, conf.AdvertisePort = conf.BindAddr, conf.BindPort
-	conf.Logger = log.New(c.life.lines, "", 0)
-	d := delegate{c}
-	conf.Delegate, conf.Events, conf.Alive, conf.Merge, conf.Conflict, conf.Ping = d, d, d, d, d, d
-	g := newGossip(c.ctx, &c.cfg, c.roster.livesAt, c.noteSender)
-	conf.Transport = g
-	c.gossip.Store(g)
-	list, err := memberlist.Create(conf)
-	if err != nil {
-		_ = g.Shutdown()
+	if err := c.list.Start(); err != nil {
 		return fmt.Errorf("membership: start gossip: %w", err)
 	}
-	news := broadcastsOf(list, conf.UDPBufferSize)
-	if c.life.news.Store(news); news == nil {
-		c.log.Warn().Msg("this version of memberlist keeps its news where this node does not find it: some may be lost")
-	}
-	if !setIncarnation(list, firstIncarnation(c.cfg.Meta.Boot)) {
-		c.log.Warn().Msg("this version of memberlist keeps its incarnation where this node does not find it: what is said of a former process may count for this one")
-	}
-	g.startReading()
-	c.life.phase, c.life.list = phaseRunning, list
+	c.life.phase = phaseRunning
 	c.tasks.Go(c.publishLoop)
-	c.tasks.Go(c.conflictLoop)
-	c.tasks.Go(c.discoveryLoop)
-	c.tasks.Go(c.candidateLoop)
+	c.discovery.Start()
 	c.tasks.Go(c.suspectLoop)
 	c.tasks.Go(c.pauseLoop)
 	c.tasks.Go(c.updateLoop)
@@ -179,34 +158,39 @@ func (c *Cluster) start() error {
 	return nil
 }
 
-// running returns the transport and the memberlist of a running Cluster, or ErrNotRunning.
-func (c *Cluster) running() (*gossip, *memberlist.Memberlist, error) {
+// running reports whether Start has succeeded and Stop has not been called.
+func (c *Cluster) running() bool {
 	c.life.mu.Lock()
 	defer c.life.mu.Unlock()
-	if c.life.phase != phaseRunning {
-		return nil, nil, ErrNotRunning
-	}
-	return c.gossip.Load(), c.life.list, nil
+	return c.life.phase == phaseRunning
 }
 
-// ServeStream takes over an inbound stream that starts with the label byte 244. The owner of the
-// port passes each of them. Nothing may have been read from it. ServeStream returns at once. The
-// stream is closed when it has been served, or right away if the Cluster is not running.
+// ServeStream takes ownership of an inbound gossip stream, one whose first byte is 244. No bytes
+// may have been consumed from it. ServeStream returns immediately. The stream is closed after it
+// has been served, or at once if the Cluster is not running.
 func (c *Cluster) ServeStream(conn net.Conn) {
-	g, _, err := c.running()
-	if err != nil {
+	if !c.running() {
 		_ = conn.Close()
 		return
 	}
-	g.accept(c.sniff(conn))
+	// Where UDP is blocked, a TCP ping may be the only way for a lone node to learn of its cluster.
+	if !c.roster.HadOthers(c.cfg.Name) {
+		conn = c.list.SniffPing(conn, func(from netip.AddrPort) {
+			if from != c.cfg.Advertise && !c.hasLeft() {
+				c.discovery.AddCandidate(from, 0)
+			}
+		})
+	}
+	c.list.ServeStream(conn)
 }
 
-// Leave announces to the others that this node leaves. It waits until the message is out, at most 2
-// s (Local), 5 s (LAN) or 10 s (WAN). Until Stop, the node still answers and follows the others,
-// but its own snapshots no longer hold it. It cannot come back. Errors: ErrNotRunning,
-// ErrLeaveUnconfirmed, or that of ctx. When ctx ends, the message still goes out.
+// Leave announces that this node is leaving, and waits until the message is sent: at most 2 s
+// (Local), 5 s (LAN) or 10 s (WAN). If that times out, Leave returns an error, and others may see
+// the node as dead instead of left. If ctx is canceled, the message is still sent. Until Stop, the
+// node still answers and tracks the other members, but its snapshots exclude it. It cannot rejoin.
+// Leave returns ErrNotRunning unless the Cluster is running.
 func (c *Cluster) Leave(ctx context.Context) error {
-	timeout := c.tune.leave
+	timeout := c.tune.LeaveTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = max(min(timeout, time.Until(deadline)), time.Millisecond)
 	}
@@ -219,12 +203,11 @@ func (c *Cluster) Leave(ctx context.Context) error {
 	if left == nil {
 		left = make(chan struct{})
 		c.life.leaving = left
-		list := c.life.list
 		c.tasks.Go(func() {
 			defer close(left)
 			due := time.Now().Add(timeout)
-			if err := list.Leave(timeout); err != nil {
-				c.life.leftErr = fmt.Errorf("%w within %v", ErrLeaveUnconfirmed, timeout)
+			if err := c.list.Leave(timeout); err != nil {
+				c.life.leftErr = fmt.Errorf("membership: leave message may not have gone out within %v", timeout)
 			}
 			c.pushLeave(due)
 		})
@@ -245,12 +228,12 @@ func (c *Cluster) hasLeft() bool {
 	return c.life.leaving != nil
 }
 
-// Stop ends gossip and waits for all goroutines of the Cluster, and for a Leave in progress.
-// Without a Leave before it, the others have to detect this node as dead. Later calls wait for the
-// first one.
+// Stop shuts down gossip and waits for the Cluster's goroutines and for a Leave in progress.
+// Without a prior Leave, the other members must detect this node as dead. Concurrent and later
+// calls wait for the first.
 //
-// Goroutines of memberlist that are in the middle of a probe end with that probe, a few probe
-// intervals later at most. They have no socket to use and no effect.
+// memberlist goroutines that are in the middle of a probe exit when it completes, within a few
+// probe intervals. They have no effect.
 func (c *Cluster) Stop() {
 	c.life.mu.Lock()
 	was, left := c.life.phase, c.life.leaving
@@ -265,23 +248,23 @@ func (c *Cluster) Stop() {
 			<-left // memberlist panics when it leaves after its shutdown
 		}
 		c.life.cancel()
-		if err := c.life.list.Shutdown(); err != nil {
+		if err := c.list.Shutdown(); err != nil {
 			c.log.Warn().Err(err).Msg("gossip did not shut down cleanly")
 		}
 	}
 	c.life.cancel()
 	c.tasks.Wait()
-	c.life.lines.muted.Store(true)
+	c.discovery.Wait()
+	c.list.MuteLog()
 	close(c.life.stopped)
 }
 
-// Failed delivers at most one error, for which this node must stop without Leave. So far that is
-// only ErrNameTaken, after this node has joined. Either an older live process of its name has
-// turned up, or the cluster believed this node dead for so long that a younger process has its
-// name.
+// Failed delivers at most one fatal error, after which the node must call Stop without Leave. The
+// only such error is ErrNameTaken: either an older live process with this name has appeared, or
+// this node was considered dead for so long that a new process took its name.
 func (c *Cluster) Failed() <-chan error { return c.life.failed }
 
-// fail delivers on Failed an error that this node must stop for.
+// fail delivers a fatal error on Failed, unless one is pending.
 func (c *Cluster) fail(err error) {
 	select {
 	case c.life.failed <- err:
@@ -290,35 +273,36 @@ func (c *Cluster) fail(err error) {
 	}
 }
 
-// Members returns every member that this node's gossip knows, sorted by name. That includes the
-// dead, and for a while those that left. It costs a push/pull through an in-memory pipe, so it is
-// meant for diagnostics and not for every call. Errors: ErrNotRunning, ErrBadState, or that of ctx.
-func (c *Cluster) Members(ctx context.Context) ([]Member, error) {
-	states, err := c.localStates(ctx)
+// Members returns all members that gossip knows, sorted by name, including those that recently died
+// or left. It runs an in-memory push/pull, so use it for diagnostics and not per call. It fails
+// with ErrNotRunning or the error of ctx.
+func (c *Cluster) Members(ctx context.Context) ([]membership.Member, error) {
+	if !c.running() {
+		return nil, ErrNotRunning
+	}
+	states, err := c.list.LocalState(ctx)
 	if err != nil {
-		if c.ctx.Err() != nil {
+		if c.ctx.Err() != nil && !errors.Is(err, ErrNotRunning) {
 			err = fmt.Errorf("%w: %w", ErrNotRunning, err)
 		}
 		return nil, err
 	}
-	members := make([]Member, 0, len(states))
-	for i := range states {
-		s := &states[i]
-		meta, err := decodeMeta(s.Meta)
+	members := make([]membership.Member, 0, len(states))
+	for _, s := range states {
+		m, err := newMember(s)
 		if err != nil {
 			continue
 		}
-		m := newMember(s.Name, s.Addr, meta)
-		m.Health, m.Incarnation, m.Since = s.Health, ownIncarnation(meta.Boot, s.Incarnation), c.roster.since(s.Name)
-		m.PacketsLost = s.live() && c.updates.packetLoss.has(s.Name, m.Boot)
+		m.Health, m.Incarnation, m.Since = s.Health, swim.RelativeIncarnation(m.Boot, s.Incarnation), c.roster.Since(s.Name)
+		m.UDPBlocked = s.Live() && c.updates.packetLoss.has(s.Name, m.Boot)
 		members = append(members, m)
 	}
 	sortMembers(members)
 	return members, nil
 }
 
-// purpose is what random numbers are used for. Each purpose has its own sequence. So a run with the
-// same seed repeats them, whatever the other purposes have drawn.
+// purpose selects an independent random sequence. With the same seed, each sequence repeats
+// regardless of how many numbers the others have drawn.
 type purpose uint64
 
 const (
@@ -334,11 +318,6 @@ func (c *Cluster) random(p purpose) *rand.Rand {
 	return rand.New(rand.NewPCG(c.cfg.RandSeed, uint64(p)<<16|uint64(c.cfg.Advertise.Port())))
 }
 
-// randomMembers returns at most most random live members, without this node and those named in but.
-func (c *Cluster) randomMembers(rnd *rand.Rand, most int, but ...string) []Member {
-	others := slices.DeleteFunc(c.roster.members(), func(m Member) bool {
-		return m.Name == c.cfg.Name || slices.Contains(but, m.Name)
-	})
-	rnd.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
-	return others[:min(len(others), most)]
+func sortMembers(members []membership.Member) {
+	slices.SortFunc(members, func(a, b membership.Member) int { return strings.Compare(a.Name, b.Name) })
 }

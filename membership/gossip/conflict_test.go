@@ -1,4 +1,4 @@
-package membership
+package gossip
 
 import (
 	"context"
@@ -7,86 +7,84 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/membership"
 )
 
-func TestSecondNodeOfANameIsRefused(t *testing.T) {
-	h := newHarness(t)
-	a := h.start("a")
-	b := h.start("b", a.seed())
-	agree(t, 3*time.Second, []*testNode{a, b}, "a", "b")
-	before, _ := a.Snapshot().Find("b")
+func TestDuplicateNameIsRejected(t *testing.T) {
+	virtual(t, func(t *testing.T, h *harness) {
+		a := h.start("a")
+		b := h.start("b", a.seed())
+		waitMembers(t, 3*time.Second, []*testNode{a, b}, "a", "b")
+		before, _ := a.Snapshot().Find("b")
 
-	for _, seed := range []*testNode{a, b} { // by another member, and by b itself
-		second := h.open(h.config("b", seed.seed()), netip.AddrPort{})
-		err := second.joinError(5 * time.Second)
-		var taken *NameTakenError
-		if !errors.As(err, &taken) || !errors.Is(err, ErrNameTaken) {
-			t.Fatalf("got %v", err)
+		for _, seed := range []*testNode{a, b} { // by another member, and by b itself
+			second := h.open(h.config("b", seed.seed()), netip.AddrPort{})
+			err := second.joinError(5 * time.Second)
+			var taken *membership.NameTakenError
+			if !errors.As(err, &taken) || !errors.Is(err, membership.ErrNameTaken) {
+				t.Fatalf("got %v", err)
+			}
+			if taken.Name != "b" || taken.Addr != b.addr || taken.Boot != b.cfg.Meta.Boot {
+				t.Errorf("got %+v", taken)
+			}
+			if text := err.Error(); !strings.Contains(text, `"b" is a live node at `+b.seed()) {
+				t.Errorf("unclear: %s", text)
+			}
+			second.crash()
 		}
-		if taken.Name != "b" || taken.Addr != b.addr || taken.Boot != b.cfg.Meta.Boot {
-			t.Errorf("got %+v", taken)
+		after, _ := a.Snapshot().Find("b")
+		if after != before {
+			t.Errorf("the first b was disturbed: %+v, before %+v", after, before)
 		}
-		if text := err.Error(); !strings.Contains(text, `"b" is a live node at `+b.seed()) {
-			t.Errorf("unclear: %s", text)
+		if m, _ := a.health("b"); m.Health != membership.HealthAlive || m.Addr != b.addr {
+			t.Errorf("a sees b as %+v", m)
 		}
-		second.crash()
-	}
-	after, _ := a.Snapshot().Find("b")
-	if after != before {
-		t.Errorf("the first b was disturbed: %+v, before %+v", after, before)
-	}
-	if m, _ := a.health("b"); m.Health != HealthAlive || m.Addr != b.addr {
-		t.Errorf("a sees b as %+v", m)
-	}
-	select {
-	case err := <-b.Failed():
-		t.Errorf("the first b failed: %v", err)
-	default:
-	}
+		select {
+		case err := <-b.Failed():
+			t.Errorf("the first b failed: %v", err)
+		default:
+		}
+	})
 }
 
-func TestOlderOfTwoWhoBothJoinWaits(t *testing.T) {
-	h := newHarness(t)
-	older, younger := h.config("x"), h.config("x")
-	older.Meta.State, younger.Meta.State = StateJoining, StateJoining
-	y := h.open(younger, netip.AddrPort{})
-	older.Join.Seeds = []string{y.seed()}
-	o := h.open(older, netip.AddrPort{})
-	if err := o.joinError(300 * time.Millisecond); !errors.Is(err, ErrNameListed) || !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("the older one got %v", err)
-	}
-	younger.Join.Seeds = []string{o.seed()}
-	third := h.open(younger, netip.AddrPort{})
-	if err := third.joinError(5 * time.Second); !errors.Is(err, ErrNameTaken) {
-		t.Errorf("the younger one got %v", err)
-	}
+func TestDuplicateNameWhileBothJoin(t *testing.T) {
+	virtual(t, func(t *testing.T, h *harness) {
+		older, younger := h.config("x"), h.config("x")
+		older.Meta.State, younger.Meta.State = membership.StateJoining, membership.StateJoining
+		y := h.open(younger, netip.AddrPort{})
+		older.Join.Seeds = []string{y.seed()}
+		o := h.open(older, netip.AddrPort{})
+		if err := o.joinError(300 * time.Millisecond); !errors.Is(err, membership.ErrNameNotReleased) || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("the older one got %v", err)
+		}
+		younger.Join.Seeds = []string{o.seed()}
+		third := h.open(younger, netip.AddrPort{})
+		if err := third.joinError(5 * time.Second); !errors.Is(err, membership.ErrNameTaken) {
+			t.Errorf("the younger one got %v", err)
+		}
+	})
 }
 
-func TestYoungerOfTwoClustersWithOneNameStops(t *testing.T) {
+func TestDuplicateNameAfterMergeStopsYounger(t *testing.T) {
 	virtual(t, func(t *testing.T, h *harness) {
 		a := h.start("a")
 		x := h.start("x", a.seed())
-		agree(t, 3*time.Second, []*testNode{a, x}, "a", "x")
+		waitMembers(t, 3*time.Second, []*testNode{a, x}, "a", "x")
 		cut := map[netip.AddrPort]bool{a.addr: true, x.addr: true}
 		h.cut(func(p, q netip.AddrPort) bool { return cut[p] != cut[q] })
 		b := h.start("b")
 		y := h.start("y", b.seed())
 		second := h.start("x", b.seed())
-		agree(t, 3*time.Second, []*testNode{b, y, second}, "b", "x", "y")
+		waitMembers(t, 3*time.Second, []*testNode{b, y, second}, "b", "x", "y")
 
 		h.cut(nil)
 		bridge := h.open(h.config("bridge", a.seed()), netip.AddrPort{})
 		bridge.mustJoin()
-		p, err := bridge.inspect(t.Context(), target{}, b.addr)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := bridge.joinPeer(t.Context(), p); err != nil {
-			t.Fatal(err)
-		}
+		bridge.merge(b)
 		select {
 		case err := <-second.Failed():
-			if !errors.Is(err, ErrNameTaken) || !strings.Contains(err.Error(), x.seed()) {
+			if !errors.Is(err, membership.ErrNameTaken) || !strings.Contains(err.Error(), x.seed()) {
 				t.Errorf("got %v", err)
 			}
 		case err := <-x.Failed():
@@ -96,7 +94,7 @@ func TestYoungerOfTwoClustersWithOneNameStops(t *testing.T) {
 		}
 		second.crash()
 		all := []*testNode{a, x, b, y, bridge}
-		agree(t, time.Minute, all, "a", "b", "bridge", "x", "y")
+		waitMembers(t, time.Minute, all, "a", "b", "bridge", "x", "y")
 		for _, n := range all {
 			eventually(t, time.Minute, n.cfg.Name+" knows the older x", func() bool {
 				m, _ := n.Snapshot().Find("x")
@@ -109,17 +107,17 @@ func TestYoungerOfTwoClustersWithOneNameStops(t *testing.T) {
 // A process that was paused until another one got its name notices that.
 func TestReplacedNodeStops(t *testing.T) {
 	virtual(t, func(t *testing.T, h *harness) {
-		nodes, names := startMany(h, Local, 4)
+		nodes, names := startMany(h, membership.Local, 4)
 		old := nodes[3]
 		h.cut(isolate(old))
-		agree(t, time.Minute, nodes[:3], names[:3]...)
+		waitMembers(t, time.Minute, nodes[:3], names[:3]...)
 		next := h.start(names[3], nodes[0].seed())
-		agree(t, time.Minute, append(nodes[:3:3], next), names...)
+		waitMembers(t, time.Minute, append(nodes[:3:3], next), names...)
 		h.cut(nil)
 		healed := time.Now()
 		select {
 		case err := <-old.Failed():
-			var taken *NameTakenError
+			var taken *membership.NameTakenError
 			if !errors.As(err, &taken) || taken.Addr != next.addr {
 				t.Errorf("got %v", err)
 			}
@@ -130,7 +128,7 @@ func TestReplacedNodeStops(t *testing.T) {
 		}
 		t.Logf("after %v", time.Since(healed))
 		old.crash()
-		h.pass(time.Minute)
+		h.sleep(time.Minute)
 		for _, n := range append(nodes[:3:3], next) {
 			if m, _ := n.Snapshot().Find(names[3]); m.Addr != next.addr {
 				t.Errorf("%s sees %+v", n.cfg.Name, m)
@@ -142,7 +140,7 @@ func TestReplacedNodeStops(t *testing.T) {
 // A node that left may come back, at the same address or another one.
 func TestReturnAfterLeave(t *testing.T) {
 	virtual(t, func(t *testing.T, h *harness) {
-		nodes, names := startMany(h, LAN, 3)
+		nodes, names := startMany(h, membership.LAN, 3)
 		for i := range 4 {
 			gone := nodes[2]
 			if err := gone.Leave(t.Context()); err != nil {
@@ -154,7 +152,7 @@ func TestReturnAfterLeave(t *testing.T) {
 				at = gone.addr
 			}
 			cfg := h.config(names[2], nodes[0].seed())
-			cfg.Profile = LAN
+			cfg.Profile = membership.LAN
 			nodes[2] = h.open(cfg, at)
 			start := time.Now()
 			nodes[2].mustJoin()
@@ -173,7 +171,7 @@ func TestReturnAfterLeave(t *testing.T) {
 // the successor at once, although it still believes the former process alive.
 func TestMoveBehindPartition(t *testing.T) {
 	virtual(t, func(t *testing.T, h *harness) {
-		nodes, names := startMany(h, LAN, 6)
+		nodes, names := startMany(h, membership.LAN, 6)
 		former, _ := nodes[0].Snapshot().Find(names[2])
 		h.cut(isolate(nodes[0]))
 		nodes[2].crash()
@@ -182,7 +180,7 @@ func TestMoveBehindPartition(t *testing.T) {
 			t.Fatalf("the node that is cut off lists %+v", m)
 		}
 		h.cut(nil)
-		took := agree(t, 8*time.Second, nodes, names...)
+		took := waitMembers(t, 8*time.Second, nodes, names...)
 		t.Logf("agreed after %v", took.Round(time.Millisecond))
 	})
 }
@@ -191,25 +189,24 @@ func TestMoveBehindPartition(t *testing.T) {
 // does not take the older one for dead.
 func TestLiveMemberIsNotReplaced(t *testing.T) {
 	virtual(t, func(t *testing.T, h *harness) {
-		nodes, names := startMany(h, LAN, 3)
-		second := h.start(names[2]) // it founds a cluster of its own
+		nodes, names := startMany(h, membership.LAN, 3)
+		second := h.start(names[2]) // it bootstraps its own cluster
 		before, _ := nodes[0].health(names[2])
-		nodes[0].replaceMember(conflict{name: names[2], known: nodes[2].addr, other: second.addr})
-		h.pass(time.Minute)
+		nodes[0].discovery.ReportConflict(names[2], nodes[2].addr, second.addr)
+		h.sleep(time.Minute)
 		if after, _ := nodes[0].health(names[2]); after != before {
 			t.Errorf("it lists %+v, before %+v", after, before)
 		}
 	})
 }
 
-// A message about the end of a process does not hit its successor.
-func TestFaultSparesSuccessor(t *testing.T) {
+// Forged messages about a process cannot hit its successor.
+func TestLookupMatchesBootID(t *testing.T) {
 	virtual(t, func(t *testing.T, h *harness) {
-		nodes, names := startMany(h, LAN, 3)
+		nodes, names := startMany(h, membership.LAN, 3)
 		former, _ := nodes[0].Snapshot().Find(names[2])
-		former.Boot--
-		if packet, _ := nodes[0].injectFault(deadMessage, former, names[0]); packet != nil {
-			t.Error("gossip was told that a live member is dead")
+		if _, _, ok := nodes[0].list.Lookup(former.Name, former.Boot-1); ok {
+			t.Error("Lookup returned the successor of the process")
 		}
 	})
 }

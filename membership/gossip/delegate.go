@@ -1,190 +1,146 @@
-package membership
+package gossip
 
 import (
+	"errors"
 	"fmt"
+	"net/netip"
 	"time"
 
-	"github.com/hashicorp/memberlist"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/internal/endpoint"
+	"github.com/meshnode/meshnode/membership/internal/swim"
 )
 
-// delegate receives the callbacks of memberlist. Most of them run under memberlist's locks, so they
-// copy what they need, wake a goroutine and return.
+// delegate implements swim.Delegate, which documents its methods. Most of them run under
+// memberlist's locks, so they only update state and wake a goroutine.
 type delegate struct{ c *Cluster }
 
-var (
-	_ memberlist.Delegate         = delegate{}
-	_ memberlist.EventDelegate    = delegate{}
-	_ memberlist.AliveDelegate    = delegate{}
-	_ memberlist.MergeDelegate    = delegate{}
-	_ memberlist.ConflictDelegate = delegate{}
-	_ memberlist.PingDelegate     = delegate{}
-)
+// errRefutationIgnored is returned by the planted bug that makes a node ignore refutations.
+var errRefutationIgnored = errors.New("membership: refutation ignored (planted bug)")
 
-// NodeMeta implements memberlist.Delegate.
-func (d delegate) NodeMeta(int) []byte { return d.c.own.bytes() }
+func (d delegate) Meta() []byte { return d.c.own.bytes() }
 
-// NotifyMsg implements memberlist.Delegate; there are no user messages.
-func (delegate) NotifyMsg([]byte) {}
+// JoinState returns the tombstones, so that neither side of a join revives members that have left.
+func (d delegate) JoinState() []byte { return d.c.tombstones.Encode(time.Now()) }
 
-// GetBroadcasts implements memberlist.Delegate.
-func (delegate) GetBroadcasts(int, int) [][]byte { return nil }
-
-// LocalState implements memberlist.Delegate. On a join it returns which processes have left, so
-// that neither side brings them back as live members.
-func (d delegate) LocalState(join bool) []byte {
-	if !join {
-		return nil
-	}
-	return d.c.tombstones.encode(time.Now())
-}
-
-// MergeRemoteState implements memberlist.Delegate.
-func (d delegate) MergeRemoteState(b []byte, _ bool) {
-	if d.c.tombstones.merge(b, time.Now()) {
+func (d delegate) MergeJoinState(b []byte) {
+	if d.c.tombstones.Merge(b, time.Now()) {
 		d.c.updates.add(tombstonesAdded)
 	}
 }
 
-// AckPayload implements memberlist.PingDelegate.
-func (delegate) AckPayload() []byte { return nil }
-
-// NotifyPingComplete implements memberlist.PingDelegate. A completed ping proves that packets reach
-// the member and that its answers come back.
-func (d delegate) NotifyPingComplete(other *memberlist.Node, _ time.Duration, _ []byte) {
-	d.c.updates.packetLoss.clear(other.Name)
-}
-
-// NotifyJoin implements memberlist.EventDelegate.
-func (d delegate) NotifyJoin(n *memberlist.Node) {
-	if m, err := toMember(n); err == nil {
-		d.c.merges.joined(d.c, &m, time.Now())
+// Admit rejects members that are invalid, incompatible or have left.
+func (d delegate) Admit(n swim.Node) error {
+	switch {
+	case n.Name == d.c.cfg.Name:
+		return nil
+	case !endpoint.ValidName(n.Name) || !endpoint.ValidAddr(n.Addr):
+		return fmt.Errorf("%w: name %q or address %v", membership.ErrBadMeta, n.Name, n.Addr)
 	}
-	d.set(n)
-	d.c.contactedBy(n.Name)
+	meta, err := d.c.discovery.CheckCompatible(n.Name, n.Meta)
+	if err == nil && d.c.tombstoned(n.Name, meta.Boot, meta.State) {
+		return swim.ErrTombstone // the sender missed the leave and will learn of it
+	}
+	if d.c.cfg.Planted.NoRefutation && err == nil && d.c.roster.KnowsState(n.Name, meta) {
+		err = errRefutationIgnored
+	}
+	if err != nil && d.c.log.Allow("alive", time.Now()) {
+		d.c.log.Warn().Err(err).Stringer("addr", n.Addr).Msg("rejected a member")
+	}
+	return err
 }
 
-// NotifyUpdate implements memberlist.EventDelegate.
-func (d delegate) NotifyUpdate(n *memberlist.Node) { d.set(n) }
+func (d delegate) AdmitMerge(nodes []swim.Node) error {
+	err := d.c.discovery.CheckMerge(nodes)
+	if err != nil && d.c.log.Allow("merge", time.Now()) {
+		d.c.log.Warn().Err(err).Int("their_members", len(nodes)).Msg("rejected a state merge with a peer")
+	}
+	return err
+}
 
-// NotifyLeave implements memberlist.EventDelegate.
-func (d delegate) NotifyLeave(n *memberlist.Node) {
+func (d delegate) OnJoin(n swim.Node) {
+	if m, err := newMember(n); err == nil { // Admit has rejected undecodable metadata
+		d.c.discovery.DetectMerge(&m, time.Now())
+		d.set(m)
+	}
+	d.c.discovery.MemberJoined(n.Name)
+}
+
+func (d delegate) OnUpdate(n swim.Node) {
+	if m, err := newMember(n); err == nil {
+		d.set(m)
+	}
+}
+
+// set records a new or changed live member.
+func (d delegate) set(m membership.Member) {
 	now := time.Now()
-	m, live := d.c.roster.get(n.Name)
-	announced := live && m.State == StateDraining
-	if live && !announced {
-		d.c.damping.ended(&m, false, d.c.roster.others(""), now)
-	}
-	d.c.roster.end(n.Name, now)
-	doubted := m.Name != d.c.cfg.Name && d.c.damping.cutOff(now)
-	if live && !announced && d.c.updates.addLost(lostMember{m, doubted}) {
-		d.c.roster.allowRefutation(m.Name)
-		if doubted {
-			d.c.life.news.Load().withdraw(m.Name)
-		}
-	}
-	d.c.gossip.Load().resetDedup()
-	d.c.publish.poke()
-	d.c.updates.add(memberEnded)
-}
-
-func (d delegate) set(n *memberlist.Node) {
-	m, err := toMember(n)
-	if err != nil {
-		return // NotifyAlive has refused it before
-	}
-	now := time.Now()
-	if old, live := d.c.roster.get(m.Name); live && old.Boot != m.Boot && old.State != StateDraining {
-		d.c.damping.ended(&old, true, 0, now)
-		d.c.cameBack(&m, now)
+	if old, live := d.c.roster.Get(m.Name); live && old.Boot != m.Boot && old.State != membership.StateDraining {
+		d.c.damping.RecordFailure(&old, true, 0, now)
+		d.c.recordReturn(&m, now)
 	} else if !live {
-		d.c.cameBack(&m, now)
+		d.c.recordReturn(&m, now)
 	}
-	back := d.c.roster.set(m, now)
-	d.c.publish.poke()
-	if back && d.c.tombstones.any() {
+	returned := d.c.roster.Set(m, now)
+	d.c.publish.notify()
+	if returned && d.c.tombstones.Any() {
 		d.c.updates.addReturned(m.Name)
 	}
 }
 
-// NotifyAlive implements memberlist.AliveDelegate. It keeps out members that this node cannot work
-// with.
-func (d delegate) NotifyAlive(n *memberlist.Node) error {
-	switch {
-	case n.Name == d.c.cfg.Name:
-		return nil
-	case !validNodeName(n.Name) || !validAdvertise(nodeAddr(n)):
-		return fmt.Errorf("%w: name %q or address %v", ErrBadMeta, n.Name, nodeAddr(n))
+func (d delegate) OnRemove(name string) {
+	now := time.Now()
+	m, live := d.c.roster.Get(name)
+	lost := live && m.State != membership.StateDraining
+	if lost {
+		d.c.damping.RecordFailure(&m, false, d.c.roster.Others(""), now)
 	}
-	meta, err := d.c.compatible(n.Name, n.Meta)
-	if err == nil && d.c.buried(n.Name, meta.Boot, meta.State) {
-		return errTombstone // the sender was cut off when the process left, and will learn of it
-	}
-	if d.c.cfg.Planted.NoRefutation && err == nil && d.c.roster.knows(n.Name, meta) {
-		err = errDisbelieved
-	}
-	if err != nil && d.c.log.allow("alive", time.Now()) {
-		d.c.log.Warn().Err(err).Stringer("addr", nodeAddr(n)).Msg("kept out a member")
-	}
-	return err
-}
-
-// NotifyConflict implements memberlist.ConflictDelegate. It is called when a member's name turns up
-// at another address.
-func (d delegate) NotifyConflict(existing, other *memberlist.Node) {
-	d.c.gossip.Load().resetDedup()
-	d.c.conflicts.report(conflict{name: existing.Name, known: nodeAddr(existing), other: nodeAddr(other)})
-}
-
-// NotifyMerge implements memberlist.MergeDelegate. Both sides of a join call it before they merge
-// any state of the other.
-func (d delegate) NotifyMerge(peers []*memberlist.Node) error {
-	states := make([]nodeState, len(peers))
-	for i, p := range peers {
-		states[i] = nodeState{Name: p.Name, Addr: nodeAddr(p), Meta: p.Meta, Health: Health(p.State)}
-	}
-	err := d.c.mergeable(states)
-	if err != nil && d.c.log.allow("merge", time.Now()) {
-		d.c.log.Warn().Err(err).Int("their_members", len(peers)).Msg("refused to merge with a peer")
-	}
-	return err
-}
-
-// mergeable returns an error if this node cannot work with a member in a peer's view. It also
-// refuses a view in which a lone node claims a name that a live member has at another address.
-// Larger views are let in even so, because a partition with one contested name must heal.
-// NotifyConflict then makes the younger node stop.
-func (c *Cluster) mergeable(states []nodeState) error {
-	alone := c.roster.others(c.cfg.Name) == 0
-	for i := range states {
-		s := &states[i]
-		if !s.live() {
-			continue
-		}
-		if _, err := c.compatible(s.Name, s.Meta); err != nil {
-			return err
-		}
-		known, ok := c.roster.get(s.Name)
-		if ok && known.Addr != s.Addr && (len(states) == 1 || alone) {
-			return fmt.Errorf("%w: %q at %v is known at %v", errDuplicate, s.Name, s.Addr, known.Addr)
+	d.c.roster.Remove(name, now)
+	uncertain := m.Name != d.c.cfg.Name && d.c.damping.Isolated(now)
+	if lost && d.c.updates.addLost(lostMember{m, uncertain}) {
+		d.c.roster.AllowRefutation(m.Name)
+		if uncertain {
+			d.c.list.CancelBroadcast(m.Name)
 		}
 	}
-	return nil
+	d.c.publish.notify()
+	d.c.updates.add(memberDeparted)
 }
 
-// compatible decodes a member's metadata and checks that this node can share a table with it.
-// Errors: ErrBadMeta, ErrProtocolMismatch, ErrParamsMismatch.
-func (c *Cluster) compatible(name string, encoded []byte) (Meta, error) {
-	meta, err := decodeMeta(encoded)
-	// The version comes first, because another version may define the rest differently.
-	if own := c.cfg.Meta.Protocol; meta.Protocol != own && (err == nil || meta.Protocol != 0) {
-		return meta, fmt.Errorf("%w: member %q speaks protocol %d, this node protocol %d; run the same release on all nodes",
-			ErrProtocolMismatch, name, meta.Protocol, own)
+func (d delegate) OnConflict(name string, known, other netip.AddrPort) {
+	d.c.discovery.ReportConflict(name, known, other)
+}
+
+func (d delegate) OnAck(name string) { d.c.updates.packetLoss.clear(name) }
+
+func (d delegate) OnTCPOnly(name string) { d.c.addPacketLoss(name) }
+
+func (d delegate) OnSuspect(name string) {
+	if d.c.cfg.Events.OnSuspect != nil {
+		d.c.cfg.Events.OnSuspect(name)
 	}
-	if err != nil {
-		return meta, fmt.Errorf("member %q: %w", name, err)
+}
+
+// OnPacket makes an unknown sender a join candidate. Only packets of unknown senders are
+// authenticated here, so packets of members are not decrypted twice.
+func (d delegate) OnPacket(from netip.AddrPort, packet []byte, now time.Time) {
+	c := d.c
+	if from == c.cfg.Advertise || c.hasLeft() {
+		return
 	}
-	if meta.Params != c.cfg.Meta.Params {
-		return meta, fmt.Errorf("%w: member %q has %s", ErrParamsMismatch, name, meta.Params.against(c.cfg.Meta.Params))
+	c.damping.RecordPacket(c.roster, c.cfg.Name, now)
+	if _, ok := c.roster.At(from); !ok && c.list.Authentic(packet) {
+		c.discovery.AddCandidate(from, 0)
 	}
-	return meta, nil
+}
+
+func (d delegate) IsMemberHost(addr netip.Addr) bool { return d.c.roster.HasHost(addr) }
+
+// newMember decodes the metadata of n. The error is ErrBadMeta.
+func newMember(n swim.Node) (membership.Member, error) {
+	meta, err := membership.DecodeMeta(n.Meta)
+	return membership.Member{
+		Name: n.Name, Addr: n.Addr, Zone: meta.Zone, Weight: meta.Weight, State: meta.State, Boot: meta.Boot,
+		Protocol: meta.Protocol, Params: meta.Params, Services: meta.Services, AppUnhealthy: meta.AppUnhealthy,
+	}, err
 }

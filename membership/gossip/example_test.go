@@ -1,4 +1,4 @@
-package membership_test
+package gossip_test
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/transport"
 )
 
@@ -34,7 +35,7 @@ func Example() {
 		}
 		defer packets.Close()
 
-		cfg := membership.Config{
+		cfg := gossip.Config{
 			Name: name, Cluster: "example", Profile: membership.Local,
 			Join:    membership.JoinConfig{Seeds: seeds},
 			Network: network, Packets: packets, Advertise: streams.Addr().(*net.TCPAddr).AddrPort(),
@@ -44,7 +45,7 @@ func Example() {
 			},
 		}
 		who[cfg.Advertise] = membership.Identity{Name: name, Boot: cfg.Meta.Boot}
-		c, err := membership.New(cfg)
+		c, err := gossip.New(cfg)
 		if err != nil {
 			fmt.Println(err)
 			return

@@ -1,4 +1,4 @@
-package membership
+package gossip
 
 import (
 	"cmp"
@@ -18,28 +18,30 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/internal/timing"
+	"github.com/meshnode/meshnode/transport"
 	"github.com/rs/zerolog"
 )
 
 func TestMain(m *testing.M) { os.Exit(testkit.Run(m, 5*time.Second)) }
 
-// harness is a network of nodes on loopback sockets whose traffic can be cut. A map takes the place
-// of the mesh protocol: Identify looks the node up in it.
+// harness runs nodes on an in-memory network or on loopback sockets, and can drop their traffic. A
+// map lookup replaces the mesh protocol for Identify and Reach.
 type harness struct {
-	t    testing.TB
-	name string              // of the cluster
-	mem  *memory             // used instead of sockets in virtual time
-	pass func(time.Duration) // makes virtual time pass; nil in real time
+	t     testing.TB
+	name  string              // of the cluster
+	mem   *memNetwork         // used instead of sockets in virtual time
+	sleep func(time.Duration) // makes virtual time pass; nil in real time
 
-	mu      sync.Mutex
-	nodes   map[netip.AddrPort]*testNode
-	blocked func(from, to netip.AddrPort) bool
-	dark    func(to netip.AddrPort) bool                 // addresses at which dials hang
-	behind  func(from, to netip.AddrPort) netip.AddrPort // where a virtual address leads; nil: none is
-	noUDP   atomic.Bool                                  // packets get lost
-	hosts   map[string][]netip.Addr
-	boots   uint64
+	mu        sync.Mutex
+	nodes     map[netip.AddrPort]*testNode
+	blocked   func(from, to netip.AddrPort) bool
+	blackhole func(to netip.AddrPort) bool                 // addresses at which dials hang
+	behind    func(from, to netip.AddrPort) netip.AddrPort // where a virtual address leads; nil: none is
+	noUDP     atomic.Bool                                  // packets get lost
+	hosts     map[string][]netip.Addr
+	boots     uint64
 }
 
 // testNode is one process of the harness.
@@ -52,11 +54,12 @@ type testNode struct {
 
 	sockets []interface{ Close() error }
 	serving sync.WaitGroup
+	asked   sync.Map // addresses passed to Identify
 	once    sync.Once
 }
 
-// newHarness gives its cluster a unique name. Another harness soon uses a port that this one
-// closes, and its nodes must not be taken for lost ones.
+// newHarness returns a harness on loopback sockets. Its cluster name is unique, because another
+// test may reuse its ports.
 func newHarness(t testing.TB) *harness {
 	name := fmt.Sprintf("test-%d-%s", os.Getpid(), t.Name())
 	return &harness{t: t, name: name[:min(len(name), wire.MaxName)], nodes: map[netip.AddrPort]*testNode{}, hosts: map[string][]netip.Addr{}}
@@ -106,16 +109,17 @@ func (h *harness) config(name string, seeds ...string) Config {
 	defer h.mu.Unlock()
 	h.boots++
 	return Config{
-		Name: name, Cluster: h.name, Profile: Local, RandSeed: h.boots,
-		Join: JoinConfig{Seeds: seeds, Bootstrap: len(seeds) == 0},
-		Meta: Meta{
-			Boot: NewBootID(time.Now(), rand.New(rand.NewPCG(h.boots, 1))) + h.boots<<bootRandomBits,
-			Zone: "z1", Weight: 1, Protocol: 1, Params: TableParams{Partitions: 1 << 14, SlackPermille: 50},
+		Name: name, Cluster: h.name, Profile: membership.Local, RandSeed: h.boots,
+		Join: membership.JoinConfig{Seeds: seeds, Bootstrap: len(seeds) == 0},
+		Meta: membership.Meta{
+			Boot: membership.NewBootID(time.Now(), rand.New(rand.NewPCG(h.boots, 1))) + h.boots<<20,
+			Zone: "z1", Weight: 1, Protocol: 1, Params: membership.TableParams{Partitions: 1 << 14, SlackPermille: 50},
 		},
 	}
 }
 
-// open starts a node that has not joined. at is its address, or the zero value for a free one.
+// open starts a node that has not joined. at is its address in virtual time, or zero for a free
+// one.
 func (h *harness) open(cfg Config, at netip.AddrPort) *testNode {
 	h.t.Helper()
 	n := &testNode{harness: h, cfg: cfg, logs: &testkit.Log{}}
@@ -123,7 +127,7 @@ func (h *harness) open(cfg Config, at netip.AddrPort) *testNode {
 	if h.mem != nil {
 		n.addr, n.cfg.Packets = h.mem.open(at)
 	} else {
-		listener, n.cfg.Packets = listen(h.t, at)
+		listener, n.cfg.Packets = listen(h.t)
 		n.addr = listener.Addr().(*net.TCPAddr).AddrPort()
 		n.sockets = append(n.sockets, listener)
 	}
@@ -149,15 +153,13 @@ func (h *harness) open(cfg Config, at netip.AddrPort) *testNode {
 				if err != nil {
 					return
 				}
-				n.serve(conn)
+				n.ServeStream(conn)
 			}
 		})
 	}
 	h.t.Cleanup(n.crash)
 	return n
 }
-
-func (n *testNode) serve(conn net.Conn) { n.ServeStream(conn) }
 
 // start opens a node and makes it join.
 func (h *harness) start(name string, seeds ...string) *testNode {
@@ -205,94 +207,62 @@ func (h *harness) all() []*testNode {
 func (n *testNode) seed() string { return n.addr.String() }
 
 // identify takes the place of a request over the mesh protocol.
-func (n *testNode) identify(ctx context.Context, addr netip.AddrPort) (Identity, error) {
+func (n *testNode) identify(ctx context.Context, addr netip.AddrPort) (membership.Identity, error) {
+	n.asked.Store(addr, true)
 	if addr = n.harness.route(n.addr, addr); !n.harness.reachable(n.addr, addr) {
-		return Identity{}, errCut
+		return membership.Identity{}, errCut
 	}
 	n.harness.mu.Lock()
-	other, dark := n.harness.nodes[addr], n.harness.dark
+	other, blackhole := n.harness.nodes[addr], n.harness.blackhole
 	n.harness.mu.Unlock()
 	switch {
 	case ctx.Err() != nil:
-		return Identity{}, ctx.Err()
-	case other == nil && dark != nil && dark(addr):
+		return membership.Identity{}, ctx.Err()
+	case other == nil && blackhole != nil && blackhole(addr):
 		<-ctx.Done()
-		return Identity{}, ctx.Err()
+		return membership.Identity{}, ctx.Err()
 	case other == nil:
-		return Identity{}, errRefused
+		return membership.Identity{}, errRefused
 	case other.cfg.Cluster != n.cfg.Cluster:
-		return Identity{}, fmt.Errorf("%w: %q", ErrClusterMismatch, other.cfg.Cluster)
-	case KeyID(other.cfg.GossipKey) != KeyID(n.cfg.GossipKey):
-		return Identity{}, ErrGossipKeyMismatch
+		return membership.Identity{}, fmt.Errorf("%w: %q", membership.ErrClusterMismatch, other.cfg.Cluster)
+	case membership.KeyID(other.cfg.GossipKey) != membership.KeyID(n.cfg.GossipKey):
+		return membership.Identity{}, membership.ErrGossipKeyMismatch
 	}
-	return Identity{Name: other.cfg.Name, Boot: other.cfg.Meta.Boot}, nil
+	return membership.Identity{Name: other.cfg.Name, Boot: other.cfg.Meta.Boot}, nil
 }
 
-// listen opens a UDP and a TCP socket with the same port number.
-func listen(t testing.TB, at netip.AddrPort) (net.Listener, net.PacketConn) {
+// listen opens a TCP and a UDP socket on the same free loopback port.
+func listen(t testing.TB) (net.Listener, net.PacketConn) {
 	t.Helper()
-	want := "127.0.0.1:0"
-	if at.IsValid() {
-		want = at.String()
-	}
-	var last error
-	for range 50 {
-		l, err := mesh.System().Listen(t.Context(), want)
-		if err == nil {
-			p, err := mesh.System().ListenPacket(t.Context(), l.Addr().String())
-			if err == nil {
-				if !at.IsValid() {
-					reserve(t, l)
-				}
-				return l, p
-			}
-			_ = l.Close()
-			last = err
-			continue
-		}
-		last = err
-	}
-	t.Fatal(last)
-	return nil, nil
-}
-
-// reserve keeps a connection to l open until the test ends, so that a node can restart on its port.
-// Linux skips ports with connections when it picks one for a listener. This protects the UDP port
-// from other nodes too, because they pick their TCP port first.
-func reserve(t testing.TB, l net.Listener) {
-	t.Helper()
-	near, err := mesh.System().Dial(t.Context(), l.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = near.Close() })
-	for { // a node of another test may still dial a member that had this port
-		far, err := l.Accept()
+	for try := 0; ; try++ {
+		l, err := transport.System().Listen(t.Context(), "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}
-		if far.RemoteAddr().String() == near.LocalAddr().String() {
-			t.Cleanup(func() { _ = far.Close() })
-			return
+		p, err := transport.System().ListenPacket(t.Context(), l.Addr().String())
+		if err == nil {
+			return l, p
 		}
-		_ = far.Close()
+		if _ = l.Close(); try == 50 {
+			t.Fatal(err)
+		}
 	}
 }
 
 // eventually waits until cond is true.
-func eventually(t testing.TB, within time.Duration, what string, cond func() bool) time.Duration {
+func eventually(t testing.TB, timeout time.Duration, what string, cond func() bool) time.Duration {
 	t.Helper()
-	return testkit.Eventually(t, within, what, cond)
+	return testkit.Eventually(t, timeout, what, cond)
 }
 
-// agree waits until all nodes see exactly these names. For the given nodes, the boot ids must match
+// waitMembers waits until all nodes see exactly these names. For the given nodes, the boot ids must match
 // as well, as a former process has the same name.
-func agree(t testing.TB, within time.Duration, nodes []*testNode, names ...string) time.Duration {
+func waitMembers(t testing.TB, timeout time.Duration, nodes []*testNode, names ...string) time.Duration {
 	t.Helper()
 	slices.Sort(names)
 	start := time.Now()
 	for _, n := range nodes {
-		eventually(t, within, fmt.Sprintf("%s sees %v", n.cfg.Name, names), func() bool {
+		eventually(t, timeout, fmt.Sprintf("%s sees %v", n.cfg.Name, names), func() bool {
 			seen := n.Snapshot()
 			return slices.Equal(seen.Names(), names) && !slices.ContainsFunc(nodes, func(other *testNode) bool {
 				m, ok := seen.Find(other.cfg.Name)
@@ -304,14 +274,37 @@ func agree(t testing.TB, within time.Duration, nodes []*testNode, names ...strin
 }
 
 // health returns a member as a node's Members lists it.
-func (n *testNode) health(name string) (Member, bool) {
+func (n *testNode) health(name string) (membership.Member, bool) {
 	members, err := n.Members(n.harness.t.Context())
 	if err != nil {
 		n.harness.t.Fatal(err)
 	}
-	i := slices.IndexFunc(members, func(m Member) bool { return m.Name == name })
+	i := slices.IndexFunc(members, func(m membership.Member) bool { return m.Name == name })
 	if i < 0 {
-		return Member{}, false
+		return membership.Member{}, false
 	}
 	return members[i], true
+}
+
+// timingOf returns the timings of a profile.
+func timingOf(p membership.Profile) timing.Config { return timing.Of(p.String()) }
+
+// hasAsked reports whether the node has called Identify for addr.
+func (n *testNode) hasAsked(addr netip.AddrPort) bool {
+	_, ok := n.asked.Load(addr)
+	return ok
+}
+
+// merge merges the clusters of n and other with a push/pull.
+func (n *testNode) merge(other *testNode) {
+	n.harness.t.Helper()
+	if err := n.list.PushPull(other.cfg.Name, other.addr); err != nil {
+		n.harness.t.Fatal(err)
+	}
+}
+
+// addHint makes a node that has not joined try addr in its next round.
+func (n *testNode) addHint(addr netip.AddrPort) {
+	n.AddCandidate(addr, 0)
+	n.harness.sleep(time.Millisecond)
 }

@@ -1,8 +1,12 @@
 //go:build long
 
-package membership
+package gossip
 
-import "testing"
+import (
+	"testing"
 
-// There are more members than are told at once.
-func TestPacketsBlockedMany(t *testing.T) { testPacketsBlocked(t, LAN, 24) }
+	"github.com/meshnode/meshnode/membership"
+)
+
+// There are more members than largeFanout.
+func TestPacketsBlockedMany(t *testing.T) { testPacketsBlocked(t, membership.LAN, 24) }

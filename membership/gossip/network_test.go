@@ -1,14 +1,161 @@
-package membership
+package gossip
 
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
+	"sync"
+	"testing"
+	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/simulation/simtime"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/transport"
 )
+
+// virtual runs a test in virtual time. At the end it stops the nodes and waits for the goroutines
+// of memberlist that are in the middle of a probe.
+func virtual(t *testing.T, test func(t *testing.T, h *harness)) {
+	t.Helper()
+	simtime.Test(t, func(t *testing.T) {
+		h := newHarness(t)
+		h.mem = newMemory()
+		h.sleep = func(d time.Duration) { time.Sleep(d) }
+		defer func() {
+			for _, n := range h.all() {
+				n.crash()
+			}
+			time.Sleep(10 * time.Minute)
+		}()
+		test(t, h)
+	})
+}
+
+// waitDeadForgotten waits until memberlist no longer knows the dead members. Otherwise they could still
+// learn by gossip that they are believed dead.
+func (n *testNode) waitDeadForgotten() {
+	dead := func(m membership.Member) bool { return m.Health == membership.HealthDead }
+	for range 1000 {
+		members, err := n.Members(n.harness.t.Context())
+		if err == nil && !slices.ContainsFunc(members, dead) {
+			return
+		}
+		n.harness.sleep(time.Second)
+	}
+	n.harness.t.Fatal("the dead are not forgotten")
+}
+
+// startMany starts n nodes in virtual time and waits until they agree.
+func startMany(h *harness, p membership.Profile, n int) ([]*testNode, []string) {
+	var nodes []*testNode
+	var names []string
+	var seeds []string
+	for i := range n {
+		cfg := h.config(fmt.Sprintf("n%02d", i), seeds...)
+		cfg.Profile = p
+		nodes = append(nodes, h.startConfig(cfg))
+		names = append(names, cfg.Name)
+		seeds = []string{nodes[0].seed()}
+	}
+	waitMembers(h.t, time.Minute, nodes, names...)
+	return nodes, names
+}
+
+// memNetwork carries packets without sockets, for virtual time.
+type memNetwork struct {
+	mu    sync.Mutex
+	next  uint16
+	boxes map[netip.AddrPort]*memoryPackets
+}
+
+func newMemory() *memNetwork {
+	return &memNetwork{next: 1000, boxes: map[netip.AddrPort]*memoryPackets{}}
+}
+
+func (m *memNetwork) open(at netip.AddrPort) (netip.AddrPort, net.PacketConn) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !at.IsValid() {
+		m.next++
+		at = netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, 1}), m.next)
+	}
+	p := &memoryPackets{mem: m, addr: at, in: make(chan memoryPacket, 1024), wake: make(chan struct{})}
+	m.boxes[at] = p
+	return at, p
+}
+
+type memoryPacket struct {
+	b    []byte
+	from net.Addr
+}
+
+// memoryPackets is one socket of a memNetwork.
+type memoryPackets struct {
+	mem  *memNetwork
+	addr netip.AddrPort
+	in   chan memoryPacket
+
+	mu       sync.Mutex
+	deadline time.Time
+	wake     chan struct{} // closed when the deadline changes
+}
+
+func (p *memoryPackets) ReadFrom(b []byte) (int, net.Addr, error) {
+	p.mu.Lock()
+	deadline, wake := p.deadline, p.wake
+	p.mu.Unlock()
+	if !deadline.IsZero() && !deadline.After(time.Now()) {
+		return 0, nil, os.ErrDeadlineExceeded
+	}
+	select {
+	case packet := <-p.in:
+		return copy(b, packet.b), packet.from, nil
+	case <-wake:
+		return p.ReadFrom(b)
+	}
+}
+
+func (p *memoryPackets) WriteTo(b []byte, to net.Addr) (int, error) {
+	p.mem.mu.Lock()
+	box := p.mem.boxes[to.(*net.UDPAddr).AddrPort()]
+	p.mem.mu.Unlock()
+	if box == nil {
+		return len(b), nil
+	}
+	select {
+	case box.in <- memoryPacket{b: append([]byte(nil), b...), from: net.UDPAddrFromAddrPort(p.addr)}:
+	default:
+	}
+	return len(b), nil
+}
+
+func (p *memoryPackets) SetReadDeadline(t time.Time) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.deadline = t
+	close(p.wake)
+	p.wake = make(chan struct{})
+	return nil
+}
+
+func (p *memoryPackets) Close() error {
+	p.mem.mu.Lock()
+	defer p.mem.mu.Unlock()
+	if p.mem.boxes[p.addr] == p {
+		delete(p.mem.boxes, p.addr)
+	}
+	return nil
+}
+
+func (p *memoryPackets) LocalAddr() net.Addr { return net.UDPAddrFromAddrPort(p.addr) }
+
+func (p *memoryPackets) SetDeadline(t time.Time) error { return p.SetReadDeadline(t) }
+
+func (p *memoryPackets) SetWriteDeadline(time.Time) error { return nil }
 
 // testNetwork is the network as one node sees it.
 type testNetwork struct{ node *testNode }
@@ -32,7 +179,7 @@ func (w testNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		return nil, errCut
 	}
 	if h.mem == nil {
-		return mesh.System().Dial(ctx, to.String())
+		return transport.System().Dial(ctx, to.String())
 	}
 	h.mu.Lock()
 	n := h.nodes[to]
@@ -41,7 +188,7 @@ func (w testNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		return nil, errCut
 	}
 	near, far := net.Pipe()
-	n.serve(far)
+	n.ServeStream(far)
 	return near, nil
 }
 

@@ -1,23 +1,25 @@
-package membership
+package gossip
 
 import (
 	"math/rand/v2"
-	"net"
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/internal/roster"
 )
 
 const (
-	maxLossPings = 4 // members asked at once whether packets get through again
-	reportAfter  = 3 // failed checks in a row before lost packets are logged
+	maxLossPings = 4 // concurrent pings that check whether UDP works again
+	reportAfter  = 3 // consecutive failed checks before blocked UDP is logged
 	reportEvery  = time.Minute
 )
 
-// pingMember pings a member by UDP, records whether it answered, and reports that. A member that is
-// no longer there counts as reached.
+// pingMember pings a member by UDP, and records and reports whether it answered. It returns true if
+// the process is no longer a live member.
 func (c *Cluster) pingMember(name string, boot uint64) bool {
-	m, ok := c.roster.get(name)
+	m, ok := c.roster.Get(name)
 	if !ok || m.Boot != boot || c.pingTwice(m) {
 		return true
 	}
@@ -27,14 +29,13 @@ func (c *Cluster) pingMember(name string, boot uint64) bool {
 	return false
 }
 
-// pingTwice reports whether a member answers one of two pings, as one packet may get lost.
-func (c *Cluster) pingTwice(m Member) bool {
-	_, list, err := c.running()
-	if err != nil {
+// pingTwice reports whether a member answers one of two pings; one lost packet proves nothing.
+func (c *Cluster) pingTwice(m membership.Member) bool {
+	if !c.running() {
 		return true
 	}
 	for range 2 {
-		if _, err = list.Ping(m.Name, net.UDPAddrFromAddrPort(m.Addr)); err == nil {
+		if c.list.Ping(m.Name, m.Addr) == nil {
 			c.updates.packetLoss.clear(m.Name)
 			return true
 		}
@@ -42,29 +43,26 @@ func (c *Cluster) pingTwice(m Member) bool {
 	return false
 }
 
-// Ping reports whether a live member answers one UDP packet from this node. It waits for as long as
-// a probe does: 0.5 s with LAN.
+// Ping reports whether a live member answers one UDP ping within the probe timeout, 0.5 s for LAN.
 func (c *Cluster) Ping(name string) bool {
-	m, live := c.roster.get(name)
-	_, list, err := c.running()
-	if !live || err != nil {
-		return false
-	}
-	_, err = list.Ping(m.Name, net.UDPAddrFromAddrPort(m.Addr))
-	return err == nil
+	m, live := c.roster.Get(name)
+	return live && c.running() && c.list.Ping(m.Name, m.Addr) == nil
 }
 
-// addPacketLoss records that packets to a live member do not get through.
+// udpBlocked reports whether any live member is reachable only by TCP.
+func (c *Cluster) udpBlocked() bool { return len(c.updates.packetLoss.members(c.roster)) > 0 }
+
+// addPacketLoss records that a live member is reachable only by TCP.
 func (c *Cluster) addPacketLoss(name string) {
-	m, ok := c.roster.get(name)
-	if ok && c.updates.packetLoss.add(name, m.Boot, time.Now()) {
-		c.updates.add(packetsBlocked)
+	m, ok := c.roster.Get(name)
+	if ok && c.updates.packetLoss.add(name, m.Boot) {
+		c.updates.add(udpBlockedFound)
 	}
 }
 
-// recheckPacketLoss pings members again that packets did not reach, a few at a time. It starts a
-// push/pull with the first one that they still do not reach, and stops there. It reports whether
-// there are any such members left.
+// recheckPacketLoss pings the TCP-only members in small batches. At the first one that still does
+// not answer, it starts a push/pull with it and stops. It reports whether any TCP-only members
+// remain.
 func (c *Cluster) recheckPacketLoss(report *lossReport, rnd *rand.Rand) bool {
 	blocked := c.updates.packetLoss.members(c.roster)
 	rnd.Shuffle(len(blocked), func(i, j int) { blocked[i], blocked[j] = blocked[j], blocked[i] })
@@ -87,20 +85,20 @@ func (c *Cluster) recheckPacketLoss(report *lossReport, rnd *rand.Rand) bool {
 	return len(left) > 0
 }
 
-// lossReport is what was logged about packets that do not get through.
+// lossReport is the state of logPacketLoss.
 type lossReport struct {
-	checks int       // checks in a row that found any
-	at     time.Time // when the last warning was logged; zero: none, or it was revoked
+	checks int       // consecutive checks that found TCP-only members
+	at     time.Time // when the last warning was logged; zero if UDP has recovered since
 }
 
-// logPacketLoss logs now and then that packets do not get through, and once that they do again. It
-// does not log a few lost packets.
-func (c *Cluster) logPacketLoss(report *lossReport, blocked []Member) {
+// logPacketLoss warns once per reportEvery while UDP is blocked, and logs once when it recovers.
+// Brief losses are not logged.
+func (c *Cluster) logPacketLoss(report *lossReport, blocked []membership.Member) {
 	now := time.Now()
 	switch {
 	case len(blocked) == 0:
 		if !report.at.IsZero() {
-			c.log.Info().Msg("UDP packets to all members get through again")
+			c.log.Info().Msg("all members are reachable by UDP again")
 		}
 		*report = lossReport{}
 		return
@@ -111,38 +109,33 @@ func (c *Cluster) logPacketLoss(report *lossReport, blocked []Member) {
 		return
 	}
 	report.at = now
-	slices.SortFunc(blocked, func(a, b Member) int { return a.Since.Compare(b.Since) })
+	slices.SortFunc(blocked, func(a, b membership.Member) int { return a.Since.Compare(b.Since) })
 	names := make([]string, 0, 5)
 	for _, m := range blocked[:min(len(blocked), cap(names))] {
 		names = append(names, m.Name)
 	}
-	c.log.Warn().Int("members", len(blocked)).Int("of", c.roster.others(c.cfg.Name)).Strs("first", names).
-		Msg("UDP packets to members do not get through and TCP does: joins, leaves and crashes are noticed later; " +
+	c.log.Warn().Int("members", len(blocked)).Int("of", c.roster.Others(c.cfg.Name)).Strs("first", names).
+		Msg("members are reachable by TCP but not UDP; joins, leaves and crashes are detected later; " +
 			"open the port for UDP too")
 }
 
-// packetLoss holds the members that answer by TCP but that packets do not reach.
+// packetLoss is the set of members that answer by TCP but not by UDP.
 type packetLoss struct {
 	mu   sync.Mutex
-	lost map[string]packetsLost
-}
-
-type packetsLost struct {
-	boot  uint64
-	since time.Time
+	lost map[string]uint64 // boot ids by name
 }
 
 // add adds a member, and reports whether it is new.
-func (p *packetLoss) add(name string, boot uint64, now time.Time) bool {
+func (p *packetLoss) add(name string, boot uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if old, ok := p.lost[name]; ok && old.boot == boot {
+	if old, ok := p.lost[name]; ok && old == boot {
 		return false
 	}
 	if p.lost == nil {
-		p.lost = map[string]packetsLost{}
+		p.lost = map[string]uint64{}
 	}
-	p.lost[name] = packetsLost{boot, now}
+	p.lost[name] = boot
 	return true
 }
 
@@ -153,13 +146,13 @@ func (p *packetLoss) clear(name string) {
 }
 
 // members returns the entries that are live, sorted by name, and removes the others.
-func (p *packetLoss) members(r *roster) []Member {
+func (p *packetLoss) members(r *roster.Roster) []membership.Member {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	var live []Member
-	for name, lost := range p.lost {
-		m, ok := r.get(name)
-		if !ok || m.Boot != lost.boot {
+	var live []membership.Member
+	for name, boot := range p.lost {
+		m, ok := r.Get(name)
+		if !ok || m.Boot != boot {
 			delete(p.lost, name)
 			continue
 		}
@@ -169,12 +162,10 @@ func (p *packetLoss) members(r *roster) []Member {
 	return live
 }
 
-func (p *packetLoss) any(r *roster) bool { return len(p.members(r)) > 0 }
-
-// has reports whether packets do not reach this process.
+// has reports whether this process is in the set.
 func (p *packetLoss) has(name string, boot uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	lost, ok := p.lost[name]
-	return ok && lost.boot == boot
+	return ok && lost == boot
 }

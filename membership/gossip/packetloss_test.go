@@ -1,4 +1,4 @@
-package membership
+package gossip
 
 import (
 	"fmt"
@@ -6,33 +6,35 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/membership"
 )
 
 // Where UDP is blocked, all members soon learn of a join, of new metadata and of a leave. Each node
 // logs once in a while what is wrong, and which members are affected.
 func TestPacketsBlocked(t *testing.T) {
-	t.Run("local-3", func(t *testing.T) { testPacketsBlocked(t, Local, 3) })
-	t.Run("lan-3", func(t *testing.T) { testPacketsBlocked(t, LAN, 3) })
-	t.Run("lan-6", func(t *testing.T) { testPacketsBlocked(t, LAN, 6) })
+	t.Run("local-3", func(t *testing.T) { testPacketsBlocked(t, membership.Local, 3) })
+	t.Run("lan-3", func(t *testing.T) { testPacketsBlocked(t, membership.LAN, 3) })
+	t.Run("lan-6", func(t *testing.T) { testPacketsBlocked(t, membership.LAN, 6) })
 }
 
-func testPacketsBlocked(t *testing.T, p Profile, n int) {
+func testPacketsBlocked(t *testing.T, p membership.Profile, n int) {
 	virtual(t, func(t *testing.T, h *harness) {
 		nodes, names := startMany(h, p, n)
 		h.noUDP.Store(true)
-		h.pass(time.Minute)
+		h.sleep(time.Minute)
 		cfg := h.config("later", nodes[0].seed())
 		cfg.Profile = p
 		later := h.startConfig(cfg)
 		with := append(slices.Clip(nodes), later)
-		t.Logf("join known after %v", agree(t, 10*time.Second, with, append(slices.Clone(names), "later")...))
-		if err := later.SetState(StateDraining); err != nil {
+		t.Logf("join known after %v", waitMembers(t, 10*time.Second, with, append(slices.Clone(names), "later")...))
+		if err := later.SetState(membership.StateDraining); err != nil {
 			t.Fatal(err)
 		}
 		took := eventually(t, 10*time.Second, "all know that it drains", func() bool {
 			return !slices.ContainsFunc(nodes, func(n *testNode) bool {
 				m, _ := n.Snapshot().Find("later")
-				return m.State != StateDraining
+				return m.State != membership.StateDraining
 			})
 		})
 		t.Logf("change known after %v", took)
@@ -41,12 +43,12 @@ func testPacketsBlocked(t *testing.T, p Profile, n int) {
 			t.Fatal(err)
 		}
 		later.crash()
-		agree(t, 10*time.Second-time.Since(began), nodes, names...)
+		waitMembers(t, 10*time.Second-time.Since(began), nodes, names...)
 		t.Logf("leave known after %v", time.Since(began))
 		for _, n := range nodes {
-			lines := strings.Count(n.logs.String(), "UDP packets to members do not get through")
-			if m, _ := n.health(names[0]); n != nodes[0] && !m.PacketsLost || lines < 1 || lines > 3 {
-				t.Errorf("%s: packets lost %v; %d lines:\n%s", n.cfg.Name, m.PacketsLost, lines, n.logs)
+			lines := strings.Count(n.logs.String(), "members are reachable by TCP but not UDP")
+			if m, _ := n.health(names[0]); n != nodes[0] && !m.UDPBlocked || lines < 1 || lines > 3 {
+				t.Errorf("%s: packets lost %v; %d lines:\n%s", n.cfg.Name, m.UDPBlocked, lines, n.logs)
 			}
 			if strings.Contains(n.logs.String(), "UDP probes failed") {
 				t.Errorf("%s has a line for each probe:\n%s", n.cfg.Name, n.logs)
@@ -63,46 +65,46 @@ func TestPacketsBlockedFromTheBeginning(t *testing.T) {
 		var names, seeds []string
 		for i := range 8 {
 			cfg := h.config(fmt.Sprintf("n%02d", i), seeds...)
-			cfg.Profile = LAN
+			cfg.Profile = membership.LAN
 			nodes, names = append(nodes, h.startConfig(cfg)), append(names, cfg.Name)
 			seeds = []string{nodes[0].seed()}
 		}
-		t.Logf("agreed after %v", agree(t, 5*time.Second, nodes, names...))
+		t.Logf("agreed after %v", waitMembers(t, 5*time.Second, nodes, names...))
 	})
 }
 
 // Once packets get through again, no node logs otherwise, and push/pulls are as rare as before.
-func TestPacketsGetThroughAgain(t *testing.T) {
+func TestUDPRecovers(t *testing.T) {
 	virtual(t, func(t *testing.T, h *harness) {
-		nodes, names := startMany(h, LAN, 5)
+		nodes, names := startMany(h, membership.LAN, 5)
 		h.noUDP.Store(true)
-		h.pass(time.Minute)
+		h.sleep(time.Minute)
 		h.noUDP.Store(false)
 		for _, n := range nodes {
 			eventually(t, 10*time.Second, n.cfg.Name+" says that packets get through", func() bool {
-				return strings.Contains(n.logs.String(), "get through again")
+				return strings.Contains(n.logs.String(), "reachable by UDP again")
 			})
 			members, err := n.Members(t.Context())
-			if err != nil || slices.ContainsFunc(members, func(m Member) bool { return m.PacketsLost }) {
+			if err != nil || slices.ContainsFunc(members, func(m membership.Member) bool { return m.UDPBlocked }) {
 				t.Errorf("%s: %v, %v", n.cfg.Name, members, err)
 			}
 		}
-		agree(t, time.Second, nodes, names...)
+		waitMembers(t, time.Second, nodes, names...)
 	})
 }
 
 // A member that probes cannot reach for a moment is not worth a log line.
-func TestFewLostPacketsAreNoReason(t *testing.T) {
+func TestBriefPacketLossIsNotLogged(t *testing.T) {
 	virtual(t, func(t *testing.T, h *harness) {
-		nodes, _ := startMany(h, LAN, 3)
+		nodes, _ := startMany(h, membership.LAN, 3)
 		for range 5 {
 			h.noUDP.Store(true)
-			h.pass(2 * time.Second)
+			h.sleep(2 * time.Second)
 			h.noUDP.Store(false)
-			h.pass(20 * time.Second)
+			h.sleep(20 * time.Second)
 		}
 		for _, n := range nodes {
-			if strings.Contains(n.logs.String(), "do not get through") {
+			if strings.Contains(n.logs.String(), "by TCP but not UDP") {
 				t.Errorf("%s: %s", n.cfg.Name, n.logs)
 			}
 		}

@@ -1,13 +1,14 @@
-package membership
+package gossip
 
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/netip"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/membership"
 )
 
 // oneWay drops what one node sends to another, by TCP, UDP or both.
@@ -18,58 +19,58 @@ func (h *harness) oneWay(lost func(from, to netip.AddrPort) bool) {
 }
 
 // reach takes the place of mesh.Reach.
-func (n *testNode) reach(ctx context.Context, addr netip.AddrPort, req ReachRequest) (ReachReply, error) {
+func (n *testNode) reach(ctx context.Context, addr netip.AddrPort, req membership.ReachRequest) (membership.ReachReply, error) {
 	if _, err := n.identify(ctx, addr); err != nil {
-		return ReachReply{}, err
+		return membership.ReachReply{}, err
 	}
 	n.harness.mu.Lock()
 	other := n.harness.nodes[addr]
 	n.harness.mu.Unlock()
 	if other == nil {
-		return ReachReply{}, errors.New("test: connection reset")
+		return membership.ReachReply{}, errors.New("test: connection reset")
 	}
 	return other.AnswerReach(ctx, req)
 }
 
 // tryJoin makes a node try to join for a while, and returns why it could not.
-func (n *testNode) tryJoin(within time.Duration) error {
+func (n *testNode) tryJoin(timeout time.Duration) error {
 	n.harness.t.Helper()
 	done := make(chan error, 1)
 	go func() { done <- n.Join(n.ctx) }()
 	select {
 	case err := <-done:
 		return err
-	case <-time.After(within):
+	case <-time.After(timeout):
 		return n.JoinError()
 	}
 }
 
 // A node that nobody can reach at its advertised address is kept out, and both sides log why.
-func TestUnreachableIsKeptOut(t *testing.T) {
+func TestUnreachableNodeIsRejected(t *testing.T) {
 	cases := []struct {
 		name  string
 		setup func(h *harness, seed *testNode) (at netip.AddrPort, advertise netip.AddrPort)
 		want  error
-		says  Reachability
+		says  membership.Reachability
 	}{
 		{"nobody there", func(*harness, *testNode) (at, adv netip.AddrPort) {
 			return at, netip.MustParseAddrPort("10.0.0.9:9")
-		}, ErrUnreachable, ReachedNobody},
+		}, membership.ErrUnreachable, membership.ReachNoAnswer},
 		{"another process there", func(h *harness, seed *testNode) (at, adv netip.AddrPort) {
 			return at, h.open(h.config("other"), at).addr
-		}, ErrUnreachable, ReachedAnother},
+		}, membership.ErrUnreachable, membership.ReachWrongProcess},
 		{"dials out and cannot be dialled", func(h *harness, seed *testNode) (at, adv netip.AddrPort) {
 			h.oneWay(func(from, to netip.AddrPort) bool { return from == seed.addr && to != seed.addr })
 			return at, adv
-		}, ErrUnreachable, ReachedNobody},
+		}, membership.ErrUnreachable, membership.ReachNoAnswer},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			virtual(t, func(t *testing.T, h *harness) {
-				nodes, names := startMany(h, LAN, 1)
+				nodes, names := startMany(h, membership.LAN, 1)
 				seed := nodes[0]
 				cfg := h.config("x", seed.seed())
-				cfg.Profile = LAN
+				cfg.Profile = membership.LAN
 				at, adv := c.setup(h, seed)
 				cfg.Advertise = adv
 				x := h.open(cfg, at)
@@ -78,11 +79,11 @@ func TestUnreachableIsKeptOut(t *testing.T) {
 				if !errors.Is(err, c.want) || x.Joined() {
 					t.Fatalf("after %v: %v, joined %v", time.Since(began), err, x.Joined())
 				}
-				h.pass(3 * time.Minute)
+				h.sleep(3 * time.Minute)
 				if got := seed.Snapshot().Version; got > 1 {
 					t.Errorf("the seed saw %d changes: %v; want only %v", got-1, seed.Snapshot().Names(), names)
 				}
-				if got := strings.Count(x.logs.String(), "seed refuses this node"); got != 1 {
+				if got := strings.Count(x.logs.String(), "seed rejected this node"); got != 1 {
 					t.Errorf("x says %d times that it is refused; want once:\n%s", got, x.logs)
 				}
 				for _, n := range []*testNode{x, seed} {
@@ -95,11 +96,11 @@ func TestUnreachableIsKeptOut(t *testing.T) {
 	}
 }
 
-// A node that advertises the address of its seed does not take the seed for itself, and founds
-// nothing.
+// A node that advertises the address of its seed does not mistake the seed for itself, and does not
+// bootstrap.
 func TestAdvertisingTheSeed(t *testing.T) {
 	virtual(t, func(t *testing.T, h *harness) {
-		nodes, _ := startMany(h, LAN, 1)
+		nodes, _ := startMany(h, membership.LAN, 1)
 		seed := nodes[0]
 		cfg := h.config("x", seed.seed())
 		cfg.Advertise = seed.addr
@@ -107,10 +108,10 @@ func TestAdvertisingTheSeed(t *testing.T) {
 		h.mu.Lock()
 		h.nodes[seed.addr] = seed // the seed answers there, not x
 		h.mu.Unlock()
-		if err := x.tryJoin(20 * time.Second); !errors.Is(err, ErrUnreachable) || x.Joined() {
+		if err := x.tryJoin(20 * time.Second); !errors.Is(err, membership.ErrUnreachable) || x.Joined() {
 			t.Errorf("got %v, joined %v", err, x.Joined())
 		}
-		if !strings.Contains(x.logs.String(), "seed refuses this node") {
+		if !strings.Contains(x.logs.String(), "seed rejected this node") {
 			t.Errorf("x does not say why:\n%s", x.logs)
 		}
 	})
@@ -124,10 +125,10 @@ func TestUnreachableSeed(t *testing.T) {
 		a := h.open(cfg, netip.AddrPort{})
 		a.mustJoin()
 		b := h.open(h.config("b", a.seed()), netip.AddrPort{})
-		if err := b.tryJoin(5 * time.Second); !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), "advertises 10.0.0.9:9") {
+		if err := b.tryJoin(5 * time.Second); !errors.Is(err, membership.ErrUnreachable) || !strings.Contains(err.Error(), "advertises 10.0.0.9:9") {
 			t.Errorf("got %v", err)
 		}
-		if !strings.Contains(a.logs.String(), "cannot reach the address that this node advertises") {
+		if !strings.Contains(a.logs.String(), "cannot reach this node's advertised address") {
 			t.Errorf("the seed does not know:\n%s", a.logs)
 		}
 	})
@@ -142,10 +143,10 @@ func TestLoopbackIsRefused(t *testing.T) {
 		b := h.open(cfg, netip.AddrPort{})
 		began := time.Now()
 		err := b.Join(t.Context())
-		if !errors.Is(err, ErrLoopback) || time.Since(began) > 5*time.Second {
+		if !errors.Is(err, membership.ErrLoopback) || time.Since(began) > 5*time.Second {
 			t.Errorf("after %v: %v", time.Since(began), err)
 		}
-		if logs := a.logs.String(); !strings.Contains(logs, ReachedLoopback.String()) {
+		if logs := a.logs.String(); !strings.Contains(logs, membership.ReachLoopback.String()) {
 			t.Errorf("the seed does not say why:\n%s", logs)
 		}
 	})
@@ -160,21 +161,21 @@ func TestSeedOnLoopback(t *testing.T) {
 		a.mustJoin()
 		b := h.open(h.config("b", a.seed()), netip.AddrPort{})
 		err := b.Join(t.Context())
-		if !errors.Is(err, ErrLoopback) || !strings.Contains(err.Error(), `member "a", 127.0.0.1:7101`) || !strings.Contains(err.Error(), "--bind") {
+		if !errors.Is(err, membership.ErrLoopback) || !strings.Contains(err.Error(), `member "a", 127.0.0.1:7101`) || !strings.Contains(err.Error(), "--bind") {
 			t.Errorf("got %v", err)
 		}
 		c := h.open(h.config("c", a.seed()), at(7102))
 		c.mustJoin()
-		agree(t, time.Minute, []*testNode{a, c}, "a", "c")
+		waitMembers(t, time.Minute, []*testNode{a, c}, "a", "c")
 	})
 }
 
 // Without UDP a node is let in, and both sides log it.
-func TestReachedByTCPAlone(t *testing.T) {
+func TestTCPOnlyNodeIsAdmitted(t *testing.T) {
 	virtual(t, func(t *testing.T, h *harness) {
 		a := h.start("a")
 		cfg := h.config("b", a.seed())
-		cfg.Profile = Local
+		cfg.Profile = membership.Local
 		b := h.open(cfg, netip.AddrPort{})
 		h.noUDP.Store(true)
 		b.mustJoin()
@@ -184,40 +185,4 @@ func TestReachedByTCPAlone(t *testing.T) {
 			}
 		}
 	})
-}
-
-// Nobody can use a node to probe other hosts again and again.
-func TestReachAttemptsAreBounded(t *testing.T) {
-	l, now := newReachLimiter(), time.Unix(1000, 0)
-	host := netip.MustParseAddr("10.0.0.1")
-	tries := 0
-	for i := range 1000 { // for 10 s
-		at := now.Add(time.Duration(i) * 10 * time.Millisecond)
-		if l.begin("x", host, at) {
-			tries++
-			l.end("x", host, true, at)
-		}
-	}
-	if tries > reachFailures+10 || tries < 10 {
-		t.Errorf("%d attempts in 10 s", tries)
-	}
-	if !l.begin("x", netip.MustParseAddr("10.0.0.2"), now) || l.begin("x", netip.MustParseAddr("10.0.0.3"), now) {
-		t.Error("want one attempt for a name at a time")
-	}
-	begun := 1
-	for i := range 2 * maxReachAttempts {
-		if l.begin(fmt.Sprint("n", i), netip.AddrFrom4([4]byte{10, 1, 0, byte(i)}), now) {
-			begun++
-		}
-	}
-	if begun != maxReachAttempts {
-		t.Errorf("%d attempts at once; want %d", begun, maxReachAttempts)
-	}
-	for i := range 3 * reachHosts {
-		name := fmt.Sprint("m", i)
-		l.end(name, netip.AddrFrom4([4]byte{10, 2, byte(i >> 8), byte(i)}), true, now)
-	}
-	if len(l.failed) > reachHosts {
-		t.Errorf("%d hosts are remembered", len(l.failed))
-	}
 }

@@ -1,32 +1,27 @@
-package membership
-
-import "sync/atomic"
+package gossip
 
 // Stats describes the gossip of a Cluster.
 type Stats struct {
-	// PacketsSent and PacketsReceived count packets of this cluster since Start, and the others
-	// their bytes. Streams are not included.
+	// These count the UDP packets of this cluster since Start, and their bytes. TCP is not
+	// included.
 	PacketsSent, PacketsReceived uint64
 	BytesSent, BytesReceived     uint64
-	// Strain is 0 while the probes of this node are answered in time and nobody suspects it.
-	// Otherwise it grows, and the node waits so many times longer before it suspects others.
-	Strain int
-	// Blocked is the number of live members that packets do not reach. Streams do.
+	// HealthScore is memberlist's local health score; 0 is healthy. It rises when this node's
+	// probes fail or it is suspected, and the probe interval is multiplied by HealthScore+1.
+	HealthScore int
+	// Blocked is the number of live members that are reachable by TCP but not by UDP.
 	Blocked int
 }
 
-// packetStats holds the counters behind Stats.
-type packetStats struct{ sent, received, sentBytes, receivedBytes atomic.Uint64 }
-
 // Stats returns the current statistics, which are zero unless the Cluster is running.
 func (c *Cluster) Stats() Stats {
-	g, list, err := c.running()
-	if err != nil {
+	if !c.running() {
 		return Stats{}
 	}
+	s := c.list.Stats()
 	return Stats{
-		PacketsSent: g.stats.sent.Load(), PacketsReceived: g.stats.received.Load(),
-		BytesSent: g.stats.sentBytes.Load(), BytesReceived: g.stats.receivedBytes.Load(),
-		Strain: list.GetHealthScore(), Blocked: len(c.updates.packetLoss.members(c.roster)),
+		PacketsSent: s.PacketsSent, PacketsReceived: s.PacketsReceived,
+		BytesSent: s.BytesSent, BytesReceived: s.BytesReceived,
+		HealthScore: s.HealthScore, Blocked: len(c.updates.packetLoss.members(c.roster)),
 	}
 }

@@ -1,4 +1,4 @@
-package membership
+package gossip
 
 import (
 	"strings"
@@ -7,40 +7,42 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/internal/swim"
 )
 
-// removal returns how long a cluster takes from the crash of a member to its removal from all
-// others' snapshots. told is how many of them call Suspect for it at once.
-func removal(t *testing.T, p Profile, told int) (d time.Duration) {
+// removal returns the time from a member's crash to its removal from all snapshots, if the given
+// number of nodes call Suspect for it immediately.
+func removal(t *testing.T, p membership.Profile, reported int) (d time.Duration) {
 	t.Helper()
 	virtual(t, func(t *testing.T, h *harness) {
 		nodes, names := startMany(h, p, 5)
 		dead := nodes[4]
 		boot := dead.cfg.Meta.Boot
 		dead.crash()
-		for _, n := range nodes[:told] {
+		for _, n := range nodes[:reported] {
 			n.Suspect(names[4], boot)
 		}
-		d = agree(h.t, 2*time.Minute, nodes[:4], names[:4]...)
+		d = waitMembers(h.t, 2*time.Minute, nodes[:4], names[:4]...)
 	})
 	return d
 }
 
 // A crash that members report with Suspect is detected sooner than by probes alone.
 func TestSuspectShortensDetection(t *testing.T) {
-	for _, p := range []Profile{Local, LAN} {
+	for _, p := range []membership.Profile{membership.Local, membership.LAN} {
 		alone := removal(t, p, 0)
 		for _, by := range []int{2, 4} {
-			told := removal(t, p, by)
-			t.Logf("%v: removed after %v, and %v when %d nodes say so at once", p, alone, told, by)
-			if told > alone {
-				t.Errorf("%v: %v with Suspect by %d, %v without", p, told, by, alone)
+			reported := removal(t, p, by)
+			t.Logf("%v: removed after %v, and %v when %d nodes say so at once", p, alone, reported, by)
+			if reported > alone {
+				t.Errorf("%v: %v with Suspect by %d, %v without", p, reported, by, alone)
 			}
 			// This is the suspicion's shortest timeout. Two others confirm the suspicion, and with
 			// five nodes that is all that it waits for.
-			tune := p.tuning()
-			if most := time.Duration(tune.suspicionMult+2) * tune.probeInterval; told > most {
-				t.Errorf("%v: %v by %d, want at most %v", p, told, by, most)
+			tune := timingOf(p)
+			if most := time.Duration(tune.SuspicionMult+2) * tune.ProbeInterval; reported > most {
+				t.Errorf("%v: %v by %d, want at most %v", p, reported, by, most)
 			}
 		}
 	}
@@ -50,40 +52,41 @@ func TestSuspectShortensDetection(t *testing.T) {
 func TestSuspectIsRefuted(t *testing.T) {
 	for name, key := range map[string][]byte{"plain": nil, "encrypted": []byte("0123456789abcdef")} {
 		t.Run(name, func(t *testing.T) {
-			h := newHarness(t)
-			var nodes []*testNode
-			var names, seeds []string
-			for _, name := range []string{"a", "b", strings.Repeat("c", wire.MaxName)} {
-				cfg := h.config(name, seeds...)
-				cfg.GossipKey = key
-				nodes, names = append(nodes, h.startConfig(cfg)), append(names, name)
-				seeds = []string{nodes[0].seed()}
-			}
-			agree(t, 10*time.Second, nodes, names...)
-			incarnation := func() uint32 {
-				members, err := nodes[1].Members(t.Context())
-				if err != nil {
-					t.Fatal(err)
+			virtual(t, func(t *testing.T, h *harness) {
+				var nodes []*testNode
+				var names, seeds []string
+				for _, name := range []string{"a", "b", strings.Repeat("c", wire.MaxName)} {
+					cfg := h.config(name, seeds...)
+					cfg.GossipKey = key
+					nodes, names = append(nodes, h.startConfig(cfg)), append(names, name)
+					seeds = []string{nodes[0].seed()}
 				}
-				for _, m := range members {
-					if m.Name == names[2] {
-						return m.Incarnation
+				waitMembers(t, 10*time.Second, nodes, names...)
+				incarnation := func() uint32 {
+					members, err := nodes[1].Members(t.Context())
+					if err != nil {
+						t.Fatal(err)
 					}
+					for _, m := range members {
+						if m.Name == names[2] {
+							return m.Incarnation
+						}
+					}
+					return 0
 				}
-				return 0
-			}
-			before := incarnation()
-			nodes[0].Suspect(names[2], nodes[2].cfg.Meta.Boot)
-			eventually(t, 10*time.Second, "the suspect refutes", func() bool { return incarnation() > before })
-			agree(t, 10*time.Second, nodes, names...)
+				before := incarnation()
+				nodes[0].Suspect(names[2], nodes[2].cfg.Meta.Boot)
+				eventually(t, 10*time.Second, "the suspect refutes", func() bool { return incarnation() > before })
+				waitMembers(t, 10*time.Second, nodes, names...)
+			})
 		})
 	}
 }
 
-// Suspect ignores another life of the name, an unknown name and the node itself.
-func TestSuspectOfTheWrong(t *testing.T) {
+// Suspect ignores another boot id, an unknown name and the node itself.
+func TestSuspectIgnoresInvalidReports(t *testing.T) {
 	virtual(t, func(t *testing.T, h *harness) {
-		nodes, names := startMany(h, Local, 3)
+		nodes, names := startMany(h, membership.Local, 3)
 		a := nodes[0]
 		a.Suspect(names[1], nodes[1].cfg.Meta.Boot+1)
 		a.Suspect("nobody", 1)
@@ -91,8 +94,8 @@ func TestSuspectOfTheWrong(t *testing.T) {
 		for range 10 * suspicionBacklog { // no process is reported twice in a probe interval
 			a.Suspect(names[1], nodes[1].cfg.Meta.Boot)
 		}
-		h.pass(time.Second)
-		if got := strings.Count(a.logs.String(), "telling gossip to suspect"); got != 1 {
+		h.sleep(time.Second)
+		if got := strings.Count(a.logs.String(), "suspecting an unresponsive"); got != 1 {
 			t.Errorf("gossip was told %d times:\n%s", got, a.logs)
 		}
 	})
@@ -100,26 +103,22 @@ func TestSuspectOfTheWrong(t *testing.T) {
 
 // A refutation repeats the old metadata with a new incarnation. It must not cancel an update that
 // is made in the same moment.
-func TestUpdatesOutliveRefutations(t *testing.T) {
+func TestUpdateSurvivesConcurrentRefutation(t *testing.T) {
 	h := newHarness(t)
 	a := h.start("a")
-	states, err := a.localStates(t.Context())
+	states, err := a.list.LocalState(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i := range testkit.Size(3000, 50000) {
 		// memberlist refutes on a goroutine of its own. The step keeps each accusation ahead of
 		// the node's incarnation, so that it is not ignored.
-		packet, err := a.sealPacket(faultMessage(suspectMessage, states[0].Incarnation+uint32(i)*1000, "a", "b"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		a.gossip.Load().inject(packet)
+		a.list.InjectSuspect(swim.Node{Name: "a", Incarnation: states[0].Incarnation + uint32(i)*1000})
 		weight := float64(i%2 + 2)
-		if err := a.UpdateMeta(func(m *Meta) { m.Weight = weight }); err != nil {
+		if err := a.UpdateMeta(func(m *membership.Meta) { m.Weight = weight }); err != nil {
 			t.Fatal(err)
 		}
-		if m, _ := a.roster.get("a"); m.Weight != weight {
+		if m, _ := a.roster.Get("a"); m.Weight != weight {
 			t.Fatalf("update %d is lost: gossip has weight %v, want %v", i, m.Weight, weight)
 		}
 	}

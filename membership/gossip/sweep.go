@@ -1,51 +1,52 @@
-package membership
+package gossip
 
 import (
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
+
+	"github.com/meshnode/meshnode/membership"
 )
 
-// Limits for the checks after many members were lost at once.
+// Limits on sweeps.
 const (
-	massLoss   = 3  // members lost since the last sweep that start another
-	sweepMost  = 64 // members checked in one sweep
-	sweepWidth = 16 // members checked at once
+	sweepThreshold   = 3  // failures since the last sweep that trigger a new one
+	maxSweepMembers  = 64 // members checked in one sweep
+	sweepConcurrency = 16 // members checked at once
 )
 
-// sweeps counts the members that ended unannounced and decides when to check all others.
+// sweepState decides when to sweep: to check many members at once after several have failed.
 //
-// Where a rack or a zone has failed, gossip is slow: it probes one member per second, fewer while
-// its own probes fail, and most of its messages go to members that are gone. The last of them could
-// stay in the table for minutes. So a node that loses several members looks at the others at once.
+// After a rack or zone outage, SWIM is slow: it probes one member per interval, fewer while its
+// probes fail, and most gossip goes to dead members. The last of them could stay in the table for
+// minutes.
 //
-// Invariant: at most one sweep runs at a time, and lost members that it did not know of start
-// another one after it.
-type sweeps struct {
-	lost   int         // since the last sweep began; used by updateLoop alone
+// Invariant: at most one sweep runs at a time. Failures during a sweep count toward the next.
+type sweepState struct {
+	lost   int         // failures since the last sweep began; used only by updateLoop
 	active atomic.Bool // a sweep is running
 }
 
 // sweepAfterLoss starts a sweep if enough members were lost since the last one.
-func (c *Cluster) sweepAfterLoss(s *sweeps, rnd *rand.Rand) {
-	if s.lost < massLoss || !s.active.CompareAndSwap(false, true) {
+func (c *Cluster) sweepAfterLoss(s *sweepState, rnd *rand.Rand) {
+	if s.lost < sweepThreshold || !s.active.CompareAndSwap(false, true) {
 		return
 	}
 	s.lost = 0
-	others := c.randomMembers(rnd, sweepMost)
+	others := c.roster.Sample(rnd, maxSweepMembers, c.cfg.Name)
 	c.tasks.Go(func() {
 		c.sweep(others)
 		s.active.Store(false)
-		c.updates.add(memberEnded) // members may have been lost meanwhile
+		c.updates.add(memberDeparted) // members may have been lost meanwhile
 	})
 }
 
-// sweep checks whether members answer and reports those that do not as suspects. A member answers
-// if either a packet or a connection reaches it, as a network may let only one of the two through.
-func (c *Cluster) sweep(others []Member) {
-	next := make(chan Member)
+// sweep suspects the members that answer neither by UDP nor by TCP. It tries both because a network
+// may pass only one.
+func (c *Cluster) sweep(others []membership.Member) {
+	next := make(chan membership.Member)
 	var wg sync.WaitGroup
-	for range min(len(others), sweepWidth) {
+	for range min(len(others), sweepConcurrency) {
 		wg.Go(func() {
 			for m := range next {
 				if c.answers(m) || c.ctx.Err() != nil {
@@ -56,7 +57,7 @@ func (c *Cluster) sweep(others []Member) {
 		})
 	}
 	for _, m := range others {
-		if _, live := c.roster.get(m.Name); live { // not removed meanwhile
+		if _, live := c.roster.Get(m.Name); live { // not removed meanwhile
 			next <- m
 		}
 	}
@@ -65,11 +66,11 @@ func (c *Cluster) sweep(others []Member) {
 }
 
 // answers reports whether a process answers a ping or a connection.
-func (c *Cluster) answers(m Member) bool {
+func (c *Cluster) answers(m membership.Member) bool {
 	if c.pingTwice(m) {
 		return true
 	}
-	id, err := c.identify(c.ctx, m.Addr)
+	id, err := c.discovery.Identify(c.ctx, m.Addr)
 	if err != nil || id.Boot != m.Boot {
 		return false
 	}

@@ -1,40 +1,44 @@
-package membership
+package gossip
 
 import (
 	"math/rand/v2"
+	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/internal/discovery"
+	"github.com/meshnode/meshnode/membership/internal/swim"
 )
 
-// With how many members a node makes a push/pull when it joins, changes or leaves. They are few
-// where packets get through, as gossip does the rest, and many where they do not.
+// How many members get a push/pull when this node joins, changes or leaves: few if UDP works,
+// because gossip does the rest, and many if it is blocked.
 const (
-	smallFanout  = 3
-	largeFanout  = 16
-	largeCluster = 64 // from this many members on, the small fanout is 1, as a push/pull grows with them
+	smallFanout = 3
+	largeFanout = 16
 
 	maxPushPulls      = 32 // in progress at once
-	maxPendingUpdates = 16 // members of one kind that wait for a push/pull
+	maxPendingUpdates = 16 // queued returned members, and queued lost members
 )
 
-// updateKind is a set of reasons for push/pulls.
+// updateKind is a bit set of the events that updateLoop handles.
 type updateKind uint8
 
 const (
 	metaChanged     updateKind = 1 << iota // this node's metadata has changed
-	clusterJoined                          // this node has joined by a member
-	packetsBlocked                         // packets to a member do not get through
-	memberEnded                            // a member has died or left
+	clusterJoined                          // this node has joined through a peer
+	udpBlockedFound                        // a member has become reachable only by TCP
+	memberDeparted                         // a member has died or left
 	tombstonesAdded                        // another node has reported members that left
-	memberReturned                         // a process that was gone is back
-	memberLost                             // a member has ended unannounced
+	memberReturned                         // a departed process has returned
+	memberLost                             // a member has departed without draining
 )
 
-// updateQueue holds what this node has to tell others by push/pull, which is memberlist's full
-// state exchange. Gossip tells most of it by packets. Apart from these, gossip makes only one
-// push/pull with a random member every half minute. A network that drops UDP usually lets TCP pass.
+// updateQueue holds the events that may need a push/pull, memberlist's full state exchange over
+// TCP. Gossip normally spreads changes by UDP, and memberlist itself runs only one push/pull per
+// PushPullInterval. Extra ones keep the cluster current where UDP is blocked.
 type updateQueue struct {
 	packetLoss packetLoss
 	active     atomic.Int32 // push/pulls in progress
@@ -47,18 +51,17 @@ type updateQueue struct {
 // pendingUpdates is the work that waits for updateLoop.
 type pendingUpdates struct {
 	kinds    updateKind
-	peer     peer         // the member by which this node joined last
-	returned []string     // processes that came back, at most maxPendingUpdates
-	lost     []lostMember // members that ended unannounced, at most maxPendingUpdates
+	contact  membership.Identity // the member that this node last joined through
+	returned []string            // departed processes that returned, at most maxPendingUpdates
+	lost     []lostMember        // at most maxPendingUpdates
 }
 
-// lostMember is a member that ended unannounced, as far as this node knows. If that is doubted,
-// because this node was frozen or cut off, the others are told of a suspicion instead. The member
-// may have refuted an older one without this node hearing of it. The others would believe a death
-// until the member refuted that as well.
+// lostMember is a member that departed without draining. Its death is uncertain if this node was
+// paused or partitioned and so may have missed a refutation. This node then gossips a suspicion
+// instead, because the others would act on a death before the member could refute it.
 type lostMember struct {
-	Member
-	doubted bool
+	membership.Member
+	uncertain bool
 }
 
 func newUpdateQueue() *updateQueue { return &updateQueue{wake: make(chan struct{}, 1)} }
@@ -74,15 +77,15 @@ func (q *updateQueue) add(kinds updateKind) {
 	}
 }
 
-// addJoin queues that this node has joined by p.
-func (q *updateQueue) addJoin(p peer) {
+// addJoin records that this node has joined through contact.
+func (q *updateQueue) addJoin(contact membership.Identity) {
 	q.mu.Lock()
-	q.pending.peer = p
+	q.pending.contact = contact
 	q.mu.Unlock()
 	q.add(clusterJoined)
 }
 
-// addReturned queues that a process that was gone is back.
+// addReturned records that a departed process has returned.
 func (q *updateQueue) addReturned(name string) {
 	q.mu.Lock()
 	if len(q.pending.returned) < maxPendingUpdates {
@@ -92,21 +95,35 @@ func (q *updateQueue) addReturned(name string) {
 	q.add(memberReturned)
 }
 
-// take returns what has been queued since the last call.
+// addLost queues m for offerRefutation. It returns false if the queue is full.
+func (q *updateQueue) addLost(m lostMember) bool {
+	q.mu.Lock()
+	full := len(q.pending.lost) >= maxPendingUpdates
+	if !full {
+		q.pending.lost = append(q.pending.lost, m)
+	}
+	q.mu.Unlock()
+	if !full {
+		q.add(memberLost)
+	}
+	return !full
+}
+
+// take returns the queued updates and clears them, except for contact.
 func (q *updateQueue) take() pendingUpdates {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	p := q.pending
-	q.pending = pendingUpdates{peer: p.peer}
+	q.pending = pendingUpdates{contact: p.contact}
 	return p
 }
 
-// updateLoop makes the push/pulls for the queued updates. While packets to some members do not get
-// through, it also makes push/pulls with these members, one after the other. Otherwise it sleeps.
+// updateLoop handles the queued updates. While some members are reachable only by TCP, it also runs
+// a periodic push/pull with one of them.
 func (c *Cluster) updateLoop() {
 	rnd := c.random(forUpdates)
 	var report lossReport
-	var sweeps sweeps
+	var sweeps sweepState
 	var recheck, resolve <-chan time.Time // nil: not due
 	for {
 		select {
@@ -117,15 +134,15 @@ func (c *Cluster) updateLoop() {
 			if p.kinds&metaChanged != 0 {
 				c.sendMeta()
 			}
-			c.pushUpdates(p.kinds, p.peer, rnd)
+			c.pushUpdates(p.kinds, p.contact, rnd)
 			c.pushPullReturned(p.returned, rnd)
 			c.offerRefutation(p.lost)
 			sweeps.lost += len(p.lost)
-			if p.kinds&packetsBlocked != 0 && recheck == nil {
+			if p.kinds&udpBlockedFound != 0 && recheck == nil {
 				recheck = time.After(c.pushPullInterval())
 			}
-			if p.kinds&memberEnded != 0 && resolve == nil {
-				resolve = time.After(c.tune.probeInterval) // ends come in bursts
+			if p.kinds&memberDeparted != 0 && resolve == nil {
+				resolve = time.After(c.tune.ProbeInterval) // departures come in bursts
 			}
 			if p.kinds&tombstonesAdded != 0 {
 				c.enforceTombstones()
@@ -137,64 +154,61 @@ func (c *Cluster) updateLoop() {
 			}
 		case <-resolve:
 			resolve = nil
-			c.resolvePastEnds(c.ctx)
+			c.resolveDepartures(c.ctx)
 			c.sweepAfterLoss(&sweeps, rnd)
 		}
 	}
 }
 
-// pushPullInterval is the time between two push/pulls while packets do not get through. It grows
-// with the logarithm of the number of members, like memberlist's own interval, since the size of a
-// push/pull grows too.
+// pushPullInterval returns the time between push/pulls while UDP is blocked. Like memberlist's own
+// interval, it grows with the logarithm of the member count, because larger clusters exchange more
+// state.
 func (c *Cluster) pushPullInterval() time.Duration {
-	d := 2 * c.tune.probeInterval
-	for n := c.roster.others(c.cfg.Name); n > 32; n /= 2 {
-		d += 2 * c.tune.probeInterval
+	d := 2 * c.tune.ProbeInterval
+	for n := c.roster.Others(c.cfg.Name); n > 32; n /= 2 {
+		d += 2 * c.tune.ProbeInterval
 	}
 	return d
 }
 
 // Neighbors returns the members that UpdateMeta notifies directly, without waiting for gossip. In a
 // cluster of up to 64 these are all other live members. In a larger one it is the member that this
-// node joined through, if that is still live.
-func (c *Cluster) Neighbors() []Member {
+// node last joined through, if that is still live.
+func (c *Cluster) Neighbors() []membership.Member {
 	c.updates.mu.Lock()
-	contact := c.updates.pending.peer.id.Name
+	contact := c.updates.pending.contact.Name
 	c.updates.mu.Unlock()
-	members := c.roster.members()
-	large := len(members) > largeCluster
-	return slices.DeleteFunc(members, func(m Member) bool { return m.Name == c.cfg.Name || large && m.Name != contact })
+	members := c.roster.Members()
+	large := len(members) > discovery.LargeCluster
+	return slices.DeleteFunc(members, func(m membership.Member) bool { return m.Name == c.cfg.Name || large && m.Name != contact })
 }
 
-// sendMeta sends this node's metadata to its Neighbors. Keys that move are served by nobody while
-// some tables have changed and others have not. Gossip would take one or more of its intervals. It
-// still makes up for packets that are lost.
+// sendMeta sends this node's metadata directly to its Neighbors. Keys that move are unavailable
+// while the members' tables disagree, and gossip would take at least one interval. Gossip still
+// covers lost packets.
 func (c *Cluster) sendMeta() {
 	neighbors := c.Neighbors()
 	if len(neighbors) == 0 {
 		return
 	}
-	states, _ := c.localStates(c.ctx) // none if the node has stopped
-	own := slices.IndexFunc(states, func(s nodeState) bool { return s.Name == c.cfg.Name && s.live() })
+	states, _ := c.list.LocalState(c.ctx) // none if the node has stopped
+	own := slices.IndexFunc(states, func(s swim.Node) bool { return s.Name == c.cfg.Name && s.Live() })
 	if own < 0 {
 		return
 	}
-	packet, err := c.sealPacket(aliveMessageOf(states[own]))
-	if err != nil {
-		return
+	addrs := make([]netip.AddrPort, len(neighbors))
+	for i, m := range neighbors {
+		addrs[i] = m.Addr
 	}
-	for _, m := range neighbors {
-		_, _ = c.gossip.Load().WriteTo(packet, m.Addr.String())
-	}
+	c.list.SendAlive(states[own], addrs...)
 }
 
-// pushUpdates tells others that this node has joined or has new metadata. After a join, it first
-// tests whether packets reach the member that let this node in, since nothing is known about that
-// yet.
-func (c *Cluster) pushUpdates(kinds updateKind, p peer, rnd *rand.Rand) {
+// pushUpdates spreads a join or a metadata change by push/pull. After a join it also pings the
+// contact, because this node does not know yet whether UDP works.
+func (c *Cluster) pushUpdates(kinds updateKind, contact membership.Identity, rnd *rand.Rand) {
 	if kinds&clusterJoined != 0 {
 		answers := make(chan bool, 1)
-		c.tasks.Go(func() { answers <- c.pingMember(p.id.Name, p.id.Boot) })
+		c.tasks.Go(func() { answers <- c.pingMember(contact.Name, contact.Boot) })
 		c.pushPullRandom(c.pushPullFanout(), rnd)
 		select {
 		case ok := <-answers:
@@ -205,25 +219,25 @@ func (c *Cluster) pushUpdates(kinds updateKind, p peer, rnd *rand.Rand) {
 			return
 		}
 	}
-	if kinds&(clusterJoined|metaChanged) != 0 && c.updates.packetLoss.any(c.roster) {
+	if kinds&(clusterJoined|metaChanged) != 0 && c.udpBlocked() {
 		c.pushPullRandom(largeFanout, rnd)
 	}
 }
 
-// pushPullFanout returns how many others learn of a join or a leave by push/pull where packets get
-// through.
+// pushPullFanout returns how many members get a push/pull for a join or a leave if UDP works. In a
+// large cluster it is 1, because each push/pull carries the whole member list.
 func (c *Cluster) pushPullFanout() int {
-	if c.roster.others(c.cfg.Name) >= largeCluster {
+	if c.roster.Others(c.cfg.Name) >= discovery.LargeCluster {
 		return 1
 	}
 	return smallFanout
 }
 
-// pushPullRandom starts push/pulls with up to most random live members, all at once. It returns a
-// channel that is closed when the last one has ended, after streamTimeout at the latest.
-func (c *Cluster) pushPullRandom(most int, rnd *rand.Rand) <-chan struct{} {
+// pushPullRandom starts concurrent push/pulls with up to limit random live members. It returns a
+// channel that is closed when all have completed or timed out.
+func (c *Cluster) pushPullRandom(limit int, rnd *rand.Rand) <-chan struct{} {
 	var running sync.WaitGroup
-	for _, m := range c.randomMembers(rnd, most) {
+	for _, m := range c.roster.Sample(rnd, limit, c.cfg.Name) {
 		if c.updates.active.Load() >= maxPushPulls {
 			break
 		}
@@ -241,45 +255,43 @@ func (c *Cluster) pushPullRandom(most int, rnd *rand.Rand) <-chan struct{} {
 	return done
 }
 
-// pushPullNode makes a push/pull with a member and reports whether it succeeded. A failure needs no
-// action, as probes find out the reason.
-func (c *Cluster) pushPullNode(m Member) bool {
-	_, list, err := c.running()
-	if err != nil || c.cfg.Planted.PacketsOnly {
+// pushPullNode runs a push/pull with a member and reports whether it succeeded. A failure needs no
+// handling, because probes detect an unreachable member.
+func (c *Cluster) pushPullNode(m membership.Member) bool {
+	if !c.running() || c.cfg.Planted.PacketsOnly {
 		return false
 	}
-	// With the name in front of a literal address, memberlist resolves nothing.
-	if _, err := list.Join([]string{m.Name + "/" + m.Addr.String()}); err != nil {
+	if err := c.list.PushPull(m.Name, m.Addr); err != nil {
 		c.log.Debug().Str("peer", m.Name).Err(err).Msg("a state exchange failed")
 		return false
 	}
 	return true
 }
 
-// pushPullReturned makes push/pulls with processes that came back, so that they learn who has left
-// meanwhile. Gossip has forgotten that, and such a process would list those members until its own
-// probes fail. Every member could do this, so a random few of them do.
+// pushPullReturned sends the tombstones to returned processes by push/pull. Gossip no longer
+// mentions the members that left meanwhile, so a returned process would list them until its own
+// probes fail. Each node does this with a probability that selects about four nodes in the cluster.
 func (c *Cluster) pushPullReturned(names []string, rnd *rand.Rand) {
 	for _, name := range names {
-		m, ok := c.roster.get(name)
-		if ok && rnd.IntN(c.roster.others(c.cfg.Name)) <= smallFanout {
+		m, ok := c.roster.Get(name)
+		if ok && rnd.IntN(c.roster.Others(c.cfg.Name)) <= smallFanout {
 			c.tasks.Go(func() { c.pushPullNode(m) })
 		}
 	}
 }
 
-// pushLeave tells others by push/pull that this node has left. It waits for them until due, but at
-// most for two probe timeouts, in case a dead member among them does not answer.
+// pushLeave spreads this node's leave by push/pull. It waits until due, but at most two probe
+// timeouts, in case one of the chosen members is dead.
 func (c *Cluster) pushLeave(due time.Time) {
 	rnd := c.random(forLeaving)
-	most := c.pushPullFanout()
-	if c.updates.packetLoss.any(c.roster) {
-		most = largeFanout
+	limit := c.pushPullFanout()
+	if c.udpBlocked() {
+		limit = largeFanout
 	}
-	timeout := time.NewTimer(min(time.Until(due), 2*c.tune.probeTimeout))
+	timeout := time.NewTimer(min(time.Until(due), 2*c.tune.ProbeTimeout))
 	defer timeout.Stop()
 	select {
-	case <-c.pushPullRandom(most, rnd):
+	case <-c.pushPullRandom(limit, rnd):
 	case <-timeout.C:
 	case <-c.ctx.Done():
 	}

@@ -1,4 +1,4 @@
-package membership
+package discovery
 
 import (
 	"context"
@@ -11,10 +11,13 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/internal/endpoint"
+	"github.com/meshnode/meshnode/membership/internal/swim"
 )
 
-// conflictBacklog is how many conflicts may wait to be resolved. Further ones are dropped, as
-// memberlist reports a lasting conflict again and again.
+// conflictBacklog is the queue size of conflictLoop. Excess conflicts are dropped, because
+// memberlist reports a persistent conflict repeatedly.
 const conflictBacklog = 16
 
 // conflict is a name that was seen at two addresses.
@@ -30,6 +33,12 @@ type conflicts struct {
 	replacing atomic.Int32 // calls of replaceMember in progress
 }
 
+// ReportConflict queues the resolution of a name that is known at one address and was seen at
+// another. It never blocks.
+func (c *Controller) ReportConflict(name string, known, other netip.AddrPort) {
+	c.conflicts.report(conflict{name: name, known: known, other: other})
+}
+
 // report queues x, or drops it if the queue is full. It never blocks.
 func (c *conflicts) report(x conflict) {
 	select {
@@ -38,12 +47,12 @@ func (c *conflicts) report(x conflict) {
 	}
 }
 
-// conflictLoop resolves the reported conflicts. It runs on its own goroutine.
-func (c *Cluster) conflictLoop() {
+// conflictLoop resolves the reported conflicts, rate-limited by name and address.
+func (c *Controller) conflictLoop() {
 	for {
 		select {
 		case x := <-c.conflicts.ch:
-			if c.log.allow("conflict "+x.name+x.other.String(), time.Now()) {
+			if c.log.Allow("conflict "+x.name+x.other.String(), time.Now()) {
 				c.resolveName(x)
 			}
 		case <-c.ctx.Done():
@@ -52,13 +61,13 @@ func (c *Cluster) conflictLoop() {
 	}
 }
 
-// resolveName makes this node stop if the process at the other address is the one to keep the name.
-// If it is the name of another member, resolveName finds out whether that member has moved.
-func (c *Cluster) resolveName(x conflict) {
+// resolveName fails this node if the conflict is about its own name and the other process wins. For
+// another member's name, it checks whether that member has moved.
+func (c *Controller) resolveName(x conflict) {
 	if x.name != c.cfg.Name {
 		c.log.Warn().Str("member", x.name).Stringer("known", x.known).Stringer("other", x.other).
-			Msg("a member's name was seen at another address")
-		c.tasks.Go(func() { // so that this node's own name does not have to wait
+			Msg("name conflict: a member's name was seen at another address")
+		c.tasks.Go(func() { // asynchronous, so that it cannot delay a conflict about this node's name
 			defer c.conflicts.replacing.Add(-1)
 			if c.conflicts.replacing.Add(1) <= maxContacts {
 				c.replaceMember(x)
@@ -67,103 +76,105 @@ func (c *Cluster) resolveName(x conflict) {
 		return
 	}
 	err := c.checkNameAt(c.ctx, x.other)
-	var taken *NameTakenError
+	var taken *membership.NameTakenError
 	switch {
 	case !errors.As(err, &taken):
 		c.log.Debug().Stringer("other", x.other).Err(err).Msg("this node's name was seen at an address where it is not in use")
 	case c.losesName(c.ctx, taken):
-		c.fail(err)
+		c.hooks.Fail(err)
 	default:
-		c.log.Error().Err(err).Msg("another process has this node's name; it is the one that should stop")
+		c.log.Error().Err(err).Msg("another process has this node's name and is expected to stop")
 	}
 }
 
-// replaceMember makes gossip accept the successor of a member that has moved to another address
-// while this node was cut off. By itself, gossip keeps the former process until its suspicion times
-// out. That takes long, because the others know the successor and do not confirm the suspicion.
+// replaceMember makes memberlist accept a member that restarted at another address while this node
+// was partitioned. Otherwise memberlist keeps the previous process until its suspicion times out,
+// which is slow because the other members know the successor and do not confirm it.
 //
-// The former process counts as dead only if it does not answer, while a younger one does, which
-// gossip has let in. If both answer, they decide between themselves. If the former process is alive
-// but this node does not reach it, it refutes its death like any other member.
-func (c *Cluster) replaceMember(x conflict) {
-	old, live := c.roster.get(x.name)
+// The previous process is declared dead only if it does not answer and a younger one does. If both
+// answer, they resolve the conflict themselves. If the previous process is alive but unreachable
+// from here, it refutes the death as usual.
+func (c *Controller) replaceMember(x conflict) {
+	old, live := c.roster.Get(x.name)
 	if !live || old.Addr != x.known {
 		return
 	}
-	next, err := c.identify(c.ctx, x.other)
+	next, err := c.Identify(c.ctx, x.other)
 	if err != nil || next.Name != x.name || next.Boot <= old.Boot {
 		return
 	}
-	if id, err := c.identify(c.ctx, x.known); err == nil && id.Boot == old.Boot || c.hasLeft() {
+	if id, err := c.Identify(c.ctx, x.known); err == nil && id.Boot == old.Boot || c.hooks.HasLeft() {
 		return
 	}
 	c.log.Info().Str("member", x.name).Stringer("known", x.known).Stringer("other", x.other).
-		Msg("a member has moved to another address while this node did not hear of it")
-	c.injectFault(deadMessage, old, c.cfg.Name)
-	// Gossip handles the message after a moment. Then it accepts the successor.
-	for i := range maxPushPullTries {
-		if !pause.For(c.ctx, c.tune.gossipInterval/8<<i) {
+		Msg("member restarted at another address; removing its previous process")
+	if n, _, ok := c.list.Lookup(old.Name, old.Boot); ok {
+		c.list.InjectDead(n, c.cfg.Name)
+	}
+	// memberlist applies the message asynchronously, and only then accepts the successor.
+	for i := range MaxPushPullTries {
+		if !pause.For(c.ctx, c.tune.SettleDelay(i)) {
 			return
 		}
-		if m, ok := c.roster.get(x.name); ok && m.Boot != old.Boot {
+		if m, ok := c.roster.Get(x.name); ok && m.Boot != old.Boot {
 			return
 		}
-		c.pushPullNode(Member{Name: x.name, Addr: x.other})
+		c.hooks.PushPull(membership.Member{Name: x.name, Addr: x.other})
 	}
 }
 
-// identify asks the process at addr for its identity, within the profile's time limit.
-func (c *Cluster) identify(ctx context.Context, addr netip.AddrPort) (Identity, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.tune.contact)
+// Identify asks the process at addr for its identity, within ContactTimeout.
+func (c *Controller) Identify(ctx context.Context, addr netip.AddrPort) (membership.Identity, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.tune.ContactTimeout)
 	defer cancel()
 	return c.cfg.Identify(ctx, addr)
 }
 
 // checkNameAt asks the process at addr, where this node's name was seen, for its identity. The
-// error is a *NameTakenError if another live process has the name, and ErrNameListed otherwise.
-func (c *Cluster) checkNameAt(ctx context.Context, addr netip.AddrPort) error {
-	id, err := c.identify(ctx, addr)
+// error is a *NameTakenError if another live process has the name, and ErrNameNotReleased otherwise.
+func (c *Controller) checkNameAt(ctx context.Context, addr netip.AddrPort) error {
+	id, err := c.Identify(ctx, addr)
 	switch {
 	case err == nil && id.Name == c.cfg.Name && id.Boot != c.cfg.Meta.Boot:
-		return &NameTakenError{Name: c.cfg.Name, Addr: addr, Boot: id.Boot}
+		return &membership.NameTakenError{Name: c.cfg.Name, Addr: addr, Boot: id.Boot}
 	case err == nil:
-		return fmt.Errorf("%w: waiting for the cluster to notice that the former %q at %v is gone (%q answers there)",
-			ErrNameListed, c.cfg.Name, addr, id.Name)
+		return fmt.Errorf("%w: waiting for the cluster to detect that the previous %q at %v is dead (%q answers there)",
+			membership.ErrNameNotReleased, c.cfg.Name, addr, id.Name)
 	}
-	return fmt.Errorf("%w: waiting for the cluster to notice that the former %q at %v is gone (nobody answers there)",
-		ErrNameListed, c.cfg.Name, addr)
+	return fmt.Errorf("%w: waiting for the cluster to detect that the previous %q at %v is dead (no answer there)",
+		membership.ErrNameNotReleased, c.cfg.Name, addr)
 }
 
-// checkDuplicateName decides about a live member that has this node's name at another address.
-// After this node has joined, the two are on two sides of a partition that must merge again. Which
-// one may stay is then decided separately, by conflictLoop.
-func (c *Cluster) checkDuplicateName(ctx context.Context, addr netip.AddrPort, meta Meta) error {
+// checkDuplicateName handles a peer that lists a live process with this node's name at another
+// address. If this node has already joined, the two are on different sides of a partition that must
+// heal, so it returns nil and leaves the conflict to conflictLoop.
+func (c *Controller) checkDuplicateName(ctx context.Context, addr netip.AddrPort, meta membership.Meta) error {
 	if c.Joined() {
 		c.conflicts.report(conflict{name: c.cfg.Name, known: c.cfg.Advertise, other: addr})
 		return nil
 	}
 	err := c.checkNameAt(ctx, addr)
-	var taken *NameTakenError
+	var taken *membership.NameTakenError
 	if errors.As(err, &taken) {
 		return c.duplicateName(taken.Boot, addr, meta.State)
 	}
 	return err
 }
 
-// duplicateName decides about a live process of this node's name. One that serves keeps the name.
-// Of two that are both looking for their cluster, the older one keeps it and waits for the younger
-// one to stop.
-func (c *Cluster) duplicateName(boot uint64, addr netip.AddrPort, state State) error {
-	taken := &NameTakenError{Name: c.cfg.Name, Addr: addr, Boot: boot}
-	if state == StateJoining && !c.younger(taken) {
-		return fmt.Errorf("%w: waiting for a younger %q at %v to stop", ErrNameListed, c.cfg.Name, addr)
+// duplicateName returns the join error for another live process with this node's name. A process
+// that has joined keeps the name. If both are still joining, the older one keeps it and waits for
+// the younger one to stop.
+func (c *Controller) duplicateName(boot uint64, addr netip.AddrPort, state membership.State) error {
+	taken := &membership.NameTakenError{Name: c.cfg.Name, Addr: addr, Boot: boot}
+	if state == membership.StateJoining && !c.younger(taken) {
+		return fmt.Errorf("%w: waiting for a younger %q at %v to stop", membership.ErrNameNotReleased, c.cfg.Name, addr)
 	}
 	return taken
 }
 
 // younger reports whether this process started after the other one. Of two that started at once,
 // the one with the larger address counts as younger.
-func (c *Cluster) younger(other *NameTakenError) bool {
+func (c *Controller) younger(other *membership.NameTakenError) bool {
 	if own := c.cfg.Meta.Boot; own != other.Boot {
 		return own > other.Boot
 	}
@@ -173,20 +184,19 @@ func (c *Cluster) younger(other *NameTakenError) bool {
 // maxVoters is how many members are asked which of two processes they list as live.
 const maxVoters = 16
 
-// votes is what members know about this process and another one of its name.
+// votes counts which of two processes with this node's name the members list as live.
 type votes struct {
 	mine   int // members that list this process
 	theirs int // members that list the other one
 }
 
-// losesName reports whether this process must give up its name to another live one. The members
-// decide. If this process was frozen or cut off until the others had given its name away, none of
-// them lists it, however old it is.
+// losesName reports whether this process must give up its name to another live process. The members
+// decide: a process that none of them lists, because it was replaced while paused or partitioned,
+// loses regardless of its age.
 //
-// If both are listed, as after a partition with one on each side, the younger one loses it. The
-// same holds if nobody can be asked. Both processes ask the members that either of them knows, so
-// they come to the same result.
-func (c *Cluster) losesName(ctx context.Context, other *NameTakenError) bool {
+// If both are listed, as after a partition with one on each side, or if no member answers, the
+// younger one loses. Both processes ask members from both sides, so they reach the same result.
+func (c *Controller) losesName(ctx context.Context, other *membership.NameTakenError) bool {
 	v := c.countVotes(ctx, other.Addr)
 	switch {
 	case v.mine > 0 && v.theirs == 0:
@@ -199,25 +209,25 @@ func (c *Cluster) losesName(ctx context.Context, other *NameTakenError) bool {
 
 // countVotes asks members in parallel which of two processes they list as live. It asks some that
 // the process at other lists and some that this one lists.
-func (c *Cluster) countVotes(ctx context.Context, other netip.AddrPort) votes {
-	ctx, cancel := context.WithTimeout(ctx, c.tune.contact)
+func (c *Controller) countVotes(ctx context.Context, other netip.AddrPort) votes {
+	ctx, cancel := context.WithTimeout(ctx, c.tune.ContactTimeout)
 	defer cancel()
 	var addrs []netip.AddrPort
 	skip := map[netip.AddrPort]bool{other: true, c.cfg.Advertise: true}
-	add := func(addr netip.AddrPort, most int) {
-		if !skip[addr] && len(addrs) < most {
+	add := func(addr netip.AddrPort, limit int) {
+		if !skip[addr] && len(addrs) < limit {
 			skip[addr] = true
 			addrs = append(addrs, addr)
 		}
 	}
-	if states, err := c.remoteStates(ctx, other); err == nil { // empty if it no longer answers
+	if states, err := c.list.RemoteState(ctx, other); err == nil { // empty if it no longer answers
 		for i := range states {
-			if states[i].live() && validAdvertise(states[i].Addr) {
+			if states[i].Live() && endpoint.ValidAddr(states[i].Addr) {
 				add(states[i].Addr, maxVoters/2)
 			}
 		}
 	}
-	for _, m := range c.roster.members() {
+	for _, m := range c.roster.Members() {
 		add(m.Addr, maxVoters)
 	}
 	var (
@@ -227,7 +237,7 @@ func (c *Cluster) countVotes(ctx context.Context, other netip.AddrPort) votes {
 	)
 	for _, addr := range addrs {
 		wg.Go(func() {
-			states, err := c.remoteStates(ctx, addr)
+			states, err := c.list.RemoteState(ctx, addr)
 			if err != nil {
 				return
 			}
@@ -245,6 +255,6 @@ func (c *Cluster) countVotes(ctx context.Context, other netip.AddrPort) votes {
 }
 
 // listsNameAt reports whether states list a live process of this node's name at an address.
-func (c *Cluster) listsNameAt(states []nodeState, addr netip.AddrPort) bool {
-	return slices.ContainsFunc(states, func(s nodeState) bool { return s.Name == c.cfg.Name && s.Addr == addr && s.live() })
+func (c *Controller) listsNameAt(states []swim.Node, addr netip.AddrPort) bool {
+	return slices.ContainsFunc(states, func(s swim.Node) bool { return s.Name == c.cfg.Name && s.Addr == addr && s.Live() })
 }

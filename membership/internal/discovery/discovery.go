@@ -1,4 +1,4 @@
-package membership
+package discovery
 
 import (
 	"context"
@@ -8,40 +8,44 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/internal/roster"
 )
 
-// idle is how long the discovery loop sleeps when it has nothing to look for.
-const idle = time.Hour
+// idleDelay is how long discoveryLoop sleeps when it has no work, unless it is woken.
+const idleDelay = time.Hour
 
-// reannouncements is how often a node announces itself again after it came back under its name at
-// another address. Some members may have heard of its return before they heard of its former end.
+// reannouncements is how many times a node gossips its metadata again after restarting at another
+// address. Members that received its alive message before the death of its previous process have
+// ignored it.
 const reannouncements = 3
 
-// discovery looks for the cluster: first by the seeds, and later for parts of it that are missing.
-// One goroutine owns it.
-type discovery struct {
-	c         *Cluster
+// search is the state of discoveryLoop, which first joins the cluster and then keeps reconnecting
+// to missing members. Only that goroutine uses it.
+type search struct {
+	c         *Controller
 	rnd       *rand.Rand
-	failures  int               // failed rounds in a row
-	announce  int               // re-announcements still to make
-	known     []KnownPeer       // members of JoinConfig.KnownPeers that this node has not met yet
-	found     time.Time         // when the cluster was found; zero: not yet
-	refusals  map[string]string // the last permanent error that was logged, by seed
-	lastTried string            // key of the missing peer that heal contacted last in its rotation
+	failures  int                    // consecutive failed rounds
+	announce  int                    // re-announcements still to make
+	known     []membership.KnownPeer // the known peers that have not appeared in the roster yet
+	found     time.Time              // when the cluster was found; zero: not yet
+	refusals  map[string]string      // the last permanent error that was logged, by seed
+	lastTried string                 // name of the last peer that heal contacted in its rotation
 
-	listenUntil time.Time // until when a node without seeds listens for its cluster; zero: not yet
-	caughtUp    bool      // it has read all packets that arrived until then
-	founder     bool      // it founded its cluster and did not find one
+	listenUntil  time.Time // until when a node without seeds listens for its cluster; zero: not yet
+	drained      bool      // drainPackets has run after listenUntil
+	bootstrapped bool      // this node started a new cluster instead of joining one
 }
 
-func (c *Cluster) discoveryLoop() {
-	d := &discovery{
+func (c *Controller) discoveryLoop() {
+	d := &search{
 		c:        c,
-		rnd:      c.random(forDiscovery),
+		rnd:      c.cfg.Rand,
 		refusals: map[string]string{},
 		known:    slices.Clone(c.join.known),
 	}
-	timer := time.NewTimer(idle)
+	timer := time.NewTimer(idleDelay)
 	defer timer.Stop()
 	for {
 		select {
@@ -54,66 +58,67 @@ func (c *Cluster) discoveryLoop() {
 	}
 }
 
-// step does what is due and returns when to call it again.
-func (d *discovery) step(ctx context.Context) time.Duration {
+// step runs one iteration of discoveryLoop and returns the delay until the next.
+func (d *search) step(ctx context.Context) time.Duration {
 	c := d.c
 	active, done := c.join.status()
 	switch {
-	case !active || c.hasLeft():
-		return idle
+	case !active || c.hooks.HasLeft():
+		return idleDelay
 	case !done:
 		return d.findCluster(ctx)
 	}
-	if d.loneFounder() {
-		if d.reconsider(ctx); !c.Joined() {
+	if d.bootstrappedAlone() {
+		if d.recheckBootstrap(ctx); !c.Joined() {
 			return d.findCluster(ctx)
 		}
 	}
 	if d.announce > 0 {
 		d.announce--
-		c.announce()
+		c.hooks.Announce()
 	}
-	if len(c.join.seeds) > 0 && c.roster.others(c.cfg.Name) == 0 {
+	if len(c.join.seeds) > 0 && c.roster.Others(c.cfg.Name) == 0 {
 		return d.rejoin(ctx)
 	}
 	c.logMerge()
 	began := time.Now()
-	d.heal(ctx, healMost)
-	return max(d.healInterval()-time.Since(began), c.tune.probeInterval)
+	d.heal(ctx, maxHealPeers)
+	return max(d.healInterval()-time.Since(began), c.tune.ProbeInterval)
 }
 
 // healInterval returns the time until the next call of heal.
-func (d *discovery) healInterval() time.Duration {
+func (d *search) healInterval() time.Duration {
 	d.failures = 0
-	wait := d.c.tune.rejoin
+	wait := d.c.tune.HealInterval
 	if d.c.cfg.Planted.HealRarely {
 		wait *= 30
 	}
 	if d.announce > 0 {
-		wait = min(wait, 4*d.c.tune.probeInterval)
+		wait = min(wait, 4*d.c.tune.ProbeInterval)
 	}
 	return d.jitter(wait)
 }
 
 // jitter returns a random time between 3/4 and 5/4 of mean.
-func (d *discovery) jitter(mean time.Duration) time.Duration {
+func (d *search) jitter(mean time.Duration) time.Duration {
 	return mean*3/4 + time.Duration(d.rnd.Int64N(int64(mean/2)+1))
 }
 
-// backoff returns the wait after a failed round. It doubles with every failure, up to a limit, and
-// starts over when the seeds work.
-func (d *discovery) backoff(err error) time.Duration {
-	t := &d.c.tune
-	wait := min(t.backoffMin<<min(d.failures, 16), t.backoffMax)
+// backoff returns the delay after a failed round. It doubles with each consecutive failure, up to
+// BackoffMax.
+func (d *search) backoff(err error) time.Duration {
+	t := d.c.tune
+	wait := min(t.BackoffMin<<min(d.failures, 16), t.BackoffMax)
 	d.failures++
-	if errors.Is(err, ErrNameListed) || errors.Is(err, ErrNotAccepted) || errors.Is(err, ErrLedBack) || errors.Is(err, errCutOff) {
-		wait = min(wait, 2*t.probeInterval) // this reason may go away soon
+	if errors.Is(err, membership.ErrNameNotReleased) || errors.Is(err, errNotAccepted) || errors.Is(err, errLoopsBack) || errors.Is(err, errIsolated) {
+		wait = min(wait, 2*t.ProbeInterval) // this reason may go away soon
 	}
 	return d.jitter(wait)
 }
 
-// findCluster tries to find the cluster.
-func (d *discovery) findCluster(ctx context.Context) time.Duration {
+// findCluster runs one join round, bootstraps a cluster if appropriate, and returns the delay until
+// the next step.
+func (d *search) findCluster(ctx context.Context) time.Duration {
 	c := d.c
 	err := d.round(ctx)
 	if err == nil {
@@ -121,28 +126,28 @@ func (d *discovery) findCluster(ctx context.Context) time.Duration {
 		return d.healInterval()
 	}
 	if ctx.Err() != nil {
-		return idle
+		return idleDelay
 	}
-	reason, listen := d.decideFounding(err)
-	c.join.listen(listen > 0)
+	reason, listen := d.decideBootstrap(err)
+	c.join.setListening(listen > 0)
 	switch {
 	case reason != "":
-		d.foundCluster(reason)
+		d.bootstrap(reason)
 		d.succeed(ctx)
 		return d.healInterval()
 	case listen > 0:
 		return listen
 	}
-	c.join.note(err)
+	c.join.setError(err)
 	d.logRefusals(err)
 	var seeds seedErrors
-	taken := errors.Is(err, ErrNameTaken)
+	taken := errors.Is(err, membership.ErrNameTaken)
 	if taken || errors.As(err, &seeds) && seeds.permanent() {
-		if c.join.giveUp(err) {
-			return idle
+		if c.join.abort(err) {
+			return idleDelay
 		}
 		if taken {
-			c.fail(err)
+			c.hooks.Fail(err)
 			return d.backoff(err)
 		}
 	}
@@ -150,33 +155,33 @@ func (d *discovery) findCluster(ctx context.Context) time.Duration {
 	return d.backoff(err)
 }
 
-// succeed ends the search after this node has found or founded its cluster.
-func (d *discovery) succeed(ctx context.Context) {
+// succeed completes the search after this node has joined or bootstrapped a cluster.
+func (d *search) succeed(ctx context.Context) {
 	d.found = time.Now()
-	d.joinRest(ctx)
-	if !d.founder {
-		d.listenTogether(ctx)
+	d.joinRemaining(ctx)
+	if !d.bootstrapped {
+		d.listenForCluster(ctx)
 	}
-	_ = d.c.Sync(ctx) // fails only when the Cluster stops
+	_ = d.c.hooks.Sync(ctx) // fails only when the Cluster stops
 	d.c.join.succeed()
 }
 
-// joinRest joins processes that are not yet in the cluster that this node has just found. It looks
-// for them at the other seeds and at the addresses of known peers. Nodes that are all started at
-// once first find each other in twos and threes. joinRest waits no longer than a probe does.
-func (d *discovery) joinRest(ctx context.Context) {
+// joinRemaining joins the other seeds and known peers that are not yet in the cluster this node has
+// just found. Nodes that start simultaneously first form small groups, and this merges them. It
+// takes at most one probe timeout.
+func (d *search) joinRemaining(ctx context.Context) {
 	c := d.c
 	var targets []target
 	for _, p := range d.missingSeeds(ctx) {
 		targets = append(targets, p.target)
 	}
-	for _, k := range d.unmetPeers(time.Now()) {
-		targets = append(targets, k.target())
+	for _, k := range d.unseenPeers(time.Now()) {
+		targets = append(targets, knownTarget(k))
 	}
 	if len(targets) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.tune.probeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, c.tune.ProbeTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -188,51 +193,52 @@ func (d *discovery) joinRest(ctx context.Context) {
 			continue
 		}
 		if err := c.joinPeer(ctx, out.peer); err != nil {
-			c.log.Debug().Str("peer", out.peer.id.Name).Err(err).Msg("a known peer answers but cannot be joined yet")
+			c.log.Debug().Str("peer", out.peer.id.Name).Err(err).Msg("failed to join a reachable peer")
 			continue
 		}
-		d.joinedBy(out.peer)
+		d.recordJoin(out.peer)
 	}
 }
 
-// rejoin tries to find the cluster again when all others are gone.
-func (d *discovery) rejoin(ctx context.Context) time.Duration {
+// rejoin runs a join round after all other members were lost, and returns the delay until the next
+// step.
+func (d *search) rejoin(ctx context.Context) time.Duration {
 	c := d.c
 	err := d.round(ctx)
 	if err == nil || errors.Is(err, errAlone) {
 		return d.healInterval()
 	}
 	d.logRefusals(err)
-	var taken *NameTakenError
+	var taken *membership.NameTakenError
 	if errors.As(err, &taken) && c.younger(taken) {
-		c.fail(err)
+		c.hooks.Fail(err)
 	} else {
 		d.logRetry(err)
 	}
-	d.heal(ctx, maxContacts) // the seeds may be gone while lost members are there
-	if c.roster.others(c.cfg.Name) > 0 {
+	d.heal(ctx, maxContacts) // lost members may be reachable although the seeds are not
+	if c.roster.Others(c.cfg.Name) > 0 {
 		return d.healInterval()
 	}
 	return d.backoff(err)
 }
 
-// round tries all seeds and the known peers that are not yet in the cluster. If none of them takes
-// this node in, it tries the hints, which may be of other clusters with the same name. It returns
-// nil if a process has taken this node in. Otherwise the error is errAlone or seedErrors.
-func (d *discovery) round(ctx context.Context) error {
+// round tries the seeds and the unseen known peers. Only if none accepts this node does it try the
+// hints, which may belong to another cluster with the same name. It returns nil if this node has
+// joined, and errAlone or seedErrors otherwise.
+func (d *search) round(ctx context.Context) error {
 	c := d.c
 	targets, hints, failed := d.targets(ctx)
 	p, refused, ok := c.joinAny(ctx, targets)
-	if !ok && len(hints) > 0 && !errors.Is(refused, ErrNameTaken) {
+	if !ok && len(hints) > 0 && !errors.Is(refused, membership.ErrNameTaken) {
 		var more seedErrors
 		p, more, ok = c.joinAny(ctx, hints)
-		if len(targets)+len(failed) > 0 { // only the targets may say that this name is taken
-			more = slices.DeleteFunc(more, func(e *seedError) bool { return errors.Is(e.err, ErrNameTaken) })
+		if len(targets)+len(failed) > 0 { // a hint may be a foreign cluster, so ignore its name conflicts
+			more = slices.DeleteFunc(more, func(e *seedError) bool { return errors.Is(e.err, membership.ErrNameTaken) })
 		}
 		refused = append(refused, more...)
 	}
 	if ok {
-		d.joinedBy(p)
+		d.recordJoin(p)
 		return nil
 	}
 	for _, se := range refused {
@@ -253,12 +259,12 @@ func (d *discovery) round(ctx context.Context) error {
 	return errAlone
 }
 
-// targets returns what a round tries: the seeds in random order, then the known peers that are not
-// seeds and not yet in the cluster. hints are the addresses in candidates.
+// targets returns the targets of a round, which are the seeds in random order and then the unseen
+// known peers; the hints; and the seeds that did not resolve.
 //
-// While this node has not found its cluster, other members may have contacted it. They are targets,
-// too, since all its seeds may be at other addresses by now.
-func (d *discovery) targets(ctx context.Context) (targets, hints []target, failed seedErrors) {
+// Until the cluster is found, members that have contacted this node are targets too, because all of
+// its seeds may have moved.
+func (d *search) targets(ctx context.Context) (targets, hints []target, failed seedErrors) {
 	c := d.c
 	targets, failed = c.resolve(ctx)
 	d.rnd.Shuffle(len(targets), func(i, j int) { targets[i], targets[j] = targets[j], targets[i] })
@@ -268,16 +274,16 @@ func (d *discovery) targets(ctx context.Context) (targets, hints []target, faile
 			seen[a] = true
 		}
 	}
-	known := d.unmetPeers(time.Now())
+	known := d.unseenPeers(time.Now())
 	if d.found.IsZero() {
-		for _, m := range c.roster.members() {
-			known = append(slices.Clip(known), KnownPeer{Name: m.Name, Addr: m.Addr})
+		for _, m := range c.roster.Members() {
+			known = append(slices.Clip(known), membership.KnownPeer{Name: m.Name, Addr: m.Addr})
 		}
 	}
 	for _, k := range known {
 		if !seen[k.Addr] {
 			seen[k.Addr] = true
-			targets = append(targets, k.target())
+			targets = append(targets, knownTarget(k))
 		}
 	}
 	for _, addr := range c.candidates.hints() {
@@ -288,44 +294,44 @@ func (d *discovery) targets(ctx context.Context) (targets, hints []target, faile
 	return targets, hints, failed
 }
 
-// unmetPeers returns the known peers that this process has not yet seen in its cluster, in order.
-// Until the cluster is found, it returns all of them. Afterwards the roster remembers those that
-// were seen. A day after the cluster was found, the others are dropped.
-func (d *discovery) unmetPeers(now time.Time) []KnownPeer {
+// unseenPeers returns the known peers that have not appeared in the roster, in their configured
+// order. Until the cluster is found it returns all of them, and from a day after that, none.
+func (d *search) unseenPeers(now time.Time) []membership.KnownPeer {
 	if d.found.IsZero() {
 		return d.known
 	}
-	if now.Sub(d.found) > rememberDead {
+	if now.Sub(d.found) > roster.DeadRetention {
 		d.known = nil
 	}
-	d.known = slices.DeleteFunc(d.known, func(k KnownPeer) bool { return d.c.roster.knowsName(k.Name) })
+	d.known = slices.DeleteFunc(d.known, func(k membership.KnownPeer) bool { return d.c.roster.KnowsName(k.Name) })
 	return d.known
 }
 
 // dropKnown drops a known peer whose address now belongs to another cluster.
-func (d *discovery) dropKnown(addr netip.AddrPort) {
-	d.known = slices.DeleteFunc(d.known, func(k KnownPeer) bool { return k.Addr == addr })
+func (d *search) dropKnown(addr netip.AddrPort) {
+	d.known = slices.DeleteFunc(d.known, func(k membership.KnownPeer) bool { return k.Addr == addr })
 }
 
-func (d *discovery) joinedBy(p peer) {
+func (d *search) recordJoin(p peer) {
 	clear(d.refusals)
-	if p.listsFormer {
+	if p.listsPrevious {
 		d.announce = reannouncements
 	}
-	d.c.updates.addJoin(p)
+	d.c.hooks.OnJoined(p.id)
 	d.c.log.Info().Str("peer", p.id.Name).Stringer("addr", p.addr).
-		Int("members", d.c.roster.others(d.c.cfg.Name)+1).Msg("joined the cluster")
+		Int("members", d.c.roster.Others(d.c.cfg.Name)+1).Msg("joined the cluster")
 }
 
-// contactedBy wakes a node that waits between two rounds, because a member has contacted it.
-func (c *Cluster) contactedBy(name string) {
+// MemberJoined starts the next join round immediately if another member has appeared while this
+// node is still joining.
+func (c *Controller) MemberJoined(name string) {
 	if name != c.cfg.Name && !c.Joined() {
-		c.join.poke()
+		c.join.notify()
 	}
 }
 
-// logRefusals logs the refusals among the errors of a round, once for each seed and reason.
-func (d *discovery) logRefusals(err error) {
+// logRefusals logs the rejections among the errors of a round, once per seed and reason.
+func (d *search) logRefusals(err error) {
 	var seeds seedErrors
 	if errors.As(err, &seeds) && d.c.ctx.Err() == nil {
 		for _, se := range seeds {
@@ -334,35 +340,35 @@ func (d *discovery) logRefusals(err error) {
 	}
 }
 
-// logRetry logs now and then why a round has failed. Call it only if another round will follow.
-func (d *discovery) logRetry(err error) {
-	if d.c.ctx.Err() == nil && d.c.log.allow("round", time.Now()) {
-		d.c.log.Warn().Err(err).Int("round", d.failures+1).Msg("no " + d.c.joinsBy() + " could be joined; trying again")
+// logRetry logs why a round failed, with rate limiting. Call it only if another round follows.
+func (d *search) logRetry(err error) {
+	if d.c.ctx.Err() == nil && d.c.log.Allow("round", time.Now()) {
+		d.c.log.Warn().Err(err).Int("round", d.failures+1).Msg("failed to join any " + d.c.targetKinds() + "; retrying")
 	}
 }
 
-// joinsBy names what a round tries, for the log.
-func (c *Cluster) joinsBy() string {
+// targetKinds describes the targets of a round, for the log.
+func (c *Controller) targetKinds() string {
 	switch {
 	case len(c.join.known) == 0:
 		return "seed"
 	case len(c.join.seeds) == 0:
-		return "peer that this node knew"
+		return "known peer"
 	}
-	return "seed and no peer that this node knew"
+	return "seed or known peer"
 }
 
-func (d *discovery) logRefusal(se *seedError) {
+func (d *search) logRefusal(se *seedError) {
 	text := se.err.Error()
 	switch {
 	case d.refusals[se.seed] == text:
 		return
-	case errors.Is(se.err, errCutOff):
-		d.c.log.Error().Str("seed", se.seed).Err(se.err).Msg("not joining until this node reaches most members; trying again")
-	case errors.Is(se.err, ErrUnreachable):
-		d.c.log.Error().Str("seed", se.seed).Err(se.err).Msg("seed refuses this node until the two reach each other; trying again")
+	case errors.Is(se.err, errIsolated):
+		d.c.log.Error().Str("seed", se.seed).Err(se.err).Msg("not joining until this node reaches most members; retrying")
+	case errors.Is(se.err, membership.ErrUnreachable):
+		d.c.log.Error().Str("seed", se.seed).Err(se.err).Msg("seed rejected this node: an advertised address is unreachable; retrying")
 	case permanent(se.err):
-		d.c.log.Error().Str("seed", se.seed).Err(se.err).Msg("seed refuses for a reason that will not pass by itself")
+		d.c.log.Error().Str("seed", se.seed).Err(se.err).Msg("seed rejected this node permanently")
 	default:
 		return
 	}

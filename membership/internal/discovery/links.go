@@ -1,4 +1,4 @@
-package membership
+package discovery
 
 import (
 	"cmp"
@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/meshnode/meshnode/membership"
 )
 
 // maxLinkChecks is how many members a joining node tests, however large the cluster is.
@@ -18,43 +20,43 @@ type linkState uint8
 
 const (
 	linkUp     linkState = iota // each can connect to the other
-	linkCut                     // they cannot, but the seed can connect to the member
-	memberDown                  // neither can the seed: the member has crashed or is frozen
+	linkCut                     // the link fails, although the seed can connect to the member
+	memberDown                  // the seed cannot connect either: the member has crashed or is paused
 )
 
 // linkResult is the final state of one member's link.
 type linkResult struct {
-	member listing
+	member listedMember
 	state  linkState
 }
 
-// checkLinks keeps a node from joining if it is cut off from half of the members or more, as when
-// it shares an IP family only with its seed p. Such a node would own keys that most callers cannot
-// reach, and its failed probes would make healthy members suspect. Members that are down do not
-// count. checkLinks returns as soon as a majority of links is certain to be up. The error is
-// errCutOff, that of askReach, or that of ctx.
-func (c *Cluster) checkLinks(ctx context.Context, p peer) error {
+// checkLinks stops this node from joining if it cannot connect with half or more of the sampled
+// members, for example because it shares an IP family only with its seed p. Such a node would own
+// keys that most callers cannot reach, and its failed probes would make healthy members suspect.
+// Members that are down do not count. checkLinks returns as soon as a majority of links is certain
+// to be up. Errors: errIsolated, and those of requestReach and ctx.
+func (c *Controller) checkLinks(ctx context.Context, p peer) error {
 	sample := c.linkSample(p)
 	if len(sample) == 0 || c.Joined() {
 		return nil
 	}
-	if err := c.askReach(ctx, p, c.selfProbe()); err != nil {
+	if err := c.requestReach(ctx, p, c.selfProbe()); err != nil {
 		return err
 	}
 	c.join.mu.Lock()
-	known := c.join.cutOff
+	known := c.join.unreachable
 	c.join.mu.Unlock()
 	results := make(chan linkResult, len(sample))
 	for _, m := range sample {
 		// Tests outlive an early return, because members log aborted handshakes.
 		c.tasks.Go(func() { results <- linkResult{m, c.testLink(p, m, slices.Contains(known, m))} })
 	}
-	var cut []listing
+	var cut []listedMember
 	up, pending := 1, len(sample) // the seed is up
 	for ; up <= len(cut)+pending; pending-- {
 		if pending == 0 {
-			c.replaceFormer(p)
-			return c.refuseCutOff(cut, up)
+			c.replacePrevious(p)
+			return c.rejectIsolated(cut, up)
 		}
 		select {
 		case r := <-results:
@@ -71,17 +73,17 @@ func (c *Cluster) checkLinks(ctx context.Context, p peer) error {
 }
 
 // selfProbe returns the request that makes a member connect back to this node.
-func (c *Cluster) selfProbe() ReachRequest {
-	return ReachRequest{Name: c.cfg.Name, Boot: c.cfg.Meta.Boot, Addr: c.cfg.Advertise, Probe: c.cfg.Name}
+func (c *Controller) selfProbe() membership.ReachRequest {
+	return membership.ReachRequest{Name: c.cfg.Name, Boot: c.cfg.Meta.Boot, Addr: c.cfg.Advertise, Probe: c.cfg.Name}
 }
 
 // linkSample returns the members to test. The choice depends on the random bits of the boot ids, so
-// it is the same in each round: a new sample per round would admit any node in the end.
-func (c *Cluster) linkSample(p peer) []listing {
-	sample := slices.DeleteFunc(slices.Clone(p.listed), func(m listing) bool {
+// it is the same in each round: a new sample per round would eventually admit any node.
+func (c *Controller) linkSample(p peer) []listedMember {
+	sample := slices.DeleteFunc(slices.Clone(p.listed), func(m listedMember) bool {
 		return !m.live || m.draining || m.name == c.cfg.Name || m.name == p.id.Name
 	})
-	slices.SortFunc(sample, func(a, b listing) int {
+	slices.SortFunc(sample, func(a, b listedMember) int {
 		return cmp.Compare(bits.Reverse64(a.boot^c.cfg.Meta.Boot), bits.Reverse64(b.boot^c.cfg.Meta.Boot))
 	})
 	return sample[:min(len(sample), maxLinkChecks)]
@@ -90,8 +92,8 @@ func (c *Cluster) linkSample(p peer) []listing {
 // testLink asks m to connect back to this node. If that fails or is slow, it asks the seed whether
 // m is running. The seed is not asked again about a member that wasCut in the previous round, so
 // that one lost packet in many rounds does not admit this node.
-func (c *Cluster) testLink(seed peer, m listing, wasCut bool) linkState {
-	ctx, cancel := context.WithTimeout(c.ctx, c.tune.contact)
+func (c *Controller) testLink(seed peer, m listedMember, wasCut bool) linkState {
+	ctx, cancel := context.WithTimeout(c.ctx, c.tune.ContactTimeout)
 	defer cancel()
 	req := c.selfProbe()
 	req.To = m.name
@@ -99,7 +101,7 @@ func (c *Cluster) testLink(seed peer, m listing, wasCut bool) linkState {
 	c.tasks.Go(func() {
 		defer close(done)
 		reply, err := c.cfg.Reach(ctx, m.addr, req)
-		if err == nil && (reply.Reached <= ReachedByTCP || reply.Reached == ReachedBusy) {
+		if err == nil && (reply.Reached <= membership.ReachTCPOnly || reply.Reached == membership.ReachBusy) {
 			direct = linkUp
 		}
 	})
@@ -108,11 +110,11 @@ func (c *Cluster) testLink(seed peer, m listing, wasCut bool) linkState {
 		if direct == linkUp {
 			return linkUp
 		}
-	case <-time.After(c.tune.probeTimeout / 5):
+	case <-time.After(c.tune.ProbeTimeout / 5):
 	}
 	if !wasCut {
-		reply, err := c.cfg.Reach(ctx, seed.addr, ReachRequest{Name: req.Name, Boot: req.Boot, Probe: m.name})
-		if err == nil && reply.Reached == ReachedNobody {
+		reply, err := c.cfg.Reach(ctx, seed.addr, membership.ReachRequest{Name: req.Name, Boot: req.Boot, Probe: m.name})
+		if err == nil && reply.Reached == membership.ReachNoAnswer {
 			return memberDown
 		}
 	}
@@ -122,32 +124,33 @@ func (c *Cluster) testLink(seed peer, m listing, wasCut bool) linkState {
 
 // probeMember is the seed's side of testLink. It dials only addresses of live members, so a
 // requester cannot use it to scan other hosts.
-func (c *Cluster) probeMember(ctx context.Context, name string) Reachability {
-	ctx, cancel := context.WithTimeout(ctx, c.tune.probeTimeout)
+func (c *Controller) probeMember(ctx context.Context, name string) membership.Reachability {
+	ctx, cancel := context.WithTimeout(ctx, c.tune.ProbeTimeout)
 	defer cancel()
-	if m, live := c.roster.get(name); live {
+	if m, live := c.roster.Get(name); live {
 		if id, err := c.cfg.Identify(ctx, m.Addr); err == nil && id.Name == name {
-			return ReachedByTCP
+			return membership.ReachTCPOnly
 		}
 	}
-	return ReachedNobody
+	return membership.ReachNoAnswer
 }
 
-// replaceFormer tells the seed of this process if it still lists the previous one at this address.
-// This process answers gossip's probes in its place, so the previous one would keep its keys.
-func (c *Cluster) replaceFormer(seed peer) {
-	former := func(m listing) bool { return m.live && m.addr == c.cfg.Advertise && m.boot != c.cfg.Meta.Boot }
+// replacePrevious announces this process to the seed if the seed still lists the previous process
+// at this address. This process answers the probes for it, so the stale entry would otherwise stay
+// alive and keep its keys.
+func (c *Controller) replacePrevious(seed peer) {
+	former := func(m listedMember) bool { return m.live && m.addr == c.cfg.Advertise && m.boot != c.cfg.Meta.Boot }
 	if slices.ContainsFunc(seed.listed, former) {
-		c.pushPullNode(Member{Name: seed.id.Name, Addr: seed.addr})
+		c.hooks.PushPull(membership.Member{Name: seed.id.Name, Addr: seed.addr})
 	}
 }
 
-// refuseCutOff records a failed checkLinks and returns its error. The text is stable between
+// rejectIsolated records a failed checkLinks and returns its error. The text is stable between
 // rounds, because it is logged whenever it changes.
-func (c *Cluster) refuseCutOff(cut []listing, up int) error {
-	c.join.wasToldToWait(c.tune.admission()) // or nodes with the same problem would found a cluster
+func (c *Controller) rejectIsolated(cut []listedMember, up int) error {
+	c.join.deferJoin(c.admissionWait()) // or isolated nodes would form their own cluster
 	c.join.mu.Lock()
-	c.join.cutOff = cut
+	c.join.unreachable = cut
 	c.join.mu.Unlock()
 	names := make([]string, len(cut))
 	for i, m := range cut {
@@ -156,5 +159,5 @@ func (c *Cluster) refuseCutOff(cut []listing, up int) error {
 	slices.Sort(names)
 	return fmt.Errorf("%w: this node, at %v, and %d of %d running members cannot connect to each other: %s; "+
 		"open the port between these hosts in both directions, and set --advertise on all nodes to addresses of an IP family that all have",
-		errCutOff, c.cfg.Advertise, len(cut), len(cut)+up, strings.Join(names, ", "))
+		errIsolated, c.cfg.Advertise, len(cut), len(cut)+up, strings.Join(names, ", "))
 }

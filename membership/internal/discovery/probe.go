@@ -1,4 +1,4 @@
-package membership
+package discovery
 
 import (
 	"context"
@@ -9,33 +9,37 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/internal/endpoint"
+	"github.com/meshnode/meshnode/membership/internal/swim"
 )
 
 // Limits for contacting other processes.
 const (
 	maxContacts      = 8 // processes contacted at once
-	maxPushPullTries = 4 // push/pulls with one process until both sides list each other
+	MaxPushPullTries = 4 // attempts of a repeated push/pull with one process
 )
 
-// selfTries is how often in a row an address that led back to this node is tried. Behind a virtual
-// address another process may answer the next time.
+// selfTries is the number of consecutive attempts at an address that loops back to this node.
+// Behind a virtual IP, the next connection may reach another process.
 const selfTries = 4
 
-// peer is a process that this node may join.
+// peer is the result of inspecting a process that this node may join.
 type peer struct {
-	id          Identity
-	addr        netip.AddrPort
-	advertised  netip.AddrPort // the address that it advertises; not valid if it does not list itself
-	listsFormer bool           // it still lists a former process of this node's name at another address
+	id            membership.Identity
+	addr          netip.AddrPort
+	advertised    netip.AddrPort // the address that it advertises; not valid if it does not list itself
+	listsPrevious bool           // it lists this node's name at another address
 
-	listed        []listing // all members that it knows, including itself and the dead
-	others        int       // how many of them are live, not counting itself
-	clusterExists bool      // it lists a member, not this node, that has joined
-	listsSelf     bool      // it lists this process as live
+	listed        []listedMember // all members that it knows, including itself and the dead
+	others        int            // how many of them are live, not counting itself
+	clusterExists bool           // it lists a member, not this node, that has joined
+	listsSelf     bool           // it lists this process as live
 }
 
-// listing is one member in a peer's list.
-type listing struct {
+// listedMember is one entry of a peer's member list.
+type listedMember struct {
 	name string
 	boot uint64 // 0: its metadata cannot be decoded
 	addr netip.AddrPort
@@ -44,28 +48,28 @@ type listing struct {
 	draining bool
 }
 
-// list records which members a peer knows. self is this node's name.
-func (p *peer) list(states []nodeState, self string) {
-	p.listed = make([]listing, len(states))
+// setMembers fills in p from its member list. self is this node's name.
+func (p *peer) setMembers(states []swim.Node, self string) {
+	p.listed = make([]listedMember, len(states))
 	for i := range states {
 		s := &states[i]
-		meta, err := decodeMeta(s.Meta) // compatible reports what is wrong with it
-		p.listed[i] = listing{name: s.Name, boot: meta.Boot, addr: s.Addr, live: s.live(), draining: meta.State == StateDraining}
-		p.clusterExists = p.clusterExists || s.live() && s.Name != self && err == nil && meta.State != StateJoining
-		if s.Name == p.id.Name && s.live() {
+		meta, err := membership.DecodeMeta(s.Meta) // CheckCompatible reports the error later
+		p.listed[i] = listedMember{name: s.Name, boot: meta.Boot, addr: s.Addr, live: s.Live(), draining: meta.State == membership.StateDraining}
+		p.clusterExists = p.clusterExists || s.Live() && s.Name != self && err == nil && meta.State != membership.StateJoining
+		if s.Name == p.id.Name && s.Live() {
 			p.advertised = s.Addr
-		} else if s.live() {
+		} else if s.Live() {
 			p.others++
 		}
 	}
 }
 
-// probe inspects the addresses of a target, one after the other, until it finds a process to join.
-// An address that leads back to this node, but is not one of its own, is tried again at once.
+// probe inspects the addresses of a target in order until it finds a process to join. An address
+// that loops back to this node, but is not one of its own, is retried immediately.
 //
-// The error is errSelf if only this node can be there, and ErrLedBack if others may be. Otherwise
-// it is the first permanent error, or else the last one.
-func (c *Cluster) probe(ctx context.Context, t target) (peer, error) {
+// The error is errSelf if only this node can be at the address, and errLoopsBack if others may be
+// too. Otherwise it is the first permanent error, or else the last error.
+func (c *Controller) probe(ctx context.Context, t target) (peer, error) {
 	var last error
 	for _, addr := range t.addrs {
 		p, err := c.inspect(ctx, t, addr)
@@ -81,7 +85,7 @@ func (c *Cluster) probe(ctx context.Context, t target) (peer, error) {
 		case own:
 			return p, errSelf
 		case errors.Is(err, errSelf):
-			err = ErrLedBack
+			err = errLoopsBack
 		}
 		if last == nil || !permanent(last) {
 			last = err
@@ -90,42 +94,42 @@ func (c *Cluster) probe(ctx context.Context, t target) (peer, error) {
 	return peer{}, last
 }
 
-// inspect finds out whether this node can join the process at addr, an address of t. It asks for
-// the identity of the process and for the members that it knows, and discloses nothing itself. It
-// checks for another cluster before it looks at names, since names mean nothing across clusters.
-// Errors: errSelf, ErrStranger, ErrNameTaken, ErrNameListed, those of Identify, of the network and
-// of compatible.
-func (c *Cluster) inspect(ctx context.Context, t target, addr netip.AddrPort) (peer, error) {
+// inspect checks whether this node can join the process at addr, an address of t. It reads the
+// process's identity and member list without sending its own state. It checks for a foreign cluster
+// before it checks for name conflicts, because names are unique only within a cluster. Errors:
+// errSelf, ErrForeignCluster, ErrNameTaken, ErrNameNotReleased, network errors, and those of
+// Identify and CheckCompatible.
+func (c *Controller) inspect(ctx context.Context, t target, addr netip.AddrPort) (peer, error) {
 	p := peer{addr: addr}
 	var err error
-	if p.id, err = c.identify(ctx, addr); err != nil {
+	if p.id, err = c.Identify(ctx, addr); err != nil {
 		return p, err
 	}
 	if p.id.Boot == c.cfg.Meta.Boot {
 		return p, errSelf
 	}
-	states, err := c.remoteStates(ctx, addr)
+	states, err := c.list.RemoteState(ctx, addr)
 	if err != nil {
 		return p, fmt.Errorf("state of %q: %w", p.id.Name, err)
 	}
 	if p.addr, err = c.realAddr(ctx, p, states); err != nil {
 		return p, err
 	}
-	p.list(states, c.cfg.Name)
+	p.setMembers(states, c.cfg.Name)
 	if err := c.checkSameCluster(ctx, t, p); err != nil {
 		return p, err
 	}
 	for i := range states {
 		s := &states[i]
 		mine := s.Name == c.cfg.Name && s.Addr != c.cfg.Advertise
-		p.listsFormer = p.listsFormer || mine
-		if !s.live() {
+		p.listsPrevious = p.listsPrevious || mine
+		if !s.Live() {
 			continue
 		}
-		meta, err := c.compatible(s.Name, s.Meta)
+		meta, err := c.CheckCompatible(s.Name, s.Meta)
 		if err == nil && mine && meta.Boot != c.cfg.Meta.Boot {
-			if p.clusterExists { // said before the check, which takes long if nobody answers
-				c.join.wasToldToWait(c.tune.admission())
+			if p.clusterExists { // before the check, which is slow if the address is unreachable
+				c.join.deferJoin(c.admissionWait())
 			}
 			err = c.checkDuplicateName(ctx, s.Addr, meta)
 		}
@@ -135,24 +139,24 @@ func (c *Cluster) inspect(ctx context.Context, t target, addr netip.AddrPort) (p
 	}
 	p.listsSelf = c.listsSelf(states)
 	if p.id.Name == c.cfg.Name {
-		return p, c.duplicateName(p.id.Boot, addr, StateServing)
+		return p, c.duplicateName(p.id.Boot, addr, membership.StateServing)
 	}
 	return p, nil
 }
 
-// realAddr returns the address at which to join the process that answered as p. That is the address
-// that the process advertises, if it differs and the process answers there, too. Behind a virtual
-// address each connection may lead to another process. states are what the process behind p's
-// address knows. The error is errSelf if they came from another process than the identity did.
-func (c *Cluster) realAddr(ctx context.Context, p peer, states []nodeState) (netip.AddrPort, error) {
+// realAddr returns the address at which to join p: its advertised address if it answers there, and
+// otherwise the inspected one. Behind a virtual IP each connection may reach a different process.
+// states is the member list read at the inspected address; the error is errSelf if it came from a
+// process other than p.
+func (c *Controller) realAddr(ctx context.Context, p peer, states []swim.Node) (netip.AddrPort, error) {
 	for i := range states {
 		s := &states[i]
-		meta, err := decodeMeta(s.Meta)
+		meta, err := membership.DecodeMeta(s.Meta)
 		if s.Name != p.id.Name || err != nil || meta.Boot != p.id.Boot {
 			continue
 		}
 		if s.Addr != p.addr {
-			if id, err := c.identify(ctx, s.Addr); err == nil && id == p.id {
+			if id, err := c.Identify(ctx, s.Addr); err == nil && id == p.id {
 				return s.Addr, nil
 			}
 		}
@@ -163,15 +167,15 @@ func (c *Cluster) realAddr(ctx context.Context, p peer, states []nodeState) (net
 
 // inspectBehindVIP inspects the members that the process behind a virtual address knows, each at
 // its own address, until one can be joined. If there are none, the error is errSelf.
-func (c *Cluster) inspectBehindVIP(ctx context.Context, t target, addr netip.AddrPort) (peer, error) {
-	states, err := c.remoteStates(ctx, addr)
+func (c *Controller) inspectBehindVIP(ctx context.Context, t target, addr netip.AddrPort) (peer, error) {
+	states, err := c.list.RemoteState(ctx, addr)
 	if err != nil {
 		return peer{}, err
 	}
 	last := errSelf
 	for i := range states {
 		s := &states[i]
-		if s.Name == c.cfg.Name || !s.live() || !validAdvertise(s.Addr) {
+		if s.Name == c.cfg.Name || !s.Live() || !endpoint.ValidAddr(s.Addr) {
 			continue
 		}
 		p, err := c.inspect(ctx, t, s.Addr)
@@ -185,71 +189,6 @@ func (c *Cluster) inspectBehindVIP(ctx context.Context, t target, addr netip.Add
 	return peer{}, last
 }
 
-// Clusters are distinguished by their names alone, and all clusters that were started without a
-// name share the default one. So a process that answers with this cluster's name at the address of
-// a remembered member may be of another cluster, which has the address now. Node names prove little
-// either: where they are numbered, all clusters have the same ones. Boot ids do prove it.
-
-// checkSameCluster returns nil if a process that answered at a target may be of this node's
-// cluster. At a seed, every process may be, because somebody configured its address for that. The
-// same holds for a node that never had other members.
-//
-// Elsewhere the process must know a process that this node knows, too. If all processes of a
-// cluster were restarted, there is none, and a name that both know is enough. It is not enough if
-// two live processes have the same name and each side knows a different one. A process that
-// has contacted this node and has no cluster yet may be joined as well. The error is ErrStranger.
-func (c *Cluster) checkSameCluster(ctx context.Context, t target, p peer) error {
-	if !t.unverified || !c.roster.hadOthers(c.cfg.Name) && len(c.join.known) == 0 || slices.ContainsFunc(p.listed, c.knowsProcess) {
-		return nil
-	}
-	was, two := "nobody", ""
-	if t.memberName != "" {
-		was = fmt.Sprintf("%q", t.memberName)
-	}
-	if name, here, there := c.conflictingName(ctx, p); name != "" {
-		two = fmt.Sprintf("; %q is the process at %v there, and the one at %v here", name, there, here)
-	} else if slices.ContainsFunc(p.listed, c.knowsName) || t.memberName == "" && p.others == 0 && !p.clusterExists {
-		return nil
-	}
-	return fmt.Errorf("%w: %q, with %d more members, answers at %v, where this node knew %s%s; if it is another cluster, "+
-		"give each a name of its own (--cluster), if it is not, name a member as a seed (--join)", ErrStranger, p.id.Name, p.others, p.addr, was, two)
-}
-
-// knowsProcess reports whether a process is or was a member for this node, or is this node itself.
-func (c *Cluster) knowsProcess(m listing) bool {
-	return m.boot != 0 && (m.boot == c.cfg.Meta.Boot || c.roster.knowsBoot(m.name, m.boot) || c.tombstones.has(m.boot))
-}
-
-// knowsName reports whether this node knows a member of this name, from this run or an earlier one.
-func (c *Cluster) knowsName(m listing) bool {
-	return m.name == c.cfg.Name || c.roster.knowsName(m.name) || slices.ContainsFunc(c.join.known, func(k KnownPeer) bool { return k.Name == m.name })
-}
-
-// conflictingName returns a name that one live process has here and another one has where p is,
-// with both addresses. What p still lists of a former process of this node does not count.
-func (c *Cluster) conflictingName(ctx context.Context, p peer) (name string, here, there netip.AddrPort) {
-	for _, l := range p.listed {
-		m, ok := c.roster.get(l.name)
-		if !l.live || !ok || m.Boot == l.boot || m.Addr == l.addr {
-			continue
-		}
-		if l.name == c.cfg.Name && l.name != p.id.Name {
-			if id, err := c.identify(ctx, l.addr); err != nil || id.Name != l.name || id.Boot == c.cfg.Meta.Boot {
-				continue
-			}
-		}
-		return l.name, m.Addr, l.addr
-	}
-	return "", here, there
-}
-
-// logStranger logs that a process was not joined, once in a while for each target.
-func (c *Cluster) logStranger(t target, err error) {
-	if c.candidates.strangers.allow(t.name, time.Now()) {
-		c.log.Warn().Err(err).Msg("not joined: a process that may be of another cluster")
-	}
-}
-
 // probeResult is the result of contacting one target.
 type probeResult struct {
 	index int
@@ -257,9 +196,10 @@ type probeResult struct {
 	err   error
 }
 
-// probeAll contacts all targets in order, maxContacts at a time. It returns at once, with a channel
-// that has room for all results. wg is done when all targets are, soon after ctx ends.
-func (c *Cluster) probeAll(ctx context.Context, targets []target, wg *sync.WaitGroup) <-chan probeResult {
+// probeAll probes the targets in order, maxContacts at a time. It returns immediately with a
+// channel buffered for all results. wg is done when all probes have finished, which is soon after
+// ctx is canceled.
+func (c *Controller) probeAll(ctx context.Context, targets []target, wg *sync.WaitGroup) <-chan probeResult {
 	results := make(chan probeResult, len(targets))
 	var next atomic.Int64
 	for range min(len(targets), maxContacts) {
@@ -273,18 +213,19 @@ func (c *Cluster) probeAll(ctx context.Context, targets []target, wg *sync.WaitG
 	return results
 }
 
-// admission is how long a node that a cluster has told to wait counts on being let in. It is longer
-// than the time between two tries.
-func (t *tuning) admission() time.Duration { return t.contact + 4*t.probeInterval }
+// admissionWait is how long a node that an existing cluster has deferred expects to be admitted. It
+// exceeds the time between two join attempts.
+func (c *Controller) admissionWait() time.Duration {
+	return c.tune.ContactTimeout + 4*c.tune.ProbeInterval
+}
 
-// joiningLast returns the n results in another order. Peers that are still joining, like this node,
-// come after all others. But they wait for the others no longer than a probe does. wg is done when
-// all results have come.
-func (c *Cluster) joiningLast(results <-chan probeResult, n int, wg *sync.WaitGroup) <-chan probeResult {
+// preferJoined reorders n results so that peers that are still joining come last, but holds them
+// back for at most one probe timeout. wg is done when all results have been forwarded.
+func (c *Controller) preferJoined(results <-chan probeResult, n int, wg *sync.WaitGroup) <-chan probeResult {
 	sorted := make(chan probeResult, n)
 	wg.Go(func() {
 		var joining []probeResult
-		timeout := time.NewTimer(c.tune.probeTimeout)
+		timeout := time.NewTimer(c.tune.ProbeTimeout)
 		defer timeout.Stop()
 		for came, late := 0, false; came < n; {
 			select {
@@ -309,31 +250,31 @@ func (c *Cluster) joiningLast(results <-chan probeResult, n int, wg *sync.WaitGr
 	return sorted
 }
 
-// joinAny contacts all targets at once and joins the first one that it can. If there is none, it
-// returns an error per target, in order, without those that are this node.
+// joinAny probes the targets concurrently and joins the first one that it can. If there is none, it
+// returns an error per target, in order, omitting targets that are this node.
 //
-// A peer that is still joining may wait for the same cluster as this node. Together they would
-// found a second one. So joinAny does not join it while a cluster has told this node to wait.
-func (c *Cluster) joinAny(ctx context.Context, targets []target) (peer, seedErrors, bool) {
+// While this node's join is deferred, joinAny skips peers that are still joining. They may be
+// waiting for the same cluster, and together the two would form a second one.
+func (c *Controller) joinAny(ctx context.Context, targets []target) (peer, seedErrors, bool) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
-	results := c.joiningLast(c.probeAll(ctx, targets, &wg), len(targets), &wg)
+	results := c.preferJoined(c.probeAll(ctx, targets, &wg), len(targets), &wg)
 	failed := make(seedErrors, len(targets))
 	for range targets {
 		out := <-results
 		answered := out.err == nil
 		switch {
-		case answered && !out.peer.clusterExists && c.join.mustWait():
-			out.err = fmt.Errorf("%w: %q is still joining, and this node waits for a cluster that exists", ErrNotAccepted, out.peer.id.Name)
+		case answered && !out.peer.clusterExists && c.join.deferred():
+			out.err = fmt.Errorf("%w: %q is still joining, and this node waits for a cluster that exists", errNotAccepted, out.peer.id.Name)
 		case answered:
 			out.err = c.joinPeer(ctx, out.peer)
 		}
 		switch {
 		case out.err == nil:
 			return out.peer, nil, true
-		case errors.Is(out.err, ErrNameTaken):
+		case errors.Is(out.err, membership.ErrNameTaken):
 			return peer{}, seedErrors{targets[out.index].failed(out.err)}, false
 		case !errors.Is(out.err, errSelf):
 			failed[out.index] = targets[out.index].failed(out.err)

@@ -1,75 +1,39 @@
-package membership
+// Package roster is a node's record of the cluster's members: the live ones, those that have
+// departed (died or left), and tombstones for processes that must not return. It does no I/O and has
+// no clock. Its types are safe for concurrent use.
+package roster
 
 import (
-	"cmp"
-	"maps"
+	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/hashicorp/memberlist"
+	"github.com/meshnode/meshnode/membership"
 )
 
-// How long members that are gone are remembered. The dead are remembered so that a partition that
-// lasts hours still heals. Members that left are remembered so that Members can say when.
-const (
-	rememberDead = 24 * time.Hour
-	rememberLeft = 10 * time.Minute
-	rememberMost = 4096 // members that are gone; beyond it, those that ended first are dropped
-)
-
-// past is a member that is no longer live.
-type past struct {
-	Member         // Since is the time of its end
-	resolved  bool // Health is final; memberlist's callback does not say whether it died or left
-	refutable bool // gossip may say that it left, but it had no chance to refute that yet
-}
-
-// roster is a copy of memberlist's member list, made by its callbacks. It can be read without
-// memberlist's locks.
+// Roster mirrors memberlist's member list, and can be read without taking memberlist's locks.
 //
-// Invariant: sorted has the same members as live, by name. A Member that a pointer leads to never
-// changes. digest is the sum of the digests of the members in live.
-type roster struct {
-	mu     sync.Mutex
-	live   map[string]*Member
-	sorted []*Member
-	addrOf map[netip.AddrPort]*Member // the live members by address, the latest one if shared
-	past   map[string]past
-	digest uint64
+// Invariant: sorted holds the same members as live, ordered by name. Members are replaced, never
+// modified in place. digest is the sum of the digests of the live members.
+type Roster struct {
+	mu       sync.Mutex
+	live     map[string]*membership.Member
+	sorted   []*membership.Member
+	addrOf   map[netip.AddrPort]*membership.Member // the live members by address, the latest one if shared
+	departed map[string]departure
+	digest   uint64
 }
 
-func newRoster() *roster {
-	return &roster{live: map[string]*Member{}, addrOf: map[netip.AddrPort]*Member{}, past: map[string]past{}}
+// New returns an empty Roster.
+func New() *Roster {
+	return &Roster{live: map[string]*membership.Member{}, addrOf: map[netip.AddrPort]*membership.Member{}, departed: map[string]departure{}}
 }
 
-// toMember converts memberlist's node to a Member. Metadata that cannot be decoded never gets here,
-// as NotifyAlive refuses it.
-func toMember(n *memberlist.Node) (Member, error) {
-	meta, err := decodeMeta(n.Meta)
-	if err != nil {
-		return Member{}, err
-	}
-	return newMember(n.Name, nodeAddr(n), meta), nil
-}
-
-func newMember(name string, addr netip.AddrPort, meta Meta) Member {
-	return Member{
-		Name: name, Addr: addr, Zone: meta.Zone, Weight: meta.Weight, State: meta.State,
-		Boot: meta.Boot, Protocol: meta.Protocol, Params: meta.Params, Services: meta.Services, AppUnhealthy: meta.AppUnhealthy,
-	}
-}
-
-func nodeAddr(n *memberlist.Node) netip.AddrPort {
-	ip, _ := netip.AddrFromSlice(n.Addr)
-	return netip.AddrPortFrom(ip.Unmap(), n.Port)
-}
-
-// set records a live member that is new or has changed its metadata or address. It reports whether
-// this process was gone before.
-func (r *roster) set(m Member, now time.Time) (back bool) {
+// Set adds or updates a live member. It reports whether this same process had departed before.
+func (r *Roster) Set(m membership.Member, now time.Time) (back bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	m.Since = now
@@ -80,24 +44,25 @@ func (r *roster) set(m Member, now time.Time) (back bool) {
 		if old := r.sorted[at]; old.Boot == m.Boot {
 			m.Since = old.Since
 		}
-		r.digest -= r.sorted[at].digest()
+		r.digest -= memberDigest(r.sorted[at])
 		r.vacateLocked(r.sorted[at])
 		r.sorted[at] = &m
 	}
-	r.digest += m.digest()
+	r.digest += memberDigest(&m)
 	r.live[m.Name], r.addrOf[m.Addr] = &m, &m
-	back = r.past[m.Name].Boot == m.Boot
-	delete(r.past, m.Name)
+	back = r.departed[m.Name].Boot == m.Boot
+	delete(r.departed, m.Name)
 	return back
 }
 
 // findLocked returns the index of a name in sorted, or the index at which to insert it.
-func (r *roster) findLocked(name string) (at int, ok bool) {
-	return slices.BinarySearchFunc(r.sorted, name, func(m *Member, name string) int { return strings.Compare(m.Name, name) })
+func (r *Roster) findLocked(name string) (at int, ok bool) {
+	return slices.BinarySearchFunc(r.sorted, name, func(m *membership.Member, name string) int { return strings.Compare(m.Name, name) })
 }
 
-// end records that a member is dead or left. memberlist does not say which.
-func (r *roster) end(name string, now time.Time) {
+// Remove moves a live member to the departed ones. It counts as dead until ResolveDepartures finds
+// that it left.
+func (r *Roster) Remove(name string, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	at, ok := r.findLocked(name)
@@ -105,72 +70,73 @@ func (r *roster) end(name string, now time.Time) {
 		return
 	}
 	m := *r.sorted[at]
-	r.digest -= m.digest()
+	r.digest -= memberDigest(&m)
 	r.vacateLocked(r.sorted[at])
 	r.sorted = slices.Delete(r.sorted, at, at+1)
 	delete(r.live, name)
-	m.Since, m.Health = now, HealthDead
-	r.past[name] = past{Member: m}
+	m.Since, m.Health = now, membership.HealthDead
+	r.departed[name] = departure{Member: m}
 }
 
-// vacateLocked frees the address of a member that is no longer there. The caller holds mu.
-func (r *roster) vacateLocked(m *Member) {
+// vacateLocked removes m from the address index, unless another member has taken the address.
+func (r *Roster) vacateLocked(m *membership.Member) {
 	if r.addrOf[m.Addr] == m {
 		delete(r.addrOf, m.Addr)
 	}
 }
 
-// at returns the live member at an address.
-func (r *roster) at(addr netip.AddrPort) (Member, bool) {
+// At returns the live member at an address.
+func (r *Roster) At(addr netip.AddrPort) (membership.Member, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if m := r.addrOf[addr]; m != nil {
 		return *m, true
 	}
-	return Member{}, false
+	return membership.Member{}, false
 }
 
-// snapshot returns the live members sorted by name, and the value for Snapshot.Digest.
-func (r *roster) snapshot() (members []Member, digest uint64) {
+// Snapshot returns the live members sorted by name, and the value for Snapshot.Digest.
+func (r *Roster) Snapshot() (members []membership.Member, digest uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	members = make([]Member, len(r.sorted))
+	members = make([]membership.Member, len(r.sorted))
 	for i, m := range r.sorted {
 		members[i] = *m
 	}
 	return members, r.digest
 }
 
-// members returns the live members sorted by name.
-func (r *roster) members() []Member {
-	members, _ := r.snapshot()
+// Members returns the live members sorted by name.
+func (r *Roster) Members() []membership.Member {
+	members, _ := r.Snapshot()
 	return members
 }
 
-// get returns the live member with this name.
-func (r *roster) get(name string) (Member, bool) {
+// Get returns the live member with this name.
+func (r *Roster) Get(name string) (membership.Member, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if m, ok := r.live[name]; ok {
 		return *m, true
 	}
-	return Member{}, false
+	return membership.Member{}, false
 }
 
-// knows reports whether the roster has a member, live or gone, with exactly this boot id and state.
-func (r *roster) knows(name string, meta Meta) bool {
+// KnowsState reports whether the roster has a member, live or departed, with this name and with the
+// boot id and state in meta.
+func (r *Roster) KnowsState(name string, meta membership.Meta) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	m := r.live[name]
 	if m == nil {
-		gone := r.past[name].Member
+		gone := r.departed[name].Member
 		m = &gone
 	}
 	return m.Boot == meta.Boot && m.State == meta.State
 }
 
-// others returns the number of live members other than self.
-func (r *roster) others(self string) int {
+// Others returns the number of live members other than self.
+func (r *Roster) Others(self string) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	n := len(r.live)
@@ -180,9 +146,9 @@ func (r *roster) others(self string) int {
 	return n
 }
 
-// group returns the sorted names of the live members other than self. oldest reports whether none
+// Peers returns the sorted names of the live members other than self. oldest reports whether none
 // of them started before the process with this boot id.
-func (r *roster) group(self string, boot uint64) (others []string, oldest bool) {
+func (r *Roster) Peers(self string, boot uint64) (others []string, oldest bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	oldest = true
@@ -195,8 +161,8 @@ func (r *roster) group(self string, boot uint64) (others []string, oldest bool) 
 	return others, oldest
 }
 
-// livesAt reports whether a live member has this address.
-func (r *roster) livesAt(addr netip.Addr) bool {
+// HasHost reports whether a live member has this IP address.
+func (r *Roster) HasHost(addr netip.Addr) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, m := range r.live {
@@ -207,8 +173,8 @@ func (r *roster) livesAt(addr netip.Addr) bool {
 	return false
 }
 
-// addrs returns the addresses of the live members.
-func (r *roster) addrs() map[netip.AddrPort]bool {
+// Addrs returns the addresses of the live members.
+func (r *Roster) Addrs() map[netip.AddrPort]bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	set := make(map[netip.AddrPort]bool, len(r.live))
@@ -218,118 +184,51 @@ func (r *roster) addrs() map[netip.AddrPort]bool {
 	return set
 }
 
-// knowsName reports whether a member of this name is live, or was.
-func (r *roster) knowsName(name string) bool {
+// KnowsName reports whether the roster has a member with this name, live or departed.
+func (r *Roster) KnowsName(name string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if _, ok := r.live[name]; ok {
 		return true
 	}
-	_, ok := r.past[name]
+	_, ok := r.departed[name]
 	return ok
 }
 
-// knowsBoot reports whether the latest member of this name, live or gone, is the process with this
-// boot id.
-func (r *roster) knowsBoot(name string, boot uint64) bool {
+// KnowsBoot reports whether the latest member of this name, live or departed, is the process with
+// this boot id.
+func (r *Roster) KnowsBoot(name string, boot uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if m, ok := r.live[name]; ok {
 		return m.Boot == boot
 	}
-	return r.past[name].Boot == boot
+	return r.departed[name].Boot == boot
 }
 
-// since returns Member.Since of the latest member of this name, live or gone.
-func (r *roster) since(name string) time.Time {
+// Since returns Member.Since of the latest member of this name, live or departed.
+func (r *Roster) Since(name string) time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if m, ok := r.live[name]; ok {
 		return m.Since
 	}
-	return r.past[name].Since
+	return r.departed[name].Since
 }
 
-// resolveEnds records which of the members that are gone died and which left, according to
-// memberlist's states. It returns those that left or had begun to. Members that memberlist has
-// forgotten already count as dead.
-func (r *roster) resolveEnds(states []nodeState) (left []Member) {
-	known := make(map[string]Health, len(states))
-	for i := range states {
-		known[states[i].Name] = states[i].Health
-	}
+// HadOthers reports whether the roster has any member other than self, live or departed.
+func (r *Roster) HadOthers(self string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for name, p := range r.past {
-		h, ok := known[name]
-		if p.resolved || p.refutable || ok && h != HealthDead && h != HealthLeft {
-			continue
-		}
-		if ok {
-			p.Health = h
-		}
-		p.resolved = true
-		r.past[name] = p
-		if p.Health == HealthLeft || p.State == StateDraining {
-			left = append(left, p.Member)
-		}
+	if _, ok := r.live[self]; len(r.live) > 1 || len(r.live) == 1 && !ok {
+		return true
 	}
-	return left
+	return len(r.departed) > 0
 }
 
-// prune forgets the members whose end is long ago.
-func (r *roster) prune(now time.Time) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for name, p := range r.past {
-		keep := rememberDead
-		if p.Health == HealthLeft || p.State == StateDraining {
-			keep = rememberLeft
-		}
-		if now.Sub(p.Since) > keep {
-			delete(r.past, name)
-		}
-	}
-	if excess := len(r.past) - rememberMost; excess > 0 {
-		names := slices.Collect(maps.Keys(r.past))
-		slices.SortFunc(names, func(a, b string) int {
-			return cmp.Or(r.past[a].Since.Compare(r.past[b].Since), strings.Compare(a, b))
-		})
-		for _, name := range names[:excess] {
-			delete(r.past, name)
-		}
-	}
-}
-
-// unresolved reports whether resolveEnds has work to do.
-func (r *roster) unresolved() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, p := range r.past {
-		if !p.resolved {
-			return true
-		}
-	}
-	return false
-}
-
-// lost returns the members that ended unannounced, those lost last first.
-func (r *roster) lost() []Member {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	var lost []Member
-	for _, p := range r.past {
-		if p.Health == HealthDead && p.State != StateDraining {
-			lost = append(lost, p.Member)
-		}
-	}
-	slices.SortFunc(lost, func(a, b Member) int { return cmp.Or(b.Since.Compare(a.Since), strings.Compare(a.Name, b.Name)) })
-	return lost
-}
-
-// forget drops a member that is gone for good.
-func (r *roster) forget(name string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	delete(r.past, name)
+// Sample returns up to n random live members other than self.
+func (r *Roster) Sample(rnd *rand.Rand, n int, self string) []membership.Member {
+	others := slices.DeleteFunc(r.Members(), func(m membership.Member) bool { return m.Name == self })
+	rnd.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
+	return others[:min(len(others), n)]
 }

@@ -1,41 +1,43 @@
-package membership
+package roster
 
 import (
+	"net/netip"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/membership"
 	"pgregory.net/rapid"
 )
 
 // The roster's members are the live ones, sorted, after any sequence of changes.
 func TestRosterSorted(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		r, now := newRoster(), time.Now()
-		live := map[string]Member{}
+		r, now := New(), time.Now()
+		live := map[string]membership.Member{}
 		for range rapid.IntRange(0, 60).Draw(t, "steps") {
 			name := rapid.StringMatching(`[a-e]{0,2}`).Draw(t, "name")
 			now = now.Add(time.Duration(rapid.IntRange(0, 3600*30).Draw(t, "pause")) * time.Second)
 			switch rapid.IntRange(0, 4).Draw(t, "step") {
 			case 0, 1:
-				m := Member{Name: name, Boot: uint64(rapid.Uint8().Draw(t, "boot"))}
-				r.set(m, now)
+				m := membership.Member{Name: name, Boot: uint64(rapid.Uint8().Draw(t, "boot"))}
+				r.Set(m, now)
 				live[name] = m
 			case 2:
-				r.end(name, now)
+				r.Remove(name, now)
 				delete(live, name)
 			case 3:
-				r.prune(now)
+				r.Prune(now)
 			case 4:
-				r.forget(name)
+				r.Forget(name)
 			}
 			checkRoster(t, r, live)
 		}
 	})
 }
 
-func checkRoster(t *rapid.T, r *roster, live map[string]Member) {
-	got := r.members()
+func checkRoster(t *rapid.T, r *Roster, live map[string]membership.Member) {
+	got := r.Members()
 	names := make([]string, len(got))
 	for i, m := range got {
 		names[i] = m.Name
@@ -45,25 +47,57 @@ func checkRoster(t *rapid.T, r *roster, live map[string]Member) {
 	}
 	var digest uint64
 	for i, m := range got {
-		digest += m.digest()
-		if known, ok := r.get(m.Name); !ok || known != m || r.sorted[i] != r.live[m.Name] || m.Boot != live[m.Name].Boot {
+		digest += memberDigest(&m)
+		if known, ok := r.Get(m.Name); !ok || known != m || r.sorted[i] != r.live[m.Name] || m.Boot != live[m.Name].Boot {
 			t.Fatalf("%q at %d: %+v, want %+v", m.Name, i, m, live[m.Name])
 		}
-		if _, gone := r.past[m.Name]; gone {
+		if _, gone := r.departed[m.Name]; gone {
 			t.Fatalf("%q is live and gone", m.Name)
 		}
 	}
 	if digest != r.digest {
 		t.Fatalf("digest %x, the members have %x", r.digest, digest)
 	}
-	if n := r.others("a"); n != len(live)-min(1, countOf(live, "a")) {
+	if n := r.Others("a"); n != len(live)-min(1, countOf(live, "a")) {
 		t.Fatalf("%d others of %d", n, len(live))
 	}
 }
 
-func countOf(live map[string]Member, name string) int {
+func countOf(live map[string]membership.Member, name string) int {
 	if _, ok := live[name]; ok {
 		return 1
 	}
 	return 0
+}
+
+// Digests differ if anything that a member publishes differs, above all its boot id.
+func TestDigest(t *testing.T) {
+	m := membership.Member{Name: "a", Zone: "b", Weight: 1, Boot: 1 << 40, Addr: netip.MustParseAddrPort("10.0.0.1:7101"), Protocol: 1}
+	seen := map[uint64]string{memberDigest(&m): "the member itself"}
+	for name, change := range map[string]func(*membership.Member){
+		"boot":          func(m *membership.Member) { m.Boot++ },
+		"boot's start":  func(m *membership.Member) { m.Boot += 1 << 20 },
+		"state":         func(m *membership.Member) { m.State = membership.StateJoining },
+		"name and zone": func(m *membership.Member) { m.Name, m.Zone = "ab", "" },
+		"zone":          func(m *membership.Member) { m.Zone = "" },
+		"weight":        func(m *membership.Member) { m.Weight = 2 },
+		"address":       func(m *membership.Member) { m.Addr = netip.MustParseAddrPort("10.0.0.2:7101") },
+		"port":          func(m *membership.Member) { m.Addr = netip.MustParseAddrPort("10.0.0.1:7102") },
+		"services":      func(m *membership.Member) { m.Services = membership.NewServices("greeter") },
+		"partitions":    func(m *membership.Member) { m.Params.Partitions = 1 << 14 },
+		"slack":         func(m *membership.Member) { m.Params.SlackPermille = 50 },
+		"protocol":      func(m *membership.Member) { m.Protocol = 2 },
+	} {
+		changed := m
+		change(&changed)
+		if other, ok := seen[memberDigest(&changed)]; ok {
+			t.Errorf("another %s has the digest of another %s", name, other)
+		}
+		seen[memberDigest(&changed)] = name
+	}
+	observed := m
+	observed.Health, observed.Incarnation, observed.Since = membership.HealthSuspect, 7, time.Now()
+	if memberDigest(&observed) != memberDigest(&m) {
+		t.Error("the digest depends on what the node that asks thinks of the member")
+	}
 }

@@ -1,4 +1,4 @@
-package membership
+package swim
 
 import (
 	"encoding/binary"
@@ -10,17 +10,17 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// gossipDedup drops messages that are identical, byte for byte, to what memberlist was given a
-// moment ago. Gossip sends each message many times. In a cluster of 1,000 each node hears of each
-// join some thirty times, and memberlist decodes every copy before it finds that it knows it.
+// dedupFilter drops alive messages that are byte-for-byte identical to one that memberlist received
+// recently. In a cluster of 1,000, each node receives each join about thirty times, and memberlist
+// decodes every copy before it discards it.
 //
-// Only messages that a member is alive are dropped. Repeating them changes nothing until a member
-// dies, leaves or contests a name. After that, reset must be called. (A member that moved to
-// another address is refused until its former process is dead, and must be heard again then.)
+// A repeated alive message has no effect until a member dies, leaves or has a name conflict; reset
+// must be called then. For example, a member that moved to another address is rejected until its
+// previous process is dead, and its message must then pass again.
 //
-// Invariant: what is in current and previous was given to memberlist since the last reset, at most
-// 2*dedupWindow ago.
-type gossipDedup struct {
+// Invariant: the messages in current and previous were passed to memberlist since the last reset,
+// in the current or the previous window.
+type dedupFilter struct {
 	seed maphash.Seed
 
 	mu       sync.Mutex
@@ -31,25 +31,24 @@ type gossipDedup struct {
 
 const (
 	dedupWindow    = 15 * time.Second
-	maxDedupWindow = 8192 // messages in one window; more end it early
+	maxDedupWindow = 8192 // a window that reaches this many messages is rotated early
 )
 
-func newGossipDedup() *gossipDedup {
-	return &gossipDedup{seed: maphash.MakeSeed(), current: map[uint64]struct{}{}}
+func newDedupFilter() *dedupFilter {
+	return &dedupFilter{seed: maphash.MakeSeed(), current: map[uint64]struct{}{}}
 }
 
 // reset makes all messages count as new.
-func (d *gossipDedup) reset() {
+func (d *dedupFilter) reset() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	clear(d.current)
 	d.previous = nil
 }
 
-// strip removes repeated messages from an unencrypted packet. It returns what is left, which may be
-// the packet itself, or nil if nothing is. It leaves in place what it does not understand, for
-// memberlist to handle.
-func (d *gossipDedup) strip(packet []byte, now time.Time) []byte {
+// strip removes repeated messages from an unencrypted packet. It returns the remainder, which may
+// be packet itself, or nil if nothing remains. Malformed packets are returned unchanged.
+func (d *dedupFilter) strip(packet []byte, now time.Time) []byte {
 	body, _, err := memberlist.RemoveLabelHeaderFromPacket(packet)
 	if err != nil {
 		return packet
@@ -77,7 +76,7 @@ func (d *gossipDedup) strip(packet []byte, now time.Time) []byte {
 
 // stripCompoundLocked is strip for a compound message. Its format is the byte 7, the number of
 // messages, their lengths in two bytes each, and the messages.
-func (d *gossipDedup) stripCompoundLocked(packet, label, body []byte) []byte {
+func (d *dedupFilter) stripCompoundLocked(packet, label, body []byte) []byte {
 	count := int(body[1])
 	lengths := body[2:]
 	if len(lengths) < 2*count {
@@ -113,22 +112,22 @@ func (d *gossipDedup) stripCompoundLocked(packet, label, body []byte) []byte {
 	return out
 }
 
-// seenLocked reports whether a message was passed on recently, and otherwise records that it is
-// now. If memberlist has no room for the message, a copy gets through again two windows later.
-func (d *gossipDedup) seenLocked(message []byte) bool {
+// seenLocked reports whether a message was passed on recently, and records it if not. If memberlist
+// drops the message because its queue is full, a copy passes again two windows later.
+func (d *dedupFilter) seenLocked(message []byte) bool {
 	sum := maphash.Bytes(d.seed, message)
 	if _, ok := d.current[sum]; ok {
 		return true
 	}
 	if _, ok := d.previous[sum]; ok {
-		return true // until this window ends: a repeat renews nothing
+		return true // a repeat does not extend the lifetime of the entry
 	}
 	d.current[sum] = struct{}{}
 	return false
 }
 
 // rotateLocked begins a new window if the present one is over or full.
-func (d *gossipDedup) rotateLocked(now time.Time) {
+func (d *dedupFilter) rotateLocked(now time.Time) {
 	if now.Sub(d.rotated) < dedupWindow && len(d.current) < maxDedupWindow {
 		return
 	}

@@ -1,4 +1,4 @@
-package membership
+package swim
 
 import (
 	"bytes"
@@ -29,7 +29,7 @@ func summed(message string) string {
 // labelled puts a cluster's label in front of a message.
 func labelled(t testing.TB, message string) string {
 	t.Helper()
-	b, err := memberlist.AddLabelHeaderToPacket([]byte(message), "lab")
+	b, err := memberlist.AddLabelHeaderToPacket([]byte(message), "prod")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,9 +51,9 @@ func TestDedupDropsRepeats(t *testing.T) {
 		packets []string // one after the other
 		want    string   // what is left of the last one
 	}{
-		{"news", []string{aliveA}, aliveA},
-		{"told again", []string{aliveA, aliveA}, ""},
-		{"other news", []string{aliveA, aliveB}, aliveB},
+		{"new", []string{aliveA}, aliveA},
+		{"repeated", []string{aliveA, aliveA}, ""},
+		{"another message", []string{aliveA, aliveB}, aliveB},
 		{"with a checksum", []string{aliveA, summed(aliveA)}, ""},
 		{"in a label", []string{labelled(t, aliveA), labelled(t, aliveA)}, ""},
 		{"a probe comes again", []string{probe, probe}, probe},
@@ -65,16 +65,16 @@ func TestDedupDropsRepeats(t *testing.T) {
 		{"label and checksum", []string{aliveA, labelled(t, summed(compound(aliveA, probe)))}, labelled(t, compound(probe))},
 		{"nothing new, label and checksum", []string{aliveA, labelled(t, summed(compound(aliveA)))}, ""},
 		{"all new, label and checksum", []string{labelled(t, summed(compound(aliveA)))}, labelled(t, summed(compound(aliveA)))},
-		{"a wrong checksum is memberlist's business", []string{aliveA, string(wrong)}, string(wrong)},
-		{"and it is no news", []string{string(wrong), aliveA}, aliveA},
-		{"cut short", []string{aliveA, compound(aliveA, aliveB)[:20]}, compound(aliveA, aliveB)[:20]},
+		{"a wrong checksum passes through", []string{aliveA, string(wrong)}, string(wrong)},
+		{"and is not recorded", []string{string(wrong), aliveA}, aliveA},
+		{"truncated", []string{aliveA, compound(aliveA, aliveB)[:20]}, compound(aliveA, aliveB)[:20]},
 		{"more promised than there is", []string{aliveA, "\x07\xff\x00\x01\x04"}, "\x07\xff\x00\x01\x04"},
 		{"empty parts", []string{aliveA, compound("", aliveA, "")}, compound("", "")},
 		{"several of none", []string{"\x07\x00rest", "\x07\x00rest"}, "\x07\x00rest"},
 		{"a broken label", []string{"\xf4\x20", "\xf4\x20"}, "\xf4\x20"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			d, now := newGossipDedup(), time.Now()
+			d, now := newDedupFilter(), time.Now()
 			var got []byte
 			for _, p := range c.packets {
 				got = d.strip([]byte(p), now)
@@ -88,15 +88,15 @@ func TestDedupDropsRepeats(t *testing.T) {
 
 // After a member died, left or contested a name, all messages count as new.
 func TestDedupResets(t *testing.T) {
-	d, now := newGossipDedup(), time.Now()
+	d, now := newDedupFilter(), time.Now()
 	for range 3 {
 		if d.strip([]byte(aliveA), now) == nil {
-			t.Fatal("forgotten news was dropped")
+			t.Fatal("a message was dropped after reset")
 		}
 		now = now.Add(dedupWindow) // so that it is in the former window
 		d.strip([]byte(probe), now)
 		if d.strip([]byte(aliveA), now) != nil {
-			t.Fatal("news was not dropped")
+			t.Fatal("a repeat was not dropped")
 		}
 		d.reset()
 	}
@@ -105,7 +105,7 @@ func TestDedupResets(t *testing.T) {
 // A message counts as known for at least one window and at most two, or for less time when there
 // are many messages.
 func TestDedupWindow(t *testing.T) {
-	d, start := newGossipDedup(), time.Now()
+	d, start := newDedupFilter(), time.Now()
 	for _, c := range []struct {
 		at   time.Duration
 		kept bool
@@ -127,7 +127,7 @@ func TestDedupWindow(t *testing.T) {
 	now = now.Add(dedupWindow)
 	d.strip([]byte(probe), now)
 	if d.strip([]byte(aliveA), now) == nil {
-		t.Error("news of two windows ago was dropped")
+		t.Error("a message of two windows ago was dropped")
 	}
 	for i := range 3 * maxDedupWindow {
 		d.strip(binary.BigEndian.AppendUint32([]byte{aliveMessage}, uint32(i)), now)
@@ -136,7 +136,7 @@ func TestDedupWindow(t *testing.T) {
 		}
 	}
 	if d.strip([]byte(aliveA), now) == nil {
-		t.Error("news from before much other news was dropped")
+		t.Error("news from before much another message was dropped")
 	}
 }
 
@@ -177,30 +177,30 @@ func FuzzStrip(f *testing.F) {
 		f.Add([]byte(compound(aliveA, aliveA)), []byte(second))
 	}
 	f.Fuzz(func(t *testing.T, first, second []byte) {
-		d, now := newGossipDedup(), time.Now()
-		told := map[string]bool{}
+		d, now := newDedupFilter(), time.Now()
+		seen := map[string]bool{}
 		for _, packet := range [][]byte{first, second} {
 			before := bytes.Clone(packet)
 			left := d.strip(packet, now)
 			if !bytes.Equal(packet, before) {
 				t.Fatal("the packet was changed")
 			}
-			checkLeft(t, packet, left, told)
+			checkLeft(t, packet, left, seen)
 		}
 	})
 }
 
 // checkLeft checks what is left of a packet against the messages that came before.
-func checkLeft(t *testing.T, packet, left []byte, told map[string]bool) {
+func checkLeft(t *testing.T, packet, left []byte, seen map[string]bool) {
 	t.Helper()
 	all, ok := parts(packet)
 	if !ok {
 		if !bytes.Equal(left, packet) {
-			t.Fatalf("a packet that is no good was changed: %q", left)
+			t.Fatalf("a malformed packet was changed: %q", left)
 		}
 		for i := range packet { // memberlist may read it in part
 			for j := i; j <= len(packet) && len(packet) < 300; j++ {
-				told[string(packet[i:j])] = true
+				seen[string(packet[i:j])] = true
 			}
 		}
 		return
@@ -208,19 +208,19 @@ func checkLeft(t *testing.T, packet, left []byte, told map[string]bool) {
 	kept, repeats := [][]byte(nil), false
 	if left != nil {
 		if kept, ok = parts(left); !ok {
-			t.Fatalf("what is left is no good: %q", left)
+			t.Fatalf("the remainder is malformed: %q", left)
 		}
 	}
 	for _, part := range all {
 		switch {
 		case len(kept) > 0 && bytes.Equal(part, kept[0]):
 			kept = kept[1:]
-		case len(part) == 0 || part[0] != aliveMessage || !told[string(part)]:
+		case len(part) == 0 || part[0] != aliveMessage || !seen[string(part)]:
 			t.Fatalf("lost %q", part)
 		default:
 			repeats = true
 		}
-		told[string(part)] = true
+		seen[string(part)] = true
 	}
 	if len(kept) > 0 {
 		t.Fatalf("out of order, or not there: %q", kept)

@@ -1,33 +1,34 @@
-package membership
+package swim
 
 import (
 	"bytes"
-	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/membership/internal/throttle"
 	"github.com/rs/zerolog"
 )
 
-// logWriter forwards memberlist's log lines. Their errors are about single packets and streams, so
-// they are logged as warnings at most.
+// logWriter forwards memberlist's log to zerolog, and extracts the events that memberlist reports
+// only there. memberlist's errors concern single packets and streams, so they become warnings.
 type logWriter struct {
 	log   zerolog.Logger
-	muted atomic.Bool // set after Stop, when timers of memberlist may still run
-	kinds throttle    // see repeated
+	muted atomic.Bool       // set after Stop, when timers of memberlist may still run
+	kinds throttle.Throttle // see repeated
 
-	onPacketLoss func(name string) // called for members that answer by TCP only; may be nil
-	onSuspect    func(name string) // called for members that do not answer a probe; may be nil
+	onTCPOnly func(name string) // called for members that answer by TCP only; may be nil
+	onSuspect func(name string) // called for members that do not answer a probe; may be nil
 }
 
-// linesPerSecond limits the log lines of each level, whatever arrives from outside.
+// linesPerSecond limits the log lines of each level, since remote hosts can trigger them at any
+// rate.
 const linesPerSecond = 20
 
 func newLogWriter(log zerolog.Logger) *logWriter {
 	burst := func() zerolog.Sampler {
 		return &zerolog.BurstSampler{Burst: linesPerSecond, Period: time.Second}
 	}
-	return &logWriter{kinds: throttle{period: reportEvery}, log: log.Sample(zerolog.LevelSampler{
+	return &logWriter{kinds: throttle.Throttle{Period: time.Minute}, log: log.Sample(zerolog.LevelSampler{
 		DebugSampler: burst(), InfoSampler: burst(), WarnSampler: burst(),
 	})}
 }
@@ -48,9 +49,9 @@ func (w *logWriter) Write(line []byte) (int, error) {
 		}
 	}
 	text = bytes.TrimPrefix(bytes.TrimSpace(text), []byte("memberlist: "))
-	if name, ok := tcpOnly(text); ok && w.onPacketLoss != nil {
-		w.onPacketLoss(name)
-		level = zerolog.DebugLevel // logPacketLoss logs it now and then, for all members together
+	if name, ok := tcpOnly(text); ok && w.onTCPOnly != nil {
+		w.onTCPOnly(name)
+		level = zerolog.DebugLevel // the Delegate logs a periodic summary instead
 	}
 	if name, ok := suspected(text); ok && w.onSuspect != nil {
 		w.onSuspect(name)
@@ -67,23 +68,23 @@ func (w *logWriter) Write(line []byte) (int, error) {
 func (w *logWriter) repeated(text []byte) bool {
 	for _, kind := range [...]string{"Failed to send ", "Refuting a suspect ", "Push/Pull with "} {
 		if bytes.HasPrefix(text, []byte(kind)) {
-			return !w.kinds.allow(kind, time.Now())
+			return !w.kinds.Allow(kind, time.Now())
 		}
 	}
 	return false
 }
 
-// routine reports whether a line is about something that happens whenever a node comes back under
-// its name. Others still spread the end of its former process, or what that process said about
-// itself. Members that were cut off may also report a member as live that has left. A refuted
-// suspicion is not routine, since it means that this node was too slow to answer.
+// routine reports whether a line is expected whenever a node restarts: other members still gossip
+// the death or the metadata of its previous process. It also covers stale alive messages about
+// members that have left. A refuted suspicion is not routine, because it means that this node was
+// too slow to answer.
 func routine(text []byte) bool {
 	return bytes.HasPrefix(text, []byte("Refuting a dead ")) || bytes.HasPrefix(text, []byte("Refuting an alive ")) ||
-		bytes.HasPrefix(text, []byte("ignoring alive message")) && bytes.HasSuffix(text, []byte(errTombstone.Error()))
+		bytes.HasPrefix(text, []byte("ignoring alive message")) && bytes.HasSuffix(text, []byte(ErrTombstone.Error()))
 }
 
-// tcpOnly returns the name of the member that, according to a line, answers by TCP but not by UDP.
-// memberlist reports this only in its log.
+// tcpOnly parses the log line about a member that answers probes by TCP but not by UDP. memberlist
+// reports this only in its log.
 func tcpOnly(text []byte) (name string, ok bool) {
 	rest, ok := bytes.CutPrefix(text, []byte("Was able to connect to "))
 	if !ok {
@@ -93,8 +94,8 @@ func tcpOnly(text []byte) (name string, ok bool) {
 	return string(at), ok
 }
 
-// suspected returns the name of the member that, according to a line, has just failed a probe.
-// memberlist reports this only in its log.
+// suspected parses the log line about a member that has failed a probe. memberlist reports this
+// only in its log.
 func suspected(text []byte) (name string, ok bool) {
 	rest, ok := bytes.CutPrefix(text, []byte("Suspect "))
 	if !ok {
@@ -102,43 +103,4 @@ func suspected(text []byte) (name string, ok bool) {
 	}
 	at, _, ok := bytes.Cut(rest, []byte(" has failed"))
 	return string(at), ok
-}
-
-// limitedLog is a log with a throttle for lines that would repeat.
-type limitedLog struct {
-	zerolog.Logger
-	throttle
-}
-
-// throttle allows each key once per period.
-type throttle struct {
-	period time.Duration
-
-	mu   sync.Mutex
-	last map[string]time.Time
-}
-
-// throttleKeys is how many keys are remembered. Beyond it, all are forgotten.
-const throttleKeys = 1024
-
-// allow reports whether something about key may be logged now, and records that it was.
-func (t *throttle) allow(key string, now time.Time) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if last, ok := t.last[key]; ok && now.Sub(last) < t.period {
-		return false
-	}
-	if t.last == nil || len(t.last) >= throttleKeys {
-		t.last = make(map[string]time.Time)
-	}
-	t.last[key] = now
-	return true
-}
-
-// recently reports whether something about key was logged within the last period.
-func (t *throttle) recently(key string, now time.Time) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	last, ok := t.last[key]
-	return ok && now.Sub(last) < t.period
 }

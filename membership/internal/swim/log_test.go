@@ -1,10 +1,9 @@
-package membership
+package swim
 
 import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/rs/zerolog"
@@ -76,8 +75,8 @@ func TestUnsentPacketsAreLoggedOnce(t *testing.T) {
 	}
 }
 
-// tcpOnly recognises memberlist's text about a member that answers by TCP only. TestPacketsBlocked
-// checks that memberlist still uses this text.
+// tcpOnly recognises memberlist's text about a member that answers by TCP only.
+// TestContractProbeResults checks that memberlist still uses this text.
 func TestTCPOnly(t *testing.T) {
 	for text, want := range map[string]string{
 		"Was able to connect to n1 over TCP but UDP probes failed, network may be misconfigured": "n1",
@@ -88,19 +87,5 @@ func TestTCPOnly(t *testing.T) {
 		if got, ok := tcpOnly([]byte(text)); got != want && ok {
 			t.Errorf("%q: %q, %v", text, got, ok)
 		}
-	}
-}
-
-func TestThrottle(t *testing.T) {
-	th := throttle{period: time.Second}
-	now := time.Unix(100, 0)
-	if !th.allow("a", now) || th.allow("a", now.Add(999*time.Millisecond)) || !th.allow("b", now) || !th.allow("a", now.Add(time.Second)) {
-		t.Error("wrong answers")
-	}
-	for i := range 3 * throttleKeys {
-		th.allow(fmt.Sprint(i), now)
-	}
-	if len(th.last) > throttleKeys {
-		t.Errorf("%d keys", len(th.last))
 	}
 }

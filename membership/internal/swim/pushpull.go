@@ -1,4 +1,4 @@
-package membership
+package swim
 
 import (
 	"bufio"
@@ -10,11 +10,12 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/meshnode/meshnode/membership"
 	"github.com/vmihailenco/msgpack/v5"
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
 )
 
-// Limits on what a push/pull may contain.
+// Limits on the contents of a push/pull.
 const (
 	maxPushPullSize = 20 << 20 // bytes
 	maxStates       = 1 << 17
@@ -22,55 +23,28 @@ const (
 	maxStateKeys    = 16   // entries of one map
 )
 
-// pushPull reads the member states of the process at the other end of conn, which may be this
-// process itself. It makes a push/pull without states of its own, which changes nothing there. ctx
-// must have a deadline or end.
-func pushPull(ctx context.Context, conn net.Conn, cluster string, key []byte) ([]nodeState, error) {
+// readState reads the member state of the process at the other end of conn. It sends a push/pull
+// with no members, which changes nothing there. It blocks until the reply arrives or ctx is done.
+func (c codec) readState(ctx context.Context, conn net.Conn) (nodes []Node, err error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
-	defer stop()
-	states, err := pushPullNow(conn, cluster, key)
-	if err != nil && ctx.Err() != nil {
-		return nil, ctx.Err()
-	}
-	return states, err
-}
-
-func pushPullNow(conn net.Conn, cluster string, key []byte) ([]nodeState, error) {
-	request := append([]byte{labelByte, byte(len(cluster))}, cluster...)
-	message := emptyPushPull()
-	if key != nil {
-		sealed, err := seal(key, cluster, message)
-		if err != nil {
-			return nil, err
+	defer func() {
+		if stop(); err != nil && ctx.Err() != nil {
+			err = ctx.Err()
 		}
-		message = sealed
-	}
-	if _, err := conn.Write(append(request, message...)); err != nil {
+	}()
+	if _, err := conn.Write(c.stream(emptyPushPull())); err != nil {
 		return nil, err
 	}
-	in := bufio.NewReader(io.LimitReader(conn, maxPushPullSize))
-	kind, err := in.ReadByte()
-	if err != nil {
+	kind, body, err := c.readMessage(io.LimitReader(conn, maxPushPullSize))
+	switch {
+	case err != nil:
 		return nil, err
+	case kind == pushPullMessage:
+		return decodeStates(body)
+	case kind == errorMessage:
+		return nil, fmt.Errorf("%w: the peer rejected the request; see its log", errBadState)
 	}
-	if (kind == encryptMessage) != (key != nil) {
-		return nil, fmt.Errorf("%w: only one side encrypts", ErrGossipKeyMismatch)
-	}
-	if kind == encryptMessage {
-		plain, err := unseal(key, cluster, in)
-		if err != nil {
-			return nil, err
-		}
-		kind = plain[0]
-		in.Reset(bytes.NewReader(plain[1:]))
-	}
-	switch kind {
-	case pushPullMessage:
-		return decodeStates(in)
-	case errorMessage:
-		return nil, fmt.Errorf("%w: the peer cannot read ours; its log says why", ErrBadState)
-	}
-	return nil, fmt.Errorf("%w: message type %d", ErrBadState, kind)
+	return nil, fmt.Errorf("%w: message type %d", errBadState, kind)
 }
 
 // emptyPushPull returns a push/pull message without states.
@@ -88,54 +62,41 @@ func emptyPushPull() []byte {
 	return buf.Bytes()
 }
 
-// remoteStates asks the process at addr for its member states.
-func (c *Cluster) remoteStates(ctx context.Context, addr netip.AddrPort) ([]nodeState, error) {
-	g, _, err := c.running()
-	if err != nil {
-		return nil, err
+// RemoteState returns the members that the process at addr knows, including the dead. The peer
+// learns nothing about this node.
+func (l *List) RemoteState(ctx context.Context, addr netip.AddrPort) ([]Node, error) {
+	if l.stopped() {
+		return nil, ErrStopped
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.tune.streamTimeout)
+	ctx, cancel := context.WithTimeout(ctx, l.cfg.Timing.StreamTimeout)
 	defer cancel()
-	conn, err := g.dial(ctx, addr.String())
+	conn, err := l.transport.dial(ctx, addr.String())
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close()
-	return pushPull(ctx, conn, c.cfg.Cluster, c.cfg.GossipKey)
+	return l.codec.readState(ctx, conn)
 }
 
-// localStates asks this process's own memberlist for its member states. memberlist has no API for
-// suspicions and incarnations but sends them to every peer, so this asks like a peer, through a
-// pipe.
-func (c *Cluster) localStates(ctx context.Context) ([]nodeState, error) {
-	g, _, err := c.running()
-	if err != nil {
-		return nil, err
+// LocalState returns the members that the local memberlist knows, including the dead. memberlist
+// has no API for suspicions and incarnations but sends them to every peer, so LocalState runs a
+// push/pull over an in-memory pipe.
+func (l *List) LocalState(ctx context.Context) ([]Node, error) {
+	if l.stopped() {
+		return nil, ErrStopped
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.tune.streamTimeout)
+	ctx, cancel := context.WithTimeout(ctx, l.cfg.Timing.StreamTimeout)
 	defer cancel()
 	near, far := net.Pipe()
 	defer near.Close()
-	g.accept(far)
-	return pushPull(ctx, near, c.cfg.Cluster, c.cfg.GossipKey)
+	l.transport.accept(far)
+	return l.codec.readState(ctx, near)
 }
 
-// nodeState is what memberlist knows about one member and sends to its peers.
-type nodeState struct {
-	Name        string
-	Addr        netip.AddrPort
-	Meta        []byte
-	Incarnation uint32
-	Health      Health
-}
-
-// live reports whether the member is believed to be running.
-func (s *nodeState) live() bool { return s.Health == HealthAlive || s.Health == HealthSuspect }
-
-// decodeStates reads the header and the states of a push/pull message, after its type byte. It
-// allocates no more than what arrives justifies. The error is ErrBadState.
-func decodeStates(in *bufio.Reader) ([]nodeState, error) {
-	r := stateReader{in: in, dec: msgpack.NewDecoder(in)}
+// decodeStates reads the header and the states of a push/pull message, after its type byte. Its
+// allocations are proportional to the bytes received. The error is errBadState.
+func decodeStates(in *bufio.Reader) ([]Node, error) {
+	r := stateReader{dec: msgpack.NewDecoder(in)}
 	var n int64
 	r.mapping(func(key string) bool {
 		if key != "Nodes" {
@@ -144,7 +105,7 @@ func decodeStates(in *bufio.Reader) ([]nodeState, error) {
 		n = r.integer(maxStates)
 		return true
 	})
-	var states []nodeState
+	var states []Node
 	for i := int64(0); i < n && r.err == nil; i++ {
 		states = append(states, r.state())
 	}
@@ -157,19 +118,18 @@ func decodeStates(in *bufio.Reader) ([]nodeState, error) {
 // stateReader reads msgpack as memberlist writes it, where strings and bytes have the same type. It
 // keeps the first error.
 type stateReader struct {
-	in  *bufio.Reader
 	dec *msgpack.Decoder
 	err error
 }
 
-func (r *stateReader) fail(what string) {
+func (r *stateReader) fail(problem string) {
 	if r.err == nil {
-		r.err = fmt.Errorf("%w: %s", ErrBadState, what)
+		r.err = fmt.Errorf("%w: %s", errBadState, problem)
 	}
 }
 
-func (r *stateReader) state() nodeState {
-	var s nodeState
+func (r *stateReader) state() Node {
+	var s Node
 	var ip []byte
 	var port int64
 	r.mapping(func(key string) bool {
@@ -185,18 +145,18 @@ func (r *stateReader) state() nodeState {
 		case "Incarnation":
 			s.Incarnation = uint32(r.integer(1<<32 - 1))
 		case "State":
-			s.Health = Health(r.integer(int64(len(healthNames)) - 1))
+			s.Health = membership.Health(r.integer(int64(membership.HealthLeft)))
 		default:
 			return false
 		}
 		return true
 	})
-	addr, _ := netip.AddrFromSlice(ip)
-	s.Addr = netip.AddrPortFrom(addr.Unmap(), uint16(port))
+	s.Addr = addrPort(ip, uint16(port))
 	return s
 }
 
-// mapping reads a map. field reads the value of a key, or returns false to skip it.
+// mapping reads a map. It calls field for each key, which reads the value or returns false to skip
+// it.
 func (r *stateReader) mapping(field func(key string) bool) {
 	if r.err != nil {
 		return
@@ -225,13 +185,13 @@ func (r *stateReader) skip() {
 	c, err := r.dec.PeekCode()
 	switch {
 	case err != nil:
-		r.fail("cut off")
+		r.fail("truncated")
 	case msgpcode.IsString(c) || msgpcode.IsBin(c):
 		r.bytes()
 	case c == msgpcode.Nil || c == msgpcode.True || c == msgpcode.False ||
 		msgpcode.IsFixedNum(c) || (c >= msgpcode.Float && c <= msgpcode.Int64):
 		if r.dec.Skip() != nil {
-			r.fail("cut off")
+			r.fail("truncated")
 		}
 	default:
 		r.fail("nested value of an unknown key")
@@ -244,7 +204,7 @@ func (r *stateReader) bytes() []byte {
 	}
 	n, err := r.dec.DecodeBytesLen()
 	if err != nil || n > maxStateField {
-		r.fail("text or bytes cut off or too long")
+		r.fail("text or bytes truncated or too long")
 		return nil
 	}
 	if n <= 0 {
@@ -252,19 +212,19 @@ func (r *stateReader) bytes() []byte {
 	}
 	b := make([]byte, n)
 	if r.dec.ReadFull(b) != nil {
-		r.fail("text or bytes cut off")
+		r.fail("text or bytes truncated")
 	}
 	return b
 }
 
-// integer reads a number from 0 to most.
-func (r *stateReader) integer(most int64) int64 {
+// integer reads a number from 0 to limit.
+func (r *stateReader) integer(limit int64) int64 {
 	if r.err != nil {
 		return 0
 	}
 	v, err := r.dec.DecodeInt64()
-	if err != nil || v < 0 || v > most {
-		r.fail("number cut off or out of range")
+	if err != nil || v < 0 || v > limit {
+		r.fail("number truncated or out of range")
 		return 0
 	}
 	return v

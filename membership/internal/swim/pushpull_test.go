@@ -1,4 +1,4 @@
-package membership
+package swim
 
 import (
 	"bufio"
@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/membership"
 	"github.com/vmihailenco/msgpack/v5"
 )
 
@@ -45,7 +46,7 @@ func TestDecodeStates(t *testing.T) {
 	}
 	s := got[0]
 	if s.Name != "a" || s.Addr != netip.MustParseAddrPort("127.0.0.1:7101") || string(s.Meta) != "m" ||
-		s.Incarnation != 3 || s.Health != HealthSuspect || !s.live() {
+		s.Incarnation != 3 || s.Health != membership.HealthSuspect || !s.Live() {
 		t.Errorf("got %+v", s)
 	}
 	edit := func(key string, value any) []byte {
@@ -66,7 +67,7 @@ func TestDecodeStates(t *testing.T) {
 		"deep":          append(stateBytes(t, 1), append([]byte{0x81, 0xa1, 'x'}, bytes.Repeat([]byte{0x91}, 1<<20)...)...),
 		"ext":           {0xc9, 0xff, 0xff, 0xff, 0xff, 1},
 	} {
-		if states, err := decodeStates(bufio.NewReader(bytes.NewReader(in))); !errors.Is(err, ErrBadState) {
+		if states, err := decodeStates(bufio.NewReader(bytes.NewReader(in))); !errors.Is(err, errBadState) {
 			t.Errorf("%s: got %v, %v", name, states, err)
 		}
 	}
@@ -85,7 +86,7 @@ func FuzzDecodeStates(f *testing.F) {
 	f.Add(stateBytes(f, 1000))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		states, err := decodeStates(bufio.NewReader(bytes.NewReader(b)))
-		if err != nil && !errors.Is(err, ErrBadState) {
+		if err != nil && !errors.Is(err, errBadState) {
 			t.Fatalf("unnamed error %v", err)
 		}
 		if len(states) > len(b) {
@@ -94,14 +95,14 @@ func FuzzDecodeStates(f *testing.F) {
 	})
 }
 
-func TestPushPullEndsWithItsContext(t *testing.T) {
+func TestReadStateCancel(t *testing.T) {
 	near, far := net.Pipe()
 	defer near.Close()
 	defer far.Close()
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() {
-		_, err := pushPull(ctx, near, "c", nil)
+		_, err := codec{label: "c"}.readState(ctx, near)
 		done <- err
 	}()
 	if _, err := io.ReadFull(far, make([]byte, 3)); err != nil {
@@ -113,7 +114,7 @@ func TestPushPullEndsWithItsContext(t *testing.T) {
 	}
 }
 
-func TestPushPullRefusesWhatIsNoAnswer(t *testing.T) {
+func TestReadStateRejectsMalformedReplies(t *testing.T) {
 	for _, answer := range []string{"", "\x0c", "\x0d\x81\xa5Error\xa1x", "\x06", "\x0a\xff\xff\xff\xff"} {
 		near, far := net.Pipe()
 		go func() {
@@ -122,7 +123,7 @@ func TestPushPullRefusesWhatIsNoAnswer(t *testing.T) {
 			_, _ = far.Read(make([]byte, 1024))
 			_, _ = far.Write([]byte(answer))
 		}()
-		if states, err := pushPull(t.Context(), near, "c", nil); err == nil {
+		if states, err := (codec{label: "c"}).readState(t.Context(), near); err == nil {
 			t.Errorf("answer %q: got %v", answer, states)
 		}
 		_ = near.Close()

@@ -1,36 +1,34 @@
-package membership
+package swim
 
 import (
-	"bufio"
 	"bytes"
 	"net"
 	"net/netip"
 	"slices"
 	"sync"
-	"time"
 
-	"github.com/hashicorp/memberlist"
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/membership/internal/endpoint"
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// maxStreams is how many gossip streams opened by others may be open at once. Beyond it, one of
-// those that have been silent the longest is closed.
+// maxStreams limits the concurrent inbound gossip streams. At the limit, the longest-idle stream of
+// the host with the most streams is evicted.
 const maxStreams = 512
 
-// connSet holds the open streams, so that Stop can close them.
+// connSet tracks the open streams, so that Shutdown can close them.
 type connSet struct {
-	onEvict func(error) // called for each stream that was closed to make room
+	onEvict func(error) // called for each inbound stream that was evicted
 
 	mu     sync.Mutex
 	closed bool
 	conns  map[*stream]struct{}
 }
 
-// add tracks conn and returns it wrapped. stranger is nil for a stream that this node dialled.
-// After close, add closes conn and returns an error.
-func (s *connSet) add(conn net.Conn, stranger *mesh.Stranger) (net.Conn, error) {
-	st := &stream{Conn: conn, set: s, stranger: stranger}
+// add tracks conn and returns it wrapped. inbound is nil for a stream that this node dialled. After
+// close, add closes conn and returns ErrStopped.
+func (s *connSet) add(conn net.Conn, inbound *mesh.Stranger) (net.Conn, error) {
+	st := &stream{Conn: conn, set: s, inbound: inbound}
 	s.mu.Lock()
 	closed := s.closed
 	if !closed {
@@ -42,7 +40,7 @@ func (s *connSet) add(conn net.Conn, stranger *mesh.Stranger) (net.Conn, error) 
 	s.mu.Unlock()
 	if closed {
 		_ = st.Close()
-		return nil, ErrNotRunning
+		return nil, ErrStopped
 	}
 	return st, nil
 }
@@ -70,21 +68,21 @@ func (s *connSet) close() {
 // stream is a connection of a connSet.
 type stream struct {
 	net.Conn
-	set      *connSet
-	stranger *mesh.Stranger // nil if this node dialled it
+	set     *connSet
+	inbound *mesh.Stranger // nil if this node dialled it
 }
 
 // Read implements net.Conn.
 func (st *stream) Read(b []byte) (int, error) {
 	n, err := st.Conn.Read(b)
-	if n > 0 && st.stranger != nil {
-		st.stranger.Touch()
+	if n > 0 && st.inbound != nil {
+		st.inbound.Touch()
 	}
 	return n, err
 }
 
-// Write closes the stream when it fails. If memberlist cannot write the label to a dialled stream,
-// it drops the stream without closing it.
+// Write closes the stream on error, because memberlist leaks a dialled stream if writing the label
+// fails.
 func (st *stream) Write(b []byte) (int, error) {
 	n, err := st.Conn.Write(b)
 	if err != nil {
@@ -96,8 +94,8 @@ func (st *stream) Write(b []byte) (int, error) {
 // Close implements net.Conn.
 func (st *stream) Close() error {
 	st.set.remove(st)
-	if st.stranger != nil {
-		if err := st.stranger.Leave(); err != nil {
+	if st.inbound != nil {
+		if err := st.inbound.Leave(); err != nil {
 			st.set.onEvict(err)
 		}
 	}
@@ -107,10 +105,8 @@ func (st *stream) Close() error {
 // maxSniffed is how many bytes of a stream are kept. A ping is shorter.
 const maxSniffed = 1 << 10
 
-// sniffedStream is a stream whose first bytes this node keeps. Where packets do not get through,
-// members ping by streams. A stream does not come from the port that its sender listens on, but the
-// ping in it contains that address. For a node that is looking for its cluster, this may be the
-// only way to learn one.
+// sniffedStream records the first bytes of a stream. Where UDP is blocked, members ping by TCP. The
+// source port of the stream is ephemeral, but the ping contains the sender's advertised address.
 type sniffedStream struct {
 	net.Conn
 	onClose func(first []byte)
@@ -139,36 +135,28 @@ func (s *sniffedStream) Close() error {
 	return err
 }
 
-// sniff wraps an inbound stream, so that its sender's address is recorded if the stream carries a
-// ping. Only a node that never had other members needs that. For others it returns conn.
-func (c *Cluster) sniff(conn net.Conn) net.Conn {
-	if c.roster.hadOthers(c.cfg.Name) {
-		return conn
-	}
+// SniffPing wraps an inbound stream. If the stream carried a ping of this cluster, closing it calls
+// onPing with the address that the sender advertises.
+func (l *List) SniffPing(conn net.Conn, onPing func(from netip.AddrPort)) net.Conn {
 	return &sniffedStream{Conn: conn, onClose: func(first []byte) {
-		if from, ok := pingSource(first, c.cfg.Cluster, c.cfg.GossipKey); ok && from != c.cfg.Advertise && !c.hasLeft() {
-			c.candidates.report(candidate{addr: from}, time.Now())
+		if from, ok := l.codec.pingSource(first); ok {
+			onPing(from)
 		}
 	}}
 }
 
-// pingSource returns the address that the sender of a stream gives for itself, if the stream starts
-// with a ping of this cluster's gossip.
-func pingSource(first []byte, cluster string, key []byte) (from netip.AddrPort, ok bool) {
-	message, label, err := memberlist.RemoveLabelHeaderFromPacket(first)
-	if err != nil || label != cluster || len(message) == 0 || (message[0] == encryptMessage) != (key != nil) {
+// pingSource returns the sender's advertised address if first, the start of a stream, is a ping of
+// this cluster.
+func (c codec) pingSource(first []byte) (from netip.AddrPort, ok bool) {
+	message, ok := bytes.CutPrefix(first, c.header())
+	if !ok {
 		return from, false
 	}
-	if key != nil {
-		if message, err = unseal(key, cluster, bytes.NewReader(message[1:])); err != nil {
-			return from, false
-		}
-	}
-	if message[0] != pingMessage {
+	kind, in, err := c.readMessage(bytes.NewReader(message))
+	if err != nil || kind != pingMessage {
 		return from, false
 	}
-	in := bufio.NewReader(bytes.NewReader(message[1:]))
-	r := stateReader{in: in, dec: msgpack.NewDecoder(in)}
+	r := stateReader{dec: msgpack.NewDecoder(in)}
 	var ip []byte
 	var port int64
 	r.mapping(func(key string) bool {
@@ -182,7 +170,6 @@ func pingSource(first []byte, cluster string, key []byte) (from netip.AddrPort, 
 		}
 		return true
 	})
-	addr, _ := netip.AddrFromSlice(ip)
-	from = netip.AddrPortFrom(addr.Unmap(), uint16(port))
-	return from, r.err == nil && validAdvertise(from)
+	from = addrPort(ip, uint16(port))
+	return from, r.err == nil && endpoint.ValidAddr(from)
 }

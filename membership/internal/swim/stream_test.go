@@ -1,4 +1,4 @@
-package membership
+package swim
 
 import (
 	"bytes"
@@ -9,13 +9,14 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/membership/internal/endpoint"
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// Streams of strangers that claim to be gossip but send nothing more do not keep others out.
-func TestGossipStreamsMakeRoom(t *testing.T) {
-	told := 0
-	s := connSet{onEvict: func(error) { told++ }}
+// Idle inbound streams are evicted and cannot block new ones.
+func TestIdleInboundStreamsAreEvicted(t *testing.T) {
+	evicted := 0
+	s := connSet{onEvict: func(error) { evicted++ }}
 	others := mesh.NewStrangers(4, nil)
 	var near []net.Conn
 	var tracked []net.Conn
@@ -40,14 +41,14 @@ func TestGossipStreamsMakeRoom(t *testing.T) {
 		_ = tracked[i].Close()
 		_ = nc.Close()
 	}
-	if want := len(near) - 3; told != want || others.Len() != 0 {
-		t.Errorf("%d were told of, want %d; %d are left", told, want, others.Len())
+	if want := len(near) - 3; evicted != want || others.Len() != 0 {
+		t.Errorf("%d evictions, want %d; %d are left", evicted, want, others.Len())
 	}
 	s.close()
 	if _, err := far.Read(make([]byte, 1)); err != io.EOF {
 		t.Errorf("a stream of our own after close: %v", err)
 	}
-	if _, err := s.add(dialled, nil); err != ErrNotRunning {
+	if _, err := s.add(dialled, nil); err != ErrStopped {
 		t.Errorf("after close: %v", err)
 	}
 }
@@ -59,17 +60,10 @@ func pingStream(t testing.TB, cluster string, key []byte, kind byte, fields map[
 	if err := msgpack.NewEncoder(buf).Encode(fields); err != nil {
 		t.Fatal(err)
 	}
-	message := buf.Bytes()
-	if key != nil {
-		var err error
-		if message, err = seal(key, cluster, message); err != nil {
-			t.Fatal(err)
-		}
-	}
-	return append(append([]byte{labelByte, byte(len(cluster))}, cluster...), message...)
+	return mustCodec(t, cluster, key).stream(buf.Bytes())
 }
 
-func TestPingedFrom(t *testing.T) {
+func TestPingSource(t *testing.T) {
 	key, other := make([]byte, 32), bytes.Repeat([]byte{1}, 32)
 	ping := map[string]any{"SeqNo": 1, "Node": "a", "SourceAddr": []byte{10, 0, 0, 2}, "SourcePort": 7101, "SourceNode": "b"}
 	for name, tt := range map[string]struct {
@@ -89,14 +83,14 @@ func TestPingedFrom(t *testing.T) {
 		"nothing":               {nil, nil, false},
 		"cut off in its fields": {pingStream(t, "c", nil, pingMessage, ping)[:20], nil, false},
 	} {
-		from, ok := pingSource(tt.stream, "c", tt.key)
+		from, ok := mustCodec(t, "c", tt.key).pingSource(tt.stream)
 		if ok != tt.ok || ok && from != netip.MustParseAddrPort("10.0.0.2:7101") {
 			t.Errorf("%s: got %v, %v", name, from, ok)
 		}
 	}
 }
 
-func FuzzPingedFrom(f *testing.F) {
+func FuzzPingSource(f *testing.F) {
 	key := make([]byte, 16)
 	ping := map[string]any{"SourceAddr": []byte{10, 0, 0, 2}, "SourcePort": 7101}
 	f.Add(pingStream(f, "c", nil, pingMessage, ping), false)
@@ -106,7 +100,7 @@ func FuzzPingedFrom(f *testing.F) {
 		if sealed {
 			with = key
 		}
-		if from, ok := pingSource(stream, "c", with); ok && !validAdvertise(from) {
+		if from, ok := mustCodec(t, "c", with).pingSource(stream); ok && !endpoint.ValidAddr(from) {
 			t.Errorf("nobody is at %v", from)
 		}
 	})

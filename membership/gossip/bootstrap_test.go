@@ -1,142 +1,142 @@
-package membership
+package gossip
 
 import (
-	"fmt"
 	"net/netip"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/membership"
 )
 
-// plain returns a config for profile LAN without Bootstrap.
-func (h *harness) plain(name string, seeds ...string) Config {
+// lanConfig returns a config for profile LAN without Bootstrap.
+func (h *harness) lanConfig(name string, seeds ...string) Config {
 	cfg := h.config(name, seeds...)
-	cfg.Profile, cfg.Join.Bootstrap = LAN, false
+	cfg.Profile, cfg.Join.Bootstrap = membership.LAN, false
 	return cfg
 }
 
-// A node that heard from nobody while it listened has founded a cluster. When it hears from its
-// real cluster, it goes back to joining, and calls OnRejoin before it joins.
-func TestLoneFounderGoesBack(t *testing.T) {
+// A node that received no gossip while listening bootstraps a cluster. When its real cluster
+// contacts it, it calls OnRejoin and joins that one.
+func TestBootstrappedNodeRejoinsItsCluster(t *testing.T) {
 	virtual(t, func(t *testing.T, h *harness) {
-		a := h.startConfig(h.plain("a"))
-		b := h.startConfig(h.plain("b", a.seed()))
-		c := h.startConfig(h.plain("c", a.seed()))
-		agree(t, time.Minute, []*testNode{a, b, c}, "a", "b", "c")
+		a := h.startConfig(h.lanConfig("a"))
+		b := h.startConfig(h.lanConfig("b", a.seed()))
+		c := h.startConfig(h.lanConfig("c", a.seed()))
+		waitMembers(t, time.Minute, []*testNode{a, b, c}, "a", "b", "c")
 		a.crash()
 		h.cut(func(x, y netip.AddrPort) bool { return x == a.addr || y == a.addr })
 		var alone atomic.Int32
 		var again *testNode
-		cfg := h.plain("a")
+		cfg := h.lanConfig("a")
 		cfg.Events.OnRejoin = func() {
 			if !again.Joined() {
-				alone.Add(int32(1 + again.roster.others("a")))
+				alone.Add(int32(1 + again.roster.Others("a")))
 			}
 		}
 		again = h.open(cfg, a.addr)
 		began := time.Now()
 		again.mustJoin()
-		if took := time.Since(began); took < LAN.tuning().listen || took > 4*time.Second {
+		if took := time.Since(began); took < timingOf(membership.LAN).ListenTime || took > 4*time.Second {
 			t.Errorf("it listened for %v", took)
 		}
 		log := again.logs.String()
-		for _, want := range []string{"it founds the cluster", "no member gave a sign within 3s", "start it with seeds there (--join)", `"level":"warn"`} {
+		for _, want := range []string{"bootstrapping a new cluster", "no gossip was received within 3s", "start the node with its seeds (--join)", `"level":"warn"`} {
 			if !strings.Contains(log, want) {
 				t.Errorf("it does not say %q:\n%s", want, log)
 			}
 		}
 		h.cut(nil)
-		took := agree(t, 10*time.Second, []*testNode{again, b, c}, "a", "b", "c")
+		took := waitMembers(t, 10*time.Second, []*testNode{again, b, c}, "a", "b", "c")
 		t.Logf("one cluster %v after the cut was healed", took)
 		eventually(t, 10*time.Second, "it has joined", again.Joined)
-		back := strings.Count(again.logs.String(), "goes back to joining")
+		back := strings.Count(again.logs.String(), "returning to joining")
 		if int(alone.Load()) != back {
 			t.Errorf("it went back to joining %d times before it had joined, and says so %d times:\n%s", alone.Load(), back, again.logs)
 		}
 		// Either members that probed it have learned of it from its answers, or they have not.
-		if counted := strings.Count(again.logs.String(), "counts this node in already"); back+counted != 1 {
+		if counted := strings.Count(again.logs.String(), "already lists this node"); back+counted != 1 {
 			t.Errorf("it says %d and %d times how it has found them:\n%s", back, counted, again.logs)
 		}
-		if again.Failed(); len(again.life.failed) > 0 {
+		if len(again.life.failed) > 0 {
 			t.Error("it wants to stop")
 		}
 	})
 }
 
-// A founder goes back to joining and loses its cluster again before it has joined. It then listens
-// as long as at its start before it founds a cluster once more.
-func TestLoneFounderListensAgain(t *testing.T) {
+// A node returns to joining after bootstrapping, and loses contact before it has joined. It listens
+// for the full time before it bootstraps again.
+func TestRejoinListensBeforeBootstrappingAgain(t *testing.T) {
 	virtual(t, func(t *testing.T, h *harness) {
-		others := pairOf(h, "b", "c")
-		cfg := h.plain("a")
+		others := startPair(h, "b", "c")
+		cfg := h.lanConfig("a")
 		back := make(chan time.Time, 1)
 		cfg.Events.OnRejoin = func() {
 			h.cut(func(_, _ netip.AddrPort) bool { return true })
 			back <- time.Now()
 		}
 		a := h.startConfig(cfg)
-		h.pass(time.Minute)
+		h.sleep(time.Minute)
 		a.AddCandidate(others[0].addr, others[0].cfg.Meta.Boot)
 		began := <-back
 		a.mustJoin()
-		if took := time.Since(began); took < LAN.tuning().listen {
+		if took := time.Since(began); took < timingOf(membership.LAN).ListenTime {
 			t.Errorf("it founded a cluster again after %v:\n%s", took, a.logs)
 		}
 	})
 }
 
 // The packets of a joining node arrive before gossip knows it. They must not count as those of
-// another cluster, or the founder would lose its keys and state.
-func TestFounderStaysForWhoJoins(t *testing.T) {
+// another cluster, or the first node would lose its keys and state.
+func TestJoiningPeerDoesNotTriggerRejoin(t *testing.T) {
 	virtual(t, func(t *testing.T, h *harness) {
-		cfg := h.plain("a")
+		cfg := h.lanConfig("a")
 		var again atomic.Int32
 		cfg.Events.OnRejoin = func() { again.Add(1) }
 		a := h.startConfig(cfg)
-		cfg = h.plain("b", "10.9.9.9:7101") // nobody is at this seed
-		cfg.Meta.State = StateJoining
+		cfg = h.lanConfig("b", "10.9.9.9:7101") // nobody is at this seed
+		cfg.Meta.State = membership.StateJoining
 		b := h.open(cfg, netip.AddrPort{})
 		a.AddCandidate(b.addr, b.cfg.Meta.Boot)
-		h.pass(5 * LAN.tuning().probeInterval) // time to check the candidate
+		h.sleep(5 * timingOf(membership.LAN).ProbeInterval) // time to check the candidate
 		if !a.Joined() || again.Load() > 0 {
 			t.Errorf("joined %v, again %d:\n%s", a.Joined(), again.Load(), a.logs)
 		}
 	})
 }
 
-// Packets of strangers do not make a founder leave its cluster. A node does not check any address
-// if the sender lacks the gossip key.
-func TestCandidatesThatProveEmpty(t *testing.T) {
+// Packets from unknown hosts do not make a node leave the cluster that it bootstrapped. Senders
+// without the gossip key are not even checked.
+func TestBogusCandidatesAreDropped(t *testing.T) {
 	virtual(t, func(t *testing.T, h *harness) {
-		cfg := h.plain("a")
+		cfg := h.lanConfig("a")
 		cfg.Events.OnRejoin = func() { t.Error("it went back to joining") }
 		a := h.startConfig(cfg)
-		sealed := h.plain("s")
+		sealed := h.lanConfig("s")
 		sealed.GossipKey = make([]byte, 16)
 		s := h.startConfig(sealed)
-		stranger := netip.MustParseAddrPort("10.66.0.1:7")
-		plain, err := a.sealPacket([]byte("a message"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		foreign := netip.MustParseAddrPort("10.66.0.1:7")
+		packet := append([]byte{244, byte(len(h.name))}, h.name+"a message"...)
 		for range 20 {
-			a.noteSender(stranger, plain, time.Now())
-			s.noteSender(stranger, plain, time.Now())
-			if len(s.candidates.queue) > 0 || len(a.candidates.queue) > 1 {
-				t.Fatalf("%d and %d candidates wait", len(a.candidates.queue), len(s.candidates.queue))
-			}
-			h.pass(time.Second)
+			delegate{a.Cluster}.OnPacket(foreign, packet, time.Now())
+			delegate{s.Cluster}.OnPacket(foreign, packet, time.Now())
+			h.sleep(time.Second)
 		}
-		if hints := a.candidates.hints(); len(hints) > 0 || !a.Joined() {
-			t.Errorf("it goes on looking at %v", hints)
+		if !a.hasAsked(foreign) || s.hasAsked(foreign) {
+			t.Errorf("sender checked: %v without a key, %v with one", a.hasAsked(foreign), s.hasAsked(foreign))
 		}
-		for i := range 10 * candidateBacklog {
-			a.noteSender(netip.AddrPortFrom(stranger.Addr(), uint16(i+1)), plain, time.Now())
+		for i := range 80 {
+			delegate{a.Cluster}.OnPacket(netip.AddrPortFrom(foreign.Addr(), uint16(i+1)), packet, time.Now())
 		}
-		h.pass(time.Minute)
-		if hints := a.candidates.hints(); len(hints) > 0 || !a.Joined() {
-			t.Errorf("after a flood it goes on looking at %v", hints)
+		h.sleep(time.Minute)
+		a.asked.Clear()
+		h.sleep(time.Minute)
+		for addr := range a.asked.Range {
+			t.Errorf("%v is still being checked", addr)
+		}
+		if !a.Joined() {
+			t.Error("it returned to joining")
 		}
 	})
 }
@@ -154,17 +154,17 @@ func TestOneNameForAllSeeds(t *testing.T) {
 				var nodes []*testNode
 				done := make(chan error, 3)
 				for i, name := range []string{"a", "b", "c"} {
-					n := h.open(h.plain(name, "mesh.test:7101"), netip.AddrPortFrom(addrs[i], 7101))
+					n := h.open(h.lanConfig(name, "mesh.test:7101"), netip.AddrPortFrom(addrs[i], 7101))
 					nodes = append(nodes, n)
 					go func() { done <- n.Join(t.Context()) }()
 					if i < 2 {
-						h.pass(apart)
+						h.sleep(apart)
 					}
 					if i == 0 && apart > 0 && n.Joined() {
 						t.Error("the first is ready alone, though others may be at the name's other addresses")
 					}
 				}
-				took := agree(t, 3*time.Second, nodes, "a", "b", "c")
+				took := waitMembers(t, 3*time.Second, nodes, "a", "b", "c")
 				for range nodes {
 					if err := <-done; err != nil {
 						t.Error(err)
@@ -177,7 +177,7 @@ func TestOneNameForAllSeeds(t *testing.T) {
 }
 
 // All nodes have a seed behind which any of them may answer, including the one that asks. That
-// makes none of them found a cluster of its own.
+// makes none of them bootstrap a cluster.
 func TestSeedBehindVirtualAddress(t *testing.T) {
 	for seed := range uint64(10) {
 		virtual(t, func(t *testing.T, h *harness) {
@@ -201,11 +201,11 @@ func TestSeedBehindVirtualAddress(t *testing.T) {
 			var nodes []*testNode
 			done := make(chan error, 3)
 			for i, name := range []string{"a", "b", "c"} {
-				n := h.open(h.plain(name, vip.String()), at[i])
+				n := h.open(h.lanConfig(name, vip.String()), at[i])
 				nodes = append(nodes, n)
 				go func() { done <- n.Join(t.Context()) }()
 			}
-			took := agree(t, 5*time.Second, nodes, "a", "b", "c")
+			took := waitMembers(t, 5*time.Second, nodes, "a", "b", "c")
 			for range nodes {
 				if err := <-done; err != nil {
 					t.Error(err)
@@ -213,7 +213,7 @@ func TestSeedBehindVirtualAddress(t *testing.T) {
 			}
 			t.Logf("agreed after %v", took)
 			for _, n := range nodes {
-				if log := n.logs.String(); strings.Contains(log, "founds") || !strings.Contains(log, "leads back to this node") {
+				if log := n.logs.String(); strings.Contains(log, "bootstrapping") || !strings.Contains(log, "loops back to this node") {
 					t.Errorf("%s founded a cluster, or does not say what it met:\n%s", n.cfg.Name, log)
 				}
 			}
@@ -221,23 +221,23 @@ func TestSeedBehindVirtualAddress(t *testing.T) {
 	}
 }
 
-// Bootstrap founds a cluster if no seed answers, but not if one does or if the node has known
+// Bootstrap starts a cluster if no seed answers, but not if one does or if the node has known
 // peers.
 func TestBootstrap(t *testing.T) {
 	virtual(t, func(t *testing.T, h *harness) {
 		bootstrap := func(name string, seeds ...string) Config {
-			cfg := h.plain(name, seeds...)
+			cfg := h.lanConfig(name, seeds...)
 			cfg.Join.Bootstrap = true
 			return cfg
 		}
 		a := h.startConfig(bootstrap("a", "10.0.0.99:7101", "nowhere.test:7101"))
-		if !strings.Contains(a.logs.String(), "told to (bootstrap)") {
+		if !strings.Contains(a.logs.String(), "requested by --bootstrap") {
 			t.Errorf("it does not say why it founded:\n%s", a.logs)
 		}
 		b := h.startConfig(bootstrap("b", "10.0.0.99:7101", a.seed()))
-		agree(t, time.Minute, []*testNode{a, b}, "a", "b")
+		waitMembers(t, time.Minute, []*testNode{a, b}, "a", "b")
 		cfg := bootstrap("c")
-		cfg.Join.KnownPeers = []KnownPeer{{Name: "d", Addr: netip.MustParseAddrPort("10.0.0.99:7101")}}
+		cfg.Join.KnownPeers = []membership.KnownPeer{{Name: "d", Addr: netip.MustParseAddrPort("10.0.0.99:7101")}}
 		c := h.open(cfg, netip.AddrPort{})
 		if err := c.joinError(time.Minute); err == nil || c.Joined() {
 			t.Error("it founded a cluster though it knew a peer")
@@ -249,60 +249,31 @@ func TestBootstrap(t *testing.T) {
 	})
 }
 
-// An address of this host at which nobody else can be counts as the node's own. One that may lead
-// elsewhere does not.
-func TestOwnAddresses(t *testing.T) {
-	h := newHarness(t)
-	nic := netip.MustParseAddr("10.1.1.1")
-	cfg := h.config("a")
-	cfg.Join.OnHost = func(a netip.Addr) bool { return a == nic }
-	a := h.open(cfg, netip.AddrPort{})
-	port := a.addr.Port()
-	for _, tt := range []struct {
-		addr string
-		err  error
-		own  bool
-	}{
-		{a.addr.String(), nil, true},
-		{fmt.Sprintf("127.0.0.9:%d", port), errSelf, true},
-		{"10.1.1.1:9", errSelf, true},
-		{"10.1.1.2:9", errSelf, false},
-		{fmt.Sprintf("[::1]:%d", port), errRefused, true},
-		{fmt.Sprintf("[::1]:%d", port+1), errRefused, false},
-		{fmt.Sprintf("127.0.0.2:%d", port), errRefused, false}, // another node may be about to start there
-		{fmt.Sprintf("[::1]:%d", port), ErrGossipKeyMismatch, false},
-	} {
-		if got := a.ownAddr(netip.MustParseAddrPort(tt.addr), tt.err); got != tt.own {
-			t.Errorf("%s, %v: own %v", tt.addr, tt.err, got)
-		}
-	}
-}
-
-// A founder logs only once that it founds the cluster, however long it is alone then or later.
-func TestFounderSaysSoOnce(t *testing.T) {
+// A node logs the bootstrap only once, however long it stays alone.
+func TestBootstrapIsLoggedOnce(t *testing.T) {
 	virtual(t, func(t *testing.T, h *harness) {
 		at := netip.MustParseAddrPort("10.9.9.9:7101")
 		n := h.open(h.config("a", at.String()), at)
 		n.mustJoin()
-		said := func() int { return strings.Count(n.logs.String(), "it founds the cluster") }
-		h.pass(time.Minute)
-		if said() != 1 {
-			t.Errorf("after a minute it has said so %d times; want once:\n%s", said(), n.logs)
+		logged := func() int { return strings.Count(n.logs.String(), "bootstrapping a new cluster") }
+		h.sleep(time.Minute)
+		if logged() != 1 {
+			t.Errorf("after a minute it has said so %d times; want once:\n%s", logged(), n.logs)
 		}
 		b := h.start("b", at.String())
-		agree(t, time.Minute, []*testNode{n, b}, "a", "b")
+		waitMembers(t, time.Minute, []*testNode{n, b}, "a", "b")
 		b.crash()
-		agree(t, time.Minute, []*testNode{n}, "a")
-		h.pass(time.Minute)
-		if said() != 1 {
-			t.Errorf("alone again it has said so %d times; want once", said())
+		waitMembers(t, time.Minute, []*testNode{n}, "a")
+		h.sleep(time.Minute)
+		if logged() != 1 {
+			t.Errorf("alone again it has said so %d times; want once", logged())
 		}
 	})
 }
 
-// A founder warns if nothing could lead it to a cluster at other addresses: if it has no seeds, or
-// only its own address. A name may get other addresses, and Bootstrap is a decision.
-func TestFounderAdvises(t *testing.T) {
+// Bootstrapping is a warning if the node has no seeds or only its own IP address. It is not with a
+// DNS seed, which may gain addresses, or with an explicit Bootstrap.
+func TestBootstrapWarnsWithoutDNSSeed(t *testing.T) {
 	at := netip.MustParseAddrPort("10.0.1.1:7101")
 	for _, tt := range []struct {
 		seeds     []string
@@ -316,12 +287,12 @@ func TestFounderAdvises(t *testing.T) {
 	} {
 		virtual(t, func(t *testing.T, h *harness) {
 			h.setHost("mesh.test", at.Addr())
-			cfg := h.plain("a", tt.seeds...)
+			cfg := h.lanConfig("a", tt.seeds...)
 			cfg.Join.Bootstrap = tt.bootstrap
 			n := h.open(cfg, at)
 			n.mustJoin()
 			log := n.logs.String()
-			if !strings.Contains(log, "it founds the cluster") || strings.Contains(log, "start it with seeds there (--join)") != tt.warns {
+			if !strings.Contains(log, "bootstrapping a new cluster") || strings.Contains(log, "start the node with its seeds (--join)") != tt.warns {
 				t.Errorf("seeds %v, bootstrap %v:\n%s", tt.seeds, tt.bootstrap, log)
 			}
 		})

@@ -1,0 +1,69 @@
+package membership
+
+import (
+	"fmt"
+	"net/netip"
+
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/membership/internal/endpoint"
+)
+
+// JoinConfig specifies how a node finds its cluster, and when it bootstraps a new one. With the
+// zero value, a node listens for its cluster's gossip for 3 s (LAN), 10 s (WAN) or 0.75 s (Local),
+// and then bootstraps a cluster that others can join.
+type JoinConfig struct {
+	// Seeds are addresses in the forms that ParseSeed accepts. All nodes can use the same list,
+	// because a node skips its own addresses; a node whose only seed is itself has no seeds.
+	// Unreachable seeds are retried. A seed rejects a node with a different cluster name, gossip
+	// key, protocol version or table parameters before any state is exchanged.
+	Seeds []string
+	// KnownPeers are members saved by a previous run of this node, most likely to be alive first.
+	// They are tried along with the seeds. Invalid entries and those beyond MaxKnownPeers are
+	// ignored. A node with known peers never bootstraps: it retries until one answers. Nodes that
+	// know each other and start simultaneously form one cluster. The slice is copied.
+	KnownPeers []KnownPeer
+	// Bootstrap makes the node start a new cluster if no seed answers in the first round, or
+	// immediately if it has no seeds. Use it only for the first start of the first node: a node
+	// restarted with it during a partition becomes a second owner of every key. It has no effect if
+	// there are KnownPeers.
+	Bootstrap bool
+	// FreePort means that the advertised port is ephemeral. No existing member can know it, so the
+	// node skips listening for a cluster before it bootstraps.
+	FreePort bool
+	// OnHost reports whether an IP address belongs to this host only. It must not block. Loopback
+	// addresses always count as local; if OnHost is nil, no others do.
+	OnHost func(netip.Addr) bool
+}
+
+// MaxKnownPeers is the maximum number of valid JoinConfig.KnownPeers that a node uses.
+const MaxKnownPeers = 256
+
+// KnownPeer is a member saved by a previous run of this node.
+type KnownPeer struct {
+	Name string
+	Addr netip.AddrPort // UDP and TCP
+}
+
+// CheckNames validates a node name and a cluster name. The error wraps ErrConfig.
+func CheckNames(node, cluster string) error {
+	switch {
+	case !endpoint.ValidName(node):
+		return fmt.Errorf("%w: node name %q is not 1 to %d bytes of printable ASCII without spaces and slashes", ErrConfig, node, wire.MaxName)
+	case !wire.ValidName(cluster):
+		return fmt.Errorf("%w: cluster name %q is not 1 to %d bytes of printable ASCII without spaces", ErrConfig, cluster, wire.MaxName)
+	}
+	return nil
+}
+
+// CheckZone validates a zone name: at most MaxZone bytes of printable UTF-8, possibly empty. The
+// error wraps ErrConfig.
+func CheckZone(zone string) error {
+	if problem := zoneProblem(zone); problem != "" {
+		return fmt.Errorf("%w: %s", ErrConfig, problem)
+	}
+	return nil
+}
+
+// AddrProblem returns why addr cannot be a node's address, or "" if it can. It rejects invalid,
+// unspecified, multicast, broadcast and reserved addresses, and those with an IPv6 zone.
+func AddrProblem(addr netip.Addr) string { return endpoint.AddrProblem(addr) }

@@ -1,0 +1,192 @@
+package roster
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"sort"
+	"strings"
+	"time"
+
+	"github.com/meshnode/meshnode/membership"
+)
+
+// How long departed members are remembered. Dead members are kept so that a partition heals even
+// after hours. Members that left are kept so that their departure time can be reported.
+const (
+	DeadRetention = 24 * time.Hour
+	leftRetention = 10 * time.Minute
+	maxDeparted   = 4096 // beyond this many, the oldest departures are dropped
+)
+
+// watchers is how many live members watch the address of each other member, live or departed, for a
+// restart. They are its successors in the circular order of names.
+const watchers = 2
+
+// departure is a member that has died or left.
+type departure struct {
+	membership.Member      // Since is the time of the departure
+	resolved          bool // Health is final; memberlist's callback does not say whether it died or left
+	refutable         bool // it may still refute a report that it left; see AllowRefutation
+}
+
+// ResolveDepartures records which departed members died and which left. known holds memberlist's
+// health for each name; members that memberlist has already forgotten count as dead. It returns the
+// newly resolved members that left or were draining.
+func (r *Roster) ResolveDepartures(known map[string]membership.Health) (left []membership.Member) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for name, p := range r.departed {
+		h, ok := known[name]
+		if p.resolved || p.refutable || ok && h != membership.HealthDead && h != membership.HealthLeft {
+			continue
+		}
+		if ok {
+			p.Health = h
+		}
+		p.resolved = true
+		r.departed[name] = p
+		if p.Health == membership.HealthLeft || p.State == membership.StateDraining {
+			left = append(left, p.Member)
+		}
+	}
+	return left
+}
+
+// Unresolved reports whether any departure still needs ResolveDepartures.
+func (r *Roster) Unresolved() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, p := range r.departed {
+		if !p.resolved {
+			return true
+		}
+	}
+	return false
+}
+
+// AllowRefutation makes ResolveDepartures skip a member until EndRefutation is called, so that the
+// member can refute a false report that it left. Call it right after Remove.
+func (r *Roster) AllowRefutation(name string) { r.setRefutable(name, 0, true) }
+
+// EndRefutation undoes AllowRefutation for the process with this boot id.
+func (r *Roster) EndRefutation(name string, boot uint64) { r.setRefutable(name, boot, false) }
+
+// setRefutable sets departure.refutable. Boot id 0 matches any process with this name.
+func (r *Roster) setRefutable(name string, boot uint64, refutable bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if p, ok := r.departed[name]; ok && (boot == 0 || p.Boot == boot) {
+		p.refutable = refutable
+		r.departed[name] = p
+	}
+}
+
+// MayDrain reports whether the roster has this process, live or departed, and has not recorded it
+// as left.
+func (r *Roster) MayDrain(name string, boot uint64) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if m, ok := r.live[name]; ok {
+		return m.Boot == boot
+	}
+	p := r.departed[name]
+	return p.Boot == boot && p.Health != membership.HealthLeft
+}
+
+// HasLeft reports whether the process has left, or was draining when it departed. Such a process
+// may still answer requests for a while.
+func (r *Roster) HasLeft(id membership.Identity) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	p, ok := r.departed[id.Name]
+	return ok && p.Boot == id.Boot && (p.Health == membership.HealthLeft || p.State == membership.StateDraining)
+}
+
+// Lost returns the members that died without draining, most recent first.
+func (r *Roster) Lost() []membership.Member {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var lost []membership.Member
+	for _, p := range r.departed {
+		if p.Health == membership.HealthDead && p.State != membership.StateDraining {
+			lost = append(lost, p.Member)
+		}
+	}
+	slices.SortFunc(lost, func(a, b membership.Member) int {
+		return cmp.Or(b.Since.Compare(a.Since), strings.Compare(a.Name, b.Name))
+	})
+	return lost
+}
+
+// WatchedDeparted returns the departed members that self watches for a restart, most recent first.
+// It omits those whose address now belongs to a live member.
+func (r *Roster) WatchedDeparted(self string) []membership.Member {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var former []membership.Member
+	for name, p := range r.departed {
+		if r.addrOf[p.Addr] == nil && r.followsLocked(self, name) {
+			former = append(former, p.Member)
+		}
+	}
+	slices.SortFunc(former, func(a, b membership.Member) int {
+		return cmp.Or(b.Since.Compare(a.Since), cmp.Compare(a.Name, b.Name))
+	})
+	return former
+}
+
+// WatchedLive returns the live members that self watches for a restart: its predecessors in the
+// circular order of names.
+func (r *Roster) WatchedLive(self string) []membership.Member {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	at, _ := r.findLocked(self)
+	var members []membership.Member
+	for i, n := 1, len(r.sorted); i <= min(watchers, n-1); i++ {
+		members = append(members, *r.sorted[(at-i+n)%n])
+	}
+	return members
+}
+
+// followsLocked reports whether self is one of the watchers of name.
+func (r *Roster) followsLocked(self, name string) bool {
+	at := sort.Search(len(r.sorted), func(i int) bool { return r.sorted[i].Name > name })
+	for i := range min(watchers, len(r.sorted)) {
+		if r.sorted[(at+i)%len(r.sorted)].Name == self {
+			return true
+		}
+	}
+	return false
+}
+
+// Prune forgets departures that are older than their retention time, or in excess of maxDeparted.
+func (r *Roster) Prune(now time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for name, p := range r.departed {
+		keep := DeadRetention
+		if p.Health == membership.HealthLeft || p.State == membership.StateDraining {
+			keep = leftRetention
+		}
+		if now.Sub(p.Since) > keep {
+			delete(r.departed, name)
+		}
+	}
+	if excess := len(r.departed) - maxDeparted; excess > 0 {
+		names := slices.Collect(maps.Keys(r.departed))
+		slices.SortFunc(names, func(a, b string) int {
+			return cmp.Or(r.departed[a].Since.Compare(r.departed[b].Since), strings.Compare(a, b))
+		})
+		for _, name := range names[:excess] {
+			delete(r.departed, name)
+		}
+	}
+}
+
+// Forget removes a departed member.
+func (r *Roster) Forget(name string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.departed, name)
+}
