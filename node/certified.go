@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/mesh"
-	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/gossip"
 )
 
 const (
@@ -37,7 +37,7 @@ func (r *routing) halfProven(v *view) bool {
 
 // waitProofs waits until every serving member has proved its identity or been refused, but at most
 // joinProofsLimit. The error is ctx's.
-func (r *routing) waitProofs(ctx context.Context, cluster *membership.Cluster) error {
+func (r *routing) waitProofs(ctx context.Context, cluster *gossip.Cluster) error {
 	if r.cfg.TLS == nil {
 		return nil
 	}

@@ -208,7 +208,7 @@ func (r *routing) looksFor() string {
 	if c != nil && c.Listening() {
 		return "it listens for members of its cluster before it founds one"
 	}
-	if c != nil && (errors.Is(c.JoinError(), membership.ErrUnreachable) || errors.Is(c.JoinError(), membership.ErrNameListed)) {
+	if c != nil && (errors.Is(c.JoinError(), membership.ErrUnreachable) || errors.Is(c.JoinError(), membership.ErrNameNotReleased)) {
 		return fmt.Sprintf("its cluster does not let it in: %v", c.JoinError())
 	}
 	var options []string
@@ -222,7 +222,7 @@ func (r *routing) looksFor() string {
 	}
 	wanted := "it looks for " + cmp.Or(strings.Join(options, ", or "), "a seed")
 	if c != nil {
-		if refusals := c.Refusals(); refusals != nil {
+		if refusals := c.PermanentJoinError(); refusals != nil {
 			return fmt.Sprintf("%s that lets it in; refused by %v", wanted, refusals)
 		}
 	}

@@ -153,7 +153,7 @@ func TestRememberedPeersAreWaitedFor(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		failed := make(chan error, 1)
 		go func() { failed <- b.Start(ctx) }()
-		r.log("b").wait(t, "warn", "no peer that this node knew could be joined", r.addrs["a"])
+		r.log("b").wait(t, "warn", "failed to join any known peer", r.addrs["a"])
 		if ready, why := b.Ready(); ready || !strings.Contains(why, "the peer in the notebook") {
 			t.Errorf("ready: %v, %q", ready, why)
 		}

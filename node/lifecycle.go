@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/gossip"
 )
 
 // Errors of the lifecycle.
@@ -229,7 +230,7 @@ func (n *Node) watch(failed <-chan error) {
 	}
 }
 
-func (n *Node) newCluster(ctx context.Context, port *mesh.Port) (*membership.Cluster, error) {
+func (n *Node) newCluster(ctx context.Context, port *mesh.Port) (*gossip.Cluster, error) {
 	known, err := n.routing.loadKnownPeers(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("node %s cannot start: %w", n.cfg.Name, err)
@@ -242,7 +243,7 @@ func (n *Node) newCluster(ctx context.Context, port *mesh.Port) (*membership.Clu
 	if at.why != "" {
 		n.log.Info().Stringer("addr", at.addr).Str("why", at.why).Msg("advertising an address of this host; set Advertise (--advertise) for another")
 	}
-	return membership.New(membership.Config{
+	return gossip.New(gossip.Config{
 		Name: n.cfg.Name, Cluster: n.cfg.Cluster, Network: n.gossipNetwork(),
 		Packets: port.Packets(), Advertise: at.addr, Profile: n.cfg.Profile, GossipKey: n.cfg.Gossip.Key,
 		Meta: membership.Meta{
@@ -258,7 +259,7 @@ func (n *Node) newCluster(ctx context.Context, port *mesh.Port) (*membership.Clu
 			Bootstrap: n.cfg.Join.Bootstrap, FreePort: n.cfg.freePort(), OnHost: n.cfg.onHost(),
 		},
 		Identify: n.routing.identify, Reach: n.routing.askReach, Damping: n.cfg.Limits.Damping,
-		Events: membership.Events{
+		Events: gossip.Events{
 			OnChange: n.routing.onMembers, OnSuspect: n.routing.onSuspect, OnRejoin: n.joinAgain, OnDamped: n.routing.onDamped, OnPaused: n.routing.onPaused,
 		},
 		Logger: n.log, RandSeed: n.cfg.Sim.Seed, Planted: n.cfg.Sim.Hooks.Planted(),

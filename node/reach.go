@@ -83,7 +83,7 @@ func (r *routing) reach(ctx context.Context, v *view, members []membership.Membe
 	asking.Wait()
 	by := make(map[string]string, len(members))
 	for i := range members {
-		if text := reachText(found[i], lost[i] || members[i].PacketsLost); text != "" {
+		if text := reachText(found[i], lost[i] || members[i].UDPBlocked); text != "" {
 			by[members[i].Name] = text
 		}
 	}

@@ -30,10 +30,10 @@ func TestWhoMayAskToBeReached(t *testing.T) {
 			{"a node about another", "x", ReachRequest{Node: "y", Boot: 7, Addr: b}, rpc.PermissionDenied, 0},
 			{"no address", "x", ReachRequest{Node: "x", Boot: 7, Addr: "host:1"}, rpc.InvalidArgument, 0},
 			{"an address that is none", "x", ReachRequest{Node: "x", Boot: 7, Addr: "255.255.255.255:1"}, rpc.InvalidArgument, 0},
-			{"the address of another node", "x", ReachRequest{Node: "x", Boot: 7, Addr: b}, rpc.OK, membership.ReachedAnother},
-			{"a port that is shut", "x", ReachRequest{Node: "x", Boot: 7, Addr: l.addr("x")}, rpc.OK, membership.ReachedNobody},
-			{"a port of something else", "x", ReachRequest{Node: "x", Boot: 7, Addr: silent.Addr().String()}, rpc.OK, membership.ReachedNobody},
-			{"no address but a complaint", "x", ReachRequest{Node: "x", Boot: 7, Yours: b}, rpc.OK, membership.ReachedNobody},
+			{"the address of another node", "x", ReachRequest{Node: "x", Boot: 7, Addr: b}, rpc.OK, membership.ReachWrongProcess},
+			{"a port that is shut", "x", ReachRequest{Node: "x", Boot: 7, Addr: l.addr("x")}, rpc.OK, membership.ReachNoAnswer},
+			{"a port of something else", "x", ReachRequest{Node: "x", Boot: 7, Addr: silent.Addr().String()}, rpc.OK, membership.ReachNoAnswer},
+			{"no address but a complaint", "x", ReachRequest{Node: "x", Boot: 7, Yours: b}, rpc.OK, membership.ReachNoAnswer},
 		} {
 			conn := l.stranger(t, c.caller, 7, l.b)
 			body, err := Reach.Spec().AppendRequest(nil, &c.req)
@@ -75,7 +75,7 @@ func TestUnreachableNodeIsNotLetIn(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 		eventually(t, "the member says why it kept b out", func() error {
-			if logs := l.log("a").String(); !strings.Contains(logs, "kept out a process that cannot be reached") {
+			if logs := l.log("a").String(); !strings.Contains(logs, "rejected a process that cannot be reached") {
 				return errors.New(logs)
 			}
 			return nil

@@ -8,12 +8,13 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/router"
 )
 
 // dampedFor returns for how long this node must still own nothing because it has come and gone
 // repeatedly. It returns 0 or less if the time is over, or if no other member serves.
-func (r *routing) dampedFor(v *view, cluster *membership.Cluster) time.Duration {
+func (r *routing) dampedFor(v *view, cluster *gossip.Cluster) time.Duration {
 	until := cluster.DampedUntil()
 	if until.IsZero() {
 		return 0
@@ -38,7 +39,7 @@ func (n *Node) DampedUntil() time.Time {
 }
 
 // waitDamped waits until damping no longer keeps this node from owning keys, or until ctx ends.
-func (r *routing) waitDamped(ctx context.Context, cluster *membership.Cluster) error {
+func (r *routing) waitDamped(ctx context.Context, cluster *gossip.Cluster) error {
 	for {
 		v := r.view.Load()
 		left := r.dampedFor(v, cluster)
@@ -97,7 +98,7 @@ func (r *routing) standBack() {
 }
 
 // announce tells the cluster that the node has joined and what it serves.
-func (r *routing) announce(cluster *membership.Cluster) error {
+func (r *routing) announce(cluster *gossip.Cluster) error {
 	r.draftTables()
 	return cluster.UpdateMeta(func(m *membership.Meta) {
 		// If the node stops, Stop has announced that it drains, or is about to.
@@ -184,7 +185,7 @@ const whyPaused = "it did not run for a while, and asks others whether they stil
 // only just continued after a pause. now is when the call has arrived.
 func (r *routing) overslept(now time.Time) bool {
 	cluster := r.cluster.Load()
-	return cluster != nil && cluster.Overslept(now)
+	return cluster != nil && cluster.Paused(now)
 }
 
 // mayServe reports whether nothing keeps a node that has joined from serving and routing keys.

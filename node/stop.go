@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -122,7 +123,7 @@ const (
 // leave performs the graceful part of a stop that other nodes notice. It returns a channel that is
 // closed when the handlers that ran at its beginning have returned, which may be later. The
 // error says which state was not handed off.
-func (n *Node) leave(ctx context.Context, cluster *membership.Cluster) (handlers <-chan struct{}, err error) {
+func (n *Node) leave(ctx context.Context, cluster *gossip.Cluster) (handlers <-chan struct{}, err error) {
 	n.log.Info().Msg("leaving")
 	if err := cluster.SetState(membership.StateDraining); err != nil {
 		n.log.Warn().Err(err).Msg("could not announce that this node drains")

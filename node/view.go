@@ -15,6 +15,7 @@ import (
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/internal/traffic/outlier"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -242,8 +243,8 @@ type routing struct {
 	*base
 	mesh caller // the node, for calls among members
 
-	cluster atomic.Pointer[membership.Cluster] // nil before open
-	chosen  atomic.Pointer[chosen]             // the advertised address; nil before open
+	cluster atomic.Pointer[gossip.Cluster] // nil before open
+	chosen  atomic.Pointer[chosen]         // the advertised address; nil before open
 	known   knownPeers
 
 	announcedMu sync.Mutex

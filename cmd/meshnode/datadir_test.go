@@ -68,7 +68,7 @@ func TestDataDir(t *testing.T) {
 			t.Errorf("ended with %d: %s", r.status, r.errOut)
 		}
 		joining := start(t, with("--join", "127.0.0.1:1")...)
-		waitFor(t, func() bool { return strings.Contains(joining.errOut.String(), "no seed could be joined") })
+		waitFor(t, func() bool { return strings.Contains(joining.errOut.String(), "failed to join any seed") })
 		if !strings.Contains(joining.errOut.String(), "the peers that this node knew cannot be read") {
 			t.Errorf("nothing is said of the peers: %s", joining.errOut.String())
 		}

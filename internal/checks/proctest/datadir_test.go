@@ -96,7 +96,7 @@ func TestDataDirWholeCluster(t *testing.T) {
 	}
 	first := k.again(0)
 	eventually(t, 10*time.Second, func() bool {
-		return strings.Contains(first.log.String(), "no peer that this node knew could be joined")
+		return strings.Contains(first.log.String(), "failed to join any known peer")
 	},
 		func() string { return "the first does not say that it looks for the others:\n" + first.log.String() })
 	if r, err := first.ping(); err != nil || r.Ready || !strings.Contains(r.Why, "one of the 2 peers in "+k.dirs[0]) {

@@ -51,7 +51,7 @@ func TestJoiningFirstRestarts(t *testing.T) {
 			first = l.daemon(l.hosts[0], "node-1", args...)
 			l.agree(20*time.Second, append(others, first)...)
 			took := time.Since(began)
-			if log := first.log.String(); strings.Contains(log, "founds the cluster") || !strings.Contains(log, fmt.Sprintf(`"members":%d`, tt.size)) {
+			if log := first.log.String(); strings.Contains(log, "bootstrapping a new cluster") || !strings.Contains(log, fmt.Sprintf(`"members":%d`, tt.size)) {
 				t.Errorf("it was ready before it had found the others:\n%s", log)
 			}
 			row(t, tt.situation, took, 5*time.Second)
@@ -72,7 +72,7 @@ func TestJoiningOneName(t *testing.T) {
 	l.agree(20*time.Second, members...)
 	row(t, "three nodes by one name, own addresses included", time.Since(began), 3*time.Second)
 	for _, p := range members {
-		if strings.Contains(p.log.String(), "founds the cluster") {
+		if strings.Contains(p.log.String(), "bootstrapping a new cluster") {
 			t.Errorf("%s founded a cluster:\n%s", p.name, p.log)
 		}
 	}
@@ -101,7 +101,7 @@ func TestJoiningVirtualAddress(t *testing.T) {
 	l.agree(20*time.Second, members...)
 	row(t, "three nodes by a virtual address that leads to themselves", time.Since(began), 5*time.Second)
 	for _, p := range members {
-		if strings.Contains(p.log.String(), "founds the cluster") {
+		if strings.Contains(p.log.String(), "bootstrapping a new cluster") {
 			t.Errorf("%s founded a cluster:\n%s", p.name, p.log)
 		}
 	}

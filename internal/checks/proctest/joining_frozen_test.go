@@ -97,7 +97,7 @@ func TestJoiningReplaced(t *testing.T) {
 	if n := served(); n > 0 {
 		t.Errorf("it has served %d calls for a key of its successor", n)
 	}
-	if log := old.log.String(); !strings.Contains(log, "this process did not run for a while") || !strings.Contains(log, "node name is taken") {
+	if log := old.log.String(); !strings.Contains(log, "process was paused") || !strings.Contains(log, "node name is taken") {
 		t.Errorf("it does not say why:\n%s", log)
 	}
 	c.agree(3, 5*time.Second)

@@ -139,7 +139,7 @@ func TestJoiningTCPOnly(t *testing.T) {
 	}
 	row(t, "UDP blocked: a leave is known to all", l.agree(time.Minute, all...), 10*time.Second)
 	for _, p := range all {
-		if n := strings.Count(p.log.String(), "UDP packets to members do not get through"); n > 3 {
+		if n := strings.Count(p.log.String(), "members are reachable by TCP but not UDP"); n > 3 {
 			t.Errorf("%s said %d times that UDP is blocked", p.name, n)
 		}
 	}
