@@ -1,7 +1,9 @@
 package membership
 
 import (
+	"errors"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 )
@@ -18,5 +20,34 @@ func TestBootID(t *testing.T) {
 	}
 	if NewBootID(time.Unix(-1, 0), rnd) == 0 {
 		t.Error("zero boot")
+	}
+}
+
+func TestSnapshotLookup(t *testing.T) {
+	s := Snapshot{Members: []Member{{Name: "a"}, {Name: "c", Boot: 3}}}
+	if m, ok := s.Find("c"); !ok || m.Boot != 3 {
+		t.Errorf("Find(c) = %+v, %v", m, ok)
+	}
+	if _, ok := s.Find("b"); ok || !slices.Equal(s.Names(), []string{"a", "c"}) {
+		t.Errorf("Find(b) = %v, Names() = %v", ok, s.Names())
+	}
+}
+
+func TestParseState(t *testing.T) {
+	for s := StateServing; s <= StateObserver+1; s++ {
+		if got, ok := ParseState(s.String()); ok != (s <= StateObserver) || ok && got != s {
+			t.Errorf("%v: got %v, %v", s, got, ok)
+		}
+	}
+}
+
+func TestCheckNamesAndZone(t *testing.T) {
+	if err := errors.Join(CheckNames("a", "prod"), CheckZone(""), CheckZone("eu 1")); err != nil {
+		t.Error(err)
+	}
+	for i, err := range []error{CheckNames("a/b", "prod"), CheckNames("a", ""), CheckZone("a\nb")} {
+		if !errors.Is(err, ErrConfig) {
+			t.Errorf("case %d: got %v", i, err)
+		}
 	}
 }

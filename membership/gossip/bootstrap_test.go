@@ -20,6 +20,7 @@ func (h *harness) lanConfig(name string, seeds ...string) Config {
 // A node that received no gossip while listening bootstraps a cluster. When its real cluster
 // contacts it, it calls OnRejoin and joins that one.
 func TestBootstrappedNodeRejoinsItsCluster(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		a := h.startConfig(h.lanConfig("a"))
 		b := h.startConfig(h.lanConfig("b", a.seed()))
@@ -68,6 +69,7 @@ func TestBootstrappedNodeRejoinsItsCluster(t *testing.T) {
 // A node returns to joining after bootstrapping, and loses contact before it has joined. It listens
 // for the full time before it bootstraps again.
 func TestRejoinListensBeforeBootstrappingAgain(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		others := startPair(h, "b", "c")
 		cfg := h.lanConfig("a")
@@ -90,6 +92,7 @@ func TestRejoinListensBeforeBootstrappingAgain(t *testing.T) {
 // The packets of a joining node arrive before gossip knows it. They must not count as those of
 // another cluster, or the first node would lose its keys and state.
 func TestJoiningPeerDoesNotTriggerRejoin(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		cfg := h.lanConfig("a")
 		var again atomic.Int32
@@ -109,6 +112,7 @@ func TestJoiningPeerDoesNotTriggerRejoin(t *testing.T) {
 // Packets from unknown hosts do not make a node leave the cluster that it bootstrapped. Senders
 // without the gossip key are not even checked.
 func TestBogusCandidatesAreDropped(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		cfg := h.lanConfig("a")
 		cfg.Events.OnRejoin = func() { t.Error("it went back to joining") }
@@ -143,6 +147,7 @@ func TestBogusCandidatesAreDropped(t *testing.T) {
 
 // All nodes have the same name as their only seed, and it resolves to the addresses of all of them.
 func TestOneNameForAllSeeds(t *testing.T) {
+	t.Parallel()
 	for _, apart := range []time.Duration{0, 5 * time.Second} {
 		t.Run(apart.String(), func(t *testing.T) {
 			virtual(t, func(t *testing.T, h *harness) {
@@ -179,6 +184,7 @@ func TestOneNameForAllSeeds(t *testing.T) {
 // All nodes have a seed behind which any of them may answer, including the one that asks. That
 // makes none of them bootstrap a cluster.
 func TestSeedBehindVirtualAddress(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(10) {
 		virtual(t, func(t *testing.T, h *harness) {
 			vip := netip.MustParseAddrPort("10.0.9.9:7101")
@@ -224,6 +230,7 @@ func TestSeedBehindVirtualAddress(t *testing.T) {
 // Bootstrap starts a cluster if no seed answers, but not if one does or if the node has known
 // peers.
 func TestBootstrap(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		bootstrap := func(name string, seeds ...string) Config {
 			cfg := h.lanConfig(name, seeds...)
@@ -251,6 +258,7 @@ func TestBootstrap(t *testing.T) {
 
 // A node logs the bootstrap only once, however long it stays alone.
 func TestBootstrapIsLoggedOnce(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		at := netip.MustParseAddrPort("10.9.9.9:7101")
 		n := h.open(h.config("a", at.String()), at)
@@ -274,6 +282,7 @@ func TestBootstrapIsLoggedOnce(t *testing.T) {
 // Bootstrapping is a warning if the node has no seeds or only its own IP address. It is not with a
 // DNS seed, which may gain addresses, or with an explicit Bootstrap.
 func TestBootstrapWarnsWithoutDNSSeed(t *testing.T) {
+	t.Parallel()
 	at := netip.MustParseAddrPort("10.0.1.1:7101")
 	for _, tt := range []struct {
 		seeds     []string

@@ -103,9 +103,10 @@ func New(cfg Config) (*Cluster, error) {
 	}
 	c := &Cluster{
 		cfg: cfg, tune: timing.Of(cfg.Profile.String()), log: throttle.NewLogger(cfg.Logger),
+		own:        ownMeta{updating: make(chan struct{}, 1)},
 		roster:     roster.New(),
-		publish:    newPublisher(),
-		updates:    newUpdateQueue(),
+		publish:    publisher{changes: make(chan struct{}, 1), flushes: make(chan chan<- struct{})},
+		updates:    &updateQueue{wake: make(chan struct{}, 1)},
 		suspicions: make(chan suspicion, suspicionBacklog),
 		flapping:   make(chan string, flappingBacklog),
 		life:       lifecycle{failed: make(chan error, 1), stopped: make(chan struct{})},
@@ -124,7 +125,7 @@ func New(cfg Config) (*Cluster, error) {
 	if c.discovery, err = discovery.New(c.ctx, c.discoveryConfig()); err != nil {
 		return nil, err
 	}
-	if err := c.own.init(cfg.Meta); err != nil {
+	if err := c.own.set(cfg.Meta); err != nil {
 		return nil, err
 	}
 	return c, nil
@@ -320,4 +321,30 @@ func (c *Cluster) random(p purpose) *rand.Rand {
 
 func sortMembers(members []membership.Member) {
 	slices.SortFunc(members, func(a, b membership.Member) int { return strings.Compare(a.Name, b.Name) })
+}
+
+// Stats describes the gossip of a Cluster.
+type Stats struct {
+	// These count the UDP packets of this cluster since Start, and their bytes. TCP is not
+	// included.
+	PacketsSent, PacketsReceived uint64
+	BytesSent, BytesReceived     uint64
+	// HealthScore is memberlist's local health score; 0 is healthy. It rises when this node's
+	// probes fail or it is suspected, and the probe interval is multiplied by HealthScore+1.
+	HealthScore int
+	// Blocked is the number of live members that are reachable by TCP but not by UDP.
+	Blocked int
+}
+
+// Stats returns the current statistics, which are zero unless the Cluster is running.
+func (c *Cluster) Stats() Stats {
+	if !c.running() {
+		return Stats{}
+	}
+	s := c.list.Stats()
+	return Stats{
+		PacketsSent: s.PacketsSent, PacketsReceived: s.PacketsReceived,
+		BytesSent: s.BytesSent, BytesReceived: s.BytesReceived,
+		HealthScore: s.HealthScore, Blocked: len(c.updates.packetLoss.members(c.roster)),
+	}
 }

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 )
 
@@ -41,6 +42,7 @@ func TestNodesAgree(t *testing.T) {
 }
 
 func TestSnapshotIsCurrentAfterJoin(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		a := h.start("a")
 		b := h.start("b", a.seed())
@@ -51,6 +53,7 @@ func TestSnapshotIsCurrentAfterJoin(t *testing.T) {
 }
 
 func TestCrashIsDetected(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		a := h.start("a")
 		nodes := []*testNode{a, h.start("b", a.seed()), h.start("c", a.seed()), h.start("d", a.seed())}
@@ -65,6 +68,7 @@ func TestCrashIsDetected(t *testing.T) {
 }
 
 func TestLeave(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		a := h.start("a")
 		b, c := h.start("b", a.seed()), h.start("c", a.seed())
@@ -98,6 +102,7 @@ func TestLeave(t *testing.T) {
 }
 
 func TestUpdateMeta(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		a := h.start("a")
 		b := h.start("b", a.seed())
@@ -124,6 +129,7 @@ func TestUpdateMeta(t *testing.T) {
 }
 
 func TestRestartAtSameAddress(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		a, b := h.start("a"), (*testNode)(nil)
 		b = h.start("b", a.seed())
@@ -142,6 +148,7 @@ func TestRestartAtSameAddress(t *testing.T) {
 }
 
 func TestReturnAtAnotherAddress(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		a := h.start("a")
 		b, c := h.start("b", a.seed()), h.start("c", a.seed())
@@ -164,6 +171,7 @@ func TestReturnAtAnotherAddress(t *testing.T) {
 }
 
 func TestSnapshotsAreOrderedAndComplete(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		var mu sync.Mutex
 		var seen []*membership.Snapshot
@@ -196,6 +204,7 @@ func TestSnapshotsAreOrderedAndComplete(t *testing.T) {
 }
 
 func TestLifecycle(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		n := h.start("a")
 		if err := n.Start(); !errors.Is(err, ErrNotRunning) {
@@ -242,6 +251,7 @@ func TestLifecycle(t *testing.T) {
 }
 
 func TestStopDuringJoinAndLeave(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		a := h.start("a")
 		b := h.start("b", a.seed())
@@ -292,6 +302,7 @@ func TestForeignPacketsAreDropped(t *testing.T) {
 }
 
 func TestConcurrentJoins(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		nodes, names := []*testNode{h.start("n00")}, []string{"n00"}
 		for i := 1; i < 20; i++ {
@@ -320,8 +331,9 @@ func TestConcurrentJoins(t *testing.T) {
 
 // DetectionTime is an upper limit in every profile.
 func TestDetectionTime(t *testing.T) {
+	t.Parallel()
 	for _, p := range []membership.Profile{membership.Local, membership.LAN, membership.WAN} {
-		for _, n := range []int{2, 3, 5, 12} {
+		for _, n := range testkit.Size([]int{2, 5}, []int{2, 3, 5, 12}) {
 			t.Run(fmt.Sprintf("%v-%d", p, n), func(t *testing.T) {
 				virtual(t, func(t *testing.T, h *harness) {
 					nodes, names := startMany(h, p, n)
@@ -337,6 +349,7 @@ func TestDetectionTime(t *testing.T) {
 
 // All members receive a change long before the next round of gossip.
 func TestMetaChangeIsSentDirectly(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		nodes, names := startMany(h, membership.WAN, 8)
 		for _, state := range []membership.State{membership.StateStandby, membership.StateServing, membership.StateDraining} {

@@ -12,6 +12,7 @@ import (
 )
 
 func TestDuplicateNameIsRejected(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		a := h.start("a")
 		b := h.start("b", a.seed())
@@ -49,6 +50,7 @@ func TestDuplicateNameIsRejected(t *testing.T) {
 }
 
 func TestDuplicateNameWhileBothJoin(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		older, younger := h.config("x"), h.config("x")
 		older.Meta.State, younger.Meta.State = membership.StateJoining, membership.StateJoining
@@ -67,6 +69,7 @@ func TestDuplicateNameWhileBothJoin(t *testing.T) {
 }
 
 func TestDuplicateNameAfterMergeStopsYounger(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		a := h.start("a")
 		x := h.start("x", a.seed())
@@ -106,6 +109,7 @@ func TestDuplicateNameAfterMergeStopsYounger(t *testing.T) {
 
 // A process that was paused until another one got its name notices that.
 func TestReplacedNodeStops(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		nodes, names := startMany(h, membership.Local, 4)
 		old := nodes[3]
@@ -139,6 +143,7 @@ func TestReplacedNodeStops(t *testing.T) {
 
 // A node that left may come back, at the same address or another one.
 func TestReturnAfterLeave(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		nodes, names := startMany(h, membership.LAN, 3)
 		for i := range 4 {
@@ -170,6 +175,7 @@ func TestReturnAfterLeave(t *testing.T) {
 // A member moves to another address while another one is cut off. After the cut, the latter accepts
 // the successor at once, although it still believes the former process alive.
 func TestMoveBehindPartition(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		nodes, names := startMany(h, membership.LAN, 6)
 		former, _ := nodes[0].Snapshot().Find(names[2])
@@ -188,6 +194,7 @@ func TestMoveBehindPartition(t *testing.T) {
 // Two live processes have one name. A member that knows the older one and hears of the younger one
 // does not take the older one for dead.
 func TestLiveMemberIsNotReplaced(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		nodes, names := startMany(h, membership.LAN, 3)
 		second := h.start(names[2]) // it bootstraps its own cluster
@@ -202,6 +209,7 @@ func TestLiveMemberIsNotReplaced(t *testing.T) {
 
 // Forged messages about a process cannot hit its successor.
 func TestLookupMatchesBootID(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		nodes, names := startMany(h, membership.LAN, 3)
 		former, _ := nodes[0].Snapshot().Find(names[2])

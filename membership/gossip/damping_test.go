@@ -13,6 +13,7 @@ import (
 // A member that is repeatedly partitioned gets a hold-down when it returns. The others do not, nor
 // does anyone after a split into halves.
 func TestFlappingMemberIsDamped(t *testing.T) {
+	t.Parallel()
 	for _, p := range testkit.Size([]membership.Profile{membership.LAN}, []membership.Profile{membership.Local, membership.LAN}) {
 		for _, cutOff := range []int{1, 3} {
 			t.Run(fmt.Sprintf("%v-%d", p, cutOff), func(t *testing.T) {

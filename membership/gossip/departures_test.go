@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/internal/swim"
 )
@@ -35,6 +36,7 @@ func (n *testNode) injectDead(incarnation uint32, name, from string) {
 // Members that are leaving themselves repeat that a former process of a name has left. That does
 // not apply to the live one.
 func TestStaleLeaveDoesNotAffectSuccessor(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		nodes, names := startMany(h, membership.LAN, 3)
 		gone := nodes[2]
@@ -92,6 +94,7 @@ func leaveAndForget(gone *testNode, others []*testNode) {
 // holds for members that saw it leave and for those that came later. A new process of the name is
 // let in.
 func TestTombstoneRejectsStaleAlive(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		nodes, names := startMany(h, membership.LAN, 4)
 		gone, nodes, names := nodes[3], slices.Clip(nodes[:3]), slices.Clip(names[:3])
@@ -100,7 +103,7 @@ func TestTombstoneRejectsStaleAlive(t *testing.T) {
 		cfg.Profile = membership.LAN
 		nodes, names = append(nodes, h.startConfig(cfg)), append(names, "later")
 		waitMembers(t, time.Minute, nodes, names...)
-		h.sleep(15 * time.Minute) // longer than the roster remembers it
+		h.sleep(testkit.Size(11*time.Minute, 15*time.Minute)) // longer than the roster remembers it
 		for _, n := range nodes {
 			n.injectAlive(gone)
 		}
@@ -121,6 +124,7 @@ func TestTombstoneRejectsStaleAlive(t *testing.T) {
 // A node that was frozen when a member left still lists it. It drops that member as soon as it
 // meets a node that knows better.
 func TestTombstonesSpreadOnJoin(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		nodes, names := startMany(h, membership.LAN, 3)
 		gone, nodes, names := nodes[2], slices.Clip(nodes[:2]), slices.Clip(names[:2])
@@ -141,6 +145,7 @@ func TestTombstonesSpreadOnJoin(t *testing.T) {
 
 // A member that died may come back as the same process. Only one that left may not.
 func TestDeadMemberMayReturn(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		nodes, names := startMany(h, membership.LAN, 3)
 		h.cut(isolate(nodes[2]))
@@ -154,6 +159,7 @@ func TestDeadMemberMayReturn(t *testing.T) {
 // A member is cut off while it drains, until gossip has forgotten it. A stale alive message in
 // StateServing is rejected. It may still come back to hand over what it has.
 func TestDeadWhileDraining(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		nodes, names := startMany(h, membership.LAN, 3)
 		leaver := nodes[2]
@@ -182,6 +188,7 @@ func TestDeadWhileDraining(t *testing.T) {
 // A live member that is reported as having left learns of it and refutes it. It does not count as
 // having left for good. That also holds where packets do not get through.
 func TestFalseLeaveIsRefuted(t *testing.T) {
+	t.Parallel()
 	for name, udp := range map[string]bool{"packets": true, "no packets": false} {
 		t.Run(name, func(t *testing.T) {
 			virtual(t, func(t *testing.T, h *harness) {
@@ -208,6 +215,7 @@ func TestFalseLeaveIsRefuted(t *testing.T) {
 
 // A member that left without announcing it still counts as having left.
 func TestLeaveWithoutDrainingGetsTombstone(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		nodes, names := startMany(h, membership.LAN, 3)
 		if err := nodes[2].Leave(t.Context()); err != nil {

@@ -37,7 +37,7 @@ func Example() {
 
 		cfg := gossip.Config{
 			Name: name, Cluster: "example", Profile: membership.Local,
-			Join:    membership.JoinConfig{Seeds: seeds},
+			Join:    membership.JoinConfig{Seeds: seeds, Bootstrap: seeds == nil},
 			Network: network, Packets: packets, Advertise: streams.Addr().(*net.TCPAddr).AddrPort(),
 			Meta: membership.Meta{Boot: membership.NewBootID(time.Now(), rnd)},
 			Identify: func(_ context.Context, addr netip.AddrPort) (membership.Identity, error) {

@@ -24,6 +24,7 @@ func startPair(h *harness, a, b string) []*testNode {
 
 // A node does not join a cluster of the same name that has the address of a crashed member.
 func TestLostAddressOfAnotherCluster(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		ours := startPair(h, "a", "b")
 		lost := h.start("c", ours[0].seed())
@@ -48,7 +49,8 @@ func TestLostAddressOfAnotherCluster(t *testing.T) {
 // Each node logs once that a foreign cluster answers at a lost member's address, however often it
 // probes there, even if the address was reassigned long after the crash.
 func TestForeignClusterIsLoggedOnce(t *testing.T) {
-	for name, after := range map[string]time.Duration{"soon": timingOf(membership.Local).DeadRetention + time.Second, "late": 6 * time.Minute} {
+	t.Parallel()
+	for name, after := range map[string]time.Duration{"soon": timingOf(membership.Local).DeadRetention + time.Second, "late": 5*time.Minute + 10*time.Second} {
 		t.Run(name, func(t *testing.T) {
 			virtual(t, func(t *testing.T, h *harness) {
 				ours := startPair(h, "a", "b")
@@ -76,6 +78,7 @@ func TestForeignClusterIsLoggedOnce(t *testing.T) {
 // A node has a known peer whose address now belongs to a cluster of the same name. It does not join
 // that cluster, and joins its own as soon as that is there.
 func TestKnownAddressOfClusterWithSameName(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		theirs := startPair(h, "x", "y")
 		cfg := h.config("a")
@@ -92,7 +95,8 @@ func TestKnownAddressOfClusterWithSameName(t *testing.T) {
 // Two clusters have the same name, and so do their nodes. One of them gets the address of a member
 // that the other one has lost. They stay apart, and no node stops because of the names.
 func TestLostAddressReusedWithSameNodeNames(t *testing.T) {
-	for _, pod := range []string{"mesh-0", "mesh-1", "mesh-2"} {
+	t.Parallel()
+	for _, pod := range testkit.Size([]string{"mesh-0"}, []string{"mesh-0", "mesh-1", "mesh-2"}) {
 		t.Run(pod, func(t *testing.T) {
 			virtual(t, func(t *testing.T, h *harness) {
 				names := []string{"mesh-0", "mesh-1", "mesh-2"}
@@ -139,6 +143,7 @@ func TestLostAddressReusedWithSameNodeNames(t *testing.T) {
 // A node is restarted with its known peers. At the address of one it finds another cluster, with a
 // process of its own name. It does not stop for that, and joins its own cluster when that is there.
 func TestKnownAddressReusedWithSameNodeNames(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		theirs := startPair(h, "mesh-0", "mesh-1")
 		cfg := h.lanConfig("mesh-0", "10.0.0.1:7101")
@@ -159,6 +164,7 @@ func TestKnownAddressReusedWithSameNodeNames(t *testing.T) {
 // All nodes of a cluster are restarted, at each other's former addresses. They find each other by
 // their known peers, of which only the names still match.
 func TestFullRestartWithSwappedAddresses(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		var at []netip.AddrPort
 		for i := range 4 {
@@ -191,6 +197,7 @@ func TestFullRestartWithSwappedAddresses(t *testing.T) {
 // A node starts where another cluster has lost a member. It hears from that cluster before it has
 // joined its own. It joins by its seeds.
 func TestSeedsComeBeforeHints(t *testing.T) {
+	t.Parallel()
 	for range testkit.Size(1, 10) {
 		virtual(t, func(t *testing.T, h *harness) {
 			ours, theirs := startPair(h, "mesh-0", "mesh-1"), startPair(h, "mesh-0", "mesh-1")
@@ -213,6 +220,7 @@ func TestSeedsComeBeforeHints(t *testing.T) {
 
 // The node does not stop because its name is taken in that other cluster either.
 func TestNameConflictAtHintIsIgnored(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		theirs := startPair(h, "mesh-0", "mesh-1")
 		c := h.open(h.lanConfig("mesh-0", "10.0.0.9:7101"), netip.AddrPort{})

@@ -19,6 +19,7 @@ func isolate(n *testNode) func(a, b netip.AddrPort) bool {
 }
 
 func TestMembersShowSuspicion(t *testing.T) {
+	t.Parallel()
 	for name, key := range map[string][]byte{"plain": nil, "encrypted": []byte("0123456789abcdef01234567")} {
 		t.Run(name, func(t *testing.T) {
 			virtual(t, func(t *testing.T, h *harness) {
@@ -54,6 +55,7 @@ func TestMembersShowSuspicion(t *testing.T) {
 }
 
 func TestPartitionHeals(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		a := h.start("a")
 		b, c, d := h.start("b", a.seed()), h.start("c", a.seed()), h.start("d", a.seed())
@@ -72,6 +74,7 @@ func TestPartitionHeals(t *testing.T) {
 }
 
 func TestIsolatedNodeRejoins(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		a := h.start("a")
 		b, c := h.start("b", a.seed()), h.start("c", a.seed())
@@ -87,6 +90,7 @@ func TestIsolatedNodeRejoins(t *testing.T) {
 }
 
 func TestLateSeedIsJoined(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		later := h.open(h.config("later"), netip.AddrPort{})
 		later.crash()
@@ -117,6 +121,7 @@ func (h *harness) addCrashed(nodes []*testNode, crashed int) {
 // A partition heals as fast among many members that crashed for good as without any. They may have
 // crashed before it or, up to the size of a round, during it.
 func TestPartitionHealsAmongCrashed(t *testing.T) {
+	t.Parallel()
 	cases := []struct {
 		profile membership.Profile
 		during  int // how many of them crash during the partition
@@ -148,7 +153,8 @@ func TestPartitionHealsAmongCrashed(t *testing.T) {
 
 // A partition that lasts until gossip has forgotten the other side still heals.
 func TestLongPartitionHeals(t *testing.T) {
-	for _, p := range []membership.Profile{membership.Local, membership.LAN, membership.WAN} {
+	t.Parallel()
+	for _, p := range testkit.Size([]membership.Profile{membership.LAN}, []membership.Profile{membership.Local, membership.LAN, membership.WAN}) {
 		t.Run(p.String(), func(t *testing.T) {
 			virtual(t, func(t *testing.T, h *harness) {
 				nodes, names := startMany(h, p, 6)
@@ -169,6 +175,7 @@ func TestLongPartitionHeals(t *testing.T) {
 
 // Nodes do not look for members that left. They look for the dead, and do not forget them.
 func TestOnlyDeadMembersAreReconnected(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		nodes, names := startMany(h, membership.LAN, 4)
 		if err := nodes[2].Leave(t.Context()); err != nil {
@@ -201,6 +208,7 @@ func TestOnlyDeadMembersAreReconnected(t *testing.T) {
 
 // When two clusters of one name merge, both sides log it and name each other.
 func TestMergeIsLogged(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		one, other := startPair(h, "a", "b"), startPair(h, "x", "y")
 		h.sleep(31 * time.Second)
@@ -223,6 +231,7 @@ func TestMergeIsLogged(t *testing.T) {
 // A healed partition, new nodes and a node that joins a cluster do not count as a merge of separate
 // clusters.
 func TestHealedPartitionIsNotLoggedAsMerge(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		nodes, names := startMany(h, membership.Local, 4)
 		h.sleep(31 * time.Second)
@@ -249,6 +258,7 @@ func TestHealedPartitionIsNotLoggedAsMerge(t *testing.T) {
 // member dead. After the partition it must not spread that death. If the member did crash, all
 // nodes detect it.
 func TestIsolatedNodeDoesNotSpreadDeaths(t *testing.T) {
+	t.Parallel()
 	for name, ends := range map[string]bool{"alive": false, "dead": true} {
 		t.Run(name, func(t *testing.T) {
 			virtual(t, func(t *testing.T, h *harness) {

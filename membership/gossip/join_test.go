@@ -26,6 +26,7 @@ func (n *testNode) joinError(timeout time.Duration) error {
 }
 
 func TestPermanentJoinErrors(t *testing.T) {
+	t.Parallel()
 	key := make([]byte, 32)
 	for _, tt := range []struct {
 		name string
@@ -74,6 +75,7 @@ func TestPermanentJoinErrors(t *testing.T) {
 
 // The push/pull detects a key mismatch that the mesh protocol's handshake does not report.
 func TestGossipKeyMismatchOnTheStream(t *testing.T) {
+	t.Parallel()
 	keys := map[string][]byte{"none": nil, "one": []byte("0123456789abcdef"), "two": []byte("fedcba9876543210")}
 	virtual(t, func(t *testing.T, h *harness) {
 		for mine, key := range keys {
@@ -94,6 +96,7 @@ func TestGossipKeyMismatchOnTheStream(t *testing.T) {
 }
 
 func TestOneGoodSeedIsEnough(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		a := h.start("a")
 		cfg := h.config("other")
@@ -105,6 +108,7 @@ func TestOneGoodSeedIsEnough(t *testing.T) {
 }
 
 func TestJoinWaitsForItsSeed(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		gone := h.open(h.config("a"), netip.AddrPort{})
 		gone.crash()
@@ -132,6 +136,7 @@ func TestJoinWaitsForItsSeed(t *testing.T) {
 }
 
 func TestOwnSeedBootstraps(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		probe := h.open(h.config("a"), netip.AddrPort{})
 		probe.crash()
@@ -151,6 +156,7 @@ func portOf(n *testNode) string {
 }
 
 func TestSeedsAreResolvedOnEachTry(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		b := h.open(h.config("b", "dns+mesh.internal:7"), netip.AddrPort{})
 		if err := b.joinError(150 * time.Millisecond); !strings.Contains(err.Error(), "no such host") {
@@ -224,6 +230,7 @@ func TestNewValidatesConfig(t *testing.T) {
 // Two seeds restart at other addresses and must wait until the cluster has detected their crashes.
 // They do not join each other meanwhile, which would form a second cluster.
 func TestWaitingNodesDoNotJoinEachOther(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		nodes, names := startMany(h, membership.LAN, 5)
 		h.mu.Lock()

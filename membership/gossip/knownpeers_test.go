@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 )
 
@@ -19,6 +20,7 @@ func (n *testNode) known() membership.KnownPeer {
 
 // A node without seeds, or with dead ones, rejoins by its known peers.
 func TestJoinThroughKnownPeers(t *testing.T) {
+	t.Parallel()
 	for name, seeds := range map[string][]string{"no seeds": nil, "dead seeds": {"127.0.0.1:1"}} {
 		t.Run(name, func(t *testing.T) {
 			virtual(t, func(t *testing.T, h *harness) {
@@ -38,6 +40,7 @@ func TestJoinThroughKnownPeers(t *testing.T) {
 // A node that finds none of its known peers does not bootstrap. It retries, logs the unreachable
 // peers, and joins the first of them that is back.
 func TestKnownPeersPreventBootstrap(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		gone := h.open(h.config("a"), netip.AddrPort{})
 		gone.crash()
@@ -65,8 +68,9 @@ func TestKnownPeersPreventBootstrap(t *testing.T) {
 // Nodes that know each other and are started at once form one cluster, and none counts as joined
 // before. Each node is known to those that start after it.
 func TestAllStartedAtOnce(t *testing.T) {
+	t.Parallel()
 	for _, p := range []membership.Profile{membership.Local, membership.LAN, membership.WAN} {
-		for _, n := range []int{2, 3, 5, 12} {
+		for _, n := range testkit.Size([]int{2, 5}, []int{2, 3, 5, 12}) {
 			t.Run(fmt.Sprintf("%v-%d", p, n), func(t *testing.T) {
 				virtual(t, func(t *testing.T, h *harness) {
 					cfgs, nodes, names := make([]Config, n), make([]*testNode, n), make([]string, n)
@@ -103,6 +107,7 @@ func TestAllStartedAtOnce(t *testing.T) {
 // A node waits for its known peers, with a long pause between its tries. It has joined as soon as a
 // member finds it, whether it knew that member or not.
 func TestInboundJoinInterruptsBackoff(t *testing.T) {
+	t.Parallel()
 	for _, who := range []string{"a", "stranger"} {
 		for _, seeds := range [][]string{nil, {"127.0.0.1:1"}} {
 			virtual(t, func(t *testing.T, h *harness) {
@@ -132,6 +137,7 @@ func TestInboundJoinInterruptsBackoff(t *testing.T) {
 // Two groups that formed in pairs merge as soon as a node comes that knows both. That is long
 // before any of them would look for lost members.
 func TestKnownPeersMergeGroups(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		start := func(name string, known ...membership.KnownPeer) *testNode {
 			cfg := h.config(name)
@@ -148,6 +154,7 @@ func TestKnownPeersMergeGroups(t *testing.T) {
 // Known peers that come back in separate groups are brought together later. Peers that were met are
 // no longer searched for.
 func TestLateKnownPeerIsJoined(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		probe := h.open(h.config("c"), netip.AddrPort{})
 		probe.crash()
@@ -165,6 +172,7 @@ func TestLateKnownPeerIsJoined(t *testing.T) {
 // A known address that now belongs to another cluster does not end the search. It is dropped once
 // there is a cluster.
 func TestKnownAddressOfAnotherCluster(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		other := h.config("other")
 		other.Cluster = "elsewhere"

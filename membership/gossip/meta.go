@@ -16,11 +16,6 @@ type ownMeta struct {
 	encoded []byte
 }
 
-func (o *ownMeta) init(meta membership.Meta) error {
-	o.updating = make(chan struct{}, 1)
-	return o.set(meta)
-}
-
 func (o *ownMeta) set(meta membership.Meta) error {
 	encoded, err := meta.Encode()
 	if err != nil {

@@ -17,8 +17,9 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// virtual runs a test in virtual time. At the end it stops the nodes and waits for the goroutines
-// of memberlist that are in the middle of a probe.
+// virtual runs a test in virtual time, then stops the nodes and waits for memberlist's pending
+// probes. Such tests may be parallel, because the few tests with real sockets are not and so run
+// first.
 func virtual(t *testing.T, test func(t *testing.T, h *harness)) {
 	t.Helper()
 	simtime.Test(t, func(t *testing.T) {

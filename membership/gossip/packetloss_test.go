@@ -13,6 +13,7 @@ import (
 // Where UDP is blocked, all members soon learn of a join, of new metadata and of a leave. Each node
 // logs once in a while what is wrong, and which members are affected.
 func TestPacketsBlocked(t *testing.T) {
+	t.Parallel()
 	t.Run("local-3", func(t *testing.T) { testPacketsBlocked(t, membership.Local, 3) })
 	t.Run("lan-3", func(t *testing.T) { testPacketsBlocked(t, membership.LAN, 3) })
 	t.Run("lan-6", func(t *testing.T) { testPacketsBlocked(t, membership.LAN, 6) })
@@ -59,6 +60,7 @@ func testPacketsBlocked(t *testing.T, p membership.Profile, n int) {
 
 // A node joins where UDP has been blocked from the beginning, so no node has noticed yet.
 func TestPacketsBlockedFromTheBeginning(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		h.noUDP.Store(true)
 		var nodes []*testNode
@@ -75,6 +77,7 @@ func TestPacketsBlockedFromTheBeginning(t *testing.T) {
 
 // Once packets get through again, no node logs otherwise, and push/pulls are as rare as before.
 func TestUDPRecovers(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		nodes, names := startMany(h, membership.LAN, 5)
 		h.noUDP.Store(true)
@@ -95,6 +98,7 @@ func TestUDPRecovers(t *testing.T) {
 
 // A member that probes cannot reach for a moment is not worth a log line.
 func TestBriefPacketLossIsNotLogged(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		nodes, _ := startMany(h, membership.LAN, 3)
 		for range 5 {

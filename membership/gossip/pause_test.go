@@ -9,6 +9,7 @@ import (
 
 // Paused depends only on the clock, not on a goroutine having run.
 func TestPaused(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		a := startPair(h, "a", "b")[0]
 		bound := a.tune.MaxPause()
@@ -26,6 +27,7 @@ func TestPaused(t *testing.T) {
 
 // While a process is paused, the address of its only peer is reassigned to another cluster.
 func TestResumedNodeDoesNotJoinForeignCluster(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		ours := startPair(h, "a", "b")
 		stale, _ := ours[0].Snapshot().Find("b")

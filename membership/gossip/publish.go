@@ -33,10 +33,6 @@ type publisher struct {
 	flushes chan chan<- struct{}
 }
 
-func newPublisher() publisher {
-	return publisher{changes: make(chan struct{}, 1), flushes: make(chan chan<- struct{})}
-}
-
 // notify signals that the roster has changed. It never blocks.
 func (p *publisher) notify() {
 	select {

@@ -47,6 +47,7 @@ func (n *testNode) tryJoin(timeout time.Duration) error {
 
 // A node that nobody can reach at its advertised address is kept out, and both sides log why.
 func TestUnreachableNodeIsRejected(t *testing.T) {
+	t.Parallel()
 	cases := []struct {
 		name  string
 		setup func(h *harness, seed *testNode) (at netip.AddrPort, advertise netip.AddrPort)
@@ -99,6 +100,7 @@ func TestUnreachableNodeIsRejected(t *testing.T) {
 // A node that advertises the address of its seed does not mistake the seed for itself, and does not
 // bootstrap.
 func TestAdvertisingTheSeed(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		nodes, _ := startMany(h, membership.LAN, 1)
 		seed := nodes[0]
@@ -119,6 +121,7 @@ func TestAdvertisingTheSeed(t *testing.T) {
 
 // A node does not join by a seed that advertises a wrong address, and tells the seed so.
 func TestUnreachableSeed(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		cfg := h.config("a")
 		cfg.Advertise = netip.MustParseAddrPort("10.0.0.9:9")
@@ -136,6 +139,7 @@ func TestUnreachableSeed(t *testing.T) {
 
 // A loopback address is of no use to members that have other addresses.
 func TestLoopbackIsRefused(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		a := h.start("a")
 		cfg := h.config("b", a.seed())
@@ -155,6 +159,7 @@ func TestLoopbackIsRefused(t *testing.T) {
 // A node that others can reach does not join a member on a loopback address. Others that join by it
 // would take themselves for that member. Nodes that are all on loopback addresses join each other.
 func TestSeedOnLoopback(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		at := func(port uint16) netip.AddrPort { return netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), port) }
 		a := h.open(h.config("a"), at(7101))
@@ -172,6 +177,7 @@ func TestSeedOnLoopback(t *testing.T) {
 
 // Without UDP a node is let in, and both sides log it.
 func TestTCPOnlyNodeIsAdmitted(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		a := h.start("a")
 		cfg := h.config("b", a.seed())

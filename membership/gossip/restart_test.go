@@ -16,6 +16,7 @@ import (
 // A process that is restarted at once receives a beacon while it listens, regardless of SWIM's
 // random probes.
 func TestQuickRestartReceivesBeacon(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		nodes, names := startMany(h, membership.LAN, 16)
 		h.sleep(time.Minute) // until the broadcast queues are empty
@@ -40,6 +41,7 @@ func TestQuickRestartReceivesBeacon(t *testing.T) {
 // A node has lost its only other member, and looks for it at its address. The cluster that has the
 // address now must not take that for a new node which wants to join.
 func TestLastMemberDoesNotJoinForeignCluster(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		ours := startPair(h, "a", "b")
 		theirs := startForeignCluster(t, h, ours[1], ours[:1])
@@ -68,6 +70,7 @@ func startForeignCluster(t *testing.T, h *harness, lost *testNode, survivors []*
 // A node without seeds starts at an address that a running cluster has as a seed, or remembers from
 // an earlier run. It is contacted by that cluster while it listens.
 func TestNodeAtAbsentPeerAddressJoins(t *testing.T) {
+	t.Parallel()
 	for _, as := range []string{"seed", "known peer"} {
 		for _, away := range []time.Duration{time.Second, 2 * time.Minute} {
 			virtual(t, func(t *testing.T, h *harness) {
@@ -95,6 +98,7 @@ func TestNodeAtAbsentPeerAddressJoins(t *testing.T) {
 
 // Another node that begins a cluster at the address of a known peer is left alone.
 func TestForeignNodeAtAbsentPeerAddress(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		gone := h.open(h.config("c"), netip.AddrPort{})
 		gone.crash()
@@ -113,6 +117,7 @@ func TestForeignNodeAtAbsentPeerAddress(t *testing.T) {
 // The first node, which has no seeds, is restarted with the same configuration, while the others
 // list it as live, dead or left. It rejoins them and never bootstraps.
 func TestSeedlessNodeRejoinsAfterRestart(t *testing.T) {
+	t.Parallel()
 	key, long := make([]byte, 32), testkit.Size(2*time.Minute, 10*time.Minute)
 	for _, tt := range []struct {
 		name  string

@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -30,6 +31,7 @@ func removal(t *testing.T, p membership.Profile, reported int) (d time.Duration)
 
 // A crash that members report with Suspect is detected sooner than by probes alone.
 func TestSuspectShortensDetection(t *testing.T) {
+	t.Parallel()
 	for _, p := range []membership.Profile{membership.Local, membership.LAN} {
 		alone := removal(t, p, 0)
 		for _, by := range []int{2, 4} {
@@ -50,6 +52,7 @@ func TestSuspectShortensDetection(t *testing.T) {
 
 // A live process refutes a suspicion, whether gossip is encrypted or not.
 func TestSuspectIsRefuted(t *testing.T) {
+	t.Parallel()
 	for name, key := range map[string][]byte{"plain": nil, "encrypted": []byte("0123456789abcdef")} {
 		t.Run(name, func(t *testing.T) {
 			virtual(t, func(t *testing.T, h *harness) {
@@ -85,6 +88,7 @@ func TestSuspectIsRefuted(t *testing.T) {
 
 // Suspect ignores another boot id, an unknown name and the node itself.
 func TestSuspectIgnoresInvalidReports(t *testing.T) {
+	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		nodes, names := startMany(h, membership.Local, 3)
 		a := nodes[0]
@@ -122,4 +126,37 @@ func TestUpdateSurvivesConcurrentRefutation(t *testing.T) {
 			t.Fatalf("update %d is lost: gossip has weight %v, want %v", i, m.Weight, weight)
 		}
 	}
+}
+
+// When most members fail at once, the survivors sweep all members instead of waiting for SWIM's
+// probes.
+func TestMassLoss(t *testing.T) {
+	t.Parallel()
+	virtual(t, func(t *testing.T, h *harness) {
+		nodes, names := startMany(h, membership.LAN, testkit.Size(20, 40))
+		live, gone := nodes[:4], nodes[4:]
+		for _, n := range gone {
+			n.crash()
+		}
+		start := time.Now()
+		waitMembers(t, 100*time.Second, live, names[:4]...)
+		t.Logf("%d members were lost: the other 4 agree after %v", len(gone), time.Since(start))
+	})
+}
+
+// A sweep suspects exactly the members that answer neither by UDP nor by TCP.
+func TestSweep(t *testing.T) {
+	t.Parallel()
+	virtual(t, func(t *testing.T, h *harness) {
+		nodes, names := startMany(h, membership.LAN, 5)
+		nodes[4].crash()
+		others := nodes[0].roster.Members()
+		nodes[0].sweep(slices.DeleteFunc(others, func(m membership.Member) bool { return m.Name == names[0] }))
+		eventually(t, time.Second, "the member that is gone is suspect, and only that one", func() bool {
+			states, err := nodes[0].list.LocalState(t.Context())
+			return err == nil && !slices.ContainsFunc(states, func(s swim.Node) bool {
+				return (s.Health == membership.HealthSuspect) != (s.Name == names[4])
+			})
+		})
+	})
 }

@@ -64,8 +64,6 @@ type lostMember struct {
 	uncertain bool
 }
 
-func newUpdateQueue() *updateQueue { return &updateQueue{wake: make(chan struct{}, 1)} }
-
 // add queues updates and wakes updateLoop. It never blocks.
 func (q *updateQueue) add(kinds updateKind) {
 	q.mu.Lock()

@@ -61,10 +61,10 @@ func New(t *timing.Config, maxWait time.Duration) *Damper {
 }
 
 // MaxWait returns the longest hold-down. It is negative if damping is disabled.
-func (f *Damper) MaxWait() time.Duration { return f.maxWait }
+func (d *Damper) MaxWait() time.Duration { return d.maxWait }
 
 // stablePeriod is how long a member must stay up before its earlier failures are forgotten.
-func (f *Damper) stablePeriod() time.Duration { return 600 * f.tune.ProbeInterval }
+func (d *Damper) stablePeriod() time.Duration { return 600 * d.tune.ProbeInterval }
 
 // defaultMaxWait is the default for the longest hold-down.
 const defaultMaxWait = 5 * time.Minute
@@ -72,90 +72,90 @@ const defaultMaxWait = 5 * time.Minute
 // RecordFailure records that m has failed. replaced means that a new process has taken its name.
 // liveBefore is the number of live members before the failure. A process is replaced only once, so
 // a second failure of the same process is ignored if either is a replacement.
-func (f *Damper) RecordFailure(m *membership.Member, replaced bool, liveBefore int, now time.Time) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.addLocked(failure{name: m.Name, boot: m.Boot, replaced: replaced, joining: m.State == membership.StateJoining, liveBefore: liveBefore, at: now})
+func (d *Damper) RecordFailure(m *membership.Member, replaced bool, liveBefore int, now time.Time) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.addLocked(failure{name: m.Name, boot: m.Boot, replaced: replaced, joining: m.State == membership.StateJoining, liveBefore: liveBefore, at: now})
 }
 
 // refuteLocked marks the failures of a process that was declared dead while joining but is alive.
 // Gossip identifies members by name only, so a late dead message can hit the next process with that
 // name. Such a failure moved no keys and causes no hold-down, but it still counts toward the size
 // of a partition.
-func (f *Damper) refuteLocked(name string, boot uint64) {
-	for i := range f.failures {
-		if e := &f.failures[i]; e.joining && e.name == name && e.boot == boot {
+func (d *Damper) refuteLocked(name string, boot uint64) {
+	for i := range d.failures {
+		if e := &d.failures[i]; e.joining && e.name == name && e.boot == boot {
 			e.refuted = true
 		}
 	}
 }
 
-func (f *Damper) addLocked(e failure) {
-	f.forgetLocked(e.at)
-	if slices.ContainsFunc(f.failures, func(o failure) bool {
+func (d *Damper) addLocked(e failure) {
+	d.forgetLocked(e.at)
+	if slices.ContainsFunc(d.failures, func(o failure) bool {
 		return o.name == e.name && o.boot == e.boot && (o.replaced || e.replaced)
 	}) {
 		return
 	}
-	if len(f.failures) >= maxFailures {
-		f.dropLocked(maxFailures / 4)
+	if len(d.failures) >= maxFailures {
+		d.dropLocked(maxFailures / 4)
 	}
-	f.failures = append(f.failures, e)
-	delete(f.returnedAt, e.name)
+	d.failures = append(d.failures, e)
+	delete(d.returnedAt, e.name)
 }
 
 // forgetLocked drops the failures that are too old to count.
-func (f *Damper) forgetLocked(now time.Time) {
+func (d *Damper) forgetLocked(now time.Time) {
 	old := 0
-	for old < len(f.failures) && now.Sub(f.failures[old].at) > f.stablePeriod()+max(f.maxWait, 0) {
+	for old < len(d.failures) && now.Sub(d.failures[old].at) > d.stablePeriod()+max(d.maxWait, 0) {
 		old++
 	}
-	f.dropLocked(old)
+	d.dropLocked(old)
 }
 
 // dropLocked drops the n oldest failures, and the return times of members that have none left.
-func (f *Damper) dropLocked(n int) {
+func (d *Damper) dropLocked(n int) {
 	if n == 0 {
 		return
 	}
-	f.failures = slices.Delete(f.failures, 0, n)
-	kept := make(map[string]bool, len(f.failures))
-	for _, e := range f.failures {
+	d.failures = slices.Delete(d.failures, 0, n)
+	kept := make(map[string]bool, len(d.failures))
+	for _, e := range d.failures {
 		kept[e.name] = true
 	}
-	maps.DeleteFunc(f.returnedAt, func(name string, _ time.Time) bool { return !kept[name] })
+	maps.DeleteFunc(d.returnedAt, func(name string, _ time.Time) bool { return !kept[name] })
 }
 
 // RecordJoin is RecordReturn for a process that may not be in the roster yet. If r still has a
 // different live process with this name, that one is recorded as replaced.
-func (f *Damper) RecordJoin(name string, boot uint64, r *roster.Roster, now time.Time) time.Duration {
+func (d *Damper) RecordJoin(name string, boot uint64, r *roster.Roster, now time.Time) time.Duration {
 	m, live := r.Get(name)
 	others := r.Others(name)
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	if live && m.Boot != boot && m.State != membership.StateDraining {
-		f.addLocked(failure{name: name, boot: m.Boot, replaced: true, liveBefore: others + 1, at: now})
+		d.addLocked(failure{name: name, boot: m.Boot, replaced: true, liveBefore: others + 1, at: now})
 	}
-	f.recordReturnLocked(name, boot, now)
-	return f.waitLocked(name, now)
+	d.recordReturnLocked(name, boot, now)
+	return d.waitLocked(name, now)
 }
 
 // RecordReturn records that a member is live again, and returns its remaining hold-down.
-func (f *Damper) RecordReturn(name string, boot uint64, now time.Time) time.Duration {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.recordReturnLocked(name, boot, now)
-	return f.waitLocked(name, now)
+func (d *Damper) RecordReturn(name string, boot uint64, now time.Time) time.Duration {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.recordReturnLocked(name, boot, now)
+	return d.waitLocked(name, now)
 }
 
-func (f *Damper) recordReturnLocked(name string, boot uint64, now time.Time) {
-	f.refuteLocked(name, boot)
-	if _, known := f.returnedAt[name]; known {
+func (d *Damper) recordReturnLocked(name string, boot uint64, now time.Time) {
+	d.refuteLocked(name, boot)
+	if _, known := d.returnedAt[name]; known {
 		return
 	}
-	if slices.ContainsFunc(f.failures, func(e failure) bool { return e.name == name }) {
-		if f.returnedAt[name] = now; now.UnixNano() < f.suspendedUntil.Load() {
-			f.returnedAt[name] = now.Add(-max(f.maxWait, 0)) // backdated, so that any hold-down has expired
+	if slices.ContainsFunc(d.failures, func(e failure) bool { return e.name == name }) {
+		if d.returnedAt[name] = now; now.UnixNano() < d.suspendedUntil.Load() {
+			d.returnedAt[name] = now.Add(-max(d.maxWait, 0)) // backdated, so that any hold-down has expired
 		}
 	}
 }
@@ -163,83 +163,83 @@ func (f *Damper) recordReturnLocked(name string, boot uint64, now time.Time) {
 // RecordPacket records the arrival of a gossip packet. A long gap while several other members were
 // live means that this node was paused or partitioned. It then cannot know when other members
 // returned or how many failed together, so it briefly leaves hold-downs to the other nodes.
-func (f *Damper) RecordPacket(r *roster.Roster, self string, now time.Time) {
-	last := f.lastPacket.Swap(now.UnixNano())
-	if f.silent(last, now) {
-		f.isolatedUntil.Store(now.Add(f.tune.MaxSuspicion(r.Others(self) + 1)).UnixNano())
+func (d *Damper) RecordPacket(r *roster.Roster, self string, now time.Time) {
+	last := d.lastPacket.Swap(now.UnixNano())
+	if d.silent(last, now) {
+		d.isolatedUntil.Store(now.Add(d.tune.MaxSuspicion(r.Others(self) + 1)).UnixNano())
 	}
-	if last != 0 && now.Sub(time.Unix(0, last)) > f.tune.MaxPause() && (r.Others(self) > 1 || f.lostOneOfSeveral(time.Unix(0, last))) {
-		f.suspendedUntil.Store(now.Add(4 * f.tune.ProbeInterval).UnixNano())
+	if last != 0 && now.Sub(time.Unix(0, last)) > d.tune.MaxPause() && (r.Others(self) > 1 || d.lostOneOfSeveral(time.Unix(0, last))) {
+		d.suspendedUntil.Store(now.Add(4 * d.tune.ProbeInterval).UnixNano())
 	}
 }
 
 // lostOneOfSeveral reports whether a member failed after since while this node had at least two
 // other members.
-func (f *Damper) lostOneOfSeveral(since time.Time) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return slices.ContainsFunc(f.failures, func(e failure) bool { return e.at.After(since) && e.liveBefore > 2 })
+func (d *Damper) lostOneOfSeveral(since time.Time) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.ContainsFunc(d.failures, func(e failure) bool { return e.at.After(since) && e.liveBefore > 2 })
 }
 
 // silent reports whether the gap since the last packet, at Unix nanosecond last, is unusually long.
-func (f *Damper) silent(last int64, now time.Time) bool {
-	return last != 0 && now.Sub(time.Unix(0, last)) > f.tune.MaxPause()/2
+func (d *Damper) silent(last int64, now time.Time) bool {
+	return last != 0 && now.Sub(time.Unix(0, last)) > d.tune.MaxPause()/2
 }
 
 // Isolated reports whether this node is probably paused or partitioned, or was so recently that a
 // suspicion from that time may still be pending. It may then declare live members dead, because it
 // missed their refutations.
-func (f *Damper) Isolated(now time.Time) bool {
-	return now.UnixNano() < f.isolatedUntil.Load() || f.silent(f.lastPacket.Load(), now)
+func (d *Damper) Isolated(now time.Time) bool {
+	return now.UnixNano() < d.isolatedUntil.Load() || d.silent(d.lastPacket.Load(), now)
 }
 
 // waitLocked returns a member's remaining hold-down.
-func (f *Damper) waitLocked(name string, now time.Time) time.Duration {
-	if f.maxWait < 0 {
+func (d *Damper) waitLocked(name string, now time.Time) time.Duration {
+	if d.maxWait < 0 {
 		return 0
 	}
 	n, last := 0, now
-	for _, e := range slices.Backward(f.failures) {
+	for _, e := range slices.Backward(d.failures) {
 		switch {
-		case e.name != name || e.refuted || !f.individualLocked(e):
+		case e.name != name || e.refuted || !d.individualLocked(e):
 			continue
-		case last.Sub(e.at) > f.stablePeriod():
-			return f.remainingLocked(name, n, now)
+		case last.Sub(e.at) > d.stablePeriod():
+			return d.remainingLocked(name, n, now)
 		}
 		n, last = n+1, e.at
 	}
-	return f.remainingLocked(name, n, now)
+	return d.remainingLocked(name, n, now)
 }
 
-func (f *Damper) remainingLocked(name string, failures int, now time.Time) time.Duration {
-	since, known := f.returnedAt[name]
+func (d *Damper) remainingLocked(name string, failures int, now time.Time) time.Duration {
+	since, known := d.returnedAt[name]
 	if !known {
 		since = now
 	}
-	return max(0, since.Add(f.wait(failures)).Sub(now))
+	return max(0, since.Add(d.wait(failures)).Sub(now))
 }
 
 // wait returns the hold-down after n consecutive failures: none, then ten probe intervals, then
 // doubling each time.
-func (f *Damper) wait(n int) time.Duration {
-	if n <= freeReturns || f.maxWait < 0 {
+func (d *Damper) wait(n int) time.Duration {
+	if n <= freeReturns || d.maxWait < 0 {
 		return 0
 	}
-	return min(10*f.tune.ProbeInterval<<min(n-freeReturns-1, 16), f.maxWait)
+	return min(10*d.tune.ProbeInterval<<min(n-freeReturns-1, 16), d.maxWait)
 }
 
 // individualLocked reports whether a failure is specific to the member. If half of the members fail
 // at about the same time, the cause is the network or this node's own link. Holding all of them
 // down after the partition heals could leave no node to serve.
-func (f *Damper) individualLocked(e failure) bool {
+func (d *Damper) individualLocked(e failure) bool {
 	if e.replaced {
 		return true
 	}
 	const window = 30 // probe intervals
 	names := map[string]bool{}
 	before := e.liveBefore
-	for _, o := range f.failures {
-		if d := o.at.Sub(e.at).Abs(); !o.replaced && d <= window*f.tune.ProbeInterval {
+	for _, o := range d.failures {
+		if gap := o.at.Sub(e.at).Abs(); !o.replaced && gap <= window*d.tune.ProbeInterval {
 			names[o.name] = true
 			before = max(before, o.liveBefore)
 		}
@@ -251,25 +251,25 @@ func (f *Damper) individualLocked(e failure) bool {
 // effect. Several members request one for the same return, and one that was paused or partitioned
 // may do so much later. Each further return has a longer hold-down, up to maxWait, so a request
 // that is no longer than the previous one is a duplicate.
-func (f *Damper) HoldDown(wait time.Duration, now time.Time) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if wait = min(wait, f.maxWait); wait <= 0 {
+func (d *Damper) HoldDown(wait time.Duration, now time.Time) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if wait = min(wait, d.maxWait); wait <= 0 {
 		return false
 	}
-	old, until := time.Unix(0, f.until.Load()), now.Add(wait)
-	duplicate := wait <= f.lastWait && f.lastWait < f.maxWait && now.Sub(old) < f.stablePeriod()
+	old, until := time.Unix(0, d.until.Load()), now.Add(wait)
+	duplicate := wait <= d.lastWait && d.lastWait < d.maxWait && now.Sub(old) < d.stablePeriod()
 	if duplicate || !old.Before(until.Add(-time.Second)) {
 		return false
 	}
-	f.lastWait = wait
-	f.until.Store(until.UnixNano())
+	d.lastWait = wait
+	d.until.Store(until.UnixNano())
 	return true
 }
 
 // Until returns when this node's hold-down expires, or the zero time if it never had one.
-func (f *Damper) Until() time.Time {
-	if at := f.until.Load(); at != 0 {
+func (d *Damper) Until() time.Time {
+	if at := d.until.Load(); at != 0 {
 		return time.Unix(0, at)
 	}
 	return time.Time{}

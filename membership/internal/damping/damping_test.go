@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/internal/roster"
 	"github.com/meshnode/meshnode/membership/internal/timing"
@@ -158,7 +159,7 @@ func TestDampingIsBounded(t *testing.T) {
 	tune := timing.Of(membership.Local.String())
 	f := New(&tune, 0)
 	now := time.Unix(1000, 0)
-	for i := range 5 * maxFailures {
+	for i := range testkit.Size(2, 5) * maxFailures {
 		name := fmt.Sprint("n", i)
 		f.RecordFailure(&membership.Member{Name: name, Boot: 1}, i%2 == 0, 5000, now)
 		f.RecordReturn(name, 99, now)

@@ -38,9 +38,8 @@ type candidate struct {
 //
 // Invariant: addrs has at most maxHints addresses, without duplicates.
 type candidates struct {
-	queue    chan candidate
-	recent   throttle.Throttle // by address
-	disabled bool              // planted bug
+	queue  chan candidate
+	recent throttle.Throttle // by address
 
 	foreignLog throttle.Throttle // by target name; see logForeign
 
@@ -49,17 +48,6 @@ type candidates struct {
 
 	mu    sync.Mutex
 	addrs []netip.AddrPort // the hints
-}
-
-// report queues a candidate, or drops it. It never blocks.
-func (c *candidates) report(cand candidate, now time.Time) {
-	if c.disabled || !endpoint.ValidAddr(cand.addr) || !c.recent.Allow(cand.addr.String(), now) {
-		return
-	}
-	select {
-	case c.queue <- cand:
-	default:
-	}
 }
 
 // hints returns the addresses to try. The caller owns the slice.
@@ -87,8 +75,15 @@ func (c *candidates) dropHint(addr netip.AddrPort) {
 // AddCandidate queues addr for a check, unless the process with this boot id is this node or the
 // known member there. boot is 0 if unknown. It never blocks.
 func (c *Controller) AddCandidate(addr netip.AddrPort, boot uint64) {
-	if m, ok := c.roster.At(addr); boot != c.cfg.Meta.Boot && !(ok && m.Boot == boot) {
-		c.candidates.report(candidate{addr, boot}, time.Now())
+	if m, ok := c.roster.At(addr); boot == c.cfg.Meta.Boot || ok && m.Boot == boot {
+		return
+	}
+	if c.cfg.Planted.FoundAlone || !endpoint.ValidAddr(addr) || !c.candidates.recent.Allow(addr.String(), time.Now()) {
+		return
+	}
+	select {
+	case c.candidates.queue <- candidate{addr, boot}:
+	default:
 	}
 }
 
@@ -122,7 +117,7 @@ func (c *Controller) checkCandidate(cand candidate) {
 		return
 	}
 	if m, live := c.roster.At(cand.addr); !live || cand.boot != 0 && m.Boot != cand.boot {
-		c.reconnect(target{name: cand.addr.String(), addrs: []netip.AddrPort{cand.addr}, unverified: true})
+		c.reconnect(target{name: cand.addr.String(), addr: cand.addr, unverified: true})
 	}
 }
 

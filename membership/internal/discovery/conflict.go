@@ -7,7 +7,6 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/pause"
@@ -27,22 +26,11 @@ type conflict struct {
 	other netip.AddrPort
 }
 
-// conflicts queues the name conflicts that memberlist's callbacks report.
-type conflicts struct {
-	ch        chan conflict
-	replacing atomic.Int32 // calls of replaceMember in progress
-}
-
 // ReportConflict queues the resolution of a name that is known at one address and was seen at
 // another. It never blocks.
 func (c *Controller) ReportConflict(name string, known, other netip.AddrPort) {
-	c.conflicts.report(conflict{name: name, known: known, other: other})
-}
-
-// report queues x, or drops it if the queue is full. It never blocks.
-func (c *conflicts) report(x conflict) {
 	select {
-	case c.ch <- x:
+	case c.conflicts <- conflict{name, known, other}:
 	default:
 	}
 }
@@ -51,7 +39,7 @@ func (c *conflicts) report(x conflict) {
 func (c *Controller) conflictLoop() {
 	for {
 		select {
-		case x := <-c.conflicts.ch:
+		case x := <-c.conflicts:
 			if c.log.Allow("conflict "+x.name+x.other.String(), time.Now()) {
 				c.resolveName(x)
 			}
@@ -68,8 +56,8 @@ func (c *Controller) resolveName(x conflict) {
 		c.log.Warn().Str("member", x.name).Stringer("known", x.known).Stringer("other", x.other).
 			Msg("name conflict: a member's name was seen at another address")
 		c.tasks.Go(func() { // asynchronous, so that it cannot delay a conflict about this node's name
-			defer c.conflicts.replacing.Add(-1)
-			if c.conflicts.replacing.Add(1) <= maxContacts {
+			defer c.replacing.Add(-1)
+			if c.replacing.Add(1) <= maxContacts {
 				c.replaceMember(x)
 			}
 		})
@@ -131,7 +119,8 @@ func (c *Controller) Identify(ctx context.Context, addr netip.AddrPort) (members
 }
 
 // checkNameAt asks the process at addr, where this node's name was seen, for its identity. The
-// error is a *NameTakenError if another live process has the name, and ErrNameNotReleased otherwise.
+// error is a *NameTakenError if another live process has the name, and ErrNameNotReleased
+// otherwise.
 func (c *Controller) checkNameAt(ctx context.Context, addr netip.AddrPort) error {
 	id, err := c.Identify(ctx, addr)
 	switch {
@@ -150,7 +139,7 @@ func (c *Controller) checkNameAt(ctx context.Context, addr netip.AddrPort) error
 // heal, so it returns nil and leaves the conflict to conflictLoop.
 func (c *Controller) checkDuplicateName(ctx context.Context, addr netip.AddrPort, meta membership.Meta) error {
 	if c.Joined() {
-		c.conflicts.report(conflict{name: c.cfg.Name, known: c.cfg.Advertise, other: addr})
+		c.ReportConflict(c.cfg.Name, c.cfg.Advertise, addr)
 		return nil
 	}
 	err := c.checkNameAt(ctx, addr)
@@ -257,4 +246,77 @@ func (c *Controller) countVotes(ctx context.Context, other netip.AddrPort) votes
 // listsNameAt reports whether states list a live process of this node's name at an address.
 func (c *Controller) listsNameAt(states []swim.Node, addr netip.AddrPort) bool {
 	return slices.ContainsFunc(states, func(s swim.Node) bool { return s.Name == c.cfg.Name && s.Addr == addr && s.Live() })
+}
+
+// selfStatus is one member's view of this process.
+type selfStatus struct {
+	member    membership.Member
+	listed    bool
+	successor netip.AddrPort // where it lists another process of this name, if valid
+	err       error
+}
+
+// Replaced asks members, after a pause, whether they still list this process as live. If another
+// process has won its name, it calls Hooks.Fail and returns true. If the members that answer
+// consider this process dead, it rejoins through one of them. If none answers, the node continues,
+// because they may be the ones that failed.
+func (c *Controller) Replaced(members []membership.Member) bool {
+	ctx, cancel := context.WithTimeout(c.ctx, c.tune.ContactTimeout)
+	defer cancel()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	answers := make(chan selfStatus, len(members))
+	for _, m := range members {
+		wg.Go(func() { answers <- c.selfStatusAt(ctx, m) })
+	}
+	var unaware []membership.Member
+	for range members {
+		switch s := <-answers; {
+		case s.err != nil:
+		case s.listed:
+			c.log.Info().Str("member", s.member.Name).Msg("still a member after the pause")
+			return false
+		case s.successor.IsValid():
+			var taken *membership.NameTakenError
+			if err := c.checkNameAt(ctx, s.successor); errors.As(err, &taken) && c.losesName(c.ctx, taken) {
+				c.hooks.Fail(err)
+				return true
+			}
+		default:
+			unaware = append(unaware, s.member)
+		}
+	}
+	for _, m := range unaware {
+		if c.rejoinAt(m) {
+			break
+		}
+	}
+	return false
+}
+
+// rejoinAt joins the process at a member's address, and reports whether that worked. The address
+// may have been reassigned to another cluster during the pause.
+func (c *Controller) rejoinAt(m membership.Member) bool {
+	t := memberTarget(m)
+	p, err := c.inspect(c.ctx, t, m.Addr)
+	if errors.Is(err, ErrForeignCluster) {
+		c.logForeign(t, err)
+	}
+	if err != nil || c.joinPeer(c.ctx, p) != nil {
+		return false
+	}
+	c.log.Info().Str("member", p.id.Name).Msg("rejoined after being declared dead during the pause")
+	return true
+}
+
+func (c *Controller) selfStatusAt(ctx context.Context, m membership.Member) selfStatus {
+	states, err := c.list.RemoteState(ctx, m.Addr)
+	s := selfStatus{member: m, err: err, listed: c.listsSelf(states)}
+	for _, st := range states {
+		if st.Name == c.cfg.Name && st.Live() && st.Addr != c.cfg.Advertise {
+			s.successor = st.Addr
+		}
+	}
+	return s
 }

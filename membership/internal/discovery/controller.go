@@ -16,6 +16,7 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/simulation/faultinject"
@@ -84,7 +85,8 @@ type Controller struct {
 	join       joiner
 	candidates candidates
 	merges     mergeDetector
-	conflicts  conflicts
+	conflicts  chan conflict
+	replacing  atomic.Int32 // calls of replaceMember in progress
 	reachLimit *reachLimiter
 
 	ctx   context.Context
@@ -101,9 +103,8 @@ func New(ctx context.Context, cfg Config) (*Controller, error) {
 			queue:      make(chan candidate, candidateBacklog),
 			recent:     throttle.Throttle{Period: 4 * cfg.Timing.ProbeInterval},
 			foreignLog: throttle.Throttle{Period: foreignLogPeriod},
-			disabled:   cfg.Planted.FoundAlone,
 		},
-		conflicts:  conflicts{ch: make(chan conflict, conflictBacklog)},
+		conflicts:  make(chan conflict, conflictBacklog),
 		reachLimit: newReachLimiter(),
 	}
 	for _, text := range cfg.Join.Seeds {

@@ -270,9 +270,7 @@ func (d *search) targets(ctx context.Context) (targets, hints []target, failed s
 	d.rnd.Shuffle(len(targets), func(i, j int) { targets[i], targets[j] = targets[j], targets[i] })
 	seen := map[netip.AddrPort]bool{c.cfg.Advertise: true}
 	for _, t := range targets {
-		for _, a := range t.addrs {
-			seen[a] = true
-		}
+		seen[t.addr] = true
 	}
 	known := d.unseenPeers(time.Now())
 	if d.found.IsZero() {
@@ -288,7 +286,7 @@ func (d *search) targets(ctx context.Context) (targets, hints []target, failed s
 	}
 	for _, addr := range c.candidates.hints() {
 		if !seen[addr] {
-			hints = append(hints, target{name: addr.String(), addrs: []netip.AddrPort{addr}, known: true, hint: true, unverified: true})
+			hints = append(hints, target{name: addr.String(), addr: addr, known: true, hint: true, unverified: true})
 		}
 	}
 	return targets, hints, failed
@@ -305,11 +303,6 @@ func (d *search) unseenPeers(now time.Time) []membership.KnownPeer {
 	}
 	d.known = slices.DeleteFunc(d.known, func(k membership.KnownPeer) bool { return d.c.roster.KnowsName(k.Name) })
 	return d.known
-}
-
-// dropKnown drops a known peer whose address now belongs to another cluster.
-func (d *search) dropKnown(addr netip.AddrPort) {
-	d.known = slices.DeleteFunc(d.known, func(k membership.KnownPeer) bool { return k.Addr == addr })
 }
 
 func (d *search) recordJoin(p peer) {

@@ -58,7 +58,6 @@ func (e *seedError) inCluster() bool {
 	return e.rejected
 }
 
-// Error implements error.
 func (e *seedError) Error() string {
 	kind := "seed"
 	switch {
@@ -70,7 +69,6 @@ func (e *seedError) Error() string {
 	return fmt.Sprintf("%s %s: %v", kind, e.seed, e.err)
 }
 
-// Unwrap returns the reason.
 func (e *seedError) Unwrap() error { return e.err }
 
 // seedErrors are the errors of all seeds and known peers in one failed round. It is never empty.
@@ -92,7 +90,6 @@ func (e seedErrors) Error() string {
 	return strings.Join(parts, "; ")
 }
 
-// Unwrap returns the single errors.
 func (e seedErrors) Unwrap() []error {
 	errs := make([]error, len(e))
 	for i, se := range e {

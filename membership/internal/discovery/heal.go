@@ -51,23 +51,19 @@ func (d *search) heal(ctx context.Context, limit int) {
 	d.healAll(ctx, d.rotate(rest, limit), func(p missingPeer) { d.lastTried = p.name })
 }
 
-// missingSeeds returns the seeds that have no live member at any of their addresses. They are in
+// missingSeeds returns the seeds that have no live member at their address. They are in
 // random order and make up at most half of a round.
 func (d *search) missingSeeds(ctx context.Context) []missingPeer {
 	var missing []missingPeer
 	live := d.c.roster.Addrs()
 	targets, _ := d.c.resolve(ctx)
 	for _, t := range targets {
-		if !containsAny(live, t.addrs) {
+		if !live[t.addr] {
 			missing = append(missing, missingPeer{target: t})
 		}
 	}
 	d.rnd.Shuffle(len(missing), func(i, j int) { missing[i], missing[j] = missing[j], missing[i] })
 	return missing[:min(len(missing), maxHealPeers/2)]
-}
-
-func containsAny(live map[netip.AddrPort]bool, addrs []netip.AddrPort) bool {
-	return slices.ContainsFunc(addrs, func(a netip.AddrPort) bool { return live[a] })
 }
 
 // missingMembers returns the most recently lost members, newest first, and the remaining lost
@@ -76,10 +72,10 @@ func (d *search) missingMembers() (recent, rest []missingPeer) {
 	live := d.c.roster.Addrs()
 	seen := map[netip.AddrPort]bool{}
 	add := func(to []missingPeer, t target, member string) []missingPeer {
-		if addr := t.addrs[0]; live[addr] || seen[addr] {
+		if live[t.addr] || seen[t.addr] {
 			return to
 		}
-		seen[t.addrs[0]] = true
+		seen[t.addr] = true
 		return append(to, missingPeer{t, member})
 	}
 	for _, m := range d.c.roster.Lost() {
@@ -122,7 +118,7 @@ func (d *search) healAll(ctx context.Context, missing []missingPeer, done func(m
 	for group := range slices.Chunk(missing, maxContacts) {
 		// Joining one process may have added others to the roster.
 		live := d.c.roster.Addrs()
-		group = slices.DeleteFunc(slices.Clone(group), func(p missingPeer) bool { return containsAny(live, p.addrs) })
+		group = slices.DeleteFunc(slices.Clone(group), func(p missingPeer) bool { return live[p.addr] })
 		if !d.healGroup(ctx, group) {
 			return false
 		}
@@ -190,9 +186,9 @@ func (d *search) healFailed(missing *missingPeer, err error) {
 	switch {
 	case errors.Is(err, errSelf):
 	case errors.As(err, &taken):
-		d.c.conflicts.report(conflict{name: taken.Name, known: d.c.cfg.Advertise, other: taken.Addr})
+		d.c.ReportConflict(taken.Name, d.c.cfg.Advertise, taken.Addr)
 	case missing.known && errors.Is(err, membership.ErrClusterMismatch):
-		d.dropKnown(missing.addrs[0])
+		d.known = slices.DeleteFunc(d.known, func(k membership.KnownPeer) bool { return k.Addr == missing.addr })
 	case missing.member != "" && errors.Is(err, membership.ErrClusterMismatch):
 		d.c.roster.Forget(missing.member) // another process has its address now
 	case errors.Is(err, ErrForeignCluster):
@@ -203,3 +199,77 @@ func (d *search) healFailed(missing *missingPeer, err error) {
 		d.c.log.Debug().Str("addr", missing.name).Err(err).Msg("failed to reconnect to a missing peer")
 	}
 }
+
+// mergeDetector detects that two groups of members with no common history have merged, which may be
+// an operator's mistake.
+//
+// Invariant: first is zero exactly when theirs is empty.
+type mergeDetector struct {
+	mu         sync.Mutex
+	theirs     []string  // newly seen members that are older than newProcessAge
+	ours       []string  // the other members before the first of theirs appeared
+	oldest     bool      // this node had run longer than all in ours, so it remembers the most
+	first      time.Time // when the first of theirs appeared
+	lastReturn time.Time // when a previously known member last returned
+}
+
+// newProcessAge is the age up to which a joining process counts as newly started, and not as a
+// member of another group.
+const newProcessAge = 30 * time.Second
+
+// DetectMerge records a new member for the detection of cluster merges. Call it before adding the
+// member to the roster.
+func (c *Controller) DetectMerge(member *membership.Member, now time.Time) {
+	if member.Name == c.cfg.Name || !c.Joined() {
+		return
+	}
+	m := &c.merges
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	switch {
+	case c.roster.KnowsName(member.Name):
+		m.lastReturn = now
+	case member.State == membership.StateJoining || now.Sub(membership.BootTime(member.Boot)) < newProcessAge:
+	default:
+		if len(m.theirs) == 0 {
+			m.first = now
+			m.ours, m.oldest = c.roster.Peers(c.cfg.Name, c.cfg.Meta.Boot)
+		}
+		m.theirs = append(m.theirs, member.Name)
+	}
+}
+
+// merged returns the two groups, excluding this node, once wait has passed since a merge began. It
+// returns nil if there is nothing for this node to report.
+func (m *mergeDetector) merged(now time.Time, wait time.Duration) (ours, theirs []string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(m.theirs) == 0 || now.Sub(m.first) < wait {
+		return nil, nil
+	}
+	healed := m.lastReturn.After(m.first.Add(-wait)) // a known member returned too, so a partition has healed
+	ours, theirs = m.ours, m.theirs
+	m.ours, m.theirs, m.first = nil, nil, time.Time{}
+	if healed || !m.oldest || len(ours) == 0 || len(theirs) < 2 {
+		return nil, nil
+	}
+	return ours, theirs
+}
+
+// logMerge warns when two groups have merged. Only the oldest member of each group does so, because
+// a member that started during a partition cannot distinguish a merge from healing.
+func (c *Controller) logMerge() {
+	ours, theirs := c.merges.merged(time.Now(), 2*c.tune.ProbeInterval)
+	if theirs == nil {
+		return
+	}
+	ours = append(ours, c.cfg.Name)
+	slices.Sort(ours)
+	slices.Sort(theirs)
+	c.log.Warn().Str("cluster", c.cfg.Cluster).Int("ours", len(ours)).Strs("our_members", firstFew(ours)).
+		Int("theirs", len(theirs)).Strs("their_members", firstFew(theirs)).
+		Msg("two separate clusters have merged; if this is unintended, give them different names (--cluster)")
+}
+
+// firstFew returns the first few names.
+func firstFew(names []string) []string { return names[:min(len(names), 5)] }

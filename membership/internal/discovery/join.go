@@ -211,8 +211,7 @@ func (c *Controller) joinPeer(ctx context.Context, p peer) error {
 
 // listsSelf reports whether states contain this process, with its address and boot id, as live.
 func (c *Controller) listsSelf(states []swim.Node) bool {
-	for i := range states {
-		s := &states[i]
+	for _, s := range states {
 		if s.Name != c.cfg.Name || s.Addr != c.cfg.Advertise || !s.Live() {
 			continue
 		}

@@ -51,8 +51,7 @@ type listedMember struct {
 // setMembers fills in p from its member list. self is this node's name.
 func (p *peer) setMembers(states []swim.Node, self string) {
 	p.listed = make([]listedMember, len(states))
-	for i := range states {
-		s := &states[i]
+	for i, s := range states {
 		meta, err := membership.DecodeMeta(s.Meta) // CheckCompatible reports the error later
 		p.listed[i] = listedMember{name: s.Name, boot: meta.Boot, addr: s.Addr, live: s.Live(), draining: meta.State == membership.StateDraining}
 		p.clusterExists = p.clusterExists || s.Live() && s.Name != self && err == nil && meta.State != membership.StateJoining
@@ -64,34 +63,26 @@ func (p *peer) setMembers(states []swim.Node, self string) {
 	}
 }
 
-// probe inspects the addresses of a target in order until it finds a process to join. An address
-// that loops back to this node, but is not one of its own, is retried immediately.
-//
-// The error is errSelf if only this node can be at the address, and errLoopsBack if others may be
-// too. Otherwise it is the first permanent error, or else the last error.
+// probe inspects a target. An address that loops back to this node, but is not one of its own, is
+// retried immediately. The error is errSelf if only this node can be at the address, errLoopsBack
+// if others may be too, and otherwise that of inspect.
 func (c *Controller) probe(ctx context.Context, t target) (peer, error) {
-	var last error
-	for _, addr := range t.addrs {
-		p, err := c.inspect(ctx, t, addr)
-		own := err != nil && c.ownAddr(addr, err)
-		for try := 1; errors.Is(err, errSelf) && !own && try < selfTries; try++ {
-			if p, err = c.inspect(ctx, t, addr); errors.Is(err, errSelf) {
-				p, err = c.inspectBehindVIP(ctx, t, addr)
-			}
-		}
-		switch {
-		case err == nil:
-			return p, nil
-		case own:
-			return p, errSelf
-		case errors.Is(err, errSelf):
-			err = errLoopsBack
-		}
-		if last == nil || !permanent(last) {
-			last = err
+	p, err := c.inspect(ctx, t, t.addr)
+	if err != nil && c.ownAddr(t.addr, err) {
+		return p, errSelf
+	}
+	for try := 1; errors.Is(err, errSelf) && try < selfTries; try++ {
+		if p, err = c.inspect(ctx, t, t.addr); errors.Is(err, errSelf) {
+			p, err = c.inspectBehindVIP(ctx, t, t.addr)
 		}
 	}
-	return peer{}, last
+	if errors.Is(err, errSelf) {
+		err = errLoopsBack
+	}
+	if err != nil {
+		return peer{}, err
+	}
+	return p, nil
 }
 
 // inspect checks whether this node can join the process at addr, an address of t. It reads the
@@ -119,8 +110,7 @@ func (c *Controller) inspect(ctx context.Context, t target, addr netip.AddrPort)
 	if err := c.checkSameCluster(ctx, t, p); err != nil {
 		return p, err
 	}
-	for i := range states {
-		s := &states[i]
+	for _, s := range states {
 		mine := s.Name == c.cfg.Name && s.Addr != c.cfg.Advertise
 		p.listsPrevious = p.listsPrevious || mine
 		if !s.Live() {
@@ -149,8 +139,7 @@ func (c *Controller) inspect(ctx context.Context, t target, addr netip.AddrPort)
 // states is the member list read at the inspected address; the error is errSelf if it came from a
 // process other than p.
 func (c *Controller) realAddr(ctx context.Context, p peer, states []swim.Node) (netip.AddrPort, error) {
-	for i := range states {
-		s := &states[i]
+	for _, s := range states {
 		meta, err := membership.DecodeMeta(s.Meta)
 		if s.Name != p.id.Name || err != nil || meta.Boot != p.id.Boot {
 			continue
@@ -173,8 +162,7 @@ func (c *Controller) inspectBehindVIP(ctx context.Context, t target, addr netip.
 		return peer{}, err
 	}
 	last := errSelf
-	for i := range states {
-		s := &states[i]
+	for _, s := range states {
 		if s.Name == c.cfg.Name || !s.Live() || !endpoint.ValidAddr(s.Addr) {
 			continue
 		}

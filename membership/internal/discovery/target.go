@@ -12,10 +12,10 @@ import (
 	"github.com/meshnode/meshnode/membership/internal/endpoint"
 )
 
-// target is one process to contact. Its addresses are tried in order until one answers.
+// target is an address at which to look for a process to join.
 type target struct {
 	name  string // for errors and logs
-	addrs []netip.AddrPort
+	addr  netip.AddrPort
 	known bool // it is one of JoinConfig.KnownPeers, or a hint, and not a seed
 	hint  bool // the address comes from candidates
 
@@ -25,21 +25,21 @@ type target struct {
 
 // knownTarget returns the known peer as a target to contact.
 func knownTarget(k membership.KnownPeer) target {
-	return target{name: k.Name + " (" + k.Addr.String() + ")", addrs: []netip.AddrPort{k.Addr}, known: true, unverified: true, memberName: k.Name}
+	return target{name: k.Name + " (" + k.Addr.String() + ")", addr: k.Addr, known: true, unverified: true, memberName: k.Name}
 }
 
 // failed returns err as the error of this target.
 func (t *target) failed(err error) *seedError {
 	se := &seedError{seed: t.name, known: t.known, err: err}
 	if t.hint {
-		se.hint = t.addrs[0]
+		se.hint = t.addr
 	}
 	return se
 }
 
 // memberTarget returns an unverified target for a member's address, which may have been reassigned.
 func memberTarget(m membership.Member) target {
-	return target{name: m.Addr.String(), addrs: []netip.AddrPort{m.Addr}, unverified: true, memberName: m.Name}
+	return target{name: m.Addr.String(), addr: m.Addr, unverified: true, memberName: m.Name}
 }
 
 // usablePeers returns the first MaxKnownPeers known peers that have a valid name and address,
@@ -85,7 +85,7 @@ func (c *Controller) resolve(ctx context.Context) ([]target, seedErrors) {
 			if name != a.String() {
 				name = fmt.Sprintf("%v (%v)", s, a)
 			}
-			targets = append(targets, target{name: name, addrs: []netip.AddrPort{a}})
+			targets = append(targets, target{name: name, addr: a})
 		}
 	}
 	return targets, failed

@@ -30,39 +30,35 @@ func (c *Controller) watchInterval() time.Duration { return 2 * c.tune.ProbeInte
 // Live members get beacons too. A quick restart goes undetected, and SWIM's probes are random, so
 // the new process might otherwise receive nothing while it listens.
 func (c *Controller) watchRestarts() {
-	if !c.Joined() || c.candidates.disabled || c.hooks.HasLeft() || c.cfg.Planted.HealRarely || c.cfg.Planted.HealOne {
+	if !c.Joined() || c.cfg.Planted.FoundAlone || c.hooks.HasLeft() || c.cfg.Planted.HealRarely || c.cfg.Planted.HealOne {
 		return
 	}
 	c.probeAbsent()
-	former := c.roster.WatchedDeparted(c.cfg.Name)
+	departed := c.roster.WatchedDeparted(c.cfg.Name)
 	foreign := func(m membership.Member) bool { return c.candidates.foreignLog.Recently(m.Addr.String(), time.Now()) }
-	c.sendBeacons(append(c.roster.WatchedLive(c.cfg.Name), slices.DeleteFunc(slices.Clone(former), foreign)...))
-	if !c.hooks.UDPBlocked() {
-		former = slices.DeleteFunc(former, func(m membership.Member) bool { return time.Since(m.Since) > restartWindow })
+	watched := append(c.roster.WatchedLive(c.cfg.Name), slices.DeleteFunc(slices.Clone(departed), foreign)...)
+	for _, m := range watched[:min(len(watched), maxBeacons)] {
+		c.list.SendBeacon(m.Addr)
 	}
-	if len(former) == 0 || !c.candidates.probingDeparted.CompareAndSwap(false, true) {
+	if !c.hooks.UDPBlocked() {
+		departed = slices.DeleteFunc(departed, func(m membership.Member) bool { return time.Since(m.Since) > restartWindow })
+	}
+	if len(departed) == 0 || !c.candidates.probingDeparted.CompareAndSwap(false, true) {
 		return
 	}
-	former = former[:min(len(former), maxWatchProbes)]
+	departed = departed[:min(len(departed), maxWatchProbes)]
 	c.tasks.Go(func() {
 		defer c.candidates.probingDeparted.Store(false)
-		targets := make([]target, len(former))
-		for i, m := range former {
+		targets := make([]target, len(departed))
+		for i, m := range departed {
 			targets[i] = memberTarget(m)
 		}
 		for i, err := range c.reconnect(targets...) {
 			if errors.Is(err, membership.ErrClusterMismatch) {
-				c.roster.Forget(former[i].Name) // another process has its address now
+				c.roster.Forget(departed[i].Name) // another process has its address now
 			}
 		}
 	})
-}
-
-// sendBeacons sends a beacon to each of the first maxBeacons members.
-func (c *Controller) sendBeacons(members []membership.Member) {
-	for _, m := range members[:min(len(members), maxBeacons)] {
-		c.list.SendBeacon(m.Addr)
-	}
 }
 
 // absentPeers holds the seeds and known peers that recently did not answer. They are probed every
@@ -86,7 +82,7 @@ func (c *Controller) noteAbsence(t target, err error) {
 	a := &c.candidates.absent
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.list = slices.DeleteFunc(a.list, func(one absentPeer) bool { return slices.Equal(one.addrs, t.addrs) })
+	a.list = slices.DeleteFunc(a.list, func(p absentPeer) bool { return p.addr == t.addr })
 	if unanswered(err) && !errors.Is(err, errLoopsBack) && len(a.list) < maxWatchProbes {
 		a.list = append(a.list, absentPeer{t, time.Now().Add(4 * c.tune.HealInterval)})
 	}
@@ -102,8 +98,8 @@ func (c *Controller) probeAbsent() {
 		return
 	}
 	live := c.roster.Addrs()
-	a.list = slices.DeleteFunc(a.list, func(one absentPeer) bool { return containsAny(live, one.addrs) || time.Now().After(one.until) })
-	for _, one := range a.list {
-		c.tasks.Go(func() { c.reconnect(one.target) })
+	a.list = slices.DeleteFunc(a.list, func(p absentPeer) bool { return live[p.addr] || time.Now().After(p.until) })
+	for _, p := range a.list {
+		c.tasks.Go(func() { c.reconnect(p.target) })
 	}
 }

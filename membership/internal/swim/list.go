@@ -65,8 +65,8 @@ type Config struct {
 	Delegate  Delegate
 }
 
-// List is a memberlist on the node's shared port. Apart from MuteLog, its methods may be called only
-// after Start has succeeded, and are then safe for concurrent use.
+// List is a memberlist on the node's shared port. Apart from MuteLog, its methods may be called
+// only after Start has succeeded, and are then safe for concurrent use.
 type List struct {
 	cfg       Config
 	codec     codec
@@ -78,8 +78,8 @@ type List struct {
 	queue *broadcasts
 }
 
-// New returns a List that has not started. Canceling ctx aborts its network operations. The error is
-// ErrKey.
+// New returns a List that has not started. Canceling ctx aborts its network operations. The error
+// is ErrKey.
 func New(ctx context.Context, cfg Config) (*List, error) {
 	codec, err := newCodec(cfg.Cluster, cfg.Key)
 	if err != nil {
@@ -143,8 +143,8 @@ func (l *List) memberlistConfig() *memberlist.Config {
 func (l *List) ServeStream(conn net.Conn) { l.transport.accept(conn) }
 
 // PushPull exchanges full state with the process at addr, as a join: both sides call
-// Delegate.AdmitMerge and exchange their Delegate.JoinState. The peer merges the state only after it
-// has replied.
+// Delegate.AdmitMerge and exchange their Delegate.JoinState. The peer merges the state only after
+// it has replied.
 func (l *List) PushPull(name string, addr netip.AddrPort) error {
 	if l.stopped() {
 		return ErrStopped

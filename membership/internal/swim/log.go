@@ -53,7 +53,7 @@ func (w *logWriter) Write(line []byte) (int, error) {
 		w.onTCPOnly(name)
 		level = zerolog.DebugLevel // the Delegate logs a periodic summary instead
 	}
-	if name, ok := suspected(text); ok && w.onSuspect != nil {
+	if name, ok := between(text, "Suspect ", " has failed"); ok && w.onSuspect != nil {
 		w.onSuspect(name)
 	}
 	if routine(text) || w.repeated(text) {
@@ -83,24 +83,17 @@ func routine(text []byte) bool {
 		bytes.HasPrefix(text, []byte("ignoring alive message")) && bytes.HasSuffix(text, []byte(ErrTombstone.Error()))
 }
 
-// tcpOnly parses the log line about a member that answers probes by TCP but not by UDP. memberlist
-// reports this only in its log.
-func tcpOnly(text []byte) (name string, ok bool) {
-	rest, ok := bytes.CutPrefix(text, []byte("Was able to connect to "))
+// between returns the part of text between a prefix and the first occurrence of end.
+func between(text []byte, prefix, end string) (name string, ok bool) {
+	rest, ok := bytes.CutPrefix(text, []byte(prefix))
 	if !ok {
 		return "", false
 	}
-	at, _, ok := bytes.Cut(rest, []byte(" over TCP but UDP probes failed"))
-	return string(at), ok
+	part, _, ok := bytes.Cut(rest, []byte(end))
+	return string(part), ok
 }
 
-// suspected parses the log line about a member that has failed a probe. memberlist reports this
-// only in its log.
-func suspected(text []byte) (name string, ok bool) {
-	rest, ok := bytes.CutPrefix(text, []byte("Suspect "))
-	if !ok {
-		return "", false
-	}
-	at, _, ok := bytes.Cut(rest, []byte(" has failed"))
-	return string(at), ok
+// tcpOnly parses the log line about a member that answers probes by TCP but not by UDP.
+func tcpOnly(text []byte) (name string, ok bool) {
+	return between(text, "Was able to connect to ", " over TCP but UDP probes failed")
 }

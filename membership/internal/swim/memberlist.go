@@ -16,17 +16,10 @@ type broadcast struct {
 
 var _ memberlist.NamedBroadcast = broadcast{}
 
-// Name implements memberlist.NamedBroadcast.
-func (b broadcast) Name() string { return b.name }
-
-// Message implements memberlist.Broadcast.
-func (b broadcast) Message() []byte { return b.message }
-
-// Invalidates implements memberlist.Broadcast.
+func (b broadcast) Name() string                        { return b.name }
+func (b broadcast) Message() []byte                     { return b.message }
 func (broadcast) Invalidates(memberlist.Broadcast) bool { return false }
-
-// Finished implements memberlist.Broadcast.
-func (broadcast) Finished() {}
+func (broadcast) Finished()                             {}
 
 // broadcasts is memberlist's queue of messages to gossip. A new message about a member replaces the
 // previous one.

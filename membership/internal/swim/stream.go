@@ -2,6 +2,7 @@ package swim
 
 import (
 	"bytes"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -55,10 +56,7 @@ func (s *connSet) remove(st *stream) {
 func (s *connSet) close() {
 	s.mu.Lock()
 	s.closed = true
-	open := make([]*stream, 0, len(s.conns))
-	for st := range s.conns {
-		open = append(open, st)
-	}
+	open := slices.Collect(maps.Keys(s.conns))
 	s.mu.Unlock()
 	for _, st := range open {
 		_ = st.Close()
@@ -72,7 +70,6 @@ type stream struct {
 	inbound *mesh.Stranger // nil if this node dialled it
 }
 
-// Read implements net.Conn.
 func (st *stream) Read(b []byte) (int, error) {
 	n, err := st.Conn.Read(b)
 	if n > 0 && st.inbound != nil {
@@ -91,7 +88,6 @@ func (st *stream) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// Close implements net.Conn.
 func (st *stream) Close() error {
 	st.set.remove(st)
 	if st.inbound != nil {
@@ -116,7 +112,6 @@ type sniffedStream struct {
 	first []byte // at most maxSniffed bytes
 }
 
-// Read implements net.Conn.
 func (s *sniffedStream) Read(b []byte) (int, error) {
 	n, err := s.Conn.Read(b)
 	s.mu.Lock()
@@ -125,7 +120,6 @@ func (s *sniffedStream) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Close implements net.Conn.
 func (s *sniffedStream) Close() error {
 	err := s.Conn.Close()
 	s.mu.Lock()

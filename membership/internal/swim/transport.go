@@ -73,12 +73,10 @@ func newTransport(ctx context.Context, cfg *Config) *netTransport {
 // memberlist would adopt stale gossip about a previous process with this name as that state.
 func (t *netTransport) startReading() { t.reader.Go(t.readPackets) }
 
-// FinalAdvertiseAddr implements memberlist.Transport.
 func (t *netTransport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	return t.advertise.Addr().AsSlice(), int(t.advertise.Port()), nil
 }
 
-// WriteTo implements memberlist.Transport.
 func (t *netTransport) WriteTo(b []byte, addr string) (time.Time, error) {
 	return t.WriteToAddress(b, memberlist.Address{Addr: addr})
 }
@@ -103,13 +101,10 @@ func (t *netTransport) WriteToAddress(b []byte, addr memberlist.Address) (time.T
 	return now, &net.OpError{Op: "write", Net: "udp", Err: err}
 }
 
-// PacketCh implements memberlist.Transport.
 func (t *netTransport) PacketCh() <-chan *memberlist.Packet { return t.packetCh }
 
-// StreamCh implements memberlist.Transport.
 func (t *netTransport) StreamCh() <-chan net.Conn { return t.streamCh }
 
-// DialTimeout implements memberlist.Transport.
 func (t *netTransport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
 	return t.DialAddressTimeout(memberlist.Address{Addr: addr}, timeout)
 }

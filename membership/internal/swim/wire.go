@@ -92,8 +92,8 @@ func (c codec) packet(message []byte) []byte {
 	return c.seal(c.header(), message, []byte(c.label))
 }
 
-// Authentic reports whether a packet with this cluster's label was encrypted with the gossip key. It
-// is always true if there is no key.
+// Authentic reports whether a packet with this cluster's label was encrypted with the gossip key.
+// It is always true if there is no key.
 func (l *List) Authentic(packet []byte) bool {
 	c := l.codec
 	if !c.encrypted() {
