@@ -1,7 +1,7 @@
 name: lossy-reset
 story: >-
   Connections are reset on links that lose packets. No live member may be dropped.
-  One was, when memberlist's queue lost its refutation; TestSentinelKeepsMessages covers that cause.
+  One was, when memberlist's queue lost its refutation; TestContractSentinelKeepsBroadcasts covers that cause.
 seed: 19
 nodes: 3
 profile: local
