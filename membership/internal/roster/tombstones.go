@@ -1,0 +1,130 @@
+package roster
+
+import (
+	"encoding/binary"
+	"slices"
+	"sync"
+	"time"
+)
+
+// Limits on the tombstones that a node stores, and on those that it sends in a join.
+const (
+	tombstoneTTL      = 24 * time.Hour
+	maxTombstones     = 4096
+	maxTombstonesSent = 256
+)
+
+// Tombstones holds the boot ids of processes that have left. memberlist forgets them after about
+// half a minute, so a node that was paused or partitioned for longer would otherwise revive them.
+// The zero value is empty.
+//
+// A process that was declared dead while draining also gets a tombstone. If it was only paused, it
+// may return to finish draining, but not to serve.
+//
+// Invariant: there are at most maxTombstones, and none was older than tombstoneTTL when added.
+type Tombstones struct {
+	mu   sync.Mutex
+	left map[uint64]time.Time // when each process left, by boot id
+}
+
+// Add records processes that left at the time at, and reports whether any of them is new.
+func (t *Tombstones) Add(now, at time.Time, boots ...uint64) (added bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, boot := range boots {
+		if _, ok := t.left[boot]; ok || boot == 0 || now.Sub(at) > tombstoneTTL {
+			continue
+		}
+		if len(t.left) >= maxTombstones {
+			t.evictLocked(now)
+		}
+		if t.left == nil {
+			t.left = map[uint64]time.Time{}
+		}
+		t.left[boot] = at
+		added = true
+	}
+	return added
+}
+
+// evictLocked removes the expired entries or, if there are none, the oldest one.
+func (t *Tombstones) evictLocked(now time.Time) {
+	var oldest uint64
+	for boot, at := range t.left {
+		if now.Sub(at) > tombstoneTTL {
+			delete(t.left, boot)
+		} else if first := t.left[oldest]; oldest == 0 || at.Before(first) || at.Equal(first) && boot < oldest {
+			oldest = boot
+		}
+	}
+	if len(t.left) >= maxTombstones {
+		delete(t.left, oldest)
+	}
+}
+
+// Any reports whether any process has left.
+func (t *Tombstones) Any() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.left) > 0
+}
+
+// Has reports whether a process has left.
+func (t *Tombstones) Has(boot uint64) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	_, ok := t.left[boot]
+	return ok
+}
+
+// The encoding is a version byte followed by one entry per process: its boot id and the seconds
+// since it left, both big-endian.
+const (
+	tombstonesVersion = 1
+	tombstoneSize     = 12
+)
+
+// Encode returns the newest tombstones, at most maxTombstonesSent, or nil if there are none.
+func (t *Tombstones) Encode(now time.Time) []byte {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	type tombstone struct {
+		boot uint64
+		at   time.Time
+	}
+	last := make([]tombstone, 0, len(t.left))
+	for boot, at := range t.left {
+		if now.Sub(at) <= tombstoneTTL {
+			last = append(last, tombstone{boot, at})
+		}
+	}
+	if len(last) == 0 {
+		return nil
+	}
+	slices.SortFunc(last, func(a, b tombstone) int {
+		if c := b.at.Compare(a.at); c != 0 {
+			return c
+		}
+		return int(int64(a.boot>>1) - int64(b.boot>>1))
+	})
+	last = last[:min(len(last), maxTombstonesSent)]
+	out := append(make([]byte, 0, 1+tombstoneSize*len(last)), tombstonesVersion)
+	for _, one := range last {
+		out = binary.BigEndian.AppendUint64(out, one.boot)
+		out = binary.BigEndian.AppendUint32(out, uint32(max(now.Sub(one.at), 0)/time.Second))
+	}
+	return out
+}
+
+// Merge adds tombstones from another node's Encode, and reports whether any was new. It ignores
+// malformed input.
+func (t *Tombstones) Merge(encoded []byte, now time.Time) (added bool) {
+	if len(encoded) == 0 || encoded[0] != tombstonesVersion || len(encoded)%tombstoneSize != 1 || len(encoded) > 1+tombstoneSize*maxTombstonesSent {
+		return false
+	}
+	for one := range slices.Chunk(encoded[1:], tombstoneSize) {
+		ago := time.Duration(binary.BigEndian.Uint32(one[8:])) * time.Second
+		added = t.Add(now, now.Add(-ago), binary.BigEndian.Uint64(one)) || added
+	}
+	return added
+}
