@@ -6,9 +6,8 @@ import (
 	"slices"
 )
 
-// ErrPartitionsDiffer means that two tables have different numbers of partitions, so that a
-// partition of one has no counterpart in the other.
-var ErrPartitionsDiffer = errors.New("router: tables have different numbers of partitions")
+// errPartitionsDiffer means that two tables have different partition counts and cannot be compared.
+var errPartitionsDiffer = errors.New("router: tables have different numbers of partitions")
 
 // Move is a partition whose primary owner changed. From is empty if the partition had no owner
 // before, and To if it has none now. They are never equal.
@@ -23,7 +22,7 @@ type Moves []Move
 // Diff returns the partitions whose primary owner differs between old and t. A nil old stands for a
 // table without members, in which no partition has an owner. The caller owns the slice.
 //
-// The error is ErrPartitionsDiffer, with details, if the tables have different numbers of
+// Diff fails if the tables have different numbers of
 // partitions. In that case every key may have moved.
 func (t *Table) Diff(old *Table) (Moves, error) {
 	if old == nil {
@@ -31,7 +30,7 @@ func (t *Table) Diff(old *Table) (Moves, error) {
 		old.placed.Store(&placement{})
 	}
 	if t.params.Partitions != old.params.Partitions {
-		return nil, fmt.Errorf("%w: %d, before %d", ErrPartitionsDiffer, t.params.Partitions, old.params.Partitions)
+		return nil, fmt.Errorf("%w: %d, before %d", errPartitionsDiffer, t.params.Partitions, old.params.Partitions)
 	}
 	kept := t.indexOf(old.members)
 	was, is := old.place().primary, t.place().primary

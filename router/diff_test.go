@@ -79,8 +79,8 @@ func TestDiffOfNilAndEmpty(t *testing.T) {
 
 func TestDiffOfPartitionCounts(t *testing.T) {
 	a, b := mustNew(t, named(3), Params{Partitions: 16}), mustNew(t, named(3), Params{Partitions: 32})
-	if moves, err := a.Diff(b); !errors.Is(err, ErrPartitionsDiffer) || moves != nil {
-		t.Errorf("Diff = %v, %v, want %v", moves, err, ErrPartitionsDiffer)
+	if moves, err := a.Diff(b); !errors.Is(err, errPartitionsDiffer) || moves != nil {
+		t.Errorf("Diff = %v, %v, want %v", moves, err, errPartitionsDiffer)
 	}
 }
 
@@ -113,22 +113,16 @@ func TestFingerprintCoversEverything(t *testing.T) {
 		seen[f] = v.name
 	}
 	same := []Member{{Name: "b", Weight: 1.0004}, {Name: "a", Zone: "z", Weight: 2}}
-	f := mustNew(t, same, Params{Partitions: 16, SlackPermille: DefaultSlackPermille}).Fingerprint()
+	f := mustNew(t, same, Params{Partitions: 16, SlackPermille: defaultSlackPermille}).Fingerprint()
 	if seen[f] != "base" {
 		t.Error("order, rounding or explicit defaults change the fingerprint")
 	}
 }
 
-func TestParseFingerprint(t *testing.T) {
-	for _, f := range []Fingerprint{0, 1, 0xabc, 1<<64 - 1} {
-		got, err := ParseFingerprint(f.String())
-		if err != nil || got != f || len(f.String()) != 16 {
-			t.Errorf("ParseFingerprint(%q) = %v, %v", f.String(), got, err)
-		}
-	}
-	for _, s := range []string{"", "abc", "0000000000000ABC", "00000000000000000", "000000000000000g", "+00000000000000a"} {
-		if got, err := ParseFingerprint(s); !errors.Is(err, ErrFingerprint) || got != 0 {
-			t.Errorf("ParseFingerprint(%q) = %v, %v", s, got, err)
+func TestFingerprintString(t *testing.T) {
+	for f, want := range map[Fingerprint]string{0: "0000000000000000", 0xabc: "0000000000000abc", 1<<64 - 1: "ffffffffffffffff"} {
+		if got := f.String(); got != want {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }

@@ -1,9 +1,9 @@
 // Package router decides which member of a cluster owns a key.
 //
 // A [Table] divides the key space into a fixed number of partitions. Each partition has one primary
-// owner and an ordered list of further owners. [New] computes the table from the set of members and
-// a few parameters, and from nothing else. Processes that agree on those therefore agree on every
-// owner, with no coordinator between them:
+// owner and an ordered list of fallback owners. [New] computes the table from the set of members
+// and a few parameters, and from nothing else. Processes that agree on those therefore agree on
+// every owner, with no coordinator between them:
 //
 //	table, err := router.New([]router.Member{
 //		{Name: "a", Zone: "eu-1"},
@@ -14,7 +14,7 @@
 //		return err
 //	}
 //	partition, owner := table.Lookup("user/42")
-//	replicas := table.Owners(partition, 3, nil)
+//	owners := table.Owners(partition, 3, nil) // the primary and two fallback owners
 //
 // # How owners are chosen
 //
@@ -32,9 +32,9 @@
 // is the same as that of New. When one of 1,000 members joins or leaves, with 2^16 partitions, With
 // takes about a hundredth of the time.
 //
-// Further owners follow the rank of the partition. While some zone has no owner yet, the next owner
-// comes from such a zone. After that, the remaining members follow in plain rank order. Members
-// that name no zone count as one zone together.
+// Fallback owners follow the rank of the partition. While some zone has no owner yet, the next
+// owner comes from such a zone. After that, the remaining members follow in plain rank order.
+// Members that name no zone count as one zone together.
 //
 // All ordering decisions use integer arithmetic, so tables are identical on every processor
 // architecture. Floating point appears only in reports and in weights, which are rounded to
@@ -55,7 +55,6 @@
 //
 // # Failures
 //
-// Only construction, comparison and parsing can fail. Their errors always match one of the Err
-// values of this package with [errors.Is]. Look-ups do not fail: for a table without members or a
-// partition out of range, the owner is the empty name, which no member can have.
+// Only building and comparing tables can fail. Lookups do not fail: for a table without members or
+// a partition out of range, the owner is the empty name, which no member can have.
 package router

@@ -2,40 +2,25 @@ package router
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
-	"strconv"
 
 	"github.com/cespare/xxhash/v2"
 )
-
-// ErrFingerprint means that a string is not a fingerprint.
-var ErrFingerprint = errors.New("router: invalid fingerprint")
 
 // algorithm names the version of the algorithm that computes tables. Change it with every code
 // change that gives the same members different owners.
 const algorithm = "meshnode/router/2"
 
 // Fingerprint identifies a table. Tables with equal fingerprints agree on the owners of every key,
-// except with a probability of 2^-64. It does not protect against members that cheat.
+// except with a probability of 2^-64. It does not protect against malicious members.
 type Fingerprint uint64
 
 // String returns the fingerprint as 16 lower-case hexadecimal digits.
 func (f Fingerprint) String() string { return fmt.Sprintf("%016x", uint64(f)) }
 
-// ParseFingerprint is the inverse of Fingerprint.String. The error, if any, is
-// ErrFingerprint with details.
-func ParseFingerprint(s string) (Fingerprint, error) {
-	n, err := strconv.ParseUint(s, 16, 64)
-	if f := Fingerprint(n); err == nil && f.String() == s {
-		return f, nil
-	}
-	return 0, fmt.Errorf("%w: %q is not 16 lower-case hexadecimal digits", ErrFingerprint, s)
-}
-
 // Fingerprint returns the fingerprint of the table. It covers the names, zones and rounded weights
-// of the members, the parameters, and the version of the algorithm. It does not depend on the
-// owners, so it needs no look at them.
+// of the members, the parameters, and the version of the algorithm. It does not force a table from
+// WithLazy to compute its owners.
 func (t *Table) Fingerprint() Fingerprint { return t.fingerprint }
 
 // fingerprint hashes an unambiguous encoding of its input: numbers have a fixed width, and each

@@ -48,7 +48,7 @@ func FuzzNew(f *testing.F) {
 		members, params := decodeMembers(data)
 		table, err := New(members, params)
 		if err != nil {
-			known := []error{ErrNoName, ErrDuplicateName, ErrWeight, ErrSlack}
+			known := []error{errNoName, errDuplicateName, errWeight, ErrSlack}
 			if table != nil || !slices.ContainsFunc(known, func(k error) bool { return errors.Is(err, k) }) {
 				t.Fatalf("New = %v, %v", table, err)
 			}

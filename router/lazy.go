@@ -2,30 +2,29 @@ package router
 
 import "sync"
 
-// lazyOwners holds the table from which a table made by Later computes its owners.
+// lazyOwners holds the base table from which a table created by WithLazy computes its owners.
 //
-// Invariant: from is a table whose owners are known. It becomes nil once the owners of the table
-// itself are known.
+// Invariant: the owners of from are computed. from becomes nil once the lazy table's own are.
 type lazyOwners struct {
 	mu   sync.Mutex
 	from *Table
 }
 
-// WithLazy is like With, but computes the owners only when they are first needed. Use it in
-// programs that make many tables and look into few, such as a simulator of many nodes. The
-// fingerprint and the members are available at once.
+// WithLazy is like With, but computes the owners only when they are first needed. Use it if you
+// create many tables and query few, as in a simulator of many nodes. The fingerprint and the
+// members are available at once.
 func (t *Table) WithLazy(members []Member) (*Table, error) {
 	next, err := newTable(members, t.params)
 	if err != nil {
 		return nil, err
 	}
-	next.lazy = &lazyOwners{from: t.known()}
+	next.lazy = &lazyOwners{from: t.nearestComputed()}
 	return next, nil
 }
 
-// known returns t if its owners are known, and otherwise the latest table before it whose owners
-// are.
-func (t *Table) known() *Table {
+// nearestComputed returns t if its owners are computed, and otherwise its latest ancestor whose
+// owners are.
+func (t *Table) nearestComputed() *Table {
 	if t.placed.Load() != nil {
 		return t
 	}
@@ -37,8 +36,8 @@ func (t *Table) known() *Table {
 	return t.lazy.from
 }
 
-// placeNow computes the owners of a table made by Later. It does so once.
-func (t *Table) placeNow() *placement {
+// computeLazy computes the owners of a table created by WithLazy, at most once.
+func (t *Table) computeLazy() *placement {
 	t.lazy.mu.Lock()
 	defer t.lazy.mu.Unlock()
 	if p := t.placed.Load(); p != nil {

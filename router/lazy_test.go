@@ -8,9 +8,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestLaterEqualsNew checks that a table made by Later is identical to that of New, whichever
+// TestWithLazyEqualsNew checks that a table from WithLazy is identical to that of New, whichever
 // tables it was made from, and whether or not their owners were ever needed.
-func TestLaterEqualsNew(t *testing.T) {
+func TestWithLazyEqualsNew(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		params := drawParams(t, 6)
 		table := mustNew(t, drawMembers(t, 8), params)
@@ -37,8 +37,9 @@ func TestLaterEqualsNew(t *testing.T) {
 	})
 }
 
-// TestLaterRefuses checks that Later and FingerprintOf return an error for the same input as New.
-func TestLaterRefuses(t *testing.T) {
+// TestWithLazyRejectsInvalidMembers checks that WithLazy and FingerprintOf return an error for the
+// same input as New.
+func TestWithLazyRejectsInvalidMembers(t *testing.T) {
 	table := mustNew(t, named(3), Params{})
 	for _, members := range [][]Member{{{}}, {{Name: "a"}, {Name: "a"}}, {{Name: "a", Weight: -1}}} {
 		_, want := New(members, Params{})
@@ -53,9 +54,9 @@ func TestLaterRefuses(t *testing.T) {
 	}
 }
 
-// TestLaterKeepsOneTable checks that a table whose owners were never needed keeps only one earlier
-// table alive: the last whose owners are known.
-func TestLaterKeepsOneTable(t *testing.T) {
+// TestWithLazyRetainsOneAncestor checks that a table whose owners were never needed keeps only one
+// earlier table alive: the last whose owners are known.
+func TestWithLazyRetainsOneAncestor(t *testing.T) {
 	first := mustNew(t, named(4), Params{Partitions: 64})
 	table := first
 	for i := range 5 {
@@ -78,9 +79,9 @@ func TestLaterKeepsOneTable(t *testing.T) {
 	}
 }
 
-// TestLaterAskedAtOnce looks up owners in a chain of tables from many goroutines at once. All must
-// get the same answers.
-func TestLaterAskedAtOnce(t *testing.T) {
+// TestWithLazyConcurrentLookups looks up owners in a chain of tables from many goroutines at once.
+// All must get the same answers.
+func TestWithLazyConcurrentLookups(t *testing.T) {
 	for round := range 20 {
 		first := mustNew(t, named(4), Params{Partitions: 256})
 		tables := []*Table{first}

@@ -2,8 +2,8 @@ package router
 
 import "slices"
 
-// lookahead is the number of ranked members that a partition computes at a time. Most partitions
-// settle with their first or second.
+// lookahead is the number of top-ranked members that are computed at a time for a partition. Most
+// partitions are accepted by their first or second choice.
 const lookahead = 4
 
 // capacities returns, for each member, the number of partitions that it may hold: P * w/W * (1 +
@@ -47,21 +47,19 @@ func (a bid) weaker(b bid) bool {
 	return a.partition > b.partition
 }
 
-// holding is the set of bids that one member holds during the matching. Once full, it is a heap
-// with the weakest bid on top.
-type holding []bid
+// bidHeap is the set of bids that one member has accepted. Once full, it is a heap with the weakest
+// bid on top.
+type bidHeap []bid
 
-// offer adds b, up to the capacity of the slice. If the holding is full, it returns the bid that
-// has to leave, which may be b itself, and true.
-func (h *holding) offer(b bid) (bid, bool) {
+// offer adds b, up to the capacity of the slice. If the slice is full, it returns the rejected bid,
+// which may be b itself, and true.
+func (h *bidHeap) offer(b bid) (bid, bool) {
 	s := *h
 	if len(s) < cap(s) {
 		s = append(s, b)
 		*h = s
 		if len(s) == cap(s) {
-			for i := len(s)/2 - 1; i >= 0; i-- {
-				s.sink(i)
-			}
+			s.heapify()
 		}
 		return bid{}, false
 	}
@@ -70,12 +68,18 @@ func (h *holding) offer(b bid) (bid, bool) {
 	}
 	out := s[0]
 	s[0] = b
-	s.sink(0)
+	s.siftDown(0)
 	return out, true
 }
 
-// sink restores the heap order below i.
-func (h holding) sink(i int) {
+func (h bidHeap) heapify() {
+	for i := len(h)/2 - 1; i >= 0; i-- {
+		h.siftDown(i)
+	}
+}
+
+// siftDown restores the heap order below i.
+func (h bidHeap) siftDown(i int) {
 	for {
 		child := 2*i + 1
 		if child >= len(h) {
@@ -92,28 +96,29 @@ func (h holding) sink(i int) {
 	}
 }
 
-// proposals records how far one partition has gone down its rank.
+// proposals is a partition's cursor in its ranking: members[at:n] are the next ones to propose to.
 type proposals struct {
 	members [lookahead]uint16
 	at, n   uint8
 }
 
-// matching is the state of the deferred acceptance algorithm.
+// matching is the state of the deferred acceptance (Gale-Shapley) algorithm.
 type matching struct {
 	rank       *ranking
-	asked      []proposals // by partition
-	held       []holding   // by member
-	rejections []refusal
+	cursors    []proposals // by partition
+	held       []bidHeap   // by member
+	rejections []rejection
 	best       [lookahead]candidate
 }
 
-// match returns the index of the primary of each partition, and the refusals. The primaries are the
-// one stable matching in which no member exceeds its bound. There must be at least one member.
-func match(rank *ranking, bounds []uint32, partitions uint32) ([]uint16, []refusal) {
+// match returns the member index of each partition's primary, and all rejected proposals. The
+// primaries are the unique stable matching in which no member exceeds its capacity in bounds. There
+// must be at least one member.
+func match(rank *ranking, bounds []uint32, partitions uint32) ([]uint16, []rejection) {
 	m := matching{
-		rank:  rank,
-		asked: make([]proposals, partitions),
-		held:  make([]holding, len(bounds)),
+		rank:    rank,
+		cursors: make([]proposals, partitions),
+		held:    make([]bidHeap, len(bounds)),
 	}
 	var total int
 	for _, b := range bounds {
@@ -125,7 +130,7 @@ func match(rank *ranking, bounds []uint32, partitions uint32) ([]uint16, []refus
 		backing = backing[b:]
 	}
 	for p := range partitions {
-		m.settle(p)
+		m.assign(p)
 	}
 	primary := make([]uint16, partitions)
 	for member, bids := range m.held {
@@ -136,24 +141,24 @@ func match(rank *ranking, bounds []uint32, partitions uint32) ([]uint16, []refus
 	return primary, slices.Clone(m.rejections) // clipped, because the table keeps it
 }
 
-// settle finds a member for a partition, then for the partition that it displaced, and so on until
-// every partition has one. It terminates: no partition asks a member twice, and while a partition
-// has no member, some member has room.
-func (m *matching) settle(partition uint32) {
+// assign finds a member for a partition, then for the partition that it displaced, and so on. It
+// terminates because no partition proposes to a member twice, and while a partition is unassigned,
+// some member has spare capacity.
+func (m *matching) assign(partition uint32) {
 	for out, again := partition, true; again; {
-		member, hash := m.ask(out)
+		member, hash := m.nextChoice(out)
 		var left bid
 		left, again = m.held[member].offer(bid{hash, out})
 		if again {
-			m.rejections = append(m.rejections, refusal{left.partition, uint16(member)})
+			m.rejections = append(m.rejections, rejection{left.partition, uint16(member)})
 		}
 		out = left.partition
 	}
 }
 
-// ask returns the member that a partition proposes to next, and the hash of the pair.
-func (m *matching) ask(partition uint32) (int, uint64) {
-	a := &m.asked[partition]
+// nextChoice returns the member that a partition proposes to next, and the hash of the pair.
+func (m *matching) nextChoice(partition uint32) (int, uint64) {
+	a := &m.cursors[partition]
 	salt := partitionSalt(partition)
 	if a.at == a.n {
 		after := -1

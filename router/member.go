@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -13,37 +14,33 @@ import (
 const (
 	// DefaultPartitions is the number of partitions if Params.Partitions is 0.
 	DefaultPartitions = 1 << 14
-	// MinPartitions is the least number of partitions.
-	MinPartitions = 1 << 4
-	// MaxPartitions is the largest number of partitions.
-	MaxPartitions = 1 << 20
-	// DefaultSlackPermille is the slack, in thousandths, if Params.SlackPermille is 0.
-	DefaultSlackPermille = 50
-	// MaxSlackPermille is the largest slack, in thousandths.
-	MaxSlackPermille = 1000
+
 	// MinWeight is the smallest weight of a member, other than 0 for the default of 1.
 	MinWeight = 0.1
 	// MaxWeight is the largest weight of a member.
 	MaxWeight = 100
 	// MaxMembers is the largest number of members of a table.
 	MaxMembers = 1 << 16
+
+	minPartitions        = 1 << 4
+	maxPartitions        = 1 << 20
+	defaultSlackPermille = 50
+	maxSlackPermille     = 1000
 )
 
 // Errors of New and Params.Validate. They are returned wrapped, with details.
 var (
-	// ErrNoName means that a member has an empty name.
-	ErrNoName = errors.New("router: member without a name")
-	// ErrDuplicateName means that two members have the same name.
-	ErrDuplicateName = errors.New("router: duplicate member name")
-	// ErrWeight means that a weight is neither 0 nor from MinWeight to MaxWeight.
-	ErrWeight = errors.New("router: weight out of range")
-	// ErrTooManyMembers means that there are more than MaxMembers members.
-	ErrTooManyMembers = errors.New("router: too many members")
-	// ErrPartitions means that the number of partitions is neither 0 nor a power of two from
-	// MinPartitions to MaxPartitions.
+
+	// ErrPartitions means that the number of partitions is neither 0 nor a power of two from 16 to
+	// 2^20.
 	ErrPartitions = errors.New("router: invalid number of partitions")
-	// ErrSlack means that the slack is not from 0 to MaxSlackPermille.
+	// ErrSlack means that the slack is not from 0 to 1000.
 	ErrSlack = errors.New("router: slack out of range")
+
+	errNoName         = errors.New("router: member without a name")
+	errDuplicateName  = errors.New("router: duplicate member name")
+	errWeight         = errors.New("router: weight out of range")
+	errTooManyMembers = errors.New("router: too many members")
 )
 
 // thousandths is the unit of stored weights: 1000 is a weight of 1.
@@ -65,12 +62,11 @@ type Member struct {
 // Params are the settings that all members of a cluster must share. The zero value is ready to use
 // and stands for the defaults.
 type Params struct {
-	// Partitions is the number of parts of the key space: a power of two from MinPartitions to
-	// MaxPartitions. 0 means DefaultPartitions. Use at least a hundred partitions per member to get
-	// even shares.
+	// Partitions is the number of parts of the key space: a power of two from 16 to 2^20. 0 means
+	// DefaultPartitions. Use at least a hundred partitions per member to get even shares.
 	Partitions uint32
 	// SlackPermille is how far a member may exceed its fair share of the partitions, in thousandths
-	// of that share, from 1 to MaxSlackPermille. 0 means DefaultSlackPermille. Less slack balances
+	// of that share, from 1 to 1000. 0 means 50. Less slack balances
 	// better, but moves more partitions when members change.
 	SlackPermille int
 }
@@ -78,23 +74,19 @@ type Params struct {
 // Validate returns nil if New accepts the parameters. Otherwise the error is ErrPartitions or
 // ErrSlack, with details.
 func (p Params) Validate() error {
-	if n := p.Partitions; n != 0 && (n < MinPartitions || n > MaxPartitions || bits.OnesCount32(n) != 1) {
-		return fmt.Errorf("%w: %d is not a power of two from %d to %d", ErrPartitions, n, MinPartitions, MaxPartitions)
+	if n := p.Partitions; n != 0 && (n < minPartitions || n > maxPartitions || bits.OnesCount32(n) != 1) {
+		return fmt.Errorf("%w: %d is not a power of two from %d to %d", ErrPartitions, n, minPartitions, maxPartitions)
 	}
-	if s := p.SlackPermille; s < 0 || s > MaxSlackPermille {
-		return fmt.Errorf("%w: %d is not within 0 to %d permille", ErrSlack, s, MaxSlackPermille)
+	if s := p.SlackPermille; s < 0 || s > maxSlackPermille {
+		return fmt.Errorf("%w: %d is not within 0 to %d permille", ErrSlack, s, maxSlackPermille)
 	}
 	return nil
 }
 
 // WithDefaults returns p with zeros replaced by the defaults.
 func (p Params) WithDefaults() Params {
-	if p.Partitions == 0 {
-		p.Partitions = DefaultPartitions
-	}
-	if p.SlackPermille == 0 {
-		p.SlackPermille = DefaultSlackPermille
-	}
+	p.Partitions = cmp.Or(p.Partitions, DefaultPartitions)
+	p.SlackPermille = cmp.Or(p.SlackPermille, defaultSlackPermille)
 	return p
 }
 
@@ -102,7 +94,7 @@ func (p Params) WithDefaults() Params {
 // those weights in thousandths.
 func normalise(members []Member) ([]Member, []uint32, error) {
 	if len(members) > MaxMembers {
-		return nil, nil, fmt.Errorf("%w: %d, at most %d", ErrTooManyMembers, len(members), MaxMembers)
+		return nil, nil, fmt.Errorf("%w: %d, at most %d", errTooManyMembers, len(members), MaxMembers)
 	}
 	sorted := slices.Clone(members)
 	slices.SortFunc(sorted, func(a, b Member) int { return strings.Compare(a.Name, b.Name) })
@@ -110,14 +102,14 @@ func normalise(members []Member) ([]Member, []uint32, error) {
 	for i := range sorted {
 		m := &sorted[i]
 		if m.Name == "" {
-			return nil, nil, fmt.Errorf("%w (zone %q, weight %v)", ErrNoName, m.Zone, m.Weight)
+			return nil, nil, fmt.Errorf("%w (zone %q, weight %v)", errNoName, m.Zone, m.Weight)
 		}
 		if i > 0 && m.Name == sorted[i-1].Name {
-			return nil, nil, fmt.Errorf("%w: %q", ErrDuplicateName, m.Name)
+			return nil, nil, fmt.Errorf("%w: %q", errDuplicateName, m.Name)
 		}
 		w, ok := quantise(m.Weight)
 		if !ok {
-			return nil, nil, fmt.Errorf("%w: %q has %v, want 0 or %v to %v", ErrWeight, m.Name, m.Weight, MinWeight, MaxWeight)
+			return nil, nil, fmt.Errorf("%w: %q has %v, want 0 or %v to %v", errWeight, m.Name, m.Weight, MinWeight, MaxWeight)
 		}
 		weights[i] = w
 		m.Weight = float64(w) / thousandths

@@ -178,13 +178,13 @@ func drawMembers(t *rapid.T, most int) []Member {
 func drawParams(t *rapid.T, mostBits int) Params {
 	return Params{
 		Partitions:    1 << rapid.IntRange(4, mostBits).Draw(t, "partition bits"),
-		SlackPermille: rapid.OneOf(rapid.IntRange(0, 100), rapid.IntRange(0, MaxSlackPermille)).Draw(t, "slack"),
+		SlackPermille: rapid.OneOf(rapid.IntRange(0, 100), rapid.IntRange(0, maxSlackPermille)).Draw(t, "slack"),
 	}
 }
 
-// TestModelIsNotTheCode checks the model on one small matching worked out by hand, in case model
+// TestModelIsIndependent checks the model on one small matching worked out by hand, in case model
 // and code share a mistake.
-func TestModelIsNotTheCode(t *testing.T) {
+func TestModelIsIndependent(t *testing.T) {
 	m := &model{params: Params{Partitions: 3}.WithDefaults(), members: []Member{{Name: "a"}, {Name: "b"}, {Name: "c"}}}
 	m.params.SlackPermille = 0 // so that each holds one partition
 	row := func(p uint32, costs ...int64) []pair {

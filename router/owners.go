@@ -7,10 +7,10 @@ import "slices"
 const fewOwners = 8
 
 // Owners appends to dst the names of the first n owners of a partition and returns the result. The
-// first is the primary. The others follow the rank of the partition: first members of zones that
-// have no owner yet, while there are such zones, then the rest. No name appears twice, and a
-// shorter list is always a prefix of a longer one. The result has fewer than n names if the table
-// has fewer members, and none if there is no such partition.
+// first is the primary. The fallback owners follow in the partition's rank order: first members of
+// zones that have no owner yet, while there are such zones, then the rest. No name appears twice,
+// and a shorter list is always a prefix of a longer one. The result has fewer than n names if the
+// table has fewer members, and none if there is no such partition.
 //
 // Owners allocates nothing if n is at most 8 and dst has enough capacity. The time is that of one
 // or two hashes per member, or of one sort of the members when n is more than 8.
@@ -55,15 +55,15 @@ func (t *Table) pickFew(partition uint32, chosen []int, n int) []int {
 // true of a zone that drops off, unless a better member of it follows.
 func (t *Table) pickBest(salt uint64, chosen []int, n int, distinct bool) []int {
 	var few [fewOwners]candidate
-	best, room := few[:0], n-len(chosen)
-	var least uint64 // a smaller hash has no chance: one comparison rules out nearly all members
+	best, limit := few[:0], n-len(chosen)
+	var least uint64 // a smaller hash cannot enter best: one comparison rules out nearly all members
 	for member, seed := range t.rank.seeds {
 		if mix64(seed^salt) < least || t.excluded(chosen, member, distinct) {
 			continue
 		}
 		c := t.rank.candidate(salt, member)
-		if best = t.rankIn(best, room, c, distinct); len(best) == room && t.rank.logs == nil {
-			least = best[room-1].hash
+		if best = t.insertRanked(best, limit, c, distinct); len(best) == limit && t.rank.logs == nil {
+			least = best[limit-1].hash
 		}
 	}
 	for _, c := range best {
@@ -72,21 +72,20 @@ func (t *Table) pickBest(salt uint64, chosen []int, n int, distinct bool) []int 
 	return chosen
 }
 
-// rankIn inserts a candidate into best, which is sorted and holds at most room candidates, and
-// returns the result. If distinct is set, the candidate may only replace the one of its own zone,
-// if there is one.
-func (t *Table) rankIn(best []candidate, room int, c candidate, distinct bool) []candidate {
+// insertRanked inserts c into best, which is sorted and holds at most limit candidates, and returns
+// the result. If distinct is set and best has a candidate of c's zone, c may only replace that one.
+func (t *Table) insertRanked(best []candidate, limit int, c candidate, distinct bool) []candidate {
 	at := -1 // the entry that c may replace
 	if distinct {
 		at = slices.IndexFunc(best, func(o candidate) bool { return t.zones[o.member] == t.zones[c.member] })
 	}
 	switch {
 	case at >= 0:
-	case len(best) < room:
+	case len(best) < limit:
 		best = append(best, c)
 		at = len(best) - 1
 	default:
-		at = room - 1
+		at = limit - 1
 	}
 	if best[at].before(&c) {
 		return best
@@ -109,7 +108,7 @@ func (t *Table) excluded(chosen []int, member int, distinct bool) bool {
 	return false
 }
 
-// pickMany does what pickFew does, for any n.
+// pickMany is pickFew for any n. It sorts all members.
 func (t *Table) pickMany(partition uint32, chosen []int, n int) []int {
 	primary := chosen[0]
 	salt := partitionSalt(partition)

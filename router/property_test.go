@@ -133,7 +133,7 @@ func TestTableEqualsModel(t *testing.T) {
 	})
 }
 
-func TestOrderOfMembersNeverMatters(t *testing.T) {
+func TestMemberOrderIsIrrelevant(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		members, params := drawMembers(t, 40), drawParams(t, 9)
 		table := mustNew(t, members, params)

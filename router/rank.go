@@ -131,8 +131,8 @@ func (r *ranking) candidate(salt uint64, member int) candidate {
 	return c
 }
 
-// hopeless reports whether the hash alone shows that its member cannot rank before c.
-func (r *ranking) hopeless(hash uint64, c *candidate) bool {
+// cannotBeat reports whether the hash alone proves that its member ranks after c.
+func (r *ranking) cannotBeat(hash uint64, c *candidate) bool {
 	return r.logs == nil && hash < c.hash
 }
 
@@ -146,7 +146,7 @@ func (r *ranking) next(salt uint64, after int, best []candidate) int {
 	}
 	n := 0
 	for member, seed := range r.seeds {
-		if n == len(best) && r.hopeless(mix64(seed^salt), &best[n-1]) {
+		if n == len(best) && r.cannotBeat(mix64(seed^salt), &best[n-1]) {
 			continue
 		}
 		c := r.candidate(salt, member)

@@ -1,12 +1,12 @@
 package router
 
-// refusal records that a member turned a partition down. The partition prefers that member to its
-// primary, but the member is full of stronger bids.
+// rejection records that a member rejected a partition's proposal: the partition prefers that
+// member to its primary, but the member is filled with stronger bids.
 //
-// A table keeps all of its refusals, each once and in no order. Only updates use them: without
-// them, an update would have to scan all pairs. They are few. With the default slack there is one
-// for every 25 partitions at 65 partitions per member, and fewer at more.
-type refusal struct {
+// A table keeps all rejections, unordered and without duplicates, so that With need not scan all
+// pairs. They are few: with the default slack, one per 25 partitions at 65 partitions per member,
+// and fewer with more partitions.
+type rejection struct {
 	partition uint32
 	member    uint16
 }
@@ -14,7 +14,7 @@ type refusal struct {
 // Memory returns the approximate size of the table in bytes, without the names of the members.
 func (t *Table) Memory() int {
 	const perMember = 40 + 8 + 4 + 2 + 4 + 4 // Member, seed, weight, zone, bound, count
-	const perRefusal = 8
+	const perRejection = 8
 	p := t.place()
-	return 2*len(p.primary) + perRefusal*len(p.rejections) + perMember*len(t.members)
+	return 2*len(p.primary) + perRejection*len(p.rejections) + perMember*len(t.members)
 }

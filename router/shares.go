@@ -57,7 +57,7 @@ func (t *Table) Spread() float64 {
 	return peak
 }
 
-// String describes the table for people, in a few lines. It shows the parameters, the balance, the
+// String returns a short human-readable summary. It shows the parameters, the balance, the
 // fingerprint, and the shares of the members by name. If there are many members, it shows only the
 // most and the least loaded. The format may change.
 func (t *Table) String() string {
@@ -68,19 +68,19 @@ func (t *Table) String() string {
 	if len(shares) == 0 {
 		return b.String()
 	}
-	left := 0
+	omitted := 0
 	if len(shares) > printedMembers {
-		left = len(shares) - printedMembers
+		omitted = len(shares) - printedMembers
 		slices.SortStableFunc(shares, func(a, b Share) int { return cmp.Compare(b.Load, a.Load) })
 	}
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "MEMBER\tZONE\tWEIGHT\tPARTITIONS\tCAPACITY\tSHARE\tLOAD")
 	for i, s := range shares {
 		switch {
-		case left > 0 && i == printedMembers/2:
-			fmt.Fprintf(w, "(%d more)\t\t\t\t\t\t%.3f to %.3f\n", left, shares[i+left-1].Load, s.Load)
+		case omitted > 0 && i == printedMembers/2:
+			fmt.Fprintf(w, "(%d more)\t\t\t\t\t\t%.3f to %.3f\n", omitted, shares[i+omitted-1].Load, s.Load)
 			continue
-		case left > 0 && i > printedMembers/2 && i < printedMembers/2+left:
+		case omitted > 0 && i > printedMembers/2 && i < printedMembers/2+omitted:
 			continue
 		}
 		fmt.Fprintf(w, "%s\t%s\t%g\t%d\t%d\t%.2f%%\t%.3f\n",

@@ -17,25 +17,25 @@ type Table struct {
 	rank        ranking
 	zones       []uint16 // by member, the index of its zone
 	zoneCount   int
-	bounds      []uint32 // by member, the most partitions that it may hold
+	bounds      []uint32 // by member, its capacity in partitions
 	fingerprint Fingerprint
-	placed      atomic.Pointer[placement] // nil until a table made by Later is first asked for an owner
-	lazy        *lazyOwners               // nil in tables not made by Later
+	placed      atomic.Pointer[placement] // nil until a table from WithLazy is first queried
+	lazy        *lazyOwners               // nil unless created by WithLazy
 }
 
 // placement records which member holds which partition. It is immutable.
 type placement struct {
 	counts     []uint32 // by member, the number of partitions that it holds
 	primary    []uint16 // by partition, the index of its member; empty if there are no members
-	rejections []refusal
+	rejections []rejection
 }
 
 // New returns the table for a set of members. The result depends neither on the order of the
 // members nor on any earlier table. New does not keep the slice. Without members, no partition has
 // an owner.
 //
-// The error, if any, is ErrNoName, ErrDuplicateName, ErrWeight, ErrTooManyMembers, ErrPartitions or
-// ErrSlack, with details.
+// New fails if a name is empty or duplicated, a weight is out of range, there are more than
+// MaxMembers members, or [Params.Validate] fails.
 //
 // The time is proportional to members times partitions, at a few nanoseconds for each pair.
 func New(members []Member, params Params) (*Table, error) {
@@ -43,7 +43,7 @@ func New(members []Member, params Params) (*Table, error) {
 	if err != nil {
 		return nil, err
 	}
-	t.placed.Store(t.fill())
+	t.placed.Store(t.placeAll())
 	return t, nil
 }
 
@@ -67,8 +67,8 @@ func newTable(members []Member, params Params) (*Table, error) {
 	return t, nil
 }
 
-// fill computes the owner of every partition from scratch.
-func (t *Table) fill() *placement {
+// placeAll computes the owner of every partition from scratch.
+func (t *Table) placeAll() *placement {
 	p := &placement{}
 	if len(t.members) > 0 {
 		p.primary, p.rejections = match(&t.rank, t.bounds, t.params.Partitions)
@@ -90,7 +90,7 @@ func (t *Table) place() *placement {
 	if p := t.placed.Load(); p != nil {
 		return p
 	}
-	return t.placeNow()
+	return t.computeLazy()
 }
 
 // indexZones numbers the zones of the members in order of appearance. It returns the number of each
@@ -133,12 +133,6 @@ func (t *Table) Owner(partition uint32) string {
 // which is empty if the table has no members.
 func (t *Table) Lookup(key string) (partition uint32, owner string) {
 	partition = t.Partition(key)
-	return partition, t.Owner(partition)
-}
-
-// LookupBytes is Lookup for a key in a byte slice. It does not keep the slice.
-func (t *Table) LookupBytes(key []byte) (partition uint32, owner string) {
-	partition = t.PartitionBytes(key)
 	return partition, t.Owner(partition)
 }
 

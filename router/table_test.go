@@ -15,15 +15,15 @@ func TestNewErrors(t *testing.T) {
 		params  Params
 		want    error
 	}{
-		{"no name", []Member{{Name: "a"}, {Zone: "z"}}, Params{}, ErrNoName},
-		{"duplicate", []Member{{Name: "a"}, {Name: "b"}, {Name: "a", Zone: "z"}}, Params{}, ErrDuplicateName},
-		{"weight too small", []Member{{Name: "a", Weight: 0.0994}}, Params{}, ErrWeight},
-		{"weight too large", []Member{{Name: "a", Weight: 100.001}}, Params{}, ErrWeight},
-		{"weight negative", []Member{{Name: "a", Weight: -1}}, Params{}, ErrWeight},
-		{"weight NaN", []Member{{Name: "a", Weight: math.NaN()}}, Params{}, ErrWeight},
-		{"weight infinite", []Member{{Name: "a", Weight: math.Inf(1)}}, Params{}, ErrWeight},
-		{"weight tiny", []Member{{Name: "a", Weight: 5e-324}}, Params{}, ErrWeight},
-		{"too many", make([]Member, MaxMembers+1), Params{}, ErrTooManyMembers},
+		{"no name", []Member{{Name: "a"}, {Zone: "z"}}, Params{}, errNoName},
+		{"duplicate", []Member{{Name: "a"}, {Name: "b"}, {Name: "a", Zone: "z"}}, Params{}, errDuplicateName},
+		{"weight too small", []Member{{Name: "a", Weight: 0.0994}}, Params{}, errWeight},
+		{"weight too large", []Member{{Name: "a", Weight: 100.001}}, Params{}, errWeight},
+		{"weight negative", []Member{{Name: "a", Weight: -1}}, Params{}, errWeight},
+		{"weight NaN", []Member{{Name: "a", Weight: math.NaN()}}, Params{}, errWeight},
+		{"weight infinite", []Member{{Name: "a", Weight: math.Inf(1)}}, Params{}, errWeight},
+		{"weight tiny", []Member{{Name: "a", Weight: 5e-324}}, Params{}, errWeight},
+		{"too many", make([]Member, MaxMembers+1), Params{}, errTooManyMembers},
 		{"partitions odd", valid, Params{Partitions: 100}, ErrPartitions},
 		{"partitions few", valid, Params{Partitions: 8}, ErrPartitions},
 		{"partitions many", valid, Params{Partitions: 1 << 21}, ErrPartitions},
@@ -64,7 +64,7 @@ func TestWeightsAreRounded(t *testing.T) {
 
 func TestParamsDefaults(t *testing.T) {
 	table := mustNew(t, nil, Params{})
-	want := Params{Partitions: DefaultPartitions, SlackPermille: DefaultSlackPermille}
+	want := Params{Partitions: DefaultPartitions, SlackPermille: defaultSlackPermille}
 	if got := table.Params(); got != want {
 		t.Errorf("parameters %+v, want %+v", got, want)
 	}
@@ -110,7 +110,7 @@ func TestCapacity(t *testing.T) {
 		{[]float64{1, 1, 1}, Params{Partitions: 16, SlackPermille: 1}, []int{6, 6, 6}}, // 5 each would not be enough
 		{[]float64{1, 3}, Params{Partitions: 16, SlackPermille: 500}, []int{6, 18}},
 		{[]float64{0.1, 100}, Params{}, []int{17, 17186}},
-		{[]float64{100, 100}, Params{Partitions: MaxPartitions, SlackPermille: 1000}, []int{1 << 20, 1 << 20}},
+		{[]float64{100, 100}, Params{Partitions: maxPartitions, SlackPermille: 1000}, []int{1 << 20, 1 << 20}},
 	}
 	for _, test := range tests {
 		var members []Member
@@ -136,7 +136,7 @@ func TestMoreMembersThanPartitions(t *testing.T) {
 	checkTable(t, table)
 }
 
-func TestMostMembers(t *testing.T) {
+func TestMaxMembers(t *testing.T) {
 	table := mustNew(t, named(MaxMembers), Params{Partitions: 16})
 	for p := range uint32(16) {
 		owners := table.Owners(p, 3, nil)
@@ -153,12 +153,11 @@ func TestLookupsAgree(t *testing.T) {
 		p := table.Partition(key)
 		seen[p] = true
 		p1, owner1 := table.Lookup(key)
-		p2, owner2 := table.LookupBytes([]byte(key))
-		if p1 != p || p2 != p || table.PartitionBytes([]byte(key)) != p {
+		if p2 := table.PartitionBytes([]byte(key)); p1 != p || p2 != p {
 			t.Errorf("key %q is in partitions %d, %d and %d", key, p, p1, p2)
 		}
-		if want := table.Owner(p); owner1 != want || owner2 != want || p >= 64 {
-			t.Errorf("partition %d of key %q is with %q and %q, want %q", p, key, owner1, owner2, want)
+		if want := table.Owner(p); owner1 != want || p >= 64 {
+			t.Errorf("partition %d of key %q is with %q, want %q", p, key, owner1, want)
 		}
 	}
 	if len(seen) < 2 {
@@ -175,7 +174,7 @@ func TestPartitionOutOfRange(t *testing.T) {
 	}
 }
 
-func TestSlicesAreTheCallers(t *testing.T) {
+func TestSlicesAreNotShared(t *testing.T) {
 	members := named(5)
 	table := mustNew(t, members, Params{Partitions: 16})
 	before := table.Fingerprint()
@@ -204,7 +203,7 @@ func TestLookupsDoNotAllocate(t *testing.T) {
 	dst, key := make([]string, 0, fewOwners), []byte("user/42")
 	allocs := testing.AllocsPerRun(100, func() {
 		p, _ := table.Lookup("user/42")
-		table.LookupBytes(key)
+		table.PartitionBytes(key)
 		dst = table.Owners(p, fewOwners, dst[:0])
 		table.Has("node-3")
 	})

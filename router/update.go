@@ -2,11 +2,9 @@ package router
 
 import "slices"
 
-// With returns the table for other members, with the parameters of t. The result is identical to
-// that of New, but takes a fraction of the time when few members differ. t does not change. The
-// errors are those of New.
-//
-// When one of 1,000 members joins or leaves, with 2^16 partitions, With takes a few milliseconds.
+// With returns the table for a new set of members, with the parameters of t. The result and the
+// errors are those of New, but With is much faster when few members differ: a few milliseconds when
+// one of 1,000 members joins or leaves, with 2^16 partitions. t does not change.
 func (t *Table) With(members []Member) (*Table, error) {
 	next, err := newTable(members, t.params)
 	if err != nil {
@@ -16,57 +14,55 @@ func (t *Table) With(members []Member) (*Table, error) {
 	return next, nil
 }
 
-// placeFrom computes the placement of t. It updates that of an old table if few members differ, and
-// otherwise starts from scratch.
+// placeFrom computes the placement of t: incrementally from old if few members differ, and
+// otherwise from scratch.
 func (t *Table) placeFrom(old *Table) *placement {
 	u, few := newUpdate(old, t)
 	if !few {
-		return t.fill()
+		return t.placeAll()
 	}
 	u.run()
 	return u.finish()
 }
 
-// fewChanges limits the step-by-step update: it is used if at most one in fewChanges members
-// changes.
+// fewChanges limits incremental updates to changes of at most one in fewChanges members.
 const fewChanges = 8
 
-// update computes the placement of one table from that of another.
+// update computes the placement of one table incrementally from that of another.
 //
 // Partitions and members rank each other by the same costs. A blocking pair is a partition and a
-// member that prefer each other to what they have. Each step matches such a pair, and undoes only
-// pairs of a higher cost. So the sorted list of all costs decreases lexicographically with every
-// step, and the steps come to an end. A matching without a blocking pair is the one stable
-// matching, whatever the steps were.
+// member that prefer each other to their current matches. Each step matches such a pair and breaks
+// only pairs of a higher cost, so the sorted list of all costs decreases lexicographically and the
+// algorithm terminates. A matching without a blocking pair is the unique stable matching, whatever
+// the order of the steps.
 //
 // Invariants between steps:
-//   - Each partition has a holder or is in loose.
-//   - A partition with a holder is in the queue of each member that it ranks before that
-//     holder. Queues may contain other partitions as well.
-//   - If a partition in the queue of a member prefers that member to its holder, it is weaker than
-//     everything that the member holds, unless the member is in vacant.
+//   - Each partition has a holder or is in unassigned.
+//   - A partition with a holder is in the queue of each member that it ranks before that holder.
+//     Queues may contain other partitions as well.
+//   - If a partition in a member's queue prefers that member to its holder, its bid is weaker than
+//     all that the member holds, unless the member is in vacant.
 //
-// Vacant members are served first, so there are none left when a loose partition asks. A loose
-// partition asks from the start of its rank. That puts it into every queue that it belongs to.
+// Vacant members are refilled first, so there are none when an unassigned partition proposes. It
+// proposes from the top of its ranking, which puts it into every queue that it belongs in.
 //
-// The list of what a member holds may still contain partitions that have moved to another holder.
-// settle removes them all at once, before anything reads the list. So a member that loses half its
-// partitions pays for one pass over its list, not one for each of them.
+// held may still list partitions that have moved to another holder. compact removes them in one
+// pass before the list is read, instead of one pass per partition.
 type update struct {
-	old, next *Table
-	was       *placement // the placement of old
-	holder    []int32    // by partition; -1 if it is loose
-	held      []holding  // by member; a heap if heaps is set, otherwise in no order
-	heaps     []bool     // by member
-	left      []bool     // by member: some of what it holds may have moved to another holder
-	queue     [][]uint32
-	loose     []uint32 // partitions without a holder
-	vacant    []int    // members that may have room for a partition in their queue
-	isVacant  []bool
+	old, next  *Table
+	was        *placement // the placement of old
+	holder     []int32    // by partition; -1 if unassigned
+	held       []bidHeap  // by member; a heap if heaps is set, otherwise in no order
+	heaps      []bool     // by member
+	dirty      []bool     // by member: held may list partitions that have moved away
+	queue      [][]uint32
+	unassigned []uint32 // partitions without a holder
+	vacant     []int    // members that may have capacity for a partition in their queue
+	isVacant   []bool
 }
 
-// newUpdate prepares an update with everything that stays as it was in the old table. It returns
-// false if too many members change.
+// newUpdate initializes an update with the assignments that carry over from old. It returns false
+// if too many members changed.
 func newUpdate(old, next *Table) (*update, bool) {
 	index := make([]int32, len(old.members)) // old to new; -1 if the member is gone or has another weight
 	kept := 0
@@ -84,11 +80,11 @@ func newUpdate(old, next *Table) (*update, bool) {
 	n := len(next.members)
 	u := &update{
 		old: old, next: next, was: old.place(), holder: make([]int32, next.params.Partitions),
-		held: make([]holding, n), heaps: make([]bool, n), left: make([]bool, n),
+		held: make([]bidHeap, n), heaps: make([]bool, n), dirty: make([]bool, n),
 		queue: make([][]uint32, n), isVacant: make([]bool, n),
 	}
-	u.takeHeld(index)
-	u.takeQueues(index)
+	u.copyHeld(index)
+	u.copyQueues(index)
 	isNew := make([]bool, n)
 	for i := range isNew {
 		isNew[i] = true
@@ -106,45 +102,45 @@ func newUpdate(old, next *Table) (*update, bool) {
 	return u, true
 }
 
-// takeHeld gives each remaining member the partitions that it held. Partitions without a holder
-// become loose.
-func (u *update) takeHeld(index []int32) {
-	room := make([]uint32, len(u.held))
-	copy(room, u.next.bounds)
+// copyHeld gives each remaining member the partitions that it held, up to its new capacity. All
+// other partitions become unassigned.
+func (u *update) copyHeld(index []int32) {
+	capacity := make([]uint32, len(u.held))
+	copy(capacity, u.next.bounds)
 	for i, at := range index {
 		if at >= 0 {
-			room[at] = max(room[at], u.was.counts[i])
+			capacity[at] = max(capacity[at], u.was.counts[i])
 		}
 	}
 	total := 0
-	for _, r := range room {
+	for _, r := range capacity {
 		total += int(r)
 	}
 	backing := make([]bid, total)
-	for m, r := range room {
+	for m, r := range capacity {
 		u.held[m], backing = backing[:0:r], backing[r:]
 	}
 	for p, was := range u.was.primary {
 		m := index[was]
 		u.holder[p] = m
 		if m < 0 {
-			u.loose = append(u.loose, uint32(p))
+			u.unassigned = append(u.unassigned, uint32(p))
 			continue
 		}
 		u.held[m] = append(u.held[m], bid{u.hash(uint32(p), int(m)), uint32(p)})
 	}
 	for m := range u.held {
 		for len(u.held[m]) > int(u.next.bounds[m]) { // its bound has decreased
-			u.push(m, u.drop(m))
+			u.unassign(m, u.popWeakest(m))
 		}
 		if len(u.held[m]) < int(u.next.bounds[m]) {
-			u.mark(m)
+			u.markVacant(m)
 		}
 	}
 }
 
-// takeQueues fills the queue of each remaining member with the partitions that it had turned down.
-func (u *update) takeQueues(index []int32) {
+// copyQueues fills the queue of each remaining member with the partitions that it had rejected.
+func (u *update) copyQueues(index []int32) {
 	sizes := make([]int, len(u.queue))
 	for _, r := range u.was.rejections {
 		if m := index[r.member]; m >= 0 {
@@ -157,7 +153,7 @@ func (u *update) takeQueues(index []int32) {
 	}
 	backing := make([]uint32, total)
 	for m, s := range sizes {
-		own := u.queue[m] // the partitions that takeHeld dropped
+		own := u.queue[m] // the partitions that copyHeld dropped
 		u.queue[m], backing = backing[:0:s], backing[s:]
 		u.queue[m] = append(u.queue[m], own...)
 	}
@@ -175,15 +171,15 @@ func (u *update) join(member int) {
 			u.queue[member] = append(u.queue[member], p)
 		}
 	}
-	u.mark(member)
+	u.markVacant(member)
 }
 
 func (u *update) hash(partition uint32, member int) uint64 {
 	return mix64(u.next.rank.seeds[member] ^ partitionSalt(partition))
 }
 
-// prefers reports whether a partition prefers a member to its holder. It returns false for a loose
-// partition, which asks members itself.
+// prefers reports whether a partition prefers a member to its holder. It returns false for an
+// unassigned partition, which makes its own proposals.
 func (u *update) prefers(partition uint32, member int) bool {
 	holder := int(u.holder[partition])
 	if holder == member || holder < 0 {
@@ -198,25 +194,25 @@ func (u *update) prefers(partition uint32, member int) bool {
 	return a.before(&b)
 }
 
-// mark records that a member may have room.
-func (u *update) mark(member int) {
+// markVacant records that a member may have spare capacity.
+func (u *update) markVacant(member int) {
 	if !u.isVacant[member] {
 		u.isVacant[member] = true
 		u.vacant = append(u.vacant, member)
 	}
 }
 
-// run takes steps until there is nothing left to do.
+// run resolves blocking pairs until the matching is stable.
 func (u *update) run() {
 	for {
 		switch {
 		case len(u.vacant) > 0:
 			m := u.vacant[len(u.vacant)-1]
 			u.vacant, u.isVacant[m] = u.vacant[:len(u.vacant)-1], false
-			u.invite(m)
-		case len(u.loose) > 0:
-			p := u.loose[len(u.loose)-1]
-			u.loose = u.loose[:len(u.loose)-1]
+			u.refill(m)
+		case len(u.unassigned) > 0:
+			p := u.unassigned[len(u.unassigned)-1]
+			u.unassigned = u.unassigned[:len(u.unassigned)-1]
 			u.place(p)
 		default:
 			return
@@ -224,7 +220,7 @@ func (u *update) run() {
 	}
 }
 
-// place offers a loose partition to the members in the order of its rank, until one accepts.
+// place offers an unassigned partition to the members in the order of its rank, until one accepts.
 func (u *update) place(partition uint32) {
 	var best [lookahead]candidate
 	salt := partitionSalt(partition)
@@ -240,53 +236,48 @@ func (u *update) place(partition uint32) {
 	}
 }
 
-// offer reports whether a member accepts a bid. It does if it has room or holds a weaker bid, whose
-// partition then becomes loose.
+// offer reports whether a member accepts a bid. It does if it has spare capacity or holds a weaker
+// bid, whose partition then becomes unassigned.
 func (u *update) offer(member int, b bid) bool {
-	u.settle(member)
+	u.compact(member)
 	if len(u.held[member]) >= int(u.next.bounds[member]) {
-		if !u.heaps[member] {
-			u.heapify(member)
-		}
+		u.heapify(member)
 		if b.weaker(u.held[member][0]) {
 			return false
 		}
-		u.push(member, u.drop(member))
+		u.unassign(member, u.popWeakest(member))
 	}
-	u.take(member, b)
+	u.accept(member, b)
 	return true
 }
 
-// push makes a partition loose after a member has dropped it.
-func (u *update) push(member int, b bid) {
+// unassign records that a member has dropped the partition of b.
+func (u *update) unassign(member int, b bid) {
 	u.holder[b.partition] = -1
-	u.loose = append(u.loose, b.partition)
+	u.unassigned = append(u.unassigned, b.partition)
 	u.queue[member] = append(u.queue[member], b.partition)
 }
 
 func (u *update) heapify(member int) {
-	h := u.held[member]
-	for i := len(h)/2 - 1; i >= 0; i-- {
-		h.sink(i)
+	if !u.heaps[member] {
+		u.held[member].heapify()
+		u.heaps[member] = true
 	}
-	u.heaps[member] = true
 }
 
-// drop removes the weakest bid of a member and returns it.
-func (u *update) drop(member int) bid {
-	if !u.heaps[member] {
-		u.heapify(member)
-	}
+// popWeakest removes the weakest bid of a member and returns it.
+func (u *update) popWeakest(member int) bid {
+	u.heapify(member)
 	h := u.held[member]
 	weakest, last := h[0], len(h)-1
 	h[0] = h[last]
 	u.held[member] = h[:last]
-	u.held[member].sink(0)
+	u.held[member].siftDown(0)
 	return weakest
 }
 
-// take adds a bid to a member, which must have room for it.
-func (u *update) take(member int, b bid) {
+// accept adds a bid to a member, which must have spare capacity.
+func (u *update) accept(member int, b bid) {
 	h := append(u.held[member], b)
 	for i := len(h) - 1; u.heaps[member] && i > 0 && h[i].weaker(h[(i-1)/2]); i = (i - 1) / 2 {
 		h[i], h[(i-1)/2] = h[(i-1)/2], h[i]
@@ -295,30 +286,30 @@ func (u *update) take(member int, b bid) {
 	u.holder[b.partition] = int32(member)
 }
 
-// leave records that a partition is moving to another member, so that its holder gets room. The
+// leave records that a partition is moving away from its holder, which frees capacity there. The
 // caller must set the new holder.
 func (u *update) leave(partition uint32) {
 	member := int(u.holder[partition])
-	u.left[member] = true
-	u.mark(member)
+	u.dirty[member] = true
+	u.markVacant(member)
 }
 
-// settle removes from a member's list the partitions that it no longer holds. Nothing is added to a
-// list before this, so a partition that comes back is not in it twice.
-func (u *update) settle(member int) {
-	if !u.left[member] {
+// compact removes from a member's list the partitions that it no longer holds. It must run before
+// anything is added, so that a partition that returns is not listed twice.
+func (u *update) compact(member int) {
+	if !u.dirty[member] {
 		return
 	}
-	u.left[member], u.heaps[member] = false, false
+	u.dirty[member], u.heaps[member] = false, false
 	u.held[member] = slices.DeleteFunc(u.held[member], func(b bid) bool { return int(u.holder[b.partition]) != member })
 }
 
-// invite fills the room of a member with the strongest partitions in its queue that prefer it. It
-// removes from the queue the partitions that do not prefer it.
-func (u *update) invite(member int) {
-	u.settle(member)
-	room := int(u.next.bounds[member]) - len(u.held[member])
-	if room <= 0 {
+// refill fills a member's spare capacity with the strongest partitions in its queue that prefer it.
+// It removes from the queue the partitions that do not prefer it.
+func (u *update) refill(member int) {
+	u.compact(member)
+	capacity := int(u.next.bounds[member]) - len(u.held[member])
+	if capacity <= 0 {
 		return
 	}
 	var bids []bid
@@ -327,7 +318,7 @@ func (u *update) invite(member int) {
 			bids = append(bids, bid{u.hash(p, member), p})
 		}
 	}
-	if len(bids) > room {
+	if len(bids) > capacity {
 		slices.SortFunc(bids, func(a, b bid) int {
 			switch {
 			case a == b:
@@ -339,11 +330,11 @@ func (u *update) invite(member int) {
 		})
 		bids = slices.Compact(bids) // partitions that were in the queue twice
 	}
-	taken := bids[:min(room, len(bids))]
+	taken := bids[:min(capacity, len(bids))]
 	for _, b := range taken {
-		if int(u.holder[b.partition]) != member { // it is already, if it was in the queue twice
+		if int(u.holder[b.partition]) != member { // a partition may be in the queue twice
 			u.leave(b.partition)
-			u.take(member, b)
+			u.accept(member, b)
 		}
 	}
 	u.queue[member] = u.queue[member][:0]
@@ -364,7 +355,7 @@ func (u *update) finish() *placement {
 		for _, p := range queue {
 			if last[p] != int32(m)+1 && u.prefers(p, m) {
 				last[p] = int32(m) + 1
-				t.rejections = append(t.rejections, refusal{p, uint16(m)})
+				t.rejections = append(t.rejections, rejection{p, uint16(m)})
 			}
 		}
 	}

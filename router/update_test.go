@@ -32,13 +32,13 @@ func sameAsNew(t fataler, got *Table, members []Member) {
 	case !slices.Equal(got.zones, want.zones) || got.zoneCount != want.zoneCount || got.shift != want.shift:
 		t.Fatalf("zones %v (%d), want %v (%d)", got.zones, got.zoneCount, want.zones, want.zoneCount)
 	}
-	if a, b := sortedRefusals(got), sortedRefusals(want); !slices.Equal(a, b) {
+	if a, b := sortedRejections(got), sortedRejections(want); !slices.Equal(a, b) {
 		t.Fatalf("refusals %v, want %v", a, b)
 	}
 }
 
-func sortedRefusals(t *Table) []refusal {
-	return slices.SortedFunc(slices.Values(t.place().rejections), func(a, b refusal) int {
+func sortedRejections(t *Table) []rejection {
+	return slices.SortedFunc(slices.Values(t.place().rejections), func(a, b rejection) int {
 		return cmp.Or(cmp.Compare(a.partition, b.partition), cmp.Compare(a.member, b.member))
 	})
 }
@@ -91,7 +91,7 @@ func TestWithEqualsNew(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		params := Params{
 			Partitions:    1 << rapid.IntRange(4, 9).Draw(t, "partitions"),
-			SlackPermille: rapid.IntRange(1, MaxSlackPermille).Draw(t, "slack"),
+			SlackPermille: rapid.IntRange(1, maxSlackPermille).Draw(t, "slack"),
 		}
 		steps := rapid.SliceOfN(rapid.Byte(), 1, 60).Draw(t, "steps")
 		err := history(steps, params, func(table *Table, members []Member) { sameAsNew(t, table, members) })
