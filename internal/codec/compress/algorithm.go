@@ -3,14 +3,13 @@ package compress
 import (
 	"errors"
 	"fmt"
-	"strings"
 )
 
 // Errors of this package.
 var (
 	// ErrUnknown means that there is no such algorithm.
 	ErrUnknown = errors.New("compress: unknown algorithm")
-	// ErrTooLarge means that the expanded body exceeds the limit.
+	// ErrTooLarge means that the decompressed body exceeds the limit.
 	ErrTooLarge = errors.New("compress: expanded size exceeds the limit")
 	// ErrCorrupt means that the input is not valid output of the algorithm.
 	ErrCorrupt = errors.New("compress: corrupt input")
@@ -27,12 +26,6 @@ const (
 	Zstd           // smaller output at several times the cost
 )
 
-// Algorithms returns all algorithms, ordered by number.
-func Algorithms() []Algorithm { return []Algorithm{None, S2, Zstd} }
-
-// Known reports whether this version supports the algorithm.
-func (a Algorithm) Known() bool { return a <= Zstd }
-
 // String returns the algorithm's name.
 func (a Algorithm) String() string {
 	switch a {
@@ -44,17 +37,4 @@ func (a Algorithm) String() string {
 		return "zstd"
 	}
 	return fmt.Sprintf("algorithm %d", uint8(a))
-}
-
-// Parse returns the algorithm with the given name. For an unknown name it returns ErrUnknown with a
-// list of the valid names.
-func Parse(name string) (Algorithm, error) {
-	var names []string
-	for _, a := range Algorithms() {
-		if a.String() == name {
-			return a, nil
-		}
-		names = append(names, a.String())
-	}
-	return None, fmt.Errorf("%w %.64q; want one of %s", ErrUnknown, name, strings.Join(names, ", "))
 }

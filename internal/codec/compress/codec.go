@@ -7,7 +7,7 @@ import (
 	"github.com/klauspost/compress/s2"
 )
 
-// Codec compresses and expands bodies. The zero value is ready to use.
+// Codec compresses and decompresses bodies. The zero value is ready to use.
 type Codec struct {
 	encoders sync.Pool // of *zstd.Encoder
 	decoders sync.Pool // of *zstd.Decoder
@@ -21,17 +21,17 @@ func (c *Codec) Append(dst, src []byte, alg Algorithm) ([]byte, error) {
 	case None:
 		return append(dst, src...), nil
 	case S2:
-		dst = room(dst, s2.MaxEncodedLen(len(src)))
-		small := s2.Encode(dst[len(dst):cap(dst)], src)
-		return dst[:len(dst)+len(small)], nil
+		dst = growExact(dst, s2.MaxEncodedLen(len(src)))
+		compressed := s2.Encode(dst[len(dst):cap(dst)], src)
+		return dst[:len(dst)+len(compressed)], nil
 	case Zstd:
 		return c.appendZstd(dst, src), nil
 	}
 	return dst, unknown(alg)
 }
 
-// Expand expands src, the output of Append, and appends the body to dst. The body may have at most
-// limit bytes. After an error it returns dst unchanged, but may have overwritten its spare
+// Expand decompresses src, the output of Append, and appends the body to dst. The body may have at
+// most limit bytes. After an error it returns dst unchanged, but may have overwritten its spare
 // capacity. Errors: ErrTooLarge, ErrCorrupt, ErrUnknown.
 func (c *Codec) Expand(dst, src []byte, alg Algorithm, limit int) ([]byte, error) {
 	switch alg {
@@ -58,7 +58,7 @@ func expandS2(dst, src []byte, limit int) ([]byte, error) {
 	case err != nil:
 		return dst, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
-	grown := room(dst, size)
+	grown := growExact(dst, size)
 	body, err := s2.Decode(grown[len(dst):len(dst)+size], src)
 	if err != nil {
 		return dst, fmt.Errorf("%w: %w", ErrCorrupt, err)
@@ -66,9 +66,9 @@ func expandS2(dst, src []byte, limit int) ([]byte, error) {
 	return grown[:len(dst)+len(body)], nil
 }
 
-// room returns dst with capacity for n more bytes. If it must reallocate, it allocates exactly that
-// much. Unlike slices.Grow it reserves nothing for later.
-func room(dst []byte, n int) []byte {
+// growExact returns dst with capacity for n more bytes. Unlike slices.Grow, it allocates exactly
+// that much.
+func growExact(dst []byte, n int) []byte {
 	if cap(dst)-len(dst) >= n {
 		return dst
 	}

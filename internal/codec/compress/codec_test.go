@@ -14,6 +14,8 @@ import (
 	"go.uber.org/goleak"
 )
 
+var algorithms = []Algorithm{None, S2, Zstd}
+
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // samples returns bodies of many kinds.
@@ -36,10 +38,10 @@ func samples() map[string][]byte {
 	return all
 }
 
-func TestThereAndBack(t *testing.T) {
+func TestRoundTrip(t *testing.T) {
 	var c Codec
 	for name, body := range samples() {
-		for _, alg := range Algorithms() {
+		for _, alg := range algorithms {
 			what := fmt.Sprintf("%v of %s", alg, name)
 			small, err := c.Append([]byte("head"), body, alg)
 			if err != nil || !bytes.HasPrefix(small, []byte("head")) {
@@ -67,14 +69,8 @@ func TestThereAndBack(t *testing.T) {
 }
 
 func TestNames(t *testing.T) {
-	for _, a := range Algorithms() {
-		if got, err := Parse(a.String()); got != a || err != nil || !a.Known() {
-			t.Errorf("%v parses as %v, %v", a, got, err)
-		}
-	}
-	_, err := Parse("lz4")
-	if !errors.Is(err, ErrUnknown) || !strings.Contains(err.Error(), "none, s2, zstd") {
-		t.Errorf("lz4: %v", err)
+	if got := fmt.Sprint(algorithms); got != "[none s2 zstd]" {
+		t.Errorf("names: %s", got)
 	}
 	if None != 0 || S2 != 1 || Zstd != 2 {
 		t.Error("the numbers on the wire have changed")
@@ -83,7 +79,7 @@ func TestNames(t *testing.T) {
 	if _, err := c.Append(nil, nil, 77); !errors.Is(err, ErrUnknown) {
 		t.Errorf("compressing by algorithm 77: %v", err)
 	}
-	if _, err := c.Expand(nil, nil, 77, 10); !errors.Is(err, ErrUnknown) || Algorithm(77).Known() {
+	if _, err := c.Expand(nil, nil, 77, 10); !errors.Is(err, ErrUnknown) {
 		t.Errorf("expanding by algorithm 77: %v", err)
 	}
 }
@@ -98,7 +94,7 @@ func zeros(blocks int, size int64) []byte {
 		frame = binary.LittleEndian.AppendUint64([]byte(magic+"\xe0"), uint64(size))
 	}
 	for i := range blocks {
-		head := uint32(block)<<3 | 1<<1
+		head := uint32(maxBlock)<<3 | 1<<1
 		if i == blocks-1 {
 			head |= 1
 		}
@@ -108,7 +104,7 @@ func zeros(blocks int, size int64) []byte {
 }
 
 // A decompression bomb costs the receiver at most the limit, whatever size it declares.
-func TestBombs(t *testing.T) {
+func TestDecompressionBombs(t *testing.T) {
 	const limit = 4 << 20
 	s2Bomb := binary.AppendUvarint(nil, 3<<30)
 	s2Bomb = append(s2Bomb, 0, 'x') // a literal of one byte, then repeats
@@ -175,7 +171,7 @@ func TestBombs(t *testing.T) {
 // The memory that a Codec keeps for reuse is small.
 func TestMemory(t *testing.T) {
 	body := samples()["text"][:600<<10]
-	for _, alg := range Algorithms() {
+	for _, alg := range algorithms {
 		var c Codec
 		dst := make([]byte, 0, 1<<20)
 		var before, after runtime.MemStats
@@ -205,7 +201,7 @@ func TestConcurrent(t *testing.T) {
 	var c Codec
 	bodies := samples()
 	var wg sync.WaitGroup
-	for _, alg := range Algorithms() {
+	for _, alg := range algorithms {
 		for name, body := range bodies {
 			wg.Go(func() {
 				for range 3 {
@@ -225,13 +221,13 @@ func TestConcurrent(t *testing.T) {
 
 func FuzzExpand(f *testing.F) {
 	var c Codec
-	for _, alg := range Algorithms() {
+	for _, alg := range algorithms {
 		for _, body := range []string{"", "x", strings.Repeat("hello ", 100)} {
 			small, _ := c.Append(nil, []byte(body), alg)
 			f.Add(small, uint8(alg), uint16(1000))
 		}
 	}
-	f.Add(zeros(3, 3*block), uint8(Zstd), uint16(1000))
+	f.Add(zeros(3, 3*maxBlock), uint8(Zstd), uint16(1000))
 	f.Add(zeros(3, 1000), uint8(Zstd), uint16(1000))
 	f.Fuzz(func(t *testing.T, src []byte, number uint8, limit uint16) {
 		alg := Algorithm(number % 4)
@@ -262,7 +258,7 @@ func BenchmarkCodec(b *testing.B) {
 	var c Codec
 	text := samples()["text"]
 	for _, size := range []int{1 << 10, 64 << 10} {
-		for _, alg := range Algorithms()[1:] {
+		for _, alg := range algorithms[1:] {
 			body := text[:size]
 			small, _ := c.Append(nil, body, alg)
 			b.Run(fmt.Sprintf("%v/%d/append", alg, size), func(b *testing.B) {

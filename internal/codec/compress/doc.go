@@ -1,6 +1,6 @@
-// Package compress compresses and expands bodies with S2 or Zstandard.
+// Package compress compresses and decompresses bodies with S2 or Zstandard.
 //
-//	var c compress.Codec // one for each owner of connections
+//	var c compress.Codec // one per endpoint
 //	small, err := c.Append(nil, body, compress.S2)
 //	body, err = c.Expand(nil, small, compress.S2, limit)
 //

@@ -8,10 +8,10 @@ import (
 )
 
 const (
-	// window limits how far back an encoder looks, in bytes, and thereby its memory.
+	// window is the encoder's match window in bytes, which bounds its memory.
 	window = 512 << 10
-	// block is the largest expanded size of one block, in bytes, as defined by the format.
-	block = 128 << 10
+	// maxBlock is the largest decompressed size of one block, in bytes, as defined by the format.
+	maxBlock = 128 << 10
 )
 
 func (c *Codec) appendZstd(dst, src []byte) []byte {
@@ -49,9 +49,9 @@ func newDecoder() *zstd.Decoder {
 	return dec
 }
 
-// expandZstd expands a single frame that declares its content size, and allocates just that much.
-// The capacity includes some room for a block that expands to more than was declared. Decoding
-// detects such a block, and the room avoids a reallocation.
+// expandZstd decompresses a single frame that declares its content size, and allocates only that
+// much plus some headroom. The headroom lets the decoder detect a block that exceeds the declared
+// size without reallocating.
 func (c *Codec) expandZstd(dst, src []byte, limit int) ([]byte, error) {
 	size, err := contentSize(src, limit)
 	if err != nil {
@@ -62,7 +62,7 @@ func (c *Codec) expandZstd(dst, src []byte, limit int) ([]byte, error) {
 		dec = newDecoder()
 	}
 	defer c.decoders.Put(dec)
-	grown := room(dst, size+min(size/8, block))
+	grown := growExact(dst, size+min(size/8, maxBlock))
 	body, err := dec.DecodeAll(src, grown[len(dst):len(dst):cap(grown)])
 	switch {
 	case err != nil:
@@ -86,15 +86,15 @@ func contentSize(src []byte, limit int) (int, error) {
 	case h.FrameContentSize > uint64(max(limit, 0)):
 		return 0, ErrTooLarge
 	}
-	least, most, end := walk(src, h.HeaderSize)
+	minSize, maxSize, end := scanBlocks(src, h.HeaderSize)
 	if h.HasCheckSum {
 		end += 4
 	}
 	switch size := int(h.FrameContentSize); {
 	case end != len(src):
 		return 0, fmt.Errorf("%w: the input is not one whole frame", ErrCorrupt)
-	case size < least || size > most:
-		return 0, fmt.Errorf("%w: %d bytes are declared where %d to %d are", ErrCorrupt, size, least, most)
+	case size < minSize || size > maxSize:
+		return 0, fmt.Errorf("%w: %d bytes are declared where %d to %d are", ErrCorrupt, size, minSize, maxSize)
 	default:
 		return size, nil
 	}
@@ -107,30 +107,30 @@ const (
 	blockCompressed
 )
 
-// walk passes over a frame's blocks, whose headers begin at pos. It returns the minimum and maximum
-// number of bytes that they expand to, and where they end. end is 0 if the blocks are malformed or
-// truncated.
-func walk(src []byte, pos int) (least, most, end int) {
+// scanBlocks reads the block headers of a frame, starting at pos. It returns the minimum and
+// maximum decompressed size and the offset after the last block. end is 0 if the blocks are
+// malformed or truncated.
+func scanBlocks(src []byte, pos int) (minSize, maxSize, end int) {
 	for pos+3 <= len(src) {
 		head := int(src[pos]) | int(src[pos+1])<<8 | int(src[pos+2])<<16
 		last, kind, size := head&1 == 1, head>>1&3, head>>3
-		if size > block {
+		if size > maxBlock {
 			return 0, 0, 0
 		}
 		pos += 3
 		switch kind {
 		case blockRaw:
-			pos, least, most = pos+size, least+size, most+size
+			pos, minSize, maxSize = pos+size, minSize+size, maxSize+size
 		case blockRepeat:
-			pos, least, most = pos+1, least+size, most+size
+			pos, minSize, maxSize = pos+1, minSize+size, maxSize+size
 		case blockCompressed:
-			pos, most = pos+size, most+block
+			pos, maxSize = pos+size, maxSize+maxBlock
 		default:
 			return 0, 0, 0
 		}
-		least, most = min(least, math.MaxInt32/2), min(most, math.MaxInt32/2) // larger than any limit
+		minSize, maxSize = min(minSize, math.MaxInt32/2), min(maxSize, math.MaxInt32/2) // larger than any limit
 		if last {
-			return least, most, pos
+			return minSize, maxSize, pos
 		}
 	}
 	return 0, 0, 0

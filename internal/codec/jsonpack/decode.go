@@ -40,10 +40,10 @@ func (d *document) DecodeMsgpack(dec *msgpack.Decoder) (err error) {
 	return err
 }
 
-// reader converts the values that it reads to JSON. Depth and lengths have been checked before.
+// reader converts msgpack values to JSON. rpc.Decode has already validated depth and lengths.
 type reader struct {
 	dec   *msgpack.Decoder
-	inKey bool // of a map
+	inKey bool // reading a map key that is itself a map or array
 }
 
 func (r *reader) value(dst []byte) ([]byte, error) {
@@ -128,11 +128,11 @@ func (r *reader) object(dst []byte) ([]byte, error) {
 	return append(dst, '}'), nil
 }
 
-// errKeys is the error of a map whose key has a map or an array in the key of another one. Each
-// level would be quoted again, which doubles its text.
-var errKeys = errors.New("a map has a key with such keys that JSON has no room for it")
+// errNestedKeys rejects a composite map key that contains another composite key. Each level would
+// be quoted again, so the output would grow exponentially.
+var errNestedKeys = errors.New("a map has a key with such keys that JSON has no room for it")
 
-// key reads the key of a map as a JSON string. If it is no string, it is the text of its JSON.
+// key reads a map key as a JSON string. A key of another type is converted to JSON and quoted.
 func (r *reader) key() ([]byte, error) {
 	code, err := r.dec.PeekCode()
 	if err != nil {
@@ -140,7 +140,7 @@ func (r *reader) key() ([]byte, error) {
 	}
 	if msgpcode.IsFixedArray(code) || msgpcode.IsFixedMap(code) || code >= msgpcode.Array16 && code <= msgpcode.Map32 {
 		if r.inKey {
-			return nil, errKeys
+			return nil, errNestedKeys
 		}
 		r.inKey = true
 		defer func() { r.inKey = false }()
@@ -152,7 +152,7 @@ func (r *reader) key() ([]byte, error) {
 	return appendString(nil, string(key)), nil
 }
 
-// extension reads an extension type: msgpack's timestamp, or one of an application.
+// extension reads an extension value: a msgpack timestamp or an application-defined type.
 func (r *reader) extension(dst []byte) ([]byte, error) {
 	kind, size, err := r.dec.DecodeExtHeader()
 	if err != nil {
@@ -219,7 +219,7 @@ func appendString(dst []byte, s string) []byte {
 	return append(dst, bytes.TrimSuffix(buf.Bytes(), []byte("\n"))...)
 }
 
-// isPlain reports whether s stands in JSON as it is.
+// isPlain reports whether s needs no escaping in JSON.
 func isPlain(s string) bool {
 	for i := range len(s) {
 		if c := s[i]; c < ' ' || c > '~' || c == '"' || c == '\\' {

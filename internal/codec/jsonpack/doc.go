@@ -1,5 +1,5 @@
-// Package jsonpack converts JSON to msgpack and back. It is for a command line that calls methods
-// whose types it does not know.
+// Package jsonpack converts JSON to msgpack and back. The command line and the HTTP gateway use it
+// to call methods whose types they do not know.
 //
 //	body, err := jsonpack.FromJSON([]byte(`{"name":"alice","n":3}`))
 //	text, err := jsonpack.ToJSON(reply)

@@ -43,7 +43,7 @@ func TestFromJSON(t *testing.T) {
 	}
 }
 
-func TestFromJSONRefuses(t *testing.T) {
+func TestFromJSONErrors(t *testing.T) {
 	deep := strings.Repeat("[", 65) + strings.Repeat("]", 65)
 	for _, c := range []struct{ text, want string }{
 		{``, "unexpected end"},
@@ -116,7 +116,7 @@ func TestNanosecondsOfTimestamps(t *testing.T) {
 }
 
 // Each level of keys in keys would double the text.
-func TestKeysInKeys(t *testing.T) {
+func TestNestedCompositeKeys(t *testing.T) {
 	nested := func(depth int) []byte {
 		return append(bytes.Repeat([]byte{0x81}, depth), bytes.Repeat([]byte{1}, depth+1)...)
 	}
@@ -133,7 +133,7 @@ func TestKeysInKeys(t *testing.T) {
 	}
 }
 
-func TestToJSONRefuses(t *testing.T) {
+func TestToJSONErrors(t *testing.T) {
 	for _, text := range []string{"", "c1", "0101", "dcffff", "a5", "c6ffffffff", strings.Repeat("91", 70) + "c0"} {
 		b, err := hex.DecodeString(text)
 		if err != nil {

@@ -7,45 +7,45 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// The methods of the gateway itself. A client calls serveMethod to serve methods. It may then be
-// notified with cancelMethod.
+// Built-in methods. A client calls serveMethod to register its services. If it opts in, it is
+// notified of cancelled calls with cancelMethod.
 const (
 	serveMethod  = "mesh.Serve"
 	cancelMethod = "mesh.Cancel"
 )
 
-// program is what a client serves, with the calls that it has under way.
+// app is the state of a client that serves methods.
 //
-// Invariant: waiting has the calls that were sent to the client and have no outcome yet, by id.
-// Each channel has room for its outcome. Once ended is set, no call is added.
-type program struct {
+// Invariant: waiting holds the calls that were sent to the client and have no response yet, by ID.
+// Each channel has a buffer of one. Once closed is set, no call is added.
+type app struct {
 	withdraw []func() // one for each offer
 	offered  bool     // an offer was accepted
-	cancels  bool     // the client wants to hear of calls that nobody waits for any more
-	last     uint64   // id
+	cancels  bool     // the client wants cancelMethod notifications
+	lastID   uint64   // ID of the latest call
 	waiting  map[uint64]chan<- reply
-	ended    bool
+	closed   bool
 }
 
-func (p *program) serving() bool { return p != nil && p.offered }
-func (p *program) busy() bool    { return p != nil && len(p.waiting) > 0 }
+func (p *app) serving() bool { return p != nil && p.offered }
+func (p *app) busy() bool    { return p != nil && len(p.waiting) > 0 }
 
 // serves reports whether the client serves methods.
 func (c *conn) serves() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.program.serving()
+	return c.app.serving()
 }
 
-// offer answers mesh.Serve.
+// offer handles mesh.Serve.
 func (c *conn) offer(params []byte) reply {
-	offer, err := readOffer(params)
+	offer, err := parseServeRequest(params)
 	if err != nil {
 		return reply{err: rpc.AsError(err)}
 	}
 	if c.g.cfg.Offer == nil || !c.who.MayServe {
 		return reply{err: rpc.Errorf(rpc.PermissionDenied,
-			"only programs on the host of node %s may serve methods here; connect by its own address, 127.0.0.1 or its socket", c.g.cfg.Self)}
+			"only apps on the host of node %s may serve methods here; connect by its own address, 127.0.0.1 or its socket", c.g.cfg.Self)}
 	}
 	if may := c.g.cfg.MayOffer; may != nil {
 		if err := may(c.ctx, rpc.Info{Method: serveMethod, Caller: c.who.Identity}, offer.services); err != nil {
@@ -53,20 +53,20 @@ func (c *conn) offer(params []byte) reply {
 		}
 	}
 	c.mu.Lock()
-	if c.program == nil {
-		c.program = &program{waiting: make(map[uint64]chan<- reply)}
+	if c.app == nil {
+		c.app = &app{waiting: make(map[uint64]chan<- reply)}
 	}
-	c.program.cancels = c.program.cancels || offer.cancels
+	c.app.cancels = c.app.cancels || offer.cancels
 	c.mu.Unlock()
-	withdraw, err := c.g.cfg.Offer(offer.services, c.do)
+	withdraw, err := c.g.cfg.Offer(offer.services, c.callApp)
 	if err != nil {
 		return reply{err: rpc.AsError(err)}
 	}
 	c.mu.Lock()
-	gone := c.program.ended || c.parting != nil
-	c.program.offered = true
+	gone := c.app.closed || c.drainErr != nil
+	c.app.offered = true
 	if !gone {
-		c.program.withdraw = append(c.program.withdraw, withdraw)
+		c.app.withdraw = append(c.app.withdraw, withdraw)
 	}
 	c.mu.Unlock()
 	if gone {
@@ -75,11 +75,11 @@ func (c *conn) offer(params []byte) reply {
 	return replyOf(wire.AppendStr(wire.AppendStr(wire.AppendMapHeader(nil, 1), "node"), c.g.cfg.Self), false)
 }
 
-// do carries one call to the client's program. If the connection ends first, the outcome is
-// unknown.
-func (c *conn) do(ctx context.Context, method string, req []byte) ([]byte, error) {
+// callApp sends one call to the client's app and waits for the response. If the connection closes
+// first, it is unknown whether the call was executed.
+func (c *conn) callApp(ctx context.Context, method string, req []byte) ([]byte, error) {
 	outcome := make(chan reply, 1)
-	id, err := c.ask(ctx, method, req, outcome)
+	id, err := c.sendRequest(ctx, method, req, outcome)
 	if err != nil {
 		return nil, err
 	}
@@ -90,78 +90,78 @@ func (c *conn) do(ctx context.Context, method string, req []byte) ([]byte, error
 		}
 		return r.body, nil
 	case <-ctx.Done():
-		c.abandon(id)
+		c.cancelCall(id)
 		return nil, ctx.Err()
 	}
 }
 
-// ask queues a request for the client. Its error means that the client did not get it.
-func (c *conn) ask(ctx context.Context, method string, req []byte, outcome chan<- reply) (id uint64, err error) {
+// sendRequest queues a request for the app. After an error, the request was not sent.
+func (c *conn) sendRequest(ctx context.Context, method string, req []byte, outcome chan<- reply) (id uint64, err error) {
 	arg := replyOf(req, false)
-	about := appendAbout(nil, ctx)
+	about := appendCallInfo(nil, ctx)
 	size := arg.size() + len(method) + len(about)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	p := c.program
+	p := c.app
 	switch {
-	case p.ended || c.err != nil || c.parting != nil:
-		return 0, rpc.Errorf(rpc.Unavailable, "the program that serves %s is leaving", method).MarkNotExecuted(true)
+	case p.closed || c.err != nil || c.drainErr != nil:
+		return 0, rpc.Errorf(rpc.Unavailable, "the app that serves %s is leaving", method).MarkNotExecuted(true)
 	case !c.holdLocked(size):
-		return 0, rpc.Errorf(rpc.ResourceExhausted, "the program that serves %s has too much to read", method).MarkNotExecuted(true)
+		return 0, rpc.Errorf(rpc.ResourceExhausted, "the app that serves %s has too much to read", method).MarkNotExecuted(true)
 	}
-	p.last++
-	p.waiting[p.last] = outcome
-	c.out.queue = append(arg.appendValue(wire.AppendRPCRequest(c.out.queue, p.last, method)), about...)
+	p.lastID++
+	p.waiting[p.lastID] = outcome
+	c.out.queue = append(arg.appendValue(wire.AppendRPCRequest(c.out.queue, p.lastID, method)), about...)
 	c.out.queuedHeld += size
 	c.changed.Broadcast()
-	return p.last, nil
+	return p.lastID, nil
 }
 
-// answered takes a message as the answer to a call. It returns false if it is none. An answer that
-// nobody waits for is dropped, because its call may have been cancelled.
-func (c *conn) answered(msg []byte) bool {
+// handleResponse delivers msg to the call that waits for it. It returns false if msg is not a
+// response. A response with an unknown ID is dropped, because its call may have been cancelled.
+func (c *conn) handleResponse(msg []byte) bool {
 	id, failure, result, ok := wire.ParseRPCResponse(msg)
 	if !ok {
 		return false
 	}
-	r := reply{body: append([]byte(nil), result...)} // a copy, because the inbox reuses its buffer
+	r := reply{body: append([]byte(nil), result...)} // a copy, because the reader reuses its buffer
 	if !wire.IsNil(failure) {
-		r = reply{err: errorOf(failure)}
+		r = reply{err: parseAppError(failure)}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if outcome := c.program.waiting[id]; outcome != nil {
+	if outcome := c.app.waiting[id]; outcome != nil {
 		outcome <- r
-		delete(c.program.waiting, id)
+		delete(c.app.waiting, id)
 	}
 	return true
 }
 
-// abandon forgets a call whose caller waits no more.
-func (c *conn) abandon(id uint64) {
+// cancelCall drops a pending call whose context is done, and notifies the app if it opted in.
+func (c *conn) cancelCall(id uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.program.waiting[id] == nil {
+	if c.app.waiting[id] == nil {
 		return
 	}
-	delete(c.program.waiting, id)
-	if c.parting != nil {
+	delete(c.app.waiting, id)
+	if c.drainErr != nil {
 		c.wakeLocked()
 	}
 	const size = 64
-	if c.program.cancels && c.err == nil && c.holdLocked(size) {
+	if c.app.cancels && c.err == nil && c.holdLocked(size) {
 		c.out.queue = wire.AppendUint(wire.AppendRPCNotification(c.out.queue, cancelMethod), id)
 		c.out.queuedHeld += size
 		c.changed.Broadcast()
 	}
 }
 
-// withdraw makes the node serve nothing more with the client's program.
+// withdraw unregisters the services of the client's app.
 func (c *conn) withdraw() {
 	c.mu.Lock()
 	var all []func()
-	if c.program != nil {
-		all, c.program.withdraw = c.program.withdraw, nil
+	if c.app != nil {
+		all, c.app.withdraw = c.app.withdraw, nil
 	}
 	c.mu.Unlock()
 	for _, one := range all {
@@ -169,14 +169,15 @@ func (c *conn) withdraw() {
 	}
 }
 
-// endProgram withdraws the program, whose answers are read no more, and ends its calls.
-func (c *conn) endProgram() {
+// closeApp fails the app's pending calls and unregisters its services. It runs after the reader has
+// stopped.
+func (c *conn) closeApp() {
 	c.mu.Lock()
-	if c.program != nil {
-		c.program.ended = true
-		for id, outcome := range c.program.waiting {
-			outcome <- reply{err: rpc.Errorf(rpc.Unavailable, "the program that served the call has disconnected")}
-			delete(c.program.waiting, id)
+	if c.app != nil {
+		c.app.closed = true
+		for id, outcome := range c.app.waiting {
+			outcome <- reply{err: rpc.Errorf(rpc.Unavailable, "the app that served the call has disconnected")}
+			delete(c.app.waiting, id)
 		}
 	}
 	c.mu.Unlock()

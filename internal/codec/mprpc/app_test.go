@@ -34,13 +34,13 @@ func (c *client) message() []any {
 	return widened(v).([]any)
 }
 
-// outcome is how a call to a program ended.
+// outcome is the result of a call to an app.
 type outcome struct {
 	body string
 	err  *rpc.Error
 }
 
-// start makes a call to a program.
+// start makes a call to an app.
 func start(ctx context.Context, do ServeFunc, method, req string) <-chan outcome {
 	ended := make(chan outcome, 1)
 	go func() {
@@ -54,10 +54,10 @@ func start(ctx context.Context, do ServeFunc, method, req string) <-chan outcome
 	return ended
 }
 
-// A program gets calls as requests, and answers them in any order.
-func TestProgramServes(t *testing.T) {
+// An app receives calls as requests and may respond in any order.
+func TestAppServes(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, Limits{})
+	l := newHarness(t, Limits{})
 	c, do := l.serving(false)
 	first := start(t.Context(), do, "cart.Add", "\xa3tea")
 	one := c.message()
@@ -85,10 +85,10 @@ func TestProgramServes(t *testing.T) {
 	c.ask(5, "x", "its own call").wantResult(t, "beside serving", "its own call")
 }
 
-func TestProgramFails(t *testing.T) {
+func TestAppErrors(t *testing.T) {
 	t.Parallel()
 	type m = map[string]any
-	l := newLab(t, Limits{})
+	l := newHarness(t, Limits{})
 	c, do := l.serving(false)
 	for i, one := range []struct {
 		sent    any
@@ -102,8 +102,8 @@ func TestProgramFails(t *testing.T) {
 		{[]any{0, "AlreadyExists: it does"}, rpc.AlreadyExists, "it does"},
 		{m{"code": "Unavailable", "message": "later", "detail": []byte("d"), "not_executed": true}, rpc.Unavailable, "later"},
 		{m{"message": "only text"}, rpc.Internal, "only text"},
-		{m{"color": "red"}, rpc.Internal, "the program failed, with an error that is neither text nor a map with a message"},
-		{true, rpc.Internal, "the program failed, with an error that is neither text nor a map with a message"},
+		{m{"color": "red"}, rpc.Internal, "the app failed, with an error that is neither text nor a map with a message"},
+		{true, rpc.Internal, "the app failed, with an error that is neither text nor a map with a message"},
 	} {
 		call := start(t.Context(), do, "cart.Add", "\xc0")
 		c.send([]any{1, c.message()[1], one.sent, nil})
@@ -119,10 +119,10 @@ func TestProgramFails(t *testing.T) {
 	}
 }
 
-// A program hears of calls that nobody waits for any more, if it wants to.
-func TestProgramHearsOfCancels(t *testing.T) {
+// An app that opts in is notified of cancelled calls.
+func TestAppIsNotifiedOfCancellation(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, Limits{})
+	l := newHarness(t, Limits{})
 	c, do := l.serving(true)
 	ctx, cancel := context.WithCancel(t.Context())
 	call := start(ctx, do, "cart.Add", "\xc0")
@@ -138,10 +138,10 @@ func TestProgramHearsOfCancels(t *testing.T) {
 	c.ask(2, "x", "fine").wantResult(t, "afterwards", "fine")
 }
 
-// A program that disconnects is withdrawn at once, and its calls fail.
-func TestProgramLeaves(t *testing.T) {
+// When an app disconnects, its services are unregistered at once and its calls fail.
+func TestAppDisconnects(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, Limits{})
+	l := newHarness(t, Limits{})
 	c, do := l.serving(false)
 	call := start(t.Context(), do, "cart.Add", "\xc0")
 	c.message()
@@ -158,10 +158,10 @@ func TestProgramLeaves(t *testing.T) {
 	}
 }
 
-// A gateway that drains keeps programs until they are not needed any more. Their last calls finish.
-func TestProgramsEndLast(t *testing.T) {
+// Drain keeps apps connected. DrainApps lets their pending calls complete.
+func TestAppsDrainLast(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, Limits{})
+	l := newHarness(t, Limits{})
 	c, do := l.serving(false)
 	l.Drain(t.Context())
 	call := start(t.Context(), do, "cart.Add", "\xc0")
@@ -169,7 +169,7 @@ func TestProgramsEndLast(t *testing.T) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		l.EndPrograms(t.Context())
+		l.DrainApps(t.Context())
 	}()
 	eventually(t, "the program is withdrawn", func() bool {
 		l.mu.Lock()
@@ -186,10 +186,11 @@ func TestProgramsEndLast(t *testing.T) {
 	await(t, "the end", ended)
 }
 
-// A client that serves nothing may not answer, and one that may not serve is told why.
-func TestStrangersServeNothing(t *testing.T) {
+// A client that serves nothing may not send responses, and an unauthorized mesh.Serve gets an
+// error.
+func TestUnauthorizedClientCannotServe(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, Limits{})
+	l := newHarness(t, Limits{})
 	c := l.connect()
 	c.ask(1, "mesh.Serve", map[string]any{"services": []string{"cart"}}).wantCode(t, "taken", rpc.AlreadyExists)
 	c.send([]any{1, 1, nil, nil})

@@ -40,14 +40,14 @@ func TestDestinations(t *testing.T) {
 		{"method as bin", []byte("far.Method"), m{}, rpc.Dest{}, 0},
 		{"names as bin", "far.Method", map[[3]byte]any{{'k', 'e', 'y'}: "k"}, key, 0},
 	}
-	l := newLab(t, Limits{})
+	l := newHarness(t, Limits{})
 	c := l.connect()
 	for i, one := range cases {
 		c.ask(int64(i), one.method, m{"a": 1}, one.options).wantResult(t, one.name, m{"a": int64(1)})
 		calls := l.invoked()
 		got := calls[len(calls)-1]
-		if got.For == nil || *got.For != visitor {
-			t.Errorf("%s: on behalf of %v, want %v", one.name, got.For, visitor)
+		if got.For == nil || *got.For != testClient {
+			t.Errorf("%s: on behalf of %v, want %v", one.name, got.For, testClient)
 		}
 		if got.Dest != one.dest || got.Timeout != one.timeout || got.OneWay {
 			t.Errorf("%s: to %+v in %v, want %+v in %v", one.name, got.Dest, got.Timeout, one.dest, one.timeout)
@@ -68,10 +68,10 @@ func pairs(n int) map[string]any {
 	return all
 }
 
-// Metadata travel with the call, such as the trace that it belongs to.
+// Metadata, such as the trace context, is passed on with the call.
 func TestMeta(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, Limits{})
+	l := newHarness(t, Limits{})
 	want := map[string]any{"traceparent": "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"}
 	l.connect().ask(1, "far.Method", 1, map[string]any{"meta": want}).wantResult(t, "with metadata", int64(1))
 	if got := l.invoked()[0].Metadata; len(got) != 1 || got["traceparent"] != want["traceparent"] {
@@ -79,7 +79,7 @@ func TestMeta(t *testing.T) {
 	}
 }
 
-// An error in a request is reported in its answer, and the stream stays open.
+// An error in a request is reported in its response, and the connection stays open.
 func TestBadRequests(t *testing.T) {
 	t.Parallel()
 	type m = map[string]any
@@ -125,7 +125,7 @@ func TestBadRequests(t *testing.T) {
 		{"raw method, typed request", "lab.Raw", []any{m{"a": 1}}},
 		{"raw asked for, typed request", "x", []any{1, m{"raw": true}}},
 	}
-	l := newLab(t, Limits{})
+	l := newHarness(t, Limits{})
 	c := l.connect()
 	for i, one := range cases {
 		c.send([]any{0, i, one.method, one.params})
@@ -140,9 +140,9 @@ func TestBadRequests(t *testing.T) {
 	})
 }
 
-func TestErrorsArrive(t *testing.T) {
+func TestErrorsReachClient(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, Limits{})
+	l := newHarness(t, Limits{})
 	fails := map[string]error{
 		"e.Code":   rpc.NotFound,
 		"e.Detail": &rpc.Error{Code: rpc.FailedPrecondition, Message: "not now", Detail: []byte{1, 2}},
@@ -205,7 +205,7 @@ func TestRawMethods(t *testing.T) {
 		{"said not raw", "far.M", []any{[]byte("hi"), m{"raw": false}}, "\xc4\x02hi", "\xa2yo", "yo"},
 		{"said raw of a typed one", "lab.Typed", []any{[]byte(encoded), m{"raw": true}}, encoded, encoded, []byte(encoded)},
 	}
-	l := newLab(t, Limits{})
+	l := newHarness(t, Limits{})
 	c := l.connect()
 	for i, one := range cases {
 		var sent string
@@ -222,9 +222,9 @@ func TestRawMethods(t *testing.T) {
 
 // Requests run concurrently, and answers come in the order in which they are ready. The client is
 // free to choose the IDs.
-func TestSideBySide(t *testing.T) {
+func TestConcurrentRequests(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, Limits{})
+	l := newHarness(t, Limits{})
 	first := make(chan struct{})
 	l.do["wait"] = func(ctx context.Context, _ *rpc.Call) ([]byte, error) {
 		select {
@@ -248,7 +248,7 @@ func TestSideBySide(t *testing.T) {
 // A notification is never answered, whatever its result.
 func TestNotifications(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, Limits{})
+	l := newHarness(t, Limits{})
 	l.do["fail"] = func(context.Context, *rpc.Call) ([]byte, error) { return nil, rpc.NotFound }
 	c := l.connect()
 	c.send(
@@ -271,7 +271,7 @@ func TestNotifications(t *testing.T) {
 // Many requests in one write are all answered.
 func TestPipelined(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, Limits{})
+	l := newHarness(t, Limits{})
 	c := l.connect()
 	const n = 2000
 	go func() {

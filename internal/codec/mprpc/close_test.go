@@ -11,7 +11,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// overTCP returns a client on a real TCP stream, which can be half-closed and reset.
+// overTCP returns a client on a real TCP connection, which can be half-closed and reset.
 func (l *harness) overTCP() *client {
 	l.t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -31,9 +31,9 @@ func (l *harness) overTCP() *client {
 }
 
 // When a client disconnects, its requests are cancelled, but not its notifications.
-func TestClientGone(t *testing.T) {
+func TestClientDisconnects(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, Limits{})
+	l := newHarness(t, Limits{})
 	ended := make(chan error, 1)
 	l.do["wait"] = func(ctx context.Context, _ *rpc.Call) ([]byte, error) {
 		<-ctx.Done()
@@ -60,10 +60,10 @@ func TestClientGone(t *testing.T) {
 	await(t, "ServeConn", c.done)
 }
 
-// A client that only half-closes its stream gets the answers that are ready.
+// A client that only half-closes its connection gets the responses that are ready.
 func TestHalfClose(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, Limits{})
+	l := newHarness(t, Limits{})
 	c := l.overTCP()
 	c.ask(1, "x", "y").wantResult(t, "before", "y")
 	if err := c.Conn.(*net.TCPConn).CloseWrite(); err != nil {
@@ -75,7 +75,7 @@ func TestHalfClose(t *testing.T) {
 // Drain answers the accepted requests even if the client continues to send.
 func TestDrain(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, Limits{})
+	l := newHarness(t, Limits{})
 	release := l.block("block")
 	c, idle := l.overTCP(), l.overTCP()
 	idle.ask(1, "x", "y").wantResult(t, "idle", "y")
@@ -118,7 +118,7 @@ func TestDrain(t *testing.T) {
 // more.
 func TestExpiredClient(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
-		l := newLab(t, Limits{})
+		l := newHarness(t, Limits{})
 		l.until = time.Now().Add(time.Hour)
 		release := l.block("block")
 		c, idle := l.connect(), l.connect()
@@ -136,10 +136,10 @@ func TestExpiredClient(t *testing.T) {
 	})
 }
 
-// A drain that runs out of time leaves the rest to Close, which ends it at once.
-func TestDrainCut(t *testing.T) {
+// A drain that times out leaves the rest to Close, which aborts it at once.
+func TestDrainTimeout(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, Limits{})
+	l := newHarness(t, Limits{})
 	l.block("block")
 	c := l.connect()
 	c.send([]any{0, 1, "block", []any{}})
@@ -152,10 +152,9 @@ func TestDrainCut(t *testing.T) {
 	l.Close()
 }
 
-// Close ends notifications too.
-func TestCloseEndsNotifications(t *testing.T) {
+func TestCloseCancelsNotifications(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, Limits{})
+	l := newHarness(t, Limits{})
 	l.block("block")
 	c := l.connect()
 	c.send([]any{2, "block", []any{}})

@@ -15,62 +15,62 @@ import (
 )
 
 const (
-	// pauseAt is how many bytes of answers may wait for a client before the gateway stops reading
-	// from it. The answers to requests already read come on top, up to Limits.MaxHeld.
+	// pauseAt is the number of queued response bytes above which the gateway stops reading from a
+	// client. Responses to requests already read may exceed it, up to Limits.MaxHeld.
 	pauseAt = 1 << 20
-	// mark is how many bytes of a message must arrive to extend its deadline by another
+	// progressBytes is how many bytes of a message must arrive to extend its deadline by another
 	// MessageTimeout.
-	mark = 256 << 10
-	// lingering is how long a stream that the gateway ends stays open for reading. Otherwise the
-	// client's last bytes could cause a reset before the client has read its answers.
-	lingering = time.Second
+	progressBytes = 256 << 10
+	// lingerTimeout is how long the gateway keeps reading from a connection that it is closing.
+	// Otherwise the client's last bytes could cause a TCP reset before it has read its responses.
+	lingerTimeout = time.Second
 )
 
-// conn is one client.
+// conn is one client connection.
 //
-// Invariant: calls counts the tasks that serve requests and notifications. Each task queues its
-// answer before it ends. The function that sets err also closes the stream, and nothing is queued
-// afterwards. held is this client's share of the bytes held by the gateway.
+// Invariant: calls counts the goroutines that serve requests and notifications. Each queues its
+// response before it exits. The function that sets err also closes the connection, and nothing is
+// queued afterwards. held is this client's share of Gateway.held.
 type conn struct {
 	g      *Gateway
 	nc     net.Conn
 	who    Client
-	in     *inbox // used only by the reader
+	in     *messageReader // used only by the reader
 	ctx    context.Context
 	cancel context.CancelFunc
 	tasks  sync.WaitGroup // the writer and the calls
 	place  *mesh.Stranger
 	order  mesh.Sequencer
-	used   atomic.Bool // whether calls is not 0
+	used   atomic.Bool // has calls in flight or serves methods, so it must not be evicted
 
-	mu      sync.Mutex
-	changed *sync.Cond // broadcast when anything below changes
-	calls   int
-	held    int // bytes
-	out     outbox
-	program *program // what the client serves; nil: nothing
-	parting error    // why no more requests are accepted from the client; nil: they are
-	err     error
+	mu       sync.Mutex
+	changed  *sync.Cond // broadcast when anything below changes
+	calls    int
+	held     int // bytes
+	out      writeQueue
+	app      *app  // nil unless the client has called mesh.Serve
+	drainErr error // why the connection is draining; nil if it is not
+	err      error
 }
 
 func newConn(g *Gateway, nc net.Conn, who Client) *conn {
 	c := &conn{g: g, nc: nc, who: who}
 	c.ctx, c.cancel = context.WithCancel(g.ctx)
 	c.changed = sync.NewCond(&c.mu)
-	c.in = newInbox(nc, g.cfg.Limits.MaxMessage, c.hold)
+	c.in = newMessageReader(nc, g.cfg.Limits.MaxMessage, c.hold)
 	return c
 }
 
-// run serves the client until the stream and all its tasks have ended.
+// run serves the client until the connection is closed and all its goroutines have exited.
 func (c *conn) run() {
 	c.tasks.Go(c.writeLoop)
 	err := c.readLoop()
-	c.endProgram()
+	c.closeApp()
 	switch {
-	case errors.Is(err, io.EOF) && !c.in.begun():
+	case errors.Is(err, io.EOF) && !c.in.partial():
 		c.cancel()
 		c.flush()
-		err = errGone
+		err = errDisconnected
 	case err == errStopping || err == errExpired:
 		c.flush()
 		c.linger()
@@ -83,7 +83,7 @@ func (c *conn) run() {
 	c.report()
 }
 
-// readLoop reads requests until the stream ends, violates the protocol or is drained.
+// readLoop reads messages until the connection fails, violates the protocol or is drained.
 func (c *conn) readLoop() error {
 	var due time.Time // deadline of the message that is arriving; zero: none
 	seen := 0         // bytes of it that had arrived when due was last set
@@ -94,16 +94,16 @@ func (c *conn) readLoop() error {
 		}
 		if msg != nil {
 			due = time.Time{}
-			if err := c.take(msg); err != nil {
+			if err := c.handleMessage(msg); err != nil {
 				return err
 			}
 			continue
 		}
-		switch here := c.in.to - c.in.from; {
-		case here == 0:
+		switch buffered := c.in.to - c.in.from; {
+		case buffered == 0:
 			due = time.Time{}
-		case due.IsZero() || here-seen >= mark:
-			due, seen = time.Now().Add(c.g.cfg.Limits.MessageTimeout), here
+		case due.IsZero() || buffered-seen >= progressBytes:
+			due, seen = time.Now().Add(c.g.cfg.Limits.MessageTimeout), buffered
 		}
 		if err := c.read(due); err != nil {
 			return err
@@ -118,9 +118,9 @@ func (c *conn) read(due time.Time) error {
 	case c.err != nil:
 		c.mu.Unlock()
 		return c.err
-	case c.partedLocked():
+	case c.drainedLocked():
 		defer c.mu.Unlock()
-		return c.parting
+		return c.drainErr
 	}
 	_ = c.nc.SetReadDeadline(due) // under mu, because drain sets a deadline too
 	c.mu.Unlock()
@@ -132,25 +132,26 @@ func (c *conn) read(due time.Time) error {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		switch {
-		case c.partedLocked():
-			return c.parting
-		case c.parting != nil && (due.IsZero() || time.Now().Before(due)):
-			return nil // answers of the client's program are still to come
+		case c.drainedLocked():
+			return c.drainErr
+		case c.drainErr != nil && (due.IsZero() || time.Now().Before(due)):
+			return nil // keep reading: the app still owes responses
 		}
 		return errSlowMessage
 	}
 	return err
 }
 
-// partedLocked reports whether nothing more is read from the client.
-func (c *conn) partedLocked() bool { return c.parting != nil && !c.program.busy() }
+// drainedLocked reports whether the connection is draining and no call to its app is pending, so
+// that reading can stop.
+func (c *conn) drainedLocked() bool { return c.drainErr != nil && !c.app.busy() }
 
-// take starts to serve one message. The error is a violation of the protocol, or means that the
-// stream is ending.
-func (c *conn) take(msg []byte) error {
+// handleMessage dispatches one message. It fails on a protocol violation, or if the connection is
+// closing.
+func (c *conn) handleMessage(msg []byte) error {
 	var m wire.RPCMessage
 	if err := wire.ParseRPC(msg, &m); err != nil {
-		if c.serves() && c.answered(msg) {
+		if c.serves() && c.handleResponse(msg) {
 			return nil
 		}
 		return violation(err)
@@ -166,12 +167,12 @@ func (c *conn) take(msg []byte) error {
 		if r.notify {
 			c.g.dropped(m.Method, refused)
 		} else {
-			c.answer(r.id, reply{err: refused.MarkNotExecuted(true)})
+			c.respond(r.id, reply{err: refused.MarkNotExecuted(true)})
 		}
 		return nil
 	}
 	c.g.stats.add(calls)
-	own := make([]byte, 0, len(m.Method)+len(m.Params)) // a copy, because the inbox reuses its buffer
+	own := make([]byte, 0, len(m.Method)+len(m.Params)) // a copy, because the reader reuses its buffer
 	own = append(append(own, m.Method...), m.Params...)
 	r.method, r.params = own[:len(m.Method)], own[len(m.Method):]
 	r.sequence()
@@ -179,8 +180,7 @@ func (c *conn) take(msg []byte) error {
 	return nil
 }
 
-// flush waits until all requests are answered and the answers are written, or the stream has
-// failed.
+// flush waits until all responses are written or the connection has failed.
 func (c *conn) flush() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -189,33 +189,33 @@ func (c *conn) flush() {
 	}
 }
 
-// linger half-closes the stream and discards what still arrives, for up to lingering.
+// linger half-closes the connection and discards further input for up to lingerTimeout.
 func (c *conn) linger() {
 	half, ok := c.nc.(interface{ CloseWrite() error })
 	if !ok || half.CloseWrite() != nil {
 		return
 	}
-	_ = c.nc.SetReadDeadline(time.Now().Add(lingering))
+	_ = c.nc.SetReadDeadline(time.Now().Add(lingerTimeout))
 	_, _ = io.Copy(io.Discard, c.nc)
 }
 
-// drain makes the reader stop for the given reason, so that run finishes. Calls to the client's
-// program finish first.
+// drain starts a graceful close: new requests are rejected, and the reader stops once the pending
+// calls to the client's app have completed.
 func (c *conn) drain(why error) {
 	c.withdraw()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.parting == nil {
-		c.parting = why
+	if c.drainErr == nil {
+		c.drainErr = why
 		c.wakeLocked()
 		c.changed.Broadcast()
 	}
 }
 
-// wakeLocked makes the reader look again whether it is to stop.
+// wakeLocked interrupts a blocked read, so that the reader rechecks whether to stop.
 func (c *conn) wakeLocked() { _ = c.nc.SetReadDeadline(time.Unix(1, 0)) }
 
-// fail ends the stream. The first reason is kept.
+// fail closes the connection and cancels its requests. Only the first error is kept.
 func (c *conn) fail(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -228,7 +228,7 @@ func (c *conn) fail(err error) {
 	c.changed.Broadcast()
 }
 
-// report counts and logs the reason why the stream ended.
+// report counts and logs the reason why the connection was closed.
 func (c *conn) report() {
 	if crowded := c.place.Displaced(); crowded != nil && c.err == mesh.ErrCrowded {
 		c.err = crowded // this error names the address with too many clients
@@ -246,9 +246,9 @@ func (c *conn) report() {
 	} {
 		if errors.Is(c.err, known.err) {
 			c.g.stats.add(known.as)
-			c.g.log.Warn().Err(c.err).Stringer("remote", c.nc.RemoteAddr()).Msg("MessagePack-RPC connection ended")
+			c.g.log.Warn().Err(c.err).Stringer("remote", c.nc.RemoteAddr()).Msg("MessagePack-RPC connection closed")
 			return
 		}
 	}
-	c.g.log.Debug().Err(c.err).Stringer("remote", c.nc.RemoteAddr()).Msg("MessagePack-RPC client left")
+	c.g.log.Debug().Err(c.err).Stringer("remote", c.nc.RemoteAddr()).Msg("MessagePack-RPC client disconnected")
 }

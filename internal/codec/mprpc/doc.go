@@ -1,9 +1,9 @@
 // Package mprpc is a gateway into the mesh for plain MessagePack-RPC clients in any language. It
-// opens no sockets and does not depend on the node: the caller passes in the streams and a function
-// that makes calls.
+// opens no sockets and does not depend on the node: the caller passes in the connections and a
+// function that makes calls.
 //
 //	g := mprpc.New(mprpc.Config{Invoke: n.Invoke, Served: served, Self: n.Name()})
-//	g.ServeConn(nc, who)  // until the stream ends
+//	g.ServeConn(nc, who)  // until the connection closes
 //	g.Drain(ctx); g.Close()
 //
 // A request [0,id,method,params] is answered by [1,id,error,result]. A notification
@@ -12,21 +12,24 @@
 // body of the mesh call, and the bytes of the reply become the result. Nothing is decoded on the
 // way.
 //
+// A client that calls mesh.Serve becomes an app: the gateway forwards the calls of its
+// services to it over the same connection.
+//
 // # Concurrency
 //
-// A Gateway is safe for concurrent use. Each stream has a reader (the goroutine of ServeConn), a
-// writer that sends the queued answers, and a goroutine for each call in flight. Answers are sent
-// in the order in which they are ready.
+// A Gateway is safe for concurrent use. Each connection has a reader (the goroutine of ServeConn),
+// a writer that sends the queued responses, and a goroutine for each call in flight. Responses are
+// sent in the order in which they are ready.
 //
 // # Failures
 //
-// An error in a single request is reported in its answer. Bytes that are not MessagePack-RPC at all
-// end the stream with one of the package's errors, a counter and a sampled log line.
+// An error in a single request is reported in its response. Input that is not MessagePack-RPC
+// closes the connection, which is counted and logged.
 //
 // Memory is bounded in three ways. MaxMessage is checked before anything is allocated. MaxHeld
-// limits what is held for all clients together. The gateway stops reading from a client that does
-// not read its answers.
+// limits the bytes buffered for all clients together. The gateway stops reading from a client that
+// does not read its responses.
 //
 // When a client disconnects, its requests are cancelled, but its notifications continue. At
-// MaxConns, an idle client is disconnected to make room for a new one.
+// MaxConns, an idle client is evicted to admit a new one.
 package mprpc

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// from is a stream from a given remote address.
+// from is a connection with a given remote address.
 type from struct {
 	net.Conn
 	addr string
@@ -20,14 +20,14 @@ func (f from) RemoteAddr() net.Addr {
 // connectFrom is like connect, but with a remote address. The client's reads and writes time out.
 func (l *harness) connectFrom(addr string) *client {
 	near, far := net.Pipe()
-	_ = near.SetDeadline(time.Now().Add(patience))
+	_ = near.SetDeadline(time.Now().Add(testTimeout))
 	return l.serve(near, from{far, addr})
 }
 
-// At MaxConns, the longest idle client is disconnected to make room.
-func TestConns(t *testing.T) {
+// At MaxConns, a new connection evicts the one that has been idle longest.
+func TestIdleConnIsEvicted(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, Limits{MaxConns: 2})
+	l := newHarness(t, Limits{MaxConns: 2})
 	one, other := l.connectFrom("10.0.0.1"), l.connectFrom("10.0.0.1")
 	other.ask(1, "x", "y").wantResult(t, "second", "y")
 	one.ask(1, "x", "y").wantResult(t, "first", "y")
@@ -44,9 +44,9 @@ func TestConns(t *testing.T) {
 
 // Clients with requests in flight stay connected. A newcomer is refused if its address has as many
 // clients as any other.
-func TestConnsInUse(t *testing.T) {
+func TestBusyConnsAreNotEvicted(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, Limits{MaxConns: 2})
+	l := newHarness(t, Limits{MaxConns: 2})
 	release := l.block("block")
 	one, other := l.connectFrom("10.0.0.1"), l.connectFrom("10.0.0.1")
 	one.send([]any{0, 1, "block", []any{}})
@@ -63,12 +63,12 @@ func TestConnsInUse(t *testing.T) {
 
 // A single address cannot keep others out, whatever its clients send: nothing, one byte, one valid
 // request, or a request that hangs.
-func TestCrowdOfClients(t *testing.T) {
+func TestConnectionFlood(t *testing.T) {
 	t.Parallel()
 	for what, text := range map[string]string{
 		"nothing": "", "a byte": "\x94", "a request": "\x94\x00\x01\xa1x\x91\x01", "one that hangs": "\x94\x00\x01\xa5block\x90",
 	} {
-		l := newLab(t, Limits{MaxConns: 10})
+		l := newHarness(t, Limits{MaxConns: 10})
 		defer l.block("block")()
 		friend := l.connectFrom("10.0.0.1")
 		friend.ask(1, "x", "y").wantResult(t, what+", before", "y")

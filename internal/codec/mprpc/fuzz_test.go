@@ -15,7 +15,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// script is a stream that delivers prepared input in pieces and records the output.
+// script is a connection that delivers prepared input in pieces and records the output.
 type script struct {
 	net.Conn
 	piece int
@@ -57,8 +57,8 @@ func (s *script) SetReadDeadline(time.Time) error  { return nil }
 func (s *script) SetWriteDeadline(time.Time) error { return nil }
 func (s *script) RemoteAddr() net.Addr             { return &net.TCPAddr{} }
 
-// FuzzConn checks that a stream ends when its input does, whatever the client sends. The output
-// consists of complete responses, at most one for each request, and no resources are leaked.
+// FuzzConn checks that a connection closes at the end of its input, whatever the client sends. The
+// output consists of complete responses, at most one for each request, and no resources are leaked.
 func FuzzConn(f *testing.F) {
 	for _, seed := range []string{
 		"\x94\x00\x01\xa1x\x90",
@@ -75,7 +75,7 @@ func FuzzConn(f *testing.F) {
 		f.Add([]byte(seed), uint8(255))
 	}
 	f.Fuzz(func(t *testing.T, in []byte, piece uint8) {
-		l := newLab(t, Limits{MaxMessage: 8 << 10, MaxCalls: 8})
+		l := newHarness(t, Limits{MaxMessage: 8 << 10, MaxCalls: 8})
 		l.do["wait"] = func(ctx context.Context, _ *rpc.Call) ([]byte, error) { <-ctx.Done(); return nil, ctx.Err() }
 		l.do["fail"] = func(context.Context, *rpc.Call) ([]byte, error) {
 			return nil, &rpc.Error{Code: rpc.NotFound, Message: "\xff", Detail: []byte{1}}

@@ -11,15 +11,15 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/mesh"
-	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/internal/ratelog"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // Defaults of Config.
 const (
 	DefaultMaxMessage     = 4 << 20 // bytes
-	DefaultMaxCalls       = 4096    // in flight on one stream
-	DefaultMaxAllCalls    = 16384   // in flight on all streams
+	DefaultMaxCalls       = 4096    // in flight on one connection
+	DefaultMaxAllCalls    = 16384   // in flight on all connections
 	DefaultMaxConns       = 1024
 	DefaultMaxHeld        = 256 << 20 // bytes
 	DefaultMessageTimeout = 30 * time.Second
@@ -32,16 +32,16 @@ type Config struct {
 	Invoke func(ctx context.Context, call *rpc.Call) error
 	// Served returns the spec of a method that this node serves itself, or nil.
 	Served func(method string) *rpc.Spec
-	// Untyped reports whether this node serves a method without knowing its types. Nil: it knows
-	// those of all.
+	// Untyped reports whether this node serves a method without knowing its types. If nil, all
+	// methods are typed.
 	Untyped func(method string) bool
-	// MayOffer returns an error if a client may not serve the services. Nil: Client.MayServe alone
-	// decides.
+	// MayOffer returns an error if a client may not serve the services. If nil, Client.MayServe
+	// alone decides.
 	MayOffer func(ctx context.Context, about rpc.Info, services []string) error
-	// Offer makes this node serve services with a client's program, which do calls. The function
-	// that it returns ends that. Nil: no client may serve.
+	// Offer registers services on this node, with do as their handler, and returns a function that
+	// unregisters them. If nil, no client may serve.
 	Offer func(services []string, do ServeFunc) (withdraw func(), err error)
-	// Dropped is told of each notification that is not passed to Invoke. It may be nil.
+	// Dropped is called for each notification that is rejected before Invoke. It may be nil.
 	Dropped func(method, reason string)
 	// Self is this node's name. A call without a destination goes to this node if it serves the
 	// method.
@@ -50,32 +50,32 @@ type Config struct {
 	Limits Limits
 }
 
-// ServeFunc carries one call to the program that serves its method. req and the reply are encoded.
+// ServeFunc forwards one call to the app that serves its method. req and reply are encoded.
 type ServeFunc = func(ctx context.Context, method string, req []byte) (reply []byte, err error)
 
-// Client is whom a stream belongs to.
+// Client identifies the peer of a connection.
 type Client struct {
 	rpc.Identity
-	// Until is when its certificate expires. Then no new call starts, and the stream ends as in
-	// Drain. Zero: never.
+	// Until is when the client's certificate expires. The connection is then drained. Zero means
+	// never.
 	Until time.Time
-	// MayServe allows it to serve methods.
+	// MayServe allows the client to serve methods.
 	MayServe bool
 }
 
 // Limits bound the resources that each client, and all clients together, may use.
 type Limits struct {
 	MaxMessage  int // bytes of one message
-	MaxCalls    int // in flight on one stream
-	MaxAllCalls int // in flight on all streams
-	MaxConns    int // streams; for one more, the longest idle one is closed
+	MaxCalls    int // in flight on one connection
+	MaxAllCalls int // in flight on all connections
+	MaxConns    int // at the limit, a new connection evicts an idle one
 	// MaxHeld bounds the bytes held for all clients: partly received messages, requests in flight
-	// and unsent answers. One client may use a quarter of it. It is at least 16 times MaxMessage.
+	// and unsent responses. One client may use a quarter of it. It is at least 16 times MaxMessage.
 	MaxHeld int
 	// MessageTimeout is how long each 256 KiB of a message may take to arrive, once the message has
 	// begun.
 	MessageTimeout time.Duration
-	// WriteTimeout is how long a client may take to receive 256 KiB of answers.
+	// WriteTimeout is how long a client may take to receive 256 KiB of responses.
 	WriteTimeout time.Duration
 }
 
@@ -103,19 +103,19 @@ func (l *Limits) setDefaults() {
 	}
 }
 
-// Gateway serves MessagePack-RPC clients. It is first serving, then draining, then closed.
+// Gateway serves MessagePack-RPC clients. Its states are serving, draining and closed.
 //
-// Invariant: once stopping is set, no stream is added. conns are the streams whose ServeConn is
-// running. Every call runs within one of them.
+// Invariant: once stopping is set, no connection is added. conns holds the connections whose
+// ServeConn is running, and every call runs within one of them.
 type Gateway struct {
 	cfg   Config
-	log   zerolog.Logger // limits bursts, because strangers can trigger its messages
+	log   zerolog.Logger // rate-limited, because unauthenticated clients can trigger it
 	stats stats
 
 	ctx    context.Context // for notifications, which outlive their client
 	cancel context.CancelFunc
 
-	clients *mesh.Strangers // the clients that have a stream, with their addresses
+	clients *mesh.Strangers // enforces MaxConns and chooses the connection to evict
 
 	held     atomic.Int64 // bytes that count towards Limits.MaxHeld
 	inFlight atomic.Int64 // calls
@@ -126,7 +126,7 @@ type Gateway struct {
 	stopping bool
 }
 
-// New returns a gateway that is ready for streams.
+// New returns a gateway that is ready to serve connections.
 func New(cfg Config) *Gateway {
 	cfg.Limits.setDefaults()
 	if cfg.Served == nil {
@@ -134,7 +134,7 @@ func New(cfg Config) *Gateway {
 	}
 	g := &Gateway{
 		cfg:   cfg,
-		log:   repeats.Bound(cfg.Logger, 20),
+		log:   ratelog.Limit(cfg.Logger, 20),
 		conns: make(map[*conn]struct{}),
 
 		clients: mesh.NewGuests("MessagePack-RPC clients", cfg.Limits.MaxConns, nil),
@@ -144,8 +144,8 @@ func New(cfg Config) *Gateway {
 	return g
 }
 
-// ServeConn serves the client behind nc until the stream and all its requests have ended. It takes
-// ownership of nc. The client's calls are made on its behalf.
+// ServeConn serves a client until the connection is closed and all its requests have completed. It
+// takes ownership of nc. Calls are made with the identity in who.
 func (g *Gateway) ServeConn(nc net.Conn, who Client) {
 	c, err := g.admit(nc, who)
 	if err != nil {
@@ -153,24 +153,24 @@ func (g *Gateway) ServeConn(nc net.Conn, who Client) {
 		g.stats.add(connsRefused)
 		if err != errStopping {
 			g.stats.add(overLimit)
-			g.log.Warn().Err(err).Stringer("remote", nc.RemoteAddr()).Msg("MessagePack-RPC client refused")
+			g.log.Warn().Err(err).Stringer("remote", nc.RemoteAddr()).Msg("MessagePack-RPC client rejected")
 		}
 		return
 	}
 	g.stats.add(conns)
-	defer g.forget(c)
+	defer g.remove(c)
 	if !who.Until.IsZero() {
 		defer time.AfterFunc(time.Until(who.Until), func() { c.drain(errExpired) }).Stop()
 	}
 	c.run()
 }
 
-// admit accepts a client. It may have to disconnect another one.
+// admit registers a new connection, evicting an idle one if necessary.
 func (g *Gateway) admit(nc net.Conn, who Client) (*conn, error) {
 	c := newConn(g, nc, who)
 	var err error
-	if c.place, err = g.clients.AdmitGuest(guest{nc, c}, c.used.Load); err != nil {
-		return nil, fmt.Errorf("%w: %d, all with requests under way", errTooManyConns, g.cfg.Limits.MaxConns)
+	if c.place, err = g.clients.AdmitGuest(evictable{nc, c}, c.used.Load); err != nil {
+		return nil, fmt.Errorf("%w: %d, all with requests in flight", errTooManyConns, g.cfg.Limits.MaxConns)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -182,20 +182,20 @@ func (g *Gateway) admit(nc net.Conn, who Client) (*conn, error) {
 	return c, nil
 }
 
-// guest is a client's stream as clients stores it. Closing it disconnects the client to make room
-// for another one.
-type guest struct {
+// evictable is the net.Conn given to the connection limiter. The limiter closes it to evict the
+// client.
+type evictable struct {
 	net.Conn
 	c *conn
 }
 
 // Close implements net.Conn.
-func (g guest) Close() error {
+func (g evictable) Close() error {
 	g.c.fail(mesh.ErrCrowded)
 	return nil
 }
 
-func (g *Gateway) forget(c *conn) {
+func (g *Gateway) remove(c *conn) {
 	_ = c.place.Leave()
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -203,33 +203,33 @@ func (g *Gateway) forget(c *conn) {
 	g.changed.Broadcast()
 }
 
-// Drain refuses new streams and requests, waits for the answers to requests in flight, and ends the
-// streams. If ctx ends first, Drain returns and leaves the rest to Close. Programs that serve
-// methods stay, because calls may still need them: EndPrograms ends their streams.
+// Drain rejects new connections and requests, waits for the responses to in-flight requests, and
+// closes the connections. If ctx is done first, Drain returns and leaves the rest to Close. Apps
+// stay connected, because running handlers may still call them; see DrainApps.
 func (g *Gateway) Drain(ctx context.Context) { g.drain(ctx, (*conn).serves) }
 
-// EndPrograms is Drain for all streams that are left.
-func (g *Gateway) EndPrograms(ctx context.Context) {
+// DrainApps is Drain for all remaining connections, including those of apps.
+func (g *Gateway) DrainApps(ctx context.Context) {
 	g.drain(ctx, func(*conn) bool { return false })
 }
 
-func (g *Gateway) drain(ctx context.Context, stays func(*conn) bool) {
+func (g *Gateway) drain(ctx context.Context, keep func(*conn) bool) {
 	defer context.AfterFunc(ctx, func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		g.changed.Broadcast()
 	})()
-	var ending []*conn
+	var closing []*conn
 	for _, c := range g.stop() {
-		if !stays(c) {
+		if !keep(c) {
 			c.drain(errStopping)
-			ending = append(ending, c)
+			closing = append(closing, c)
 		}
 	}
-	g.wait(ctx, ending)
+	g.wait(ctx, closing)
 }
 
-// Close ends all streams and calls at once and waits for every goroutine. Further calls do nothing.
+// Close closes all connections, cancels all calls and waits for every goroutine. It is idempotent.
 func (g *Gateway) Close() {
 	g.cancel()
 	open := g.stop()
@@ -239,7 +239,7 @@ func (g *Gateway) Close() {
 	g.wait(context.Background(), open)
 }
 
-// stop makes the gateway refuse new streams and returns the open ones.
+// stop makes the gateway reject new connections and returns the open ones.
 func (g *Gateway) stop() []*conn {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -251,13 +251,13 @@ func (g *Gateway) stop() []*conn {
 	return open
 }
 
-// wait returns when these streams have ended, or ctx has.
-func (g *Gateway) wait(ctx context.Context, ending []*conn) {
+// wait blocks until the given connections are closed or ctx is done.
+func (g *Gateway) wait(ctx context.Context, closing []*conn) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for _, c := range ending {
+	for _, c := range closing {
 		for ctx.Err() == nil {
-			if _, there := g.conns[c]; !there {
+			if _, open := g.conns[c]; !open {
 				break
 			}
 			g.changed.Wait()

@@ -22,8 +22,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// patience is how long a test waits for an expected event.
-const patience = 20 * time.Second
+// testTimeout is how long a test waits for an expected event.
+const testTimeout = 20 * time.Second
 
 type (
 	text struct{ Text string }
@@ -46,7 +46,7 @@ type harness struct {
 	until time.Time // when the clients' certificates expire; zero: they have none
 
 	mu sync.Mutex
-	// onOffer is told of each offer of a client's program. Nil: offers are refused.
+	// onOffer handles each mesh.Serve request. If nil, they are rejected.
 	onOffer   func(services []string, do ServeFunc)
 	withdrawn int
 	offered   sync.WaitGroup
@@ -54,7 +54,7 @@ type harness struct {
 	calls     []rpc.Call         // all calls made so far
 }
 
-func newLab(t testing.TB, limits Limits) *harness {
+func newHarness(t testing.TB, limits Limits) *harness {
 	l := &harness{t: t, do: make(map[string]handler)}
 	own := map[string]*rpc.Spec{
 		typed.Name(): typed.Spec(), raw.Name(): raw.Spec(), mixed.Name(): mixed.Spec(),
@@ -121,7 +121,7 @@ func (l *harness) wantCounts(want map[string]uint64) {
 	}
 }
 
-// client is the other end of a stream. It decodes with a library that the gateway does not use.
+// client is the other end of a connection. It decodes with a library that the gateway does not use.
 type client struct {
 	net.Conn
 	t    testing.TB
@@ -129,10 +129,10 @@ type client struct {
 	done chan struct{} // closed when ServeConn has returned
 }
 
-// visitor is the identity of all clients.
-var visitor = rpc.Identity{Name: "visitor", Verified: true}
+// testClient is the identity of all clients.
+var testClient = rpc.Identity{Name: "visitor", Verified: true}
 
-// connect returns a client on an unbuffered in-memory stream.
+// connect returns a client on an unbuffered in-memory connection.
 func (l *harness) connect() *client {
 	near, far := net.Pipe()
 	return l.serve(near, far)
@@ -142,7 +142,7 @@ func (l *harness) serve(near, far net.Conn) *client {
 	c := &client{Conn: near, t: l.t, dec: msgpack.NewDecoder(near), done: make(chan struct{})}
 	go func() {
 		defer close(c.done)
-		l.ServeConn(far, Client{Identity: visitor, Until: l.until, MayServe: true})
+		l.ServeConn(far, Client{Identity: testClient, Until: l.until, MayServe: true})
 	}()
 	l.t.Cleanup(func() { _ = near.Close() })
 	return c
@@ -263,7 +263,7 @@ func (a answer) wantResult(t testing.TB, what string, want any) {
 	}
 }
 
-// wantEnd waits until the gateway has closed the stream and returned from ServeConn.
+// wantEnd waits until the gateway has closed the connection and returned from ServeConn.
 func (c *client) wantEnd(what string) {
 	c.t.Helper()
 	if a, err := c.next(); err == nil {
@@ -277,11 +277,11 @@ func (c *client) wantEnd(what string) {
 // await waits until a channel is closed or has a value.
 func await[T any](t testing.TB, what string, ch <-chan T) T {
 	t.Helper()
-	return testkit.Await(t, patience, what, ch)
+	return testkit.Await(t, testTimeout, what, ch)
 }
 
 // eventually waits until cond holds.
 func eventually(t testing.TB, what string, cond func() bool) {
 	t.Helper()
-	testkit.Eventually(t, patience, what, cond)
+	testkit.Eventually(t, testTimeout, what, cond)
 }

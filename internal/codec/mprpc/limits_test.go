@@ -21,9 +21,9 @@ func (l *harness) block(method string) (release func()) {
 	return func() { close(open) }
 }
 
-func TestCallsOnOneStream(t *testing.T) {
+func TestMaxCalls(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, Limits{MaxCalls: 4})
+	l := newHarness(t, Limits{MaxCalls: 4})
 	release := l.block("block")
 	c := l.connect()
 	for i := range 6 {
@@ -47,9 +47,9 @@ func TestCallsOnOneStream(t *testing.T) {
 	l.wantCounts(map[string]uint64{"mprpc_conns": 1, "mprpc_calls": 5, "mprpc_errors": 3, "mprpc_over_limit": 3})
 }
 
-func TestCallsOnAllStreams(t *testing.T) {
+func TestMaxAllCalls(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, Limits{MaxAllCalls: 2})
+	l := newHarness(t, Limits{MaxAllCalls: 2})
 	release := l.block("block")
 	one, other := l.connect(), l.connect()
 	one.send([]any{0, 1, "block", []any{}}, []any{0, 2, "block", []any{}})
@@ -66,7 +66,7 @@ func TestCallsOnAllStreams(t *testing.T) {
 func TestHeldRequests(t *testing.T) {
 	t.Parallel()
 	const size = 60 << 10
-	l := newLab(t, Limits{MaxMessage: 64 << 10, MaxHeld: 1 << 20}) // 256 KiB for each
+	l := newHarness(t, Limits{MaxMessage: 64 << 10, MaxHeld: 1 << 20}) // 256 KiB for each
 	release := l.block("block")
 	payload := make([]byte, size)
 	fill := func(c *client) (taken int64) {
@@ -99,7 +99,7 @@ func TestHeldRequests(t *testing.T) {
 // memory stays bounded.
 func TestHeldAnswers(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, Limits{MaxMessage: 4 << 10, MaxHeld: 64 << 10}) // 16 KiB for each
+	l := newHarness(t, Limits{MaxMessage: 4 << 10, MaxHeld: 64 << 10}) // 16 KiB for each
 	big := append([]byte{0xc5, 0x0f, 0xa0}, make([]byte, 4000)...)
 	release := make(chan struct{})
 	l.do["big"] = func(context.Context, *rpc.Call) ([]byte, error) { <-release; return big, nil }
@@ -129,10 +129,10 @@ func TestHeldAnswers(t *testing.T) {
 	c.ask(99, "x", "y").wantResult(t, "afterwards", "y")
 }
 
-// A stream that cannot get memory for a message ends.
+// A connection is closed if a partial message exceeds the memory limit.
 func TestHeldMessage(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, Limits{MaxMessage: 64 << 10, MaxHeld: 1 << 20})
+	l := newHarness(t, Limits{MaxMessage: 64 << 10, MaxHeld: 1 << 20})
 	l.held.Add(1 << 20) // other clients use all of it
 	c := l.connect()
 	c.ask(1, "x").wantCode(t, "small request", rpc.ResourceExhausted)

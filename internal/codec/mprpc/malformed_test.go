@@ -15,8 +15,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Bytes that are not MessagePack-RPC end their stream and are counted. A valid request before them
-// is still served.
+// Malformed input closes the connection and is counted. A valid request before it is still served.
 func TestMalformed(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -39,7 +38,7 @@ func TestMalformed(t *testing.T) {
 		"map of 100 Mi":       {"\x94\x00\x01\xa1x\x91\xdf\x06\x00\x00\x00", tooLarge},
 		"just too large":      {"\x94\x00\x01\xa1x\x91\xc6\x00\x40\x00\x00", tooLarge},
 	} {
-		l := newLab(t, Limits{})
+		l := newHarness(t, Limits{})
 		c1 := l.connect()
 		c1.ask(1, "x", "y").wantResult(t, name, "y")
 		_, _ = c1.Write([]byte(c.bytes)) // the stream may end during the write
@@ -53,7 +52,7 @@ func TestMalformed(t *testing.T) {
 // Once a message has begun, it must keep arriving. It may come slowly if it comes steadily.
 func TestSlowMessage(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
-		l := newLab(t, Limits{})
+		l := newHarness(t, Limits{})
 		c := l.connect()
 		time.Sleep(time.Hour) // silence between messages is allowed
 		c.ask(1, "x", "y").wantResult(t, "after an hour", "y")
@@ -86,7 +85,7 @@ func TestSlowMessage(t *testing.T) {
 // If a client does not read its answers, the gateway stops reading from it and then disconnects it.
 func TestSlowReader(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
-		l := newLab(t, Limits{})
+		l := newHarness(t, Limits{})
 		big := append(binary.BigEndian.AppendUint32([]byte{0xc6}, 256<<10), make([]byte, 256<<10)...)
 		l.do["big"] = func(context.Context, *rpc.Call) ([]byte, error) { return big, nil }
 		c := l.connect()
@@ -118,7 +117,7 @@ func TestBufferGrowsWithBytes(t *testing.T) {
 	const limit = 4 << 20
 	src, dst := io.Pipe()
 	held := 0
-	in := newInbox(src, limit, func(n int) bool { held += n; return true })
+	in := newMessageReader(src, limit, func(n int) bool { held += n; return true })
 	size := limit - 100
 	go func() {
 		_, _ = dst.Write(binary.BigEndian.AppendUint32([]byte{0xc6}, uint32(size)))
@@ -144,24 +143,24 @@ func TestBufferGrowsWithBytes(t *testing.T) {
 			t.Fatal(err)
 		}
 		reads++
-		if most := max(firstRead, 2*in.to); len(in.buf) > most || held != len(in.buf)-firstRead {
+		if most := max(initialReadBuffer, 2*in.to); len(in.buf) > most || held != len(in.buf)-initialReadBuffer {
 			t.Fatalf("after %d bytes the buffer has %d, held are %d", in.to, len(in.buf), held)
 		}
 	}
-	if _, err := in.fill(); err != io.EOF || len(in.buf) != firstRead || held != 0 {
+	if _, err := in.fill(); err != io.EOF || len(in.buf) != initialReadBuffer || held != 0 {
 		t.Errorf("after the message: %v, buffer of %d, held %d", err, len(in.buf), held)
 	}
 }
 
 // A full buffer with the beginning of a message that is too long for it does not cause an endless
 // loop.
-func TestMessageOfTheLimit(t *testing.T) {
+func TestMessageAtSizeLimit(t *testing.T) {
 	t.Parallel()
-	for limit := firstRead - 3; limit < firstRead+3; limit++ {
+	for limit := initialReadBuffer - 3; limit < initialReadBuffer+3; limit++ {
 		for _, tail := range []string{"\xc0", "\xc4", "\xdb", "\xdb\xff", "\xd9\x05"} {
 			stream := append([]byte{0xdc, byte(limit >> 8), byte(limit)}, bytes.Repeat([]byte{0xc0}, limit-3-len(tail))...)
 			stream = append(stream, tail...)
-			in := newInbox(iotestReader{bytes.NewReader(stream)}, limit, func(int) bool { return true })
+			in := newMessageReader(iotestReader{bytes.NewReader(stream)}, limit, func(int) bool { return true })
 			_, err := in.next()
 			for err == nil {
 				if _, err = in.fill(); err == nil {

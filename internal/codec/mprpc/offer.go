@@ -9,20 +9,22 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// offering is the request of mesh.Serve.
-type offering struct {
+// serveRequest is the parsed request of mesh.Serve.
+type serveRequest struct {
 	services []string
 	cancels  bool
 }
 
-// maxOffered is how many services one request may offer. Gossip has room for fewer.
+// maxOffered is the maximum number of services in one mesh.Serve request. Gossip metadata fits
+// fewer.
 const maxOffered = 100
 
-// readOffer parses [{"services": [name, ...], "cancels": bool}]. Its error is InvalidArgument.
-func readOffer(params []byte) (o offering, err error) {
+// parseServeRequest parses [{"services": [name, ...], "cancels": bool}]. Its error is
+// InvalidArgument.
+func parseServeRequest(params []byte) (o serveRequest, err error) {
 	var args [1][]byte
 	if n, ok := wire.Elements(params, args[:]); !ok || n != 1 {
-		return o, errOffer
+		return o, errServeRequest
 	}
 	ok, err := wire.Pairs(args[0], func(key, value []byte) error {
 		switch name, _ := wire.Text(key); string(name) {
@@ -30,38 +32,38 @@ func readOffer(params []byte) (o offering, err error) {
 			names := make([][]byte, maxOffered)
 			n, ok := wire.Elements(value, names)
 			if !ok || n > maxOffered {
-				return errOffer
+				return errServeRequest
 			}
 			for _, one := range names[:n] {
 				service, ok := wire.Text(one)
 				if !ok {
-					return errOffer
+					return errServeRequest
 				}
 				o.services = append(o.services, strings.TrimSuffix(string(service), ".*"))
 			}
 		case "cancels":
 			yes, ok := wire.Bool(value)
 			if !ok {
-				return errOffer
+				return errServeRequest
 			}
 			o.cancels = yes
 		default:
-			return errOffer
+			return errServeRequest
 		}
 		return nil
 	})
 	if err == nil && (!ok || len(o.services) == 0) {
-		err = errOffer
+		err = errServeRequest
 	}
 	return o, err
 }
 
-var errOffer = rpc.Errorf(rpc.InvalidArgument, `%s takes [{"services": ["cart"]}] for the methods cart.Add, cart.Get and so on; `+
-	`with "cancels": true it notifies the program with %s [id] of calls that nobody waits for any more`, serveMethod, cancelMethod)
+var errServeRequest = rpc.Errorf(rpc.InvalidArgument, `%s takes [{"services": ["cart"]}] for the methods cart.Add, cart.Get and so on; `+
+	`with "cancels": true it notifies the app of cancelled calls with %s [id]`, serveMethod, cancelMethod)
 
-// appendAbout appends what a program learns of a call beside its request: what a Go handler finds
-// in rpc.Info.
-func appendAbout(dst []byte, ctx context.Context) []byte {
+// appendCallInfo appends a map with the call's deadline and rpc.Info, which an app receives as its
+// second parameter.
+func appendCallInfo(dst []byte, ctx context.Context) []byte {
 	var fields []byte
 	n := 0
 	name := func(text string) {
@@ -96,8 +98,8 @@ func appendAbout(dst []byte, ctx context.Context) []byte {
 	return append(wire.AppendMapHeader(dst, n), fields...)
 }
 
-// appendText appends text that other programs can decode: as a string if it is UTF-8, or else as a
-// binary value.
+// appendText appends text as a msgpack string if it is valid UTF-8, and otherwise as binary, so
+// that strict decoders accept it.
 func appendText(dst []byte, text string) []byte {
 	if strings.ToValidUTF8(text, "") != text {
 		return wire.AppendBin(dst, []byte(text))
@@ -105,10 +107,10 @@ func appendText(dst []byte, text string) []byte {
 	return wire.AppendStr(dst, text)
 }
 
-// errorOf returns the error with which a program has answered. It may be text, text after a number
-// as Neovim and its clients send it, or a map as the gateway sends it. Text may begin with the name
-// of a code and a colon.
-func errorOf(value []byte) *rpc.Error {
+// parseAppError converts the error value in an app's response. It accepts a string, [number,
+// string] as Neovim and its clients send it, or a map as the gateway sends it. A string may begin
+// with the name of a code and a colon.
+func parseAppError(value []byte) *rpc.Error {
 	var parts [2][]byte
 	if n, ok := wire.Elements(value, parts[:]); ok && n == len(parts) {
 		value = parts[1]
@@ -134,7 +136,7 @@ func errorOf(value []byte) *rpc.Error {
 		return nil
 	})
 	if !ok || code == "" && message == "" {
-		return rpc.Errorf(rpc.Internal, "the program failed, with an error that is neither text nor a map with a message")
+		return rpc.Errorf(rpc.Internal, "the app failed, with an error that is neither text nor a map with a message")
 	}
 	e := codedError(code + ": " + message)
 	e.Detail = detail

@@ -8,29 +8,29 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// plan is the mesh call that a request asks for.
-type plan struct {
+// parsedCall is a client's request converted to a mesh call.
+type parsedCall struct {
 	call     rpc.Call
 	rawReply bool // the reply is raw bytes, not msgpack
 	errorMap bool // an error is sent as a map
 }
 
-// plan parses a request. Its error is InvalidArgument and goes to the client.
-func (g *Gateway) plan(method, params []byte) (plan, error) {
+// parseCall converts a request. Its error is InvalidArgument and is sent to the client.
+func (g *Gateway) parseCall(method, params []byte) (parsedCall, error) {
 	name, ok := wire.Text(method)
 	if !ok {
-		return plan{}, rpc.Errorf(rpc.InvalidArgument, "the method's name is no string")
+		return parsedCall{}, rpc.Errorf(rpc.InvalidArgument, "the method's name is no string")
 	}
 	var args [2][]byte
 	n, ok := wire.Elements(params, args[:])
 	if !ok || n > len(args) {
-		return plan{}, rpc.Errorf(rpc.InvalidArgument, "params must be an array: [], [request] or [request, options]")
+		return parsedCall{}, rpc.Errorf(rpc.InvalidArgument, "params must be an array: [], [request] or [request, options]")
 	}
 	var opts options
 	if n == 2 {
 		var err error
 		if opts, err = readOptions(args[1]); err != nil {
-			return plan{errorMap: opts.errorMap}, err
+			return parsedCall{errorMap: opts.errorMap}, err
 		}
 	}
 	if n == 0 {
@@ -39,17 +39,17 @@ func (g *Gateway) plan(method, params []byte) (plan, error) {
 	return g.assemble(string(name), args[0], &opts)
 }
 
-func (g *Gateway) assemble(method string, arg []byte, opts *options) (p plan, err error) {
+func (g *Gateway) assemble(method string, arg []byte, opts *options) (p parsedCall, err error) {
 	p.errorMap = opts.errorMap
 	served := g.cfg.Served(method)
-	var promises []rpc.MethodOption
+	var methodOpts []rpc.MethodOption
 	if served != nil {
-		promises = append(promises, rpc.DefaultTimeout(served.Timeout()), rpc.WithPriority(served.Priority()))
+		methodOpts = append(methodOpts, rpc.DefaultTimeout(served.Timeout()), rpc.WithPriority(served.Priority()))
 		if served.Idempotent() {
-			promises = append(promises, rpc.Idempotent())
+			methodOpts = append(methodOpts, rpc.Idempotent())
 		}
 	}
-	p.call.Spec, err = rpc.Untyped(method, promises...)
+	p.call.Spec, err = rpc.Untyped(method, methodOpts...)
 	if err != nil {
 		return p, err
 	}
@@ -59,7 +59,7 @@ func (g *Gateway) assemble(method string, arg []byte, opts *options) (p plan, er
 		p.call.Dest = rpc.Dest{Kind: rpc.ToPeer, Peer: g.cfg.Self}
 	}
 	if served != nil && served.RawRequest() && g.cfg.Untyped != nil && g.cfg.Untyped(method) {
-		served = nil // the request decides, as at a node that does not serve the method
+		served = nil // infer the encoding from the request, as for a remote method
 	}
 	var rawRequest bool
 	rawRequest, p.rawReply = opts.raw(served, arg)
@@ -78,22 +78,22 @@ func (g *Gateway) assemble(method string, arg []byte, opts *options) (p plan, er
 	return p, nil
 }
 
-// rawChoice is the client's choice for a method's encoding.
+// rawChoice is the value of the "raw" option.
 type rawChoice uint8
 
 const (
-	rawUnsaid rawChoice = iota
+	rawUnset rawChoice = iota
 	rawNo
 	rawYes
 )
 
 // options are a request's second parameter.
 type options struct {
-	dest    rpc.Dest
-	timeout time.Duration
-	said    rawChoice
-	meta    rpc.Metadata
-	// errorMap: errors are sent as maps with all that is known.
+	dest      rpc.Dest
+	timeout   time.Duration
+	rawOption rawChoice
+	meta      rpc.Metadata
+	// errorMap selects structured errors instead of text.
 	errorMap bool
 }
 
@@ -102,8 +102,8 @@ type options struct {
 // Otherwise both are raw if the request is a binary value.
 func (o *options) raw(served *rpc.Spec, arg []byte) (request, reply bool) {
 	switch {
-	case o.said != rawUnsaid:
-		return o.said == rawYes, o.said == rawYes
+	case o.rawOption != rawUnset:
+		return o.rawOption == rawYes, o.rawOption == rawYes
 	case served != nil:
 		return served.RawRequest(), served.RawReply()
 	}
@@ -139,10 +139,10 @@ func (o *options) set(name string, value []byte) error {
 	switch name {
 	case "key":
 		text, ok := wire.Text(value)
-		return o.to(rpc.Dest{Kind: rpc.ToKey, Key: string(text)}, name, ok)
+		return o.setDest(rpc.Dest{Kind: rpc.ToKey, Key: string(text)}, name, ok)
 	case "peer":
 		text, ok := wire.Text(value)
-		return o.to(rpc.Dest{Kind: rpc.ToPeer, Peer: string(text)}, name, ok && len(text) > 0)
+		return o.setDest(rpc.Dest{Kind: rpc.ToPeer, Peer: string(text)}, name, ok && len(text) > 0)
 	case "timeout_ms":
 		ms, ok := wire.Uint(value)
 		if !ok || ms == 0 || ms > uint64(maxTimeout.Milliseconds()) {
@@ -155,8 +155,8 @@ func (o *options) set(name string, value []byte) error {
 		if !ok {
 			return rpc.Errorf(rpc.InvalidArgument, "option raw: want true or false")
 		}
-		if o.said = rawNo; raw {
-			o.said = rawYes
+		if o.rawOption = rawNo; raw {
+			o.rawOption = rawYes
 		}
 		return nil
 	case "errors":
@@ -172,10 +172,9 @@ func (o *options) set(name string, value []byte) error {
 	return rpc.Errorf(rpc.InvalidArgument, "no option is called %.64q; there are key, peer, timeout_ms, raw, errors and meta", name)
 }
 
-// ownMeta begins the names of metadata that only the mesh sets.
-const ownMeta = "mesh-"
+// reservedMeta is the prefix of metadata keys that clients may not set.
+const reservedMeta = "mesh-"
 
-// setMeta sets the metadata of the call.
 func (o *options) setMeta(value []byte) error {
 	o.meta = make(rpc.Metadata)
 	isMap, err := wire.Pairs(value, func(key, value []byte) error {
@@ -184,8 +183,8 @@ func (o *options) setMeta(value []byte) error {
 		switch {
 		case !named || !ok:
 			return rpc.Errorf(rpc.InvalidArgument, "option meta: want strings, by name")
-		case strings.HasPrefix(string(name), ownMeta):
-			return rpc.Errorf(rpc.InvalidArgument, "option meta: %.64q: what begins with %s is the mesh's own", name, ownMeta)
+		case strings.HasPrefix(string(name), reservedMeta):
+			return rpc.Errorf(rpc.InvalidArgument, "option meta: %.64q: what begins with %s is the mesh's own", name, reservedMeta)
 		}
 		if o.meta[string(name)] = string(text); len(o.meta) > rpc.MaxMetadata {
 			return rpc.Errorf(rpc.InvalidArgument, "option meta: more than %d pairs", rpc.MaxMetadata)
@@ -198,8 +197,9 @@ func (o *options) setMeta(value []byte) error {
 	return err
 }
 
-// to sets the destination, once.
-func (o *options) to(dest rpc.Dest, name string, ok bool) error {
+// setDest sets the destination from the option called name. It fails if the option's value was
+// invalid (!ok) or a destination is already set.
+func (o *options) setDest(dest rpc.Dest, name string, ok bool) error {
 	if !ok {
 		return rpc.Errorf(rpc.InvalidArgument, "option %s: want a string", name)
 	}

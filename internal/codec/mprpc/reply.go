@@ -7,10 +7,10 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// maxMessage is the maximum length of an error's text, in bytes.
-const maxMessage = 8 << 10
+// maxErrorText is the maximum length of an error message, in bytes.
+const maxErrorText = 8 << 10
 
-// reply is the answer to one request: an error, or the encoded result.
+// reply is the response to one request: an error, or the encoded result.
 type reply struct {
 	err  *rpc.Error
 	full bool // err is sent as a map
@@ -18,9 +18,8 @@ type reply struct {
 	bin  bool // body is the content of a binary value, not a value itself
 }
 
-// replyOf returns the answer for the body of a mesh reply. raw means that the body is not msgpack.
-// A body that a client could not parse is treated as raw too, because no answer may corrupt the
-// stream.
+// replyOf wraps the body of a mesh reply. raw means that the body is not msgpack. A malformed body
+// is sent as binary too, so that it cannot corrupt the stream of responses.
 func replyOf(body []byte, raw bool) reply {
 	return reply{body: body, bin: raw || wire.Scan(body, wire.MaxDepth) != nil}
 }
@@ -83,9 +82,9 @@ func appendErrorMap(dst []byte, e *rpc.Error) []byte {
 	return wire.AppendBool(wire.AppendStr(dst, "not_executed"), rpc.NotExecuted(e))
 }
 
-// presentable returns a copy of e whose text every client can decode as a string.
-func presentable(e *rpc.Error) *rpc.Error {
-	text := e.Message[:min(len(e.Message), maxMessage)]
+// sanitize returns a copy of e whose message is truncated and valid UTF-8.
+func sanitize(e *rpc.Error) *rpc.Error {
+	text := e.Message[:min(len(e.Message), maxErrorText)]
 	shown := &rpc.Error{Code: e.Code, Message: strings.ToValidUTF8(text, "\uFFFD"), Detail: e.Detail}
 	return shown.MarkNotExecuted(rpc.NotExecuted(e))
 }

@@ -21,27 +21,27 @@ type request struct {
 	place          *mesh.Place
 }
 
-// sequence orders the request after the client's earlier notifications to the same key. It runs on
-// the reader.
+// sequence orders the request after the client's earlier notifications to the same key. It must run
+// on the reader goroutine.
 func (r *request) sequence() {
 	if !r.c.order.Needed(r.notify) {
 		return
 	}
-	if p, err := r.c.g.plan(r.method, r.params); err == nil && p.call.Dest.Kind == rpc.ToKey {
+	if p, err := r.c.g.parseCall(r.method, r.params); err == nil && p.call.Dest.Kind == rpc.ToKey {
 		r.place = r.c.order.Join(p.call.Spec.Service(), p.call.Dest.Key, r.notify)
 	}
 }
 
-// dropped reports a notification that the gateway itself refuses. method is an encoded value.
+// dropped reports a notification that the gateway itself rejects. method is an encoded value.
 func (g *Gateway) dropped(method []byte, err error) {
 	if name, _ := wire.Text(method); g.cfg.Dropped != nil {
 		g.cfg.Dropped(string(name), rpc.AsError(err).Message)
 	}
 }
 
-// serve makes the mesh call for a request and queues its answer. The request counts as in flight
-// until then, so that a drain does not end the stream before the answer. A notification continues
-// after its client has disconnected, because many clients close right after they have sent one.
+// serve makes the mesh call for a request and queues its response. The request counts as in flight
+// until then, so that a drain does not close the connection first. A notification continues after
+// its client has disconnected, because many clients close right after sending one.
 func (r *request) serve() {
 	defer r.c.end(r)
 	defer r.place.Release()
@@ -49,28 +49,27 @@ func (r *request) serve() {
 	if r.notify {
 		ctx = r.c.g.ctx
 	}
-	// This remains the answer if an interceptor of the application ends the goroutine
-	// (runtime.Goexit).
-	answer := reply{err: rpc.Errorf(rpc.Internal, "the call was cut short on node %s", r.c.g.cfg.Self)}
+	// This response is sent if an interceptor calls runtime.Goexit.
+	response := reply{err: rpc.Errorf(rpc.Internal, "the call was aborted on node %s", r.c.g.cfg.Self)}
 	defer func() {
 		if !r.notify {
-			r.c.answer(r.id, answer)
+			r.c.respond(r.id, response)
 		}
 	}()
-	answer = r.invoke(ctx)
+	response = r.invoke(ctx)
 }
 
-// invoke makes the call that the request asks for.
+// invoke parses the request and makes the call.
 func (r *request) invoke(ctx context.Context) reply {
 	g := r.c.g
 	if name, ok := wire.Text(r.method); ok && string(name) == serveMethod {
-		answer := r.c.offer(r.params)
-		if answer.err != nil {
+		response := r.c.offer(r.params)
+		if response.err != nil {
 			g.stats.add(failures)
 		}
-		return answer
+		return response
 	}
-	p, err := g.plan(r.method, r.params)
+	p, err := g.parseCall(r.method, r.params)
 	if err != nil {
 		if g.stats.add(failures); r.notify {
 			g.dropped(r.method, err)
@@ -90,7 +89,7 @@ func (r *request) invoke(ctx context.Context) reply {
 	return replyOf(*body, p.rawReply)
 }
 
-// call invokes the call. It recovers panics, because a stranger must not be able to crash the node.
+// call runs Config.Invoke and recovers panics, so that a client cannot crash the node.
 func (g *Gateway) call(ctx context.Context, call *rpc.Call) error {
 	_, err := dispatch.Guard(func() (any, error) { return nil, g.cfg.Invoke(ctx, call) })
 	if p, panicked := err.(*execution.PanicError); panicked {

@@ -5,33 +5,32 @@ import "sync/atomic"
 type counter int
 
 const (
-	conns        counter = iota // streams accepted
-	connsRefused                // streams over MaxConns, or while the node stops
-	calls                       // requests and notifications carried into the mesh
-	failures                    // requests and notifications that ended in an error, including refused ones
-	overLimit                   // requests, answers and streams refused because a limit was reached
-	malformed                   // streams ended because of bytes that are not MessagePack-RPC
-	tooLarge                    // streams ended because of a message over the limit
-	timeouts                    // streams ended because a message or an answer took too long
-	displaced                   // streams closed to make room for others
+	conns counter = iota
+	connsRefused
+	calls
+	failures
+	overLimit
+	malformed
+	tooLarge
+	timeouts
+	displaced
 	counterCount
 )
 
-// counters has for each counter its name, and a text on what it counts and what a rise means.
+// counters holds the name and help text of each counter.
 var counters = [counterCount]struct{ name, help string }{
-	conns:        {"mprpc_conns", "Streams of MessagePack-RPC clients that were taken. A rise is new clients."},
-	connsRefused: {"mprpc_conns_refused", "Streams of MessagePack-RPC clients refused, over the limit or while the node stops. A rise means too many clients."},
-	calls:        {"mprpc_calls", "Requests and notifications of MessagePack-RPC clients carried into the mesh. A rise is traffic."},
-	failures:     {"mprpc_errors", "Requests and notifications of MessagePack-RPC clients that ended in an error. A rise means calls that fail or are refused."},
-	overLimit:    {"mprpc_over_limit", "Requests, answers and streams of MessagePack-RPC clients refused because a limit was reached. A rise means overload."},
-	malformed:    {"mprpc_malformed", "Streams ended for bytes that are no MessagePack-RPC. A rise means broken clients, or another protocol at the port."},
-	tooLarge:     {"mprpc_too_large", "Streams of MessagePack-RPC clients ended for a message over the limit. A rise means clients that send too much."},
-	timeouts:     {"mprpc_timeouts", "Streams of MessagePack-RPC clients ended because a message did not come to its end, or an answer was not read. A rise means clients that hang."},
-	displaced:    {"mprpc_conns_displaced", "Streams of idle MessagePack-RPC clients closed to make room for others, at 1,024. A rise means more clients than that, or a flood of them; the log names its address."},
+	conns:        {"mprpc_conns", "Connections of MessagePack-RPC clients accepted."},
+	connsRefused: {"mprpc_conns_refused", "MessagePack-RPC connections rejected at the connection limit or during shutdown."},
+	calls:        {"mprpc_calls", "MessagePack-RPC requests and notifications accepted."},
+	failures:     {"mprpc_errors", "MessagePack-RPC requests and notifications that failed or were rejected."},
+	overLimit:    {"mprpc_over_limit", "MessagePack-RPC requests, responses and connections rejected by a limit. An increase indicates overload."},
+	malformed:    {"mprpc_malformed", "MessagePack-RPC connections closed for malformed input. An increase indicates a broken client or another protocol on the port."},
+	tooLarge:     {"mprpc_too_large", "MessagePack-RPC connections closed because a message exceeded the size limit."},
+	timeouts:     {"mprpc_timeouts", "MessagePack-RPC connections closed because reading a message or writing a response timed out."},
+	displaced:    {"mprpc_conns_displaced", "Idle MessagePack-RPC connections evicted at the limit of 1,024. An increase indicates too many clients or a flood; the log names the address."},
 }
 
-// Help returns a text for each counter of Stats: what it counts, and what a rise means. The caller
-// owns the map.
+// Help returns the help text of each counter in Stats, by name. The caller owns the map.
 func Help() map[string]string {
 	all := make(map[string]string, counterCount)
 	for _, c := range counters {

@@ -11,30 +11,30 @@ import (
 )
 
 const (
-	// smallFlush is a size in bytes. Before it writes less than that, the writer yields once, so
-	// that answers that are almost ready join the same write.
+	// smallFlush is the size in bytes below which the writer yields once before writing, so that
+	// responses that are almost ready share the write.
 	smallFlush = 16 << 10
-	// piece is the maximum number of bytes written under one deadline.
-	piece = 256 << 10
-	// keepOut is the size of the largest buffer that is kept for later answers, in bytes.
-	keepOut = 64 << 10
+	// writeChunk is the maximum number of bytes written under one deadline.
+	writeChunk = 256 << 10
+	// maxIdleWriteBuffer is the size in bytes of the largest write buffer that is kept for reuse.
+	maxIdleWriteBuffer = 64 << 10
 )
 
-// outbox collects answers for the writer. It swaps two buffers: one collects answers while the
-// other is being written. queuedHeld and writingHeld are the bytes reserved for them.
-type outbox struct {
+// writeQueue buffers outgoing messages. It swaps two buffers: one is filled while the other is
+// being written. queuedHeld and writingHeld are the bytes reserved for them.
+type writeQueue struct {
 	queue, spare            []byte
 	queuedHeld, writingHeld int
 }
 
-func (o *outbox) bytes() int  { return o.queuedHeld + o.writingHeld }
-func (o *outbox) empty() bool { return o.bytes() == 0 }
+func (o *writeQueue) bytes() int  { return o.queuedHeld + o.writingHeld }
+func (o *writeQueue) empty() bool { return o.bytes() == 0 }
 
-// answer queues the answer to a request. If there is no memory for it, the client gets
+// respond queues the response to a request. If it would exceed the memory limit, the client gets
 // ResourceExhausted instead.
-func (c *conn) answer(id uint64, r reply) {
+func (c *conn) respond(id uint64, r reply) {
 	if r.err != nil {
-		r.err = presentable(r.err)
+		r.err = sanitize(r.err)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -51,7 +51,7 @@ func (c *conn) answer(id uint64, r reply) {
 	c.changed.Broadcast()
 }
 
-// writeLoop writes the queued answers until the stream fails.
+// writeLoop writes the queued messages until the connection fails.
 func (c *conn) writeLoop() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -86,7 +86,7 @@ func (c *conn) writeLocked() error {
 	c.mu.Lock()
 	c.releaseLocked(o.writingHeld)
 	o.writingHeld = 0
-	if cap(out) <= keepOut {
+	if cap(out) <= maxIdleWriteBuffer {
 		o.spare = out
 	}
 	c.changed.Broadcast()
@@ -96,12 +96,12 @@ func (c *conn) writeLocked() error {
 func (c *conn) write(out []byte) error {
 	for len(out) > 0 {
 		_ = c.nc.SetWriteDeadline(time.Now().Add(c.g.cfg.Limits.WriteTimeout))
-		n, err := c.nc.Write(out[:min(len(out), piece)])
+		n, err := c.nc.Write(out[:min(len(out), writeChunk)])
 		if errors.Is(err, os.ErrDeadlineExceeded) {
 			return fmt.Errorf("%w: %w", errSlowReader, err)
 		}
 		if err != nil {
-			return fmt.Errorf("%w: %w", errGone, err)
+			return fmt.Errorf("%w: %w", errDisconnected, err)
 		}
 		out = out[n:]
 	}

@@ -6,10 +6,10 @@ import (
 	"testing"
 )
 
-// told is an error with a field that is encoded.
-type told struct{ Code int }
+// codeError is an error with a field that is encoded.
+type codeError struct{ Code int }
 
-func (t *told) Error() string { return fmt.Sprint("code ", t.Code) }
+func (t *codeError) Error() string { return fmt.Sprint("code ", t.Code) }
 
 // An error in an any is sent as its text if none of its fields are encoded. Otherwise it would be
 // lost without notice.
@@ -24,8 +24,8 @@ func TestErrorsInAny(t *testing.T) {
 		"several":           {errors.Join(bare, bare), "lost\nlost"},
 		"in a list":         {[]any{bare}, "[lost]"},
 		"in a map":          {map[string]any{"e": bare}, "map[e:lost]"},
-		"one with a field":  {&told{7}, "map[Code:7]"},
-		"a nil one":         {(*told)(nil), "<nil>"},
+		"one with a field":  {&codeError{7}, "map[Code:7]"},
+		"a nil one":         {(*codeError)(nil), "<nil>"},
 		"an empty struct":   {struct{}{}, "map[]"},
 		"with error inside": {struct{ Err error }{bare}, "map[Err:lost]"},
 	} {

@@ -10,57 +10,57 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
-// way is how a type encodes or decodes itself. It is not a function, because the arguments of a
-// function value escape to the heap.
-type way uint8
+// mechanism selects how a type is encoded or decoded. It is an enum and not a function, because the
+// arguments of a function value escape to the heap.
+type mechanism uint8
 
 const (
-	byKind    way = iota // by its kind, without code of its own
-	byLibrary            // by code that the library calls
-	byBinary             // by methods of package encoding
+	byKind    mechanism = iota // by its reflect.Kind, without custom code
+	byLibrary                  // by code that the library calls
+	byBinary                   // by methods of package encoding
 	byText
 	byEither // for decoding: strings as text, everything else as binary
 )
 
-// own describes how a type encodes and decodes itself.
-type own struct {
-	encode, decode way
+// customCodec describes a type with custom marshalling in at least one direction.
+type customCodec struct {
+	encode, decode mechanism
 	under          *node // the plan for its kind; nil if that kind cannot be encoded
 }
 
-// ownOf returns how t encodes itself, or nil if it does not. Methods for the msgpack library take
-// precedence over those of package encoding, as in the library itself.
-func (c *compiler) ownOf(t reflect.Type) *own {
+// customCodecOf returns the custom marshalling of t, or nil if it has none. Methods for the msgpack
+// library take precedence over those of package encoding, as in the library itself.
+func (c *compiler) customCodecOf(t reflect.Type) *customCodec {
 	if k := t.Kind(); k == reflect.Interface || k == reflect.Pointer || t == reflect.TypeFor[time.Time]() {
 		return nil
 	}
 	if lib := c.types.cfg.Library; lib != nil {
 		encodes, decodes := lib.Methods(t)
 		if encodes || decodes {
-			var o own
+			var o customCodec
 			if encodes {
 				o.encode = byLibrary
 			}
 			if decodes {
 				o.decode = byLibrary
 			}
-			o.standard(t)
+			o.addStdMethods(t)
 			return &o
 		}
-		if !c.trusting && lib.Registered(t) {
-			return byItself()
+		if !c.checkOnly && lib.Registered(t) {
+			return libraryCodec()
 		}
 	}
-	var o own
-	o.standard(t)
+	var o customCodec
+	o.addStdMethods(t)
 	if o.encode == byKind && o.decode == byKind {
 		return nil
 	}
 	return &o
 }
 
-// byItself returns the own of types that are registered with the library.
-func byItself() *own { return &own{encode: byLibrary, decode: byLibrary} }
+// libraryCodec returns the customCodec of types that are registered with the library.
+func libraryCodec() *customCodec { return &customCodec{encode: byLibrary, decode: byLibrary} }
 
 // registered reports whether t is registered with the library.
 func (c *compiler) registered(t reflect.Type) bool {
@@ -70,11 +70,11 @@ func (c *compiler) registered(t reflect.Type) bool {
 
 // encodesItself reports whether an embedded struct is encoded as one value, not as a set of fields.
 func (c *compiler) encodesItself(t reflect.Type) bool {
-	return t == reflect.TypeFor[time.Time]() || c.ownOf(t) != nil
+	return t == reflect.TypeFor[time.Time]() || c.customCodecOf(t) != nil
 }
 
-// standard adds the methods of package encoding for each direction that has no other method.
-func (o *own) standard(t reflect.Type) {
+// addStdMethods adds the methods of package encoding for each direction that has no other method.
+func (o *customCodec) addStdMethods(t reflect.Type) {
 	p := reflect.PointerTo(t)
 	if o.encode == byKind {
 		switch {
@@ -106,12 +106,12 @@ func (n *node) nilValue(p unsafe.Pointer) bool {
 	return false
 }
 
-// methods encodes a value by its methods of package encoding.
-func (w *writer) methods(how way, v any) error {
+// methods encodes v with MarshalBinary or MarshalText.
+func (w *writer) methods(how mechanism, v any) error {
 	if how == byBinary {
 		b, err := v.(encoding.BinaryMarshaler).MarshalBinary()
 		if err == nil {
-			w.dst = append(appendBinHead(w.dst, len(b)), b...)
+			w.dst = wire.AppendBin(w.dst, b)
 		}
 		return err
 	}
@@ -122,9 +122,9 @@ func (w *writer) methods(how way, v any) error {
 	return err
 }
 
-// methods decodes a value by its methods of package encoding. A type with both methods gets strings
-// as text and everything else as binary. A type with only one method gets either.
-func (r *reader) methods(how way, v any) error {
+// methods decodes into v with UnmarshalText or UnmarshalBinary. If v has both, strings go to
+// UnmarshalText and everything else to UnmarshalBinary.
+func (r *reader) methods(how mechanism, v any) error {
 	str := false
 	if r.pos < len(r.buf) {
 		c := r.buf[r.pos]
@@ -140,9 +140,9 @@ func (r *reader) methods(how way, v any) error {
 	return v.(encoding.BinaryUnmarshaler).UnmarshalBinary(b)
 }
 
-// encodeOwn encodes a value of a type that encodes itself. nil stays nil.
-func (w *writer) encodeOwn(n *node, p unsafe.Pointer) error {
-	switch how := n.own.encode; {
+// encodeCustom encodes a value of a type that encodes itself. nil stays nil.
+func (w *writer) encodeCustom(n *node, p unsafe.Pointer) error {
+	switch how := n.custom.encode; {
 	case n.nilValue(p):
 		w.dst = append(w.dst, 0xc0)
 		return nil
@@ -156,37 +156,37 @@ func (w *writer) encodeOwn(n *node, p unsafe.Pointer) error {
 		return err
 	case how != byKind:
 		return w.methods(how, reflect.NewAt(n.typ, p).Interface())
-	case n.own.under != nil:
-		return w.value(n.own.under, p)
+	case n.custom.under != nil:
+		return w.value(n.custom.under, p)
 	}
 	return fmt.Errorf("%v can be decoded only", n.typ)
 }
 
-// decodeOwn decodes a value of a type that decodes itself. nil becomes the zero value.
-func (r *reader) decodeOwn(n *node, p unsafe.Pointer) error {
-	r.own = r.pos
+// decodeCustom decodes a value of a type that decodes itself. nil becomes the zero value.
+func (r *reader) decodeCustom(n *node, p unsafe.Pointer) error {
+	r.customPos = r.pos
 	if r.pos < len(r.buf) && r.buf[r.pos] == 0xc0 {
 		r.pos++
 		reflect.NewAt(n.typ, p).Elem().SetZero()
 		return nil
 	}
-	switch how := n.own.decode; {
+	switch how := n.custom.decode; {
 	case how == byLibrary:
-		b, err := r.one()
+		b, err := r.rawValue()
 		if err != nil {
 			return err
 		}
 		return r.types.cfg.Library.Decode(b, reflect.NewAt(n.typ, p).Elem())
 	case how != byKind:
 		return r.methods(how, reflect.NewAt(n.typ, p).Interface())
-	case n.own.under != nil:
-		return r.decode(n.own.under, p)
+	case n.custom.under != nil:
+		return r.decode(n.custom.under, p)
 	}
 	return fmt.Errorf("%v can be encoded only", n.typ)
 }
 
-// one skips one value of any kind and returns its bytes.
-func (r *reader) one() ([]byte, error) {
+// rawValue consumes one value of any kind and returns its encoding.
+func (r *reader) rawValue() ([]byte, error) {
 	from := r.pos
 	if err := r.skip(); err != nil {
 		return nil, err

@@ -37,13 +37,13 @@ func (r *reader) decode(n *node, p unsafe.Pointer) error {
 		return err
 	}
 	if n.op > opFloat64 {
-		return r.many(n, p)
+		return r.composite(n, p)
 	}
 	return r.integer(n, p)
 }
 
-// many is decode for types that contain other values.
-func (r *reader) many(n *node, p unsafe.Pointer) error {
+// composite is decode for all types other than scalars, strings, byte slices and structs.
+func (r *reader) composite(n *node, p unsafe.Pointer) error {
 	switch n.op {
 	case opPointer:
 		return r.pointer(n, (*unsafe.Pointer)(p))
@@ -54,24 +54,24 @@ func (r *reader) many(n *node, p unsafe.Pointer) error {
 	case opSlice:
 		return r.slice(n, p)
 	case opArray:
-		return r.fixed(n, p)
+		return r.goArray(n, p)
 	case opStringMap:
 		return r.stringMap((*map[string]string)(p))
 	case opMap:
 		return r.mapOf(n, p)
 	case opTime:
 		return r.time((*time.Time)(p))
-	case opOwn:
-		return r.decodeOwn(n, p)
+	case opCustom:
+		return r.decodeCustom(n, p)
 	default:
-		return r.held(n, p)
+		return r.iface(n, p)
 	}
 }
 
-// fixed decodes a Go array. If the input has fewer elements, the others stay unchanged.
-func (r *reader) fixed(n *node, p unsafe.Pointer) error {
+// goArray decodes a Go array. If the input has fewer elements, the others stay unchanged.
+func (r *reader) goArray(n *node, p unsafe.Pointer) error {
 	count, err := r.array()
-	if err != nil || count == none {
+	if err != nil || count == nilLen {
 		return err
 	}
 	if count > n.count {
@@ -90,7 +90,7 @@ func (r *reader) bytes(p *[]byte) error {
 	case len(b) == 0:
 		*p = []byte{}
 	default:
-		*p = r.keep(b)
+		*p = r.clone(b)
 	}
 	return nil
 }
@@ -114,7 +114,7 @@ func (r *reader) pointer(n *node, p *unsafe.Pointer) error {
 		return nil
 	}
 	if *p == nil {
-		if err := r.take(1, n.size); err != nil {
+		if err := r.reserve(1, n.size); err != nil {
 			return err
 		}
 		*p = reflect.New(n.elem.typ).UnsafePointer()
@@ -142,7 +142,7 @@ func (r *reader) structure(n *node, p unsafe.Pointer) error {
 	next := 0 // senders mostly write the fields in order, so the one after the last is tried first
 	for range count {
 		i := next
-		if i < len(n.fields) && n.fields[i].head.begins(r.buf[r.pos:]) {
+		if i < len(n.fields) && n.fields[i].head.matches(r.buf[r.pos:]) {
 			r.pos += len(n.fields[i].head.text)
 		} else if i, err = r.name(n); err != nil {
 			return err
@@ -170,7 +170,7 @@ func (r *reader) name(n *node) (int, error) {
 	return n.find(name), nil
 }
 
-// open enters an array or map that is not empty.
+// open enters a non-empty array or map and enforces the depth limit.
 func (r *reader) open() error {
 	if r.depth >= r.maxDepth {
 		return wire.ErrTooDeep
@@ -182,7 +182,7 @@ func (r *reader) open() error {
 func (r *reader) field(f *field, p unsafe.Pointer) (err error) {
 	if f.hops == nil {
 		err = r.decode(f.node, unsafe.Add(p, f.offset))
-	} else if p, err = r.make(f, p); err == nil {
+	} else if p, err = r.allocField(f, p); err == nil {
 		err = r.decode(f.node, p)
 	}
 	if err != nil {
@@ -227,20 +227,20 @@ func (r *reader) strings(p *[]string) error {
 	if err != nil {
 		return err
 	}
-	if count == none {
+	if count == nilLen {
 		*p = nil
 		return nil
 	}
 	if count > 0 && r.depth >= r.maxDepth {
 		return wire.ErrTooDeep
 	}
-	if err := r.take(count, twoWords); err != nil {
+	if err := r.reserve(count, twoWords); err != nil {
 		return err
 	}
 	s := make([]string, count)
-	r.owed += count
+	r.pending += count
 	for i := range s {
-		r.owed--
+		r.pending--
 		if s[i], err = r.string(); err != nil {
 			return atIndex(err, i)
 		}
@@ -258,13 +258,13 @@ func (r *reader) slice(n *node, p unsafe.Pointer) error {
 	}
 	s := (*sliceHeader)(p)
 	switch {
-	case count == none:
+	case count == nilLen:
 		*s = sliceHeader{}
 		return nil
 	case count == 0 && s.data == nil:
 		*s = sliceHeader{data: unsafe.Pointer(new([0]byte))}
 	case count > s.cap:
-		if err := r.take(max(count, 2*s.cap), n.size); err != nil { // Grow may double the capacity
+		if err := r.reserve(max(count, 2*s.cap), n.size); err != nil { // Grow may double the capacity
 			return err
 		}
 		s.len = s.cap
@@ -281,9 +281,9 @@ func (r *reader) elems(n *node, first unsafe.Pointer, count int) error {
 	if err := r.open(); err != nil {
 		return err
 	}
-	r.owed += count
+	r.pending += count
 	for i := range count {
-		r.owed--
+		r.pending--
 		if err := r.decode(n.elem, unsafe.Add(first, uintptr(i)*n.size)); err != nil {
 			return atIndex(err, i)
 		}

@@ -1,10 +1,11 @@
-// Package pack encodes Go values as msgpack and decodes them. It does not analyse their types again
-// for each value: [For] makes a plan of a type once, and [Codec] follows it with offsets.
+// Package pack encodes Go values as msgpack and decodes them. [For] compiles a type once into a
+// plan, a tree of operations and field offsets, so that [Codec] needs almost no reflection per
+// value.
 //
 //	types := pack.New(pack.Config{Tag: "msgpack", MaxDepth: 64})
 //	codec, err := pack.For[Request](types)
 //	if err != nil {
-//		// A value of Request cannot travel: err has the path of the field.
+//		// Request cannot be encoded: err has the path of the field.
 //	}
 //	body, err := codec.Append(nil, &Request{Name: "alice"}, pack.Bounds{Size: 4 << 20})
 //	req, err := codec.Decode(body)
@@ -13,19 +14,19 @@
 // accepted for them. Integers are encoded in the shortest form that holds them. Types that encode
 // themselves do so by their own methods, or through a [Library] if only that can call their code.
 //
-// # Endless values
+// # Cyclic and huge values
 //
-// A plain type neither contains itself nor holds an interface or a type with methods of its own.
-// The plan shows how deeply its values nest, so they are encoded without checking the depth. For
-// all other types the depth is counted. Encoding also stops when the result exceeds its size limit.
-// Plain values need that too: strings and lists within a list may share their memory, so a small
-// value may have a practically endless encoding.
+// A plain type neither contains itself nor holds an interface or a type with custom marshalling
+// methods. The plan shows how deeply its values nest, so they are encoded without checking the
+// depth. For all other types the depth is counted. Encoding also stops when the result exceeds its
+// size limit. Plain values need that too: strings and lists within a list may share their memory,
+// so a small value may have a huge encoding.
 //
-// # Untrusted bytes
+// # Untrusted input
 //
 // Decode reads its input once. It never panics, unless a type's own method does. It allocates at
 // most 64 MiB, or 64 bytes for each byte of input if that is more; strings and byte slices are not
-// counted. It refuses everything that wire.Scan refuses, even in unknown fields. The result shares
+// counted. It rejects everything that wire.Scan rejects, even in unknown fields. The result shares
 // no memory with the input.
 //
 // # Concurrency

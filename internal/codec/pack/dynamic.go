@@ -10,13 +10,13 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
-// held decodes a value into an interface.
-func (r *reader) held(n *node, p unsafe.Pointer) error {
+// iface decodes a value into a variable of interface type.
+func (r *reader) iface(n *node, p unsafe.Pointer) error {
 	if n.op == opAny {
 		return r.any((*any)(p))
 	}
 	v := reflect.NewAt(n.typ, p).Elem()
-	value, err := r.anything()
+	value, err := r.dynamic()
 	if err != nil {
 		return err
 	}
@@ -28,7 +28,7 @@ func (r *reader) held(n *node, p unsafe.Pointer) error {
 		if !ok {
 			return fmt.Errorf("a %T where the text of an error goes", value)
 		}
-		if err := r.take(1, twoWords); err != nil {
+		if err := r.reserve(1, twoWords); err != nil {
 			return err
 		}
 		*(*error)(p) = errors.New(text)
@@ -40,36 +40,34 @@ func (r *reader) held(n *node, p unsafe.Pointer) error {
 	return nil
 }
 
-// any decodes a value into an any. If the any holds a pointer, the value is stored where that
-// points.
+// any decodes into *p. If *p holds a non-nil pointer, it decodes into the pointer's target.
 func (r *reader) any(p *any) error {
 	if *p != nil && r.pos < len(r.buf) && r.buf[r.pos] != 0xc0 {
-		if held := reflect.ValueOf(*p); held.Kind() == reflect.Pointer && !held.IsNil() {
-			to, err := r.types.node(held.Type().Elem())
+		if iface := reflect.ValueOf(*p); iface.Kind() == reflect.Pointer && !iface.IsNil() {
+			to, err := r.types.node(iface.Type().Elem())
 			if err != nil {
 				return err
 			}
-			return r.decode(to, held.UnsafePointer())
+			return r.decode(to, iface.UnsafePointer())
 		}
 	}
-	value, err := r.anything()
+	value, err := r.dynamic()
 	if err == nil {
 		*p = value
 	}
 	return err
 }
 
-// anything decodes a value of any kind. The result is nil or has the type that stands for the kind:
-// bool, int64 (uint64 for larger numbers), float64, string, []byte, []any, map[string]any
-// (map[any]any if a key is not a string), time.Time, or the type that the program has registered
-// for an extension.
-func (r *reader) anything() (any, error) {
+// dynamic decodes a value without a target type. The result is nil, bool, int64 (uint64 for larger
+// numbers), float64, string, []byte, []any, map[string]any (map[any]any if a key is not a string),
+// time.Time, or the type registered for an extension.
+func (r *reader) dynamic() (any, error) {
 	c, err := r.code()
 	if err != nil {
 		return nil, err
 	}
-	if r.left -= anyRoom; r.left < 0 {
-		return nil, r.tooMuch()
+	if r.budget -= boxSize; r.budget < 0 {
+		return nil, r.errBudget()
 	}
 	switch {
 	case c < 0x80 || c >= 0xe0:
@@ -96,12 +94,12 @@ func (r *reader) anything() (any, error) {
 	case 0xc2, 0xc3:
 		return c == 0xc3, nil
 	case 0xca, 0xcb:
-		f, err := r.floating(c)
+		f, err := r.floatPayload(c)
 		return f, err
 	case 0xc1:
 		return nil, wire.ErrMalformed
 	}
-	v, neg, err := r.wide(c, "a value")
+	v, neg, err := r.wideInt(c, "a value")
 	if !neg && v > math.MaxInt64 {
 		return v, err
 	}
@@ -119,14 +117,14 @@ func (r *reader) anyList(c byte) (any, error) {
 	if err := r.open(); err != nil {
 		return nil, err
 	}
-	if err := r.take(count, twoWords); err != nil {
+	if err := r.reserve(count, twoWords); err != nil {
 		return nil, err
 	}
 	list := make([]any, count)
-	r.owed += count
+	r.pending += count
 	for i := range list {
-		r.owed--
-		if list[i], err = r.anything(); err != nil {
+		r.pending--
+		if list[i], err = r.dynamic(); err != nil {
 			return nil, atIndex(err, i)
 		}
 	}
@@ -134,11 +132,11 @@ func (r *reader) anyList(c byte) (any, error) {
 	return list, nil
 }
 
-// extension decodes a timestamp, or an extension value of a type that the program has registered.
+// extension decodes a timestamp, or an extension value of a type registered with the library.
 func (r *reader) extension() (any, error) {
 	from := r.pos
-	r.own = from
-	b, err := r.one()
+	r.customPos = from
+	b, err := r.rawValue()
 	if err != nil {
 		return nil, err
 	}

@@ -22,21 +22,18 @@ type sliceHeader struct {
 func (n *node) append(dst []byte, p unsafe.Pointer, end int) []byte {
 	switch {
 	case n.op <= opBytes:
-		return n.appendOne(dst, p)
+		return n.appendScalar(dst, p)
 	case n.op == opStruct:
 		return n.appendStruct(dst, p, end)
 	}
-	return n.appendMany(dst, p, end)
+	return n.appendComposite(dst, p, end)
 }
 
-// appendOne is append for types that contain no other values.
-func (n *node) appendOne(dst []byte, p unsafe.Pointer) []byte {
+// appendScalar is append for bools, numbers, strings and byte slices.
+func (n *node) appendScalar(dst []byte, p unsafe.Pointer) []byte {
 	switch n.op {
 	case opBool:
-		if *(*bool)(p) {
-			return append(dst, 0xc3)
-		}
-		return append(dst, 0xc2)
+		return wire.AppendBool(dst, *(*bool)(p))
 	case opInt8:
 		return appendInt(dst, int64(*(*int8)(p)))
 	case opInt16:
@@ -64,8 +61,8 @@ func (n *node) appendOne(dst []byte, p unsafe.Pointer) []byte {
 	}
 }
 
-// appendMany is append for types that contain other values.
-func (n *node) appendMany(dst []byte, p unsafe.Pointer, end int) []byte {
+// appendComposite is append for all types other than scalars and structs.
+func (n *node) appendComposite(dst []byte, p unsafe.Pointer, end int) []byte {
 	switch n.op {
 	case opPointer:
 		to := *(*unsafe.Pointer)(p)
@@ -74,7 +71,7 @@ func (n *node) appendMany(dst []byte, p unsafe.Pointer, end int) []byte {
 		}
 		return n.elem.append(dst, to, end)
 	case opByteArray:
-		return append(appendBinHead(dst, n.count), unsafe.Slice((*byte)(p), n.count)...)
+		return wire.AppendBin(dst, unsafe.Slice((*byte)(p), n.count))
 	case opStrings:
 		return appendStrings(dst, *(*[]string)(p), end)
 	case opSlice:
@@ -98,7 +95,7 @@ func appendStrings(dst []byte, s []string, end int) []byte {
 	if s == nil {
 		return append(dst, 0xc0)
 	}
-	dst = appendArrayHead(dst, len(s))
+	dst = wire.AppendArrayHeader(dst, len(s))
 	for i := range s {
 		if len(dst) > end {
 			break
@@ -125,9 +122,9 @@ func appendStringMap(dst []byte, m map[string]string, end int) []byte {
 // appendElems checks the size limit only for lists whose encoding may be larger than their memory.
 // That happens because many strings may share their bytes.
 func (n *node) appendElems(dst []byte, first unsafe.Pointer, count, end int) []byte {
-	dst = appendArrayHead(dst, count)
+	dst = wire.AppendArrayHeader(dst, count)
 	for i := range count {
-		if n.fans && len(dst) > end {
+		if n.mayExpand && len(dst) > end {
 			break
 		}
 		dst = n.elem.append(dst, unsafe.Add(first, uintptr(i)*n.size), end)
@@ -158,14 +155,14 @@ func (n *node) appendMap(dst []byte, p unsafe.Pointer, end int) []byte {
 
 func (n *node) appendStruct(dst []byte, p unsafe.Pointer, end int) []byte {
 	if n.omits || n.asArray {
-		return n.appendSome(dst, p, end)
+		return n.appendSparseStruct(dst, p, end)
 	}
 	dst = wire.AppendMapHeader(dst, len(n.fields))
 	for i := range n.fields {
 		f := &n.fields[i]
 		dst = f.head.append(dst)
-		if at := unsafe.Add(p, f.offset); f.op <= opBytes { // calling append would cost one more call
-			dst = f.appendOne(dst, at)
+		if at := unsafe.Add(p, f.offset); f.op <= opBytes { // saves a function call
+			dst = f.appendScalar(dst, at)
 		} else {
 			dst = f.append(dst, at, end)
 		}
@@ -173,11 +170,11 @@ func (n *node) appendStruct(dst []byte, p unsafe.Pointer, end int) []byte {
 	return dst
 }
 
-// appendSome is appendStruct for structs whose fields can be omitted, and for those that are sent
-// as arrays.
-func (n *node) appendSome(dst []byte, p unsafe.Pointer, end int) []byte {
+// appendSparseStruct is appendStruct for structs whose fields can be omitted, and for those that
+// are sent as arrays.
+func (n *node) appendSparseStruct(dst []byte, p unsafe.Pointer, end int) []byte {
 	if n.asArray {
-		dst = appendArrayHead(dst, len(n.fields))
+		dst = wire.AppendArrayHeader(dst, len(n.fields))
 	} else {
 		dst = wire.AppendMapHeader(dst, n.present(p))
 	}
@@ -189,7 +186,7 @@ func (n *node) appendSome(dst []byte, p unsafe.Pointer, end int) []byte {
 			dst = append(dst, 0xc0)
 		case n.asArray:
 			dst = f.append(dst, at, end)
-		case !f.left(at):
+		case !f.omitted(at):
 			dst = f.append(f.head.append(dst), at, end)
 		}
 	}
@@ -200,15 +197,15 @@ func (n *node) appendSome(dst []byte, p unsafe.Pointer, end int) []byte {
 func (n *node) present(p unsafe.Pointer) int {
 	count := 0
 	for i := range n.fields {
-		if f := &n.fields[i]; !f.left(f.at(p)) {
+		if f := &n.fields[i]; !f.omitted(f.at(p)) {
 			count++
 		}
 	}
 	return count
 }
 
-// left reports whether the field is omitted. p points to the field, or is nil.
-func (f *field) left(p unsafe.Pointer) bool {
+// omitted reports whether the field is omitted. p points to the field, or is nil.
+func (f *field) omitted(p unsafe.Pointer) bool {
 	return p == nil || f.omit && f.empty(p) || f.zero != nil && f.zero(p)
 }
 
@@ -236,25 +233,5 @@ func appendBytes(dst, b []byte) []byte {
 	if b == nil {
 		return append(dst, 0xc0)
 	}
-	return append(appendBinHead(dst, len(b)), b...)
-}
-
-func appendBinHead(dst []byte, n int) []byte {
-	switch {
-	case n < 1<<8:
-		return append(dst, 0xc4, byte(n))
-	case n < 1<<16:
-		return append(dst, 0xc5, byte(n>>8), byte(n))
-	}
-	return binary.BigEndian.AppendUint32(append(dst, 0xc6), uint32(n))
-}
-
-func appendArrayHead(dst []byte, n int) []byte {
-	switch {
-	case n < 16:
-		return append(dst, 0x90|byte(n))
-	case n < 1<<16:
-		return append(dst, 0xdc, byte(n>>8), byte(n))
-	}
-	return binary.BigEndian.AppendUint32(append(dst, 0xdd), uint32(n))
+	return wire.AppendBin(dst, b)
 }

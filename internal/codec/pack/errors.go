@@ -31,7 +31,7 @@ func at(err error, step string) error {
 		p.path = step + p.path
 		return p
 	}
-	switch err { // not errors.Is: the error of a value's own method may unwrap without end
+	switch err { // not errors.Is: the error of a value's own method may unwrap forever
 	case wire.ErrTooLarge, wire.ErrTruncated, wire.ErrLength, wire.ErrMalformed, wire.ErrTrailing:
 		return err
 	}
@@ -43,23 +43,23 @@ func atField(err error, name string) error { return at(err, "."+name) }
 
 func atIndex(err error, i int) error { return at(err, fmt.Sprintf("[%d]", i)) }
 
-// longestKey is how many bytes of a map's key appear in a path.
-const longestKey = 40
+// maxKeyInPath is how many bytes of a map's key appear in a path.
+const maxKeyInPath = 40
 
 func atKey(err error, key any) error {
 	if s, ok := key.(string); ok {
-		return at(err, fmt.Sprintf("[%.*q]", longestKey, s))
+		return at(err, fmt.Sprintf("[%.*q]", maxKeyInPath, s))
 	}
 	text := keyText(key)
-	return at(err, "["+text[:min(len(text), longestKey)]+"]")
+	return at(err, "["+text[:min(len(text), maxKeyInPath)]+"]")
 }
 
-// keyText returns a key as text. It returns only the type for keys that may contain themselves, or
-// whose methods may not return.
+// keyText formats a map key for an error path. For non-scalar keys it returns only the type,
+// because they may be cyclic or have methods that never return.
 func keyText(key any) string {
 	switch v := reflect.ValueOf(key); {
 	case v.Kind() == reflect.String:
-		return strconv.Quote(v.String()[:min(v.Len(), longestKey)])
+		return strconv.Quote(v.String()[:min(v.Len(), maxKeyInPath)])
 	case v.Kind() == reflect.Bool:
 		return strconv.FormatBool(v.Bool())
 	case v.CanInt():
@@ -72,8 +72,8 @@ func keyText(key any) string {
 	return fmt.Sprintf("%T", key)
 }
 
-// misfit returns the error for a value of the wrong kind. code is the first byte of the value.
-func misfit(code byte, want string) error {
+// typeError returns the error for a value of the wrong kind. code is the first byte of the value.
+func typeError(code byte, want string) error {
 	return fmt.Errorf("%s where %s goes", kindOf(code), want)
 }
 

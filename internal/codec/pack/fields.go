@@ -8,29 +8,29 @@ import (
 	"unsafe"
 )
 
-// fewFields is the largest number of fields that is searched one by one.
+// fewFields is the largest number of fields that is searched linearly instead of through a map.
 const fewFields = 8
 
 // field is an encoded field of a struct, or of a struct that is embedded in it.
 type field struct {
 	*node
-	head   head
-	offset uintptr // from the struct, or from where the last of hops points
-	hops   []hop   // embedded pointers on the way to the field
-	name   string
-	omit   bool // omit the field when it is empty
-	calls  bool // zero is the program's own code, which may panic
-	zero   func(p unsafe.Pointer) bool
+	head     encodedName
+	offset   uintptr // from the struct, or from where the last of hops points
+	hops     []hop   // embedded pointers on the way to the field
+	name     string
+	omit     bool // omit the field when it is empty
+	userCode bool // zero calls user code, which may panic
+	zero     func(p unsafe.Pointer) bool
 }
 
 // hop is an embedded pointer to a struct.
 type hop struct {
-	offset uintptr // as in field
-	typ    reflect.Type
-	hidden bool // the type's name is not exported
+	offset     uintptr // as in field
+	typ        reflect.Type
+	unexported bool // the type's name is not exported
 }
 
-// candidate is one of the fields that may be meant by a name.
+// candidate is a struct field that competes with others of the same encoded name.
 type candidate struct {
 	tag
 	reflect.StructField
@@ -54,10 +54,10 @@ func (c *compiler) planStruct(t reflect.Type) (*node, error) {
 	if err != nil {
 		return nil, err
 	}
-	whole := c.wholeTag(t)
-	n.asArray = whole.asArray
+	structTag := c.structTag(t)
+	n.asArray = structTag.asArray
 	for i := range found {
-		f, err := c.field(&found[i], whole)
+		f, err := c.field(&found[i], structTag)
 		if err != nil {
 			return nil, atField(err, found[i].Name)
 		}
@@ -80,22 +80,22 @@ func (c *compiler) planStruct(t reflect.Type) (*node, error) {
 func (n *node) add(f field) {
 	n.index[f.name] = len(n.fields)
 	n.fields = append(n.fields, f)
-	n.bytes, n.maps, n.plain = n.bytes || f.bytes, n.maps || f.maps, n.plain && f.plain && !f.calls
+	n.bytes, n.maps, n.plain = n.bytes || f.bytes, n.maps || f.maps, n.plain && f.plain && !f.userCode
 	n.omits = n.omits || f.omit || f.zero != nil || f.hops != nil
 	n.height = max(n.height, f.height)
 }
 
-func (c *compiler) field(from *candidate, whole tag) (field, error) {
+func (c *compiler) field(from *candidate, structTag tag) (field, error) {
 	n, err := c.compile(from.Type)
 	if err != nil {
 		return field{}, err
 	}
 	f := field{
-		node: n, name: from.name, head: headFor(from.name), offset: from.offset, hops: from.hops,
-		omit: from.omitEmpty || whole.omitEmpty,
+		node: n, name: from.name, head: encodeName(from.name), offset: from.offset, hops: from.hops,
+		omit: from.omitEmpty || structTag.omitEmpty,
 	}
 	if from.omitZero {
-		f.zero, f.calls = zeroOf(from.Type)
+		f.zero, f.userCode = zeroOf(from.Type)
 	}
 	return f, nil
 }
@@ -126,7 +126,7 @@ func (c *compiler) dominant(t reflect.Type) ([]candidate, error) {
 			next++
 		}
 		for j := i + 1; j < next; j++ {
-			if first.rivals(&all[j]) {
+			if first.conflicts(&all[j]) {
 				return nil, fmt.Errorf("the fields %s and %s have one name, %q", goPath(t, first.index), goPath(t, all[j].index), first.name)
 			}
 		}
@@ -137,9 +137,9 @@ func (c *compiler) dominant(t reflect.Type) ([]candidate, error) {
 	return out, nil
 }
 
-// rivals reports whether neither of two fields with the same name hides the other. c must come
-// before o in the order of dominant.
-func (c *candidate) rivals(o *candidate) bool {
+// conflicts reports whether two fields with the same name are ambiguous: neither hides the other. c
+// must come before o in the order of dominant.
+func (c *candidate) conflicts(o *candidate) bool {
 	depth := len(c.index)
 	return len(o.index) == depth && (c.tagged == o.tagged || slices.Equal(c.index[:depth-1], o.index[:depth-1]))
 }
@@ -222,7 +222,7 @@ func (c *compiler) visit(l *level, i int) (*candidate, *level, error) {
 	}
 	inner := &level{typ: to, index: index, offset: l.offset + f.Offset, hops: l.hops}
 	if f.Type.Kind() == reflect.Pointer {
-		inner.hops = append(slices.Clone(l.hops), hop{offset: inner.offset, typ: to, hidden: !f.IsExported()})
+		inner.hops = append(slices.Clone(l.hops), hop{offset: inner.offset, typ: to, unexported: !f.IsExported()})
 		inner.offset = 0
 	}
 	return nil, inner, nil
@@ -239,16 +239,16 @@ func (f *field) at(p unsafe.Pointer) unsafe.Pointer {
 	return unsafe.Add(p, f.offset)
 }
 
-// make is at for decoding: it allocates the missing embedded structs on the way.
-func (r *reader) make(f *field, p unsafe.Pointer) (unsafe.Pointer, error) {
+// allocField is field.at for decoding: it allocates the nil embedded structs on the way.
+func (r *reader) allocField(f *field, p unsafe.Pointer) (unsafe.Pointer, error) {
 	for i := range f.hops {
 		h := &f.hops[i]
 		to := (*unsafe.Pointer)(unsafe.Add(p, h.offset))
 		if *to == nil {
-			if h.hidden {
+			if h.unexported {
 				return nil, fmt.Errorf("it is in an embedded pointer to %v, whose name is not exported", h.typ)
 			}
-			if err := r.take(1, h.typ.Size()); err != nil {
+			if err := r.reserve(1, h.typ.Size()); err != nil {
 				return nil, err
 			}
 			*to = reflect.New(h.typ).UnsafePointer()

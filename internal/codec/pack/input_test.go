@@ -137,7 +137,7 @@ func fieldsOf(k kit) []string {
 	return names
 }
 
-func TestOddInput(t *testing.T) { oddInput(t, testkit.Size(200, 5)) }
+func TestUnusualInput(t *testing.T) { oddInput(t, testkit.Size(200, 5)) }
 
 // oddInput compares the codec with the model on odd input. It tries each value in each field. It
 // also puts two values into the same field, where the second is every step-th one. The choice of
@@ -167,7 +167,7 @@ func oddInput(t *testing.T, step int) {
 }
 
 // One field arrives three times, so that the old elements beyond a slice's length reappear.
-func TestAgainAndAgain(t *testing.T) {
+func TestRepeatedFields(t *testing.T) {
 	t.Parallel()
 	k := kitOf(t, nests())
 	list := func(ids ...byte) []byte {
@@ -239,7 +239,7 @@ func TestDepth(t *testing.T) {
 }
 
 // Not parallel: it measures the allocations of the process.
-func TestHostile(t *testing.T) {
+func TestMaliciousInput(t *testing.T) {
 	huge := func(head byte, n uint32, rest ...byte) []byte {
 		return append(binary.BigEndian.AppendUint32([]byte{head}, n), rest...)
 	}

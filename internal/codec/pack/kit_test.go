@@ -122,8 +122,8 @@ type (
 		Deep
 	}
 	Deep struct{ Level int8 }
-	// anything holds values of unknown types.
-	anything struct {
+	// dynamic holds values of unknown types.
+	dynamic struct {
 		Any   any            `msgpack:"A"`
 		Named map[string]any `msgpack:"B,omitempty"`
 		Keyed map[any]any
@@ -178,9 +178,9 @@ func anyValues(depth int) *rapid.Generator[any] {
 	)
 }
 
-func anyThings() *rapid.Generator[anything] {
-	return rapid.Custom(func(t *rapid.T) anything {
-		return anything{
+func anyThings() *rapid.Generator[dynamic] {
+	return rapid.Custom(func(t *rapid.T) dynamic {
+		return dynamic{
 			Any: anyValues(3).Draw(t, "any"), Named: rapid.MapOfN(rapid.String(), anyValues(2), -1, 3).Draw(t, "named"),
 			Keyed: rapid.MapOfN(rapid.OneOf(rapid.Bool().AsAny(), rapid.Int8().AsAny()), anyValues(1), -1, 3).Draw(t, "keyed"),
 			List:  rapid.SliceOfN(anyValues(2), -1, 3).Draw(t, "list"),
@@ -195,8 +195,8 @@ func moments() *rapid.Generator[moment] {
 	return rapid.Custom(func(t *rapid.T) moment { return moment{At: at.Draw(t, "at"), Ptr: rapid.Ptr(at, true).Draw(t, "ptr")} })
 }
 
-// kit is what a test needs to know about a type: how the codec and the model decode it, and how to
-// check a value.
+// kit bundles the test operations for one type: decoding with the codec and the model, and checking
+// a value.
 type kit struct {
 	name  string
 	ours  func(b []byte) (any, error)
@@ -264,7 +264,7 @@ func checkValue[T any](t fataler, c *Codec[T], v *T) {
 		t.Fatalf("%+v is encoded as\n%x, sorted as\n%x, %v", v, got, slow, err)
 	}
 	if !c.root.differs() {
-		want, err := theirEncode(v)
+		want, err := libraryEncode(v)
 		if err != nil {
 			t.Fatalf("the library cannot encode %+v: %v", v, err)
 		}
@@ -305,7 +305,7 @@ func sameBytes(a, b []byte) bool {
 	return bytes.Equal(a, b)
 }
 
-func theirEncode(v any) ([]byte, error) {
+func libraryEncode(v any) ([]byte, error) {
 	var buf bytes.Buffer
 	e := msgpack.NewEncoder(&buf)
 	e.UseCompactInts(true)

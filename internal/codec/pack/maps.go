@@ -13,28 +13,28 @@ func (r *reader) stringMap(p *map[string]string) error {
 	if err != nil {
 		return err
 	}
-	if count == none {
+	if count == nilLen {
 		*p = nil
 		return nil
 	}
 	if count > 0 && r.depth >= r.maxDepth {
 		return wire.ErrTooDeep
 	}
-	if err := r.takeMap(count, words); err != nil {
+	if err := r.reserveMap(count, stringSlotSize); err != nil {
 		return err
 	}
 	if *p == nil {
 		*p = make(map[string]string, count)
 	}
 	m := *p
-	r.owed += 2 * count
+	r.pending += 2 * count
 	for range count {
-		r.owed--
+		r.pending--
 		key, err := r.string()
 		if err != nil {
 			return err
 		}
-		r.owed--
+		r.pending--
 		if m[key], err = r.string(); err != nil {
 			return atKey(err, key)
 		}
@@ -52,12 +52,12 @@ func (r *reader) mapOf(n *node, p unsafe.Pointer) error {
 		return err
 	}
 	m := reflect.NewAt(n.typ, p).Elem()
-	if count == none {
+	if count == nilLen {
 		m.SetZero()
 		return nil
 	}
-	near, far := pairRoom(n.key.typ.Size(), n.size)
-	if err := r.takeMap(count, near); err != nil {
+	inline, indirect := entrySize(n.key.typ.Size(), n.size)
+	if err := r.reserveMap(count, inline); err != nil {
 		return err
 	}
 	if m.IsNil() {
@@ -69,19 +69,19 @@ func (r *reader) mapOf(n *node, p unsafe.Pointer) error {
 	if err := r.open(); err != nil {
 		return err
 	}
-	if err := r.take(count+1, far); err != nil { // plus one for the pair that is being decoded
+	if err := r.reserve(count+1, indirect); err != nil { // plus one for the pair that is being decoded
 		return err
 	}
 	key, elem := reflect.New(n.key.typ), reflect.New(n.elem.typ)
-	r.owed += 2 * count
+	r.pending += 2 * count
 	for range count {
 		key.Elem().SetZero()
 		elem.Elem().SetZero()
-		r.owed--
+		r.pending--
 		if err := r.keyOf(n.key, key); err != nil {
 			return at(err, "[key]")
 		}
-		r.owed--
+		r.pending--
 		if err := r.decode(n.elem, elem.UnsafePointer()); err != nil {
 			return atKey(err, key.Elem().Interface())
 		}
@@ -118,11 +118,11 @@ func (r *reader) object(p *map[string]any) error {
 	if err != nil {
 		return err
 	}
-	if count == none {
+	if count == nilLen {
 		*p = nil
 		return nil
 	}
-	if err := r.takeMap(count, words); err != nil {
+	if err := r.reserveMap(count, stringSlotSize); err != nil {
 		return err
 	}
 	if *p == nil {
@@ -134,15 +134,15 @@ func (r *reader) object(p *map[string]any) error {
 	if err := r.open(); err != nil {
 		return err
 	}
-	r.owed += 2 * count
+	r.pending += 2 * count
 	for range count {
-		r.owed--
+		r.pending--
 		key, err := r.string()
 		if err != nil {
 			return at(err, "[key]")
 		}
-		r.owed--
-		if (*p)[key], err = r.anything(); err != nil {
+		r.pending--
+		if (*p)[key], err = r.dynamic(); err != nil {
 			return atKey(err, key)
 		}
 	}
@@ -157,7 +157,7 @@ func (r *reader) anyMap(c byte) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := r.takeMap(count, words); err != nil {
+	if err := r.reserveMap(count, stringSlotSize); err != nil {
 		return nil, err
 	}
 	if count == 0 {
@@ -168,9 +168,9 @@ func (r *reader) anyMap(c byte) (any, error) {
 	}
 	var byName map[string]any
 	var byKey map[any]any
-	r.owed += 2 * count
+	r.pending += 2 * count
 	for range count {
-		r.owed--
+		r.pending--
 		key, err := r.anyKey()
 		if err != nil {
 			return nil, at(err, "[key]")
@@ -179,14 +179,14 @@ func (r *reader) anyMap(c byte) (any, error) {
 		switch {
 		case byKey != nil:
 		case !text:
-			if byKey, err = r.rekeyed(byName, count); err != nil {
+			if byKey, err = r.toAnyKeys(byName, count); err != nil {
 				return nil, err
 			}
 		case byName == nil:
 			byName = make(map[string]any, count)
 		}
-		r.owed--
-		value, err := r.anything()
+		r.pending--
+		value, err := r.dynamic()
 		if err != nil {
 			return nil, atKey(err, key)
 		}
@@ -203,10 +203,10 @@ func (r *reader) anyMap(c byte) (any, error) {
 	return byName, nil
 }
 
-// rekeyed returns a map for count keys of any kind, with the content of m. m may be nil.
-func (r *reader) rekeyed(m map[string]any, count int) (map[any]any, error) {
+// toAnyKeys returns a map for count keys of any kind, with the content of m. m may be nil.
+func (r *reader) toAnyKeys(m map[string]any, count int) (map[any]any, error) {
 	if m != nil { // both maps exist for a moment
-		if err := r.takeMap(count, words); err != nil {
+		if err := r.reserveMap(count, stringSlotSize); err != nil {
 			return nil, err
 		}
 	}
@@ -219,7 +219,7 @@ func (r *reader) rekeyed(m map[string]any, count int) (map[any]any, error) {
 
 // anyKey decodes the key of a map. Bytes become a string, because Go has no byte slices as keys.
 func (r *reader) anyKey() (any, error) {
-	key, err := r.anything()
+	key, err := r.dynamic()
 	if b, ok := key.([]byte); ok {
 		return string(b), err
 	}

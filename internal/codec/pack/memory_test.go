@@ -25,17 +25,17 @@ func TestLargeElements(t *testing.T) {
 	for i := range many {
 		pairs = append(binary.BigEndian.AppendUint32(append(pairs, 0xce), uint32(i)), 0x80)
 	}
-	long := list(freeMemory/128+1, 0xc0) // exceeds freeMemory alone, and four take twice the limit
+	long := list(baseAllowance/128+1, 0xc0) // exceeds baseAllowance alone, and four take twice the limit
 	lists := append(binary.BigEndian.AppendUint32([]byte{0xdd}, 64), bytes.Repeat(list(many/64, 0xc0), 64)...)
 	var refused map[string]error
 	took := allocated(func() {
 		refused = map[string]error{
-			"elements":   refusal[[]large](t, list(many, 0xc0)),
-			"pointers":   refusal[[]*large](t, list(many, 0x80)),
-			"of a map":   refusal[map[uint32]large](t, pairs),
-			"of lists":   refusal[[][]large](t, lists),
-			"long lists": refusal[[][]medium](t, append([]byte{0x94}, bytes.Repeat(long, 4)...)),
-			"in a field": refusal[struct{ List []large }](t, append([]byte{0x81, 0xa4, 'L', 'i', 's', 't'}, list(many, 0xc0)...)),
+			"elements":   decodeError[[]large](t, list(many, 0xc0)),
+			"pointers":   decodeError[[]*large](t, list(many, 0x80)),
+			"of a map":   decodeError[map[uint32]large](t, pairs),
+			"of lists":   decodeError[[][]large](t, lists),
+			"long lists": decodeError[[][]medium](t, append([]byte{0x94}, bytes.Repeat(long, 4)...)),
+			"in a field": decodeError[struct{ List []large }](t, append([]byte{0x81, 0xa4, 'L', 'i', 's', 't'}, list(many, 0xc0)...)),
 		}
 	})
 	for name, err := range refused {
@@ -43,18 +43,18 @@ func TestLargeElements(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if took > 6*3*freeMemory {
+	if took > 6*3*baseAllowance {
 		t.Errorf("what was refused took %d MiB", took>>20)
 	}
-	if err := refusal[[]large](t, list(freeMemory/4096, 0xc0)); err != nil {
-		t.Errorf("what takes %d bytes: %v", freeMemory, err)
+	if err := decodeError[[]large](t, list(baseAllowance/4096, 0xc0)); err != nil {
+		t.Errorf("what takes %d bytes: %v", baseAllowance, err)
 	}
-	if err := refusal[[][6]int64](t, list(16*many, 0xc0)); err != nil { // 48 bytes for each byte of input
+	if err := decodeError[[][6]int64](t, list(16*many, 0xc0)); err != nil { // 48 bytes for each byte of input
 		t.Errorf("many small elements: %v", err)
 	}
 }
 
-func refusal[T any](t *testing.T, b []byte) error {
+func decodeError[T any](t *testing.T, b []byte) error {
 	_, err := codecOf[T](t).Decode(b)
 	return err
 }
@@ -141,7 +141,7 @@ func within[T any](b []byte) func(t *testing.T, name string) {
 	return func(t *testing.T, name string) {
 		const most = 1 << 20
 		c := codecOf[T](t)
-		r := reader{buf: b, maxDepth: maxDepth, types: c.types, left: most}
+		r := reader{buf: b, maxDepth: maxDepth, types: c.types, budget: most}
 		v := new(T)
 		var err error
 		took := allocated(func() { err = r.decode(c.root, unsafe.Pointer(v)) })
@@ -152,7 +152,7 @@ func within[T any](b []byte) func(t *testing.T, name string) {
 	}
 }
 
-// The limit leaves enough room for what programs usually send, whatever the amount.
+// Typical values of any size stay within the memory limit.
 func TestOrdinaryGrowth(t *testing.T) {
 	t.Parallel()
 	ts := newTypes()
@@ -186,7 +186,7 @@ func TestOrdinaryGrowth(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			r := reader{buf: b, maxDepth: maxDepth, types: ts, left: mostGrowth * int64(len(b))}
+			r := reader{buf: b, maxDepth: maxDepth, types: ts, budget: maxExpansion * int64(len(b))}
 			if err := r.decode(n, reflect.New(typ).UnsafePointer()); err != nil {
 				t.Errorf("%d bytes of %v as %v: %v", len(b), list.Type(), typ, err)
 			}

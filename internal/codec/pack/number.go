@@ -16,9 +16,9 @@ func (r *reader) integer(n *node, p unsafe.Pointer) error {
 	v, neg := uint64(int8(c)), c >= 0xe0
 	if c >= 0x80 && c < 0xe0 {
 		if c == 0xca || c == 0xcb {
-			v, neg, err = r.wholeFloat(c, n)
+			v, neg, err = r.floatAsInt(c, n)
 		} else {
-			v, neg, err = r.wide(c, "an integer")
+			v, neg, err = r.wideInt(c, "an integer")
 		}
 		if err != nil {
 			return err
@@ -60,8 +60,8 @@ func decimal(v uint64, neg bool) string {
 	return fmt.Sprint(v)
 }
 
-// wide reads the rest of an integer of more than one byte, whose code is c. nil counts as 0.
-func (r *reader) wide(c byte, want string) (v uint64, neg bool, err error) {
+// wideInt reads the payload of an integer whose type byte c is not a fixint. nil counts as 0.
+func (r *reader) wideInt(c byte, want string) (v uint64, neg bool, err error) {
 	switch c {
 	case 0xc0:
 		return 0, false, nil
@@ -75,12 +75,12 @@ func (r *reader) wide(c byte, want string) (v uint64, neg bool, err error) {
 		signed := int64(v<<shift) >> shift
 		return uint64(signed), signed < 0, err
 	}
-	return 0, false, misfit(c, want)
+	return 0, false, typeError(c, want)
 }
 
-// wholeFloat reads the rest of a float whose code is c. The float must be a whole number.
-func (r *reader) wholeFloat(c byte, n *node) (v uint64, neg bool, err error) {
-	f, err := r.floating(c)
+// floatAsInt reads the payload of a float with type byte c. The float must be a whole number.
+func (r *reader) floatAsInt(c byte, n *node) (v uint64, neg bool, err error) {
+	f, err := r.floatPayload(c)
 	switch {
 	case err != nil:
 		return 0, false, err
@@ -94,8 +94,8 @@ func (r *reader) wholeFloat(c byte, n *node) (v uint64, neg bool, err error) {
 	return 0, false, fmt.Errorf("%v does not fit %v", f, n.typ.Kind())
 }
 
-// floating reads the rest of a float whose code is c.
-func (r *reader) floating(c byte) (float64, error) {
+// floatPayload reads the payload of a float with type byte c.
+func (r *reader) floatPayload(c byte) (float64, error) {
 	if c == 0xca {
 		u, err := r.unsigned(4)
 		return float64(math.Float32frombits(uint32(u))), err
@@ -111,9 +111,9 @@ func (r *reader) float64() (float64, error) {
 		return 0, err
 	}
 	if c == 0xcb || c == 0xca {
-		return r.floating(c)
+		return r.floatPayload(c)
 	}
-	v, neg, err := r.whole(c)
+	v, neg, err := r.intForFloat(c)
 	if err != nil {
 		return 0, err
 	}
@@ -139,14 +139,14 @@ func (r *reader) float32() (float32, error) {
 		u, err := r.unsigned(4)
 		return math.Float32frombits(uint32(u)), err
 	case 0xcb:
-		d, err := r.floating(c)
+		d, err := r.floatPayload(c)
 		f := float32(d)
 		if math.IsInf(float64(f), 0) && !math.IsInf(d, 0) {
 			return 0, fmt.Errorf("%v does not fit float32", d)
 		}
 		return f, err
 	}
-	v, neg, err := r.whole(c)
+	v, neg, err := r.intForFloat(c)
 	if err != nil {
 		return 0, err
 	}
@@ -168,10 +168,10 @@ func exact(f float64, v uint64, neg bool) bool {
 	return f < 1<<64 && uint64(f) == v
 }
 
-// whole decodes an integer or nil for a float field. c is the code that the value begins with.
-func (r *reader) whole(c byte) (v uint64, neg bool, err error) {
+// intForFloat decodes an integer or nil, with type byte c, for a float field.
+func (r *reader) intForFloat(c byte) (v uint64, neg bool, err error) {
 	if c < 0x80 || c >= 0xe0 {
 		return uint64(int8(c)), c >= 0xe0, nil
 	}
-	return r.wide(c, "a number")
+	return r.wideInt(c, "a number")
 }

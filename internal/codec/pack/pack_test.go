@@ -14,7 +14,7 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
-func TestLikeTheLibrary(t *testing.T) {
+func TestMatchesLibrary(t *testing.T) {
 	t.Parallel()
 	for _, k := range kits(t) {
 		t.Run(k.name, func(t *testing.T) {
@@ -82,7 +82,7 @@ func TestOrderOfFields(t *testing.T) {
 
 // A decoded value does not change with the input. No part of it grows into another, at each size
 // where the sharing of memory changes.
-func TestCopies(t *testing.T) {
+func TestDecodeCopiesInput(t *testing.T) {
 	t.Parallel()
 	type pair struct {
 		A, B []byte
@@ -145,7 +145,7 @@ func TestAllocations(t *testing.T) {
 func TestErrors(t *testing.T) {
 	t.Parallel()
 	c := codecOf[nest](t)
-	b, err := theirEncode(map[string]any{"List": []any{map[string]any{"id": "text"}}})
+	b, err := libraryEncode(map[string]any{"List": []any{map[string]any{"id": "text"}}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,27 +7,27 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
-// PanicError is a panic in code of the program's that encodes or decodes a value.
+// PanicError is a panic in user code that encodes or decodes a value.
 type PanicError struct{ Value any }
 
-// Error implements error. It leaves Value out, whose own methods may panic.
+// Error implements error. It omits Value, whose methods may panic too.
 func (e *PanicError) Error() string { return "its own code panicked" }
 
-// guarded is value for types with code of the program's, whose panic becomes an error.
+// guarded is writer.value for types that run user code. It converts a panic into an error.
 func (w *writer) guarded(n *node, p unsafe.Pointer) (err error) {
-	defer w.caught(n.typ, len(w.dst), &err)
+	defer w.recoverPanic(n.typ, len(w.dst), &err)
 	return w.value(n, p)
 }
 
 // guardedAny is guarded for a value of any type.
 func (w *writer) guardedAny(v any) (err error) {
-	defer w.caught(reflect.TypeOf(v), len(w.dst), &err)
+	defer w.recoverPanic(reflect.TypeOf(v), len(w.dst), &err)
 	return w.any(v)
 }
 
-// caught puts a panic into err. The encoding of a value of type t begins at from, and ends where
-// the panic came.
-func (w *writer) caught(t reflect.Type, from int, err *error) {
+// recoverPanic converts a panic into *err, with the path of the failing field. w.dst[from:] is the
+// partial encoding of a value of type t.
+func (w *writer) recoverPanic(t reflect.Type, from int, err *error) {
 	if p := recover(); p != nil {
 		known, _ := w.types.nodes.Load(t)
 		n, _ := known.(*node)
@@ -35,36 +35,36 @@ func (w *writer) caught(t reflect.Type, from int, err *error) {
 	}
 }
 
-// guarded is decode for types with code of the program's, whose panic becomes an error.
+// guarded is reader.decode for types that run user code. It converts a panic into an error.
 func (r *reader) guarded(n *node, p unsafe.Pointer) (err error) {
-	defer r.caught(n, &err)
+	defer r.recoverPanic(n, &err)
 	return r.decode(n, p)
 }
 
-func (r *reader) caught(n *node, err *error) {
+func (r *reader) recoverPanic(n *node, err *error) {
 	if p := recover(); p != nil {
-		*err = n.locate(r.buf[:r.own], &PanicError{p})
+		*err = n.locate(r.buf[:r.customPos], &PanicError{p})
 	}
 }
 
-// locate adds to err the path of the value that comes behind b, the beginning of an encoded value.
-// n is the plan of its type, or nil. The place is looked for only after a panic, so that encoding
-// and decoding need not keep track of it.
+// locate adds to err the path of the value that follows b, a truncated encoding of n's type. n may
+// be nil. The path is reconstructed only after a panic, so that encoding and decoding need not
+// track it.
 func (n *node) locate(b []byte, err error) error {
-	for n != nil && (n.op == opPointer || n.op == opOwn) {
-		if n.op == opOwn {
-			n = n.own.under
+	for n != nil && (n.op == opPointer || n.op == opCustom) {
+		if n.op == opCustom {
+			n = n.custom.under
 		} else {
 			n = n.elem
 		}
 	}
-	head := headOf(b)
+	head := containerHeaderLen(b)
 	if head == 0 || head > len(b) {
 		return err
 	}
 	isMap := isMap(b[0])
 	b = b[head:]
-	count, last := 0, []byte(nil) // values that are whole
+	count, last := 0, []byte(nil) // complete values in b, and the last of them
 	for len(b) > 0 {
 		size, bad := wire.Skip(b, wire.MaxDepth)
 		if bad != nil {
@@ -76,7 +76,7 @@ func (n *node) locate(b []byte, err error) error {
 	case isMap && count%2 == 0:
 		return at(err, "[key]")
 	case isMap:
-		return n.locateBehind(last, b, err)
+		return n.locateEntry(last, b, err)
 	case n != nil && n.op == opStruct && count < len(n.fields):
 		f := &n.fields[count]
 		return atField(f.locate(b, err), f.name)
@@ -86,9 +86,9 @@ func (n *node) locate(b []byte, err error) error {
 	return atIndex(n.elem.locate(b, err), count)
 }
 
-// locateBehind is locate for the value of a field or a map's key, which is encoded.
-func (n *node) locateBehind(key, b []byte, err error) error {
-	r := reader{buf: key, maxDepth: wire.MaxDepth, left: allowance(len(key))}
+// locateEntry is locate for the value of a struct field or map entry, given its encoded key.
+func (n *node) locateEntry(key, b []byte, err error) error {
+	r := reader{buf: key, maxDepth: wire.MaxDepth, budget: allowance(len(key))}
 	if n != nil && n.op == opStruct {
 		name, _ := r.text()
 		if i := n.find(name); i >= 0 {
@@ -100,15 +100,16 @@ func (n *node) locateBehind(key, b []byte, err error) error {
 	if n != nil {
 		elem = n.elem
 	}
-	if headOf(key) > 0 || isExt(key[0]) {
+	if containerHeaderLen(key) > 0 || isExt(key[0]) {
 		return at(elem.locate(b, err), "[key]")
 	}
 	k, _ := r.anyKey()
 	return atKey(elem.locate(b, err), k)
 }
 
-// headOf returns the length of the head of an array or map, 0 for other values.
-func headOf(b []byte) int {
+// containerHeaderLen returns the header length of the array or map that b begins with, and 0 for
+// other values.
+func containerHeaderLen(b []byte) int {
 	if len(b) == 0 {
 		return 0
 	}

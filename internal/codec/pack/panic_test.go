@@ -5,10 +5,10 @@ import (
 	"testing"
 )
 
-// fuse is a text that fails, or panics, when it is encoded or decoded.
-type fuse string
+// panicker is a text that fails, or panics, when it is encoded or decoded.
+type panicker string
 
-func (f fuse) blow() error {
+func (f panicker) blow() error {
 	switch f {
 	case "fails":
 		return errors.New("fails")
@@ -18,8 +18,8 @@ func (f fuse) blow() error {
 	return nil
 }
 
-func (f fuse) MarshalText() ([]byte, error)  { return []byte(f), f.blow() }
-func (f *fuse) UnmarshalText(b []byte) error { *f = fuse(b); return f.blow() }
+func (f panicker) MarshalText() ([]byte, error)  { return []byte(f), f.blow() }
+func (f *panicker) UnmarshalText(b []byte) error { *f = panicker(b); return f.blow() }
 
 // places has a T in every kind of place.
 type places[T any] struct {
@@ -39,8 +39,8 @@ type places[T any] struct {
 
 // placed returns places with v at the place of that number, of nine.
 func placed[T any](number int, v T) *places[T] {
-	var none T
-	p := &places[T]{List: []T{none, none}, Deep: []map[string][]struct{ Last T }{nil, {"k": {{}, {}}}}}
+	var nilLen T
+	p := &places[T]{List: []T{nilLen, nilLen}, Deep: []map[string][]struct{ Last T }{nil, {"k": {{}, {}}}}}
 	switch number {
 	case 0:
 		p.First = v
@@ -64,9 +64,9 @@ func placed[T any](number int, v T) *places[T] {
 	return p
 }
 
-// A panic in a type's own code is an error with the path that an error of the same code has.
-func TestPanicsHaveTheirPlace(t *testing.T) {
-	text, fused := codecOf[places[string]](t), codecOf[places[fuse]](t)
+// A panic in a custom marshaller has the same field path as an error that it returns.
+func TestPanicsReportFieldPath(t *testing.T) {
+	text, fused := codecOf[places[string]](t), codecOf[places[panicker]](t)
 	pathOf := func(what string, err error, panics bool) string {
 		t.Helper()
 		var at *PathError
@@ -78,7 +78,7 @@ func TestPanicsHaveTheirPlace(t *testing.T) {
 	}
 	for i, want := range []string{"First", "Ptr", "List[1]", "Fixed[1]", `Named["x y"]`, "ByNum[-70000]", "Tuple.B", `deep[1]["k"][1].Last`, `Any["a"][1]`} {
 		for _, sorted := range []bool{false, true} {
-			for _, how := range []fuse{"fails", "panics"} {
+			for _, how := range []panicker{"fails", "panics"} {
 				b, err := fused.Append([]byte("before"), placed(i, how), Bounds{Size: 1 << 20, Sorted: sorted})
 				if got := pathOf("encoding", err, how == "panics"); got != want || string(b) != "before" {
 					t.Errorf("encoding: %s %s at %s, want %s", b, how, got, want)

@@ -11,7 +11,7 @@ import (
 type op uint8
 
 const (
-	opOpen op = iota // for a type whose plan is not complete
+	opIncomplete op = iota // for a type whose plan is not complete
 	opBool
 	opInt8
 	opInt16
@@ -37,55 +37,54 @@ const (
 	opAny       // any
 	opInterface // an interface with methods
 	opError     // error
-	opOwn       // encoded by the type's own code
+	opCustom    // custom marshalling
 )
 
-// node is the plan of one type. Equal types share one node. The node of a type that contains itself
-// leads back to itself.
+// node is the plan of one type: how to encode and decode its values. Equal types share one node,
+// and the nodes of a recursive type form a cycle.
 //
-// Invariants: op reads and writes only within the value of typ that a pointer points to. A plain
-// node leads to plain nodes only.
+// Invariants: op accesses only the memory of one value of typ. A plain node references only plain
+// nodes.
 type node struct {
-	op      op
-	plain   bool // its values nest at most height levels and call none of the program's code
-	bytes   bool // it contains strings or byte slices
-	maps    bool // it contains maps
-	fans    bool // a list or map whose encoding can be larger than its memory
-	omits   bool // some of the fields can be omitted
-	asArray bool // a struct that is sent as an array
-	typ     reflect.Type
-	elem    *node   // of slices, arrays, pointers and maps
-	key     *node   // of maps
-	size    uintptr // of elem's type
-	count   int     // elements of an array
-	height  int     // for a plain node: how many levels of arrays and maps a value has, itself included
-	fields  []field // of structs, in order
-	index   map[string]int
-	own     *own
+	op        op
+	plain     bool // its values nest at most height levels and run no user code
+	bytes     bool // it contains strings or byte slices
+	maps      bool // it contains maps
+	mayExpand bool // a list or map whose encoding can be larger than its memory
+	omits     bool // some of the fields can be omitted
+	asArray   bool // a struct that is sent as an array
+	typ       reflect.Type
+	elem      *node   // of slices, arrays, pointers and maps
+	key       *node   // of maps
+	size      uintptr // of elem's type
+	count     int     // elements of an array
+	height    int     // for a plain node: how many levels of arrays and maps a value has, itself included
+	fields    []field // of structs, in order
+	index     map[string]int
+	custom    *customCodec
 }
 
 // compiler makes the plan of one type.
 //
-// Invariant: nodes in known that are still being compiled are not plain and have the op opOpen or
-// opOwn. Their other fields are not valid yet. Other nodes may point to them but must not copy
-// them.
+// Invariant: nodes in known that are still being compiled are not plain and have the op
+// opIncomplete or opCustom. Their other fields are not valid yet. Other nodes may point to them but
+// must not copy them.
 type compiler struct {
-	types    *Types
-	known    map[reflect.Type]*node
-	done     []reflect.Type // the types in known whose nodes are complete, in order of completion
-	trusting bool           // asks the library about registered types only as a last resort
+	types     *Types
+	known     map[reflect.Type]*node
+	done      []reflect.Type // the types in known whose nodes are complete, in order of completion
+	checkOnly bool           // check for library registration only if planning by kind fails
 }
 
-// pointersMost is how many pointers may follow each other. A type that is a pointer to itself would
-// never end.
-const pointersMost = 64
+// maxPointerChain limits consecutive pointer types, to detect a type that points to itself.
+const maxPointerChain = 64
 
 // compile returns the plan of t.
 func (c *compiler) compile(t reflect.Type) (*node, error) {
 	if n, ok := c.known[t]; ok {
 		return n, nil
 	}
-	if !c.trusting {
+	if !c.checkOnly {
 		if n, ok := c.types.nodes.Load(t); ok {
 			return n.(*node), nil
 		}
@@ -105,42 +104,43 @@ func (c *compiler) compile(t reflect.Type) (*node, error) {
 	return n, nil
 }
 
-// forget drops all completed plans except the first from. They may lead to a plan that failed.
-func (c *compiler) forget(from int) {
+// rollback drops the plans completed since len(c.done) was from. They may reference a plan that
+// failed.
+func (c *compiler) rollback(from int) {
 	for _, t := range c.done[from:] {
 		delete(c.known, t)
 	}
 	c.done = c.done[:from]
 }
 
-// choose plans t by its own methods if it has any, and else by its kind. n is the node that t will
-// have.
+// choose plans t by its custom marshalling if it has any, and otherwise by its kind. n is the
+// placeholder node of t.
 func (c *compiler) choose(t reflect.Type, n *node) (*node, error) {
-	own, from := c.ownOf(t), len(c.done)
-	if own == nil {
+	custom, from := c.customCodecOf(t), len(c.done)
+	if custom == nil {
 		planned, err := c.plan(t)
-		if err == nil || !c.trusting || !c.registered(t) {
+		if err == nil || !c.checkOnly || !c.registered(t) {
 			return planned, err
 		}
-		c.forget(from)
-		own = byItself()
+		c.rollback(from)
+		custom = libraryCodec()
 	}
-	n.op = opOwn
-	planned := &node{op: opOwn, typ: t, own: own, bytes: true, maps: true}
-	if own.encode != byKind && own.decode != byKind {
+	n.op = opCustom
+	planned := &node{op: opCustom, typ: t, custom: custom, bytes: true, maps: true}
+	if custom.encode != byKind && custom.decode != byKind {
 		return planned, nil
 	}
-	// The type has its own code for one direction. The other direction uses its kind, if that can
-	// be encoded.
+	// The type has custom code for one direction only. The other direction uses its kind, if that
+	// can be encoded.
 	if kind, err := c.plan(t); err == nil {
-		own.under = kind
+		custom.under = kind
 	} else {
-		c.forget(from)
+		c.rollback(from)
 	}
 	return planned, nil
 }
 
-var errTravel = errors.New("cannot travel")
+var errUnsupported = errors.New("cannot travel")
 
 // plan returns the plan for t's kind.
 func (c *compiler) plan(t reflect.Type) (*node, error) {
@@ -170,7 +170,7 @@ func (c *compiler) plan(t reflect.Type) (*node, error) {
 		}
 		return &node{op: opInterface, typ: t, bytes: true, maps: true}, nil
 	}
-	return nil, fmt.Errorf("%v %w", t.Kind(), errTravel)
+	return nil, fmt.Errorf("%v %w", t.Kind(), errUnsupported)
 }
 
 // scalar returns the op of a type that contains no others. It returns false for all other types.
@@ -208,7 +208,7 @@ func sized(first op, size uintptr) op {
 
 func (c *compiler) planSlice(t reflect.Type) (*node, error) {
 	if t.Elem() == reflect.TypeFor[string]() {
-		return &node{op: opStrings, typ: t, bytes: true, plain: true, fans: true, height: 1}, nil
+		return &node{op: opStrings, typ: t, bytes: true, plain: true, mayExpand: true, height: 1}, nil
 	}
 	n, err := c.planElem(opSlice, t, 1)
 	if err == nil && n.elem.op == opUint8 {
@@ -231,13 +231,13 @@ func (c *compiler) planArray(t reflect.Type) (*node, error) {
 
 func (c *compiler) planPointer(t reflect.Type) (*node, error) {
 	to := t.Elem()
-	for range pointersMost {
+	for range maxPointerChain {
 		if to.Kind() != reflect.Pointer {
 			return c.planElem(opPointer, t, 0)
 		}
 		to = to.Elem()
 	}
-	return nil, fmt.Errorf("a pointer to itself %w", errTravel)
+	return nil, fmt.Errorf("a pointer to itself %w", errUnsupported)
 }
 
 func (c *compiler) planElem(o op, t reflect.Type, levels int) (*node, error) {
@@ -252,12 +252,12 @@ func (c *compiler) planElem(o op, t reflect.Type, levels int) (*node, error) {
 		op: o, typ: t, elem: elem, size: t.Elem().Size(), bytes: elem.bytes, plain: elem.plain, maps: elem.maps,
 		height: elem.height + levels,
 	}
-	n.fans = o != opPointer && (n.size == 0 || !elem.flat())
+	n.mayExpand = o != opPointer && (n.size == 0 || !elem.flat())
 	return n, nil
 }
 
-// flat reports whether a value lies entirely in its own memory. Then no two values share memory, so
-// a list of them cannot have an encoding much larger than its memory.
+// flat reports whether values of the type contain no pointers to encoded data. Such values cannot
+// share memory, so a list of them has an encoding proportional to its size in memory.
 func (n *node) flat() bool {
 	switch n.op {
 	case opByteArray, opTime:
@@ -277,36 +277,36 @@ func (n *node) flat() bool {
 
 func (c *compiler) planMap(t reflect.Type) (*node, error) {
 	if t.Key() == reflect.TypeFor[string]() && t.Elem() == reflect.TypeFor[string]() {
-		return &node{op: opStringMap, typ: t, bytes: true, plain: true, maps: true, fans: true, height: 1}, nil
+		return &node{op: opStringMap, typ: t, bytes: true, plain: true, maps: true, mayExpand: true, height: 1}, nil
 	}
 	key, err := c.compile(t.Key())
 	if err != nil {
 		return nil, at(err, "[key]")
 	}
-	if !key.keys() {
-		return nil, fmt.Errorf("a map with keys of type %v %w", t.Key(), errTravel)
+	if !key.validKey() {
+		return nil, fmt.Errorf("a map with keys of type %v %w", t.Key(), errUnsupported)
 	}
 	n, err := c.planElem(opMap, t, 1)
 	if err != nil {
 		return nil, err
 	}
-	n.key, n.maps, n.fans = key, true, true
+	n.key, n.maps, n.mayExpand = key, true, true
 	n.bytes, n.plain = n.bytes || key.bytes, n.plain && key.plain
 	n.height = max(n.height, key.height+1)
 	return n, nil
 }
 
-// keys reports whether a decoded key is equal to the encoded one. Keys with pointers never are, and
-// a key that contains itself has a pointer.
-func (n *node) keys() bool {
+// validKey reports whether a map key of this type is equal to itself after a round trip. Keys with
+// pointers are not, which also excludes recursive keys.
+func (n *node) validKey() bool {
 	switch n.op {
-	case opOpen, opPointer, opError, opInterface:
+	case opIncomplete, opPointer, opError, opInterface:
 		return false
 	case opArray:
-		return n.elem.keys()
+		return n.elem.validKey()
 	case opStruct:
 		for i := range n.fields {
-			if f := &n.fields[i]; f.hops != nil || !f.keys() {
+			if f := &n.fields[i]; f.hops != nil || !f.validKey() {
 				return false
 			}
 		}

@@ -8,35 +8,32 @@ import (
 )
 
 const (
-	shareMost = 256     // the longest string, in bytes, that shares an allocation with others
-	firstRoom = 64      // bytes of the first shared allocation; each further one is twice as large
-	mostRoom  = 4 << 10 // the largest shared allocation; one string keeps all of it in memory
+	maxSharedString = 256     // the longest string, in bytes, that shares an allocation with others
+	minArena        = 64      // bytes of the first shared allocation; each further one is twice as large
+	maxArena        = 4 << 10 // the largest shared allocation; any one of its strings keeps it alive
 )
 
-// reader reads the input of one Decode.
+// reader holds the state of one Decode.
 //
 // Invariants:
-//
 //   - pos <= len(buf).
 //   - depth is the number of open arrays and maps, not counting empty ones.
-//   - owed is how many values are still to come in those open arrays and maps for which memory has
-//     been allocated. Each value needs at least one byte, so together they have no more elements
-//     than the input has bytes.
-//   - All memory of a value is counted in left before it is allocated, because an element of one
-//     byte may be a large struct. Strings and byte slices are not counted.
-//   - The bytes of room below its length belong to strings and byte slices, and are never written
-//     again.
+//   - pending is the number of values still to be read in open arrays and maps whose memory is
+//     already allocated. Each needs at least one input byte, which bounds declared lengths.
+//   - Memory is charged to budget before it is allocated, because one input byte may decode into a
+//     large struct. Strings and byte slices are not charged.
+//   - arena[:len(arena)] backs decoded strings and byte slices, and is never written again.
 type reader struct {
-	buf      []byte
-	pos      int
-	own      int // where the latest value begins that code of the program's decodes
-	depth    int
-	maxDepth int
-	types    *Types
-	owed     int
-	left     int64 // bytes of memory that may still be allocated; negative if the limit is exceeded
-	room     []byte
-	made     int // size of the last room allocated
+	buf       []byte
+	pos       int
+	customPos int // offset of the latest value passed to user code
+	depth     int
+	maxDepth  int
+	types     *Types
+	pending   int
+	budget    int64 // bytes of memory that may still be allocated; negative if the limit is exceeded
+	arena     []byte
+	arenaSize int // size of the latest arena
 }
 
 // end returns an error if any input is left.
@@ -94,7 +91,7 @@ func (r *reader) bool() (bool, error) {
 	case 0xc0, 0xc2:
 		return false, nil
 	}
-	return false, misfit(c, "a bool")
+	return false, typeError(c, "a bool")
 }
 
 // text reads a string or binary. The result is a part of the input. It is nil for nil, but not for
@@ -115,7 +112,7 @@ func (r *reader) text() ([]byte, error) {
 	case c >= 0xd9 && c <= 0xdb:
 		n, err = r.unsigned(1 << (c - 0xd9))
 	default:
-		err = misfit(c, "a string or binary")
+		err = typeError(c, "a string or binary")
 	}
 	if err != nil {
 		return nil, err
@@ -132,26 +129,27 @@ func (r *reader) string() (string, error) {
 	if len(b) == 0 {
 		return "", err
 	}
-	b = r.keep(b)
+	b = r.clone(b)
 	return unsafe.String(&b[0], len(b)), nil
 }
 
-// keep returns a copy of b. Small copies share memory, but none can grow into another.
-func (r *reader) keep(b []byte) []byte {
-	if len(b) > cap(r.room)-len(r.room) {
-		if len(b) > shareMost {
+// clone returns a copy of b. Small copies share an arena, with capacities capped so that append
+// cannot overwrite a neighbor.
+func (r *reader) clone(b []byte) []byte {
+	if len(b) > cap(r.arena)-len(r.arena) {
+		if len(b) > maxSharedString {
 			c := make([]byte, len(b))
 			copy(c, b)
 			return c
 		}
-		r.made = max(firstRoom, min(2*r.made, mostRoom))
-		size := max(r.made, len(b))
-		// The rest of the input cannot need more than its own length.
-		r.room = make([]byte, 0, min(size, len(b)+len(r.buf)-r.pos))
+		r.arenaSize = max(minArena, min(2*r.arenaSize, maxArena))
+		size := max(r.arenaSize, len(b))
+		// The remaining input cannot need more than its own length.
+		r.arena = make([]byte, 0, min(size, len(b)+len(r.buf)-r.pos))
 	}
-	at := len(r.room)
-	r.room = append(r.room, b...)
-	return r.room[at:len(r.room):len(r.room)]
+	at := len(r.arena)
+	r.arena = append(r.arena, b...)
+	return r.arena[at:len(r.arena):len(r.arena)]
 }
 
 // skip skips a value of any kind. The value must still be valid.
@@ -161,12 +159,10 @@ func (r *reader) skip() error {
 	return err
 }
 
-// none is the length of a nil array or map.
-const none = -1
+// nilLen is the length of a nil array or map.
+const nilLen = -1
 
-// array reads the head of an array, and mapping that of a map. They return the number of elements
-// or pairs, or none for nil. They check that the rest of the input has at least one byte for each
-// value.
+// array reads an array header and returns the number of elements, or nilLen for nil.
 func (r *reader) array() (int, error) {
 	c, err := r.code()
 	if err != nil {
@@ -178,51 +174,52 @@ func (r *reader) array() (int, error) {
 func (r *reader) arrayOf(c byte, want string) (int, error) {
 	switch {
 	case c >= 0x90 && c < 0xa0:
-		return r.paid(uint64(c&0x0f), 1)
+		return r.checkLen(uint64(c&0x0f), 1)
 	case c == 0xc0:
-		return none, nil
+		return nilLen, nil
 	case c == 0xdc || c == 0xdd:
 		n, err := r.unsigned(2 << (c - 0xdc))
 		if err != nil {
 			return 0, err
 		}
-		return r.paid(n, 1)
+		return r.checkLen(n, 1)
 	}
-	return 0, misfit(c, want)
+	return 0, typeError(c, want)
 }
 
+// mapping reads a map header and returns the number of pairs, or nilLen for nil.
 func (r *reader) mapping() (int, error) {
 	c, err := r.code()
 	if err != nil {
 		return 0, err
 	}
 	if !isMap(c) && c != 0xc0 {
-		return 0, misfit(c, "a map")
+		return 0, typeError(c, "a map")
 	}
 	return r.mappingOf(c)
 }
 
 func isMap(c byte) bool { return c >= 0x80 && c < 0x90 || c == 0xde || c == 0xdf }
 
-// mappingOf is mapping for a head whose code, that of a map or nil, has been read.
+// mappingOf is mapping after the type byte c, that of a map or nil, has been read.
 func (r *reader) mappingOf(c byte) (int, error) {
 	switch c {
 	case 0xc0:
-		return none, nil
+		return nilLen, nil
 	case 0xde, 0xdf:
 		n, err := r.unsigned(2 << (c - 0xde))
 		if err != nil {
 			return 0, err
 		}
-		return r.paid(n, 2)
+		return r.checkLen(n, 2)
 	}
-	return r.paid(uint64(c&0x0f), 2)
+	return r.checkLen(uint64(c&0x0f), 2)
 }
 
-// paid returns an error unless the input can still contain n elements of the given number of values
-// each.
-func (r *reader) paid(n, values uint64) (int, error) {
-	if rest := len(r.buf) - r.pos - r.owed; rest < 0 || n*values > uint64(rest) {
+// checkLen returns n if the remaining input can hold n elements, at one byte for each of their
+// values. values is 1 for arrays and 2 for maps.
+func (r *reader) checkLen(n, values uint64) (int, error) {
+	if rest := len(r.buf) - r.pos - r.pending; rest < 0 || n*values > uint64(rest) {
 		return 0, wire.ErrLength
 	}
 	return int(n), nil

@@ -62,9 +62,9 @@ func (ownKey) MarshalText() ([]byte, error) { return []byte("key"), nil }
 func TestRecursiveKeys(t *testing.T) {
 	t.Parallel()
 	const why = "a map with keys of type pack.keyed cannot travel"
-	cannotTravel[map[keyed]int](t, why)
-	cannotTravel[keyed](t, "P: "+why)
-	cannotTravel[struct{ K keyed }](t, "K.P: "+why)
+	wantUnsupported[map[keyed]int](t, why)
+	wantUnsupported[keyed](t, "P: "+why)
+	wantUnsupported[struct{ K keyed }](t, "K.P: "+why)
 	for _, typ := range []reflect.Type{reflect.TypeFor[map[ownKey]int](), reflect.TypeFor[ownKey](), reflect.TypeFor[struct{ K ownKey }]()} {
 		if err := newTypes().Check(typ); err != nil {
 			t.Errorf("%v: %v", typ, err)
@@ -74,7 +74,7 @@ func TestRecursiveKeys(t *testing.T) {
 
 type (
 	known struct{ In *inKnown }
-	// inKnown cannot be encoded, but known can, because the program has registered it.
+	// inKnown cannot be encoded, but known can, because it is registered with the library.
 	inKnown struct {
 		Back *back
 		Done func()
@@ -102,7 +102,7 @@ func TestFailedPlans(t *testing.T) {
 		K    known
 		Back *back
 	}]())
-	if !errors.Is(err, errTravel) {
+	if !errors.Is(err, errUnsupported) {
 		t.Errorf("a func behind a type that was met before: %v", err)
 	}
 }

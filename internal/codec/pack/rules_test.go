@@ -29,9 +29,9 @@ func numberOf(v any) []byte {
 	return binary.BigEndian.AppendUint64([]byte{0xd3}, uint64(v.(int64)))
 }
 
-// arrives checks the result of decoding a number into type T. want is the value or the text of an
-// error.
-func arrives[T comparable](t *testing.T, v, want any) {
+// wantDecoded checks the result of decoding a number into type T. want is the value or the text of
+// an error.
+func wantDecoded[T comparable](t *testing.T, v, want any) {
 	t.Helper()
 	var list []*T // a []uint8 would be bytes
 	err := newTypes().Decode(append([]byte{0x91}, numberOf(v)...), &list)
@@ -48,60 +48,60 @@ func arrives[T comparable](t *testing.T, v, want any) {
 
 func TestIntegersThatDoNotFit(t *testing.T) {
 	t.Parallel()
-	arrives[uint8](t, int64(300), "300 does not fit uint8")
-	arrives[uint8](t, uint64(256), "256 does not fit uint8")
-	arrives[uint8](t, int64(255), uint8(255))
-	arrives[uint8](t, int64(-1), "-1 does not fit uint8")
-	arrives[uint16](t, int64(-1), "-1 does not fit uint16")
-	arrives[uint32](t, int64(1<<32), "4294967296 does not fit uint32")
-	arrives[uint64](t, int64(-1), "-1 does not fit uint64")
-	arrives[uint64](t, uint64(math.MaxUint64), uint64(math.MaxUint64))
-	arrives[int8](t, int64(128), "128 does not fit int8")
-	arrives[int8](t, int64(-128), int8(-128))
-	arrives[int8](t, int64(-129), "-129 does not fit int8")
-	arrives[int16](t, uint64(40000), "40000 does not fit int16")
-	arrives[int32](t, int64(math.MinInt32)-1, "-2147483649 does not fit int32")
-	arrives[int64](t, uint64(1<<63), "9223372036854775808 does not fit int64")
-	arrives[int64](t, int64(math.MinInt64), int64(math.MinInt64))
-	arrives[int](t, uint64(math.MaxUint64), "18446744073709551615 does not fit int")
-	arrives[small](t, int64(300), "300 does not fit int8")
-	arrives[time.Duration](t, uint64(1<<63), "9223372036854775808 does not fit int64")
-	arrives[uintptr](t, int64(-1), "-1 does not fit uintptr")
+	wantDecoded[uint8](t, int64(300), "300 does not fit uint8")
+	wantDecoded[uint8](t, uint64(256), "256 does not fit uint8")
+	wantDecoded[uint8](t, int64(255), uint8(255))
+	wantDecoded[uint8](t, int64(-1), "-1 does not fit uint8")
+	wantDecoded[uint16](t, int64(-1), "-1 does not fit uint16")
+	wantDecoded[uint32](t, int64(1<<32), "4294967296 does not fit uint32")
+	wantDecoded[uint64](t, int64(-1), "-1 does not fit uint64")
+	wantDecoded[uint64](t, uint64(math.MaxUint64), uint64(math.MaxUint64))
+	wantDecoded[int8](t, int64(128), "128 does not fit int8")
+	wantDecoded[int8](t, int64(-128), int8(-128))
+	wantDecoded[int8](t, int64(-129), "-129 does not fit int8")
+	wantDecoded[int16](t, uint64(40000), "40000 does not fit int16")
+	wantDecoded[int32](t, int64(math.MinInt32)-1, "-2147483649 does not fit int32")
+	wantDecoded[int64](t, uint64(1<<63), "9223372036854775808 does not fit int64")
+	wantDecoded[int64](t, int64(math.MinInt64), int64(math.MinInt64))
+	wantDecoded[int](t, uint64(math.MaxUint64), "18446744073709551615 does not fit int")
+	wantDecoded[small](t, int64(300), "300 does not fit int8")
+	wantDecoded[time.Duration](t, uint64(1<<63), "9223372036854775808 does not fit int64")
+	wantDecoded[uintptr](t, int64(-1), "-1 does not fit uintptr")
 }
 
 func TestFloatsInIntegers(t *testing.T) {
 	t.Parallel()
-	arrives[int](t, 3.0, 3)
-	arrives[int8](t, float32(-128), int8(-128))
-	arrives[int8](t, 128.0, "128 does not fit int8")
-	arrives[uint64](t, math.Ldexp(1, 63), uint64(1<<63))
-	arrives[uint64](t, math.Ldexp(1, 64), "1.8446744073709552e+19 does not fit uint64")
-	arrives[int64](t, math.Ldexp(-1, 63), int64(math.MinInt64))
-	arrives[int64](t, math.Ldexp(-1, 64), "-1.8446744073709552e+19 does not fit int64")
-	arrives[int64](t, math.Ldexp(1, 63), "9223372036854775808 does not fit int64")
-	arrives[int](t, 1.5, "1.5 is no integer")
-	arrives[uint](t, -0.5, "-0.5 is no integer")
-	arrives[uint](t, math.Copysign(0, -1), uint(0))
-	arrives[uint8](t, -1.0, "-1 does not fit uint8")
-	arrives[int](t, math.NaN(), "NaN is no integer")
-	arrives[int](t, math.Inf(1), "+Inf does not fit int")
+	wantDecoded[int](t, 3.0, 3)
+	wantDecoded[int8](t, float32(-128), int8(-128))
+	wantDecoded[int8](t, 128.0, "128 does not fit int8")
+	wantDecoded[uint64](t, math.Ldexp(1, 63), uint64(1<<63))
+	wantDecoded[uint64](t, math.Ldexp(1, 64), "1.8446744073709552e+19 does not fit uint64")
+	wantDecoded[int64](t, math.Ldexp(-1, 63), int64(math.MinInt64))
+	wantDecoded[int64](t, math.Ldexp(-1, 64), "-1.8446744073709552e+19 does not fit int64")
+	wantDecoded[int64](t, math.Ldexp(1, 63), "9223372036854775808 does not fit int64")
+	wantDecoded[int](t, 1.5, "1.5 is no integer")
+	wantDecoded[uint](t, -0.5, "-0.5 is no integer")
+	wantDecoded[uint](t, math.Copysign(0, -1), uint(0))
+	wantDecoded[uint8](t, -1.0, "-1 does not fit uint8")
+	wantDecoded[int](t, math.NaN(), "NaN is no integer")
+	wantDecoded[int](t, math.Inf(1), "+Inf does not fit int")
 }
 
 func TestNumbersInFloats(t *testing.T) {
 	t.Parallel()
-	arrives[float32](t, 1.5, float32(1.5))
-	arrives[float32](t, 0.1, float32(0.1)) // rounded
-	arrives[float32](t, 1e300, "1e+300 does not fit float32")
-	arrives[float32](t, math.MaxFloat32, float32(math.MaxFloat32))
-	arrives[float32](t, math.MaxFloat32*(1+1e-8), float32(math.MaxFloat32)) // rounded
-	arrives[float32](t, 1e-300, float32(0))
-	arrives[float32](t, math.Inf(-1), float32(math.Inf(-1)))
-	arrives[float32](t, int64(1<<24+1), "16777217 does not fit float32 exactly")
-	arrives[float32](t, uint64(1<<63), float32(1<<63))
-	arrives[float64](t, uint64(math.MaxUint64), "18446744073709551615 does not fit float64 exactly")
-	arrives[float64](t, int64(-1<<53-1), "-9007199254740993 does not fit float64 exactly")
-	arrives[float64](t, int64(math.MinInt64), -math.Ldexp(1, 63))
-	arrives[float64](t, float32(0.5), 0.5)
+	wantDecoded[float32](t, 1.5, float32(1.5))
+	wantDecoded[float32](t, 0.1, float32(0.1)) // rounded
+	wantDecoded[float32](t, 1e300, "1e+300 does not fit float32")
+	wantDecoded[float32](t, math.MaxFloat32, float32(math.MaxFloat32))
+	wantDecoded[float32](t, math.MaxFloat32*(1+1e-8), float32(math.MaxFloat32)) // rounded
+	wantDecoded[float32](t, 1e-300, float32(0))
+	wantDecoded[float32](t, math.Inf(-1), float32(math.Inf(-1)))
+	wantDecoded[float32](t, int64(1<<24+1), "16777217 does not fit float32 exactly")
+	wantDecoded[float32](t, uint64(1<<63), float32(1<<63))
+	wantDecoded[float64](t, uint64(math.MaxUint64), "18446744073709551615 does not fit float64 exactly")
+	wantDecoded[float64](t, int64(-1<<53-1), "-9007199254740993 does not fit float64 exactly")
+	wantDecoded[float64](t, int64(math.MinInt64), -math.Ldexp(1, 63))
+	wantDecoded[float64](t, float32(0.5), 0.5)
 	var f float32
 	if err := newTypes().Decode(numberOf(math.NaN()), &f); err != nil || f == f {
 		t.Errorf("NaN arrives as %v, %v", f, err)
@@ -152,7 +152,7 @@ func TestPaths(t *testing.T) {
 }
 
 // The type of a value in an any depends on the kind that was sent, not on its size or place.
-func TestOneRuleForAny(t *testing.T) {
+func TestDecodeIntoAny(t *testing.T) {
 	t.Parallel()
 	ts := newTypes()
 	at := time.Unix(5, 0)
@@ -243,7 +243,7 @@ func (p *packed) UnmarshalBinary(b []byte) error {
 func (o *onlyIn) UnmarshalText(b []byte) error { *o = onlyIn(len(b)); return nil }
 
 // This test covers types with methods of package encoding: what they send and what they accept.
-func TestOwnEncodings(t *testing.T) {
+func TestCustomEncodings(t *testing.T) {
 	t.Parallel()
 	type all struct {
 		Addr netip.Addr

@@ -15,8 +15,8 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
-// cannotTravel checks the error for a type, both when it is declared and when it is used.
-func cannotTravel[T any](t *testing.T, want string) {
+// wantUnsupported checks the error for a type, both when it is declared and when it is used.
+func wantUnsupported[T any](t *testing.T, want string) {
 	t.Helper()
 	ts := newTypes()
 	if err := ts.Check(reflect.TypeFor[T]()); err == nil || err.Error() != want {
@@ -62,29 +62,29 @@ type (
 
 func (halfChan) MarshalText() ([]byte, error) { return []byte("chan"), nil }
 
-func TestCannotTravel(t *testing.T) {
+func TestUnsupportedTypes(t *testing.T) {
 	t.Parallel()
-	cannotTravel[func()](t, "func cannot travel")
-	cannotTravel[withFunc](t, "Items[].Done: func cannot travel")
-	cannotTravel[struct{ M map[string]chan int }](t, "M[]: chan cannot travel")
-	cannotTravel[struct{ P **complex64 }](t, "P: complex64 cannot travel")
-	cannotTravel[[2]complex128](t, "[]: complex128 cannot travel")
-	cannotTravel[struct{ U unsafe.Pointer }](t, "U: unsafe.Pointer cannot travel")
-	cannotTravel[struct{ E endless }](t, "E: a pointer to itself cannot travel")
-	cannotTravel[map[*int]int](t, "a map with keys of type *int cannot travel")
-	cannotTravel[struct{ M map[struct{ P *int }]int }](t, "M: a map with keys of type struct { P *int } cannot travel")
-	cannotTravel[map[chan int]int](t, "[key]: chan cannot travel")
-	cannotTravel[twice](t, `the fields B and A have one name, "A"`)
-	cannotTravel[struct{ In []twice }](t, `In[]: the fields B and A have one name, "A"`)
-	cannotTravel[ambiguous](t, `the fields left.ID and right.ID have one name, "ID"`)
-	cannotTravel[selfWithChan](t, "C: chan cannot travel")
-	cannotTravel[struct {
+	wantUnsupported[func()](t, "func cannot travel")
+	wantUnsupported[withFunc](t, "Items[].Done: func cannot travel")
+	wantUnsupported[struct{ M map[string]chan int }](t, "M[]: chan cannot travel")
+	wantUnsupported[struct{ P **complex64 }](t, "P: complex64 cannot travel")
+	wantUnsupported[[2]complex128](t, "[]: complex128 cannot travel")
+	wantUnsupported[struct{ U unsafe.Pointer }](t, "U: unsafe.Pointer cannot travel")
+	wantUnsupported[struct{ E endless }](t, "E: a pointer to itself cannot travel")
+	wantUnsupported[map[*int]int](t, "a map with keys of type *int cannot travel")
+	wantUnsupported[struct{ M map[struct{ P *int }]int }](t, "M: a map with keys of type struct { P *int } cannot travel")
+	wantUnsupported[map[chan int]int](t, "[key]: chan cannot travel")
+	wantUnsupported[twice](t, `the fields B and A have one name, "A"`)
+	wantUnsupported[struct{ In []twice }](t, `In[]: the fields B and A have one name, "A"`)
+	wantUnsupported[ambiguous](t, `the fields left.ID and right.ID have one name, "ID"`)
+	wantUnsupported[selfWithChan](t, "C: chan cannot travel")
+	wantUnsupported[struct {
 		A int `msgpack:"'a"`
-	}](t, "A: its tag has a quote without an end: 'a")
+	}](t, "A: its tag has an unterminated quote: 'a")
 }
 
 // Fields that are omitted, hidden or encode themselves may be of any kind.
-func TestCanTravel(t *testing.T) {
+func TestSupportedTypes(t *testing.T) {
 	t.Parallel()
 	type fine struct {
 		left
@@ -129,7 +129,7 @@ func TestCanTravel(t *testing.T) {
 }
 
 // The type of a value in an any is checked when the value is encoded.
-func TestCannotTravelInAny(t *testing.T) {
+func TestUnsupportedTypesInAny(t *testing.T) {
 	t.Parallel()
 	ts := newTypes()
 	for _, c := range []struct {
@@ -177,7 +177,7 @@ func refused(t *testing.T, what string, v any, want error) {
 
 // These values contain themselves, or grow without limit while they are encoded. Not parallel: the
 // test measures the allocations of the process.
-func TestEndlessValues(t *testing.T) {
+func TestCyclicValues(t *testing.T) {
 	ring := &node1{}
 	ring.Next = ring
 	refused(t, "a ring", ring, wire.ErrTooDeep)
@@ -199,11 +199,11 @@ func TestEndlessValues(t *testing.T) {
 	b := branch{nil}
 	b[0] = b
 	refused(t, "a slice of its own type in itself", b, wire.ErrTooDeep)
-	wide := []any{"x"}
+	wideInt := []any{"x"}
 	for range 60 {
-		wide = []any{wide, wide}
+		wideInt = []any{wideInt, wideInt}
 	}
-	refused(t, "2^60 strings", wide, wire.ErrTooLarge)
+	refused(t, "2^60 strings", wideInt, wire.ErrTooLarge)
 	refused(t, "2^40 structs without memory", make([]struct{}, 1<<40), wire.ErrTooLarge)
 	refused(t, "2^40 of them in an array", &[1 << 40]struct{}{}, wire.ErrTooLarge)
 	long := strings.Repeat("x", 1<<10)

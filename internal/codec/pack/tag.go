@@ -65,13 +65,14 @@ func cutName(text string) (name, options string, err error) {
 	}
 	name, options, ok = strings.Cut(quoted, "'")
 	if !ok || options != "" && options[0] != ',' {
-		return "", "", fmt.Errorf("its tag has a quote without an end: %s", text)
+		return "", "", fmt.Errorf("its tag has an unterminated quote: %s", text)
 	}
 	return name, strings.TrimPrefix(options, ","), nil
 }
 
-// wholeTag returns the tag of the struct's field _msgpack. Its options apply to the whole struct.
-func (c *compiler) wholeTag(t reflect.Type) tag {
+// structTag returns the tag of the struct's _msgpack field, whose options apply to the whole
+// struct.
+func (c *compiler) structTag(t reflect.Type) tag {
 	f, ok := t.FieldByName("_" + c.types.cfg.Tag)
 	if !ok {
 		return tag{}
@@ -107,7 +108,7 @@ func (n *node) empty(p unsafe.Pointer) bool {
 		return *(*unsafe.Pointer)(p) == nil
 	case opStringMap, opMap:
 		return reflect.NewAt(n.typ, p).Elem().Len() == 0
-	case opOwn:
+	case opCustom:
 		return emptyKind(reflect.NewAt(n.typ, p).Elem())
 	}
 	return false
@@ -126,19 +127,19 @@ func emptyKind(v reflect.Value) bool {
 
 type isZeroer interface{ IsZero() bool }
 
-// zeroOf returns the function that decides for omitzero. That is the type's own IsZero if it has
-// one, and else a check that the whole value is zero. calls reports whether it is the type's own.
-func zeroOf(t reflect.Type) (zero func(p unsafe.Pointer) bool, calls bool) {
-	own := reflect.TypeFor[isZeroer]()
+// zeroOf returns the predicate for omitzero: the type's IsZero method if it has one, and otherwise
+// reflect's IsZero. userCode reports whether it is the method.
+func zeroOf(t reflect.Type) (zero func(p unsafe.Pointer) bool, userCode bool) {
+	zeroer := reflect.TypeFor[isZeroer]()
 	value := func(p unsafe.Pointer) reflect.Value { return reflect.NewAt(t, p).Elem() }
 	switch {
-	case t.Implements(own) && (t.Kind() == reflect.Pointer || t.Kind() == reflect.Interface):
+	case t.Implements(zeroer) && (t.Kind() == reflect.Pointer || t.Kind() == reflect.Interface):
 		return func(p unsafe.Pointer) bool {
 			v := value(p)
 			return v.IsNil() || t.Kind() == reflect.Interface && v.Elem().Kind() == reflect.Pointer && v.Elem().IsNil() ||
 				v.Interface().(isZeroer).IsZero()
 		}, true
-	case reflect.PointerTo(t).Implements(own):
+	case reflect.PointerTo(t).Implements(zeroer):
 		return func(p unsafe.Pointer) bool { return reflect.NewAt(t, p).Interface().(isZeroer).IsZero() }, true
 	}
 	return func(p unsafe.Pointer) bool { return value(p).IsZero() }, false

@@ -49,7 +49,7 @@ func (r *reader) time(t *time.Time) error {
 		*t = v
 		return nil
 	case !isExt(c):
-		return misfit(c, "a time")
+		return typeError(c, "a time")
 	}
 	v, err := r.timestamp()
 	if err == nil {
@@ -73,7 +73,7 @@ var errTimestamp = errors.New("an extension value that is no timestamp where a t
 
 // timestamp decodes an extension value, which must be a timestamp.
 func (r *reader) timestamp() (time.Time, error) {
-	b, err := r.one()
+	b, err := r.rawValue()
 	if err != nil {
 		return time.Time{}, err
 	}

@@ -9,27 +9,26 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
-// Config says how types are planned.
+// Config configures how types are encoded.
 type Config struct {
-	Tag      string // of struct fields: a name and options, or "-"
-	Fallback string // the tag to use for fields without Tag
+	Tag      string // struct tag key, such as "msgpack"
+	Fallback string // the tag key for fields without Tag
 	MaxDepth int    // how deeply arrays and maps may nest, for encoding and decoding; at most wire.MaxDepth
 	Library  Library
 }
 
-// Library handles types that are encoded by the program's own code, where only a msgpack library
-// can call that code. It is nil if there are none.
+// Library delegates to a third-party msgpack library the types that implement its interfaces or are
+// registered with it. It may be nil.
 type Library interface {
 	// Methods reports whether t, or a pointer to it, has methods that encode and decode it.
 	Methods(t reflect.Type) (encodes, decodes bool)
-	// Registered reports whether the program has registered an encoding of t with the library.
+	// Registered reports whether an encoding of t is registered with the library.
 	Registered(t reflect.Type) bool
 	// Append appends one value within the bounds. v is addressable.
 	Append(dst []byte, v reflect.Value, b Bounds) ([]byte, error)
 	// Decode reads b, which is one well-formed value, into v.
 	Decode(b []byte, v reflect.Value) error
-	// Extension returns the value that b stands for, by what the program has registered. b is one
-	// well-formed extension value.
+	// Extension decodes b, one well-formed extension value, into its registered type.
 	Extension(b []byte) (any, error)
 }
 
@@ -51,11 +50,11 @@ type Types struct {
 // New returns an empty set of plans.
 func New(cfg Config) *Types { return &Types{cfg: cfg} }
 
-// Check returns an error if values of type t cannot be encoded, with the path of the field in Go's
-// names. It stores no plan, so types that the program registers later still count. The exception is
-// a type that cannot be encoded without being registered.
+// Check returns an error, with the Go path of the field, if values of type t cannot be encoded. It
+// caches no plan, so later registrations with the library still take effect. A type that can be
+// encoded only through the library must be registered before Check.
 func (ts *Types) Check(t reflect.Type) error {
-	c := &compiler{types: ts, known: make(map[reflect.Type]*node), trusting: true}
+	c := &compiler{types: ts, known: make(map[reflect.Type]*node), checkOnly: true}
 	_, err := c.compile(t)
 	return err
 }
@@ -96,7 +95,7 @@ func (ts *Types) Decode(b []byte, v any) error {
 	if err != nil {
 		return err
 	}
-	r := reader{buf: b, maxDepth: ts.cfg.MaxDepth, types: ts, left: allowance(len(b))}
+	r := reader{buf: b, maxDepth: ts.cfg.MaxDepth, types: ts, budget: allowance(len(b))}
 	if err := r.guarded(n, p.UnsafePointer()); err != nil {
 		return err
 	}
@@ -118,8 +117,8 @@ func For[T any](ts *Types) (*Codec[T], error) {
 	return &Codec[T]{root: root, types: ts}, nil
 }
 
-// Plain reports whether neither encoding nor decoding a value calls code of the
-// program's. A panic in such code is a *PanicError.
+// Plain reports whether encoding and decoding run no user code. A panic in user code is returned as
+// a *PanicError.
 func (c *Codec[T]) Plain() bool { return c.root.plain }
 
 // Append appends the encoding of *v to dst. Its errors are those of Types.Append.
@@ -140,21 +139,21 @@ func (c *Codec[T]) Append(dst []byte, v *T, b Bounds) ([]byte, error) {
 }
 
 const (
-	roomBytes = 64  // bytes for small strings in the value's own allocation
-	roomInput = 128 // the longest input, in bytes, whose value gets that room
+	inlineArena      = 64  // bytes for small strings in the value's own allocation
+	inlineArenaInput = 128 // the longest input, in bytes, whose value gets that arena
 )
 
 // Decode decodes b, which must consist of one value. The result does not refer to b. Errors are
-// those of wire.Scan, or name the field that a value does not fit.
+// those of wire.Scan, or a *PathError for a value that does not fit its field.
 func (c *Codec[T]) Decode(b []byte) (*T, error) {
-	r := reader{buf: b, maxDepth: c.types.cfg.MaxDepth, types: c.types, left: allowance(len(b))}
+	r := reader{buf: b, maxDepth: c.types.cfg.MaxDepth, types: c.types, budget: allowance(len(b))}
 	var v *T
-	if c.root.bytes && len(b) <= roomInput {
+	if c.root.bytes && len(b) <= inlineArenaInput {
 		both := new(struct {
 			value T
-			room  [roomBytes]byte
+			arena [inlineArena]byte
 		})
-		v, r.room = &both.value, both.room[:0]
+		v, r.arena = &both.value, both.arena[:0]
 	} else {
 		v = new(T)
 	}

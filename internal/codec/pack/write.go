@@ -9,22 +9,22 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
-// linksMost is how many pointers and interfaces may be followed on the way to a value. The depth
-// alone is no protection, because pointers can form a circle without any array or map.
-const linksMost = 1 << 10
+// maxIndirections limits the pointers and interfaces followed on the way to a value. The depth
+// limit is not enough, because pointers can form a cycle without any array or map.
+const maxIndirections = 1 << 10
 
 // writer encodes values of types that are not plain, and values whose maps must be sorted.
 //
 // Invariants: dst exceeds end by one value at most. depth is the number of open arrays and maps,
 // not counting empty ones. It is at most maxDepth.
 type writer struct {
-	types    *Types
-	dst      []byte
-	end      int // the maximum length of dst
-	depth    int
-	maxDepth int
-	links    int // pointers and interfaces followed on the way here
-	sorted   bool
+	types        *Types
+	dst          []byte
+	end          int // the maximum length of dst
+	depth        int
+	maxDepth     int
+	indirections int // pointers and interfaces followed on the way here
+	sorted       bool
 }
 
 func (ts *Types) writer(dst []byte, b Bounds) writer {
@@ -39,7 +39,7 @@ func (ts *Types) writer(dst []byte, b Bounds) writer {
 func (w *writer) value(n *node, p unsafe.Pointer) error {
 	if n.plain && w.depth+n.height <= w.maxDepth && !(w.sorted && n.maps) {
 		w.dst = n.append(w.dst, p, w.end)
-		return w.fits()
+		return w.checkSize()
 	}
 	var err error
 	switch n.op {
@@ -67,19 +67,19 @@ func (w *writer) value(n *node, p unsafe.Pointer) error {
 	case opStringMap, opMap:
 		err = w.pairs(n, p)
 	case opAny, opInterface, opError:
-		err = w.held(n, p)
-	case opOwn:
-		err = w.encodeOwn(n, p)
+		err = w.iface(n, p)
+	case opCustom:
+		err = w.encodeCustom(n, p)
 	default:
 		w.dst = n.append(w.dst, p, w.end)
 	}
 	if err != nil {
 		return err
 	}
-	return w.fits()
+	return w.checkSize()
 }
 
-func (w *writer) fits() error {
+func (w *writer) checkSize() error {
 	if len(w.dst) > w.end {
 		return wire.ErrTooLarge
 	}
@@ -106,12 +106,12 @@ func (w *writer) close(count int) {
 
 // follow encodes the value behind a pointer or in an interface.
 func (w *writer) follow(encode func() error) error {
-	if w.links == linksMost {
+	if w.indirections == maxIndirections {
 		return wire.ErrTooDeep
 	}
-	w.links++
+	w.indirections++
 	err := encode()
-	w.links--
+	w.indirections--
 	return err
 }
 
@@ -119,20 +119,20 @@ func (w *writer) elems(n *node, first unsafe.Pointer, count int) error {
 	if err := w.open(count); err != nil {
 		return err
 	}
-	w.dst = appendArrayHead(w.dst, count)
+	w.dst = wire.AppendArrayHeader(w.dst, count)
 	for i := range count {
 		if err := w.value(n.elem, unsafe.Add(first, uintptr(i)*n.size)); err != nil {
 			return atIndex(err, i)
 		}
 	}
 	w.close(count)
-	return w.fits()
+	return w.checkSize()
 }
 
 func (w *writer) structure(n *node, p unsafe.Pointer) error {
 	count := len(n.fields)
 	if n.asArray {
-		w.dst = appendArrayHead(w.dst, count)
+		w.dst = wire.AppendArrayHeader(w.dst, count)
 	} else {
 		count = n.present(p)
 		w.dst = wire.AppendMapHeader(w.dst, count)
@@ -148,7 +148,7 @@ func (w *writer) structure(n *node, p unsafe.Pointer) error {
 			w.dst = append(w.dst, 0xc0)
 			continue
 		case n.asArray:
-		case f.left(at):
+		case f.omitted(at):
 			continue
 		default:
 			w.dst = f.head.append(w.dst)
@@ -179,7 +179,7 @@ func (w *writer) pairs(n *node, p unsafe.Pointer) error {
 	if err := w.open(count); err != nil {
 		return err
 	}
-	keyNode, elemNode, err := w.partsOf(n)
+	keyNode, elemNode, err := w.entryPlans(n)
 	if err != nil {
 		return err
 	}
@@ -205,8 +205,8 @@ func (w *writer) pairs(n *node, p unsafe.Pointer) error {
 	return nil
 }
 
-// partsOf returns the plans of a map's keys and elements.
-func (w *writer) partsOf(n *node) (key, elem *node, err error) {
+// entryPlans returns the plans of a map's keys and elements.
+func (w *writer) entryPlans(n *node) (key, elem *node, err error) {
 	if n.op == opMap {
 		return n.key, n.elem, nil
 	}
@@ -230,8 +230,8 @@ func (w *writer) sort(order []pair) {
 	}
 }
 
-// held appends the value in an interface.
-func (w *writer) held(n *node, p unsafe.Pointer) error {
+// iface appends the dynamic value of an interface. An error is encoded as its message.
+func (w *writer) iface(n *node, p unsafe.Pointer) error {
 	if n.op == opAny {
 		return w.any(*(*any)(p))
 	}
@@ -255,7 +255,7 @@ func (w *writer) any(v any) error {
 	case string:
 		w.dst = wire.AppendStr(w.dst, v)
 	case bool:
-		w.dst = append(w.dst, 0xc2+b2i(v))
+		w.dst = wire.AppendBool(w.dst, v)
 	case int:
 		w.dst = appendInt(w.dst, int64(v))
 	case int64:
@@ -270,31 +270,31 @@ func (w *writer) any(v any) error {
 		if !w.sorted {
 			return w.follow(func() error { return w.object(v) })
 		}
-		return w.copied(v)
+		return w.reflected(v)
 	default:
-		return w.copied(v)
+		return w.reflected(v)
 	}
-	return w.fits()
+	return w.checkSize()
 }
 
-// copied appends a copy of v. A copy is necessary because a value in an interface has no address
+// reflected appends a copy of v. A copy is necessary because a value in an interface has no address
 // and must not be changed.
-func (w *writer) copied(v any) error {
+func (w *writer) reflected(v any) error {
 	n, err := w.types.node(reflect.TypeOf(v))
 	if err != nil {
 		return err
 	}
-	if e, ok := v.(error); ok && n.bare() && !isNil(v) {
-		w.dst = wire.AppendStr(w.dst, e.Error()) // otherwise nothing of the error would arrive
-		return w.fits()
+	if e, ok := v.(error); ok && n.noFields() && !isNil(v) {
+		w.dst = wire.AppendStr(w.dst, e.Error()) // otherwise it would be encoded as an empty map
+		return w.checkSize()
 	}
 	to := reflect.New(n.typ)
 	to.Elem().Set(reflect.ValueOf(v))
 	return w.follow(func() error { return w.value(n, to.UnsafePointer()) })
 }
 
-// bare reports whether a struct, or the struct that a pointer points to, has no encoded fields.
-func (n *node) bare() bool {
+// noFields reports whether a struct, or the struct that a pointer points to, has no encoded fields.
+func (n *node) noFields() bool {
 	if n.op == opPointer {
 		n = n.elem
 	}
@@ -306,35 +306,28 @@ func isNil(v any) bool {
 	return p.Kind() == reflect.Pointer && p.IsNil()
 }
 
-func b2i(b bool) byte {
-	if b {
-		return 1
-	}
-	return 0
-}
-
 func (w *writer) list(l []any) error {
 	if l == nil {
 		w.dst = append(w.dst, 0xc0)
-		return w.fits()
+		return w.checkSize()
 	}
 	if err := w.open(len(l)); err != nil {
 		return err
 	}
-	w.dst = appendArrayHead(w.dst, len(l))
+	w.dst = wire.AppendArrayHeader(w.dst, len(l))
 	for i, v := range l {
 		if err := w.any(v); err != nil {
 			return atIndex(err, i)
 		}
 	}
 	w.close(len(l))
-	return w.fits()
+	return w.checkSize()
 }
 
 func (w *writer) object(m map[string]any) error {
 	if m == nil {
 		w.dst = append(w.dst, 0xc0)
-		return w.fits()
+		return w.checkSize()
 	}
 	if err := w.open(len(m)); err != nil {
 		return err
@@ -347,5 +340,5 @@ func (w *writer) object(m map[string]any) error {
 		}
 	}
 	w.close(len(m))
-	return w.fits()
+	return w.checkSize()
 }

@@ -28,7 +28,7 @@ type record struct {
 	Any    any
 }
 
-func TestScanTakesWhatTheEncoderWrites(t *testing.T) {
+func TestScanAcceptsLibraryOutput(t *testing.T) {
 	for _, v := range []any{
 		nil, true, 0, -1, int64(math.MinInt64), uint64(math.MaxUint64), 1.5, float32(1.5), "", "text",
 		strings.Repeat("x", 70000),
@@ -53,9 +53,9 @@ func TestScanTakesWhatTheEncoderWrites(t *testing.T) {
 	}
 }
 
-// TestScanTakesTrees checks that any tree of values passes Scan at its own depth, but not at a
+// TestScanAcceptsTrees checks that any tree of values passes Scan at its own depth, but not at a
 // smaller one.
-func TestScanTakesTrees(t *testing.T) {
+func TestScanAcceptsTrees(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		v, depth := tree(t, 4)
 		b, err := msgpack.Marshal(v)
@@ -181,9 +181,9 @@ func allocated(f func()) uint64 {
 // decodeCost returns how many bytes decode may allocate for an input of n bytes.
 func decodeCost(n int) uint64 { return 1<<20 + 4096*uint64(n) }
 
-// TestScanStopsWhatTheDecoderFallsFor checks that Scan refuses input that makes the decoder alone
+// TestScanRejectsAllocationBombs checks that Scan refuses input that makes the decoder alone
 // exceed decodeCost. This shows that the bound is effective.
-func TestScanStopsWhatTheDecoderFallsFor(t *testing.T) {
+func TestScanRejectsAllocationBombs(t *testing.T) {
 	lie := unhex(t, "dd 00080000 00") // half a million elements in 6 bytes
 	if got := allocated(func() { decode(lie, nil) }); got < decodeCost(len(lie)) {
 		t.Errorf("the decoder allocates only %d bytes for a lie: is Scan still needed?", got)

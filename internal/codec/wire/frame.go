@@ -94,8 +94,8 @@ func AppendCall(dst []byte, id uint64, method string, m *Meta) []byte {
 	return appendMeta(AppendStr(dst, method), m)
 }
 
-// AppendRequest appends the header of a call, an open or a notify, which has no ID. timeout and
-// length replace those of m. So many callers can share one m without the cost of a copy.
+// AppendRequest appends the header of a call, open or notify frame; a notify ignores id. timeout
+// and length override those of m, so that callers can share one m without copying it.
 func AppendRequest(dst []byte, k Kind, id uint64, method string, m *Meta, timeout time.Duration, length uint64) []byte {
 	if k == KindNotify {
 		dst = append(dst, 0x93, byte(k))
@@ -131,11 +131,12 @@ func AppendData(dst []byte, id uint64, more bool) []byte {
 	return AppendUint(append(dst, 0x92, byte(KindData)), id)
 }
 
-// AppendHalfClose appends the header that ends the caller's messages on a stream.
+// AppendHalfClose appends the header of a half-close frame: the caller sends no more messages on
+// the stream.
 func AppendHalfClose(dst []byte, id uint64) []byte { return appendNumbers(dst, KindHalfClose, id) }
 
-// AppendWindow appends a grant of credit more bytes in data frames. It applies to the stream with
-// that ID or, if id is 0, to the connection.
+// AppendWindow appends a flow-control window update that allows credit more bytes in data frames.
+// It applies to the stream with that ID or, if id is 0, to the connection.
 func AppendWindow(dst []byte, id, credit uint64) []byte {
 	return appendNumbers(dst, KindWindow, id, credit)
 }
@@ -153,13 +154,13 @@ func AppendPing(dst []byte, n uint64) []byte { return appendNumbers(dst, KindPin
 func AppendPong(dst []byte, n uint64) []byte { return appendNumbers(dst, KindPong, n) }
 
 // AppendGoAway appends the header of a goaway: calls with an ID above lastID have not been executed
-// and will not be. The body is a reason for people.
+// and will not be. The body is a human-readable reason.
 func AppendGoAway(dst []byte, lastID, code uint64) []byte {
 	return appendNumbers(dst, KindGoAway, lastID, code)
 }
 
 func appendNumbers(dst []byte, k Kind, numbers ...uint64) []byte {
-	dst = append(appendArrayHeader(dst, 1+len(numbers)), byte(k))
+	dst = append(AppendArrayHeader(dst, 1+len(numbers)), byte(k))
 	for _, n := range numbers {
 		dst = AppendUint(dst, n)
 	}

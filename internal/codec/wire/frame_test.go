@@ -159,7 +159,7 @@ func describeMeta(m *Meta) string {
 	return s
 }
 
-func TestEveryCutIsTruncated(t *testing.T) {
+func TestEveryPrefixIsTruncated(t *testing.T) {
 	for _, e := range examples {
 		frame := unhex(t, e.hex)[Prefix:]
 		header := frame[:len(frame)-len(e.body)]
@@ -172,7 +172,7 @@ func TestEveryCutIsTruncated(t *testing.T) {
 	}
 }
 
-func TestParseRefuses(t *testing.T) {
+func TestParseErrors(t *testing.T) {
 	deep := "94 00 01 a1 78 81 7f" + strings.Repeat(" 91", headerDepth+1) + " 00"
 	for _, c := range []struct {
 		name, hex string
@@ -208,7 +208,7 @@ func TestParseRefuses(t *testing.T) {
 	}
 }
 
-func TestParsePassesOverNewerElements(t *testing.T) {
+func TestParseSkipsExtraElements(t *testing.T) {
 	for _, c := range []struct{ name, hex, body string }{
 		{"ping", "94 08 01 82 01 02 03 04 c0 62", "b"},
 		{"call", "95 00 01 a1 78 80 92 01 02 62", "b"},

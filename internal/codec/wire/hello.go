@@ -15,8 +15,8 @@ const StreamWindow = 4 << 10
 // MaxName is the largest length of the name of a node or a cluster, in bytes.
 const MaxName = 128
 
-// Hello is how each side of a connection introduces itself. The limits are those that the sender
-// accepts.
+// Hello is the handshake message that each side of a connection sends. The limits are those that
+// the sender accepts.
 type Hello struct {
 	Version  uint64 // protocol version; see Version
 	Cluster  string // empty for a client that accepts any cluster
@@ -27,7 +27,7 @@ type Hello struct {
 	MaxBody  uint64 // largest accepted body, in bytes
 	MaxCalls uint64 // largest accepted number of calls in flight
 	// Window and ConnWindow are the number of bytes that may be sent in data frames, on one stream
-	// and on the connection, before a further grant. 0 means DefaultWindow.
+	// and on the connection, before a window update. 0 means DefaultWindow.
 	Window     uint64
 	ConnWindow uint64
 }

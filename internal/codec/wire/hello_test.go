@@ -77,7 +77,7 @@ func TestParseHello(t *testing.T) {
 	}
 }
 
-func TestHelloCutAnywhere(t *testing.T) {
+func TestTruncatedHello(t *testing.T) {
 	frame := AppendHello(nil, &Hello{Version: 1, Cluster: "prod", Name: "a", Boot: 1 << 40, MaxBody: 1 << 22})
 	for n := range frame {
 		if _, err := ParseHello(frame[:n]); err != ErrTruncated && err != ErrLength {

@@ -16,53 +16,52 @@ const (
 	keyHops        = 4  // number of NotOwner redirects so far
 	keyAttempt     = 5  // 0 for the first attempt
 	keyPriority    = 7  // 0 default, 1 critical, 2 sheddable
-	keyOwner       = 9  // on NotOwner replies: owner in the sender's table; on relayed ones: who answered
-	keyMessage     = 10 // on failed replies: text for people
+	keyOwner       = 9  // on NotOwner replies: owner in the sender's table; on relayed ones: the responding node
+	keyMessage     = 10 // on failed replies: human-readable message
 	keyLength      = 11 // the body follows in data frames: its total length in bytes
 	keyEncoding    = 12 // how the body is compressed
 	keyTakeover    = 13 // why a call bypasses the owner, or how a takeover served it; see Takeover
 	keyPushback    = 14 // on failed replies: milliseconds to wait before a retry
 	keyLoad        = 15 // on replies: number of calls that the sender is serving, including this one
-	keyText        = 16 // the key itself, for keyed calls; absent for the empty key
-	keyCaller      = 17 // for whom the sender relays the call; see Caller
+	keyRoutingKey  = 16 // the key itself, for keyed calls; absent for the empty key
+	keyCaller      = 17 // flags of the original caller of a forwarded call; see Caller
 	keyCallerName  = 18 // name of that caller
-	keyRefused     = 19 // on failed replies: 1 if the sender itself refused the call, so that no handler ran
+	keyRefused     = 19 // on failed replies: 1 if the sender itself rejected the call, so that no handler ran
 	keyEffect      = 20 // on replies: how the handler persists its effects; see execution.Effect
-	keyVictim      = 21 // on relayed replies: boot ID of the owner whose connection broke during the call
+	keyBrokenBoot  = 21 // on relayed replies: boot ID of the owner whose connection broke during the call
 )
 
 // NoPartition in Meta.Partition means that the call has no key.
 const NoPartition = -1
 
-// Takeover describes a takeover. In a call it says why the call goes to a node other than the
-// primary owner of its key. In a reply it says how that node served the call.
+// Takeover describes a call that bypasses the primary owner of its key. In a call it gives the
+// reason. In a reply it says how the receiver served the call.
 type Takeover uint8
 
 // The values of Takeover. The first three are for calls, the others for replies.
 const (
 	ServedByOwner Takeover = 0 // to the primary owner, as usual
-	ForFailover   Takeover = 1 // the caller cannot reach the owners before the receiver
-	ForSpill      Takeover = 2 // the owners before the receiver have more than their share of calls
+	ForFailover   Takeover = 1 // the caller cannot reach the higher-ranked owners
+	ForSpill      Takeover = 2 // the higher-ranked owners are above their load bound
 
-	ServedByReplica Takeover = 1 // the receiver served it, because it found the owners before it gone
-	Relayed         Takeover = 2 // the receiver relayed it to an owner before it, which answered
-	Spilled         Takeover = 3 // the receiver served it for an owner that has more than its share of calls
+	ServedByFallback Takeover = 1 // the receiver served it, because the higher-ranked owners are down
+	Relayed          Takeover = 2 // the receiver relayed it to a higher-ranked owner, which replied
+	Spilled          Takeover = 3 // the receiver served it for an owner that is above its load bound
 )
 
-// Caller is a set of bits. They say that a member relays a call for another caller, and what the
-// member knows about that caller.
+// Caller is a bit set that marks a call as forwarded by a member and describes the original caller.
 type Caller uint8
 
 // The bits of Caller.
 const (
-	Carried        Caller = 1 // the call is relayed for another caller
-	CallerMember   Caller = 2 // that caller is a member of the cluster
-	CallerVerified Caller = 4 // the certificate of that caller contains its name
-	CallerRole     Caller = 8 // times the number of that caller's role, 0 to 3
+	CallerForwarded Caller = 1 // the call is forwarded for another caller
+	CallerMember    Caller = 2 // that caller is a member of the cluster
+	CallerVerified  Caller = 4 // the certificate of that caller contains its name
+	CallerRole      Caller = 8 // multiplied by that caller's role, 0 to 3
 )
 
-// NeverAgain in Meta.Pushback means that a retry is pointless.
-const NeverAgain = 1<<32 - 1
+// NoRetry in Meta.Pushback tells the caller not to retry.
+const NoRetry = 1<<32 - 1
 
 // MaxPairs is the largest number of the user's metadata pairs in one header.
 const MaxPairs = 128
@@ -94,7 +93,7 @@ type Meta struct {
 	Load        uint32 // 0 if not set
 	Key         []byte // the key that belongs to Partition
 	CallerName  []byte // name of the caller that Caller describes
-	Refused     bool   // the sender itself refused the call, so no handler ran
+	Refused     bool   // the sender itself rejected the call, so no handler ran
 	Effect      uint8  // how the handler persists its effects; 0 if not set
 	Victim      uint64 // boot ID of Owner, whose connection broke during the call; 0 for none
 	User        []Pair
@@ -148,14 +147,14 @@ func appendMetaWith(dst []byte, m *Meta, timeout time.Duration, length uint64) [
 	number(keyTakeover, uint64(m.Takeover))
 	number(keyPushback, uint64(m.Pushback))
 	number(keyLoad, uint64(m.Load))
-	text(keyText, m.Key)
+	text(keyRoutingKey, m.Key)
 	number(keyCaller, uint64(m.Caller))
 	text(keyCallerName, m.CallerName)
 	if m.Refused {
 		number(keyRefused, 1)
 	}
 	number(keyEffect, uint64(m.Effect))
-	number(keyVictim, m.Victim)
+	number(keyBrokenBoot, m.Victim)
 	for _, p := range m.User {
 		dst = appendBytes(appendBytes(dst, p.Key), p.Value)
 	}
@@ -197,8 +196,8 @@ func (c *cursor) metaField(m *Meta) {
 	switch c.uint() {
 	case keyTimeout:
 		// Cap timeouts that a Duration cannot hold.
-		const most = uint64(1<<63-1) / uint64(time.Microsecond)
-		m.Timeout = time.Duration(min(c.uint(), most)) * time.Microsecond
+		const maxMicros = uint64(1<<63-1) / uint64(time.Microsecond)
+		m.Timeout = time.Duration(min(c.uint(), maxMicros)) * time.Microsecond
 	case keyPartition:
 		if u := c.uint(); u < 1<<32 {
 			m.Partition = int64(u)
@@ -208,9 +207,9 @@ func (c *cursor) metaField(m *Meta) {
 	case keyFingerprint:
 		m.Fingerprint = c.uint()
 	case keyHops:
-		m.Hops = c.small()
+		m.Hops = c.uint8()
 	case keyAttempt:
-		m.Attempt = c.small()
+		m.Attempt = c.uint8()
 	case keyOwner:
 		m.Owner = c.str()
 	case keyMessage:
@@ -218,31 +217,31 @@ func (c *cursor) metaField(m *Meta) {
 	case keyLength:
 		m.Length = c.uint()
 	case keyEncoding:
-		m.Encoding = c.small()
+		m.Encoding = c.uint8()
 	case keyPriority:
-		m.Priority = c.small()
+		m.Priority = c.uint8()
 	case keyTakeover:
-		m.Takeover = Takeover(c.small())
+		m.Takeover = Takeover(c.uint8())
 	case keyPushback:
-		m.Pushback = uint32(min(c.uint(), NeverAgain))
+		m.Pushback = uint32(min(c.uint(), NoRetry))
 	case keyLoad:
 		m.Load = uint32(min(c.uint(), math.MaxUint32))
-	case keyText:
+	case keyRoutingKey:
 		m.Key = c.str()
 	case keyCaller:
-		m.Caller = Caller(c.small())
+		m.Caller = Caller(c.uint8())
 	case keyCallerName:
 		m.CallerName = c.str()
 	case keyRefused:
 		m.Refused = c.uint() != 0
 	case keyEffect:
-		m.Effect = c.small()
-	case keyVictim:
+		m.Effect = c.uint8()
+	case keyBrokenBoot:
 		m.Victim = c.uint()
 	default:
 		c.skip()
 	}
 }
 
-// small reads a number. It returns 255 for larger ones.
-func (c *cursor) small() uint8 { return uint8(min(c.uint(), math.MaxUint8)) }
+// uint8 reads an unsigned integer, saturating at 255.
+func (c *cursor) uint8() uint8 { return uint8(min(c.uint(), math.MaxUint8)) }

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// through encodes m in the header of a call and parses it again.
-func through(t *testing.T, m *Meta) *Meta {
+// roundTrip encodes m in the header of a call and parses it again.
+func roundTrip(t *testing.T, m *Meta) *Meta {
 	t.Helper()
 	var h Header
 	if _, err := Parse(AppendCall(nil, 1, "m", m), &h); err != nil {
@@ -27,7 +27,7 @@ func TestMetaRoundTrip(t *testing.T) {
 		{Partition: NoPartition},
 		{Partition: 1<<32 - 1},
 		{Partition: 3, Timeout: time.Second, Fingerprint: math.MaxUint64, Hops: 255, Attempt: 255},
-		{Partition: 3, Priority: 255, Takeover: ForSpill, Pushback: NeverAgain, Load: math.MaxUint32},
+		{Partition: 3, Priority: 255, Takeover: ForSpill, Pushback: NoRetry, Load: math.MaxUint32},
 		{Partition: NoPartition, Priority: 1, Takeover: Relayed, Pushback: 1, Load: 1},
 		{Partition: NoPartition, Refused: true},
 		{Partition: NoPartition, Effect: 3},
@@ -37,11 +37,11 @@ func TestMetaRoundTrip(t *testing.T) {
 		{Partition: NoPartition, User: []Pair{{[]byte("k"), []byte("v")}, {[]byte(""), []byte("")}}},
 		{Partition: 0, User: []Pair{{[]byte(long), []byte(long)}}},
 		{Partition: 5, Key: []byte("alice")},
-		{Partition: NoPartition, Caller: Carried},
+		{Partition: NoPartition, Caller: CallerForwarded},
 		{Partition: NoPartition, Caller: 255, CallerName: []byte("admin")},
 		{Partition: 5, Key: bytes.Repeat([]byte{0xff}, MaxKey), User: []Pair{{[]byte("key"), []byte("another")}}},
 	} {
-		same(t, "meta", describeMeta(through(t, &m)), describeMeta(&m))
+		same(t, "meta", describeMeta(roundTrip(t, &m)), describeMeta(&m))
 	}
 }
 
@@ -56,12 +56,12 @@ func TestTimeoutOnTheWire(t *testing.T) {
 		{time.Hour, time.Hour},
 		{math.MaxInt64, time.Duration(most)}, // rounding up must not overflow
 	} {
-		got := through(t, &Meta{Timeout: c.sent}).Timeout
+		got := roundTrip(t, &Meta{Timeout: c.sent}).Timeout
 		same(t, c.sent.String(), got, c.got)
 	}
 }
 
-func TestTimeoutBeyondDurationIsTheLongest(t *testing.T) {
+func TestTimeoutSaturates(t *testing.T) {
 	for _, in := range []string{
 		"81 01 cf ffffffffffffffff", "81 01 cf 8000000000000000", "81 01 cf 0020c49ba5e353f8",
 	} {

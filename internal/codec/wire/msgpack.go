@@ -69,8 +69,16 @@ func AppendMapHeader(dst []byte, n int) []byte {
 	return binary.BigEndian.AppendUint32(append(dst, 0xdf), uint32(n))
 }
 
-// appendArrayHeader appends the header of an array of n elements. n must be below 16.
-func appendArrayHeader(dst []byte, n int) []byte { return append(dst, 0x90|byte(n)) }
+// AppendArrayHeader appends the header of an array of n elements.
+func AppendArrayHeader(dst []byte, n int) []byte {
+	if n < 16 {
+		return append(dst, 0x90|byte(n))
+	}
+	if n < 1<<16 {
+		return append(dst, 0xdc, byte(n>>8), byte(n))
+	}
+	return binary.BigEndian.AppendUint32(append(dst, 0xdd), uint32(n))
+}
 
 // cursor reads msgpack values one after the other. It keeps its first error, and every later read
 // fails too. So one check after several reads is enough.

@@ -96,7 +96,7 @@ func TestStrings(t *testing.T) {
 	}
 }
 
-func TestStrTakesBinaryAndRefusesTheRest(t *testing.T) {
+func TestStrAcceptsOnlyStringsAndBinary(t *testing.T) {
 	for _, c := range []struct {
 		in, want string
 		err      error
@@ -122,7 +122,7 @@ func TestStrTakesBinaryAndRefusesTheRest(t *testing.T) {
 	}
 }
 
-func TestContainerHeads(t *testing.T) {
+func TestContainerHeaders(t *testing.T) {
 	for _, n := range []int{0, 1, 15, 16, 65535, 65536} {
 		b := AppendMapHeader(nil, n)
 		cur := cursor{buf: b}

@@ -167,27 +167,27 @@ func AppendBin(dst, b []byte) []byte {
 // AppendRPCResponse appends the start of a response, [1,id,error,result]. The caller must append
 // the last two values.
 func AppendRPCResponse(dst []byte, id uint64) []byte {
-	return AppendUint(append(appendArrayHeader(dst, 4), rpcResponse), id)
+	return AppendUint(append(AppendArrayHeader(dst, 4), rpcResponse), id)
 }
 
 // AppendRPCRequest appends the start of a request with two params, [0,id,method,[first,second]].
 // The caller must append both.
 func AppendRPCRequest(dst []byte, id uint64, method string) []byte {
-	dst = AppendUint(append(appendArrayHeader(dst, 4), rpcRequest), id)
-	return appendArrayHeader(AppendStr(dst, method), 2)
+	dst = AppendUint(append(AppendArrayHeader(dst, 4), rpcRequest), id)
+	return AppendArrayHeader(AppendStr(dst, method), 2)
 }
 
 // AppendRPCNotification appends the start of a notification with one param, [2,method,[param]]. The
 // caller must append it.
 func AppendRPCNotification(dst []byte, method string) []byte {
-	dst = append(appendArrayHeader(dst, 3), rpcNotification)
-	return appendArrayHeader(AppendStr(dst, method), 1)
+	dst = append(AppendArrayHeader(dst, 3), rpcNotification)
+	return AppendArrayHeader(AppendStr(dst, method), 1)
 }
 
 // AppendRPCError appends an error as Neovim and its clients show it, [kind,text]. The kind is 0 or
 // 1.
 func AppendRPCError(dst []byte, kind byte, text string) []byte {
-	return AppendStr(append(appendArrayHeader(dst, 2), kind), text)
+	return AppendStr(append(AppendArrayHeader(dst, 2), kind), text)
 }
 
 // Bool returns the value of b if it is a boolean.

@@ -34,7 +34,7 @@ func TestParseRPC(t *testing.T) {
 	}
 }
 
-func TestParseRPCRefuses(t *testing.T) {
+func TestParseRPCErrors(t *testing.T) {
 	for text, want := range map[string]error{
 		"c0":                                     ErrMalformed,   // not an array
 		"90":                                     ErrTruncated,   // empty
@@ -139,7 +139,7 @@ func FuzzParseRPC(f *testing.F) {
 		}
 		var out [3][]byte
 		if n, ok := Elements(m.Params, out[:]); ok && n <= len(out) {
-			again := appendArrayHeader(nil, n)
+			again := AppendArrayHeader(nil, n)
 			for _, e := range out[:n] {
 				again = append(again, e...)
 			}

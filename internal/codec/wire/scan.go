@@ -22,7 +22,7 @@ const headerDepth = 8
 // Errors: ErrTruncated, ErrLength, ErrTooDeep, ErrTrailing, ErrMalformed (for 0xc1, the only byte
 // that msgpack never uses).
 func Scan(b []byte, maxDepth int) error {
-	n, err := scanValue(b, max(0, min(maxDepth, MaxDepth)))
+	n, err := Skip(b, maxDepth)
 	if err != nil {
 		return err
 	}
@@ -38,8 +38,9 @@ func Skip(b []byte, maxDepth int) (int, error) {
 	return scanValue(b, max(0, min(maxDepth, MaxDepth)))
 }
 
-// scanValue returns the length of the value at the start of b. Its own stack counts the missing
-// values of each open container. So hostile input cannot exhaust the stack of the goroutine.
+// scanValue returns the length of the value at the start of b. It keeps an explicit stack of the
+// values remaining in each open container, so that malicious input cannot overflow the goroutine's
+// stack.
 func scanValue(b []byte, maxDepth int) (int, error) {
 	var open [MaxDepth + 1]uint32 // small, because each call clears it
 	depth, pos := 0, 0

@@ -52,7 +52,7 @@ var values = []struct{ name, hex string }{
 	{"map32", "df 00000001 01 c0"},
 }
 
-func TestScanTakesEveryType(t *testing.T) {
+func TestScanAcceptsEveryType(t *testing.T) {
 	seen := map[byte]bool{}
 	for _, v := range values {
 		b := unhex(t, v.hex)
@@ -92,7 +92,7 @@ func TestScanNested(t *testing.T) {
 	same(t, "one less declared", Scan(b, 2), ErrTrailing)
 }
 
-func TestScanRefusesLies(t *testing.T) {
+func TestScanRejectsFalseLengths(t *testing.T) {
 	for _, c := range []struct {
 		name, hex string
 		want      error
@@ -142,7 +142,7 @@ func TestScanDepth(t *testing.T) {
 	same(t, "siblings", Scan(unhex(t, "94"+strings.Repeat("91 91 00", 4)), 3), nil)
 }
 
-func TestSkipStandsBehindTheValue(t *testing.T) {
+func TestSkipReturnsValueLength(t *testing.T) {
 	for _, v := range values {
 		b := unhex(t, v.hex)
 		cur := cursor{buf: append(b, 0x2a)}

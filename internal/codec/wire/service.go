@@ -11,9 +11,8 @@ func ServiceOf(method string) string {
 	return method
 }
 
-// ServiceID identifies a service where there is no room for its name. It is a hash of 40 bits,
-// the last of which is 0. With a thousand services, two have the same one with a probability of one
-// in a million.
+// ServiceID returns a compact ID for a service, for messages too small for its name. It is a 40-bit
+// hash whose lowest bit is 0. With 1,000 services, the probability of a collision is about 1e-6.
 func ServiceID(service string) uint64 {
 	h := uint64(14695981039346656037) // FNV-1a, mixed so that the upper bits depend on all of the name
 	for i := range len(service) {

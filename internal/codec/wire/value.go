@@ -7,19 +7,19 @@ var ErrTooLarge = errors.New("wire: value exceeds the limit")
 
 // Scanner finds the end of one msgpack value in a stream without length prefixes. Call Next again
 // as bytes arrive. It continues where it stopped, so the total time is linear in the length of the
-// value, however small the pieces are. Declared lengths count at once: a value that cannot end
-// within the limit is refused before its bytes arrive.
+// value, however small the pieces are. A value whose declared lengths exceed the limit is rejected
+// before its bytes arrive.
 //
 // Invariant: pos is where the next header begins. owed is the number of headers still to come.
 // open[1:depth+1] says how many of them belong to each open container, and open[0] how many to the
 // stream.
 //
-// The zero Scanner finds nothing. Call Reset before use.
+// Call Reset before use.
 type Scanner struct {
 	limit    int
 	maxDepth int
 	pos      int
-	owed     int
+	pending  int
 	depth    int
 	open     [MaxDepth + 1]uint32
 }
@@ -28,26 +28,26 @@ type Scanner struct {
 // maxDepth arrays and maps, not counting empty ones. maxDepth is capped at MaxDepth.
 func (s *Scanner) Reset(limit, maxDepth int) {
 	s.limit, s.maxDepth = limit, max(0, min(maxDepth, MaxDepth))
-	s.pos, s.owed, s.depth = 0, 1, 0
+	s.pos, s.pending, s.depth = 0, 1, 0
 	s.open[0] = 1
 }
 
 // Next returns the length of the value if b holds all of it, and 0 otherwise. b must begin where
 // the value does. After 0, call Next again with more bytes. Errors: ErrTooLarge, ErrTooDeep,
-// ErrMalformed, and ErrLength for a length that no machine can hold.
+// ErrMalformed, and ErrLength for a length that could overflow an int.
 func (s *Scanner) Next(b []byte) (int, error) {
-	for s.owed > 0 {
+	for s.pending > 0 {
 		if s.pos >= len(b) {
-			return 0, s.more(len(b))
+			return 0, s.checkLimit(len(b))
 		}
 		size, children, err := scanHead(b[s.pos:])
 		if err == ErrTruncated { // the rest of the header is still to come
-			return 0, s.more(len(b))
+			return 0, s.checkLimit(len(b))
 		}
 		if err != nil {
 			return 0, err
 		}
-		if err := s.take(size, children); err != nil {
+		if err := s.consume(size, children); err != nil {
 			return 0, err
 		}
 	}
@@ -57,23 +57,23 @@ func (s *Scanner) Next(b []byte) (int, error) {
 	return s.pos, nil
 }
 
-// more returns ErrTooLarge if the value needs bytes beyond the limit.
-func (s *Scanner) more(seen int) error {
+// checkLimit returns ErrTooLarge if the value needs bytes beyond the limit.
+func (s *Scanner) checkLimit(seen int) error {
 	if seen >= s.limit {
 		return ErrTooLarge
 	}
 	return nil
 }
 
-// take consumes one header and its payload.
-func (s *Scanner) take(size, children int) error {
+// consume consumes one header and its payload.
+func (s *Scanner) consume(size, children int) error {
 	if size > s.limit || children > s.limit {
 		return ErrTooLarge
 	}
 	s.pos += size
-	s.owed += children - 1
+	s.pending += children - 1
 	s.open[s.depth]--
-	if s.pos+s.owed > s.limit { // each header takes at least one byte
+	if s.pos+s.pending > s.limit { // each header takes at least one byte
 		return ErrTooLarge
 	}
 	if children > 0 {

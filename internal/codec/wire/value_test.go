@@ -50,8 +50,8 @@ func TestScannerLimit(t *testing.T) {
 	}
 }
 
-// TestScannerRefusesAtOnce checks that declared lengths count before the bytes arrive.
-func TestScannerRefusesAtOnce(t *testing.T) {
+// TestScannerRejectsEarly checks that declared lengths count before the bytes arrive.
+func TestScannerRejectsEarly(t *testing.T) {
 	cases := []struct {
 		name, hex string
 		depth     int
