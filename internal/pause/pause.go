@@ -1,4 +1,4 @@
-// Package pause has the sleep that heeds a context.
+// Package pause provides a cancellable sleep.
 package pause
 
 import (
@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// For waits for d, or until ctx ends. It reports whether it waited in full.
+// For sleeps for d. It returns false if ctx is done first.
 func For(ctx context.Context, d time.Duration) bool {
 	if d <= 0 {
 		return ctx.Err() == nil

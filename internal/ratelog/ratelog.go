@@ -1,6 +1,6 @@
-// Package repeats bounds how often log lines come that others can cause at any rate, such as one
-// for each call that fails. The next line that comes says how many did not.
-package repeats
+// Package ratelog rate-limits log lines that remote peers can trigger at any rate, such as one per
+// failed call. The next line that is logged has the number of dropped lines in its "skipped" field.
+package ratelog
 
 import (
 	"sync/atomic"
@@ -11,10 +11,10 @@ import (
 
 const period = 10 * time.Second
 
-// sampler passes a burst of lines in each period, and counts the others.
+// sampler allows a burst of lines per period and counts the dropped ones.
 type sampler struct {
 	burst   zerolog.BurstSampler
-	skipped atomic.Uint64 // lines since the last one that passed
+	skipped atomic.Uint64 // lines dropped since the last logged one
 }
 
 // Sample implements zerolog.Sampler.
@@ -33,8 +33,8 @@ func (s *sampler) Run(e *zerolog.Event, _ zerolog.Level, _ string) {
 	}
 }
 
-// Bound returns a logger that writes at most burst lines in 10 s to log.
-func Bound(log zerolog.Logger, burst uint32) zerolog.Logger {
+// Limit returns a logger that writes at most burst lines per 10 s to log.
+func Limit(log zerolog.Logger, burst uint32) zerolog.Logger {
 	s := &sampler{burst: zerolog.BurstSampler{Burst: burst, Period: period}}
 	return log.Sample(s).Hook(s)
 }

@@ -1,4 +1,4 @@
-package repeats
+package ratelog
 
 import (
 	"bytes"
@@ -10,12 +10,12 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// A flood leaves a few lines, and the next one later says how many are missing.
-func TestBound(t *testing.T) {
+// Lines beyond the burst are dropped, and the next logged line counts them.
+func TestLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
-		log := Bound(zerolog.New(&out).Level(zerolog.InfoLevel), 3)
+		log := Limit(zerolog.New(&out).Level(zerolog.InfoLevel), 3)
 		for range 100 {
 			log.Warn().Msg("flood")
 			log.Debug().Msg("not written, and not counted")

@@ -53,21 +53,21 @@ type FS interface {
 	// Open opens a file. flag is os.O_RDONLY or os.O_RDWR, combined with os.O_CREATE and os.O_EXCL
 	// as needed. Only the owner can read new files.
 	Open(name string, flag int) (File, error)
-	// Rename renames a file within its folder and replaces any file with the new name. The file
+	// Rename renames a file within its directory and replaces any file with the new name. The file
 	// should be closed.
 	Rename(from, to string) error
 	// Remove removes a file, which should be closed.
 	Remove(name string) error
-	// List returns the base names in a folder, sorted.
+	// List returns the base names in a directory, sorted.
 	List(dir string) ([]string, error)
-	// MkdirAll creates a folder and its parents unless they exist.
+	// MkdirAll creates a directory and its parents unless they exist.
 	MkdirAll(dir string) error
-	// SyncDir returns once the names in a folder are on the disk.
+	// SyncDir returns once the names in a directory are on the disk.
 	SyncDir(dir string) error
 	// Lock locks a file, and creates it if necessary. The lock excludes other processes and also
-	// further calls in this one. It lasts until the Closer is closed or the process ends. Lock does
-	// not wait: if the file is already locked, it returns an *InUseError. Unlocking does not remove
-	// the file.
+	// further calls in this one. It lasts until the Closer is closed or the process exits. Lock
+	// does not wait: if the file is already locked, it returns an *InUseError. Unlocking does not
+	// remove the file.
 	Lock(name string) (io.Closer, error)
 }
 

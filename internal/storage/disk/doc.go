@@ -1,4 +1,4 @@
-// Package disk is the part of the file system that a log needs. It is an interface, so that tests
+// Package disk abstracts the file system operations that a write-ahead log needs, so that tests
 // can simulate faults and power failures (internal/storage/disk/faulty). Its errors mean the same
 // on all systems.
 //
@@ -9,7 +9,7 @@
 //	err = fsys.SyncDir(dir) // the name
 //
 // Written data is on the disk once Sync has returned without an error, and a file's name once
-// SyncDir of its folder has. Before that, a power failure may leave any part of it.
+// SyncDir of its directory has. Before that, a power failure may leave any part of it.
 //
 // # Concurrency
 //
@@ -23,6 +23,6 @@
 // nothing about data written before, because some systems report a failed write once and then
 // forget it. Write that data again if you need it.
 //
-// On Windows folders cannot be synced, and SyncDir does nothing. New names are durable there
+// On Windows directories cannot be synced, and SyncDir does nothing. New names are durable there
 // because NTFS keeps a journal of them.
 package disk

@@ -17,7 +17,7 @@ const (
 	pidWidth  = 20
 )
 
-// lock uses a lock of the operating system, which releases it however the process ends.
+// lock takes an operating system file lock, which is released even if the process crashes.
 func lock(name string) (io.Closer, error) {
 	l := flock.New(name, flock.SetFlag(os.O_CREATE|os.O_RDWR), flock.SetPermissions(fileMode))
 	got, err := l.TryLock()

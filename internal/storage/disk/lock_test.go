@@ -7,7 +7,7 @@ import (
 )
 
 // The content of the lock file is only informational, so it may be anything.
-func TestLockFileOfAnything(t *testing.T) {
+func TestLockFileWithArbitraryContent(t *testing.T) {
 	for text, want := range map[string]int{"": 0, "x": 0, " 17": 17, " 17                  \n": 17, " -4": 0, " 99999999999999999999999": 0, "\x00\xff\xff": 0} {
 		name := filepath.Join(t.TempDir(), "LOCK")
 		if err := os.WriteFile(name, []byte(text), fileMode); err != nil {

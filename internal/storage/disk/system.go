@@ -6,7 +6,8 @@ import (
 	"runtime"
 )
 
-// Permissions of new files and folders. They are private because calls may contain private data.
+// Permissions of new files and directories. They are private because calls may contain private
+// data.
 const (
 	fileMode = 0o600
 	dirMode  = 0o700

@@ -10,7 +10,7 @@ import (
 // hold Log.mu to add to it. Invariant: if any caller waits for a batch, exactly one goroutine owns
 // it and calls commit for it.
 type batch struct {
-	buf     []byte // encoded records; their checksums do not include the place yet
+	buf     []byte // encoded records; their checksums do not cover salt and offset yet
 	records int
 	owned   bool
 	rotate  bool          // begin a new segment after this batch
@@ -18,11 +18,11 @@ type batch struct {
 	before  chan struct{} // closed when the previous batch is done
 	done    chan struct{} // closed when the fields below are final
 
-	err    error  // of writing the records
-	file   uint64 // the segment that holds the records
-	base   int64  // offset of the first record
-	turned error  // error of beginning the new segment
-	next   uint64 // its number
+	err       error  // of writing the records
+	file      uint64 // the segment that holds the records
+	base      int64  // offset of the first record
+	rotateErr error  // of creating the new segment
+	next      uint64 // number of the new segment
 }
 
 // tail is the segment being written.
@@ -30,8 +30,8 @@ type tail struct {
 	h      *handle
 	number uint64
 	end    int64 // end of the last batch
-	sum    summer
-	proof  []byte // a reusable buffer
+	sum    checksummer
+	marker []byte // reusable buffer for the sync marker
 }
 
 // nextBatchLocked creates the next batch. before is the done channel of the previous one.
@@ -50,6 +50,15 @@ func (l *Log) joinLocked() (b *batch, own bool) {
 	return b, own
 }
 
+// await returns when b is done. If own is true, the caller owns b and commits it.
+func (l *Log) await(b *batch, own bool) {
+	if own {
+		l.commit(b)
+		return
+	}
+	<-b.done
+}
+
 // add puts a record into the current batch. at is the record's offset from the batch's base. own
 // can only be true if waits is.
 func (l *Log) add(kind uint8, data []byte, waits bool) (b *batch, at int64, own bool, err error) {
@@ -62,7 +71,7 @@ func (l *Log) add(kind uint8, data []byte, waits bool) (b *batch, at int64, own 
 	sum := crc32.Checksum(data, castagnoli())
 	for {
 		l.mu.Lock()
-		if err := l.refusesLocked(); err != nil {
+		if err := l.writableLocked(); err != nil {
 			l.mu.Unlock()
 			return nil, 0, false, err
 		}
@@ -71,11 +80,7 @@ func (l *Log) add(kind uint8, data []byte, waits bool) (b *batch, at int64, own 
 		}
 		b, own := l.joinLocked()
 		l.mu.Unlock()
-		if own {
-			l.commit(b)
-		} else {
-			<-b.done
-		}
+		l.await(b, own)
 	}
 	defer l.mu.Unlock()
 	b = l.cur
@@ -100,10 +105,10 @@ func (l *Log) commit(b *batch) {
 		err = l.write(b)
 	}
 	if err == nil && b.rotate {
-		b.turned = l.turn()
+		b.rotateErr = l.rotate()
 		b.next = l.tail.number
 	}
-	l.settle(b, err)
+	l.finish(b, err)
 	close(b.done)
 }
 
@@ -113,13 +118,13 @@ func (l *Log) write(b *batch) error {
 		return nil
 	}
 	if l.tail.end >= l.cfg.SegmentBytes {
-		if err := l.turn(); err != nil {
+		if err := l.rotate(); err != nil {
 			return err
 		}
 	}
 	t := &l.tail
 	b.file, b.base = t.number, t.end
-	t.sum.place(b.buf, t.h.salt, t.end)
+	t.sum.seal(b.buf, t.h.salt, t.end)
 	b.buf = t.sum.appendCommit(b.buf, uint64(t.end), t.h.salt, t.end+int64(len(b.buf)))
 	if _, err := t.h.f.WriteAt(b.buf, t.end); err != nil {
 		return err
@@ -132,12 +137,12 @@ func (l *Log) write(b *batch) error {
 	return nil
 }
 
-// settle records the outcome of a batch. err is the error of writing its records.
-func (l *Log) settle(b *batch, err error) {
+// finish records the outcome of a batch and recycles its buffer. err is the error of writing it.
+func (l *Log) finish(b *batch, err error) {
 	l.mu.Lock()
 	cause := err
 	if cause == nil {
-		cause = b.turned
+		cause = b.rotateErr
 	}
 	if cause != nil && l.broken == nil {
 		l.broken = fmt.Errorf("%w: %w", ErrBroken, cause)
@@ -145,8 +150,8 @@ func (l *Log) settle(b *batch, err error) {
 	if err != nil {
 		b.err = l.broken
 	}
-	if b.turned != nil {
-		b.turned = l.broken
+	if b.rotateErr != nil {
+		b.rotateErr = l.broken
 	}
 	if err == nil && b.records > 0 {
 		l.stats.Commits++
@@ -167,17 +172,17 @@ func (l *Log) settle(b *batch, err error) {
 		return
 	}
 	if b.last || idle && b.records > 0 {
-		l.prove(b)
+		l.writeSyncMarker(b)
 	}
 }
 
-// prove writes a proof behind the last batch that everything before was synced, so that damage to
-// that batch does not look like a torn end. The next batch overwrites the proof. It is synced only
-// when the log is closed. Before that it does no harm if the proof does not reach the disk.
-func (l *Log) prove(b *batch) {
+// writeSyncMarker writes a sync marker after the last batch, so that corruption of that batch is
+// not mistaken for a torn write. The next batch overwrites the marker. It is synced only on Close;
+// losing it before that is harmless.
+func (l *Log) writeSyncMarker(b *batch) {
 	t := &l.tail
-	t.proof = t.sum.appendCommit(t.proof[:0], uint64(t.end), t.h.salt, t.end)
-	_, err := t.h.f.WriteAt(t.proof, t.end)
+	t.marker = t.sum.appendCommit(t.marker[:0], uint64(t.end), t.h.salt, t.end)
+	_, err := t.h.f.WriteAt(t.marker, t.end)
 	if err == nil && b.last {
 		err = t.h.f.Sync()
 	}
@@ -192,8 +197,8 @@ func (l *Log) prove(b *batch) {
 	}
 }
 
-// turn begins a new segment.
-func (l *Log) turn() error {
+// rotate starts a new segment.
+func (l *Log) rotate() error {
 	h, err := l.create(l.tail.number+1, l.tail.end)
 	if err != nil {
 		return err

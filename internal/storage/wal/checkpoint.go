@@ -14,18 +14,18 @@ const checkpointBuffer = 256 << 10
 // Checkpoint is a checkpoint being written. Use it from one goroutine, and finish it with Commit or
 // Abort. Its errors do not harm the log.
 type Checkpoint struct {
-	log    *Log
-	file   uint64 // as in Position
-	f      disk.File
-	name   string
-	salt   uint64
-	sum    summer
-	buf    []byte
-	at     int64 // offset of buf in the file
-	count  uint64
-	err    error
-	ended  bool
-	before uint64 // the previous checkpoint, set by Commit
+	log      *Log
+	file     uint64 // as in Position
+	f        disk.File
+	name     string
+	salt     uint64
+	sum      checksummer
+	buf      []byte
+	at       int64 // offset of buf in the file
+	count    uint64
+	err      error
+	finished bool
+	previous uint64 // the previous checkpoint, set by Commit
 }
 
 // Begin starts a checkpoint. The records added to it replace all records so far, and replay then
@@ -36,7 +36,7 @@ type Checkpoint struct {
 // checkpoint must contain the effects of all records before Begin. See the package comment.
 func (l *Log) Begin() (*Checkpoint, error) {
 	l.mu.Lock()
-	if err := l.refusesLocked(); err != nil {
+	if err := l.writableLocked(); err != nil {
 		l.mu.Unlock()
 		return nil, err
 	}
@@ -48,14 +48,10 @@ func (l *Log) Begin() (*Checkpoint, error) {
 	b, own := l.joinLocked()
 	b.rotate = true
 	l.mu.Unlock()
-	if own {
-		l.commit(b)
-	} else {
-		<-b.done
-	}
+	l.await(b, own)
 	err := b.err
 	if err == nil {
-		err = b.turned
+		err = b.rotateErr
 	}
 	var c *Checkpoint
 	if err == nil {
@@ -72,8 +68,8 @@ func (l *Log) Begin() (*Checkpoint, error) {
 
 func (l *Log) newCheckpoint(number uint64) (*Checkpoint, error) {
 	file := number | checkpointBit
-	c := &Checkpoint{log: l, file: file, name: pathOf(l.cfg.Dir, file), salt: random(), sum: newSummer()}
-	f, err := l.cfg.FS.Open(c.name+unfinished, os.O_RDWR|os.O_CREATE)
+	c := &Checkpoint{log: l, file: file, name: pathOf(l.cfg.Dir, file), salt: random(), sum: newChecksummer()}
+	f, err := l.cfg.FS.Open(c.name+tmpSuffix, os.O_RDWR|os.O_CREATE)
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +89,7 @@ func (c *Checkpoint) Add(kind uint8, data []byte) (Position, error) {
 	switch {
 	case c.err != nil:
 		return Position{}, c.err
-	case c.ended:
+	case c.finished:
 		return Position{}, ErrClosed
 	case kind == commitKind:
 		return Position{}, ErrKind
@@ -108,7 +104,7 @@ func (c *Checkpoint) Add(kind uint8, data []byte) (Position, error) {
 	begin := len(c.buf)
 	p := Position{c.file, c.at + int64(begin)}
 	c.buf = appendRecord(c.buf, kind, data, c.sum.data(data))
-	c.sum.place(c.buf[begin:], c.salt, p.offset)
+	c.sum.seal(c.buf[begin:], c.salt, p.offset)
 	c.count++
 	return p, nil
 }
@@ -125,7 +121,7 @@ func (c *Checkpoint) flush() {
 // Call Release afterwards. After an error a complete checkpoint may exist or not. The log and its
 // records are unharmed.
 func (c *Checkpoint) Commit() error {
-	if c.ended {
+	if c.finished {
 		return ErrClosed
 	}
 	if c.err == nil {
@@ -138,7 +134,7 @@ func (c *Checkpoint) Commit() error {
 	if c.err != nil {
 		return c.abort()
 	}
-	c.end()
+	c.finish()
 	if c.err = c.f.Close(); c.err == nil {
 		c.err = c.publish()
 	}
@@ -148,7 +144,7 @@ func (c *Checkpoint) Commit() error {
 // publish renames the finished file and registers it with the log.
 func (c *Checkpoint) publish() error {
 	l := c.log
-	if err := l.cfg.FS.Rename(c.name+unfinished, c.name); err != nil {
+	if err := l.cfg.FS.Rename(c.name+tmpSuffix, c.name); err != nil {
 		return err
 	}
 	if err := l.cfg.FS.SyncDir(l.cfg.Dir); err != nil {
@@ -164,14 +160,14 @@ func (c *Checkpoint) publish() error {
 		_ = f.Close()
 		return ErrClosed
 	}
-	c.before, l.checkpoint = l.checkpoint, c.file&^checkpointBit
+	c.previous, l.checkpoint = l.checkpoint, c.file&^checkpointBit
 	l.files.add(c.file, &handle{f: f, name: c.name, salt: c.salt, size: c.at})
 	return nil
 }
 
 // Abort drops the checkpoint. After Commit it does nothing.
 func (c *Checkpoint) Abort() error {
-	if c.ended {
+	if c.finished {
 		return nil
 	}
 	return c.abort()
@@ -180,30 +176,30 @@ func (c *Checkpoint) Abort() error {
 // abort returns the checkpoint's error. If there is none, it returns the error of closing or
 // removing the file. A file that stays does no harm, because Open removes it.
 func (c *Checkpoint) abort() error {
-	c.end()
+	c.finish()
 	err := c.err
 	if e := c.f.Close(); err == nil {
 		err = e
 	}
-	if e := c.log.cfg.FS.Remove(c.name + unfinished); err == nil {
+	if e := c.log.cfg.FS.Remove(c.name + tmpSuffix); err == nil {
 		err = e
 	}
 	return err
 }
 
-func (c *Checkpoint) end() {
-	c.ended = true
+func (c *Checkpoint) finish() {
+	c.finished = true
 	c.log.mu.Lock()
 	defer c.log.mu.Unlock()
 	c.log.checkpointing = false
 }
 
 // Release removes the files that a committed checkpoint makes unnecessary. It keeps this checkpoint
-// and the previous one, with all segments since the previous one, so that a damaged checkpoint
-// costs nothing. Positions in removed files become invalid. Until there are two checkpoints
+// and the previous one, with all segments since the previous one, so that a corrupt checkpoint
+// loses no data. Positions in removed files become invalid. Until there are two checkpoints
 // everything is kept. After an error, the next Release removes the rest.
 func (c *Checkpoint) Release() error {
-	if !c.ended || c.err != nil {
+	if !c.finished || c.err != nil {
 		return c.err
 	}
 	l := c.log
@@ -220,7 +216,7 @@ func (c *Checkpoint) Release() error {
 	removed := false
 	for _, name := range names {
 		file, ok := parseName(name)
-		if !ok || !c.frees(file) {
+		if !ok || !c.obsoletes(file) {
 			continue
 		}
 		err = l.files.drop(file)
@@ -238,12 +234,12 @@ func (c *Checkpoint) Release() error {
 	return l.cfg.FS.SyncDir(l.cfg.Dir)
 }
 
-// frees reports whether a file is no longer needed. That includes damaged checkpoints between the
-// two that are kept.
-func (c *Checkpoint) frees(file uint64) bool {
+// obsoletes reports whether this checkpoint makes a file unnecessary. That includes corrupt
+// checkpoints between the two that are kept.
+func (c *Checkpoint) obsoletes(file uint64) bool {
 	number := file &^ checkpointBit
 	if file&checkpointBit != 0 {
-		return number < c.file&^checkpointBit && number != c.before
+		return number < c.file&^checkpointBit && number != c.previous
 	}
-	return number < c.before
+	return number < c.previous
 }

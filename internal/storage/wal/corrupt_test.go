@@ -58,10 +58,10 @@ func smallLog(t testing.TB) (*faulty.FS, *actor) {
 // named reports whether an error is one that a damaged log may return.
 func named(err error) bool { return errors.Is(err, ErrCorrupt) || errors.Is(err, ErrNewerFormat) }
 
-// TestFlips flips bits in a log, one byte at a time: in the long form, in every one.
+// TestBitFlips flips bits in a log, one byte at a time: in the long form, in every one.
 // Opening the log must return
 // everything, or an error that names the file.
-func TestFlips(t *testing.T) {
+func TestBitFlips(t *testing.T) {
 	fsys, a := smallLog(t)
 	outcome := make(map[string]int)
 	for _, name := range fsys.Names("/data") {
@@ -70,7 +70,7 @@ func TestFlips(t *testing.T) {
 			damaged := fsys.Kill()
 			damaged.Flip(name, int64(offset), mask)
 			what := fmt.Sprintf("%s, byte %d ^ %#x", filepath.Base(name), offset, mask)
-			outcome[flipped(t, a.story.clone(), damaged, name, what)]++
+			outcome[flipped(t, a.history.clone(), damaged, name, what)]++
 		}
 	}
 	t.Log(outcome)
@@ -80,9 +80,9 @@ func TestFlips(t *testing.T) {
 }
 
 // flipped opens a log with one wrong byte and returns the outcome.
-func flipped(t *testing.T, s *story, damaged *faulty.FS, name, what string) string {
+func flipped(t *testing.T, s *history, damaged *faulty.FS, name, what string) string {
 	t.Helper()
-	o, err := open(labConfig(damaged))
+	o, err := open(testConfig(damaged))
 	if err != nil {
 		if !named(err) || !strings.Contains(err.Error(), name) {
 			t.Fatalf("%s: %v", what, err)
@@ -105,17 +105,17 @@ func flipped(t *testing.T, s *story, damaged *faulty.FS, name, what string) stri
 	return "right"
 }
 
-// TestFlipsWhileOpen flips bits under an open log. Reading a record must return the right one, or
-// an error that names the file.
-func TestFlipsWhileOpen(t *testing.T) {
+// TestBitFlipsWhileOpen flips bits under an open log. Reading a record must return the right one,
+// or an error that names the file.
+func TestBitFlipsWhileOpen(t *testing.T) {
 	fsys, _ := smallLog(t)
-	o, err := open(labConfig(fsys))
+	o, err := open(testConfig(fsys))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer o.Close()
 	for _, r := range o.all {
-		name := pathOf(labDir, r.Pos.file)
+		name := pathOf(testDir, r.Pos.file)
 		for i := range int64(overhead + len(r.Data)) {
 			fsys.Flip(name, r.Pos.offset+i, 0x10)
 			again, err := o.Read(r.Pos, nil)
@@ -128,9 +128,9 @@ func TestFlipsWhileOpen(t *testing.T) {
 	}
 }
 
-// TestFlipsAfterPowerFailure flips bits in the last segment of a log that was not closed. The log
-// must return a prefix of valid records and report what is missing.
-func TestFlipsAfterPowerFailure(t *testing.T) {
+// TestBitFlipsAfterPowerFailure flips bits in the last segment of a log that was not closed. The
+// log must return a prefix of valid records and report what is missing.
+func TestBitFlipsAfterPowerFailure(t *testing.T) {
 	fsys, a := newDisk(t), newActor(5)
 	if err := a.reopen(fsys); err != nil {
 		t.Fatal(err)
@@ -141,7 +141,7 @@ func TestFlipsAfterPowerFailure(t *testing.T) {
 		}
 	}
 	end := a.log.Stats().End
-	name := pathOf(labDir, end.file)
+	name := pathOf(testDir, end.file)
 	left := fsys.Kill()
 	if err := a.close(); err != nil {
 		t.Fatal(err)
@@ -149,8 +149,8 @@ func TestFlipsAfterPowerFailure(t *testing.T) {
 	for offset := range left.Get(name) {
 		damaged := left.Kill()
 		damaged.Flip(name, int64(offset), 0x40)
-		s := a.story.clone()
-		o, err := open(labConfig(damaged))
+		s := a.history.clone()
+		o, err := open(testConfig(damaged))
 		if named(err) {
 			continue
 		}
@@ -163,9 +163,9 @@ func TestFlipsAfterPowerFailure(t *testing.T) {
 	}
 }
 
-// TestTornEnds truncates the last segment, or what follows its last batch, in every way. Of the
+// TestTornWrites truncates the last segment, or what follows its last batch, in every way. Of the
 // synced data, only what was cut off may be lost.
-func TestTornEnds(t *testing.T) {
+func TestTornWrites(t *testing.T) {
 	fsys, a := newDisk(t), newActor(6)
 	if err := a.reopen(fsys); err != nil {
 		t.Fatal(err)
@@ -177,20 +177,20 @@ func TestTornEnds(t *testing.T) {
 		}
 		ends = append(ends, a.log.Stats().End.offset)
 	}
-	name := pathOf(labDir, a.log.Stats().End.file)
+	name := pathOf(testDir, a.log.Stats().End.file)
 	whole := fsys.Get(name)
 	for size := headerSize; size <= len(whole); size++ {
 		for _, rest := range [][]byte{nil, make([]byte, 700), bytes.Repeat([]byte{0xa5}, 33), whole[headerSize:min(len(whole), 300)]} {
 			torn := fsys.Kill()
 			content := slices.Concat(whole[:size], rest)
 			torn.Put(name, content)
-			s := a.story.clone()
+			s := a.history.clone()
 			s.acked = 0
 			for s.acked < len(ends) && bytes.HasPrefix(content, whole[:ends[s.acked]]) {
 				s.acked++ // the rest may happen to equal the old content
 			}
 			want := s.acked
-			o, err := open(labConfig(torn))
+			o, err := open(testConfig(torn))
 			if err == nil {
 				err = s.check(o)
 			}
@@ -213,16 +213,16 @@ func TestTornEnds(t *testing.T) {
 	}
 }
 
-// TestMissing removes each file of a log. The log must notice if the file was needed.
-func TestMissing(t *testing.T) {
+// TestMissingFiles removes each file of a log. The log must notice if the file was needed.
+func TestMissingFiles(t *testing.T) {
 	fsys, a := smallLog(t)
-	names := fsys.Names(labDir)
+	names := fsys.Names(testDir)
 	missed := 0
 	for i, name := range names {
 		gone := fsys.Kill()
 		gone.Put(name, nil)
-		s := a.story.clone()
-		o, err := open(labConfig(gone))
+		s := a.history.clone()
+		o, err := open(testConfig(gone))
 		if err == nil {
 			err = errors.Join(s.check(o), o.Close())
 		}
@@ -243,7 +243,7 @@ func TestMissing(t *testing.T) {
 	}
 }
 
-func (s *story) newest() (number uint64) {
+func (s *history) newest() (number uint64) {
 	for n := range s.begun {
 		number = max(number, n)
 	}

@@ -1,14 +1,14 @@
-// Package redo is a log of records that are replayed after a crash. A record is on the disk once
-// Append has returned. Damage is reported as an error that names the file and the offset. It never
-// leads to a wrong record or a gap.
+// Package wal is a write-ahead log whose records are replayed after a crash. A record is on the
+// disk once Append has returned. Corruption is reported as an error that names the file and the
+// offset. It never leads to a wrong record or a gap.
 //
-//	log, found, err := redo.Open(redo.Config{Dir: dir}, func(r redo.Record) error {
+//	log, found, err := wal.Open(wal.Config{Dir: dir}, func(r wal.Record) error {
 //		return state.apply(r) // r.Data is valid until it returns
 //	})
 //	p, err := log.Append(kindCall, data) // returns when it is on the disk
 //	r, err := log.Read(p, nil)
 //	...
-//	c, err := log.Begin() // a checkpoint: what is added stands for all records so far
+//	c, err := log.Begin() // a checkpoint: its records replace all records so far
 //	for _, e := range state.list() {
 //		_, err = c.Add(kindCall, e)
 //	}
@@ -17,10 +17,10 @@
 //
 // # Records and batches
 //
-// Concurrent calls of Append share one write and one sync. The first caller to join a batch owns
-// it, and commits it once the previous batch is done. The others wait. A batch ends with a commit,
-// which is a record of the log's own that says where the batch begins. Records count only with
-// their commit: either all of a batch, or none.
+// Concurrent calls of Append share one write and one sync (group commit). The first caller to join
+// a batch owns it, and commits it once the previous batch is done. The others wait. A batch ends
+// with a commit, which is an internal record with the batch's start offset. A batch is atomic:
+// without its commit, none of its records is replayed.
 //
 // # Files
 //
@@ -37,44 +37,44 @@
 //	                  at the end of a checkpoint, how many records it has
 //
 // Each file has its own random salt, and the checksums cover the salt and the record's offset. So a
-// record that was moved, or left over from earlier content, is never taken for a record of this
-// place. Records do not span segments.
+// record that was moved, or left over from earlier content, is never accepted at the wrong
+// position. Records do not span segments.
 //
 // A segment is written from one Open to its Close at most. Open always begins a new segment, so
-// that no position is assigned twice. A segment without any batch is begun again, with a new salt.
+// that no position is assigned twice. A segment without any batch is recreated, with a new salt.
 //
-// # Torn ends, and damage
+// # Torn writes and corruption
 //
 // A power failure may leave any part of data that was not synced. Of a batch in progress, the
-// middle may be missing while the end is there. Synced data is whole, unless it is damaged. Both
+// middle may be missing while the end is there. Synced data is whole, unless it is corrupt. Both
 // cases look the same, so the file itself must show what had been synced:
 //
 //   - A batch is written only after the previous one has been synced, and its commit says where the
 //     batch begins. So a valid commit shows that everything before its batch was synced.
 //   - A segment begins, with its header synced, only after the previous one is synced. Its header
 //     says where the previous one ends. So all segments but the last were synced completely.
-//   - While no records wait to be written, a proof lies behind the last batch. It is a commit that
-//     states its own offset, written after the sync. The next batch overwrites it. It is synced
-//     when the log is closed.
+//   - While no records wait to be written, a sync marker follows the last batch. It is a commit
+//     that states its own offset, written after the sync. The next batch overwrites it. It is
+//     synced when the log is closed.
 //
 // Reading stops at the first invalid record of the last segment, in a batch that begins at offset
 // S. The log then searches the rest of the file, byte by byte, for a valid commit that states an
-// offset greater than S. If there is one, the damaged batch had been synced, and the error is a
+// offset greater than S. If there is one, the corrupt batch had been synced, and the error is a
 // *CorruptError. Otherwise the batch was in progress when the power failed, and was not
-// acknowledged. It is a torn end, which is cut off and reported as Recovery.Cut. The batch's intact
-// records are cut off with it.
+// acknowledged. It is a torn write, which is truncated and reported as Recovery.Cut. The batch's
+// intact records are truncated with it.
 //
-// One gap remains. Damage to the very last batch looks like a torn end if the proof is missing or
-// damaged too. It is missing in the moment between the batch's sync and the proof, or if it did not
-// reach the disk. And if the system loses whole files, or the last blocks of the last segment,
-// nothing shows that they were there.
+// One gap remains. Corruption of the very last batch looks like a torn write if the marker is
+// missing or corrupt too. It is missing in the moment between the batch's sync and the marker, or
+// if it did not reach the disk. And if the system loses whole files, or the last blocks of the last
+// segment, nothing shows that they were there.
 //
-// A checkpoint with any damage is not used at all. Open falls back on the previous checkpoint and
-// the segments since then, which are kept for this purpose, and reports it.
+// A checkpoint with any corruption is not used at all. Open falls back on the previous checkpoint
+// and the segments since then, which are kept for this purpose, and reports it.
 //
 // # Checkpoints
 //
-// Begin starts a new segment N. Checkpoint N stands for all records before it. It may also contain
+// Begin starts a new segment N. Checkpoint N replaces all records before it. It may also contain
 // effects of later records, so replaying a record twice must have the same effect as replaying it
 // once. But it must contain the effects of all earlier records: if an Append returned before Begin,
 // its effect must be in the list that the checkpoint is made from.

@@ -9,29 +9,29 @@ import (
 // disk.ErrInUse) are wrapped.
 var (
 	// ErrClosed means that the log was closed.
-	ErrClosed = errors.New("redo: the log is closed")
+	ErrClosed = errors.New("wal: the log is closed")
 	// ErrBroken means that a write or a sync failed, so that the contents of the disk are unknown.
 	// The error wraps the cause. The log accepts no more records until it is opened again. Records
 	// that were being written when it broke may be there then, or not.
-	ErrBroken = errors.New("redo: the log takes no more until it is opened again")
-	// ErrCorrupt means that a file is damaged. The error is a *CorruptError.
-	ErrCorrupt = errors.New("redo: corrupt")
+	ErrBroken = errors.New("wal: the log accepts no more records until it is reopened")
+	// ErrCorrupt means that a file is corrupt. The error is a *CorruptError.
+	ErrCorrupt = errors.New("wal: corrupt")
 	// ErrNewerFormat means that a file was written by a later version. The error is a
 	// *NewerFormatError.
-	ErrNewerFormat = errors.New("redo: newer format")
+	ErrNewerFormat = errors.New("wal: newer format")
 	// ErrTooLarge means that the record is longer than Config.MaxRecord.
-	ErrTooLarge = errors.New("redo: record too large")
+	ErrTooLarge = errors.New("wal: record too large")
 	// ErrKind means that a record had kind 0, which is reserved for the log.
-	ErrKind = errors.New("redo: kind 0 is not for users")
+	ErrKind = errors.New("wal: kind 0 is reserved")
 	// ErrGone means that the position's file was released or never existed.
-	ErrGone = errors.New("redo: no such position, or released")
+	ErrGone = errors.New("wal: no such position, or released")
 	// ErrReadOnly means that the log was opened with Config.ReadOnly.
-	ErrReadOnly = errors.New("redo: opened to read only")
+	ErrReadOnly = errors.New("wal: opened read-only")
 	// ErrCheckpointing means that another checkpoint is in progress.
-	ErrCheckpointing = errors.New("redo: a checkpoint is under way")
+	ErrCheckpointing = errors.New("wal: a checkpoint is in progress")
 )
 
-// CorruptError says where a file is damaged. errors.Is matches it with ErrCorrupt.
+// CorruptError says where a file is corrupt. errors.Is matches it with ErrCorrupt.
 type CorruptError struct {
 	File   string // path of the file
 	Offset int64  // of the invalid record or header

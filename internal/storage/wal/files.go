@@ -31,8 +31,8 @@ func (t *files) add(file uint64, h *handle) {
 	t.open[file] = h
 }
 
-// take returns a file to read from. The caller must return it with put.
-func (t *files) take(file uint64) (*handle, bool) {
+// acquire returns the handle of a file and takes a reference. The caller must call release.
+func (t *files) acquire(file uint64) (*handle, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	h, ok := t.open[file]
@@ -42,9 +42,9 @@ func (t *files) take(file uint64) (*handle, bool) {
 	return h, ok
 }
 
-// put releases a handle and closes the file if it was the last user. Readers can ignore the error,
+// release drops a reference and closes the file if it was the last. Readers can ignore the error,
 // because they already have their data.
-func (t *files) put(h *handle) error {
+func (t *files) release(h *handle) error {
 	t.mu.Lock()
 	h.refs--
 	last := h.refs == 0
@@ -64,7 +64,7 @@ func (t *files) drop(file uint64) error {
 	if !ok {
 		return nil
 	}
-	return t.put(h)
+	return t.release(h)
 }
 
 // dropAll empties the table. It returns the first error.

@@ -27,11 +27,11 @@ const (
 	lockName        = "LOCK"
 	segmentName     = "log-%016x.redo"
 	checkpointName  = "checkpoint-%016x"
-	unfinished      = ".tmp"
+	tmpSuffix       = ".tmp"
 )
 
-// header is the beginning of each file. Invariant: salt was drawn for this header alone, so that no
-// record under another header passes for one of this file.
+// header starts each file. Invariant: salt is random and unique to this header, so records written
+// under another header fail their checksums.
 type header struct {
 	magic  string
 	log    uint64 // id of the log
@@ -86,28 +86,28 @@ func decodeHeader(name, magic string, number uint64, b []byte) (header, error) {
 	return h, nil
 }
 
-// summer computes the checksums of records. It holds a buffer, to avoid an allocation for each
+// checksummer computes the checksums of records. It holds a buffer, to avoid an allocation for each
 // record, and is thus not safe for concurrent use.
-type summer struct {
+type checksummer struct {
 	table *crc32.Table
 	rest  [recordHead + 16]byte
 }
 
-func newSummer() summer { return summer{table: castagnoli()} }
+func newChecksummer() checksummer { return checksummer{table: castagnoli()} }
 
-// data returns the part of the checksum that does not depend on the record's place.
-func (s *summer) data(data []byte) uint32 { return crc32.Checksum(data, s.table) }
+// data returns the part of the checksum that does not depend on the record's position.
+func (s *checksummer) data(data []byte) uint32 { return crc32.Checksum(data, s.table) }
 
-// finish adds the record's head and place to the checksum of its data.
-func (s *summer) finish(data uint32, head []byte, salt uint64, offset int64) uint32 {
+// finish adds the record's header, the salt and the offset to the checksum of its data.
+func (s *checksummer) finish(data uint32, head []byte, salt uint64, offset int64) uint32 {
 	copy(s.rest[:], head[:recordHead])
 	binary.LittleEndian.PutUint64(s.rest[recordHead:], salt)
 	binary.LittleEndian.PutUint64(s.rest[recordHead+8:], uint64(offset))
 	return crc32.Update(data, s.table, s.rest[:])
 }
 
-// right reports whether record is complete and was written at this place.
-func (s *summer) right(record []byte, salt uint64, offset int64) bool {
+// verify reports whether record is intact and was written with this salt at this offset.
+func (s *checksummer) verify(record []byte, salt uint64, offset int64) bool {
 	end := len(record) - recordTail
 	sum := s.finish(s.data(record[recordHead:end]), record, salt, offset)
 	return binary.LittleEndian.Uint32(record[end:]) == sum
@@ -121,9 +121,9 @@ func appendRecord(b []byte, kind uint8, data []byte, sum uint32) []byte {
 	return binary.LittleEndian.AppendUint32(b, sum)
 }
 
-// place adds the place to the checksums of all records in b, which begins at the given offset of a
-// file. Until then the checksums cover only the data.
-func (s *summer) place(b []byte, salt uint64, offset int64) {
+// seal extends the checksums of all records in b to cover their headers, the salt and their
+// offsets. b starts at the given file offset. Until then the checksums cover only the data.
+func (s *checksummer) seal(b []byte, salt uint64, offset int64) {
 	for len(b) > 0 {
 		size := overhead + int(binary.LittleEndian.Uint32(b))
 		sum := b[size-recordTail : size]
@@ -135,7 +135,7 @@ func (s *summer) place(b []byte, salt uint64, offset int64) {
 
 // appendCommit encodes a commit at an offset. A commit is a record of kind 0 whose data is one
 // number: where the batch begins, or at the end of a checkpoint its number of records.
-func (s *summer) appendCommit(b []byte, value uint64, salt uint64, offset int64) []byte {
+func (s *checksummer) appendCommit(b []byte, value uint64, salt uint64, offset int64) []byte {
 	var data [commitData]byte
 	binary.LittleEndian.PutUint64(data[:], value)
 	begin := len(b)
@@ -146,9 +146,8 @@ func (s *summer) appendCommit(b []byte, value uint64, salt uint64, offset int64)
 	return binary.LittleEndian.AppendUint32(b, sum)
 }
 
-// Position is the place of a record. It stays valid until the file is released, see
-// Checkpoint.Release. Two positions of one log are equal if they are the same place. The zero
-// Position is no place.
+// Position is the location of a record. It stays valid until Checkpoint.Release removes its file.
+// Positions of one log are comparable with ==. The zero Position is invalid.
 type Position struct {
 	file   uint64 // the top bit marks a checkpoint
 	offset int64

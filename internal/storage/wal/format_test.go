@@ -32,13 +32,13 @@ func TestNames(t *testing.T) {
 // nothing may change.
 func TestNewerFormat(t *testing.T) {
 	fsys, _ := smallLog(t)
-	names := fsys.Names(labDir)
+	names := fsys.Names(testDir)
 	for _, name := range []string{names[1], names[len(names)-1]} { // the newest checkpoint, the last segment
 		newer := fsys.Kill()
 		b := newer.Get(name)
 		b[7] = formatVersion + 1
 		newer.Put(name, b)
-		_, err := open(labConfig(newer))
+		_, err := open(testConfig(newer))
 		var format *NewerFormatError
 		if !errors.As(err, &format) || format.File != name || format.Version != formatVersion+1 || !errors.Is(err, ErrNewerFormat) {
 			t.Errorf("%s: %v", name, err)
@@ -49,29 +49,29 @@ func TestNewerFormat(t *testing.T) {
 	}
 }
 
-// TestForeign mixes a segment of another log with those of this one.
-func TestForeign(t *testing.T) {
+// TestForeignFiles mixes a segment of another log with those of this one.
+func TestForeignFiles(t *testing.T) {
 	fsys, _ := smallLog(t)
 	other, _ := smallLog(t)
-	names := fsys.Names(labDir)
+	names := fsys.Names(testDir)
 	name := names[len(names)-1]
 	fsys.Put(name, other.Get(name))
-	_, err := open(labConfig(fsys))
+	_, err := open(testConfig(fsys))
 	var corrupt *CorruptError
 	if !errors.As(err, &corrupt) || corrupt.File != name {
 		t.Errorf("%v", err)
 	}
 }
 
-// TestFallback damages the newest checkpoint, and then both.
-func TestFallback(t *testing.T) {
+// TestFallbackToOlderCheckpoint damages the newest checkpoint, and then both.
+func TestFallbackToOlderCheckpoint(t *testing.T) {
 	fsys, a := smallLog(t)
-	checkpoints := fsys.Names(labDir)[:2]
+	checkpoints := fsys.Names(testDir)[:2]
 	for i, name := range []string{checkpoints[1], checkpoints[0]} {
 		fsys.Flip(name, 60, 1)
 		again := fsys.Kill()
-		s := a.story.clone()
-		o, err := open(labConfig(again))
+		s := a.history.clone()
+		o, err := open(testConfig(again))
 		if err == nil {
 			err = s.check(o)
 		}
@@ -94,26 +94,26 @@ func TestFallback(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if strings.Contains(strings.Join(again.Names(labDir), " "), filepath.Base(checkpoints[1])) {
-			t.Errorf("the damaged checkpoint was not released: %v", again.Names(labDir))
+		if strings.Contains(strings.Join(again.Names(testDir), " "), filepath.Base(checkpoints[1])) {
+			t.Errorf("the damaged checkpoint was not released: %v", again.Names(testDir))
 		}
 	}
 	oldest := fsys.Kill()
-	oldest.Put(pathOf(labDir, 1), nil)
-	if _, err := open(labConfig(oldest)); !errors.Is(err, ErrCorrupt) {
+	oldest.Put(pathOf(testDir, 1), nil)
+	if _, err := open(testConfig(oldest)); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("without anything to fall back on: %v", err)
 	}
 }
 
 func TestInUse(t *testing.T) {
 	fsys, _ := smallLog(t)
-	o, err := open(labConfig(fsys))
+	o, err := open(testConfig(fsys))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer o.Close()
 	var inUse *disk.InUseError
-	if _, err := open(labConfig(fsys)); !errors.As(err, &inUse) || inUse.PID == 0 {
+	if _, err := open(testConfig(fsys)); !errors.As(err, &inUse) || inUse.PID == 0 {
 		t.Errorf("opened twice: %v", err)
 	}
 }
@@ -137,9 +137,9 @@ func TestReadOnly(t *testing.T) {
 		t.Errorf("changes something: %v", op)
 		return nil
 	})
-	cfg := labConfig(fsys)
+	cfg := testConfig(fsys)
 	cfg.ReadOnly = true
-	s := a.story.clone()
+	s := a.history.clone()
 	o, err := open(cfg)
 	if err == nil {
 		err = s.check(o)
@@ -185,7 +185,7 @@ func TestUnwritable(t *testing.T) {
 			}
 			return nil
 		})
-		if _, err := open(labConfig(fsys)); !errors.Is(err, c.want) || !errors.Is(err, c.err) {
+		if _, err := open(testConfig(fsys)); !errors.Is(err, c.want) || !errors.Is(err, c.err) {
 			t.Errorf("%s: %v", c.name, err)
 		}
 	}

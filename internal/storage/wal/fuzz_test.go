@@ -15,14 +15,14 @@ func fuzzHeader(magic string) header {
 
 // segmentOf encodes batches of records as the log does.
 func segmentOf(batches ...[]string) []byte {
-	h, s := fuzzHeader(segmentMagic), newSummer()
+	h, s := fuzzHeader(segmentMagic), newChecksummer()
 	b := h.encode()
 	for _, batch := range batches {
 		begin := len(b)
 		for i, data := range batch {
 			b = appendRecord(b, uint8(i+1), []byte(data), s.data([]byte(data)))
 		}
-		s.place(b[begin:], h.salt, int64(begin))
+		s.seal(b[begin:], h.salt, int64(begin))
 		b = s.appendCommit(b, uint64(begin), h.salt, int64(len(b)))
 	}
 	return b
@@ -30,12 +30,12 @@ func segmentOf(batches ...[]string) []byte {
 
 // checkpointOf encodes a checkpoint.
 func checkpointOf(records ...string) []byte {
-	h, s := fuzzHeader(checkpointMagic), newSummer()
+	h, s := fuzzHeader(checkpointMagic), newChecksummer()
 	b := h.encode()
 	for i, data := range records {
 		begin := len(b)
 		b = appendRecord(b, uint8(i+1), []byte(data), s.data([]byte(data)))
-		s.place(b[begin:], h.salt, int64(begin))
+		s.seal(b[begin:], h.salt, int64(begin))
 	}
 	return s.appendCommit(b, uint64(len(records)), h.salt, int64(len(b)))
 }
@@ -44,9 +44,9 @@ func checkpointOf(records ...string) []byte {
 // returned must have been written there, or the checksum must reveal it.
 func same(t *testing.T, salt uint64, content []byte, r Record) {
 	t.Helper()
-	s := newSummer()
+	s := newChecksummer()
 	want := appendRecord(nil, r.Kind, r.Data, s.data(r.Data))
-	s.place(want, salt, r.Pos.offset)
+	s.seal(want, salt, r.Pos.offset)
 	if r.Kind == commitKind || !bytes.HasPrefix(content[r.Pos.offset:], want) {
 		t.Fatalf("%v: %+v is not in the file", r.Pos, r)
 	}
@@ -64,9 +64,9 @@ func FuzzSegment(f *testing.F) {
 	f.Add(flipped)
 	f.Fuzz(func(t *testing.T, content []byte) {
 		fsys := faulty.New()
-		name := pathOf(labDir, 1)
+		name := pathOf(testDir, 1)
 		fsys.Put(name, content)
-		cfg := Config{FS: fsys, Dir: labDir, ReadOnly: true}
+		cfg := Config{FS: fsys, Dir: testDir, ReadOnly: true}
 		h, bad := decodeHeader(name, segmentMagic, 1, content)
 		o, err := open(cfg)
 		if err != nil {
@@ -103,9 +103,9 @@ func FuzzCheckpoint(f *testing.F) {
 	f.Add(append(bytes.Clone(whole), 0))
 	f.Fuzz(func(t *testing.T, content []byte) {
 		fsys := faulty.New()
-		fsys.Put(pathOf(labDir, 1|checkpointBit), content)
-		fsys.Put(pathOf(labDir, 1), segmentOf())
-		o, err := open(Config{FS: fsys, Dir: labDir, ReadOnly: true})
+		fsys.Put(pathOf(testDir, 1|checkpointBit), content)
+		fsys.Put(pathOf(testDir, 1), segmentOf())
+		o, err := open(Config{FS: fsys, Dir: testDir, ReadOnly: true})
 		if err != nil {
 			if !named(err) {
 				t.Fatal(err)
@@ -124,7 +124,7 @@ func FuzzCheckpoint(f *testing.F) {
 			t.Fatal(err)
 		}
 		rebuilt := content[:headerSize:headerSize]
-		s := newSummer()
+		s := newChecksummer()
 		for _, r := range o.all {
 			same(t, h.salt, content, r)
 			rebuilt = append(rebuilt, content[r.Pos.offset:r.Pos.offset+overhead+int64(len(r.Data))]...)
@@ -142,7 +142,7 @@ func FuzzDamage(f *testing.F) {
 	f.Add([]byte{3, 0, 200, 1, 5}, uint8(0))
 	f.Add([]byte{2, 1, 90, 40, 0}, uint8(3))
 	fsys, a := smallLog(f)
-	names := fsys.Names(labDir)
+	names := fsys.Names(testDir)
 	f.Fuzz(func(t *testing.T, ops []byte, which uint8) {
 		damaged := fsys.Kill()
 		name := names[int(which)%len(names)]
@@ -162,11 +162,11 @@ func FuzzDamage(f *testing.F) {
 			}
 		}
 		damaged.Put(name, content)
-		s := a.story.clone()
+		s := a.history.clone()
 		if name == names[len(names)-1] {
 			s.acked = 0 // batches cut out of the end leave no trace
 		}
-		o, err := open(labConfig(damaged))
+		o, err := open(testConfig(damaged))
 		if named(err) {
 			return
 		}

@@ -20,10 +20,10 @@ func TestMain(m *testing.M) { os.Exit(testkit.Run(m, time.Second)) }
 
 // The tests use an in-memory log. Lazy records are written only when a test asks for it, so that
 // runs are repeatable.
-const labDir = "/data/log"
+const testDir = "/data/log"
 
-func labConfig(fsys *faulty.FS) Config {
-	return Config{FS: fsys, Dir: labDir, SegmentBytes: 2 << 10, LazyDelay: time.Hour}
+func testConfig(fsys *faulty.FS) Config {
+	return Config{FS: fsys, Dir: testDir, SegmentBytes: 2 << 10, LazyDelay: time.Hour}
 }
 
 func newDisk(t testing.TB) *faulty.FS {
@@ -72,19 +72,19 @@ func eventOf(r Record) (event, error) {
 	return e, nil
 }
 
-// story is what was done with a log. It determines what the log must contain.
-type story struct {
+// history records the operations on a log. It determines the expected content.
+type history struct {
 	events []event        // in the order of Append and Lazy
 	acked  int            // number of acknowledged events
 	begun  map[uint64]int // by checkpoint: the number of events that it stands for
 }
 
-func (s *story) clone() *story {
-	return &story{slices.Clone(s.events), s.acked, maps.Clone(s.begun)}
+func (s *history) clone() *history {
+	return &history{slices.Clone(s.events), s.acked, maps.Clone(s.begun)}
 }
 
 // pending returns the entries that exist after the first n events, sorted.
-func (s *story) pending(n int) []uint32 {
+func (s *history) pending(n int) []uint32 {
 	there := make(map[uint32]bool)
 	for _, e := range s.events[:n] {
 		if e.kind == kindAdd {
@@ -118,10 +118,10 @@ func open(cfg Config) (*opened, error) {
 // errWrong means that a log returned something it must not return.
 var errWrong = errors.New("WRONG")
 
-// check compares the replayed records with the story. First come the events that the checkpoint
+// check compares the replayed records with the history. First come the events that the checkpoint
 // stands for. Then come the others, one by one, at least up to the last acknowledged one.
-// Afterwards check cuts the story to the length of what was replayed.
-func (s *story) check(o *opened) error {
+// Afterwards check cuts the history to the length of what was replayed.
+func (s *history) check(o *opened) error {
 	n := s.begun[o.found.Checkpoint]
 	if o.found.Restored+o.found.Records != len(o.all) {
 		return fmt.Errorf("%w: %d records, %+v", errWrong, len(o.all), o.found)
@@ -154,16 +154,16 @@ func (s *story) check(o *opened) error {
 	return nil
 }
 
-// actor performs random operations on a log, determined by a seed, and records the story.
+// actor performs random operations on a log, determined by a seed, and records the history.
 type actor struct {
-	*story
+	*history
 	random *rand.Rand
 	log    *Log
 	next   uint32
 }
 
 func newActor(seed uint64) *actor {
-	return &actor{story: &story{begun: make(map[uint64]int)}, random: rand.New(rand.NewPCG(seed, 1))}
+	return &actor{history: &history{begun: make(map[uint64]int)}, random: rand.New(rand.NewPCG(seed, 1))}
 }
 
 // give appends one event, or leaves it to a later batch if lazy is true.
@@ -235,12 +235,12 @@ func (a *actor) close() error {
 
 // reopen opens the log, checks it and continues with it.
 func (a *actor) reopen(fsys *faulty.FS) error {
-	o, err := open(labConfig(fsys))
+	o, err := open(testConfig(fsys))
 	if err != nil {
 		return err
 	}
 	a.log = o.Log
-	if err := a.story.check(o); err != nil {
+	if err := a.history.check(o); err != nil {
 		return errors.Join(err, o.Close())
 	}
 	a.acked = len(a.events) // everything found must stay

@@ -16,8 +16,7 @@ const (
 	LargestRecord       = 1 << 30
 )
 
-// batchBytes is the size in bytes from which on a batch takes no more records. Further callers wait
-// for the next batch.
+// batchBytes is the size at which a batch is full. Further callers wait for the next batch.
 const batchBytes = 4 << 20
 
 // Config configures a log. Only Dir is required.
@@ -59,8 +58,8 @@ type Log struct {
 	lock  io.Closer
 	tail  tail // only for the goroutine that writes
 
-	quit    chan struct{} // closing it ends flusher
-	flushed chan struct{} // closed when flusher has ended
+	quit    chan struct{} // closed to stop flusher
+	flushed chan struct{} // closed when flusher has exited
 	lazy    chan struct{} // holds a value while lazy records wait
 
 	mu            sync.Mutex
@@ -95,11 +94,7 @@ func (l *Log) Append(kind uint8, data []byte) (Position, error) {
 	if err != nil {
 		return Position{}, err
 	}
-	if own {
-		l.commit(b)
-	} else {
-		<-b.done
-	}
+	l.await(b, own)
 	if b.err != nil {
 		return Position{}, b.err
 	}
@@ -125,22 +120,18 @@ func (l *Log) Lazy(kind uint8, data []byte) error {
 // Flush returns once all records passed to Lazy before are on the disk.
 func (l *Log) Flush() error {
 	l.mu.Lock()
-	if err := l.refusesLocked(); err != nil {
+	if err := l.writableLocked(); err != nil {
 		l.mu.Unlock()
 		return err
 	}
 	b, own := l.joinLocked()
 	l.mu.Unlock()
-	if own {
-		l.commit(b)
-	} else {
-		<-b.done
-	}
+	l.await(b, own)
 	return b.err
 }
 
-// Close commits the remaining lazy records and unlocks the folder. A Checkpoint in progress should
-// be finished first. Further calls do nothing.
+// Close commits the remaining lazy records and unlocks the directory. A Checkpoint in progress
+// should be finished first. Further calls do nothing.
 func (l *Log) Close() error {
 	l.mu.Lock()
 	if l.closed {
@@ -153,11 +144,7 @@ func (l *Log) Close() error {
 	l.mu.Unlock()
 	close(l.quit)
 	<-l.flushed
-	if own {
-		l.commit(b)
-	} else {
-		<-b.done
-	}
+	l.await(b, own)
 	err := b.err
 	if e := l.files.dropAll(); err == nil {
 		err = e
@@ -174,7 +161,7 @@ func (l *Log) Close() error {
 func (l *Log) Err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.refusesLocked()
+	return l.writableLocked()
 }
 
 // Stats returns the log's statistics.
@@ -187,8 +174,8 @@ func (l *Log) Stats() Stats {
 	return s
 }
 
-// refusesLocked returns why nothing can be appended, or nil.
-func (l *Log) refusesLocked() error {
+// writableLocked returns nil if the log accepts records, and otherwise the reason.
+func (l *Log) writableLocked() error {
 	switch {
 	case l.closed:
 		return ErrClosed

@@ -92,9 +92,9 @@ func TestSystem(t *testing.T) {
 	}
 }
 
-func TestRefused(t *testing.T) {
+func TestAppendRejectsInvalidRecords(t *testing.T) {
 	fsys := newDisk(t)
-	cfg := labConfig(fsys)
+	cfg := testConfig(fsys)
 	cfg.MaxRecord = 100
 	o, err := open(cfg)
 	if err != nil {
@@ -146,7 +146,7 @@ func TestRefused(t *testing.T) {
 // TestLazy waits until a lazy record reaches the disk without any call that asks for it.
 func TestLazy(t *testing.T) {
 	fsys := newDisk(t)
-	cfg := labConfig(fsys)
+	cfg := testConfig(fsys)
 	cfg.LazyDelay = time.Millisecond
 	o, err := open(cfg)
 	if err != nil {
@@ -172,7 +172,7 @@ func TestLazy(t *testing.T) {
 // must later callers.
 func TestBroken(t *testing.T) {
 	fsys := newDisk(t)
-	o, err := open(labConfig(fsys))
+	o, err := open(testConfig(fsys))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -199,19 +199,19 @@ func TestBroken(t *testing.T) {
 			t.Errorf("later: %v", err)
 		}
 	}
-	again, err := open(labConfig(fsys))
+	again, err := open(testConfig(fsys))
 	if err != nil {
 		t.Fatal(err)
 	}
 	_ = again.Close()
 }
 
-// TestTogether runs many concurrent writers, lazy or not, along with checkpoints, and cuts the
+// TestGroupCommit runs many concurrent writers, lazy or not, along with checkpoints, and cuts the
 // power in between. Everything acknowledged by then must be there, in each writer's order.
-func TestTogether(t *testing.T) {
+func TestGroupCommit(t *testing.T) {
 	const writers, each = 16, 40
 	fsys := newDisk(t)
-	o, err := open(labConfig(fsys))
+	o, err := open(testConfig(fsys))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -279,13 +279,13 @@ func TestTogether(t *testing.T) {
 		counts[len(counts)-1][w] = each
 	}
 	for i, image := range images {
-		checkTogether(t, image, counts[i][:])
+		checkGroupCommit(t, image, counts[i][:])
 	}
 }
 
-func checkTogether(t *testing.T, image *faulty.FS, acked []int64) {
+func checkGroupCommit(t *testing.T, image *faulty.FS, acked []int64) {
 	t.Helper()
-	o, err := open(labConfig(image))
+	o, err := open(testConfig(image))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,26 +15,27 @@ type Recovery struct {
 	Checkpoint uint64    // the checkpoint that was read, 0 if none
 	Made       time.Time // when the checkpoint was begun
 	Restored   int       // records in the checkpoint
-	Fallback   bool      // a newer checkpoint is damaged, so an older one was read, or none
-	Damage     error     // error of the newest damaged checkpoint, or nil
+	Fallback   bool      // a newer checkpoint is corrupt, so an older one was read, or none
+	Damage     error     // error of the newest corrupt checkpoint, or nil
 	From       Position  // the recovery point, where replay of the segments began
 	End        Position  // end of the last batch
 	Records    int       // records replayed from segments
 	Bytes      int64     // bytes read from the checkpoint and the segments
-	Cut        int64     // bytes of a torn end that were cut off, or would be without ReadOnly
+	Cut        int64     // bytes of a torn write that were truncated, or would be without ReadOnly
 	Took       time.Duration
 }
 
-// Open opens the log in a folder and passes all records to replay, in order. First come the records
-// of the newest intact checkpoint. Then come those appended since it was begun, whose effects may
-// partly be in the checkpoint already. An error of replay stops Open and is returned unchanged.
+// Open opens the log in a directory and passes all records to replay, in order. First come the
+// records of the newest intact checkpoint. Then come those appended since it was begun, whose
+// effects may partly be in the checkpoint already. An error of replay stops Open and is returned
+// unchanged.
 //
 // Open returns a *CorruptError or a *NewerFormatError, which name the file, a *disk.InUseError, an
 // error of the kind disk.ErrFull or disk.ErrReadOnly, or another file system error. After an error
 // nothing stays open, and the caller must discard what replay has received.
 //
-// With ReadOnly, Open can read a folder that is in use. An error that wraps fs.ErrNotExist then
-// means that the folder's owner has just released a file. Try again.
+// With ReadOnly, Open can read a directory that is in use. An error that wraps fs.ErrNotExist then
+// means that the directory's owner has just released a file. Try again.
 func Open(cfg Config, replay func(Record) error) (*Log, *Recovery, error) {
 	begun := time.Now()
 	l := &Log{
@@ -44,7 +45,7 @@ func Open(cfg Config, replay func(Record) error) (*Log, *Recovery, error) {
 	ready := make(chan struct{})
 	close(ready)
 	l.cur = l.nextBatchLocked(ready)
-	r := &restore{l: l, replay: replay}
+	r := &recoverer{l: l, replay: replay}
 	err := l.prepare()
 	if err == nil {
 		err = r.run()
@@ -65,7 +66,7 @@ func Open(cfg Config, replay func(Record) error) (*Log, *Recovery, error) {
 	return l, &r.found, nil
 }
 
-// prepare creates the folder and locks it.
+// prepare creates the directory and locks it.
 func (l *Log) prepare() error {
 	if l.cfg.ReadOnly {
 		return nil

@@ -29,18 +29,18 @@ func (a *actor) run(fsys *faulty.FS, steps int) error {
 	return nil
 }
 
-// image is a possible state of the disk after a failure, with the story until then.
+// image is a possible state of the disk after a failure, with the history until then.
 type image struct {
 	fsys *faulty.FS
-	*story
+	*history
 	what string
 }
 
-// film runs a story and takes images before each operation that changes the disk.
-func film(t *testing.T, seed uint64, steps, each int) (images []image) {
+// recordCrashImages runs random operations and takes images before each one that changes the disk.
+func recordCrashImages(t *testing.T, seed uint64, steps, each int) (images []image) {
 	t.Helper()
 	fsys, a := newDisk(t), newActor(seed)
-	take := func(op faulty.Op) error {
+	acquire := func(op faulty.Op) error {
 		switch op.Kind {
 		case faulty.Read, faulty.List, faulty.MkdirAll, faulty.Lock:
 			return nil
@@ -52,7 +52,7 @@ func film(t *testing.T, seed uint64, steps, each int) (images []image) {
 		images = append(images, image{fsys.Kill(), a.clone(), fmt.Sprintf("seed %d, before %v, killed", seed, op)})
 		return nil
 	}
-	fsys.Inject(take)
+	fsys.Inject(acquire)
 	if err := a.run(fsys, steps); err != nil {
 		t.Fatal(err)
 	}
@@ -66,12 +66,12 @@ func TestPowerFailure(t *testing.T) {
 	seeds, each := testkit.Size(1, 6), testkit.Size(2, 4)
 	images, cut := 0, 0
 	for seed := range uint64(seeds) {
-		for i, m := range film(t, seed, 25, each) {
+		for i, m := range recordCrashImages(t, seed, 25, each) {
 			images++
-			a := &actor{story: m.story, random: newActor(seed + 100).random, next: 1000}
-			o, err := open(labConfig(m.fsys))
+			a := &actor{history: m.history, random: newActor(seed + 100).random, next: 1000}
+			o, err := open(testConfig(m.fsys))
 			if err == nil {
-				err = a.story.check(o)
+				err = a.history.check(o)
 				a.log, a.acked = o.Log, len(a.events)
 			}
 			if err != nil {
@@ -106,13 +106,13 @@ func TestPowerFailure(t *testing.T) {
 // TestPowerFailureInRecovery cuts the power at each operation while the log is being opened after a
 // power failure.
 func TestPowerFailureInRecovery(t *testing.T) {
-	for i, m := range film(t, 3, testkit.Size(6, 12), testkit.Size(1, 2)) {
+	for i, m := range recordCrashImages(t, 3, testkit.Size(6, 12), testkit.Size(1, 2)) {
 		var images []image
 		m.fsys.Inject(func(op faulty.Op) error {
-			images = append(images, image{m.fsys.Crash(uint64(i + op.N)), m.story.clone(), fmt.Sprintf("%s, and %v", m.what, op)})
+			images = append(images, image{m.fsys.Crash(uint64(i + op.N)), m.history.clone(), fmt.Sprintf("%s, and %v", m.what, op)})
 			return nil
 		})
-		o, err := open(labConfig(m.fsys))
+		o, err := open(testConfig(m.fsys))
 		if err != nil {
 			t.Fatalf("%s: %v", m.what, err)
 		}
@@ -121,7 +121,7 @@ func TestPowerFailureInRecovery(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, second := range images {
-			a := &actor{story: second.story}
+			a := &actor{history: second.history}
 			if err := a.reopen(second.fsys); err != nil {
 				t.Fatalf("%s: %v", second.what, err)
 			}

@@ -14,7 +14,7 @@ const firstRead = 1 << 10
 // verifies the checksum and returns a *CorruptError if the disk does not hold what was written. The
 // record's data is in buf if the whole encoded record fits there, and otherwise in new memory.
 func (l *Log) Read(p Position, buf []byte) (Record, error) {
-	h, ok := l.files.take(p.file)
+	h, ok := l.files.acquire(p.file)
 	if !ok {
 		l.mu.Lock()
 		defer l.mu.Unlock()
@@ -23,7 +23,7 @@ func (l *Log) Read(p Position, buf []byte) (Record, error) {
 		}
 		return Record{}, ErrGone
 	}
-	defer func() { _ = l.files.put(h) }()
+	defer func() { _ = l.files.release(h) }()
 	corrupt := func(why string) (Record, error) {
 		return Record{}, &CorruptError{File: h.name, Offset: p.offset, Why: why}
 	}
@@ -37,7 +37,7 @@ func (l *Log) Read(p Position, buf []byte) (Record, error) {
 	size := overhead + int64(binary.LittleEndian.Uint32(buf))
 	if size > int64(len(buf)) {
 		if size > LargestRecord+overhead {
-			return corrupt("no record is so long")
+			return corrupt("the record length is too large")
 		}
 		if end, err := h.f.Size(); err != nil {
 			return Record{}, err
@@ -51,8 +51,8 @@ func (l *Log) Read(p Position, buf []byte) (Record, error) {
 			return corrupt("the file ends in a record")
 		}
 	}
-	record, s := buf[:size], newSummer()
-	if !s.right(record, h.salt, p.offset) || record[4] == commitKind {
+	record, s := buf[:size], newChecksummer()
+	if !s.verify(record, h.salt, p.offset) || record[4] == commitKind {
 		return corrupt("checksum of the record")
 	}
 	return Record{Pos: p, Kind: record[4], Data: record[recordHead : size-recordTail : size-recordTail]}, nil

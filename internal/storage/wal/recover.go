@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// restore is the state of an Open in progress.
-type restore struct {
+// recoverer is the state of crash recovery during Open.
+type recoverer struct {
 	l      *Log
 	replay func(Record) error
 	found  Recovery
@@ -31,7 +31,7 @@ type segment struct {
 	bytes  int64 // size of the file
 }
 
-func (r *restore) run() error {
+func (r *recoverer) run() error {
 	numbers, err := r.list()
 	if err != nil {
 		return err
@@ -39,14 +39,14 @@ func (r *restore) run() error {
 	if err := r.readCheckpoint(); err != nil {
 		return err
 	}
-	if err := r.choose(numbers); err != nil {
+	if err := r.findFirstSegment(numbers); err != nil {
 		return err
 	}
 	if err := r.openSegments(numbers); err != nil {
 		return err
 	}
 	for i, s := range r.segments {
-		if err := r.redo(i, s); err != nil {
+		if err := r.replaySegment(i, s); err != nil {
 			return err
 		}
 	}
@@ -58,14 +58,14 @@ func (r *restore) run() error {
 
 // list finds the log's files and removes unfinished checkpoints. It returns the numbers of all
 // segments, in order.
-func (r *restore) list() (numbers []uint64, err error) {
+func (r *recoverer) list() (numbers []uint64, err error) {
 	names, err := r.l.cfg.FS.List(r.l.cfg.Dir)
 	if err != nil {
 		return nil, err
 	}
 	for _, name := range names {
 		file, ok := parseName(name)
-		whole, tmp := strings.CutSuffix(name, unfinished)
+		whole, tmp := strings.CutSuffix(name, tmpSuffix)
 		switch {
 		case ok && file&checkpointBit != 0:
 			r.checkpoints = append(r.checkpoints, file)
@@ -86,7 +86,7 @@ func (r *restore) list() (numbers []uint64, err error) {
 
 // readCheckpoint replays the newest intact checkpoint. A checkpoint is replayed only after it has
 // been checked to its end.
-func (r *restore) readCheckpoint() error {
+func (r *recoverer) readCheckpoint() error {
 	for _, file := range r.checkpoints {
 		h, head, size, err := r.open(file)
 		if err == nil {
@@ -106,7 +106,7 @@ func (r *restore) readCheckpoint() error {
 	return nil
 }
 
-func (r *restore) replayCheckpoint(file uint64, h *handle, head header, size int64) (err error) {
+func (r *recoverer) replayCheckpoint(file uint64, h *handle, head header, size int64) (err error) {
 	h.size = size
 	r.l.files.add(file, h)
 	r.l.id, r.l.checkpoint = head.log, file&^checkpointBit
@@ -117,7 +117,7 @@ func (r *restore) replayCheckpoint(file uint64, h *handle, head header, size int
 }
 
 // open opens a file and reads its header. On an error it closes the file again.
-func (r *restore) open(file uint64) (h *handle, head header, size int64, err error) {
+func (r *recoverer) open(file uint64) (h *handle, head header, size int64, err error) {
 	name := pathOf(r.l.cfg.Dir, file)
 	f, err := r.l.cfg.FS.Open(name, os.O_RDONLY)
 	if err != nil {

@@ -21,7 +21,7 @@ type scan struct {
 	file  uint64 // as in Position
 	salt  uint64
 	w     window
-	sum   summer
+	sum   checksummer
 	start int64 // segment: where the next batch begins; checkpoint: the next record
 	end   int64 // end of the batch that next has found
 	bad   int64 // offset of the first invalid record
@@ -30,7 +30,7 @@ type scan struct {
 
 func newScan(name string, file uint64, h header, f disk.File, size int64) *scan {
 	return &scan{
-		name: name, file: file, salt: h.salt, sum: newSummer(), start: headerSize,
+		name: name, file: file, salt: h.salt, sum: newChecksummer(), start: headerSize,
 		w: window{f: f, size: size, at: headerSize, since: headerSize},
 	}
 }
@@ -38,7 +38,7 @@ func newScan(name string, file uint64, h header, f disk.File, size int64) *scan 
 // record returns the complete record at an offset. It returns nil if there is no valid one, and
 // sets s.bad and s.why.
 func (s *scan) record(offset int64) ([]byte, error) {
-	wrong := func(why string) ([]byte, error) {
+	invalid := func(why string) ([]byte, error) {
 		s.bad, s.why = offset, why
 		return nil, nil
 	}
@@ -47,21 +47,21 @@ func (s *scan) record(offset int64) ([]byte, error) {
 		return nil, err
 	}
 	if head == nil {
-		return wrong("the file ends in a record")
+		return invalid("the file ends in a record")
 	}
 	n := int64(binary.LittleEndian.Uint32(head))
 	if head[4] == commitKind && n != commitData {
-		return wrong("no record begins so")
+		return invalid("invalid commit record length")
 	}
 	record, err := s.w.bytes(offset, overhead+n)
 	if err != nil {
 		return nil, err
 	}
 	if record == nil {
-		return wrong("the record would go beyond the end of the file")
+		return invalid("the record would go beyond the end of the file")
 	}
-	if !s.sum.right(record, s.salt, offset) {
-		return wrong("checksum of the record")
+	if !s.sum.verify(record, s.salt, offset) {
+		return invalid("checksum of the record")
 	}
 	return record, nil
 }
@@ -76,7 +76,7 @@ func (s *scan) next() (bool, error) {
 		}
 		if record[4] == commitKind {
 			if offset == s.start || commitValue(record) != uint64(s.start) {
-				s.bad, s.why = offset, "a commit that belongs elsewhere"
+				s.bad, s.why = offset, "the commit record does not match its batch"
 				return false, nil
 			}
 			s.end = offset + commitSize
@@ -106,8 +106,8 @@ func (s *scan) batch(f func(Record) error) (records int, err error) {
 	return records, nil
 }
 
-// proof reports whether there is a proof at start that everything before was synced.
-func (s *scan) proof() (bool, error) {
+// hasSyncMarker reports whether there is a sync marker at start.
+func (s *scan) hasSyncMarker() (bool, error) {
 	b, err := s.w.bytes(s.start, commitSize)
 	if b == nil || err != nil {
 		return false, err
@@ -115,9 +115,9 @@ func (s *scan) proof() (bool, error) {
 	return s.isCommit(b, s.start) && commitValue(b) == uint64(s.start), nil
 }
 
-// synced reports whether the file itself shows that the invalid record at s.bad had been synced. It
-// looks for a later commit of a batch that begins after start, because such a batch was written
-// only when everything before it had been synced.
+// synced reports whether the file proves that the invalid record at s.bad had been synced. It
+// searches for the commit of a batch that begins after start, because a batch is written only after
+// all earlier ones were synced.
 func (s *scan) synced() (bool, error) {
 	begins := binary.LittleEndian.AppendUint32(nil, commitData)
 	begins = append(begins, commitKind)
@@ -144,7 +144,7 @@ func (s *scan) synced() (bool, error) {
 }
 
 func (s *scan) isCommit(b []byte, offset int64) bool {
-	return binary.LittleEndian.Uint32(b) == commitData && b[4] == commitKind && s.sum.right(b, s.salt, offset)
+	return binary.LittleEndian.Uint32(b) == commitData && b[4] == commitKind && s.sum.verify(b, s.salt, offset)
 }
 
 func commitValue(commit []byte) uint64 {
@@ -169,7 +169,7 @@ func (s *scan) checkpoint(f func(Record) error) (records int, err error) {
 		size := int64(len(record))
 		if record[4] == commitKind {
 			if commitValue(record) != uint64(records) || s.start+size != s.w.size {
-				s.bad, s.why = s.start, "it ends with more or less than its end says"
+				s.bad, s.why = s.start, "the record count or file size does not match the final commit record"
 				return records, s.corrupt()
 			}
 			return records, nil

@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// choose finds the first segment to replay and checks that none is missing from there on. numbers
-// are the existing segments, in order.
-func (r *restore) choose(numbers []uint64) error {
+// findFirstSegment finds the first segment to replay and checks that none is missing from there on.
+// numbers are the existing segments, in order.
+func (r *recoverer) findFirstSegment(numbers []uint64) error {
 	from := max(r.found.Checkpoint, 1)
 	r.found.From = Position{from, headerSize}
 	r.found.End = r.found.From
@@ -31,7 +31,7 @@ func (r *restore) choose(numbers []uint64) error {
 }
 
 // openSegments opens the segments from the recovery point on and reads their headers.
-func (r *restore) openSegments(numbers []uint64) error {
+func (r *recoverer) openSegments(numbers []uint64) error {
 	for _, number := range numbers {
 		if number < r.found.From.File() {
 			continue // released, or about to be
@@ -55,8 +55,8 @@ func (r *restore) openSegments(numbers []uint64) error {
 	return nil
 }
 
-// redo replays a segment. If another one follows, its header says where this one must end.
-func (r *restore) redo(i int, seg *segment) error {
+// replaySegment replays a segment. If another one follows, its header says where this one must end.
+func (r *recoverer) replaySegment(i int, seg *segment) error {
 	s := newScan(seg.h.name, seg.number, seg.header, seg.h.f, seg.bytes)
 	last, until := i == len(r.segments)-1, seg.bytes
 	if !last {
@@ -68,7 +68,7 @@ func (r *restore) redo(i int, seg *segment) error {
 			if !last {
 				return s.corrupt()
 			}
-			if err = r.tornEnd(s); err == nil {
+			if err = r.checkTornWrite(s); err == nil {
 				break
 			}
 		}
@@ -83,7 +83,7 @@ func (r *restore) redo(i int, seg *segment) error {
 		}
 	}
 	if !last && s.start != until {
-		return &CorruptError{File: s.name, Offset: s.start, Why: "it ends elsewhere than the next segment says"}
+		return &CorruptError{File: s.name, Offset: s.start, Why: "its length does not match the next segment's header"}
 	}
 	r.found.Bytes += s.start
 	r.found.End = Position{seg.number, s.start}
@@ -91,15 +91,15 @@ func (r *restore) redo(i int, seg *segment) error {
 	return nil
 }
 
-// tornEnd handles a last segment that is invalid from s.start on. It returns an error if the
-// segment is damaged, and nil if it has a torn end that may be cut off.
-func (r *restore) tornEnd(s *scan) error {
+// checkTornWrite handles a last segment that is invalid from s.start on. It returns an error if the
+// segment is corrupt, and nil if the rest is a torn write that may be truncated.
+func (r *recoverer) checkTornWrite(s *scan) error {
 	bad, why := s.bad, s.why
-	proof, err := s.proof()
+	marked, err := s.hasSyncMarker()
 	if err != nil {
 		return err
 	}
-	if proof && s.start+commitSize == s.w.size {
+	if marked && s.start+commitSize == s.w.size {
 		return nil // the log was closed or idle
 	}
 	synced, err := s.synced()
@@ -115,17 +115,17 @@ func (r *restore) tornEnd(s *scan) error {
 
 // begin makes the end of the last segment durable and begins a new segment, because each segment is
 // written by one Open at most.
-func (r *restore) begin() error {
+func (r *recoverer) begin() error {
 	l := r.l
 	number, before := r.found.From.File(), int64(0)
 	if n := len(r.segments); n > 0 {
 		seg, end := r.segments[n-1], r.found.End.offset
 		number, before = seg.number+1, end
 		if end > headerSize {
-			if err := r.renew(seg, end); err != nil {
+			if err := r.rewriteTail(seg, end); err != nil {
 				return err
 			}
-		} else if r.torn == 0 { // the segment has no batches, so it is begun again
+		} else if r.torn == 0 { // the segment has no batches, so it is recreated
 			number, before = seg.number, seg.header.extra
 			if err := l.files.drop(number); err != nil {
 				return err
@@ -139,15 +139,15 @@ func (r *restore) begin() error {
 	if err != nil {
 		return err
 	}
-	l.tail = tail{h: h, number: number, end: headerSize, sum: newSummer()}
+	l.tail = tail{h: h, number: number, end: headerSize, sum: newChecksummer()}
 	l.files.add(number, h)
 	return nil
 }
 
-// renew cuts off what lies behind end, and writes the last batch to the disk again. That batch
-// could be read, but perhaps it was never synced. After a failed sync the system does not retry the
-// lost data unless it is written again.
-func (r *restore) renew(seg *segment, end int64) error {
+// rewriteTail truncates the segment at end, and writes and syncs its last batch again. That batch
+// was readable, but perhaps only from the page cache: after a failed sync, the kernel does not
+// retry the write.
+func (r *recoverer) rewriteTail(seg *segment, end int64) error {
 	b := make([]byte, end-r.lastAt)
 	if _, err := seg.h.f.ReadAt(b, r.lastAt); err != nil {
 		return err

@@ -13,7 +13,7 @@ import (
 func twoSegments(t *testing.T) (fsys *faulty.FS, first, second string) {
 	t.Helper()
 	fsys = newDisk(t)
-	o, err := open(labConfig(fsys))
+	o, err := open(testConfig(fsys))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,12 +34,12 @@ func twoSegments(t *testing.T) (fsys *faulty.FS, first, second string) {
 	if err := o.Close(); err != nil {
 		t.Fatal(err)
 	}
-	return fsys, pathOf(labDir, 1), pathOf(labDir, 2)
+	return fsys, pathOf(testDir, 1), pathOf(testDir, 2)
 }
 
-// TestStale puts valid records in wrong places: from another segment at the same offset, and from
-// the same segment at another offset. None may be accepted there.
-func TestStale(t *testing.T) {
+// TestStaleRecords puts valid records in wrong places: from another segment at the same offset, and
+// from the same segment at another offset. None may be accepted there.
+func TestStaleRecords(t *testing.T) {
 	fsys, first, second := twoSegments(t)
 	one, two := fsys.Get(first), fsys.Get(second)
 	batch := int64(overhead+4) + commitSize
@@ -55,7 +55,7 @@ func TestStale(t *testing.T) {
 	} {
 		stale := fsys.Kill()
 		stale.Put(second, c.content)
-		_, err := open(labConfig(stale))
+		_, err := open(testConfig(stale))
 		var corrupt *CorruptError
 		if !errors.As(err, &corrupt) || corrupt.File != second {
 			t.Errorf("%s: %v", c.name, err)
@@ -67,10 +67,10 @@ func TestStale(t *testing.T) {
 // They must not come back as records under the new header.
 func TestStaleUnderNewHeader(t *testing.T) {
 	fsys := newDisk(t)
-	name := pathOf(labDir, 1)
+	name := pathOf(testDir, 1)
 	old := segmentOf([]string{"old"})
 	fsys.Put(name, old[:len(old)-1])
-	o, err := open(labConfig(fsys))
+	o, err := open(testConfig(fsys))
 	if err != nil || len(o.all) != 0 || o.found.Cut == 0 {
 		t.Fatalf("%+v, %v", o.found, err)
 	}
@@ -79,7 +79,7 @@ func TestStaleUnderNewHeader(t *testing.T) {
 		t.Fatal(err)
 	}
 	fsys.Put(name, slices.Concat(header, old[headerSize:]))
-	again, err := open(labConfig(fsys))
+	again, err := open(testConfig(fsys))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,10 +94,10 @@ func TestStaleUnderNewHeader(t *testing.T) {
 func TestEnds(t *testing.T) {
 	fsys := newDisk(t)
 	next := header{magic: segmentMagic, log: 7, number: 2, salt: 12, extra: headerSize + 5}
-	fsys.Put(pathOf(labDir, 1), segmentOf([]string{"abc"}))
-	fsys.Put(pathOf(labDir, 2), next.encode())
+	fsys.Put(pathOf(testDir, 1), segmentOf([]string{"abc"}))
+	fsys.Put(pathOf(testDir, 2), next.encode())
 	var corrupt *CorruptError
-	if _, err := open(labConfig(fsys)); !errors.As(err, &corrupt) || corrupt.File != pathOf(labDir, 1) {
+	if _, err := open(testConfig(fsys)); !errors.As(err, &corrupt) || corrupt.File != pathOf(testDir, 1) {
 		t.Errorf("%v", err)
 	}
 }
@@ -106,7 +106,7 @@ func TestEnds(t *testing.T) {
 // there. It also proves that its segment had a header, so a missing header must be noticed.
 func TestCommitted(t *testing.T) {
 	fsys := newDisk(t)
-	o, err := open(labConfig(fsys))
+	o, err := open(testConfig(fsys))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -122,7 +122,7 @@ func TestCommitted(t *testing.T) {
 	}
 	for seed := range uint64(20) {
 		after := fsys.Crash(seed)
-		again, err := open(labConfig(after))
+		again, err := open(testConfig(after))
 		if err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
@@ -136,9 +136,9 @@ func TestCommitted(t *testing.T) {
 	if err := o.Close(); err != nil {
 		t.Fatal(err)
 	}
-	segment := pathOf(labDir, c.file&^checkpointBit)
+	segment := pathOf(testDir, c.file&^checkpointBit)
 	fsys.Put(segment, fsys.Get(segment)[:headerSize-1])
-	if _, err := open(labConfig(fsys)); !errors.Is(err, ErrCorrupt) {
+	if _, err := open(testConfig(fsys)); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("without its header: %v", err)
 	}
 }

@@ -1,5 +1,5 @@
-// Package admission limits how many calls of a service run at the same time. It determines the
-// limit itself and refuses further calls at once.
+// Package admission limits how many calls of a service run at the same time. It adapts the limit to
+// the observed latency and rejects excess calls immediately.
 //
 //	limiter := admission.New(admission.Config{}) // one for each service
 //	class := limiter.Class()                     // one for each method, made once
@@ -10,27 +10,26 @@
 //	}
 //	defer func() { class.Release(time.Since(start), took, admission.Done) }()
 //
-// # How the limit is found
+// # Algorithm
 //
-// Each class of calls has a base, which is the time its calls take without load. Every 20 ms the
-// times of finished calls are compared with the bases of their classes. The new limit is the old
-// one times tolerance/ratio, but at most the old one, plus its square root for growth. This is the
+// Each class of calls has a baseline, which is its latency without load. Every 20 ms the latencies
+// of completed calls are compared with the baselines of their classes. The new limit is the old one
+// times tolerance/ratio, but at most the old one, plus its square root for growth. This is the
 // gradient of Netflix's concurrency-limits (Gradient2). It was changed in these ways, each because
 // the simulation in sim_test.go showed the need:
 //
-//   - The base is not a long-term average, which would follow the queue under lasting overload. It
-//     comes from windows with light load, and from probes. Every 10 s, a limiter that refuses calls
-//     admits only a quarter of its limit until 32 calls have ended. A probe lasts at most four
-//     times as long as calls take, and that bound is kept between 100 ms and 2 s. Critical calls
-//     are exempt.
-//   - Ratios and bases are kept per class, and means are geometric. So a changing mix of calls, or
-//     a few slow calls, are not mistaken for load.
-//   - If many callers had already given up, the limit is cut by a tenth, as with AIMD. This helps
-//     callers that are less patient than the tolerance assumes.
+//   - The baseline is not a long-term average, which would follow the queue under lasting overload.
+//     It comes from windows with light load, and from probes. Every 10 s, a limiter that rejects
+//     calls admits only a quarter of its limit until 32 calls have completed. A probe lasts at most
+//     four times the typical latency, clamped to between 100 ms and 2 s. Critical calls are exempt.
+//   - Ratios and baselines are kept per class, and means are geometric. So a changing mix of calls,
+//     or a few slow calls, are not mistaken for load.
+//   - If many callers had already timed out, the limit is cut by a tenth, as with AIMD. This helps
+//     callers whose timeouts are shorter than the tolerance assumes.
 //   - After a cut, only calls that began later are considered.
 //
 // The table compares algorithms at three times the load that the service can handle. It shows the
-// goodput in percent of the capacity, and the p99 of critical calls. Callers give up after 100 ms,
+// goodput in percent of the capacity, and the p99 of critical calls. Callers time out after 100 ms,
 // in the last column after 18 ms:
 //
 //	             8 slots of 10 ms   2 processors, 1 ms   8 slots, 18 ms
@@ -39,13 +38,13 @@
 //	Gradient2        80   123 ms        50   119 ms         0
 //	this one        100    41 ms       100    15 ms        97
 //
-// AIMD keeps every call waiting for nearly as long as its caller is patient. The price of this
-// package's limiter shows at exactly full load, where it refuses calls in the short queues that
+// AIMD keeps every call waiting for nearly its caller's whole timeout. The price of this
+// package's limiter shows at exactly full load, where it rejects calls in the short queues that
 // random arrivals cause. Its goodput there is 97, 93 and 86 percent. That of AIMD is 98, 99 and 84
 // percent.
 //
 // In the simulation 10 % of the calls are critical, 70 % default and 20 % sheddable. At most 0.7 %
-// of the critical calls are refused at three times the load, and 1.6 % at four times. AIMD and
+// of the critical calls are rejected at three times the load, and 1.6 % at four times. AIMD and
 // Gradient2 are short versions with their usual parameters. They have no priorities, and no
 // sampling windows, which Gradient2 may have around it.
 //
@@ -55,12 +54,12 @@
 // # Limits
 //
 // Use one limiter for everything that shares a resource. Services with their own resources need
-// their own limiters, because otherwise a full service makes the others refuse calls. Calls that
-// only wait, such as long polls, need no limiter. They would keep probes from ending.
+// their own limiters, because otherwise a full service makes the others reject calls. Calls that
+// only wait, such as long polls, need no limiter. They would keep probes from completing.
 //
 // Some methods are either very fast or very slow. If the share of slow calls grows, such a method
-// looks loaded until the next light windows or probes adjust its base. The limit never falls below
-// four concurrent calls (Config.Min).
+// looks loaded until the next light windows or probes adjust its baseline. The limit never falls
+// below four concurrent calls (Config.Min).
 //
 // # Cost
 //
@@ -73,5 +72,5 @@
 // All methods are safe for concurrent use. The package has no clock and no randomness, and it
 // starts no goroutines. When a window is over, the next caller of Release updates the limit, and no
 // other caller waits for it. An unknown priority counts as Default. A call that is never released
-// occupies its place forever.
+// occupies its slot forever.
 package admission

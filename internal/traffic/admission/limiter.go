@@ -8,26 +8,26 @@ import (
 	"time"
 )
 
-// Priority determines which calls are refused first. The numbers are those on the wire.
+// Priority determines which calls are rejected first. The numbers are those on the wire.
 type Priority uint8
 
-// Priorities. They come from outside, so unknown values count as Default.
+// Priorities. They come from remote callers, so unknown values count as Default.
 const (
 	Default   Priority = 0
 	Critical  Priority = 1 // may use the whole limit
-	Sheddable Priority = 2 // refused first
+	Sheddable Priority = 2 // rejected first
 )
 
 const priorities = 3
 
-// Outcome says how to interpret the time that a call took.
+// Outcome says how to interpret the latency of a call.
 type Outcome uint8
 
 // Outcomes.
 const (
-	Done    Outcome = iota // the work was done, so the time counts
-	Late                   // the caller had given up, which indicates too many calls
-	Ignored                // refused or failed without doing the work, so the time means nothing
+	Done    Outcome = iota // the handler ran, so the latency is sampled
+	Late                   // the caller had timed out, which indicates overload
+	Ignored                // rejected or failed early, so the latency is not sampled
 )
 
 // Defaults of Config.
@@ -40,12 +40,12 @@ const (
 	DefaultProbe     = 10 * time.Second
 )
 
-// Config configures how the limit is found. The zero value uses the defaults.
+// Config configures a Limiter. The zero value uses the defaults.
 type Config struct {
 	Min, Initial, Max int           // bounds and initial value of the limit, in concurrent calls
-	Tolerance         float64       // how many times longer than without load a call may take, at least 1
+	Tolerance         float64       // acceptable ratio of latency to baseline, at least 1
 	Window            time.Duration // minimum time between changes of the limit
-	Probe             time.Duration // how often a full limiter measures what calls take without load
+	Probe             time.Duration // how often a saturated limiter measures the baseline latency
 }
 
 // Limiter limits how many calls of a service run at the same time. Create it with New.
@@ -54,15 +54,15 @@ type Config struct {
 // the latest of them was admitted, plus those that Resume has added.
 type Limiter struct {
 	inflight atomic.Int64
-	_        [56]byte // separates what every call writes from what it only reads
+	_        [56]byte // keeps inflight on its own cache line
 
-	bounds [priorities]atomic.Int64 // limits for inflight, by priority
-	retry  atomic.Int64             // nanoseconds that refused callers are told to wait
-	due    atomic.Int64             // when the next Release evaluates the window
-	fresh  atomic.Int64             // calls that began earlier reflect an older limit and do not count
-	peak   atomic.Int64             // highest inflight in this window
-	late   atomic.Int64             // late calls in this window
-	sheds  atomic.Int64             // refused calls in this window
+	bounds     [priorities]atomic.Int64 // limits for inflight, by priority
+	retry      atomic.Int64             // nanoseconds of backoff suggested to rejected callers
+	due        atomic.Int64             // when the next Release evaluates the window
+	sampleFrom atomic.Int64             // calls that began earlier reflect an older limit and do not count
+	peak       atomic.Int64             // highest inflight in this window
+	late       atomic.Int64             // late calls in this window
+	sheds      atomic.Int64             // rejected calls in this window
 
 	refused [priorities]atomic.Uint64 // since the limiter was created
 
@@ -103,14 +103,13 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Class is a set of calls that take about equally long without load, such as the calls of one
-// method. All classes of a limiter share its limit. Classes are never removed, so never create them
-// for names that come from outside.
+// Class is a set of calls with similar latency, such as the calls of one method. All classes of a
+// limiter share its limit. Classes are never removed, so do not create them for untrusted names.
 type Class struct {
-	limiter *Limiter
-	seen    atomic.Uint64 // calls of this window above countShift, and the sum of their logTime below it
-	base    float64       // logTime without load; guarded by the limiter's mu
-	known   bool          // base is set
+	limiter  *Limiter
+	samples  atomic.Uint64 // calls of this window above countShift, and the sum of their logTime below it
+	baseline float64       // logTime without load; guarded by the limiter's mu
+	known    bool          // baseline is set
 }
 
 // countShift leaves 40 bits for the sum and 24 bits for the count. A window of 20 ms would overflow
@@ -126,7 +125,7 @@ func (l *Limiter) Class() *Class {
 	return c
 }
 
-// Acquire admits a call, which must then be released. If it refuses the call, retryAfter is how
+// Acquire admits a call, which must then be released. If it rejects the call, retryAfter is how
 // long the caller should wait before it tries again.
 func (c *Class) Acquire(p Priority) (ok bool, retryAfter time.Duration) {
 	l := c.limiter
@@ -136,20 +135,20 @@ func (c *Class) Acquire(p Priority) (ok bool, retryAfter time.Duration) {
 	n := l.inflight.Add(1)
 	if n > l.bounds[p].Load() {
 		l.inflight.Add(-1)
-		return false, l.refuse(p)
+		return false, l.reject(p)
 	}
-	for seen := l.peak.Load(); n > seen && !l.peak.CompareAndSwap(seen, n); seen = l.peak.Load() {
+	for peak := l.peak.Load(); n > peak && !l.peak.CompareAndSwap(peak, n); peak = l.peak.Load() {
 	}
 	return true, 0
 }
 
-// Resume admits a call again that was released while it waited for something else. It never
-// refuses, because the call was admitted before. The call must be released again.
+// Resume readmits a call that was released while it waited for something else. It never rejects,
+// because the call was admitted before. The call must be released again.
 func (c *Class) Resume() { c.limiter.inflight.Add(1) }
 
-// refuse counts a refused call and returns how long its caller should wait. Sheddable calls wait
+// reject counts a rejected call and returns how long its caller should wait. Sheddable calls wait
 // twice as long.
-func (l *Limiter) refuse(p Priority) time.Duration {
+func (l *Limiter) reject(p Priority) time.Duration {
 	l.refused[p].Add(1)
 	l.sheds.Add(1)
 	wait := time.Duration(l.retry.Load())
@@ -159,19 +158,19 @@ func (l *Limiter) refuse(p Priority) time.Duration {
 	return wait
 }
 
-// Release ends a call that Acquire admitted. now is the time since any fixed moment. It may go back
-// only as far as concurrent goroutines overtake each other. took is the time since Acquire.
+// Release frees the slot of a call that Acquire admitted. now is monotonic time since any fixed
+// origin; small reorderings between goroutines are tolerated. took is the time since Acquire.
 func (c *Class) Release(now, took time.Duration, outcome Outcome) {
 	l := c.limiter
 	l.inflight.Add(-1)
-	if outcome != Ignored && int64(now-took) >= l.fresh.Load() {
-		c.seen.Add(1<<countShift | logTime(took))
+	if outcome != Ignored && int64(now-took) >= l.sampleFrom.Load() {
+		c.samples.Add(1<<countShift | logTime(took))
 		if outcome == Late {
 			l.late.Add(1)
 		}
 	}
 	if int64(now) >= l.due.Load() && l.mu.TryLock() {
-		l.lookLocked(now)
+		l.advanceLocked(now)
 		l.mu.Unlock()
 	}
 }
@@ -183,7 +182,7 @@ func (l *Limiter) Limit() int { return int(l.bounds[Critical].Load()) }
 // InFlight returns the number of calls that are running.
 func (l *Limiter) InFlight() int { return int(max(l.inflight.Load(), 0)) }
 
-// Refused returns how many calls of a priority were refused so far.
+// Refused returns how many calls of a priority were rejected so far.
 func (l *Limiter) Refused(p Priority) uint64 {
 	if p >= priorities {
 		p = Default

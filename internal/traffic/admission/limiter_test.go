@@ -39,9 +39,9 @@ func TestPriorities(t *testing.T) {
 	}
 }
 
-// TestFaster slows a service down for a while, under twice the load that it can handle at normal
-// speed.
-func TestFaster(t *testing.T) {
+// TestBaselineFollowsFasterCalls slows a service down for a while, under twice the load that it can
+// handle at normal speed.
+func TestBaselineFollowsFasterCalls(t *testing.T) {
 	slow := func(now time.Duration, _ int, r *rand.Rand) time.Duration {
 		d := fixed(10*time.Millisecond)(now, 0, r)
 		if now > 10*time.Second && now < 25*time.Second {
@@ -56,9 +56,9 @@ func TestFaster(t *testing.T) {
 	}
 }
 
-// TestNoise uses times that vary a lot (log-normal with a deviation of 1). One call in twenty takes
-// five times the median, and no resource is scarce.
-func TestNoise(t *testing.T) {
+// TestNoisyLatency uses times that vary a lot (log-normal with a deviation of 1). One call in
+// twenty takes five times the median, and no resource is scarce.
+func TestNoisyLatency(t *testing.T) {
 	l := newOurs(1)
 	lowest := math.MaxInt
 	c := &load{
@@ -75,9 +75,9 @@ func TestNoise(t *testing.T) {
 	}
 }
 
-// TestMethods uses methods of 1, 10 and 100 ms in a mix that changes each second, at half the load
-// that the service can handle.
-func TestMethods(t *testing.T) {
+// TestMixedClasses uses methods of 1, 10 and 100 ms in a mix that changes each second, at half the
+// load that the service can handle.
+func TestMixedClasses(t *testing.T) {
 	l := newOurs(3)
 	c := &load{
 		server: newSlots(48), rate: 600, giveUp: time.Second, length: 40 * time.Second,

@@ -2,29 +2,29 @@ package admission
 
 import "time"
 
-// A service that is always full never shows what its calls take without load. A limiter that
-// mistakes a queue for the normal state lets the queue grow. Therefore a limiter that refuses calls
-// admits only a few from time to time, for some tens of milliseconds. Other limiters do not probe.
+// A saturated service never shows its latency without load, and a limiter that mistakes queueing
+// delay for the baseline lets the queue grow. So a limiter that rejects calls periodically probes:
+// it admits only a few calls for some tens of milliseconds. Other limiters do not probe.
 
-// probeDueLocked reports whether it is time for a probe. If the bases were never measured without
-// load, the next probe comes sooner.
+// probeDueLocked reports whether it is time for a probe. If the baselines were never measured
+// without load, the next probe comes sooner.
 func (l *Limiter) probeDueLocked(now time.Duration) bool {
-	rest := max(l.cfg.Probe, probeRest*l.patienceLocked())
+	rest := max(l.cfg.Probe, probeSpacing*l.probeTimeoutLocked())
 	if !l.trusted {
-		rest = min(rest, stale)
+		rest = min(rest, maxWindowAge)
 	}
 	return l.probes == 0 && !l.trusted || now-l.probed >= rest
 }
 
-func (l *Limiter) patienceLocked() time.Duration {
+func (l *Limiter) probeTimeoutLocked() time.Duration {
 	return min(max(4*l.typical, minProbe), maxProbe)
 }
 
-func (l *Limiter) probeBoundLocked() int { return max(int(l.limit)/lightest, 1) }
+func (l *Limiter) probeBoundLocked() int { return max(int(l.limit)/lightDivisor, 1) }
 
 // beginProbeLocked restricts all but critical calls to a part of the limit.
 func (l *Limiter) beginProbeLocked(now time.Duration) {
-	l.stage, l.probed, l.patience = draining, now, l.patienceLocked()
+	l.stage, l.probed, l.probeTimeout = draining, now, l.probeTimeoutLocked()
 	l.probes++
 	bound := int64(l.probeBoundLocked())
 	l.bounds[Default].Store(bound)
@@ -32,24 +32,25 @@ func (l *Limiter) beginProbeLocked(now time.Duration) {
 	l.due.Store(0)
 }
 
-// learnLocked adjusts the bases to the probe's measurements. If a base drops a lot, it was measured
-// in a queue. The new one may be as well, so the next probe follows soon.
-func (l *Limiter) learnLocked(whole bool) {
-	far := false
+// updateBaselinesLocked applies the probe's measurements. If a baseline drops a lot, it included
+// queueing delay. The new one may too, so the next probe follows soon. complete says whether the
+// probe saw enough calls.
+func (l *Limiter) updateBaselinesLocked(complete bool) {
+	dropped := false
 	for _, c := range l.classes {
-		n, mean := split(c.seen.Swap(0))
-		if n < few {
+		n, mean := unpackSamples(c.samples.Swap(0))
+		if n < minClassCalls {
 			continue
 		}
-		below := c.known && mean < c.base-clearly
-		far = far || below
+		below := c.known && mean < c.baseline-noiseMargin
+		dropped = dropped || below
 		if !c.known || below {
-			c.base, c.known = mean, true
+			c.baseline, c.known = mean, true
 		} else {
-			c.base += learning * (mean - c.base)
+			c.baseline += learningRate * (mean - c.baseline)
 		}
 	}
-	l.trusted = whole && !far
+	l.trusted = complete && !dropped
 }
 
 // endProbeLocked restores the limit.

@@ -11,8 +11,8 @@ import (
 type Balancer interface {
 	// Name returns the name by which ByName finds the balancer.
 	Name() string
-	// Pick returns the index of a node of s, which must have at least one node. turn grows by one
-	// with each pick of the same caller. now is the time since any fixed moment.
+	// Pick returns the index of a node of s, which must not be empty. turn is the caller's pick
+	// counter. now is monotonic time since any fixed origin.
 	Pick(s *Set, turn uint64, now time.Duration) int
 }
 

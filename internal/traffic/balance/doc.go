@@ -8,14 +8,13 @@
 //	…
 //	node.End(now, latency, failed)
 //
-// A [Node] is what one caller knows about one node: its calls in flight, their recent latency, and
-// the load that the node reports. A [Set] is the nodes to pick from. Make a new Set when members
-// change, but keep its Nodes. A [Balancer] is a rule. Those of this package are stateless: all that
-// they know comes from their arguments.
+// A [Node] holds one caller's statistics for one node: its calls in flight, their recent latency,
+// and the load that the node reports. A [Set] is the nodes to pick from. Make a new Set when
+// members change, but keep its Nodes. A [Balancer] is a balancing policy. Those of this package are
+// stateless. To add one, implement Balancer and list it in the function all.
 //
 // # Concurrency
 //
 // Everything is safe for concurrent use. The package reads no clock and starts no goroutines.
-// Callers pass now, the time since any fixed moment, and turn, a number that grows by one with each
-// pick.
+// Callers pass now, monotonic time since any fixed origin, and turn, a counter of their picks.
 package balance

@@ -6,7 +6,7 @@ import (
 )
 
 // LeastLoaded picks the less loaded of two random nodes. Two choices are almost as good as all, and
-// they stop many callers from running to the same node at once (Mitzenmacher, The Power of Two
+// they keep callers from herding onto one node (Mitzenmacher, The Power of Two
 // Choices in Randomized Load Balancing, 2001).
 type LeastLoaded struct{}
 
@@ -16,15 +16,15 @@ func (LeastLoaded) Name() string { return "least-loaded" }
 // Pick implements Balancer.
 func (LeastLoaded) Pick(s *Set, turn uint64, now time.Duration) int {
 	draw := mix(turn)
-	a, b := two(draw, len(s.Nodes))
+	a, b := pickTwo(draw, len(s.Nodes))
 	if s.Nodes[b].Load(now) < s.Nodes[a].Load(now) {
 		return b
 	}
 	return a
 }
 
-// two returns two different numbers below n, or 0 twice if n is 1.
-func two(draw uint64, n int) (a, b int) {
+// pickTwo returns two different numbers below n, or 0 twice if n is 1.
+func pickTwo(draw uint64, n int) (a, b int) {
 	if n == 1 {
 		return 0, 0
 	}
@@ -40,12 +40,10 @@ func two(draw uint64, n int) (a, b int) {
 type ZoneFirst struct{}
 
 const (
-	// spillFactor is how many times the load of the remote node the local load must exceed for a
-	// call to spill.
+	// spillFactor is the ratio of local to remote load above which a call spills to another zone.
 	spillFactor = 2
-	// spillLeast is the number of calls in flight to the local node below which no call spills: a
-	// few calls at once are no overload.
-	spillLeast = 4
+	// minSpillCalls is the number of calls in flight to the local node below which no call spills.
+	minSpillCalls = 4
 )
 
 // Name implements Balancer.
@@ -56,20 +54,20 @@ func (ZoneFirst) Pick(s *Set, turn uint64, now time.Duration) int {
 	if len(s.local) == 0 || len(s.other) == 0 {
 		return LeastLoaded{}.Pick(s, turn, now)
 	}
-	near := s.less(s.local, mix(turn), now)
-	if s.Nodes[near].InFlight() < spillLeast {
+	near := s.lessLoaded(s.local, mix(turn), now)
+	if s.Nodes[near].InFlight() < minSpillCalls {
 		return near
 	}
-	far := s.less(s.other, mix(turn^golden), now)
+	far := s.lessLoaded(s.other, mix(turn^golden), now)
 	if s.Nodes[near].Load(now) > spillFactor*s.Nodes[far].Load(now) {
 		return far
 	}
 	return near
 }
 
-// less returns the less loaded of two random nodes from a list of indices.
-func (s *Set) less(among []int, draw uint64, now time.Duration) int {
-	a, b := two(draw, len(among))
+// lessLoaded returns the less loaded of two random nodes from a list of indices.
+func (s *Set) lessLoaded(among []int, draw uint64, now time.Duration) int {
+	a, b := pickTwo(draw, len(among))
 	if s.Nodes[among[b]].Load(now) < s.Nodes[among[a]].Load(now) {
 		return among[b]
 	}
@@ -80,15 +78,15 @@ func (s *Set) less(among []int, draw uint64, now time.Duration) int {
 // it for nodes in a meaningful order, such as the owners of a key (Mirrokni, Thorup and
 // Zadimoghaddam, Consistent Hashing with Bounded Loads, 2018).
 type Bounded struct {
-	// Factor is how many times its fair share a node may have. 0 means DefaultFactor.
+	// Factor is the maximum load of a node as a multiple of its fair share. 0 means DefaultFactor.
 	Factor float64
 }
 
 const (
 	// DefaultFactor is a bound at which nearly all calls still go to their first node.
 	DefaultFactor = 1.25
-	// boundLeast is the number of calls that a node may always have: a few calls are no load.
-	boundLeast = 8
+	// minBound is the number of calls in flight that a node may always have, whatever its share.
+	minBound = 8
 )
 
 // Name implements Balancer.
@@ -96,7 +94,7 @@ func (Bounded) Name() string { return "bounded" }
 
 // Pick implements Balancer.
 func (b Bounded) Pick(s *Set, _ uint64, _ time.Duration) int {
-	if s.Nodes[0].InFlight() < boundLeast {
+	if s.Nodes[0].InFlight() < minBound {
 		return 0
 	}
 	if b.Factor == 0 {
@@ -107,7 +105,7 @@ func (b Bounded) Pick(s *Set, _ uint64, _ time.Duration) int {
 		of = s.Of
 	}
 	fair := float64(of.inFlight()+1) / float64(len(of.Nodes))
-	bound := max(int64(math.Ceil(b.Factor*fair)), boundLeast)
+	bound := max(int64(math.Ceil(b.Factor*fair)), minBound)
 	for i, n := range s.Nodes {
 		if n.InFlight() < bound {
 			return i

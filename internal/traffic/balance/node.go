@@ -7,31 +7,30 @@ import (
 )
 
 const (
-	// decay is how fast old latencies are forgotten: after this time they still count for about a
-	// third.
+	// decay is the time constant of the latency EWMA: a sample this old keeps 1/e of its weight.
 	decay = 10 * time.Second
-	// reportAge is how long a load reported by a node counts.
-	reportAge = time.Second
+	// reportTTL is how long a load reported by a node stays valid.
+	reportTTL = time.Second
 	// failurePenalty is the minimum latency recorded for a failed call. Without it, a node that
 	// fails fast would look fast.
 	failurePenalty = time.Second
 )
 
-// Node is what one caller knows about one node. Make it with NewNode, and keep it as long as the
-// node is a member.
+// Node holds one caller's load statistics for one node. Create it with NewNode, and keep it as long
+// as the node is a member.
 type Node struct {
 	Name   string
 	Zone   string
 	Weight float64 // must be more than 0
 
-	inFlight atomic.Int64
-	latency  atomic.Uint64 // peak EWMA in nanoseconds, as a float64
-	updated  atomic.Int64  // when latency was stored
-	reported atomic.Int64  // number of calls that the node reported it was serving
-	said     atomic.Int64  // when the node reported
+	inFlight   atomic.Int64
+	latency    atomic.Uint64 // peak EWMA in nanoseconds, as a float64
+	updated    atomic.Int64  // when latency was stored
+	reported   atomic.Int64  // number of calls that the node reported it was serving
+	reportedAt atomic.Int64  // when the node reported
 }
 
-// NewNode returns a node of which nothing is known yet. weight must be more than 0.
+// NewNode returns a node without statistics. weight must be more than 0.
 func NewNode(name, zone string, weight float64) *Node {
 	return &Node{Name: name, Zone: zone, Weight: weight}
 }
@@ -39,14 +38,14 @@ func NewNode(name, zone string, weight float64) *Node {
 // Begin records the start of a call.
 func (n *Node) Begin() { n.inFlight.Add(1) }
 
-// Done records the end of a call whose latency is meaningless.
+// Done records the completion of a call without sampling its latency.
 func (n *Node) Done() { n.inFlight.Add(-1) }
 
-// End records the end of a call and how long it took.
+// End records the completion of a call and samples its latency.
 //
-// The latency is a peak EWMA, as in Finagle and Linkerd: a value above the average replaces it at
-// once, and is then forgotten over time. If two calls end at the same moment, one value may be
-// lost. That does no harm.
+// The latency is a peak EWMA, as in Finagle and Linkerd: a sample above the average replaces it at
+// once and then decays. If two calls complete concurrently, one sample may be lost, which is
+// harmless.
 func (n *Node) End(now, latency time.Duration, failed bool) {
 	n.inFlight.Add(-1)
 	if failed {
@@ -65,7 +64,7 @@ func (n *Node) End(now, latency time.Duration, failed bool) {
 // Report records how many calls the node says it is serving.
 func (n *Node) Report(now time.Duration, load uint32) {
 	n.reported.Store(int64(load))
-	n.said.Store(int64(now))
+	n.reportedAt.Store(int64(now))
 }
 
 // InFlight returns the number of this caller's calls in flight to the node.
@@ -85,7 +84,7 @@ func (n *Node) Load(now time.Duration) float64 {
 		}
 		return latency * float64(calls) / n.Weight
 	}
-	if now-time.Duration(n.said.Load()) < reportAge {
+	if now-time.Duration(n.reportedAt.Load()) < reportTTL {
 		calls = max(calls, n.reported.Load())
 	}
 	if idle := now - time.Duration(n.updated.Load()); idle > decay {

@@ -1,5 +1,5 @@
-// Package budget limits how much load retries may add. It is a token bucket that every call fills a
-// little and every retry takes from.
+// Package budget limits how much load retries may add. It is a token bucket: each call deposits a
+// fraction of a token, and each retry withdraws one.
 //
 //	b := budget.New(budget.Config{})
 //	b.Deposit(time.Since(start), 1)      // with each call
@@ -19,6 +19,7 @@
 package budget
 
 import (
+	"cmp"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -50,38 +51,34 @@ type Config struct {
 // Recent is short because trouble often follows a long healthy period. Tokens saved up in that
 // period would add to the load at the worst time.
 type Budget struct {
-	cfg   Config
-	calls atomic.Uint64 // total deposits
-	turn  atomic.Int64  // when the current slot ends, in nanoseconds
+	cfg     Config
+	calls   atomic.Uint64 // total deposits
+	slotEnd atomic.Int64  // when the current slot ends, in nanoseconds
 
-	mu     sync.Mutex
-	begun  time.Duration  // when the current slot began
-	seen   uint64         // calls at the last update
-	open   float64        // unused tokens from the current slot's calls
-	kept   [slots]float64 // unused tokens from previous slots, oldest first
-	floor  float64        // unused tokens from Rate
-	filled time.Duration  // the time up to which Rate has been added to floor
+	mu        sync.Mutex
+	slotStart time.Duration  // when the current slot began
+	seen      uint64         // calls at the last update
+	current   float64        // unused tokens from the current slot's calls
+	previous  [slots]float64 // unused tokens from previous slots, oldest first
+	reserve   float64        // unused tokens from Rate
+	filled    time.Duration  // the time up to which Rate has been added to reserve
 }
 
 // slots is the number of parts that Recent is divided into. Old tokens expire one part at a time.
 const slots = 10
 
-// New returns a budget with the tokens that Rate adds in Saved.
+// New returns a budget that starts with Rate * Saved tokens.
 func New(cfg Config) *Budget {
-	if cfg.Ratio == 0 {
-		cfg.Ratio = DefaultRatio
-	}
-	if cfg.Rate == 0 {
-		cfg.Rate = DefaultRate
-	}
+	cfg.Ratio = cmp.Or(cfg.Ratio, DefaultRatio)
+	cfg.Rate = cmp.Or(cfg.Rate, DefaultRate)
 	if cfg.Recent <= 0 {
 		cfg.Recent = DefaultRecent
 	}
 	if cfg.Saved <= 0 {
 		cfg.Saved = DefaultSaved
 	}
-	b := &Budget{cfg: cfg, floor: cfg.Rate * cfg.Saved.Seconds()}
-	b.turn.Store(int64(b.slot()))
+	b := &Budget{cfg: cfg, reserve: cfg.Rate * cfg.Saved.Seconds()}
+	b.slotEnd.Store(int64(b.slot()))
 	return b
 }
 
@@ -89,10 +86,9 @@ func New(cfg Config) *Budget {
 func (b *Budget) slot() time.Duration { return b.cfg.Recent / slots }
 
 // Deposit records a number of calls. It also closes an expired slot. Otherwise calls from a long
-// time without a Withdraw would all count as recent. now is the time since any fixed moment, and
-// must not go back.
+// time without a Withdraw would all count as recent. now is monotonic time since any fixed origin.
 func (b *Budget) Deposit(now time.Duration, calls uint64) {
-	if int64(now) >= b.turn.Load() && b.mu.TryLock() { // if the lock is taken, its holder is about to do this
+	if int64(now) >= b.slotEnd.Load() && b.mu.TryLock() { // if the lock is taken, its holder is about to do this
 		b.advanceLocked(now)
 		b.mu.Unlock()
 	}
@@ -134,10 +130,10 @@ func (b *Budget) leftLocked() (sum float64) {
 
 // partsLocked returns the remaining tokens, in the order in which they are used.
 func (b *Budget) partsLocked() (parts [slots + 2]*float64) {
-	for i := range b.kept {
-		parts[i] = &b.kept[i]
+	for i := range b.previous {
+		parts[i] = &b.previous[i]
 	}
-	parts[slots], parts[slots+1] = &b.open, &b.floor
+	parts[slots], parts[slots+1] = &b.current, &b.reserve
 	return parts
 }
 
@@ -145,21 +141,21 @@ func (b *Budget) partsLocked() (parts [slots + 2]*float64) {
 // to the slot of now, and adds the tokens from Rate.
 func (b *Budget) advanceLocked(now time.Duration) {
 	calls := b.calls.Load()
-	b.open += float64(calls-b.seen) * b.cfg.Ratio
+	b.current += float64(calls-b.seen) * b.cfg.Ratio
 	b.seen = calls
 	if now > b.filled {
-		b.floor = min(b.floor+(now-b.filled).Seconds()*b.cfg.Rate, b.cfg.Saved.Seconds()*b.cfg.Rate)
+		b.reserve = min(b.reserve+(now-b.filled).Seconds()*b.cfg.Rate, b.cfg.Saved.Seconds()*b.cfg.Rate)
 		b.filled = now
 	}
 	slot := b.slot()
-	passed := int64((now - b.begun) / slot)
+	passed := int64((now - b.slotStart) / slot)
 	if passed <= 0 {
 		return
 	}
-	b.begun += time.Duration(passed) * slot
-	b.turn.Store(int64(b.begun + slot))
+	b.slotStart += time.Duration(passed) * slot
+	b.slotEnd.Store(int64(b.slotStart + slot))
 	for range min(passed, slots+1) {
-		copy(b.kept[:], b.kept[1:])
-		b.kept[slots-1], b.open = b.open, 0
+		copy(b.previous[:], b.previous[1:])
+		b.previous[slots-1], b.current = b.current, 0
 	}
 }

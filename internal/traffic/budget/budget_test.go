@@ -14,7 +14,7 @@ func drain(b *Budget, now time.Duration) (n int) {
 	return n
 }
 
-func TestWithoutCallsTheRateCounts(t *testing.T) {
+func TestRateRefillsWithoutCalls(t *testing.T) {
 	b := New(Config{})
 	if got := drain(b, 0); got != 100 {
 		t.Errorf("at first %d retries, want those of 10 s: 100", got)
@@ -27,7 +27,7 @@ func TestWithoutCallsTheRateCounts(t *testing.T) {
 	}
 }
 
-func TestCallsFill(t *testing.T) {
+func TestDepositsAddTokens(t *testing.T) {
 	b := New(Config{})
 	drain(b, 0)
 	for range 1000 {
@@ -39,7 +39,7 @@ func TestCallsFill(t *testing.T) {
 }
 
 // Calls from long ago allow no retries now.
-func TestCallsAreForgotten(t *testing.T) {
+func TestDepositsExpire(t *testing.T) {
 	b := New(Config{})
 	for range 100_000 {
 		b.Deposit(0, 1)
@@ -50,7 +50,7 @@ func TestCallsAreForgotten(t *testing.T) {
 }
 
 // However long the system was healthy, only the calls of the last second allow retries.
-func TestHealthIsNotHoarded(t *testing.T) {
+func TestTokensDoNotAccumulate(t *testing.T) {
 	const perSecond = 2000
 	for _, healthy := range []time.Duration{10 * time.Second, time.Minute, time.Hour} {
 		b := New(Config{})
@@ -66,7 +66,7 @@ func TestHealthIsNotHoarded(t *testing.T) {
 
 // In any sequence of calls and retries, the retries are at most a fifth of the calls, plus the
 // tokens from the rate and the initial tokens.
-func TestBound(t *testing.T) {
+func TestWithdrawalsAreBounded(t *testing.T) {
 	for seed := range uint64(20) {
 		random := rand.New(rand.NewPCG(seed, 1))
 		b := New(Config{})

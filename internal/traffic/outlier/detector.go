@@ -1,6 +1,7 @@
 package outlier
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"sync"
@@ -10,7 +11,7 @@ import (
 
 // Config sets when a node is ejected. Zero fields stand for the defaults.
 type Config struct {
-	Failures int           // failures in a row that eject a node; default 5
+	Failures int           // consecutive failures that eject a node; default 5
 	Interval time.Duration // time between comparisons; default 5 s
 	Volume   uint64        // calls in an interval that a node needs to be compared; default 50
 	Sigmas   float64       // standard deviations below the mean success rate that eject a node; default 1.9
@@ -21,32 +22,25 @@ type Config struct {
 }
 
 func (c *Config) setDefaults() {
-	or(&c.Failures, 5)
-	or(&c.Interval, 5*time.Second)
-	or(&c.Volume, 50)
-	or(&c.Sigmas, 1.9)
-	or(&c.Slower, 5)
-	or(&c.Base, 5*time.Second)
-	or(&c.Most, 5*time.Minute)
-	or(&c.Share, 1.0/3)
-}
-
-func or[T comparable](field *T, value T) {
-	var zero T
-	if *field == zero {
-		*field = value
-	}
+	c.Failures = cmp.Or(c.Failures, 5)
+	c.Interval = cmp.Or(c.Interval, 5*time.Second)
+	c.Volume = cmp.Or(c.Volume, 50)
+	c.Sigmas = cmp.Or(c.Sigmas, 1.9)
+	c.Slower = cmp.Or(c.Slower, 5)
+	c.Base = cmp.Or(c.Base, 5*time.Second)
+	c.Most = cmp.Or(c.Most, 5*time.Minute)
+	c.Share = cmp.Or(c.Share, 1.0/3)
 }
 
 const (
-	// enoughPeers is the number of nodes that a comparison needs.
-	enoughPeers = 3
-	// poorRate is the success rate from which on no node is ejected for its failures, however good
-	// the others are.
-	poorRate = 0.95
-	// noise is how many of its own standard errors a success rate must be below the mean for an
+	// minPeers is the number of nodes that a comparison needs.
+	minPeers = 3
+	// healthyRate is the success rate at or above which a node is never ejected by comparison with
+	// the others.
+	healthyRate = 0.95
+	// minStdErrors is how many standard errors a success rate must be below the mean for an
 	// ejection.
-	noise = 3.5
+	minStdErrors = 3.5
 	// slowLatency is the latency up to which no node is ejected for being slow.
 	slowLatency = 10 * time.Millisecond
 )
@@ -64,17 +58,17 @@ type Detector struct {
 	peers []*Peer
 }
 
-// Peer is what a Detector knows about one node.
+// Peer holds a Detector's statistics for one node.
 type Peer struct {
-	failures     atomic.Int64 // in a row
+	failures     atomic.Int64 // consecutive
 	good, bad    atomic.Uint64
 	took         atomic.Int64 // total latency of the good calls, in nanoseconds
 	ejectedUntil atomic.Int64
 
 	// The fields below are guarded by the detector's mu.
-	times   int // recent ejections
-	seen    [2]uint64
-	seenFor int64
+	ejections int       // recent ejections
+	seen      [2]uint64 // good and bad at the last comparison
+	seenTook  int64     // took at the last comparison
 }
 
 // New returns a detector without peers.
@@ -83,9 +77,9 @@ func New(cfg Config) *Detector {
 	return &Detector{cfg: cfg}
 }
 
-// OnEject sets the function that is told of each ejection. It must not use the detector. Call
-// OnEject before the first call is recorded.
-func (d *Detector) OnEject(tell func(p *Peer, wait time.Duration)) { d.onEject = tell }
+// OnEject sets a callback for each ejection. The callback must not use the detector. Call OnEject
+// before the first call is recorded.
+func (d *Detector) OnEject(f func(p *Peer, wait time.Duration)) { d.onEject = f }
 
 // Peer adds a node and returns its record.
 func (d *Detector) Peer() *Peer {
@@ -118,12 +112,12 @@ func (d *Detector) Record(p *Peer, now time.Duration, ok bool, latency time.Dura
 	d.RecordSample(p, now, ok, latency, 1)
 }
 
-// RecordSample is Record for a good call that stands for standsFor calls. Use it to record only a
-// sample of very many calls. A failure always counts once.
-func (d *Detector) RecordSample(p *Peer, now time.Duration, ok bool, latency time.Duration, standsFor uint64) {
+// RecordSample is Record for callers that sample successful calls: a success counts as weight
+// calls. A failure always counts once.
+func (d *Detector) RecordSample(p *Peer, now time.Duration, ok bool, latency time.Duration, weight uint64) {
 	if ok {
-		p.good.Add(standsFor)
-		p.took.Add(int64(latency) * int64(standsFor))
+		p.good.Add(weight)
+		p.took.Add(int64(latency) * int64(weight))
 		if p.failures.Load() != 0 {
 			p.failures.Store(0)
 		}
@@ -152,10 +146,10 @@ func (d *Detector) ejectLocked(p *Peer, now time.Duration) {
 	if p.Ejected(now) || out+1 > int(d.cfg.Share*float64(len(d.peers))+1e-9) {
 		return
 	}
-	p.times++
-	wait := min(d.cfg.Base*time.Duration(p.times), d.cfg.Most)
+	p.ejections++
+	wait := min(d.cfg.Base*time.Duration(p.ejections), d.cfg.Most)
 	p.ejectedUntil.Store(int64(now + wait))
-	p.failures.Store(int64(d.cfg.Failures) - 1) // on probation when it comes back
+	p.failures.Store(int64(d.cfg.Failures) - 1) // one more failure after the ejection ejects it again
 	d.ejections.Add(1)
 	if d.onEject != nil {
 		d.onEject(p, wait)
@@ -170,15 +164,15 @@ type sample struct {
 	latency float64 // mean, in nanoseconds
 }
 
-// compareLocked compares the nodes over the interval that ends now and ejects those that are far
-// worse than the others. Nodes that behaved well have one of their earlier ejections forgiven.
+// compareLocked compares the nodes over the past interval and ejects those that are far worse than
+// the others.
 func (d *Detector) compareLocked(now time.Duration) {
 	if int64(now) < d.next.Load() {
 		return
 	}
 	d.next.Store(int64(now + d.cfg.Interval))
 	samples := d.samplesLocked(now)
-	if len(samples) < enoughPeers {
+	if len(samples) < minPeers {
 		return
 	}
 	var sum, squares float64
@@ -192,39 +186,34 @@ func (d *Detector) compareLocked(now time.Duration) {
 	deviation := math.Sqrt(max(squares/float64(len(samples))-mean*mean, 0))
 	// With few nodes, one outlier moves the mean and the deviation so far that it cannot fall below
 	// the limit. In that case two thirds of the mean is the limit.
-	poor := min(max(mean-d.cfg.Sigmas*deviation, mean*2/3), poorRate)
+	poor := min(max(mean-d.cfg.Sigmas*deviation, mean*2/3), healthyRate)
 	slices.Sort(latencies)
 	slow := max(d.cfg.Slower*latencies[(len(latencies)-1)/2], float64(slowLatency))
 	slices.SortFunc(samples, func(a, b sample) int { // worst first, while ejections are left
-		switch {
-		case a.rate != b.rate:
-			return int(math.Copysign(1, a.rate-b.rate))
-		default:
-			return int(math.Copysign(1, b.latency-a.latency))
-		}
+		return cmp.Or(cmp.Compare(a.rate, b.rate), cmp.Compare(b.latency, a.latency))
 	})
 	for _, s := range samples {
-		// A rate that chance alone explains, for that number of calls, is no fault.
-		chance := noise * math.Sqrt(mean*(1-mean)/s.calls)
+		// Do not eject for a success rate that is within the sampling error.
+		chance := minStdErrors * math.Sqrt(mean*(1-mean)/s.calls)
 		if s.rate < min(poor, mean-chance) || s.latency > slow {
 			d.ejectLocked(s.p, now)
 		}
 	}
 }
 
-// samplesLocked returns the nodes that had enough calls since its last call and are not ejected. It
-// also forgives one earlier ejection of each node whose calls all succeeded.
+// samplesLocked returns the past interval's statistics of the nodes that had enough calls and are
+// not ejected. It also decrements the ejection count of each node whose calls all succeeded.
 func (d *Detector) samplesLocked(now time.Duration) []sample {
 	var samples []sample
 	for _, p := range d.peers {
 		good, bad, took := p.good.Load(), p.bad.Load(), p.took.Load()
-		g, b, t := good-p.seen[0], bad-p.seen[1], took-p.seenFor
-		p.seen, p.seenFor = [2]uint64{good, bad}, took
+		g, b, t := good-p.seen[0], bad-p.seen[1], took-p.seenTook
+		p.seen, p.seenTook = [2]uint64{good, bad}, took
 		if p.Ejected(now) {
 			continue
 		}
-		if b == 0 && g > 0 && p.times > 0 {
-			p.times--
+		if b == 0 && g > 0 && p.ejections > 0 {
+			p.ejections--
 		}
 		if g+b >= d.cfg.Volume {
 			samples = append(samples, sample{p, float64(g + b), float64(g) / float64(g+b), float64(t) / float64(max(g, 1))})

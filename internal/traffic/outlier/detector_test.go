@@ -24,7 +24,7 @@ func ejected(all []*Peer, now time.Duration) (n int) {
 	return n
 }
 
-func TestFailuresInARow(t *testing.T) {
+func TestConsecutiveFailures(t *testing.T) {
 	d := New(Config{})
 	all := peers(d, 5)
 	bad := all[1]
@@ -44,9 +44,9 @@ func TestFailuresInARow(t *testing.T) {
 	}
 }
 
-// TestEjectionsGrowAndAreForgiven checks that each ejection is longer than the last, that one
+// TestEjectionTimeGrowsAndDecays checks that each ejection is longer than the last, that one
 // failure on probation is enough, and that peers that behave are forgiven.
-func TestEjectionsGrowAndAreForgiven(t *testing.T) {
+func TestEjectionTimeGrowsAndDecays(t *testing.T) {
 	d := New(Config{})
 	all := peers(d, 5)
 	bad, now := all[0], time.Duration(0)
@@ -113,7 +113,7 @@ func TestPoorSuccessRate(t *testing.T) {
 	}
 }
 
-func TestSlow(t *testing.T) {
+func TestSlowNodeIsEjected(t *testing.T) {
 	d := New(Config{})
 	all := peers(d, 6)
 	slow := func(i int) time.Duration {
@@ -129,8 +129,8 @@ func TestSlow(t *testing.T) {
 	}
 }
 
-// TestAllAlike checks that no peer is ejected when all are equally bad.
-func TestAllAlike(t *testing.T) {
+// TestEqualNodesAreNotEjected checks that no peer is ejected when all are equally bad.
+func TestEqualNodesAreNotEjected(t *testing.T) {
 	d := New(Config{Failures: 1000})
 	all := peers(d, 10)
 	for i := range 10 {
@@ -142,9 +142,9 @@ func TestAllAlike(t *testing.T) {
 	}
 }
 
-// TestAtMostAThird checks that at most a third of the peers are ejected, whatever happens, and none
-// of one or two.
-func TestAtMostAThird(t *testing.T) {
+// TestAtMostAThirdIsEjected checks that at most a third of the peers are ejected, whatever happens,
+// and none of one or two.
+func TestAtMostAThirdIsEjected(t *testing.T) {
 	for seed := range uint64(30) {
 		random := rand.New(rand.NewPCG(seed, 4))
 		d := New(Config{})

@@ -1,18 +1,18 @@
-// Package health finds nodes that answer badly, using only the outcome of calls to them, and ejects
-// them for a while.
+// Package outlier detects failing or slow nodes from the outcomes of calls to them, and ejects them
+// temporarily.
 //
-//	d := health.New(health.Config{})
+//	d := outlier.New(outlier.Config{})
 //	p := d.Peer()
 //	d.Record(p, now, ok, latency)  // after each call
 //	if p.Ejected(now) { … }        // before each call that may go elsewhere
 //
-// A node is ejected for failures in a row, for a success rate far below that of the others, or for
-// a latency far above theirs. The criteria for failures follow Envoy's outlier detection. The
+// A node is ejected for consecutive failures, for a success rate far below that of the others, or
+// for a latency far above theirs. The criteria for failures follow Envoy's outlier detection. The
 // criterion for latency and the defaults are this package's own.
 //
 // Each ejection of a node is longer than the one before. The node comes back on probation: its next
 // failure ejects it again. By default at most a third of the nodes are ejected at a time. So a
-// wrong judgement, or a problem on the caller's side, cannot remove all nodes.
+// false positive, or a problem on the caller's side, cannot remove all nodes.
 //
 // # Concurrency
 //
