@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/metrics"
-	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/internal/ratelog"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -52,7 +52,7 @@ func (h *Host) populationOf(k *kind, store Store) *population {
 	}
 	p := &population{kind: k, host: h, store: store, parts: make([]atomic.Pointer[part], h.node.Table().Params().Partitions), began: time.Now()}
 	p.stampID = stamp(rpc.ServiceID(h.node.Name()) % stampTick)
-	p.log = repeats.Bound(h.node.Logger(), 5)
+	p.log = ratelog.Limit(h.node.Logger(), 5)
 	p.turns.Store(rpc.ServiceID(h.node.Name()) + uint64(p.began.UnixNano()))
 	if p.checked = h.node.Simulation().Hooks.TestFailer() != nil; k.check != nil {
 		p.checked = *k.check

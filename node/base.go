@@ -13,7 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/internal/mesh"
-	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/internal/ratelog"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/rs/zerolog"
@@ -47,7 +47,7 @@ type base struct {
 
 func newBase(cfg Config) *base {
 	b := &base{cfg: cfg, log: cfg.Logger.With().Str("node", cfg.Name).Logger(), started: time.Now()}
-	b.repeats, b.audit = repeats.Bound(b.log, 100), repeats.Bound(b.log, 1000)
+	b.repeats, b.audit = ratelog.Limit(b.log, 100), ratelog.Limit(b.log, 1000)
 	b.boot = membership.NewBootID(time.Now(), rand.New(rand.NewPCG(cfg.Sim.Seed, 0)))
 	b.running.Store(newInFlight())
 	b.methods.init()

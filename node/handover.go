@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/internal/ratelog"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/rpc"
@@ -139,7 +139,7 @@ var handoffCounters = map[handoff.Stat]Counter{
 }
 
 func (r *routing) handoffConfig(service string, h Handover) handoff.Config {
-	log := repeats.Bound(r.log.With().Str("service", service).Logger(), 20)
+	log := ratelog.Limit(r.log.With().Str("service", service).Logger(), 20)
 	state := handoff.State{Export: h.Export, Drop: h.Drop, Interrupt: h.Interrupt}
 	if h.Drop == nil {
 		state.Drop = func(uint32) {}

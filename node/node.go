@@ -8,7 +8,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/mesh"
-	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/internal/ratelog"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -42,7 +42,7 @@ func New(cfg Config) (*Node, error) {
 	if n.routing, err = newRouting(n.base, dispatch.OwnCalls{Caller: n}); err != nil {
 		return nil, err
 	}
-	n.serving = &serving{base: n.base, routing: n.routing, overload: repeats.Bound(n.log, 1)}
+	n.serving = &serving{base: n.base, routing: n.routing, overload: ratelog.Limit(n.log, 1)}
 	n.serving.programs.changing = make(chan struct{}, 1)
 	n.calling = newCalling(n.base, n.routing, n.serving)
 	n.endpoint, err = mesh.NewEndpoint(mesh.Config{

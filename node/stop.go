@@ -156,7 +156,7 @@ func (n *Node) leave(ctx context.Context, cluster *membership.Cluster) (handlers
 	if err := cluster.Leave(word); err != nil {
 		n.log.Warn().Err(err).Msg("left without word")
 	}
-	n.serving.msgpackRPC.EndPrograms(ctx) // last, because handlers may have needed them
+	n.serving.msgpackRPC.DrainApps(ctx) // last, because handlers may have needed them
 	return handlers, err
 }
 

@@ -151,8 +151,8 @@ func AtPriority(p Priority) CallOption { return CallOption{kind: optPriority, n:
 // for packages that carry calls.
 func (e *Error) Pushback() uint32 {
 	switch ms := (e.RetryAfter + time.Millisecond - 1) / time.Millisecond; {
-	case e.RetryAfter < 0 || ms >= wire.NeverAgain:
-		return wire.NeverAgain
+	case e.RetryAfter < 0 || ms >= wire.NoRetry:
+		return wire.NoRetry
 	default:
 		return uint32(ms)
 	}

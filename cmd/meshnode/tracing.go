@@ -24,7 +24,7 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	semconv "go.opentelemetry.io/otel/semconv/v1.45.0"
 
-	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/internal/ratelog"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/telemetry"
@@ -82,7 +82,7 @@ func (f *traceFlags) open(ctx context.Context, cfg *node.Config) (*tracing, erro
 	if err != nil {
 		return nil, usagef("traces: %w", err)
 	}
-	t := &tracing{spans: sdktrace.NewBatchSpanProcessor(exporter), log: repeats.Bound(cfg.Logger, 1)}
+	t := &tracing{spans: sdktrace.NewBatchSpanProcessor(exporter), log: ratelog.Limit(cfg.Logger, 1)}
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { t.log.Warn().Err(err).Msg("traces cannot be sent") }))
 	t.requests = sdktrace.NewTracerProvider(sdktrace.WithResource(about), sdktrace.WithSpanProcessor(t.spans))
 	// The tracer itself decides which calls begin a trace, because a sampler costs each call time.

@@ -86,7 +86,7 @@ func HandlerError(ctx context.Context, err error) *rpc.Error {
 
 // RetryAfterOf converts the result of rpc.Error.Pushback back to a duration.
 func RetryAfterOf(pushback uint32) time.Duration {
-	if pushback == wire.NeverAgain {
+	if pushback == wire.NoRetry {
 		return rpc.NeverRetry
 	}
 	return time.Duration(pushback) * time.Millisecond

@@ -13,7 +13,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/internal/ratelog"
 )
 
 // Defaults of Config.
@@ -180,7 +180,7 @@ func NewEndpoint(cfg Config) (*Endpoint, error) {
 		conns: make(map[*Conn]struct{}),
 		peers: make(map[*Peer]struct{}),
 
-		loggers:   loggers{log: repeats.Bound(cfg.Logger, 20), crowd: repeats.Bound(cfg.Logger, 1), dropped: repeats.Bound(cfg.Logger, 5)},
+		loggers:   loggers{log: ratelog.Limit(cfg.Logger, 20), crowd: ratelog.Limit(cfg.Logger, 1), dropped: ratelog.Limit(cfg.Logger, 5)},
 		strangers: NewStrangers(maxStrangers, cfg.Member),
 		guests:    NewGuests("connections", cfg.MaxConns, cfg.Member),
 		start:     time.Now(),

@@ -25,7 +25,7 @@ const (
 	ForFailover   = wire.ForFailover
 	ForSpill      = wire.ForSpill
 
-	ServedByReplica = wire.ServedByReplica
+	ServedByReplica = wire.ServedByFallback
 	Relayed         = wire.Relayed
 	Spilled         = wire.Spilled
 )
@@ -35,7 +35,7 @@ type Caller = wire.Caller
 
 // The bits of Caller.
 const (
-	Carried        = wire.Carried
+	Carried        = wire.CallerForwarded
 	CallerRole     = wire.CallerRole
 	CallerMember   = wire.CallerMember
 	CallerVerified = wire.CallerVerified

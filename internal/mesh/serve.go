@@ -146,7 +146,7 @@ func message(text string) *Meta {
 // hopeless is like message, for a call that would be refused again on every retry.
 func hopeless(text string) *Meta {
 	m := message(text)
-	m.Pushback = wire.NeverAgain
+	m.Pushback = wire.NoRetry
 	return m
 }
 
@@ -330,7 +330,7 @@ func (c *Conn) notAdmitted(id uint64, kind wire.Kind, err error) error {
 	if kind != wire.KindNotify {
 		meta := refusal(err.Error())
 		if err == ErrBodyTooLarge {
-			meta.Pushback = wire.NeverAgain
+			meta.Pushback = wire.NoRetry
 		}
 		c.control(func(buf []byte) []byte {
 			return wire.AppendReply(buf, id, CodeResourceExhausted, meta)

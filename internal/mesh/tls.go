@@ -14,7 +14,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/certs"
-	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/internal/ratelog"
 )
 
 // The protocols for TLS negotiation (ALPN).
@@ -85,7 +85,7 @@ func NewTLS(cfg TLSConfig) (*TLS, error) {
 	}
 	t := &TLS{
 		cfg: cfg, start: time.Now(),
-		log: repeats.Bound(cfg.Logger, 20),
+		log: ratelog.Limit(cfg.Logger, 20),
 	}
 	creds, err := t.load()
 	if err != nil {
