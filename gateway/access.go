@@ -15,54 +15,54 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Access says who may make requests, and with which role. With neither Tokens nor Certificates,
-// everybody who reaches the port is admin.
+// Access configures who may make requests, and with which role. With neither Tokens nor
+// Certificates, every client that can reach the port is an admin.
 type Access struct {
 	// Tokens are the accepted bearer tokens. Gateway.SetTokens replaces them.
 	Tokens []Token
-	// Certificates lets clients in that have shown a certificate, which the server has verified.
-	// Their role is that of certs.Role, or rpc.RoleCall if the certificate has none.
+	// Certificates accepts clients with a TLS certificate that the server has verified. Their role
+	// is certs.Role of the certificate, or rpc.RoleCall if it has none.
 	Certificates bool
-	// Origins lets web pages of these origins make requests from browsers, such as
-	// "https://app.example.com". Pages of other sites are refused, whatever they send.
+	// Origins lists the origins, such as "https://app.example.com", that may make cross-origin
+	// browser requests. Other origins are rejected even with valid credentials.
 	Origins []string
 }
 
-// access is Access, ready to check requests.
+// access authenticates requests according to an Access.
 //
-// Invariant: guarded never changes, so removing the last token does not open the gateway.
+// Invariant: required never changes, so removing the last token does not disable authentication.
 type access struct {
 	Access
-	guarded bool // clients need a credential
-	tokens  tokenSet
+	required bool // clients need a credential
+	tokens   tokenSet
 }
 
 func newAccess(cfg Access) *access {
-	a := &access{Access: cfg, guarded: len(cfg.Tokens) > 0 || cfg.Certificates}
+	a := &access{Access: cfg, required: len(cfg.Tokens) > 0 || cfg.Certificates}
 	a.tokens.replace(cfg.Tokens)
 	return a
 }
 
-// client is the authenticated sender of a request.
+// principal is the authenticated sender of a request.
 //
-// Invariant: it has a role, and is never a member, whatever its certificate says.
-type client struct {
+// Invariant: it has a role, and is never a cluster member, even with a member's certificate.
+type principal struct {
 	rpc.Identity
 	token *activeToken // nil if no token authenticated it
 }
 
 const bearerChallenge = `Bearer realm="meshnode"`
 
-// authenticate returns the client of a request. Of a token and a certificate, the one with the
-// higher role applies. tickets allows a ticket in place of both.
-func (a *access) authenticate(r *http.Request, tickets bool) (client, error) {
-	var c client
-	if verified(r) && (a.Certificates || !a.guarded) {
+// authenticate identifies the sender of a request. If it has both a token and a certificate, the
+// one with the higher role applies. If tickets is true, a ticket is accepted instead.
+func (a *access) authenticate(r *http.Request, tickets bool) (principal, error) {
+	var c principal
+	if verified(r) && (a.Certificates || !a.required) {
 		leaf := r.TLS.PeerCertificates[0]
-		role, _ := rpc.ParseRole(certs.Role(leaf)) // none: the default role
+		role, _ := rpc.ParseRole(certs.Role(leaf)) // zero selects the default role
 		c.Identity = rpc.Identity{Name: certs.Subject(leaf), Verified: true, Role: role.Effective()}
 	}
-	if !a.guarded {
+	if !a.required {
 		c.Role = rpc.RoleAdmin
 		return c, nil
 	}
@@ -72,15 +72,15 @@ func (a *access) authenticate(r *http.Request, tickets bool) (client, error) {
 		}
 	}
 	if token := a.bearer(r); token != nil && token.Role.Effective() > c.Role {
-		c = client{token.identity(), token}
+		c = principal{token.identity(), token}
 	}
 	if c.Role != 0 {
 		return c, nil
 	}
 	if len(a.tokens.all()) == 0 && a.Certificates {
-		return c, &refusal{status: http.StatusUnauthorized, text: "this gateway wants a client certificate"}
+		return c, &httpError{status: http.StatusUnauthorized, text: "this gateway wants a client certificate"}
 	}
-	no := &refusal{status: http.StatusUnauthorized, auth: bearerChallenge, text: `this gateway wants the header "Authorization: Bearer" with a token`}
+	no := &httpError{status: http.StatusUnauthorized, auth: bearerChallenge, text: `this gateway wants the header "Authorization: Bearer" with a token`}
 	if r.Header.Get("Authorization") != "" {
 		no.text += "; the one sent is unknown or revoked"
 	} else if a.Certificates {
@@ -98,8 +98,8 @@ func (a *access) bearer(r *http.Request) *activeToken {
 	return a.tokens.find(strings.TrimSpace(secret))
 }
 
-// requireRole checks the role for an action that is no call of the mesh. The serving node checks
-// calls.
+// requireRole authorizes an action that the gateway performs itself. Mesh calls are authorized by
+// the node that serves them.
 func requireRole(who rpc.Identity, need rpc.Role, action string) error {
 	if who.Role >= need {
 		return nil
@@ -118,24 +118,24 @@ func verified(r *http.Request) bool {
 // identityKey is the context key of a request's rpc.Identity.
 type identityKey struct{}
 
-// identityOf returns the client of a request to a route that is not open.
+// identityOf returns the authenticated identity of a request. It panics on public routes.
 func identityOf(r *http.Request) rpc.Identity {
 	return r.Context().Value(identityKey{}).(rpc.Identity)
 }
 
-// checkPage refuses requests that a browser makes for a page of another site. Browsers send cookies
-// to nobody here, but they reach ports that strangers do not, such as those on loopback.
-func (a *access) checkPage(r *http.Request) error {
+// checkOrigin rejects cross-origin browser requests and DNS rebinding. The gateway uses no cookies,
+// but a browser can reach ports that a remote attacker cannot, such as those on loopback.
+func (a *access) checkOrigin(r *http.Request) error {
 	origin := r.Header.Get("Origin")
 	if origin != "" && slices.Contains(a.Origins, origin) {
 		return nil
 	}
 	site := r.Header.Get("Sec-Fetch-Site")
 	if origin != "" && !sameOrigin(origin, r.Host) || site != "" && site != "same-origin" && site != "none" {
-		return &refusal{status: http.StatusForbidden, text: "web pages of other sites may not make requests here; the gateway must name their origin"}
+		return &httpError{status: http.StatusForbidden, text: "web pages of other sites may not make requests here; the gateway must name their origin"}
 	}
-	if !a.guarded && onLoopback(r) && !a.localName(r.Host) {
-		return &refusal{
+	if !a.required && onLoopback(r) && !a.isLocalHost(r.Host) {
+		return &httpError{
 			status: http.StatusMisdirectedRequest,
 			text:   fmt.Sprintf("the host %.64q is not this one; want localhost, an IP address, or the host of an allowed origin", r.Host),
 		}
@@ -143,13 +143,13 @@ func (a *access) checkPage(r *http.Request) error {
 	return nil
 }
 
-// sameOrigin reports whether a page comes from the host that the request goes to.
+// sameOrigin reports whether the host of an Origin header equals host.
 func sameOrigin(origin, host string) bool {
 	u, err := url.Parse(origin)
 	return err == nil && u.Host != "" && strings.EqualFold(u.Host, host)
 }
 
-// onLoopback reports whether the request came in at a loopback address.
+// onLoopback reports whether the request arrived on a loopback address.
 func onLoopback(r *http.Request) bool {
 	addr, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 	if !ok {
@@ -159,9 +159,9 @@ func onLoopback(r *http.Request) bool {
 	return err == nil && at.Addr().Unmap().IsLoopback()
 }
 
-// localName reports whether a Host header can belong to a port on loopback. A page whose name was
-// made to point to loopback sends another one.
-func (a *access) localName(host string) bool {
+// isLocalHost reports whether a Host header is plausible for a loopback port. In a DNS rebinding
+// attack the header holds the attacker's domain.
+func (a *access) isLocalHost(host string) bool {
 	name := host
 	if h, _, err := net.SplitHostPort(host); err == nil {
 		name = h
@@ -173,9 +173,9 @@ func (a *access) localName(host string) bool {
 	return slices.ContainsFunc(a.Origins, func(origin string) bool { return sameOrigin(origin, host) })
 }
 
-// welcome sets the headers that let a page of an allowed origin read the response. It reports
-// whether the request only asked for that, and is answered.
-func (a *access) welcome(w http.ResponseWriter, r *http.Request) bool {
+// handleCORS sets the CORS headers for an allowed origin. It returns true if the request was a
+// preflight request, which it has then answered.
+func (a *access) handleCORS(w http.ResponseWriter, r *http.Request) bool {
 	origin := r.Header.Get("Origin")
 	if origin == "" || !slices.Contains(a.Origins, origin) {
 		return false

@@ -16,7 +16,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// TestAccess checks who may make requests, as the gateway sees it at a port on loopback.
+// TestAccess checks authentication and origin checks on loopback and LAN addresses.
 func TestAccess(t *testing.T) {
 	t.Parallel()
 	n, err := node.New(node.Config{Name: "a"})
@@ -45,10 +45,10 @@ func TestAccess(t *testing.T) {
 		"the address bar":                   {access: open, at: loopback, headers: map[string]string{"Sec-Fetch-Site": "none"}, status: 200},
 		"a page without origin":             {access: open, at: loopback, headers: map[string]string{"Origin": "null"}, status: 403},
 		"its own page":                      {access: open, at: loopback, headers: map[string]string{"Origin": "http://127.0.0.1:7180", "Sec-Fetch-Site": "same-origin"}, status: 200},
-		"a name made to point to loopback":  {access: open, at: loopback, host: "evil.example:7180", headers: map[string]string{"Origin": "http://evil.example:7180"}, status: 421},
+		"DNS rebinding":                     {access: open, at: loopback, host: "evil.example:7180", headers: map[string]string{"Origin": "http://evil.example:7180"}, status: 421},
 		"an allowed page":                   {access: open, at: loopback, headers: map[string]string{"Origin": "https://app.example.com", "Sec-Fetch-Site": "cross-site"}, status: 200},
-		"an allowed page that asks first":   {access: open, at: loopback, method: "OPTIONS", headers: map[string]string{"Origin": "https://app.example.com", "Access-Control-Request-Method": "POST"}, status: 204},
-		"another page that asks first":      {access: open, at: loopback, method: "OPTIONS", headers: map[string]string{"Origin": "https://evil.example", "Access-Control-Request-Method": "POST"}, status: 403},
+		"preflight from an allowed origin":  {access: open, at: loopback, method: "OPTIONS", headers: map[string]string{"Origin": "https://app.example.com", "Access-Control-Request-Method": "POST"}, status: 204},
+		"preflight from another origin":     {access: open, at: loopback, method: "OPTIONS", headers: map[string]string{"Origin": "https://evil.example", "Access-Control-Request-Method": "POST"}, status: 403},
 		"a preflight needs no token":        {access: Access{Tokens: token.Tokens, Origins: open.Origins}, at: lan, method: "OPTIONS", headers: map[string]string{"Origin": "https://app.example.com", "Access-Control-Request-Method": "POST"}, status: 204},
 		"a name in the network":             {access: open, at: lan, host: "mesh.internal:7180", status: 200},
 		"no token":                          {access: token, at: lan, status: 401},
@@ -102,7 +102,7 @@ func TestAccess(t *testing.T) {
 	}
 }
 
-// A certificate that has expired since the handshake opens nothing, and its connection is closed.
+// A certificate that expired after the handshake is rejected, and its connection is closed.
 func TestExpiredCertificate(t *testing.T) {
 	t.Parallel()
 	n, err := node.New(node.Config{Name: "a"})

@@ -11,11 +11,10 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// BenchmarkCall compares a call through the gateway with a handler that somebody writes for this
-// one method: it makes the same call with the same types. Over sockets, the clients take most of
-// the time.
+// BenchmarkCall compares the gateway with a hand-written handler that makes the same typed call. In
+// the socket variants, the client dominates the time.
 func BenchmarkCall(b *testing.B) {
-	l := newLab(b, 1, Config{})
+	l := newHarness(b, 1, Config{})
 	bare := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var req item
 		if err := json.NewDecoder(r.Body).Decode(&req); err != nil {

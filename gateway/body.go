@@ -10,26 +10,26 @@ import (
 	"time"
 )
 
-// body is the body of a request in memory. It counts against Limits.MaxBodies until release.
+// body is a buffered request body. It counts against Limits.MaxBodies until release is called.
 type body struct {
-	gateway *Gateway
-	data    []byte
-	counted int64
+	gateway  *Gateway
+	data     []byte
+	reserved int64
 }
 
-// expectBody bounds how long the server waits for a body that nobody reads. Before it answers, it
-// reads what the client still sends.
-func (g *Gateway) expectBody(w http.ResponseWriter, r *http.Request) {
+// setBodyDeadline sets a read deadline for a body that the handler may not read, because net/http
+// drains the body before it sends the response.
+func (g *Gateway) setBodyDeadline(w http.ResponseWriter, r *http.Request) {
 	if r.ContentLength != 0 {
-		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(g.cfg.Limits.Patience))
+		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(g.cfg.Limits.ClientTimeout))
 	}
 }
 
-// readBody reads the whole body of a request, within the limits.
+// readBody buffers the request body, enforcing the size, memory and time limits.
 func (g *Gateway) readBody(w http.ResponseWriter, r *http.Request) (*body, error) {
-	most := g.cfg.Limits.MaxBody
-	tooLong := &refusal{status: http.StatusRequestEntityTooLarge, text: fmt.Sprintf("the body is longer than %d bytes", most)}
-	if r.ContentLength > int64(most) {
+	limit := g.cfg.Limits.MaxBody
+	tooLong := &httpError{status: http.StatusRequestEntityTooLarge, text: fmt.Sprintf("the body is longer than %d bytes", limit)}
+	if r.ContentLength > int64(limit) {
 		return nil, tooLong
 	}
 	b := &body{gateway: g}
@@ -42,11 +42,11 @@ func (g *Gateway) readBody(w http.ResponseWriter, r *http.Request) (*body, error
 			b.release()
 			return nil, err
 		}
-		_ = control.SetReadDeadline(start.Add(allowance(g.cfg.Limits.Patience, len(b.data))))
+		_ = control.SetReadDeadline(start.Add(transferTimeout(g.cfg.Limits.ClientTimeout, len(b.data))))
 		n, err := r.Body.Read(b.data[len(b.data):cap(b.data)])
 		b.data = b.data[:len(b.data)+n]
 		switch {
-		case len(b.data) > most:
+		case len(b.data) > limit:
 			err = tooLong
 		case err == nil:
 			continue
@@ -54,46 +54,47 @@ func (g *Gateway) readBody(w http.ResponseWriter, r *http.Request) (*body, error
 			_ = control.SetReadDeadline(time.Time{}) // the call may take longer
 			return b, nil
 		case errors.Is(err, os.ErrDeadlineExceeded):
-			err = &refusal{status: http.StatusRequestTimeout, text: "the body did not arrive in time"}
+			err = &httpError{status: http.StatusRequestTimeout, text: "the body did not arrive in time"}
 		default:
 			err = badRequest("the body broke off: " + err.Error())
 		}
 		b.release()
-		g.expectBody(w, r)
-		w.Header().Set("Connection", "close") // else the client gets the answer only after the rest of its body
+		g.setBodyDeadline(w, r)
+		w.Header().Set("Connection", "close") // respond without draining the body
 		return nil, err
 	}
 }
 
-// Room for a body. It grows as bytes arrive, whatever length was declared.
+// Bounds of a body's initial buffer. The buffer then grows only as bytes arrive, so a large
+// Content-Length alone reserves little memory.
 const (
-	leastRoom = 512
-	firstRoom = 64 << 10
+	minInitialBuffer = 512
+	maxInitialBuffer = 64 << 10
 )
 
-// grow makes room for more bytes. declared is the length of the body, or negative if it is unknown.
+// grow enlarges the buffer if it is full. declared is the Content-Length, or negative if unknown.
 func (b *body) grow(declared int) error {
 	if len(b.data) < cap(b.data) {
 		return nil
 	}
 	more := len(b.data)
 	if more == 0 {
-		more = min(max(declared+1, leastRoom), firstRoom) // one more, to see the end
+		more = min(max(declared+1, minInitialBuffer), maxInitialBuffer) // one extra byte to detect EOF
 	}
 	if b.gateway.bodies.Add(int64(more)) > b.gateway.cfg.Limits.MaxBodies {
 		b.gateway.bodies.Add(-int64(more))
-		return &refusal{
-			status: http.StatusServiceUnavailable, after: time.Second,
+		return &httpError{
+			status: http.StatusServiceUnavailable, retryAfter: time.Second,
 			text: "this gateway has as many requests in memory as it may; try again",
 		}
 	}
-	b.counted += int64(more)
+	b.reserved += int64(more)
 	b.data = slices.Grow(b.data, more)
 	return nil
 }
 
-// release counts the body no longer.
+// release returns the body's memory to the Limits.MaxBodies budget.
 func (b *body) release() {
-	b.gateway.bodies.Add(-b.counted)
-	b.counted = 0
+	b.gateway.bodies.Add(-b.reserved)
+	b.reserved = 0
 }

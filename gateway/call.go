@@ -12,9 +12,9 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// call makes a call for a client.
+// call handles POST /v1/call/{method}.
 func (g *Gateway) call(w http.ResponseWriter, r *http.Request, q url.Values) error {
-	a, err := read(r, q)
+	params, err := parseParams(r, q)
 	if err != nil {
 		return err
 	}
@@ -26,7 +26,7 @@ func (g *Gateway) call(w http.ResponseWriter, r *http.Request, q url.Values) err
 	if err != nil {
 		return err
 	}
-	spec, err := a.spec(r.PathValue("method"), false)
+	spec, err := params.spec(r.PathValue("method"), false)
 	if err != nil {
 		return err
 	}
@@ -39,34 +39,35 @@ func (g *Gateway) call(w http.ResponseWriter, r *http.Request, q url.Values) err
 	if err != nil {
 		return err
 	}
-	if a.durable {
-		return g.enqueue(w, r, a, out, rpc.DurableCall{Method: spec.Name(), Body: req})
+	if params.durable {
+		return g.enqueue(w, r, params, out, rpc.DurableCall{Method: spec.Name(), Body: req})
 	}
-	call := a.call(r, spec)
+	call := params.newCall(r, spec)
 	call.Req = &req
 	if err := g.node.Invoke(r.Context(), call); err != nil {
-		g.describe(w.Header(), call)
+		g.setRouteHeaders(w.Header(), call)
 		return &callError{rpc.AsError(err)}
 	}
-	g.describe(w.Header(), call)
+	g.setRouteHeaders(w.Header(), call)
 	reply, _ := call.Reply.(*[]byte)
-	if reply == nil { // an interceptor has answered without one
+	if reply == nil { // an interceptor returned no reply
 		reply = new([]byte)
 	}
 	writeReply(w, out, *reply)
 	return nil
 }
 
-// call returns the call that the client asks for, still without a request.
-func (a *asked) call(r *http.Request, spec *rpc.Spec) *rpc.Call {
+// newCall builds the call that the parameters describe. The caller sets its request.
+func (params *callParams) newCall(r *http.Request, spec *rpc.Spec) *rpc.Call {
 	who := identityOf(r)
 	return &rpc.Call{
-		Spec: spec, Dest: a.dest, Metadata: a.metadata, Timeout: a.timeout, OwnerOnly: a.ownerOnly, For: &who,
+		Spec: spec, Dest: params.dest, Metadata: params.metadata, Timeout: params.timeout, OwnerOnly: params.ownerOnly, For: &who,
 	}
 }
 
-// describe says in headers who answered, and by which table the call was routed.
-func (g *Gateway) describe(h http.Header, call *rpc.Call) {
+// setRouteHeaders reports the serving node and, for a keyed call, the partition and the routing
+// table's fingerprint.
+func (g *Gateway) setRouteHeaders(h http.Header, call *rpc.Call) {
 	if call.Peer != "" {
 		h.Set("Mesh-Node", call.Peer)
 	}
@@ -77,7 +78,7 @@ func (g *Gateway) describe(h http.Header, call *rpc.Call) {
 	}
 }
 
-// writeReply answers a request with the reply of its call.
+// writeReply writes a call's reply as the HTTP response, in the given format.
 func writeReply(w http.ResponseWriter, out format, reply []byte) {
 	body, raw := out.decode(reply)
 	if raw {
@@ -87,54 +88,51 @@ func writeReply(w http.ResponseWriter, out format, reply []byte) {
 	writeBody(w, http.StatusOK, body)
 }
 
-// enqueue hands a call to the node's queue of durable calls, and waits for its end as long as the
-// client does. A client that does not want to wait says "Prefer: respond-async".
-func (g *Gateway) enqueue(w http.ResponseWriter, r *http.Request, a *asked, out format, call rpc.DurableCall) error {
+// enqueue adds a durable call to the queue and waits for its result. It responds with 202 instead
+// if the timeout expires, the call is delayed, or the client sent "Prefer: respond-async".
+func (g *Gateway) enqueue(w http.ResponseWriter, r *http.Request, params *callParams, out format, call rpc.DurableCall) error {
 	if g.cfg.Queue == nil {
-		return &refusal{status: http.StatusNotImplemented, text: "this node keeps no durable calls: it has no directory for them (meshnode run --data-dir)"}
+		return &httpError{status: http.StatusNotImplemented, text: "this node keeps no durable calls: it has no directory for them (meshnode run --data-dir)"}
 	}
 	who := identityOf(r)
 	if err := requireRole(who, rpc.RoleCall, "a durable call"); err != nil { // as for outbox.Enqueue
 		return err
 	}
-	call.ID, call.Key, call.Metadata, call.For = a.id, a.dest.Key, a.metadata, &who
-	if a.delay > 0 {
-		call.NotBefore = time.Now().Add(a.delay)
+	call.ID, call.Key, call.Metadata, call.For = params.id, params.dest.Key, params.metadata, &who
+	if params.delay > 0 {
+		call.NotBefore = time.Now().Add(params.delay)
 	}
 	id, err := g.cfg.Queue.Add(r.Context(), call)
 	if err != nil {
 		return &callError{rpc.AsError(err)}
 	}
 	w.Header().Set("Mesh-Durable", id)
-	if a.delay > 0 || strings.Contains(r.Header.Get("Prefer"), "respond-async") {
-		return accepted(w, id)
+	if params.delay > 0 || strings.Contains(r.Header.Get("Prefer"), "respond-async") {
+		return writeAccepted(w, id)
 	}
-	patience := a.timeout
-	if patience == 0 {
-		patience = node.DefaultCallTimeout
+	timeout := params.timeout
+	if timeout == 0 {
+		timeout = node.DefaultCallTimeout
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), patience)
+	ctx, cancel := context.WithTimeout(r.Context(), timeout)
 	defer cancel()
-	end, err := g.cfg.Queue.Await(ctx, id)
+	result, err := g.cfg.Queue.Await(ctx, id)
 	switch {
 	case err != nil && ctx.Err() != nil:
-		return accepted(w, id)
+		return writeAccepted(w, id)
 	case err != nil:
 		return &callError{rpc.AsError(err)}
-	case end.Err != nil:
-		return &callError{rpc.AsError(end.Err)}
+	case result.Err != nil:
+		return &callError{rpc.AsError(result.Err)}
 	}
-	writeReply(w, out, end.Reply)
+	writeReply(w, out, result.Reply)
 	return nil
 }
 
-// accepted says that a durable call will be made, whatever happens.
-func accepted(w http.ResponseWriter, id string) error {
+// writeAccepted responds with 202: the durable call is stored but has not completed.
+func writeAccepted(w http.ResponseWriter, id string) error {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Location", "/v1/outbox?id="+url.QueryEscape(id))
 	writeBody(w, http.StatusAccepted, marshal(outboxID{id}))
 	return nil
 }
-
-// beat is how often a quiet stream of events says that it is alive.
-const beat = 15 * time.Second

@@ -18,14 +18,14 @@ import (
 // request has.
 func TestCallsReachTheOwner(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t, 3, Config{})
+		l := newHarness(t, 3, Config{})
 		seen := map[string]bool{}
 		for i := range 20 {
 			key := "user-" + strconv.Itoa(i)
 			partition, owner := l.nodes[0].Table().Lookup(key)
 			seen[owner] = true
 			for _, url := range l.urls {
-				for _, a := range []answer{
+				for _, a := range []response{
 					l.send("POST", url+"/v1/call/cart.Add?key="+key, `{"item":"tea","n":2}`, "Content-Type", "application/x-www-form-urlencoded", "Mesh-Meta-Shop", "1"),
 					l.send("POST", url+"/v1/call/cart.Add", `{"item":"tea","n":2}`, "Mesh-Key", key, "Content-Type", "application/json; charset=UTF-8", "mesh-meta-shop", "1"),
 				} {
@@ -55,7 +55,7 @@ func TestCallsReachTheOwner(t *testing.T) {
 
 func TestFormats(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t, 1, Config{})
+		l := newHarness(t, 1, Config{})
 		packed, err := rpc.Encode(nil, &item{Item: "tea", N: 3})
 		if err != nil {
 			t.Fatal(err)
@@ -83,10 +83,10 @@ func TestFormats(t *testing.T) {
 // TestProblems checks that errors of handlers keep their code, message and detail.
 func TestProblems(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t, 2, Config{})
+		l := newHarness(t, 2, Config{})
 		for _, code := range rpc.Codes()[1:] {
 			if code == rpc.NotOwner || code == rpc.Unavailable || code == rpc.ResourceExhausted {
-				continue // the node answers these by trying again
+				continue // the node retries these
 			}
 			a := l.send("POST", l.urls[0]+"/v1/call/cart.Fail?peer=b", `{"code":`+strconv.Itoa(int(code))+`,"detail":{"sku":[7,"x"]}}`)
 			p, outcome := decoded[problem](t, a), outcomeAnswered
@@ -100,7 +100,7 @@ func TestProblems(t *testing.T) {
 			}
 		}
 		a := l.send("POST", l.urls[0]+"/v1/call/no.Such?key=k", "")
-		if p := decoded[problem](t, a); a.StatusCode != 501 || p.Outcome != outcomeNot || strings.Contains(a.body, "rpc.") {
+		if p := decoded[problem](t, a); a.StatusCode != 501 || p.Outcome != outcomeNotExecuted || strings.Contains(a.body, "rpc.") {
 			t.Errorf("an unknown method: %d %s", a.StatusCode, a.body)
 		}
 		a = l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k", `{"n":"many"}`)
@@ -114,10 +114,9 @@ func TestProblems(t *testing.T) {
 	})
 }
 
-// TestClientThatGoesAway checks that its call is cancelled.
-func TestClientThatGoesAway(t *testing.T) {
+func TestDisconnectCancelsCall(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t, 2, Config{})
+		l := newHarness(t, 2, Config{})
 		for _, url := range l.urls {
 			ctx, cancel := context.WithCancel(t.Context())
 			r, err := http.NewRequestWithContext(ctx, "POST", url+"/v1/call/cart.Hang?peer=b&timeout=1m", strings.NewReader(`{"item":"x"}`))
@@ -125,19 +124,19 @@ func TestClientThatGoesAway(t *testing.T) {
 				t.Fatal(err)
 			}
 			go func() {
-				<-l.hangs
+				<-l.hangStarted
 				cancel()
 			}()
 			if resp, err := l.client.Do(r); err == nil {
 				resp.Body.Close()
 				t.Errorf("status %d", resp.StatusCode)
 			}
-			testkit.Await(t, patience, "end of the handler", l.hung)
+			testkit.Await(t, testTimeout, "end of the handler", l.hangDone)
 		}
 	})
 }
 
-// queue is a queue of durable calls that ends each call as its id says.
+// queue is a fake rpc.Queue. The id of a call selects its result.
 type queue struct{ got rpc.DurableCall }
 
 func (q *queue) Add(_ context.Context, call rpc.DurableCall) (string, error) {
@@ -162,7 +161,7 @@ func (q *queue) Await(ctx context.Context, id string) (rpc.DurableOutcome, error
 func TestDurableCalls(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		q := &queue{}
-		l := newLab(t, 1, Config{Queue: q})
+		l := newHarness(t, 1, Config{Queue: q})
 		for _, c := range []struct {
 			id, prefer, more string
 			status           int
@@ -186,7 +185,7 @@ func TestDurableCalls(t *testing.T) {
 		if wait := time.Until(q.got.NotBefore); wait < 71*time.Hour || wait > 72*time.Hour {
 			t.Errorf("the last call waits %v", wait)
 		}
-		l = newLab(t, 1, Config{})
+		l = newHarness(t, 1, Config{})
 		if a := l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k&durable", ""); a.StatusCode != 501 || !strings.Contains(a.body, "--data-dir") {
 			t.Errorf("without a queue: %d %s", a.StatusCode, a.body)
 		}

@@ -1,30 +1,31 @@
-// Package gateway opens a mesh to programs that speak HTTP.
+// Package gateway exposes a mesh to HTTP clients.
 //
 //	n, err := node.New(cfg)
 //	http.Handle("/", gateway.New(n, gateway.Config{}))
 //
-// A call is a POST to /v1/call/ and the name of the method, with JSON in and out:
+// A call is a POST to /v1/call/METHOD with a JSON request and response:
 //
 //	curl -d '{"item":"tea"}' 'http://127.0.0.1:7180/v1/call/cart.Add?key=alice'
 //
-// Streams are WebSockets or server-sent events. Other paths show the members, who owns a key, and
-// what changes. docs/http.md lists them all, with every header, status and limit.
-// /v1/openapi.json describes them for programs.
+// Streams use WebSockets or server-sent events. Other endpoints report the members, key ownership
+// and cluster events. docs/http.md lists every endpoint, header, status and limit, and
+// /v1/openapi.json serves an OpenAPI description.
 //
-// # Who may call
+// # Access control
 //
-// Config.Access says who may make requests. Without it, everybody may who reaches the port, except
-// for web pages of other sites: their browsers say where a request comes from, and the gateway
-// refuses it. Handlers see a client under the name and with the role of its token or certificate.
-// They never take it for a member of the mesh. The serving node enforces the role.
+// Config.Access configures authentication. Without it, any client that can reach the port is
+// allowed, except for cross-origin browser requests. Handlers see the name and role of the client's
+// token or certificate; an HTTP client is never treated as a cluster member. The node that serves a
+// call enforces the role.
 //
 // # Limits
 //
-// Requests are untrusted. A Gateway bounds the length of a body, and the memory of all bodies at a
-// time. Its method Serve also bounds connections and how slow a client may be. If you mount a
-// Gateway on a server of your own, set the timeouts of that server.
+// Requests are untrusted. A Gateway limits the size of each body and the total memory of all
+// bodies. Serve also limits connections and times out slow clients. If you mount a Gateway on your
+// own server, set that server's timeouts.
 //
 // # Concurrency
 //
-// All methods of a Gateway are safe for concurrent use. A client that goes away cancels its call.
+// All methods of a Gateway are safe for concurrent use. A call is canceled when its client
+// disconnects.
 package gateway

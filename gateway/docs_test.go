@@ -14,8 +14,8 @@ func TestDocumented(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := []string{}
-	for _, to := range (&Gateway{}).routes() {
-		path, _, _ := strings.Cut(to.path, "{")
+	for _, rt := range (&Gateway{}).routes() {
+		path, _, _ := strings.Cut(rt.path, "{")
 		want = append(want, "`"+path)
 	}
 	for _, p := range parameters() {

@@ -16,7 +16,7 @@ import (
 // A draining gateway closes the event stream of a GET, and completes that of a POST.
 func TestDrainCompletesPOSTStreams(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l, finish := newLab(t, 1, Config{}), make(chan struct{})
+		l, finish := newHarness(t, 1, Config{}), make(chan struct{})
 		rpc.NewStream[item, item]("cart.Slow").Handle(l.nodes[0], func(ctx context.Context, _ *rpc.ServerStream[item, item]) error {
 			select {
 			case <-finish:
@@ -46,7 +46,7 @@ func TestDrainCompletesPOSTStreams(t *testing.T) {
 		if text, err := io.ReadAll(post); err != nil || !strings.Contains(string(text), "event: end") {
 			t.Errorf("POST: %s, %v", text, err)
 		}
-		if err := testkit.Await(t, patience, "Serve returns", served); err != nil {
+		if err := testkit.Await(t, testTimeout, "Serve returns", served); err != nil {
 			t.Error(err)
 		}
 	})
@@ -55,7 +55,7 @@ func TestDrainCompletesPOSTStreams(t *testing.T) {
 // Nothing after a malformed body is served, whether or not the handler reads that body.
 func TestNoRequestAfterMalformedBody(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t, 1, Config{})
+		l := newHarness(t, 1, Config{})
 		for _, path := range []string{"/v1/call/mesh.Echo?key=k", "/nothing"} {
 			for _, body := range []string{"0\r\nbad\r\n", "0\r\n\n", "2\n{}\r\n0\r\n\r\n", "2\r\n{}\n0\r\n\r\n", "zz\r\n"} {
 				nc := l.dial()
@@ -71,7 +71,7 @@ func TestNoRequestAfterMalformedBody(t *testing.T) {
 
 func TestMeshHeadersArePercentEncoded(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t, 1, Config{})
+		l := newHarness(t, 1, Config{})
 		const encoded = "k%C3%A4se%20100%25"
 		got := decoded[basket](t, l.send("POST", l.urls[0]+"/v1/call/cart.Add?key="+encoded, "{}", "Mesh-Key", encoded, "Mesh-Meta-Shop", encoded))
 		if got.Key != "käse 100%" || got.Meta["shop"] != got.Key {

@@ -12,7 +12,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// These are more methods of an outbox, as far as a gateway needs them.
+// Outbox methods for listing calls and resolving dead letters. See also outboxStatus.
 var (
 	outboxList   = rpc.NewMethod[outboxFilter, outboxCalls]("outbox.List", rpc.Idempotent())
 	outboxDecide = rpc.NewMethod[outboxDecision, any]("outbox.Decide")
@@ -32,22 +32,22 @@ type (
 		Drop  bool   `json:"drop"`
 	}
 
-	// durableCalls are the durable calls of all members.
+	// durableCalls is the response of /v1/outbox/calls.
 	durableCalls struct {
-		Nodes  []durableNode  `json:"nodes"`  // those that keep durable calls
-		Silent []silentMember `json:"silent"` // did not answer
+		Nodes  []durableNode `json:"nodes"`  // members with an outbox
+		Silent []memberError `json:"silent"` // members that did not respond
 	}
 	durableNode struct {
 		Node   string `json:"node"`
 		Status any    `json:"status"`
-		Calls  []any  `json:"calls"` // the oldest first
+		Calls  []any  `json:"calls"` // oldest first
 	}
 )
 
-const maxListed = 1000 // durable calls of each node that are listed
+const maxListed = 1000 // maximum number of durable calls listed per node
 
-// durable lists the durable calls of all members in one state.
-func (g *Gateway) durable(w http.ResponseWriter, r *http.Request, q url.Values) error {
+// listDurable lists the durable calls in a given state on all members.
+func (g *Gateway) listDurable(w http.ResponseWriter, r *http.Request, q url.Values) error {
 	filter := outboxFilter{State: "dead", Limit: 100}
 	if q.Has("state") {
 		filter.State = q.Get("state")
@@ -65,21 +65,21 @@ func (g *Gateway) durable(w http.ResponseWriter, r *http.Request, q url.Values) 
 	var lists []rpc.Result[outboxCalls]
 	var failed error
 	var listing sync.WaitGroup
-	listing.Go(func() { lists, failed = askAll(g, r, outboxList, &filter) })
-	states, err := askAll(g, r, outboxStatus, &struct{}{})
+	listing.Go(func() { lists, failed = callAll(g, r, outboxList, &filter) })
+	states, err := callAll(g, r, outboxStatus, &struct{}{})
 	listing.Wait()
 	if err := cmp.Or(err, failed); err != nil {
 		return err
 	}
-	all := durableCalls{Nodes: []durableNode{}, Silent: []silentMember{}}
+	all := durableCalls{Nodes: []durableNode{}, Silent: []memberError{}}
 	for _, one := range states {
 		at := slices.IndexFunc(lists, func(l rpc.Result[outboxCalls]) bool { return l.Peer == one.Peer })
 		switch {
-		case rpc.CodeOf(one.Err) == rpc.Unimplemented: // it keeps none
+		case rpc.CodeOf(one.Err) == rpc.Unimplemented: // the member has no outbox
 		case one.Err != nil:
-			all.Silent = append(all.Silent, silentMember{one.Peer, one.Err.Error()})
+			all.Silent = append(all.Silent, memberError{one.Peer, one.Err.Error()})
 		case at < 0 || lists[at].Err != nil:
-			all.Silent = append(all.Silent, silentMember{one.Peer, "it did not list its calls"})
+			all.Silent = append(all.Silent, memberError{one.Peer, "it did not list its calls"})
 		default:
 			all.Nodes = append(all.Nodes, durableNode{one.Peer, one.Reply, append([]any{}, lists[at].Reply.Calls...)})
 		}
@@ -87,25 +87,25 @@ func (g *Gateway) durable(w http.ResponseWriter, r *http.Request, q url.Values) 
 	return writeJSON(w, all)
 }
 
-// retryCall has a dead letter tried again.
+// retryCall makes a dead letter pending again.
 func (g *Gateway) retryCall(w http.ResponseWriter, r *http.Request, q url.Values) error {
 	return g.decide(w, r, q, outboxDecision{ID: q.Get("id"), Retry: true})
 }
 
-// dropCall forgets a dead letter.
+// dropCall deletes a dead letter.
 func (g *Gateway) dropCall(w http.ResponseWriter, r *http.Request, q url.Values) error {
 	return g.decide(w, r, q, outboxDecision{ID: q.Get("id"), Drop: true})
 }
 
-func (g *Gateway) decide(w http.ResponseWriter, r *http.Request, q url.Values, what outboxDecision) error {
-	if what.ID == "" {
+func (g *Gateway) decide(w http.ResponseWriter, r *http.Request, q url.Values, decision outboxDecision) error {
+	if decision.ID == "" {
 		return badRequest("no call; add ?id=ID, and &node=NAME if another node keeps it")
 	}
 	at := g.node.Name()
 	if q.Has("node") {
 		at = q.Get("node")
 	}
-	if _, err := outboxDecide.Call(r.Context(), g.node, &what, rpc.Peer(at), rpc.OnBehalf(identityOf(r))); err != nil {
+	if _, err := outboxDecide.Call(r.Context(), g.node, &decision, rpc.Peer(at), rpc.OnBehalf(identityOf(r))); err != nil {
 		return &callError{rpc.AsError(err)}
 	}
 	w.WriteHeader(http.StatusNoContent)

@@ -14,24 +14,28 @@ import (
 	"github.com/meshnode/meshnode/node"
 )
 
+// heartbeatInterval is how often an idle event stream sends a heartbeat.
+const heartbeatInterval = 15 * time.Second
+
 // eventWriter sends server-sent events to one client.
 type eventWriter struct {
 	w       http.ResponseWriter
 	control *http.ResponseController
 }
 
-// startEvents begins a response of server-sent events.
+// startEvents writes the headers of a server-sent event stream.
 func startEvents(w http.ResponseWriter) *eventWriter {
 	h := w.Header()
 	h.Set("Content-Type", "text/event-stream")
 	h.Set("Cache-Control", "no-store")
-	h.Set("X-Accel-Buffering", "no") // proxies such as nginx pass events on at once
+	h.Set("X-Accel-Buffering", "no") // disables buffering in proxies such as nginx
 	h.Set("X-Content-Type-Options", "nosniff")
 	w.WriteHeader(http.StatusOK)
 	return &eventWriter{w: w, control: http.NewResponseController(w)}
 }
 
-// send sends one event. An empty name stands for a plain message. data is one line.
+// send writes and flushes one event. An empty name means the default type, "message". data must be
+// a single line.
 func (e *eventWriter) send(name string, data []byte) error {
 	if name != "" {
 		if _, err := fmt.Fprintf(e.w, "event: %s\n", name); err != nil {
@@ -49,12 +53,12 @@ func (e *eventWriter) send(name string, data []byte) error {
 	return e.control.Flush()
 }
 
-// lastEventID is the header in which a browser that connects again returns the last id. Handlers
-// find it in the metadata of their stream, in lower case.
+// lastEventID is the header in which a reconnecting browser sends the last event id it received.
+// Stream handlers get it as metadata, under the lower-case name.
 const lastEventID = "Last-Event-ID"
 
-// eventID returns the field id of a plain message that is an object, if it is a number or a line of
-// text.
+// eventID returns the "id" field of an unnamed event's JSON object, if that is a number or a string
+// that is valid in a header. Otherwise it returns "".
 func eventID(name string, data []byte) string {
 	if name != "" || !bytes.Contains(data, []byte(`"id":`)) {
 		return ""
@@ -71,89 +75,89 @@ func eventID(name string, data []byte) string {
 	case json.Number:
 		return id.String()
 	case string:
-		if len(id) <= 256 && !strings.ContainsFunc(id, unicode.IsControl) { // else no header could return it
+		if len(id) <= 256 && !strings.ContainsFunc(id, unicode.IsControl) { // it must fit in Last-Event-ID
 			return id
 		}
 	}
 	return ""
 }
 
-// beat shows that the connection lives. Clients ignore it.
-func (e *eventWriter) beat() error {
+// heartbeat writes a comment line, which clients ignore, to keep the connection alive.
+func (e *eventWriter) heartbeat() error {
 	if _, err := e.w.Write([]byte(":\n\n")); err != nil {
 		return err
 	}
 	return e.control.Flush()
 }
 
-// What /v1/events sends, by the name of the event.
+// The payloads of /v1/events. The event name is in parentheses.
 type (
-	// stateEvent ("state") is the first event: what the node knows. Later events change it.
+	// stateEvent ("state") is the initial snapshot. Later events are changes to it.
 	stateEvent struct {
 		Node        string        `json:"node"`
 		Ready       bool          `json:"ready"`
-		Why         string        `json:"why,omitempty"` // what it waits for, if not ready
+		Why         string        `json:"why,omitempty"` // why it is not ready
 		Fingerprint string        `json:"fingerprint"`
 		Members     []memberEvent `json:"members"`
 	}
-	// memberEvent ("member") is a member that is new, says something else of itself, or is gone.
+	// memberEvent ("member") reports that a member joined, changed or departed.
 	memberEvent struct {
 		Name string `json:"name"`
 		Addr string `json:"addr"`
-		// State is joining, serving, draining, standby or observer, and left or crashed for one
-		// that is gone.
+		// State is joining, serving, draining, standby or observer; for a departed member it is
+		// left or crashed.
 		State string `json:"state"`
-		Was   string `json:"was,omitempty"` // the state before; empty: it is new
+		Was   string `json:"was,omitempty"` // previous state; empty for a new member
 		Zone  string `json:"zone,omitempty"`
 	}
-	// readyEvent ("ready") says that the node has become ready, or is no longer.
+	// readyEvent ("ready") reports a change of the node's readiness.
 	readyEvent struct {
 		Ready bool   `json:"ready"`
 		Why   string `json:"why,omitempty"`
 	}
-	// takeoverEvent ("takeover") counts calls since the last such event that were served by another
-	// node than their owner, because that one is gone.
+	// takeoverEvent ("takeover") counts the calls, since the previous such event, that failed over
+	// from an unreachable owner to another node.
 	takeoverEvent struct {
-		Made   uint64 `json:"made"`   // by this node
-		Served uint64 `json:"served"` // at this node
+		Made   uint64 `json:"made"`   // sent by this node
+		Served uint64 `json:"served"` // served by this node
 	}
 )
 
-// follower is what a client of /v1/events was told.
-type follower struct {
+// subscriber holds the state last sent to a client of /v1/events.
+type subscriber struct {
 	node    *node.Node
 	out     *eventWriter
 	members *membership.Snapshot
 	ready   bool
-	changed time.Time // of the last change of the table
+	changed time.Time // time of the last routing table change sent
 	made    uint64
 	served  uint64
 }
 
-// events sends what changes in the mesh, until the client goes away.
+// events streams cluster changes until the client disconnects.
 func (g *Gateway) events(w http.ResponseWriter, r *http.Request, _ url.Values) error {
-	if err := g.enterStream(); err != nil {
+	if err := g.acquireStream(); err != nil {
 		return err
 	}
 	defer g.streams.Add(-1)
-	f := &follower{node: g.node}
+	sub := &subscriber{node: g.node}
 	changed := g.node.Changed()
-	first := f.state()
-	f.out = startEvents(w)
-	err := f.out.send("state", marshal(first))
+	first := sub.state()
+	sub.out = startEvents(w)
+	err := sub.out.send("state", marshal(first))
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
-	for quiet := time.Duration(0); err == nil; {
+	for idle := time.Duration(0); err == nil; {
 		select {
 		case <-changed:
-			changed, quiet = g.node.Changed(), 0
-			err = f.tell()
+			changed, idle = g.node.Changed(), 0
+			err = sub.sendChanges()
 		case <-tick.C:
-			if quiet += time.Second; quiet >= beat {
-				quiet, err = 0, f.out.beat()
+			if idle += time.Second; idle >= heartbeatInterval {
+				idle, err = 0, sub.out.heartbeat()
 			}
 			if err == nil {
-				err = f.tellTakeovers()
+				err = sub.sendTakeovers()
 			}
 		case <-r.Context().Done():
 			return nil
@@ -161,61 +165,62 @@ func (g *Gateway) events(w http.ResponseWriter, r *http.Request, _ url.Values) e
 			return nil
 		}
 	}
-	return nil // the client is gone
+	return nil // the client disconnected
 }
 
-// enterStream counts a stream that begins, or refuses it.
-func (g *Gateway) enterStream() error {
+// acquireStream takes a slot of Limits.MaxStreams, or fails if none is free. The caller releases it
+// by decrementing g.streams.
+func (g *Gateway) acquireStream() error {
 	if g.streams.Add(1) > int64(g.cfg.Limits.MaxStreams) {
 		g.streams.Add(-1)
-		return &refusal{status: http.StatusServiceUnavailable, after: time.Second, text: "this gateway has as many streams open as it may; try again"}
+		return &httpError{status: http.StatusServiceUnavailable, retryAfter: time.Second, text: "this gateway has as many streams open as it may; try again"}
 	}
 	return nil
 }
 
-// state returns what the node knows now, and notes that the client is told.
-func (f *follower) state() stateEvent {
-	f.members = f.node.Members()
-	s := stateEvent{Node: f.node.Name(), Fingerprint: f.node.Table().Fingerprint().String(), Members: []memberEvent{}}
-	s.Ready, s.Why = f.node.Ready()
-	f.ready = s.Ready
-	for i := range f.members.Members {
-		s.Members = append(s.Members, memberEventOf(nil, &f.members.Members[i]))
+// state returns the initial snapshot and records it as sent.
+func (sub *subscriber) state() stateEvent {
+	sub.members = sub.node.Members()
+	s := stateEvent{Node: sub.node.Name(), Fingerprint: sub.node.Table().Fingerprint().String(), Members: []memberEvent{}}
+	s.Ready, s.Why = sub.node.Ready()
+	sub.ready = s.Ready
+	for i := range sub.members.Members {
+		s.Members = append(s.Members, memberEventOf(nil, &sub.members.Members[i]))
 	}
-	if history := f.node.History(); len(history) > 0 {
-		f.changed = history[len(history)-1].At
+	if history := sub.node.History(); len(history) > 0 {
+		sub.changed = history[len(history)-1].At
 	}
-	f.made, f.served = f.takeovers()
+	sub.made, sub.served = sub.takeovers()
 	return s
 }
 
-// tell sends what has changed since the client was told last.
-func (f *follower) tell() error {
-	old, now := f.members, f.node.Members()
-	f.members = now
+// sendChanges sends the member, ownership and readiness changes since the last call.
+func (sub *subscriber) sendChanges() error {
+	old, now := sub.members, sub.node.Members()
+	sub.members = now
 	for _, e := range memberEvents(old.Members, now.Members) {
-		if err := f.out.send("member", marshal(e)); err != nil {
+		if err := sub.out.send("member", marshal(e)); err != nil {
 			return err
 		}
 	}
-	for _, c := range f.node.History() {
-		if !c.At.After(f.changed) {
+	for _, c := range sub.node.History() {
+		if !c.At.After(sub.changed) {
 			continue
 		}
-		f.changed = c.At
-		if err := f.out.send("ownership", marshal(c)); err != nil {
+		sub.changed = c.At
+		if err := sub.out.send("ownership", marshal(c)); err != nil {
 			return err
 		}
 	}
-	ready, why := f.node.Ready()
-	if ready == f.ready {
+	ready, why := sub.node.Ready()
+	if ready == sub.ready {
 		return nil
 	}
-	f.ready = ready
-	return f.out.send("ready", marshal(readyEvent{ready, why}))
+	sub.ready = ready
+	return sub.out.send("ready", marshal(readyEvent{ready, why}))
 }
 
-// memberEvents compares two lists of members, both sorted by name.
+// memberEvents returns the differences between two member lists, both sorted by name.
 func memberEvents(old, now []membership.Member) (events []memberEvent) {
 	for len(old) > 0 || len(now) > 0 {
 		switch {
@@ -235,8 +240,7 @@ func memberEvents(old, now []membership.Member) (events []memberEvent) {
 	return events
 }
 
-// memberEventOf describes a member that was old and is now. Nil means that it was not there, or is
-// gone.
+// memberEventOf describes a member's change. old is nil if it joined; now is nil if it departed.
 func memberEventOf(old, now *membership.Member) memberEvent {
 	if now == nil {
 		e := memberEvent{Name: old.Name, Addr: old.Addr.String(), Zone: old.Zone, Was: old.State.String(), State: "crashed"}
@@ -252,17 +256,17 @@ func memberEventOf(old, now *membership.Member) memberEvent {
 	return e
 }
 
-// takeovers returns how many calls were served by another node than their owner.
-func (f *follower) takeovers() (made, served uint64) {
-	return f.node.Count(node.Failovers), f.node.Count(node.FailoversServed)
+// takeovers returns the node's counts of failover calls sent and served.
+func (sub *subscriber) takeovers() (made, served uint64) {
+	return sub.node.Count(node.Failovers), sub.node.Count(node.FailoversServed)
 }
 
-func (f *follower) tellTakeovers() error {
-	made, served := f.takeovers()
-	e := takeoverEvent{made - f.made, served - f.served}
+func (sub *subscriber) sendTakeovers() error {
+	made, served := sub.takeovers()
+	e := takeoverEvent{made - sub.made, served - sub.served}
 	if e == (takeoverEvent{}) {
 		return nil
 	}
-	f.made, f.served = made, served
-	return f.out.send("takeover", marshal(e))
+	sub.made, sub.served = made, served
+	return sub.out.send("takeover", marshal(e))
 }

@@ -19,7 +19,7 @@ type hello struct {
 
 var greet = rpc.NewMethod[hello, hello]("greeter.Hello")
 
-// A program serves its mesh to HTTP clients, on a server of its own.
+// This example mounts a gateway on the application's own HTTP server.
 func Example() {
 	n, err := node.New(node.Config{Name: "a"})
 	if err != nil {

@@ -12,17 +12,16 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
-// format is how a client writes or reads a value.
+// format is the encoding of a request or response body.
 type format int
 
-// The formats.
 const (
 	formatJSON    format = iota // converted from and to msgpack
-	formatMsgpack               // as methods have it
+	formatMsgpack               // passed through unchanged
 	formatRaw                   // any bytes, for methods whose type is []byte
 )
 
-// mediaTypes are the types that responses have.
+// mediaType returns the Content-Type of a response in this format.
 func (f format) mediaType() string {
 	return [...]string{"application/json", "application/msgpack", "application/octet-stream"}[f]
 }
@@ -40,8 +39,8 @@ func formatOf(media string) (f format, ok bool) {
 	return 0, false
 }
 
-// requestFormat returns the format of a request's body. curl sends JSON as a form unless it is
-// told otherwise, so a form counts as JSON.
+// requestFormat returns the format of the request body. Form encoding is treated as JSON, because
+// it is the default Content-Type of curl -d.
 func requestFormat(h http.Header) (format, error) {
 	text := h.Get("Content-Type")
 	if text == "" {
@@ -57,14 +56,14 @@ func requestFormat(h http.Header) (format, error) {
 			return formatJSON, nil
 		}
 	}
-	return 0, &refusal{
+	return 0, &httpError{
 		status: http.StatusUnsupportedMediaType,
 		text:   fmt.Sprintf("the body has the type %.64q; want application/json, application/msgpack or application/octet-stream", text),
 	}
 }
 
-// replyFormat returns the format that a client accepts best. Where it has no preference, that is
-// the format of its request.
+// replyFormat negotiates the response format from the Accept header. It defaults to the request's
+// format.
 func replyFormat(h http.Header, request format) (format, error) {
 	accept := strings.Join(h.Values("Accept"), ",")
 	if accept == "" {
@@ -82,7 +81,7 @@ func replyFormat(h http.Header, request format) (format, error) {
 		}
 	}
 	if quality == 0 {
-		return 0, &refusal{
+		return 0, &httpError{
 			status: http.StatusNotAcceptable,
 			text:   fmt.Sprintf("the client accepts %.64q; there is application/json, application/msgpack and application/octet-stream", accept),
 		}
@@ -90,7 +89,7 @@ func replyFormat(h http.Header, request format) (format, error) {
 	return best, nil
 }
 
-// qualityOf returns the weight among the parameters of an accepted type: 0 to 1.
+// qualityOf returns the q value, 0 to 1, in the parameters of an Accept entry.
 func qualityOf(params string) float64 {
 	for p := range strings.SplitSeq(params, ";") {
 		if text, ok := strings.CutPrefix(strings.TrimSpace(p), "q="); ok {
@@ -104,7 +103,7 @@ func qualityOf(params string) float64 {
 	return 1
 }
 
-// encode returns a body as the mesh carries it.
+// encode validates a request body and converts it to the payload of a call.
 func (f format) encode(body []byte) ([]byte, error) {
 	switch f {
 	case formatJSON:
@@ -124,8 +123,8 @@ func (f format) encode(body []byte) ([]byte, error) {
 	return body, nil
 }
 
-// decode returns a reply for a client. What is no msgpack cannot be JSON, so it becomes a base64
-// string, and raw is true.
+// decode converts a reply to this format. If JSON is wanted and the reply is not msgpack, it
+// returns a base64 string and raw is true.
 func (f format) decode(reply []byte) (body []byte, raw bool) {
 	if f != formatJSON {
 		return reply, false

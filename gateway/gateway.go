@@ -19,26 +19,26 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// Config says what a Gateway offers, and to whom. The zero value offers everything but durable
-// calls, to everybody.
+// Config configures a Gateway. The zero value serves everything except durable calls, without
+// authentication.
 type Config struct {
-	// Access says who may make requests.
+	// Access configures authentication and allowed origins.
 	Access Access
-	// Queue takes durable calls. Nil: they are refused.
+	// Queue stores durable calls. If nil, they are rejected.
 	Queue rpc.Queue
-	// Limits bound what clients can cost.
+	// Limits caps the resources that clients can use.
 	Limits Limits
-	// Logger receives errors and admin requests. Zero: nothing is logged.
+	// Logger receives errors and an audit line per admin request. The zero value logs nothing.
 	Logger zerolog.Logger
 }
 
-// Limits bound what clients can cost. Zero fields mean the defaults.
+// Limits caps the resources that clients can use. Zero fields take the defaults.
 type Limits struct {
-	MaxBody    int           // longest request, in bytes; default 8 MiB
-	MaxBodies  int64         // requests held in memory at a time, in bytes; default 256 MiB
-	MaxConns   int           // connections of Serve; default 4,096
-	MaxStreams int           // open streams and followers of events; default 10,000
-	Patience   time.Duration // how long a client may neither send nor read; default 20 s
+	MaxBody       int           // size of one request body, in bytes; default 8 MiB
+	MaxBodies     int64         // total size of the bodies in memory, in bytes; default 256 MiB
+	MaxConns      int           // open connections in Serve; default 4,096
+	MaxStreams    int           // open streams, including event subscriptions; default 10,000
+	ClientTimeout time.Duration // how long a client may stall a read or write; default 20 s
 }
 
 func (l Limits) withDefaults() Limits {
@@ -46,7 +46,7 @@ func (l Limits) withDefaults() Limits {
 	orDefault(&l.MaxBodies, 256<<20)
 	orDefault(&l.MaxConns, 4096)
 	orDefault(&l.MaxStreams, 10_000)
-	orDefault(&l.Patience, 20*time.Second)
+	orDefault(&l.ClientTimeout, 20*time.Second)
 	return l
 }
 
@@ -56,7 +56,7 @@ func orDefault[T int | int64 | time.Duration](field *T, value T) {
 	}
 }
 
-// Gateway makes the calls of HTTP clients. It is an http.Handler.
+// Gateway is an http.Handler that translates HTTP requests into mesh calls.
 type Gateway struct {
 	node   *node.Node
 	cfg    Config
@@ -64,60 +64,60 @@ type Gateway struct {
 	audit  zerolog.Logger // for admin requests
 	mux    http.ServeMux
 	stats  stats
-	scrape http.Handler // of the metrics
+	scrape http.Handler // serves /metrics
 
-	page    func() (*console.Page, error) // made when first asked for
-	surveys surveys
+	page    func() (*console.Page, error) // loaded on first use
+	pollers pollers
 
-	bodies  atomic.Int64 // bytes of requests in memory
-	streams atomic.Int64 // open streams and followers of events
+	bodies  atomic.Int64 // bytes of request bodies in memory
+	streams atomic.Int64 // open streams, including event subscriptions
 	ctx     context.Context
-	end     context.CancelFunc // ends streams, which would otherwise outlive Serve
+	cancel  context.CancelFunc // closes streams, which would otherwise outlive Serve
 }
 
-// New returns a gateway to the mesh of n. It serves requests before n has started: they fail until
-// then, and /readyz says why.
+// New returns a gateway that makes its calls through n. It can be served before n has started;
+// until then calls fail and /readyz reports the reason.
 func New(n *node.Node, cfg Config) *Gateway {
 	cfg.Limits = cfg.Limits.withDefaults()
 	g := &Gateway{node: n, cfg: cfg, access: newAccess(cfg.Access), page: sync.OnceValues(console.New)}
 	g.scrape, g.audit = g.scraper(), repeats.Bound(cfg.Logger, 1000)
-	g.ctx, g.end = context.WithCancel(context.Background())
+	g.ctx, g.cancel = context.WithCancel(context.Background())
 	for _, r := range g.routes() {
 		g.mux.HandleFunc(r.path, func(w http.ResponseWriter, req *http.Request) { g.serve(w, req, &r) })
 	}
 	return g
 }
 
-// route is one thing that the gateway offers.
+// route is one HTTP endpoint.
 type route struct {
 	id      string   // operationId in the OpenAPI document
 	path    string   // pattern of http.ServeMux, without a method
-	methods []string // of HTTP
-	open    bool     // needs no token
+	methods []string // allowed HTTP methods
+	public  bool     // needs no authentication
 	events  bool     // responds with a stream, and accepts tickets
 	reply   object   // schema of the JSON response; nil if it has none
-	what    string   // for people
+	summary string   // shown in the index and the OpenAPI document
 	query   []string // names of the query parameters
 	serve   func(w http.ResponseWriter, r *http.Request, q url.Values) error
 }
 
 // ServeHTTP implements http.Handler.
 func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	seen := &observed{ResponseWriter: w, patience: g.cfg.Limits.Patience}
-	defer func() { g.stats.byStatus.Add(seen.status) }()
-	g.expectBody(w, r)
-	g.mux.ServeHTTP(seen, r)
+	rw := &responseWriter{ResponseWriter: w, timeout: g.cfg.Limits.ClientTimeout}
+	defer func() { g.stats.byStatus.Add(rw.status) }()
+	g.setBodyDeadline(w, r)
+	g.mux.ServeHTTP(rw, r)
 }
 
-// Protect returns a handler that only clients with rpc.RoleAdmin may use, and that logs each
-// request. It is for what you serve beside the gateway, such as profiles.
+// Protect wraps next so that it requires rpc.RoleAdmin and logs each request. Use it for handlers
+// that you serve next to the gateway, such as pprof.
 func (g *Gateway) Protect(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c, err := g.access.authenticate(r, false)
-		if err = cmp.Or(g.access.checkPage(r), err, requireRole(c.Identity, rpc.RoleAdmin, "this path")); err != nil {
-			seen := &observed{ResponseWriter: w, patience: g.cfg.Limits.Patience}
-			writeProblem(seen, err)
-			g.stats.byStatus.Add(seen.status)
+		if err = cmp.Or(g.access.checkOrigin(r), err, requireRole(c.Identity, rpc.RoleAdmin, "this path")); err != nil {
+			rw := &responseWriter{ResponseWriter: w, timeout: g.cfg.Limits.ClientTimeout}
+			writeProblem(rw, err)
+			g.stats.byStatus.Add(rw.status)
 			return
 		}
 		g.audit.Info().Str("path", r.URL.Path).Str("caller", c.Name).Stringer("role", c.Role).Msg("admin request")
@@ -125,34 +125,34 @@ func (g *Gateway) Protect(next http.Handler) http.Handler {
 	})
 }
 
-// serve answers a request for one route.
-func (g *Gateway) serve(w http.ResponseWriter, r *http.Request, to *route) {
-	if to.path == "/" {
-		// The page has no data of its own, so nobody needs a token to load it.
-		if page, err := g.page(); err == nil && page.Wants(r) {
+// serve handles a request that matched the route.
+func (g *Gateway) serve(w http.ResponseWriter, r *http.Request, rt *route) {
+	if rt.path == "/" {
+		// The console's static files contain no cluster data, so they need no token.
+		if page, err := g.page(); err == nil && page.Matches(r) {
 			page.ServeHTTP(w, r)
 			return
 		}
 	}
-	if err := g.answer(w, r, to); err != nil {
+	if err := g.dispatch(w, r, rt); err != nil {
 		writeProblem(w, err)
 	}
 }
 
-func (g *Gateway) answer(w http.ResponseWriter, r *http.Request, to *route) error {
-	if err := g.access.checkPage(r); err != nil {
+func (g *Gateway) dispatch(w http.ResponseWriter, r *http.Request, rt *route) error {
+	if err := g.access.checkOrigin(r); err != nil {
 		return err
 	}
-	if g.access.welcome(w, r) { // browsers send no credentials with a preflight request
+	if g.access.handleCORS(w, r) { // browsers send no credentials with a preflight request
 		return nil
 	}
-	if !to.open {
-		c, err := g.access.authenticate(r, to.events)
+	if !rt.public {
+		c, err := g.access.authenticate(r, rt.events)
 		if err != nil {
 			return err
 		}
 		ctx := context.WithValue(r.Context(), identityKey{}, c.Identity)
-		if to.events && c.token != nil { // a stream closes when its token is revoked
+		if rt.events && c.token != nil { // a stream closes when its token is revoked
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithCancel(ctx)
 			defer cancel()
@@ -160,34 +160,34 @@ func (g *Gateway) answer(w http.ResponseWriter, r *http.Request, to *route) erro
 		}
 		r = r.WithContext(ctx)
 	}
-	if err := to.accepts(r); err != nil {
+	if err := rt.checkMethod(r); err != nil {
 		return err
 	}
-	q, err := to.parse(r)
+	q, err := rt.parseQuery(r)
 	if err != nil {
 		return err
 	}
-	return to.serve(w, r, q)
+	return rt.serve(w, r, q)
 }
 
-// accepts checks the method of a request.
-func (to *route) accepts(r *http.Request) error {
+// checkMethod rejects HTTP methods that the route does not support, and GETs with a body.
+func (rt *route) checkMethod(r *http.Request) error {
 	method := r.Method
 	if method == http.MethodHead {
 		method = http.MethodGet
 	}
-	if !slices.Contains(to.methods, method) {
-		return &refusal{status: http.StatusMethodNotAllowed, allow: strings.Join(to.methods, ", "), text: "want " + strings.Join(to.methods, " or ")}
+	if !slices.Contains(rt.methods, method) {
+		return &httpError{status: http.StatusMethodNotAllowed, allow: strings.Join(rt.methods, ", "), text: "want " + strings.Join(rt.methods, " or ")}
 	}
-	if method == http.MethodGet && r.ContentLength != 0 { // only after a body does net/http notice that a client is gone
-		return &refusal{status: http.StatusBadRequest, text: "a GET has no body here"}
+	if method == http.MethodGet && r.ContentLength != 0 { // net/http detects a disconnect only once the body is read
+		return &httpError{status: http.StatusBadRequest, text: "a GET has no body here"}
 	}
 	return nil
 }
 
-// parse returns the query of a request. It refuses names that the route does not know, because a
-// misspelt one would otherwise go unnoticed.
-func (to *route) parse(r *http.Request) (url.Values, error) {
+// parseQuery returns the request's query parameters. It rejects unknown names, so that a typo is
+// not silently ignored.
+func (rt *route) parseQuery(r *http.Request) (url.Values, error) {
 	if r.URL.RawQuery == "" {
 		return nil, nil
 	}
@@ -196,63 +196,63 @@ func (to *route) parse(r *http.Request) (url.Values, error) {
 		return nil, badRequest("the query cannot be read: " + err.Error())
 	}
 	for name, values := range q {
-		if !slices.Contains(to.query, name) {
-			return nil, badRequest(fmt.Sprintf("no query parameter is called %.64q; %s", name, known("there are", "there is none", to.query)))
+		if !slices.Contains(rt.query, name) {
+			return nil, badRequest(fmt.Sprintf("no query parameter is called %.64q; %s", name, listNames("there are", "there is none", rt.query)))
 		}
-		if len(values) > 1 && to.path != "/v1/owner" {
+		if len(values) > 1 && rt.path != "/v1/owner" {
 			return nil, badRequest(fmt.Sprintf("the query has %s %d times; want it once", name, len(values)))
 		}
 	}
 	return q, nil
 }
 
-// known lists names in the text of an error.
-func known(some, none string, names []string) string {
+// listNames formats names for an error message: after the prefix some, or as none if empty.
+func listNames(some, none string, names []string) string {
 	if len(names) == 0 {
 		return none
 	}
 	return some + " " + strings.Join(names, ", ")
 }
 
-// observed notes the status of a response, and bounds how slowly the client may read it.
-type observed struct {
+// responseWriter records the response status and sets write deadlines to time out slow readers.
+type responseWriter struct {
 	http.ResponseWriter
-	patience time.Duration
-	status   int
+	timeout time.Duration
+	status  int
 }
 
 // WriteHeader implements http.ResponseWriter.
-func (o *observed) WriteHeader(status int) {
-	if o.status == 0 || o.status < 200 {
-		o.status = status
+func (w *responseWriter) WriteHeader(status int) {
+	if w.status == 0 || w.status < 200 {
+		w.status = status
 	}
-	o.expect(0)
-	o.ResponseWriter.WriteHeader(status)
+	w.extendDeadline(0)
+	w.ResponseWriter.WriteHeader(status)
 }
 
 // Write implements http.ResponseWriter.
-func (o *observed) Write(b []byte) (int, error) {
-	if o.status == 0 {
-		o.status = http.StatusOK
+func (w *responseWriter) Write(b []byte) (int, error) {
+	if w.status == 0 {
+		w.status = http.StatusOK
 	}
-	o.expect(len(b))
-	return o.ResponseWriter.Write(b)
+	w.extendDeadline(len(b))
+	return w.ResponseWriter.Write(b)
 }
 
-// slowest is how many bytes a client must at least send or read in a second, once its patience is
-// used up.
-const slowest = 16 << 10
+// minTransferRate is the rate, in bytes per second, that a client must sustain beyond
+// Limits.ClientTimeout.
+const minTransferRate = 16 << 10
 
-// allowance returns how long n bytes may take.
-func allowance(patience time.Duration, n int) time.Duration {
-	return patience + time.Duration(n)*time.Second/slowest
+// transferTimeout returns how long a client may take to send or read n bytes.
+func transferTimeout(timeout time.Duration, n int) time.Duration {
+	return timeout + time.Duration(n)*time.Second/minTransferRate
 }
 
-// expect sets the time by which the client must have read the next n bytes.
-func (o *observed) expect(n int) {
-	// Writers that are no connections know no deadlines, and need none.
-	_ = http.NewResponseController(o.ResponseWriter).SetWriteDeadline(time.Now().Add(allowance(o.patience, n)))
+// extendDeadline sets the write deadline for the next n bytes.
+func (w *responseWriter) extendDeadline(n int) {
+	// This fails only for writers without a connection, which need no deadline.
+	_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Now().Add(transferTimeout(w.timeout, n)))
 }
 
-// Unwrap lets http.ResponseController find the methods of the server's own writer.
-func (o *observed) Unwrap() http.ResponseWriter { return o.ResponseWriter }
+// Unwrap gives http.ResponseController access to the underlying writer.
+func (w *responseWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }

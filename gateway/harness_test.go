@@ -20,10 +20,10 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-func TestMain(m *testing.M) { os.Exit(testkit.Run(m, patience)) }
+func TestMain(m *testing.M) { os.Exit(testkit.Run(m, testTimeout)) }
 
-// patience is how long a test waits for what must happen.
-const patience = 20 * time.Second
+// testTimeout limits how long a test waits for an expected event.
+const testTimeout = 20 * time.Second
 
 type (
 	item struct {
@@ -52,23 +52,23 @@ var (
 	sums       = rpc.NewStream[item, item]("cart.Sums")
 )
 
-// lab is a mesh with a gateway at each node.
-type lab struct {
+// harness is a test cluster with a gateway on each node.
+type harness struct {
 	*testcluster.Cluster[node.Config, *node.Node]
 
-	t      testing.TB
-	nodes  []*node.Node
-	urls   []string
-	hangs  chan string // a value for each call of cart.Hang that begins
-	hung   chan string // and one for each that ends
-	client *http.Client
-	frozen atomic.Value // the name of a node that serves nothing
+	t           testing.TB
+	nodes       []*node.Node
+	urls        []string
+	hangStarted chan string // receives a value when a cart.Hang handler starts
+	hangDone    chan string // receives a value when it returns
+	client      *http.Client
+	frozen      atomic.Value // name of the node whose handlers all block
 }
 
-// newLab starts a mesh of so many nodes, whose gateways have this configuration.
-func newLab(t testing.TB, count int, cfg Config) *lab {
+// newHarness starts count nodes, each with a gateway configured by cfg.
+func newHarness(t testing.TB, count int, cfg Config) *harness {
 	t.Helper()
-	l := &lab{t: t, hangs: make(chan string, 100), hung: make(chan string, 100)}
+	l := &harness{t: t, hangStarted: make(chan string, 100), hangDone: make(chan string, 100)}
 	l.Cluster = testcluster.New(t, node.New, l.defaults)
 	l.Setup = l.serve
 	l.client = &http.Client{Transport: &http.Transport{DialContext: l.Dial}}
@@ -79,24 +79,24 @@ func newLab(t testing.TB, count int, cfg Config) *lab {
 	return l
 }
 
-func (l *lab) defaults(h testcluster.Host) node.Config {
+func (l *harness) defaults(h testcluster.Host) node.Config {
 	freeze := func(ctx context.Context, _ *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
 		if l.frozen.Load() == h.Name {
 			<-ctx.Done()
-			return nil, ctx.Err() // an answer now could still beat the timer of the caller
+			return nil, ctx.Err() // a reply could race with the caller's timeout
 		}
 		return next(ctx, req)
 	}
 	return node.Config{
 		Name: h.Name, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network, Logger: h.Logger,
 		Sim: node.Simulation{Seed: h.Seed}, Profile: membership.Local, Table: router.Params{Partitions: 1 << 8},
-		Limits:       node.Limits{ProbeTimeout: patience}, // who is only slow is not passed by
+		Limits:       node.Limits{ProbeTimeout: testTimeout}, // do not fail over from a node that is only slow
 		Interceptors: node.Interceptors{Server: []rpc.ServerInterceptor{freeze}},
 	}
 }
 
 // add starts one more node, with its gateway.
-func (l *lab) add(cfg Config) {
+func (l *harness) add(cfg Config) {
 	l.t.Helper()
 	n := l.Start(string(rune('a' + len(l.nodes))))
 	l.nodes = append(l.nodes, n)
@@ -105,7 +105,7 @@ func (l *lab) add(cfg Config) {
 }
 
 // listen serves a gateway on a free port and returns its URL.
-func (l *lab) listen(g *Gateway) string {
+func (l *harness) listen(g *Gateway) string {
 	l.t.Helper()
 	at := l.Listen("gateway")
 	ctx, cancel := context.WithCancel(context.Background())
@@ -113,17 +113,17 @@ func (l *lab) listen(g *Gateway) string {
 	go func() { ended <- g.Serve(ctx, at, nil, nil) }()
 	l.t.Cleanup(func() {
 		cancel()
-		if err := testkit.Await(l.t, patience, "end of Serve", ended); err != nil {
+		if err := testkit.Await(l.t, testTimeout, "end of Serve", ended); err != nil {
 			l.t.Errorf("Serve: %v", err)
 		}
 	})
 	return "http://" + at.Addr().String()
 }
 
-func (l *lab) serve(n *node.Node) {
+func (l *harness) serve(n *node.Node) {
 	addMethod.Handle(n, func(ctx context.Context, req *item) (*basket, error) {
-		about, _ := rpc.InfoFrom(ctx)
-		return &basket{Node: n.Name(), Key: about.Key(), Item: req.Item, N: req.N, Meta: about.Metadata, Caller: about.Caller}, nil
+		info, _ := rpc.InfoFrom(ctx)
+		return &basket{Node: n.Name(), Key: info.Key(), Item: req.Item, N: req.N, Meta: info.Metadata, Caller: info.Caller}, nil
 	})
 	failMethod.Handle(n, func(_ context.Context, req *failure) (*item, error) {
 		e := rpc.Errorf(rpc.Code(req.Code), "as you wish").After(1500 * time.Millisecond)
@@ -137,9 +137,9 @@ func (l *lab) serve(n *node.Node) {
 		return &reply, nil
 	})
 	hangMethod.Handle(n, func(ctx context.Context, req *item) (*item, error) {
-		l.hangs <- req.Item
+		l.hangStarted <- req.Item
 		<-ctx.Done()
-		l.hung <- req.Item
+		l.hangDone <- req.Item
 		return nil, ctx.Err()
 	})
 	sums.Handle(n, func(_ context.Context, s *rpc.ServerStream[item, item]) error {
@@ -160,14 +160,14 @@ func (l *lab) serve(n *node.Node) {
 	})
 }
 
-// answer is a response, read to its end.
-type answer struct {
+// response is an HTTP response with its body read.
+type response struct {
 	*http.Response
 	body string
 }
 
-// send makes a request. headers are names and values in turn.
-func (l *lab) send(method, url, body string, headers ...string) answer {
+// send makes a request. headers alternates names and values.
+func (l *harness) send(method, url, body string, headers ...string) response {
 	l.t.Helper()
 	r, err := http.NewRequestWithContext(l.t.Context(), method, url, strings.NewReader(body))
 	if err != nil {
@@ -188,11 +188,11 @@ func (l *lab) send(method, url, body string, headers ...string) answer {
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	return answer{resp, string(text)}
+	return response{resp, string(text)}
 }
 
-// decoded returns the JSON of an answer as a value.
-func decoded[T any](t *testing.T, a answer) (v T) {
+// decoded unmarshals the JSON body of a response.
+func decoded[T any](t *testing.T, a response) (v T) {
 	t.Helper()
 	if err := json.Unmarshal([]byte(a.body), &v); err != nil {
 		t.Fatalf("status %d, %v: %s", a.StatusCode, err, a.body)

@@ -13,16 +13,16 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// TestBadInput checks that each mistake of a client has its own status, and says what is wrong.
+// TestBadInput checks the status and error message for each kind of invalid request.
 func TestBadInput(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t, 1, Config{Limits: Limits{MaxBody: 1000}})
+		l := newHarness(t, 1, Config{Limits: Limits{MaxBody: 1000}})
 		long := strings.Repeat("x", 2000)
 		for _, c := range []struct {
 			method, path, body string
 			headers            []string
 			status             int
-			says               string
+			message            string
 		}{
 			{"POST", "/v1/call/cart.Add", "", nil, 400, "no destination"},
 			{"POST", "/v1/call/cart.Add?key=k&peer=a", "", nil, 400, "key and peer are different destinations"},
@@ -69,8 +69,8 @@ func TestBadInput(t *testing.T) {
 			{"POST", "/v1/call/cart.Sums?key=k", "", nil, 501, "a stream"},
 		} {
 			a := l.send(c.method, l.urls[0]+c.path, c.body, c.headers...)
-			if p := decoded[problem](t, a); a.StatusCode != c.status || p.Status != c.status || !strings.Contains(p.Detail, c.says) {
-				t.Errorf("%s %.80s %.20q %v: %d %s; want %d with %q", c.method, c.path, c.body, c.headers, a.StatusCode, a.body, c.status, c.says)
+			if p := decoded[problem](t, a); a.StatusCode != c.status || p.Status != c.status || !strings.Contains(p.Detail, c.message) {
+				t.Errorf("%s %.80s %.20q %v: %d %s; want %d with %q", c.method, c.path, c.body, c.headers, a.StatusCode, a.body, c.status, c.message)
 			}
 			if c.status == 405 && a.Header.Get("Allow") == "" {
 				t.Errorf("%s %s: no header Allow", c.method, c.path)
@@ -95,18 +95,18 @@ func TestParametersAreKnown(t *testing.T) {
 			values = []string{"2s"}
 		}
 		for _, v := range values {
-			a := &asked{}
+			a := &callParams{}
 			if err := a.set(p.name, v); err != nil {
 				t.Errorf("%s=%s: %v", p.name, v, err)
 			}
-			if err := (&asked{}).setHeader(p.header(), []string{v}, nil); err != nil {
+			if err := (&callParams{}).setHeader(p.header(), []string{v}, nil); err != nil {
 				t.Errorf("%s: %s: %v", p.header(), v, err)
 			}
 		}
 	}
 }
 
-// TestOpenAPI checks that the description has everything that the gateway serves.
+// TestOpenAPI checks that the OpenAPI document and the served routes match.
 func TestOpenAPI(t *testing.T) {
 	t.Parallel()
 	n, err := node.New(node.Config{Name: "a"})
@@ -128,7 +128,7 @@ func TestOpenAPI(t *testing.T) {
 	doc := decoded[struct {
 		OpenAPI string
 		Paths   map[string]map[string]operation
-	}](t, answer{w.Result(), w.Body.String()})
+	}](t, response{w.Result(), w.Body.String()})
 	if doc.OpenAPI != "3.1.0" || len(doc.Paths) != len(g.routes()) {
 		t.Fatalf("version %q with %d paths", doc.OpenAPI, len(doc.Paths))
 	}
@@ -137,8 +137,8 @@ func TestOpenAPI(t *testing.T) {
 			if op.Summary == "" || op.Responses["default"] == nil {
 				t.Errorf("%s %s: %+v", method, path, op)
 			}
-			// Everything described is served: a request without what it needs is refused for that,
-			// and not because nobody knows it.
+			// Every documented operation is routed: the request may be invalid, but its path,
+			// method and parameter names must be known.
 			target := strings.ReplaceAll(path, "{method}", "x.Y")
 			q := url.Values{}
 			for _, p := range op.Parameters {
@@ -159,8 +159,8 @@ func TestOpenAPI(t *testing.T) {
 	}
 }
 
-// FuzzParameters checks that no request of a client ends the gateway, and that whatever is accepted
-// has one destination.
+// FuzzParameters checks that parsing never panics, and that accepted parameters have exactly one
+// destination.
 func FuzzParameters(f *testing.F) {
 	f.Add("key=alice&timeout=2s", "Mesh-Meta-A", "b", "application/json", "*/*")
 	f.Add("any&hedge=p95&idempotent", "Mesh-Priority", "critical", "", "a/b;q=2, application/*;q=0.1")
@@ -174,14 +174,14 @@ func FuzzParameters(f *testing.F) {
 		if in, err := requestFormat(h); err == nil {
 			_, _ = replyFormat(h, in)
 		}
-		a, err := read(&http.Request{Header: h}, q)
+		a, err := parseParams(&http.Request{Header: h}, q)
 		if err != nil {
 			if err.Error() == "" {
 				t.Error("an error without text")
 			}
 			return
 		}
-		if len(a.where) != 1 || a.timeout < 0 || a.timeout > maxTimeout {
+		if len(a.destNames) != 1 || a.timeout < 0 || a.timeout > maxTimeout {
 			t.Errorf("accepted %+v", a)
 		}
 	})

@@ -15,7 +15,7 @@ import (
 )
 
 // dial opens a plain connection to the first gateway.
-func (l *lab) dial() net.Conn {
+func (l *harness) dial() net.Conn {
 	t := l.t
 	t.Helper()
 	c, err := l.Dial(t.Context(), "tcp", strings.TrimPrefix(l.urls[0], "http://"))
@@ -23,32 +23,31 @@ func (l *lab) dial() net.Conn {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { c.Close() })
-	_ = c.SetDeadline(time.Now().Add(patience))
+	_ = c.SetDeadline(time.Now().Add(testTimeout))
 	return c
 }
 
-// TestSlowAndEndlessClients checks that clients which send too slowly, or too much, are refused.
-func TestSlowAndEndlessClients(t *testing.T) {
-	hasty := Limits{Patience: 200 * time.Millisecond}
-	patient := Limits{MaxBody: 1 << 20}
+func TestSlowAndMalformedRequests(t *testing.T) {
+	shortTimeout := Limits{ClientTimeout: 200 * time.Millisecond}
+	smallBody := Limits{MaxBody: 1 << 20}
 	head := "POST /v1/call/cart.Add?key=k HTTP/1.1\r\nHost: localhost\r\n"
 	chunk := "10000\r\n" + strings.Repeat(" ", 1<<16) + "\r\n"
 	for _, c := range []struct {
 		what, send, want string
 		limits           Limits
 	}{
-		{"a body that does not come", head + "Content-Length: 10\r\n\r\n{", "408", hasty},
-		{"an endless body", head + "Transfer-Encoding: chunked\r\n\r\n" + strings.Repeat(chunk, 17), "413", patient},
-		{"a body that breaks off", head + "Transfer-Encoding: chunked\r\n\r\nzz\r\n", "400", patient},
-		{"a header that does not end", head + "X: ", "EOF", hasty},
-		{"a header that is too long", head + "X: " + strings.Repeat("x", maxHeader+8192) + "\r\n\r\n", "431", patient},
-		{"no HTTP", "\x16\x03\x01\x00\r\n\r\n", "400", hasty},
-		{"two lengths", head + "Content-Length: 1\r\nContent-Length: 2\r\n\r\n{}", "400", patient},
-		{"no host", "GET /livez HTTP/1.1\r\n\r\n", "400", patient},
+		{"a body that does not come", head + "Content-Length: 10\r\n\r\n{", "408", shortTimeout},
+		{"an endless body", head + "Transfer-Encoding: chunked\r\n\r\n" + strings.Repeat(chunk, 17), "413", smallBody},
+		{"a body that breaks off", head + "Transfer-Encoding: chunked\r\n\r\nzz\r\n", "400", smallBody},
+		{"a header that does not end", head + "X: ", "EOF", shortTimeout},
+		{"a header that is too long", head + "X: " + strings.Repeat("x", maxHeader+8192) + "\r\n\r\n", "431", smallBody},
+		{"no HTTP", "\x16\x03\x01\x00\r\n\r\n", "400", shortTimeout},
+		{"two lengths", head + "Content-Length: 1\r\nContent-Length: 2\r\n\r\n{}", "400", smallBody},
+		{"no host", "GET /livez HTTP/1.1\r\n\r\n", "400", smallBody},
 	} {
 		t.Run(c.what, func(t *testing.T) {
 			testcluster.Run(t, func(t *testing.T) {
-				nc := newLab(t, 1, Config{Limits: c.limits}).dial()
+				nc := newHarness(t, 1, Config{Limits: c.limits}).dial()
 				go func() { _, _ = io.WriteString(nc, c.send) }()
 				got := "EOF"
 				if resp, err := http.ReadResponse(bufio.NewReader(nc), nil); err == nil {
@@ -63,27 +62,26 @@ func TestSlowAndEndlessClients(t *testing.T) {
 	}
 }
 
-// TestBodiesShareMemory checks that requests are refused while others take all the memory for them,
-// and served again afterwards.
-func TestBodiesShareMemory(t *testing.T) {
+// Requests are rejected while other bodies exhaust Limits.MaxBodies, and served again afterwards.
+func TestBodyMemoryLimit(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t, 1, Config{Limits: Limits{MaxBody: 1 << 20, MaxBodies: 300 << 10}})
+		l := newHarness(t, 1, Config{Limits: Limits{MaxBody: 1 << 20, MaxBodies: 300 << 10}})
 		slow := l.dial()
 		if _, err := io.WriteString(slow, "POST /v1/call/cart.Add?key=k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 300000\r\n\r\n"+strings.Repeat(" ", 200<<10)); err != nil {
 			t.Fatal(err)
 		}
-		testkit.Eventually(t, patience, "what has come is in memory", func() bool { // before others take room that it needs
+		testkit.Eventually(t, testTimeout, "the partial body to be buffered", func() bool { // before other requests use the budget
 			_, rest, _ := strings.Cut(l.send("GET", l.urls[0]+"/metrics", "").body, "\nmeshnode_http_body_bytes ")
 			text, _, _ := strings.Cut(rest, "\n")
 			n, err := strconv.ParseFloat(text, 64)
 			return err == nil && n > 200<<10
 		})
-		testkit.Eventually(t, patience, "a refusal", func() bool {
+		testkit.Eventually(t, testTimeout, "a refusal", func() bool {
 			a := l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k", strings.Repeat(" ", 60<<10)+"{}")
 			return a.StatusCode == 503 && a.Header.Get("Retry-After") == "1"
 		})
 		slow.Close()
-		testkit.Eventually(t, patience, "an answer", func() bool {
+		testkit.Eventually(t, testTimeout, "an answer", func() bool {
 			return l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k", strings.Repeat(" ", 60<<10)+"{}").StatusCode == 200
 		})
 		if a := l.send("GET", l.urls[0]+"/metrics", ""); !strings.Contains(a.body, "meshnode_http_body_bytes 0\n") {
@@ -92,12 +90,12 @@ func TestBodiesShareMemory(t *testing.T) {
 	})
 }
 
-// TestIdleConnectionsMakeRoom checks that a flood of silent connections keeps nobody out.
-func TestIdleConnectionsMakeRoom(t *testing.T) {
+// A flood of idle connections neither locks out new clients nor evicts active ones.
+func TestIdleConnectionsAreEvicted(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t, 1, Config{Limits: Limits{MaxConns: 10}})
+		l := newHarness(t, 1, Config{Limits: Limits{MaxConns: 10}})
 		working := make(chan int, 1)
-		go func() { // a connection with a request under way stays
+		go func() { // an active connection is not evicted
 			resp, err := l.client.Post(l.urls[0]+"/v1/call/cart.Hang?key=k&timeout=2s", "", nil)
 			if err != nil {
 				working <- 0
@@ -106,31 +104,31 @@ func TestIdleConnectionsMakeRoom(t *testing.T) {
 			resp.Body.Close()
 			working <- resp.StatusCode
 		}()
-		testkit.Await(t, patience, "the call under way", l.hangs)
+		testkit.Await(t, testTimeout, "the in-flight call", l.hangStarted)
 		for range 30 {
 			l.dial()
 		}
 		if a := l.send("GET", l.urls[0]+"/livez", ""); a.StatusCode != 200 {
 			t.Errorf("status %d", a.StatusCode)
 		}
-		if status := testkit.Await(t, patience, "end of the call", working); status != 504 {
-			t.Errorf("the call under way ended with %d", status)
+		if status := testkit.Await(t, testTimeout, "end of the call", working); status != 504 {
+			t.Errorf("the in-flight call ended with %d", status)
 		}
 	})
 }
 
-func TestStreamsAreBounded(t *testing.T) {
+func TestStreamLimit(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t, 1, Config{Limits: Limits{MaxStreams: 1}})
+		l := newHarness(t, 1, Config{Limits: Limits{MaxStreams: 1}})
 		resp, err := l.client.Get(l.urls[0] + "/v1/events")
 		if err != nil {
 			t.Fatal(err)
 		}
 		if a := l.send("GET", l.urls[0]+"/v1/events", ""); a.StatusCode != 503 {
-			t.Errorf("a second follower: %d", a.StatusCode)
+			t.Errorf("a second subscriber: %d", a.StatusCode)
 		}
 		resp.Body.Close()
-		testkit.Eventually(t, patience, "room", func() bool {
+		testkit.Eventually(t, testTimeout, "a free stream slot", func() bool {
 			return l.send("GET", l.urls[0]+"/v1/stream/cart.Sums?key=k", "").StatusCode == 200
 		})
 	})

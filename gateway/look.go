@@ -11,8 +11,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// ask calls a method of this node itself.
-func ask[Req, Reply any](g *Gateway, r *http.Request, m rpc.Method[Req, Reply], req *Req) (*Reply, error) {
+// callLocal calls a method on this node, on behalf of the HTTP client.
+func callLocal[Req, Reply any](g *Gateway, r *http.Request, m rpc.Method[Req, Reply], req *Req) (*Reply, error) {
 	reply, err := m.Call(r.Context(), g.node, req, rpc.Peer(g.node.Name()), rpc.OnBehalf(identityOf(r)))
 	if err != nil {
 		return nil, &callError{rpc.AsError(err)}
@@ -20,9 +20,10 @@ func ask[Req, Reply any](g *Gateway, r *http.Request, m rpc.Method[Req, Reply], 
 	return reply, nil
 }
 
-// askAll calls a method of all members. It does not wait long for one that does not answer.
-func askAll[Req, Reply any](g *Gateway, r *http.Request, m rpc.Method[Req, Reply], req *Req) ([]rpc.Result[Reply], error) {
-	all, err := m.Gather(r.Context(), g.node, req, rpc.All(), rpc.OnBehalf(identityOf(r)), rpc.Timeout(overview.Patience))
+// callAll calls a method on all members, with a short timeout so that an unresponsive member does
+// not stall the response.
+func callAll[Req, Reply any](g *Gateway, r *http.Request, m rpc.Method[Req, Reply], req *Req) ([]rpc.Result[Reply], error) {
+	all, err := m.Gather(r.Context(), g.node, req, rpc.All(), rpc.OnBehalf(identityOf(r)), rpc.Timeout(overview.MemberTimeout))
 	if err != nil {
 		return nil, &callError{rpc.AsError(err)}
 	}
@@ -30,7 +31,7 @@ func askAll[Req, Reply any](g *Gateway, r *http.Request, m rpc.Method[Req, Reply
 }
 
 func (g *Gateway) ring(w http.ResponseWriter, r *http.Request, q url.Values) error {
-	reply, err := ask(g, r, node.Ring, &node.RingRequest{Service: q.Get("service")})
+	reply, err := callLocal(g, r, node.Ring, &node.RingRequest{Service: q.Get("service")})
 	if err != nil {
 		return err
 	}
@@ -38,7 +39,7 @@ func (g *Gateway) ring(w http.ResponseWriter, r *http.Request, q url.Values) err
 }
 
 func (g *Gateway) members(w http.ResponseWriter, r *http.Request, _ url.Values) error {
-	reply, err := ask(g, r, node.Members, &node.MembersRequest{})
+	reply, err := callLocal(g, r, node.Members, &node.MembersRequest{})
 	if err != nil {
 		return err
 	}
@@ -46,7 +47,7 @@ func (g *Gateway) members(w http.ResponseWriter, r *http.Request, _ url.Values) 
 }
 
 func (g *Gateway) counters(w http.ResponseWriter, r *http.Request, _ url.Values) error {
-	reply, err := ask(g, r, node.Statistics, &node.StatisticsRequest{})
+	reply, err := callLocal(g, r, node.Statistics, &node.StatisticsRequest{})
 	if err != nil {
 		return err
 	}
@@ -65,7 +66,7 @@ func (g *Gateway) owners(w http.ResponseWriter, r *http.Request, q url.Values) e
 		}
 		req.N = n
 	}
-	reply, err := ask(g, r, node.Owner, &req)
+	reply, err := callLocal(g, r, node.Owner, &req)
 	if err != nil {
 		return err
 	}
@@ -76,14 +77,14 @@ func (g *Gateway) owners(w http.ResponseWriter, r *http.Request, q url.Values) e
 }
 
 type (
-	// explanation is how the members see one key.
+	// explanation is the response of /v1/explain: how each member routes one key.
 	explanation struct {
 		Key     string              `json:"key"`
-		Agree   bool                `json:"agree"` // all have answered, are ready, and route to the same processes
+		Agree   bool                `json:"agree"` // all responded, are ready, and have the same table and members
 		Members []node.ExplainReply `json:"members"`
-		Silent  []silentMember      `json:"silent"` // did not answer
+		Silent  []memberError       `json:"silent"` // members that did not respond
 	}
-	silentMember struct {
+	memberError struct {
 		Node  string `json:"node"`
 		Error string `json:"error"`
 	}
@@ -94,17 +95,17 @@ func (g *Gateway) explain(w http.ResponseWriter, r *http.Request, q url.Values) 
 		return badRequest("no key; add ?key=KEY")
 	}
 	key := q.Get("key")
-	all, err := askAll(g, r, node.Explain, &node.ExplainRequest{Key: key, Service: q.Get("service")})
+	all, err := callAll(g, r, node.Explain, &node.ExplainRequest{Key: key, Service: q.Get("service")})
 	if err != nil {
 		return err
 	}
 	if len(all) > 0 && !slices.ContainsFunc(all, func(one rpc.Result[node.ExplainReply]) bool { return rpc.CodeOf(one.Err) != rpc.NotFound }) {
-		return &callError{rpc.AsError(all[0].Err)} // nobody knows the service
+		return &callError{rpc.AsError(all[0].Err)} // no member knows the service
 	}
-	x := explanation{Key: key, Agree: true, Members: []node.ExplainReply{}, Silent: []silentMember{}}
+	x := explanation{Key: key, Agree: true, Members: []node.ExplainReply{}, Silent: []memberError{}}
 	for _, one := range all {
 		if one.Err != nil {
-			x.Agree, x.Silent = false, append(x.Silent, silentMember{one.Peer, one.Err.Error()})
+			x.Agree, x.Silent = false, append(x.Silent, memberError{one.Peer, one.Err.Error()})
 			continue
 		}
 		x.Members = append(x.Members, *one.Reply)
@@ -114,8 +115,8 @@ func (g *Gateway) explain(w http.ResponseWriter, r *http.Request, q url.Values) 
 	return writeJSON(w, x)
 }
 
-// The methods of an outbox, as far as a gateway needs them. The gateway does without the package,
-// so that programs without durable calls do not contain it.
+// Outbox methods, declared here so that the gateway does not link package outbox into binaries that
+// use no durable calls.
 var (
 	outboxStatus = rpc.NewMethod[struct{}, any]("outbox.Status", rpc.Idempotent())
 	outboxShow   = rpc.NewMethod[outboxID, any]("outbox.Show", rpc.Idempotent())
@@ -129,12 +130,12 @@ func (g *Gateway) outbox(w http.ResponseWriter, r *http.Request, q url.Values) e
 	var reply *any
 	var err error
 	if id := q.Get("id"); id != "" {
-		reply, err = ask(g, r, outboxShow, &outboxID{id})
+		reply, err = callLocal(g, r, outboxShow, &outboxID{id})
 	} else {
-		reply, err = ask(g, r, outboxStatus, &struct{}{})
+		reply, err = callLocal(g, r, outboxStatus, &struct{}{})
 	}
 	if e, ok := err.(*callError); ok && e.err.Code == rpc.Unimplemented {
-		return &refusal{status: http.StatusNotFound, text: "this node keeps no durable calls: it has no directory for them (meshnode run --data-dir)"}
+		return &httpError{status: http.StatusNotFound, text: "this node keeps no durable calls: it has no directory for them (meshnode run --data-dir)"}
 	}
 	if err != nil {
 		return err

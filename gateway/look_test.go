@@ -10,9 +10,9 @@ import (
 	"github.com/meshnode/meshnode/node"
 )
 
-func TestLooks(t *testing.T) {
+func TestStatusEndpoints(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t, 3, Config{})
+		l := newHarness(t, 3, Config{})
 		url := l.urls[1]
 		members := decoded[[]node.MemberInfo](t, l.send("GET", url+"/v1/members", ""))
 		if len(members) != 3 || members[2].Name != "c" || members[2].Serving != "serving" || len(members[2].Boot) != 16 {
@@ -60,16 +60,16 @@ func TestLooks(t *testing.T) {
 	})
 }
 
-// TestSilentMembers checks that a member that does not answer delays nobody for long, and is named.
-func TestSilentMembers(t *testing.T) {
+// An unresponsive member is reported and does not stall the response.
+func TestUnresponsiveMember(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t, 3, Config{})
+		l := newHarness(t, 3, Config{})
 		outboxStatus.Handle(l.nodes[2], func(context.Context, *struct{}) (*any, error) { return nil, nil })
 		l.frozen.Store("c")
 		defer l.frozen.Store("")
 		for _, path := range []string{"explain?key=alice", "outbox/calls"} {
 			began := time.Now()
-			got := decoded[struct{ Silent []silentMember }](t, l.send("GET", l.urls[0]+"/v1/"+path, ""))
+			got := decoded[struct{ Silent []memberError }](t, l.send("GET", l.urls[0]+"/v1/"+path, ""))
 			if len(got.Silent) != 1 || got.Silent[0].Node != "c" || time.Since(began) >= node.DefaultCallTimeout {
 				t.Errorf("%s: after %v, %+v", path, time.Since(began), got.Silent)
 			}
@@ -77,10 +77,10 @@ func TestSilentMembers(t *testing.T) {
 	})
 }
 
-// TestReady checks that a node says why it is not ready, before its start and after its end.
+// TestReady checks that /readyz gives the reason before the node starts and after it stops.
 func TestReady(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t, 0, Config{})
+		l := newHarness(t, 0, Config{})
 		n := l.Build(l.Config("a"))
 		url := l.listen(New(n, Config{}))
 		if a := l.send("GET", url+"/readyz", ""); a.StatusCode != 503 || a.body != "not ready: it was not started\n" {

@@ -13,10 +13,10 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// TestMesh checks what the console reads, and that nobody looks at the mesh once nobody reads.
+// TestMesh checks the console's endpoints, and that polling stops with the last subscriber.
 func TestMesh(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t, 2, Config{})
+		l := newHarness(t, 2, Config{})
 		g := New(l.nodes[0], Config{})
 		url := l.listen(g)
 		m := decoded[overview.Mesh](t, l.send("GET", url+"/v1/mesh", ""))
@@ -44,18 +44,18 @@ func TestMesh(t *testing.T) {
 			t.Errorf("events %q; want the mesh, what happened, and the mesh again", seen)
 		}
 		cancel()
-		testkit.Eventually(t, patience, "no survey", func() bool {
-			g.surveys.mu.Lock()
-			defer g.surveys.mu.Unlock()
-			return len(g.surveys.by) == 0
+		testkit.Eventually(t, testTimeout, "the poller to stop", func() bool {
+			g.pollers.mu.Lock()
+			defer g.pollers.mu.Unlock()
+			return len(g.pollers.byIdentity) == 0
 		})
 	})
 }
 
-// TestConsole checks who gets the page, and that it lets nothing else run.
+// TestConsole checks which requests get the console, and its Content-Security-Policy.
 func TestConsole(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t, 1, Config{Access: Access{Tokens: []Token{{Secret: "secret"}}}})
+		l := newHarness(t, 1, Config{Access: Access{Tokens: []Token{{Secret: "secret"}}}})
 		const browser = "text/html,application/xhtml+xml,*/*;q=0.8"
 		page := l.send("GET", l.urls[0]+"/", "", "Accept", browser, "Sec-Fetch-Site", "cross-site")
 		if page.StatusCode != 200 || !strings.Contains(page.body, "./console/app.js") || !strings.Contains(page.Header.Get("Content-Security-Policy"), "default-src 'none'; script-src 'self';") {
@@ -78,10 +78,10 @@ func TestConsole(t *testing.T) {
 	})
 }
 
-// TestOutboxCalls checks the endpoints against methods as an outbox has them.
+// TestOutboxCalls checks the outbox endpoints against fake outbox methods.
 func TestOutboxCalls(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t, 1, Config{})
+		l := newHarness(t, 1, Config{})
 		url := l.urls[0] + "/v1/outbox/"
 		if a := decoded[durableCalls](t, l.send("GET", url+"calls", "")); len(a.Nodes)+len(a.Silent) != 0 {
 			t.Errorf("without an outbox: %+v", a)
@@ -104,7 +104,7 @@ func TestOutboxCalls(t *testing.T) {
 			decided <- *d
 			return nil, nil
 		})
-		testkit.Eventually(t, patience, "the list", func() bool {
+		testkit.Eventually(t, testTimeout, "the list", func() bool {
 			a := l.send("GET", url+"calls?state=pending&limit=7", "")
 			return strings.Contains(a.body, `{"nodes":[{"node":"a","status":{"dead":1},"calls":[{"id":"order-1","limit":7,"state":"pending"}]}],"silent":[]}`)
 		})

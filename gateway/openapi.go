@@ -15,7 +15,7 @@ import (
 //go:embed schemas.json
 var schemas string
 
-// object is a JSON object of the description.
+// object is a JSON object in the OpenAPI document.
 type object = map[string]any
 
 func schemaRef(name string) object { return object{"$ref": "#/components/schemas/" + name} }
@@ -26,16 +26,16 @@ func stringSchema() object { return object{"type": "string"} }
 
 func content(media string, schema object) object { return object{media: object{"schema": schema}} }
 
-// openapi describes the gateway in the form of OpenAPI 3.1. It is made from what the gateway
-// serves, so that the two cannot differ.
+// openapi serves the OpenAPI 3.1 document. It is generated from the route table, so it cannot drift
+// from the implementation.
 func (g *Gateway) openapi(w http.ResponseWriter, _ *http.Request, _ url.Values) error {
 	paths := object{}
-	for _, to := range g.routes() {
+	for _, rt := range g.routes() {
 		item := object{}
-		for _, method := range to.methods {
-			item[strings.ToLower(method)] = to.operation(method)
+		for _, method := range rt.methods {
+			item[strings.ToLower(method)] = rt.operation(method)
 		}
-		paths[to.path] = item
+		paths[rt.path] = item
 	}
 	return writeJSON(w, object{
 		"openapi": "3.1.0",
@@ -52,28 +52,28 @@ func (g *Gateway) openapi(w http.ResponseWriter, _ *http.Request, _ url.Values) 
 	})
 }
 
-// callsMethod reports whether the route's path names a method of the mesh.
-func (to *route) callsMethod() bool { return strings.HasSuffix(to.path, "{method}") }
+// callsMethod reports whether the route's path ends in the name of an RPC method.
+func (rt *route) callsMethod() bool { return strings.HasSuffix(rt.path, "{method}") }
 
-func (to *route) operation(method string) object {
+func (rt *route) operation(method string) object {
 	params := []object{}
-	if to.callsMethod() {
+	if rt.callsMethod() {
 		params = append(params, object{
 			"name": "method", "in": "path", "required": true, "schema": stringSchema(),
 			"description": "The name of the method, such as cart.Add.",
 		})
 	}
-	for _, name := range to.query {
-		params = append(params, to.queryParameter(name))
+	for _, name := range rt.query {
+		params = append(params, rt.queryParameter(name))
 	}
-	responses := to.responses(method)
+	responses := rt.responses(method)
 	responses["default"] = object{"description": "An error.", "content": content("application/problem+json", schemaRef("Problem"))}
-	op := object{"operationId": to.id, "summary": to.what, "parameters": params, "responses": responses}
-	if method == http.MethodPost && to.callsMethod() {
+	op := object{"operationId": rt.id, "summary": rt.summary, "parameters": params, "responses": responses}
+	if method == http.MethodPost && rt.callsMethod() {
 		op["requestBody"] = object{"description": "The request of the method. JSON is converted to msgpack.", "content": methodBody()}
 	}
-	if method != to.methods[0] {
-		op["operationId"] = to.id + "WithBody"
+	if method != rt.methods[0] {
+		op["operationId"] = rt.id + "WithBody"
 	}
 	return op
 }
@@ -87,19 +87,19 @@ func methodBody() object {
 	}
 }
 
-// responses returns the route's responses by status, without the problems.
-func (to *route) responses(method string) object {
+// responses returns the route's responses by status code, except for the default error response.
+func (rt *route) responses(method string) object {
 	ok := func(body object) object { return object{"200": object{"description": "Success.", "content": body}} }
 	switch {
-	case to.reply != nil:
-		return ok(content("application/json", to.reply))
-	case to.events:
+	case rt.reply != nil:
+		return ok(content("application/json", rt.reply))
+	case rt.events:
 		all := ok(content("text/event-stream", stringSchema()))
-		if to.callsMethod() && method == http.MethodGet {
+		if rt.callsMethod() && method == http.MethodGet {
 			all["101"] = object{"description": "The stream continues as a WebSocket."}
 		}
 		return all
-	case to.callsMethod():
+	case rt.callsMethod():
 		all := ok(methodBody())
 		all["202"] = object{"description": "The durable call is stored and still pending.", "content": content("application/json", schemaRef("Accepted"))}
 		return all
@@ -108,7 +108,7 @@ func (to *route) responses(method string) object {
 	}
 	text := content("text/plain", stringSchema())
 	all := ok(text)
-	switch to.path {
+	switch rt.path {
 	case "/":
 		text["text/html"] = text["text/plain"]
 	case "/metrics":
@@ -119,26 +119,26 @@ func (to *route) responses(method string) object {
 	return all
 }
 
-// queryParameter describes a parameter. Those of calls can also be sent as headers.
-func (to *route) queryParameter(name string) object {
+// queryParameter returns the OpenAPI description of one of the route's query parameters.
+func (rt *route) queryParameter(name string) object {
 	p := object{"name": name, "in": "query", "schema": stringSchema()}
 	switch {
 	case name == "n" || name == "limit":
 		p["schema"] = object{"type": "integer", "minimum": 1}
-	case name == "key" && to.path == "/v1/owner":
+	case name == "key" && rt.path == "/v1/owner":
 		p["schema"] = object{"type": "array", "items": stringSchema()}
 	}
-	if !to.callsMethod() {
-		p["required"] = slices.Contains([]string{"key", "url"}, name) || name == "id" && to.methods[0] == http.MethodPost
+	if !rt.callsMethod() {
+		p["required"] = slices.Contains([]string{"key", "url"}, name) || name == "id" && rt.methods[0] == http.MethodPost
 		return p
 	}
-	for _, known := range parameters() {
-		if known.name != name {
+	for _, param := range parameters() {
+		if param.name != name {
 			continue
 		}
-		p["description"] = known.what + " Also as the header " + known.header() + "."
-		if known.choices != nil {
-			p["schema"] = object{"type": "string", "enum": known.choices}
+		p["description"] = param.summary + " Also as the header " + param.header() + "."
+		if param.choices != nil {
+			p["schema"] = object{"type": "string", "enum": param.choices}
 			p["allowEmptyValue"] = true
 		}
 	}

@@ -50,8 +50,8 @@ func deriveSchemas(t *testing.T) string {
 	}
 	// The gateway passes these values of package outbox on without their types.
 	all["DurableNode"].Properties["status"], all["DurableNode"].Properties["calls"].Items = ref("OutboxStatus"), ref("DurableCall")
-	all["Problem"].Properties["outcome"].Enum = []any{outcomeNot, outcomeAnswered, outcomeUnknown}
-	// One line for each schema: the file is for programs.
+	all["Problem"].Properties["outcome"].Enum = []any{outcomeNotExecuted, outcomeAnswered, outcomeUnknown}
+	// One line per schema: the file is generated and not meant for reading.
 	text, err := json.Marshal(all)
 	if err != nil {
 		t.Fatal(err)
@@ -106,7 +106,7 @@ type openAPIDocument struct {
 }
 
 // validate checks a response against the document.
-func (doc *openAPIDocument) validate(t *testing.T, path, method string, a answer) {
+func (doc *openAPIDocument) validate(t *testing.T, path, method string, a response) {
 	t.Helper()
 	responses := doc.Paths[path][strings.ToLower(method)].Responses
 	response, ok := responses[strconv.Itoa(a.StatusCode)]
@@ -131,7 +131,7 @@ func (doc *openAPIDocument) validate(t *testing.T, path, method string, a answer
 // The requests that only read use a read token, as the console may.
 func TestResponsesMatchOpenAPI(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t, 2, Config{Access: Access{Tokens: testTokens()}})
+		l := newHarness(t, 2, Config{Access: Access{Tokens: testTokens()}})
 		box, err := outbox.Open(t.TempDir(), outbox.Config{})
 		if err != nil {
 			t.Fatal(err)
@@ -172,7 +172,7 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 		} {
 			for request := range strings.SplitSeq(c.requests, ", ") {
 				method, target, _ := strings.Cut(request, " ")
-				var a answer
+				var a response
 				if strings.HasSuffix(request, "events") && method == "GET" { // its body is endless
 					if a.Response, err = l.client.Get(at + l.ticket(t, c.role, target)); err != nil {
 						t.Fatal(err)

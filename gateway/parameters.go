@@ -13,18 +13,18 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// parameter describes one property of a call. Clients set it in the query, or in a header.
+// parameter describes a call option that clients set in the query or in a header.
 type parameter struct {
-	name string
-	what string
-	// choices are the possible values; nil: see what.
+	name    string
+	summary string
+	// choices lists the allowed values. It is nil for free-form values.
 	choices []string
 }
 
 // header returns the name of the parameter's header, in its canonical form.
 func (p *parameter) header() string { return http.CanonicalHeaderKey("Mesh-" + p.name) }
 
-// parameters lists the parameters of a call, in the order of the documentation.
+// parameters lists the call parameters in documentation order.
 func parameters() []parameter {
 	policies := make([]string, 0, len(rpc.Policies()))
 	for _, p := range rpc.Policies() {
@@ -32,16 +32,16 @@ func parameters() []parameter {
 	}
 	flag := []string{"true", "false"}
 	return []parameter{
-		{name: "key", what: "The call goes to the node that owns this key."},
-		{name: "peer", what: "The call goes to the node with this name."},
-		{name: "any", what: "The call goes to any node that serves the method. The value picks it; without one, they take turns.", choices: policies},
-		{name: "timeout", what: "How long the call may take, such as 500ms or 2s. Without it, the node's default."},
-		{name: "idempotent", what: "The call may be executed twice: it is sent again if its outcome is unknown.", choices: flag},
-		{name: "hedge", what: "Send an idempotent call a second time, elsewhere, after this time without an answer; p95: after what 95 % of calls take."},
-		{name: "priority", what: "What an overloaded node does with the call: critical ones are refused last, sheddable ones first.", choices: []string{"critical", "default", "sheddable"}},
-		{name: "owner-only", what: "Only the owner of the key may serve the call. No other node takes over.", choices: flag},
-		{name: "durable", what: "The call is on the disk of this node before the response says so, and is made whatever crashes. The value is its id; the same id is the same call."},
-		{name: "delay", what: "Make a durable call only after this time, such as 90s or 72h. The response does not wait for it."},
+		{name: "key", summary: "The call goes to the node that owns this key."},
+		{name: "peer", summary: "The call goes to the node with this name."},
+		{name: "any", summary: "The call goes to any node that serves the method. The value is the balancing policy; the default is round-robin.", choices: policies},
+		{name: "timeout", summary: "The timeout of the call, such as 500ms or 2s. Defaults to the node's call timeout."},
+		{name: "idempotent", summary: "The call may be executed twice: it is retried if its outcome is unknown.", choices: flag},
+		{name: "hedge", summary: "Also send an idempotent call to another node if there is no reply after this delay. p95 uses the 95th percentile latency."},
+		{name: "priority", summary: "The priority under overload: sheddable calls are rejected first, critical calls last.", choices: []string{"critical", "default", "sheddable"}},
+		{name: "owner-only", summary: "Only the owner of the key may serve the call. Disables failover.", choices: flag},
+		{name: "durable", summary: "Persist the call on this node before responding, so that it survives crashes. The value is its id, which deduplicates calls."},
+		{name: "delay", summary: "Delay a durable call by this duration, such as 90s or 72h. The response does not wait for it."},
 	}
 }
 
@@ -60,10 +60,10 @@ const (
 	metaPrefix   = "Mesh-Meta-"
 )
 
-// asked is what a client asks for its call.
-type asked struct {
+// callParams holds the parsed parameters of a call.
+type callParams struct {
 	dest       rpc.Dest
-	where      []string // the names of the destinations given
+	destNames  []string // names of the destination parameters that were set
 	timeout    time.Duration
 	hedge      time.Duration
 	idempotent bool
@@ -75,14 +75,14 @@ type asked struct {
 	metadata   rpc.Metadata
 }
 
-// read returns what a request asks for its call, in the query and in headers.
-func read(r *http.Request, q url.Values) (*asked, error) {
-	a := &asked{}
+// parseParams parses and validates the call parameters in a request's query and headers.
+func parseParams(r *http.Request, q url.Values) (*callParams, error) {
+	p := &callParams{}
 	for name, values := range q {
 		if name == "message" || name == ticketParameter {
 			continue
 		}
-		if err := a.set(name, values[0]); err != nil {
+		if err := p.set(name, values[0]); err != nil {
 			return nil, badRequest(fmt.Sprintf("the query parameter %s: %v", name, err))
 		}
 	}
@@ -90,41 +90,40 @@ func read(r *http.Request, q url.Values) (*asked, error) {
 		if !strings.HasPrefix(header, headerPrefix) {
 			continue
 		}
-		if err := a.setHeader(header, values, q); err != nil {
+		if err := p.setHeader(header, values, q); err != nil {
 			return nil, badRequest(fmt.Sprintf("the header %.64s: %v", header, err))
 		}
 	}
-	a.passTrace(r.Header)
-	return a, a.check()
+	p.propagateTrace(r.Header)
+	return p, p.check()
 }
 
-// maxTrace is the longest header of a trace that is passed on, in bytes.
+// maxTrace is the size in bytes of the longest trace header that is propagated.
 const maxTrace = 8 << 10
 
-// passTrace passes on to which trace the client's request belongs, in the headers of the W3C. They
-// become metadata of the same names, for package telemetry, and for programs that trace by
-// themselves.
-func (a *asked) passTrace(h http.Header) {
+// propagateTrace copies the W3C trace context headers into metadata of the same names, for package
+// telemetry and for apps that do their own tracing.
+func (p *callParams) propagateTrace(h http.Header) {
 	for _, name := range [...]string{"Traceparent", "Tracestate", "Baggage"} {
 		if values := h[name]; len(values) > 0 {
 			if text := strings.Join(values, ","); len(text) <= maxTrace {
-				_ = a.setMetadata(strings.ToLower(name), text) // no error: the name is allowed
+				_ = p.setMetadata(strings.ToLower(name), text) // cannot fail for these names
 			}
 		}
 	}
 }
 
-// setHeader sets what a header of the mesh says.
-func (a *asked) setHeader(header string, values []string, q url.Values) error {
+// setHeader applies one Mesh-* header. It must not conflict with the query q.
+func (p *callParams) setHeader(header string, values []string, q url.Values) error {
 	if len(values) > 1 {
 		return fmt.Errorf("it comes %d times; want it once", len(values))
 	}
-	value, err := url.PathUnescape(values[0]) // as an app gets it, so that it can pass it on
+	value, err := url.PathUnescape(values[0]) // apps receive values encoded and may forward them as is
 	if err != nil {
 		return errors.New("its value is percent-encoded; write % as %25")
 	}
 	if key, ok := strings.CutPrefix(header, metaPrefix); ok {
-		return a.setMetadata(strings.ToLower(key), value)
+		return p.setMetadata(strings.ToLower(key), value)
 	}
 	name := strings.ToLower(header[len(headerPrefix):])
 	if given, twice := q[name]; twice && given[0] != value {
@@ -132,57 +131,57 @@ func (a *asked) setHeader(header string, values []string, q url.Values) error {
 	} else if twice {
 		return nil
 	}
-	return a.set(name, value)
+	return p.set(name, value)
 }
 
-func (a *asked) setMetadata(key, value string) error {
+func (p *callParams) setMetadata(key, value string) error {
 	if key == "" || strings.HasPrefix(key, "mesh-") {
 		return errors.New("metadata that begin with mesh- are the mesh's own")
 	}
-	if a.metadata == nil {
-		a.metadata = make(rpc.Metadata)
+	if p.metadata == nil {
+		p.metadata = make(rpc.Metadata)
 	}
-	a.metadata[key] = value
+	p.metadata[key] = value
 	return nil
 }
 
-// set sets one parameter of those that parameters lists.
-func (a *asked) set(name, value string) (err error) {
+// set parses and applies one of the parameters listed by parameters().
+func (p *callParams) set(name, value string) (err error) {
 	switch name {
 	case "key":
-		a.dest, a.where = rpc.Dest{Kind: rpc.ToKey, Key: value}, append(a.where, name)
+		p.dest, p.destNames = rpc.Dest{Kind: rpc.ToKey, Key: value}, append(p.destNames, name)
 	case "peer":
 		if value == "" {
 			return errors.New("want the name of a node; /v1/members lists them")
 		}
-		a.dest, a.where = rpc.Dest{Kind: rpc.ToPeer, Peer: value}, append(a.where, name)
+		p.dest, p.destNames = rpc.Dest{Kind: rpc.ToPeer, Peer: value}, append(p.destNames, name)
 	case "any":
 		if value != "" && !slices.Contains(rpc.Policies(), rpc.Policy(value)) {
 			return fmt.Errorf("want one of %v", rpc.Policies())
 		}
-		a.dest, a.where = rpc.Dest{Kind: rpc.ToAny, Policy: rpc.Policy(value)}, append(a.where, name)
+		p.dest, p.destNames = rpc.Dest{Kind: rpc.ToAny, Policy: rpc.Policy(value)}, append(p.destNames, name)
 	case "timeout":
-		a.timeout, err = duration(value)
+		p.timeout, err = parseDuration(value)
 	case "hedge":
-		if a.hedge = rpc.HedgeP95; value != "p95" {
-			a.hedge, err = duration(value)
+		if p.hedge = rpc.HedgeP95; value != "p95" {
+			p.hedge, err = parseDuration(value)
 		}
 	case "idempotent":
-		a.idempotent, err = yes(value)
+		p.idempotent, err = parseFlag(value)
 	case "owner-only":
-		a.ownerOnly, err = yes(value)
+		p.ownerOnly, err = parseFlag(value)
 	case "priority":
-		a.priority, err = priorityOf(value)
+		p.priority, err = parsePriority(value)
 	case "durable":
-		if a.durable, a.id = true, value; len(value) > rpc.MaxID {
+		if p.durable, p.id = true, value; len(value) > rpc.MaxID {
 			return fmt.Errorf("an id of %d bytes; want at most %d", len(value), rpc.MaxID)
 		}
 	case "delay":
-		if a.delay, err = time.ParseDuration(value); err != nil || a.delay <= 0 {
+		if p.delay, err = time.ParseDuration(value); err != nil || p.delay <= 0 {
 			return errors.New("want a time such as 90s or 72h")
 		}
 	default:
-		return errors.New(known("there is none of this name; there are", "", append(callParameters(), "meta-*")))
+		return errors.New(listNames("there is none of this name; there are", "", append(callParameters(), "meta-*")))
 	}
 	return err
 }
@@ -190,7 +189,7 @@ func (a *asked) set(name, value string) (err error) {
 // maxTimeout is the longest timeout of a call. Streams have none.
 const maxTimeout = time.Hour
 
-func duration(value string) (time.Duration, error) {
+func parseDuration(value string) (time.Duration, error) {
 	d, err := time.ParseDuration(value)
 	if err != nil || d <= 0 || d > maxTimeout {
 		return 0, errors.New("want a time from 1ms to 1h, such as 500ms or 2s")
@@ -198,8 +197,8 @@ func duration(value string) (time.Duration, error) {
 	return d, nil
 }
 
-// yes reads a flag. A flag without a value is set.
-func yes(value string) (bool, error) {
+// parseFlag parses a boolean parameter. An empty value means true.
+func parseFlag(value string) (bool, error) {
 	if value == "" {
 		return true, nil
 	}
@@ -210,7 +209,7 @@ func yes(value string) (bool, error) {
 	return is, nil
 }
 
-func priorityOf(value string) (rpc.Priority, error) {
+func parsePriority(value string) (rpc.Priority, error) {
 	for _, p := range []rpc.Priority{rpc.Critical, rpc.PriorityDefault, rpc.Sheddable} {
 		if value == p.String() {
 			return p, nil
@@ -219,38 +218,38 @@ func priorityOf(value string) (rpc.Priority, error) {
 	return 0, errors.New("want critical, default or sheddable")
 }
 
-// check refuses parameters that contradict each other.
-func (a *asked) check() error {
-	slices.Sort(a.where)
+// check requires exactly one destination and rejects conflicting parameters.
+func (p *callParams) check() error {
+	slices.Sort(p.destNames)
 	switch {
-	case len(a.where) == 0:
+	case len(p.destNames) == 0:
 		return badRequest("no destination; add one of ?key=KEY, ?peer=NAME and ?any, or a header such as Mesh-Key")
-	case len(a.where) > 1:
-		return badRequest(strings.Join(a.where, " and ") + " are different destinations; give one")
-	case len(a.dest.Key) > rpc.MaxKey:
-		return badRequest(fmt.Sprintf("a key of %d bytes; want at most %d", len(a.dest.Key), rpc.MaxKey))
-	case a.ownerOnly && a.dest.Kind != rpc.ToKey:
+	case len(p.destNames) > 1:
+		return badRequest(strings.Join(p.destNames, " and ") + " are different destinations; give one")
+	case len(p.dest.Key) > rpc.MaxKey:
+		return badRequest(fmt.Sprintf("a key of %d bytes; want at most %d", len(p.dest.Key), rpc.MaxKey))
+	case p.ownerOnly && p.dest.Kind != rpc.ToKey:
 		return badRequest("owner-only is about the owner of a key; give a key")
-	case a.hedge != 0 && !a.idempotent:
+	case p.hedge != 0 && !p.idempotent:
 		return badRequest("hedge may have a call executed twice; add idempotent if that does no harm")
-	case a.durable && a.dest.Kind != rpc.ToKey:
+	case p.durable && p.dest.Kind != rpc.ToKey:
 		return badRequest("a durable call goes to the owner of a key; give a key")
-	case a.delay != 0 && !a.durable:
+	case p.delay != 0 && !p.durable:
 		return badRequest("only a durable call can wait; add durable")
-	case a.durable && (a.hedge != 0 || a.ownerOnly || a.idempotent || a.priority != 0):
+	case p.durable && (p.hedge != 0 || p.ownerOnly || p.idempotent || p.priority != 0):
 		return badRequest("a durable call is tried until it expires; idempotent, hedge, priority and owner-only are for other calls")
 	}
 	return nil
 }
 
-// spec returns the method of a call, with the properties that the client has set.
-func (a *asked) spec(method string, stream bool) (*rpc.Spec, error) {
-	opts := []rpc.MethodOption{rpc.WithPriority(a.priority)}
-	if a.idempotent {
+// spec returns an untyped method spec with the options that the client set.
+func (p *callParams) spec(method string, stream bool) (*rpc.Spec, error) {
+	opts := []rpc.MethodOption{rpc.WithPriority(p.priority)}
+	if p.idempotent {
 		opts = append(opts, rpc.Idempotent())
 	}
-	if a.hedge != 0 {
-		opts = append(opts, rpc.Hedge(a.hedge))
+	if p.hedge != 0 {
+		opts = append(opts, rpc.Hedge(p.hedge))
 	}
 	untyped := rpc.Untyped
 	if stream {

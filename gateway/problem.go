@@ -7,14 +7,14 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// statusClientGone is the status of a call that its client has cancelled. Only logs show it.
-const statusClientGone = 499
+// statusClientClosed is the status of a call that its client canceled. The client has usually
+// disconnected, so it mostly appears in metrics.
+const statusClientClosed = 499
 
-// CodeOf returns the code of the mesh for the status of an HTTP response that is no success.
+// CodeOf maps an HTTP error status to an RPC error code.
 func CodeOf(status int) rpc.Code {
 	for _, code := range rpc.Codes() {
 		if code != rpc.NotOwner && statusOf(code) == status {
@@ -34,13 +34,13 @@ func CodeOf(status int) rpc.Code {
 	return rpc.Internal
 }
 
-// statusOf returns the HTTP status for a code of the mesh.
+// statusOf maps an RPC error code to an HTTP status.
 func statusOf(code rpc.Code) int {
 	switch code {
 	case rpc.OK:
 		return http.StatusOK
 	case rpc.Canceled:
-		return statusClientGone
+		return statusClientClosed
 	case rpc.InvalidArgument:
 		return http.StatusBadRequest
 	case rpc.DeadlineExceeded:
@@ -67,67 +67,66 @@ func statusOf(code rpc.Code) int {
 	return http.StatusInternalServerError
 }
 
-// refusal is the error of a request that was wrong as HTTP, whatever it asks for.
-type refusal struct {
-	status int
-	text   string
-	allow  string // methods, with 405
-	auth   string // how to authenticate, with 401
-	after  time.Duration
+// httpError is an error raised by the gateway itself, as opposed to a failed call.
+type httpError struct {
+	status     int
+	text       string
+	allow      string // Allow header, for 405
+	auth       string // WWW-Authenticate header, for 401
+	retryAfter time.Duration
 }
 
-func (r *refusal) Error() string { return r.text }
+func (r *httpError) Error() string { return r.text }
 
-// badRequest returns the refusal of a request that nobody could fulfil.
-func badRequest(text string) *refusal { return &refusal{status: http.StatusBadRequest, text: text} }
+func badRequest(text string) *httpError { return &httpError{status: http.StatusBadRequest, text: text} }
 
-// problem is the body of every error response, in the form of RFC 9457.
+// problem is the body of every error response (RFC 9457).
 type problem struct {
-	Title  string `json:"title"` // of the status
+	Title  string `json:"title"` // HTTP status text
 	Status int    `json:"status"`
-	Detail string `json:"detail"` // for people
-	// Code is the code of the mesh, if the call has failed there. See rpc.Code.
+	Detail string `json:"detail"` // human-readable message
+	// Code is the name of the rpc.Code, if the error came from a call.
 	Code string `json:"code,omitempty"`
-	// Outcome says whether the method may have been executed: see outcomeOf.
+	// Outcome is one of the outcome constants, if the error came from a call.
 	Outcome string `json:"outcome,omitempty"`
 	// Data is the detail that the handler added to its error.
 	Data json.RawMessage `json:"data,omitempty"`
 }
 
-// Whether a call that failed was executed.
+// Outcomes tell the client whether a failed call was executed.
 const (
-	outcomeNot      = "not-executed" // it was not, and may be made again
-	outcomeAnswered = "answered"     // the method has returned the error
-	outcomeUnknown  = "unknown"      // it may have been executed
+	outcomeNotExecuted = "not-executed" // safe to retry
+	outcomeAnswered    = "answered"     // the handler returned the error
+	outcomeUnknown     = "unknown"      // it may have been executed
 )
 
-// callError is the error of a call that was made.
+// callError wraps the RPC error of a failed call.
 type callError struct{ err *rpc.Error }
 
 func (e *callError) Error() string { return e.err.Error() }
 
 func (e *callError) outcome() string {
 	if rpc.NotExecuted(e.err) {
-		return outcomeNot
+		return outcomeNotExecuted
 	}
 	switch e.err.Code {
-	case rpc.Canceled, rpc.DeadlineExceeded, rpc.Unavailable: // whoever says so, work may have been done
+	case rpc.Canceled, rpc.DeadlineExceeded, rpc.Unavailable: // the handler may have run, whichever node reports these
 		return outcomeUnknown
 	}
 	return outcomeAnswered
 }
 
-// problemOf describes an error, and sets the headers that go with it.
+// problemOf converts an error to a problem and sets the matching response headers in h.
 func problemOf(h http.Header, err error) problem {
 	p := problem{Detail: err.Error(), Status: http.StatusInternalServerError}
-	after := time.Duration(0)
+	retryAfter := time.Duration(0)
 	switch err := err.(type) {
-	case *refusal:
-		p.Status, after = err.status, err.after
+	case *httpError:
+		p.Status, retryAfter = err.status, err.retryAfter
 		if err.allow != "" {
 			h.Set("Allow", err.allow)
 		}
-		if err.status == http.StatusUnauthorized { // only a new connection can show another certificate
+		if err.status == http.StatusUnauthorized { // a new certificate needs a new handshake
 			h.Set("Connection", "close")
 		}
 		if err.auth != "" {
@@ -137,12 +136,12 @@ func problemOf(h http.Header, err error) problem {
 		p.Status, p.Code, p.Detail, p.Outcome = statusOf(err.err.Code), err.err.Code.String(), err.err.Message, err.outcome()
 		p.Data = dataOf(err.err.Detail)
 		h.Set("Mesh-Outcome", p.Outcome)
-		after = err.err.RetryAfter
+		retryAfter = err.err.RetryAfter
 	}
-	if after > 0 {
-		h.Set("Retry-After", strconv.Itoa(int((after+time.Second-1)/time.Second)))
+	if retryAfter > 0 {
+		h.Set("Retry-After", strconv.Itoa(int((retryAfter+time.Second-1)/time.Second)))
 	}
-	if p.Title = http.StatusText(p.Status); p.Status == statusClientGone {
+	if p.Title = http.StatusText(p.Status); p.Status == statusClientClosed {
 		p.Title = "Client Closed Request"
 	}
 	if p.Detail == "" {
@@ -151,26 +150,23 @@ func problemOf(h http.Header, err error) problem {
 	return p
 }
 
-// dataOf returns the detail of an error as JSON. If it is no msgpack, that is a base64 string.
+// dataOf converts an error detail to JSON. A detail that is not msgpack becomes a base64 string.
 func dataOf(detail []byte) json.RawMessage {
 	if len(detail) == 0 {
 		return nil
 	}
-	text, err := jsonpack.ToJSON(detail)
-	if err != nil {
-		text, _ = json.Marshal(detail)
-	}
-	return text
+	text, _ := formatJSON.decode(detail)
+	return text[:len(text)-1]
 }
 
-// writeProblem answers a request with an error.
+// writeProblem writes err as an error response.
 func writeProblem(w http.ResponseWriter, err error) {
 	p := problemOf(w.Header(), err)
 	w.Header().Set("Content-Type", "application/problem+json")
 	writeBody(w, p.Status, marshal(p))
 }
 
-// marshal returns v as a line of JSON. v is always a type that can be encoded.
+// marshal encodes v as one line of JSON. Callers pass only types that cannot fail to encode.
 func marshal(v any) []byte {
 	var b strings.Builder
 	enc := json.NewEncoder(&b)
@@ -179,21 +175,22 @@ func marshal(v any) []byte {
 	return []byte(b.String())
 }
 
-// writeJSON answers a request with a value.
+// writeJSON writes v as a 200 response. It returns nil so that handlers can return its result.
 func writeJSON(w http.ResponseWriter, v any) error {
 	w.Header().Set("Content-Type", "application/json")
 	writeBody(w, http.StatusOK, marshal(v))
 	return nil
 }
 
-// writeText answers a request with text for people.
+// writeText writes a plain text response. Like writeJSON, it always returns nil.
 func writeText(w http.ResponseWriter, status int, text string) error {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	writeBody(w, status, []byte(text))
 	return nil
 }
 
-// writeBody sends a whole response. A client that is gone needs no error.
+// writeBody writes a complete response. It ignores write errors, which mean that the client
+// disconnected.
 func writeBody(w http.ResponseWriter, status int, body []byte) {
 	h := w.Header()
 	h.Set("Content-Length", strconv.Itoa(len(body)))
@@ -201,9 +198,4 @@ func writeBody(w http.ResponseWriter, status int, body []byte) {
 	h.Set("X-Content-Type-Options", "nosniff")
 	w.WriteHeader(status)
 	_, _ = w.Write(body)
-}
-
-// padded returns text with spaces behind it, so that it has at least the given width.
-func padded(text string, width int) string {
-	return text + strings.Repeat(" ", max(width-len(text), 1))
 }

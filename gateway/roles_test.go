@@ -33,7 +33,7 @@ func bearerOf(role rpc.Role) []string { return []string{"Authorization", "Bearer
 
 func TestTokenRoles(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t, 2, Config{Access: Access{Tokens: testTokens()}})
+		l := newHarness(t, 2, Config{Access: Access{Tokens: testTokens()}})
 		for _, c := range []struct {
 			request string
 			need    rpc.Role
@@ -49,7 +49,7 @@ func TestTokenRoles(t *testing.T) {
 			method, path, _ := strings.Cut(c.request, " ")
 			for role := rpc.RoleRead; role <= rpc.RoleAdmin; role++ {
 				a := l.send(method, l.urls[0]+path, "", bearerOf(role)...)
-				denied := a.StatusCode == 403 && a.Header.Get("Mesh-Outcome") == outcomeNot && strings.Contains(a.body, "requires the role "+c.need.String())
+				denied := a.StatusCode == 403 && a.Header.Get("Mesh-Outcome") == outcomeNotExecuted && strings.Contains(a.body, "requires the role "+c.need.String())
 				if role < c.need && !denied || role >= c.need && a.StatusCode != c.status {
 					t.Errorf("%s as %s: %d %s", c.request, role, a.StatusCode, a.body)
 				}
@@ -61,7 +61,7 @@ func TestTokenRoles(t *testing.T) {
 func TestCertificateRolesAndProtect(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		var log testkit.Log
-		l := newLab(t, 1, Config{})
+		l := newHarness(t, 1, Config{})
 		g := New(l.nodes[0], Config{Access: Access{Tokens: testTokens(), Certificates: true}, Logger: zerolog.New(&log)})
 		for _, c := range []struct {
 			role, token   string
@@ -93,14 +93,14 @@ func TestCertificateRolesAndProtect(t *testing.T) {
 }
 
 // ticket returns the path and query with which a browser opens target.
-func (l *lab) ticket(t *testing.T, role rpc.Role, target string) string {
+func (l *harness) ticket(t *testing.T, role rpc.Role, target string) string {
 	t.Helper()
 	return decoded[ticketReply](t, l.send("POST", l.urls[0]+"/v1/tickets?url="+url.QueryEscape(target), "", bearerOf(role)...)).URL
 }
 
 func TestTickets(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t, 2, Config{Access: Access{Tokens: append(testTokens(), Token{Secret: "short"})}})
+		l := newHarness(t, 2, Config{Access: Access{Tokens: append(testTokens(), Token{Secret: "short"})}})
 		const target = "/v1/stream/cart.Sums?key=alice"
 		good := l.ticket(t, rpc.RoleCall, target)
 		_, ticket, _ := strings.Cut(good, "ticket=")
@@ -142,7 +142,7 @@ func TestTickets(t *testing.T) {
 func TestRevokedTokenClosesStreams(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		cfg := Config{Access: Access{Tokens: testTokens()}}
-		l := newLab(t, 1, cfg)
+		l := newHarness(t, 1, cfg)
 		g := New(l.nodes[0], cfg)
 		at := l.listen(g)
 		open := func(role rpc.Role) *websocket.Conn {
@@ -168,7 +168,7 @@ func TestRevokedTokenClosesStreams(t *testing.T) {
 			_, _, err := revoked.Read(t.Context())
 			closed <- err
 		}()
-		if testkit.Await(t, patience, "the streams to close", closed) == nil {
+		if testkit.Await(t, testTimeout, "the streams to close", closed) == nil {
 			t.Error("the WebSocket of a revoked token is open")
 		}
 		_ = kept.Write(t.Context(), websocket.MessageText, []byte(`{"n":1}`))

@@ -18,57 +18,77 @@ import (
 const (
 	maxHeader   = 80 << 10 // enough for a key and all metadata
 	idleTimeout = 2 * time.Minute
-	// graceful is how long in-flight requests may take after the context of Serve is done.
-	graceful = 5 * time.Second
-	// lastRequest is how long open connections may start a request after the listener has closed.
-	lastRequest = 100 * time.Millisecond
+	// shutdownTimeout is how long in-flight requests may run after Serve's context is done.
+	shutdownTimeout = 5 * time.Second
+	// shutdownDelay is how long open connections may start a request after the listener closes.
+	shutdownDelay = 100 * time.Millisecond
 )
 
-// Serve serves handler at l until ctx ends, within the limits of the gateway. handler is the
-// gateway itself if it is nil. Clients speak HTTP/1.1 or HTTP/2. If security is nil, they do so
-// without TLS. Serve closes l.
+// Serve serves handler on l until ctx is done, enforcing the gateway's limits. A nil handler means
+// the gateway itself. It speaks HTTP/1.1 and HTTP/2, in plaintext if tlsConfig is nil. Serve closes
+// l.
 //
-// When ctx is done, Serve stops accepting, closes idle connections, WebSockets and event streams
-// that answer a GET, and waits for the other requests. It aborts them after 5 s or, if the node is
-// stopping, 5 s after the node has stopped. Then it returns nil. To drain the gateway with its
-// node, cancel ctx in a function given to node.Node.OnDrain, and wait there for Serve to return.
-func (g *Gateway) Serve(ctx context.Context, l net.Listener, handler http.Handler, security *tls.Config) error {
+// When ctx is done, Serve stops accepting, closes idle connections, WebSockets and GET event
+// streams, and waits for the other requests. It aborts them after 5 s or, if the node is stopping,
+// 5 s after the node has stopped. Then it returns nil. To drain the gateway with its node, cancel
+// ctx in a node.Node.OnDrain callback, and wait there for Serve to return.
+func (g *Gateway) Serve(ctx context.Context, l net.Listener, handler http.Handler, tlsConfig *tls.Config) error {
 	if handler == nil {
 		handler = g
 	}
-	conns := &connections{most: g.cfg.Limits.MaxConns, stats: &g.stats, idle: make(map[net.Conn]*list.Element)}
+	conns := &connLimiter{limit: g.cfg.Limits.MaxConns, stats: &g.stats, idle: make(map[net.Conn]*list.Element)}
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetHTTP2(true)
 	protocols.SetUnencryptedHTTP2(true)
 	s := &http.Server{
-		Handler: g.oneEnd(handler), TLSConfig: security, Protocols: protocols, MaxHeaderBytes: maxHeader,
-		ReadHeaderTimeout: g.cfg.Limits.Patience, IdleTimeout: idleTimeout,
-		DisableGeneralOptionsHandler: true, // it would take requests that are counted
-		ConnContext:                  withConn, ConnState: conns.changed, ErrorLog: log.New(debugLog{g.cfg.Logger}, "", 0),
+		Handler: g.limitKeepAlive(handler), TLSConfig: tlsConfig, Protocols: protocols, MaxHeaderBytes: maxHeader,
+		ReadHeaderTimeout: g.cfg.Limits.ClientTimeout, IdleTimeout: idleTimeout,
+		DisableGeneralOptionsHandler: true, // it would bypass limitKeepAlive
+		ConnState:                    conns.onState, ErrorLog: log.New(debugLog{g.cfg.Logger}, "", 0),
 	}
-	ended := make(chan error, 1)
+	served := make(chan error, 1)
 	go func() {
-		if security != nil {
-			ended <- s.ServeTLS(l, "", "")
+		if tlsConfig != nil {
+			served <- s.ServeTLS(l, "", "")
 		} else {
-			ended <- s.Serve(framedListener{l})
+			served <- s.Serve(l)
 		}
 	}()
 	select {
-	case err := <-ended:
+	case err := <-served:
 		return err
 	case <-ctx.Done():
 	}
 	_ = l.Close()
-	<-ended
+	<-served
 	g.shutdown(s)
 	return nil
 }
 
+// limitKeepAlive closes an HTTP/1 connection after the response if the node is stopping, or if the
+// request's framing may have been ambiguous.
+//
+// If a request has both Content-Length and Transfer-Encoding, an upstream proxy may disagree about
+// where it ends, so the bytes after it may be a smuggled request (RFC 9112, section 6.1). net/http
+// hides the conflict by removing Content-Length from chunked requests and Transfer-Encoding from
+// HTTP/1.0 requests. Both kinds are therefore always the last on their connection.
+func (g *Gateway) limitKeepAlive(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.ProtoMajor == 1 && (len(r.TransferEncoding) > 0 || r.ProtoMinor == 0 || g.stopping()) {
+			w.Header().Set("Connection", "close")
+		}
+		if r.RequestURI == "*" && r.Method == http.MethodOptions {
+			w.Header().Set("Content-Length", "0")
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
 // shutdown waits for the in-flight requests of a server that no longer accepts, and closes it.
 func (g *Gateway) shutdown(s *http.Server) {
-	g.end()
+	g.cancel()
 	grace, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	go func() {
@@ -79,9 +99,9 @@ func (g *Gateway) shutdown(s *http.Server) {
 			case <-grace.Done():
 			}
 		}
-		pause.For(grace, graceful)
+		pause.For(grace, shutdownTimeout)
 	}()
-	pause.For(grace, lastRequest) // Shutdown drops a request that it has not begun to serve
+	pause.For(grace, shutdownDelay) // Shutdown drops requests whose handler has not started
 	if s.Shutdown(grace) != nil {
 		_ = s.Close()
 	}
@@ -97,7 +117,7 @@ func (g *Gateway) stopping() bool {
 	}
 }
 
-// debugLog writes the complaints of net/http about clients to the log, for those who look for them.
+// debugLog redirects the error log of net/http, which reports misbehaving clients, to debug level.
 type debugLog struct{ zerolog.Logger }
 
 func (d debugLog) Write(line []byte) (int, error) {
@@ -105,53 +125,54 @@ func (d debugLog) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// connections bounds the connections of a server. At the limit, the one that has waited longest for
-// a request makes room, so that silent clients displace each other and not those at work.
+// connLimiter limits the open connections of a server. At the limit it evicts the longest-idle
+// connection, so idle clients cannot displace active ones.
 //
-// Invariant: waiting has each connection without a request under way, the longest-waiting first,
-// and idle has their places.
-type connections struct {
-	most  int
+// Invariant: lru holds every connection without an in-flight request, longest idle first, and idle
+// maps each of them to its element in lru.
+type connLimiter struct {
+	limit int
 	stats *stats
 
-	mu      sync.Mutex
-	open    int
-	waiting list.List
-	idle    map[net.Conn]*list.Element
+	mu   sync.Mutex
+	open int
+	lru  list.List
+	idle map[net.Conn]*list.Element
 }
 
-// changed implements http.Server.ConnState.
-func (c *connections) changed(nc net.Conn, state http.ConnState) {
-	if gone := c.note(nc, state); gone != nil {
+// onState is the http.Server.ConnState callback.
+func (c *connLimiter) onState(nc net.Conn, state http.ConnState) {
+	if evicted := c.update(nc, state); evicted != nil {
 		c.stats.displaced.Add(1)
-		_ = gone.Close()
+		_ = evicted.Close()
 	}
 }
 
-// note records the new state of a connection. It returns the one to close, if there are too many.
-func (c *connections) note(nc net.Conn, state http.ConnState) (displaced net.Conn) {
+// update records a connection's new state. If the limit is exceeded, it returns the connection to
+// close.
+func (c *connLimiter) update(nc net.Conn, state http.ConnState) (displaced net.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if at, waits := c.idle[nc]; waits {
-		c.waiting.Remove(at)
+	if at, ok := c.idle[nc]; ok {
+		c.lru.Remove(at)
 		delete(c.idle, nc)
 	}
 	switch state {
 	case http.StateNew:
 		c.stats.conns.Add(1)
-		if c.open++; c.open > c.most {
-			displaced = nc // unless another one waits
-			if first := c.waiting.Front(); first != nil {
+		if c.open++; c.open > c.limit {
+			displaced = nc // unless an idle connection can be evicted
+			if first := c.lru.Front(); first != nil {
 				displaced = first.Value.(net.Conn)
-				c.waiting.Remove(first)
+				c.lru.Remove(first)
 				delete(c.idle, displaced)
 			}
 		}
 		if displaced != nc {
-			c.idle[nc] = c.waiting.PushBack(nc)
+			c.idle[nc] = c.lru.PushBack(nc)
 		}
 	case http.StateIdle:
-		c.idle[nc] = c.waiting.PushBack(nc)
+		c.idle[nc] = c.lru.PushBack(nc)
 	case http.StateHijacked, http.StateClosed:
 		c.open--
 	}

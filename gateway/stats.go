@@ -11,29 +11,29 @@ import (
 	"github.com/meshnode/meshnode/internal/metrics"
 )
 
-// stats counts what the gateway answers.
+// stats holds the gateway's counters.
 type stats struct {
-	byStatus  metrics.ByStatus // 0: the connection was taken over or broke
+	byStatus  metrics.ByStatus // 0: the connection was hijacked or broke
 	conns     metrics.Counter  // accepted
-	displaced metrics.Counter  // closed to make room for others
+	displaced metrics.Counter  // evicted at the connection limit
 }
 
 // collect adds the gateway's own metrics.
 func (g *Gateway) collect(s *metrics.Sink) {
-	s.Family("meshnode_http_responses_total", "Responses of the HTTP gateway, by status; 0 is a connection that was taken over or broke. A rise of 5xx means calls that fail in the mesh, one of 4xx clients that ask for what there is not.", "status")
+	s.Family("meshnode_http_responses_total", "HTTP gateway responses by status; 0 means a hijacked or broken connection. A rise in 5xx means failing calls, a rise in 4xx invalid requests.", "status")
 	s.Counters(&g.stats.byStatus)
-	s.Family("meshnode_http_connections_total", "Connections that HTTP clients have opened. A rise without more responses means clients that do not keep theirs open.")
+	s.Family("meshnode_http_connections_total", "Connections accepted by the HTTP gateway. A rate close to the response rate means that clients do not reuse connections.")
 	s.Counter(g.stats.conns.Load())
-	s.Family("meshnode_http_connections_displaced_total", "Idle connections of HTTP clients closed to make room for others. Any rise means more clients than the gateway takes.")
+	s.Family("meshnode_http_connections_displaced_total", "HTTP connections closed at the connection limit, longest idle first. Any increase means that the limit was reached.")
 	s.Counter(g.stats.displaced.Load())
-	s.Family("meshnode_http_streams", "Open streams of HTTP clients, and followers of events. A steady rise means clients that do not close theirs.")
+	s.Family("meshnode_http_streams", "Open HTTP streams, including event subscriptions. A steady rise means that clients leak streams.")
 	s.Gauge(float64(g.streams.Load()))
-	s.Family("meshnode_http_body_bytes", "Memory of the requests that the HTTP gateway is reading or serving. It refuses more with 503 when they reach their limit.")
+	s.Family("meshnode_http_body_bytes", "Memory held by request bodies in the HTTP gateway. At the limit, new requests are rejected with 503.")
 	s.Gauge(float64(g.bodies.Load()))
 }
 
-// scraper serves the metrics of the node and of the gateway, in the best format that both sides
-// know. Scrapes that come at once share one look.
+// scraper returns the handler that serves the node's and the gateway's metrics, in the format that
+// the client negotiates.
 func (g *Gateway) scraper() http.Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(g.node.Collector(), metrics.Collect(g.collect))
@@ -43,7 +43,7 @@ func (g *Gateway) scraper() http.Handler {
 	})
 }
 
-// scrapeLog writes to the log which metrics could not be collected.
+// scrapeLog logs errors from collecting metrics.
 type scrapeLog struct{ zerolog.Logger }
 
 func (s scrapeLog) Write(line []byte) (int, error) {

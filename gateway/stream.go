@@ -14,33 +14,36 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// stream opens a stream of the mesh for a client: a WebSocket if it asks for one, or else
-// server-sent events.
+// stream handles /v1/stream/{method}: as a WebSocket if the client requests an upgrade, otherwise
+// as server-sent events.
 func (g *Gateway) stream(w http.ResponseWriter, r *http.Request, q url.Values) error {
-	a, err := read(r, q)
+	params, err := parseParams(r, q)
 	if err != nil {
 		return err
 	}
-	if a.durable || a.hedge != 0 {
+	if params.durable || params.hedge != 0 {
 		return badRequest("a stream is neither durable nor hedged")
 	}
-	spec, err := a.spec(r.PathValue("method"), true)
+	spec, err := params.spec(r.PathValue("method"), true)
 	if err != nil {
 		return err
 	}
 	socket := strings.EqualFold(r.Header.Get("Upgrade"), "websocket")
+	if socket && r.ContentLength != 0 { // a failed Accept would overwrite "Connection: close"
+		return badRequest("a WebSocket handshake has no body")
+	}
 	var first []byte
 	if !socket {
 		if first, err = g.firstMessage(w, r, q); err != nil {
 			return err
 		}
 		if id := r.Header.Get(lastEventID); id != "" {
-			if err := a.setMetadata(strings.ToLower(lastEventID), id); err != nil {
+			if err := params.setMetadata(strings.ToLower(lastEventID), id); err != nil {
 				return err
 			}
 		}
 	}
-	if err := g.enterStream(); err != nil {
+	if err := g.acquireStream(); err != nil {
 		return err
 	}
 	defer g.streams.Add(-1)
@@ -49,9 +52,9 @@ func (g *Gateway) stream(w http.ResponseWriter, r *http.Request, q url.Values) e
 	if r.Method != http.MethodPost { // the client of a POST cannot reconnect, so its stream is drained
 		defer context.AfterFunc(g.ctx, cancel)()
 	}
-	call := a.call(r, spec)
+	call := params.newCall(r, spec)
 	err = g.node.Open(ctx, call)
-	g.describe(w.Header(), call)
+	g.setRouteHeaders(w.Header(), call)
 	if err != nil {
 		return &callError{rpc.AsError(err)}
 	}
@@ -59,22 +62,22 @@ func (g *Gateway) stream(w http.ResponseWriter, r *http.Request, q url.Values) e
 	if !socket {
 		return sendEvents(w, call.Stream, first)
 	}
-	conn, err := websocket.Accept(w, r, &websocket.AcceptOptions{InsecureSkipVerify: true}) // access has checked the origin
+	conn, err := websocket.Accept(w, r, &websocket.AcceptOptions{InsecureSkipVerify: true}) // checkOrigin has already run
 	if err != nil {
-		return nil // it has answered
+		return nil // Accept wrote the error response
 	}
 	conn.SetReadLimit(int64(g.cfg.Limits.MaxBody))
-	s := &socketStream{conn: conn, stream: call.Stream, patience: g.cfg.Limits.Patience}
+	s := &socketStream{conn: conn, stream: call.Stream, timeout: g.cfg.Limits.ClientTimeout}
 	go s.upload(ctx, cancel)
 	s.download(ctx)
 	return nil
 }
 
-// firstMessage returns the one message that a client without a WebSocket sends: the body of a POST,
-// or the query parameter message.
+// firstMessage returns the only message that a server-sent events client sends: the POST body, or
+// the "message" query parameter.
 func (g *Gateway) firstMessage(w http.ResponseWriter, r *http.Request, q url.Values) ([]byte, error) {
 	if accept := r.Header.Get("Accept"); accept != "" && !strings.Contains(accept, "text/event-stream") && !strings.Contains(accept, "*/*") {
-		return nil, &refusal{status: http.StatusNotAcceptable, text: "a stream is a WebSocket or text/event-stream"}
+		return nil, &httpError{status: http.StatusNotAcceptable, text: "a stream is a WebSocket or text/event-stream"}
 	}
 	if r.Method != http.MethodPost {
 		return formatJSON.encode([]byte(q.Get("message")))
@@ -91,17 +94,18 @@ func (g *Gateway) firstMessage(w http.ResponseWriter, r *http.Request, q url.Val
 	return in.encode(b.data)
 }
 
-// sendEvents sends the messages of a stream as events, and its end as the event "end" or "error".
+// sendEvents sends first on the stream and relays the replies as server-sent events, followed by an
+// "end" or "error" event.
 func sendEvents(w http.ResponseWriter, stream rpc.RawStream, first []byte) error {
 	out := startEvents(w)
 	if err := out.control.Flush(); err != nil {
-		return nil // the client is gone
+		return nil // the client disconnected
 	}
 	err := stream.Send(first)
 	if err == nil {
 		err = stream.CloseSend()
 	}
-	for err == nil || errors.Is(err, io.EOF) { // EOF of Send: Recv says why
+	for err == nil || errors.Is(err, io.EOF) { // after io.EOF from Send, Recv returns the status
 		var msg []byte
 		if msg, err = stream.Recv(); err == nil {
 			text, _ := formatJSON.decode(msg)
@@ -121,16 +125,15 @@ func sendEvents(w http.ResponseWriter, stream rpc.RawStream, first []byte) error
 	return nil
 }
 
-// socketStream joins a WebSocket to a stream of the mesh. Messages of JSON travel as text, others
-// as binary messages.
+// socketStream bridges a WebSocket and an RPC stream. JSON travels in text messages, everything
+// else in binary messages.
 type socketStream struct {
-	conn     *websocket.Conn
-	stream   rpc.RawStream
-	patience time.Duration
+	conn    *websocket.Conn
+	stream  rpc.RawStream
+	timeout time.Duration
 }
 
-// upload sends the client's messages into the mesh. An empty text message means that there are no
-// more.
+// upload copies the client's messages to the stream. An empty text message half-closes the stream.
 func (s *socketStream) upload(ctx context.Context, cancel context.CancelFunc) {
 	defer cancel()
 	for {
@@ -156,9 +159,10 @@ func (s *socketStream) upload(ctx context.Context, cancel context.CancelFunc) {
 	}
 }
 
-// download sends the messages of the mesh to the client, and then its end.
+// download copies the stream's messages to the client, then closes the WebSocket with the stream's
+// status.
 func (s *socketStream) download(ctx context.Context) {
-	defer s.conn.CloseNow() //nolint:errcheck // it is over
+	defer s.conn.CloseNow() //nolint:errcheck // nothing left to report to
 	for {
 		msg, err := s.stream.Recv()
 		switch {
@@ -175,22 +179,21 @@ func (s *socketStream) download(ctx context.Context) {
 		if raw {
 			kind, text = websocket.MessageBinary, msg
 		}
-		within, cancel := context.WithTimeout(ctx, allowance(s.patience, len(text)))
-		err = s.conn.Write(within, kind, text)
+		writeCtx, cancel := context.WithTimeout(ctx, transferTimeout(s.timeout, len(text)))
+		err = s.conn.Write(writeCtx, kind, text)
 		cancel()
 		if err != nil {
-			return // the client is gone, or does not read
+			return // the client disconnected or stopped reading
 		}
 	}
 }
 
-// closeStatus returns the status with which a WebSocket ends after an error: 4000 and the number of
-// the code.
+// closeStatus maps an RPC error code to the WebSocket close status 4000+code.
 func closeStatus(code rpc.Code) websocket.StatusCode {
 	return 4000 + websocket.StatusCode(min(code, 999))
 }
 
-// maxReason is the longest reason of a close, in bytes.
+// maxReason is the WebSocket limit on the length of a close reason, in bytes.
 const maxReason = 123
 
 func (s *socketStream) close(status websocket.StatusCode, reason string) {

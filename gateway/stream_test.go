@@ -18,9 +18,9 @@ import (
 )
 
 // socket opens a WebSocket to a stream.
-func (l *lab) socket(url string) (*websocket.Conn, context.Context) {
+func (l *harness) socket(url string) (*websocket.Conn, context.Context) {
 	l.t.Helper()
-	ctx, cancel := context.WithTimeout(l.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(l.t.Context(), testTimeout)
 	l.t.Cleanup(cancel)
 	conn, resp, err := websocket.Dial(ctx, url, &websocket.DialOptions{HTTPClient: l.client})
 	if err != nil {
@@ -35,7 +35,7 @@ func (l *lab) socket(url string) (*websocket.Conn, context.Context) {
 
 func TestWebSocket(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t, 2, Config{})
+		l := newHarness(t, 2, Config{})
 		say := func(conn *websocket.Conn, ctx context.Context, kind websocket.MessageType, msg, want string) {
 			t.Helper()
 			if err := conn.Write(ctx, kind, []byte(msg)); err != nil {
@@ -83,7 +83,7 @@ func TestWebSocket(t *testing.T) {
 // event is one server-sent event.
 type event struct{ name, data string }
 
-// eventsOf returns the lines of a response that has events.
+// eventsOf checks that resp is an event stream and returns a scanner of its lines.
 func eventsOf(t *testing.T, resp *http.Response) *bufio.Scanner {
 	t.Helper()
 	if resp.StatusCode != 200 || resp.Header.Get("Content-Type") != "text/event-stream" {
@@ -92,8 +92,8 @@ func eventsOf(t *testing.T, resp *http.Response) *bufio.Scanner {
 	return bufio.NewScanner(resp.Body)
 }
 
-// follow reads events until visit returns true.
-func follow(t *testing.T, lines *bufio.Scanner, visit func(event) bool) {
+// readEvents reads events until visit returns true.
+func readEvents(t *testing.T, lines *bufio.Scanner, visit func(event) bool) {
 	t.Helper()
 	var e event
 	for lines.Scan() {
@@ -113,7 +113,7 @@ func follow(t *testing.T, lines *bufio.Scanner, visit func(event) bool) {
 	t.Fatalf("the events ended: %v", lines.Err())
 }
 
-// An event has the id of its message, and a browser that comes back returns it to the handler.
+// An event carries its message's id, and Last-Event-ID reaches the handler as metadata.
 func TestEventIDs(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		for data, want := range map[string]string{
@@ -129,11 +129,11 @@ func TestEventIDs(t *testing.T) {
 				t.Errorf("%s: %q, want %q", data, got, want)
 			}
 		}
-		l := newLab(t, 1, Config{})
+		l := newHarness(t, 1, Config{})
 		last := make(chan string, 1)
 		rpc.NewStream[any, any]("cart.Last").Handle(l.nodes[0], func(ctx context.Context, _ *rpc.ServerStream[any, any]) error {
-			about, _ := rpc.InfoFrom(ctx)
-			last <- about.Metadata["last-event-id"]
+			info, _ := rpc.InfoFrom(ctx)
+			last <- info.Metadata["last-event-id"]
 			return nil
 		})
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, l.urls[0]+"/v1/stream/cart.Last?key=k", nil)
@@ -154,7 +154,7 @@ func TestEventIDs(t *testing.T) {
 
 func TestStreamAsEvents(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t, 1, Config{})
+		l := newHarness(t, 1, Config{})
 		for _, c := range []struct{ method, query, body, want string }{
 			{"GET", "&message=%7B%22n%22%3A3%7D", "", `{"item":"","n":3} {"item":"all","n":3} end {}`},
 			{"POST", "", `{"n":4}`, `{"item":"","n":4} {"item":"all","n":4} end {}`},
@@ -170,7 +170,7 @@ func TestStreamAsEvents(t *testing.T) {
 				t.Fatal(err)
 			}
 			var got []string
-			follow(t, eventsOf(t, resp), func(e event) bool {
+			readEvents(t, eventsOf(t, resp), func(e event) bool {
 				got = append(got, strings.TrimSpace(e.name+" "+e.data))
 				return e.name != ""
 			})
@@ -182,12 +182,12 @@ func TestStreamAsEvents(t *testing.T) {
 	})
 }
 
-// TestEvents checks that a follower hears of a member that joins, and of one that leaves.
+// TestEvents checks that a subscriber is notified when a member joins and leaves.
 func TestEvents(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t, 2, Config{})
+		l := newHarness(t, 2, Config{})
 		seen := map[string]bool{}
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
 		r, err := http.NewRequestWithContext(ctx, "GET", l.urls[0]+"/v1/events", nil)
 		if err != nil {
@@ -204,7 +204,7 @@ func TestEvents(t *testing.T) {
 			}
 		}()
 		lines := eventsOf(t, resp)
-		follow(t, lines, func(e event) bool {
+		readEvents(t, lines, func(e event) bool {
 			var s stateEvent
 			if err := json.Unmarshal([]byte(e.data), &s); err != nil || e.name != "state" || !s.Ready || len(s.Members) != 2 || s.Members[1].State != "serving" {
 				t.Fatalf("the first event is %+v", e)
@@ -236,10 +236,10 @@ func TestEvents(t *testing.T) {
 				return true
 			}
 		}
-		follow(t, lines, until("c serving", "joined c"))
+		readEvents(t, lines, until("c serving", "joined c"))
 		if err := l.nodes[2].Stop(t.Context()); err != nil {
 			t.Error(err)
 		}
-		follow(t, lines, until("c draining", "c left", "left c"))
+		readEvents(t, lines, until("c draining", "c left", "left c"))
 	})
 }

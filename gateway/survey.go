@@ -12,90 +12,91 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// surveys looks at the whole mesh for those who want to see it. Clients with the same identity
-// share one series of looks, so a hundred open consoles cost the members no more than one. Nobody
-// looks while nobody wants to see.
+// pollers shares cluster polling among clients. Clients with the same identity use one poller, so
+// many open consoles load the members no more than one does. A poller runs only while it has
+// subscribers.
 //
-// Invariant: by has the surveys with followers.
-type surveys struct {
-	mu sync.Mutex
-	by map[rpc.Identity]*survey
+// Invariant: every poller in byIdentity has at least one subscriber.
+type pollers struct {
+	mu         sync.Mutex
+	byIdentity map[rpc.Identity]*poller
 }
 
-// survey is a series of looks for clients of one identity.
-type survey struct {
-	followers int // under surveys.mu
-	end       context.CancelFunc
-	ended     chan struct{}
+// poller periodically takes a cluster snapshot on behalf of one identity.
+type poller struct {
+	subscribers int // guarded by pollers.mu
+	cancel      context.CancelFunc
+	done        chan struct{}
 
 	mu   sync.Mutex
-	last look
+	last snapshot
 	next chan struct{} // closed when last is replaced
 }
 
-// look is the result of a look.
-type look struct {
-	mesh  *overview.Mesh // nil: there was none yet, or it failed
-	plain []byte         // the mesh without events, as JSON, made once for all who read it
-	err   error
+// snapshot is the result of one poll.
+type snapshot struct {
+	mesh    *overview.Mesh // nil before the first poll, and if the poll failed
+	summary []byte         // JSON of mesh without its events, encoded once for all subscribers
+	err     error
 }
 
-func lookOf(m *overview.Mesh, err error) look {
+func newSnapshot(m *overview.Mesh, err error) snapshot {
 	if err != nil {
-		return look{err: err}
+		return snapshot{err: err}
 	}
-	plain := *m
-	plain.Events = nil
-	return look{mesh: m, plain: marshal(&plain)}
+	summary := *m
+	summary.Events = nil
+	return snapshot{mesh: m, summary: marshal(&summary)}
 }
 
-// follow begins to follow the mesh on behalf of a client. The caller must call leave.
-func (s *surveys) follow(n *node.Node, who rpc.Identity) (v *survey, leave func()) {
+// subscribe returns the poller for an identity, starting it if needed. The caller must call
+// unsubscribe.
+func (s *pollers) subscribe(n *node.Node, who rpc.Identity) (p *poller, unsubscribe func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if v = s.by[who]; v == nil {
-		ctx, end := context.WithCancel(context.Background())
-		v = &survey{end: end, ended: make(chan struct{}), next: make(chan struct{})}
-		if s.by == nil {
-			s.by = make(map[rpc.Identity]*survey)
+	if p = s.byIdentity[who]; p == nil {
+		ctx, cancel := context.WithCancel(context.Background())
+		p = &poller{cancel: cancel, done: make(chan struct{}), next: make(chan struct{})}
+		if s.byIdentity == nil {
+			s.byIdentity = make(map[rpc.Identity]*poller)
 		}
-		s.by[who] = v
-		go v.run(ctx, overview.New(overview.Config{Caller: n, Node: n.Name(), Options: []rpc.CallOption{rpc.OnBehalf(who)}}))
+		s.byIdentity[who] = p
+		go p.run(ctx, overview.New(overview.Config{Caller: n, Node: n.Name(), Options: []rpc.CallOption{rpc.OnBehalf(who)}}))
 	}
-	v.followers++
-	return v, func() { s.leave(who, v) }
+	p.subscribers++
+	return p, func() { s.unsubscribe(who, p) }
 }
 
-// leave ends a survey whose last follower goes.
-func (s *surveys) leave(who rpc.Identity, v *survey) {
+// unsubscribe removes a subscriber. If it was the last, it stops the poller and waits for it.
+func (s *pollers) unsubscribe(who rpc.Identity, p *poller) {
 	s.mu.Lock()
-	v.followers--
-	last := v.followers == 0
+	p.subscribers--
+	last := p.subscribers == 0
 	if last {
-		delete(s.by, who)
+		delete(s.byIdentity, who)
 	}
 	s.mu.Unlock()
 	if last {
-		v.end()
-		<-v.ended
+		p.cancel()
+		<-p.done
 	}
 }
 
-func (v *survey) run(ctx context.Context, s *overview.Survey) {
-	defer close(v.ended)
+func (p *poller) run(ctx context.Context, s *overview.Poller) {
+	defer close(p.done)
 	for {
 		began := time.Now()
-		mesh, err := s.Look(ctx)
+		mesh, err := s.Poll(ctx)
 		wait := overview.Interval(0)
 		if err == nil {
 			wait = overview.Interval(len(mesh.Members))
 		}
-		next := lookOf(mesh, err)
-		v.mu.Lock()
-		v.last = next
-		close(v.next)
-		v.next = make(chan struct{})
-		v.mu.Unlock()
+		next := newSnapshot(mesh, err)
+		p.mu.Lock()
+		p.last = next
+		close(p.next)
+		p.next = make(chan struct{})
+		p.mu.Unlock()
 		select {
 		case <-time.After(time.Until(began.Add(wait))):
 		case <-ctx.Done():
@@ -104,19 +105,19 @@ func (v *survey) run(ctx context.Context, s *overview.Survey) {
 	}
 }
 
-// latest returns the result of the last look, and a channel that is closed when there is another.
-func (v *survey) latest() (look, <-chan struct{}) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	return v.last, v.next
+// latest returns the most recent snapshot and a channel that is closed when it is replaced.
+func (p *poller) latest() (snapshot, <-chan struct{}) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.last, p.next
 }
 
-// mesh answers with one look at the whole mesh. Rates need two looks, so it may take a second.
+// mesh responds with one cluster snapshot. Rates need two polls, so it may block for a second.
 func (g *Gateway) mesh(w http.ResponseWriter, r *http.Request, _ url.Values) error {
-	v, leave := g.surveys.follow(g.node, identityOf(r))
-	defer leave()
+	p, unsubscribe := g.pollers.subscribe(g.node, identityOf(r))
+	defer unsubscribe()
 	for {
-		now, next := v.latest()
+		now, next := p.latest()
 		switch {
 		case now.err != nil:
 			return &callError{rpc.AsError(now.err)}
@@ -128,28 +129,29 @@ func (g *Gateway) mesh(w http.ResponseWriter, r *http.Request, _ url.Values) err
 		case <-r.Context().Done():
 			return &callError{rpc.AsError(r.Context().Err())}
 		case <-g.ctx.Done():
-			return &refusal{status: http.StatusServiceUnavailable, text: "this gateway stops"}
+			return &httpError{status: http.StatusServiceUnavailable, text: "this gateway stops"}
 		}
 	}
 }
 
-// meshEvents sends the mesh after each look: "mesh" has everything but the events, and "events"
-// those that are new or have changed. "failed" has a problem if this node itself cannot look.
+// meshEvents streams cluster snapshots. After each poll it sends a "mesh" event without the
+// timeline, then an "events" event with any new or changed timeline entries. If the poll fails, it
+// sends a "failed" event with a problem.
 func (g *Gateway) meshEvents(w http.ResponseWriter, r *http.Request, _ url.Values) error {
-	if err := g.enterStream(); err != nil {
+	if err := g.acquireStream(); err != nil {
 		return err
 	}
 	defer g.streams.Add(-1)
-	v, leave := g.surveys.follow(g.node, identityOf(r))
-	defer leave()
+	p, unsubscribe := g.pollers.subscribe(g.node, identityOf(r))
+	defer unsubscribe()
 	out := startEvents(w)
-	if out.beat() != nil { // the client learns at once that it may see the mesh
+	if out.heartbeat() != nil { // flush the 200 without waiting for a poll
 		return nil
 	}
-	for told := uint64(0); ; {
-		now, next := v.latest()
-		if err := now.send(out, &told); err != nil {
-			return nil // the client is gone
+	for lastSeen := uint64(0); ; {
+		now, next := p.latest()
+		if err := now.send(out, &lastSeen); err != nil {
+			return nil // the client disconnected
 		}
 		select {
 		case <-next:
@@ -161,23 +163,24 @@ func (g *Gateway) meshEvents(w http.ResponseWriter, r *http.Request, _ url.Value
 	}
 }
 
-// send sends a look. told is the version of the last event that the client knows.
-func (l look) send(out *eventWriter, told *uint64) error {
-	if l.err != nil {
-		return out.send("failed", marshal(problemOf(http.Header{}, &callError{rpc.AsError(l.err)})))
+// send writes the snapshot to out. lastSeen is the latest event version sent to this client; send
+// advances it.
+func (s snapshot) send(out *eventWriter, lastSeen *uint64) error {
+	if s.err != nil {
+		return out.send("failed", marshal(problemOf(http.Header{}, &callError{rpc.AsError(s.err)})))
 	}
-	if l.mesh == nil {
+	if s.mesh == nil {
 		return nil
 	}
-	events, newest := []overview.Event{}, *told
-	for _, e := range l.mesh.Events {
-		if e.Version > *told {
+	events, newest := []overview.Event{}, *lastSeen
+	for _, e := range s.mesh.Events {
+		if e.Version > *lastSeen {
 			events, newest = append(events, e), max(newest, e.Version)
 		}
 	}
-	if out.send("mesh", l.plain) != nil || len(events) == 0 {
+	if out.send("mesh", s.summary) != nil || len(events) == 0 {
 		return out.control.Flush()
 	}
-	*told = newest
+	*lastSeen = newest
 	return out.send("events", marshal(events))
 }

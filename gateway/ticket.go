@@ -42,24 +42,24 @@ func signTicket(secret string, u *url.URL, expiry int64) string {
 }
 
 func (g *Gateway) issueTicket(w http.ResponseWriter, r *http.Request, q url.Values) error {
-	ttl, err := duration(cmp.Or(q.Get("ttl"), defaultTicketTTL))
+	ttl, err := parseDuration(cmp.Or(q.Get("ttl"), defaultTicketTTL))
 	if err != nil {
 		return badRequest("the query parameter ttl: " + err.Error())
 	}
 	target, err := url.Parse(q.Get("url"))
-	if err != nil || target.Host != "" || !slices.ContainsFunc(g.routes(), func(to route) bool { return to.streamsAt(target.Path) }) {
+	if err != nil || target.Host != "" || !slices.ContainsFunc(g.routes(), func(rt route) bool { return rt.streamsAt(target.Path) }) {
 		return badRequest("the query parameter url: want the path and query of a stream, such as /v1/stream/chat.Join?key=lobby")
 	}
 	query, err := url.ParseQuery(target.RawQuery)
 	if err != nil {
 		return badRequest("the query parameter url: " + err.Error())
 	}
-	secret := "" // without credentials, clients still get a ticket, which nobody checks
+	secret := "" // without authentication, tickets are issued but never verified
 	if token := g.access.bearer(r); token != nil {
 		secret = token.Secret
 	}
-	if g.access.guarded && len(secret) < minTicketSecret {
-		return &refusal{status: http.StatusForbidden, text: fmt.Sprintf("a ticket requires a token of at least %d characters", minTicketSecret)}
+	if g.access.required && len(secret) < minTicketSecret {
+		return &httpError{status: http.StatusForbidden, text: fmt.Sprintf("a ticket requires a token of at least %d characters", minTicketSecret)}
 	}
 	expires := time.Now().Add(ttl + time.Second - 1).Truncate(time.Second)
 	query.Set(ticketParameter, signTicket(secret, target, expires.Unix()))
@@ -67,16 +67,16 @@ func (g *Gateway) issueTicket(w http.ResponseWriter, r *http.Request, q url.Valu
 }
 
 // streamsAt reports whether the route serves a stream at path.
-func (to *route) streamsAt(path string) bool {
-	prefix, _, variable := strings.Cut(to.path, "{")
-	return to.events && (path == to.path || variable && strings.HasPrefix(path, prefix))
+func (rt *route) streamsAt(path string) bool {
+	prefix, _, variable := strings.Cut(rt.path, "{")
+	return rt.events && (path == rt.path || variable && strings.HasPrefix(path, prefix))
 }
 
-// redeem returns the client that a ticket stands for. Its role is at most rpc.RoleCall.
-func (a *access) redeem(r *http.Request, ticket string) (client, error) {
+// redeem verifies a ticket and returns the principal that issued it, limited to rpc.RoleCall.
+func (a *access) redeem(r *http.Request, ticket string) (principal, error) {
 	for name := range r.Header {
 		if strings.HasPrefix(name, headerPrefix) { // the ticket does not cover headers
-			return client{}, badRequest("a request with a ticket takes its parameters from the URL, not from Mesh- headers")
+			return principal{}, badRequest("a request with a ticket takes its parameters from the URL, not from Mesh- headers")
 		}
 	}
 	text, _, _ := strings.Cut(ticket, ".")
@@ -85,9 +85,9 @@ func (a *access) redeem(r *http.Request, ticket string) (client, error) {
 			if hmac.Equal([]byte(ticket), []byte(signTicket(token.Secret, r.URL, expiry))) {
 				who := token.identity()
 				who.Role = min(who.Role, rpc.RoleCall)
-				return client{who, token}, nil
+				return principal{who, token}, nil
 			}
 		}
 	}
-	return client{}, &refusal{status: http.StatusUnauthorized, auth: bearerChallenge, text: "the ticket is expired, revoked, or for another URL"}
+	return principal{}, &httpError{status: http.StatusUnauthorized, auth: bearerChallenge, text: "the ticket is expired, revoked, or for another URL"}
 }

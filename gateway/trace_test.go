@@ -8,10 +8,10 @@ import (
 	"github.com/meshnode/meshnode/internal/testcluster"
 )
 
-// The trace of a request travels with its call, in metadata of the same names.
-func TestTracePassesOn(t *testing.T) {
+// Trace context headers reach the handler as metadata of the same names.
+func TestTracePropagation(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t, 1, Config{})
+		l := newHarness(t, 1, Config{})
 		const parent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
 		got := decoded[basket](t, l.send("POST", l.urls[0]+"/v1/call/cart.Add?any", "{}",
 			"traceparent", parent, "tracestate", "a=1", "tracestate", "b=2", "baggage", strings.Repeat("x", maxTrace+1)))
