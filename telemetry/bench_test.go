@@ -1,7 +1,7 @@
 //go:build !race
 
-// With the race detector, pools drop values at random. The allocations of a call then vary by more
-// than what these tests look for.
+// Under the race detector, sync.Pool drops values at random, which makes allocation counts too
+// noisy for these tests.
 
 package telemetry
 
@@ -38,17 +38,17 @@ type discard struct{}
 func (discard) ExportSpans(context.Context, []sdktrace.ReadOnlySpan) error { return nil }
 func (discard) Shutdown(context.Context) error                             { return nil }
 
-// variant is a pair of nodes, and what their calls have cost.
+// variant is a pair of nodes with one tracing configuration, and its measurements.
 type variant struct {
 	name   string
 	from   *node.Node
 	key    string
-	times  []time.Duration // of a round of calls
+	times  []time.Duration // mean time per call, for each round
 	allocs uint64
 	calls  int
 }
 
-// newVariant starts two nodes. A nil tracer stands for none.
+// newVariant starts two nodes. A nil tracer disables tracing.
 func newVariant(b testing.TB, name string, t *Tracer) *variant {
 	b.Helper()
 	start := func(which string, seeds ...string) *node.Node {
@@ -77,7 +77,7 @@ func newVariant(b testing.TB, name string, t *Tracer) *variant {
 	}
 }
 
-// round makes calls by 64 callers.
+// round measures the given number of calls, spread over 64 goroutines.
 func (v *variant) round(ctx context.Context, b testing.TB, calls int) {
 	const callers = 64
 	req := &echo{ID: 1 << 40, Name: "a name of some length", Score: 0.5, Data: make([]byte, 24)}
@@ -102,14 +102,14 @@ func (v *variant) round(ctx context.Context, b testing.TB, calls int) {
 	v.calls += calls
 }
 
-// Tracing costs a call no allocation if Config.Ratio leaves it out, or if its trace is not sampled.
-// The test runs alone, because it counts those of the whole process.
+// Tracing allocates nothing for a call that Config.Ratio excludes or whose trace is unsampled. The
+// test is not parallel, because it counts the allocations of the whole process.
 func TestUnsampledCallsAllocateNothing(t *testing.T) {
 	calls := 64 * testkit.Size(10, 100)
-	allocs := func(v *variant, ctx context.Context) float64 { // the least, because what runs in the background adds some
+	allocs := func(v *variant, ctx context.Context) float64 { // minimum, to exclude background allocations
 		least := math.Inf(1)
 		for range 5 {
-			v.forget()
+			v.reset()
 			v.round(ctx, t, calls)
 			least = min(least, float64(v.allocs)/float64(v.calls))
 		}
@@ -117,16 +117,16 @@ func TestUnsampledCallsAllocateNothing(t *testing.T) {
 	}
 	off := allocs(newVariant(t, "allocs-off", nil), t.Context())
 	on := newVariant(t, "allocs-on", New(Config{Ratio: 1e-9}))
-	for name, ctx := range map[string]context.Context{"outside of traces": t.Context(), "in a trace": within(0)} {
+	for name, ctx := range map[string]context.Context{"outside of traces": t.Context(), "in a trace": spanContext(0)} {
 		if got := allocs(on, ctx); got > off+0.5 {
 			t.Errorf("%s, %.2f allocations for each call, and %.2f without tracing", name, got, off)
 		}
 	}
 }
 
-// BenchmarkTracing compares a typed call with a key between two nodes: without tracing, and with
-// tracing that does not sample the call, or does. Each takes turns with the calls without tracing,
-// so that what else the machine does slows both. The figures are medians of many short rounds.
+// BenchmarkTracing compares a typed, keyed call between two nodes with tracing off, unsampled and
+// sampled. Rounds alternate with the untraced baseline, so machine noise affects both equally. The
+// results are medians of many short rounds.
 func BenchmarkTracing(b *testing.B) {
 	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(discard{}))
 	defer provider.Shutdown(context.Background()) //nolint:errcheck // it sends nothing
@@ -139,9 +139,9 @@ func BenchmarkTracing(b *testing.B) {
 			off := newVariant(b, "off", nil)
 			turns := []*variant{off, other}
 			for i := range 2 * (10 + max(b.N/calls, 1)) {
-				if i == 2*10 { // buffers and pools are as they stay
-					off.forget()
-					other.forget()
+				if i == 2*10 { // end of the warm-up
+					off.reset()
+					other.reset()
 				}
 				turns[(i+i/2)%2].round(context.Background(), b, calls)
 			}
@@ -157,7 +157,7 @@ func BenchmarkTracing(b *testing.B) {
 	}
 }
 
-func (v *variant) forget() { v.times, v.allocs, v.calls = nil, 0, 0 }
+func (v *variant) reset() { v.times, v.allocs, v.calls = nil, 0, 0 }
 
 func (v *variant) report(b *testing.B) {
 	slices.Sort(v.times)

@@ -10,45 +10,43 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Client is the interceptor for the calls that a node makes. The span of a stream ends when the
-// stream is open.
+// Client is the interceptor for outbound calls. A stream's span covers only opening the stream.
 func (t *Tracer) Client(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
 	if baggage.FromContext(ctx).Len() > 0 {
 		call.Metadata = withBaggage(ctx, call.Metadata)
 	}
-	if call.Attempts == rpc.AttemptObserver(picked{}) {
+	if call.Attempts == rpc.AttemptObserver(sampledMarker{}) {
 		call.Attempts = nil
-	} else if !t.samples(ctx, call) {
+	} else if !t.shouldSample(ctx, call) {
 		return next(ctx, call)
 	}
-	return t.call(ctx, call, next)
+	return t.traceCall(ctx, call, next)
 }
 
-// Skip reports whether Client would do nothing with a call. If Client is the only client
-// interceptor of a node, give Skip to the node as Interceptors.Skip. Calls that are not sampled
-// then cost less.
+// Skip reports whether Client would do nothing for this call. If Client is a node's only client
+// interceptor, set Skip as Interceptors.Skip to make unsampled calls cheaper.
 func (t *Tracer) Skip(ctx context.Context, call *rpc.Call) bool {
-	if t.samples(ctx, call) {
+	if t.shouldSample(ctx, call) {
 		if call.Attempts == nil {
-			call.Attempts = picked{} // Client must not draw lots again
+			call.Attempts = sampledMarker{} // Client must not sample again
 		}
 		return false
 	}
 	return baggage.FromContext(ctx).Len() == 0
 }
 
-// picked marks a call that Skip has found to be sampled.
-type picked struct{}
+// sampledMarker is stored in Call.Attempts to pass Skip's sampling decision to Client.
+type sampledMarker struct{}
 
 // Attempted implements rpc.AttemptObserver.
-func (picked) Attempted(rpc.Attempt) {}
+func (sampledMarker) Attempted(rpc.Attempt) {}
 
-// samples reports whether a call belongs to a trace that is sampled, or may begin one.
-func (t *Tracer) samples(ctx context.Context, call *rpc.Call) bool {
-	if here := trace.SpanFromContext(ctx).SpanContext(); here.HasTraceID() {
-		return here.IsSampled()
+// shouldSample reports whether a call belongs to a sampled trace or is selected to start one.
+func (t *Tracer) shouldSample(ctx context.Context, call *rpc.Call) bool {
+	if current := trace.SpanFromContext(ctx).SpanContext(); current.HasTraceID() {
+		return current.IsSampled()
 	}
-	if len(call.Metadata) > 0 { // a gateway has the trace of its client there, and a queue that of the enqueuer
+	if len(call.Metadata) > 0 { // the gateway and the outbox pass the parent in metadata
 		if parent := parentOf(call.Metadata); parent.IsValid() {
 			return parent.IsSampled()
 		}
@@ -56,53 +54,53 @@ func (t *Tracer) samples(ctx context.Context, call *rpc.Call) bool {
 			return true
 		}
 	}
-	if call.Spec.Streams() || !t.begins(call.Spec.Name()) {
+	if call.Spec.Streams() || !t.sampleRoot(call.Spec.Name()) {
 		return false
 	}
-	_, served := rpc.InfoFrom(ctx) // the handler's own call was not sampled
-	return !served
+	_, inHandler := rpc.InfoFrom(ctx) // inside the handler of an unsampled call
+	return !inHandler
 }
 
-// call makes a call within a span.
-func (t *Tracer) call(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
+// traceCall invokes next inside a client span.
+func (t *Tracer) traceCall(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
 	if !trace.SpanContextFromContext(ctx).IsValid() {
 		ctx = w3c.Extract(ctx, carrier(call.Metadata))
 	}
 	ctx, span := t.tracer.Start(ctx, call.Spec.Name(), startOptions(trace.SpanKindClient, call.Spec.Name(), call.Metadata)...)
-	defer end(span)
+	defer endSpan(span)
 	if !span.IsRecording() {
 		return next(ctx, call)
 	}
 	call.Metadata = withSpan(ctx, call.Metadata)
 	before := call.Attempts
-	call.Attempts = &attempts{tracer: t.tracer, ctx: ctx, next: before}
+	call.Attempts = &attemptTracer{tracer: t.tracer, ctx: ctx, next: before}
 	err := next(ctx, call)
 	call.Attempts = before
 	if call.Peer != "" {
 		span.SetAttributes(nodeKey.String(call.Peer))
 	}
-	finish(span, err, false)
+	recordError(span, err, false)
 	return err
 }
 
-// attempts makes a span for each attempt at a call and for each wait, unless the first attempt is
-// answered: then the span of the call says it all.
-type attempts struct {
-	tracer trace.Tracer
-	ctx    context.Context
-	more   atomic.Bool         // there was another outcome
-	next   rpc.AttemptObserver // that the call had already; may be nil
+// attemptTracer records a child span for each attempt and each wait of a call. It records none if
+// the first attempt is answered, because that span would duplicate the call's.
+type attemptTracer struct {
+	tracer   trace.Tracer
+	ctx      context.Context
+	recorded atomic.Bool         // a child span has been recorded
+	next     rpc.AttemptObserver // the call's previous observer; may be nil
 }
 
 // Attempted implements rpc.AttemptObserver.
-func (a *attempts) Attempted(at rpc.Attempt) {
+func (a *attemptTracer) Attempted(at rpc.Attempt) {
 	if a.next != nil {
 		a.next.Attempted(at)
 	}
-	if at.Outcome == rpc.AttemptAnswered && !at.Hedge && !a.more.Load() {
+	if at.Outcome == rpc.AttemptAnswered && !at.Hedge && !a.recorded.Load() {
 		return
 	}
-	a.more.Store(true)
+	a.recorded.Store(true)
 	name := "attempt"
 	if at.Outcome == rpc.AttemptWaited {
 		name = "wait"

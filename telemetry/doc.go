@@ -1,8 +1,8 @@
-// Package telemetry traces the calls of a mesh with OpenTelemetry.
+// Package telemetry traces mesh calls with OpenTelemetry.
 //
-// A Tracer is a pair of interceptors. Give each node its own:
+// A Tracer provides a client and a server interceptor. Create one per node:
 //
-//	tracer := telemetry.New(telemetry.Config{Ratio: 0.01}) // one call in a hundred begins a trace
+//	tracer := telemetry.New(telemetry.Config{Ratio: 0.01}) // 1% of calls start a trace
 //	n, err := node.New(node.Config{
 //		Interceptors: node.Interceptors{
 //			Client: []rpc.ClientInterceptor{tracer.Client},
@@ -11,19 +11,18 @@
 //		},
 //	})
 //
-// Each sampled call gets one span at its caller and one at the node that serves it. Both belong to
-// the trace of the context that the call is made with. docs/tracing.md says what the spans mean,
-// and how to send them to a collector.
+// Each sampled call gets a client span and a server span, both in the trace of the call's context.
+// docs/tracing.md describes the spans and how to export them to a collector.
 //
 // # Cost
 //
-// A call that is not sampled carries nothing. So its handler has no span in its context, and the
-// handler's own calls begin no trace. Nothing is allocated for a call that Config.Ratio leaves out,
-// or that belongs to a trace that is not sampled. Without a Ratio, the sampler of the provider is
-// asked about each call outside of a trace, which allocates.
+// An unsampled call propagates no trace context. Its handler has no span, and the handler's own
+// calls do not start traces. Calls that Config.Ratio excludes, and calls in an unsampled trace,
+// allocate nothing. Without a Ratio, the provider's sampler runs for every call that has no parent
+// span, which allocates.
 //
 // # Concurrency
 //
-// All functions and methods are safe for concurrent use. If a provider of spans panics, the call
-// fails with Internal, and the node goes on.
+// All functions and methods are safe for concurrent use. If the tracer provider panics, the call
+// fails with Internal and the node keeps running.
 package telemetry

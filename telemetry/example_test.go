@@ -13,10 +13,10 @@ import (
 	"github.com/meshnode/meshnode/telemetry"
 )
 
-// A program sends its spans to a collector, and has its node trace one call in a hundred.
+// This example traces 1% of a node's calls and exports the spans to a collector.
 func ExampleNew() {
 	ctx := context.Background()
-	exporter, err := otlptracehttp.New(ctx) // the OTEL_ variables say where to
+	exporter, err := otlptracehttp.New(ctx) // configured by the OTEL_* environment variables
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -37,7 +37,7 @@ func ExampleNew() {
 	}
 }
 
-// The log lines of a handler name the trace that its call belongs to.
+// This example adds the trace and span ids to a handler's log lines.
 func ExampleLogger() {
 	add := rpc.NewMethod[string, string]("cart.Add")
 	register := func(n *node.Node, logger zerolog.Logger) {

@@ -8,8 +8,8 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// Logger returns a logger whose lines have the ids of the trace and the span of ctx, as trace_id
-// and span_id. If the call is not sampled, it returns log.
+// Logger returns log with the fields trace_id and span_id of the span in ctx. If that span is not
+// sampled, it returns log unchanged.
 func Logger(ctx context.Context, log zerolog.Logger) zerolog.Logger {
 	span := trace.SpanContextFromContext(ctx)
 	if !span.IsSampled() {

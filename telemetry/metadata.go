@@ -3,6 +3,7 @@ package telemetry
 import (
 	"context"
 	"maps"
+	"slices"
 
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/trace"
@@ -10,7 +11,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// The keys of metadata. All but the last are those of the W3C.
+// Metadata keys. All but enqueuedKey are defined by the W3C.
 const (
 	parentKey   = "traceparent"
 	stateKey    = "tracestate"
@@ -18,10 +19,10 @@ const (
 	enqueuedKey = "mesh-enqueued-by" // the traceparent of the span that enqueued a durable call
 )
 
-// w3c reads and writes metadata.
+// w3c propagates the W3C trace context and baggage.
 var w3c = propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{})
 
-// carrier lets propagators read and write metadata.
+// carrier adapts rpc.Metadata to propagation.TextMapCarrier.
 type carrier rpc.Metadata
 
 // Get implements propagation.TextMapCarrier.
@@ -31,15 +32,9 @@ func (c carrier) Get(key string) string { return c[key] }
 func (c carrier) Set(key, value string) { c[key] = value }
 
 // Keys implements propagation.TextMapCarrier.
-func (c carrier) Keys() []string {
-	keys := make([]string, 0, len(c))
-	for key := range c {
-		keys = append(keys, key)
-	}
-	return keys
-}
+func (c carrier) Keys() []string { return slices.Collect(maps.Keys(c)) }
 
-// parentOf returns the span that metadata name as the parent. It is not valid if there is none.
+// parentOf returns the parent span context in m, or an invalid one if there is none.
 func parentOf(m rpc.Metadata) trace.SpanContext {
 	if m[parentKey] == "" {
 		return trace.SpanContext{}
@@ -47,7 +42,8 @@ func parentOf(m rpc.Metadata) trace.SpanContext {
 	return trace.SpanContextFromContext(propagation.TraceContext{}.Extract(context.Background(), carrier(m)))
 }
 
-// enqueuer returns the span that enqueued a durable call. It is not valid for other calls.
+// enqueuer returns the context of the span that enqueued a durable call, or an invalid one for
+// other calls.
 func enqueuer(m rpc.Metadata) trace.SpanContext {
 	if m[enqueuedKey] == "" {
 		return trace.SpanContext{}
@@ -55,45 +51,44 @@ func enqueuer(m rpc.Metadata) trace.SpanContext {
 	return parentOf(rpc.Metadata{parentKey: m[enqueuedKey]})
 }
 
-// room is how many bytes of metadata a call may have for its trace to be added. A call must not
-// fail because it is traced, and a queue of durable calls takes less than a node.
-const room = 32 << 10
+// maxMetadataBytes is the metadata size above which no trace context is injected. Tracing must not
+// push a call over a size limit, and the outbox's limit is lower than the node's.
+const maxMetadataBytes = 32 << 10
 
-// added returns a copy of metadata with what a propagator adds, or m itself if there is no room.
-// The map may belong to the program, which may use it again.
-func added(ctx context.Context, m rpc.Metadata, by propagation.TextMapPropagator) rpc.Metadata {
+// inject returns a copy of m with the propagator's fields added, or m itself if it is too large. It
+// copies because the application may reuse the map.
+func inject(ctx context.Context, m rpc.Metadata, propagator propagation.TextMapPropagator) rpc.Metadata {
 	size := 0
 	for key, value := range m {
 		size += len(key) + len(value)
 	}
-	if size > room || len(m)+4 >= rpc.MaxMetadata {
+	if size > maxMetadataBytes || len(m)+4 >= rpc.MaxMetadata {
 		return m
 	}
 	next := maps.Clone(m)
 	if next == nil {
 		next = make(rpc.Metadata, 1)
 	}
-	by.Inject(ctx, carrier(next))
+	propagator.Inject(ctx, carrier(next))
 	return next
 }
 
-// withSpan returns metadata that name the span of ctx as the parent.
+// withSpan returns m with the span in ctx as the parent.
 func withSpan(ctx context.Context, m rpc.Metadata) rpc.Metadata {
-	next := added(ctx, m, propagation.TraceContext{})
+	next := inject(ctx, m, propagation.TraceContext{})
 	if next[stateKey] != "" && trace.SpanContextFromContext(ctx).TraceState().Len() == 0 {
-		delete(next, stateKey) // of another trace
+		delete(next, stateKey) // left over from another trace
 	}
 	return next
 }
 
 func withBaggage(ctx context.Context, m rpc.Metadata) rpc.Metadata {
-	return added(ctx, m, propagation.Baggage{})
+	return inject(ctx, m, propagation.Baggage{})
 }
 
-// Enqueue lets the execution of a durable call know the span that enqueues it. Give it to the
-// outbox as Config.OnAdd. The spans of the execution belong to the trace of ctx, unless the call is
-// to be made later (rpc.NotBefore): then they begin a trace. Either way they link to the span of
-// ctx.
+// Enqueue records the span in ctx in a durable call's metadata. Set it as the outbox's
+// Config.OnAdd. The call's execution joins the trace of ctx, except that a delayed call
+// (rpc.NotBefore) starts a new trace. In both cases its spans link to the enqueuing span.
 func Enqueue(ctx context.Context, call *rpc.DurableCall) {
 	if trace.SpanContextFromContext(ctx).IsSampled() {
 		call.Metadata = withSpan(ctx, call.Metadata)

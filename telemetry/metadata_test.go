@@ -14,8 +14,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// within returns a context with a span that is sampled, or is not.
-func within(flags trace.TraceFlags) context.Context {
+// spanContext returns a context whose span has the given trace flags.
+func spanContext(flags trace.TraceFlags) context.Context {
 	return trace.ContextWithSpanContext(context.Background(), trace.NewSpanContext(trace.SpanContextConfig{
 		TraceID: trace.TraceID{1}, SpanID: trace.SpanID{2}, TraceFlags: flags,
 	}))
@@ -23,7 +23,7 @@ func within(flags trace.TraceFlags) context.Context {
 
 const parent = "00-01000000000000000000000000000000-0200000000000000-01"
 
-// A durable call knows who has enqueued it. One that is made later is no part of the trace.
+// A durable call records the enqueuing span. A delayed call does not join its trace.
 func TestEnqueue(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -31,9 +31,9 @@ func TestEnqueue(t *testing.T) {
 		call rpc.DurableCall
 		want rpc.Metadata
 	}{
-		"sampled":     {within(trace.FlagsSampled), rpc.DurableCall{}, rpc.Metadata{"traceparent": parent, "mesh-enqueued-by": parent}},
-		"later":       {within(trace.FlagsSampled), rpc.DurableCall{NotBefore: time.Now()}, rpc.Metadata{"mesh-enqueued-by": parent}},
-		"not sampled": {within(0), rpc.DurableCall{}, nil},
+		"sampled":     {spanContext(trace.FlagsSampled), rpc.DurableCall{}, rpc.Metadata{"traceparent": parent, "mesh-enqueued-by": parent}},
+		"later":       {spanContext(trace.FlagsSampled), rpc.DurableCall{NotBefore: time.Now()}, rpc.Metadata{"mesh-enqueued-by": parent}},
+		"not sampled": {spanContext(0), rpc.DurableCall{}, nil},
 		"no trace":    {t.Context(), rpc.DurableCall{Metadata: rpc.Metadata{"a": "b"}}, rpc.Metadata{"a": "b"}},
 		"by a gateway": {
 			t.Context(),
@@ -53,14 +53,14 @@ func TestEnqueue(t *testing.T) {
 	}
 }
 
-// Log lines name the trace, if there is one to look at.
+// Log lines carry the trace and span ids only if the span is sampled.
 func TestLogger(t *testing.T) {
 	t.Parallel()
 	for flags, want := range map[trace.TraceFlags]bool{trace.FlagsSampled: true, 0: false} {
 		var out bytes.Buffer
-		log := Logger(within(flags), zerolog.New(&out))
+		log := Logger(spanContext(flags), zerolog.New(&out))
 		log.Info().Msg("hello")
-		Slog(within(flags), slog.New(slog.NewJSONHandler(&out, nil))).Info("hello")
+		Slog(spanContext(flags), slog.New(slog.NewJSONHandler(&out, nil))).Info("hello")
 		for line := range strings.Lines(out.String()) {
 			got := strings.Contains(line, `"trace_id":"01000000000000000000000000000000"`) && strings.Contains(line, `"span_id":"0200000000000000"`)
 			if got != want {

@@ -9,9 +9,9 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Server is the interceptor for the calls that a node serves.
+// Server is the interceptor for inbound calls.
 func (t *Tracer) Server(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
-	if len(info.Metadata) == 0 && info.Peer != "" { // most calls: a member that traces says so
+	if len(info.Metadata) == 0 && info.Peer != "" { // fast path: a member sends metadata with a sampled call
 		return next(ctx, req)
 	}
 	ctx = w3c.Extract(ctx, carrier(info.Metadata))
@@ -19,18 +19,19 @@ func (t *Tracer) Server(ctx context.Context, info *rpc.Info, req any, next rpc.S
 	if parent.IsValid() && !parent.IsSampled() {
 		return next(ctx, req)
 	}
-	if !parent.IsValid() && (info.Peer != "" || !t.begins(info.Method)) {
+	if !parent.IsValid() && (info.Peer != "" || !t.sampleRoot(info.Method)) {
 		return next(ctx, req)
 	}
 	return t.serve(ctx, info, req, next)
 }
 
-// serve serves a call within a span, which begins when the call began to wait for its partition.
+// serve runs the handler inside a server span. The span is backdated to include the time that the
+// call waited for its partition.
 func (t *Tracer) serve(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
 	now := time.Now()
 	began := trace.WithTimestamp(now.Add(-info.Waited))
 	ctx, span := t.tracer.Start(ctx, info.Method, append(startOptions(trace.SpanKindServer, info.Method, info.Metadata), began)...)
-	defer end(span)
+	defer endSpan(span)
 	if !span.IsRecording() {
 		return next(ctx, req)
 	}
@@ -53,13 +54,13 @@ func (t *Tracer) serve(ctx context.Context, info *rpc.Info, req any, next rpc.Se
 	case info.Spilled:
 		span.SetAttributes(servedAsKey.String("spill"))
 	}
-	// Whoever hands the call on to a program, with its metadata, hands on this span.
+	// A handler that forwards the metadata to an app thereby propagates this span.
 	info.Metadata = withSpan(ctx, info.Metadata)
 	reply, err := next(ctx, req)
-	finish(span, err, true)
+	recordError(span, err, true)
 	return reply, err
 }
 
-// end ends a span. If End itself were deferred, it would print the value of a panic, and overflow
-// the stack if that contains itself.
-func end(span trace.Span) { span.End() }
+// endSpan is deferred instead of span.End. A directly deferred End formats the value of a panic,
+// and overflows the stack if that value is cyclic.
+func endSpan(span trace.Span) { span.End() }

@@ -16,7 +16,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// recorded returns a tracer of all calls, and its spans.
+// recorded returns a tracer that samples every call, and the recorder of its spans.
 func recorded() (*Tracer, *tracetest.SpanRecorder) {
 	spans := tracetest.NewSpanRecorder()
 	return New(Config{Provider: sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(spans))}), spans
@@ -67,10 +67,10 @@ func TestAttemptsAreSpans(t *testing.T) {
 	}
 }
 
-// A call that a full node refuses, and serves later, has a span for each attempt and each wait.
-func TestRefusalsAreSpans(t *testing.T) {
+// A call that an overloaded node rejects and later serves has a span per attempt and per wait.
+func TestRejectionsAreSpans(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, 0, node.Admission{Adaptive: true, Min: 1, Initial: 1, Max: 1})
+	l := newHarness(t, 0, node.Admission{Adaptive: true, Min: 1, Initial: 1, Max: 1})
 	slow := rpc.NewMethod[text, text]("full.Slow", rpc.WithPolicy(rpc.CallPolicy{Retries: 50}))
 	began, release := make(chan struct{}, 2), make(chan struct{})
 	slow.Handle(l.b, func(ctx context.Context, req *text) (*text, error) {
@@ -83,16 +83,16 @@ func TestRefusalsAreSpans(t *testing.T) {
 	})
 	answers := make(chan error, 2)
 	call := func() {
-		_, err := slow.Call(t.Context(), l.a, &text{}, rpc.Peer("b"), rpc.Timeout(patience))
+		_, err := slow.Call(t.Context(), l.a, &text{}, rpc.Peer("b"), rpc.Timeout(testTimeout))
 		answers <- err
 	}
 	go call()
-	testkit.Await(t, patience, "the first call", began)
+	testkit.Await(t, testTimeout, "the first call", began)
 	go call()
-	testkit.Eventually(t, patience, "a retry of the second", func() bool { return l.a.Count(node.Retries) > 0 })
+	testkit.Eventually(t, testTimeout, "a retry of the second", func() bool { return l.a.Count(node.Retries) > 0 })
 	close(release)
 	for range 2 {
-		if err := testkit.Await(t, patience, "an answer", answers); err != nil {
+		if err := testkit.Await(t, testTimeout, "an answer", answers); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -107,7 +107,7 @@ func TestRefusalsAreSpans(t *testing.T) {
 	}
 }
 
-// The span of a server says how the call came there, and covers the wait for its partition.
+// A server span records how the call was routed, and includes the wait for its partition.
 func TestServerSpans(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

@@ -13,57 +13,56 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Config says how calls are traced. The zero value works.
+// Config configures a Tracer. The zero value is valid.
 type Config struct {
-	// Provider makes the spans. Nil: the global one, which otel.SetTracerProvider sets.
+	// Provider creates the spans. Nil means the global provider (see otel.SetTracerProvider).
 	Provider trace.TracerProvider
-	// Ratio is the share of calls outside of any trace that begin one, from 0 to 1. 0 means 1, and
-	// a negative Ratio that no call does. The sampler of the provider then decides about those
-	// calls. It costs each of them some allocations, so set Ratio where many calls are made outside
-	// of traces, and use a provider whose sampler takes all.
+	// Ratio is the fraction, up to 1, of calls without a parent span that start a trace. Zero means
+	// 1, and a negative value means none. The provider's sampler then runs for each selected call,
+	// which allocates. At high call rates, set Ratio and use an always-on sampler.
 	Ratio float64
 }
 
-// Tracer makes the spans of calls. Its methods Client and Server are interceptors.
+// Tracer records spans for calls. Its methods Client and Server are interceptors.
 type Tracer struct {
-	tracer trace.Tracer
-	share  uint64        // of all calls that begin a trace, in units of 1/all
-	turn   atomic.Uint64 // calls that might have begun one
+	tracer    trace.Tracer
+	threshold uint64        // Config.Ratio times ratioScale
+	counter   atomic.Uint64 // sampling decisions so far
 }
 
-const all = 1 << 32
+const ratioScale = 1 << 32
 
 // New returns a tracer.
 func New(cfg Config) *Tracer {
 	if cfg.Provider == nil {
 		cfg.Provider = otel.GetTracerProvider()
 	}
-	t := &Tracer{tracer: cfg.Provider.Tracer("github.com/meshnode/meshnode/telemetry"), share: all}
+	t := &Tracer{tracer: cfg.Provider.Tracer("github.com/meshnode/meshnode/telemetry"), threshold: ratioScale}
 	if cfg.Ratio != 0 {
-		t.share = uint64(min(max(cfg.Ratio, 0), 1) * all)
+		t.threshold = uint64(min(max(cfg.Ratio, 0), 1) * ratioScale)
 	}
 	return t
 }
 
-// begins reports whether a call outside of any trace begins one. Those that the mesh makes for
-// itself never do.
-func (t *Tracer) begins(method string) bool {
-	if t.share < all && (t.share == 0 || spread(t.turn.Add(1)) >= t.share) {
+// sampleRoot decides whether a call without a parent span starts a trace. Built-in methods never
+// do.
+func (t *Tracer) sampleRoot(method string) bool {
+	if t.threshold < ratioScale && (t.threshold == 0 || mix(t.counter.Add(1)) >= t.threshold) {
 		return false
 	}
 	return !strings.HasPrefix(method, "mesh.") && !strings.HasPrefix(method, "outbox.")
 }
 
-// spread maps consecutive numbers to numbers below all that look random (the finalizer of
-// SplitMix64).
-func spread(n uint64) uint64 {
+// mix hashes consecutive numbers to pseudo-random values below ratioScale, using the SplitMix64
+// finalizer.
+func mix(n uint64) uint64 {
 	n *= 0x9e3779b97f4a7c15
 	n = (n ^ n>>30) * 0xbf58476d1ce4e5b9
 	n = (n ^ n>>27) * 0x94d049bb133111eb
 	return (n ^ n>>31) >> 32
 }
 
-// The attributes of spans that OpenTelemetry has no names for.
+// Span attributes that have no OpenTelemetry semantic convention.
 const (
 	nodeKey      = attribute.Key("mesh.node")
 	ownerKey     = attribute.Key("mesh.owner")
@@ -76,7 +75,7 @@ const (
 	servedAsKey  = attribute.Key("mesh.served_as")
 )
 
-// startOptions returns what the spans of both sides have in common.
+// startOptions returns the options common to client and server spans.
 func startOptions(kind trace.SpanKind, method string, m rpc.Metadata) []trace.SpanStartOption {
 	opts := []trace.SpanStartOption{
 		trace.WithSpanKind(kind), trace.WithAttributes(semconv.RPCSystemNameKey.String("meshnode"), semconv.RPCMethod(method)),
@@ -87,8 +86,9 @@ func startOptions(kind trace.SpanKind, method string, m rpc.Metadata) []trace.Sp
 	return opts
 }
 
-// finish records how a call ended. A server's span fails only if the fault is the server's.
-func finish(span trace.Span, err error, server bool) {
+// recordError records a call's error, if any, on its span. A server span gets the error status only
+// for codes that indicate a server fault.
+func recordError(span trace.Span, err error, server bool) {
 	if err == nil {
 		return
 	}

@@ -22,29 +22,29 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-func TestMain(m *testing.M) { os.Exit(testkit.Run(m, patience)) }
+func TestMain(m *testing.M) { os.Exit(testkit.Run(m, testTimeout)) }
 
-// patience is how long a test waits for what must happen.
-const patience = 20 * time.Second
+// testTimeout limits how long a test waits for an expected event.
+const testTimeout = 20 * time.Second
 
 type text struct{ Text string }
 
 var (
-	outer = rpc.NewMethod[text, text]("lab.Outer")
-	inner = rpc.NewMethod[text, text]("lab.Inner")
+	outer = rpc.NewMethod[text, text]("test.Outer")
+	inner = rpc.NewMethod[text, text]("test.Inner")
 )
 
-// lab is a mesh of the nodes a and b. Its spans are kept in memory.
-type lab struct {
+// harness is a cluster of the nodes a and b that records its spans in memory.
+type harness struct {
 	a, b  *node.Node
 	spans *tracetest.SpanRecorder
 }
 
-// newLab starts the nodes. The handler of outer calls inner at the other node, and that returns
-// what it finds in its context.
-func newLab(t *testing.T, ratio float64, limits ...node.Admission) *lab {
+// newHarness starts the nodes. The handler of outer calls inner on node a, which returns the
+// baggage in its context.
+func newHarness(t *testing.T, ratio float64, limits ...node.Admission) *harness {
 	t.Helper()
-	l := &lab{spans: tracetest.NewSpanRecorder()}
+	l := &harness{spans: tracetest.NewSpanRecorder()}
 	tracer := New(Config{Provider: sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(l.spans)), Ratio: ratio})
 	start := func(name string, seeds ...string) *node.Node {
 		cfg := node.Config{
@@ -65,7 +65,7 @@ func newLab(t *testing.T, ratio float64, limits ...node.Admission) *lab {
 		inner.Handle(n, func(ctx context.Context, req *text) (*text, error) {
 			info, _ := rpc.InfoFrom(ctx)
 			if here := trace.SpanContextFromContext(ctx); here.IsSampled() && !strings.Contains(info.Metadata["traceparent"], here.SpanID().String()) {
-				return nil, rpc.Errorf(rpc.Internal, "a program would get %q", info.Metadata["traceparent"])
+				return nil, rpc.Errorf(rpc.Internal, "an app would get %q", info.Metadata["traceparent"])
 			}
 			if req.Text == "fail" {
 				return nil, rpc.Errorf(rpc.NotFound, "nothing")
@@ -79,7 +79,7 @@ func newLab(t *testing.T, ratio float64, limits ...node.Admission) *lab {
 	}
 	l.a = start("a")
 	l.b = start("b", l.a.Addr().String())
-	testkit.Eventually(t, patience, "a knows b", func() bool {
+	testkit.Eventually(t, testTimeout, "a knows b", func() bool {
 		_, known := l.a.Members().Find("b")
 		return known
 	})
@@ -87,7 +87,7 @@ func newLab(t *testing.T, ratio float64, limits ...node.Admission) *lab {
 }
 
 // ended returns the spans that have ended, by name and kind.
-func (l *lab) ended() map[string]sdktrace.ReadOnlySpan {
+func (l *harness) ended() map[string]sdktrace.ReadOnlySpan {
 	all := make(map[string]sdktrace.ReadOnlySpan)
 	for _, span := range l.spans.Ended() {
 		all[span.SpanKind().String()+" "+span.Name()] = span
@@ -95,8 +95,7 @@ func (l *lab) ended() map[string]sdktrace.ReadOnlySpan {
 	return all
 }
 
-// Spans follow a call through two handlers. Baggage does so too, and with calls that are not
-// sampled as well.
+// Spans propagate through nested calls. Baggage does too, even if the call is not sampled.
 func TestSpansFollowCalls(t *testing.T) {
 	t.Parallel()
 	shop, err := baggage.NewMember("shop", "7")
@@ -109,7 +108,7 @@ func TestSpansFollowCalls(t *testing.T) {
 	}
 	ctx := baggage.ContextWithBaggage(t.Context(), bag)
 	for _, ratio := range []float64{0, -1} {
-		l := newLab(t, ratio)
+		l := newHarness(t, ratio)
 		got, err := outer.Call(ctx, l.a, &text{}, rpc.Peer("b"))
 		if err != nil || got.Text != "7" {
 			t.Errorf("the handler finds %v, %v", got, err)
@@ -122,7 +121,7 @@ func TestSpansFollowCalls(t *testing.T) {
 			continue
 		}
 		parent := trace.SpanContext{}
-		for _, name := range []string{"client lab.Outer", "server lab.Outer", "client lab.Inner", "server lab.Inner"} {
+		for _, name := range []string{"client test.Outer", "server test.Outer", "client test.Inner", "server test.Inner"} {
 			span := spans[name]
 			if span == nil {
 				t.Fatalf("no span %q among %v", name, spans)
@@ -138,11 +137,10 @@ func TestSpansFollowCalls(t *testing.T) {
 	}
 }
 
-// A caller that does not trace can still say which trace its call belongs to, and whether that is
-// sampled. Nonsense means nothing.
+// A traceparent in metadata sets the trace and the sampling decision. An invalid one is ignored.
 func TestParentInMetadata(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, -1)
+	l := newHarness(t, -1)
 	const id = "4bf92f3577b34da6a3ce929d0e0e4736"
 	for parent, want := range map[string]int{
 		"00-" + id + "-00f067aa0ba902b7-01": 4, "00-" + id + "-00f067aa0ba902b7-00": 0, "nonsense": 0, "": 0,
@@ -163,10 +161,10 @@ func TestParentInMetadata(t *testing.T) {
 	}
 }
 
-// The spans of a client outside the mesh lead on to the node that serves the call.
-func TestClientOutside(t *testing.T) {
+// The span of a non-member client is the parent of the server span.
+func TestNonMemberClient(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, -1)
+	l := newHarness(t, -1)
 	tracer := New(Config{Provider: sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(l.spans))})
 	client, err := node.Dial(t.Context(), l.a.Addr().String(), node.ClientConfig{Interceptors: []rpc.ClientInterceptor{tracer.Client}})
 	if err != nil {
@@ -177,22 +175,22 @@ func TestClientOutside(t *testing.T) {
 		t.Fatal(err)
 	}
 	spans := l.ended()
-	from, to := spans["client lab.Inner"], spans["server lab.Inner"]
+	from, to := spans["client test.Inner"], spans["server test.Inner"]
 	if from == nil || to == nil || to.Parent().SpanID() != from.SpanContext().SpanID() {
 		t.Errorf("the spans are %v", spans)
 	}
 }
 
-// An error that is the caller's fault fails the caller's span alone. A call that is full of
-// metadata is made without those of its trace.
+// A caller error fails only the client span. A call at the metadata limit is sent without trace
+// context.
 func TestErrorsAndFullMetadata(t *testing.T) {
 	t.Parallel()
-	l := newLab(t, 0)
+	l := newHarness(t, 0)
 	if _, err := inner.Call(t.Context(), l.a, &text{"fail"}, rpc.Peer("b")); !errors.Is(err, rpc.NotFound) {
 		t.Error(err)
 	}
 	spans := l.ended()
-	for name, want := range map[string]codes.Code{"client lab.Inner": codes.Error, "server lab.Inner": codes.Unset} {
+	for name, want := range map[string]codes.Code{"client test.Inner": codes.Error, "server test.Inner": codes.Unset} {
 		span := spans[name]
 		if span == nil || span.Status().Code != want || !slices.Contains(span.Attributes(), attribute.String("rpc.status_code", "NotFound")) {
 			t.Errorf("%s: %+v", name, span)
@@ -211,13 +209,13 @@ func TestErrorsAndFullMetadata(t *testing.T) {
 	}
 }
 
-// The share of calls that begin a trace is what was asked for. The mesh's own calls begin none.
+// The fraction of calls that start a trace matches Ratio. Built-in methods never start one.
 func TestRatio(t *testing.T) {
 	t.Parallel()
 	for ratio, want := range map[float64]int{0: 100_000, 1: 100_000, 2: 100_000, 0.1: 10_000, 0.001: 100, -1: 0} {
 		tracer, got := New(Config{Ratio: ratio}), 0
 		for range 100_000 {
-			if tracer.begins("cart.Add") {
+			if tracer.sampleRoot("cart.Add") {
 				got++
 			}
 		}
@@ -234,16 +232,16 @@ func TestRatio(t *testing.T) {
 		if began < want*6/10 || began > want*14/10 {
 			t.Errorf("of 100,000 calls, %v are not skipped at the ratio %v", began, ratio)
 		}
-		if tracer.begins("mesh.Ping") {
+		if tracer.sampleRoot("mesh.Ping") {
 			t.Error("a ping begins a trace")
 		}
 	}
 }
 
-// A panic with a value that contains itself ends its call only, also in a span.
+// A panic with a cyclic value inside a span fails only its call.
 func TestCyclicPanic(t *testing.T) {
-	l := newLab(t, 1)
-	boom := rpc.NewMethod[text, text]("lab.Boom")
+	l := newHarness(t, 1)
+	boom := rpc.NewMethod[text, text]("test.Boom")
 	boom.Handle(l.a, func(context.Context, *text) (*text, error) {
 		self := map[string]any{}
 		self["self"] = self

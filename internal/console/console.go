@@ -1,8 +1,8 @@
-// Package console has the page that shows a mesh to people with a browser. It is static: all that
-// it shows comes from the endpoints of the gateway that serves it.
+// Package console embeds the web console. Its files are static: the page fetches all data from the
+// gateway that serves it.
 //
-// The source is in src. `npm ci && npm run build` writes dist, which is committed, so that a build
-// of the program needs no npm.
+// The source is in src. `npm ci && npm run build` writes dist, which is committed so that building
+// the Go binary does not need npm.
 package console
 
 import (
@@ -22,25 +22,25 @@ import (
 //go:embed dist
 var dist embed.FS
 
-// policy lets the page load its own parts and nothing else. It may not run scripts that are written
-// into it, and no other page may show it in a frame.
+// policy is the Content-Security-Policy. It allows only same-origin resources, and forbids inline
+// scripts and framing.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 
-// Page serves the page. It is an http.Handler.
+// Page is an http.Handler that serves the console's files.
 type Page struct {
-	parts map[string]part // by path
+	assets map[string]asset // by path
 }
 
-// part is a file of the page.
-type part struct {
-	media, tag  string
+// asset is one embedded file, both plain and compressed.
+type asset struct {
+	media, etag string
 	plain, gzip []byte
 }
 
-// New reads and compresses the parts of the page.
+// New loads and compresses the embedded files.
 func New() (*Page, error) {
-	p := &Page{parts: make(map[string]part)}
+	p := &Page{assets: make(map[string]asset)}
 	err := fs.WalkDir(dist, "dist", func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
 			return err
@@ -49,24 +49,25 @@ func New() (*Page, error) {
 		if err != nil {
 			return err
 		}
-		var small bytes.Buffer
-		z, _ := gzip.NewWriterLevel(&small, gzip.BestCompression) // the level is valid
-		_, _ = z.Write(text)                                      // a buffer takes everything
+		var compressed bytes.Buffer
+		z, _ := gzip.NewWriterLevel(&compressed, gzip.BestCompression) // the level is valid
+		_, _ = z.Write(text)                                           // writes to a buffer cannot fail
 		_ = z.Close()
 		sum := sha256.Sum256(text)
 		at := "/" + strings.TrimPrefix(name, "dist/")
 		if at == "/index.html" {
 			at = "/"
 		}
-		p.parts[at] = part{
-			media: mediaOf(name), tag: `"` + base64.RawURLEncoding.EncodeToString(sum[:12]) + `"`, plain: text, gzip: small.Bytes(),
+		p.assets[at] = asset{
+			media: mediaOf(name), etag: `"` + base64.RawURLEncoding.EncodeToString(sum[:12]) + `"`, plain: text, gzip: compressed.Bytes(),
 		}
 		return nil
 	})
 	return p, err
 }
 
-// mediaOf returns the media type of a file. The tables of the system may differ, so it has its own.
+// mediaOf returns a file's media type. It avoids mime.TypeByExtension, whose result depends on the
+// operating system.
 func mediaOf(name string) string {
 	switch path.Ext(name) {
 	case ".html":
@@ -81,51 +82,51 @@ func mediaOf(name string) string {
 	return "application/octet-stream"
 }
 
-// Wants reports whether a request is for the page or one of its parts. At /, only browsers get the
-// page. Other programs do not ask for HTML.
-func (p *Page) Wants(r *http.Request) bool {
+// Matches reports whether r requests one of the console's files. A request for / matches only if it
+// accepts HTML, as a browser's does.
+func (p *Page) Matches(r *http.Request) bool {
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		return false
 	}
 	if r.URL.Path == "/" {
-		return wantsHTML(r.Header.Get("Accept"))
+		return acceptsHTML(r.Header.Get("Accept"))
 	}
-	_, known := p.parts[r.URL.Path]
+	_, known := p.assets[r.URL.Path]
 	return known
 }
 
-func wantsHTML(accept string) bool {
-	for one := range strings.SplitSeq(accept, ",") {
-		if media, _, err := mime.ParseMediaType(one); err == nil && media == "text/html" {
+func acceptsHTML(accept string) bool {
+	for a := range strings.SplitSeq(accept, ",") {
+		if media, _, err := mime.ParseMediaType(a); err == nil && media == "text/html" {
 			return true
 		}
 	}
 	return false
 }
 
-// ServeHTTP serves a request that Wants has accepted.
+// ServeHTTP serves a request for which Matches returned true.
 func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	one := p.parts[r.URL.Path]
+	a := p.assets[r.URL.Path]
 	h := w.Header()
-	h.Set("Cache-Control", "no-cache") // the browser asks whether its copy is still right
-	h.Set("ETag", one.tag)
+	h.Set("Cache-Control", "no-cache") // revalidate with the ETag
+	h.Set("ETag", a.etag)
 	h.Add("Vary", "Accept, Accept-Encoding")
 	h.Set("Content-Security-Policy", policy)
 	h.Set("Cross-Origin-Opener-Policy", "same-origin")
 	h.Set("Cross-Origin-Resource-Policy", "same-origin")
 	h.Set("Referrer-Policy", "no-referrer")
 	h.Set("X-Content-Type-Options", "nosniff")
-	if r.Header.Get("If-None-Match") == one.tag {
+	if r.Header.Get("If-None-Match") == a.etag {
 		w.WriteHeader(http.StatusNotModified)
 		return
 	}
-	h.Set("Content-Type", one.media)
-	body := one.plain
+	h.Set("Content-Type", a.media)
+	body := a.plain
 	if strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") {
 		h.Set("Content-Encoding", "gzip")
-		body = one.gzip
+		body = a.gzip
 	}
 	h.Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(http.StatusOK)
-	_, _ = w.Write(body) // a client that is gone needs no error
+	_, _ = w.Write(body) // fails only if the client disconnected
 }

@@ -1,14 +1,14 @@
-// Package overview looks at a whole mesh from one of its nodes or from a client. It asks the node
-// for the members, and each member for what it does, and adds up the answers.
+// Package overview builds cluster-wide snapshots for the console and "meshnode top". It gets the
+// member list from one node, queries each member's activity, and aggregates the replies.
 //
-//	survey := overview.New(overview.Config{Caller: client})
-//	first, err := survey.Look(ctx)
+//	poller := overview.New(overview.Config{Caller: client})
+//	first, err := poller.Poll(ctx)
 //	// a second later
-//	mesh, err := survey.Look(ctx) // with rates, because there is something to compare with
+//	mesh, err := poller.Poll(ctx) // includes rates, computed from the previous poll
 //
-// A member that does not answer is listed in Mesh.Silent, and costs a look at most Patience.
+// A member that does not respond within MemberTimeout is listed in Mesh.Silent.
 //
 // # Concurrency
 //
-// A Survey must be used by one goroutine at a time. A Mesh does not change once it was returned.
+// A Poller is not safe for concurrent use. A returned Mesh is never modified.
 package overview

@@ -7,44 +7,43 @@ import (
 )
 
 type (
-	// Mesh is a whole mesh at one moment, as one node and all that answered see it.
+	// Mesh is a snapshot of the cluster, aggregated from all members that responded.
 	Mesh struct {
 		At      time.Time `json:"at"`
-		Node    string    `json:"node"` // whose view of the members this is; empty for a client
+		Node    string    `json:"node"` // source of the member list; empty for a client
 		Cluster string    `json:"cluster"`
-		// Agree reports whether all live members answered, are ready, and route to the same
-		// processes.
+		// Agree reports whether all live members responded, are ready, and have the same routing
+		// table and member set.
 		Agree       bool     `json:"agree"`
-		Fingerprint string   `json:"fingerprint"` // of the table
+		Fingerprint string   `json:"fingerprint"` // of the routing table
 		Partitions  uint32   `json:"partitions"`
-		Members     []Member `json:"members"` // by name, those that died or left lately too
-		Silent      []Silent `json:"silent"`  // live members that did not answer
-		// First reports whether this is the first look of its survey, which has no rates yet.
+		Members     []Member `json:"members"` // sorted by name; includes recently departed members
+		Silent      []Silent `json:"silent"`  // live members that did not respond
+		// First reports whether this is the Poller's first snapshot, which has no rates.
 		First bool `json:"-"`
-		// Seconds is the time that the rates cover. 0: there are none.
+		// Seconds is the length of the window that the rates cover, or 0 if there are no rates.
 		Seconds float64  `json:"seconds"`
-		Total   Traffic  `json:"total"`   // of all methods but the mesh's own
-		Methods []Method `json:"methods"` // by name: those with calls
-		// Services are what the members serve, by name. The keys of a service belong to the members
-		// that serve it.
+		Total   Traffic  `json:"total"`   // excludes built-in methods
+		Methods []Method `json:"methods"` // methods with traffic, sorted by name
+		// Services lists the services that members serve, sorted by name.
 		Services []Service `json:"services"`
-		Events   []Event   `json:"events,omitempty"` // the latest, the oldest first
+		Events   []Event   `json:"events,omitempty"` // recent events, oldest first
 	}
-	// Member is one member.
+	// Member is a member's gossiped state and the activity that it reported.
 	Member struct {
 		node.MemberInfo
 		Answered bool            `json:"answered"`
-		Why      string          `json:"why,omitempty"` // what it waits for, if it is not ready
-		App      *node.AppStatus `json:"app,omitempty"` // nil: it has none, or did not answer
-		Calls    float64         `json:"calls_s"`       // that it serves in a second, without the mesh's own
-		Running  int             `json:"running"`       // calls of peers and clients that it is serving now
+		Why      string          `json:"why,omitempty"` // why it is not ready
+		App      *node.AppStatus `json:"app,omitempty"` // nil if it has no app or did not respond
+		Calls    float64         `json:"calls_s"`       // served per second, excluding built-in methods
+		Running  int             `json:"running"`       // in-flight inbound calls
 	}
-	// Silent is a member that did not answer.
+	// Silent is a live member whose activity query failed.
 	Silent struct {
 		Node  string `json:"node"`
 		Error string `json:"error"`
 	}
-	// Service is one that members have handlers for.
+	// Service is a service and the number of members that serve it.
 	Service struct {
 		Name    string `json:"name"`
 		Members int    `json:"members"`
@@ -52,39 +51,39 @@ type (
 	// Method is the traffic of one method.
 	Method struct {
 		Name string `json:"name"`
-		Own  bool   `json:"own,omitempty"` // it belongs to the mesh itself
+		Own  bool   `json:"own,omitempty"` // a built-in method
 		Traffic
 	}
-	// Traffic has the same calls from both ends. They differ by calls of clients, which no member
-	// makes, and by calls that reached no handler.
+	// Traffic holds call rates as measured by servers and by callers. The two differ by calls from
+	// non-member clients, and by calls that reached no handler.
 	Traffic struct {
-		Served Rates `json:"served"` // by handlers
-		Made   Rates `json:"made"`   // by members, each once, however many attempts it took
+		Served Rates `json:"served"` // measured at handlers
+		Made   Rates `json:"made"`   // measured at calling members; retries are not counted
 	}
-	// Rates says how many calls there are, and how long they take. The times are 0 if none was
-	// timed, as those of inline handlers are not.
+	// Rates holds call and error rates per second, and latency percentiles. The percentiles are 0
+	// if no call was timed; inline handlers are not timed.
 	Rates struct {
 		Calls  float64            `json:"calls_s"`
 		Errors float64            `json:"errors_s"`
-		Codes  map[string]float64 `json:"codes,omitempty"` // errors in a second, by code
+		Codes  map[string]float64 `json:"codes,omitempty"` // errors per second, by code
 		P50    float64            `json:"p50_ms"`
 		P99    float64            `json:"p99_ms"`
 	}
-	// Event is something that happened in the mesh. Nodes that noticed the same are one event.
+	// Event is a cluster event. Reports of the same event from several nodes are merged.
 	Event struct {
 		ID        string            `json:"id"`
 		At        time.Time         `json:"at"`
-		Kind      string            `json:"kind"` // joined, or one of node.Event
+		Kind      string            `json:"kind"` // "joined", or a node.Event kind
 		Member    string            `json:"member,omitempty"`
-		Count     int               `json:"count,omitempty"`     // calls taken over, or partitions merged
+		Count     int               `json:"count,omitempty"`     // failover calls, or partitions merged
 		Conflicts int               `json:"conflicts,omitempty"` // keys that had changed in both merged copies
-		Change    *node.TableChange `json:"change,omitempty"`    // what moved
-		By        string            `json:"by,omitempty"`        // the first node that noticed it
-		Seen      int               `json:"seen"`                // nodes that noticed it
-		// Version grows in a series of looks with each event that is new or has changed.
+		Change    *node.TableChange `json:"change,omitempty"`    // the routing table change
+		By        string            `json:"by,omitempty"`        // the node that observed it first
+		Seen      int               `json:"seen"`                // number of nodes that reported it
+		// Version is the value of a per-Poller counter when the event was added or last changed.
 		Version uint64 `json:"-"`
 	}
 )
 
-// Live reports whether a member is live, as far as the asked node knows.
+// Live reports whether the queried node considers the member alive or suspect.
 func (m *Member) Live() bool { return m.State == "alive" || m.State == "suspect" }

@@ -13,108 +13,110 @@ import (
 )
 
 const (
-	// Patience is how long a look waits for one member.
-	Patience = 900 * time.Millisecond
-	// parallel is how many members are asked at a time.
-	parallel = 64
-	// span is how many looks the rates cover. More would make them lag, fewer would make them
-	// jump.
-	span = 5
+	// MemberTimeout is the timeout of the query to each member.
+	MemberTimeout = 900 * time.Millisecond
+	// maxConcurrent is how many members are queried concurrently.
+	maxConcurrent = 64
+	// window is the number of polls over which rates are averaged. A larger window lags, and a
+	// smaller one is noisy.
+	window = 5
 )
 
-// Config says who asks.
+// Config configures a Poller.
 type Config struct {
 	Caller rpc.Caller
-	// Node is the name of the node whose view of the members counts. Empty: the one that serves
-	// calls to rpc.Any, which for a client is its home.
+	// Node names the node that supplies the member list. If empty, the query goes to rpc.Any, which
+	// for a client is its contact node.
 	Node string
-	// Options go with every call.
+	// Options are added to every call.
 	Options []rpc.CallOption
 }
 
-// Survey is a series of looks at the same mesh.
-type Survey struct {
-	cfg    Config
-	past   map[string]past // by member
-	events timeline
+// Poller takes successive snapshots of a cluster, and keeps the history needed to compute rates.
+type Poller struct {
+	cfg      Config
+	byMember map[string]history
+	events   timeline
 }
 
-// past is what a member has said before.
-type past struct {
-	replies []*node.ActivityReply // of one process, at most span; the last one last
-	seq     uint64                // of the last event that it has told
+// history holds a member's recent replies.
+type history struct {
+	replies []*node.ActivityReply // from one boot, oldest first; at most window
+	seq     uint64                // sequence number of the last event received
 }
 
-// of returns the past of a process. It is empty if another process has said it.
-func (p past) of(boot string) past {
-	if len(p.replies) == 0 || p.replies[0].Boot != boot {
-		return past{}
+// forBoot returns the history if it belongs to the given boot id, or an empty one if the member has
+// restarted.
+func (h history) forBoot(boot string) history {
+	if len(h.replies) == 0 || h.replies[0].Boot != boot {
+		return history{}
 	}
-	return p
+	return h
 }
 
-// with returns the past with one more reply.
-func (p past) with(r *node.ActivityReply) past {
-	next := past{append(p.replies[max(len(p.replies)-span+1, 0):len(p.replies):len(p.replies)], r), p.seq}
+// with returns a copy of the history with r appended, dropping replies beyond the window.
+func (h history) with(r *node.ActivityReply) history {
+	next := history{append(h.replies[max(len(h.replies)-window+1, 0):len(h.replies):len(h.replies)], r), h.seq}
 	if n := len(r.Events); n > 0 {
 		next.seq = r.Events[n-1].Seq
 	}
 	return next
 }
 
-// New returns a Survey. It holds nothing that must be closed.
-func New(cfg Config) *Survey {
+// New returns a Poller. It starts no goroutines and needs no cleanup.
+func New(cfg Config) *Poller {
 	cfg.Caller = dispatch.OwnCalls{Caller: cfg.Caller}
-	return &Survey{cfg: cfg, events: newTimeline()}
+	return &Poller{cfg: cfg, events: newTimeline()}
 }
 
-// Interval returns how long to wait between two looks at so many members. It is at least a second.
+// Interval returns the polling interval for a cluster of the given size, from 1 s to 10 s.
 func Interval(members int) time.Duration {
 	return min(max(time.Duration(members)*10*time.Millisecond, time.Second), 10*time.Second)
 }
 
-// Look asks all members. An error means that not even the first node has answered.
-func (s *Survey) Look(ctx context.Context) (*Mesh, error) {
-	home := rpc.Any("")
-	if s.cfg.Node != "" {
-		home = rpc.Peer(s.cfg.Node)
+// Poll queries all members and returns a snapshot. It fails only if the member list is unavailable
+// or ctx is done.
+func (p *Poller) Poll(ctx context.Context) (*Mesh, error) {
+	contact := rpc.Any("")
+	if p.cfg.Node != "" {
+		contact = rpc.Peer(p.cfg.Node)
 	}
-	known, err := node.Members.Call(ctx, s.cfg.Caller, &node.MembersRequest{}, s.options(home)...)
+	known, err := node.Members.Call(ctx, p.cfg.Caller, &node.MembersRequest{}, p.options(contact)...)
 	if err != nil {
 		return nil, err
 	}
-	m := &Mesh{At: time.Now(), Node: s.cfg.Node, First: s.past == nil, Members: make([]Member, len(known.Members)), Silent: []Silent{}}
+	m := &Mesh{At: time.Now(), Node: p.cfg.Node, First: p.byMember == nil, Members: make([]Member, len(known.Members)), Silent: []Silent{}}
 	for i := range known.Members {
 		m.Members[i].MemberInfo = known.Members[i]
 	}
-	s.add(m, s.ask(ctx, m))
-	s.events.joined(m)
-	m.Events = s.events.sorted()
+	p.aggregate(m, p.queryAll(ctx, m))
+	p.events.addJoins(m)
+	m.Events = p.events.sorted()
 	return m, ctx.Err()
 }
 
 // options returns the options of a call to one member.
-func (s *Survey) options(to rpc.CallOption) []rpc.CallOption {
-	return append([]rpc.CallOption{to, rpc.Timeout(Patience)}, s.cfg.Options...)
+func (p *Poller) options(to rpc.CallOption) []rpc.CallOption {
+	return append([]rpc.CallOption{to, rpc.Timeout(MemberTimeout)}, p.cfg.Options...)
 }
 
-// answer is what a member has said. It has either a reply or an error.
-type answer struct {
+// result is a member's reply or error. Both are nil if the member was not queried.
+type result struct {
 	reply *node.ActivityReply
 	err   error
 }
 
-// ask asks the live members, many at a time. The answers are in the order of the members.
-func (s *Survey) ask(ctx context.Context, m *Mesh) []answer {
-	answers, next := make([]answer, len(m.Members)), make(chan int)
-	var askers sync.WaitGroup
-	for range min(parallel, len(m.Members)) {
-		askers.Go(func() {
+// queryAll queries the live members concurrently. The results are indexed like m.Members.
+func (p *Poller) queryAll(ctx context.Context, m *Mesh) []result {
+	results, next := make([]result, len(m.Members)), make(chan int)
+	var workers sync.WaitGroup
+	for range min(maxConcurrent, len(m.Members)) {
+		workers.Go(func() {
 			for i := range next {
-				a, name := &answers[i], m.Members[i].Name
-				req := node.ActivityRequest{After: s.past[name].of(m.Members[i].Boot).seq}
-				a.reply, a.err = node.Activity.Call(ctx, s.cfg.Caller, &req, s.options(rpc.Peer(name))...)
-				if a.err == nil && !sane(a.reply, name) {
+				a, name := &results[i], m.Members[i].Name
+				req := node.ActivityRequest{After: p.byMember[name].forBoot(m.Members[i].Boot).seq}
+				a.reply, a.err = node.Activity.Call(ctx, p.cfg.Caller, &req, p.options(rpc.Peer(name))...)
+				if a.err == nil && !validReply(a.reply, name) {
 					a.reply, a.err = nil, rpc.Errorf(rpc.Internal, "its answer makes no sense")
 				}
 			}
@@ -126,33 +128,33 @@ func (s *Survey) ask(ctx context.Context, m *Mesh) []answer {
 		}
 	}
 	close(next)
-	askers.Wait()
-	return answers
+	workers.Wait()
+	return results
 }
 
-// sane reports whether a reply can be added to others and be written as JSON. It comes from a
-// program that may be of another version, or broken.
-func sane(r *node.ActivityReply, name string) bool {
+// validReply reports whether a reply is safe to aggregate and to encode as JSON. The member may be
+// faulty or run another version.
+func validReply(r *node.ActivityReply, name string) bool {
 	year := func(at time.Time) bool { return at.Year() >= 1970 && at.Year() < 10_000 }
-	return r.Node == name && r.AgeSeconds >= 0 && r.AgeSeconds < math.MaxUint32 && // so neither is NaN
+	return r.Node == name && r.AgeSeconds >= 0 && r.AgeSeconds < math.MaxUint32 && // also rejects NaN
 		!slices.ContainsFunc(r.Events, func(e node.Event) bool {
 			return !year(e.At) || (e.Kind == node.EventMoved) != (e.Change != nil) || e.Change != nil && !year(e.Change.At)
 		})
 }
 
-// add adds the answers up.
-func (s *Survey) add(m *Mesh, answers []answer) {
-	var sum sum
-	next := make(map[string]past, len(answers))
+// aggregate fills in m from the results, and updates each member's history.
+func (p *Poller) aggregate(m *Mesh, results []result) {
+	var sum trafficSum
+	next := make(map[string]history, len(results))
 	var first *node.ActivityReply
-	for i, a := range answers {
+	for i, a := range results {
 		member := &m.Members[i]
 		switch {
 		case a.err != nil:
 			m.Silent = append(m.Silent, Silent{Node: member.Name, Error: rpc.AsError(a.err).Message})
-			next[member.Name] = s.past[member.Name]
+			next[member.Name] = p.byMember[member.Name]
 			continue
-		case a.reply == nil: // it is gone, and was not asked
+		case a.reply == nil: // departed members are not queried
 			continue
 		}
 		now := a.reply
@@ -161,13 +163,13 @@ func (s *Survey) add(m *Mesh, answers []answer) {
 			m.Cluster, m.Fingerprint, m.Partitions = now.Cluster, now.Fingerprint, now.Partitions
 		}
 		m.Agree = m.Agree && now.Ready && now.Fingerprint == first.Fingerprint && now.MembersDigest == first.MembersDigest
-		s.events.add(now)
-		sum.serves(now.Services)
+		p.events.add(now)
+		sum.addServices(now.Services)
 		member.Answered, member.Running, member.Why = true, now.Serving, now.Why
 		if member.App = now.App; now.App != nil { // more recent than gossip
 			member.AppUnhealthy = !now.App.Healthy
 		}
-		before := s.past[member.Name].of(now.Boot)
+		before := p.byMember[member.Name].forBoot(now.Boot)
 		if len(before.replies) > 0 {
 			m.Seconds = max(m.Seconds, now.AgeSeconds-before.replies[0].AgeSeconds)
 			member.Calls = sum.add(now, before.replies[0])
@@ -175,6 +177,6 @@ func (s *Survey) add(m *Mesh, answers []answer) {
 		next[member.Name] = before.with(now)
 	}
 	m.Agree = m.Agree && len(m.Silent) == 0
-	s.past = next
+	p.byMember = next
 	m.Total, m.Methods, m.Services = sum.totals(), sum.list(), sum.services()
 }

@@ -15,9 +15,9 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-func TestMain(m *testing.M) { os.Exit(testkit.Run(m, patience)) }
+func TestMain(m *testing.M) { os.Exit(testkit.Run(m, testTimeout)) }
 
-const patience = 20 * time.Second
+const testTimeout = 20 * time.Second
 
 var add = rpc.NewMethod[string, string]("cart.Add")
 
@@ -48,27 +48,27 @@ func start(t *testing.T, names ...string) (nodes []*node.Node) {
 	return nodes
 }
 
-// TestSurvey looks at three nodes under load, of which one crashes.
-func TestSurvey(t *testing.T) {
+// TestPoll polls three nodes under load, one of which crashes.
+func TestPoll(t *testing.T) {
 	t.Parallel()
 	nodes := start(t, "a", "b", "c")
 	s := New(Config{Caller: nodes[0], Node: "a"})
-	look := func() *Mesh {
+	poll := func() *Mesh {
 		t.Helper()
-		m, err := s.Look(t.Context())
+		m, err := s.Poll(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
 		return m
 	}
-	testkit.Eventually(t, patience, "agreement of three", func() bool { m := look(); return m.Agree && len(m.Members) == 3 })
+	testkit.Eventually(t, testTimeout, "agreement of three", func() bool { m := poll(); return m.Agree && len(m.Members) == 3 })
 	for _, item := range []string{"tea", "bad", "milk", "rice"} {
 		_, _ = add.Call(t.Context(), nodes[1], &item, rpc.Peer("c"))
 	}
 	var m *Mesh
 	var got Method
-	testkit.Eventually(t, patience, "four calls", func() bool { // a node counts a call after it has answered
-		m = look()
+	testkit.Eventually(t, testTimeout, "four calls", func() bool { // a node counts a call after it has answered
+		m = poll()
 		at := slices.IndexFunc(m.Methods, func(m Method) bool { return m.Name == "cart.Add" })
 		if at >= 0 {
 			got = m.Methods[at]
@@ -91,11 +91,11 @@ func TestSurvey(t *testing.T) {
 	}
 
 	nodes[2].Close()
-	if m = look(); m.Members[2].Live() && (m.Agree || len(m.Silent) != 1 || m.Silent[0].Node != "c" || m.Members[2].Answered) {
-		t.Errorf("a crashed member that gossip has not missed yet: silent %+v, %+v", m.Silent, m.Members[2])
+	if m = poll(); m.Members[2].Live() && (m.Agree || len(m.Silent) != 1 || m.Silent[0].Node != "c" || m.Members[2].Answered) {
+		t.Errorf("a crashed member not yet detected by gossip: silent %+v, %+v", m.Silent, m.Members[2])
 	}
-	testkit.Eventually(t, patience, "the crash, seen by both others", func() bool {
-		m = look()
+	testkit.Eventually(t, testTimeout, "the crash, seen by both others", func() bool {
+		m = poll()
 		return m.Members[2].State == "dead" && m.Agree && slices.ContainsFunc(m.Events, func(e Event) bool {
 			return e.Kind == node.EventCrashed && e.Member == "c" && e.Seen == 2
 		})
@@ -105,22 +105,22 @@ func TestSurvey(t *testing.T) {
 	}
 }
 
-// TestTimeline checks which events of several nodes are one, and how many are kept.
+// TestTimeline checks that reports of the same event are merged, and that the list is bounded.
 func TestTimeline(t *testing.T) {
 	t.Parallel()
 	line, now := newTimeline(), time.Now()
-	tell := func(by string, events ...node.Event) {
+	report := func(by string, events ...node.Event) {
 		line.add(&node.ActivityReply{Node: by, Boot: "1", Events: events})
 	}
 	crash := node.Event{ID: 1, At: now, Kind: node.EventCrashed, Member: "x", Boot: "7"}
 	later := crash
-	later.At = now.Add(2 * together)
+	later.At = now.Add(2 * mergeWindow)
 	over := node.Event{ID: 2, At: now, Kind: node.EventTakeover, Member: "x", Count: 1}
-	tell("a", crash, over)
-	tell("b", crash, over)
+	report("a", crash, over)
+	report("b", crash, over)
 	version := line.version
 	over.Count = 9
-	tell("a", over, later)
+	report("a", over, later)
 	got := line.sorted()
 	if len(got) != 4 || got[3].At != later.At || line.version <= version {
 		t.Fatalf("%+v", got)
@@ -135,23 +135,22 @@ func TestTimeline(t *testing.T) {
 	}
 	for i := range 2 * maxEvents {
 		crash.At, crash.Boot = now.Add(time.Duration(i)*time.Second), string(rune(1000+i))
-		tell("a", crash)
+		report("a", crash)
 	}
 	crash.At = now.Add(-time.Hour)
 	crash.Boot = "old"
-	tell("a", crash)
+	report("a", crash)
 	if len(line.list) != maxEvents || len(line.latest) > maxEvents {
 		t.Errorf("%d events kept, %d subjects", len(line.list), len(line.latest))
 	}
 }
 
-// TestSane checks that a broken member cannot spoil the view of all others.
-func TestSane(t *testing.T) {
+func TestValidReply(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	for name, c := range map[string]struct {
-		reply node.ActivityReply
-		sane  bool
+		reply      node.ActivityReply
+		validReply bool
 	}{
 		"good":              {node.ActivityReply{Node: "a", AgeSeconds: 1, Events: []node.Event{{At: now}, {At: now, Kind: node.EventMoved, Change: &node.TableChange{At: now}}}}, true},
 		"somebody else":     {node.ActivityReply{Node: "b"}, false},
@@ -160,43 +159,43 @@ func TestSane(t *testing.T) {
 		"no such year":      {node.ActivityReply{Node: "a", Events: []node.Event{{At: now.AddDate(20_000, 0, 0)}}}, false},
 		"a move of nothing": {node.ActivityReply{Node: "a", Events: []node.Event{{At: now, Kind: node.EventMoved}}}, false},
 	} {
-		if got := sane(&c.reply, "a"); got != c.sane {
+		if got := validReply(&c.reply, "a"); got != c.validReply {
 			t.Errorf("%s: %v", name, got)
 		}
 	}
 }
 
-// strange is a caller to a mesh of two members, of which one answers nonsense.
-type strange struct{ looks int }
+// fakeCaller simulates a cluster of two members, one of which reports absurd values.
+type fakeCaller struct{ polls int }
 
-func (s *strange) Targets(context.Context, rpc.Dest) ([]string, error) { return nil, nil }
+func (s *fakeCaller) Targets(context.Context, rpc.Dest) ([]string, error) { return nil, nil }
 
-func (s *strange) Invoke(_ context.Context, call *rpc.Call) error {
+func (s *fakeCaller) Invoke(_ context.Context, call *rpc.Call) error {
 	if call.Spec.Name() == node.Members.Name() {
-		s.looks++
+		s.polls++
 		call.Reply = &node.MembersReply{Members: []node.MemberInfo{{Name: "a", State: "alive", Boot: "1"}, {Name: "b", State: "alive", Boot: "2"}}}
 		return nil
 	}
-	r := &node.ActivityReply{Node: call.Dest.Peer, Boot: "1", AgeSeconds: float64(s.looks)}
-	if r.Node == "b" { // calls within the shortest time that there is
-		r.Boot, r.AgeSeconds = "2", float64(s.looks-1)*5e-324
-		r.Methods = []node.MethodActivity{{Method: "x.Y", Served: node.CallCounts{Calls: uint64(s.looks)}}}
+	r := &node.ActivityReply{Node: call.Dest.Peer, Boot: "1", AgeSeconds: float64(s.polls)}
+	if r.Node == "b" { // the smallest positive interval
+		r.Boot, r.AgeSeconds = "2", float64(s.polls-1)*5e-324
+		r.Methods = []node.MethodActivity{{Method: "x.Y", Served: node.CallCounts{Calls: uint64(s.polls)}}}
 	}
 	call.Reply = r
 	return nil
 }
 
-// TestRatesAreFinite checks that a member cannot make the mesh impossible to write as JSON.
+// A faulty member cannot produce a rate that JSON cannot encode.
 func TestRatesAreFinite(t *testing.T) {
 	t.Parallel()
-	s := New(Config{Caller: &strange{}, Node: "a"})
+	s := New(Config{Caller: &fakeCaller{}, Node: "a"})
 	for i := range 2 {
-		m, err := s.Look(t.Context())
+		m, err := s.Poll(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
 		if _, err := json.Marshal(m); err != nil || m.First != (i == 0) {
-			t.Errorf("look %d, the first: %v; %v", i+1, m.First, err)
+			t.Errorf("poll %d, the first: %v; %v", i+1, m.First, err)
 		}
 	}
 }

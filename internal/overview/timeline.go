@@ -10,40 +10,40 @@ import (
 )
 
 const (
-	// maxEvents is how many events a Survey remembers.
+	// maxEvents is how many events a Poller retains.
 	maxEvents = 300
-	// together is how far apart two nodes may notice the same. A crash takes that long to get
-	// around in a large mesh.
-	together = time.Minute
-	// eventJoined is the kind of the only event that no node has to notice: the boot id of a
-	// process says when it was started.
+	// mergeWindow is the maximum time between two reports of the same event. News of a crash can
+	// take this long to spread in a large cluster.
+	mergeWindow = time.Minute
+	// eventJoined is the only event kind that members do not report. It is derived from each
+	// member's age.
 	eventJoined = "joined"
 )
 
-// timeline merges what the members have noticed.
+// timeline merges the events that members report into one bounded list.
 //
-// Invariant: latest has the last event of list about each subject.
+// Invariant: latest maps each subject to the entry of list that was last inserted for it.
 type timeline struct {
 	version uint64
-	list    []*seen // the oldest first
-	latest  map[string]*seen
+	list    []*entry // oldest first
+	latest  map[string]*entry
 }
 
-// seen is an event and who has noticed it.
-type seen struct {
+// entry is an event and the set of nodes that reported it.
+type entry struct {
 	Event
-	subject string
-	by      map[string]bool
+	subject   string
+	reporters map[string]bool
 }
 
-func newTimeline() timeline { return timeline{latest: map[string]*seen{}} }
+func newTimeline() timeline { return timeline{latest: map[string]*entry{}} }
 
-// add adds the events of a reply.
+// add merges the events of a member's reply into the timeline.
 func (t *timeline) add(r *node.ActivityReply) {
 	for _, e := range r.Events {
-		subject, alone := subjectOf(r, &e)
+		subject, local := subjectOf(r, &e)
 		s := t.latest[subject]
-		if s == nil || !alone && s.At.Sub(e.At).Abs() > together {
+		if s == nil || !local && s.At.Sub(e.At).Abs() > mergeWindow {
 			s = t.insert(subject, Event{
 				ID: fmt.Sprintf("%s@%d", subject, e.At.UnixMilli()), At: e.At, Kind: e.Kind, Member: e.Member, Change: e.Change, By: r.Node,
 			})
@@ -57,30 +57,30 @@ func (t *timeline) add(r *node.ActivityReply) {
 		if e.Change != nil && s.Change != nil && e.Change.At.After(s.Change.At) {
 			s.Change = e.Change
 		}
-		s.by[r.Node] = true
-		if s.Count != e.Count || s.Seen != len(s.by) {
+		s.reporters[r.Node] = true
+		if s.Count != e.Count || s.Seen != len(s.reporters) {
 			t.version++
-			s.Count, s.Conflicts, s.Seen, s.Version = e.Count, e.Conflicts, len(s.by), t.version
+			s.Count, s.Conflicts, s.Seen, s.Version = e.Count, e.Conflicts, len(s.reporters), t.version
 		}
 	}
 }
 
-// subjectOf returns what an event is about. Events of several nodes about the same are one. alone
-// means that only this node can tell of it.
-func subjectOf(r *node.ActivityReply, e *node.Event) (subject string, alone bool) {
+// subjectOf returns the key under which reports of the same event are merged. local is true for
+// events that only the reporting node can observe.
+func subjectOf(r *node.ActivityReply, e *node.Event) (subject string, local bool) {
 	switch {
 	case e.Kind == node.EventTakeover || e.Kind == node.EventMerged:
 		return fmt.Sprintf("%s/%s/%s/%d", e.Kind, r.Node, r.Boot, e.ID), true
 	case e.Change != nil && e.Change.Services == nil:
 		return strings.Join([]string{e.Kind, e.Change.Old, e.Change.New}, "/"), false
-	case e.Change != nil: // a service starts on one member after the other; what counts is the outcome
+	case e.Change != nil: // merge the steps of a service's rollout across members
 		return strings.Join(append([]string{e.Kind}, e.Change.Services...), "/"), false
 	}
 	return strings.Join([]string{e.Kind, e.Member, e.Boot}, "/"), false
 }
 
-// joined adds the start of each member's process.
-func (t *timeline) joined(m *Mesh) {
+// addJoins adds a "joined" event for each member boot that has none yet.
+func (t *timeline) addJoins(m *Mesh) {
 	for i := range m.Members {
 		member := &m.Members[i]
 		subject := strings.Join([]string{eventJoined, member.Name, member.Boot}, "/")
@@ -92,9 +92,10 @@ func (t *timeline) joined(m *Mesh) {
 	}
 }
 
-// insert adds an event at its place. It returns nil if the timeline is full of later ones.
-func (t *timeline) insert(subject string, e Event) *seen {
-	at, _ := slices.BinarySearchFunc(t.list, e.At, func(s *seen, at time.Time) int { return s.At.Compare(at) })
+// insert adds an event in time order, evicting the oldest if the timeline is full. It returns nil
+// if the new event would itself be the oldest.
+func (t *timeline) insert(subject string, e Event) *entry {
+	at, _ := slices.BinarySearchFunc(t.list, e.At, func(s *entry, at time.Time) int { return s.At.Compare(at) })
 	if len(t.list) >= maxEvents {
 		if at == 0 {
 			return nil
@@ -108,13 +109,13 @@ func (t *timeline) insert(subject string, e Event) *seen {
 	}
 	t.version++
 	e.Version = t.version
-	s := &seen{Event: e, subject: subject, by: make(map[string]bool)}
+	s := &entry{Event: e, subject: subject, reporters: make(map[string]bool)}
 	t.list = slices.Insert(t.list, at, s)
 	t.latest[subject] = s
 	return s
 }
 
-// sorted returns the events, the oldest first.
+// sorted returns a copy of the events, oldest first.
 func (t *timeline) sorted() []Event {
 	list := make([]Event, len(t.list))
 	for i, s := range t.list {

@@ -1,46 +1,46 @@
 package overview
 
 import (
+	"cmp"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// maxMethods is how many methods a Mesh has at most. Members that serve the same stay far below.
+// maxMethods caps the methods and the services in a Mesh. A normal cluster stays far below it.
 const maxMethods = 2000
 
-// own reports whether a method belongs to the mesh itself.
-func own(method string) bool {
+// isBuiltin reports whether a method is one of meshnode's own.
+func isBuiltin(method string) bool {
 	service := rpc.ServiceOf(method)
 	return service == "mesh" || service == "outbox"
 }
 
-// sum adds up the traffic of members.
-type sum struct {
-	total   ends
+// trafficSum aggregates the traffic of all members.
+type trafficSum struct {
+	total   methodSum
 	proxy   tally // responses of the members' HTTP proxies
-	methods map[string]*ends
-	served  map[string]int // members by service
+	methods map[string]*methodSum
+	served  map[string]int // member count by service
 }
 
-// serves counts the services of a member, without the mesh's own.
-func (s *sum) serves(names []string) {
+// addServices counts a member's services, except for the built-in ones.
+func (s *trafficSum) addServices(names []string) {
 	if s.served == nil {
 		s.served = make(map[string]int)
 	}
 	for _, name := range names {
-		if !own(name+".") && (s.served[name] > 0 || len(s.served) < maxMethods) {
+		if !isBuiltin(name+".") && (s.served[name] > 0 || len(s.served) < maxMethods) {
 			s.served[name]++
 		}
 	}
 }
 
-// services returns the services, by name.
-func (s *sum) services() []Service {
+// services returns the services, sorted by name.
+func (s *trafficSum) services() []Service {
 	list := []Service{}
 	for _, name := range slices.Sorted(maps.Keys(s.served)) {
 		list = append(list, Service{name, s.served[name]})
@@ -48,20 +48,21 @@ func (s *sum) services() []Service {
 	return list
 }
 
-// ends counts calls at both ends.
-type ends struct{ served, made tally }
+// methodSum aggregates calls as measured by servers and by callers.
+type methodSum struct{ served, made tally }
 
-func (e *ends) add(now, before *node.MethodActivity, seconds float64) {
+func (e *methodSum) add(now, before *node.MethodActivity, seconds float64) {
 	e.served.add(&now.Served, &before.Served, seconds)
 	e.made.add(&now.Made, &before.Made, seconds)
 }
 
-func (e *ends) traffic() Traffic { return Traffic{Served: e.served.rates(), Made: e.made.rates()} }
+func (e *methodSum) traffic() Traffic { return Traffic{Served: e.served.rates(), Made: e.made.rates()} }
 
-// add adds what a member did between two replies. It returns the calls that it served in a second.
-func (s *sum) add(now, before *node.ActivityReply) (served float64) {
+// add adds a member's traffic between two of its replies. It returns the calls per second that the
+// member served, excluding built-in methods.
+func (s *trafficSum) add(now, before *node.ActivityReply) (served float64) {
 	seconds := now.AgeSeconds - before.AgeSeconds
-	if seconds < 1e-6 { // a rate must not be infinite
+	if seconds < 1e-6 { // avoid infinite rates
 		return 0
 	}
 	s.proxy.add(&now.Proxy, &before.Proxy, seconds)
@@ -70,7 +71,7 @@ func (s *sum) add(now, before *node.ActivityReply) (served float64) {
 		earlier[before.Methods[i].Method] = &before.Methods[i]
 	}
 	if s.methods == nil {
-		s.methods = make(map[string]*ends)
+		s.methods = make(map[string]*methodSum)
 	}
 	for i := range now.Methods {
 		m := &now.Methods[i]
@@ -83,11 +84,11 @@ func (s *sum) add(now, before *node.ActivityReply) (served float64) {
 			continue
 		}
 		if e == nil {
-			e = &ends{}
+			e = &methodSum{}
 			s.methods[m.Method] = e
 		}
 		e.add(m, was, seconds)
-		if !own(m.Method) {
+		if !isBuiltin(m.Method) {
 			s.total.add(m, was, seconds)
 			served += float64(m.Served.Calls-min(was.Served.Calls, m.Served.Calls)) / seconds
 		}
@@ -95,9 +96,9 @@ func (s *sum) add(now, before *node.ActivityReply) (served float64) {
 	return served
 }
 
-// totals returns the traffic of all methods. A forwarded proxy request is also a call, so the
-// proxy's rates are a lower limit and not a summand.
-func (s *sum) totals() Traffic {
+// totals returns the traffic of all methods that are not built in. A forwarded proxy request is
+// also counted as a call, so the proxy's rates are used as a lower bound instead of being added.
+func (s *trafficSum) totals() Traffic {
 	t, proxy := s.total.traffic(), s.proxy.rates()
 	t.Made.Calls = max(t.Made.Calls, proxy.Calls)
 	if proxy.Errors > t.Made.Errors {
@@ -106,25 +107,25 @@ func (s *sum) totals() Traffic {
 	return t
 }
 
-// list returns the methods that were called, by name. The HTTP proxy is listed like a method.
-func (s *sum) list() []Method {
+// list returns the methods with traffic, sorted by name, after a pseudo-method for the HTTP proxy.
+func (s *trafficSum) list() []Method {
 	list := []Method{}
 	if proxy := s.proxy.rates(); proxy.Calls > 0 {
 		list = append(list, Method{Name: "(HTTP proxy)", Traffic: Traffic{Made: proxy}})
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.methods)) {
 		if t := s.methods[name].traffic(); t.Served.Calls+t.Made.Calls > 0 {
-			list = append(list, Method{Name: name, Own: own(name), Traffic: t})
+			list = append(list, Method{Name: name, Own: isBuiltin(name), Traffic: t})
 		}
 	}
 	return list
 }
 
-// tally adds up calls by their outcome and their duration.
+// tally accumulates call and error rates and a latency histogram.
 type tally struct {
-	calls  float64 // in a second
-	failed map[string]float64
-	took   map[time.Duration]uint64 // by the upper bound of the bucket
+	calls   float64 // per second
+	failed  map[string]float64
+	latency map[time.Duration]uint64 // call counts by upper bucket bound
 }
 
 func (t *tally) add(now, before *node.CallCounts, seconds float64) {
@@ -147,10 +148,10 @@ func (t *tally) add(now, before *node.CallCounts, seconds float64) {
 			n -= min(earlier[0].Calls, n)
 		}
 		if n > 0 {
-			if t.took == nil {
-				t.took = make(map[time.Duration]uint64)
+			if t.latency == nil {
+				t.latency = make(map[time.Duration]uint64)
 			}
-			t.took[b.Below] += n
+			t.latency[b.Below] += n
 		}
 	}
 }
@@ -164,32 +165,25 @@ func (t *tally) rates() Rates {
 	return r
 }
 
-// quantile returns a time in milliseconds that is not exceeded by a fraction q of the calls. It is
-// the upper bound of a bucket.
+// quantile returns the q-quantile of the latency in milliseconds, rounded up to a bucket bound.
 func (t *tally) quantile(q float64) float64 {
 	var all, below uint64
-	for _, n := range t.took {
+	for _, n := range t.latency {
 		all += n
 	}
-	for _, bound := range slices.Sorted(maps.Keys(t.took)) {
-		if below += t.took[bound]; float64(below) >= q*float64(all) {
+	for _, bound := range slices.Sorted(maps.Keys(t.latency)) {
+		if below += t.latency[bound]; float64(below) >= q*float64(all) {
 			return bound.Seconds() * 1e3
 		}
 	}
 	return 0
 }
 
-// Busiest sorts methods by the calls that were served or made, the most first.
+// Busiest returns a copy of methods sorted by call rate, highest first.
 func Busiest(methods []Method) []Method {
 	sorted := slices.Clone(methods)
 	slices.SortFunc(sorted, func(x, y Method) int {
-		if a, b := max(x.Served.Calls, x.Made.Calls), max(y.Served.Calls, y.Made.Calls); a != b {
-			if a > b {
-				return -1
-			}
-			return 1
-		}
-		return strings.Compare(x.Name, y.Name)
+		return cmp.Or(cmp.Compare(max(y.Served.Calls, y.Made.Calls), max(x.Served.Calls, x.Made.Calls)), cmp.Compare(x.Name, y.Name))
 	})
 	return sorted
 }
