@@ -9,8 +9,9 @@ import (
 	"strings"
 )
 
-// Buffer moves the body from m.Body to m.Data until it is complete or Data has more than limit
-// bytes. The error is that of m.Body. After a timeout, reading can continue.
+// Buffer moves the body from m.Body to m.Data until it is complete or Data exceeds limit bytes. It
+// reads nothing if the declared length exceeds limit. It returns the errors of m.Body, and may be
+// called again after a timeout.
 func (m *Message) Buffer(limit int) error {
 	if m.Length > int64(limit) {
 		return nil
@@ -48,7 +49,7 @@ func (r *sizedReader) Read(p []byte) (int, error) {
 }
 
 const (
-	// maxChunkLine is the size limit in bytes for the line before a chunk, or for one trailer.
+	// maxChunkLine is the size limit in bytes for a chunk-size line or one trailer line.
 	maxChunkLine = 64 << 10
 	// maxTrailer is the size limit in bytes for all trailers of a message.
 	maxTrailer = 64 << 10
@@ -57,16 +58,16 @@ const (
 // chunkedReader decodes a chunked body. It returns io.EOF only after the empty line that follows
 // the trailers.
 //
-// Invariant: an error of in loses no input, so Read may be called again after a timeout. Any other
-// error is final.
+// Invariant: a read error from in loses no input, so Read may be called again after a timeout.
+// Parse errors are sticky.
 type chunkedReader struct {
 	in      *bufio.Reader
 	trailer *Fields
 	state   chunkState
-	left    uint64 // bytes of the current chunk
+	left    uint64 // unread bytes of the current chunk
 	line    []byte // the start of an incomplete line
 	size    int    // bytes of trailers so far
-	err     error  // final
+	err     error  // sticky parse error, or io.EOF
 }
 
 // chunkState is the next part that a chunkedReader expects.
@@ -98,13 +99,14 @@ func (r *chunkedReader) Read(p []byte) (n int, err error) {
 	return n, r.err
 }
 
-// ready reports whether the next part is buffered.
+// ready reports whether the next line or chunk data can be read without blocking.
 func (r *chunkedReader) ready() bool {
 	b, _ := r.in.Peek(r.in.Buffered())
 	return r.state == inData && len(b) > 0 || bytes.IndexByte(b, '\n') >= 0
 }
 
-// readLine reads and interprets the next line. It returns the errors of r.in, and sets r.err.
+// readLine reads and interprets the next line. It returns I/O errors, and stores parse errors and
+// the end of the body in r.err.
 func (r *chunkedReader) readLine() error {
 	part, err := r.in.ReadSlice('\n')
 	r.line = append(r.line, part...)
@@ -123,7 +125,7 @@ func (r *chunkedReader) readLine() error {
 	return nil
 }
 
-// interpret moves to the next state. It returns io.EOF after the last line.
+// interpret processes one line and advances the state. It returns io.EOF after the last line.
 func (r *chunkedReader) interpret(line string) (err error) {
 	switch {
 	case r.state == atSize:

@@ -64,8 +64,8 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-// FuzzResponse checks that net/http sees the same status and body in what is written as in what was
-// read, and nothing after it.
+// FuzzResponse checks that parsing and rewriting a response preserves its status and body, as
+// net/http reads them, and adds no trailing bytes.
 func FuzzResponse(f *testing.F) {
 	for _, seed := range []string{
 		"HTTP/1.1 200 OK\r\nContent-Length: 5\r\nX: y\r\n\r\nhello",

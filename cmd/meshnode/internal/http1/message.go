@@ -25,7 +25,7 @@ type Message struct {
 	Close    bool   // the connection closes after this message
 	HTTP10   bool   // the peer speaks HTTP/1.0
 	Continue bool   // the sender of a request waits for 100 Continue
-	NoBody   bool   // a response that has no body whatever Length says: to HEAD, 1xx, 204 or 304
+	NoBody   bool   // no body follows, regardless of Length: a HEAD, 1xx, 204 or 304 response
 
 	Length  int64     // of the whole body in bytes; -1: not declared
 	Data    []byte    // the buffered start of the body
@@ -71,19 +71,19 @@ func (fs Fields) List(name string) iter.Seq[string] {
 // Add appends a field.
 func (fs *Fields) Add(name, value string) { *fs = append(*fs, Field{name, value}) }
 
-// Del removes all fields of a name.
+// Del removes all fields with the given name.
 func (fs *Fields) Del(name string) {
 	*fs = slices.DeleteFunc(*fs, func(f Field) bool { return f.Is(name) })
 }
 
-// Is reports whether the field has this name.
+// Is reports whether the field has the given name, ignoring case.
 func (f Field) Is(name string) bool {
 	return len(f.Name) == len(name) && strings.EqualFold(f.Name, name)
 }
 
 // Error describes a malformed message.
 type Error struct {
-	Status int // with which a server rejects the request
+	Status int // HTTP status for rejecting the request
 	Reason string
 }
 

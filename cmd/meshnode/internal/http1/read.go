@@ -13,15 +13,15 @@ import (
 const (
 	// MaxRequestHead is the size limit in bytes for the head of a client's request.
 	MaxRequestHead = 80 << 10
-	// MaxHead is the size limit in bytes for other heads: those of responses, and of requests to
-	// which a proxy has added fields.
+	// MaxHead is the size limit in bytes for the head of a response, or of a forwarded request,
+	// which has extra fields.
 	MaxHead = 1 << 20
 	// maxTokens limits the elements of a Connection field, each of which costs a scan of the head.
 	maxTokens = 32
 )
 
-// ReadRequest reads the head of a request, of at most limit bytes, into m. m.Body reads the body
-// from in. The error is an *Error if the request is malformed, and otherwise that of in.
+// ReadRequest reads a request head of at most limit bytes into m, and sets m.Body to read the body
+// from in. It returns an *Error if the request is malformed, or else the read error.
 func ReadRequest(in *bufio.Reader, m *Message, limit int) error {
 	m.Reset()
 	if b, _ := in.Peek(2); string(b) == "\r\n" { // some clients send one after a body
@@ -148,13 +148,13 @@ func unexpected(err error) error {
 	return err
 }
 
-// parser holds what the fields of one head say about framing and the connection.
+// parser accumulates the framing and connection options of one message head.
 type parser struct {
 	m       *Message
-	request bool // bare line feeds and repeated lengths are errors; apps may send them
+	request bool // reject bare LFs and repeated lengths, which responses may have
 	hosts   int
 	chunked bool
-	tokens  []string // of Connection
+	tokens  []string // elements of the Connection field
 }
 
 func (p *parser) cutLine(head string) (line, rest string, err error) {
@@ -213,7 +213,7 @@ func parseField(line string) (Field, error) {
 	return Field{line[:n], trim(line[n+1:])}, nil
 }
 
-// fields parses the lines after the first.
+// fields parses the header fields, which follow the start line.
 func (p *parser) fields(head string) error {
 	for {
 		line, rest, err := p.cutLine(head)
@@ -236,7 +236,7 @@ func (p *parser) fields(head string) error {
 	return nil
 }
 
-// field adds an end-to-end field to the message, and interprets any other.
+// field adds an end-to-end field to the message, or interprets a framing or hop-by-hop field.
 func (p *parser) field(f Field) error {
 	m := p.m
 	switch {
@@ -277,8 +277,8 @@ func (p *parser) field(f Field) error {
 	return nil
 }
 
-// applyConnection interprets the Connection field and removes the fields that it names. It keeps
-// those of proxies: a client must not be able to remove what a load balancer has added.
+// applyConnection interprets the Connection field and removes the fields that it names, except for
+// forwarding headers: a client must not be able to strip what a load balancer added.
 func (p *parser) applyConnection() {
 	m := p.m
 	upgrade, keepAlive := false, !m.HTTP10
@@ -308,7 +308,7 @@ func HopByHop(f Field) bool {
 	}, f.Is)
 }
 
-// Forwarding reports whether proxies describe the original request in fields of this name.
+// Forwarding reports whether name is a forwarding header: Forwarded, X-Real-IP or X-Forwarded-*.
 func Forwarding(name string) bool {
 	const prefix = "X-Forwarded-"
 	f := Field{Name: name}

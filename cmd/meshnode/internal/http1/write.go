@@ -7,8 +7,8 @@ import (
 	"strconv"
 )
 
-// chunked reports whether m is written in chunks. A response to an HTTP/1.0 client is not: it ends
-// with the connection if its length is unknown.
+// chunked reports whether m is written with chunked encoding. A response to an HTTP/1.0 client
+// never is; if its length is unknown, closing the connection delimits it.
 func (m *Message) chunked() bool {
 	if m.NoBody || m.HTTP10 && m.Method == "" {
 		return false
@@ -96,8 +96,8 @@ func (m *Message) appendLastChunk(dst []byte) []byte {
 	return append(dst, "\r\n"...)
 }
 
-// WriteBody writes what Append has left out. If reading m.Body fails, the message stays incomplete,
-// and the caller must close the connection so that the receiver notices.
+// WriteBody writes the unbuffered part of the body, after Append. If reading m.Body fails, the
+// message is incomplete, and the caller must close the connection so that the receiver notices.
 func (m *Message) WriteBody(w io.Writer) error {
 	switch {
 	case m.Body == nil:

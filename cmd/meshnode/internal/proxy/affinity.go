@@ -10,9 +10,10 @@ import (
 	"github.com/meshnode/meshnode/membership"
 )
 
-// Affinity keeps a session on the node that started it. It is for ids that the app chooses, which
-// cannot be hashed. The client stores "TOKEN~VALUE" in a cookie or a header. TOKEN names the node,
-// and VALUE, which may be empty, is what the app has set there. The app sees only VALUE.
+// Affinity pins a session to the node that started it. It is for session ids that the app chooses,
+// which cannot be hashed to a node. The client stores "TOKEN~VALUE" in a cookie or a header. TOKEN
+// identifies the node, and VALUE, which may be empty, is the value that the app set. The app sees
+// only VALUE.
 //
 // Invariant: at most one of cookie and header is set.
 type Affinity struct{ cookie, header string }
@@ -28,15 +29,15 @@ func ParseAffinity(text string) (Affinity, error) {
 	return Affinity{}, &RouteError{text, 0, "want cookie:NAME or header:NAME"}
 }
 
-// session is what a request says about its affinity.
+// session is the decoded affinity cookie or header of a request.
 type session struct {
-	node  string // the member that its token names; empty: none
-	value string // the app's part
+	node  string // the member that the token identifies, if any
+	value string // the value that the app set
 }
 
 const tokenLength = 16
 
-// tokenOf returns the token of a node.
+// tokenOf returns the opaque affinity token for a node name.
 func tokenOf(name string) string {
 	sum := sha256.Sum256([]byte("meshnode affinity " + name))
 	return hex.EncodeToString(sum[:tokenLength/2])
@@ -46,18 +47,18 @@ func wrap(node, value string) string { return tokenOf(node) + "~" + value }
 
 // nodeTokens maps tokens to the names of the members in one snapshot. It is immutable.
 type nodeTokens struct {
-	of    *membership.Snapshot
-	names map[string]string
+	members *membership.Snapshot
+	names   map[string]string
 }
 
-// unwrap splits the result of wrap. It returns other text unchanged, as the value.
+// unwrap decodes the result of wrap. Text without a token becomes the session's value unchanged.
 func (p *Proxy) unwrap(text string) session {
 	token, value, ok := strings.Cut(text, "~")
 	if !ok || len(token) != tokenLength || strings.Trim(token, "0123456789abcdef") != "" {
 		return session{value: text}
 	}
 	members, tokens := p.cfg.Node.Members(), p.tokens.Load()
-	if tokens == nil || tokens.of != members {
+	if tokens == nil || tokens.members != members {
 		tokens = &nodeTokens{members, make(map[string]string, len(members.Members))}
 		for _, m := range members.Members {
 			tokens.names[tokenOf(m.Name)] = m.Name
@@ -92,7 +93,8 @@ func (p *Proxy) readSession(x *exchange) {
 	x.req.Fields = slices.DeleteFunc(x.req.Fields, func(f http1.Field) bool { return f.Value == "" && f.Is("Cookie") })
 }
 
-// editCookie edits the cookies of one name in a Cookie header. It removes those that become empty.
+// editCookie applies edit to each cookie with the given name in a Cookie header, and removes those
+// whose value becomes empty.
 func editCookie(header, name string, edit func(string) string) string {
 	var kept []string
 	for pair := range strings.SplitSeq(header, ";") {
@@ -106,13 +108,13 @@ func editCookie(header, name string, edit func(string) string) string {
 	return strings.Join(kept, "; ")
 }
 
-// pinSession adds the token of the node that has answered to the response.
+// pinSession adds the serving node's token to the response's affinity cookie or header.
 func (p *Proxy) pinSession(x *exchange) {
 	a := p.cfg.Affinity
 	if a == (Affinity{}) {
 		return
 	}
-	// Only the app can renew a cookie that has its value, because only it knows the attributes.
+	// A cookie with an app value can be renewed only by the app, which knows its attributes.
 	needsCookie := a.cookie != "" && x.key == "" && x.session.node != x.node && x.session.value == ""
 	for i, f := range x.resp.Fields {
 		if f.Is(a.header) {

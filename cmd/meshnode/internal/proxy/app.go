@@ -33,12 +33,13 @@ const (
 	// appIdleTimeout is how long an idle connection to the app is kept. Many servers close theirs
 	// after 2 to 5 s.
 	appIdleTimeout = time.Second
-	// justUsed is the idle time below which a GET skips the check that the connection is open.
+	// justUsed is the idle time below which a retryable GET skips checking that a pooled connection
+	// is still open.
 	justUsed = 100 * time.Microsecond
 )
 
-// callApp sends x.req to the app beside this node and sets x.resp. It calls connected before it
-// first reads x.req.Body.
+// callApp sends x.req to the local app and sets x.resp. It calls connected once it has a
+// connection, before it first reads x.req.Body.
 func (p *Proxy) callApp(ctx context.Context, x *exchange, connected func()) (err error) {
 	if callsMethod(x.req.Target, p.cfg.App.Services()) {
 		return rejected(http.StatusForbidden, "this path belongs to a service of the mesh, which the proxy does not expose")
@@ -89,7 +90,7 @@ func (p *Proxy) callHTTP1(ctx context.Context, x *exchange, connected func()) er
 }
 
 // mayHideRequest reports whether an app that ignores the body of r could parse that body as the
-// next request, as Python's http.server does. Such a request is the last on its connection.
+// next request, as Python's http.server does. The connection is then closed after r.
 func mayHideRequest(r *http1.Message) bool {
 	if r.Body != nil || len(r.Data) == 0 {
 		return r.Body != nil
@@ -105,8 +106,8 @@ type appConn struct {
 	used time.Time
 }
 
-// send starts to write the request. It ignores write errors, because the app may have responded
-// before it closed the connection.
+// send writes the request; a streamed body is written in the background. It ignores write errors,
+// because the app may have responded before it closed the connection.
 func (c *appConn) send(x *exchange) {
 	r := &x.req
 	if _, err := c.Write(x.encode(r)); err != nil || r.Body == nil {
@@ -114,7 +115,7 @@ func (c *appConn) send(x *exchange) {
 	}
 	go func() {
 		if err := r.WriteBody(c); err != nil && !errors.Is(err, http1.ErrWrite) {
-			_ = c.Close() // the app must not take the request for complete
+			_ = c.Close() // so that the app sees a truncated request
 		}
 	}()
 }
@@ -130,8 +131,8 @@ func (c *appConn) receive(x *exchange) error {
 	return bufferBriefly(c, &x.resp, maxBufferedResponse)
 }
 
-// readResponse reads the head of the response. After 101, x.resp.Data has the bytes of the new
-// protocol that in has buffered.
+// readResponse reads the response head into x.resp. After a 101, x.resp.Data holds any bytes of the
+// new protocol that were already buffered.
 func readResponse(in *bufio.Reader, x *exchange) error {
 	r := &x.resp
 	if err := http1.ReadResponse(in, r, x.req.Method); err != nil {
@@ -149,13 +150,14 @@ func readResponse(in *bufio.Reader, x *exchange) error {
 	return nil
 }
 
-// buffered returns a copy of what in has buffered.
+// buffered returns a copy of the reader's buffered bytes.
 func buffered(in *bufio.Reader) []byte {
 	b, _ := in.Peek(in.Buffered())
 	return bytes.Clone(b)
 }
 
-// bufferBriefly buffers what arrives of a body within bufferWait. It clears the read deadline.
+// bufferBriefly buffers as much of the body as arrives within bufferWait, up to limit. It clears
+// the read deadline.
 func bufferBriefly(conn net.Conn, m *http1.Message, limit int) error {
 	_ = conn.SetReadDeadline(time.Now().Add(bufferWait))
 	err := m.Buffer(limit)
@@ -190,19 +192,19 @@ func (b *appBody) Close() error {
 
 // appPool holds the idle HTTP/1 connections to the app.
 //
-// Invariant: each has had a complete request and a complete response, and nothing is buffered.
+// Invariant: the last request and response on each were complete, and its read buffer is empty.
 type appPool struct {
 	dial func(ctx context.Context) (net.Conn, error)
 
 	mu   sync.Mutex
-	idle []*appConn // the most recently used last
+	idle []*appConn // most recently used last
 }
 
 // get returns an idle connection that the app has not closed, or a new one. If the request is
 // retryable, it does not check a connection that was in use a moment ago.
 func (a *appPool) get(ctx context.Context, retryable bool) (*appConn, error) {
 	for c := a.pop(); c != nil; c = a.pop() {
-		if idle := time.Since(c.used); retryable && idle < justUsed || idle < appIdleTimeout && socket.Look(c.Conn) == socket.Quiet {
+		if idle := time.Since(c.used); retryable && idle < justUsed || idle < appIdleTimeout && socket.Peek(c.Conn) == socket.Idle {
 			return c, nil
 		}
 		_ = c.Close()

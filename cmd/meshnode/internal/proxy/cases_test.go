@@ -13,8 +13,8 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
-// mirror is an app that answers with the request as it sees it, one line for each part.
-type mirror struct{ complete atomic.Int32 } // requests read to their end
+// mirror is an app that responds with a dump of the request it received.
+type mirror struct{ complete atomic.Int32 } // requests read completely
 
 func (m *mirror) handler(string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -31,13 +31,13 @@ func (m *mirror) handler(string) http.Handler {
 	})
 }
 
-// httpCase is a request and what must become of it. "@" in the request stands for the lines with
-// the host and the key.
+// httpCase is a raw request and its expected result. "@" in the request is replaced by the Host and
+// key headers.
 type httpCase struct {
 	name, request string
 	status        int      // 0: 200
 	closes        bool     // the proxy closes the connection after the response
-	has, lacks    []string // in what the app sees
+	has, lacks    []string // substrings of the request dump
 }
 
 func httpCases() []httpCase {
@@ -95,8 +95,8 @@ func httpCases() []httpCase {
 func TestHTTPCases(t *testing.T) {
 	bothPaths(t, func(t *testing.T, cfg Config) {
 		app := new(mirror)
-		all := sites(t, 2, cfg, app.handler)
-		for where, owner := range map[string]*site{"local": all[0], "forwarded": all[1]} {
+		all := startCluster(t, 2, cfg, app.handler)
+		for where, owner := range map[string]*testNode{"local": all[0], "forwarded": all[1]} {
 			for _, c := range httpCases() {
 				t.Run(where+"/"+c.name, func(t *testing.T) { c.run(t, all[0], owner, app) })
 			}
@@ -104,11 +104,11 @@ func TestHTTPCases(t *testing.T) {
 	})
 }
 
-func (c httpCase) run(t *testing.T, entry, owner *site, app *mirror) {
+func (c httpCase) run(t *testing.T, entry, owner *testNode, app *mirror) {
 	before, executed := app.complete.Load(), int32(0)
 	conn, in := entry.dial(t)
 	_, _ = io.WriteString(conn, strings.Replace(c.request, "@", "Host: h\r\nX-User: "+userOf(owner)+"\r\n", 1))
-	got := readAnswer(t, in)
+	got := mustReadResponse(t, in)
 	if got.StatusCode != max(c.status, 200) || got.Close != c.closes {
 		t.Fatalf("%s, closing: %v\n%s", got.Status, got.Close, got.body)
 	}
@@ -134,7 +134,7 @@ func (c httpCase) run(t *testing.T, entry, owner *site, app *mirror) {
 		}
 	} else {
 		_, _ = io.WriteString(conn, "GET /next HTTP/1.1\r\nHost: h\r\n\r\n")
-		if executed++; !strings.Contains(readAnswer(t, in).body, "GET /next") {
+		if executed++; !strings.Contains(mustReadResponse(t, in).body, "GET /next") {
 			t.Error("the next request on the connection is not served")
 		}
 	}
@@ -143,10 +143,10 @@ func (c httpCase) run(t *testing.T, entry, owner *site, app *mirror) {
 	}
 }
 
-// If the app answers before it has read the body, the rest of the body is not taken for a request.
+// If the app responds before reading the body, the rest of the body is not parsed as a request.
 func TestUnreadBodyClosesTheConnection(t *testing.T) {
 	bothPaths(t, func(t *testing.T, cfg Config) {
-		all := sites(t, 2, cfg, func(string) http.Handler {
+		all := startCluster(t, 2, cfg, func(string) http.Handler {
 			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				w.Header().Set("Connection", "close")
 				http.Error(w, r.URL.Path, http.StatusUnauthorized)
@@ -155,7 +155,7 @@ func TestUnreadBodyClosesTheConnection(t *testing.T) {
 		for _, owner := range all {
 			conn, in := all[0].dial(t)
 			fmt.Fprintf(conn, "POST / HTTP/1.1\r\nHost: h\r\nX-User: %s\r\nContent-Length: 1000000\r\n\r\n", userOf(owner))
-			got := readAnswer(t, in)
+			got := mustReadResponse(t, in)
 			_, _ = io.WriteString(conn, "GET /smuggled HTTP/1.1\r\nHost: h\r\n\r\n")
 			if rest, _ := io.ReadAll(in); got.StatusCode != 401 || !got.Close || len(rest) > 0 {
 				t.Errorf("%s, closing: %v, then %q", got.Status, got.Close, rest)
@@ -168,7 +168,7 @@ func TestTrustedProxies(t *testing.T) {
 	bothPaths(t, func(t *testing.T, cfg Config) {
 		cfg.Routes = routes(t, "client-ip")
 		cfg.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("10.0.0.0/8")}
-		for _, entry := range sites(t, 2, cfg, new(mirror).handler) {
+		for _, entry := range startCluster(t, 2, cfg, new(mirror).handler) {
 			got, _ := entry.raw(t, "GET / HTTP/1.1\r\nHost: h\r\nConnection: X-Forwarded-For\r\nX-Forwarded-For: 6.6.6.6, 203.0.113.9:4711\r\n"+
 				"X-Forwarded-For: 10.1.1.1\r\nX-Forwarded-Proto: https\r\nX_Forwarded_Host: evil\r\n\r\n")
 			const want = "Mesh-Key: 203.0.113.9\r\nX-Forwarded-For: 6.6.6.6, 203.0.113.9:4711, 10.1.1.1, 127.0.0.1\r\nX-Forwarded-Host: h\r\nX-Forwarded-Proto: https\r\n"
@@ -182,7 +182,7 @@ func TestTrustedProxies(t *testing.T) {
 func TestRequireKeyAndRedactedLog(t *testing.T) {
 	t.Parallel()
 	cfg := Config{Routes: routes(t, "cookie:s", "header:Authorization", "query:token"), RequireKey: true}
-	s := sites(t, 1, cfg, new(mirror).handler)[0]
+	s := startCluster(t, 1, cfg, new(mirror).handler)[0]
 	for _, c := range []struct {
 		target, field string
 		status        int
@@ -201,7 +201,7 @@ func TestRetriesDoNotMultiply(t *testing.T) {
 	bothPaths(t, func(t *testing.T, cfg Config) {
 		for _, cfg.Retries = range []int{0, 1, 3} {
 			var executed atomic.Int32
-			all := sites(t, 2, cfg, func(string) http.Handler {
+			all := startCluster(t, 2, cfg, func(string) http.Handler {
 				return http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 					if r.URL.Path == "/drop" {
 						executed.Add(1)
@@ -222,13 +222,13 @@ func TestRetriesDoNotMultiply(t *testing.T) {
 	})
 }
 
-// The retry of a request that has crashed its app waits for that app, and spares the others.
+// The retry of a request that crashed its app waits for that app instead of crashing another.
 func TestRetryWaitsForTheCrashedApp(t *testing.T) {
 	t.Parallel()
-	all := sites(t, 2, Config{Routes: routes(t, "header:X-User")}, echo)
+	all := startCluster(t, 2, Config{Routes: routes(t, "header:X-User")}, echo)
 	x := &exchange{key: userOf(all[1]), attempts: attempts{executed: 1, droppedBy: "n1", waitStart: time.Now().Add(time.Hour)}}
-	all[1].program.Close()
-	testkit.Eventually(t, limit, "n1 gives up its keys", func() bool { return !all[0].p.table().Has("n1") })
+	all[1].app.Close()
+	testkit.Eventually(t, testTimeout, "n1 gives up its keys", func() bool { return !all[0].p.table().Has("n1") })
 	if dest, err := all[0].p.destination(x); err == nil {
 		t.Errorf("the retry goes to %+v at once", dest)
 	}
@@ -241,7 +241,7 @@ func TestRetryWaitsForTheCrashedApp(t *testing.T) {
 func TestTimeout(t *testing.T) {
 	bothPaths(t, func(t *testing.T, cfg Config) {
 		cfg.Timeout = 50 * time.Millisecond
-		all := sites(t, 2, cfg, func(string) http.Handler {
+		all := startCluster(t, 2, cfg, func(string) http.Handler {
 			return http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-t.Context().Done() })
 		})
 		for _, owner := range all {
@@ -249,7 +249,7 @@ func TestTimeout(t *testing.T) {
 				conn, in := all[0].dial(t)
 				fmt.Fprintf(conn, "GET / HTTP/1.1\r\nHost: h\r\nX-User: %s\r\nContent-Length: %d\r\n\r\n", userOf(owner), size)
 				go func() { _, _ = io.CopyN(conn, zeros{}, int64(size)) }()
-				if got := readAnswer(t, in); got.StatusCode != 504 {
+				if got := mustReadResponse(t, in); got.StatusCode != 504 {
 					t.Errorf("%d bytes to %s: %s %s", size, owner.name, got.Status, got.body)
 				}
 			}

@@ -22,8 +22,8 @@ const (
 	idleTimeout = 2 * time.Minute
 	// clientTimeout is how long a client may take to send a buffered request, or to read 64 KiB.
 	clientTimeout = 20 * time.Second
-	// uploadTimeout is how long a streamed request may stall. Config.Timeout replaces it for a
-	// stall of the app.
+	// uploadTimeout is how long a streamed request body may stall. If the app causes the stall,
+	// Config.Timeout applies instead, when set.
 	uploadTimeout = time.Minute
 	// lingerTimeout is how long the proxy discards input before it closes a connection. Unread
 	// input would cause a reset, and the client could lose the last response.
@@ -32,10 +32,10 @@ const (
 	watchDelay = 100 * time.Millisecond
 )
 
-// clientConn is the connection of a client.
+// clientConn is an accepted client connection.
 //
-// Invariant: a request is parsed only if the one before it was well-formed and was read to its
-// end. Otherwise the connection closes, so no part of a body can be taken for a request.
+// Invariant: a request is parsed only if the previous one was well-formed and fully read. Otherwise
+// the connection is closed, so body bytes are never parsed as a request.
 type clientConn struct {
 	halfCloser
 	p    *Proxy
@@ -93,35 +93,35 @@ func (c *clientConn) closeIfIdle(idle time.Duration) {
 	}
 }
 
-// next is what follows a request on a connection.
-type next uint8
+// connAction is what to do with a connection after a request.
+type connAction uint8
 
 const (
-	nextRequest next = iota
+	nextRequest connAction = iota
 	closeNow
 	closeAfterLinger // the client may still be sending
 	handedOver       // to a tunnel or the HTTP/2 server
 )
 
 func (c *clientConn) serve() {
-	then := nextRequest
+	action := nextRequest
 	defer func() {
 		if r := recover(); r != nil {
 			c.p.cfg.Logger.Error().Interface("panic", r).Bytes("stack", debug.Stack()).Msg("the proxy panicked while serving a request")
 		}
-		if then != handedOver {
+		if action != handedOver {
 			_ = c.Close()
 		}
 	}()
-	for first := true; then == nextRequest && c.awaitRequest(); first = false {
+	for first := true; action == nextRequest && c.awaitRequest(); first = false {
 		if first && c.isH2() {
 			c.p.server.h2In.add(&h2Conn{c})
-			then = handedOver
+			action = handedOver
 		} else {
-			then = c.serveRequest()
+			action = c.serveRequest()
 		}
 	}
-	if then == closeAfterLinger && c.CloseWrite() == nil {
+	if action == closeAfterLinger && c.CloseWrite() == nil {
 		defer time.AfterFunc(lingerTimeout, func() { _ = c.Close() }).Stop()
 		_ = c.SetReadDeadline(time.Time{})
 		_, _ = io.Copy(io.Discard, c.Conn)
@@ -140,11 +140,11 @@ func (c *clientConn) awaitRequest() bool {
 }
 
 // serveRequest reads one request and writes its response.
-func (c *clientConn) serveRequest() next {
+func (c *clientConn) serveRequest() connAction {
 	p, x := c.p, c.p.newExchange()
 	x.client = c.peer
 	body, err := c.readRequest(&x.req)
-	// The app's connection gets values of its own.
+	// These flags describe the client's connection. Save them before the request is forwarded.
 	closing, http10, upgrade := x.req.Close || x.req.Upgrade != "", x.req.HTTP10, x.req.Upgrade != ""
 	x.req.Close = false
 	if err != nil {
@@ -175,8 +175,8 @@ func (c *clientConn) serveRequest() next {
 	return closeNow
 }
 
-// readRequest reads the head of a request, and buffers a short body. It returns the body if the
-// rest has to be streamed.
+// readRequest reads a request head and buffers a small body. It returns a non-nil clientBody if the
+// rest of the body must be streamed.
 func (c *clientConn) readRequest(r *http1.Message) (*clientBody, error) {
 	err := http1.ReadRequest(c.in, r, http1.MaxRequestHead)
 	if err == nil && r.Continue && r.Body != nil {
@@ -215,8 +215,8 @@ func (c *clientConn) writeResponse(x *exchange) error {
 	return err
 }
 
-// startTunnel hands the connection over to a tunnel. That gets a new goroutine and keeps no buffer
-// of the request, because thousands of tunnels may be idle.
+// startTunnel hands an upgraded connection to a tunnel. The tunnel runs on a fresh goroutine and
+// retains no request buffers, because thousands of tunnels may be idle.
 func (c *clientConn) startTunnel(x *exchange) {
 	c.stopWatching()
 	c.p.record(x, x.resp.Status, 0)
@@ -251,11 +251,11 @@ func (b *clientBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// watcher notices that a client disconnects while it waits for its response. It reads ahead on the
-// connection, from watchDelay after the end of the request until stopWatching.
+// watcher detects a client that disconnects while it waits for a response. It reads ahead on the
+// connection, from watchDelay after the request was read until stopWatching.
 type watcher struct {
 	timer   *time.Timer
-	exited  chan struct{} // gets a value when a run of watch returns
+	exited  chan struct{} // signaled each time watch returns
 	stopped atomic.Bool
 }
 
@@ -283,7 +283,7 @@ func (c *clientConn) watch() {
 	}
 }
 
-// stopWatching returns when the watcher no longer uses the connection.
+// stopWatching stops the watcher and waits until it no longer uses the connection.
 func (c *clientConn) stopWatching() {
 	if w := &c.watcher; !w.timer.Stop() {
 		w.stopped.Store(true)

@@ -13,12 +13,12 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
-// A request is executed once, though its node leaves while the program works on a long response.
+// A request is executed once, even if its node leaves while the app produces a large response.
 func TestLongResponseOfALeavingNode(t *testing.T) {
 	bothPaths(t, func(t *testing.T, cfg Config) {
 		var ran atomic.Int32
 		began, leaving := make(chan struct{}, 8), make(chan struct{})
-		all := sites(t, 3, cfg, func(name string) http.Handler {
+		all := startCluster(t, 3, cfg, func(name string) http.Handler {
 			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				// Closing a socket with unread bytes resets it, and discards the unsent response.
 				_, _ = io.Copy(io.Discard, r.Body)
@@ -49,7 +49,7 @@ func TestLongResponseOfALeavingNode(t *testing.T) {
 		if got.StatusCode != 200 || len(got.body) != 2+300<<10 || ran.Load() != 1 {
 			t.Errorf("%s, %d bytes that begin with %.200q; executed %d times", got.Status, len(got.body), got.body, ran.Load())
 		}
-		if err := testkit.Await(t, limit, "the node leaves", left); err != nil {
+		if err := testkit.Await(t, testTimeout, "the node leaves", left); err != nil {
 			t.Error(err)
 		}
 	})
@@ -59,7 +59,7 @@ func TestLongResponseOfALeavingNode(t *testing.T) {
 func TestPipelining(t *testing.T) {
 	bothPaths(t, func(t *testing.T, cfg Config) {
 		next := make(chan struct{})
-		all := sites(t, 1, cfg, func(string) http.Handler {
+		all := startCluster(t, 1, cfg, func(string) http.Handler {
 			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				_, _ = io.WriteString(w, "part ")
 				_ = http.NewResponseController(w).Flush()
@@ -80,17 +80,17 @@ func TestPipelining(t *testing.T) {
 		if text, err := io.ReadAll(resp.Body); err != nil || string(text) != "part end" {
 			t.Errorf("with another request behind it: %q, %v", text, err)
 		}
-		if got := readAnswer(t, in); got.body != "part end" {
+		if got := mustReadResponse(t, in); got.body != "part end" {
 			t.Errorf("the second response is %q", got.body)
 		}
 	})
 }
 
-// A request ends when its client goes away, and the proxy ends though a program does not answer.
-func TestRequestsThatNobodyWaitsFor(t *testing.T) {
+// A request is canceled when its client disconnects, and Close does not wait for a hung app.
+func TestDisconnectCancelsRequest(t *testing.T) {
 	bothPaths(t, func(t *testing.T, cfg Config) {
 		began, ended := make(chan struct{}, 8), make(chan struct{}, 8)
-		all := sites(t, 2, cfg, func(string) http.Handler {
+		all := startCluster(t, 2, cfg, func(string) http.Handler {
 			return http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 				began <- struct{}{}
 				<-r.Context().Done()
@@ -106,7 +106,7 @@ func TestRequestsThatNobodyWaitsFor(t *testing.T) {
 					conn, _ := all[0].dial(t)
 					conns = append(conns, conn)
 					fmt.Fprintf(conn, "GET / HTTP/1.1\r\nHost: x\r\nX-User: %s\r\n%s\r\n", userOf(owner), fields)
-					testkit.Await(t, limit, "the request", began)
+					testkit.Await(t, testTimeout, "the request", began)
 					_, _ = io.WriteString(conn, more)
 				}
 			}
@@ -115,25 +115,25 @@ func TestRequestsThatNobodyWaitsFor(t *testing.T) {
 			_ = conn.Close()
 		}
 		for range conns {
-			testkit.Await(t, limit, "the end of a request", ended)
+			testkit.Await(t, testTimeout, "the end of a request", ended)
 		}
-		testkit.Eventually(t, limit, "all have their place in the access log", func() bool {
+		testkit.Eventually(t, testTimeout, "an access log line for each request", func() bool {
 			text := all[0].access.String()
 			return strings.Count(text, `"status":499`) == len(conns) && !strings.Contains(text, `"status":5`)
 		})
-		conn, _ := all[0].dial(t) // for the end of the test
+		conn, _ := all[0].dial(t) // still in flight when the proxy closes
 		fmt.Fprintf(conn, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
-		testkit.Await(t, limit, "the last request", began)
+		testkit.Await(t, testTimeout, "the last request", began)
 	})
 }
 
 func TestConnectionsToTheAppAreReused(t *testing.T) {
 	bothPaths(t, func(t *testing.T, cfg Config) {
-		all := sites(t, 2, cfg, func(string) http.Handler {
+		all := startCluster(t, 2, cfg, func(string) http.Handler {
 			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.RemoteAddr) })
 		})
 		for _, owner := range all {
-			testkit.Eventually(t, limit, "two requests on one connection", func() bool {
+			testkit.Eventually(t, testTimeout, "two requests on one connection", func() bool {
 				first := all[0].request(t, "POST", "/", userOf(owner), nil)
 				return first.body == all[0].request(t, "POST", "/", userOf(owner), nil).body
 			})

@@ -77,13 +77,13 @@ func strictBody(text, framing string, http11 bool) (body, rest string, ok bool) 
 	return "", "", false
 }
 
-// FuzzConnection sends any bytes on one connection to a proxy. Every request that an app reads to
-// its end must be one that the reference parser sees in those bytes.
+// FuzzConnection sends arbitrary bytes on one connection to a proxy. Every complete request that an
+// app receives must also be found in those bytes by the reference parser.
 func FuzzConnection(f *testing.F) {
 	var mu sync.Mutex
 	var seen []string
 	allowed := map[string]int{} // kept between inputs: an abandoned request may reach the app late
-	all := sites(f, 2, Config{Routes: routes(f, "header:X-User")}, func(string) http.Handler {
+	all := startCluster(f, 2, Config{Routes: routes(f, "header:X-User")}, func(string) http.Handler {
 		return http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 			if body, err := io.ReadAll(r.Body); err == nil {
 				mu.Lock()

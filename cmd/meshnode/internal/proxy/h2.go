@@ -23,7 +23,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 )
 
-// net/http speaks HTTP/2 for the proxy, with clients and with apps. This file converts between its
+// The proxy uses net/http for HTTP/2, toward both clients and apps. This file converts between its
 // types and http1.Message.
 
 // isH2 reports whether the connection starts with the preface of HTTP/2.
@@ -125,7 +125,7 @@ func fieldsOf(h http.Header) (fields http1.Fields) {
 	return fields
 }
 
-// trailerReader copies the trailers of net/http to a message at the end of the body.
+// trailerReader copies net/http's trailers to a message when the body reaches EOF.
 type trailerReader struct {
 	body io.Reader
 	from *http.Header
@@ -158,7 +158,8 @@ func (h *h2Writer) writeResponse(m *http1.Message) error {
 		header.Set("Content-Length", strconv.FormatInt(n, 10))
 	}
 	h.w.WriteHeader(m.Status)
-	// Without a body the head is not flushed, so that it ends the stream. gRPC depends on that.
+	// Do not flush a response without a body, so that its HEADERS frame carries END_STREAM. gRPC's
+	// trailers-only responses require that.
 	if m.NoBody || m.Body == nil && len(m.Data) == 0 && len(m.Trailer) == 0 {
 		return nil
 	}
@@ -187,11 +188,11 @@ func (h *h2Writer) Write(b []byte) (int, error) {
 
 // callH2C is callApp for an app that speaks HTTP/2.
 func (p *Proxy) callH2C(ctx context.Context, x *exchange, connected func()) error {
-	life, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	bodyCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer context.AfterFunc(ctx, cancel)()
 	connected = sync.OnceFunc(connected)
-	life = httptrace.WithClientTrace(life, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected() }})
-	resp, err := p.cfg.App.RoundTrip(h2Request(&x.req).WithContext(life))
+	bodyCtx = httptrace.WithClientTrace(bodyCtx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected() }})
+	resp, err := p.cfg.App.RoundTrip(h2Request(&x.req).WithContext(bodyCtx))
 	if err != nil {
 		cancel()
 		if errors.Is(err, sidecar.ErrNotRunning) {
@@ -207,7 +208,7 @@ func (p *Proxy) callH2C(ctx context.Context, x *exchange, connected func()) erro
 		cancel()
 		_ = resp.Body.Close()
 	}}
-	// HTTP/1.1, which the mesh carries, has no trailers after a body of declared length.
+	// The mesh carries HTTP/1.1, which allows trailers only with chunked encoding.
 	if len(resp.Trailer) > 0 || m.Length != 0 && strings.HasPrefix(resp.Header.Get("Content-Type"), "application/grpc") {
 		m.Length = -1
 	}
@@ -218,7 +219,7 @@ func (p *Proxy) callH2C(ctx context.Context, x *exchange, connected func()) erro
 	return nil
 }
 
-// h2Request converts a request for net/http.
+// h2Request converts m to an http.Request.
 func h2Request(m *http1.Message) *http.Request {
 	r := &http.Request{
 		Method: m.Method, Host: m.Host, ContentLength: m.ContentLength(),
@@ -297,7 +298,7 @@ func (l *connListener) Close() error {
 // Addr implements net.Listener.
 func (l *connListener) Addr() net.Addr { return l.addr }
 
-// debugLog writes the messages of net/http about clients to the log, at debug level.
+// debugLog redirects the error log of net/http, which reports misbehaving clients, to debug level.
 type debugLog struct{ zerolog.Logger }
 
 func (d debugLog) Write(line []byte) (int, error) {

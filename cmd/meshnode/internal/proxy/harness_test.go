@@ -25,21 +25,21 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-func TestMain(m *testing.M) { os.Exit(testkit.Run(m, limit)) }
+func TestMain(m *testing.M) { os.Exit(testkit.Run(m, testTimeout)) }
 
-// limit is how long a test waits for an expected event.
-const limit = 20 * time.Second
+// testTimeout limits how long a test waits for an expected event.
+const testTimeout = 20 * time.Second
 
-// site is a node with its program and its proxy.
-type site struct {
-	trace   atomic.Value // string: the trace of the latest request that went over the mesh
-	name    string
-	node    *node.Node
-	program *httptest.Server
-	url     string // of the proxy
-	client  *http.Client
-	p       *Proxy
-	access  testkit.Log
+// testNode is a node with its app and its proxy.
+type testNode struct {
+	trace  atomic.Value // string: the trace of the latest request forwarded to another node
+	name   string
+	node   *node.Node
+	app    *httptest.Server
+	url    string // of the proxy
+	client *http.Client
+	p      *Proxy
+	access testkit.Log
 }
 
 // bothPaths runs a test with proxies that forward on the fast path where they can, and with proxies
@@ -76,8 +76,8 @@ func h2c() *http.Protocols {
 // portsTried counts the ports that fixedPort has tried.
 var portsTried atomic.Int64
 
-// fixedPort listens on a port that stays free once the test has closed it. The system's own choices
-// begin at 32768, and the tests take their ports in turn.
+// fixedPort listens on a port that stays free after the test closes it: it is below the ephemeral
+// range, and no other test in this process uses it.
 func fixedPort(t testing.TB) net.Listener {
 	t.Helper()
 	const from, ports = 12_000, 8000
@@ -91,27 +91,28 @@ func fixedPort(t testing.TB) net.Listener {
 	return nil
 }
 
-// sites starts n nodes, each with an app and a proxy. The apps also serve the mesh service "cart".
-func sites(t testing.TB, n int, cfg Config, app func(name string) http.Handler) []*site {
+// startCluster starts n nodes, each with an app and a proxy. The apps also serve the mesh service
+// "cart".
+func startCluster(t testing.TB, n int, cfg Config, app func(name string) http.Handler) []*testNode {
 	t.Helper()
-	var all []*site
+	var all []*testNode
 	for range n {
 		all = join(t, all, cfg, "http", app)
 	}
 	return all
 }
 
-// join adds a site whose app speaks the given scheme, and waits until all share the keys.
-func join(t testing.TB, all []*site, cfg Config, scheme string, handler func(name string) http.Handler) []*site {
+// join adds a node whose app speaks the given scheme, and waits until the routing tables converge.
+func join(t testing.TB, all []*testNode, cfg Config, scheme string, handler func(name string) http.Handler) []*testNode {
 	t.Helper()
-	s := &site{name: fmt.Sprint("n", len(all)), client: &http.Client{Transport: &http.Transport{}}}
-	s.program = &httptest.Server{Listener: fixedPort(t), Config: &http.Server{Handler: handler(s.name)}}
+	s := &testNode{name: fmt.Sprint("n", len(all)), client: &http.Client{Transport: &http.Transport{}}}
+	s.app = &httptest.Server{Listener: fixedPort(t), Config: &http.Server{Handler: handler(s.name)}}
 	if scheme == "h2c" {
-		s.program.Config.Protocols = h2c()
+		s.app.Config.Protocols = h2c()
 	}
-	s.program.Start()
-	t.Cleanup(func() { s.program.CloseClientConnections(); s.program.Close() })
-	nodeCfg := node.Config{Name: s.name, Profile: membership.Local, Limits: node.Limits{ProbeTimeout: limit, DrainTimeout: limit}}
+	s.app.Start()
+	t.Cleanup(func() { s.app.CloseClientConnections(); s.app.Close() })
+	nodeCfg := node.Config{Name: s.name, Profile: membership.Local, Limits: node.Limits{ProbeTimeout: testTimeout, DrainTimeout: testTimeout}}
 	if len(all) > 0 {
 		nodeCfg.Seeds = []string{all[0].node.Addr().String()}
 	}
@@ -120,12 +121,13 @@ func join(t testing.TB, all []*site, cfg Config, scheme string, handler func(nam
 		t.Fatal(err)
 	}
 	t.Cleanup(s.node.Close)
-	app, err := sidecar.New(sidecar.Config{URL: scheme + "://" + s.program.Listener.Addr().String(), Services: []string{"cart"}, Proxied: "web"})
+	app, err := sidecar.New(sidecar.Config{URL: scheme + "://" + s.app.Listener.Addr().String(), Services: []string{"cart"}, Proxied: "web"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	app.Withdraw(s.node) // until it is healthy, as in the daemon
 	cfg.Node, cfg.App, cfg.Service, cfg.Access = s.node, app, "web", new(zerolog.New(&s.access))
+	cfg.drainIdle = 20 * time.Millisecond
 	cfg.Trace = func(ctx context.Context, parent string) context.Context {
 		s.trace.Store(parent)
 		return ctx
@@ -144,8 +146,8 @@ func join(t testing.TB, all []*site, cfg Config, scheme string, handler func(nam
 	watching.Go(func() { app.Watch(watched, s.node) })
 	t.Cleanup(watching.Wait)
 	all = append(all, s)
-	testkit.Eventually(t, limit, "all share the keys", func() bool {
-		return !slices.ContainsFunc(all, func(s *site) bool {
+	testkit.Eventually(t, testTimeout, "all share the keys", func() bool {
+		return !slices.ContainsFunc(all, func(s *testNode) bool {
 			return s.node.TableOf("web").Len() != len(all) || slices.ContainsFunc(s.node.Members().Members, func(m membership.Member) bool {
 				_, healthy := m.Services.Has(rpc.ServiceID("web"))
 				return !healthy
@@ -156,26 +158,26 @@ func join(t testing.TB, all []*site, cfg Config, scheme string, handler func(nam
 }
 
 // dial connects to a proxy.
-func (s *site) dial(t testing.TB) (net.Conn, *bufio.Reader) {
+func (s *testNode) dial(t testing.TB) (net.Conn, *bufio.Reader) {
 	t.Helper()
 	conn, err := net.Dial("tcp", strings.TrimPrefix(s.url, "http://"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = conn.Close() })
-	_ = conn.SetDeadline(time.Now().Add(limit))
+	_ = conn.SetDeadline(time.Now().Add(testTimeout))
 	return conn, bufio.NewReader(conn)
 }
 
 // raw sends text on a new connection and returns the first response.
-func (s *site) raw(t testing.TB, text string) (answered, *bufio.Reader) {
+func (s *testNode) raw(t testing.TB, text string) (response, *bufio.Reader) {
 	t.Helper()
 	conn, in := s.dial(t)
 	_, _ = io.WriteString(conn, text)
-	return readAnswer(t, in), in
+	return mustReadResponse(t, in), in
 }
 
-func readAnswer(t testing.TB, in *bufio.Reader) answered {
+func mustReadResponse(t testing.TB, in *bufio.Reader) response {
 	t.Helper()
 	resp, err := http.ReadResponse(in, nil)
 	for err == nil && resp.StatusCode == http.StatusContinue {
@@ -188,11 +190,11 @@ func readAnswer(t testing.TB, in *bufio.Reader) answered {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return answered{resp, string(body)}
+	return response{resp, string(body)}
 }
 
-// userOf returns a user whom a node owns.
-func userOf(s *site) string {
+// userOf returns a user name whose key s owns.
+func userOf(s *testNode) string {
 	for i := 0; ; i++ {
 		user := fmt.Sprint("user-", i)
 		if _, owner := s.node.TableOf("web").Lookup(user); owner == s.name {
@@ -201,14 +203,14 @@ func userOf(s *site) string {
 	}
 }
 
-// answered is a response with its body.
-type answered struct {
+// response is an HTTP response with its body read.
+type response struct {
 	*http.Response
 	body string
 }
 
-// request sends a request of a user through a site.
-func (s *site) request(t *testing.T, method, path, user string, body io.Reader) answered {
+// request sends a request for the given user to the node's proxy.
+func (s *testNode) request(t *testing.T, method, path, user string, body io.Reader) response {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), method, s.url+path, body)
 	if err != nil {
@@ -224,5 +226,5 @@ func (s *site) request(t *testing.T, method, path, user string, body io.Reader) 
 	if err != nil {
 		t.Fatalf("%s %s: %v", method, path, err)
 	}
-	return answered{resp, string(text)}
+	return response{resp, string(text)}
 }

@@ -14,7 +14,7 @@ func (p *Proxy) trusts(addr netip.Addr) bool {
 }
 
 // clientOf returns the client behind a trusted peer: the last address in X-Forwarded-For that is
-// not a trusted proxy. The client itself may have sent the addresses before that one.
+// not a trusted proxy. The client could have forged any earlier address.
 func (p *Proxy) clientOf(fields http1.Fields, peer netip.Addr) netip.Addr {
 	client := peer
 	for _, hop := range slices.Backward(slices.Collect(fields.List("X-Forwarded-For"))) {
@@ -58,8 +58,8 @@ func (p *Proxy) rewriteHeaders(x *exchange, peer netip.Addr, trusted bool) {
 	if x.key != "" {
 		r.Fields.Add("Mesh-Key", sidecar.Escaped(x.key))
 	}
-	// A body would have to be complete before the new protocol starts. After an upgrade to HTTP/2
-	// or TLS, the client could send the app requests that the proxy never sees.
+	// Drop the upgrade if the request has a body, which would have to complete before the switch.
+	// Also drop upgrades to HTTP/2 or TLS, which would let requests bypass the proxy's checks.
 	protocols := strings.ToLower(r.Upgrade)
 	if r.Body != nil || len(r.Data) > 0 || strings.Contains(protocols, "h2") || strings.Contains(protocols, "http") || strings.Contains(protocols, "tls") {
 		r.Upgrade = ""
@@ -97,8 +97,8 @@ func (p *Proxy) reserved(name string, trusted bool) bool {
 	})
 }
 
-// repeatsRoutedHeader reports whether the header of a route comes twice. The app could then see
-// another key than the proxy.
+// repeatsRoutedHeader reports whether a header used for routing occurs more than once. The app
+// could then read a different key than the proxy did.
 func (p *Proxy) repeatsRoutedHeader(fields http1.Fields) bool {
 	return slices.ContainsFunc(p.cfg.Routes, func(r Route) bool {
 		is := func(f http1.Field) bool { return f.Is(r.header) }
@@ -123,8 +123,8 @@ func isMeshHeader(name string) bool {
 }
 
 // callsMethod reports whether an app could interpret a request target as "/SERVICE.METHOD" for one
-// of the given services. Frameworks decode, normalise and fold case in different ways. So if the
-// path is not in normal form, any segment counts.
+// of the given services. Frameworks decode, normalize and fold case differently, so if the path is
+// not in normal form, every segment is checked instead of only the first.
 func callsMethod(target string, services []string) bool {
 	if len(services) == 0 {
 		return false

@@ -18,23 +18,23 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// methods carry requests between the proxies of one service.
+// methods are the RPC methods that forward requests between the proxies of one service.
 type methods struct {
-	// call carries a buffered request. The reply is the response or, if that is not buffered, an id
-	// of 8 bytes for fetch.
+	// call forwards a buffered request. The reply is the whole response or, if the response must be
+	// streamed, an 8-byte id for fetch.
 	call rpc.Method[[]byte, []byte]
-	// retryable is call for a request that has a retry left. The mesh may use that retry to bypass
-	// a node that has gone silent.
+	// retryable is call marked as idempotent, for a request that has a retry left. The node may use
+	// that retry to fail over from an unresponsive owner.
 	retryable rpc.Method[[]byte, []byte]
-	// stream carries any request. The server sends an empty message once it is connected to its
-	// app. The caller streams the body only after that, so until then it can try another node.
+	// stream forwards any request. The server sends an empty message once it is connected to its
+	// app. The caller streams the body only after that, so until then it can retry on another node.
 	stream rpc.Stream[segment, segment]
-	// fetch takes an id and streams that response.
+	// fetch streams the held response with a given id.
 	fetch rpc.Stream[segment, segment]
 }
 
 func methodsOf(service string) methods {
-	const timeout = 24 * time.Hour             // a call needs one; Config.Timeout is the real limit
+	const timeout = 24 * time.Hour             // every call needs a timeout; Config.Timeout is the real limit
 	membersOnly := rpc.Requires(rpc.RoleAdmin) // the caller sets Mesh-Key and X-Forwarded-For
 	call := func(opts ...rpc.MethodOption) rpc.Method[[]byte, []byte] {
 		return rpc.NewMethod[[]byte, []byte](service+".ProxyCall", append(opts, membersOnly, rpc.DefaultTimeout(timeout))...)
@@ -47,7 +47,7 @@ func methodsOf(service string) methods {
 	}
 }
 
-// forwardCall is the fast path to another node.
+// forwardCall forwards a buffered request to another node as one call (the fast path).
 func (p *Proxy) forwardCall(ctx context.Context, x *exchange, dest rpc.Dest) error {
 	x.encode(&x.req)
 	call := &rpc.Call{Spec: p.methods.call.Spec(), Dest: dest, Req: &x.scratch.out, Into: &x.scratch.reply}
@@ -67,13 +67,13 @@ func (p *Proxy) forwardCall(ctx context.Context, x *exchange, dest rpc.Dest) err
 	} else if err = readResponse(x.scratch.reader(reply), x); err == nil {
 		err = x.resp.Buffer(len(reply))
 	}
-	if err != nil { // %v, because the app has executed the request whatever err says
+	if err != nil { // not %w: the app executed the request, even if err is marked not executed
 		return fmt.Errorf("the response of %s was lost: %v", x.node, err)
 	}
 	return nil
 }
 
-// forwardStream is the slow path to another node.
+// forwardStream forwards a request to another node as a stream (the slow path).
 func (p *Proxy) forwardStream(ctx context.Context, x *exchange, dest rpc.Dest) error {
 	to := rpc.Any("")
 	switch dest.Kind {
@@ -90,18 +90,18 @@ func (p *Proxy) forwardStream(ctx context.Context, x *exchange, dest rpc.Dest) e
 		x.upload.start()
 		go func() {
 			if err := x.req.WriteBody(s); err != nil && !errors.Is(err, http1.ErrWrite) {
-				_ = s.Close() // the app must not take the request for complete
+				_ = s.Close() // so that the app sees a truncated request
 			}
 		}()
 		return nil
 	})
 }
 
-// openStream opens a stream, lets start send on it, and reads the head of the response.
+// openStream opens a stream, calls start to send the request, and reads the response head.
 func (p *Proxy) openStream(ctx context.Context, x *exchange, method rpc.Stream[segment, segment], to rpc.CallOption, start func(*pipe) error) error {
-	life, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	bodyCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer context.AfterFunc(ctx, cancel)()
-	stream, err := method.Open(life, p.cfg.Node, to)
+	stream, err := method.Open(bodyCtx, p.cfg.Node, to)
 	if err != nil {
 		cancel()
 		return err
@@ -119,7 +119,7 @@ func (p *Proxy) openStream(ctx context.Context, x *exchange, method rpc.Stream[s
 	return nil
 }
 
-// toMesh encodes an error of callApp, and fromMesh decodes it.
+// toMesh encodes an error from callApp as an RPC error. fromMesh decodes it.
 func toMesh(err error) error {
 	var invalid *http1.Error
 	switch {
@@ -128,7 +128,8 @@ func toMesh(err error) error {
 	case errors.As(err, &invalid):
 		return &rpc.Error{Code: rpc.InvalidArgument, Message: invalid.Reason, Detail: []byte(strconv.Itoa(invalid.Status))}
 	}
-	// The detail distinguishes this from a failure of the mesh. Retries are up to the caller.
+	// The detail marks this as an app failure, not a mesh failure. The entry proxy decides on
+	// retries.
 	return &rpc.Error{Code: rpc.Unavailable, Message: err.Error(), Detail: []byte("app"), RetryAfter: rpc.NeverRetry}
 }
 
@@ -151,15 +152,15 @@ func fromMesh(err error, node string) error {
 	return err
 }
 
-// remoteDrop is an errDropped of another node.
+// remoteDrop is an errDropped that occurred on another node.
 type remoteDrop struct{ message string }
 
 func (e remoteDrop) Error() string { return e.message }
 func (remoteDrop) Unwrap() error   { return errDropped }
 
-// callAppFor is callApp for a request of another node. The node itself has checked the owner of a
-// key. A request without one is refused if this node no longer takes new work.
-func (p *Proxy) callAppFor(ctx context.Context, x *exchange, connected func()) error {
+// callAppForPeer is callApp for a forwarded request. The node has already checked ownership for a
+// keyed request; an unkeyed one is rejected if this node has left the service's table.
+func (p *Proxy) callAppForPeer(ctx context.Context, x *exchange, connected func()) error {
 	if info, _ := rpc.InfoFrom(ctx); !info.Keyed && !p.table().Has(p.cfg.Node.Name()) {
 		return toMesh(sidecar.ErrNotRunning)
 	}
@@ -176,7 +177,7 @@ func (p *Proxy) serveCall(ctx context.Context, request *[]byte) (*[]byte, error)
 	if http1.ReadRequest(x.scratch.reader(*request), &x.req, http1.MaxHead) != nil || x.req.Buffer(len(*request)) != nil || x.req.Body != nil || x.req.Upgrade != "" {
 		return nil, toMesh(rejected(http.StatusBadRequest, "the call is not one whole HTTP request"))
 	}
-	if err := p.callAppFor(ctx, x, func() {}); err != nil {
+	if err := p.callAppForPeer(ctx, x, func() {}); err != nil {
 		return nil, err
 	}
 	if x.upstream != nil {
@@ -193,7 +194,7 @@ func (p *Proxy) serveStream(ctx context.Context, stream *rpc.ServerStream[segmen
 	if err := http1.ReadRequest(bufio.NewReader(s), &x.req, http1.MaxHead); err != nil {
 		return toMesh(readError(err))
 	}
-	if err := p.callAppFor(ctx, x, func() { _ = stream.Send(&segment{}) }); err != nil {
+	if err := p.callAppForPeer(ctx, x, func() { _ = stream.Send(&segment{}) }); err != nil {
 		return err
 	}
 	return p.respondTo(ctx, s, x)
@@ -236,10 +237,10 @@ const (
 	holdTimeout  = 10 * time.Second
 )
 
-// heldResponses are responses that wait for methods.fetch.
+// heldResponses holds streamed responses until the forwarding node fetches them.
 //
-// Invariant: each counts as an in-flight request of the app until it is taken, which happens after
-// holdTimeout at the latest.
+// Invariant: each counts as an in-flight app request until it is fetched, or expires after
+// holdTimeout.
 type heldResponses struct {
 	mu     sync.Mutex
 	lastID uint64
@@ -285,8 +286,8 @@ type segment struct {
 // maxSegment is the size limit in bytes for a segment.
 const maxSegment = 64 << 10
 
-// pipe adapts either end of a stream to a duplex. The server's end has no close functions: it
-// closes when the handler returns.
+// pipe adapts either end of an RPC stream to a duplex. On the server, the close functions are nil,
+// because the stream closes when the handler returns.
 type pipe struct {
 	stream interface {
 		Send(*segment) error

@@ -3,6 +3,7 @@ package proxy
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -23,34 +24,38 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Config describes a proxy.
+// Config configures a Proxy.
 type Config struct {
 	Node    *node.Node
 	App     *sidecar.App
-	Service string // whose members share the keys
+	Service string // the keys are sharded among this service's members
 
 	Routes     []Route  // the first that finds a key wins
 	RequireKey bool     // reject requests in which no route finds a key
 	Affinity   Affinity // for requests without a key; zero: none
 	KeepOnMove bool     // WebSockets and event streams stay open when their key moves
 
-	// TrustedProxies are the peers whose X-Forwarded-* headers are believed and passed on.
+	// TrustedProxies are the peers whose X-Forwarded-* headers are trusted and forwarded.
 	TrustedProxies []netip.Prefix
-	// Retries is how often a safe request is sent again after it may have been executed.
+	// Retries is the maximum number of retries of a safe request (such as GET) that an app may
+	// already have executed.
 	Retries int
 	// RetryIdempotent extends Retries to PUT and DELETE, as RFC 9110 allows.
 	RetryIdempotent bool
-	// Timeout limits the time from the end of a request to the start of its response, and how
-	// long the app may stall an upload. 0: no limit for the response.
+	// Timeout limits the time from the end of a request to the start of its response, and how long
+	// the app may stall an upload. Zero means no response timeout.
 	Timeout time.Duration
 
-	// Trace returns a context within the trace of a traceparent header, which may be empty. Nil:
-	// nothing is traced.
+	// Trace returns a context that joins the trace in a traceparent header, which may be empty. If
+	// Trace is nil, requests are not traced.
 	Trace  func(ctx context.Context, parent string) context.Context
 	Logger zerolog.Logger
-	Access *zerolog.Logger // gets a line for each response; may be nil
+	Access *zerolog.Logger // access log; may be nil
 
-	slowPath bool // tests set it to forward every request as a stream
+	// Overrides for tests.
+	slowPath  bool          // forward every request as a stream
+	appWait   time.Duration // zero means defaultAppWait
+	drainIdle time.Duration // zero means defaultDrainIdle
 }
 
 // Proxy serves HTTP clients, and the requests that other nodes forward. All methods are safe for
@@ -73,6 +78,7 @@ type Proxy struct {
 // New returns a proxy and registers its methods with the node. It panics if the node already has a
 // proxy for the service.
 func New(cfg Config) *Proxy {
+	cfg.appWait, cfg.drainIdle = cmp.Or(cfg.appWait, defaultAppWait), cmp.Or(cfg.drainIdle, defaultDrainIdle)
 	p := &Proxy{cfg: cfg, service: rpc.ServiceID(cfg.Service), methods: methodsOf(cfg.Service)}
 	p.exchanges.New = func() any { return new(exchange) }
 	p.routed = []string{cfg.Affinity.header}
@@ -88,7 +94,7 @@ func New(cfg Config) *Proxy {
 	return p
 }
 
-// table returns the current owners of the keys.
+// table returns the current routing table of the proxied service.
 func (p *Proxy) table() *router.Table { return p.cfg.Node.TableOfID(p.service) }
 
 // stopping reports whether the node has begun to stop.
@@ -103,18 +109,18 @@ func (p *Proxy) stopping() bool {
 
 // exchange is one request and its response.
 //
-// Invariant: upstream is set exactly if resp has a Body or switches protocols. Whoever writes the
-// response closes it.
+// Invariant: upstream is non-nil if and only if resp has a Body or switches protocols. The writer
+// of the response closes it.
 type exchange struct {
 	req, resp http1.Message
 	upstream  io.Closer // aborts the rest of the response; a duplex after 101
-	node      string    // that has answered
+	node      string    // the node that served the request
 
 	client  netip.Addr // of the original client, if known
 	secure  bool       // the client used HTTPS to a trusted proxy
-	key     string     // empty: no route has found one
-	route   *Route     // that has found the key
-	owner   string     // of the key when the request was sent
+	key     string     // empty if no route matched
+	route   *Route     // the route that produced key
+	owner   string     // the key's owner when the request was sent
 	session session
 	upload  *upload // reads req.Body; nil: the request is buffered
 	began   time.Time
@@ -123,7 +129,7 @@ type exchange struct {
 	scratch  scratch
 }
 
-// scratch is memory that successive exchanges reuse.
+// scratch holds buffers that are reused across pooled exchanges.
 type scratch struct {
 	out, reply []byte
 	source     bytes.Reader
@@ -146,7 +152,7 @@ func (x *exchange) encode(m *http1.Message) []byte {
 	return x.scratch.out
 }
 
-// write writes all of m.
+// write writes the head and the whole body of m to w.
 func (x *exchange) write(w io.Writer, m *http1.Message) error {
 	if _, err := w.Write(x.encode(m)); err != nil {
 		return errors.Join(http1.ErrWrite, err)
@@ -173,8 +179,8 @@ func (p *Proxy) release(x *exchange) {
 	}
 }
 
-// handle gets the response to x.req, which came from the given peer: that of an app, or a problem.
-// It returns false if the client has disconnected.
+// handle routes x.req, received from peer, and sets x.resp to the app's response or to an error
+// response. It returns false if the client has disconnected.
 func (p *Proxy) handle(ctx context.Context, x *exchange, peer netip.Addr) bool {
 	err := p.prepare(x, peer)
 	if err == nil {
@@ -185,7 +191,7 @@ func (p *Proxy) handle(ctx context.Context, x *exchange, peer netip.Addr) bool {
 		x.resp.Fields.Add("Mesh-Node", x.node)
 		p.pinSession(x)
 	case ctx.Err() != nil:
-		p.record(x, statusClientGone, 0)
+		p.record(x, statusClientClosed, 0)
 		return false
 	default:
 		p.fail(x, err)
@@ -221,10 +227,10 @@ func (p *Proxy) prepare(x *exchange, peer netip.Addr) error {
 	return nil
 }
 
-// rejected returns the error of a request that is at fault itself, and that no app has executed.
+// rejected returns an error that is sent to the client with the given status and is never retried.
 func rejected(status int, reason string) error { return &http1.Error{Status: status, Reason: reason} }
 
-// fail makes x.resp a problem (RFC 9457) that describes err.
+// fail sets x.resp to an RFC 9457 problem response for err.
 func (p *Proxy) fail(x *exchange, err error) {
 	status, outcome := http.StatusServiceUnavailable, "not-executed"
 	if x.attempts.executed > 0 {

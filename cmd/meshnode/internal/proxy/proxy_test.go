@@ -14,7 +14,7 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
-// echo answers with what it was sent, and with how.
+// echo is an app that echoes the request body, and reports the request line and headers in X-Seen.
 func echo(name string) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/echo", func(w http.ResponseWriter, r *http.Request) {
@@ -50,34 +50,34 @@ func echo(name string) http.Handler {
 	return mux
 }
 
-// A request reaches the program of its owner, whichever proxy takes it, and nothing of it is lost.
+// A request reaches the owner's app intact through any proxy.
 func TestRequests(t *testing.T) {
 	bothPaths(t, func(t *testing.T, cfg Config) {
-		all := sites(t, 3, cfg, echo)
+		all := startCluster(t, 3, cfg, echo)
 		for _, owner := range testkit.Size(all[1:2], all) {
 			user := userOf(owner)
-			for _, through := range all {
+			for _, entry := range all {
 				for _, size := range []int{0, 1, maxBufferedRequest, maxBufferedRequest + 1, testkit.Size(maxBufferedResponse+1, 3<<20)} {
 					sent := strings.Repeat("x", size)
-					got := through.request(t, "POST", "/echo?a=%2F&b", user, strings.NewReader(sent))
+					got := entry.request(t, "POST", "/echo?a=%2F&b", user, strings.NewReader(sent))
 					if got.StatusCode != 200 || got.body != sent || got.Header.Get("X-By") != owner.name || got.Header.Get("Mesh-Node") != owner.name {
-						t.Errorf("%d bytes through %s to %s: %s of %q, %d bytes", size, through.name, owner.name, got.Status, got.Header.Get("X-By"), len(got.body))
+						t.Errorf("%d bytes through %s to %s: %s of %q, %d bytes", size, entry.name, owner.name, got.Status, got.Header.Get("X-By"), len(got.body))
 					}
-					seen := "POST /echo?a=%2F&b " + strings.TrimPrefix(through.url, "http://") + " " + user + " 127.0.0.1"
+					seen := "POST /echo?a=%2F&b " + strings.TrimPrefix(entry.url, "http://") + " " + user + " 127.0.0.1"
 					if got := got.Header.Get("X-Seen"); got != seen {
-						t.Errorf("the program sees %q, want %q", got, seen)
+						t.Errorf("the app sees %q, want %q", got, seen)
 					}
 				}
-				if got := through.request(t, "POST", "/echo", user, struct{ io.Reader }{strings.NewReader("no length")}); got.body != "no length" {
+				if got := entry.request(t, "POST", "/echo", user, struct{ io.Reader }{strings.NewReader("no length")}); got.body != "no length" {
 					t.Errorf("chunked: %s %q", got.Status, got.body)
 				}
-				if got := through.request(t, "GET", "/trailer", user, nil); got.body != "text" || got.Trailer.Get("X-Sum") != "4" {
+				if got := entry.request(t, "GET", "/trailer", user, nil); got.body != "text" || got.Trailer.Get("X-Sum") != "4" {
 					t.Errorf("%q with trailers %v", got.body, got.Trailer)
 				}
-				if got := through.request(t, "HEAD", "/echo", user, nil); got.StatusCode != 200 || got.Header.Get("X-By") != owner.name {
+				if got := entry.request(t, "HEAD", "/echo", user, nil); got.StatusCode != 200 || got.Header.Get("X-By") != owner.name {
 					t.Errorf("HEAD: %s", got.Status)
 				}
-				if got := through.request(t, "DELETE", "/nothing", user, nil); got.StatusCode != 204 {
+				if got := entry.request(t, "DELETE", "/nothing", user, nil); got.StatusCode != 204 {
 					t.Errorf("no content: %s", got.Status)
 				}
 			}
@@ -91,15 +91,15 @@ func TestRequests(t *testing.T) {
 	})
 }
 
-// upgrade opens a connection with another protocol, and returns who answered.
-func (s *site) upgrade(t *testing.T, user string) (net.Conn, *bufio.Reader, string) {
+// upgrade opens an upgraded connection, and also returns the name of the serving node.
+func (s *testNode) upgrade(t *testing.T, user string) (net.Conn, *bufio.Reader, string) {
 	t.Helper()
 	conn, err := net.Dial("tcp", strings.TrimPrefix(s.url, "http://"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = conn.Close() })
-	_ = conn.SetDeadline(time.Now().Add(limit))
+	_ = conn.SetDeadline(time.Now().Add(testTimeout))
 	fmt.Fprintf(conn, "GET /upgrade HTTP/1.1\r\nHost: x\r\nX-User: %s\r\nConnection: Upgrade\r\nUpgrade: echo\r\n\r\n", user)
 	in := bufio.NewReader(conn)
 	resp, err := http.ReadResponse(in, nil)
@@ -113,13 +113,14 @@ func (s *site) upgrade(t *testing.T, user string) (net.Conn, *bufio.Reader, stri
 	return conn, in, strings.TrimSpace(by)
 }
 
-// While no program runs, requests fail after a while, whoever owns their keys.
-func TestNobodyRuns(t *testing.T) {
+// While no app is running, requests fail with 503 after appWait, for local and remote keys.
+func TestNoAppRunning(t *testing.T) {
 	bothPaths(t, func(t *testing.T, cfg Config) {
-		all := sites(t, 2, cfg, echo)
+		cfg.appWait = testkit.Size(300*time.Millisecond, defaultAppWait)
+		all := startCluster(t, 2, cfg, echo)
 		users := []string{"", userOf(all[0]), userOf(all[1])}
 		for _, s := range all {
-			s.program.Close()
+			s.app.Close()
 		}
 		var wg sync.WaitGroup
 		for _, user := range users {
@@ -136,11 +137,10 @@ func TestNobodyRuns(t *testing.T) {
 	})
 }
 
-// What a client sends last reaches the program, and what the program then answers reaches the
-// client.
-func TestLastWords(t *testing.T) {
+// When a client half-closes a tunnel, the app receives all its data and can still reply.
+func TestTunnelClientHalfClose(t *testing.T) {
 	bothPaths(t, func(t *testing.T, cfg Config) {
-		all := sites(t, 2, cfg, func(string) http.Handler {
+		all := startCluster(t, 2, cfg, func(string) http.Handler {
 			return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				conn, rw, err := http.NewResponseController(w).Hijack()
 				if err != nil {
@@ -170,11 +170,11 @@ func TestLastWords(t *testing.T) {
 	})
 }
 
-// All that a program has said reaches a client that still talks.
-func TestLastWordsOfPrograms(t *testing.T) {
+// When an app half-closes a tunnel, a client that is still sending receives all its data.
+func TestTunnelAppHalfClose(t *testing.T) {
 	bothPaths(t, func(t *testing.T, cfg Config) {
 		const size = 300_000
-		all := sites(t, 2, cfg, func(string) http.Handler {
+		all := startCluster(t, 2, cfg, func(string) http.Handler {
 			return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				conn, rw, err := http.NewResponseController(w).Hijack()
 				if err != nil {
@@ -210,11 +210,10 @@ func TestLastWordsOfPrograms(t *testing.T) {
 	})
 }
 
-// A request with a body has its answer, though it asks for another protocol too, as those of curl
-// do.
+// A request with both a body and an Upgrade header, as curl sends, is served without upgrading.
 func TestUpgradeWithBody(t *testing.T) {
 	bothPaths(t, func(t *testing.T, cfg Config) {
-		all := sites(t, 2, cfg, echo)
+		all := startCluster(t, 2, cfg, echo)
 		for _, owner := range all {
 			for _, size := range []int{1, maxBufferedRequest + 1} {
 				r, err := http.NewRequestWithContext(t.Context(), "POST", all[0].url+"/echo", strings.NewReader(strings.Repeat("x", size)))
@@ -236,10 +235,11 @@ func TestUpgradeWithBody(t *testing.T) {
 	})
 }
 
-// A program that switches to a protocol that nobody wants, or half, is not passed on.
-func TestWrongUpgrades(t *testing.T) {
+// A 101 response that is incomplete or names a protocol that the client did not offer becomes a
+// 502.
+func TestInvalidUpgradeResponse(t *testing.T) {
 	bothPaths(t, func(t *testing.T, cfg Config) {
-		all := sites(t, 2, cfg, func(string) http.Handler {
+		all := startCluster(t, 2, cfg, func(string) http.Handler {
 			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				conn, _, err := http.NewResponseController(w).Hijack()
 				if err != nil {
@@ -261,11 +261,11 @@ func TestWrongUpgrades(t *testing.T) {
 	})
 }
 
-// Other protocols pass in both directions. When the owner of the key leaves, the connection ends,
-// and the client comes back to the next owner.
+// Tunnels and event streams close when the key's owner leaves, and a reconnect reaches the new
+// owner.
 func TestUpgradesFollowTheirKey(t *testing.T) {
 	bothPaths(t, func(t *testing.T, cfg Config) {
-		all := sites(t, 3, cfg, echo)
+		all := startCluster(t, 3, cfg, echo)
 		user := userOf(all[2])
 		conn, in, by := all[0].upgrade(t, user)
 		if by != "n2" {
@@ -305,25 +305,25 @@ func TestUpgradesFollowTheirKey(t *testing.T) {
 		if _, _, by := all[0].upgrade(t, user); by == "n2" {
 			t.Error("the client came back to the one that leaves")
 		}
-		if err := testkit.Await(t, limit, "the owner leaves", left); err != nil {
+		if err := testkit.Await(t, testTimeout, "the owner leaves", left); err != nil {
 			t.Error(err)
 		}
 	})
 }
 
-// A request that did not reach a program goes on to another one, whatever its method. No
-// other test runs meanwhile: one of its programs could get the port of the one that is gone.
-func TestProgramIsGone(t *testing.T) {
+// A request that reached no app is retried on another node, regardless of its method. The test is
+// not parallel, because another test's app could take the closed port.
+func TestRetryWhenAppIsDown(t *testing.T) {
 	for _, slow := range []bool{false, true} {
 		cfg := Config{Routes: routes(t, "header:X-User"), slowPath: slow}
-		all := sites(t, 3, cfg, echo)
+		all := startCluster(t, 3, cfg, echo)
 		for _, gone := range all[1:] {
 			user := userOf(gone)
-			gone.program.Close()
-			for _, through := range all {
+			gone.app.Close()
+			for _, entry := range all {
 				for _, size := range []int{1, maxBufferedRequest + 1} {
-					if got := through.request(t, "POST", "/echo", user, strings.NewReader(strings.Repeat("x", size))); got.StatusCode != 200 || len(got.body) != size {
-						t.Errorf("%d bytes through %s: %s %s", size, through.name, got.Status, got.body)
+					if got := entry.request(t, "POST", "/echo", user, strings.NewReader(strings.Repeat("x", size))); got.StatusCode != 200 || len(got.body) != size {
+						t.Errorf("%d bytes through %s: %s %s", size, entry.name, got.Status, got.body)
 					}
 				}
 			}
@@ -331,12 +331,11 @@ func TestProgramIsGone(t *testing.T) {
 	}
 }
 
-// When a node crashes with a request, one that changes nothing is sent again. Others may have been
-// executed, and the client is told.
+// When a node crashes during a request, a GET is retried, and a POST fails with an unknown outcome.
 func TestNodeCrashes(t *testing.T) {
 	bothPaths(t, func(t *testing.T, cfg Config) {
 		began := make(chan struct{}, 8)
-		all := sites(t, 3, cfg, func(name string) http.Handler {
+		all := startCluster(t, 3, cfg, func(name string) http.Handler {
 			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if name == "n2" {
 					began <- struct{}{}
@@ -347,16 +346,16 @@ func TestNodeCrashes(t *testing.T) {
 			})
 		})
 		user := userOf(all[2])
-		got := map[string]chan answered{"GET": make(chan answered, 1), "POST": make(chan answered, 1)}
+		got := map[string]chan response{"GET": make(chan response, 1), "POST": make(chan response, 1)}
 		for method, to := range got {
 			go func() { to <- all[0].request(t, method, "/", user, nil) }()
-			testkit.Await(t, limit, method+" is under way", began)
+			testkit.Await(t, testTimeout, method+" is in flight", began)
 		}
 		all[2].node.Close()
-		if get := testkit.Await(t, limit, "GET", got["GET"]); get.StatusCode != 200 || get.body == "" {
+		if get := testkit.Await(t, testTimeout, "GET", got["GET"]); get.StatusCode != 200 || get.body == "" {
 			t.Errorf("GET: %s %s", get.Status, get.body)
 		}
-		if post := testkit.Await(t, limit, "POST", got["POST"]); post.StatusCode != 502 || post.Header.Get("Mesh-Outcome") != "unknown" {
+		if post := testkit.Await(t, testTimeout, "POST", got["POST"]); post.StatusCode != 502 || post.Header.Get("Mesh-Outcome") != "unknown" {
 			t.Errorf("POST: %s %v %s", post.Status, post.Header, post.body)
 		}
 	})

@@ -17,32 +17,32 @@ import (
 )
 
 const (
-	// appWait is how long a request waits for an app that can take it.
-	appWait = 5 * time.Second
+	// defaultAppWait is how long a request keeps retrying while no app is available.
+	defaultAppWait = 5 * time.Second
 	// restartWait is how long a retry waits for the app that dropped the request. If the request
 	// has crashed that app, sending it elsewhere would crash another.
 	restartWait = 3 * time.Second
-	// The wait between two attempts doubles within these bounds. A new table interrupts it.
+	// The backoff between attempts doubles within these bounds. A routing change interrupts it.
 	minBackoff, maxBackoff = 5 * time.Millisecond, 250 * time.Millisecond
 )
 
-// errDropped wraps the error of an app that got a request and gave no valid response.
+// errDropped means that an app received a request and returned no valid response.
 var errDropped = errors.New("the app gave no valid response")
 
 func dropped(cause error) error { return fmt.Errorf("%w: %v", errDropped, cause) }
 
 // attempts is the retry state of a request.
 //
-// Invariant: executed counts the failed attempts, in any layer, that an app may have executed. It
-// never exceeds 1 + Config.Retries.
+// Invariant: executed counts the failed attempts, by the proxy or by the node's own retries, that
+// an app may have executed. It never exceeds 1 + Config.Retries.
 type attempts struct {
 	executed  int
-	waitStart time.Time // of the current wait for an app
+	waitStart time.Time // start of the current wait for an app
 	droppedBy string    // the node whose app has dropped the request; empty: none
-	unpinned  bool      // the node of the session no longer serves
+	unpinned  bool      // the session's node has left the service's table
 }
 
-// Attempted implements rpc.AttemptObserver. It counts the attempts that the mesh loses.
+// Attempted implements rpc.AttemptObserver. It counts the node's attempts with an unknown outcome.
 func (a *attempts) Attempted(at rpc.Attempt) {
 	if at.Outcome == rpc.AttemptUnknown {
 		a.executed++
@@ -52,7 +52,7 @@ func (a *attempts) Attempted(at rpc.Attempt) {
 // upload reads the streamed part of a request's body.
 type upload struct {
 	read    func([]byte) (int, error)
-	started atomic.Bool // an attempt has begun to read, so there can be no other
+	started atomic.Bool // an attempt has begun to read, so no retry is possible
 }
 
 // Read implements io.Reader.
@@ -65,7 +65,7 @@ func (u *upload) start() {
 	}
 }
 
-// readError returns the error to answer with when a request could not be read.
+// readError converts a failure to read a request into the error to respond with.
 func readError(err error) error {
 	switch {
 	case errors.As(err, new(*http1.Error)):
@@ -76,8 +76,8 @@ func readError(err error) error {
 	return rejected(http.StatusBadRequest, "the request is incomplete: "+err.Error())
 }
 
-// send gets the response of an app, within Config.Timeout. Here and below, ctx covers the wait for
-// the response. The rest of its body depends on x.upstream alone.
+// send obtains an app's response head within Config.Timeout. Here and in its callees, ctx covers
+// only the wait for the head; a streamed response body is aborted by closing x.upstream.
 func (p *Proxy) send(ctx context.Context, x *exchange) error {
 	if x.req.Body == nil && p.cfg.Timeout == 0 {
 		return p.retry(ctx, x)
@@ -113,7 +113,7 @@ func (p *Proxy) send(ctx context.Context, x *exchange) error {
 	return err
 }
 
-// retry makes attempts until one succeeds or no other is allowed.
+// retry attempts the request with backoff until it succeeds or mayRetry forbids another attempt.
 func (p *Proxy) retry(ctx context.Context, x *exchange) error {
 	a := &x.attempts
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
@@ -150,14 +150,14 @@ func (p *Proxy) mayRetry(x *exchange, err error) bool {
 	if errors.As(err, new(*http1.Error)) || x.upload != nil && x.upload.started.Load() {
 		return false
 	}
-	return x.attempts.executed <= p.retries(x) && time.Since(x.attempts.waitStart) < appWait
+	return x.attempts.executed <= p.retries(x) && time.Since(x.attempts.waitStart) < p.cfg.appWait
 }
 
 func notExecuted(err error) bool {
 	return errors.Is(err, sidecar.ErrNotRunning) || errors.As(err, new(*http1.Error)) || rpc.NotExecuted(err)
 }
 
-// retries returns how often a request may be sent again after an app may have executed it.
+// retries returns the retry limit for a request that an app may already have executed.
 func (p *Proxy) retries(x *exchange) int {
 	switch x.req.Method {
 	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:
@@ -188,7 +188,7 @@ func (p *Proxy) attempt(ctx context.Context, x *exchange) error {
 	return p.forwardStream(ctx, x, dest)
 }
 
-// destination returns where the next attempt goes. If that is this node, Peer is its name.
+// destination selects the target of the next attempt. For the local app, Peer is this node's name.
 func (p *Proxy) destination(x *exchange) (rpc.Dest, error) {
 	table, self, a := p.table(), p.cfg.Node.Name(), &x.attempts
 	if table.Len() == 0 && p.stopping() { // no other node remains
@@ -198,7 +198,7 @@ func (p *Proxy) destination(x *exchange) (rpc.Dest, error) {
 		_, why := p.cfg.Node.Ready()
 		return rpc.Dest{}, fmt.Errorf("%w on any node that this one knows: %s", sidecar.ErrNotRunning, why)
 	}
-	// While its app restarts, a node is in the table of the mesh, but not in that of the service.
+	// While its app restarts, a node is in the cluster-wide table but not in the service's table.
 	restarting := a.droppedBy != "" && time.Since(a.waitStart) < restartWait && p.cfg.Node.Table().Has(a.droppedBy)
 	node := ""
 	switch {

@@ -12,25 +12,25 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
 )
 
-// Route finds the key of a request.
+// Route extracts the key from a request.
 type Route struct {
 	key    keyFunc
-	header string // that key reads; empty: none
-	query  string // the parameter that key reads; empty: none
+	header string // the header that key reads, if any
+	query  string // the query parameter that key reads, if any
 	secret bool   // the key may be a credential, and must not be logged
 }
 
 // keyFunc returns the key of a request, or "" if it has none.
 type keyFunc func(r *http1.Message, client netip.Addr) string
 
-// RouteError is an error in the text of a route.
+// RouteError is a syntax error in a route or an affinity.
 type RouteError struct {
 	Text   string
-	At     int // byte at which the mistake begins
+	At     int // byte offset of the error in Text
 	Reason string
 }
 
-// Error shows the text, with a caret under the mistake.
+// Error returns the reason and the text, with a caret under the offending byte.
 func (e *RouteError) Error() string {
 	return fmt.Sprintf("%s\n  %s\n  %s^", e.Reason, e.Text, strings.Repeat(" ", e.At))
 }
@@ -66,7 +66,8 @@ func ParseRoute(text string) (r Route, err error) {
 	return r, locate(err, text, kind)
 }
 
-// locate completes a *RouteError about the text after the colon. It returns nil for nil.
+// locate sets the text of a *RouteError, and shifts its offset from the argument to the whole text.
+// It returns err, which may be nil.
 func locate(err error, text, kind string) error {
 	if e := new(*RouteError); errors.As(err, e) {
 		(*e).Text, (*e).At = text, (*e).At+min(len(kind)+1, len(text))
@@ -138,7 +139,7 @@ func unescape(text string) string {
 	return string(out)
 }
 
-// cookie returns the value of the first cookie of a name, without quotes.
+// cookie returns the unquoted value of the first cookie with the given name.
 func cookie(fields http1.Fields, name string) string {
 	for _, f := range fields {
 		if !f.Is("Cookie") {
@@ -168,8 +169,8 @@ const (
 	anyRest    = "**"
 )
 
-// pathPattern parses a pattern such as "/rooms/{key}/**". {key} is one segment of the path, * is
-// any one, and ** at the end is any rest, also none.
+// pathPattern parses a pattern such as "/rooms/{key}/**". {key} captures one path segment, *
+// matches any one segment, and a final ** matches zero or more.
 func pathPattern(pattern string) (keyFunc, error) {
 	if !strings.HasPrefix(pattern, "/") {
 		return nil, &RouteError{Reason: "want a pattern that begins with a slash, as in path:/rooms/{key}/**"}

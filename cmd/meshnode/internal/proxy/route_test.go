@@ -52,7 +52,7 @@ func TestRoutes(t *testing.T) {
 	}
 }
 
-// Mistakes are shown with a caret under them.
+// A syntax error is shown with a caret under it.
 func TestBadRoutes(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ route, caret string }{
@@ -84,7 +84,7 @@ func TestBadRoutes(t *testing.T) {
 	}
 }
 
-// FuzzParseRoute checks that no text breaks the parser, and that no request breaks what it returns.
+// FuzzParseRoute checks that neither the parser nor a parsed route panics.
 func FuzzParseRoute(f *testing.F) {
 	for _, seed := range []string{"header:X-User", "path:/rooms/{key}/**", "path:/{key}", "cookie:a", "host", "path:/*/{key}/*"} {
 		f.Add(seed, "/rooms/a")

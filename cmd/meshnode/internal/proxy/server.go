@@ -15,24 +15,24 @@ import (
 )
 
 const (
-	// maxConns limits the connections of clients, other than upgraded ones. At the limit, a new one
-	// evicts the one that has been idle longest.
+	// maxConns limits client connections, excluding upgraded ones. At the limit, a new connection
+	// evicts the longest-idle one.
 	maxConns = 10_000
-	// acceptBackoff is the wait after a temporary error of Accept, and for a free connection.
+	// acceptBackoff is the wait after a failed Accept, and between tries for a connection slot.
 	acceptBackoff = 50 * time.Millisecond
-	// drainIdle is how long a connection must have been idle for Drain to close it. A client that
-	// was active more recently may be sending its next request.
-	drainIdle = 500 * time.Millisecond
-	drainPoll = 10 * time.Millisecond
+	// defaultDrainIdle is how long a connection must have been idle for Drain to close it. A client
+	// that was active more recently may be sending its next request.
+	defaultDrainIdle = 500 * time.Millisecond
+	drainPoll        = 10 * time.Millisecond
 )
 
-// server holds the listener and the connections of clients.
+// server holds the listener and the client connections.
 //
-// Invariant: conns has every open connection. None is added once ctx is done.
+// Invariant: conns holds every open connection. None is added once ctx is done.
 type server struct {
 	ctx    context.Context // done after Close
 	cancel context.CancelFunc
-	slots  chan struct{} // has an element for each connection that counts against maxConns
+	slots  chan struct{} // semaphore that enforces maxConns
 	h2     *http.Server
 	h2In   *connListener
 
@@ -49,7 +49,7 @@ func (s *server) init(p *Proxy) {
 	s.h2 = p.newH2Server()
 }
 
-// Start serves the clients of l in the background, until Drain or Close. Call it once.
+// Start accepts connections on l in the background, until Drain or Close. Call it once.
 func (p *Proxy) Start(l net.Listener) {
 	s := &p.server
 	s.listener, s.h2In = l, newConnListener(l.Addr())
@@ -140,7 +140,7 @@ func (p *Proxy) Drain(ctx context.Context) {
 			return
 		}
 		for _, c := range conns {
-			c.closeIfIdle(drainIdle)
+			c.closeIfIdle(p.cfg.drainIdle)
 		}
 	}
 	p.cfg.Logger.Warn().Int("connections", len(s.openConns())).Msg("the drain timeout expired: aborting the requests of proxy clients")

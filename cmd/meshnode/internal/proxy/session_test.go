@@ -13,7 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
-// A session stays on its node from every entry and through a join, and moves when that node leaves.
+// A session stays on its node through any proxy and across a join, and moves when that node leaves.
 func TestAffinity(t *testing.T) {
 	for _, c := range []struct{ affinity, set, send, appSees string }{
 		{"cookie:mesh", "Set-Cookie", "Cookie", "|"},
@@ -33,7 +33,7 @@ func TestAffinity(t *testing.T) {
 			bothPaths(t, func(t *testing.T, cfg Config) {
 				cfg.Routes = nil
 				cfg.Affinity, _ = ParseAffinity(c.affinity)
-				all, sessions := sites(t, 2, cfg, app), map[string]string{}
+				all, sessions := startCluster(t, 2, cfg, app), map[string]string{}
 				for range 2 {
 					got := all[0].request(t, "GET", "/login", "", nil)
 					values := got.Header.Values(c.set)
@@ -42,7 +42,7 @@ func TestAffinity(t *testing.T) {
 				if len(sessions) != 2 {
 					t.Fatalf("new sessions are not spread: %v", sessions)
 				}
-				resume := func(entry *site, node string) answered {
+				resume := func(entry *testNode, node string) response {
 					got, _ := entry.raw(t, "POST / HTTP/1.1\r\nHost: h\r\nConnection: close\r\n"+c.send+": "+sessions[node]+"\r\n\r\n")
 					if got.body != c.appSees {
 						t.Errorf("the app sees %q, want %q", got.body, c.appSees)
@@ -69,7 +69,7 @@ func TestAffinity(t *testing.T) {
 	}
 }
 
-// A streamed answer to a POST completes although its entry node, its owner or both leave.
+// A streamed response to a POST completes even if its entry node, its owner or both leave.
 func TestDrainCompletesStreams(t *testing.T) {
 	for name, c := range map[string]struct {
 		nodes, owner int
@@ -80,7 +80,7 @@ func TestDrainCompletesStreams(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bothPaths(t, func(t *testing.T, cfg Config) {
 				finish := make(chan struct{})
-				all := sites(t, c.nodes, cfg, func(string) http.Handler {
+				all := startCluster(t, c.nodes, cfg, func(string) http.Handler {
 					return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 						w.Header().Set("Content-Type", "text/event-stream")
 						_ = http.NewResponseController(w).Flush()
@@ -114,7 +114,7 @@ func TestDrainCompletesStreams(t *testing.T) {
 					t.Errorf("%q, %v", body, err)
 				}
 				for range c.leave {
-					if err := testkit.Await(t, limit, "Stop", stopped); err != nil {
+					if err := testkit.Await(t, testTimeout, "Stop", stopped); err != nil {
 						t.Error(err)
 					}
 				}
@@ -175,7 +175,7 @@ func TestHTTP2(t *testing.T) {
 // HTTP/2 clients of an HTTP/1 app get no guessed Content-Type, and cannot split the request line.
 func TestHTTP2ClientOfHTTP1App(t *testing.T) {
 	bothPaths(t, func(t *testing.T, cfg Config) {
-		all := sites(t, 2, cfg, new(mirror).handler)
+		all := startCluster(t, 2, cfg, new(mirror).handler)
 		all[0].client.Transport = &http.Transport{Protocols: h2c()}
 		for _, owner := range all {
 			if got := all[0].request(t, "POST", "/", userOf(owner), strings.NewReader("ab")); !strings.Contains(got.body, "body: ab") || got.Header["Content-Type"] != nil {

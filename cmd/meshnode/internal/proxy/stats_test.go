@@ -11,10 +11,10 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
-// Each response has a line in the access log and counts once, whichever way it took.
-func TestAccounts(t *testing.T) {
+// Each response is counted once and has one access log line, on every path.
+func TestMetricsAndAccessLog(t *testing.T) {
 	bothPaths(t, func(t *testing.T, cfg Config) {
-		all := sites(t, 2, cfg, func(name string) http.Handler {
+		all := startCluster(t, 2, cfg, func(name string) http.Handler {
 			mux := http.NewServeMux()
 			mux.Handle("/", echo(name))
 			mux.HandleFunc("/broken", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
@@ -45,7 +45,7 @@ meshnode_proxy_responses_total{status="400"} 1
 meshnode_proxy_responses_total{status="502"} 2
 `
 		got := ""
-		testkit.Eventually(t, limit, "all are counted", func() bool {
+		testkit.Eventually(t, testTimeout, "all are counted", func() bool {
 			var text strings.Builder
 			if err := at.node.WriteMetrics(&text); err != nil {
 				t.Fatal(err)

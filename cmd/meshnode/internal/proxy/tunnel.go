@@ -19,7 +19,7 @@ type duplex interface {
 	CloseWrite() error
 }
 
-// halfCloser makes a duplex of any connection.
+// halfCloser adapts any net.Conn to a duplex.
 type halfCloser struct{ net.Conn }
 
 // CloseWrite implements duplex. It fails if the connection cannot be half-closed.
@@ -30,7 +30,7 @@ func (h halfCloser) CloseWrite() error {
 	return errors.ErrUnsupported
 }
 
-// switchHead returns the 101 response of x, followed by what the app has sent after it.
+// switchHead returns the encoded 101 response, followed by any bytes that the app sent after it.
 func switchHead(x *exchange) []byte { return append(x.resp.Append(nil), x.resp.Data...) }
 
 // tunnel copies in both directions after an upgrade, starting with toClient and toApp. It closes
@@ -49,7 +49,7 @@ func tunnel(client, app duplex, toClient, toApp []byte) {
 		close(clientDone)
 		if err == nil {
 			_ = app.CloseWrite()
-			down.awaitSilence(appDone)
+			down.awaitIdle(appDone)
 		}
 		_ = app.Close()
 	}()
@@ -84,8 +84,8 @@ func (w *activityWriter) Write(b []byte) (int, error) {
 	return w.Writer.Write(b)
 }
 
-// awaitSilence returns when done is closed, or nothing has been written for clientTimeout.
-func (w *activityWriter) awaitSilence(done <-chan struct{}) {
+// awaitIdle returns when done is closed, or nothing has been written for clientTimeout.
+func (w *activityWriter) awaitIdle(done <-chan struct{}) {
 	for w.active.Store(true); w.active.Swap(false); {
 		select {
 		case <-done:
@@ -99,8 +99,8 @@ func isEventStream(resp *http1.Message) bool {
 	return strings.HasPrefix(resp.Fields.Get("Content-Type"), "text/event-stream")
 }
 
-// longLivedSet has the responses that never complete and whose clients reconnect: upgrades, and
-// event streams that answer a GET. The proxy closes them when their key moves and when it drains.
+// longLivedSet tracks the open-ended responses whose clients can reconnect: upgrades, and event
+// streams in response to a GET. The proxy closes them when their key moves and when it drains.
 // Every other response runs to completion, because its client could not resume it.
 type longLivedSet struct {
 	mu       sync.Mutex
@@ -111,44 +111,45 @@ type longLivedSet struct {
 type longLived struct {
 	upstream io.Closer
 	key      string // empty: only a drain closes it
-	owner    string // of the key when the request was sent
-	node     string // that serves it; not the owner after a failover
+	owner    string // the key's owner when the request was sent
+	node     string // the serving node; differs from owner after a failover
 }
 
-// trackLongLived registers the response of x if it is long-lived. The result removes it.
+// trackLongLived registers the response of x if it is long-lived, until untrack is called.
 func (p *Proxy) trackLongLived(x *exchange) (untrack func()) {
 	if x.upstream == nil || x.resp.Status != http.StatusSwitchingProtocols && (x.req.Method != http.MethodGet || !isEventStream(&x.resp)) {
 		return func() {}
 	}
-	f, fs := &longLived{x.upstream, x.key, x.owner, x.node}, &p.longLived
-	fs.mu.Lock()
-	defer fs.mu.Unlock()
-	if fs.all == nil {
-		fs.all = make(map[*longLived]struct{})
+	r, set := &longLived{x.upstream, x.key, x.owner, x.node}, &p.longLived
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	if set.all == nil {
+		set.all = make(map[*longLived]struct{})
 	}
-	fs.all[f] = struct{}{}
-	p.closeIfDueLocked(f)
+	set.all[r] = struct{}{}
+	p.closeIfDueLocked(r)
 	return func() {
-		fs.mu.Lock()
-		defer fs.mu.Unlock()
-		delete(fs.all, f)
+		set.mu.Lock()
+		defer set.mu.Unlock()
+		delete(set.all, r)
 	}
 }
 
-// closeLongLived closes the responses whose key has moved, or all of them once drain was true.
+// closeLongLived closes the responses whose key has moved. With drain set, it closes all of them,
+// including any registered later.
 func (p *Proxy) closeLongLived(drain bool) {
-	fs := &p.longLived
-	fs.mu.Lock()
-	defer fs.mu.Unlock()
-	fs.draining = fs.draining || drain
-	for f := range fs.all {
-		p.closeIfDueLocked(f)
+	set := &p.longLived
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	set.draining = set.draining || drain
+	for r := range set.all {
+		p.closeIfDueLocked(r)
 	}
 }
 
-func (p *Proxy) closeIfDueLocked(f *longLived) {
-	_, owner := p.table().Lookup(f.key)
-	if moved := f.key != "" && owner != f.owner && owner != f.node; p.longLived.draining || moved && !p.cfg.KeepOnMove {
-		_ = f.upstream.Close()
+func (p *Proxy) closeIfDueLocked(r *longLived) {
+	_, owner := p.table().Lookup(r.key)
+	if moved := r.key != "" && owner != r.owner && owner != r.node; p.longLived.draining || moved && !p.cfg.KeepOnMove {
+		_ = r.upstream.Close()
 	}
 }

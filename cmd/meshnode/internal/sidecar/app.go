@@ -27,35 +27,35 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// Config describes the program.
+// Config describes how to reach an app and which services it serves.
 type Config struct {
 	URL      string   // "http://host:port", or "h2c://host:port" for HTTP/2 without TLS
-	Services []string // what it serves
+	Services []string // the services that the app implements
 	Proxied  string   // the proxy's service; empty: none
-	Msgpack  bool     // calls have msgpack instead of JSON
-	Health   string   // a path that answers 2xx while the program is well; empty: it is well if its port is open
+	Msgpack  bool     // send requests as msgpack instead of JSON
+	Health   string   // health check path, which must return 2xx; if empty, a TCP connect is used
 	Network  transport.Network
 	Logger   zerolog.Logger
 }
 
-// App is the program as the node sees it. All methods are safe for concurrent use.
+// App is the node's HTTP client for an app. All methods are safe for concurrent use.
 type App struct {
 	cfg    Config
 	host   string // of the URL: "host:port"
 	h2c    bool
 	client http.Client
-	active atomic.Int64  // in-flight requests of the mesh
-	failed chan struct{} // a call could not reach the program
+	active atomic.Int64  // in-flight requests
+	failed chan struct{} // signaled when a connection is refused
 }
 
-// idleTimeout is how long a connection to the program is kept without calls. Many servers close
-// idle ones after 2 to 5 s, and a call that is sent at that moment has an unknown outcome.
+// idleTimeout is how long an idle connection to the app is kept. Many servers close idle
+// connections after 2 to 5 s, and a call that races with that close has an unknown outcome.
 const idleTimeout = time.Second
 
-// maxReply is the longest response of the program, in bytes.
+// maxReply is the size limit in bytes for an app's response.
 const maxReply = 64 << 20
 
-// New returns the program at cfg.URL, which need not run yet.
+// New returns a client for the app at cfg.URL, which need not be running yet.
 func New(cfg Config) (*App, error) {
 	u, err := url.Parse(cfg.URL)
 	if err != nil || u.Scheme != "http" && u.Scheme != "h2c" || u.Host == "" || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
@@ -85,7 +85,7 @@ func New(cfg Config) (*App, error) {
 	return a, nil
 }
 
-// Register makes n serve the services of the program.
+// Register registers handlers on n that forward the app's services to it.
 func (a *App) Register(n *node.Node) error {
 	for _, service := range a.cfg.Services {
 		if err := n.HandleService(service, a.call); err != nil {
@@ -113,13 +113,13 @@ func (a *App) AwaitIdle(ctx context.Context) {
 	}
 }
 
-// The types of bodies.
+// The supported media types.
 const (
 	mediaJSON    = "application/json"
 	mediaMsgpack = "application/msgpack"
 )
 
-// call carries one call to the program. The program may answer in either format.
+// call forwards one call to the app. The app may respond with JSON or msgpack.
 func (a *App) call(ctx context.Context, method string, body []byte) ([]byte, error) {
 	defer a.Track()()
 	media, text := mediaMsgpack, body
@@ -137,23 +137,23 @@ func (a *App) call(ctx context.Context, method string, body []byte) ([]byte, err
 	}
 	r.Header.Set("Content-Type", media)
 	r.Header.Set("Accept", media)
-	describe(ctx, r.Header)
+	setInfoHeaders(ctx, r.Header)
 	resp, err := a.client.Do(r)
 	if err != nil {
-		return nil, a.lost(ctx, method, err)
+		return nil, a.transportError(ctx, method, err)
 	}
 	defer resp.Body.Close()
 	reply, err := io.ReadAll(io.LimitReader(resp.Body, maxReply+1))
 	switch {
 	case err != nil:
-		return nil, a.lost(ctx, method, err)
+		return nil, a.transportError(ctx, method, err)
 	case len(reply) > maxReply:
-		return nil, rpc.Errorf(rpc.ResourceExhausted, "the program that serves %s answers with more than %d bytes", method, maxReply).After(rpc.NeverRetry)
+		return nil, rpc.Errorf(rpc.ResourceExhausted, "the app that serves %s answers with more than %d bytes", method, maxReply).After(rpc.NeverRetry)
 	case resp.StatusCode < 200 || resp.StatusCode > 299:
-		return nil, failure(resp, reply)
+		return nil, statusError(resp, reply)
 	case strings.HasPrefix(resp.Header.Get("Content-Type"), mediaMsgpack):
 		if err := wire.Scan(reply, wire.MaxDepth); err != nil {
-			return nil, rpc.Errorf(rpc.Internal, "the program that serves %s does not answer with one msgpack value: %v", method, err)
+			return nil, rpc.Errorf(rpc.Internal, "the app that serves %s does not answer with one msgpack value: %v", method, err)
 		}
 		return reply, nil
 	case len(bytes.TrimSpace(reply)) == 0:
@@ -161,35 +161,35 @@ func (a *App) call(ctx context.Context, method string, body []byte) ([]byte, err
 	}
 	packed, err := jsonpack.FromJSON(reply)
 	if err != nil {
-		return nil, rpc.Errorf(rpc.Internal, "the program that serves %s does not answer with JSON: %v", method, err)
+		return nil, rpc.Errorf(rpc.Internal, "the app that serves %s does not answer with JSON: %v", method, err)
 	}
 	return packed, nil
 }
 
-// describe writes what a Go handler finds in rpc.Info into headers.
-func describe(ctx context.Context, h http.Header) {
-	if due, ok := ctx.Deadline(); ok {
-		h.Set("Mesh-Timeout", fmt.Sprintf("%dms", max(time.Until(due).Milliseconds(), 1)))
+// setInfoHeaders copies the call's deadline and rpc.Info into request headers.
+func setInfoHeaders(ctx context.Context, h http.Header) {
+	if deadline, ok := ctx.Deadline(); ok {
+		h.Set("Mesh-Timeout", fmt.Sprintf("%dms", max(time.Until(deadline).Milliseconds(), 1)))
 	}
-	about, ok := rpc.InfoFrom(ctx)
+	info, ok := rpc.InfoFrom(ctx)
 	if !ok {
 		return
 	}
-	if about.Keyed {
-		h.Set("Mesh-Key", Escaped(about.Key()))
-		h.Set("Mesh-Partition", strconv.FormatUint(uint64(about.Partition), 10))
+	if info.Keyed {
+		h.Set("Mesh-Key", Escaped(info.Key()))
+		h.Set("Mesh-Partition", strconv.FormatUint(uint64(info.Partition), 10))
 	}
-	h.Set("Mesh-Attempt", strconv.Itoa(about.Attempt))
-	if about.Failover {
+	h.Set("Mesh-Attempt", strconv.Itoa(info.Attempt))
+	if info.Failover {
 		h.Set("Mesh-Failover", "true")
 	}
-	if about.Caller.Name != "" {
-		h.Set("Mesh-Caller", Escaped(about.Caller.Name))
-		h.Set("Mesh-Caller-Verified", strconv.FormatBool(about.Caller.Verified))
+	if info.Caller.Name != "" {
+		h.Set("Mesh-Caller", Escaped(info.Caller.Name))
+		h.Set("Mesh-Caller-Verified", strconv.FormatBool(info.Caller.Verified))
 	}
-	for key, value := range about.Metadata {
+	for key, value := range info.Metadata {
 		switch name := "Mesh-Meta-" + key; {
-		case key == "traceparent", key == "tracestate", key == "baggage": // as tracing libraries look for them
+		case key == "traceparent", key == "tracestate", key == "baggage": // unprefixed, as tracing libraries expect
 			if isPlain(value) {
 				h.Set(key, value)
 			}
@@ -199,12 +199,13 @@ func describe(ctx context.Context, h http.Header) {
 	}
 }
 
-// isPlain reports whether a header can carry text as it is.
+// isPlain reports whether text is printable ASCII, and so needs no escaping in a header.
 func isPlain(text string) bool {
 	return !strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' })
 }
 
-// Escaped returns text as a header can carry it: percent-encoded where it is not plain ASCII.
+// Escaped returns text as a header value. It percent-encodes text that is not printable ASCII,
+// contains "%", or starts or ends with a space.
 func Escaped(text string) string {
 	for i := range len(text) {
 		if c := text[i]; c < ' ' || c > '~' || c == '%' || i == 0 && c == ' ' || i == len(text)-1 && c == ' ' {
@@ -214,7 +215,7 @@ func Escaped(text string) string {
 	return text
 }
 
-// validName reports whether a header can have this name.
+// validName reports whether name has only letters, digits, "-", "_" and ".".
 func validName(name string) bool {
 	for i := range len(name) {
 		c := name[i]
@@ -225,22 +226,22 @@ func validName(name string) bool {
 	return true
 }
 
-// lost returns the error of a call whose response did not arrive.
-func (a *App) lost(ctx context.Context, method string, err error) error {
+// transportError converts the error of a failed HTTP round trip to an RPC error.
+func (a *App) transportError(ctx context.Context, method string, err error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	if a.refused(err) {
-		return rpc.Errorf(rpc.Unavailable, "the program that serves %s does not run", method).MarkNotExecuted(true)
+		return rpc.Errorf(rpc.Unavailable, "the app that serves %s does not run", method).MarkNotExecuted(true)
 	}
-	var of *url.Error
-	if errors.As(err, &of) {
-		err = of.Err
+	var urlErr *url.Error
+	if errors.As(err, &urlErr) {
+		err = urlErr.Err
 	}
-	return rpc.Errorf(rpc.Unavailable, "the program that serves %s broke off: %v", method, err)
+	return rpc.Errorf(rpc.Unavailable, "the app that serves %s broke off: %v", method, err)
 }
 
-// refused reports whether err means that the program does not run. It triggers a health check.
+// refused reports whether err is a refused connection. If so, it triggers a health check.
 func (a *App) refused(err error) bool {
 	if !errors.Is(err, syscall.ECONNREFUSED) {
 		return false
@@ -255,7 +256,7 @@ func (a *App) refused(err error) bool {
 // ErrNotRunning means that a request reached no app, so it is safe to retry.
 var ErrNotRunning = errors.New("the app is not running")
 
-// Dial returns a new connection to the program. Its error is ErrNotRunning if nobody listens.
+// Dial opens a connection to the app. It returns ErrNotRunning if the connection is refused.
 func (a *App) Dial(ctx context.Context) (net.Conn, error) {
 	conn, err := a.cfg.Network.Dial(ctx, a.host)
 	if err != nil && a.refused(err) {
@@ -264,8 +265,8 @@ func (a *App) Dial(ctx context.Context) (net.Conn, error) {
 	return conn, err
 }
 
-// RoundTrip sends a request to an app that speaks HTTP/2, whatever the host in its URL. Its error
-// is ErrNotRunning if nothing listens.
+// RoundTrip sends a request to an HTTP/2 app, ignoring the host in its URL. It returns
+// ErrNotRunning if the connection is refused.
 func (a *App) RoundTrip(r *http.Request) (*http.Response, error) {
 	to, u := r.WithContext(r.Context()), *r.URL
 	u.Scheme, u.Host = "http", a.host
@@ -278,15 +279,15 @@ func (a *App) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 const (
-	// maxDetail is the size limit in bytes for the message of an app's error.
-	maxDetail = 1000
+	// maxMessage is the size limit in bytes for the message of an app's error.
+	maxMessage = 1000
 	// maxErrorBody is the size limit in bytes for the body of an error that reaches the caller.
 	maxErrorBody = 64 << 10
 )
 
-// failure returns the error for a response whose status is not 2xx. Its detail is the body or, of
-// a problem (RFC 9457) with a member "data", that member.
-func failure(resp *http.Response, body []byte) error {
+// statusError converts a non-2xx response to an RPC error. The error's detail is the body, or only
+// its "data" member if the body is an RFC 9457 problem that has one.
+func statusError(resp *http.Response, body []byte) error {
 	e := rpc.Errorf(gateway.CodeOf(resp.StatusCode), "%s", http.StatusText(resp.StatusCode))
 	kind := resp.Header.Get("Content-Type")
 	if strings.HasPrefix(kind, mediaMsgpack) && wire.Scan(body, wire.MaxDepth) == nil {
@@ -301,14 +302,14 @@ func failure(resp *http.Response, body []byte) error {
 		body, _ = json.Marshal(text)
 	}
 	var fields map[string]json.RawMessage
-	_ = json.Unmarshal(body, &fields) // other values have no members
+	_ = json.Unmarshal(body, &fields) // fields stays nil unless body is an object
 	for _, text := range []json.RawMessage{fields["detail"], fields["message"], fields["error"], fields["title"]} {
 		if message := ""; json.Unmarshal(text, &message) == nil && message != "" {
 			e.Message = message
 			break
 		}
 	}
-	e.Message = strings.ToValidUTF8(e.Message[:min(len(e.Message), maxDetail)], "")
+	e.Message = strings.ToValidUTF8(e.Message[:min(len(e.Message), maxMessage)], "")
 	if data := fields["data"]; data != nil && (strings.Contains(kind, "problem+json") || len(fields) == 2 && fields["detail"] != nil) {
 		body = data
 	}

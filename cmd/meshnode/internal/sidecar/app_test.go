@@ -21,25 +21,25 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-func TestMain(m *testing.M) { os.Exit(testkit.Run(m, patience)) }
+func TestMain(m *testing.M) { os.Exit(testkit.Run(m, testTimeout)) }
 
-const patience = 20 * time.Second
+const testTimeout = 20 * time.Second
 
-// moved is a network in which the program can move to another port.
-type moved struct {
+// redirectNetwork can redirect all dials to another address, to simulate an app that restarts.
+type redirectNetwork struct {
 	transport.Network
-	to atomic.Value // string; nil: it has not moved
+	to atomic.Value // string; nil means no redirect
 }
 
-func (m *moved) Dial(ctx context.Context, addr string) (net.Conn, error) {
+func (m *redirectNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if to, ok := m.to.Load().(string); ok {
 		addr = to
 	}
 	return m.Network.Dial(ctx, addr)
 }
 
-// beside starts a node with a program that answers by handler.
-func beside(t *testing.T, handler http.HandlerFunc) (*node.Node, *App, *httptest.Server) {
+// startWithApp starts a node and an app that serves requests with handler.
+func startWithApp(t *testing.T, handler http.HandlerFunc) (*node.Node, *App, *httptest.Server) {
 	t.Helper()
 	server := httptest.NewServer(handler)
 	t.Cleanup(server.Close)
@@ -48,7 +48,7 @@ func beside(t *testing.T, handler http.HandlerFunc) (*node.Node, *App, *httptest
 		t.Fatal(err)
 	}
 	t.Cleanup(n.Close)
-	a, err := New(Config{URL: server.URL, Services: []string{"shop"}, Network: &moved{Network: transport.System()}})
+	a, err := New(Config{URL: server.URL, Services: []string{"shop"}, Network: &redirectNetwork{Network: transport.System()}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,10 +64,10 @@ func beside(t *testing.T, handler http.HandlerFunc) (*node.Node, *App, *httptest
 
 var add = rpc.NewMethod[map[string]any, any]("shop.Add")
 
-// TestAnswers checks what the responses of a program mean to callers, also when they are wrong.
-func TestAnswers(t *testing.T) {
+// TestResponses checks how an app's valid and invalid responses map to call results.
+func TestResponses(t *testing.T) {
 	t.Parallel()
-	answer := func(status int, kind, body string) http.HandlerFunc {
+	respond := func(status int, kind, body string) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", kind)
 			w.WriteHeader(status)
@@ -75,23 +75,23 @@ func TestAnswers(t *testing.T) {
 		}
 	}
 	var handler atomic.Pointer[http.HandlerFunc]
-	n, _, _ := beside(t, func(w http.ResponseWriter, r *http.Request) { (*handler.Load())(w, r) })
+	n, _, _ := startWithApp(t, func(w http.ResponseWriter, r *http.Request) { (*handler.Load())(w, r) })
 	for _, c := range []struct {
-		what   string
-		answer http.HandlerFunc
-		code   rpc.Code
-		text   string
+		what    string
+		respond http.HandlerFunc
+		code    rpc.Code
+		text    string
 	}{
-		{"a reply", answer(200, "application/json", `{"n":1}`), rpc.OK, ""},
-		{"msgpack", answer(200, "application/msgpack", "\x81\xa1n\x01"), rpc.OK, ""},
-		{"half a msgpack value", answer(200, "application/msgpack", "\x81\xa1n"), rpc.Internal, "one msgpack value"},
-		{"nothing", answer(204, "", ""), rpc.OK, ""},
-		{"a problem", answer(404, "application/problem+json", `{"detail":"no cart","data":{"x":1}}`), rpc.NotFound, "no cart"},
-		{"text", answer(409, "text/plain", "taken\n"), rpc.AlreadyExists, "taken"},
-		{"a page", answer(500, "text/html", "<html>"), rpc.Internal, "Internal Server Error"},
-		{"a status without a code", answer(418, "", ""), rpc.InvalidArgument, "teapot"},
-		{"a redirect", answer(302, "", ""), rpc.Internal, "Found"},
-		{"garbage", answer(200, "application/json", `{"n":`), rpc.Internal, "does not answer with JSON"},
+		{"a reply", respond(200, "application/json", `{"n":1}`), rpc.OK, ""},
+		{"msgpack", respond(200, "application/msgpack", "\x81\xa1n\x01"), rpc.OK, ""},
+		{"half a msgpack value", respond(200, "application/msgpack", "\x81\xa1n"), rpc.Internal, "one msgpack value"},
+		{"nothing", respond(204, "", ""), rpc.OK, ""},
+		{"a problem", respond(404, "application/problem+json", `{"detail":"no cart","data":{"x":1}}`), rpc.NotFound, "no cart"},
+		{"text", respond(409, "text/plain", "taken\n"), rpc.AlreadyExists, "taken"},
+		{"a page", respond(500, "text/html", "<html>"), rpc.Internal, "Internal Server Error"},
+		{"a status without a code", respond(418, "", ""), rpc.InvalidArgument, "teapot"},
+		{"a redirect", respond(302, "", ""), rpc.Internal, "Found"},
+		{"garbage", respond(200, "application/json", `{"n":`), rpc.Internal, "does not answer with JSON"},
 		{"half an answer", func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Length", "100")
 			_, _ = io.WriteString(w, "{")
@@ -105,8 +105,8 @@ func TestAnswers(t *testing.T) {
 			<-r.Context().Done()
 		}, rpc.DeadlineExceeded, ""},
 	} {
-		handler.Store(&c.answer)
-		timeout := patience
+		handler.Store(&c.respond)
+		timeout := testTimeout
 		if c.code == rpc.DeadlineExceeded {
 			timeout = 50 * time.Millisecond
 		}
@@ -120,7 +120,7 @@ func TestAnswers(t *testing.T) {
 	}
 }
 
-// A program may ask for its calls in msgpack, and gets them as the caller has sent them.
+// With Config.Msgpack, an app receives the caller's bytes unchanged.
 func TestMsgpack(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -142,12 +142,12 @@ func TestMsgpack(t *testing.T) {
 	}
 }
 
-// TestHeaders checks that a program learns what a Go handler does.
+// TestHeaders checks that the app receives rpc.Info as headers.
 func TestHeaders(t *testing.T) {
 	t.Parallel()
 	got := make(chan *http.Request, 1)
-	n, _, _ := beside(t, func(_ http.ResponseWriter, r *http.Request) { got <- r })
-	_, err := add.Call(t.Context(), n, nil, rpc.Key("käse 100%\n"), rpc.Timeout(patience), rpc.WithMetadata("shop", "7"),
+	n, _, _ := startWithApp(t, func(_ http.ResponseWriter, r *http.Request) { got <- r })
+	_, err := add.Call(t.Context(), n, nil, rpc.Key("käse 100%\n"), rpc.Timeout(testTimeout), rpc.WithMetadata("shop", "7"),
 		rpc.WithMetadata("bad name", "x"), rpc.WithMetadata("traceparent", "00-1-2-01"), rpc.WithMetadata("baggage", "a=%20"), rpc.WithMetadata("tracestate", "a\nb"), rpc.OnBehalf(rpc.Identity{Name: "cli", Verified: true}))
 	if err != nil {
 		t.Fatal(err)
@@ -162,15 +162,16 @@ func TestHeaders(t *testing.T) {
 			t.Errorf("%s: %q; want %q", name, r.Header.Get(name), want)
 		}
 	}
-	if left, err := time.ParseDuration(r.Header.Get("Mesh-Timeout")); err != nil || left <= 0 || left > patience || r.URL.Path != "/shop.Add" {
+	if left, err := time.ParseDuration(r.Header.Get("Mesh-Timeout")); err != nil || left <= 0 || left > testTimeout || r.URL.Path != "/shop.Add" {
 		t.Errorf("%s with Mesh-Timeout %v, %v", r.URL, left, err)
 	}
 }
 
-// TestWatch checks that others get the keys of a service while its program is not well.
+// TestWatch checks that calls fail as not executed while the app is down, and succeed once it is
+// back.
 func TestWatch(t *testing.T) {
 	t.Parallel()
-	n, a, server := beside(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "1") })
+	n, a, server := startWithApp(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "1") })
 	ctx, cancel := context.WithCancel(t.Context())
 	watching := make(chan struct{})
 	go func() {
@@ -179,23 +180,23 @@ func TestWatch(t *testing.T) {
 	}()
 	defer func() {
 		cancel()
-		testkit.Await(t, patience, "end of Watch", watching)
+		testkit.Await(t, testTimeout, "end of Watch", watching)
 	}()
 	serves := func() bool {
 		_, err := add.Call(t.Context(), n, nil, rpc.Key("k"), rpc.Timeout(100*time.Millisecond))
 		return err == nil
 	}
-	testkit.Eventually(t, patience, "an answer", serves)
+	testkit.Eventually(t, testTimeout, "an answer", serves)
 	server.Close()
 	// The first call may still meet a connection that is being closed.
-	testkit.Eventually(t, patience, "a call that is known not to be executed", func() bool {
+	testkit.Eventually(t, testTimeout, "a call that is known not to be executed", func() bool {
 		_, err := add.Call(t.Context(), n, nil, rpc.Key("k"), rpc.Timeout(100*time.Millisecond))
 		return rpc.NotExecuted(err)
 	})
 	again := httptest.NewServer(server.Config.Handler)
 	defer again.Close()
-	a.cfg.Network.(*moved).to.Store(again.Listener.Addr().String())
-	testkit.Eventually(t, patience, "an answer of the program that is back", serves)
+	a.cfg.Network.(*redirectNetwork).to.Store(again.Listener.Addr().String())
+	testkit.Eventually(t, testTimeout, "a reply from the restarted app", serves)
 }
 
 func TestBadURL(t *testing.T) {
@@ -220,7 +221,7 @@ func TestErrorBodiesReachTheCaller(t *testing.T) {
 		{"text/html", "sold out", "Conflict", `"sold out"`},
 		{"text/plain", "404", "404", `404`},
 	} {
-		e := rpc.AsError(failure(&http.Response{StatusCode: 409, Header: http.Header{"Content-Type": {c.kind}}}, []byte(c.body)))
+		e := rpc.AsError(statusError(&http.Response{StatusCode: 409, Header: http.Header{"Content-Type": {c.kind}}}, []byte(c.body)))
 		if detail, _ := jsonpack.ToJSON(e.Detail); e.Message != c.message || strings.TrimSpace(string(detail)) != c.detail {
 			t.Errorf("%q: message %q and detail %s; want %q and %s", c.body, e.Message, detail, c.message, c.detail)
 		}
@@ -259,7 +260,7 @@ func TestResetStreamIsNotRetried(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer a.client.CloseIdleConnections()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	if _, err := a.call(ctx, "shop.Add", []byte{1}); rpc.CodeOf(err) != rpc.Unavailable || rpc.NotExecuted(err) || streams.Load() != 1 {
 		t.Errorf("%v, after %d streams", err, streams.Load())

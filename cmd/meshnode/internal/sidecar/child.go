@@ -35,7 +35,7 @@ type Child struct {
 	Command  []string // program and arguments
 	Env      []string // the complete environment
 	Out, Err io.Writer
-	App      *App // made with Gate; nil: the app serves over MessagePack-RPC
+	App      *App // must dial through Gate; nil: the app serves over MessagePack-RPC
 	Logger   zerolog.Logger
 
 	state   atomic.Pointer[childState]
@@ -50,11 +50,11 @@ type childState struct {
 	started   time.Time
 	exits     uint64
 	crashLoop bool   // the app exited again within stableAfter of a restart
-	reason    string // why the app is not running, or was not before this start
+	reason    string // why the app is not running, or why it last was not
 }
 
 // processTree is one run of the app: its main process and all descendants. They are killed when the
-// main process exits unasked, and when the node's process exits for any reason.
+// main process exits unexpectedly, and when the node's process exits for any reason.
 type processTree interface {
 	pid() int
 	signal(syscall.Signal)
@@ -73,8 +73,8 @@ func (c *Child) snapshot() childState {
 	return childState{reason: Starting}
 }
 
-// Gate returns the Network for the Config of c.App. It refuses connections while the app is not
-// running, so that no request reaches another process on the app's port.
+// Gate returns the Network to use in the Config of c.App. It refuses connections while the app is
+// not running, so that no request reaches another process on the app's port.
 func (c *Child) Gate(network transport.Network) transport.Network {
 	c.network = network
 	return gatedNetwork{network, c}

@@ -25,17 +25,17 @@ import (
 
 const appAddr = "10.0.0.1:3000"
 
-// fakeTree is a simulated run of an app. It ignores all signals but SIGKILL if stubborn is set.
+// fakeTree is a simulated run of an app.
 type fakeTree struct {
-	exit     chan string
-	port     io.Closer // nil: it does not listen
-	stubborn bool
+	exit       chan string
+	port       io.Closer // nil: it does not listen
+	ignoreTerm bool      // only SIGKILL stops it
 }
 
 func (f *fakeTree) pid() int { return 1 }
 
 func (f *fakeTree) signal(s syscall.Signal) {
-	if s == syscall.SIGKILL || !f.stubborn {
+	if s == syscall.SIGKILL || !f.ignoreTerm {
 		f.exit <- "exited on a signal"
 	}
 }
@@ -180,7 +180,7 @@ func TestAppIsNotRestartedDuringShutdown(t *testing.T) {
 func TestAppThatIgnoresSIGTERMIsKilled(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
 		c := newChildTest(t)
-		c.run(func(_ int32, f *fakeTree) { f.stubborn = true })
+		c.run(func(_ int32, f *fakeTree) { f.ignoreTerm = true })
 		time.Sleep(time.Second)
 		began := time.Now()
 		if c.stop(); time.Since(began) != stopTimeout {

@@ -17,13 +17,13 @@ import (
 // Invariant: no byte is written to a connection that the app had closed before the request began.
 type checkedTransport struct{ *http.Transport }
 
-// RoundTrip implements http.RoundTripper for requests that have GetBody or no body. Each further
-// attempt has closed an idle connection, so the size of the pool bounds their number.
+// RoundTrip implements http.RoundTripper for requests that have GetBody or no body. Each retry
+// follows the close of a stale idle connection, so the pool size bounds the retries.
 func (t checkedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	for body := r.Body; ; {
 		var stale atomic.Bool
 		check := func(got httptrace.GotConnInfo) {
-			if stale.Store(got.Reused && socket.Look(got.Conn) != socket.Quiet); stale.Load() {
+			if stale.Store(got.Reused && socket.Peek(got.Conn) != socket.Idle); stale.Load() {
 				_ = got.Conn.Close()
 			}
 		}

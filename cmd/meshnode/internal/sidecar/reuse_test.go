@@ -17,11 +17,11 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// late is a network in which a reader learns of the end of a connection only when the connection is
-// used again. So it is on a busy machine.
-type late struct {
+// lateEOFNetwork delays a reader's EOF until the connection is used again, as can happen on a busy
+// machine.
+type lateEOFNetwork struct {
 	transport.Network
-	ended chan struct{} // gets a value when the end of a connection has arrived
+	ended chan struct{} // signaled when an EOF has arrived
 }
 
 type lateConn struct {
@@ -32,7 +32,7 @@ type lateConn struct {
 	done  bool
 }
 
-func (l late) Dial(ctx context.Context, addr string) (net.Conn, error) {
+func (l lateEOFNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	conn, err := l.Network.Dial(ctx, addr)
 	if err != nil {
 		return nil, err
@@ -77,8 +77,8 @@ func (c *lateConn) Close() error {
 	return c.TCPConn.Close()
 }
 
-// A connection that the program has closed gets no request. If the program still runs, the request
-// takes a new one. If not, the caller learns that nothing was executed.
+// No request is written to a connection that the app has closed. If the app is still running, the
+// request uses a new connection; otherwise it fails as not executed.
 //
 // Not parallel: a child of another test holds a closed port open between its fork and its exec.
 func TestClosedConnectionsAreNotUsed(t *testing.T) {
@@ -91,7 +91,7 @@ func TestClosedConnectionsAreNotUsed(t *testing.T) {
 		_, _ = w.Write(body)
 	}))
 	defer server.Close()
-	network := late{transport.System(), make(chan struct{}, 8)}
+	network := lateEOFNetwork{transport.System(), make(chan struct{}, 8)}
 	a, err := New(Config{URL: server.URL, Network: network})
 	if err != nil {
 		t.Fatal(err)
@@ -102,9 +102,9 @@ func TestClosedConnectionsAreNotUsed(t *testing.T) {
 			t.Fatalf("%q, %v", got, err)
 		}
 		end()
-		testkit.Await(t, patience, "the end of the connection", network.ended)
+		testkit.Await(t, testTimeout, "the end of the connection", network.ended)
 	}
 	if _, notExecuted, err := send(a); !notExecuted {
-		t.Errorf("with the program gone: %v", err)
+		t.Errorf("with the app stopped: %v", err)
 	}
 }

@@ -43,7 +43,8 @@ func RunSupervisor() {
 	os.Exit(0)
 }
 
-// signalsFromNode returns the signals that the node asks for, followed by SIGKILL when it exits.
+// signalsFromNode yields the signals that the node sends over standard input, and then SIGKILL when
+// the node exits.
 func signalsFromNode() <-chan syscall.Signal {
 	signals := make(chan syscall.Signal)
 	go func() {

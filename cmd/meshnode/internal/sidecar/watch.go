@@ -59,7 +59,7 @@ type monitor struct {
 
 	status   node.AppStatus
 	failures int       // consecutive failed checks
-	warnAt   time.Time // of the next warning, if the app is unhealthy then
+	warnAt   time.Time // earliest time of the next warning
 }
 
 func (m *monitor) run(ctx context.Context) {
@@ -104,7 +104,7 @@ func (m *monitor) check(ctx context.Context) node.AppStatus {
 	recent := process.exits > 0 && time.Since(process.started) < stableAfter
 	switch {
 	case !process.running || !before.running || before.exits != process.exits:
-		status.Reason = process.reason // whatever answered the probe, it was not this process
+		status.Reason = process.reason // the probe may have reached another process
 	case recent && process.crashLoop:
 		status.Reason = process.reason
 	case err == nil, m.status.Healthy && m.failures < maxFailures && m.status.Restarts == process.exits:

@@ -1,15 +1,15 @@
-// Package socket asks the kernel what has arrived on a connection, without reading it.
+// Package socket checks the state of a connection without consuming its data.
 //
-// A connection that waits in a pool may have been closed by the other side. A request that is
-// written to it fails, and nobody can tell afterwards whether it was executed. Look tells before.
+// The peer may have closed an idle pooled connection. A request written to it fails with an unknown
+// outcome. Peek detects the close before the request is written.
 package socket
 
-// Sight is what can be read from a connection.
-type Sight uint8
+// State is the read-side state of a connection.
+type State uint8
 
-// What Look returns.
+// The results of Peek.
 const (
-	Quiet   Sight = iota // nothing yet
-	HasData              // some bytes
-	Gone                 // one side has closed it
+	Idle    State = iota // open, with nothing to read
+	HasData              // open, with unread bytes
+	Closed               // closed by either side
 )

@@ -2,5 +2,5 @@
 
 package socket
 
-// endsBehind returns false, as only Linux says so.
-func endsBehind(int) bool { return false }
+// peerClosed returns false: only Linux can detect a close behind unread data.
+func peerClosed(int) bool { return false }

@@ -10,8 +10,8 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
-// The end of a client is seen behind what it has sent last, and after a deadline.
-func TestLook(t *testing.T) {
+// Peek detects a close behind unread data, and works after the read deadline has passed.
+func TestPeek(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -19,10 +19,10 @@ func TestLook(t *testing.T) {
 	}
 	defer l.Close()
 	for _, c := range []struct {
-		sends string
-		ends  bool
-		want  Sight
-	}{{"", false, Quiet}, {"x", false, HasData}, {"", true, Gone}, {"x", true, Gone}} {
+		sends  string
+		closes bool
+		want   State
+	}{{"", false, Idle}, {"x", false, HasData}, {"", true, Closed}, {"x", true, Closed}} {
 		client, err := net.Dial("tcp", l.Addr().String())
 		if err != nil {
 			t.Fatal(err)
@@ -35,9 +35,9 @@ func TestLook(t *testing.T) {
 		defer conn.Close()
 		_ = conn.SetReadDeadline(time.Unix(1, 0))
 		_, _ = io.WriteString(client, c.sends)
-		if c.ends {
+		if c.closes {
 			_ = client.Close()
 		}
-		testkit.Eventually(t, 20*time.Second, fmt.Sprintf("%+v", c), func() bool { return Look(conn) == c.want })
+		testkit.Eventually(t, 20*time.Second, fmt.Sprintf("%+v", c), func() bool { return Peek(conn) == c.want })
 	}
 }

@@ -4,6 +4,6 @@ package socket
 
 import "net"
 
-// Look returns what can be read from a connection, without reading it. It cannot tell here, so a
-// request may meet a connection that was just closed.
-func Look(net.Conn) Sight { return Quiet }
+// Peek always returns Idle on this platform, so a request may be written to a connection that the
+// peer has just closed.
+func Peek(net.Conn) State { return Idle }

@@ -7,28 +7,29 @@ import (
 	"syscall"
 )
 
-// Look returns what can be read from a connection, without reading it.
-func Look(conn net.Conn) Sight {
+// Peek returns the state of conn without blocking or consuming data. A connection without a file
+// descriptor is reported as Idle.
+func Peek(conn net.Conn) State {
 	from, ok := conn.(syscall.Conn)
 	if !ok {
-		return Quiet
+		return Idle
 	}
 	raw, err := from.SyscallConn()
 	if err != nil {
-		return Gone
+		return Closed
 	}
-	seen := Gone
+	state := Closed
 	err = raw.Control(func(fd uintptr) { // Read would fail after a deadline
 		n, _, err := syscall.Recvfrom(int(fd), make([]byte, 1), syscall.MSG_PEEK|syscall.MSG_DONTWAIT)
 		switch {
 		case err == syscall.EAGAIN || err == syscall.EWOULDBLOCK:
-			seen = Quiet
-		case err == nil && n > 0 && !endsBehind(int(fd)):
-			seen = HasData
+			state = Idle
+		case err == nil && n > 0 && !peerClosed(int(fd)):
+			state = HasData
 		}
 	})
-	if err != nil { // this side has closed it
-		return Gone
+	if err != nil { // closed locally
+		return Closed
 	}
-	return seen
+	return state
 }
