@@ -5,7 +5,7 @@ const http = require('node:http');
 const carts = new Map(); // by customer: how many of each item
 
 const methods = {
-  // Puts items into the cart, and returns what is in it.
+  // Puts items into the cart, and returns its contents.
   '/cart.Add'(customer, { item, n = 1 }) {
     if (!item) throw new Error('want an item, such as {"item": "tea"}');
     const cart = carts.get(customer) ?? { __proto__: null };
@@ -13,7 +13,7 @@ const methods = {
     carts.set(customer, cart);
     return methods['/cart.Show'](customer);
   },
-  // Returns what is in the cart.
+  // Returns the cart's contents.
   '/cart.Show'(customer) {
     return { items: carts.get(customer) ?? {}, served_by: process.pid };
   },

@@ -14,7 +14,7 @@ lock = threading.Lock()
 
 
 def add(customer, request):
-    """Puts items into the cart, and returns what is in it."""
+    """Puts items into the cart, and returns its contents."""
     if not request.get("item"):
         raise ValueError("want an item, such as {\"item\": \"tea\"}")
     with lock:
@@ -24,7 +24,7 @@ def add(customer, request):
 
 
 def show(customer, _):
-    """Returns what is in the cart."""
+    """Returns the cart's contents."""
     with lock:
         return {"items": dict(carts.get(customer, {})), "served_by": os.getpid()}
 
@@ -55,7 +55,7 @@ class Handler(BaseHTTPRequestHandler):
         self.wfile.write(text)
 
     def log_message(self, *_):
-        pass  # no line for each call
+        pass  # do not log each request
 
 
 if __name__ == "__main__":

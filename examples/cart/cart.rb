@@ -16,7 +16,7 @@ def answer(path, customer, body)
   request = JSON.parse(body)
   case path
   when '/cart.Add' then add(customer, request)
-  when '/cart.Show' # the reply has it all
+  when '/cart.Show' # only returns the cart
   else return 501, { detail: "there is no #{path.delete_prefix('/')}" }
   end
   [200, { items: CARTS[customer], served_by: Process.pid }]

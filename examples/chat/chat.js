@@ -1,5 +1,5 @@
-// A chat room for each name, in the memory of one process. Everybody in a room is connected to that process, whichever
-// node they came by: see README.md. It needs Node.js alone.
+// A chat room for each name, in the memory of one process. All clients of a room reach that process through
+// any node: see README.md. It needs no packages.
 'use strict';
 
 const { createHash } = require('crypto');
@@ -28,11 +28,11 @@ function frame(text) {
   return Buffer.concat([Buffer.from(head), body]);
 }
 
-// unframe takes the first frame out of what has arrived: {opcode, text, rest}, or null if it is not complete.
+// unframe parses the first frame in data. It returns {opcode, text, rest}, or null if the frame is incomplete.
 function unframe(data) {
   if (data.length < 6) return null;
   const long = (data[1] & 127) === 126;
-  const at = long ? 8 : 6; // behind the length and the mask
+  const at = long ? 8 : 6; // payload offset, after the length and the mask
   const length = long ? data.readUInt16BE(2) : data[1] & 127;
   if (data.length < at + length) return null;
   const body = Buffer.from(data.subarray(at, at + length)).map((byte, i) => byte ^ data[at - 4 + (i % 4)]);

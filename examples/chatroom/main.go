@@ -1,5 +1,5 @@
-// Command chatroom is a chat whose rooms live in the memory of the processes that take part. Who
-// watches a room gets every message once, also while the room moves to another process.
+// Command chatroom is a chat whose rooms are in-memory entities. A subscriber receives every
+// message of a room exactly once, even while the room moves to another process.
 //
 //	go run ./examples/chatroom a 127.0.0.1:7201 127.0.0.1:7201
 //	go run ./examples/chatroom b 127.0.0.1:7202 127.0.0.1:7201
@@ -21,10 +21,9 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Message is one message in a room. Later ones have higher IDs, also if the room has begun anew
-// after a crash.
+// Message is one message in a room. IDs increase, even if a crash has reset the room.
 type Message struct {
-	ID   int    `json:"id"` // microseconds since 1970, or a little more
+	ID   int    `json:"id"` // Unix microseconds, increased if needed to be unique
 	Text string `json:"text"`
 }
 
@@ -35,42 +34,42 @@ var (
 	rooms = entity.New[Room]("room")
 	say   = entity.NewMethod[string, Message](rooms, "Say")
 	since = entity.NewMethod[int, []Message](rooms, "Since", rpc.Idempotent()) // messages after an ID
-	watch = rpc.NewStream[int, Message](rooms.Name() + ".Watch")               // the same, and those to come
+	watch = rpc.NewStream[int, Message](rooms.Name() + ".Watch")               // the same, followed by new messages
 )
 
-// bells ring when a room of this process has a new message.
-type bells struct {
+// notifier wakes the subscribers of a room on this process when the room has a new message.
+type notifier struct {
 	mu  sync.Mutex
 	all map[string]chan struct{}
 }
 
-func (b *bells) of(room string) <-chan struct{} {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.all[room] == nil {
-		b.all[room] = make(chan struct{})
+func (nf *notifier) changed(room string) <-chan struct{} {
+	nf.mu.Lock()
+	defer nf.mu.Unlock()
+	if nf.all[room] == nil {
+		nf.all[room] = make(chan struct{})
 	}
-	return b.all[room]
+	return nf.all[room]
 }
 
-func (b *bells) ring(room string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if bell := b.all[room]; bell != nil {
-		close(bell)
-		delete(b.all, room)
+func (nf *notifier) notify(room string) {
+	nf.mu.Lock()
+	defer nf.mu.Unlock()
+	if ch := nf.all[room]; ch != nil {
+		close(ch)
+		delete(nf.all, room)
 	}
 }
 
 func serve(n *node.Node) {
-	host, news := entity.NewHost(n), &bells{all: make(map[string]chan struct{})}
+	host, updates := entity.NewHost(n), &notifier{all: make(map[string]chan struct{})}
 	say.Handle(host, func(ctx *entity.Context, r *Room, text *string) (*Message, error) {
 		m := Message{ID: int(time.Now().UnixMicro()), Text: *text}
 		if n := len(r.Messages); n > 0 {
 			m.ID = max(m.ID, r.Messages[n-1].ID+1)
 		}
 		r.Messages = append(r.Messages, m)
-		news.ring(ctx.Key())
+		updates.notify(ctx.Key())
 		return &m, nil
 	})
 	since.Handle(host, func(_ *entity.Context, r *Room, id *int) (*[]Message, error) {
@@ -83,12 +82,12 @@ func serve(n *node.Node) {
 		if err != nil {
 			return err
 		}
-		about, _ := rpc.InfoFrom(ctx)
-		if id, err := strconv.Atoi(about.Metadata["last-event-id"]); err == nil { // a browser comes back
+		info, _ := rpc.InfoFrom(ctx)
+		if id, err := strconv.Atoi(info.Metadata["last-event-id"]); err == nil { // a browser is reconnecting
 			last = &id
 		}
-		for room := about.Key(); ; {
-			bell := news.of(room) // before looking, so that no message slips through
+		for room := info.Key(); ; {
+			ch := updates.changed(room) // subscribe before reading, so that no message is missed
 			messages, err := since.Call(ctx, n, room, last)
 			if err != nil {
 				return err
@@ -100,15 +99,15 @@ func serve(n *node.Node) {
 				last = &m.ID
 			}
 			select {
-			case <-bell:
-			case <-ctx.Done(): // the room moves, or nobody watches any more
+			case <-ch:
+			case <-ctx.Done(): // the room is moving, or the subscriber disconnected
 				return ctx.Err()
 			}
 		}
 	})
 }
 
-// resume says where to go on after a message.
+// resume returns the request that resumes a subscription after the last message received.
 func resume(last *Message) *int {
 	if last == nil {
 		return new(int)

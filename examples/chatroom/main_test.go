@@ -9,25 +9,25 @@ import (
 	"github.com/meshnode/meshnode/sim"
 )
 
-// Watchers of 20 rooms get every message once and in order, while nodes join and leave.
+// Subscribers of 20 rooms receive every message once and in order, while nodes join and leave.
 func TestWatchersMissNothing(t *testing.T) {
 	const messages = 200
 	setup := func(_ int, n *node.Node) { serve(n) }
 	sim.Test(t, sim.Config{Nodes: 3, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
-		ended := make(chan error)
+		done := make(chan error)
 		for room := range 20 {
 			go func() {
 				next := 0
 				for m, err := range watch.Follow(t.Context(), c.Node(room%2), fmt.Sprint(room), resume) {
 					if err != nil || m.Text != fmt.Sprint(next) {
-						ended <- fmt.Errorf("room %d: %v, %w; want message %d", room, m, err, next)
+						done <- fmt.Errorf("room %d: %v, %w; want message %d", room, m, err, next)
 						return
 					}
 					if next++; next == messages {
 						break
 					}
 				}
-				ended <- nil
+				done <- nil
 			}()
 		}
 		for i := range messages {
@@ -50,7 +50,7 @@ func TestWatchersMissNothing(t *testing.T) {
 			}
 		}
 		for range 20 {
-			if err := <-ended; err != nil {
+			if err := <-done; err != nil {
 				t.Error(err)
 			}
 		}

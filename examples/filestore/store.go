@@ -1,5 +1,5 @@
-// Package filestore is an entity.Store in a directory that all nodes share. It shows what a store
-// has to do, and is enough for small clusters on one machine or one network file system.
+// Package filestore is an example entity.Store backed by a directory that all nodes share. It is
+// sufficient for small clusters on one machine or one network file system.
 package filestore
 
 import (
@@ -18,12 +18,12 @@ import (
 	"github.com/meshnode/meshnode/entity"
 )
 
-// Dir is the path of the directory. Each entity has a folder there, with one file for its state.
-// The file's name is the version.
+// Dir is the path of the store's directory. Each entity has a subdirectory with one state file,
+// which is named after its version.
 type Dir string
 
 func (d Dir) folder(kind, key string) string {
-	sum := sha256.Sum256([]byte(kind + "/" + key)) // a key may be no file name
+	sum := sha256.Sum256([]byte(kind + "/" + key)) // a key need not be a valid file name
 	return filepath.Join(string(d), hex.EncodeToString(sum[:]))
 }
 
@@ -36,7 +36,7 @@ func (d Dir) Load(_ context.Context, kind, key string) (state []byte, version ui
 		}
 		state, err = os.ReadFile(filepath.Join(folder, strconv.FormatUint(version, 10)))
 		if errors.Is(err, fs.ErrNotExist) {
-			continue // it was replaced just now
+			continue // a concurrent Save replaced it
 		}
 		if len(state) == 0 {
 			return nil, version, err // removed
@@ -46,7 +46,7 @@ func (d Dir) Load(_ context.Context, kind, key string) (state []byte, version ui
 	return nil, 0, fmt.Errorf("filestore: %s changes all the time", folder)
 }
 
-// Save implements entity.Store. A lock on the folder keeps writers of other processes out.
+// Save implements entity.Store. A file lock excludes writers in other processes.
 func (d Dir) Save(_ context.Context, kind, key string, state []byte, version uint64) (next uint64, err error) {
 	folder := d.folder(kind, key)
 	if err := os.MkdirAll(folder, 0o700); err != nil {
@@ -69,12 +69,12 @@ func (d Dir) Save(_ context.Context, kind, key string, state []byte, version uin
 		return 0, err
 	}
 	if version > 0 {
-		_ = os.Remove(path(version)) // if it stays, the higher version counts
+		_ = os.Remove(path(version)) // best effort: Load uses the highest version
 	}
 	return version + 1, nil
 }
 
-// write creates a file that is there with all its bytes or not at all, also after a power failure.
+// write creates a file atomically: even after a power failure, it is either complete or absent.
 func write(path string, b []byte) error {
 	f, err := os.Create(path + ".new")
 	if err != nil {

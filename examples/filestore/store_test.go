@@ -10,7 +10,7 @@ import (
 
 var _ entity.Store = Dir("")
 
-// Of many writers, one at a time replaces a version.
+// Among concurrent writers, exactly one replaces each version.
 func TestVersions(t *testing.T) {
 	d, ctx := Dir(t.TempDir()), t.Context()
 	if state, version, err := d.Load(ctx, "cart", "a/b"); state != nil || version != 0 || err != nil {

@@ -15,10 +15,10 @@ import (
 	"github.com/meshnode/meshnode/node"
 )
 
-// Session is what the store remembers of one user.
+// Session is the state of one user.
 type Session struct {
-	Pages []string `json:"pages"` // that the user has seen
-	Node  string   `json:"node"`  // which process keeps the session
+	Pages []string `json:"pages"` // pages that the user has visited
+	Node  string   `json:"node"`  // the process that holds the session
 }
 
 var (
@@ -26,7 +26,7 @@ var (
 	visit    = entity.NewMethod[string, Session](sessions, "Visit")
 )
 
-// serve makes a node keep the sessions of the users that it owns.
+// serve registers the session handlers on a node.
 func serve(n *node.Node) {
 	visit.Handle(entity.NewHost(n), func(_ *entity.Context, s *Session, page *string) (*Session, error) {
 		s.Pages, s.Node = append(s.Pages, *page), n.Name()

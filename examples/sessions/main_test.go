@@ -12,20 +12,20 @@ import (
 
 func setup(_ int, n *node.Node) { serve(n) }
 
-func TestOneProcessKeepsASession(t *testing.T) {
+func TestSessionHasOneOwner(t *testing.T) {
 	sim.Test(t, sim.Config{Nodes: 3, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
-		page, keeper := "/cart", ""
+		page, owner := "/cart", ""
 		for from := range 3 {
 			s, err := visit.Call(t.Context(), c.Node(from), "alice", &page)
-			if err != nil || len(s.Pages) != from+1 || keeper != "" && s.Node != keeper {
+			if err != nil || len(s.Pages) != from+1 || owner != "" && s.Node != owner {
 				t.Fatalf("asked by node %d: %+v, %v", from, s, err)
 			}
-			keeper = s.Node
+			owner = s.Node
 		}
 	})
 }
 
-func TestSessionsOutliveALeave(t *testing.T) {
+func TestSessionsSurviveGracefulLeave(t *testing.T) {
 	sim.Test(t, sim.Config{Nodes: 3, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
 		page := "/cart"
 		visitAll := func(want int) {
@@ -45,7 +45,7 @@ func TestSessionsOutliveALeave(t *testing.T) {
 	})
 }
 
-func TestASessionEndsWithItsProcess(t *testing.T) {
+func TestSessionIsLostInCrash(t *testing.T) {
 	sim.Test(t, sim.Config{Nodes: 3, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
 		page := "/cart"
 		first, err := visit.Call(t.Context(), c.Node(0), "alice", &page)
@@ -57,7 +57,7 @@ func TestASessionEndsWithItsProcess(t *testing.T) {
 				continue
 			}
 			c.Crash(i)
-			time.Sleep(100 * time.Millisecond) // of virtual time: its peers see their connections end
+			time.Sleep(100 * time.Millisecond) // of virtual time: its peers notice the closed connections
 			s, err := visit.Call(t.Context(), c.Node((i+1)%c.Len()), "alice", &page, rpc.Timeout(time.Minute))
 			if err != nil || s.Node == first.Node || len(s.Pages) != 1 {
 				t.Errorf("after the crash of %s: %+v, %v", first.Node, s, err)

@@ -1,5 +1,5 @@
 // Command transfer moves money between accounts that are spread over the mesh. It uses durable
-// calls, so an accepted transfer is made exactly once, whatever crashes.
+// calls, so an accepted transfer is applied exactly once, despite crashes.
 //
 //	go run ./examples/transfer -data /tmp/bank -nodes 3
 //	go run ./examples/transfer/check /tmp/bank
@@ -43,12 +43,12 @@ type options struct {
 
 func main() {
 	var o options
-	flag.StringVar(&o.data, "data", "", "directory for the nodes' directories")
+	flag.StringVar(&o.data, "data", "", "parent directory of the nodes' data directories")
 	flag.IntVar(&o.nodes, "nodes", 3, "nodes in this process")
 	flag.IntVar(&o.transfers, "transfers", 20, "how many transfers each node makes")
-	flag.StringVar(&o.cfg.Name, "name", "", "be one node, of this name, until interrupted")
-	flag.StringVar(&o.cfg.Bind, "bind", node.DefaultBind, "its ip:port")
-	flag.StringVar(&o.join, "join", "", "ip:port of the first node, for all of them")
+	flag.StringVar(&o.cfg.Name, "name", "", "run a single node with this name until interrupted")
+	flag.StringVar(&o.cfg.Bind, "bind", node.DefaultBind, "ip:port to listen on, with -name")
+	flag.StringVar(&o.join, "join", "", "ip:port of the seed node, with -name")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
@@ -61,9 +61,9 @@ func main() {
 }
 
 func (o *options) run(ctx context.Context) (err error) {
-	var tellers []*teller
+	var members []*member
 	defer func() { // one after the other, so that each node can hand over its accounts
-		for _, t := range tellers {
+		for _, t := range members {
 			if serr := t.stop(); err == nil {
 				err = serr
 			}
@@ -80,19 +80,19 @@ func (o *options) run(ctx context.Context) (err error) {
 			cfg.Name = fmt.Sprintf("node-%d", i+1)
 		}
 		if i > 0 {
-			cfg.Seeds = []string{tellers[0].n.Addr().String()}
+			cfg.Seeds = []string{members[0].n.Addr().String()}
 		}
 		t, err := start(ctx, cfg, o.data)
 		if err != nil {
 			return err
 		}
-		tellers = append(tellers, t)
+		members = append(members, t)
 	}
-	if err := openAll(ctx, tellers[0]); err != nil {
+	if err := openAll(ctx, members[0]); err != nil {
 		return err
 	}
 	var all sync.WaitGroup
-	for _, t := range tellers {
+	for _, t := range members {
 		all.Go(func() { t.transfers(ctx, o.transfers) })
 	}
 	all.Wait()
@@ -100,23 +100,23 @@ func (o *options) run(ctx context.Context) (err error) {
 		<-ctx.Done()
 		return nil
 	}
-	return total(ctx, tellers)
+	return total(ctx, members)
 }
 
-// teller is a node that keeps accounts and a client that makes transfers.
-type teller struct {
+// member is a node that stores accounts and also makes transfers as a client.
+type member struct {
 	n        *node.Node
 	box      *outbox.Box
 	receipts *bank.Receipts
 }
 
 // start starts a node on its directory, which holds its accounts and unfinished calls.
-func start(ctx context.Context, cfg node.Config, data string) (*teller, error) {
+func start(ctx context.Context, cfg node.Config, data string) (*member, error) {
 	n, err := node.New(cfg)
 	if err != nil {
 		return nil, err
 	}
-	t := &teller{n: n}
+	t := &member{n: n}
 	if t.box, err = outbox.Open(filepath.Join(data, cfg.Name), outbox.Config{}); err != nil {
 		return nil, err
 	}
@@ -130,7 +130,7 @@ func start(ctx context.Context, cfg node.Config, data string) (*teller, error) {
 	return t, n.Start(ctx)
 }
 
-func (t *teller) stop() error {
+func (t *member) stop() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	if err := t.n.Stop(ctx); err != nil {
@@ -143,7 +143,7 @@ func (t *teller) stop() error {
 }
 
 // openAll opens the accounts. Accounts that already exist do not change.
-func openAll(ctx context.Context, t *teller) error {
+func openAll(ctx context.Context, t *member) error {
 	for _, name := range names {
 		id, err := bank.OpenAccount(ctx, t.box, name, opening)
 		if err != nil {
@@ -161,8 +161,8 @@ func openAll(ctx context.Context, t *teller) error {
 	return nil
 }
 
-// transfers makes transfers around the circle of names and prints their outcomes.
-func (t *teller) transfers(ctx context.Context, count int) {
+// transfers makes up to count transfers between rotating pairs of accounts, and prints the results.
+func (t *member) transfers(ctx context.Context, count int) {
 	began := time.Now().UnixMilli()
 	for i := range count {
 		from := i % len(names)
@@ -179,7 +179,7 @@ func (t *teller) transfers(ctx context.Context, count int) {
 	}
 }
 
-func (t *teller) transfer(ctx context.Context, m bank.MoveRequest) error {
+func (t *member) transfer(ctx context.Context, m bank.MoveRequest) error {
 	if err := bank.Transfer(ctx, t.box, m); err != nil {
 		return err
 	}
@@ -199,12 +199,12 @@ func (t *teller) transfer(ctx context.Context, m bank.MoveRequest) error {
 }
 
 // total waits until no money is in transit, and prints the sum of all balances.
-func total(ctx context.Context, tellers []*teller) error {
+func total(ctx context.Context, members []*member) error {
 	want := int64(opening * len(names))
 	for ctx.Err() == nil {
 		var sum int64
 		for _, name := range names {
-			reply, err := bank.Balance.Call(ctx, tellers[0].n, &bank.BalanceRequest{Account: name}, rpc.Key(name))
+			reply, err := bank.Balance.Call(ctx, members[0].n, &bank.BalanceRequest{Account: name}, rpc.Key(name))
 			if err != nil {
 				return err
 			}

@@ -8,8 +8,8 @@ import (
 	"github.com/meshnode/meshnode/outbox"
 )
 
-// TestRun runs the program twice on the same directories. The accounts stay open, and the program
-// ends only when the sum is right again. No call may be left to execute.
+// TestRun runs the example twice on the same directories. The accounts persist, run returns only
+// when the balances add up, and no call is left pending.
 func TestRun(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

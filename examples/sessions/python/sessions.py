@@ -21,12 +21,12 @@ METHODS = {"sessions.Visit": visit}
 
 
 def call(method, params):
-    """Returns the error and the result with which a call is answered."""
+    """Returns the (error, result) pair of a call."""
     if method not in METHODS:
         return "Unimplemented: there is no " + method, None
     try:
         return None, METHODS[method](*params)
-    except Exception as error:  # a fault in one call must not end the others
+    except Exception as error:  # one failed call must not crash the app
         return "Internal: %r" % error, None
 
 
@@ -39,7 +39,7 @@ else:
     mesh.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # or a reply may wait 40 ms for the ACK of the previous one
 mesh.sendall(msgpack.packb([0, 1, "mesh.Serve", [{"services": ["sessions"]}]]))
 messages = msgpack.Unpacker()
-while data := mesh.recv(65536):  # nothing: the node has exited
+while data := mesh.recv(65536):  # EOF: the node has exited
     messages.feed(data)
     for kind, number, *rest in messages:
         if kind == 0:  # a call of a method

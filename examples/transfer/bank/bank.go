@@ -1,7 +1,7 @@
-// Package bank keeps accounts on the mesh. An account lives on the node that owns its name. A
-// transfer between two accounts is two durable calls. The first takes the money from the payer and,
-// in the same transaction, enqueues the second, which gives it to the receiver. So no crash can
-// lose or create money, but for a moment money is in neither account.
+// Package bank stores accounts on the mesh. An account lives on the node that owns its name. A
+// transfer is two durable calls: the first debits the payer and, in the same transaction, enqueues
+// the second, which credits the receiver. No crash can lose or create money, but between the two
+// calls the money is in neither account.
 //
 // Every account has a journal of its changes, stored with its balance. Command check uses the
 // journals to verify the accounts.
@@ -56,14 +56,14 @@ func OpenAccount(ctx context.Context, q rpc.Queue, account string, amount int64)
 	return Open.Enqueue(ctx, q, &OpenRequest{Account: account, Amount: amount}, rpc.Key(account), rpc.ID("open/"+account))
 }
 
-// Transfer enqueues a transfer. Once Transfer has returned nil, the transfer will be either made or
-// refused for good. Use Debit.Await to find out which.
+// Transfer enqueues a transfer. Once it returns nil, the transfer will be either applied or
+// permanently refused. Use Debit.Await to get the result.
 func Transfer(ctx context.Context, q rpc.Queue, m MoveRequest) error {
 	_, err := Debit.Enqueue(ctx, q, &m, rpc.Key(m.From), rpc.ID(m.ID))
 	return err
 }
 
-// Serve makes a node keep the accounts that it owns.
+// Serve registers the bank's handlers.
 func Serve(box *outbox.Box, r rpc.Registrar) {
 	outbox.Handle(box, r, Open, open)
 	outbox.Handle(box, r, Debit, debit)
@@ -71,8 +71,8 @@ func Serve(box *outbox.Box, r rpc.Registrar) {
 	outbox.Handle(box, r, Balance, balance)
 }
 
-// open is idempotent by itself too, because the call may be enqueued again after the mesh has
-// forgotten the first one.
+// open is itself idempotent, because the call may be enqueued again after the outbox's
+// deduplication record has expired.
 func open(_ context.Context, tx *outbox.Tx, req *OpenRequest) (*BalanceReply, error) {
 	if req.Account == "" || strings.ContainsRune(req.Account, 0) || req.Amount < 0 {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "the account %q cannot be opened with %d", req.Account, req.Amount)
@@ -88,8 +88,7 @@ func open(_ context.Context, tx *outbox.Tx, req *OpenRequest) (*BalanceReply, er
 	return &BalanceReply{Balance: a.Balance}, err
 }
 
-// debit takes the money and enqueues the credit, in one transaction. If it refuses a transfer, the
-// transfer is refused for good.
+// debit withdraws the amount and enqueues the credit in one transaction. A refusal is permanent.
 func debit(ctx context.Context, tx *outbox.Tx, req *MoveRequest) (*BalanceReply, error) {
 	if req.ID == "" || req.Amount <= 0 || req.From == req.To || req.To == "" || strings.ContainsRune(req.To, 0) {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "%d cannot be moved from %q to %q", req.Amount, req.From, req.To)
@@ -112,11 +111,11 @@ func debit(ctx context.Context, tx *outbox.Tx, req *MoveRequest) (*BalanceReply,
 	return &BalanceReply{Balance: a.Balance}, nil
 }
 
-// CreditID returns the ID of the durable call that gives a transfer's money to its receiver.
+// CreditID returns the ID of the durable call that credits a transfer's receiver.
 func CreditID(transfer string) string { return transfer + "/credit" }
 
-// credit never refuses, because the payer has already lost the money. If nobody has opened the
-// account yet, the money waits in it.
+// credit never refuses, because the payer has already been debited. It also credits accounts that
+// have not been opened yet.
 func credit(_ context.Context, tx *outbox.Tx, req *MoveRequest) (*BalanceReply, error) {
 	a, err := load(tx, req.To)
 	if err != nil {

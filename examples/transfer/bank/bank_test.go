@@ -94,8 +94,7 @@ func TestTransfer(t *testing.T) {
 	}
 }
 
-// TestReceipts checks that an unfinished line counts as not written and does not damage the next
-// one.
+// TestReceipts checks that a torn line is skipped and does not corrupt the next one.
 func TestReceipts(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "a.receipts")
 	want := []Receipt{{Debited, "1", "alice", "bob", 5}, {Refused, "1", "alice", "", 0}}

@@ -9,7 +9,7 @@ import (
 	"github.com/meshnode/meshnode/outbox"
 )
 
-// The buckets of a partition. They hold all accounts that belong to it.
+// The buckets in which each partition stores its accounts.
 const (
 	AccountsBucket = "accounts" // name → Account
 	JournalBucket  = "journal"  // name, 0, number of the entry (8 bytes, big endian) → Entry
@@ -35,7 +35,7 @@ const (
 	Debited  Kind = "debit"
 	Credited Kind = "credit"
 
-	// Refused appears only in receipts: a client was told that a transfer is refused for good.
+	// Refused appears only in receipts. It records that a transfer was permanently refused.
 	Refused Kind = "refused"
 )
 
@@ -57,7 +57,7 @@ func load(tx *outbox.Tx, name string) (*Account, error) {
 	return a, json.Unmarshal(text, a)
 }
 
-// book changes the balance and adds the reason to the journal.
+// book applies an entry to the balance and appends it to the journal.
 func (a *Account) book(tx *outbox.Tx, e Entry) error {
 	a.Balance += e.Amount
 	a.Entries++

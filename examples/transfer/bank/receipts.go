@@ -10,8 +10,8 @@ import (
 	"sync"
 )
 
-// Receipt records what a client was told: that the call with that ID was accepted or, later, that
-// it is refused for good.
+// Receipt records an acknowledgment to a client: that a call was accepted or, later, permanently
+// refused.
 type Receipt struct {
 	Kind   Kind   `json:"kind"` // Opened or Debited if accepted, or Refused
 	ID     string `json:"id"`
@@ -20,16 +20,15 @@ type Receipt struct {
 	Amount int64  `json:"amount"`
 }
 
-// Receipts is a file to which a client appends each receipt before it continues. The client keeps
-// it independently of the mesh. Everything in it must later be found in the accounts, in the same
-// order for each payer.
+// Receipts is a client's append-only log of receipts, kept independently of the mesh. Command check
+// verifies that every receipt is reflected in the accounts, in the same order for each payer.
 type Receipts struct {
 	mu sync.Mutex
 	f  *os.File
 }
 
-// OpenReceipts opens the file, and creates it if necessary. If a killed process left an unfinished
-// line, OpenReceipts keeps it, because the call of that line was never acknowledged.
+// OpenReceipts opens or creates the file. If a killed process left a torn last line, it terminates
+// that line so that later receipts stay readable.
 func OpenReceipts(path string) (*Receipts, error) {
 	f, err := os.OpenFile(path, os.O_APPEND|os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
@@ -51,7 +50,7 @@ func OpenReceipts(path string) (*Receipts, error) {
 	return &Receipts{f: f}, nil
 }
 
-// Add appends a receipt. Once Add has returned, the receipt survives the end of the process.
+// Add appends a receipt. Once Add returns, the receipt survives a crash of the process.
 func (r *Receipts) Add(receipt Receipt) error {
 	line, err := json.Marshal(receipt)
 	if err != nil {
@@ -66,7 +65,7 @@ func (r *Receipts) Add(receipt Receipt) error {
 // Close closes the file.
 func (r *Receipts) Close() error { return r.f.Close() }
 
-// ReadReceipts returns the receipts in a file, in order, and the number of unfinished lines.
+// ReadReceipts returns the receipts in a file, in order, and the number of torn lines.
 func ReadReceipts(path string) (list []Receipt, torn int, err error) {
 	f, err := os.Open(path)
 	if err != nil {

@@ -11,21 +11,21 @@ import (
 
 // The kinds of findings.
 const (
-	lost     = "lost"      // there is a receipt, but neither an effect nor a dead letter
-	doubled  = "doubled"   // one ID has two effects of the same kind
-	halved   = "halved"    // money was taken but not given, or given but not taken
-	refused  = "refused"   // a refused transfer has an effect
-	differs  = "differs"   // an effect differs from the receipt
-	order    = "order"     // transfers of one client and one payer are out of order
-	sum      = "sum"       // the balances do not add up to the opening amounts
-	journal  = "journal"   // a journal does not match the balance
-	pending  = "pending"   // a call is still to be executed
-	heldHere = "partition" // two nodes hold the same partition
+	lost      = "lost"      // there is a receipt, but neither an effect nor a dead letter
+	doubled   = "doubled"   // one ID has two effects of the same kind
+	halved    = "halved"    // a debit without a credit, or the reverse
+	refused   = "refused"   // a refused transfer has an effect
+	differs   = "differs"   // an effect differs from the receipt
+	order     = "order"     // transfers of one client and one payer are out of order
+	sum       = "sum"       // the balances do not add up to the opening amounts
+	journal   = "journal"   // a journal does not match the balance
+	pending   = "pending"   // a call is still to be executed
+	heldTwice = "partition" // two nodes hold the same partition
 )
 
-var kinds = []string{lost, doubled, halved, refused, differs, order, sum, journal, pending, heldHere}
+var kinds = []string{lost, doubled, halved, refused, differs, order, sum, journal, pending, heldTwice}
 
-// report is the verdict with the figures behind it.
+// report is the result of the check, with its statistics.
 type report struct {
 	OK         bool           `json:"ok"`
 	Nodes      int            `json:"nodes"`
@@ -36,20 +36,20 @@ type report struct {
 	Opens      int            `json:"opens"`     // receipts
 	Transfers  int            `json:"transfers"` // receipts
 	Told       int            `json:"told"`      // receipts of refusals
-	Torn       int            `json:"torn"`      // number of unfinished receipts
+	Torn       int            `json:"torn"`      // number of torn receipts
 	Applied    int            `json:"applied"`   // transfers with a receipt
-	Refused    int            `json:"refused"`   // transfers with a receipt that were refused for good
-	Expired    int            `json:"expired"`   // transfers with a receipt that expired: made or not
+	Refused    int            `json:"refused"`   // transfers with a receipt that were permanently refused
+	Expired    int            `json:"expired"`   // transfers with a receipt that expired, applied or not
 	Unasked    int            `json:"unasked"`   // transfers without a receipt: the client was killed too early
 	Findings   map[string]int `json:"findings"`
 	Examples   []string       `json:"examples"` // texts of the first findings of each kind
 }
 
-// shown is the number of findings of each kind that are described in words.
-const shown = 5
+// maxExamples is the number of findings of each kind that are described in Examples.
+const maxExamples = 5
 
 func (r *report) find(kind, format string, args ...any) {
-	if r.Findings[kind]++; r.Findings[kind] <= shown {
+	if r.Findings[kind]++; r.Findings[kind] <= maxExamples {
 		r.Examples = append(r.Examples, kind+": "+fmt.Sprintf(format, args...))
 	}
 }
@@ -62,8 +62,8 @@ type effect struct {
 	numbered
 }
 
-// judge checks the books.
-func judge(b *books) *report {
+// verify runs all checks on the books.
+func verify(b *books) *report {
 	r := &report{
 		Nodes: len(b.nodes), Partitions: b.partitions, Accounts: len(b.accounts), Torn: b.torn,
 		Findings: map[string]int{}, Examples: []string{},
@@ -75,7 +75,7 @@ func judge(b *books) *report {
 	if r.Sum != r.OpenedWith {
 		r.find(sum, "the balances are %d in all, the accounts were opened with %d", r.Sum, r.OpenedWith)
 	}
-	dead := r.lettersOf(b.letters, all)
+	dead := r.checkUnfinished(b.unfinished, all)
 	for _, id := range slices.Sorted(maps.Keys(all)) {
 		r.onceEach(id, all[id])
 	}
@@ -93,7 +93,7 @@ func judge(b *books) *report {
 		}
 	}
 	for _, text := range b.twice {
-		r.find(heldHere, "%s", text)
+		r.find(heldTwice, "%s", text)
 	}
 	r.OK = len(r.Findings) == 0
 	return r
@@ -121,10 +121,10 @@ func (r *report) account(a *account, all map[string]effects) {
 	}
 }
 
-// lettersOf checks the calls that were not executed. It returns the dead letters by ID.
-func (r *report) lettersOf(letters []outbox.CallInfo, all map[string]effects) map[string]outbox.CallInfo {
+// checkUnfinished checks the pending and dead calls. It returns the dead letters by ID.
+func (r *report) checkUnfinished(unfinished []outbox.CallInfo, all map[string]effects) map[string]outbox.CallInfo {
 	dead := map[string]outbox.CallInfo{}
-	for _, l := range letters {
+	for _, l := range unfinished {
 		switch {
 		case l.State != "dead":
 			r.find(pending, "%s %s of %s: %s", l.Method, l.ID, l.Key, l.Reason)
@@ -140,11 +140,11 @@ func (r *report) lettersOf(letters []outbox.CallInfo, all map[string]effects) ma
 	return dead
 }
 
-// expired reports whether a dead letter was given up because of its age. Such a call may have been
-// executed, with the answer lost.
+// expired reports whether a call became a dead letter by expiring. Such a call may have been
+// executed and its reply lost.
 func expired(l outbox.CallInfo) bool { return !l.Ended.Before(l.Expires) }
 
-// onceEach checks that an ID has each effect at most once, and that the money taken was given.
+// onceEach checks that an ID has each effect at most once, and that its debit and credit match.
 func (r *report) onceEach(id string, e effects) {
 	for _, kind := range []bank.Kind{bank.Opened, bank.Debited, bank.Credited} {
 		if list := e[kind]; len(list) > 1 {
@@ -152,18 +152,18 @@ func (r *report) onceEach(id string, e effects) {
 				list[0].account, list[0].number, list[1].account, list[1].number)
 		}
 	}
-	taken, given := e[bank.Debited], e[bank.Credited]
+	debits, credits := e[bank.Debited], e[bank.Credited]
 	switch {
-	case len(taken) > 0 && len(given) == 0:
-		r.find(halved, "%s: %d was taken from %s, and %s has not got it", id, -taken[0].Amount, taken[0].account, taken[0].Peer)
-	case len(given) > 0 && len(taken) == 0:
-		r.find(halved, "%s: %s has got %d, and nobody gave it", id, given[0].account, given[0].Amount)
-	case len(given) > 0 && (given[0].Amount != -taken[0].Amount || given[0].account != taken[0].Peer || given[0].Peer != taken[0].account):
-		r.find(differs, "%s: %+v was taken, %+v given", id, taken[0], given[0])
+	case len(debits) > 0 && len(credits) == 0:
+		r.find(halved, "%s: %d was taken from %s, and %s has not got it", id, -debits[0].Amount, debits[0].account, debits[0].Peer)
+	case len(credits) > 0 && len(debits) == 0:
+		r.find(halved, "%s: %s has got %d, and nobody gave it", id, credits[0].account, credits[0].Amount)
+	case len(credits) > 0 && (credits[0].Amount != -debits[0].Amount || credits[0].account != debits[0].Peer || credits[0].Peer != debits[0].account):
+		r.find(differs, "%s: %+v was taken, %+v given", id, debits[0], credits[0])
 	}
 }
 
-// receipt checks that the promise in a receipt was kept.
+// receipt checks that the accounts reflect a receipt.
 func (r *report) receipt(p *bank.Receipt, e effects, dead map[string]outbox.CallInfo) {
 	if p.Kind == bank.Refused {
 		r.Told++

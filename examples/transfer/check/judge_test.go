@@ -15,8 +15,8 @@ func at(n uint64, kind bank.Kind, id, peer string, amount int64) numbered {
 	return numbered{n, bank.Entry{Kind: kind, ID: id, Peer: peer, Amount: amount}}
 }
 
-// rightBooks returns correct books: two accounts with three transfers, one of them refused.
-func rightBooks() *books {
+// validBooks returns correct books: two accounts with three transfers, one of them refused.
+func validBooks() *books {
 	return &books{
 		nodes: []string{"a"}, partitions: 1,
 		accounts: map[string]*account{
@@ -35,7 +35,7 @@ func rightBooks() *books {
 			{Kind: bank.Refused, ID: "2", From: "alice"},
 			{Kind: bank.Debited, ID: "3", From: "alice", To: "bob", Amount: 5},
 		}},
-		letters: []outbox.CallInfo{{ID: "2", Method: bank.Debit.Name(), State: "dead", Reason: "insufficient funds", Ended: time.Unix(1, 0), Expires: time.Unix(9, 0)}},
+		unfinished: []outbox.CallInfo{{ID: "2", Method: bank.Debit.Name(), State: "dead", Reason: "insufficient funds", Ended: time.Unix(1, 0), Expires: time.Unix(9, 0)}},
 	}
 }
 
@@ -49,18 +49,18 @@ func (a *account) append(list ...numbered) {
 	}
 }
 
-// TestJudge checks that correct books pass, and that each mistake causes exactly the expected
+// TestVerify checks that correct books pass, and that each mistake causes exactly the expected
 // findings.
-func TestJudge(t *testing.T) {
+func TestVerify(t *testing.T) {
 	for _, test := range []struct {
-		name  string
-		spoil func(b *books)
-		want  map[string]int
+		name    string
+		corrupt func(b *books)
+		want    map[string]int
 	}{
 		{"right", func(*books) {}, nil},
 		{"without a receipt", func(b *books) { b.receipts = nil }, nil},
 		{"a call that expired and was made", func(b *books) {
-			b.letters[0].ID, b.letters[0].Ended = "1", time.Unix(9, 0)
+			b.unfinished[0].ID, b.unfinished[0].Ended = "1", time.Unix(9, 0)
 			b.receipts[0] = append(b.receipts[0][:3:3], b.receipts[0][5])
 		}, nil},
 		{"a transfer that is nowhere", func(b *books) {
@@ -70,7 +70,7 @@ func TestJudge(t *testing.T) {
 			b.receipts[0] = append(b.receipts[0], bank.Receipt{Kind: bank.Opened, ID: "open/carol", From: "carol", Amount: 1})
 		}, map[string]int{lost: 1}},
 		{"money that nobody takes", func(b *books) {
-			b.letters = append(b.letters, outbox.CallInfo{ID: "1/credit", Method: bank.Credit.Name(), State: "dead"})
+			b.unfinished = append(b.unfinished, outbox.CallInfo{ID: "1/credit", Method: bank.Credit.Name(), State: "dead"})
 		}, map[string]int{lost: 1}},
 		{"debited and credited twice", func(b *books) {
 			b.accounts["alice"].append(at(0, bank.Debited, "3", "bob", -5))
@@ -86,7 +86,7 @@ func TestJudge(t *testing.T) {
 		{"refused and made", func(b *books) {
 			b.accounts["alice"].append(at(0, bank.Debited, "2", "bob", -900))
 			b.accounts["bob"].append(at(0, bank.Credited, "2", "alice", 900))
-		}, map[string]int{refused: 2, order: 1}}, // once by the dead letter, and once by what the client was told
+		}, map[string]int{refused: 2, order: 1}}, // once by the dead letter, and once by the receipt
 		{"another amount", func(b *books) { b.receipts[0][2].Amount = 11 }, map[string]int{differs: 1}},
 		{"another receiver", func(b *books) { b.receipts[0][2].To = "carol" }, map[string]int{differs: 1}},
 		{"the other way round", func(b *books) {
@@ -99,14 +99,14 @@ func TestJudge(t *testing.T) {
 			a.journal[2].number++
 		}, map[string]int{journal: 1}},
 		{"something to do", func(b *books) {
-			b.letters = append(b.letters, outbox.CallInfo{ID: "4", Method: bank.Debit.Name(), State: "pending"})
+			b.unfinished = append(b.unfinished, outbox.CallInfo{ID: "4", Method: bank.Debit.Name(), State: "pending"})
 		}, map[string]int{pending: 1}},
-		{"held twice", func(b *books) { b.twice = []string{"partition 7"} }, map[string]int{heldHere: 1}},
+		{"held twice", func(b *books) { b.twice = []string{"partition 7"} }, map[string]int{heldTwice: 1}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			b := rightBooks()
-			test.spoil(b)
-			r := judge(b)
+			b := validBooks()
+			test.corrupt(b)
+			r := verify(b)
 			if !maps.Equal(r.Findings, test.want) || r.OK != (len(test.want) == 0) {
 				t.Errorf("ok %v, %v, want %v\n%s", r.OK, r.Findings, test.want, strings.Join(r.Examples, "\n"))
 			}
@@ -116,9 +116,9 @@ func TestJudge(t *testing.T) {
 
 // TestReport checks that the figures match the books and that the text contains the findings.
 func TestReport(t *testing.T) {
-	b := rightBooks()
+	b := validBooks()
 	b.accounts["bob"].Balance++
-	r := judge(b)
+	r := verify(b)
 	if r.Transfers != 3 || r.Applied != 2 || r.Refused != 1 || r.Told != 1 || r.Opens != 2 || r.Sum != 201 || r.OpenedWith != 200 || r.Unasked != 0 {
 		t.Errorf("%+v", r)
 	}

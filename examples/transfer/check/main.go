@@ -7,18 +7,18 @@
 // "*.receipts". The command checks that
 //
 //   - the balances add up to the amounts with which the accounts were opened;
-//   - each transfer with a receipt was made once, at the payer and at the receiver, or is a dead
-//     letter and was made at neither;
-//   - no transfer was made after a client was told that it is refused for good;
-//   - no transfer was made twice or only halfway;
-//   - transfers of one client and one payer were made in the order of their receipts;
+//   - each transfer with a receipt was applied once, to both the payer and the receiver, or is a dead
+//     letter and was applied to neither;
+//   - no transfer was applied that a client saw permanently refused;
+//   - no transfer was applied twice or only halfway;
+//   - transfers of one client and one payer were applied in the order of their receipts;
 //   - every balance is the sum of its journal, which has no gaps;
 //   - no call is left to execute, and no partition is held by two nodes.
 //
-// It reads only the journals of the accounts, which the handlers write. It does not rely on what
-// the mesh itself records about executed calls.
+// It reads only the journals of the accounts, which the handlers write. It does not rely on the
+// outbox's own record of executed calls.
 //
-// The exit status is 0 if everything is right, 1 if not, and 2 if the check could not be made.
+// The exit status is 0 if all checks pass, 1 if any fails, and 2 on a usage or read error.
 package main
 
 import (
@@ -41,7 +41,7 @@ func main() {
 		fmt.Fprintln(os.Stderr, "check:", err)
 		os.Exit(2)
 	}
-	report := judge(books)
+	report := verify(books)
 	if *output == "json" {
 		err = json.NewEncoder(os.Stdout).Encode(report)
 	} else {

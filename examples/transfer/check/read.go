@@ -30,14 +30,14 @@ type books struct {
 	accounts   map[string]*account
 	receipts   [][]bank.Receipt // one list for each client, in order
 	torn       int
-	letters    []outbox.CallInfo // pending and dead calls of all nodes
+	unfinished []outbox.CallInfo // pending and dead calls of all nodes
 	twice      []string          // partitions that two nodes hold
 }
 
 // readAll reads the directories and the receipts in them.
 func readAll(dirs []string) (*books, error) {
 	b := &books{accounts: map[string]*account{}}
-	best := map[uint64]place{}
+	best := map[uint64]location{}
 	for _, dir := range dirs {
 		nodes, receipts, err := contents(dir)
 		if err != nil {
@@ -64,7 +64,7 @@ func readAll(dirs []string) (*books, error) {
 	b.partitions = len(best)
 	for _, p := range best {
 		if err := b.readPartition(p); err != nil {
-			return nil, fmt.Errorf("partition %d of %s: %w", p.Partition, p.of.Node(), err)
+			return nil, fmt.Errorf("partition %d of %s: %w", p.Partition, p.node.Node(), err)
 		}
 	}
 	return b, nil
@@ -92,20 +92,20 @@ func isNode(dir string) bool {
 	return err == nil && i.IsDir()
 }
 
-// place says where the state of a partition is.
-type place struct {
+// location identifies the node directory that holds a partition's state.
+type location struct {
 	outbox.Holding
-	of *outbox.Inspection
+	node *outbox.Inspection
 }
 
 // open reads the unfinished calls of a node and finds the partitions that it holds. The caller must
 // close the result after it has read the partitions.
-func (b *books) open(dir string, best map[uint64]place) (*outbox.Inspection, error) {
+func (b *books) open(dir string, best map[uint64]location) (*outbox.Inspection, error) {
 	box, err := outbox.Open(dir, outbox.Config{ReadOnly: true})
 	if err != nil {
 		return nil, err
 	}
-	b.letters = append(b.letters, box.List(0, func(l outbox.CallInfo) bool { return l.State != "done" })...)
+	b.unfinished = append(b.unfinished, box.List(0, func(l outbox.CallInfo) bool { return l.State != "done" })...)
 	if err := box.Close(); err != nil {
 		return nil, err
 	}
@@ -118,15 +118,15 @@ func (b *books) open(dir string, best map[uint64]place) (*outbox.Inspection, err
 	if err != nil {
 		return nil, errors.Join(err, i.Close())
 	}
-	b.letters = append(b.letters, following...)
+	b.unfinished = append(b.unfinished, following...)
 	for _, h := range i.Holdings() {
 		was, known := best[h.Partition]
 		if known && was.To == "" && h.To == "" {
-			b.twice = append(b.twice, fmt.Sprintf("partition %d is held by %s with epoch %d and by %s with %d", h.Partition, was.of.Node(), was.Epoch, i.Node(), h.Epoch))
+			b.twice = append(b.twice, fmt.Sprintf("partition %d is held by %s with epoch %d and by %s with %d", h.Partition, was.node.Node(), was.Epoch, i.Node(), h.Epoch))
 		}
-		// If a partition is held with the epoch with which it was handed over, it has arrived.
+		// At equal epochs, prefer the receiver of a handoff to its sender.
 		if !known || h.Epoch > was.Epoch || h.Epoch == was.Epoch && h.To == "" {
-			best[h.Partition] = place{h, i}
+			best[h.Partition] = location{h, i}
 		}
 	}
 	return i, nil
@@ -142,14 +142,14 @@ func (b *books) account(name string) *account {
 }
 
 // readPartition reads the accounts of a partition and their journals.
-func (b *books) readPartition(p place) error {
-	err := p.of.Read(p.Partition, bank.AccountsBucket, func(key, value []byte) error {
+func (b *books) readPartition(p location) error {
+	err := p.node.Read(p.Partition, bank.AccountsBucket, func(key, value []byte) error {
 		return json.Unmarshal(value, &b.account(string(key)).Account)
 	})
 	if err != nil {
 		return err
 	}
-	return p.of.Read(p.Partition, bank.JournalBucket, func(key, value []byte) error {
+	return p.node.Read(p.Partition, bank.JournalBucket, func(key, value []byte) error {
 		name, number, err := bank.ParseJournalKey(key)
 		if err != nil {
 			return err

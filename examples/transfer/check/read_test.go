@@ -18,9 +18,9 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// keep runs a node that keeps two accounts in a directory and makes a transfer. It returns the open
+// runBank runs a node that keeps two accounts in a directory and makes a transfer. It returns the open
 // box of the node.
-func keep(t *testing.T, dir string) *outbox.Box {
+func runBank(t *testing.T, dir string) *outbox.Box {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
@@ -60,7 +60,7 @@ func TestRead(t *testing.T) {
 	if _, err := readAll([]string{dir}); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("nothing there: %v", err)
 	}
-	box := keep(t, filepath.Join(dir, "a"))
+	box := runBank(t, filepath.Join(dir, "a"))
 	receipts, err := bank.OpenReceipts(filepath.Join(dir, "a.receipts"))
 	if err != nil {
 		t.Fatal(err)
@@ -79,7 +79,7 @@ func TestRead(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r := judge(b)
+		r := verify(b)
 		if !r.OK || r.Nodes != 1 || r.Accounts != 2 || r.Sum != 100 || r.Applied != 1 {
 			t.Errorf("%+v", r)
 		}
@@ -87,7 +87,7 @@ func TestRead(t *testing.T) {
 			t.Errorf("bob has %d", got)
 		}
 	}
-	if b, err := readAll([]string{filepath.Join(dir, "a")}); err != nil || judge(b).Sum != 100 {
+	if b, err := readAll([]string{filepath.Join(dir, "a")}); err != nil || verify(b).Sum != 100 {
 		t.Errorf("the node's own directory: %+v, %v", b, err)
 	}
 }
