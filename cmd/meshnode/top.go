@@ -57,7 +57,7 @@ func (a *app) top(ctx context.Context, once bool) error {
 	survey, screen := overview.New(overview.Config{Caller: c}), &canvas{out: a.stdout, coloured: colours(a.stdout)}
 	for {
 		began := time.Now()
-		mesh, err := survey.Look(ctx)
+		mesh, err := survey.Poll(ctx)
 		switch {
 		case ctx.Err() != nil:
 			return nil // interrupted by the user
