@@ -5,15 +5,17 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/sim"
 )
 
 // Subscribers of 20 rooms receive every message once and in order, while nodes join and leave.
 func TestWatchersMissNothing(t *testing.T) {
-	const messages = 200
+	messages := testkit.Size(48, 200)
 	setup := func(_ int, n *node.Node) { serve(n) }
-	sim.Test(t, sim.Config{Nodes: 3, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
+	sim.Test(t, sim.Config{Nodes: 3, Setup: setup, Table: router.Params{Partitions: 256}}, func(t *testing.T, c *sim.Cluster) {
 		done := make(chan error)
 		for room := range 20 {
 			go func() {
@@ -37,14 +39,14 @@ func TestWatchersMissNothing(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			time.Sleep(100 * time.Millisecond) // of virtual time
+			time.Sleep(20 * time.Second / time.Duration(messages)) // of virtual time
 			switch i {
-			case 50, 100:
+			case messages / 4, messages / 2:
 				if _, err := c.Add(); err != nil {
 					t.Fatal(err)
 				}
-			case 75, 150:
-				if err := c.Stop(2 + i/75); err != nil {
+			case messages * 3 / 8, messages * 3 / 4:
+				if err := c.Stop(2 + i/(messages*3/8)); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/outbox"
 )
 
@@ -14,7 +15,7 @@ func TestRun(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	o := options{data: t.TempDir(), nodes: 2, transfers: 9}
-	o.cfg.Table.Partitions = 64
+	o.cfg.Table.Partitions, o.cfg.Profile = 64, membership.Local
 	for range 2 {
 		if err := o.run(ctx); err != nil {
 			t.Fatal(err)

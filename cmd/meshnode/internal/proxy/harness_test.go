@@ -113,6 +113,7 @@ func join(t testing.TB, all []*testNode, cfg Config, scheme string, handler func
 	s.app.Start()
 	t.Cleanup(func() { s.app.CloseClientConnections(); s.app.Close() })
 	nodeCfg := node.Config{Name: s.name, Profile: membership.Local, Limits: node.Limits{ProbeTimeout: testTimeout, DrainTimeout: testTimeout}}
+	nodeCfg.Table.Partitions = 256 // the default makes building tables a quarter of the tests' CPU time
 	if len(all) > 0 {
 		nodeCfg.Seeds = []string{all[0].node.Addr().String()}
 	}
