@@ -187,7 +187,7 @@ func (sub *subscriber) state() stateEvent {
 	for i := range sub.members.Members {
 		s.Members = append(s.Members, memberEventOf(nil, &sub.members.Members[i]))
 	}
-	if history := sub.node.History(); len(history) > 0 {
+	if history := sub.node.Internal().History(); len(history) > 0 {
 		sub.changed = history[len(history)-1].At
 	}
 	sub.made, sub.served = sub.takeovers()
@@ -203,7 +203,7 @@ func (sub *subscriber) sendChanges() error {
 			return err
 		}
 	}
-	for _, c := range sub.node.History() {
+	for _, c := range sub.node.Internal().History() {
 		if !c.At.After(sub.changed) {
 			continue
 		}
@@ -258,7 +258,7 @@ func memberEventOf(old, now *membership.Member) memberEvent {
 
 // takeovers returns the node's counts of failover calls sent and served.
 func (sub *subscriber) takeovers() (made, served uint64) {
-	return sub.node.Count(node.Failovers), sub.node.Count(node.FailoversServed)
+	return sub.node.Stats()["failovers"], sub.node.Stats()["failovers_served"]
 }
 
 func (sub *subscriber) sendTakeovers() error {

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/console"
-	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/internal/ratelog"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/rs/zerolog"
@@ -80,7 +80,7 @@ type Gateway struct {
 func New(n *node.Node, cfg Config) *Gateway {
 	cfg.Limits = cfg.Limits.withDefaults()
 	g := &Gateway{node: n, cfg: cfg, access: newAccess(cfg.Access), page: sync.OnceValues(console.New)}
-	g.scrape, g.audit = g.scraper(), repeats.Bound(cfg.Logger, 1000)
+	g.scrape, g.audit = g.scraper(), ratelog.Limit(cfg.Logger, 1000)
 	g.ctx, g.cancel = context.WithCancel(context.Background())
 	for _, r := range g.routes() {
 		g.mux.HandleFunc(r.path, func(w http.ResponseWriter, req *http.Request) { g.serve(w, req, &r) })

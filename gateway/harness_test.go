@@ -89,7 +89,7 @@ func (l *harness) defaults(h testcluster.Host) node.Config {
 	}
 	return node.Config{
 		Name: h.Name, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network, Logger: h.Logger,
-		Sim: node.Simulation{Seed: h.Seed}, Profile: membership.Local, Table: router.Params{Partitions: 1 << 8},
+		Profile: membership.Local, Table: router.Params{Partitions: 1 << 8},
 		Limits:       node.Limits{ProbeTimeout: testTimeout}, // do not fail over from a node that is only slow
 		Interceptors: node.Interceptors{Server: []rpc.ServerInterceptor{freeze}},
 	}

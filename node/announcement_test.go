@@ -8,11 +8,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 var otherWork = rpc.NewMethod[job, report]("other.Work", rpc.Idempotent())
@@ -179,8 +180,8 @@ func TestTakeoverWithoutOwners(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, way := range []mesh.Takeover{mesh.ServedByOwner, mesh.ForFailover, mesh.ForSpill, 99} {
-			reply, err := conn.Call(t.Context(), &mesh.Request{Method: work.Name(), Meta: mesh.Meta{
+		for _, way := range []wire.Takeover{wire.ServedByOwner, wire.ForFailover, wire.ForSpill, 99} {
+			reply, err := conn.Call(t.Context(), &mesh.Request{Method: work.Name(), Meta: wire.Meta{
 				Partition: int64(nodes[0].Table().Partition("k")), Key: []byte("k"), Takeover: way,
 			}})
 			if err != nil {

@@ -9,11 +9,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 type (
@@ -155,9 +156,9 @@ func (l *whoLab) stranger(t *testing.T, name string, boot uint64, at *Node) *mes
 	}
 	switch {
 	case l.pki != nil && name != "":
-		cfg.TLS = (*mesh.TLS)(l.pki.of(name))
+		cfg.TLS = (*transport.TLS)(l.pki.of(name))
 	case l.pki != nil:
-		cfg.TLS = (*mesh.TLS)(l.pki.client())
+		cfg.TLS = (*transport.TLS)(l.pki.client())
 	}
 	ep, err := mesh.NewEndpoint(cfg)
 	if err != nil {

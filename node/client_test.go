@@ -11,11 +11,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // dial connects a client to n, by default from n's machine.
@@ -173,12 +173,12 @@ func TestDialErrors(t *testing.T) {
 		is   error
 		want []string
 	}{
-		"cluster":    {a.Addr().String(), client.Config{Cluster: "other"}, mesh.ErrCluster, []string{l.name, "other", a.Addr().String()}},
+		"cluster":    {a.Addr().String(), client.Config{Cluster: "other"}, transport.ErrCluster, []string{l.name, "other", a.Addr().String()}},
 		"no port":    {"127.0.0.1", client.Config{}, nil, []string{"127.0.0.1", "host:port"}},
 		"port 0":     {"127.0.0.1:0", client.Config{}, nil, []string{"1 to 65535"}},
 		"bad port":   {"127.0.0.1:http", client.Config{}, nil, []string{"http", "1 to 65535"}},
 		"nobody":     {fixedAddr(t), client.Config{}, nil, []string{"cannot reach a node at"}},
-		"no address": {"nowhere.invalid:1", client.Config{Network: noNames{mesh.System()}}, nil, []string{"nowhere.invalid:1", "no address"}},
+		"no address": {"nowhere.invalid:1", client.Config{Network: noNames{transport.System()}}, nil, []string{"nowhere.invalid:1", "no address"}},
 		"frame":      {a.Addr().String(), client.Config{Limits: transport.Limits{MaxBody: 1}}, nil, []string{"MaxBody"}},
 	}
 	for what, c := range cases {
@@ -200,11 +200,11 @@ func TestDialErrors(t *testing.T) {
 			t.Errorf("%s: the error speaks of sending: %v", what, err)
 		}
 	}
-	l.log("a").wait(t, "warn", "refused a connection", "other")
+	l.log("a").wait(t, "warn", "rejected connection: handshake failed", "other")
 }
 
 // noNames resolves every name to nothing.
-type noNames struct{ mesh.Network }
+type noNames struct{ transport.Network }
 
 func (noNames) Resolve(context.Context, string) ([]netip.Addr, error) { return nil, nil }
 

@@ -19,7 +19,7 @@ import (
 )
 
 // knows waits until a client has learned the members, and routes by itself.
-func knows(t *testing.T, c *client.Client, members int) {
+func knows(t testing.TB, c *client.Client, members int) {
 	t.Helper()
 	eventually(t, "the client knows the members", func() error {
 		if _, err := admin.Ping.Call(t.Context(), c, &admin.PingRequest{}, rpc.Key("k")); err != nil {

@@ -9,10 +9,11 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/compress"
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // Compressed bodies arrive as they were, raw and typed, between nodes and from
@@ -92,7 +93,7 @@ func TestCompressionBomb(t *testing.T) {
 				body = body[:64<<10] // its beginning declares the same
 			}
 			req := mesh.Request{Method: raw.Name(), Body: body}
-			req.Meta = mesh.Meta{Partition: mesh.NoPartition, Encoding: uint8(c.encoding)}
+			req.Meta = wire.Meta{Partition: wire.NoPartition, Encoding: uint8(c.encoding)}
 			reply, err := conn.Call(t.Context(), &req)
 			if err != nil {
 				t.Fatalf("%s: %v", c.name, err)

@@ -15,13 +15,14 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/meshnode/meshnode/certs"
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/simulation/simnet"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // life is how long the certificates in an expiryLab last that do expire.
@@ -152,7 +153,7 @@ func TestClientsCertificateExpires(t *testing.T) {
 		// x is no member, but it has the certificate of a node.
 		x, err := mesh.NewEndpoint(mesh.Config{
 			Network: l.Network("x"), Name: "x", Cluster: l.a.cfg.Cluster, Boot: 7, KeyID: membership.KeyID(l.a.cfg.Gossip.Key),
-			TLS: (*mesh.TLS)(l.security(l.named("x"), life)),
+			TLS: (*transport.TLS)(l.security(l.named("x"), life)),
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -168,7 +169,7 @@ func TestClientsCertificateExpires(t *testing.T) {
 				if err != nil {
 					return err
 				}
-				reply, err := conn.Call(t.Context(), &mesh.Request{Method: seems.Name(), Body: []byte{0x80}, Meta: mesh.Meta{Partition: mesh.NoPartition}})
+				reply, err := conn.Call(t.Context(), &mesh.Request{Method: seems.Name(), Body: []byte{0x80}, Meta: wire.Meta{Partition: wire.NoPartition}})
 				if err == nil {
 					reply.Release()
 				}

@@ -9,49 +9,50 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/forward"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // Only members can say for whom they carry a call, whatever others try.
 func TestCallerCannotBeForged(t *testing.T) {
 	bothWays(t, func(t *testing.T, l *whoLab) {
 		secure := l.pki != nil
-		const all = mesh.Carried | mesh.CallerMember | mesh.CallerVerified
+		const all = wire.CallerForwarded | wire.CallerMember | wire.CallerVerified
 		cli, x := rpc.Identity{Role: rpc.RoleAdmin}, rpc.Identity{Name: "x", Role: rpc.RoleAdmin}
 		if secure {
 			cli = rpc.Identity{Name: "cli", Verified: true, Role: rpc.RoleCall}
 			x.Verified, x.Role = true, rpc.RoleCall
 		}
 		client, named := l.stranger(t, "", 0, l.a), l.stranger(t, "x", 7, l.a)
-		meta := func(m mesh.Meta) mesh.Meta { m.Partition = mesh.NoPartition; return m }
-		user := func(keys ...string) (pairs []mesh.Pair) {
+		meta := func(m wire.Meta) wire.Meta { m.Partition = wire.NoPartition; return m }
+		user := func(keys ...string) (pairs []wire.Pair) {
 			for _, k := range keys {
-				pairs = append(pairs, mesh.Pair{Key: []byte(k), Value: []byte("a")})
+				pairs = append(pairs, wire.Pair{Key: []byte(k), Value: []byte("a")})
 			}
 			return pairs
 		}
 		for i, c := range []struct {
 			what string
 			conn *mesh.Conn
-			meta mesh.Meta
+			meta wire.Meta
 			code rpc.Code
 			want rpc.Identity // if it is executed
 		}{
-			{"a client for a member", client, meta(mesh.Meta{Caller: all, CallerName: []byte("b")}), rpc.PermissionDenied, x},
-			{"a client for a client", client, meta(mesh.Meta{Caller: mesh.Carried, CallerName: []byte("cli")}), rpc.PermissionDenied, x},
-			{"a client for nobody", client, meta(mesh.Meta{Caller: mesh.Carried}), rpc.PermissionDenied, x},
-			{"a client, without the bit", client, meta(mesh.Meta{Caller: mesh.CallerMember, CallerName: []byte("b")}), rpc.InvalidArgument, x},
-			{"a client, all bits", client, meta(mesh.Meta{Caller: 255, CallerName: []byte("b")}), rpc.PermissionDenied, x},
-			{"a client, the name alone", client, meta(mesh.Meta{CallerName: []byte("b")}), rpc.OK, cli},
-			{"a client, by metadata", client, meta(mesh.Meta{User: user("caller", "caller-name", "mesh-caller", "\x11", "17", "Caller")}), rpc.OK, cli},
-			{"a client with a durable call", client, meta(mesh.Meta{User: user("mesh-durable")}), rpc.PermissionDenied, x},
-			{"a stranger with a durable call", named, meta(mesh.Meta{User: user("mesh-durable")}), rpc.NotOwner, x},
-			{"a client", client, meta(mesh.Meta{}), rpc.OK, cli},
-			{"a node that is no member", named, meta(mesh.Meta{Caller: all, CallerName: []byte("b")}), rpc.NotOwner, x},
-			{"such a node, for itself", named, meta(mesh.Meta{}), rpc.OK, x},
+			{"a client for a member", client, meta(wire.Meta{Caller: all, CallerName: []byte("b")}), rpc.PermissionDenied, x},
+			{"a client for a client", client, meta(wire.Meta{Caller: wire.CallerForwarded, CallerName: []byte("cli")}), rpc.PermissionDenied, x},
+			{"a client for nobody", client, meta(wire.Meta{Caller: wire.CallerForwarded}), rpc.PermissionDenied, x},
+			{"a client, without the bit", client, meta(wire.Meta{Caller: wire.CallerMember, CallerName: []byte("b")}), rpc.InvalidArgument, x},
+			{"a client, all bits", client, meta(wire.Meta{Caller: 255, CallerName: []byte("b")}), rpc.PermissionDenied, x},
+			{"a client, the name alone", client, meta(wire.Meta{CallerName: []byte("b")}), rpc.OK, cli},
+			{"a client, by metadata", client, meta(wire.Meta{User: user("caller", "caller-name", "mesh-caller", "\x11", "17", "Caller")}), rpc.OK, cli},
+			{"a client with a durable call", client, meta(wire.Meta{User: user("mesh-durable")}), rpc.PermissionDenied, x},
+			{"a stranger with a durable call", named, meta(wire.Meta{User: user("mesh-durable")}), rpc.NotOwner, x},
+			{"a client", client, meta(wire.Meta{}), rpc.OK, cli},
+			{"a node that is no member", named, meta(wire.Meta{Caller: all, CallerName: []byte("b")}), rpc.NotOwner, x},
+			{"such a node, for itself", named, meta(wire.Meta{}), rpc.OK, x},
 		} {
 			id := fmt.Sprint(c.what, i)
 			body, err := who.Spec().AppendRequest(nil, &whoRequest{ID: id})

@@ -5,13 +5,13 @@ import (
 	"net"
 	"sync"
 
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/transport"
 )
 
 // freezer is the network of a node that can stop reading, like a process stopped by SIGSTOP. The
 // system still accepts connections and bytes for it.
 type freezer struct {
-	mesh.Network
+	transport.Network
 
 	mu   sync.Mutex
 	thaw chan struct{} // closed when it goes on; nil: it runs

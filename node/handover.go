@@ -9,7 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/dispatch"
 
-	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/internal/ratelog"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -113,7 +113,7 @@ var handoffCounters = map[handoff.Stat]stats.Counter{
 }
 
 func (n *Node) handoffConfig(service string, h Handover) handoff.Config {
-	log := repeats.Bound(n.log.With().Str("service", service).Logger(), 20)
+	log := ratelog.Limit(n.log.With().Str("service", service).Logger(), 20)
 	state := handoff.State{Export: h.Export, Drop: h.Drop, Interrupt: h.Interrupt}
 	if h.Drop == nil {
 		state.Drop = func(uint32) {}

@@ -163,7 +163,7 @@ func agree(t testing.TB, nodes ...*Node) {
 	t.Helper()
 	for _, n := range nodes {
 		eventually(t, n.Name()+" announces its services", func() error {
-			services := membership.ServicesOf(n.router.Services()...)
+			services := membership.NewServices(n.router.Services()...)
 			if m, _ := n.Members().Find(n.Name()); m.Services != services || m.State != membership.StateServing {
 				return fmt.Errorf("it lists itself as %+v", m)
 			}

@@ -9,10 +9,11 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5"
 
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/forward"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // However a call arrives, its handler learns the caller's identity and the key.
@@ -230,7 +231,7 @@ func TestMemberByTheView(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			reply, err := conn.Call(t.Context(), &mesh.Request{Method: who.Name(), Body: body, Meta: mesh.Meta{Partition: mesh.NoPartition}})
+			reply, err := conn.Call(t.Context(), &mesh.Request{Method: who.Name(), Body: body, Meta: wire.Meta{Partition: wire.NoPartition}})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -249,9 +250,9 @@ func TestMemberByTheView(t *testing.T) {
 func TestCallerThatHasJustJoined(t *testing.T) {
 	bothWays(t, func(t *testing.T, l *whoLab) {
 		conn := l.stranger(t, "x", 7, l.b)
-		stated := mesh.Meta{Partition: mesh.NoPartition, Caller: mesh.Carried, CallerName: []byte("guest")}
+		stated := wire.Meta{Partition: wire.NoPartition, Caller: wire.CallerForwarded, CallerName: []byte("guest")}
 		answered := make(chan rpc.Code, 2)
-		for id, m := range map[string]mesh.Meta{"itself": {Partition: mesh.NoPartition}, "for another": stated} {
+		for id, m := range map[string]wire.Meta{"itself": {Partition: wire.NoPartition}, "for another": stated} {
 			req := mesh.Request{Method: who.Name(), Body: mustMarshal(t, whoRequest{ID: id}), Meta: m, Deadline: time.Now().Add(patience)}
 			go func() {
 				reply, err := conn.Call(t.Context(), &req)

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/testcluster"
-	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -148,7 +147,7 @@ func TestRememberedPeersAreWaitedFor(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		failed := make(chan error, 1)
 		go func() { failed <- b.Start(ctx) }()
-		r.log("b").wait(t, "warn", "no peer that this node knew could be joined", r.addrs["a"])
+		r.log("b").wait(t, "warn", "failed to join any known peer", r.addrs["a"])
 		if ready, why := b.Ready(); ready || !strings.Contains(why, "the peer in the notebook") {
 			t.Errorf("ready: %v, %q", ready, why)
 		}
@@ -196,13 +195,4 @@ func TestLeavingTogether(t *testing.T) {
 			r.books[name].has(t, others...)
 		}
 	})
-}
-
-// snapshotOf returns a snapshot of the members of these names and self.
-func snapshotOf(names ...string) *membership.Snapshot {
-	s := &membership.Snapshot{Self: "self"}
-	for i, name := range append(slices.Sorted(slices.Values(names)), "self") {
-		s.Members = append(s.Members, membership.Member{Name: name, Addr: addrOf(name), Boot: uint64(i), State: membership.StateServing})
-	}
-	return s
 }

@@ -11,10 +11,11 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // Stop and Close may be called at once, often, and before Start.
@@ -280,7 +281,7 @@ func TestPausedServesNoKeys(t *testing.T) {
 		}
 		key := keysOf(b, "b", 1)[0]
 		refused := func() bool {
-			reply, err := conn.Call(t.Context(), &mesh.Request{Method: work.Name(), Meta: mesh.Meta{
+			reply, err := conn.Call(t.Context(), &mesh.Request{Method: work.Name(), Meta: wire.Meta{
 				Partition: int64(b.Table().Partition(key)), Key: []byte(key),
 			}})
 			if err != nil {

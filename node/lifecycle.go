@@ -9,8 +9,9 @@ import (
 	"github.com/meshnode/meshnode/node/internal/advertise"
 	"github.com/meshnode/meshnode/node/internal/peerstore"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/gossip"
+	"github.com/meshnode/meshnode/transport/portmux"
 )
 
 // Errors of the lifecycle.
@@ -173,7 +174,7 @@ func (n *Node) open(ctx context.Context) error {
 // openLocked runs with life.opening held, which keeps shut waiting. So it returns soon after the
 // end of ctx, whatever the program's own code does.
 func (n *Node) openLocked(ctx context.Context) error {
-	port, err := mesh.OpenPort(ctx, n.cfg.Network, n.cfg.Bind)
+	port, err := portmux.Open(ctx, n.cfg.Network, n.cfg.Bind)
 	if err != nil {
 		return err
 	}
@@ -183,9 +184,9 @@ func (n *Node) openLocked(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	handlers := mesh.StreamHandlers{
+	handlers := portmux.Handlers{
 		Mesh: n.router.Endpoint.ServeConn, Gossip: cluster.ServeStream, Refused: n.router.Endpoint.Refused,
-		Member: n.router.IsMember, TLS: (*mesh.TLS)(n.cfg.TLS),
+		IsMember: n.router.IsMember, TLS: n.cfg.TLS,
 	}
 	if !n.cfg.NoMsgpackRPC {
 		handlers.MsgpackRPC = n.server.MsgpackRPCHandler()
@@ -201,9 +202,9 @@ func (n *Node) openLocked(ctx context.Context) error {
 }
 
 // startGossip loads the known peers, chooses the advertised address, and starts the membership.
-func (n *Node) startGossip(ctx context.Context, port *mesh.Port) (*membership.Cluster, error) {
+func (n *Node) startGossip(ctx context.Context, port *portmux.Port) (*gossip.Cluster, error) {
 	host := advertise.Config{Bind: n.cfg.Bind, Advertise: n.cfg.Advertise, Seeds: n.cfg.Seeds, Network: n.cfg.Network}
-	cfg := membership.Config{
+	cfg := gossip.Config{
 		Cluster: n.cfg.Cluster, Network: n.cfg.Network, Packets: port.Packets(), GossipKey: n.cfg.Gossip.Key,
 		Meta: membership.Meta{Protocol: Protocol}, Damping: n.cfg.Limits.Damping,
 		Join: membership.JoinConfig{Seeds: n.cfg.Seeds, Bootstrap: n.cfg.Join.Bootstrap, FreePort: host.FreePort(), OnHost: host.OnHost()},

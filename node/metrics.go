@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/mprpc"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/node/internal/stats"
+	"github.com/meshnode/meshnode/transport/mesh"
 
 	"github.com/meshnode/meshnode/internal/metrics"
 )
@@ -31,7 +31,7 @@ func (n *Node) WriteMetrics(out io.Writer) error { return n.internal.Metrics.Wri
 // metric meshnode_x_total.
 func (n *Node) Stats() map[string]uint64 {
 	all := n.stats.Values()
-	maps.Copy(all, n.router.Endpoint.Stats().All())
+	maps.Copy(all, n.router.Endpoint.Stats())
 	maps.Copy(all, n.server.Gateway.Stats())
 	if n.cfg.TLS != nil {
 		maps.Copy(all, n.cfg.TLS.Stats())

@@ -11,10 +11,9 @@ import (
 
 	"github.com/meshnode/meshnode/internal/codec/mprpc"
 	"github.com/meshnode/meshnode/internal/forward"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/metrics"
 	"github.com/meshnode/meshnode/internal/plumbing"
-	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/internal/ratelog"
 	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/internal/traffic/outlier"
@@ -30,6 +29,8 @@ import (
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
+	"github.com/meshnode/meshnode/transport/portmux"
 )
 
 // Protocol is the version of everything that members must agree on above the framing: gossip
@@ -56,7 +57,7 @@ type Node struct {
 	stats    *stats.Stats
 	internal plumbing.Node
 
-	port atomic.Pointer[mesh.Port]      // nil before Start
+	port atomic.Pointer[portmux.Port]   // nil before Start
 	addr atomic.Pointer[netip.AddrPort] // nil before Start
 }
 
@@ -71,7 +72,7 @@ func New(cfg Config) (*Node, error) {
 	}
 	n := &Node{cfg: cfg, log: cfg.Logger.With().Str("node", cfg.Name).Logger(), stats: stats.New()}
 	n.boot = membership.NewBootID(time.Now(), rand.New(rand.NewPCG(sim.Seed, 0)))
-	n.guard = &guard.Guard{Node: cfg.Name, Log: repeats.Bound(n.log, 100), Stats: n.stats}
+	n.guard = &guard.Guard{Node: cfg.Name, Log: ratelog.Limit(n.log, 100), Stats: n.stats}
 	n.life.init()
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	if err := n.wire(sim.Seed, sim.Hooks); err != nil {
@@ -83,7 +84,7 @@ func New(cfg Config) (*Node, error) {
 	}
 	builtin.Register(n.ctx, builtin.Config{
 		Name: cfg.Name, Cluster: cfg.Cluster, Boot: n.boot, Router: n.router, Server: n.server, Handoffs: &n.handoffs,
-		Stats: n.stats, Metrics: n.internal.Metrics, Counters: n.Stats, Stop: n.Stop, Log: repeats.Bound(n.log, 1000),
+		Stats: n.stats, Metrics: n.internal.Metrics, Counters: n.Stats, Stop: n.Stop, Log: ratelog.Limit(n.log, 1000),
 	})
 	routing.Reach.Handle(n, n.router.AnswerReach)
 	n.handoffs.Register(n, n.process())
@@ -119,10 +120,10 @@ func (n *Node) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 	})
 	n.router.Endpoint, err = mesh.NewEndpoint(mesh.Config{
 		Network: cfg.Network, Name: cfg.Name, Cluster: cfg.Cluster, Boot: n.boot,
-		KeyID: membership.KeyID(cfg.Gossip.Key), Handler: n.server, Logger: n.log, TLS: (*mesh.TLS)(cfg.TLS),
-		Limits: mesh.Limits(limits.Transport), RandSeed: seed,
+		KeyID: membership.KeyID(cfg.Gossip.Key), Handler: n.server, Logger: n.log, TLS: cfg.TLS,
+		Limits: limits.Transport, RandSeed: seed,
 		Liveness: mesh.Liveness{After: max(limits.ProbeTimeout, 0), Yield: n.caller.MayYield},
-		Member:   n.router.IsMember, Vouched: n.router.Vouches,
+		IsMember: n.router.IsMember, AllowExpired: n.router.Vouches,
 	})
 	if err == nil {
 		codec.Limit = n.router.Endpoint.Limits().MaxBody

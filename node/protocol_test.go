@@ -45,14 +45,14 @@ func TestProtocolIsPinned(t *testing.T) {
 func placementFacts(t *testing.T, n *Node) (facts []string) {
 	add := func(format string, args ...any) { facts = append(facts, fmt.Sprintf(format, args...)) }
 	params := n.Table().Params()
-	both := membership.ServicesOf("cart", "example.v1.Orders")
+	both := membership.NewServices("cart", "example.v1.Orders")
 	event := admin.WatchEvent{All: true, Partitions: params.Partitions, Slack: params.SlackPermille}
 	for i, meta := range []membership.Meta{
 		{Zone: "z1", Weight: 1, Services: both},
 		{Zone: "z1", Weight: 2.5, Services: both},
 		{Zone: "z2", Weight: 1, Services: both.WithDown("cart")},
-		{Zone: "z2", Weight: 0.5, Services: membership.ServicesOf("cart")},
-		{Zone: "z3", Weight: 1, Services: membership.ServicesOf("cart")},
+		{Zone: "z2", Weight: 0.5, Services: membership.NewServices("cart")},
+		{Zone: "z3", Weight: 1, Services: membership.NewServices("cart")},
 		{Weight: 1},
 	} {
 		meta.Boot, meta.Protocol = 1<<60+uint64(i), Protocol

@@ -7,11 +7,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // Only nodes can ask a node to test whether it reaches them, and only about themselves. Strangers
@@ -31,10 +32,10 @@ func TestWhoMayAskToBeReached(t *testing.T) {
 			{"a node about another", "x", routing.ReachRequest{Node: "y", Boot: 7, Addr: b}, rpc.PermissionDenied, 0},
 			{"no address", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: "host:1"}, rpc.InvalidArgument, 0},
 			{"an address that is none", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: "255.255.255.255:1"}, rpc.InvalidArgument, 0},
-			{"the address of another node", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: b}, rpc.OK, membership.ReachedAnother},
-			{"a port that is shut", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: l.addr("x")}, rpc.OK, membership.ReachedNobody},
-			{"a port of something else", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: silent.Addr().String()}, rpc.OK, membership.ReachedNobody},
-			{"no address but a complaint", "x", routing.ReachRequest{Node: "x", Boot: 7, Yours: b}, rpc.OK, membership.ReachedNobody},
+			{"the address of another node", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: b}, rpc.OK, membership.ReachWrongProcess},
+			{"a port that is shut", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: l.addr("x")}, rpc.OK, membership.ReachNoAnswer},
+			{"a port of something else", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: silent.Addr().String()}, rpc.OK, membership.ReachNoAnswer},
+			{"no address but a complaint", "x", routing.ReachRequest{Node: "x", Boot: 7, Yours: b}, rpc.OK, membership.ReachNoAnswer},
 		} {
 			conn := l.stranger(t, c.caller, 7, l.b)
 			body, err := routing.Reach.Spec().AppendRequest(nil, &c.req)
@@ -42,7 +43,7 @@ func TestWhoMayAskToBeReached(t *testing.T) {
 				t.Fatal(err)
 			}
 			reply, err := conn.Call(t.Context(), &mesh.Request{
-				Method: routing.Reach.Name(), Body: body, Meta: mesh.Meta{Partition: mesh.NoPartition},
+				Method: routing.Reach.Name(), Body: body, Meta: wire.Meta{Partition: wire.NoPartition},
 			})
 			if err != nil {
 				t.Fatalf("%s: %v", c.name, err)
@@ -76,7 +77,7 @@ func TestUnreachableNodeIsNotLetIn(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 		eventually(t, "the member says why it kept b out", func() error {
-			if logs := l.log("a").String(); !strings.Contains(logs, "kept out a process that cannot be reached") {
+			if logs := l.log("a").String(); !strings.Contains(logs, "rejected a process that cannot be reached") {
 				return errors.New(logs)
 			}
 			return nil

@@ -9,11 +9,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // persuade makes n believe that these members own the partitions, until its
@@ -246,7 +247,7 @@ func ask(t *testing.T, from *Node, to string, partition int64) (code rpc.Code, o
 		t.Fatal(err)
 	}
 	reply, err := conn.Call(t.Context(), &mesh.Request{
-		Method: work.Name(), Body: body, Meta: mesh.Meta{Partition: partition, Key: []byte(keyIn(from, partition))},
+		Method: work.Name(), Body: body, Meta: wire.Meta{Partition: partition, Key: []byte(keyIn(from, partition))},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -284,7 +285,7 @@ func TestOnlyOwnedKeysAreExecuted(t *testing.T) {
 				t.Errorf("partition %d, which is none: %v, hint %q", p, code, hint)
 			}
 		}
-		if code, _, _ := ask(t, a, "b", mesh.NoPartition); code != rpc.OK {
+		if code, _, _ := ask(t, a, "b", wire.NoPartition); code != rpc.OK {
 			t.Errorf("a call without a key: %v", code)
 		}
 	})
@@ -305,12 +306,12 @@ func TestKeyOfAnotherPartition(t *testing.T) {
 			t.Fatal(err)
 		}
 		long := strings.Repeat("k", rpc.MaxKey+1)
-		for what, m := range map[string]mesh.Meta{
+		for what, m := range map[string]wire.Meta{
 			"of another owner":       {Partition: partition, Key: []byte(other)},
 			"none":                   {Partition: partition},
 			"longer than any":        {Partition: int64(a.Table().Partition(long)), Key: []byte(long)},
-			"another, as a takeover": {Partition: partition, Key: []byte(other), Takeover: mesh.ForFailover},
-			"another, as a spill":    {Partition: partition, Key: []byte(other), Takeover: mesh.ForSpill},
+			"another, as a takeover": {Partition: partition, Key: []byte(other), Takeover: wire.ForFailover},
+			"another, as a spill":    {Partition: partition, Key: []byte(other), Takeover: wire.ForSpill},
 		} {
 			body, err := work.Spec().AppendRequest(nil, &job{Key: what})
 			if err != nil {

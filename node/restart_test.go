@@ -9,11 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
 )
 
 // A crashed process comes back under its name at once, at its address or at another one, and owns
@@ -231,7 +231,7 @@ func TestWrongGossipKey(t *testing.T) {
 		cfg.Gossip.Key = two
 		c := l.build(cfg)
 		err := c.Start(t.Context())
-		if !errors.Is(err, membership.ErrGossipKeyMismatch) || !errors.Is(err, mesh.ErrGossipKey) {
+		if !errors.Is(err, membership.ErrGossipKeyMismatch) || !errors.Is(err, transport.ErrGossipKey) {
 			t.Errorf("Start gives %v", err)
 		}
 		l.log("c").wait(t, "error", "gossip key")

@@ -6,9 +6,10 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // The handlers of a whole service cope with names that no method can have, and give way to a
@@ -25,7 +26,7 @@ func TestHandleService(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		reply, err := conn.Call(t.Context(), &mesh.Request{Method: "cart.a b", Meta: mesh.Meta{Partition: mesh.NoPartition}})
+		reply, err := conn.Call(t.Context(), &mesh.Request{Method: "cart.a b", Meta: wire.Meta{Partition: wire.NoPartition}})
 		if err != nil || rpc.Code(reply.Code) != rpc.Unimplemented {
 			t.Errorf("a bad name: %+v, %v", reply, err)
 		}

@@ -30,7 +30,7 @@ func TestRunWithoutItsSeed(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		go func() { ended <- b.Run(ctx) }()
-		l.log("b").wait(t, "warn", "no seed could be joined", nowhere)
+		l.log("b").wait(t, "warn", "failed to join any seed", nowhere)
 		if ready, why := b.Ready(); ready || !strings.Contains(why, "seed") {
 			t.Errorf("ready: %v, %q", ready, why)
 		}
@@ -106,7 +106,7 @@ func TestStartGivesUp(t *testing.T) {
 				return nil
 			})
 			if len(cfg.Seeds) > 0 {
-				l.log("a").wait(t, "no seed could be joined")
+				l.log("a").wait(t, "failed to join any seed")
 			}
 			cancel()
 			err := await(t, "the end of Start", failed)

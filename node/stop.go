@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
@@ -130,7 +131,7 @@ const (
 // leave performs the graceful part of a stop that other nodes notice. It returns a channel that is
 // closed when the handlers that ran at its beginning have returned, which may be later. The
 // error says which state was not handed off.
-func (n *Node) leave(ctx context.Context, cluster *membership.Cluster) (handlers <-chan struct{}, err error) {
+func (n *Node) leave(ctx context.Context, cluster *gossip.Cluster) (handlers <-chan struct{}, err error) {
 	n.log.Info().Msg("leaving")
 	if err := cluster.SetState(membership.StateDraining); err != nil {
 		n.log.Warn().Err(err).Msg("could not announce that this node drains")
@@ -161,7 +162,7 @@ func (n *Node) leave(ctx context.Context, cluster *membership.Cluster) (handlers
 	if err := cluster.Leave(word); err != nil {
 		n.log.Warn().Err(err).Msg("left without word")
 	}
-	n.server.Gateway.EndPrograms(ctx) // last, because handlers may have needed them
+	n.server.Gateway.DrainApps(ctx) // last, because handlers may have needed them
 	return handlers, err
 }
 

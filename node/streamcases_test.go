@@ -253,7 +253,7 @@ func streamLimits() []streamCase {
 
 // streamStalls tests a sender whose messages nobody receives.
 func streamStalls() []streamCase {
-	const stalled = "Unavailable: transport: the other side has stopped taking data"
+	const stalled = "Unavailable: transport: stream stalled: the peer is not reading"
 	const lost = stalled + ", never again, " + stalled + ", never again" // the stream is not idempotent
 	long := make([]byte, streamBody)
 	return []streamCase{

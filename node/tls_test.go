@@ -16,13 +16,13 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/certs"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/portmux"
 )
 
 // pki makes the certificates of a lab.
@@ -106,7 +106,7 @@ func TestTLSCluster(t *testing.T) {
 		if got, err := work.Call(t.Context(), c, &job{}, rpc.Peer("c")); err != nil || got.Node != "c" {
 			t.Errorf("a client with a certificate gets %+v, %v", got, err)
 		}
-		if _, err := client.Dial(t.Context(), nodes[1].Addr().String(), client.Config{Network: l.Network("client")}); !errors.Is(err, mesh.ErrTLSRequired) {
+		if _, err := client.Dial(t.Context(), nodes[1].Addr().String(), client.Config{Network: l.Network("client")}); !errors.Is(err, transport.ErrTLSRequired) {
 			t.Errorf("a client without TLS gets %v", err)
 		}
 		stats := nodes[1].Stats()
@@ -156,7 +156,7 @@ func TestImpostorOwnsNothing(t *testing.T) {
 	for what, disguise := range map[string]func(*Node){
 		"certificate of another node": func(n *Node) {},
 		"plain streams": func(n *Node) { // but for the gossip that it dials
-			n.cfg.Network, n.cfg.TLS = (*mesh.TLS)(n.cfg.TLS).GossipNetwork(n.cfg.Network), nil
+			n.cfg.Network, n.cfg.TLS = portmux.GossipNetwork(n.cfg.TLS, n.cfg.Network), nil
 		},
 	} {
 		t.Run(what, func(t *testing.T) {
@@ -218,7 +218,7 @@ func TestImpostorOwnsNothing(t *testing.T) {
 
 // gated is a network whose dials to one address wait.
 type gated struct {
-	mesh.Network
+	transport.Network
 	addr string
 	open chan struct{}
 }
@@ -289,8 +289,8 @@ func TestTLSConfig(t *testing.T) {
 		text string
 	}{
 		"no gossip key":           {Config{Name: "a", TLS: p.of("a")}, ErrConfig, "--insecure-gossip"},
-		"another name":            {Config{Name: "a", TLS: p.of("b"), Gossip: Gossip{Key: key}}, mesh.ErrCertificateName, `"a"`},
-		"a client's certificate":  {Config{Name: "a", TLS: p.client(), Gossip: Gossip{Key: key}}, mesh.ErrCertificateName, `it is that of the client "cli", which no node can use; want one of the node "a"`},
+		"another name":            {Config{Name: "a", TLS: p.of("b"), Gossip: Gossip{Key: key}}, transport.ErrCertificateName, `"a"`},
+		"a client's certificate":  {Config{Name: "a", TLS: p.client(), Gossip: Gossip{Key: key}}, transport.ErrCertificateName, `it is that of the client "cli", which no node can use; want one of the node "a"`},
 		"none, and that is meant": {Config{Name: "a", TLS: p.of("a"), Gossip: Gossip{Insecure: true}}, nil, ""},
 	} {
 		n, err := New(c.cfg)

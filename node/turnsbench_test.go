@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/node/client"
-	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -41,7 +40,7 @@ func BenchmarkMetrics(b *testing.B) {
 		var again atomic.Bool
 		more := make([]recount, 10)
 		for i := range more {
-			more[i].Method = stats.newMethodStats("more")
+			more[i].Method = stats.New().Methods.Of("more")
 		}
 		method := rpc.NewMethod[benchRequest, benchRequest]("bench.Counted-"+handler.name, append(handler.opts, rpc.Idempotent())...)
 		method.Handle(z, func(_ context.Context, req *benchRequest) (*benchRequest, error) {
@@ -101,10 +100,7 @@ func BenchmarkClient(b *testing.B) {
 		b.Fatal(err)
 	}
 	defer client.Close()
-	client.learns() // until it has, its home carries the calls
-	if err := client.core.router.WaitView(b.Context(), func(v *routing.View) bool { return v.Ready }); err != nil {
-		b.Fatal(err)
-	}
+	knows(b, client, 2) // until then, its calls are forwarded
 	const turns = 40
 	took := func(from rpc.Caller) float64 {
 		began := time.Now()
@@ -153,7 +149,7 @@ func processorTime(b *testing.B) time.Duration {
 // BenchmarkScrape measures a look at all metrics of a node that knows as many methods as it can.
 func BenchmarkScrape(b *testing.B) {
 	a, _ := benchNodes(b)
-	for i := range stats.maxMethods {
+	for i := range 200 {
 		m := a.stats.Methods.Of(fmt.Sprint("bench.Method", i))
 		for _, took := range []time.Duration{time.Microsecond, time.Millisecond, time.Second} {
 			m.RecordCall(rpc.ToKey, nil, took)

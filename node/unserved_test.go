@@ -7,10 +7,11 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // The keys of a service belong to the members that serve it, whoever asks. A member that serves the
@@ -85,8 +86,8 @@ func TestUnservedAndNotOwned(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, way := range []mesh.Takeover{mesh.ServedByOwner, mesh.ForFailover, mesh.ForSpill} {
-				reply, err := conn.Call(t.Context(), &mesh.Request{Method: some.Name(), Meta: mesh.Meta{
+			for _, way := range []wire.Takeover{wire.ServedByOwner, wire.ForFailover, wire.ForSpill} {
+				reply, err := conn.Call(t.Context(), &mesh.Request{Method: some.Name(), Meta: wire.Meta{
 					Partition: int64(b.Table().Partition(key)), Key: []byte(key), Takeover: way,
 				}})
 				if err != nil {
@@ -104,23 +105,6 @@ func TestUnservedAndNotOwned(t *testing.T) {
 		}
 		t.Fatal("no key is believed to be of b")
 	})
-}
-
-// Strangers cannot fill the log with names.
-func TestUnservedIsToldInMeasure(t *testing.T) {
-	t.Parallel()
-	var u server.unserved
-	told := 0
-	for i := range 3 * server.maxUnserved {
-		for range 2 {
-			if u.news(fmt.Sprint("m", i)) {
-				told++
-			}
-		}
-	}
-	if told != server.maxUnserved || len(u.told) != server.maxUnserved {
-		t.Errorf("%d lines, %d names, want %d", told, len(u.told), server.maxUnserved)
-	}
 }
 
 // Who asks for the table of a service gets that one, with its own changes, or hears that nobody

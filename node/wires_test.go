@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/transport"
 )
 
 // portsTried counts the ports that fixedAddr has tried.
@@ -65,20 +65,20 @@ func (l *logs) wait(t testing.TB, parts ...string) {
 // wires is the network of one node, whose outgoing connections a test can cut
 // and whose dials it can make fail.
 type wires struct {
-	mesh.Network
+	transport.Network
 
 	mu    sync.Mutex
 	conns map[net.Conn]bool
 	fail  func(addr string) error // of dials; nil lets all through
 }
 
-func newWires() *wires { return &wires{Network: mesh.System(), conns: make(map[net.Conn]bool)} }
+func newWires() *wires { return &wires{Network: transport.System(), conns: make(map[net.Conn]bool)} }
 
 // attach puts w between a node and its network.
 func (w *wires) attach(cfg *Config) { w.Network, cfg.Network = cfg.Network, w }
 
 // machineOf returns the network of n's machine, without the faults that a test has put before it.
-func machineOf(n *Node) mesh.Network {
+func machineOf(n *Node) transport.Network {
 	switch network := n.cfg.Network.(type) {
 	case *wires:
 		return network.Network

@@ -14,7 +14,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/internal/ratelog"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -60,7 +60,7 @@ func newShared(dir string, cfg Config) *shared {
 	if seed == 0 {
 		seed = uint64(time.Now().UnixNano()) ^ uint64(os.Getpid())<<32
 	}
-	s := &shared{dir: dir, cfg: cfg, repeats: repeats.Bound(cfg.Logger, 20), random: rand.New(rand.NewPCG(seed, 0x6f7574626f78))}
+	s := &shared{dir: dir, cfg: cfg, repeats: ratelog.Limit(cfg.Logger, 20), random: rand.New(rand.NewPCG(seed, 0x6f7574626f78))}
 	s.ctx, s.endCtx = context.WithCancel(context.Background())
 	return s
 }

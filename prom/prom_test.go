@@ -21,6 +21,7 @@ import (
 	"github.com/meshnode/meshnode/internal/plumbing"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/prom"
 	"github.com/meshnode/meshnode/rpc"
@@ -269,7 +270,7 @@ func TestClientMetrics(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		cluster := newCluster(t)
 		n := cluster.Start("a")
-		c, err := node.Dial(t.Context(), n.Addr().String(), node.ClientConfig{Cluster: cluster.Name(), Network: cluster.Network("client")})
+		c, err := client.Dial(t.Context(), n.Addr().String(), client.Config{Cluster: cluster.Name(), Network: cluster.Network("client")})
 		if err != nil {
 			t.Fatal(err)
 		}

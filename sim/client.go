@@ -8,12 +8,12 @@ import (
 )
 
 // client is a connection from outside of the mesh, with its host.
-type client struct {
+type simClient struct {
 	*client.Client
 	host *simnet.Host
 }
 
-func (c client) close() {
+func (c simClient) close() {
 	c.Client.Close()
 	c.host.Kill()
 }
@@ -30,6 +30,6 @@ func (c *Cluster) Client(ctx context.Context, i int) (*client.Client, error) {
 		host.Kill()
 		return nil, err
 	}
-	c.clients = append(c.clients, client{cl, host})
+	c.clients = append(c.clients, simClient{cl, host})
 	return cl, nil
 }

@@ -37,7 +37,7 @@ type Cluster struct {
 	mu      sync.Mutex
 	members []*Member
 	cuts    []simnet.RuleID // rules added by Partition and Isolate
-	clients []client
+	clients []simClient
 	ended   []remains // processes that have ended, for Leftovers
 
 	tasks sync.WaitGroup // starting and closing nodes

@@ -89,7 +89,7 @@ func TestRejectionsAreSpans(t *testing.T) {
 	go call()
 	testkit.Await(t, testTimeout, "the first call", began)
 	go call()
-	testkit.Eventually(t, testTimeout, "a retry of the second", func() bool { return l.a.Count(node.Retries) > 0 })
+	testkit.Eventually(t, testTimeout, "a retry of the second", func() bool { return l.a.Stats()["retries"] > 0 })
 	close(release)
 	for range 2 {
 		if err := testkit.Await(t, testTimeout, "an answer", answers); err != nil {

@@ -13,9 +13,9 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/portmux"
 )
 
 func TestDevOnce(t *testing.T) {
@@ -116,7 +116,7 @@ func TestDevText(t *testing.T) {
 }
 
 func TestDevPortTaken(t *testing.T) {
-	port, err := mesh.OpenPort(t.Context(), transport.System(), "127.0.0.1:0")
+	port, err := portmux.Open(t.Context(), transport.System(), "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}

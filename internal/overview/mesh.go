@@ -3,6 +3,7 @@ package overview
 import (
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 )
 
@@ -31,10 +32,10 @@ type (
 	}
 	// Member is a member's gossiped state and the activity that it reported.
 	Member struct {
-		node.MemberInfo
+		admin.MemberInfo
 		Answered bool            `json:"answered"`
 		Why      string          `json:"why,omitempty"` // why it is not ready
-		App      *node.AppStatus `json:"app,omitempty"` // nil if it has no app or did not respond
+		App      *admin.AppStatus `json:"app,omitempty"` // nil if it has no app or did not respond
 		Calls    float64         `json:"calls_s"`       // served per second, excluding built-in methods
 		Running  int             `json:"running"`       // in-flight inbound calls
 	}
@@ -73,11 +74,11 @@ type (
 	Event struct {
 		ID        string            `json:"id"`
 		At        time.Time         `json:"at"`
-		Kind      string            `json:"kind"` // "joined", or a node.Event kind
+		Kind      string            `json:"kind"` // "joined", or a admin.Event kind
 		Member    string            `json:"member,omitempty"`
 		Count     int               `json:"count,omitempty"`     // failover calls, or partitions merged
 		Conflicts int               `json:"conflicts,omitempty"` // keys that had changed in both merged copies
-		Change    *node.TableChange `json:"change,omitempty"`    // the routing table change
+		Change    *admin.TableChange `json:"change,omitempty"`    // the routing table change
 		By        string            `json:"by,omitempty"`        // the node that observed it first
 		Seen      int               `json:"seen"`                // number of nodes that reported it
 		// Version is the value of a per-Poller counter when the event was added or last changed.

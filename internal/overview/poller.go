@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -41,7 +42,7 @@ type Poller struct {
 
 // history holds a member's recent replies.
 type history struct {
-	replies []*node.ActivityReply // from one boot, oldest first; at most window
+	replies []*admin.ActivityReply // from one boot, oldest first; at most window
 	seq     uint64                // sequence number of the last event received
 }
 
@@ -55,7 +56,7 @@ func (h history) forBoot(boot string) history {
 }
 
 // with returns a copy of the history with r appended, dropping replies beyond the window.
-func (h history) with(r *node.ActivityReply) history {
+func (h history) with(r *admin.ActivityReply) history {
 	next := history{append(h.replies[max(len(h.replies)-window+1, 0):len(h.replies):len(h.replies)], r), h.seq}
 	if n := len(r.Events); n > 0 {
 		next.seq = r.Events[n-1].Seq
@@ -81,7 +82,7 @@ func (p *Poller) Poll(ctx context.Context) (*Mesh, error) {
 	if p.cfg.Node != "" {
 		contact = rpc.Peer(p.cfg.Node)
 	}
-	known, err := node.Members.Call(ctx, p.cfg.Caller, &node.MembersRequest{}, p.options(contact)...)
+	known, err := admin.Members.Call(ctx, p.cfg.Caller, &admin.MembersRequest{}, p.options(contact)...)
 	if err != nil {
 		return nil, err
 	}
@@ -102,7 +103,7 @@ func (p *Poller) options(to rpc.CallOption) []rpc.CallOption {
 
 // result is a member's reply or error. Both are nil if the member was not queried.
 type result struct {
-	reply *node.ActivityReply
+	reply *admin.ActivityReply
 	err   error
 }
 
@@ -114,8 +115,8 @@ func (p *Poller) queryAll(ctx context.Context, m *Mesh) []result {
 		workers.Go(func() {
 			for i := range next {
 				a, name := &results[i], m.Members[i].Name
-				req := node.ActivityRequest{After: p.byMember[name].forBoot(m.Members[i].Boot).seq}
-				a.reply, a.err = node.Activity.Call(ctx, p.cfg.Caller, &req, p.options(rpc.Peer(name))...)
+				req := admin.ActivityRequest{After: p.byMember[name].forBoot(m.Members[i].Boot).seq}
+				a.reply, a.err = admin.Activity.Call(ctx, p.cfg.Caller, &req, p.options(rpc.Peer(name))...)
 				if a.err == nil && !validReply(a.reply, name) {
 					a.reply, a.err = nil, rpc.Errorf(rpc.Internal, "its answer makes no sense")
 				}
@@ -134,11 +135,11 @@ func (p *Poller) queryAll(ctx context.Context, m *Mesh) []result {
 
 // validReply reports whether a reply is safe to aggregate and to encode as JSON. The member may be
 // faulty or run another version.
-func validReply(r *node.ActivityReply, name string) bool {
+func validReply(r *admin.ActivityReply, name string) bool {
 	year := func(at time.Time) bool { return at.Year() >= 1970 && at.Year() < 10_000 }
 	return r.Node == name && r.AgeSeconds >= 0 && r.AgeSeconds < math.MaxUint32 && // also rejects NaN
-		!slices.ContainsFunc(r.Events, func(e node.Event) bool {
-			return !year(e.At) || (e.Kind == node.EventMoved) != (e.Change != nil) || e.Change != nil && !year(e.Change.At)
+		!slices.ContainsFunc(r.Events, func(e admin.Event) bool {
+			return !year(e.At) || (e.Kind == admin.EventMoved) != (e.Change != nil) || e.Change != nil && !year(e.Change.At)
 		})
 }
 
@@ -146,7 +147,7 @@ func validReply(r *node.ActivityReply, name string) bool {
 func (p *Poller) aggregate(m *Mesh, results []result) {
 	var sum trafficSum
 	next := make(map[string]history, len(results))
-	var first *node.ActivityReply
+	var first *admin.ActivityReply
 	for i, a := range results {
 		member := &m.Members[i]
 		switch {

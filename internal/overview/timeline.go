@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node"
 )
 
@@ -39,7 +40,7 @@ type entry struct {
 func newTimeline() timeline { return timeline{latest: map[string]*entry{}} }
 
 // add merges the events of a member's reply into the timeline.
-func (t *timeline) add(r *node.ActivityReply) {
+func (t *timeline) add(r *admin.ActivityReply) {
 	for _, e := range r.Events {
 		subject, local := subjectOf(r, &e)
 		s := t.latest[subject]
@@ -67,9 +68,9 @@ func (t *timeline) add(r *node.ActivityReply) {
 
 // subjectOf returns the key under which reports of the same event are merged. local is true for
 // events that only the reporting node can observe.
-func subjectOf(r *node.ActivityReply, e *node.Event) (subject string, local bool) {
+func subjectOf(r *admin.ActivityReply, e *admin.Event) (subject string, local bool) {
 	switch {
-	case e.Kind == node.EventTakeover || e.Kind == node.EventMerged:
+	case e.Kind == admin.EventTakeover || e.Kind == admin.EventMerged:
 		return fmt.Sprintf("%s/%s/%s/%d", e.Kind, r.Node, r.Boot, e.ID), true
 	case e.Change != nil && e.Change.Services == nil:
 		return strings.Join([]string{e.Kind, e.Change.Old, e.Change.New}, "/"), false

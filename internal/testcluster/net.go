@@ -69,7 +69,9 @@ func (n *Net) Dial(ctx context.Context, _, addr string) (net.Conn, error) {
 func (n *Net) Machine(name string) *simnet.Host { return n.stack(name).Host() }
 
 // SetName makes a DNS name resolve to a machine.
-func (n *Net) SetName(dns, machine string) { n.simulated().SetName(dns, 0, nil, n.Machine(machine).Addr()) }
+func (n *Net) SetName(dns, machine string) {
+	n.simulated().SetName(dns, 0, nil, n.Machine(machine).Addr())
+}
 
 // Freeze stops a node at its next use of the network, like SIGSTOP. Its timers and local calls
 // keep running.

@@ -1,10 +1,6 @@
 package client
 
 import (
-	"github.com/meshnode/meshnode/internal/plumbing"
-	"github.com/meshnode/meshnode/node/internal/caller"
-	"github.com/meshnode/meshnode/node/internal/routing"
-
 	"context"
 	"errors"
 	"fmt"
@@ -12,14 +8,19 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/plumbing"
+	"github.com/meshnode/meshnode/node/internal/caller"
+	"github.com/meshnode/meshnode/node/internal/routing"
+
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/forward"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/metrics"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // checkOwn is checkMetadata for a client, which may call only for itself.
@@ -89,7 +90,7 @@ const onlyHome = 10 * time.Second
 // begin with "dns+", as a seed may. It is resolved again whenever no known node answers.
 func Dial(ctx context.Context, addr string, cfg Config) (*Client, error) {
 	if cfg.Network == nil {
-		cfg.Network = mesh.System()
+		cfg.Network = transport.System()
 	}
 	if cfg.Timeout <= 0 {
 		cfg.Timeout = caller.DefaultTimeout
@@ -273,9 +274,9 @@ func endOf(ctx context.Context, call *rpc.Call) *rpc.Error {
 // answers, and of refusals, which come from a node instead of a handler.
 
 // ownMeta is what a client says of a call or a stream to the node that it is connected to.
-func ownMeta(ctx context.Context, call *rpc.Call) mesh.Meta {
+func ownMeta(ctx context.Context, call *rpc.Call) wire.Meta {
 	served, _ := rpc.InfoFrom(ctx)
-	return mesh.Meta{
-		Partition: mesh.NoPartition, Priority: uint8(rpcwire.PriorityOf(call, served)), User: rpcwire.PairsOf(rpcwire.WithChain(ctx, call, served)),
+	return wire.Meta{
+		Partition: wire.NoPartition, Priority: uint8(rpcwire.PriorityOf(call, served)), User: rpcwire.PairsOf(rpcwire.WithChain(ctx, call, served)),
 	}
 }

@@ -12,16 +12,17 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // resolve turns "host:port" into "ip:port", once for each address of the host.
-func resolve(ctx context.Context, network mesh.Network, addr string) ([]string, error) {
+func resolve(ctx context.Context, network transport.Network, addr string) ([]string, error) {
 	host, portText, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, fmt.Errorf("address %q: want host:port, such as 127.0.0.1:7101", addr)
@@ -55,7 +56,7 @@ type homes struct {
 }
 
 // resolve looks up the given addresses. If none is found, those from before stay.
-func (h *homes) resolve(ctx context.Context, network mesh.Network) (err error) {
+func (h *homes) resolve(ctx context.Context, network transport.Network) (err error) {
 	var all, some []string
 	for one := range strings.SplitSeq(h.given, ",") {
 		some, err = resolve(ctx, network, strings.TrimPrefix(strings.TrimSpace(one), "dns+"))

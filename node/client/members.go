@@ -1,23 +1,22 @@
 package client
 
 import (
+	"context"
+	"io"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/metrics"
-	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/internal/ratelog"
 	"github.com/meshnode/meshnode/node/internal/caller"
 	"github.com/meshnode/meshnode/node/internal/guard"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 
-	"context"
-	"io"
-
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // outsideName stands for a client in messages. No member can have it, because it has a space.
@@ -59,10 +58,10 @@ func (c *Client) init(cfg Config) (err error) {
 	c.caller = caller.New(c.ctx, c.router, caller.Config{
 		Name: outsideName, Calls: rpc.CallPolicy{Timeout: cfg.Timeout}, ProbeTimeout: outsidePatience,
 		Interceptors: cfg.Interceptors, Next: c.carry, Codec: c.codec, Stats: counters, Seed: seed, Log: log,
-		Guard: &guard.Guard{Node: outsideName, Log: repeats.Bound(log, 100), Stats: counters},
+		Guard: &guard.Guard{Node: outsideName, Log: ratelog.Limit(log, 100), Stats: counters},
 	})
 	c.router.Endpoint, err = mesh.NewEndpoint(mesh.Config{
-		Network: cfg.Network, Cluster: cfg.Cluster, TLS: (*mesh.TLS)(cfg.TLS), Limits: mesh.Limits(cfg.Limits), Logger: cfg.Logger,
+		Network: cfg.Network, Cluster: cfg.Cluster, TLS: cfg.TLS, Limits: cfg.Limits, Logger: cfg.Logger,
 		Liveness: mesh.Liveness{After: outsidePatience, Yield: c.caller.MayYield},
 	})
 	if err != nil {

@@ -5,14 +5,14 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // openBy opens a stream on the connection that there is, or a new one.
 func (c *Client) openBy(ctx context.Context, req *mesh.Request) (*mesh.Conn, *mesh.Stream, *mesh.Reply, error) {
-	due := time.Now().Add(req.Accept)
+	due := time.Now().Add(req.AcceptTimeout)
 	if !req.Deadline.IsZero() && req.Deadline.Before(due) {
 		due = req.Deadline
 	}
@@ -35,7 +35,7 @@ func (c *Client) open(ctx context.Context, call *rpc.Call) error {
 		return c.openDirect(ctx, call)
 	}
 	due, _, _ := rpcwire.DeadlineOf(ctx, call, 0, c.router.Started)
-	req := mesh.Request{Method: call.Spec.Name(), Deadline: due, Accept: c.timeout, Meta: ownMeta(ctx, call)}
+	req := mesh.Request{Method: call.Spec.Name(), Deadline: due, AcceptTimeout: c.timeout, Meta: ownMeta(ctx, call)}
 	conn, s, refused, err := c.openBy(ctx, &req)
 	if c.retired(ctx, conn, err) {
 		conn, s, refused, err = c.openBy(ctx, &req)

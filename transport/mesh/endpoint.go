@@ -14,7 +14,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/connlimit"
-	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/internal/ratelog"
 	"github.com/meshnode/meshnode/internal/workerpool"
 	"github.com/meshnode/meshnode/transport"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
@@ -139,9 +139,9 @@ func NewEndpoint(cfg Config) (*Endpoint, error) {
 		peers: make(map[*Peer]struct{}),
 
 		loggers: loggers{
-			log:      repeats.Bound(cfg.Logger, 20),
-			evictLog: repeats.Bound(cfg.Logger, 1),
-			dropLog:  repeats.Bound(cfg.Logger, 5),
+			log:      ratelog.Limit(cfg.Logger, 20),
+			evictLog: ratelog.Limit(cfg.Logger, 1),
+			dropLog:  ratelog.Limit(cfg.Logger, 5),
 		},
 		handshaking: connlimit.NewUnauthenticated(connlimit.MaxUnauthenticated, cfg.IsMember),
 		inbound:     connlimit.NewEstablished("connections", cfg.MaxConns, cfg.IsMember),

@@ -146,7 +146,7 @@ func errorMeta(text string) *wire.Meta {
 // noRetryMeta is like errorMeta, and also tells the caller not to retry.
 func noRetryMeta(text string) *wire.Meta {
 	m := errorMeta(text)
-	m.Pushback = wire.NeverAgain
+	m.Pushback = wire.NoRetry
 	return m
 }
 

@@ -184,7 +184,7 @@ func (c *Conn) replyRejected(id uint64, kind wire.Kind, err error) error {
 	if kind != wire.KindNotify {
 		meta := refusalMeta(err.Error())
 		if err == ErrBodyTooLarge {
-			meta.Pushback = wire.NeverAgain
+			meta.Pushback = wire.NoRetry
 		}
 		c.control(func(buf []byte) []byte {
 			return wire.AppendReply(buf, id, codeResourceExhausted, meta)

@@ -13,10 +13,11 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/forward"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // signal sends a signal to a process.
@@ -41,8 +42,8 @@ func (c *cluster) backlogAt(p *process) (pile func() (served func() int64)) {
 	body, _ := rpc.Encode(nil, &admin.EchoRequest{Data: "piled up"})
 	forward, _ := rpc.Encode(nil, &forward.Request{Method: admin.Echo.Name(), Body: body, Keyed: true, Key: key})
 	requests := []mesh.Request{
-		{Method: admin.Echo.Name(), Body: body, Meta: mesh.Meta{Partition: int64(table.Partition(key)), Key: []byte(key)}},
-		{Method: forward.Method.Name(), Body: forward, Meta: mesh.Meta{Partition: mesh.NoPartition}},
+		{Method: admin.Echo.Name(), Body: body, Meta: wire.Meta{Partition: int64(table.Partition(key)), Key: []byte(key)}},
+		{Method: forward.Method.Name(), Body: forward, Meta: wire.Meta{Partition: wire.NoPartition}},
 	}
 	ep, err := mesh.NewEndpoint(mesh.Config{})
 	if err != nil {
@@ -58,7 +59,7 @@ func (c *cluster) backlogAt(p *process) (pile func() (served func() int64)) {
 	pile = func() func() int64 {
 		var calls sync.WaitGroup
 		var served atomic.Int64
-		sent := ep.Stats().Get(mesh.CallsSent) + uint64(len(conns))
+		sent := ep.Stats()["calls_sent"] + uint64(len(conns))
 		for i, conn := range conns {
 			calls.Go(func() {
 				if reply, err := conn.Call(t.Context(), &requests[i%2]); err == nil && bytes.Contains(reply.Body, []byte("piled up")) {
@@ -66,7 +67,7 @@ func (c *cluster) backlogAt(p *process) (pile func() (served func() int64)) {
 				}
 			})
 		}
-		testkit.Eventually(t, 5*time.Second, "the calls are sent", func() bool { return ep.Stats().Get(mesh.CallsSent) == sent })
+		testkit.Eventually(t, 5*time.Second, "the calls are sent", func() bool { return ep.Stats()["calls_sent"] == sent })
 		return func() int64 { calls.Wait(); return served.Load() }
 	}
 	if n := pile()(); n != int64(len(conns)) {

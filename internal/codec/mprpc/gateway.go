@@ -10,7 +10,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/connlimit"
 	"github.com/meshnode/meshnode/internal/ratelog"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -115,7 +115,7 @@ type Gateway struct {
 	ctx    context.Context // for notifications, which outlive their client
 	cancel context.CancelFunc
 
-	clients *mesh.Strangers // enforces MaxConns and chooses the connection to evict
+	clients *connlimit.Limiter // enforces MaxConns and chooses the connection to evict
 
 	held     atomic.Int64 // bytes that count towards Limits.MaxHeld
 	inFlight atomic.Int64 // calls
@@ -137,7 +137,7 @@ func New(cfg Config) *Gateway {
 		log:   ratelog.Limit(cfg.Logger, 20),
 		conns: make(map[*conn]struct{}),
 
-		clients: mesh.NewGuests("MessagePack-RPC clients", cfg.Limits.MaxConns, nil),
+		clients: connlimit.NewEstablished("MessagePack-RPC clients", cfg.Limits.MaxConns, nil),
 	}
 	g.changed = sync.NewCond(&g.mu)
 	g.ctx, g.cancel = context.WithCancel(context.Background())
@@ -169,7 +169,7 @@ func (g *Gateway) ServeConn(nc net.Conn, who Client) {
 func (g *Gateway) admit(nc net.Conn, who Client) (*conn, error) {
 	c := newConn(g, nc, who)
 	var err error
-	if c.place, err = g.clients.AdmitGuest(evictable{nc, c}, c.used.Load); err != nil {
+	if c.place, err = g.clients.TryAdd(evictable{nc, c}, c.used.Load); err != nil {
 		return nil, fmt.Errorf("%w: %d, all with requests in flight", errTooManyConns, g.cfg.Limits.MaxConns)
 	}
 	g.mu.Lock()
@@ -191,7 +191,7 @@ type evictable struct {
 
 // Close implements net.Conn.
 func (g evictable) Close() error {
-	g.c.fail(mesh.ErrCrowded)
+	g.c.fail(connlimit.ErrEvicted)
 	return nil
 }
 

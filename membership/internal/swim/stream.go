@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/connlimit"
 	"github.com/meshnode/meshnode/membership/internal/endpoint"
 	"github.com/vmihailenco/msgpack/v5"
 )
@@ -28,7 +28,7 @@ type connSet struct {
 
 // add tracks conn and returns it wrapped. inbound is nil for a stream that this node dialled. After
 // close, add closes conn and returns ErrStopped.
-func (s *connSet) add(conn net.Conn, inbound *mesh.Stranger) (net.Conn, error) {
+func (s *connSet) add(conn net.Conn, inbound *connlimit.Entry) (net.Conn, error) {
 	st := &stream{Conn: conn, set: s, inbound: inbound}
 	s.mu.Lock()
 	closed := s.closed
@@ -67,7 +67,7 @@ func (s *connSet) close() {
 type stream struct {
 	net.Conn
 	set     *connSet
-	inbound *mesh.Stranger // nil if this node dialled it
+	inbound *connlimit.Entry // nil if this node dialled it
 }
 
 func (st *stream) Read(b []byte) (int, error) {

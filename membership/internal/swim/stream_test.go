@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/connlimit"
 	"github.com/meshnode/meshnode/membership/internal/endpoint"
 	"github.com/vmihailenco/msgpack/v5"
 )
@@ -17,12 +17,12 @@ import (
 func TestIdleInboundStreamsAreEvicted(t *testing.T) {
 	evicted := 0
 	s := connSet{onEvict: func(error) { evicted++ }}
-	others := mesh.NewStrangers(4, nil)
+	others := connlimit.NewUnauthenticated(4, nil)
 	var near []net.Conn
 	var tracked []net.Conn
 	for range 6 {
 		a, b := net.Pipe()
-		st, err := s.add(b, others.Admit(b))
+		st, err := s.add(b, others.Add(b))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/connlimit"
 	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/membership/internal/endpoint"
 	"github.com/meshnode/meshnode/membership/internal/throttle"
@@ -37,8 +37,8 @@ type netTransport struct {
 	packetCh chan *memberlist.Packet
 	streamCh chan net.Conn
 	conns    connSet
-	inbound  *mesh.Strangers // streams opened by others
-	ctx      context.Context // canceled by Shutdown
+	inbound  *connlimit.Limiter // streams opened by others
+	ctx      context.Context    // canceled by Shutdown
 	cancel   context.CancelFunc
 	reader   sync.WaitGroup
 
@@ -55,7 +55,7 @@ func newTransport(ctx context.Context, cfg *Config) *netTransport {
 		onPacket: cfg.Delegate.OnPacket,
 		packetCh: make(chan *memberlist.Packet, packetBacklog),
 		streamCh: make(chan net.Conn),
-		inbound:  mesh.NewStrangers(maxStreams, cfg.Delegate.IsMemberHost),
+		inbound:  connlimit.NewUnauthenticated(maxStreams, cfg.Delegate.IsMemberHost),
 	}
 	t.conns.onEvict = func(err error) {
 		if t.log.Allow("crowd", time.Now()) {
@@ -131,7 +131,7 @@ func (t *netTransport) dial(ctx context.Context, addr string) (net.Conn, error) 
 // accept passes a stream to memberlist, which closes it. It blocks only until memberlist receives
 // it.
 func (t *netTransport) accept(conn net.Conn) {
-	tracked, err := t.conns.add(conn, t.inbound.Admit(conn))
+	tracked, err := t.conns.add(conn, t.inbound.Add(conn))
 	if err != nil {
 		return // conns is closed, and has closed it
 	}

@@ -10,15 +10,15 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/transport"
 )
 
 // Config has the fields of node.Config that determine the address.
 type Config struct {
 	Bind, Advertise string
 	Seeds           []string
-	Network         mesh.Network
+	Network         transport.Network
 }
 
 // sourceTimeout bounds the look-up of one seed's name while this node chooses its address.
@@ -76,7 +76,7 @@ func (c *Config) prefersIPv6() bool {
 // host. If there is none, the first such member of an earlier run takes its place. to describes the
 // destination, for the log.
 func (c *Config) sourceToSeeds(ctx context.Context, known []membership.KnownPeer) (from netip.Addr, to string) {
-	network, ok := c.Network.(mesh.Sources)
+	network, ok := c.Network.(transport.SourceResolver)
 	if !ok {
 		return from, ""
 	}
@@ -152,7 +152,7 @@ func (c *Config) FreePort() bool {
 // returns nil on a network that does not know where packets of this host come from, such as a
 // simulated one.
 func (c *Config) OnHost() func(netip.Addr) bool {
-	if _, real := c.Network.(mesh.Sources); !real {
+	if _, real := c.Network.(transport.SourceResolver); !real {
 		return nil
 	}
 	return func(addr netip.Addr) bool {

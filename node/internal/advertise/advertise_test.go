@@ -8,13 +8,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/transport"
 )
 
 // routed is a network with names, and with a source for some destinations.
 type routed struct {
-	mesh.Network
+	transport.Network
 	names   map[string][]netip.Addr
 	sources map[string]string // by destination, without its port
 }
@@ -122,7 +122,7 @@ func TestFirstAddr(t *testing.T) {
 
 // The operating system knows from which address packets to a seed go. It sends none to find out.
 func TestSourceOfLoopback(t *testing.T) {
-	from, err := mesh.System().(mesh.Sources).Source(t.Context(), netip.MustParseAddrPort("127.0.0.1:9"))
+	from, err := transport.System().(transport.SourceResolver).Source(t.Context(), netip.MustParseAddrPort("127.0.0.1:9"))
 	if err != nil || !from.IsLoopback() {
 		t.Errorf("got %v, %v", from, err)
 	}
@@ -131,13 +131,13 @@ func TestSourceOfLoopback(t *testing.T) {
 // A network that wraps the system's knows this host's addresses just as well.
 func TestOnHost(t *testing.T) {
 	loopback := netip.MustParseAddr("127.0.0.1")
-	for _, network := range []mesh.Network{mesh.System(), routed{Network: mesh.System()}} {
+	for _, network := range []transport.Network{transport.System(), routed{Network: transport.System()}} {
 		cfg := Config{Network: network}
 		if onHost := cfg.OnHost(); onHost == nil || !onHost(loopback) || onHost(netip.MustParseAddr("192.0.2.1")) {
 			t.Errorf("%T does not tell this host's addresses", network)
 		}
 	}
-	other := Config{Network: struct{ mesh.Network }{mesh.System()}}
+	other := Config{Network: struct{ transport.Network }{transport.System()}}
 	if other.OnHost() != nil {
 		t.Error("a network that knows no addresses tells them")
 	}

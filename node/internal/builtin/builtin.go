@@ -2,7 +2,10 @@
 package builtin
 
 import (
+	"context"
+	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/rs/zerolog"
 
@@ -10,10 +13,6 @@ import (
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/server"
 	"github.com/meshnode/meshnode/node/internal/stats"
-
-	"context"
-	"slices"
-	"unicode/utf8"
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/node/internal/routing"

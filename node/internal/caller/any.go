@@ -5,11 +5,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/server"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // toAny carries a call to any node that serves the method, this one included. While none can be
@@ -83,7 +84,7 @@ func (cc *clientCall) toPick(ctx context.Context, v *routing.View, node *balance
 	if p == nil {
 		return unsent, rpc.Errorf(rpc.Unavailable, "%s is no live member", node.Name)
 	}
-	f, _, err := cc.send(ctx, attempt{name: node.Name, peer: p, partition: mesh.NoPartition})
+	f, _, err := cc.send(ctx, attempt{name: node.Name, peer: p, partition: wire.NoPartition})
 	return f, err
 }
 
@@ -172,7 +173,7 @@ func isFailure(err error) bool {
 func (cc *clientCall) recordOutcome(t *attempt, start time.Duration, reply *mesh.Reply, err error) {
 	now := cc.caller.router.Now()
 	cc.endedAt = now
-	code, keyed := rpc.OK, t.partition != mesh.NoPartition
+	code, keyed := rpc.OK, t.partition != wire.NoPartition
 	if err != nil {
 		code = rpc.Unavailable
 	} else if reply != nil {

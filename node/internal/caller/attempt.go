@@ -7,13 +7,14 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // attempt is the destination of one attempt.
@@ -23,7 +24,7 @@ type attempt struct {
 	partition   int64
 	fingerprint uint64
 	hops        int
-	takeover    mesh.Takeover
+	takeover    wire.Takeover
 	boot        uint64 // boot id of the process that was reached
 	counted     bool   // whether it counts among the peer's in-flight calls
 	hasty       bool   // others can be asked: wait for a connection no longer than Limits.ProbeTimeout
@@ -144,7 +145,7 @@ var errSilent = errors.New("no sign of life")
 // answered evaluates the reply of a peer. The string is the owner to go to after a redirect.
 func (cc *clientCall) answered(peer string, reply *mesh.Reply) (outcome, string, error) {
 	cc.served = reply.Meta.Takeover
-	if cc.served != mesh.ServedByOwner && !reply.Meta.Refused && len(reply.Meta.Owner) > 0 {
+	if cc.served != wire.ServedByOwner && !reply.Meta.Refused && len(reply.Meta.Owner) > 0 {
 		peer = string(reply.Meta.Owner)
 	}
 	cc.noteEffect(execution.Effect(reply.Meta.Effect), reply.Meta.Refused)
@@ -161,7 +162,7 @@ func (cc *clientCall) answered(peer string, reply *mesh.Reply) (outcome, string,
 	e := rpcwire.ErrorOf(reply)
 	executed := !reply.Meta.Refused
 	cc.reached = cc.reached || executed
-	if cc.served == mesh.Relayed && executed && (len(reply.Meta.Owner) == 0 || reply.Meta.Victim != 0) {
+	if cc.served == wire.Relayed && executed && (len(reply.Meta.Owner) == 0 || reply.Meta.Victim != 0) {
 		if reply.Meta.Victim != 0 {
 			cc.fell(process{peer, reply.Meta.Victim})
 		}
@@ -260,11 +261,11 @@ func bytesOf(s string) []byte { return unsafe.Slice(unsafe.StringData(s), len(s)
 
 // writeMeta writes the metadata of one attempt at a call. It sets fields one by one, because a
 // literal would be built elsewhere and copied.
-func (cc *clientCall) writeMeta(m *mesh.Meta, t *attempt) {
+func (cc *clientCall) writeMeta(m *wire.Meta, t *attempt) {
 	m.Partition, m.Fingerprint, m.Hops, m.Takeover = t.partition, t.fingerprint, uint8(t.hops), t.takeover
 	m.Attempt, m.Encoding, m.Priority = uint8(min(cc.route.repeats, 255)), cc.how, uint8(cc.priority)
 	m.User = rpcwire.PairsOf(cc.call.Metadata)
-	if t.partition != mesh.NoPartition {
+	if t.partition != wire.NoPartition {
 		m.Key = bytesOf(cc.call.Dest.Key)
 	}
 	if who := cc.call.For; who != nil {
@@ -275,7 +276,7 @@ func (cc *clientCall) writeMeta(m *mesh.Meta, t *attempt) {
 // openAt opens the stream at one peer, as exchange does for a call. A reply means that the peer
 // refuses it.
 func (cc *clientCall) openAt(ctx context.Context, conn *mesh.Conn, peer string, req *mesh.Request) (*mesh.Reply, error) {
-	if req.Accept = time.Until(cc.due); req.Accept <= 0 {
+	if req.AcceptTimeout = time.Until(cc.due); req.AcceptTimeout <= 0 {
 		return nil, errLate
 	}
 	if cc.endless {

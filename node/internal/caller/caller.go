@@ -4,6 +4,10 @@
 package caller
 
 import (
+	"context"
+	"sync/atomic"
+	"time"
+
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/simulation/simhook"
@@ -13,10 +17,6 @@ import (
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/server"
 	"github.com/meshnode/meshnode/node/internal/stats"
-
-	"context"
-	"sync/atomic"
-	"time"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"

@@ -5,8 +5,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
@@ -56,7 +56,7 @@ type latest struct {
 	answer  *rpc.Error    // the error that a node answered with
 	refused bool          // that node refused it before any handler ran
 	lost    rpcwire.Loss  // how it lost its peer
-	served  mesh.Takeover // how it was served, by the reply
+	served  wire.Takeover // how it was served, by the reply
 	beyond  bool          // no node that may serve the call could be reached; only for a Client
 	unheard error         // this node's answer to a one-way call, whose sender does not get it
 }

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
@@ -226,7 +226,7 @@ func (cc *clientCall) atNextOwner(ctx context.Context) error {
 		return cc.spillTo(ctx, v, partition, 1)
 	}
 	for {
-		cc.lost, cc.served = rpcwire.NotLost, mesh.ServedByOwner
+		cc.lost, cc.served = rpcwire.NotLost, wire.ServedByOwner
 		o, _, err := cc.pastOwner(ctx, v, partition)
 		if o == done || o == missing {
 			return err

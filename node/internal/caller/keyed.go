@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
@@ -57,7 +57,7 @@ func (cc *clientCall) toOne(ctx context.Context) error {
 // next one while those before it cannot be reached. The string is the owner that the peer named.
 func (cc *clientCall) toOwner(ctx context.Context, v *routing.View) (outcome, string, error) {
 	self, w := cc.caller.cfg.Name, &cc.route
-	cc.lost, cc.served = rpcwire.NotLost, mesh.ServedByOwner
+	cc.lost, cc.served = rpcwire.NotLost, wire.ServedByOwner
 	if !v.Ready {
 		if err := v.CheckServed(cc.call.Spec.ServiceID()); err != nil {
 			return done, "", err
@@ -140,7 +140,7 @@ func (cc *clientCall) toNamed(ctx context.Context, v *routing.View) (outcome, er
 	if p == nil {
 		return done, rpc.Errorf(rpc.NotFound, "no live member is called %q", name)
 	}
-	o, _, err := cc.send(ctx, attempt{name: name, peer: p, partition: mesh.NoPartition})
+	o, _, err := cc.send(ctx, attempt{name: name, peer: p, partition: wire.NoPartition})
 	return o, err
 }
 

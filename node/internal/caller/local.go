@@ -8,9 +8,9 @@ import (
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/server"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // local makes one attempt on this node, and releases key. The outcome is done or missing, or unsent
@@ -19,7 +19,7 @@ func (cc *clientCall) local(ctx context.Context, key server.Key) (outcome, error
 	c := cc.caller
 	req := server.LocalRequest{Call: cc.call, Key: key, Deadline: cc.due, Endless: cc.endless, Attempt: cc.route.repeats, Priority: cc.priority}
 	defer req.Key.Release()
-	if key.Keyed && c.router.Overslept(time.Now()) {
+	if key.Keyed && c.router.Paused(time.Now()) {
 		return unsent, rpc.Errorf(rpc.Unavailable, "node %s is not ready: %s", c.cfg.Name, routing.WhyPaused)
 	}
 	if !cc.call.Spec.Streams() {

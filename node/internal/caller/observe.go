@@ -3,9 +3,9 @@ package caller
 import (
 	"time"
 
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -31,11 +31,11 @@ func (cc *clientCall) observed(o outcome, err error) rpc.AttemptOutcome {
 		return rpc.AttemptRefused
 	}
 	switch cc.served {
-	case mesh.ServedByReplica:
+	case wire.ServedByFallback:
 		return rpc.AttemptTakenOver
-	case mesh.Relayed:
+	case wire.Relayed:
 		return rpc.AttemptRelayed
-	case mesh.Spilled:
+	case wire.Spilled:
 		return rpc.AttemptSpilled
 	}
 	return rpc.AttemptAnswered

@@ -3,7 +3,7 @@ package caller
 import (
 	"context"
 
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
@@ -79,7 +79,7 @@ func (cc *clientCall) spillTo(ctx context.Context, v *routing.View, partition ui
 		cc.caller.stats.Add(stats.SpillsServed)
 		cc.caller.router.Self.Begin()
 		defer cc.caller.router.Self.Done()
-		o, err := cc.local(ctx, server.Key{Keyed: true, Partition: partition, Takeover: mesh.Spilled})
+		o, err := cc.local(ctx, server.Key{Keyed: true, Partition: partition, Takeover: wire.Spilled})
 		if o == unsent {
 			return errNowhere
 		}
@@ -91,7 +91,7 @@ func (cc *clientCall) spillTo(ctx context.Context, v *routing.View, partition ui
 	}
 	f, _, err := cc.send(ctx, attempt{
 		name: name, peer: p, partition: int64(partition),
-		fingerprint: uint64(place.Table.Fingerprint()), takeover: mesh.ForSpill, hasty: true,
+		fingerprint: uint64(place.Table.Fingerprint()), takeover: wire.ForSpill, hasty: true,
 	})
 	if f != done {
 		return errNowhere

@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/server"
@@ -34,17 +34,17 @@ func (cc *clientCall) pastOwner(ctx context.Context, v *routing.View, partition 
 	}
 	f, owner, err := cc.send(ctx, attempt{
 		name: name, peer: p, partition: int64(partition), hops: cc.route.hops,
-		fingerprint: uint64(place.Table.Fingerprint()), takeover: mesh.ForFailover, hasty: true,
+		fingerprint: uint64(place.Table.Fingerprint()), takeover: wire.ForFailover, hasty: true,
 	})
 	// The node that was asked may have relayed the call to another one.
 	if by := slices.Index(before, cc.call.Peer); by >= 0 && f == done {
 		before = before[:by]
 	}
 	switch cc.served {
-	case mesh.ServedByReplica:
+	case wire.ServedByFallback:
 		cc.caller.stats.Add(stats.Failovers)
 		cc.caller.router.MarkDown(v, before)
-	case mesh.Relayed:
+	case wire.Relayed:
 		cc.caller.stats.Add(stats.RelayedCalls)
 		cc.caller.router.MarkUnreachable(v, owners[0])
 	}
@@ -83,6 +83,6 @@ func (cc *clientCall) takeover(ctx context.Context, v *routing.View, partition u
 	}
 	cc.caller.stats.Add(stats.Failovers)
 	cc.caller.stats.Add(stats.FailoversServed)
-	f, err := cc.local(ctx, server.Key{Keyed: true, Partition: partition, Takeover: mesh.ServedByReplica})
+	f, err := cc.local(ctx, server.Key{Keyed: true, Partition: partition, Takeover: wire.ServedByFallback})
 	return f, "", err
 }

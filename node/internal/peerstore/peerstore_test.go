@@ -15,12 +15,10 @@ import (
 	"github.com/rs/zerolog"
 	"pgregory.net/rapid"
 
-	"github.com/meshnode/meshnode/internal/simulation/simtime"
-	"github.com/meshnode/meshnode/internal/testcluster"
-	"github.com/meshnode/meshnode/membership"
-	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/node/internal/guard"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/simulation/simtime"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/internal/guard"
 )
 
 // Save is called when something has changed, at most once a second. It is called again some
@@ -150,7 +148,7 @@ func TestAcquaintances(t *testing.T) {
 func TestRememberedAreBounded(t *testing.T) {
 	book := &notebook{}
 	for i := range 2 * membership.MaxKnownPeers {
-		book.peers = append(book.peers, membership.KnownPeer{Name: fmt.Sprintf("old%d", Addr: i), netip.AddrPortFrom(addrOf("o").Addr(), uint16(i+1))})
+		book.peers = append(book.peers, membership.KnownPeer{Name: fmt.Sprintf("old%d", i), Addr: netip.AddrPortFrom(addrOf("o").Addr(), uint16(i+1))})
 	}
 	a, known := load(t, book)
 	if len(known) != membership.MaxKnownPeers {
@@ -217,11 +215,19 @@ func (b *notebook) names() []string {
 	return names
 }
 
-
 func load(t interface{ Fatal(...any) }, store Store) (*Tracker, []membership.KnownPeer) {
 	tracker, known, err := Load(context.Background(), new(guard.Guard), store)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return tracker, known
+}
+
+// snapshotOf returns a snapshot of the members of these names and self.
+func snapshotOf(names ...string) *membership.Snapshot {
+	s := &membership.Snapshot{Self: "self"}
+	for i, name := range append(slices.Sorted(slices.Values(names)), "self") {
+		s.Members = append(s.Members, membership.Member{Name: name, Addr: addrOf(name), Boot: uint64(i), State: membership.StateServing})
+	}
+	return s
 }

@@ -39,7 +39,7 @@ func (s serviceNames) with(name string, yes bool) serviceNames {
 
 // services returns what the member announces that it serves.
 func (a *announcement) services() membership.Services {
-	return membership.ServicesOf(a.served.all()...).WithDown(a.down.all()...)
+	return membership.NewServices(a.served.all()...).WithDown(a.down.all()...)
 }
 
 // AnnounceService announces that this node has handlers for a service. The error means that gossip

@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
-	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/stats"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 const (
@@ -39,7 +39,7 @@ func (r *Router) halfProven(v *View) bool {
 
 // waitProofs waits until every serving member has proved its identity or been refused, but at most
 // joinProofsLimit. The error is ctx's.
-func (r *Router) waitProofs(ctx context.Context, cluster *membership.Cluster) error {
+func (r *Router) waitProofs(ctx context.Context, cluster *gossip.Cluster) error {
 	if r.cfg.TLS == nil {
 		return nil
 	}

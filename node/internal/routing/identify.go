@@ -7,10 +7,11 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // identify asks the process at addr for its identity, by a handshake. It returns refusals as errors
@@ -27,9 +28,9 @@ func (r *Router) identify(ctx context.Context, addr netip.AddrPort) (membership.
 
 func asMembership(err error) error {
 	for _, pair := range [][2]error{
-		{mesh.ErrCluster, membership.ErrClusterMismatch},
-		{mesh.ErrGossipKey, membership.ErrGossipKeyMismatch},
-		{mesh.ErrVersion, membership.ErrProtocolMismatch},
+		{transport.ErrCluster, membership.ErrClusterMismatch},
+		{transport.ErrGossipKey, membership.ErrGossipKeyMismatch},
+		{transport.ErrVersion, membership.ErrProtocolMismatch},
 	} {
 		if errors.Is(err, pair[0]) {
 			return fmt.Errorf("%w: %w", pair[1], err)

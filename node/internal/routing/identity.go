@@ -3,8 +3,8 @@ package routing
 import (
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // DirectRole returns the role of a non-member that is connected to this node. Without TLS there are

@@ -7,8 +7,9 @@ import (
 	"io"
 	"testing"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // An answer from a live process is never a loss, whatever it says.
@@ -23,12 +24,12 @@ func TestLosses(t *testing.T) {
 		{unsent(errors.New("connection refused")), rpcwire.NoConnection, false},
 		{unsent(errors.New("probe timed out")), rpcwire.NoConnection, false},
 		{unsent(fmt.Errorf("%w to b: %w", mesh.ErrBackoff, errors.New("connection refused"))), rpcwire.NoConnection, false},
-		{unsent(mesh.ErrHandshakeTimeout), rpcwire.NoConnection, false},
+		{unsent(transport.ErrHandshakeTimeout), rpcwire.NoConnection, false},
 		{&mesh.CallError{Err: fmt.Errorf("%w: %w", mesh.ErrClosed, io.EOF)}, rpcwire.BrokeInFlight, false},
 		{&mesh.CallError{Err: fmt.Errorf("%w: %w", mesh.ErrClosed, mesh.ErrKeepalive)}, rpcwire.BrokeInFlight, false},
 		{unsent(mesh.ErrClosed), rpcwire.NotLost, false}, // by this node itself
-		{unsent(fmt.Errorf("%w to b: %w", mesh.ErrBackoff, &mesh.RefusedError{Err: mesh.ErrTooManyConns})), rpcwire.NotLost, true},
-		{unsent(&mesh.RefusedError{Err: mesh.ErrShutdown}), rpcwire.NotLost, true},
+		{unsent(fmt.Errorf("%w to b: %w", mesh.ErrBackoff, fmt.Errorf("%w (said by the peer)", transport.ErrTooManyConns))), rpcwire.NotLost, true},
+		{unsent(fmt.Errorf("%w (said by the peer)", transport.ErrShutdown)), rpcwire.NotLost, true},
 		{unsent(mesh.ErrTooManyCalls), rpcwire.NotLost, true},
 		{context.DeadlineExceeded, rpcwire.NotLost, false}, // nothing is known of the peer
 	} {

@@ -19,7 +19,7 @@ func (r *Router) CollectGossip(s *metrics.Sink) {
 	s.Counter(stats.BytesSent, sent)
 	s.Counter(stats.BytesReceived, received)
 	s.Family("meshnode_gossip_strain", "0 while this node's probes are answered in time and nobody suspects it. A higher value for long means that this node or its network is too slow for gossip.")
-	s.Gauge(float64(stats.Strain))
+	s.Gauge(float64(stats.HealthScore))
 	s.Family("meshnode_gossip_blocked_members", "Live members that connections reach and packets do not. A value above 0 means a firewall that lets TCP through and not UDP.")
 	s.Gauge(float64(stats.Blocked))
 }

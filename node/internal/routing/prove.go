@@ -10,10 +10,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // errIdentity means that a member has not proved its identity, or no longer does.
@@ -138,7 +139,7 @@ func (r *Router) ask(slots chan struct{}, p *mesh.Peer, boot uint64) ([]*x509.Ce
 // boot id.
 func shown(conn *mesh.Conn, boot uint64) ([]*x509.Certificate, error) {
 	if got := conn.Peer().Boot; got != boot {
-		return nil, fmt.Errorf("%w: boot id %x answers, not %x", mesh.ErrWrongPeer, got, boot)
+		return nil, fmt.Errorf("%w: boot id %x answers, not %x", transport.ErrWrongPeer, got, boot)
 	}
 	return conn.Certificates(), nil
 }
@@ -147,7 +148,7 @@ func shown(conn *mesh.Conn, boot uint64) ([]*x509.Certificate, error) {
 // reached.
 func isRefusal(err error) bool {
 	for _, known := range []error{
-		mesh.ErrCertificate, mesh.ErrWrongPeer, mesh.ErrNoTLS, mesh.ErrTLSRequired,
+		transport.ErrCertificate, transport.ErrWrongPeer, transport.ErrNoTLS, transport.ErrTLSRequired,
 	} {
 		if errors.Is(err, known) {
 			return true

@@ -121,7 +121,7 @@ func (r *Router) reach(ctx context.Context, v *View, members []membership.Member
 	asking.Wait()
 	by := make(map[string]string, len(members))
 	for i := range members {
-		if text := reachText(found[i], lost[i] || members[i].PacketsLost); text != "" {
+		if text := reachText(found[i], lost[i] || members[i].UDPBlocked); text != "" {
 			by[members[i].Name] = text
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/gossip"
 )
 
 // looksFor says what a node that has not found its cluster is looking for.
@@ -18,7 +19,7 @@ func (r *Router) looksFor() string {
 	if c != nil && c.Listening() {
 		return "it listens for members of its cluster before it founds one"
 	}
-	if c != nil && (errors.Is(c.JoinError(), membership.ErrUnreachable) || errors.Is(c.JoinError(), membership.ErrNameListed)) {
+	if c != nil && (errors.Is(c.JoinError(), membership.ErrUnreachable) || errors.Is(c.JoinError(), membership.ErrNameNotReleased)) {
 		return fmt.Sprintf("its cluster does not let it in: %v", c.JoinError())
 	}
 	var options []string
@@ -32,7 +33,7 @@ func (r *Router) looksFor() string {
 	}
 	wanted := "it looks for " + cmp.Or(strings.Join(options, ", or "), "a seed")
 	if c != nil {
-		if refusals := c.Refusals(); refusals != nil {
+		if refusals := c.PermanentJoinError(); refusals != nil {
 			return fmt.Sprintf("%s that lets it in; refused by %v", wanted, refusals)
 		}
 	}
@@ -41,7 +42,7 @@ func (r *Router) looksFor() string {
 
 // dampedFor returns for how long this node must still own nothing because it has come and gone
 // repeatedly. It returns 0 or less if the time is over, or if no other member serves.
-func (r *Router) dampedFor(v *View, cluster *membership.Cluster) time.Duration {
+func (r *Router) dampedFor(v *View, cluster *gossip.Cluster) time.Duration {
 	until := cluster.DampedUntil()
 	if until.IsZero() {
 		return 0
@@ -56,7 +57,7 @@ func (r *Router) dampedFor(v *View, cluster *membership.Cluster) time.Duration {
 }
 
 // waitDamped waits until damping no longer keeps this node from owning keys, or until ctx ends.
-func (r *Router) waitDamped(ctx context.Context, cluster *membership.Cluster) error {
+func (r *Router) waitDamped(ctx context.Context, cluster *gossip.Cluster) error {
 	for {
 		v := r.view.Load()
 		left := r.dampedFor(v, cluster)
@@ -115,7 +116,7 @@ func (r *Router) standBack() {
 }
 
 // announce tells the cluster that the node has joined and what it serves.
-func (r *Router) announce(cluster *membership.Cluster) error {
+func (r *Router) announce(cluster *gossip.Cluster) error {
 	r.draftTables()
 	return cluster.UpdateMeta(func(m *membership.Meta) {
 		// If the node stops, Stop has announced that it drains, or is about to.
@@ -198,11 +199,11 @@ func (r *Router) WhyNotReady(v *View) string {
 // WhyPaused is why a node serves no key after a pause.
 const WhyPaused = "it did not run for a while, and asks others whether they still count it in"
 
-// Overslept reports whether this node must serve no key although its view is ready, because it has
+// Paused reports whether this node must serve no key although its view is ready, because it has
 // only just continued after a pause. now is when the call has arrived.
-func (r *Router) Overslept(now time.Time) bool {
+func (r *Router) Paused(now time.Time) bool {
 	cluster := r.cluster.Load()
-	return cluster != nil && cluster.Overslept(now)
+	return cluster != nil && cluster.Paused(now)
 }
 
 // mayServe reports whether nothing keeps a node that has joined from serving and routing keys.

@@ -13,17 +13,19 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/mesh"
-	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/internal/ratelog"
 	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/internal/traffic/outlier"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/node/internal/inflight"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mesh"
+	"github.com/meshnode/meshnode/transport/portmux"
 )
 
 // Config configures a Router. Fields without a comment are those of node.Config, with the defaults
@@ -66,7 +68,7 @@ type Router struct {
 	log, repeats zerolog.Logger // repeats is rate-limited
 	stats        *stats.Stats
 	lifecycle
-	gossip
+	gossipState
 
 	announcedMu sync.Mutex
 	announced   announcement
@@ -89,9 +91,9 @@ type lifecycle struct {
 	paused            atomic.Bool // the process was paused, and checks that it is still a member
 }
 
-// gossip is set by Start. The other fields may be read once cluster is not nil.
-type gossip struct {
-	cluster    atomic.Pointer[membership.Cluster]
+// gossipState is set by Start. The other fields may be read once cluster is not nil.
+type gossipState struct {
+	cluster    atomic.Pointer[gossip.Cluster]
 	onSnapshot func(*membership.Snapshot)
 	hasSeeds   bool
 	knownPeers int    // how many peers of an earlier run there are
@@ -114,7 +116,7 @@ func New(ctx context.Context, cfg Config) (*Router, error) {
 	}
 	r := &Router{
 		Started: time.Now(), Self: balance.NewNode(cfg.Name, cfg.Zone, cfg.Weight),
-		cfg: cfg, log: cfg.Log, repeats: repeats.Bound(cfg.Log, 100), stats: cfg.Stats, health: outlier.New(cfg.Outliers),
+		cfg: cfg, log: cfg.Log, repeats: ratelog.Limit(cfg.Log, 100), stats: cfg.Stats, health: outlier.New(cfg.Outliers),
 	}
 	r.ctx, r.probes = ctx, inflight.New()
 	r.health.OnEject(r.ejected)
@@ -128,7 +130,7 @@ func New(ctx context.Context, cfg Config) (*Router, error) {
 
 // Start starts gossip. It completes cfg with the router's own identity and callbacks. knownAt says
 // where cfg's known peers are stored. cfg.Events.OnChange, if set, is called until MarkStopping.
-func (r *Router) Start(cfg membership.Config, knownAt string) (*membership.Cluster, error) {
+func (r *Router) Start(cfg gossip.Config, knownAt string) (*gossip.Cluster, error) {
 	if r.onSnapshot = cfg.Events.OnChange; r.onSnapshot == nil {
 		r.onSnapshot = func(*membership.Snapshot) {}
 	}
@@ -137,11 +139,11 @@ func (r *Router) Start(cfg membership.Config, knownAt string) (*membership.Clust
 	cfg.Meta.Boot, cfg.Meta.Zone, cfg.Meta.Weight, cfg.Meta.State = r.cfg.Boot, r.cfg.Zone, r.cfg.Weight, membership.StateJoining
 	cfg.Meta.Params = membership.TableParams{Partitions: r.cfg.Table.Partitions, SlackPermille: uint16(r.cfg.Table.SlackPermille)}
 	cfg.Identify, cfg.Reach = r.identify, r.askReach
-	cfg.Events = membership.Events{OnChange: r.onMembers, OnSuspect: r.onSuspect, OnRejoin: r.joinAgain, OnDamped: r.onDamped, OnPaused: r.SetPaused}
+	cfg.Events = gossip.Events{OnChange: r.onMembers, OnSuspect: r.onSuspect, OnRejoin: r.joinAgain, OnDamped: r.onDamped, OnPaused: r.SetPaused}
 	if r.cfg.TLS != nil {
-		cfg.Network = (*mesh.TLS)(r.cfg.TLS).GossipNetwork(cfg.Network)
+		cfg.Network = portmux.GossipNetwork(r.cfg.TLS, cfg.Network)
 	}
-	cluster, err := membership.New(cfg)
+	cluster, err := gossip.New(cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -156,7 +158,7 @@ func (r *Router) Start(cfg membership.Config, knownAt string) (*membership.Clust
 }
 
 // Cluster returns the membership, or nil before Start.
-func (r *Router) Cluster() *membership.Cluster { return r.cluster.Load() }
+func (r *Router) Cluster() *gossip.Cluster { return r.cluster.Load() }
 
 // View returns the current view.
 func (r *Router) View() *View { return r.view.Load() }

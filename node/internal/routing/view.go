@@ -9,9 +9,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // View is what the node routes by: the members and the table at one moment. It is immutable, and a

@@ -37,7 +37,7 @@ func (r *Router) Apply(e *admin.WatchEvent) error {
 	}
 	for _, m := range e.Changed {
 		addr, err := netip.ParseAddrPort(m.Addr)
-		state, known := membership.StateOf(m.State)
+		state, known := membership.ParseState(m.State)
 		services := membership.Services(m.Services)
 		if err != nil || !known || m.Name == "" || !services.Valid() || !(m.Weight >= router.MinWeight && m.Weight <= router.MaxWeight) {
 			return fmt.Errorf("node: member %s tells nonsense about member %.128q", e.Node, m.Name)

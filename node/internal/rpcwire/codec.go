@@ -7,8 +7,8 @@ import (
 	"sync"
 
 	"github.com/meshnode/meshnode/internal/codec/compress"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // MaxPooled is the largest encoding buffer kept for reuse, in bytes.

@@ -6,8 +6,9 @@ import (
 	"net"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // IsTooLarge reports whether a request exceeds the size that the peer accepts. An error that the peer
@@ -60,7 +61,7 @@ func BrokenByPeer(err error) bool {
 // IsTimeout reports whether err means that nothing came in time.
 func IsTimeout(err error) bool {
 	var timed net.Error
-	return errors.Is(err, mesh.ErrHandshakeTimeout) || errors.As(err, &timed) && timed.Timeout()
+	return errors.Is(err, transport.ErrHandshakeTimeout) || errors.As(err, &timed) && timed.Timeout()
 }
 
 // MarkOutcomeUnknown marks an error that leaves open whether a method was executed: it must not be called
@@ -90,12 +91,12 @@ func LossOf(err error) Loss {
 	switch {
 	case !errors.As(err, &call), call.Err == mesh.ErrClosed:
 		return NotLost // ErrClosed: this node closed the connection, because the member is gone
-	case call.Err == mesh.ErrSilent:
+	case call.Err == mesh.ErrUnresponsive:
 		return Unresponsive
 	}
 	for _, alive := range []error{
-		mesh.ErrShutdown, mesh.ErrStopped, mesh.ErrIdle, mesh.ErrTooManyCalls, mesh.ErrTooManyServed,
-		mesh.ErrTooManyBytes, mesh.ErrTooManyConns, mesh.ErrWriteQueueFull,
+		transport.ErrShutdown, mesh.ErrStopped, transport.ErrIdle, mesh.ErrTooManyCalls, mesh.ErrTooManyServed,
+		mesh.ErrTooManyBytes, transport.ErrTooManyConns, mesh.ErrWriteQueueFull,
 		mesh.ErrBodyTooLarge, mesh.ErrStalled,
 	} {
 		if errors.Is(err, alive) {

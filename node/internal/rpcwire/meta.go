@@ -5,8 +5,8 @@ import (
 	"maps"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -96,17 +96,17 @@ func WithChain(ctx context.Context, call *rpc.Call, served *rpc.Info) rpc.Metada
 }
 
 // SetCaller writes into m the identity of the caller that this node carries a call for.
-func SetCaller(m *mesh.Meta, who *rpc.Identity) {
-	m.Caller, m.CallerName = mesh.Carried+mesh.CallerRole*mesh.Caller(who.Role.Effective()), []byte(who.Name)
+func SetCaller(m *wire.Meta, who *rpc.Identity) {
+	m.Caller, m.CallerName = wire.CallerForwarded+wire.CallerRole*wire.Caller(who.Role.Effective()), []byte(who.Name)
 	if who.Member {
-		m.Caller |= mesh.CallerMember
+		m.Caller |= wire.CallerMember
 	}
 	if who.Verified {
-		m.Caller |= mesh.CallerVerified
+		m.Caller |= wire.CallerVerified
 	}
 }
 
-func MetadataOf(pairs []mesh.Pair) rpc.Metadata {
+func MetadataOf(pairs []wire.Pair) rpc.Metadata {
 	if len(pairs) == 0 {
 		return nil
 	}
@@ -117,18 +117,18 @@ func MetadataOf(pairs []mesh.Pair) rpc.Metadata {
 	return m
 }
 
-func PairsOf(m rpc.Metadata) []mesh.Pair {
+func PairsOf(m rpc.Metadata) []wire.Pair {
 	if len(m) == 0 {
 		return nil
 	}
-	pairs := make([]mesh.Pair, 0, len(m))
+	pairs := make([]wire.Pair, 0, len(m))
 	for k, v := range m {
-		pairs = append(pairs, mesh.Pair{Key: []byte(k), Value: []byte(v)})
+		pairs = append(pairs, wire.Pair{Key: []byte(k), Value: []byte(v)})
 	}
 	return pairs
 }
 
 // NodeMeta returns the metadata of calls that a node makes for itself, such as probes.
-func NodeMeta() mesh.Meta {
-	return mesh.Meta{Partition: mesh.NoPartition, Priority: uint8(rpc.Critical)}
+func NodeMeta() wire.Meta {
+	return wire.Meta{Partition: wire.NoPartition, Priority: uint8(rpc.Critical)}
 }

@@ -5,8 +5,9 @@ import (
 	"errors"
 	"io"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // LocalStream returns the caller's end of a stream that this node serves.
@@ -101,7 +102,7 @@ func RecvError(err error) error {
 		return rpc.Errorf(rpc.Canceled, "this side has ended the stream")
 	case errors.Is(err, mesh.ErrStopped):
 		return rpc.Errorf(rpc.Unavailable, "this node stopped before the stream had ended")
-	case errors.Is(err, mesh.ErrShutdown):
+	case errors.Is(err, transport.ErrShutdown):
 		return rpc.Errorf(rpc.Unavailable, "the other node stopped before the stream had ended")
 	case errors.Is(err, context.DeadlineExceeded):
 		return StreamTimeout()

@@ -3,10 +3,11 @@ package server
 import (
 	"fmt"
 
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // authorize returns the error for a caller that lacks the role that a method requires, or nil. It
@@ -68,6 +69,6 @@ func (s *Server) authorizeNode(in *mesh.Incoming, spec *rpc.Spec) bool {
 }
 
 // carriedRole returns the role of the original caller of a forwarded call.
-func carriedRole(c mesh.Caller) rpc.Role {
-	return rpc.Role(c / mesh.CallerRole % 4).Effective()
+func carriedRole(c wire.Caller) rpc.Role {
+	return rpc.Role(c / wire.CallerRole % 4).Effective()
 }

@@ -5,20 +5,21 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // Key is what a call says about its key.
 type Key struct {
 	Keyed     bool
 	Partition uint32
-	Takeover  mesh.Takeover  // how a node that is not the owner serves it
+	Takeover  wire.Takeover  // how a node that is not the owner serves it
 	permit    handoff.Permit // through the gate of a service whose state moves
 	waited    time.Duration  // until this node served the partition
 }
@@ -59,7 +60,7 @@ func (s *Server) contextOf(in *mesh.Incoming, h *handler, key *Key) *servedConte
 		Method: h.Spec.Name(), Peer: in.PeerName(), Metadata: rpcwire.MetadataOf(in.Meta.User),
 		Keyed: key.Keyed, Partition: key.Partition, Attempt: int(in.Meta.Attempt),
 		Priority: rpc.Priority(in.Meta.Priority),
-		Failover: key.Takeover == mesh.ServedByReplica, Spilled: key.Takeover == mesh.Spilled, Waited: key.waited,
+		Failover: key.Takeover == wire.ServedByFallback, Spilled: key.Takeover == wire.Spilled, Waited: key.waited,
 	}
 	if in.Meta.Caller == 0 {
 		ctx.Info.Caller = s.noteOf(in).who
@@ -89,7 +90,7 @@ func (c *servedContext) tellKey(in *mesh.Incoming, room []byte) {
 // wrongKey returns the refusal of a call whose partition does not match its key, or nil. Handlers
 // and interceptors decide by the key, but the partition decides which node serves the call. A
 // caller must not be able to combine one key with the partition of another.
-func (s *Server) wrongKey(m *mesh.Meta) *mesh.Meta {
+func (s *Server) wrongKey(m *wire.Meta) *wire.Meta {
 	v := s.router.View()
 	switch partition := v.Table.PartitionBytes(m.Key); {
 	case len(m.Key) > rpc.MaxKey:
@@ -162,8 +163,8 @@ func (s *Server) callerOf(in *mesh.Incoming) rpc.Identity {
 		return s.peerIdentity(in)
 	}
 	return rpc.Identity{
-		Name: string(m.CallerName), Member: m.Caller&mesh.CallerMember != 0,
-		Verified: m.Caller&mesh.CallerVerified != 0 && in.Peer().Verified, Role: carriedRole(m.Caller),
+		Name: string(m.CallerName), Member: m.Caller&wire.CallerMember != 0,
+		Verified: m.Caller&wire.CallerVerified != 0 && in.Peer().Verified, Role: carriedRole(m.Caller),
 	}
 }
 
@@ -173,7 +174,7 @@ func (s *Server) callerOf(in *mesh.Incoming) rpc.Identity {
 // differ.
 func (s *Server) believes(in *mesh.Incoming) bool {
 	v, m := s.router.View(), in.Meta
-	badly := m.Caller&mesh.Carried == 0 || m.Caller&mesh.CallerMember != 0 && len(m.CallerName) == 0
+	badly := m.Caller&wire.CallerForwarded == 0 || m.Caller&wire.CallerMember != 0 && len(m.CallerName) == 0
 	if !badly && s.peerIdentity(in).Member {
 		return true
 	}
@@ -198,7 +199,7 @@ func (s *Server) believes(in *mesh.Incoming) bool {
 // may go on. Anybody else could take the ID of another's call. The outbox cannot check this itself,
 // because a relay hides the sender.
 func (s *Server) mayDeliver(in *mesh.Incoming) bool {
-	durable := slices.ContainsFunc(in.Meta.User, func(p mesh.Pair) bool { return string(p.Key) == execution.DurableKey })
+	durable := slices.ContainsFunc(in.Meta.User, func(p wire.Pair) bool { return string(p.Key) == execution.DurableKey })
 	if !durable || s.router.Vouches(in.Peer()) {
 		return true
 	}

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/inflight"
 	"github.com/meshnode/meshnode/node/internal/stats"
@@ -101,15 +101,15 @@ func (s *Server) runLocal(ctx context.Context, req *LocalRequest, c *localCall) 
 	c.permit, req.Key.permit = req.Key.permit, handoff.Permit{}
 	if req.Call.OneWay { // no caller waits that could cancel it when the node stops
 		c.unbind = context.AfterFunc(s.ctx, func() { c.call.End(context.Canceled) })
-		s.runners.run(c)
+		s.workers.Submit(c)
 		return LocalResult{Outcome: Accepted}
 	}
-	w := s.runners.waiter(left)
+	w := s.newWaiter(left)
 	c.waiter = w
-	s.runners.run(c)
+	s.workers.Submit(c)
 	select {
 	case result = <-w.answer:
-		s.runners.answered(w)
+		s.recycleWaiter(w)
 		return result
 	case <-w.timer.C:
 		c.call.End(context.DeadlineExceeded)
@@ -153,7 +153,7 @@ func (s *Server) initContext(c *servedContext, req *LocalRequest, due time.Time)
 	c.Info = rpc.Info{
 		Method: call.Spec.Name(), Caller: s.localCaller(call), Peer: s.cfg.Name, Metadata: copyOf(call.Metadata),
 		Keyed: key.Keyed, Partition: key.Partition, Attempt: req.Attempt, Priority: req.Priority,
-		Failover: key.Takeover == mesh.ServedByReplica, Spilled: key.Takeover == mesh.Spilled,
+		Failover: key.Takeover == wire.ServedByFallback, Spilled: key.Takeover == wire.Spilled,
 	}
 	if key.Keyed {
 		c.Info.SetKey(call.Dest.Key)

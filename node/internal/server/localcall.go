@@ -4,14 +4,15 @@ import (
 	"bytes"
 	"context"
 	"maps"
+	"time"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/inflight"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // localCall is a call that this node serves for itself. Its context is of the same kind as that of
@@ -166,4 +167,28 @@ func copyOf(m rpc.Metadata) rpc.Metadata {
 		return nil
 	}
 	return maps.Clone(m)
+}
+
+// waiter is what a caller on this node waits with: for an answer, and for the end of its time.
+//
+// Invariant: while a waiter is in a pool, answer is empty, nobody will send to it, and timer is
+// stopped. So a waiter whose call goes on without its caller is left to the garbage collector.
+type waiter struct {
+	answer chan LocalResult // capacity 1
+	timer  *time.Timer
+}
+
+// newWaiter returns a waiter whose timer ends after left.
+func (s *Server) newWaiter(left time.Duration) *waiter {
+	if w, ok := s.waiters.Get().(*waiter); ok {
+		w.timer.Reset(left)
+		return w
+	}
+	return &waiter{answer: make(chan LocalResult, 1), timer: time.NewTimer(left)}
+}
+
+// recycleWaiter returns a waiter to the pool once its answer has been received.
+func (s *Server) recycleWaiter(w *waiter) {
+	w.timer.Stop()
+	s.waiters.Put(w)
 }

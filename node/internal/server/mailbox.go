@@ -4,9 +4,9 @@ import (
 	"context"
 
 	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // queuedCall is the context of a call whose handler has mailboxes, if the call is one-way or has an

@@ -7,11 +7,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // Inline implements mesh.Inliner. It looks up the method, for ServeCall as well, and reports
@@ -19,7 +20,7 @@ import (
 func (s *Server) Inline(in *mesh.Incoming) bool {
 	h := s.handlerOf(in)
 	// A next owner must probe the owner before it serves the call, which blocks.
-	return h != nil && h.Spec.Inline() && in.Meta.Takeover == mesh.ServedByOwner
+	return h != nil && h.Spec.Inline() && in.Meta.Takeover == wire.ServedByOwner
 }
 
 // handlerOf returns the handler of a call's method, or nil. It first tries the handler of an
@@ -119,7 +120,7 @@ func (s *Server) replyBody(in *mesh.Incoming, h *handler, key *Key, body []byte)
 	if len(body) > in.MaxReply() {
 		how = rpc.NoCompression // it is refused anyway
 	}
-	if how == rpc.NoCompression && h.Effect == execution.Plain && (key.Keyed && key.Takeover == mesh.ServedByOwner || in.Inline()) {
+	if how == rpc.NoCompression && h.Effect == execution.Plain && (key.Keyed && key.Takeover == wire.ServedByOwner || in.Inline()) {
 		_ = in.Reply(mesh.CodeOK, nil, body)
 		return
 	}
@@ -154,18 +155,18 @@ func (s *Server) admit(in *mesh.Incoming, h *handler, key *Key) bool {
 	if in.Meta.Caller != 0 && !s.believes(in) || len(in.Meta.User) > 0 && !s.mayDeliver(in) || !s.authorizeRemote(in, h.Spec) {
 		return false
 	}
-	if in.Meta.Partition == mesh.NoPartition {
+	if in.Meta.Partition == wire.NoPartition {
 		return true
 	}
 	if refusal := s.wrongKey(in.Meta); refusal != nil {
 		_ = in.Reply(uint64(rpc.InvalidArgument), refusal, nil)
 		return false
 	}
-	if s.router.Overslept(in.Arrived) {
+	if s.router.Paused(in.Arrived) {
 		s.refusePaused(in)
 		return false
 	}
-	if in.Meta.Takeover == mesh.ServedByOwner {
+	if in.Meta.Takeover == wire.ServedByOwner {
 		return s.admitOwned(in, h, key)
 	}
 	taken, alive, refusal := s.admitTakeover(in.Context(), h.Spec, in.Meta)
@@ -174,7 +175,7 @@ func (s *Server) admit(in *mesh.Incoming, h *handler, key *Key) bool {
 		s.relay(in, alive)
 	case refusal != nil:
 		_ = in.Reply(uint64(rpc.NotOwner), refusal, nil)
-	case taken.Takeover == mesh.ServedByOwner: // the caller did not know that this node is the owner
+	case taken.Takeover == wire.ServedByOwner: // the caller did not know that this node is the owner
 		return s.admitOwned(in, h, key)
 	default:
 		*key = taken
@@ -210,7 +211,7 @@ func (s *Server) admitOwned(in *mesh.Incoming, h *handler, key *Key) bool {
 		if !s.awaitServing(in, v, again) {
 			return false
 		}
-		if s.router.Overslept(time.Now()) {
+		if s.router.Paused(time.Now()) {
 			s.refusePaused(in)
 			return false
 		}
@@ -225,7 +226,7 @@ func (s *Server) refusePaused(in *mesh.Incoming) {
 
 // checkOwner checks a keyed call against this node's own table. The refusal names the owner by that
 // table, if the node has a table to trust.
-func (s *Server) checkOwner(v *routing.View, spec *rpc.Spec, m *mesh.Meta) *mesh.Meta {
+func (s *Server) checkOwner(v *routing.View, spec *rpc.Spec, m *wire.Meta) *wire.Meta {
 	if refusal := s.refuseKeyed(v, m); refusal != nil {
 		return refusal
 	}
@@ -237,7 +238,7 @@ func (s *Server) checkOwner(v *routing.View, spec *rpc.Spec, m *mesh.Meta) *mesh
 }
 
 // refuseKeyed returns the refusal of a keyed call that this node cannot even look up, or nil.
-func (s *Server) refuseKeyed(v *routing.View, m *mesh.Meta) *mesh.Meta {
+func (s *Server) refuseKeyed(v *routing.View, m *wire.Meta) *wire.Meta {
 	partitions := v.Table.Params().Partitions
 	switch {
 	case !v.Ready:
@@ -252,7 +253,7 @@ func (s *Server) refuseKeyed(v *routing.View, m *mesh.Meta) *mesh.Meta {
 
 // notOwner returns the refusal of a call that another node should get. An empty owner means that
 // nobody owns any key now.
-func (s *Server) notOwner(v *routing.View, partition uint32, owner string) *mesh.Meta {
+func (s *Server) notOwner(v *routing.View, partition uint32, owner string) *wire.Meta {
 	s.stats.Add(stats.NotOwnerSent)
 	refusal := s.refusal(v, "node %s does not own partition %d; by its table %s does", s.cfg.Name, partition, owner)
 	refusal.Owner = []byte(owner)
@@ -290,7 +291,7 @@ func (u *unserved) news(method string) bool {
 // so only if this node owns the key. Otherwise the owner may well serve the method.
 func (s *Server) refuseUnserved(in *mesh.Incoming) {
 	v, method := s.router.View(), string(in.Method)
-	key := Key{Keyed: in.Meta.Partition != mesh.NoPartition, Partition: uint32(in.Meta.Partition)}
+	key := Key{Keyed: in.Meta.Partition != wire.NoPartition, Partition: uint32(in.Meta.Partition)}
 	if key.Keyed {
 		refusal := s.refuseKeyed(v, in.Meta)
 		if refusal == nil {

@@ -5,15 +5,16 @@ package server
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/codec/mprpc"
-	"github.com/meshnode/meshnode/internal/mesh"
-	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/internal/ratelog"
 	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
+	"github.com/meshnode/meshnode/internal/workerpool"
 	"github.com/meshnode/meshnode/node/internal/guard"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/inflight"
@@ -21,6 +22,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // Config configures a Server.
@@ -62,7 +64,8 @@ type Server struct {
 	limiters   limiters
 	unserved   unserved
 	programs   programs
-	runners    localRunners
+	workers    *workerpool.Pool[*localCall]
+	waiters    sync.Pool      // of *waiter
 	localOrder mesh.Sequencer // orders local calls
 }
 
@@ -70,9 +73,10 @@ type Server struct {
 func New(ctx context.Context, router *routing.Router, cfg Config) *Server {
 	s := &Server{
 		cfg: cfg, ctx: ctx, router: router, codec: cfg.Codec, guard: cfg.Guard, stats: cfg.Stats, log: cfg.Log,
-		repeats: repeats.Bound(cfg.Log, 100), audit: repeats.Bound(cfg.Log, 1000), overload: repeats.Bound(cfg.Log, 1),
+		repeats: ratelog.Limit(cfg.Log, 100), audit: ratelog.Limit(cfg.Log, 1000), overload: ratelog.Limit(cfg.Log, 1),
 	}
 	s.running.Store(inflight.New())
+	s.workers = workerpool.New((*localCall).run)
 	s.programs.changing = make(chan struct{}, 1)
 	s.Gateway = mprpc.New(mprpc.Config{
 		Invoke: cfg.Invoke, Served: s.Spec, Untyped: s.untyped, MayOffer: s.mayOffer, Offer: s.offer,
@@ -87,4 +91,4 @@ func New(ctx context.Context, router *routing.Router, cfg Config) *Server {
 func (s *Server) CloseHandlers() <-chan struct{} { return s.running.Load().Close() }
 
 // Close stops the idle goroutines.
-func (s *Server) Close() { s.runners.stop() }
+func (s *Server) Close() { s.workers.Close() }

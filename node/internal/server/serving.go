@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/mprpc"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/node/internal/inflight"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // enter counts a handler that begins to run. It returns nil once the node has shut its last gate.
@@ -68,21 +69,21 @@ func cut(text string) string { return text[:min(len(text), rpc.MaxMessage)] }
 // refusal returns the metadata of a reply that comes from the node itself instead of a handler. It
 // says that nothing was executed. A handler may fail with the same codes, but its answer does not
 // say that.
-func (s *Server) refusal(v *routing.View, format string, args ...any) *mesh.Meta {
+func (s *Server) refusal(v *routing.View, format string, args ...any) *wire.Meta {
 	m := said(format, args...)
 	m.Fingerprint, m.Refused = uint64(v.Table.Fingerprint()), true
 	return m
 }
 
 // said returns the metadata of a reply with a message.
-func said(format string, args ...any) *mesh.Meta {
-	return &mesh.Meta{Partition: mesh.NoPartition, Message: []byte(cut(fmt.Sprintf(format, args...)))}
+func said(format string, args ...any) *wire.Meta {
+	return &wire.Meta{Partition: wire.NoPartition, Message: []byte(cut(fmt.Sprintf(format, args...)))}
 }
 
 // failure returns the metadata for a handler's error.
-func failure(key Key, e *rpc.Error) *mesh.Meta {
-	return &mesh.Meta{
-		Partition: mesh.NoPartition, Message: []byte(e.Message), Takeover: key.Takeover, Pushback: e.Pushback(),
+func failure(key Key, e *rpc.Error) *wire.Meta {
+	return &wire.Meta{
+		Partition: wire.NoPartition, Message: []byte(e.Message), Takeover: key.Takeover, Pushback: e.Pushback(),
 	}
 }
 
@@ -103,7 +104,7 @@ func (s *Server) untyped(method string) bool {
 // MsgpackRPCHandler returns the function that serves streams of MessagePack-RPC clients.
 func (s *Server) MsgpackRPCHandler() func(net.Conn) {
 	return func(nc net.Conn) {
-		who := mprpc.Client{Until: mesh.CertificateEnd(nc), MayServe: sameHost(nc.LocalAddr(), nc.RemoteAddr())}
+		who := mprpc.Client{Until: mesh.CertificateExpiry(nc), MayServe: sameHost(nc.LocalAddr(), nc.RemoteAddr())}
 		id := mesh.CertificateIdentity(nc)
 		who.Identity = rpc.Identity{Name: id.Subject, Verified: id.Verified, Role: routing.DirectRole(id.Verified, id.Role)}
 		s.Gateway.ServeConn(nc, who)

@@ -6,16 +6,17 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // relayedMeta writes the metadata of a call that this node passes on for its caller.
-func (s *Server) relayedMeta(m *mesh.Meta, in *mesh.Incoming) {
-	*m = mesh.Meta{
+func (s *Server) relayedMeta(m *wire.Meta, in *mesh.Incoming) {
+	*m = wire.Meta{
 		Partition: in.Meta.Partition, Fingerprint: in.Meta.Fingerprint, Hops: in.Meta.Hops + 1,
 		Attempt: in.Meta.Attempt, Encoding: in.Meta.Encoding, Priority: in.Meta.Priority,
 		Takeover: in.Meta.Takeover, Key: in.Meta.Key, User: in.Meta.User,
@@ -25,13 +26,13 @@ func (s *Server) relayedMeta(m *mesh.Meta, in *mesh.Incoming) {
 }
 
 // relayedAnswer returns the metadata with which the answer of a peer is passed back.
-func relayedAnswer(m *mesh.Meta, peer string) mesh.Meta {
-	meta := mesh.Meta{
-		Partition: mesh.NoPartition, Fingerprint: m.Fingerprint, Refused: m.Refused, Owner: m.Owner,
-		Message: m.Message, Encoding: m.Encoding, Pushback: m.Pushback, Takeover: mesh.Relayed, Effect: m.Effect, User: m.User,
+func relayedAnswer(m *wire.Meta, peer string) wire.Meta {
+	meta := wire.Meta{
+		Partition: wire.NoPartition, Fingerprint: m.Fingerprint, Refused: m.Refused, Owner: m.Owner,
+		Message: m.Message, Encoding: m.Encoding, Pushback: m.Pushback, Takeover: wire.Relayed, Effect: m.Effect, User: m.User,
 	}
-	if m.Takeover == mesh.ServedByReplica {
-		meta.Takeover = mesh.ServedByReplica
+	if m.Takeover == wire.ServedByFallback {
+		meta.Takeover = wire.ServedByFallback
 	}
 	if !meta.Refused {
 		meta.Owner = []byte(peer)
@@ -44,7 +45,7 @@ func relayedAnswer(m *mesh.Meta, peer string) mesh.Meta {
 //
 // Invariant: this node takes over from other owners only if it is among the first maxOwners of the
 // partition by its own table, and none of the owners before it answered a probe just now.
-func (s *Server) admitTakeover(ctx context.Context, spec *rpc.Spec, m *mesh.Meta) (key Key, alive *routing.Peer, refusal *mesh.Meta) {
+func (s *Server) admitTakeover(ctx context.Context, spec *rpc.Spec, m *wire.Meta) (key Key, alive *routing.Peer, refusal *wire.Meta) {
 	v := s.router.View()
 	if refusal := s.refuseKeyed(v, m); refusal != nil {
 		return Key{}, nil, refusal
@@ -59,11 +60,11 @@ func (s *Server) admitTakeover(ctx context.Context, spec *rpc.Spec, m *mesh.Meta
 		return key, nil, nil
 	case rank < 0:
 		return Key{}, nil, s.notOwner(v, partition, place.Table.Owner(partition))
-	case m.Takeover == mesh.ForSpill && s.letsSpill(spec):
+	case m.Takeover == wire.ForSpill && s.letsSpill(spec):
 		s.stats.Add(stats.SpillsServed)
-		key.Takeover = mesh.Spilled
+		key.Takeover = wire.Spilled
 		return key, nil, nil
-	case m.Takeover != mesh.ForFailover:
+	case m.Takeover != wire.ForFailover:
 		return Key{}, nil, s.notOwner(v, partition, place.Table.Owner(partition))
 	}
 	for i, name := range owners[:rank] {
@@ -90,7 +91,7 @@ func (s *Server) admitTakeover(ctx context.Context, spec *rpc.Spec, m *mesh.Meta
 	}
 	s.stats.Add(stats.FailoversServed)
 	s.router.RecordTakeover(owners[0])
-	key.Takeover = mesh.ServedByReplica
+	key.Takeover = wire.ServedByFallback
 	return key, nil, nil
 }
 
@@ -137,7 +138,7 @@ func (s *Server) relay(in *mesh.Incoming, p *routing.Peer) {
 		}
 	}
 	meta := said("%s", e.Message)
-	meta.Takeover = mesh.Relayed
+	meta.Takeover = wire.Relayed
 	if victim != 0 {
 		meta.Owner, meta.Victim = []byte(conn.Peer().Name), victim
 	}
@@ -146,7 +147,7 @@ func (s *Server) relay(in *mesh.Incoming, p *routing.Peer) {
 
 // relayBy relays the call over a connection. The error means that there was no answer to return.
 func (s *Server) relayBy(ctx context.Context, conn *mesh.Conn, in *mesh.Incoming) error {
-	req := mesh.Request{Method: string(in.Method), Body: in.Body, Deadline: in.Due}
+	req := mesh.Request{Method: string(in.Method), Body: in.Body, Deadline: in.Deadline}
 	s.relayedMeta(&req.Meta, in)
 	if in.OneWay() {
 		return conn.Notify(&req)

@@ -43,7 +43,7 @@ func timesOf(h *metrics.Histogram) (times []admin.TimeCount) {
 	h.Snapshot(&s)
 	for i, n := range s.Counts {
 		if n > 0 {
-			times = append(times, admin.TimeCount{metrics.UpperBound(i), n})
+			times = append(times, admin.TimeCount{Below: metrics.UpperBound(i), Calls: n})
 		}
 	}
 	return times

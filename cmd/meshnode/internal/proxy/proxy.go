@@ -18,7 +18,6 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
-	"github.com/meshnode/meshnode/internal/metrics"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -90,12 +89,12 @@ func New(cfg Config) *Proxy {
 	p.methods.call.Handle(cfg.Node, p.serveCall)
 	p.methods.stream.Handle(cfg.Node, p.serveStream)
 	p.methods.fetch.Handle(cfg.Node, p.serveFetch)
-	cfg.Node.AddMetrics(metrics.Collect(p.collect))
+	cfg.Node.Internal().Metrics.Add(p.collect)
 	return p
 }
 
 // table returns the current routing table of the proxied service.
-func (p *Proxy) table() *router.Table { return p.cfg.Node.TableOfID(p.service) }
+func (p *Proxy) table() *router.Table { return p.cfg.Node.Internal().TableOf(p.service) }
 
 // stopping reports whether the node has begun to stop.
 func (p *Proxy) stopping() bool {

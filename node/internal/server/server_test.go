@@ -1,6 +1,7 @@
 package server
 
 import (
+	"fmt"
 	"net"
 	"testing"
 )
@@ -22,5 +23,22 @@ func TestSameHost(t *testing.T) {
 		if got := sameHost(&net.TCPAddr{IP: net.ParseIP(one.near)}, &net.TCPAddr{IP: net.ParseIP(one.far)}); got != one.want {
 			t.Errorf("from %s to %s: %v", one.far, one.near, got)
 		}
+	}
+}
+
+// Strangers cannot fill the log with names.
+func TestUnservedIsToldInMeasure(t *testing.T) {
+	t.Parallel()
+	var u unserved
+	told := 0
+	for i := range 3 * maxUnserved {
+		for range 2 {
+			if u.news(fmt.Sprint("m", i)) {
+				told++
+			}
+		}
+	}
+	if told != maxUnserved || len(u.told) != maxUnserved {
+		t.Errorf("%d lines, %d names, want %d", told, len(u.told), maxUnserved)
 	}
 }
