@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// Alerts lead to an entry of the runbook and have a test. Alerts, dashboard and documents speak
-// only of metrics that there are.
+// Every alert has a runbook entry and a test. The alerts, dashboard and docs mention only metrics
+// that exist.
 func TestAlertsDocumented(t *testing.T) {
 	read := func(path ...string) string {
 		text, err := os.ReadFile(filepath.Join(append([]string{"..", ".."}, path...)...))
@@ -19,7 +19,7 @@ func TestAlertsDocumented(t *testing.T) {
 		}
 		return string(text)
 	}
-	find := func(text, pattern string) (all []string) { // in lower case, as the anchors of headings are
+	find := func(text, pattern string) (all []string) { // lower case, like heading anchors
 		for _, m := range regexp.MustCompile("(?m)"+pattern).FindAllStringSubmatch(text, -1) {
 			all = append(all, strings.ToLower(m[1]))
 		}

@@ -10,15 +10,17 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 )
 
-var update = flag.Bool("update", false, "write docs/cli.md anew")
+var update = flag.Bool("update", false, "regenerate docs/cli.md")
 
 // docs/cli.md contains the help of every command, word for word.
 func TestCommandsDocumented(t *testing.T) {
 	var doc strings.Builder
-	doc.WriteString("# Commands\n\nEach command's help, as `meshnode COMMAND --help` prints it. A test holds this page against the program;\n" +
-		"`go test ./cmd/meshnode -run CommandsDocumented -update` writes it anew.\n")
+	doc.WriteString("# Commands\n\nEach command's help, as `meshnode COMMAND --help` prints it. A test checks that this page is current;\n" +
+		"`go test ./cmd/meshnode -run CommandsDocumented -update` regenerates it.\n")
 	var list func(cmd *cobra.Command, depth int)
 	list = func(cmd *cobra.Command, depth int) {
 		for _, sub := range cmd.Commands() {
@@ -37,11 +39,11 @@ func TestCommandsDocumented(t *testing.T) {
 				continue
 			}
 			args := append(strings.Fields(sub.CommandPath())[1:], "--help")
-			fmt.Fprintf(&doc, "\n## %s\n\n```\n%s\n```\n", sub.CommandPath(), strings.TrimSpace(succeeds(t, args...)))
+			fmt.Fprintf(&doc, "\n## %s\n\n```\n%s\n```\n", sub.CommandPath(), strings.TrimSpace(meshnode.MustRun(t, args...)))
 			explain(sub)
 		}
 	}
-	root := newRoot(&app{stdout: &bytes.Buffer{}, stderr: &bytes.Buffer{}})
+	root := newRoot(&cli.App{Stdout: &bytes.Buffer{}, Stderr: &bytes.Buffer{}})
 	doc.WriteString("\n")
 	list(root, 0)
 	explain(root)
@@ -57,6 +59,6 @@ func TestCommandsDocumented(t *testing.T) {
 		t.Fatal(err)
 	}
 	if string(have) != doc.String() {
-		t.Error("docs/cli.md differs from the help of the commands; write it anew with -update")
+		t.Error("docs/cli.md differs from the help of the commands; regenerate it with -update")
 	}
 }

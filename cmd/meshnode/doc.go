@@ -1,36 +1,20 @@
-// Command meshnode runs a node of the mesh, and queries and uses running nodes.
+// Command meshnode runs a node, and inspects and calls running nodes. Run "meshnode --help" or see
+// docs/cli.md for its commands.
 //
-//	meshnode run         runs one node until it is told to stop
-//	meshnode dev         runs a cluster of processes on this machine
-//	meshnode sim         runs a whole mesh in virtual time, with faults
-//	meshnode members     lists the members that a node knows
-//	meshnode health      says by its exit status whether a node is healthy
-//	meshnode owner       shows who owns keys
-//	meshnode explain     asks every member where a key belongs
-//	meshnode ring        shows how keys are divided, and what the last changes moved
-//	meshnode methods     lists the methods of the mesh, and who serves them
-//	meshnode call        calls a method, JSON in and JSON out
-//	meshnode route       routes every line of a file as a key
-//	meshnode outbox      shows durable calls, and decides about dead letters
-//	meshnode stats       shows what a node has counted
-//	meshnode leave       makes a node leave
-//	meshnode cert        makes certificates for TLS
-//	meshnode keygen      makes a gossip key
-//	meshnode version     prints the version
-//	meshnode completion  prints completions for shells
-//
-// The commands that run and query nodes use package node, so a program that embeds a node can do
-// the same. They connect to any node's port and speak the mesh protocol itself.
+// Each group of commands is a package under internal (runcmd, devcmd, simcmd, inspectcmd, callcmd,
+// outboxcmd, certcmd) that exports a Commands function. Package cli has the flag, error and help
+// handling that they share, and package render formats their text output.
 //
 // # Flags and environment
 //
 // Every flag has an environment variable: --gossip-key is MESHNODE_GOSSIP_KEY. A flag on the
-// command line takes precedence. An empty variable counts as unset.
+// command line takes precedence. An empty variable counts as unset, except that an empty security
+// setting is an error.
 //
 // # Failures
 //
-// The exit status is 0 for success, 1 for a failure and 2 for an invalid command line. It is 130 if
-// a second signal ends the program before it has stopped gracefully after the first. A failure is
-// one line on stderr or, with -o json, {"error":{"code":"NotFound","message":"..."}}. The code is
-// one of package rpc's. The errors of call also have "not_executed".
+// The exit status is 0 for success, 1 for a failure, 2 for an invalid command line, and 130 if a
+// second signal interrupts the graceful shutdown. A failure is one line on stderr or, with -o json,
+// {"error":{"code":"NotFound","message":"..."}}, where the code is an rpc.Code. The errors of call
+// also have "not_executed".
 package main

@@ -2,37 +2,61 @@ package main
 
 import (
 	"context"
-	"io"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 
+	"github.com/spf13/cobra"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/callcmd"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/certcmd"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/devcmd"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/inspectcmd"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/outboxcmd"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/runcmd"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/simcmd"
 )
+
+const rootLong = `meshnode lets a service's processes discover each other and agree on who owns which
+key, so that every request for a key reaches the one live process that owns it.
+There is no coordinator: nodes gossip, and each computes the same routing table.
+
+Try it with a local cluster of five processes:
+
+  meshnode dev --once`
 
 func main() {
 	sidecar.RunSupervisor()
 	ctx, cancel := context.WithCancel(context.Background())
-	go obeySignals(cancel)
-	os.Exit(run(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
+	go handleSignals(cancel)
+	a := &cli.App{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Executable: os.Executable}
+	os.Exit(a.Execute(ctx, newRoot(a), os.Args[1:]))
 }
 
-// run is the whole program except for signals and os.Exit. It returns the exit status.
-func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-	a := &app{stdin: stdin, stdout: stdout, stderr: stderr, executable: os.Executable}
-	return a.execute(ctx, args)
+// newRoot assembles the command tree.
+func newRoot(a *cli.App) *cobra.Command {
+	root := cli.NewRoot(a,
+		cli.Group{Title: "Run nodes:", Commands: slices.Concat(runcmd.Commands(a), devcmd.Commands(a), simcmd.Commands(a))},
+		cli.Group{Title: "Inspect and call running nodes:", Commands: slices.Concat(inspectcmd.Commands(a), callcmd.Commands(a), outboxcmd.Commands(a))},
+		cli.Group{Title: "Other:", Commands: certcmd.Commands(a)},
+	)
+	root.Long = rootLong
+	return root
 }
 
-// obeySignals calls stop at the first termination signal, and exits at the second.
-func obeySignals(stop func()) {
-	asked := []os.Signal{os.Interrupt, syscall.SIGTERM}
+// handleSignals calls stop at the first termination signal, and exits at the second.
+func handleSignals(stop func()) {
+	handled := []os.Signal{os.Interrupt, syscall.SIGTERM}
 	if !signal.Ignored(syscall.SIGHUP) { // it is ignored under nohup
-		asked = append(asked, syscall.SIGHUP)
+		handled = append(handled, syscall.SIGHUP)
 	}
 	signals := make(chan os.Signal, 2)
-	signal.Notify(signals, asked...)
+	signal.Notify(signals, handled...)
 	<-signals
 	stop()
 	<-signals
-	os.Exit(exitCut)
+	os.Exit(cli.ExitInterrupted)
 }

@@ -1,148 +1,100 @@
 package main
 
 import (
-	"bytes"
-	"context"
-	"encoding/json"
-	"fmt"
-	"io"
 	"os"
+	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
-	"time"
 
 	"go.uber.org/goleak"
 
-	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
-	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
 	"github.com/meshnode/meshnode/membership"
-	"github.com/meshnode/meshnode/node"
 )
 
-// actAsProgram is the variable that makes the test binary act as the program, so that dev can start
-// it.
-const actAsProgram = "ACT_AS_MESHNODE"
+var meshnode = clitest.Program(newRoot)
 
-func TestMain(m *testing.M) {
-	sidecar.RunSupervisor()
-	if os.Getenv(actAsProgram) != "" {
-		main()
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// The commands connect to a node over TLS, and give advice when the TLS settings are wrong.
+func TestCommandsWithTLS(t *testing.T) {
+	dir := t.TempDir()
+	meshnode.MustRun(t, "cert", "ca", "--dir", dir)
+	meshnode.MustRun(t, "cert", "issue", "a", "--dir", dir)
+	meshnode.MustRun(t, "cert", "issue", "--client", "cli", "--role", "admin", "--dir", dir)
+	key := filepath.Join(dir, "gossip.key")
+	if err := os.WriteFile(key, []byte(membership.FormatKey(membership.GenerateKey())), 0o600); err != nil {
+		t.Fatal(err)
 	}
-	goleak.VerifyTestMain(m)
-}
-
-// result is the outcome of one run of the program.
-type result struct {
-	status      int
-	out, errOut string
-}
-
-// program runs the program in this process.
-func program(t *testing.T, stdin string, args ...string) result {
-	t.Helper()
-	var out, errOut bytes.Buffer
-	status := run(t.Context(), args, strings.NewReader(stdin), &out, &errOut)
-	return result{status, out.String(), errOut.String()}
-}
-
-// succeeds runs the program, which must succeed, and returns its output.
-func succeeds(t *testing.T, args ...string) string {
-	t.Helper()
-	r := program(t, "", args...)
-	if r.status != exitOK {
-		t.Fatalf("%q ended with %d\n%s%s", args, r.status, r.out, r.errOut)
-	}
-	return r.out
-}
-
-// decoded decodes JSON that a command printed.
-func decoded[T any](t *testing.T, text string) T {
-	t.Helper()
-	var v T
-	if err := json.Unmarshal([]byte(text), &v); err != nil {
-		t.Fatalf("%v in %q", err, text)
-	}
-	return v
-}
-
-// cluster starts this many nodes, called n1, n2 and so on, that know each other.
-func cluster(t *testing.T, size int) []*node.Node {
-	t.Helper()
-	nodes := make([]*node.Node, size)
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	for i := range nodes {
-		cfg := node.Config{Name: fmt.Sprintf("n%d", i+1), Profile: membership.Local, Join: node.Join{MinMembers: size}, Zone: "z"}
-		cfg.Limits.ProbeTimeout = 5 * time.Second // a busy machine makes no member unreachable
-		if i > 0 {
-			waitFor(t, func() bool { return nodes[0].Addr().IsValid() })
-			cfg.Seeds = []string{nodes[0].Addr().String()}
+	for args, want := range map[string]string{
+		"members --tls-cert x":                  "--tls-key and --tls-ca are missing",
+		"run --tls-cert x --tls-ca y":           "--tls-key is missing",
+		"run --name a " + tlsArgs(dir, "a"):     "TLS without a gossip key",
+		"run --name b " + tlsArgs(dir, "a"):     `not "b"`,
+		"run --name cli " + tlsArgs(dir, "cli"): `the client "cli", which no node can use`,
+	} {
+		if strings.Contains(want, "not ") || strings.Contains(want, "client ") {
+			args += " --insecure-gossip"
 		}
-		n, err := node.New(cfg)
-		if err != nil {
-			t.Fatal(err)
+		if r := meshnode.Run(t, "", strings.Fields(args)...); r.Status != cli.ExitUsage || !strings.Contains(r.Stderr, want) || strings.Count(r.Stderr, "\n") != 1 {
+			t.Errorf("%s: %d, %s; want %q", args, r.Status, r.Stderr, want)
 		}
-		nodes[i] = n
-		t.Cleanup(n.Close)
-		wg.Go(func() {
-			if err := n.Start(t.Context()); err != nil {
-				t.Error(err)
-			}
-		})
 	}
-	wg.Wait()
-	for _, n := range nodes {
-		waitFor(t, func() bool { return n.Table().Len() == size && n.Members().Digest == nodes[0].Members().Digest })
+	if r := meshnode.Run(t, "", "members", "--tls-cert", "none", "--tls-key", "none", "--tls-ca", "none"); r.Status != cli.ExitFailure || !strings.Contains(r.Stderr, "none") {
+		t.Errorf("no such file: %d, %s", r.Status, r.Stderr)
 	}
-	return nodes
+	plain := clitest.StartCluster(t, 1)[0].Addr().String()
+	args := "run --name a --bootstrap --profile local --bind 127.0.0.1:0 --log-format json --gossip-key @" + key + " " + tlsArgs(dir, "a")
+	b := meshnode.Start(t, strings.Fields(args)...)
+	clitest.WaitFor(t, func() bool { return strings.Contains(b.Stderr.String(), `"ready"`) })
+	_, rest, _ := strings.Cut(b.Stderr.String(), `"addr":"`)
+	addr, _, _ := strings.Cut(rest, `"`)
+	client := strings.Fields("--addr " + addr + " " + tlsArgs(dir, "cli"))
+	if text := meshnode.MustRun(t, append([]string{"members"}, client...)...); !strings.Contains(text, addr) {
+		t.Errorf("members: %s", text)
+	}
+	meshnode.MustRun(t, append([]string{"owner", "k"}, client...)...)
+	for args, want := range map[string]string{
+		"members --addr " + addr:                              "give --tls-cert, --tls-key and --tls-ca",
+		"members --addr " + plain + " " + tlsArgs(dir, "cli"): "does not use TLS",
+		"members --addr 127.0.0.1:1 " + tlsArgs(dir, "cli"):   "is a node running there?",
+	} {
+		if r := meshnode.Run(t, "", strings.Fields(args)...); r.Status != cli.ExitFailure || !strings.Contains(r.Stderr, want) {
+			t.Errorf("%s: %d, %s; want %q", args, r.Status, r.Stderr, want)
+		}
+	}
+	t.Setenv(cli.EnvName("tls-ca"), filepath.Join(dir, "ca.crt"))
+	t.Setenv(cli.EnvName("tls-cert"), filepath.Join(dir, "cli.crt"))
+	t.Setenv(cli.EnvName("tls-key"), filepath.Join(dir, "cli.key"))
+	if text := meshnode.MustRun(t, "leave", "--addr", addr); text != "a is leaving\n" {
+		t.Errorf("leave: %s", text)
+	}
+	if status := b.Wait(t); status != cli.ExitOK {
+		t.Errorf("the node exit status %d: %s", status, b.Stderr.String())
+	}
 }
 
-// waitFor waits until a condition is true.
-func waitFor(t *testing.T, holds func() bool) {
-	t.Helper()
-	ticker := time.NewTicker(5 * time.Millisecond)
-	defer ticker.Stop()
-	late := time.After(30 * time.Second)
-	for !holds() {
-		select {
-		case <-ticker.C:
-		case <-late:
-			t.Fatal("waited 30 s for a condition in vain")
+// tlsArgs returns the TLS flags for the certificate of name.
+func tlsArgs(dir, name string) string {
+	base := filepath.Join(dir, name)
+	return "--tls-ca " + filepath.Join(dir, "ca.crt") + " --tls-cert " + base + ".crt --tls-key " + base + ".key"
+}
+
+// Once leave --wait has returned, another process can use the port and the data directory.
+func TestRestartAfterLeaveWait(t *testing.T) {
+	t.Parallel()
+	args := []string{"run", "--name", "a", "--bootstrap", "--profile", "local", "--log-format", "json", "--data-dir", filepath.Join(t.TempDir(), "data")}
+	addr := "127.0.0.1:0"
+	for i := range 3 {
+		n := meshnode.Start(t, append(args[:len(args):len(args)], "--bind", addr)...)
+		clitest.WaitFor(t, func() bool { return clitest.LogField(n.Stderr.String(), "ready", "time") != "" || len(n.Exited) > 0 })
+		if len(n.Exited) > 0 {
+			t.Fatalf("run %d: %s", i, n.Stderr.String())
+		}
+		addr = n.Addr(t)
+		if out := meshnode.MustRun(t, "leave", "--wait", "--addr", addr); out != "a has stopped\n" {
+			t.Errorf("leave printed %q", out)
 		}
 	}
 }
-
-// background is a run of the program in the background. It ends by itself or when stop is called.
-type background struct {
-	stop        context.CancelFunc
-	ended       chan int
-	out, errOut testkit.Log
-}
-
-// start starts the program in the background.
-func start(t *testing.T, args ...string) *background {
-	t.Helper()
-	ctx, cancel := context.WithCancel(t.Context())
-	b := &background{stop: cancel, ended: make(chan int, 1)}
-	go func() { b.ended <- run(ctx, args, bytes.NewReader(nil), &b.out, &b.errOut) }()
-	t.Cleanup(cancel)
-	return b
-}
-
-// status waits for the end and returns the exit status.
-func (b *background) status(t *testing.T) int {
-	t.Helper()
-	select {
-	case status := <-b.ended:
-		return status
-	case <-time.After(60 * time.Second):
-		t.Fatalf("did not end within a minute\n%s%s", b.out.String(), b.errOut.String())
-		return -1
-	}
-}
-
-// failing is a writer that always fails.
-type failing struct{}
-
-func (failing) Write([]byte) (int, error) { return 0, io.ErrClosedPipe }

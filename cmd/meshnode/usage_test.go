@@ -2,15 +2,20 @@ package main
 
 import (
 	"bytes"
+	"context"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
 )
 
 // For an invalid command line, the program prints one line that says what is wrong and where to
 // find help. The exit status is 2, and stdout stays empty.
-func TestBadInput(t *testing.T) {
+func TestUsageErrors(t *testing.T) {
 	dir := t.TempDir()
 	badKey := filepath.Join(dir, "bad.key")
 	if err := os.WriteFile(badKey, []byte("c2VjcmV0\n"), 0o600); err != nil {
@@ -24,7 +29,7 @@ func TestBadInput(t *testing.T) {
 		{"rum", `unknown command "rum" (did you mean "run"?)`, ""},
 		{"-o json nothing", `unknown command "nothing"`, ""},
 		{"--no-such-flag", "unknown flag: --no-such-flag", ""},
-		{"help nothing", `no command is called "nothing"`, "help"},
+		{"help nothing", `unknown command "nothing"`, "help"},
 		{"members --adr x", "unknown flag: --adr", "members"},
 		{"members -x", "unknown shorthand flag: 'x'", "members"},
 		{"members one", `unexpected argument "one"`, "members"},
@@ -44,20 +49,20 @@ func TestBadInput(t *testing.T) {
 		{"call mesh.Ping --peer=", "--peer needs the name of a node", "call"},
 		{"call mesh.Ping --any=nearest", "want round-robin", "call"},
 		{"call mesh.Ping --any nearest", "invalid character 'e'", "call"},
-		{"call mesh.Ping --key k --id x", "--id is about a durable call; add --durable", "call"},
-		{"call mesh.Ping --key k --expire 1h", "--expire is about a durable call; add --durable", "call"},
-		{"call mesh.Ping --key k --delay 1h", "--delay is about a durable call; add --durable", "call"},
-		{"call mesh.Ping --key k --no-wait", "--no-wait is about a durable call; add --durable", "call"},
-		{"call mesh.Ping --key k --durable --retries 3", "--retries is not for a durable call", "call"},
-		{"call mesh.Ping --key k --durable --no-wait --timeout 1s", "--expire is how long the call is tried", "call"},
-		{"call mesh.Ping --any leastloaded", "say --any=least-loaded", "call"},
+		{"call mesh.Ping --key k --id x", "--id requires --durable", "call"},
+		{"call mesh.Ping --key k --expire 1h", "--expire requires --durable", "call"},
+		{"call mesh.Ping --key k --delay 1h", "--delay requires --durable", "call"},
+		{"call mesh.Ping --key k --no-wait", "--no-wait requires --durable", "call"},
+		{"call mesh.Ping --key k --durable --retries 3", "--retries cannot be used with --durable", "call"},
+		{"call mesh.Ping --key k --durable --no-wait --timeout 1s", "use --expire to limit", "call"},
+		{"call mesh.Ping --any leastloaded", "use --any=least-loaded", "call"},
 		{"outbox stat", `unknown command "stat" (did you mean "status"?)`, "outbox"},
 		{"outbox cancl x", `unknown command "cancl" (did you mean "cancel"?)`, "outbox"},
 		{"outbox status --dir d --addr a:1", "give one", "outbox status"},
 		{"keygen --out=", "--out needs the name of a file", "keygen"},
-		{"keygen --force", "--force is about the file of --out", "keygen"},
-		{"call mesh.Ping --any --owner-only", "--owner-only is about the owner of a key", "call"},
-		{"call mesh.Ping --any --spill 1.25 --idempotent", "--spill is about the owners of a key", "call"},
+		{"keygen --force", "--force requires --out", "keygen"},
+		{"call mesh.Ping --any --owner-only", "--owner-only requires --key", "call"},
+		{"call mesh.Ping --any --spill 1.25 --idempotent", "--spill requires --key", "call"},
 		{"call mesh.Ping --key k --spill 0.5", "want a factor from 1 to 100", "call"},
 		{"call mesh.Ping --key k --hedge p95", "add --idempotent", "call"},
 		{"call mesh.Ping --key k --hedge 5", "want a positive duration such as 20ms, or p95", "call"},
@@ -106,19 +111,19 @@ func TestBadInput(t *testing.T) {
 		{"completion tcsh", "want one shell: bash, zsh, fish, powershell", "completion"},
 	} {
 		t.Run(c.args, func(t *testing.T) {
-			r := program(t, "", strings.Split(c.args, " ")...)
-			if r.status != exitUsage || r.out != "" {
-				t.Errorf("ended with %d and %q on stdout; want %d and nothing", r.status, r.out, exitUsage)
+			r := meshnode.Run(t, "", strings.Split(c.args, " ")...)
+			if r.Status != cli.ExitUsage || r.Stdout != "" {
+				t.Errorf("exit status %d and %q on stdout; want %d and nothing", r.Status, r.Stdout, cli.ExitUsage)
 			}
-			if strings.Count(r.errOut, "\n") != 1 || !strings.HasSuffix(r.errOut, "\n") {
-				t.Errorf("stderr is not one line: %q", r.errOut)
+			if strings.Count(r.Stderr, "\n") != 1 || !strings.HasSuffix(r.Stderr, "\n") {
+				t.Errorf("stderr is not one line: %q", r.Stderr)
 			}
-			if !strings.Contains(r.errOut, c.want) {
-				t.Errorf("stderr is %q; want %q in it", r.errOut, c.want)
+			if !strings.Contains(r.Stderr, c.want) {
+				t.Errorf("stderr is %q; want %q in it", r.Stderr, c.want)
 			}
 			path := strings.TrimSpace("meshnode " + c.help)
-			if !strings.HasPrefix(r.errOut, path+": ") || !strings.HasSuffix(r.errOut, "; see '"+path+" --help'\n") {
-				t.Errorf("stderr is %q; want %q before and its help after", r.errOut, path)
+			if !strings.HasPrefix(r.Stderr, path+": ") || !strings.HasSuffix(r.Stderr, "; see '"+path+" --help'\n") {
+				t.Errorf("stderr is %q; want %q before and its help after", r.Stderr, path)
 			}
 		})
 	}
@@ -126,11 +131,11 @@ func TestBadInput(t *testing.T) {
 
 func TestGossipKeyIsNotShown(t *testing.T) {
 	const secret = "bm90IHNpeHRlZW4gYnl0ZXM"
-	t.Setenv(envName("gossip-key"), secret)
+	t.Setenv(cli.EnvName("gossip-key"), secret)
 	for _, args := range [][]string{{"run"}, {"run", "--gossip-key", secret + "!"}} {
-		r := program(t, "", args...)
-		if r.status != exitUsage || strings.Contains(r.errOut, secret) {
-			t.Errorf("%v ended with %d: %s", args, r.status, r.errOut)
+		r := meshnode.Run(t, "", args...)
+		if r.Status != cli.ExitUsage || strings.Contains(r.Stderr, secret) {
+			t.Errorf("%v exit status %d: %s", args, r.Status, r.Stderr)
 		}
 	}
 }
@@ -147,22 +152,73 @@ func TestFailures(t *testing.T) {
 	} {
 		t.Run(c.args, func(t *testing.T) {
 			args := strings.Split(c.args, " ")
-			r := program(t, "", args...)
-			if r.status != exitFailure || strings.Count(r.errOut, "\n") != 1 || !strings.Contains(r.errOut, c.want) {
-				t.Errorf("ended with %d: %q; want %d and %q", r.status, r.errOut, exitFailure, c.want)
+			r := meshnode.Run(t, "", args...)
+			if r.Status != cli.ExitFailure || strings.Count(r.Stderr, "\n") != 1 || !strings.Contains(r.Stderr, c.want) {
+				t.Errorf("exit status %d: %q; want %d and %q", r.Status, r.Stderr, cli.ExitFailure, c.want)
 			}
-			r = program(t, "", append(args, "-o", "json")...)
-			got := decoded[map[string]errorJSON](t, r.errOut)["error"]
-			if r.status != exitFailure || got.Code != c.code || !strings.Contains(got.Message, c.want) {
-				t.Errorf("-o json ended with %d: %+v; want %s", r.status, got, c.code)
+			r = meshnode.Run(t, "", append(args, "-o", "json")...)
+			got := clitest.Decode[map[string]cli.ErrorJSON](t, r.Stderr)["error"]
+			if r.Status != cli.ExitFailure || got.Code != c.code || !strings.Contains(got.Message, c.want) {
+				t.Errorf("-o json exit status %d: %+v; want %s", r.Status, got, c.code)
 			}
 		})
 	}
 }
 
-func TestOutputCannotBeWritten(t *testing.T) {
+func TestStdoutWriteError(t *testing.T) {
 	var errOut bytes.Buffer
-	if status := run(t.Context(), []string{"keygen"}, nil, failing{}, &errOut); status != exitFailure {
-		t.Errorf("ended with %d: %s", status, errOut.String())
+	if status := meshnode.Execute(t.Context(), []string{"keygen"}, nil, failingWriter{}, &errOut); status != cli.ExitFailure {
+		t.Errorf("exit status %d: %s", status, errOut.String())
 	}
 }
+
+func TestBadEnvironment(t *testing.T) {
+	for _, c := range []struct{ name, text, command, want string }{
+		{"MESHNODE_WEIGHT", "x", "run", `MESHNODE_WEIGHT "x": want a number from 0.1 to 100`},
+		{"MESHNODE_JOIN", "a:1,b", "run", `MESHNODE_JOIN "a:1,b": bad seed "b": missing port`},
+		{"MESHNODE_ADDR", "x", "members", `MESHNODE_ADDR "x": want host:port`},
+		{"MESHNODE_ONCE", "x", "dev", `MESHNODE_ONCE "x": must be true or false`},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Setenv(c.name, c.text)
+			r := meshnode.Run(t, "", c.command)
+			if r.Status != cli.ExitUsage || !strings.Contains(r.Stderr, c.want) || strings.Count(r.Stderr, "\n") != 1 {
+				t.Errorf("exit status %d: %q; want %q", r.Status, r.Stderr, c.want)
+			}
+		})
+	}
+}
+
+func TestEmptySecuritySettings(t *testing.T) {
+	empty := filepath.Join(t.TempDir(), "empty")
+	if err := os.WriteFile(empty, []byte("\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	refused := func(t *testing.T, args ...string) {
+		t.Helper()
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel() // a node that does start exits at once
+		var out strings.Builder
+		if status := meshnode.Execute(ctx, args, strings.NewReader(""), io.Discard, &out); status != cli.ExitUsage || !strings.Contains(out.String(), "empty") {
+			t.Errorf("%q: status %d: %s", args, status, out.String())
+		}
+	}
+	node := []string{"run", "--bind", "127.0.0.1:0", "--http", "127.0.0.1:0"}
+	for _, flag := range []string{"gossip-key", "http-token", "http-cert", "http-key", "tls-cert", "tls-key", "tls-ca"} {
+		t.Run(flag, func(t *testing.T) {
+			refused(t, append(node, "--"+flag+"=")...)
+			if flag == "gossip-key" || flag == "http-token" {
+				refused(t, append(node, "--"+flag+"=@"+empty)...)
+			}
+			t.Setenv(cli.EnvName(flag), "")
+			refused(t, node...)
+			if strings.HasPrefix(flag, "tls") {
+				refused(t, "members")
+			}
+		})
+	}
+}
+
+type failingWriter struct{}
+
+func (failingWriter) Write([]byte) (int, error) { return 0, io.ErrClosedPipe }

@@ -1,4 +1,4 @@
-package main
+package callcmd
 
 import (
 	"bytes"
@@ -7,25 +7,26 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// answerJSON is one node's answer in JSON output.
+// answerJSON is one node's reply or error in JSON output.
 type answerJSON struct {
 	Node      string          `json:"node"`
 	Reply     json.RawMessage `json:"reply,omitempty"`
 	Raw       bool            `json:"raw,omitempty"` // the reply is not msgpack, so it is base64
-	Error     *errorJSON      `json:"error,omitempty"`
+	Error     *cli.ErrorJSON  `json:"error,omitempty"`
 	ElapsedUS int64           `json:"elapsed_us"`
 }
 
-// readAnswer converts an answer for JSON output.
-func readAnswer(a *node.ForwardAnswer) answerJSON {
+func toJSON(a *node.ForwardAnswer) answerJSON {
 	out := answerJSON{Node: a.Node, ElapsedUS: a.ElapsedUS}
 	if a.Code != rpc.OK {
-		out.Error = &errorJSON{Code: a.Code.String(), Message: a.Message, NotExecuted: new(a.NotExecuted)}
+		out.Error = &cli.ErrorJSON{Code: a.Code.String(), Message: a.Message, NotExecuted: new(a.NotExecuted)}
 		return out
 	}
 	reply, err := jsonpack.ToJSON(a.Body)
@@ -37,44 +38,44 @@ func readAnswer(a *node.ForwardAnswer) answerJSON {
 	return out
 }
 
-func (a *app) printAnswer(answer answerJSON) error {
-	if a.json() {
-		return a.printJSON(answer)
+func printAnswer(a *cli.App, answer answerJSON) error {
+	if a.JSON() {
+		return a.PrintJSON(answer)
 	}
 	var pretty bytes.Buffer
 	if err := json.Indent(&pretty, answer.Reply, "", "  "); err != nil {
 		return err
 	}
 	elapsed := time.Duration(answer.ElapsedUS) * time.Microsecond
-	fmt.Fprintf(a.stderr, "answered by %s in %s\n", answer.Node, brief(elapsed))
-	return a.printLines(pretty.String())
+	fmt.Fprintf(a.Stderr, "answered by %s in %s\n", answer.Node, render.Duration(elapsed))
+	return a.PrintLines(pretty.String())
 }
 
-// printAnswers prints the answers of all nodes. The error says how many nodes failed.
-func (a *app) printAnswers(answers []node.ForwardAnswer) error {
+// printAnswers prints the result of a call to all nodes. It returns an error if any node failed.
+func printAnswers(a *cli.App, answers []node.ForwardAnswer) error {
 	all := make([]answerJSON, len(answers))
 	failed, notExecuted := 0, true
 	for i := range answers {
-		all[i] = readAnswer(&answers[i])
+		all[i] = toJSON(&answers[i])
 		notExecuted = notExecuted && rpc.NotExecuted(answers[i].Err())
 		if all[i].Error != nil {
 			failed++
 		}
-		if a.json() {
+		if a.JSON() {
 			continue
 		}
-		if err := a.printJSONLine(all[i]); err != nil {
+		if err := a.PrintJSONLine(all[i]); err != nil {
 			return err
 		}
 	}
-	if a.json() {
-		if err := a.printJSON(all); err != nil {
+	if a.JSON() {
+		if err := a.PrintJSON(all); err != nil {
 			return err
 		}
 	}
 	if failed > 0 {
-		err := failf(rpc.Unavailable, "%d of %d nodes did not answer as they should; their errors are in the output", failed, len(all))
-		return callFailure(err, notExecuted)
+		err := cli.Failf(rpc.Unavailable, "%d of %d nodes failed; see the output for their errors", failed, len(all))
+		return cli.CallFailure(err, notExecuted)
 	}
 	return nil
 }

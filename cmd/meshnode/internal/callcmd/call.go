@@ -1,4 +1,4 @@
-package main
+package callcmd
 
 import (
 	"context"
@@ -10,40 +10,41 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/outboxcmd"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/outbox"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-const callLong = `Calls a method and prints its reply. The node at --addr carries the call to where
-it belongs: the owner of a key, one node by name, all nodes, or any node.
+const callLong = `Calls a method and prints its reply. The node at --addr routes the call to the owner
+of a key, a named node, all nodes, or any node.
 
-A call that was not executed is sent again as long as its time lasts. While the
-owner of a key cannot be reached, the next one serves the call, if it finds the
-owner gone, too; --owner-only forbids that.
+A call that was not executed is retried until it times out. If a key's owner is
+unreachable, a fallback owner serves the call, provided that it cannot reach the
+owner either. --owner-only disables this failover.
 
-The request is JSON: an argument, @file, or - for standard input; without one it
-is {}. It is sent as msgpack. Numbers without point and exponent are integers,
-exact up to 64 bits; others are floats. Strings are sent as they are, also where
-the method wants bytes: nothing is taken for base64.
+The request is JSON, given as an argument, as @file, or as - for standard input. It
+defaults to {} and is sent as msgpack. Numbers without a decimal point or exponent
+become integers, exact up to 64 bits; others become floats. Strings are never decoded
+as base64, even if the method expects bytes.
 
-The reply is JSON. Binary becomes base64, timestamps RFC 3339, other extensions
-{"ext":type,"data":base64}; keys of maps become strings. A reply that is no
-msgpack is printed as base64, with "raw":true beside it.
+The reply is printed as JSON: binary data as base64, timestamps as RFC 3339, other
+extensions as {"ext":type,"data":base64}, and map keys as strings. A reply that is
+not msgpack is printed as base64, with "raw":true.
 
-With --durable the node at --addr, which needs a --data-dir, has the call on its disk
-before it says anything, and makes it whatever crashes meanwhile; its effect happens
-once if the method's handler keeps its state in the outbox. The command waits for the
-end for as long as --timeout says; --no-wait prints the call's id at once, and so does
---delay, with which the call is made only after that time.
+With --durable, the node at --addr persists the call in its --data-dir before
+acknowledging it, and delivers it despite crashes. The call takes effect exactly once
+if the handler keeps its state in the outbox. The command waits up to --timeout for
+the result. With --no-wait or --delay it prints the call's id and exits.
 
-With -o json the output is {"node","reply","elapsed_us"}: who answered, and how
-long that took as the node at --addr saw it. With --all it is an array of those
-(in text one on each line) where a failed one has "error" in place of "reply",
-and the exit status is 1 if any failed. An error is {"code","message",
-"not_executed"}. The last is true if the call was provably not executed, so that
-it is safe to make it again. It is false once a durable call is on the disk.`
+With -o json the output is {"node","reply","elapsed_us"}, with the latency measured
+by the node at --addr. With --all it is an array of these (one per line in text
+mode). A failed entry has "error" instead of "reply" and makes the exit status 1.
+An error is {"code","message","not_executed"}. not_executed is true if the call is
+known not to have executed, so it is safe to retry. It is false once a durable call
+has been persisted.`
 
 const callExample = `  meshnode call mesh.Ping --any
   meshnode call mesh.Ping --any least-loaded
@@ -54,7 +55,6 @@ const callExample = `  meshnode call mesh.Ping --any
   meshnode call mesh.Ping --all -o json | jq -r '.[].reply.fingerprint'
   echo '{"keys":["alice"],"n":1}' | meshnode call mesh.Owner - --peer node-2 --timeout 500ms`
 
-// callFlags are the flags of call: the destination of the call, and how it is made.
 type callFlags struct {
 	key, peer  string
 	all        bool
@@ -70,11 +70,11 @@ type callFlags struct {
 	delay      time.Duration
 }
 
-func newCall(a *app) *cobra.Command {
+func newCall(a *cli.App) *cobra.Command {
 	f := &callFlags{}
 	cmd := &cobra.Command{
 		Use:     "call METHOD [JSON|@FILE|-]",
-		Short:   "Call a method, JSON in and JSON out",
+		Short:   "Call a method with a JSON request",
 		Long:    callLong,
 		Example: callExample,
 		Args: func(_ *cobra.Command, args []string) error {
@@ -86,52 +86,52 @@ func newCall(a *app) *cobra.Command {
 			}
 			return nil
 		},
-		RunE: action(func(ctx context.Context, cmd *cobra.Command, args []string) error {
+		RunE: cli.Action(func(ctx context.Context, cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("any") {
 				args = policyArgument(args, &f.any)
 			}
-			if err := f.fit(cmd, args); err != nil {
+			if err := f.validate(cmd, args); err != nil {
 				return err
 			}
-			req, err := a.request(cmd, f, args)
+			req, err := buildRequest(a, cmd, f, args)
 			if err != nil {
-				return callFailure(err, true)
+				return cli.CallFailure(err, true)
 			}
 			if f.durable {
-				return callFailure(a.callDurably(ctx, req, f), false)
+				return cli.CallFailure(callDurably(ctx, a, req, f), false)
 			}
-			return callFailure(a.call(ctx, req, f.timeout), false)
+			return cli.CallFailure(runCall(ctx, a, req, f.timeout), false)
 		}),
 		ValidArgsFunction: completeMethods,
 	}
-	flags := cmd.Flags()
-	flags.StringVarP(&f.key, "key", "k", "", "to the owner of this `key`")
-	flags.StringVarP(&f.peer, "peer", "p", "", "to the node of this `name`")
-	flags.BoolVar(&f.all, "all", false, "to all nodes")
-	flagOf(cmd, &f.any, "any", "", "", anyHelp(), parsePolicy)
-	flags.Lookup("any").NoOptDefVal = string(rpc.RoundRobin)
-	completeChoices(cmd, "any", policyNames())
-	for _, name := range destinations() {
-		flags.Lookup(name).Annotations = map[string][]string{exclusive: {"destination"}}
-	}
-	a.anyAddrFlag(cmd)
-	flagOf(cmd, &f.timeout, "timeout", "t", "5s", "`time` that the call may take", parseTimeout)
-	flags.VarP(&list{items: &f.meta, check: checkPair}, "meta", "m", "metadata `key=value` to send along; may be repeated")
-	flags.BoolVar(&f.idempotent, "idempotent", false, "the call may be executed twice: try it again when its outcome is unknown")
-	f.policy.add(cmd)
-	flags.BoolVar(&f.durable, "durable", false, "have it on the disk of the node at --addr first: it is made whatever crashes")
-	flags.StringVar(&f.id, "id", "", "of a durable call, its `id`: the same id is the same call; without it, a new one")
-	flagOf(cmd, &f.expire, "expire", "", "24h", "how long a durable call is tried, as a `time`", parseTimeout)
-	flagOf(cmd, &f.delay, "delay", "", "0", "make a durable call only after this `time`; --expire counts from then", parseWait)
-	flags.BoolVar(&f.noWait, "no-wait", false, "print the id of a durable call, and do not wait for its end")
-	a.outputFlag(cmd)
+	f.add(cmd, a)
+	a.OutputFlag(cmd)
 	return cmd
 }
 
-// destinations returns the names of the flags of which a call needs exactly one.
-func destinations() []string { return []string{"key", "peer", "all", "any"} }
+func (f *callFlags) add(cmd *cobra.Command, a *cli.App) {
+	flags := cmd.Flags()
+	flags.StringVarP(&f.key, "key", "k", "", "call the owner of this `key`")
+	flags.StringVarP(&f.peer, "peer", "p", "", "call the node with this `name`")
+	flags.BoolVar(&f.all, "all", false, "call all nodes")
+	cli.Flag(cmd, &f.any, "any", "", "",
+		"call any node that serves the method, chosen by this `policy`: "+strings.Join(policyNames(), ", "), parsePolicy)
+	flags.Lookup("any").NoOptDefVal = string(rpc.RoundRobin)
+	cli.CompleteChoices(cmd, "any", policyNames())
+	cli.MarkExclusive(cmd, "key", "peer", "all", "any")
+	a.AnyAddrFlag(cmd)
+	cli.Flag(cmd, &f.timeout, "timeout", "t", "5s", "fail the call after this `duration`", cli.ParseTimeout)
+	flags.VarP(&cli.List{Items: &f.meta, Check: checkPair}, "meta", "m", "send `key=value` as call metadata; repeatable")
+	flags.BoolVar(&f.idempotent, "idempotent", false, "mark the call as safe to execute twice, so it is retried when its outcome is unknown")
+	f.policy.add(cmd)
+	flags.BoolVar(&f.durable, "durable", false, "persist the call on the node at --addr first, so it survives crashes")
+	flags.StringVar(&f.id, "id", "", "deduplication `id` of a durable call; generated if omitted")
+	cli.Flag(cmd, &f.expire, "expire", "", "24h", "stop retrying a durable call after this `duration`", cli.ParseTimeout)
+	cli.Flag(cmd, &f.delay, "delay", "", "0", "delay a durable call by this `duration`; --expire starts afterwards", cli.ParseDuration)
+	flags.BoolVar(&f.noWait, "no-wait", false, "print the id of a durable call instead of waiting for its result")
+}
 
-// completeMethods completes the methods that every node serves.
+// completeMethods provides shell completion for the built-in methods.
 func completeMethods(_ *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 	if len(args) > 0 {
 		return nil, cobra.ShellCompDirectiveDefault
@@ -142,16 +142,16 @@ func completeMethods(_ *cobra.Command, args []string, _ string) ([]string, cobra
 	}, cobra.ShellCompDirectiveNoFileComp
 }
 
-// request builds the request for a forwarded call from the flags and arguments.
-func (a *app) request(cmd *cobra.Command, f *callFlags, args []string) (*node.ForwardRequest, error) {
+// buildRequest converts the flags and arguments into a request for mesh.Forward.
+func buildRequest(a *cli.App, cmd *cobra.Command, f *callFlags, args []string) (*node.ForwardRequest, error) {
 	if _, err := rpc.Untyped(args[0]); err != nil {
-		return nil, usagef("%s", rpc.AsError(err).Message)
+		return nil, cli.Usagef("%s", rpc.AsError(err).Message)
 	}
 	req := &node.ForwardRequest{Method: args[0], Idempotent: f.idempotent}
 	if err := f.destination(cmd, req); err != nil {
 		return nil, err
 	}
-	if err := f.policy.put(req); err != nil {
+	if err := f.policy.apply(req); err != nil {
 		return nil, err
 	}
 	for _, pair := range f.meta {
@@ -164,19 +164,19 @@ func (a *app) request(cmd *cobra.Command, f *callFlags, args []string) (*node.Fo
 	text := []byte("{}")
 	if len(args) > 1 {
 		var err error
-		if text, err = a.load(args[1]); err != nil {
-			return nil, fmt.Errorf("the request: %w", err)
+		if text, err = a.ReadArg(args[1]); err != nil {
+			return nil, fmt.Errorf("cannot read the request: %w", err)
 		}
 	}
 	body, err := jsonpack.FromJSON(text)
 	if err != nil {
-		return nil, usagef(`the request is not JSON that can be sent: %w; want something like '{"name":"alice"}'`, err)
+		return nil, cli.Usagef(`invalid JSON request: %w; want something like '{"name":"alice"}'`, err)
 	}
 	req.Body = body
 	return req, nil
 }
 
-// destination checks that exactly one destination was given, and puts it into req.
+// destination stores the call's destination in req. It fails unless exactly one was given.
 func (f *callFlags) destination(cmd *cobra.Command, req *node.ForwardRequest) error {
 	changed := cmd.Flags().Changed
 	var given []string
@@ -188,47 +188,54 @@ func (f *callFlags) destination(cmd *cobra.Command, req *node.ForwardRequest) er
 	slices.Sort(given)
 	switch {
 	case len(given) == 0:
-		return usagef("no destination; add one of --key KEY, --peer NAME, --all and --any")
+		return cli.Usagef("no destination; add one of --key KEY, --peer NAME, --all and --any")
 	case len(given) > 1:
-		return usagef("%s are different destinations; give one", strings.Join(given, " and "))
+		return cli.Usagef("%s are different destinations; give one", strings.Join(given, " and "))
 	}
 	req.Keyed, req.Key, req.Peer, req.All = given[0] == "--key", f.key, f.peer, f.all
 	req.Policy = f.any
 	if given[0] == "--peer" && f.peer == "" {
-		return usagef("--peer needs the name of a node; 'meshnode members' lists them")
+		return cli.Usagef("--peer needs the name of a node; 'meshnode members' lists them")
 	}
 	return nil
 }
 
-// callDurably enqueues the call in req in a node's outbox.
-func (a *app) callDurably(ctx context.Context, req *node.ForwardRequest, f *callFlags) error {
+// callDurably enqueues req in the outbox of the node at --addr.
+func callDurably(ctx context.Context, a *cli.App, req *node.ForwardRequest, f *callFlags) error {
 	if !req.Keyed {
-		return usagef("a durable call goes to the owner of a key: give --key")
+		return cli.Usagef("--durable requires --key")
 	}
 	if len(f.id) > rpc.MaxID {
-		return usagef("--id has %d bytes; want at most %d", len(f.id), rpc.MaxID)
+		return cli.Usagef("--id has %d bytes; want at most %d", len(f.id), rpc.MaxID)
 	}
-	return a.enqueue(ctx, &outbox.EnqueueRequest{
+	return outboxcmd.Enqueue(ctx, a, &outbox.EnqueueRequest{
 		ID: f.id, Method: req.Method, Key: req.Key, Body: req.Body, Metadata: req.Metadata, Timeout: f.expire.Milliseconds(),
 		Delay: f.delay.Milliseconds(),
 	}, !f.noWait && f.delay == 0, f.timeout)
 }
 
-func (a *app) call(ctx context.Context, req *node.ForwardRequest, timeout time.Duration) error {
-	c, err := a.dial(ctx)
+func runCall(ctx context.Context, a *cli.App, req *node.ForwardRequest, timeout time.Duration) error {
+	c, err := a.Dial(ctx)
 	if err != nil {
-		return callFailure(err, true)
+		return cli.CallFailure(err, true)
 	}
 	defer c.Close()
-	answers, err := forward(ctx, c, req, rpc.Timeout(timeout))
+	answers, err := cli.Forward(ctx, c, req, rpc.Timeout(timeout))
 	if err != nil {
-		return callFailure(err, rpc.NotExecuted(err))
+		return cli.CallFailure(err, rpc.NotExecuted(err))
 	}
 	if req.All {
-		return a.printAnswers(answers)
+		return printAnswers(a, answers)
 	}
 	if err := answers[0].Err(); err != nil {
-		return callFailure(err, rpc.NotExecuted(err))
+		return cli.CallFailure(err, rpc.NotExecuted(err))
 	}
-	return a.printAnswer(readAnswer(&answers[0]))
+	return printAnswer(a, toJSON(&answers[0]))
+}
+
+func checkPair(text string) error {
+	if key, _, ok := strings.Cut(text, "="); !ok || key == "" {
+		return errors.New("want key=value")
+	}
+	return nil
 }

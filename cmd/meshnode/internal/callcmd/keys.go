@@ -1,4 +1,4 @@
-package main
+package callcmd
 
 import (
 	"bufio"
@@ -8,9 +8,11 @@ import (
 	"io"
 	"os"
 	"sync/atomic"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 )
 
-// maxKey is the maximum length of a line with a key, in bytes.
+// maxKey is the maximum length of a line in the key file, in bytes.
 const maxKey = 1 << 20
 
 // keyReader reads a file of keys line by line. It holds only one line in memory.
@@ -22,9 +24,9 @@ type keyReader struct {
 }
 
 // openKeys opens a file of keys. - means standard input.
-func (a *app) openKeys(path string) (*keyReader, error) {
+func openKeys(a *cli.App, path string) (*keyReader, error) {
 	if path == "-" {
-		return &keyReader{in: io.NopCloser(a.stdin)}, nil
+		return &keyReader{in: io.NopCloser(a.Stdin)}, nil
 	}
 	f, err := os.Open(path)
 	if err != nil {
@@ -48,9 +50,9 @@ func (r *keyReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// each calls take with every line that is not empty, without its line end. It closes the file when
-// it returns. It ends early when ctx does or when take fails.
-func (r *keyReader) each(ctx context.Context, take func(key string) error) (err error) {
+// each calls fn for every non-empty line, without its line ending, and then closes the file. It
+// stops early if ctx is canceled or fn fails.
+func (r *keyReader) each(ctx context.Context, fn func(key string) error) (err error) {
 	defer func() { err = errors.Join(err, r.in.Close()) }()
 	lines := bufio.NewScanner(r)
 	lines.Buffer(make([]byte, 64<<10), maxKey)
@@ -63,7 +65,7 @@ func (r *keyReader) each(ctx context.Context, take func(key string) error) (err 
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if err := take(lines.Text()); err != nil {
+		if err := fn(lines.Text()); err != nil {
 			return err
 		}
 	}

@@ -1,4 +1,4 @@
-package main
+package callcmd
 
 import (
 	"math"
@@ -6,27 +6,27 @@ import (
 	"time"
 )
 
-// latencyPrecision sets the number of buckets for each power of two to 1<<latencyPrecision. So a
-// reported latency is at most 1 in 128 too long.
+// latencyPrecision is the log2 of the number of buckets per power of two. A reported latency is
+// therefore at most 1/128 too high.
 const latencyPrecision = 7
 
-// latencies is a histogram of durations with a fixed size. The zero value is ready to use.
-type latencies struct {
+// histogram is a fixed-size latency histogram. The zero value is ready to use.
+type histogram struct {
 	counts [64 << latencyPrecision]uint32
 	total  int
 	max    time.Duration // exact
 }
 
-// add counts one duration, in microseconds.
-func (l *latencies) add(d time.Duration) {
+// add records d with microsecond resolution.
+func (l *histogram) add(d time.Duration) {
 	l.counts[latencyBucket(uint64(max(d.Microseconds(), 0)))]++
 	l.total++
 	l.max = max(l.max, d)
 }
 
-// quantile returns a duration that the fraction q, from 0 to 1, of the durations do not exceed. It
-// is 0 if nothing was counted.
-func (l *latencies) quantile(q float64) time.Duration {
+// quantile returns an upper bound for the q-quantile, with q in [0, 1]. It is 0 for an empty
+// histogram.
+func (l *histogram) quantile(q float64) time.Duration {
 	rank := max(int(math.Ceil(q*float64(l.total))), 1)
 	seen := 0
 	for i, n := range l.counts {
@@ -37,8 +37,8 @@ func (l *latencies) quantile(q float64) time.Duration {
 	return l.max
 }
 
-// latencyBucket returns the bucket for n microseconds. It consists of the position of the highest
-// bit and the latencyPrecision bits after it.
+// latencyBucket returns the bucket index for n microseconds: the position of n's highest set bit,
+// followed by the next latencyPrecision bits.
 func latencyBucket(n uint64) int {
 	if n < 1<<latencyPrecision {
 		return int(n)

@@ -1,8 +1,7 @@
-package main
+package callcmd
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -10,12 +9,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// policyFlags set how a call is made: which owner serves it, and what happens when it does not
-// succeed at once.
+// policyFlags configure a call's retries, hedging, failover and priority.
 type policyFlags struct {
 	hedge     time.Duration
 	retries   int
@@ -25,24 +24,24 @@ type policyFlags struct {
 }
 
 func (f *policyFlags) add(cmd *cobra.Command) {
-	flagOf(cmd, &f.hedge, "hedge", "", "", "send an idempotent call a second time, elsewhere, after this `time` without answer; p95: after what 95 % of calls take", parseHedge)
-	flagOf(cmd, &f.retries, "retries", "", "", "send a call again at most `n` times when it failed and that may help; 0: never", parseRetries)
-	flagOf(cmd, &f.spill, "spill", "", "", "with --key: let the next owner serve an idempotent call, if its method allows that, when the first has more than this `factor` of its share, such as 1.25", parseSpill)
-	flagOf(cmd, &f.priority, "priority", "", "", "what an overloaded node does with the call: critical ones are refused last, sheddable ones first (`which`: critical, default or sheddable)", parsePriority)
-	cmd.Flags().BoolVar(&f.ownerOnly, "owner-only", false, "with --key: let no other owner stand in for one that cannot be reached")
-	completeChoices(cmd, "priority", []string{"critical", "default", "sheddable"})
-	completeChoices(cmd, "hedge", []string{"p95"})
+	cli.Flag(cmd, &f.hedge, "hedge", "", "", "also send an idempotent call to another node if there is no reply after this `duration`; p95 uses the 95th percentile latency", parseHedge)
+	cli.Flag(cmd, &f.retries, "retries", "", "", "retry a failed call at most `n` times; 0 disables retries", parseRetries)
+	cli.Flag(cmd, &f.spill, "spill", "", "", "with --key: send an idempotent call to a fallback owner when the owner's load exceeds its fair share by this `factor`, such as 1.25; the method must allow it", parseSpill)
+	cli.Flag(cmd, &f.priority, "priority", "", "", "load shedding `class`: critical (rejected last), default or sheddable (rejected first)", parsePriority)
+	cmd.Flags().BoolVar(&f.ownerOnly, "owner-only", false, "with --key: do not fail over when the owner is unreachable")
+	cli.CompleteChoices(cmd, "priority", []string{"critical", "default", "sheddable"})
+	cli.CompleteChoices(cmd, "hedge", []string{"p95"})
 }
 
-// put writes the flags into a request. Flags that contradict it are usage errors.
-func (f *policyFlags) put(req *node.ForwardRequest) error {
+// apply copies the flags into req. It returns a usage error for flags that conflict with req.
+func (f *policyFlags) apply(req *node.ForwardRequest) error {
 	switch {
 	case f.ownerOnly && !req.Keyed:
-		return usagef("--owner-only is about the owner of a key; add --key KEY")
+		return cli.Usagef("--owner-only requires --key")
 	case f.spill != 0 && !req.Keyed:
-		return usagef("--spill is about the owners of a key; add --key KEY")
+		return cli.Usagef("--spill requires --key")
 	case (f.spill != 0 || f.hedge != 0) && !req.Idempotent:
-		return usagef("--spill and --hedge may have a call executed twice; add --idempotent if that does no harm")
+		return cli.Usagef("--spill and --hedge can execute a call twice; add --idempotent if that is safe")
 	}
 	req.OwnerOnly, req.Spill, req.Retries, req.Priority = f.ownerOnly, f.spill, f.retries, f.priority
 	req.HedgeUS = int64(f.hedge)
@@ -70,7 +69,7 @@ func parseRetries(text string) (int, error) {
 	if text == "" {
 		return 0, nil
 	}
-	n, err := parseCount(0, 100)(text)
+	n, err := cli.ParseCount(0, 100)(text)
 	if err == nil && n == 0 {
 		return rpc.NoRetries, nil
 	}
@@ -94,10 +93,10 @@ func parsePriority(text string) (rpc.Priority, error) {
 			return p, nil
 		}
 	}
-	return 0, wantOneOf([]string{"critical", "default", "sheddable"})
+	return 0, cli.WantOneOf([]string{"critical", "default", "sheddable"})
 }
 
-// policyNames returns the names of the policies for calls to any node.
+// policyNames returns the names of the load balancing policies for --any.
 func policyNames() []string {
 	names := make([]string, 0, len(rpc.Policies()))
 	for _, p := range rpc.Policies() {
@@ -106,17 +105,16 @@ func policyNames() []string {
 	return names
 }
 
-// parsePolicy reads the value of --any.
 func parsePolicy(text string) (rpc.Policy, error) {
 	if names := policyNames(); text != "" && !slices.Contains(names, text) {
-		return "", wantOneOf(names)
+		return "", cli.WantOneOf(names)
 	}
 	return rpc.Policy(text), nil
 }
 
-// policyArgument removes from the arguments a policy that follows --any as a separate word ("--any
-// least-loaded"), and stores it in given. A request cannot be mistaken for one, as policy names are
-// not JSON.
+// policyArgument supports "--any least-loaded", which pflag parses as a positional argument because
+// the flag's value is optional. It stores the policy in given and returns the other arguments.
+// Policy names are not valid JSON, so they cannot be confused with a request.
 func policyArgument(args []string, given *rpc.Policy) []string {
 	for i, arg := range args {
 		if i > 0 && slices.Contains(policyNames(), arg) {
@@ -127,40 +125,35 @@ func policyArgument(args []string, given *rpc.Policy) []string {
 	return args
 }
 
-// fit rejects flags that make no sense together.
-func (f *callFlags) fit(cmd *cobra.Command, args []string) error {
+// validate rejects conflicting flags.
+func (f *callFlags) validate(cmd *cobra.Command, args []string) error {
 	if !f.durable {
 		for _, name := range []string{"id", "expire", "delay", "no-wait"} {
-			if given(cmd, name) {
-				return usagef("--%s is about a durable call; add --durable", name)
+			if cli.Given(cmd, name) {
+				return cli.Usagef("--%s requires --durable", name)
 			}
 		}
 	} else {
 		for _, name := range []string{"hedge", "spill", "retries", "priority", "owner-only", "idempotent"} {
-			if given(cmd, name) {
-				return usagef("--%s is not for a durable call, which its owner executes and which is tried until it expires; leave it out", name)
+			if cli.Given(cmd, name) {
+				return cli.Usagef("--%s cannot be used with --durable: a durable call always goes to the owner and is retried until it expires", name)
 			}
 		}
-		if (f.noWait || f.delay > 0) && given(cmd, "timeout") {
-			return usagef("--timeout is how long the end is waited for, which --no-wait and --delay do not; --expire is how long the call is tried")
+		if (f.noWait || f.delay > 0) && cli.Given(cmd, "timeout") {
+			return cli.Usagef("--timeout has no effect with --no-wait or --delay; use --expire to limit how long the call is retried")
 		}
 	}
-	if len(args) > 1 && given(cmd, "any") {
+	if len(args) > 1 && cli.Given(cmd, "any") {
 		for _, name := range policyNames() {
-			if strings.EqualFold(plainLetters(args[1]), plainLetters(name)) {
-				return usagef("the request %q looks like a policy; say --any=%s", args[1], name)
+			if strings.EqualFold(stripSeparators(args[1]), stripSeparators(name)) {
+				return cli.Usagef("the request %q looks like a policy; use --any=%s", args[1], name)
 			}
 		}
 	}
 	return nil
 }
 
-// plainLetters removes the characters that separate words.
-func plainLetters(text string) string {
+// stripSeparators removes dashes, underscores and spaces.
+func stripSeparators(text string) string {
 	return strings.NewReplacer("-", "", "_", "", " ", "").Replace(text)
-}
-
-// anyHelp returns the help text of --any, which lists the policies.
-func anyHelp() string {
-	return fmt.Sprintf("to any node that serves the method, picked by a `policy`: %s", strings.Join(policyNames(), ", "))
 }

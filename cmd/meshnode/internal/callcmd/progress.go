@@ -1,17 +1,20 @@
-package main
+package callcmd
 
 import (
 	"fmt"
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 )
 
 const progressInterval = 100 * time.Millisecond
 
 // showProgress draws a progress bar on stderr, if that is a terminal, until stop is called.
-func (a *app) showProgress(t *tally, keys *keyReader, start time.Time) (stop func()) {
-	if !isTerminal(a.stderr) {
+func showProgress(a *cli.App, t *tally, keys *keyReader, start time.Time) (stop func()) {
+	if !render.IsTerminal(a.Stderr) {
 		return func() {}
 	}
 	done := make(chan struct{})
@@ -22,14 +25,12 @@ func (a *app) showProgress(t *tally, keys *keyReader, start time.Time) (stop fun
 		for {
 			select {
 			case <-done:
-				fmt.Fprint(a.stderr, "\r\x1b[K")
+				render.Progress(a.Stderr, "")
 				return
 			case <-ticker.C:
 			}
-			columns, _, _ := terminalSize(a.stderr)
 			total, failed := t.counts()
-			line := progressLine(keys, total, failed, time.Since(start))
-			fmt.Fprintf(a.stderr, "\r%s\x1b[K", shorten(line, columns-1))
+			render.Progress(a.Stderr, progressLine(keys, total, failed, time.Since(start)))
 		}
 	})
 	return func() {
@@ -41,11 +42,11 @@ func (a *app) showProgress(t *tally, keys *keyReader, start time.Time) (stop fun
 func progressLine(keys *keyReader, total, failed int, elapsed time.Duration) string {
 	var b strings.Builder
 	if done, ok := keys.fraction(); ok {
-		fmt.Fprintf(&b, "%-24s│ %3.0f%%  ", bar(done, 24), 100*done)
+		fmt.Fprintf(&b, "%s %3.0f%%  ", render.ProgressBar(done), 100*done)
 	}
-	fmt.Fprintf(&b, "%s keys  %s/s", thousands(total), thousands(int64(float64(total)/max(elapsed.Seconds(), 1e-3))))
+	fmt.Fprintf(&b, "%s keys  %s/s", render.Thousands(total), render.Thousands(int64(float64(total)/max(elapsed.Seconds(), 1e-3))))
 	if failed > 0 {
-		fmt.Fprintf(&b, "  %s failed", thousands(failed))
+		fmt.Fprintf(&b, "  %s failed", render.Thousands(failed))
 	}
 	return b.String()
 }

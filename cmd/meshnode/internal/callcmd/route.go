@@ -1,4 +1,4 @@
-package main
+package callcmd
 
 import (
 	"context"
@@ -8,25 +8,25 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-const routeLong = `Routes every line of a file as a key: each is sent to its owner through the node
-at --addr, many at a time. It shows whether all keys find an owner that answers,
-how evenly they spread, and what a call costs.
+const routeLong = `Sends a call for every key in a file, concurrently, through the node at --addr. It
+reports failures, the distribution of the keys over the nodes, and call latency.
 
-The method is mesh.Echo, and an answer counts only if it is from the node that it
-is said to be from, for the key that was sent. With another --method the request
-is {} and any reply counts.
+By default it calls mesh.Echo and verifies that each reply contains the key and comes
+from the expected node. With another --method the request is {} and any reply counts.
 
-Empty lines are skipped. The exit status is 1 if a call failed.`
+The file has one key per line; empty lines are skipped. The exit status is 1 if any
+call failed.`
 
 const routeExample = `  meshnode route --keys /usr/share/dict/words
   seq 100000 | meshnode route --keys - --parallel 256
   meshnode route --keys users.txt --addr 127.0.0.1:7103 -o json | jq .p99_us`
 
-// routeFlags are the flags of route.
 type routeFlags struct {
 	keys     string
 	method   string
@@ -34,47 +34,47 @@ type routeFlags struct {
 	timeout  time.Duration
 }
 
-func newRoute(a *app) *cobra.Command {
+func newRoute(a *cli.App) *cobra.Command {
 	f := &routeFlags{}
 	cmd := &cobra.Command{
 		Use:     "route",
-		Short:   "Route every line of a file as a key",
+		Short:   "Route a list of keys and report distribution and latency",
 		Long:    routeLong,
 		Example: routeExample,
-		Args:    noArgs,
-		RunE: action(func(ctx context.Context, _ *cobra.Command, _ []string) error {
+		Args:    cli.NoArgs,
+		RunE: cli.Action(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 			if f.keys == "" {
-				return usagef("no keys; name a file with --keys FILE, or --keys - for standard input")
+				return cli.Usagef("no keys; name a file with --keys FILE, or --keys - for standard input")
 			}
 			if _, err := rpc.Untyped(f.method); err != nil {
-				return usagef("--method: %s", rpc.AsError(err).Message)
+				return cli.Usagef("--method: %s", rpc.AsError(err).Message)
 			}
-			return a.route(ctx, f)
+			return runRoute(ctx, a, f)
 		}),
 	}
 	flags := cmd.Flags()
-	flags.StringVarP(&f.keys, "keys", "k", "", "`file` with a key on each line, or - for standard input")
-	a.anyAddrFlag(cmd)
-	flagOf(cmd, &f.parallel, "parallel", "p", "64", "keep `n` calls under way at a time", parseCount(1, 10_000))
+	flags.StringVarP(&f.keys, "keys", "k", "", "`file` with one key per line, or - for standard input")
+	a.AnyAddrFlag(cmd)
+	cli.Flag(cmd, &f.parallel, "parallel", "p", "64", "keep `n` calls in flight", cli.ParseCount(1, 10_000))
 	flags.StringVar(&f.method, "method", node.Echo.Name(), "`name` of the method to call")
-	flagOf(cmd, &f.timeout, "timeout", "t", "5s", "`time` that one call may take", parseTimeout)
-	a.outputFlag(cmd)
+	cli.Flag(cmd, &f.timeout, "timeout", "t", "5s", "fail each call after this `duration`", cli.ParseTimeout)
+	a.OutputFlag(cmd)
 	return cmd
 }
 
-func (a *app) route(ctx context.Context, f *routeFlags) error {
-	keys, err := a.openKeys(f.keys)
+func runRoute(ctx context.Context, a *cli.App, f *routeFlags) error {
+	keys, err := openKeys(a, f.keys)
 	if err != nil {
 		return fmt.Errorf("--keys: %w", err)
 	}
-	c, err := a.dial(ctx)
+	c, err := a.Dial(ctx)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 	t := &tally{perNode: make(map[string]int)}
 	start := time.Now()
-	stop := a.showProgress(t, keys, start)
+	stop := showProgress(a, t, keys, start)
 	err = routeAll(ctx, keys, f.parallel, func(key string) {
 		began := time.Now()
 		name, err := routeOne(ctx, c, f, key)
@@ -83,34 +83,34 @@ func (a *app) route(ctx context.Context, f *routeFlags) error {
 	stop()
 	elapsed := time.Since(start)
 	if t.total == 0 && err == nil {
-		return failf(rpc.InvalidArgument, "%s holds no keys", f.keys)
+		return cli.Failf(rpc.InvalidArgument, "%s contains no keys", f.keys)
 	}
 	report := t.report(elapsed, keys.empty)
 	if shares, err := node.Members.Call(ctx, c, &node.MembersRequest{}); err == nil {
-		report.compare(shares.Members)
+		report.setShares(shares.Members)
 	}
-	if err := a.printRoute(report); err != nil {
+	if err := a.Print(report, report.lines()...); err != nil {
 		return err
 	}
 	switch {
 	case err != nil:
 		return err
 	case report.Failed > 0:
-		return failf(rpc.Unavailable, "%s of %s keys failed", thousands(report.Failed), thousands(report.Total))
+		return cli.Failf(rpc.Unavailable, "%s of %s keys failed", render.Thousands(report.Failed), render.Thousands(report.Total))
 	}
 	return nil
 }
 
-// routeAll calls one for every key, from several goroutines at once. It returns when all calls have
-// ended. The error is that of reading the keys, or of ctx.
-func routeAll(ctx context.Context, keys *keyReader, workers int, one func(key string)) error {
+// routeAll calls fn for every key on workers goroutines and waits for all calls to return. It
+// returns an error if reading the keys fails or ctx is canceled.
+func routeAll(ctx context.Context, keys *keyReader, workers int, fn func(key string)) error {
 	queue := make(chan string, workers)
 	var wg sync.WaitGroup
 	for range workers {
 		wg.Go(func() {
 			for key := range queue {
 				if ctx.Err() == nil {
-					one(key)
+					fn(key)
 				}
 			}
 		})
@@ -128,13 +128,13 @@ func routeAll(ctx context.Context, keys *keyReader, workers int, one func(key st
 	return err
 }
 
-// routeOne sends one key to its owner and returns the name of the node that answered.
+// routeOne calls the owner of key and returns the name of the node that replied.
 func routeOne(ctx context.Context, c rpc.Caller, f *routeFlags, key string) (string, error) {
 	if f.method == node.Echo.Name() {
-		by, err := echoKey(ctx, c, key, rpc.Timeout(f.timeout))
-		return by.node, err
+		by, err := cli.EchoKey(ctx, c, key, rpc.Timeout(f.timeout))
+		return by.Node, err
 	}
-	answers, err := forward(ctx, c, &node.ForwardRequest{
+	answers, err := cli.Forward(ctx, c, &node.ForwardRequest{
 		Method: f.method, Body: emptyMap(), Keyed: true, Key: key, Idempotent: true,
 	}, rpc.Timeout(f.timeout))
 	if err != nil {
@@ -143,5 +143,5 @@ func routeOne(ctx context.Context, c rpc.Caller, f *routeFlags, key string) (str
 	return answers[0].Node, answers[0].Err()
 }
 
-// emptyMap returns the msgpack of {}.
+// emptyMap returns the msgpack encoding of {}.
 func emptyMap() []byte { return []byte{0x80} }

@@ -1,4 +1,4 @@
-package main
+package callcmd
 
 import (
 	"context"
@@ -10,22 +10,22 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/sim/report"
 )
 
-// shownFailures is how many failed keys a report lists.
+// shownFailures limits how many failed keys a report lists.
 const shownFailures = 5
 
-// tally counts routed keys. Its size does not grow with their number.
+// tally accumulates the results of route. Its size does not grow with the number of keys.
 type tally struct {
 	mu       sync.Mutex
 	total    int
 	failed   int
 	perNode  map[string]int
 	failures []keyFailure
-	took     latencies
+	took     histogram
 }
 
 // keyFailure is the error of one key.
@@ -35,7 +35,8 @@ type keyFailure struct {
 	Message string `json:"message"`
 }
 
-// add counts one key. It ignores calls that were cancelled because the user stopped the command.
+// add records the result for one key, served by the node called name. It ignores calls that were
+// canceled because the user interrupted the command.
 func (t *tally) add(key, name string, took time.Duration, err error) {
 	if errors.Is(err, context.Canceled) {
 		return
@@ -68,7 +69,7 @@ type routeReport struct {
 	Failed    int                `json:"failed"`
 	Skipped   int                `json:"skipped"` // empty lines
 	PerNode   map[string]int     `json:"per_node"`
-	Shares    map[string]float64 `json:"shares,omitempty"` // of the keys, according to the table
+	Shares    map[string]float64 `json:"shares,omitempty"` // each node's share of the key space
 	ElapsedMS int64              `json:"elapsed_ms"`
 	CallsPerS float64            `json:"calls_per_s"`
 	P50US     int64              `json:"p50_us"`
@@ -77,7 +78,7 @@ type routeReport struct {
 	Failures  []keyFailure       `json:"failures,omitempty"`
 }
 
-// report sums up the tally. There must be no more calls of add.
+// report returns the totals. It must not be called before the last add has returned.
 func (t *tally) report(elapsed time.Duration, skipped int) *routeReport {
 	return &routeReport{
 		Total: t.total, Failed: t.failed, Skipped: skipped, PerNode: t.perNode,
@@ -90,8 +91,8 @@ func (t *tally) report(elapsed time.Duration, skipped int) *routeReport {
 	}
 }
 
-// compare adds the members' shares of the key space according to the table.
-func (r *routeReport) compare(members []node.MemberInfo) {
+// setShares records each member's share of the key space according to the routing table.
+func (r *routeReport) setShares(members []node.MemberInfo) {
 	r.Shares = make(map[string]float64)
 	for _, m := range members {
 		if m.Share > 0 {
@@ -100,18 +101,11 @@ func (r *routeReport) compare(members []node.MemberInfo) {
 	}
 }
 
-func (a *app) printRoute(r *routeReport) error {
-	if a.json() {
-		return a.printJSON(r)
-	}
-	return a.printLines(r.lines()...)
-}
-
 func (r *routeReport) lines() []string {
-	micros := func(us int64) string { return brief(time.Duration(us) * time.Microsecond) }
+	micros := func(us int64) string { return render.Duration(time.Duration(us) * time.Microsecond) }
 	lines := []string{
-		fmt.Sprintf("%s keys in %s: %s calls/s, %s failed%s", thousands(r.Total),
-			brief(time.Duration(r.ElapsedMS)*time.Millisecond), thousands(int64(r.CallsPerS)), thousands(r.Failed), r.skipped()),
+		fmt.Sprintf("%s keys in %s: %s calls/s, %s failed%s", render.Thousands(r.Total),
+			render.Duration(time.Duration(r.ElapsedMS)*time.Millisecond), render.Thousands(int64(r.CallsPerS)), render.Thousands(r.Failed), r.skipped()),
 		fmt.Sprintf("a call took %s (p50), %s (p99), %s (max)", micros(r.P50US), micros(r.P99US), micros(r.MaxUS)),
 		"",
 	}
@@ -120,16 +114,16 @@ func (r *routeReport) lines() []string {
 		names[name] += 0
 	}
 	answered := max(r.Total-r.Failed, 1)
-	t := newTable("NODE", ">KEYS", ">SHARE", ">OF TABLE")
+	t := render.NewTable("NODE", ">KEYS", ">SHARE", ">OF TABLE")
 	for _, name := range slices.Sorted(maps.Keys(names)) {
-		t.add(name, thousands(names[name]), percent(float64(names[name])/float64(answered)), percent(r.Shares[name]))
+		t.Add(name, render.Thousands(names[name]), render.Percent(float64(names[name])/float64(answered)), render.Percent(r.Shares[name]))
 	}
-	lines = append(lines, t.lines()...)
+	lines = append(lines, t.Lines()...)
 	if len(r.Failures) > 0 {
-		lines = append(lines, "", fmt.Sprintf("The first of the failures (%s in all):", thousands(r.Failed)))
+		lines = append(lines, "", fmt.Sprintf("First failures (%s in total):", render.Thousands(r.Failed)))
 	}
 	for _, f := range r.Failures {
-		lines = append(lines, fmt.Sprintf("  %s  %s: %s", printable(f.Key), f.Code, report.OneLine(f.Message)))
+		lines = append(lines, fmt.Sprintf("  %s  %s: %s", render.Printable(f.Key), f.Code, render.OneLine(f.Message)))
 	}
 	return lines
 }
@@ -138,5 +132,5 @@ func (r *routeReport) skipped() string {
 	if r.Skipped == 0 {
 		return ""
 	}
-	return ", " + plural(r.Skipped, "empty line", "empty lines") + " skipped"
+	return ", " + render.Plural(r.Skipped, "empty line", "empty lines") + " skipped"
 }

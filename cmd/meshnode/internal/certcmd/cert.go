@@ -1,9 +1,12 @@
-package main
+// Package certcmd implements the commands that create credentials: cert for TLS certificates and
+// keygen for gossip keys.
+package certcmd
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -13,37 +16,39 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/certs"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 )
 
-const certLong = `Makes certificates for a cluster that speaks TLS: first a certificate authority
-(CA), then one certificate for each node, and one for whoever calls from outside.
+const certLong = `Creates the certificates for a cluster that uses TLS: first a certificate authority
+(CA), then one certificate for each node and each client.
 
-That is for development and small clusters. If there is a CA already, use it: a
-node's certificate must have the node's name as a DNS name (SAN), and serve both
-ends of a connection (extended key usages serverAuth and clientAuth).`
+This is meant for development and small clusters. If you already have a CA, use it.
+A node's certificate must have the node's name as a DNS name (SAN), and the extended
+key usages serverAuth and clientAuth.`
 
 const certExample = `  meshnode cert ca
   meshnode cert issue node-1 node-2 node-3
   meshnode cert issue --client admin --role admin`
 
-const certCALong = `Makes a CA: its certificate, ca.crt, which every node and client needs, and its
-private key, ca.key, which only 'meshnode cert issue' needs. Whoever has the key
-can make nodes; keep it off the machines that run them.
+const certCALong = `Creates a CA: the certificate ca.crt, which every node and client needs, and the
+private key ca.key, which only 'meshnode cert issue' needs. Anyone with the key can
+add nodes to the cluster, so do not store it on the nodes.
 
-To replace a CA without an outage, make a new one in another folder, give all
-nodes both certificates in one file, then certificates of the new one, then the
-new certificate alone. Nodes notice new files by themselves.`
+To rotate the CA without downtime, create a new one in another directory. Then roll
+out, in order: a file with both CA certificates, node certificates from the new CA,
+and a file with only the new CA certificate. Nodes reload changed files automatically.`
 
-const certIssueLong = `Makes a certificate with a private key for each NAME, signed by the CA in --dir:
-NAME.crt and NAME.key, for the node that runs as --name NAME. With --client they
-are for callers from outside: the name is for people, and no node can use them.
-Their --role is read (inspect the cluster), call (also call its methods) or admin
-(also make nodes leave, and decide on dead letters).
+const certIssueLong = `Issues a certificate and private key for each NAME, signed by the CA in --dir. NAME.crt
+and NAME.key are for the node that runs with --name NAME.
 
-Files that are there are never overwritten without --force. A node notices new
-files within a second, and no connection is dropped.`
+With --client the certificates are for clients, and nodes cannot use them. A client's
+--role is read (inspect the cluster), call (also call methods) or admin (also shut
+nodes down and manage dead letters).
 
-// certFlags are the flags of the cert commands.
+Existing files are overwritten only with --force. A node reloads changed files within
+a second, without dropping connections.`
+
 type certFlags struct {
 	dir    string
 	days   int
@@ -53,117 +58,93 @@ type certFlags struct {
 	force  bool
 }
 
-func newCert(a *app) *cobra.Command {
-	cmd := &cobra.Command{
-		Use:     "cert",
-		Short:   "Make certificates for TLS",
-		Long:    certLong,
-		Example: certExample,
-		Args:    subcommand,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
-	}
-	cmd.AddGroup(&cobra.Group{ID: groupOther, Title: "Commands:"})
-	for _, sub := range []*cobra.Command{newCertCA(a), newCertIssue(a)} {
-		sub.GroupID = groupOther
-		cmd.AddCommand(sub)
-	}
-	return cmd
+// Commands returns cert and keygen.
+func Commands(a *cli.App) []*cobra.Command {
+	cert := &cobra.Command{Use: "cert", Short: "Create TLS certificates", Long: certLong, Example: certExample}
+	return []*cobra.Command{cli.Parent(cert, newCertCA(a), newCertIssue(a)), newKeygen(a)}
 }
 
-// subcommand rejects arguments that are not a subcommand of cmd.
-func subcommand(cmd *cobra.Command, args []string) error {
-	if len(args) > 0 {
-		return fmt.Errorf("unknown command %q", args[0])
-	}
-	return nil
-}
-
-func newCertCA(a *app) *cobra.Command {
+func newCertCA(a *cli.App) *cobra.Command {
 	f := &certFlags{}
 	cmd := &cobra.Command{
 		Use:   "ca",
-		Short: "Make a certificate authority",
+		Short: "Create a certificate authority",
 		Long:  certCALong,
 		Example: `  meshnode cert ca
   meshnode cert ca --dir /etc/meshnode --ca-name "mesh of team A" --days 730`,
-		Args: noArgs,
-		RunE: action(func(context.Context, *cobra.Command, []string) error { return a.certCA(f) }),
+		Args: cli.NoArgs,
+		RunE: cli.Action(func(context.Context, *cobra.Command, []string) error { return runCA(a, f) }),
 	}
 	f.add(cmd, certs.DefaultAuthorityValid)
-	cmd.Flags().StringVar(&f.name, "ca-name", certs.DefaultAuthorityName, "`name` of the CA, for people")
-	a.outputFlag(cmd)
+	cmd.Flags().StringVar(&f.name, "ca-name", certs.DefaultAuthorityName, "display `name` of the CA")
+	a.OutputFlag(cmd)
 	return cmd
 }
 
-func newCertIssue(a *app) *cobra.Command {
+func newCertIssue(a *cli.App) *cobra.Command {
 	f := &certFlags{}
 	cmd := &cobra.Command{
 		Use:   "issue NAME...",
-		Short: "Make certificates for nodes or clients",
+		Short: "Issue certificates for nodes or clients",
 		Long:  certIssueLong,
 		Example: `  meshnode cert issue node-1 node-2 node-3
   meshnode cert issue --client admin --role admin
   meshnode cert issue node-1 --force --days 30
   meshnode run --name node-1 --join 127.0.0.1:7101 --gossip-key @gossip.key \
     --tls-ca certs/ca.crt --tls-cert certs/node-1.crt --tls-key certs/node-1.key`,
-		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) == 0 {
-				return errors.New("no name given: whom is the certificate for?")
+		Args: cli.ArgCount(1, math.MaxInt, "no name given; name the nodes or clients to issue certificates for"),
+		RunE: cli.Action(func(_ context.Context, cmd *cobra.Command, args []string) error {
+			if cli.Given(cmd, "role") && !f.client {
+				return cli.Usagef("--role requires --client; cluster members always have the admin role")
 			}
-			return nil
-		},
-		RunE: action(func(_ context.Context, cmd *cobra.Command, args []string) error {
-			if given(cmd, "role") && !f.client {
-				return usagef("--role needs --client; a node is admin as a member of its cluster")
-			}
-			return a.certIssue(f, args)
+			return runIssue(a, f, args)
 		}),
 	}
 	f.add(cmd, certs.DefaultValid)
-	cmd.Flags().BoolVar(&f.client, "client", false, "make certificates for callers from outside, not for nodes")
-	choiceFlag(cmd, &f.role, "role", "", "call", "the `role` of a client: read, call or admin", "read", "call", "admin")
-	a.outputFlag(cmd)
+	cmd.Flags().BoolVar(&f.client, "client", false, "issue client certificates instead of node certificates")
+	cli.ChoiceFlag(cmd, &f.role, "role", "", "call", "client `role`: read, call or admin", "read", "call", "admin")
+	a.OutputFlag(cmd)
 	return cmd
 }
 
 func (f *certFlags) add(cmd *cobra.Command, valid time.Duration) {
-	cmd.Flags().StringVarP(&f.dir, "dir", "d", "certs", "keep the files in this `folder`")
-	flagOf(cmd, &f.days, "days", "", strconv.Itoa(int(valid.Hours()/24)), "valid for `n` days from now", parseCount(1, 36500))
-	cmd.Flags().BoolVar(&f.force, "force", false, "overwrite files that are there")
+	cmd.Flags().StringVarP(&f.dir, "dir", "d", "certs", "`directory` for the certificates and keys")
+	cli.Flag(cmd, &f.days, "days", "", strconv.Itoa(int(valid.Hours()/24)), "validity period in `days`", cli.ParseCount(1, 36500))
+	cmd.Flags().BoolVar(&f.force, "force", false, "overwrite existing files")
 }
 
 func (f *certFlags) valid() time.Duration { return time.Duration(f.days) * 24 * time.Hour }
 
-// ca returns the paths of the CA's files.
+// ca returns the paths of the CA's certificate and private key.
 func (f *certFlags) ca() (cert, key string) {
 	return filepath.Join(f.dir, "ca.crt"), filepath.Join(f.dir, "ca.key")
 }
 
-// issued is one certificate in JSON output.
-type issued struct {
+// certJSON describes a new certificate in JSON output.
+type certJSON struct {
 	Name     string    `json:"name"`
-	Cert     string    `json:"cert"` // path of the file
+	Cert     string    `json:"cert"` // file path, as is Key
 	Key      string    `json:"key"`
 	NotAfter time.Time `json:"not_after"`
 }
 
-func (a *app) certCA(f *certFlags) error {
+func runCA(a *cli.App, f *certFlags) error {
 	ca, err := certs.NewAuthority(certs.AuthorityOptions{Name: f.name, Valid: f.valid()})
 	if err != nil {
 		return err
 	}
 	cert, key := f.ca()
-	if err := write(ca.Pair(), cert, key, f.force); err != nil {
+	if err := writePair(ca.Pair(), cert, key, f.force); err != nil {
 		return err
 	}
-	if a.json() {
-		return a.printJSON(issued{Name: f.name, Cert: cert, Key: key, NotAfter: ca.NotAfter()})
+	if a.JSON() {
+		return a.PrintJSON(certJSON{Name: f.name, Cert: cert, Key: key, NotAfter: ca.NotAfter()})
 	}
 	dir := ""
 	if f.dir != "certs" {
-		dir = " --dir " + quoted(f.dir)
+		dir = " --dir " + render.ShellQuote(f.dir)
 	}
-	return a.printLines(
+	return a.PrintLines(
 		fmt.Sprintf("%s  the CA's certificate, until %s; every node and client needs it", cert, day(ca.NotAfter())),
 		fmt.Sprintf("%s  its private key; keep it secret, nodes do not need it", key),
 		"",
@@ -172,7 +153,7 @@ func (a *app) certCA(f *certFlags) error {
 	)
 }
 
-func write(pair *certs.Pair, cert, key string, force bool) error {
+func writePair(pair *certs.Pair, cert, key string, force bool) error {
 	err := pair.WriteFiles(cert, key, force)
 	if errors.Is(err, certs.ErrExists) {
 		return fmt.Errorf("%w; --force overwrites it", err)
@@ -180,36 +161,36 @@ func write(pair *certs.Pair, cert, key string, force bool) error {
 	return err
 }
 
-func (a *app) certIssue(f *certFlags, names []string) error {
+func runIssue(a *cli.App, f *certFlags, names []string) error {
 	caCert, caKey := f.ca()
 	pair, err := certs.ReadFiles(caCert, caKey)
 	if err != nil {
-		return fmt.Errorf("no CA in %s ('meshnode cert ca' makes one): %w", f.dir, err)
+		return fmt.Errorf("no CA in %s ('meshnode cert ca' creates one): %w", f.dir, err)
 	}
 	ca, err := certs.LoadAuthority(pair)
 	if err != nil {
 		return fmt.Errorf("%s: %w", caCert, err)
 	}
-	all, pairs := make([]issued, len(names)), make([]*certs.Pair, len(names))
+	all, pairs := make([]certJSON, len(names)), make([]*certs.Pair, len(names))
 	for i, name := range names {
 		if pairs[i], err = f.issue(ca, name, &all[i]); err != nil {
 			return err
 		}
 	}
 	for i, one := range all {
-		if err := write(pairs[i], one.Cert, one.Key, f.force); err != nil {
+		if err := writePair(pairs[i], one.Cert, one.Key, f.force); err != nil {
 			return err
 		}
 	}
-	if a.json() {
-		return a.printJSON(all)
+	if a.JSON() {
+		return a.PrintJSON(all)
 	}
-	return a.printIssued(f, all, caCert)
+	return printIssued(a, f, all, caCert)
 }
 
-// issue makes a certificate for write to store, unless its files exist already. It also fills in
-// one.
-func (f *certFlags) issue(ca *certs.Authority, name string, one *issued) (*certs.Pair, error) {
+// issue creates the certificate for name in memory and describes it in one. It fails if the files
+// already exist and --force is not set.
+func (f *certFlags) issue(ca *certs.Authority, name string, one *certJSON) (*certs.Pair, error) {
 	issue := ca.IssueNode
 	if f.client {
 		issue = func(name string, valid time.Duration) (*certs.Pair, error) {
@@ -217,18 +198,18 @@ func (f *certFlags) issue(ca *certs.Authority, name string, one *issued) (*certs
 		}
 	}
 	if strings.EqualFold(name, "ca") {
-		return nil, usagef("the name %q would take the files of the CA", name)
+		return nil, cli.Usagef("the name %q would overwrite the files of the CA", name)
 	}
 	pair, err := issue(name, f.valid())
 	if err != nil {
-		return nil, usagef("%w", err)
+		return nil, cli.Usagef("%w", err)
 	}
 	cert, err := pair.Certificate()
 	if err != nil {
 		return nil, err
 	}
-	at := func(end string) string { return filepath.Join(f.dir, fileName(name)+end) } // a name may be ".."
-	*one = issued{Name: name, Cert: at(".crt"), Key: at(".key"), NotAfter: cert.NotAfter}
+	path := func(ext string) string { return filepath.Join(f.dir, fileName(name)+ext) } // a name may be ".."
+	*one = certJSON{Name: name, Cert: path(".crt"), Key: path(".key"), NotAfter: cert.NotAfter}
 	for _, file := range []string{one.Cert, one.Key} {
 		if _, err := os.Lstat(file); err == nil && !f.force {
 			return nil, fmt.Errorf("%w: %s; --force overwrites it", certs.ErrExists, file)
@@ -237,7 +218,7 @@ func (f *certFlags) issue(ca *certs.Authority, name string, one *issued) (*certs
 	return pair, nil
 }
 
-// fileName converts a name to a file name that is valid on every system.
+// fileName percent-encodes name so that it is a valid file name on every platform.
 func fileName(name string) string {
 	var b strings.Builder
 	for _, c := range []byte(name) {
@@ -251,31 +232,22 @@ func fileName(name string) string {
 	return b.String()
 }
 
-func (a *app) printIssued(f *certFlags, all []issued, caCert string) error {
-	t := newTable("NAME", "CERTIFICATE", "KEY", "UNTIL")
+func printIssued(a *cli.App, f *certFlags, all []certJSON, caCert string) error {
+	t := render.NewTable("NAME", "CERTIFICATE", "KEY", "UNTIL")
 	for _, one := range all {
-		t.add(one.Name, one.Cert, one.Key, day(one.NotAfter))
+		t.Add(one.Name, one.Cert, one.Key, day(one.NotAfter))
 	}
 	first := all[0]
-	files := fmt.Sprintf("--tls-ca %s --tls-cert %s --tls-key %s", quoted(caCert), quoted(first.Cert), quoted(first.Key))
-	lines := append(t.lines(), "")
+	files := fmt.Sprintf("--tls-ca %s --tls-cert %s --tls-key %s", render.ShellQuote(caCert), render.ShellQuote(first.Cert), render.ShellQuote(first.Key))
+	lines := append(t.Lines(), "")
 	if f.client {
 		lines = append(lines, "Next, ask a node:", "  meshnode members "+files)
 	} else {
 		lines = append(lines,
 			"Next, a gossip key ('meshnode keygen --out gossip.key', one for all nodes), and the node, with the same --join for all, the first too:",
-			fmt.Sprintf("  meshnode run --name %s --join %s --gossip-key @gossip.key %s", quoted(first.Name), defaultAddr, files))
+			fmt.Sprintf("  meshnode run --name %s --join %s --gossip-key @gossip.key %s", render.ShellQuote(first.Name), cli.DefaultAddr, files))
 	}
-	return a.printLines(lines...)
+	return a.PrintLines(lines...)
 }
 
 func day(t time.Time) string { return t.UTC().Format("2006-01-02") }
-
-// quoted quotes text for a shell if that is necessary.
-func quoted(text string) string {
-	plain := strings.ReplaceAll(text, string(filepath.Separator), "")
-	if text != "" && fileName(plain) == plain {
-		return text
-	}
-	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
-}

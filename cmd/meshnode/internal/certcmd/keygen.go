@@ -1,4 +1,4 @@
-package main
+package certcmd
 
 import (
 	"context"
@@ -10,99 +10,94 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-const keygenLong = `Makes a random gossip key as base64. All nodes of a cluster need the same one.
-Whoever lacks it can neither read their gossip nor join.
+const keygenLong = `Generates a random gossip encryption key, encoded as base64. All nodes of a cluster
+need the same key. A node without it can neither read the gossip nor join.
 
---out writes it to a file that only its owner can read. Without --out it is printed:
-whatever it is redirected to then has the permissions that the shell gives it.
+--out writes the key to a file that only its owner can read. Otherwise the key is
+printed; if you redirect it to a file, your shell determines the file's permissions.
 
-16, 24 and 32 bytes mean AES-128, AES-192 and AES-256.`
+Keys of 16, 24 and 32 bytes select AES-128, AES-192 and AES-256.`
 
-// keygenFlags are the flags of keygen.
 type keygenFlags struct {
 	size  int
 	out   string
 	force bool
 }
 
-func newKeygen(a *app) *cobra.Command {
+func newKeygen(a *cli.App) *cobra.Command {
 	f := &keygenFlags{}
 	cmd := &cobra.Command{
 		Use:   "keygen",
-		Short: "Make a gossip key",
+		Short: "Generate a gossip encryption key",
 		Long:  keygenLong,
 		Example: `  meshnode keygen --out gossip.key
   meshnode run --join 127.0.0.1:7101 --gossip-key @gossip.key`,
-		Args: noArgs,
-		RunE: action(func(_ context.Context, cmd *cobra.Command, _ []string) error {
+		Args: cli.NoArgs,
+		RunE: cli.Action(func(_ context.Context, cmd *cobra.Command, _ []string) error {
 			switch {
 			case f.out == "" && cmd.Flags().Changed("out"):
-				return usagef("--out needs the name of a file; without --out the key is printed")
+				return cli.Usagef("--out needs the name of a file; without --out the key is printed")
 			case f.force && f.out == "":
-				return usagef("--force is about the file of --out; add --out FILE")
+				return cli.Usagef("--force requires --out")
 			}
-			return a.keygen(f)
+			return runKeygen(a, f)
 		}),
 	}
-	cmd.Flags().StringVar(&f.out, "out", "", "write the key to this `file`, which only its owner can read (mode 0600)")
-	cmd.Flags().BoolVar(&f.force, "force", false, "replace a file that is there")
-	flagOf(cmd, &f.size, "bytes", "", "32", "`length` of the key: 16, 24 or 32", func(text string) (int, error) {
-		n, err := parseCount(16, membership.KeySize)(text)
+	cmd.Flags().StringVar(&f.out, "out", "", "write the key to this `file` with mode 0600")
+	cmd.Flags().BoolVar(&f.force, "force", false, "overwrite an existing file")
+	cli.Flag(cmd, &f.size, "bytes", "", "32", "key `length` in bytes: 16, 24 or 32", func(text string) (int, error) {
+		n, err := cli.ParseCount(16, membership.KeySize)(text)
 		if err != nil || n%8 != 0 {
 			return 0, errors.New("want 16, 24 or 32")
 		}
 		return n, nil
 	})
-	a.outputFlag(cmd)
+	a.OutputFlag(cmd)
 	return cmd
 }
 
-// keyJSON is a key in JSON output: the key itself, or the file that it is in.
+// keyJSON is the JSON output of keygen. It has either Key or File.
 type keyJSON struct {
 	Key   string `json:"key,omitempty"`
 	File  string `json:"file,omitempty"`
 	Bytes int    `json:"bytes"`
 }
 
-func (a *app) keygen(f *keygenFlags) error {
+func runKeygen(a *cli.App, f *keygenFlags) error {
 	key := membership.FormatKey(membership.GenerateKey()[:f.size])
 	if f.out == "" {
-		if a.json() {
-			return a.printJSON(keyJSON{Key: key, Bytes: f.size})
-		}
-		return a.printLines(key)
+		return a.Print(keyJSON{Key: key, Bytes: f.size}, key)
 	}
 	if err := writeSecret(f.out, []byte(key+"\n"), f.force); err != nil {
 		return err
 	}
-	if a.json() {
-		return a.printJSON(keyJSON{File: f.out, Bytes: f.size})
-	}
-	return a.printLines(fmt.Sprintf("%s  a key of %d bytes; every node needs it: --gossip-key @%s", f.out, f.size, quoted(f.out)))
+	return a.Print(keyJSON{File: f.out, Bytes: f.size}, fmt.Sprintf("%s  a key of %d bytes; every node needs it: --gossip-key @%s", f.out, f.size, render.ShellQuote(f.out)))
 }
 
-// writeSecret writes a file that only its owner can read. If the file exists, it fails, unless
-// replace is set. Then it replaces the file atomically, permissions included.
+// writeSecret writes a file with mode 0600. An existing file is an error unless replace is set, in
+// which case it is replaced atomically, including its permissions.
 func writeSecret(path string, data []byte, replace bool) error {
 	if !replace {
 		f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 		if errors.Is(err, fs.ErrExist) {
-			return failf(rpc.AlreadyExists, "%s is there already; --force replaces it", path)
+			return cli.Failf(rpc.AlreadyExists, "%s already exists; --force overwrites it", path)
 		}
 		if err != nil {
 			return err
 		}
-		return finish(f, data)
+		return writeAndClose(f, data)
 	}
 	f, err := os.CreateTemp(filepath.Dir(path), ".meshnode-*") // mode 0600
 	if err != nil {
 		return err
 	}
-	if err := finish(f, data); err != nil {
+	if err := writeAndClose(f, data); err != nil {
 		return err
 	}
 	if err := os.Rename(f.Name(), path); err != nil {
@@ -111,8 +106,8 @@ func writeSecret(path string, data []byte, replace bool) error {
 	return nil
 }
 
-// finish writes data to a new file and closes it. If that fails, it removes the file.
-func finish(f *os.File, data []byte) error {
+// writeAndClose writes data to a new file and closes it. On failure it removes the file.
+func writeAndClose(f *os.File, data []byte) error {
 	_, err := f.Write(data)
 	if err = errors.Join(err, f.Close()); err != nil {
 		return errors.Join(err, os.Remove(f.Name()))

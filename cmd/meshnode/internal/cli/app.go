@@ -1,107 +1,110 @@
-package main
+// Package cli is the framework for meshnode's commands: standard streams and output formats, flag
+// types and their environment variables, exit statuses, help, and the connection to --addr.
+package cli
 
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
-	"strings"
 
 	"github.com/spf13/cobra"
 )
 
-// The output formats.
 const (
 	outputText = "text"
 	outputJSON = "json"
 )
 
-// app holds what all commands share: their input and output, and the flags that most of them have.
-type app struct {
-	stdin          io.Reader
-	stdout, stderr io.Writer
-	executable     func() (string, error) // path of this program, to run it again
+// App holds the standard streams and the values of the flags that most commands share.
+type App struct {
+	Stdin          io.Reader
+	Stdout, Stderr io.Writer
+	Executable     func() (string, error) // returns the path of the meshnode binary, to start child processes
+
+	Addr string // value of --addr
 
 	output string // text or json
-	addr   string // of the node to ask
-	tls    tlsFlags
+	tls    TLSFlags
 }
 
-// execute runs the command that args name, and returns the exit status.
-func (a *app) execute(ctx context.Context, args []string) int {
-	root := newRoot(a)
-	root.SetArgs(append([]string{}, args...)) // cobra takes nil for os.Args
+// Execute runs the subcommand of root that args select, prints any error, and returns the exit
+// status.
+func (a *App) Execute(ctx context.Context, root *cobra.Command, args []string) int {
+	root.SetArgs(append([]string{}, args...)) // cobra would replace nil with os.Args
 	cmd, err := root.ExecuteContextC(ctx)
 	return a.report(cmd, err)
 }
 
-func (a *app) json() bool { return a.output == outputJSON }
+// JSON reports whether the command was run with -o json.
+func (a *App) JSON() bool { return a.output == outputJSON }
 
-// outputFlag adds the flag -o to cmd.
-func (a *app) outputFlag(cmd *cobra.Command) {
-	choiceFlag(cmd, &a.output, "output", "o", outputText, "print text or json, in the `format` given", outputText, outputJSON)
+// OutputFlag adds the flag --output (-o) to cmd.
+func (a *App) OutputFlag(cmd *cobra.Command) {
+	ChoiceFlag(cmd, &a.output, "output", "o", outputText, "output `format`: text or json", outputText, outputJSON)
 }
 
-// printJSON prints one JSON document, indented for people.
-func (a *app) printJSON(v any) error {
-	enc := json.NewEncoder(a.stdout)
+// Print writes v to stdout with -o json, and lines otherwise.
+func (a *App) Print(v any, lines ...string) error {
+	if a.JSON() {
+		return a.PrintJSON(v)
+	}
+	return a.PrintLines(lines...)
+}
+
+// PrintJSON writes v to stdout as indented JSON.
+func (a *App) PrintJSON(v any) error {
+	enc := json.NewEncoder(a.Stdout)
 	enc.SetEscapeHTML(false)
 	enc.SetIndent("", "  ")
 	return enc.Encode(v)
 }
 
-// printJSONLine prints one JSON document on a line of its own.
-func (a *app) printJSONLine(v any) error {
-	enc := json.NewEncoder(a.stdout)
+// PrintJSONLine writes v to stdout as a single line of JSON.
+func (a *App) PrintJSONLine(v any) error {
+	enc := json.NewEncoder(a.Stdout)
 	enc.SetEscapeHTML(false)
 	return enc.Encode(v)
 }
 
-// printLines prints lines of text output.
-func (a *app) printLines(lines ...string) error {
+// PrintLines writes lines to stdout.
+func (a *App) PrintLines(lines ...string) error {
 	for _, line := range lines {
-		if _, err := fmt.Fprintln(a.stdout, line); err != nil {
+		if _, err := fmt.Fprintln(a.Stdout, line); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// load returns the data that an argument means: the file's for @file, standard input for -, or else
-// the text itself.
-func (a *app) load(arg string) ([]byte, error) {
+// ReadArg returns the contents of the file for "@file", standard input for "-", and otherwise arg
+// itself.
+func (a *App) ReadArg(arg string) ([]byte, error) {
 	switch {
 	case arg == "-":
-		return io.ReadAll(a.stdin)
+		return io.ReadAll(a.Stdin)
 	case len(arg) > 1 && arg[0] == '@':
 		return os.ReadFile(arg[1:])
 	}
 	return []byte(arg), nil
 }
 
-// noArgs rejects arguments of commands that take none.
-func noArgs(_ *cobra.Command, args []string) error {
+// NoArgs rejects all positional arguments.
+func NoArgs(_ *cobra.Command, args []string) error {
 	if len(args) > 0 {
 		return fmt.Errorf("unexpected argument %q", args[0])
 	}
 	return nil
 }
 
-// exactly rejects any number of arguments other than n.
-func exactly(n int, what string) cobra.PositionalArgs {
+// ArgCount accepts from least to most positional arguments, and otherwise fails with message.
+func ArgCount(least, most int, message string) cobra.PositionalArgs {
 	return func(_ *cobra.Command, args []string) error {
-		if len(args) != n {
-			return fmt.Errorf("want %s, got %s", what, plural(len(args), "argument", "arguments"))
+		if len(args) < least || len(args) > most {
+			return errors.New(message)
 		}
 		return nil
 	}
-}
-
-// quoteArg quotes an argument for a shell if that is necessary.
-func quoteArg(arg string) string {
-	if strings.ContainsAny(arg, " '\"$`\\|&;<>()*?[]#~!{}\t\n") || arg == "" {
-		return "'" + strings.ReplaceAll(arg, "'", `'\''`) + "'"
-	}
-	return arg
 }

@@ -1,9 +1,10 @@
-package main
+package cli
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
@@ -12,90 +13,104 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// defaultAddr is where run listens and which node the other commands ask by default.
-const defaultAddr = "127.0.0.1:7101"
+// DefaultAddr is the default of both run's --bind and the other commands' --addr.
+const DefaultAddr = "127.0.0.1:7101"
 
-// anyAddrFlag is addrFlag for a command that may ask any node. It takes several addresses.
-func (a *app) anyAddrFlag(cmd *cobra.Command) {
-	const usage = "ask the node at `host:port`; any node of the cluster will do; of several (a:1,b:1), the first that answers"
-	flagOf(cmd, &a.addr, "addr", "a", defaultAddr, usage, parseHostPorts)
-	a.tls.add(cmd)
+// PollTimeout limits a single status request to a node.
+const PollTimeout = time.Second
+
+// AnyAddrFlag adds --addr and the TLS flags to a command that can use any node. --addr accepts a
+// list.
+func (a *App) AnyAddrFlag(cmd *cobra.Command) {
+	const usage = "`host:port` of any node in the cluster; with a comma-separated list, the first reachable one is used"
+	Flag(cmd, &a.Addr, "addr", "a", DefaultAddr, usage, parseHostPorts)
+	a.tls.AddTo(cmd)
 }
 
-// addrFlag adds the flag --addr for one certain node, and the TLS flags, to cmd.
-func (a *app) addrFlag(cmd *cobra.Command, usage string) {
-	flagOf(cmd, &a.addr, "addr", "a", defaultAddr, usage+" (one address, not a list)", parseHostPort)
-	a.tls.add(cmd)
+// AddrFlag adds --addr and the TLS flags to a command that targets one specific node.
+func (a *App) AddrFlag(cmd *cobra.Command, usage string) {
+	Flag(cmd, &a.Addr, "addr", "a", DefaultAddr, usage+" (a single address)", ParseHostPort)
+	a.tls.AddTo(cmd)
 }
 
-// dial connects to the node at --addr.
-func (a *app) dial(ctx context.Context) (*node.Client, error) {
-	security, err := a.tls.load(zerolog.Nop())
+// Dial connects to the node at --addr.
+func (a *App) Dial(ctx context.Context) (*node.Client, error) {
+	security, err := a.tls.Load(zerolog.Nop())
 	if err != nil {
 		return nil, err
 	}
-	c, err := node.Dial(ctx, a.addr, node.ClientConfig{TLS: security})
+	c, err := node.Dial(ctx, a.Addr, node.ClientConfig{TLS: security})
 	switch {
 	case err == nil:
 		return c, nil
 	case errors.Is(err, context.Canceled):
 		return nil, err
 	}
-	return nil, failf(rpc.Unavailable, "%w (%s)", err, a.tls.hint(err))
+	return nil, Failf(rpc.Unavailable, "%w (%s)", err, dialHint(err))
 }
 
-// forward makes a call through the node that c is connected to. It returns one answer, or several
-// if the call goes to all nodes. The error is for a failure that prevents every answer.
-func forward(ctx context.Context, c rpc.Caller, req *node.ForwardRequest, opts ...rpc.CallOption) ([]node.ForwardAnswer, error) {
+// WithClient is like Action, but passes body a connection to the node at --addr.
+func (a *App) WithClient(body func(ctx context.Context, c rpc.Caller, args []string) error) func(*cobra.Command, []string) error {
+	return Action(func(ctx context.Context, _ *cobra.Command, args []string) error {
+		c, err := a.Dial(ctx)
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		return body(ctx, c, args)
+	})
+}
+
+// Forward asks the node that c is connected to to route req. It returns one answer per destination
+// node. Errors of individual nodes are in their answers.
+func Forward(ctx context.Context, c rpc.Caller, req *node.ForwardRequest, opts ...rpc.CallOption) ([]node.ForwardAnswer, error) {
 	reply, err := node.Forward.Call(ctx, c, req, opts...)
 	if err != nil {
 		return nil, err
 	}
 	if len(reply.Answers) == 0 {
-		return nil, rpc.Errorf(rpc.Internal, "the node at the other end gave no answer")
+		return nil, rpc.Errorf(rpc.Internal, "the node returned no answer")
 	}
 	return reply.Answers, nil
 }
 
-// echoKey calls Echo on the owner of key. It returns which node answered, and whether that was a
-// takeover. It also returns an error if the answer is wrong.
-func echoKey(ctx context.Context, c rpc.Caller, key string, opts ...rpc.CallOption) (echoed, error) {
+// EchoKey calls mesh.Echo on the owner of key and verifies the reply.
+func EchoKey(ctx context.Context, c rpc.Caller, key string, opts ...rpc.CallOption) (EchoResult, error) {
 	body, err := rpc.Encode(nil, &node.EchoRequest{Data: key})
 	if err != nil {
-		return echoed{}, err
+		return EchoResult{}, err
 	}
-	answers, err := forward(ctx, c, &node.ForwardRequest{
+	answers, err := Forward(ctx, c, &node.ForwardRequest{
 		Method: node.Echo.Name(), Body: body, Keyed: true, Key: key, Idempotent: true,
 	}, opts...)
 	if err != nil {
-		return echoed{}, err
+		return EchoResult{}, err
 	}
 	return checkEcho(&answers[0], key)
 }
 
-// echoed is the node that answered a call of Echo.
-type echoed struct {
-	node     string
-	takeover bool // it answered in place of the key's owner
+// EchoResult identifies the node that served a mesh.Echo call.
+type EchoResult struct {
+	Node     string
+	Failover bool // a fallback owner served the call
 }
 
-// checkEcho checks that an answer of Echo is for this key, and comes from the node that it claims
-// to be from.
-func checkEcho(a *node.ForwardAnswer, key string) (echoed, error) {
-	by := echoed{node: a.Node}
+// checkEcho verifies that a mesh.Echo reply contains key and names the node it was routed to.
+func checkEcho(a *node.ForwardAnswer, key string) (EchoResult, error) {
+	result := EchoResult{Node: a.Node}
 	if err := a.Err(); err != nil {
-		return by, err
+		return result, err
 	}
 	var echo node.EchoReply
 	if err := rpc.Decode(a.Body, &echo); err != nil {
-		return by, fmt.Errorf("reply of %s: %w", a.Node, err)
+		return result, fmt.Errorf("reply of %s: %w", a.Node, err)
 	}
-	by.takeover = echo.Failover
+	result.Failover = echo.Failover
 	if echo.Node != a.Node {
-		return by, rpc.Errorf(rpc.Internal, "the answer of %s says that it is from %s", a.Node, echo.Node)
+		return result, rpc.Errorf(rpc.Internal, "the reply from %s claims to be from %s", a.Node, echo.Node)
 	}
 	if echo.Data != key {
-		return by, rpc.Errorf(rpc.Internal, "%s answered for another key", a.Node)
+		return result, rpc.Errorf(rpc.Internal, "%s answered for another key", a.Node)
 	}
-	return by, nil
+	return result, nil
 }

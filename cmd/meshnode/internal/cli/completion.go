@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"context"
@@ -9,20 +9,20 @@ import (
 	"github.com/spf13/cobra"
 )
 
-const completionLong = `Prints a script that makes a shell complete this program's commands and flags.
+const completionLong = `Prints a script that enables shell completion for meshnode's commands and flags.
 
   bash         source <(meshnode completion bash)     (needs bash-completion)
   zsh          source <(meshnode completion zsh)      (after compinit)
   fish         meshnode completion fish | source
   powershell   meshnode completion powershell | Out-String | Invoke-Expression
 
-Put the line into the shell's start-up file to keep it.`
+Add the line to your shell's startup file to make it permanent.`
 
-func newCompletion(a *app) *cobra.Command {
+func newCompletion(a *App) *cobra.Command {
 	shells := []string{"bash", "zsh", "fish", "powershell"}
 	return &cobra.Command{
 		Use:       "completion bash|zsh|fish|powershell",
-		Short:     "Print a completion script for a shell",
+		Short:     "Print a shell completion script",
 		Long:      completionLong,
 		Example:   `  meshnode completion bash > /etc/bash_completion.d/meshnode`,
 		ValidArgs: shells,
@@ -32,20 +32,20 @@ func newCompletion(a *app) *cobra.Command {
 			}
 			return nil
 		},
-		RunE: action(func(_ context.Context, cmd *cobra.Command, args []string) error {
+		RunE: Action(func(_ context.Context, cmd *cobra.Command, args []string) error {
 			return a.completion(cmd.Root(), args[0])
 		}),
 	}
 }
 
-func (a *app) completion(root *cobra.Command, shell string) error {
+func (a *App) completion(root *cobra.Command, shell string) error {
 	switch shell {
 	case "bash":
-		return root.GenBashCompletionV2(a.stdout, true)
+		return root.GenBashCompletionV2(a.Stdout, true)
 	case "zsh":
-		return root.GenZshCompletion(a.stdout)
+		return root.GenZshCompletion(a.Stdout)
 	case "fish":
-		return root.GenFishCompletion(a.stdout, true)
+		return root.GenFishCompletion(a.Stdout, true)
 	}
-	return root.GenPowerShellCompletionWithDesc(a.stdout)
+	return root.GenPowerShellCompletionWithDesc(a.Stdout)
 }

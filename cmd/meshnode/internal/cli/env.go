@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"os"
@@ -8,25 +8,40 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// envPrefix is the prefix of all environment variables that the program reads.
-const envPrefix = "MESHNODE_"
+// EnvPrefix is the prefix of meshnode's environment variables.
+const EnvPrefix = "MESHNODE_"
 
-// exclusive marks flags of which at most one may be given. If one is on the command line, the
-// variables of the others are ignored.
+// exclusive annotates mutually exclusive flags.
 const exclusive = "meshnode_exclusive"
 
-// envName returns the environment variable of a flag: MESHNODE_GOSSIP_KEY for gossip-key.
-func envName(flag string) string {
-	return envPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
+// MarkExclusive marks flags as mutually exclusive: if one is on the command line, the environment
+// variables of the others are ignored.
+func MarkExclusive(cmd *cobra.Command, names ...string) {
+	for _, name := range names {
+		annotate(cmd.Flags().Lookup(name), exclusive, "true")
+	}
 }
 
-// documentEnv adds each flag's variable to its help text.
+func annotate(f *pflag.Flag, key, value string) {
+	if f.Annotations == nil {
+		f.Annotations = map[string][]string{}
+	}
+	f.Annotations[key] = []string{value}
+}
+
+// EnvName returns the environment variable for a flag: MESHNODE_GOSSIP_KEY for gossip-key.
+func EnvName(flag string) string {
+	return EnvPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
+}
+
+// documentEnv appends each flag's environment variable to its help text, and keeps the flags in
+// definition order.
 func documentEnv(root *cobra.Command) {
 	for _, cmd := range root.Commands() {
 		documentEnv(cmd)
 		cmd.Flags().SortFlags = false
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
-			f.Usage += " [" + envName(f.Name) + "]"
+			f.Usage += " [" + EnvName(f.Name) + "]"
 		})
 	}
 }
@@ -38,15 +53,15 @@ func applyEnv(cmd *cobra.Command) error {
 	flags.Visit(func(f *pflag.Flag) { chosen = chosen || f.Annotations[exclusive] != nil })
 	var failed error
 	flags.VisitAll(func(f *pflag.Flag) {
-		text := os.Getenv(envName(f.Name))
+		text := os.Getenv(EnvName(f.Name))
 		if text == "" || f.Changed || f.Name == "help" || failed != nil {
 			return
 		}
 		if chosen && f.Annotations[exclusive] != nil {
 			return
 		}
-		if err := setFromEnv(flags, f, text); err != nil {
-			failed = invalidValue(envName(f.Name), text, err)
+		if err := setFromEnv(f, text); err != nil {
+			failed = invalidValue(EnvName(f.Name), text, err)
 		}
 	})
 	if failed != nil {
@@ -64,30 +79,28 @@ func rejectEmptySecurity(flags *pflag.FlagSet) error {
 			continue
 		}
 		if f.Changed && f.Annotations[fromEnv] == nil {
-			return usagef("--%s is empty; give it a value, or leave it out", name)
+			return Usagef("--%s is empty; give it a value, or leave it out", name)
 		}
-		if _, set := os.LookupEnv(envName(name)); set {
-			return usagef("%s is set but empty; give it a value, or unset it", envName(name))
+		if _, set := os.LookupEnv(EnvName(name)); set {
+			return Usagef("%s is set but empty; give it a value, or unset it", EnvName(name))
 		}
 	}
 	return nil
 }
 
-// fromEnv marks flags that were set from their environment variables.
+// fromEnv annotates flags that were set from the environment.
 const fromEnv = "meshnode_env"
 
-// given reports whether a flag was given on the command line. A variable applies to all commands,
-// so it is no mistake if one does not fit this command line.
-func given(cmd *cobra.Command, name string) bool {
+// Given reports whether a flag was set on the command line, as opposed to the environment.
+// Environment variables apply to every command, so they must not trigger errors about conflicting
+// flags.
+func Given(cmd *cobra.Command, name string) bool {
 	f := cmd.Flags().Lookup(name)
 	return f != nil && f.Changed && f.Annotations[fromEnv] == nil
 }
 
-func setFromEnv(flags *pflag.FlagSet, f *pflag.Flag, text string) error {
-	if f.Annotations == nil {
-		f.Annotations = map[string][]string{}
-	}
-	f.Annotations[fromEnv] = []string{"true"}
+func setFromEnv(f *pflag.Flag, text string) error {
+	annotate(f, fromEnv, "true")
 	if list, ok := f.Value.(pflag.SliceValue); ok {
 		f.Changed = true
 		return list.Replace(strings.Split(text, ","))
@@ -97,4 +110,16 @@ func setFromEnv(flags *pflag.FlagSet, f *pflag.Flag, text string) error {
 	}
 	f.Changed = true
 	return nil
+}
+
+// StripEnv returns environ without the MESHNODE_ variables, which configure this process and must
+// not leak into its children.
+func StripEnv(environ []string) []string {
+	var kept []string
+	for _, pair := range environ {
+		if !strings.HasPrefix(pair, EnvPrefix) {
+			kept = append(kept, pair)
+		}
+	}
+	return kept
 }

@@ -1,8 +1,8 @@
-package main
+package cli
 
 import (
 	"slices"
-	"strings"
+	"strconv"
 	"testing"
 	"time"
 
@@ -11,7 +11,7 @@ import (
 
 func TestEnvName(t *testing.T) {
 	for flag, want := range map[string]string{"addr": "MESHNODE_ADDR", "gossip-key": "MESHNODE_GOSSIP_KEY"} {
-		if got := envName(flag); got != want {
+		if got := EnvName(flag); got != want {
 			t.Errorf("envName(%q) = %q; want %q", flag, got, want)
 		}
 	}
@@ -28,15 +28,13 @@ type sample struct {
 
 func (s *sample) command() *cobra.Command {
 	cmd := &cobra.Command{Use: "sample"}
-	flagOf(cmd, &s.weight, "weight", "", "1", "", parseWeight)
-	flagOf(cmd, &s.timeout, "timeout", "", "5s", "", parseTimeout)
-	cmd.Flags().Var(&list{items: &s.join, check: checkSeed, commas: true}, "join", "")
+	Flag(cmd, &s.weight, "weight", "", "1", "", func(text string) (float64, error) { return strconv.ParseFloat(text, 64) })
+	Flag(cmd, &s.timeout, "timeout", "", "5s", "", ParseTimeout)
+	cmd.Flags().Var(&List{Items: &s.join, Check: func(string) error { return nil }, Commas: true}, "join", "")
 	cmd.Flags().BoolVar(&s.on, "on", false, "")
 	cmd.Flags().StringVar(&s.a, "a", "", "")
 	cmd.Flags().StringVar(&s.b, "b", "", "")
-	for _, name := range []string{"a", "b"} {
-		cmd.Flags().Lookup(name).Annotations = map[string][]string{exclusive: {"x"}}
-	}
+	MarkExclusive(cmd, "a", "b")
 	return cmd
 }
 
@@ -61,16 +59,16 @@ func TestEnvironment(t *testing.T) {
 		{"a flag with commas", nil, []string{"--join", "a:1, b:2", "--join=c:3"}, func(s *sample) bool {
 			return slices.Equal(s.join, []string{"a:1", "b:2", "c:3"})
 		}},
-		{"a flag wins over its rival's variable", map[string]string{"A": "x"}, []string{"--b", "y"}, func(s *sample) bool {
+		{"a flag overrides the variable of an exclusive flag", map[string]string{"A": "x"}, []string{"--b", "y"}, func(s *sample) bool {
 			return s.a == "" && s.b == "y"
 		}},
-		{"rivals from the environment both count", map[string]string{"A": "x", "B": "y"}, nil, func(s *sample) bool {
+		{"exclusive flags can both come from the environment", map[string]string{"A": "x", "B": "y"}, nil, func(s *sample) bool {
 			return s.a == "x" && s.b == "y"
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			for name, text := range c.env {
-				t.Setenv(envPrefix+name, text)
+				t.Setenv(EnvPrefix+name, text)
 			}
 			var s sample
 			cmd := s.command()
@@ -79,23 +77,6 @@ func TestEnvironment(t *testing.T) {
 			}
 			if err := applyEnv(cmd); err != nil || !c.ok(&s) {
 				t.Errorf("got %+v, %v", s, err)
-			}
-		})
-	}
-}
-
-func TestBadEnvironment(t *testing.T) {
-	for _, c := range []struct{ name, text, command, want string }{
-		{"MESHNODE_WEIGHT", "x", "run", `MESHNODE_WEIGHT "x": want a number from 0.1 to 100`},
-		{"MESHNODE_JOIN", "a:1,b", "run", `MESHNODE_JOIN "a:1,b": bad seed "b": missing port`},
-		{"MESHNODE_ADDR", "x", "members", `MESHNODE_ADDR "x": want host:port`},
-		{"MESHNODE_ONCE", "x", "dev", `MESHNODE_ONCE "x": must be true or false`},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			t.Setenv(c.name, c.text)
-			r := program(t, "", c.command)
-			if r.status != exitUsage || !strings.Contains(r.errOut, c.want) || strings.Count(r.errOut, "\n") != 1 {
-				t.Errorf("ended with %d: %q; want %q", r.status, r.errOut, c.want)
 			}
 		})
 	}

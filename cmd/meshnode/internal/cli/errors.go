@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"context"
@@ -12,50 +12,50 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/sim/report"
 )
 
-// The exit statuses.
+// Exit statuses.
 const (
-	exitOK      = 0
-	exitFailure = 1
-	exitUsage   = 2
-	exitCut     = 130 // ended by a second signal
+	ExitOK          = 0
+	ExitFailure     = 1
+	ExitUsage       = 2
+	ExitInterrupted = 130 // a second signal interrupted the graceful shutdown
 )
 
-// failure is the error of a valid command that did not succeed. Every other error is a usage error.
-type failure struct {
-	code   rpc.Code // if OK, the code follows from err
-	err    error
-	logged bool // the error has been printed or logged already
+// Failure is a runtime error of a command (exit status 1). Execute treats any other error as a
+// usage error (exit status 2).
+type Failure struct {
+	Code   rpc.Code // if OK, the code is derived from Err
+	Err    error
+	Logged bool // the command has already printed or logged the error
 
-	notExecuted *bool // see rpc.NotExecuted; nil unless the command is call
+	notExecuted *bool // see rpc.NotExecuted; set only by the call command
 }
 
 // Error implements error.
-func (f *failure) Error() string { return f.err.Error() }
+func (f *Failure) Error() string { return f.Err.Error() }
 
 // Unwrap returns the cause.
-func (f *failure) Unwrap() error { return f.err }
+func (f *Failure) Unwrap() error { return f.Err }
 
-// failf returns a failure with a formatted message.
-func failf(code rpc.Code, format string, args ...any) error {
-	return &failure{code: code, err: fmt.Errorf(format, args...)}
+// Failf returns a Failure with a formatted message.
+func Failf(code rpc.Code, format string, args ...any) error {
+	return &Failure{Code: code, Err: fmt.Errorf(format, args...)}
 }
 
-// callFailure returns the error of the command call as a failure that says whether the call was
-// provably not executed. It does not change nil, a usage error, or a failure that says so already.
-func callFailure(err error, notExecuted bool) error {
-	var u *usageError
-	if err == nil || errors.As(err, &u) {
+// CallFailure converts err to a Failure that records whether the call is known not to have
+// executed. It returns nil and usage errors unchanged, and keeps a value recorded earlier.
+func CallFailure(err error, notExecuted bool) error {
+	if err == nil || IsUsage(err) {
 		return err
 	}
-	var f *failure
+	var f *Failure
 	if !errors.As(err, &f) {
-		f = &failure{err: err}
+		f = &Failure{Err: err}
 		err = f
 	}
 	if f.notExecuted == nil {
@@ -64,95 +64,99 @@ func callFailure(err error, notExecuted bool) error {
 	return err
 }
 
-// usageError is the error of an invalid command line.
+// usageError reports an invalid command line.
 type usageError struct{ err error }
 
 // Error implements error.
 func (e *usageError) Error() string { return e.err.Error() }
 
-func usagef(format string, args ...any) error {
+// IsUsage reports whether err came from Usagef.
+func IsUsage(err error) bool {
+	var u *usageError
+	return errors.As(err, &u)
+}
+
+// Usagef returns an error for an invalid command line.
+func Usagef(format string, args ...any) error {
 	return &usageError{fmt.Errorf(format, args...)}
 }
 
-// action wraps a command's body. It turns the body's errors into failures, unless they are usage
-// errors.
-func action(body func(ctx context.Context, cmd *cobra.Command, args []string) error) func(*cobra.Command, []string) error {
+// Action adapts body to cobra's RunE. It converts errors other than usage errors to a Failure.
+func Action(body func(ctx context.Context, cmd *cobra.Command, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		err := body(cmd.Context(), cmd, args)
-		var f *failure
-		var u *usageError
-		if err == nil || errors.As(err, &f) || errors.As(err, &u) {
+		var f *Failure
+		if err == nil || errors.As(err, &f) || IsUsage(err) {
 			return err
 		}
-		return &failure{err: err}
+		return &Failure{Err: err}
 	}
 }
 
-// report prints in one line why a command failed, and returns the exit status.
-func (a *app) report(cmd *cobra.Command, err error) int {
+// report prints err as a single line on stderr and returns the exit status.
+func (a *App) report(cmd *cobra.Command, err error) int {
 	if err == nil {
-		return exitOK
+		return ExitOK
 	}
 	path := cmd.CommandPath()
-	var f *failure
+	var f *Failure
 	if !errors.As(err, &f) {
-		if !cmd.HasParent() {
-			err = unknownCommand(cmd, err)
+		var name string
+		if _, scanErr := fmt.Sscanf(err.Error(), "unknown command %q", &name); scanErr == nil && !cmd.HasParent() {
+			err = unknownCommand(cmd, name)
 		}
-		fmt.Fprintf(a.stderr, "%s: %s; see '%s --help'\n", path, report.OneLine(withoutPackages(err.Error())), path)
-		return exitUsage
+		fmt.Fprintf(a.Stderr, "%s: %s; see '%s --help'\n", path, render.OneLine(withoutPackages(err.Error())), path)
+		return ExitUsage
 	}
 	switch {
-	case f.logged:
-	case a.json():
+	case f.Logged:
+	case a.JSON():
 		a.reportJSON(f)
 	case errors.Is(err, context.Canceled):
-		fmt.Fprintf(a.stderr, "%s: interrupted\n", path)
+		fmt.Fprintf(a.Stderr, "%s: interrupted\n", path)
 	default:
-		fmt.Fprintf(a.stderr, "%s: %s\n", path, report.OneLine(withoutPackages(err.Error())))
+		fmt.Fprintf(a.Stderr, "%s: %s\n", path, render.OneLine(withoutPackages(err.Error())))
 	}
-	return exitFailure
+	return ExitFailure
 }
 
-func (a *app) reportJSON(f *failure) {
-	line, err := json.Marshal(map[string]errorJSON{"error": f.json()})
+func (a *App) reportJSON(f *Failure) {
+	line, err := json.Marshal(map[string]ErrorJSON{"error": f.toJSON()})
 	if err != nil {
 		line = []byte(err.Error())
 	}
-	fmt.Fprintf(a.stderr, "%s\n", line)
+	fmt.Fprintf(a.Stderr, "%s\n", line)
 }
 
-// errorJSON is a failure in JSON output.
-type errorJSON struct {
+// ErrorJSON is an error in JSON output.
+type ErrorJSON struct {
 	Code        string `json:"code"`
 	Message     string `json:"message"`
-	NotExecuted *bool  `json:"not_executed,omitempty"` // only in the errors of call
+	NotExecuted *bool  `json:"not_executed,omitempty"` // set only by the call command
 }
 
-func (f *failure) json() errorJSON {
-	if f.code != rpc.OK {
-		return errorJSON{Code: f.code.String(), Message: f.Error(), NotExecuted: f.notExecuted}
+func (f *Failure) toJSON() ErrorJSON {
+	code, message := f.Code, f.Error()
+	switch {
+	case code != rpc.OK:
+	case errors.Is(f.Err, fs.ErrNotExist):
+		code = rpc.NotFound
+	default:
+		e := rpc.AsError(f.Err)
+		code, message = e.Code, e.Message
 	}
-	if errors.Is(f.err, fs.ErrNotExist) {
-		return errorJSON{Code: rpc.NotFound.String(), Message: f.Error(), NotExecuted: f.notExecuted}
-	}
-	e := rpc.AsError(f.err)
-	return errorJSON{Code: e.Code.String(), Message: e.Message, NotExecuted: f.notExecuted}
+	return ErrorJSON{Code: code.String(), Message: message, NotExecuted: f.notExecuted}
 }
 
-// unknownCommand adds the most similar command to an error about an unknown one.
-func unknownCommand(root *cobra.Command, err error) error {
-	var name string
-	if _, scanErr := fmt.Sscanf(err.Error(), "unknown command %q", &name); scanErr != nil {
-		return err
-	}
-	if near := root.SuggestionsFor(name); len(near) > 0 {
+// unknownCommand returns the error for an unknown subcommand, with a spelling suggestion.
+func unknownCommand(parent *cobra.Command, name string) error {
+	if near := parent.SuggestionsFor(name); len(near) > 0 {
 		return fmt.Errorf("unknown command %q (did you mean %q?)", name, near[0])
 	}
 	return fmt.Errorf("unknown command %q", name)
 }
 
-// flagError rewrites pflag's errors so that they say how to correct the flag.
+// flagError rewords pflag's errors to say how to correct the flag.
 func flagError(err error) error {
 	var invalid *pflag.InvalidValueError
 	var needs *pflag.ValueRequiredError
@@ -168,15 +172,14 @@ func flagError(err error) error {
 
 // invalidValue returns an error for an invalid value of a flag or a variable.
 func invalidValue(what, given string, why error) error {
-	if strings.Contains(why.Error(), strconv.Quote(given)) { // why quotes the value itself
+	if strings.Contains(why.Error(), strconv.Quote(given)) { // why already quotes the value
 		return fmt.Errorf("%s: %w", what, why)
 	}
 	return fmt.Errorf("%s %q: %w", what, given, why)
 }
 
-// withoutPackages removes the names of this project's packages from an error text, as they mean
-// nothing to a user of the command line.
+// withoutPackages strips Go package prefixes such as "node: " from an error message.
 func withoutPackages(text string) string {
-	text = strings.Replace(text, node.ErrConfig.Error()+": "+membership.ErrConfig.Error(), node.ErrConfig.Error(), 1) // both read the same
+	text = strings.Replace(text, node.ErrConfig.Error()+": "+membership.ErrConfig.Error(), node.ErrConfig.Error(), 1) // both have the same text
 	return strings.NewReplacer("node: ", "", "membership: ", "", "transport: ", "", "router: ", "", "certs: ", "", "datadir: ", "").Replace(text)
 }

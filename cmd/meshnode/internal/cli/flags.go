@@ -1,23 +1,19 @@
-package main
+package cli
 
 import (
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
-
-	"github.com/meshnode/meshnode/membership"
-	"github.com/meshnode/meshnode/router"
 )
 
-// value is a flag of any type. parse checks and converts its text, so that malformed values are
-// rejected before the command does anything.
+// value is a pflag.Value with a custom parser, so that malformed input is rejected before the
+// command runs.
 type value[T any] struct {
 	to    *T
 	text  string
@@ -37,12 +33,13 @@ func (v *value[T]) Set(text string) error {
 // String implements pflag.Value.
 func (v *value[T]) String() string { return v.text }
 
-// Type implements pflag.Value. The help does not show it, as usage texts name the value in
+// Type implements pflag.Value. The help never shows it, because usage texts name the value in
 // backquotes.
 func (v *value[T]) Type() string { return "value" }
 
-// flagOf adds to cmd a flag that parse reads. If initial is empty, *to keeps its value.
-func flagOf[T any](cmd *cobra.Command, to *T, name, short, initial, usage string, parse func(string) (T, error)) {
+// Flag adds a flag to cmd whose text is converted by parse and stored in *to. initial is the
+// default; if it is empty, *to keeps its value.
+func Flag[T any](cmd *cobra.Command, to *T, name, short, initial, usage string, parse func(string) (T, error)) {
 	v := &value[T]{to: to, parse: parse}
 	if initial != "" {
 		if err := v.Set(initial); err != nil {
@@ -52,73 +49,68 @@ func flagOf[T any](cmd *cobra.Command, to *T, name, short, initial, usage string
 	cmd.Flags().VarP(v, name, short, usage)
 }
 
-// choiceFlag adds to cmd a flag that accepts only the choices, with shell completion.
-func choiceFlag(cmd *cobra.Command, to *string, name, short, initial, usage string, choices ...string) {
-	flagOf(cmd, to, name, short, initial, usage, func(text string) (string, error) {
+// ChoiceFlag adds a string flag to cmd that accepts only the given choices, with shell completion.
+func ChoiceFlag(cmd *cobra.Command, to *string, name, short, initial, usage string, choices ...string) {
+	Flag(cmd, to, name, short, initial, usage, func(text string) (string, error) {
 		if !slices.Contains(choices, text) {
-			return "", wantOneOf(choices)
+			return "", WantOneOf(choices)
 		}
 		return text, nil
 	})
-	completeChoices(cmd, name, choices)
+	CompleteChoices(cmd, name, choices)
 }
 
-func completeChoices(cmd *cobra.Command, name string, choices []string) {
+// CompleteChoices registers shell completion of choices for an existing flag.
+func CompleteChoices(cmd *cobra.Command, name string, choices []string) {
 	err := cmd.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(choices, cobra.ShellCompDirectiveNoFileComp))
 	if err != nil {
 		panic(err) // the flag does not exist
 	}
 }
 
-func wantOneOf(choices []string) error {
+// WantOneOf returns the parse error for a value that is not among choices.
+func WantOneOf(choices []string) error {
 	last := len(choices) - 1
 	return fmt.Errorf("want %s or %s", strings.Join(choices[:last], ", "), choices[last])
 }
 
-// list is a flag that may be given several times. Its environment variable separates items by
-// commas. So does the flag itself if commas is set.
-type list struct {
-	items  *[]string
-	check  func(item string) error
-	commas bool // items never contain a comma
+// List is a repeatable flag. Its environment variable is always comma-separated.
+type List struct {
+	Items  *[]string
+	Check  func(item string) error
+	Commas bool // also split the flag's value at commas
 }
 
 // Set implements pflag.Value. If one item is invalid, it adds none.
-func (l *list) Set(text string) error {
+func (l *List) Set(text string) error {
 	items := []string{text}
-	if l.commas {
-		items = splitList(text)
+	if l.Commas {
+		items = strings.Split(text, ",")
+		for i, item := range items {
+			items[i] = strings.TrimSpace(item)
+		}
 	}
 	for _, item := range items {
-		if err := l.check(item); err != nil {
+		if err := l.Check(item); err != nil {
 			return err
 		}
 	}
-	*l.items = append(*l.items, items...)
+	*l.Items = append(*l.Items, items...)
 	return nil
 }
 
-// splitList splits text at commas and trims the items.
-func splitList(text string) []string {
-	items := strings.Split(text, ",")
-	for i, item := range items {
-		items[i] = strings.TrimSpace(item)
-	}
-	return items
-}
-
 // String implements pflag.Value.
-func (l *list) String() string { return strings.Join(*l.items, ",") }
+func (l *List) String() string { return strings.Join(*l.Items, ",") }
 
 // Type implements pflag.Value.
-func (l *list) Type() string { return "value" }
+func (l *List) Type() string { return "value" }
 
 // Append implements pflag.SliceValue.
-func (l *list) Append(text string) error { return l.Set(text) }
+func (l *List) Append(text string) error { return l.Set(text) }
 
 // Replace implements pflag.SliceValue.
-func (l *list) Replace(items []string) error {
-	*l.items = nil
+func (l *List) Replace(items []string) error {
+	*l.Items = nil
 	for _, item := range items {
 		if err := l.Set(strings.TrimSpace(item)); err != nil {
 			return err
@@ -128,46 +120,10 @@ func (l *list) Replace(items []string) error {
 }
 
 // GetSlice implements pflag.SliceValue.
-func (l *list) GetSlice() []string { return *l.items }
+func (l *List) GetSlice() []string { return *l.Items }
 
-func checkSeed(text string) error {
-	_, err := membership.ParseSeed(text)
-	return err
-}
-
-func checkPair(text string) error {
-	if key, _, ok := strings.Cut(text, "="); !ok || key == "" {
-		return errors.New("want key=value")
-	}
-	return nil
-}
-
-// errBind says what --bind accepts.
-var errBind = errors.New("want ip:port or a name of this host, such as 127.0.0.1:7101 or localhost:7101 (port 0: any free one)")
-
-// parseBind checks "host:port" without resolving host. Port 0 means any free one.
-func parseBind(text string) (string, error) {
-	host, port, err := net.SplitHostPort(text)
-	if err != nil || host == "" {
-		return "", errBind
-	}
-	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
-		return "", errBind
-	}
-	if _, err := netip.ParseAddr(host); err != nil && !nameLike(host) {
-		return "", errBind
-	}
-	return text, nil
-}
-
-// nameLike reports whether text can be a host name. Text that looks like an IP address cannot.
-func nameLike(text string) bool {
-	seed, err := membership.ParseSeed(text + ":1")
-	return err == nil && seed.Host == text && strings.Trim(text, "0123456789.") != ""
-}
-
-// parseHostPort checks "host:port" without resolving host.
-func parseHostPort(text string) (string, error) {
+// ParseHostPort validates "host:port" without resolving host.
+func ParseHostPort(text string) (string, error) {
 	host, port, err := net.SplitHostPort(text)
 	if err != nil || host == "" {
 		return "", errors.New("want host:port, such as 127.0.0.1:7101")
@@ -178,40 +134,18 @@ func parseHostPort(text string) (string, error) {
 	return text, nil
 }
 
-// parseHostPorts checks one "host:port" or several with commas between them.
+// parseHostPorts validates a comma-separated list of "host:port".
 func parseHostPorts(text string) (string, error) {
 	for one := range strings.SplitSeq(text, ",") {
-		if _, err := parseHostPort(strings.TrimSpace(one)); err != nil {
+		if _, err := ParseHostPort(strings.TrimSpace(one)); err != nil {
 			return "", err
 		}
 	}
 	return text, nil
 }
 
-// parseAdvertise checks the "host:port" at which others reach a node.
-func parseAdvertise(text string) (string, error) {
-	if _, err := parseHostPort(text); err != nil {
-		return "", err
-	}
-	host, _, _ := net.SplitHostPort(text)
-	if ip, err := netip.ParseAddr(host); err == nil {
-		if problem := membership.AddrProblem(ip); problem != "" {
-			return "", errors.New(problem)
-		}
-	}
-	return text, nil
-}
-
-func parseWeight(text string) (float64, error) {
-	w, err := strconv.ParseFloat(text, 64)
-	if err != nil || !(w >= router.MinWeight && w <= router.MaxWeight) {
-		return 0, fmt.Errorf("want a number from %v to %v", router.MinWeight, router.MaxWeight)
-	}
-	return w, nil
-}
-
-// parseCount returns a parser for whole numbers from least to most.
-func parseCount(least, most int) func(string) (int, error) {
+// ParseCount returns a parser for integers in the range [least, most].
+func ParseCount(least, most int) func(string) (int, error) {
 	return func(text string) (int, error) {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < least || n > most {
@@ -221,8 +155,8 @@ func parseCount(least, most int) func(string) (int, error) {
 	}
 }
 
-// parseWait is like parseTimeout but also accepts 0.
-func parseWait(text string) (time.Duration, error) {
+// ParseDuration parses a non-negative duration.
+func ParseDuration(text string) (time.Duration, error) {
 	d, err := time.ParseDuration(text)
 	if err != nil || d < 0 {
 		return 0, errors.New("want a duration, such as 30s, or 0")
@@ -230,15 +164,11 @@ func parseWait(text string) (time.Duration, error) {
 	return d, nil
 }
 
-func parseTimeout(text string) (time.Duration, error) {
+// ParseTimeout parses a positive duration.
+func ParseTimeout(text string) (time.Duration, error) {
 	d, err := time.ParseDuration(text)
 	if err != nil || d <= 0 {
 		return 0, errors.New("want a positive duration, such as 500ms or 5s")
 	}
 	return d, nil
-}
-
-// serviceFlag adds the flag --service, which says whose keys are meant.
-func serviceFlag(cmd *cobra.Command, to *string) {
-	cmd.Flags().StringVar(to, "service", "", "the keys of this `service`, such as cart, whose members are those that serve it; without it, those of the mesh itself")
 }

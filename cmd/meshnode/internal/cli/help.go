@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"fmt"
@@ -6,18 +6,19 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 )
 
-// newHelp returns the help command.
-func newHelp(a *app) *cobra.Command {
+func newHelp(a *App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "help [COMMAND]",
-		Short: "Explain a command",
+		Short: "Show the help for a command",
 		Args:  cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			about, rest, err := cmd.Root().Find(args)
 			if err != nil || len(rest) > 0 {
-				return fmt.Errorf("no command is called %q", strings.Join(args, " "))
+				return fmt.Errorf("unknown command %q", strings.Join(args, " "))
 			}
 			about.InitDefaultHelpFlag()
 			a.help(about, nil)
@@ -26,8 +27,7 @@ func newHelp(a *app) *cobra.Command {
 	}
 }
 
-// help prints the help of cmd.
-func (a *app) help(cmd *cobra.Command, _ []string) {
+func (a *App) help(cmd *cobra.Command, _ []string) {
 	var b strings.Builder
 	b.WriteString(strings.TrimSpace(cmd.Long))
 	if cmd.Long == "" {
@@ -40,18 +40,14 @@ func (a *app) help(cmd *cobra.Command, _ []string) {
 	if cmd.HasAvailableSubCommands() {
 		fmt.Fprintf(&b, "  %s COMMAND [flags]\n", cmd.CommandPath())
 	}
-	for _, group := range cmd.Groups() {
+	groups := cmd.Groups()
+	if len(groups) == 0 && cmd.HasAvailableSubCommands() {
+		groups = []*cobra.Group{{Title: "Commands:"}}
+	}
+	for _, group := range groups {
 		fmt.Fprintf(&b, "\n%s\n", group.Title)
 		for _, sub := range cmd.Commands() {
 			if sub.GroupID == group.ID && !sub.Hidden {
-				fmt.Fprintf(&b, "  %-11s %s\n", sub.Name(), sub.Short)
-			}
-		}
-	}
-	if cmd.Runnable() && len(cmd.Groups()) == 0 && cmd.HasAvailableSubCommands() {
-		b.WriteString("\nCommands:\n")
-		for _, sub := range cmd.Commands() {
-			if !sub.Hidden {
 				fmt.Fprintf(&b, "  %-11s %s\n", sub.Name(), sub.Short)
 			}
 		}
@@ -60,26 +56,33 @@ func (a *app) help(cmd *cobra.Command, _ []string) {
 		fmt.Fprintf(&b, "\nExamples:\n%s\n", strings.TrimRight(cmd.Example, "\n"))
 	}
 	if cmd.HasAvailableSubCommands() {
-		fmt.Fprintf(&b, "\nA command's own help: %s COMMAND --help\n", cmd.CommandPath())
+		fmt.Fprintf(&b, "\nRun '%s COMMAND --help' for details on a command.\n", cmd.CommandPath())
 	}
 	if cmd.Runnable() || !cmd.HasAvailableSubCommands() {
-		fmt.Fprintf(&b, "\nFlags, each also by the environment variable in brackets:\n%s", flagHelp(cmd.LocalFlags(), a.helpWidth()))
+		fmt.Fprintf(&b, "\nFlags (each can also be set with the environment variable in brackets):\n%s", flagHelp(cmd.LocalFlags(), a.HelpWidth()))
 	}
-	_, _ = a.stdout.Write([]byte(b.String()))
+	_, _ = a.Stdout.Write([]byte(b.String()))
 }
 
-// helpWidth returns how wide the help may be, in columns.
-func (a *app) helpWidth() int {
-	columns, _, ok := terminalSize(a.stdout)
-	if !ok {
-		return 100
-	}
-	return min(columns, 120)
+// HelpWidth returns the width at which help text wraps, in columns.
+func (a *App) HelpWidth() int { return min(render.Columns(a.Stdout), 120) }
+
+// heading annotates a flag with the title of its group in the help.
+const heading = "meshnode_heading"
+
+// GroupFlags lists all of cmd's flags that have no group yet under title in the help. Call it after
+// defining each group's flags.
+func GroupFlags(cmd *cobra.Command, title string) {
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if f.Annotations[heading] == nil {
+			annotate(f, heading, title)
+		}
+	})
 }
 
-// flagHelp lists flags in two columns: their names and values, and their usage, wrapped.
+// flagHelp formats flags in two columns, name and wrapped usage, under their group headings.
 func flagHelp(flags *pflag.FlagSet, width int) string {
-	var names, usages []string
+	var names, usages, headings []string
 	longest := 0
 	flags.VisitAll(func(f *pflag.Flag) {
 		if f.Hidden {
@@ -94,12 +97,15 @@ func flagHelp(flags *pflag.FlagSet, width int) string {
 		if f.DefValue != "" && f.DefValue != "false" && f.DefValue != "0" && f.DefValue != "[]" {
 			usage += " (default " + f.DefValue + ")"
 		}
-		usages = append(usages, usage)
+		usages, headings = append(usages, usage), append(headings, strings.Join(f.Annotations[heading], ""))
 		longest = max(longest, len(names[len(names)-1]))
 	})
 	var b strings.Builder
 	for i, name := range names {
-		for j, line := range wrap(usages[i], width-longest-2) {
+		if headings[i] != "" && (i == 0 || headings[i] != headings[i-1]) {
+			fmt.Fprintf(&b, "\n%s:\n", headings[i])
+		}
+		for j, line := range render.Wrap(usages[i], width-longest-2) {
 			if j > 0 {
 				name = ""
 			}
@@ -107,18 +113,4 @@ func flagHelp(flags *pflag.FlagSet, width int) string {
 		}
 	}
 	return b.String()
-}
-
-// wrap breaks text into lines of at most columns bytes, at white space.
-func wrap(text string, columns int) []string {
-	var lines []string
-	line := ""
-	for _, word := range strings.Fields(text) {
-		if line != "" && len(line)+1+len(word) > columns {
-			lines = append(lines, line)
-			line = ""
-		}
-		line = strings.TrimLeft(line+" "+word, " ")
-	}
-	return append(lines, line)
 }

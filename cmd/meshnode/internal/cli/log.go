@@ -1,64 +1,65 @@
-package main
+package cli
 
 import (
 	"io"
+	"slices"
 	"time"
 
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 )
 
-// The log formats.
+// Values of --log-format.
 const (
-	logConsole = "console"
-	logJSON    = "json"
+	LogConsole = "console"
+	LogJSON    = "json"
 )
 
-// logTime is the time format in the log: RFC 3339 to the millisecond.
+// logTime is the log's timestamp format: RFC 3339 with milliseconds.
 const logTime = "2006-01-02T15:04:05.000Z07:00"
 
-// logFlags are the flags for a node's log.
-type logFlags struct {
-	level  zerolog.Level
-	format string // empty: console on a terminal, otherwise json
+// LogFlags configure a logger.
+type LogFlags struct {
+	Level  zerolog.Level
+	Format string // empty: console on a terminal, otherwise json
 }
 
-// add adds the flags to cmd.
-func (f *logFlags) add(cmd *cobra.Command) {
+// AddTo adds --log-level and --log-format to cmd.
+func (f *LogFlags) AddTo(cmd *cobra.Command) {
 	levels := []string{"trace", "debug", "info", "warn", "error"}
-	flagOf(cmd, &f.level, "log-level", "", "info", "log from this `level` on: trace, debug, info, warn or error",
+	Flag(cmd, &f.Level, "log-level", "", "info", "minimum log `level`: trace, debug, info, warn or error",
 		func(text string) (zerolog.Level, error) {
-			for _, level := range levels {
-				if text == level {
-					return zerolog.ParseLevel(text)
-				}
+			if !slices.Contains(levels, text) {
+				return zerolog.NoLevel, WantOneOf(levels)
 			}
-			return zerolog.NoLevel, wantOneOf(levels)
+			return zerolog.ParseLevel(text)
 		})
-	completeChoices(cmd, "log-level", levels)
-	choiceFlag(cmd, &f.format, "log-format", "", "",
-		"`format` of the log: console for people or json for programs; without it, console on a terminal and json elsewhere", logConsole, logJSON)
+	CompleteChoices(cmd, "log-level", levels)
+	ChoiceFlag(cmd, &f.Format, "log-format", "", "",
+		"log `format`: console or json; defaults to console on a terminal and json otherwise", LogConsole, LogJSON)
 }
 
-// json reports whether the log on w is in JSON.
-func (f *logFlags) json(w io.Writer) bool {
-	return f.format == logJSON || f.format == "" && !isTerminal(w)
+// JSON reports whether a logger that writes to w uses JSON.
+func (f *LogFlags) JSON(w io.Writer) bool {
+	return f.Format == LogJSON || f.Format == "" && !render.IsTerminal(w)
 }
 
-// logger returns the logger that writes to w.
-func (f *logFlags) logger(w io.Writer) zerolog.Logger {
+// Logger returns a logger that writes to w.
+func (f *LogFlags) Logger(w io.Writer) zerolog.Logger {
 	out := w
-	if !f.json(w) {
-		out = zerolog.ConsoleWriter{Out: w, NoColor: !colours(w), TimeFormat: "15:04:05.000"}
+	if !f.JSON(w) {
+		out = zerolog.ConsoleWriter{Out: w, NoColor: !render.UseColor(w), TimeFormat: "15:04:05.000"}
 	}
-	return zerolog.New(out).Level(f.level).Hook(stamp{})
+	return zerolog.New(out).Level(f.Level).Hook(timestampHook{})
 }
 
-// stamp adds the time to each line. zerolog's own timestamp has whole seconds unless a global
-// variable is changed.
-type stamp struct{}
+// timestampHook adds the time to each log entry. zerolog's own timestamp has only second resolution
+// unless a global variable is changed.
+type timestampHook struct{}
 
 // Run implements zerolog.Hook.
-func (stamp) Run(e *zerolog.Event, _ zerolog.Level, _ string) {
+func (timestampHook) Run(e *zerolog.Event, _ zerolog.Level, _ string) {
 	e.Str(zerolog.TimestampFieldName, time.Now().Format(logTime))
 }

@@ -1,57 +1,58 @@
-package main
+package cli
 
-import "github.com/spf13/cobra"
-
-// The command groups in the help.
-const (
-	groupRun   = "run"
-	groupUse   = "use"
-	groupOther = "other"
+import (
+	"github.com/spf13/cobra"
 )
 
-const rootLong = `meshnode lets a service's processes find each other and agree on who owns which
-key, so that every request for a key reaches the one live process that owns it.
-There is no coordinator: nodes gossip, and each computes the same table.
+// Group is a titled section of the command list in the help.
+type Group struct {
+	Title    string
+	Commands []*cobra.Command
+}
 
-Try it on this machine, with five processes:
-
-  meshnode dev --once`
-
-// newRoot returns the root command with all others below it.
-func newRoot(a *app) *cobra.Command {
+// NewRoot returns a root command with the commands of groups. It adds help, version and completion
+// to the last group.
+func NewRoot(a *App, groups ...Group) *cobra.Command {
 	root := &cobra.Command{
 		Use:               "meshnode",
-		Short:             "Every request for a key reaches the one live process that owns it",
-		Long:              rootLong,
 		SilenceErrors:     true,
 		SilenceUsage:      true,
 		CompletionOptions: cobra.CompletionOptions{DisableDefaultCmd: true},
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error { return applyEnv(cmd) },
-		// cobra prints no suggestions, as report adds one to its own line.
+		// report adds the suggestion itself, to keep the error on one line.
 		DisableSuggestions:         true,
 		SuggestionsMinimumDistance: 2,
 	}
-	root.AddGroup(
-		&cobra.Group{ID: groupRun, Title: "Run nodes:"},
-		&cobra.Group{ID: groupUse, Title: "Ask and use nodes that run:"},
-		&cobra.Group{ID: groupOther, Title: "Other:"},
-	)
-	add := func(group string, cmds ...*cobra.Command) {
-		for _, cmd := range cmds {
-			cmd.GroupID = group
+	last := &groups[len(groups)-1]
+	last.Commands = append(last.Commands, newVersion(a), newCompletion(a))
+	for _, group := range groups {
+		root.AddGroup(&cobra.Group{ID: group.Title, Title: group.Title})
+		for _, cmd := range group.Commands {
+			cmd.GroupID = group.Title
 			root.AddCommand(cmd)
 		}
 	}
-	add(groupRun, newRun(a), newDev(a), newSim(a))
-	add(groupUse, newMembers(a), newHealth(a), newOwner(a), newExplain(a), newRing(a), newMethods(a), newCall(a), newRoute(a), newOutbox(a), newStats(a), newTop(a), newLeave(a))
-	add(groupOther, newCert(a), newKeygen(a), newVersion(a), newCompletion(a))
 	root.SetHelpCommand(newHelp(a))
-	root.SetHelpCommandGroupID(groupOther)
+	root.SetHelpCommandGroupID(last.Title)
 	root.SetHelpFunc(a.help)
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return flagError(err) })
-	root.SetIn(a.stdin)
-	root.SetOut(a.stdout)
-	root.SetErr(a.stderr)
+	root.SetIn(a.Stdin)
+	root.SetOut(a.Stdout)
+	root.SetErr(a.Stderr)
 	documentEnv(root)
 	return root
+}
+
+// Parent makes cmd a command that only groups subs. Run on its own, it prints its help.
+func Parent(cmd *cobra.Command, subs ...*cobra.Command) *cobra.Command {
+	cmd.SuggestionsMinimumDistance = 2
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		if len(args) > 0 {
+			return unknownCommand(cmd, args[0])
+		}
+		return nil
+	}
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
+	cmd.AddCommand(subs...)
+	return cmd
 }

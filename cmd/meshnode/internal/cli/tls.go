@@ -1,10 +1,10 @@
-package main
+package cli
 
 import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"strings"
+	"slices"
 
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
@@ -13,73 +13,67 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// tlsFlags are the paths of the TLS files. Either all three are set, or none.
-type tlsFlags struct{ cert, key, ca string }
+// TLSFlags are the paths of the TLS files. Either all three are set, or none.
+type TLSFlags struct{ Cert, Key, CA string }
 
-func (f *tlsFlags) add(cmd *cobra.Command) {
+// paths and tlsFlagNames have the same order.
+func (f *TLSFlags) paths() []string { return []string{f.Cert, f.Key, f.CA} }
+
+func tlsFlagNames() []string { return []string{"--tls-cert", "--tls-key", "--tls-ca"} }
+
+// AddTo adds --tls-cert, --tls-key and --tls-ca to cmd.
+func (f *TLSFlags) AddTo(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVar(&f.cert, "tls-cert", "", "speak TLS, with the certificate in `file` (PEM; 'meshnode cert' makes one)")
-	flags.StringVar(&f.key, "tls-key", "", "the certificate's private key is in `file` (PEM)")
-	flags.StringVar(&f.ca, "tls-ca", "", "trust what the CAs in `file` have signed (PEM, one or more)")
+	flags.StringVar(&f.Cert, "tls-cert", "", "enable TLS with the PEM certificate in `file` (see 'meshnode cert')")
+	flags.StringVar(&f.Key, "tls-key", "", "PEM private key `file` for --tls-cert")
+	flags.StringVar(&f.CA, "tls-ca", "", "PEM `file` with one or more trusted CA certificates")
 }
 
-// load returns nil if TLS is not configured.
-func (f *tlsFlags) load(log zerolog.Logger) (*transport.TLS, error) {
+// Load reads the files. It returns nil if TLS is not configured.
+func (f *TLSFlags) Load(log zerolog.Logger) (*transport.TLS, error) {
 	var missing []string
-	for _, flag := range []struct{ name, value string }{
-		{"--tls-cert", f.cert},
-		{"--tls-key", f.key},
-		{"--tls-ca", f.ca},
-	} {
-		if flag.value == "" {
-			missing = append(missing, flag.name)
+	for i, path := range f.paths() {
+		if path == "" {
+			missing = append(missing, tlsFlagNames()[i])
 		}
 	}
 	switch len(missing) {
-	case 0:
+	case 1:
+		return nil, Usagef("--tls-cert, --tls-key and --tls-ca go together; %s is missing", missing[0])
+	case 2:
+		return nil, Usagef("--tls-cert, --tls-key and --tls-ca go together; %s and %s are missing", missing[0], missing[1])
 	case 3:
 		return nil, nil
-	default:
-		return nil, usagef("--tls-cert, --tls-key and --tls-ca go together; %s missing", strings.Join(missing, " and ")+is(len(missing)))
 	}
-	t, err := transport.NewTLS(transport.TLSConfig{Load: transport.CredentialFiles(f.cert, f.key, f.ca), Logger: log})
+	t, err := transport.NewTLS(transport.TLSConfig{Load: transport.CredentialFiles(f.Cert, f.Key, f.CA), Logger: log})
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", f.blamed(err), err)
+		return nil, fmt.Errorf("%s: %w", f.flagFor(err), err)
 	}
 	return t, nil
 }
 
-// blamed returns the flag whose file an error is about, or all three flags.
-func (f *tlsFlags) blamed(err error) string {
-	var of *fs.PathError
-	if errors.As(err, &of) {
-		for _, flag := range []struct{ name, value string }{{"--tls-cert", f.cert}, {"--tls-key", f.key}, {"--tls-ca", f.ca}} {
-			if flag.value == of.Path {
-				return flag.name
-			}
+// flagFor returns the flag that names the file in err, or all three flags if err names none.
+func (f *TLSFlags) flagFor(err error) string {
+	var pathErr *fs.PathError
+	if errors.As(err, &pathErr) {
+		if i := slices.Index(f.paths(), pathErr.Path); i >= 0 {
+			return tlsFlagNames()[i]
 		}
 	}
 	return "--tls-cert, --tls-key and --tls-ca"
 }
 
-func is(n int) string {
-	if n == 1 {
-		return " is"
-	}
-	return " are"
-}
-
-// hint returns what the user can do about a failed dial.
-func (f *tlsFlags) hint(err error) string {
+// dialHint returns advice for the user on a failed connection attempt.
+func dialHint(err error) string {
 	switch {
 	case errors.Is(err, transport.ErrTLSRequired):
-		return "the node takes TLS only: give --tls-cert, --tls-key and --tls-ca"
+		return "the node requires TLS: give --tls-cert, --tls-key and --tls-ca"
 	case errors.Is(err, transport.ErrNoTLS):
-		return "the node speaks no TLS: leave --tls-cert, --tls-key and --tls-ca out"
+		return "the node does not use TLS: omit --tls-cert, --tls-key and --tls-ca"
 	case errors.Is(err, mesh.ErrUnknownCA):
 		return "are --tls-ca and --tls-cert from the node's CA?"
 	case errors.Is(err, mesh.ErrTLS):
-		return "its log says more"
+		return "see the node's log for details"
 	}
-	return "is one running there? --addr or " + envName("addr") + " says where"
+	return "is a node running there? set the address with --addr or " + EnvName("addr") + " says where"
 }

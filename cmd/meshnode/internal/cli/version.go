@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"context"
@@ -11,40 +11,36 @@ import (
 	"github.com/meshnode/meshnode/node"
 )
 
-// versionJSON is the JSON output of version.
-type versionJSON struct {
-	Version  string `json:"version"`            // of the module; (devel) in a working copy
-	Revision string `json:"revision,omitempty"` // of the source, if the build has recorded it
+// VersionInfo describes this build. It is the JSON output of the version command.
+type VersionInfo struct {
+	Version  string `json:"version"`            // module version; "(devel)" in a working copy
+	Revision string `json:"revision,omitempty"` // VCS revision, if the build recorded it
 	Go       string `json:"go"`
 	Platform string `json:"platform"`
 	Protocol int    `json:"protocol"`
 }
 
-func newVersion(a *app) *cobra.Command {
+func newVersion(a *App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "version",
-		Short: "Print the version of this program",
-		Long: `Prints the version of this program, of the Go release that built it, and of the
-protocol that it speaks. Nodes of one cluster must speak the same protocol.`,
+		Short: "Print the version",
+		Long: `Prints the versions of meshnode, of the Go toolchain that built it, and of its
+protocol. All nodes of a cluster must use the same protocol version.`,
 		Example: `  meshnode version
   meshnode version -o json | jq -r .version`,
-		Args: noArgs,
-		RunE: action(func(context.Context, *cobra.Command, []string) error { return a.version() }),
+		Args: NoArgs,
+		RunE: Action(func(context.Context, *cobra.Command, []string) error {
+			v := Version()
+			return a.Print(v, fmt.Sprintf("meshnode %s (%s, %s), protocol %d", v.Version, v.Go, v.Platform, v.Protocol))
+		}),
 	}
-	a.outputFlag(cmd)
+	a.OutputFlag(cmd)
 	return cmd
 }
 
-func (a *app) version() error {
-	v := buildVersion()
-	if a.json() {
-		return a.printJSON(v)
-	}
-	return a.printLines(fmt.Sprintf("meshnode %s (%s, %s), protocol %d", v.Version, v.Go, v.Platform, v.Protocol))
-}
-
-func buildVersion() versionJSON {
-	v := versionJSON{
+// Version returns the version of this build.
+func Version() VersionInfo {
+	v := VersionInfo{
 		Version: "(devel)", Go: runtime.Version(),
 		Platform: runtime.GOOS + "/" + runtime.GOARCH, Protocol: node.Protocol,
 	}

@@ -17,14 +17,27 @@ const (
 	fileMode = 0o600
 )
 
-// The files of a directory.
+// File names within a data directory.
 const (
 	lockName     = "LOCK"
 	identityName = "identity.json"
 	peersName    = "peers.json"
 )
 
-// Config names the directory and the node that it is for.
+// OutboxDir is the subdirectory of a data directory that holds the node's outbox.
+const OutboxDir = "outbox"
+
+// Errors of this package. They are wrapped with the path. Compare them with errors.Is.
+var (
+	// ErrDamaged means that a file does not have the expected content.
+	ErrDamaged = errors.New("datadir: damaged file")
+	// ErrNewerFormat means that a newer version of meshnode wrote the file.
+	ErrNewerFormat = errors.New("datadir: file of a newer format")
+	// ErrClosed means that the Dir was used after Close.
+	ErrClosed = errors.New("datadir: closed")
+)
+
+// Config selects a data directory and the node identity it must match.
 type Config struct {
 	Path string // created with its parents if necessary
 	// Name and Cluster are the configured identity of the node. If they are empty, the directory's
@@ -32,26 +45,26 @@ type Config struct {
 	Name, Cluster string
 	// DefaultName and DefaultCluster are used only for a new directory.
 	DefaultName, DefaultCluster string
-	// Check can reject names before they are stored. It may be nil.
+	// Check validates the node and cluster names before they are stored or used. It may be nil.
 	Check func(name, cluster string) error
 }
 
-// Dir is a directory that this process has opened.
+// Dir is an open, locked data directory.
 //
 // Invariant: lock is held from Open to Close, and nothing is written without it.
 type Dir struct {
 	path string // absolute
-	who  Identity
+	id   Identity
 
 	mu     sync.Mutex
 	lock   io.Closer
 	closed bool
 }
 
-// Open creates the directory if it does not exist and locks it. It then reads the node's identity,
-// or stores it in a new directory. The caller must Close the Dir. Errors: ErrInUse, ErrOtherNode,
-// ErrDamaged, ErrNewerFormat, an error of Config.Check, or one of the file system. All include the
-// path.
+// Open creates the directory if necessary and locks it. It then reads the node's identity, or
+// stores it if the directory is new. It fails if another process holds the lock, if the identity
+// differs from cfg or is unreadable (ErrDamaged, ErrNewerFormat), or if cfg.Check fails. The caller
+// must Close the Dir.
 func Open(cfg Config) (*Dir, error) {
 	path, err := filepath.Abs(cfg.Path)
 	if err != nil {
@@ -65,7 +78,7 @@ func Open(cfg Config) (*Dir, error) {
 		return nil, err
 	}
 	d := &Dir{path: path, lock: lock}
-	if d.who, err = identify(path, cfg); err != nil {
+	if d.id, err = loadIdentity(path, cfg); err != nil {
 		return nil, errors.Join(err, lock.Close())
 	}
 	return d, nil
@@ -75,7 +88,7 @@ func Open(cfg Config) (*Dir, error) {
 func (d *Dir) Path() string { return d.path }
 
 // Identity returns the identity of the node that owns the directory.
-func (d *Dir) Identity() Identity { return d.who }
+func (d *Dir) Identity() Identity { return d.id }
 
 // Close unlocks the directory. Further calls do nothing.
 func (d *Dir) Close() error {
@@ -92,8 +105,10 @@ func lockDir(path string) (io.Closer, error) {
 	lock, err := disk.System().Lock(filepath.Join(path, lockName))
 	var used *disk.InUseError
 	switch {
-	case errors.As(err, &used):
-		return nil, &InUseError{Path: path, PID: used.PID}
+	case errors.As(err, &used) && used.PID != 0:
+		return nil, fmt.Errorf("data directory %s is in use by process %d; each node needs its own", path, used.PID)
+	case used != nil:
+		return nil, fmt.Errorf("data directory %s is in use by another process; each node needs its own", path)
 	case err != nil:
 		return nil, fmt.Errorf("data directory %s cannot be locked: %w", path, err)
 	}

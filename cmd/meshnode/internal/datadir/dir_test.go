@@ -2,6 +2,7 @@ package datadir
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -27,7 +28,7 @@ func open(t *testing.T, cfg Config) *Dir {
 	return d
 }
 
-func closed(t *testing.T, d *Dir) {
+func mustClose(t *testing.T, d *Dir) {
 	t.Helper()
 	for range 2 {
 		if err := d.Close(); err != nil {
@@ -40,11 +41,11 @@ func closed(t *testing.T, d *Dir) {
 func TestIdentity(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "new", "a")
 	first := open(t, Config{Path: path, Name: "a", DefaultName: "host", DefaultCluster: "meshnode"})
-	who := first.Identity()
-	if who.Name != "a" || who.Cluster != "meshnode" || who.Created.IsZero() || first.Path() != path {
-		t.Errorf("%+v at %s", who, first.Path())
+	id := first.Identity()
+	if id.Name != "a" || id.Cluster != "meshnode" || id.Created.IsZero() || first.Path() != path {
+		t.Errorf("%+v at %s", id, first.Path())
 	}
-	closed(t, first)
+	mustClose(t, first)
 	for name, c := range map[string]struct {
 		cfg  Config
 		want []string // expected in the error; nil if there must be none
@@ -58,13 +59,13 @@ func TestIdentity(t *testing.T) {
 			c.cfg.Path = path
 			d, err := Open(c.cfg)
 			if c.want == nil {
-				if err != nil || d.Identity() != who {
+				if err != nil || d.Identity() != id {
 					t.Fatalf("%+v, %v", d.Identity(), err)
 				}
-				closed(t, d)
+				mustClose(t, d)
 				return
 			}
-			if !errors.Is(err, ErrOtherNode) {
+			if err == nil {
 				t.Fatalf("got %v", err)
 			}
 			for _, part := range c.want {
@@ -77,7 +78,7 @@ func TestIdentity(t *testing.T) {
 }
 
 // A rejected name is not stored, and the directory is unlocked again.
-func TestCheckedBeforeItIsWritten(t *testing.T) {
+func TestInvalidNameIsNotStored(t *testing.T) {
 	path := t.TempDir()
 	refused := errors.New("refused")
 	_, err := Open(Config{Path: path, Name: "a/b", DefaultCluster: "c", Check: func(name, cluster string) error {
@@ -100,11 +101,10 @@ func TestLock(t *testing.T) {
 	cfg := Config{Path: t.TempDir(), Name: "a", DefaultCluster: "c"}
 	first := open(t, cfg)
 	_, err := Open(cfg)
-	var used *InUseError
-	if !errors.Is(err, ErrInUse) || !errors.As(err, &used) || used.PID != os.Getpid() || !strings.Contains(err.Error(), cfg.Path) {
+	if err == nil || !strings.Contains(err.Error(), fmt.Sprintf("%s is in use by process %d;", cfg.Path, os.Getpid())) {
 		t.Errorf("got %v", err)
 	}
-	closed(t, first)
+	mustClose(t, first)
 	if err := first.SavePeers(nil); !errors.Is(err, ErrClosed) {
 		t.Errorf("saved after Close: %v", err)
 	}
@@ -131,7 +131,7 @@ func TestPermissions(t *testing.T) {
 
 // A path that cannot be a directory, and an unreadable identity, cause errors that name the path.
 // Nothing is overwritten.
-func TestUnusable(t *testing.T) {
+func TestOpenRejectsBadPathOrIdentity(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, fileMode); err != nil {
 		t.Fatal(err)

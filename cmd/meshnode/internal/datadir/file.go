@@ -11,9 +11,9 @@ import (
 	"github.com/meshnode/meshnode/internal/storage/disk"
 )
 
-// temporary is the suffix of an incomplete file. If a crash leaves one behind, the next write
+// tempSuffix marks a file that is still being written. If a crash leaves one behind, the next write
 // overwrites it.
-const temporary = ".tmp"
+const tempSuffix = ".tmp"
 
 // readFile reads a file of at most limit bytes. A longer file is ErrDamaged.
 func readFile(path string, limit int64) ([]byte, error) {
@@ -21,7 +21,7 @@ func readFile(path string, limit int64) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close() // only read
+	defer f.Close() // read-only
 	data, err := io.ReadAll(io.LimitReader(f, limit+1))
 	if err != nil {
 		return nil, err
@@ -32,20 +32,20 @@ func readFile(path string, limit int64) ([]byte, error) {
 	return data, nil
 }
 
-// writeFile replaces a file in the directory with the JSON of v, as a whole. The file is durable
-// once writeFile returns without an error.
+// writeFile atomically replaces a file in dir with the JSON encoding of v. The file is durable once
+// writeFile returns nil.
 func writeFile(dir, name string, v any) error {
 	data, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
 		return err
 	}
-	whole := filepath.Join(dir, name)
-	part := whole + temporary
-	if err := writeSynced(part, append(data, '\n')); err != nil {
-		return errors.Join(err, removeIfThere(part))
+	path := filepath.Join(dir, name)
+	temp := path + tempSuffix
+	if err := writeSynced(temp, append(data, '\n')); err != nil {
+		return errors.Join(err, removeIfExists(temp))
 	}
-	if err := os.Rename(part, whole); err != nil {
-		return errors.Join(err, removeIfThere(part))
+	if err := os.Rename(temp, path); err != nil {
+		return errors.Join(err, removeIfExists(temp))
 	}
 	return disk.System().SyncDir(dir)
 }
@@ -62,7 +62,7 @@ func writeSynced(path string, data []byte) error {
 	return errors.Join(err, f.Close())
 }
 
-func removeIfThere(path string) error {
+func removeIfExists(path string) error {
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// format is the version of both files that this package writes, and the highest one that it reads.
+// format is the version of the files that this package writes, and the highest that it reads.
 const format = 1
 
 // maxIdentity limits the size of identity.json, in bytes.
@@ -31,8 +31,8 @@ type identityFile struct {
 	Created time.Time `json:"created"`
 }
 
-// parseIdentity parses identity.json. It returns ErrNewerFormat, or ErrDamaged if the data is not
-// an identity of this format with a name and a cluster.
+// parseIdentity parses identity.json. It returns ErrNewerFormat, or ErrDamaged if the data is
+// malformed or lacks a name or cluster.
 func parseIdentity(data []byte) (Identity, error) {
 	var f identityFile
 	if err := parse(data, &f); err != nil {
@@ -44,8 +44,8 @@ func parseIdentity(data []byte) (Identity, error) {
 	return Identity{Name: f.Name, Cluster: f.Cluster, Created: f.Created}, nil
 }
 
-// parse checks the format of a file of this package and decodes it into into.
-func parse(data []byte, into any) error {
+// parse checks the format version in data and decodes data into v.
+func parse(data []byte, v any) error {
 	var head struct {
 		Format int `json:"format"`
 	}
@@ -58,51 +58,57 @@ func parse(data []byte, into any) error {
 	case head.Format < 1:
 		return fmt.Errorf("%w: it has no format", ErrDamaged)
 	}
-	if err := json.Unmarshal(data, into); err != nil {
+	if err := json.Unmarshal(data, v); err != nil {
 		return fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	return nil
 }
 
-// identify reads the directory's identity and compares it with the configured one. A new directory
-// gets the configured identity.
-func identify(path string, cfg Config) (Identity, error) {
+// loadIdentity reads the directory's identity and checks it against cfg. In a new directory it
+// stores the configured identity.
+func loadIdentity(path string, cfg Config) (Identity, error) {
 	file := filepath.Join(path, identityName)
 	data, err := readFile(file, maxIdentity)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return begin(path, cfg)
+		return createIdentity(path, cfg)
 	case err != nil:
 		return Identity{}, err
 	}
-	who, err := parseIdentity(data)
+	id, err := parseIdentity(data)
 	if err != nil {
-		return Identity{}, fmt.Errorf("%s: %w; it says whose the directory is: restore it, or move the directory away to begin as a new node", file, err)
+		return Identity{}, fmt.Errorf("%s: %w; it identifies the node that owns the directory: restore it, or move the directory away to start as a new node", file, err)
 	}
-	if cfg.Name != "" && cfg.Name != who.Name {
-		return Identity{}, &OtherNodeError{Path: path, What: "name", Has: who.Name, Asked: cfg.Name}
+	if cfg.Name != "" && cfg.Name != id.Name {
+		return Identity{}, mismatchError(path, "name", id.Name, cfg.Name)
 	}
-	if cfg.Cluster != "" && cfg.Cluster != who.Cluster {
-		return Identity{}, &OtherNodeError{Path: path, What: "cluster", Has: who.Cluster, Asked: cfg.Cluster}
+	if cfg.Cluster != "" && cfg.Cluster != id.Cluster {
+		return Identity{}, mismatchError(path, "cluster", id.Cluster, cfg.Cluster)
 	}
-	return who, cfg.check(who)
+	return id, cfg.check(id)
 }
 
-// begin stores the node's identity in a new directory.
-func begin(path string, cfg Config) (Identity, error) {
-	who := Identity{
+// mismatchError reports that the stored name or cluster (field) differs from the configured one.
+func mismatchError(path, field, stored, configured string) error {
+	return fmt.Errorf("data directory %s belongs to a node with the %s %q, not %q; start it with --%s %s, or use another directory for %q",
+		path, field, stored, configured, field, stored, configured)
+}
+
+// createIdentity stores the node's identity in a new directory.
+func createIdentity(path string, cfg Config) (Identity, error) {
+	id := Identity{
 		Name: cmp.Or(cfg.Name, cfg.DefaultName), Cluster: cmp.Or(cfg.Cluster, cfg.DefaultCluster),
 		Created: time.Now().UTC().Truncate(time.Second),
 	}
-	if err := cfg.check(who); err != nil {
+	if err := cfg.check(id); err != nil {
 		return Identity{}, err
 	}
-	return who, writeFile(path, identityName, identityFile{Format: format, Name: who.Name, Cluster: who.Cluster, Created: who.Created})
+	return id, writeFile(path, identityName, identityFile{Format: format, Name: id.Name, Cluster: id.Cluster, Created: id.Created})
 }
 
-func (c *Config) check(who Identity) error {
+func (c *Config) check(id Identity) error {
 	if c.Check == nil {
 		return nil
 	}
-	return c.Check(who.Name, who.Cluster)
+	return c.Check(id.Name, id.Cluster)
 }

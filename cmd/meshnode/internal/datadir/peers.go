@@ -9,11 +9,11 @@ import (
 	"time"
 )
 
-// MaxPeers is the number of peers that are stored. Further ones are dropped.
-const MaxPeers = 256
+// maxPeers is the maximum number of peers that are saved.
+const maxPeers = 256
 
-// maxPeersFile limits the size of peers.json, in bytes. MaxPeers entries of maximum length need a
-// tenth of it.
+// maxPeersFile limits the size of peers.json, in bytes. It is ten times the size of maxPeers
+// entries of maximum length.
 const maxPeersFile = 1 << 20
 
 // Peer is another member of the cluster.
@@ -35,27 +35,27 @@ type peerEntry struct {
 	Addr string `json:"addr"`
 }
 
-// parsePeers parses peers.json. It returns the first MaxPeers entries that have a name and a valid
+// parsePeers parses peers.json. It returns the first maxPeers entries that have a name and a valid
 // address. Errors: ErrNewerFormat, ErrDamaged.
 func parsePeers(data []byte) ([]Peer, error) {
 	var f peersFile
 	if err := parse(data, &f); err != nil {
 		return nil, err
 	}
-	peers := make([]Peer, 0, min(len(f.Peers), MaxPeers))
+	peers := make([]Peer, 0, min(len(f.Peers), maxPeers))
 	for _, e := range f.Peers {
 		addr, err := netip.ParseAddrPort(e.Addr)
 		if err != nil || e.Name == "" || addr.Port() == 0 {
 			continue
 		}
-		if peers = append(peers, Peer{Name: e.Name, Addr: addr}); len(peers) == MaxPeers {
+		if peers = append(peers, Peer{Name: e.Name, Addr: addr}); len(peers) == maxPeers {
 			break
 		}
 	}
 	return peers, nil
 }
 
-// PeersFile returns the path of the file with the peers.
+// PeersFile returns the path of peers.json.
 func (d *Dir) PeersFile() string { return filepath.Join(d.path, peersName) }
 
 // Peers returns the peers that were last saved, or none. The caller owns the slice. Errors:
@@ -75,11 +75,11 @@ func (d *Dir) Peers() ([]Peer, error) {
 	return peers, nil
 }
 
-// SavePeers saves the first MaxPeers of peers. They are on the disk when it returns. Errors:
-// ErrClosed, or one of the file system. After an error the previously saved peers are still there.
+// SavePeers durably saves the first maxPeers of peers. It returns ErrClosed or a file system error,
+// in which case the previously saved peers remain.
 func (d *Dir) SavePeers(peers []Peer) error {
 	f := peersFile{Format: format, Saved: time.Now().UTC().Truncate(time.Second), Peers: []peerEntry{}}
-	for _, p := range peers[:min(len(peers), MaxPeers)] {
+	for _, p := range peers[:min(len(peers), maxPeers)] {
 		f.Peers = append(f.Peers, peerEntry{Name: p.Name, Addr: p.Addr.String()})
 	}
 	d.mu.Lock()

@@ -13,8 +13,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// The next start finds the first MaxPeers saved peers, in order.
-func TestPeersAreKept(t *testing.T) {
+// The next start finds the first maxPeers saved peers, in order.
+func TestPeersSurviveReopen(t *testing.T) {
 	cfg := Config{Path: t.TempDir(), Name: "a", DefaultCluster: "c"}
 	d := open(t, cfg)
 	if peers, err := d.Peers(); err != nil || len(peers) != 0 {
@@ -30,12 +30,12 @@ func TestPeersAreKept(t *testing.T) {
 				Name: rapid.StringMatching(`[!-.0-~]{1,128}`).Draw(t, "name"),
 				Addr: netip.AddrPortFrom(ip, rapid.Uint16Min(1).Draw(t, "port")),
 			}
-		}), 0, MaxPeers+20).Draw(t, "peers")
+		}), 0, maxPeers+20).Draw(t, "peers")
 		if err := d.SavePeers(peers); err != nil {
 			t.Fatal(err)
 		}
 		got, err := d.Peers()
-		if want := peers[:min(len(peers), MaxPeers)]; err != nil || !slices.Equal(got, want) {
+		if want := peers[:min(len(peers), maxPeers)]; err != nil || !slices.Equal(got, want) {
 			t.Fatalf("got %v, %v, want %v", got, err, want)
 		}
 	})
@@ -43,7 +43,7 @@ func TestPeersAreKept(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	closed(t, d)
+	mustClose(t, d)
 	if got, err := open(t, cfg).Peers(); err != nil || !slices.Equal(got, last) {
 		t.Errorf("the next start has %v, %v, want %v", got, err, last)
 	}
@@ -66,7 +66,7 @@ func TestDamagedPeers(t *testing.T) {
 		{`{"format":1}` + strings.Repeat(" ", maxPeersFile), ErrDamaged, 0},
 		{`{"format":1}`, nil, 0},
 		{`{"format":1,"peers":[{"name":"b","addr":"10.0.0.1:7101","more":1},{"name":"","addr":"10.0.0.1:7101"},{"name":"c","addr":"c:1"},{"name":"d","addr":"10.0.0.1:0"},{}]}`, nil, 1},
-		{`{"format":1,"peers":[` + strings.Repeat(`{"name":"b","addr":"10.0.0.1:7101"},`, 2*MaxPeers) + `{}]}`, nil, MaxPeers},
+		{`{"format":1,"peers":[` + strings.Repeat(`{"name":"b","addr":"10.0.0.1:7101"},`, 2*maxPeers) + `{}]}`, nil, maxPeers},
 	} {
 		if err := os.WriteFile(d.PeersFile(), []byte(c.text), fileMode); err != nil {
 			t.Fatal(err)
@@ -86,13 +86,13 @@ func TestDamagedPeers(t *testing.T) {
 }
 
 // A failed save leaves the previously saved peers, and no other files.
-func TestFailedSave(t *testing.T) {
+func TestFailedSaveKeepsPreviousPeers(t *testing.T) {
 	d := open(t, Config{Path: t.TempDir(), Name: "a", DefaultCluster: "c"})
 	before := []Peer{{"b", netip.MustParseAddrPort("10.0.0.1:7101")}}
 	if err := d.SavePeers(before); err != nil {
 		t.Fatal(err)
 	}
-	part := d.PeersFile() + temporary
+	part := d.PeersFile() + tempSuffix
 	blocker := filepath.Join(part, "in", "the", "way")
 	if err := os.MkdirAll(blocker, dirMode); err != nil {
 		t.Fatal(err)
@@ -118,10 +118,10 @@ func TestFailedSave(t *testing.T) {
 }
 
 // A concurrent reader sees either the old list or the new one.
-func TestSavedAsAWhole(t *testing.T) {
+func TestSavePeersIsAtomic(t *testing.T) {
 	d := open(t, Config{Path: t.TempDir(), Name: "a", DefaultCluster: "c"})
 	lists := [2][]Peer{{}, nil}
-	for i := range MaxPeers {
+	for i := range maxPeers {
 		lists[1] = append(lists[1], Peer{fmt.Sprintf("n%d", i), netip.MustParseAddrPort("10.0.0.1:7101")})
 	}
 	if err := d.SavePeers(nil); err != nil {
@@ -137,7 +137,7 @@ func TestSavedAsAWhole(t *testing.T) {
 		}
 	}()
 	for reads := 0; ; reads++ {
-		if got, err := d.Peers(); err != nil || len(got) != 0 && len(got) != MaxPeers {
+		if got, err := d.Peers(); err != nil || len(got) != 0 && len(got) != maxPeers {
 			t.Fatalf("read %d gives %d peers, %v", reads, len(got), err)
 		}
 		select {
@@ -156,12 +156,12 @@ func FuzzFiles(f *testing.F) {
 	f.Add([]byte(`{"format":2}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		named := func(err error) bool { return errors.Is(err, ErrDamaged) || errors.Is(err, ErrNewerFormat) }
-		who, err := parseIdentity(data)
-		if err == nil && (who.Name == "" || who.Cluster == "") || err != nil && !named(err) {
-			t.Errorf("identity %+v, %v", who, err)
+		id, err := parseIdentity(data)
+		if err == nil && (id.Name == "" || id.Cluster == "") || err != nil && !named(err) {
+			t.Errorf("identity %+v, %v", id, err)
 		}
 		peers, err := parsePeers(data)
-		if err != nil && !named(err) || err != nil && peers != nil || len(peers) > MaxPeers {
+		if err != nil && !named(err) || err != nil && peers != nil || len(peers) > maxPeers {
 			t.Fatalf("%d peers, %v", len(peers), err)
 		}
 		for _, p := range peers {

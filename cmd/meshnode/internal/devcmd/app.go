@@ -1,4 +1,4 @@
-package main
+package devcmd
 
 import (
 	"fmt"
@@ -9,30 +9,31 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/sim/report"
 )
 
 const (
-	appStartGrace = 5 * time.Second // before dev reports an app that runs but is not healthy yet
+	appStartGrace = 5 * time.Second // how long an app may take to become healthy before dev reports it
 	appTailLines  = 15
-	appTailBytes  = 64 << 10 // read from the end of a log
+	appTailBytes  = 64 << 10 // maximum read from the end of a log
 )
 
-// appFailure describes the unhealthy apps of a dev cluster by one example, because all nodes run
-// the same command.
+// appFailure describes the unhealthy apps of a dev cluster. All nodes run the same command, so it
+// gives details for only one of them.
 //
 // Invariant: Nodes is not empty, and the other fields describe its first element.
 type appFailure struct {
 	Nodes  []string `json:"nodes"`
 	Reason string   `json:"reason"`
-	Output []string `json:"output"` // the app's last lines
+	Output []string `json:"output"` // the app's last lines of output
 
 	exited bool
 }
 
-// appFailure returns nil if no app is unhealthy. It prefers an app that has exited as the example.
-func (s *sight) appFailure() *appFailure {
+// appFailure returns nil if all apps are healthy. It prefers to describe an app that has exited.
+func (s *snapshot) appFailure() *appFailure {
 	var f *appFailure
 	for _, p := range s.procs {
 		if p.ping == nil || p.ping.App == nil || p.ping.App.Healthy {
@@ -53,27 +54,27 @@ func (s *sight) appFailure() *appFailure {
 }
 
 func (f *appFailure) summary() string {
-	return fmt.Sprintf("the app is unhealthy on %s. %s: %s", plural(len(f.Nodes), "node", "nodes"), f.Nodes[0], f.Reason)
+	return fmt.Sprintf("the app is unhealthy on %s. %s: %s", render.Plural(len(f.Nodes), "node", "nodes"), f.Nodes[0], f.Reason)
 }
 
-func (f *appFailure) lines() []string { return append([]string{f.summary()}, f.quoted()...) }
+func (f *appFailure) lines() []string { return append([]string{f.summary()}, f.quotedOutput()...) }
 
-func (f *appFailure) quoted() (lines []string) {
+func (f *appFailure) quotedOutput() (lines []string) {
 	for _, line := range f.Output {
 		lines = append(lines, "  │ "+line)
 	}
 	return lines
 }
 
-// failOnce prints the app's output and returns the error of dev --once.
-func (a *app) failOnce(f *appFailure) error {
-	if a.json() {
-		return failf(rpc.Unavailable, "%s", strings.Join(f.lines(), "\n"))
+// appError prints the unhealthy app's output and returns the error for dev --once.
+func appError(a *cli.App, f *appFailure) error {
+	if a.JSON() {
+		return cli.Failf(rpc.Unavailable, "%s", strings.Join(f.lines(), "\n"))
 	}
-	for _, line := range f.quoted() {
-		fmt.Fprintln(a.stderr, line)
+	for _, line := range f.quotedOutput() {
+		fmt.Fprintln(a.Stderr, line)
 	}
-	return failf(rpc.Unavailable, "%s", f.summary())
+	return cli.Failf(rpc.Unavailable, "%s", f.summary())
 }
 
 // logTail returns the end of the process's log file, or "" if it has none.
@@ -99,10 +100,10 @@ func appOutput(log string) []string {
 	exited := false
 	for line := range strings.SplitSeq(log, "\n") {
 		own := nodeLine.FindStringSubmatch(line)
-		if own != nil { // it may follow app output that lacks a newline
+		if own != nil { // a node log line can follow app output that has no trailing newline
 			line = strings.TrimSuffix(line, own[0])
 		}
-		if text := report.OneLine(line); text != "" {
+		if text := render.OneLine(line); text != "" {
 			indent := len(line) - len(strings.TrimLeft(line, " \t"))
 			current = append(current, strings.Repeat(" ", indent)+strings.TrimSpace(text))
 		}

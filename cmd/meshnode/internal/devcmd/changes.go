@@ -1,28 +1,30 @@
-package main
+package devcmd
 
 import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 )
 
-// lineView prints one line for each change.
+// lineView prints one line of text for each change in the cluster.
 type lineView struct {
-	app     *app
+	app     *cli.App
 	known   map[string]string // the last printed state of each member, by name
 	summary string
-	shown   *appFailure // the last one printed; nil once all apps are healthy
+	shown   *appFailure // last failure printed; nil once all apps are healthy
 }
 
-func (v *lineView) show(s *sight) error {
+func (v *lineView) show(s *snapshot) error {
 	now := time.Now().Format("15:04:05.000")
 	var lines []string
 	for _, r := range s.rows() {
-		said := r.State + r.Addr + r.Note
-		if v.known[r.Name] == said {
+		state := r.State + r.Addr + r.Note
+		if v.known[r.Name] == state {
 			continue
 		}
-		v.known[r.Name] = said
+		v.known[r.Name] = state
 		line := fmt.Sprintf("%s  %-8s %-8s %s", now, r.Name, r.State, r.Addr)
 		if r.PID != 0 {
 			line += fmt.Sprintf("  pid %d", r.PID)
@@ -46,14 +48,14 @@ func (v *lineView) show(s *sight) error {
 		v.shown = nil
 	} else if v.shown == nil || s.app.exited && !v.shown.exited {
 		v.shown = s.app
-		lines = append(append(lines, now+"  "+s.app.summary()), s.app.quoted()...)
+		lines = append(append(lines, now+"  "+s.app.summary()), s.app.quotedOutput()...)
 	}
-	return v.app.printLines(lines...)
+	return v.app.PrintLines(lines...)
 }
 
-// jsonView prints one JSON object for each change.
+// jsonView prints one JSON object for each change in the cluster.
 type jsonView struct {
-	app    *app
+	app    *cli.App
 	last   []liveRow
 	reason string // of the last appFailure printed
 }
@@ -61,14 +63,14 @@ type jsonView struct {
 // liveJSON is the state of the cluster in JSON output.
 type liveJSON struct {
 	At          time.Time   `json:"at"`
-	Fingerprint string      `json:"fingerprint"` // the most common one
-	Agree       int         `json:"agree"`       // number of processes that have it
+	Fingerprint string      `json:"fingerprint"` // most common routing table fingerprint
+	Agree       int         `json:"agree"`       // number of processes with that fingerprint
 	Ready       int         `json:"ready"`
 	Members     []liveRow   `json:"members"`
 	App         *appFailure `json:"app_failure,omitempty"`
 }
 
-func (v *jsonView) show(s *sight) error {
+func (v *jsonView) show(s *snapshot) error {
 	rows, reason := s.rows(), ""
 	if s.app != nil {
 		reason = s.app.Reason
@@ -78,7 +80,7 @@ func (v *jsonView) show(s *sight) error {
 	}
 	v.last, v.reason = rows, reason
 	fingerprint, have, ready := s.common()
-	return v.app.printJSONLine(liveJSON{
+	return v.app.PrintJSONLine(liveJSON{
 		At: time.Now().UTC(), Fingerprint: fingerprint, Agree: have, Ready: ready, Members: rows, App: s.app,
 	})
 }

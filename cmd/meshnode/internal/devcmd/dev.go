@@ -1,49 +1,47 @@
-package main
+// Package devcmd implements the dev command, which starts a local cluster of 'meshnode run'
+// processes and either displays it live or verifies its routing once.
+package devcmd
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"runtime"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/runcmd"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
 
-const devLong = `Runs a cluster on this machine: as many processes of this program as --nodes
-says, called node-1, node-2 and so on, on consecutive ports of 127.0.0.1. The
-first three are the seeds of all.
+const devLong = `Runs a local cluster of --nodes processes, named node-1, node-2 and so on, on
+consecutive ports of 127.0.0.1. The first three are the seeds.
 
-It shows who is a member, who owns how much, and whether all nodes have the same
-table. Each process serves HTTP too, the first at http://127.0.0.1:7180 if that port
-is free: open it in a browser to see the mesh. Ctrl-C stops all processes
-gracefully; none outlives this one. Stop or kill one of them (the view has its process
-id), or have another node join, and watch:
+It displays the members, their shares of the keys, and whether their routing tables
+agree. Each node also serves HTTP; open http://127.0.0.1:7180 (if that port was free)
+for the console. Ctrl-C shuts all nodes down gracefully. To see the cluster react,
+stop or kill a process by the PID shown, or add a node:
 
   meshnode run --name node-6 --bind 127.0.0.1:7106 --join 127.0.0.1:7101 --profile local
 
-With --once it checks instead of showing: it waits until all agree (30 s at most),
-routes 1,000 keys through all nodes in turn, compares who answered with whom owner
-names, prints the result and stops. The exit status is 1 if anything is wrong. A key
-that the next owner served, because its owner gave no sign of life in time, is counted
-apart: on a busy machine that is as it should be.
+With --once it runs a check and exits: it waits up to 30 s for the cluster to converge,
+routes 1,000 keys through the nodes round-robin, and verifies that each key reached
+its owner. The exit status is 1 on failure. Keys that a fallback owner served because
+a probe timed out are counted separately; that is normal on a busy machine.
 
 With --app-command it shows why an app is unhealthy, and the app's last lines of
-output. --once fails if an app exits, or is not healthy within the 30 s.
+output. --once fails if an app exits or is not healthy within the 30 s.
 
-Without a terminal it prints a line for each change; with -o json too.`
+If stdout is not a terminal, or with -o json, it prints one line per change.`
 
 const devExample = `  meshnode dev
   meshnode dev --once
@@ -53,140 +51,147 @@ const devExample = `  meshnode dev
   meshnode dev --nodes 20 --base-port 0 --verbose
   meshnode dev --once -o json | jq '.agreed_ms, .per_node'`
 
-// Limits of dev.
 const (
-	devMaxNodes = 100
-	devSeeds    = 3
-	devPatience = 15 * time.Second // for a graceful stop; longer than a node takes to drain
+	maxNodes    = 100
+	numSeeds    = 3
+	stopTimeout = 15 * time.Second // for graceful shutdown; the idle nodes of dev drain much faster
 )
 
-// devFlags are the flags of dev.
 type devFlags struct {
 	nodes, basePort int
 	once, verbose   bool
 	tls             bool
 	logDir, dataDir string
 	profile         string
-	program         string // of each node; a command for the shell
-	app             appFlags
+	appCommand      string // shell command that starts each node's app
+	app             runcmd.AppFlags
 }
 
-func newDev(a *app) *cobra.Command {
+// Commands returns the dev command.
+func Commands(a *cli.App) []*cobra.Command {
 	f := &devFlags{}
 	cmd := &cobra.Command{
 		Use:     "dev",
-		Short:   "Run a cluster of processes on this machine",
+		Short:   "Run a local development cluster",
 		Long:    devLong,
 		Example: devExample,
-		Args:    noArgs,
-		RunE:    action(func(ctx context.Context, _ *cobra.Command, _ []string) error { return a.dev(ctx, f) }),
+		Args:    cli.NoArgs,
+		RunE:    cli.Action(func(ctx context.Context, _ *cobra.Command, _ []string) error { return runDev(ctx, a, f) }),
 	}
 	flags := cmd.Flags()
-	flagOf(cmd, &f.nodes, "nodes", "n", "5", "run `n` processes", parseCount(1, devMaxNodes))
-	flagOf(cmd, &f.basePort, "base-port", "", "7101", "`port` of the first one; 0 takes free ones", parseCount(0, 65535))
-	flags.BoolVar(&f.once, "once", false, "check that all agree and route as they should, and stop")
-	flags.BoolVar(&f.tls, "tls", false, "speak TLS, with a CA that is thrown away at the end")
-	flags.BoolVarP(&f.verbose, "verbose", "v", false, "show what the processes log, on stderr")
-	flags.StringVar(&f.logDir, "log-dir", "", "`folder` for the logs, which are kept; without it, a temporary one, kept after a failure unless -o json")
-	flags.StringVar(&f.dataDir, "data-dir", "", "keep the data of each node in a folder of its own below this `directory`: identity, peers, durable calls")
-	choiceFlag(cmd, &f.profile, "profile", "", profileAuto,
-		"timing of failure detection, by the `kind` of network: local or lan; auto is lan for many processes on few processors",
+	cli.Flag(cmd, &f.nodes, "nodes", "n", "5", "run `n` nodes", cli.ParseCount(1, maxNodes))
+	cli.Flag(cmd, &f.basePort, "base-port", "", "7101", "`port` of the first node; 0 picks free ports", cli.ParseCount(0, 65535))
+	flags.BoolVar(&f.once, "once", false, "verify convergence and routing, then exit")
+	flags.BoolVar(&f.tls, "tls", false, "enable TLS with a temporary CA")
+	flags.BoolVarP(&f.verbose, "verbose", "v", false, "copy the nodes' logs to stderr")
+	flags.StringVar(&f.logDir, "log-dir", "", "keep the nodes' logs in this `directory`; by default they are temporary and kept only after a failure without -o json")
+	flags.StringVar(&f.dataDir, "data-dir", "", "give each node a data directory under this `directory`")
+	cli.ChoiceFlag(cmd, &f.profile, "profile", "", profileAuto,
+		"failure detection `profile`: local, lan or auto (lan if there are many nodes per CPU)",
 		profileAuto, membership.Local.String(), membership.LAN.String())
-	flags.StringVar(&f.program, "app-command", "", "start this `command` beside each node, by the shell: it serves HTTP at PORT what --serve says, or says itself what it serves")
-	f.app.addServe(cmd)
-	f.app.proxy.addRoute(cmd)
-	a.outputFlag(cmd)
-	return cmd
+	flags.StringVar(&f.appCommand, "app-command", "", "shell `command` that starts each node's app; it serves HTTP on $PORT, or registers its methods over MessagePack-RPC")
+	f.app.AddRouting(cmd)
+	a.OutputFlag(cmd)
+	return []*cobra.Command{cmd}
 }
 
 const (
 	profileAuto = "auto"
-	// crowd is how many processes may share a processor before LAN is used. With more, a process
-	// may wait for its turn as long as the profile Local takes to declare it dead. Each such death
-	// costs the others time, which makes all of them wait longer.
-	crowd = 12
+	// maxPerCPU is the number of processes per CPU above which the auto profile is LAN. Beyond it,
+	// scheduling delays can exceed the Local profile's failure detection timeout, and the resulting
+	// false positives add further load.
+	maxPerCPU = 12
 )
 
-// profileOf returns the profile for the processes.
-func (f *devFlags) profileOf(processors int) string {
+// profileOf returns the failure detection profile for a machine with this many CPUs.
+func (f *devFlags) profileOf(cpus int) string {
 	switch {
 	case f.profile != profileAuto:
 		return f.profile
-	case f.nodes > crowd*processors:
+	case f.nodes > maxPerCPU*cpus:
 		return membership.LAN.String()
 	}
 	return membership.Local.String()
 }
 
-func (a *app) dev(ctx context.Context, f *devFlags) (err error) {
-	if f.program == "" && (len(f.app.services) > 0 || f.app.health != "" || f.app.proxy.routed()) {
-		return usagef("--serve and --route are about a program: say what starts it, as in --app-command 'python3 cart.py' --serve 'cart.*'")
+func runDev(ctx context.Context, a *cli.App, f *devFlags) (err error) {
+	if f.appCommand == "" && len(f.app.RoutingArgs()) > 0 {
+		return cli.Usagef("--serve and --route require an app, as in --app-command 'python3 cart.py' --serve 'cart.*'")
 	}
-	addrs, err := devAddrs(ctx, f)
+	c, err := newCluster(ctx, a, f)
 	if err != nil {
 		return err
 	}
-	web, proxies, err := devWeb(ctx, f)
-	if err != nil {
-		return err
-	}
-	program, err := a.executable()
-	if err != nil {
-		return fmt.Errorf("cannot tell where this program is: %w", err)
-	}
-	fl := &fleet{program: program, all: devProcesses(addrs, web, f.profileOf(runtime.GOMAXPROCS(0)))}
-	for i, p := range fl.all {
-		p.proxy = proxies[i]
-		if f.dataDir != "" {
-			p.args = append(p.args, "--data-dir", filepath.Join(f.dataDir, p.name))
-		}
-		p.args = append(p.args, f.programArgs(p.proxy)...)
-	}
-	if f.verbose {
-		fl.shown = a.stderr
-	}
-	var security *transport.TLS
+	var tlsConfig *transport.TLS
 	if f.tls {
-		var forget func() error
-		if security, forget, err = a.devTLS(fl.all); err != nil {
+		var removeTLS func() error
+		if tlsConfig, removeTLS, err = setUpTLS(a, c.all); err != nil {
 			return err
 		}
-		defer func() { err = errors.Join(err, forget()) }()
+		defer func() { err = errors.Join(err, removeTLS()) }()
 	}
-	tidy, err := fl.openLogs(f)
+	cleanup, err := c.openLogs(f)
 	if err != nil {
 		return err
 	}
 	began := time.Now()
-	if err := fl.start(); err != nil {
-		return errors.Join(err, tidy())
+	if err := c.start(); err != nil {
+		return errors.Join(err, cleanup())
 	}
-	w := newWatcher(fl.all, security)
+	w := newWatcher(c.all, tlsConfig)
 	defer func() {
 		w.close()
-		clean := a.devStop(fl)
-		if (clean && (err == nil || errors.Is(err, context.Canceled))) || a.json() {
-			err = errors.Join(err, tidy())
-		} else if fl.logDir != "" {
-			fmt.Fprintf(a.stderr, "the logs are in %s\n", fl.logDir)
+		clean := stopAll(a, c)
+		if (clean && (err == nil || errors.Is(err, context.Canceled))) || a.JSON() {
+			err = errors.Join(err, cleanup())
+		} else if c.logDir != "" {
+			fmt.Fprintf(a.Stderr, "the logs are in %s\n", c.logDir)
 		}
 	}()
 	if f.once {
-		return a.devOnce(ctx, w, began)
+		return runOnce(ctx, a, w, began)
 	}
-	return a.devLive(ctx, w, f)
+	return runLive(ctx, a, w, f)
 }
 
-// devProcesses returns the processes to start, the first seed first. Each expects to see all others
-// before it is ready, so that none routes by an incomplete table.
-func devProcesses(addrs, web []string, profile string) []*process {
+// newCluster assigns ports and arguments to the processes, without starting them.
+func newCluster(ctx context.Context, a *cli.App, f *devFlags) (*cluster, error) {
+	addrs, err := meshAddrs(ctx, f)
+	if err != nil {
+		return nil, err
+	}
+	web, proxies, err := httpAddrs(ctx, f)
+	if err != nil {
+		return nil, err
+	}
+	executable, err := a.Executable()
+	if err != nil {
+		return nil, fmt.Errorf("cannot locate the meshnode binary: %w", err)
+	}
+	c := &cluster{executable: executable, all: newProcesses(addrs, web, f.profileOf(runtime.GOMAXPROCS(0)))}
+	for i, p := range c.all {
+		p.proxy = proxies[i]
+		if f.dataDir != "" {
+			p.args = append(p.args, "--data-dir", filepath.Join(f.dataDir, p.name))
+		}
+		p.args = append(p.args, f.appArgs(p.proxy)...)
+	}
+	if f.verbose {
+		c.echo = a.Stderr
+	}
+	return c, nil
+}
+
+// newProcesses returns the processes to start; the first one bootstraps the cluster. Each becomes
+// ready only once it sees all the others, so none routes with an incomplete table.
+func newProcesses(addrs, web []string, profile string) []*process {
 	all := make([]*process, len(addrs))
-	seeds := strings.Join(addrs[:min(len(addrs), devSeeds)], ",")
+	seeds := strings.Join(addrs[:min(len(addrs), numSeeds)], ",")
 	for i, addr := range addrs {
 		p := &process{name: fmt.Sprintf("node-%d", i+1), addr: addr, http: web[i]}
 		p.args = []string{
 			"run", "--name", p.name, "--cluster", node.DefaultCluster, "--bind", addr, "--profile", profile,
-			"--bootstrap-expect", strconv.Itoa(len(addrs)), "--log-format", logConsole, "--join", seeds, "--http", p.http,
+			"--bootstrap-expect", strconv.Itoa(len(addrs)), "--log-format", cli.LogConsole, "--join", seeds, "--http", p.http,
 		}
 		if i == 0 {
 			p.args = append(p.args, "--bootstrap")
@@ -196,116 +201,65 @@ func devProcesses(addrs, web []string, profile string) []*process {
 	return all
 }
 
-// programArgs returns the arguments of run for the app and its proxy, if any.
-func (f *devFlags) programArgs(proxy string) []string {
-	if f.program == "" {
+// appArgs returns the arguments of run that start the app and its proxy, if any.
+func (f *devFlags) appArgs(proxy string) []string {
+	if f.appCommand == "" {
 		return nil
 	}
-	var args []string
-	if len(f.app.services) > 0 {
-		args = append(args, "--serve", strings.Join(f.app.services, ","))
-	}
-	if f.app.health != "" {
-		args = append(args, "--app-health", f.app.health)
-	}
+	args := f.app.RoutingArgs()
 	if proxy != "" {
 		args = append(args, "--proxy", proxy)
 	}
-	if f.app.proxy.affinity != "" {
-		args = append(args, "--affinity", f.app.proxy.affinity)
-	}
-	for _, route := range f.app.proxy.routes {
-		args = append(args, "--route", route)
-	}
-	return append(append(args, "--"), shell(f.program)...)
+	return append(append(args, "--"), shellArgs(f.appCommand)...)
 }
 
-// openLogs creates the folder for the logs. tidy removes it, unless the user named it.
-func (f *fleet) openLogs(flags *devFlags) (tidy func() error, err error) {
+// openLogs creates the log directory. cleanup removes it unless it was set with --log-dir.
+func (c *cluster) openLogs(flags *devFlags) (cleanup func() error, err error) {
 	keep := func() error { return nil }
 	switch {
 	case flags.logDir != "":
-		f.logDir = flags.logDir
-		return keep, os.MkdirAll(f.logDir, 0o755)
+		c.logDir = flags.logDir
+		return keep, os.MkdirAll(c.logDir, 0o755)
 	case flags.verbose:
 		return keep, nil
 	}
-	if f.logDir, err = os.MkdirTemp("", "meshnode-dev-"); err != nil {
+	if c.logDir, err = os.MkdirTemp("", "meshnode-dev-"); err != nil {
 		return nil, err
 	}
-	return func() error { return os.RemoveAll(f.logDir) }, nil
+	return func() error { return os.RemoveAll(c.logDir) }, nil
 }
 
-// devStop stops all processes and reports whether all exited successfully.
-func (a *app) devStop(f *fleet) (clean bool) {
+// stopAll stops all processes and reports whether they all exited with status 0.
+func stopAll(a *cli.App, c *cluster) (clean bool) {
 	began, running := time.Now(), 0
 	clean = true
-	for _, p := range f.all {
+	for _, p := range c.all {
 		if p.running() {
 			running++
 		}
 	}
-	killed := f.stop(devPatience)
-	for _, p := range f.all {
+	killed := c.stop(stopTimeout)
+	for _, p := range c.all {
 		clean = clean && p.cmd.ProcessState.Success()
 	}
-	if a.json() {
+	if a.JSON() {
 		return clean
 	}
 	if len(killed) > 0 {
-		fmt.Fprintf(a.stderr, "killed after %s: %s\n", brief(devPatience), listed(killed, shownNames))
+		fmt.Fprintf(a.Stderr, "killed after %s: %s\n", render.Duration(stopTimeout), render.Join(killed, render.MaxNames))
 	}
-	fmt.Fprintf(a.stderr, "%s stopped in %s\n", plural(running, "process", "processes"), brief(time.Since(began)))
+	fmt.Fprintf(a.Stderr, "%s stopped in %s\n", render.Plural(running, "process", "processes"), render.Duration(time.Since(began)))
 	return clean
 }
 
-// devAddrs returns the addresses for the nodes, all of which were free a moment ago.
-func devAddrs(ctx context.Context, f *devFlags) ([]string, error) {
-	if f.basePort+f.nodes-1 > 65535 {
-		return nil, usagef("--base-port %d: %d nodes need ports up to %d, and there are 65535", f.basePort, f.nodes, f.basePort+f.nodes-1)
+// shellArgs returns the argv that runs command in the platform's shell. On Unix a simple command
+// replaces the shell, so that the node sees the app's own PID and exit status.
+func shellArgs(command string) []string {
+	if runtime.GOOS == "windows" {
+		return []string{"cmd", "/c", command}
 	}
-	addrs := make([]string, f.nodes)
-	for i := range addrs {
-		port := 0
-		if f.basePort != 0 {
-			port = f.basePort + i
-		}
-		open, err := openQuiet(port, func(addr string) (*mesh.Port, error) { return mesh.OpenPort(ctx, transport.System(), addr) })
-		if err != nil {
-			return nil, portTaken(port, f, err)
-		}
-		defer open.Close() //nolint:errcheck // held only so that no port is chosen twice
-		addrs[i] = open.Addr().String()
+	if !strings.ContainsAny(command, "&|;()\n") {
+		command = "exec " + command
 	}
-	return addrs, nil
-}
-
-// openQuiet opens a port of loopback. Port 0 stands for a free one that no connection and no other
-// program gets by chance before a child opens it: those begin at 32768.
-func openQuiet[T any](port int, open func(addr string) (T, error)) (opened T, err error) {
-	if port != 0 {
-		return open(net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
-	}
-	const from, ports = 20_000, 12_000
-	for i := range 100 {
-		port := from + (os.Getpid()*31+int(time.Now().UnixMicro())+i)%ports
-		if opened, err = open(net.JoinHostPort("127.0.0.1", strconv.Itoa(port))); err == nil {
-			break
-		}
-	}
-	return opened, err
-}
-
-// portTaken returns an error that tells the user how to choose other ports.
-func portTaken(port int, f *devFlags, err error) error {
-	var errno syscall.Errno
-	if errors.As(err, &errno) {
-		err = errno
-	}
-	other := f.basePort + devMaxNodes
-	if other+f.nodes > 65536 || other < 1024 {
-		other = 17101
-	}
-	return failf(rpc.Unavailable, "port %d is not free (%w); choose others with --base-port %d, or --base-port 0 for any that are free",
-		port, err, other)
+	return []string{"/bin/sh", "-c", command}
 }

@@ -1,4 +1,4 @@
-package main
+package devcmd
 
 import (
 	"fmt"
@@ -6,77 +6,76 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// How much an error lists when there are many nodes.
-const (
-	shownNames = 3 // names per condition
-	shownCamps = 4 // conditions
-)
+// maxGroups limits how many groups of processes an error lists.
+const maxGroups = 4
 
-// camp is a group of processes in the same condition.
-type camp struct {
+// statusGroup is a set of processes with the same status.
+type statusGroup struct {
 	key   string
-	all   string // describes several of them
+	all   string // the status, worded for several processes
 	names []string
-	first *procSight
+	first *processStatus
 }
 
-// disagreement returns an error that says what keeps the processes from agreeing. It stays short
-// however many there are.
-func (s *sight) disagreement(patience time.Duration, failed bool) error {
-	what := "the nodes did not agree within " + brief(patience)
+// disagreement returns an error that explains why the cluster has not converged. Its length does
+// not grow with the cluster size.
+func (s *snapshot) disagreement(timeout time.Duration, failed bool) error {
+	what := "the nodes did not agree within " + render.Duration(timeout)
 	if failed {
-		what = "a process ended before all agreed"
+		what = "a process exited before the cluster converged"
 	}
-	camps := s.camps()
-	parts := make([]string, 0, shownCamps+1)
-	for i, c := range camps {
-		if i == shownCamps {
-			parts = append(parts, fmt.Sprintf("and %s more are in other conditions", plural(s.rest(camps[i:]), "process", "processes")))
+	groups := s.groups()
+	parts := make([]string, 0, maxGroups+1)
+	for i, c := range groups {
+		if i == maxGroups {
+			parts = append(parts, fmt.Sprintf("and %s more in other states", render.Plural(s.rest(groups[i:]), "process", "processes")))
 			break
 		}
 		parts = append(parts, c.text(len(s.procs)))
 	}
-	return failf(rpc.DeadlineExceeded, "%s: %s", what, strings.Join(parts, "; "))
+	return cli.Failf(rpc.DeadlineExceeded, "%s: %s", what, strings.Join(parts, "; "))
 }
 
-func (s *sight) rest(camps []camp) (n int) {
-	for _, c := range camps {
+func (s *snapshot) rest(groups []statusGroup) (n int) {
+	for _, c := range groups {
 		n += len(c.names)
 	}
 	return n
 }
 
-// camps groups the processes by condition: first those that ended, then by size.
-func (s *sight) camps() []camp {
-	var camps []camp
+// groups groups the processes by status. Exited processes come first, then the largest groups.
+func (s *snapshot) groups() []statusGroup {
+	var groups []statusGroup
 	for i := range s.procs {
 		p := &s.procs[i]
-		key, all := p.kind()
-		at := slices.IndexFunc(camps, func(c camp) bool { return c.key == key })
+		key, all := p.groupKey()
+		at := slices.IndexFunc(groups, func(c statusGroup) bool { return c.key == key })
 		if at < 0 {
-			at = len(camps)
-			camps = append(camps, camp{key: key, all: all, first: p})
+			at = len(groups)
+			groups = append(groups, statusGroup{key: key, all: all, first: p})
 		}
-		camps[at].names = append(camps[at].names, p.name)
+		groups[at].names = append(groups[at].names, p.name)
 	}
-	slices.SortStableFunc(camps, func(a, b camp) int {
-		if a.first.ended != "" || b.first.ended != "" {
-			return strings.Compare(b.first.ended, a.first.ended)
+	slices.SortStableFunc(groups, func(a, b statusGroup) int {
+		if a.first.exit != "" || b.first.exit != "" {
+			return strings.Compare(b.first.exit, a.first.exit)
 		}
 		return len(b.names) - len(a.names)
 	})
-	return camps
+	return groups
 }
 
-// kind returns a key that is equal for processes in the same condition, and a text that describes
-// several of them.
-func (p *procSight) kind() (key, all string) {
+// groupKey returns a key that is equal for processes with the same status, and that status worded
+// for several processes.
+func (p *processStatus) groupKey() (key, all string) {
 	switch {
-	case p.ended != "":
-		return "ended", "have ended"
+	case p.exit != "":
+		return "exited", "have exited"
 	case p.ping == nil:
 		return "silent", "do not answer"
 	case !p.ping.Ready:
@@ -86,14 +85,14 @@ func (p *procSight) kind() (key, all string) {
 	return fmt.Sprintf("%s %d %s", all, p.ping.Owners, p.ping.MembersDigest), all
 }
 
-// text describes the camp: how many of all processes are in it, and the condition of the first one.
-func (c *camp) text(all int) string {
+// text describes the group. all is the total number of processes.
+func (c *statusGroup) text(all int) string {
 	if len(c.names) == 1 {
-		return c.names[0] + " " + c.first.condition()
+		return c.names[0] + " " + c.first.describe()
 	}
-	text := fmt.Sprintf("%d of %d %s: %s", len(c.names), all, c.all, listed(c.names, shownNames))
+	text := fmt.Sprintf("%d of %d %s: %s", len(c.names), all, c.all, render.Join(c.names, render.MaxNames))
 	if c.first.ping != nil && c.first.ping.Ready {
 		return text
 	}
-	return text + " (" + c.names[0] + " " + c.first.condition() + ")"
+	return text + " (" + c.names[0] + " " + c.first.describe() + ")"
 }

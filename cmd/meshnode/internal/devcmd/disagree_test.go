@@ -1,4 +1,4 @@
-package main
+package devcmd
 
 import (
 	"errors"
@@ -10,9 +10,9 @@ import (
 	"github.com/meshnode/meshnode/node"
 )
 
-// sightOf returns the sight of n processes. put fills in each of them.
-func sightOf(n int, put func(i int, p *procSight)) *sight {
-	s := &sight{procs: make([]procSight, n)}
+// snapshotOf returns a snapshot of n processes, each filled in by put.
+func snapshotOf(n int, put func(i int, p *processStatus)) *snapshot {
+	s := &snapshot{procs: make([]processStatus, n)}
 	for i := range s.procs {
 		s.procs[i].process = &process{name: fmt.Sprintf("node-%d", i+1)}
 		put(i, &s.procs[i])
@@ -21,14 +21,14 @@ func sightOf(n int, put func(i int, p *procSight)) *sight {
 }
 
 // The error about processes that do not agree stays short, however many there are.
-func TestDisagreementIsBrief(t *testing.T) {
+func TestDisagreementErrorStaysShort(t *testing.T) {
 	refused := errors.New("no answer within the deadline")
 	for _, c := range []struct {
-		seen *sight
+		seen *snapshot
 		want string
 	}{
 		{
-			sightOf(60, func(i int, p *procSight) {
+			snapshotOf(60, func(i int, p *processStatus) {
 				if p.err = refused; i >= 58 {
 					p.err, p.ping = nil, &node.PingReply{Ready: true, Members: 2, Fingerprint: "0123456789abcdef"}
 				}
@@ -37,7 +37,7 @@ func TestDisagreementIsBrief(t *testing.T) {
 				"2 of 60 are ready, see 2 members, have table 0123456789abcdef: node-59, node-60",
 		},
 		{
-			sightOf(100, func(i int, p *procSight) {
+			snapshotOf(100, func(i int, p *processStatus) {
 				p.ping = &node.PingReply{Why: fmt.Sprintf("it sees %d of the 100 members that it expects", i)}
 				if i == 7 {
 					p.ping = &node.PingReply{Ready: true, Members: 100, Fingerprint: "aa"}
@@ -47,15 +47,15 @@ func TestDisagreementIsBrief(t *testing.T) {
 				"(node-1 is not ready: it sees 0 of the 100 members that it expects); node-8 is ready, sees 100 members, has table aa",
 		},
 		{ // a different table on each
-			sightOf(9, func(i int, p *procSight) {
+			snapshotOf(9, func(i int, p *processStatus) {
 				p.ping = &node.PingReply{Ready: true, Members: 9, Fingerprint: fmt.Sprint(i)}
 			}),
 			"node-1 is ready, sees 9 members, has table 0; node-2 is ready, sees 9 members, has table 1; " +
 				"node-3 is ready, sees 9 members, has table 2; node-4 is ready, sees 9 members, has table 3; " +
-				"and 5 processes more are in other conditions",
+				"and 5 processes more in other states",
 		},
 		{ // the same table with other processes
-			sightOf(4, func(i int, p *procSight) {
+			snapshotOf(4, func(i int, p *processStatus) {
 				p.ping = &node.PingReply{Ready: true, Members: 4, Fingerprint: "aa", MembersDigest: fmt.Sprint(i % 2)}
 			}),
 			"2 of 4 are ready, see 4 members, have table aa: node-1, node-3; 2 of 4 are ready, see 4 members, have table aa: node-2, node-4",
@@ -68,21 +68,20 @@ func TestDisagreementIsBrief(t *testing.T) {
 	}
 }
 
-// Keys that the next owner served because the owner was silent are not mistakes. They are counted
-// separately.
-func TestTakeoversAreCounted(t *testing.T) {
+// Keys served by a fallback owner are counted separately from mismatches.
+func TestFailoversAreNotMismatches(t *testing.T) {
 	r := &onceReport{Nodes: 3, Keys: 4, PerNode: map[string]int{}}
-	r.landed(mismatch{Key: "a", Owner: "n1", Answered: "n1"}, false, nil)
-	r.landed(mismatch{Key: "b", Owner: "n1", Answered: "n2"}, true, nil)
-	r.landed(mismatch{Key: "c", Owner: "n1", Answered: "n3"}, true, nil)
-	if len(r.Mismatches) != 0 || len(r.Takeovers) != 2 || r.PerNode["n1"] != 1 || r.PerNode["n2"] != 1 || r.PerNode["n3"] != 1 {
+	r.record(mismatch{Key: "a", Owner: "n1", Answered: "n1"}, false, nil)
+	r.record(mismatch{Key: "b", Owner: "n1", Answered: "n2"}, true, nil)
+	r.record(mismatch{Key: "c", Owner: "n1", Answered: "n3"}, true, nil)
+	if len(r.Mismatches) != 0 || len(r.Failovers) != 2 || r.PerNode["n1"] != 1 || r.PerNode["n2"] != 1 || r.PerNode["n3"] != 1 {
 		t.Errorf("counted is %+v", r)
 	}
-	r.landed(mismatch{Key: "d", Owner: "n1", Answered: "n2"}, false, nil)
+	r.record(mismatch{Key: "d", Owner: "n1", Answered: "n2"}, false, nil)
 	if len(r.Mismatches) != 1 {
 		t.Errorf("a call that landed elsewhere is no mistake: %+v", r)
 	}
-	const want = "2 keys were taken over by the next owner, because the owner gave no sign of life in time, as on a busy machine: of n1"
+	const want = "2 keys were served by a fallback owner after a probe timed out, which is normal on a busy machine; owners: n1"
 	if got := r.lines(); got[1] != "1 of 4 keys reached their owner, each sent through one of 3 nodes" || got[2] != want {
 		t.Errorf("lines: %q", got)
 	}
@@ -91,8 +90,8 @@ func TestTakeoversAreCounted(t *testing.T) {
 func TestDevProfile(t *testing.T) {
 	local, lan := membership.Local.String(), membership.LAN.String()
 	for _, c := range []struct {
-		nodes, processors int
-		flag, want        string
+		nodes, cpus int
+		flag, want  string
 	}{
 		{5, 1, profileAuto, local},
 		{24, 2, profileAuto, local},
@@ -101,8 +100,8 @@ func TestDevProfile(t *testing.T) {
 		{5, 2, lan, lan},
 	} {
 		f := &devFlags{nodes: c.nodes, profile: c.flag}
-		if got := f.profileOf(c.processors); got != c.want {
-			t.Errorf("%d processes on %d processors with --profile %s run with %s, want %s", c.nodes, c.processors, c.flag, got, c.want)
+		if got := f.profileOf(c.cpus); got != c.want {
+			t.Errorf("%d processes on %d processors with --profile %s run with %s, want %s", c.nodes, c.cpus, c.flag, got, c.want)
 		}
 	}
 }

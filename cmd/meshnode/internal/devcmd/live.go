@@ -1,26 +1,26 @@
-package main
+package devcmd
 
 import (
 	"context"
 	"fmt"
-	"io"
-	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 const liveInterval = 250 * time.Millisecond
 
-// devLive shows the cluster until ctx ends or no process is left.
-func (a *app) devLive(ctx context.Context, w *watcher, f *devFlags) error {
-	show := a.viewFor(f)
+// runLive displays the cluster until ctx is canceled or all processes have exited.
+func runLive(ctx context.Context, a *cli.App, w *watcher, f *devFlags) error {
+	show := viewFor(a, f)
 	ticker := time.NewTicker(liveInterval)
 	defer ticker.Stop()
 	for began := time.Now(); ; {
-		s := w.look(ctx)
+		s := w.poll(ctx)
 		if ctx.Err() != nil {
-			return nil // the user has asked dev to stop
+			return nil // interrupted by the user
 		}
 		if s.app != nil && !s.app.exited && time.Since(began) < appStartGrace {
 			s.app = nil // still starting
@@ -28,8 +28,8 @@ func (a *app) devLive(ctx context.Context, w *watcher, f *devFlags) error {
 		if err := show(s); err != nil {
 			return err
 		}
-		if s.allEnded() {
-			return failf(rpc.Unavailable, "no process is left; the last one %s", s.procs[len(s.procs)-1].condition())
+		if s.allExited() {
+			return cli.Failf(rpc.Unavailable, "all processes have exited; the last one %s", s.procs[len(s.procs)-1].describe())
 		}
 		select {
 		case <-ticker.C:
@@ -39,57 +39,57 @@ func (a *app) devLive(ctx context.Context, w *watcher, f *devFlags) error {
 	}
 }
 
-// viewFor returns the function that shows the cluster. On a terminal it redraws the view in place.
-// Otherwise it prints one line for each change.
-func (a *app) viewFor(f *devFlags) func(*sight) error {
-	if a.json() {
+// viewFor returns the function that displays a snapshot. On a terminal it redraws the view in
+// place; otherwise it prints one line per change.
+func viewFor(a *cli.App, f *devFlags) func(*snapshot) error {
+	if a.JSON() {
 		return (&jsonView{app: a}).show
 	}
-	if !isTerminal(a.stdout) || f.verbose {
+	if !render.IsTerminal(a.Stdout) || f.verbose {
 		return (&lineView{app: a, known: make(map[string]string)}).show
 	}
-	c := &canvas{out: a.stdout, coloured: colours(a.stdout)}
-	return func(s *sight) error {
-		columns, rows, _ := terminalSize(a.stdout)
-		return c.draw(liveLines(s), columns, rows)
+	c := &render.Canvas{Out: a.Stdout, Color: render.UseColor(a.Stdout)}
+	return func(s *snapshot) error {
+		columns, rows, _ := render.TerminalSize(a.Stdout)
+		return c.Draw(liveLines(s), columns, rows)
 	}
 }
 
-// liveRow is one line of the view: a member, or a process that is not a member.
+// liveRow is one row of the live view: a member, or a process that has not joined.
 type liveRow struct {
 	Name  string  `json:"name"`
 	Addr  string  `json:"addr"`
 	State string  `json:"state"`
 	Share float64 `json:"share"`
 	PID   int     `json:"pid,omitempty"`
-	HTTP  string  `json:"http,omitempty"`  // where it serves HTTP
-	Proxy string  `json:"proxy,omitempty"` // where it takes requests for the programs
-	Table string  `json:"table,omitempty"` // the fingerprint of its table
-	Note  string  `json:"note,omitempty"`  // how the process ended, or what it waits for
+	HTTP  string  `json:"http,omitempty"`  // gateway address
+	Proxy string  `json:"proxy,omitempty"` // proxy address
+	Table string  `json:"table,omitempty"` // routing table fingerprint
+	Note  string  `json:"note,omitempty"`  // exit status, or why the node is not ready
 }
 
-// The states of a process that is not listed as a member.
+// States of a process that is not in the member list.
 const (
 	stateStarting = "starting"
 	stateEnded    = "ended"
 )
 
-// rows returns the processes of dev in order, then the members that were started elsewhere.
-func (s *sight) rows() []liveRow {
+// rows returns dev's own processes in order, followed by members that were started separately.
+func (s *snapshot) rows() []liveRow {
 	rows := make([]liveRow, 0, len(s.procs))
 	at := make(map[string]int)
 	for i := range s.procs {
 		p := &s.procs[i]
 		row := liveRow{Name: p.name, Addr: p.addr, State: stateStarting, PID: p.cmd.Process.Pid, HTTP: p.http, Proxy: p.proxy}
 		switch {
-		case p.ended != "":
-			row.State, row.Note, row.PID = stateEnded, p.condition(), 0
+		case p.exit != "":
+			row.State, row.Note, row.PID = stateEnded, p.describe(), 0
 		case p.ping == nil:
 			row.Note = "no answer yet"
 		case !p.ping.Ready:
-			row.Table, row.Note = p.ping.Fingerprint, p.condition()
+			row.Table, row.Note = p.ping.Fingerprint, p.describe()
 		case p.ping.App != nil && !p.ping.App.Healthy:
-			row.Table, row.Note = p.ping.Fingerprint, appDown
+			row.Table, row.Note = p.ping.Fingerprint, render.AppDown
 		default:
 			row.Table = p.ping.Fingerprint
 		}
@@ -107,11 +107,11 @@ func (s *sight) rows() []liveRow {
 	return rows
 }
 
-// summary says in one line how many processes are running, and whether all agree.
-func (s *sight) summary() string {
+// summary reports in one line how many processes are running and whether their tables agree.
+func (s *snapshot) summary() string {
 	running := 0
 	for _, p := range s.procs {
-		if p.ended == "" {
+		if p.exit == "" {
 			running++
 		}
 	}
@@ -129,98 +129,34 @@ func (s *sight) summary() string {
 	return text + fmt.Sprintf(", %d of %d agree on table %s", have, ready, fingerprint)
 }
 
-// liveLine is a line of the view, in one colour.
-type liveLine struct{ text, colour string }
-
-// liveLines returns the lines of the whole view.
-func liveLines(s *sight) []liveLine {
-	t := newTable("NAME", "STATE", "ADDRESS", ">SHARE", "", "TABLE", ">PID", "NOTE")
+// liveLines renders the live view.
+func liveLines(s *snapshot) []render.Line {
+	t := render.NewTable("NAME", "STATE", "ADDRESS", ">SHARE", "", "TABLE", ">PID", "NOTE")
 	rows := s.rows()
 	for _, r := range rows {
 		pid := ""
 		if r.PID != 0 {
 			pid = fmt.Sprint(r.PID)
 		}
-		t.add(r.Name, r.State, r.Addr, percent(r.Share), bar(r.Share, barWidth), r.Table[:min(8, len(r.Table))], pid, r.Note)
+		t.Add(r.Name, r.State, r.Addr, render.Percent(r.Share), render.Bar(r.Share, render.BarWidth), r.Table[:min(8, len(r.Table))], pid, r.Note)
 	}
-	lines := []liveLine{{s.summary(), bold}, {}}
-	for i, text := range t.lines() {
-		colour := dim
+	lines := []render.Line{{Text: s.summary(), Color: render.Bold}, {}}
+	for i, text := range t.Lines() {
+		color := render.Dim
 		if i > 0 {
-			colour = stateColour(rows[i-1].State)
+			color = render.StateColor(rows[i-1].State)
 		}
-		lines = append(lines, liveLine{text, colour})
+		lines = append(lines, render.Line{Text: text, Color: color})
 	}
 	if s.app != nil {
-		lines = append(lines, liveLine{}, liveLine{s.app.summary(), red})
-		for _, text := range s.app.quoted() {
-			lines = append(lines, liveLine{text: text})
+		lines = append(lines, render.Line{}, render.Line{Text: s.app.summary(), Color: render.Red})
+		for _, text := range s.app.quotedOutput() {
+			lines = append(lines, render.Line{Text: text})
 		}
 	}
 	first := s.procs[0]
 	if first.proxy != "" {
-		lines = append(lines, liveLine{}, liveLine{fmt.Sprintf("Requests for the apps go to http://%s, or to the next ports.", first.proxy), dim})
+		lines = append(lines, render.Line{}, render.Line{Text: fmt.Sprintf("Send app requests to http://%s, or to the following ports.", first.proxy), Color: render.Dim})
 	}
-	return append(lines, liveLine{}, liveLine{fmt.Sprintf("Ctrl-C stops all. Open http://%s in a browser, or try: meshnode owner alice --addr %s", first.http, first.addr), dim})
-}
-
-// Colours, as escape sequences for terminals.
-const (
-	bold   = "\x1b[1m"
-	dim    = "\x1b[2m"
-	red    = "\x1b[31m"
-	yellow = "\x1b[33m"
-	plain  = "\x1b[0m"
-)
-
-func stateColour(state string) string {
-	switch state {
-	case stateDead, stateEnded:
-		return red
-	case stateSuspect, stateStarting:
-		return yellow
-	case stateLeft:
-		return dim
-	}
-	return ""
-}
-
-// canvas draws lines over the ones that it drew before.
-type canvas struct {
-	out      io.Writer
-	coloured bool
-	widths   []int // of the lines drawn last, in columns
-	last     string
-}
-
-// draw replaces the lines drawn last. If the terminal has become narrower, it has wrapped them, so
-// they take more rows than before.
-func (c *canvas) draw(lines []liveLine, columns, rows int) error {
-	if most := max(rows-1, 1); len(lines) > most {
-		lines = append(lines[:most-1:most-1], liveLine{text: fmt.Sprintf("… and %d more lines", len(lines)-most+1), colour: dim})
-	}
-	var b strings.Builder
-	widths := make([]int, len(lines))
-	for i, line := range lines {
-		text := shorten(line.text, columns-1)
-		widths[i] = len([]rune(text))
-		if c.coloured && line.colour != "" {
-			text = line.colour + text + plain
-		}
-		b.WriteString(text + "\n")
-	}
-	if b.String() == c.last {
-		return nil
-	}
-	up := 0
-	for _, width := range c.widths {
-		up += max((width+columns-1)/columns, 1)
-	}
-	c.last, c.widths = b.String(), widths
-	erase := ""
-	if up > 0 {
-		erase = fmt.Sprintf("\x1b[%dA\r\x1b[J", up)
-	}
-	_, err := io.WriteString(c.out, erase+c.last)
-	return err
+	return append(lines, render.Line{}, render.Line{Text: fmt.Sprintf("Ctrl-C stops all nodes. Open http://%s in a browser, or try: meshnode owner alice --addr %s", first.http, first.addr), Color: render.Dim})
 }

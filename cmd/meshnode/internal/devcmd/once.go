@@ -1,4 +1,4 @@
-package main
+package devcmd
 
 import (
 	"context"
@@ -8,31 +8,32 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/sim/report"
 )
 
 // Limits of dev --once.
 const (
 	onceKeys     = 1000
 	onceParallel = 32
-	oncePatience = 30 * time.Second
+	onceTimeout  = 30 * time.Second
 )
 
 // onceReport is the result of dev --once.
 type onceReport struct {
 	Nodes       int               `json:"nodes"`
 	Fingerprint string            `json:"fingerprint"`
-	AgreedMS    int64             `json:"agreed_ms"` // from the start of the first process
+	AgreedMS    int64             `json:"agreed_ms"` // time from the first process start to convergence
 	Keys        int               `json:"keys"`
 	Mismatches  []mismatch        `json:"mismatches"`
-	Takeovers   []mismatch        `json:"takeovers"` // keys whose owner did not answer, which the next owner served
-	PerNode     map[string]int    `json:"per_node"`  // number of keys that each node answered
+	Failovers   []mismatch        `json:"takeovers"` // keys served by a fallback owner
+	PerNode     map[string]int    `json:"per_node"`  // number of keys served, by node
 	Members     []node.MemberInfo `json:"members"`
 }
 
-// mismatch is a key that was not served by its owner.
+// mismatch describes a key that its owner did not serve.
 type mismatch struct {
 	Key      string `json:"key"`
 	Entry    string `json:"entry"`              // the node through which the call was sent
@@ -41,36 +42,32 @@ type mismatch struct {
 	Error    string `json:"error,omitempty"`
 }
 
-// devOnce waits until all nodes agree and their apps are healthy, then checks which nodes serve a
-// sample of keys.
-func (a *app) devOnce(ctx context.Context, w *watcher, began time.Time) error {
-	s, fingerprint, err := w.await(ctx, oncePatience)
+// runOnce waits until the cluster has converged and all apps are healthy, then verifies the routing
+// of a sample of keys.
+func runOnce(ctx context.Context, a *cli.App, w *watcher, began time.Time) error {
+	s, fingerprint, err := w.await(ctx, onceTimeout)
 	if err != nil {
 		return err
 	}
 	if s.app != nil {
-		return a.failOnce(s.app)
+		return appError(a, s.app)
 	}
 	r := &onceReport{
 		Nodes: len(s.procs), Fingerprint: fingerprint, AgreedMS: time.Since(began).Milliseconds(),
-		Keys: onceKeys, Mismatches: []mismatch{}, Takeovers: []mismatch{}, PerNode: make(map[string]int), Members: s.members,
+		Keys: onceKeys, Mismatches: []mismatch{}, Failovers: []mismatch{}, PerNode: make(map[string]int), Members: s.members,
 	}
 	if err := r.check(ctx, w); err != nil {
 		return err
 	}
-	if a.json() {
-		err = a.printJSON(r)
-	} else {
-		err = a.printLines(r.lines()...)
-	}
+	err = a.Print(r, r.lines()...)
 	if err == nil && len(r.Mismatches) > 0 {
-		return failf(rpc.Internal, "%d of %d keys did not land on their owner", len(r.Mismatches), r.Keys)
+		return cli.Failf(rpc.Internal, "%d of %d keys were not served by their owner", len(r.Mismatches), r.Keys)
 	}
 	return err
 }
 
-// check asks every node for the owners of the sample, then sends each key through one of the nodes,
-// in turn.
+// check verifies that all nodes report the same owners for the sample keys, then sends each key
+// through one node, round-robin.
 func (r *onceReport) check(ctx context.Context, w *watcher) error {
 	keys := make([]string, r.Keys)
 	for i := range keys {
@@ -80,10 +77,10 @@ func (r *onceReport) check(ctx context.Context, w *watcher) error {
 	for i, c := range w.clients {
 		reply, err := node.Owner.Call(ctx, c, &node.OwnerRequest{Keys: keys, N: 1})
 		if err != nil {
-			return fmt.Errorf("%s does not tell owners: %w", w.procs[i].name, err)
+			return fmt.Errorf("cannot get key owners from %s: %w", w.procs[i].name, err)
 		}
 		for k, o := range reply.Owners {
-			owner := strings.Join(o.Owners, "") // one, or none if nobody can serve
+			owner := strings.Join(o.Owners, "") // empty if no member is serving
 			if i == 0 {
 				owners[k] = owner
 			} else if owners[k] != owner {
@@ -105,9 +102,9 @@ func (r *onceReport) send(ctx context.Context, w *watcher, keys, owners []string
 		wg.Go(func() {
 			for k := worker; k < len(keys); k += onceParallel {
 				entry := k % len(w.clients)
-				by, err := echoKey(ctx, w.clients[entry], keys[k])
+				by, err := cli.EchoKey(ctx, w.clients[entry], keys[k])
 				mu.Lock()
-				r.landed(mismatch{Key: keys[k], Entry: w.procs[entry].name, Owner: owners[k], Answered: by.node}, by.takeover, err)
+				r.record(mismatch{Key: keys[k], Entry: w.procs[entry].name, Owner: owners[k], Answered: by.Node}, by.Failover, err)
 				mu.Unlock()
 			}
 		})
@@ -115,15 +112,15 @@ func (r *onceReport) send(ctx context.Context, w *watcher, keys, owners []string
 	wg.Wait()
 }
 
-// landed counts one key. A takeover is not a mistake: both the node through which the call was sent
-// and the one that answered found that the owner did not answer a probe in time.
-func (r *onceReport) landed(m mismatch, takeover bool, err error) {
+// record counts the result for one key. A failover is not an error: both the entry node and the
+// fallback owner saw a probe of the owner time out.
+func (r *onceReport) record(m mismatch, failover bool, err error) {
 	switch {
 	case err != nil:
-		m.Error = report.OneLine(err.Error())
-	case takeover:
+		m.Error = render.OneLine(err.Error())
+	case failover:
 		r.PerNode[m.Answered]++
-		r.Takeovers = append(r.Takeovers, m)
+		r.Failovers = append(r.Failovers, m)
 		return
 	case m.Answered == m.Owner:
 		r.PerNode[m.Answered]++
@@ -132,37 +129,37 @@ func (r *onceReport) landed(m mismatch, takeover bool, err error) {
 	r.Mismatches = append(r.Mismatches, m)
 }
 
-// shownMismatches is how many mismatches the text output lists.
+// shownMismatches limits how many mismatches the text output lists.
 const shownMismatches = 10
 
 func (r *onceReport) lines() []string {
 	lines := []string{
-		fmt.Sprintf("%s on table %s after %s", plural(r.Nodes, "process agrees", "processes agree"), r.Fingerprint,
-			brief(time.Duration(r.AgreedMS)*time.Millisecond)),
+		fmt.Sprintf("%s on table %s after %s", render.Plural(r.Nodes, "process agrees", "processes agree"), r.Fingerprint,
+			render.Duration(time.Duration(r.AgreedMS)*time.Millisecond)),
 		fmt.Sprintf("%s of %s keys reached their owner, each sent through one of %s",
-			thousands(r.Keys-len(r.Mismatches)-len(r.Takeovers)), thousands(r.Keys), plural(r.Nodes, "node", "nodes")),
+			render.Thousands(r.Keys-len(r.Mismatches)-len(r.Failovers)), render.Thousands(r.Keys), render.Plural(r.Nodes, "node", "nodes")),
 	}
-	if len(r.Takeovers) > 0 {
-		owners := make([]string, len(r.Takeovers))
-		for i, m := range r.Takeovers {
+	if len(r.Failovers) > 0 {
+		owners := make([]string, len(r.Failovers))
+		for i, m := range r.Failovers {
 			owners[i] = m.Owner
 		}
 		slices.Sort(owners)
-		lines = append(lines, fmt.Sprintf("%s taken over by the next owner, because the owner gave no sign of life in time, as on a busy machine: of %s",
-			plural(len(r.Takeovers), "key was", "keys were"), listed(slices.Compact(owners), shownNames)))
+		lines = append(lines, fmt.Sprintf("%s served by a fallback owner after a probe timed out, which is normal on a busy machine; owners: %s",
+			render.Plural(len(r.Failovers), "key was", "keys were"), render.Join(slices.Compact(owners), render.MaxNames)))
 	}
 	lines = append(lines, "")
-	t := newTable("NAME", "ADDRESS", "STATE", ">SHARE", "", ">KEYS")
+	t := render.NewTable("NAME", "ADDRESS", "STATE", ">SHARE", "", ">KEYS")
 	for _, m := range r.Members {
-		t.add(m.Name, m.Addr, m.State, percent(m.Share), bar(m.Share, barWidth), thousands(r.PerNode[m.Name]))
+		t.Add(m.Name, m.Addr, m.State, render.Percent(m.Share), render.Bar(m.Share, render.BarWidth), render.Thousands(r.PerNode[m.Name]))
 	}
-	lines = append(lines, t.lines()...)
+	lines = append(lines, t.Lines()...)
 	for i, m := range r.Mismatches {
 		if i == shownMismatches {
 			lines = append(lines, fmt.Sprintf("and %d more", len(r.Mismatches)-i))
 			break
 		}
-		lines = append(lines, fmt.Sprintf("%s by %s: owner %s, answered by %s %s", m.Key, m.Entry, m.Owner, dash(m.Answered), m.Error))
+		lines = append(lines, fmt.Sprintf("%s by %s: owner %s, answered by %s %s", m.Key, m.Entry, m.Owner, render.Dash(m.Answered), m.Error))
 	}
 	return lines
 }

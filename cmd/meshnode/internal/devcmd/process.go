@@ -1,4 +1,4 @@
-package main
+package devcmd
 
 import (
 	"bytes"
@@ -9,14 +9,15 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
-	"strings"
 	"sync"
+	"syscall"
 	"time"
 
-	"github.com/meshnode/meshnode/sim/report"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 )
 
-// process is one node of dev, which runs in its own process.
+// process is one node of the dev cluster.
 type process struct {
 	name, addr string
 	http       string // ip:port
@@ -28,26 +29,26 @@ type process struct {
 	done chan struct{} // closed when the process has exited and its exit status is known
 }
 
-// fleet holds all processes of dev.
-type fleet struct {
-	program string
-	all     []*process
-	logDir  string    // empty: no log files
-	shown   io.Writer // receives the logs of the processes; may be nil
-	mu      sync.Mutex
+// cluster is the set of child processes that dev runs.
+type cluster struct {
+	executable string
+	all        []*process
+	logDir     string    // empty: no log files
+	echo       io.Writer // receives a copy of the logs; may be nil
+	mu         sync.Mutex
 }
 
 // start starts all processes. If one fails, it stops the others.
-func (f *fleet) start() error {
+func (c *cluster) start() error {
 	started := make(chan error)
 	go func() {
 		// On Linux the kernel kills the processes when the thread that started them exits. So this
 		// thread must outlive them.
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
-		err := f.startEach()
+		err := c.startEach()
 		started <- err
-		for _, p := range f.all {
+		for _, p := range c.all {
 			if p.cmd != nil && p.cmd.Process != nil {
 				<-p.done
 			}
@@ -55,38 +56,38 @@ func (f *fleet) start() error {
 	}()
 	err := <-started
 	if err != nil {
-		f.stop(0)
+		c.stop(0)
 	}
 	return err
 }
 
-func (f *fleet) startEach() error {
-	for _, p := range f.all {
-		if err := f.startOne(p); err != nil {
+func (c *cluster) startEach() error {
+	for _, p := range c.all {
+		if err := c.startOne(p); err != nil {
 			return fmt.Errorf("cannot start %s: %w", p.name, err)
 		}
 	}
 	return nil
 }
 
-func (f *fleet) startOne(p *process) error {
-	cmd := exec.Command(f.program, p.args...)
-	cmd.Env = withoutOurs(os.Environ())
+func (c *cluster) startOne(p *process) error {
+	cmd := exec.Command(c.executable, p.args...)
+	cmd.Env = cli.StripEnv(os.Environ())
 	cmd.SysProcAttr = childAttributes()
-	if f.logDir != "" {
-		log, err := os.Create(filepath.Join(f.logDir, p.name+".log"))
+	if c.logDir != "" {
+		log, err := os.Create(filepath.Join(c.logDir, p.name+".log"))
 		if err != nil {
 			return err
 		}
 		p.log, cmd.Stderr = log, log
 	}
-	if f.shown != nil {
-		cmd.Stderr = &prefixed{prefix: p.name + " │ ", out: f.shown, mu: &f.mu}
+	if c.echo != nil {
+		cmd.Stderr = &prefixWriter{prefix: p.name + " │ ", out: c.echo, mu: &c.mu}
 		if p.log != nil {
 			cmd.Stderr = io.MultiWriter(p.log, cmd.Stderr)
 		}
 	}
-	cmd.Stdout = cmd.Stderr // only the app writes there
+	cmd.Stdout = cmd.Stderr // only the app writes to stdout
 	if err := cmd.Start(); err != nil {
 		return errors.Join(err, p.closeLog())
 	}
@@ -119,17 +120,17 @@ func (p *process) running() bool {
 	}
 }
 
-// ending returns how the process exited, or "" while it runs.
-func (p *process) ending() string {
+// exitStatus describes how the process exited, or returns "" while it is running.
+func (p *process) exitStatus() string {
 	if p.cmd == nil || p.running() {
 		return ""
 	}
 	return p.cmd.ProcessState.String()
 }
 
-// lastWords returns the last line that the process logged. It is empty if there is no log file, or
-// if the process did not exit by itself with an error.
-func (p *process) lastWords() string {
+// lastLogLine returns the last log line of a process that exited with a non-zero status. It returns
+// "" if the process succeeded, was killed by a signal, or has no log file.
+func (p *process) lastLogLine() string {
 	if p.log == nil || p.cmd.ProcessState.ExitCode() <= 0 {
 		return ""
 	}
@@ -138,21 +139,22 @@ func (p *process) lastWords() string {
 		return ""
 	}
 	lines := bytes.Split(bytes.TrimSpace(text), []byte("\n"))
-	return report.OneLine(string(lines[len(lines)-1]))
+	return render.OneLine(string(lines[len(lines)-1]))
 }
 
-// stop stops all processes and kills those that still run after timeout. The first process stops
-// last, so that the others can notify it. stop returns when all have exited, with the names of
-// those that it had to kill.
-func (f *fleet) stop(timeout time.Duration) (killed []string) {
-	late := time.After(timeout)
-	return append(end(f.all[1:], late), end(f.all[:1], late)...)
+// stop shuts all processes down, kills those still running after timeout, and returns the names of
+// the killed ones. The first process stops last, so that the others can notify it. stop returns
+// when all have exited.
+func (c *cluster) stop(timeout time.Duration) (killed []string) {
+	deadline := time.After(timeout)
+	return append(terminate(c.all[1:], deadline), terminate(c.all[:1], deadline)...)
 }
 
-// end asks processes to exit, and kills those that still run when late fires.
-func end(procs []*process, late <-chan time.Time) (killed []string) {
+// terminate sends SIGTERM to procs and kills those still running when deadline fires. It kills them
+// immediately on Windows, which has no SIGTERM.
+func terminate(procs []*process, deadline <-chan time.Time) (killed []string) {
 	for _, p := range procs {
-		if p.running() && askToEnd(p.cmd.Process) != nil {
+		if p.running() && p.cmd.Process.Signal(syscall.SIGTERM) != nil {
 			_ = p.cmd.Process.Kill()
 		}
 	}
@@ -163,8 +165,8 @@ func end(procs []*process, late <-chan time.Time) (killed []string) {
 		select {
 		case <-p.done:
 			continue
-		case <-late:
-			late = time.After(0) // fires at once for the others too
+		case <-deadline:
+			deadline = time.After(0) // the deadline has passed for the remaining processes too
 		}
 		if p.running() {
 			_ = p.cmd.Process.Kill()
@@ -175,20 +177,8 @@ func end(procs []*process, late <-chan time.Time) (killed []string) {
 	return killed
 }
 
-// withoutOurs removes this program's variables from an environment. They are meant for dev, not for
-// the nodes that it starts.
-func withoutOurs(environ []string) []string {
-	var kept []string
-	for _, pair := range environ {
-		if !strings.HasPrefix(pair, envPrefix) {
-			kept = append(kept, pair)
-		}
-	}
-	return kept
-}
-
-// prefixed writes whole lines with a prefix. Several of them may share out and mu.
-type prefixed struct {
+// prefixWriter adds a prefix to each complete line. Several writers may share out and mu.
+type prefixWriter struct {
 	prefix  string
 	out     io.Writer
 	mu      *sync.Mutex
@@ -196,7 +186,7 @@ type prefixed struct {
 }
 
 // Write implements io.Writer.
-func (w *prefixed) Write(b []byte) (int, error) {
+func (w *prefixWriter) Write(b []byte) (int, error) {
 	w.pending = append(w.pending, b...)
 	for {
 		line, rest, whole := bytes.Cut(w.pending, []byte("\n"))

@@ -1,4 +1,4 @@
-package main
+package devcmd
 
 import (
 	"errors"
@@ -9,53 +9,56 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/certs"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/transport"
 )
 
-// devClient is the file name of dev's own certificate.
-const devClient = "client"
+// clientName is the name of the client certificate that dev itself uses.
+const clientName = "client"
 
-// devTLS makes a certificate for each process, and a gossip key for all. The CA exists only for
-// this run of dev. security is for dev itself. tidy removes the folder with all the files.
-func (a *app) devTLS(procs []*process) (security *transport.TLS, tidy func() error, err error) {
+// setUpTLS creates a temporary CA, a gossip key and a certificate for each process, and adds the
+// matching flags to procs. It returns the TLS configuration for dev's own connections. cleanup
+// removes the files.
+func setUpTLS(a *cli.App, procs []*process) (tlsConfig *transport.TLS, cleanup func() error, err error) {
 	dir, err := os.MkdirTemp("", "meshnode-dev-tls-")
 	if err != nil {
 		return nil, nil, err
 	}
-	tidy = func() error { return os.RemoveAll(dir) }
-	files, err := writeDevTLS(dir, procs)
+	cleanup = func() error { return os.RemoveAll(dir) }
+	files, err := writeCredentials(dir, procs)
 	if err == nil {
-		security, err = files.load(zerolog.Nop())
+		tlsConfig, err = files.Load(zerolog.Nop())
 	}
 	if err != nil {
-		return nil, nil, errors.Join(err, tidy())
+		return nil, nil, errors.Join(err, cleanup())
 	}
-	if !a.json() {
-		fmt.Fprintf(a.stderr, "TLS; ask the nodes with --tls-ca %s --tls-cert %s --tls-key %s\n",
-			quoted(files.ca), quoted(files.cert), quoted(files.key))
+	if !a.JSON() {
+		fmt.Fprintf(a.Stderr, "TLS is enabled; connect with --tls-ca %s --tls-cert %s --tls-key %s\n",
+			render.ShellQuote(files.CA), render.ShellQuote(files.Cert), render.ShellQuote(files.Key))
 	}
-	return security, tidy, nil
+	return tlsConfig, cleanup, nil
 }
 
-func writeDevTLS(dir string, procs []*process) (*tlsFlags, error) {
+func writeCredentials(dir string, procs []*process) (*cli.TLSFlags, error) {
 	ca, err := certs.NewAuthority(certs.AuthorityOptions{Name: "meshnode dev"})
 	if err != nil {
 		return nil, err
 	}
 	caFile, gossip := filepath.Join(dir, "ca.crt"), filepath.Join(dir, "gossip.key")
-	if err := os.WriteFile(caFile, ca.Pair().Cert, 0o600); err != nil { // its key is not stored
+	if err := os.WriteFile(caFile, ca.Pair().Cert, 0o600); err != nil { // the CA's key is never written to disk
 		return nil, err
 	}
 	if err := os.WriteFile(gossip, []byte(membership.FormatKey(membership.GenerateKey())), 0o600); err != nil {
 		return nil, err
 	}
-	write := func(name string, pair *certs.Pair, err error) (*tlsFlags, error) {
+	write := func(name string, pair *certs.Pair, err error) (*cli.TLSFlags, error) {
 		if err != nil {
 			return nil, err
 		}
-		f := &tlsFlags{ca: caFile, cert: filepath.Join(dir, name+".crt"), key: filepath.Join(dir, name+".key")}
-		return f, pair.WriteFiles(f.cert, f.key, false)
+		f := &cli.TLSFlags{CA: caFile, Cert: filepath.Join(dir, name+".crt"), Key: filepath.Join(dir, name+".key")}
+		return f, pair.WriteFiles(f.Cert, f.Key, false)
 	}
 	for _, p := range procs {
 		pair, err := ca.IssueNode(p.name, certs.DefaultValid)
@@ -63,8 +66,8 @@ func writeDevTLS(dir string, procs []*process) (*tlsFlags, error) {
 		if err != nil {
 			return nil, err
 		}
-		p.args = append(p.args, "--gossip-key", "@"+gossip, "--tls-ca", f.ca, "--tls-cert", f.cert, "--tls-key", f.key)
+		p.args = append(p.args, "--gossip-key", "@"+gossip, "--tls-ca", f.CA, "--tls-cert", f.Cert, "--tls-key", f.Key)
 	}
-	pair, err := ca.IssueClientWithRole(devClient, "admin", certs.DefaultValid)
-	return write(devClient, pair, err)
+	pair, err := ca.IssueClientWithRole(clientName, "admin", certs.DefaultValid)
+	return write(clientName, pair, err)
 }

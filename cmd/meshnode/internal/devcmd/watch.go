@@ -1,4 +1,4 @@
-package main
+package devcmd
 
 import (
 	"context"
@@ -8,21 +8,22 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/sim/report"
 	"github.com/meshnode/meshnode/transport"
 )
 
-// watcher observes a cluster from outside, through each of its processes.
+// watcher polls the dev cluster over one client connection per process.
 type watcher struct {
 	procs   []*process
 	clients []*node.Client // by process; nil: not connected yet
 	tls     *transport.TLS // nil: no TLS
 }
 
-func newWatcher(procs []*process, security *transport.TLS) *watcher {
-	return &watcher{tls: security, procs: procs, clients: make([]*node.Client, len(procs))}
+func newWatcher(procs []*process, tlsConfig *transport.TLS) *watcher {
+	return &watcher{tls: tlsConfig, procs: procs, clients: make([]*node.Client, len(procs))}
 }
 
 func (w *watcher) close() {
@@ -33,32 +34,29 @@ func (w *watcher) close() {
 	}
 }
 
-// lookTimeout is the time limit for one request to one process.
-const lookTimeout = time.Second
-
-// sight is the state of the cluster at one moment.
-type sight struct {
-	procs   []procSight
+// snapshot is the state of the cluster at one moment.
+type snapshot struct {
+	procs   []processStatus
 	members []node.MemberInfo // according to the first process that is ready
 	app     *appFailure       // nil: no app is unhealthy
 }
 
-// procSight is the state of one process.
-type procSight struct {
+// processStatus is the state of one process.
+type processStatus struct {
 	*process
-	ended string // how it ended; empty: it is running
-	ping  *node.PingReply
-	err   error // why there is no ping
+	exit string // exit status; empty while it is running
+	ping *node.PingReply
+	err  error // set if the ping failed
 }
 
-// look pings every process, and asks one of them for the members.
-func (w *watcher) look(ctx context.Context) *sight {
-	s := &sight{procs: make([]procSight, len(w.procs))}
+// poll pings every running process and fetches the member list from one of them.
+func (w *watcher) poll(ctx context.Context) *snapshot {
+	s := &snapshot{procs: make([]processStatus, len(w.procs))}
 	var wg sync.WaitGroup
 	for i, p := range w.procs {
-		s.procs[i] = procSight{process: p, ended: p.ending()}
-		if s.procs[i].ended == "" {
-			wg.Go(func() { s.procs[i].ping, s.procs[i].err = w.ask(ctx, i) })
+		s.procs[i] = processStatus{process: p, exit: p.exitStatus()}
+		if s.procs[i].exit == "" {
+			wg.Go(func() { s.procs[i].ping, s.procs[i].err = w.ping(ctx, i) })
 		}
 	}
 	wg.Wait()
@@ -66,9 +64,10 @@ func (w *watcher) look(ctx context.Context) *sight {
 	return s
 }
 
-func (w *watcher) ask(ctx context.Context, i int) (*node.PingReply, error) {
+// ping pings process i, connecting to it first if necessary.
+func (w *watcher) ping(ctx context.Context, i int) (*node.PingReply, error) {
 	if w.clients[i] == nil {
-		ctx, cancel := context.WithTimeout(ctx, lookTimeout)
+		ctx, cancel := context.WithTimeout(ctx, cli.PollTimeout)
 		defer cancel()
 		c, err := node.Dial(ctx, w.procs[i].addr, node.ClientConfig{TLS: w.tls})
 		if err != nil {
@@ -76,29 +75,29 @@ func (w *watcher) ask(ctx context.Context, i int) (*node.PingReply, error) {
 		}
 		w.clients[i] = c
 	}
-	return node.Ping.Call(ctx, w.clients[i], &node.PingRequest{}, rpc.Timeout(lookTimeout))
+	return node.Ping.Call(ctx, w.clients[i], &node.PingRequest{}, rpc.Timeout(cli.PollTimeout))
 }
 
-// members asks the first process that is ready for the members. If none is, it asks the first one
-// that answers.
-func (w *watcher) members(ctx context.Context, s *sight) []node.MemberInfo {
-	from := slices.IndexFunc(s.procs, func(p procSight) bool { return p.ping != nil && p.ping.Ready })
+// members fetches the member list from the first ready process or, if none is ready, from the first
+// that replied to the ping.
+func (w *watcher) members(ctx context.Context, s *snapshot) []node.MemberInfo {
+	from := slices.IndexFunc(s.procs, func(p processStatus) bool { return p.ping != nil && p.ping.Ready })
 	if from < 0 {
-		from = slices.IndexFunc(s.procs, func(p procSight) bool { return p.ping != nil })
+		from = slices.IndexFunc(s.procs, func(p processStatus) bool { return p.ping != nil })
 	}
 	if from < 0 {
 		return nil
 	}
-	reply, err := node.Members.Call(ctx, w.clients[from], &node.MembersRequest{}, rpc.Timeout(lookTimeout))
+	reply, err := node.Members.Call(ctx, w.clients[from], &node.MembersRequest{}, rpc.Timeout(cli.PollTimeout))
 	if err != nil {
-		return nil // the next look tries again
+		return nil // the next poll retries
 	}
 	return reply.Members
 }
 
-// agreed returns the common fingerprint if all processes agree. They must all be ready, see each
-// other, and have the same fingerprint and the same digest of members.
-func (s *sight) agreed() (fingerprint string, ok bool) {
+// agreed reports whether the cluster has converged, and on which fingerprint. All processes must be
+// ready, see each other, and have the same routing table and membership digest.
+func (s *snapshot) agreed() (fingerprint string, ok bool) {
 	for _, p := range s.procs {
 		first := s.procs[0].ping
 		switch {
@@ -112,9 +111,9 @@ func (s *sight) agreed() (fingerprint string, ok bool) {
 	return fingerprint, true
 }
 
-// common returns the most common fingerprint among the ready processes, how many have it, and how
-// many are ready.
-func (s *sight) common() (fingerprint string, have, ready int) {
+// common returns the most common fingerprint among the ready processes, the number that have it,
+// and the number that are ready.
+func (s *snapshot) common() (fingerprint string, have, ready int) {
 	counts := make(map[string]int)
 	for _, p := range s.procs {
 		if p.ping == nil || !p.ping.Ready {
@@ -129,18 +128,18 @@ func (s *sight) common() (fingerprint string, have, ready int) {
 	return fingerprint, have, ready
 }
 
-// allEnded reports whether no process is left.
-func (s *sight) allEnded() bool {
-	return !slices.ContainsFunc(s.procs, func(p procSight) bool { return p.ended == "" })
+// allExited reports whether every process has exited.
+func (s *snapshot) allExited() bool {
+	return !slices.ContainsFunc(s.procs, func(p processStatus) bool { return p.exit == "" })
 }
 
-// condition describes the state of a process in a few words.
-func (p *procSight) condition() string {
+// describe summarizes the status of a process in a few words.
+func (p *processStatus) describe() string {
 	switch {
-	case p.ended != "":
-		return strings.TrimSuffix("ended, "+p.ended+": "+p.lastWords(), ": ")
+	case p.exit != "":
+		return strings.TrimSuffix("exited, "+p.exit+": "+p.lastLogLine(), ": ")
 	case p.ping == nil && p.err != nil:
-		return "does not answer: " + report.OneLine(p.err.Error())
+		return "does not answer: " + render.OneLine(p.err.Error())
 	case p.ping == nil:
 		return "was not asked"
 	case !p.ping.Ready:
@@ -149,16 +148,18 @@ func (p *procSight) condition() string {
 	return fmt.Sprintf("is ready, sees %d members, has table %s", p.ping.Members, p.ping.Fingerprint)
 }
 
-// await waits until all processes agree and their apps are healthy, or an app has exited. The error
-// says what differs. If the apps are the cause, it is nil and the sight has the failure.
-func (w *watcher) await(ctx context.Context, patience time.Duration) (*sight, string, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// await polls until the cluster has converged with all apps healthy, and returns the last snapshot
+// and the fingerprint. If an app exits or stays unhealthy, the error is nil and the snapshot's app
+// field is set. Otherwise a timeout or an exited process is an error that describes the
+// disagreement.
+func (w *watcher) await(ctx context.Context, timeout time.Duration) (*snapshot, string, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	ticker := time.NewTicker(awaitInterval)
 	defer ticker.Stop()
-	var unhealthy *sight // the latest sight, if only the apps were missing
+	var unhealthy *snapshot // latest snapshot, if it had converged except for unhealthy apps
 	for {
-		s := w.look(ctx)
+		s := w.poll(ctx)
 		fingerprint, ok := s.agreed()
 		if ok && s.members != nil && s.app == nil || s.app != nil && s.app.exited {
 			return s, fingerprint, nil
@@ -168,7 +169,7 @@ func (w *watcher) await(ctx context.Context, patience time.Duration) (*sight, st
 		} else if ctx.Err() == nil { // otherwise the timeout interrupted the pings
 			unhealthy = nil
 		}
-		failed := slices.ContainsFunc(s.procs, func(p procSight) bool { return p.ended != "" })
+		failed := slices.ContainsFunc(s.procs, func(p processStatus) bool { return p.exit != "" })
 		if ctx.Err() == nil && !failed {
 			select {
 			case <-ticker.C:
@@ -182,7 +183,7 @@ func (w *watcher) await(ctx context.Context, patience time.Duration) (*sight, st
 		if unhealthy != nil {
 			return unhealthy, "", nil
 		}
-		return s, "", s.disagreement(patience, failed)
+		return s, "", s.disagreement(timeout, failed)
 	}
 }
 

@@ -1,9 +1,8 @@
-package main
+package inspectcmd
 
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,67 +10,63 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-const explainLong = `Asks every member where a key belongs, and says whether they agree.
+const explainLong = `Asks every member for the owner of a key and reports whether they agree.
 
-The node at --addr asks all members that it knows: each tells the owner of the
-key by its own table, the fingerprint of that table, how many members it sees,
-and when its table last changed. Members agree on every key if all are ready, have
-the same fingerprint, and mean the same processes by the names in it: one that was
-just started again is another process in the same table, which the digest of the
-live members tells apart. Those that differ are shown in groups, the largest first:
-as a rule the smaller group has yet to hear of the last change, or cannot.
+The node at --addr queries all members it knows. Each reports the key's owner, the
+fingerprint of its routing table, its member count, and when its table last changed.
+Members agree on every key if all are ready and have the same fingerprint and the same
+membership digest. The digest detects a restarted node, which keeps its name and its
+place in the table. Members that differ are shown in groups, largest first. Usually
+the smaller group has not yet received the latest change.
 
-Each service has a table of its own. If your members serve different services, name
-the one that the key belongs to with --service.
+Each service has its own routing table. If your members serve different services,
+select one with --service.
 
-Of many members only some are shown, first those whose NOTE says something
-unusual; --all shows all, and so does -o json.
+In a large cluster only some members are listed, starting with those that have a NOTE.
+--all and -o json list all of them.
 
-The exit status is 1 if they disagree, or somebody is not ready or does not answer.`
+The exit status is 1 if the members disagree, or one is not ready or does not reply.`
 
-func newExplain(a *app) *cobra.Command {
+func newExplain(a *cli.App) *cobra.Command {
 	var timeout time.Duration
 	var all bool
 	var service string
 	cmd := &cobra.Command{
 		Use:   "explain KEY",
-		Short: "Ask every member where a key belongs",
+		Short: "Check that all members agree on a key's owner",
 		Long:  explainLong,
 		Example: `  meshnode explain alice
   meshnode explain alice --addr 10.0.0.7:7101 -o json | jq .agree
   until meshnode explain alice >/dev/null 2>&1; do sleep 1; done   # wait for agreement`,
-		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) != 1 {
-				return errors.New("want one key, as in 'meshnode explain alice'")
-			}
-			return nil
-		},
-		RunE: action(func(ctx context.Context, _ *cobra.Command, args []string) error {
-			return a.explain(ctx, args[0], timeout, all, service)
+		Args: cli.ArgCount(1, 1, "want one key, as in 'meshnode explain alice'"),
+		RunE: a.WithClient(func(ctx context.Context, c rpc.Caller, args []string) error {
+			return runExplain(ctx, a, c, args[0], timeout, all, service)
 		}),
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
-	a.anyAddrFlag(cmd)
-	flagOf(cmd, &timeout, "timeout", "t", "2s", "`time` that a member may take to answer", parseTimeout)
+	a.AnyAddrFlag(cmd)
+	cli.Flag(cmd, &timeout, "timeout", "t", "2s", "wait this `duration` for each member's reply", cli.ParseTimeout)
 	cmd.Flags().BoolVar(&all, "all", false, "show all members")
 	serviceFlag(cmd, &service)
-	a.outputFlag(cmd)
+	a.OutputFlag(cmd)
 	return cmd
 }
 
-// explanation combines the answers of all members.
+// explanation is the result of explain: every member's view of one key.
 type explanation struct {
 	Key    string       `json:"key"`
 	Agree  bool         `json:"agree"`
-	Groups []viewGroup  `json:"groups"` // members grouped by their view, the largest group first
+	Groups []viewGroup  `json:"groups"` // largest group first
 	Silent []silentNode `json:"silent"` // members that did not answer
 }
 
-// viewGroup is a group of members that have the same table, with the same processes in it.
+// viewGroup is a set of members with the same routing table and the same set of live processes.
 type viewGroup struct {
 	Fingerprint   string              `json:"fingerprint"`
 	MembersDigest string              `json:"members_digest"`
@@ -80,59 +75,44 @@ type viewGroup struct {
 	Members       []node.ExplainReply `json:"members"`
 }
 
-// silentNode is a member that did not answer.
+// silentNode is a member that failed to reply.
 type silentNode struct {
-	Node  string    `json:"node"`
-	Error errorJSON `json:"error"`
+	Node  string        `json:"node"`
+	Error cli.ErrorJSON `json:"error"`
 }
 
-func (a *app) explain(ctx context.Context, key string, timeout time.Duration, all bool, service string) error {
-	c, err := a.dial(ctx)
+func runExplain(ctx context.Context, a *cli.App, c rpc.Caller, key string, timeout time.Duration, all bool, service string) error {
+	answers, err := broadcast(ctx, c, node.Explain.Name(), &node.ExplainRequest{Key: key, Service: service}, timeout)
 	if err != nil {
 		return err
 	}
-	defer c.Close()
-	body, err := rpc.Encode(nil, &node.ExplainRequest{Key: key, Service: service})
-	if err != nil {
-		return err
-	}
-	answers, err := forward(ctx, c, &node.ForwardRequest{
-		Method: node.Explain.Name(), Body: body, All: true, Idempotent: true,
-	}, rpc.Timeout(timeout))
-	if err != nil {
-		return err
-	}
-	if len(answers) > 0 && !slices.ContainsFunc(answers, func(a node.ForwardAnswer) bool { return a.Code != rpc.NotFound }) {
-		return answers[0].Err() // all agree that there is no such service
+	if !slices.ContainsFunc(answers, func(a node.ForwardAnswer) bool { return a.Code != rpc.NotFound }) {
+		return answers[0].Err() // no member knows the service
 	}
 	x := explainAnswers(key, answers)
-	if a.json() {
-		err = a.printJSON(x)
-	} else {
-		err = a.printLines(x.lines(all)...)
-	}
+	err = a.Print(x, x.lines(all)...)
 	if err == nil && !x.Agree {
-		err = failf(rpc.FailedPrecondition, "no agreement on key %s: %s", printable(key), x.obstacles())
+		err = cli.Failf(rpc.FailedPrecondition, "no agreement on key %s: %s", render.Printable(key), x.disagreement())
 	}
 	return err
 }
 
-// obstacles says why the members do not count as agreed.
-func (x *explanation) obstacles() string {
+// disagreement lists the reasons why Agree is false.
+func (x *explanation) disagreement() string {
 	var all []string
 	if len(x.Groups) > 1 {
 		all = append(all, fmt.Sprintf("the members have %d different views", len(x.Groups)))
 	}
 	if n := x.unready(); n > 0 {
-		all = append(all, plural(n, "member is", "members are")+" not ready")
+		all = append(all, render.Plural(n, "member is", "members are")+" not ready")
 	}
 	if n := len(x.Silent); n > 0 {
-		all = append(all, plural(n, "member", "members")+" did not answer")
+		all = append(all, render.Plural(n, "member", "members")+" did not answer")
 	}
 	return cmp.Or(strings.Join(all, ", "), "no member was asked")
 }
 
-// explainAnswers groups the answers of the members.
+// explainAnswers groups the members' replies by their view of the cluster.
 func explainAnswers(key string, answers []node.ForwardAnswer) *explanation {
 	x := &explanation{Key: key, Groups: []viewGroup{}, Silent: []silentNode{}}
 	for i := range answers {
@@ -144,7 +124,7 @@ func explainAnswers(key string, answers []node.ForwardAnswer) *explanation {
 		}
 		if err != nil {
 			e := rpc.AsError(err)
-			x.Silent = append(x.Silent, silentNode{answer.Node, errorJSON{Code: e.Code.String(), Message: e.Message}})
+			x.Silent = append(x.Silent, silentNode{answer.Node, cli.ErrorJSON{Code: e.Code.String(), Message: e.Message}})
 			continue
 		}
 		at := slices.IndexFunc(x.Groups, func(g viewGroup) bool {
@@ -163,7 +143,7 @@ func explainAnswers(key string, answers []node.ForwardAnswer) *explanation {
 	return x
 }
 
-// unready returns how many members answered but are not ready.
+// unready returns the number of members that replied but are not ready.
 func (x *explanation) unready() (n int) {
 	for _, g := range x.Groups {
 		for i := range g.Members {

@@ -1,4 +1,4 @@
-package main
+package inspectcmd
 
 import (
 	"context"
@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
@@ -21,14 +23,14 @@ import (
 func testExplain(t *testing.T, nodes []*node.Node) {
 	table := nodes[0].Table()
 	_, owner := table.Lookup("alice")
-	x := decoded[explanation](t, succeeds(t, "explain", "alice", "-o", "json"))
+	x := clitest.Decode[explanation](t, meshnode.MustRun(t, "explain", "alice", "-o", "json"))
 	if !x.Agree || len(x.Groups) != 1 || len(x.Groups[0].Members) != len(nodes) || len(x.Silent) != 0 {
 		t.Fatalf("got %+v", x)
 	}
 	if g := x.Groups[0]; g.Fingerprint != table.Fingerprint().String() || g.Owners[0].Name != owner {
 		t.Errorf("got %+v, want the owner %s", g, owner)
 	}
-	text := succeeds(t, "explain", "alice")
+	text := meshnode.MustRun(t, "explain", "alice")
 	for _, want := range []string{"all 3 members agree on key alice", "owner        " + owner, "last change", nodes[2].Name()} {
 		if !strings.Contains(text, want) {
 			t.Errorf("no %q in\n%s", want, text)
@@ -37,11 +39,11 @@ func testExplain(t *testing.T, nodes []*node.Node) {
 }
 
 func testRing(t *testing.T, nodes []*node.Node) {
-	r := decoded[node.RingReply](t, succeeds(t, "ring", "-o", "json"))
+	r := clitest.Decode[node.RingReply](t, meshnode.MustRun(t, "ring", "-o", "json"))
 	if len(r.Shares) != len(nodes) || r.Spread < 1 || r.Spread > 1.06 || len(r.Changes) == 0 || r.Bytes == 0 {
 		t.Errorf("got %+v", r)
 	}
-	text := succeeds(t, "ring")
+	text := meshnode.MustRun(t, "ring")
 	for _, want := range []string{"spread 1.0", "CAPACITY", "REQUIRED", nodes[0].Table().Fingerprint().String(), "joined"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("no %q in\n%s", want, text)
@@ -49,13 +51,14 @@ func testRing(t *testing.T, nodes []*node.Node) {
 	}
 }
 
-// While state is on its way to a node, ring shows how much has come.
-func TestRingShowsWhatMoves(t *testing.T) {
+// ring lists the partitions of a handoff while it is in progress.
+func TestRingShowsPendingHandoffs(t *testing.T) {
+	t.Parallel()
 	nodes, arrive := []*node.Node{}, make(chan struct{})
 	release := sync.OnceFunc(func() { close(arrive) })
 	enter := rpc.NewMethod[string, string]("rooms.Enter")
 	for _, name := range []string{"n1", "n2"} {
-		cfg := node.Config{Name: name, Profile: membership.Local, Table: router.Params{Partitions: 64}}
+		cfg := node.Config{Name: name, Profile: membership.Local, Join: node.Join{Bootstrap: name == "n1"}, Table: router.Params{Partitions: 64}}
 		for _, n := range nodes {
 			cfg.Seeds = append(cfg.Seeds, n.Addr().String())
 		}
@@ -78,22 +81,24 @@ func TestRingShowsWhatMoves(t *testing.T) {
 		}
 		nodes = append(nodes, n)
 	}
-	ring := func() string { return succeeds(t, "ring", "--service", "rooms", "--addr", nodes[1].Addr().String()) }
-	waitFor(t, func() bool { return strings.Contains(ring(), " partitions wait for n1 to send them") })
+	ring := func() string {
+		return meshnode.MustRun(t, "ring", "--service", "rooms", "--addr", nodes[1].Addr().String())
+	}
+	clitest.WaitFor(t, func() bool { return strings.Contains(ring(), " partitions wait for n1 to send them") })
 	release()
-	waitFor(t, func() bool { return !strings.Contains(ring(), "partitions wait") })
+	clitest.WaitFor(t, func() bool { return !strings.Contains(ring(), "partitions wait") })
 }
 
 func testStats(t *testing.T) {
-	counters := decoded[map[string]uint64](t, succeeds(t, "stats", "-o", "json"))
+	counters := clitest.Decode[map[string]uint64](t, meshnode.MustRun(t, "stats", "-o", "json"))
 	if counters["table_changes"] == 0 {
 		t.Errorf("got %v", counters)
 	}
-	if text := succeeds(t, "stats"); !strings.Contains(text, "failovers_served") {
+	if text := meshnode.MustRun(t, "stats"); !strings.Contains(text, "failovers_served") {
 		t.Errorf("got\n%s", text)
 	}
 	documentedStats(t)
-	text := succeeds(t, "stats", "--prometheus")
+	text := meshnode.MustRun(t, "stats", "--prometheus")
 	if !strings.Contains(text, `meshnode_calls_total{code="OK",method="mesh.Explain",role="server"}`) {
 		t.Errorf("got\n%s", text)
 	}
@@ -102,7 +107,7 @@ func testStats(t *testing.T) {
 // documentedStats checks that a command in the docs prints the counters that are listed below it.
 func documentedStats(t *testing.T) {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/operating.md")
+	page, err := os.ReadFile("../../../../docs/operating.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -117,7 +122,7 @@ func documentedStats(t *testing.T) {
 		want = append(want, strings.Fields(line)[0])
 	}
 	grep := regexp.MustCompile(pattern)
-	for line := range strings.Lines(succeeds(t, "stats")) {
+	for line := range strings.Lines(meshnode.MustRun(t, "stats")) {
 		if grep.MatchString(line) {
 			got = append(got, strings.Fields(line)[0])
 		}
@@ -147,11 +152,11 @@ func TestExplainDisagreement(t *testing.T) {
 	if x.Agree || len(x.Groups) != 2 || x.Groups[0].Fingerprint != "1111" || len(x.Silent) != 1 {
 		t.Fatalf("got %+v", x)
 	}
-	text := strings.Join(x.lines(false), "\n") + x.obstacles()
+	text := strings.Join(x.lines(false), "\n") + x.disagreement()
 	for _, want := range []string{
 		"the members have 2 different views, 1 member is not ready, 1 member did not answer",
 		"4 members, 2 different tables, 1 not ready, 1 without an answer: key k", "no answer from c: DeadlineExceeded: no answer within the deadline",
-		"goes past y, which it could not reach", "not ready: it looks for a seed", "d, e, f and 1 more joined; 100 partitions moved",
+		"skips y (unreachable)", "not ready: it looks for a seed", "d, e, f and 1 more joined; 100 partitions moved",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("no %q in\n%s", want, text)
@@ -159,16 +164,16 @@ func TestExplainDisagreement(t *testing.T) {
 	}
 }
 
-// The same table on all members is not enough for agreement. A member that knows a former process
-// of another one would call that process, and one that is not ready calls nobody.
-func TestExplainAgrees(t *testing.T) {
+// Equal routing tables are not enough for agreement: the members must also be ready and know the
+// same incarnation of each process.
+func TestExplainAgreementConditions(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*node.ExplainReply)
 		want   string // expected in the text
 	}{
 		"":                 {func(*node.ExplainReply) {}, "all 3 members agree on key k"},
 		"another table":    {func(r *node.ExplainReply) { r.Fingerprint = "2222" }, "3 members, 2 different tables, 0 without an answer: key k"},
-		"a former process": {func(r *node.ExplainReply) { r.MembersDigest = "bbbb" }, "3 members, 1 table, but 2 views of who is alive, 0 without an answer: key k"},
+		"a former process": {func(r *node.ExplainReply) { r.MembersDigest = "bbbb" }, "3 members, 1 table, but 2 membership views, 0 without an answer: key k"},
 		"not ready":        {func(r *node.ExplainReply) { r.Ready, r.Why = false, "it is stopping" }, "3 members, 1 table, 1 not ready, 0 without an answer: key k"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -193,7 +198,7 @@ func TestExplainAgrees(t *testing.T) {
 }
 
 // The output for a thousand members fits on a screen.
-func TestRingOfMany(t *testing.T) {
+func TestRingOutputFitsScreen(t *testing.T) {
 	r := &node.RingReply{Node: "n", Partitions: 1 << 16}
 	for i := range 1000 {
 		r.Shares = append(r.Shares, node.ShareInfo{Name: fmt.Sprintf("node-%04d", i), Load: float64(i), Fraction: 0.001})
@@ -209,14 +214,14 @@ func TestRingOfMany(t *testing.T) {
 }
 
 // The answers of a thousand members fit on a screen, whatever they are. Unusual ones come first.
-func TestExplainOfMany(t *testing.T) {
+func TestExplainOutputFitsScreen(t *testing.T) {
 	for name, c := range map[string]struct {
 		groups, silent, lines int
 		want                  string
 	}{
 		"one table":          {1, 0, 18, "and 992 more"},
 		"many tables":        {100, 0, 38, "and 97 more groups"},
-		"silence":            {1, 500, 26, "and none from 496 more"},
+		"silence":            {1, 500, 26, "and no answer from 496 more"},
 		"silence and tables": {500, 400, 44, "and 497 more groups"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -224,7 +229,7 @@ func TestExplainOfMany(t *testing.T) {
 			for i := range 1000 {
 				who := fmt.Sprintf("node-%04d", i)
 				if i < c.silent {
-					x.Silent = append(x.Silent, silentNode{who, errorJSON{Code: "Unavailable", Message: "gone"}})
+					x.Silent = append(x.Silent, silentNode{who, cli.ErrorJSON{Code: "Unavailable", Message: "gone"}})
 					continue
 				}
 				at := i % c.groups
@@ -249,16 +254,32 @@ func TestExplainOfMany(t *testing.T) {
 	}
 }
 
-// A node that is alone agrees with nobody, and a typo in the service is no disagreement.
-func TestExplainAlone(t *testing.T) {
-	a := start(t, "run", "--bind", "127.0.0.1:0", "--bootstrap", "--profile", "local")
-	addr := a.running(t)
-	waitFor(t, func() bool { return logged(a.errOut.String(), "ready", "time") != "" })
-	if text := succeeds(t, "explain", "k", "--addr", addr); !strings.HasPrefix(text, "this member is alone") {
+// A single node is reported as alone, and an unknown service is an error rather than a
+// disagreement.
+func TestExplainSingleNode(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartCluster(t, 1)[0].Addr().String()
+	if text := meshnode.MustRun(t, "explain", "k", "--addr", addr); !strings.HasPrefix(text, "this member is alone") {
 		t.Errorf("%s", text)
 	}
-	r := program(t, "", "explain", "k", "--service", "typo", "--addr", addr)
-	if r.status != exitFailure || !strings.Contains(r.errOut, `no member serves "typo"`) || r.out != "" {
+	r := meshnode.Run(t, "", "explain", "k", "--service", "typo", "--addr", addr)
+	if r.Status != cli.ExitFailure || !strings.Contains(r.Stderr, `no member serves "typo"`) || r.Stdout != "" {
 		t.Errorf("%+v", r)
+	}
+}
+
+// The text about a change says which members crashed and which left.
+func TestTableChangeText(t *testing.T) {
+	t.Parallel()
+	for want, c := range map[string]node.TableChange{
+		"d joined":                           {Joined: []string{"d"}},
+		"a left":                             {Left: []string{"a"}},
+		"b crashed":                          {Crashed: []string{"b"}},
+		"d joined, a left, b crashed":        {Joined: []string{"d"}, Left: []string{"a"}, Crashed: []string{"b"}},
+		"a, b, c and 1 more left, e changed": {Left: []string{"a", "b", "c", "d"}, Changed: []string{"e"}},
+	} {
+		if got := whoChanged(&c); got != want {
+			t.Errorf("%q, want %q", got, want)
+		}
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package inspectcmd
 
 import (
 	"context"
@@ -9,44 +9,45 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
 
-const leaveLong = `Makes the node at --addr leave gracefully, as SIGTERM to its process would: it
-tells the cluster, waits until the others route past it, finishes the calls
-that it has accepted, and stops. Its keys go to others without a call lost.
+const leaveLong = `Shuts the node at --addr down gracefully, like SIGTERM. The node notifies the cluster,
+waits until its peers stop routing to it, finishes its in-flight calls, and exits. Its
+keys move to other nodes without losing a call.
 
-The command returns as soon as the node has agreed to leave. With --wait it returns
-when the node has given up its port, so that another process can listen there.
-'meshnode run' gives it up last: its --data-dir is free by then, too. --timeout counts
-from when the node has agreed. If it runs out, the node is still leaving, or frozen.`
+The command returns as soon as the node has accepted the request. With --wait it
+returns once the node has released its port. 'meshnode run' releases the port last, so
+its --data-dir is unlocked by then too. --timeout starts when the node accepts the
+request. If it expires, the node is still leaving or is frozen.`
 
-func newLeave(a *app) *cobra.Command {
+func newLeave(a *cli.App) *cobra.Command {
 	var wait bool
 	var timeout time.Duration
 	cmd := &cobra.Command{
 		Use:   "leave",
-		Short: "Make a node leave gracefully",
+		Short: "Shut a node down gracefully",
 		Long:  leaveLong,
 		Example: `  meshnode leave --addr 127.0.0.1:7103
   meshnode leave --addr 127.0.0.1:7103 --wait --timeout 1m`,
-		Args: noArgs,
-		RunE: action(func(ctx context.Context, _ *cobra.Command, _ []string) error { return a.leave(ctx, wait, timeout) }),
+		Args: cli.NoArgs,
+		RunE: cli.Action(func(ctx context.Context, _ *cobra.Command, _ []string) error { return runLeave(ctx, a, wait, timeout) }),
 	}
-	a.addrFlag(cmd, "the node at `host:port` is to leave")
+	a.AddrFlag(cmd, "`host:port` of the node to shut down")
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the node has stopped")
-	flagOf(cmd, &timeout, "timeout", "t", "30s", "with --wait: `time` that the node may take to stop", parseTimeout)
-	a.outputFlag(cmd)
+	cli.Flag(cmd, &timeout, "timeout", "t", "30s", "with --wait: fail if the node has not stopped after this `duration`", cli.ParseTimeout)
+	a.OutputFlag(cmd)
 	return cmd
 }
 
-func (a *app) leave(ctx context.Context, wait bool, timeout time.Duration) error {
-	if err := a.pinAddr(ctx); err != nil {
+func runLeave(ctx context.Context, a *cli.App, wait bool, timeout time.Duration) error {
+	if err := pinAddr(ctx, a); err != nil {
 		return err
 	}
-	c, err := a.dial(ctx)
+	c, err := a.Dial(ctx)
 	if err != nil {
 		return err
 	}
@@ -59,37 +60,34 @@ func (a *app) leave(ctx context.Context, wait bool, timeout time.Duration) error
 	if err != nil {
 		return err
 	}
-	said := reply.Node + " leaves"
+	message := reply.Node + " is leaving"
 	if wait {
-		if err := a.awaitStop(ctx, before, timeout); err != nil {
+		if err := awaitStop(ctx, a, before, timeout); err != nil {
 			return err
 		}
-		said = reply.Node + " has stopped"
+		message = reply.Node + " has stopped"
 	}
-	if a.json() {
-		return a.printJSON(reply)
-	}
-	return a.printLines(said)
+	return a.Print(reply, message)
 }
 
-// stopPoll is how often awaitStop checks. A node takes about a second to leave.
+// stopPoll is the polling interval of awaitStop. A node takes about a second to leave.
 const stopPoll = 50 * time.Millisecond
 
-// awaitStop waits until the process that sent before has freed its port at --addr: nobody listens
-// there, or another process does. A node that turns callers away may still be leaving, and one that
-// does not answer may be frozen.
-func (a *app) awaitStop(ctx context.Context, before *node.PingReply, timeout time.Duration) error {
+// awaitStop waits until the process that sent the ping reply before has released its port:
+// connections to --addr are refused, or a different process replies. Other errors do not count,
+// because a node that drops connections may still be leaving and one that times out may be frozen.
+func awaitStop(ctx context.Context, a *cli.App, before *node.PingReply, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for {
-		asking, done := context.WithTimeout(ctx, lookTimeout)
-		p, err := a.ping(asking)
-		done()
+		pingCtx, cancelPing := context.WithTimeout(ctx, cli.PollTimeout)
+		p, err := ping(pingCtx, a)
+		cancelPing()
 		switch {
 		case isRefused(err), err == nil && p.Boot != before.Boot:
 			return nil
 		case errors.Is(ctx.Err(), context.DeadlineExceeded):
-			return failf(rpc.DeadlineExceeded, "%s has not given up %s within %v; it may still be leaving", before.Node, a.addr, timeout)
+			return cli.Failf(rpc.DeadlineExceeded, "%s has not released %s within %v; it may still be leaving", before.Node, a.Addr, timeout)
 		case ctx.Err() != nil:
 			return ctx.Err()
 		}
@@ -100,16 +98,16 @@ func (a *app) awaitStop(ctx context.Context, before *node.PingReply, timeout tim
 	}
 }
 
-// isRefused reports whether err means that nobody listens at an address.
+// isRefused reports whether err is "connection refused".
 func isRefused(err error) bool {
 	const onWindows = syscall.Errno(10061) // WSAECONNREFUSED
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, onWindows)
 }
 
-// pinAddr resolves --addr to a single address. A name with several addresses could lead to a
-// different node each time.
-func (a *app) pinAddr(ctx context.Context) error {
-	host, port, err := net.SplitHostPort(a.addr)
+// pinAddr replaces --addr with one resolved IP address. A hostname with several addresses could
+// reach a different node on each connection.
+func pinAddr(ctx context.Context, a *cli.App) error {
+	host, port, err := net.SplitHostPort(a.Addr)
 	if err != nil {
 		return err
 	}
@@ -118,8 +116,8 @@ func (a *app) pinAddr(ctx context.Context) error {
 		err = errors.New("the name has no address")
 	}
 	if err != nil {
-		return failf(rpc.Unavailable, "--addr %s: %w", a.addr, err)
+		return cli.Failf(rpc.Unavailable, "--addr %s: %w", a.Addr, err)
 	}
-	a.addr = net.JoinHostPort(ips[0].String(), port)
+	a.Addr = net.JoinHostPort(ips[0].String(), port)
 	return nil
 }

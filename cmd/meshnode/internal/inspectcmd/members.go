@@ -1,4 +1,4 @@
-package main
+package inspectcmd
 
 import (
 	"context"
@@ -7,71 +7,65 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/sim/report"
+	"github.com/meshnode/meshnode/rpc"
 )
 
-const membersLong = `Lists the members that a node knows, those that died or left lately too.
+const membersLong = `Lists the members that a node knows, including those that recently died or left.
 
-STATE is what the cluster thinks of a member: alive, suspect (it missed a probe
-and has yet to answer), dead or left. SERVING is what the member says itself:
-joining, serving, draining, standby (an application that cannot serve now) or
-observer; only those who serve own keys. With TLS it may also be why a member that
-would serve owns none: pending (it has yet to prove who it is), refused (it could
-not) or expired (its certificate is good no more). SHARE is the fraction of the key
-space that it owns by the asked node's table. AGE is how long ago the member's
-process was started, by its clock; it is - for one that is dead or has left.
+STATE     the failure detector's view: alive, suspect (missed a probe), dead or left.
+SERVING   the member's own status: joining, serving, draining, standby (temporarily
+          unable to serve) or observer. Only serving members own keys. With TLS it can
+          also be pending (identity not verified yet), refused (verification failed)
+          or expired (certificate expired). "app down" (app_unhealthy in JSON) means
+          that the member's app is unhealthy; the member still routes calls, and
+          'meshnode health --addr' shows the reason.
+SHARE     the member's fraction of the key space in the queried node's routing table.
+AGE       the member's uptime by its own clock, or - if it is dead or has left.
+REACH     the result of a probe from the queried node: ok, "tcp only" (UDP is blocked,
+          which slows gossip), "udp only" (calls are relayed through other members) or
+          none. It replaces WEIGHT and AGE if any member is not ok.
 
-SERVING is "app down" while a member's app is unhealthy (app_unhealthy in JSON). The
-member still routes calls. 'meshnode health --addr' of that member says why.
+--wide shows all columns, including:
 
-REACH is how the asked node itself reaches a member, which it asks for a sign of
-life: ok; "tcp only" (UDP packets do not get there: news travels slowly, open the
-port for UDP too); "udp only" (calls do not get there and go round by other
-members); none. If anything is not ok, it takes the place of WEIGHT and AGE.
+INCARNATION  increases when a member refutes a suspicion or updates its metadata.
+BOOT         identifies the process; it changes on every restart.
+IDENTITY     with TLS, whether the queried node has verified the member's identity:
+             proven, pending, refused or expired.`
 
---wide shows all columns. INCARNATION grows when a member refutes a suspicion or
-changes what it says of itself; BOOT is another one for each process; IDENTITY, with
-TLS, is whether the member has proved to the asked node who it is: proven, pending,
-refused or expired.`
-
-func newMembers(a *app) *cobra.Command {
+func newMembers(a *cli.App) *cobra.Command {
 	var wide bool
 	cmd := &cobra.Command{
 		Use:   "members",
-		Short: "List the members that a node knows",
+		Short: "List the cluster's members",
 		Long:  membersLong,
 		Example: `  meshnode members
   meshnode members --wide
   meshnode members --addr 10.0.0.7:7101 -o json | jq -r '.[] | select(.state == "alive") | .name'`,
-		Args: noArgs,
-		RunE: action(func(ctx context.Context, _ *cobra.Command, _ []string) error { return a.members(ctx, wide) }),
+		Args: cli.NoArgs,
+		RunE: a.WithClient(func(ctx context.Context, c rpc.Caller, _ []string) error {
+			return runMembers(ctx, a, c, wide)
+		}),
 	}
-	a.anyAddrFlag(cmd)
+	a.AnyAddrFlag(cmd)
 	cmd.Flags().BoolVarP(&wide, "wide", "w", false, "show all columns")
-	a.outputFlag(cmd)
+	a.OutputFlag(cmd)
 	return cmd
 }
 
-func (a *app) members(ctx context.Context, wide bool) error {
-	c, err := a.dial(ctx)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
+func runMembers(ctx context.Context, a *cli.App, c rpc.Caller, wide bool) error {
 	reply, err := node.Members.Call(ctx, c, &node.MembersRequest{Check: true})
 	if err != nil {
 		return err
 	}
-	if a.json() {
-		return a.printJSON(reply.Members)
-	}
-	return a.printLines(membersTable(reply.Members, wide).lines()...)
+	return a.Print(reply.Members, membersTable(reply.Members, wide).Lines()...)
 }
 
-// membersTable returns the table of members. Unless wide is set, it fits into 80 columns with names
-// of usual length.
-func membersTable(members []node.MemberInfo, wide bool) *table {
+// membersTable formats the member list. Unless wide is set, it fits in 80 columns for typical
+// names.
+func membersTable(members []node.MemberInfo, wide bool) *render.Table {
 	unreached := slices.ContainsFunc(members, func(m node.MemberInfo) bool { return m.Reach != "" && m.Reach != node.ReachOK })
 	secured := slices.ContainsFunc(members, func(m node.MemberInfo) bool { return m.Identity != "" })
 	columns := []struct {
@@ -82,15 +76,15 @@ func membersTable(members []node.MemberInfo, wide bool) *table {
 		{"NAME", true, func(m *node.MemberInfo) string { return m.Name }},
 		{"ADDRESS", true, func(m *node.MemberInfo) string { return m.Addr }},
 		{"STATE", true, func(m *node.MemberInfo) string { return m.State }},
-		{"SERVING", true, func(m *node.MemberInfo) string { return dash(servingText(m)) }},
-		{"ZONE", true, func(m *node.MemberInfo) string { return dash(report.OneLine(m.Zone)) }},
+		{"SERVING", true, func(m *node.MemberInfo) string { return render.Dash(servingText(m)) }},
+		{"ZONE", true, func(m *node.MemberInfo) string { return render.Dash(render.OneLine(m.Zone)) }},
 		{">WEIGHT", wide || !unreached, func(m *node.MemberInfo) string { return strconv.FormatFloat(m.Weight, 'f', -1, 64) }},
-		{">SHARE", true, func(m *node.MemberInfo) string { return percent(m.Share) }},
+		{">SHARE", true, func(m *node.MemberInfo) string { return render.Percent(m.Share) }},
 		{">AGE", wide || !unreached, memberAge},
 		{">INCARNATION", wide, func(m *node.MemberInfo) string { return strconv.FormatUint(uint64(m.Incarnation), 10) }},
 		{"BOOT", wide, func(m *node.MemberInfo) string { return m.Boot }},
-		{"IDENTITY", wide && secured, func(m *node.MemberInfo) string { return dash(m.Identity) }},
-		{"REACH", wide || unreached, func(m *node.MemberInfo) string { return dash(m.Reach) }},
+		{"IDENTITY", wide && secured, func(m *node.MemberInfo) string { return render.Dash(m.Identity) }},
+		{"REACH", wide || unreached, func(m *node.MemberInfo) string { return render.Dash(m.Reach) }},
 	}
 	var heads []string
 	for _, c := range columns {
@@ -98,7 +92,7 @@ func membersTable(members []node.MemberInfo, wide bool) *table {
 			heads = append(heads, c.head)
 		}
 	}
-	t := newTable(heads...)
+	t := render.NewTable(heads...)
 	for i := range members {
 		var row []string
 		for _, c := range columns {
@@ -106,17 +100,14 @@ func membersTable(members []node.MemberInfo, wide bool) *table {
 				row = append(row, c.cell(&members[i]))
 			}
 		}
-		t.add(row...)
+		t.Add(row...)
 	}
 	return t
 }
 
-// appDown replaces "serving" for a member whose app is unhealthy.
-const appDown = "app down"
-
 func servingText(m *node.MemberInfo) string {
-	if m.AppUnhealthy && m.Serving == standingHealthy {
-		return appDown
+	if m.AppUnhealthy && m.Serving == statusServing {
+		return render.AppDown
 	}
 	return m.Serving
 }
@@ -126,21 +117,13 @@ func memberAge(m *node.MemberInfo) string {
 	if m.State == stateDead || m.State == stateLeft {
 		return "-"
 	}
-	return age(m.AgeSeconds)
+	return render.Age(m.AgeSeconds)
 }
 
-// The states of members, as mesh.Members returns them.
+// Member states, as returned by mesh.Members.
 const (
 	stateAlive   = "alive"
 	stateSuspect = "suspect"
 	stateDead    = "dead"
 	stateLeft    = "left"
 )
-
-// dash returns text, or - if it is empty.
-func dash(text string) string {
-	if text == "" {
-		return "-"
-	}
-	return text
-}

@@ -1,4 +1,4 @@
-package main
+package inspectcmd
 
 import (
 	"context"
@@ -9,13 +9,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-const methodsLong = `Lists the methods that the members serve, and which members serve them. "cart.*"
-stands for all methods of a service that a program beside the node serves. The
-mesh's own methods are left out, unless --all is given.`
+const methodsLong = `Lists the methods in the cluster and the members that serve them. "cart.*" stands for
+all methods of a service that an app serves. Built-in methods are listed only with --all.`
 
 // methodJSON is a method in JSON output.
 type methodJSON struct {
@@ -23,61 +24,50 @@ type methodJSON struct {
 	Nodes  []string `json:"nodes"`
 }
 
-func newMethods(a *app) *cobra.Command {
+func newMethods(a *cli.App) *cobra.Command {
 	var all bool
 	cmd := &cobra.Command{
 		Use:   "methods",
-		Short: "List the methods of the mesh, and who serves them",
+		Short: "List the methods and the nodes that serve them",
 		Long:  methodsLong,
 		Example: `  meshnode methods
   meshnode methods -o json | jq -r '.[].method'`,
-		Args: noArgs,
-		RunE: action(func(ctx context.Context, _ *cobra.Command, _ []string) error { return a.methods(ctx, all) }),
+		Args: cli.NoArgs,
+		RunE: a.WithClient(func(ctx context.Context, c rpc.Caller, _ []string) error {
+			return runMethods(ctx, a, c, all)
+		}),
 	}
-	a.anyAddrFlag(cmd)
-	cmd.Flags().BoolVar(&all, "all", false, "list the mesh's own methods too")
-	a.outputFlag(cmd)
+	a.AnyAddrFlag(cmd)
+	cmd.Flags().BoolVar(&all, "all", false, "include built-in methods")
+	a.OutputFlag(cmd)
 	return cmd
 }
 
-func (a *app) methods(ctx context.Context, own bool) error {
-	c, err := a.dial(ctx)
+func runMethods(ctx context.Context, a *cli.App, c rpc.Caller, builtin bool) error {
+	answers, err := broadcast(ctx, c, node.Methods.Name(), &node.MethodsRequest{}, 5*time.Second)
 	if err != nil {
 		return err
 	}
-	defer c.Close()
-	body, err := rpc.Encode(nil, &node.MethodsRequest{})
-	if err != nil {
-		return err
-	}
-	answers, err := forward(ctx, c, &node.ForwardRequest{Method: node.Methods.Name(), Body: body, All: true, Idempotent: true}, rpc.Timeout(5*time.Second))
-	if err != nil {
-		return err
-	}
-	by, silent := serversOf(answers, own)
+	by, silent := serversOf(answers, builtin)
 	list := make([]methodJSON, 0, len(by))
 	for _, name := range slices.Sorted(maps.Keys(by)) {
 		slices.Sort(by[name])
 		list = append(list, methodJSON{name, by[name]})
 	}
-	if a.json() {
-		err = a.printJSON(list)
-	} else {
-		t := newTable("METHOD", ">NODES", "NAMES")
-		for _, m := range list {
-			t.add(m.Method, thousands(len(m.Nodes)), listed(m.Nodes, shownNames))
-		}
-		err = a.printLines(t.lines()...)
+	t := render.NewTable("METHOD", ">NODES", "NAMES")
+	for _, m := range list {
+		t.Add(m.Method, render.Thousands(len(m.Nodes)), render.Join(m.Nodes, render.MaxNames))
 	}
+	err = a.Print(list, t.Lines()...)
 	if err == nil && len(silent) > 0 {
-		return failf(rpc.Unavailable, "%s did not answer", listed(silent, shownNames))
+		return cli.Failf(rpc.Unavailable, "%s did not answer", render.Join(silent, render.MaxNames))
 	}
 	return err
 }
 
-// serversOf returns the names of the nodes that serve each method, and of those that did not
-// answer.
-func serversOf(answers []node.ForwardAnswer, own bool) (by map[string][]string, silent []string) {
+// serversOf returns the node names for each method, and the nodes that failed to reply. Built-in
+// methods are omitted unless builtin is set.
+func serversOf(answers []node.ForwardAnswer, builtin bool) (by map[string][]string, silent []string) {
 	by = make(map[string][]string)
 	for i := range answers {
 		var reply node.MethodsReply
@@ -86,7 +76,7 @@ func serversOf(answers []node.ForwardAnswer, own bool) (by map[string][]string, 
 			continue
 		}
 		for _, name := range reply.Methods {
-			if own || !strings.HasPrefix(name, "mesh.") && !strings.HasPrefix(name, "outbox.") {
+			if builtin || !strings.HasPrefix(name, "mesh.") && !strings.HasPrefix(name, "outbox.") {
 				by[name] = append(by[name], reply.Node)
 			}
 		}

@@ -1,73 +1,65 @@
-package main
+package inspectcmd
 
 import (
 	"context"
-	"errors"
+	"math"
 	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
 )
 
-const ownerLong = `Tells who owns keys, by the table of the node that is asked.
+const ownerLong = `Shows the owners of keys according to the queried node's routing table.
 
-The first owner is the primary: calls for the key go there. Those that follow
-would take over in this order, and are where replicas belong; they are in other
-zones as long as there are any. Nodes with the same fingerprint agree on every
-owner.`
+Calls for a key go to its first owner. The others are fallback owners, in failover
+order, and are in different zones where possible. Nodes with the same table fingerprint
+agree on every owner.`
 
-func newOwner(a *app) *cobra.Command {
+func newOwner(a *cli.App) *cobra.Command {
 	var owners int
 	var service string
 	cmd := &cobra.Command{
 		Use:   "owner KEY...",
-		Short: "Tell who owns keys",
+		Short: "Show the owners of keys",
 		Long:  ownerLong,
 		Example: `  meshnode owner alice bob
   meshnode owner alice --owners 1 -o json | jq -r '.[0].owners[0]'`,
-		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) == 0 {
-				return errors.New("no key given; name one or more, as in 'meshnode owner alice'")
-			}
-			return nil
-		},
-		RunE: action(func(ctx context.Context, _ *cobra.Command, args []string) error {
-			return a.owner(ctx, args, owners, service)
+		Args: cli.ArgCount(1, math.MaxInt, "no key given; name one or more, as in 'meshnode owner alice'"),
+		RunE: a.WithClient(func(ctx context.Context, c rpc.Caller, args []string) error {
+			return runOwner(ctx, a, c, args, owners, service)
 		}),
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
-	a.anyAddrFlag(cmd)
-	flagOf(cmd, &owners, "owners", "n", "3", "name `n` owners of each key", parseCount(1, 1000))
+	a.AnyAddrFlag(cmd)
+	cli.Flag(cmd, &owners, "owners", "n", "3", "show `n` owners per key, including fallback owners", cli.ParseCount(1, 1000))
 	serviceFlag(cmd, &service)
-	a.outputFlag(cmd)
+	a.OutputFlag(cmd)
 	return cmd
 }
 
-func (a *app) owner(ctx context.Context, keys []string, owners int, service string) error {
-	c, err := a.dial(ctx)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
+func runOwner(ctx context.Context, a *cli.App, c rpc.Caller, keys []string, owners int, service string) error {
 	reply, err := node.Owner.Call(ctx, c, &node.OwnerRequest{Keys: keys, N: owners, Service: service})
 	if err != nil {
 		return err
 	}
-	if a.json() {
+	if a.JSON() {
 		for i := range reply.Owners { // print [] instead of null for no owners
 			reply.Owners[i].Owners = append([]string{}, reply.Owners[i].Owners...)
 		}
-		return a.printJSON(reply.Owners)
+		return a.PrintJSON(reply.Owners)
 	}
-	t := newTable("KEY", ">PARTITION", "OWNER", "THEN", "TABLE")
+	t := render.NewTable("KEY", ">PARTITION", "OWNER", "THEN", "TABLE")
 	for _, o := range reply.Owners {
 		first, then := "", ""
 		if len(o.Owners) > 0 {
 			first, then = o.Owners[0], strings.Join(o.Owners[1:], ", ")
 		}
-		t.add(printable(o.Key), strconv.FormatUint(uint64(o.Partition), 10), dash(first), dash(then), o.Fingerprint)
+		t.Add(render.Printable(o.Key), strconv.FormatUint(uint64(o.Partition), 10), render.Dash(first), render.Dash(then), o.Fingerprint)
 	}
-	return a.printLines(t.lines()...)
+	return a.PrintLines(t.Lines()...)
 }

@@ -1,4 +1,4 @@
-package main
+package inspectcmd
 
 import (
 	"cmp"
@@ -10,72 +10,67 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/sim/report"
+	"github.com/meshnode/meshnode/rpc"
 )
 
-const ringLong = `Shows how the keys are divided among the members, by the table of the node that
-is asked, and what the last changes of the table moved.
+const ringLong = `Shows how the queried node's routing table distributes keys among the members, and how
+many partitions the most recent table changes moved.
 
-LOAD is what a member holds relative to its fair share: 1 is exactly fair. SPREAD
-is the largest load of all. CAPACITY bounds the partitions of a member. Of the
-partitions that a change moved, REQUIRED had to move: they were those of a member
-that left, or became those of one that joined.
+LOAD is a member's share relative to its fair share; 1 is exactly fair. SPREAD is the
+highest load. CAPACITY is the maximum number of partitions a member may own. REQUIRED
+is the number of partitions that a change had to move, because their owner left or
+their new owner joined.
 
-Below the table stand the partitions whose state this node has yet to send or
-receive, and the members that they wait for.
+Pending handoffs of this node, and the members they wait for, are listed below the table.
 
-Of many members only the most and the least loaded are shown; --all shows all.`
+In a large cluster only the most and least loaded members are listed, unless you give --all.`
 
-func newRing(a *app) *cobra.Command {
+func newRing(a *cli.App) *cobra.Command {
 	var all bool
 	var service string
 	cmd := &cobra.Command{
 		Use:   "ring",
-		Short: "Show how keys are divided, and what the last changes moved",
+		Short: "Show the key distribution and recent table changes",
 		Long:  ringLong,
 		Example: `  meshnode ring
   meshnode ring --addr 10.0.0.7:7101 -o json | jq .spread`,
-		Args: noArgs,
-		RunE: action(func(ctx context.Context, _ *cobra.Command, _ []string) error { return a.ring(ctx, all, service) }),
+		Args: cli.NoArgs,
+		RunE: a.WithClient(func(ctx context.Context, c rpc.Caller, _ []string) error {
+			return runRing(ctx, a, c, all, service)
+		}),
 	}
-	a.anyAddrFlag(cmd)
+	a.AnyAddrFlag(cmd)
 	cmd.Flags().BoolVar(&all, "all", false, "show all members")
 	serviceFlag(cmd, &service)
-	a.outputFlag(cmd)
+	a.OutputFlag(cmd)
 	return cmd
 }
 
-func (a *app) ring(ctx context.Context, all bool, service string) error {
-	c, err := a.dial(ctx)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
+func runRing(ctx context.Context, a *cli.App, c rpc.Caller, all bool, service string) error {
 	reply, err := node.Ring.Call(ctx, c, &node.RingRequest{Service: service})
 	if err != nil {
 		return err
 	}
-	if a.json() {
-		return a.printJSON(reply)
-	}
-	return a.printLines(ringLines(reply, all, time.Now())...)
+	return a.Print(reply, ringLines(reply, all, time.Now())...)
 }
 
-// shownShares is how many of the most and of the least loaded members ring shows.
+// shownShares is the number of most loaded, and of least loaded, members that ring lists.
 const shownShares = 8
 
-// ringLines returns the reply of mesh.Ring as text.
+// ringLines formats the reply of mesh.Ring as text.
 func ringLines(r *node.RingReply, all bool, now time.Time) []string {
 	lines := []string{fmt.Sprintf("table %s of %s: %s, %s partitions, slack %d‰, spread %.3f, %s KiB",
-		r.Fingerprint, r.Node, plural(len(r.Shares), "owner", "owners"), thousands(int64(r.Partitions)), r.Slack, r.Spread,
-		thousands((r.Bytes+1023)/1024))}
+		r.Fingerprint, r.Node, render.Plural(len(r.Shares), "owner", "owners"), render.Thousands(int64(r.Partitions)), r.Slack, r.Spread,
+		render.Thousands((r.Bytes+1023)/1024))}
 	shares := slices.Clone(r.Shares)
 	cut := !all && len(shares) > 2*shownShares
 	if cut {
 		slices.SortStableFunc(shares, func(a, b node.ShareInfo) int { return cmp.Compare(b.Load, a.Load) })
 	}
-	t := newTable("NAME", "ZONE", ">WEIGHT", ">PARTITIONS", ">CAPACITY", ">SHARE", ">LOAD", "")
+	t := render.NewTable("NAME", "ZONE", ">WEIGHT", ">PARTITIONS", ">CAPACITY", ">SHARE", ">LOAD", "")
 	most := 0.0
 	for _, s := range shares {
 		most = max(most, s.Fraction)
@@ -83,28 +78,28 @@ func ringLines(r *node.RingReply, all bool, now time.Time) []string {
 	for i, s := range shares {
 		switch {
 		case cut && i == shownShares:
-			t.add(fmt.Sprintf("… %s more", thousands(len(shares)-2*shownShares)), "", "", "", "", "", "", "")
+			t.Add(fmt.Sprintf("… %s more", render.Thousands(len(shares)-2*shownShares)), "", "", "", "", "", "", "")
 			continue
 		case cut && i > shownShares && i < len(shares)-shownShares:
 			continue
 		}
-		t.add(s.Name, dash(report.OneLine(s.Zone)), strconv.FormatFloat(s.Weight, 'f', -1, 64), thousands(s.Partitions),
-			thousands(s.Capacity), percent(s.Fraction), fmt.Sprintf("%.3f", s.Load), bar(s.Fraction/max(most, 1e-9)/2, barWidth))
+		t.Add(s.Name, render.Dash(render.OneLine(s.Zone)), strconv.FormatFloat(s.Weight, 'f', -1, 64), render.Thousands(s.Partitions),
+			render.Thousands(s.Capacity), render.Percent(s.Fraction), fmt.Sprintf("%.3f", s.Load), render.Bar(s.Fraction/max(most, 1e-9)/2, render.BarWidth))
 	}
-	lines = append(lines, t.lines()...)
+	lines = append(lines, t.Lines()...)
 	for _, w := range r.Waiting {
-		lines = append(lines, fmt.Sprintf("%s at %s: %s", w.Service, r.Node, report.OneLine(w.Text)))
+		lines = append(lines, fmt.Sprintf("%s at %s: %s", w.Service, r.Node, render.OneLine(w.Text)))
 	}
 	if len(r.Changes) == 0 {
 		return lines
 	}
-	changes := newTable(">AGO", ">OWNERS", ">MOVED", ">REQUIRED", ">RATIO", "WHAT", "TABLE")
+	changes := render.NewTable(">AGO", ">OWNERS", ">MOVED", ">REQUIRED", ">RATIO", "WHAT", "TABLE")
 	for _, c := range slices.Backward(r.Changes) {
 		ratio := "-"
 		if c.Required > 0 {
 			ratio = fmt.Sprintf("%.2f", float64(c.Moved)/float64(c.Required))
 		}
-		changes.add(age(now.Sub(c.At).Seconds()), fmt.Sprint(c.Owners), thousands(c.Moved), thousands(c.Required), ratio, whoChanged(&c), c.New)
+		changes.Add(render.Age(now.Sub(c.At).Seconds()), fmt.Sprint(c.Owners), render.Thousands(c.Moved), render.Thousands(c.Required), ratio, whoChanged(&c), c.New)
 	}
-	return append(append(lines, "", "the last changes of its table:"), changes.lines()...)
+	return append(append(lines, "", "recent table changes:"), changes.Lines()...)
 }

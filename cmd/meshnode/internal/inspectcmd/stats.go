@@ -1,4 +1,4 @@
-package main
+package inspectcmd
 
 import (
 	"context"
@@ -6,67 +6,59 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
 )
 
-const statsLong = `Shows what a node has counted since it started: calls, retries, failovers, moved
-partitions, bytes and errors of its connections.
+const statsLong = `Shows a node's counters since it started: calls, retries, failovers, moved partitions,
+and connection bytes and errors.
 
-With --prometheus it prints everything in the text format of Prometheus, with the
-histograms of latencies, and what the Go runtime and the process take. The same is
-at /metrics of 'meshnode run --http', where Prometheus gets it.`
+With --prometheus it prints all metrics in the Prometheus text format, including latency
+histograms and Go runtime and process metrics. 'meshnode run --http' serves the same
+data at /metrics.`
 
-func newStats(a *app) *cobra.Command {
+func newStats(a *cli.App) *cobra.Command {
 	var prometheus bool
 	cmd := &cobra.Command{
 		Use:   "stats",
-		Short: "Show what a node has counted",
+		Short: "Show a node's counters",
 		Long:  statsLong,
 		Example: `  meshnode stats
   meshnode stats -o json | jq '{failovers, retries, hedges}'
   meshnode stats --prometheus | grep meshnode_call_duration_seconds`,
-		Args: noArgs,
-		RunE: action(func(ctx context.Context, _ *cobra.Command, _ []string) error { return a.stats(ctx, prometheus) }),
+		Args: cli.NoArgs,
+		RunE: a.WithClient(func(ctx context.Context, c rpc.Caller, _ []string) error {
+			return runStats(ctx, a, c, prometheus)
+		}),
 	}
-	a.anyAddrFlag(cmd)
-	cmd.Flags().BoolVar(&prometheus, "prometheus", false, "print the text format of Prometheus")
-	a.outputFlag(cmd)
+	a.AnyAddrFlag(cmd)
+	cmd.Flags().BoolVar(&prometheus, "prometheus", false, "print all metrics in the Prometheus text format")
+	a.OutputFlag(cmd)
 	return cmd
 }
 
-func (a *app) stats(ctx context.Context, prometheus bool) error {
-	c, err := a.dial(ctx)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
+func runStats(ctx context.Context, a *cli.App, c rpc.Caller, prometheus bool) error {
 	if prometheus {
 		reply, err := node.Metrics.Call(ctx, c, &node.MetricsRequest{})
 		if err != nil {
 			return err
 		}
-		return a.printLines(strings.TrimRight(reply.Text, "\n"))
+		return a.PrintLines(strings.TrimRight(reply.Text, "\n"))
 	}
 	reply, err := node.Statistics.Call(ctx, c, &node.StatisticsRequest{})
 	if err != nil {
 		return err
 	}
-	if a.json() {
-		return a.printJSON(reply.Counters)
+	if a.JSON() {
+		return a.PrintJSON(reply.Counters)
 	}
-	t := newTable("COUNTER", ">VALUE")
+	t := render.NewTable("COUNTER", ">VALUE")
 	for _, name := range slices.Sorted(maps.Keys(reply.Counters)) {
-		t.add(name, thousands(reply.Counters[name]))
+		t.Add(name, render.Thousands(reply.Counters[name]))
 	}
-	return a.printLines(t.lines()...)
-}
-
-// addProcessMetrics adds those of the Go runtime and of this process to the metrics of a node.
-func addProcessMetrics(n *node.Node) {
-	n.AddMetrics(collectors.NewGoCollector())
-	n.AddMetrics(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	n.AddMetrics(collectors.NewBuildInfoCollector())
+	return a.PrintLines(t.Lines()...)
 }

@@ -1,4 +1,4 @@
-package main
+package inspectcmd
 
 import (
 	"cmp"
@@ -9,52 +9,50 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/overview"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/sim/report"
+	"github.com/meshnode/meshnode/rpc"
 )
 
-const topLong = `Shows a whole mesh in a terminal, live: members with their load, calls by method, and
-what has happened lately. It is the console (docs/console.md) without a browser.
+const topLong = `Shows a live view of the cluster in the terminal: members and their load, calls by
+method, and recent events. It has the same data as the console (docs/console.md).
 
-The node at --addr names the members, and each of them is asked what it does. CALLS/S
-are the calls that a member's handlers serve, without the mesh's own. RUNNING are the
-calls and streams that it serves now, with the mesh's own, such as those of top. The
-members in trouble come first, then the busiest.
+It gets the member list from the node at --addr and polls each member. CALLS/S is the
+rate of calls that a member serves, excluding built-in methods. RUNNING is the number of
+its in-flight calls and streams, including built-in ones. Unhealthy members are listed
+first, then the busiest.
 
-Ctrl-C ends it. With --once it prints one view after a second and ends, as it does when
-the output is no terminal. With -o json it prints a line for each look, with everything
-that /v1/mesh has.`
+Press Ctrl-C to exit. With --once, or if stdout is not a terminal, it prints one snapshot
+after a second and exits. With -o json it prints one line per poll, in the format of /v1/mesh.`
 
-// topFrame is the size of a view that goes to no terminal.
-const topFrame = 24
+// defaultRows is the height of the view when stdout is not a terminal.
+const defaultRows = 24
 
-func newTop(a *app) *cobra.Command {
+func newTop(a *cli.App) *cobra.Command {
 	var once bool
 	cmd := &cobra.Command{
 		Use:   "top",
-		Short: "Watch a whole mesh: members, load, calls, events",
+		Short: "Show live members, load, calls and events",
 		Long:  topLong,
 		Example: `  meshnode top
   meshnode top --addr 10.0.0.7:7101 --once
   meshnode top --once -o json | jq '.methods[] | {name, p99: .served.p99_ms}'`,
-		Args: noArgs,
-		RunE: action(func(ctx context.Context, _ *cobra.Command, _ []string) error { return a.top(ctx, once) }),
+		Args: cli.NoArgs,
+		RunE: a.WithClient(func(ctx context.Context, c rpc.Caller, _ []string) error {
+			return runTop(ctx, a, c, once)
+		}),
 	}
-	a.anyAddrFlag(cmd)
-	cmd.Flags().BoolVar(&once, "once", false, "print one view and end")
-	a.outputFlag(cmd)
+	a.AnyAddrFlag(cmd)
+	cmd.Flags().BoolVar(&once, "once", false, "print one snapshot and exit")
+	a.OutputFlag(cmd)
 	return cmd
 }
 
-func (a *app) top(ctx context.Context, once bool) error {
-	c, err := a.dial(ctx)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	once = once || !a.json() && !isTerminal(a.stdout)
-	survey, screen := overview.New(overview.Config{Caller: c}), &canvas{out: a.stdout, coloured: colours(a.stdout)}
+func runTop(ctx context.Context, a *cli.App, c rpc.Caller, once bool) error {
+	once = once || !a.JSON() && !render.IsTerminal(a.Stdout)
+	survey, screen := overview.New(overview.Config{Caller: c}), &render.Canvas{Out: a.Stdout, Color: render.UseColor(a.Stdout)}
 	for {
 		began := time.Now()
 		mesh, err := survey.Look(ctx)
@@ -64,12 +62,12 @@ func (a *app) top(ctx context.Context, once bool) error {
 		case err != nil:
 			return err
 		case once && !mesh.First:
-			return a.topOnce(mesh)
-		case !once && a.json():
-			err = a.printJSONLine(mesh)
+			return topOnce(a, mesh)
+		case !once && a.JSON():
+			err = a.PrintJSONLine(mesh)
 		case !once:
-			columns, rows, _ := terminalSize(a.stdout)
-			err = screen.draw(topLines(mesh, rows-1), columns, rows)
+			columns, rows, _ := render.TerminalSize(a.Stdout)
+			err = screen.Draw(topLines(mesh, rows-1), columns, rows)
 		}
 		if err != nil {
 			return err
@@ -82,44 +80,45 @@ func (a *app) top(ctx context.Context, once bool) error {
 	}
 }
 
-func (a *app) topOnce(mesh *overview.Mesh) error {
-	if a.json() {
-		return a.printJSON(mesh)
+func topOnce(a *cli.App, mesh *overview.Mesh) error {
+	if a.JSON() {
+		return a.PrintJSON(mesh)
 	}
-	rows := topFrame - 1
-	if _, high, ok := terminalSize(a.stdout); ok {
-		rows = high - 1
+	rows := defaultRows - 1
+	if _, height, ok := render.TerminalSize(a.Stdout); ok {
+		rows = height - 1
 	}
 	var text []string
 	for _, line := range topLines(mesh, rows) {
-		text = append(text, line.text)
+		text = append(text, line.Text)
 	}
-	return a.printLines(text...)
+	return a.PrintLines(text...)
 }
 
-// Rows of a view that are not for members: at most so many methods and events.
+// Maximum numbers of methods and events in the view.
 const (
 	topMethods = 4
 	topEvents  = 5
 )
 
-// topLines returns a view of at most so many rows. Members get what the rest leaves.
-func topLines(m *overview.Mesh, rows int) []liveLine {
+// topLines renders the view in at most rows lines. The member table gets the rows that the other
+// sections leave free.
+func topLines(m *overview.Mesh, rows int) []render.Line {
 	lines := topSummary(m)
 	methods := slices.DeleteFunc(overview.Busiest(m.Methods), func(m overview.Method) bool { return m.Own })
 	tail := topCalls(methods[:min(len(methods), topMethods)])
 	events := slices.Clone(m.Events[max(len(m.Events)-topEvents, 0):])
 	slices.Reverse(events) // the latest first
-	tail = append(tail, liveLine{})
+	tail = append(tail, render.Line{})
 	for _, e := range events {
-		tail = append(tail, liveLine{e.At.Local().Format(time.TimeOnly) + "  " + report.OneLine(eventText(&e)), eventColour(e.Kind)})
+		tail = append(tail, render.Line{Text: e.At.Local().Format(time.TimeOnly) + "  " + render.OneLine(eventText(&e)), Color: eventColor(e.Kind)})
 	}
 	lines = append(lines, topMembers(m, max(rows-len(lines)-len(tail), 2))...)
 	lines = append(lines, tail...)
 	return lines[:min(len(lines), max(rows, 1))]
 }
 
-func topSummary(m *overview.Mesh) []liveLine {
+func topSummary(m *overview.Mesh) []render.Line {
 	live, agree := 0, "all agree"
 	for i := range m.Members {
 		if m.Members[i].Live() {
@@ -135,33 +134,33 @@ func topSummary(m *overview.Mesh) []liveLine {
 	}
 	served, made := m.Total.Served, m.Total.Made
 	timed := served
-	if timed.P99 == 0 { // as inline handlers are
+	if timed.P99 == 0 { // inline handlers are not timed; use the callers' latency
 		timed = made
 	}
-	return append([]liveLine{
-		{fmt.Sprintf("%s  %s, %s  %s", report.OneLine(m.Cluster), plural(live, "member", "members"), agree, m.At.Local().Format(time.TimeOnly)), bold},
-		{text: fmt.Sprintf("%s calls/s  %s errors/s  p50 %s  p99 %s", perSecond(max(served.Calls, made.Calls)), perSecond(max(served.Errors, made.Errors)), millis(timed.P50), millis(timed.P99))},
+	return append([]render.Line{
+		{Text: fmt.Sprintf("%s  %s, %s  %s", render.OneLine(m.Cluster), render.Plural(live, "member", "members"), agree, m.At.Local().Format(time.TimeOnly)), Color: render.Bold},
+		{Text: fmt.Sprintf("%s calls/s  %s errors/s  p50 %s  p99 %s", perSecond(max(served.Calls, made.Calls)), perSecond(max(served.Errors, made.Errors)), millis(timed.P50), millis(timed.P99))},
 	}, topApps(m)...)
 }
 
-// topApps returns a line about unhealthy apps, if there are any, and an empty line.
-func topApps(m *overview.Mesh) []liveLine {
+// topApps returns a line about unhealthy apps, if any, followed by an empty line.
+func topApps(m *overview.Mesh) []render.Line {
 	down := slices.DeleteFunc(slices.Clone(m.Members), func(one overview.Member) bool { return !one.AppUnhealthy })
 	if len(down) == 0 {
-		return []liveLine{{}}
+		return []render.Line{{}}
 	}
-	text := plural(len(down), "app is", "apps are") + " unhealthy. " + down[0].Name
+	text := render.Plural(len(down), "app is", "apps are") + " unhealthy. " + down[0].Name
 	if app := down[0].App; app != nil {
-		text += ": " + report.OneLine(app.Reason)
+		text += ": " + render.OneLine(app.Reason)
 	}
-	return []liveLine{{text, red}, {}}
+	return []render.Line{{Text: text, Color: render.Red}, {}}
 }
 
-// topMembers returns a table of members, of at most so many lines.
-func topMembers(m *overview.Mesh, most int) []liveLine {
+// topMembers renders the member table in at most limit lines, unhealthy members first.
+func topMembers(m *overview.Mesh, limit int) []render.Line {
 	members := slices.Clone(m.Members)
 	slices.SortStableFunc(members, func(x, y overview.Member) int {
-		if healthy := standing(&x) == standingHealthy; healthy != (standing(&y) == standingHealthy) {
+		if healthy := memberStatus(&x) == statusServing; healthy != (memberStatus(&y) == statusServing) {
 			if healthy {
 				return 1
 			}
@@ -170,43 +169,43 @@ func topMembers(m *overview.Mesh, most int) []liveLine {
 		return cmp.Compare(y.Calls, x.Calls)
 	})
 	shown, busiest := members, 0.0
-	if len(members) > most-1 {
-		shown = members[:max(most-2, 0)]
+	if len(members) > limit-1 {
+		shown = members[:max(limit-2, 0)]
 	}
 	for i := range members {
 		busiest = max(busiest, members[i].Calls)
 	}
-	t := newTable("MEMBER", "STATE", "ZONE", ">SHARE", ">RUNNING", ">CALLS/S", "")
+	t := render.NewTable("MEMBER", "STATE", "ZONE", ">SHARE", ">RUNNING", ">CALLS/S", "")
 	for i := range shown {
 		one := &shown[i]
 		load := 0.0
 		if busiest > 0 {
 			load = one.Calls / busiest
 		}
-		t.add(one.Name, standing(one), dash(shorten(report.OneLine(one.Zone), 16)), percent(one.Share), fmt.Sprint(one.Running), perSecond(one.Calls), bar(load, barWidth/4))
+		t.Add(one.Name, memberStatus(one), render.Dash(render.Truncate(render.OneLine(one.Zone), 16)), render.Percent(one.Share), fmt.Sprint(one.Running), perSecond(one.Calls), render.Bar(load, render.BarWidth/4))
 	}
-	var lines []liveLine
-	for i, text := range t.lines() {
-		colour := dim
+	var lines []render.Line
+	for i, text := range t.Lines() {
+		color := render.Dim
 		if i > 0 {
-			colour = stateColour(shown[i-1].State)
+			color = render.StateColor(shown[i-1].State)
 			if shown[i-1].AppUnhealthy {
-				colour = red
+				color = render.Red
 			}
 		}
-		lines = append(lines, liveLine{text, colour})
+		lines = append(lines, render.Line{Text: text, Color: color})
 	}
 	if more := len(members) - len(shown); more > 0 {
-		lines = append(lines, liveLine{fmt.Sprintf("… and %s more", thousands(more)), dim})
+		lines = append(lines, render.Line{Text: fmt.Sprintf("… and %s more", render.Thousands(more)), Color: render.Dim})
 	}
 	return lines
 }
 
-// standingHealthy is the standing of a member that owns keys and answers.
-const standingHealthy = "serving"
+// statusServing is the status of a member that owns keys and responds.
+const statusServing = "serving"
 
-// standing returns a member's condition in a word or two.
-func standing(m *overview.Member) string {
+// memberStatus returns the STATE column for a member.
+func memberStatus(m *overview.Member) string {
 	switch {
 	case m.State != stateAlive:
 		return m.State
@@ -216,54 +215,54 @@ func standing(m *overview.Member) string {
 	return cmp.Or(servingText(&m.MemberInfo), m.State)
 }
 
-func topCalls(methods []overview.Method) []liveLine {
-	t := newTable("METHOD", ">CALLS/S", ">ERRORS/S", ">P50", ">P99")
+func topCalls(methods []overview.Method) []render.Line {
+	t := render.NewTable("METHOD", ">CALLS/S", ">ERRORS/S", ">P50", ">P99")
 	for _, m := range methods {
 		r := m.Served
 		if r.Calls == 0 {
 			r = m.Made
 		}
-		t.add(shorten(report.OneLine(m.Name), 34), perSecond(r.Calls), perSecond(r.Errors), millis(r.P50), millis(r.P99))
+		t.Add(render.Truncate(render.OneLine(m.Name), 34), perSecond(r.Calls), perSecond(r.Errors), millis(r.P50), millis(r.P99))
 	}
-	lines := []liveLine{{}}
-	for i, text := range t.lines() {
-		colour := dim
+	lines := []render.Line{{}}
+	for i, text := range t.Lines() {
+		color := render.Dim
 		if i > 0 {
-			colour = ""
+			color = ""
 		}
-		lines = append(lines, liveLine{text, colour})
+		lines = append(lines, render.Line{Text: text, Color: color})
 	}
 	return lines
 }
 
-// eventText describes an event in a line.
+// eventText describes an event in one line.
 func eventText(e *overview.Event) string {
 	switch e.Kind {
 	case node.EventSuspected:
 		return e.Member + " did not answer"
 	case node.EventCrashed:
-		return e.Member + " was found dead"
+		return e.Member + " was declared dead"
 	case node.EventReturned:
 		return e.Member + " is back"
 	case node.EventTakeover:
-		return fmt.Sprintf("%s served %s in the place of %s", e.By, plural(e.Count, "call", "calls"), e.Member)
+		return fmt.Sprintf("%s served %s as the fallback owner for %s", e.By, render.Plural(e.Count, "call", "calls"), e.Member)
 	case node.EventMerged:
-		return fmt.Sprintf("%s merged %s from %s, with %s", e.By, plural(e.Count, "partition", "partitions"), e.Member, plural(e.Conflicts, "conflict", "conflicts"))
+		return fmt.Sprintf("%s merged %s from %s, with %s", e.By, render.Plural(e.Count, "partition", "partitions"), e.Member, render.Plural(e.Conflicts, "conflict", "conflicts"))
 	case node.EventMoved:
 		if of := e.Change.Services; of != nil {
-			return fmt.Sprintf("%s: %s", listed(of, 3), plural(e.Change.Owners, "owner", "owners"))
+			return fmt.Sprintf("%s: %s", render.Join(of, 3), render.Plural(e.Change.Owners, "owner", "owners"))
 		}
-		return plural(e.Change.Moved, "partition", "partitions") + " moved"
+		return render.Plural(e.Change.Moved, "partition", "partitions") + " moved"
 	}
 	return e.Member + " " + e.Kind // joined, left
 }
 
-func eventColour(kind string) string {
+func eventColor(kind string) string {
 	switch kind {
 	case node.EventCrashed:
-		return red
+		return render.Red
 	case node.EventSuspected, node.EventTakeover, node.EventMerged:
-		return yellow
+		return render.Yellow
 	}
 	return ""
 }
@@ -276,13 +275,13 @@ func perSecond(rate float64) string {
 	case rate < 10:
 		return fmt.Sprintf("%.2g", rate)
 	}
-	return thousands(int64(rate + 0.5))
+	return render.Thousands(int64(rate + 0.5))
 }
 
-// millis formats milliseconds. 0 means that nothing was timed.
+// millis formats a latency in milliseconds. 0 means there were no samples.
 func millis(ms float64) string {
 	if ms == 0 {
 		return "-"
 	}
-	return brief(time.Duration(ms * float64(time.Millisecond)))
+	return render.Duration(time.Duration(ms * float64(time.Millisecond)))
 }

@@ -1,4 +1,4 @@
-package main
+package inspectcmd
 
 import (
 	"fmt"
@@ -6,23 +6,23 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
 	"github.com/meshnode/meshnode/internal/overview"
 	"github.com/meshnode/meshnode/node"
 )
 
 func testTop(t *testing.T) {
-	m := decoded[overview.Mesh](t, succeeds(t, "top", "--once", "-o", "json"))
+	m := clitest.Decode[overview.Mesh](t, meshnode.MustRun(t, "top", "--once", "-o", "json"))
 	if len(m.Members) != 3 || m.Seconds <= 0 || !m.Members[0].Answered {
 		t.Errorf("mesh %+v", m)
 	}
-	if text := succeeds(t, "top"); !strings.Contains(text, "3 members") || !strings.Contains(text, "\nn2      serving  z") {
+	if text := meshnode.MustRun(t, "top"); !strings.Contains(text, "3 members") || !strings.Contains(text, "\nn2      serving  z") {
 		t.Errorf("without a terminal:\n%s", text)
 	}
 }
 
-// TestTopFits checks that the view of a large mesh fits into a small terminal, with what is wrong
-// at the top.
-func TestTopFits(t *testing.T) {
+// The view of a large cluster fits a small terminal, with unhealthy members first.
+func TestTopOutputFitsScreen(t *testing.T) {
 	m := &overview.Mesh{Cluster: "shop", Agree: true, At: time.Now()}
 	for i := range 200 {
 		one := overview.Member{Answered: true, Calls: float64(i), MemberInfo: node.MemberInfo{Name: fmt.Sprintf("node-%d", i), State: stateAlive, Serving: "serving", Zone: "eu\x1b[31m"}}
@@ -43,11 +43,11 @@ func TestTopFits(t *testing.T) {
 		}
 		text := ""
 		for _, line := range lines {
-			if text += line.text + "\n"; len([]rune(line.text)) > 79 || strings.Contains(line.text, "\x1b") {
-				t.Errorf("%d rows: %q", rows, line.text)
+			if text += line.Text + "\n"; len([]rune(line.Text)) > 79 || strings.Contains(line.Text, "\x1b") {
+				t.Errorf("%d rows: %q", rows, line.Text)
 			}
 		}
-		if !strings.Contains(lines[4].text, "node-7 ") || !strings.Contains(lines[5].text, "node-199 ") || !strings.Contains(text, "cart.199") || !strings.Contains(text, "b served 199 calls") {
+		if !strings.Contains(lines[4].Text, "node-7 ") || !strings.Contains(lines[5].Text, "node-199 ") || !strings.Contains(text, "cart.199") || !strings.Contains(text, "b served 199 calls") {
 			t.Errorf("%d rows:\n%s", rows, text)
 		}
 	}

@@ -1,20 +1,20 @@
-package main
+package outboxcmd
 
 import (
 	"context"
 	"errors"
 	"path/filepath"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/datadir"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/outbox"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// outboxDir is the folder of a node's outbox in its data directory.
-const outboxDir = "outbox"
-
-// boxView is an outbox as the commands use it: that of a running node, or a directory.
-type boxView interface {
+// backend is the outbox that a command operates on: a running node's, or one opened from a
+// directory.
+type backend interface {
 	status(ctx context.Context) (outbox.Status, error)
 	list(ctx context.Context, state string, limit int) ([]outbox.CallInfo, error)
 	show(ctx context.Context, id string) (outbox.CallInfo, error)
@@ -23,118 +23,121 @@ type boxView interface {
 	close() error
 }
 
-// viewBox opens the outbox that the flags name. writes reports whether the command will change it.
-func (a *app) viewBox(ctx context.Context, f *outboxFlags, writes bool) (boxView, error) {
+// openBackend opens the outbox selected by --dir or --addr. A directory is opened read-only unless
+// writes is set.
+func openBackend(ctx context.Context, a *cli.App, f *outboxFlags, writes bool) (backend, error) {
 	if f.dir == "" {
-		c, err := a.dial(ctx)
+		c, err := a.Dial(ctx)
 		if err != nil {
 			return nil, err
 		}
-		return &remoteBox{c: c, addr: a.addr}, nil
+		return &nodeBackend{c: c, addr: a.Addr}, nil
 	}
-	dir, err := boxIn(f.dir)
+	dir, err := findOutbox(f.dir)
 	if err != nil {
 		return nil, err
 	}
 	box, err := outbox.Open(dir, outbox.Config{ReadOnly: !writes})
 	if errors.Is(err, outbox.ErrInUse) {
-		return nil, failf(rpc.FailedPrecondition, "%v: ask the process itself with --addr, or stop it", err)
+		return nil, cli.Failf(rpc.FailedPrecondition, "%v: connect to the process with --addr, or stop it", err)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return &localBox{box}, nil
+	return &dirBackend{box}, nil
 }
 
-// boxIn returns the path of the outbox that --dir means. It is in a subfolder if dir is the data
-// directory of 'meshnode run'. If a program that embeds a node keeps the outbox, it is dir itself.
-func boxIn(dir string) (string, error) {
-	below := filepath.Join(dir, outboxDir)
+// findOutbox returns the outbox path for --dir: a subdirectory if dir is the data directory of
+// 'meshnode run', or dir itself for the outbox of an embedded node.
+func findOutbox(dir string) (string, error) {
+	below := filepath.Join(dir, datadir.OutboxDir)
 	for _, place := range []string{below, dir} {
 		if outbox.IsDir(place) {
 			return place, nil
 		}
 	}
-	return "", failf(rpc.NotFound, "--dir %s: no outbox there, nor in %s; want the --data-dir of a node, or the directory that a program has given to outbox.Open", dir, below)
+	return "", cli.Failf(rpc.NotFound, "--dir %s: no outbox there or in %s; want a node's --data-dir, or a directory passed to outbox.Open", dir, below)
 }
 
-type localBox struct{ box *outbox.Box }
+type dirBackend struct{ box *outbox.Box }
 
-func (l *localBox) status(context.Context) (outbox.Status, error) { return l.box.Status(), nil }
+func (l *dirBackend) status(context.Context) (outbox.Status, error) { return l.box.Status(), nil }
 
-func (l *localBox) list(_ context.Context, state string, limit int) ([]outbox.CallInfo, error) {
+func (l *dirBackend) list(_ context.Context, state string, limit int) ([]outbox.CallInfo, error) {
 	return l.box.List(limit, func(one outbox.CallInfo) bool { return state == "" || one.State == state }), nil
 }
 
-func (l *localBox) show(_ context.Context, id string) (outbox.CallInfo, error) { return l.box.Show(id) }
+func (l *dirBackend) show(_ context.Context, id string) (outbox.CallInfo, error) {
+	return l.box.Show(id)
+}
 
-func (l *localBox) decide(_ context.Context, id string, retry bool) error {
+func (l *dirBackend) decide(_ context.Context, id string, retry bool) error {
 	if retry {
 		return l.box.Retry(id)
 	}
 	return l.box.Drop(id)
 }
 
-func (l *localBox) cancel(ctx context.Context, id string) (outbox.CallInfo, error) {
+func (l *dirBackend) cancel(ctx context.Context, id string) (outbox.CallInfo, error) {
 	return l.box.Cancel(ctx, id)
 }
 
-func (l *localBox) close() error { return l.box.Close() }
+func (l *dirBackend) close() error { return l.box.Close() }
 
-type remoteBox struct {
+type nodeBackend struct {
 	c    *node.Client
 	addr string
 }
 
-// none replaces the error of a node without an outbox by one that says how to get one.
-func (r *remoteBox) none(err error) error {
+// explainNoOutbox replaces the error from a node without an outbox with advice on enabling it.
+func explainNoOutbox(err error, addr string) error {
 	if errors.Is(err, rpc.Unimplemented) {
-		return failf(rpc.Unimplemented, "the node at %s has no outbox: run it with --data-dir", r.addr)
+		return cli.Failf(rpc.Unimplemented, "the node at %s has no outbox: run it with --data-dir", addr)
 	}
 	return err
 }
 
-func (r *remoteBox) status(ctx context.Context) (outbox.Status, error) {
+func (r *nodeBackend) status(ctx context.Context) (outbox.Status, error) {
 	s, err := outbox.StatusMethod.Call(ctx, r.c, &outbox.StatusRequest{})
 	if err != nil {
-		return outbox.Status{}, r.none(err)
+		return outbox.Status{}, explainNoOutbox(err, r.addr)
 	}
 	return *s, nil
 }
 
-func (r *remoteBox) list(ctx context.Context, state string, limit int) ([]outbox.CallInfo, error) {
+func (r *nodeBackend) list(ctx context.Context, state string, limit int) ([]outbox.CallInfo, error) {
 	reply, err := outbox.ListMethod.Call(ctx, r.c, &outbox.ListRequest{State: state, Limit: limit})
 	if err != nil {
-		return nil, r.none(err)
+		return nil, explainNoOutbox(err, r.addr)
 	}
 	return reply.Calls, nil
 }
 
-func (r *remoteBox) show(ctx context.Context, id string) (outbox.CallInfo, error) {
+func (r *nodeBackend) show(ctx context.Context, id string) (outbox.CallInfo, error) {
 	l, err := outbox.ShowMethod.Call(ctx, r.c, &outbox.ShowRequest{ID: id})
 	if err != nil {
-		return outbox.CallInfo{}, r.none(err)
+		return outbox.CallInfo{}, explainNoOutbox(err, r.addr)
 	}
 	return *l, nil
 }
 
-func (r *remoteBox) decide(ctx context.Context, id string, retry bool) error {
+func (r *nodeBackend) decide(ctx context.Context, id string, retry bool) error {
 	_, err := outbox.DecideMethod.Call(ctx, r.c, &outbox.DecideRequest{ID: id, Retry: retry, Drop: !retry})
-	return r.none(err)
+	return explainNoOutbox(err, r.addr)
 }
 
-func (r *remoteBox) cancel(ctx context.Context, id string) (outbox.CallInfo, error) {
+func (r *nodeBackend) cancel(ctx context.Context, id string) (outbox.CallInfo, error) {
 	reply, err := outbox.DecideMethod.Call(ctx, r.c, &outbox.DecideRequest{ID: id, Cancel: true})
 	if err != nil {
-		return outbox.CallInfo{}, r.none(err)
+		return outbox.CallInfo{}, explainNoOutbox(err, r.addr)
 	}
 	if reply.Canceled == nil {
-		return outbox.CallInfo{}, failf(rpc.Internal, "the node at %s does not say what it has cancelled", r.addr)
+		return outbox.CallInfo{}, cli.Failf(rpc.Internal, "the node at %s did not return the canceled call", r.addr)
 	}
 	return *reply.Canceled, nil
 }
 
-func (r *remoteBox) close() error {
+func (r *nodeBackend) close() error {
 	r.c.Close()
 	return nil
 }

@@ -1,4 +1,6 @@
-package main
+// Package outboxcmd implements the outbox command, which inspects and manages durable calls on a
+// running node or in a directory, and the enqueuing for call --durable.
+package outboxcmd
 
 import (
 	"context"
@@ -11,24 +13,28 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/outbox"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-const outboxLong = `Looks at durable calls, and decides about those that were given up.
+const outboxLong = `Inspects durable calls and manages dead letters.
 
-A durable call is on the disk of the node that took it until its owner has executed
-it, or it is refused for good, expires or is cancelled: then it is a dead letter,
-which waits for 'retry' or 'drop'. The calls of one key are made one after the other:
-'list' shows under REASON which call a pending one waits for, and how that one fares. RAN is whether a call was
-executed: "maybe" if an attempt may have, such as one that a handler without a
-transaction answered with an error. A call whose method nobody serves holds up its key
-until you cancel it, or for the time of 'meshnode run --give-up-after'.
+A durable call stays on the disk of the node that accepted it until the key's owner
+has executed it. A call that fails permanently, expires or is canceled becomes a dead
+letter, which stays until you 'retry' or 'drop' it.
 
---addr asks a node that runs; --dir reads the directory of one (its --data-dir),
-whether it runs or not. Only the node knows how the attempts of a pending call have
-ended. 'cancel', 'retry' and 'drop' of a directory need the node to be stopped.`
+Calls for one key execute in order. In 'list', REASON shows which call a pending call
+is blocked on, and that call's status. RAN shows whether a call was executed; it is
+"maybe" if an attempt may have had an effect, such as when a non-transactional handler
+returned an error. A call whose method no node serves blocks its key until you cancel
+it or the node's --give-up-after expires.
+
+--addr queries a running node. --dir reads a node's --data-dir, whether or not the node
+is running, but cannot show the attempts of pending calls. With --dir, 'cancel', 'retry'
+and 'drop' require the node to be stopped.`
 
 const outboxExample = `  meshnode outbox status --dir /var/lib/meshnode
   meshnode outbox list --state dead --addr 127.0.0.1:7101
@@ -36,113 +42,82 @@ const outboxExample = `  meshnode outbox status --dir /var/lib/meshnode
   meshnode outbox retry order-17
   meshnode outbox status -o json | jq .pending`
 
-// outboxFlags are the flags of the outbox commands.
 type outboxFlags struct {
 	dir   string
 	state string
 	limit int
 }
 
-func newOutbox(a *app) *cobra.Command {
+// Commands returns the outbox command.
+func Commands(a *cli.App) []*cobra.Command {
 	f := &outboxFlags{}
-	cmd := &cobra.Command{
-		Use:     "outbox",
-		Short:   "Look at durable calls, and decide about dead letters",
-		Long:    outboxLong,
-		Example: outboxExample,
-		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 0 {
-				return unknownCommand(cmd, fmt.Errorf("unknown command %q", args[0]))
-			}
-			return nil
-		},
-		RunE:                       func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
-		SuggestionsMinimumDistance: 2,
+	cmd := cli.Parent(&cobra.Command{Use: "outbox", Short: "Inspect durable calls and manage dead letters", Long: outboxLong, Example: outboxExample})
+	addSubcommand(a, cmd, f, &cobra.Command{
+		Use: "status", Short: "Show the backlog and the state of the log", Args: cli.NoArgs,
+		Example: "  meshnode outbox status --dir /var/lib/meshnode\n  meshnode outbox status -o json | jq .pending",
+	}, func(ctx context.Context, box backend, _ []string) error { return runStatus(ctx, a, box) })
+	list := addSubcommand(a, cmd, f, &cobra.Command{
+		Use: "list", Short: "List calls, oldest first", Args: cli.NoArgs,
+		Example: "  meshnode outbox list --state dead\n  meshnode outbox list --state pending -n 20 --dir /var/lib/meshnode",
+	}, func(ctx context.Context, box backend, _ []string) error { return runList(ctx, a, box, f) })
+	cli.ChoiceFlag(list, &f.state, "state", "s", "", "list only calls in this `state`: pending, later (not yet due), done or dead",
+		"pending", "later", "done", "dead")
+	cli.Flag(list, &f.limit, "limit", "n", "1000", "list at most `n` calls", cli.ParseCount(1, 1000))
+	byID := func(name, short string, body func(context.Context, *cli.App, backend, string) error) {
+		addSubcommand(a, cmd, f, &cobra.Command{Use: name + " ID", Short: short, Example: "  meshnode outbox " + name + " order-17", Args: oneID},
+			func(ctx context.Context, box backend, args []string) error { return body(ctx, a, box, args[0]) })
 	}
-	sub := func(use, short, example string, args cobra.PositionalArgs, body boxCommand) *cobra.Command {
-		return a.addBoxCommand(cmd, f, &cobra.Command{Use: use, Short: short, Example: example, Args: args}, body)
-	}
-	sub("status", "Show how many calls wait, since when, and what a recovery would read",
-		"  meshnode outbox status --dir /var/lib/meshnode\n  meshnode outbox status -o json | jq .pending", noArgs, func(ctx context.Context, v boxView, _ []string) error {
-			return a.boxStatus(ctx, v)
-		})
-	list := sub("list", "List calls, the oldest first",
-		"  meshnode outbox list --state dead\n  meshnode outbox list --state pending -n 20 --dir /var/lib/meshnode", noArgs, func(ctx context.Context, v boxView, _ []string) error {
-			return a.boxList(ctx, v, f)
-		})
-	flagOf(list, &f.state, "state", "s", "", "only those that are pending, later (not due yet), done or dead", parseLetterState)
-	completeChoices(list, "state", letterStates())
-	flagOf(list, &f.limit, "limit", "n", "1000", "at most `n`", parseCount(1, 1000))
-	sub("show ID", "Show one call with its request, and its reply or why it was given up", "  meshnode outbox show order-17", oneID, func(ctx context.Context, v boxView, args []string) error {
-		return a.boxShow(ctx, v, args[0])
-	})
-	sub("retry ID", "Have a dead letter tried again", "  meshnode outbox retry order-17", oneID, func(ctx context.Context, v boxView, args []string) error {
-		return a.boxRetry(ctx, v, args[0])
-	})
-	sub("cancel ID", "End a pending call: it becomes a dead letter", "  meshnode outbox cancel order-17", oneID, func(ctx context.Context, v boxView, args []string) error {
-		return a.boxCancel(ctx, v, args[0])
-	})
-	sub("drop ID", "Forget a dead letter; a pending call is cancelled first", "  meshnode outbox drop order-17", oneID, func(ctx context.Context, v boxView, args []string) error {
-		return a.boxDrop(ctx, v, args[0])
-	})
-	return cmd
+	byID("show", "Show a call's request, and its reply or failure reason", runShow)
+	byID("retry", "Retry a dead letter", runRetry)
+	byID("cancel", "Cancel a pending call, making it a dead letter", runCancel)
+	byID("drop", "Delete a dead letter, or cancel and delete a pending call", runDrop)
+	return []*cobra.Command{cmd}
 }
 
-// boxCommand is what a command does with the outbox that its flags name.
-type boxCommand func(ctx context.Context, v boxView, args []string) error
+// subcommand is the body of an outbox subcommand.
+type subcommand func(ctx context.Context, box backend, args []string) error
 
-// addBoxCommand adds a command below outbox, with the flags that name an outbox.
-func (a *app) addBoxCommand(parent *cobra.Command, f *outboxFlags, cmd *cobra.Command, body boxCommand) *cobra.Command {
-	cmd.RunE = action(func(ctx context.Context, cmd *cobra.Command, args []string) (err error) {
+// addSubcommand adds cmd to parent, with the flags that select an outbox.
+func addSubcommand(a *cli.App, parent *cobra.Command, f *outboxFlags, cmd *cobra.Command, body subcommand) *cobra.Command {
+	cmd.RunE = cli.Action(func(ctx context.Context, cmd *cobra.Command, args []string) (err error) {
 		switch {
-		case f.dir == "" && given(cmd, "dir"):
-			return usagef("--dir needs a directory")
-		case f.dir != "" && given(cmd, "addr"):
-			if !given(cmd, "dir") { // --dir comes from its variable, so --addr wins
+		case f.dir == "" && cli.Given(cmd, "dir"):
+			return cli.Usagef("--dir needs a directory")
+		case f.dir != "" && cli.Given(cmd, "addr"):
+			if !cli.Given(cmd, "dir") { // --dir came from the environment, so --addr wins
 				f.dir = ""
 				break
 			}
-			return usagef("--addr asks a node and --dir reads a directory; give one")
+			return cli.Usagef("--addr and --dir are mutually exclusive; give one")
 		}
-		v, err := a.viewBox(ctx, f, slices.Contains([]string{"cancel", "retry", "drop"}, cmd.Name()))
+		box, err := openBackend(ctx, a, f, slices.Contains([]string{"cancel", "retry", "drop"}, cmd.Name()))
 		if err != nil {
 			return err
 		}
-		defer func() { err = errors.Join(err, v.close()) }()
-		return body(ctx, v, args)
+		defer func() { err = errors.Join(err, box.close()) }()
+		return body(ctx, box, args)
 	})
-	cmd.Flags().StringVarP(&f.dir, "dir", "d", "", "read the data `directory` of a node, or an outbox that a program keeps, instead of asking --addr")
-	a.addrFlag(cmd, "ask the node at `host:port`")
-	a.outputFlag(cmd)
+	cmd.Flags().StringVarP(&f.dir, "dir", "d", "", "read a node's data `directory`, or an outbox directory, instead of connecting to --addr")
+	a.AddrFlag(cmd, "`host:port` of the node")
+	a.OutputFlag(cmd)
 	parent.AddCommand(cmd)
 	return cmd
 }
 
-// boxDrop forgets a dead letter. It first cancels a pending call.
-func (a *app) boxDrop(ctx context.Context, v boxView, id string) error {
-	l, err := v.show(ctx, id)
+// runDrop deletes a dead letter. It cancels a pending call first.
+func runDrop(ctx context.Context, a *cli.App, box backend, id string) error {
+	call, err := box.show(ctx, id)
 	switch {
 	case err != nil:
 		return err
-	case l.State == "done":
-		return failf(rpc.FailedPrecondition, "%s is done: it was executed, and its result goes by itself; 'drop' is for dead letters and pending calls", id)
-	case l.State == "pending" || l.State == "later":
-		if l, err = v.cancel(ctx, id); err != nil {
+	case call.State == "done":
+		return cli.Failf(rpc.FailedPrecondition, "%s was executed and its result expires automatically; 'drop' applies to dead letters and pending calls", id)
+	case call.State == "pending" || call.State == "later":
+		if call, err = box.cancel(ctx, id); err != nil {
 			return err
 		}
 	}
-	return a.boxDropped(ctx, v, l)
-}
-
-func letterStates() []string { return []string{"pending", "later", "done", "dead"} }
-
-func parseLetterState(text string) (string, error) {
-	for _, s := range letterStates() {
-		if text == s {
-			return s, nil
-		}
-	}
-	return "", wantOneOf(letterStates())
+	return dropDeadLetter(ctx, a, box, call)
 }
 
 func oneID(_ *cobra.Command, args []string) error {
@@ -155,148 +130,145 @@ func oneID(_ *cobra.Command, args []string) error {
 	return fmt.Errorf("unexpected argument %q", args[1])
 }
 
-func (a *app) boxStatus(ctx context.Context, v boxView) error {
-	s, err := v.status(ctx)
+func runStatus(ctx context.Context, a *cli.App, box backend) error {
+	s, err := box.status(ctx)
 	if err != nil {
 		return err
 	}
-	if a.json() {
-		return a.printJSON(s)
+	if a.JSON() {
+		return a.PrintJSON(s)
 	}
-	t := newTable("", "")
-	t.add("pending", thousands(s.Pending))
+	t := render.NewTable("", "")
+	t.Add("pending", render.Thousands(s.Pending))
 	if !s.Oldest.IsZero() {
-		t.add("oldest", "taken "+brief(time.Since(s.Oldest))+" ago")
+		t.Add("oldest", "accepted "+render.Duration(time.Since(s.Oldest))+" ago")
 	}
 	if s.Blocked > 0 {
-		t.add("blocked", thousands(s.Blocked)+" of them wait for another call of their key: 'meshnode outbox list --state pending'")
+		t.Add("blocked", render.Thousands(s.Blocked)+" of them wait for another call of their key: 'meshnode outbox list --state pending'")
 	}
 	if s.Failing > 0 {
-		t.add("failing", thousands(s.Failing)+" of them failed when last tried")
+		t.Add("failing", render.Thousands(s.Failing)+" of them failed when last tried")
 	}
 	if s.Later > 0 {
-		t.add("later", thousands(s.Later)+" calls are not due yet: 'meshnode outbox list --state later'")
+		t.Add("later", render.Thousands(s.Later)+" calls are not due yet: 'meshnode outbox list --state later'")
 	}
-	t.add("dead letters", thousands(s.Dead))
-	t.add("results kept", thousands(s.Done))
-	t.add("log", thousands(s.LogBytes)+" bytes, up to "+s.Position)
+	t.Add("dead letters", render.Thousands(s.Dead))
+	t.Add("results kept", render.Thousands(s.Done))
+	t.Add("log", render.Thousands(s.LogBytes)+" bytes, up to "+s.Position)
 	if s.Checkpoint == 0 {
-		t.add("checkpoint", "none yet: a recovery reads the whole log")
+		t.Add("checkpoint", "none yet: a recovery reads the whole log")
 	} else {
-		t.add("checkpoint", strconv.FormatUint(s.Checkpoint, 10)+": a recovery reads it, and the log from there")
+		t.Add("checkpoint", strconv.FormatUint(s.Checkpoint, 10)+": a recovery reads it, and the log from there")
 	}
 	if s.Holds >= 0 {
-		t.add("partitions held", thousands(s.Holds))
+		t.Add("partitions held", render.Thousands(s.Holds))
 	}
 	if s.Waiting > 0 {
-		t.add("waited for", thousands(s.Waiting)+" partitions, whose state is elsewhere")
+		t.Add("waited for", render.Thousands(s.Waiting)+" partitions, whose state is elsewhere")
 	}
 	for _, one := range s.Silent {
-		t.add("silent", one.String())
+		t.Add("silent", one.String())
 	}
 	if s.Broken != "" {
-		t.add("broken", s.Broken)
+		t.Add("broken", s.Broken)
 	}
-	return a.printLines(t.lines()[1:]...) // skip the empty heading
+	return a.PrintLines(t.Lines()[1:]...) // skip the empty heading
 }
 
-func (a *app) boxList(ctx context.Context, v boxView, f *outboxFlags) error {
-	letters, err := v.list(ctx, f.state, f.limit)
+func runList(ctx context.Context, a *cli.App, box backend, f *outboxFlags) error {
+	calls, err := box.list(ctx, f.state, f.limit)
 	if err != nil {
 		return err
 	}
-	if a.json() {
-		if letters == nil {
-			letters = []outbox.CallInfo{}
+	if a.JSON() {
+		if calls == nil {
+			calls = []outbox.CallInfo{}
 		}
-		return a.printJSON(letters)
+		return a.PrintJSON(calls)
 	}
-	t := newTable("ID", "STATE", "METHOD", "KEY", ">AGE", ">TRIED", "RAN", "REASON")
-	for _, l := range letters {
-		tried := thousands(l.Attempts)
-		if f.dir != "" && l.State == "pending" { // attempts are counted in memory
+	t := render.NewTable("ID", "STATE", "METHOD", "KEY", ">AGE", ">TRIED", "RAN", "REASON")
+	for _, call := range calls {
+		tried := render.Thousands(call.Attempts)
+		if f.dir != "" && call.State == "pending" { // attempt counts are not persisted
 			tried = "?"
 		}
-		t.add(l.ID, l.State, l.Method, l.Key, brief(time.Since(l.Enqueued)), tried, ran(l), l.Reason)
+		t.Add(call.ID, call.State, call.Method, call.Key, render.Duration(time.Since(call.Enqueued)), tried, ran(call), call.Reason)
 	}
-	return a.printLines(t.lines()...)
+	return a.PrintLines(t.Lines()...)
 }
 
 // ran returns whether a call was executed: yes, no or maybe.
-func ran(l outbox.CallInfo) string {
+func ran(call outbox.CallInfo) string {
 	switch {
-	case l.State == "done":
+	case call.State == "done":
 		return "yes"
-	case l.MayHaveRun:
+	case call.MayHaveRun:
 		return "maybe"
 	}
 	return "no"
 }
 
-// decisionJSON is a decision about a call in JSON output.
+// decisionJSON is the JSON output of retry and drop.
 type decisionJSON struct {
 	ID         string `json:"id"`
 	State      string `json:"state"` // pending or dropped
 	MayHaveRun bool   `json:"may_have_run,omitempty"`
 }
 
-// boxRetry makes the outbox try a dead letter again.
-func (a *app) boxRetry(ctx context.Context, v boxView, id string) error {
-	if err := v.decide(ctx, id, true); err != nil {
+// runRetry requeues a dead letter.
+func runRetry(ctx context.Context, a *cli.App, box backend, id string) error {
+	if err := box.decide(ctx, id, true); err != nil {
 		return err
 	}
-	if a.json() {
-		return a.printJSON(decisionJSON{ID: id, State: "pending"})
-	}
-	return a.printLines(id + " is pending again")
+	return a.Print(decisionJSON{ID: id, State: "pending"}, id+" is pending again")
 }
 
-// boxDropped drops a dead letter, and says whether the call may have been executed.
-func (a *app) boxDropped(ctx context.Context, v boxView, l outbox.CallInfo) error {
-	if err := v.decide(ctx, l.ID, false); err != nil {
+// dropDeadLetter deletes l and prints whether the call may have been executed.
+func dropDeadLetter(ctx context.Context, a *cli.App, box backend, call outbox.CallInfo) error {
+	if err := box.decide(ctx, call.ID, false); err != nil {
 		return err
 	}
-	if a.json() {
-		return a.printJSON(decisionJSON{ID: l.ID, State: "dropped", MayHaveRun: l.MayHaveRun})
+	if a.JSON() {
+		return a.PrintJSON(decisionJSON{ID: call.ID, State: "dropped", MayHaveRun: call.MayHaveRun})
 	}
 	text := "it was not executed"
-	if l.MayHaveRun {
+	if call.MayHaveRun {
 		text = "it may have been executed, which this does not undo"
 	}
-	return a.printLines(l.ID + " is dropped; " + text + " (" + l.Reason + ")")
+	return a.PrintLines(call.ID + " is dropped; " + text + " (" + call.Reason + ")")
 }
 
-// boxCancel cancels a call, and says whether it may have been executed.
-func (a *app) boxCancel(ctx context.Context, v boxView, id string) error {
-	l, err := v.cancel(ctx, id)
+// runCancel cancels a call and prints whether it may have been executed.
+func runCancel(ctx context.Context, a *cli.App, box backend, id string) error {
+	call, err := box.cancel(ctx, id)
 	if err != nil {
 		return err
 	}
-	if a.json() {
-		return a.printJSON(l)
+	if a.JSON() {
+		return a.PrintJSON(call)
 	}
 	text := "cancelled; it was not executed"
-	if l.MayHaveRun {
+	if call.MayHaveRun {
 		text = "cancelled; it may have been executed already, which this does not undo"
 	}
-	return a.printLines(id + " is " + text + " (" + l.Reason + ")")
+	return a.PrintLines(id + " is " + text + " (" + call.Reason + ")")
 }
 
-// letterJSON is a call in JSON output, with its request and reply as JSON.
-type letterJSON struct {
+// callJSON is a durable call in JSON output, with its request and reply decoded.
+type callJSON struct {
 	outbox.CallInfo
 	Request json.RawMessage `json:"request,omitempty"`
 	Reply   json.RawMessage `json:"reply,omitempty"`
 }
 
-func (a *app) boxShow(ctx context.Context, v boxView, id string) error {
-	l, err := v.show(ctx, id)
+func runShow(ctx context.Context, a *cli.App, box backend, id string) error {
+	call, err := box.show(ctx, id)
 	if err != nil {
 		return err
 	}
-	out := letterJSON{CallInfo: l, Request: bodyJSON(l.Request), Reply: bodyJSON(l.Reply)}
+	out := callJSON{CallInfo: call, Request: bodyJSON(call.Request), Reply: bodyJSON(call.Reply)}
 	out.CallInfo.Request, out.CallInfo.Reply = nil, nil
-	return a.printJSON(out)
+	return a.PrintJSON(out)
 }
 
 // bodyJSON converts an encoded body to JSON, or to base64 if it is not msgpack.
@@ -312,50 +284,4 @@ func bodyJSON(body []byte) json.RawMessage {
 		return nil
 	}
 	return text
-}
-
-// enqueue puts a call into a node's outbox. If wait is set, it then waits until the call has ended,
-// at most for timeout.
-func (a *app) enqueue(ctx context.Context, req *outbox.EnqueueRequest, wait bool, timeout time.Duration) error {
-	c, err := a.dial(ctx)
-	if err != nil {
-		return callFailure(err, true)
-	}
-	defer c.Close()
-	taken, err := outbox.EnqueueMethod.Call(ctx, c, req)
-	notTaken := rpc.NotExecuted(err)
-	if errors.Is(err, rpc.Unimplemented) {
-		err = failf(rpc.Unimplemented, "the node at %s has no outbox: run it with --data-dir", a.addr)
-	}
-	if err != nil {
-		return callFailure(err, notTaken)
-	}
-	if !wait {
-		if a.json() {
-			return a.printJSON(taken)
-		}
-		return a.printLines(taken.ID)
-	}
-	fmt.Fprintf(a.stderr, "%s is on the disk; waiting for its end\n", taken.ID)
-	out, err := outbox.AwaitMethod.Call(ctx, c, &outbox.AwaitRequest{ID: taken.ID}, rpc.Timeout(timeout))
-	if errors.Is(err, rpc.DeadlineExceeded) {
-		why := ""
-		if l, err := outbox.ShowMethod.Call(ctx, c, &outbox.ShowRequest{ID: taken.ID}, rpc.Timeout(lookTimeout)); err == nil && l.Reason != "" {
-			why = " (" + l.Reason + ")"
-		}
-		return failf(rpc.DeadlineExceeded, "%s has not ended within %v%s; it goes on: 'meshnode outbox show %s --addr %s'", taken.ID, timeout, why, taken.ID, a.addr)
-	}
-	if err != nil {
-		return err
-	}
-	if out.Code != 0 {
-		return failf(rpc.Code(out.Code), "%s is a dead letter: %s: %s", taken.ID, rpc.Code(out.Code), out.Message)
-	}
-	if a.json() {
-		return a.printJSON(struct {
-			ID    string          `json:"id"`
-			Reply json.RawMessage `json:"reply"`
-		}{taken.ID, bodyJSON(out.Reply)})
-	}
-	return a.printLines(string(bodyJSON(out.Reply)))
 }

@@ -1,14 +1,17 @@
-package main
+package render
 
 import (
+	"fmt"
+	"io"
 	"os"
+	"strings"
 
 	"golang.org/x/term"
 )
 
-// terminalSize returns the size of the terminal that stream writes to. ok is false if stream is not
+// TerminalSize returns the size of the terminal that stream writes to. ok is false if stream is not
 // a terminal.
-func terminalSize(stream any) (columns, rows int, ok bool) {
+func TerminalSize(stream any) (columns, rows int, ok bool) {
 	f, isFile := stream.(*os.File)
 	if !isFile || !term.IsTerminal(int(f.Fd())) {
 		return 0, 0, false
@@ -20,13 +23,95 @@ func terminalSize(stream any) (columns, rows int, ok bool) {
 	return columns, rows, true
 }
 
-// isTerminal reports whether stream writes to a terminal.
-func isTerminal(stream any) bool {
-	_, _, ok := terminalSize(stream)
+// IsTerminal reports whether stream writes to a terminal.
+func IsTerminal(stream any) bool {
+	_, _, ok := TerminalSize(stream)
 	return ok
 }
 
-// colours reports whether text on stream may be coloured.
-func colours(stream any) bool {
-	return os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" && isTerminal(stream)
+// UseColor reports whether output to stream may contain color.
+func UseColor(stream any) bool {
+	return os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" && IsTerminal(stream)
+}
+
+// Columns returns the width of the terminal that stream writes to, or 100 if it is not a terminal.
+func Columns(stream any) int {
+	if columns, _, ok := TerminalSize(stream); ok {
+		return columns
+	}
+	return 100
+}
+
+// Progress overwrites the current line of w with line. An empty line clears it. Progress does
+// nothing unless w is a terminal.
+func Progress(w io.Writer, line string) {
+	if columns, _, ok := TerminalSize(w); ok {
+		fmt.Fprintf(w, "\r%s\x1b[K", Truncate(line, columns-1))
+	}
+}
+
+// ANSI escape sequences for Line.Color.
+const (
+	Bold   = "\x1b[1m"
+	Dim    = "\x1b[2m"
+	Red    = "\x1b[31m"
+	Yellow = "\x1b[33m"
+	reset  = "\x1b[0m"
+)
+
+// Line is a line of text with an optional color.
+type Line struct{ Text, Color string }
+
+// StateColor returns the color for a member state, or for a dev process that is not a member.
+func StateColor(state string) string {
+	switch state {
+	case "dead", "ended":
+		return Red
+	case "suspect", "starting":
+		return Yellow
+	case "left":
+		return Dim
+	}
+	return ""
+}
+
+// Canvas redraws a block of lines in place on a terminal.
+type Canvas struct {
+	Out   io.Writer
+	Color bool
+
+	widths []int // widths of the previous frame's lines, in columns
+	last   string
+}
+
+// Draw replaces the previous frame with lines, truncated to columns and rows. If the terminal has
+// become narrower, it accounts for the extra rows that the previous frame now wraps onto.
+func (c *Canvas) Draw(lines []Line, columns, rows int) error {
+	if limit := max(rows-1, 1); len(lines) > limit {
+		lines = append(lines[:limit-1:limit-1], Line{Text: fmt.Sprintf("… and %d more lines", len(lines)-limit+1), Color: Dim})
+	}
+	var b strings.Builder
+	widths := make([]int, len(lines))
+	for i, line := range lines {
+		text := Truncate(line.Text, columns-1)
+		widths[i] = len([]rune(text))
+		if c.Color && line.Color != "" {
+			text = line.Color + text + reset
+		}
+		b.WriteString(text + "\n")
+	}
+	if b.String() == c.last {
+		return nil
+	}
+	up := 0
+	for _, width := range c.widths {
+		up += max((width+columns-1)/columns, 1)
+	}
+	c.last, c.widths = b.String(), widths
+	erase := ""
+	if up > 0 {
+		erase = fmt.Sprintf("\x1b[%dA\r\x1b[J", up)
+	}
+	_, err := io.WriteString(c.Out, erase+c.last)
+	return err
 }

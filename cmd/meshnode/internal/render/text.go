@@ -1,66 +1,19 @@
-package main
+// Package render formats text for people: tables, numbers, durations, and terminal views that are
+// redrawn in place.
+package render
 
 import (
 	"fmt"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 	"unicode/utf8"
-
-	"github.com/meshnode/meshnode/sim/report"
 )
 
-// table is a text table with aligned columns.
-type table struct {
-	head  []string
-	right []bool // by column: align to the right, as for numbers
-	rows  [][]string
-}
-
-// newTable returns a table with these headings. A column whose heading starts with ">" is aligned
-// to the right.
-func newTable(heads ...string) *table {
-	t := &table{}
-	for _, head := range heads {
-		name, right := strings.CutPrefix(head, ">")
-		t.head = append(t.head, name)
-		t.right = append(t.right, right)
-	}
-	return t
-}
-
-func (t *table) add(cells ...string) { t.rows = append(t.rows, cells) }
-
-// lines returns the heading and the rows, without trailing spaces.
-func (t *table) lines() []string {
-	all := append([][]string{t.head}, t.rows...)
-	widths := make([]int, len(t.head))
-	for _, row := range all {
-		for i, cell := range row {
-			widths[i] = max(widths[i], utf8.RuneCountInString(cell))
-		}
-	}
-	lines := make([]string, len(all))
-	for i, row := range all {
-		var b strings.Builder
-		for col, cell := range row {
-			if col > 0 {
-				b.WriteString("  ")
-			}
-			blanks := strings.Repeat(" ", widths[col]-utf8.RuneCountInString(cell))
-			if t.right[col] {
-				b.WriteString(blanks + cell)
-			} else {
-				b.WriteString(cell + blanks)
-			}
-		}
-		lines[i] = strings.TrimRight(b.String(), " ")
-	}
-	return lines
-}
-
-// thousands formats 104334 as 104,334.
-func thousands[T int | int64 | uint64](n T) string {
+// Thousands formats 104334 as 104,334.
+func Thousands[T int | int64 | uint64](n T) string {
 	digits := strconv.FormatInt(int64(n), 10)
 	var b strings.Builder
 	for i, d := range digits {
@@ -72,28 +25,31 @@ func thousands[T int | int64 | uint64](n T) string {
 	return b.String()
 }
 
-// plural formats a number with its noun: 1 process, 5 processes.
-func plural(n int, one, many string) string {
+// Plural formats a number with its noun: 1 process, 5 processes.
+func Plural(n int, one, many string) string {
 	if n == 1 {
 		return "1 " + one
 	}
-	return thousands(n) + " " + many
+	return Thousands(n) + " " + many
 }
 
-// listed joins the first most names, and says how many more there are.
-func listed(names []string, most int) string {
-	text := strings.Join(names[:min(len(names), most)], ", ")
-	if more := len(names) - most; more > 0 {
-		text += fmt.Sprintf(" and %s more", thousands(more))
+// MaxNames is the usual limit for Join.
+const MaxNames = 3
+
+// Join joins up to limit names with commas and appends the number of omitted ones.
+func Join(names []string, limit int) string {
+	text := strings.Join(names[:min(len(names), limit)], ", ")
+	if more := len(names) - limit; more > 0 {
+		text += fmt.Sprintf(" and %s more", Thousands(more))
 	}
 	return text
 }
 
-// percent formats 0.2013 as 20.1%.
-func percent(fraction float64) string { return strconv.FormatFloat(100*fraction, 'f', 1, 64) + "%" }
+// Percent formats 0.2013 as 20.1%.
+func Percent(fraction float64) string { return strconv.FormatFloat(100*fraction, 'f', 1, 64) + "%" }
 
-// brief formats a duration with about three digits.
-func brief(d time.Duration) string {
+// Duration formats d with about three significant digits.
+func Duration(d time.Duration) string {
 	switch {
 	case d < time.Millisecond:
 		return fmt.Sprintf("%d µs", d.Microseconds())
@@ -107,8 +63,8 @@ func brief(d time.Duration) string {
 	return fmt.Sprintf("%.2f s", d.Seconds())
 }
 
-// age formats an age in seconds: 42s, 3m12s, 5h07m, 12d03h.
-func age(seconds float64) string {
+// Age formats an age in seconds: 42s, 3m12s, 5h07m, 12d03h.
+func Age(seconds float64) string {
 	s := int64(max(seconds, 0))
 	switch {
 	case s < 60:
@@ -121,8 +77,8 @@ func age(seconds float64) string {
 	return fmt.Sprintf("%dd%02dh", s/86400, s%86400/3600)
 }
 
-// bar draws a fraction from 0 to 1 as a bar. A full bar has this many columns.
-func bar(fraction float64, columns int) string {
+// Bar draws a fraction in [0, 1] as a horizontal bar. columns is the width of a full bar.
+func Bar(fraction float64, columns int) string {
 	eighths := int(fraction*float64(columns)*8 + 0.5)
 	eighths = min(max(eighths, 0), 8*columns)
 	drawn := strings.Repeat("█", eighths/8)
@@ -132,21 +88,64 @@ func bar(fraction float64, columns int) string {
 	return drawn
 }
 
-// barWidth is the width of a bar for all keys, in columns.
-const barWidth = 40
+// BarWidth is the width of a bar that represents the whole key space, in columns.
+const BarWidth = 40
 
-// printable returns a key unchanged, or quoted if it is empty or not safe to print.
-func printable(key string) string {
-	if key == "" || key != report.OneLine(key) {
+// Printable returns a key unchanged, or quoted if it is empty or not safe to print.
+func Printable(key string) string {
+	if key == "" || key != OneLine(key) {
 		return strconv.Quote(key)
 	}
 	return key
 }
 
-// shorten cuts a line to at most this many columns.
-func shorten(line string, columns int) string {
+// Truncate shortens line to at most columns runes, marking the cut with an ellipsis.
+func Truncate(line string, columns int) string {
 	if utf8.RuneCountInString(line) <= columns {
 		return line
 	}
 	return string([]rune(line)[:max(columns-1, 0)]) + "…"
+}
+
+// Dash returns text, or "-" if it is empty.
+func Dash(text string) string {
+	if text == "" {
+		return "-"
+	}
+	return text
+}
+
+// AppDown is displayed instead of "serving" for a member whose app is unhealthy.
+const AppDown = "app down"
+
+// Wrap breaks text at white space into lines of at most columns bytes.
+func Wrap(text string, columns int) []string {
+	var lines []string
+	line := ""
+	for _, word := range strings.Fields(text) {
+		if line != "" && len(line)+1+len(word) > columns {
+			lines = append(lines, line)
+			line = ""
+		}
+		line = strings.TrimLeft(line+" "+word, " ")
+	}
+	return append(lines, line)
+}
+
+// OneLine makes untrusted text safe to print: it replaces unprintable characters with spaces and
+// collapses white space.
+func OneLine(text string) string {
+	return strings.Join(strings.FieldsFunc(text, func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }), " ")
+}
+
+// ProgressBar draws a fraction in [0, 1] as a fixed-width bar with an end mark.
+func ProgressBar(fraction float64) string { return fmt.Sprintf("%-24s│", Bar(fraction, 24)) }
+
+// ShellQuote quotes arg for a shell if it contains special characters.
+func ShellQuote(arg string) string {
+	plain := strings.ReplaceAll(arg, string(filepath.Separator), "") // Windows paths need no quotes
+	if strings.ContainsAny(plain, " '\"$`\\|&;<>()*?[]#~!{}\t\n") || arg == "" {
+		return "'" + strings.ReplaceAll(arg, "'", `'\''`) + "'"
+	}
+	return arg
 }

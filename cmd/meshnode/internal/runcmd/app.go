@@ -1,4 +1,4 @@
-package main
+package runcmd
 
 import (
 	"context"
@@ -12,14 +12,15 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
 
-// appFlags describe the node's app.
-type appFlags struct {
+// AppFlags configure the app that runs beside a node.
+type AppFlags struct {
 	url      string
 	services []string
 	health   string
@@ -28,25 +29,50 @@ type appFlags struct {
 	proxy    proxyFlags
 }
 
-func (f *appFlags) add(cmd *cobra.Command) {
+func (f *AppFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVar(&f.url, "app", "", "the program at this `url`, such as http://127.0.0.1:3000 (h2c://… for gRPC), serves methods of the mesh over HTTP")
+	flags.StringVar(&f.url, "app", "", "forward calls to the HTTP app at this `url`, such as http://127.0.0.1:3000 (h2c://… for gRPC)")
 	f.addServe(cmd)
-	choiceFlag(cmd, &f.format, "app-format", "", formatJSON, "the `format` in which the program gets its calls: json or msgpack; it may answer in either", formatJSON, formatMsgpack)
-	f.proxy.add(cmd)
+	cli.ChoiceFlag(cmd, &f.format, "app-format", "", formatJSON, "`format` of requests to the app: json or msgpack; it may reply in either", formatJSON, formatMsgpack)
 }
 
-// The formats of calls to an app.
+// AddRouting adds the flags that select the calls and requests an app receives: --serve,
+// --app-health, --route and --affinity. The dev command passes them on to its nodes.
+func (f *AppFlags) AddRouting(cmd *cobra.Command) {
+	f.addServe(cmd)
+	f.proxy.addRoute(cmd)
+}
+
+// RoutingArgs returns the arguments of run that reproduce the flags of AddRouting.
+func (f *AppFlags) RoutingArgs() (args []string) {
+	add := func(flag, value string) {
+		if value != "" {
+			args = append(args, flag, value)
+		}
+	}
+	add("--serve", strings.Join(f.services, ","))
+	add("--app-health", f.health)
+	add("--affinity", f.proxy.affinity)
+	for _, route := range f.proxy.routes {
+		add("--route", route)
+	}
+	return args
+}
+
+// Routed reports whether the flags call for a proxy.
+func (f *AppFlags) Routed() bool { return f.proxy.routed() }
+
+// Values of --app-format.
 const (
 	formatJSON    = "json"
 	formatMsgpack = "msgpack"
 )
 
-// addServe adds the flags that say what the app serves.
-func (f *appFlags) addServe(cmd *cobra.Command) {
-	cmd.Flags().Var(&list{items: &f.services, check: checkService, commas: true}, "serve",
-		"the program serves this `service`, such as 'cart.*'; several with commas, or the flag again")
-	flagOf(cmd, &f.health, "app-health", "", "", "a `path` that answers 2xx while the app is healthy; without it, the app is healthy while its port is open", parsePath)
+// addServe adds the flags for the app's services and health check.
+func (f *AppFlags) addServe(cmd *cobra.Command) {
+	cmd.Flags().Var(&cli.List{Items: &f.services, Check: checkService, Commas: true}, "serve",
+		"`service` that the app serves, such as 'cart.*'; repeatable or comma-separated")
+	cli.Flag(cmd, &f.health, "app-health", "", "", "HTTP `path` that returns 2xx while the app is healthy; by default the app is healthy while its port is open", parsePath)
 }
 
 func checkService(text string) error {
@@ -63,27 +89,28 @@ func parsePath(text string) (string, error) {
 	return text, nil
 }
 
-// afterDash takes the command behind "--", and refuses other arguments.
-func (f *appFlags) afterDash(cmd *cobra.Command, args []string) error {
+// afterDash stores the arguments after "--" as the app's command and rejects any before it.
+func (f *AppFlags) afterDash(cmd *cobra.Command, args []string) error {
 	at := cmd.ArgsLenAtDash()
 	if at < 0 {
 		at = len(args)
 	}
 	f.command = args[at:]
-	return noArgs(cmd, args[:at])
+	return cli.NoArgs(cmd, args[:at])
 }
 
-// appSide is the node's app and the goroutines that run and monitor it. It is nil without an app.
-type appSide struct {
+// appRunner supervises and monitors the node's app. It is nil if there is no app.
+type appRunner struct {
 	app   *sidecar.App   // nil: the app serves over MessagePack-RPC
 	child *sidecar.Child // nil: the node does not start the app
 	port  string         // the child's PORT; empty: none
 	stop  context.CancelFunc
-	ended sync.WaitGroup
+	tasks sync.WaitGroup
 }
 
-// open prepares the app and registers its services. It returns nil if there is none.
-func (f *appFlags) open(ctx context.Context, a *app, n *node.Node, cfg *node.Config) (*appSide, error) {
+// open validates the flags and registers the app's services on n, without starting the app. It
+// returns nil if there is no app.
+func (f *AppFlags) open(ctx context.Context, a *cli.App, n *node.Node, cfg *node.Config) (*appRunner, error) {
 	if err := f.proxy.check(f.url != "" || len(f.command) > 0); err != nil {
 		return nil, err
 	}
@@ -92,23 +119,23 @@ func (f *appFlags) open(ctx context.Context, a *app, n *node.Node, cfg *node.Con
 	case f.url == "" && len(f.command) == 0 && len(f.services) == 0 && f.health == "":
 		return nil, nil
 	case f.url == "" && len(f.command) == 0:
-		return nil, usagef("--serve is about a program: say where it is with --app URL, or start it with '-- COMMAND'")
+		return nil, cli.Usagef("--serve requires an app: give --app URL, or start one with '-- COMMAND'")
 	case !overHTTP && (f.url != "" || f.health != ""):
-		return nil, usagef("say what the program serves, as in --serve 'cart.*', or take requests for it with --proxy")
+		return nil, cli.Usagef("an HTTP app requires --serve or --proxy, as in --serve 'cart.*'")
 	}
 	n.SetAppStatus(node.AppStatus{Reason: sidecar.Starting})
-	s := &appSide{}
+	s := &appRunner{}
 	if len(f.command) > 0 {
-		s.child = &sidecar.Child{Command: f.command, Out: a.stdout, Err: a.stderr, Logger: cfg.Logger}
+		s.child = &sidecar.Child{Command: f.command, Out: a.Stdout, Err: a.Stderr, Logger: cfg.Logger}
 	}
 	if !overHTTP { // the app registers its services over MessagePack-RPC
 		return s, nil
 	}
-	return s, f.overHTTP(ctx, s, n, cfg)
+	return s, f.registerHTTP(ctx, s, n, cfg)
 }
 
-// overHTTP registers the services of an HTTP app.
-func (f *appFlags) overHTTP(ctx context.Context, s *appSide, n *node.Node, cfg *node.Config) error {
+// registerHTTP registers the services of an HTTP app.
+func (f *AppFlags) registerHTTP(ctx context.Context, s *appRunner, n *node.Node, cfg *node.Config) error {
 	at := f.url
 	if at == "" {
 		port, err := freePort(ctx)
@@ -131,71 +158,72 @@ func (f *appFlags) overHTTP(ctx context.Context, s *appSide, n *node.Node, cfg *
 	}
 	var err error
 	if s.app, err = sidecar.New(sidecar.Config{URL: at, Services: services, Proxied: proxied, Msgpack: f.format == formatMsgpack, Health: f.health, Network: network, Logger: cfg.Logger}); err != nil {
-		return usagef("--app %w", err)
+		return cli.Usagef("--app %w", err)
 	}
 	if err := s.app.Register(n); err != nil {
-		return usagef("--serve: %w", err)
+		return cli.Usagef("--serve: %w", err)
 	}
 	s.app.Withdraw(n)
-	u, _ := url.Parse(at) // New has checked it
+	u, _ := url.Parse(at) // validated by sidecar.New
 	s.port = u.Port()
 	return nil
 }
 
-// freePort returns a port on loopback that was free a moment ago.
+// freePort returns a currently unused loopback port.
 func freePort(ctx context.Context) (string, error) {
 	l, err := transport.System().Listen(ctx, "127.0.0.1:0")
 	if err != nil {
-		return "", failf(rpc.Unavailable, "no port is free for the app: %w", err)
+		return "", cli.Failf(rpc.Unavailable, "no port is free for the app: %w", err)
 	}
 	_, port, err := net.SplitHostPort(l.Addr().String())
 	return port, errors.Join(err, l.Close())
 }
 
-// start starts the app once the node listens, and monitors its health. ways are environment
-// variables with the node's addresses; empty ones are omitted. fail is called if the app cannot be
-// started.
-func (s *appSide) start(ctx context.Context, n *node.Node, listens <-chan net.Addr, ways map[string]string, fail func(error)) {
+// start launches the app once the node's address arrives on listening, and monitors its health. env
+// holds additional environment variables without their prefix; empty values are skipped. fail is
+// called if the app cannot be started.
+func (s *appRunner) start(ctx context.Context, n *node.Node, listening <-chan net.Addr, env map[string]string, fail func(error)) {
 	if s == nil {
 		return
 	}
-	ctx, s.stop = context.WithCancel(context.WithoutCancel(ctx)) // it serves while the node drains
+	ctx, s.stop = context.WithCancel(context.WithoutCancel(ctx)) // the app keeps serving while the node drains
 	if s.child == nil {
-		s.ended.Go(func() { s.app.Watch(ctx, n) })
+		s.tasks.Go(func() { s.app.Watch(ctx, n) })
 		return
 	}
 	s.child.App = s.app
-	s.ended.Go(func() {
+	s.tasks.Go(func() {
 		var at net.Addr
 		select {
-		case at = <-listens:
+		case at = <-listening:
 		case <-ctx.Done():
 			return
 		}
-		s.child.Env = append(withoutOurs(os.Environ()), envPrefix+"ADDR="+localAddr(at))
+		s.child.Env = append(cli.StripEnv(os.Environ()), cli.EnvPrefix+"ADDR="+localAddr(at))
 		if s.port != "" {
 			s.child.Env = append(s.child.Env, "PORT="+s.port)
 		}
-		for name, way := range ways {
-			if way != "" {
-				s.child.Env = append(s.child.Env, envPrefix+name+"="+way)
+		for name, value := range env {
+			if value != "" {
+				s.child.Env = append(s.child.Env, cli.EnvPrefix+name+"="+value)
 			}
 		}
 		if err := s.child.Run(ctx, n); err != nil {
-			fail(failf(rpc.FailedPrecondition, "cannot start the app: %w", err))
+			fail(cli.Failf(rpc.FailedPrecondition, "cannot start the app: %w", err))
 		}
 	})
 }
 
 // close stops the app and waits until it has exited.
-func (s *appSide) close() {
+func (s *appRunner) close() {
 	if s != nil && s.stop != nil {
 		s.stop()
-		s.ended.Wait()
+		s.tasks.Wait()
 	}
 }
 
-// localAddr returns the address at which programs on this machine reach a listener.
+// localAddr returns the address that local processes use to reach a listener: 127.0.0.1 replaces a
+// wildcard IP.
 func localAddr(at net.Addr) string {
 	addr, err := netip.ParseAddrPort(at.String())
 	if err != nil || !addr.Addr().IsUnspecified() {

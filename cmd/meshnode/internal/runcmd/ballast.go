@@ -1,4 +1,4 @@
-package main
+package runcmd
 
 import (
 	"math"
@@ -6,20 +6,19 @@ import (
 	"runtime/debug"
 )
 
-// headroom is how much memory a node may fill before it looks for garbage, in bytes, even if it
-// uses little.
-const headroom = 32 << 20
+// ballastSize is the minimum heap growth between garbage collections, in bytes.
+const ballastSize = 32 << 20
 
-// rareGarbageCollection makes garbage collection rarer until the returned function is called. By
-// default it begins whenever the heap has doubled. That is dozens of times a second for a node that
-// keeps a few megabytes and serves thousands of requests, and each time they wait.
+// allocateBallast makes garbage collection less frequent until release is called. By default the
+// collector runs whenever the heap doubles. With a live heap of a few megabytes under load, that is
+// dozens of times per second, which adds latency.
 //
-// The memory that it takes for this is never touched, so it costs only address space. If
-// GOMEMLIMIT is set, it would count there, so there is none.
-func rareGarbageCollection() (end func()) {
+// The ballast is never written, so it only uses address space. It would count against GOMEMLIMIT,
+// so it is skipped when a limit is set.
+func allocateBallast() (release func()) {
 	if debug.SetMemoryLimit(-1) != math.MaxInt64 {
 		return func() {}
 	}
-	untouched := make([]byte, headroom)
-	return func() { runtime.KeepAlive(untouched) }
+	ballast := make([]byte, ballastSize)
+	return func() { runtime.KeepAlive(ballast) }
 }

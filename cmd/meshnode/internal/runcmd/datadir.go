@@ -1,47 +1,48 @@
-package main
+package runcmd
 
 import (
 	"errors"
 	"fmt"
 	"os"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/datadir"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 )
 
-// peerStore keeps the known peers of a node in its data directory. It implements node.PeerStore.
+// peerStore implements node.PeerStore on a data directory.
 type peerStore struct {
 	dir   *datadir.Dir
 	known []node.KnownPeer
 }
 
 // Load implements node.PeerStore.
-func (m *peerStore) Load() []node.KnownPeer { return m.known }
+func (s *peerStore) Load() []node.KnownPeer { return s.known }
 
 // Save implements node.PeerStore.
-func (m *peerStore) Save(peers []node.KnownPeer) error {
-	kept := make([]datadir.Peer, len(peers))
+func (s *peerStore) Save(peers []node.KnownPeer) error {
+	saved := make([]datadir.Peer, len(peers))
 	for i, p := range peers {
-		kept[i] = datadir.Peer(p)
+		saved[i] = datadir.Peer(p)
 	}
-	return m.dir.SavePeers(kept)
+	return s.dir.SavePeers(saved)
 }
 
 // String implements node.PeerStore.
-func (m *peerStore) String() string { return m.dir.PeersFile() }
+func (s *peerStore) String() string { return s.dir.PeersFile() }
 
-// openDataDir opens --data-dir for a node and completes cfg with its contents. named reports
-// whether --cluster was given. The caller closes the directory.
-func openDataDir(path string, cfg *node.Config, named bool) (*datadir.Dir, error) {
+// openDataDir opens --data-dir and sets the node name, cluster name and peer store in cfg from it.
+// clusterSet reports whether --cluster was given. The caller must close the directory.
+func openDataDir(path string, cfg *node.Config, clusterSet bool) (*datadir.Dir, error) {
 	want := datadir.Config{Path: path, Name: cfg.Name, DefaultCluster: cfg.Cluster, Check: membership.CheckNames}
-	if named {
+	if clusterSet {
 		want.Cluster = cfg.Cluster
 	}
 	if cfg.Name == "" {
 		host, err := os.Hostname()
 		if err != nil {
-			return nil, usagef("no --name given and the host has none: %w", err)
+			return nil, cli.Usagef("no --name given and the hostname is unavailable: %w", err)
 		}
 		want.DefaultName = host
 	}
@@ -49,31 +50,30 @@ func openDataDir(path string, cfg *node.Config, named bool) (*datadir.Dir, error
 	if err != nil {
 		return nil, badConfig(err)
 	}
-	memory, err := recallPeers(dir, cfg)
+	store, err := loadPeers(dir, cfg)
 	if err != nil {
 		return nil, errors.Join(err, dir.Close())
 	}
-	who := dir.Identity()
-	cfg.Name, cfg.Cluster, cfg.Join.PeerStore = who.Name, who.Cluster, memory
-	cfg.Logger.Info().Str("dir", dir.Path()).Str("name", who.Name).Str("cluster", who.Cluster).
-		Time("since", who.Created).Int("peers", len(memory.known)).Msg("data directory")
+	id := dir.Identity()
+	cfg.Name, cfg.Cluster, cfg.Join.PeerStore = id.Name, id.Cluster, store
+	cfg.Logger.Info().Str("dir", dir.Path()).Str("name", id.Name).Str("cluster", id.Cluster).
+		Time("since", id.Created).Int("peers", len(store.known)).Msg("data directory")
 	return dir, nil
 }
 
-// recallPeers reads the known peers. If they cannot be read, it logs a warning if there are seeds,
-// and otherwise returns an error. Without seeds, a node that forgot its peers would found a cluster
-// of its own beside theirs.
-func recallPeers(dir *datadir.Dir, cfg *node.Config) (*peerStore, error) {
-	memory := &peerStore{dir: dir}
+// loadPeers reads the saved peers. An unreadable file is only a warning if there are seeds. Without
+// seeds it is an error, because the node would bootstrap a second cluster.
+func loadPeers(dir *datadir.Dir, cfg *node.Config) (*peerStore, error) {
+	store := &peerStore{dir: dir}
 	peers, err := dir.Peers()
 	if err != nil && len(cfg.Seeds) == 0 {
-		return nil, fmt.Errorf("%w; give a member with --join, or remove the file to begin a cluster of its own", err)
+		return nil, fmt.Errorf("%w; specify a member with --join, or remove the file to bootstrap a new cluster", err)
 	}
 	if err != nil {
-		cfg.Logger.Warn().Err(err).Msg("the peers that this node knew cannot be read; joining by --join alone")
+		cfg.Logger.Warn().Err(err).Msg("cannot read saved peers; using only --join")
 	}
 	for _, p := range peers {
-		memory.known = append(memory.known, node.KnownPeer(p))
+		store.known = append(store.known, node.KnownPeer(p))
 	}
-	return memory, nil
+	return store, nil
 }

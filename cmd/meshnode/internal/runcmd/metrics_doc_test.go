@@ -1,6 +1,7 @@
-package main
+package runcmd
 
 import (
+	"flag"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -11,6 +12,8 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/proxy"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/entity"
@@ -21,22 +24,20 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// everyMetric returns what Prometheus gets from a node that uses every part of this repository, and
-// has used it.
-func everyMetric(t *testing.T) (text string) {
+var update = flag.Bool("update", false, "regenerate docs/metrics.md")
+
+// scrapeAllMetrics returns the /metrics output of a node on which every component has been used.
+func scrapeAllMetrics(t *testing.T) (text string) {
 	t.Helper()
-	dir, procs := t.TempDir(), []*process{{name: "a"}, {name: "b"}}
-	if _, err := writeDevTLS(dir, procs); err != nil {
-		t.Fatal(err)
-	}
+	dir := issueCerts(t)
 	key := membership.GenerateKey()
 	open := func(name string, seeds ...string) *node.Node {
 		file := func(name string) string { return filepath.Join(dir, name) }
-		security, err := (&tlsFlags{ca: file("ca.crt"), cert: file(name + ".crt"), key: file(name + ".key")}).load(zerolog.Nop())
+		tlsConfig, err := (&cli.TLSFlags{CA: file("ca.crt"), Cert: file(name + ".crt"), Key: file(name + ".key")}).Load(zerolog.Nop())
 		if err != nil {
 			t.Fatal(err)
 		}
-		cfg := node.Config{Name: name, Seeds: seeds, Profile: membership.Local, TLS: security, Join: node.Join{MinMembers: len(seeds) + 1}}
+		cfg := node.Config{Name: name, Seeds: seeds, Profile: membership.Local, TLS: tlsConfig, Join: node.Join{MinMembers: len(seeds) + 1, Bootstrap: len(seeds) == 0}}
 		cfg.Gossip.Key, cfg.Limits.Admission.Adaptive = key, true
 		n, err := node.New(cfg)
 		if err != nil {
@@ -71,7 +72,7 @@ func everyMetric(t *testing.T) (text string) {
 	if err := b.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, func() bool { return a.Table().Len() == 2 })
+	clitest.WaitFor(t, func() bool { return a.Table().Len() == 2 })
 	if _, err := node.Ping.Call(t.Context(), a, &node.PingRequest{}, rpc.Peer("b")); err != nil {
 		t.Fatal(err)
 	}
@@ -97,16 +98,16 @@ func everyMetric(t *testing.T) (text string) {
 	return text
 }
 
-// Every metric has its own text on what it counts and what a rise means. docs/metrics.md lists the
-// metrics with these texts.
+// Every metric has a unique, informative help text, and docs/metrics.md lists them all.
 func TestMetricsDocumented(t *testing.T) {
-	families := regexp.MustCompile(`(?m)^# HELP (\S+) (.*)\n# TYPE (\S+) (\S+)$`).FindAllStringSubmatch(everyMetric(t), -1)
+	t.Parallel()
+	families := regexp.MustCompile(`(?m)^# HELP (\S+) (.*)\n# TYPE (\S+) (\S+)$`).FindAllStringSubmatch(scrapeAllMetrics(t), -1)
 	texts := map[string]string{}
 	var table strings.Builder
 	table.WriteString("| metric | kind | what it is, and what a change means |\n|---|---|---|\n")
 	for _, f := range families {
 		name, help, kind := f[1], f[2], f[4]
-		if !strings.HasPrefix(name, "meshnode_") { // of the client library
+		if !strings.HasPrefix(name, "meshnode_") { // from the Prometheus client library
 			continue
 		}
 		sentences := strings.Count(help+" ", ". ")
@@ -122,7 +123,7 @@ func TestMetricsDocumented(t *testing.T) {
 	if len(texts) < 100 {
 		t.Errorf("%d families are too few", len(texts))
 	}
-	file := filepath.Join("..", "..", "docs", "metrics.md")
+	file := filepath.Join("..", "..", "..", "..", "docs", "metrics.md")
 	doc, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
@@ -135,6 +136,6 @@ func TestMetricsDocumented(t *testing.T) {
 		return
 	}
 	if !found || "| metric |"+old != table.String() {
-		t.Errorf("%s has another table; go test ./cmd/meshnode -run '^%s$' -update writes it anew", file, t.Name())
+		t.Errorf("%s has another table; go test ./cmd/meshnode/internal/runcmd -run '^%s$' -update writes it anew", file, t.Name())
 	}
 }

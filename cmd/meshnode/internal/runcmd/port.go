@@ -1,4 +1,4 @@
-package main
+package runcmd
 
 import (
 	"context"
@@ -11,51 +11,51 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// lastPort is the system's network for a process that frees its TCP port last. A closed listener
-// accepts no connections, but keeps the port until release. So once the port is free, as leave
-// --wait checks, the data directory is free too.
-type lastPort struct {
+// portHolder is a transport.Network that keeps its TCP ports bound until release, even after their
+// listeners are closed. The daemon releases them last, so a free port, which leave --wait polls
+// for, implies that the data directory is unlocked too.
+type portHolder struct {
 	transport.Network
-	listens chan net.Addr // receives the address of the first listener
-	taken   []net.Listener
+	listening chan net.Addr // receives the address of the first listener
+	held      []net.Listener
 }
 
-func newLastPort() *lastPort {
-	return &lastPort{Network: transport.System(), listens: make(chan net.Addr, 1)}
+func newPortHolder() *portHolder {
+	return &portHolder{Network: transport.System(), listening: make(chan net.Addr, 1)}
 }
 
 // Listen implements transport.Network.
-func (p *lastPort) Listen(ctx context.Context, addr string) (net.Listener, error) {
+func (p *portHolder) Listen(ctx context.Context, addr string) (net.Listener, error) {
 	ln, err := p.Network.Listen(ctx, addr)
 	tcp, ok := ln.(*net.TCPListener)
 	if err != nil || !ok {
 		return ln, err
 	}
-	p.taken = append(p.taken, tcp)
+	p.held = append(p.held, tcp)
 	select {
-	case p.listens <- tcp.Addr():
+	case p.listening <- tcp.Addr():
 	default:
 	}
-	return deafListener{tcp}, nil
+	return heldListener{tcp}, nil
 }
 
-// Source implements mesh.Sources, as the system's network does.
-func (p *lastPort) Source(ctx context.Context, to netip.AddrPort) (netip.Addr, error) {
+// Source implements mesh.Sources by delegating to the wrapped network.
+func (p *portHolder) Source(ctx context.Context, to netip.AddrPort) (netip.Addr, error) {
 	if system, ok := p.Network.(mesh.Sources); ok {
 		return system.Source(ctx, to)
 	}
 	return netip.Addr{}, errors.ErrUnsupported
 }
 
-// release frees the ports. All uses of the listeners must have ended by then.
-func (p *lastPort) release() {
-	for _, ln := range p.taken {
+// release closes the sockets. The listeners must no longer be in use.
+func (p *portHolder) release() {
+	for _, ln := range p.held {
 		_ = ln.Close()
 	}
 }
 
-// deafListener keeps its socket open when it is closed.
-type deafListener struct{ *net.TCPListener }
+// heldListener is a listener whose Close leaves the socket open.
+type heldListener struct{ *net.TCPListener }
 
-// Close makes Accept fail from now on.
-func (l deafListener) Close() error { return l.SetDeadline(time.Unix(1, 0)) }
+// Close makes pending and future Accept calls fail.
+func (l heldListener) Close() error { return l.SetDeadline(time.Unix(1, 0)) }

@@ -1,4 +1,4 @@
-package main
+package runcmd
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/proxy"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -28,7 +29,7 @@ type proxyFlags struct {
 	traced   func(ctx context.Context, parent string) context.Context // see proxy.Config.Trace
 }
 
-// The values of --on-move.
+// Values of --on-move.
 const (
 	moveClose = "close"
 	moveKeep  = "keep"
@@ -36,31 +37,31 @@ const (
 
 func (f *proxyFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flagOf(cmd, &f.addr, "proxy", "", "", "accept HTTP requests at `ip:port`, and pass each to the app of the node that owns its key; see --route and --affinity", parseBind)
+	cli.Flag(cmd, &f.addr, "proxy", "", "", "accept HTTP requests on `ip:port` and forward each to the app on the node that owns its key", parseBind)
 	f.addRoute(cmd)
-	flags.BoolVar(&f.cfg.RequireKey, "require-key", false, "reject requests in which no --route finds a key, with status 400")
-	flags.Var(&list{items: &f.trusted, check: func(text string) error { _, err := parseNetwork(text); return err }, commas: true}, "trusted-proxies",
-		"believe and pass on the X-Forwarded-* headers of peers in this `network`, such as 10.0.0.0/8; several with commas, or the flag again")
-	flagOf(cmd, &f.cfg.Service, "proxy-service", "", "web", "the keys of requests are sharded like those of this `service`", parseService)
-	choiceFlag(cmd, &f.onMove, "on-move", "", moveClose, "`what` to do with WebSockets and GET event streams whose key moves: close, so that clients reconnect to the new owner, or keep", moveClose, moveKeep)
-	flags.StringVar(&f.log, "proxy-log", "", "write a line of JSON for each response of --proxy to `file`; - is standard output")
-	flagOf(cmd, &f.cfg.Retries, "proxy-retries", "", "1", "send a GET, HEAD, OPTIONS or TRACE request again at most `n` times after an app may have executed it", parseCount(0, 10))
+	flags.BoolVar(&f.cfg.RequireKey, "require-key", false, "respond with 400 if no --route matches a request")
+	flags.Var(&cli.List{Items: &f.trusted, Check: func(text string) error { _, err := parseNetwork(text); return err }, Commas: true}, "trusted-proxies",
+		"trust X-Forwarded-* headers from this `network`, such as 10.0.0.0/8; repeatable or comma-separated")
+	cli.Flag(cmd, &f.cfg.Service, "proxy-service", "", "web", "shard requests with the routing table of this `service`", parseService)
+	cli.ChoiceFlag(cmd, &f.onMove, "on-move", "", moveClose, "`action` for WebSockets and GET event streams whose key moves: close, so that clients reconnect to the new owner, or keep", moveClose, moveKeep)
+	flags.StringVar(&f.log, "proxy-log", "", "write a JSON access log to `file`; - is standard output")
+	cli.Flag(cmd, &f.cfg.Retries, "proxy-retries", "", "1", "retry a GET, HEAD, OPTIONS or TRACE request at most `n` times after an app may have executed it", cli.ParseCount(0, 10))
 	flags.BoolVar(&f.cfg.RetryIdempotent, "retry-idempotent", false, "apply --proxy-retries to PUT and DELETE too")
-	flagOf(cmd, &f.cfg.Timeout, "proxy-timeout", "", "0s", "answer 504 if the app has not started its response this `time` after the end of the request; 0: no limit", parseWait)
+	cli.Flag(cmd, &f.cfg.Timeout, "proxy-timeout", "", "0s", "respond with 504 if the app has not started its response this `duration` after receiving the whole request; 0 disables the timeout", cli.ParseDuration)
 }
 
-// addRoute adds the flags that say where a request goes.
+// addRoute adds the flags that determine a request's destination.
 func (f *proxyFlags) addRoute(cmd *cobra.Command) {
-	cmd.Flags().Var(&list{items: &f.routes, check: checkRoute}, "route",
-		"the key of an HTTP request, as a `route`: header:X-User, query:user, cookie:tenant, path:/rooms/{key}/**, host or client-ip; the flag again for more, of which the first that finds a key wins")
-	flagOf(cmd, &f.affinity, "affinity", "", "", "keep sessions whose id the app chooses on their node, by a `carrier`: cookie:NAME or header:NAME",
+	cmd.Flags().Var(&cli.List{Items: &f.routes, Check: checkRoute}, "route",
+		"`source` of a request's key: header:X-User, query:user, cookie:tenant, path:/rooms/{key}/**, host or client-ip; repeatable, and the first match wins")
+	cli.Flag(cmd, &f.affinity, "affinity", "", "", "pin sessions created by the app to their node; the `source` of the session ID is cookie:NAME or header:NAME",
 		func(text string) (_ string, err error) {
 			f.cfg.Affinity, err = proxy.ParseAffinity(text)
 			return text, err
 		})
 }
 
-// routed reports whether the flags say where requests go.
+// routed reports whether --route or --affinity is set.
 func (f *proxyFlags) routed() bool { return len(f.routes) > 0 || f.affinity != "" }
 
 // parseNetwork parses a CIDR prefix or a single address.
@@ -87,7 +88,7 @@ func parseService(text string) (string, error) {
 	return text, nil
 }
 
-// check rejects flags that have no effect without others. hasApp reports whether there is an app.
+// check rejects incomplete or conflicting proxy flags. hasApp reports whether an app is configured.
 func (f *proxyFlags) check(hasApp bool) error {
 	if f.addr == "" {
 		for _, flag := range []struct {
@@ -104,36 +105,36 @@ func (f *proxyFlags) check(hasApp bool) error {
 			{"on-move", f.onMove == moveKeep},
 		} {
 			if flag.given {
-				return usagef("--%s is about a proxy: say where it listens, as in --proxy 127.0.0.1:8080", flag.name)
+				return cli.Usagef("--%s requires --proxy, as in --proxy 127.0.0.1:8080", flag.name)
 			}
 		}
 		return nil
 	}
 	switch {
 	case !f.routed():
-		return usagef("say how --proxy finds the key of a request, as in --route header:X-User, or give --affinity")
+		return cli.Usagef("--proxy requires --route or --affinity, as in --route header:X-User")
 	case f.cfg.RequireKey && f.affinity != "":
-		return usagef("--affinity is for requests without a key, which --require-key rejects; give one of them")
+		return cli.Usagef("--affinity is for requests without a key, which --require-key rejects; give one of them")
 	case !hasApp:
-		return usagef("--proxy passes requests to an app: say where it is with --app URL, or start it with '-- COMMAND'")
+		return cli.Usagef("--proxy requires an app: give --app URL, or start one with '-- COMMAND'")
 	}
 	return nil
 }
 
-// serve starts the proxy, or returns nil if there is none. The caller calls stop, also after an
+// serve starts the proxy, or returns nil without --proxy. The caller must call stop, even after an
 // error.
-func (f *proxyFlags) serve(ctx context.Context, a *app, n *node.Node, program *appSide, log zerolog.Logger) (p *proxy.Proxy, stop func(), err error) {
+func (f *proxyFlags) serve(ctx context.Context, a *cli.App, n *node.Node, runner *appRunner, log zerolog.Logger) (p *proxy.Proxy, stop func(), err error) {
 	if f.addr == "" {
 		return nil, func() {}, nil
 	}
 	cfg := f.cfg
-	cfg.Node, cfg.App, cfg.KeepOnMove, cfg.Trace, cfg.Logger = n, program.app, f.onMove == moveKeep, f.traced, log
+	cfg.Node, cfg.App, cfg.KeepOnMove, cfg.Trace, cfg.Logger = n, runner.app, f.onMove == moveKeep, f.traced, log
 	for _, text := range f.routes {
-		route, _ := proxy.ParseRoute(text) // the flag has checked it
+		route, _ := proxy.ParseRoute(text) // validated by the flag
 		cfg.Routes = append(cfg.Routes, route)
 	}
 	for _, text := range f.trusted {
-		network, _ := parseNetwork(text) // the flag has checked it
+		network, _ := parseNetwork(text) // validated by the flag
 		cfg.TrustedProxies = append(cfg.TrustedProxies, network)
 	}
 	var closeLog func()
@@ -142,17 +143,17 @@ func (f *proxyFlags) serve(ctx context.Context, a *app, n *node.Node, program *a
 	}
 	l, err := transport.System().Listen(ctx, f.addr)
 	if err != nil {
-		return nil, closeLog, failf(rpc.Unavailable, "cannot take requests at %s: %w", f.addr, err)
+		return nil, closeLog, cli.Failf(rpc.Unavailable, "cannot listen for proxy requests on %s: %w", f.addr, err)
 	}
 	p = proxy.New(cfg)
 	p.Start(l)
-	log.Info().Str("url", "http://"+l.Addr().String()).Strs("routes", f.routes).Msg("taking requests for the owners of their keys")
+	log.Info().Str("url", "http://"+l.Addr().String()).Strs("routes", f.routes).Msg("proxy listening")
 	return p, func() { p.Close(); closeLog() }, nil
 }
 
 // openLog opens the access log. It returns nil if there is none.
-func (f *proxyFlags) openLog(a *app) (log *zerolog.Logger, closeLog func(), err error) {
-	to, closeLog := a.stdout, func() {}
+func (f *proxyFlags) openLog(a *cli.App) (log *zerolog.Logger, closeLog func(), err error) {
+	to, closeLog := a.Stdout, func() {}
 	switch f.log {
 	case "":
 		return nil, closeLog, nil

@@ -1,124 +1,110 @@
-package main
+package runcmd
 
 import (
-	"encoding/json"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/rs/zerolog"
+	"go.uber.org/goleak"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/certcmd"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/inspectcmd"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 )
 
-// logged returns a field of the first line with this message in a JSON log, or "".
-func logged(log, message, field string) string {
-	for line := range strings.Lines(log) {
-		var entry map[string]any
-		if json.Unmarshal([]byte(line), &entry) == nil && entry["message"] == message {
-			text, _ := entry[field].(string)
-			return text
-		}
-	}
-	return ""
+var meshnode = clitest.With(Commands, inspectcmd.Commands, certcmd.Commands)
+
+func TestMain(m *testing.M) {
+	sidecar.RunSupervisor()
+	goleak.VerifyTestMain(m)
 }
 
-// running waits until the node listens, and returns its address.
-func (b *background) running(t *testing.T) string {
+// issueCerts returns a directory with a CA and a certificate for each of the nodes a and b.
+func issueCerts(t *testing.T) string {
 	t.Helper()
-	waitFor(t, func() bool { return logged(b.errOut.String(), "listening", "addr") != "" })
-	return logged(b.errOut.String(), "listening", "addr")
+	dir := t.TempDir()
+	meshnode.MustRun(t, "cert", "ca", "--dir", dir)
+	meshnode.MustRun(t, "cert", "issue", "a", "b", "--dir", dir)
+	return dir
 }
 
 func TestRun(t *testing.T) {
+	t.Parallel()
 	key := filepath.Join(t.TempDir(), "gossip.key")
-	if err := os.WriteFile(key, []byte(succeeds(t, "keygen")), 0o600); err != nil {
+	if err := os.WriteFile(key, []byte(meshnode.MustRun(t, "keygen")), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	common := []string{"run", "--bind", "localhost:0", "--profile", "local", "--expect", "2", "--cluster", "c", "--gossip-key", "@" + key}
-	a := start(t, append(common, "--name", "a")...)
-	addr := a.running(t)
-	b := start(t, append(common, "--name", "b", "--join", addr, "--zone", "east", "--weight", "3", "--advertise", "localhost:0")...)
-	if status := b.status(t); status != exitUsage {
-		t.Fatalf("--advertise with port 0 ended with %d", status)
+	a := meshnode.Start(t, append(common, "--name", "a", "--bootstrap")...)
+	addr := a.Addr(t)
+	b := meshnode.Start(t, append(common, "--name", "b", "--join", addr, "--zone", "east", "--weight", "3", "--advertise", "localhost:0")...)
+	if status := b.Wait(t); status != cli.ExitUsage {
+		t.Fatalf("--advertise with port 0 exit status %d", status)
 	}
-	b = start(t, append(common, "--name", "b", "--join", addr, "--zone", "east", "--weight", "3")...)
-	for _, one := range []*background{a, b} {
-		waitFor(t, func() bool { return logged(one.errOut.String(), "ready", "time") != "" })
+	b = meshnode.Start(t, append(common, "--name", "b", "--join", addr, "--zone", "east", "--weight", "3")...)
+	for _, one := range []*clitest.Process{a, b} {
+		one.WaitReady(t)
 	}
-	waitFor(t, func() bool {
-		members := decoded[[]node.MemberInfo](t, succeeds(t, "members", "--addr", addr, "-o", "json"))
+	clitest.WaitFor(t, func() bool {
+		members := clitest.Decode[[]node.MemberInfo](t, meshnode.MustRun(t, "members", "--addr", addr, "-o", "json"))
 		return len(members) == 2 && members[1].Zone == "east" && members[1].Weight == 3 && members[1].Share > 0.7
 	})
 
-	t.Run("a name that is taken", func(t *testing.T) {
-		c := start(t, append(common, "--name", "b", "--join", addr)...)
-		if status := c.status(t); status != exitFailure || !strings.Contains(c.errOut.String(), "name is taken") {
-			t.Errorf("ended with %d: %s", status, c.errOut.String())
+	t.Run("duplicate name", func(t *testing.T) {
+		c := meshnode.Start(t, append(common, "--name", "b", "--join", addr)...)
+		if status := c.Wait(t); status != cli.ExitFailure || !strings.Contains(c.Stderr.String(), "name is taken") {
+			t.Errorf("exit status %d: %s", status, c.Stderr.String())
 		}
 	})
-	t.Run("a port that is taken", func(t *testing.T) {
-		r := program(t, "", "run", "--bind", addr, "--log-format", "console")
-		last := r.errOut[strings.LastIndex(strings.TrimSpace(r.errOut), "\n")+1:]
-		if r.status != exitFailure || !strings.HasPrefix(last, "meshnode run: cannot listen on TCP "+addr) {
-			t.Errorf("ended with %d: %s", r.status, r.errOut)
+	t.Run("port in use", func(t *testing.T) {
+		r := meshnode.Run(t, "", "run", "--bind", addr, "--log-format", "console")
+		last := r.Stderr[strings.LastIndex(strings.TrimSpace(r.Stderr), "\n")+1:]
+		if r.Status != cli.ExitFailure || !strings.HasPrefix(last, "meshnode run: cannot listen on TCP "+addr) {
+			t.Errorf("exit status %d: %s", r.Status, r.Stderr)
 		}
 		const shared = "no --cluster given"
-		if strings.Count(r.errOut, shared) != 1 {
-			t.Errorf("want once %q: %s", shared, r.errOut)
+		if strings.Count(r.Stderr, shared) != 1 {
+			t.Errorf("want once %q: %s", shared, r.Stderr)
 		}
-		r = program(t, "", "run", "--bind", addr, "--log-format", "json", "--cluster", node.DefaultCluster)
-		if r.status != exitFailure || !strings.Contains(logged(r.errOut, "the node ended", "error"), addr) || strings.Contains(r.errOut, shared) {
-			t.Errorf("ended with %d: %s", r.status, r.errOut)
+		r = meshnode.Run(t, "", "run", "--bind", addr, "--log-format", "json", "--cluster", node.DefaultCluster)
+		if r.Status != cli.ExitFailure || !strings.Contains(clitest.LogField(r.Stderr, "node failed", "error"), addr) || strings.Contains(r.Stderr, shared) {
+			t.Errorf("exit status %d: %s", r.Status, r.Stderr)
 		}
 	})
-	t.Run("a name that cannot be one", func(t *testing.T) {
-		r := program(t, "", "run", "--bind", "127.0.0.1:0", "--name", "a/b")
-		if r.status != exitUsage || !strings.Contains(r.errOut, "meshnode run: bad configuration: ") {
-			t.Errorf("ended with %d: %s", r.status, r.errOut)
+	t.Run("invalid name", func(t *testing.T) {
+		r := meshnode.Run(t, "", "run", "--bind", "127.0.0.1:0", "--name", "a/b")
+		if r.Status != cli.ExitUsage || !strings.Contains(r.Stderr, "meshnode run: bad configuration: ") {
+			t.Errorf("exit status %d: %s", r.Status, r.Stderr)
 		}
 	})
 	t.Run("leave", func(t *testing.T) {
-		succeeds(t, "leave", "--addr", logged(b.errOut.String(), "listening", "addr"))
-		if status := b.status(t); status != exitOK {
-			t.Errorf("ended with %d: %s", status, b.errOut.String())
+		meshnode.MustRun(t, "leave", "--addr", clitest.LogField(b.Stderr.String(), "listening", "addr"))
+		if status := b.Wait(t); status != cli.ExitOK {
+			t.Errorf("exit status %d: %s", status, b.Stderr.String())
 		}
 	})
-	a.stop() // does what a signal does
-	if status := a.status(t); status != exitOK || logged(a.errOut.String(), "leaving", "time") == "" {
-		t.Errorf("ended with %d: %s", status, a.errOut.String())
+	a.Stop() // like SIGTERM
+	if status := a.Wait(t); status != cli.ExitOK || clitest.LogField(a.Stderr.String(), "leaving", "time") == "" {
+		t.Errorf("exit status %d: %s", status, a.Stderr.String())
 	}
 }
 
 func TestNodeConfig(t *testing.T) {
-	a := &app{stderr: &testkit.Log{}}
+	a := &cli.App{Stderr: &testkit.Log{}}
 	key := membership.GenerateKey()
 	f := &runFlags{
 		node: node.Config{Name: "n"}, advertise: "127.0.0.1:7101", gossipKey: " " + membership.FormatKey(key) + " ",
-		log: logFlags{level: zerolog.WarnLevel},
+		log: cli.LogFlags{Level: zerolog.WarnLevel},
 	}
-	cfg, err := a.nodeConfig(t.Context(), f)
+	cfg, err := nodeConfig(t.Context(), a, f)
 	if err != nil || cfg.Name != "n" || cfg.Advertise != f.advertise || string(cfg.Gossip.Key) != string(key) || cfg.Logger.GetLevel() != zerolog.WarnLevel {
 		t.Errorf("got %+v, %v", cfg, err)
-	}
-}
-
-func TestLogFormats(t *testing.T) {
-	for _, c := range []struct{ format, want string }{
-		{"", `"message":"hello"`}, // the output is not a terminal
-		{logJSON, `"message":"hello"`},
-		{logConsole, " INF hello k=v\n"},
-	} {
-		var out testkit.Log
-		f := logFlags{level: zerolog.InfoLevel, format: c.format}
-		log := f.logger(&out)
-		log.Debug().Msg("not this")
-		log.Info().Str("k", "v").Msg("hello")
-		if got := out.String(); !strings.Contains(got, c.want) || strings.Count(got, "\n") != 1 {
-			t.Errorf("format %q: %q; want %q", c.format, got, c.want)
-		}
 	}
 }

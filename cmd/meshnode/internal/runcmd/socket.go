@@ -1,4 +1,4 @@
-package main
+package runcmd
 
 import (
 	"errors"
@@ -7,35 +7,36 @@ import (
 	"os"
 	"time"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// serveSocket serves MessagePack-RPC clients at a Unix socket until n ends. Only the user that runs
-// the node may connect. The function that it returns waits for the end.
+// serveSocket serves MessagePack-RPC on a Unix socket until n stops. Only the user running the node
+// may connect. wait blocks until the server has stopped.
 func serveSocket(path string, n *node.Node, cfg *node.Config) (wait func(), err error) {
 	if path == "" {
 		return func() {}, nil
 	}
 	l, err := listenUnix(path)
 	if err != nil {
-		return func() {}, failf(rpc.Unavailable, "--socket %s: %w", path, err)
+		return func() {}, cli.Failf(rpc.Unavailable, "--socket %s: %w", path, err)
 	}
-	ended := make(chan struct{})
+	stopped := make(chan struct{})
 	go func() {
-		defer close(ended)
+		defer close(stopped)
 		if err := n.ServeMsgpackRPC(l); err != nil {
-			cfg.Logger.Error().Err(err).Msg("the socket is served no more")
+			cfg.Logger.Error().Err(err).Msg("Unix socket server failed")
 		}
 	}()
-	return func() { <-ended }, nil
+	return func() { <-stopped }, nil
 }
 
-// listenUnix listens at a path. It replaces the socket of a process that has ended.
+// listenUnix listens on a Unix socket, replacing a stale socket file if there is one.
 func listenUnix(path string) (net.Listener, error) {
 	if info, err := os.Lstat(path); err == nil && info.Mode().Type() == fs.ModeSocket {
 		if nc, err := net.DialTimeout("unix", path, time.Second); err == nil {
-			return nil, errors.Join(errors.New("another process listens there"), nc.Close())
+			return nil, errors.Join(errors.New("another process is listening on it"), nc.Close())
 		}
 		if err := os.Remove(path); err != nil {
 			return nil, err

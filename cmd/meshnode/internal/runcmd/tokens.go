@@ -1,4 +1,4 @@
-package main
+package runcmd
 
 import (
 	"context"
@@ -65,7 +65,7 @@ func parseTokens(text string, minBare int) ([]gateway.Token, error) {
 // Invariant: apply only gets the tokens of a valid file that was the same in two consecutive polls.
 type tokenFile struct {
 	path    string
-	text    string // the contents at the start
+	text    string // initial contents
 	apply   func([]gateway.Token)
 	reloads *prometheus.CounterVec
 	log     zerolog.Logger

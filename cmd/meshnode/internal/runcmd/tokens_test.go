@@ -1,10 +1,9 @@
-package main
+package runcmd
 
 import (
 	"context"
 	"crypto/tls"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
 	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
@@ -92,34 +92,6 @@ func TestTokenFileReload(t *testing.T) {
 	})
 }
 
-func TestEmptySecuritySettings(t *testing.T) {
-	empty := filepath.Join(t.TempDir(), "empty")
-	writeFile(t, empty, "\n")
-	refused := func(t *testing.T, args ...string) {
-		t.Helper()
-		ctx, cancel := context.WithCancel(t.Context())
-		cancel() // a node that does start exits at once
-		var out strings.Builder
-		if status := run(ctx, args, strings.NewReader(""), io.Discard, &out); status != exitUsage || !strings.Contains(out.String(), "empty") {
-			t.Errorf("%q: status %d: %s", args, status, out.String())
-		}
-	}
-	node := []string{"run", "--bind", "127.0.0.1:0", "--http", "127.0.0.1:0"}
-	for _, flag := range []string{"gossip-key", "http-token", "http-cert", "http-key", "tls-cert", "tls-key", "tls-ca"} {
-		t.Run(flag, func(t *testing.T) {
-			refused(t, append(node, "--"+flag+"=")...)
-			if flag == "gossip-key" || flag == "http-token" {
-				refused(t, append(node, "--"+flag+"=@"+empty)...)
-			}
-			t.Setenv(envName(flag), "")
-			refused(t, node...)
-			if strings.HasPrefix(flag, "tls") {
-				refused(t, "members")
-			}
-		})
-	}
-}
-
 // httpStatus makes a request with a bearer token.
 func httpStatus(t *testing.T, method, url, token string) int {
 	t.Helper()
@@ -137,10 +109,8 @@ func httpStatus(t *testing.T, method, url, token string) int {
 }
 
 func TestAppCredential(t *testing.T) {
-	dir, procs := t.TempDir(), []*process{{name: "a"}}
-	if _, err := writeDevTLS(dir, procs); err != nil {
-		t.Fatal(err)
-	}
+	t.Parallel()
+	dir := issueCerts(t)
 	tokens := filepath.Join(dir, "tokens")
 	token := []string{"--http-token", "@" + tokens}
 	app := []string{"--", "sh", "-c", `echo "$MESHNODE_HTTP $MESHNODE_APP_TOKEN"; exec sleep 600`}
@@ -149,16 +119,16 @@ func TestAppCredential(t *testing.T) {
 	}
 	for name, flags := range map[string][]string{
 		"token":     token,
-		"TLS":       procs[0].args,
+		"TLS":       {"--insecure-gossip", "--tls-ca", filepath.Join(dir, "ca.crt"), "--tls-cert", filepath.Join(dir, "a.crt"), "--tls-key", filepath.Join(dir, "a.key")},
 		"http-cert": append([]string{"--http-cert", filepath.Join(dir, "a.crt"), "--http-key", filepath.Join(dir, "a.key")}, token...),
 	} {
 		t.Run(name, func(t *testing.T) {
 			writeFile(t, tokens, "read prom "+readSecret)
-			b := start(t, slices.Concat([]string{"run", "--name", "a", "--bind", "127.0.0.1:0", "--profile", "local", "--bootstrap", "--http", "0.0.0.0:0"}, flags, app)...)
-			waitFor(t, func() bool {
-				return strings.Contains(b.out.String(), "\n") && logged(b.errOut.String(), "ready", "time") != ""
+			b := meshnode.Start(t, slices.Concat([]string{"run", "--name", "a", "--bind", "127.0.0.1:0", "--profile", "local", "--bootstrap", "--http", "0.0.0.0:0"}, flags, app)...)
+			clitest.WaitFor(t, func() bool {
+				return strings.Contains(b.Stdout.String(), "\n") && clitest.LogField(b.Stderr.String(), "ready", "time") != ""
 			})
-			env := strings.Fields(b.out.String())
+			env := strings.Fields(b.Stdout.String())
 			if len(env) < 2 || !strings.HasPrefix(env[0], "http://127.0.0.1:") {
 				t.Fatalf("the app's environment has %q", env)
 			}
@@ -168,17 +138,14 @@ func TestAppCredential(t *testing.T) {
 					t.Errorf("mesh.Leave with a read token: %d", got)
 				}
 				writeFile(t, tokens, "admin ops "+adminSecret)
-				waitFor(t, func() bool { return httpStatus(t, "GET", env[0]+"/metrics", readSecret) == 401 })
+				clitest.WaitFor(t, func() bool { return httpStatus(t, "GET", env[0]+"/metrics", readSecret) == 401 })
 			}
 			echo := env[0] + "/v1/call/mesh.Echo?peer=a"
 			got := []int{httpStatus(t, "POST", echo, env[1]), httpStatus(t, "POST", echo, ""), httpStatus(t, "POST", leave, env[1])}
 			if !slices.Equal(got, []int{200, 401, 403}) {
 				t.Errorf("a call, a call without a token, and mesh.Leave: %v", got)
 			}
-			b.stop()
-			if status := b.status(t); status != exitOK {
-				t.Errorf("status %d: %s", status, b.errOut.String())
-			}
+			b.MustStop(t)
 		})
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package runcmd
 
 import (
 	"cmp"
@@ -24,21 +24,22 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	semconv "go.opentelemetry.io/otel/semconv/v1.45.0"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/internal/repeats"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/telemetry"
 )
 
-// traceFlags say where the traces of calls go.
+// traceFlags configure OpenTelemetry trace export.
 type traceFlags struct{ endpoint string }
 
 func (f *traceFlags) add(cmd *cobra.Command) {
-	flagOf(cmd, &f.endpoint, "otlp-endpoint", "", "",
-		"send traces of calls to the OpenTelemetry collector at this `url`, such as http://127.0.0.1:4318; the OTEL_ variables say how many, and more", parseCollector)
+	cli.Flag(cmd, &f.endpoint, "otlp-endpoint", "", "",
+		"export traces to the OpenTelemetry collector at this `url`, such as http://127.0.0.1:4318; the OTEL_* variables control sampling and other settings", parseCollector)
 }
 
-// parseCollector checks the URL of a collector. Without a path, it is that of OTLP.
+// parseCollector validates a collector URL. An empty path defaults to OTLP's /v1/traces.
 func parseCollector(text string) (string, error) {
 	u, err := url.Parse(text)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
@@ -50,52 +51,54 @@ func parseCollector(text string) (string, error) {
 	return u.String(), nil
 }
 
-// wanted reports whether there is somewhere to send traces to, and nothing that turns them off.
-func (f *traceFlags) wanted() bool {
+// enabled reports whether an endpoint is configured and no OTEL_ variable disables tracing.
+func (f *traceFlags) enabled() bool {
 	if strings.EqualFold(os.Getenv("OTEL_SDK_DISABLED"), "true") || os.Getenv("OTEL_TRACES_EXPORTER") == "none" {
 		return false
 	}
 	return cmp.Or(f.endpoint, os.Getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"), os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT")) != ""
 }
 
-// tracing sends what a node traces to a collector. A nil one traces nothing.
+// tracing exports a node's spans to a collector. A nil *tracing disables tracing.
 type tracing struct {
 	spans    sdktrace.SpanProcessor
-	requests *sdktrace.TracerProvider // of HTTP, whose sampler is that of OTEL_TRACES_SAMPLER
+	requests *sdktrace.TracerProvider // for HTTP requests; uses the sampler from OTEL_TRACES_SAMPLER
 	log      zerolog.Logger
 }
 
-// open makes the node of cfg trace its calls. It returns nil if no traces are wanted.
+// open starts the exporter and installs tracing interceptors in cfg. It returns nil if tracing is
+// disabled.
 func (f *traceFlags) open(ctx context.Context, cfg *node.Config) (*tracing, error) {
-	if !f.wanted() {
+	if !f.enabled() {
 		return nil, nil
 	}
 	exporter, err := f.exporter(ctx)
 	if err != nil {
-		return nil, usagef("traces: %w", err)
+		return nil, cli.Usagef("traces: %w", err)
 	}
 	host, _ := os.Hostname()
-	about, err := resource.New(ctx, resource.WithTelemetrySDK(), resource.WithAttributes(
-		semconv.ServiceName("meshnode"), semconv.ServiceVersion(buildVersion().Version),
+	res, err := resource.New(ctx, resource.WithTelemetrySDK(), resource.WithAttributes(
+		semconv.ServiceName("meshnode"), semconv.ServiceVersion(cli.Version().Version),
 		semconv.ServiceNamespace(cfg.Cluster), semconv.ServiceInstanceID(cmp.Or(cfg.Name, host)),
 	), resource.WithFromEnv())
 	if err != nil {
-		return nil, usagef("traces: %w", err)
+		return nil, cli.Usagef("traces: %w", err)
 	}
 	t := &tracing{spans: sdktrace.NewBatchSpanProcessor(exporter), log: repeats.Bound(cfg.Logger, 1)}
-	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { t.log.Warn().Err(err).Msg("traces cannot be sent") }))
-	t.requests = sdktrace.NewTracerProvider(sdktrace.WithResource(about), sdktrace.WithSpanProcessor(t.spans))
-	// The tracer itself decides which calls begin a trace, because a sampler costs each call time.
-	calls := sdktrace.NewTracerProvider(sdktrace.WithResource(about), sdktrace.WithSpanProcessor(t.spans),
+	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { t.log.Warn().Err(err).Msg("trace export failed") }))
+	t.requests = sdktrace.NewTracerProvider(sdktrace.WithResource(res), sdktrace.WithSpanProcessor(t.spans))
+	// The interceptor samples root calls itself, because an SDK sampler adds overhead to every
+	// call.
+	calls := sdktrace.NewTracerProvider(sdktrace.WithResource(res), sdktrace.WithSpanProcessor(t.spans),
 		sdktrace.WithSampler(sdktrace.ParentBased(sdktrace.AlwaysSample())))
-	tracer := telemetry.New(telemetry.Config{Provider: calls, Ratio: ratioOf(os.Getenv("OTEL_TRACES_SAMPLER"), os.Getenv("OTEL_TRACES_SAMPLER_ARG"))})
+	tracer := telemetry.New(telemetry.Config{Provider: calls, Ratio: sampleRatio(os.Getenv("OTEL_TRACES_SAMPLER"), os.Getenv("OTEL_TRACES_SAMPLER_ARG"))})
 	cfg.Interceptors = node.Interceptors{
 		Client: []rpc.ClientInterceptor{tracer.Client}, Server: []rpc.ServerInterceptor{tracer.Server}, Skip: tracer.Skip,
 	}
 	return t, nil
 }
 
-// exporter returns what sends spans, over the protocol that OTEL_EXPORTER_OTLP_PROTOCOL names.
+// exporter returns the span exporter for the protocol in OTEL_EXPORTER_OTLP_PROTOCOL.
 func (f *traceFlags) exporter(ctx context.Context) (*otlptrace.Exporter, error) {
 	switch protocol := cmp.Or(os.Getenv("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"), os.Getenv("OTEL_EXPORTER_OTLP_PROTOCOL")); protocol {
 	case "grpc":
@@ -113,8 +116,8 @@ func (f *traceFlags) exporter(ctx context.Context) (*otlptrace.Exporter, error) 
 	}
 }
 
-// ratioOf returns telemetry.Config.Ratio for a sampler and its argument.
-func ratioOf(sampler, arg string) float64 {
+// sampleRatio converts OTEL_TRACES_SAMPLER and its argument to a telemetry.Config.Ratio.
+func sampleRatio(sampler, arg string) float64 {
 	const all, none = 0, -1
 	switch strings.TrimPrefix(strings.ToLower(strings.TrimSpace(sampler)), "parentbased_") {
 	case "always_off":
@@ -122,7 +125,7 @@ func ratioOf(sampler, arg string) float64 {
 	case "traceidratio":
 		ratio, err := strconv.ParseFloat(strings.TrimSpace(arg), 64)
 		switch {
-		case err != nil || !(ratio >= 0 && ratio <= 1): // as the SDK takes it, which says so
+		case err != nil || !(ratio >= 0 && ratio <= 1): // the SDK also samples everything here, and logs the error
 			return all
 		case ratio == 0:
 			return none
@@ -132,7 +135,7 @@ func ratioOf(sampler, arg string) float64 {
 	return all
 }
 
-// handler returns next with a span for each request that makes a call.
+// handler wraps next to create a span for each call or stream request.
 func (t *tracing) handler(next http.Handler) http.Handler {
 	if t == nil {
 		return next
@@ -143,8 +146,9 @@ func (t *tracing) handler(next http.Handler) http.Handler {
 	}))
 }
 
-// joins returns the function by which the proxy joins the traces of its requests, or nil.
-func (t *tracing) joins() func(ctx context.Context, parent string) context.Context {
+// extractor returns the function that the proxy uses to add a request's traceparent to its context,
+// or nil if tracing is disabled.
+func (t *tracing) extractor() func(ctx context.Context, parent string) context.Context {
 	if t == nil {
 		return nil
 	}
@@ -156,17 +160,17 @@ func (t *tracing) joins() func(ctx context.Context, parent string) context.Conte
 	}
 }
 
-// flushTime is how long a node that ends waits for the collector to take the last spans.
-const flushTime = 2 * time.Second
+// flushTimeout limits how long shutdown waits for the remaining spans to be exported.
+const flushTimeout = 2 * time.Second
 
-// close sends the spans that are left.
+// close flushes the remaining spans.
 func (t *tracing) close() {
 	if t == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), flushTime)
+	ctx, cancel := context.WithTimeout(context.Background(), flushTimeout)
 	defer cancel()
 	if err := t.spans.Shutdown(ctx); err != nil {
-		t.log.Warn().Err(err).Msg("traces cannot be sent")
+		t.log.Warn().Err(err).Msg("trace export failed")
 	}
 }

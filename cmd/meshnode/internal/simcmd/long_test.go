@@ -1,33 +1,33 @@
 //go:build long
 
-package main
+package simcmd
 
 import (
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
 // The fuzzer's processes find a planted bug. The file that it writes breaks the same invariant.
 func TestSimFuzz(t *testing.T) {
-	t.Setenv(actAsProgram, "yes")
 	file := filepath.Join(t.TempDir(), "found.yaml")
-	r := program(t, "", "sim", "fuzz", "--runs", "50", "--seed", "6", "--workers", "1", "--plant", "serve-foreign", "--out", file, "-o", "json")
-	found := decoded[fuzzJSON](t, r.out)
-	if r.status != exitFailure || found.Faults > 5 || len(found.Broken) == 0 || found.Broken[0].Invariant != scenario.InvOwnership {
-		t.Fatalf("status %d, %+v %s", r.status, found, r.errOut)
+	r := meshnode.Run(t, "", "sim", "fuzz", "--runs", "50", "--seed", "6", "--workers", "1", "--plant", "serve-foreign", "--out", file, "-o", "json")
+	found := clitest.Decode[fuzzJSON](t, r.Stdout)
+	if r.Status != cli.ExitFailure || found.Faults > 5 || len(found.Broken) == 0 || found.Broken[0].Invariant != scenario.InvOwnership {
+		t.Fatalf("status %d, %+v %s", r.Status, found, r.Stderr)
 	}
-	// Goroutines take turns differently in each run, so the smallest scenario does not break every
-	// time.
-	var again result
+	// Goroutine scheduling varies between runs, so the minimized scenario does not fail every time.
+	var again clitest.Result
 	for range 10 {
-		if again = program(t, "", "sim", file); again.status != 0 {
+		if again = meshnode.Run(t, "", "sim", file); again.Status != 0 {
 			break
 		}
 	}
-	if again.status != exitFailure || !strings.Contains(again.out, "BROKEN ownership") {
-		t.Errorf("status %d\n%s%s", again.status, again.out, again.errOut)
+	if again.Status != cli.ExitFailure || !strings.Contains(again.Stdout, "BROKEN ownership") {
+		t.Errorf("status %d\n%s%s", again.Status, again.Stdout, again.Stderr)
 	}
 }

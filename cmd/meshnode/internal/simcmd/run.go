@@ -1,11 +1,10 @@
-package main
+package simcmd
 
 import (
 	"bufio"
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"os"
@@ -15,16 +14,18 @@ import (
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/report"
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
-// sim runs a scenario and shows its result.
-func (a *app) sim(ctx context.Context, s *scenario.Scenario, name string, f *simFlags) (err error) {
-	opts := scenario.Options{Stalled: a.stalled, Progress: a.simProgress()}
+// runSim runs a scenario and prints its result.
+func runSim(ctx context.Context, a *cli.App, s *scenario.Scenario, name string, f *simFlags) (err error) {
+	opts := scenario.Options{Stalled: exitOnStall(a), Progress: simProgress(a)}
 	if f.log != "" && f.exact {
-		return usagef("an exact run has no logs: leave out --logs or --exact")
+		return cli.Usagef("--logs cannot be used with --exact")
 	}
 	var logs io.Writer
 	for to, path := range map[*io.Writer]string{&opts.Trace: f.trace, &logs: f.log} {
@@ -35,42 +36,35 @@ func (a *app) sim(ctx context.Context, s *scenario.Scenario, name string, f *sim
 		if failed != nil {
 			return failed
 		}
-		out := bufio.NewWriterSize(file, bytesBuffer)
+		out := bufio.NewWriterSize(file, 1<<20)
 		defer func() { err = cmp.Or(err, out.Flush(), file.Close()) }()
 		*to = out
 	}
 	if logs != nil {
-		opts.Logger = (&logFlags{level: zerolog.DebugLevel, format: logConsole}).logger(zerolog.SyncWriter(logs))
+		opts.Logger = (&cli.LogFlags{Level: zerolog.DebugLevel, Format: cli.LogConsole}).Logger(zerolog.SyncWriter(logs))
 	}
-	run := runHere
+	var r *scenario.Result
 	if f.exact {
-		run = a.runExact
+		r, err = runExact(ctx, a, s, opts)
+	} else {
+		defer tuneGC()()
+		r, err = scenario.Run(s, opts)
 	}
-	r, err := run(ctx, s, opts)
-	a.endProgress()
+	render.Progress(a.Stderr, "")
 	if err != nil {
 		return err
 	}
-	r.Replay = replayOf(name, s, f)
-	return a.showResult(r, f.html)
-}
-
-// runHere runs a scenario in this process.
-func runHere(_ context.Context, s *scenario.Scenario, opts scenario.Options) (*scenario.Result, error) {
-	defer collectRarely()()
-	return scenario.Run(s, opts)
+	r.Replay = replayCommand(name, s, f)
+	return showResult(a, r, f.html)
 }
 
 const (
-	simGC       = 400      // percent
-	simMemory   = 23 << 28 // bytes (5.75 GiB); beyond it, the collector runs more often
-	barColumns  = 24
-	bytesBuffer = 1 << 20
+	simGC     = 400      // percent
+	simMemory = 23 << 28 // soft memory limit in bytes (5.75 GiB)
 )
 
-// collectRarely makes the garbage collector trade memory for time, unless the environment
-// configures it. undo restores the settings.
-func collectRarely() (undo func()) {
+// tuneGC trades memory for speed, unless GOGC or GOMEMLIMIT is set. undo restores the settings.
+func tuneGC() (undo func()) {
 	if os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" {
 		return func() {}
 	}
@@ -81,14 +75,14 @@ func collectRarely() (undo func()) {
 	}
 }
 
-// replayOf returns the command that runs a scenario again.
-func replayOf(name string, s *scenario.Scenario, f *simFlags) string {
-	command := fmt.Sprintf("meshnode sim %s --nodes %d --seed %d", quoteArg(name), s.Nodes, max(s.Seed, 1))
+// replayCommand returns the command line that repeats a run.
+func replayCommand(name string, s *scenario.Scenario, f *simFlags) string {
+	command := fmt.Sprintf("meshnode sim %s --nodes %d --seed %d", render.ShellQuote(name), s.Nodes, max(s.Seed, 1))
 	if f.duration != "" {
 		command += " --duration " + f.duration
 	}
 	for _, one := range f.set {
-		command += " --set " + quoteArg(one)
+		command += " --set " + render.ShellQuote(one)
 	}
 	for _, bug := range f.plant {
 		command += " --plant " + bug
@@ -100,7 +94,7 @@ func replayOf(name string, s *scenario.Scenario, f *simFlags) string {
 }
 
 // showResult prints a result. It returns an error if an invariant broke.
-func (a *app) showResult(r *scenario.Result, page string) error {
+func showResult(a *cli.App, r *scenario.Result, page string) error {
 	if page != "" {
 		var b bytes.Buffer
 		if err := report.HTML(&b, r); err != nil {
@@ -110,71 +104,64 @@ func (a *app) showResult(r *scenario.Result, page string) error {
 			return err
 		}
 	}
-	if a.json() {
-		if err := a.printJSON(r); err != nil {
+	if a.JSON() {
+		if err := a.PrintJSON(r); err != nil {
 			return err
 		}
-	} else if err := a.textResult(r, page); err != nil {
+	} else if err := textResult(a, r, page); err != nil {
 		return err
 	}
 	if len(r.Broken) == 0 {
 		return nil
 	}
-	return &failure{code: rpc.Internal, logged: !a.json(), err: fmt.Errorf("%s of %s broke: %s", plural(len(r.Broken), "invariant", "invariants"), r.Scenario, r.Broken[0].Invariant)}
+	return &cli.Failure{Code: rpc.Internal, Logged: !a.JSON(), Err: fmt.Errorf("%s of %s broke: %s", render.Plural(len(r.Broken), "invariant", "invariants"), r.Scenario, r.Broken[0].Invariant)}
 }
 
-func (a *app) textResult(r *scenario.Result, page string) error {
-	columns, _, ok := terminalSize(a.stdout)
-	if !ok {
-		columns = 100
-	}
+func textResult(a *cli.App, r *scenario.Result, page string) error {
 	var styles []report.Style
-	if colours(a.stdout) {
+	if render.UseColor(a.Stdout) {
 		styles = append(styles, report.Coloured)
 	}
-	if err := report.Text(a.stdout, r, columns, styles...); err != nil {
+	if err := report.Text(a.Stdout, r, render.Columns(a.Stdout), styles...); err != nil {
 		return err
 	}
 	if page != "" {
-		return a.printLines("", "plots: "+page)
+		return a.PrintLines("", "plots: "+page)
 	}
 	return nil
 }
 
-// stalled ends the program. There is no other way to end a simulation whose time stands still.
-func (a *app) stalled(err error, stacks []byte) {
-	fmt.Fprintf(a.stderr, "%s\nmeshnode sim: %v\n", stacks, err)
-	os.Exit(exitFailure)
+// exitOnStall returns a handler that prints the goroutine stacks and exits the process. A
+// simulation whose virtual clock is stuck cannot be stopped any other way.
+func exitOnStall(a *cli.App) func(error, []byte) {
+	return func(err error, stacks []byte) {
+		fmt.Fprintf(a.Stderr, "%s\nmeshnode sim: %v\n", stacks, err)
+		os.Exit(cli.ExitFailure)
+	}
 }
 
 // simProgress returns a function that draws a progress bar, or nil if stderr is not a terminal.
-func (a *app) simProgress() func(at, total time.Duration) {
-	if !isTerminal(a.stderr) {
+func simProgress(a *cli.App) func(at, total time.Duration) {
+	if !render.IsTerminal(a.Stderr) {
 		return nil
 	}
 	return func(at, total time.Duration) {
 		fraction := min(at.Seconds()/max(total.Seconds(), 1e-9), 1)
-		fmt.Fprintf(a.stderr, "\r%-24s│ %3.0f%%  %.1f s of virtual time\x1b[K", bar(fraction, barColumns), 100*fraction, at.Seconds())
+		render.Progress(a.Stderr, fmt.Sprintf("%s %3.0f%%  %.1f s of virtual time", render.ProgressBar(fraction), 100*fraction, at.Seconds()))
 	}
 }
 
-func (a *app) endProgress() {
-	if isTerminal(a.stderr) {
-		fmt.Fprint(a.stderr, "\r\x1b[K")
-	}
-}
-
-func newSimCompare(a *app) *cobra.Command {
+func newSimCompare(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "compare A.json B.json",
-		Short: "Compare two results of runs",
-		Long: `Compares the results of two runs, as 'meshnode sim SCENARIO -o json' prints them: each
-figure of both, the change, and a mark where the second is worse by more than a tenth.`,
+		Short: "Compare the results of two runs",
+		Long: `Compares two results written by 'meshnode sim SCENARIO -o json'. It shows each metric
+of both runs and the change, and marks metrics that got worse by more than 10%.`,
 		Example: `  meshnode sim pause -o json > before.json
   meshnode sim pause -o json > after.json
   meshnode sim compare before.json after.json`,
-		Args: exactly(2, "two files"),
-		RunE: action(func(_ context.Context, _ *cobra.Command, args []string) error {
+		Args: cli.ArgCount(2, 2, "want two files"),
+		RunE: cli.Action(func(_ context.Context, _ *cobra.Command, args []string) error {
 			var both [2]*scenario.Result
 			for i, path := range args {
 				r, err := loadResult(path)
@@ -183,17 +170,13 @@ figure of both, the change, and a mark where the second is worse by more than a 
 				}
 				both[i] = r
 			}
-			if a.json() {
-				return a.printJSON(map[string]any{"a": both[0].Summary, "b": both[1].Summary})
+			if a.JSON() {
+				return a.PrintJSON(map[string]any{"a": both[0].Summary, "b": both[1].Summary})
 			}
-			columns, _, ok := terminalSize(a.stdout)
-			if !ok {
-				columns = 100
-			}
-			return report.Compare(a.stdout, both[0], both[1], columns)
+			return report.Compare(a.Stdout, both[0], both[1], render.Columns(a.Stdout))
 		}),
 	}
-	a.outputFlag(cmd)
+	a.OutputFlag(cmd)
 	return cmd
 }
 
@@ -208,50 +191,4 @@ func loadResult(path string) (*scenario.Result, error) {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	return r, nil
-}
-
-// newSimWorker returns the command that fuzz starts in each of its processes. It reads scenarios, a
-// JSON string per line, and writes one line with a result for each.
-func newSimWorker(a *app) *cobra.Command {
-	return &cobra.Command{
-		Use:    "worker",
-		Short:  "Run scenarios for fuzz",
-		Hidden: true,
-		Args:   noArgs,
-		RunE: action(func(context.Context, *cobra.Command, []string) error {
-			return a.simWorker()
-		}),
-	}
-}
-
-// workAnswer is a worker's answer to one scenario.
-type workAnswer struct {
-	Result *scenario.Result `json:"result,omitempty"`
-	Error  string           `json:"error,omitempty"`
-}
-
-func (a *app) simWorker() error {
-	defer collectRarely()()
-	in, out := json.NewDecoder(a.stdin), json.NewEncoder(a.stdout)
-	for {
-		var text string
-		if err := in.Decode(&text); err == io.EOF {
-			return nil
-		} else if err != nil {
-			return err
-		}
-		var answer workAnswer
-		s, err := scenario.Parse(bytes.NewReader([]byte(text)))
-		if err == nil {
-			answer.Result, err = scenario.Run(s, scenario.Options{Stalled: a.stalled, StopAtBroken: true})
-		}
-		if err != nil {
-			answer.Error = err.Error()
-		} else {
-			answer.Result.Series = scenario.Series{}
-		}
-		if err := out.Encode(answer); err != nil {
-			return err
-		}
-	}
 }

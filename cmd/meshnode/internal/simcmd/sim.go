@@ -1,4 +1,5 @@
-package main
+// Package simcmd implements the sim command, which runs, fuzzes and compares simulator scenarios.
+package simcmd
 
 import (
 	"context"
@@ -10,24 +11,25 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
-const simLong = `Runs a whole mesh in this process, on a simulated network and in virtual time: the
-nodes are those that 'meshnode run' runs, a minute takes a second or less, and a
-failure that a seed brings comes again with the seed.
+const simLong = `Simulates a whole cluster in this process, on a simulated network and in virtual time.
+The nodes run the same code as 'meshnode run'. A simulated minute takes about a second,
+and a failure can be reproduced from its seed.
 
-SCENARIO is one that is shipped (see 'meshnode sim list') or a file in YAML. While it
-runs, invariants are checked all along: that all nodes agree in the end, that no call
-is executed by who does not own its key, none twice that must not be, and more. The
-exit status is 1 if one does not hold; the report then says when, why, and how to run
-it again.
+SCENARIO is a built-in scenario (see 'meshnode sim list') or a YAML file. The simulator
+checks invariants throughout the run: for example, the nodes eventually agree, only a
+key's owner executes its calls, and non-idempotent calls execute at most once. If an
+invariant breaks, the exit status is 1 and the report shows when, why, and how to
+reproduce it.
 
-Natively, two runs with one seed differ in the order of what happens at one instant.
-With --exact the scenario runs in a WebAssembly machine whose clock and random source
-are the simulator's: the same seed gives the same trace, byte for byte. That needs the
-go command once, to build the simulator for that machine, and takes some ten times as
-long.`
+By default, two runs with the same seed can order simultaneous events differently. With
+--exact the scenario runs in WebAssembly with a deterministic clock and random source,
+so the same seed gives a byte-identical trace. This needs the go command once, to build
+the simulator, and is about ten times slower.`
 
 const simExample = `  meshnode sim split-brain
   meshnode sim crash-one --nodes 100 --seed 7 --html report.html
@@ -35,7 +37,6 @@ const simExample = `  meshnode sim split-brain
   meshnode sim pause --exact -o json | jq -r .trace_hash
   meshnode sim fuzz --runs 100`
 
-// simFlags are the flags of sim.
 type simFlags struct {
 	nodes    int
 	seed     uint64
@@ -48,42 +49,38 @@ type simFlags struct {
 	plant    []string
 }
 
-func newSim(a *app) *cobra.Command {
+// Commands returns the sim command.
+func Commands(a *cli.App) []*cobra.Command {
 	var f simFlags
 	cmd := &cobra.Command{
-		Use:     "sim SCENARIO",
-		Short:   "Run a mesh in virtual time, with faults, and check what must hold",
-		Long:    simLong,
-		Example: simExample,
-		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) != 1 {
-				return errors.New("want one scenario: a file, or one of " + strings.Join(scenario.Names(), ", "))
-			}
-			return nil
-		},
+		Use:       "sim SCENARIO",
+		Short:     "Simulate a cluster with faults and check invariants",
+		Long:      simLong,
+		Example:   simExample,
+		Args:      cli.ArgCount(1, 1, "want one scenario: a file, or one of "+strings.Join(scenario.Names(), ", ")),
 		ValidArgs: scenario.Names(),
-		RunE: action(func(ctx context.Context, _ *cobra.Command, args []string) error {
+		RunE: cli.Action(func(ctx context.Context, _ *cobra.Command, args []string) error {
 			s, err := loadScenario(args[0], &f)
 			if err != nil {
 				return err
 			}
-			return a.sim(ctx, s, args[0], &f)
+			return runSim(ctx, a, s, args[0], &f)
 		}),
 	}
 	flags := cmd.Flags()
-	flags.IntVar(&f.nodes, "nodes", 0, "start `n` nodes instead of the scenario's number")
-	flags.Uint64Var(&f.seed, "seed", 0, "decide all chance by this `number`; 0: the scenario's")
-	flags.StringVar(&f.duration, "duration", "", "run the script for this `time`, such as 90s")
-	flags.StringArrayVar(&f.set, "set", nil, "replace a value of the scenario, as `path=value`, such as workload.rate=500; may be repeated")
-	flags.StringVar(&f.html, "html", "", "write a page with plots to this `file`")
-	flags.StringVar(&f.trace, "trace", "", "write all that happened to this `file`, a line each")
-	flags.StringVar(&f.log, "logs", "", "write the logs of all nodes to this `file`, in virtual time; not with --exact")
-	flags.BoolVar(&f.exact, "exact", false, "run so that the same seed gives the same trace, byte for byte")
-	flags.StringArrayVar(&f.plant, "plant", nil, "plant a `bug` in the nodes, to see it found: "+strings.Join(scenario.Bugs(), ", "))
-	_ = flags.MarkHidden("plant") // it is for tests of the simulator
-	a.outputFlag(cmd)
+	flags.IntVar(&f.nodes, "nodes", 0, "override the scenario's node count with `n`")
+	flags.Uint64Var(&f.seed, "seed", 0, "random `seed`; 0 uses the scenario's")
+	flags.StringVar(&f.duration, "duration", "", "override the scenario's `duration`, such as 90s")
+	flags.StringArrayVar(&f.set, "set", nil, "override a scenario setting as `path=value`, such as workload.rate=500; repeatable")
+	flags.StringVar(&f.html, "html", "", "write an HTML report with plots to `file`")
+	flags.StringVar(&f.trace, "trace", "", "write the event trace to `file`, one event per line")
+	flags.StringVar(&f.log, "logs", "", "write all nodes' logs to `file`, with virtual timestamps; incompatible with --exact")
+	flags.BoolVar(&f.exact, "exact", false, "run deterministically: the same seed gives a byte-identical trace")
+	flags.StringArrayVar(&f.plant, "plant", nil, "inject a `bug` that the invariants should detect: "+strings.Join(scenario.Bugs(), ", "))
+	_ = flags.MarkHidden("plant") // only for testing the simulator
+	a.OutputFlag(cmd)
 	cmd.AddCommand(newSimList(a), newSimInit(a), newSimFuzz(a), newSimCompare(a), newSimWorker(a))
-	return cmd
+	return []*cobra.Command{cmd}
 }
 
 // loadScenario reads a scenario and applies the flags to it.
@@ -112,29 +109,30 @@ func loadScenario(name string, f *simFlags) (*scenario.Scenario, error) {
 	return s, nil
 }
 
-// scenarioText returns the text of a shipped scenario or, if there is none of this name, of a file.
+// scenarioText returns the built-in scenario with this name, or else the contents of the named
+// file.
 func scenarioText(name string) ([]byte, error) {
 	if text, err := scenario.Source(name); err == nil {
 		return text, nil
 	}
 	text, err := os.ReadFile(name)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, usagef("%q is neither a file nor one of the shipped scenarios: %s", name, strings.Join(scenario.Names(), ", "))
+		return nil, cli.Usagef("%q is neither a file nor a built-in scenario: %s", name, strings.Join(scenario.Names(), ", "))
 	}
 	return text, err
 }
 
-func newSimList(a *app) *cobra.Command {
+func newSimList(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
-		Short: "List the scenarios that are shipped",
-		Long:  "Lists the scenarios that are shipped, with what happens in each.",
+		Short: "List the built-in scenarios",
+		Long:  "Lists the built-in scenarios with a description of each.",
 		Example: `  meshnode sim list
   meshnode sim list -o json | jq -r '.[].name'`,
-		Args: noArgs,
-		RunE: action(func(context.Context, *cobra.Command, []string) error { return a.simList() }),
+		Args: cli.NoArgs,
+		RunE: cli.Action(func(context.Context, *cobra.Command, []string) error { return runList(a) }),
 	}
-	a.outputFlag(cmd)
+	a.OutputFlag(cmd)
 	return cmd
 }
 
@@ -147,7 +145,7 @@ type listedJSON struct {
 	Story    string  `json:"story"`
 }
 
-func (a *app) simList() error {
+func runList(a *cli.App) error {
 	var all []listedJSON
 	for _, name := range scenario.Names() {
 		s, err := scenario.Shipped(name)
@@ -156,33 +154,33 @@ func (a *app) simList() error {
 		}
 		all = append(all, listedJSON{name, s.Nodes, s.Profile.String(), s.Duration.D().Seconds(), s.Story})
 	}
-	if a.json() {
-		return a.printJSON(all)
+	if a.JSON() {
+		return a.PrintJSON(all)
 	}
 	for i, s := range all {
 		lines := []string{fmt.Sprintf("%s (%d nodes, %s, %.0f s)", s.Name, s.Nodes, s.Profile, s.Duration)}
-		for _, line := range wrap(s.Story, a.helpWidth()-2) {
+		for _, line := range render.Wrap(s.Story, a.HelpWidth()-2) {
 			lines = append(lines, "  "+line)
 		}
 		if i < len(all)-1 {
 			lines = append(lines, "")
 		}
-		if err := a.printLines(lines...); err != nil {
+		if err := a.PrintLines(lines...); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func newSimInit(a *app) *cobra.Command {
+func newSimInit(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "init",
-		Short:   "Print a scenario to start from, with every setting explained",
-		Long:    "Prints a scenario in YAML with every setting that there is, explained.",
+		Short:   "Print an annotated scenario template",
+		Long:    "Prints a YAML scenario that documents every setting.",
 		Example: "  meshnode sim init > mine.yaml",
-		Args:    noArgs,
-		RunE: action(func(context.Context, *cobra.Command, []string) error {
-			_, err := a.stdout.Write(scenario.Template())
+		Args:    cli.NoArgs,
+		RunE: cli.Action(func(context.Context, *cobra.Command, []string) error {
+			_, err := a.Stdout.Write(scenario.Template())
 			return err
 		}),
 	}

@@ -1,4 +1,4 @@
-package main
+package simcmd
 
 import (
 	"bytes"
@@ -9,14 +9,18 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"strings"
 
+	"github.com/spf13/cobra"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
-// workers is a pool of processes that run scenarios.
+// workerPool is a pool of processes that run scenarios.
 //
 // Invariant: each process is either in idle or in use by exactly one run.
-type workers struct {
+type workerPool struct {
 	idle chan *worker
 	all  []*worker
 }
@@ -28,16 +32,16 @@ type worker struct {
 	dec *json.Decoder
 }
 
-func (a *app) startWorkers(n int) (*workers, error) {
-	self, err := a.executable()
+func startWorkers(a *cli.App, n int) (*workerPool, error) {
+	self, err := a.Executable()
 	if err != nil {
 		return nil, err
 	}
-	p := &workers{idle: make(chan *worker, n)}
+	p := &workerPool{idle: make(chan *worker, n)}
 	for range n {
 		w := &worker{cmd: exec.Command(self, "sim", "worker")}
 		w.cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
-		w.cmd.Stderr = a.stderr
+		w.cmd.Stderr = a.Stderr
 		if w.in, err = w.cmd.StdinPipe(); err != nil {
 			return nil, err
 		}
@@ -57,7 +61,7 @@ func (a *app) startWorkers(n int) (*workers, error) {
 }
 
 // run runs a scenario in an idle process. It waits for one if necessary.
-func (p *workers) run(ctx context.Context, s *scenario.Scenario) (*scenario.Result, error) {
+func (p *workerPool) run(ctx context.Context, s *scenario.Scenario) (*scenario.Result, error) {
 	var w *worker
 	select {
 	case w = <-p.idle:
@@ -70,23 +74,69 @@ func (p *workers) run(ctx context.Context, s *scenario.Scenario) (*scenario.Resu
 		return nil, err
 	}
 	if err := w.enc.Encode(b.String()); err != nil {
-		return nil, fmt.Errorf("a worker is gone: %w", err)
+		return nil, fmt.Errorf("worker process failed: %w", err)
 	}
-	var answer workAnswer
-	if err := w.dec.Decode(&answer); err != nil {
-		return nil, fmt.Errorf("a worker is gone: %w", err)
+	var reply workerReply
+	if err := w.dec.Decode(&reply); err != nil {
+		return nil, fmt.Errorf("worker process failed: %w", err)
 	}
-	if answer.Error != "" {
-		return nil, errors.New(answer.Error)
+	if reply.Error != "" {
+		return nil, errors.New(reply.Error)
 	}
-	return answer.Result, nil
+	return reply.Result, nil
 }
 
-// close ends the processes.
-func (p *workers) close() {
+// close kills the worker processes and waits for them.
+func (p *workerPool) close() {
 	for _, w := range p.all {
 		_ = w.in.Close()
-		_ = w.cmd.Process.Kill() // it has no work to finish
+		_ = w.cmd.Process.Kill() // no result is needed any more
 		_ = w.cmd.Wait()
+	}
+}
+
+// newSimWorker returns the hidden command that fuzz runs in its worker processes. It reads one
+// JSON-quoted scenario per line and writes one workerReply per line.
+func newSimWorker(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:    "worker",
+		Short:  "Run scenarios for fuzz",
+		Hidden: true,
+		Args:   cli.NoArgs,
+		RunE: cli.Action(func(context.Context, *cobra.Command, []string) error {
+			return runWorker(a)
+		}),
+	}
+}
+
+// workerReply is a worker's result for one scenario.
+type workerReply struct {
+	Result *scenario.Result `json:"result,omitempty"`
+	Error  string           `json:"error,omitempty"`
+}
+
+func runWorker(a *cli.App) error {
+	defer tuneGC()()
+	in, out := json.NewDecoder(a.Stdin), json.NewEncoder(a.Stdout)
+	for {
+		var text string
+		if err := in.Decode(&text); err == io.EOF {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		var reply workerReply
+		s, err := scenario.Parse(strings.NewReader(text))
+		if err == nil {
+			reply.Result, err = scenario.Run(s, scenario.Options{Stalled: exitOnStall(a), StopAtBroken: true})
+		}
+		if err != nil {
+			reply.Error = err.Error()
+		} else {
+			reply.Result.Series = scenario.Series{}
+		}
+		if err := out.Encode(reply); err != nil {
+			return err
+		}
 	}
 }

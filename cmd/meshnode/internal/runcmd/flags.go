@@ -1,0 +1,238 @@
+package runcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/outbox"
+	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+)
+
+// runFlags are the flags of run. Those that need no conversion are stored directly in node.
+type runFlags struct {
+	node      node.Config
+	advertise string
+	gossipKey string
+	dataDir   string
+	socket    string
+
+	orphansAfter time.Duration
+	giveUpAfter  time.Duration
+	ephemeral    bool
+	damping      time.Duration
+	clusterSet   bool // --cluster was set
+	tls          cli.TLSFlags
+	http         httpFlags
+	trace        traceFlags
+	app          AppFlags
+	log          cli.LogFlags
+}
+
+// add defines the flags in the order of the help.
+func (f *runFlags) add(cmd *cobra.Command) {
+	c, flags := &f.node, cmd.Flags()
+	flags.StringVarP(&c.Name, "name", "n", "", "node `name`, unique in the cluster; defaults to the name saved in --data-dir, then the hostname")
+	cli.Flag(cmd, &c.Bind, "bind", "b", cli.DefaultAddr, "listen for TCP and UDP on `ip:port` or hostname:port; port 0 picks a free port", parseBind)
+	cli.Flag(cmd, &f.advertise, "advertise", "", "",
+		"`host:port` that peers connect to; defaults to the bound address or, for 0.0.0.0, the local address used to reach the seeds", parseAdvertise)
+	flags.StringVarP(&c.Zone, "zone", "z", "", "`name` of the node's failure domain, such as a rack; fallback owners are placed in other zones")
+	cli.Flag(cmd, &c.Weight, "weight", "w", "1", "relative share of the keys, a `number` from 0.1 to 100", parseWeight)
+	flags.BoolVar(&c.Observer, "observer", false, "join the cluster and route calls, but own no keys")
+	cli.GroupFlags(cmd, "Node")
+
+	flags.StringVarP(&c.Cluster, "cluster", "c", node.DefaultCluster, "cluster `name`; nodes of other clusters are rejected")
+	flags.VarP(&cli.List{Items: &c.Seeds, Check: checkSeed, Commas: true}, "join", "j",
+		"seed `host:port` to join through; a hostname stands for all its addresses; repeatable or comma-separated")
+	flags.BoolVar(&c.Join.Bootstrap, "bootstrap", false, "start a new cluster immediately if no seed responds; use it only for the first start of the first node")
+	cli.Flag(cmd, &c.Join.MinMembers, "bootstrap-expect", "e", "1", "become ready only after seeing `n` members, including this node", cli.ParseCount(1, 1<<16))
+	flags.SetNormalizeFunc(expectAlias)
+	profileFlag(cmd, &c.Profile)
+	cli.Flag(cmd, &f.damping, "damping", "", "5m",
+		"withhold keys from a flapping node for up to this `duration` after it rejoins; 0 disables damping", cli.ParseDuration)
+	cli.GroupFlags(cmd, "Cluster")
+
+	flags.StringVarP(&f.dataDir, "data-dir", "d", "", "persist the node's identity, known peers and durable calls in this `directory`")
+	flags.BoolVar(&f.ephemeral, "ephemeral", false, "--data-dir is lost on exit, as in a container without a volume: hand delayed durable calls to other nodes when leaving")
+	cli.Flag(cmd, &f.orphansAfter, "orphans-after", "", "0s",
+		"serve durable calls for keys whose holder is gone after this `duration`, without the state that only it had; 0 waits forever", cli.ParseDuration)
+	cli.Flag(cmd, &f.giveUpAfter, "give-up-after", "", outbox.DefaultGiveUpAfter.String(),
+		"dead-letter a durable call whose method no node has served for this `duration`; allow time for a rolling upgrade", cli.ParseTimeout)
+	cli.GroupFlags(cmd, "Storage and durable calls")
+
+	flags.StringVar(&f.gossipKey, "gossip-key", "", "encrypt gossip with this base64 `key` from 'meshnode keygen', or @file")
+	f.tls.AddTo(cmd)
+	flags.BoolVar(&c.Gossip.Insecure, "insecure-gossip", false, "allow TLS without --gossip-key, leaving gossip unauthenticated")
+	cli.GroupFlags(cmd, "Security")
+
+	f.http.add(cmd)
+	cli.GroupFlags(cmd, "HTTP API")
+
+	flags.BoolVar(&c.NoMsgpackRPC, "no-msgpack-rpc", false, "reject plain MessagePack-RPC clients on the node's port")
+	flags.StringVar(&f.socket, "socket", "", "also serve MessagePack-RPC on the Unix socket at `path`; apps of the same user can call and register methods there")
+	cli.GroupFlags(cmd, "MessagePack-RPC")
+
+	f.app.add(cmd)
+	cli.GroupFlags(cmd, "App")
+
+	f.app.proxy.add(cmd)
+	cli.GroupFlags(cmd, "Proxy")
+
+	flags.BoolVar(&c.Limits.Admission.Adaptive, "adaptive-admission", false, "shed load with an adaptive concurrency limit")
+	cli.Flag(cmd, &c.Limits.ShutdownDelay, "shutdown-delay", "", "0s",
+		"on shutdown, keep serving for this `duration` while /readyz fails, so that load balancers can react", cli.ParseDuration)
+	cli.Flag(cmd, &c.Limits.DrainTimeout, "drain-timeout", "", "20s",
+		"after the shutdown delay, wait up to this `duration` for in-flight requests and handoffs", cli.ParseTimeout)
+	cli.GroupFlags(cmd, "Overload and shutdown")
+
+	f.log.AddTo(cmd)
+	f.trace.add(cmd)
+	cli.GroupFlags(cmd, "Logs and traces")
+}
+
+// expectAlias makes --expect an alias of --bootstrap-expect.
+func expectAlias(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+	if name == "expect" {
+		name = "bootstrap-expect"
+	}
+	return pflag.NormalizedName(name)
+}
+
+func profileFlag(cmd *cobra.Command, to *membership.Profile) {
+	choices := []string{membership.LAN.String(), membership.WAN.String(), membership.Local.String()}
+	parse := func(text string) (membership.Profile, error) {
+		p, err := membership.ParseProfile(text)
+		if err != nil {
+			return p, cli.WantOneOf(choices)
+		}
+		return p, nil
+	}
+	cli.Flag(cmd, to, "profile", "", choices[0], "failure detection `profile`: lan, wan or local (single machine)", parse)
+	cli.CompleteChoices(cmd, "profile", choices)
+}
+
+// nodeConfig builds the node's configuration from the flags.
+func nodeConfig(ctx context.Context, a *cli.App, f *runFlags) (node.Config, error) {
+	cfg := f.node
+	cfg.Logger = f.log.Logger(a.Stderr)
+	if cfg.Limits.Damping = f.damping; f.damping == 0 {
+		cfg.Limits.Damping = -1
+	}
+	var err error
+	if cfg.Gossip.Key, err = readGossipKey(a, f.gossipKey); err != nil {
+		return cfg, err
+	}
+	if cfg.TLS, err = f.tls.Load(cfg.Logger); err != nil {
+		return cfg, err
+	}
+	if f.advertise != "" {
+		if cfg.Advertise, err = resolveAddr(ctx, f.advertise); err != nil {
+			return cfg, err
+		}
+	}
+	return cfg, nil
+}
+
+// readGossipKey parses the value of --gossip-key. Errors never contain the key.
+func readGossipKey(a *cli.App, arg string) ([]byte, error) {
+	if arg == "" {
+		return nil, nil
+	}
+	if !strings.HasPrefix(arg, "@") && arg != "-" {
+		arg = strings.TrimSpace(arg)
+	}
+	text, err := a.ReadArg(arg)
+	if err != nil {
+		return nil, fmt.Errorf("--gossip-key: %w", err)
+	}
+	key, err := membership.ParseKey(string(text))
+	if err != nil {
+		return nil, cli.Usagef("--gossip-key: %w; 'meshnode keygen' generates one", err)
+	}
+	return key, nil
+}
+
+// resolveAddr resolves "host:port" to "ip:port". It prefers IPv4.
+func resolveAddr(ctx context.Context, addr string) (string, error) {
+	host, portText, err := net.SplitHostPort(addr)
+	if err != nil {
+		return "", err
+	}
+	port, err := strconv.ParseUint(portText, 10, 16)
+	if err != nil {
+		return "", err
+	}
+	ips, err := transport.System().Resolve(ctx, host)
+	if err != nil {
+		return "", cli.Failf(rpc.Unavailable, "--advertise %s: %w", addr, err)
+	}
+	if len(ips) == 0 {
+		return "", cli.Failf(rpc.NotFound, "--advertise %s: the name has no address", addr)
+	}
+	first := slices.IndexFunc(ips, netip.Addr.Is4)
+	return netip.AddrPortFrom(ips[max(first, 0)], uint16(port)).String(), nil
+}
+
+func checkSeed(text string) error {
+	_, err := membership.ParseSeed(text)
+	return err
+}
+
+var errBind = errors.New("want ip:port or hostname:port, such as 127.0.0.1:7101 or localhost:7101 (port 0 picks a free port)")
+
+// parseBind validates a listen address without resolving its host. Port 0 is allowed.
+func parseBind(text string) (string, error) {
+	host, port, err := net.SplitHostPort(text)
+	if err != nil || host == "" {
+		return "", errBind
+	}
+	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
+		return "", errBind
+	}
+	if _, err := netip.ParseAddr(host); err != nil && !isHostname(host) {
+		return "", errBind
+	}
+	return text, nil
+}
+
+// isHostname reports whether text is a valid hostname. A malformed IP address is not.
+func isHostname(text string) bool {
+	seed, err := membership.ParseSeed(text + ":1")
+	return err == nil && seed.Host == text && strings.Trim(text, "0123456789.") != ""
+}
+
+// parseAdvertise validates the address that a node advertises to its peers.
+func parseAdvertise(text string) (string, error) {
+	if _, err := cli.ParseHostPort(text); err != nil {
+		return "", err
+	}
+	host, _, _ := net.SplitHostPort(text)
+	if ip, err := netip.ParseAddr(host); err == nil {
+		if problem := membership.AddrProblem(ip); problem != "" {
+			return "", errors.New(problem)
+		}
+	}
+	return text, nil
+}
+
+func parseWeight(text string) (float64, error) {
+	w, err := strconv.ParseFloat(text, 64)
+	if err != nil || !(w >= router.MinWeight && w <= router.MaxWeight) {
+		return 0, fmt.Errorf("want a number from %v to %v", router.MinWeight, router.MaxWeight)
+	}
+	return w, nil
+}
