@@ -90,7 +90,7 @@ func callOnce(t *testing.T, cmd *exec.Cmd) {
 		t.Fatal(err)
 	}
 	for lines.Scan() {
-		if strings.Contains(lines.Text(), "traces cannot be sent") {
+		if strings.Contains(lines.Text(), "trace export failed") {
 			t.Error(lines.Text())
 		}
 	}
