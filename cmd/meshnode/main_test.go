@@ -10,6 +10,7 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 )
 
@@ -86,7 +87,7 @@ func TestRestartAfterLeaveWait(t *testing.T) {
 	t.Parallel()
 	args := []string{"run", "--name", "a", "--bootstrap", "--profile", "local", "--log-format", "json", "--data-dir", filepath.Join(t.TempDir(), "data")}
 	addr := "127.0.0.1:0"
-	for i := range 3 {
+	for i := range testkit.Size(2, 3) {
 		n := meshnode.Start(t, append(args[:len(args):len(args)], "--bind", addr)...)
 		clitest.WaitFor(t, func() bool { return clitest.LogField(n.Stderr.String(), "ready", "time") != "" || len(n.Exited) > 0 })
 		if len(n.Exited) > 0 {

@@ -15,6 +15,7 @@ import (
 
 // The next start finds the first maxPeers saved peers, in order.
 func TestPeersSurviveReopen(t *testing.T) {
+	t.Parallel()
 	cfg := Config{Path: t.TempDir(), Name: "a", DefaultCluster: "c"}
 	d := open(t, cfg)
 	if peers, err := d.Peers(); err != nil || len(peers) != 0 {
@@ -119,6 +120,7 @@ func TestFailedSaveKeepsPreviousPeers(t *testing.T) {
 
 // A concurrent reader sees either the old list or the new one.
 func TestSavePeersIsAtomic(t *testing.T) {
+	t.Parallel()
 	d := open(t, Config{Path: t.TempDir(), Name: "a", DefaultCluster: "c"})
 	lists := [2][]Peer{{}, nil}
 	for i := range maxPeers {

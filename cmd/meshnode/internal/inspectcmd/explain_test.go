@@ -20,7 +20,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-func testExplain(t *testing.T, nodes []*node.Node) {
+func testExplain(t *testing.T, meshnode clitest.Program, nodes []*node.Node) {
 	table := nodes[0].Table()
 	_, owner := table.Lookup("alice")
 	x := clitest.Decode[explanation](t, meshnode.MustRun(t, "explain", "alice", "-o", "json"))
@@ -38,7 +38,7 @@ func testExplain(t *testing.T, nodes []*node.Node) {
 	}
 }
 
-func testRing(t *testing.T, nodes []*node.Node) {
+func testRing(t *testing.T, meshnode clitest.Program, nodes []*node.Node) {
 	r := clitest.Decode[node.RingReply](t, meshnode.MustRun(t, "ring", "-o", "json"))
 	if len(r.Shares) != len(nodes) || r.Spread < 1 || r.Spread > 1.06 || len(r.Changes) == 0 || r.Bytes == 0 {
 		t.Errorf("got %+v", r)
@@ -89,7 +89,7 @@ func TestRingShowsPendingHandoffs(t *testing.T) {
 	clitest.WaitFor(t, func() bool { return !strings.Contains(ring(), "partitions wait") })
 }
 
-func testStats(t *testing.T) {
+func testStats(t *testing.T, meshnode clitest.Program) {
 	counters := clitest.Decode[map[string]uint64](t, meshnode.MustRun(t, "stats", "-o", "json"))
 	if counters["table_changes"] == 0 {
 		t.Errorf("got %v", counters)
@@ -97,7 +97,7 @@ func testStats(t *testing.T) {
 	if text := meshnode.MustRun(t, "stats"); !strings.Contains(text, "failovers_served") {
 		t.Errorf("got\n%s", text)
 	}
-	documentedStats(t)
+	documentedStats(t, meshnode)
 	text := meshnode.MustRun(t, "stats", "--prometheus")
 	if !strings.Contains(text, `meshnode_calls_total{code="OK",method="mesh.Explain",role="server"}`) {
 		t.Errorf("got\n%s", text)
@@ -105,7 +105,7 @@ func testStats(t *testing.T) {
 }
 
 // documentedStats checks that a command in the docs prints the counters that are listed below it.
-func documentedStats(t *testing.T) {
+func documentedStats(t *testing.T, meshnode clitest.Program) {
 	t.Helper()
 	page, err := os.ReadFile("../../../../docs/operating.md")
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spf13/cobra"
 	"go.uber.org/goleak"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
@@ -22,6 +23,7 @@ var meshnode = clitest.With(Commands)
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestCommands(t *testing.T) {
+	t.Parallel()
 	nodes := clitest.StartCluster(t, 3)
 	for _, n := range nodes {
 		rpc.NewMethod[any, any]("test.Who").Handle(n, func(context.Context, *any) (*any, error) { return nil, nil })
@@ -34,19 +36,23 @@ func TestCommands(t *testing.T) {
 		}
 		return true
 	})
-	t.Setenv(cli.EnvName("addr"), nodes[1].Addr().String())
-	t.Run("members", func(t *testing.T) { testMembers(t, nodes) })
-	t.Run("health", func(t *testing.T) { testHealth(t, nodes) })
-	t.Run("owner", func(t *testing.T) { testOwner(t, nodes) })
-	t.Run("explain", func(t *testing.T) { testExplain(t, nodes) })
-	t.Run("ring", func(t *testing.T) { testRing(t, nodes) })
-	t.Run("methods", testMethods)
-	t.Run("stats", testStats)
-	t.Run("top", testTop)
-	t.Run("leave", func(t *testing.T) { testLeave(t, nodes) })
+	meshnode := clitest.Program(func(a *cli.App) *cobra.Command {
+		root := meshnode(a)
+		a.Addr = nodes[1].Addr().String() // replaces the default of --addr
+		return root
+	})
+	t.Run("members", func(t *testing.T) { testMembers(t, meshnode, nodes) })
+	t.Run("health", func(t *testing.T) { testHealth(t, meshnode, nodes) })
+	t.Run("owner", func(t *testing.T) { testOwner(t, meshnode, nodes) })
+	t.Run("explain", func(t *testing.T) { testExplain(t, meshnode, nodes) })
+	t.Run("ring", func(t *testing.T) { testRing(t, meshnode, nodes) })
+	t.Run("methods", func(t *testing.T) { testMethods(t, meshnode) })
+	t.Run("stats", func(t *testing.T) { testStats(t, meshnode) })
+	t.Run("top", func(t *testing.T) { testTop(t, meshnode) })
+	t.Run("leave", func(t *testing.T) { testLeave(t, meshnode, nodes) })
 }
 
-func testMethods(t *testing.T) {
+func testMethods(t *testing.T, meshnode clitest.Program) {
 	all := clitest.Decode[[]methodJSON](t, meshnode.MustRun(t, "methods", "-o", "json"))
 	at := slices.IndexFunc(all, func(m methodJSON) bool { return m.Method == "test.Who" })
 	if at < 0 || !slices.Equal(all[at].Nodes, []string{"n1", "n2", "n3"}) || strings.HasPrefix(all[0].Method, "mesh.") {
@@ -57,7 +63,7 @@ func testMethods(t *testing.T) {
 	}
 }
 
-func testMembers(t *testing.T, nodes []*node.Node) {
+func testMembers(t *testing.T, meshnode clitest.Program, nodes []*node.Node) {
 	members := clitest.Decode[[]map[string]any](t, meshnode.MustRun(t, "members", "-o", "json"))
 	if len(members) != len(nodes) {
 		t.Fatalf("%d members; want %d", len(members), len(nodes))
@@ -127,7 +133,7 @@ func TestMembersTable(t *testing.T) {
 	}
 }
 
-func testHealth(t *testing.T, nodes []*node.Node) {
+func testHealth(t *testing.T, meshnode clitest.Program, nodes []*node.Node) {
 	if out := meshnode.MustRun(t, "health", "--ready"); !strings.HasPrefix(out, "n2 is ready: 3 members, 3 owners") {
 		t.Errorf("health says %q", out)
 	}
@@ -154,7 +160,7 @@ func testHealth(t *testing.T, nodes []*node.Node) {
 	}
 }
 
-func testOwner(t *testing.T, nodes []*node.Node) {
+func testOwner(t *testing.T, meshnode clitest.Program, nodes []*node.Node) {
 	table := nodes[0].Table()
 	keys := []string{"alice", "bob", "a b", "", "käse\t"}
 	owners := clitest.Decode[[]node.KeyOwner](t, meshnode.MustRun(t, append([]string{"owner", "--owners", "2", "-o", "json"}, keys...)...))
@@ -173,7 +179,7 @@ func testOwner(t *testing.T, nodes []*node.Node) {
 	}
 }
 
-func testLeave(t *testing.T, nodes []*node.Node) {
+func testLeave(t *testing.T, meshnode clitest.Program, nodes []*node.Node) {
 	leaver := nodes[2]
 	if out := meshnode.MustRun(t, "leave", "--addr", leaver.Addr().String()); out != "n3 is leaving\n" {
 		t.Errorf("leave printed %q", out)

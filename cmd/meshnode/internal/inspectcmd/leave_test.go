@@ -15,9 +15,9 @@ import (
 // free.
 func TestAwaitStopWaitsForPortRelease(t *testing.T) {
 	t.Parallel()
-	for name, answer := range map[string]func(net.Conn){
-		"turned away": func(c net.Conn) { _ = c.Close() },
-		"frozen":      func(c net.Conn) { t.Cleanup(func() { _ = c.Close() }) },
+	for name, handle := range map[string]func(net.Conn){
+		"drops connections": func(c net.Conn) { _ = c.Close() },
+		"frozen":      func(net.Conn) {},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -26,22 +26,23 @@ func TestAwaitStopWaitsForPortRelease(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer ln.Close()
-			var came atomic.Int32
+			var accepted atomic.Int32
 			go func() {
 				for c, err := ln.Accept(); err == nil; c, err = ln.Accept() {
-					came.Add(1)
-					answer(c)
+					defer c.Close() // the process exits when the listener closes
+					accepted.Add(1)
+					handle(c)
 				}
 			}()
 			a := &cli.App{Addr: ln.Addr().String()}
-			ended := make(chan error, 1)
-			go func() { ended <- awaitStop(t.Context(), a, &node.PingReply{Node: "a", Boot: "1"}, time.Minute) }()
-			clitest.WaitFor(t, func() bool { return came.Load() > 1 || len(ended) > 0 })
-			if len(ended) > 0 {
-				t.Fatalf("it ended while the port was taken: %v", <-ended)
+			result := make(chan error, 1)
+			go func() { result <- awaitStop(t.Context(), a, &node.PingReply{Node: "a", Boot: "1"}, time.Minute) }()
+			clitest.WaitFor(t, func() bool { return accepted.Load() > 1 || len(result) > 0 })
+			if len(result) > 0 {
+				t.Fatalf("returned while the port was in use: %v", <-result)
 			}
 			_ = ln.Close()
-			if err := <-ended; err != nil {
+			if err := <-result; err != nil {
 				t.Error(err)
 			}
 		})

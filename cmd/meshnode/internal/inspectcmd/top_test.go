@@ -11,12 +11,14 @@ import (
 	"github.com/meshnode/meshnode/node"
 )
 
-func testTop(t *testing.T) {
+func testTop(t *testing.T, meshnode clitest.Program) {
+	plain := meshnode.Start(t, "top") // each run takes a second
 	m := clitest.Decode[overview.Mesh](t, meshnode.MustRun(t, "top", "--once", "-o", "json"))
 	if len(m.Members) != 3 || m.Seconds <= 0 || !m.Members[0].Answered {
 		t.Errorf("mesh %+v", m)
 	}
-	if text := meshnode.MustRun(t, "top"); !strings.Contains(text, "3 members") || !strings.Contains(text, "\nn2      serving  z") {
+	status := plain.Wait(t)
+	if text := plain.Stdout.String(); status != 0 || !strings.Contains(text, "3 members") || !strings.Contains(text, "\nn2      serving  z") {
 		t.Errorf("without a terminal:\n%s", text)
 	}
 }
