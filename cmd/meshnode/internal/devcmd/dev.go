@@ -130,6 +130,9 @@ func runDev(ctx context.Context, a *cli.App, f *devFlags) (err error) {
 		}
 		defer func() { err = errors.Join(err, removeTLS()) }()
 	}
+	for _, p := range c.all { // last, because everything after "--" goes to the app
+		p.args = append(p.args, f.appArgs(p.proxy)...)
+	}
 	cleanup, err := c.openLogs(f)
 	if err != nil {
 		return err
@@ -174,7 +177,6 @@ func newCluster(ctx context.Context, a *cli.App, f *devFlags) (*cluster, error) 
 		if f.dataDir != "" {
 			p.args = append(p.args, "--data-dir", filepath.Join(f.dataDir, p.name))
 		}
-		p.args = append(p.args, f.appArgs(p.proxy)...)
 	}
 	if f.verbose {
 		c.echo = a.Stderr
