@@ -135,13 +135,10 @@ func routeOne(ctx context.Context, c rpc.Caller, f *routeFlags, key string) (str
 		return by.Node, err
 	}
 	answers, err := cli.Forward(ctx, c, &node.ForwardRequest{
-		Method: f.method, Body: emptyMap(), Keyed: true, Key: key, Idempotent: true,
+		Method: f.method, Body: []byte{0x80}, Keyed: true, Key: key, Idempotent: true, // 0x80 is {} in msgpack
 	}, rpc.Timeout(f.timeout))
 	if err != nil {
 		return "", err
 	}
 	return answers[0].Node, answers[0].Err()
 }
-
-// emptyMap returns the msgpack encoding of {}.
-func emptyMap() []byte { return []byte{0x80} }

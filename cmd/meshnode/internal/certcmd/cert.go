@@ -137,14 +137,11 @@ func runCA(a *cli.App, f *certFlags) error {
 	if err := writePair(ca.Pair(), cert, key, f.force); err != nil {
 		return err
 	}
-	if a.JSON() {
-		return a.PrintJSON(certJSON{Name: f.name, Cert: cert, Key: key, NotAfter: ca.NotAfter()})
-	}
 	dir := ""
 	if f.dir != "certs" {
 		dir = " --dir " + render.ShellQuote(f.dir)
 	}
-	return a.PrintLines(
+	return a.Print(certJSON{Name: f.name, Cert: cert, Key: key, NotAfter: ca.NotAfter()},
 		fmt.Sprintf("%s  the CA's certificate, until %s; every node and client needs it", cert, day(ca.NotAfter())),
 		fmt.Sprintf("%s  its private key; keep it secret, nodes do not need it", key),
 		"",
@@ -181,9 +178,6 @@ func runIssue(a *cli.App, f *certFlags, names []string) error {
 		if err := writePair(pairs[i], one.Cert, one.Key, f.force); err != nil {
 			return err
 		}
-	}
-	if a.JSON() {
-		return a.PrintJSON(all)
 	}
 	return printIssued(a, f, all, caCert)
 }
@@ -247,7 +241,7 @@ func printIssued(a *cli.App, f *certFlags, all []certJSON, caCert string) error 
 			"Next, a gossip key ('meshnode keygen --out gossip.key', one for all nodes), and the node, with the same --join for all, the first too:",
 			fmt.Sprintf("  meshnode run --name %s --join %s --gossip-key @gossip.key %s", render.ShellQuote(first.Name), cli.DefaultAddr, files))
 	}
-	return a.PrintLines(lines...)
+	return a.Print(all, lines...)
 }
 
 func day(t time.Time) string { return t.UTC().Format("2006-01-02") }

@@ -55,17 +55,15 @@ func (a *App) Print(v any, lines ...string) error {
 }
 
 // PrintJSON writes v to stdout as indented JSON.
-func (a *App) PrintJSON(v any) error {
-	enc := json.NewEncoder(a.Stdout)
-	enc.SetEscapeHTML(false)
-	enc.SetIndent("", "  ")
-	return enc.Encode(v)
-}
+func (a *App) PrintJSON(v any) error { return a.encode(v, "  ") }
 
 // PrintJSONLine writes v to stdout as a single line of JSON.
-func (a *App) PrintJSONLine(v any) error {
+func (a *App) PrintJSONLine(v any) error { return a.encode(v, "") }
+
+func (a *App) encode(v any, indent string) error {
 	enc := json.NewEncoder(a.Stdout)
 	enc.SetEscapeHTML(false)
+	enc.SetIndent("", indent)
 	return enc.Encode(v)
 }
 

@@ -101,15 +101,14 @@ func Given(cmd *cobra.Command, name string) bool {
 
 func setFromEnv(f *pflag.Flag, text string) error {
 	annotate(f, fromEnv, "true")
-	if list, ok := f.Value.(pflag.SliceValue); ok {
-		f.Changed = true
-		return list.Replace(strings.Split(text, ","))
-	}
-	if err := f.Value.Set(text); err != nil {
-		return err
-	}
 	f.Changed = true
-	return nil
+	switch v := f.Value.(type) {
+	case *List:
+		return (&List{Items: v.Items, Check: v.Check, Commas: true}).Set(text)
+	case pflag.SliceValue:
+		return v.Replace(strings.Split(text, ","))
+	}
+	return f.Value.Set(text)
 }
 
 // StripEnv returns environ without the MESHNODE_ variables, which configure this process and must

@@ -111,21 +111,13 @@ func (a *App) report(cmd *cobra.Command, err error) int {
 	switch {
 	case f.Logged:
 	case a.JSON():
-		a.reportJSON(f)
+		_ = json.NewEncoder(a.Stderr).Encode(map[string]ErrorJSON{"error": f.toJSON()})
 	case errors.Is(err, context.Canceled):
 		fmt.Fprintf(a.Stderr, "%s: interrupted\n", path)
 	default:
 		fmt.Fprintf(a.Stderr, "%s: %s\n", path, render.OneLine(withoutPackages(err.Error())))
 	}
 	return ExitFailure
-}
-
-func (a *App) reportJSON(f *Failure) {
-	line, err := json.Marshal(map[string]ErrorJSON{"error": f.toJSON()})
-	if err != nil {
-		line = []byte(err.Error())
-	}
-	fmt.Fprintf(a.Stderr, "%s\n", line)
 }
 
 // ErrorJSON is an error in JSON output.

@@ -105,21 +105,7 @@ func (l *List) String() string { return strings.Join(*l.Items, ",") }
 // Type implements pflag.Value.
 func (l *List) Type() string { return "value" }
 
-// Append implements pflag.SliceValue.
-func (l *List) Append(text string) error { return l.Set(text) }
-
-// Replace implements pflag.SliceValue.
-func (l *List) Replace(items []string) error {
-	*l.Items = nil
-	for _, item := range items {
-		if err := l.Set(strings.TrimSpace(item)); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// GetSlice implements pflag.SliceValue.
+// GetSlice implements cobra.SliceValue, so that shell completion offers the flag repeatedly.
 func (l *List) GetSlice() []string { return *l.Items }
 
 // ParseHostPort validates "host:port" without resolving host.

@@ -46,7 +46,13 @@ func (c *cluster) start() error {
 		// thread must outlive them.
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
-		err := c.startEach()
+		var err error
+		for _, p := range c.all {
+			if err = c.startOne(p); err != nil {
+				err = fmt.Errorf("cannot start %s: %w", p.name, err)
+				break
+			}
+		}
 		started <- err
 		for _, p := range c.all {
 			if p.cmd != nil && p.cmd.Process != nil {
@@ -59,15 +65,6 @@ func (c *cluster) start() error {
 		c.stop(0)
 	}
 	return err
-}
-
-func (c *cluster) startEach() error {
-	for _, p := range c.all {
-		if err := c.startOne(p); err != nil {
-			return fmt.Errorf("cannot start %s: %w", p.name, err)
-		}
-	}
-	return nil
 }
 
 func (c *cluster) startOne(p *process) error {

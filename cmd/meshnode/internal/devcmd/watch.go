@@ -188,3 +188,85 @@ func (w *watcher) await(ctx context.Context, timeout time.Duration) (*snapshot, 
 }
 
 const awaitInterval = 20 * time.Millisecond
+
+// maxGroups limits how many groups of processes an error lists.
+const maxGroups = 4
+
+// statusGroup is a set of processes with the same status.
+type statusGroup struct {
+	key   string
+	all   string // the status, worded for several processes
+	names []string
+	first *processStatus
+}
+
+// disagreement returns an error that explains why the cluster has not converged. Its length does
+// not grow with the cluster size.
+func (s *snapshot) disagreement(timeout time.Duration, failed bool) error {
+	what := "the nodes did not agree within " + render.Duration(timeout)
+	if failed {
+		what = "a process exited before the cluster converged"
+	}
+	var parts []string
+	omitted := 0
+	for i, g := range s.groups() {
+		if i < maxGroups {
+			parts = append(parts, g.text(len(s.procs)))
+		} else {
+			omitted += len(g.names)
+		}
+	}
+	if omitted > 0 {
+		parts = append(parts, fmt.Sprintf("and %s more in other states", render.Plural(omitted, "process", "processes")))
+	}
+	return cli.Failf(rpc.DeadlineExceeded, "%s: %s", what, strings.Join(parts, "; "))
+}
+
+// groups groups the processes by status. Exited processes come first, then the largest groups.
+func (s *snapshot) groups() []statusGroup {
+	var groups []statusGroup
+	for i := range s.procs {
+		p := &s.procs[i]
+		key, all := p.groupKey()
+		at := slices.IndexFunc(groups, func(g statusGroup) bool { return g.key == key })
+		if at < 0 {
+			at = len(groups)
+			groups = append(groups, statusGroup{key: key, all: all, first: p})
+		}
+		groups[at].names = append(groups[at].names, p.name)
+	}
+	slices.SortStableFunc(groups, func(a, b statusGroup) int {
+		if a.first.exit != "" || b.first.exit != "" {
+			return strings.Compare(b.first.exit, a.first.exit)
+		}
+		return len(b.names) - len(a.names)
+	})
+	return groups
+}
+
+// groupKey returns a key that is equal for processes with the same status, and that status worded
+// for several processes.
+func (p *processStatus) groupKey() (key, all string) {
+	switch {
+	case p.exit != "":
+		return "exited", "have exited"
+	case p.ping == nil:
+		return "silent", "do not answer"
+	case !p.ping.Ready:
+		return "joining", "are not ready"
+	}
+	all = fmt.Sprintf("are ready, see %d members, have table %s", p.ping.Members, p.ping.Fingerprint)
+	return fmt.Sprintf("%s %d %s", all, p.ping.Owners, p.ping.MembersDigest), all
+}
+
+// text describes the group. all is the total number of processes.
+func (g *statusGroup) text(all int) string {
+	if len(g.names) == 1 {
+		return g.names[0] + " " + g.first.describe()
+	}
+	text := fmt.Sprintf("%d of %d %s: %s", len(g.names), all, g.all, render.Join(g.names, render.MaxNames))
+	if g.first.ping != nil && g.first.ping.Ready {
+		return text
+	}
+	return text + " (" + g.names[0] + " " + g.first.describe() + ")"
+}

@@ -17,7 +17,7 @@ func TestAwaitStopWaitsForPortRelease(t *testing.T) {
 	t.Parallel()
 	for name, handle := range map[string]func(net.Conn){
 		"drops connections": func(c net.Conn) { _ = c.Close() },
-		"frozen":      func(net.Conn) {},
+		"frozen":            func(net.Conn) {},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

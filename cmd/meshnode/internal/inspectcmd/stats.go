@@ -53,12 +53,9 @@ func runStats(ctx context.Context, a *cli.App, c rpc.Caller, prometheus bool) er
 	if err != nil {
 		return err
 	}
-	if a.JSON() {
-		return a.PrintJSON(reply.Counters)
-	}
 	t := render.NewTable("COUNTER", ">VALUE")
 	for _, name := range slices.Sorted(maps.Keys(reply.Counters)) {
 		t.Add(name, render.Thousands(reply.Counters[name]))
 	}
-	return a.PrintLines(t.Lines()...)
+	return a.Print(reply.Counters, t.Lines()...)
 }

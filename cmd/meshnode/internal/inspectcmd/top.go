@@ -184,17 +184,12 @@ func topMembers(m *overview.Mesh, limit int) []render.Line {
 		}
 		t.Add(one.Name, memberStatus(one), render.Dash(render.Truncate(render.OneLine(one.Zone), 16)), render.Percent(one.Share), fmt.Sprint(one.Running), perSecond(one.Calls), render.Bar(load, render.BarWidth/4))
 	}
-	var lines []render.Line
-	for i, text := range t.Lines() {
-		color := render.Dim
-		if i > 0 {
-			color = render.StateColor(shown[i-1].State)
-			if shown[i-1].AppUnhealthy {
-				color = render.Red
-			}
+	lines := t.Colored(func(i int) string {
+		if shown[i].AppUnhealthy {
+			return render.Red
 		}
-		lines = append(lines, render.Line{Text: text, Color: color})
-	}
+		return render.StateColor(shown[i].State)
+	})
 	if more := len(members) - len(shown); more > 0 {
 		lines = append(lines, render.Line{Text: fmt.Sprintf("… and %s more", render.Thousands(more)), Color: render.Dim})
 	}
@@ -224,15 +219,7 @@ func topCalls(methods []overview.Method) []render.Line {
 		}
 		t.Add(render.Truncate(render.OneLine(m.Name), 34), perSecond(r.Calls), perSecond(r.Errors), millis(r.P50), millis(r.P99))
 	}
-	lines := []render.Line{{}}
-	for i, text := range t.Lines() {
-		color := render.Dim
-		if i > 0 {
-			color = ""
-		}
-		lines = append(lines, render.Line{Text: text, Color: color})
-	}
-	return lines
+	return append([]render.Line{{}}, t.Colored(func(int) string { return "" })...)
 }
 
 // eventText describes an event in one line.

@@ -89,6 +89,15 @@ type nodeBackend struct {
 	addr string
 }
 
+// invoke calls one of the outbox's methods on the node.
+func invoke[Req, Reply any](ctx context.Context, r *nodeBackend, m rpc.Method[Req, Reply], req *Req) (zero Reply, _ error) {
+	reply, err := m.Call(ctx, r.c, req)
+	if err != nil {
+		return zero, explainNoOutbox(err, r.addr)
+	}
+	return *reply, nil
+}
+
 // explainNoOutbox replaces the error from a node without an outbox with advice on enabling it.
 func explainNoOutbox(err error, addr string) error {
 	if errors.Is(err, rpc.Unimplemented) {
@@ -98,38 +107,27 @@ func explainNoOutbox(err error, addr string) error {
 }
 
 func (r *nodeBackend) status(ctx context.Context) (outbox.Status, error) {
-	s, err := outbox.StatusMethod.Call(ctx, r.c, &outbox.StatusRequest{})
-	if err != nil {
-		return outbox.Status{}, explainNoOutbox(err, r.addr)
-	}
-	return *s, nil
+	return invoke(ctx, r, outbox.StatusMethod, &outbox.StatusRequest{})
 }
 
 func (r *nodeBackend) list(ctx context.Context, state string, limit int) ([]outbox.CallInfo, error) {
-	reply, err := outbox.ListMethod.Call(ctx, r.c, &outbox.ListRequest{State: state, Limit: limit})
-	if err != nil {
-		return nil, explainNoOutbox(err, r.addr)
-	}
-	return reply.Calls, nil
+	reply, err := invoke(ctx, r, outbox.ListMethod, &outbox.ListRequest{State: state, Limit: limit})
+	return reply.Calls, err
 }
 
 func (r *nodeBackend) show(ctx context.Context, id string) (outbox.CallInfo, error) {
-	l, err := outbox.ShowMethod.Call(ctx, r.c, &outbox.ShowRequest{ID: id})
-	if err != nil {
-		return outbox.CallInfo{}, explainNoOutbox(err, r.addr)
-	}
-	return *l, nil
+	return invoke(ctx, r, outbox.ShowMethod, &outbox.ShowRequest{ID: id})
 }
 
 func (r *nodeBackend) decide(ctx context.Context, id string, retry bool) error {
-	_, err := outbox.DecideMethod.Call(ctx, r.c, &outbox.DecideRequest{ID: id, Retry: retry, Drop: !retry})
-	return explainNoOutbox(err, r.addr)
+	_, err := invoke(ctx, r, outbox.DecideMethod, &outbox.DecideRequest{ID: id, Retry: retry, Drop: !retry})
+	return err
 }
 
 func (r *nodeBackend) cancel(ctx context.Context, id string) (outbox.CallInfo, error) {
-	reply, err := outbox.DecideMethod.Call(ctx, r.c, &outbox.DecideRequest{ID: id, Cancel: true})
+	reply, err := invoke(ctx, r, outbox.DecideMethod, &outbox.DecideRequest{ID: id, Cancel: true})
 	if err != nil {
-		return outbox.CallInfo{}, explainNoOutbox(err, r.addr)
+		return outbox.CallInfo{}, err
 	}
 	if reply.Canceled == nil {
 		return outbox.CallInfo{}, cli.Failf(rpc.Internal, "the node at %s did not return the canceled call", r.addr)

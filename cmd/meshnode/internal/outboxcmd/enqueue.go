@@ -42,11 +42,9 @@ func Enqueue(ctx context.Context, a *cli.App, req *outbox.EnqueueRequest, wait b
 	if out.Code != 0 {
 		return cli.Failf(rpc.Code(out.Code), "%s is a dead letter: %s: %s", accepted.ID, rpc.Code(out.Code), out.Message)
 	}
-	if a.JSON() {
-		return a.PrintJSON(struct {
-			ID    string          `json:"id"`
-			Reply json.RawMessage `json:"reply"`
-		}{accepted.ID, bodyJSON(out.Reply)})
-	}
-	return a.PrintLines(string(bodyJSON(out.Reply)))
+	reply := bodyJSON(out.Reply)
+	return a.Print(struct {
+		ID    string          `json:"id"`
+		Reply json.RawMessage `json:"reply"`
+	}{accepted.ID, reply}, string(reply))
 }

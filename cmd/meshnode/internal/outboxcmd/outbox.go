@@ -135,9 +135,6 @@ func runStatus(ctx context.Context, a *cli.App, box backend) error {
 	if err != nil {
 		return err
 	}
-	if a.JSON() {
-		return a.PrintJSON(s)
-	}
 	t := render.NewTable("", "")
 	t.Add("pending", render.Thousands(s.Pending))
 	if !s.Oldest.IsZero() {
@@ -172,7 +169,7 @@ func runStatus(ctx context.Context, a *cli.App, box backend) error {
 	if s.Broken != "" {
 		t.Add("broken", s.Broken)
 	}
-	return a.PrintLines(t.Lines()[1:]...) // skip the empty heading
+	return a.Print(s, t.Lines()[1:]...) // skip the empty heading
 }
 
 func runList(ctx context.Context, a *cli.App, box backend, f *outboxFlags) error {
@@ -180,11 +177,8 @@ func runList(ctx context.Context, a *cli.App, box backend, f *outboxFlags) error
 	if err != nil {
 		return err
 	}
-	if a.JSON() {
-		if calls == nil {
-			calls = []outbox.CallInfo{}
-		}
-		return a.PrintJSON(calls)
+	if calls == nil {
+		calls = []outbox.CallInfo{} // [] instead of null in JSON
 	}
 	t := render.NewTable("ID", "STATE", "METHOD", "KEY", ">AGE", ">TRIED", "RAN", "REASON")
 	for _, call := range calls {
@@ -194,7 +188,7 @@ func runList(ctx context.Context, a *cli.App, box backend, f *outboxFlags) error
 		}
 		t.Add(call.ID, call.State, call.Method, call.Key, render.Duration(time.Since(call.Enqueued)), tried, ran(call), call.Reason)
 	}
-	return a.PrintLines(t.Lines()...)
+	return a.Print(calls, t.Lines()...)
 }
 
 // ran returns whether a call was executed: yes, no or maybe.
@@ -223,19 +217,16 @@ func runRetry(ctx context.Context, a *cli.App, box backend, id string) error {
 	return a.Print(decisionJSON{ID: id, State: "pending"}, id+" is pending again")
 }
 
-// dropDeadLetter deletes l and prints whether the call may have been executed.
+// dropDeadLetter deletes call and prints whether it may have been executed.
 func dropDeadLetter(ctx context.Context, a *cli.App, box backend, call outbox.CallInfo) error {
 	if err := box.decide(ctx, call.ID, false); err != nil {
 		return err
-	}
-	if a.JSON() {
-		return a.PrintJSON(decisionJSON{ID: call.ID, State: "dropped", MayHaveRun: call.MayHaveRun})
 	}
 	text := "it was not executed"
 	if call.MayHaveRun {
 		text = "it may have been executed, which this does not undo"
 	}
-	return a.PrintLines(call.ID + " is dropped; " + text + " (" + call.Reason + ")")
+	return a.Print(decisionJSON{ID: call.ID, State: "dropped", MayHaveRun: call.MayHaveRun}, call.ID+" is dropped; "+text+" ("+call.Reason+")")
 }
 
 // runCancel cancels a call and prints whether it may have been executed.
@@ -244,14 +235,11 @@ func runCancel(ctx context.Context, a *cli.App, box backend, id string) error {
 	if err != nil {
 		return err
 	}
-	if a.JSON() {
-		return a.PrintJSON(call)
-	}
 	text := "cancelled; it was not executed"
 	if call.MayHaveRun {
 		text = "cancelled; it may have been executed already, which this does not undo"
 	}
-	return a.PrintLines(id + " is " + text + " (" + call.Reason + ")")
+	return a.Print(call, id+" is "+text+" ("+call.Reason+")")
 }
 
 // callJSON is a durable call in JSON output, with its request and reply decoded.
@@ -279,9 +267,6 @@ func bodyJSON(body []byte) json.RawMessage {
 	if text, err := jsonpack.ToJSON(body); err == nil {
 		return text
 	}
-	text, err := json.Marshal(body)
-	if err != nil {
-		return nil
-	}
+	text, _ := json.Marshal(body) // cannot fail for bytes
 	return text
 }

@@ -54,3 +54,13 @@ func (t *Table) Lines() []string {
 	}
 	return lines
 }
+
+// Colored is like Lines, but dims the heading and colors each row with color(index of the row).
+func (t *Table) Colored(color func(row int) string) []Line {
+	texts := t.Lines()
+	lines := []Line{{texts[0], Dim}}
+	for row, text := range texts[1:] {
+		lines = append(lines, Line{text, color(row)})
+	}
+	return lines
+}

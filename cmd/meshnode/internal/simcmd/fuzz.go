@@ -2,6 +2,7 @@ package simcmd
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -119,15 +120,10 @@ func runFuzz(ctx context.Context, a *cli.App, f *fuzzFlags) error {
 	render.Progress(a.Stderr, "")
 	out := fuzzJSON{Runs: state.runs, VirtualS: state.virtual.Seconds(), Broken: []scenario.Broken{}}
 	if r != nil {
-		if s, r, err = shrink(ctx, a, pool, s, r); err != nil {
-			return err
-		}
+		s, r = shrink(ctx, a, pool, s, r)
 		out.Broken, out.Seed, out.Faults = r.Broken, s.Seed, len(s.Timeline)
 		out.Again = countReproductions(ctx, pool, s, r.Broken[0].Invariant)
-		out.File = f.out
-		if out.File == "" {
-			out.File = fmt.Sprintf("sim-fuzz-%d.yaml", s.Seed)
-		}
+		out.File = cmp.Or(f.out, fmt.Sprintf("sim-fuzz-%d.yaml", s.Seed))
 		if err := writeScenario(out.File, s, r); err != nil {
 			return err
 		}
@@ -138,30 +134,19 @@ func runFuzz(ctx context.Context, a *cli.App, f *fuzzFlags) error {
 }
 
 func showFuzz(a *cli.App, out *fuzzJSON, r *scenario.Result) error {
-	if a.JSON() {
-		if err := a.PrintJSON(out); err != nil {
-			return err
-		}
-	} else {
-		rate := out.VirtualS / max(out.WallS, 1e-9)
-		if err := a.PrintLines(fmt.Sprintf("%s, %.0f s of virtual time in %.0f s (%.0f times real time)",
-			render.Plural(out.Runs, "scenario", "scenarios"), out.VirtualS, out.WallS, rate)); err != nil {
-			return err
-		}
-		if r == nil {
-			return a.PrintLines("all invariants held in all of them")
-		}
-		if err := a.PrintLines(fmt.Sprintf("seed %d broke %s; with %s left: %s", out.Seed, out.Broken[0].Invariant,
-			render.Plural(out.Faults, "fault", "faults"), out.File),
-			fmt.Sprintf("it broke in %d of %d more runs", out.Again, reruns), ""); err != nil {
-			return err
-		}
-		if err := report.Text(a.Stdout, r, 100); err != nil {
-			return err
-		}
-	}
+	total := fmt.Sprintf("%s, %.0f s of virtual time in %.0f s (%.0f times real time)",
+		render.Plural(out.Runs, "scenario", "scenarios"), out.VirtualS, out.WallS, out.VirtualS/max(out.WallS, 1e-9))
 	if r == nil {
-		return nil
+		return a.Print(out, total, "all invariants held in all of them")
+	}
+	err := a.Print(out, total,
+		fmt.Sprintf("seed %d broke %s; with %s left: %s", out.Seed, out.Broken[0].Invariant, render.Plural(out.Faults, "fault", "faults"), out.File),
+		fmt.Sprintf("it broke in %d of %d more runs", out.Again, reruns), "")
+	if err == nil && !a.JSON() {
+		err = report.Text(a.Stdout, r, 100)
+	}
+	if err != nil {
+		return err
 	}
 	return &cli.Failure{Code: rpc.Internal, Logged: !a.JSON(), Err: fmt.Errorf("seed %d broke %s", out.Seed, out.Broken[0].Invariant)}
 }
@@ -291,7 +276,7 @@ const shrinkTimeout = 3 * time.Minute
 
 // shrink minimizes a scenario that broke an invariant. It returns the minimized scenario and the
 // result of the last run that broke the same invariant.
-func shrink(ctx context.Context, a *cli.App, pool *workerPool, s *scenario.Scenario, r *scenario.Result) (*scenario.Scenario, *scenario.Result, error) {
+func shrink(ctx context.Context, a *cli.App, pool *workerPool, s *scenario.Scenario, r *scenario.Result) (*scenario.Scenario, *scenario.Result) {
 	ctx, cancel := context.WithTimeout(ctx, shrinkTimeout)
 	defer cancel()
 	invariant, last := r.Broken[0].Invariant, r
@@ -304,5 +289,5 @@ func shrink(ctx context.Context, a *cli.App, pool *workerPool, s *scenario.Scena
 	}
 	small := scenario.Shrink(ctx, s, invariant, run, func(step string) { render.Progress(a.Stderr, "minimizing: "+step) })
 	render.Progress(a.Stderr, "")
-	return small, last, nil
+	return small, last
 }

@@ -154,22 +154,14 @@ func runList(a *cli.App) error {
 		}
 		all = append(all, listedJSON{name, s.Nodes, s.Profile.String(), s.Duration.D().Seconds(), s.Story})
 	}
-	if a.JSON() {
-		return a.PrintJSON(all)
-	}
-	for i, s := range all {
-		lines := []string{fmt.Sprintf("%s (%d nodes, %s, %.0f s)", s.Name, s.Nodes, s.Profile, s.Duration)}
+	var lines []string
+	for _, s := range all {
+		lines = append(lines, "", fmt.Sprintf("%s (%d nodes, %s, %.0f s)", s.Name, s.Nodes, s.Profile, s.Duration))
 		for _, line := range render.Wrap(s.Story, a.HelpWidth()-2) {
 			lines = append(lines, "  "+line)
 		}
-		if i < len(all)-1 {
-			lines = append(lines, "")
-		}
-		if err := a.PrintLines(lines...); err != nil {
-			return err
-		}
 	}
-	return nil
+	return a.Print(all, lines[1:]...)
 }
 
 func newSimInit(a *cli.App) *cobra.Command {
