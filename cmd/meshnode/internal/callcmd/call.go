@@ -1,0 +1,311 @@
+package callcmd
+
+import (
+	"bytes"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/outboxcmd"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/outbox"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+const callLong = `Calls a method and prints its reply. The node at --addr routes the call to the owner
+of a key, a named node, all nodes, or any node.
+
+A call that was not executed is retried until it times out. If a key's owner is
+unreachable, a fallback owner serves the call, provided that it cannot reach the
+owner either. --owner-only disables this failover.
+
+The request is JSON, given as an argument, as @file, or as - for standard input. It
+defaults to {} and is sent as msgpack. Numbers without a decimal point or exponent
+become integers, exact up to 64 bits; others become floats. Strings are never decoded
+as base64, even if the method expects bytes.
+
+The reply is printed as JSON: binary data as base64, timestamps as RFC 3339, other
+extensions as {"ext":type,"data":base64}, and map keys as strings. A reply that is
+not msgpack is printed as base64, with "raw":true.
+
+With --durable, the node at --addr persists the call in its --data-dir before
+acknowledging it, and delivers it despite crashes. The call takes effect exactly once
+if the handler keeps its state in the outbox. The command waits up to --timeout for
+the result. With --no-wait or --delay it prints the call's id and exits.
+
+With -o json the output is {"node","reply","elapsed_us"}, with the latency measured
+by the node at --addr. With --all it is an array of these (one per line in text
+mode). A failed entry has "error" instead of "reply" and makes the exit status 1.
+An error is {"code","message","not_executed"}. not_executed is true if the call is
+known not to have executed, so it is safe to retry. It is false once a durable call
+has been persisted.`
+
+const callExample = `  meshnode call mesh.Ping --any
+  meshnode call mesh.Ping --any least-loaded
+  meshnode call mesh.Echo '{"data":"hello"}' --key alice
+  meshnode call mesh.Echo '{"data":"hello"}' --key alice --idempotent --hedge p95
+  meshnode call mesh.Echo '{"data":"hello"}' --key alice --durable --id order-17
+  meshnode call cart.Remind --key alice --durable --delay 24h
+  meshnode call mesh.Ping --all -o json | jq -r '.[].reply.fingerprint'
+  echo '{"keys":["alice"],"n":1}' | meshnode call mesh.Owner - --peer node-2 --timeout 500ms`
+
+type callFlags struct {
+	key, peer  string
+	all        bool
+	any        rpc.Policy
+	timeout    time.Duration
+	meta       []string
+	idempotent bool
+	policy     policyFlags
+	durable    bool
+	id         string
+	noWait     bool
+	expire     time.Duration
+	delay      time.Duration
+}
+
+func newCall(a *cli.App) *cobra.Command {
+	f := &callFlags{}
+	cmd := &cobra.Command{
+		Use:     "call METHOD [JSON|@FILE|-]",
+		Short:   "Call a method with a JSON request",
+		Long:    callLong,
+		Example: callExample,
+		Args: func(_ *cobra.Command, args []string) error {
+			switch {
+			case len(args) == 0:
+				return errors.New("no method given; name one, as in 'meshnode call mesh.Ping --any'")
+			case len(policyArgument(args, new(rpc.Policy))) > 2:
+				return fmt.Errorf("unexpected argument %q; the request is one argument: put it in quotes", args[2])
+			}
+			return nil
+		},
+		RunE: cli.Action(func(ctx context.Context, cmd *cobra.Command, args []string) error {
+			if cmd.Flags().Changed("any") {
+				args = policyArgument(args, &f.any)
+			}
+			if err := f.validate(cmd, args); err != nil {
+				return err
+			}
+			req, err := buildRequest(a, cmd, f, args)
+			if err != nil {
+				return cli.CallFailure(err, true)
+			}
+			if f.durable {
+				return cli.CallFailure(callDurably(ctx, a, req, f), false)
+			}
+			return cli.CallFailure(runCall(ctx, a, req, f.timeout), false)
+		}),
+		ValidArgsFunction: completeMethods,
+	}
+	f.add(cmd, a)
+	a.OutputFlag(cmd)
+	return cmd
+}
+
+func (f *callFlags) add(cmd *cobra.Command, a *cli.App) {
+	flags := cmd.Flags()
+	flags.StringVarP(&f.key, "key", "k", "", "call the owner of this `key`")
+	flags.StringVarP(&f.peer, "peer", "p", "", "call the node with this `name`")
+	flags.BoolVar(&f.all, "all", false, "call all nodes")
+	cli.Flag(cmd, &f.any, "any", "", "",
+		"call any node that serves the method, chosen by this `policy`: "+strings.Join(policyNames(), ", "), parsePolicy)
+	flags.Lookup("any").NoOptDefVal = string(rpc.RoundRobin)
+	cli.CompleteChoices(cmd, "any", policyNames())
+	cli.MarkExclusive(cmd, "key", "peer", "all", "any")
+	a.AnyAddrFlag(cmd)
+	cli.Flag(cmd, &f.timeout, "timeout", "t", "5s", "fail the call after this `duration`", cli.ParseTimeout)
+	flags.VarP(&cli.List{Items: &f.meta, Check: checkPair}, "meta", "m", "send `key=value` as call metadata; repeatable")
+	flags.BoolVar(&f.idempotent, "idempotent", false, "mark the call as safe to execute twice, so it is retried when its outcome is unknown")
+	f.policy.add(cmd)
+	flags.BoolVar(&f.durable, "durable", false, "persist the call on the node at --addr first, so it survives crashes")
+	flags.StringVar(&f.id, "id", "", "deduplication `id` of a durable call; generated if omitted")
+	cli.Flag(cmd, &f.expire, "expire", "", "24h", "stop retrying a durable call after this `duration`", cli.ParseTimeout)
+	cli.Flag(cmd, &f.delay, "delay", "", "0", "delay a durable call by this `duration`; --expire starts afterwards", cli.ParseDuration)
+	flags.BoolVar(&f.noWait, "no-wait", false, "print the id of a durable call instead of waiting for its result")
+}
+
+// completeMethods provides shell completion for the built-in methods.
+func completeMethods(_ *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+	if len(args) > 0 {
+		return nil, cobra.ShellCompDirectiveDefault
+	}
+	return []string{
+		node.Ping.Name(), node.Echo.Name(), node.Members.Name(), node.Owner.Name(), node.Explain.Name(), node.Ring.Name(),
+		node.Statistics.Name(), node.Metrics.Name(),
+	}, cobra.ShellCompDirectiveNoFileComp
+}
+
+// buildRequest converts the flags and arguments into a request for mesh.Forward.
+func buildRequest(a *cli.App, cmd *cobra.Command, f *callFlags, args []string) (*node.ForwardRequest, error) {
+	if _, err := rpc.Untyped(args[0]); err != nil {
+		return nil, cli.Usagef("%s", rpc.AsError(err).Message)
+	}
+	req := &node.ForwardRequest{Method: args[0], Idempotent: f.idempotent}
+	if err := f.destination(cmd, req); err != nil {
+		return nil, err
+	}
+	if err := f.policy.apply(req); err != nil {
+		return nil, err
+	}
+	for _, pair := range f.meta {
+		if req.Metadata == nil {
+			req.Metadata = make(map[string]string)
+		}
+		key, val, _ := strings.Cut(pair, "=")
+		req.Metadata[key] = val
+	}
+	text := []byte("{}")
+	if len(args) > 1 {
+		var err error
+		if text, err = a.ReadArg(args[1]); err != nil {
+			return nil, fmt.Errorf("cannot read the request: %w", err)
+		}
+	}
+	body, err := jsonpack.FromJSON(text)
+	if err != nil {
+		return nil, cli.Usagef(`invalid JSON request: %w; want something like '{"name":"alice"}'`, err)
+	}
+	req.Body = body
+	return req, nil
+}
+
+// destination stores the call's destination in req. It fails unless exactly one was given.
+func (f *callFlags) destination(cmd *cobra.Command, req *node.ForwardRequest) error {
+	changed := cmd.Flags().Changed
+	var given []string
+	for name, meant := range map[string]bool{"key": true, "peer": true, "all": f.all, "any": true} {
+		if changed(name) && meant {
+			given = append(given, "--"+name)
+		}
+	}
+	slices.Sort(given)
+	switch {
+	case len(given) == 0:
+		return cli.Usagef("no destination; add one of --key KEY, --peer NAME, --all and --any")
+	case len(given) > 1:
+		return cli.Usagef("%s are different destinations; give one", strings.Join(given, " and "))
+	}
+	req.Keyed, req.Key, req.Peer, req.All = given[0] == "--key", f.key, f.peer, f.all
+	req.Policy = f.any
+	if given[0] == "--peer" && f.peer == "" {
+		return cli.Usagef("--peer needs the name of a node; 'meshnode members' lists them")
+	}
+	return nil
+}
+
+// callDurably enqueues req in the outbox of the node at --addr.
+func callDurably(ctx context.Context, a *cli.App, req *node.ForwardRequest, f *callFlags) error {
+	if !req.Keyed {
+		return cli.Usagef("--durable requires --key")
+	}
+	if len(f.id) > rpc.MaxID {
+		return cli.Usagef("--id has %d bytes; want at most %d", len(f.id), rpc.MaxID)
+	}
+	return outboxcmd.Enqueue(ctx, a, &outbox.EnqueueRequest{
+		ID: f.id, Method: req.Method, Key: req.Key, Body: req.Body, Metadata: req.Metadata, Timeout: f.expire.Milliseconds(),
+		Delay: f.delay.Milliseconds(),
+	}, !f.noWait && f.delay == 0, f.timeout)
+}
+
+func runCall(ctx context.Context, a *cli.App, req *node.ForwardRequest, timeout time.Duration) error {
+	c, err := a.Dial(ctx)
+	if err != nil {
+		return cli.CallFailure(err, true)
+	}
+	defer c.Close()
+	answers, err := cli.Forward(ctx, c, req, rpc.Timeout(timeout))
+	if err != nil {
+		return cli.CallFailure(err, rpc.NotExecuted(err))
+	}
+	if req.All {
+		return printAnswers(a, answers)
+	}
+	if err := answers[0].Err(); err != nil {
+		return cli.CallFailure(err, rpc.NotExecuted(err))
+	}
+	return printAnswer(a, toJSON(&answers[0]))
+}
+
+func checkPair(text string) error {
+	if key, _, ok := strings.Cut(text, "="); !ok || key == "" {
+		return errors.New("want key=value")
+	}
+	return nil
+}
+
+// answerJSON is one node's reply or error in JSON output.
+type answerJSON struct {
+	Node      string          `json:"node"`
+	Reply     json.RawMessage `json:"reply,omitempty"`
+	Raw       bool            `json:"raw,omitempty"` // the reply is not msgpack, so it is base64
+	Error     *cli.ErrorJSON  `json:"error,omitempty"`
+	ElapsedUS int64           `json:"elapsed_us"`
+}
+
+func toJSON(a *node.ForwardAnswer) answerJSON {
+	out := answerJSON{Node: a.Node, ElapsedUS: a.ElapsedUS}
+	if a.Code != rpc.OK {
+		out.Error = &cli.ErrorJSON{Code: a.Code.String(), Message: a.Message, NotExecuted: new(a.NotExecuted)}
+		return out
+	}
+	reply, err := jsonpack.ToJSON(a.Body)
+	if err != nil {
+		out.Raw = true
+		reply = json.RawMessage(`"` + base64.StdEncoding.EncodeToString(a.Body) + `"`)
+	}
+	out.Reply = reply
+	return out
+}
+
+func printAnswer(a *cli.App, answer answerJSON) error {
+	if a.JSON() {
+		return a.PrintJSON(answer)
+	}
+	var pretty bytes.Buffer
+	if err := json.Indent(&pretty, answer.Reply, "", "  "); err != nil {
+		return err
+	}
+	elapsed := time.Duration(answer.ElapsedUS) * time.Microsecond
+	fmt.Fprintf(a.Stderr, "answered by %s in %s\n", answer.Node, render.Duration(elapsed))
+	return a.PrintLines(pretty.String())
+}
+
+// printAnswers prints the result of a call to all nodes. It returns an error if any node failed.
+func printAnswers(a *cli.App, answers []node.ForwardAnswer) error {
+	all := make([]answerJSON, len(answers))
+	failed, notExecuted := 0, true
+	for i := range answers {
+		all[i] = toJSON(&answers[i])
+		notExecuted = notExecuted && rpc.NotExecuted(answers[i].Err())
+		if all[i].Error != nil {
+			failed++
+		}
+		if a.JSON() {
+			continue
+		}
+		if err := a.PrintJSONLine(all[i]); err != nil {
+			return err
+		}
+	}
+	if a.JSON() {
+		if err := a.PrintJSON(all); err != nil {
+			return err
+		}
+	}
+	if failed > 0 {
+		err := cli.Failf(rpc.Unavailable, "%d of %d nodes failed; see the output for their errors", failed, len(all))
+		return cli.CallFailure(err, notExecuted)
+	}
+	return nil
+}

@@ -1,0 +1,108 @@
+// Package cli is the framework for meshnode's commands: standard streams and output formats, flag
+// types and their environment variables, exit statuses, help, and the connection to --addr.
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+)
+
+const (
+	outputText = "text"
+	outputJSON = "json"
+)
+
+// App holds the standard streams and the values of the flags that most commands share.
+type App struct {
+	Stdin          io.Reader
+	Stdout, Stderr io.Writer
+	Executable     func() (string, error) // returns the path of the meshnode binary, to start child processes
+
+	Addr string // value of --addr
+
+	output string // text or json
+	tls    TLSFlags
+}
+
+// Execute runs the subcommand of root that args select, prints any error, and returns the exit
+// status.
+func (a *App) Execute(ctx context.Context, root *cobra.Command, args []string) int {
+	root.SetArgs(append([]string{}, args...)) // cobra would replace nil with os.Args
+	cmd, err := root.ExecuteContextC(ctx)
+	return a.report(cmd, err)
+}
+
+// JSON reports whether the command was run with -o json.
+func (a *App) JSON() bool { return a.output == outputJSON }
+
+// OutputFlag adds the flag --output (-o) to cmd.
+func (a *App) OutputFlag(cmd *cobra.Command) {
+	ChoiceFlag(cmd, &a.output, "output", "o", outputText, "output `format`: text or json", outputText, outputJSON)
+}
+
+// Print writes v to stdout with -o json, and lines otherwise.
+func (a *App) Print(v any, lines ...string) error {
+	if a.JSON() {
+		return a.PrintJSON(v)
+	}
+	return a.PrintLines(lines...)
+}
+
+// PrintJSON writes v to stdout as indented JSON.
+func (a *App) PrintJSON(v any) error { return a.encode(v, "  ") }
+
+// PrintJSONLine writes v to stdout as a single line of JSON.
+func (a *App) PrintJSONLine(v any) error { return a.encode(v, "") }
+
+func (a *App) encode(v any, indent string) error {
+	enc := json.NewEncoder(a.Stdout)
+	enc.SetEscapeHTML(false)
+	enc.SetIndent("", indent)
+	return enc.Encode(v)
+}
+
+// PrintLines writes lines to stdout.
+func (a *App) PrintLines(lines ...string) error {
+	for _, line := range lines {
+		if _, err := fmt.Fprintln(a.Stdout, line); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ReadArg returns the contents of the file for "@file", standard input for "-", and otherwise arg
+// itself.
+func (a *App) ReadArg(arg string) ([]byte, error) {
+	switch {
+	case arg == "-":
+		return io.ReadAll(a.Stdin)
+	case len(arg) > 1 && arg[0] == '@':
+		return os.ReadFile(arg[1:])
+	}
+	return []byte(arg), nil
+}
+
+// NoArgs rejects all positional arguments.
+func NoArgs(_ *cobra.Command, args []string) error {
+	if len(args) > 0 {
+		return fmt.Errorf("unexpected argument %q", args[0])
+	}
+	return nil
+}
+
+// ArgCount accepts from least to most positional arguments, and otherwise fails with message.
+func ArgCount(least, most int, message string) cobra.PositionalArgs {
+	return func(_ *cobra.Command, args []string) error {
+		if len(args) < least || len(args) > most {
+			return errors.New(message)
+		}
+		return nil
+	}
+}

@@ -1,0 +1,124 @@
+package cli
+
+import (
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// EnvPrefix is the prefix of meshnode's environment variables.
+const EnvPrefix = "MESHNODE_"
+
+// exclusive annotates mutually exclusive flags.
+const exclusive = "meshnode_exclusive"
+
+// MarkExclusive marks flags as mutually exclusive: if one is on the command line, the environment
+// variables of the others are ignored.
+func MarkExclusive(cmd *cobra.Command, names ...string) {
+	for _, name := range names {
+		annotate(cmd.Flags().Lookup(name), exclusive, "true")
+	}
+}
+
+func annotate(f *pflag.Flag, key, value string) {
+	if f.Annotations == nil {
+		f.Annotations = map[string][]string{}
+	}
+	f.Annotations[key] = []string{value}
+}
+
+// EnvName returns the environment variable for a flag: MESHNODE_GOSSIP_KEY for gossip-key.
+func EnvName(flag string) string {
+	return EnvPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
+}
+
+// documentEnv appends each flag's environment variable to its help text, and keeps the flags in
+// definition order.
+func documentEnv(root *cobra.Command) {
+	for _, cmd := range root.Commands() {
+		documentEnv(cmd)
+		cmd.Flags().SortFlags = false
+		cmd.Flags().VisitAll(func(f *pflag.Flag) {
+			f.Usage += " [" + EnvName(f.Name) + "]"
+		})
+	}
+}
+
+// applyEnv sets flags that were not given from their environment variables.
+func applyEnv(cmd *cobra.Command) error {
+	flags := cmd.Flags()
+	chosen := false // an exclusive flag is on the command line
+	flags.Visit(func(f *pflag.Flag) { chosen = chosen || f.Annotations[exclusive] != nil })
+	var failed error
+	flags.VisitAll(func(f *pflag.Flag) {
+		text := os.Getenv(EnvName(f.Name))
+		if text == "" || f.Changed || f.Name == "help" || failed != nil {
+			return
+		}
+		if chosen && f.Annotations[exclusive] != nil {
+			return
+		}
+		if err := setFromEnv(f, text); err != nil {
+			failed = invalidValue(EnvName(f.Name), text, err)
+		}
+	})
+	if failed != nil {
+		return failed
+	}
+	return rejectEmptySecurity(flags)
+}
+
+// rejectEmptySecurity fails if a security setting is set but empty, as after a secret failed to
+// expand. Treating it as unset would silently turn the protection off.
+func rejectEmptySecurity(flags *pflag.FlagSet) error {
+	for _, name := range []string{"gossip-key", "tls-cert", "tls-key", "tls-ca", "http-token", "http-cert", "http-key"} {
+		f := flags.Lookup(name)
+		if f == nil || strings.TrimSpace(f.Value.String()) != "" {
+			continue
+		}
+		if f.Changed && f.Annotations[fromEnv] == nil {
+			return Usagef("--%s is empty; give it a value, or leave it out", name)
+		}
+		if _, set := os.LookupEnv(EnvName(name)); set {
+			return Usagef("%s is set but empty; give it a value, or unset it", EnvName(name))
+		}
+	}
+	return nil
+}
+
+// fromEnv annotates flags that were set from the environment.
+const fromEnv = "meshnode_env"
+
+// Given reports whether a flag was set on the command line, as opposed to the environment.
+// Environment variables apply to every command, so they must not trigger errors about conflicting
+// flags.
+func Given(cmd *cobra.Command, name string) bool {
+	f := cmd.Flags().Lookup(name)
+	return f != nil && f.Changed && f.Annotations[fromEnv] == nil
+}
+
+func setFromEnv(f *pflag.Flag, text string) error {
+	annotate(f, fromEnv, "true")
+	f.Changed = true
+	switch v := f.Value.(type) {
+	case *List:
+		return (&List{Items: v.Items, Check: v.Check, Commas: true}).Set(text)
+	case pflag.SliceValue:
+		return v.Replace(strings.Split(text, ","))
+	}
+	return f.Value.Set(text)
+}
+
+// StripEnv returns environ without the MESHNODE_ variables, which configure this process and must
+// not leak into its children.
+func StripEnv(environ []string) []string {
+	var kept []string
+	for _, pair := range environ {
+		if !strings.HasPrefix(pair, EnvPrefix) {
+			kept = append(kept, pair)
+		}
+	}
+	return kept
+}

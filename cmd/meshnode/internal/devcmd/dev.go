@@ -1,0 +1,267 @@
+// Package devcmd implements the dev command, which starts a local cluster of 'meshnode run'
+// processes and either displays it live or verifies its routing once.
+package devcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/runcmd"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/transport"
+)
+
+const devLong = `Runs a local cluster of --nodes processes, named node-1, node-2 and so on, on
+consecutive ports of 127.0.0.1. The first three are the seeds.
+
+It displays the members, their shares of the keys, and whether their routing tables
+agree. Each node also serves HTTP; open http://127.0.0.1:7180 (if that port was free)
+for the console. Ctrl-C shuts all nodes down gracefully. To see the cluster react,
+stop or kill a process by the PID shown, or add a node:
+
+  meshnode run --name node-6 --bind 127.0.0.1:7106 --join 127.0.0.1:7101 --profile local
+
+With --once it runs a check and exits: it waits up to 30 s for the cluster to converge,
+routes 1,000 keys through the nodes round-robin, and verifies that each key reached
+its owner. The exit status is 1 on failure. Keys that a fallback owner served because
+a probe timed out are counted separately; that is normal on a busy machine.
+
+With --app-command it shows why an app is unhealthy, and the app's last lines of
+output. --once fails if an app exits or is not healthy within the 30 s.
+
+If stdout is not a terminal, or with -o json, it prints one line per change.`
+
+const devExample = `  meshnode dev
+  meshnode dev --once
+  meshnode dev --tls
+  meshnode dev --data-dir /tmp/mesh    # with durable calls
+  meshnode dev --app-command 'python3 examples/cart/cart.py' --serve 'cart.*'
+  meshnode dev --nodes 20 --base-port 0 --verbose
+  meshnode dev --once -o json | jq '.agreed_ms, .per_node'`
+
+const (
+	maxNodes    = 100
+	numSeeds    = 3
+	stopTimeout = 15 * time.Second // for graceful shutdown; the idle nodes of dev drain much faster
+)
+
+type devFlags struct {
+	nodes, basePort int
+	once, verbose   bool
+	tls             bool
+	logDir, dataDir string
+	profile         string
+	appCommand      string // shell command that starts each node's app
+	app             runcmd.AppFlags
+}
+
+// Commands returns the dev command.
+func Commands(a *cli.App) []*cobra.Command {
+	f := &devFlags{}
+	cmd := &cobra.Command{
+		Use:     "dev",
+		Short:   "Run a local development cluster",
+		Long:    devLong,
+		Example: devExample,
+		Args:    cli.NoArgs,
+		RunE:    cli.Action(func(ctx context.Context, _ *cobra.Command, _ []string) error { return runDev(ctx, a, f) }),
+	}
+	flags := cmd.Flags()
+	cli.Flag(cmd, &f.nodes, "nodes", "n", "5", "run `n` nodes", cli.ParseCount(1, maxNodes))
+	cli.Flag(cmd, &f.basePort, "base-port", "", "7101", "`port` of the first node; 0 picks free ports", cli.ParseCount(0, 65535))
+	flags.BoolVar(&f.once, "once", false, "verify convergence and routing, then exit")
+	flags.BoolVar(&f.tls, "tls", false, "enable TLS with a temporary CA")
+	flags.BoolVarP(&f.verbose, "verbose", "v", false, "copy the nodes' logs to stderr")
+	flags.StringVar(&f.logDir, "log-dir", "", "keep the nodes' logs in this `directory`; by default they are temporary and kept only after a failure without -o json")
+	flags.StringVar(&f.dataDir, "data-dir", "", "give each node a data directory under this `directory`")
+	cli.ChoiceFlag(cmd, &f.profile, "profile", "", profileAuto,
+		"failure detection `profile`: local, lan or auto (lan if there are many nodes per CPU)",
+		profileAuto, membership.Local.String(), membership.LAN.String())
+	flags.StringVar(&f.appCommand, "app-command", "", "shell `command` that starts each node's app; it serves HTTP on $PORT, or registers its methods over MessagePack-RPC")
+	f.app.AddRouting(cmd)
+	a.OutputFlag(cmd)
+	return []*cobra.Command{cmd}
+}
+
+const (
+	profileAuto = "auto"
+	// maxPerCPU is the number of processes per CPU above which the auto profile is LAN. Beyond it,
+	// scheduling delays can exceed the Local profile's failure detection timeout, and the resulting
+	// false positives add further load.
+	maxPerCPU = 12
+)
+
+// profileOf returns the failure detection profile for a machine with this many CPUs.
+func (f *devFlags) profileOf(cpus int) string {
+	switch {
+	case f.profile != profileAuto:
+		return f.profile
+	case f.nodes > maxPerCPU*cpus:
+		return membership.LAN.String()
+	}
+	return membership.Local.String()
+}
+
+func runDev(ctx context.Context, a *cli.App, f *devFlags) (err error) {
+	if f.appCommand == "" && len(f.app.RoutingArgs()) > 0 {
+		return cli.Usagef("--serve and --route require an app, as in --app-command 'python3 cart.py' --serve 'cart.*'")
+	}
+	c, err := newCluster(ctx, a, f)
+	if err != nil {
+		return err
+	}
+	var tlsConfig *transport.TLS
+	if f.tls {
+		var removeTLS func() error
+		if tlsConfig, removeTLS, err = setUpTLS(a, c.all); err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, removeTLS()) }()
+	}
+	for _, p := range c.all { // last, because everything after "--" goes to the app
+		p.args = append(p.args, f.appArgs(p.proxy)...)
+	}
+	cleanup, err := c.openLogs(f)
+	if err != nil {
+		return err
+	}
+	began := time.Now()
+	if err := c.start(); err != nil {
+		return errors.Join(err, cleanup())
+	}
+	w := newWatcher(c.all, tlsConfig)
+	defer func() {
+		w.close()
+		clean := stopAll(a, c)
+		if (clean && (err == nil || errors.Is(err, context.Canceled))) || a.JSON() {
+			err = errors.Join(err, cleanup())
+		} else if c.logDir != "" {
+			fmt.Fprintf(a.Stderr, "the logs are in %s\n", c.logDir)
+		}
+	}()
+	if f.once {
+		return runOnce(ctx, a, w, began)
+	}
+	return runLive(ctx, a, w, f)
+}
+
+// newCluster assigns ports and arguments to the processes, without starting them.
+func newCluster(ctx context.Context, a *cli.App, f *devFlags) (*cluster, error) {
+	addrs, err := meshAddrs(ctx, f)
+	if err != nil {
+		return nil, err
+	}
+	web, proxies, err := httpAddrs(ctx, f)
+	if err != nil {
+		return nil, err
+	}
+	executable, err := a.Executable()
+	if err != nil {
+		return nil, fmt.Errorf("cannot locate the meshnode binary: %w", err)
+	}
+	c := &cluster{executable: executable, all: newProcesses(addrs, web, f.profileOf(runtime.GOMAXPROCS(0)))}
+	for i, p := range c.all {
+		p.proxy = proxies[i]
+		if f.dataDir != "" {
+			p.args = append(p.args, "--data-dir", filepath.Join(f.dataDir, p.name))
+		}
+	}
+	if f.verbose {
+		c.echo = a.Stderr
+	}
+	return c, nil
+}
+
+// newProcesses returns the processes to start; the first one bootstraps the cluster. Each becomes
+// ready only once it sees all the others, so none routes with an incomplete table.
+func newProcesses(addrs, web []string, profile string) []*process {
+	all := make([]*process, len(addrs))
+	seeds := strings.Join(addrs[:min(len(addrs), numSeeds)], ",")
+	for i, addr := range addrs {
+		p := &process{name: fmt.Sprintf("node-%d", i+1), addr: addr, http: web[i]}
+		p.args = []string{
+			"run", "--name", p.name, "--cluster", node.DefaultCluster, "--bind", addr, "--profile", profile,
+			"--bootstrap-expect", strconv.Itoa(len(addrs)), "--log-format", cli.LogConsole, "--join", seeds, "--http", p.http,
+		}
+		if i == 0 {
+			p.args = append(p.args, "--bootstrap")
+		}
+		all[i] = p
+	}
+	return all
+}
+
+// appArgs returns the arguments of run that start the app and its proxy, if any.
+func (f *devFlags) appArgs(proxy string) []string {
+	if f.appCommand == "" {
+		return nil
+	}
+	args := f.app.RoutingArgs()
+	if proxy != "" {
+		args = append(args, "--proxy", proxy)
+	}
+	return append(append(args, "--"), shellArgs(f.appCommand)...)
+}
+
+// openLogs creates the log directory. cleanup removes it unless it was set with --log-dir.
+func (c *cluster) openLogs(flags *devFlags) (cleanup func() error, err error) {
+	keep := func() error { return nil }
+	switch {
+	case flags.logDir != "":
+		c.logDir = flags.logDir
+		return keep, os.MkdirAll(c.logDir, 0o755)
+	case flags.verbose:
+		return keep, nil
+	}
+	if c.logDir, err = os.MkdirTemp("", "meshnode-dev-"); err != nil {
+		return nil, err
+	}
+	return func() error { return os.RemoveAll(c.logDir) }, nil
+}
+
+// stopAll stops all processes and reports whether they all exited with status 0.
+func stopAll(a *cli.App, c *cluster) (clean bool) {
+	began, running := time.Now(), 0
+	clean = true
+	for _, p := range c.all {
+		if p.running() {
+			running++
+		}
+	}
+	killed := c.stop(stopTimeout)
+	for _, p := range c.all {
+		clean = clean && p.cmd.ProcessState.Success()
+	}
+	if a.JSON() {
+		return clean
+	}
+	if len(killed) > 0 {
+		fmt.Fprintf(a.Stderr, "killed after %s: %s\n", render.Duration(stopTimeout), render.Join(killed, render.MaxNames))
+	}
+	fmt.Fprintf(a.Stderr, "%s stopped in %s\n", render.Plural(running, "process", "processes"), render.Duration(time.Since(began)))
+	return clean
+}
+
+// shellArgs returns the argv that runs command in the platform's shell. On Unix a simple command
+// replaces the shell, so that the node sees the app's own PID and exit status.
+func shellArgs(command string) []string {
+	if runtime.GOOS == "windows" {
+		return []string{"cmd", "/c", command}
+	}
+	if !strings.ContainsAny(command, "&|;()\n") {
+		command = "exec " + command
+	}
+	return []string{"/bin/sh", "-c", command}
+}

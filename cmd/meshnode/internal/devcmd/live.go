@@ -1,0 +1,234 @@
+package devcmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+const liveInterval = 250 * time.Millisecond
+
+// runLive displays the cluster until ctx is canceled or all processes have exited.
+func runLive(ctx context.Context, a *cli.App, w *watcher, f *devFlags) error {
+	show := viewFor(a, f)
+	ticker := time.NewTicker(liveInterval)
+	defer ticker.Stop()
+	for began := time.Now(); ; {
+		s := w.poll(ctx)
+		if ctx.Err() != nil {
+			return nil // interrupted by the user
+		}
+		if s.app != nil && !s.app.exited && time.Since(began) < appStartGrace {
+			s.app = nil // still starting
+		}
+		if err := show(s); err != nil {
+			return err
+		}
+		if s.allExited() {
+			return cli.Failf(rpc.Unavailable, "all processes have exited; the last one %s", s.procs[len(s.procs)-1].describe())
+		}
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// viewFor returns the function that displays a snapshot. On a terminal it redraws the view in
+// place; otherwise it prints one line per change.
+func viewFor(a *cli.App, f *devFlags) func(*snapshot) error {
+	if a.JSON() {
+		return (&jsonView{app: a}).show
+	}
+	if !render.IsTerminal(a.Stdout) || f.verbose {
+		return (&lineView{app: a, known: make(map[string]string)}).show
+	}
+	c := &render.Canvas{Out: a.Stdout, Color: render.UseColor(a.Stdout)}
+	return func(s *snapshot) error {
+		columns, rows, _ := render.TerminalSize(a.Stdout)
+		return c.Draw(liveLines(s), columns, rows)
+	}
+}
+
+// liveRow is one row of the live view: a member, or a process that has not joined.
+type liveRow struct {
+	Name  string  `json:"name"`
+	Addr  string  `json:"addr"`
+	State string  `json:"state"`
+	Share float64 `json:"share"`
+	PID   int     `json:"pid,omitempty"`
+	HTTP  string  `json:"http,omitempty"`  // gateway address
+	Proxy string  `json:"proxy,omitempty"` // proxy address
+	Table string  `json:"table,omitempty"` // routing table fingerprint
+	Note  string  `json:"note,omitempty"`  // exit status, or why the node is not ready
+}
+
+// States of a process that is not in the member list.
+const (
+	stateStarting = "starting"
+	stateEnded    = "ended"
+)
+
+// rows returns dev's own processes in order, followed by members that were started separately.
+func (s *snapshot) rows() []liveRow {
+	rows := make([]liveRow, 0, len(s.procs))
+	at := make(map[string]int)
+	for i := range s.procs {
+		p := &s.procs[i]
+		row := liveRow{Name: p.name, Addr: p.addr, State: stateStarting, PID: p.cmd.Process.Pid, HTTP: p.http, Proxy: p.proxy}
+		switch {
+		case p.exit != "":
+			row.State, row.Note, row.PID = stateEnded, p.describe(), 0
+		case p.ping == nil:
+			row.Note = "no answer yet"
+		case !p.ping.Ready:
+			row.Table, row.Note = p.ping.Fingerprint, p.describe()
+		case p.ping.App != nil && !p.ping.App.Healthy:
+			row.Table, row.Note = p.ping.Fingerprint, render.AppDown
+		default:
+			row.Table = p.ping.Fingerprint
+		}
+		at[p.name] = len(rows)
+		rows = append(rows, row)
+	}
+	for _, m := range s.members {
+		i, ours := at[m.Name]
+		if !ours {
+			i = len(rows)
+			rows = append(rows, liveRow{Name: m.Name})
+		}
+		rows[i].Addr, rows[i].State, rows[i].Share = m.Addr, m.State, m.Share
+	}
+	return rows
+}
+
+// summary reports in one line how many processes are running and whether their tables agree.
+func (s *snapshot) summary() string {
+	running := 0
+	for _, p := range s.procs {
+		if p.exit == "" {
+			running++
+		}
+	}
+	fingerprint, have, ready := s.common()
+	text := fmt.Sprintf("%d of %d processes run", running, len(s.procs))
+	switch {
+	case ready == 0:
+		return text + ", none is ready yet"
+	case ready < running:
+		text += fmt.Sprintf(", %d are ready", ready)
+	}
+	if have == ready {
+		return text + ", all agree on table " + fingerprint
+	}
+	return text + fmt.Sprintf(", %d of %d agree on table %s", have, ready, fingerprint)
+}
+
+// liveLines renders the live view.
+func liveLines(s *snapshot) []render.Line {
+	t := render.NewTable("NAME", "STATE", "ADDRESS", ">SHARE", "", "TABLE", ">PID", "NOTE")
+	rows := s.rows()
+	for _, r := range rows {
+		pid := ""
+		if r.PID != 0 {
+			pid = fmt.Sprint(r.PID)
+		}
+		t.Add(r.Name, r.State, r.Addr, render.Percent(r.Share), render.Bar(r.Share, render.BarWidth), r.Table[:min(8, len(r.Table))], pid, r.Note)
+	}
+	lines := []render.Line{{Text: s.summary(), Color: render.Bold}, {}}
+	lines = append(lines, t.Colored(func(i int) string { return render.StateColor(rows[i].State) })...)
+	if s.app != nil {
+		lines = append(lines, render.Line{}, render.Line{Text: s.app.summary(), Color: render.Red})
+		for _, text := range s.app.quotedOutput() {
+			lines = append(lines, render.Line{Text: text})
+		}
+	}
+	first := s.procs[0]
+	if first.proxy != "" {
+		lines = append(lines, render.Line{}, render.Line{Text: fmt.Sprintf("Send app requests to http://%s, or to the following ports.", first.proxy), Color: render.Dim})
+	}
+	return append(lines, render.Line{}, render.Line{Text: fmt.Sprintf("Ctrl-C stops all nodes. Open http://%s in a browser, or try: meshnode owner alice --addr %s", first.http, first.addr), Color: render.Dim})
+}
+
+// lineView prints one line of text for each change in the cluster.
+type lineView struct {
+	app     *cli.App
+	known   map[string]string // the last printed state of each member, by name
+	summary string
+	shown   *appFailure // last failure printed; nil once all apps are healthy
+}
+
+func (v *lineView) show(s *snapshot) error {
+	now := time.Now().Format("15:04:05.000")
+	var lines []string
+	for _, r := range s.rows() {
+		state := r.State + r.Addr + r.Note
+		if v.known[r.Name] == state {
+			continue
+		}
+		v.known[r.Name] = state
+		line := fmt.Sprintf("%s  %-8s %-8s %s", now, r.Name, r.State, r.Addr)
+		if r.PID != 0 {
+			line += fmt.Sprintf("  pid %d", r.PID)
+		}
+		if r.HTTP != "" {
+			line += "  http://" + r.HTTP
+		}
+		if r.Proxy != "" {
+			line += "  proxy http://" + r.Proxy
+		}
+		if r.Note != "" {
+			line += "  " + r.Note
+		}
+		lines = append(lines, line)
+	}
+	if summary := s.summary(); summary != v.summary {
+		v.summary = summary
+		lines = append(lines, now+"  "+summary)
+	}
+	if s.app == nil {
+		v.shown = nil
+	} else if v.shown == nil || s.app.exited && !v.shown.exited {
+		v.shown = s.app
+		lines = append(append(lines, now+"  "+s.app.summary()), s.app.quotedOutput()...)
+	}
+	return v.app.PrintLines(lines...)
+}
+
+// jsonView prints one JSON object for each change in the cluster.
+type jsonView struct {
+	app    *cli.App
+	last   []liveRow
+	reason string // of the last appFailure printed
+}
+
+// liveJSON is the state of the cluster in JSON output.
+type liveJSON struct {
+	At          time.Time   `json:"at"`
+	Fingerprint string      `json:"fingerprint"` // most common routing table fingerprint
+	Agree       int         `json:"agree"`       // number of processes with that fingerprint
+	Ready       int         `json:"ready"`
+	Members     []liveRow   `json:"members"`
+	App         *appFailure `json:"app_failure,omitempty"`
+}
+
+func (v *jsonView) show(s *snapshot) error {
+	rows, reason := s.rows(), ""
+	if s.app != nil {
+		reason = s.app.Reason
+	}
+	if slices.Equal(rows, v.last) && reason == v.reason {
+		return nil
+	}
+	v.last, v.reason = rows, reason
+	fingerprint, have, ready := s.common()
+	return v.app.PrintJSONLine(liveJSON{
+		At: time.Now().UTC(), Fingerprint: fingerprint, Agree: have, Ready: ready, Members: rows, App: s.app,
+	})
+}

@@ -1,0 +1,313 @@
+package inspectcmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+const explainLong = `Asks every member for the owner of a key and reports whether they agree.
+
+The node at --addr queries all members it knows. Each reports the key's owner, the
+fingerprint of its routing table, its member count, and when its table last changed.
+Members agree on every key if all are ready and have the same fingerprint and the same
+membership digest. The digest detects a restarted node, which keeps its name and its
+place in the table. Members that differ are shown in groups, largest first. Usually
+the smaller group has not yet received the latest change.
+
+Each service has its own routing table. If your members serve different services,
+select one with --service.
+
+In a large cluster only some members are listed, starting with those that have a NOTE.
+--all and -o json list all of them.
+
+The exit status is 1 if the members disagree, or one is not ready or does not reply.`
+
+func newExplain(a *cli.App) *cobra.Command {
+	var timeout time.Duration
+	var all bool
+	var service string
+	cmd := &cobra.Command{
+		Use:   "explain KEY",
+		Short: "Check that all members agree on a key's owner",
+		Long:  explainLong,
+		Example: `  meshnode explain alice
+  meshnode explain alice --addr 10.0.0.7:7101 -o json | jq .agree
+  until meshnode explain alice >/dev/null 2>&1; do sleep 1; done   # wait for agreement`,
+		Args: cli.ArgCount(1, 1, "want one key, as in 'meshnode explain alice'"),
+		RunE: a.WithClient(func(ctx context.Context, c rpc.Caller, args []string) error {
+			return runExplain(ctx, a, c, args[0], timeout, all, service)
+		}),
+		ValidArgsFunction: cobra.NoFileCompletions,
+	}
+	a.AnyAddrFlag(cmd)
+	cli.Flag(cmd, &timeout, "timeout", "t", "2s", "wait this `duration` for each member's reply", cli.ParseTimeout)
+	cmd.Flags().BoolVar(&all, "all", false, "show all members")
+	serviceFlag(cmd, &service)
+	a.OutputFlag(cmd)
+	return cmd
+}
+
+// explanation is the result of explain: every member's view of one key.
+type explanation struct {
+	Key    string       `json:"key"`
+	Agree  bool         `json:"agree"`
+	Groups []viewGroup  `json:"groups"` // largest group first
+	Silent []silentNode `json:"silent"` // members that did not answer
+}
+
+// viewGroup is a set of members with the same routing table and the same set of live processes.
+type viewGroup struct {
+	Fingerprint   string              `json:"fingerprint"`
+	MembersDigest string              `json:"members_digest"`
+	Owners        []node.OwnerInfo    `json:"owners"`
+	Partition     uint32              `json:"partition"`
+	Members       []node.ExplainReply `json:"members"`
+}
+
+// silentNode is a member that failed to reply.
+type silentNode struct {
+	Node  string        `json:"node"`
+	Error cli.ErrorJSON `json:"error"`
+}
+
+func runExplain(ctx context.Context, a *cli.App, c rpc.Caller, key string, timeout time.Duration, all bool, service string) error {
+	answers, err := broadcast(ctx, c, node.Explain.Name(), &node.ExplainRequest{Key: key, Service: service}, timeout)
+	if err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(answers, func(a node.ForwardAnswer) bool { return a.Code != rpc.NotFound }) {
+		return answers[0].Err() // no member knows the service
+	}
+	x := explainAnswers(key, answers)
+	err = a.Print(x, x.lines(all)...)
+	if err == nil && !x.Agree {
+		err = cli.Failf(rpc.FailedPrecondition, "no agreement on key %s: %s", render.Printable(key), x.disagreement())
+	}
+	return err
+}
+
+// disagreement lists the reasons why Agree is false.
+func (x *explanation) disagreement() string {
+	var all []string
+	if len(x.Groups) > 1 {
+		all = append(all, fmt.Sprintf("the members have %d different views", len(x.Groups)))
+	}
+	if n := x.unready(); n > 0 {
+		all = append(all, render.Plural(n, "member is", "members are")+" not ready")
+	}
+	if n := len(x.Silent); n > 0 {
+		all = append(all, render.Plural(n, "member", "members")+" did not answer")
+	}
+	return cmp.Or(strings.Join(all, ", "), "no member was asked")
+}
+
+// explainAnswers groups the members' replies by their view of the cluster.
+func explainAnswers(key string, answers []node.ForwardAnswer) *explanation {
+	x := &explanation{Key: key, Groups: []viewGroup{}, Silent: []silentNode{}}
+	for i := range answers {
+		answer := &answers[i]
+		var reply node.ExplainReply
+		err := answer.Err()
+		if err == nil {
+			err = rpc.Decode(answer.Body, &reply)
+		}
+		if err != nil {
+			e := rpc.AsError(err)
+			x.Silent = append(x.Silent, silentNode{answer.Node, cli.ErrorJSON{Code: e.Code.String(), Message: e.Message}})
+			continue
+		}
+		at := slices.IndexFunc(x.Groups, func(g viewGroup) bool {
+			return g.Fingerprint == reply.Fingerprint && g.MembersDigest == reply.MembersDigest
+		})
+		if at < 0 {
+			at = len(x.Groups)
+			x.Groups = append(x.Groups, viewGroup{
+				Fingerprint: reply.Fingerprint, MembersDigest: reply.MembersDigest, Owners: reply.Owners, Partition: reply.Partition,
+			})
+		}
+		x.Groups[at].Members = append(x.Groups[at].Members, reply)
+	}
+	slices.SortStableFunc(x.Groups, func(a, b viewGroup) int { return len(b.Members) - len(a.Members) })
+	x.Agree = len(x.Groups) == 1 && len(x.Silent) == 0 && x.unready() == 0
+	return x
+}
+
+// unready returns the number of members that replied but are not ready.
+func (x *explanation) unready() (n int) {
+	for _, g := range x.Groups {
+		for i := range g.Members {
+			if !g.Members[i].Ready {
+				n++
+			}
+		}
+	}
+	return n
+}
+
+// tables returns the number of distinct routing tables. Several groups can share one table.
+func (x *explanation) tables() int {
+	seen := map[string]bool{}
+	for _, g := range x.Groups {
+		seen[g.Fingerprint] = true
+	}
+	return len(seen)
+}
+
+// heading summarizes in one line whether the members agree.
+func (x *explanation) heading() string {
+	total := len(x.Silent)
+	for _, g := range x.Groups {
+		total += len(g.Members)
+	}
+	if x.Agree && total == 1 {
+		return "this member is alone: key " + render.Printable(x.Key)
+	}
+	if x.Agree {
+		return fmt.Sprintf("all %s agree on key %s", render.Plural(total, "member", "members"), render.Printable(x.Key))
+	}
+	text := render.Plural(total, "member", "members") + ", " + render.Plural(x.tables(), "table", "different tables")
+	if len(x.Groups) > x.tables() {
+		text += fmt.Sprintf(", but %d membership views", len(x.Groups))
+	}
+	if n := x.unready(); n > 0 {
+		text += fmt.Sprintf(", %d not ready", n)
+	}
+	return text + fmt.Sprintf(", %d without an answer: key %s", len(x.Silent), render.Printable(x.Key))
+}
+
+// Row limits that keep the output for a large cluster on one screen.
+const (
+	shownMembers  = 8 // members, if there is one group
+	shownOfGroup  = 3 // members per group, if there are several
+	shownGroups   = 3
+	shownSilent   = 4
+	unlimitedRows = math.MaxInt
+)
+
+// lines formats the explanation as text. If all is set, the row limits do not apply.
+func (x *explanation) lines(all bool) (lines []string) {
+	groups, members, silent := shownGroups, shownOfGroup, shownSilent
+	if len(x.Groups) == 1 {
+		members = shownMembers
+	}
+	if all {
+		groups, members, silent = unlimitedRows, unlimitedRows, unlimitedRows
+	}
+	lines = append(lines, x.heading())
+	moreViews := len(x.Groups) > x.tables()
+	for _, g := range x.Groups[:min(len(x.Groups), groups)] {
+		lines = append(lines, "")
+		lines = append(lines, g.lines(members, moreViews)...)
+	}
+	if more := len(x.Groups) - groups; more > 0 {
+		lines = append(lines, "", "and "+render.Plural(more, "more group", "more groups"))
+	}
+	if len(x.Silent) > 0 {
+		lines = append(lines, "")
+	}
+	for _, s := range x.Silent[:min(len(x.Silent), silent)] {
+		lines = append(lines, fmt.Sprintf("no answer from %s: %s: %s", s.Node, s.Error.Code, render.OneLine(s.Error.Message)))
+	}
+	if more := len(x.Silent) - silent; more > 0 {
+		lines = append(lines, fmt.Sprintf("and no answer from %s more", render.Thousands(more)))
+	}
+	return lines
+}
+
+// lines formats the group's routing table and up to limit of its members. If digest is set, it
+// includes the membership digest.
+func (g *viewGroup) lines(limit int, digest bool) []string {
+	first := &g.Members[0]
+	owners := make([]string, len(g.Owners))
+	for i, o := range g.Owners {
+		owners[i] = o.Name
+		if o.Zone != "" {
+			owners[i] += " (" + render.OneLine(o.Zone) + ")"
+		}
+	}
+	owner, then := "none", "none"
+	if len(owners) > 0 {
+		owner = owners[0]
+	}
+	if len(owners) > 1 {
+		then = strings.Join(owners[1:], ", ")
+	}
+	lines := []string{
+		fmt.Sprintf("owner        %s", owner),
+		fmt.Sprintf("then         %s", then),
+		fmt.Sprintf("partition    %d of %s, slack %d‰", g.Partition, render.Thousands(int64(first.Partitions)), first.Slack),
+		fmt.Sprintf("fingerprint  %s, of %s", g.Fingerprint, render.Plural(first.InTable, "owner", "owners")),
+	}
+	if digest {
+		lines = append(lines, fmt.Sprintf("processes    %s, of %s", g.MembersDigest, render.Plural(first.Members, "live member", "live members")))
+	}
+	if c := first.LastChange; c != nil {
+		lines = append(lines, fmt.Sprintf("last change  %s ago: %s", render.Age(first.AgeSeconds), changeText(c)))
+	}
+	t := render.NewTable("MEMBER", ">SEES", ">CHANGED", "NOTE")
+	members := slices.Clone(g.Members)
+	slices.SortStableFunc(members, func(a, b node.ExplainReply) int {
+		return cmp.Compare(min(len(explainNote(&b)), 1), min(len(explainNote(&a)), 1))
+	})
+	for _, m := range members[:min(len(members), limit)] {
+		changed := "never"
+		if m.LastChange != nil {
+			changed = render.Age(m.AgeSeconds) + " ago"
+		}
+		t.Add(m.Node, fmt.Sprint(m.Members), changed, explainNote(&m))
+	}
+	lines = append(lines, t.Lines()...)
+	if more := len(members) - limit; more > 0 {
+		lines = append(lines, fmt.Sprintf("and %s more", render.Thousands(more)))
+	}
+	return lines
+}
+
+// explainNote returns the NOTE column for a member: anything unusual about its view.
+func explainNote(m *node.ExplainReply) string {
+	var notes []string
+	if !m.Ready {
+		notes = append(notes, "not ready: "+render.OneLine(m.Why))
+	}
+	if m.Held {
+		notes = append(notes, "calls wait for the handoff of the key")
+	}
+	for _, o := range m.Owners {
+		if o.Passed {
+			notes = append(notes, "skips "+o.Name+" (unreachable)")
+		}
+	}
+	return strings.Join(notes, "; ")
+}
+
+// changeText describes a change of a table in a few words.
+func changeText(c *node.TableChange) string {
+	return fmt.Sprintf("%s; %s", whoChanged(c), render.Plural(c.Moved, "partition moved", "partitions moved"))
+}
+
+// whoChanged lists the members whose join, departure or update caused a table change.
+func whoChanged(c *node.TableChange) string {
+	var parts []string
+	for _, p := range []struct {
+		what  string
+		names []string
+	}{{"joined", c.Joined}, {"left", c.Left}, {"crashed", c.Crashed}, {"changed", c.Changed}} {
+		if len(p.names) > 0 {
+			const limit = 3
+			parts = append(parts, render.Join(p.names, limit)+" "+p.what)
+		}
+	}
+	return strings.Join(parts, ", ")
+}

@@ -1,0 +1,129 @@
+package inspectcmd
+
+import (
+	"context"
+	"slices"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+const membersLong = `Lists the members that a node knows, including those that recently died or left.
+
+STATE     the failure detector's view: alive, suspect (missed a probe), dead or left.
+SERVING   the member's own status: joining, serving, draining, standby (temporarily
+          unable to serve) or observer. Only serving members own keys. With TLS it can
+          also be pending (identity not verified yet), refused (verification failed)
+          or expired (certificate expired). "app down" (app_unhealthy in JSON) means
+          that the member's app is unhealthy; the member still routes calls, and
+          'meshnode health --addr' shows the reason.
+SHARE     the member's fraction of the key space in the queried node's routing table.
+AGE       the member's uptime by its own clock, or - if it is dead or has left.
+REACH     the result of a probe from the queried node: ok, "tcp only" (UDP is blocked,
+          which slows gossip), "udp only" (calls are relayed through other members) or
+          none. It replaces WEIGHT and AGE if any member is not ok.
+
+--wide shows all columns, including:
+
+INCARNATION  increases when a member refutes a suspicion or updates its metadata.
+BOOT         identifies the process; it changes on every restart.
+IDENTITY     with TLS, whether the queried node has verified the member's identity:
+             proven, pending, refused or expired.`
+
+func newMembers(a *cli.App) *cobra.Command {
+	var wide bool
+	cmd := &cobra.Command{
+		Use:   "members",
+		Short: "List the cluster's members",
+		Long:  membersLong,
+		Example: `  meshnode members
+  meshnode members --wide
+  meshnode members --addr 10.0.0.7:7101 -o json | jq -r '.[] | select(.state == "alive") | .name'`,
+		Args: cli.NoArgs,
+		RunE: a.WithClient(func(ctx context.Context, c rpc.Caller, _ []string) error {
+			return runMembers(ctx, a, c, wide)
+		}),
+	}
+	a.AnyAddrFlag(cmd)
+	cmd.Flags().BoolVarP(&wide, "wide", "w", false, "show all columns")
+	a.OutputFlag(cmd)
+	return cmd
+}
+
+func runMembers(ctx context.Context, a *cli.App, c rpc.Caller, wide bool) error {
+	reply, err := node.Members.Call(ctx, c, &node.MembersRequest{Check: true})
+	if err != nil {
+		return err
+	}
+	return a.Print(reply.Members, membersTable(reply.Members, wide).Lines()...)
+}
+
+// membersTable formats the member list. Unless wide is set, it fits in 80 columns for typical
+// names.
+func membersTable(members []node.MemberInfo, wide bool) *render.Table {
+	unreached := slices.ContainsFunc(members, func(m node.MemberInfo) bool { return m.Reach != "" && m.Reach != node.ReachOK })
+	secured := slices.ContainsFunc(members, func(m node.MemberInfo) bool { return m.Identity != "" })
+	columns := []struct {
+		head  string
+		shown bool
+		cell  func(*node.MemberInfo) string
+	}{
+		{"NAME", true, func(m *node.MemberInfo) string { return m.Name }},
+		{"ADDRESS", true, func(m *node.MemberInfo) string { return m.Addr }},
+		{"STATE", true, func(m *node.MemberInfo) string { return m.State }},
+		{"SERVING", true, func(m *node.MemberInfo) string { return render.Dash(servingText(m)) }},
+		{"ZONE", true, func(m *node.MemberInfo) string { return render.Dash(render.OneLine(m.Zone)) }},
+		{">WEIGHT", wide || !unreached, func(m *node.MemberInfo) string { return strconv.FormatFloat(m.Weight, 'f', -1, 64) }},
+		{">SHARE", true, func(m *node.MemberInfo) string { return render.Percent(m.Share) }},
+		{">AGE", wide || !unreached, memberAge},
+		{">INCARNATION", wide, func(m *node.MemberInfo) string { return strconv.FormatUint(uint64(m.Incarnation), 10) }},
+		{"BOOT", wide, func(m *node.MemberInfo) string { return m.Boot }},
+		{"IDENTITY", wide && secured, func(m *node.MemberInfo) string { return render.Dash(m.Identity) }},
+		{"REACH", wide || unreached, func(m *node.MemberInfo) string { return render.Dash(m.Reach) }},
+	}
+	var heads []string
+	for _, c := range columns {
+		if c.shown {
+			heads = append(heads, c.head)
+		}
+	}
+	t := render.NewTable(heads...)
+	for i := range members {
+		var row []string
+		for _, c := range columns {
+			if c.shown {
+				row = append(row, c.cell(&members[i]))
+			}
+		}
+		t.Add(row...)
+	}
+	return t
+}
+
+func servingText(m *node.MemberInfo) string {
+	if m.AppUnhealthy && m.Serving == statusServing {
+		return render.AppDown
+	}
+	return m.Serving
+}
+
+// memberAge returns the age of a member's process, or - if the member is dead or has left.
+func memberAge(m *node.MemberInfo) string {
+	if m.State == stateDead || m.State == stateLeft {
+		return "-"
+	}
+	return render.Age(m.AgeSeconds)
+}
+
+// Member states, as returned by mesh.Members.
+const (
+	stateAlive   = "alive"
+	stateSuspect = "suspect"
+	stateDead    = "dead"
+	stateLeft    = "left"
+)

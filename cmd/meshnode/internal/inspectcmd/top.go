@@ -1,0 +1,274 @@
+package inspectcmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/internal/overview"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+const topLong = `Shows a live view of the cluster in the terminal: members and their load, calls by
+method, and recent events. It has the same data as the console (docs/console.md).
+
+It gets the member list from the node at --addr and polls each member. CALLS/S is the
+rate of calls that a member serves, excluding built-in methods. RUNNING is the number of
+its in-flight calls and streams, including built-in ones. Unhealthy members are listed
+first, then the busiest.
+
+Press Ctrl-C to exit. With --once, or if stdout is not a terminal, it prints one snapshot
+after a second and exits. With -o json it prints one line per poll, in the format of /v1/mesh.`
+
+// defaultRows is the height of the view when stdout is not a terminal.
+const defaultRows = 24
+
+func newTop(a *cli.App) *cobra.Command {
+	var once bool
+	cmd := &cobra.Command{
+		Use:   "top",
+		Short: "Show live members, load, calls and events",
+		Long:  topLong,
+		Example: `  meshnode top
+  meshnode top --addr 10.0.0.7:7101 --once
+  meshnode top --once -o json | jq '.methods[] | {name, p99: .served.p99_ms}'`,
+		Args: cli.NoArgs,
+		RunE: a.WithClient(func(ctx context.Context, c rpc.Caller, _ []string) error {
+			return runTop(ctx, a, c, once)
+		}),
+	}
+	a.AnyAddrFlag(cmd)
+	cmd.Flags().BoolVar(&once, "once", false, "print one snapshot and exit")
+	a.OutputFlag(cmd)
+	return cmd
+}
+
+func runTop(ctx context.Context, a *cli.App, c rpc.Caller, once bool) error {
+	once = once || !a.JSON() && !render.IsTerminal(a.Stdout)
+	survey, screen := overview.New(overview.Config{Caller: c}), &render.Canvas{Out: a.Stdout, Color: render.UseColor(a.Stdout)}
+	for {
+		began := time.Now()
+		mesh, err := survey.Look(ctx)
+		switch {
+		case ctx.Err() != nil:
+			return nil // interrupted by the user
+		case err != nil:
+			return err
+		case once && !mesh.First:
+			return topOnce(a, mesh)
+		case !once && a.JSON():
+			err = a.PrintJSONLine(mesh)
+		case !once:
+			columns, rows, _ := render.TerminalSize(a.Stdout)
+			err = screen.Draw(topLines(mesh, rows-1), columns, rows)
+		}
+		if err != nil {
+			return err
+		}
+		select {
+		case <-time.After(time.Until(began.Add(overview.Interval(len(mesh.Members))))):
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+func topOnce(a *cli.App, mesh *overview.Mesh) error {
+	if a.JSON() {
+		return a.PrintJSON(mesh)
+	}
+	rows := defaultRows - 1
+	if _, height, ok := render.TerminalSize(a.Stdout); ok {
+		rows = height - 1
+	}
+	var text []string
+	for _, line := range topLines(mesh, rows) {
+		text = append(text, line.Text)
+	}
+	return a.PrintLines(text...)
+}
+
+// Maximum numbers of methods and events in the view.
+const (
+	topMethods = 4
+	topEvents  = 5
+)
+
+// topLines renders the view in at most rows lines. The member table gets the rows that the other
+// sections leave free.
+func topLines(m *overview.Mesh, rows int) []render.Line {
+	lines := topSummary(m)
+	methods := slices.DeleteFunc(overview.Busiest(m.Methods), func(m overview.Method) bool { return m.Own })
+	tail := topCalls(methods[:min(len(methods), topMethods)])
+	events := slices.Clone(m.Events[max(len(m.Events)-topEvents, 0):])
+	slices.Reverse(events) // the latest first
+	tail = append(tail, render.Line{})
+	for _, e := range events {
+		tail = append(tail, render.Line{Text: e.At.Local().Format(time.TimeOnly) + "  " + render.OneLine(eventText(&e)), Color: eventColor(e.Kind)})
+	}
+	lines = append(lines, topMembers(m, max(rows-len(lines)-len(tail), 2))...)
+	lines = append(lines, tail...)
+	return lines[:min(len(lines), max(rows, 1))]
+}
+
+func topSummary(m *overview.Mesh) []render.Line {
+	live, agree := 0, "all agree"
+	for i := range m.Members {
+		if m.Members[i].Live() {
+			live++
+		}
+	}
+	if len(m.Silent) > 0 {
+		agree = fmt.Sprintf("%d silent", len(m.Silent))
+	} else if slices.ContainsFunc(m.Members, func(one overview.Member) bool { return one.Answered && one.Why != "" }) {
+		agree = "not all are ready"
+	} else if !m.Agree {
+		agree = "their tables differ"
+	}
+	served, made := m.Total.Served, m.Total.Made
+	timed := served
+	if timed.P99 == 0 { // inline handlers are not timed; use the callers' latency
+		timed = made
+	}
+	return append([]render.Line{
+		{Text: fmt.Sprintf("%s  %s, %s  %s", render.OneLine(m.Cluster), render.Plural(live, "member", "members"), agree, m.At.Local().Format(time.TimeOnly)), Color: render.Bold},
+		{Text: fmt.Sprintf("%s calls/s  %s errors/s  p50 %s  p99 %s", perSecond(max(served.Calls, made.Calls)), perSecond(max(served.Errors, made.Errors)), millis(timed.P50), millis(timed.P99))},
+	}, topApps(m)...)
+}
+
+// topApps returns a line about unhealthy apps, if any, followed by an empty line.
+func topApps(m *overview.Mesh) []render.Line {
+	down := slices.DeleteFunc(slices.Clone(m.Members), func(one overview.Member) bool { return !one.AppUnhealthy })
+	if len(down) == 0 {
+		return []render.Line{{}}
+	}
+	text := render.Plural(len(down), "app is", "apps are") + " unhealthy. " + down[0].Name
+	if app := down[0].App; app != nil {
+		text += ": " + render.OneLine(app.Reason)
+	}
+	return []render.Line{{Text: text, Color: render.Red}, {}}
+}
+
+// topMembers renders the member table in at most limit lines, unhealthy members first.
+func topMembers(m *overview.Mesh, limit int) []render.Line {
+	members := slices.Clone(m.Members)
+	slices.SortStableFunc(members, func(x, y overview.Member) int {
+		if healthy := memberStatus(&x) == statusServing; healthy != (memberStatus(&y) == statusServing) {
+			if healthy {
+				return 1
+			}
+			return -1
+		}
+		return cmp.Compare(y.Calls, x.Calls)
+	})
+	shown, busiest := members, 0.0
+	if len(members) > limit-1 {
+		shown = members[:max(limit-2, 0)]
+	}
+	for i := range members {
+		busiest = max(busiest, members[i].Calls)
+	}
+	t := render.NewTable("MEMBER", "STATE", "ZONE", ">SHARE", ">RUNNING", ">CALLS/S", "")
+	for i := range shown {
+		one := &shown[i]
+		load := 0.0
+		if busiest > 0 {
+			load = one.Calls / busiest
+		}
+		t.Add(one.Name, memberStatus(one), render.Dash(render.Truncate(render.OneLine(one.Zone), 16)), render.Percent(one.Share), fmt.Sprint(one.Running), perSecond(one.Calls), render.Bar(load, render.BarWidth/4))
+	}
+	lines := t.Colored(func(i int) string {
+		if shown[i].AppUnhealthy {
+			return render.Red
+		}
+		return render.StateColor(shown[i].State)
+	})
+	if more := len(members) - len(shown); more > 0 {
+		lines = append(lines, render.Line{Text: fmt.Sprintf("… and %s more", render.Thousands(more)), Color: render.Dim})
+	}
+	return lines
+}
+
+// statusServing is the status of a member that owns keys and responds.
+const statusServing = "serving"
+
+// memberStatus returns the STATE column for a member.
+func memberStatus(m *overview.Member) string {
+	switch {
+	case m.State != stateAlive:
+		return m.State
+	case !m.Answered:
+		return "no answer"
+	}
+	return cmp.Or(servingText(&m.MemberInfo), m.State)
+}
+
+func topCalls(methods []overview.Method) []render.Line {
+	t := render.NewTable("METHOD", ">CALLS/S", ">ERRORS/S", ">P50", ">P99")
+	for _, m := range methods {
+		r := m.Served
+		if r.Calls == 0 {
+			r = m.Made
+		}
+		t.Add(render.Truncate(render.OneLine(m.Name), 34), perSecond(r.Calls), perSecond(r.Errors), millis(r.P50), millis(r.P99))
+	}
+	return append([]render.Line{{}}, t.Colored(func(int) string { return "" })...)
+}
+
+// eventText describes an event in one line.
+func eventText(e *overview.Event) string {
+	switch e.Kind {
+	case node.EventSuspected:
+		return e.Member + " did not answer"
+	case node.EventCrashed:
+		return e.Member + " was declared dead"
+	case node.EventReturned:
+		return e.Member + " is back"
+	case node.EventTakeover:
+		return fmt.Sprintf("%s served %s as the fallback owner for %s", e.By, render.Plural(e.Count, "call", "calls"), e.Member)
+	case node.EventMerged:
+		return fmt.Sprintf("%s merged %s from %s, with %s", e.By, render.Plural(e.Count, "partition", "partitions"), e.Member, render.Plural(e.Conflicts, "conflict", "conflicts"))
+	case node.EventMoved:
+		if of := e.Change.Services; of != nil {
+			return fmt.Sprintf("%s: %s", render.Join(of, 3), render.Plural(e.Change.Owners, "owner", "owners"))
+		}
+		return render.Plural(e.Change.Moved, "partition", "partitions") + " moved"
+	}
+	return e.Member + " " + e.Kind // joined, left
+}
+
+func eventColor(kind string) string {
+	switch kind {
+	case node.EventCrashed:
+		return render.Red
+	case node.EventSuspected, node.EventTakeover, node.EventMerged:
+		return render.Yellow
+	}
+	return ""
+}
+
+// perSecond formats a rate with about three digits.
+func perSecond(rate float64) string {
+	switch {
+	case rate == 0:
+		return "0"
+	case rate < 10:
+		return fmt.Sprintf("%.2g", rate)
+	}
+	return render.Thousands(int64(rate + 0.5))
+}
+
+// millis formats a latency in milliseconds. 0 means there were no samples.
+func millis(ms float64) string {
+	if ms == 0 {
+		return "-"
+	}
+	return render.Duration(time.Duration(ms * float64(time.Millisecond)))
+}

@@ -1,0 +1,56 @@
+package inspectcmd
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
+	"github.com/meshnode/meshnode/internal/overview"
+	"github.com/meshnode/meshnode/node"
+)
+
+func testTop(t *testing.T, meshnode clitest.Program) {
+	plain := meshnode.Start(t, "top") // each run takes a second
+	m := clitest.Decode[overview.Mesh](t, meshnode.MustRun(t, "top", "--once", "-o", "json"))
+	if len(m.Members) != 3 || m.Seconds <= 0 || !m.Members[0].Answered {
+		t.Errorf("mesh %+v", m)
+	}
+	status := plain.Wait(t)
+	if text := plain.Stdout.String(); status != 0 || !strings.Contains(text, "3 members") || !strings.Contains(text, "\nn2      serving  z") {
+		t.Errorf("without a terminal:\n%s", text)
+	}
+}
+
+// The view of a large cluster fits a small terminal, with unhealthy members first.
+func TestTopOutputFitsScreen(t *testing.T) {
+	m := &overview.Mesh{Cluster: "shop", Agree: true, At: time.Now()}
+	for i := range 200 {
+		one := overview.Member{Answered: true, Calls: float64(i), MemberInfo: node.MemberInfo{Name: fmt.Sprintf("node-%d", i), State: stateAlive, Serving: "serving", Zone: "eu\x1b[31m"}}
+		if i == 7 {
+			one.State = stateSuspect
+		}
+		m.Members = append(m.Members, one)
+		m.Events = append(m.Events, overview.Event{At: time.Now(), Kind: node.EventTakeover, Member: "a", By: "b", Count: i})
+		m.Methods = append(m.Methods, overview.Method{Name: fmt.Sprintf("cart.%d", i), Traffic: overview.Traffic{Served: overview.Rates{Calls: float64(i), P99: 1}}})
+	}
+	for _, rows := range []int{23, 60, 5, 1, 0} {
+		lines := topLines(m, rows)
+		if len(lines) > max(rows, 1) || rows > 20 && len(lines) != rows {
+			t.Errorf("%d lines for %d rows", len(lines), rows)
+		}
+		if rows < 20 {
+			continue
+		}
+		text := ""
+		for _, line := range lines {
+			if text += line.Text + "\n"; len([]rune(line.Text)) > 79 || strings.Contains(line.Text, "\x1b") {
+				t.Errorf("%d rows: %q", rows, line.Text)
+			}
+		}
+		if !strings.Contains(lines[4].Text, "node-7 ") || !strings.Contains(lines[5].Text, "node-199 ") || !strings.Contains(text, "cart.199") || !strings.Contains(text, "b served 199 calls") {
+			t.Errorf("%d rows:\n%s", rows, text)
+		}
+	}
+}

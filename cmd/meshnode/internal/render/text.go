@@ -1,0 +1,151 @@
+// Package render formats text for people: tables, numbers, durations, and terminal views that are
+// redrawn in place.
+package render
+
+import (
+	"fmt"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+)
+
+// Thousands formats 104334 as 104,334.
+func Thousands[T int | int64 | uint64](n T) string {
+	digits := strconv.FormatInt(int64(n), 10)
+	var b strings.Builder
+	for i, d := range digits {
+		if i > 0 && (len(digits)-i)%3 == 0 && digits[i-1] != '-' {
+			b.WriteByte(',')
+		}
+		b.WriteRune(d)
+	}
+	return b.String()
+}
+
+// Plural formats a number with its noun: 1 process, 5 processes.
+func Plural(n int, one, many string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return Thousands(n) + " " + many
+}
+
+// MaxNames is the usual limit for Join.
+const MaxNames = 3
+
+// Join joins up to limit names with commas and appends the number of omitted ones.
+func Join(names []string, limit int) string {
+	text := strings.Join(names[:min(len(names), limit)], ", ")
+	if more := len(names) - limit; more > 0 {
+		text += fmt.Sprintf(" and %s more", Thousands(more))
+	}
+	return text
+}
+
+// Percent formats 0.2013 as 20.1%.
+func Percent(fraction float64) string { return strconv.FormatFloat(100*fraction, 'f', 1, 64) + "%" }
+
+// Duration formats d with about three significant digits.
+func Duration(d time.Duration) string {
+	switch {
+	case d < time.Millisecond:
+		return fmt.Sprintf("%d µs", d.Microseconds())
+	case d < 10*time.Millisecond:
+		return fmt.Sprintf("%.2f ms", d.Seconds()*1e3)
+	case d < 100*time.Millisecond:
+		return fmt.Sprintf("%.1f ms", d.Seconds()*1e3)
+	case d < time.Second:
+		return fmt.Sprintf("%d ms", d.Milliseconds())
+	}
+	return fmt.Sprintf("%.2f s", d.Seconds())
+}
+
+// Age formats an age in seconds: 42s, 3m12s, 5h07m, 12d03h.
+func Age(seconds float64) string {
+	s := int64(max(seconds, 0))
+	switch {
+	case s < 60:
+		return fmt.Sprintf("%ds", s)
+	case s < 3600:
+		return fmt.Sprintf("%dm%02ds", s/60, s%60)
+	case s < 86400:
+		return fmt.Sprintf("%dh%02dm", s/3600, s%3600/60)
+	}
+	return fmt.Sprintf("%dd%02dh", s/86400, s%86400/3600)
+}
+
+// Bar draws a fraction in [0, 1] as a horizontal bar. columns is the width of a full bar.
+func Bar(fraction float64, columns int) string {
+	eighths := int(fraction*float64(columns)*8 + 0.5)
+	eighths = min(max(eighths, 0), 8*columns)
+	drawn := strings.Repeat("█", eighths/8)
+	if rest := eighths % 8; rest > 0 {
+		drawn += string([]rune(" ▏▎▍▌▋▊▉")[rest])
+	}
+	return drawn
+}
+
+// BarWidth is the width of a bar that represents the whole key space, in columns.
+const BarWidth = 40
+
+// Printable returns a key unchanged, or quoted if it is empty or not safe to print.
+func Printable(key string) string {
+	if key == "" || key != OneLine(key) {
+		return strconv.Quote(key)
+	}
+	return key
+}
+
+// Truncate shortens line to at most columns runes, marking the cut with an ellipsis.
+func Truncate(line string, columns int) string {
+	if utf8.RuneCountInString(line) <= columns {
+		return line
+	}
+	return string([]rune(line)[:max(columns-1, 0)]) + "…"
+}
+
+// Dash returns text, or "-" if it is empty.
+func Dash(text string) string {
+	if text == "" {
+		return "-"
+	}
+	return text
+}
+
+// AppDown is displayed instead of "serving" for a member whose app is unhealthy.
+const AppDown = "app down"
+
+// Wrap breaks text at white space into lines of at most columns bytes.
+func Wrap(text string, columns int) []string {
+	var lines []string
+	line := ""
+	for _, word := range strings.Fields(text) {
+		if line != "" && len(line)+1+len(word) > columns {
+			lines = append(lines, line)
+			line = ""
+		}
+		line = strings.TrimLeft(line+" "+word, " ")
+	}
+	return append(lines, line)
+}
+
+// OneLine makes untrusted text safe to print: it replaces unprintable characters with spaces and
+// collapses white space.
+func OneLine(text string) string {
+	return strings.Join(strings.FieldsFunc(text, func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }), " ")
+}
+
+// ProgressBar draws a fraction in [0, 1] as a fixed-width bar with an end mark.
+func ProgressBar(fraction float64) string { return fmt.Sprintf("%-24s│", Bar(fraction, 24)) }
+
+// ShellQuote quotes arg for a shell if it contains special characters.
+func ShellQuote(arg string) string {
+	plain := strings.ReplaceAll(arg, string(filepath.Separator), "") // Windows paths need no quotes
+	if strings.ContainsAny(plain, " '\"$`\\|&;<>()*?[]#~!{}\t\n") || arg == "" {
+		return "'" + strings.ReplaceAll(arg, "'", `'\''`) + "'"
+	}
+	return arg
+}

@@ -1,0 +1,79 @@
+package runcmd
+
+import (
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/datadir"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node"
+)
+
+// peerStore implements node.PeerStore on a data directory.
+type peerStore struct {
+	dir   *datadir.Dir
+	known []node.KnownPeer
+}
+
+// Load implements node.PeerStore.
+func (s *peerStore) Load() []node.KnownPeer { return s.known }
+
+// Save implements node.PeerStore.
+func (s *peerStore) Save(peers []node.KnownPeer) error {
+	saved := make([]datadir.Peer, len(peers))
+	for i, p := range peers {
+		saved[i] = datadir.Peer(p)
+	}
+	return s.dir.SavePeers(saved)
+}
+
+// String implements node.PeerStore.
+func (s *peerStore) String() string { return s.dir.PeersFile() }
+
+// openDataDir opens --data-dir and sets the node name, cluster name and peer store in cfg from it.
+// clusterSet reports whether --cluster was given. The caller must close the directory.
+func openDataDir(path string, cfg *node.Config, clusterSet bool) (*datadir.Dir, error) {
+	want := datadir.Config{Path: path, Name: cfg.Name, DefaultCluster: cfg.Cluster, Check: membership.CheckNames}
+	if clusterSet {
+		want.Cluster = cfg.Cluster
+	}
+	if cfg.Name == "" {
+		host, err := os.Hostname()
+		if err != nil {
+			return nil, cli.Usagef("no --name given and the hostname is unavailable: %w", err)
+		}
+		want.DefaultName = host
+	}
+	dir, err := datadir.Open(want)
+	if err != nil {
+		return nil, badConfig(err)
+	}
+	store, err := loadPeers(dir, cfg)
+	if err != nil {
+		return nil, errors.Join(err, dir.Close())
+	}
+	id := dir.Identity()
+	cfg.Name, cfg.Cluster, cfg.Join.PeerStore = id.Name, id.Cluster, store
+	cfg.Logger.Info().Str("dir", dir.Path()).Str("name", id.Name).Str("cluster", id.Cluster).
+		Time("since", id.Created).Int("peers", len(store.known)).Msg("data directory")
+	return dir, nil
+}
+
+// loadPeers reads the saved peers. An unreadable file is only a warning if there are seeds. Without
+// seeds it is an error, because the node would bootstrap a second cluster.
+func loadPeers(dir *datadir.Dir, cfg *node.Config) (*peerStore, error) {
+	store := &peerStore{dir: dir}
+	peers, err := dir.Peers()
+	if err != nil && len(cfg.Seeds) == 0 {
+		return nil, fmt.Errorf("%w; specify a member with --join, or remove the file to bootstrap a new cluster", err)
+	}
+	if err != nil {
+		cfg.Logger.Warn().Err(err).Msg("cannot read saved peers; using only --join")
+	}
+	for _, p := range peers {
+		store.known = append(store.known, node.KnownPeer(p))
+	}
+	return store, nil
+}

@@ -1,0 +1,239 @@
+package runcmd
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/pprof"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/spf13/cobra"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/gateway"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+)
+
+// httpFlags configure the HTTP gateway.
+type httpFlags struct {
+	addr      string
+	token     string
+	cert, key string
+	origins   []string
+	insecure  bool
+	profiles  bool
+	child     bool                            // the node starts an app, which needs credentials for the gateway
+	traced    func(http.Handler) http.Handler // tracing middleware
+}
+
+func (f *httpFlags) add(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	cli.Flag(cmd, &f.addr, "http", "", "", "serve the HTTP API, console, metrics and health checks on `ip:port`; GET / lists the endpoints", parseBind)
+	flags.StringVar(&f.token, "http-token", "", "require this bearer `token`, which has the call role; @file contains one token or lines of ROLE NAME SECRET, and is reloaded on change")
+	flags.StringVar(&f.cert, "http-cert", "", "serve HTTPS with the PEM certificate in `file` instead of --tls-cert")
+	flags.StringVar(&f.key, "http-key", "", "PEM private key `file` for --http-cert")
+	flags.Var(&cli.List{Items: &f.origins, Check: checkOrigin, Commas: true}, "http-origin",
+		"allow cross-origin requests from this `origin`, such as https://app.example.com; repeatable or comma-separated")
+	flags.BoolVar(&f.insecure, "insecure-http", false, "allow unauthenticated access to --http on non-loopback addresses")
+	flags.BoolVar(&f.profiles, "pprof", false, "serve /debug/pprof/ on --http to admins")
+}
+
+func checkOrigin(text string) error {
+	u, err := url.Parse(text)
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || text != u.Scheme+"://"+u.Host {
+		return errors.New("want only a scheme and host, such as https://app.example.com")
+	}
+	return nil
+}
+
+// httpServer is a running HTTP gateway.
+type httpServer struct {
+	appURL, appToken string // gateway URL and bearer token for the child app
+	stop             context.CancelFunc
+	tasks            sync.WaitGroup
+}
+
+// appEnv returns the environment variables, without their prefix, that the child app needs to call
+// the gateway. s may be nil.
+func (s *httpServer) appEnv() map[string]string {
+	if s == nil {
+		return map[string]string{}
+	}
+	return map[string]string{"HTTP": s.appURL, "APP_TOKEN": s.appToken}
+}
+
+// close stops the server and waits for in-flight requests. s may be nil.
+func (s *httpServer) close() {
+	if s != nil {
+		s.stop()
+		s.tasks.Wait()
+	}
+}
+
+// serve starts the HTTP gateway for n, or returns nil without --http. queue accepts durable calls
+// and may be nil.
+func (f *httpFlags) serve(ctx context.Context, a *cli.App, n *node.Node, queue rpc.Queue, cfg *node.Config) (*httpServer, error) {
+	if f.addr == "" {
+		return nil, f.rejectUnused()
+	}
+	tokens, text, err := f.tokens(a)
+	if err != nil {
+		return nil, err
+	}
+	l, err := transport.System().Listen(ctx, f.addr)
+	if err != nil {
+		return nil, cli.Failf(rpc.Unavailable, "cannot serve HTTP at %s: %w", f.addr, err)
+	}
+	access, tlsConfig, err := f.access(tokens, l.Addr(), cfg.TLS)
+	if err != nil {
+		return nil, errors.Join(err, l.Close())
+	}
+	s := &httpServer{appURL: "http://" + localAddr(l.Addr()), appToken: rand.Text()}
+	scheme, listeners := "http", map[net.Listener]*tls.Config{l: tlsConfig}
+	if tlsConfig != nil {
+		scheme = "https"
+	}
+	if tlsConfig != nil && f.child { // plain HTTP for the app: the certificate rarely covers loopback
+		plain, err := transport.System().Listen(ctx, "127.0.0.1:0")
+		if err != nil {
+			return nil, errors.Join(cli.Failf(rpc.Unavailable, "cannot serve HTTP for the app: %w", err), l.Close())
+		}
+		s.appURL, listeners[plain] = "http://"+plain.Addr().String(), nil
+	}
+	cfg.Logger.Info().Str("url", scheme+"://"+l.Addr().String()).Str("for", describeAccess(access, l.Addr())).Msg("serving HTTP")
+	var appTokens []gateway.Token
+	if f.child && (len(tokens) > 0 || access.Certificates) {
+		appTokens = []gateway.Token{{Name: "app@" + n.Name(), Role: rpc.RoleCall, Secret: s.appToken}}
+	}
+	access.Tokens = slices.Concat(tokens, appTokens)
+	g := gateway.New(n, gateway.Config{Access: access, Queue: queue, Logger: cfg.Logger})
+	handler := http.Handler(g)
+	if f.profiles {
+		handler = withProfiles(g)
+	}
+	ctx, s.stop = context.WithCancel(context.WithoutCancel(ctx)) // keep serving while the node leaves
+	for l, tlsConfig := range listeners {
+		s.tasks.Go(func() {
+			if err := g.Serve(ctx, l, f.traced(handler), tlsConfig); err != nil {
+				cfg.Logger.Error().Err(err).Msg("HTTP server failed")
+			}
+		})
+	}
+	if path, ok := strings.CutPrefix(f.token, "@"); ok {
+		file := &tokenFile{path: path, text: text, reloads: newTokenReloads(), log: cfg.Logger}
+		file.apply = func(tokens []gateway.Token) { g.SetTokens(slices.Concat(tokens, appTokens)) }
+		n.AddMetrics(file.reloads)
+		s.tasks.Go(func() { file.watch(ctx) })
+	}
+	return s, nil
+}
+
+// tokens returns the tokens of --http-token and the text they were parsed from.
+func (f *httpFlags) tokens(a *cli.App) ([]gateway.Token, string, error) {
+	if f.token == "" {
+		return nil, "", nil
+	}
+	text, err := a.ReadArg(f.token)
+	if err != nil {
+		return nil, "", fmt.Errorf("--http-token: %w", err)
+	}
+	tokens, err := parseTokens(string(text), 0)
+	if err != nil {
+		return nil, "", cli.Usagef("--http-token: %w", err)
+	}
+	return tokens, string(text), nil
+}
+
+// rejectUnused fails if a flag that requires --http is set.
+func (f *httpFlags) rejectUnused() error {
+	if f.token != "" || f.cert != "" || f.key != "" || len(f.origins) > 0 || f.insecure || f.profiles {
+		return cli.Usagef("the HTTP flags require --http, such as --http 127.0.0.1:7180")
+	}
+	return nil
+}
+
+// access returns the access policy for a gateway listening on at, and its TLS configuration, if
+// any.
+func (f *httpFlags) access(tokens []gateway.Token, at net.Addr, mesh *transport.TLS) (gateway.Access, *tls.Config, error) {
+	access := gateway.Access{Tokens: tokens, Origins: f.origins}
+	tlsConfig, err := f.tls(at, mesh)
+	if err != nil {
+		return access, nil, err
+	}
+	access.Certificates = tlsConfig != nil && f.cert == "" && !f.insecure
+	if !isLoopback(at) && len(tokens) == 0 && !access.Certificates && !f.insecure {
+		return access, nil, cli.Usagef("--http %s would allow unauthenticated remote access: give --http-token @FILE, certificates (--tls-cert) or --insecure-http", f.addr)
+	}
+	return access, tlsConfig, nil
+}
+
+// tls returns the HTTPS configuration, or nil for plain HTTP. Without --http-cert, a loopback
+// listener uses plain HTTP; any other uses the node's mesh certificate, if it has one, and accepts
+// client certificates from the same CA.
+func (f *httpFlags) tls(at net.Addr, mesh *transport.TLS) (*tls.Config, error) {
+	switch {
+	case (f.cert == "") != (f.key == ""):
+		return nil, cli.Usagef("--http-cert and --http-key go together")
+	case f.cert != "":
+		pair, err := tls.LoadX509KeyPair(f.cert, f.key)
+		if err != nil {
+			return nil, fmt.Errorf("--http-cert and --http-key: %w", err)
+		}
+		return &tls.Config{MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{pair}}, nil
+	case mesh == nil || isLoopback(at):
+		return nil, nil
+	}
+	return &tls.Config{
+		MinVersion: tls.VersionTLS12,
+		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { // picks up reloaded certificates
+			own := mesh.Own()
+			return &tls.Config{
+				MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{own.Certificate}, NextProtos: []string{"h2", "http/1.1"},
+				ClientCAs: own.CAs, ClientAuth: tls.VerifyClientCertIfGiven,
+			}, nil
+		},
+	}, nil
+}
+
+func isLoopback(at net.Addr) bool {
+	addr, err := netip.ParseAddrPort(at.String())
+	return err == nil && addr.Addr().Unmap().IsLoopback()
+}
+
+// describeAccess describes the permitted clients for the log.
+func describeAccess(access gateway.Access, at net.Addr) string {
+	switch {
+	case len(access.Tokens) > 0 && access.Certificates:
+		return "clients with a token or a certificate"
+	case len(access.Tokens) > 0:
+		return "clients with a token"
+	case access.Certificates:
+		return "clients with a certificate"
+	case isLoopback(at):
+		return "all local clients"
+	}
+	return "all clients"
+}
+
+// withProfiles adds the pprof endpoints to the gateway. They require the admin role.
+func withProfiles(g *gateway.Gateway) http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("/", g)
+	for path, handler := range map[string]http.HandlerFunc{
+		"/debug/pprof/": pprof.Index, "/debug/pprof/cmdline": pprof.Cmdline, "/debug/pprof/profile": pprof.Profile,
+		"/debug/pprof/symbol": pprof.Symbol, "/debug/pprof/trace": pprof.Trace,
+	} {
+		mux.Handle(path, g.Protect(handler))
+	}
+	return mux
+}

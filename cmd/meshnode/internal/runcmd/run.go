@@ -1,0 +1,248 @@
+// Package runcmd implements the run command: the daemon. It turns flags into a node configuration
+// and wires up the data directory, outbox, HTTP gateway, app, proxy and tracing around the node.
+package runcmd
+
+import (
+	"context"
+	"errors"
+	"net"
+	"path/filepath"
+
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/spf13/cobra"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/datadir"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/proxy"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/outbox"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/telemetry"
+)
+
+const runLong = `Runs a node until it receives a signal or 'meshnode leave'.
+
+The node uses one port number, on TCP and UDP, for calls, gossip and these commands. It
+retries its seeds (--join) until one responds. Give every node the same seeds; a node
+skips its own address. It is ready once it has joined and sees --bootstrap-expect members.
+A node with no other seeds waits a few seconds for an existing cluster to contact it, and
+then starts a new one. Node names must be unique among the live members.
+
+SIGINT and SIGTERM shut the node down gracefully: it fails its readiness check, keeps
+serving for --shutdown-delay, hands off its keys, and waits up to --drain-timeout for
+in-flight requests. A second signal makes it exit immediately with status 130.
+
+With --data-dir the node persists its identity, its known peers and durable calls. After a
+restart it rejoins those peers without --join, and never starts a second cluster. Give the
+first nodes --bootstrap-expect, so that they meet before they assign keys for durable calls.
+
+The node can serve methods through an app written in any language. Give the app's URL with
+--app, or its command after --, in which case the node starts it, restarts it if it exits,
+and passes it PORT, MESHNODE_ADDR, MESHNODE_HTTP and MESHNODE_APP_TOKEN. With --proxy the
+node shards plain HTTP requests across unmodified apps.
+
+Documentation:
+  docs/operating.md   bootstrapping, shutdown and the data directory
+  docs/tls.md         certificates and gossip encryption
+  docs/http.md        the HTTP API and its authentication
+  docs/sidecar.md     apps
+  docs/proxy.md       the sharding proxy`
+
+const runExample = `  meshnode run --name a --join 127.0.0.1:7101 --http 127.0.0.1:7180
+  meshnode run --name b --bind 127.0.0.1:7102 --join 127.0.0.1:7101 --data-dir /var/lib/meshnode/b
+  meshnode run --bind 0.0.0.0:7101 --join mesh.internal:7101 --bootstrap-expect 3
+  meshnode run -n a -j m:7101 --gossip-key @gossip.key \
+    --tls-ca ca.crt --tls-cert a.crt --tls-key a.key
+  meshnode run --join 127.0.0.1:7101 --http 127.0.0.1:7180 --serve 'cart.*' -- python3 cart.py
+  meshnode run --join 127.0.0.1:7101 --proxy 127.0.0.1:8080 --route header:X-User -- node app.js
+  MESHNODE_NAME=c MESHNODE_BIND=127.0.0.1:7103 MESHNODE_JOIN=127.0.0.1:7101 meshnode run`
+
+// Commands returns the run command.
+func Commands(a *cli.App) []*cobra.Command {
+	f := &runFlags{}
+	cmd := &cobra.Command{
+		Use:     "run [-- COMMAND...]",
+		Short:   "Run a node",
+		Long:    runLong,
+		Example: runExample,
+		Args:    f.app.afterDash,
+		RunE: cli.Action(func(ctx context.Context, cmd *cobra.Command, _ []string) error {
+			f.clusterSet, f.http.child = cmd.Flags().Changed("cluster"), len(f.app.command) > 0
+			return runNode(ctx, a, f)
+		}),
+	}
+	f.add(cmd)
+	return []*cobra.Command{cmd}
+}
+
+func runNode(ctx context.Context, a *cli.App, f *runFlags) error {
+	defer allocateBallast()()
+	defer sidecar.ReapZombies()()
+	cfg, err := nodeConfig(ctx, a, f)
+	if err != nil {
+		return err
+	}
+	err = runConfig(ctx, a, f, &cfg)
+	if err != nil && f.log.JSON(a.Stderr) && !cli.IsUsage(err) {
+		cfg.Logger.Error().Err(err).Msg("node failed")
+		return &cli.Failure{Err: err, Logged: true}
+	}
+	return err
+}
+
+// runConfig opens the data directory and the trace exporter and runs the node. It releases the
+// node's port only after closing the directory.
+func runConfig(ctx context.Context, a *cli.App, f *runFlags, cfg *node.Config) (err error) {
+	port := newPortHolder()
+	defer port.release()
+	cfg.Network = port
+	if f.dataDir != "" {
+		dir, openErr := openDataDir(f.dataDir, cfg, f.clusterSet)
+		if openErr != nil {
+			return openErr
+		}
+		defer func() { err = errors.Join(err, dir.Close()) }()
+	}
+	traces, err := f.trace.open(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	defer traces.close()
+	f.http.traced, f.app.proxy.traced = traces.handler, traces.extractor()
+	n, err := node.New(*cfg)
+	if err != nil {
+		return badConfig(err)
+	}
+	return serveNode(ctx, a, f, n, cfg, port.listening)
+}
+
+// serveNode starts the outbox, the listeners and the app for n, and runs n until it stops. The
+// node's address arrives on listening once it is bound.
+func serveNode(ctx context.Context, a *cli.App, f *runFlags, n *node.Node, cfg *node.Config, listening <-chan net.Addr) (err error) {
+	cfg.Logger = n.Logger() // adds the node name to each entry
+	addProcessMetrics(n)
+	f.noteDefaultCluster(cfg)
+	var queue rpc.Queue
+	if f.dataDir != "" {
+		box, openErr := f.openOutbox(n)
+		if openErr != nil {
+			n.Close()
+			return openErr
+		}
+		defer func() { err = errors.Join(err, box.Close()) }()
+		queue = box
+	}
+	runner, err := f.app.open(ctx, a, n, cfg)
+	if err != nil {
+		n.Close()
+		return err
+	}
+	env, shutdown, err := f.openListeners(ctx, a, n, queue, runner, cfg)
+	if err != nil {
+		n.Close()
+		shutdown()
+		return err
+	}
+	defer shutdown()
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	runner.start(ctx, n, listening, env, stop)
+	defer runner.close()
+	if err := badConfig(n.Run(ctx)); err != nil {
+		return err
+	}
+	if err := context.Cause(ctx); !errors.Is(err, context.Canceled) {
+		return err
+	}
+	return nil
+}
+
+// noteDefaultCluster logs the risk of using the default cluster name, unless it was set explicitly.
+func (f *runFlags) noteDefaultCluster(cfg *node.Config) {
+	if cfg.Cluster == node.DefaultCluster && !f.clusterSet {
+		cfg.Logger.Info().Str("cluster", cfg.Cluster).
+			Msg("no --cluster given: this cluster will merge with any reachable cluster that also uses the default name")
+	}
+}
+
+// openListeners starts the HTTP gateway, the proxy and the Unix socket. env holds the environment
+// variables that give the app their addresses. The caller must call shutdown, even after an error;
+// it blocks until the node has stopped.
+func (f *runFlags) openListeners(ctx context.Context, a *cli.App, n *node.Node, queue rpc.Queue, runner *appRunner, cfg *node.Config) (env map[string]string, shutdown func(), err error) {
+	var server *httpServer
+	stopProxy, awaitSocket := func() {}, func() {}
+	shutdown = func() {
+		awaitSocket()
+		stopProxy()
+		server.close()
+	}
+	if server, err = f.http.serve(ctx, a, n, queue, cfg); err != nil {
+		return nil, shutdown, err
+	}
+	var front *proxy.Proxy
+	if front, stopProxy, err = f.app.proxy.serve(ctx, a, n, runner, cfg.Logger); err != nil {
+		return nil, shutdown, err
+	}
+	n.OnDrain(func(ctx context.Context) { drain(ctx, front, runner, server) })
+	if awaitSocket, err = serveSocket(f.socket, n, cfg); err != nil {
+		return nil, shutdown, err
+	}
+	env = server.appEnv()
+	env["SOCKET"] = f.socket
+	return env, shutdown, nil
+}
+
+// openOutbox opens the outbox in the data directory and starts it on n.
+func (f *runFlags) openOutbox(n *node.Node) (*outbox.Box, error) {
+	box, err := outbox.Open(filepath.Join(f.dataDir, datadir.OutboxDir), outbox.Config{
+		Logger: n.Logger(), GiveUpAfter: f.giveUpAfter,
+		Orphans: outbox.Orphans{ServeAfter: f.orphansAfter}, Ephemeral: f.ephemeral, OnAdd: telemetry.Enqueue,
+	})
+	if err != nil {
+		return nil, err
+	}
+	if err := box.Start(n); err != nil {
+		return nil, errors.Join(err, box.Close())
+	}
+	return box, nil
+}
+
+// badConfig converts configuration errors from node.New or Node.Run to usage errors. It returns
+// other errors, and nil, unchanged.
+func badConfig(err error) error {
+	for _, known := range []error{node.ErrConfig, membership.ErrConfig, membership.ErrMetaTooLarge} {
+		if errors.Is(err, known) {
+			return cli.Usagef("%w", err)
+		}
+	}
+	return err
+}
+
+// addProcessMetrics registers the Go runtime, process and build info collectors on n.
+func addProcessMetrics(n *node.Node) {
+	n.AddMetrics(collectors.NewGoCollector())
+	n.AddMetrics(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	n.AddMetrics(collectors.NewBuildInfoCollector())
+}
+
+// drain waits for in-flight HTTP requests after the node has given up its keys. front, runner and
+// gateway may be nil. The gateway drains last because the app may call it while serving a request.
+func drain(ctx context.Context, front *proxy.Proxy, runner *appRunner, gateway *httpServer) {
+	if front != nil {
+		front.Drain(ctx)
+	}
+	if runner != nil && runner.app != nil {
+		runner.app.AwaitIdle(ctx)
+	}
+	closed := make(chan struct{})
+	go func() {
+		defer close(closed)
+		gateway.close()
+	}()
+	select {
+	case <-closed:
+	case <-ctx.Done():
+	}
+}

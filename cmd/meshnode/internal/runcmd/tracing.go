@@ -1,0 +1,176 @@
+package runcmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/rs/zerolog"
+	"github.com/spf13/cobra"
+	"go.opentelemetry.io/contrib/instrumentation/net/http/otelhttp"
+	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/exporters/otlp/otlptrace"
+	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracegrpc"
+	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracehttp"
+	"go.opentelemetry.io/otel/propagation"
+	"go.opentelemetry.io/otel/sdk/resource"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	semconv "go.opentelemetry.io/otel/semconv/v1.45.0"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/telemetry"
+)
+
+// traceFlags configure OpenTelemetry trace export.
+type traceFlags struct{ endpoint string }
+
+func (f *traceFlags) add(cmd *cobra.Command) {
+	cli.Flag(cmd, &f.endpoint, "otlp-endpoint", "", "",
+		"export traces to the OpenTelemetry collector at this `url`, such as http://127.0.0.1:4318; the OTEL_* variables control sampling and other settings", parseCollector)
+}
+
+// parseCollector validates a collector URL. An empty path defaults to OTLP's /v1/traces.
+func parseCollector(text string) (string, error) {
+	u, err := url.Parse(text)
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
+		return "", errors.New("want a URL, such as http://127.0.0.1:4318")
+	}
+	if strings.Trim(u.Path, "/") == "" {
+		u.Path = "/v1/traces"
+	}
+	return u.String(), nil
+}
+
+// enabled reports whether an endpoint is configured and no OTEL_ variable disables tracing.
+func (f *traceFlags) enabled() bool {
+	if strings.EqualFold(os.Getenv("OTEL_SDK_DISABLED"), "true") || os.Getenv("OTEL_TRACES_EXPORTER") == "none" {
+		return false
+	}
+	return cmp.Or(f.endpoint, os.Getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"), os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT")) != ""
+}
+
+// tracing exports a node's spans to a collector. A nil *tracing disables tracing.
+type tracing struct {
+	spans    sdktrace.SpanProcessor
+	requests *sdktrace.TracerProvider // for HTTP requests; uses the sampler from OTEL_TRACES_SAMPLER
+	log      zerolog.Logger
+}
+
+// open starts the exporter and installs tracing interceptors in cfg. It returns nil if tracing is
+// disabled.
+func (f *traceFlags) open(ctx context.Context, cfg *node.Config) (*tracing, error) {
+	if !f.enabled() {
+		return nil, nil
+	}
+	exporter, err := f.exporter(ctx)
+	if err != nil {
+		return nil, cli.Usagef("traces: %w", err)
+	}
+	host, _ := os.Hostname()
+	res, err := resource.New(ctx, resource.WithTelemetrySDK(), resource.WithAttributes(
+		semconv.ServiceName("meshnode"), semconv.ServiceVersion(cli.Version().Version),
+		semconv.ServiceNamespace(cfg.Cluster), semconv.ServiceInstanceID(cmp.Or(cfg.Name, host)),
+	), resource.WithFromEnv())
+	if err != nil {
+		return nil, cli.Usagef("traces: %w", err)
+	}
+	t := &tracing{spans: sdktrace.NewBatchSpanProcessor(exporter), log: repeats.Bound(cfg.Logger, 1)}
+	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { t.log.Warn().Err(err).Msg("trace export failed") }))
+	t.requests = sdktrace.NewTracerProvider(sdktrace.WithResource(res), sdktrace.WithSpanProcessor(t.spans))
+	// The interceptor samples root calls itself, because an SDK sampler adds overhead to every
+	// call.
+	calls := sdktrace.NewTracerProvider(sdktrace.WithResource(res), sdktrace.WithSpanProcessor(t.spans),
+		sdktrace.WithSampler(sdktrace.ParentBased(sdktrace.AlwaysSample())))
+	tracer := telemetry.New(telemetry.Config{Provider: calls, Ratio: sampleRatio(os.Getenv("OTEL_TRACES_SAMPLER"), os.Getenv("OTEL_TRACES_SAMPLER_ARG"))})
+	cfg.Interceptors = node.Interceptors{
+		Client: []rpc.ClientInterceptor{tracer.Client}, Server: []rpc.ServerInterceptor{tracer.Server}, Skip: tracer.Skip,
+	}
+	return t, nil
+}
+
+// exporter returns the span exporter for the protocol in OTEL_EXPORTER_OTLP_PROTOCOL.
+func (f *traceFlags) exporter(ctx context.Context) (*otlptrace.Exporter, error) {
+	switch protocol := cmp.Or(os.Getenv("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"), os.Getenv("OTEL_EXPORTER_OTLP_PROTOCOL")); protocol {
+	case "grpc":
+		if f.endpoint == "" {
+			return otlptracegrpc.New(ctx)
+		}
+		return otlptracegrpc.New(ctx, otlptracegrpc.WithEndpointURL(f.endpoint))
+	case "", "http/protobuf":
+		if f.endpoint == "" {
+			return otlptracehttp.New(ctx)
+		}
+		return otlptracehttp.New(ctx, otlptracehttp.WithEndpointURL(f.endpoint))
+	default:
+		return nil, fmt.Errorf("OTEL_EXPORTER_OTLP_PROTOCOL is %q; want http/protobuf or grpc", protocol)
+	}
+}
+
+// sampleRatio converts OTEL_TRACES_SAMPLER and its argument to a telemetry.Config.Ratio.
+func sampleRatio(sampler, arg string) float64 {
+	const all, none = 0, -1
+	switch strings.TrimPrefix(strings.ToLower(strings.TrimSpace(sampler)), "parentbased_") {
+	case "always_off":
+		return none
+	case "traceidratio":
+		ratio, err := strconv.ParseFloat(strings.TrimSpace(arg), 64)
+		switch {
+		case err != nil || !(ratio >= 0 && ratio <= 1): // the SDK also samples everything here, and logs the error
+			return all
+		case ratio == 0:
+			return none
+		}
+		return ratio
+	}
+	return all
+}
+
+// handler wraps next to create a span for each call or stream request.
+func (t *tracing) handler(next http.Handler) http.Handler {
+	if t == nil {
+		return next
+	}
+	w3c := propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{})
+	return otelhttp.NewHandler(next, "", otelhttp.WithTracerProvider(t.requests), otelhttp.WithPropagators(w3c), otelhttp.WithFilter(func(r *http.Request) bool {
+		return strings.HasPrefix(r.URL.Path, "/v1/call/") || strings.HasPrefix(r.URL.Path, "/v1/stream/")
+	}))
+}
+
+// extractor returns the function that the proxy uses to add a request's traceparent to its context,
+// or nil if tracing is disabled.
+func (t *tracing) extractor() func(ctx context.Context, parent string) context.Context {
+	if t == nil {
+		return nil
+	}
+	return func(ctx context.Context, parent string) context.Context {
+		if parent == "" {
+			return ctx
+		}
+		return propagation.TraceContext{}.Extract(ctx, propagation.MapCarrier{"traceparent": parent})
+	}
+}
+
+// flushTimeout limits how long shutdown waits for the remaining spans to be exported.
+const flushTimeout = 2 * time.Second
+
+// close flushes the remaining spans.
+func (t *tracing) close() {
+	if t == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), flushTimeout)
+	defer cancel()
+	if err := t.spans.Shutdown(ctx); err != nil {
+		t.log.Warn().Err(err).Msg("trace export failed")
+	}
+}
