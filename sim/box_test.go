@@ -12,8 +12,8 @@ import (
 	"github.com/meshnode/meshnode/sim"
 )
 
-// A box is closed when its node's process ends. It then leaves nothing behind, even if the test
-// keeps a reference to it. A call that was accepted before a crash is made afterwards.
+// An outbox is closed when its node's process exits, and leaks nothing even if the test keeps a
+// reference. A call accepted before a crash is delivered after the restart.
 func TestBoxClosedWithNode(t *testing.T) {
 	b := &boxes{dir: t.TempDir(), open: map[int]*outbox.Box{}, closed: map[int]chan struct{}{}}
 	cfg := local(2)
@@ -51,10 +51,9 @@ func TestBoxClosedWithNode(t *testing.T) {
 
 var killer = rpc.NewMethod[string, int]("lab.Kill")
 
-// When partitions are taken over without the state of the lost node, only the sender can know how
-// many nodes a durable call has brought down. It stops making the call after the permitted number
-// of crashes.
-func TestDurableCallKillsFew(t *testing.T) {
+// If partitions fail over without the crashed node's state, only the sender knows how many nodes a
+// durable call has crashed. It stops retrying at the crash limit.
+func TestDurableCallCrashLimit(t *testing.T) {
 	b := &boxes{dir: t.TempDir(), open: map[int]*outbox.Box{}, closed: map[int]chan struct{}{}}
 	b.cfg = outbox.Config{MaxCrashes: 1, Orphans: outbox.Orphans{ServeAfter: 10 * time.Second}}
 	var kill func(int)

@@ -15,15 +15,14 @@ import (
 
 var plainKiller = rpc.NewMethod[string, int]("lab.PlainKill")
 
-// A durable call whose handler is a plain one is carried on no further than crashes are allowed,
-// whether the nodes that go down with it stay away or come back, and whether they have boxes or
-// not.
-func TestPlainDurableCallKillsFew(t *testing.T) {
-	t.Run("boxes", func(t *testing.T) { plainKillsFew(t, crashAndBoot, true) })
-	t.Run("no boxes", func(t *testing.T) { plainKillsFew(t, (*sim.Cluster).Crash, false) })
+// A durable call to a plain handler is not retried beyond the crash limit, whether or not the
+// crashed nodes restart or have outboxes.
+func TestPlainDurableCallCrashLimit(t *testing.T) {
+	t.Run("boxes", func(t *testing.T) { checkPlainCrashLimit(t, crashAndBoot, true) })
+	t.Run("no boxes", func(t *testing.T) { checkPlainCrashLimit(t, (*sim.Cluster).Crash, false) })
 }
 
-func plainKillsFew(t *testing.T, how func(*sim.Cluster, int), boxed bool) {
+func checkPlainCrashLimit(t *testing.T, how func(*sim.Cluster, int), boxed bool) {
 	b := &boxes{dir: t.TempDir(), open: map[int]*outbox.Box{}, closed: map[int]chan struct{}{}}
 	b.cfg = outbox.Config{MaxCrashes: 2}
 	var ran atomic.Int64
@@ -59,8 +58,8 @@ func plainKillsFew(t *testing.T, how func(*sim.Cluster, int), boxed bool) {
 	})
 }
 
-// How many went down is known to the sender's next process, too.
-func TestSenderRemembersCrashes(t *testing.T) {
+// The crash count of a durable call survives a restart of the sender.
+func TestCrashCountSurvivesSenderRestart(t *testing.T) {
 	b := &boxes{dir: t.TempDir(), open: map[int]*outbox.Box{}, closed: map[int]chan struct{}{}}
 	var died, lives atomic.Int64 // of the nodes, and of the sender
 	var c *sim.Cluster
@@ -109,9 +108,9 @@ func TestSenderRemembersCrashes(t *testing.T) {
 
 var slowly = rpc.NewMethod[string, int]("lab.Slowly")
 
-// Calls that were merely under way beside one that brings its node down again and again are made in
-// the end, whoever sends them: once suspected they are made in turns.
-func TestInnocentDurableCalls(t *testing.T) {
+// Durable calls that were in flight alongside a poison call are eventually delivered, from any
+// sender: suspected calls are retried one at a time.
+func TestDurableCallsBesidePoisonCallComplete(t *testing.T) {
 	b := &boxes{dir: t.TempDir(), open: map[int]*outbox.Box{}, closed: map[int]chan struct{}{}}
 	var deaths atomic.Int64
 	var c *sim.Cluster

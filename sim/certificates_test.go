@@ -19,8 +19,8 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// certified holds the credentials of all nodes. The nodes notice changes as they would with files.
-type certified struct {
+// clusterCerts holds the credentials of all nodes. The nodes notice changes as they would with files.
+type clusterCerts struct {
 	t *testing.T
 
 	mu    sync.Mutex
@@ -29,9 +29,9 @@ type certified struct {
 	lasts map[string]time.Duration // validity of first certificates; all others last a day
 }
 
-// secured makes the nodes of a cluster use TLS.
-func secured(t *testing.T, cfg *sim.Config, lasts map[string]time.Duration) *certified {
-	c := &certified{t: t, now: make(map[string]*transport.Credentials), lasts: lasts}
+// withTLS makes the nodes of a cluster use TLS.
+func withTLS(t *testing.T, cfg *sim.Config, lasts map[string]time.Duration) *clusterCerts {
+	c := &clusterCerts{t: t, now: make(map[string]*transport.Credentials), lasts: lasts}
 	cfg.Node = func(_ int, n *node.Config) {
 		last := 24 * time.Hour
 		if d, ok := lasts[n.Name]; ok {
@@ -52,7 +52,7 @@ func secured(t *testing.T, cfg *sim.Config, lasts map[string]time.Duration) *cer
 }
 
 // issue creates a new certificate from the latest CA and assigns it to a node.
-func (c *certified) issue(name string, valid time.Duration) {
+func (c *clusterCerts) issue(name string, valid time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.ca == nil {
@@ -70,7 +70,7 @@ func (c *certified) issue(name string, valid time.Duration) {
 	c.now[name] = &transport.Credentials{Certificate: cert, CAs: pool}
 }
 
-func (c *certified) renewCALocked() {
+func (c *clusterCerts) renewCALocked() {
 	var err error
 	if c.ca, err = certs.NewAuthority(certs.AuthorityOptions{}); err != nil {
 		c.t.Error(err)
@@ -106,11 +106,11 @@ func secureConfig() sim.Config {
 	return sim.Config{Nodes: 3, Profile: membership.Local, Table: router.Params{Partitions: 1 << 8}}
 }
 
-// A member whose certificate has expired owns nothing, both in the others' tables and in its own,
-// and reports that. A new certificate brings it back.
+// A member with an expired certificate owns no partitions in any table, including its own, and
+// reports why. It recovers with a new certificate.
 func TestCertificateExpires(t *testing.T) {
 	cfg := secureConfig()
-	c := secured(t, &cfg, map[string]time.Duration{"n001": 3 * time.Minute, "n002": 2 * time.Minute})
+	c := withTLS(t, &cfg, map[string]time.Duration{"n001": 3 * time.Minute, "n002": 2 * time.Minute})
 	sim.Test(t, cfg, func(t *testing.T, mesh *sim.Cluster) {
 		time.Sleep(time.Minute)
 		c.issue("n001", 24*time.Hour) // before the old one expires
@@ -148,9 +148,9 @@ func TestCertificateExpires(t *testing.T) {
 
 // A member whose CA is no longer trusted loses its partitions too, even if its certificate has not
 // expired and its connections are open.
-func TestCertificateOfFormerCA(t *testing.T) {
+func TestUntrustedCALosesPartitions(t *testing.T) {
 	cfg := secureConfig()
-	c := secured(t, &cfg, nil)
+	c := withTLS(t, &cfg, nil)
 	sim.Test(t, cfg, func(t *testing.T, mesh *sim.Cluster) {
 		c.mu.Lock()
 		c.renewCALocked()
@@ -173,17 +173,17 @@ func TestCertificateOfFormerCA(t *testing.T) {
 	})
 }
 
-// A joining node does not wait for ever for a member that it cannot reach. It reports that it
-// serves without that member.
-func TestJoinWithoutProof(t *testing.T) {
+// A joining node times out on a member that it cannot reach, and reports that it serves without
+// that member.
+func TestJoinWithUnreachableMember(t *testing.T) {
 	cfg := secureConfig()
 	cfg.Nodes = 4
-	secured(t, &cfg, nil)
+	withTLS(t, &cfg, nil)
 	sim.Test(t, cfg, func(t *testing.T, mesh *sim.Cluster) {
 		if err := mesh.Stop(3); err != nil {
 			t.Fatal(err)
 		}
-		cut := mesh.Change([]int{3}, []int{2}, func(l *sim.Link) { l.Cut = true })
+		heal := mesh.Change([]int{3}, []int{2}, func(l *sim.Link) { l.Cut = true })
 		begun := mesh.Now()
 		if err := errors.Join(mesh.Boot(3), mesh.AwaitReady(t.Context(), 3)); err != nil {
 			t.Fatal(err)
@@ -194,7 +194,7 @@ func TestJoinWithoutProof(t *testing.T) {
 		if table := mesh.Node(3).Table(); table.Len() != 3 || table.Has("n002") {
 			t.Errorf("it routes by %v", table.Members())
 		}
-		cut.Remove()
+		heal()
 		mesh.MustConverge(t, time.Minute)
 	})
 }

@@ -13,12 +13,12 @@ import (
 	"github.com/meshnode/meshnode/sim"
 )
 
-// childVariable tells TestChild what to do. If it is not set, TestChild does nothing.
-const childVariable = "MESHNODE_SIM_CHILD"
+// childEnv tells TestChild what to do. If it is not set, TestChild does nothing.
+const childEnv = "MESHNODE_SIM_CHILD"
 
 // TestChild runs in a separate process, because it fails.
 func TestChild(t *testing.T) {
-	switch os.Getenv(childVariable) {
+	switch os.Getenv(childEnv) {
 	case "fail":
 		sim.Test(t, sim.Config{Nodes: 1, Seed: 42, Profile: membership.Local}, func(t *testing.T, _ *sim.Cluster) {
 			t.Error("on purpose")
@@ -50,26 +50,26 @@ func child(t *testing.T, env ...string) string {
 // overrides the test's own.
 func TestFailurePrintsSeed(t *testing.T) {
 	for _, c := range []struct{ env, want string }{
-		{"", "simulation with seed 42; again: " + sim.SeedVariable + "=42 go test -count=1 -run '^TestChild$'"},
-		{"7", "simulation with seed 7; again: " + sim.SeedVariable + "=7 "},
-		{"x", sim.SeedVariable + `="x": want a number`},
+		{"", "simulation with seed 42; again: " + sim.SeedEnv + "=42 go test -count=1 -run '^TestChild$'"},
+		{"7", "simulation with seed 7; again: " + sim.SeedEnv + "=7 "},
+		{"x", sim.SeedEnv + `="x": want a number`},
 	} {
-		out := child(t, childVariable+"=fail", sim.SeedVariable+"="+c.env)
+		out := child(t, childEnv+"=fail", sim.SeedEnv+"="+c.env)
 		if !strings.Contains(out, c.want) {
 			t.Errorf("%q is not in:\n%s", c.want, out)
 		}
 	}
 }
 
-// Leftovers of a process are reported at the line that called Test.
-func TestLeftBehindAtCaller(t *testing.T) {
+// Leaks of a process are reported at the line that called Test.
+func TestLeakReportedAtCaller(t *testing.T) {
 	text, err := os.ReadFile("child_test.go")
 	if err != nil {
 		t.Fatal(err)
 	}
 	before, _, _ := strings.Cut(string(text), "sim.Test(t, cfg, func(*testing.T, *sim.Cluster) {})\n")
 	want := fmt.Sprintf("child_test.go:%d: left behind: n000#1 is still in memory: it has no goroutine left, so a variable, a field or a closure holds its node", strings.Count(before, "\n")+1)
-	out := child(t, childVariable+"=leak")
+	out := child(t, childEnv+"=leak")
 	for _, want := range []string{want, "Let go of it when the process ends"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("%q is not in:\n%s", want, out)
@@ -77,9 +77,9 @@ func TestLeftBehindAtCaller(t *testing.T) {
 	}
 }
 
-// A simulation that waits for something real is ended, and prints the stacks.
-func TestStalledTestEnds(t *testing.T) {
-	out := child(t, childVariable+"=stall")
+// A simulation that blocks on real I/O is aborted and prints the stacks.
+func TestStalledTestAborts(t *testing.T) {
+	out := child(t, childEnv+"=stall")
 	for _, want := range []string{"virtual time has stood still", "TestChild"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("%q is not in:\n%s", want, out)

@@ -8,7 +8,7 @@ import (
 	"github.com/meshnode/meshnode/node"
 )
 
-// client is a connection from outside of the mesh, with its host.
+// client is a non-member connection to the mesh and the simulated host that it runs on.
 type client struct {
 	*node.Client
 	host *simnet.Host
@@ -19,12 +19,12 @@ func (c client) close() {
 	c.host.Kill()
 }
 
-// Client connects to a node from a separate host, like a program that is not a member.
+// Client connects to node i from a separate host, as an app that is not a member would.
 // Cluster.Close closes the connection.
 func (c *Cluster) Client(ctx context.Context, i int) (*node.Client, error) {
 	k := int(c.clientCount.Add(1)) - 1
 	host := c.net.Host(fmt.Sprintf("client%d", k), clientAddr(k))
-	cl, err := node.Dial(ctx, c.Member(i).Addr(), node.ClientConfig{Network: host.Boot(), Logger: c.cfg.Logger})
+	cl, err := node.Dial(ctx, hostPort(c.Member(i).host.Addr()), node.ClientConfig{Network: host.Boot(), Logger: c.cfg.Logger})
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err != nil {

@@ -81,9 +81,9 @@ func TestClientFollowsMoves(t *testing.T) {
 	})
 }
 
-// When the owner of a key crashes, streams that follow the key go on at the next one, after the
-// last message that came. One of them is a client's, whose home crashes as well.
-func TestFollowOutlivesTheOwner(t *testing.T) {
+// When a key's owner crashes, streams that follow the key resume at the next owner after the last
+// received message. One belongs to a client whose contact node also crashes.
+func TestFollowResumesAfterOwnerCrash(t *testing.T) {
 	const most = 200
 	var opened atomic.Int64
 	numbers := rpc.NewStream[int, int]("test.Numbers")

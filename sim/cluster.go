@@ -15,10 +15,11 @@ import (
 	"github.com/meshnode/meshnode/internal/simulation/simnet"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/sim/internal/control"
 )
 
 // ErrDown means that a node is not running.
-var ErrDown = errors.New("sim: the node does not run")
+var ErrDown = errors.New("sim: node is not running")
 
 // Cluster is a mesh on a simulated network. Call its methods inside the simulation, where they are
 // safe for concurrent use.
@@ -26,10 +27,11 @@ var ErrDown = errors.New("sim: the node does not run")
 // Invariants: members are never removed, so an index always means the same node. A member that is
 // down has no node.
 type Cluster struct {
-	cfg    Config
-	net    *simnet.Net
-	tables *simhook.Tables
-	begun  time.Time
+	cfg     Config
+	opts    control.Options
+	net     *simnet.Net
+	tables  *simhook.Tables
+	created time.Time
 
 	clientCount atomic.Int64
 	tracer      tracer
@@ -38,12 +40,12 @@ type Cluster struct {
 	members []*Member
 	cuts    []simnet.RuleID // rules added by Partition and Isolate
 	clients []client
-	ended   []remains // processes that have ended, for Leftovers
+	exited  []exitedProcess
 
 	tasks sync.WaitGroup // starting and closing nodes
 }
 
-// Member is one node of a Cluster, over all its processes.
+// Member is one node of a Cluster. It persists across restarts of the node's process.
 type Member struct {
 	Index int
 	Name  string
@@ -56,7 +58,7 @@ type Member struct {
 	node       *node.Node
 	process    int  // number of processes started so far
 	generation int  // number of address changes
-	observer   bool // owns nothing
+	observer   bool // owns no partitions
 	ready      bool
 	readyAt    time.Time
 	failed     error // why the last start failed
@@ -70,8 +72,8 @@ func New(cfg Config) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Cluster{cfg: cfg, tables: simhook.NewTables(), begun: time.Now()}
-	netCfg := simnet.Config{Seed: cfg.Seed, Link: cfg.Link.net()}
+	c := &Cluster{cfg: cfg, tables: simhook.NewTables(), created: time.Now()}
+	netCfg := simnet.Config{Seed: cfg.Seed, Link: cfg.Link.toSimnet()}
 	if cfg.Trace != nil {
 		c.tracer.trace = cfg.Trace
 		netCfg.Trace = c.tracer.event
@@ -97,14 +99,14 @@ func (c *Cluster) add() *Member {
 	}
 	m.host = c.net.Host(m.Name, hostAddr(i, 0))
 	c.members = append(c.members, m)
-	if len(c.members) >= manyNodes {
+	if len(c.members) >= lazyTableNodes {
 		c.tables.Later()
 	}
 	return m
 }
 
-// Start starts all nodes, with a pause of Config.Stagger between them, and waits until all are
-// ready. The error says which node was not ready, and why.
+// Start starts all nodes, Config.Stagger apart, and waits until all are ready. The error names the
+// node that did not become ready and the reason.
 func (c *Cluster) Start(ctx context.Context) error {
 	for i := range c.Len() {
 		if i > 0 && c.cfg.Stagger > 0 {
@@ -135,8 +137,8 @@ func (c *Cluster) Len() int {
 	return len(c.members)
 }
 
-// Now returns the virtual time since the cluster was made.
-func (c *Cluster) Now() time.Duration { return time.Since(c.begun) }
+// Now returns the virtual time since the cluster was created.
+func (c *Cluster) Now() time.Duration { return time.Since(c.created) }
 
 // Node returns the node with index i, or nil while it is down.
 func (c *Cluster) Node(i int) *node.Node {
@@ -159,7 +161,7 @@ func (c *Cluster) Boot(i int) error {
 	c.mu.Lock()
 	if m.node != nil {
 		c.mu.Unlock()
-		return fmt.Errorf("sim: %s runs already", m.Name)
+		return fmt.Errorf("sim: %s is already running", m.Name)
 	}
 	m.process++
 	seeds := c.seedsLocked(m)
@@ -173,22 +175,22 @@ func (c *Cluster) Boot(i int) error {
 func (c *Cluster) boot(ctx context.Context, m *Member, seeds []string, bootstrap bool) error {
 	stack := m.host.Boot()
 	cfg := node.Config{
-		Name: m.Name, Bind: fmt.Sprintf("%s:%d", m.host.Addr(), meshPort), Seeds: seeds, Join: node.Join{Bootstrap: bootstrap}, Zone: m.Zone,
-		Profile: c.cfg.Profile, Table: c.cfg.Table, Network: stack, Logger: c.logOf(stack),
+		Name: m.Name, Bind: hostPort(m.host.Addr()), Seeds: seeds, Join: node.Join{Bootstrap: bootstrap}, Zone: m.Zone,
+		Profile: c.cfg.Profile, Table: c.cfg.Table, Network: stack, Logger: c.processLogger(stack),
 		Sim: node.Simulation{Seed: c.cfg.Seed*1_000_003 + uint64(m.Index)*1009 + uint64(m.process) + 1, Hooks: c.hooks(m)},
 	}
 	if c.cfg.Node != nil {
-		if err := guarded("Config.Node of "+m.Name, func() { c.cfg.Node(m.Index, &cfg) }); err != nil {
+		if err := runCallback("Config.Node of "+m.Name, func() { c.cfg.Node(m.Index, &cfg) }); err != nil {
 			return err
 		}
 	}
-	cfg.Interceptors.Server = append(cfg.Interceptors.Server, m.frozen)
+	cfg.Interceptors.Server = append(cfg.Interceptors.Server, m.delayHandler)
 	n, err := node.New(cfg)
 	if err != nil {
 		return fmt.Errorf("sim: %s: %w", m.Name, err)
 	}
 	if c.cfg.Setup != nil {
-		if err := guarded("Config.Setup of "+m.Name, func() { c.cfg.Setup(m.Index, n) }); err != nil {
+		if err := runCallback("Config.Setup of "+m.Name, func() { c.cfg.Setup(m.Index, n) }); err != nil {
 			n.Close()
 			return err
 		}
@@ -209,7 +211,7 @@ func (c *Cluster) boot(ctx context.Context, m *Member, seeds []string, bootstrap
 			m.failed = err
 			m.node = nil
 			m.host.Kill()
-			c.buryLocked(m, n)
+			c.reapLocked(m, n)
 		default:
 			m.ready, m.readyAt = true, time.Now()
 		}
@@ -217,9 +219,9 @@ func (c *Cluster) boot(ctx context.Context, m *Member, seeds []string, bootstrap
 	return nil
 }
 
-// logOf returns the log of a process. It ends with the process, although the simulator has yet to
-// close the node then.
-func (c *Cluster) logOf(process *simnet.Stack) zerolog.Logger {
+// processLogger returns a logger that discards events once the process has been killed. The
+// simulator closes the node only afterwards, and a real process would not log that.
+func (c *Cluster) processLogger(process *simnet.Stack) zerolog.Logger {
 	return c.cfg.Logger.Hook(zerolog.HookFunc(func(e *zerolog.Event, _ zerolog.Level, _ string) {
 		if process.Dead() {
 			e.Discard()
@@ -227,17 +229,17 @@ func (c *Cluster) logOf(process *simnet.Stack) zerolog.Logger {
 	}))
 }
 
-// hooks returns the simulator's changes to a node.
+// hooks returns the simulation hooks for a node's process.
 func (c *Cluster) hooks(m *Member) *simhook.Hooks {
-	h := &simhook.Hooks{Tables: c.tables, Bugs: c.cfg.Inside.Bugs, FailTest: c.cfg.failTest}
-	if c.cfg.Inside.Published != nil {
-		h.Published = func(old, next *router.Table) { c.cfg.Inside.Published(m.Index, old, next) }
+	h := &simhook.Hooks{Tables: c.tables, Bugs: c.opts.Bugs, FailTest: c.cfg.failTest}
+	if c.opts.OnTableChange != nil {
+		h.Published = func(old, next *router.Table) { c.opts.OnTableChange(m.Index, old, next) }
 	}
 	return h
 }
 
-// seedsLocked returns the seeds of a new process: the addresses of the first nodes, without its
-// own. The first process of the first node has no seeds, because it founds the cluster.
+// seedsLocked returns the seeds of a new process: the addresses of the first nodes, except its own.
+// The first process of node 0 has none, because it bootstraps the cluster.
 func (c *Cluster) seedsLocked(m *Member) []string {
 	if m.Index == 0 && m.process == 1 {
 		return nil
@@ -248,7 +250,7 @@ func (c *Cluster) seedsLocked(m *Member) []string {
 			break
 		}
 		if other != m && (other.Index == 0 || other.process > 0) {
-			seeds = append(seeds, fmt.Sprintf("%s:%d", other.host.Addr(), meshPort))
+			seeds = append(seeds, hostPort(other.host.Addr()))
 		}
 	}
 	return seeds
@@ -267,11 +269,11 @@ func (c *Cluster) AwaitReady(ctx context.Context, i int) error {
 	select {
 	case <-started:
 	case <-ctx.Done():
-		why := ""
+		reason := ""
 		if n := c.Node(i); n != nil {
-			_, why = n.Ready()
+			_, reason = n.Ready()
 		}
-		return fmt.Errorf("sim: %s is not ready (%s): %w", m.Name, why, ctx.Err())
+		return fmt.Errorf("sim: %s is not ready (%s): %w", m.Name, reason, ctx.Err())
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -284,7 +286,7 @@ func (c *Cluster) AwaitReady(ctx context.Context, i int) error {
 	return nil
 }
 
-// Close ends all nodes and clients at once, without a graceful leave, and waits for them.
+// Close kills all nodes and clients, without a graceful leave, and waits for them to exit.
 func (c *Cluster) Close() {
 	c.mu.Lock()
 	clients := c.clients
@@ -299,7 +301,7 @@ func (c *Cluster) Close() {
 	c.tasks.Wait()
 }
 
-// id distinguishes this cluster's goroutines from those of other clusters in the same program.
+// id distinguishes this cluster's goroutines from those of other clusters in the same OS process.
 func (c *Cluster) id() string { return fmt.Sprintf("%p/", c) }
 
 // labelled runs f with a profiling label that all goroutines started by f inherit.

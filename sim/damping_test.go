@@ -38,9 +38,8 @@ func await(t *testing.T, within time.Duration, what string, cond func() bool) ti
 	return time.Since(began)
 }
 
-// A process crashes again and again, and keeps no memory of it. Each time, it has to wait longer
-// until it owns partitions again, and no table contains it meanwhile. The first restart has no such
-// delay, nor has one after a quiet period.
+// A process crashes repeatedly and persists no state. After each restart it waits longer before it
+// owns partitions again. The first restart is not delayed, nor is one after a quiet period.
 func TestCrashLoopIsDamped(t *testing.T) {
 	cfg := sim.Config{Nodes: 4, Profile: membership.LAN, Table: router.Params{Partitions: 1 << 8}}
 	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
@@ -91,8 +90,8 @@ func TestRollingRestartIsNotDamped(t *testing.T) {
 	})
 }
 
-// The network of a serving node fails repeatedly. The other nodes tell it so, or it notices itself.
-// It then owns nothing for a while but still routes, and gets its keys back afterwards.
+// The network of a serving node fails repeatedly. The node is damped: it owns no partitions for a
+// while but still routes calls, and then regains its keys.
 func TestFlappingNodeIsDamped(t *testing.T) {
 	cfg := sim.Config{Nodes: 5, Profile: membership.Local, Table: router.Params{Partitions: 1 << 8}}
 	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
@@ -119,9 +118,9 @@ func TestFlappingNodeIsDamped(t *testing.T) {
 	})
 }
 
-// A node comes back for the second time and waits. Another node was frozen meanwhile. When it
-// learns of that return, long after the others, the first node does not have to wait again.
-func TestOneReturnIsDampedOnce(t *testing.T) {
+// A node rejoins for the second time and is damped. A paused node that learns of this rejoin much
+// later must not cause it to be damped again.
+func TestRejoinIsDampedOnce(t *testing.T) {
 	cfg := sim.Config{Nodes: 4, Profile: membership.Local, Table: router.Params{Partitions: 1 << 8}}
 	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		c.MustConverge(t, time.Minute)

@@ -29,10 +29,9 @@ func ownedBy(c *sim.Cluster, count int, owners ...int) (keys []string) {
 	return keys
 }
 
-// A call ends by its deadline, however short that is and whatever the call waits for. It may wait
-// for a dial, an owner's answer or a probe, each of which may take longer than the call has left.
-// Calls that wait for the same probe have separate deadlines.
-func TestCallsEndByTheirDeadline(t *testing.T) {
+// A call returns by its deadline while it waits for a dial, a reply or a probe that takes longer.
+// Calls that share a probe keep their own deadlines.
+func TestCallsReturnByDeadline(t *testing.T) {
 	const slack = 2 * time.Millisecond
 	for _, connected := range []bool{false, true} {
 		t.Run(fmt.Sprintf("connected=%v", connected), func(t *testing.T) {
@@ -70,9 +69,9 @@ func TestCallsEndByTheirDeadline(t *testing.T) {
 	}
 }
 
-// A call that has lost two connections asks whether their processes went down. It does not wait for
-// the answer beyond its timeout.
-func TestPoisonCheckEndsWithTheCall(t *testing.T) {
+// A call that has lost two connections checks whether their processes crashed. That check respects
+// the call's timeout.
+func TestPoisonCheckRespectsTimeout(t *testing.T) {
 	const timeout = time.Second
 	p := &poisoned{most: 2}
 	sim.Test(t, p.sixNodes(), func(t *testing.T, c *sim.Cluster) {

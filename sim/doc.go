@@ -11,17 +11,17 @@
 //		})
 //	}
 //
-// # What is simulated
+// # Model
 //
 // The simulator replaces the network: it provides the transport.Network of each node. Packets and
-// streams have latency, loss and limited bandwidth. Hosts can crash, lose power, freeze, be slow,
-// and come back at the same or another address. Package internal/simulation/simnet describes the
+// streams have latency, loss and limited bandwidth. Hosts can crash, lose power, pause, slow down,
+// and restart at the same or another address. Package internal/simulation/simnet describes the
 // limits of the model, and docs/simulator.md compares its figures with those of real processes.
 //
 // The nodes also share their ownership tables. In clusters of 25 nodes or more, they keep no
 // history of them.
 //
-// # What a seed repeats
+// # Reproducibility
 //
 // Every decision of the network is a hash of the seed, the link and a packet's number. Every node's
 // random source is seeded from the seed, too. In a native run, the seed does not determine the
@@ -35,6 +35,6 @@
 //
 // # Failures
 //
-// Virtual time stands still if a goroutine waits for something real. A watchdog then ends the
+// Virtual time stops advancing if a goroutine blocks on real I/O. A watchdog then aborts the
 // simulation and prints all stacks.
 package sim

@@ -9,39 +9,38 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Crash kills a node's process like kill -9. The node does not say that it leaves, and the kernel
-// resets its connections. Crash does nothing to a node that is already down.
-func (c *Cluster) Crash(i int) { c.end(i, (*simnet.Host).Kill) }
+// Crash kills a node's process like kill -9: the node does not announce a leave, and the kernel
+// resets its connections. Crash does nothing if the node is already down.
+func (c *Cluster) Crash(i int) { c.kill(i, (*simnet.Host).Kill) }
 
 // PowerOff switches off a node's machine. Its peers get no reset, not even when they send to it.
-func (c *Cluster) PowerOff(i int) { c.end(i, (*simnet.Host).PowerOff) }
+func (c *Cluster) PowerOff(i int) { c.kill(i, (*simnet.Host).PowerOff) }
 
-func (c *Cluster) end(i int, how func(*simnet.Host)) {
+func (c *Cluster) kill(i int, how func(*simnet.Host)) {
 	m := c.Member(i)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	n := m.node
 	m.node, m.ready = nil, false
-	how(m.host) // under mu: it must not end the network of a process that Boot starts next
+	how(m.host) // under mu: it must not kill the network stack of a process that Boot starts next
 	if n != nil {
-		c.buryLocked(m, n)
+		c.reapLocked(m, n)
 	}
 }
 
-// buryLocked closes the node of a process that has lost its network, and records the end of the
-// process.
-func (c *Cluster) buryLocked(m *Member, n *node.Node) {
+// reapLocked closes the node of a killed process in the background and records the exit.
+func (c *Cluster) reapLocked(m *Member, n *node.Node) {
 	process := m.labelLocked()
 	c.tasks.Go(func() {
 		n.Close()
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.ended = append(c.ended, remainsOf(process, n, time.Now()))
+		c.exited = append(c.exited, newExitedProcess(process, n, time.Now()))
 	})
 }
 
-// Stop makes a node leave gracefully and ends its process. It waits for that, for at most the
-// node's drain timeout, and returns the error of node.Node.Stop.
+// Stop shuts a node down gracefully and waits for its process to exit, for at most the node's drain
+// timeout. It returns the error of node.Node.Stop.
 func (c *Cluster) Stop(i int) error {
 	m := c.Member(i)
 	n := c.Node(i)
@@ -53,7 +52,7 @@ func (c *Cluster) Stop(i int) error {
 	defer c.mu.Unlock()
 	if m.node == n { // not crashed meanwhile
 		m.node, m.ready = nil, false
-		c.ended = append(c.ended, remainsOf(m.labelLocked(), n, time.Now()))
+		c.exited = append(c.exited, newExitedProcess(m.labelLocked(), n, time.Now()))
 		m.host.Kill()
 	}
 	return err
@@ -78,53 +77,32 @@ func (c *Cluster) RestartElsewhere(i int) error {
 	return c.Boot(i)
 }
 
-// Pause freezes a node's process, like a long garbage collection or SIGSTOP. The process stops at
-// its next use of the network, or before its next handler. Resume continues it.
+// Pause suspends a node's process until Resume, like SIGSTOP or a long GC pause. The process blocks
+// at its next network operation or before its next handler.
 func (c *Cluster) Pause(i int) { c.Member(i).host.Pause() }
 
 // Resume continues a paused node.
 func (c *Cluster) Resume(i int) { c.Member(i).host.Resume() }
 
-// Slow adds a processing time to each packet and segment that reaches a node, and to each handler
-// before it runs. 0 ends that.
+// Slow adds a processing delay to each packet and segment that a node receives, and to each handler
+// call. 0 removes the delay.
 func (c *Cluster) Slow(i int, work time.Duration) { c.Member(i).host.SetSlow(work) }
 
-// frozen is the server interceptor that delays the handlers of a frozen or slow node.
-func (m *Member) frozen(ctx context.Context, _ *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
+// delayHandler is the server interceptor that delays the handlers of a paused or slow node.
+func (m *Member) delayHandler(ctx context.Context, _ *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
 	m.host.Work()
 	return next(ctx, req)
 }
 
-// Alive reports whether a node's process is running, frozen or not.
-func (m *Member) Alive() bool {
-	m.cluster.mu.Lock()
-	defer m.cluster.mu.Unlock()
-	return m.node != nil
-}
-
-// observes reports whether the node is an observer, which owns nothing.
-func (m *Member) observes() bool {
+// isObserver reports whether the node is an observer, which owns no partitions.
+func (m *Member) isObserver() bool {
 	m.cluster.mu.Lock()
 	defer m.cluster.mu.Unlock()
 	return m.observer
 }
 
-// Ready reports whether a node has joined, and since when.
-func (m *Member) Ready() (bool, time.Time) {
-	m.cluster.mu.Lock()
-	defer m.cluster.mu.Unlock()
-	return m.ready, m.readyAt
-}
-
-// Paused reports whether a node is frozen.
+// Paused reports whether the node's process is suspended by Cluster.Pause.
 func (m *Member) Paused() bool { return m.host.Paused() }
 
-// Addr returns the address that the node listens on.
-func (m *Member) Addr() string { return hostPort(m.host.Addr()) }
-
-// Reaches reports whether a stream segment that this node sends now would reach the other node, and
-// whether that is running.
-func (m *Member) Reaches(other *Member) bool { return m.cluster.net.Reaches(m.host, other.host) }
-
-// Traffic returns what the node has sent so far, over all its processes.
+// Traffic returns the node's cumulative send counters, across restarts.
 func (m *Member) Traffic() Traffic { return Traffic(m.host.Traffic()) }

@@ -11,9 +11,9 @@ import (
 	"github.com/meshnode/meshnode/sim"
 )
 
-// Follow ends when the handler says never to retry. A stream that broke says so too, and is opened
-// again all the same: see TestFollowOutlivesTheOwner.
-func TestFollowHeedsNeverRetry(t *testing.T) {
+// Follow returns if the handler's error forbids retries. A broken stream has that flag too but is
+// reopened: see TestFollowResumesAfterOwnerCrash.
+func TestFollowRespectsNeverRetry(t *testing.T) {
 	var opened atomic.Int64
 	closed := rpc.NewStream[int, int]("test.Closed")
 	sim.Test(t, sim.Config{Nodes: 2, Setup: func(_ int, n *node.Node) {

@@ -10,18 +10,16 @@ import (
 	"github.com/meshnode/meshnode/internal/simulation/simnet"
 )
 
-// guarded runs a function from Config on a separate goroutine, because the function may end its
-// goroutine. If the function panics or ends the goroutine, the error says so and contains the
-// stack.
-func guarded(what string, f func()) error {
-	ended := make(chan error, 1)
-	go dispatch.GuardTo(func() (any, error) { f(); return nil, nil }, func(_ any, err error) { ended <- err })
-	return unreturned(what, <-ended)
+// runCallback runs a callback from Config on its own goroutine. If the callback panics or calls
+// runtime.Goexit (as t.Fatal does), it returns an error with the stack.
+func runCallback(what string, f func()) error {
+	done := make(chan error, 1)
+	go dispatch.GuardTo(func() (any, error) { f(); return nil, nil }, func(_ any, err error) { done <- err })
+	return callbackError(what, <-done)
 }
 
-// unreturned turns a guard's PanicError into an error of this package. It returns nil if the code
-// has returned.
-func unreturned(what string, err error) error {
+// callbackError wraps the PanicError of the named callback. It returns nil for any other err.
+func callbackError(what string, err error) error {
 	if p, panicked := err.(*execution.PanicError); panicked {
 		return fmt.Errorf("sim: %s %w\n%s", what, p, p.Stack)
 	}
@@ -33,13 +31,13 @@ type tracer struct {
 	trace func(Event)
 
 	mu    sync.Mutex
-	fault error // of the first event for which Trace did not return
+	fault error // first panic or Goexit in trace
 }
 
 func (t *tracer) event(n simnet.Event) {
 	e := Event{n.At, string(n.Kind), n.From, n.To, n.Seq, n.Size, n.Sum}
 	dispatch.GuardTo(func() (any, error) { t.trace(e); return nil, nil }, func(_ any, err error) {
-		if err = unreturned("Config.Trace", err); err != nil {
+		if err = callbackError("Config.Trace", err); err != nil {
 			t.mu.Lock()
 			defer t.mu.Unlock()
 			t.fault = cmp.Or(t.fault, err)
@@ -47,7 +45,7 @@ func (t *tracer) event(n simnet.Event) {
 	})
 }
 
-// failed returns the reason why the trace is incomplete, or nil if it is complete.
+// failed returns the first panic or Goexit in Config.Trace as an error, or nil.
 func (t *tracer) failed() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -12,8 +12,8 @@ import (
 	"github.com/meshnode/meshnode/sim"
 )
 
-// If a function in a Config panics or ends its goroutine, only the start that it belongs to fails.
-func TestConfigsThatDoNotReturn(t *testing.T) {
+// A panic or Goexit in a Config callback fails only the start of that node.
+func TestConfigCallbackPanics(t *testing.T) {
 	endless := []any{nil}
 	endless[0] = endless
 	first := func(f func()) func(int) {

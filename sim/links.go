@@ -4,20 +4,13 @@ import (
 	"errors"
 	"net/netip"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/simulation/simnet"
 )
 
-// hostPort returns the address and port that a node at addr listens on.
-func hostPort(addr netip.Addr) string {
-	return netip.AddrPortFrom(addr, meshPort).String()
-}
-
-// Partition splits the network into groups of nodes that cannot reach each other. Nodes that are in
-// no group, and clients, belong to the first group. Earlier partitions stay in effect. Heal ends
-// all of them.
+// Partition splits the network into groups of nodes that cannot reach each other. Clients and
+// unlisted nodes belong to the first group. Partitions accumulate until Heal.
 func (c *Cluster) Partition(groups ...[]int) {
 	side := func(h *simnet.Host) int {
 		for k, g := range groups {
@@ -49,7 +42,7 @@ func (c *Cluster) cut(match func(from, to *simnet.Host) bool) {
 	c.cuts = append(c.cuts, id)
 }
 
-// Heal ends all partitions. It does not undo changes made with Link and OneWay.
+// Heal undoes all calls of Partition and Isolate. It does not undo Change, Link or OneWay.
 func (c *Cluster) Heal() {
 	c.mu.Lock()
 	cuts := c.cuts
@@ -60,18 +53,9 @@ func (c *Cluster) Heal() {
 	}
 }
 
-// Rule is a change of links that can be undone.
-type Rule struct {
-	cluster *Cluster
-	id      simnet.RuleID
-}
-
-// Remove undoes the change.
-func (r Rule) Remove() { r.cluster.net.RemoveRule(r.id) }
-
-// Change changes the links from some nodes to others, in this direction only, until the Rule is
-// removed. A nil slice stands for all hosts, including clients.
-func (c *Cluster) Change(from, to []int, apply func(*Link)) Rule {
+// Change modifies the links from some nodes to others, in this direction only, until undo is
+// called. A nil slice means all hosts, including clients.
+func (c *Cluster) Change(from, to []int, apply func(*Link)) (undo func()) {
 	match := func(set []int) func(*simnet.Host) bool {
 		if set == nil {
 			return func(*simnet.Host) bool { return true }
@@ -86,12 +70,12 @@ func (c *Cluster) Change(from, to []int, apply func(*Link)) Rule {
 	id := c.net.AddRule(simnet.Rule{
 		Match: func(x, y *simnet.Host) bool { return x != y && a(x) && b(y) },
 		Apply: func(l *simnet.Link) {
-			link := linkOf(l)
+			link := fromSimnet(l)
 			apply(&link)
-			*l = link.net()
+			*l = link.toSimnet()
 		},
 	})
-	return Rule{c, id}
+	return func() { c.net.RemoveRule(id) }
 }
 
 // LinkControl changes the links between two nodes. Its methods return the LinkControl itself, so
@@ -101,13 +85,13 @@ type LinkControl struct {
 	pairs [][2]int
 }
 
-// Link returns the control of both directions between two nodes.
+// Link selects the links between two nodes, in both directions.
 func (c *Cluster) Link(a, b int) *LinkControl { return &LinkControl{c, [][2]int{{a, b}, {b, a}}} }
 
-// OneWay returns the control of the link from one node to another, in this direction only.
+// OneWay selects the link from one node to another, in this direction only.
 func (c *Cluster) OneWay(from, to int) *LinkControl { return &LinkControl{c, [][2]int{{from, to}}} }
 
-// Set applies a function to the links. Earlier changes stay in effect.
+// Set modifies any property of the links. Earlier changes stay in effect.
 func (l *LinkControl) Set(apply func(*Link)) *LinkControl {
 	for _, p := range l.pairs {
 		l.c.Change(p[:1], p[1:], apply)
@@ -118,28 +102,13 @@ func (l *LinkControl) Set(apply func(*Link)) *LinkControl {
 // Loss sets the probability, from 0 to 1, that a packet is lost.
 func (l *LinkControl) Loss(p float64) *LinkControl { return l.Set(func(s *Link) { s.Loss = p }) }
 
-// Duplicate sets the probability, from 0 to 1, that a packet arrives twice.
-func (l *LinkControl) Duplicate(p float64) *LinkControl {
-	return l.Set(func(s *Link) { s.Duplicate = p })
-}
-
-// Reorder sets the probability, from 0 to 1, that a packet is delayed by up to jitter.
-func (l *LinkControl) Reorder(p float64, jitter time.Duration) *LinkControl {
-	return l.Set(func(s *Link) { s.Reorder, s.Jitter = p, jitter })
-}
-
-// Latency sets the delay.
+// Latency sets the one-way delay.
 func (l *LinkControl) Latency(d Dist) *LinkControl { return l.Set(func(s *Link) { s.Latency = d }) }
-
-// Bandwidth limits the bytes per second. 0 means no limit.
-func (l *LinkControl) Bandwidth(bytes int64) *LinkControl {
-	return l.Set(func(s *Link) { s.Bandwidth = bytes })
-}
 
 // Cut blocks all traffic.
 func (l *LinkControl) Cut() *LinkControl { return l.Set(func(s *Link) { s.Cut = true }) }
 
-// Restore resets the links to Config.Link, whatever was changed before.
+// Restore resets the links to Config.Link, overriding all earlier changes.
 func (l *LinkControl) Restore() *LinkControl {
 	plain := l.c.cfg.Link
 	return l.Set(func(s *Link) { *s = plain })
@@ -147,22 +116,22 @@ func (l *LinkControl) Restore() *LinkControl {
 
 // Reset resets the existing connections between the two nodes.
 func (l *LinkControl) Reset() *LinkControl {
-	l.c.net.Reset(l.ends())
+	l.c.net.Reset(l.hosts())
 	return l
 }
 
 // HalfOpen makes the existing connections between the two nodes stop carrying data. Neither end is
 // notified.
 func (l *LinkControl) HalfOpen() *LinkControl {
-	l.c.net.HalfOpen(l.ends())
+	l.c.net.HalfOpen(l.hosts())
 	return l
 }
 
-func (l *LinkControl) ends() (a, b *simnet.Host) {
+func (l *LinkControl) hosts() (a, b *simnet.Host) {
 	return l.c.Member(l.pairs[0][0]).host, l.c.Member(l.pairs[0][1]).host
 }
 
-// errDNS is the answer of a broken name server.
+// errDNS is the error of a failed simulated DNS lookup.
 var errDNS = errors.New("server misbehaving")
 
 // SetDNS makes the simulated DNS answer queries for host with the addresses of nodes, after delay.
@@ -178,12 +147,3 @@ func (c *Cluster) SetDNS(host string, delay time.Duration, nodes ...int) {
 	}
 	c.net.SetName(host, delay, nil, slices.Compact(addrs)...)
 }
-
-// label identifies the member's current process.
-func (m *Member) label() string {
-	m.cluster.mu.Lock()
-	defer m.cluster.mu.Unlock()
-	return m.labelLocked()
-}
-
-func (m *Member) labelLocked() string { return m.Name + "#" + strconv.Itoa(m.process) }

@@ -16,8 +16,8 @@ func local(nodes int) sim.Config {
 	return sim.Config{Nodes: nodes, Seed: 5, Profile: membership.Local, Table: router.Params{Partitions: 1 << 10}, Setup: serveWhere}
 }
 
-// sees waits until a node routes by a table with count members.
-func sees(t *testing.T, c *sim.Cluster, i, count int) {
+// awaitTableSize waits until a node routes by a table with count members.
+func awaitTableSize(t *testing.T, c *sim.Cluster, i, count int) {
 	t.Helper()
 	c.Eventually(t, time.Minute, func() error {
 		if n := c.Node(i).Table().Len(); n != count {
@@ -31,19 +31,18 @@ func TestIsolate(t *testing.T) {
 	sim.Test(t, local(4), func(t *testing.T, c *sim.Cluster) {
 		c.Isolate(2)
 		for i, count := range []int{3, 3, 1, 3} {
-			sees(t, c, i, count)
+			awaitTableSize(t, c, i, count)
 		}
-		if c.Disagreement() == "" {
+		if c.Divergence() == "" {
 			t.Error("they agree")
 		}
 		c.Heal()
 		c.MustConverge(t, time.Minute)
-		sees(t, c, 2, 4)
+		awaitTableSize(t, c, 2, 4)
 	})
 }
 
-// A link that is cut in one direction does not split the cluster, because other nodes vouch for
-// both ends.
+// A link that is cut in one direction does not split the cluster, because indirect probes succeed.
 func TestOneWay(t *testing.T) {
 	sim.Test(t, local(5), func(t *testing.T, c *sim.Cluster) {
 		link := c.OneWay(0, 1).Cut()
@@ -52,7 +51,7 @@ func TestOneWay(t *testing.T) {
 		}
 		time.Sleep(30 * time.Second)
 		for i := range 5 {
-			sees(t, c, i, 5)
+			awaitTableSize(t, c, i, 5)
 		}
 		link.Restore()
 		if !c.Member(0).Reaches(c.Member(1)) {
@@ -75,7 +74,9 @@ func TestLoss(t *testing.T) {
 		}
 	}
 	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
-		c.Link(0, 1).Loss(0.3).Duplicate(0.1).Reorder(0.1, 5*time.Millisecond).Bandwidth(1 << 20)
+		c.Link(0, 1).Loss(0.3).Set(func(l *sim.Link) {
+			l.Duplicate, l.Reorder, l.Jitter, l.Bandwidth = 0.1, 0.1, 5*time.Millisecond, 1<<20
+		})
 		time.Sleep(time.Minute)
 		mu.Lock()
 		if len(lost) != 2 || lost["n000 n001"] == 0 || lost["n001 n000"] == 0 {
@@ -104,9 +105,9 @@ func TestLatency(t *testing.T) {
 			}
 		}
 		takes(0, 20*time.Millisecond)
-		rule := c.Change([]int{0}, nil, func(l *sim.Link) { l.Latency = sim.Constant(30 * time.Millisecond) })
+		undo := c.Change([]int{0}, nil, func(l *sim.Link) { l.Latency = sim.Constant(30 * time.Millisecond) })
 		takes(30*time.Millisecond, 40*time.Millisecond)
-		rule.Remove()
+		undo()
 		takes(0, 10*time.Millisecond)
 		c.Link(0, 1).Latency(sim.Uniform(20*time.Millisecond, 25*time.Millisecond))
 		takes(40*time.Millisecond, 60*time.Millisecond)

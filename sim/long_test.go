@@ -8,7 +8,7 @@ import (
 	"github.com/meshnode/meshnode/sim"
 )
 
-func TestPlainDurableCallKillsFewMore(t *testing.T) {
-	t.Run("boxes", func(t *testing.T) { plainKillsFew(t, (*sim.Cluster).Crash, true) })
-	t.Run("no boxes", func(t *testing.T) { plainKillsFew(t, crashAndBoot, false) })
+func TestPlainDurableCallCrashLimitOtherCombinations(t *testing.T) {
+	t.Run("boxes", func(t *testing.T) { checkPlainCrashLimit(t, (*sim.Cluster).Crash, true) })
+	t.Run("no boxes", func(t *testing.T) { checkPlainCrashLimit(t, crashAndBoot, false) })
 }

@@ -15,9 +15,9 @@ import (
 	"github.com/meshnode/meshnode/sim"
 )
 
-// A node is down after any kind of end. When it comes back, it is a new process, at the same or
+// A node is down after a crash, a power-off or a stop. It restarts as a new process, at the same or
 // another address.
-func TestLives(t *testing.T) {
+func TestStopAndRestart(t *testing.T) {
 	cfg := local(4)
 	starts := map[int]int{}
 	cfg.Setup = func(i int, n *node.Node) {
@@ -56,8 +56,8 @@ func TestLives(t *testing.T) {
 			}
 			addr = m.Addr()
 		}
-		if starts[1] != 4 || c.Ended() != 3 {
-			t.Errorf("set up %d times, %d ended", starts[1], c.Ended())
+		if starts[1] != 4 || c.Exited() != 3 {
+			t.Errorf("set up %d times, %d ended", starts[1], c.Exited())
 		}
 		i, err := c.Add()
 		if err != nil || i != 4 || c.Len() != 5 {
@@ -70,7 +70,7 @@ func TestLives(t *testing.T) {
 	})
 }
 
-// AwaitReady returns an error if the node is ended while it waits.
+// AwaitReady returns an error if the node is killed while it waits.
 func TestAwaitReady(t *testing.T) {
 	sim.Test(t, local(2), func(t *testing.T, c *sim.Cluster) {
 		c.Isolate(1)
@@ -141,10 +141,10 @@ func TestDNSSeed(t *testing.T) {
 	})
 }
 
-func TestImpostor(t *testing.T) {
+func TestDuplicateNameRejected(t *testing.T) {
 	sim.Test(t, local(3), func(t *testing.T, c *sim.Cluster) {
 		n := c.Node(1)
-		if err := c.Impostor(t.Context(), 1); !errors.Is(err, membership.ErrNameTaken) {
+		if err := c.StartDuplicate(t.Context(), 1); !errors.Is(err, membership.ErrNameTaken) {
 			t.Errorf("got %v", err)
 		}
 		c.MustConverge(t, time.Second)
@@ -154,8 +154,8 @@ func TestImpostor(t *testing.T) {
 	})
 }
 
-// Leftovers finds what a process leaves behind: goroutines, and the memory of its node.
-func TestLeftovers(t *testing.T) {
+// Leaks finds what a process leaves behind: goroutines, and the memory of its node.
+func TestLeakDetection(t *testing.T) {
 	cfg := local(3)
 	end := make(map[int]chan struct{})
 	var leaked atomic.Int64
@@ -172,16 +172,16 @@ func TestLeftovers(t *testing.T) {
 		ask(t, c, 0, key)
 		c.Crash(1)
 		time.Sleep(2 * time.Minute)
-		if left := c.Leftovers(time.Hour); len(left) != 0 {
+		if left := c.Leaks(time.Hour); len(left) != 0 {
 			t.Errorf("too early for %q", left)
 		}
-		left := fmt.Sprintf("%q", c.Leftovers(time.Minute))
+		left := fmt.Sprintf("%q", c.Leaks(time.Minute))
 		if leaked.Load() != 1 || !strings.Contains(left, "n001#1 left 1 goroutine(s) in") || !strings.Contains(left, "leak") || !strings.Contains(left, "once the node's Done is closed") {
 			t.Errorf("%d goroutines leaked; found %s", leaked.Load(), left)
 		}
 		close(end[1])
 		time.Sleep(time.Second)
-		if left := c.Leftovers(time.Minute); len(left) != 0 {
+		if left := c.Leaks(time.Minute); len(left) != 0 {
 			t.Errorf("still %q", left)
 		}
 	})
@@ -199,20 +199,20 @@ func hold(n *node.Node, stop <-chan struct{}) {
 	_ = n.Name()
 }
 
-// A node that is still referenced stays in memory. Leftovers finds that too.
-func TestNodeInMemory(t *testing.T) {
+// Leaks reports a node that is still referenced after its process has exited.
+func TestNodeMemoryLeak(t *testing.T) {
 	sim.Test(t, local(2), func(t *testing.T, c *sim.Cluster) {
 		held := c.Node(1)
 		c.Crash(1)
 		time.Sleep(2 * time.Minute)
 		const want = "n001#1 is still in memory: it has no goroutine left, so a variable, a field or a closure holds its node"
-		if left := c.Leftovers(time.Minute); len(left) != 1 || !strings.Contains(left[0], want) || strings.Contains(left[0], "of no process") {
+		if left := c.Leaks(time.Minute); len(left) != 1 || !strings.Contains(left[0], want) || strings.Contains(left[0], "among the other goroutines") {
 			t.Errorf("found %q", left)
 		}
 		stop := make(chan struct{})
 		go hold(held, stop)
 		time.Sleep(time.Second)
-		if left := c.Leftovers(time.Minute); len(left) != 1 || !strings.Contains(left[0], "of no process that may be the ones: 1 goroutine(s) in") || !strings.Contains(left[0], "hold") {
+		if left := c.Leaks(time.Minute); len(left) != 1 || !strings.Contains(left[0], "among the other goroutines: 1 goroutine(s) in") || !strings.Contains(left[0], "hold") {
 			t.Errorf("found %q", left)
 		}
 		close(stop)

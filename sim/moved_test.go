@@ -7,9 +7,8 @@ import (
 	"github.com/meshnode/meshnode/sim"
 )
 
-// All seeds of a node have moved to other addresses. The node still gets into its cluster once
-// other nodes have found it. It has to wait until its former process is noticed as gone, and
-// meanwhile the nodes that it waits for move as well.
+// All seeds of a node change address, and the node still rejoins once other nodes contact it. While
+// it waits for its previous process to be declared dead, those nodes change address too.
 func TestAllSeedsMove(t *testing.T) {
 	sim.Test(t, sim.Config{Nodes: 4}, func(t *testing.T, c *sim.Cluster) {
 		c.Crash(0)

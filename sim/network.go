@@ -19,9 +19,9 @@ type Link struct {
 	Reorder   float64 // of packets, 0 to 1; they are delayed by up to Jitter
 	Jitter    time.Duration
 	Bandwidth int64 // bytes per second; 0 means unlimited
-	Cut       bool  // nothing passes
-	NoPackets bool  // no datagram passes, as where UDP is blocked
-	NoStreams bool  // no stream passes, as where TCP is blocked
+	Cut       bool  // blocks all traffic
+	NoPackets bool  // blocks UDP
+	NoStreams bool  // blocks TCP
 }
 
 // DefaultLink returns a link within a data centre.
@@ -29,13 +29,13 @@ func DefaultLink() Link {
 	return Link{Latency: Uniform(200*time.Microsecond, 600*time.Microsecond)}
 }
 
-// linkOf returns the link that the network knows as l.
-func linkOf(l *simnet.Link) Link {
+// fromSimnet converts a simnet.Link to the public type.
+func fromSimnet(l *simnet.Link) Link {
 	return Link{Dist{l.Latency}, l.Loss, l.Duplicate, l.Reorder, l.Jitter, l.Bandwidth, l.Cut, l.NoPackets, l.NoStreams}
 }
 
-// net returns the link as the network knows it.
-func (l *Link) net() simnet.Link {
+// toSimnet converts l to the simulated network's type.
+func (l *Link) toSimnet() simnet.Link {
 	return simnet.Link{
 		Latency: l.Latency.d, Loss: l.Loss, Duplicate: l.Duplicate, Reorder: l.Reorder, Jitter: l.Jitter, Bandwidth: l.Bandwidth,
 		Cut: l.Cut, NoPackets: l.NoPackets, NoStreams: l.NoStreams,
@@ -48,13 +48,13 @@ type Event struct {
 	// Kind is one of these:
 	//
 	//	packet   a datagram was sent
-	//	lost     a datagram will not arrive
-	//	full     a datagram found the queue full
+	//	lost     a datagram was lost
+	//	full     a datagram was dropped by a full queue
 	//	segment  bytes were written to a stream
 	//	dial     a stream was opened
 	//	refused  a connection was refused, because nothing listens there
 	//	reset    a stream was reset
-	//	host     a host changed; To says how
+	//	host     a host changed state; To names the transition
 	Kind     string
 	From, To string // names of hosts
 	Seq      uint64 // of the packet on its link, or of the segment in its direction of the stream
@@ -62,7 +62,7 @@ type Event struct {
 	Sum      uint32 // CRC-32 of the bytes; 0 if there are none
 }
 
-// Traffic counts what a host has sent.
+// Traffic counts the packets, bytes and streams that a host has sent.
 type Traffic struct {
 	Packets, PacketBytes uint64 // datagrams
 	GossipBytes          uint64 // on streams of the membership protocol
@@ -70,9 +70,9 @@ type Traffic struct {
 	GossipStreams        uint64 // streams of the membership protocol that the host opened
 }
 
-// Dist is a distribution of times, such as delays. Draws are between zero and one minute. The zero
-// value is always zero. As text it is "2ms" (constant), "uniform 1ms 5ms", "normal 10ms 2ms" (mean,
-// standard deviation) or "pareto 1ms 1.5" (minimum, exponent of the tail).
+// Dist is a probability distribution of durations. Samples are clamped to between zero and one
+// minute; the zero Dist always yields zero. Its text form is "2ms" (constant), "uniform 1ms 5ms",
+// "normal 10ms 2ms" (mean, standard deviation) or "pareto 1ms 1.5" (minimum, tail exponent).
 type Dist struct{ d simnet.Dist }
 
 // Constant returns a distribution that always yields d.
@@ -88,7 +88,7 @@ func Normal(mean, deviation time.Duration) Dist { return Dist{simnet.Normal(mean
 // (low/x)^alpha.
 func Pareto(low time.Duration, alpha float64) Dist { return Dist{simnet.Pareto(low, alpha)} }
 
-// Draw returns the time for a random number.
+// Draw maps a uniformly random number to a sample of the distribution.
 func (d Dist) Draw(random uint64) time.Duration { return d.d.Draw(random) }
 
 // IsZero reports whether the distribution is the zero value.
@@ -115,7 +115,7 @@ var errDist = errors.New(`want "2ms", "uniform 1ms 5ms", "normal 10ms 2ms" or "p
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (d *Dist) UnmarshalText(text []byte) error {
 	f := strings.Fields(string(text))
-	bad := fmt.Errorf("%q is no distribution of times; %w", text, errDist)
+	bad := fmt.Errorf("%q is not a duration distribution; %w", text, errDist)
 	times := make([]time.Duration, len(f))
 	for i := range f {
 		t, err := time.ParseDuration(f[i])

@@ -112,7 +112,7 @@ func (p *poisoned) sixNodes() sim.Config {
 	return sim.Config{Nodes: 6, Seed: 3, Table: router.Params{Partitions: 1 << 8}, Setup: p.serve}
 }
 
-// If processes go down under a call, the call is not repeated after the second one.
+// A call is not retried after it has crashed two processes.
 func TestPoisonCalls(t *testing.T) {
 	// Without a destination, the call goes to the key.
 	call := func(m rpc.Method[poisonRequest, whereReply], to ...rpc.CallOption) func(context.Context, *sim.Cluster, string) error {
@@ -189,7 +189,7 @@ func TestPoisonCallsOfHandlers(t *testing.T) {
 	}
 }
 
-// losses takes the processes that a call was lost with, and tells of each whether it is down.
+// losses records, for each process whose connection a call lost, a check whether it crashed.
 type losses []func(*sim.Cluster) bool
 
 func (l *losses) Running() func() { return func() {} }
@@ -202,8 +202,8 @@ func (l *losses) Lost(peer string, boot uint64) {
 	})
 }
 
-// Who restarts as it should, is silent or is cut off has not gone down under a call, and neither
-// has one alone: the call is carried on.
+// A graceful restart, an unresponsive or partitioned node, or a single crash does not mark a call
+// as poison: it is retried.
 func TestCallsThatAreNotPoison(t *testing.T) {
 	for name, how := range map[string]func(*sim.Cluster, int){
 		"restart": func(c *sim.Cluster, i int) { _ = c.Stop(i) },

@@ -47,7 +47,7 @@ func TestMembersShowReach(t *testing.T) {
 				if name == "udp" {
 					to = nil // if only one pair is blocked, gossip takes a detour
 				}
-				rules := []sim.Rule{c.Change([]int{0}, to, tt.apply), c.Change(to, []int{0}, tt.apply)}
+				rules := []func(){c.Change([]int{0}, to, tt.apply), c.Change(to, []int{0}, tt.apply)}
 				time.Sleep(10 * time.Second)
 				if got := reachOf(t, c, 0, true); got != tt.want {
 					t.Errorf("with %s blocked %q, want %q", name, got, tt.want)
@@ -56,7 +56,7 @@ func TestMembersShowReach(t *testing.T) {
 					t.Errorf("with %s blocked, unasked, %q, want %q", name, got, tt.unasked)
 				}
 				for _, r := range rules {
-					r.Remove()
+					r()
 				}
 				time.Sleep(10 * time.Second)
 				if got := reachOf(t, c, 0, true); got != "n000: n001:ok n002:ok" {

@@ -27,7 +27,7 @@ func TestRealTime(t *testing.T) {
 		t.Errorf("two owners: %s, %s", a, b)
 	}
 	c.Pause(1)
-	c.Link(0, 3).Loss(0.1).Duplicate(0.1).Latency(sim.Pareto(time.Millisecond, 2))
+	c.Link(0, 3).Loss(0.1).Set(func(l *sim.Link) { l.Duplicate = 0.1 }).Latency(sim.Pareto(time.Millisecond, 2))
 	<-time.After(300 * time.Millisecond)
 	c.Resume(1)
 	c.Crash(2)

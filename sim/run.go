@@ -6,19 +6,17 @@ import (
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
 )
 
-// aftermath is how long Run waits after f has returned. In that time, activities such as probes of
-// closed nodes end by themselves. Without the wait they never would, because virtual time stops
-// when the bubble's first goroutine ends.
-const aftermath = time.Minute
+// drainTime is how long Run sleeps after f returns, so that background work such as probes of
+// closed nodes can time out. Virtual time stops when the bubble's root goroutine exits.
+const drainTime = time.Minute
 
-// Run runs f in virtual time and waits for all goroutines that f has started. It works in any
-// program, not only in tests. It returns an error if f panics, or if goroutines wait for each other
-// for ever. cfg is the configuration that f will use for its cluster. Run itself uses only
+// Run runs f in virtual time and waits for all goroutines that f starts. Unlike Test, it works
+// outside of tests. It returns an error if f panics or the goroutines deadlock. Of cfg it uses only
 // Config.Stall.
 //
-// If virtual time stands still, Run calls stalled with the reason and the stacks of all goroutines,
-// on a goroutine outside of the simulation. The run cannot be ended then, so stalled should end the
-// program. If stalled is nil, Run panics instead.
+// If virtual time stops advancing, Run calls stalled from outside the simulation, with the reason
+// and all goroutine stacks. The run cannot be cancelled then, so stalled should exit the process.
+// If stalled is nil, Run panics instead.
 func Run(cfg Config, stalled func(err error, stacks []byte), f func()) error {
 	if stalled == nil {
 		stalled = func(err error, stacks []byte) { panic(err.Error() + "\n" + string(stacks)) }
@@ -28,6 +26,6 @@ func Run(cfg Config, stalled func(err error, stacks []byte), f func()) error {
 	return simtime.Run(func() {
 		defer w.Pulse()()
 		f()
-		time.Sleep(aftermath)
+		time.Sleep(drainTime)
 	})
 }

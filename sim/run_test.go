@@ -16,7 +16,7 @@ func TestRunReportsPanics(t *testing.T) {
 }
 
 // If virtual time stands still, stalled is called once, with the stacks.
-func TestRunTellsOfStalls(t *testing.T) {
+func TestRunReportsStalls(t *testing.T) {
 	outside := make(chan struct{})
 	calls := 0
 	err := sim.Run(sim.Config{Stall: 200 * time.Millisecond}, func(err error, stacks []byte) {

@@ -20,9 +20,8 @@ var (
 	sayInChat = rpc.NewMethod[string, string]("chat.Say")
 )
 
-// Of seven nodes, four have the carts and five the chat, two of them both. Another chat node joins
-// under load: no cart moves, and no call fails. When the last chat node has left, callers are told
-// so at once.
+// Of seven nodes, four serve carts and five serve chat. Another chat node joins under load: no cart
+// moves and no call fails. Once the last chat node has left, calls fail immediately.
 func TestServicesOfDifferentNodes(t *testing.T) {
 	carts, chats := []int{0, 1, 2, 3}, []int{2, 3, 4, 5, 6, 7}
 	setup := func(i int, n *node.Node) {

@@ -14,16 +14,16 @@ import (
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
 )
 
-// SeedVariable is the environment variable that sets the seed of every Test.
-const SeedVariable = "MESHNODE_SIM_SEED"
+// seedEnv is the environment variable that sets the seed of every Test.
+const seedEnv = "MESHNODE_SIM_SEED"
 
 // startTimeout is how long Test waits for its nodes to start, in virtual time.
 const startTimeout = 5 * time.Minute
 
-// Test runs f in virtual time, on a cluster whose nodes have started. If the test fails, it prints
-// the seed and the command that repeats the run. When f returns, Test ends the cluster. It fails
-// the test if a process has left goroutines behind, or if a call leaves an entity with a state that
-// would not survive a move (see entity.CheckState).
+// Test runs f in virtual time on a started, converged cluster, and closes the cluster when f
+// returns. It fails the test if a node leaks goroutines or memory, or if a call leaves an entity
+// with state that would not survive a handoff (see entity.CheckState). A failing test prints its
+// seed; set the environment variable MESHNODE_SIM_SEED to rerun with it.
 //
 // f and the goroutines that it starts must obey the rules of package testing/synctest: no blocking
 // on real sockets or files, and no channels made outside of f.
@@ -35,13 +35,13 @@ func Test(t *testing.T, cfg Config, f func(t *testing.T, c *Cluster)) {
 	cfg.Seed = seedOf(t, cfg.Seed)
 	defer func() {
 		if t.Failed() {
-			t.Log(again(t, cfg.Seed))
+			t.Log(rerunHint(t, cfg.Seed))
 		}
 	}()
-	var left []string
+	var leaked []string
 	defer func() { // deferred here, so that the reported line is the caller's
 		t.Helper()
-		for _, one := range left {
+		for _, one := range leaked {
 			t.Error("left behind: " + one)
 		}
 	}()
@@ -49,14 +49,14 @@ func Test(t *testing.T, cfg Config, f func(t *testing.T, c *Cluster)) {
 	defer w.Stop()
 	simtime.Test(t, func(t *testing.T) {
 		defer w.Pulse()()
-		var fault atomic.Pointer[error] // the first that a node reports
+		var fault atomic.Pointer[error] // the first error that a node reports
 		cfg.failTest = func(err error) { fault.CompareAndSwap(nil, &err) }
 		c, err := New(cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer func() {
-			if left = c.finish(); c.tracer.failed() != nil {
+			if leaked = c.finish(); c.tracer.failed() != nil {
 				t.Error(c.tracer.failed())
 			}
 			if err := fault.Load(); err != nil {
@@ -72,9 +72,9 @@ func Test(t *testing.T, cfg Config, f func(t *testing.T, c *Cluster)) {
 			t.Fatal(err)
 		}
 		returned := false
-		defer func() { // a panic ends the process before the test's log is printed
+		defer func() { // a panic exits the process before the test's log is printed
 			if !returned && !t.Failed() && !t.Skipped() {
-				fmt.Fprintln(os.Stderr, again(t, cfg.Seed))
+				fmt.Fprintln(os.Stderr, rerunHint(t, cfg.Seed))
 			}
 		}()
 		f(t, c)
@@ -82,19 +82,19 @@ func Test(t *testing.T, cfg Config, f func(t *testing.T, c *Cluster)) {
 	})
 }
 
-// again returns a message with the command that repeats a simulation.
-func again(t *testing.T, seed uint64) string {
-	return fmt.Sprintf("simulation with seed %d; again: %s=%d go test -count=1 -run '^%s$'", seed, SeedVariable, seed, t.Name())
+// rerunHint returns a message with the command that reruns a simulation.
+func rerunHint(t *testing.T, seed uint64) string {
+	return fmt.Sprintf("simulation with seed %d; again: %s=%d go test -count=1 -run '^%s$'", seed, seedEnv, seed, t.Name())
 }
 
-// seedOf returns the seed of a test. It comes from the environment, else from the test's
-// configuration, else it is different each time.
+// seedOf returns the seed from the environment if set, else the configured seed if nonzero, else
+// one derived from the clock.
 func seedOf(t *testing.T, seed uint64) uint64 {
 	t.Helper()
-	if text := os.Getenv(SeedVariable); text != "" {
+	if text := os.Getenv(seedEnv); text != "" {
 		fixed, err := strconv.ParseUint(text, 10, 64)
 		if err != nil {
-			t.Fatalf("%s=%q: want a number", SeedVariable, text)
+			t.Fatalf("%s=%q: want a number", seedEnv, text)
 		}
 		return fixed
 	}
@@ -104,22 +104,21 @@ func seedOf(t *testing.T, seed uint64) uint64 {
 	return seed
 }
 
-// leftoverGrace is how long goroutines may outlive their process.
-const leftoverGrace = 2 * time.Minute
+// leakGrace is how long goroutines may outlive their process.
+const leakGrace = 2 * time.Minute
 
-// finish closes a test's cluster and returns what its processes have left behind.
+// finish closes a test's cluster and returns the leaks of its processes.
 func (c *Cluster) finish() []string {
 	c.Close()
-	grace := leftoverGrace + 2*c.cfg.Profile.DetectionTime(c.Len())
+	grace := leakGrace + 2*c.cfg.Profile.DetectionTime(c.Len())
 	time.Sleep(grace)
-	return c.Leftovers(grace)
+	return c.leaks(grace)
 }
 
-// MustConverge is WaitConverged with a limit in virtual time. It fails the test if the limit is
-// exceeded.
-func (c *Cluster) MustConverge(t *testing.T, within time.Duration) time.Duration {
+// MustConverge is WaitConverged with a timeout in virtual time. It fails the test on timeout.
+func (c *Cluster) MustConverge(t *testing.T, timeout time.Duration) time.Duration {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), within)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	took, err := c.WaitConverged(ctx)
 	if err != nil {
@@ -128,18 +127,18 @@ func (c *Cluster) MustConverge(t *testing.T, within time.Duration) time.Duration
 	return took
 }
 
-// Eventually waits until cond returns nil. If that takes longer than within, in virtual time, it
-// fails the test with cond's last error.
-func (c *Cluster) Eventually(t *testing.T, within time.Duration, cond func() error) {
+// Eventually polls cond until it returns nil. After timeout, in virtual time, it fails the test
+// with cond's last error.
+func (c *Cluster) Eventually(t *testing.T, timeout time.Duration, cond func() error) {
 	t.Helper()
-	end := time.Now().Add(within)
+	end := time.Now().Add(timeout)
 	for {
 		err := cond()
 		if err == nil {
 			return
 		}
 		if !time.Now().Before(end) {
-			t.Fatal(fmt.Errorf("still after %v: %w", within, err))
+			t.Fatal(fmt.Errorf("still after %v: %w", timeout, err))
 		}
 		time.Sleep(convergePoll)
 	}

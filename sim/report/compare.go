@@ -9,15 +9,15 @@ import (
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
-// worseBy is the relative difference from which a worse figure is marked. In most figures, runs of
-// one scenario with two seeds differ by less.
+// worseBy is the relative difference above which a figure is marked as worse. Most figures vary
+// less than that between two seeds of one scenario.
 const worseBy = 0.10 + 1e-9 // the small addend keeps 8.72 against 9.592 unmarked
 
-// Compare writes two runs side by side for a terminal with the given number of columns. 0 means 80.
-// It marks the figures of b that are worse than those of a by more than 10 %. The error is the
-// writer's.
+// Compare writes two runs side by side for a terminal of the given width; 0 means 80 columns. It
+// marks the figures of b that are more than 10 % worse than those of a. It returns only write
+// errors.
 func Compare(w io.Writer, a, b *scenario.Result, columns int, styles ...Style) error {
-	s := newSheet(columns, styles)
+	s := newTextWriter(columns, styles)
 	s.wrapped("A: ", OneLine(a.Scenario)+", "+runLine(a))
 	s.wrapped("B: ", OneLine(b.Scenario)+", "+runLine(b))
 	for _, d := range differences(a, b) {
@@ -27,12 +27,12 @@ func Compare(w io.Writer, a, b *scenario.Result, columns int, styles ...Style) e
 	s.compareFigures(a, b)
 	s.compareCodes(a, b)
 	s.line("")
-	s.compareBroken(a, b)
+	s.compareViolations(a, b)
 	return s.writeTo(w)
 }
 
-// differences lists the settings in which two runs differ, so that their figures cannot be compared
-// directly. For two exact runs with equal settings, it lists a different program or trace.
+// differences lists the settings that differ between two runs and make their figures incomparable.
+// For two exact runs with equal settings, it also compares the module and trace hashes.
 func differences(a, b *scenario.Result) []string {
 	var all []string
 	add := func(name string, x, y any) {
@@ -55,13 +55,13 @@ func differences(a, b *scenario.Result) []string {
 	return all
 }
 
-// comparison is a line of the table. All of it is text for people, except worse.
+// comparison is one formatted row of the comparison table.
 type comparison struct {
 	name, a, b, change string
 	worse              bool
 }
 
-func (s *sheet) compareFigures(a, b *scenario.Result) {
+func (s *textWriter) compareFigures(a, b *scenario.Result) {
 	var rows []comparison
 	worse := 0
 	of := figures(b)
@@ -114,7 +114,7 @@ func change(a, b float64) string {
 }
 
 // comparisons writes the lines as a table. The last column marks the figures that are worse.
-func (s *sheet) comparisons(head comparison, rows []comparison) {
+func (s *textWriter) comparisons(head comparison, rows []comparison) {
 	var name, a, b, by int
 	all := append([]comparison{head}, rows...)
 	for _, row := range all {
@@ -134,7 +134,7 @@ func (s *sheet) comparisons(head comparison, rows []comparison) {
 	}
 }
 
-func (s *sheet) compareCodes(a, b *scenario.Result) {
+func (s *textWriter) compareCodes(a, b *scenario.Result) {
 	var rows []comparison
 	for _, c := range append(codes(a), codes(b)...) {
 		name := OneLine(c.Code)
@@ -150,20 +150,21 @@ func (s *sheet) compareCodes(a, b *scenario.Result) {
 	}
 }
 
-// compareBroken lists the invariants that broke in one run only, and those that broke in both.
-func (s *sheet) compareBroken(a, b *scenario.Result) {
+// compareViolations lists the invariants that were violated in only one run, then those violated in
+// both.
+func (s *textWriter) compareViolations(a, b *scenario.Result) {
 	if a.Held() && b.Held() {
 		s.line("nothing broke in A, nothing in B")
 		return
 	}
 	list := func(where string, r, other *scenario.Result, both bool) {
 		for _, broken := range r.Broken {
-			same := func(o scenario.Broken) bool { return o.Invariant == broken.Invariant }
+			same := func(o scenario.Violation) bool { return o.Invariant == broken.Invariant }
 			if slices.ContainsFunc(other.Broken, same) != both {
 				continue
 			}
 			s.painted(red, where+": "+OneLine(broken.Invariant))
-			s.line(fmt.Sprintf("  at %s%s, seed %d", clock(broken.AtS), often(broken.Count), r.Seed))
+			s.line(fmt.Sprintf("  at %s%s, seed %d", clock(broken.AtS), repeatNote(broken.Count), r.Seed))
 			s.detail(broken)
 			if r.Replay != "" {
 				s.line("  replay: " + OneLine(r.Replay))

@@ -9,7 +9,7 @@
 // The page is self-contained: it needs no script, no font and no request. Its plots are SVG that
 // this package draws. They stretch to the width of the screen, while text and lines keep their
 // size. All plots share one axis of virtual time, with the faults shaded. A series with more
-// samples than fit is thinned so that no peak and no dip is lost.
+// samples than fit is downsampled in a way that preserves all peaks and dips.
 //
 // # Concurrency
 //
@@ -19,6 +19,6 @@
 //
 // Text, HTML and Compare return only errors of the writer. They accept any result. Series that are
 // empty or of unequal lengths, values that are not numbers, and text with control characters or
-// markup do no harm. For input that is not a result, Load returns an error that wraps
+// markup are safe. For input that is not a result, Load returns an error that wraps
 // [ErrNotResult].
 package report

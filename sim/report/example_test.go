@@ -10,7 +10,7 @@ import (
 
 func ExampleText() {
 	r := &scenario.Result{Scenario: "steady", Seed: 7, Nodes: 3, VirtualS: 60, WallS: 0.5, Ratio: 120}
-	r.Checked = []scenario.Checked{{Invariant: "owner-executes", Times: 12044}}
+	r.Checked = []scenario.CheckCount{{Invariant: "owner-executes", Times: 12044}}
 	var b strings.Builder
 	if err := report.Text(&b, r, 80); err != nil {
 		fmt.Println(err)

@@ -18,19 +18,19 @@ const (
 	more
 )
 
-// figure is one number of a summary. figures returns the same names in the same order for every
-// result, so two lists can be compared line by line.
+// figure is one statistic of a run. figures returns the same names in the same order for every
+// result, so two lists can be compared by index.
 type figure struct {
 	name   string
 	value  float64
-	none   bool // the run has no such number
+	none   bool // the run has no value for it
 	unit   unit
-	note   string // further explanation for people
+	note   string // explanation shown beside the value
 	better better
 	minor  bool // shown in comparisons, but not in the summary
 }
 
-// text returns the number in the form for people.
+// text formats the value with its unit, or as a dash if there is none.
 func (f figure) text() string {
 	if f.none {
 		return "–"
@@ -43,7 +43,7 @@ func figures(r *scenario.Result) []figure {
 	s := &r.Summary
 	calls := float64(s.Calls)
 	failed := (1 - s.Availability) * calls
-	silent := s.Calls == 0 || s.Calls == uint64(failed+0.5) // no call was answered
+	noSuccess := s.Calls == 0 || s.Calls == uint64(failed+0.5) // no call was answered
 	all := []figure{
 		{name: "first agreement", value: s.JoinS, unit: seconds, better: less, note: "from the start until all nodes had one table"},
 	}
@@ -57,10 +57,10 @@ func figures(r *scenario.Result) []figure {
 	all = append(all,
 		figure{name: "availability", value: s.Availability, none: s.Calls == 0, unit: percent, note: "calls that were answered"},
 		figure{name: "calls", value: calls, unit: count, note: count(failed) + " failed"},
-		figure{name: "failed calls", value: 1 - s.Availability, none: s.Calls == 0, unit: share, better: less, minor: true},
-		figure{name: "latency p50", value: s.P50Ms, none: silent, unit: millis, better: less},
-		figure{name: "latency p99", value: s.P99Ms, none: silent, unit: millis, better: less},
-		figure{name: "latency max", value: s.MaxMs, none: silent, unit: millis, better: less},
+		figure{name: "failed calls", value: 1 - s.Availability, none: s.Calls == 0, unit: percentCeil, better: less, minor: true},
+		figure{name: "latency p50", value: s.P50Ms, none: noSuccess, unit: millis, better: less},
+		figure{name: "latency p99", value: s.P99Ms, none: noSuccess, unit: millis, better: less},
+		figure{name: "latency max", value: s.MaxMs, none: noSuccess, unit: millis, better: less},
 		figure{name: "failovers", value: float64(s.Failovers), unit: count, note: "calls served in an owner's place"},
 		figure{
 			name: "moved partitions", value: float64(s.MovedPartitions), unit: count, better: less,
@@ -82,7 +82,7 @@ func figures(r *scenario.Result) []figure {
 	return all
 }
 
-// spread returns the median of some values and, for comparisons only, their maximum.
+// spread returns two figures for s: its median, and its maximum, which only comparisons show.
 func spread(name string, s *scenario.Spread, meaning, one, many string) []figure {
 	middle := figure{name: name, unit: seconds, better: less, none: true, note: meaning}
 	if s == nil || s.N == 0 {
@@ -95,7 +95,7 @@ func spread(name string, s *scenario.Spread, meaning, one, many string) []figure
 	return []figure{middle, {name: name + ", max", value: s.Max, unit: seconds, better: less, minor: true}}
 }
 
-// codeCount is the number of calls that ended with a code.
+// codeCount is the number of calls that returned a status code.
 type codeCount struct {
 	Code  string
 	Calls int
@@ -111,32 +111,32 @@ func codes(r *scenario.Result) []codeCount {
 	return all
 }
 
-// checks returns how often the invariants were checked in all, how many held, and which were never
-// checked.
-func checks(r *scenario.Result) (looked uint64, held int, never []string) {
+// checks returns the total number of invariant checks, the number of invariants that held, and the
+// names of those that were never checked.
+func checks(r *scenario.Result) (total uint64, held int, never []string) {
 	for _, c := range r.Checked {
-		looked += c.Times
+		total += c.Times
 		if c.Times == 0 {
 			never = append(never, c.Invariant)
 			continue
 		}
-		if !slices.ContainsFunc(r.Broken, func(b scenario.Broken) bool { return b.Invariant == c.Invariant }) {
+		if !slices.ContainsFunc(r.Broken, func(b scenario.Violation) bool { return b.Invariant == c.Invariant }) {
 			held++
 		}
 	}
-	return looked, held, never
+	return total, held, never
 }
 
-// sure reports whether every invariant was checked and none broke.
-func sure(r *scenario.Result) bool {
+// allHeld reports whether every invariant was checked and none was violated.
+func allHeld(r *scenario.Result) bool {
 	_, held, _ := checks(r)
 	return r.Held() && held > 0 && held == len(r.Checked)
 }
 
-// verdict summarises in a few words how the run ended.
+// verdict summarizes the invariant checks in one line.
 func verdict(r *scenario.Result) string {
-	looked, held, never := checks(r)
-	checked := fmt.Sprintf("checked %s", plural(looked, "time", "times"))
+	total, held, never := checks(r)
+	checked := fmt.Sprintf("checked %s", plural(total, "time", "times"))
 	switch {
 	case !r.Held():
 		return fmt.Sprintf("%s broken, %s held (%s)", plural(len(r.Broken), "invariant", "invariants"), count(float64(held)), checked)

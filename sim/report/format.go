@@ -8,7 +8,7 @@ import (
 	"unicode"
 )
 
-// unit formats a value for people.
+// unit formats a value with its unit for display.
 type unit func(v float64) string
 
 // count formats 104334 as 104,334.
@@ -57,8 +57,7 @@ func seconds(v float64) string {
 	return threeDigits(v) + " s"
 }
 
-// clock formats a time since the start of the run. It always shows tenths of a second, however late
-// the time is.
+// clock formats seconds since the start of the run, always with one decimal.
 func clock(v float64) string { return decimals(v, 1) + " s" }
 
 func millis(v float64) string { return threeDigits(v) + " ms" }
@@ -79,15 +78,15 @@ func percent(v float64) string {
 	return decimals(math.Floor(100e3*v+1e-6)/1e3, 3) + "%"
 }
 
-// share formats a fraction that should be 0. It rounds up, so that only 0 becomes 0%.
-func share(v float64) string {
+// percentCeil formats an error rate as a percentage. It rounds up, so that only 0 becomes 0%.
+func percentCeil(v float64) string {
 	if v == 0 || v == 1 {
 		return count(100*v) + "%"
 	}
 	return decimals(math.Ceil(100e3*v-1e-6)/1e3, 3) + "%"
 }
 
-// plural formats a number of things, such as "1 call" and "5 calls".
+// plural formats a count with its noun, such as "1 call" and "5 calls".
 func plural[T int | uint64](n T, one, many string) string {
 	if n == 1 {
 		return "1 " + one
@@ -95,8 +94,8 @@ func plural[T int | uint64](n T, one, many string) string {
 	return count(float64(n)) + " " + many
 }
 
-// OneLine makes untrusted text harmless to a terminal: control characters and line ends become
-// blanks.
+// OneLine sanitizes untrusted text for a terminal. It replaces control characters and line breaks
+// with spaces, and collapses runs of spaces.
 func OneLine(text string) string {
 	clean := strings.Map(func(r rune) rune {
 		if !unicode.IsPrint(r) {
@@ -107,10 +106,10 @@ func OneLine(text string) string {
 	return strings.Join(strings.Fields(clean), " ")
 }
 
-// list returns the first most names and the number of the others.
-func list(names []string, most int) string {
-	if len(names) <= most {
+// list joins up to limit names with commas and appends the number of the rest.
+func list(names []string, limit int) string {
+	if len(names) <= limit {
 		return strings.Join(names, ", ")
 	}
-	return fmt.Sprintf("%s and %s more", strings.Join(names[:most], ", "), count(float64(len(names)-most)))
+	return fmt.Sprintf("%s and %s more", strings.Join(names[:limit], ", "), count(float64(len(names)-limit)))
 }

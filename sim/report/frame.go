@@ -9,7 +9,8 @@ import (
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
-// frame is what all plots of a page share: the time axis, the faults and the broken invariants.
+// frame holds the elements that all plots of a page share: the time axis, and the markers of faults
+// and violations.
 type frame struct {
 	end   float64 // of the time axis, in seconds; more than 0
 	scale scale   // seconds to plotWidth
@@ -17,12 +18,12 @@ type frame struct {
 	xs    []float64 // positions of times
 
 	Ticks  []tick
-	Spans  []span // when a fault lasted
-	Points []span // faults without an end; Width is empty
+	Spans  []span // intervals with an active fault
+	Points []span // permanent and instantaneous faults; Width is empty
 	Broken []span
 }
 
-// span is a period on the time axis.
+// span is an interval on the time axis, as SVG attributes.
 type span struct{ X, Width, Text string }
 
 func newFrame(r *scenario.Result) *frame {
@@ -69,8 +70,8 @@ func (f *frame) span(from, until float64, text string) span {
 	return s
 }
 
-// faults returns the periods with a fault and the times of faults without an end. It joins periods
-// that overlap, so that their shading does not add up.
+// faults returns the intervals of lasting faults and the instants of all others. It merges
+// overlapping intervals, so that their shading does not add up.
 func (f *frame) faults(all []scenario.FaultRecord) (spans, points []span) {
 	all = slices.Clone(all)
 	slices.SortStableFunc(all, func(a, b scenario.FaultRecord) int { return cmp.Compare(a.AtS, b.AtS) })
@@ -100,7 +101,7 @@ func (f *frame) faults(all []scenario.FaultRecord) (spans, points []span) {
 	return spans, points
 }
 
-// The timeline has one lane for each kind of fault. These are its measures, in pixels.
+// Dimensions of the timeline in pixels. It has one row (lane) per kind of fault.
 const (
 	laneHeight = 36.0
 	laneText   = 13.0 // from the top of a lane to the baseline of its text
@@ -108,7 +109,7 @@ const (
 	maxDrawn   = 1000 // largest number of faults in the timeline
 )
 
-// lane is one kind of fault and the times at which it happened.
+// lane is one row of the timeline: all faults of one kind, or all violations.
 type lane struct {
 	Name    string
 	Foot    float64 // baseline of its text

@@ -6,26 +6,26 @@ import (
 	"unicode/utf8"
 )
 
-// sheet collects lines for a terminal. No line is wider than columns, except for single long words
-// and for commands, which must stay in one piece to be copied.
-type sheet struct {
+// textWriter buffers lines for a terminal. No line is wider than columns, except for single long
+// words and for commands, which must stay on one line to be copied.
+type textWriter struct {
 	b        strings.Builder
 	columns  int
 	coloured bool
 }
 
-func newSheet(columns int, styles []Style) *sheet {
+func newTextWriter(columns int, styles []Style) *textWriter {
 	if columns <= 0 {
 		columns = 80
 	}
-	s := &sheet{columns: max(columns, 40)}
+	s := &textWriter{columns: max(columns, 40)}
 	for _, style := range styles {
 		s.coloured = s.coloured || style == Coloured
 	}
 	return s
 }
 
-// Escape codes of terminals.
+// ANSI escape codes.
 const (
 	bold  = "\x1b[1m"
 	red   = "\x1b[1;31m"
@@ -33,18 +33,18 @@ const (
 	plain = "\x1b[0m"
 )
 
-func (s *sheet) line(text string) { s.b.WriteString(strings.TrimRight(text, " ") + "\n") }
+func (s *textWriter) line(text string) { s.b.WriteString(strings.TrimRight(text, " ") + "\n") }
 
 // painted writes a line in one colour.
-func (s *sheet) painted(colour, text string) {
+func (s *textWriter) painted(colour, text string) {
 	if s.coloured {
 		text = colour + text + plain
 	}
 	s.line(text)
 }
 
-// wrapped writes text after lead. Further lines are indented to the width of lead.
-func (s *sheet) wrapped(lead, text string) {
+// wrapped writes text after the prefix lead, with word wrapping and a hanging indent.
+func (s *textWriter) wrapped(lead, text string) {
 	indent := utf8.RuneCountInString(lead)
 	for i, part := range wrap(text, max(s.columns-indent, 20)) {
 		if i > 0 {
@@ -54,7 +54,7 @@ func (s *sheet) wrapped(lead, text string) {
 	}
 }
 
-func (s *sheet) writeTo(w io.Writer) error {
+func (s *textWriter) writeTo(w io.Writer) error {
 	_, err := io.WriteString(w, s.b.String())
 	return err
 }

@@ -19,14 +19,14 @@ var ErrNotResult = errors.New("not the result of a simulation")
 // maxJSON is the largest input of Load, in bytes. 100,000 samples take 10 MB.
 const maxJSON = 64 << 20
 
-// required returns the members that the JSON of every result has.
-func required() []string {
+// requiredFields returns the JSON fields that every result has.
+func requiredFields() []string {
 	return []string{"scenario", "seed", "nodes", "virtual_s", "broken", "summary"}
 }
 
-// Load reads a result as `-o json` writes it. It ignores unknown members, which a newer release may
-// have added. If the input is not a result or contradicts itself, the error wraps [ErrNotResult].
-// Errors of the reader are returned unchanged.
+// Load reads a result in the format of `meshnode sim -o json`. It ignores unknown fields, which a
+// newer release may have added. If the input is not a consistent result, the error wraps
+// [ErrNotResult]. Read errors are returned unchanged.
 func Load(from io.Reader) (*scenario.Result, error) {
 	text, err := io.ReadAll(io.LimitReader(from, maxJSON+1))
 	if err != nil {
@@ -35,18 +35,18 @@ func Load(from io.Reader) (*scenario.Result, error) {
 	if len(text) > maxJSON {
 		return nil, fmt.Errorf("%w: more than %d MiB", ErrNotResult, maxJSON>>20)
 	}
-	var members map[string]json.RawMessage
-	if err := json.Unmarshal(text, &members); err != nil {
-		return nil, fmt.Errorf("%w: %s", ErrNotResult, explain(text, err))
+	var fields map[string]json.RawMessage
+	if err := json.Unmarshal(text, &fields); err != nil {
+		return nil, fmt.Errorf("%w: %s", ErrNotResult, describeJSONError(text, err))
 	}
-	for _, name := range required() {
-		if _, ok := members[name]; !ok {
+	for _, name := range requiredFields() {
+		if _, ok := fields[name]; !ok {
 			return nil, fmt.Errorf("%w: it has no %q", ErrNotResult, name)
 		}
 	}
 	r := new(scenario.Result)
 	if err := json.Unmarshal(text, r); err != nil {
-		return nil, fmt.Errorf("%w: %s", ErrNotResult, explain(text, err))
+		return nil, fmt.Errorf("%w: %s", ErrNotResult, describeJSONError(text, err))
 	}
 	if err := check(r); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotResult, err)
@@ -54,8 +54,8 @@ func Load(from io.Reader) (*scenario.Result, error) {
 	return r, nil
 }
 
-// explain describes an error in JSON, with the line.
-func explain(text []byte, err error) string {
+// describeJSONError formats a decoding error with its line number.
+func describeJSONError(text []byte, err error) string {
 	var syntax *json.SyntaxError
 	var mismatch *json.UnmarshalTypeError
 	switch {
@@ -66,14 +66,14 @@ func explain(text []byte, err error) string {
 	case errors.As(err, &mismatch) && mismatch.Field == "":
 		return "it is a JSON " + mismatch.Value + ", not an object"
 	case errors.As(err, &mismatch):
-		return fmt.Sprintf("line %d: %q is a JSON %s, not %s", lineAt(text, mismatch.Offset), member(mismatch.Field), mismatch.Value, mismatch.Type)
+		return fmt.Sprintf("line %d: %q is a JSON %s, not %s", lineAt(text, mismatch.Offset), fieldPath(mismatch.Field), mismatch.Value, mismatch.Type)
 	}
 	return err.Error()
 }
 
-// member returns the path of a member in JSON. The path that package json reports also has the
-// names of embedded Go types, which are the only ones in upper case.
-func member(path string) string {
+// fieldPath removes the names of embedded Go structs from a field path reported by package json.
+// They are the only elements with upper-case letters.
+func fieldPath(path string) string {
 	names := strings.Split(path, ".")
 	names = slices.DeleteFunc(names, func(name string) bool { return name != strings.ToLower(name) })
 	return strings.Join(names, ".")
@@ -84,7 +84,7 @@ func lineAt(text []byte, offset int64) int {
 	return 1 + bytes.Count(text[:offset], []byte("\n"))
 }
 
-// check returns an error for values that no run can have written.
+// check rejects a result with impossible values or series of unequal lengths.
 func check(r *scenario.Result) error {
 	switch {
 	case r.Scenario == "":

@@ -32,7 +32,7 @@ type page struct {
 
 	Style    template.CSS // our own, so it is not escaped
 	Verdict  string
-	Sure     bool // every invariant was checked and held
+	AllHeld  bool // every invariant was checked and held
 	Run      string
 	Tiles    []tile
 	Plots    []*plot
@@ -46,7 +46,7 @@ type page struct {
 	Every    int // number of samples for each row of Samples
 }
 
-// tile is a figure at the top of the page.
+// tile is a headline figure at the top of the page.
 type tile struct{ Name, Value, Note string }
 
 // row is a line of a table.
@@ -58,8 +58,8 @@ type invariant struct {
 	Broken                      bool
 }
 
-// HTML writes a run as one self-contained page, without scripts or requests. It makes a single
-// write, after the whole page is built. The error is the writer's.
+// HTML writes a run as one self-contained page, without scripts or external resources. It builds
+// the whole page before its single write to w.
 func HTML(w io.Writer, r *scenario.Result) error {
 	all, err := template.New("page").Parse(pageHTML)
 	if err == nil {
@@ -72,13 +72,13 @@ func HTML(w io.Writer, r *scenario.Result) error {
 	if err := all.Execute(&b, newPage(r)); err != nil {
 		return fmt.Errorf("report: the template: %w", err)
 	}
-	_, err = w.Write(bytes.Map(visible, b.Bytes()))
+	_, err = w.Write(bytes.Map(sanitizeRune, b.Bytes()))
 	return err
 }
 
-// visible replaces invisible characters that change how text is displayed. With them, untrusted
-// text could show a different command from the one that is copied.
-func visible(r rune) rune {
+// sanitizeRune replaces control and format characters with spaces. Untrusted text could use them to
+// display a different command from the one that is copied.
+func sanitizeRune(r rune) rune {
 	if r == 0xfffe || r == 0xffff || r != '\n' && unicode.In(r, unicode.Cc, unicode.Cf) {
 		return ' '
 	}
@@ -88,8 +88,8 @@ func visible(r rune) rune {
 func newPage(r *scenario.Result) *page {
 	f := newFrame(r)
 	p := &page{
-		Sure:   sure(r),
-		Result: r, Style: template.CSS(pageCSS), Verdict: verdict(r), Run: runLine(r),
+		AllHeld: allHeld(r),
+		Result:  r, Style: template.CSS(pageCSS), Verdict: verdict(r), Run: runLine(r),
 		Tiles: tiles(r), Plots: plots(f, r), Timeline: f.timeline(r), Checks: invariants(r),
 	}
 	for _, fault := range r.Faults[:min(len(r.Faults), maxRows)] {
@@ -112,7 +112,7 @@ func newPage(r *scenario.Result) *page {
 	return p
 }
 
-// tiles returns the figures that a reader looks for first.
+// tiles returns the headline figures.
 func tiles(r *scenario.Result) []tile {
 	all := figures(r)
 	var out []tile
@@ -120,7 +120,7 @@ func tiles(r *scenario.Result) []tile {
 		"availability", "detection time", "convergence", "false positives",
 		"latency p50", "latency p99", "latency max", "moved partitions", "gossip per node", "virtual/wall",
 	} {
-		f := named(all, name)
+		f := figureByName(all, name)
 		if f.name == "virtual/wall" {
 			f.note = clock(r.VirtualS) + " in " + seconds(r.WallS)
 		}
@@ -132,8 +132,8 @@ func tiles(r *scenario.Result) []tile {
 	return out
 }
 
-// named returns the figure of that name.
-func named(all []figure, name string) figure {
+// figureByName returns the named figure, or an empty one if there is none.
+func figureByName(all []figure, name string) figure {
 	i := slices.IndexFunc(all, func(f figure) bool { return f.name == name })
 	if i < 0 {
 		return figure{name: name, none: true}
@@ -141,10 +141,10 @@ func named(all []figure, name string) figure {
 	return all[i]
 }
 
-// invariants returns the invariants of the run, followed by other findings that broke, such as
-// expectations of the scenario.
+// invariants returns the state of each checked invariant, followed by any violations that have no
+// entry in r.Checked.
 func invariants(r *scenario.Result) []invariant {
-	broken := map[string]scenario.Broken{}
+	broken := map[string]scenario.Violation{}
 	for _, b := range r.Broken {
 		broken[b.Invariant] = b
 	}
@@ -169,7 +169,7 @@ func invariants(r *scenario.Result) []invariant {
 	return all
 }
 
-// samples returns the raw series, with only the first of every so many samples.
+// samples formats every n-th sample as a table row, where n is every.
 func samples(s *scenario.Series, every int) [][]string {
 	var rows [][]string
 	for i := 0; i < len(s.T); i += every {
@@ -192,8 +192,8 @@ func cell[T int | float64](values []T, i int, u unit) string {
 	return u(float64(values[i]))
 }
 
-// OftenText says how often something broke. The template calls it.
-func (p *page) OftenText(b scenario.Broken) string { return strings.TrimSpace(often(b.Count)) }
+// CountText formats the number of violations, if more than one. The template calls it.
+func (p *page) CountText(b scenario.Violation) string { return strings.TrimSpace(repeatNote(b.Count)) }
 
 // AtText formats a time of the run. The template calls it.
 func (p *page) AtText(at float64) string { return clock(at) }

@@ -154,8 +154,8 @@ func TestHTMLEscapes(t *testing.T) {
 	}
 }
 
-// TestHTMLAnything checks that no series is required and that no value is too odd.
-func TestHTMLAnything(t *testing.T) {
+// TestHTMLWithOddSeries checks that no series is required and that no value is too odd.
+func TestHTMLWithOddSeries(t *testing.T) {
 	inf, nan := math.Inf(1), math.NaN()
 	long := scenario.Series{}
 	var faults []scenario.FaultRecord

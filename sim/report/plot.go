@@ -6,12 +6,12 @@ import (
 	"strings"
 )
 
-// A plot is plotWidth wide in its own units, whatever the width of the screen. The page stretches
-// it along the time axis only. Its height is in pixels.
+// A plot is plotWidth SVG units wide and is stretched horizontally to fit the screen. plotHeight is
+// in pixels.
 const (
 	plotWidth  = 1000.0
 	plotHeight = 150.0
-	maxHovers  = 100 // largest number of periods that show their values under the mouse
+	maxHovers  = 100 // maximum number of tooltips
 )
 
 // curve is one series of values in a plot.
@@ -34,8 +34,8 @@ type graph struct {
 
 	log   bool // the value axis is logarithmic
 	bars  bool // the curves are drawn as bars
-	whole bool // values count whole things
-	lo    func(least float64) float64
+	whole bool // the values are integers
+	lo    func(lowest float64) float64
 }
 
 // plot is a graph in the form that the template draws.
@@ -65,7 +65,7 @@ type legend struct {
 	Area        bool
 }
 
-// hover is a period and the text shown while the mouse is over it.
+// hover is an interval on the time axis and its tooltip.
 type hover struct{ X, Width, Text string }
 
 // draw returns the plot of a graph.
@@ -75,22 +75,22 @@ func (f *frame) draw(g graph) *plot {
 	if g.low != nil {
 		all = append([]curve{*g.low, *g.high}, all...)
 	}
-	least, most := extent(all, g.log)
+	lowest, highest := extent(all, g.log)
 	p.Label = describe(g, all, f.end)
-	if math.IsNaN(least) {
+	if math.IsNaN(lowest) {
 		p.Empty = g.empty
 		return p
 	}
 	var values []float64
 	var ys scale
 	if g.log {
-		ys, values = logarithmic(least, most)
+		ys, values = logarithmic(lowest, highest)
 	} else {
-		lo := min(least, 0)
+		lo := min(lowest, 0)
 		if g.lo != nil {
-			lo = g.lo(least)
+			lo = g.lo(lowest)
 		}
-		ys, values = linear(lo, most, g.whole)
+		ys, values = linear(lo, highest, g.whole)
 	}
 	ys.from, ys.to = plotHeight, 0
 	for _, v := range values {
@@ -103,34 +103,34 @@ func (f *frame) draw(g graph) *plot {
 
 // extent returns the smallest and the largest value, or NaN if there are none. On a logarithmic
 // axis only values above 0 count.
-func extent(all []curve, log bool) (least, most float64) {
-	least, most = math.NaN(), math.NaN()
+func extent(all []curve, log bool) (lowest, highest float64) {
+	lowest, highest = math.NaN(), math.NaN()
 	for _, c := range all {
 		for _, v := range c.ys {
 			if math.IsNaN(v) || log && v <= 0 {
 				continue
 			}
-			if math.IsNaN(least) {
-				least, most = v, v
+			if math.IsNaN(lowest) {
+				lowest, highest = v, v
 			}
-			least, most = min(least, v), max(most, v)
+			lowest, highest = min(lowest, v), max(highest, v)
 		}
 	}
-	return least, most
+	return lowest, highest
 }
 
 // shapes adds the band and the curves. The band is drawn first, below the curves.
 func (p *plot) shapes(f *frame, g graph, ys scale) {
 	if g.low != nil {
-		p.Shapes = append(p.Shapes, shape{g.low.style + " band", bandPath(f.xs, places(g.low.ys, ys), places(g.high.ys, ys))})
+		p.Shapes = append(p.Shapes, shape{g.low.style + " band", bandPath(f.xs, toPixels(g.low.ys, ys), toPixels(g.high.ys, ys))})
 		p.Legend = append(p.Legend, legend{Style: g.low.style + " band", Name: g.low.name + " to " + g.high.name, Area: true})
 	}
 	for _, c := range g.curves {
 		path := ""
 		if g.bars {
-			path = barPath(f.xs, places(c.ys, ys), ys.from)
+			path = barPath(f.xs, toPixels(c.ys, ys), ys.from)
 		} else {
-			path = curvePath(f.xs, places(c.ys, ys))
+			path = curvePath(f.xs, toPixels(c.ys, ys))
 		}
 		if len(c.ys) == 0 {
 			continue
@@ -143,8 +143,8 @@ func (p *plot) shapes(f *frame, g graph, ys scale) {
 	}
 }
 
-// places maps values to pixels.
-func places(ys []float64, s scale) []float64 {
+// toPixels maps values to positions on the axis. Values that it cannot show become NaN.
+func toPixels(ys []float64, s scale) []float64 {
 	all := make([]float64, len(ys))
 	for i, v := range ys {
 		switch {
@@ -157,12 +157,12 @@ func places(ys []float64, s scale) []float64 {
 	return all
 }
 
-// describe describes a plot in words, for people who cannot see it.
+// describe returns the alternative text of a plot, for screen readers.
 func describe(g graph, all []curve, end float64) string {
 	var parts []string
 	for _, c := range all {
-		if least, most := extent([]curve{c}, g.log); !math.IsNaN(least) {
-			parts = append(parts, c.name+" "+between(g.unit, least, most))
+		if lowest, highest := extent([]curve{c}, g.log); !math.IsNaN(lowest) {
+			parts = append(parts, c.name+" "+between(g.unit, lowest, highest))
 		}
 	}
 	if len(parts) == 0 {
@@ -171,14 +171,14 @@ func describe(g graph, all []curve, end float64) string {
 	return fmt.Sprintf("%s over %s of virtual time: %s", g.title, clock(end), strings.Join(parts, "; "))
 }
 
-func between(u unit, least, most float64) string {
-	if a, b := u(least), u(most); a != b {
+func between(u unit, lowest, highest float64) string {
+	if a, b := u(lowest), u(highest); a != b {
 		return a + " to " + b
 	}
-	return u(least)
+	return u(lowest)
 }
 
-// hovers divides the time into periods with equally many samples and describes the values in each.
+// hovers divides the samples into at most maxHovers equal intervals and returns a tooltip for each.
 func (f *frame) hovers(all []curve, u unit) []hover {
 	n := len(f.times)
 	each := max((n+maxHovers-1)/maxHovers, 1)
@@ -201,8 +201,8 @@ func (f *frame) hovers(all []curve, u unit) []hover {
 				continue
 			}
 			part := curve{ys: c.ys[from:min(to, len(c.ys))]}
-			if least, most := extent([]curve{part}, false); !math.IsNaN(least) {
-				lines = append(lines, c.name+": "+between(u, least, most))
+			if lowest, highest := extent([]curve{part}, false); !math.IsNaN(lowest) {
+				lines = append(lines, c.name+": "+between(u, lowest, highest))
 			}
 		}
 		x := f.scale.at(f.times[from])

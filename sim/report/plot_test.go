@@ -85,14 +85,14 @@ func TestTimeTicks(t *testing.T) {
 	}
 }
 
-// TestTicksFew checks that scales of all sizes have no more labels than fit.
-func TestTicksFew(t *testing.T) {
+// TestTickCountIsBounded checks that scales of all sizes have no more labels than fit.
+func TestTickCountIsBounded(t *testing.T) {
 	for hi := 1e-3; hi < 1e9; hi *= 1.037 {
 		if _, values := linear(0, hi, false); len(values) < 3 || len(values) > 7 {
 			t.Errorf("0 to %g: %s", hi, ticksText(values))
 		}
-		if ticks := timeTicks(hi); len(ticks) < 2 || len(ticks) > maxTimes {
-			if hi < 6*86400 || len(ticks) > maxTimes {
+		if ticks := timeTicks(hi); len(ticks) < 2 || len(ticks) > maxTimeTicks {
+			if hi < 6*86400 || len(ticks) > maxTimeTicks {
 				t.Errorf("%g s: %v", hi, ticks)
 			}
 		}
@@ -107,20 +107,20 @@ func ticksText(values []float64) string {
 	return strings.Join(texts, " ")
 }
 
-// TestThinned compares the pixels of a thinned curve with those of the whole curve: the lowest and
+// TestDownsample compares the pixels of a thinned curve with those of the whole curve: the lowest and
 // highest of each column, and where the curve enters and leaves it.
-func TestThinned(t *testing.T) {
+func TestDownsample(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
-	var all run
+	var all polyline
 	for i := range 10000 {
 		all = append(all, point{float64(i) * plotWidth / 10000, float64(random.IntN(1000))})
 	}
-	kept := all.thinned()
+	kept := all.downsample()
 	if len(kept) > 4*columns {
 		t.Errorf("%d points are left for %d columns", len(kept), columns)
 	}
 	for col := range columns {
-		in := func(r run) []float64 {
+		in := func(r polyline) []float64 {
 			var ys []float64
 			for _, p := range r {
 				if column(p.x) == col {

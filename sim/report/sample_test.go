@@ -20,7 +20,7 @@ func splitBrain() *scenario.Result {
 			TraceHash: "9f3a61c0d4e7", Events: 1204551, Go: "go1.26.8",
 			Replay: "meshnode sim split-brain --nodes 10 --seed 42 --duration 2m0s",
 		},
-		Broken: []scenario.Broken{},
+		Broken: []scenario.Violation{},
 		Faults: []scenario.FaultRecord{
 			{Do: "partition", AtS: 30, UntilS: 70, Nodes: []string{"n0", "n1", "n2", "n3", "n4", "n5"}, Detail: "cut off from n6, n7, n8, n9"},
 			{Do: "crash", AtS: 85, Nodes: []string{"n3"}},
@@ -31,7 +31,7 @@ func splitBrain() *scenario.Result {
 	for i, name := range []string{
 		"fingerprint-agreement", "owner-executes", "executed-once", "deadline-kept", "no-live-dead", "moves-required", "nothing-left",
 	} {
-		r.Checked = append(r.Checked, scenario.Checked{Invariant: name, Times: uint64(240 + 3001*i), Meaning: []string{
+		r.Checked = append(r.Checked, scenario.CheckCount{Invariant: name, Times: uint64(240 + 3001*i), Meaning: []string{
 			"all live connected nodes have one table within 10 s after the last fault",
 			"no node executed a call for a key that its own table gave to another",
 			"no call of a method that is not idempotent was executed twice",
@@ -43,17 +43,17 @@ func splitBrain() *scenario.Result {
 	}
 	fillSeries(&r.Series, random)
 	r.Summary = scenario.Summary{
-		MemberFigures: scenario.MemberFigures{
+		MemberStats: scenario.MemberStats{
 			JoinS: 1.42, DetectionS: &scenario.Spread{N: 5, Min: 2.51, P50: 3.12, Max: 4.48},
 			FirstDetectionS: &scenario.Spread{N: 5, Min: 1.9, P50: 2.2, Max: 2.91},
 			FalsePositives:  3, ConvergenceS: &scenario.Spread{N: 2, Min: 1.75, P50: 2.4, Max: 3.05},
 		},
-		CallFigures: scenario.CallFigures{
+		CallStats: scenario.CallStats{
 			ByCode: map[string]int{"OK": 0, "Unavailable": 0, "DeadlineExceeded": 37},
 			P50Ms:  0.61, P99Ms: 8.72, MaxMs: 2011.4, Failovers: 214,
 		},
-		TableFigures: scenario.TableFigures{MovedPartitions: 23144, MovedRequired: 19861, TableChanges: 5, Partitions: 16384},
-		LoadFigures: scenario.LoadFigures{
+		TableStats: scenario.TableStats{MovedPartitions: 23144, MovedRequired: 19861, TableChanges: 5, Partitions: 16384},
+		LoadStats: scenario.LoadStats{
 			GossipBytesPerNode: 2104.6, PacketsPerNode: 14.2, MeshBytesPerNode: 30412, Goroutines: 412, HeapMiB: 61.3,
 		},
 	}
@@ -132,7 +132,7 @@ func brokenSplitBrain() *scenario.Result {
 	r.Summary.ConvergenceS = &scenario.Spread{N: 2, Min: 1.75, P50: 26, Max: 50}
 	r.Summary.P99Ms, r.Summary.GossipBytesPerNode = 9.1, 2610
 	r.Summary.ByCode["NotOwner"] = 140
-	r.Broken = []scenario.Broken{
+	r.Broken = []scenario.Violation{
 		{
 			Invariant: "fingerprint-agreement", AtS: 80.5, Count: 79,
 			Detail: "10.5 s after the heal, n4 has table 8c1fe2a9 and the other nine have 77ab01d4",
@@ -166,8 +166,8 @@ func hostile() *scenario.Result {
 	r := short(splitBrain())
 	r.Scenario, r.Story, r.Profile, r.TraceHash, r.Go, r.Module, r.Replay = evil, evil, evil, evil, evil, evil, evil
 	r.Planted, r.Warnings = []string{evil}, []string{evil}
-	r.Broken = []scenario.Broken{{Invariant: evil, Detail: evil, AtS: 2}}
-	r.Checked = []scenario.Checked{{Invariant: evil, Meaning: evil}}
+	r.Broken = []scenario.Violation{{Invariant: evil, Detail: evil, AtS: 2}}
+	r.Checked = []scenario.CheckCount{{Invariant: evil, Meaning: evil}}
 	r.Faults = []scenario.FaultRecord{{Do: evil, Nodes: []string{evil}, Detail: evil, AtS: 1, UntilS: 2}, {Do: evil, AtS: 3}}
 	r.Summary.ByCode = map[string]int{evil: 5}
 	return r

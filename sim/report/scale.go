@@ -5,13 +5,12 @@ import (
 	"strconv"
 )
 
-// beyond is the largest absolute value that a plot can show. Larger values, and values that are not
-// numbers, are gaps.
-const beyond = 1e15
+// maxPlotValue is the largest absolute value that a plot shows. Larger values and NaN become gaps.
+const maxPlotValue = 1e15
 
 // drawable returns v, or NaN for a gap if no axis can show v.
 func drawable(v float64) float64 {
-	if math.Abs(v) <= beyond {
+	if math.Abs(v) <= maxPlotValue {
 		return v
 	}
 	return math.NaN()
@@ -25,7 +24,7 @@ type scale struct {
 	log      bool
 }
 
-// at returns the position of a value. Values outside the range are moved to its ends.
+// at returns the position of a value, clamped to the range.
 func (s scale) at(v float64) float64 {
 	v = min(max(v, s.lo), s.hi)
 	part := (v - s.lo) / (s.hi - s.lo)
@@ -37,8 +36,8 @@ func (s scale) at(v float64) float64 {
 
 // step returns the smallest step that divides span into at most the given number of parts. Steps
 // are 1, 2 or 5 times a power of ten.
-func step(span float64, most int) float64 {
-	rough := span / float64(most)
+func step(span float64, limit int) float64 {
+	rough := span / float64(limit)
 	power := math.Pow(10, math.Floor(math.Log10(rough)))
 	for _, nice := range []float64{1, 2, 5} {
 		if nice*power >= rough*(1-1e-9) {
@@ -48,8 +47,8 @@ func step(span float64, most int) float64 {
 	return 10 * power
 }
 
-// linear returns a scale for values from lo to hi that ends at round values, and the values to
-// label. If whole is set, it labels no fractions.
+// linear returns a scale that covers lo to hi, extended to round values, and its tick values. If
+// whole is set, all ticks are integers.
 func linear(lo, hi float64, whole bool) (scale, []float64) {
 	if hi <= lo {
 		hi = lo + 1
@@ -72,8 +71,8 @@ func every(by, lo, hi float64) []float64 {
 	return all
 }
 
-// logarithmic returns a scale for values from lo to hi, both more than 0, that ends at powers of
-// ten. It also returns the values to label.
+// logarithmic returns a scale that covers lo to hi, extended to powers of ten, and its tick values.
+// lo and hi must be positive.
 func logarithmic(lo, hi float64) (scale, []float64) {
 	first := math.Floor(math.Log10(lo) + 1e-9)
 	last := max(math.Ceil(math.Log10(hi)-1e-9), first+1)
@@ -89,14 +88,14 @@ func logarithmic(lo, hi float64) (scale, []float64) {
 	return s, all
 }
 
-// maxTimes is the largest number of labels on the time axis. A phone has no room for more.
-const maxTimes = 7
+// maxTimeTicks is the maximum number of labels on the time axis. More do not fit on a phone.
+const maxTimeTicks = 7
 
 // timeTicks returns the labels of a time axis that ends at end, in seconds.
 func timeTicks(end float64) []tick {
-	by := step(end, maxTimes-1)
+	by := step(end, maxTimeTicks-1)
 	for _, nice := range []float64{60, 120, 180, 300, 600, 900, 1800, 3600, 7200, 14400, 43200, 86400} {
-		if by > 20 && nice*(maxTimes-1) >= end {
+		if by > 20 && nice*(maxTimeTicks-1) >= end {
 			by = nice
 			break
 		}

@@ -46,20 +46,20 @@ func availability(s *scenario.Series) graph {
 		note: "of the calls that ended in each interval", lo: lowestPercent,
 		curves: []curve{{"answered", "c1", answered}},
 	}
-	if least, _ := extent(g.curves, false); lowestPercent(least) > 0 {
+	if lowest, _ := extent(g.curves, false); lowestPercent(lowest) > 0 {
 		g.note += "; the axis does not begin at 0"
 	}
 	return g
 }
 
-// lowestPercent returns where an axis in per cent begins, so that a small dip is visible.
-func lowestPercent(least float64) float64 {
+// lowestPercent returns the start of a percentage axis, chosen so that a small dip is visible.
+func lowestPercent(lowest float64) float64 {
 	switch {
-	case least >= 99:
+	case lowest >= 99:
 		return 99
-	case least >= 90:
+	case lowest >= 90:
 		return 90
-	case least >= 50:
+	case lowest >= 50:
 		return 50
 	}
 	return 0
@@ -101,7 +101,7 @@ func gossip(s *scenario.Series) graph {
 	}
 }
 
-// threeOrWhole formats whole numbers without a fraction.
+// threeOrWhole formats integers without decimals, and other numbers with three significant digits.
 func threeOrWhole(v float64) string {
 	if v == math.Trunc(v) {
 		return count(v)

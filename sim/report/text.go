@@ -11,20 +11,19 @@ import (
 // Style is an option for the form of text output.
 type Style uint8
 
-// Coloured makes headings bold and broken invariants red, with the escape codes of terminals.
+// Coloured makes headings bold and violations red, with ANSI escape codes.
 const Coloured Style = 1
 
-// Limits of lists on a terminal. After them, the text says how many entries are left.
+// Limits on the length of lists in text output. The remaining entries are only counted.
 const (
 	maxFaultLines = 20
 	maxFaultNodes = 4
 )
 
-// Text writes the summary of a run for a terminal with the given number of columns. 0 means 80, and
-// less than 40 means 40. The text has no colours unless Coloured is given. The error is the
-// writer's.
+// Text writes the summary of a run for a terminal of the given width; 0 means 80 columns, and the
+// minimum is 40. The text is plain unless Coloured is given. It returns only write errors.
 func Text(w io.Writer, r *scenario.Result, columns int, styles ...Style) error {
-	s := newSheet(columns, styles)
+	s := newTextWriter(columns, styles)
 	s.header(r)
 	s.figures(r)
 	s.codes(r)
@@ -33,7 +32,7 @@ func Text(w io.Writer, r *scenario.Result, columns int, styles ...Style) error {
 	return s.writeTo(w)
 }
 
-func (s *sheet) header(r *scenario.Result) {
+func (s *textWriter) header(r *scenario.Result) {
 	s.painted(bold, OneLine(r.Scenario))
 	if r.Story != "" {
 		s.wrapped("", OneLine(r.Story))
@@ -66,7 +65,7 @@ func runLine(r *scenario.Result) string {
 	return strings.Join(parts, ", ")
 }
 
-func (s *sheet) figures(r *scenario.Result) {
+func (s *textWriter) figures(r *scenario.Result) {
 	var shown []figure
 	name, value := 0, 0
 	for _, f := range figures(r) {
@@ -80,7 +79,7 @@ func (s *sheet) figures(r *scenario.Result) {
 	}
 }
 
-func (s *sheet) codes(r *scenario.Result) {
+func (s *textWriter) codes(r *scenario.Result) {
 	all := codes(r)
 	if len(all) == 0 {
 		return
@@ -108,7 +107,7 @@ func part(n, total int) float64 {
 	return float64(n) / float64(total)
 }
 
-func (s *sheet) faults(r *scenario.Result) {
+func (s *textWriter) faults(r *scenario.Result) {
 	if len(r.Faults) == 0 {
 		return
 	}
@@ -134,7 +133,7 @@ func (s *sheet) faults(r *scenario.Result) {
 	}
 }
 
-// faultDetail says which nodes a fault hit and how.
+// faultDetail lists up to the given number of affected nodes, followed by the fault's parameters.
 func faultDetail(f scenario.FaultRecord, nodes int) string {
 	text := list(f.Nodes, nodes)
 	if text != "" && f.Detail != "" {
@@ -143,10 +142,10 @@ func faultDetail(f scenario.FaultRecord, nodes int) string {
 	return text + f.Detail
 }
 
-func (s *sheet) invariants(r *scenario.Result) {
+func (s *textWriter) invariants(r *scenario.Result) {
 	s.line("")
 	if r.Held() {
-		if sure(r) {
+		if allHeld(r) {
 			s.painted(green, verdict(r))
 		} else {
 			s.wrapped("", verdict(r))
@@ -155,7 +154,7 @@ func (s *sheet) invariants(r *scenario.Result) {
 	}
 	for _, b := range r.Broken {
 		s.painted(red, "BROKEN "+OneLine(b.Invariant))
-		s.line(fmt.Sprintf("  at %s of virtual time%s, seed %d", clock(b.AtS), often(b.Count), r.Seed))
+		s.line(fmt.Sprintf("  at %s of virtual time%s, seed %d", clock(b.AtS), repeatNote(b.Count), r.Seed))
 		s.detail(b)
 		if r.Replay != "" {
 			s.line("  replay: " + OneLine(r.Replay))
@@ -165,15 +164,15 @@ func (s *sheet) invariants(r *scenario.Result) {
 	s.wrapped("", verdict(r))
 }
 
-// detail writes how an invariant broke.
-func (s *sheet) detail(b scenario.Broken) {
+// detail writes the description of a violation, if it has one.
+func (s *textWriter) detail(b scenario.Violation) {
 	if text := OneLine(b.Detail); text != "" {
 		s.wrapped("  ", text)
 	}
 }
 
-// often says how often something happened, if it was more than once.
-func often(n int) string {
+// repeatNote returns a remark such as " (the first of 3 times)", or "" if n is at most 1.
+func repeatNote(n int) string {
 	if n <= 1 {
 		return ""
 	}

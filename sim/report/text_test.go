@@ -92,7 +92,7 @@ func TestTextFits(t *testing.T) {
 	}
 }
 
-func TestTextHarmless(t *testing.T) {
+func TestTextEscapesControlCharacters(t *testing.T) {
 	for name, got := range map[string]string{"text": text(t, hostile(), 80), "compare": compared(t, hostile(), splitBrain(), 80)} {
 		for _, r := range got {
 			if r != '\n' && r < ' ' || r == 0x7f || r == '\u202e' {

@@ -9,8 +9,8 @@ import (
 // point is a position in a plot.
 type point struct{ x, y float64 }
 
-// columns is the number of columns to which a curve is thinned, and columnWidth the width of one.
-// Narrower columns would be indistinguishable.
+// A curve is downsampled to this many columns of columnWidth each. Narrower columns would not be
+// visible.
 const (
 	columns     = 500
 	columnWidth = plotWidth / columns
@@ -18,12 +18,12 @@ const (
 
 func column(x float64) int { return int(x / columnWidth) }
 
-// run is a part of a curve without a gap.
-type run []point
+// polyline is a contiguous part of a curve.
+type polyline []point
 
-// runs splits a curve where values are missing. It ignores gaps within one column.
-func runs(xs, ys []float64) []run {
-	var all []run
+// polylines splits a curve where values are missing. It ignores gaps within one column.
+func polylines(xs, ys []float64) []polyline {
+	var all []polyline
 	gap := true
 	for i := range min(len(xs), len(ys)) {
 		if math.IsNaN(xs[i]) || math.IsNaN(ys[i]) {
@@ -40,10 +40,10 @@ func runs(xs, ys []float64) []run {
 	return all
 }
 
-// thinned keeps the first, the last, the lowest and the highest point of each column. A curve
-// through these covers the same pixels.
-func (r run) thinned() run {
-	var kept run
+// downsample keeps the first, last, lowest and highest point of each column. A curve through these
+// covers the same pixels.
+func (r polyline) downsample() polyline {
+	var kept polyline
 	for from := 0; from < len(r); {
 		to, low, high := from, from, from
 		for ; to < len(r) && column(r[to].x) == column(r[from].x); to++ {
@@ -67,8 +67,8 @@ func (r run) thinned() run {
 
 // envelope keeps one point for each column, at the x of its first point. pick selects the lowest or
 // the highest y.
-func (r run) envelope(pick func(x, y float64) float64) run {
-	var kept run
+func (r polyline) envelope(pick func(x, y float64) float64) polyline {
+	var kept polyline
 	for _, p := range r {
 		if n := len(kept); n > 0 && column(kept[n-1].x) == column(p.x) {
 			kept[n-1].y = pick(kept[n-1].y, p.y)
@@ -80,7 +80,7 @@ func (r run) envelope(pick func(x, y float64) float64) run {
 }
 
 // path draws a line through the points. A single point becomes a dot.
-func (r run) path(b *strings.Builder) {
+func (r polyline) path(b *strings.Builder) {
 	for i, p := range r {
 		b.WriteByte("ML"[min(i, 1)])
 		b.WriteString(px(p.x) + " " + px(p.y))
@@ -98,20 +98,20 @@ func px(v float64) string {
 // curvePath returns the path of a curve through all existing values.
 func curvePath(xs, ys []float64) string {
 	var b strings.Builder
-	for _, r := range runs(xs, ys) {
-		r.thinned().path(&b)
+	for _, r := range polylines(xs, ys) {
+		r.downsample().path(&b)
 	}
 	return b.String()
 }
 
-// barPath returns the path of one bar per column, from the ground to the column's highest value.
-// Columns without a value above the ground get no bar.
-func barPath(xs, ys []float64, ground float64) string {
+// barPath returns an SVG path with one bar per column, from the baseline to the column's highest
+// value. Columns with no value above the baseline get no bar.
+func barPath(xs, ys []float64, baseline float64) string {
 	var b strings.Builder
-	for _, r := range runs(xs, ys) {
+	for _, r := range polylines(xs, ys) {
 		for _, p := range r.envelope(math.Min) {
-			if p.y < ground {
-				b.WriteString("M" + px(p.x) + " " + px(ground) + "V" + px(p.y))
+			if p.y < baseline {
+				b.WriteString("M" + px(p.x) + " " + px(baseline) + "V" + px(p.y))
 			}
 		}
 	}
@@ -129,8 +129,8 @@ func bandPath(xs, low, high []float64) string {
 			low[i] = math.NaN()
 		}
 	}
-	lows := runs(xs, low)
-	for i, r := range runs(xs, high) {
+	lows := polylines(xs, low)
+	for i, r := range polylines(xs, high) {
 		upper, lower := r.envelope(math.Min), lows[i].envelope(math.Max)
 		for j := len(lower) - 1; j >= 0; j-- {
 			upper = append(upper, lower[j])

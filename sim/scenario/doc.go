@@ -1,18 +1,10 @@
-// Package scenario runs a whole mesh in virtual time, with a script of faults. It checks invariants
-// throughout the run and reports the result.
+// Package scenario defines the input and output formats of simulator runs. A [Scenario] is a mesh,
+// a workload and a timeline of faults, written in YAML. A [Result] is the outcome, written in JSON.
+// Package runner executes scenarios, and package report renders results.
 //
-//	s, err := scenario.Shipped("split-brain") // or Parse, for a file in YAML
-//	res, err := scenario.Run(s, scenario.Options{})
+//	s, err := scenario.Shipped("split-brain") // or Parse, or Random
+//	res, err := runner.Run(s, runner.Options{})
 //
-// docs/simulator.md explains scenarios and invariants, and Template lists every setting. Shrink
-// makes a scenario that breaks an invariant as small as it can.
-//
-// # Concurrency
-//
-// Run only one scenario at a time in a process.
-//
-// # Failures
-//
-// A broken invariant is a finding in the Result, not an error. Run returns an error only for a
-// scenario that cannot be run.
+// [Template] documents every setting, and docs/simulator.md explains the invariants. [Shrink]
+// minimizes a scenario that violates one.
 package scenario

@@ -70,7 +70,7 @@ func (n Nodes) resolve(count int, zoneOf func(int) string, rnd *rand.Rand) ([]in
 	return slices.Compact(all), nil
 }
 
-// pick returns the indices that one word selects. If zoneOf is nil, it only checks the word.
+// pick returns the indices that one selector matches. If zoneOf is nil, it only checks the syntax.
 func pick(word string, count int, zoneOf func(int) string, rnd *rand.Rand) ([]int, error) {
 	kind, arg, _ := strings.Cut(word, ":")
 	switch {

@@ -8,9 +8,9 @@ import (
 	"github.com/goccy/go-yaml"
 )
 
-// ParseWith parses a file with some of its values replaced. Each entry of set is KEY=VALUE. KEY is
-// the path of a value in the file, such as nodes, workload.rate or timeline.0.at, and VALUE is
-// YAML. The file must be valid both before and after the changes.
+// ParseWith is Parse with overrides. Each entry of set is KEY=VALUE, where KEY is a path such as
+// nodes, workload.rate or timeline.0.at, and VALUE is YAML. The file must be valid both with and
+// without the overrides.
 func ParseWith(text []byte, set []string) (*Scenario, error) {
 	s, err := Parse(bytes.NewReader(text))
 	if err != nil || len(set) == 0 {
@@ -27,7 +27,7 @@ func ParseWith(text []byte, set []string) (*Scenario, error) {
 		}
 		var v any
 		if err := yaml.UnmarshalWithOptions([]byte(value), &v, yaml.UseOrderedMap()); err != nil {
-			return nil, fmt.Errorf("%w: the value of %s is no YAML: %q", ErrScenario, key, value)
+			return nil, fmt.Errorf("%w: the value of %s is not valid YAML: %q", ErrScenario, key, value)
 		}
 		if doc, err = put(doc, strings.Split(key, "."), v); err != nil {
 			return nil, fmt.Errorf("%w: %s: %w", ErrScenario, key, err)
@@ -66,7 +66,7 @@ func put(doc any, path []string, value any) (any, error) {
 	case []any:
 		var i int
 		if _, err := fmt.Sscanf(path[0], "%d", &i); err != nil || i < 0 || i >= len(d) {
-			return nil, fmt.Errorf("%q is no place in a list of %d", path[0], len(d))
+			return nil, fmt.Errorf("%q is not an index in a list of %d", path[0], len(d))
 		}
 		inner, err := put(d[i], path[1:], value)
 		d[i] = inner

@@ -10,19 +10,19 @@ import (
 
 	"github.com/goccy/go-yaml"
 
-	"github.com/meshnode/meshnode/internal/simulation/faultinject"
 	"github.com/meshnode/meshnode/sim"
+	"github.com/meshnode/meshnode/sim/internal/control"
 )
 
-// ErrScenario means that a scenario cannot be run. The message says what to correct and, for a
-// file, on which line.
+// ErrScenario is wrapped by all errors about an invalid scenario. The message names the setting
+// and, if known, the line.
 var ErrScenario = errors.New("bad scenario")
 
 // maxFile is the largest size of a scenario file, in bytes.
 const maxFile = 1 << 20
 
-// Parse reads a scenario from YAML. Unknown names, values of the wrong kind and settings that no
-// run could use are errors (ErrScenario) that name the line if it is known.
+// Parse reads and validates a scenario in YAML. Unknown fields, wrong types and out-of-range values
+// are errors that wrap ErrScenario.
 func Parse(r io.Reader) (*Scenario, error) {
 	text, err := io.ReadAll(io.LimitReader(r, maxFile+1))
 	if err != nil {
@@ -37,7 +37,7 @@ func Parse(r io.Reader) (*Scenario, error) {
 		if errors.Is(err, io.EOF) {
 			return nil, fmt.Errorf("%w: it is empty", ErrScenario)
 		}
-		return nil, fmt.Errorf("%w: %s", ErrScenario, placed(err, text))
+		return nil, fmt.Errorf("%w: %s", ErrScenario, withPosition(err, text))
 	}
 	if err := dec.Decode(&Scenario{}); !errors.Is(err, io.EOF) {
 		return nil, fmt.Errorf("%w: more than one document", ErrScenario)
@@ -45,9 +45,9 @@ func Parse(r io.Reader) (*Scenario, error) {
 	return s, s.Validate()
 }
 
-// placed returns the text of an error of the YAML library, with the line. Errors from the types of
-// this package have no position, but quote the value, so placed searches the file for it.
-func placed(err error, file []byte) string {
+// withPosition formats a YAML error with its line number. Errors from this package's unmarshalers
+// have no position but quote the bad value, so it searches the file for that value.
+func withPosition(err error, file []byte) string {
 	text := yaml.FormatError(err, false, false)
 	var line, column int
 	if n, _ := fmt.Sscanf(text, "[%d:%d]", &line, &column); n == 2 {
@@ -78,8 +78,8 @@ func (s *Scenario) Write(w io.Writer) error {
 // maxRun is the longest run, in virtual time.
 const maxRun = 24 * time.Hour
 
-// Validate checks what the YAML parser cannot. The error, if any, is ErrScenario.
-func (s *Scenario) Validate() error {
+// checkFields checks the ranges of the scalar settings.
+func (s *Scenario) checkFields() error {
 	bad := func(format string, args ...any) error {
 		return fmt.Errorf("%w: %s", ErrScenario, fmt.Sprintf(format, args...))
 	}
@@ -104,8 +104,8 @@ func (s *Scenario) Validate() error {
 		return bad("workload.keys.count: %d; want up to 10000000", w.Keys.Count)
 	case w.Entities && len(s.Services) > 0:
 		return bad("workload.entities: all nodes serve the entities; want no services")
-	case s.Join != "" && s.Join != joinFirst && s.Join != joinName:
-		return bad("join: %q; want %s or %s, or nothing", s.Join, joinFirst, joinName)
+	case s.Join != "" && s.Join != JoinFirst && s.Join != JoinName:
+		return bad("join: %q; want %s or %s, or nothing", s.Join, JoinFirst, JoinName)
 	case s.Expect.Availability < 0 || s.Expect.Availability > 1:
 		return bad("expect.availability: %v; want 0 to 1", s.Expect.Availability)
 	}
@@ -117,13 +117,7 @@ func (s *Scenario) Validate() error {
 			return bad("%v", err)
 		}
 	}
-	if _, err := s.bugs(); err != nil {
-		return bad("%v", err)
-	}
-	if _, err := s.resolveServices(); err != nil {
-		return bad("%v", err)
-	}
-	if _, err := s.script(); err != nil {
+	if _, err := control.ParseBugs(s.Plant); err != nil {
 		return bad("%v", err)
 	}
 	return nil
@@ -144,8 +138,8 @@ func (l *Link) check(where string) error {
 	return nil
 }
 
-// apply copies the settings of l that are not zero to a link.
-func (l *Link) apply(to *sim.Link) {
+// Apply copies the nonzero settings of l to a simulated link.
+func (l *Link) Apply(to *sim.Link) {
 	if !l.Latency.IsZero() {
 		to.Latency = l.Latency
 	}
@@ -168,41 +162,4 @@ func (l *Link) apply(to *sim.Link) {
 }
 
 // Bugs returns the names that Scenario.Plant accepts.
-func Bugs() []string {
-	return []string{"stale-table", "serve-foreign", "retry-ambiguous", "no-refutation", "let-in-unreachable", "found-alone", "forget-left", "trust-gossip", "heal-rarely", "heal-one", "packets-only", "one-table"}
-}
-
-func (s *Scenario) bugs() (faultinject.Bugs, error) {
-	var b faultinject.Bugs
-	for _, name := range s.Plant {
-		switch name {
-		case "stale-table":
-			b.StaleTable = true
-		case "serve-foreign":
-			b.ServeForeign = true
-		case "retry-ambiguous":
-			b.RetryAmbiguous = true
-		case "no-refutation":
-			b.NoRefutation = true
-		case "let-in-unreachable":
-			b.LetInUnreachable = true
-		case "found-alone":
-			b.FoundAlone = true
-		case "forget-left":
-			b.ForgetLeft = true
-		case "trust-gossip":
-			b.TrustGossip = true
-		case "one-table":
-			b.OneTable = true
-		case "heal-rarely":
-			b.HealRarely = true
-		case "heal-one":
-			b.HealOne = true
-		case "packets-only":
-			b.PacketsOnly = true
-		default:
-			return b, fmt.Errorf("plant: %q; want one of %v", name, Bugs())
-		}
-	}
-	return b, nil
-}
+func Bugs() []string { return control.BugNames() }

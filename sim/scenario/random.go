@@ -10,18 +10,19 @@ import (
 	"github.com/meshnode/meshnode/sim"
 )
 
-// Random returns a scenario drawn from a seed: a small mesh under load, with one to eight faults of
-// any kind. All invariants should hold in it. Every lasting fault ends before the script does,
-// except that in one scenario of three a node crashes for good. In every sixth, a fault lasts
-// until gossip has forgotten whom it cuts off. Every thirtieth is of another kind: most of a larger
-// mesh dies, and a cut between the others must heal in time. Every fourth has entities, whose
-// handoffs coincide with faults, and ends with a rolling restart.
+// Random generates a scenario from a seed: a small mesh under load with one to eight faults, in
+// which all invariants should hold. All faults are reverted before the script finishes, except that
+// one scenario in three has a permanent crash. Some seeds select a variant:
+//
+// Every fourth has entities, whose handoffs coincide with faults, and finishes with a rolling
+// restart. Every sixth has a fault that outlasts gossip's memory of dead members. In every
+// thirtieth, most of a larger mesh crashes and a partition between the survivors must heal in time.
 func Random(seed uint64) *Scenario {
 	if seed%entitiesEvery == 0 {
 		return randomEntities(seed)
 	}
-	if seed%ghostsEvery == ghostsAt {
-		return randomGhosts(seed)
+	if seed%massFailureEvery == massFailureAt {
+		return randomMassFailure(seed)
 	}
 	rnd := rand.New(rand.NewPCG(seed, 0x66757a7a))
 	s := &Scenario{
@@ -46,7 +47,7 @@ func Random(seed uint64) *Scenario {
 		s.Link.Loss, s.Link.Duplicate = 0.01, 0.01
 		s.Link.Reorder, s.Link.Jitter = 0.05, Duration(5*time.Millisecond)
 	}
-	s.Expect.FalsePositives = new(int) // no healthy node may be taken for dead, not even for a moment
+	s.Expect.FalsePositives = new(int) // no healthy node may be declared dead, even briefly
 	for range 1 + rnd.IntN(8) {
 		s.Timeline = append(s.Timeline, s.randomFault(rnd))
 	}
@@ -61,11 +62,11 @@ func Random(seed uint64) *Scenario {
 	return s
 }
 
-// The seeds for randomGhosts leave this remainder by this divisor.
-const ghostsAt, ghostsEvery = 27, 30
+// Random calls randomMassFailure if seed%massFailureEvery == massFailureAt.
+const massFailureAt, massFailureEvery = 27, 30
 
-// randomGhosts returns a scenario like ghosts, with fewer nodes.
-func randomGhosts(seed uint64) *Scenario {
+// randomMassFailure returns a smaller variant of the shipped scenario "ghosts".
+func randomMassFailure(seed uint64) *Scenario {
 	rnd := rand.New(rand.NewPCG(seed, 0x67686f73))
 	left, dead := 4+rnd.IntN(2), 20+rnd.IntN(9)
 	seconds := func(least, more int) Duration {
@@ -88,8 +89,8 @@ func randomGhosts(seed uint64) *Scenario {
 	}
 }
 
-// outlastGossip adds a cut, or a frozen node that misses the leave of another. Either lasts until
-// gossip has forgotten the dead, so the script becomes longer.
+// outlastGossip adds a partition, or a paused node that misses another node's leave. The fault
+// lasts until gossip has forgotten the dead members, so the script is extended.
 func (s *Scenario) outlastGossip(rnd *rand.Rand) {
 	forgotten := Duration(30 * time.Second) // after a crash or a leave: detected, and no longer sent gossip
 	if s.Profile == membership.LAN {
@@ -100,33 +101,32 @@ func (s *Scenario) outlastGossip(rnd *rand.Rand) {
 	if rnd.IntN(2) == 0 {
 		s.Timeline = append(s.Timeline, Fault{At: at, Do: "partition", Nodes: Nodes{fmt.Sprintf("0-%d", rnd.IntN(s.Nodes-1))}, For: end - at})
 	} else {
-		frozen := rnd.IntN(s.Nodes)
-		leaver := (frozen + 1 + rnd.IntN(s.Nodes-1)) % s.Nodes
+		paused := rnd.IntN(s.Nodes)
+		leaver := (paused + 1 + rnd.IntN(s.Nodes-1)) % s.Nodes
 		s.Timeline = append(s.Timeline,
-			Fault{At: at, Do: "pause", Nodes: Nodes{fmt.Sprint(frozen)}, For: end - at},
-			Fault{At: at, Do: "isolate", Nodes: Nodes{fmt.Sprint(frozen)}, For: end - at - Duration(time.Second)},
+			Fault{At: at, Do: "pause", Nodes: Nodes{fmt.Sprint(paused)}, For: end - at},
+			Fault{At: at, Do: "isolate", Nodes: Nodes{fmt.Sprint(paused)}, For: end - at - Duration(time.Second)},
 			Fault{At: leave, Do: "stop", Nodes: Nodes{fmt.Sprint(leaver)}})
 	}
 	s.Duration = max(s.Duration, end+Duration(5*time.Second))
 }
 
-// randomJoin draws how nodes find each other, from a random source of its own. It does not choose
-// joinFirst if the first node moves: without seeds, that node could not be found at its new
-// address.
+// randomJoin chooses the value of Scenario.Join. It avoids JoinFirst if the first node changes
+// address: without seeds, that node could not rejoin.
 func (s *Scenario) randomJoin(rnd *rand.Rand) string {
 	moves := slices.ContainsFunc(s.Timeline, func(f Fault) bool { return f.Do == "move" && slices.Contains(f.Nodes, "0") })
 	switch rnd.IntN(6) {
 	case 0:
-		return joinName
+		return JoinName
 	case 1:
 		if !moves {
-			return joinFirst
+			return JoinFirst
 		}
 	}
 	return ""
 }
 
-// randomFault draws one fault, which ends before the script does.
+// randomFault generates one fault that is reverted before the script finishes.
 func (s *Scenario) randomFault(rnd *rand.Rand) Fault {
 	span := s.Duration.D() * 3 / 4
 	between := func(low, high time.Duration) Duration {
@@ -176,7 +176,7 @@ func (s *Scenario) randomFault(rnd *rand.Rand) Fault {
 			f.Do, f.For = "impostor", 0
 		}
 		if rnd.IntN(3) == 0 {
-			// With lan, it takes up to 7 s until the node has found the members and is refused.
+			// With the lan profile, finding the members and being rejected takes up to 7 s.
 			f.Do, f.For = "unreachable", max(f.For, Duration(10*time.Second))
 			if rnd.IntN(2) == 0 {
 				f.Nodes = nil

@@ -11,7 +11,7 @@ import (
 	"github.com/meshnode/meshnode/sim"
 )
 
-// entitiesEvery divides the seeds for which Random returns a scenario with entities.
+// Random calls randomEntities if the seed is a multiple of entitiesEvery.
 const entitiesEvery = 4
 
 // randomEntities returns a scenario in which entities are called while nodes join and leave. Each
@@ -27,7 +27,7 @@ func randomEntities(seed uint64) *Scenario {
 	if rnd.IntN(4) == 0 {
 		s.Profile = membership.LAN
 	}
-	if rnd.IntN(2) == 0 { // most entities then have no write during a fault, so no conflict excuses their loss
+	if rnd.IntN(2) == 0 { // most entities then have no write during a fault, so no conflict masks their loss
 		s.Workload.Keys.Distribution = "zipf"
 	}
 	faultless, changes := rnd.IntN(8) == 0, 2+rnd.IntN(4)
@@ -35,7 +35,7 @@ func randomEntities(seed uint64) *Scenario {
 	at, over := Duration(2*time.Second), Duration(0)
 	for range changes {
 		fault := s.randomDisruption(rnd, at)
-		// The change comes just before the fault, so that this hits the handoff, or during it.
+		// The join or leave happens just before the fault, to disrupt the handoff, or during it.
 		change := Fault{At: at - logUniform(rnd, time.Millisecond, time.Second), Do: "add", Count: 1}
 		if !faultless {
 			s.Timeline = append(s.Timeline, fault)
@@ -55,7 +55,7 @@ func randomEntities(seed uint64) *Scenario {
 		s.Expect.Availability = 1
 	}
 	restart := Fault{
-		At: over + Duration(s.bound(s.Nodes+changes).Round(time.Second)+time.Second), Do: "stop", Nodes: Nodes{"all"},
+		At: over + Duration(s.ConvergeTimeout(s.Nodes+changes).Round(time.Second)+time.Second), Do: "stop", Nodes: Nodes{"all"},
 		For: Duration(time.Second), Each: Duration(4 * time.Second),
 	}
 	s.Timeline = append(s.Timeline, restart)
@@ -63,7 +63,8 @@ func randomEntities(seed uint64) *Scenario {
 	return s
 }
 
-// randomDisruption draws a fault that kills no process. A long pause or cut causes false deaths.
+// randomDisruption generates a fault that kills no process. A long pause or partition makes the
+// failure detector declare live nodes dead.
 func (s *Scenario) randomDisruption(rnd *rand.Rand, at Duration) Fault {
 	f := Fault{At: at, Nodes: Nodes{fmt.Sprint(rnd.IntN(s.Nodes))}, For: logUniform(rnd, 500*time.Millisecond, 40*time.Second)}
 	switch rnd.IntN(8) {

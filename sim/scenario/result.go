@@ -1,21 +1,22 @@
 package scenario
 
-// Result is the outcome of a run. It is written as JSON in this form, in which the fields of an
-// embedded struct stand beside the others. Times are in seconds of virtual time since the start of
-// the run, unless stated otherwise.
+import "slices"
+
+// Result is the outcome of a run, and the schema of its JSON output. Times are in seconds of
+// virtual time since the start of the run, unless stated otherwise.
 type Result struct {
 	Scenario string  `json:"scenario"`
 	Story    string  `json:"story,omitempty"`
 	Seed     uint64  `json:"seed"`
-	Nodes    int     `json:"nodes"` // at most at a time
+	Nodes    int     `json:"nodes"` // peak number
 	Profile  string  `json:"profile"`
 	VirtualS float64 `json:"virtual_s"`
 	WallS    float64 `json:"wall_s"`
 	Ratio    float64 `json:"ratio"` // virtual time / wall time
 	Provenance
 
-	Broken   []Broken      `json:"broken"` // empty if all invariants and expectations held
-	Checked  []Checked     `json:"checked"`
+	Broken   []Violation   `json:"broken"` // empty if all invariants and expectations held
+	Checked  []CheckCount  `json:"checked"`
 	Faults   []FaultRecord `json:"faults"`
 	Summary  Summary       `json:"summary"`
 	Series   Series        `json:"series"`
@@ -23,27 +24,27 @@ type Result struct {
 	Warnings []string      `json:"warnings,omitempty"`
 }
 
-// Provenance says how to repeat a run, and how to tell whether another one was the same.
+// Provenance holds the data needed to reproduce a run and to compare it with another.
 type Provenance struct {
 	TraceHash string `json:"trace_hash"`
 	Events    uint64 `json:"trace_events"`
 	Exact     bool   `json:"exact"` // whether the same seed gives the same trace
 	Go        string `json:"go"`
-	Module    string `json:"module,omitempty"` // hash of the program, in an exact run
+	Module    string `json:"module,omitempty"` // hash of the WebAssembly module, in an exact run
 	Replay    string `json:"replay"`           // command that repeats the run
 }
 
-// Broken is an invariant or an expectation that did not hold.
-type Broken struct {
+// Violation is an invariant or an expectation that did not hold.
+type Violation struct {
 	Invariant string  `json:"invariant"`
 	AtS       float64 `json:"at_s"`
 	Detail    string  `json:"detail"`
-	Count     int     `json:"count"` // how often it broke; Detail describes the first time
+	Count     int     `json:"count"` // number of violations; Detail describes the first
 }
 
-// Checked is an invariant and the number of its checks. An invariant that was never checked must
-// not pass for one that holds.
-type Checked struct {
+// CheckCount is the number of times that an invariant was checked. It distinguishes an invariant
+// that held from one that was never exercised.
+type CheckCount struct {
 	Invariant string `json:"invariant"`
 	Meaning   string `json:"meaning"`
 	Times     uint64 `json:"times"`
@@ -53,54 +54,54 @@ type Checked struct {
 type FaultRecord struct {
 	Do     string   `json:"do"`
 	AtS    float64  `json:"at_s"`
-	UntilS float64  `json:"until_s,omitempty"` // 0 if it lasts for good or is over at once
+	UntilS float64  `json:"until_s,omitempty"` // 0 for permanent and instantaneous faults
 	Nodes  []string `json:"nodes,omitempty"`
 	Detail string   `json:"detail,omitempty"`
 }
 
-// Summary holds the figures of the whole run.
+// Summary holds the statistics of the whole run.
 type Summary struct {
-	MemberFigures
-	CallFigures
-	TableFigures
-	LoadFigures
+	MemberStats
+	CallStats
+	TableStats
+	LoadStats
 }
 
-// MemberFigures say how well the nodes knew each other.
-type MemberFigures struct {
+// MemberStats describe failure detection and convergence.
+type MemberStats struct {
 	JoinS           float64 `json:"join_s"`            // until all nodes agreed for the first time
 	DetectionS      *Spread `json:"detection_s"`       // from a crash until all nodes drop it; nil without a crash
 	FirstDetectionS *Spread `json:"first_detection_s"` // from a crash until the first node drops it
-	FalsePositives  int     `json:"false_positives"`   // live, reachable members taken for dead
+	FalsePositives  int     `json:"false_positives"`   // live, reachable members declared dead
 	ConvergenceS    *Spread `json:"convergence_s"`     // from a fault's end until all agree; nil without a fault
 }
 
-// CallFigures say how the calls of the workload ended.
-type CallFigures struct {
-	Availability float64        `json:"availability"` // calls answered / calls ended; 1 without calls
-	Calls        uint64         `json:"calls"`        // calls that ended
+// CallStats describe the outcomes and latencies of the workload's calls.
+type CallStats struct {
+	Availability float64        `json:"availability"` // successful calls / completed calls; 1 without calls
+	Calls        uint64         `json:"calls"`        // completed calls
 	ByCode       map[string]int `json:"by_code"`      // number of calls by status code
-	P50Ms        float64        `json:"p50_ms"`       // of calls that were answered
+	P50Ms        float64        `json:"p50_ms"`       // latency of successful calls
 	P99Ms        float64        `json:"p99_ms"`       //
 	MaxMs        float64        `json:"max_ms"`       //
-	Failovers    uint64         `json:"failovers"`    // calls served in an owner's place
+	Failovers    uint64         `json:"failovers"`    // calls served by a fallback owner
 }
 
-// TableFigures say how the ownership of partitions changed.
-type TableFigures struct {
+// TableStats describe the changes of partition ownership.
+type TableStats struct {
 	MovedPartitions uint64 `json:"moved_partitions"` // by all changes of the table
 	MovedRequired   uint64 `json:"moved_required"`   // of these, from members that left or to new ones
 	TableChanges    int    `json:"table_changes"`    // different tables that all nodes agreed on
 	Partitions      int    `json:"partitions"`       // partitions of the key space
 }
 
-// LoadFigures say what the nodes sent, and what the simulation took.
-type LoadFigures struct {
+// LoadStats describe the nodes' network traffic and the simulation's resource use.
+type LoadStats struct {
 	GossipBytesPerNode float64 `json:"gossip_bytes_per_s"` // sent by each node per second
 	PacketsPerNode     float64 `json:"packets_per_s"`      // datagrams sent by each node per second
 	MeshBytesPerNode   float64 `json:"mesh_bytes_per_s"`   // sent for calls, by each node per second
-	Goroutines         int     `json:"goroutines"`         // most at a time
-	HeapMiB            float64 `json:"heap_mib"`           // most at a time
+	Goroutines         int     `json:"goroutines"`         // peak
+	HeapMiB            float64 `json:"heap_mib"`           // peak
 }
 
 // Spread is the minimum, the median and the maximum of N values.
@@ -119,8 +120,8 @@ type Series struct {
 	SeenMean     []float64 `json:"seen_mean"`    //
 	SeenMax      []int     `json:"seen_max"`     //
 	Tables       []int     `json:"tables"`       // different tables among the live nodes
-	Calls        []int     `json:"calls"`        // calls that ended since the last sample
-	Failed       []int     `json:"failed"`       // of these, those that failed
+	Calls        []int     `json:"calls"`        // calls completed since the last sample
+	Failed       []int     `json:"failed"`       // calls failed since the last sample
 	P50Ms        []float64 `json:"p50_ms"`       // of the calls answered since the last sample; 0 if there were none
 	P99Ms        []float64 `json:"p99_ms"`       //
 	MaxMs        []float64 `json:"max_ms"`       //
@@ -130,3 +131,8 @@ type Series struct {
 
 // Held reports whether all invariants and expectations held.
 func (r *Result) Held() bool { return len(r.Broken) == 0 }
+
+// Violated reports whether the run violated the named invariant.
+func (r *Result) Violated(invariant string) bool {
+	return slices.ContainsFunc(r.Broken, func(b Violation) bool { return b.Invariant == invariant })
+}

@@ -12,11 +12,11 @@ import (
 //go:embed shipped/*.yaml
 var shippedFiles embed.FS
 
-const shippedFolder = "shipped"
+const shippedDir = "shipped"
 
 // Names returns the names of the shipped scenarios, sorted.
 func Names() []string {
-	entries, _ := shippedFiles.ReadDir(shippedFolder) // cannot fail: the files are embedded
+	entries, _ := shippedFiles.ReadDir(shippedDir) // cannot fail: the files are embedded
 	names := make([]string, len(entries))
 	for i, e := range entries {
 		names[i] = strings.TrimSuffix(e.Name(), ".yaml")
@@ -42,7 +42,7 @@ func Source(name string) ([]byte, error) {
 	if name == alias {
 		name = "split-brain"
 	}
-	text, err := shippedFiles.ReadFile(path.Join(shippedFolder, name+".yaml"))
+	text, err := shippedFiles.ReadFile(path.Join(shippedDir, name+".yaml"))
 	if err != nil {
 		return nil, fmt.Errorf("%w: there is none called %q; there are %s", ErrScenario, name, strings.Join(Names(), ", "))
 	}

@@ -9,36 +9,34 @@ import (
 // Runner runs a scenario for Shrink, in this process or in another.
 type Runner func(ctx context.Context, s *Scenario) (*Result, error)
 
-// shrinkTries is how often a smaller scenario is run. It must break the invariant every time. In
-// native runs, events at the same instant may change order between runs with one seed, and the
-// result must break reliably.
+// shrinkTries is how many consecutive runs of a candidate must violate the invariant. Native runs
+// are not fully deterministic, and the result must fail reliably.
 const shrinkTries = 3
 
-// confirmTries is how often the result is run at the end. Of many candidates that break now and
-// then, some break shrinkTries times by luck.
+// confirmTries is how often the final candidate is rerun. Among many flaky candidates, some fail
+// shrinkTries times by chance.
 const confirmTries = 4
 
-// Shrink reduces a scenario that breaks an invariant, as long as the invariant still breaks. It
-// tries no load first, then fewer faults, fewer nodes, less load and a shorter script. It calls
-// progress after each step; progress may be nil. When ctx ends, Shrink returns the smallest
-// scenario found so far.
+// Shrink minimizes a scenario while it still violates the invariant. It tries no load first, then
+// fewer faults, fewer nodes, less load and a shorter script. It calls progress, if not nil, after
+// each reduction. If ctx is done, Shrink returns the smallest scenario found so far.
 func Shrink(ctx context.Context, s *Scenario, invariant string, run Runner, progress func(string)) *Scenario {
 	best := s.clone()
 	accepted := []*Scenario{best}
-	breaks := func(c *Scenario, tries int) bool {
+	violates := func(c *Scenario, tries int) bool {
 		if c.Validate() != nil {
 			return false
 		}
 		for range tries {
 			r, err := run(ctx, c)
-			if err != nil || !r.Broke(invariant) {
+			if err != nil || !r.Violated(invariant) {
 				return false
 			}
 		}
 		return true
 	}
 	accept := func(c *Scenario, what string) bool {
-		if ctx.Err() != nil || !breaks(c, shrinkTries) {
+		if ctx.Err() != nil || !violates(c, shrinkTries) {
 			return false
 		}
 		best = c
@@ -60,7 +58,7 @@ func Shrink(ctx context.Context, s *Scenario, invariant string, run Runner, prog
 			}
 		}
 	}
-	for len(accepted) > 1 && ctx.Err() == nil && !breaks(accepted[len(accepted)-1], confirmTries) {
+	for len(accepted) > 1 && ctx.Err() == nil && !violates(accepted[len(accepted)-1], confirmTries) {
 		accepted = accepted[:len(accepted)-1]
 	}
 	return accepted[len(accepted)-1]
@@ -137,8 +135,8 @@ func shrinkSteps() []shrinkStep {
 	}
 }
 
-// dropLoad removes the calls, and reports whether there were any. Entities stay, with their first
-// write.
+// dropLoad removes the calls and reports whether there were any. Entities and their initial writes
+// are kept.
 func dropLoad(s *Scenario) bool {
 	had := s.Workload.Rate > 0
 	if s.Workload.Rate = 0; !s.Workload.Entities {
@@ -147,15 +145,10 @@ func dropLoad(s *Scenario) bool {
 	return had
 }
 
-// clone returns a copy that shares nothing that Shrink changes.
+// clone copies s, including the slices that Shrink modifies.
 func (s *Scenario) clone() *Scenario {
 	c := *s
 	c.Timeline = slices.Clone(s.Timeline)
 	c.Links = slices.Clone(s.Links)
 	return &c
-}
-
-// Broke reports whether the invariant broke.
-func (r *Result) Broke(invariant string) bool {
-	return slices.ContainsFunc(r.Broken, func(b Broken) bool { return b.Invariant == invariant })
 }

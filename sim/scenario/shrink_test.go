@@ -49,7 +49,7 @@ func text(t *testing.T, s *scenario.Scenario) string {
 func broken(invariant string) *scenario.Result {
 	r := &scenario.Result{}
 	if invariant != "" {
-		r.Broken = []scenario.Broken{{Invariant: invariant}}
+		r.Broken = []scenario.Violation{{Invariant: invariant}}
 	}
 	return r
 }

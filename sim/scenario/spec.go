@@ -1,18 +1,16 @@
 package scenario
 
 import (
-	"time"
-
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/sim"
 )
 
-// Scenario is a script: a mesh, what happens to it, and what is expected of it. In a file it is
-// YAML with the names below. See Parse.
+// Scenario describes a mesh, a timeline of faults and the expected results. The struct tags give
+// the field names in a YAML file; see Parse.
 type Scenario struct {
 	// Name is the name of the scenario in reports.
 	Name string `yaml:"name"`
-	// Story is a paragraph that says what happens and what to look for.
+	// Story is a description of the scenario for reports.
 	Story string `yaml:"story,omitempty"`
 	// Seed determines all random choices. 0 means 1.
 	Seed uint64 `yaml:"seed,omitempty"`
@@ -23,9 +21,9 @@ type Scenario struct {
 	// Duration is the length of the script in virtual time. It starts when the nodes have joined.
 	// The run continues until the last calls and checks are done.
 	Duration Duration `yaml:"duration"`
-	// Zones are assigned to the nodes in turn.
+	// Zones are assigned to the nodes round-robin.
 	Zones []string `yaml:"zones,omitempty"`
-	// Partitions is the number of partitions of the key space. 0 means the product's default.
+	// Partitions is the number of partitions of the key space. 0 means the router's default.
 	Partitions uint32 `yaml:"partitions,omitempty"`
 	// Stagger is the time between the starts of two nodes. 0 means 20 ms.
 	Stagger Duration `yaml:"stagger,omitempty"`
@@ -35,22 +33,21 @@ type Scenario struct {
 	// nodes, except its own. With "first", the first node never has any seeds. With "name", all
 	// nodes use one DNS name that resolves to the addresses of all of them.
 	Join string `yaml:"join,omitempty"`
-	// Link describes all links. The zero value stands for links in a data centre.
+	// Link describes all links. The zero value means sim.DefaultLink.
 	Link Link `yaml:"link,omitempty"`
 	// Links are exceptions to Link.
 	Links []LinkRule `yaml:"links,omitempty"`
-	// Services are what the calls are for, with the nodes that serve each, by name. Parts of all
-	// nodes include those that faults add. Empty: all nodes serve one service.
+	// Services maps each service that the workload calls to the nodes that serve it. Fractions such
+	// as "1/3" count nodes that are added later. Empty means one service on all nodes.
 	Services map[string]Nodes `yaml:"services,omitempty"`
 	// Workload describes the calls. There are none if its Rate is 0.
 	Workload Workload `yaml:"workload,omitempty"`
 	// Timeline lists the faults.
 	Timeline []Fault `yaml:"timeline,omitempty"`
-	// Expect sets further bounds that the run must meet, besides the invariants.
+	// Expect sets limits that the run must meet in addition to the invariants.
 	Expect Expect `yaml:"expect,omitempty"`
-	// Plant plants bugs in the nodes on purpose, to show that the invariants detect them:
-	// stale-table, serve-foreign, retry-ambiguous, no-refutation, let-in-unreachable, found-alone,
-	// forget-left, trust-gossip, heal-rarely, heal-one, packets-only, one-table. It is for tests.
+	// Plant injects known bugs into the nodes, to verify that the invariants detect them. See Bugs
+	// for the names.
 	Plant []string `yaml:"plant,omitempty"`
 }
 
@@ -79,8 +76,8 @@ type LinkRule struct {
 type Workload struct {
 	// Rate is the number of calls per second of virtual time, from all callers together.
 	Rate float64 `yaml:"rate,omitempty"`
-	// Clients is the number of extra nodes that make the calls and own nothing. 0 means that the
-	// nodes themselves make them.
+	// Clients is the number of extra nodes that make the calls and own no partitions. 0 means that
+	// the serving nodes make the calls.
 	Clients int `yaml:"clients,omitempty"`
 	// Entities makes each key an in-memory entity that records its writes. Every entity gets one
 	// write before the script starts. It cannot be combined with Scenario.Services.
@@ -102,18 +99,18 @@ type Keys struct {
 	Skew         float64 `yaml:"skew,omitempty"`         // exponent of zipf, above 1; 0 means 1.1
 }
 
-// Fault is something that happens at a given time.
+// Fault is an entry of the timeline: a failure or a membership change at a given time.
 type Fault struct {
 	// At is the time since the nodes have joined.
 	At Duration `yaml:"at"`
-	// Do is the kind of fault. See Kinds.
+	// Do is the kind of fault, such as "crash" or "partition". Template lists all kinds.
 	Do string `yaml:"do"`
-	// Nodes are the nodes that the fault hits.
+	// Nodes are the affected nodes.
 	Nodes Nodes `yaml:"nodes,omitempty"`
 	// To are the nodes at the other end of a link fault. Empty means all others.
 	To Nodes `yaml:"to,omitempty"`
-	// For is how long the fault lasts. 0 means for good. If several faults keep a node down, frozen
-	// or slow, this ends with the last of them. A restart or a move starts a node at once.
+	// For is the duration of the fault. 0 means permanent. If faults that keep a node down, paused
+	// or slow overlap, the node recovers with the last one. "restart" and "move" start it at once.
 	For Duration `yaml:"for,omitempty"`
 	// Each is the delay between one node and the next. 0 means all at once.
 	Each Duration `yaml:"each,omitempty"`
@@ -124,35 +121,34 @@ type Fault struct {
 	Work Duration `yaml:"work,omitempty"`
 	// Count is the number of nodes to add.
 	Count int `yaml:"count,omitempty"`
-	// Link is what the links change to.
+	// Link holds the settings that a "link" fault applies.
 	Link Link `yaml:"link,omitempty"`
 	// OneWay restricts the fault to the direction from Nodes to To.
 	OneWay bool `yaml:"one-way,omitempty"`
 }
 
-// Expect sets bounds on the figures of a run. Zero fields are not checked.
+// Expect sets limits on the statistics of a run. Zero fields are not checked.
 type Expect struct {
 	// Availability is the minimum fraction of calls that are answered, 0 to 1.
 	Availability float64 `yaml:"availability,omitempty"`
-	// Converge is the longest time from the end of a fault until all nodes agree. It replaces the
-	// bound of the invariant agreement, which is derived from the profile.
+	// Converge is the maximum time from the end of a fault until all nodes agree. It overrides the
+	// default of Scenario.ConvergeTimeout.
 	Converge Duration `yaml:"converge,omitempty"`
 	// Heal is the longest time from the end of a link fault until all nodes agree.
 	Heal Duration `yaml:"heal,omitempty"`
 	// Detect is the longest time from a crash until no live node lists the dead node.
 	Detect Duration `yaml:"detect,omitempty"`
-	// FalsePositives is the largest number of live, reachable members that may be taken for dead.
-	// nil means any number.
+	// FalsePositives is the maximum number of times that a live, reachable member may be declared
+	// dead. nil means no limit.
 	FalsePositives *int `yaml:"false-positives,omitempty"`
 	// P99 is the largest 99th percentile of the latency of answered calls.
 	P99 Duration `yaml:"p99,omitempty"`
-	// Moved is the largest number of partitions that may move, relative to those that have to.
+	// Moved is the maximum ratio of partitions moved to partitions that had to move.
 	Moved float64 `yaml:"moved,omitempty"`
 }
 
-// Defaults of a scenario.
+// Values of Scenario.Join.
 const (
-	defaultTimeout = 2 * time.Second
-	defaultKeys    = 1000
-	defaultSkew    = 1.1
+	JoinFirst = "first"
+	JoinName  = "name"
 )

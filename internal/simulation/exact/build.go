@@ -18,14 +18,14 @@ type BuildConfig struct {
 	Package string
 	// Cache is the folder for built programs. Empty means DefaultCache.
 	Cache string
-	// Progress, if not nil, is called with a description of each step that takes long.
+	// Progress, if not nil, is called with a description of each slow step.
 	Progress func(string)
 }
 
 // DefaultPackage is the main package of the simulated cluster.
 const DefaultPackage = "./internal/simulation/exact/simulator"
 
-// DefaultCache returns the folder in the user's cache.
+// DefaultCache returns this package's directory in the user's cache directory.
 func DefaultCache() (string, error) {
 	base, err := os.UserCacheDir()
 	if err != nil {
@@ -67,7 +67,7 @@ func Build(ctx context.Context, cfg BuildConfig) (*Program, error) {
 	if err != nil {
 		return nil, err
 	}
-	store := programs(cfg.Cache)
+	store := programCache(cfg.Cache)
 	if p := store.load(hash); p != nil {
 		return p, nil
 	}

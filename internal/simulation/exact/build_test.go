@@ -30,7 +30,7 @@ func TestBuildOnce(t *testing.T) {
 		{"a test", "tiny/main_test.go", "package main // changed\n", 0},
 		{"another package", "other/other.go", "package other // changed\n", 0},
 		{"an embedded file", "tiny/text.txt", "two", 1},
-		{"go.mod", "go.mod", "module " + ours + "\n\ngo 1.26\n", 1},
+		{"go.mod", "go.mod", "module " + modulePath + "\n\ngo 1.26\n", 1},
 		{"another file of the package", "tiny/more.go", "package main\n", 1},
 		{"the stand-in", "internal/simulation/exact/sockaddr/a.go", "package sockaddr\n", 1},
 		{"nothing changed since", "tiny/main_test.go", "package main\n", 0},
@@ -114,7 +114,7 @@ func TestBuildFindsTheSources(t *testing.T) {
 		t.Errorf("in a module without ours: %v, want ErrNoSource", err)
 	}
 	ours2 := newModule(t)
-	user.write("go.mod", "module example.com/user\n\ngo 1.26.0\n\nrequire "+ours+" v0.0.0\n\nreplace "+ours+" => "+ours2.dir+"\n")
+	user.write("go.mod", "module example.com/user\n\ngo 1.26.0\n\nrequire "+modulePath+" v0.0.0\n\nreplace "+modulePath+" => "+ours2.dir+"\n")
 	if dir, err := findSource(ctx, ""); err != nil || dir != ours2.dir {
 		t.Errorf("in a module that requires ours: %q, %v, want %q", dir, err, ours2.dir)
 	}

@@ -31,15 +31,15 @@ const (
 	keepBuilds  = 24 * time.Hour
 )
 
-// programs is a cache folder that stores programs.
-type programs string
+// programCache is a directory of built programs, keyed by source hash.
+type programCache string
 
-func (c programs) file(hash string) string {
+func (c programCache) file(hash string) string {
 	return filepath.Join(string(c), programPrefix+hash[:32]+".gz")
 }
 
 // load returns the program with the given source hash, or nil if it is missing or damaged.
-func (c programs) load(hash string) *Program {
+func (c programCache) load(hash string) *Program {
 	f, err := os.Open(c.file(hash))
 	if err != nil {
 		return nil
@@ -55,7 +55,7 @@ func (c programs) load(hash string) *Program {
 
 // save stores a program and removes the oldest ones. Other processes may do the same concurrently,
 // so a file gets its final name only once it is complete.
-func (c programs) save(hash string, p *Program) (err error) {
+func (c programCache) save(hash string, p *Program) (err error) {
 	f, err := os.CreateTemp(string(c), newPrefix)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrCache, err)
@@ -86,8 +86,8 @@ func compiledDir(cache string, p *Program) (string, error) {
 	return dir, nil
 }
 
-// touch marks an entry as used now, for prune. It may fail in a read-only cache, which does no
-// harm.
+// touch updates the modification time by which prune evicts entries. It ignores errors, so that a
+// read-only cache works.
 func touch(name string) {
 	now := time.Now()
 	_ = os.Chtimes(name, now, now)

@@ -52,7 +52,7 @@ func TestEmbedded(t *testing.T) {
 
 func TestCacheKeepsTheLatest(t *testing.T) {
 	dir := t.TempDir()
-	store := programs(dir)
+	store := programCache(dir)
 	hash := func(i int) string { return fmt.Sprintf("%064x", i)[32:] + strings.Repeat("0", 32) }
 	for i := range 2 * keepEntries {
 		if err := store.save(hash(i), testProgram(fmt.Sprint(i))); err != nil {
@@ -75,9 +75,9 @@ func TestCacheKeepsTheLatest(t *testing.T) {
 	}
 }
 
-func TestCacheHealsDamage(t *testing.T) {
+func TestCacheReplacesCorruptEntry(t *testing.T) {
 	dir := t.TempDir()
-	store, hash := programs(dir), strings.Repeat("a", 64)
+	store, hash := programCache(dir), strings.Repeat("a", 64)
 	if err := os.WriteFile(store.file(hash), []byte("damaged"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -92,7 +92,7 @@ func TestCacheHealsDamage(t *testing.T) {
 	}
 }
 
-func TestPruneEndsBrokenBuilds(t *testing.T) {
+func TestPruneRemovesInterruptedBuilds(t *testing.T) {
 	dir, now := t.TempDir(), time.Now()
 	for name, age := range map[string]time.Duration{
 		buildPrefix + "new": time.Hour, buildPrefix + "old": 2 * keepBuilds, newPrefix + "old": 2 * keepBuilds,

@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// yieldTime is the virtual time that one yield takes. It ends loops that yield until a certain
-// time.
+// yieldTime is the virtual time that one yield takes. Without it, a loop that yields until a
+// deadline would never finish.
 const yieldTime = time.Microsecond
 
-// clock is the virtual clock of a program. It moves only when the program sleeps, that is, when all
-// its goroutines wait. Computation takes no time.
+// clock is the virtual clock of a program. It advances only when the program sleeps, that is, when
+// all its goroutines are blocked. Computation takes no time.
 //
 // Only the program calls the clock, from one goroutine. Other goroutines read moves and set
-// stopped, which ends the program the next time it reads the clock.
+// stopped, which aborts the program the next time it reads the clock.
 type clock struct {
 	now     int64 // ns since 1970, for both the wall clock and the monotonic clock
 	moves   atomic.Uint64
@@ -31,7 +31,7 @@ func (c *clock) check() {
 	}
 }
 
-// stop ends the program with err. The first error counts.
+// stop aborts the program with err. Only the first call has an effect.
 func (c *clock) stop(err error) { c.stopped.CompareAndSwap(nil, &err) }
 
 func (c *clock) walltime() (sec int64, nsec int32) {

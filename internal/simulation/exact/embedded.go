@@ -4,9 +4,9 @@ package exact
 
 import _ "embed"
 
-// guest is the embedded program, written by go run ./internal/simulation/exact/embed.
+// embeddedWasm is the gzipped module written by go run ./internal/simulation/exact/embed.
 //
 //go:embed guest.wasm.gz
-var guest []byte
+var embeddedWasm []byte
 
-func embedded() []byte { return guest }
+func embedded() []byte { return embeddedWasm }

@@ -13,8 +13,8 @@ import (
 	"strings"
 )
 
-// ours is the path of this module.
-const ours = "github.com/meshnode/meshnode"
+// modulePath is the path of this module.
+const modulePath = "github.com/meshnode/meshnode"
 
 // goCommand runs the go command in dir, for wasip1, and returns its output. It overrides user
 // settings that would change the result.
@@ -46,23 +46,23 @@ func findSource(ctx context.Context, dir string) (string, error) {
 	switch {
 	case errors.Is(err, ErrNoGo) || ctx.Err() != nil:
 		return "", err
-	case path == ours:
+	case path == modulePath:
 		return root, nil
 	case dir != "":
-		return "", fmt.Errorf("%w: %s is not a folder of module %s", ErrNoSource, dir, ours)
+		return "", fmt.Errorf("%w: %s is not a folder of module %s", ErrNoSource, dir, modulePath)
 	}
 	if version := ownVersion(); version != "" {
 		return downloaded(ctx, version)
 	}
 	if root != "" {
-		if out, err := goCommand(ctx, root, "list", "-m", "-f", "{{.Dir}}", ours); err == nil {
+		if out, err := goCommand(ctx, root, "list", "-m", "-f", "{{.Dir}}", modulePath); err == nil {
 			if found := strings.TrimSpace(string(out)); found != "" {
 				return found, nil
 			}
 		}
 	}
 	return "", fmt.Errorf("%w: run this in a checkout of %s or in a module that requires it, "+
-		"or use a release of meshnode, which needs none", ErrNoSource, ours)
+		"or use a release of meshnode, which needs none", ErrNoSource, modulePath)
 }
 
 // mainModule returns the folder and the path of the module that contains dir. Both are empty if
@@ -85,7 +85,7 @@ func mainModule(ctx context.Context, dir string) (root, path string, err error) 
 // returns "" if the executable was built from a checkout or by another module.
 func ownVersion() string {
 	info, ok := debug.ReadBuildInfo()
-	if !ok || info.Main.Path != ours || info.Main.Version == "(devel)" || strings.Contains(info.Main.Version, "+dirty") {
+	if !ok || info.Main.Path != modulePath || info.Main.Version == "(devel)" || strings.Contains(info.Main.Version, "+dirty") {
 		return ""
 	}
 	return info.Main.Version
@@ -99,9 +99,9 @@ func downloaded(ctx context.Context, version string) (string, error) {
 		return "", fmt.Errorf("%w: %w", ErrCache, err)
 	}
 	defer os.RemoveAll(empty)
-	out, err := goCommand(ctx, empty, "mod", "download", "-json", ours+"@"+version)
+	out, err := goCommand(ctx, empty, "mod", "download", "-json", modulePath+"@"+version)
 	if err != nil {
-		return "", fmt.Errorf("%w: this executable is %s %s, and its sources can't be had: %w", ErrNoSource, ours, version, err)
+		return "", fmt.Errorf("%w: this executable is %s %s, and its sources cannot be downloaded: %w", ErrNoSource, modulePath, version, err)
 	}
 	return downloadedDir(out)
 }

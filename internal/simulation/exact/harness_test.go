@@ -19,7 +19,7 @@ type harness struct {
 	built map[string]*Program
 }
 
-func newLab(t *testing.T) *harness {
+func newHarness(t *testing.T) *harness {
 	return &harness{cache: t.TempDir(), built: make(map[string]*Program)}
 }
 
@@ -40,18 +40,18 @@ func (l *harness) program(t *testing.T, pkg string) *Program {
 	return l.built[pkg]
 }
 
-// ran is the outcome of a run.
-type ran struct {
+// runOutput is the outcome of a run.
+type runOutput struct {
 	stdout, stderr string
 	res            *Result
 	err            error
 }
 
-func (l *harness) run(ctx context.Context, p *Program, cfg RunConfig) ran {
+func (l *harness) run(ctx context.Context, p *Program, cfg RunConfig) runOutput {
 	var stdout, stderr bytes.Buffer
 	cfg.Stdout, cfg.Stderr, cfg.Cache = &stdout, &stderr, l.cache
 	res, err := Run(ctx, p, cfg)
-	return ran{stdout.String(), stderr.String(), res, err}
+	return runOutput{stdout.String(), stderr.String(), res, err}
 }
 
 // module is a small module that looks like this one to Build. It has the same name and one program
@@ -63,7 +63,7 @@ type module struct {
 
 func newModule(t *testing.T) module {
 	m := module{t, t.TempDir()}
-	m.write("go.mod", "module "+ours+"\n\ngo 1.26.0\n")
+	m.write("go.mod", "module "+modulePath+"\n\ngo 1.26.0\n")
 	m.write("tiny/main.go", `package main
 
 import _ "embed"

@@ -30,9 +30,9 @@ timeline:
 // A cluster behaves identically each time: every packet, every byte of every stream and every call
 // happens at the same nanosecond.
 func TestReplay(t *testing.T) {
-	l := newLab(t)
+	l := newHarness(t)
 	p := l.program(t, DefaultPackage)
-	simulate := func(seed uint64) ran {
+	simulate := func(seed uint64) runOutput {
 		t.Helper()
 		r := l.run(t.Context(), p, RunConfig{Args: []string{"trace"}, Seed: seed, Stdin: strings.NewReader(replayed)})
 		if r.err != nil {
@@ -75,7 +75,7 @@ func TestBuildIsTheSameAnywhere(t *testing.T) {
 	}
 	for _, m := range []module{a, b} {
 		// The program contains the path of a replaced module.
-		m.write("go.mod", "module "+ours+"\n\ngo 1.26.0\n\nrequire "+sockaddrModule+" v1.0.7\n")
+		m.write("go.mod", "module "+modulePath+"\n\ngo 1.26.0\n\nrequire "+sockaddrModule+" v1.0.7\n")
 		m.write("go.sum", string(sum))
 		m.write("tiny/use.go", "package main\n\nimport _ \""+sockaddrModule+"\"\n")
 		for _, name := range []string{"doc.go", "sockaddr.go", "rfc6890.go"} {
@@ -83,7 +83,7 @@ func TestBuildIsTheSameAnywhere(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			m.write(sockaddrFolder+"/"+name, string(text))
+			m.write(sockaddrDir+"/"+name, string(text))
 		}
 	}
 	p, _, err := a.build(t.TempDir())

@@ -19,10 +19,10 @@ var (
 	ErrProgram  = errors.New("exact: not a stored program")
 	ErrConfig   = errors.New("exact: bad configuration")
 	ErrStuck    = errors.New("exact: virtual time stands still")
-	ErrTrap     = errors.New("exact: the program broke")
+	ErrTrap     = errors.New("exact: the program trapped")
 )
 
-// ExitError means that a program ended with a status other than 0.
+// ExitError reports that a program exited with a nonzero status.
 type ExitError struct{ Code uint32 }
 
 func (e *ExitError) Error() string {
@@ -40,7 +40,7 @@ type Program struct {
 // maxWasm limits the size of a module that is read. Go's modules have around 20 MB.
 const maxWasm = 256 << 20
 
-// NewProgram returns the program of a WebAssembly module.
+// NewProgram wraps a WebAssembly module and computes its hash.
 func NewProgram(wasm []byte, goVersion string) *Program {
 	sum := sha256.Sum256(wasm)
 	return &Program{Wasm: wasm, Hash: hex.EncodeToString(sum[:]), GoVersion: goVersion}

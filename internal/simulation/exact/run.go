@@ -40,8 +40,8 @@ type RunConfig struct {
 	// Cache is the folder for compiled programs. Empty means DefaultCache. If there is none, each
 	// Run compiles the program again.
 	Cache string
-	// Watchdog is how long, in real time, the virtual clock may stand still before Run gives up. 0
-	// means DefaultWatchdog, and a negative value means forever.
+	// Watchdog is how long, in real time, the virtual clock may fail to advance before Run aborts.
+	// 0 means DefaultWatchdog, and a negative value disables the check.
 	Watchdog time.Duration
 }
 
@@ -84,8 +84,8 @@ func (cfg RunConfig) withDefaults() (RunConfig, error) {
 	return cfg, nil
 }
 
-// Run runs p to its end. A nil error means that the exit status was 0. After an error the result
-// says how far the program came. It is nil if the program did not start.
+// Run runs p until it exits. A nil error means exit status 0. The result is also returned with an
+// error, unless the program did not start or could not be stopped.
 func Run(ctx context.Context, p *Program, cfg RunConfig) (*Result, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
@@ -102,9 +102,9 @@ func Run(ctx context.Context, p *Program, cfg RunConfig) (*Result, error) {
 	compiled := time.Since(began)
 	clock := newClock(cfg.Start)
 	began = time.Now()
-	memory, err := watched(ctx, clock, cfg.Watchdog, func() (uint64, error) {
-		// The program ends the next time it reads the clock. Cancelling ctx has no direct effect on
-		// it, because wazero's checks for that would make the program three times slower.
+	memory, err := runWithWatchdog(ctx, clock, cfg.Watchdog, func() (uint64, error) {
+		// clock.stop aborts the program the next time it reads the clock. Cancelling ctx has no
+		// direct effect, because wazero's cancellation checks would make it three times slower.
 		return engine.run(context.WithoutCancel(ctx), cfg.module(clock))
 	})
 	if errors.Is(err, errAbandoned) {
@@ -117,8 +117,7 @@ func Run(ctx context.Context, p *Program, cfg RunConfig) (*Result, error) {
 	return res, err
 }
 
-// module returns the program's environment. It contains everything that can reach the program from
-// outside.
+// module returns the program's environment, which is its only source of input.
 func (cfg *RunConfig) module(c *clock) wazero.ModuleConfig {
 	gc := "off"
 	if cfg.GCPercent > 0 {
@@ -148,7 +147,7 @@ func (cfg *RunConfig) module(c *clock) wazero.ModuleConfig {
 	return m
 }
 
-// random returns the random bytes for a seed.
+// random returns a deterministic stream of random bytes for a seed.
 func random(seed uint64) io.Reader {
 	key := [32]byte{8: 'm', 'e', 's', 'h', 'n', 'o', 'd', 'e', ' ', 'e', 'x', 'a', 'c', 't'}
 	binary.LittleEndian.PutUint64(key[:], seed)

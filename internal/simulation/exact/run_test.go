@@ -16,10 +16,10 @@ import (
 const probe = "./internal/simulation/exact/testdata/probe"
 
 func TestRun(t *testing.T) {
-	l := newLab(t)
+	l := newHarness(t)
 	p := l.program(t, probe)
 	for name, test := range map[string]func(*testing.T, *harness, *Program){
-		"chance": testChance, "virtual time": testVirtualTime, "world": testWorld, "errors": testErrors,
+		"chance": testRandomness, "virtual time": testVirtualTime, "world": testEnvironment, "errors": testErrors,
 		"compiled once": testCompiledOnce,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, l, p) })
@@ -27,10 +27,10 @@ func TestRun(t *testing.T) {
 }
 
 // All randomness in a program comes from the seed.
-func testChance(t *testing.T, l *harness, p *Program) {
+func testRandomness(t *testing.T, l *harness, p *Program) {
 	seen := make(map[string]uint64)
 	for seed := range uint64(3) {
-		var first ran
+		var first runOutput
 		for i := range 3 {
 			r := l.run(t.Context(), p, RunConfig{Args: []string{"chance"}, Seed: seed})
 			if r.err != nil {
@@ -68,7 +68,7 @@ func testVirtualTime(t *testing.T, l *harness, p *Program) {
 
 // The program gets its arguments and input, and nothing else from this process. Its memory is not
 // profiled (see RunConfig.module).
-func testWorld(t *testing.T, l *harness, p *Program) {
+func testEnvironment(t *testing.T, l *harness, p *Program) {
 	text := strings.Repeat("in and out\n", 10_000)
 	t.Setenv("GOGC", "50") // must not reach the program
 	r := l.run(t.Context(), p, RunConfig{Args: []string{"echo", "a", "b c"}, Stdin: strings.NewReader(text)})

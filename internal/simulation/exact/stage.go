@@ -15,10 +15,10 @@ import (
 	"strings"
 )
 
-// The module that does not compile for wasip1, and the folder of its replacement.
+// The module that does not compile for wasip1, and the directory of its replacement.
 const (
 	sockaddrModule = "github.com/hashicorp/go-sockaddr"
-	sockaddrFolder = "internal/simulation/exact/sockaddr"
+	sockaddrDir    = "internal/simulation/exact/sockaddr"
 )
 
 // buildFlags are the flags of go build. They are part of the hash.
@@ -32,8 +32,8 @@ type sources struct {
 	files     []string // files of this module; slash-separated, relative to root, sorted
 }
 
-// listed contains the needed fields of a package in the output of go list.
-type listed struct {
+// listedPackage holds the fields of `go list -json` that collect needs.
+type listedPackage struct {
 	Dir    string
 	Module *struct{ Main bool }
 	GoFiles, SFiles, HFiles,
@@ -52,7 +52,7 @@ func collect(ctx context.Context, root, pkg string) (*sources, error) {
 		return nil, fmt.Errorf("%w: %w", ErrBuild, err)
 	}
 	for decoder := json.NewDecoder(bytes.NewReader(list)); ; {
-		var p listed
+		var p listedPackage
 		if err := decoder.Decode(&p); errors.Is(err, io.EOF) {
 			break
 		} else if err != nil {
@@ -69,11 +69,11 @@ func collect(ctx context.Context, root, pkg string) (*sources, error) {
 			s.files = append(s.files, filepath.ToSlash(filepath.Join(folder, name)))
 		}
 	}
-	standIn, err := sourceFiles(root, sockaddrFolder)
+	stub, err := sourceFiles(root, sockaddrDir)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNoSource, err)
 	}
-	s.files = append(s.files, standIn...)
+	s.files = append(s.files, stub...)
 	slices.Sort(s.files)
 	s.files = slices.Compact(s.files)
 	return s, nil
@@ -82,7 +82,7 @@ func collect(ctx context.Context, root, pkg string) (*sources, error) {
 // modFiles returns the names of the module's files outside its packages.
 func modFiles() []string { return []string{"go.mod", "go.sum"} }
 
-// hash returns a hash of everything that the result of a build depends on.
+// hash returns the cache key: a hash of the Go version, the build flags and all source files.
 func (s *sources) hash() (string, error) {
 	sum := sha256.New()
 	fmt.Fprintf(sum, "%q\n%q\n%q\n", s.goVersion, s.pkg, buildFlags)
@@ -116,13 +116,13 @@ func (s *sources) copyTo(dir string) error {
 			return err
 		}
 		if name == "go.mod" {
-			data = withReplace(data, "./"+sockaddrFolder)
+			data = withReplace(data, "./"+sockaddrDir)
 		}
 		if err := writeFile(filepath.Join(dir, filepath.FromSlash(name)), data); err != nil {
 			return err
 		}
 	}
-	return writeFile(filepath.Join(dir, filepath.FromSlash(sockaddrFolder), "go.mod"), sockaddrMod())
+	return writeFile(filepath.Join(dir, filepath.FromSlash(sockaddrDir), "go.mod"), sockaddrMod())
 }
 
 // WriteModfile writes the files that the go command needs to vet and build packages of this module
@@ -138,7 +138,7 @@ func WriteModfile(ctx context.Context, source, dir string) error {
 		return err
 	}
 	s := &sources{root: root}
-	names, err := sourceFiles(root, sockaddrFolder)
+	names, err := sourceFiles(root, sockaddrDir)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrNoSource, err)
 	}

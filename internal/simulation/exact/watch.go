@@ -8,16 +8,16 @@ import (
 )
 
 // errAbandoned is added to the error of a run that could not be stopped. A program that computes
-// without ever reading its clock continues in this process. It blocks the garbage collector, so the
+// without reading its clock keeps running in this process. It blocks the garbage collector, so the
 // process should exit soon.
-var errAbandoned = errors.New("exact: the program doesn't look at its clock and can't be ended")
+var errAbandoned = errors.New("exact: the program does not read its clock and cannot be stopped")
 
-// patience is how long a stopped program may take until it reads its clock.
-const patience = 10 * time.Second
+// stopTimeout is how long to wait for a stopped program to read its clock and exit.
+const stopTimeout = 10 * time.Second
 
-// watched calls run, which must be the only user of c. It stops the program when ctx ends, or when
-// the clock has stood still for limit. A negative limit disables that check.
-func watched(ctx context.Context, c *clock, limit time.Duration, run func() (uint64, error)) (uint64, error) {
+// runWithWatchdog calls run, which must be the only user of c. It stops the program when ctx is
+// done, or when the clock has not advanced for limit. A negative limit disables that check.
+func runWithWatchdog(ctx context.Context, c *clock, limit time.Duration, run func() (uint64, error)) (uint64, error) {
 	type outcome struct {
 		memory uint64
 		err    error
@@ -34,29 +34,29 @@ func watched(ctx context.Context, c *clock, limit time.Duration, run func() (uin
 		stuck = t.C
 	}
 	for moves := c.moves.Load(); ; {
-		var why error
+		var cause error
 		select {
 		case o := <-done:
 			return o.memory, o.err
 		case <-ctx.Done():
-			why = ctx.Err()
+			cause = ctx.Err()
 		case <-stuck:
 			// The clock is compared between ticks, so up to twice the limit may pass.
 			if now := c.moves.Load(); now != moves {
 				moves = now
 				continue
 			}
-			why = fmt.Errorf("%w since %v of real time", ErrStuck, limit)
+			cause = fmt.Errorf("%w since %v of real time", ErrStuck, limit)
 		}
-		c.stop(why)
+		c.stop(cause)
 		select {
 		case o := <-done:
-			if errors.Is(o.err, why) {
-				return o.memory, why // without the WebAssembly stack trace
+			if errors.Is(o.err, cause) {
+				return o.memory, cause // without the WebAssembly stack trace
 			}
 			return o.memory, o.err
-		case <-time.After(patience):
-			return 0, fmt.Errorf("%w; %w", why, errAbandoned)
+		case <-time.After(stopTimeout):
+			return 0, fmt.Errorf("%w; %w", cause, errAbandoned)
 		}
 	}
 }

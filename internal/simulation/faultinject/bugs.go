@@ -1,26 +1,25 @@
-// Package faultinject names faults that simulator tests plant in the shipped code, to show that the
-// simulator's invariants catch them. Code outside this module cannot name the type, and the zero
-// value plants nothing.
+// Package faultinject lists the bugs that simulator tests inject into production code, to verify
+// that the invariant checks detect them. Code outside this module cannot name the type, and the
+// zero value injects nothing.
 package faultinject
 
-// Bugs are faults that have been made, or easily could be, in a system of this kind. Each is
-// planted at the one place where the real code is correct.
+// Bugs selects realistic bugs to inject. Each flag is read at the place where the correct code
+// would prevent the bug.
 type Bugs struct {
 	StaleTable     bool // a node keeps departed owners in its table
 	ServeForeign   bool // a node serves calls for keys that it does not own
 	RetryAmbiguous bool // a call that may already have been executed is sent again although it is not idempotent
-	// LetInUnreachable makes members exchange states with a node although no member has reached it
-	// at its advertised address.
+	// LetInUnreachable makes members exchange state with a node that no member has reached at its
+	// advertised address.
 	LetInUnreachable bool
-	// FoundAlone makes a node found a cluster as soon as it finds no other node to ask. A name that
-	// resolves to one of its own addresses counts as no other node. The node also ignores all signs
-	// of another cluster.
+	// FoundAlone makes a node bootstrap a cluster as soon as it has no seed other than itself, and
+	// ignore all evidence of an existing cluster.
 	FoundAlone   bool
-	NoRefutation bool // members do not believe a suspected member that says it is alive
+	NoRefutation bool // members ignore the refutation of a suspected member
 	ForgetLeft   bool // a node does not remember which processes have left
-	TrustGossip  bool // a node says that calls reach every member that gossip reaches
+	TrustGossip  bool // a node reports every member that gossip reaches as reachable by TCP
 	OneTable     bool // the keys of every service belong to all members, whatever they serve
-	HealRarely   bool // a node looks for missing members only once a minute or less, and never visits them
-	HealOne      bool // a node looks for one missing member at a time, any of them, and never visits them
-	PacketsOnly  bool // a node tells of joins and leaves by packets, but makes no push/pulls for them
+	HealRarely   bool // a node tries to rejoin missing members at most once a minute, and never probes them
+	HealOne      bool // a node tries to rejoin one random missing member at a time, and never probes them
+	PacketsOnly  bool // a node announces joins and leaves only by UDP gossip, without a push/pull
 }

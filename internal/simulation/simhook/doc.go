@@ -1,6 +1,5 @@
-// Package simhook contains what the simulator may change in the shipped code. Nodes of one process
-// can share their ownership tables, and faults can be planted to show that the simulator finds
-// them. Each change of a table can be reported to the checker, and large simulations keep no
-// history of the changes. Outside the simulator no hook is set, because only this module can name
-// the types.
+// Package simhook defines the simulator's hooks into production code. They let nodes in one process
+// share ownership tables, inject bugs, report table changes to the invariant checks, and skip the
+// table history in large simulations. No hook is set outside the simulator, because only this
+// module can name the types.
 package simhook

@@ -12,13 +12,13 @@ type Hooks struct {
 	// Published, if not nil, is called with each change of the node's table before the node uses
 	// the new one. It must not use the node.
 	Published func(old, next *router.Table)
-	// Bugs are the planted faults.
+	// Bugs are the injected bugs.
 	Bugs faultinject.Bugs
 	// FailTest, if not nil, fails the test that runs the node. It turns on development checks.
 	FailTest func(error)
 }
 
-// TestFailer returns FailTest. A nil h has none.
+// TestFailer returns h.FailTest, or nil if h is nil.
 func (h *Hooks) TestFailer() func(error) {
 	if h == nil {
 		return nil
@@ -26,7 +26,7 @@ func (h *Hooks) TestFailer() func(error) {
 	return h.FailTest
 }
 
-// Planted returns the planted bugs. A nil h has none.
+// Planted returns h.Bugs, or no bugs if h is nil.
 func (h *Hooks) Planted() faultinject.Bugs {
 	if h == nil {
 		return faultinject.Bugs{}
@@ -49,7 +49,7 @@ func (h *Hooks) Publish(old, next *router.Table) {
 	}
 }
 
-// Accounts reports whether nodes should record what each table change moved.
+// Accounts reports whether nodes should record which partitions each table change moved.
 func (h *Hooks) Accounts() bool { return h == nil || h.Tables == nil || !h.Tables.later.Load() }
 
 // Diff returns the same moves as next.Diff(old). The caller must not change them.

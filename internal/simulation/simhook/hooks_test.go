@@ -62,7 +62,7 @@ func TestNoHooks(t *testing.T) {
 	}
 }
 
-func TestHooksAreTold(t *testing.T) {
+func TestHooksAreCalled(t *testing.T) {
 	var got []*router.Table
 	h := &Hooks{Published: func(old, next *router.Table) { got = append(got, old, next) }, Bugs: faultinject.Bugs{StaleTable: true}}
 	a, b := newTable(t, members(0, 3)), newTable(t, members(0, 4))
@@ -104,7 +104,7 @@ func TestTablesAreShared(t *testing.T) {
 }
 
 // Later changes when owners are computed, but not the result.
-func TestLater(t *testing.T) {
+func TestLazyTables(t *testing.T) {
 	tables := NewTables()
 	h := &Hooks{Tables: tables}
 	if !h.Accounts() {
@@ -178,7 +178,7 @@ func TestDiff(t *testing.T) {
 }
 
 // Many nodes request tables at once.
-func TestConcurrently(t *testing.T) {
+func TestConcurrentTables(t *testing.T) {
 	tables := NewTables()
 	h := &Hooks{Tables: tables}
 	var wg sync.WaitGroup

@@ -7,8 +7,8 @@ import (
 	"github.com/meshnode/meshnode/router"
 )
 
-// Tables creates each ownership table once for all nodes that share it. A table is a pure function
-// of the members and the parameters, so sharing saves time and memory but changes nothing else.
+// Tables caches ownership tables for all nodes of a simulation. A table is a pure function of the
+// members and the parameters, so sharing saves time and memory but changes nothing else.
 //
 // Invariant: tables holds the latest keepTables tables by fingerprint. moves holds the latest
 // keepMoves differences by the fingerprints of both tables.
@@ -36,9 +36,8 @@ func NewTables() *Tables {
 	return &Tables{tables: map[router.Fingerprint]*router.Table{}, moves: map[change]router.Moves{}}
 }
 
-// Later makes new tables compute owners only when they are first needed. It also makes nodes skip
-// the accounts of what each change moved. Use it for many nodes, each of which sees a different set
-// of members during a join.
+// Later makes new tables compute their owners lazily, and makes Hooks.Accounts false. Use it for
+// large clusters, in which each node sees a different member set during a join.
 func (t *Tables) Later() { t.later.Store(true) }
 
 // With returns the same table as old.With(members).

@@ -14,15 +14,14 @@ import (
 )
 
 const (
-	// firstRetry is the wait before an unanswered connection attempt is repeated. It doubles each
-	// time.
+	// firstRetry is the initial SYN retransmission timeout. It doubles with each attempt.
 	firstRetry = time.Second
 	// dialTries is the number of connection attempts. They take 127 seconds in all, as on Linux.
 	dialTries = 7
 )
 
 // Dial implements transport.Network. If either direction is blocked, it retries as TCP does until
-// ctx ends, for about two minutes at most.
+// ctx is done, for about two minutes at most.
 func (s *Stack) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
@@ -33,7 +32,7 @@ func (s *Stack) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	}
 	retry := firstRetry
 	for range dialTries {
-		s.host.awaitThaw()
+		s.host.awaitResume()
 		a, err := s.attempt(to)
 		if err != nil {
 			return fail(err)
@@ -47,7 +46,7 @@ func (s *Stack) Dial(ctx context.Context, addr string) (net.Conn, error) {
 				return fail(err)
 			}
 			if c != nil {
-				s.host.awaitThaw()
+				s.host.awaitResume()
 				return c, nil
 			}
 		}
@@ -59,38 +58,38 @@ func (s *Stack) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return fail(os.NewSyscallError("connect", syscall.ETIMEDOUT))
 }
 
-// lateError is the error of an operation that ran out of time. Like package net's, it matches the
-// context's error, which callers check for.
-type lateError struct{}
+// timeoutError is the error of an operation that timed out. Like the one in package net, it matches
+// context.DeadlineExceeded.
+type timeoutError struct{}
 
 // Error implements error.
-func (lateError) Error() string { return "i/o timeout" }
+func (timeoutError) Error() string { return "i/o timeout" }
 
 // Timeout and Temporary implement net.Error.
-func (lateError) Timeout() bool   { return true }
-func (lateError) Temporary() bool { return true }
+func (timeoutError) Timeout() bool   { return true }
+func (timeoutError) Temporary() bool { return true }
 
 // Is implements errors.Is.
-func (lateError) Is(target error) bool {
+func (timeoutError) Is(target error) bool {
 	return target == context.DeadlineExceeded || target == os.ErrDeadlineExceeded
 }
 
-// dialError returns the error of a dial whose context ended with err.
+// dialError converts a context error to the error that package net returns for it.
 func dialError(err error) error {
 	if err == context.DeadlineExceeded {
-		return lateError{}
+		return timeoutError{}
 	}
 	return err
 }
 
-// attempt is the outcome of one try to open a stream.
+// attempt is the outcome of one connection attempt.
 type attempt struct {
 	wait     time.Duration // a round trip, if there is an answer
 	answered bool
 	number   uint64 // of this attempt on its link
 }
 
-// attempt sends the first packet of a stream and returns how long the answer takes.
+// attempt simulates a SYN and returns whether and when it is answered.
 func (s *Stack) attempt(to netip.AddrPort) (attempt, error) {
 	n := s.host.net
 	n.mu.Lock()
@@ -105,10 +104,10 @@ func (s *Stack) attempt(to netip.AddrPort) (attempt, error) {
 	there, back := n.linkLocked(s.host, host), n.linkLocked(host, s.host)
 	there.conns++
 	number := there.conns
-	n.noteLocked(EventDial, s.host.name, host.name, number, nil)
+	n.traceLocked(EventDial, s.host.name, host.name, number, nil)
 	lost := chance(there.rules.Loss, roll(there.hash, number, rollOpenLoss)) ||
 		chance(back.rules.Loss, roll(back.hash, number, rollAcceptLoss))
-	if lost || host.dark || !n.openLocked(s.host, host) || !n.openLocked(host, s.host) {
+	if lost || host.poweredOff || !n.openLocked(s.host, host) || !n.openLocked(host, s.host) {
 		return attempt{}, nil
 	}
 	wait := there.rules.Latency.Draw(roll(there.hash, number, rollOpen)) +
@@ -116,8 +115,8 @@ func (s *Stack) attempt(to netip.AddrPort) (attempt, error) {
 	return attempt{wait: wait, answered: true, number: number}, nil
 }
 
-// connect creates the stream after an answered attempt. It returns nil, nil if there was no answer
-// after all: the backlog was full, or the host went away in the meantime.
+// connect creates the stream after an answered attempt. It returns nil, nil if the attempt must be
+// retried, because the backlog is full or the host has moved or lost power since.
 func (s *Stack) connect(to netip.AddrPort, number uint64) (net.Conn, error) {
 	n := s.host.net
 	n.mu.Lock()
@@ -126,7 +125,7 @@ func (s *Stack) connect(to netip.AddrPort, number uint64) (net.Conn, error) {
 	case s.dead:
 		n.mu.Unlock()
 		return nil, net.ErrClosed
-	case host.addr != to.Addr() || host.dark:
+	case host.addr != to.Addr() || host.poweredOff:
 		n.mu.Unlock()
 		return nil, nil
 	}
@@ -135,13 +134,13 @@ func (s *Stack) connect(to netip.AddrPort, number uint64) (net.Conn, error) {
 		l = host.stack.listeners[to.Port()]
 	}
 	if l == nil {
-		n.noteLocked(EventRefused, s.host.name, to.String(), 0, nil)
+		n.traceLocked(EventRefused, s.host.name, to.String(), 0, nil)
 		n.mu.Unlock()
 		return nil, os.NewSyscallError("connect", syscall.ECONNREFUSED)
 	}
 	near, far := n.pairLocked(s, l.stack, netip.AddrPortFrom(s.host.addr, s.freePortLocked()), to, number)
-	s.keepLocked(near)
-	l.stack.keepLocked(far)
+	s.trackLocked(near)
+	l.stack.trackLocked(far)
 	n.mu.Unlock()
 	if !l.offer(far) {
 		far.abandon(false)
@@ -156,7 +155,7 @@ func (s *Stack) Resolve(ctx context.Context, host string) ([]netip.Addr, error) 
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return []netip.Addr{ip}, nil
 	}
-	s.host.awaitThaw()
+	s.host.awaitResume()
 	n := s.host.net
 	n.mu.Lock()
 	answer, ok := n.names[host]
@@ -167,7 +166,7 @@ func (s *Stack) Resolve(ctx context.Context, host string) ([]netip.Addr, error) 
 		return nil, opError("lookup", "udp", nil, nil, net.ErrClosed)
 	case !pause.For(ctx, answer.delay):
 		err := dialError(ctx.Err())
-		return nil, &net.DNSError{UnwrapErr: err, Err: err.Error(), Name: host, IsTimeout: err == lateError{}}
+		return nil, &net.DNSError{UnwrapErr: err, Err: err.Error(), Name: host, IsTimeout: err == timeoutError{}}
 	case !ok:
 		return nil, &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}
 	case answer.err != nil:

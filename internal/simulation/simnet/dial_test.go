@@ -20,7 +20,7 @@ const (
 // A dial that gets no answer is retried after 1, 3, 7... seconds.
 func TestDialRetries(t *testing.T) {
 	for _, cutBack := range []bool{false, true} {
-		inWorld(t, slowLink, func(w *world) {
+		runTestNet(t, slowLink, func(w *testNet) {
 			l := w.listen(w.b)
 			heal := w.cut(w.a, w.b)
 			if cutBack {
@@ -39,13 +39,13 @@ func TestDialRetries(t *testing.T) {
 	}
 }
 
-// Streams opened at the same time have independent fates.
-func TestDialsAreDifferent(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+// Concurrent dials are lost and delayed independently.
+func TestDialsAreIndependent(t *testing.T) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		addr := w.listen(w.b).Addr().String()
 		var mu sync.Mutex
 		var wg sync.WaitGroup
-		fates := map[uint64]bool{}
+		arrivalTimes := map[uint64]bool{}
 		for range 5 {
 			wg.Go(func() {
 				c, err := w.a.Dial(w.Context(), addr)
@@ -55,32 +55,32 @@ func TestDialsAreDifferent(t *testing.T) {
 				}
 				mu.Lock()
 				defer mu.Unlock()
-				fates[c.(*conn).out.hash], fates[c.(*conn).in.hash] = true, true
+				arrivalTimes[c.(*conn).out.hash], arrivalTimes[c.(*conn).in.hash] = true, true
 			})
 		}
 		wg.Wait()
-		if len(fates) != 10 {
-			w.Errorf("%d fates of 10 pipes", len(fates))
+		if len(arrivalTimes) != 10 {
+			w.Errorf("%d fates of 10 pipes", len(arrivalTimes))
 		}
 	})
 }
 
-func TestDialEnds(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+func TestDialErrors(t *testing.T) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		l := w.listen(w.b)
 		w.cut(w.a, w.b)
-		w.dials(w.within(5*time.Second), w.a, l.Addr().String(), context.DeadlineExceeded, 5*time.Second)
-		w.dials(w.within(5*time.Second), w.a, l.Addr().String(), os.ErrDeadlineExceeded, 5*time.Second)
+		w.expectDialError(w.within(5*time.Second), w.a, l.Addr().String(), context.DeadlineExceeded, 5*time.Second)
+		w.expectDialError(w.within(5*time.Second), w.a, l.Addr().String(), os.ErrDeadlineExceeded, 5*time.Second)
 		_, err := w.a.Dial(w.within(time.Second), l.Addr().String())
 		if !isTimeout(err) {
 			w.Errorf("%v is no timeout", err)
 		}
 		ctx, cancel := context.WithCancel(w.Context())
 		time.AfterFunc(1500*time.Millisecond, cancel)
-		w.dials(ctx, w.a, l.Addr().String(), context.Canceled, 1500*time.Millisecond)
-		w.dials(ctx, w.a, l.Addr().String(), context.Canceled, 0)
-		w.dials(w.Context(), w.a, l.Addr().String(), syscall.ETIMEDOUT, 127*time.Second) // it does not go on forever
-		w.dials(w.within(time.Minute), w.a, "10.7.7.7:1", context.DeadlineExceeded, time.Minute)
+		w.expectDialError(ctx, w.a, l.Addr().String(), context.Canceled, 1500*time.Millisecond)
+		w.expectDialError(ctx, w.a, l.Addr().String(), context.Canceled, 0)
+		w.expectDialError(w.Context(), w.a, l.Addr().String(), syscall.ETIMEDOUT, 127*time.Second) // it does not go on forever
+		w.expectDialError(w.within(time.Minute), w.a, "10.7.7.7:1", context.DeadlineExceeded, time.Minute)
 		if c, err := w.a.Dial(w.Context(), "b:1"); c != nil || err == nil {
 			w.Error("a name is no address")
 		}
@@ -88,19 +88,19 @@ func TestDialEnds(t *testing.T) {
 }
 
 // A machine that loses its power or its address during a dial does not refuse the dial.
-func TestDialMeetsPowerOff(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+func TestPowerOffDuringDial(t *testing.T) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		addr := w.listen(w.b).Addr().String()
 		time.AfterFunc(oneWay, w.b.host.PowerOff)
-		w.dials(w.within(time.Minute), w.a, addr, context.DeadlineExceeded, time.Minute)
+		w.expectDialError(w.within(time.Minute), w.a, addr, context.DeadlineExceeded, time.Minute)
 		w.b.host.Boot()
 		time.AfterFunc(oneWay, w.b.host.Kill)
-		w.dials(w.within(time.Minute), w.a, addr, errRefused, 2*oneWay)
+		w.expectDialError(w.within(time.Minute), w.a, addr, errRefused, 2*oneWay)
 	})
 }
 
 func TestListen(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		l := w.listen(w.b)
 		for addr, want := range map[string]error{
 			l.Addr().String(): syscall.EADDRINUSE,
@@ -123,25 +123,25 @@ func TestListen(t *testing.T) {
 		if err := l.Close(); !errors.Is(err, net.ErrClosed) {
 			w.Errorf("second close: %v", err)
 		}
-		w.dials(w.Context(), w.a, l.Addr().String(), errRefused, 2*oneWay)
+		w.expectDialError(w.Context(), w.a, l.Addr().String(), errRefused, 2*oneWay)
 	})
 }
 
 // Closing a listener resets the streams that it has not accepted.
 func TestListenerCloses(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		l := w.listen(w.b)
 		c, err := w.a.Dial(w.Context(), l.Addr().String())
 		if err != nil {
 			w.Fatal(err)
 		}
 		_ = l.Close()
-		w.fails(c, reset, oneWay)
+		w.expectReadError(c, reset, oneWay)
 	})
 }
 
 func TestBacklog(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		l := w.listen(w.b)
 		for range backlog {
 			if _, err := w.a.Dial(w.Context(), l.Addr().String()); err != nil {
@@ -158,7 +158,7 @@ func TestBacklog(t *testing.T) {
 }
 
 func TestResolve(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		addrs := []netip.Addr{netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2")}
 		w.net.SetName("good", time.Second, nil, addrs...)
 		w.net.SetName("bad", 0, errors.New("server misbehaving"))
@@ -197,7 +197,7 @@ func TestResolve(t *testing.T) {
 
 // A dead process can no longer use its network.
 func TestDeadStack(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		p, l := w.packets(w.a), w.listen(w.a)
 		w.net.SetName("name", 0, nil)
 		w.a.host.Boot()

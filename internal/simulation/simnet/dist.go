@@ -16,7 +16,7 @@ const (
 	KindPareto
 )
 
-// maxDelay bounds every draw. An unbounded tail would hold up a run.
+// maxDelay caps every sample. An unbounded tail would stall a run.
 const maxDelay = time.Minute
 
 // Dist is a distribution of delays. The zero value means no delay. Draws are between zero and one
@@ -76,11 +76,11 @@ func mix(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// The decisions that need a random number. Each decision about a packet uses its own.
+// The kinds of random decision. Each decision about a packet uses its own random number.
 const (
 	rollDelay uint64 = iota + 1
 	rollLoss
-	rollDouble
+	rollDuplicate
 	rollReorder
 	rollLate
 	rollAnswer   // delay of a reset that answers a segment
@@ -97,8 +97,9 @@ const rollBits = 4
 
 const _ = uint(1<<rollBits - rollKinds) // the kinds must fit into rollBits
 
-// roll returns the random number for decision what about packet number seq on a link.
-func roll(link, seq, what uint64) uint64 { return mix(link ^ mix(seq<<rollBits|what)) }
+// roll returns the random number for one kind of decision about packet seq on a link. It is a pure
+// hash, so it does not depend on goroutine scheduling.
+func roll(link, seq, kind uint64) uint64 { return mix(link ^ mix(seq<<rollBits|kind)) }
 
-// chance reports whether an event of probability p happens.
+// chance maps the random number r to true with probability p.
 func chance(p float64, r uint64) bool { return p > 0 && unit(r) < p }

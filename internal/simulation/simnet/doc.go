@@ -1,6 +1,6 @@
 // Package simnet is an in-memory network for simulations: hosts, links between them, datagrams and
 // streams, with the faults of real networks. A [Stack] is one process's view of the network. It
-// implements transport.Network, so everything above it is the shipped code.
+// implements transport.Network, so everything above it is production code.
 //
 //	net := simnet.New(simnet.Config{Seed: 1, Link: simnet.Link{Latency: simnet.Constant(time.Millisecond)}})
 //	a := net.Host("a", netip.MustParseAddr("10.0.0.1")).Boot()
@@ -15,10 +15,10 @@
 // queue with its due time, and the receiver waits for that time. Every wait uses sync.Cond, which a
 // bubble recognizes, and no mutex is held across it.
 //
-// # Chance
+// # Randomness
 //
 // Whether a packet is lost, duplicated or delayed is a hash of the seed, the link and the packet's
-// number on that link. It never comes from a shared random source, so a packet's fate does not
+// number on that link. It never comes from a shared random source, so the outcome does not
 // depend on the order in which goroutines run.
 //
 // # Streams
@@ -33,10 +33,10 @@
 // only when it is back at the same address. A reset that is lost in a cut is not sent again. The
 // other end learns of it when it next sends something itself.
 //
-// # Processes that end
+// # Process exit
 //
-// A Stack belongs to one process. When that process ends, data in flight to it is refused (streams)
-// or lost (packets), while data it has already sent still arrives. Its pending calls end with
+// A Stack belongs to one process. When that process exits, data in flight to it is refused (streams)
+// or lost (packets), while data it has already sent still arrives. Its pending calls fail with
 // net.ErrClosed. Errors are those of package net: a *net.OpError around net.ErrClosed, a deadline
 // error, or the system's error number.
 //
@@ -46,5 +46,5 @@
 // sender, and the sender never gives up. A paused host stops at its next use of the network, not
 // between two instructions. Timers that touch no socket keep running, and Close and deadlines have
 // no effect. If several goroutines send on one link at the same instant, the order of their packets
-// is up to them.
+// depends on the scheduler.
 package simnet

@@ -20,18 +20,18 @@ func TestCut(t *testing.T) {
 		{201 * time.Millisecond, 399 * time.Millisecond},
 		{10 * time.Second, 2600 * time.Millisecond}, // 12.6 s
 	} {
-		inWorld(t, slowLink, func(w *world) {
+		runTestNet(t, slowLink, func(w *testNet) {
 			near, far := w.connect(w.a, w.b)
 			w.send(near, "before")
 			heal := w.cut(w.a, w.b)
 			w.send(near, "one ")
-			w.gets(far, "before", oneWay) // it was in flight
-			w.send(far, "back")           // the other direction is open
-			w.gets(near, "back", oneWay)
-			w.silent(far, c.healed-2*oneWay)
+			w.expectRead(far, "before", oneWay) // it was in flight
+			w.send(far, "back")                 // the other direction is open
+			w.expectRead(near, "back", oneWay)
+			w.expectNoData(far, c.healed-2*oneWay)
 			w.send(near, "two")
 			heal()
-			w.gets(far, "one two", c.then+oneWay)
+			w.expectRead(far, "one two", c.then+oneWay)
 			w.idle(near, far)
 		})
 	}
@@ -40,32 +40,32 @@ func TestCut(t *testing.T) {
 // A second cut before the retransmission does not hold back data that is already on its way. Data
 // written after that waits for its own retransmission.
 func TestCutAgain(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		near, far := w.connect(w.a, w.b)
 		heal := w.cut(w.a, w.b)
 		w.send(near, "a")
 		heal()
 		heal = w.cut(w.a, w.b)
 		w.send(near, "b")
-		w.gets(far, "a", oneWay)
-		w.silent(far, time.Second)
+		w.expectRead(far, "a", oneWay)
+		w.expectNoData(far, time.Second)
 		heal()
-		w.gets(far, "b", 1400*time.Millisecond-time.Second-oneWay+oneWay)
+		w.expectRead(far, "b", 1400*time.Millisecond-time.Second-oneWay+oneWay)
 		heal() // a second call does nothing
 	})
 }
 
 // The end of a stream arrives after the cut has healed, and after the data written before it.
 func TestCloseBehindCut(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		near, far := w.connect(w.a, w.b)
 		heal := w.cut(w.a, w.b)
 		w.send(near, "bye")
 		_ = near.Close()
-		w.silent(far, time.Second)
+		w.expectNoData(far, time.Second)
 		heal()
-		w.gets(far, "bye", 400*time.Millisecond+oneWay)
-		w.fails(far, io.EOF, 0)
+		w.expectRead(far, "bye", 400*time.Millisecond+oneWay)
+		w.expectReadError(far, io.EOF, 0)
 		_ = far.Close()
 		w.idle(near, far)
 	})
@@ -73,18 +73,18 @@ func TestCloseBehindCut(t *testing.T) {
 
 // No answer passes a cut, not even a reset from the kernel.
 func TestNoResetThroughCut(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		for _, cuts := range [][2]*Stack{{w.a, w.b}, {w.b, w.a}} {
 			near, far := w.connect(w.a, w.b)
 			heal := w.cut(cuts[0], cuts[1])
 			_ = far.Close()
-			pass(time.Second)
+			advance(time.Second)
 			w.send(near, "to nobody")
-			pass(time.Minute)
+			advance(time.Minute)
 			w.send(near, "still to nobody")
 			heal()
-			pass(time.Minute)
-			w.refuses(near, reset)
+			advance(time.Minute)
+			w.expectWriteError(near, reset)
 			_ = near.Close()
 			w.idle(near, far)
 		}
@@ -92,15 +92,15 @@ func TestNoResetThroughCut(t *testing.T) {
 }
 
 func TestKillResets(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		near, far := w.connect(w.a, w.b)
 		w.send(far, "last words")
 		w.b.host.Kill()
-		w.fails(far, net.ErrClosed, 0)
-		w.gets(near, "last words", oneWay)
-		w.fails(near, reset, 1)
-		w.refuses(near, reset)
-		w.dials(w.Context(), w.a, "10.0.0.2:7", errRefused, 2*oneWay)
+		w.expectReadError(far, net.ErrClosed, 0)
+		w.expectRead(near, "last words", oneWay)
+		w.expectReadError(near, reset, 1)
+		w.expectWriteError(near, reset)
+		w.expectDialError(w.Context(), w.a, "10.0.0.2:7", errRefused, 2*oneWay)
 		if w.b.host.Running() || w.net.Reaches(w.a.host, w.b.host) {
 			w.Error("it runs")
 		}
@@ -110,21 +110,21 @@ func TestKillResets(t *testing.T) {
 // If a process dies behind a cut, its peer learns of it when it sends something after the cut has
 // healed.
 func TestKillBehindCut(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		near, _ := w.connect(w.a, w.b)
 		heal := w.cut(w.b, w.a)
 		w.b.host.Kill()
-		w.silent(near, time.Minute)
+		w.expectNoData(near, time.Minute)
 		heal()
-		w.silent(near, time.Minute)
+		w.expectNoData(near, time.Minute)
 		w.send(near, "anybody?")
-		w.fails(near, reset, 2*oneWay)
+		w.expectReadError(near, reset, 2*oneWay)
 	})
 }
 
 // Peers of a powered-off machine learn nothing until it is up again.
 func TestPowerOff(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		near, far := w.connect(w.a, w.b)
 		waiting, err := w.a.Dial(w.Context(), w.listen(w.b).Addr().String()) // no process accepts it
 		if err != nil {
@@ -133,24 +133,24 @@ func TestPowerOff(t *testing.T) {
 		w.send(far, "last words")
 		w.send(near, "under way")
 		w.b.host.PowerOff()
-		w.gets(near, "last words", oneWay)
-		w.silent(near, time.Minute)
-		w.silent(waiting, time.Minute)
-		w.dials(w.within(time.Minute), w.a, "10.0.0.2:7", os.ErrDeadlineExceeded, time.Minute)
+		w.expectRead(near, "last words", oneWay)
+		w.expectNoData(near, time.Minute)
+		w.expectNoData(waiting, time.Minute)
+		w.expectDialError(w.within(time.Minute), w.a, "10.0.0.2:7", os.ErrDeadlineExceeded, time.Minute)
 		w.b.host.Boot()
 		// "under way" was retransmitted all the time, most recently after 222.2 s.
-		w.fails(near, reset, 222200*time.Millisecond-oneWay-3*time.Minute+2*oneWay)
-		w.refuses(near, reset)
-		w.refuses(waiting, reset)
-		w.dials(w.Context(), w.a, "10.0.0.2:7", errRefused, 2*oneWay)
+		w.expectReadError(near, reset, 222200*time.Millisecond-oneWay-3*time.Minute+2*oneWay)
+		w.expectWriteError(near, reset)
+		w.expectWriteError(waiting, reset)
+		w.expectDialError(w.Context(), w.a, "10.0.0.2:7", errRefused, 2*oneWay)
 		_, _ = near.Close(), waiting.Close()
 		w.idle(near, waiting)
 	})
 }
 
 // Data is not retransmitted if its process closed the stream before the machine lost power.
-func TestPowerOffForgets(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+func TestNoRetransmitAfterPowerOff(t *testing.T) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		near, far := w.connect(w.a, w.b)
 		heal := w.cut(w.b, w.a)
 		w.send(far, "behind the cut")
@@ -158,16 +158,16 @@ func TestPowerOffForgets(t *testing.T) {
 		w.b.host.PowerOff()
 		w.b.host.Boot()
 		heal()
-		w.silent(near, time.Hour)
+		w.expectNoData(near, time.Hour)
 		_ = near.Close()
-		pass(time.Hour)
+		advance(time.Hour)
 		w.idle(near, far)
 	})
 }
 
 // A host that moved answers at its new address, and nothing answers at the old one.
 func TestMove(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		p, q := w.packets(w.a), w.packets(w.b)
 		near, _ := w.connect(w.a, w.b)
 		w.b.host.PowerOff()
@@ -176,10 +176,10 @@ func TestMove(t *testing.T) {
 		if got := b.Host().Addr().String(); got != "10.0.1.2" {
 			w.Errorf("its address is %s", got)
 		}
-		w.dials(w.within(time.Minute), w.a, "10.0.0.2:7", os.ErrDeadlineExceeded, time.Minute)
-		w.dials(w.Context(), w.a, "10.0.1.2:7", errRefused, 2*oneWay)
+		w.expectDialError(w.within(time.Minute), w.a, "10.0.0.2:7", os.ErrDeadlineExceeded, time.Minute)
+		w.expectDialError(w.Context(), w.a, "10.0.1.2:7", errRefused, 2*oneWay)
 		w.send(near, "to the old address")
-		w.silent(near, time.Hour) // not even a reset
+		w.expectNoData(near, time.Hour) // not even a reset
 		w.post(p, q, "to the old address")
 		if _, err := b.Listen(w.Context(), "10.0.0.2:7"); !errors.Is(err, errNotHere) {
 			w.Errorf("listening at the old address: %v", err)
@@ -194,48 +194,48 @@ func TestMove(t *testing.T) {
 }
 
 func TestHalfOpen(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		near, far := w.connect(w.a, w.b)
 		w.send(near, "arrived")
-		pass(2 * oneWay)
+		advance(2 * oneWay)
 		w.send(near, "under way")
 		w.net.HalfOpen(w.a.host, w.b.host)
-		w.gets(far, "arrived", 0)
+		w.expectRead(far, "arrived", 0)
 		w.send(near, "into the void")
 		w.send(far, "into the void")
-		w.silent(near, time.Minute)
-		w.silent(far, time.Minute)
+		w.expectNoData(near, time.Minute)
+		w.expectNoData(far, time.Minute)
 		_ = near.Close() // the other end does not learn of this either
-		w.silent(far, time.Minute)
+		w.expectNoData(far, time.Minute)
 		w.a.host.Kill()
-		w.silent(far, time.Minute)
+		w.expectNoData(far, time.Minute)
 		_ = far.SetWriteDeadline(time.Now().Add(time.Minute))
-		if n, err := far.Write(make([]byte, pipeRoom)); n != pipeRoom-len("into the void") || !isTimeout(err) {
+		if n, err := far.Write(make([]byte, pipeCapacity)); n != pipeCapacity-len("into the void") || !isTimeout(err) {
 			w.Errorf("wrote %d, %v", n, err)
 		}
 		w.a.host.Boot()
 		fresh, back := w.connect(w.c, w.b) // other hosts are not affected
 		w.send(fresh, "new")
-		w.gets(back, "new", oneWay)
+		w.expectRead(back, "new", oneWay)
 	})
 }
 
 func TestReset(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		near, far := w.connect(w.a, w.b)
 		other, end := w.connect(w.c, w.b)
 		var wg sync.WaitGroup
-		wg.Go(func() { w.fails(near, reset, time.Second) })
+		wg.Go(func() { w.expectReadError(near, reset, time.Second) })
 		wg.Go(func() {
-			if _, err := near.Write(make([]byte, 2*pipeRoom)); !errors.Is(err, reset) {
+			if _, err := near.Write(make([]byte, 2*pipeCapacity)); !errors.Is(err, reset) {
 				w.Errorf("write: %v", err)
 			}
 		})
-		pass(time.Second)
+		advance(time.Second)
 		w.net.Reset(w.b.host, w.a.host)
 		wg.Wait()
 		w.send(other, "x")
-		w.gets(end, "x", oneWay)
+		w.expectRead(end, "x", oneWay)
 		if err := errors.Join(near.Close(), far.Close()); err != nil {
 			w.Error(err)
 		}
@@ -245,26 +245,26 @@ func TestReset(t *testing.T) {
 
 // A reset does not overtake what was written before it.
 func TestResetComesLast(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		near, far := w.connect(w.a, w.b)
 		w.send(far, "slow")
 		w.net.AddRule(Rule{Match: func(*Host, *Host) bool { return true }, Apply: func(l *Link) { l.Latency = Dist{} }})
 		w.b.host.Kill()
-		w.gets(near, "slow", oneWay)
-		w.fails(near, reset, 1)
+		w.expectRead(near, "slow", oneWay)
+		w.expectReadError(near, reset, 1)
 	})
 }
 
 // A segment that awaits retransmission does not keep the line busy until then.
 func TestRetransmissionLeavesLineFree(t *testing.T) {
-	inWorld(t, Config{Link: Link{Bandwidth: 1_000_000}}, func(w *world) {
+	runTestNet(t, Config{Link: Link{Bandwidth: 1_000_000}}, func(w *testNet) {
 		near, _ := w.connect(w.a, w.b)
 		heal := w.cut(w.a, w.b)
 		w.send(near, "x")
-		pass(10 * time.Second)
+		advance(10 * time.Second)
 		heal() // the next retransmission is 2.6 s away
 		other, end := w.connect(w.a, w.b)
 		w.send(other, "y")
-		w.gets(end, "y", 2*time.Microsecond)
+		w.expectRead(end, "y", 2*time.Microsecond)
 	})
 }

@@ -22,20 +22,20 @@ const oneWay = 10 * time.Millisecond
 
 var slowLink = Config{Seed: 1, Link: Link{Latency: Constant(oneWay)}}
 
-// world is a network with three running hosts.
-type world struct {
+// testNet is a network with three running hosts.
+type testNet struct {
 	*testing.T
 	net     *Net
 	a, b, c *Stack
 }
 
-// inWorld runs a test in virtual time. It returns only when all goroutines have ended.
-func inWorld(t *testing.T, cfg Config, f func(*world)) {
+// runTestNet runs a test in virtual time and waits for all its goroutines.
+func runTestNet(t *testing.T, cfg Config, f func(*testNet)) {
 	t.Helper()
 	simtime.Test(t, func(t *testing.T) {
 		n := New(cfg)
 		boot := func(name, addr string) *Stack { return n.Host(name, netip.MustParseAddr(addr)).Boot() }
-		w := &world{t, n, boot("a", "10.0.0.1"), boot("b", "10.0.0.2"), boot("c", "10.0.0.3")}
+		w := &testNet{t, n, boot("a", "10.0.0.1"), boot("b", "10.0.0.2"), boot("c", "10.0.0.3")}
 		f(w)
 		for _, h := range n.Hosts() {
 			h.Kill()
@@ -44,13 +44,13 @@ func inWorld(t *testing.T, cfg Config, f func(*world)) {
 }
 
 // within returns a context that ends after d.
-func (w *world) within(d time.Duration) context.Context {
+func (w *testNet) within(d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(w.Context(), d)
 	w.Cleanup(cancel)
 	return ctx
 }
 
-func (w *world) listen(s *Stack) net.Listener {
+func (w *testNet) listen(s *Stack) net.Listener {
 	w.Helper()
 	l, err := s.Listen(w.Context(), netip.AddrPortFrom(s.Host().Addr(), 0).String())
 	if err != nil {
@@ -59,7 +59,7 @@ func (w *world) listen(s *Stack) net.Listener {
 	return l
 }
 
-func (w *world) packets(s *Stack) net.PacketConn {
+func (w *testNet) packets(s *Stack) net.PacketConn {
 	w.Helper()
 	p, err := s.ListenPacket(w.Context(), netip.AddrPortFrom(s.Host().Addr(), 0).String())
 	if err != nil {
@@ -69,7 +69,7 @@ func (w *world) packets(s *Stack) net.PacketConn {
 }
 
 // connect opens a stream and returns both ends.
-func (w *world) connect(from, to *Stack) (near, far net.Conn) {
+func (w *testNet) connect(from, to *Stack) (near, far net.Conn) {
 	w.Helper()
 	l := w.listen(to)
 	defer l.Close()
@@ -84,7 +84,7 @@ func (w *world) connect(from, to *Stack) (near, far net.Conn) {
 }
 
 // cut cuts one direction until heal is called.
-func (w *world) cut(from, to *Stack) (heal func()) {
+func (w *testNet) cut(from, to *Stack) (heal func()) {
 	id := w.net.AddRule(Rule{
 		Match: func(x, y *Host) bool { return x == from.host && y == to.host },
 		Apply: func(l *Link) { l.Cut = true },
@@ -93,15 +93,15 @@ func (w *world) cut(from, to *Stack) (heal func()) {
 }
 
 // send writes the whole text.
-func (w *world) send(c net.Conn, text string) {
+func (w *testNet) send(c net.Conn, text string) {
 	w.Helper()
 	if n, err := c.Write([]byte(text)); n != len(text) || err != nil {
 		w.Fatalf("write of %q: %d, %v", text, n, err)
 	}
 }
 
-// gets reads a text, which must arrive after exactly the given time.
-func (w *world) gets(c net.Conn, text string, after time.Duration) {
+// expectRead reads a text, which must arrive after exactly the given time.
+func (w *testNet) expectRead(c net.Conn, text string, after time.Duration) {
 	w.Helper()
 	start, b := time.Now(), make([]byte, len(text))
 	if _, err := io.ReadFull(c, b); err != nil || string(b) != text {
@@ -110,8 +110,8 @@ func (w *world) gets(c net.Conn, text string, after time.Duration) {
 	w.took(start, after)
 }
 
-// fails reads once. The read must fail with want after exactly the given time.
-func (w *world) fails(c net.Conn, want error, after time.Duration) {
+// expectReadError reads once. The read must fail with want after exactly the given time.
+func (w *testNet) expectReadError(c net.Conn, want error, after time.Duration) {
 	w.Helper()
 	start := time.Now()
 	if n, err := c.Read(make([]byte, 1)); n != 0 || !errors.Is(err, want) {
@@ -120,8 +120,8 @@ func (w *world) fails(c net.Conn, want error, after time.Duration) {
 	w.took(start, after)
 }
 
-// refuses writes until a write fails, which must be soon.
-func (w *world) refuses(c net.Conn, want error) {
+// expectWriteError writes until a write fails, which must be soon.
+func (w *testNet) expectWriteError(c net.Conn, want error) {
 	w.Helper()
 	for range 10 {
 		if _, err := c.Write([]byte("x")); err != nil {
@@ -130,28 +130,28 @@ func (w *world) refuses(c net.Conn, want error) {
 			}
 			return
 		}
-		pass(10 * oneWay)
+		advance(10 * oneWay)
 	}
 	w.Fatalf("writes go on; want %v", want)
 }
 
-// silent checks that a read gets nothing for d.
-func (w *world) silent(c net.Conn, d time.Duration) {
+// expectNoData checks that a read gets nothing for d.
+func (w *testNet) expectNoData(c net.Conn, d time.Duration) {
 	w.Helper()
 	_ = c.SetReadDeadline(time.Now().Add(d))
-	w.fails(c, os.ErrDeadlineExceeded, d)
+	w.expectReadError(c, os.ErrDeadlineExceeded, d)
 	_ = c.SetReadDeadline(time.Time{})
 }
 
-func (w *world) took(start time.Time, want time.Duration) {
+func (w *testNet) took(start time.Time, want time.Duration) {
 	w.Helper()
 	if took := time.Since(start); took != want {
 		w.Fatalf("took %v, want %v", took, want)
 	}
 }
 
-// dials tries to open a stream. The attempt must fail.
-func (w *world) dials(ctx context.Context, from *Stack, addr string, want error, after time.Duration) {
+// expectDialError checks that a dial fails.
+func (w *testNet) expectDialError(ctx context.Context, from *Stack, addr string, want error, after time.Duration) {
 	w.Helper()
 	start := time.Now()
 	c, err := from.Dial(ctx, addr)
@@ -162,7 +162,7 @@ func (w *world) dials(ctx context.Context, from *Stack, addr string, want error,
 }
 
 // idle checks that a stream's ends hold no data and have no timer set.
-func (w *world) idle(ends ...net.Conn) {
+func (w *testNet) idle(ends ...net.Conn) {
 	w.Helper()
 	for _, end := range ends {
 		for _, p := range []*pipe{end.(*conn).in, end.(*conn).out} {
@@ -188,5 +188,5 @@ func isTimeout(err error) bool {
 
 const reset = syscall.ECONNRESET
 
-// pass lets virtual time pass. Call it only inside a world.
-func pass(d time.Duration) { <-time.After(d) }
+// advance sleeps in virtual time.
+func advance(d time.Duration) { <-time.After(d) }

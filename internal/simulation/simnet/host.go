@@ -7,34 +7,35 @@ import (
 	"time"
 )
 
-// Host is a machine with one address and at most one process that uses it.
+// Host is a simulated machine with one address and at most one running process.
 //
-// Invariant: stack belongs to the running process and is nil while none runs. Whatever a former
-// process still does has no effect, because its Stack is dead.
+// Invariant: stack belongs to the running process and is nil if there is none. Goroutines of an
+// earlier process have no effect on the network, because their Stack is dead.
 type Host struct {
 	net  *Net
 	name string
 	hash uint64
 
 	// Guarded by Net.mu:
-	addr  netip.Addr
-	stack *Stack
-	dark  bool // powered off: it does not even refuse connections
+	addr       netip.Addr
+	stack      *Stack
+	poweredOff bool // powered off: it does not even refuse connections
 
-	pace pace
+	cpu cpu
 }
 
-// pace controls how fast a host processes what has arrived for it.
-type pace struct {
-	mu     sync.Mutex
-	paused bool
-	thaw   chan struct{} // closed by Resume; nil while the host runs
-	slow   time.Duration // processing time per delivery
-	free   time.Time     // when the last delivery is processed
-	bytes  Traffic
+// cpu models the processing speed of a host, which may be paused or slow. Its mutex also guards the
+// traffic counters.
+type cpu struct {
+	mu        sync.Mutex
+	paused    bool
+	resumed   chan struct{} // closed by Resume; nil while the host runs
+	slow      time.Duration // processing time per delivery
+	busyUntil time.Time     // when the host finishes processing the last delivery
+	bytes     Traffic
 }
 
-// Traffic counts what a host has sent.
+// Traffic counts the packets, bytes and streams that a host has sent.
 type Traffic struct {
 	Packets, PacketBytes uint64 // datagrams
 	GossipBytes          uint64 // on streams whose first byte is 244, as memberlist's is
@@ -52,11 +53,11 @@ func (h *Host) Addr() netip.Addr {
 	return h.addr
 }
 
-// Traffic returns what the host has sent so far.
+// Traffic returns the host's cumulative send counters.
 func (h *Host) Traffic() Traffic {
-	h.pace.mu.Lock()
-	defer h.pace.mu.Unlock()
-	return h.pace.bytes
+	h.cpu.mu.Lock()
+	defer h.cpu.mu.Unlock()
+	return h.cpu.bytes
 }
 
 // Running reports whether a process runs on the host.
@@ -74,13 +75,13 @@ func (h *Host) Boot() *Stack {
 	h.Kill()
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
-	h.dark = false
+	h.poweredOff = false
 	s := &Stack{
 		host: h, listeners: map[uint16]*listener{}, packets: map[uint16]*packetConn{}, conns: map[*conn]struct{}{},
 		port: firstEphemeral, addr: h.addr,
 	}
 	h.stack = s
-	h.net.noteLocked(EventHost, h.name, "boot", 0, nil)
+	h.net.traceLocked(EventHost, h.name, "boot", 0, nil)
 	h.net.retryLocked()
 	return s
 }
@@ -97,32 +98,32 @@ func (h *Host) Move(addr netip.Addr) {
 	h.net.byAddr[addr] = h
 }
 
-// Kill ends the process. Its streams are reset, and packets to it are lost.
-func (h *Host) Kill() { h.end(false) }
+// Kill kills the process. Its streams are reset, and packets to it are lost.
+func (h *Host) Kill() { h.terminate(false) }
 
-// PowerOff turns the machine off. Its peers get no notice.
-func (h *Host) PowerOff() { h.end(true) }
+// PowerOff turns the machine off. Unlike Kill, it sends no resets.
+func (h *Host) PowerOff() { h.terminate(true) }
 
-func (h *Host) end(dark bool) {
+func (h *Host) terminate(poweredOff bool) {
 	h.net.mu.Lock()
 	s := h.stack
 	h.stack = nil
-	h.dark = h.dark || dark
+	h.poweredOff = h.poweredOff || poweredOff
 	if s != nil {
 		kind := "kill"
-		if dark {
+		if poweredOff {
 			kind = "power off"
 		}
-		h.net.noteLocked(EventHost, h.name, kind, 0, nil)
+		h.net.traceLocked(EventHost, h.name, kind, 0, nil)
 	}
 	h.net.mu.Unlock()
 	if s != nil {
-		s.end(!dark)
+		s.closeAll(!poweredOff)
 	}
-	h.Resume() // after the end, so that a frozen process does nothing more
+	h.Resume() // after closeAll, so that a paused process cannot send anything more
 }
 
-// Pause freezes the process at its next use of the network, until Resume.
+// Pause suspends the process at its next network operation, until Resume.
 func (h *Host) Pause() { h.setPaused(true, "pause") }
 
 // Resume makes a paused process continue.
@@ -130,172 +131,165 @@ func (h *Host) Resume() { h.setPaused(false, "resume") }
 
 // Paused reports whether the host is paused.
 func (h *Host) Paused() bool {
-	h.pace.mu.Lock()
-	defer h.pace.mu.Unlock()
-	return h.pace.paused
+	h.cpu.mu.Lock()
+	defer h.cpu.mu.Unlock()
+	return h.cpu.paused
 }
 
-func (h *Host) setPaused(paused bool, what string) {
-	h.pace.mu.Lock()
-	changed := h.pace.paused != paused
-	h.pace.paused = paused
+func (h *Host) setPaused(paused bool, kind string) {
+	h.cpu.mu.Lock()
+	changed := h.cpu.paused != paused
+	h.cpu.paused = paused
 	switch {
 	case changed && paused:
-		h.pace.thaw = make(chan struct{})
+		h.cpu.resumed = make(chan struct{})
 	case changed:
-		close(h.pace.thaw)
-		h.pace.thaw = nil
+		close(h.cpu.resumed)
+		h.cpu.resumed = nil
 	}
-	h.pace.mu.Unlock()
+	h.cpu.mu.Unlock()
 	if !changed {
 		return
 	}
 	h.net.mu.Lock()
-	h.net.noteLocked(EventHost, h.name, what, 0, nil)
-	var doors []*timedCond
+	h.net.traceLocked(EventHost, h.name, kind, 0, nil)
+	var conds []*timedCond
 	if h.stack != nil {
-		doors = h.stack.doorsLocked()
+		conds = h.stack.condsLocked()
 	}
 	h.net.mu.Unlock()
-	for _, d := range doors {
+	for _, d := range conds {
 		d.wake()
 	}
 }
 
-// SetSlow sets how long the host works on each packet and segment it receives. Zero restores full
-// speed.
+// SetSlow sets the host's processing delay for each packet and segment that it receives. Zero
+// removes the delay.
 func (h *Host) SetSlow(d time.Duration) {
-	h.pace.mu.Lock()
-	defer h.pace.mu.Unlock()
-	h.pace.slow = d
+	h.cpu.mu.Lock()
+	defer h.cpu.mu.Unlock()
+	h.cpu.slow = d
 }
 
-// Work simulates an operation that takes the process some time. It waits while the host is frozen,
-// and then for the delay of a slow host.
+// Work simulates CPU work: it blocks while the host is paused, and then sleeps for the delay set by
+// SetSlow.
 func (h *Host) Work() {
-	h.awaitThaw()
+	h.awaitResume()
 	if slow := h.Slow(); slow > 0 {
 		time.Sleep(slow)
 	}
 }
 
-// awaitThaw waits while the host is frozen. Nothing interrupts it, because a frozen process notices
-// nothing.
-func (h *Host) awaitThaw() {
+// awaitResume blocks while the host is paused. It cannot be cancelled, because a suspended process
+// would not observe that.
+func (h *Host) awaitResume() {
 	for {
-		h.pace.mu.Lock()
-		thaw := h.pace.thaw
-		h.pace.mu.Unlock()
-		if thaw == nil {
+		h.cpu.mu.Lock()
+		resumed := h.cpu.resumed
+		h.cpu.mu.Unlock()
+		if resumed == nil {
 			return
 		}
-		<-thaw
+		<-resumed
 	}
 }
 
-// Slow returns how long the host works on each delivery.
+// Slow returns the processing delay set by SetSlow.
 func (h *Host) Slow() time.Duration {
-	h.pace.mu.Lock()
-	defer h.pace.mu.Unlock()
-	return h.pace.slow
+	h.cpu.mu.Lock()
+	defer h.cpu.mu.Unlock()
+	return h.cpu.slow
 }
 
-// stopped reports whether the host is frozen.
-func (h *Host) stopped() bool {
-	h.pace.mu.Lock()
-	defer h.pace.mu.Unlock()
-	return h.pace.paused
-}
-
-// admit reports whether the host can process a delivery now. If not, again is when to try again. A
-// zero time means at the next wake.
+// admit reports whether the host can process a delivery now. If not, again is the time to retry;
+// zero means after Resume.
 func (h *Host) admit(now time.Time) (ok bool, again time.Time) {
-	h.pace.mu.Lock()
-	defer h.pace.mu.Unlock()
+	h.cpu.mu.Lock()
+	defer h.cpu.mu.Unlock()
 	switch {
-	case h.pace.paused:
+	case h.cpu.paused:
 		return false, time.Time{}
-	case h.pace.free.After(now):
-		return false, h.pace.free
+	case h.cpu.busyUntil.After(now):
+		return false, h.cpu.busyUntil
 	}
-	if h.pace.slow > 0 {
-		h.pace.free = now.Add(h.pace.slow)
+	if h.cpu.slow > 0 {
+		h.cpu.busyUntil = now.Add(h.cpu.slow)
 	}
 	return true, time.Time{}
 }
 
 // count updates the host's traffic counters.
 func (h *Host) count(add func(*Traffic)) {
-	h.pace.mu.Lock()
-	defer h.pace.mu.Unlock()
-	add(&h.pace.bytes)
+	h.cpu.mu.Lock()
+	defer h.cpu.mu.Unlock()
+	add(&h.cpu.bytes)
 }
 
 // firstEphemeral is the first port for outgoing streams.
 const firstEphemeral = 32768
 
-// Stack is the network of one process. It implements transport.Network.
+// Stack is the network stack of one process. It implements transport.Network.
 //
-// Invariant: a dead Stack stays dead and has no sockets, and everything on it fails with
+// Invariant: a dead Stack stays dead and has no sockets, and all its operations fail with
 // net.ErrClosed. All fields are guarded by Net.mu.
 type Stack struct {
-	host      *Host
-	dead      bool
-	listeners map[uint16]*listener
-	packets   map[uint16]*packetConn
-	conns     map[*conn]struct{}
-	opened    []*conn // in the order of opening; some may be closed
-	port      uint16  // the next port to hand out
-	addr      netip.Addr
-	dark      bool // the process ended because its machine lost power
+	host       *Host
+	dead       bool
+	listeners  map[uint16]*listener
+	packets    map[uint16]*packetConn
+	conns      map[*conn]struct{}
+	opened     []*conn // in the order of opening; some may be closed
+	port       uint16  // the next port to hand out
+	addr       netip.Addr
+	poweredOff bool // the process exited because its machine lost power
 }
 
 // Host returns the host the process runs on.
 func (s *Stack) Host() *Host { return s.host }
 
-// Dead reports whether the process has ended.
+// Dead reports whether the process has exited.
 func (s *Stack) Dead() bool {
 	s.host.net.mu.Lock()
 	defer s.host.net.mu.Unlock()
 	return s.dead
 }
 
-// end closes all sockets of the process. If polite is true, the kernel is still alive and notifies
-// the other ends.
-func (s *Stack) end(polite bool) {
+// closeAll marks the stack dead and closes its sockets. If sendReset is true, the kernel is still
+// running and resets the streams.
+func (s *Stack) closeAll(sendReset bool) {
 	s.host.net.mu.Lock()
-	s.dead, s.dark = true, !polite
+	s.dead, s.poweredOff = true, !sendReset
 	listeners, packets, conns := s.listeners, s.packets, s.conns
 	s.listeners, s.packets, s.conns = nil, nil, nil
 	opened := s.opened
 	s.opened = nil
 	s.host.net.mu.Unlock()
 	for _, l := range listeners {
-		l.shut(polite)
+		l.shut(sendReset)
 	}
 	for _, p := range packets {
 		p.shut()
 	}
 	for _, c := range opened {
 		if _, open := conns[c]; open {
-			c.abandon(polite)
+			c.abandon(sendReset)
 		}
 	}
 }
 
-// doorsLocked returns the doors at which the process's goroutines may wait.
-func (s *Stack) doorsLocked() []*timedCond {
-	var doors []*timedCond
+// condsLocked returns the condition variables of all sockets of the process.
+func (s *Stack) condsLocked() []*timedCond {
+	var conds []*timedCond
 	for _, l := range s.listeners {
-		doors = append(doors, &l.timedCond)
+		conds = append(conds, &l.timedCond)
 	}
 	for _, p := range s.packets {
-		doors = append(doors, &p.timedCond)
+		conds = append(conds, &p.timedCond)
 	}
 	for c := range s.conns {
-		doors = append(doors, &c.in.timedCond, &c.out.timedCond)
+		conds = append(conds, &c.in.timedCond, &c.out.timedCond)
 	}
-	return doors
+	return conds
 }
 
 // freePortLocked returns an unused port.
@@ -311,8 +305,8 @@ func (s *Stack) freePortLocked() uint16 {
 	}
 }
 
-// keepLocked records an open stream and drops closed ones from opened.
-func (s *Stack) keepLocked(c *conn) {
+// trackLocked registers an open stream, and occasionally removes closed ones from opened.
+func (s *Stack) trackLocked(c *conn) {
 	s.conns[c] = struct{}{}
 	if len(s.opened) > 64 && len(s.opened) > 2*len(s.conns) {
 		s.opened = slices.DeleteFunc(s.opened, func(c *conn) bool { _, open := s.conns[c]; return !open })

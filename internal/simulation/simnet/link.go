@@ -12,9 +12,9 @@ type Link struct {
 	Reorder   float64 // of packets, 0 to 1; they are delayed by up to Jitter
 	Jitter    time.Duration
 	Bandwidth int64 // bytes per second; 0 means unlimited
-	Cut       bool  // nothing passes
-	NoPackets bool  // no datagram passes, as where UDP is blocked
-	NoStreams bool  // no stream passes, as where TCP is blocked
+	Cut       bool  // blocks all traffic
+	NoPackets bool  // blocks UDP
+	NoStreams bool  // blocks TCP
 }
 
 // Rule changes the links that it matches. Later rules override earlier ones.
@@ -26,7 +26,7 @@ type Rule struct {
 // RuleID identifies a rule that was added.
 type RuleID int
 
-type ruled struct {
+type activeRule struct {
 	id RuleID
 	Rule
 }
@@ -34,17 +34,17 @@ type ruled struct {
 // linkKey identifies one direction between two hosts.
 type linkKey struct{ from, to *Host }
 
-// link is the state of one direction.
+// link is the state of one direction between two hosts.
 //
-// Invariant: rules is the outcome of the network's rules as of version. seq and conns only grow.
-// All fields are guarded by Net.mu.
+// Invariant: rules caches the result of applying Net.rules at version. seq and conns only grow. All
+// fields are guarded by Net.mu.
 type link struct {
-	hash    uint64 // of the seed and both host names
-	seq     uint64 // packets sent
-	conns   uint64 // streams opened
-	version int
-	rules   Link
-	free    time.Time // when the line has sent everything put on it
+	hash      uint64 // of the seed and both host names
+	seq       uint64 // packets sent
+	conns     uint64 // streams opened
+	version   int
+	rules     Link
+	busyUntil time.Time // when the link finishes transmitting all queued bytes
 }
 
 // AddRule adds a rule that overrides the existing ones. It applies to packets sent and segments
@@ -53,7 +53,7 @@ func (n *Net) AddRule(r Rule) RuleID {
 	n.mu.Lock()
 	n.ruleID++
 	id := n.ruleID
-	n.rules = append(n.rules, ruled{id, r})
+	n.rules = append(n.rules, activeRule{id, r})
 	n.mu.Unlock()
 	n.rulesChanged()
 	return id
@@ -114,31 +114,31 @@ func (n *Net) resolveLocked(from, to *Host) Link {
 	return l
 }
 
-// openLocked reports whether streams pass from one host to another.
+// openLocked reports whether the link from one host to another carries streams.
 func (n *Net) openLocked(from, to *Host) bool {
 	rules := &n.linkLocked(from, to).rules
 	return !rules.Cut && !rules.NoStreams && rules.Loss < 1
 }
 
-// occupyLocked puts size bytes on the line. It returns how long they take, including the wait for
-// bytes that are already on it.
+// occupyLocked reserves bandwidth for size bytes. It returns their queueing plus transmission
+// delay.
 func (l *link) occupyLocked(now time.Time, size int) time.Duration {
 	if l.rules.Bandwidth <= 0 {
 		return 0
 	}
-	if l.free.Before(now) {
-		l.free = now
+	if l.busyUntil.Before(now) {
+		l.busyUntil = now
 	}
-	l.free = l.free.Add(time.Duration(float64(size) / float64(l.rules.Bandwidth) * float64(time.Second)))
-	return l.free.Sub(now)
+	l.busyUntil = l.busyUntil.Add(time.Duration(float64(size) / float64(l.rules.Bandwidth) * float64(time.Second)))
+	return l.busyUntil.Sub(now)
 }
 
-// HalfOpen silences the existing streams between two hosts in both directions, without notice to
-// either end, as when a firewall forgets its connections. New streams are not affected.
+// HalfOpen makes the existing streams between two hosts drop all data without notifying either end,
+// as when a firewall loses its connection state. New streams are not affected.
 func (n *Net) HalfOpen(a, b *Host) {
 	for _, c := range n.between(a, b) {
-		c.out.silence()
-		c.in.silence()
+		c.out.blackhole()
+		c.in.blackhole()
 	}
 }
 

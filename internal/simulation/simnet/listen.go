@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// backlog is the number of streams that may wait to be accepted. Further ones get no answer.
+// backlog is the length of the accept queue. Further connection attempts are not answered.
 const backlog = 256
 
 // listener accepts streams.
@@ -67,7 +67,7 @@ func (l *listener) Accept() (net.Conn, error) {
 		switch {
 		case l.closed:
 			return nil, opError("accept", "tcp", l.Addr(), nil, net.ErrClosed)
-		case len(l.waiting) > 0 && !l.stack.host.stopped():
+		case len(l.waiting) > 0 && !l.stack.host.Paused():
 			c := l.waiting[0]
 			l.waiting = l.waiting[1:]
 			return c, nil
@@ -90,9 +90,9 @@ func (l *listener) Close() error {
 	return nil
 }
 
-// shut closes the listener and reports whether it was still open. If polite is true, the kernel is
-// still alive and resets the streams that wait to be accepted.
-func (l *listener) shut(polite bool) bool {
+// shut closes the listener and reports whether it was still open. If sendReset is true, the streams
+// in the accept queue are reset.
+func (l *listener) shut(sendReset bool) bool {
 	l.mu.Lock()
 	if l.closed {
 		l.mu.Unlock()
@@ -100,10 +100,10 @@ func (l *listener) shut(polite bool) bool {
 	}
 	waiting := l.waiting
 	l.closed, l.waiting = true, nil
-	l.endLocked()
+	l.stopLocked()
 	l.mu.Unlock()
 	for _, c := range waiting {
-		c.abandon(polite)
+		c.abandon(sendReset)
 	}
 	return true
 }
@@ -111,7 +111,7 @@ func (l *listener) shut(polite bool) bool {
 // Addr implements net.Listener.
 func (l *listener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.addr) }
 
-// offer hands a stream to the listener. It reports false if the listener is closed or its backlog
+// offer adds a stream to the accept queue. It returns false if the listener is closed or the queue
 // is full.
 func (l *listener) offer(c *conn) bool {
 	l.mu.Lock()

@@ -16,14 +16,14 @@ type Config struct {
 	Seed uint64
 	// Link is the default for each direction between two hosts.
 	Link Link
-	// Grain rounds the arrival times of datagrams up to its multiples. Many arrivals at one moment
-	// are cheaper to simulate than single ones. Zero means no rounding.
+	// Grain rounds the arrival times of datagrams up to a multiple of it. Simultaneous arrivals are
+	// cheaper to simulate. Zero means no rounding.
 	Grain time.Duration
 	// Trace is called for each event, one at a time. It must return quickly and must not use the
 	// network. It may be nil.
 	Trace func(Event)
-	// Strip removes the parts of a datagram that must not reach a host, to simulate a host that is
-	// deaf to something. It returns the rest, or nil to drop the datagram. It may be nil.
+	// Strip filters each datagram on its way to a host, to simulate the loss of specific messages.
+	// It returns the bytes to deliver, or nil to drop the datagram. It may be nil.
 	Strip func(to *Host, packet []byte) []byte
 }
 
@@ -43,20 +43,20 @@ type EventKind string
 // The event kinds.
 const (
 	EventPacket  EventKind = "packet"  // a datagram was sent
-	EventLost    EventKind = "lost"    // a datagram will not arrive
-	EventFull    EventKind = "full"    // a datagram found the queue full
+	EventLost    EventKind = "lost"    // a datagram was lost
+	EventFull    EventKind = "full"    // a datagram was dropped by a full queue
 	EventSegment EventKind = "segment" // bytes were written to a stream
 	EventDial    EventKind = "dial"    // a stream was opened
 	EventRefused EventKind = "refused" // a connection was refused because nothing listens there
 	EventReset   EventKind = "reset"   // a stream was reset
-	EventHost    EventKind = "host"    // a host changed; To says how
+	EventHost    EventKind = "host"    // a host changed state; To names the transition
 )
 
-// Net is a network. Create it with New. Its methods are safe for concurrent use.
+// Net is a simulated network. Create it with New. Its methods are safe for concurrent use.
 //
-// Invariant: hosts are never removed. byAddr holds each host under its current and its former
+// Invariant: hosts are never removed. byAddr holds each host under its current and former
 // addresses, so that data sent to an old address is lost and not misdelivered. stalled holds the
-// pipes that hold back segments.
+// pipes that have segments awaiting retransmission.
 type Net struct {
 	cfg Config
 
@@ -64,17 +64,17 @@ type Net struct {
 	hosts   []*Host
 	byAddr  map[netip.Addr]*Host
 	byName  map[string]*Host
-	names   map[string]name
+	names   map[string]dnsRecord
 	links   map[linkKey]*link
-	rules   []ruled
+	rules   []activeRule
 	ruleID  RuleID
 	version int    // of rules
 	pipes   uint64 // pipes created so far
 	stalled map[*pipe]struct{}
 }
 
-// name is a DNS server's answer for a host name.
-type name struct {
+// dnsRecord is the simulated DNS answer for a host name.
+type dnsRecord struct {
 	addrs []netip.Addr
 	delay time.Duration
 	err   error
@@ -83,7 +83,7 @@ type name struct {
 // New creates a network without hosts.
 func New(cfg Config) *Net {
 	return &Net{
-		cfg: cfg, byAddr: map[netip.Addr]*Host{}, byName: map[string]*Host{}, names: map[string]name{}, links: map[linkKey]*link{},
+		cfg: cfg, byAddr: map[netip.Addr]*Host{}, byName: map[string]*Host{}, names: map[string]dnsRecord{}, links: map[linkKey]*link{},
 		stalled: map[*pipe]struct{}{},
 	}
 }
@@ -128,11 +128,11 @@ func (n *Net) Hosts() []*Host {
 func (n *Net) SetName(host string, delay time.Duration, err error, addrs ...netip.Addr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.names[host] = name{addrs: slices.Clone(addrs), delay: delay, err: err}
+	n.names[host] = dnsRecord{addrs: slices.Clone(addrs), delay: delay, err: err}
 }
 
-// noteLocked reports an event to the trace. The caller holds mu, which gives events an order.
-func (n *Net) noteLocked(kind EventKind, from, to string, seq uint64, b []byte) {
+// traceLocked reports an event to Config.Trace. The caller holds mu, which orders the events.
+func (n *Net) traceLocked(kind EventKind, from, to string, seq uint64, b []byte) {
 	if n.cfg.Trace == nil {
 		return
 	}
@@ -143,7 +143,7 @@ func (n *Net) noteLocked(kind EventKind, from, to string, seq uint64, b []byte) 
 	n.cfg.Trace(e)
 }
 
-// rulesChanged applies new rules and resumes the streams whose cut has healed.
+// rulesChanged invalidates the cached links and resumes the streams that are no longer blocked.
 func (n *Net) rulesChanged() {
 	n.mu.Lock()
 	n.version++
@@ -151,21 +151,21 @@ func (n *Net) rulesChanged() {
 	n.mu.Unlock()
 }
 
-// retryLocked resumes stalled streams that can pass again. It does so in the order of their
-// creation, so that each run is the same.
+// retryLocked resumes the stalled streams that are no longer blocked, in creation order to keep
+// runs deterministic.
 func (n *Net) retryLocked() {
-	var free []*pipe
+	var unblocked []*pipe
 	for p := range n.stalled {
 		switch {
-		case p.from.dark: // no machine is left that could retransmit
-			p.goDarkLocked()
+		case p.from.poweredOff: // the sender lost power and cannot retransmit
+			p.powerOffLocked()
 		case n.passesLocked(p):
 			delete(n.stalled, p)
-			free = append(free, p)
+			unblocked = append(unblocked, p)
 		}
 	}
-	slices.SortFunc(free, func(a, b *pipe) int { return cmp.Compare(a.id, b.id) })
-	for _, p := range free {
+	slices.SortFunc(unblocked, func(a, b *pipe) int { return cmp.Compare(a.id, b.id) })
+	for _, p := range unblocked {
 		p.resumeLocked()
 	}
 }

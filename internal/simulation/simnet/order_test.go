@@ -10,32 +10,31 @@ import (
 	"time"
 )
 
-// The fate of the n-th packet on a link, and of the n-th stream, depends on nothing else that
-// happens.
-func TestFateDoesNotDependOnInterleaving(t *testing.T) {
+// The loss and delay of the n-th packet or stream on a link do not depend on other traffic.
+func TestOutcomeIndependentOfInterleaving(t *testing.T) {
 	cfg := Config{Seed: 11, Link: Link{
 		Latency: Pareto(time.Millisecond, 1.5), Loss: 0.2, Duplicate: 0.1, Reorder: 0.2, Jitter: 20 * time.Millisecond,
 	}}
-	first := fates(t, cfg, []int{0, 1, 2, 3})
+	first := arrivalTimes(t, cfg, []int{0, 1, 2, 3})
 	for _, order := range [][]int{{3, 2, 1, 0}, {1, 3, 0, 2}} {
-		if again := fates(t, cfg, order); !maps.Equal(first, again) {
+		if again := arrivalTimes(t, cfg, order); !maps.Equal(first, again) {
 			t.Errorf("in the order %v: %d fates, which differ", order, len(again))
 		}
 	}
 	cfg.Seed++
-	if again := fates(t, cfg, []int{0, 1, 2, 3}); maps.Equal(first, again) {
+	if again := arrivalTimes(t, cfg, []int{0, 1, 2, 3}); maps.Equal(first, again) {
 		t.Error("another seed, and the same fates")
 	}
 }
 
-// sightings records when each text was seen for the first time, the second time, and so on.
-type sightings struct {
+// arrivals records when each text was seen for the first time, the second time, and so on.
+type arrivals struct {
 	mu    sync.Mutex
 	begun time.Time
 	at    map[string]time.Duration
 }
 
-func (s *sightings) see(what string) {
+func (s *arrivals) see(what string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i := 1; ; i++ {
@@ -47,11 +46,11 @@ func (s *sightings) see(what string) {
 	}
 }
 
-// fates runs four senders, started in the given order, and returns when everything arrived.
-func fates(t *testing.T, cfg Config, order []int) map[string]time.Duration {
+// arrivalTimes runs four senders, started in the given order, and returns when everything arrived.
+func arrivalTimes(t *testing.T, cfg Config, order []int) map[string]time.Duration {
 	t.Helper()
-	seen := sightings{at: map[string]time.Duration{}}
-	inWorld(t, cfg, func(w *world) {
+	seen := arrivals{at: map[string]time.Duration{}}
+	runTestNet(t, cfg, func(w *testNet) {
 		seen.begun = time.Now()
 		a, b, c, l := w.packets(w.a), w.packets(w.b), w.packets(w.c), w.listen(w.a)
 		var receivers, senders sync.WaitGroup
@@ -69,7 +68,7 @@ func fates(t *testing.T, cfg Config, order []int) map[string]time.Duration {
 			senders.Go(tasks[i])
 		}
 		senders.Wait()
-		pass(3 * time.Minute) // until the last arrival
+		advance(3 * time.Minute) // until the last arrival
 		for _, end := range []io.Closer{a, b, c, l} {
 			_ = end.Close()
 		}
@@ -78,13 +77,13 @@ func fates(t *testing.T, cfg Config, order []int) map[string]time.Duration {
 	return seen.at
 }
 
-func (w *world) postMany(p, to net.PacketConn, text string) {
+func (w *testNet) postMany(p, to net.PacketConn, text string) {
 	for i := range 200 {
 		w.post(p, to, fmt.Sprintf("%s %d", text, i))
 	}
 }
 
-func (w *world) dialMany(from *Stack, l net.Listener) {
+func (w *testNet) dialMany(from *Stack, l net.Listener) {
 	for i := range 30 {
 		c, err := from.Dial(w.Context(), l.Addr().String())
 		if err != nil {
@@ -97,7 +96,7 @@ func (w *world) dialMany(from *Stack, l net.Listener) {
 	}
 }
 
-func seePackets(seen *sightings, p net.PacketConn) {
+func seePackets(seen *arrivals, p net.PacketConn) {
 	b := make([]byte, 100)
 	for {
 		n, _, err := p.ReadFrom(b)
@@ -108,7 +107,7 @@ func seePackets(seen *sightings, p net.PacketConn) {
 	}
 }
 
-func seeStreams(seen *sightings, l net.Listener) {
+func seeStreams(seen *arrivals, l net.Listener) {
 	for {
 		c, err := l.Accept()
 		if err != nil {

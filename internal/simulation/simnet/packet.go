@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// packetRoom is the number of datagrams that may be queued for one socket, including those in
-// flight. Further ones are lost, as with a full socket buffer.
-const packetRoom = 4096
+// packetQueueLen is the number of datagrams that may be queued for one socket, including those in
+// flight. Further ones are dropped, as with a full socket buffer.
+const packetQueueLen = 4096
 
 // maxDatagram is the largest UDP payload over IPv4, in bytes.
 const maxDatagram = 65507
@@ -25,10 +25,10 @@ type packetConn struct {
 	stack *Stack
 	addr  netip.AddrPort
 
-	in              inbox
-	order           uint64
-	closed          bool
-	readBy, writeBy time.Time
+	in                          inbox
+	order                       uint64
+	closed                      bool
+	readDeadline, writeDeadline time.Time
 }
 
 // datagram is a packet in flight or one that has arrived.
@@ -80,13 +80,13 @@ func (p *packetConn) ReadFrom(b []byte) (int, net.Addr, error) {
 		switch {
 		case p.closed:
 			return 0, nil, opError("read", "udp", p.LocalAddr(), nil, net.ErrClosed)
-		case p.stack.host.stopped():
+		case p.stack.host.Paused():
 			p.waitLocked(time.Time{}) // Resume wakes it
 			continue
-		case passed(p.readBy, now):
+		case passed(p.readDeadline, now):
 			return 0, nil, opError("read", "udp", p.LocalAddr(), nil, os.ErrDeadlineExceeded)
 		}
-		until := p.readBy
+		until := p.readDeadline
 		if len(p.in) > 0 {
 			due := p.in[0].due
 			if !due.After(now) {
@@ -109,7 +109,7 @@ func (p *packetConn) WriteTo(b []byte, to net.Addr) (int, error) {
 	if !ok {
 		return 0, opError("write", "udp", p.LocalAddr(), to, net.InvalidAddrError("not a UDP address"))
 	}
-	switch err := p.awaitTurn(); {
+	switch err := p.awaitWritable(); {
 	case err != nil:
 		return 0, opError("write", "udp", p.LocalAddr(), to, err)
 	case len(b) > maxDatagram:
@@ -121,23 +121,25 @@ func (p *packetConn) WriteTo(b []byte, to net.Addr) (int, error) {
 	return len(b), nil
 }
 
-// awaitTurn waits while the host is paused.
-func (p *packetConn) awaitTurn() error {
+// awaitWritable blocks while the host is paused. It fails if the socket is closed or the write
+// deadline has passed.
+func (p *packetConn) awaitWritable() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for !p.closed && p.stack.host.stopped() {
+	for !p.closed && p.stack.host.Paused() {
 		p.waitLocked(time.Time{})
 	}
 	switch {
 	case p.closed:
 		return net.ErrClosed
-	case passed(p.writeBy, time.Now()):
+	case passed(p.writeDeadline, time.Now()):
 		return os.ErrDeadlineExceeded
 	}
 	return nil
 }
 
-// send sends a datagram.
+// send applies the link's loss, delay, reordering and duplication to a datagram, and queues it at
+// the receiver.
 func (s *Stack) send(from, to netip.AddrPort, b []byte) {
 	n, now := s.host.net, time.Now()
 	n.mu.Lock()
@@ -147,21 +149,21 @@ func (s *Stack) send(from, to netip.AddrPort, b []byte) {
 	}
 	host := n.byAddr[to.Addr()]
 	if host == nil || host.addr != to.Addr() {
-		n.noteLocked(EventLost, s.host.name, to.String(), 0, b)
+		n.traceLocked(EventLost, s.host.name, to.String(), 0, b)
 		n.mu.Unlock()
 		return
 	}
 	l := n.linkLocked(s.host, host)
 	l.seq++
 	seq := l.seq
-	n.noteLocked(EventPacket, s.host.name, host.name, seq, b)
+	n.traceLocked(EventPacket, s.host.name, host.name, seq, b)
 	wait := l.occupyLocked(now, len(b))
-	var box *packetConn
+	var dst *packetConn
 	if host.stack != nil {
-		box = host.stack.packets[to.Port()]
+		dst = host.stack.packets[to.Port()]
 	}
-	if box == nil || l.rules.Cut || l.rules.NoPackets || chance(l.rules.Loss, roll(l.hash, seq, rollLoss)) {
-		n.noteLocked(EventLost, s.host.name, host.name, seq, nil)
+	if dst == nil || l.rules.Cut || l.rules.NoPackets || chance(l.rules.Loss, roll(l.hash, seq, rollLoss)) {
+		n.traceLocked(EventLost, s.host.name, host.name, seq, nil)
 		n.mu.Unlock()
 		return
 	}
@@ -169,8 +171,8 @@ func (s *Stack) send(from, to netip.AddrPort, b []byte) {
 	if chance(l.rules.Reorder, roll(l.hash, seq, rollReorder)) {
 		due = due.Add(time.Duration(unit(roll(l.hash, seq, rollLate)) * float64(l.rules.Jitter)))
 	}
-	due = n.grainOf(due)
-	double := chance(l.rules.Duplicate, roll(l.hash, seq, rollDouble))
+	due = n.roundToGrain(due)
+	double := chance(l.rules.Duplicate, roll(l.hash, seq, rollDuplicate))
 	strip := n.cfg.Strip
 	n.mu.Unlock()
 	b = append([]byte(nil), b...)
@@ -179,19 +181,19 @@ func (s *Stack) send(from, to netip.AddrPort, b []byte) {
 			return
 		}
 	}
-	full := !box.push(datagram{due: due, from: from, b: b})
+	full := !dst.push(datagram{due: due, from: from, b: b})
 	if double {
-		full = !box.push(datagram{due: due, from: from, b: b}) || full
+		full = !dst.push(datagram{due: due, from: from, b: b}) || full
 	}
 	if full {
 		n.mu.Lock()
-		n.noteLocked(EventFull, s.host.name, host.name, seq, nil)
+		n.traceLocked(EventFull, s.host.name, host.name, seq, nil)
 		n.mu.Unlock()
 	}
 }
 
-// grainOf rounds an arrival time up to a multiple of Config.Grain.
-func (n *Net) grainOf(due time.Time) time.Time {
+// roundToGrain rounds an arrival time up to a multiple of Config.Grain.
+func (n *Net) roundToGrain(due time.Time) time.Time {
 	if n.cfg.Grain <= 0 {
 		return due
 	}
@@ -205,7 +207,7 @@ func (p *packetConn) push(d datagram) bool {
 	if p.closed {
 		return true // the socket is closed, which does not count as a full queue
 	}
-	if len(p.in) >= packetRoom {
+	if len(p.in) >= packetQueueLen {
 		return false
 	}
 	p.order++
@@ -235,7 +237,7 @@ func (p *packetConn) shut() error {
 		return opError("close", "udp", p.LocalAddr(), nil, net.ErrClosed)
 	}
 	p.closed, p.in = true, nil
-	p.endLocked()
+	p.stopLocked()
 	return nil
 }
 
@@ -243,14 +245,16 @@ func (p *packetConn) shut() error {
 func (p *packetConn) LocalAddr() net.Addr { return net.UDPAddrFromAddrPort(p.addr) }
 
 // SetReadDeadline implements net.PacketConn.
-func (p *packetConn) SetReadDeadline(t time.Time) error { return p.setDeadlines(t, &p.readBy) }
+func (p *packetConn) SetReadDeadline(t time.Time) error { return p.setDeadlines(t, &p.readDeadline) }
 
 // SetDeadline implements net.PacketConn.
-func (p *packetConn) SetDeadline(t time.Time) error { return p.setDeadlines(t, &p.readBy, &p.writeBy) }
+func (p *packetConn) SetDeadline(t time.Time) error {
+	return p.setDeadlines(t, &p.readDeadline, &p.writeDeadline)
+}
 
-// SetWriteDeadline implements net.PacketConn. A write only ever waits for the end of a pause, but
-// it still fails after the deadline.
-func (p *packetConn) SetWriteDeadline(t time.Time) error { return p.setDeadlines(t, &p.writeBy) }
+// SetWriteDeadline implements net.PacketConn. A write blocks only while the host is paused, but it
+// still fails after the deadline.
+func (p *packetConn) SetWriteDeadline(t time.Time) error { return p.setDeadlines(t, &p.writeDeadline) }
 
 func (p *packetConn) setDeadlines(t time.Time, deadlines ...*time.Time) error {
 	p.mu.Lock()

@@ -11,7 +11,7 @@ import (
 )
 
 // drain reads what arrives within a second. It returns the texts and their arrival times.
-func (w *world) drain(p net.PacketConn) (texts []string, at []time.Time) {
+func (w *testNet) drain(p net.PacketConn) (texts []string, at []time.Time) {
 	w.Helper()
 	_ = p.SetReadDeadline(time.Now().Add(time.Second))
 	b := make([]byte, 2000)
@@ -27,7 +27,7 @@ func (w *world) drain(p net.PacketConn) (texts []string, at []time.Time) {
 	}
 }
 
-func (w *world) post(p net.PacketConn, to net.PacketConn, text string) {
+func (w *testNet) post(p net.PacketConn, to net.PacketConn, text string) {
 	w.Helper()
 	if n, err := p.WriteTo([]byte(text), to.LocalAddr()); n != len(text) || err != nil {
 		w.Fatalf("write: %d, %v", n, err)
@@ -35,7 +35,7 @@ func (w *world) post(p net.PacketConn, to net.PacketConn, text string) {
 }
 
 func TestPackets(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		p, q := w.packets(w.a), w.packets(w.b)
 		start := time.Now()
 		w.post(p, q, "one")
@@ -57,8 +57,8 @@ func TestPackets(t *testing.T) {
 }
 
 // Sending a packet that nothing receives returns no error.
-func TestPacketsToNobody(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+func TestPacketToUnboundPort(t *testing.T) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		p, q := w.packets(w.a), w.packets(w.b)
 		lost := q.LocalAddr().(*net.UDPAddr)
 		for _, to := range []net.Addr{
@@ -82,8 +82,8 @@ func TestPacketsToNobody(t *testing.T) {
 	})
 }
 
-func TestPacketEnds(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+func TestPacketConnErrors(t *testing.T) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		p, q := w.packets(w.a), w.packets(w.b)
 		_ = p.SetWriteDeadline(time.Now())
 		if _, err := p.WriteTo([]byte("x"), q.LocalAddr()); !errors.Is(err, os.ErrDeadlineExceeded) || !isTimeout(err) {
@@ -119,13 +119,13 @@ func TestFullQueue(t *testing.T) {
 			full++
 		}
 	}}
-	inWorld(t, cfg, func(w *world) {
+	runTestNet(t, cfg, func(w *testNet) {
 		p, q := w.packets(w.a), w.packets(w.b)
-		for i := range packetRoom + 10 {
+		for i := range packetQueueLen + 10 {
 			w.post(p, q, fmt.Sprint(i))
 		}
 		texts, _ := w.drain(q)
-		if len(texts) != packetRoom || texts[packetRoom-1] != fmt.Sprint(packetRoom-1) || full != 10 {
+		if len(texts) != packetQueueLen || texts[packetQueueLen-1] != fmt.Sprint(packetQueueLen-1) || full != 10 {
 			w.Errorf("%d arrived, %d found the queue full", len(texts), full)
 		}
 	})
@@ -134,7 +134,7 @@ func TestFullQueue(t *testing.T) {
 // The line sends bytes one after the other, whatever their sender.
 func TestBandwidth(t *testing.T) {
 	cfg := Config{Link: Link{Latency: Constant(oneWay), Bandwidth: 100_000}}
-	inWorld(t, cfg, func(w *world) {
+	runTestNet(t, cfg, func(w *testNet) {
 		p, q := w.packets(w.a), w.packets(w.b)
 		near, far := w.connect(w.a, w.b)
 		start := time.Now()
@@ -142,9 +142,9 @@ func TestBandwidth(t *testing.T) {
 			w.post(p, q, string(make([]byte, 1000))) // 10 ms each
 		}
 		w.send(near, string(make([]byte, 5000)))
-		w.gets(far, string(make([]byte, 5000)), 150*time.Millisecond+oneWay)
+		w.expectRead(far, string(make([]byte, 5000)), 150*time.Millisecond+oneWay)
 		w.send(far, "x") // the other direction has its own line
-		w.gets(near, "x", oneWay+10*time.Microsecond)
+		w.expectRead(near, "x", oneWay+10*time.Microsecond)
 		w.post(p, q, string(make([]byte, 1000)))
 		_, at := w.drain(q)
 		if len(at) != 11 {
@@ -163,7 +163,7 @@ func TestStrip(t *testing.T) {
 		}
 		return b[1:]
 	}}
-	inWorld(t, cfg, func(w *world) {
+	runTestNet(t, cfg, func(w *testNet) {
 		p, q := w.packets(w.a), w.packets(w.b)
 		w.post(p, q, "x1")
 		w.post(p, q, "y2")
@@ -178,7 +178,7 @@ func TestStrip(t *testing.T) {
 func TestGrain(t *testing.T) {
 	const grain = 4 * time.Millisecond
 	cfg := Config{Seed: 1, Grain: grain, Link: Link{Latency: Uniform(oneWay, 2*oneWay)}}
-	inWorld(t, cfg, func(w *world) {
+	runTestNet(t, cfg, func(w *testNet) {
 		p, q := w.packets(w.a), w.packets(w.b)
 		start := time.Now()
 		for range 100 {

@@ -15,28 +15,28 @@ import (
 // notices expired deadlines only afterwards.
 func TestPause(t *testing.T) {
 	const frozen = 10 * time.Second
-	for name, use := range map[string]func(w *world, near, far net.Conn){
-		"read": func(w *world, near, far net.Conn) {
+	for name, use := range map[string]func(w *testNet, near, far net.Conn){
+		"read": func(w *testNet, near, far net.Conn) {
 			w.send(near, "x")
-			w.gets(far, "x", frozen)
+			w.expectRead(far, "x", frozen)
 		},
-		"end": func(w *world, near, far net.Conn) {
+		"end": func(w *testNet, near, far net.Conn) {
 			_ = near.Close()
-			w.fails(far, io.EOF, frozen)
+			w.expectReadError(far, io.EOF, frozen)
 		},
-		"reset": func(w *world, near, far net.Conn) {
+		"reset": func(w *testNet, near, far net.Conn) {
 			w.a.host.Kill()
-			w.fails(far, reset, frozen)
+			w.expectReadError(far, reset, frozen)
 		},
-		"read deadline": func(w *world, _, far net.Conn) {
+		"read deadline": func(w *testNet, _, far net.Conn) {
 			_ = far.SetReadDeadline(time.Now().Add(time.Second))
-			w.fails(far, os.ErrDeadlineExceeded, frozen)
+			w.expectReadError(far, os.ErrDeadlineExceeded, frozen)
 		},
-		"write": func(w *world, near, far net.Conn) {
+		"write": func(w *testNet, near, far net.Conn) {
 			w.send(far, "x")
-			w.gets(near, "x", oneWay)
+			w.expectRead(near, "x", oneWay)
 		},
-		"accept": func(w *world, _, _ net.Conn) {
+		"accept": func(w *testNet, _, _ net.Conn) {
 			l := w.listen(w.b)
 			if _, err := w.a.Dial(w.Context(), l.Addr().String()); err != nil { // its kernel is awake
 				w.Error(err)
@@ -45,37 +45,37 @@ func TestPause(t *testing.T) {
 				w.Error(err)
 			}
 		},
-		"dial": func(w *world, _, _ net.Conn) {
+		"dial": func(w *testNet, _, _ net.Conn) {
 			if _, err := w.b.Dial(w.Context(), w.listen(w.a).Addr().String()); err != nil {
 				w.Error(err)
 			}
 		},
-		"dial in vain": func(w *world, _, _ net.Conn) {
+		"dial in vain": func(w *testNet, _, _ net.Conn) {
 			if _, err := w.b.Dial(w.within(time.Second), "10.0.0.1:1"); !errors.Is(err, context.DeadlineExceeded) {
 				w.Error(err)
 			}
 		},
-		"resolve": func(w *world, _, _ net.Conn) {
+		"resolve": func(w *testNet, _, _ net.Conn) {
 			w.net.SetName("name", 0, nil)
 			if _, err := w.b.Resolve(w.Context(), "name"); err != nil {
 				w.Error(err)
 			}
 		},
-		"packet in": func(w *world, _, _ net.Conn) {
+		"packet in": func(w *testNet, _, _ net.Conn) {
 			p, q := w.packets(w.a), w.packets(w.b)
 			w.post(p, q, "x")
 			if _, _, err := q.ReadFrom(make([]byte, 1)); err != nil {
 				w.Error(err)
 			}
 		},
-		"packet out": func(w *world, _, _ net.Conn) {
+		"packet out": func(w *testNet, _, _ net.Conn) {
 			p, q := w.packets(w.a), w.packets(w.b)
 			w.post(q, p, "x")
 		},
-		"work": func(w *world, _, _ net.Conn) { w.b.host.Work() },
+		"work": func(w *testNet, _, _ net.Conn) { w.b.host.Work() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, slowLink, func(w *world) {
+			runTestNet(t, slowLink, func(w *testNet) {
 				near, far := w.connect(w.a, w.b)
 				w.b.host.Pause()
 				w.b.host.Pause() // counts once
@@ -93,13 +93,13 @@ func TestPause(t *testing.T) {
 // A goroutine that waits when the pause begins is frozen as well. It wakes up when the process is
 // killed.
 func TestKillWhilePaused(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		near, far := w.connect(w.a, w.b)
 		q, l := w.packets(w.b), w.listen(w.b)
 		var wg sync.WaitGroup
 		for _, use := range []func() error{
 			func() error { _, err := far.Read(make([]byte, 1)); return err },
-			func() error { _, err := far.Write(make([]byte, 2*pipeRoom)); return err },
+			func() error { _, err := far.Write(make([]byte, 2*pipeCapacity)); return err },
 			func() error { _, _, err := q.ReadFrom(make([]byte, 1)); return err },
 			func() error { _, err := l.Accept(); return err },
 			func() error { _, err := w.b.Dial(w.Context(), "10.0.0.1:1"); return err },
@@ -110,21 +110,21 @@ func TestKillWhilePaused(t *testing.T) {
 				}
 			})
 		}
-		pass(oneWay)
+		advance(oneWay)
 		w.b.host.Pause()
 		if _, err := w.a.Dial(w.Context(), l.Addr().String()); err != nil {
 			w.Error(err)
 		}
 		w.send(near, "x")
 		w.post(w.packets(w.a), q, "x")
-		pass(time.Second)
+		advance(time.Second)
 		w.b.host.Kill()
 		wg.Wait()
 		if w.b.host.Paused() || w.b.host.Running() {
 			w.Error("it is still there")
 		}
-		pass(oneWay)
-		w.fails(near, reset, 0)
+		advance(oneWay)
+		w.expectReadError(near, reset, 0)
 		_ = near.Close()
 		w.idle(near, far)
 	})
@@ -134,20 +134,20 @@ func TestKillWhilePaused(t *testing.T) {
 // segment read in pieces costs no more.
 func TestSlow(t *testing.T) {
 	const work = 100 * time.Millisecond
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		near, far := w.connect(w.a, w.b)
 		p, q := w.packets(w.a), w.packets(w.b)
 		w.b.host.SetSlow(work)
 		w.send(near, "one")
-		w.gets(far, "o", oneWay)
-		w.gets(far, "ne", 0)
+		w.expectRead(far, "o", oneWay)
+		w.expectRead(far, "ne", 0)
 		w.send(near, "two")
 		w.send(near, "three")
-		w.gets(far, "two", work)
-		w.gets(far, "three", work)
+		w.expectRead(far, "two", work)
+		w.expectRead(far, "three", work)
 		_ = near.Close()
-		w.fails(far, io.EOF, work)
-		w.fails(far, io.EOF, 0)
+		w.expectReadError(far, io.EOF, work)
+		w.expectReadError(far, io.EOF, 0)
 		for range 3 {
 			w.post(p, q, "x")
 		}
@@ -164,12 +164,12 @@ func TestSlow(t *testing.T) {
 }
 
 func TestTraffic(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		near, far := w.connect(w.a, w.b)
 		gossip, other := w.connect(w.a, w.b)
 		w.send(near, "mesh")
 		w.send(gossip, string([]byte{gossipMark, 1}))
-		w.gets(other, string([]byte{gossipMark, 1}), oneWay)
+		w.expectRead(other, string([]byte{gossipMark, 1}), oneWay)
 		w.send(other, "answer")
 		w.send(far, "12345")
 		w.post(w.packets(w.a), w.packets(w.b), "123456")
@@ -184,7 +184,7 @@ func TestTraffic(t *testing.T) {
 
 // A later rule overrides an earlier one until it is removed.
 func TestRules(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		all := func(*Host, *Host) bool { return true }
 		set := func(d time.Duration) RuleID {
 			return w.net.AddRule(Rule{Match: all, Apply: func(l *Link) { l.Latency = Constant(d) }})

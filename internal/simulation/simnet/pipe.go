@@ -8,14 +8,15 @@ import (
 )
 
 const (
-	// pipeRoom is how many bytes one direction of a stream holds, in flight or unread, before a
+	// pipeCapacity is how many bytes one direction of a stream holds, in flight or unread, before a
 	// write blocks.
-	pipeRoom = 256 << 10
-	// retransmit is how long TCP first waits for an acknowledgement. The wait doubles each time.
+	pipeCapacity = 256 << 10
+	// retransmit is TCP's initial retransmission timeout. It doubles with each retry.
 	retransmit = 200 * time.Millisecond
-	// mostRetransmit bounds a single retransmission wait when losses are drawn in advance, because
-	// the link may have improved by then. The waits add up to about three seconds.
-	mostRetransmit = 1600 * time.Millisecond
+	// maxRetransmit caps the retransmission timeout for random loss. All retries are drawn when the
+	// segment is sent, so the cap keeps them short in case the link improves. They add up to about
+	// three seconds.
+	maxRetransmit = 1600 * time.Millisecond
 	// gossipMark is the first byte of memberlist's streams.
 	gossipMark = 244
 )
@@ -25,16 +26,16 @@ type segment struct {
 	due time.Time
 	seq uint64
 	b   []byte // empty marks the end of the stream
-	// seen means that the host has already spent its processing time on the segment. A slow host
-	// pays once per segment, even if it is read in pieces.
-	seen bool
+	// admitted means that the host's processing delay was already charged for the segment, so that
+	// partial reads do not pay it again.
+	admitted bool
 }
 
 // pipe is one direction of a stream.
 //
-// Invariant: segments in queue are due in order. Segments behind a cut are in held, and get their
-// due time when the cut heals. Nothing overtakes held. Net.mu is locked before the pipe's own
-// mutex. reader.closed, held and silent change only under both.
+// Invariants: queue is sorted by due time. Segments that cannot pass a cut wait in held and get
+// their due time when it heals; later segments never overtake them. Net.mu is locked before the
+// pipe's mutex. reader.closed, held and blackholed change only under both.
 type pipe struct {
 	timedCond
 	net      *Net
@@ -43,18 +44,18 @@ type pipe struct {
 	hash     uint64
 	id       uint64
 
-	queue    []segment
-	held     []segment
-	heldFrom time.Time // when the first of held was written
-	size     int       // bytes in queue and held
-	seq      uint64
-	last     time.Time // when the last segment is due
-	gossip   bool      // guarded by Net.mu
+	queue     []segment
+	held      []segment
+	heldSince time.Time // when the first of held was written
+	size      int       // bytes in queue and held
+	seq       uint64
+	last      time.Time // when the last segment is due
+	gossip    bool      // guarded by Net.mu
 
-	writing bool // a Write is in progress; the next one waits, so that they do not mix
-	silent  bool // nothing arrives, and neither end is told
-	reader  pipeEnd
-	writer  pipeEnd
+	writing    bool // a Write is in progress; the next one waits, so that they do not mix
+	blackholed bool // all data is dropped, and neither end is notified
+	reader     pipeEnd
+	writer     pipeEnd
 }
 
 func (n *Net) pipeLocked(from, to *Stack, number uint64) *pipe {
@@ -72,7 +73,7 @@ func (p *pipe) read(b []byte) (int, error) {
 		switch {
 		case p.reader.closed:
 			return 0, net.ErrClosed
-		case p.to.host.stopped():
+		case p.to.host.Paused():
 			p.waitLocked(time.Time{}) // Resume wakes it
 			continue
 		case p.reader.failed(now) != nil:
@@ -82,7 +83,7 @@ func (p *pipe) read(b []byte) (int, error) {
 		case len(b) == 0:
 			return 0, nil
 		}
-		until := p.reader.changes()
+		until := p.reader.nextEvent()
 		if len(p.queue) > 0 {
 			again := p.admitLocked(&p.queue[0], now)
 			if again.IsZero() {
@@ -94,14 +95,13 @@ func (p *pipe) read(b []byte) (int, error) {
 	}
 }
 
-// admitLocked returns when to check again whether the host can process a segment. A zero time means
-// that it can now.
+// admitLocked returns the time at which to retry reading a segment, or zero if it can be read now.
 func (p *pipe) admitLocked(s *segment, now time.Time) (again time.Time) {
 	if s.due.After(now) {
 		return s.due
 	}
-	if !s.seen {
-		s.seen, again = p.to.host.admit(now)
+	if !s.admitted {
+		s.admitted, again = p.to.host.admit(now)
 	}
 	return again
 }
@@ -110,7 +110,7 @@ func (p *pipe) admitLocked(s *segment, now time.Time) (again time.Time) {
 func (p *pipe) takeLocked(b []byte) (int, error) {
 	first := &p.queue[0]
 	if len(first.b) == 0 {
-		return 0, io.EOF // the segment stays, so every later read ends the same way
+		return 0, io.EOF // the segment stays, so later reads return io.EOF too
 	}
 	n := copy(b, first.b)
 	if first.b = first.b[n:]; len(first.b) == 0 {
@@ -119,24 +119,24 @@ func (p *pipe) takeLocked(b []byte) (int, error) {
 			p.queue = nil
 		}
 	}
-	if p.size >= pipeRoom {
+	if p.size >= pipeCapacity {
 		p.cond.Broadcast()
 	}
 	p.size -= n
 	return n, nil
 }
 
-// write sends b. The bytes of one call stay together.
+// write sends b. Concurrent writes are not interleaved.
 func (p *pipe) write(b []byte) (n int, err error) {
-	room, err := p.awaitRoom(len(b), false)
+	space, err := p.awaitSpace(len(b), false)
 	if err != nil {
 		return 0, err
 	}
 	defer p.endWrite()
 	for len(b) > n {
-		p.put(b[n : n+room])
-		if n += room; n < len(b) {
-			if room, err = p.awaitRoom(len(b)-n, true); err != nil {
+		p.put(b[n : n+space])
+		if n += space; n < len(b) {
+			if space, err = p.awaitSpace(len(b)-n, true); err != nil {
 				return n, err
 			}
 		}
@@ -144,9 +144,9 @@ func (p *pipe) write(b []byte) (n int, err error) {
 	return n, nil
 }
 
-// awaitRoom waits until there is room for at least some of want bytes, and returns for how many. It
-// also acquires the turn to write, unless mine says that the caller already has it.
-func (p *pipe) awaitRoom(want int, mine bool) (int, error) {
+// awaitSpace blocks until the pipe can take some of want bytes, and returns how many. It also sets
+// p.writing to exclude other writers, unless the caller already holds that.
+func (p *pipe) awaitSpace(want int, held bool) (int, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for {
@@ -154,22 +154,22 @@ func (p *pipe) awaitRoom(want int, mine bool) (int, error) {
 		switch {
 		case p.writer.closed:
 			return 0, net.ErrClosed
-		case p.from.host.stopped():
+		case p.from.host.Paused():
 			p.waitLocked(time.Time{}) // Resume wakes it
 			continue
 		case p.writer.failed(now) != nil:
 			return 0, p.writer.err
 		case passed(p.writer.deadline, now):
 			return 0, os.ErrDeadlineExceeded
-		case (mine || !p.writing) && (want == 0 || p.size < pipeRoom):
+		case (held || !p.writing) && (want == 0 || p.size < pipeCapacity):
 			p.writing = true
-			return min(want, pipeRoom-p.size), nil
+			return min(want, pipeCapacity-p.size), nil
 		}
-		p.waitLocked(p.writer.changes())
+		p.waitLocked(p.writer.nextEvent())
 	}
 }
 
-// endWrite passes the turn to the next Write.
+// endWrite clears p.writing and wakes the next writer.
 func (p *pipe) endWrite() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

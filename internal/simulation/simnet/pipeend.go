@@ -5,17 +5,17 @@ import (
 	"time"
 )
 
-// pipeEnd is the reading or the writing end of a pipe, as its process sees it.
+// pipeEnd is the state of the reading or writing end of a pipe.
 //
 // Invariant: of several errors, it keeps the one that takes effect first.
 type pipeEnd struct {
 	closed   bool      // the process has closed it
 	deadline time.Time // of the process's reads or writes; zero means none
-	err      error     // what they fail with from failsAt on, or nil
+	err      error     // returned by reads or writes from failsAt on; may be nil
 	failsAt  time.Time
 }
 
-// failed returns the error with which the end fails at a time, or nil.
+// failed returns the end's error if it is in effect at time t, or nil.
 func (e *pipeEnd) failed(t time.Time) error {
 	if e.err != nil && !t.Before(e.failsAt) {
 		return e.err
@@ -30,32 +30,33 @@ func (e *pipeEnd) fail(err error, at time.Time) {
 	}
 }
 
-// changes returns when the end will fail or reach its deadline. A zero time means never.
-func (e *pipeEnd) changes() time.Time {
+// nextEvent returns the earlier of the deadline and the time of a pending error. Zero means
+// neither.
+func (e *pipeEnd) nextEvent() time.Time {
 	if e.err == nil {
 		return e.deadline
 	}
 	return sooner(e.deadline, e.failsAt)
 }
 
-// endReader makes the reading end fail with err from the given time on.
-func (p *pipe) endReader(err error, at time.Time) {
+// failReader makes the reading end fail with err from the given time on.
+func (p *pipe) failReader(err error, at time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.reader.fail(err, at)
 	p.cond.Broadcast()
 }
 
-// endWriter makes the writing end fail with err from the given time on.
-func (p *pipe) endWriter(err error, at time.Time) {
+// failWriter makes the writing end fail with err from the given time on.
+func (p *pipe) failWriter(err error, at time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.writer.fail(err, at)
 	p.cond.Broadcast()
 }
 
-// closeReader closes the reading end. ok reports whether it was still open, and unread whether data
-// had arrived that was not read. Data that arrives or is written later is refused.
+// closeReader closes the reading end. ok reports whether it was still open, and unread whether
+// received data was discarded. Later segments are answered with a reset.
 func (p *pipe) closeReader() (unread, ok bool) {
 	n := p.net
 	n.mu.Lock()
@@ -66,49 +67,50 @@ func (p *pipe) closeReader() (unread, ok bool) {
 		return false, false
 	}
 	refused := time.Time{}
-	unread, late := p.leftLocked()
+	unread, inFlight := p.pendingLocked()
 	p.reader.closed = true
 	p.queue, p.reader.deadline = nil, time.Time{}
-	if !p.silent {
+	if !p.blackholed {
 		p.size = sizeOf(p.held)
-		refused = p.lateLocked(late)
+		refused = p.rejectInFlightLocked(inFlight)
 	}
-	p.endLocked()
+	p.stopLocked()
 	p.mu.Unlock()
-	p.tellRefused(refused)
+	p.propagateReset(refused)
 	return unread, true
 }
 
-// leftLocked reports whether data has arrived that was not read, and returns the segments in
-// flight.
-func (p *pipe) leftLocked() (unread bool, late []segment) {
+// pendingLocked reports whether there is received but unread data, and returns the segments that
+// are still in flight.
+func (p *pipe) pendingLocked() (unread bool, inFlight []segment) {
 	now := time.Now()
 	for _, s := range p.queue {
 		switch {
 		case len(s.b) == 0:
 		case s.due.After(now):
-			late = append(late, s)
+			inFlight = append(inFlight, s)
 		default:
 			unread = true
 		}
 	}
-	return unread, late
+	return unread, inFlight
 }
 
-// lateLocked handles the segments that were in flight when the reader closed. They are refused on
-// arrival. If no answer can get back, they are retransmitted.
-func (p *pipe) lateLocked(late []segment) (refused time.Time) {
+// rejectInFlightLocked handles the segments that were in flight when the reader closed. It returns
+// the time at which the resulting reset reaches the writer. If the return path is blocked, it holds
+// them for retransmission and returns zero.
+func (p *pipe) rejectInFlightLocked(inFlight []segment) (refused time.Time) {
 	n := p.net
-	if len(late) == 0 {
+	if len(inFlight) == 0 {
 		return time.Time{}
 	}
-	if !p.to.host.dark && n.openLocked(p.to.host, p.from.host) {
-		return p.resetLocked(late[0].due)
+	if !p.to.host.poweredOff && n.openLocked(p.to.host, p.from.host) {
+		return p.resetLocked(inFlight[0].due)
 	}
-	p.size += sizeOf(late)
+	p.size += sizeOf(inFlight)
 	held := p.held
 	p.held = nil
-	p.holdLocked(time.Now(), append(late, held...)...)
+	p.holdLocked(time.Now(), append(inFlight, held...)...)
 	return time.Time{}
 }
 
@@ -126,21 +128,21 @@ func (p *pipe) closeWriter(reset bool) {
 	p.writer.closed = true
 	p.writer.deadline = time.Time{}
 	if p.reader.closed {
-		p.endLocked()
+		p.stopLocked()
 	}
 	p.cond.Broadcast()
 	p.mu.Unlock()
 	switch {
 	case closed && !reset:
 	case reset:
-		p.tellReset()
+		p.sendReset()
 	default:
 		p.put(nil)
 	}
 }
 
-// tellReset sends a reset after the data already written. A cut loses it.
-func (p *pipe) tellReset() {
+// sendReset sends a reset after the data already written. The reset is lost if the link is cut.
+func (p *pipe) sendReset() {
 	n, at := p.net, time.Now()
 	n.mu.Lock()
 	open := n.passesLocked(p)
@@ -151,44 +153,44 @@ func (p *pipe) tellReset() {
 	if !at.After(p.last) {
 		at = p.last.Add(1) // a reader that waits for earlier data still gets it
 	}
-	open = open && !p.silent
+	open = open && !p.blackholed
 	p.held = nil
 	p.mu.Unlock()
 	delete(n.stalled, p)
-	n.noteLocked(EventReset, p.from.host.name, p.to.host.name, p.seq, nil)
+	n.traceLocked(EventReset, p.from.host.name, p.to.host.name, p.seq, nil)
 	n.mu.Unlock()
 	if open {
-		p.endReader(syscall.ECONNRESET, at)
-		p.back.endWriter(syscall.ECONNRESET, at)
+		p.failReader(syscall.ECONNRESET, at)
+		p.back.failWriter(syscall.ECONNRESET, at)
 	}
 }
 
-// goDark closes the writing end without notice. Segments in flight still arrive.
-func (p *pipe) goDark() {
+// powerOff closes the writing end without notifying the peer. Segments in flight still arrive.
+func (p *pipe) powerOff() {
 	p.net.mu.Lock()
 	defer p.net.mu.Unlock()
-	p.goDarkLocked()
+	p.powerOffLocked()
 }
 
-// goDarkLocked is goDark for callers that hold Net.mu.
-func (p *pipe) goDarkLocked() {
+// powerOffLocked is powerOff for callers that hold Net.mu.
+func (p *pipe) powerOffLocked() {
 	delete(p.net.stalled, p)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.writer.closed = true
 	p.held = nil
-	p.endLocked()
+	p.stopLocked()
 }
 
-// silence stops the pipe from carrying anything more. Data that has arrived can still be read.
-func (p *pipe) silence() {
+// blackhole drops all in-flight and future segments. Data that has arrived can still be read.
+func (p *pipe) blackhole() {
 	n := p.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	delete(n.stalled, p)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.silent, p.held = true, nil
+	p.blackholed, p.held = true, nil
 	now := time.Now()
 	for i := range p.queue {
 		if p.queue[i].due.After(now) {
@@ -203,6 +205,6 @@ func (p *pipe) silence() {
 // reset makes both ends of the pipe fail at once.
 func (p *pipe) reset() {
 	now := time.Now()
-	p.endReader(syscall.ECONNRESET, now)
-	p.endWriter(syscall.ECONNRESET, now)
+	p.failReader(syscall.ECONNRESET, now)
+	p.failWriter(syscall.ECONNRESET, now)
 }

@@ -27,8 +27,8 @@ func FuzzProgram(f *testing.F) {
 		f.Add(program)
 	}
 	f.Fuzz(func(t *testing.T, program []byte) {
-		inWorld(t, Config{Seed: uint64(len(program)), Link: programLink}, func(w *world) {
-			p := &machine{world: w, code: program[:min(len(program), 2000)], cuts: map[[2]int]func(){}, l: make([]net.Listener, 3)}
+		runTestNet(t, Config{Seed: uint64(len(program)), Link: programLink}, func(w *testNet) {
+			p := &machine{testNet: w, code: program[:min(len(program), 2000)], cuts: map[[2]int]func(){}, l: make([]net.Listener, 3)}
 			p.hosts = []*Stack{w.a, w.b, w.c}
 			for i, s := range p.hosts {
 				p.l[i] = w.listen(s)
@@ -43,7 +43,7 @@ func FuzzProgram(f *testing.F) {
 
 // machine runs a program.
 type machine struct {
-	*world
+	*testNet
 	code  []byte
 	hosts []*Stack
 	l     []net.Listener
@@ -106,12 +106,12 @@ func (m *machine) step() {
 		host.SetSlow(time.Duration(m.next(3)) * time.Millisecond)
 	case 16:
 		m.net.HalfOpen(host, m.hosts[j].host)
-		m.harm(func(f *flow) bool { return f.between(m.hosts[i], m.hosts[j]) })
+		m.disturb(func(f *flow) bool { return f.between(m.hosts[i], m.hosts[j]) })
 	case 17:
 		m.net.Reset(host, m.hosts[j].host)
-		m.harm(func(f *flow) bool { return f.between(m.hosts[i], m.hosts[j]) })
+		m.disturb(func(f *flow) bool { return f.between(m.hosts[i], m.hosts[j]) })
 	default:
-		pass(time.Duration(m.next(256)) * time.Duration(m.next(256)) * time.Millisecond / 16)
+		advance(time.Duration(m.next(256)) * time.Duration(m.next(256)) * time.Millisecond / 16)
 	}
 }
 
@@ -119,7 +119,7 @@ func (f *flow) between(a, b *Stack) bool {
 	return f.from == a && f.to == b || f.from == b && f.to == a
 }
 
-func (m *machine) harm(which func(*flow) bool) {
+func (m *machine) disturb(which func(*flow) bool) {
 	for _, f := range m.flows {
 		f.harmed = f.harmed || which(f)
 	}
@@ -167,7 +167,7 @@ func (m *machine) write(f *flow) {
 	_ = f.out.SetWriteDeadline(time.Now().Add(50 * time.Millisecond))
 	n, err := f.out.Write(b)
 	f.sent += n
-	m.judge(f, "write", err, f.ended)
+	m.checkError(f, "write", err, f.ended)
 	if n < len(b) && err == nil {
 		m.Fatalf("a short write without error")
 	}
@@ -197,12 +197,12 @@ func (m *machine) take(f *flow, b []byte) bool {
 		}
 		return false
 	}
-	m.judge(f, "read", err, f.shut)
+	m.checkError(f, "read", err, f.shut)
 	return err == nil
 }
 
-// judge checks that an error has a cause.
-func (m *machine) judge(f *flow, what string, err error, closed bool) {
+// checkError checks that an injected fault explains an error.
+func (m *machine) checkError(f *flow, what string, err error, closed bool) {
 	switch {
 	case err == nil, isTimeout(err):
 	case errors.Is(err, net.ErrClosed) && (closed || f.from.dead || f.to.dead):
@@ -235,7 +235,7 @@ func (m *machine) toggleCut(i, j int) {
 // restart ends a process and starts the next one.
 func (m *machine) restart(i int, end func()) {
 	old := m.hosts[i]
-	m.harm(func(f *flow) bool { return f.from == old || f.to == old })
+	m.disturb(func(f *flow) bool { return f.from == old || f.to == old })
 	end()
 	m.hosts[i] = old.host.Boot()
 	m.l[i] = m.listen(m.hosts[i])
@@ -264,6 +264,6 @@ func (m *machine) end() {
 		_ = f.in.Close()
 		ends = append(ends, f.in)
 	}
-	pass(10 * time.Minute)
+	advance(10 * time.Minute)
 	m.idle(ends...)
 }

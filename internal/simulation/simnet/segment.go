@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// put sends bytes. An empty b marks the end of the stream.
+// put sends b as one segment. An empty b marks the end of the stream.
 func (p *pipe) put(b []byte) {
 	n, now := p.net, time.Now()
 	n.mu.Lock()
@@ -13,15 +13,15 @@ func (p *pipe) put(b []byte) {
 	refused := p.putLocked(b, now)
 	p.mu.Unlock()
 	n.mu.Unlock()
-	p.tellRefused(refused)
+	p.propagateReset(refused)
 }
 
 // putLocked is put with both mutexes held. If the other host answers with a reset, putLocked
 // returns when that reset arrives.
 func (p *pipe) putLocked(b []byte, now time.Time) (refused time.Time) {
 	n := p.net
-	if p.writer.closed && len(b) > 0 || p.writer.failed(now) != nil || p.from.dark {
-		return time.Time{} // closed, reset or without power since the caller looked
+	if p.writer.closed && len(b) > 0 || p.writer.failed(now) != nil || p.from.poweredOff {
+		return time.Time{} // closed, reset or powered off since the caller checked
 	}
 	p.seq++
 	if p.seq == 1 && len(b) > 0 && b[0] == gossipMark {
@@ -29,14 +29,14 @@ func (p *pipe) putLocked(b []byte, now time.Time) (refused time.Time) {
 		p.from.host.count(func(t *Traffic) { t.GossipStreams++ })
 	}
 	p.account(len(b))
-	n.noteLocked(EventSegment, p.from.host.name, p.to.host.name, p.seq, b)
+	n.traceLocked(EventSegment, p.from.host.name, p.to.host.name, p.seq, b)
 	s := segment{seq: p.seq, b: append([]byte(nil), b...)}
 	p.size += len(b)
 	switch {
-	case p.silent:
+	case p.blackholed:
 	case len(p.held) > 0 || !n.passesLocked(p):
 		p.holdLocked(now, s)
-	case p.unwantedLocked():
+	case p.peerClosedLocked():
 		return p.refuseLocked(&s, now)
 	default:
 		p.sendLocked(s, now, now)
@@ -44,10 +44,10 @@ func (p *pipe) putLocked(b []byte, now time.Time) (refused time.Time) {
 	return time.Time{}
 }
 
-// holdLocked keeps segments back until a retransmission can get through.
+// holdLocked parks segments until a retransmission can get through.
 func (p *pipe) holdLocked(now time.Time, s ...segment) {
 	if len(p.held) == 0 {
-		p.heldFrom = now
+		p.heldSince = now
 	}
 	p.held = append(p.held, s...)
 	p.net.stalled[p] = struct{}{}
@@ -58,23 +58,23 @@ func (p *pipe) holdLocked(now time.Time, s ...segment) {
 func (n *Net) passesLocked(p *pipe) bool {
 	from, to := p.from.host, p.to.host
 	switch {
-	case from.dark || to.dark || p.from.dark || !n.openLocked(from, to):
+	case from.poweredOff || to.poweredOff || p.from.poweredOff || !n.openLocked(from, to):
 		return false
 	case from.addr != p.from.addr || to.addr != p.to.addr:
 		return false // one of the hosts has moved to another address
-	case p.unwantedLocked():
+	case p.peerClosedLocked():
 		return n.openLocked(to, from)
 	}
 	return true
 }
 
-// unwantedLocked reports whether the process at the other end has closed the stream or is gone. Its
+// peerClosedLocked reports whether the receiving process has closed the stream or exited. Its
 // kernel then answers with a reset.
-func (p *pipe) unwantedLocked() bool { return p.to.dead || p.reader.closed }
+func (p *pipe) peerClosedLocked() bool { return p.to.dead || p.reader.closed }
 
 // sendLocked queues a segment and sets its due time. The segment leaves at the time at, which may
-// be in the future, but it occupies the line from now on. Later segments thus wait for its bytes,
-// not for its retransmission.
+// be in the future, but reserves bandwidth from now. So later segments wait for its transmission
+// time, but not for its retransmission timeout.
 func (p *pipe) sendLocked(s segment, at, now time.Time) {
 	link := p.net.linkLocked(p.from.host, p.to.host)
 	due := now.Add(link.occupyLocked(now, len(s.b)))
@@ -82,7 +82,7 @@ func (p *pipe) sendLocked(s segment, at, now time.Time) {
 		due = at
 	}
 	due = due.Add(link.rules.Latency.Draw(roll(p.hash, s.seq, rollDelay)))
-	for try, again := uint64(0), retransmit; again <= mostRetransmit && chance(link.rules.Loss, roll(p.hash+mix(try), s.seq, rollLoss)); try++ {
+	for try, again := uint64(0), retransmit; again <= maxRetransmit && chance(link.rules.Loss, roll(p.hash+mix(try), s.seq, rollLoss)); try++ {
 		due = due.Add(again)
 		again *= 2
 	}
@@ -101,12 +101,12 @@ func (p *pipe) resumeLocked() {
 	p.mu.Lock()
 	refused := p.releaseLocked()
 	p.mu.Unlock()
-	p.tellRefused(refused)
+	p.propagateReset(refused)
 }
 
 // releaseLocked is resumeLocked with both mutexes held. It returns the same time as putLocked.
 func (p *pipe) releaseLocked() (refused time.Time) {
-	now, at := time.Now(), p.heldFrom
+	now, at := time.Now(), p.heldSince
 	for again := retransmit; at.Before(now); again = min(2*again, maxDelay) {
 		at = at.Add(again)
 	}
@@ -114,7 +114,7 @@ func (p *pipe) releaseLocked() (refused time.Time) {
 	p.held = nil
 	switch {
 	case len(held) == 0 || p.writer.failed(now) != nil:
-	case p.unwantedLocked():
+	case p.peerClosedLocked():
 		return p.refuseLocked(&held[0], at)
 	default:
 		for _, s := range held {
@@ -144,11 +144,11 @@ func (p *pipe) resetLocked(sent time.Time) time.Time {
 	return at
 }
 
-// tellRefused also reports a reset to the reader of the opposite direction. The caller must not
-// hold the pipe's own door: no goroutine locks both.
-func (p *pipe) tellRefused(at time.Time) {
+// propagateReset makes the reader of the opposite direction fail at the given time, unless that is
+// zero. The caller must not hold p.mu: no goroutine locks both pipes of a stream.
+func (p *pipe) propagateReset(at time.Time) {
 	if !at.IsZero() {
-		p.back.endReader(syscall.ECONNRESET, at)
+		p.back.failReader(syscall.ECONNRESET, at)
 	}
 }
 

@@ -39,7 +39,7 @@ func (c *conn) Write(b []byte) (int, error) {
 // before. If data was left unread here, Close resets the stream instead, as TCP does, and the other
 // end loses what it has not read yet.
 func (c *conn) Close() error {
-	c.forget()
+	c.untrack()
 	unread, ok := c.in.closeReader()
 	if !ok {
 		return c.wrap("close", net.ErrClosed)
@@ -57,27 +57,27 @@ func (c *conn) CloseWrite() error {
 	return nil
 }
 
-// closed reports whether Close was called or the process has ended.
+// closed reports whether Close was called or the process has exited.
 func (c *conn) closed() bool {
 	c.in.mu.Lock()
 	defer c.in.mu.Unlock()
 	return c.in.reader.closed
 }
 
-// abandon closes the stream of a process that is gone. If polite is true, the other end gets a
+// abandon closes the stream of a process that has exited. If sendReset is true, the peer gets a
 // reset.
-func (c *conn) abandon(polite bool) {
-	c.forget()
+func (c *conn) abandon(sendReset bool) {
+	c.untrack()
 	c.in.closeReader()
-	if polite {
+	if sendReset {
 		c.out.closeWriter(true)
 		return
 	}
-	c.out.goDark()
+	c.out.powerOff()
 }
 
-// forget removes the stream from its process.
-func (c *conn) forget() {
+// untrack removes the stream from its Stack.
+func (c *conn) untrack() {
 	n := c.stack.host.net
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -11,16 +11,16 @@ import (
 	"time"
 )
 
-func TestStreamCarries(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+func TestStreamDelivers(t *testing.T) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		start := time.Now()
 		near, far := w.connect(w.a, w.b)
 		w.took(start, 2*oneWay)
 		w.send(near, "hello")
-		w.gets(far, "hel", oneWay)
-		w.gets(far, "lo", 0)
+		w.expectRead(far, "hel", oneWay)
+		w.expectRead(far, "lo", 0)
 		w.send(far, "well")
-		w.gets(near, "well", oneWay)
+		w.expectRead(near, "well", oneWay)
 		if near.LocalAddr().String() != far.RemoteAddr().String() || near.RemoteAddr().String() != far.LocalAddr().String() {
 			w.Errorf("addresses: %v-%v, %v-%v", near.LocalAddr(), near.RemoteAddr(), far.LocalAddr(), far.RemoteAddr())
 		}
@@ -35,33 +35,33 @@ func TestStreamCarries(t *testing.T) {
 
 // After one end closes, the other end reads everything that was written, and then the end of the
 // stream.
-func TestCloseAfterAll(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+func TestEOFAfterData(t *testing.T) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		near, far := w.connect(w.a, w.b)
 		w.send(near, "bye")
 		if err := near.Close(); err != nil {
 			w.Error(err)
 		}
-		w.gets(far, "bye", oneWay)
-		w.fails(far, io.EOF, 0)
-		w.fails(far, io.EOF, 0)
-		w.refuses(far, reset) // no process is left to read it
+		w.expectRead(far, "bye", oneWay)
+		w.expectReadError(far, io.EOF, 0)
+		w.expectReadError(far, io.EOF, 0)
+		w.expectWriteError(far, reset) // no process is left to read it
 		if err := far.Close(); err != nil {
 			w.Error(err)
 		}
-		pass(time.Second)
+		advance(time.Second)
 		w.idle(near, far)
 	})
 }
 
 func TestClosed(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		near, _ := w.connect(w.a, w.b)
 		if err := near.Close(); err != nil {
 			w.Error(err)
 		}
-		w.fails(near, net.ErrClosed, 0)
-		w.refuses(near, net.ErrClosed)
+		w.expectReadError(near, net.ErrClosed, 0)
+		w.expectWriteError(near, net.ErrClosed)
 		_, empty := near.Write(nil)
 		half := near.(interface{ CloseWrite() error }).CloseWrite()
 		for what, err := range map[string]error{
@@ -77,80 +77,80 @@ func TestClosed(t *testing.T) {
 
 // A close with unread data becomes a reset. The other end loses what it has not read.
 func TestCloseWithUnreadResets(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		near, far := w.connect(w.a, w.b)
 		w.send(near, "unread")
 		w.send(far, "lost")
-		pass(2 * oneWay)
+		advance(2 * oneWay)
 		_ = far.Close()
-		pass(oneWay)
-		w.fails(near, reset, 0)
-		w.refuses(near, reset)
+		advance(oneWay)
+		w.expectReadError(near, reset, 0)
+		w.expectWriteError(near, reset)
 	})
 }
 
 // Data that was in flight when the reader closed is answered with a reset on arrival.
 func TestCloseBeforeArrivalResets(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		near, far := w.connect(w.a, w.b)
 		w.send(near, "late")
-		pass(oneWay / 2)
+		advance(oneWay / 2)
 		_ = far.Close()
-		w.fails(near, io.EOF, oneWay)
-		pass(oneWay)
-		w.fails(near, reset, 0)
+		w.expectReadError(near, io.EOF, oneWay)
+		advance(oneWay)
+		w.expectReadError(near, reset, 0)
 	})
 }
 
 func TestHalfClose(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		near, far := w.connect(w.a, w.b)
 		w.send(near, "question")
 		if err := near.(*conn).CloseWrite(); err != nil {
 			w.Error(err)
 		}
-		w.gets(far, "question", oneWay)
-		w.fails(far, io.EOF, 0)
+		w.expectRead(far, "question", oneWay)
+		w.expectReadError(far, io.EOF, 0)
 		w.send(far, "answer")
-		w.gets(near, "answer", oneWay)
-		w.refuses(near, net.ErrClosed)
+		w.expectRead(near, "answer", oneWay)
+		w.expectWriteError(near, net.ErrClosed)
 		_ = far.Close()
-		w.fails(near, io.EOF, oneWay)
+		w.expectReadError(near, io.EOF, oneWay)
 	})
 }
 
 // An end-of-stream segment that meets a closed socket causes no reset.
 func TestBothClose(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		near, far := w.connect(w.a, w.b)
 		w.send(far, "last words")
 		_ = far.Close()
-		pass(2 * oneWay)
+		advance(2 * oneWay)
 		_ = near.(*conn).CloseWrite()
-		pass(10 * oneWay)
-		w.gets(near, "last words", 0)
-		w.fails(near, io.EOF, 0)
+		advance(10 * oneWay)
+		w.expectRead(near, "last words", 0)
+		w.expectReadError(near, io.EOF, 0)
 		_ = near.Close()
 		w.idle(near, far)
 	})
 }
 
-// If the reader does not read, the writer blocks once pipeRoom bytes are in flight.
+// If the reader does not read, the writer blocks once pipeCapacity bytes are in flight.
 func TestFullPipe(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		near, far := w.connect(w.a, w.b)
 		_ = near.SetWriteDeadline(time.Now().Add(time.Minute))
-		n, err := near.Write(make([]byte, pipeRoom+1000))
-		if n != pipeRoom || !isTimeout(err) {
-			w.Fatalf("wrote %d, %v; want %d and a timeout", n, err, pipeRoom)
+		n, err := near.Write(make([]byte, pipeCapacity+1000))
+		if n != pipeCapacity || !isTimeout(err) {
+			w.Fatalf("wrote %d, %v; want %d and a timeout", n, err, pipeCapacity)
 		}
 		_ = near.SetWriteDeadline(time.Time{})
 		var wg sync.WaitGroup
-		wg.Go(func() { w.send(near, strings.Repeat("y", 2*pipeRoom)) })
-		pass(time.Second)
-		got := make([]byte, 3*pipeRoom)
-		if _, err := io.ReadFull(far, got); err != nil || bytes.Count(got, []byte("y")) != 2*pipeRoom {
-			w.Errorf("%v; %d of %d", err, bytes.Count(got, []byte("y")), 2*pipeRoom)
+		wg.Go(func() { w.send(near, strings.Repeat("y", 2*pipeCapacity)) })
+		advance(time.Second)
+		got := make([]byte, 3*pipeCapacity)
+		if _, err := io.ReadFull(far, got); err != nil || bytes.Count(got, []byte("y")) != 2*pipeCapacity {
+			w.Errorf("%v; %d of %d", err, bytes.Count(got, []byte("y")), 2*pipeCapacity)
 		}
 		wg.Wait()
 	})
@@ -158,9 +158,9 @@ func TestFullPipe(t *testing.T) {
 
 // The bytes of one Write stay together, even with concurrent writers.
 func TestWritesDoNotMix(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		near, far := w.connect(w.a, w.b)
-		const size = pipeRoom + 12345
+		const size = pipeCapacity + 12345
 		var wg sync.WaitGroup
 		for _, letter := range "abc" {
 			wg.Go(func() { w.send(near, strings.Repeat(string(letter), size)) })
@@ -179,9 +179,9 @@ func TestWritesDoNotMix(t *testing.T) {
 }
 
 func TestDeadlines(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		near, far := w.connect(w.a, w.b)
-		w.silent(near, 3*time.Second)
+		w.expectNoData(near, 3*time.Second)
 		_ = near.SetDeadline(time.Now().Add(-1))
 		_, rerr := near.Read(make([]byte, 1))
 		_, werr := near.Write([]byte("x"))
@@ -190,7 +190,7 @@ func TestDeadlines(t *testing.T) {
 		}
 		_ = near.SetDeadline(time.Time{})
 		w.send(near, "on")
-		w.gets(far, "on", oneWay)
+		w.expectRead(far, "on", oneWay)
 		// A deadline that is moved during a wait takes effect at once, whether earlier or later.
 		for _, end := range []time.Duration{time.Second, 3 * time.Second} {
 			_ = far.SetReadDeadline(time.Now().Add(2 * time.Second))
@@ -207,21 +207,21 @@ func TestDeadlines(t *testing.T) {
 	})
 }
 
-// Close wakes waiting goroutines, and nothing less does.
+// Close wakes blocked readers and writers.
 func TestCloseWakes(t *testing.T) {
-	inWorld(t, slowLink, func(w *world) {
+	runTestNet(t, slowLink, func(w *testNet) {
 		near, far := w.connect(w.a, w.b)
 		var wg sync.WaitGroup
 		for range 5 {
-			wg.Go(func() { w.fails(near, net.ErrClosed, time.Second) })
+			wg.Go(func() { w.expectReadError(near, net.ErrClosed, time.Second) })
 			wg.Go(func() {
-				if _, err := near.Write(make([]byte, 2*pipeRoom)); !errors.Is(err, net.ErrClosed) {
+				if _, err := near.Write(make([]byte, 2*pipeCapacity)); !errors.Is(err, net.ErrClosed) {
 					w.Errorf("write: %v", err)
 				}
 			})
 		}
 		closed := make(chan error, 5)
-		pass(time.Second)
+		advance(time.Second)
 		for range cap(closed) {
 			wg.Go(func() { closed <- near.Close() })
 		}
@@ -236,7 +236,7 @@ func TestCloseWakes(t *testing.T) {
 			w.Errorf("%d closes closed", first)
 		}
 		_ = far.Close()
-		pass(time.Second)
+		advance(time.Second)
 		w.idle(near, far)
 	})
 }

@@ -7,8 +7,7 @@ import (
 	"time"
 )
 
-// timedCond is where goroutines wait for a change or for a time. It has a mutex, a condition and
-// one timer.
+// timedCond is a condition variable with timeouts. All waiters share one timer.
 //
 // Invariant: while a goroutine waits with a time limit, the timer is set for the earliest limit or
 // sooner. When it fires, all waiters wake up, check their condition and wait again.
@@ -57,8 +56,8 @@ func (d *timedCond) wake() {
 	d.cond.Broadcast()
 }
 
-// endLocked stops the timer and wakes all waiters.
-func (d *timedCond) endLocked() {
+// stopLocked stops the timer and wakes all waiters.
+func (d *timedCond) stopLocked() {
 	if d.timer != nil {
 		d.timer.Stop()
 	}

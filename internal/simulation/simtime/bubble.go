@@ -12,7 +12,7 @@ import (
 // detector.
 //
 // Do not run it in parallel with tests that use real sockets. A bubble is never idle, and a process
-// without an idle processor looks at its sockets only every 10 ms.
+// without an idle processor polls its sockets only every 10 ms.
 func Test(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
 	defer oneProcessor()()

@@ -1,10 +1,8 @@
-// Package simtime runs a function in virtual time. Virtual time passes only while every goroutine
-// of the function waits, and then it jumps ahead at once. Run uses a testing/synctest bubble for
-// this. Under wasip1 there is no need for one, because the host's clock is already virtual
-// (internal/simulation/exact).
+// Package simtime runs a function in virtual time, which advances only while all goroutines of the
+// function are blocked, and then jumps to the next timer. Run uses a testing/synctest bubble. Under
+// wasip1 none is needed, because the host's clock is already virtual (see package exact).
 //
-// A wait that the bubble does not recognize stops virtual time. Examples are a system call (real
-// sockets, blocking files, pipes), a mutex whose holder sleeps, and a channel made outside the
-// bubble. A watchdog outside the bubble then reports the stacks of all goroutines, so that the run
-// does not just hang.
+// Virtual time stops if a goroutine blocks on something outside the bubble: a system call, a mutex
+// whose holder sleeps, or a channel created outside. A Watchdog then reports all goroutine stacks,
+// so that the run does not hang.
 package simtime

@@ -7,11 +7,13 @@ import (
 )
 
 // panicked returns the error for a function that panicked with p.
-func panicked(p any) error { return fmt.Errorf("simulation: panic: %s\n%s", text(p), debug.Stack()) }
+func panicked(p any) error {
+	return fmt.Errorf("simulation: panic: %s\n%s", formatPanic(p), debug.Stack())
+}
 
-// text formats p for the error message. For values that may contain themselves it returns only the
-// type, because printing them might never end.
-func text(p any) string {
+// formatPanic formats a panic value. For composite values it returns only the type, because
+// printing a cyclic one would not terminate.
+func formatPanic(p any) string {
 	switch p.(type) {
 	case error, fmt.Stringer:
 		return fmt.Sprint(p)

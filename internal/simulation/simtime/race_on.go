@@ -7,11 +7,11 @@ import (
 	"sync"
 )
 
-// bubbles counts the bubbles that run.
+// bubbles counts the running bubbles.
 var bubbles struct {
 	sync.Mutex
 	running    int
-	processors int // before the first of them
+	processors int // GOMAXPROCS before the first bubble started
 }
 
 // oneProcessor keeps this process on one processor until the returned function is called.

@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// DefaultStall is how long virtual time may stand still, in real time.
+// DefaultStall is how long, in real time, virtual time may fail to advance.
 const DefaultStall = time.Minute
 
-// Stalled is the error for virtual time that stands still.
+// Stalled is the error for a run whose virtual time has stopped advancing.
 type Stalled struct {
 	For    time.Duration // real time
 	At     time.Duration // virtual time since the start
@@ -37,14 +37,13 @@ type Watchdog struct {
 }
 
 // Watch starts a watchdog. Call it outside the bubble. The watchdog calls stalled from its own
-// goroutine once virtual time has stood still for limit of real time. A limit of zero means
-// DefaultStall.
+// goroutine if virtual time does not advance for limit of real time. Zero means DefaultStall.
 func Watch(limit time.Duration, stalled func(*Stalled)) *Watchdog {
 	if limit <= 0 {
 		limit = DefaultStall
 	}
 	w := &Watchdog{limit: limit, stalled: stalled, end: make(chan struct{})}
-	w.done.Go(w.look)
+	w.done.Go(w.monitor)
 	return w
 }
 
@@ -52,15 +51,15 @@ func Watch(limit time.Duration, stalled func(*Stalled)) *Watchdog {
 // called from anywhere.
 func (w *Watchdog) At() time.Duration { return time.Duration(w.at.Load()) }
 
-// Stop ends the watchdog. Call it outside the bubble.
+// Stop stops the watchdog. Call it outside the bubble.
 func (w *Watchdog) Stop() {
 	close(w.end)
 	w.done.Wait()
 }
 
-func (w *Watchdog) look() {
-	const looks = 20 // checks per limit
-	ticker := time.NewTicker(max(w.limit/looks, time.Millisecond))
+func (w *Watchdog) monitor() {
+	const checks = 20 // checks per limit
+	ticker := time.NewTicker(max(w.limit/checks, time.Millisecond))
 	defer ticker.Stop()
 	last, since := int64(-1), time.Now()
 	for {

@@ -43,7 +43,7 @@ func run(ctx context.Context, args []string) error {
 		return exact.WriteModfile(ctx, *source, *modfile)
 	}
 	if *out == "" {
-		*out = filepath.Join(*source, "internal", "exact", "guest.wasm.gz")
+		*out = filepath.Join(*source, "internal", "simulation", "exact", "guest.wasm.gz")
 	}
 	p, err := exact.Build(ctx, exact.BuildConfig{
 		Dir: *source, Progress: func(what string) { fmt.Fprintln(os.Stderr, what) },

@@ -26,6 +26,7 @@ import (
 	"runtime"
 	"time"
 
+	"github.com/meshnode/meshnode/sim/runner"
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
@@ -44,30 +45,30 @@ func run(stdin io.Reader, stdout, stderr io.Writer, args []string) error {
 	if err != nil {
 		return err
 	}
-	said := bufio.NewWriterSize(stderr, 64<<10)
-	opts := scenario.Options{Progress: func(at, total time.Duration) {
-		fmt.Fprintf(said, "p %d %d\n", int64(at), int64(total))
-		_ = said.Flush() // the reader may be gone
+	errOut := bufio.NewWriterSize(stderr, 64<<10)
+	opts := runner.Options{Progress: func(at, total time.Duration) {
+		fmt.Fprintf(errOut, "p %d %d\n", int64(at), int64(total))
+		_ = errOut.Flush() // the reader may be gone
 	}}
 	if len(args) > 0 && args[0] == "trace" {
-		opts.Trace = &lines{to: said}
+		opts.Trace = &traceWriter{to: errOut}
 	}
-	r, err := scenario.Run(s, opts)
+	r, err := runner.Run(s, opts)
 	if err != nil {
 		return err
 	}
-	if err := said.Flush(); err != nil {
+	if err := errOut.Flush(); err != nil {
 		return err
 	}
 	r.WallS, r.Ratio = 0, 0 // the host measures these
 	return json.NewEncoder(stdout).Encode(r)
 }
 
-// lines puts "t " before each line. Each Write must be one line.
-type lines struct{ to *bufio.Writer }
+// traceWriter puts "t " before each line. Each Write must be one line.
+type traceWriter struct{ to *bufio.Writer }
 
 // Write implements io.Writer.
-func (l *lines) Write(b []byte) (int, error) {
+func (l *traceWriter) Write(b []byte) (int, error) {
 	_, _ = l.to.WriteString("t ")
 	return l.to.Write(b)
 }

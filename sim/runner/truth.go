@@ -1,0 +1,267 @@
+package runner
+
+import (
+	"slices"
+	"sync"
+	"time"
+)
+
+// groundTruth is the simulator's record of the injected faults, which the nodes cannot see. The
+// invariant checks compare the nodes' behavior with it.
+//
+// Invariant: active counts the ongoing faults. lastChange is when a fault last started or was
+// reverted.
+type groundTruth struct {
+	mu            sync.Mutex
+	active        int
+	lastChange    time.Time
+	links         bool          // whether the last change reverted a link fault
+	degradedLinks bool          // whether the links are permanently degraded
+	hosts         map[int]*host // by index
+}
+
+// host is the ground truth about one node.
+type host struct {
+	faults     int       // active faults that affect it
+	halted     int       // of these, the faults that stop or slow its process
+	lastHalt   time.Time // when the last such fault began or ended
+	lastFault  time.Time // when the last fault of any kind began or ended
+	generation int       // number of processes that faults have started for it
+	down       bool      // its process is not running, because of a fault
+	downAt     time.Time // when its process last started, began to leave, or exited
+	leaving    bool      // its process began a graceful leave and was not killed since
+	leaver     uint64    // boot id of the process that last began to leave
+	announced  bool      // it could reach most other nodes at that time
+	replaced   bool      // a duplicate took its name while it was paused
+	seen       bool      // a live node may still list it although it is down
+	firstOut   time.Time // when the first live node dropped it; zero if none has yet
+}
+
+func newGroundTruth(start time.Time, degradedLinks bool) *groundTruth {
+	return &groundTruth{lastChange: start, degradedLinks: degradedLinks, hosts: map[int]*host{}}
+}
+
+func (t *groundTruth) hostLocked(i int) *host {
+	h := t.hosts[i]
+	if h == nil {
+		h = &host{}
+		t.hosts[i] = h
+	}
+	return h
+}
+
+// begin records the start of a fault. lasting means that it is active until end is called.
+// onProcess means that it affects processes rather than links.
+func (t *groundTruth) begin(nodes []int, lasting, onProcess bool, now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if lasting {
+		t.active++
+	}
+	t.lastChange, t.links = now, false
+	for _, i := range nodes {
+		h := t.hostLocked(i)
+		h.lastFault = now
+		if lasting {
+			h.faults++
+		}
+		if onProcess {
+			h.lastHalt = now
+		}
+		if onProcess && lasting {
+			h.halted++
+		}
+	}
+}
+
+// end records that a lasting fault was reverted.
+func (t *groundTruth) end(nodes []int, onProcess bool, now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.active--
+	t.lastChange, t.links = now, !onProcess && len(nodes) > 0
+	for _, i := range nodes {
+		h := t.hostLocked(i)
+		h.faults--
+		h.lastFault = now
+		if onProcess {
+			h.halted--
+			h.lastHalt = now
+		}
+	}
+}
+
+// started records that a node has a new process.
+func (t *groundTruth) started(i int, now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	h := t.changeLocked(i, now)
+	h.generation++
+	h.down, h.leaving, h.replaced = false, false, false
+}
+
+// replace records that a duplicate was admitted under the name of node i and then killed, while the
+// original process was paused. Late gossip about the duplicate's death may evict the original.
+func (t *groundTruth) replace(i int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.hostLocked(i).replaced = true
+}
+
+// wasReplaced reports whether replace was called for the node's current process.
+func (t *groundTruth) wasReplaced(i int) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.hosts[i] != nil && t.hosts[i].replaced
+}
+
+// killed records that a node's process exited without a graceful leave.
+func (t *groundTruth) killed(i int, now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	h := t.changeLocked(i, now)
+	h.down, h.leaving = true, false
+}
+
+// beginLeave records the start of a graceful leave by the process with the given boot ID. It
+// returns the generation to pass to finishLeave.
+func (t *groundTruth) beginLeave(i int, boot uint64, announced bool, now time.Time) (generation int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	h := t.changeLocked(i, now)
+	h.down, h.leaving, h.leaver, h.announced = false, true, boot, announced
+	return h.generation
+}
+
+// finishLeave records that a graceful leave has completed. It returns false if that was already
+// recorded, or if the process was killed or replaced in the meantime.
+func (t *groundTruth) finishLeave(i, generation int, now time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if h := t.hostLocked(i); h.generation != generation || !h.leaving || h.down {
+		return false
+	}
+	t.changeLocked(i, now).down = true
+	return true
+}
+
+// changeLocked records the time at which a node's process starts, leaves or exits.
+func (t *groundTruth) changeLocked(i int, now time.Time) *host {
+	h := t.hostLocked(i)
+	h.downAt, h.firstOut, h.seen = now, time.Time{}, true
+	h.lastFault, h.lastHalt = now, now
+	return h
+}
+
+// quietSince returns the time since which no fault has been active. ok is false while one is.
+func (t *groundTruth) quietSince() (since time.Time, ok bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.lastChange, t.active == 0
+}
+
+// mayLookFaulty reports whether node i may appear faulty to its peers: a fault affected it within
+// the given time, or the links are permanently degraded.
+func (t *groundTruth) mayLookFaulty(i int, within time.Duration, now time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	h := t.hosts[i]
+	switch {
+	case t.degradedLinks:
+		return true
+	case h == nil:
+		return false
+	}
+	return h.faults > 0 || h.down || h.leaving || !h.lastFault.IsZero() && now.Sub(h.lastFault) <= within
+}
+
+// halted reports whether a process fault affects node i now, or did within the given time.
+func (t *groundTruth) halted(i int, within time.Duration, now time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	h := t.hosts[i]
+	return h != nil && (h.halted > 0 || !h.lastHalt.IsZero() && now.Sub(h.lastHalt) <= within)
+}
+
+// stopped reports whether node i is down or leaving, or a process fault affected it within the
+// given time.
+func (t *groundTruth) stopped(i int, within time.Duration, now time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	h := t.hosts[i]
+	return h != nil && (h.halted > 0 || h.down || h.leaving || !h.lastHalt.IsZero() && now.Sub(h.lastHalt) <= within)
+}
+
+// leaver is a node whose process has left gracefully.
+type leaver struct {
+	index int
+	boot  uint64 // boot id of the process
+	since time.Time
+}
+
+// departed returns the nodes that are down after a graceful leave during which they could reach
+// most other nodes.
+func (t *groundTruth) departed() []leaver {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	var left []leaver
+	for i, h := range t.hosts {
+		if h.down && h.leaving && h.announced {
+			left = append(left, leaver{i, h.leaver, h.downAt})
+		}
+	}
+	slices.SortFunc(left, func(a, b leaver) int { return a.index - b.index })
+	return left
+}
+
+// healed reports whether the current quiet period began when a link fault was reverted.
+func (t *groundTruth) healed() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.links
+}
+
+// undetected is a crashed node that some live node may still list, and the time of the crash.
+type undetected struct {
+	index int
+	since time.Time
+}
+
+// undetected returns the nodes that went down without leaving and that a live node may still list.
+func (t *groundTruth) undetected() []undetected {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	var found []undetected
+	for i, h := range t.hosts {
+		if h.down && !h.leaving && h.seen {
+			found = append(found, undetected{i, h.downAt})
+		}
+	}
+	slices.SortFunc(found, func(a, b undetected) int { return a.index - b.index })
+	return found
+}
+
+// dropped records that a live node no longer lists a dead one. byAll means that no live node does.
+// It reports whether this is the first time.
+func (t *groundTruth) dropped(i int, byAll bool, now time.Time) (first bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	h := t.hostLocked(i)
+	first = h.firstOut.IsZero()
+	if first {
+		h.firstOut = now
+	}
+	if byAll {
+		h.seen = false
+	}
+	return first
+}
+
+// affected reports whether a fault affected node i within the given time, or a duplicate took its
+// name. Unlike mayLookFaulty, it ignores permanently degraded links.
+func (t *groundTruth) affected(i int, within time.Duration, now time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	h := t.hosts[i]
+	return h != nil && (h.faults > 0 || h.down || h.leaving || h.replaced || !h.lastFault.IsZero() && now.Sub(h.lastFault) <= within)
+}
