@@ -6,8 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/meshnode/meshnode/sim/scenario"
 )
 
 // The fuzzer's processes find a planted bug. The file that it writes breaks the same invariant.
@@ -16,7 +14,7 @@ func TestSimFuzz(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "found.yaml")
 	r := program(t, "", "sim", "fuzz", "--runs", "50", "--seed", "6", "--workers", "1", "--plant", "serve-foreign", "--out", file, "-o", "json")
 	found := decoded[fuzzJSON](t, r.out)
-	if r.status != exitFailure || found.Faults > 5 || len(found.Broken) == 0 || found.Broken[0].Invariant != scenario.InvOwnership {
+	if r.status != exitFailure || found.Faults > 5 || len(found.Broken) == 0 || found.Broken[0].Invariant != "ownership" {
 		t.Fatalf("status %d, %+v %s", r.status, found, r.errOut)
 	}
 	// Goroutines take turns differently in each run, so the smallest scenario does not break every

@@ -45,7 +45,7 @@ func TestSimJSON(t *testing.T) {
 func TestSimBroken(t *testing.T) {
 	args := []string{"sim", "crash-one", "--nodes", "4", "--duration", "15s", "--set", "profile=local", "--plant", "retry-ambiguous", "--set", "workload={rate: 40, writes: 1, work: 1s, timeout: 5s}"}
 	r := program(t, "", args...)
-	if r.status != exitFailure || !strings.Contains(r.out, "BROKEN "+scenario.InvOnce) || !strings.Contains(r.out, "--plant retry-ambiguous") {
+	if r.status != exitFailure || !strings.Contains(r.out, "BROKEN once") || !strings.Contains(r.out, "--plant retry-ambiguous") {
 		t.Errorf("status %d\n%s%s", r.status, r.out, r.errOut)
 	}
 	r = program(t, "", append(args, "-o", "json")...)

@@ -8,11 +8,12 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/simulation/exact"
+	"github.com/meshnode/meshnode/sim/runner"
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
 // runExact runs a scenario so that its seed determines the trace.
-func (a *app) runExact(ctx context.Context, s *scenario.Scenario, opts scenario.Options) (*scenario.Result, error) {
+func (a *app) runExact(ctx context.Context, s *scenario.Scenario, opts runner.Options) (*scenario.Result, error) {
 	began := time.Now()
 	program, err := exact.Build(ctx, exact.BuildConfig{Progress: func(what string) {
 		if isTerminal(a.stderr) {

@@ -90,7 +90,7 @@ type fuzzJSON struct {
 	Runs     int               `json:"runs"`
 	WallS    float64           `json:"wall_s"`
 	VirtualS float64           `json:"virtual_s"`
-	Broken   []scenario.Broken `json:"broken"`
+	Broken   []scenario.Violation `json:"broken"`
 	Seed     uint64            `json:"seed,omitempty"` // of the scenario that broke an invariant
 	Faults   int               `json:"faults"`         // faults left after shrinking
 	Again    int               `json:"again"`          // how many of againRuns more runs broke it
@@ -116,7 +116,7 @@ func (a *app) simFuzz(ctx context.Context, f *fuzzFlags) error {
 		return err
 	}
 	a.endProgress()
-	out := fuzzJSON{Runs: done.runs, VirtualS: done.virtual.Seconds(), Broken: []scenario.Broken{}}
+	out := fuzzJSON{Runs: done.runs, VirtualS: done.virtual.Seconds(), Broken: []scenario.Violation{}}
 	if r != nil {
 		if s, r, err = a.shrink(ctx, pool, s, r); err != nil {
 			return err
@@ -230,7 +230,7 @@ func breaksAgain(ctx context.Context, pool *workers, s *scenario.Scenario, invar
 	)
 	for range againRuns {
 		all.Go(func() {
-			if r, err := pool.run(ctx, s); err == nil && r.Broke(invariant) {
+			if r, err := pool.run(ctx, s); err == nil && r.Violated(invariant) {
 				broke.Add(1)
 			}
 		})
@@ -303,7 +303,7 @@ func (a *app) shrink(ctx context.Context, pool *workers, s *scenario.Scenario, r
 	invariant, last := r.Broken[0].Invariant, r
 	run := func(ctx context.Context, c *scenario.Scenario) (*scenario.Result, error) {
 		r, err := pool.run(ctx, c)
-		if err == nil && r.Broke(invariant) {
+		if err == nil && r.Violated(invariant) {
 			last = r
 		}
 		return r, err

@@ -17,12 +17,13 @@ import (
 
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/report"
+	"github.com/meshnode/meshnode/sim/runner"
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
 // sim runs a scenario and shows its result.
 func (a *app) sim(ctx context.Context, s *scenario.Scenario, name string, f *simFlags) (err error) {
-	opts := scenario.Options{Stalled: a.stalled, Progress: a.simProgress()}
+	opts := runner.Options{Stalled: a.stalled, Progress: a.simProgress()}
 	if f.log != "" && f.exact {
 		return usagef("an exact run has no logs: leave out --logs or --exact")
 	}
@@ -56,9 +57,9 @@ func (a *app) sim(ctx context.Context, s *scenario.Scenario, name string, f *sim
 }
 
 // runHere runs a scenario in this process.
-func runHere(_ context.Context, s *scenario.Scenario, opts scenario.Options) (*scenario.Result, error) {
+func runHere(_ context.Context, s *scenario.Scenario, opts runner.Options) (*scenario.Result, error) {
 	defer collectRarely()()
-	return scenario.Run(s, opts)
+	return runner.Run(s, opts)
 }
 
 const (
@@ -243,7 +244,7 @@ func (a *app) simWorker() error {
 		var answer workAnswer
 		s, err := scenario.Parse(bytes.NewReader([]byte(text)))
 		if err == nil {
-			answer.Result, err = scenario.Run(s, scenario.Options{Stalled: a.stalled, StopAtBroken: true})
+			answer.Result, err = runner.Run(s, runner.Options{Stalled: a.stalled, StopOnViolation: true})
 		}
 		if err != nil {
 			answer.Error = err.Error()
