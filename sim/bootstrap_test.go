@@ -51,7 +51,7 @@ func states(t *testing.T, c *sim.Cluster, i int, within time.Duration, over func
 func TestSeedlessFirstNodeRejoins(t *testing.T) {
 	for name, away := range map[string]time.Duration{"at once": 0, "suspected": 4 * time.Second, "found dead": time.Minute} {
 		t.Run(name, func(t *testing.T) {
-			sim.Test(t, withSeedlessFirstNode(sim.Config{Nodes: 5, Setup: serveWhere}), func(t *testing.T, c *sim.Cluster) {
+			sim.Test(t, withSeedlessFirstNode(sim.Config{Nodes: 5, Table: testTable, Setup: serveWhere}), func(t *testing.T, c *sim.Cluster) {
 				c.Crash(0)
 				time.Sleep(away)
 				began := time.Now()
@@ -73,7 +73,7 @@ func TestSeedlessFirstNodeRejoins(t *testing.T) {
 // the lost partitions, and calls reach the right owners.
 func TestIsolatedBootstrapperRejoins(t *testing.T) {
 	var told chan node.OwnershipChange
-	cfg := withSeedlessFirstNode(sim.Config{Nodes: 3})
+	cfg := withSeedlessFirstNode(sim.Config{Nodes: 3, Table: testTable})
 	cfg.Setup = func(i int, n *node.Node) {
 		serveWhere(i, n)
 		if i == 0 {

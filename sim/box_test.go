@@ -49,7 +49,7 @@ func TestBoxClosedWithNode(t *testing.T) {
 	}
 }
 
-var killer = rpc.NewMethod[string, int]("lab.Kill")
+var killer = rpc.NewMethod[string, int]("test.Kill")
 
 // If partitions fail over without the crashed node's state, only the sender knows how many nodes a
 // durable call has crashed. It stops retrying at the crash limit.

@@ -13,7 +13,7 @@ import (
 	"github.com/meshnode/meshnode/sim"
 )
 
-var plainKiller = rpc.NewMethod[string, int]("lab.PlainKill")
+var plainKiller = rpc.NewMethod[string, int]("test.PlainKill")
 
 // A durable call to a plain handler is not retried beyond the crash limit, whether or not the
 // crashed nodes restart or have outboxes.
@@ -106,7 +106,7 @@ func TestCrashCountSurvivesSenderRestart(t *testing.T) {
 	})
 }
 
-var slowly = rpc.NewMethod[string, int]("lab.Slowly")
+var slowly = rpc.NewMethod[string, int]("test.Slowly")
 
 // Durable calls that were in flight alongside a poison call are eventually delivered, from any
 // sender: suspected calls are retried one at a time.

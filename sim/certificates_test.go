@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/certs"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
@@ -19,7 +20,8 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// clusterCerts holds the credentials of all nodes. The nodes notice changes as they would with files.
+// clusterCerts holds the credentials of all nodes. The nodes notice changes as they would with
+// files.
 type clusterCerts struct {
 	t *testing.T
 
@@ -110,11 +112,12 @@ func secureConfig() sim.Config {
 // reports why. It recovers with a new certificate.
 func TestCertificateExpires(t *testing.T) {
 	cfg := secureConfig()
-	c := withTLS(t, &cfg, map[string]time.Duration{"n001": 3 * time.Minute, "n002": 2 * time.Minute})
+	valid := testkit.Size(30*time.Second, 2*time.Minute)
+	c := withTLS(t, &cfg, map[string]time.Duration{"n001": valid + max(valid/2, 30*time.Second), "n002": valid})
 	sim.Test(t, cfg, func(t *testing.T, mesh *sim.Cluster) {
-		time.Sleep(time.Minute)
+		time.Sleep(valid / 2)
 		c.issue("n001", 24*time.Hour) // before the old one expires
-		time.Sleep(50 * time.Second)
+		time.Sleep(valid/2 - 10*time.Second)
 		mesh.MustConverge(t, time.Second)
 		time.Sleep(20 * time.Second)
 		for i := range 2 {
@@ -138,7 +141,7 @@ func TestCertificateExpires(t *testing.T) {
 		}
 		c.issue("n002", 24*time.Hour)
 		mesh.MustConverge(t, 30*time.Second)
-		time.Sleep(2 * time.Minute)
+		time.Sleep(max(valid, 40*time.Second))
 		mesh.MustConverge(t, time.Second) // n001's first certificate no longer matters
 		if got := mesh.Node(0).Stats()["identities_lapsed"]; got != 1 {
 			t.Errorf("%d lapsed in the end", got)

@@ -70,7 +70,7 @@ func TestLeakReportedAtCaller(t *testing.T) {
 	before, _, _ := strings.Cut(string(text), "sim.Test(t, cfg, func(*testing.T, *sim.Cluster) {})\n")
 	want := fmt.Sprintf("child_test.go:%d: left behind: n000#1 is still in memory: it has no goroutine left, so a variable, a field or a closure holds its node", strings.Count(before, "\n")+1)
 	out := child(t, childEnv+"=leak")
-	for _, want := range []string{want, "Let go of it when the process ends"} {
+	for _, want := range []string{want, "Release it when the process exits"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("%q is not in:\n%s", want, out)
 		}

@@ -34,7 +34,7 @@ func TestClientFollowsMoves(t *testing.T) {
 		defer mu.Unlock()
 		nodes = append(nodes, n)
 	}
-	sim.Test(t, sim.Config{Nodes: 3, Profile: membership.Local, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
+	sim.Test(t, sim.Config{Nodes: 3, Table: testTable, Profile: membership.Local, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
 		client, err := c.Client(t.Context(), 0)
 		if err != nil {
 			t.Fatal(err)
@@ -87,7 +87,7 @@ func TestFollowResumesAfterOwnerCrash(t *testing.T) {
 	const most = 200
 	var opened atomic.Int64
 	numbers := rpc.NewStream[int, int]("test.Numbers")
-	sim.Test(t, sim.Config{Nodes: 4, Setup: func(_ int, n *node.Node) {
+	sim.Test(t, sim.Config{Nodes: 4, Table: testTable, Setup: func(_ int, n *node.Node) {
 		numbers.Handle(n, func(_ context.Context, s *rpc.ServerStream[int, int]) error {
 			next, err := s.Recv()
 			if err != nil {

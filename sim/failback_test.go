@@ -16,7 +16,7 @@ import (
 func TestCallsReturnToOwnerAfterHeal(t *testing.T) {
 	for name, outage := range map[string]time.Duration{"short": time.Second, "long": testkit.Size(10*time.Second, 30*time.Second)} {
 		t.Run(name, func(t *testing.T) {
-			sim.Test(t, sim.Config{Nodes: 6, Seed: 5, Setup: serveWhere}, func(t *testing.T, c *sim.Cluster) {
+			sim.Test(t, sim.Config{Nodes: 6, Table: testTable, Seed: 5, Setup: serveWhere}, func(t *testing.T, c *sim.Cluster) {
 				const caller, owner, next = 0, 1, 2
 				key := ownedBy(c, 1, owner, next)[0]
 				by := func() string {
@@ -61,7 +61,7 @@ func TestCallsReturnToOwnerAfterHeal(t *testing.T) {
 // A half-open connection does not keep a live owner marked as unresponsive, even if both the caller
 // and the fallback owner have one.
 func TestHalfOpenConnectionRecovers(t *testing.T) {
-	sim.Test(t, sim.Config{Nodes: 6, Seed: 6, Setup: serveWhere}, func(t *testing.T, c *sim.Cluster) {
+	sim.Test(t, sim.Config{Nodes: 6, Table: testTable, Seed: 6, Setup: serveWhere}, func(t *testing.T, c *sim.Cluster) {
 		const caller, owner, next = 0, 1, 2
 		key := ownedBy(c, 1, owner, next)[0]
 		for i := range c.Len() { // so that connections exist
@@ -92,7 +92,7 @@ func TestCallSurvivesRestartGossip(t *testing.T) {
 			}
 		})
 	}
-	sim.Test(t, sim.Config{Nodes: 3, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
+	sim.Test(t, sim.Config{Nodes: 3, Table: testTable, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
 		other := c.Member(1).Name
 		boot := func() uint64 {
 			m, _ := c.Node(0).Members().Find(other)

@@ -16,7 +16,7 @@ import (
 func TestFollowRespectsNeverRetry(t *testing.T) {
 	var opened atomic.Int64
 	closed := rpc.NewStream[int, int]("test.Closed")
-	sim.Test(t, sim.Config{Nodes: 2, Setup: func(_ int, n *node.Node) {
+	sim.Test(t, sim.Config{Nodes: 2, Table: testTable, Setup: func(_ int, n *node.Node) {
 		closed.Handle(n, func(context.Context, *rpc.ServerStream[int, int]) error {
 			opened.Add(1)
 			return rpc.Errorf(rpc.Unavailable, "closed for good").After(rpc.NeverRetry)

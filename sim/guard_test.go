@@ -52,7 +52,7 @@ func TestConfigCallbackPanics(t *testing.T) {
 
 // If Trace panics, the network continues to work.
 func TestTraceThatPanics(t *testing.T) {
-	c, err := sim.New(sim.Config{Nodes: 2, Seed: 1, Profile: membership.Local, Trace: func(sim.Event) { panic("of the trace") }})
+	c, err := sim.New(sim.Config{Nodes: 2, Table: testTable, Seed: 1, Profile: membership.Local, Trace: func(sim.Event) { panic("of the trace") }})
 	if err != nil {
 		t.Fatal(err)
 	}

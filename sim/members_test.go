@@ -176,7 +176,7 @@ func TestLeakDetection(t *testing.T) {
 			t.Errorf("too early for %q", left)
 		}
 		left := fmt.Sprintf("%q", c.Leaks(time.Minute))
-		if leaked.Load() != 1 || !strings.Contains(left, "n001#1 left 1 goroutine(s) in") || !strings.Contains(left, "leak") || !strings.Contains(left, "once the node's Done is closed") {
+		if leaked.Load() != 1 || !strings.Contains(left, "n001#1 left 1 goroutine(s) in") || !strings.Contains(left, "leak") || !strings.Contains(left, "when the node's Done channel closes") {
 			t.Errorf("%d goroutines leaked; found %s", leaked.Load(), left)
 		}
 		close(end[1])

@@ -39,7 +39,7 @@ func TestMembersShowReach(t *testing.T) {
 		"both": {func(l *sim.Link) { l.NoStreams, l.NoPackets = true, true }, "n000: n001:none n002:ok", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			sim.Test(t, sim.Config{Nodes: 3, Seed: 5, Setup: serveWhere}, func(t *testing.T, c *sim.Cluster) {
+			sim.Test(t, sim.Config{Nodes: 3, Table: testTable, Seed: 5, Setup: serveWhere}, func(t *testing.T, c *sim.Cluster) {
 				if got := reachOf(t, c, 0, true); got != "n000: n001:ok n002:ok" {
 					t.Errorf("at first %q", got)
 				}

@@ -1,7 +1,10 @@
+//go:build race || long
+
 package sim_test
 
 import (
 	"context"
+	"runtime"
 	"testing"
 	"time"
 
@@ -12,6 +15,7 @@ import (
 // Outside of a bubble, time is real. This test lets the race detector check the simulator on more
 // than one processor.
 func TestRealTime(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(runtime.NumCPU()))
 	c, err := sim.New(sim.Config{Nodes: 4, Seed: 1, Profile: membership.Local, Setup: serveWhere})
 	if err != nil {
 		t.Fatal(err)

@@ -20,13 +20,13 @@ func TestRunReportsStalls(t *testing.T) {
 	outside := make(chan struct{})
 	calls := 0
 	err := sim.Run(sim.Config{Stall: 200 * time.Millisecond}, func(err error, stacks []byte) {
-		if calls++; !strings.Contains(err.Error(), "stood still at") || !bytes.Contains(stacks, []byte("TestRunTellsOfStalls")) {
+		if calls++; !strings.Contains(err.Error(), "stood still at") || !bytes.Contains(stacks, []byte("TestRunReportsStalls")) {
 			t.Errorf("%v\n%s", err, stacks)
 		}
 		close(outside)
 	}, func() { <-outside })
 	if err != nil || calls != 1 {
-		t.Errorf("%v; told %d times", err, calls)
+		t.Errorf("%v; called %d times", err, calls)
 	}
 }
 

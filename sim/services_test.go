@@ -33,7 +33,7 @@ func TestServicesOfDifferentNodes(t *testing.T) {
 		serve(addToCart, carts)
 		serve(sayInChat, chats)
 	}
-	sim.Test(t, sim.Config{Nodes: 7, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
+	sim.Test(t, sim.Config{Nodes: 7, Table: testTable, Setup: setup}, func(t *testing.T, c *sim.Cluster) {
 		members := func(service string, want int) {
 			c.Eventually(t, time.Minute, func() error {
 				for i := range c.Len() {

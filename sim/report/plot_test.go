@@ -107,8 +107,8 @@ func ticksText(values []float64) string {
 	return strings.Join(texts, " ")
 }
 
-// TestDownsample compares the pixels of a thinned curve with those of the whole curve: the lowest and
-// highest of each column, and where the curve enters and leaves it.
+// TestDownsample compares the pixels of a thinned curve with those of the whole curve: the lowest
+// and highest of each column, and where the curve enters and leaves it.
 func TestDownsample(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	var all polyline

@@ -15,6 +15,7 @@ name: moved
 nodes: 4
 profile: local
 duration: 5s
+partitions: 256
 timeline:
   - {at: 1s, do: move, nodes: 1}
   - {at: 4s, do: crash, nodes: last}

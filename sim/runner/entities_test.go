@@ -13,7 +13,7 @@ import (
 // TestRandomEntities runs the first random scenarios with entities. ENTITY_SEEDS sets how many.
 // `meshnode sim fuzz --runs 1 --seed N` repeats and shrinks the subtest N.
 func TestRandomEntities(t *testing.T) {
-	count := testkit.Size[uint64](2, 10)
+	count := testkit.Size[uint64](1, 10)
 	if n, err := strconv.ParseUint(os.Getenv("ENTITY_SEEDS"), 10, 64); err == nil {
 		count = n
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
-// processEvents runs a scenario, in which all invariants must hold, and returns what happened to the
-// process of one node during the script. Each event has the time since all nodes had joined, in
+// processEvents runs a scenario, in which all invariants must hold, and returns what happened to
+// the process of one node during the script. Each event has the time since all nodes had joined, in
 // seconds.
 func processEvents(t *testing.T, text, node string) string {
 	t.Helper()
@@ -159,6 +159,7 @@ name: added
 nodes: 4
 profile: local
 duration: 16s
+partitions: 256
 timeline:
   - {at: 1s, do: link, nodes: 1, link: {no-tcp: true}, for: 14s}
   - {at: 2s, do: add, count: 1}

@@ -95,8 +95,8 @@ expect: {heal: 4s, converge: 80s}
 	}
 }
 
-// violationsOf runs a scenario and returns what broke. The course of events is random, so a scenario
-// with a planted bug runs with up to ten seeds until the bug breaks the invariant.
+// violationsOf runs a scenario and returns what broke. The course of events is random, so a
+// scenario with a planted bug runs with up to ten seeds until the bug breaks the invariant.
 func violationsOf(t *testing.T, s *scenario.Scenario, invariant string) (broken []scenario.Violation) {
 	tries := 1
 	if len(s.Plant) > 0 {

@@ -22,7 +22,7 @@ func TestRandomHolds(t *testing.T) {
 // randomHold runs the random scenarios of the seeds from 1 to n.
 func randomHold(t *testing.T, n uint64) {
 	for seed := uint64(1); seed <= n; seed++ {
-		r, err := Run(scenario.Random(seed), Options{})
+		r, err := Run(scaled(scenario.Random(seed)), Options{})
 		if err != nil {
 			t.Fatal(seed, err)
 		}

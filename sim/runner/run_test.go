@@ -13,6 +13,7 @@ name: quick
 nodes: 6
 profile: local
 duration: 20s
+partitions: 1024
 workload:
   rate: 30
   writes: 0.3

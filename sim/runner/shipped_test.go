@@ -6,8 +6,8 @@ import (
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
-// quickScenarios are the shipped scenarios that run with the other tests, because they take little time.
-// The others run with -tags long. The step sim of .ci/run runs them all.
+// quickScenarios are the shipped scenarios that run with the other tests, because they take little
+// time. The others run with -tags long. The step sim of .ci/run runs them all.
 var quickScenarios = []string{"many-services", "name-conflict"}
 
 // TestShipped checks that all invariants hold in shipped scenarios.
@@ -30,7 +30,7 @@ func shippedHolds(t *testing.T, name string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := Run(s, Options{})
+	r, err := Run(scaled(s), Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

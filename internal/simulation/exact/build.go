@@ -10,13 +10,13 @@ import (
 
 // BuildConfig configures a build. The zero value builds the simulated cluster.
 type BuildConfig struct {
-	// Dir is a folder with this module's sources. If it is empty, Build uses the embedded program,
-	// or else searches for the sources.
+	// Dir is a directory with this module's sources. If it is empty, Build uses the embedded
+	// program, or else searches for the sources.
 	Dir string
 	// Package is the main package, relative to the root of the module. Empty means DefaultPackage,
 	// which is the only one that can be embedded.
 	Package string
-	// Cache is the folder for built programs. Empty means DefaultCache.
+	// Cache is the directory for built programs. Empty means DefaultCache.
 	Cache string
 	// Progress, if not nil, is called with a description of each slow step.
 	Progress func(string)
@@ -79,7 +79,7 @@ func Build(ctx context.Context, cfg BuildConfig) (*Program, error) {
 	return p, store.save(hash, p)
 }
 
-// build builds a copy of the sources in a temporary folder below cache.
+// build builds a copy of the sources in a temporary directory below cache.
 func (s *sources) build(ctx context.Context, cache string) (_ *Program, err error) {
 	if err := os.MkdirAll(cache, 0o700); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrCache, err)

@@ -75,7 +75,7 @@ func (c programCache) save(hash string, p *Program) (err error) {
 	return nil
 }
 
-// compiledDir returns the folder for wazero's compiled form of p, and marks it as used.
+// compiledDir returns the directory for wazero's compiled form of p, and marks it as used.
 func compiledDir(cache string, p *Program) (string, error) {
 	dir := filepath.Join(cache, compiledPrefix+p.Hash[:32])
 	if err := os.MkdirAll(dir, 0o700); err != nil {

@@ -18,8 +18,8 @@
 //
 // Build needs the go command and the sources of this module. It caches the result in the user's
 // cache under a hash of the sources. It copies the sources that the program consists of and builds
-// the copy, so that the result depends neither on the folder nor on its other files. One dependency
-// of memberlist does not compile for wasip1. Package sockaddr replaces it there.
+// the copy, so that the result depends neither on the directory nor on its other files. One
+// dependency of memberlist does not compile for wasip1. Package sockaddr replaces it there.
 //
 // A program built with the tag meshnode_exact embeds the file that was previously written by
 //

@@ -37,8 +37,8 @@ func goCommand(ctx context.Context, dir string, args ...string) ([]byte, error) 
 	return nil, fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "), err, bytes.TrimSpace(stderr.Bytes()))
 }
 
-// findSource returns the root folder of this module's sources. If dir is not empty, it must be in
-// the module. Otherwise findSource tries, in order, the module of the working directory, the
+// findSource returns the root directory of this module's sources. If dir is not empty, it must be
+// in the module. Otherwise findSource tries, in order, the module of the working directory, the
 // version that this executable was built from, and the version that the working directory's module
 // requires.
 func findSource(ctx context.Context, dir string) (string, error) {
@@ -65,7 +65,7 @@ func findSource(ctx context.Context, dir string) (string, error) {
 		"or use a release of meshnode, which needs none", ErrNoSource, modulePath)
 }
 
-// mainModule returns the folder and the path of the module that contains dir. Both are empty if
+// mainModule returns the directory and the path of the module that contains dir. Both are empty if
 // there is none.
 func mainModule(ctx context.Context, dir string) (root, path string, err error) {
 	if dir != "" {
@@ -91,7 +91,7 @@ func ownVersion() string {
 	return info.Main.Version
 }
 
-// downloaded returns the folder of a version of this module in the module cache.
+// downloaded returns the directory of a version of this module in the module cache.
 func downloaded(ctx context.Context, version string) (string, error) {
 	// Run outside of any module, whose settings might replace this one.
 	empty, err := os.MkdirTemp("", "meshnode-exact-")
@@ -107,7 +107,7 @@ func downloaded(ctx context.Context, version string) (string, error) {
 }
 
 // sourceFiles returns the Go files in folder, without tests. folder and the results are relative to
-// root, and the results are slash-separated. A missing folder has no files.
+// root, and the results are slash-separated. A missing directory has no files.
 func sourceFiles(root, folder string) ([]string, error) {
 	entries, err := os.ReadDir(filepath.Join(root, filepath.FromSlash(folder)))
 	if errors.Is(err, fs.ErrNotExist) {

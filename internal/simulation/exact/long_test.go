@@ -65,8 +65,8 @@ func firstDifference(a, b string) string {
 	return "one is the beginning of the other"
 }
 
-// The same sources in another folder, with another cache, produce the same program. So a trace can
-// be replayed on another machine.
+// The same sources in another directory, with another cache, produce the same program. So a trace
+// can be replayed on another machine.
 func TestBuildIsTheSameAnywhere(t *testing.T) {
 	a, b := newModule(t), newModule(t)
 	sum, err := os.ReadFile(filepath.Join("..", "..", "..", "go.sum"))

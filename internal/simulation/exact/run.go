@@ -37,8 +37,8 @@ type RunConfig struct {
 	GCPercent int
 
 	Stdout, Stderr io.Writer // nil: discarded
-	// Cache is the folder for compiled programs. Empty means DefaultCache. If there is none, each
-	// Run compiles the program again.
+	// Cache is the directory for compiled programs. Empty means DefaultCache. If there is none,
+	// each Run compiles the program again.
 	Cache string
 	// Watchdog is how long, in real time, the virtual clock may fail to advance before Run aborts.
 	// 0 means DefaultWatchdog, and a negative value disables the check.
@@ -128,7 +128,7 @@ func (cfg *RunConfig) module(c *clock) wazero.ModuleConfig {
 		WithArgs(append([]string{"program"}, cfg.Args...)...).
 		WithEnv("GOGC", gc).
 		// If a memory profile sample is taken while the scheduler allocates a goroutine, it reads
-		// past the end of the stack (go1.26). With over 256 MiB of memory that ends the program.
+		// past the end of the stack (go1.26). With over 256 MiB of memory that crashes the program.
 		WithEnv("GODEBUG", "memprofilerate=0").
 		WithRandSource(random(cfg.Seed)).
 		WithWalltime(c.walltime, sys.ClockResolution(1)).

@@ -35,10 +35,10 @@
 //
 // # Process exit
 //
-// A Stack belongs to one process. When that process exits, data in flight to it is refused (streams)
-// or lost (packets), while data it has already sent still arrives. Its pending calls fail with
-// net.ErrClosed. Errors are those of package net: a *net.OpError around net.ErrClosed, a deadline
-// error, or the system's error number.
+// A Stack belongs to one process. When that process exits, data in flight to it is refused
+// (streams) or lost (packets), while data it has already sent still arrives. Its pending calls fail
+// with net.ErrClosed. Errors are those of package net: a *net.OpError around net.ErrClosed, a
+// deadline error, or the system's error number.
 //
 // # Limits
 //
