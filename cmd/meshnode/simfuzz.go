@@ -87,14 +87,14 @@ func newSimFuzz(a *app) *cobra.Command {
 
 // fuzzJSON is the JSON output of sim fuzz.
 type fuzzJSON struct {
-	Runs     int               `json:"runs"`
-	WallS    float64           `json:"wall_s"`
-	VirtualS float64           `json:"virtual_s"`
+	Runs     int                  `json:"runs"`
+	WallS    float64              `json:"wall_s"`
+	VirtualS float64              `json:"virtual_s"`
 	Broken   []scenario.Violation `json:"broken"`
-	Seed     uint64            `json:"seed,omitempty"` // of the scenario that broke an invariant
-	Faults   int               `json:"faults"`         // faults left after shrinking
-	Again    int               `json:"again"`          // how many of againRuns more runs broke it
-	File     string            `json:"file,omitempty"`
+	Seed     uint64               `json:"seed,omitempty"` // of the scenario that broke an invariant
+	Faults   int                  `json:"faults"`         // faults left after shrinking
+	Again    int                  `json:"again"`          // how many of againRuns more runs broke it
+	File     string               `json:"file,omitempty"`
 }
 
 func (a *app) simFuzz(ctx context.Context, f *fuzzFlags) error {
