@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/certs"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
@@ -20,8 +21,9 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// certified holds the credentials of all nodes. The nodes notice changes as they would with files.
-type certified struct {
+// clusterCerts holds the credentials of all nodes. The nodes notice changes as they would with
+// files.
+type clusterCerts struct {
 	t *testing.T
 
 	mu    sync.Mutex
@@ -30,9 +32,9 @@ type certified struct {
 	lasts map[string]time.Duration // validity of first certificates; all others last a day
 }
 
-// secured makes the nodes of a cluster use TLS.
-func secured(t *testing.T, cfg *sim.Config, lasts map[string]time.Duration) *certified {
-	c := &certified{t: t, now: make(map[string]*transport.Credentials), lasts: lasts}
+// withTLS makes the nodes of a cluster use TLS.
+func withTLS(t *testing.T, cfg *sim.Config, lasts map[string]time.Duration) *clusterCerts {
+	c := &clusterCerts{t: t, now: make(map[string]*transport.Credentials), lasts: lasts}
 	cfg.Node = func(_ int, n *node.Config) {
 		last := 24 * time.Hour
 		if d, ok := lasts[n.Name]; ok {
@@ -53,7 +55,7 @@ func secured(t *testing.T, cfg *sim.Config, lasts map[string]time.Duration) *cer
 }
 
 // issue creates a new certificate from the latest CA and assigns it to a node.
-func (c *certified) issue(name string, valid time.Duration) {
+func (c *clusterCerts) issue(name string, valid time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.ca == nil {
@@ -71,7 +73,7 @@ func (c *certified) issue(name string, valid time.Duration) {
 	c.now[name] = &transport.Credentials{Certificate: cert, CAs: pool}
 }
 
-func (c *certified) renewCALocked() {
+func (c *clusterCerts) renewCALocked() {
 	var err error
 	if c.ca, err = certs.NewAuthority(certs.AuthorityOptions{}); err != nil {
 		c.t.Error(err)
@@ -107,15 +109,16 @@ func secureConfig() sim.Config {
 	return sim.Config{Nodes: 3, Profile: membership.Local, Table: router.Params{Partitions: 1 << 8}}
 }
 
-// A member whose certificate has expired owns nothing, both in the others' tables and in its own,
-// and reports that. A new certificate brings it back.
+// A member with an expired certificate owns no partitions in any table, including its own, and
+// reports why. It recovers with a new certificate.
 func TestCertificateExpires(t *testing.T) {
 	cfg := secureConfig()
-	c := secured(t, &cfg, map[string]time.Duration{"n001": 3 * time.Minute, "n002": 2 * time.Minute})
+	valid := testkit.Size(30*time.Second, 2*time.Minute)
+	c := withTLS(t, &cfg, map[string]time.Duration{"n001": valid + max(valid/2, 30*time.Second), "n002": valid})
 	sim.Test(t, cfg, func(t *testing.T, mesh *sim.Cluster) {
-		time.Sleep(time.Minute)
+		time.Sleep(valid / 2)
 		c.issue("n001", 24*time.Hour) // before the old one expires
-		time.Sleep(50 * time.Second)
+		time.Sleep(valid/2 - 10*time.Second)
 		mesh.MustConverge(t, time.Second)
 		time.Sleep(20 * time.Second)
 		for i := range 2 {
@@ -139,7 +142,7 @@ func TestCertificateExpires(t *testing.T) {
 		}
 		c.issue("n002", 24*time.Hour)
 		mesh.MustConverge(t, 30*time.Second)
-		time.Sleep(2 * time.Minute)
+		time.Sleep(max(valid, 40*time.Second))
 		mesh.MustConverge(t, time.Second) // n001's first certificate no longer matters
 		if got := mesh.Node(0).Stats()["identities_lapsed"]; got != 1 {
 			t.Errorf("%d lapsed in the end", got)
@@ -149,9 +152,9 @@ func TestCertificateExpires(t *testing.T) {
 
 // A member whose CA is no longer trusted loses its partitions too, even if its certificate has not
 // expired and its connections are open.
-func TestCertificateOfFormerCA(t *testing.T) {
+func TestUntrustedCALosesPartitions(t *testing.T) {
 	cfg := secureConfig()
-	c := secured(t, &cfg, nil)
+	c := withTLS(t, &cfg, nil)
 	sim.Test(t, cfg, func(t *testing.T, mesh *sim.Cluster) {
 		c.mu.Lock()
 		c.renewCALocked()
@@ -174,17 +177,17 @@ func TestCertificateOfFormerCA(t *testing.T) {
 	})
 }
 
-// A joining node does not wait for ever for a member that it cannot reach. It reports that it
-// serves without that member.
-func TestJoinWithoutProof(t *testing.T) {
+// A joining node times out on a member that it cannot reach, and reports that it serves without
+// that member.
+func TestJoinWithUnreachableMember(t *testing.T) {
 	cfg := secureConfig()
 	cfg.Nodes = 4
-	secured(t, &cfg, nil)
+	withTLS(t, &cfg, nil)
 	sim.Test(t, cfg, func(t *testing.T, mesh *sim.Cluster) {
 		if err := mesh.Stop(3); err != nil {
 			t.Fatal(err)
 		}
-		cut := mesh.Change([]int{3}, []int{2}, func(l *sim.Link) { l.Cut = true })
+		heal := mesh.Change([]int{3}, []int{2}, func(l *sim.Link) { l.Cut = true })
 		begun := mesh.Now()
 		if err := errors.Join(mesh.Boot(3), mesh.AwaitReady(t.Context(), 3)); err != nil {
 			t.Fatal(err)
@@ -195,7 +198,7 @@ func TestJoinWithoutProof(t *testing.T) {
 		if table := mesh.Node(3).Table(); table.Len() != 3 || table.Has("n002") {
 			t.Errorf("it routes by %v", table.Members())
 		}
-		cut.Remove()
+		heal()
 		mesh.MustConverge(t, time.Minute)
 	})
 }

@@ -5,31 +5,32 @@ import (
 	"fmt"
 
 	"github.com/meshnode/meshnode/internal/simulation/simnet"
+	"github.com/meshnode/meshnode/node"
 )
 
-// client is a connection from outside of the mesh, with its host.
-type simClient struct {
-	*client.Client
+// client is a non-member connection to the mesh and the simulated host that it runs on.
+type client struct {
+	*node.Client
 	host *simnet.Host
 }
 
-func (c simClient) close() {
+func (c client) close() {
 	c.Client.Close()
 	c.host.Kill()
 }
 
-// Client connects to a node from a separate host, like a program that is not a member.
+// Client connects to node i from a separate host, as an app that is not a member would.
 // Cluster.Close closes the connection.
-func (c *Cluster) Client(ctx context.Context, i int) (*client.Client, error) {
+func (c *Cluster) Client(ctx context.Context, i int) (*node.Client, error) {
 	k := int(c.clientCount.Add(1)) - 1
 	host := c.net.Host(fmt.Sprintf("client%d", k), clientAddr(k))
-	cl, err := client.Dial(ctx, c.Member(i).Addr(), client.Config{Network: host.Boot(), Logger: c.cfg.Logger})
+	cl, err := node.Dial(ctx, hostPort(c.Member(i).host.Addr()), node.ClientConfig{Network: host.Boot(), Logger: c.cfg.Logger})
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err != nil {
 		host.Kill()
 		return nil, err
 	}
-	c.clients = append(c.clients, simClient{cl, host})
+	c.clients = append(c.clients, client{cl, host})
 	return cl, nil
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/meshnode/meshnode/sim"
 )
 
-// If a function in a Config panics or ends its goroutine, only the start that it belongs to fails.
-func TestConfigsThatDoNotReturn(t *testing.T) {
+// A panic or Goexit in a Config callback fails only the start of that node.
+func TestConfigCallbackPanics(t *testing.T) {
 	endless := []any{nil}
 	endless[0] = endless
 	first := func(f func()) func(int) {
@@ -52,7 +52,7 @@ func TestConfigsThatDoNotReturn(t *testing.T) {
 
 // If Trace panics, the network continues to work.
 func TestTraceThatPanics(t *testing.T) {
-	c, err := sim.New(sim.Config{Nodes: 2, Seed: 1, Profile: membership.Local, Trace: func(sim.Event) { panic("of the trace") }})
+	c, err := sim.New(sim.Config{Nodes: 2, Table: testTable, Seed: 1, Profile: membership.Local, Trace: func(sim.Event) { panic("of the trace") }})
 	if err != nil {
 		t.Fatal(err)
 	}

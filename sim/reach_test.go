@@ -39,7 +39,7 @@ func TestMembersShowReach(t *testing.T) {
 		"both": {func(l *sim.Link) { l.NoStreams, l.NoPackets = true, true }, "n000: n001:none n002:ok", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			sim.Test(t, sim.Config{Nodes: 3, Seed: 5, Setup: serveWhere}, func(t *testing.T, c *sim.Cluster) {
+			sim.Test(t, sim.Config{Nodes: 3, Table: testTable, Seed: 5, Setup: serveWhere}, func(t *testing.T, c *sim.Cluster) {
 				if got := reachOf(t, c, 0, true); got != "n000: n001:ok n002:ok" {
 					t.Errorf("at first %q", got)
 				}
@@ -47,7 +47,7 @@ func TestMembersShowReach(t *testing.T) {
 				if name == "udp" {
 					to = nil // if only one pair is blocked, gossip takes a detour
 				}
-				rules := []sim.Rule{c.Change([]int{0}, to, tt.apply), c.Change(to, []int{0}, tt.apply)}
+				rules := []func(){c.Change([]int{0}, to, tt.apply), c.Change(to, []int{0}, tt.apply)}
 				time.Sleep(10 * time.Second)
 				if got := reachOf(t, c, 0, true); got != tt.want {
 					t.Errorf("with %s blocked %q, want %q", name, got, tt.want)
@@ -56,7 +56,7 @@ func TestMembersShowReach(t *testing.T) {
 					t.Errorf("with %s blocked, unasked, %q, want %q", name, got, tt.unasked)
 				}
 				for _, r := range rules {
-					r.Remove()
+					r()
 				}
 				time.Sleep(10 * time.Second)
 				if got := reachOf(t, c, 0, true); got != "n000: n001:ok n002:ok" {

@@ -1,7 +1,10 @@
+//go:build race || long
+
 package sim_test
 
 import (
 	"context"
+	"runtime"
 	"testing"
 	"time"
 
@@ -12,6 +15,7 @@ import (
 // Outside of a bubble, time is real. This test lets the race detector check the simulator on more
 // than one processor.
 func TestRealTime(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(runtime.NumCPU()))
 	c, err := sim.New(sim.Config{Nodes: 4, Seed: 1, Profile: membership.Local, Setup: serveWhere})
 	if err != nil {
 		t.Fatal(err)
@@ -27,7 +31,7 @@ func TestRealTime(t *testing.T) {
 		t.Errorf("two owners: %s, %s", a, b)
 	}
 	c.Pause(1)
-	c.Link(0, 3).Loss(0.1).Duplicate(0.1).Latency(sim.Pareto(time.Millisecond, 2))
+	c.Link(0, 3).Loss(0.1).Set(func(l *sim.Link) { l.Duplicate = 0.1 }).Latency(sim.Pareto(time.Millisecond, 2))
 	<-time.After(300 * time.Millisecond)
 	c.Resume(1)
 	c.Crash(2)

@@ -13,8 +13,8 @@ import (
 	"strings"
 )
 
-// ours is the path of this module.
-const ours = "github.com/meshnode/meshnode"
+// modulePath is the path of this module.
+const modulePath = "github.com/meshnode/meshnode"
 
 // goCommand runs the go command in dir, for wasip1, and returns its output. It overrides user
 // settings that would change the result.
@@ -37,8 +37,8 @@ func goCommand(ctx context.Context, dir string, args ...string) ([]byte, error) 
 	return nil, fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "), err, bytes.TrimSpace(stderr.Bytes()))
 }
 
-// findSource returns the root folder of this module's sources. If dir is not empty, it must be in
-// the module. Otherwise findSource tries, in order, the module of the working directory, the
+// findSource returns the root directory of this module's sources. If dir is not empty, it must be
+// in the module. Otherwise findSource tries, in order, the module of the working directory, the
 // version that this executable was built from, and the version that the working directory's module
 // requires.
 func findSource(ctx context.Context, dir string) (string, error) {
@@ -46,26 +46,26 @@ func findSource(ctx context.Context, dir string) (string, error) {
 	switch {
 	case errors.Is(err, ErrNoGo) || ctx.Err() != nil:
 		return "", err
-	case path == ours:
+	case path == modulePath:
 		return root, nil
 	case dir != "":
-		return "", fmt.Errorf("%w: %s is not a folder of module %s", ErrNoSource, dir, ours)
+		return "", fmt.Errorf("%w: %s is not a folder of module %s", ErrNoSource, dir, modulePath)
 	}
 	if version := ownVersion(); version != "" {
 		return downloaded(ctx, version)
 	}
 	if root != "" {
-		if out, err := goCommand(ctx, root, "list", "-m", "-f", "{{.Dir}}", ours); err == nil {
+		if out, err := goCommand(ctx, root, "list", "-m", "-f", "{{.Dir}}", modulePath); err == nil {
 			if found := strings.TrimSpace(string(out)); found != "" {
 				return found, nil
 			}
 		}
 	}
 	return "", fmt.Errorf("%w: run this in a checkout of %s or in a module that requires it, "+
-		"or use a release of meshnode, which needs none", ErrNoSource, ours)
+		"or use a release of meshnode, which needs none", ErrNoSource, modulePath)
 }
 
-// mainModule returns the folder and the path of the module that contains dir. Both are empty if
+// mainModule returns the directory and the path of the module that contains dir. Both are empty if
 // there is none.
 func mainModule(ctx context.Context, dir string) (root, path string, err error) {
 	if dir != "" {
@@ -85,13 +85,13 @@ func mainModule(ctx context.Context, dir string) (root, path string, err error) 
 // returns "" if the executable was built from a checkout or by another module.
 func ownVersion() string {
 	info, ok := debug.ReadBuildInfo()
-	if !ok || info.Main.Path != ours || info.Main.Version == "(devel)" || strings.Contains(info.Main.Version, "+dirty") {
+	if !ok || info.Main.Path != modulePath || info.Main.Version == "(devel)" || strings.Contains(info.Main.Version, "+dirty") {
 		return ""
 	}
 	return info.Main.Version
 }
 
-// downloaded returns the folder of a version of this module in the module cache.
+// downloaded returns the directory of a version of this module in the module cache.
 func downloaded(ctx context.Context, version string) (string, error) {
 	// Run outside of any module, whose settings might replace this one.
 	empty, err := os.MkdirTemp("", "meshnode-exact-")
@@ -99,15 +99,15 @@ func downloaded(ctx context.Context, version string) (string, error) {
 		return "", fmt.Errorf("%w: %w", ErrCache, err)
 	}
 	defer os.RemoveAll(empty)
-	out, err := goCommand(ctx, empty, "mod", "download", "-json", ours+"@"+version)
+	out, err := goCommand(ctx, empty, "mod", "download", "-json", modulePath+"@"+version)
 	if err != nil {
-		return "", fmt.Errorf("%w: this executable is %s %s, and its sources can't be had: %w", ErrNoSource, ours, version, err)
+		return "", fmt.Errorf("%w: this executable is %s %s, and its sources cannot be downloaded: %w", ErrNoSource, modulePath, version, err)
 	}
 	return downloadedDir(out)
 }
 
 // sourceFiles returns the Go files in folder, without tests. folder and the results are relative to
-// root, and the results are slash-separated. A missing folder has no files.
+// root, and the results are slash-separated. A missing directory has no files.
 func sourceFiles(root, folder string) ([]string, error) {
 	entries, err := os.ReadDir(filepath.Join(root, filepath.FromSlash(folder)))
 	if errors.Is(err, fs.ErrNotExist) {
