@@ -1,0 +1,225 @@
+# Run with `.ci/run lint`. CONTRIBUTING.md explains the rules.
+version: "2"
+
+run:
+  build-tags: [process, long]
+  relative-path-mode: cfg
+  allow-parallel-runners: true
+
+issues:
+  max-issues-per-linter: 0
+  max-same-issues: 0
+
+formatters:
+  enable: [gofumpt]
+
+linters:
+  default: none
+  enable: [depguard, forbidigo, funlen, gochecknoinits, govet, revive, staticcheck, unused]
+
+  settings:
+    funlen:
+      lines: 60
+      statements: -1
+      ignore-comments: false
+
+    revive:
+      rules:
+        - name: exported
+          arguments: [disable-stuttering-check]
+        - name: package-comments
+        - name: file-length-limit
+          arguments: [{max: 400}]
+
+    staticcheck:
+      # The defaults of the standalone tool.
+      checks: [all, -QF*, -SA9003, -ST1000, -ST1003, -ST1016, -ST1020, -ST1021, -ST1022, -ST1023]
+
+    forbidigo:
+      analyze-types: true
+      forbid:
+        - pattern: ^net\.(Listen(Config|Packet|TCP|UDP|IP|Unix\w*|MulticastUDP)?|Dial\w*|Lookup\w+|Resolve\w+|DefaultResolver|File\w+)$
+          msg: sockets and DNS go through transport.Network
+        - pattern: ^tls\.(Dial\w*|Listen)$
+          msg: sockets and DNS go through transport.Network
+        - pattern: ^rand\.(N|Int\w*|Uint\w*|\w*Float\d+|Perm|Shuffle)$
+          pkg: ^math/rand/v2$
+          msg: use a source seeded from the configuration
+        - pattern: ^time\.(Now|Since|Until|Sleep|After|AfterFunc|Tick|NewTimer|NewTicker)$
+          msg: codecs do not read the clock
+        - pattern: ^(fmt\.Print\w*|log\.((Print|Fatal|Panic|Set)\w*|Output|Writer|Default)|os\.Exit)$
+          msg: libraries return errors and use the logger from the configuration
+        - pattern: ^zerolog\.SetGlobalLevel$
+          msg: set the level on the logger
+
+    depguard:
+      rules:
+        # Layers. A package imports only its own layer and lower ones; tests are exempt.
+        #
+        #   6  cmd
+        #   5  sim
+        #   4  entity, outbox, gateway, prom, telemetry
+        #   3  node, client
+        #   2  membership, admin, node/internal, internal
+        #   1  certs, router, rpc, transport
+        #
+        # The rules add up: each one covers a layer and all layers below it. The compiler already
+        # keeps cmd private.
+        layers-1-to-4:
+          files:
+            - $all
+            - "!${base-path}/sim/**"
+            - "!${base-path}/cmd/**"
+            - "!${base-path}/examples/**"
+            - "!${base-path}/bench/**"
+            - "!${base-path}/internal/checks/**"
+            - "!${base-path}/internal/simulation/exact/**"
+            - "!$test"
+          deny:
+            - &sim {pkg: github.com/meshnode/meshnode/sim, desc: it is in a higher layer}
+        layers-1-to-3:
+          files:
+            - "${base-path}/certs/**"
+            - "${base-path}/router/**"
+            - "${base-path}/rpc/**"
+            - "${base-path}/transport/**"
+            - "${base-path}/membership/**"
+            - "${base-path}/admin/**"
+            - "${base-path}/node/**"
+            - "${base-path}/client/**"
+            - "${base-path}/internal/**"
+            - "!${base-path}/internal/checks/**"
+            - "!${base-path}/internal/simulation/exact/**"
+            - "!$test"
+          deny:
+            - &entity {pkg: github.com/meshnode/meshnode/entity, desc: it is in a higher layer}
+            - &outbox {pkg: github.com/meshnode/meshnode/outbox, desc: it is in a higher layer}
+            - &gateway {pkg: github.com/meshnode/meshnode/gateway, desc: it is in a higher layer}
+            - &prom {pkg: github.com/meshnode/meshnode/prom, desc: it is in a higher layer}
+            - &telemetry {pkg: github.com/meshnode/meshnode/telemetry, desc: it is in a higher layer}
+        layers-1-to-2:
+          files:
+            - "${base-path}/certs/**"
+            - "${base-path}/router/**"
+            - "${base-path}/rpc/**"
+            - "${base-path}/transport/**"
+            - "${base-path}/membership/**"
+            - "${base-path}/admin/**"
+            - "${base-path}/node/internal/**"
+            - "${base-path}/internal/**"
+            - "!${base-path}/internal/checks/**"
+            - "!${base-path}/internal/testcluster/**"
+            - "!${base-path}/internal/overview/**"
+            - "!${base-path}/internal/simulation/exact/**"
+            - "!$test"
+          deny:
+            - &node {pkg: github.com/meshnode/meshnode/node$, desc: it is in a higher layer}
+            - &client {pkg: github.com/meshnode/meshnode/client, desc: it is in a higher layer}
+        layer-1:
+          files:
+            - "${base-path}/certs/**"
+            - "${base-path}/router/**"
+            - "${base-path}/rpc/**"
+            - "${base-path}/transport/**"
+            - "!$test"
+          deny:
+            - &membership {pkg: github.com/meshnode/meshnode/membership, desc: it is in a higher layer}
+            - &admin {pkg: github.com/meshnode/meshnode/admin, desc: it is in a higher layer}
+        # Within node: routing, handoff, server, caller, from the bottom up.
+        node-routing:
+          files:
+            - "${base-path}/node/internal/routing/**"
+            - "!$test"
+          deny:
+            - &handoff {pkg: github.com/meshnode/meshnode/node/internal/handoff, desc: it is in a higher layer}
+            - &server {pkg: github.com/meshnode/meshnode/node/internal/server, desc: it is in a higher layer}
+            - &caller {pkg: github.com/meshnode/meshnode/node/internal/caller, desc: it is in a higher layer}
+        node-handoff:
+          files:
+            - "${base-path}/node/internal/handoff/**"
+            - "!$test"
+          deny:
+            - *server
+            - *caller
+        node-server:
+          files:
+            - "${base-path}/node/internal/server/**"
+            - "!$test"
+          deny:
+            - *caller
+        transport:
+          files:
+            - "${base-path}/transport/**"
+            - "!$test"
+          deny:
+            - {pkg: github.com/meshnode/meshnode/rpc, desc: the transport carries opaque frames}
+            - {pkg: github.com/meshnode/meshnode/router, desc: the transport carries opaque frames}
+        memberlist:
+          files:
+            - $all
+            - "!${base-path}/membership/**"
+            - "!$test"
+          deny:
+            - {pkg: github.com/hashicorp/memberlist, desc: use package membership}
+        test-support:
+          files:
+            - $all
+            - "!${base-path}/internal/checks/**"
+            - "!${base-path}/internal/testcluster/**"
+            - "!${base-path}/examples/**"
+            - "!${base-path}/bench/**"
+            - "!$test"
+          deny:
+            - {pkg: github.com/meshnode/meshnode/internal/checks, desc: product code must not import test support or examples}
+            - {pkg: github.com/meshnode/meshnode/internal/testcluster, desc: product code must not import test support or examples}
+            - {pkg: github.com/meshnode/meshnode/examples, desc: product code must not import test support or examples}
+        no-io:
+          files:
+            - "${base-path}/router/**"
+            - "${base-path}/rpc/**"
+            - "${base-path}/telemetry/**"
+            - "${base-path}/internal/codec/**"
+            - "${base-path}/internal/traffic/**"
+            - "${base-path}/internal/workerpool/**"
+            - "${base-path}/sim/report/**"
+            - "!${base-path}/internal/codec/mprpc/**"
+            - "!$test"
+          deny:
+            - {pkg: net$, desc: this package does no I/O}
+            - {pkg: net/http, desc: this package does no I/O}
+            - {pkg: crypto/tls, desc: this package does no I/O}
+            - {pkg: os, desc: this package does no I/O}
+            - {pkg: syscall, desc: this package does no I/O}
+        router:
+          files:
+            - "${base-path}/router/**"
+            - "!$test"
+          deny:
+            - {pkg: time, desc: routing tables must be identical on every node}
+            - {pkg: runtime, desc: routing tables must be identical on every node}
+        everywhere:
+          files:
+            - $all
+            - "!$test"
+          deny:
+            - {pkg: math/rand$, desc: use a seeded source from math/rand/v2}
+            - {pkg: github.com/rs/zerolog/log, desc: use the logger from the configuration}
+
+  exclusions:
+    rules:
+      - path: _test\.go$
+        linters: [forbidigo, funlen, gochecknoinits]
+      # Only public packages must document every exported name.
+      - path: (^|/)internal/|^examples/
+        text: "^exported:"
+      # transport implements transport.Network.
+      - path: ^(transport|internal/mesh|internal/checks|bench)/
+        text: go through transport\.Network
+      # Unix sockets do not cross the network.
+      - path: ^cmd/
+        source: net\.\w+\("unix"
+        text: go through transport\.Network
+      - path-except: ^internal/codec/(wire|pack)/
+        text: codecs do not read the clock
+      - path: ^(cmd|examples|bench|internal/checks|internal/simulation/exact/(embed|simulator))/
+        text: libraries return errors
