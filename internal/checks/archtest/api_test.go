@@ -1,0 +1,138 @@
+package archtest
+
+import (
+	"fmt"
+	"go/importer"
+	"go/token"
+	"go/types"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const apiHeader = "# The exported API. Regenerate with: go test ./internal/checks/archtest -update\n"
+
+// TestAPIListing keeps api.txt current, so that every change to the public API shows in review.
+func TestAPIListing(t *testing.T) {
+	var public []string
+	for _, p := range productPackages(t) {
+		if p.Name != "main" && !strings.Contains(p.ImportPath+"/", "/internal/") {
+			public = append(public, p.ImportPath)
+		}
+	}
+	exportFile := map[string]string{}
+	for _, p := range goList(t, append([]string{"-export"}, public...)...) {
+		exportFile[p.ImportPath] = p.Export
+	}
+	listing := apiHeader
+	for _, path := range public {
+		pkg, err := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) {
+			return os.Open(exportFile[path])
+		}).Import(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		listing += "\n"
+		for _, line := range (api{pkg}).lines() {
+			listing += strings.TrimPrefix(path, module) + ": " + line + "\n"
+		}
+	}
+	checkGenerated(t, "api.txt", func(string) string { return listing })
+}
+
+// api formats the exported names of a package.
+type api struct{ pkg *types.Package }
+
+// lines returns one line per exported name, field and method.
+func (a api) lines() (lines []string) {
+	for _, name := range a.pkg.Scope().Names() {
+		if !token.IsExported(name) {
+			continue
+		}
+		switch obj := a.pkg.Scope().Lookup(name).(type) {
+		case *types.Const:
+			lines = append(lines, fmt.Sprintf("const %s %s = %s", name, a.format(obj.Type()), obj.Val()))
+		case *types.Var:
+			lines = append(lines, fmt.Sprintf("var %s %s", name, a.format(obj.Type())))
+		case *types.Func:
+			lines = append(lines, "func "+a.signature(obj))
+		case *types.TypeName:
+			lines = slices.Concat(lines, []string{a.declaration(obj)}, a.fields(name, obj.Type()), a.methods(name, obj.Type()))
+		}
+	}
+	return lines
+}
+
+func (a api) declaration(obj *types.TypeName) string {
+	head := "type " + a.format(obj.Type())
+	if obj.IsAlias() {
+		return head + " = " + a.format(types.Unalias(obj.Type()))
+	}
+	switch underlying := obj.Type().Underlying().(type) {
+	case *types.Struct:
+		return head + " struct"
+	case *types.Interface:
+		if underlying.IsMethodSet() {
+			return head + " interface"
+		}
+	}
+	return head + " " + a.format(obj.Type().Underlying())
+}
+
+// fields includes the fields promoted from unexported embedded structs.
+func (a api) fields(owner string, typ types.Type) (lines []string) {
+	if pointer, ok := typ.(*types.Pointer); ok {
+		typ = pointer.Elem()
+	}
+	s, ok := typ.Underlying().(*types.Struct)
+	if !ok {
+		return nil
+	}
+	for f := range s.Fields() {
+		if f.Exported() {
+			lines = append(lines, fmt.Sprintf("field %s.%s %s", owner, f.Name(), a.format(f.Type())))
+		} else if f.Embedded() {
+			lines = append(lines, a.fields(owner, f.Type())...)
+		}
+	}
+	return lines
+}
+
+// methods includes promoted methods.
+func (a api) methods(owner string, typ types.Type) (lines []string) {
+	onValue := types.NewMethodSet(typ)
+	all := onValue
+	if !types.IsInterface(typ) {
+		all = types.NewMethodSet(types.NewPointer(typ))
+	}
+	for m := range all.Methods() {
+		if !m.Obj().Exported() {
+			continue
+		}
+		receiver := owner
+		if onValue.Lookup(nil, m.Obj().Name()) == nil {
+			receiver = "*" + owner
+		}
+		lines = append(lines, fmt.Sprintf("method (%s) %s", receiver, a.signature(m.Obj())))
+	}
+	return lines
+}
+
+func (a api) signature(fn types.Object) string {
+	return fn.Name() + strings.TrimPrefix(a.format(fn.Type()), "func")
+}
+
+// format qualifies internal types with their path, so that a leak stands out.
+func (a api) format(typ types.Type) string {
+	return types.TypeString(typ, func(p *types.Package) string {
+		switch {
+		case p == a.pkg:
+			return ""
+		case strings.Contains(p.Path(), "/internal/"):
+			return strings.TrimPrefix(p.Path(), module)
+		}
+		return p.Name()
+	})
+}

@@ -1,0 +1,23 @@
+package archtest
+
+import (
+	"regexp"
+	"testing"
+)
+
+// Apps that embed a node must not have to link Prometheus, protobuf or OpenTelemetry. The adapters
+// are in prom and telemetry.
+func TestCoreHasNoHeavyDependencies(t *testing.T) {
+	heavy := regexp.MustCompile(`^(github\.com/prometheus|go\.opentelemetry\.io|google\.golang\.org/protobuf|github\.com/(golang|gogo)/protobuf)/`)
+	for _, root := range []string{"node", "client", "entity"} {
+		t.Run(root, func(t *testing.T) {
+			for _, p := range goList(t, "-deps", "./"+root) {
+				for _, imported := range p.Imports {
+					if heavy.MatchString(imported) && !heavy.MatchString(p.ImportPath) {
+						t.Errorf("%s imports %s", p.ImportPath, imported)
+					}
+				}
+			}
+		})
+	}
+}
