@@ -1,20 +1,21 @@
 # shellcheck shell=bash
-# The step compare of .ci/run, which runs only when it is named: the time of a call in this tree against that in a commit.
+# The step compare measures the time per call in this tree against a commit. It runs only when named.
 #
-# The speed of a shared machine drifts by a fifth within seconds, so two runs one after the other cannot show a difference of
-# 3 %. Here both programs run at once, and take turns of 15 ms: one is stopped while the other runs. Drift then slows both alike.
+# The speed of a shared machine drifts by 20 % within seconds, so consecutive runs cannot show a 3 %
+# difference. Instead, both benchmarks alternate in 15 ms slices (SIGSTOP and SIGCONT), so that drift
+# affects them equally.
 #
-#   COMPARE_BASE=HEAD       the commit
-#   COMPARE_ROUNDS=9        runs of each benchmark; the step prints the median, the least and the most
-#   COMPARE_CALLS=1000000   calls in each run
-#   COMPARE_BENCH='raw/c=64 raw-worker/c=64 typed-keyed/c=64'   of BenchmarkMesh in ./node
+#   COMPARE_BASE=HEAD       the commit to compare with
+#   COMPARE_ROUNDS=9        runs per benchmark; the step prints the median, minimum and maximum
+#   COMPARE_CALLS=1000000   calls per run
+#   COMPARE_BENCH='raw/c=64 raw-worker/c=64 typed-keyed/c=64'   cases of BenchmarkMesh in ./node
 
-# compare_once BENCHMARK: prints by how many percent the new program took longer than the old one.
+# compare_once BENCHMARK: prints the slowdown of the new binary, in percent.
 compare_once() {
   local side began
   local -A pid=() took=([old]=0 [new]=0)
   for side in old new; do
-    # The variable keeps the tests' own setting of the collector, which has changed over time, out of the comparison.
+    # Fix GOGC, because the tests' default differs between commits.
     GOGC=100 "$work/$side.test" -test.run '^$' -test.bench "Mesh/^${1/\//\$/^}\$" -test.benchtime "${COMPARE_CALLS:-1000000}x" >"$work/$side.out" &
     pid[$side]=$!
     printf '%s\n' "$!" >>"$work/pids"
@@ -40,7 +41,7 @@ run_compare() {
   git archive "$base" | tar -x -C "$work/base"
   go -C "$work/base" test -c -o "$work/old.test" ./node
   go test -c -o "$work/new.test" ./node
-  printf 'time of a call against %s\n' "$base"
+  printf 'time per call against %s\n' "$base"
   for name in ${COMPARE_BENCH:-raw/c=64 raw-worker/c=64 typed-keyed/c=64}; do
     for ((round = 0; round < ${COMPARE_ROUNDS:-9}; round++)); do compare_once "$name"; done >"$work/percents"
     sort -g "$work/percents" | awk -v name="$name" '

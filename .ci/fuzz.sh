@@ -1,15 +1,16 @@
 # shellcheck shell=bash
-# The step fuzz of .ci/run: every fuzz target for a short time.
+# The step fuzz runs every fuzz target for FUZZTIME.
 
-# fuzz_build FOLDER: builds the tests of a package for fuzzing, once for all its targets, and sets $fuzz_program.
+# fuzz_build DIR: builds a package's instrumented test binary once, and sets $fuzz_program.
 fuzz_build() {
   fuzz_program=$work/fuzz${1//\//_}.test
   [[ -x $fuzz_program ]] || go test -c -fuzz=. -ldflags=-w -o "$fuzz_program" "$1"
 }
 
-# fuzz_one FOLDER NAME: runs a target of $fuzz_program and prints its executions. Go before 1.27 at times reports the end of the fuzz time
-# itself as a failure, "context deadline exceeded" without a failing input (golang/go issue 75804). That is a pass. A machine
-# with other work may not get past the inputs at hand; then the target is tried again.
+# fuzz_one DIR NAME: runs a target of $fuzz_program and prints its number of executions. Go before
+# 1.27 sometimes reports the end of the fuzz time as "context deadline exceeded" with no failing input
+# (golang/go issue 75804); that counts as a pass. A busy machine may not get past the seed corpus, so
+# a run with no executions is retried.
 fuzz_one() {
   local log=$work/fuzz.log
   for _ in 1 2 3; do
@@ -28,14 +29,14 @@ fuzz_one() {
   return 1
 }
 
-# test_files: the test files of the root module, relative to the root.
+# test_files: prints the test files of the root module, relative to the root.
 test_files() {
   # shellcheck disable=SC2016 # $d belongs to the template
   local each='{{$d := .Dir}}{{range .TestGoFiles}}{{$d}}/{{.}}{{"\n"}}{{end}}{{range .XTestGoFiles}}{{$d}}/{{.}}{{"\n"}}{{end}}'
   go list -f "$each" ./... | sed -n "s|^$PWD/||p"
 }
 
-# fuzz_targets: a line for each target, with its folder and its name.
+# fuzz_targets: prints the directory and name of each target.
 fuzz_targets() {
   test_files | xargs -d '\n' -r grep -HoE '^func Fuzz[A-Za-z0-9_]*' | sed -E 's|^(.*)/[^/]*:func |./\1 |'
 }
@@ -50,7 +51,7 @@ run_fuzz() {
   done < <(fuzz_targets)
   printf '%d fuzz targets, %d executions, %s each\n' "$count" "$total" "${FUZZTIME:-5s}"
   if ((count == 0)); then
-    printf 'no fuzz target found: something reads bytes from outside, so there should be some\n'
+    printf 'no fuzz target found\n'
     return 1
   fi
   return "$status"

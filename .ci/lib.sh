@@ -1,46 +1,44 @@
 # shellcheck shell=bash
-# Helpers of .ci/run: steps, things that are missing, background processes, packages of the system.
+# Helpers of .ci/run: running steps, installing prerequisites and managing background processes.
 
 work=$(mktemp -d "${TMPDIR:-/tmp}/meshnode-ci.XXXXXX")
 : >"$work/pids"
 : >"$work/missing"
 : >"$work/summary"
 : >"$work/failures"
-spare_pid=
+idle_pid=
 
-# note_missing WHAT: records something that this machine couldn't check or a test that skipped itself. Said at once and
-# again at the end.
+# note_missing WHAT: reports a missing prerequisite or a skipped test, now and in the summary.
 note_missing() {
   printf 'MISSING: %s\n' "$*"
   printf '%s\n' "$*" >>"$work/missing"
 }
 
-# background COMMAND...: starts a process whose output goes to $work/background.log, sets $background_pid, and has it
-# ended with the script whatever happens.
+# background COMMAND...: starts a process that logs to $work/background.log. It is stopped after the
+# current step, or when the script exits.
 background() {
   "$@" >>"$work/background.log" 2>&1 &
-  background_pid=$!
-  printf '%s\n' "$background_pid" >>"$work/pids"
+  printf '%s\n' "$!" >>"$work/pids"
 }
 
-# end_process PID: asks it to end, waits up to 10 s, then kills it. Its status is returned if it is our child.
-end_process() {
+# stop_process PID: sends SIGTERM, then SIGKILL after 10 s.
+stop_process() {
   local pid=$1 i
-  sed -i "/^$pid\$/d" "$work/pids" # the system may give the number to another process from now on
+  sed -i "/^$pid\$/d" "$work/pids" # the PID may be reused from now on
   kill -TERM "$pid" 2>/dev/null || return 0
   for ((i = 0; i < 100; i++)); do
     kill -0 "$pid" 2>/dev/null || break
     sleep 0.1
   done
   if kill -0 "$pid" 2>/dev/null; then
-    printf 'process %s did not end within 10 s of SIGTERM: killed\n' "$pid"
+    printf 'process %s did not exit within 10 s of SIGTERM: killed\n' "$pid"
     kill -KILL "$pid" 2>/dev/null || true
     return 1
   fi
   wait "$pid" 2>/dev/null
 }
 
-# wait_for SECONDS COMMAND...: repeats the command until it succeeds.
+# wait_for SECONDS COMMAND...: retries the command until it succeeds.
 wait_for() {
   local until=$((SECONDS + $1))
   shift
@@ -52,20 +50,20 @@ wait_for() {
   done
 }
 
-# end_background: ends what background() started and nobody has ended yet.
-end_background() {
+# stop_background: stops all remaining background processes.
+stop_background() {
   local pid pids
   mapfile -t pids <"$work/pids"
   for pid in "${pids[@]}"; do
-    end_process "$pid" || true
+    stop_process "$pid" || true
   done
 }
 
 cleanup() {
   local status=$?
   trap - EXIT INT TERM
-  end_background
-  [[ -z $spare_pid ]] || kill -TERM -- "-$spare_pid" 2>/dev/null || true
+  stop_background
+  [[ -z $idle_pid ]] || kill -TERM -- "-$idle_pid" 2>/dev/null || true
   rm -rf "$work"
   exit "$status"
 }
@@ -73,8 +71,8 @@ trap cleanup EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM
 
-# install PACKAGE...: installs packages of the system, where this is Debian or Ubuntu and we are root.
-install() {
+# apt_install PACKAGE...: installs Debian packages. Fails without root or apt-get.
+apt_install() {
   if [[ $(id -u) != 0 ]] || ! command -v apt-get >/dev/null; then
     return 1
   fi
@@ -85,18 +83,32 @@ install() {
   return 1
 }
 
-# now, seconds_since START: the time, and the seconds with one decimal that have passed since.
+# has COMMAND...: succeeds if all the commands are installed.
+has() { hash "$@" 2>/dev/null; }
+
+# unavailable WHAT: exits the current step because a prerequisite is missing.
+unavailable() {
+  note_missing "$step_name: $1"
+  exit 75
+}
+
+# require PACKAGES CHECK...: installs the space-separated Debian packages unless CHECK succeeds.
+require() {
+  # shellcheck disable=SC2086 # $1 is a list
+  "${@:2}" >/dev/null 2>&1 || apt_install $1 || unavailable "the Debian packages $1"
+}
+
+# now prints the time in nanoseconds. seconds_since START prints the elapsed seconds.
 now() { date +%s%N; }
 seconds_since() {
   local tenths=$((($(now) - $1) / 100000000))
   printf '%d.%d' $((tenths / 10)) $((tenths % 10))
 }
 
-# step FUNCTION TITLE: runs one step in a shell of its own, under errexit. A step that fails doesn't keep the next ones
-# from running, and its last lines come again at the end; a step that returns 75 could not run here and has said what is
-# missing.
+# step FUNCTION TITLE: runs a step in a subshell with errexit. A failure does not stop later steps;
+# the summary repeats its last lines. Exit status 75 means that a prerequisite is missing.
 step() {
-  local fn=$1 title=$2 log=$work/$1.log start status=0 took word
+  local fn=$1 step_name=${1#run_} title=$2 log=$work/$1.log start status=0 took word
   printf '\n=== %s\n' "$title"
   start=$(now)
   set +e
@@ -113,46 +125,46 @@ step() {
     75) word=missing ;;
     *)
       word=FAILED
-      { printf '\n=== What failed in %s\n' "$title" && tail -n 40 "$log" | cut -c 1-400; } >>"$work/failures"
+      { printf '\n=== Failure in %s\n' "$title" && tail -n 40 "$log" | cut -c 1-400; } >>"$work/failures"
       ;;
   esac
   printf -- '--- %s: %s (%s s)\n' "$title" "$word" "$took"
   printf '%-8s %7s s  %s\n' "$word" "$took" "$title" >>"$work/summary"
 }
 
-# in_turn NAME...: runs these steps one after the other.
-in_turn() {
+# run_steps NAME...: runs the steps sequentially.
+run_steps() {
   local name
   for name in "$@"; do
     step "run_$name" "$(title "$name")"
-    end_background
+    stop_background
   done
 }
 
-# in_spare_time NAME...: starts these steps, which get the processors only while nothing else wants them. They must neither
-# depend on time, nor install packages, nor call background.
-in_spare_time() {
+# start_idle_steps NAME...: runs the steps in the background at idle CPU priority. They must not be
+# sensitive to timing, install packages or call background.
+start_idle_steps() {
   local name
-  set -m # a process group, which cleanup can end
+  set -m # a separate process group, so that cleanup can kill it
   (
     set +m
     export GOGC=400 GOMEMLIMIT=2GiB # compilers and analysers spend much of their time collecting garbage
     { chrt --idle -p 0 "$BASHPID" || renice -n 19 -p "$BASHPID" || true; } >/dev/null 2>&1
-    for name in "$@"; do step "run_$name" "$(title "$name") (in spare time)"; done
-  ) >"$work/spare.log" 2>&1 </dev/null &
-  spare_pid=$!
+    for name in "$@"; do step "run_$name" "$(title "$name") (idle priority)"; done
+  ) >"$work/idle.log" 2>&1 </dev/null &
+  idle_pid=$!
   set +m
 }
 
-# await_spare_time: waits for those steps and prints their output.
-await_spare_time() {
-  printf '\nwaiting for the steps that run in spare time\n'
-  wait "$spare_pid" || printf 'FAILED   the steps in spare time were cut short\n' >>"$work/summary"
-  spare_pid=
-  cat "$work/spare.log"
+# wait_idle_steps: waits for those steps and prints their output.
+wait_idle_steps() {
+  printf '\nwaiting for the idle-priority steps\n'
+  wait "$idle_pid" || printf 'FAILED   the idle-priority steps were aborted\n' >>"$work/summary"
+  idle_pid=
+  cat "$work/idle.log"
 }
 
-# finish START: what failed, the table of steps, what is missing, and as the last line how many steps passed and failed.
+# finish START: prints the failures, the table of steps, the missing prerequisites and the totals.
 finish() {
   local missing passed failed
   passed=$(grep -c '^passed' "$work/summary" || true)

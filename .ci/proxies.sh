@@ -1,11 +1,13 @@
 # shellcheck shell=bash
-# The step proxies of .ci/run, which runs only when it is named: the proxy of two nodes beside HAProxy, nginx and Caddy
-# of Debian, and beside no proxy at all. wrk sends requests with random keys over 64 connections to two servers, to one
-# proxy after the other. It prints the median of the rounds.
+# The step proxies compares a two-node meshnode proxy with HAProxy, nginx, Caddy and a direct
+# connection. It runs only when named. wrk sends requests with random keys over 64 connections to two
+# backends, through each proxy in turn.
 #
-#   PROXY_ROUNDS=3    rounds, and PROXY_TIME=5 seconds for each proxy and size in each of them
+#   PROXY_ROUNDS=3    rounds; the step prints the median
+#   PROXY_TIME=5      seconds per proxy, size and round
+#   BASE_PORT=17101   the step uses loopback ports from BASE_PORT+100
 
-# proxies_configure DIR PORT: writes the configurations. The servers listen at PORT and PORT+1, the proxies above.
+# proxies_configure DIR PORT: writes the configurations. Backends listen on PORT and PORT+1, proxies above.
 proxies_configure() {
   local dir=$1 port=$2
   head -c 64 /dev/zero | tr '\0' x >"$dir/64"
@@ -75,10 +77,10 @@ EOF
 }
 
 run_proxies() {
-  local dir=$work/proxies port=$((base_port + 100)) program=$work/meshnode name size round line
+  local dir=$work/proxies port=$((${BASE_PORT:-17101} + 100)) program=$work/meshnode name size round line
   local -A at=([direct]=0 [haproxy]=2 [nginx]=3 [caddy]=4 [meshnode]=5)
   for name in wrk haproxy nginx caddy; do
-    command -v "$name" >/dev/null || install "$name" || { note_missing "proxies: $name"; return 75; }
+    require "$name" has "$name"
   done
   mkdir -p "$dir"
   proxies_configure "$dir" "$port"
@@ -93,7 +95,7 @@ run_proxies() {
   done
   for name in "${!at[@]}"; do
     if ! wait_for 30 curl -sf -o /dev/null -H 'X-User: a' "http://127.0.0.1:$((port + at[$name]))/64"; then
-      printf '%s does not answer\n' "$name"
+      printf '%s does not respond\n' "$name"
       tail -n 20 "$work/background.log"
       return 1
     fi
@@ -109,7 +111,7 @@ run_proxies() {
   proxies_table "$dir/results"
 }
 
-# proxies_table RESULTS: the median of each proxy and size, and its ratio to Caddy's and HAProxy's.
+# proxies_table RESULTS: prints the median per proxy and size, relative to Caddy and HAProxy.
 proxies_table() {
   sort -k1,1n -k2,2 -k3,3n "$1" | awk '
     { key = $1 " " $2; rate[key, n[key]++] = $0 }

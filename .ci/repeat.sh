@@ -1,27 +1,26 @@
 # shellcheck shell=bash
-# The step repeat of .ci/run, which runs only when it is named: every test package many times, as it is, with the race
-# detector, and with one and with eight processors. It ends with a table.
+# The step repeat looks for flaky tests. It runs each test package many times: normally, with the race
+# detector, and with GOMAXPROCS 1 and 8. It runs only when named.
 #
-# The result of a package is kept with the hash of its test program, and of the documents and sources that some tests read. A
-# package for which both are still the same doesn't run again, so a run that was interrupted goes on where it was, and a
-# change costs only the packages that it touches.
+# Results are cached by the hash of the test binary and of the files that the tests read. An
+# interrupted run therefore resumes, and a change reruns only the affected packages.
 #
 #   REPEAT_COUNT=30              runs of each package in each mode
 #   REPEAT_MODES='plain race procs1 procs8'
 #   REPEAT_PKGS=./...            packages
-#   REPEAT_JOBS=2                packages at once
-#   REPEAT_DIR=.ci/repeat        where results and the logs of failures are kept
+#   REPEAT_JOBS=2                packages run in parallel
+#   REPEAT_DIR=.ci/repeat        directory for results and failure logs
 
-# repeat_read PACKAGE: what the tests of a package read besides its own folder.
+# repeat_read PACKAGE: prints the files outside a package's directory that its tests read.
 repeat_read() {
   if [[ $1 == internal/checks/* ]]; then
-    git ls-files -z '*.go' '*.md' | xargs -0 cat
-  else # the pages that its tests name
+    git ls-files -z '*.go' '*.md' api.txt | xargs -0 cat
+  else # the docs that its tests mention
     grep -ohE '[a-z-]+\.md' "$1"/*_test.go | sort -u | (cd docs && xargs -r cat 2>/dev/null) || true
   fi
 }
 
-# repeat_one DIR MODE PACKAGE: runs one package in one mode, unless its result is there already.
+# repeat_one DIR MODE PACKAGE: runs one package in one mode, unless the result is cached.
 repeat_one() {
   local dir=$1/$2 mode=$2 pkg=$3 name program hash start status=0 failures log
   local -a build=() run=(env)
@@ -32,7 +31,7 @@ repeat_one() {
     plain) ;;
     race) build+=(-race) ;;
     procs*) run+=("GOMAXPROCS=${mode#procs}") ;;
-    *) printf 'no mode %q\n' "$mode" >&2; return 1 ;;
+    *) printf 'unknown mode %q\n' "$mode" >&2; return 1 ;;
   esac
   mkdir -p "$dir"
   program=$dir/${name//\//_}.test
@@ -45,7 +44,7 @@ repeat_one() {
     (cd "$(go list -f '{{.Dir}}' "$pkg")" && "${run[@]}" "$program" -test.count="${REPEAT_COUNT:-30}" -test.timeout 3h) \
       >"$log" 2>&1 || status=$?
     failures=$(grep -cE '^--- FAIL' "$log" || true)
-    ((status != 0 && failures == 0)) && failures=broken # it did not build, panicked, or ran out of time
+    ((status != 0 && failures == 0)) && failures=broken # build failure, panic or timeout
     printf '%s %s %s %s %s\n' "$name" "$mode" "${REPEAT_COUNT:-30}" "$failures" "$(($(date +%s) - start))" |
       tee "${log%.log}.result"
     [[ $failures == 0 ]] && rm -f "$log"
@@ -69,7 +68,7 @@ run_repeat() {
     { printf "%-28s %-7s %5d %9s %8d\n", $1, $2, $3, $4, $5; runs += $3; seconds += $5; if ($4 != "0") bad++ }
     END {
       printf "%d runs of packages, %d packages and modes with failures, %d s\n", runs, bad, seconds
-      if (bad) print "the logs of what failed are beside the results; remove a result to run it again"
+      if (bad) print "failure logs are next to the results; delete a result to rerun it"
       exit bad > 0
     }'
 }

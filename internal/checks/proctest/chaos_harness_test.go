@@ -72,7 +72,7 @@ const leastRate = 2000
 // the logs of all processes.
 func newChaos(t *testing.T) *chaos {
 	t.Helper()
-	c := &chaos{cluster: &cluster{t: t}, dir: t.TempDir(), seed: chaosSetting("CHAOS_SEED", uint64(time.Now().UnixNano())%1_000_000)}
+	c := &chaos{cluster: &cluster{t: t}, dir: t.TempDir(), seed: envUint("CHAOS_SEED", uint64(time.Now().UnixNano())%1_000_000)}
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Logf("seed %d; again with: CHAOS_SEED=%[1]d go test -tags process -count 1 -run '^%s$' -v ./internal/checks/proctest", c.seed, t.Name())
@@ -82,8 +82,8 @@ func newChaos(t *testing.T) *chaos {
 	return c
 }
 
-// chaosSetting returns a positive number from the environment, or otherwise if there is none.
-func chaosSetting(name string, otherwise uint64) uint64 {
+// envUint returns a positive number from the environment, or otherwise if there is none.
+func envUint(name string, otherwise uint64) uint64 {
 	if n, err := strconv.ParseUint(os.Getenv(name), 10, 32); err == nil && n > 0 {
 		return n
 	}

@@ -32,7 +32,7 @@ func (c *chaos) killOften(times int) {
 // their keys at once.
 func TestChaosKill(t *testing.T) {
 	c := startChaos(t)
-	kills := int(chaosSetting("CHAOS_KILLS", 20))
+	kills := int(envUint("CHAOS_KILLS", 20))
 	c.killOften(kills)
 	var recovered, waited []float64
 	for _, r := range c.finish() {
@@ -60,7 +60,7 @@ func TestChaosKill(t *testing.T) {
 // be missing.
 func TestChaosKillOnce(t *testing.T) {
 	c := startChaos(t, "-once", "0.5")
-	c.killOften(int(chaosSetting("CHAOS_KILLS", 20)+3) / 4)
+	c.killOften(int(envUint("CHAOS_KILLS", 20)+3) / 4)
 	once, failed := 0, 0
 	for i, r := range c.end() {
 		once, failed = once+r.Once, failed+r.FailedOnce

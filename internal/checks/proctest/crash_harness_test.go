@@ -105,8 +105,8 @@ type crash struct {
 func newCrash(t *testing.T, plant string) *crash {
 	t.Helper()
 	c := &crash{
-		t: t, plant: plant, rate: float64(chaosSetting("CRASH_RATE", 150)), addrs: freeAddrs(t, crashNodes), nodes: make([]*teller, crashNodes),
-		seed: chaosSetting("CRASH_SEED", uint64(time.Now().UnixNano())%1_000_000),
+		t: t, plant: plant, rate: float64(envUint("CRASH_RATE", 150)), addrs: freeAddrs(t, crashNodes), nodes: make([]*teller, crashNodes),
+		seed: envUint("CRASH_SEED", uint64(time.Now().UnixNano())%1_000_000),
 	}
 	c.random = rand.New(rand.NewPCG(c.seed, 9))
 	t.Logf("seed %d; again with: CRASH_SEED=%[1]d go test -tags process -count 1 -run '^%s$' -v ./internal/checks/proctest", c.seed, t.Name())

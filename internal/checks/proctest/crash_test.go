@@ -93,7 +93,7 @@ func spread(list []float64) string {
 // must be applied in order.
 func TestCrash(t *testing.T) {
 	c := newCrash(t, "")
-	c.killAtRandom(int(chaosSetting("CRASH_KILLS", 10)))
+	c.killAtRandom(int(envUint("CRASH_KILLS", 10)))
 	c.finish()
 	v := c.check()
 	c.figures(&v)

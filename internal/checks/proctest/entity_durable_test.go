@@ -35,7 +35,7 @@ func TestEntityDurable(t *testing.T) {
 	load.Go(func() { c.run(stop) })
 	endLoad := sync.OnceFunc(func() { close(stop); load.Wait() })
 	defer endLoad()
-	kills := int(chaosSetting("ENTITY_KILLS", 6))
+	kills := int(envUint("ENTITY_KILLS", 6))
 	for range kills {
 		want := c.calls.Load() + entityRate
 		eventually(t, time.Minute, func() bool { return c.calls.Load() >= want },

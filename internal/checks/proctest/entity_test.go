@@ -293,7 +293,7 @@ func TestEntityMoves(t *testing.T) {
 		defer close(ended)
 		c.run(stop)
 	}()
-	changes := int(chaosSetting("ENTITY_MOVES", 6))
+	changes := int(envUint("ENTITY_MOVES", 6))
 	for i := range changes {
 		name, p := fmt.Sprint("more-", i), (*process)(nil)
 		c.during(joins(name), func() {
@@ -327,7 +327,7 @@ func TestEntityKills(t *testing.T) {
 		defer close(ended)
 		c.run(stop)
 	}()
-	kills := int(chaosSetting("ENTITY_KILLS", 6))
+	kills := int(envUint("ENTITY_KILLS", 6))
 	for range kills {
 		victim := c.members[1]
 		c.members = slices.Delete(c.members, 1, 2)

@@ -43,7 +43,7 @@ func TestJoiningFirstRestarts(t *testing.T) {
 			}
 			first, others := l.firstAndOthers(args...)
 			if tt.leave {
-				first.term(t)
+				first.terminate(t)
 			} else {
 				first.kill()
 			}
@@ -116,8 +116,8 @@ func TestJoiningSeedsRestart(t *testing.T) {
 	}
 	members := []*process{start(0), start(1), start(2), start(3)}
 	l.agree(20*time.Second, members...)
-	members[0].term(t)
-	members[1].term(t)
+	members[0].terminate(t)
+	members[1].terminate(t)
 	began := time.Now()
 	members[0], members[1] = start(0), start(1)
 	l.agree(20*time.Second, members...)
@@ -140,7 +140,7 @@ func TestJoiningAddressReused(t *testing.T) {
 		l.daemon(l.hosts[1], "ours-2", "--join", l.hosts[0].addr(), "--data-dir", dir),
 	}
 	l.agree(20*time.Second, ours...)
-	ours[1].term(t)
+	ours[1].terminate(t)
 	ours[0].kill()
 	theirs := []*process{l.daemon(l.hosts[0], "theirs-1", "--bootstrap"), l.daemon(l.hosts[2], "theirs-2", "--join", l.hosts[0].addr())}
 	l.agree(20*time.Second, theirs...)

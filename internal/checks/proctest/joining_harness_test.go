@@ -124,8 +124,8 @@ func (l *joinLab) name(name string, hosts ...*host) {
 	}
 }
 
-// term asks a process to end and waits for it.
-func (p *process) term(t *testing.T) {
+// terminate sends SIGTERM and requires exit status 0.
+func (p *process) terminate(t *testing.T) {
 	t.Helper()
 	_ = p.cmd.Process.Signal(syscall.SIGTERM)
 	if status := p.exit(t); status != 0 {

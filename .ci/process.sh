@@ -1,0 +1,111 @@
+# shellcheck shell=bash
+# The steps that run real processes. Each installs its prerequisites and runs Go tests, which hold
+# the assertions. Settings, with their values in a full run:
+#
+#   PROC_COUNT=10     repetitions of the step process
+#   JOINING_COUNT=1   repetitions of the step joining
+#   CHAOS_COUNT=2     repetitions of the step chaos
+#   CHAOS_KILLS=20    kills per chaos test
+#   ENTITY_MOVES=6    joins and leaves in the step entities
+#   ENTITY_KILLS=6    kills in the step entities
+#   CRASH_KILLS=10    kills in the step durable
+#   CRASH_RATE=150    transfers per second and node in the step durable
+#   CRASH_SEED=N      replays the random choices of a failed run
+#   SIM_FUZZ=60       random scenarios in the step sim
+#   SIM_NODES=100     size of the large simulated cluster
+#   WORDS=PATH        dictionary for the step words
+
+if ((!full)); then
+  export ENTITY_MOVES=${ENTITY_MOVES:-2} ENTITY_KILLS=${ENTITY_KILLS:-2} CHAOS_KILLS=${CHAOS_KILLS:-6}
+fi
+
+# Runs every test that no other step selects.
+run_process() {
+  proctest process 15m . -test.count="${PROC_COUNT:-$(size 1 10)}" \
+    -test.skip '^Test(Apps|Chaos|Coverage|Crash|Dev|Entity|Foreign|Joining|Partition|Prometheus|Proxy|Sidecar|Sim|TransferExample|WordList)'
+}
+
+run_dev() { proctest dev 5m '^TestDev'; }
+run_entities() { proctest entities 15m '^TestEntity'; }
+run_chaos() { proctest chaos 20m '^TestChaos' -test.count="${CHAOS_COUNT:-$(size 1 2)}"; }
+run_durable() { proctest durable 10m '^Test(Crash|TransferExample)'; }
+run_sim() { proctest sim 30m '^TestSim' -test.skip "$(size '^TestSim(LargeCluster|Exact)' '^$')"; }
+
+require_netns() {
+  require 'iproute2 iptables' has ip iptables
+  [[ $(id -u) == 0 ]] || unavailable 'root, to create network namespaces'
+}
+
+run_partition() {
+  require_netns
+  proctest partition 15m '^TestPartition'
+}
+
+# The gate skips two tests that wait over three minutes for dead members to be forgotten.
+run_joining() {
+  require_netns
+  proctest joining 15m '^TestJoining' -test.count="${JOINING_COUNT:-1}" -test.skip "$(size 'ManyDeadMembers|FrozenLeaver' '^$')"
+}
+
+run_words() {
+  require wamerican test -r "${WORDS:-/usr/share/dict/american-english}"
+  proctest words 10m '^TestWordList'
+}
+
+# npm_install SOURCE COPY: copies a directory and installs its locked npm packages in the copy.
+npm_install() {
+  require 'nodejs npm' has node npm
+  mkdir "$2"
+  tar -C "$1" --exclude node_modules --exclude dist -cf - . | tar -C "$2" -xf -
+  npm --prefix "$2" ci --no-audit --no-fund || unavailable "the npm packages of $1/package-lock.json"
+}
+
+run_foreign() {
+  require 'perl curl neovim' has perl curl nvim
+  require python3-pynvim /usr/bin/python3 -c 'import pynvim'
+  npm_install internal/checks/proctest/mprpc "$work/mprpc"
+  PROCTEST_MPRPC=$work/mprpc proctest foreign 15m '^TestForeign'
+}
+
+run_sidecar() {
+  require 'python3 python3-msgpack' /usr/bin/python3 -c 'import msgpack'
+  require 'nodejs ruby' has node ruby
+  proctest sidecar 5m '^Test(Sidecar|Proxy)'
+}
+
+run_apps() {
+  npm_install internal/checks/proctest/apps "$work/apps"
+  PROCTEST_APPS=$work/apps proctest apps 5m '^TestApps'
+}
+
+run_metrics() {
+  require prometheus has prometheus promtool
+  promtool check config deploy/prometheus/prometheus.yml
+  promtool test rules deploy/prometheus/alerts_test.yml
+  proctest metrics 5m '^TestPrometheus'
+  ((full)) || return 0
+  go test -timeout 5m -run='^$' -bench='Metrics/.*/c=64' -benchtime="${METRICS_CALLS:-160000}x" ./node
+}
+
+run_traces() {
+  local dir=internal/checks/tracetest
+  go -C "$dir" mod download || unavailable "the modules of $dir/go.mod"
+  (cd "$dir" && go_test traces -timeout 5m -tags process ./...)
+  ((full)) || return 0
+  go test -timeout 5m -run='^$' -bench=Tracing -benchtime="${TRACE_CALLS:-320000}x" ./telemetry
+}
+
+run_browser() {
+  local dir=$work/console status=0
+  has google-chrome || require chromium has chromium
+  npm_install internal/console "$dir"
+  npm --prefix "$dir" run build
+  if ! diff -rq internal/console/dist "$dir/dist"; then
+    echo 'internal/console/dist is out of date: run npm run build in internal/console and commit the result'
+    return 1
+  fi
+  export AXE=$dir/node_modules/axe-core/axe.min.js
+  (cd internal/checks/browser && go_test browser -timeout 8m -tags process ./...) || status=$?
+  test_logs browser
+  return "$status"
+}

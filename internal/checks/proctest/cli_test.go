@@ -1,0 +1,156 @@
+//go:build process
+
+package proctest
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"math"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
+)
+
+// commandResult is the outcome of a command that ran to completion.
+type commandResult struct {
+	stdout, stderr string
+	status         int
+}
+
+// execute runs a command. The test fails if the command cannot start or exceeds the timeout.
+func execute(t *testing.T, timeout time.Duration, name string, args ...string) commandResult {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	defer cancel()
+	var stdout, stderr strings.Builder
+	cmd := exec.CommandContext(ctx, name, args...)
+	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &stdout, &stderr, 5*time.Second
+	err := cmd.Run()
+	if cmd.ProcessState == nil || ctx.Err() != nil {
+		t.Fatalf("%s %q: %v\n%s%s", name, args, cmp.Or(ctx.Err(), err), &stdout, &stderr)
+	}
+	return commandResult{stdout.String(), stderr.String(), cmd.ProcessState.ExitCode()}
+}
+
+// mustExecute is like execute, but requires exit status 0. It returns standard output.
+func mustExecute(t *testing.T, timeout time.Duration, name string, args ...string) string {
+	t.Helper()
+	r := execute(t, timeout, name, args...)
+	if r.status != 0 {
+		t.Fatalf("%s %q: exit status %d\n%s%s", name, args, r.status, r.stdout, r.stderr)
+	}
+	return r.stdout
+}
+
+func decodeJSON[T any](t *testing.T, text string) (v T) {
+	t.Helper()
+	if err := json.Unmarshal([]byte(text), &v); err != nil {
+		t.Fatalf("%v in:\n%s", err, text)
+	}
+	return v
+}
+
+// startDev runs meshnode dev with n nodes until the test finishes, and waits until all of them own
+// keys. The process's addr is that of node-1.
+func startDev(t *testing.T, n int) *process {
+	t.Helper()
+	addr := consecutiveFreeAddrs(t, n)[0]
+	p := &process{name: "dev", addr: addr, log: &testkit.Log{}, done: make(chan struct{})}
+	p.cmd = exec.Command(daemon, "dev", "--nodes", strconv.Itoa(n), "--base-port", portOf(addr), "--log-dir", t.TempDir())
+	p.cmd.Stdout, p.cmd.Stderr = p.log, p.log
+	p.launch(t)
+	t.Cleanup(func() { p.terminate(t) }) // SIGKILL would not let it stop its children
+
+	var last commandResult
+	eventually(t, 30*time.Second, func() bool {
+		if last = execute(t, time.Minute, daemon, "members", "--addr", addr, "-o", "json"); last.status != 0 {
+			time.Sleep(100 * time.Millisecond) // each attempt starts a process
+			return false
+		}
+		serving := 0
+		for _, m := range decodeJSON[[]struct{ State, Serving string }](t, last.stdout) {
+			if m.State == "alive" && m.Serving == "serving" {
+				serving++
+			}
+		}
+		return serving == n
+	}, func() string { return "not all members are serving: " + last.stdout + last.stderr })
+	return p
+}
+
+func portOf(addr string) string { return addr[strings.LastIndex(addr, ":")+1:] }
+
+// consecutiveFreeAddrs is like freeAddrs, but the ports are consecutive.
+func consecutiveFreeAddrs(t *testing.T, n int) []string {
+	t.Helper()
+	for range 100 {
+		addrs := freeAddrs(t, n)
+		if first, _ := strconv.Atoi(portOf(addrs[0])); portOf(addrs[n-1]) == strconv.Itoa(first+n-1) {
+			return addrs
+		}
+	}
+	t.Fatalf("found no %d consecutive free ports", n)
+	return nil
+}
+
+// TestDevOnce runs the first command of the README.
+func TestDevOnce(t *testing.T) {
+	mustExecute(t, 2*time.Minute, daemon, "dev", "--once")
+}
+
+func TestDevConvergesWith60Nodes(t *testing.T) {
+	report := decodeJSON[struct {
+		AgreedMS int `json:"agreed_ms"`
+	}](t, mustExecute(t, 2*time.Minute, daemon, "dev", "--once", "--nodes", "60", "-o", "json"))
+	t.Logf("60 processes converged in %d ms", report.AgreedMS)
+	if report.AgreedMS <= 0 || report.AgreedMS > 15_000 {
+		t.Error("want at most 15 s")
+	}
+}
+
+// TestWordList routes every word of a dictionary through five processes. No call may fail, and the
+// keys must be spread evenly. WORDS overrides the path of the dictionary.
+func TestWordList(t *testing.T) {
+	const nodes = 5
+	path := cmp.Or(os.Getenv("WORDS"), "/usr/share/dict/american-english")
+	words, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatalf("%v; .ci/run words installs it", err)
+	}
+	dev := startDev(t, nodes)
+	report := decodeJSON[struct {
+		Total, Failed int
+		PerNode       map[string]int `json:"per_node"`
+	}](t, mustExecute(t, 5*time.Minute, daemon, "route", "--keys", path, "--addr", dev.addr, "-o", "json"))
+
+	t.Logf("%d keys, %d failed", report.Total, report.Failed)
+	if want := strings.Count(string(words), "\n"); report.Total != want || report.Failed != 0 || len(report.PerNode) != nodes {
+		t.Errorf("got %+v, want %d keys on %d nodes and no failures", report, want, nodes)
+	}
+	// The table limits a node to its fair share of partitions plus 5 %. Keys are a random sample of
+	// the partitions, so allow four more standard deviations.
+	fair := float64(report.Total) / nodes
+	limit := 1.05*fair + 4*math.Sqrt(fair)
+	for name, keys := range report.PerNode {
+		t.Logf("%s: %d keys, %.3f times its fair share", name, keys, float64(keys)/fair)
+		if float64(keys) > limit {
+			t.Errorf("%s has more than %.0f keys", name, limit)
+		}
+	}
+}
+
+// TestTransferExample runs the example twice on the same data directories, then its checker.
+func TestTransferExample(t *testing.T) {
+	example, dir := t.TempDir()+"/transfer", t.TempDir()
+	mustExecute(t, 10*time.Minute, "go", "build", "-o", example, "../../../examples/transfer")
+	for range 2 {
+		mustExecute(t, 2*time.Minute, example, "-data", dir, "-transfers", "10")
+	}
+	t.Log(mustExecute(t, time.Minute, checker, dir))
+}

@@ -1,0 +1,112 @@
+//go:build process
+
+package proctest
+
+import (
+	"cmp"
+	"os"
+	"path/filepath"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
+)
+
+const simTimeout = 10 * time.Minute
+
+// runScenario runs meshnode sim, logs the result and returns the trace hash. The test fails if an
+// invariant is violated.
+func runScenario(t *testing.T, name string, flags ...string) (traceHash string) {
+	t.Helper()
+	r := execute(t, simTimeout, daemon, append([]string{"sim", name, "-o", "json"}, flags...)...)
+	if r.status != 0 && r.stdout == "" {
+		t.Fatalf("exit status %d: %s", r.status, r.stderr)
+	}
+	result := decodeJSON[struct {
+		Nodes     int
+		VirtualS  float64 `json:"virtual_s"`
+		WallS     float64 `json:"wall_s"`
+		TraceHash string  `json:"trace_hash"`
+		Broken    []any
+		Summary   struct {
+			Availability float64
+			P99          float64 `json:"p99_ms"`
+			Moved        int     `json:"moved_partitions"`
+			Required     int     `json:"moved_required"`
+		}
+	}](t, r.stdout)
+	s := result.Summary
+	t.Logf("%-16s %4d nodes %7.1f s virtual %6.2f s wall  availability %.5f  p99 %8.2f ms  moved %d/%d",
+		name, result.Nodes, result.VirtualS, result.WallS, s.Availability, s.P99, s.Moved, s.Required)
+	if r.status != 0 {
+		t.Fatalf("exit status %d: %v\n%s", r.status, result.Broken, r.stderr)
+	}
+	return result.TraceHash
+}
+
+func TestSimShippedScenarios(t *testing.T) {
+	scenarios := decodeJSON[[]struct{ Name string }](t, mustExecute(t, time.Minute, daemon, "sim", "list", "-o", "json"))
+	if len(scenarios) == 0 {
+		t.Fatal("sim list is empty")
+	}
+	for _, s := range scenarios {
+		t.Run(s.Name, func(t *testing.T) { runScenario(t, s.Name) })
+	}
+}
+
+// SIM_NODES overrides the size of the cluster.
+func TestSimLargeCluster(t *testing.T) {
+	runScenario(t, "crash-one", "--nodes", cmp.Or(os.Getenv("SIM_NODES"), "100"))
+}
+
+func TestSimExactTraceDependsOnlyOnSeed(t *testing.T) {
+	trace := func(flags ...string) string {
+		return runScenario(t, "crash-one", append([]string{"--exact", "--nodes", "5", "--duration", "20s"}, flags...)...)
+	}
+	first := trace()
+	for range 2 {
+		if again := trace(); again != first {
+			t.Errorf("the same seed gave the traces %s and %s", first, again)
+		}
+	}
+	if trace("--seed", "2") == first {
+		t.Errorf("another seed gave the same trace %q", first)
+	}
+}
+
+// The fuzzer must find each injected bug and shrink the scenario to at most five faults.
+func TestSimFuzzFindsInjectedBugs(t *testing.T) {
+	bugs := []string{"stale-table", "serve-foreign", "retry-ambiguous", "no-refutation", "let-in-unreachable", "found-alone"}
+	for _, bug := range testkit.Size(bugs[:1], bugs) {
+		t.Run(bug, func(t *testing.T) {
+			file := filepath.Join(t.TempDir(), "found.yaml")
+			r := execute(t, simTimeout, daemon, "sim", "fuzz", "--plant", bug, "--out", file, "-o", "json")
+			found := decodeJSON[struct{ Runs, Faults, Again int }](t, r.stdout)
+			t.Logf("%-18s found after %d scenarios, shrunk to %d faults, reproduced in %d of 5 runs", bug, found.Runs, found.Faults, found.Again)
+			scenario, err := os.ReadFile(file)
+			if r.status != 1 || found.Faults > 5 || len(scenario) == 0 {
+				t.Fatalf("want exit status 1 and a scenario with at most 5 faults, got status %d, %v\n%s%s", r.status, err, r.stderr, scenario)
+			}
+			// Simultaneous events can be reordered between runs, so one run may miss the bug.
+			for range 5 {
+				if execute(t, simTimeout, daemon, "sim", file).status != 0 {
+					return
+				}
+			}
+			t.Errorf("the saved scenario passed five times:\n%s", scenario)
+		})
+	}
+}
+
+// SIM_FUZZ overrides the number of scenarios.
+func TestSimFuzzFindsNoBugs(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "found.yaml")
+	runs := cmp.Or(os.Getenv("SIM_FUZZ"), strconv.Itoa(testkit.Size(10, 60)))
+	r := execute(t, simTimeout, daemon, "sim", "fuzz", "--runs", runs, "--minutes", "5", "--out", file)
+	t.Log(r.stdout)
+	if r.status != 0 {
+		scenario, _ := os.ReadFile(file)
+		t.Errorf("exit status %d: %s\n%s", r.status, r.stderr, scenario)
+	}
+}
