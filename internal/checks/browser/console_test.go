@@ -23,10 +23,10 @@ import (
 	"github.com/meshnode/meshnode/membership"
 )
 
-// maxPage is how much the page and its parts may take on the wire, in bytes.
+// maxPage is the limit on the transfer size of the page and its assets, in bytes.
 const maxPage = 150 << 10
 
-// TestConsole uses the console as a person would, while five processes serve calls.
+// TestConsole drives the console in a browser while five processes serve calls.
 func TestConsole(t *testing.T) {
 	c := startCluster(t)
 	c.load()
@@ -45,7 +45,7 @@ func TestConsole(t *testing.T) {
 		{"keyboard", keyboard},
 		{"durable", durable},
 		{"layouts", layouts},
-		{"silence", silent},
+		{"silence", frozenMember},
 		{"crash", crashed},
 		{"injection", injected},
 		{"broken app", brokenApp},
@@ -72,8 +72,8 @@ func brokenApp(t *testing.T, c *cluster, b *tab) {
 	b.picture("LAYOUTS", "broken-app.png")
 }
 
-// injected checks that what members say of themselves is text, and that no script gets in. The
-// member that tries it wants a token from those who look at its own console.
+// injected checks that member metadata is rendered as text and that injected scripts do not run.
+// The attacking member's own console requires a token.
 func injected(t *testing.T, c *cluster, b *tab) {
 	free := freeAddrs(t, 2)
 	c.start("stranger", injection, free[0], "--http", free[1], "--http-token", "secret")
@@ -83,7 +83,7 @@ func injected(t *testing.T, c *cluster, b *tab) {
 		t.Errorf("the row of the stranger has no zone %s: %s", injection, got)
 	}
 
-	// One script is in the text of the page, and its own code tries to write another.
+	// One script is in the page's HTML, and another is inserted at run time.
 	scripted := newTab(t, withScript(t, c.urls[0]))
 	listen := page.AddScriptToEvaluateOnNewDocumentParams{Source: `window.violated = []
 		document.addEventListener('securitypolicyviolation', e => violated.push(e.effectiveDirective))`}
@@ -104,7 +104,7 @@ func injected(t *testing.T, c *cluster, b *tab) {
 	guarded.checkRequests()
 }
 
-// withScript returns the address of a proxy of a node that writes a script into the console.
+// withScript returns the URL of a proxy for the node that injects a script into the console's HTML.
 func withScript(t *testing.T, node string) string {
 	t.Helper()
 	to, err := url.Parse(node)
@@ -114,7 +114,7 @@ func withScript(t *testing.T, node string) string {
 	proxy := httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.SetURL(to)
-			r.Out.Header.Del("Accept-Encoding") // so that the page comes as text
+			r.Out.Header.Del("Accept-Encoding") // get the page uncompressed
 		},
 		ModifyResponse: func(r *http.Response) error {
 			if r.Request.URL.Path != "/" {
@@ -149,7 +149,7 @@ func keyboard(t *testing.T, c *cluster, b *tab) {
 	b.picture("SCREENSHOTS", "console-keys.png")
 }
 
-// durable has dead letters tried again, one by clicks and one by keys.
+// durable retries dead letters, one with the mouse and one with the keyboard.
 func durable(t *testing.T, c *cluster, b *tab) {
 	for _, id := range []string{"order-17", "order-18"} {
 		if got := c.status("POST", c.urls[1]+"/v1/call/order.Place?key=alice&durable="+id, `{"item":"tea"}`, "Prefer", "respond-async"); got != 202 {
@@ -168,21 +168,21 @@ func durable(t *testing.T, c *cluster, b *tab) {
 		t.Errorf("%d orders after the question was answered with no", n)
 	}
 	b.do(chromedp.Click(retry), chromedp.WaitVisible("dialog"), chromedp.Click("dialog .primary"))
-	testkit.Eventually(t, patience, "the order", func() bool { return c.orders.Load() == 1 })
+	testkit.Eventually(t, waitTimeout, "the order", func() bool { return c.orders.Load() == 1 })
 	b.until("one dead letter", `document.querySelectorAll('[data-call]').length == 1`)
 	b.tabTo("Retry")
-	for _, answer := range []string{"Cancel", "Retry"} { // after the first, the focus is where it was
+	for _, answer := range []string{"Cancel", "Retry"} { // Cancel must restore the focus
 		b.do(chromedp.KeyEvent(kb.Enter), chromedp.WaitVisible("dialog"))
 		b.tabTo(answer)
 		b.do(chromedp.KeyEvent(kb.Enter), chromedp.WaitNotPresent("dialog"))
 	}
-	testkit.Eventually(t, patience, "the other order", func() bool { return c.orders.Load() == 2 })
+	testkit.Eventually(t, waitTimeout, "the other order", func() bool { return c.orders.Load() == 2 })
 	b.until("no dead letter", `!document.querySelector('[data-call]')`)
 }
 
-// silent freezes a process. The page names it, and does not wait for it to show the owners of a
-// key. Soon the process counts as dead, so an observer notes what the page says until then.
-func silent(t *testing.T, c *cluster, b *tab) {
+// frozenMember freezes a process. The page must name it, and show a key's owners without waiting
+// for it. The process is soon declared dead, so an observer records the page's text until then.
+func frozenMember(t *testing.T, c *cluster, b *tab) {
 	frozen := c.procs[3].Process
 	b.show("keys", 1280, 860, "light")
 	eval[bool](b, `new MutationObserver(() => {
@@ -203,7 +203,7 @@ func silent(t *testing.T, c *cluster, b *tab) {
 	b.until("its return", `!document.querySelector('[data-silent]') && document.querySelector('[data-member="node-4"] .state')?.innerText == 'serving'`)
 }
 
-// crashed kills a process and measures when its row says so.
+// crashed kills a process and measures how soon its row shows that.
 func crashed(t *testing.T, c *cluster, b *tab) {
 	b.show("cluster", 1280, 860, "light")
 	b.until("node-5", `document.querySelector('[data-member="node-5"]')`)

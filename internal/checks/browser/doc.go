@@ -1,7 +1,7 @@
-// Package browser tests the console in Chromium, against real processes. `.ci/run browser` runs it.
-// It is a module of its own, so that nobody else needs the library that drives the browser.
+// Package browser tests the console in Chromium against real processes; run it with `.ci/run
+// browser`. It is a separate module, to keep the browser driver out of the main module.
 //
-// The tests need Chromium on the PATH, and the file axe.min.js of the npm package axe-core, whose
-// path is in AXE. With SCREENSHOTS=DIR they write the pictures of docs/console.md to DIR, and with
-// LAYOUTS=DIR one of each view on each screen, to look at after a change.
+// The tests need Chromium on the PATH, and AXE set to the path of axe-core's axe.min.js.
+// SCREENSHOTS=DIR saves the images for docs/console.md, and LAYOUTS=DIR saves every view at every
+// screen size.
 package browser

@@ -16,7 +16,7 @@ import (
 	"github.com/meshnode/meshnode/node"
 )
 
-// manyMembers returns a mesh of n members, as the gateway of one of them would see it.
+// manyMembers returns a fake overview of a cluster with n members.
 func manyMembers(n int) *overview.Mesh {
 	m := &overview.Mesh{At: time.Now(), Node: "node-1", Cluster: "large", Agree: true, Fingerprint: "911e25db9fbfe354", Partitions: 16384, Seconds: 5}
 	m.Silent = []overview.Silent{}
@@ -45,7 +45,7 @@ func manyMembers(n int) *overview.Mesh {
 	return m
 }
 
-// nameOf returns the name of a member. Some have long ones, like those of pods.
+// nameOf returns the name of member i. Some names are long, like those of Kubernetes pods.
 func nameOf(i int) string {
 	if i%5 == 4 {
 		return fmt.Sprintf("checkout-7c9d8f6b54-x2k%02d", i)
@@ -53,8 +53,8 @@ func nameOf(i int) string {
 	return fmt.Sprintf("node-%d", i+1)
 }
 
-// manyHandler serves the page, and what it reads of a mesh of n members: a look each second, and
-// so many takeovers in a second, one at a time.
+// manyHandler serves the console with fake data for n members: one snapshot per second, and the
+// given number of takeover events per second.
 func manyHandler(t *testing.T, n, takeovers int) http.Handler {
 	front, err := console.New()
 	if err != nil {
@@ -90,11 +90,11 @@ func manyHandler(t *testing.T, n, takeovers int) http.Handler {
 		_ = json.NewEncoder(w).Encode([]any{map[string]any{"key": r.FormValue("key"), "partition": 4711, "owners": names}})
 	})
 	mux.HandleFunc("/v1/explain", func(w http.ResponseWriter, r *http.Request) {
-		members, silent := []node.ExplainReply{}, manyMembers(n).Silent
-		for i := range n - len(silent) {
+		members, frozenMember := []node.ExplainReply{}, manyMembers(n).Silent
+		for i := range n - len(frozenMember) {
 			members = append(members, node.ExplainReply{Node: nameOf(i), Ready: true, Owners: []node.OwnerInfo{{Name: names[0]}}})
 		}
-		_ = json.NewEncoder(w).Encode(map[string]any{"key": r.FormValue("key"), "agree": len(silent) == 0, "members": members, "silent": silent})
+		_ = json.NewEncoder(w).Encode(map[string]any{"key": r.FormValue("key"), "agree": len(frozenMember) == 0, "members": members, "silent": frozenMember})
 	})
 	mux.HandleFunc("/v1/outbox/calls", func(w http.ResponseWriter, r *http.Request) { writeCalls(w, r, n) })
 	return mux

@@ -10,18 +10,18 @@ import (
 	"testing"
 )
 
-// look is what a page looks like, and what axe-core finds in it.
-type look struct {
-	Back       string  `json:"back"` // the colour of the background
+// layoutReport holds a page's computed layout and its axe-core violations.
+type layoutReport struct {
+	Back       string  `json:"back"` // background colour
 	Nav        string  `json:"nav"`  // fixed at the bottom on a phone
-	Wide       float64 `json:"wide"` // how much does not fit, in pixels
+	Wide       float64 `json:"wide"` // horizontal overflow, in pixels
 	Violations []struct {
 		ID    string   `json:"id"`
 		Nodes []string `json:"nodes"`
 	} `json:"violations"`
 }
 
-// screen is a window of a browser.
+// screen is a browser viewport.
 type screen struct {
 	name          string
 	width, height int64
@@ -50,7 +50,7 @@ func TestLayouts(t *testing.T) {
 	}
 }
 
-// layouts checks the page of five processes, and takes the pictures of the documentation.
+// layouts checks the console of the five-process cluster and takes the documentation's screenshots.
 func layouts(t *testing.T, _ *cluster, b *tab) {
 	checkLayouts(t, b, "5-")
 	for _, s := range screens[:2] {
@@ -74,7 +74,7 @@ func checkLayouts(t *testing.T, b *tab, prefix string) {
 		for view, shown := range map[string]string{"cluster": ".figures .spark", "keys?key=alice": ".owners", "traffic": ".plot .area", "events": ".events i", "durable": ".choice small"} {
 			b.show(view, s.width, s.height, s.scheme)
 			b.until(shown, fmt.Sprintf(`document.querySelector(%q)`, shown))
-			got := eval[look](b, string(axe)+`;axe.run(document, {resultTypes: ['violations'], preload: false}).then(found => ({
+			got := eval[layoutReport](b, string(axe)+`;axe.run(document, {resultTypes: ['violations'], preload: false}).then(found => ({
 				violations: found.violations.map(v => ({id: v.id, nodes: v.nodes.map(n => n.failureSummary + ' ' + n.html)})),
 				back: getComputedStyle(document.body).backgroundColor, nav: getComputedStyle(document.querySelector('nav')).position,
 				wide: document.documentElement.scrollWidth - innerWidth}))`)

@@ -16,14 +16,14 @@ const (
 	many       = 200
 	paintBound = time.Second
 	frameBound = 100 * time.Millisecond
-	eventRate  = 60 // in a second
+	eventRate  = 60 // per second
 )
 
-// tries is how often a time is measured. The shortest counts, because other work of the machine
-// only adds to it.
+// tries is the number of attempts per measurement. The fastest counts, because load on the machine
+// only adds time.
 const tries = 3
 
-// TestManyMembers measures the first paint with 200 members, and the frames under many events.
+// TestManyMembers measures the first paint with 200 members, and frame times at a high event rate.
 func TestManyMembers(t *testing.T) {
 	s := httptest.NewServer(manyHandler(t, many, eventRate))
 	t.Cleanup(s.Close)
@@ -64,8 +64,8 @@ func TestManyMembers(t *testing.T) {
 	b.checkRequests()
 }
 
-// best measures until a value is within the bound, and returns the smallest. The bound is for a
-// machine with nothing else to do. With other work, it grows by as much as that work takes away.
+// best repeats a measurement until it is within the limit, and returns the smallest value. The
+// limit applies to an idle machine and is scaled by the current slowdown.
 func best(t *testing.T, what string, bound time.Duration, measure func() float64) float64 {
 	t.Helper()
 	least, most := 0.0, 0.0
@@ -84,8 +84,7 @@ func best(t *testing.T, what string, bound time.Duration, measure func() float64
 	return least
 }
 
-// slowdown returns how much longer work takes than the processor time that it needs. It is 1 if
-// nothing else runs.
+// slowdown returns the ratio of wall time to CPU time for a busy loop. It is 1 on an idle machine.
 func slowdown() float64 {
 	began, used := time.Now(), processorTime()
 	for time.Since(began) < 300*time.Millisecond {

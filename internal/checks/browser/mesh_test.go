@@ -23,18 +23,18 @@ import (
 
 const members = 5
 
-// injection is the zone of a member that wants to run a script in the page.
+// injection is a zone name that attempts cross-site scripting.
 const injection = `<img src=x onerror=window.owned=1>`
 
-// cluster is a mesh of processes, with a program that serves cart.*.
+// cluster is a set of meshnode processes with an app that serves cart.*.
 type cluster struct {
 	t       *testing.T
-	program string // meshnode
+	program string // path of the meshnode binary
 	procs   []*exec.Cmd
 	addrs   []string
 	urls    []string
-	ready   atomic.Bool  // the program accepts orders
-	orders  atomic.Int64 // that it has accepted
+	ready   atomic.Bool  // whether the app accepts orders
+	orders  atomic.Int64 // number of accepted orders
 }
 
 func startCluster(t *testing.T) *cluster {
@@ -55,7 +55,7 @@ func startCluster(t *testing.T) *cluster {
 		c.start(fmt.Sprintf("node-%d", i+1), []string{"west", "east", "north"}[i%3], c.addrs[i], args...)
 	}
 	for _, url := range c.urls {
-		testkit.Eventually(t, patience, url+"/readyz", func() bool { return c.status("GET", url+"/readyz", "") == 200 })
+		testkit.Eventually(t, waitTimeout, url+"/readyz", func() bool { return c.status("GET", url+"/readyz", "") == 200 })
 	}
 	return c
 }
@@ -79,7 +79,7 @@ func (c *cluster) start(name, zone, addr string, more ...string) {
 	})
 }
 
-// serve is the program. It refuses orders until it is ready.
+// serve is the app's handler. It rejects orders until ready is set.
 func (c *cluster) serve(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(io.Discard, r.Body)
 	w.Header().Set("Content-Type", "application/json")
@@ -96,7 +96,7 @@ func (c *cluster) serve(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprint(w, `{"items":3}`)
 }
 
-// load puts calls on the mesh until the test ends.
+// load sends calls until the test finishes.
 func (c *cluster) load() {
 	go func() {
 		for i := 0; c.t.Context().Err() == nil; i++ {
@@ -107,7 +107,7 @@ func (c *cluster) load() {
 	}()
 }
 
-// status makes a request and returns its status, or 0 if nobody answers.
+// status makes a request and returns the HTTP status, or 0 if the request fails.
 func (c *cluster) status(method, url, body string, headers ...string) int {
 	r, err := http.NewRequestWithContext(c.t.Context(), method, url, strings.NewReader(body))
 	if err != nil {
@@ -125,7 +125,7 @@ func (c *cluster) status(method, url, body string, headers ...string) int {
 	return resp.StatusCode
 }
 
-// owners returns what `meshnode owner` says of a key.
+// owners returns a key's owners according to `meshnode owner`.
 func (c *cluster) owners(key string) []string {
 	c.t.Helper()
 	out, err := exec.Command(c.program, "owner", key, "--owners", "4", "--addr", c.addrs[1], "-o", "json").Output()
@@ -139,7 +139,7 @@ func (c *cluster) owners(key string) []string {
 	return reply[0].Owners
 }
 
-// freeAddrs returns addresses on loopback at which nobody listens now.
+// freeAddrs returns n unused loopback addresses.
 func freeAddrs(t *testing.T, n int) (addrs []string) {
 	t.Helper()
 	for range n {

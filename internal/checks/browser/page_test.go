@@ -23,8 +23,8 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
-// patience is how long a test waits for what must happen.
-const patience = 20 * time.Second
+// waitTimeout limits every wait for a condition.
+const waitTimeout = 20 * time.Second
 
 // tab is a tab of Chromium that shows the console.
 type tab struct {
@@ -34,8 +34,8 @@ type tab struct {
 
 	mu       sync.Mutex
 	requests []string // their URLs
-	bytes    float64  // received for the page and its parts
-	problems []string // errors in the console of the browser
+	bytes    float64  // transfer size of the page and its assets
+	problems []string // errors in the browser's JavaScript console
 }
 
 // newTab starts Chromium with an empty profile.
@@ -60,14 +60,14 @@ func newTab(t *testing.T, origin string) *tab {
 	ctx, end := chromedp.NewContext(browser)
 	t.Cleanup(end)
 	b := &tab{t: t, ctx: ctx, origin: origin}
-	b.do(chromedp.Navigate("about:blank")) // starts it
+	b.do(chromedp.Navigate("about:blank")) // starts the browser
 	if err := chromedp.Listen(ctx, b.note); err != nil {
 		t.Fatal(err)
 	}
 	return b
 }
 
-// note records what the page does.
+// note records a network or error event of the page.
 func (b *tab) note(event any) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -92,14 +92,14 @@ func (b *tab) do(steps ...chromedp.Action[chromedp.Void]) {
 	}
 }
 
-// open loads the page anew and shows a view.
+// open reloads the page and navigates to a view.
 func (b *tab) open(view string, width, height int64, scheme string) {
 	b.t.Helper()
 	b.do(chromedp.Navigate("about:blank"), chromedp.EmulateViewport(width, height), chromedp.Navigate(b.origin+"/#"+view))
 	b.show(view, width, height, scheme)
 }
 
-// show sets the size of the window and the colours, and goes to a view of the page.
+// show sets the viewport and colour scheme, and navigates to a view.
 func (b *tab) show(view string, width, height int64, scheme string) {
 	b.t.Helper()
 	media := emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}}}
@@ -124,7 +124,7 @@ func eval[T any](b *tab, script string) T {
 // until waits until an expression is true, and returns how long that took.
 func (b *tab) until(what, script string) time.Duration {
 	b.t.Helper()
-	return testkit.Eventually(b.t, patience, what, func() bool { return eval[bool](b, "!!("+script+")") })
+	return testkit.Eventually(b.t, waitTimeout, what, func() bool { return eval[bool](b, "!!("+script+")") })
 }
 
 // text returns the text of the first element that a selector finds.
@@ -133,7 +133,7 @@ func (b *tab) text(selector string) string {
 	return eval[string](b, fmt.Sprintf(`document.querySelector(%q)?.innerText ?? ''`, selector))
 }
 
-// tabTo presses the tabulator until what has the focus begins with a text.
+// tabTo presses Tab until the focused element's text starts with want.
 func (b *tab) tabTo(want string) {
 	b.t.Helper()
 	for range 20 {
@@ -146,7 +146,7 @@ func (b *tab) tabTo(want string) {
 	b.t.Fatalf("the tabulator does not lead to %q", want)
 }
 
-// picture writes a screenshot to the folder that an environment variable names, if it is set.
+// picture saves a screenshot in the directory named by the environment variable, if it is set.
 func (b *tab) picture(variable, name string) {
 	b.t.Helper()
 	dir := os.Getenv(variable)
@@ -166,7 +166,7 @@ func (b *tab) picture(variable, name string) {
 	}
 }
 
-// checkRequests fails the test if the page has asked anybody but its origin, or has thrown.
+// checkRequests fails the test if the page made a cross-origin request or threw an exception.
 func (b *tab) checkRequests() {
 	b.t.Helper()
 	b.mu.Lock()

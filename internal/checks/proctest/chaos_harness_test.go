@@ -44,19 +44,19 @@ type loadReport struct {
 	Stats      map[string]uint64 `json:"stats"`
 }
 
-// chaos is a cluster of workers with clients that put load on it.
+// chaos is a cluster of workers under load from client processes.
 type chaos struct {
 	*cluster
 	dir     string
-	seed    uint64 // for the clients' choices; each client has its own
+	seed    uint64 // client i uses seed+i
 	started []*process
 	loaders []*loader
 
-	enter func(name string) []string              // command prefix that runs a process elsewhere; nil runs it here
+	enter func(name string) []string              // command prefix that enters the process's network namespace; may be nil
 	ask   func(*process) (*node.PingReply, error) // pings a member; nil uses process.ping
 }
 
-// loader is one client process.
+// loader is a load generator process.
 type loader struct {
 	*process
 	in    io.WriteCloser
@@ -64,34 +64,36 @@ type loader struct {
 	ended bool
 }
 
-// leastRate is the minimum combined rate of the clients of startChaos, in calls per second. They
-// aim at 2,200.
-const leastRate = 2000
+// minRate is the lowest acceptable combined rate of startChaos's clients, in calls per second.
+// Their target is 2,200.
+const minRate = 2000
 
-// newChaos returns an empty cluster. If its test fails, it prints how to repeat the run, and keeps
-// the logs of all processes.
+// newChaos returns an empty cluster. If the test fails, it prints the seed and saves the logs of
+// all processes.
 func newChaos(t *testing.T) *chaos {
 	t.Helper()
 	c := &chaos{cluster: &cluster{t: t}, dir: t.TempDir(), seed: envUint("CHAOS_SEED", uint64(time.Now().UnixNano())%1_000_000)}
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("seed %d; again with: CHAOS_SEED=%[1]d go test -tags process -count 1 -run '^%s$' -v ./internal/checks/proctest", c.seed, t.Name())
-			t.Logf("logs: %s", c.keepLogs())
+			t.Logf("seed %d; to repeat: CHAOS_SEED=%[1]d go test -tags process -count 1 -run '^%s$' -v ./internal/checks/proctest", c.seed, t.Name())
+			t.Logf("logs: %s", c.saveLogs())
 		}
 	})
 	return c
 }
 
-// envUint returns a positive number from the environment, or otherwise if there is none.
-func envUint(name string, otherwise uint64) uint64 {
+// envUint returns the value of an environment variable if it is a positive integer, and fallback
+// otherwise.
+func envUint(name string, fallback uint64) uint64 {
 	if n, err := strconv.ParseUint(os.Getenv(name), 10, 32); err == nil && n > 0 {
 		return n
 	}
-	return otherwise
+	return fallback
 }
 
-// keepLogs writes the logs of all processes to a folder that survives the test.
-func (c *chaos) keepLogs() string {
+// saveLogs writes the logs of all processes to a directory that outlives the test, and returns its
+// path.
+func (c *chaos) saveLogs() string {
 	dir, err := os.MkdirTemp("", "meshnode-chaos-")
 	if err != nil {
 		return err.Error()
@@ -111,11 +113,11 @@ func startChaos(t *testing.T, args ...string) *chaos {
 	for i, addr := range freeAddrs(t, chaosNodes) {
 		c.serve(fmt.Sprintf("node-%d", i+1), addr)
 	}
-	c.settle(chaosNodes)
+	c.waitSettled(chaosNodes)
 	for i := range 2 {
 		c.load(fmt.Sprintf("load-%d", i+1), freeAddrs(t, 1)[0], args...)
 	}
-	c.settle(chaosNodes)
+	c.waitSettled(chaosNodes)
 	return c
 }
 
@@ -180,13 +182,13 @@ func (c *chaos) load(name, addr string, args ...string) {
 	_ = w.Close()
 	l.out = bufio.NewReader(r)
 	if line, err := l.out.ReadString('\n'); line != "ready\n" {
-		t.Fatalf("%s says %q, %v", name, line, err)
+		t.Fatalf("%s printed %q, %v", name, line, err)
 	}
 	c.loaders = append(c.loaders, l)
 }
 
-// settle waits until n members own partitions in the tables of all members and all running clients.
-func (c *chaos) settle(n int) time.Duration {
+// waitSettled waits until all members and running clients have the same table with n owners.
+func (c *chaos) waitSettled(n int) time.Duration {
 	c.t.Helper()
 	began := time.Now()
 	all := slices.Clone(c.members)
@@ -203,7 +205,7 @@ func (c *chaos) settle(n int) time.Duration {
 	return time.Since(began)
 }
 
-// unsettled returns what keeps the processes from agreeing, or "" if they agree.
+// unsettled describes why the processes have not converged on n owners, or returns "" if they have.
 func (c *chaos) unsettled(n int, all []*process) string {
 	prints := make(map[string]bool)
 	for _, p := range all {
@@ -226,20 +228,20 @@ func (c *chaos) unsettled(n int, all []*process) string {
 	return ""
 }
 
-// mark tells the clients when a member was killed.
+// mark sends the time of a member's kill to the clients, which measure the recovery from it.
 func (c *chaos) mark(name string, at time.Time) {
 	for _, l := range c.loaders {
 		fmt.Fprintf(l.in, "mark %s %d\n", name, at.UnixNano())
 	}
 }
 
-// goOn lets the load continue for a while. The test depends on this real duration.
-func (c *chaos) goOn(d time.Duration) { <-time.After(d) }
+// runFor lets the load run for d of real time.
+func (c *chaos) runFor(d time.Duration) { <-time.After(d) }
 
-// finish ends the load and checks what must hold in every test, including that no call failed.
+// finish is like stopLoad, but also requires that no non-idempotent call failed.
 func (c *chaos) finish() []loadReport {
 	c.t.Helper()
-	reports := c.end()
+	reports := c.stopLoad()
 	for i, r := range reports {
 		if r.FailedOnce > 0 {
 			c.t.Errorf("%s: %d calls that are not idempotent failed: %v\n%s", c.loaders[i].name, r.FailedOnce, r.Codes, strings.Join(r.Errors, "\n"))
@@ -248,8 +250,9 @@ func (c *chaos) finish() []loadReport {
 	return reports
 }
 
-// end ends the load and checks what must hold even in tests where non-idempotent calls may fail.
-func (c *chaos) end() []loadReport {
+// stopLoad stops the clients and returns their reports. It requires that no idempotent call failed,
+// that the right node served every call, and that the clients reached minRate.
+func (c *chaos) stopLoad() []loadReport {
 	t := c.t
 	t.Helper()
 	reports := make([]loadReport, len(c.loaders))
@@ -259,7 +262,7 @@ func (c *chaos) end() []loadReport {
 	rate := 0.0
 	for i, l := range c.loaders {
 		r := &reports[i]
-		*r = l.end(t)
+		*r = l.stopLoad(t)
 		rate += float64(r.Calls) / r.Seconds
 		t.Logf("%s: %d calls (%d not idempotent) in %.1f s, %d + %d failed, %d failovers, %d relayed, %d hedges; p50 %.2f ms, p99 %.2f ms, max %.0f ms",
 			l.name, r.Calls, r.Once, r.Seconds, r.Failed, r.FailedOnce, r.Failovers, r.Stats["relayed_calls"], r.Stats["hedges"], r.P50, r.P99, r.Max)
@@ -267,20 +270,20 @@ func (c *chaos) end() []loadReport {
 			t.Errorf("%s: %d idempotent calls failed: %v\n%s", l.name, r.Failed, r.Codes, strings.Join(r.Errors, "\n"))
 		}
 		if r.Wrong > 0 || r.Unowned > 0 {
-			t.Errorf("%s: %d answers to another key, %d by nodes that neither owned the key nor stood in", l.name, r.Wrong, r.Unowned)
+			t.Errorf("%s: %d answers to another key, %d by nodes that neither owned the key nor took it over", l.name, r.Wrong, r.Unowned)
 		}
 		if r.Forgotten > 0 {
-			t.Errorf("%s made %d calls more than it could keep the times of", l.name, r.Forgotten)
+			t.Errorf("%s dropped the latencies of %d calls", l.name, r.Forgotten)
 		}
 	}
-	if rate < leastRate {
-		t.Errorf("the clients made %.0f calls a second, want at least %d", rate, leastRate)
+	if rate < minRate {
+		t.Errorf("the clients made %.0f calls a second, want at least %d", rate, minRate)
 	}
 	return reports
 }
 
-// end ends a client and returns its report.
-func (l *loader) end(t *testing.T) (r loadReport) {
+// stopLoad stops the client and returns its report.
+func (l *loader) stopLoad(t *testing.T) (r loadReport) {
 	t.Helper()
 	l.ended = true
 	_ = l.in.Close()

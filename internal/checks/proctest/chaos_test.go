@@ -11,8 +11,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// killOften kills one member after the other. It restarts each one when the others have a table
-// without it.
+// killOften kills the members in turn. It restarts each after the others have removed it from their
+// tables.
 func (c *chaos) killOften(times int) {
 	c.t.Helper()
 	for i := range times {
@@ -21,15 +21,15 @@ func (c *chaos) killOften(times int) {
 		victim.kill()
 		c.mark(victim.name, at)
 		c.drop(victim)
-		c.settle(chaosNodes - 1)
+		c.waitSettled(chaosNodes - 1)
 		c.serve(victim.name, victim.addr)
-		took := c.settle(chaosNodes)
+		took := c.waitSettled(chaosNodes)
 		c.t.Logf("kill %d of %d: %s is back after %.1f s", i+1, times, victim.name, took.Seconds())
 	}
 }
 
-// Owners are killed again and again. No idempotent call may fail, and other members must serve
-// their keys at once.
+// Owners are killed repeatedly. No idempotent call may fail, and other members must take over their
+// keys immediately.
 func TestChaosKill(t *testing.T) {
 	c := startChaos(t)
 	kills := int(envUint("CHAOS_KILLS", 20))
@@ -49,7 +49,7 @@ func TestChaosKill(t *testing.T) {
 	if recovered[0] < 0 {
 		t.Error("keys of a killed member were not served again within a second")
 	}
-	// Nine in ten, because other work on the machine can hold up a process for longer than that.
+	// Check the 90th percentile, because a busy machine can stall a process for longer.
 	if most := recovered[len(recovered)*9/10]; most > 100 {
 		t.Errorf("a recovery in ten took %.1f ms or more, want less than 100", most)
 	}
@@ -62,7 +62,7 @@ func TestChaosKillOnce(t *testing.T) {
 	c := startChaos(t, "-once", "0.5")
 	c.killOften(int(envUint("CHAOS_KILLS", 20)+3) / 4)
 	once, failed := 0, 0
-	for i, r := range c.end() {
+	for i, r := range c.stopLoad() {
 		once, failed = once+r.Once, failed+r.FailedOnce
 		for code := range r.Codes {
 			if code != rpc.Unavailable.String() {
@@ -84,11 +84,11 @@ func TestChaosFreeze(t *testing.T) {
 	if err := victim.cmd.Process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	c.goOn(10 * time.Second)
+	c.runFor(10 * time.Second)
 	if err := victim.cmd.Process.Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
-	c.settle(chaosNodes)
+	c.waitSettled(chaosNodes)
 	for i, r := range c.finish() {
 		if r.Max > 1000 {
 			t.Errorf("client %d: the slowest call took %.0f ms, want at most 1000", i+1, r.Max)
@@ -104,13 +104,13 @@ func TestChaosRollingRestart(t *testing.T) {
 		if err := m.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 			t.Fatal(err)
 		}
-		if status := m.exit(t); status != 0 {
-			t.Errorf("%s ended with status %d", m.name, status)
+		if status := m.waitExit(t); status != 0 {
+			t.Errorf("%s exited with status %d", m.name, status)
 		}
 		c.drop(m)
-		c.settle(chaosNodes - 1)
+		c.waitSettled(chaosNodes - 1)
 		c.serve(m.name, m.addr)
-		c.settle(chaosNodes)
+		c.waitSettled(chaosNodes)
 	}
 	once := 0
 	for _, r := range c.finish() {
@@ -126,10 +126,10 @@ func TestChaosJoin(t *testing.T) {
 	keys := keysOf(3000)
 	cl := c.client(c.members[0])
 	before := owners(t, cl, keys)
-	c.goOn(time.Second)
+	c.runFor(time.Second)
 	c.serve("node-6", freeAddrs(t, 1)[0])
-	c.settle(chaosNodes + 1)
-	c.goOn(time.Second)
+	c.waitSettled(chaosNodes + 1)
+	c.runFor(time.Second)
 	moved := 0
 	for key, owner := range owners(t, cl, keys) {
 		if owner == before[key] {

@@ -12,8 +12,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// TestEntityClients connects 10,000 clients to a node, or as many as files may be open. None may
-// cost the node more than 20 KiB while it only follows the members.
+// TestEntityClients connects 10,000 clients to a node, or as many as the file limit allows. An idle
+// client that only watches membership may cost the node at most 20 KiB.
 func TestEntityClients(t *testing.T) {
 	var files syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {
@@ -52,7 +52,7 @@ func TestEntityClients(t *testing.T) {
 	if t.Failed() {
 		return
 	}
-	least, tick := 1<<30, time.NewTicker(time.Second) // the garbage collector has its own pace
+	least, tick := 1<<30, time.NewTicker(time.Second) // keep the minimum, because GC timing varies
 	defer tick.Stop()
 	for range 8 {
 		<-tick.C

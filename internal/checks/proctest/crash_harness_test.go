@@ -25,8 +25,8 @@ import (
 // crashNodes is the number of nodes in a crash test.
 const crashNodes = 3
 
-// standing is an event that a teller reports. See bankworker/event.go.
-type standing struct {
+// bankEvent is a status line printed by a bankworker. See bankworker/event.go.
+type bankEvent struct {
 	What    string  `json:"what"`
 	MS      float64 `json:"ms"`
 	Pending int     `json:"pending"`
@@ -41,24 +41,23 @@ type standing struct {
 	} `json:"counts"`
 }
 
-// teller is a process of the crash test.
-type teller struct {
+// bankNode is a bankworker process.
+type bankNode struct {
 	*process
 	in     io.WriteCloser
-	said   chan struct{} // closed when its output has ended
+	eof    chan struct{} // closed at EOF of its standard output
 	killed bool
 
 	mu     sync.Mutex
-	latest standing
-	first  map[string]standing // the first event of each kind
+	latest bankEvent
+	first  map[string]bankEvent // the first event of each kind
 }
 
-// listen reads a teller's events until its output ends. If the teller is killed, the last line may
-// be incomplete.
-func (p *teller) listen(out io.Reader) {
-	defer close(p.said)
+// readEvents reads events until EOF. The last line of a killed process may be incomplete.
+func (p *bankNode) readEvents(out io.Reader) {
+	defer close(p.eof)
 	for lines := bufio.NewScanner(out); lines.Scan(); {
-		var s standing
+		var s bankEvent
 		if json.Unmarshal(lines.Bytes(), &s) != nil {
 			continue
 		}
@@ -71,21 +70,21 @@ func (p *teller) listen(out io.Reader) {
 	}
 }
 
-// when returns the first event of a kind that the teller reported. ok is false if there was none.
-func (p *teller) when(what string) (s standing, ok bool) {
+// firstEvent returns the first event of the given kind, if there was one.
+func (p *bankNode) firstEvent(what string) (s bankEvent, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s, ok = p.first[what]
 	return s, ok
 }
 
-func (p *teller) now() standing {
+func (p *bankNode) lastEvent() bankEvent {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.latest
 }
 
-// crash is a set of tellers whose directories survive them.
+// crash is a cluster of bankworkers whose data directories persist across restarts.
 type crash struct {
 	t      *testing.T
 	dir    string
@@ -94,29 +93,29 @@ type crash struct {
 	seed   uint64
 	random *rand.Rand
 	addrs  []string
-	nodes  []*teller // the current or latest teller of each directory
-	all    []*teller // every process
+	nodes  []*bankNode // the latest process for each data directory
+	all    []*bankNode // every process ever started
 
-	kills, early int // early counts the kills before the restarted teller had executed a call
-	left         int // graceful stops while others were killed
+	kills, early int // early counts kills of a process that had not yet executed a call
+	left         int // graceful stops that overlapped a kill
 }
 
-// newCrash starts the tellers and opens the accounts.
+// newCrash starts the nodes and opens the accounts.
 func newCrash(t *testing.T, plant string) *crash {
 	t.Helper()
 	c := &crash{
-		t: t, plant: plant, rate: float64(envUint("CRASH_RATE", 150)), addrs: freeAddrs(t, crashNodes), nodes: make([]*teller, crashNodes),
+		t: t, plant: plant, rate: float64(envUint("CRASH_RATE", 150)), addrs: freeAddrs(t, crashNodes), nodes: make([]*bankNode, crashNodes),
 		seed: envUint("CRASH_SEED", uint64(time.Now().UnixNano())%1_000_000),
 	}
 	c.random = rand.New(rand.NewPCG(c.seed, 9))
-	t.Logf("seed %d; again with: CRASH_SEED=%[1]d go test -tags process -count 1 -run '^%s$' -v ./internal/checks/proctest", c.seed, t.Name())
+	t.Logf("seed %d; to repeat: CRASH_SEED=%[1]d go test -tags process -count 1 -run '^%s$' -v ./internal/checks/proctest", c.seed, t.Name())
 	var err error
 	if c.dir, err = os.MkdirTemp("", "meshnode-crash-"); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("directories and logs: %s", c.keep())
+			t.Logf("directories and logs: %s", c.saveLogs())
 		} else if err := os.RemoveAll(c.dir); err != nil {
 			t.Error(err)
 		}
@@ -126,12 +125,13 @@ func newCrash(t *testing.T, plant string) *crash {
 	}
 	c.ready(60 * time.Second)
 	fmt.Fprintln(c.nodes[0].in, "open")
-	c.until(60*time.Second, "the accounts are opened", func() bool { _, ok := c.nodes[0].when("opened"); return ok })
+	c.until(60*time.Second, "the accounts are opened", func() bool { _, ok := c.nodes[0].firstEvent("opened"); return ok })
 	return c
 }
 
-// keep writes the logs of all processes next to their directories, and returns the folder.
-func (c *crash) keep() string {
+// saveLogs writes the logs of all processes next to their data directories, and returns the parent
+// directory.
+func (c *crash) saveLogs() string {
 	for i, p := range c.all {
 		if err := os.WriteFile(filepath.Join(c.dir, fmt.Sprintf("%03d-%s.log", i+1, p.name)), []byte(p.log.String()), 0o600); err != nil {
 			return err.Error()
@@ -140,7 +140,7 @@ func (c *crash) keep() string {
 	return c.dir
 }
 
-// start starts a teller on its directory, whatever the directory contains.
+// start starts node i on its existing data directory, if any.
 func (c *crash) start(i int, args ...string) {
 	c.t.Helper()
 	others := slices.Delete(slices.Clone(c.addrs), i, i+1)
@@ -149,9 +149,9 @@ func (c *crash) start(i int, args ...string) {
 		"-name", name, "-bind", c.addrs[i], "-join", strings.Join(others, ","), "-data", c.dir,
 		"-rate", fmt.Sprint(c.rate), "-seed", fmt.Sprint(c.seed + uint64(len(c.all))),
 	}, args...)
-	p := &teller{
+	p := &bankNode{
 		process: &process{name: name, addr: c.addrs[i], log: &testkit.Log{}, done: make(chan struct{}), cmd: exec.Command(bankWorker, args...)},
-		said:    make(chan struct{}), first: map[string]standing{},
+		eof:     make(chan struct{}), first: map[string]bankEvent{},
 	}
 	p.cmd.Stderr = p.log
 	p.cmd.Env = append(os.Environ(), "GOMAXPROCS=1", "MESHNODE_PLANT="+c.plant)
@@ -167,27 +167,27 @@ func (c *crash) start(i int, args ...string) {
 	p.launch(c.t)
 	_ = w.Close()
 	go func() {
-		p.listen(r)
+		p.readEvents(r)
 		_ = r.Close()
 	}()
 	c.nodes[i] = p
 	c.all = append(c.all, p)
 }
 
-// kill kills a teller, as in a crash.
+// kill kills node i with SIGKILL.
 func (c *crash) kill(i int) {
 	p := c.nodes[i]
-	if _, ok := p.when("serving"); !ok {
+	if _, ok := p.firstEvent("serving"); !ok {
 		c.early++
 	}
 	p.killed = true
 	p.kill()
-	<-p.said
+	<-p.eof
 	c.kills++
 }
 
-// leave stops one teller gracefully. Soon after, it kills another one or the leaving one itself,
-// and then restarts both.
+// leave starts a graceful stop of node i, kills node other (or, one time in three, node i) shortly
+// after, and restarts both.
 func (c *crash) leave(i, other int) {
 	c.t.Helper()
 	leaving := c.nodes[i]
@@ -202,51 +202,50 @@ func (c *crash) leave(i, other int) {
 	c.kill(other)
 	if other != i {
 		c.start(other)
-		leaving.exit(c.t) // with any status, because the others may not have taken over everything
-		<-leaving.said
+		leaving.waitExit(c.t) // any status is fine, because the handoff may have failed
+		<-leaving.eof
 	}
 	c.start(i)
 }
 
-// wait waits for a random time up to atMost, so that kills come at random moments.
-func (c *crash) wait(atMost time.Duration) {
-	<-time.After(time.Duration(c.random.Int64N(int64(atMost))))
+// wait sleeps for a random time up to limit, so that kills happen at random points.
+func (c *crash) wait(limit time.Duration) {
+	<-time.After(time.Duration(c.random.Int64N(int64(limit))))
 }
 
-// until waits until ok returns true. The test fails if a teller ends by itself.
-func (c *crash) until(within time.Duration, what string, ok func() bool) {
+// until waits until ok returns true. The test fails if a node exits unexpectedly.
+func (c *crash) until(timeout time.Duration, what string, ok func() bool) {
 	c.t.Helper()
-	eventually(c.t, within, func() bool {
+	eventually(c.t, timeout, func() bool {
 		for _, p := range c.nodes {
 			select {
 			case <-p.done:
-				c.t.Fatalf("%s ended by itself: %v", p.name, p.err)
+				c.t.Fatalf("%s exited unexpectedly: %v", p.name, p.err)
 			default:
 			}
 		}
 		return ok()
-	}, func() string { return what + ": " + c.stand() })
+	}, func() string { return what + ": " + c.describe() })
 }
 
-func (c *crash) stand() string {
+func (c *crash) describe() string {
 	var text []string
 	for _, p := range c.nodes {
-		s := p.now()
+		s := p.lastEvent()
 		text = append(text, fmt.Sprintf("%s after %.1f s: %s, %d pending, %d executed", p.name, s.MS/1000, s.What, s.Pending, s.Counts.Executed))
 	}
 	return strings.Join(text, "; ")
 }
 
-// ready waits until all tellers have joined and execute calls, if they work.
-func (c *crash) ready(within time.Duration) {
+// ready waits until all nodes have joined.
+func (c *crash) ready(timeout time.Duration) {
 	c.t.Helper()
-	c.until(within, "all have joined", func() bool {
-		return !slices.ContainsFunc(c.nodes, func(p *teller) bool { _, ok := p.when("ready"); return !ok })
+	c.until(timeout, "all have joined", func() bool {
+		return !slices.ContainsFunc(c.nodes, func(p *bankNode) bool { _, ok := p.firstEvent("ready"); return !ok })
 	})
 }
 
-// finish ends the transfers, waits until no call is pending, and stops the tellers one after the
-// other.
+// finish stops new transfers, waits until no call is pending, and stops the nodes one by one.
 func (c *crash) finish() {
 	c.t.Helper()
 	c.ready(60 * time.Second)
@@ -255,7 +254,7 @@ func (c *crash) finish() {
 	}
 	still := 0 // consecutive checks without pending calls; calls made by handlers show up a moment later
 	c.until(120*time.Second, "all calls are made", func() bool {
-		if slices.ContainsFunc(c.nodes, func(p *teller) bool { return p.now().Pending > 0 }) {
+		if slices.ContainsFunc(c.nodes, func(p *bankNode) bool { return p.lastEvent().Pending > 0 }) {
 			still = 0
 		} else {
 			still++
@@ -266,10 +265,10 @@ func (c *crash) finish() {
 		if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 			c.t.Fatal(err)
 		}
-		if status := p.exit(c.t); status != 0 {
-			c.t.Errorf("%s ended with status %d", p.name, status)
+		if status := p.waitExit(c.t); status != 0 {
+			c.t.Errorf("%s exited with status %d", p.name, status)
 		}
-		<-p.said
+		<-p.eof
 	}
 }
 
@@ -291,18 +290,18 @@ type verdict struct {
 // check runs the checker. Its exit status must match its verdict.
 func (c *crash) check() (v verdict) {
 	c.t.Helper()
-	var complaint strings.Builder
+	var stderr strings.Builder
 	cmd := exec.Command(checker, "-o", "json", c.dir)
-	cmd.Stderr = &complaint
+	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {
 		c.t.Fatal(err)
 	}
 	if status := cmd.ProcessState.ExitCode(); status == 2 {
-		c.t.Fatalf("the checker cannot tell: %s", complaint.String())
+		c.t.Fatalf("the checker failed: %s", stderr.String())
 	} else if err := json.Unmarshal(out, &v); err != nil || v.OK != (status == 0) {
-		c.t.Fatalf("the checker ended with status %d and said %s: %v", status, out, err)
+		c.t.Fatalf("the checker exited with status %d and said %s: %v", status, out, err)
 	}
 	return v
 }

@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// killAtRandom kills and restarts tellers until it has killed the given number. They are killed
-// while they accept, make and execute transfers, and while they recover. Each teller is both a
-// sender and a receiver, so each kill affects both sides.
+// killAtRandom kills and restarts random nodes until it reaches the given number of kills. Nodes
+// die while they accept, deliver and execute transfers, and during recovery. Each node is both a
+// sender and a receiver.
 func (c *crash) killAtRandom(kills int) {
 	c.t.Helper()
 	for c.kills < kills {
@@ -54,19 +54,19 @@ func (c *crash) killAtRandom(kills int) {
 	}
 }
 
-// figures prints the test's measurements.
-func (c *crash) figures(v *verdict) {
+// logStats logs the test's measurements.
+func (c *crash) logStats(v *verdict) {
 	var duplicates, executed, enqueued, notHeld, fetched, found uint64
 	var opened, joined, served []float64
 	for i, p := range c.all {
-		s := p.now()
+		s := p.lastEvent()
 		duplicates, executed, enqueued = duplicates+s.Counts.Duplicates, executed+s.Counts.Executed, enqueued+s.Counts.Enqueued
 		notHeld, fetched, found = notHeld+s.Counts.NotHeld, fetched+s.Counts.Fetched, found+uint64(s.Found)
 		if i < crashNodes {
-			continue // the first start is no recovery
+			continue // the first start has nothing to recover
 		}
 		for what, list := range map[string]*[]float64{"recovered": &opened, "ready": &joined, "serving": &served} {
-			if s, ok := p.when(what); ok {
+			if s, ok := p.firstEvent(what); ok {
 				*list = append(*list, s.MS)
 			}
 		}
@@ -88,15 +88,15 @@ func spread(list []float64) string {
 	return fmt.Sprintf("p50 %.0f, at most %.0f", list[len(list)/2], list[len(list)-1])
 }
 
-// Nodes that accept, make and execute durable transfers are killed at random. Every acknowledged
-// transfer must be applied exactly once, or be a dead letter. The transfers of one client and payer
-// must be applied in order.
+// Nodes that process durable transfers are killed at random. Every acknowledged transfer must be
+// applied exactly once or become a dead letter. Transfers from the same client and account must be
+// applied in order.
 func TestCrash(t *testing.T) {
 	c := newCrash(t, "")
 	c.killAtRandom(int(envUint("CRASH_KILLS", 10)))
 	c.finish()
 	v := c.check()
-	c.figures(&v)
+	c.logStats(&v)
 	if !v.OK {
 		t.Errorf("%v\n%s", v.Findings, strings.Join(v.Examples, "\n"))
 	}
@@ -108,27 +108,27 @@ func TestCrash(t *testing.T) {
 // If receivers forget which calls they have executed, the checker must find duplicate effects and
 // missing money.
 func TestCrashWithoutDedup(t *testing.T) {
-	v := crashPlanted(t, "no-dedup")
+	v := crashWithBug(t, "no-dedup")
 	if v.OK || v.Findings["doubled"] == 0 {
 		t.Errorf("nothing is doubled: %+v", v)
 	}
 }
 
 // If calls are acknowledged before they are on the disk, the checker must find lost calls.
-func TestCrashEarlyReceipt(t *testing.T) {
-	v := crashPlanted(t, "early-receipt")
+func TestCrashWithEarlyAck(t *testing.T) {
+	v := crashWithBug(t, "early-receipt")
 	if v.OK || v.Findings["lost"] == 0 {
 		t.Errorf("nothing is lost: %+v", v)
 	}
 }
 
-// crashPlanted runs the crash test with a planted fault and returns the verdict.
-func crashPlanted(t *testing.T, plant string) verdict {
+// crashWithBug runs the crash test with an injected bug and returns the checker's verdict.
+func crashWithBug(t *testing.T, plant string) verdict {
 	c := newCrash(t, plant)
 	c.killAtRandom(5)
 	c.finish()
 	v := c.check()
-	c.figures(&v)
+	c.logStats(&v)
 	t.Logf("found: %v, such as\n  %s", v.Findings, strings.Join(v.Examples, "\n  "))
 	return v
 }

@@ -11,28 +11,28 @@ import (
 	"time"
 )
 
-// kept is a cluster of daemons with data directories. After their first start they have no seeds.
-type kept struct {
+// dataDirCluster is a cluster of nodes with data directories. They restart without seeds.
+type dataDirCluster struct {
 	*cluster
 	dirs  []string
 	addrs []string
 }
 
-// startKept starts n daemons and waits until each has saved all the others.
-func startKept(t *testing.T, n int) *kept {
+// startDataDirCluster starts n nodes and waits until each has persisted its peers.
+func startDataDirCluster(t *testing.T, n int) *dataDirCluster {
 	t.Helper()
-	k := &kept{cluster: &cluster{t: t}, addrs: freeAddrs(t, n)}
+	k := &dataDirCluster{cluster: &cluster{t: t}, addrs: freeAddrs(t, n)}
 	for i, addr := range k.addrs {
 		k.dirs = append(k.dirs, filepath.Join(t.TempDir(), "data"))
 		k.add(fmt.Sprintf("node-%d", i+1), addr, "--data-dir", k.dirs[i])
 	}
-	k.agree(n, 30*time.Second)
+	k.waitConverged(n, 30*time.Second)
 	k.written()
 	return k
 }
 
 // written waits until every directory contains the addresses of all other members.
-func (k *kept) written() {
+func (k *dataDirCluster) written() {
 	k.t.Helper()
 	var last string
 	eventually(k.t, 10*time.Second, func() bool {
@@ -49,8 +49,8 @@ func (k *kept) written() {
 	}, func() string { return last })
 }
 
-// again restarts a member that has ended, without --join.
-func (k *kept) again(i int) *process {
+// startAgain restarts a member that has exited, without --join.
+func (k *dataDirCluster) startAgain(i int) *process {
 	k.t.Helper()
 	p := start(k.t, fmt.Sprintf("node-%d", i+1), k.addrs[i], "--data-dir", k.dirs[i])
 	k.members[i] = p
@@ -60,12 +60,12 @@ func (k *kept) again(i int) *process {
 // TestDataDirRejoins kills one of three daemons and restarts it without --join. It must rejoin and
 // own the same keys as before.
 func TestDataDirRejoins(t *testing.T) {
-	k := startKept(t, 3)
+	k := startDataDirCluster(t, 3)
 	keys := keysOf(1000)
 	before := owners(t, k.client(k.members[1]), keys)
 	k.members[0].kill()
-	k.again(0)
-	took := k.agree(3, 10*time.Second)
+	k.startAgain(0)
+	took := k.waitConverged(3, 10*time.Second)
 	after, served := owners(t, k.client(k.members[1]), keys), 0
 	cl := k.client(k.members[2])
 	for _, key := range keys {
@@ -86,15 +86,15 @@ func TestDataDirRejoins(t *testing.T) {
 	t.Logf("kill -9 and restart without --join: agreed after %v, %d keys served by it", took.Round(time.Millisecond), served)
 }
 
-// TestDataDirWholeCluster kills all three daemons and restarts them without --join. They must form
-// one cluster. The first one alone must not found a cluster, and must log which members it looks
-// for.
+// TestDataDirWholeCluster kills all three nodes and restarts them without --join. They must form
+// one cluster. The first must not bootstrap a cluster of its own, and must log which members it is
+// waiting for.
 func TestDataDirWholeCluster(t *testing.T) {
-	k := startKept(t, 3)
+	k := startDataDirCluster(t, 3)
 	for _, p := range k.members {
 		p.kill()
 	}
-	first := k.again(0)
+	first := k.startAgain(0)
 	eventually(t, 10*time.Second, func() bool {
 		return strings.Contains(first.log.String(), "no peer that this node knew could be joined")
 	},
@@ -102,61 +102,61 @@ func TestDataDirWholeCluster(t *testing.T) {
 	if r, err := first.ping(); err != nil || r.Ready || !strings.Contains(r.Why, "one of the 2 peers in "+k.dirs[0]) {
 		t.Errorf("the first alone says %+v, %v", r, err)
 	}
-	k.again(1)
-	k.again(2)
-	took := k.agree(3, 10*time.Second)
+	k.startAgain(1)
+	k.startAgain(2)
+	took := k.waitConverged(3, 10*time.Second)
 	t.Logf("kill -9 of all three, restart without --join: one cluster after %v", took.Round(time.Millisecond))
 
 	for _, p := range k.members {
 		p.kill()
 	}
 	for i := range k.members {
-		k.again(i)
+		k.startAgain(i)
 	}
-	took = k.agree(3, 10*time.Second)
+	took = k.waitConverged(3, 10*time.Second)
 	t.Logf("the same, all three at once: one cluster after %v", took.Round(time.Millisecond))
 }
 
 // TestDataDirStoppedTogether stops all three daemons gracefully at once. They must still remember
 // each other.
 func TestDataDirStoppedTogether(t *testing.T) {
-	k := startKept(t, 3)
+	k := startDataDirCluster(t, 3)
 	for _, p := range k.members {
 		if err := p.cmd.Process.Signal(os.Interrupt); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for i, p := range k.members {
-		if status := p.exit(t); status != 0 {
-			t.Errorf("%s ended with status %d", p.name, status)
+		if status := p.waitExit(t); status != 0 {
+			t.Errorf("%s exited with status %d", p.name, status)
 		}
-		k.again(i)
+		k.startAgain(i)
 	}
-	k.agree(3, 10*time.Second)
+	k.waitConverged(3, 10*time.Second)
 }
 
 // TestDataDirRefuses starts a second process in a directory that is in use, and one with another
 // name in a directory that is free.
 func TestDataDirRefuses(t *testing.T) {
-	k := startKept(t, 2)
+	k := startDataDirCluster(t, 2)
 	second := start(t, "node-2", freeAddrs(t, 1)[0], "--data-dir", k.dirs[1])
-	if status := second.exit(t); status != 1 {
-		t.Errorf("the second process ended with status %d, want 1", status)
+	if status := second.waitExit(t); status != 1 {
+		t.Errorf("the second process exited with status %d, want 1", status)
 	}
 	inUse := fmt.Sprintf("%s is in use by process %d", k.dirs[1], k.members[1].cmd.Process.Pid)
 	if log := second.log.String(); !strings.Contains(log, inUse) {
 		t.Errorf("the second process does not say %q:\n%s", inUse, log)
 	}
-	k.agree(2, time.Second)
+	k.waitConverged(2, time.Second)
 
 	k.members[1].kill()
 	other := start(t, "other", k.addrs[1], "--data-dir", k.dirs[1])
-	if status := other.exit(t); status != 1 {
-		t.Errorf("another name ended with status %d, want 1", status)
+	if status := other.waitExit(t); status != 1 {
+		t.Errorf("another name exited with status %d, want 1", status)
 	}
 	if log := other.log.String(); !strings.Contains(log, "node-2") || !strings.Contains(log, "start it with --name node-2") {
 		t.Errorf("another name is refused without saying what to do:\n%s", log)
 	}
-	k.again(1)
-	k.agree(2, 10*time.Second)
+	k.startAgain(1)
+	k.waitConverged(2, 10*time.Second)
 }

@@ -1,8 +1,9 @@
-// Package proctest contains the tests that need real processes. It builds the daemon and starts
-// clusters of it on loopback. It kills, stops and restarts members by their process ID, and checks
-// what clients observe. The tests need the build tag process:
+// Package proctest contains the tests that need real processes. They build meshnode, start clusters
+// on loopback or in network namespaces, kill, freeze and restart members, and check what clients
+// observe. They need the build tag process:
 //
 //	go test -tags process -v ./internal/checks/proctest
 //
-// Each run prints its measurements.
+// Some tests need root or extra packages; .ci/process.sh installs those and selects the tests by
+// name prefix.
 package proctest

@@ -13,8 +13,8 @@ import (
 	"github.com/meshnode/meshnode/outbox"
 )
 
-// openBox opens a box for the node of the test, before that node starts.
-func (c *counting) openBox() {
+// openBox opens an outbox for the test's own node. Call it before that node starts.
+func (c *counterCluster) openBox() {
 	box, err := outbox.Open(c.t.TempDir(), outbox.Config{})
 	if err != nil {
 		c.t.Fatal(err)
@@ -26,10 +26,10 @@ func (c *counting) openBox() {
 	c.box = box
 }
 
-// Members with durable entities are killed, and start again in their directories. No durable call
-// fails, and each counts once.
+// Members with durable entities are killed and restarted on their data directories. No durable call
+// fails, and each is applied once.
 func TestEntityDurable(t *testing.T) {
-	c := startCounting(t, "-data", t.TempDir())
+	c := startCounterCluster(t, "-data", t.TempDir())
 	stop, began := make(chan struct{}), time.Now()
 	var load sync.WaitGroup
 	load.Go(func() { c.run(stop) })

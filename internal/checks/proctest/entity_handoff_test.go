@@ -37,7 +37,7 @@ func startHandoffCluster(t *testing.T, members int, args ...string) *handoffClus
 	for range members {
 		c.addWorker()
 	}
-	c.agree(members, 30*time.Second)
+	c.waitConverged(members, 30*time.Second)
 	c.first = c.client(c.members[0])
 	if wrong := c.bumpAll(func(i int) int { return i + 1 }); wrong > 0 {
 		t.Fatalf("%d counters could not be set", wrong)
@@ -63,7 +63,8 @@ func (c *handoffCluster) signal(p *process, sig syscall.Signal) {
 	}
 }
 
-// bumpAll adds to all counters concurrently, and returns how many do not have their value then.
+// bumpAll increments all counters concurrently and returns how many end up with an unexpected
+// value.
 func (c *handoffCluster) bumpAll(by func(i int) int) int64 {
 	var wrong atomic.Int64
 	var calls sync.WaitGroup
@@ -103,15 +104,15 @@ func TestEntityLeaveAfterFalseDeath(t *testing.T) {
 	c.awaitOwners(2)
 	<-resume
 	c.signal(frozen, syscall.SIGCONT)
-	c.agree(3, 30*time.Second)
+	c.waitConverged(3, 30*time.Second)
 	c.signal(frozen, syscall.SIGTERM)
-	if status := frozen.exit(t); status != 0 {
+	if status := frozen.waitExit(t); status != 0 {
 		t.Errorf("%s exited with status %d", frozen.name, status)
 	}
 	c.wantCounters("after the leave")
 }
 
-// With the profile local, a freeze of 2 s would be a false death.
+// With the profile local, a 2 s freeze would get the member declared dead.
 func TestEntityJoinWithFrozenOwner(t *testing.T) {
 	c := startHandoffCluster(t, 3, "-profile", "lan")
 	frozen := c.members[2]
@@ -120,7 +121,7 @@ func TestEntityJoinWithFrozenOwner(t *testing.T) {
 	c.addWorker()
 	c.awaitOwners(4)
 	c.wantCounters("during the join")
-	c.agree(4, 30*time.Second)
+	c.waitConverged(4, 30*time.Second)
 	c.wantCounters("after the join")
 }
 
@@ -130,7 +131,7 @@ func TestEntityExitStatusIfStateStaysBehind(t *testing.T) {
 	frozen, leaver := c.members[0], c.members[1]
 	c.signal(frozen, syscall.SIGSTOP)
 	c.signal(leaver, syscall.SIGTERM)
-	if status := leaver.exit(t); status != 1 {
+	if status := leaver.waitExit(t); status != 1 {
 		t.Errorf("%s exited with status %d; want 1", leaver.name, status)
 	}
 	lines := strings.Split(strings.TrimSpace(leaver.log.String()), "\n")

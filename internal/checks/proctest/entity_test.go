@@ -29,7 +29,7 @@ const (
 	entityCount   = 100_000
 	entityRate    = 2000 // calls per second
 	entityNodes   = 5
-	entityBacklog = 5000 // durable calls under way at most, in case the disk cannot keep up
+	entityBacklog = 5000 // maximum durable calls in flight, in case the disk cannot keep up
 )
 
 type (
@@ -45,8 +45,9 @@ type (
 	}
 )
 
-// counting is a cluster of processes with counters, and a node of the test that calls them.
-type counting struct {
+// counterCluster is a cluster of entityworker processes, plus an in-process node that calls their
+// counters.
+type counterCluster struct {
 	t       *testing.T
 	n       *node.Node
 	store   entity.Memory
@@ -54,18 +55,18 @@ type counting struct {
 	args    []string
 	members []*process
 
-	counts [entityCount]atomic.Int64 // what the callers know
-	doubts [entityCount]atomic.Int64 // calls since then whose outcome is unknown
-	busy   [entityCount]sync.Mutex
-	calls  atomic.Int64
-	failed atomic.Int64
-	wrong  atomic.Int64
-	pauses []time.Duration // of keys that moved, one for each move
+	counts  [entityCount]atomic.Int64 // last value returned to a caller
+	unknown [entityCount]atomic.Int64 // later calls whose outcome is unknown
+	busy    [entityCount]sync.Mutex
+	calls   atomic.Int64
+	failed  atomic.Int64
+	wrong   atomic.Int64
+	pauses  []time.Duration // unavailability of each moved key
 }
 
-func startCounting(t *testing.T, args ...string) *counting {
+func startCounterCluster(t *testing.T, args ...string) *counterCluster {
 	t.Helper()
-	c := &counting{t: t, args: args}
+	c := &counterCluster{t: t, args: args}
 	addrs := freeAddrs(t, 2)
 	first := c.add("node-1", addrs[0], "")
 	n, err := node.New(node.Config{Name: "load", Bind: addrs[1], Seeds: []string{first.addr}, Cluster: "entities", Profile: membership.Local, Observer: true})
@@ -93,15 +94,15 @@ func startCounting(t *testing.T, args ...string) *counting {
 	for i := 2; i <= entityNodes; i++ {
 		c.add(fmt.Sprint("node-", i), freeAddrs(t, 1)[0], first.addr)
 	}
-	c.settle(entityNodes)
+	c.waitSettled(entityNodes)
 	if c.box == nil {
-		c.each(0) // so that all of them are in memory, and move
+		c.each(0) // activate all counters, so that they are handed off
 	}
 	return c
 }
 
 // add starts a member.
-func (c *counting) add(name, addr, join string) *process {
+func (c *counterCluster) add(name, addr, join string) *process {
 	c.t.Helper()
 	p := &process{name: name, addr: addr, log: &testkit.Log{}, done: make(chan struct{})}
 	p.cmd = exec.Command(entityWorker, append([]string{"-name", name, "-bind", addr, "-join", join}, c.args...)...)
@@ -111,8 +112,8 @@ func (c *counting) add(name, addr, join string) *process {
 	return p
 }
 
-// settle waits until so many members own counters.
-func (c *counting) settle(members int) {
+// waitSettled waits until the given number of members own counters.
+func (c *counterCluster) waitSettled(members int) {
 	c.t.Helper()
 	eventually(c.t, 30*time.Second, func() bool { return c.n.TableOf("counter").Len() == members },
 		func() string {
@@ -121,7 +122,7 @@ func (c *counting) settle(members int) {
 }
 
 // run sends calls at a fixed rate until stop is closed.
-func (c *counting) run(stop <-chan struct{}) {
+func (c *counterCluster) run(stop <-chan struct{}) {
 	var calls sync.WaitGroup
 	var underWay atomic.Int64
 	defer calls.Wait()
@@ -148,8 +149,8 @@ func (c *counting) run(stop <-chan struct{}) {
 	}
 }
 
-// behind returns how many counters show less than a caller was told.
-func (c *counting) behind() int64 {
+// behind returns how many counters are lower than a value already returned to a caller.
+func (c *counterCluster) behind() int64 {
 	var behind atomic.Int64
 	c.all(func(i int) {
 		if got, err := bump.Call(c.t.Context(), c.n, new(int), rpc.Key(counterKey(i))); err != nil || int64(*got) < c.counts[i].Load() {
@@ -160,10 +161,10 @@ func (c *counting) behind() int64 {
 }
 
 // each adds to every counter.
-func (c *counting) each(by int) { c.all(func(i int) { c.bump(i, by) }) }
+func (c *counterCluster) each(by int) { c.all(func(i int) { c.bump(i, by) }) }
 
-// all calls f for every counter, many at a time.
-func (c *counting) all(f func(i int)) {
+// all calls f for every counter, concurrently.
+func (c *counterCluster) all(f func(i int)) {
 	var next atomic.Int64
 	var calls sync.WaitGroup
 	for range 100 {
@@ -176,9 +177,9 @@ func (c *counting) all(f func(i int)) {
 	calls.Wait()
 }
 
-// during makes a change of the members, and calls 20 of the keys that it moves every 5 ms. What
-// counts as the pause of a key is the longest time between two answers.
-func (c *counting) during(members func([]router.Member) []router.Member, change func()) {
+// during applies a membership change while calling 20 of the moving keys every 5 ms. It records
+// each key's longest gap between two replies as its pause.
+func (c *counterCluster) during(members func([]router.Member) []router.Member, change func()) {
 	c.t.Helper()
 	owner := func(table *router.Table, i int) string { _, name := table.Lookup(counterKey(i)); return name }
 	before := c.n.TableOf("counter")
@@ -208,7 +209,7 @@ func (c *counting) during(members func([]router.Member) []router.Member, change 
 		})
 	}
 	change()
-	<-time.After(500 * time.Millisecond) // calls go on
+	<-time.After(500 * time.Millisecond) // keep calling
 	close(stop)
 	calls.Wait()
 	for i, longest := range pauses {
@@ -218,7 +219,7 @@ func (c *counting) during(members func([]router.Member) []router.Member, change 
 	}
 }
 
-// joins and leaves return how a change of one member changes the list.
+// joins and leaves return a function that adds or removes the named member.
 func joins(name string) func([]router.Member) []router.Member {
 	return func(all []router.Member) []router.Member {
 		return append(all, router.Member{Name: name, Zone: all[0].Zone, Weight: all[0].Weight})
@@ -235,8 +236,8 @@ var bump = rpc.NewMethod[int, int]("counter.Bump")
 
 func counterKey(i int) string { return fmt.Sprint("counter-", i) }
 
-// call adds to a counter: by a durable call if there is a box.
-func (c *counting) call(key string, by int) (*int, error) {
+// call adds to a counter, with a durable call if the cluster has an outbox.
+func (c *counterCluster) call(key string, by int) (*int, error) {
 	if c.box == nil {
 		return bump.Call(context.Background(), c.n, &by, rpc.Key(key), rpc.Timeout(20*time.Second))
 	}
@@ -249,31 +250,31 @@ func (c *counting) call(key string, by int) (*int, error) {
 	return bump.Await(ctx, c.box, id)
 }
 
-// bump makes one call and compares the answer with what is known.
-func (c *counting) bump(i, by int) {
+// bump adds to counter i and checks the reply against the expected value.
+func (c *counterCluster) bump(i, by int) {
 	key, began := counterKey(i), time.Now()
 	got, err := c.call(key, by)
 	c.calls.Add(1)
 	if err != nil {
 		c.failed.Add(1)
 		if !rpc.NotExecuted(err) {
-			c.doubts[i].Add(int64(by))
+			c.unknown[i].Add(int64(by))
 		}
 		if c.failed.Load() <= 3 {
 			c.t.Logf("%s: after %v: %v", key, time.Since(began), err)
 		}
 		return
 	}
-	if least := c.counts[i].Load() + int64(by); int64(*got) < least || int64(*got) > least+c.doubts[i].Load() {
+	if least := c.counts[i].Load() + int64(by); int64(*got) < least || int64(*got) > least+c.unknown[i].Load() {
 		c.wrong.Add(1)
-		c.t.Errorf("%s: %d; want %d, and at most %d more", key, *got, least, c.doubts[i].Load())
+		c.t.Errorf("%s: %d; want %d, and at most %d more", key, *got, least, c.unknown[i].Load())
 	}
 	c.counts[i].Store(int64(*got))
-	c.doubts[i].Store(0)
+	c.unknown[i].Store(0)
 }
 
-// report compares all counters with what the callers know, and prints the figures of a run.
-func (c *counting) report(what string) {
+// report checks all counters against their expected values and logs the measurements.
+func (c *counterCluster) report(what string) {
 	c.t.Helper()
 	c.each(0)
 	slices.Sort(c.pauses)
@@ -287,7 +288,7 @@ func (c *counting) report(what string) {
 
 // Members join and leave while their entities are called. No change is lost, and no call fails.
 func TestEntityMoves(t *testing.T) {
-	c := startCounting(t)
+	c := startCounterCluster(t)
 	stop, ended := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -298,16 +299,16 @@ func TestEntityMoves(t *testing.T) {
 		name, p := fmt.Sprint("more-", i), (*process)(nil)
 		c.during(joins(name), func() {
 			p = c.add(name, freeAddrs(t, 1)[0], c.members[0].addr)
-			c.settle(entityNodes + 1)
+			c.waitSettled(entityNodes + 1)
 		})
 		c.during(leaves(name), func() {
 			if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 				t.Fatal(err)
 			}
-			if status := p.exit(t); status != 0 {
-				t.Errorf("%s ended with status %d", p.name, status)
+			if status := p.waitExit(t); status != 0 {
+				t.Errorf("%s exited with status %d", p.name, status)
 			}
-			c.settle(entityNodes)
+			c.waitSettled(entityNodes)
 		})
 	}
 	close(stop)
@@ -318,10 +319,9 @@ func TestEntityMoves(t *testing.T) {
 	}
 }
 
-// Members with stored entities are killed. What a caller was told is never lost, and nothing counts
-// twice.
+// Members with stored entities are killed. No acknowledged update is lost or applied twice.
 func TestEntityKills(t *testing.T) {
-	c := startCounting(t, "-stored")
+	c := startCounterCluster(t, "-stored")
 	stop, ended := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -333,16 +333,16 @@ func TestEntityKills(t *testing.T) {
 		c.members = slices.Delete(c.members, 1, 2)
 		c.during(leaves(victim.name), func() {
 			victim.kill()
-			c.settle(entityNodes - 1)
+			c.waitSettled(entityNodes - 1)
 		})
 		c.during(joins(victim.name), func() {
 			c.add(victim.name, victim.addr, c.members[0].addr)
-			c.settle(entityNodes)
+			c.waitSettled(entityNodes)
 		})
 	}
 	close(stop)
 	<-ended
-	eventually(t, 20*time.Second, func() bool { return c.behind() == 0 }, // owners that were passed over hear of it
+	eventually(t, 20*time.Second, func() bool { return c.behind() == 0 }, // bypassed owners must reload
 		func() string { return fmt.Sprintf("%d counters lack a change", c.behind()) })
 	c.report(fmt.Sprintf("%d kills", kills))
 	if share := float64(c.failed.Load()) / float64(c.calls.Load()); share > 0.01 {

@@ -25,7 +25,7 @@ import (
 var daemon, worker, entityWorker, bankWorker, checker string
 
 func TestMain(m *testing.M) {
-	dir := os.Getenv("PROCTEST_PROGRAMS") // kept between runs, so that only what has changed is linked
+	dir := os.Getenv("PROCTEST_PROGRAMS") // shared between runs, to avoid relinking
 	if dir == "" {
 		var err error
 		if dir, err = os.MkdirTemp("", "meshnode-proctest-"); err != nil {
@@ -52,15 +52,15 @@ func TestMain(m *testing.M) {
 // process is one daemon or another program under test.
 type process struct {
 	name string
-	tls  *transport.TLS // TLS settings for its clients; nil means plain streams
+	tls  *transport.TLS // for clients of this process; nil means no TLS
 	addr string
 	cmd  *exec.Cmd
 	log  *testkit.Log
-	done chan struct{} // closed when the process has ended
+	done chan struct{} // closed when the process has exited
 	err  error         // result of Wait, valid once done is closed
 }
 
-// start runs a daemon. If it is still alive at the end of the test, it is killed.
+// start starts meshnode run. The process is killed when the test finishes.
 func start(t *testing.T, name, addr string, args ...string) *process {
 	t.Helper()
 	p := &process{name: name, addr: addr, log: &testkit.Log{}, done: make(chan struct{})}
@@ -72,11 +72,10 @@ func start(t *testing.T, name, addr string, args ...string) *process {
 	return p
 }
 
-// shownLog is how much of the end of a process's log a failed test prints, in bytes.
-const shownLog = 20_000
+// logTailBytes is how much of each process's log a failed test prints.
+const logTailBytes = 20_000
 
-// launch starts the process. At the end of the test it is killed if it is still alive. A failed
-// test prints its log.
+// launch starts the process and kills it when the test finishes. A failed test prints its log.
 func (p *process) launch(t *testing.T) {
 	t.Helper()
 	if err := p.cmd.Start(); err != nil {
@@ -87,34 +86,33 @@ func (p *process) launch(t *testing.T) {
 		p.err = p.cmd.Wait()
 	}()
 	t.Cleanup(func() {
-		_ = p.cmd.Process.Signal(syscall.SIGCONT) // a stopped process cannot end
+		_ = p.cmd.Process.Signal(syscall.SIGCONT) // in case it is frozen
 		p.kill()
 		if t.Failed() {
 			text := p.log.String()
-			t.Logf("log of %s (pid %d):\n%s", p.name, p.cmd.Process.Pid, text[max(0, len(text)-shownLog):])
+			t.Logf("log of %s (pid %d):\n%s", p.name, p.cmd.Process.Pid, text[max(0, len(text)-logTailBytes):])
 		}
 	})
 }
 
-// kill kills the process, as in a crash, and waits for its end.
+// kill sends SIGKILL and waits for the process to exit.
 func (p *process) kill() {
 	_ = p.cmd.Process.Signal(syscall.SIGKILL)
 	<-p.done
 }
 
-// exit waits for the process to end by itself and returns its exit status.
-func (p *process) exit(t *testing.T) int {
+// waitExit waits up to 20 s for the process to exit and returns its exit status.
+func (p *process) waitExit(t *testing.T) int {
 	t.Helper()
 	select {
 	case <-p.done:
 	case <-time.After(20 * time.Second):
-		t.Fatalf("%s (pid %d) did not end within 20 s", p.name, p.cmd.Process.Pid)
+		t.Fatalf("%s (pid %d) did not exit within 20 s", p.name, p.cmd.Process.Pid)
 	}
 	return p.cmd.ProcessState.ExitCode()
 }
 
-// nextPort is where freeAddrs continues its search. It stays below the range that systems use for
-// outgoing connections.
+// nextPort is the next port that freeAddrs tries. It stays below the ephemeral port range.
 var nextPort = 10000 + os.Getpid()%20000
 
 // freeAddrs returns loopback addresses whose ports are free for both TCP and UDP.
@@ -149,21 +147,21 @@ func isFree(addr string) bool {
 	return pc.Close() == nil
 }
 
-// cluster is a set of daemons that know each other.
+// cluster is a set of meshnode processes that have joined each other.
 type cluster struct {
 	t       *testing.T
 	members []*process
-	pki     *pki // nil means plain streams
+	pki     *pki // nil means no TLS
 }
 
-// startCluster starts n daemons and waits until all agree. node-1 is the seed of the others.
+// startCluster starts n nodes and waits for them to converge. node-1 is the seed.
 func startCluster(t *testing.T, n int, args ...string) *cluster {
 	t.Helper()
 	c := &cluster{t: t}
 	for i, addr := range freeAddrs(t, n) {
 		c.add(fmt.Sprintf("node-%d", i+1), addr, args...)
 	}
-	c.agree(n, 30*time.Second)
+	c.waitConverged(n, 30*time.Second)
 	return c
 }
 
@@ -185,7 +183,7 @@ func (c *cluster) add(name, addr string, args ...string) *process {
 	return p
 }
 
-// drop removes a process from the list of those that should be alive.
+// drop removes p from the members that are expected to be alive.
 func (c *cluster) drop(p *process) {
 	for i, m := range c.members {
 		if m == p {
@@ -195,21 +193,21 @@ func (c *cluster) drop(p *process) {
 	}
 }
 
-// agree waits until every member is ready, knows n owners and has the same fingerprint, for the
-// same processes. It returns how long that took.
-func (c *cluster) agree(n int, within time.Duration) time.Duration {
+// waitConverged waits until every member is ready, sees n owners and has the same table and member
+// list. It returns the elapsed time.
+func (c *cluster) waitConverged(n int, timeout time.Duration) time.Duration {
 	c.t.Helper()
 	began := time.Now()
 	var last string
-	eventually(c.t, within, func() bool {
-		last = c.differ(n)
+	eventually(c.t, timeout, func() bool {
+		last = c.divergence(n)
 		return last == ""
 	}, func() string { return fmt.Sprintf("%d members do not agree: %s", n, last) })
 	return time.Since(began)
 }
 
-// differ returns what keeps the members from agreeing, or "" if they agree.
-func (c *cluster) differ(n int) string {
+// divergence describes why the members have not converged, or returns "" if they have.
+func (c *cluster) divergence(n int) string {
 	var said []string
 	prints := make(map[string]bool)
 	for _, p := range c.members {
@@ -240,7 +238,7 @@ func (p *process) ping() (*node.PingReply, error) {
 	return node.Ping.Call(ctx, c, &node.PingRequest{})
 }
 
-// client connects to a member until the end of the test.
+// client returns a connection to p that is closed when the test finishes.
 func (c *cluster) client(p *process) *node.Client {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
@@ -253,7 +251,7 @@ func (c *cluster) client(p *process) *node.Client {
 	return cl
 }
 
-// owners asks a client's node for the owner of each key.
+// owners returns the owner of each key, according to the node that cl is connected to.
 func owners(t *testing.T, cl *node.Client, keys []string) map[string]string {
 	t.Helper()
 	reply, err := node.Owner.Call(context.Background(), cl, &node.OwnerRequest{Keys: keys, N: 1})
@@ -267,7 +265,7 @@ func owners(t *testing.T, cl *node.Client, keys []string) map[string]string {
 	return by
 }
 
-// echo routes one key and returns the node that answered.
+// echo makes one keyed call and returns the name of the node that served it.
 func echo(ctx context.Context, cl *node.Client, key string) (string, error) {
 	reply, err := node.Echo.Call(ctx, cl, &node.EchoRequest{Data: key}, rpc.Key(key))
 	if err != nil {
@@ -287,18 +285,18 @@ func keysOf(n int) []string {
 	return keys
 }
 
-// eventually polls ok until it returns true. After the time limit it fails the test with the text
-// of why.
-func eventually(t *testing.T, within time.Duration, ok func() bool, why func() string) {
+// eventually polls ok until it returns true. After the timeout it fails the test with the result of
+// why.
+func eventually(t *testing.T, timeout time.Duration, ok func() bool, why func() string) {
 	t.Helper()
-	deadline := time.After(within)
+	deadline := time.After(timeout)
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	for !ok() {
 		select {
 		case <-tick.C:
 		case <-deadline:
-			t.Fatalf("not within %v: %s", within, why())
+			t.Fatalf("timed out after %v: %s", timeout, why())
 		}
 	}
 }

@@ -18,49 +18,49 @@ func TestConvergence(t *testing.T) {
 	// The clock starts when the new process accepts connections.
 	eventually(t, 10*time.Second, func() bool { return strings.Contains(p.log.String(), "listening") },
 		func() string { return "the new process does not listen" })
-	took := c.agree(size, 10*time.Second)
+	took := c.waitConverged(size, 10*time.Second)
 	t.Logf("%d processes: all fingerprints equal %v after the last one joined (bound %v)", size, took.Round(time.Millisecond), bound)
 	if took > bound {
 		t.Errorf("all fingerprints equal only after %v, want %v", took, bound)
 	}
 }
 
-// TestNameTaken starts a second node with a name that is in use. It must be refused, and the first
+// TestDuplicateNameIsRejected starts a second node with a name that is in use. It must be refused, and the first
 // node must not be affected.
-func TestNameTaken(t *testing.T) {
+func TestDuplicateNameIsRejected(t *testing.T) {
 	c := startCluster(t, 3)
 	first, err := c.members[1].ping()
 	if err != nil {
 		t.Fatal(err)
 	}
 	second := start(t, "node-2", freeAddrs(t, 1)[0], "--join", c.members[0].addr)
-	if status := second.exit(t); status != 1 {
-		t.Errorf("the second node-2 ended with status %d, want 1", status)
+	if status := second.waitExit(t); status != 1 {
+		t.Errorf("the second node-2 exited with status %d, want 1", status)
 	}
 	if log := second.log.String(); !strings.Contains(log, "name") || !strings.Contains(log, c.members[1].addr) {
 		t.Errorf("the second node-2 does not say whose name it took:\n%s", log)
 	}
-	c.agree(3, time.Second)
+	c.waitConverged(3, time.Second)
 	now, err := c.members[1].ping()
 	if err != nil || now.Fingerprint != first.Fingerprint {
 		t.Errorf("the first node-2 was disturbed: %+v, %v", now, err)
 	}
 }
 
-// TestNameMoves restarts a crashed node with the same name at another address.
-func TestNameMoves(t *testing.T) {
+// TestRestartAtNewAddress restarts a crashed node with the same name at another address.
+func TestRestartAtNewAddress(t *testing.T) {
 	c := startCluster(t, 3)
 	victim := c.members[2]
 	victim.kill()
 	c.drop(victim)
 	c.add(victim.name, freeAddrs(t, 1)[0])
-	took := c.agree(3, 20*time.Second)
+	took := c.waitConverged(3, 20*time.Second)
 	t.Logf("crash, and restart under the same name at another address: agreed after %v", took.Round(time.Millisecond))
 }
 
-// TestRefused starts nodes with the wrong cluster name and the wrong key. Both sides must name the
+// TestWrongClusterOrKeyIsRejected starts nodes with the wrong cluster name and the wrong key. Both sides must name the
 // cause.
-func TestRefused(t *testing.T) {
+func TestWrongClusterOrKeyIsRejected(t *testing.T) {
 	const key, other = "MDEyMzQ1Njc4OWFiY2RlZg==", "ZmVkY2JhOTg3NjU0MzIxMA=="
 	c := startCluster(t, 2, "--gossip-key", key)
 	seed := c.members[0]
@@ -74,8 +74,8 @@ func TestRefused(t *testing.T) {
 		"no-key":  {nil, "gossip key", `\"no-key\" has none`},
 	} {
 		p := start(t, name, freeAddrs(t, 1)[0], append(refused.args, "--join", seed.addr)...)
-		if status := p.exit(t); status != 1 {
-			t.Errorf("%s: ended with status %d, want 1", name, status)
+		if status := p.waitExit(t); status != 1 {
+			t.Errorf("%s: exited with status %d, want 1", name, status)
 		}
 		if !strings.Contains(p.log.String(), refused.says) {
 			t.Errorf("%s: the refused node does not say %q:\n%s", name, refused.says, p.log)
@@ -83,12 +83,12 @@ func TestRefused(t *testing.T) {
 		eventually(t, 5*time.Second, func() bool { return strings.Contains(seed.log.String(), refused.logged) },
 			func() string { return "the seed does not log " + refused.logged + ":\n" + seed.log.String() })
 	}
-	c.agree(2, time.Second)
+	c.waitConverged(2, time.Second)
 }
 
-// TestAlone starts a node whose seed does not exist yet. The node must report that it is not ready,
+// TestWaitsForSeed starts a node whose seed does not exist yet. The node must report that it is not ready,
 // and become ready when the seed appears.
-func TestAlone(t *testing.T) {
+func TestWaitsForSeed(t *testing.T) {
 	addrs := freeAddrs(t, 2)
 	lone := start(t, "lone", addrs[0], "--join", addrs[1])
 	eventually(t, 10*time.Second, func() bool {
@@ -97,6 +97,6 @@ func TestAlone(t *testing.T) {
 	}, func() string { return "the lone node does not say that it is not ready" })
 	seed := start(t, "seed", addrs[1])
 	c := &cluster{t: t, members: []*process{seed, lone}}
-	took := c.agree(2, 20*time.Second)
+	took := c.waitConverged(2, 20*time.Second)
 	t.Logf("seed appeared: the waiting node was ready after %v", took.Round(time.Millisecond))
 }

@@ -10,13 +10,13 @@ import (
 )
 
 // firstAndOthers starts a first node without seeds, and others that join through it.
-func (l *joinLab) firstAndOthers(args ...string) (first *process, others []*process) {
+func (l *netCluster) firstAndOthers(args ...string) (first *process, others []*process) {
 	l.t.Helper()
 	first = l.daemon(l.hosts[0], "node-1", args...)
 	for i, h := range l.hosts[1:] {
 		others = append(others, l.daemon(h, fmt.Sprintf("node-%d", i+2), "--join", l.hosts[0].addr()))
 	}
-	l.agree(20*time.Second, append(others, first)...)
+	l.waitConverged(20*time.Second, append(others, first)...)
 	return first, others
 }
 
@@ -36,7 +36,7 @@ func TestJoiningFirstRestarts(t *testing.T) {
 		{"the first node restarts, with --data-dir", 3, func(t *testing.T) []string { return []string{"--data-dir", t.TempDir()} }, false},
 	} {
 		t.Run(tt.situation, func(t *testing.T) {
-			l := newJoinLab(t, tt.size)
+			l := newNetCluster(t, tt.size)
 			var args []string
 			if tt.args != nil {
 				args = tt.args(t)
@@ -49,12 +49,12 @@ func TestJoiningFirstRestarts(t *testing.T) {
 			}
 			began := time.Now()
 			first = l.daemon(l.hosts[0], "node-1", args...)
-			l.agree(20*time.Second, append(others, first)...)
+			l.waitConverged(20*time.Second, append(others, first)...)
 			took := time.Since(began)
 			if log := first.log.String(); strings.Contains(log, "founds the cluster") || !strings.Contains(log, fmt.Sprintf(`"members":%d`, tt.size)) {
 				t.Errorf("it was ready before it had found the others:\n%s", log)
 			}
-			row(t, tt.situation, took, 5*time.Second)
+			checkDuration(t, tt.situation, took, 5*time.Second)
 		})
 	}
 }
@@ -62,15 +62,15 @@ func TestJoiningFirstRestarts(t *testing.T) {
 // Three nodes use one DNS name for all seeds. It resolves to the addresses of all of them, in the
 // least convenient order for each node.
 func TestJoiningOneName(t *testing.T) {
-	l := newJoinLab(t, 3)
+	l := newNetCluster(t, 3)
 	l.name("mesh.test", l.hosts...)
 	began := time.Now()
 	var members []*process
 	for i, h := range l.hosts {
 		members = append(members, l.daemon(h, fmt.Sprintf("node-%d", i+1), "--join", "mesh.test:7101"))
 	}
-	l.agree(20*time.Second, members...)
-	row(t, "three nodes by one name, own addresses included", time.Since(began), 3*time.Second)
+	l.waitConverged(20*time.Second, members...)
+	checkDuration(t, "three nodes by one name, own addresses included", time.Since(began), 3*time.Second)
 	for _, p := range members {
 		if strings.Contains(p.log.String(), "founds the cluster") {
 			t.Errorf("%s founded a cluster:\n%s", p.name, p.log)
@@ -81,7 +81,7 @@ func TestJoiningOneName(t *testing.T) {
 // Three nodes use a virtual address as their seed. Any of them may answer there, often the node
 // that asks.
 func TestJoiningVirtualAddress(t *testing.T) {
-	l := newJoinLab(t, 3)
+	l := newNetCluster(t, 3)
 	const virtual = "10.77.0.200"
 	for i, h := range l.hosts {
 		next := l.hosts[(i+1)%len(l.hosts)]
@@ -98,8 +98,8 @@ func TestJoiningVirtualAddress(t *testing.T) {
 	for i, h := range l.hosts {
 		members = append(members, l.daemon(h, fmt.Sprintf("node-%d", i+1), "--join", virtual+":7101"))
 	}
-	l.agree(20*time.Second, members...)
-	row(t, "three nodes by a virtual address that leads to themselves", time.Since(began), 5*time.Second)
+	l.waitConverged(20*time.Second, members...)
+	checkDuration(t, "three nodes by a virtual address that leads to themselves", time.Since(began), 5*time.Second)
 	for _, p := range members {
 		if strings.Contains(p.log.String(), "founds the cluster") {
 			t.Errorf("%s founded a cluster:\n%s", p.name, p.log)
@@ -110,18 +110,18 @@ func TestJoiningVirtualAddress(t *testing.T) {
 // Both seeds of a cluster leave, and start again at once. They find each other first, and must not
 // be ready before they have found the others.
 func TestJoiningSeedsRestart(t *testing.T) {
-	l := newJoinLab(t, 4)
+	l := newNetCluster(t, 4)
 	start := func(i int) *process {
 		return l.daemon(l.hosts[i], fmt.Sprint("node-", i+1), "--join", l.hosts[0].addr()+","+l.hosts[1].addr())
 	}
 	members := []*process{start(0), start(1), start(2), start(3)}
-	l.agree(20*time.Second, members...)
+	l.waitConverged(20*time.Second, members...)
 	members[0].terminate(t)
 	members[1].terminate(t)
 	began := time.Now()
 	members[0], members[1] = start(0), start(1)
-	l.agree(20*time.Second, members...)
-	row(t, "both seeds restart together", time.Since(began), 5*time.Second)
+	l.waitConverged(20*time.Second, members...)
+	checkDuration(t, "both seeds restart together", time.Since(began), 5*time.Second)
 	for _, p := range members[:2] {
 		for line := range strings.Lines(p.log.String()) {
 			if strings.Contains(line, `"message":"ready"`) && strings.Contains(line, `"members":2`) {
@@ -131,20 +131,20 @@ func TestJoiningSeedsRestart(t *testing.T) {
 	}
 }
 
-// Two clusters share the default name, and one gets an address that a node of the other remembers.
-// They stay apart.
+// Two clusters use the default name, and a node of one gets an address that a node of the other has
+// persisted. They must not merge.
 func TestJoiningAddressReused(t *testing.T) {
-	l, dir := newJoinLab(t, 3), t.TempDir()
+	l, dir := newNetCluster(t, 3), t.TempDir()
 	ours := []*process{
 		l.daemon(l.hosts[0], "ours-1", "--bootstrap"),
 		l.daemon(l.hosts[1], "ours-2", "--join", l.hosts[0].addr(), "--data-dir", dir),
 	}
-	l.agree(20*time.Second, ours...)
+	l.waitConverged(20*time.Second, ours...)
 	ours[1].terminate(t)
 	ours[0].kill()
 	theirs := []*process{l.daemon(l.hosts[0], "theirs-1", "--bootstrap"), l.daemon(l.hosts[2], "theirs-2", "--join", l.hosts[0].addr())}
-	l.agree(20*time.Second, theirs...)
+	l.waitConverged(20*time.Second, theirs...)
 	back := l.daemon(l.hosts[1], "ours-2", "--data-dir", dir)
 	eventually(t, 20*time.Second, func() bool { return strings.Contains(back.log.String(), "if it is another cluster") }, back.log.String)
-	l.agree(5*time.Second, theirs...)
+	l.waitConverged(5*time.Second, theirs...)
 }

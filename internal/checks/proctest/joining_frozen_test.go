@@ -18,7 +18,6 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// signal sends a signal to a process.
 func (p *process) signal(t *testing.T, s syscall.Signal) {
 	t.Helper()
 	if err := p.cmd.Process.Signal(s); err != nil {
@@ -26,9 +25,8 @@ func (p *process) signal(t *testing.T, s syscall.Signal) {
 	}
 }
 
-// backlogAt opens connections to a member. pile sends calls on them for a key that the member owns
-// now: as a peer does, and as a client that lets the member route them. served waits for their end,
-// and returns how many have succeeded.
+// backlogAt opens connections to p. The returned pile sends calls on them for a key that p owns
+// now, both as a peer and as a client. served waits for those calls and returns how many succeeded.
 func (c *cluster) backlogAt(p *process) (pile func() (served func() int64)) {
 	t, key := c.t, ""
 	for k, owner := range owners(t, c.client(p), keysOf(100)) {
@@ -74,9 +72,9 @@ func (c *cluster) backlogAt(p *process) (pile func() (served func() int64)) {
 	return pile
 }
 
-// A process is frozen, replaced under its name at another address, and resumed. It must end as soon
-// as it has contacted one of the others, and its successor must stay. It must serve none of the
-// calls that have piled up on its connections.
+// A process is frozen, replaced by one with the same name at another address, and resumed. It must
+// exit as soon as it contacts a member, without serving the calls queued on its connections. Its
+// replacement must stay.
 func TestJoiningReplaced(t *testing.T) {
 	t.Setenv("GOMAXPROCS", "8") // with one processor, timers always run before sockets are read
 	c := startCluster(t, 3, "--profile", "lan")
@@ -84,35 +82,35 @@ func TestJoiningReplaced(t *testing.T) {
 	pile := c.backlogAt(old)
 	old.signal(t, syscall.SIGSTOP)
 	c.drop(old)
-	c.agree(2, 30*time.Second)
+	c.waitConverged(2, 30*time.Second)
 	c.add(old.name, freeAddrs(t, 1)[0], "--profile", "lan")
-	c.agree(3, 20*time.Second)
+	c.waitConverged(3, 20*time.Second)
 	served := pile()
 	began := time.Now()
 	old.signal(t, syscall.SIGCONT)
-	if status := old.exit(t); status != 1 {
+	if status := old.waitExit(t); status != 1 {
 		t.Errorf("it ended with %d; want 1", status)
 	}
-	row(t, "a process that was frozen and replaced ends", time.Since(began), 2*time.Second)
+	checkDuration(t, "a process that was frozen and replaced ends", time.Since(began), 2*time.Second)
 	if n := served(); n > 0 {
 		t.Errorf("it has served %d calls for a key of its successor", n)
 	}
 	if log := old.log.String(); !strings.Contains(log, "this process did not run for a while") || !strings.Contains(log, "node name is taken") {
 		t.Errorf("it does not say why:\n%s", log)
 	}
-	c.agree(3, 5*time.Second)
+	c.waitConverged(3, 5*time.Second)
 }
 
 // A process is frozen until the others consider it dead. When it resumes, it must rejoin them.
-func TestJoiningThawed(t *testing.T) {
+func TestJoiningAfterFreeze(t *testing.T) {
 	c := startCluster(t, 3)
 	frozen := c.members[2]
 	frozen.signal(t, syscall.SIGSTOP)
 	c.drop(frozen)
-	c.agree(2, 30*time.Second)
+	c.waitConverged(2, 30*time.Second)
 	began := time.Now()
 	frozen.signal(t, syscall.SIGCONT)
 	c.members = append(c.members, frozen)
-	c.agree(3, 30*time.Second)
-	row(t, "a process that was frozen until it was dropped is back", time.Since(began), 5*time.Second)
+	c.waitConverged(3, 30*time.Second)
+	checkDuration(t, "a process that was frozen until it was dropped is back", time.Since(began), 5*time.Second)
 }

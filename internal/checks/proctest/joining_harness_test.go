@@ -17,17 +17,17 @@ import (
 	"github.com/meshnode/meshnode/node"
 )
 
-// joinLab is a separate network (see wires) with one daemon on each host. Commands that query a
-// daemon run on its host. The daemons have the profile lan.
-type joinLab struct {
-	*wires
-	hosts []*host
-	homes map[*process]*host
+// netCluster runs one node per host of a virtualNetwork, with the profile lan. CLI commands run in
+// the namespace of the node that they query.
+type netCluster struct {
+	*virtualNetwork
+	hosts  []*host
+	hostOf map[*process]*host
 }
 
-func newJoinLab(t *testing.T, hosts int) *joinLab {
+func newNetCluster(t *testing.T, hosts int) *netCluster {
 	t.Helper()
-	l := &joinLab{wires: newWires(t), homes: map[*process]*host{}}
+	l := &netCluster{virtualNetwork: newVirtualNetwork(t), hostOf: map[*process]*host{}}
 	for range hosts {
 		l.hosts = append(l.hosts, l.host())
 	}
@@ -37,24 +37,24 @@ func newJoinLab(t *testing.T, hosts int) *joinLab {
 // addr returns the address on which the host's daemon listens.
 func (h *host) addr() string { return h.ip + ":7101" }
 
-// daemon starts the daemon of a host, bound to the host's address.
-func (l *joinLab) daemon(h *host, name string, args ...string) *process {
+// daemon starts a node on h, bound to h's address.
+func (l *netCluster) daemon(h *host, name string, args ...string) *process {
 	l.t.Helper()
 	p := &process{name: name, addr: h.addr(), log: &testkit.Log{}, done: make(chan struct{})}
 	args = append([]string{
 		"netns", "exec", h.ns, daemon, "run", "--name", name, "--bind", p.addr, "--profile", "lan", "--log-format", "json",
 	}, args...)
-	p.cmd = exec.Command("ip", args...) // ip becomes the daemon, so this is the daemon's process ID
+	p.cmd = exec.Command("ip", args...) // ip execs meshnode, so the PID is the node's
 	p.cmd.Stdout, p.cmd.Stderr = p.log, p.log
 	p.cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
-	l.homes[p] = h
+	l.hostOf[p] = h
 	p.launch(l.t)
 	return p
 }
 
-// ask runs the program on a process's host and decodes its output.
-func (l *joinLab) ask(p *process, reply any, args ...string) error {
-	args = append([]string{"netns", "exec", l.homes[p].ns, daemon}, args...)
+// query runs a meshnode command on p's host and decodes its JSON output.
+func (l *netCluster) query(p *process, reply any, args ...string) error {
+	args = append([]string{"netns", "exec", l.hostOf[p].ns, daemon}, args...)
 	out, err := exec.Command("ip", append(args, "--addr", p.addr, "-o", "json")...).CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("%w: %s", err, out)
@@ -62,29 +62,29 @@ func (l *joinLab) ask(p *process, reply any, args ...string) error {
 	return json.Unmarshal(out, reply)
 }
 
-func (l *joinLab) ping(p *process) (*node.PingReply, error) {
+func (l *netCluster) ping(p *process) (*node.PingReply, error) {
 	var said struct {
 		Reply node.PingReply `json:"reply"`
 	}
-	err := l.ask(p, &said, "call", "mesh.Ping", "--any", "--timeout", "2s")
+	err := l.query(p, &said, "call", "mesh.Ping", "--any", "--timeout", "2s")
 	return &said.Reply, err
 }
 
-// agree waits until all members are ready and share one table that contains all of them. It returns
-// how long that took.
-func (l *joinLab) agree(within time.Duration, members ...*process) time.Duration {
+// waitConverged waits until all members are ready and share one table that contains all of them. It
+// returns the elapsed time.
+func (l *netCluster) waitConverged(timeout time.Duration, members ...*process) time.Duration {
 	l.t.Helper()
 	began := time.Now()
 	var last string
-	eventually(l.t, within, func() bool {
+	eventually(l.t, timeout, func() bool {
 		last = disagreement(l.ping, members)
 		return last == ""
 	}, func() string { return last })
 	return time.Since(began)
 }
 
-// disagreement returns what keeps the members from sharing one table that contains all of them, or
-// "" if they do.
+// disagreement describes why the members do not share one table that contains all of them, or
+// returns "" if they do.
 func disagreement(ping func(*process) (*node.PingReply, error), members []*process) string {
 	var said []string
 	tables := map[string]bool{}
@@ -105,8 +105,8 @@ func disagreement(ping func(*process) (*node.PingReply, error), members []*proce
 	return strings.Join(said, "; ")
 }
 
-// name makes a name resolve to the given hosts on all hosts of the lab, as DNS would.
-func (l *joinLab) name(name string, hosts ...*host) {
+// name makes a host name resolve to the given hosts in every namespace.
+func (l *netCluster) name(name string, hosts ...*host) {
 	l.t.Helper()
 	lines := "127.0.0.1 localhost\n"
 	for _, h := range hosts {
@@ -128,17 +128,16 @@ func (l *joinLab) name(name string, hosts ...*host) {
 func (p *process) terminate(t *testing.T) {
 	t.Helper()
 	_ = p.cmd.Process.Signal(syscall.SIGTERM)
-	if status := p.exit(t); status != 0 {
-		t.Errorf("%s ended with status %d", p.name, status)
+	if status := p.waitExit(t); status != 0 {
+		t.Errorf("%s exited with status %d", p.name, status)
 	}
 }
 
-// row logs a row of the table that .ci/run joining prints. It fails the test if the bound is
-// exceeded.
-func row(t *testing.T, situation string, took, bound time.Duration) {
+// checkDuration logs how long a situation took, and fails the test if that exceeds the limit.
+func checkDuration(t *testing.T, situation string, took, limit time.Duration) {
 	t.Helper()
-	t.Logf("joining | %-60s | %5.1f s | bound %4.0f s", situation, took.Seconds(), bound.Seconds())
-	if took > bound {
-		t.Errorf("%s: %.1f s, want at most %v", situation, took.Seconds(), bound)
+	t.Logf("%-60s %5.1f s, limit %4.0f s", situation, took.Seconds(), limit.Seconds())
+	if took > limit {
+		t.Errorf("%s: %.1f s, want at most %v", situation, took.Seconds(), limit)
 	}
 }

@@ -9,30 +9,30 @@ import (
 	"time"
 )
 
-// says waits until a process has logged all of the given texts, and returns how long that took.
-func says(t *testing.T, within time.Duration, p *process, texts ...string) time.Duration {
+// waitForLog waits until a process has logged all of the given texts, and returns how long that took.
+func waitForLog(t *testing.T, timeout time.Duration, p *process, texts ...string) time.Duration {
 	t.Helper()
 	began := time.Now()
 	for _, text := range texts {
-		eventually(t, within, func() bool { return strings.Contains(p.log.String(), text) },
+		eventually(t, timeout, func() bool { return strings.Contains(p.log.String(), text) },
 			func() string { return fmt.Sprintf("%s does not log %q", p.name, text) })
 	}
 	return time.Since(began)
 }
 
 // pair starts two members that know each other. The third host remains free for the test.
-func (l *joinLab) pair() []*process {
+func (l *netCluster) pair() []*process {
 	l.t.Helper()
 	first := l.daemon(l.hosts[0], "node-1")
 	second := l.daemon(l.hosts[1], "node-2", "--join", l.hosts[0].addr())
-	l.agree(20*time.Second, first, second)
+	l.waitConverged(20*time.Second, first, second)
 	return []*process{first, second}
 }
 
 // A node that cannot be reached at its advertised address must be refused, and both sides must log
 // what was tried. The members' tables must not change while it keeps trying.
 func TestJoiningUnreachable(t *testing.T) {
-	l := newJoinLab(t, 3)
+	l := newNetCluster(t, 3)
 	members := l.pair()
 	before, err := l.ping(members[0])
 	if err != nil {
@@ -53,16 +53,16 @@ func TestJoiningUnreachable(t *testing.T) {
 		{"bound to 127.0.0.1 on another host, refused on both sides", []string{"--bind", "127.0.0.1:7101"}, false, "loopback address", true},
 	} {
 		if c.shut {
-			l.wires.run("ip", shut...)
+			l.virtualNetwork.run("ip", shut...)
 		}
 		began := time.Now()
 		p := l.daemon(h, fmt.Sprintf("late-%d", i), append(c.args, "--join", l.hosts[0].addr())...)
-		says(t, 15*time.Second, p, "seed refuses", c.outcome)
-		says(t, 15*time.Second, members[0], "kept out a process", p.name, c.outcome)
-		row(t, c.situation, time.Since(began), 5*time.Second)
+		waitForLog(t, 15*time.Second, p, "seed refuses", c.outcome)
+		waitForLog(t, 15*time.Second, members[0], "kept out a process", p.name, c.outcome)
+		checkDuration(t, c.situation, time.Since(began), 5*time.Second)
 		if c.ends {
-			if status := p.exit(t); status != 1 {
-				t.Errorf("%s: ended with status %d", p.name, status)
+			if status := p.waitExit(t); status != 1 {
+				t.Errorf("%s: exited with status %d", p.name, status)
 			}
 		}
 		p.kill()
@@ -80,87 +80,87 @@ func TestJoiningUnreachable(t *testing.T) {
 
 // If only UDP is blocked, the node must be admitted, and both sides must log the problem.
 func TestJoiningByTCPAlone(t *testing.T) {
-	l := newJoinLab(t, 3)
+	l := newNetCluster(t, 3)
 	members := l.pair()
 	h := l.hosts[2]
-	l.wires.run("ip", "netns", "exec", h.ns, "iptables", "-A", "INPUT", "-p", "udp", "-j", "DROP")
+	l.virtualNetwork.run("ip", "netns", "exec", h.ns, "iptables", "-A", "INPUT", "-p", "udp", "-j", "DROP")
 	p := l.daemon(h, "node-3", "--join", l.hosts[0].addr())
-	row(t, "a node whose UDP is shut is let in", l.agree(20*time.Second, append(members, p)...), 10*time.Second)
-	says(t, 5*time.Second, p, "UDP between this node and a member does not get through")
-	says(t, 5*time.Second, members[0], "does not answer by UDP where it says")
+	checkDuration(t, "a node whose UDP is shut is let in", l.waitConverged(20*time.Second, append(members, p)...), 10*time.Second)
+	waitForLog(t, 5*time.Second, p, "UDP between this node and a member does not get through")
+	waitForLog(t, 5*time.Second, members[0], "does not answer by UDP where it says")
 }
 
 // The nodes are bound to all addresses, on hosts that have the same address on one interface. They
 // must advertise the address from which they reach their seeds.
 func TestJoiningBoundToAll(t *testing.T) {
-	l := newJoinLab(t, 3)
+	l := newNetCluster(t, 3)
 	var members []*process
 	began := time.Now()
 	for i, h := range l.hosts {
-		l.wires.run("ip", "-n", h.ns, "link", "set", "eth0", "down") // so that the other address comes first
-		l.wires.run("ip", "-n", h.ns, "addr", "flush", "dev", "lo")
-		l.wires.run("ip", "-n", h.ns, "addr", "add", "127.0.0.1/8", "dev", "lo")
-		l.wires.run("ip", "-n", h.ns, "addr", "add", "10.0.2.15/24", "dev", "lo") // as on machines behind NAT
-		l.wires.run("ip", "-n", h.ns, "link", "set", "eth0", "up")
-		l.wires.run("ip", "-n", h.ns, "addr", "replace", h.ip+"/24", "dev", "eth0")
+		l.virtualNetwork.run("ip", "-n", h.ns, "link", "set", "eth0", "down") // so that the other address comes first
+		l.virtualNetwork.run("ip", "-n", h.ns, "addr", "flush", "dev", "lo")
+		l.virtualNetwork.run("ip", "-n", h.ns, "addr", "add", "127.0.0.1/8", "dev", "lo")
+		l.virtualNetwork.run("ip", "-n", h.ns, "addr", "add", "10.0.2.15/24", "dev", "lo") // as on machines behind NAT
+		l.virtualNetwork.run("ip", "-n", h.ns, "link", "set", "eth0", "up")
+		l.virtualNetwork.run("ip", "-n", h.ns, "addr", "replace", h.ip+"/24", "dev", "eth0")
 		p := l.daemon(h, fmt.Sprintf("node-%d", i+1), "--bind", "0.0.0.0:7101", "--join", l.hosts[0].addr())
-		says(t, 10*time.Second, p, "packets to the seed "+l.hosts[0].addr())
+		waitForLog(t, 10*time.Second, p, "packets to the seed "+l.hosts[0].addr())
 		members = append(members, p)
 	}
-	l.agree(20*time.Second, members...)
-	row(t, "three nodes bound to 0.0.0.0, with a shared first address", time.Since(began), 10*time.Second)
+	l.waitConverged(20*time.Second, members...)
+	checkDuration(t, "three nodes bound to 0.0.0.0, with a shared first address", time.Since(began), 10*time.Second)
 }
 
-// A process in a crash loop must be admitted, but own nothing for a while from its second return
-// on.
+// A crash-looping process must be admitted, but from its second restart on it must own nothing for
+// a while.
 func TestJoiningCrashLoop(t *testing.T) {
-	l := newJoinLab(t, 3)
+	l := newNetCluster(t, 3)
 	members := l.pair()
 	h := l.hosts[2]
 	args := []string{"--join", l.hosts[0].addr()}
 	p := l.daemon(h, "node-3", args...)
-	l.agree(20*time.Second, append(members, p)...)
+	l.waitConverged(20*time.Second, append(members, p)...)
 	for i := range 2 {
 		p.kill()
 		p = l.daemon(h, "node-3", args...)
 		if i == 0 {
-			row(t, "a node crashes once, and owns its share again", l.agree(20*time.Second, append(members, p)...), 5*time.Second)
+			checkDuration(t, "a node crashes once, and owns its share again", l.waitConverged(20*time.Second, append(members, p)...), 5*time.Second)
 		}
 	}
-	says(t, 5*time.Second, p, "has come and gone again and again")
-	took := l.agree(30*time.Second, append(members, p)...)
-	row(t, "a node crashes twice, and owns its share again", took, 15*time.Second)
+	waitForLog(t, 5*time.Second, p, "has come and gone again and again")
+	took := l.waitConverged(30*time.Second, append(members, p)...)
+	checkDuration(t, "a node crashes twice, and owns its share again", took, 15*time.Second)
 	if took < 5*time.Second {
 		t.Errorf("it owned its share again after %v; want about 10 s", took)
 	}
 }
 
 // Two members advertise IPv6 addresses, the seed advertises IPv4, and the joining node has only
-// IPv4. It must stay out and say why, until it gets an IPv6 address.
+// IPv4. It must not join, and must log why, until it gets an IPv6 address.
 func TestJoiningOnlyBySeed(t *testing.T) {
-	l := newJoinLab(t, 4)
+	l := newNetCluster(t, 4)
 	start := func(i int, args ...string) *process {
 		return l.daemon(l.hosts[i], fmt.Sprint("node-", i+1), append(args, "--bind", "[::]:7101", "--join", l.hosts[0].addr())...)
 	}
 	addIPv6 := func(i int) string {
 		ip := fmt.Sprint("fd77::", i+1)
-		l.wires.run("ip", "-n", l.hosts[i].ns, "addr", "add", ip+"/64", "dev", "eth0", "nodad")
+		l.virtualNetwork.run("ip", "-n", l.hosts[i].ns, "addr", "add", ip+"/64", "dev", "eth0", "nodad")
 		return "[" + ip + "]:7101"
 	}
 	addIPv6(0)
 	members := []*process{start(0, "--advertise", l.hosts[0].addr(), "--bootstrap")}
 	members = append(members, start(1, "--advertise", addIPv6(1)), start(2, "--advertise", addIPv6(2)))
-	l.agree(20*time.Second, members...)
+	l.waitConverged(20*time.Second, members...)
 
 	p := start(3, "--advertise", l.hosts[3].addr())
 	const unreachable = "node-2 at [fd77::2]:7101, node-3 at [fd77::3]:7101"
-	row(t, "a node without IPv6 among members with it says why it waits",
-		says(t, 15*time.Second, p, "not joining until this node reaches most members", unreachable), 5*time.Second)
+	checkDuration(t, "a node without IPv6 among members with it says why it waits",
+		waitForLog(t, 15*time.Second, p, "not joining until this node reaches most members", unreachable), 5*time.Second)
 	if r, err := l.ping(p); err != nil || r.Ready || !strings.Contains(r.Why, unreachable) {
 		t.Errorf("%s: %+v, %v", p.name, r, err)
 	}
-	l.agree(5*time.Second, members...)
+	l.waitConverged(5*time.Second, members...)
 
 	addIPv6(3)
-	row(t, "it joins once it has an IPv6 address", l.agree(20*time.Second, append(members, p)...), 10*time.Second)
+	checkDuration(t, "it joins once it has an IPv6 address", l.waitConverged(20*time.Second, append(members, p)...), 10*time.Second)
 }

@@ -18,7 +18,7 @@ import (
 
 // block drops packets of a protocol that arrive at the given hosts, either from all others or from
 // one.
-func (l *joinLab) block(protocol string, from *host, hosts ...*host) {
+func (l *netCluster) block(protocol string, from *host, hosts ...*host) {
 	l.t.Helper()
 	for _, h := range hosts {
 		args := []string{"netns", "exec", h.ns, "iptables", "-A", "INPUT", "-i", "eth0", "-p", protocol}
@@ -29,8 +29,8 @@ func (l *joinLab) block(protocol string, from *host, hosts ...*host) {
 	}
 }
 
-// cluster starts a daemon on each of the first count hosts and waits until they agree.
-func (l *joinLab) cluster(count int, args ...string) []*process {
+// cluster starts a node on each of the first count hosts and waits for them to converge.
+func (l *netCluster) cluster(count int, args ...string) []*process {
 	l.t.Helper()
 	var members []*process
 	for i := range count {
@@ -40,18 +40,18 @@ func (l *joinLab) cluster(count int, args ...string) []*process {
 		}
 		members = append(members, l.daemon(l.hosts[i], fmt.Sprintf("node-%d", i+1), some...))
 	}
-	l.agree(30*time.Second, members...)
+	l.waitConverged(30*time.Second, members...)
 	return members
 }
 
 // members returns what a process knows about the members, by name.
-func (l *joinLab) members(p *process) map[string]node.MemberInfo {
+func (l *netCluster) members(p *process) map[string]node.MemberInfo {
 	l.t.Helper()
 	var all []struct {
 		node.MemberInfo
 		Boot string `json:"boot"` // a number in MemberInfo
 	}
-	if err := l.ask(p, &all, "members"); err != nil {
+	if err := l.query(p, &all, "members"); err != nil {
 		l.t.Fatal(err)
 	}
 	by := map[string]node.MemberInfo{}
@@ -62,7 +62,7 @@ func (l *joinLab) members(p *process) map[string]node.MemberInfo {
 }
 
 // alive returns the number of live members that a process knows.
-func (l *joinLab) alive(p *process) int {
+func (l *netCluster) alive(p *process) int {
 	l.t.Helper()
 	r, err := l.ping(p)
 	if err != nil {
@@ -71,12 +71,12 @@ func (l *joinLab) alive(p *process) int {
 	return r.Members
 }
 
-// crowd starts a process with many observers on the last host.
-func (l *joinLab) crowd(name string, port, count int) *process {
+// observers starts one process with count observer nodes on the last host.
+func (l *netCluster) observers(name string, port, count int) *process {
 	l.t.Helper()
 	h := l.hosts[len(l.hosts)-1]
 	p := &process{name: name, log: &testkit.Log{}, done: make(chan struct{})}
-	p.cmd = exec.Command("ip", "netns", "exec", h.ns, worker, "crowd", "-name", name,
+	p.cmd = exec.Command("ip", "netns", "exec", h.ns, worker, "observers", "-name", name,
 		"-bind", fmt.Sprintf("%s:%d", h.ip, port), "-join", l.hosts[0].addr(),
 		"-cluster", node.DefaultCluster, "-nodes", fmt.Sprint(count))
 	p.cmd.Stdout, p.cmd.Stderr = p.log, p.log
@@ -85,59 +85,59 @@ func (l *joinLab) crowd(name string, port, count int) *process {
 	return p
 }
 
-// 120 members have crashed. Gossip has forgotten all of them, but each node still remembers them. A
-// cut must then heal as fast as without them.
-func TestJoiningAmongGhosts(t *testing.T) {
-	l := newJoinLab(t, 5)
+// 120 members have crashed. They have expired from gossip, but each node still has their addresses.
+// A partition must heal as fast as it would without them.
+func TestJoiningWithManyDeadMembers(t *testing.T) {
+	l := newNetCluster(t, 5)
 	all := l.cluster(4)
 	// They die twenty at a time, because four nodes would take minutes to detect all deaths at
 	// once.
-	var crowds []*process
+	var groups []*process
 	for i := range 6 {
-		crowds = append(crowds, l.crowd(fmt.Sprintf("ghost-%d", i+1), 7200+100*i, 20))
+		groups = append(groups, l.observers(fmt.Sprintf("observer-%d", i+1), 7200+100*i, 20))
 	}
-	for _, p := range crowds {
+	for _, p := range groups {
 		eventually(t, 2*time.Minute, func() bool { return strings.Contains(p.log.String(), "joined") }, p.log.String)
 	}
-	for i, p := range crowds {
+	for i, p := range groups {
 		p.kill()
-		left := len(all) + 20*(len(crowds)-1-i)
+		left := len(all) + 20*(len(groups)-1-i)
 		eventually(t, 3*time.Minute, func() bool {
 			return !slices.ContainsFunc(all, func(p *process) bool { return l.alive(p) > left })
 		}, func() string { return "the dead are not noticed" })
 	}
-	l.agree(time.Minute, all...)
+	l.waitConverged(time.Minute, all...)
 	for _, a := range l.hosts[:2] {
 		for _, b := range l.hosts[2:4] {
 			l.cut(a, b)
 		}
 	}
-	l.agree(2*time.Minute, all[:2]...)
-	l.agree(2*time.Minute, all[2:]...)
+	l.waitConverged(2*time.Minute, all[:2]...)
+	l.waitConverged(2*time.Minute, all[2:]...)
 	eventually(t, 2*time.Minute, func() bool {
 		return !slices.ContainsFunc(all, func(p *process) bool { return len(l.members(p)) > 2 })
 	}, func() string { return "gossip has not forgotten the dead" })
 	l.heal(l.hosts)
-	row(t, "a cut heals, with 120 members that have crashed", l.agree(2*time.Minute, all...), 20*time.Second)
+	checkDuration(t, "a cut heals, with 120 members that have crashed", l.waitConverged(2*time.Minute, all...), 20*time.Second)
 }
 
 // Where UDP is blocked, all members must still learn of a join and a leave soon. The members
 // command must report the problem.
 func TestJoiningTCPOnly(t *testing.T) {
-	l := newJoinLab(t, 5)
+	l := newNetCluster(t, 5)
 	all := l.cluster(4)
 	l.block("udp", nil, l.hosts...)
 	began := time.Now()
 	eventually(t, time.Minute, func() bool {
 		return l.members(all[1])["node-1"].Reach == node.ReachTCP
 	}, func() string { return fmt.Sprint(l.members(all[1])) })
-	row(t, "UDP blocked: members says so", time.Since(began), 10*time.Second)
+	checkDuration(t, "UDP blocked: members says so", time.Since(began), 10*time.Second)
 	last := l.daemon(l.hosts[4], "node-5", "--join", l.hosts[0].addr())
-	row(t, "UDP blocked: a join is known to all", l.agree(time.Minute, append(all, last)...), 10*time.Second)
+	checkDuration(t, "UDP blocked: a join is known to all", l.waitConverged(time.Minute, append(all, last)...), 10*time.Second)
 	if err := last.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	row(t, "UDP blocked: a leave is known to all", l.agree(time.Minute, all...), 10*time.Second)
+	checkDuration(t, "UDP blocked: a leave is known to all", l.waitConverged(time.Minute, all...), 10*time.Second)
 	for _, p := range all {
 		if n := strings.Count(p.log.String(), "UDP packets to members do not get through"); n > 3 {
 			t.Errorf("%s said %d times that UDP is blocked", p.name, n)
@@ -148,7 +148,7 @@ func TestJoiningTCPOnly(t *testing.T) {
 // If TCP is blocked between two members, both must stay members, and each must report that its
 // calls do not reach the other.
 func TestJoiningUDPOnly(t *testing.T) {
-	l := newJoinLab(t, 3)
+	l := newNetCluster(t, 3)
 	all := l.cluster(3)
 	l.block("tcp", l.hosts[0], l.hosts[1])
 	l.block("tcp", l.hosts[1], l.hosts[0])
@@ -157,27 +157,27 @@ func TestJoiningUDPOnly(t *testing.T) {
 		return l.members(all[0])["node-2"].Reach == node.ReachUDP && l.members(all[1])["node-1"].Reach == node.ReachUDP
 	}
 	eventually(t, time.Minute, reach, func() string { return fmt.Sprint(l.members(all[0]), l.members(all[1])) })
-	row(t, "TCP blocked between two: members says so", time.Since(began), 5*time.Second)
+	checkDuration(t, "TCP blocked between two: members says so", time.Since(began), 5*time.Second)
 	if r := l.members(all[2])["node-1"].Reach; r != node.ReachOK {
 		t.Errorf("the third reaches the first: %q", r)
 	}
 	l.heal(l.hosts)
-	l.agree(time.Minute, all...)
+	l.waitConverged(time.Minute, all...)
 	eventually(t, time.Minute, func() bool {
 		return l.members(all[0])["node-2"].Reach == node.ReachOK && l.members(all[1])["node-1"].Reach == node.ReachOK
 	}, func() string { return fmt.Sprint(l.members(all[0]), l.members(all[1])) })
 }
 
-// A member leaves while another one is frozen. When that one resumes, it still lists the member
-// that left. No node may take the departed member in again, and the three that are left agree.
+// A member leaves while another is frozen. When the frozen one resumes, it still lists the departed
+// member. No node may readmit that member, and the remaining three must converge.
 func TestJoiningFrozenLeaver(t *testing.T) {
-	l := newJoinLab(t, 4)
+	l := newNetCluster(t, 4)
 	all := l.cluster(4, "--profile", "local")
 	leaver, frozen := all[2], all[3]
 	if err := frozen.cmd.Process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	l.agree(time.Minute, all[:3]...)
+	l.waitConverged(time.Minute, all[:3]...)
 	gone := func(name string) {
 		eventually(t, 2*time.Minute, func() bool {
 			_, a := l.members(all[0])[name]
@@ -186,13 +186,13 @@ func TestJoiningFrozenLeaver(t *testing.T) {
 		}, func() string { return "gossip has not forgotten " + name })
 	}
 	for _, protocol := range []string{"udp", "tcp"} {
-		l.block(protocol, nil, l.hosts[3]) // discards everything that would wait for it until it resumes
+		l.block(protocol, nil, l.hosts[3]) // drop packets that would otherwise queue until it resumes
 	}
 	gone(frozen.name)
 	if err := leaver.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	l.agree(time.Minute, all[:2]...)
+	l.waitConverged(time.Minute, all[:2]...)
 	gone(leaver.name)
 	l.heal(l.hosts[3:])
 	if err := frozen.cmd.Process.Signal(syscall.SIGCONT); err != nil {
@@ -205,6 +205,6 @@ func TestJoiningFrozenLeaver(t *testing.T) {
 			listed += time.Since(last)
 		}
 	}
-	row(t, "a member that left is an owner after another one thaws", listed, 0)
-	l.agree(20*time.Second, all[0], all[1], frozen)
+	checkDuration(t, "a member that left is an owner after another one thaws", listed, 0)
+	l.waitConverged(20*time.Second, all[0], all[1], frozen)
 }

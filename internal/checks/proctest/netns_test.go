@@ -14,18 +14,18 @@ import (
 	"github.com/meshnode/meshnode/node"
 )
 
-// wires is a separate network for a test. It consists of a bridge in one namespace, and one
-// namespace with an address for each process. It does not touch the host's network and is removed
-// at the end.
-type wires struct {
-	t     *testing.T
-	hub   string
-	hosts int
-	spare string // prefix of the namespaces' names
+// virtualNetwork is an isolated network for one test: a bridge in one network namespace, and one
+// namespace per host. It does not touch the machine's own network and is removed when the test
+// finishes.
+type virtualNetwork struct {
+	t      *testing.T
+	hub    string
+	hosts  int
+	prefix string // of the namespace names
 }
 
 // run runs a command that must succeed.
-func (w *wires) run(name string, args ...string) string {
+func (w *virtualNetwork) run(name string, args ...string) string {
 	w.t.Helper()
 	out, err := exec.Command(name, args...).CombinedOutput()
 	if err != nil {
@@ -34,12 +34,11 @@ func (w *wires) run(name string, args ...string) string {
 	return string(out)
 }
 
-// newWires creates the network. The test fails without root, ip and iptables, because the CI step
-// that runs it checks for them first.
-func newWires(t *testing.T) *wires {
+// newVirtualNetwork creates the network. It needs root, ip and iptables.
+func newVirtualNetwork(t *testing.T) *virtualNetwork {
 	t.Helper()
-	w := &wires{t: t, spare: fmt.Sprintf("mn%d-", os.Getpid()%100_000)}
-	w.hub = w.spare + "hub"
+	w := &virtualNetwork{t: t, prefix: fmt.Sprintf("mn%d-", os.Getpid()%100_000)}
+	w.hub = w.prefix + "hub"
 	w.run("ip", "netns", "add", w.hub)
 	t.Cleanup(func() { _ = exec.Command("ip", "netns", "del", w.hub).Run() })
 	w.run("ip", "-n", w.hub, "link", "add", "br0", "type", "bridge")
@@ -47,16 +46,16 @@ func newWires(t *testing.T) *wires {
 	return w
 }
 
-// host is one namespace.
+// host is a network namespace with one IP address.
 type host struct {
 	ns, ip string
 }
 
 // host adds a namespace with an address.
-func (w *wires) host() *host {
+func (w *virtualNetwork) host() *host {
 	w.t.Helper()
 	w.hosts++
-	h := &host{ns: fmt.Sprint(w.spare, w.hosts), ip: fmt.Sprintf("10.77.0.%d", w.hosts)}
+	h := &host{ns: fmt.Sprint(w.prefix, w.hosts), ip: fmt.Sprintf("10.77.0.%d", w.hosts)}
 	w.run("ip", "netns", "add", h.ns)
 	w.t.Cleanup(func() { _ = exec.Command("ip", "netns", "del", h.ns).Run() })
 	port := fmt.Sprintf("p%d", w.hosts)
@@ -69,35 +68,36 @@ func (w *wires) host() *host {
 }
 
 // drop drops everything that one host sends to another. The other direction stays open.
-func (w *wires) drop(from, to *host) {
+func (w *virtualNetwork) drop(from, to *host) {
 	w.t.Helper()
 	w.run("ip", "netns", "exec", to.ns, "iptables", "-A", "INPUT", "-s", from.ip, "-j", "DROP")
 }
 
 // cut drops everything between two hosts.
-func (w *wires) cut(a, b *host) {
+func (w *virtualNetwork) cut(a, b *host) {
 	w.drop(a, b)
 	w.drop(b, a)
 }
 
-// heal removes all losses.
-func (w *wires) heal(hosts []*host) {
+// heal removes the hosts' drop rules.
+func (w *virtualNetwork) heal(hosts []*host) {
 	w.t.Helper()
 	for _, h := range hosts {
 		w.run("ip", "netns", "exec", h.ns, "iptables", "-F", "INPUT")
 	}
 }
 
-// island is a cluster in such a network, with five members and two clients.
-type island struct {
+// partitionCluster is a chaos cluster on a virtualNetwork, with hosts for five members and two
+// clients.
+type partitionCluster struct {
 	*chaos
-	*wires
+	*virtualNetwork
 	hosts []*host // of the members, then of the clients
 }
 
-func startIsland(t *testing.T) *island {
+func startPartitionCluster(t *testing.T) *partitionCluster {
 	t.Helper()
-	is := &island{wires: newWires(t), chaos: newChaos(t)}
+	is := &partitionCluster{virtualNetwork: newVirtualNetwork(t), chaos: newChaos(t)}
 	is.chaos.enter = func(name string) []string {
 		return []string{"ip", "netns", "exec", is.hosts[is.index(name)].ns}
 	}
@@ -106,7 +106,7 @@ func startIsland(t *testing.T) *island {
 		is.hosts = append(is.hosts, is.host())
 		is.serve(fmt.Sprintf("node-%d", i+1), is.hosts[i].ip+":7101")
 	}
-	is.settle(chaosNodes)
+	is.waitSettled(chaosNodes)
 	for range 2 {
 		is.hosts = append(is.hosts, is.host())
 	}
@@ -114,7 +114,7 @@ func startIsland(t *testing.T) *island {
 }
 
 // index returns the index of a process's host.
-func (is *island) index(name string) int {
+func (is *partitionCluster) index(name string) int {
 	var i int
 	if _, err := fmt.Sscanf(name, "node-%d", &i); err == nil {
 		return i - 1
@@ -126,14 +126,14 @@ func (is *island) index(name string) int {
 }
 
 // client starts a client that joins through the given member.
-func (is *island) client(name string, seed int, args ...string) *loader {
+func (is *partitionCluster) client(name string, seed int, args ...string) *loader {
 	addr := fmt.Sprintf("%s:%d", is.hosts[is.index(name)].ip, 7200+len(is.loaders))
 	is.load(name, addr, append([]string{"-join", is.members[seed].addr, "-rate", "500"}, args...)...)
 	return is.loaders[len(is.loaders)-1]
 }
 
-// daemonSays runs the daemon's program on a member's host and decodes its output.
-func (is *island) daemonSays(p *process, reply any, args ...string) error {
+// queryMember runs a meshnode command on p's host and decodes its JSON output.
+func (is *partitionCluster) queryMember(p *process, reply any, args ...string) error {
 	args = append([]string{"netns", "exec", is.hosts[is.index(p.name)].ns, daemon}, args...)
 	out, err := exec.Command("ip", append(args, "--addr", p.addr, "-o", "json")...).CombinedOutput()
 	if err != nil {
@@ -143,20 +143,21 @@ func (is *island) daemonSays(p *process, reply any, args ...string) error {
 }
 
 // ping asks a member for its state.
-func (is *island) ping(p *process) (*node.PingReply, error) {
+func (is *partitionCluster) ping(p *process) (*node.PingReply, error) {
 	var said struct {
 		Reply node.PingReply `json:"reply"`
 	}
-	err := is.daemonSays(p, &said, "call", "mesh.Ping", "--any", "--timeout", "2s")
+	err := is.queryMember(p, &said, "call", "mesh.Ping", "--any", "--timeout", "2s")
 	return &said.Reply, err
 }
 
-// side waits until the members of one side own all partitions in the tables of all of them.
-func (is *island) side(members []*process, within time.Duration) {
+// waitSide waits until the members on one side of a partition share a table that contains only
+// them.
+func (is *partitionCluster) waitSide(members []*process, timeout time.Duration) {
 	is.chaos.t.Helper()
 	began := time.Now()
 	var last string
-	eventually(is.chaos.t, within, func() bool {
+	eventually(is.chaos.t, timeout, func() bool {
 		last = is.unsettled(len(members), members)
 		return last == ""
 	}, func() string { return last })

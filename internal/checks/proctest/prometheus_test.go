@@ -21,24 +21,24 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
-// deployed is the folder of the files that the test holds against a real Prometheus.
-const deployed = "../../../deploy"
+// deployDir holds the configuration, alerts and dashboard under test.
+const deployDir = "../../../deploy"
 
-// prometheus is a real one.
+// prometheus is a running Prometheus server.
 type prometheus struct {
 	t   *testing.T
 	url string
 }
 
-// startPrometheus starts Prometheus with the configuration of deploy/, at a faster pace and with
-// other targets.
+// startPrometheus starts Prometheus with the configuration in deploy/, but with shorter intervals
+// and the given targets.
 func startPrometheus(t *testing.T, targets []string, args ...string) *prometheus {
 	t.Helper()
-	text, err := os.ReadFile(deployed + "/prometheus/prometheus.yml")
+	text, err := os.ReadFile(deployDir + "/prometheus/prometheus.yml")
 	if err != nil {
 		t.Fatal(err)
 	}
-	alerts, err := filepath.Abs(deployed + "/prometheus/alerts.yml")
+	alerts, err := filepath.Abs(deployDir + "/prometheus/alerts.yml")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +62,7 @@ func startPrometheus(t *testing.T, targets []string, args ...string) *prometheus
 	return &prometheus{t: t, url: "http://" + addr}
 }
 
-// get returns the data of an answer, or what is wrong.
+// get calls the Prometheus API and returns the data field of the response.
 func (p *prometheus) get(path string, query url.Values) (json.RawMessage, error) {
 	ctx, cancel := context.WithTimeout(p.t.Context(), 5*time.Second)
 	defer cancel()
@@ -85,7 +85,7 @@ func (p *prometheus) get(path string, query url.Values) (json.RawMessage, error)
 	return answer.Data, nil
 }
 
-// series returns how many series a query has numbers for.
+// series returns how many series in a query's result have a numeric value.
 func (p *prometheus) series(query string) (n int, err error) {
 	data, err := p.get("/api/v1/query", url.Values{"query": {query}})
 	if err != nil {
@@ -105,7 +105,7 @@ func (p *prometheus) series(query string) (n int, err error) {
 	return n, nil
 }
 
-// await waits until a query has this many series at least.
+// await waits until a query returns at least n series.
 func (p *prometheus) await(query string, n int) {
 	p.t.Helper()
 	var last string
@@ -119,7 +119,7 @@ func (p *prometheus) await(query string, n int) {
 // queries returns the queries of the dashboard, with its variables filled in.
 func queries(t *testing.T) []string {
 	t.Helper()
-	text, err := os.ReadFile(deployed + "/grafana/meshnode.json")
+	text, err := os.ReadFile(deployDir + "/grafana/meshnode.json")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -145,7 +145,7 @@ func queries(t *testing.T) []string {
 	return all
 }
 
-// shop is a program that serves calls. One method always fails.
+// shop starts an app with one method that always fails, and returns its URL.
 func shop(t *testing.T) string {
 	t.Helper()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -159,8 +159,8 @@ func shop(t *testing.T) string {
 	return s.URL
 }
 
-// TestPrometheus lets a real Prometheus watch five nodes under load, one of which is killed. All
-// queries of the dashboard have an answer, and the alert for it is pending, or fires already.
+// TestPrometheus scrapes five nodes under load with a real Prometheus and kills one. Every
+// dashboard query must return data, and the alert for the dead node must be pending or firing.
 func TestPrometheus(t *testing.T) {
 	c := &sidecars{cluster: &cluster{t: t}, http: make(map[string]string), request: "{}"}
 	c.client.Transport = &http.Transport{MaxIdleConnsPerHost: 64}
@@ -172,8 +172,8 @@ func TestPrometheus(t *testing.T) {
 		c.http[name] = "http://" + addrs[n+i]
 		c.cluster.add(name, addrs[i], "--http", addrs[n+i], "--data-dir", t.TempDir(), "--adaptive-admission", "--app", app, "--serve", "shop.*", "--bootstrap-expect", fmt.Sprint(n))
 	}
-	c.agree(n, 30*time.Second)
-	c.programsWell()
+	c.waitConverged(n, 30*time.Second)
+	c.waitAppsHealthy()
 	p := startPrometheus(t, addrs[n:])
 	p.await(`up{job="meshnode"} == 1`, n)
 
@@ -208,7 +208,7 @@ func TestPrometheus(t *testing.T) {
 	t.Log("native histograms arrive too")
 }
 
-// checkMetrics lets promtool look at the metrics of a node.
+// checkMetrics validates a node's metrics with promtool.
 func checkMetrics(t *testing.T, at string) {
 	t.Helper()
 	resp, err := http.Get(at + "/metrics") //nolint:noctx // a node of this test

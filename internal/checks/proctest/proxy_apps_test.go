@@ -23,7 +23,7 @@ import (
 // proxied is a cluster in which each node has a proxy, a gateway and a child app.
 type proxied struct {
 	*cluster
-	scheme string   // that the app speaks
+	scheme string   // of the app's URL
 	args   []string // the flags and the command
 	addrs  []proxiedAddrs
 }
@@ -38,14 +38,14 @@ func startProxied(t *testing.T, scheme string, args ...string) *proxied {
 		c.addrs = append(c.addrs, proxiedAddrs{a[0], a[1], a[2], a[3]})
 	}
 	for i := range 3 {
-		c.begin(i)
+		c.startNode(i)
 	}
-	c.agree(3, 30*time.Second)
+	c.waitConverged(3, 30*time.Second)
 	return c
 }
 
-// begin starts the node with index i and waits until it is ready.
-func (c *proxied) begin(i int) *process {
+// startNode starts node i and waits until it is ready.
+func (c *proxied) startNode(i int) *process {
 	c.t.Helper()
 	at := c.addrs[i]
 	args := []string{"--proxy", at.proxy, "--http", at.http, "--app", c.scheme + "://" + at.app, "--bootstrap"}
@@ -74,8 +74,8 @@ func npmApp(t *testing.T, script string) string {
 	return filepath.Join(dir, script)
 }
 
-// TestAppsExpressSession counts in 30 sessions behind a TLS terminator that balances over all
-// proxies, before and after a join.
+// TestAppsExpressSession increments a counter in each of 30 sessions, before and after a join.
+// Requests pass through a TLS terminator that balances over all proxies.
 func TestAppsExpressSession(t *testing.T) {
 	c := startProxied(t, "http", "--affinity", "cookie:mesh", "--trusted-proxies", "127.0.0.0/8", "--", "node", npmApp(t, "session.js"))
 	var turn, proxies atomic.Int64
@@ -108,7 +108,7 @@ func TestAppsExpressSession(t *testing.T) {
 		}
 	}
 	visit(13)
-	c.begin(3)
+	c.startNode(3)
 	proxies.Store(4)
 	visit(17)
 	if len(nodes) < 3 {
@@ -142,11 +142,11 @@ func (c *proxied) useThroughJoin(kind string) {
 		eventually(t, 30*time.Second, func() bool { return rounds() >= want }, func() string { return "the client is stuck or has failed" })
 	}
 	awaitRounds()
-	c.begin(3)
-	c.agree(4, 30*time.Second)
+	c.startNode(3)
+	c.waitConverged(4, 30*time.Second)
 	awaitRounds()
 	_ = stdin.Close()
-	if status := client.exit(t); status != 0 {
+	if status := client.waitExit(t); status != 0 {
 		t.Fatalf("the client exited with status %d", status)
 	}
 	t.Logf("%s: %d rounds of 12 users through a join, 0 failed", kind, rounds())

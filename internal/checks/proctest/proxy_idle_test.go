@@ -17,8 +17,8 @@ import (
 	"time"
 )
 
-// upgrades is a program that echoes what it gets after an upgrade.
-func upgrades(t *testing.T) (url string) {
+// upgradeEchoApp starts an app that accepts an HTTP upgrade and then echoes its input.
+func upgradeEchoApp(t *testing.T) (url string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -48,7 +48,7 @@ func upgrades(t *testing.T) (url string) {
 	return "http://" + l.Addr().String()
 }
 
-// resident returns the memory of a process, in KiB.
+// resident returns the resident memory of the process, in KiB.
 func (p *process) resident(t *testing.T) int {
 	t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.cmd.Process.Pid))
@@ -63,17 +63,17 @@ func (p *process) resident(t *testing.T) int {
 	return n
 }
 
-// TestProxyIdle opens thousands of connections with another protocol through one of two nodes, and
-// says what each costs both of them while nothing is sent.
+// TestProxyIdle opens thousands of upgraded connections through one of two nodes, and measures the
+// memory per idle connection on both.
 func TestProxyIdle(t *testing.T) {
 	const sockets = 5000
-	c, at, program := &cluster{t: t}, freeAddrs(t, 4), upgrades(t)
+	c, at, program := &cluster{t: t}, freeAddrs(t, 4), upgradeEchoApp(t)
 	for i, join := range [][]string{{"--bootstrap"}, {"--join", at[0]}} {
 		args := append(join, "--app", program, "--proxy", at[2+i], "--route", "header:X-User")
 		c.members = append(c.members, start(t, fmt.Sprint("node-", i+1), at[i], args...))
 	}
-	c.agree(2, 30*time.Second)
-	c.programsWell()
+	c.waitConverged(2, 30*time.Second)
+	c.waitAppsHealthy()
 	open := func(i int) (net.Conn, string) {
 		conn, err := net.Dial("tcp", at[2])
 		if err != nil {
@@ -89,7 +89,7 @@ func TestProxyIdle(t *testing.T) {
 		return conn, resp.Header.Get("Mesh-Node")
 	}
 	by := make(map[string]int)
-	eventually(t, 20*time.Second, func() bool { // both serve
+	eventually(t, 20*time.Second, func() bool { // wait until both serve
 		conn, node := open(len(by) + int(time.Now().UnixNano()%1000))
 		if conn != nil {
 			by[node]++
@@ -119,12 +119,12 @@ func TestProxyIdle(t *testing.T) {
 	if missing := slices.Index(conns, nil); missing >= 0 {
 		t.Fatalf("connection %d was not made", missing)
 	}
-	least, tick := 1<<30, time.NewTicker(time.Second) // the garbage collector has its own pace
+	least, tick := 1<<30, time.NewTicker(time.Second) // keep the minimum, because GC timing varies
 	defer tick.Stop()
 	for range 15 {
 		<-tick.C
 		least = min(least, c.members[0].resident(t)+c.members[1].resident(t))
-		for i := range 50 { // they live
+		for i := range 50 { // the connections still work
 			if _, err := io.WriteString(conns[i], "ping"); err != nil {
 				t.Fatal(err)
 			}

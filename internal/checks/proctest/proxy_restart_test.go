@@ -68,11 +68,11 @@ func TestProxyRollingRestart(t *testing.T) {
 		if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 			t.Fatal(err)
 		}
-		if status := p.exit(t); status != 0 {
+		if status := p.waitExit(t); status != 0 {
 			t.Errorf("%s exited with status %d", p.name, status)
 		}
 		c.drop(p)
-		c.begin(i)
+		c.startNode(i)
 	}
 	stop()
 	all.Wait()

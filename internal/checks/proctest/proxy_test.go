@@ -19,7 +19,7 @@ import (
 	"github.com/coder/websocket"
 )
 
-// chats are nodes with a copy of examples/chat beside each, and with proxies for its rooms.
+// chats is a cluster in which each node runs examples/chat behind its proxy.
 type chats struct {
 	*cluster
 	proxies map[string]string // ip:port, by the name of the node
@@ -38,14 +38,14 @@ func startChats(t *testing.T, n int) *chats {
 	for i := range n {
 		name := fmt.Sprintf("node-%d", i+1)
 		c.proxies[name] = addrs[n+i]
-		c.begin(name, addrs[i])
+		c.startNode(name, addrs[i])
 	}
 	c.share(n)
 	return c
 }
 
-// begin starts a node with its program.
-func (c *chats) begin(name, addr string) {
+// startNode starts a node and its app.
+func (c *chats) startNode(name, addr string) {
 	c.t.Helper()
 	chat, err := filepath.Abs("../../../examples/chat/chat.js")
 	if err != nil {
@@ -60,21 +60,21 @@ func (c *chats) begin(name, addr string) {
 	c.members = append(c.members, start(c.t, name, addr, append(args, "--", "node", chat)...))
 }
 
-// share waits until the programs of n nodes share the rooms, whichever proxy is asked.
+// share waits until all proxies route the chat rooms consistently to n nodes.
 func (c *chats) share(n int) {
 	c.t.Helper()
-	c.agree(n, 30*time.Second)
-	c.programsWell()
+	c.waitConverged(n, 30*time.Second)
+	c.waitAppsHealthy()
 	var last string
 	eventually(c.t, 20*time.Second, func() bool {
-		last = c.divided(n)
+		last = c.checkRouting(n)
 		return last == ""
 	}, func() string { return last })
 }
 
-// divided returns what is wrong if some room is at another node depending on the proxy, or if not n
-// nodes have rooms.
-func (c *chats) divided(n int) string {
+// checkRouting returns "" if all proxies route each chat room to the same node and n nodes have
+// rooms. Otherwise it describes the problem.
+func (c *chats) checkRouting(n int) string {
 	all := make(map[string]bool)
 	for i := range 40 {
 		room, at := fmt.Sprint("/rooms/", i), ""
@@ -99,8 +99,8 @@ func (c *chats) divided(n int) string {
 	return ""
 }
 
-// load makes requests for 500 rooms through some proxies until the returned function is called. It
-// returns how many there were, and those that failed by method and status.
+// load requests 500 rooms through the given proxies until the returned function is called. That
+// function returns the number of requests and the failures by method and status.
 func (c *chats) load(through ...string) func() (requests int64, failed map[string]int) {
 	var requests atomic.Int64
 	var mu sync.Mutex
@@ -134,7 +134,7 @@ func (c *chats) load(through ...string) func() (requests int64, failed map[strin
 	}
 }
 
-// request returns what went wrong, or "".
+// request makes one request and describes its failure, or returns "".
 func (c *chats) request(method, url string) string {
 	r, err := http.NewRequest(method, url, strings.NewReader(strings.Repeat("x", 100)))
 	if err != nil {
@@ -155,8 +155,8 @@ func (c *chats) request(method, url string) string {
 	return ""
 }
 
-// TestProxyUnderLoad restarts nodes with their programs, and kills one, under requests of any
-// method.
+// TestProxyUnderLoad restarts nodes and their apps, and kills one, under requests with mixed HTTP
+// methods.
 func TestProxyUnderLoad(t *testing.T) {
 	c := startChats(t, 3)
 	for _, p := range []*process{c.members[2], c.members[1]} {
@@ -168,11 +168,11 @@ func TestProxyUnderLoad(t *testing.T) {
 		if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 			t.Fatal(err)
 		}
-		if status := p.exit(t); status != 0 {
-			t.Errorf("%s ended with status %d", p.name, status)
+		if status := p.waitExit(t); status != 0 {
+			t.Errorf("%s exited with status %d", p.name, status)
 		}
 		c.drop(p)
-		c.begin(p.name, p.addr)
+		c.startNode(p.name, p.addr)
 		c.share(3)
 		requests, failed := stop()
 		if len(failed) > 0 {
@@ -187,7 +187,7 @@ func TestProxyUnderLoad(t *testing.T) {
 			c.drop(p)
 		}
 	}
-	c.agree(2, 10*time.Second)
+	c.waitConverged(2, 10*time.Second)
 	requests, failed := stop()
 	unknown := 0
 	for what, n := range failed {
@@ -199,7 +199,8 @@ func TestProxyUnderLoad(t *testing.T) {
 	t.Logf("kill -9 of a node and its program: %d requests, no GET failed, %d POSTs have an unknown outcome", requests, unknown)
 }
 
-// enter connects to a room until that succeeds, and returns the process that has the room.
+// enter connects to a chat room, retrying on failure. It also returns the process that serves the
+// room.
 func (c *chats) enter(ctx context.Context, through, room string) (*websocket.Conn, string) {
 	for again := time.NewTicker(10 * time.Millisecond); ctx.Err() == nil; <-again.C {
 		conn, _, err := websocket.Dial(ctx, "ws://"+c.proxies[through]+"/rooms/"+room, nil)
@@ -214,8 +215,8 @@ func (c *chats) enter(ctx context.Context, through, room string) (*websocket.Con
 	return nil, ""
 }
 
-// TestProxyRooms has 50 people in ten rooms. When a node leaves, those in its rooms meet again at
-// another one.
+// TestProxyRooms connects 50 clients to ten chat rooms. When a node leaves, the clients of each of
+// its rooms must reconnect to the same new node.
 func TestProxyRooms(t *testing.T) {
 	c := startChats(t, 3)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -232,7 +233,7 @@ func TestProxyRooms(t *testing.T) {
 			through, room := fmt.Sprint("node-", i%3+1), fmt.Sprint(i%rooms)
 			conn, first := c.enter(ctx, through, room)
 			inside.Done()
-			for gone := false; conn != nil && !gone; { // until the room moves, or all is over
+			for gone := false; conn != nil && !gone; { // until the room moves or the test finishes
 				wait, done := context.WithTimeout(ctx, 4*time.Second)
 				_, _, err := conn.Read(wait)
 				gone = err != nil
@@ -264,8 +265,8 @@ func TestProxyRooms(t *testing.T) {
 		t.Fatal(err)
 	}
 	all.Wait()
-	if status := leaver.exit(t); status != 0 {
-		t.Errorf("%s ended with status %d", leaver.name, status)
+	if status := leaver.waitExit(t); status != 0 {
+		t.Errorf("%s exited with status %d", leaver.name, status)
 	}
 	for room, processes := range at {
 		if len(processes) != 1 {

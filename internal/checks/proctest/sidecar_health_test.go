@@ -45,7 +45,7 @@ func statusAndBody(url string) func() string {
 	}
 }
 
-// cliOutput returns a function that runs meshnode and returns its output, then its failure.
+// cliOutput returns a function that runs meshnode and returns its output followed by its error.
 func cliOutput(args ...string) func() string {
 	return func() string {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -126,7 +126,7 @@ func TestSidecarDevShowsWhyAppFails(t *testing.T) {
 	if err := live.cmd.Process.Signal(os.Interrupt); err != nil {
 		t.Fatal(err)
 	}
-	live.exit(t)
+	live.waitExit(t)
 	check(live.log.String())
 }
 

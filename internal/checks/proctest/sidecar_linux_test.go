@@ -32,13 +32,12 @@ func TestSidecarReapsZombiesAsPID1(t *testing.T) {
 	// Only the supervisor and the app remain.
 	awaitMatch(t, `^\(\(\)\)$`, func() string { return descendants(strconv.Itoa(p.cmd.Process.Pid)) })
 	sendSignal(t, p.cmd.Process.Pid, syscall.SIGTERM)
-	if status := p.exit(t); status != 0 {
+	if status := p.waitExit(t); status != 0 {
 		t.Errorf("exit status %d", status)
 	}
 }
 
-// descendants returns a pair of parentheses for each child of a process, zombies included, around
-// those of its own children.
+// descendants renders the process tree below pid, including zombies, as nested parentheses.
 func descendants(pid string) (tree string) {
 	stats, _ := filepath.Glob("/proc/[0-9]*/stat")
 	for _, path := range stats {

@@ -94,7 +94,7 @@ func TestSidecarKilledNodeLeavesNoOrphans(t *testing.T) {
 	pids := a.pids(t)
 	sendSignal(t, a.cmd.Process.Pid, syscall.SIGKILL)
 	awaitGone(t, pids)
-	a.exit(t)
+	a.waitExit(t)
 	a.start(t)
 	a.pids(t)
 }
@@ -110,7 +110,7 @@ func TestSidecarShutdownWaitsForAllProcesses(t *testing.T) {
 			t.Errorf("process %d of %v outlived the node", pid, pids)
 		}
 	}
-	if _, err := os.Stat(filepath.Join(a.dir, "graceful")); err != nil || a.exit(t) != 0 || strings.Contains(a.log.String(), "killing it") {
+	if _, err := os.Stat(filepath.Join(a.dir, "graceful")); err != nil || a.waitExit(t) != 0 || strings.Contains(a.log.String(), "killing it") {
 		t.Errorf("the shutdown was not graceful: %v", err)
 	}
 }
@@ -141,14 +141,14 @@ func TestSidecarSignals(t *testing.T) {
 	sendSignal(t, p.cmd.Process.Pid, syscall.SIGUSR1)
 	awaitMatch(t, "got USR1", p.log.String)
 	sendSignal(t, p.cmd.Process.Pid, syscall.SIGTERM)
-	if status := p.exit(t); status != 0 || syscall.Kill(app, 0) == nil {
+	if status := p.waitExit(t); status != 0 || syscall.Kill(app, 0) == nil {
 		t.Errorf("exit status %d, or the app outlived the node", status)
 	}
 }
 
 func TestSidecarMissingCommandFailsTheNode(t *testing.T) {
 	p := start(t, "a", freeAddrs(t, 1)[0], "--bootstrap", "--", "/no/such/app")
-	if status := p.exit(t); status == 0 || !strings.Contains(p.log.String(), "cannot start the app: fork/exec /no/such/app") {
+	if status := p.waitExit(t); status == 0 || !strings.Contains(p.log.String(), "cannot start the app: fork/exec /no/such/app") {
 		t.Errorf("exit status %d", status)
 	}
 }

@@ -18,19 +18,19 @@ import (
 	"time"
 )
 
-// sidecars are nodes with a copy of a program beside each.
+// sidecars is a cluster in which each node runs a copy of an app.
 type sidecars struct {
 	*cluster
 	program []string
-	ready   string // a method of the program
-	request string // for all calls
+	ready   string // method used to check that the app is serving
+	request string // body of every call
 	flags   []string
-	http    map[string]string // URL of each node's HTTP, by its name
+	http    map[string]string // gateway URL by node name
 	client  http.Client
 }
 
-// startSidecars starts nodes with a program of examples/ beside each, once the program serves a
-// method everywhere.
+// startSidecars starts n nodes that each run an app from examples/, and waits until all apps are
+// serving.
 func startSidecars(t *testing.T, n int, python, program, ready, request string, flags ...string) *sidecars {
 	t.Helper()
 	path, err := filepath.Abs("../../../examples/" + program)
@@ -49,7 +49,7 @@ func startSidecars(t *testing.T, n int, python, program, ready, request string, 
 		c.http[name] = "http://" + addrs[n+i]
 		c.add(name, addrs[i], c.args(name)...)
 	}
-	c.agree(n, 30*time.Second)
+	c.waitConverged(n, 30*time.Second)
 	for _, p := range c.members {
 		c.serves(p.name)
 	}
@@ -61,7 +61,7 @@ func (c *sidecars) args(name string) []string {
 	return append([]string{"--http", strings.TrimPrefix(c.http[name], "http://")}, c.flags...)
 }
 
-// add starts a node with its program.
+// add starts a node and its app.
 func (c *sidecars) add(name, addr string, args ...string) *process {
 	c.t.Helper()
 	if len(c.members) > 0 {
@@ -74,9 +74,9 @@ func (c *sidecars) add(name, addr string, args ...string) *process {
 	return p
 }
 
-// programsWell waits until each node has announced that its program is well. Before the first does,
-// all share the keys, which then move to the first.
-func (c *cluster) programsWell() {
+// waitAppsHealthy waits until each node has announced a healthy app. Until the first does, all
+// nodes share the keys; then the keys move to that node.
+func (c *cluster) waitAppsHealthy() {
 	c.t.Helper()
 	for _, p := range c.members {
 		eventually(c.t, 20*time.Second, func() bool { return strings.Contains(p.log.String(), "the app is healthy") },
@@ -84,10 +84,10 @@ func (c *cluster) programsWell() {
 	}
 }
 
-// serves waits until the program beside a node serves its calls.
+// serves waits until the named node's app serves calls.
 func (c *sidecars) serves(name string) {
 	c.t.Helper()
-	c.programsWell()
+	c.waitAppsHealthy()
 	var last string
 	eventually(c.t, 20*time.Second, func() bool {
 		status, text, err := c.call(c.http[name], c.ready+"?peer="+name)
@@ -96,7 +96,7 @@ func (c *sidecars) serves(name string) {
 	}, func() string { return "the program beside " + name + " does not serve: " + last })
 }
 
-// pythonWith returns a Python that has a module.
+// pythonWith returns a Python interpreter that can import the module.
 func pythonWith(t *testing.T, module string) string {
 	t.Helper()
 	for _, python := range []string{"python3", "/usr/bin/python3"} {
@@ -126,7 +126,7 @@ func (c *sidecars) call(url, what string) (status int, text string, err error) {
 }
 
 // put calls a method for many customers through the given nodes until the returned function is
-// called. None of the calls may fail. The function returns how many there were, and the longest.
+// called. No call may fail. That function returns the number of calls and the highest latency.
 func (c *sidecars) put(what string, through ...string) func() (calls int64, longest time.Duration) {
 	var calls, slowest atomic.Int64
 	quit, wg := make(chan struct{}), sync.WaitGroup{}
@@ -159,9 +159,9 @@ func (c *sidecars) put(what string, through ...string) func() (calls int64, long
 	}
 }
 
-// divided returns what is wrong if some customer is served by another process depending on the node
-// that takes the call, or all by the same.
-func (c *sidecars) divided() string {
+// checkRouting returns "" if each customer reaches the same process through every node, and not all
+// reach the same one. Otherwise it describes the problem.
+func (c *sidecars) checkRouting() string {
 	all := make(map[float64]bool)
 	for i := range 20 {
 		customer, served := fmt.Sprintf("customer-%d", i), 0.0
@@ -186,13 +186,13 @@ func (c *sidecars) divided() string {
 	return ""
 }
 
-// TestSidecar keeps carts in Python programs beside three nodes. One node is killed, and then each
-// is restarted in turn, under load.
+// TestSidecar runs the Python cart app on three nodes under load. It kills one node, then restarts
+// each in turn.
 func TestSidecar(t *testing.T) {
 	c := startSidecars(t, 3, pythonWith(t, "json"), "cart/cart.py", "cart.Show", `{"item":"tea"}`, "--serve", "cart.*")
 	var last string
-	eventually(t, 10*time.Second, func() bool { // all nodes hear that all programs are well
-		last = c.divided()
+	eventually(t, 10*time.Second, func() bool { // wait until all nodes see all apps as healthy
+		last = c.checkRouting()
 		return last == ""
 	}, func() string { return last })
 
@@ -200,11 +200,11 @@ func TestSidecar(t *testing.T) {
 	killed := c.members[2]
 	killed.kill()
 	c.drop(killed)
-	c.agree(2, 10*time.Second)
+	c.waitConverged(2, 10*time.Second)
 	calls, longest := stop()
 	t.Logf("kill -9 of a node and its program: %d idempotent calls, none failed, the longest took %v", calls, longest.Round(time.Millisecond))
 	c.add(killed.name, killed.addr, c.args(killed.name)...)
-	c.agree(3, 20*time.Second)
+	c.waitConverged(3, 20*time.Second)
 	c.serves(killed.name)
 
 	for _, p := range []*process{c.members[2], c.members[1]} {
@@ -216,20 +216,19 @@ func TestSidecar(t *testing.T) {
 		if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 			t.Fatal(err)
 		}
-		if status := p.exit(t); status != 0 {
-			t.Errorf("%s ended with status %d", p.name, status)
+		if status := p.waitExit(t); status != 0 {
+			t.Errorf("%s exited with status %d", p.name, status)
 		}
 		c.drop(p)
 		c.add(p.name, p.addr, c.args(p.name)...)
-		c.agree(3, 20*time.Second)
+		c.waitConverged(3, 20*time.Second)
 		c.serves(p.name)
 		calls, longest := stop()
 		t.Logf("restart of %s and its program: %d calls of a method that must not be repeated, none failed, the longest took %v", p.name, calls, longest.Round(time.Millisecond))
 	}
 }
 
-// TestSidecarLanguages runs the same program in other languages. It does what the one in Python
-// does.
+// TestSidecarLanguages checks that the cart app behaves the same in the other languages.
 func TestSidecarLanguages(t *testing.T) {
 	for _, one := range []struct{ runs, program string }{
 		{pythonWith(t, "json"), "cart/cart.py"}, {"node", "cart/cart.js"}, {"ruby", "cart/cart.rb"},
@@ -238,7 +237,7 @@ func TestSidecarLanguages(t *testing.T) {
 			c := startSidecars(t, 2, one.runs, one.program, "cart.Show", `{"item":"tea"}`, "--serve", "cart.*")
 			var last string
 			eventually(t, 10*time.Second, func() bool {
-				last = c.divided()
+				last = c.checkRouting()
 				return last == ""
 			}, func() string { return last })
 			for i, want := range []string{`{"items":{"tea":1},`, `{"items":{"tea":2},`} {
@@ -258,8 +257,8 @@ func TestSidecarLanguages(t *testing.T) {
 	}
 }
 
-// TestSidecarConnects keeps sessions in Python programs that connect to their nodes by
-// MessagePack-RPC. The node that has a user's session is killed.
+// TestSidecarConnects runs Python session apps that connect to their nodes over MessagePack-RPC,
+// and kills the node that holds a user's session.
 func TestSidecarConnects(t *testing.T) {
 	c := startSidecars(t, 3, pythonWith(t, "msgpack"), "sessions/python/sessions.py", "sessions.Visit", `"alice"`)
 	type session struct {
@@ -277,7 +276,7 @@ func TestSidecarConnects(t *testing.T) {
 		return s, err
 	}
 	var first, last session
-	eventually(t, 10*time.Second, func() bool { // all nodes hear that all programs serve
+	eventually(t, 10*time.Second, func() bool { // wait until all nodes see all apps as serving
 		var err error
 		for name := range c.http {
 			last, err = visit(name)

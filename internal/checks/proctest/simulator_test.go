@@ -14,10 +14,10 @@ import (
 	"github.com/meshnode/meshnode/sim"
 )
 
-// The number of rounds of TestSimulator, and the size of its clusters.
+// The number of rounds and the cluster size of TestSimulator.
 const (
-	agreeRounds = 8
-	agreeNodes  = 10
+	comparisonRounds = 8
+	comparisonNodes  = 10
 )
 
 // TestSimulator compares the simulator with real processes. It measures how long ten nodes take to
@@ -34,15 +34,15 @@ func TestSimulator(t *testing.T) {
 
 // realRounds kills and restarts one of ten real processes.
 func realRounds(t *testing.T) (detect, back []time.Duration) {
-	c := startCluster(t, agreeNodes, "--damping", "0")
-	for range agreeRounds {
-		victim := c.members[agreeNodes-1]
+	c := startCluster(t, comparisonNodes, "--damping", "0")
+	for range comparisonRounds {
+		victim := c.members[comparisonNodes-1]
 		victim.kill()
 		c.drop(victim)
-		detect = append(detect, c.agree(agreeNodes-1, time.Minute))
+		detect = append(detect, c.waitConverged(comparisonNodes-1, time.Minute))
 		again := start(t, victim.name, victim.addr, "--join", c.members[0].addr, "--damping", "0")
 		c.members = append(c.members, again)
-		back = append(back, c.agree(agreeNodes, time.Minute))
+		back = append(back, c.waitConverged(comparisonNodes, time.Minute))
 	}
 	return detect, back
 }
@@ -50,7 +50,7 @@ func realRounds(t *testing.T) (detect, back []time.Duration) {
 // simulatedRounds does the same in the simulator, on links as fast as loopback.
 func simulatedRounds(t *testing.T) (detect, back []time.Duration) {
 	cfg := sim.Config{
-		Nodes: agreeNodes, Seed: 1, Profile: membership.Local,
+		Nodes: comparisonNodes, Seed: 1, Profile: membership.Local,
 		Link: sim.Link{Latency: sim.Uniform(20*time.Microsecond, 100*time.Microsecond)},
 		Node: func(_ int, cfg *node.Config) { cfg.Limits.Damping = -1 },
 	}
@@ -70,12 +70,12 @@ func simulatedRounds(t *testing.T) (detect, back []time.Duration) {
 			t.Error(err)
 			return
 		}
-		for range agreeRounds {
-			c.Crash(agreeNodes - 1)
+		for range comparisonRounds {
+			c.Crash(comparisonNodes - 1)
 			took, err := c.WaitConverged(ctx)
 			detect = append(detect, took)
 			if err == nil {
-				err = c.Restart(agreeNodes - 1)
+				err = c.Restart(comparisonNodes - 1)
 			}
 			if err == nil {
 				took, err = c.WaitConverged(ctx)
@@ -96,23 +96,23 @@ func simulatedRounds(t *testing.T) (detect, back []time.Duration) {
 // ranges returns the minimum, the median and the maximum.
 func ranges(d []time.Duration) string {
 	s := slices.Sorted(slices.Values(d))
-	return fmt.Sprintf("%v / %v / %v", s[0].Round(time.Millisecond), middle(d).Round(time.Millisecond), s[len(s)-1].Round(time.Millisecond))
+	return fmt.Sprintf("%v / %v / %v", s[0].Round(time.Millisecond), median(d).Round(time.Millisecond), s[len(s)-1].Round(time.Millisecond))
 }
 
-func middle(d []time.Duration) time.Duration {
+func median(d []time.Duration) time.Duration {
 	s := slices.Sorted(slices.Values(d))
 	return s[(len(s)-1)/2]
 }
 
-// startOfProcess covers two delays that simulated nodes do not have: the start of a real process,
+// processOverhead covers two delays that simulated nodes do not have: the start of a real process,
 // and the interval between two polls of ten processes.
-const startOfProcess = 300 * time.Millisecond
+const processOverhead = 300 * time.Millisecond
 
-// near fails if one median is more than twice the other plus startOfProcess.
+// near fails if one median is more than twice the other plus processOverhead.
 func near(t *testing.T, what string, real, simulated []time.Duration) {
 	t.Helper()
-	a, b := middle(real), middle(simulated)
-	if a > 2*b+startOfProcess || b > 2*a+startOfProcess {
+	a, b := median(real), median(simulated)
+	if a > 2*b+processOverhead || b > 2*a+processOverhead {
 		t.Errorf("%s: %v with real processes, %v simulated", what, a, b)
 	}
 }

@@ -51,7 +51,7 @@ func newPKI(t *testing.T, nodes int) *pki {
 
 func (p *pki) at(file string) string { return filepath.Join(p.dir, file) }
 
-// meshnode runs a command of the program, which must succeed.
+// meshnode runs a meshnode command, which must succeed.
 func meshnode(t *testing.T, args ...string) string {
 	t.Helper()
 	out, err := exec.Command(daemon, args...).CombinedOutput()
@@ -83,7 +83,7 @@ func (p *pki) trust(names ...string) {
 	}
 }
 
-// issue issues certificates with a CA and puts them where the processes look for them.
+// issue issues certificates from a CA and installs them at the paths that the nodes load.
 func (p *pki) issue(ca string, args ...string) {
 	p.t.Helper()
 	meshnode(p.t, append([]string{"cert", "issue", "--force", "--dir", p.at(ca)}, args...)...)
@@ -113,19 +113,19 @@ func TestTLS(t *testing.T) {
 	for i, addr := range freeAddrs(t, size) {
 		c.add(fmt.Sprintf("node-%d", i+1), addr, "--expect", fmt.Sprint(size))
 	}
-	c.agree(size, 30*time.Second)
+	c.waitConverged(size, 30*time.Second)
 	first := c.members[0]
 	out := meshnode(t, append([]string{"call", "mesh.Echo", `{"data":"hi"}`, "--key", "k", "--addr", first.addr}, c.pki.files("client")...)...)
 	if !strings.Contains(out, `"data": "hi"`) {
 		t.Errorf("the call gave %s", out)
 	}
-	c.refuseStrangers(first)
+	c.checkUnauthenticatedClients(first)
 	c.rotate()
-	c.impostor()
+	c.checkUntrustedNodes()
 }
 
-// refuseStrangers checks that clients without a certificate are not served.
-func (c *cluster) refuseStrangers(p *process) {
+// checkUnauthenticatedClients checks that clients without a certificate are not served.
+func (c *cluster) checkUnauthenticatedClients(p *process) {
 	t := c.t
 	cl := c.client(p)
 	before := counters(t, cl)
@@ -144,7 +144,7 @@ func (c *cluster) refuseStrangers(p *process) {
 		t.Errorf("a client of another CA: %v, %s", err, said)
 	}
 	failed := func() uint64 { return counters(t, cl)["tls_handshakes_failed"] - before["tls_handshakes_failed"] }
-	eventually(t, 10*time.Second, func() bool { return failed() == 3 }, // a client may end before the node has counted it
+	eventually(t, 10*time.Second, func() bool { return failed() == 3 }, // a client may exit before the node has counted the failure
 		func() string { return fmt.Sprintf("%d failed handshakes are counted, want 3", failed()) })
 }
 
@@ -186,7 +186,7 @@ func (c *cluster) rotate() {
 	if failed > 0 {
 		t.Errorf("%d of %d calls failed while certificates were replaced", failed, calls)
 	}
-	c.agree(len(c.members), 5*time.Second)
+	c.waitConverged(len(c.members), 5*time.Second)
 	t.Logf("certificates and CA replaced: %d calls of a non-idempotent method, %d failed", calls, failed)
 }
 
@@ -208,9 +208,9 @@ func (c *cluster) reloads(p *process) uint64 {
 	return reply.Counters["tls_reloads"]
 }
 
-// impostor starts nodes that the cluster must refuse: one without a certificate, one with another
+// checkUntrustedNodes starts nodes that the cluster must refuse: one without a certificate, one with another
 // node's certificate, and one with a certificate of another CA.
-func (c *cluster) impostor() {
+func (c *cluster) checkUntrustedNodes() {
 	t, p := c.t, c.pki
 	key := []string{"--join", c.members[0].addr, "--gossip-key", "@" + p.at("gossip.key")}
 	plain := start(t, "plain", freeAddrs(t, 1)[0], key...)
@@ -218,7 +218,7 @@ func (c *cluster) impostor() {
 	foreign := start(t, "node-4", freeAddrs(t, 1)[0], append(append(key, p.files("node-4")[2:]...),
 		"--tls-ca", filepath.Join(p.at("other"), "ca.crt"))...)
 	named := start(t, "node-5", freeAddrs(t, 1)[0], append(key, p.files("node-1")...)...)
-	if status := named.exit(t); status != 2 || !strings.Contains(named.log.String(), "certificate of another name") {
+	if status := named.waitExit(t); status != 2 || !strings.Contains(named.log.String(), "certificate of another name") {
 		t.Errorf("a node with the certificate of another ended with %d: %s", status, named.log)
 	}
 	for _, one := range []struct {
@@ -228,5 +228,5 @@ func (c *cluster) impostor() {
 		eventually(t, 10*time.Second, func() bool { return strings.Contains(one.log.String(), one.why) },
 			func() string { return one.name + " does not say why it is refused: " + one.log.String() })
 	}
-	c.agree(len(c.members), time.Second)
+	c.waitConverged(len(c.members), time.Second)
 }

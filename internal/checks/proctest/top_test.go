@@ -19,7 +19,7 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
-// openTerminal returns both ends of a terminal: that of the screen, and that of programs.
+// openTerminal opens a pseudo-terminal and returns its master and slave ends.
 func openTerminal(t *testing.T, rows, columns uint16) (screen, programs *os.File) {
 	t.Helper()
 	open := func(name string) *os.File {
@@ -45,19 +45,19 @@ func openTerminal(t *testing.T, rows, columns uint16) (screen, programs *os.File
 	return screen, open(fmt.Sprint("/dev/pts/", n))
 }
 
-// A sequence that moves the cursor up, erases, or changes the colour.
+// sequence matches the escape sequences that move the cursor up, erase or change the colour.
 var sequence = regexp.MustCompile("^\x1b\\[([0-9]*)([AJm])")
 
-// beyond returns the first line that leaves a screen of this size, or "".
-func beyond(text string, rows, columns int) string {
-	row := 0
+// firstOverflow returns the first line that does not fit on a screen of this size, or "".
+func firstOverflow(text string, rows, columns int) string {
+	checkDuration := 0
 	for line := range strings.Lines(text) {
 		column := 0
 		for rest := line; rest != ""; {
 			if s := sequence.FindStringSubmatch(rest); s != nil {
 				if s[2] == "A" {
 					up, _ := strconv.Atoi(s[1])
-					row -= up
+					checkDuration -= up
 				}
 				rest = rest[len(s[0]):]
 				continue
@@ -68,11 +68,11 @@ func beyond(text string, rows, columns int) string {
 			case '\r':
 				column = 0
 			case '\n':
-				row++
+				checkDuration++
 			default:
 				column++
 			}
-			if row < 0 || row >= rows || column > columns {
+			if checkDuration < 0 || checkDuration >= rows || column > columns {
 				return line
 			}
 		}
@@ -80,8 +80,8 @@ func beyond(text string, rows, columns int) string {
 	return ""
 }
 
-// TestTopOnATerminal watches a mesh on a terminal of 24 rows and 80 columns. Nothing leaves the
-// screen. Ctrl-C ends it, and leaves the terminal as it was.
+// TestTopOnATerminal runs meshnode top on an 80x24 terminal. The output must fit the screen, and
+// Ctrl-C must exit and restore the terminal.
 func TestTopOnATerminal(t *testing.T) {
 	const rows, columns = 24, 80
 	c := startCluster(t, 3, "--zone", "a-zone-with-a-long-name")
@@ -103,10 +103,10 @@ func TestTopOnATerminal(t *testing.T) {
 	if _, err := screen.WriteString("\x03"); err != nil {
 		t.Fatal(err)
 	}
-	if status := p.exit(t); status != 0 {
+	if status := p.waitExit(t); status != 0 {
 		t.Errorf("status %d", status)
 	}
-	if line := beyond(p.log.String(), rows, columns); line != "" {
+	if line := firstOverflow(p.log.String(), rows, columns); line != "" {
 		t.Errorf("this leaves the screen: %q", line)
 	}
 	if after, err := unix.IoctlGetTermios(int(programs.Fd()), unix.TCGETS); err != nil || *after != *before {

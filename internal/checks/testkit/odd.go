@@ -1,6 +1,7 @@
 package testkit
 
-// OddError is an error with methods that misbehave. On a nil *OddError, all of them panic.
+// OddError is an error whose methods can be made to panic or loop. All of them panic on a nil
+// receiver.
 type OddError struct {
 	Text string
 	Fail any // unless nil, Error panics with this value
@@ -17,7 +18,7 @@ func (o *OddError) Error() string {
 	return o.Text
 }
 
-// Unwrap returns what OnUnwrap returns, or nil.
+// Unwrap calls OnUnwrap if it is set.
 func (o *OddError) Unwrap() error {
 	if o.OnUnwrap == nil {
 		return nil
@@ -25,16 +26,16 @@ func (o *OddError) Unwrap() error {
 	return o.OnUnwrap(o)
 }
 
-// Is returns what OnIs returns, or false.
+// Is calls OnIs if it is set.
 func (o *OddError) Is(target error) bool { return o.OnIs != nil && o.OnIs(target) }
 
-// As returns what OnAs returns, or false.
+// As calls OnAs if it is set.
 func (o *OddError) As(target any) bool { return o.OnAs != nil && o.OnAs(target) }
 
-// LazyError makes its text from another error, which may be itself.
+// LazyError builds its message from the wrapped error, which may be the LazyError itself.
 type LazyError struct{ In error }
 
 func (l *LazyError) Error() string { return "lazy " + l.In.Error() }
 
-// Unwrap returns the other error.
+// Unwrap returns In.
 func (l *LazyError) Unwrap() error { return l.In }

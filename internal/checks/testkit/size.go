@@ -1,8 +1,7 @@
 package testkit
 
-// Size returns short, or long if the tests were built with the tag long. A test takes its number of
-// rounds, seeds or bytes from it. So go test stays quick, and .ci/run long still does the full
-// work.
+// Size returns long if the build tag long is set, and short otherwise. Tests use it for numbers of
+// rounds, seeds or bytes, so that go test stays fast and .ci/run long does the full work.
 func Size[T any](short, long T) T {
 	if isLong {
 		return long

@@ -1,4 +1,5 @@
-// Package testkit is what the tests of several packages share: how they run, and how they wait.
+// Package testkit provides the TestMain wrapper, wait functions and test doubles that the tests of
+// several packages share.
 package testkit
 
 import (
@@ -17,16 +18,15 @@ import (
 	"go.uber.org/goleak"
 )
 
-// Run runs the tests of a package and then fails if they have left goroutines behind. Goroutines
-// may take until grace to end: memberlist, for example, does not wait for its probes. Run returns
-// the exit status for TestMain.
+// Run runs a package's tests, checks for leaked goroutines and returns the exit status for
+// TestMain. Goroutines get the grace period to exit, because memberlist does not wait for its
+// probes.
 //
-// It lets more tests run in parallel than there are processors, because tests that use Run mostly
-// wait. -parallel overrides that. Fuzzing does not wait: it gets a worker for each processor. Nor
-// do tests under the race detector, where twelve at once make a call on loopback take 60 ms.
+// Unless -parallel is set, Run allows more parallel tests than there are CPUs, because they mostly
+// wait. It keeps the default for fuzzing and for the race detector, which are CPU-bound.
 //
-// It collects garbage at five times the live heap, unless GOGC says otherwise. The live heap of a
-// test is small, so that the default would spend a third of the time on that.
+// Unless GOGC is set, Run sets it to 400. Test heaps are small, so the default would spend a third
+// of the time in garbage collection.
 func Run(m *testing.M, grace time.Duration) int {
 	flag.Parse()
 	if os.Getenv("GOGC") == "" {
@@ -56,35 +56,35 @@ func raceDetector() bool {
 	return ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
 }
 
-// Await waits until a channel has a value or is closed, and returns the value. It fails the test
-// after the given time. what names the event in the message.
-func Await[T any](t testing.TB, within time.Duration, what string, ch <-chan T) (v T) {
+// Await receives from ch, and fails the test after the timeout. what describes the event in the
+// failure message.
+func Await[T any](t testing.TB, timeout time.Duration, what string, ch <-chan T) (v T) {
 	t.Helper()
 	select {
 	case v = <-ch:
-	case <-time.After(within):
-		t.Fatalf("%s: not within %v", what, within)
+	case <-time.After(timeout):
+		t.Fatalf("%s: timed out after %v", what, timeout)
 	}
 	return v
 }
 
-// Eventually waits until cond is true, for conditions that send no signal. It returns how long that
-// took, and fails the test after the given time. what names the condition in the message.
-func Eventually(t testing.TB, within time.Duration, what string, cond func() bool) time.Duration {
+// Eventually polls cond until it is true and returns the elapsed time. It fails the test after the
+// timeout. what describes the condition in the failure message.
+func Eventually(t testing.TB, timeout time.Duration, what string, cond func() bool) time.Duration {
 	t.Helper()
 	start := time.Now()
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
 	for !cond() {
-		if time.Since(start) > within {
-			t.Fatalf("%s: not within %v", what, within)
+		if time.Since(start) > timeout {
+			t.Fatalf("%s: timed out after %v", what, timeout)
 		}
 		<-tick.C
 	}
 	return time.Since(start)
 }
 
-// Log is a buffer that can be read while other goroutines write to it. The zero value is ready.
+// Log is a buffer that is safe for concurrent use. The zero value is ready to use.
 type Log struct {
 	mu  sync.Mutex
 	buf bytes.Buffer
@@ -97,7 +97,7 @@ func (l *Log) Write(p []byte) (int, error) {
 	return l.buf.Write(p)
 }
 
-// String returns all that was written.
+// String returns everything written so far.
 func (l *Log) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()

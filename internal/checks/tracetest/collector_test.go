@@ -19,8 +19,8 @@ import (
 	"go.opentelemetry.io/collector/receiver/receivertest"
 )
 
-// patience is how long a test waits for what must happen.
-const patience = 30 * time.Second
+// waitTimeout limits every wait for a condition.
+const waitTimeout = 30 * time.Second
 
 // The protocols of the receiver, as its configuration calls them.
 const (
@@ -28,7 +28,7 @@ const (
 	overGRPC = "grpc"
 )
 
-// collector is the OTLP receiver of the OpenTelemetry Collector. It keeps what it gets.
+// collector is the OpenTelemetry Collector's OTLP receiver. It stores the spans that it receives.
 type collector struct {
 	url  string
 	sink consumertest.TracesSink
@@ -66,7 +66,7 @@ func startCollector(t *testing.T, protocol string) *collector {
 	return c
 }
 
-// span is a span as the collector has got it.
+// span is a span received by the collector.
 type span struct {
 	what   string // node, kind, name, and the outcome of an attempt
 	id     string
@@ -76,7 +76,7 @@ type span struct {
 	attrs  pcommon.Map
 }
 
-// spans returns what has arrived so far.
+// spans returns the spans received so far.
 func (c *collector) spans() (all []span) {
 	for _, traces := range c.sink.AllTraces() {
 		for _, of := range traces.ResourceSpans().All() {
@@ -105,7 +105,7 @@ func (c *collector) spans() (all []span) {
 func (c *collector) await(t *testing.T, what string) span {
 	t.Helper()
 	var names []string
-	for end := time.Now().Add(patience); time.Now().Before(end); <-time.After(20 * time.Millisecond) {
+	for end := time.Now().Add(waitTimeout); time.Now().Before(end); <-time.After(20 * time.Millisecond) {
 		names = nil
 		for _, s := range c.spans() {
 			if s.what == what {
@@ -122,9 +122,9 @@ func (c *collector) await(t *testing.T, what string) span {
 // eventually waits until cond is true.
 func eventually(t *testing.T, what string, cond func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !cond(); <-time.After(5 * time.Millisecond) {
+	for end := time.Now().Add(waitTimeout); !cond(); <-time.After(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("%s: not within %v", what, patience)
+			t.Fatalf("%s: not within %v", what, waitTimeout)
 		}
 	}
 }

@@ -15,8 +15,7 @@ import (
 	"testing"
 )
 
-// The daemon traces the calls of HTTP clients, over to the program beside it, and sends what is
-// left when it ends.
+// meshnode run traces an HTTP call through to its app, and flushes pending spans on exit.
 func TestDaemon(t *testing.T) {
 	program := filepath.Join(t.TempDir(), "meshnode")
 	build := exec.CommandContext(t.Context(), "go", "build", "-o", program, "./cmd/meshnode")
@@ -58,7 +57,7 @@ func TestDaemon(t *testing.T) {
 	}
 }
 
-// callOnce starts the daemon, makes one call of its program over HTTP, and ends the daemon.
+// callOnce starts the node, makes one HTTP call to its app, and stops the node.
 func callOnce(t *testing.T, cmd *exec.Cmd) {
 	t.Helper()
 	log, err := cmd.StderrPipe()
@@ -78,7 +77,7 @@ func callOnce(t *testing.T, cmd *exec.Cmd) {
 			url = at.FindString(lines.Text())
 		}
 	}
-	eventually(t, "the program answers", func() bool { // until then, nobody serves it
+	eventually(t, "the program answers", func() bool { // calls fail until the app is healthy
 		resp, err := http.Post(url+"/v1/call/shop.Add?key=alice", "application/json", strings.NewReader("{}"))
 		if err != nil {
 			t.Fatal(err)

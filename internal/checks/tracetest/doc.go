@@ -1,3 +1,3 @@
-// Package tracetest checks the traces of a mesh at the receiver of the OpenTelemetry Collector. It
-// is a module of its own, because the collector has many dependencies. .ci/run traces runs it.
+// Package tracetest checks exported traces with the OpenTelemetry Collector's receiver; run it with
+// `.ci/run traces`. It is a separate module, because the collector has many dependencies.
 package tracetest

@@ -37,14 +37,14 @@ var (
 	shipMethod  = rpc.NewMethod[order, order]("shop.Ship")
 )
 
-// member is a node with an outbox, and with the provider of its spans.
+// member is a node with an outbox and a tracer provider.
 type member struct {
 	*node.Node
 	box      *outbox.Box
 	provider *sdktrace.TracerProvider
 }
 
-// start starts a node that sends its spans to c. An order at it enqueues a parcel.
+// start starts a node that exports spans to c. Its order handler enqueues a durable parcel call.
 func start(t *testing.T, c *collector, cfg node.Config, prepare func(n *node.Node)) *member {
 	t.Helper()
 	exporter, err := otlptracehttp.New(t.Context(), otlptracehttp.WithEndpointURL(c.url+"/v1/traces"))
@@ -89,46 +89,46 @@ func (m *member) serve(t *testing.T) {
 	}
 }
 
-// deaf is a network whose packets do not arrive any more once it is shut. So a node keeps its view
-// of the cluster.
-type deaf struct {
+// lossyNetwork is a network that can be switched to drop packets, so that a node's view of the
+// cluster goes stale.
+type lossyNetwork struct {
 	transport.Network
-	shut atomic.Bool
+	dropping atomic.Bool
 }
 
-func (d *deaf) ListenPacket(ctx context.Context, addr string) (net.PacketConn, error) {
+func (d *lossyNetwork) ListenPacket(ctx context.Context, addr string) (net.PacketConn, error) {
 	conn, err := d.Network.ListenPacket(ctx, addr)
-	return &deafConn{conn, d}, err
+	return &lossyConn{conn, d}, err
 }
 
-type deafConn struct {
+type lossyConn struct {
 	net.PacketConn
-	of *deaf
+	of *lossyNetwork
 }
 
-func (c *deafConn) ReadFrom(p []byte) (int, net.Addr, error) {
+func (c *lossyConn) ReadFrom(p []byte) (int, net.Addr, error) {
 	for {
 		n, from, err := c.PacketConn.ReadFrom(p)
-		if err != nil || !c.of.shut.Load() {
+		if err != nil || !c.of.dropping.Load() {
 			return n, from, err
 		}
 	}
 }
 
-// One trace leads from an HTTP request over a node that does not own the key any more to the owner,
-// and on to the execution of the durable call that the handler there has enqueued.
+// A single trace must span the HTTP request, the forward from a stale owner to the current one, and
+// the durable call that the handler enqueues.
 func TestOneTrace(t *testing.T) {
 	c := startCollector(t, overHTTP)
 	a := start(t, c, node.Config{Name: "a"}, func(*node.Node) {})
 	seeds := []string{a.Addr().String()}
 	b := start(t, c, node.Config{Name: "b", Seeds: seeds}, func(n *node.Node) { _ = n.SetServing(false) })
-	network := &deaf{Network: transport.System()}
+	network := &lossyNetwork{Network: transport.System()}
 	g := start(t, c, node.Config{Name: "g", Seeds: seeds, Observer: true, Network: network}, func(*node.Node) {})
 	eventually(t, "the gateway knows a and b", func() bool {
 		_, known := g.Members().Find("b")
 		return known && g.TableOf("shop").Len() == 1
 	})
-	network.shut.Store(true)
+	network.dropping.Store(true)
 	if err := b.SetServing(true); err != nil {
 		t.Fatal(err)
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/meshnode/meshnode/outbox"
 )
 
-// Event is a line that a teller prints: what has happened, and its current state.
+// Event is a status line that the worker prints for the test.
 type Event struct {
 	What    string        `json:"what"`
 	MS      float64       `json:"ms"` // since the start of the process
@@ -23,21 +23,21 @@ const (
 	Ready     = "ready"     // the node has joined
 	Serving   = "serving"   // the node has executed its first call
 	Opened    = "opened"    // all accounts are open
-	Standing  = "standing"  // a periodic report
+	Status    = "status"    // a periodic report
 	Stopped   = "stopped"   // the node has left
 )
 
-func (t *bankWorker) say(e Event) {
-	s := t.box.Status()
-	e.MS = float64(time.Since(t.began).Microseconds()) / 1000
-	e.Pending, e.Holds, e.Counts, e.Found = s.Pending, s.Holds, s.Counts, t.box.Recovery().Pending
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	_ = t.out.Encode(&e) // if the reader is gone, the event does not matter
+func (w *bankWorker) emit(e Event) {
+	s := w.box.Status()
+	e.MS = float64(time.Since(w.began).Microseconds()) / 1000
+	e.Pending, e.Holds, e.Counts, e.Found = s.Pending, s.Holds, s.Counts, w.box.Recovery().Pending
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	_ = w.out.Encode(&e) // fails only if the test has exited
 }
 
-// tell reports the teller's state ten times a second, and its first executed call.
-func (t *bankWorker) tell(ctx context.Context) {
+// reportStatus prints the status ten times a second, and an event for the first executed call.
+func (w *bankWorker) reportStatus(ctx context.Context) {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	for i, serving := 0, false; ; i++ {
@@ -46,12 +46,12 @@ func (t *bankWorker) tell(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if !serving && t.box.Status().Counts.Executed > 0 {
+		if !serving && w.box.Status().Counts.Executed > 0 {
 			serving = true
-			t.say(Event{What: Serving})
+			w.emit(Event{What: Serving})
 		}
 		if i%10 == 0 {
-			t.say(Event{What: Standing})
+			w.emit(Event{What: Status})
 		}
 	}
 }

@@ -1,15 +1,14 @@
-// Command teller is a node of the crash test. It holds accounts and makes transfers between all
-// accounts until it is killed.
+// Command bankworker is the node process of the crash tests. It holds accounts and makes transfers
+// between them until it is killed.
 //
-//	teller -name node-1 -bind 127.0.0.1:7101 [-join ADDR,ADDR] -data DIR -accounts 30 -rate 150
+//	bankworker -name node-1 -bind 127.0.0.1:7101 [-join ADDR,ADDR] -data DIR -accounts 30 -rate 150
 //
-// Its directory is DIR/NAME, and DIR/NAME.receipts records the calls that were acknowledged to it.
-// It reports its state on standard output, as one line of JSON per Event. The line "open" on
-// standard input makes it open its accounts, and "quiet" ends the transfers. On SIGTERM it stops
-// gracefully.
+// Its data directory is DIR/NAME, and DIR/NAME.receipts records the transfers that were
+// acknowledged to it. It prints one Event per line as JSON. The input line "open" opens the
+// accounts, and "quiet" stops new transfers. SIGTERM stops it gracefully.
 //
-// The environment variable MESHNODE_PLANT plants a fault, to show that the test would notice it.
-// See plant.go.
+// The environment variable MESHNODE_PLANT injects a bug, to show that the tests detect it. See
+// inject.go.
 package main
 
 import (
@@ -43,37 +42,37 @@ type options struct {
 	opening  int64
 	rate     float64 // transfers per second
 	seed     uint64
-	plant    string
+	bug      string
 }
 
 func main() {
 	began := time.Now()
 	cfg := node.Config{Cluster: "crash", Profile: membership.Local, Table: router.Params{Partitions: 512}}
-	cfg.Limits.Damping = -1 // the nodes are killed again and again
+	cfg.Limits.Damping = -1 // the tests restart nodes repeatedly
 	var o options
 	var join string
 	flag.StringVar(&cfg.Name, "name", "", "name of the node")
 	flag.StringVar(&cfg.Bind, "bind", node.DefaultBind, "ip:port")
 	flag.IntVar(&cfg.Join.MinMembers, "expect", 0, "members to wait for")
-	flag.StringVar(&join, "join", "", "ip:port of others, with commas between")
-	flag.StringVar(&o.data, "data", "", "directory of all tellers")
+	flag.StringVar(&join, "join", "", "comma-separated seeds (ip:port)")
+	flag.StringVar(&o.data, "data", "", "parent of the data directories")
 	flag.IntVar(&o.accounts, "accounts", 30, "number of accounts")
-	flag.Int64Var(&o.opening, "opening", 200, "what is in each at the beginning")
-	flag.Float64Var(&o.rate, "rate", 150, "transfers a second")
-	flag.Uint64Var(&o.seed, "seed", 1, "of the choice of transfers")
+	flag.Int64Var(&o.opening, "opening", 200, "opening balance of each account")
+	flag.Float64Var(&o.rate, "rate", 150, "transfers per second")
+	flag.Uint64Var(&o.seed, "seed", 1, "random seed for transfers")
 	flag.Parse()
 	if join != "" {
 		cfg.Seeds = strings.Split(join, ",")
 	}
-	o.plant = os.Getenv("MESHNODE_PLANT")
+	o.bug = os.Getenv("MESHNODE_PLANT")
 	cfg.Logger = zerolog.New(os.Stderr).With().Timestamp().Logger()
 	if err := run(cfg, o, began); err != nil {
-		fmt.Fprintln(os.Stderr, "teller:", err)
+		fmt.Fprintln(os.Stderr, "bankworker:", err)
 		os.Exit(1)
 	}
 }
 
-// bankWorker is the node and the client inside it.
+// bankWorker is a node plus a client that submits transfers.
 type bankWorker struct {
 	o        options
 	n        *node.Node
@@ -88,55 +87,55 @@ type bankWorker struct {
 func run(cfg node.Config, o options, began time.Time) (err error) {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
-	t := &bankWorker{o: o, began: began, out: json.NewEncoder(os.Stdout)}
-	if err := t.plantIn(&cfg); err != nil {
+	w := &bankWorker{o: o, began: began, out: json.NewEncoder(os.Stdout)}
+	if err := w.injectBug(&cfg); err != nil {
 		return err
 	}
-	if t.n, err = node.New(cfg); err != nil {
+	if w.n, err = node.New(cfg); err != nil {
 		return err
 	}
-	if t.box, err = outbox.Open(filepath.Join(o.data, cfg.Name), outbox.Config{Logger: cfg.Logger, Checkpoint: 256 << 10}); err != nil {
+	if w.box, err = outbox.Open(filepath.Join(o.data, cfg.Name), outbox.Config{Logger: cfg.Logger, Checkpoint: 256 << 10}); err != nil {
 		return err
 	}
-	if t.receipts, err = bank.OpenReceipts(filepath.Join(o.data, cfg.Name+".receipts")); err != nil {
+	if w.receipts, err = bank.OpenReceipts(filepath.Join(o.data, cfg.Name+".receipts")); err != nil {
 		return err
 	}
-	t.say(Event{What: Recovered})
-	bank.Serve(t.box, t.n)
-	if err := t.box.Start(t.n); err != nil {
+	w.emit(Event{What: Recovered})
+	bank.Serve(w.box, w.n)
+	if err := w.box.Start(w.n); err != nil {
 		return err
 	}
 	working, quiet := context.WithCancel(ctx)
 	var all sync.WaitGroup
-	all.Go(func() { t.load(working) }) // transfers are accepted before the node can execute them
-	all.Go(func() { t.tell(ctx) })
-	go t.listen(ctx, quiet) // ends with standard input
-	if err := t.n.Start(ctx); err != nil {
+	all.Go(func() { w.load(working) }) // transfers are accepted before the node can execute them
+	all.Go(func() { w.reportStatus(ctx) })
+	go w.readCommands(ctx, quiet) // returns at EOF
+	if err := w.n.Start(ctx); err != nil {
 		return err
 	}
-	t.say(Event{What: Ready})
+	w.emit(Event{What: Ready})
 	<-ctx.Done()
 	all.Wait()
-	return t.stop()
+	return w.stop()
 }
 
-func (t *bankWorker) stop() error {
+func (w *bankWorker) stop() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second)
 	defer cancel()
-	err := t.n.Stop(ctx)
-	t.say(Event{What: Stopped})
-	return errors.Join(err, t.box.Close(), t.receipts.Close())
+	err := w.n.Stop(ctx)
+	w.emit(Event{What: Stopped})
+	return errors.Join(err, w.box.Close(), w.receipts.Close())
 }
 
-// listen executes the test's commands.
-func (t *bankWorker) listen(ctx context.Context, quiet func()) {
+// readCommands executes the commands on standard input.
+func (w *bankWorker) readCommands(ctx context.Context, quiet func()) {
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
 		switch in.Text() {
 		case "open":
-			if err := t.open(ctx); err != nil {
-				fmt.Fprintln(os.Stderr, "teller: opening accounts:", err)
+			if err := w.open(ctx); err != nil {
+				fmt.Fprintln(os.Stderr, "bankworker: opening accounts:", err)
 			} else {
-				t.say(Event{What: Opened})
+				w.emit(Event{What: Opened})
 			}
 		case "quiet":
 			quiet()

@@ -1,6 +1,6 @@
-// Command entityworker is a member with counters as entities, for the process tests of entities. It
-// leaves gracefully on SIGTERM. With -stored, the node named "load" keeps the counters in its
-// memory, in the place of a database. With -data, they are durable entities.
+// Command entityworker is a member that hosts counter entities for the process tests. It leaves
+// gracefully on SIGTERM. With -stored, it persists the counters at the node named "load", which
+// stands in for a database. With -data, the counters are durable entities.
 package main
 
 import (
@@ -29,14 +29,14 @@ var (
 	bump     = entity.NewMethod[int, int](counters, "Bump")
 )
 
-// StoreRequest asks the node named "load" for a state, or to replace it.
+// StoreRequest loads or saves an entity's state at the node named "load".
 type StoreRequest struct {
 	Key     string
 	State   []byte
 	Version uint64
 }
 
-// StoreReply has a state, or the version of the new one.
+// StoreReply holds the loaded state, or the new version after a save.
 type StoreReply struct {
 	State    []byte
 	Version  uint64
@@ -48,7 +48,7 @@ var (
 	save = rpc.NewMethod[StoreRequest, StoreReply]("store.Save")
 )
 
-// store is an entity.Store at another node.
+// store is an entity.Store that calls the node named "load".
 type store struct{ n *node.Node }
 
 // Load implements entity.Store.
@@ -81,16 +81,16 @@ func main() {
 	flag.TextVar(&cfg.Profile, "profile", membership.Local, "profile of failure detection")
 	flag.DurationVar(&cfg.Limits.DrainTimeout, "drain-timeout", 0, "how long a leave may take; 0: the default")
 	stored := flag.Bool("stored", false, "keep the counters at the node named load")
-	data := flag.String("data", "", "keep the counters on the disk, in a folder below this one")
+	data := flag.String("data", "", "keep the counters on the disk, in a subdirectory of this one")
 	flag.Parse()
-	if *data != "" { // the same members are killed again and again
+	if *data != "" { // the test restarts members repeatedly
 		cfg.Limits.Damping = -1
 	}
 	if join != "" {
 		cfg.Seeds = []string{join}
 	}
 	if err := serve(cfg, *stored, *data); err != nil {
-		cfg.Logger.Error().Err(err).Msg("ended")
+		cfg.Logger.Error().Err(err).Msg("exiting")
 		os.Exit(1)
 	}
 }

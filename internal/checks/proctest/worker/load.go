@@ -16,9 +16,9 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Limits that keep the load generator from filling the memory, whatever happens.
+// Limits on the load generator's memory.
 const (
-	maxUnderWay = 10_000  // calls in flight; further calls count as failed
+	maxInFlight = 10_000  // calls in flight; further calls count as failed
 	maxOutcomes = 1 << 18 // latest outcomes kept for the report: 16 MiB, four minutes
 )
 
@@ -28,7 +28,7 @@ type loader struct {
 	o          options
 	safe, once rpc.Method[Request, Reply]
 	report     Report
-	underWay   atomic.Int64
+	inFlight   atomic.Int64
 	calls      sync.WaitGroup
 
 	mu   sync.Mutex
@@ -37,12 +37,12 @@ type loader struct {
 
 // outcome describes one successful call.
 type outcome struct {
-	began, ended time.Time // began is when the call was due, which is no later than when it was sent
+	began, ended time.Time // began is the scheduled send time
 	owner        string    // owner of the key in the caller's table when the call was sent
 	byOwner      bool      // the owner answered, and no other node
 }
 
-// load sends calls until standard input ends.
+// load sends calls until EOF on standard input, then prints the report.
 func load(cfg node.Config, o options) error {
 	n, err := node.New(cfg)
 	if err != nil {
@@ -89,7 +89,7 @@ func readMarks() (marks []mark) {
 	return marks
 }
 
-// run sends calls until ctx ends. At each tick it sends all calls that are due by then.
+// run sends calls until ctx is done. At each tick it sends all calls that are due.
 func (l *loader) run(ctx context.Context) {
 	random := rand.New(rand.NewPCG(l.o.seed, 7))
 	began, sent := time.Now(), 0
@@ -107,13 +107,13 @@ func (l *loader) run(ctx context.Context) {
 			key := fmt.Sprint("key-", random.IntN(l.o.keys))
 			id := fmt.Sprint(l.n.Name(), "-", sent)
 			isOnce := random.Float64() < l.o.once
-			if l.underWay.Add(1) > maxUnderWay {
-				l.underWay.Add(-1)
-				l.fail(isOnce, fmt.Errorf("%d calls are under way", maxUnderWay))
+			if l.inFlight.Add(1) > maxInFlight {
+				l.inFlight.Add(-1)
+				l.fail(isOnce, fmt.Errorf("%d calls are in flight", maxInFlight))
 				continue
 			}
 			l.calls.Go(func() {
-				defer l.underWay.Add(-1)
+				defer l.inFlight.Add(-1)
 				l.call(at, key, id, isOnce)
 			})
 		}

@@ -1,16 +1,13 @@
-// Command worker has three roles in the chaos tests. A server is a member with a small service. A
-// client puts load on the service and checks each answer. A crowd provides the members for tests in
-// which many members crash.
+// Command worker is the node process of the chaos and joining tests. It has three modes.
 //
 //	worker serve -name node-1 -bind 127.0.0.1:7101 [-join ADDR] -executed FILE
 //	worker load  -name load-1 -join ADDR -rate 1100 [-once 0.2] [-hedge 30ms]
+//	worker observers -name obs -bind 10.0.0.9:7200 -join ADDR -cluster C -nodes 120
 //
-//	worker crowd -name ghost -bind 10.0.0.9:7200 -join ADDR -cluster C -nodes 120
-//
-// A crowd is a number of observers with consecutive ports. It prints "joined" when all of them are
-// members, and continues until it is killed. A server stops gracefully on SIGTERM. A client runs
-// until its standard input ends, and then prints a report as JSON. A line "mark NAME NANOSECONDS"
-// on its standard input says when a member was killed.
+// serve runs a member with a small service and stops gracefully on SIGTERM. load calls that service
+// until EOF on standard input, then prints a JSON report; the input line "mark NAME NANOSECONDS"
+// records when a member was killed. observers starts many observer nodes on consecutive ports,
+// prints "joined" and runs until it is killed.
 package main
 
 import (
@@ -26,12 +23,12 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// The service. Idempotent calls may be repeated. For the others, the server records each execution.
+// The messages of the test service.
 type (
 	// Request is a request for one key.
 	Request struct {
 		Key string `json:"key"`
-		ID  string `json:"id"` // of the call; recorded if the call is not idempotent
+		ID  string `json:"id"` // the server records it if the call is not idempotent
 	}
 	// Reply says which node served the call, and in which role.
 	Reply struct {
@@ -44,26 +41,26 @@ type (
 
 func main() {
 	if len(os.Args) < 2 {
-		fail("want serve, load or crowd")
+		fail("want serve, load or observers")
 	}
 	flags := flag.NewFlagSet(os.Args[1], flag.ExitOnError)
 	cfg := node.Config{Cluster: "chaos", Profile: membership.Local}
-	cfg.Limits.Damping = -1 // the members are killed again and again
+	cfg.Limits.Damping = -1 // the tests restart members repeatedly
 	var join string
 	var o options
-	var crowd int
+	var observers int
 	flags.StringVar(&cfg.Name, "name", "", "name of the member")
 	flags.StringVar(&cfg.Bind, "bind", node.DefaultBind, "ip:port")
 	flags.StringVar(&cfg.Cluster, "cluster", cfg.Cluster, "name of the cluster")
-	flags.IntVar(&crowd, "nodes", 100, "number of observers in a crowd")
+	flags.IntVar(&observers, "nodes", 100, "number of observers")
 	flags.StringVar(&join, "join", "", "ip:port of a member")
-	flags.StringVar(&o.executed, "executed", "", "file to note executed calls in")
-	flags.Float64Var(&o.rate, "rate", 1100, "calls a second")
-	flags.Uint64Var(&o.seed, "seed", 1, "of the choice of keys and methods")
+	flags.StringVar(&o.executed, "executed", "", "file that records executed calls")
+	flags.Float64Var(&o.rate, "rate", 1100, "calls per second")
+	flags.Uint64Var(&o.seed, "seed", 1, "random seed for keys and methods")
 	flags.IntVar(&o.keys, "keys", 5000, "number of keys")
-	flags.Float64Var(&o.once, "once", 0, "part of the calls that are not idempotent")
-	flags.DurationVar(&o.hedge, "hedge", 30*time.Millisecond, "send an idempotent call again after so long; 0: never")
-	flags.DurationVar(&o.timeout, "timeout", 2*time.Second, "of each call")
+	flags.Float64Var(&o.once, "once", 0, "fraction of calls that are not idempotent")
+	flags.DurationVar(&o.hedge, "hedge", 30*time.Millisecond, "hedge delay for idempotent calls; 0 disables hedging")
+	flags.DurationVar(&o.timeout, "timeout", 2*time.Second, "timeout of each call")
 	flags.DurationVar(&o.work, "work", 0, "how long a handler takes")
 	if err := flags.Parse(os.Args[2:]); err != nil {
 		fail(err.Error())
@@ -80,11 +77,11 @@ func main() {
 	case "load":
 		cfg.Observer = true
 		err = load(cfg, o)
-	case "crowd":
+	case "observers":
 		cfg.Observer, cfg.Profile = true, membership.LAN
-		err = gather(cfg, crowd)
+		err = runObservers(cfg, observers)
 	default:
-		err = fmt.Errorf("no such part: %s", os.Args[1])
+		err = fmt.Errorf("unknown mode: %s", os.Args[1])
 	}
 	if err != nil {
 		fail(err.Error())

@@ -16,10 +16,10 @@ type Report struct {
 	FailedOnce int            `json:"failed_once"`
 	Codes      map[string]int `json:"codes,omitempty"`  // error codes of failed calls
 	Errors     []string       `json:"errors,omitempty"` // the first errors
-	Wrong      int            `json:"wrong"`            // answers for another key
-	Unowned    int            `json:"unowned"`          // answers of nodes that neither owned the key nor took it over
+	Wrong      int            `json:"wrong"`            // replies for another key
+	Unowned    int            `json:"unowned"`          // replies from nodes that neither owned the key nor took it over
 	Failovers  int            `json:"failovers"`
-	Forgotten  int            `json:"forgotten"` // calls that the times below do not cover; there were too many
+	Forgotten  int            `json:"forgotten"` // calls omitted from the latencies because the buffer was full
 
 	P50       float64           `json:"p50_ms"`
 	P99       float64           `json:"p99_ms"`
@@ -29,7 +29,7 @@ type Report struct {
 	Stats     map[string]uint64 `json:"stats"`
 }
 
-const keptErrors = 10
+const maxErrors = 10
 
 func (r *Report) count(reply *Reply, key string, isOnce bool) {
 	r.Calls++
@@ -58,7 +58,7 @@ func (r *Report) fail(isOnce bool, err error) {
 		r.Codes = make(map[string]int)
 	}
 	r.Codes[rpc.CodeOf(err).String()]++
-	if len(r.Errors) < keptErrors {
+	if len(r.Errors) < maxErrors {
 		r.Errors = append(r.Errors, err.Error())
 	}
 }
@@ -74,24 +74,24 @@ func (r *Report) finish(done []outcome, marks []mark) {
 		r.P50, r.P99, r.Max = ms(latencies[n/2]), ms(latencies[n*99/100]), ms(latencies[n-1])
 	}
 	for _, m := range marks {
-		recovered, waited := m.meant(done)
+		recovered, waited := m.impact(done)
 		r.Recovered = append(r.Recovered, recovered)
 		r.Waited = append(r.Waited, waited)
 	}
 }
 
-// struck is how long after a kill a call may begin to count as affected. Its caller may still have
-// had the dead member in its table.
-const struck = time.Second
+// killWindow is how long after a kill a new call counts as affected, because its caller may still
+// route to the dead member.
+const killWindow = time.Second
 
-// meant returns the effect of a kill. recovered is the time until another node first answered a
-// call that was due after the kill. waited is the duration of the slowest call for the killed
-// member's keys that was in flight at the kill or due soon after. An answer of the killed member
-// itself, which takes a moment to die, is no recovery.
-func (m mark) meant(done []outcome) (recovered, waited float64) {
+// impact returns the effect of a kill, in milliseconds. recovered is the time until another node
+// first served a call that was due after the kill, or -1. waited is the highest latency among calls
+// for the killed member's keys that were in flight or due within killWindow. A reply from the
+// killed member, which takes a moment to die, does not count as recovery.
+func (m mark) impact(done []outcome) (recovered, waited float64) {
 	first, slowest := time.Duration(-1), time.Duration(0)
 	for _, o := range done {
-		if o.owner != m.name || o.ended.Before(m.at) || o.began.After(m.at.Add(struck)) {
+		if o.owner != m.name || o.ended.Before(m.at) || o.began.After(m.at.Add(killWindow)) {
 			continue
 		}
 		slowest = max(slowest, o.ended.Sub(o.began))

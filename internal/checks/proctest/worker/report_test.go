@@ -28,7 +28,7 @@ func TestMeant(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			recovered, waited := mark{name: "a", at: kill}.meant(test.done)
+			recovered, waited := mark{name: "a", at: kill}.impact(test.done)
 			if recovered != test.recovered || waited != test.waited {
 				t.Errorf("recovered after %v ms, waited %v ms; want %v and %v", recovered, waited, test.recovered, test.waited)
 			}

@@ -32,7 +32,7 @@ func serve(cfg node.Config, o options) error {
 		return err
 	}
 	s := &server{n: n, work: o.work, lost: &losses{changed: make(chan struct{})}}
-	n.OnOwnership("chaos", s.lost.note)
+	n.OnOwnership("chaos", s.lost.update)
 	if o.executed != "" {
 		if s.out, err = os.OpenFile(o.executed, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600); err != nil {
 			return err
@@ -42,7 +42,7 @@ func serve(cfg node.Config, o options) error {
 	safe, once := methods(0)
 	safe.Handle(n, s.handle)
 	once.Handle(n, func(ctx context.Context, req *Request) (*Reply, error) {
-		if err := s.note(req.ID); err != nil {
+		if err := s.recordExecution(req.ID); err != nil {
 			return nil, err
 		}
 		return s.handle(ctx, req)
@@ -50,8 +50,8 @@ func serve(cfg node.Config, o options) error {
 	return n.Run(ctx)
 }
 
-// note records the execution of a call before its effect.
-func (s *server) note(id string) error {
+// recordExecution appends a call's ID to the file of executed calls.
+func (s *server) recordExecution(id string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_, err := fmt.Fprintln(s.out, id)
@@ -74,17 +74,17 @@ func (s *server) handle(ctx context.Context, req *Request) (*Reply, error) {
 // owns reports whether this member owns a partition by its own table. It also returns true if the
 // member lost the partition so recently that the call may have been admitted before.
 func (s *server) owns(ctx context.Context, partition uint32) bool {
-	ctx, cancel := context.WithTimeout(ctx, justMoved)
+	ctx, cancel := context.WithTimeout(ctx, moveGrace)
 	defer cancel()
 	for {
 		if s.n.Table().Owner(partition) == s.n.Name() {
 			return true
 		}
-		late, changed := s.lost.lately(partition)
+		late, changed := s.lost.recently(partition)
 		if late {
 			return true
 		}
-		select { // the table may have changed while its notification is still on the way
+		select { // the ownership hook may not have run yet
 		case <-changed:
 		case <-ctx.Done():
 			return false
@@ -92,9 +92,9 @@ func (s *server) owns(ctx context.Context, partition uint32) bool {
 	}
 }
 
-// justMoved is how long after the loss of a partition a call may still start that was admitted
+// moveGrace is how long after losing a partition a member may still start a call that it admitted
 // under the previous table.
-const justMoved = 100 * time.Millisecond
+const moveGrace = 100 * time.Millisecond
 
 // losses records when this member lost each partition.
 //
@@ -105,13 +105,13 @@ type losses struct {
 	changed chan struct{}
 }
 
-// note is the node's ownership hook.
-func (l *losses) note(c node.OwnershipChange) {
+// update is the node's ownership hook.
+func (l *losses) update(c node.OwnershipChange) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
 	for partition, at := range l.at {
-		if now.Sub(at) > justMoved {
+		if now.Sub(at) > moveGrace {
 			delete(l.at, partition)
 		}
 	}
@@ -125,11 +125,11 @@ func (l *losses) note(c node.OwnershipChange) {
 	l.changed = make(chan struct{})
 }
 
-// lately reports whether a partition was lost a moment ago. It also returns a channel that is
-// closed at the next change of the table.
-func (l *losses) lately(partition uint32) (bool, <-chan struct{}) {
+// recently reports whether the partition was lost within moveGrace. It also returns a channel that
+// is closed at the next table change.
+func (l *losses) recently(partition uint32) (bool, <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	at, ok := l.at[partition]
-	return ok && time.Since(at) < justMoved, l.changed
+	return ok && time.Since(at) < moveGrace, l.changed
 }

@@ -15,9 +15,9 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// TestLife takes a cluster of five through a crash, a restart with the same name, a join of a sixth
+// TestLifecycle takes a cluster of five through a crash, a restart with the same name, a join of a sixth
 // member, and a graceful leave, while clients route keys.
-func TestLife(t *testing.T) {
+func TestLifecycle(t *testing.T) {
 	c := startCluster(t, 5)
 	cl := c.client(c.members[0])
 	keys := keysOf(5000)
@@ -64,7 +64,7 @@ func (c *cluster) crash(victim *process, cl *node.Client, keys []string, before 
 		})
 	}
 	wg.Wait()
-	c.agree(4, bound)
+	c.waitConverged(4, bound)
 	if calls, failed := load.stop(); failed > 0 {
 		t.Errorf("%d of %d idempotent calls that ran when the node was killed failed", failed, calls)
 	}
@@ -89,7 +89,7 @@ func (c *cluster) restart(victim *process, cl *node.Client, keys []string, befor
 	t := c.t
 	again := start(t, victim.name, victim.addr, "--join", c.members[0].addr)
 	c.members = append(c.members, again)
-	took := c.agree(5, 10*time.Second)
+	took := c.waitConverged(5, 10*time.Second)
 	for key, owner := range owners(t, cl, keys) {
 		if owner != before[key] {
 			t.Errorf("key %s is owned by %s after the restart, by %s before", key, owner, before[key])
@@ -102,7 +102,7 @@ func (c *cluster) restart(victim *process, cl *node.Client, keys []string, befor
 func (c *cluster) join(cl *node.Client, keys []string, before map[string]string) {
 	t := c.t
 	c.add("node-6", freeAddrs(t, 1)[0])
-	took := c.agree(6, 10*time.Second)
+	took := c.waitConverged(6, 10*time.Second)
 	moved := 0
 	for key, owner := range owners(t, cl, keys) {
 		if owner == before[key] {
@@ -130,11 +130,11 @@ func (c *cluster) leave(cl *node.Client) {
 	if err := leaver.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	if status := leaver.exit(t); status != 0 {
-		t.Errorf("the leaving node ended with status %d", status)
+	if status := leaver.waitExit(t); status != 0 {
+		t.Errorf("the leaving node exited with status %d", status)
 	}
 	c.drop(leaver)
-	c.agree(size-1, 10*time.Second)
+	c.waitConverged(size-1, 10*time.Second)
 	calls, failed := load.stop()
 	if failed > 0 {
 		t.Errorf("%d of %d calls failed while a node left", failed, calls)

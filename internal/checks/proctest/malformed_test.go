@@ -13,9 +13,9 @@ import (
 	"github.com/meshnode/meshnode/node"
 )
 
-// TestHostile sends invalid bytes to a node that is serving other clients. Each such connection
-// must end and be counted, and no other client may notice.
-func TestHostile(t *testing.T) {
+// TestMalformedInput sends invalid bytes to a node that is serving other clients. The node must
+// close and count each such connection without affecting the other clients.
+func TestMalformedInput(t *testing.T) {
 	c := startCluster(t, 2)
 	cl := c.client(c.members[0])
 	load := startLoad(t, []*node.Client{cl}, once)
@@ -60,7 +60,7 @@ func TestHostile(t *testing.T) {
 	if calls, failed := load.stop(); failed > 0 {
 		t.Errorf("%d of %d calls of others failed meanwhile", failed, calls)
 	}
-	c.agree(2, time.Second)
+	c.waitConverged(2, time.Second)
 }
 
 func isTimeout(err error) bool {

@@ -14,22 +14,22 @@ import (
 )
 
 const (
-	crowdAtOnce  = 8 // nodes that join at the same time
-	crowdTimeout = 2 * time.Minute
+	concurrentJoins = 8 // nodes that join at the same time
+	joinTimeout     = 2 * time.Minute
 )
 
-// gather starts count nodes, prints that they have joined, and waits to be killed.
-func gather(cfg node.Config, count int) error {
+// runObservers starts count nodes, prints "joined", and blocks until the process is killed.
+func runObservers(cfg node.Config, count int) error {
 	first, err := netip.ParseAddrPort(cfg.Bind)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), crowdTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), joinTimeout)
 	defer cancel()
 	cfg.Logger = zerolog.Nop()
 	name := cfg.Name
 	failed := make([]error, count)
-	slots := make(chan struct{}, crowdAtOnce)
+	slots := make(chan struct{}, concurrentJoins)
 	var starts sync.WaitGroup
 	for i := range count {
 		one := cfg

@@ -10,23 +10,22 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// The faults that can be planted.
+// The bugs that can be injected.
 const (
-	// noDedup makes receivers forget which calls they have executed. It removes the metadata that
-	// identifies a call, so each delivery counts as a new call.
+	// noDedup disables deduplication by removing the metadata that identifies a call.
 	noDedup = "no-dedup"
-	// earlyReceipt makes the teller record receipts shortly before the calls are written.
+	// earlyReceipt records a receipt before its call is persisted.
 	earlyReceipt = "early-receipt"
 )
 
 // lateWrite is the time between an early receipt and the write of its call.
 const lateWrite = 20 * time.Millisecond
 
-var errPlant = errors.New("no such fault can be planted")
+var errUnknownBug = errors.New("unknown bug")
 
-// plantIn adds the planted fault, if any, to the node's configuration.
-func (t *bankWorker) plantIn(cfg *node.Config) error {
-	switch t.o.plant {
+// injectBug applies the selected bug, if any, to the node's configuration.
+func (w *bankWorker) injectBug(cfg *node.Config) error {
+	switch w.o.bug {
 	case "", earlyReceipt:
 	case noDedup:
 		cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
@@ -34,7 +33,7 @@ func (t *bankWorker) plantIn(cfg *node.Config) error {
 			return next(ctx, req)
 		})
 	default:
-		return fmt.Errorf("%w: %s", errPlant, t.o.plant)
+		return fmt.Errorf("%w: %s", errUnknownBug, w.o.bug)
 	}
 	return nil
 }
