@@ -12,9 +12,8 @@ import (
 
 const arpcTimeout = 20 * time.Second
 
-// arpcPeer is arpc with bytes, which it transmits unchanged. It uses arpc's defaults: batched reads
-// and writes, and the handler on the reader. It also uses arpc's pools of buffers and messages,
-// which are off by default.
+// arpcPeer is arpc with raw bytes. It uses arpc's defaults (batched reads and writes, handlers on
+// the reader goroutine) and enables its buffer and message pools.
 type arpcPeer struct {
 	ln     net.Listener
 	server *arpc.Server
@@ -53,8 +52,8 @@ func (p *arpcPeer) Caller(body []byte) func() ([]byte, error) {
 	}
 }
 
-// Close implements Peer. It closes the listener, which also ends Serve. It does not call the
-// server's Stop, which has a data race with Serve.
+// Close implements Peer. Closing the listener makes Serve return. It does not call the server's
+// Stop, which has a data race with Serve.
 func (p *arpcPeer) Close() {
 	p.client.Stop()
 	_ = p.ln.Close()

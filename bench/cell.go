@@ -31,20 +31,20 @@ type sample struct {
 	allocs         float64       // per call, both sides
 }
 
-// timing is how long a cell is measured.
+// timing holds the warm-up and measurement durations of a cell.
 type timing struct {
 	warm, window time.Duration
 }
 
-// slowWindow is the longest window for peers that need long to answer all callers once. A shorter
-// window would cover a single burst of replies, or none.
+// slowWindow caps how far the measurement window is extended for a slow peer. Without the
+// extension, the window would cover one burst of replies, or none.
 const slowWindow = 300 * time.Millisecond
 
-// lost is how long callers may take to return after the end of the window. After that, their calls
+// drainTimeout is how long callers may take to return after the window closes before their calls
 // count as lost.
-const lost = 20 * time.Second
+const drainTimeout = 20 * time.Second
 
-// The phases of a measurement. A call counts if it ends in phase measuring.
+// The phases of a measurement. A call counts if it completes in phase measuring.
 const (
 	warming = iota
 	measuring
@@ -59,7 +59,7 @@ type load struct {
 	workers []*worker
 }
 
-// worker is one caller. Other goroutines read its fields only after it has ended.
+// worker is one caller. Other goroutines read its fields only after it has exited.
 type worker struct {
 	calls uint64
 	hist  histogram
@@ -67,9 +67,8 @@ type worker struct {
 	_     [64]byte // keeps the counters of two workers out of one cache line
 }
 
-// measure puts the load of a cell on p and reads the meters of the process. It warms up until the
-// time is over and every caller has had a reply. So when the window begins, connections are open,
-// pools are full and all callers are running.
+// measure runs a cell's load against p. The warm-up lasts until its time has elapsed and every
+// caller has had a reply, so that connections are open and pools are full when the window begins.
 func measure(ctx context.Context, p Peer, c cell, t timing) (sample, error) {
 	l := &load{}
 	every := sampling(c)
@@ -83,7 +82,7 @@ func measure(ctx context.Context, p Peer, c cell, t timing) (sample, error) {
 	}
 	begin := time.Now()
 	err := wait(ctx, t.warm)
-	err = errors.Join(err, within(lost, "a first reply", &l.replied))
+	err = errors.Join(err, waitTimeout(drainTimeout, "a first reply", &l.replied))
 	window := max(t.window, min(2*time.Since(begin), slowWindow))
 	before := readMeters()
 	l.phase.Store(measuring)
@@ -92,14 +91,14 @@ func measure(ctx context.Context, p Peer, c cell, t timing) (sample, error) {
 	}
 	l.phase.Store(stopped)
 	after := readMeters()
-	if err = errors.Join(err, within(lost, "the last reply", &l.ended)); err != nil {
+	if err = errors.Join(err, waitTimeout(drainTimeout, "the last reply", &l.ended)); err != nil {
 		return sample{}, err
 	}
 	return l.sum(before, after)
 }
 
-// sampling returns n if a caller is to time every nth call. Two readings of the clock cost up to a
-// tenth of the fastest calls.
+// sampling returns n such that callers time every nth call. Two clock reads cost up to a tenth of
+// the fastest calls.
 func sampling(c cell) int {
 	if c.callers == 1 || c.size >= 16<<10 {
 		return 1
@@ -167,7 +166,7 @@ func (l *load) sum(before, after meters) (sample, error) {
 	}, nil
 }
 
-// meters is what the process has used up to a given time.
+// meters is a snapshot of the process's resource usage.
 type meters struct {
 	at      time.Time
 	cpu     time.Duration
@@ -203,7 +202,7 @@ func checkReply(reply, body []byte) error {
 	return nil
 }
 
-// wait pauses for d, or until ctx ends. It then returns the cause.
+// wait sleeps for d. If ctx is done first, it returns the cause.
 func wait(ctx context.Context, d time.Duration) error {
 	select {
 	case <-ctx.Done():
@@ -213,8 +212,8 @@ func wait(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// within waits for wg, but at most for d.
-func within(d time.Duration, what string, wg *sync.WaitGroup) error {
+// waitTimeout waits for wg and returns an error after d.
+func waitTimeout(d time.Duration, what string, wg *sync.WaitGroup) error {
 	done := make(chan struct{})
 	go func() {
 		wg.Wait()

@@ -78,7 +78,7 @@ func TestMeasureFails(t *testing.T) {
 // TestMeasureHangs uses a peer that loses a reply.
 func TestMeasureHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		never := fake{2 * lost, same}
+		never := fake{2 * drainTimeout, same}
 		_, err := measure(t.Context(), never, cell{"fake", 64, 2}, timing{time.Millisecond, time.Second})
 		if err == nil || !strings.Contains(err.Error(), "first reply") {
 			t.Errorf("error %v, want one that says what is waited for", err)

@@ -13,7 +13,7 @@ const (
 	chartSize  = 64 // bytes
 	chartWidth = 720
 	chartLeft  = 96  // left edge of the bars
-	chartRight = 160 // space for the figures
+	chartRight = 160 // space for the value labels
 	chartBar   = 14
 	chartStep  = 20
 )
@@ -55,8 +55,8 @@ func drawChart(rows []row) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// drawPanel draws rows below y, which must be sorted with the fastest first, and returns the y at
-// which the panel ends.
+// drawPanel draws rows, which must be sorted fastest first, below y. It returns the panel's bottom
+// edge.
 func drawPanel(b *bytes.Buffer, rows []row, y int) int {
 	fmt.Fprintf(b, `<text class="h" x="%d" y="%d">%s</text>`+"\n", chartLeft, y+14,
 		escaped(fmt.Sprintf("%s, calls/s (of the limit)", callersText(rows[0].Callers))))
@@ -92,6 +92,6 @@ func barClass(peer string) string {
 
 func escaped(s string) string {
 	var b bytes.Buffer
-	_ = xml.EscapeText(&b, []byte(s)) // a buffer accepts every write
+	_ = xml.EscapeText(&b, []byte(s)) // writing to a buffer cannot fail
 	return b.String()
 }

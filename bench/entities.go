@@ -22,7 +22,7 @@ import (
 	"github.com/meshnode/meshnode/node"
 )
 
-// entityKeys is how many entities there are, and entityCallers how many calls run at a time.
+// entityKeys is the number of entities, and entityCallers the number of concurrent calls.
 const (
 	entityKeys    = 10_000
 	entityCallers = 64
@@ -35,7 +35,7 @@ type entityPeer interface {
 	Close()
 }
 
-// counter is an entity of meshnode.
+// counter is the state of a meshnode entity.
 type counter struct{ N int }
 
 var (
@@ -80,13 +80,13 @@ func (m *meshEntities) Close() {
 	}
 }
 
-// protoEntities are virtual actors of Proto.Actor, with its provider in memory.
+// protoEntities is a Proto.Actor cluster of virtual actors, with an in-memory cluster provider.
 type protoEntities struct {
 	agent *test.InMemAgent
 	nodes []*cluster.Cluster
 }
 
-// protoCounter is one of them.
+// protoCounter is a counter implemented as a Proto.Actor virtual actor.
 type protoCounter struct{ n int32 }
 
 // Receive implements actor.Actor.
@@ -134,12 +134,12 @@ func (p *protoEntities) Close() {
 	}
 }
 
-// entityRow has the figures of one peer in one round.
+// entityRow holds the results of one peer in one round.
 type entityRow struct {
 	activations float64 // per second
 	calls       float64 // per second
 	move        float64 // seconds from the start of a third node until all entities have answered again
-	kept        int     // entities that had their state then
+	kept        int     // entities that kept their state through the move
 }
 
 // keysOf returns the keys of the entities.
@@ -152,7 +152,7 @@ func keysOf(kind string) []string {
 }
 
 // each calls every entity once, from entityCallers callers.
-func each(ctx context.Context, p entityPeer, keys []string, told func(n int)) (took time.Duration, err error) {
+func each(ctx context.Context, p entityPeer, keys []string, onReply func(n int)) (took time.Duration, err error) {
 	var at atomic.Int64
 	var failed atomic.Pointer[error]
 	var callers sync.WaitGroup
@@ -165,7 +165,7 @@ func each(ctx context.Context, p entityPeer, keys []string, told func(n int)) (t
 					failed.Store(&err)
 					return
 				}
-				told(n)
+				onReply(n)
 			}
 		})
 	}
@@ -176,7 +176,7 @@ func each(ctx context.Context, p entityPeer, keys []string, told func(n int)) (t
 	return time.Since(began), nil
 }
 
-// measureEntities returns the figures of one peer.
+// measureEntities measures one peer.
 func measureEntities(ctx context.Context, p entityPeer, window time.Duration) (r entityRow, err error) {
 	defer p.Close()
 	for range 2 {
@@ -185,7 +185,7 @@ func measureEntities(ctx context.Context, p entityPeer, window time.Duration) (r
 		}
 	}
 	ignore, old, fresh := func(int) {}, keysOf("key-"), keysOf("new-")
-	if _, err := each(ctx, p, old, ignore); err != nil { // connections, and what joining has left to do
+	if _, err := each(ctx, p, old, ignore); err != nil { // warm up connections and let the join finish
 		return r, err
 	}
 	took, err := each(ctx, p, fresh, ignore)

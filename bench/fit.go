@@ -8,18 +8,17 @@ import (
 // term is one of the functions that fit combines into a weighted sum.
 type term func(n float64) float64
 
-// The terms of the laws.
+// The basis functions of the scaling laws.
 func one(float64) float64       { return 1 }
 func linear(n float64) float64  { return n }
 func square(n float64) float64  { return n * n }
-func rounds(n float64) float64  { return math.Log2(n) } // of gossip: each doubles the informed nodes
+func rounds(n float64) float64  { return math.Log2(n) } // gossip rounds: each doubles the informed nodes
 func repeats(n float64) float64 { return retransmits(n) }
 
 var errFit = errors.New("too few points, or all alike, to fit so many terms")
 
-// fit returns the factors with which the sum of the terms comes closest to the values. It minimises
-// the squares of the relative errors, so that values ten times as large do not count a hundred
-// times as much. No value may be 0.
+// fit returns the least-squares coefficients of the terms. It minimises relative errors, so that
+// large values do not dominate. No value may be 0.
 func fit(sizes, values []float64, terms ...term) ([]float64, error) {
 	k := len(terms)
 	rows := make([][]float64, k) // the normal equations, with the right side last

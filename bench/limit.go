@@ -10,16 +10,16 @@ import (
 	"sync"
 )
 
-// The limit is the minimum work of a multiplexed echo over one connection: a header with a length
-// and an ID, a body, and nothing else. It has no routing, deadline, cancellation, handler or codec.
-// One flusher on each side writes the frames that have gathered. A caller that is alone writes
-// directly. Replies are copied into memory of the caller.
+// The peer "limit" is the baseline: the minimum work of a multiplexed echo over one connection. A
+// frame is a length, an ID and a body. There is no routing, deadline, cancellation, handler or
+// codec. One flusher goroutine on each side writes buffered frames, except that a caller with the
+// only call in flight writes directly. Replies are copied into the caller's buffer.
 
 const (
-	limitHead   = 8         // bytes: length of the body and ID, both big endian
-	limitRead   = 64 << 10  // size of the read buffers in bytes; they grow for longer frames
-	limitGather = 512 << 10 // bytes that may gather before senders wait for the flusher
-	limitBody   = 64 << 20  // largest body in bytes
+	limitHead     = 8         // bytes: length of the body and ID, both big endian
+	limitRead     = 64 << 10  // size of the read buffers in bytes; they grow for longer frames
+	limitBuffered = 512 << 10 // buffered bytes at which senders block
+	limitBody     = 64 << 20  // largest body in bytes
 )
 
 var (
@@ -27,7 +27,7 @@ var (
 	errLimitFrame  = errors.New("limit: bad frame")
 )
 
-// limitPeer is both sides of the limit.
+// limitPeer is the baseline's client and server.
 type limitPeer struct {
 	near, far net.Conn
 	out       *limitWriter
@@ -36,7 +36,7 @@ type limitPeer struct {
 	mu    sync.Mutex
 	calls []*limitCall // in flight, by ID; nil if the ID is free
 	free  []uint32     // IDs to reuse
-	err   error        // why no more calls are possible
+	err   error        // set once the connection has failed
 }
 
 // limitCall is a call in flight. Its caller reuses it. From the send until done, reply belongs to
@@ -44,7 +44,7 @@ type limitPeer struct {
 type limitCall struct {
 	reply []byte
 	err   error
-	done  chan struct{} // one slot
+	done  chan struct{} // capacity 1
 }
 
 func startLimit(ctx context.Context) (Peer, error) {
@@ -97,8 +97,8 @@ func (p *limitPeer) register(c *limitCall) (id uint32, alone bool, err error) {
 	return id, len(p.calls)-len(p.free) == 1, nil
 }
 
-// receive delivers replies to their callers until the connection ends. Then all waiting callers get
-// the error.
+// receive delivers replies to their callers until the connection fails, then fails all pending
+// calls.
 func (p *limitPeer) receive() {
 	type answer struct {
 		call *limitCall
@@ -136,9 +136,8 @@ func (p *limitPeer) receive() {
 	p.calls = nil
 }
 
-// echoLimit is the server. It echoes on its reader, into a writer whose flusher answers all frames
-// of one read with one write. Writing on the reader instead is no faster with many callers, and
-// slower with one.
+// echoLimit is the server. Its reader queues the echoes, and the flusher answers all frames of one
+// read with one write. Writing from the reader is no faster with many callers, and slower with one.
 func echoLimit(nc net.Conn) {
 	w := newLimitWriter(nc)
 	var flusher sync.WaitGroup
@@ -156,7 +155,7 @@ func echoLimit(nc net.Conn) {
 	flusher.Wait()
 }
 
-// readLimit passes all complete frames of each read to batch, until the connection ends.
+// readLimit passes the complete frames of each read to batch, until the connection is closed.
 func readLimit(nc net.Conn, batch func(frames []byte) error) error {
 	buf := make([]byte, limitRead)
 	have := 0
@@ -207,19 +206,19 @@ func appendHead(dst []byte, id uint32, size int) []byte {
 	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(dst, uint32(size)), id)
 }
 
-// limitWriter gathers frames, and one flusher writes them together. The amount that gathers is
-// limited, so that large bodies stay in the CPU caches. Without the limit, 512 callers with 64 KiB
-// each are slower than with arpc.
+// limitWriter buffers frames for a flusher goroutine that writes them in batches. The buffer is
+// bounded, so that large bodies stay in the CPU caches. Unbounded, 512 callers with 64 KiB bodies
+// are slower than with arpc.
 type limitWriter struct {
 	nc   net.Conn
-	wake chan struct{} // one slot; closed by stop
+	wake chan struct{} // capacity 1; closed by stop
 
 	mu         sync.Mutex
 	buf, spare []byte
 	flushing   bool // the flusher is awake or has been woken, and will see buf
 	stopped    bool
-	waiting    int       // number of senders that wait for room
-	room       sync.Cond // signalled when there is room, for one sender at a time
+	waiting    int       // senders waiting for buffer space
+	room       sync.Cond // signalled when buffer space is free, for one sender at a time
 }
 
 func newLimitWriter(nc net.Conn) *limitWriter {
@@ -228,18 +227,18 @@ func newLimitWriter(nc net.Conn) *limitWriter {
 	return w
 }
 
-// send queues a frame. A caller that is alone writes it directly, which saves a wake-up. Errors
-// appear on the reader.
+// send queues a frame. If alone is set, it may write the frame directly, which saves a wake-up.
+// Write errors surface in the reader.
 func (w *limitWriter) send(id uint32, body []byte, alone bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for len(w.buf) >= limitGather && !w.stopped {
+	for len(w.buf) >= limitBuffered && !w.stopped {
 		w.waiting++
 		w.room.Wait()
 		w.waiting--
 	}
 	w.buf = appendLimit(w.buf, id, body)
-	if w.waiting > 0 && len(w.buf) < limitGather {
+	if w.waiting > 0 && len(w.buf) < limitBuffered {
 		w.room.Signal()
 	}
 	switch {
@@ -253,7 +252,7 @@ func (w *limitWriter) send(id uint32, body []byte, alone bool) {
 	}
 }
 
-// flushAll writes the gathered frames until stop is called.
+// flushAll writes buffered frames until stop is called.
 func (w *limitWriter) flushAll() {
 	for range w.wake {
 		for w.flush() {
@@ -261,8 +260,8 @@ func (w *limitWriter) flushAll() {
 	}
 }
 
-// flush writes what has gathered. It yields once before that, so that callers about to send get
-// into the same write. It returns false if there was nothing to write or the write failed.
+// flush writes the buffered frames. It yields first, so that callers about to send join the same
+// write. It returns false if there was nothing to write or the write failed.
 func (w *limitWriter) flush() bool {
 	runtime.Gosched()
 	w.mu.Lock()

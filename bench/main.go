@@ -26,8 +26,8 @@ func main() {
 	}
 }
 
-// quickBudget leaves room, within 50 s, for compiling, for the last cell and for callers that
-// return late.
+// quickBudget keeps a --quick run within 50 s, including compilation, the last cell and slow
+// callers.
 const quickBudget = 40 * time.Second
 
 // options holds the flags.
@@ -112,8 +112,8 @@ func (o options) check() error {
 	switch {
 	case o.rounds < 1:
 		return errors.New("--rounds: at least 1")
-	case o.window < leastWindow:
-		return fmt.Errorf("--time: at least %v", leastWindow)
+	case o.window < minWindow:
+		return fmt.Errorf("--time: at least %v", minWindow)
 	case o.messages < 1:
 		return errors.New("--messages: at least 1")
 	case (o.streams || o.mixed || o.storm || o.redo) && o.svg != "":
@@ -124,7 +124,7 @@ func (o options) check() error {
 	return nil
 }
 
-// run is the whole program, except for signals and the exit status.
+// run is main without signal handling and the exit status.
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	o, err := parse(args, stderr)
 	if err != nil {

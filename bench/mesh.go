@@ -10,8 +10,8 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// The echoes. They never block and therefore use rpc.Inline. Only meshWorker does not, to show the
-// cost of a handler that may block.
+// The echo methods. They never block, so they use rpc.Inline, except for meshWorker, which shows
+// the cost of a handler that may block.
 var (
 	meshRaw    = rpc.NewMethod[[]byte, []byte]("bench.Raw", rpc.Idempotent(), rpc.Inline())
 	meshWorker = rpc.NewMethod[[]byte, []byte]("bench.Worker", rpc.Idempotent())

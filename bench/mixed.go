@@ -14,10 +14,10 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Mixed load: one caller makes small calls while long replies arrive on the same connection. The
-// measurement shows how much longer the small calls take.
+// The mixed load measures how much large replies on the same connection delay one caller's small
+// calls.
 
-// mixedBulk is the length of the long replies, in bytes.
+// mixedBulk is the size of the large replies, in bytes.
 const mixedBulk = 100 << 20
 
 var meshBulk = rpc.NewMethod[[]byte, []byte]("bench.Bulk", rpc.Idempotent())
@@ -71,7 +71,7 @@ func runMixed(ctx context.Context, o options, stdout, stderr io.Writer) error {
 	return w.Flush()
 }
 
-// mixedRound measures small calls, first without and then with long replies beside them.
+// mixedRound measures small calls, first alone and then concurrently with large replies.
 func mixedRound(ctx context.Context, pair *meshPair, window time.Duration) (mixedRow, error) {
 	small := meshRawPeer{pair, meshRaw}.Caller(make([]byte, chartSize))
 	idle, err := smallCalls(small, window, 0)
@@ -105,7 +105,7 @@ func mixedRound(ctx context.Context, pair *meshPair, window time.Duration) (mixe
 	}, errors.Join(err, bulkErr)
 }
 
-// smallCalls makes calls for the time window after warm, and records how long each took.
+// smallCalls warms up for warm, then records call latencies for window.
 func smallCalls(call func() ([]byte, error), window, warm time.Duration) (*histogram, error) {
 	h := new(histogram)
 	from := time.Now().Add(warm)

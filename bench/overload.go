@@ -21,10 +21,10 @@ import (
 // The service under overload has a limited resource, like a pool of database connections: overSlots
 // slots, each of which is in use for overWork per call.
 const (
-	overSlots    = 8
-	overWork     = 5 * time.Millisecond
-	overPatience = 250 * time.Millisecond // timeout of the callers
-	overFactor   = 3                      // load as a multiple of the capacity
+	overSlots   = 8
+	overWork    = 5 * time.Millisecond
+	overTimeout = 250 * time.Millisecond // timeout of the callers
+	overFactor  = 3                      // load as a multiple of the capacity
 )
 
 // overRun is the result of one run: a measurement of the capacity, followed by overload.
@@ -40,9 +40,9 @@ type overRun struct {
 	Seconds  []float64      `json:"goodput_by_second"`
 }
 
-// overMethod is a call without retries, because the load must be exactly the given one.
+// overMethod has no retries, so that the offered load is exact.
 var overMethod = rpc.NewMethod[[]byte, []byte]("over.Work",
-	rpc.WithPolicy(rpc.CallPolicy{Timeout: overPatience, Retries: rpc.NoRetries}))
+	rpc.WithPolicy(rpc.CallPolicy{Timeout: overTimeout, Retries: rpc.NoRetries}))
 
 func runOverload(ctx context.Context, o options, stdout, stderr io.Writer) error {
 	length := 30 * time.Second
@@ -74,7 +74,7 @@ func runOverload(ctx context.Context, o options, stdout, stderr io.Writer) error
 	}
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "%d slots of %v, callers wait %v; %d times what it can do for %v: 10 %% critical, 60 %% default, 30 %% sheddable\n\n",
-		overSlots, overWork, overPatience, overFactor, length)
+		overSlots, overWork, overTimeout, overFactor, length)
 	align(&b, lines)
 	_, err := stdout.Write(b.Bytes())
 	return err

@@ -14,7 +14,7 @@ type Peer interface {
 	// returns the reply, which is valid until its next call. Neither side changes body. Caller
 	// itself does everything that is needed only once per caller.
 	Caller(body []byte) func() (reply []byte, err error)
-	// Close ends both sides. No call may be in flight.
+	// Close stops the client and the server. No call may be in flight.
 	Close()
 }
 
@@ -24,7 +24,7 @@ type peerType struct {
 	start func(ctx context.Context) (Peer, error)
 }
 
-// Names that the harness itself needs.
+// Names of the peers that the harness refers to.
 const (
 	limitName = "limit"
 	grpcName  = "grpc-go"

@@ -162,8 +162,8 @@ func buildConsistent(load float64) func([]router.Member, uint32) (placement, err
 	}
 }
 
-// newConsistent creates a placement. The library panics if the members have no room for all
-// partitions. newConsistent returns that as an error.
+// newConsistent creates a placement. The library panics if the partitions exceed the members' total
+// capacity; newConsistent returns an error instead.
 func newConsistent(members []router.Member, config consistent.Config) (p placement, err error) {
 	defer func() {
 		if r := recover(); r != nil {

@@ -31,8 +31,8 @@ type redoKind struct {
 	name    string
 	open    func(dir string, writers int) (redoLog, error)
 	fill    func(dir string, n int) error                                 // writes n entries and closes the log
-	recover func(dir string, each func(data []byte)) (err error)          // opens the log and passes on all entries
-	loop    func(dir string, writers int) (calls func() error, err error) // instead of open: one call for all writers
+	recover func(dir string, each func(data []byte)) (err error)          // opens the log and replays all entries
+	loop    func(dir string, writers int) (calls func() error, err error) // alternative to open: one call writes for all writers
 }
 
 // redoRow is the result for one kind of log and one number of writers.

@@ -58,7 +58,7 @@ func recoverBare(dir string, each func([]byte)) error {
 	return err
 }
 
-// ours is this project's log.
+// ours adapts internal/storage/wal to redoLog.
 type ours struct{ *wal.Log }
 
 func (o ours) Append(data []byte) error {
@@ -98,7 +98,7 @@ func recoverRedo(dir string, each func([]byte)) error {
 type raftWAL struct {
 	w    *raftwal.WAL
 	meta *metadb.BoltMetaDB // we must close it, because v0.4.0 leaves it open and locked
-	next uint64             // index; belongs to the goroutine that commits
+	next uint64             // next log index; owned by the committing goroutine
 
 	mu  sync.Mutex
 	cur *raftBatch

@@ -28,7 +28,7 @@ func writeTables(w io.Writer, rows []row) error {
 	return err
 }
 
-// writeTable writes one table with the names aligned to the left and the figures to the right.
+// writeTable writes one table with left-aligned names and right-aligned numbers.
 func writeTable(b *bytes.Buffer, rows []row) {
 	lines := [][]string{{"peer", "calls/s", "p50 µs", "p99 µs", "CPU µs/call", "allocs/call", "of the limit"}}
 	for _, r := range rows {
@@ -94,8 +94,8 @@ func grouped(v float64) string {
 	return s
 }
 
-// short formats a number with three digits, or with all digits before the point if there are more.
-// It returns "-" for 0, which means unknown.
+// short formats v with three significant digits, or as an integer if it has more. It returns "-"
+// for 0, which means unknown.
 func short(v float64) string {
 	switch {
 	case v == 0:

@@ -18,8 +18,8 @@ type plan struct {
 	callers []int
 	rounds  int
 	timing  timing
-	// budget is the time for the whole run. Each cell gets its share of what is left. 0 means that
-	// each cell takes the time in timing.
+	// budget limits the duration of the whole run; each cell gets an equal share of the remainder.
+	// If it is 0, each cell uses timing.
 	budget time.Duration
 }
 
@@ -33,11 +33,11 @@ type row struct {
 	P99     float64 `json:"p99_us"`
 	CPU     float64 `json:"cpu_us"` // 0 if the system does not provide it
 	Allocs  float64 `json:"allocs"`
-	Ratio   float64 `json:"ratio_to_limit,omitempty"` // 0 if the limit was not measured
+	Ratio   float64 `json:"ratio_to_limit,omitempty"` // 0 if the baseline was not measured
 }
 
-// leastWindow is the shortest meaningful window.
-const leastWindow = 25 * time.Millisecond
+// minWindow is the shortest meaningful measurement window.
+const minWindow = 25 * time.Millisecond
 
 // step is one measurement of a run.
 type step struct {
@@ -46,9 +46,9 @@ type step struct {
 	cell  cell
 }
 
-// steps returns the measurements of all rounds. Each round covers all cells. Within a cell the
-// peers follow each other, each time beginning with another one. The slowest cells come first: if
-// they exceed their share of a budget, the loss is spread over the many cells that follow.
+// steps returns the measurements of all rounds in order. Each round covers all cells and rotates
+// the order of the peers. The slowest cells come first, so that any overrun of the budget is spread
+// over the many cells that follow.
 func (p plan) steps() []step {
 	var all []step
 	for round := range p.rounds {
@@ -64,7 +64,7 @@ func (p plan) steps() []step {
 	return all
 }
 
-// run makes all measurements. The error says which of them failed. Those are missing in the rows.
+// run performs all measurements. Failed ones are listed in the error and omitted from the rows.
 func (p plan) run(ctx context.Context, progress io.Writer) ([]row, error) {
 	results := make(map[cell][]sample)
 	var failed []error
@@ -97,7 +97,7 @@ func (p plan) share(elapsed time.Duration, left int) timing {
 		return p.timing
 	}
 	each := (p.budget - elapsed) / time.Duration(left)
-	return timing{warm: each / 8, window: max(each/2, leastWindow)}
+	return timing{warm: each / 8, window: max(each/2, minWindow)}
 }
 
 // measureCell starts a peer, measures one cell and closes the peer.
@@ -136,7 +136,8 @@ func (p plan) rows(results map[cell][]sample) []row {
 	return out
 }
 
-// ratio returns the median of the ratios within each round, or 0 if the limit was not measured.
+// ratio returns the median over the rounds of the rate relative to the baseline, or 0 if the
+// baseline was not measured.
 func ratio(samples, limit []sample) float64 {
 	var ratios []float64
 	for _, s := range samples {

@@ -24,9 +24,9 @@ type scalingResult struct {
 }
 
 const (
-	scalingGC     = 400     // in per cent: simulated nodes live long, so collect rarely
-	scalingMemory = 8 << 30 // in bytes: beyond this, collect more often
-	scalingMost   = 2000    // largest number of nodes in one simulation
+	scalingGC       = 400     // GOGC; simulated nodes are long-lived, so collect rarely
+	scalingMemory   = 8 << 30 // soft memory limit, in bytes
+	scalingMaxNodes = 2000    // largest number of nodes in one simulation
 )
 
 // scalingSizes returns the default sizes to simulate.
@@ -37,8 +37,8 @@ func scalingSizes(quick bool) []int {
 	return []int{10, 30, 100, 200, 300}
 }
 
-// crashesFor returns the number of crashes to average: more in small meshes, where they cost
-// little.
+// crashesFor returns the number of crashes to average over. Small clusters get more, because they
+// are cheap to simulate.
 func crashesFor(nodes int) int { return min(max(3600/nodes, 3), 24) }
 
 // checkScaling replaces check for --scaling, where sizes are numbers of nodes.
@@ -47,8 +47,8 @@ func (o options) checkScaling() error {
 		return errors.New("--sizes: two at least, to fit anything to")
 	}
 	for _, n := range o.sizes {
-		if n <= simSeeds || n > scalingMost {
-			return fmt.Errorf("--sizes: %d is not within %d and %d nodes", n, simSeeds+1, scalingMost)
+		if n <= simSeeds || n > scalingMaxNodes {
+			return fmt.Errorf("--sizes: %d is not within %d and %d nodes", n, simSeeds+1, scalingMaxNodes)
 		}
 	}
 	return nil
@@ -127,7 +127,7 @@ func (r *scalingResult) report(o options, stdout io.Writer) error {
 	return err
 }
 
-// lawLines formats laws for people: the measurements and the extrapolation.
+// lawLines formats the laws as table rows, with measured and extrapolated values.
 func lawLines(laws []law) [][]string {
 	var sizes []float64
 	for i := range laws {

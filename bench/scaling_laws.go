@@ -7,7 +7,7 @@ import (
 	"github.com/meshnode/meshnode/membership"
 )
 
-// law describes how one figure depends on the number of members.
+// law describes how one metric scales with the number of members.
 type law struct {
 	Name     string    `json:"name"`
 	Unit     string    `json:"unit"`
@@ -17,17 +17,17 @@ type law struct {
 	Measured []float64 `json:"measured"`
 	Expected []float64 `json:"expected"`
 	Residual float64   `json:"residual"` // largest relative error
-	Far      []float64 `json:"far"`      // values at farSizes
+	Far      []float64 `json:"far"`      // extrapolated values at farSizes
 	at       term
 }
 
 // farSizes returns the numbers of members to extrapolate to.
 func farSizes() []float64 { return []float64{1e3, 1e4, 1e5} }
 
-// points are the measurements of one figure.
+// points are the measurements of one metric.
 type points struct{ sizes, values []float64 }
 
-// pointsOf returns the size and the figure of each row whose figure is above 0.
+// pointsOf extracts the size and value of each row, skipping values that are not positive.
 func pointsOf[T any](rows []T, size, value func(*T) float64) (p points) {
 	for i := range rows {
 		if v := value(&rows[i]); v > 0 {
@@ -37,29 +37,29 @@ func pointsOf[T any](rows []T, size, value func(*T) float64) (p points) {
 	return p
 }
 
-// lawBook collects laws and the first error.
-type lawBook struct {
+// lawSet collects laws and the first error.
+type lawSet struct {
 	laws []law
 	err  error
 }
 
 // formula adds a law that is known from the source code. derived adds one that follows from other
 // laws.
-func (b *lawBook) formula(name, unit, function string, p points, at term) term {
+func (b *lawSet) formula(name, unit, function string, p points, at term) term {
 	return b.put(law{Name: name, Unit: unit, Function: function, From: "formula", at: at}, p)
 }
 
-func (b *lawBook) derived(name, unit, function string, p points, at term) term {
+func (b *lawSet) derived(name, unit, function string, p points, at term) term {
 	return b.put(law{Name: name, Unit: unit, Function: function, From: "derived", at: at}, p)
 }
 
 // fit adds a law with fitted factors. function must have a formatting verb for each factor.
-func (b *lawBook) fit(name, unit, function string, p points, terms ...term) term {
+func (b *lawSet) fit(name, unit, function string, p points, terms ...term) term {
 	return b.fitBeyond(name, unit, function, p, func(float64) float64 { return 0 }, terms...)
 }
 
-// fitBeyond is fit for a figure with a known part. It fits only the rest.
-func (b *lawBook) fitBeyond(name, unit, function string, p points, known term, terms ...term) term {
+// fitBeyond is like fit for a metric with a known component. It fits only the remainder.
+func (b *lawSet) fitBeyond(name, unit, function string, p points, known term, terms ...term) term {
 	rest := points{sizes: p.sizes, values: make([]float64, len(p.values))}
 	for i, n := range p.sizes {
 		rest.values[i] = p.values[i] - known(n)
@@ -83,7 +83,7 @@ func (b *lawBook) fitBeyond(name, unit, function string, p points, known term, t
 }
 
 // put evaluates a law at the measured sizes and at farSizes, adds it, and returns its function.
-func (b *lawBook) put(l law, p points) term {
+func (b *lawSet) put(l law, p points) term {
 	l.Sizes, l.Measured = p.sizes, p.values
 	for i, n := range l.Sizes {
 		e := l.at(n)
@@ -99,7 +99,7 @@ func (b *lawBook) put(l law, p points) term {
 
 // meshLaws returns the laws of a whole mesh, based on the simulated rows.
 func meshLaws(rows []simRow) ([]law, error) {
-	var b lawBook
+	var b lawSet
 	of := func(value func(*simRow) float64) points {
 		return pointsOf(rows, func(r *simRow) float64 { return float64(r.Nodes) }, value)
 	}
@@ -119,17 +119,17 @@ func meshLaws(rows []simRow) ([]law, error) {
 			return 0 // too few to fill their packets
 		}
 		return r.FormPeak
-	}), mostGossip)
-	b.derived("all join: datagrams at full rate", "s", "the two above", points{}, func(n float64) float64 { return form(n) / mostGossip(n) })
+	}), maxGossip)
+	b.derived("all join: datagrams at full rate", "s", "the two above", points{}, func(n float64) float64 { return form(n) / maxGossip(n) })
 	b.fit("all join: from the last start until all agree", "s", "%.2f + %.4f N", of(func(r *simRow) float64 { return r.FormS }), one, linear)
 	b.fit("all join: streams of a node", "B", "%.0f N", of(func(r *simRow) float64 { return r.FormStreams }), linear)
 	b.fit("all join: streams of the busiest seed", "B", "%.1f N^2", of(func(r *simRow) float64 { return r.FormSeed }), square)
 
-	b.fitBeyond("one returns: until all route by it", "s", "q(N) + %.3f log2 N", of(func(r *simRow) float64 { return r.Join }), quietFor, rounds)
+	b.fitBeyond("one returns: until all route by it", "s", "q(N) + %.3f log2 N", of(func(r *simRow) float64 { return r.Join }), debounce, rounds)
 	joining := b.fit("one returns: datagrams of a node", "B", "%.0f R(N)", of(func(r *simRow) float64 { return r.JoinBytes }), repeats)
 	asking := b.fit("one returns: nodes that fetch its list", "", "%.3g N^2, at most N", of(func(r *simRow) float64 {
 		if r.Nodes < 100 {
-			return 0 // hardly ever a single one
+			return 0 // rarely even one
 		}
 		return r.Askers
 	}), square)
@@ -137,7 +137,7 @@ func meshLaws(rows []simRow) ([]law, error) {
 		return (listsOfReturn + listsOfSearch*min(n, asking(n))) * syncing(n) / 2
 	})
 	b.derived("one is new: streams of all", "B", "5/2 of a push/pull", points{}, func(n float64) float64 { return listsOfJoin / 2 * syncing(n) })
-	b.derived("joins that datagrams carry", "1/s", "the busiest second / a return", points{}, func(n float64) float64 { return mostGossip(n) / joining(n) })
+	b.derived("joins that datagrams carry", "1/s", "the busiest second / a return", points{}, func(n float64) float64 { return maxGossip(n) / joining(n) })
 
 	b.fit("a crash: datagrams of a node", "B", "%.0f R(N)", of(func(r *simRow) float64 { return r.CrashBytes }), repeats)
 	b.formula("a crash: probe and suspicion", "s", "2 + 4 log10 N", points{}, detection)
@@ -146,13 +146,13 @@ func meshLaws(rows []simRow) ([]law, error) {
 	b.derived("a crash: until all have", "s", "the two above", of(func(r *simRow) float64 { return r.All }), func(n float64) float64 { return first(n) + rest(n) })
 	b.formula("a crash: what membership promises", "s", "Profile.DetectionTime", points{},
 		func(n float64) float64 { return membership.LAN.DetectionTime(int(n)).Seconds() })
-	b.formula("a view waits for quiet, q(N)", "s", "0.005 max(1, N/50)", points{}, quietFor)
+	b.formula("a view waits for quiet, q(N)", "s", "0.005 max(1, N/50)", points{}, debounce)
 	return b.laws, b.err
 }
 
-// nodeLaws returns the laws for the cost of members to one node.
+// nodeLaws returns the laws for one node's resource usage as the cluster grows.
 func nodeLaws(rows []nodeRow) ([]law, error) {
-	var b lawBook
+	var b lawSet
 	of := func(value func(*nodeRow) float64) points {
 		return pointsOf(rows, func(r *nodeRow) float64 { return float64(r.Members) }, value)
 	}
@@ -165,7 +165,7 @@ func nodeLaws(rows []nodeRow) ([]law, error) {
 
 // tableLaws returns the laws of ownership tables, for each number of partitions.
 func tableLaws(rows []tableRow) ([]law, error) {
-	var b lawBook
+	var b lawSet
 	for _, p := range tablePartitions() {
 		of := func(value func(*tableRow) float64) points {
 			return pointsOf(rows, func(r *tableRow) float64 { return float64(r.Members) }, func(r *tableRow) float64 {

@@ -5,23 +5,23 @@ import (
 	"time"
 )
 
-// The values of profile lan in membership/profile.go. The measurements show whether they still
-// match. The others are those of memberlist.
+// The values of the membership profile lan and of memberlist's defaults. The measurements show
+// whether they still match.
 const (
 	probeEvery    = time.Second
 	gossipEvery   = 200 * time.Millisecond
 	gossipFanout  = 6
 	packetBytes   = 1400
 	pushPullLeast = 30 * time.Second
-	pushPullFlat  = 32 // up to this number of members, the interval is the shortest
+	pushPullFlat  = 32 // the push/pull interval grows above this cluster size
 	suspicionMult = 4
 	suspicionMax  = 6
 	retransmit    = 8
-	quietLeast    = 5 * time.Millisecond // from membership/member.go, up to quietFlat members
-	quietFlat     = 50
+	debounceMin   = 5 * time.Millisecond // membership's debounce delay, up to debounceFlat members
+	debounceFlat  = 50
 )
 
-// retransmits returns how often each node repeats a piece of news: memberlist's RetransmitMult *
+// retransmits returns how often each node retransmits a broadcast: memberlist's RetransmitMult *
 // ceil(log10(n+1)).
 func retransmits(n float64) float64 { return retransmit * math.Ceil(math.Log10(n+1)) }
 
@@ -46,26 +46,25 @@ func suspicion(n float64) float64 {
 // for random probes, expects 1/(1-e^-1) = e/(e-1) = 1.58 of them. The time itself is one period.
 func firstProbe(float64) float64 { return probeEvery.Seconds() }
 
-// signsPerSecond is how many empty packets a node sends so that restarted members find their
-// cluster: two in every two probe intervals (membership/candidate.go).
-const signsPerSecond = 1
+// beaconsPerSecond is the rate of the empty packets that a node sends so that restarted members
+// find their cluster: two per two probe intervals.
+const beaconsPerSecond = 1
 
-// quietFor returns how long a node waits for more news before it uses what it has heard, in
-// seconds.
-func quietFor(n float64) float64 { return quietLeast.Seconds() * max(1, n/quietFlat) }
+// debounce returns how long a node waits for further membership events before it applies a change,
+// in seconds.
+func debounce(n float64) float64 { return debounceMin.Seconds() * max(1, n/debounceFlat) }
 
-// detection returns the mean time, in seconds, until the first node declares a dead one dead. This
-// is the time until the probe, until the probe has failed, and of the suspicion.
+// detection returns the mean time from a crash until the first node declares the member dead, in
+// seconds: the wait for a probe, the probe's timeout and the suspicion timeout.
 func detection(n float64) float64 { return firstProbe(n) + probeEvery.Seconds() + suspicion(n) }
 
-// dropping returns the mean time, in seconds, until the first node drops a dead one. Before that,
-// it waits for more news.
-func dropping(n float64) float64 { return detection(n) + quietFor(n) }
+// dropping returns the mean time from a crash until the first node removes the member from its
+// view, in seconds.
+func dropping(n float64) float64 { return detection(n) + debounce(n) }
 
-// mostGossip returns the largest number of bytes that a node can send in datagrams per second.
-// These are full datagrams to its fanout in each interval, plus a probe and an answer that carry
-// news.
-func mostGossip(float64) float64 {
+// maxGossip returns the upper bound on a node's UDP traffic, in bytes per second: full datagrams to
+// its fanout in each gossip interval, plus a probe and an ack with piggybacked broadcasts.
+func maxGossip(float64) float64 {
 	return packetBytes * (gossipFanout/gossipEvery.Seconds() + 2/probeEvery.Seconds())
 }
 
@@ -74,10 +73,10 @@ func mostGossip(float64) float64 {
 // node checks that it was admitted.
 const listsOfJoin = 5.0
 
-// The number of member lists that are sent when a process returns. Its own join takes two exchanges
-// and eight lists, one of which it sends itself. Other nodes may search for the lost member after
-// it is back, but before they have heard of it. Each such search takes four lists, three of them
-// sent by the returned process: the node asks for the list, joins, and asks again.
+// The number of member lists sent when a process restarts. Its own join takes two exchanges and
+// eight lists, one of which it sends. Other nodes may try to reconnect to the member before they
+// learn that it is back. Each such attempt (fetch the list, join, fetch again) takes four lists,
+// three of them sent by the restarted process.
 const (
 	listsOfReturn   = 8.0
 	listsOfReturner = 1.0

@@ -20,21 +20,21 @@ import (
 	"github.com/meshnode/meshnode/router"
 )
 
-// nodeRow is the cost of a given number of members to one real node. The node learns of them in one
-// push/pull. The members are only names, and one responder answers the probes for all of them.
+// nodeRow is one real node's resource usage in a cluster of a given size. The node learns of the
+// other members in one push/pull. They are fake: one responder answers the probes for all of them.
 type nodeRow struct {
 	Members   int     `json:"members"`
-	Bytes     float64 `json:"bytes"`      // memory, after the news of the members has spread
+	Bytes     float64 `json:"bytes"`      // heap, after the join broadcasts have drained
 	SyncBytes float64 `json:"sync_bytes"` // size of its answer to a push/pull
 	SyncS     float64 `json:"sync_s"`     // duration of a push/pull with a peer that has the same members
 	ChangeS   float64 `json:"change_s"`   // processor time for the loss of one member, including the new table
 }
 
-// crowd is a node with simulated members. All of the members have the same address.
-type crowd struct {
+// fakeCluster is one real node plus fake members that share one address.
+type fakeCluster struct {
 	n       *node.Node
-	host    *simnet.Host  // the node's
-	outside *simnet.Stack // the members'
+	host    *simnet.Host  // runs the real node
+	outside *simnet.Stack // runs the fake members
 	packets net.PacketConn
 }
 
@@ -49,9 +49,9 @@ const (
 	crcType      = 12
 )
 
-func newCrowd(ctx context.Context) (*crowd, error) {
+func newFakeCluster(ctx context.Context) (*fakeCluster, error) {
 	net := simnet.New(simnet.Config{Seed: 1})
-	c := &crowd{host: net.Host("node", netip.MustParseAddr("10.0.0.1"))}
+	c := &fakeCluster{host: net.Host("node", netip.MustParseAddr("10.0.0.1"))}
 	c.outside = net.Host("members", netip.MustParseAddr("10.0.0.2")).Boot()
 	var err error
 	if c.packets, err = c.outside.ListenPacket(ctx, "10.0.0.2"+crowdPort); err != nil {
@@ -65,13 +65,13 @@ func newCrowd(ctx context.Context) (*crowd, error) {
 	return c, c.n.Start(ctx)
 }
 
-func (c *crowd) close() {
+func (c *fakeCluster) close() {
 	c.n.Close()
 	_ = c.packets.Close()
 }
 
 // answerPings answers every probe of the node, so that all members seem alive.
-func (c *crowd) answerPings() {
+func (c *fakeCluster) answerPings() {
 	b := make([]byte, 64<<10)
 	for {
 		n, from, err := c.packets.ReadFrom(b)
@@ -117,7 +117,7 @@ func states(first, count int, incarnation uint32, state membership.State) []byte
 	b := bytes.NewBuffer(labelled(pushPullType))
 	e := msgpack.NewEncoder(b)
 	e.SetSortMapKeys(true)
-	put := func(fields map[string]any) { _ = e.Encode(fields) } // a buffer accepts every write
+	put := func(fields map[string]any) { _ = e.Encode(fields) } // writing to a buffer cannot fail
 	put(map[string]any{"Nodes": count, "UserStateLen": 0, "Join": false})
 	params := router.Params{}.WithDefaults()
 	for i := first; i < first+count; i++ {
@@ -133,9 +133,9 @@ func states(first, count int, incarnation uint32, state membership.State) []byte
 	return b.Bytes()
 }
 
-// sync sends a push/pull. It returns the size of the answer in bytes and the time until the node
-// has processed the request. The node then ends the stream.
-func (c *crowd) sync(ctx context.Context, request []byte) (size int, took time.Duration, err error) {
+// sync sends a push/pull. It returns the size of the reply in bytes and the time until the node has
+// processed the request and closed the stream.
+func (c *fakeCluster) sync(ctx context.Context, request []byte) (size int, took time.Duration, err error) {
 	conn, err := c.outside.Dial(ctx, "10.0.0.1"+crowdPort)
 	if err != nil {
 		return 0, 0, err
@@ -151,7 +151,7 @@ func (c *crowd) sync(ctx context.Context, request []byte) (size int, took time.D
 }
 
 // fill reports the given number of members to the node and waits until the node routes to them.
-func (c *crowd) fill(ctx context.Context, members int) error {
+func (c *fakeCluster) fill(ctx context.Context, members int) error {
 	if _, _, err := c.sync(ctx, states(0, members, 1, membership.StateServing)); err != nil {
 		return err
 	}
@@ -159,7 +159,7 @@ func (c *crowd) fill(ctx context.Context, members int) error {
 }
 
 // await waits until the node's table has the given number of owners.
-func (c *crowd) await(ctx context.Context, owners int) error {
+func (c *fakeCluster) await(ctx context.Context, owners int) error {
 	for c.n.Table().Len() != owners {
 		select {
 		case <-time.After(time.Millisecond):
@@ -186,7 +186,7 @@ func (r *nodeRow) times(ctx context.Context) error {
 	const tries = 5
 	ctx, cancel := context.WithTimeout(ctx, 2*crowdTimeout)
 	defer cancel()
-	c, err := newCrowd(ctx)
+	c, err := newFakeCluster(ctx)
 	if err != nil {
 		return err
 	}
@@ -218,7 +218,7 @@ func (r *nodeRow) times(ctx context.Context) error {
 	return nil
 }
 
-// least returns the smaller of two times, in seconds. It ignores seconds if it is 0.
+// least returns the smaller of two durations, in seconds. It ignores seconds if it is 0.
 func least(seconds float64, d time.Duration) float64 {
 	if seconds == 0 {
 		return d.Seconds()
@@ -226,12 +226,12 @@ func least(seconds float64, d time.Duration) float64 {
 	return min(seconds, d.Seconds())
 }
 
-// memory measures in virtual time. It waits until the node no longer repeats the news of the
-// members and has forgotten it.
+// memory measures heap usage in virtual time, after the node has finished retransmitting the join
+// broadcasts and freed them.
 func (r *nodeRow) memory() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 24*time.Hour)
 	defer cancel()
-	c, err := newCrowd(ctx)
+	c, err := newFakeCluster(ctx)
 	if err != nil {
 		return err
 	}
@@ -244,7 +244,7 @@ func (r *nodeRow) memory() error {
 	for sent := uint64(0); ; {
 		time.Sleep(window)
 		now := c.host.Traffic().Packets
-		if float64(now-sent) <= (1.1+signsPerSecond)*window.Seconds() { // and one probe per second
+		if float64(now-sent) <= (1.1+beaconsPerSecond)*window.Seconds() { // and one probe per second
 			break
 		}
 		if sent = now; ctx.Err() != nil {

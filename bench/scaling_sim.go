@@ -16,28 +16,28 @@ type simRow struct {
 	Nodes int `json:"nodes"`
 
 	// While all nodes start, 20 ms apart.
-	FormS       float64 `json:"form_s"`         // from the last start until all agree
-	FormBytes   float64 `json:"form_bytes"`     // datagrams that a node sends until it is quiet
+	FormS       float64 `json:"form_s"`         // from the last start until convergence
+	FormBytes   float64 `json:"form_bytes"`     // UDP bytes that a node sends until gossip is idle
 	FormPeak    float64 `json:"form_peak_s"`    // the same, in the busiest second
 	FormStreams float64 `json:"form_streams"`   // bytes that a node sends in gossip streams, on average
 	FormSeed    float64 `json:"form_seed"`      // the same, for the node that sends most
 	QuietS      float64 `json:"form_quiet_s"`   // from the last start until only probes are sent
-	IdleBytes   float64 `json:"idle_bytes_s"`   // datagrams of a node while idle
+	IdleBytes   float64 `json:"idle_bytes_s"`   // UDP bytes per second of an idle node
 	IdlePackets float64 `json:"idle_packets_s"` //
 	SyncBytes   float64 `json:"sync_bytes"`     // of one push/pull, in both directions
 	SyncEvery   float64 `json:"sync_every_s"`   // measured interval between two push/pulls of a node
 	SyncRate    float64 `json:"sync_bytes_s"`   // bytes per second and node, in push/pulls
 
-	// Means over several crashes, each followed by the return of the same node.
+	// Means over several crashes, each followed by a restart of the same node.
 	Crashes    int     `json:"crashes"`
 	First      float64 `json:"first_s"`     // until one node has dropped it
 	All        float64 `json:"all_s"`       // until all nodes have dropped it
 	FirstErr   float64 `json:"first_err"`   // standard error of the mean
 	AllErr     float64 `json:"all_err"`     //
-	CrashBytes float64 `json:"crash_bytes"` // datagrams of a node, beyond those while idle
-	Join       float64 `json:"join_s"`      // from its start until all nodes route by it
-	JoinBytes  float64 `json:"join_bytes"`  // datagrams of a node, beyond those while idle
-	Askers     float64 `json:"join_askers"` // nodes that fetched its list because they had lost it
+	CrashBytes float64 `json:"crash_bytes"` // UDP bytes per node, above the idle rate
+	Join       float64 `json:"join_s"`      // from the restart until all nodes route to it
+	JoinBytes  float64 `json:"join_bytes"`  // UDP bytes per node, above the idle rate
+	Askers     float64 `json:"join_askers"` // nodes that fetched its member list while reconnecting
 	WallS      float64 `json:"wall_s"`      // real duration of the measurement
 }
 
@@ -53,10 +53,10 @@ type simRun struct {
 }
 
 const (
-	simSeeds    = 3 // the default of sim.Config; seeds do not crash
-	simStep     = 20 * time.Millisecond
-	simPatience = 20 * time.Minute // virtual
-	simQuiet    = 2 * time.Second
+	simSeeds   = 3 // the default of sim.Config; seeds do not crash
+	simStep    = 20 * time.Millisecond
+	simTimeout = 20 * time.Minute // virtual
+	simQuiet   = 2 * time.Second
 )
 
 // simulate measures a mesh of the given number of nodes.
@@ -79,7 +79,7 @@ func (r *simRun) measure(cfg sim.Config) error {
 	}
 	r.c = c
 	defer c.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), simPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), simTimeout)
 	defer cancel()
 	if err := r.form(ctx); err != nil {
 		return fmt.Errorf("%d nodes join: %w", cfg.Nodes, err)
@@ -127,16 +127,16 @@ func (r *simRun) form(ctx context.Context) error {
 	return err
 }
 
-// quiet waits until the nodes send only probes, their answers, and signs.
+// quiet waits until the nodes send only probes, acks and beacons.
 func (r *simRun) quiet() error {
-	for end := time.Now().Add(simPatience); time.Now().Before(end); {
+	for end := time.Now().Add(simTimeout); time.Now().Before(end); {
 		before := r.sent().Packets
 		time.Sleep(simQuiet)
-		if float64(r.sent().Packets-before) <= (2.05+signsPerSecond)*float64(r.row.Nodes)*simQuiet.Seconds() {
+		if float64(r.sent().Packets-before) <= (2.05+beaconsPerSecond)*float64(r.row.Nodes)*simQuiet.Seconds() {
 			return nil
 		}
 	}
-	return fmt.Errorf("%d nodes are not quiet after %v", r.row.Nodes, simPatience)
+	return fmt.Errorf("%d nodes are not quiet after %v", r.row.Nodes, simTimeout)
 }
 
 // idle measures for one push/pull interval. It first waits until every node has made its first
@@ -183,7 +183,7 @@ func (r *simRun) changes() error {
 		if err := r.c.Boot(i); err != nil {
 			return err
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), simPatience)
+		ctx, cancel := context.WithTimeout(context.Background(), simTimeout)
 		_, err = r.c.WaitConverged(ctx)
 		cancel()
 		if err != nil {
@@ -206,8 +206,7 @@ func (r *simRun) changes() error {
 	return nil
 }
 
-// beyondIdle returns the bytes of datagrams that each node has sent since start, on average, beyond
-// those that it sends while idle. nodes is the number of nodes.
+// beyondIdle returns the mean UDP bytes per node sent since start, above the idle rate.
 func (r *simRun) beyondIdle(before sim.Traffic, start time.Time, nodes float64) float64 {
 	sent := float64(r.sent().PacketBytes - before.PacketBytes)
 	return sent/nodes - r.row.IdleBytes*time.Since(start).Seconds()
@@ -216,7 +215,7 @@ func (r *simRun) beyondIdle(before sim.Traffic, start time.Time, nodes float64) 
 // dropped waits until no live node lists a dead one. It returns the times, in seconds, until the
 // first and until all live nodes had dropped it.
 func (r *simRun) dropped(name string) (first, all float64, err error) {
-	for start := time.Now(); time.Since(start) < simPatience; time.Sleep(simStep) {
+	for start := time.Now(); time.Since(start) < simTimeout; time.Sleep(simStep) {
 		live, out := 0, 0
 		for i := range r.c.Len() {
 			n := r.c.Node(i)

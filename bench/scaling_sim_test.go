@@ -10,9 +10,9 @@ import (
 	"testing"
 )
 
-// TestSimulatedNodesKeepToTheFunctions checks that real nodes match the functions in
+// TestSimulatedNodesMatchModel checks that real nodes match the functions in
 // scaling_model.go. They depend on the values of the profile.
-func TestSimulatedNodesKeepToTheFunctions(t *testing.T) {
+func TestSimulatedNodesMatchModel(t *testing.T) {
 	const nodes = 40
 	r, err := simulate(nodes, 2, 1)
 	if err != nil {
@@ -20,14 +20,14 @@ func TestSimulatedNodesKeepToTheFunctions(t *testing.T) {
 	}
 	every := pushPullEvery(nodes).Seconds()
 	switch {
-	case math.Abs(r.IdlePackets-2-signsPerSecond) > 0.02:
+	case math.Abs(r.IdlePackets-2-beaconsPerSecond) > 0.02:
 		t.Errorf("%v packets a second, want a probe, an answer and a sign", r.IdlePackets)
 	case math.Abs(r.SyncEvery-every) > 0.05*every:
 		t.Errorf("a push/pull every %v s, want %v", r.SyncEvery, every)
 	case r.First < suspicion(nodes) || r.First > suspicion(nodes)+6 || r.All < r.First:
 		t.Errorf("dropped by the first after %v s, by all after %v; the suspicion takes %v", r.First, r.All, suspicion(nodes))
-	case r.FormPeak > 1.02*mostGossip(nodes):
-		t.Errorf("%v B in a second, want at most %v", r.FormPeak, mostGossip(nodes))
+	case r.FormPeak > 1.02*maxGossip(nodes):
+		t.Errorf("%v B in a second, want at most %v", r.FormPeak, maxGossip(nodes))
 	case r.FormBytes <= 0 || r.CrashBytes <= 0 || r.JoinBytes <= 0 || r.Join <= 0 || r.SyncBytes <= 0:
 		t.Errorf("some figure is missing: %+v", r)
 	}

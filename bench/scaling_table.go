@@ -21,8 +21,7 @@ type tableRow struct {
 // tablePartitions returns the numbers of partitions to measure with.
 func tablePartitions() []uint32 { return []uint32{1 << 14, 1 << 16, 1 << 18} }
 
-// longTable is the time from which a table is built only once, rather than several times for a more
-// precise result.
+// longTable is the build time above which a table is built only once instead of several times.
 const longTable = time.Second
 
 func measureTables(ctx context.Context, members []int) ([]tableRow, error) {

@@ -35,16 +35,16 @@ func TestMeasureTable(t *testing.T) {
 	}
 }
 
-// madeUp returns rows that follow laws exactly.
-func madeUp() []simRow {
+// syntheticRows returns rows that follow the laws exactly.
+func syntheticRows() []simRow {
 	var rows []simRow
 	for _, nodes := range []int{10, 100, 300} {
 		n := float64(nodes)
 		rows = append(rows, simRow{
-			Nodes: nodes, FormS: 1 + n/100, FormBytes: 100 * n * retransmits(n), FormPeak: mostGossip(n), FormStreams: 200 * n, FormSeed: 60 * n * n,
+			Nodes: nodes, FormS: 1 + n/100, FormBytes: 100 * n * retransmits(n), FormPeak: maxGossip(n), FormStreams: 200 * n, FormSeed: 60 * n * n,
 			QuietS: 5, IdleBytes: 104, IdlePackets: 2, SyncBytes: 70 + 186*n, SyncEvery: pushPullEvery(nodes).Seconds(),
 			SyncRate: (70 + 186*n) / pushPullEvery(nodes).Seconds(), Crashes: 1, First: dropping(n),
-			All: dropping(n) + 0.03*rounds(n), CrashBytes: 180 * retransmits(n), Join: quietFor(n) + 0.08*rounds(n),
+			All: dropping(n) + 0.03*rounds(n), CrashBytes: 180 * retransmits(n), Join: debounce(n) + 0.08*rounds(n),
 			JoinBytes: 200 * retransmits(n), Askers: n * n / 1e6,
 		})
 	}
@@ -52,7 +52,7 @@ func madeUp() []simRow {
 }
 
 func TestLawsOfMadeUpRows(t *testing.T) {
-	laws, err := meshLaws(madeUp())
+	laws, err := meshLaws(syntheticRows())
 	if err != nil {
 		t.Fatal(err)
 	}

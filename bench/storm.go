@@ -15,20 +15,19 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// A storm of retries: some of the replies fail, and callers retry.
+// The retry storm: a fraction of calls fails, and callers retry.
 const (
 	stormRate  = 2000 // calls per second
 	stormTries = 3    // attempts for each call, at most
 )
 
-// stormCase is one way to retry, with a fraction of replies that fail. At the start of a storm, a
-// budget spends what it has saved in times without failures. So storms after such a time are
-// separate cases.
+// stormCase is a retry strategy and a failure rate. A retry budget starts a storm with the tokens
+// that it saved while healthy, so storms after a healthy period are separate cases.
 type stormCase struct {
 	Name    string  `json:"name"`
 	Failing float64 `json:"failing"`
-	After   bool    `json:"after_health"` // before the storm, no reply fails for the same length of time
-	bare    bool    // without a budget
+	After   bool    `json:"after_health"` // an equally long period without failures precedes the storm
+	bare    bool    // no retry budget
 }
 
 // stormCases returns the cases that runStorm measures.
@@ -50,8 +49,8 @@ func (c stormCase) expected() float64 { return 1 + c.Failing + c.Failing*c.Faili
 type stormRun struct {
 	stormCase
 	Calls    int     `json:"calls"`
-	Arrived  int     `json:"arrived"`  // at the server
-	Load     float64 `json:"load"`     // arrived calls relative to calls
+	Arrived  int     `json:"arrived"`  // attempts that reached the server
+	Load     float64 `json:"load"`     // attempts per call
 	Worst    float64 `json:"worst"`    // load in the worst second
 	Answered float64 `json:"answered"` // fraction of the calls that succeeded in the end
 }
@@ -133,15 +132,15 @@ func storm(ctx context.Context, c stormCase, length time.Duration) (stormRun, er
 	return r, err
 }
 
-// stormCalls makes calls at a fixed rate and waits for all of them. It calls tell after each second
-// and after the last call, with the number of calls so far and the number since the last tell. tell
-// may be nil.
-func stormCalls(ctx context.Context, n *node.Node, tries int, length time.Duration, tell func(calls, second int)) (answered int64, err error) {
+// stormCalls makes calls at a fixed rate and waits for all of them. It calls progress, if not nil,
+// after each second and after the last call, with the total number of calls and the number since
+// the previous report.
+func stormCalls(ctx context.Context, n *node.Node, tries int, length time.Duration, progress func(calls, second int)) (answered int64, err error) {
 	var good atomic.Int64
 	var wg sync.WaitGroup
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
-	calls, told, next := 0, 0, time.Second
+	calls, reported, next := 0, 0, time.Second
 	began := time.Now()
 	for passed := time.Duration(0); ctx.Err() == nil && passed < length; passed = time.Since(began) {
 		<-tick.C
@@ -155,13 +154,13 @@ func stormCalls(ctx context.Context, n *node.Node, tries int, length time.Durati
 				}
 			})
 		}
-		if tell != nil && passed >= next && calls > told {
-			tell(calls, calls-told)
-			told, next = calls, next+time.Second
+		if progress != nil && passed >= next && calls > reported {
+			progress(calls, calls-reported)
+			reported, next = calls, next+time.Second
 		}
 	}
-	if tell != nil && calls > told {
-		tell(calls, max(calls-told, stormRate)) // a part of a second must not count as the worst one
+	if progress != nil && calls > reported {
+		progress(calls, max(calls-reported, stormRate)) // a partial second must not count as the worst
 	}
 	wg.Wait()
 	return good.Load(), ctx.Err()

@@ -23,7 +23,7 @@ type Stream interface {
 	// Recv returns the next echoed message, which is valid until the next Recv. After the last
 	// message it returns io.EOF.
 	Recv() ([]byte, error)
-	// Close ends the client and the server. It cuts off a Send or Recv that is still running.
+	// Close stops the client and the server, and aborts any blocked Send or Recv.
 	Close()
 }
 
@@ -67,7 +67,7 @@ type streamSample struct {
 	rate, cpu, allocs, heap float64
 }
 
-// run measures all peers in each round, each time beginning with another one.
+// run measures all peers in each round, rotating their order.
 func (p streamPlan) run(ctx context.Context, progress io.Writer) ([]streamRow, error) {
 	results := make(map[string][]streamSample)
 	for round := range p.rounds {

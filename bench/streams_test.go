@@ -58,8 +58,8 @@ func (f *fakeStream) Recv() ([]byte, error) {
 
 func (*fakeStream) Close() {}
 
-// TestStreamFaultsShow uses streams that lose, duplicate or truncate the fifth message.
-func TestStreamFaultsShow(t *testing.T) {
+// TestStreamFaultsAreDetected uses streams that lose, duplicate or truncate the fifth message.
+func TestStreamFaultsAreDetected(t *testing.T) {
 	for name, fifth := range map[string]func(body []byte) [][]byte{
 		"lost":    func([]byte) [][]byte { return nil },
 		"doubled": func(body []byte) [][]byte { return [][]byte{body, body} },

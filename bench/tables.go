@@ -228,7 +228,7 @@ func heap() float64 {
 	return float64(m.HeapAlloc)
 }
 
-// placementTable formats the rows as a table for people.
+// placementTable formats the rows as a text table.
 func placementTable(rows []placementRow) []byte {
 	lines := [][]string{{
 		"", "3", "10", "100", "1000", "weighted 100", "1000", "join", "leave", "lookup ns", "allocs", "build ms", "update ms", "KiB",
