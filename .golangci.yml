@@ -166,6 +166,7 @@ linters:
             - $all
             - "!${base-path}/internal/checks/**"
             - "!${base-path}/internal/testcluster/**"
+            - "!${base-path}/cmd/meshnode/internal/clitest/**"
             - "!${base-path}/examples/**"
             - "!${base-path}/bench/**"
             - "!$test"
