@@ -215,7 +215,7 @@ func die(how string) error {
 
 // deeper overflows the stack.
 //
-//lint:ignore SA5007 that is what it is for
+//nolint:staticcheck // SA5007: that is what it is for
 func deeper(path []byte) error { return deeper(append(path, 0)) }
 
 // TestDeadly runs in a process of its own, because its handlers end it. It makes calls to them and

@@ -51,7 +51,7 @@ func TestEmbeddedAsJSON(t *testing.T) {
 		Seen
 	}{h, s})
 	asJSON(t, struct {
-		//lint:ignore SA5008 this odd tag is what the test is about
+		//nolint:staticcheck // SA5008: this odd tag is what the test is about
 		hid  `json:"-,"`
 		Seen `json:"A"`
 	}{h, s})
