@@ -48,7 +48,7 @@ go_test() {
 
 # test_logs TITLE: prints the last measurements that the tests logged.
 test_logs() {
-  sed -nE 's/^[[:space:]]+[a-z0-9_]+_test\.go:[0-9]+: /  /p' "$work/test-$1.log" | tail -n 40
+  sed -nE 's/^[[:space:]]+[a-z0-9_]+_test\.go:[0-9]+: /  /p' "$work/test-$1.log" | tail -n 60
 }
 
 # proctest TITLE TIMEOUT PATTERN [FLAGS...]: runs the matching tests of internal/checks/proctest.
