@@ -6,6 +6,11 @@ run:
   relative-path-mode: cfg
   allow-parallel-runners: true
 
+output:
+  formats:
+    text:
+      print-issued-lines: false
+
 issues:
   max-issues-per-linter: 0
   max-same-issues: 0
