@@ -109,7 +109,7 @@ func (p streamPlan) measure(ctx context.Context, peer streamType) (streamSample,
 		return streamSample{}, err
 	}
 	defer s.Close()
-	ctx, cancel := context.WithTimeoutCause(ctx, lost+time.Duration(p.messages)*100*time.Microsecond,
+	ctx, cancel := context.WithTimeoutCause(ctx, drainTimeout+time.Duration(p.messages)*100*time.Microsecond,
 		errors.New("the stream makes less than 10,000 messages/s"))
 	defer cancel()
 	bodies := streamBodies(p.size)
