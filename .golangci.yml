@@ -64,7 +64,7 @@ linters:
         #   6  cmd
         #   5  sim
         #   4  entity, outbox, gateway, prom, telemetry
-        #   3  node, client
+        #   3  node, node/client
         #   2  membership, admin, node/internal, internal
         #   1  certs, router, rpc, transport
         #
@@ -91,7 +91,6 @@ linters:
             - "${base-path}/membership/**"
             - "${base-path}/admin/**"
             - "${base-path}/node/**"
-            - "${base-path}/client/**"
             - "${base-path}/internal/**"
             - "!${base-path}/internal/checks/**"
             - "!${base-path}/internal/simulation/exact/**"
@@ -119,7 +118,7 @@ linters:
             - "!$test"
           deny:
             - &node {pkg: github.com/meshnode/meshnode/node$, desc: it is in a higher layer}
-            - &client {pkg: github.com/meshnode/meshnode/client, desc: it is in a higher layer}
+            - &client {pkg: github.com/meshnode/meshnode/node/client, desc: it is in a higher layer}
         layer-1:
           files:
             - "${base-path}/certs/**"
@@ -162,10 +161,11 @@ linters:
         memberlist:
           files:
             - $all
-            - "!${base-path}/membership/**"
+            - "!${base-path}/membership/internal/swim/**"
+            - "!${base-path}/bench/**"
             - "!$test"
           deny:
-            - {pkg: github.com/hashicorp/memberlist, desc: use package membership}
+            - {pkg: github.com/hashicorp/memberlist, desc: only the adapter membership/internal/swim may use it}
         test-support:
           files:
             - $all
@@ -219,7 +219,7 @@ linters:
       - path: (^|/)internal/|^examples/
         text: "^exported:"
       # transport implements transport.Network.
-      - path: ^(transport|internal/mesh|internal/checks|bench)/
+      - path: ^(transport|internal/checks|bench)/
         text: go through transport\.Network
       # Unix sockets do not cross the network.
       - path: ^cmd/

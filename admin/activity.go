@@ -6,32 +6,31 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Activity returns what a node does: the calls that it serves and makes, and what it has noticed
-// lately. Whoever asks again learns what has happened in between.
+// Activity returns a node's call counters and its recent events. Poll it to compute rates.
 var Activity = rpc.NewMethod[ActivityRequest, ActivityReply]("mesh.Activity", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 
 type (
-	// ActivityRequest says which events the caller knows.
+	// ActivityRequest selects the events to return.
 	ActivityRequest struct {
-		After uint64 `json:"after,omitempty"` // the Seq of the last one; 0: none
+		After uint64 `json:"after,omitempty"` // only events with a greater Seq
 	}
-	// ActivityReply is what a node does. Its counters count from the start of the node's process.
+	// ActivityReply is a snapshot of a node. Its counters count from the start of the node's process.
 	ActivityReply struct {
 		Node          string           `json:"node"`
 		Boot          string           `json:"boot"` // boot id of its process, 16 hex digits
 		Cluster       string           `json:"cluster"`
 		Ready         bool             `json:"ready"`
-		Why           string           `json:"why,omitempty"` // what it waits for, if not ready
+		Why           string           `json:"why,omitempty"` // the reason, if the node is not ready
 		Fingerprint   string           `json:"fingerprint"`   // of its table, 16 hex digits
 		MembersDigest string           `json:"members_digest"`
 		Partitions    uint32           `json:"partitions"`
 		AgeSeconds    float64          `json:"age_s"`              // since the start, to compare two replies
-		Serving       int              `json:"serving"`            // calls of peers and clients that it is serving now
+		Serving       int              `json:"serving"`            // in-flight inbound calls
 		Services      []string         `json:"services,omitempty"` // with handlers, by name
 		Methods       []MethodActivity `json:"methods"`            // by name; "other" is all beyond the first 200
 		Events        []Event          `json:"events"`             // the oldest first
 		App           *AppStatus       `json:"app,omitempty"`      // nil: the node has no app
-		// Proxy counts the responses of the node's HTTP proxy. Failed has those that no app gave.
+		// Proxy counts the responses of the node's HTTP proxy. Failed has the errors that it generated itself.
 		Proxy CallCounts `json:"proxy"`
 	}
 	// MethodActivity counts the calls of one method.
@@ -40,7 +39,7 @@ type (
 		Served CallCounts `json:"served"` // by handlers of the node
 		Made   CallCounts `json:"made"`   // by the node, each once, however many attempts it took
 	}
-	// CallCounts counts calls by how they ended and how long they took.
+	// CallCounts counts calls by result and latency.
 	CallCounts struct {
 		Calls  uint64            `json:"calls"`
 		Failed map[string]uint64 `json:"failed,omitempty"` // by code
@@ -48,7 +47,8 @@ type (
 		// are not inline.
 		Took []TimeCount `json:"took,omitempty"`
 	}
-	// TimeCount says how many calls took less than Below, and no less than the Below before it.
+	// TimeCount is a histogram bucket: the calls that took less than Below, and at least the previous
+	// bucket's Below.
 	TimeCount struct {
 		Below time.Duration `json:"below_ns"`
 		Calls uint64        `json:"calls"`
@@ -70,38 +70,38 @@ type TableChange struct {
 	Old      string    `json:"old"` // fingerprints, 16 hex digits
 	New      string    `json:"new"`
 	Owners   int       `json:"owners"`             // members in the new table
-	Services []string  `json:"services,omitempty"` // whose table it is, as far as the node knows their names; empty: of all
+	Services []string  `json:"services,omitempty"` // that use this table, if the node serves them; empty: all
 	Joined   []string  `json:"joined,omitempty"`   // members that only the new table has
 	Left     []string  `json:"left,omitempty"`     // gone from the new table, but not crashed
-	Crashed  []string  `json:"crashed,omitempty"`  // members that ended without announcing it
+	Crashed  []string  `json:"crashed,omitempty"`  // members that exited without announcing it
 	Changed  []string  `json:"changed,omitempty"`  // members with another weight or zone
 	Moved    int       `json:"moved"`              // partitions that changed their owner
-	Required int       `json:"required"`           // those that had to: to or from members that came or went
+	Required int       `json:"required"`           // the moves to or from members that joined or left
 	Gained   int       `json:"gained"`             // by the node
 	Lost     int       `json:"lost"`               // by the node
 }
 
 // The kinds of events.
 const (
-	EventSuspected = "suspected" // a member did not answer; it may yet do so
-	EventCrashed   = "crashed"   // a member was found dead
+	EventSuspected = "suspected" // a member failed a probe, and may still be alive
+	EventCrashed   = "crashed"   // a member was declared dead
 	EventLeft      = "left"      // a member has left gracefully
-	EventReturned  = "returned"  // a member that was found dead is back, and was never restarted
+	EventReturned  = "returned"  // a member that was declared dead is back, and was never restarted
 	EventMoved     = "moved"     // partitions have new owners
-	EventTakeover  = "takeover"  // the node served calls in the place of an owner that is gone
+	EventTakeover  = "takeover"  // the node served calls in place of an unreachable owner
 	EventMerged    = "merged"    // the node merged a member's copies of partitions into its own
 )
 
-// Event is something that a node has noticed.
+// Event is a membership or ownership event that a node has observed.
 type Event struct {
 	ID  uint64 `json:"id"`  // counts the events of the node's process, from 1
 	Seq uint64 `json:"seq"` // grows with every event, and when the Count of one grows
-	// At is when it happened, by the node's clock. Of a takeover or merge, it is the first.
+	// At is when it happened, by the node's clock. For takeovers and merges, it is the first one's time.
 	At        time.Time    `json:"at"`
 	Kind      string       `json:"kind"`                // one of those above
 	Member    string       `json:"member,omitempty"`    // that the event is about
 	Boot      string       `json:"boot,omitempty"`      // boot id of its process, 16 hex digits; empty: unknown
 	Count     int          `json:"count,omitempty"`     // calls that were taken over, or partitions that were merged
 	Conflicts int          `json:"conflicts,omitempty"` // keys that had changed in both merged copies
-	Change    *TableChange `json:"change,omitempty"`    // what moved
+	Change    *TableChange `json:"change,omitempty"`    // set for EventMoved
 }

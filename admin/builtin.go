@@ -4,7 +4,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// These are the methods that every node serves. The daemon's commands use them.
+// These are the methods that every node serves.
 var (
 	// Ping asks a node for its state. The goroutine that reads the connection answers it, so a live
 	// process answers even when it is busy.
@@ -33,7 +33,7 @@ type (
 		Boot        string `json:"boot"` // boot id of its process, 16 hex digits
 		Cluster     string `json:"cluster"`
 		Ready       bool   `json:"ready"`
-		Why         string `json:"why,omitempty"` // what it waits for, if not ready
+		Why         string `json:"why,omitempty"` // the reason, if the node is not ready
 		Members     int    `json:"members"`       // live ones
 		Owners      int    `json:"owners"`        // members in its table
 		Fingerprint string `json:"fingerprint"`   // of its table, 16 hex digits
@@ -58,8 +58,8 @@ type (
 	}
 	// MembersRequest asks for the members.
 	MembersRequest struct {
-		// Check makes the asked node probe the live members first, 256 at most, as it does before
-		// calls go past a silent one. Reach is then known and fresh.
+		// Check makes the asked node probe the live members first, 256 at most, so that
+		// MemberInfo.Reach is up to date.
 		Check bool `json:"check,omitempty"`
 	}
 	// MembersReply lists members, sorted by name.
@@ -100,7 +100,7 @@ type (
 	OwnerRequest struct {
 		Keys    []string `json:"keys"`
 		N       int      `json:"n"`                 // owners to return for each key; 0: 3
-		Service string   `json:"service,omitempty"` // whose keys; empty: those of the mesh itself
+		Service string   `json:"service,omitempty"` // empty: the cluster-wide table
 	}
 	// OwnerReply lists the owners in the order of the keys.
 	OwnerReply struct {
@@ -134,7 +134,7 @@ type (
 	}
 )
 
-// These constants say how a member can be reached by the node that is asked. See MemberInfo.Reach.
+// The values of MemberInfo.Reach.
 const (
 	ReachOK   = "ok"
 	ReachTCP  = "tcp only"

@@ -10,13 +10,12 @@ var (
 	Explain = rpc.NewMethod[ExplainRequest, ExplainReply]("mesh.Explain", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 	// Ring returns how a node's table divides the keys, and the latest changes of the table.
 	Ring = rpc.NewMethod[RingRequest, RingReply]("mesh.Ring", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
-	// Metrics returns everything that a node counts and times, in the text format of Prometheus.
+	// Metrics returns a node's metrics in the Prometheus text format.
 	Metrics = rpc.NewMethod[MetricsRequest, MetricsReply]("mesh.Metrics", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 )
 
 type (
-	// ExplainRequest names a key, and the service whose owners are meant. An empty Service stands
-	// for the mesh itself, whose keys belong to all members.
+	// ExplainRequest names a key and its service. An empty Service selects the cluster-wide table.
 	ExplainRequest struct {
 		Key     string `json:"key"`
 		Service string `json:"service,omitempty"`
@@ -25,7 +24,7 @@ type (
 	ExplainReply struct {
 		Node        string      `json:"node"`
 		Ready       bool        `json:"ready"`
-		Why         string      `json:"why,omitempty"` // what it waits for, if not ready
+		Why         string      `json:"why,omitempty"` // the reason, if the node is not ready
 		Key         string      `json:"key"`
 		Partition   uint32      `json:"partition"`
 		Owners      []OwnerInfo `json:"owners"` // the first is the owner; the others would take over in this order
@@ -46,9 +45,9 @@ type (
 	OwnerInfo struct {
 		Name   string `json:"name"`
 		Zone   string `json:"zone,omitempty"`
-		Passed bool   `json:"passed,omitempty"` // calls go past it now: it could not be reached
+		Passed bool   `json:"passed,omitempty"` // it is unreachable, so calls bypass it
 	}
-	// RingRequest names a service. An empty one stands for the mesh itself.
+	// RingRequest names a service. An empty one selects the cluster-wide table.
 	RingRequest struct {
 		Service string `json:"service,omitempty"`
 	}
@@ -61,8 +60,8 @@ type (
 		Spread      float64     `json:"spread"` // largest load of all: 1 is perfect balance
 		Bytes       int         `json:"bytes"`  // memory that the table takes
 		Shares      []ShareInfo `json:"shares"` // by name
-		// Changes are the latest, the last one last. There are none of a service that the asked
-		// node does not serve.
+		// Changes are the latest table changes, oldest first. A node records none for a service that
+		// it does not serve.
 		Changes []TableChange `json:"changes"`
 		// Waiting is the state that the asked node has yet to send or receive: that of all services
 		// if none was named.

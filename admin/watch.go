@@ -4,23 +4,23 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Watch tells a client which members there are, and what they serve: all of them first, and then
+// Watch streams the members and their services to a client: all of them first, and then
 // each change. From that, a client computes the same tables as the members.
 var Watch = rpc.NewStream[WatchRequest, WatchEvent]("mesh.Watch", rpc.Requires(rpc.RoleRead))
 
 type (
-	// WatchRequest is empty. A watch ends when its caller closes the stream.
+	// WatchRequest is empty. Close the stream to stop watching.
 	WatchRequest struct{}
 	// WatchEvent is a change of the members. If the reader is slow, one event has several changes.
-	// If it takes nothing for Limits.Transport.StallTimeout, the stream ends as Unavailable.
+	// If it reads nothing for Limits.Transport.StallTimeout, the stream fails with Unavailable.
 	WatchEvent struct {
-		Node       string        `json:"node"` // who tells
+		Node       string        `json:"node"` // the sender
 		All        bool          `json:"all,omitempty"`
 		Partitions uint32        `json:"partitions"`
 		Slack      int           `json:"slack_permille"`
 		Changed    []WatchMember `json:"changed,omitempty"` // or new; with All: every member
 		Gone       []string      `json:"gone,omitempty"`
-		// Fingerprint is that of the table of the mesh itself after the change, 16 hex digits.
+		// Fingerprint is that of the cluster-wide table after the change, 16 hex digits.
 		Fingerprint string `json:"fingerprint"`
 	}
 	// WatchMember is a live member.

@@ -1,43 +1,39 @@
-// Package node implements a member of the mesh that a program embeds. The node joins a cluster by
-// gossip, agrees with the other members on who owns which key, serves methods, and carries calls to
-// their destination.
+// Package node embeds a member of the mesh in your application. The node joins a cluster by gossip,
+// computes the same ownership tables as the other members, serves your methods, and routes your
+// calls.
 //
 //	n, err := node.New(node.Config{Name: "a", Bind: "10.0.0.1:7101", Seeds: []string{"10.0.0.2:7101"}})
 //	Hello.Handle(n, func(ctx context.Context, req *HelloRequest) (*HelloReply, error) { ... })
-//	err = n.Start(ctx)        // listens, joins, returns when ready
+//	err = n.Start(ctx) // listens, joins, and returns when ready
 //	defer n.Stop(context.Background())
 //	reply, err := Hello.Call(ctx, n, &HelloRequest{Name: "alice"}, rpc.Key("alice"))
 //
-// # Concurrency
+// Declare methods with package rpc. Package entity keeps one object per key, package client calls a
+// mesh without joining it, package admin has the built-in methods, and package prom exports metrics.
 //
-// All methods of Node and Client are safe for concurrent use. A node is new, running, stopping and
-// stopped, in this order only.
+// # Ownership
+//
+// The keys of a service are divided among the members that serve it. A node executes a keyed call
+// if its own table says that it owns the key. A fallback owner executes it in two cases only:
+//
+//   - Both the caller and the fallback owner have just failed to reach every earlier owner.
+//   - The method lets calls spill over from an overloaded owner.
+//
+// Gossip provides no mutual exclusion. During a network partition both sides may serve the same
+// key, and during a membership change two nodes may briefly disagree. docs/ownership.md has the
+// details. To move in-memory state with its keys, use [Node.HandOver].
 //
 // # Failures
 //
 // A keyed call goes to the owner by this node's table. What happens next depends on the failure:
 //
-//   - The peer does not own the key by its own table. It refuses without executing the call, which
-//     goes on to the owner that the peer names, at most twice in a row.
-//   - The owner cannot be reached. The call goes to the next owner at once.
-//   - Nobody executed the call for another reason. It is tried again until its deadline.
-//   - The outcome is unknown, because the connection broke after the call was sent. Calls of
-//     idempotent methods are tried again, within their retries and a budget. Others fail with
-//     Unavailable.
+//   - The peer's table names another owner. The call is redirected there, at most twice in a row.
+//   - The owner is unreachable. The call goes to a fallback owner at once.
+//   - The call was not executed for another reason. It is retried until its deadline.
+//   - The connection broke after the call was sent, so its outcome is unknown. Idempotent calls are
+//     retried within their policy and a retry budget. Others fail with Unavailable.
 //
-// # Who executes a keyed call
+// # Concurrency
 //
-// A node executes a keyed call if it owns the key by its own table at that moment. A next owner
-// does so in two cases only:
-//
-//   - The caller and the next owner both found every earlier owner silent just now.
-//   - The method lets calls spill over from an overloaded owner.
-//
-// docs/ownership.md has the details.
-//
-// Gossip provides no mutual exclusion. While the network is partitioned, both sides may serve the
-// same key. While the members change, two nodes may disagree for a moment.
-//
-// The keys of a service belong to the members that serve it. To move in-memory state with its keys,
-// use Node.HandOver.
+// All methods of Node are safe for concurrent use. A stopped node cannot be restarted.
 package node

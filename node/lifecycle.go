@@ -22,14 +22,14 @@ var (
 	ErrStopped = errors.New("node: stopped")
 )
 
-// lifecycle is new, running, stopping and stopped, in this order only.
+// lifecycle is the state of a node: new, running, stopping or stopped, in this order only.
 type lifecycle struct {
-	opening sync.Mutex // held while the node opens what shut will close
+	opening sync.Mutex // held while Start opens the port and gossip, which shut closes
 
 	mu       sync.Mutex
 	started  bool
 	stopping bool
-	cause    error         // why the node stops, if it was not asked to
+	cause    error         // the failure that stops the node; nil after Stop or Close
 	leaving  chan struct{} // closed when stopping is set
 	stopped  chan struct{} // closed when stopped
 	drains   []func(context.Context)
@@ -72,7 +72,7 @@ func (n *Node) beginStop() (first, running bool) {
 	return first, l.started
 }
 
-// fail records why the node stops, if it was not asked to.
+// fail records the failure that stops the node.
 func (l *lifecycle) fail(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -90,10 +90,10 @@ func (l *lifecycle) reason(err error) error {
 }
 
 // Start listens, joins the cluster, and returns when the node is ready. A ready node has found a
-// seed, if it was given any, and has seen as many members as it expects. Start stops the node again
-// if the cluster refuses it (its name is taken, or it has another cluster or key), or if ctx ends
-// first. The error says why. ctx does not bound the node's life. Stop ends it, or an older process
-// of the same name that turns up later: see Done.
+// seed, if it was given any, and has seen as many members as it expects. Start closes the node and
+// returns an error if the cluster rejects it (its name is taken, or its cluster name or gossip key
+// differs), or if ctx is done first. ctx does not limit how long the node runs. It runs until Stop,
+// or until it finds an older process with its name; see Done.
 //
 // When Start returns, the other members route to the node: all of them in a cluster of up to 64,
 // and the seed in a larger one, where the rest follow by gossip. Start skips a member that does not
@@ -103,26 +103,26 @@ func (n *Node) Start(ctx context.Context) error {
 		return err
 	}
 	if err := n.router.Join(ctx); err != nil {
-		return n.giveUp(ctx, err)
+		return n.abortStart(ctx, err)
 	}
 	n.router.AwaitRouted(ctx)
 	return nil
 }
 
-// giveUp ends a start that has failed with err, and returns the reason. That is ErrStopped if the
+// abortStart closes a node whose start has failed with err, and returns the reason. That is ErrStopped if the
 // start failed because the node was stopped.
-func (n *Node) giveUp(ctx context.Context, err error) error {
+func (n *Node) abortStart(ctx context.Context, err error) error {
 	if n.router.Stopping() && ctx.Err() == nil {
-		<-n.life.stopped // not Close, which would cut a Stop short
+		<-n.life.stopped // not Close, which would abort a Stop
 		return n.life.reason(ErrStopped)
 	}
 	n.Close()
 	return n.life.reason(err)
 }
 
-// Run starts the node and serves until ctx ends, a Leave arrives, or the cluster refuses the node.
-// Unlike Start, it looks for its seeds as long as it takes. Meanwhile the node answers that it is
-// not ready. When ctx ends, the node leaves gracefully, as Stop describes. Run returns nil if the
+// Run starts the node and serves until ctx is done, admin.Leave is called, or the cluster rejects
+// the node. Unlike Start, it retries its seeds indefinitely. Meanwhile the node reports that it is
+// not ready. When ctx is done, the node leaves gracefully, as Stop describes. Run returns nil if the
 // drain completes in time.
 func (n *Node) Run(ctx context.Context) error {
 	if err := n.open(ctx); err != nil {
@@ -155,24 +155,24 @@ func (n *Node) Done() <-chan struct{} { return n.life.stopped }
 // Stopping returns a channel that is closed when the node begins to stop, for whatever reason.
 func (n *Node) Stopping() <-chan struct{} { return n.life.leaving }
 
-// open opens the port and starts to answer. On an error it closes what it has opened.
+// open opens the port and starts serving. On an error it closes the node.
 func (n *Node) open(ctx context.Context) error {
 	if err := n.life.start(); err != nil {
 		return err
 	}
 	bounded, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(n.ctx, cancel)() // Stop waits for what is being opened
+	defer context.AfterFunc(n.ctx, cancel)() // Stop waits for openLocked
 	err := n.openLocked(bounded)
 	n.life.opening.Unlock()
 	if err != nil {
-		return n.giveUp(ctx, err)
+		return n.abortStart(ctx, err)
 	}
 	return nil
 }
 
-// openLocked runs with life.opening held, which keeps shut waiting. So it returns soon after the
-// end of ctx, whatever the program's own code does.
+// openLocked runs with life.opening held, which blocks shut. So it must return soon after ctx is
+// done, even if the PeerStore hangs.
 func (n *Node) openLocked(ctx context.Context) error {
 	port, err := portmux.Open(ctx, n.cfg.Network, n.cfg.Bind)
 	if err != nil {
@@ -219,7 +219,7 @@ func (n *Node) startGossip(ctx context.Context, port *portmux.Port) (*gossip.Clu
 		n.life.tasks.Go(func() { tracker.Run(n.ctx, n.guard, n.log) })
 		if len(known) > 0 {
 			n.log.Info().Int("peers", len(known)).Str("kept_in", knownAt).
-				Msg("joining by the peers that this node knew; it founds no cluster while they are remembered")
+				Msg("joining through the stored peers; this node will not bootstrap a cluster")
 		}
 	}
 	at, err := host.Choose(ctx, port.Addr(), cfg.Join.KnownPeers)
@@ -234,7 +234,7 @@ func (n *Node) startGossip(ctx context.Context, port *portmux.Port) (*gossip.Clu
 	return n.router.Start(cfg, knownAt)
 }
 
-// watch stops the node when membership finds that it must not go on.
+// watch stops the node when the membership reports a fatal error.
 func (n *Node) watch(failed <-chan error) {
 	select {
 	case err := <-failed:
@@ -247,6 +247,6 @@ func (n *Node) watch(failed <-chan error) {
 // fail stops the node because of an error that no caller waits for.
 func (n *Node) fail(err error) {
 	n.life.fail(err)
-	n.log.Error().Err(err).Msg("this node must stop")
+	n.log.Error().Err(err).Msg("stopping after a fatal error")
 	go n.Close() // in a goroutine, because Close waits for the task that calls fail
 }

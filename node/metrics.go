@@ -55,7 +55,7 @@ func (n *Node) collect(s *metrics.Sink) {
 	}
 }
 
-// collectState adds the values that go up and down.
+// collectState adds the gauges.
 func (n *Node) collectState(s *metrics.Sink) {
 	s.Family("meshnode_info", "Always 1. The labels name the node, its cluster and its zone, for joins with other metrics.", "name", "cluster", "zone")
 	s.Gauge(1, n.cfg.Name, n.cfg.Cluster, n.cfg.Zone)
@@ -71,13 +71,13 @@ func (n *Node) collectState(s *metrics.Sink) {
 		name, help string
 		value      float64
 	}{
-		{"meshnode_members", "Members that this node takes for alive, itself included. A fall means members that left, crashed or are cut off.", float64(len(v.Members.Members))},
-		{"meshnode_unreachable_members", "Members that calls of this node go past now, because it could not reach them. A value above 0 for longer than a crash takes to be noticed means a network that is cut in part.", float64(unreachable)},
-		{"meshnode_owners", "Members that own partitions by the table of this node. A value that differs between nodes for long means that they do not agree.", float64(v.Table.Len())},
-		{"meshnode_owned_partitions", "Partitions that this node owns by its table. A change goes with members that join or leave.", float64(len(v.Table.Owned(n.cfg.Name)))},
+		{"meshnode_members", "Live members in this node's view, itself included. A decrease means that members left, crashed or became unreachable.", float64(len(v.Members.Members))},
+		{"meshnode_unreachable_members", "Members that this node's calls bypass because they are unreachable. A value above 0 for longer than failure detection takes means a partial network partition.", float64(unreachable)},
+		{"meshnode_owners", "Members in this node's ownership table. A lasting difference between nodes means that their tables disagree.", float64(v.Table.Len())},
+		{"meshnode_owned_partitions", "Partitions that this node owns. Changes when members join or leave.", float64(len(v.Table.Owned(n.cfg.Name)))},
 		{"meshnode_ready", "1 if the node passes its readiness probe. 0 while it joins or leaves, or while its app is unhealthy.", oneIf(ready)},
-		{"meshnode_retry_budget", "Retries and hedges that the budget allows now. A fall to 0 means that many calls fail.", n.caller.BudgetLeft()},
-		{"meshnode_serving", "Calls of peers and clients that this node is serving now. A steady rise means handlers that hang or overload.", float64(n.router.Endpoint.Serving())},
+		{"meshnode_retry_budget", "Retries and hedges that the budget allows now. 0 means that many calls are failing.", n.caller.BudgetLeft()},
+		{"meshnode_serving", "In-flight inbound calls. A steady increase means blocked handlers or overload.", float64(n.router.Endpoint.Serving())},
 	} {
 		s.Family(g.name, g.help)
 		s.Gauge(g.value)

@@ -24,10 +24,10 @@ func (n *Node) HandleService(service string, fn ServiceFunc) error {
 	return n.server.HandleService(service, fn)
 }
 
-// SetServing says whether the application can serve. Use it when the process is well but its
+// SetServing announces whether the application can serve. Use it when the process is healthy but its
 // database, for example, is not. While the application cannot serve, the node owns no keys and gets
-// no calls to rpc.Any. It still routes its own calls, and calls that name it still reach it. The
-// news spreads by gossip, and calls that arrive until then are served. SetServing may be called
+// no calls to rpc.Any. It still routes its own calls, and calls to rpc.Peer still reach it. The
+// change spreads by gossip, and calls that arrive until then are served. SetServing may be called
 // before Start.
 func (n *Node) SetServing(can bool) error {
 	return n.router.SetServing(can)
@@ -36,8 +36,8 @@ func (n *Node) SetServing(can bool) error {
 // SetServiceServing is SetServing for one service. A service is what precedes the last dot of a
 // method's name: "greeter" for "greeter.Hello", and "example.orders.v1.Orders" for
 // "example.orders.v1.Orders.Get". If this node cannot serve it, the other members that serve it own
-// its keys. If none of them can, they keep its keys, and their handlers say what is wrong. Keys of
-// other services stay. The error means that no method can have such a service.
+// its keys. If none of them can, they keep its keys, and their handlers return the errors. The
+// keys of other services do not move. It fails if the name is invalid.
 func (n *Node) SetServiceServing(service string, can bool) error {
 	if !routing.ValidService(service) {
 		return fmt.Errorf("node: bad service name %.128q; want what precedes the last dot of a method's name", service)
@@ -64,13 +64,13 @@ func (n *Node) Readiness() (ready bool, why string) {
 // req is valid until the function returns. The context has the rpc.Info of the call.
 //
 // An error that is marked as not executed (rpc.Error.MarkNotExecuted) means that the function could
-// not hand the call on. The caller then sends it again, whatever its method, until another node
-// serves it or its time is up.
+// not deliver the call to its app. The caller then retries, even if the method is not idempotent,
+// until its deadline.
 type ServiceFunc func(ctx context.Context, method string, req []byte) (reply []byte, err error)
 
-// ServeMsgpackRPC serves MessagePack-RPC clients that connect to l, until the node ends. It is for
-// a Unix socket, whose file says who may connect. Its clients are admin and may serve methods. It
-// closes l, and returns nil when the node has ended, and otherwise the error of l.
+// ServeMsgpackRPC serves MessagePack-RPC clients that connect to l, until the node stops. It is
+// meant for a Unix socket that file permissions protect: its clients have the admin role and may serve
+// methods. It closes l. It returns nil when the node has stopped, and an error if l is closed earlier.
 func (n *Node) ServeMsgpackRPC(l net.Listener) error {
 	defer l.Close()
 	defer context.AfterFunc(n.ctx, func() { _ = l.Close() })()

@@ -26,7 +26,7 @@ func (w *slogWriter) Write(line []byte) (int, error) { return w.WriteLevel(zerol
 
 // WriteLevel implements zerolog.LevelWriter. zerolog reports its errors on stderr.
 func (w *slogWriter) WriteLevel(level zerolog.Level, line []byte) (n int, err error) {
-	defer func() { // the handler is the program's own
+	defer func() { // the handler is the application's code
 		if p := recover(); p != nil {
 			err = fmt.Errorf("the slog.Handler panicked: %v", p)
 		}

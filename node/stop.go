@@ -16,7 +16,7 @@ import (
 )
 
 // Stop leaves gracefully. It reports that the node is not ready, keeps serving for
-// Limits.ShutdownDelay, announces that the node leaves, and waits until the others route past it.
+// Limits.ShutdownDelay, announces that the node leaves, and waits until the others stop routing to it.
 // Then it hands off its state, runs the OnDrain functions, lets in-flight calls and streams finish,
 // and closes everything.
 //
@@ -26,7 +26,7 @@ import (
 // returns an error. Calls then fail because their connection is closed, and both ends of a stream
 // get Unavailable. Stop returns at most a second or two after the drain timeout. Further calls of
 // Stop return the result of the first one. A handler that calls Stop waits for itself until the
-// drain timeout; call Leave instead.
+// drain timeout; call admin.Leave instead.
 func (n *Node) Stop(ctx context.Context) error {
 	first, running := n.beginStop()
 	if !first {
@@ -43,15 +43,15 @@ func (n *Node) Stop(ctx context.Context) error {
 	defer cancel()
 	defer context.AfterFunc(n.ctx, cancel)()
 	handlers := make([]<-chan struct{}, 0, 2)
-	var err error // a node that has not started has none
+	var err error // stays nil if the node was not started
 	if cluster := n.router.Cluster(); running && cluster != nil {
 		drained, stateErr := n.leave(bounded, cluster)
 		handlers, err = append(handlers, drained), n.leaveError(ctx, bounded.Err(), stateErr)
 	}
 	n.life.drainErr = err
-	patience, cancel := context.WithDeadline(ctx, due) // bounded ends with the node
+	limit, cancel := context.WithDeadline(ctx, due) // unlike bounded, it outlives n.ctx
 	defer cancel()
-	n.shut(patience, handlers...)
+	n.shut(limit, handlers...)
 	return err
 }
 
@@ -120,25 +120,24 @@ func (n *Node) delayShutdown(ctx context.Context) {
 }
 
 const (
-	// partingShare is the part of the drain time, one tenth at its end, in which peers are told to
-	// send no new calls. It begins even if handlers that already run take longer.
-	partingShare = 10
-	// leaveTimeout bounds how long the announcement that this node leaves may take, after
-	// everything else has ended.
+	// goawayShare reserves the last tenth of the drain time for the goaway to peers, even if
+	// handlers are still running then.
+	goawayShare = 10
+	// leaveTimeout bounds the final gossip broadcast that this node has left.
 	leaveTimeout = time.Second
 )
 
-// leave performs the graceful part of a stop that other nodes notice. It returns a channel that is
-// closed when the handlers that ran at its beginning have returned, which may be later. The
-// error says which state was not handed off.
+// leave gives up the node's keys, drains it, and leaves the cluster. The channel is closed when the
+// handlers that were running at its start have returned, which may be later. The error says which
+// state was not handed off.
 func (n *Node) leave(ctx context.Context, cluster *gossip.Cluster) (handlers <-chan struct{}, err error) {
 	n.log.Info().Msg("leaving")
 	if err := cluster.SetState(membership.StateDraining); err != nil {
-		n.log.Warn().Err(err).Msg("could not announce that this node drains")
+		n.log.Warn().Err(err).Msg("failed to announce that this node is draining")
 	} else {
-		n.waitForgotten(ctx)
+		n.awaitUnrouted(ctx)
 	}
-	early, cancel := deadline.Shorten(ctx, partingShare)
+	early, cancel := deadline.Shorten(ctx, goawayShare)
 	defer cancel()
 	handlers = n.server.DrainHandlers()
 	drained := n.runDrains(ctx)
@@ -147,28 +146,28 @@ func (n *Node) leave(ctx context.Context, cluster *gossip.Cluster) (handlers <-c
 	}
 	deadline.AwaitAll(early, handlers, drained)
 	n.waitHooks(early)            // they learn that this node lost everything
-	n.server.Gateway.Drain(early) // first: its calls are calls of this process
+	n.server.Gateway.Drain(early) // first, because its clients call through the caller
 	calls, late := n.caller.Close(), n.server.CloseHandlers()
 	n.router.Endpoint.Drain(ctx)
 	n.waitHooks(ctx)
 	n.server.Gateway.Drain(ctx)
 	deadline.AwaitAll(ctx, handlers, drained, late, calls)
 	if ctx.Err() != nil {
-		n.log.Warn().Dur("drain_timeout_ms", n.cfg.Limits.DrainTimeout).Msg("ending calls and streams that have not finished")
+		n.log.Warn().Dur("drain_timeout_ms", n.cfg.Limits.DrainTimeout).Msg("aborting unfinished calls and streams")
 	}
-	word, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
+	broadcast, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
 	defer cancel()
 	defer context.AfterFunc(n.ctx, cancel)()
-	if err := cluster.Leave(word); err != nil {
-		n.log.Warn().Err(err).Msg("left without word")
+	if err := cluster.Leave(broadcast); err != nil {
+		n.log.Warn().Err(err).Msg("failed to broadcast the leave")
 	}
 	n.server.Gateway.DrainApps(ctx) // last, because handlers may have needed them
 	return handlers, err
 }
 
-// aside runs f, which makes calls. It returns when f has returned or ctx ends, because client
-// interceptors of the program may ignore ctx. shut waits a moment longer for f.
-func (n *Node) aside(ctx context.Context, f func()) {
+// runUntil runs f, which makes calls. It returns when f has returned or ctx is done, because the
+// application's client interceptors may ignore ctx. shut waits handlerGrace longer for f.
+func (n *Node) runUntil(ctx context.Context, f func()) {
 	over := make(chan struct{})
 	n.life.callbacks.Go(func() {
 		defer close(over)
@@ -177,28 +176,27 @@ func (n *Node) aside(ctx context.Context, f func()) {
 	deadline.AwaitAll(ctx, over)
 }
 
-// Close ends the node at once, as a crash would: the others are not told. It cuts short a Stop that
-// is in progress.
+// Close stops the node at once, as a crash would: it notifies no member and hands off no state. It
+// aborts a Stop that is in progress.
 func (n *Node) Close() {
 	if first, _ := n.beginStop(); !first {
 		n.cancel()
 		<-n.life.stopped
 		return
 	}
-	patience, cancel := context.WithTimeout(context.Background(), n.cfg.Limits.DrainTimeout)
+	limit, cancel := context.WithTimeout(context.Background(), n.cfg.Limits.DrainTimeout)
 	defer cancel()
-	n.shut(patience)
+	n.shut(limit)
 }
 
-// handlerGrace is how long shut waits for handlers, whose contexts it has ended, and for other code
-// of the program.
+// handlerGrace is how long shut waits for handlers, whose contexts it has canceled, and for the
+// application's other callbacks.
 const handlerGrace = time.Second
 
-// shut closes everything and waits for every goroutine, except those in code of the program that
-// ignores its context: handlers, interceptors and hooks. The given channels are closed when further
-// handlers have returned. The program's Memory may take until the end of patience, but at least as
-// long as handlers.
-func (n *Node) shut(patience context.Context, handlers ...<-chan struct{}) {
+// shut closes everything and waits for every goroutine, except for handlers, interceptors and hooks
+// that ignore their context. The given channels are closed when further handlers have returned. The
+// PeerStore may take until limit is done, but at least handlerGrace.
+func (n *Node) shut(limit context.Context, handlers ...<-chan struct{}) {
 	n.cancel()
 	n.life.opening.Lock()
 	defer n.life.opening.Unlock()
@@ -226,10 +224,10 @@ func (n *Node) shut(patience context.Context, handlers ...<-chan struct{}) {
 	select {
 	case <-ended:
 	case <-grace.Done():
-		n.log.Warn().Msg("stopped while handlers still run that do not heed their context")
+		n.log.Warn().Msg("stopped while handlers that ignore their context are still running")
 	}
 	n.server.Close()
-	n.awaitTasks(patience, grace)
+	n.awaitTasks(limit, grace)
 	close(n.life.stopped)
 	n.log.Info().Msg("stopped")
 }
@@ -243,33 +241,33 @@ func (n *Node) closePort() {
 }
 
 // awaitTasks waits for this node's own goroutines. Only one of them can take long: the one that
-// calls the program's Memory, which may wait for a disk.
-func (n *Node) awaitTasks(patience, grace context.Context) {
+// calls the PeerStore, which may wait for a disk.
+func (n *Node) awaitTasks(limit, grace context.Context) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		n.router.Wait()
 		n.life.tasks.Wait()
 	}()
-	deadline.AwaitAll(patience, done)
+	deadline.AwaitAll(limit, done)
 	deadline.AwaitAll(grace, done)
 	select {
 	case <-done:
-	case <-time.After(handlerGrace / 4): // the others end at once
-		n.log.Error().Msg("stopped while the peers of this node are still being remembered")
+	case <-time.After(handlerGrace / 4): // the others exit at once
+		n.log.Error().Msg("stopped while the peer store is still saving")
 	}
 }
 
 const (
-	forgetPoll    = 20 * time.Millisecond
-	forgetPing    = 500 * time.Millisecond
-	forgetTimeout = 3 * time.Second
+	agreePoll        = 20 * time.Millisecond
+	agreePingTimeout = 500 * time.Millisecond
+	agreeTimeout     = 3 * time.Second
 )
 
-// waitForgotten waits until every other member has the same table as this node, whose table no
+// awaitUnrouted waits until every other member has the same table as this node, whose table no
 // longer contains this node. After that no call is routed to it.
-func (n *Node) waitForgotten(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, forgetTimeout)
+func (n *Node) awaitUnrouted(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, agreeTimeout)
 	defer cancel()
 	out := func(v *routing.View) bool { return !v.Table.Has(n.cfg.Name) }
 	if n.router.WaitView(ctx, out) != nil {
@@ -277,7 +275,7 @@ func (n *Node) waitForgotten(ctx context.Context) {
 	}
 	for !n.othersAgree(ctx) {
 		select {
-		case <-time.After(forgetPoll):
+		case <-time.After(agreePoll):
 		case <-ctx.Done():
 			n.log.Warn().Msg("some members may still route to this node")
 			return
@@ -285,11 +283,11 @@ func (n *Node) waitForgotten(ctx context.Context) {
 	}
 }
 
-// othersAgree reports whether every other member has this node's table, as far as is known at the
-// end of ctx.
+// othersAgree reports whether every other member has this node's table, or false if ctx is
+// done first.
 func (n *Node) othersAgree(ctx context.Context) bool {
 	agreed := make(chan bool, 1)
-	n.aside(ctx, func() { agreed <- n.askFingerprints(ctx) })
+	n.runUntil(ctx, func() { agreed <- n.askFingerprints(ctx) })
 	select {
 	case yes := <-agreed:
 		return yes
@@ -300,7 +298,7 @@ func (n *Node) othersAgree(ctx context.Context) bool {
 
 // askFingerprints reports whether every other member has the fingerprint of this node's table.
 func (n *Node) askFingerprints(ctx context.Context) bool {
-	results, err := admin.Ping.Gather(ctx, n, &admin.PingRequest{}, rpc.Timeout(forgetPing))
+	results, err := admin.Ping.Gather(ctx, n, &admin.PingRequest{}, rpc.Timeout(agreePingTimeout))
 	if err != nil {
 		return false
 	}

@@ -39,7 +39,7 @@ type Cluster struct {
 	mu      sync.Mutex
 	members []*Member
 	cuts    []simnet.RuleID // rules added by Partition and Isolate
-	clients []client
+	clients []hostedClient
 	exited  []exitedProcess
 
 	tasks sync.WaitGroup // starting and closing nodes
@@ -177,7 +177,6 @@ func (c *Cluster) boot(ctx context.Context, m *Member, seeds []string, bootstrap
 	cfg := node.Config{
 		Name: m.Name, Bind: hostPort(m.host.Addr()), Seeds: seeds, Join: node.Join{Bootstrap: bootstrap}, Zone: m.Zone,
 		Profile: c.cfg.Profile, Table: c.cfg.Table, Network: stack, Logger: c.processLogger(stack),
-		Sim: node.Simulation{Seed: c.cfg.Seed*1_000_003 + uint64(m.Index)*1009 + uint64(m.process) + 1, Hooks: c.hooks(m)},
 	}
 	if c.cfg.Node != nil {
 		if err := runCallback("Config.Node of "+m.Name, func() { c.cfg.Node(m.Index, &cfg) }); err != nil {
@@ -185,6 +184,8 @@ func (c *Cluster) boot(ctx context.Context, m *Member, seeds []string, bootstrap
 		}
 	}
 	cfg.Interceptors.Server = append(cfg.Interceptors.Server, m.delayHandler)
+	seed := c.cfg.Seed*1_000_003 + uint64(m.Index)*1009 + uint64(m.process) + 1
+	cfg.Network = simhook.Network{Network: cfg.Network, Seed: seed, Hooks: c.hooks(m)}
 	n, err := node.New(cfg)
 	if err != nil {
 		return fmt.Errorf("sim: %s: %w", m.Name, err)

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/internal/simulation/simnet"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/sim/internal/control"
@@ -71,7 +72,7 @@ func (c *Cluster) runExtra(host *simnet.Host, salt uint64, cfg node.Config, run 
 	cfg.Profile, cfg.Table, cfg.Logger = c.cfg.Profile, c.cfg.Table, c.cfg.Logger
 	hooks := c.hooks(extra)
 	hooks.Published = nil
-	cfg.Sim = node.Simulation{Seed: c.cfg.Seed*1_000_003 + salt, Hooks: hooks}
+	cfg.Network = simhook.Network{Network: cfg.Network, Seed: c.cfg.Seed*1_000_003 + salt, Hooks: hooks}
 	n, err := node.New(cfg)
 	if err != nil {
 		return err

@@ -13,10 +13,10 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Method asks a node to make a call for a caller outside the mesh. The call keeps that role.
+// Method asks a node to make a call on behalf of the sender. The call keeps the sender's role.
 var Method = rpc.NewMethod[Request, Reply]("mesh.Forward", rpc.Requires(rpc.RoleRead))
 
-// Request is a call that a node is to carry into the mesh for a caller outside it. At most
+// Request is a call that a node makes on behalf of the sender. At most
 // one of Key, Peer and All names the destination. Without any, the call goes to any node.
 type Request struct {
 	Method     string            `json:"method"`
@@ -41,7 +41,7 @@ type Request struct {
 	Spill   float64 `json:"spill,omitempty"`
 }
 
-// NewRequest is what a client asks for its call.
+// NewRequest returns the request that forwards a call.
 func NewRequest(call *rpc.Call, body []byte, priority rpc.Priority) *Request {
 	policy := call.Spec.Policy()
 	req := &Request{
@@ -165,7 +165,7 @@ func unforwarded(err error) *Reply {
 	return &Reply{Answers: []Answer{{Code: e.Code, Message: e.Message, NotExecuted: true}}}
 }
 
-// ownMetadata is the prefix of the metadata keys that members use among themselves.
+// ownMetadata is the prefix of the metadata keys that are reserved for calls between members.
 const ownMetadata = "mesh-"
 
 // checkMetadata refuses metadata that are reserved for the mesh itself.
@@ -178,10 +178,10 @@ func (r *Request) checkMetadata() error {
 	return nil
 }
 
-// maxForwards is how many requests of Forward may lie within each other.
+// maxForwards is how many requests of Method may be nested.
 const maxForwards = 4
 
-// checkNesting bounds requests that forward Forward itself. Each level holds another copy of the
+// checkNesting bounds requests that forward Method itself. Each level holds another copy of the
 // body, and one with several destinations multiplies the calls.
 func (r *Request) checkNesting() error {
 	for depth := 1; r.Method == Method.Name(); depth++ {
@@ -238,7 +238,7 @@ func forwardMany(ctx context.Context, n Node, call *rpc.Call) *Reply {
 		one.Metadata = maps.Clone(call.Metadata)
 		one.Dest = rpc.Dest{Kind: rpc.ToPeer, Peer: peer}
 		wg.Go(func() {
-			// This answer stands if an interceptor ends the goroutine.
+			// This answer stands if an interceptor exits the goroutine.
 			reply.Answers[i] = Answer{Node: peer, Code: rpc.Internal, Message: "the call was cut short"}
 			a := forwardOne(ctx, n, &one)
 			a.Node = peer

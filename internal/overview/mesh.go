@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/node"
 )
 
 type (
@@ -33,11 +32,11 @@ type (
 	// Member is a member's gossiped state and the activity that it reported.
 	Member struct {
 		admin.MemberInfo
-		Answered bool            `json:"answered"`
-		Why      string          `json:"why,omitempty"` // why it is not ready
+		Answered bool             `json:"answered"`
+		Why      string           `json:"why,omitempty"` // why it is not ready
 		App      *admin.AppStatus `json:"app,omitempty"` // nil if it has no app or did not respond
-		Calls    float64         `json:"calls_s"`       // served per second, excluding built-in methods
-		Running  int             `json:"running"`       // in-flight inbound calls
+		Calls    float64          `json:"calls_s"`       // served per second, excluding built-in methods
+		Running  int              `json:"running"`       // in-flight inbound calls
 	}
 	// Silent is a live member whose activity query failed.
 	Silent struct {
@@ -72,15 +71,15 @@ type (
 	}
 	// Event is a cluster event. Reports of the same event from several nodes are merged.
 	Event struct {
-		ID        string            `json:"id"`
-		At        time.Time         `json:"at"`
-		Kind      string            `json:"kind"` // "joined", or a admin.Event kind
-		Member    string            `json:"member,omitempty"`
-		Count     int               `json:"count,omitempty"`     // failover calls, or partitions merged
-		Conflicts int               `json:"conflicts,omitempty"` // keys that had changed in both merged copies
+		ID        string             `json:"id"`
+		At        time.Time          `json:"at"`
+		Kind      string             `json:"kind"` // "joined", or a admin.Event kind
+		Member    string             `json:"member,omitempty"`
+		Count     int                `json:"count,omitempty"`     // failover calls, or partitions merged
+		Conflicts int                `json:"conflicts,omitempty"` // keys that had changed in both merged copies
 		Change    *admin.TableChange `json:"change,omitempty"`    // the routing table change
-		By        string            `json:"by,omitempty"`        // the node that observed it first
-		Seen      int               `json:"seen"`                // number of nodes that reported it
+		By        string             `json:"by,omitempty"`        // the node that observed it first
+		Seen      int                `json:"seen"`                // number of nodes that reported it
 		// Version is the value of a per-Poller counter when the event was added or last changed.
 		Version uint64 `json:"-"`
 	}

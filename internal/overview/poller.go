@@ -7,9 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -43,7 +42,7 @@ type Poller struct {
 // history holds a member's recent replies.
 type history struct {
 	replies []*admin.ActivityReply // from one boot, oldest first; at most window
-	seq     uint64                // sequence number of the last event received
+	seq     uint64                 // sequence number of the last event received
 }
 
 // forBoot returns the history if it belongs to the given boot id, or an empty one if the member has

@@ -18,10 +18,10 @@ type (
 )
 
 // Take waits for the turn at the node that owns a key. Call done to give it back. One caller in
-// the cluster has the turn at a time. It is for calls that may end the process that serves them:
-// made in turns, no other such call is in flight when that happens. Other calls are not held up.
+// the cluster has the turn at a time. It is for calls that may crash the process that serves
+// them: if they take turns, a crash identifies the call that caused it. Other calls do not wait.
 //
-// ctx bounds the wait only. The turn also ends when this node does. Errors are *rpc.Error.
+// ctx bounds the wait only. The turn is also released when n stops. Errors are *rpc.Error.
 func Take(ctx context.Context, n rpc.StreamCaller, key string) (done func(), err error) {
 	life, end := context.WithCancel(context.WithoutCancel(ctx))
 	waiting := context.AfterFunc(ctx, end)
@@ -29,7 +29,7 @@ func Take(ctx context.Context, n rpc.StreamCaller, key string) (done func(), err
 	if err != nil {
 		waiting()
 		end()
-		if ctx.Err() != nil { // not that life was canceled for it
+		if ctx.Err() != nil { // instead of the resulting cancellation
 			err = ctx.Err()
 		}
 		return nil, rpc.AsError(err)

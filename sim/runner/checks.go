@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/scenario"
 )
@@ -34,7 +34,7 @@ func (r *run) checkBlockedOf(ctx context.Context, i int, others []int) {
 	if n == nil || halted(i) {
 		return
 	}
-	reply, err := node.Members.Call(ctx, n, &node.MembersRequest{Check: true}, rpc.Peer(n.Name()))
+	reply, err := admin.Members.Call(ctx, n, &admin.MembersRequest{Check: true}, rpc.Peer(n.Name()))
 	if err != nil {
 		return
 	}
@@ -44,7 +44,7 @@ func (r *run) checkBlockedOf(ctx context.Context, i int, others []int) {
 		if j < 0 || m.State != "alive" || halted(others[j]) || halted(i) {
 			continue
 		}
-		r.check.check(invBlocked, m.Reach == node.ReachUDP || m.Reach == node.ReachNone,
+		r.check.check(invBlocked, m.Reach == admin.ReachUDP || m.Reach == admin.ReachNone,
 			"%s says %q of %s, to which TCP is blocked", n.Name(), m.Reach, m.Name)
 	}
 }

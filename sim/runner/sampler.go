@@ -91,7 +91,7 @@ func (s *sampler) takeSnapshot(now time.Time) snapshot {
 		}
 		l.live++
 		s.run.book.sample(i, n)
-		s.run.damping.extend(n.DampedUntil())
+		s.run.damping.extend(n.Internal().DampedUntil())
 		members := n.Members().Members
 		l.seen = append(l.seen, len(members))
 		if m.Paused() || s.run.truth.stopped(i, 0, now) {

@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/console"
 	"github.com/meshnode/meshnode/internal/overview"
-	"github.com/meshnode/meshnode/node"
 )
 
 // manyMembers returns a fake overview of a cluster with n members.
@@ -21,7 +21,7 @@ func manyMembers(n int) *overview.Mesh {
 	m := &overview.Mesh{At: time.Now(), Node: "node-1", Cluster: "large", Agree: true, Fingerprint: "911e25db9fbfe354", Partitions: 16384, Seconds: 5}
 	m.Silent = []overview.Silent{}
 	for i := range n {
-		one := overview.Member{Answered: true, Calls: 200 + 100*rand.Float64(), Running: rand.N(9), MemberInfo: node.MemberInfo{
+		one := overview.Member{Answered: true, Calls: 200 + 100*rand.Float64(), Running: rand.N(9), MemberInfo: admin.MemberInfo{
 			Name: nameOf(i), Addr: fmt.Sprintf("10.0.%d.%d:7101", i/100, i%100+1), State: "alive", Serving: "serving",
 			Zone: fmt.Sprintf("eu-%d", i%4+1), Weight: 1, Share: 1 / float64(n), Boot: fmt.Sprint(i), AgeSeconds: 86_400 * float64(i+1) / 9,
 		}}
@@ -77,7 +77,7 @@ func manyHandler(t *testing.T, n, takeovers int) http.Handler {
 				send("mesh", manyMembers(n))
 			}
 			if takeovers > 0 {
-				send("events", []overview.Event{{ID: fmt.Sprint(i), At: time.Now(), Kind: node.EventTakeover, Member: nameOf(rand.N(n)), Count: 3, By: "node-7", Seen: 1}})
+				send("events", []overview.Event{{ID: fmt.Sprint(i), At: time.Now(), Kind: admin.EventTakeover, Member: nameOf(rand.N(n)), Count: 3, By: "node-7", Seen: 1}})
 			}
 			<-ticker.C
 		}
@@ -90,9 +90,9 @@ func manyHandler(t *testing.T, n, takeovers int) http.Handler {
 		_ = json.NewEncoder(w).Encode([]any{map[string]any{"key": r.FormValue("key"), "partition": 4711, "owners": names}})
 	})
 	mux.HandleFunc("/v1/explain", func(w http.ResponseWriter, r *http.Request) {
-		members, frozenMember := []node.ExplainReply{}, manyMembers(n).Silent
+		members, frozenMember := []admin.ExplainReply{}, manyMembers(n).Silent
 		for i := range n - len(frozenMember) {
-			members = append(members, node.ExplainReply{Node: nameOf(i), Ready: true, Owners: []node.OwnerInfo{{Name: names[0]}}})
+			members = append(members, admin.ExplainReply{Node: nameOf(i), Ready: true, Owners: []admin.OwnerInfo{{Name: names[0]}}})
 		}
 		_ = json.NewEncoder(w).Encode(map[string]any{"key": r.FormValue("key"), "agree": len(frozenMember) == 0, "members": members, "silent": frozenMember})
 	})
@@ -102,11 +102,11 @@ func manyHandler(t *testing.T, n, takeovers int) http.Handler {
 
 // pastEvents returns an event of each kind for some members, the oldest first.
 func pastEvents(n int) (events []overview.Event) {
-	kinds := []string{"joined", node.EventSuspected, node.EventCrashed, node.EventReturned, node.EventTakeover, node.EventMoved, node.EventLeft}
+	kinds := []string{"joined", admin.EventSuspected, admin.EventCrashed, admin.EventReturned, admin.EventTakeover, admin.EventMoved, admin.EventLeft}
 	for i := range 7 * min(n, 20) {
 		e := overview.Event{ID: fmt.Sprint("past-", i), Kind: kinds[i%7], At: time.Now().Add(time.Duration(i-200) * time.Minute), Member: nameOf(i / 7), Count: i, By: "node-1", Seen: n - 1}
-		if e.Kind == node.EventMoved {
-			e.Change = &node.TableChange{At: e.At, Owners: n, Left: []string{e.Member}, Moved: 16384 / n}
+		if e.Kind == admin.EventMoved {
+			e.Change = &admin.TableChange{At: e.At, Owners: n, Left: []string{e.Member}, Moved: 16384 / n}
 		}
 		events = append(events, e)
 	}

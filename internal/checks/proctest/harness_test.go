@@ -15,8 +15,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -227,23 +228,23 @@ func (c *cluster) divergence(n int) string {
 	return strings.Join(said, "; ")
 }
 
-func (p *process) ping() (*node.PingReply, error) {
+func (p *process) ping() (*admin.PingReply, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	c, err := node.Dial(ctx, p.addr, node.ClientConfig{TLS: p.tls})
+	c, err := client.Dial(ctx, p.addr, client.Config{TLS: p.tls})
 	if err != nil {
 		return nil, err
 	}
 	defer c.Close()
-	return node.Ping.Call(ctx, c, &node.PingRequest{})
+	return admin.Ping.Call(ctx, c, &admin.PingRequest{})
 }
 
 // client returns a connection to p that is closed when the test finishes.
-func (c *cluster) client(p *process) *node.Client {
+func (c *cluster) client(p *process) *client.Client {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
-	cl, err := node.Dial(ctx, p.addr, node.ClientConfig{TLS: p.tls})
+	cl, err := client.Dial(ctx, p.addr, client.Config{TLS: p.tls})
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -252,9 +253,9 @@ func (c *cluster) client(p *process) *node.Client {
 }
 
 // owners returns the owner of each key, according to the node that cl is connected to.
-func owners(t *testing.T, cl *node.Client, keys []string) map[string]string {
+func owners(t *testing.T, cl *client.Client, keys []string) map[string]string {
 	t.Helper()
-	reply, err := node.Owner.Call(context.Background(), cl, &node.OwnerRequest{Keys: keys, N: 1})
+	reply, err := admin.Owner.Call(context.Background(), cl, &admin.OwnerRequest{Keys: keys, N: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -266,8 +267,8 @@ func owners(t *testing.T, cl *node.Client, keys []string) map[string]string {
 }
 
 // echo makes one keyed call and returns the name of the node that served it.
-func echo(ctx context.Context, cl *node.Client, key string) (string, error) {
-	reply, err := node.Echo.Call(ctx, cl, &node.EchoRequest{Data: key}, rpc.Key(key))
+func echo(ctx context.Context, cl *client.Client, key string) (string, error) {
+	reply, err := admin.Echo.Call(ctx, cl, &admin.EchoRequest{Data: key}, rpc.Key(key))
 	if err != nil {
 		return "", err
 	}

@@ -47,9 +47,9 @@ func TestJoiningUnreachable(t *testing.T) {
 		outcome   string
 		ends      bool
 	}{
-		{"--advertise of nobody, refused on both sides", []string{"--advertise", "10.77.0.250:7101"}, false, "nobody of this cluster answers there", false},
+		{"--advertise of nobody, refused on both sides", []string{"--advertise", "10.77.0.250:7101"}, false, "no node of this cluster answers there", false},
 		{"--advertise of a member, refused on both sides", []string{"--advertise", l.hosts[1].addr()}, false, "another process answers there", false},
-		{"its TCP port is shut, refused on both sides", nil, true, "nobody of this cluster answers there", false},
+		{"its TCP port is shut, refused on both sides", nil, true, "no node of this cluster answers there", false},
 		{"bound to 127.0.0.1 on another host, refused on both sides", []string{"--bind", "127.0.0.1:7101"}, false, "loopback address", true},
 	} {
 		if c.shut {
@@ -57,8 +57,8 @@ func TestJoiningUnreachable(t *testing.T) {
 		}
 		began := time.Now()
 		p := l.daemon(h, fmt.Sprintf("late-%d", i), append(c.args, "--join", l.hosts[0].addr())...)
-		waitForLog(t, 15*time.Second, p, "seed refuses", c.outcome)
-		waitForLog(t, 15*time.Second, members[0], "kept out a process", p.name, c.outcome)
+		waitForLog(t, 15*time.Second, p, "seed rejected", c.outcome)
+		waitForLog(t, 15*time.Second, members[0], "rejected a process", p.name, c.outcome)
 		checkDuration(t, c.situation, time.Since(began), 5*time.Second)
 		if c.ends {
 			if status := p.waitExit(t); status != 1 {
@@ -86,8 +86,8 @@ func TestJoiningByTCPAlone(t *testing.T) {
 	l.virtualNetwork.run("ip", "netns", "exec", h.ns, "iptables", "-A", "INPUT", "-p", "udp", "-j", "DROP")
 	p := l.daemon(h, "node-3", "--join", l.hosts[0].addr())
 	checkDuration(t, "a node whose UDP is shut is let in", l.waitConverged(20*time.Second, append(members, p)...), 10*time.Second)
-	waitForLog(t, 5*time.Second, p, "UDP between this node and a member does not get through")
-	waitForLog(t, 5*time.Second, members[0], "does not answer by UDP where it says")
+	waitForLog(t, 5*time.Second, p, "UDP is blocked between this node and a member")
+	waitForLog(t, 5*time.Second, members[0], "is reachable only by TCP")
 }
 
 // The nodes are bound to all addresses, on hosts that have the same address on one interface. They
@@ -127,7 +127,7 @@ func TestJoiningCrashLoop(t *testing.T) {
 			checkDuration(t, "a node crashes once, and owns its share again", l.waitConverged(20*time.Second, append(members, p)...), 5*time.Second)
 		}
 	}
-	waitForLog(t, 5*time.Second, p, "has come and gone again and again")
+	waitForLog(t, 5*time.Second, p, "this node is flapping")
 	took := l.waitConverged(30*time.Second, append(members, p)...)
 	checkDuration(t, "a node crashes twice, and owns its share again", took, 15*time.Second)
 	if took < 5*time.Second {

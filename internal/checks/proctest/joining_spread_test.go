@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/node"
 )
@@ -45,16 +46,16 @@ func (l *netCluster) cluster(count int, args ...string) []*process {
 }
 
 // members returns what a process knows about the members, by name.
-func (l *netCluster) members(p *process) map[string]node.MemberInfo {
+func (l *netCluster) members(p *process) map[string]admin.MemberInfo {
 	l.t.Helper()
 	var all []struct {
-		node.MemberInfo
+		admin.MemberInfo
 		Boot string `json:"boot"` // a number in MemberInfo
 	}
 	if err := l.query(p, &all, "members"); err != nil {
 		l.t.Fatal(err)
 	}
-	by := map[string]node.MemberInfo{}
+	by := map[string]admin.MemberInfo{}
 	for _, m := range all {
 		by[m.Name] = m.MemberInfo
 	}
@@ -129,7 +130,7 @@ func TestJoiningTCPOnly(t *testing.T) {
 	l.block("udp", nil, l.hosts...)
 	began := time.Now()
 	eventually(t, time.Minute, func() bool {
-		return l.members(all[1])["node-1"].Reach == node.ReachTCP
+		return l.members(all[1])["node-1"].Reach == admin.ReachTCP
 	}, func() string { return fmt.Sprint(l.members(all[1])) })
 	checkDuration(t, "UDP blocked: members says so", time.Since(began), 10*time.Second)
 	last := l.daemon(l.hosts[4], "node-5", "--join", l.hosts[0].addr())
@@ -139,7 +140,7 @@ func TestJoiningTCPOnly(t *testing.T) {
 	}
 	checkDuration(t, "UDP blocked: a leave is known to all", l.waitConverged(time.Minute, all...), 10*time.Second)
 	for _, p := range all {
-		if n := strings.Count(p.log.String(), "UDP packets to members do not get through"); n > 3 {
+		if n := strings.Count(p.log.String(), "members are reachable by TCP but not UDP"); n > 3 {
 			t.Errorf("%s said %d times that UDP is blocked", p.name, n)
 		}
 	}
@@ -154,17 +155,17 @@ func TestJoiningUDPOnly(t *testing.T) {
 	l.block("tcp", l.hosts[1], l.hosts[0])
 	began := time.Now()
 	reach := func() bool {
-		return l.members(all[0])["node-2"].Reach == node.ReachUDP && l.members(all[1])["node-1"].Reach == node.ReachUDP
+		return l.members(all[0])["node-2"].Reach == admin.ReachUDP && l.members(all[1])["node-1"].Reach == admin.ReachUDP
 	}
 	eventually(t, time.Minute, reach, func() string { return fmt.Sprint(l.members(all[0]), l.members(all[1])) })
 	checkDuration(t, "TCP blocked between two: members says so", time.Since(began), 5*time.Second)
-	if r := l.members(all[2])["node-1"].Reach; r != node.ReachOK {
+	if r := l.members(all[2])["node-1"].Reach; r != admin.ReachOK {
 		t.Errorf("the third reaches the first: %q", r)
 	}
 	l.heal(l.hosts)
 	l.waitConverged(time.Minute, all...)
 	eventually(t, time.Minute, func() bool {
-		return l.members(all[0])["node-2"].Reach == node.ReachOK && l.members(all[1])["node-1"].Reach == node.ReachOK
+		return l.members(all[0])["node-2"].Reach == admin.ReachOK && l.members(all[1])["node-1"].Reach == admin.ReachOK
 	}, func() string { return fmt.Sprint(l.members(all[0]), l.members(all[1])) })
 }
 

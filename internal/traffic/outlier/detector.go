@@ -11,14 +11,14 @@ import (
 
 // Config sets when a node is ejected. Zero fields stand for the defaults.
 type Config struct {
-	Failures int           // consecutive failures that eject a node; default 5
-	Interval time.Duration // time between comparisons; default 5 s
-	Volume   uint64        // calls in an interval that a node needs to be compared; default 50
-	Sigmas   float64       // standard deviations below the mean success rate that eject a node; default 1.9
-	Slower   float64       // multiple of the median latency that ejects a node; default 5
-	Base     time.Duration // length of the first ejection; default 5 s
-	Most     time.Duration // length of the longest ejection; default 5 min
-	Share    float64       // largest share of the nodes that may be ejected at a time; default a third
+	Failures     int           // consecutive failures that eject a node; default 5
+	Interval     time.Duration // time between comparisons; default 5 s
+	Volume       uint64        // calls in an interval that a node needs to be compared; default 50
+	Sigmas       float64       // standard deviations below the mean success rate that eject a node; default 1.9
+	Slower       float64       // multiple of the median latency that ejects a node; default 5
+	BaseEjection time.Duration // length of the first ejection; default 5 s
+	MaxEjection  time.Duration // length of the longest ejection; default 5 min
+	Share        float64       // largest share of the nodes that may be ejected at a time; default a third
 }
 
 func (c *Config) setDefaults() {
@@ -27,8 +27,8 @@ func (c *Config) setDefaults() {
 	c.Volume = cmp.Or(c.Volume, 50)
 	c.Sigmas = cmp.Or(c.Sigmas, 1.9)
 	c.Slower = cmp.Or(c.Slower, 5)
-	c.Base = cmp.Or(c.Base, 5*time.Second)
-	c.Most = cmp.Or(c.Most, 5*time.Minute)
+	c.BaseEjection = cmp.Or(c.BaseEjection, 5*time.Second)
+	c.MaxEjection = cmp.Or(c.MaxEjection, 5*time.Minute)
 	c.Share = cmp.Or(c.Share, 1.0/3)
 }
 
@@ -147,7 +147,7 @@ func (d *Detector) ejectLocked(p *Peer, now time.Duration) {
 		return
 	}
 	p.ejections++
-	wait := min(d.cfg.Base*time.Duration(p.ejections), d.cfg.Most)
+	wait := min(d.cfg.BaseEjection*time.Duration(p.ejections), d.cfg.MaxEjection)
 	p.ejectedUntil.Store(int64(now + wait))
 	p.failures.Store(int64(d.cfg.Failures) - 1) // one more failure after the ejection ejects it again
 	d.ejections.Add(1)

@@ -13,11 +13,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/outboxcmd"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
-	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/outbox"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -141,17 +142,17 @@ func completeMethods(_ *cobra.Command, args []string, _ string) ([]string, cobra
 		return nil, cobra.ShellCompDirectiveDefault
 	}
 	return []string{
-		node.Ping.Name(), node.Echo.Name(), node.Members.Name(), node.Owner.Name(), node.Explain.Name(), node.Ring.Name(),
-		node.Statistics.Name(), node.Metrics.Name(),
+		admin.Ping.Name(), admin.Echo.Name(), admin.Members.Name(), admin.Owner.Name(), admin.Explain.Name(), admin.Ring.Name(),
+		admin.Stats.Name(), admin.Metrics.Name(),
 	}, cobra.ShellCompDirectiveNoFileComp
 }
 
 // buildRequest converts the flags and arguments into a request for mesh.Forward.
-func buildRequest(a *cli.App, cmd *cobra.Command, f *callFlags, args []string) (*node.ForwardRequest, error) {
+func buildRequest(a *cli.App, cmd *cobra.Command, f *callFlags, args []string) (*forward.Request, error) {
 	if _, err := rpc.Untyped(args[0]); err != nil {
 		return nil, cli.Usagef("%s", rpc.AsError(err).Message)
 	}
-	req := &node.ForwardRequest{Method: args[0], Idempotent: f.idempotent}
+	req := &forward.Request{Method: args[0], Idempotent: f.idempotent}
 	if err := f.destination(cmd, req); err != nil {
 		return nil, err
 	}
@@ -181,7 +182,7 @@ func buildRequest(a *cli.App, cmd *cobra.Command, f *callFlags, args []string) (
 }
 
 // destination stores the call's destination in req. It fails unless exactly one was given.
-func (f *callFlags) destination(cmd *cobra.Command, req *node.ForwardRequest) error {
+func (f *callFlags) destination(cmd *cobra.Command, req *forward.Request) error {
 	changed := cmd.Flags().Changed
 	var given []string
 	for name, meant := range map[string]bool{"key": true, "peer": true, "all": f.all, "any": true} {
@@ -205,7 +206,7 @@ func (f *callFlags) destination(cmd *cobra.Command, req *node.ForwardRequest) er
 }
 
 // callDurably enqueues req in the outbox of the node at --addr.
-func callDurably(ctx context.Context, a *cli.App, req *node.ForwardRequest, f *callFlags) error {
+func callDurably(ctx context.Context, a *cli.App, req *forward.Request, f *callFlags) error {
 	if !req.Keyed {
 		return cli.Usagef("--durable requires --key")
 	}
@@ -218,7 +219,7 @@ func callDurably(ctx context.Context, a *cli.App, req *node.ForwardRequest, f *c
 	}, !f.noWait && f.delay == 0, f.timeout)
 }
 
-func runCall(ctx context.Context, a *cli.App, req *node.ForwardRequest, timeout time.Duration) error {
+func runCall(ctx context.Context, a *cli.App, req *forward.Request, timeout time.Duration) error {
 	c, err := a.Dial(ctx)
 	if err != nil {
 		return cli.CallFailure(err, true)
@@ -253,7 +254,7 @@ type answerJSON struct {
 	ElapsedUS int64           `json:"elapsed_us"`
 }
 
-func toJSON(a *node.ForwardAnswer) answerJSON {
+func toJSON(a *forward.Answer) answerJSON {
 	out := answerJSON{Node: a.Node, ElapsedUS: a.ElapsedUS}
 	if a.Code != rpc.OK {
 		out.Error = &cli.ErrorJSON{Code: a.Code.String(), Message: a.Message, NotExecuted: new(a.NotExecuted)}
@@ -282,7 +283,7 @@ func printAnswer(a *cli.App, answer answerJSON) error {
 }
 
 // printAnswers prints the result of a call to all nodes. It returns an error if any node failed.
-func printAnswers(a *cli.App, answers []node.ForwardAnswer) error {
+func printAnswers(a *cli.App, answers []forward.Answer) error {
 	all := make([]answerJSON, len(answers))
 	failed, notExecuted := 0, true
 	for i := range answers {

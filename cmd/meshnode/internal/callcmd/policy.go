@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
-	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -34,7 +34,7 @@ func (f *policyFlags) add(cmd *cobra.Command) {
 }
 
 // apply copies the flags into req. It returns a usage error for flags that conflict with req.
-func (f *policyFlags) apply(req *node.ForwardRequest) error {
+func (f *policyFlags) apply(req *forward.Request) error {
 	switch {
 	case f.ownerOnly && !req.Keyed:
 		return cli.Usagef("--owner-only requires --key")

@@ -8,9 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
-	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -56,7 +57,7 @@ func newRoute(a *cli.App) *cobra.Command {
 	flags.StringVarP(&f.keys, "keys", "k", "", "`file` with one key per line, or - for standard input")
 	a.AnyAddrFlag(cmd)
 	cli.Flag(cmd, &f.parallel, "parallel", "p", "64", "keep `n` calls in flight", cli.ParseCount(1, 10_000))
-	flags.StringVar(&f.method, "method", node.Echo.Name(), "`name` of the method to call")
+	flags.StringVar(&f.method, "method", admin.Echo.Name(), "`name` of the method to call")
 	cli.Flag(cmd, &f.timeout, "timeout", "t", "5s", "fail each call after this `duration`", cli.ParseTimeout)
 	a.OutputFlag(cmd)
 	return cmd
@@ -86,7 +87,7 @@ func runRoute(ctx context.Context, a *cli.App, f *routeFlags) error {
 		return cli.Failf(rpc.InvalidArgument, "%s contains no keys", f.keys)
 	}
 	report := t.report(elapsed, keys.empty)
-	if shares, err := node.Members.Call(ctx, c, &node.MembersRequest{}); err == nil {
+	if shares, err := admin.Members.Call(ctx, c, &admin.MembersRequest{}); err == nil {
 		report.setShares(shares.Members)
 	}
 	if err := a.Print(report, report.lines()...); err != nil {
@@ -130,11 +131,11 @@ func routeAll(ctx context.Context, keys *keyReader, workers int, fn func(key str
 
 // routeOne calls the owner of key and returns the name of the node that replied.
 func routeOne(ctx context.Context, c rpc.Caller, f *routeFlags, key string) (string, error) {
-	if f.method == node.Echo.Name() {
+	if f.method == admin.Echo.Name() {
 		by, err := cli.EchoKey(ctx, c, key, rpc.Timeout(f.timeout))
 		return by.Node, err
 	}
-	answers, err := cli.Forward(ctx, c, &node.ForwardRequest{
+	answers, err := cli.Forward(ctx, c, &forward.Request{
 		Method: f.method, Body: []byte{0x80}, Keyed: true, Key: key, Idempotent: true, // 0x80 is {} in msgpack
 	}, rpc.Timeout(f.timeout))
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
-	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -93,7 +93,7 @@ func (t *tally) report(elapsed time.Duration, skipped int) *routeReport {
 }
 
 // setShares records each member's share of the key space according to the routing table.
-func (r *routeReport) setShares(members []node.MemberInfo) {
+func (r *routeReport) setShares(members []admin.MemberInfo) {
 	r.Shares = make(map[string]float64)
 	for _, m := range members {
 		if m.Share > 0 {

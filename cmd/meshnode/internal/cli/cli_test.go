@@ -7,26 +7,27 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 func TestCheckEcho(t *testing.T) {
-	body, err := rpc.Encode(nil, &node.EchoReply{Node: "a", Data: "k"})
+	body, err := rpc.Encode(nil, &admin.EchoReply{Node: "a", Data: "k"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range []struct {
-		answer node.ForwardAnswer
+		answer forward.Answer
 		key    string
 		ok     bool
 	}{
-		{node.ForwardAnswer{Node: "a", Body: body}, "k", true},
-		{node.ForwardAnswer{Node: "b", Body: body}, "k", false},
-		{node.ForwardAnswer{Node: "a", Body: body}, "other", false},
-		{node.ForwardAnswer{Node: "a", Body: []byte{0xc1}}, "k", false},
-		{node.ForwardAnswer{Node: "a", Code: rpc.NotFound}, "k", false},
+		{forward.Answer{Node: "a", Body: body}, "k", true},
+		{forward.Answer{Node: "b", Body: body}, "k", false},
+		{forward.Answer{Node: "a", Body: body}, "other", false},
+		{forward.Answer{Node: "a", Body: []byte{0xc1}}, "k", false},
+		{forward.Answer{Node: "a", Code: rpc.NotFound}, "k", false},
 	} {
 		if _, err := checkEcho(&c.answer, c.key); (err == nil) != c.ok {
 			t.Errorf("%+v for key %q gave %v", c.answer, c.key, err)

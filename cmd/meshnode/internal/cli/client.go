@@ -9,7 +9,9 @@ import (
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
-	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/forward"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -34,12 +36,12 @@ func (a *App) AddrFlag(cmd *cobra.Command, usage string) {
 }
 
 // Dial connects to the node at --addr.
-func (a *App) Dial(ctx context.Context) (*node.Client, error) {
+func (a *App) Dial(ctx context.Context) (*client.Client, error) {
 	security, err := a.tls.Load(zerolog.Nop())
 	if err != nil {
 		return nil, err
 	}
-	c, err := node.Dial(ctx, a.Addr, node.ClientConfig{TLS: security})
+	c, err := client.Dial(ctx, a.Addr, client.Config{TLS: security})
 	switch {
 	case err == nil:
 		return c, nil
@@ -63,8 +65,8 @@ func (a *App) WithClient(body func(ctx context.Context, c rpc.Caller, args []str
 
 // Forward asks the node that c is connected to to route req. It returns one answer per destination
 // node. Errors of individual nodes are in their answers.
-func Forward(ctx context.Context, c rpc.Caller, req *node.ForwardRequest, opts ...rpc.CallOption) ([]node.ForwardAnswer, error) {
-	reply, err := node.Forward.Call(ctx, c, req, opts...)
+func Forward(ctx context.Context, c rpc.Caller, req *forward.Request, opts ...rpc.CallOption) ([]forward.Answer, error) {
+	reply, err := forward.Method.Call(ctx, c, req, opts...)
 	if err != nil {
 		return nil, err
 	}
@@ -76,12 +78,12 @@ func Forward(ctx context.Context, c rpc.Caller, req *node.ForwardRequest, opts .
 
 // EchoKey calls mesh.Echo on the owner of key and verifies the reply.
 func EchoKey(ctx context.Context, c rpc.Caller, key string, opts ...rpc.CallOption) (EchoResult, error) {
-	body, err := rpc.Encode(nil, &node.EchoRequest{Data: key})
+	body, err := rpc.Encode(nil, &admin.EchoRequest{Data: key})
 	if err != nil {
 		return EchoResult{}, err
 	}
-	answers, err := Forward(ctx, c, &node.ForwardRequest{
-		Method: node.Echo.Name(), Body: body, Keyed: true, Key: key, Idempotent: true,
+	answers, err := Forward(ctx, c, &forward.Request{
+		Method: admin.Echo.Name(), Body: body, Keyed: true, Key: key, Idempotent: true,
 	}, opts...)
 	if err != nil {
 		return EchoResult{}, err
@@ -96,12 +98,12 @@ type EchoResult struct {
 }
 
 // checkEcho verifies that a mesh.Echo reply contains key and names the node it was routed to.
-func checkEcho(a *node.ForwardAnswer, key string) (EchoResult, error) {
+func checkEcho(a *forward.Answer, key string) (EchoResult, error) {
 	result := EchoResult{Node: a.Node}
 	if err := a.Err(); err != nil {
 		return result, err
 	}
-	var echo node.EchoReply
+	var echo admin.EchoReply
 	if err := rpc.Decode(a.Body, &echo); err != nil {
 		return result, fmt.Errorf("reply of %s: %w", a.Node, err)
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/transport"
 )
 
@@ -70,9 +69,9 @@ func dialHint(err error) string {
 		return "the node requires TLS: give --tls-cert, --tls-key and --tls-ca"
 	case errors.Is(err, transport.ErrNoTLS):
 		return "the node does not use TLS: omit --tls-cert, --tls-key and --tls-ca"
-	case errors.Is(err, mesh.ErrUnknownCA):
+	case errors.Is(err, transport.ErrUnknownCA):
 		return "are --tls-ca and --tls-cert from the node's CA?"
-	case errors.Is(err, mesh.ErrTLS):
+	case errors.Is(err, transport.ErrTLS):
 		return "see the node's log for details"
 	}
 	return "is a node running there? set the address with --addr or " + EnvName("addr") + " says where"

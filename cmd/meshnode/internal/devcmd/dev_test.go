@@ -17,13 +17,14 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/runcmd"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/mesh"
-	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/portmux"
 )
 
 var meshnode = clitest.With(Commands, runcmd.Commands)
@@ -59,7 +60,7 @@ func TestDevOnce(t *testing.T) {
 		if m.Zone != "" {
 			t.Errorf("%s is in zone %q", m.Name, m.Zone)
 		}
-		if _, err := node.Dial(t.Context(), m.Addr, node.ClientConfig{}); err == nil {
+		if _, err := client.Dial(t.Context(), m.Addr, client.Config{}); err == nil {
 			t.Errorf("%s still runs", m.Name)
 		}
 		log, err := os.ReadFile(filepath.Join(logs, m.Name+".log"))
@@ -138,7 +139,7 @@ func TestDevText(t *testing.T) {
 }
 
 func TestDevPortInUse(t *testing.T) {
-	port, err := mesh.OpenPort(t.Context(), transport.System(), "127.0.0.1:0")
+	port, err := portmux.Open(t.Context(), transport.System(), "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -175,14 +176,14 @@ func TestDevReportsExitedProcess(t *testing.T) {
 
 // twoProcesses returns a snapshot of two dev processes and a member that was started separately.
 func twoProcesses() *snapshot {
-	s := &snapshot{members: []node.MemberInfo{
+	s := &snapshot{members: []admin.MemberInfo{
 		{Name: "node-1", Addr: "127.0.0.1:1", State: "alive", Share: 0.5},
 		{Name: "node-2", Addr: "127.0.0.1:2", State: "alive", Share: 0.25},
 		{Name: "other", Addr: "127.0.0.1:3", State: "suspect", Share: 0.25},
 	}}
 	for i, name := range []string{"node-1", "node-2"} {
 		p := &process{name: name, addr: "127.0.0.1:" + strconv.Itoa(i+1), http: "127.0.0.1:" + strconv.Itoa(i+8), cmd: &exec.Cmd{Process: &os.Process{Pid: 10 + i}}}
-		s.procs = append(s.procs, processStatus{process: p, ping: &node.PingReply{
+		s.procs = append(s.procs, processStatus{process: p, ping: &admin.PingReply{
 			Ready: true, Members: 2, Owners: 2, Fingerprint: "0123456789abcdef", MembersDigest: "00000000000000aa",
 		}})
 	}

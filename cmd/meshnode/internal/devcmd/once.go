@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
-	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -23,14 +23,14 @@ const (
 
 // onceReport is the result of dev --once.
 type onceReport struct {
-	Nodes       int               `json:"nodes"`
-	Fingerprint string            `json:"fingerprint"`
-	AgreedMS    int64             `json:"agreed_ms"` // time from the first process start to convergence
-	Keys        int               `json:"keys"`
-	Mismatches  []mismatch        `json:"mismatches"`
-	Failovers   []mismatch        `json:"takeovers"` // keys served by a fallback owner
-	PerNode     map[string]int    `json:"per_node"`  // number of keys served, by node
-	Members     []node.MemberInfo `json:"members"`
+	Nodes       int                `json:"nodes"`
+	Fingerprint string             `json:"fingerprint"`
+	AgreedMS    int64              `json:"agreed_ms"` // time from the first process start to convergence
+	Keys        int                `json:"keys"`
+	Mismatches  []mismatch         `json:"mismatches"`
+	Failovers   []mismatch         `json:"takeovers"` // keys served by a fallback owner
+	PerNode     map[string]int     `json:"per_node"`  // number of keys served, by node
+	Members     []admin.MemberInfo `json:"members"`
 }
 
 // mismatch describes a key that its owner did not serve.
@@ -75,7 +75,7 @@ func (r *onceReport) check(ctx context.Context, w *watcher) error {
 	}
 	owners := make([]string, len(keys))
 	for i, c := range w.clients {
-		reply, err := node.Owner.Call(ctx, c, &node.OwnerRequest{Keys: keys, N: 1})
+		reply, err := admin.Owner.Call(ctx, c, &admin.OwnerRequest{Keys: keys, N: 1})
 		if err != nil {
 			return fmt.Errorf("cannot get key owners from %s: %w", w.procs[i].name, err)
 		}

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/portmux"
 )
 
 // meshAddrs returns a currently unused mesh address for each node.
@@ -27,7 +27,7 @@ func meshAddrs(ctx context.Context, f *devFlags) ([]string, error) {
 		if f.basePort != 0 {
 			port = f.basePort + i
 		}
-		open, err := openLoopback(port, func(addr string) (*mesh.Port, error) { return mesh.OpenPort(ctx, transport.System(), addr) })
+		open, err := openLoopback(port, func(addr string) (*portmux.Port, error) { return portmux.Open(ctx, transport.System(), addr) })
 		if err != nil {
 			return nil, portInUseError(port, f, err)
 		}

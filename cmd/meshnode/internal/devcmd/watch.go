@@ -8,9 +8,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
-	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -18,12 +19,12 @@ import (
 // watcher polls the dev cluster over one client connection per process.
 type watcher struct {
 	procs   []*process
-	clients []*node.Client // by process; nil: not connected yet
-	tls     *transport.TLS // nil: no TLS
+	clients []*client.Client // by process; nil: not connected yet
+	tls     *transport.TLS   // nil: no TLS
 }
 
 func newWatcher(procs []*process, tlsConfig *transport.TLS) *watcher {
-	return &watcher{tls: tlsConfig, procs: procs, clients: make([]*node.Client, len(procs))}
+	return &watcher{tls: tlsConfig, procs: procs, clients: make([]*client.Client, len(procs))}
 }
 
 func (w *watcher) close() {
@@ -37,15 +38,15 @@ func (w *watcher) close() {
 // snapshot is the state of the cluster at one moment.
 type snapshot struct {
 	procs   []processStatus
-	members []node.MemberInfo // according to the first process that is ready
-	app     *appFailure       // nil: no app is unhealthy
+	members []admin.MemberInfo // according to the first process that is ready
+	app     *appFailure        // nil: no app is unhealthy
 }
 
 // processStatus is the state of one process.
 type processStatus struct {
 	*process
 	exit string // exit status; empty while it is running
-	ping *node.PingReply
+	ping *admin.PingReply
 	err  error // set if the ping failed
 }
 
@@ -65,22 +66,22 @@ func (w *watcher) poll(ctx context.Context) *snapshot {
 }
 
 // ping pings process i, connecting to it first if necessary.
-func (w *watcher) ping(ctx context.Context, i int) (*node.PingReply, error) {
+func (w *watcher) ping(ctx context.Context, i int) (*admin.PingReply, error) {
 	if w.clients[i] == nil {
 		ctx, cancel := context.WithTimeout(ctx, cli.PollTimeout)
 		defer cancel()
-		c, err := node.Dial(ctx, w.procs[i].addr, node.ClientConfig{TLS: w.tls})
+		c, err := client.Dial(ctx, w.procs[i].addr, client.Config{TLS: w.tls})
 		if err != nil {
 			return nil, err
 		}
 		w.clients[i] = c
 	}
-	return node.Ping.Call(ctx, w.clients[i], &node.PingRequest{}, rpc.Timeout(cli.PollTimeout))
+	return admin.Ping.Call(ctx, w.clients[i], &admin.PingRequest{}, rpc.Timeout(cli.PollTimeout))
 }
 
 // members fetches the member list from the first ready process or, if none is ready, from the first
 // that replied to the ping.
-func (w *watcher) members(ctx context.Context, s *snapshot) []node.MemberInfo {
+func (w *watcher) members(ctx context.Context, s *snapshot) []admin.MemberInfo {
 	from := slices.IndexFunc(s.procs, func(p processStatus) bool { return p.ping != nil && p.ping.Ready })
 	if from < 0 {
 		from = slices.IndexFunc(s.procs, func(p processStatus) bool { return p.ping != nil })
@@ -88,7 +89,7 @@ func (w *watcher) members(ctx context.Context, s *snapshot) []node.MemberInfo {
 	if from < 0 {
 		return nil
 	}
-	reply, err := node.Members.Call(ctx, w.clients[from], &node.MembersRequest{}, rpc.Timeout(cli.PollTimeout))
+	reply, err := admin.Members.Call(ctx, w.clients[from], &admin.MembersRequest{}, rpc.Timeout(cli.PollTimeout))
 	if err != nil {
 		return nil // the next poll retries
 	}

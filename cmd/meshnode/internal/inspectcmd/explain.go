@@ -11,9 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
-	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -69,11 +70,11 @@ type explanation struct {
 
 // viewGroup is a set of members with the same routing table and the same set of live processes.
 type viewGroup struct {
-	Fingerprint   string              `json:"fingerprint"`
-	MembersDigest string              `json:"members_digest"`
-	Owners        []node.OwnerInfo    `json:"owners"`
-	Partition     uint32              `json:"partition"`
-	Members       []node.ExplainReply `json:"members"`
+	Fingerprint   string               `json:"fingerprint"`
+	MembersDigest string               `json:"members_digest"`
+	Owners        []admin.OwnerInfo    `json:"owners"`
+	Partition     uint32               `json:"partition"`
+	Members       []admin.ExplainReply `json:"members"`
 }
 
 // silentNode is a member that failed to reply.
@@ -83,11 +84,11 @@ type silentNode struct {
 }
 
 func runExplain(ctx context.Context, a *cli.App, c rpc.Caller, key string, timeout time.Duration, all bool, service string) error {
-	answers, err := broadcast(ctx, c, node.Explain.Name(), &node.ExplainRequest{Key: key, Service: service}, timeout)
+	answers, err := broadcast(ctx, c, admin.Explain.Name(), &admin.ExplainRequest{Key: key, Service: service}, timeout)
 	if err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(answers, func(a node.ForwardAnswer) bool { return a.Code != rpc.NotFound }) {
+	if !slices.ContainsFunc(answers, func(a forward.Answer) bool { return a.Code != rpc.NotFound }) {
 		return answers[0].Err() // no member knows the service
 	}
 	x := explainAnswers(key, answers)
@@ -114,11 +115,11 @@ func (x *explanation) disagreement() string {
 }
 
 // explainAnswers groups the members' replies by their view of the cluster.
-func explainAnswers(key string, answers []node.ForwardAnswer) *explanation {
+func explainAnswers(key string, answers []forward.Answer) *explanation {
 	x := &explanation{Key: key, Groups: []viewGroup{}, Silent: []silentNode{}}
 	for i := range answers {
 		answer := &answers[i]
-		var reply node.ExplainReply
+		var reply admin.ExplainReply
 		err := answer.Err()
 		if err == nil {
 			err = rpc.Decode(answer.Body, &reply)
@@ -258,7 +259,7 @@ func (g *viewGroup) lines(limit int, digest bool) []string {
 	}
 	t := render.NewTable("MEMBER", ">SEES", ">CHANGED", "NOTE")
 	members := slices.Clone(g.Members)
-	slices.SortStableFunc(members, func(a, b node.ExplainReply) int {
+	slices.SortStableFunc(members, func(a, b admin.ExplainReply) int {
 		return cmp.Compare(min(len(explainNote(&b)), 1), min(len(explainNote(&a)), 1))
 	})
 	for _, m := range members[:min(len(members), limit)] {
@@ -276,7 +277,7 @@ func (g *viewGroup) lines(limit int, digest bool) []string {
 }
 
 // explainNote returns the NOTE column for a member: anything unusual about its view.
-func explainNote(m *node.ExplainReply) string {
+func explainNote(m *admin.ExplainReply) string {
 	var notes []string
 	if !m.Ready {
 		notes = append(notes, "not ready: "+render.OneLine(m.Why))
@@ -293,12 +294,12 @@ func explainNote(m *node.ExplainReply) string {
 }
 
 // changeText describes a change of a table in a few words.
-func changeText(c *node.TableChange) string {
+func changeText(c *admin.TableChange) string {
 	return fmt.Sprintf("%s; %s", whoChanged(c), render.Plural(c.Moved, "partition moved", "partitions moved"))
 }
 
 // whoChanged lists the members whose join, departure or update caused a table change.
-func whoChanged(c *node.TableChange) string {
+func whoChanged(c *admin.TableChange) string {
 	var parts []string
 	for _, p := range []struct {
 		what  string

@@ -12,8 +12,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
+	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
@@ -39,7 +41,7 @@ func testExplain(t *testing.T, meshnode clitest.Program, nodes []*node.Node) {
 }
 
 func testRing(t *testing.T, meshnode clitest.Program, nodes []*node.Node) {
-	r := clitest.Decode[node.RingReply](t, meshnode.MustRun(t, "ring", "-o", "json"))
+	r := clitest.Decode[admin.RingReply](t, meshnode.MustRun(t, "ring", "-o", "json"))
 	if len(r.Shares) != len(nodes) || r.Spread < 1 || r.Spread > 1.06 || len(r.Changes) == 0 || r.Bytes == 0 {
 		t.Errorf("got %+v", r)
 	}
@@ -134,18 +136,18 @@ func documentedStats(t *testing.T, meshnode clitest.Program) {
 
 // Members that disagree, or do not answer, are shown as such.
 func TestExplainDisagreement(t *testing.T) {
-	answer := func(name, fingerprint, owner string, age float64) node.ForwardAnswer {
-		body, err := rpc.Encode(nil, &node.ExplainReply{
+	answer := func(name, fingerprint, owner string, age float64) forward.Answer {
+		body, err := rpc.Encode(nil, &admin.ExplainReply{
 			Node: name, Ready: name != "d", Why: "it looks for a seed", Key: "k", Fingerprint: fingerprint,
-			Owners: []node.OwnerInfo{{Name: owner, Passed: name == "b"}}, Members: 4, InTable: 3, Partitions: 16384, Slack: 50,
-			LastChange: &node.TableChange{Joined: []string{"d", "e", "f", "g"}, Moved: 100}, AgeSeconds: age,
+			Owners: []admin.OwnerInfo{{Name: owner, Passed: name == "b"}}, Members: 4, InTable: 3, Partitions: 16384, Slack: 50,
+			LastChange: &admin.TableChange{Joined: []string{"d", "e", "f", "g"}, Moved: 100}, AgeSeconds: age,
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
-		return node.ForwardAnswer{Node: name, Body: body}
+		return forward.Answer{Node: name, Body: body}
 	}
-	x := explainAnswers("k", []node.ForwardAnswer{
+	x := explainAnswers("k", []forward.Answer{
 		answer("d", "2222", "x", 300), answer("a", "1111", "y", 2), answer("b", "1111", "y", 3),
 		{Node: "c", Code: rpc.DeadlineExceeded, Message: "no answer\nwithin the deadline"},
 	})
@@ -168,18 +170,18 @@ func TestExplainDisagreement(t *testing.T) {
 // same incarnation of each process.
 func TestExplainAgreementConditions(t *testing.T) {
 	for name, c := range map[string]struct {
-		change func(*node.ExplainReply)
+		change func(*admin.ExplainReply)
 		want   string // expected in the text
 	}{
-		"":                 {func(*node.ExplainReply) {}, "all 3 members agree on key k"},
-		"another table":    {func(r *node.ExplainReply) { r.Fingerprint = "2222" }, "3 members, 2 different tables, 0 without an answer: key k"},
-		"a former process": {func(r *node.ExplainReply) { r.MembersDigest = "bbbb" }, "3 members, 1 table, but 2 membership views, 0 without an answer: key k"},
-		"not ready":        {func(r *node.ExplainReply) { r.Ready, r.Why = false, "it is stopping" }, "3 members, 1 table, 1 not ready, 0 without an answer: key k"},
+		"":                 {func(*admin.ExplainReply) {}, "all 3 members agree on key k"},
+		"another table":    {func(r *admin.ExplainReply) { r.Fingerprint = "2222" }, "3 members, 2 different tables, 0 without an answer: key k"},
+		"a former process": {func(r *admin.ExplainReply) { r.MembersDigest = "bbbb" }, "3 members, 1 table, but 2 membership views, 0 without an answer: key k"},
+		"not ready":        {func(r *admin.ExplainReply) { r.Ready, r.Why = false, "it is stopping" }, "3 members, 1 table, 1 not ready, 0 without an answer: key k"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			var answers []node.ForwardAnswer
+			var answers []forward.Answer
 			for _, who := range []string{"a", "b", "c"} {
-				r := node.ExplainReply{Node: who, Ready: true, Fingerprint: "1111", MembersDigest: "aaaa"}
+				r := admin.ExplainReply{Node: who, Ready: true, Fingerprint: "1111", MembersDigest: "aaaa"}
 				if who == "c" {
 					c.change(&r)
 				}
@@ -187,7 +189,7 @@ func TestExplainAgreementConditions(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				answers = append(answers, node.ForwardAnswer{Node: who, Body: body})
+				answers = append(answers, forward.Answer{Node: who, Body: body})
 			}
 			x := explainAnswers("k", answers)
 			if lines := x.lines(false); x.Agree != (name == "") || lines[0] != c.want {
@@ -199,9 +201,9 @@ func TestExplainAgreementConditions(t *testing.T) {
 
 // The output for a thousand members fits on a screen.
 func TestRingOutputFitsScreen(t *testing.T) {
-	r := &node.RingReply{Node: "n", Partitions: 1 << 16}
+	r := &admin.RingReply{Node: "n", Partitions: 1 << 16}
 	for i := range 1000 {
-		r.Shares = append(r.Shares, node.ShareInfo{Name: fmt.Sprintf("node-%04d", i), Load: float64(i), Fraction: 0.001})
+		r.Shares = append(r.Shares, admin.ShareInfo{Name: fmt.Sprintf("node-%04d", i), Load: float64(i), Fraction: 0.001})
 	}
 	lines := ringLines(r, false, time.Now())
 	text := strings.Join(lines, "\n")
@@ -237,7 +239,7 @@ func TestExplainOutputFitsScreen(t *testing.T) {
 					x.Groups = append(x.Groups, viewGroup{Fingerprint: fmt.Sprint(at)})
 					at = len(x.Groups) - 1
 				}
-				x.Groups[at].Members = append(x.Groups[at].Members, node.ExplainReply{Node: who, Ready: i != 999, LastChange: &node.TableChange{}})
+				x.Groups[at].Members = append(x.Groups[at].Members, admin.ExplainReply{Node: who, Ready: i != 999, LastChange: &admin.TableChange{}})
 			}
 			lines := x.lines(false)
 			text := strings.Join(lines, "\n")
@@ -271,7 +273,7 @@ func TestExplainSingleNode(t *testing.T) {
 // The text about a change says which members crashed and which left.
 func TestTableChangeText(t *testing.T) {
 	t.Parallel()
-	for want, c := range map[string]node.TableChange{
+	for want, c := range map[string]admin.TableChange{
 		"d joined":                           {Joined: []string{"d"}},
 		"a left":                             {Left: []string{"a"}},
 		"b crashed":                          {Crashed: []string{"b"}},

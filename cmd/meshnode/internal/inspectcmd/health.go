@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
-	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -64,16 +64,16 @@ func runHealth(ctx context.Context, a *cli.App, ready bool) error {
 }
 
 // ping calls mesh.Ping on the node at --addr over a new connection.
-func ping(ctx context.Context, a *cli.App) (*node.PingReply, error) {
+func ping(ctx context.Context, a *cli.App) (*admin.PingReply, error) {
 	c, err := a.Dial(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer c.Close()
-	return node.Ping.Call(ctx, c, &node.PingRequest{})
+	return admin.Ping.Call(ctx, c, &admin.PingRequest{})
 }
 
-func healthLine(p *node.PingReply) string {
+func healthLine(p *admin.PingReply) string {
 	if !p.Ready {
 		return fmt.Sprintf("%s is alive but not ready: %s", p.Node, render.OneLine(p.Why))
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
-	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -27,10 +27,10 @@ func serviceFlag(cmd *cobra.Command, to *string) {
 }
 
 // broadcast calls an idempotent method on every member, through the node that c is connected to.
-func broadcast[Req any](ctx context.Context, c rpc.Caller, method string, req *Req, timeout time.Duration) ([]node.ForwardAnswer, error) {
+func broadcast[Req any](ctx context.Context, c rpc.Caller, method string, req *Req, timeout time.Duration) ([]forward.Answer, error) {
 	body, err := rpc.Encode(nil, req)
 	if err != nil {
 		return nil, err
 	}
-	return cli.Forward(ctx, c, &node.ForwardRequest{Method: method, Body: body, All: true, Idempotent: true}, rpc.Timeout(timeout))
+	return cli.Forward(ctx, c, &forward.Request{Method: method, Body: body, All: true, Idempotent: true}, rpc.Timeout(timeout))
 }

@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
-	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -56,7 +56,7 @@ func newMembers(a *cli.App) *cobra.Command {
 }
 
 func runMembers(ctx context.Context, a *cli.App, c rpc.Caller, wide bool) error {
-	reply, err := node.Members.Call(ctx, c, &node.MembersRequest{Check: true})
+	reply, err := admin.Members.Call(ctx, c, &admin.MembersRequest{Check: true})
 	if err != nil {
 		return err
 	}
@@ -65,26 +65,26 @@ func runMembers(ctx context.Context, a *cli.App, c rpc.Caller, wide bool) error 
 
 // membersTable formats the member list. Unless wide is set, it fits in 80 columns for typical
 // names.
-func membersTable(members []node.MemberInfo, wide bool) *render.Table {
-	unreached := slices.ContainsFunc(members, func(m node.MemberInfo) bool { return m.Reach != "" && m.Reach != node.ReachOK })
-	secured := slices.ContainsFunc(members, func(m node.MemberInfo) bool { return m.Identity != "" })
+func membersTable(members []admin.MemberInfo, wide bool) *render.Table {
+	unreached := slices.ContainsFunc(members, func(m admin.MemberInfo) bool { return m.Reach != "" && m.Reach != admin.ReachOK })
+	secured := slices.ContainsFunc(members, func(m admin.MemberInfo) bool { return m.Identity != "" })
 	columns := []struct {
 		head  string
 		shown bool
-		cell  func(*node.MemberInfo) string
+		cell  func(*admin.MemberInfo) string
 	}{
-		{"NAME", true, func(m *node.MemberInfo) string { return m.Name }},
-		{"ADDRESS", true, func(m *node.MemberInfo) string { return m.Addr }},
-		{"STATE", true, func(m *node.MemberInfo) string { return m.State }},
-		{"SERVING", true, func(m *node.MemberInfo) string { return render.Dash(servingText(m)) }},
-		{"ZONE", true, func(m *node.MemberInfo) string { return render.Dash(render.OneLine(m.Zone)) }},
-		{">WEIGHT", wide || !unreached, func(m *node.MemberInfo) string { return strconv.FormatFloat(m.Weight, 'f', -1, 64) }},
-		{">SHARE", true, func(m *node.MemberInfo) string { return render.Percent(m.Share) }},
+		{"NAME", true, func(m *admin.MemberInfo) string { return m.Name }},
+		{"ADDRESS", true, func(m *admin.MemberInfo) string { return m.Addr }},
+		{"STATE", true, func(m *admin.MemberInfo) string { return m.State }},
+		{"SERVING", true, func(m *admin.MemberInfo) string { return render.Dash(servingText(m)) }},
+		{"ZONE", true, func(m *admin.MemberInfo) string { return render.Dash(render.OneLine(m.Zone)) }},
+		{">WEIGHT", wide || !unreached, func(m *admin.MemberInfo) string { return strconv.FormatFloat(m.Weight, 'f', -1, 64) }},
+		{">SHARE", true, func(m *admin.MemberInfo) string { return render.Percent(m.Share) }},
 		{">AGE", wide || !unreached, memberAge},
-		{">INCARNATION", wide, func(m *node.MemberInfo) string { return strconv.FormatUint(uint64(m.Incarnation), 10) }},
-		{"BOOT", wide, func(m *node.MemberInfo) string { return m.Boot }},
-		{"IDENTITY", wide && secured, func(m *node.MemberInfo) string { return render.Dash(m.Identity) }},
-		{"REACH", wide || unreached, func(m *node.MemberInfo) string { return render.Dash(m.Reach) }},
+		{">INCARNATION", wide, func(m *admin.MemberInfo) string { return strconv.FormatUint(uint64(m.Incarnation), 10) }},
+		{"BOOT", wide, func(m *admin.MemberInfo) string { return m.Boot }},
+		{"IDENTITY", wide && secured, func(m *admin.MemberInfo) string { return render.Dash(m.Identity) }},
+		{"REACH", wide || unreached, func(m *admin.MemberInfo) string { return render.Dash(m.Reach) }},
 	}
 	var heads []string
 	for _, c := range columns {
@@ -105,7 +105,7 @@ func membersTable(members []node.MemberInfo, wide bool) *render.Table {
 	return t
 }
 
-func servingText(m *node.MemberInfo) string {
+func servingText(m *admin.MemberInfo) string {
 	if m.AppUnhealthy && m.Serving == statusServing {
 		return render.AppDown
 	}
@@ -113,7 +113,7 @@ func servingText(m *node.MemberInfo) string {
 }
 
 // memberAge returns the age of a member's process, or - if the member is dead or has left.
-func memberAge(m *node.MemberInfo) string {
+func memberAge(m *admin.MemberInfo) string {
 	if m.State == stateDead || m.State == stateLeft {
 		return "-"
 	}

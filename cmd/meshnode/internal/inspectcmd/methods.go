@@ -9,9 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
-	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -44,7 +45,7 @@ func newMethods(a *cli.App) *cobra.Command {
 }
 
 func runMethods(ctx context.Context, a *cli.App, c rpc.Caller, builtin bool) error {
-	answers, err := broadcast(ctx, c, node.Methods.Name(), &node.MethodsRequest{}, 5*time.Second)
+	answers, err := broadcast(ctx, c, admin.Methods.Name(), &admin.MethodsRequest{}, 5*time.Second)
 	if err != nil {
 		return err
 	}
@@ -67,10 +68,10 @@ func runMethods(ctx context.Context, a *cli.App, c rpc.Caller, builtin bool) err
 
 // serversOf returns the node names for each method, and the nodes that failed to reply. Built-in
 // methods are omitted unless builtin is set.
-func serversOf(answers []node.ForwardAnswer, builtin bool) (by map[string][]string, silent []string) {
+func serversOf(answers []forward.Answer, builtin bool) (by map[string][]string, silent []string) {
 	by = make(map[string][]string)
 	for i := range answers {
-		var reply node.MethodsReply
+		var reply admin.MethodsReply
 		if answers[i].Err() != nil || rpc.Decode(answers[i].Body, &reply) != nil {
 			silent = append(silent, answers[i].Node)
 			continue

@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
-	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -43,13 +43,13 @@ func newStats(a *cli.App) *cobra.Command {
 
 func runStats(ctx context.Context, a *cli.App, c rpc.Caller, prometheus bool) error {
 	if prometheus {
-		reply, err := node.Metrics.Call(ctx, c, &node.MetricsRequest{})
+		reply, err := admin.Metrics.Call(ctx, c, &admin.MetricsRequest{})
 		if err != nil {
 			return err
 		}
 		return a.PrintLines(strings.TrimRight(reply.Text, "\n"))
 	}
-	reply, err := node.Statistics.Call(ctx, c, &node.StatisticsRequest{})
+	reply, err := admin.Stats.Call(ctx, c, &admin.StatsRequest{})
 	if err != nil {
 		return err
 	}

@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/overview"
-	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -55,7 +55,7 @@ func runTop(ctx context.Context, a *cli.App, c rpc.Caller, once bool) error {
 	survey, screen := overview.New(overview.Config{Caller: c}), &render.Canvas{Out: a.Stdout, Color: render.UseColor(a.Stdout)}
 	for {
 		began := time.Now()
-		mesh, err := survey.Look(ctx)
+		mesh, err := survey.Poll(ctx)
 		switch {
 		case ctx.Err() != nil:
 			return nil // interrupted by the user
@@ -225,17 +225,17 @@ func topCalls(methods []overview.Method) []render.Line {
 // eventText describes an event in one line.
 func eventText(e *overview.Event) string {
 	switch e.Kind {
-	case node.EventSuspected:
+	case admin.EventSuspected:
 		return e.Member + " did not answer"
-	case node.EventCrashed:
+	case admin.EventCrashed:
 		return e.Member + " was declared dead"
-	case node.EventReturned:
+	case admin.EventReturned:
 		return e.Member + " is back"
-	case node.EventTakeover:
+	case admin.EventTakeover:
 		return fmt.Sprintf("%s served %s as the fallback owner for %s", e.By, render.Plural(e.Count, "call", "calls"), e.Member)
-	case node.EventMerged:
+	case admin.EventMerged:
 		return fmt.Sprintf("%s merged %s from %s, with %s", e.By, render.Plural(e.Count, "partition", "partitions"), e.Member, render.Plural(e.Conflicts, "conflict", "conflicts"))
-	case node.EventMoved:
+	case admin.EventMoved:
 		if of := e.Change.Services; of != nil {
 			return fmt.Sprintf("%s: %s", render.Join(of, 3), render.Plural(e.Change.Owners, "owner", "owners"))
 		}
@@ -246,9 +246,9 @@ func eventText(e *overview.Event) string {
 
 func eventColor(kind string) string {
 	switch kind {
-	case node.EventCrashed:
+	case admin.EventCrashed:
 		return render.Red
-	case node.EventSuspected, node.EventTakeover, node.EventMerged:
+	case admin.EventSuspected, admin.EventTakeover, admin.EventMerged:
 		return render.Yellow
 	}
 	return ""

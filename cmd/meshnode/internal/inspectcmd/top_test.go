@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
 	"github.com/meshnode/meshnode/internal/overview"
-	"github.com/meshnode/meshnode/node"
 )
 
 func testTop(t *testing.T, meshnode clitest.Program) {
@@ -27,12 +27,12 @@ func testTop(t *testing.T, meshnode clitest.Program) {
 func TestTopOutputFitsScreen(t *testing.T) {
 	m := &overview.Mesh{Cluster: "shop", Agree: true, At: time.Now()}
 	for i := range 200 {
-		one := overview.Member{Answered: true, Calls: float64(i), MemberInfo: node.MemberInfo{Name: fmt.Sprintf("node-%d", i), State: stateAlive, Serving: "serving", Zone: "eu\x1b[31m"}}
+		one := overview.Member{Answered: true, Calls: float64(i), MemberInfo: admin.MemberInfo{Name: fmt.Sprintf("node-%d", i), State: stateAlive, Serving: "serving", Zone: "eu\x1b[31m"}}
 		if i == 7 {
 			one.State = stateSuspect
 		}
 		m.Members = append(m.Members, one)
-		m.Events = append(m.Events, overview.Event{At: time.Now(), Kind: node.EventTakeover, Member: "a", By: "b", Count: i})
+		m.Events = append(m.Events, overview.Event{At: time.Now(), Kind: admin.EventTakeover, Member: "a", By: "b", Count: i})
 		m.Methods = append(m.Methods, overview.Method{Name: fmt.Sprintf("cart.%d", i), Traffic: overview.Traffic{Served: overview.Rates{Calls: float64(i), P99: 1}}})
 	}
 	for _, rows := range []int{23, 60, 5, 1, 0} {

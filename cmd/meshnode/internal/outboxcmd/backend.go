@@ -7,7 +7,7 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/datadir"
-	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/outbox"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -85,7 +85,7 @@ func (l *dirBackend) cancel(ctx context.Context, id string) (outbox.CallInfo, er
 func (l *dirBackend) close() error { return l.box.Close() }
 
 type nodeBackend struct {
-	c    *node.Client
+	c    *client.Client
 	addr string
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/node"
@@ -123,7 +124,7 @@ func (f *AppFlags) open(ctx context.Context, a *cli.App, n *node.Node, cfg *node
 	case !overHTTP && (f.url != "" || f.health != ""):
 		return nil, cli.Usagef("an HTTP app requires --serve or --proxy, as in --serve 'cart.*'")
 	}
-	n.SetAppStatus(node.AppStatus{Reason: sidecar.Starting})
+	n.SetAppStatus(admin.AppStatus{Reason: sidecar.Starting})
 	s := &appRunner{}
 	if len(f.command) > 0 {
 		s.child = &sidecar.Child{Command: f.command, Out: a.Stdout, Err: a.Stderr, Logger: cfg.Logger}

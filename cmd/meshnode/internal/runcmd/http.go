@@ -20,6 +20,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/prom"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -132,7 +133,7 @@ func (f *httpFlags) serve(ctx context.Context, a *cli.App, n *node.Node, queue r
 	if path, ok := strings.CutPrefix(f.token, "@"); ok {
 		file := &tokenFile{path: path, text: text, reloads: newTokenReloads(), log: cfg.Logger}
 		file.apply = func(tokens []gateway.Token) { g.SetTokens(slices.Concat(tokens, appTokens)) }
-		n.AddMetrics(file.reloads)
+		prom.Add(n, file.reloads)
 		s.tasks.Go(func() { file.watch(ctx) })
 	}
 	return s, nil

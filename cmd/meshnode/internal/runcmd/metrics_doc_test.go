@@ -12,6 +12,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/proxy"
@@ -21,6 +22,7 @@ import (
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/outbox"
+	"github.com/meshnode/meshnode/prom"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -48,8 +50,8 @@ func scrapeAllMetrics(t *testing.T) (text string) {
 	}
 	a := open("a")
 	addProcessMetrics(a)
-	a.AddMetrics(newTokenReloads())
-	a.SetAppStatus(node.AppStatus{Healthy: true})
+	prom.Add(a, newTokenReloads())
+	a.SetAppStatus(admin.AppStatus{Healthy: true})
 	box, err := outbox.Open(t.TempDir(), outbox.Config{})
 	if err != nil {
 		t.Fatal(err)
@@ -73,7 +75,7 @@ func scrapeAllMetrics(t *testing.T) (text string) {
 		t.Fatal(err)
 	}
 	clitest.WaitFor(t, func() bool { return a.Table().Len() == 2 })
-	if _, err := node.Ping.Call(t.Context(), a, &node.PingRequest{}, rpc.Peer("b")); err != nil {
+	if _, err := admin.Ping.Call(t.Context(), a, &admin.PingRequest{}, rpc.Peer("b")); err != nil {
 		t.Fatal(err)
 	}
 	front := httptest.NewUnstartedServer(nil).Listener

@@ -7,7 +7,6 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/transport"
 )
 
@@ -39,9 +38,9 @@ func (p *portHolder) Listen(ctx context.Context, addr string) (net.Listener, err
 	return heldListener{tcp}, nil
 }
 
-// Source implements mesh.Sources by delegating to the wrapped network.
+// Source implements transport.SourceResolver by delegating to the wrapped network.
 func (p *portHolder) Source(ctx context.Context, to netip.AddrPort) (netip.Addr, error) {
-	if system, ok := p.Network.(mesh.Sources); ok {
+	if system, ok := p.Network.(transport.SourceResolver); ok {
 		return system.Source(ctx, to)
 	}
 	return netip.Addr{}, errors.ErrUnsupported

@@ -18,6 +18,7 @@ import (
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/outbox"
+	"github.com/meshnode/meshnode/prom"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/telemetry"
 )
@@ -222,9 +223,9 @@ func badConfig(err error) error {
 
 // addProcessMetrics registers the Go runtime, process and build info collectors on n.
 func addProcessMetrics(n *node.Node) {
-	n.AddMetrics(collectors.NewGoCollector())
-	n.AddMetrics(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	n.AddMetrics(collectors.NewBuildInfoCollector())
+	prom.Add(n, collectors.NewGoCollector())
+	prom.Add(n, collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	prom.Add(n, collectors.NewBuildInfoCollector())
 }
 
 // drain waits for in-flight HTTP requests after the node has given up its keys. front, runner and

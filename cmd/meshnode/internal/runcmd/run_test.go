@@ -9,6 +9,7 @@ import (
 	"github.com/rs/zerolog"
 	"go.uber.org/goleak"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/certcmd"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
@@ -53,7 +54,7 @@ func TestRun(t *testing.T) {
 		one.WaitReady(t)
 	}
 	clitest.WaitFor(t, func() bool {
-		members := clitest.Decode[[]node.MemberInfo](t, meshnode.MustRun(t, "members", "--addr", addr, "-o", "json"))
+		members := clitest.Decode[[]admin.MemberInfo](t, meshnode.MustRun(t, "members", "--addr", addr, "-o", "json"))
 		return len(members) == 2 && members[1].Zone == "east" && members[1].Weight == 3 && members[1].Share > 0.7
 	})
 

@@ -25,7 +25,7 @@ import (
 	semconv "go.opentelemetry.io/otel/semconv/v1.45.0"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
-	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/internal/ratelog"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/telemetry"
@@ -84,7 +84,7 @@ func (f *traceFlags) open(ctx context.Context, cfg *node.Config) (*tracing, erro
 	if err != nil {
 		return nil, cli.Usagef("traces: %w", err)
 	}
-	t := &tracing{spans: sdktrace.NewBatchSpanProcessor(exporter), log: repeats.Bound(cfg.Logger, 1)}
+	t := &tracing{spans: sdktrace.NewBatchSpanProcessor(exporter), log: ratelog.Limit(cfg.Logger, 1)}
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { t.log.Warn().Err(err).Msg("trace export failed") }))
 	t.requests = sdktrace.NewTracerProvider(sdktrace.WithResource(res), sdktrace.WithSpanProcessor(t.spans))
 	// The interceptor samples root calls itself, because an SDK sampler adds overhead to every

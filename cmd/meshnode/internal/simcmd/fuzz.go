@@ -89,14 +89,14 @@ func newSimFuzz(a *cli.App) *cobra.Command {
 
 // fuzzJSON is the JSON output of sim fuzz.
 type fuzzJSON struct {
-	Runs     int               `json:"runs"`
-	WallS    float64           `json:"wall_s"`
-	VirtualS float64           `json:"virtual_s"`
-	Broken   []scenario.Broken `json:"broken"`
-	Seed     uint64            `json:"seed,omitempty"` // of the scenario that broke an invariant
-	Faults   int               `json:"faults"`         // faults left after shrinking
-	Again    int               `json:"again"`          // number of reruns that reproduced the violation
-	File     string            `json:"file,omitempty"`
+	Runs     int                  `json:"runs"`
+	WallS    float64              `json:"wall_s"`
+	VirtualS float64              `json:"virtual_s"`
+	Broken   []scenario.Violation `json:"broken"`
+	Seed     uint64               `json:"seed,omitempty"` // of the scenario that broke an invariant
+	Faults   int                  `json:"faults"`         // faults left after shrinking
+	Again    int                  `json:"again"`          // number of reruns that reproduced the violation
+	File     string               `json:"file,omitempty"`
 }
 
 func runFuzz(ctx context.Context, a *cli.App, f *fuzzFlags) error {
@@ -118,7 +118,7 @@ func runFuzz(ctx context.Context, a *cli.App, f *fuzzFlags) error {
 		return err
 	}
 	render.Progress(a.Stderr, "")
-	out := fuzzJSON{Runs: state.runs, VirtualS: state.virtual.Seconds(), Broken: []scenario.Broken{}}
+	out := fuzzJSON{Runs: state.runs, VirtualS: state.virtual.Seconds(), Broken: []scenario.Violation{}}
 	if r != nil {
 		s, r = shrink(ctx, a, pool, s, r)
 		out.Broken, out.Seed, out.Faults = r.Broken, s.Seed, len(s.Timeline)
@@ -216,7 +216,7 @@ func countReproductions(ctx context.Context, pool *workerPool, s *scenario.Scena
 	)
 	for range reruns {
 		all.Go(func() {
-			if r, err := pool.run(ctx, s); err == nil && r.Broke(invariant) {
+			if r, err := pool.run(ctx, s); err == nil && r.Violated(invariant) {
 				broke.Add(1)
 			}
 		})
@@ -282,7 +282,7 @@ func shrink(ctx context.Context, a *cli.App, pool *workerPool, s *scenario.Scena
 	invariant, last := r.Broken[0].Invariant, r
 	run := func(ctx context.Context, c *scenario.Scenario) (*scenario.Result, error) {
 		r, err := pool.run(ctx, c)
-		if err == nil && r.Broke(invariant) {
+		if err == nil && r.Violated(invariant) {
 			last = r
 		}
 		return r, err

@@ -9,7 +9,6 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
-	"github.com/meshnode/meshnode/sim/scenario"
 )
 
 // The fuzzer's processes find a planted bug. The file that it writes breaks the same invariant.
@@ -17,7 +16,7 @@ func TestSimFuzz(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "found.yaml")
 	r := meshnode.Run(t, "", "sim", "fuzz", "--runs", "50", "--seed", "6", "--workers", "1", "--plant", "serve-foreign", "--out", file, "-o", "json")
 	found := clitest.Decode[fuzzJSON](t, r.Stdout)
-	if r.Status != cli.ExitFailure || found.Faults > 5 || len(found.Broken) == 0 || found.Broken[0].Invariant != scenario.InvOwnership {
+	if r.Status != cli.ExitFailure || found.Faults > 5 || len(found.Broken) == 0 || found.Broken[0].Invariant != "ownership" {
 		t.Fatalf("status %d, %+v %s", r.Status, found, r.Stderr)
 	}
 	// Goroutine scheduling varies between runs, so the minimized scenario does not fail every time.

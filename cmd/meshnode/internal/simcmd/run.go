@@ -20,12 +20,13 @@ import (
 	"github.com/meshnode/meshnode/internal/simulation/exact"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/report"
+	"github.com/meshnode/meshnode/sim/runner"
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
 // runSim runs a scenario and prints its result.
 func runSim(ctx context.Context, a *cli.App, s *scenario.Scenario, name string, f *simFlags) (err error) {
-	opts := scenario.Options{Stalled: exitOnStall(a), Progress: simProgress(a)}
+	opts := runner.Options{Stalled: exitOnStall(a), Progress: simProgress(a)}
 	if f.log != "" && f.exact {
 		return cli.Usagef("--logs cannot be used with --exact")
 	}
@@ -50,7 +51,7 @@ func runSim(ctx context.Context, a *cli.App, s *scenario.Scenario, name string, 
 		r, err = runExact(ctx, a, s, opts)
 	} else {
 		defer tuneGC()()
-		r, err = scenario.Run(s, opts)
+		r, err = runner.Run(s, opts)
 	}
 	render.Progress(a.Stderr, "")
 	if err != nil {
@@ -196,7 +197,7 @@ func loadResult(path string) (*scenario.Result, error) {
 }
 
 // runExact runs a scenario deterministically in the WebAssembly simulator.
-func runExact(ctx context.Context, a *cli.App, s *scenario.Scenario, opts scenario.Options) (*scenario.Result, error) {
+func runExact(ctx context.Context, a *cli.App, s *scenario.Scenario, opts runner.Options) (*scenario.Result, error) {
 	began := time.Now()
 	program, err := exact.Build(ctx, exact.BuildConfig{Progress: func(step string) { render.Progress(a.Stderr, step) }})
 	if err != nil {

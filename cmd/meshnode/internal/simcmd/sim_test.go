@@ -68,7 +68,7 @@ func TestSimJSON(t *testing.T) {
 func TestSimReportsBrokenInvariant(t *testing.T) {
 	args := []string{"sim", "crash-one", "--nodes", "4", "--duration", "15s", "--set", "profile=local", "--plant", "retry-ambiguous", "--set", "workload={rate: 40, writes: 1, work: 1s, timeout: 5s}"}
 	r := meshnode.Run(t, "", args...)
-	if r.Status != cli.ExitFailure || !strings.Contains(r.Stdout, "BROKEN "+scenario.InvOnce) || !strings.Contains(r.Stdout, "--plant retry-ambiguous") {
+	if r.Status != cli.ExitFailure || !strings.Contains(r.Stdout, "BROKEN once") || !strings.Contains(r.Stdout, "--plant retry-ambiguous") {
 		t.Errorf("status %d\n%s%s", r.Status, r.Stdout, r.Stderr)
 	}
 	r = meshnode.Run(t, "", append(args, "-o", "json")...)

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/sim/runner"
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
@@ -128,7 +129,7 @@ func runWorker(a *cli.App) error {
 		var reply workerReply
 		s, err := scenario.Parse(strings.NewReader(text))
 		if err == nil {
-			reply.Result, err = scenario.Run(s, scenario.Options{Stalled: exitOnStall(a), StopAtBroken: true})
+			reply.Result, err = runner.Run(s, runner.Options{Stalled: exitOnStall(a), StopOnViolation: true})
 		}
 		if err != nil {
 			reply.Error = err.Error()
