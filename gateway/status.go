@@ -6,9 +6,8 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/meshnode/meshnode/internal/overview"
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/internal/overview"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -80,10 +79,10 @@ func (g *Gateway) owners(w http.ResponseWriter, r *http.Request, q url.Values) e
 type (
 	// explanation is the response of /v1/explain: how each member routes one key.
 	explanation struct {
-		Key     string              `json:"key"`
-		Agree   bool                `json:"agree"` // all responded, are ready, and have the same table and members
+		Key     string               `json:"key"`
+		Agree   bool                 `json:"agree"` // all responded, are ready, and have the same table and members
 		Members []admin.ExplainReply `json:"members"`
-		Silent  []memberError       `json:"silent"` // members that did not respond
+		Silent  []memberError        `json:"silent"` // members that did not respond
 	}
 	memberError struct {
 		Node  string `json:"node"`
