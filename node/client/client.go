@@ -23,39 +23,48 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// checkOwn is checkMetadata for a client, which may call only for itself.
-func checkOwn(call *rpc.Call) error {
+// checkCall validates the call's metadata and rejects rpc.OnBehalf, which only members may use.
+func checkCall(call *rpc.Call) error {
 	if call.For != nil {
-		return rpc.Errorf(rpc.PermissionDenied, "%s: a client calls for itself; rpc.OnBehalf is for members", call.Spec.Name())
+		return rpc.Errorf(rpc.PermissionDenied, "%s: only members may use rpc.OnBehalf, not clients", call.Spec.Name())
 	}
 	return rpcwire.CheckMetadata(call)
 }
 
-// Config says how a Client connects. The zero value works.
+// Config configures a Client. The zero value is valid.
 type Config struct {
-	Cluster string            // refuse nodes of any other cluster; empty: accept any
-	Network transport.Network // nil: the operating system
-	Timeout time.Duration     // for calls that have no deadline; 0: DefaultCallTimeout
-	TLS     *transport.TLS    // nil: plain streams, which clusters with TLS refuse
-	Limits  transport.Limits  // zero fields: the transport's defaults
-	Logger  zerolog.Logger    // zero: nothing is logged
-	// HomeOnly makes every call go by the node that the client is connected to. Streams to a key or
-	// a peer are refused then. It is for networks where the client reaches no other node.
-	HomeOnly bool
-	// Interceptors run around the calls that the client makes. The first is the outermost.
+	// Cluster, if set, makes the client reject nodes of any other cluster.
+	Cluster string
+	// Network dials connections and resolves names. The default is the operating system's network.
+	Network transport.Network
+	// Timeout applies to calls that have no other deadline. The default is 5 seconds.
+	Timeout time.Duration
+	// TLS secures the connections. If it is nil they are unencrypted, and a cluster that uses TLS
+	// rejects them.
+	TLS *transport.TLS
+	// Limits sets the transport's limits. Zero fields select the defaults.
+	Limits transport.Limits
+	// Logger receives the client's log messages. The zero value discards them.
+	Logger zerolog.Logger
+	// ContactOnly sends every call through the contact node. Set it if the client cannot reach the
+	// other nodes. Streams to a key or a peer then fail with rpc.InvalidArgument.
+	ContactOnly bool
+	// Interceptors wrap the client's calls. The first is the outermost.
 	Interceptors []rpc.ClientInterceptor
 }
 
-// Client makes calls from outside the mesh. It is no member, owns nothing, and needs no port and no
-// gossip key.
+// Client calls methods on a mesh without joining it. Create one with [Dial]. It is safe for
+// concurrent use.
 //
-// It is connected to one node, its home, which tells it who the members are. Calls to a key or a
-// peer go straight there, and are retried, hedged and taken over as those of a node are. If only
-// the home can be reached, it carries them. Calls to rpc.Any are served by the home. When the home
-// goes away, another node takes its place.
+// A client stays connected to one node, its contact node, which sends it membership updates and
+// serves its calls to rpc.Any. If the contact node fails or leaves, the client switches to another.
+//
+// Calls to a key or a peer go directly to the destination node, with the same retries, hedging and
+// failover as a node's calls. The contact node forwards them while the client does not know the
+// members yet or cannot reach the destination.
 type Client struct {
 	router  *routing.Router
-	caller  *caller.Caller // makes the calls that go straight to their node
+	caller  *caller.Caller // sends calls directly to their destination
 	codec   *rpcwire.Codec
 	network transport.Network
 	metrics *metrics.Registry
@@ -64,30 +73,34 @@ type Client struct {
 	cancel context.CancelFunc
 	tasks  sync.WaitGroup
 
-	peer     atomic.Pointer[mesh.Peer]
-	timeout  time.Duration
-	homeOnly bool
-	homes    homes // guarded by moving
+	contact     atomic.Pointer[mesh.Peer]
+	timeout     time.Duration
+	contactOnly bool
+	candidates  candidates // guarded by connecting
 
-	moving    chan struct{} // full while somebody connects to the home, or looks for another
-	following sync.Once
-	closing   sync.Mutex   // so that nothing begins while Close waits for what runs
-	indirect  atomic.Int64 // until when the home carries all calls, since the start
+	connecting   chan struct{} // semaphore held while dialing or replacing the contact node
+	watchOnce    sync.Once
+	closeMu      sync.Mutex   // prevents tasks from starting once Close has begun
+	forwardUntil atomic.Int64 // forward all calls until this router.Now value; 0: unset
 
-	// watching ends if the client may never learn who the members are. Its cause says why.
-	watching     context.Context
+	// watchCtx is canceled, with the cause, if the contact node refuses the membership watch.
+	watchCtx     context.Context
 	watchRefused context.CancelCauseFunc
 }
 
-// outsidePatience is Limits.ProbeTimeout for a client, which may be far away.
-const outsidePatience = 500 * time.Millisecond
+// probeTimeout is the client's equivalent of node.Limits.ProbeTimeout. It allows for WAN latency.
+const probeTimeout = 500 * time.Millisecond
 
-// onlyHome is how long the home carries all calls after no other node could be reached.
-const onlyHome = 10 * time.Second
+// forwardPeriod is how long all calls go through the contact node after a direct call found its
+// destination unreachable.
+const forwardPeriod = 10 * time.Second
 
-// Dial connects to a node: the first of addr that answers. addr has one address, "ip:port" or
-// "host:port", or several with commas between them. A name stands for all its addresses. It may
-// begin with "dns+", as a seed may. It is resolved again whenever no known node answers.
+// Dial connects to the first reachable node in addr, which becomes the contact node. ctx limits
+// only the dial. Call [Client.Close] to release the client.
+//
+// addr is a comma-separated list of "ip:port" or "host:port" addresses. Like a seed, an address may
+// have the prefix "dns+". Dial tries every IP address of a host name, and the client resolves the
+// names again whenever no known node is reachable.
 func Dial(ctx context.Context, addr string, cfg Config) (*Client, error) {
 	if cfg.Network == nil {
 		cfg.Network = transport.System()
@@ -95,17 +108,17 @@ func Dial(ctx context.Context, addr string, cfg Config) (*Client, error) {
 	if cfg.Timeout <= 0 {
 		cfg.Timeout = caller.DefaultTimeout
 	}
-	c := &Client{homeOnly: cfg.HomeOnly, timeout: cfg.Timeout, network: cfg.Network, moving: make(chan struct{}, 1)}
-	c.watching, c.watchRefused = context.WithCancelCause(context.Background())
-	c.homes.given = addr
-	if err := c.homes.resolve(ctx, cfg.Network); err != nil {
+	c := &Client{contactOnly: cfg.ContactOnly, timeout: cfg.Timeout, network: cfg.Network, connecting: make(chan struct{}, 1)}
+	c.watchCtx, c.watchRefused = context.WithCancelCause(context.Background())
+	c.candidates.target = addr
+	if err := c.candidates.resolve(ctx, cfg.Network); err != nil {
 		return nil, err
 	}
 	if err := c.init(cfg); err != nil {
 		return nil, err
 	}
-	c.peer.Store(c.router.Endpoint.Peer("", c.homes.addrs[0]))
-	if _, err := c.settle(ctx, false); err != nil {
+	c.contact.Store(c.router.Endpoint.Peer("", c.candidates.addrs[0]))
+	if _, err := c.connectContact(ctx, false); err != nil {
 		c.Close()
 		return nil, fmt.Errorf("cannot reach a node at %s: %w", addr, rpcwire.Cause(err))
 	}
@@ -120,37 +133,38 @@ func (c *Client) Internal() *plumbing.Node {
 	return &plumbing.Node{Routing: c.router, Metrics: c.metrics}
 }
 
-// Close closes all connections.
+// Close closes all connections and waits for the client's goroutines to exit. In-flight and later
+// calls fail.
 func (c *Client) Close() {
-	c.closing.Lock()
+	c.closeMu.Lock()
 	c.cancel()
-	c.closing.Unlock()
+	c.closeMu.Unlock()
 	c.caller.Close()
 	c.router.Endpoint.Close()
 	c.tasks.Wait()
 	c.router.Wait()
 }
 
-// Invoke implements rpc.Caller.
+// Invoke implements [rpc.Caller]. Most code uses a method's Call instead.
 func (c *Client) Invoke(ctx context.Context, call *rpc.Call) error {
 	return c.caller.Invoke(ctx, call)
 }
 
-// carry makes a call, or opens a stream, that has passed the interceptors.
-func (c *Client) carry(ctx context.Context, call *rpc.Call) error {
+// dispatch makes a call or opens a stream after the interceptors have run.
+func (c *Client) dispatch(ctx context.Context, call *rpc.Call) error {
 	if call.Spec.Streams() {
 		return clientError(call, c.open(ctx, call))
 	}
 	return clientError(call, c.invoke(ctx, call))
 }
 
-// clientError returns the error of a call in its final form.
+// clientError converts err to an *rpc.Error that says whether the call may have been executed.
 func clientError(call *rpc.Call, err error) error {
 	if err == nil {
 		return nil
 	}
 	e := rpc.AsError(err)
-	if call.Reached() && call.Peer == "" && call.Spec != forward.Method.Spec() { // Forward itself says nothing of its call
+	if call.Reached() && call.Peer == "" && call.Spec != forward.Method.Spec() { // forward marks the inner call
 		e = rpcwire.MarkOutcomeUnknown(call.Spec, e)
 	}
 	return e.MarkNotExecuted(!call.Reached())
@@ -158,44 +172,44 @@ func clientError(call *rpc.Call, err error) error {
 
 func (c *Client) invoke(ctx context.Context, call *rpc.Call) error {
 	if err := ctx.Err(); err != nil {
-		return endOf(ctx, call)
+		return contextError(ctx, call)
 	}
-	if err := checkOwn(call); err != nil {
+	if err := checkCall(call); err != nil {
 		return err
 	}
 	switch call.Dest.Kind {
 	case rpc.ToAny:
-		if call.Spec.ServiceID() != routing.MeshService() { // a program that only looks needs no other home
-			c.learns()
+		if call.Spec.ServiceID() != routing.MeshService() { // built-in methods alone do not start the watch
+			c.startWatch()
 		}
-		return c.direct(ctx, call)
+		return c.callContact(ctx, call)
 	case rpc.ToKey, rpc.ToPeer:
-		if call.OneWay && !c.homeOnly {
-			// A call that the home forwards could be overtaken by the next, direct one.
-			_ = c.awaitMembers(ctx, min(time.Until(c.due(ctx, call))/2, c.timeout))
+		if call.OneWay && !c.contactOnly {
+			// Wait for the members, or a later direct call could overtake this forwarded one.
+			_ = c.awaitMembers(ctx, min(time.Until(c.deadline(ctx, call))/2, c.timeout))
 		}
-		if c.routesItself() {
-			beyond, err := c.caller.Direct(ctx, call)
-			if !beyond {
+		if c.canRouteDirectly() {
+			unreachable, err := c.caller.Direct(ctx, call)
+			if !unreachable {
 				return err
 			}
-			c.indirect.Store(int64(c.router.Now() + onlyHome))
+			c.forwardUntil.Store(int64(c.router.Now() + forwardPeriod))
 		}
-		return c.forwarded(ctx, call)
+		return c.forward(ctx, call)
 	}
 	return rpc.Errorf(rpc.InvalidArgument, "a call to rpc.%s has many destinations; use Gather", call.Dest.Kind)
 }
 
-// direct calls the node that the client is connected to.
-func (c *Client) direct(ctx context.Context, call *rpc.Call) error {
+// callContact sends the call to the contact node, which serves it.
+func (c *Client) callContact(ctx context.Context, call *rpc.Call) error {
 	body, err := call.Spec.EncodeRequest(nil, call.Req, c.codec.EncodeLimit())
 	if err != nil {
 		return err
 	}
-	req := mesh.Request{Method: call.Spec.Name(), Body: body, Deadline: c.due(ctx, call), Into: call.Into}
-	req.Meta = ownMeta(ctx, call)
+	req := mesh.Request{Method: call.Spec.Name(), Body: body, Deadline: c.deadline(ctx, call), Into: call.Into}
+	req.Meta = requestMeta(ctx, call)
 	conn, reply, err := c.exchange(ctx, call, &req)
-	if c.retired(ctx, conn, err) {
+	if c.shouldResend(ctx, conn, err) {
 		req.Body, req.Meta.Encoding = body, 0
 		conn, reply, err = c.exchange(ctx, call, &req)
 	}
@@ -207,7 +221,7 @@ func (c *Client) direct(ctx context.Context, call *rpc.Call) error {
 		return rpcwire.RequestTooLong(call.Spec, len(body), limit, conn.Peer().Name)
 	}
 	if err != nil || call.OneWay {
-		return failedAt(ctx, call, err)
+		return transportError(ctx, call, err)
 	}
 	defer reply.Release()
 	call.AnsweredBy(conn.Peer().Name)
@@ -223,13 +237,14 @@ func (c *Client) direct(ctx context.Context, call *rpc.Call) error {
 	return nil
 }
 
-// exchange sends a call and waits for its reply, which is nil for a one-way call.
+// exchange sends a request to the contact node and waits for the reply, which is nil for a one-way
+// call.
 func (c *Client) exchange(ctx context.Context, call *rpc.Call, req *mesh.Request) (*mesh.Conn, *mesh.Reply, error) {
 	conn, err := c.connect(ctx, req.Deadline)
 	if err != nil {
 		return nil, nil, err
 	}
-	if len(req.Body) <= conn.MaxBody() { // else it is refused as it is
+	if len(req.Body) <= conn.MaxBody() { // the transport rejects a longer body
 		req.Body, _, req.Meta.Encoding = c.codec.Compress(nil, req.Body, call.Spec.Compression())
 	}
 	if call.OneWay {
@@ -239,14 +254,14 @@ func (c *Client) exchange(ctx context.Context, call *rpc.Call, req *mesh.Request
 	return conn, reply, err
 }
 
-func (c *Client) due(ctx context.Context, call *rpc.Call) time.Time {
-	due, _, _ := rpcwire.DeadlineOf(ctx, call, c.timeout, c.router.Started)
-	return due
+func (c *Client) deadline(ctx context.Context, call *rpc.Call) time.Time {
+	deadline, _, _ := rpcwire.DeadlineOf(ctx, call, c.timeout, c.router.Started)
+	return deadline
 }
 
-// failedAt converts a transport error into the error that the caller gets. It marks the call as
-// reached if it may have been executed. nil stays nil.
-func failedAt(ctx context.Context, call *rpc.Call, err error) error {
+// transportError converts a transport error, which may be nil, to an RPC error. It marks the call
+// as reached if it may have been executed.
+func transportError(ctx context.Context, call *rpc.Call, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -255,26 +270,23 @@ func failedAt(ctx context.Context, call *rpc.Call, err error) error {
 	}
 	switch {
 	case ctx.Err() != nil:
-		return endOf(ctx, call)
+		return contextError(ctx, call)
 	case rpcwire.IsDeadline(err):
 		return rpc.Errorf(rpc.DeadlineExceeded, "no answer to %s within the deadline", call.Spec.Name())
 	}
 	return rpc.Errorf(rpc.Unavailable, "%v", err)
 }
 
-// endOf returns the error of a call whose context has ended.
-func endOf(ctx context.Context, call *rpc.Call) *rpc.Error {
+// contextError returns the error of a call whose context is done.
+func contextError(ctx context.Context, call *rpc.Call) *rpc.Error {
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return rpc.Errorf(rpc.DeadlineExceeded, "no answer to %s within the deadline", call.Spec.Name())
 	}
 	return rpc.Errorf(rpc.Canceled, "the call of %s was canceled", call.Spec.Name())
 }
 
-// Everything that travels beside a body is written and read here: the metadata of calls, of their
-// answers, and of refusals, which come from a node instead of a handler.
-
-// ownMeta is what a client says of a call or a stream to the node that it is connected to.
-func ownMeta(ctx context.Context, call *rpc.Call) wire.Meta {
+// requestMeta returns the wire metadata of a call or stream to the contact node.
+func requestMeta(ctx context.Context, call *rpc.Call) wire.Meta {
 	served, _ := rpc.InfoFrom(ctx)
 	return wire.Meta{
 		Partition: wire.NoPartition, Priority: uint8(rpcwire.PriorityOf(call, served)), User: rpcwire.PairsOf(rpcwire.WithChain(ctx, call, served)),

@@ -45,20 +45,20 @@ func resolve(ctx context.Context, network transport.Network, addr string) ([]str
 	return all, nil
 }
 
-// homes is where a client looks for a home, besides the members that it knows.
+// candidates holds the addresses to try as the contact node, in addition to the known members.
 //
-// Invariant: failed has the addresses that did not answer since a home was last found, once each,
-// the latest last. So searches that run out of time still get to every address in turn.
-type homes struct {
-	given  string   // to Dial
-	addrs  []string // what that stood for last, as "ip:port"
+// Invariant: failed lists each address that has failed since the last successful connection once,
+// most recent last. Searches that time out therefore still try every address eventually.
+type candidates struct {
+	target string   // the addr argument of Dial
+	addrs  []string // latest resolution of target, as "ip:port"
 	failed []string
 }
 
-// resolve looks up the given addresses. If none is found, those from before stay.
-func (h *homes) resolve(ctx context.Context, network transport.Network) (err error) {
+// resolve resolves target again. If that yields no address, it keeps the previous ones.
+func (h *candidates) resolve(ctx context.Context, network transport.Network) (err error) {
 	var all, some []string
-	for one := range strings.SplitSeq(h.given, ",") {
+	for one := range strings.SplitSeq(h.target, ",") {
 		some, err = resolve(ctx, network, strings.TrimPrefix(strings.TrimSpace(one), "dns+"))
 		all = append(all, some...)
 	}
@@ -69,10 +69,10 @@ func (h *homes) resolve(ctx context.Context, network transport.Network) (err err
 	return nil
 }
 
-// untried returns the addresses that have not failed, once each: the home, the given ones, and
-// those of members. It forgets the failures of all others.
-func (h *homes) untried(home string, members []membership.Member) (list []string) {
-	all := append([]string{home}, h.addrs...)
+// untried returns the distinct addresses that have not failed, in this order: the contact node, the
+// resolved target, the members. It drops failed addresses that are no longer among these.
+func (h *candidates) untried(contact string, members []membership.Member) (list []string) {
+	all := append([]string{contact}, h.addrs...)
 	for _, m := range members {
 		all = append(all, m.Addr.String())
 	}
@@ -85,29 +85,29 @@ func (h *homes) untried(home string, members []membership.Member) (list []string
 	return list
 }
 
-// settle returns a connection to the home. If that cannot be reached, or leaves, another node
-// becomes the home: one that Dial was told of, or a member.
-func (c *Client) settle(ctx context.Context, leaves bool) (conn *mesh.Conn, err error) {
+// connectContact returns a connection to the contact node. If that node is unreachable or leaving,
+// it switches to one of the addresses passed to Dial, or to a member.
+func (c *Client) connectContact(ctx context.Context, leaving bool) (conn *mesh.Conn, err error) {
 	select {
-	case c.moving <- struct{}{}:
-		defer func() { <-c.moving }()
+	case c.connecting <- struct{}{}:
+		defer func() { <-c.connecting }()
 	case <-ctx.Done():
 		return nil, &mesh.CallError{Unsent: true, Err: ctx.Err()}
 	}
-	h, home, members := &c.homes, c.peer.Load(), c.router.View().Members.Members
-	if leaves {
-		err = errNoHome
-	} else if conn = home.Current(); conn != nil {
+	h, contact, members := &c.candidates, c.contact.Load(), c.router.View().Members.Members
+	if leaving {
+		err = errContactLeaving
+	} else if conn = contact.Current(); conn != nil {
 		return conn, nil
 	}
-	untried := h.untried(home.Addr(), members)
+	untried := h.untried(contact.Addr(), members)
 	earlier := slices.Clone(h.failed)
 	try := func(addrs []string) bool {
 		for _, addr := range addrs {
-			if leaves && addr == home.Addr() || err != nil && ctx.Err() != nil {
+			if leaving && addr == contact.Addr() || err != nil && ctx.Err() != nil {
 				continue
 			}
-			found, failed := c.moveTo(ctx, addr, len(h.addrs)+len(members) > 1)
+			found, failed := c.switchContact(ctx, addr, len(h.addrs)+len(members) > 1)
 			if failed == nil {
 				conn, err, h.failed = found, nil, nil
 				return true
@@ -118,39 +118,40 @@ func (c *Client) settle(ctx context.Context, leaves bool) (conn *mesh.Conn, err 
 		return false
 	}
 	if !try(untried) {
-		half, stop := deadline.Shorten(ctx, 2) // names that take long must leave time for known addresses
+		half, stop := deadline.Shorten(ctx, 2) // slow DNS must leave time to retry known addresses
 		defer stop()
-		bounded, cancel := context.WithTimeout(half, homePatience)
+		bounded, cancel := context.WithTimeout(half, contactTimeout)
 		defer cancel()
 		_ = h.resolve(bounded, c.network)
-		try(append(h.untried(home.Addr(), members), earlier...))
+		try(append(h.untried(contact.Addr(), members), earlier...))
 	}
 	return conn, err
 }
 
 const (
-	// retireTimeout is how long in-flight calls to the previous home may still take.
+	// retireTimeout limits how long calls to the previous contact node may take to drain.
 	retireTimeout = 10 * time.Second
 	// The backoff between attempts to watch the members.
 	minWatchRetry, maxWatchRetry = 50 * time.Millisecond, 5 * time.Second
 )
 
-// homePatience is how long a search for a home waits for one address or for names.
-const homePatience = 4 * outsidePatience
+// contactTimeout limits each dial and each DNS lookup during the search for a contact node.
+const contactTimeout = 4 * probeTimeout
 
-// errNoHome means that the home leaves, and no other node can be reached.
-var errNoHome = &mesh.CallError{Unsent: true, Err: errors.New("the node leaves")}
+// errContactLeaving means that the contact node is leaving and no other node is reachable.
+var errContactLeaving = &mesh.CallError{Unsent: true, Err: errors.New("the contact node is leaving")}
 
-// moveTo connects to a node and makes it the home. If there are others, it does not wait for long.
-func (c *Client) moveTo(ctx context.Context, addr string, others bool) (*mesh.Conn, error) {
+// switchContact connects to addr and makes it the contact node. others says that there are more
+// candidates, in which case the dial is limited to contactTimeout.
+func (c *Client) switchContact(ctx context.Context, addr string, others bool) (*mesh.Conn, error) {
 	if others {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, homePatience)
+		ctx, cancel = context.WithTimeout(ctx, contactTimeout)
 		defer cancel()
 	}
-	home := c.peer.Load()
-	if addr == home.Addr() {
-		return home.Conn(ctx)
+	contact := c.contact.Load()
+	if addr == contact.Addr() {
+		return contact.Conn(ctx)
 	}
 	next := c.router.Endpoint.Peer("", addr)
 	conn, err := next.Conn(ctx)
@@ -158,57 +159,57 @@ func (c *Client) moveTo(ctx context.Context, addr string, others bool) (*mesh.Co
 		next.Close()
 		return nil, err
 	}
-	c.peer.Store(next)
-	c.background(func() { // what was begun there may finish
+	c.contact.Store(next)
+	c.background(func() { // let in-flight calls drain
 		ctx, cancel := context.WithTimeout(c.ctx, retireTimeout)
 		defer cancel()
-		home.Retire(ctx)
+		contact.Retire(ctx)
 	})
 	return conn, nil
 }
 
-// background runs f until the client is closed, which waits for it.
+// background runs f in a goroutine that Close waits for. It does nothing after Close.
 func (c *Client) background(f func()) {
-	c.closing.Lock()
-	defer c.closing.Unlock()
+	c.closeMu.Lock()
+	defer c.closeMu.Unlock()
 	if c.ctx.Err() == nil {
 		c.tasks.Go(f)
 	}
 }
 
-// learns makes the client follow the members, once.
-func (c *Client) learns() {
-	c.following.Do(func() { c.background(c.follow) })
+// startWatch starts watchLoop unless it has been started before.
+func (c *Client) startWatch() {
+	c.watchOnce.Do(func() { c.background(c.watchLoop) })
 }
 
-// routesItself reports whether calls go straight to their node. They do not while the members are
-// unknown, or only the home is reachable.
-func (c *Client) routesItself() bool {
-	c.learns()
-	until := c.indirect.Load()
-	return !c.homeOnly && c.router.View().Ready && (until == 0 || int64(c.router.Now()) >= until)
+// canRouteDirectly reports whether calls may skip the contact node. They may not with ContactOnly,
+// before the members are known, or during forwardPeriod. It also starts the membership watch.
+func (c *Client) canRouteDirectly() bool {
+	c.startWatch()
+	until := c.forwardUntil.Load()
+	return !c.contactOnly && c.router.View().Ready && (until == 0 || int64(c.router.Now()) >= until)
 }
 
-// awaitMembers waits until the client knows the members, or cannot learn them. It returns an error
-// if they are still unknown.
+// awaitMembers waits until the client knows the members. It fails if the timeout elapses, ctx is
+// done or the watch is refused.
 func (c *Client) awaitMembers(ctx context.Context, timeout time.Duration) error {
-	if c.learns(); c.router.View().Ready {
+	if c.startWatch(); c.router.View().Ready {
 		return nil
 	}
 	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	defer context.AfterFunc(c.watching, cancel)()
+	defer context.AfterFunc(c.watchCtx, cancel)()
 	return c.router.WaitView(bounded, func(v *routing.View) bool { return v.Ready })
 }
 
-// follow keeps the members up to date until the client is closed.
-func (c *Client) follow() {
+// watchLoop keeps the member list up to date until the client is closed or the watch is refused.
+func (c *Client) watchLoop() {
 	ctx := c.ctx
 	for wait := minWatchRetry; ctx.Err() == nil; wait = min(2*wait, maxWatchRetry) {
 		before := c.router.View()
 		err := c.watch(ctx)
 		if err == nil && ctx.Err() == nil {
-			if _, err = c.settle(ctx, true); err == nil {
+			if _, err = c.connectContact(ctx, true); err == nil {
 				continue
 			}
 		}
@@ -217,28 +218,28 @@ func (c *Client) follow() {
 		}
 		switch rpc.CodeOf(err) {
 		case rpc.Unimplemented, rpc.PermissionDenied, rpc.Unauthenticated:
-			if !c.router.View().Ready { // else it was allowed before, and may be again
+			if !c.router.View().Ready { // a watch that once succeeded may succeed again
 				c.watchRefused(err)
-				return // the home carries all calls
+				return // the contact node forwards all calls from now on
 			}
 		}
 		pause.For(ctx, wait)
 	}
 }
 
-// connect returns a connection to the node; only a missing one costs a context.
-func (c *Client) connect(ctx context.Context, due time.Time) (*mesh.Conn, error) {
-	if conn := c.peer.Load().Current(); conn != nil {
+// connect returns a connection to the contact node, dialing if none is open.
+func (c *Client) connect(ctx context.Context, deadline time.Time) (*mesh.Conn, error) {
+	if conn := c.contact.Load().Current(); conn != nil {
 		return conn, nil
 	}
-	bounded, cancel := context.WithDeadline(ctx, due)
+	bounded, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	return c.settle(bounded, false)
+	return c.connectContact(bounded, false)
 }
 
-// retired reports whether the node has ended a connection before it took what was sent on it. It
-// does so where the client's certificate has expired, or nobody has used the connection for long,
-// and takes the same on a new one.
-func (c *Client) retired(ctx context.Context, conn *mesh.Conn, err error) bool {
-	return conn != nil && mesh.IsUnsent(err) && ctx.Err() == nil && c.peer.Load().Current() != conn
+// shouldResend reports whether err means that the node closed conn before accepting the request, so
+// that a new connection may succeed. Nodes close idle connections and those whose client
+// certificate has expired.
+func (c *Client) shouldResend(ctx context.Context, conn *mesh.Conn, err error) bool {
+	return conn != nil && mesh.IsUnsent(err) && ctx.Err() == nil && c.contact.Load().Current() != conn
 }

@@ -1,10 +1,13 @@
-// Package client calls a mesh from outside. A client is not a member: it owns no keys, and needs no
-// port and no gossip key.
+// Package client calls methods on a mesh without joining it. A client is not a member: it owns no
+// keys, and needs neither a listening port nor the gossip key.
 //
 //	c, err := client.Dial(ctx, "10.0.0.1:7101", client.Config{})
+//	if err != nil {
+//		return err
+//	}
 //	defer c.Close()
 //	reply, err := Hello.Call(ctx, c, &HelloRequest{Name: "alice"}, rpc.Key("alice"))
 //
-// A Client is safe for concurrent use. Its calls fail and are retried as those of a node are; see
-// package node.
+// Timeouts, retries and errors work as they do for calls made by a node; see package node. [Client]
+// describes how calls are routed.
 package client

@@ -11,13 +11,13 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// forwarded makes the node carry the call.
-func (c *Client) forwarded(ctx context.Context, call *rpc.Call) error {
+// forward asks the contact node to send the call to its destination.
+func (c *Client) forward(ctx context.Context, call *rpc.Call) error {
 	body, err := call.Spec.EncodeRequest(nil, call.Req, c.codec.EncodeLimit())
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithDeadline(ctx, c.due(ctx, call))
+	ctx, cancel := context.WithDeadline(ctx, c.deadline(ctx, call))
 	defer cancel()
 	served, _ := rpc.InfoFrom(ctx)
 	priority := rpcwire.PriorityOf(call, served)
@@ -26,7 +26,7 @@ func (c *Client) forwarded(ctx context.Context, call *rpc.Call) error {
 		if !rpc.NotExecuted(err) {
 			call.MarkReached()
 		}
-		return asOf(call, err)
+		return renameForwardError(call, err)
 	}
 	if len(reply.Answers) != 1 {
 		return rpc.Errorf(rpc.Internal, "%d answers to a call that went to one node", len(reply.Answers))
@@ -50,21 +50,22 @@ func (c *Client) forwarded(ctx context.Context, call *rpc.Call) error {
 	return nil
 }
 
-// asOf turns an error of Forward into one of the call that it carried.
-func asOf(call *rpc.Call, err error) error {
+// renameForwardError replaces the forwarding method's name in err with that of the forwarded call.
+func renameForwardError(call *rpc.Call, err error) error {
 	e := rpc.AsError(err)
 	e.Message = strings.ReplaceAll(e.Message, forward.Method.Name(), call.Spec.Name())
 	return e
 }
 
-// Targets implements rpc.Caller. It asks the node.
+// Targets implements [rpc.Caller]. It asks the contact node for the names of the nodes in dest,
+// which must be of kind rpc.ToAll or rpc.ToOwners.
 func (c *Client) Targets(ctx context.Context, dest rpc.Dest) ([]string, error) {
 	switch dest.Kind {
 	case rpc.ToAll:
 		return c.liveMembers(ctx)
 	case rpc.ToOwners:
 		reply, err := admin.Owner.Call(ctx, c, &admin.OwnerRequest{Keys: []string{dest.Key}, N: dest.N, Service: dest.Service})
-		if errors.Is(err, rpc.NotFound) { // nobody serves the service now
+		if errors.Is(err, rpc.NotFound) { // no member currently serves the service
 			return nil, rpc.Errorf(rpc.Unavailable, "%s", rpc.AsError(err).Message)
 		}
 		if err != nil {
@@ -75,7 +76,7 @@ func (c *Client) Targets(ctx context.Context, dest rpc.Dest) ([]string, error) {
 		}
 		return reply.Owners[0].Owners, nil
 	}
-	return nil, rpc.Errorf(rpc.InvalidArgument, "rpc.%s is not a destination of many", dest.Kind)
+	return nil, rpc.Errorf(rpc.InvalidArgument, "rpc.%s is not a multi-node destination", dest.Kind)
 }
 
 func (c *Client) liveMembers(ctx context.Context) ([]string, error) {

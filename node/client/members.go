@@ -19,11 +19,12 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// outsideName stands for a client in messages. No member can have it, because it has a space.
-const outsideName = "a client"
+// clientName identifies a client in logs and errors. It contains a space, so no member can have the
+// same name.
+const clientName = "a client"
 
-// watch applies what the home says of the members until the stream ends. It returns nil if the home
-// leaves.
+// watch applies the contact node's membership events to the router until the stream closes. It
+// returns nil if the contact node is leaving.
 func (c *Client) watch(ctx context.Context) error {
 	s, err := admin.Watch.Open(ctx, dispatch.OwnCalls{Caller: c})
 	if err != nil {
@@ -46,23 +47,23 @@ func (c *Client) watch(ctx context.Context) error {
 
 // init creates the router, the caller and the endpoint. A client has no port and no gossip.
 func (c *Client) init(cfg Config) (err error) {
-	counters, seed, log := stats.New(), uint64(time.Now().UnixNano()), cfg.Logger.With().Str("node", outsideName).Logger()
+	counters, seed, log := stats.New(), uint64(time.Now().UnixNano()), cfg.Logger.With().Str("node", clientName).Logger()
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.router, err = routing.New(c.ctx, routing.Config{
-		Name: outsideName, Weight: 1, ProbeTimeout: outsidePatience, TLS: cfg.TLS, External: true, Seed: seed, Log: log, Stats: counters,
+		Name: clientName, Weight: 1, ProbeTimeout: probeTimeout, TLS: cfg.TLS, External: true, Seed: seed, Log: log, Stats: counters,
 	})
 	if err != nil {
 		return err
 	}
 	c.codec = new(rpcwire.Codec)
 	c.caller = caller.New(c.ctx, c.router, caller.Config{
-		Name: outsideName, Calls: rpc.CallPolicy{Timeout: cfg.Timeout}, ProbeTimeout: outsidePatience,
-		Interceptors: cfg.Interceptors, Next: c.carry, Codec: c.codec, Stats: counters, Seed: seed, Log: log,
-		Guard: &guard.Guard{Node: outsideName, Log: ratelog.Limit(log, 100), Stats: counters},
+		Name: clientName, Calls: rpc.CallPolicy{Timeout: cfg.Timeout}, ProbeTimeout: probeTimeout,
+		Interceptors: cfg.Interceptors, Next: c.dispatch, Codec: c.codec, Stats: counters, Seed: seed, Log: log,
+		Guard: &guard.Guard{Node: clientName, Log: ratelog.Limit(log, 100), Stats: counters},
 	})
 	c.router.Endpoint, err = mesh.NewEndpoint(mesh.Config{
 		Network: cfg.Network, Cluster: cfg.Cluster, TLS: cfg.TLS, Limits: cfg.Limits, Logger: cfg.Logger,
-		Liveness: mesh.Liveness{After: outsidePatience, Yield: c.caller.MayYield},
+		Liveness: mesh.Liveness{After: probeTimeout, Yield: c.caller.MayYield},
 	})
 	if err != nil {
 		return err

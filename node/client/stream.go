@@ -10,13 +10,13 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// openBy opens a stream on the connection that there is, or a new one.
-func (c *Client) openBy(ctx context.Context, req *mesh.Request) (*mesh.Conn, *mesh.Stream, *mesh.Reply, error) {
-	due := time.Now().Add(req.AcceptTimeout)
-	if !req.Deadline.IsZero() && req.Deadline.Before(due) {
-		due = req.Deadline
+// openAtContact opens a stream to the contact node, dialing if necessary.
+func (c *Client) openAtContact(ctx context.Context, req *mesh.Request) (*mesh.Conn, *mesh.Stream, *mesh.Reply, error) {
+	deadline := time.Now().Add(req.AcceptTimeout)
+	if !req.Deadline.IsZero() && req.Deadline.Before(deadline) {
+		deadline = req.Deadline
 	}
-	conn, err := c.connect(ctx, due)
+	conn, err := c.connect(ctx, deadline)
 	if err != nil {
 		return nil, nil, nil, err
 	}
@@ -24,24 +24,24 @@ func (c *Client) openBy(ctx context.Context, req *mesh.Request) (*mesh.Conn, *me
 	return conn, s, refused, err
 }
 
-// Open implements rpc.StreamCaller.
+// Open implements [rpc.StreamCaller]. Most code uses a streaming method's Open instead.
 func (c *Client) Open(ctx context.Context, call *rpc.Call) error { return c.Invoke(ctx, call) }
 
 func (c *Client) open(ctx context.Context, call *rpc.Call) error {
-	if err := checkOwn(call); err != nil {
+	if err := checkCall(call); err != nil {
 		return err
 	}
 	if call.Dest.Kind != rpc.ToAny {
 		return c.openDirect(ctx, call)
 	}
-	due, _, _ := rpcwire.DeadlineOf(ctx, call, 0, c.router.Started)
-	req := mesh.Request{Method: call.Spec.Name(), Deadline: due, AcceptTimeout: c.timeout, Meta: ownMeta(ctx, call)}
-	conn, s, refused, err := c.openBy(ctx, &req)
-	if c.retired(ctx, conn, err) {
-		conn, s, refused, err = c.openBy(ctx, &req)
+	deadline, _, _ := rpcwire.DeadlineOf(ctx, call, 0, c.router.Started)
+	req := mesh.Request{Method: call.Spec.Name(), Deadline: deadline, AcceptTimeout: c.timeout, Meta: requestMeta(ctx, call)}
+	conn, s, refused, err := c.openAtContact(ctx, &req)
+	if c.shouldResend(ctx, conn, err) {
+		conn, s, refused, err = c.openAtContact(ctx, &req)
 	}
 	if err != nil {
-		return failedAt(ctx, call, err)
+		return transportError(ctx, call, err)
 	}
 	call.AnsweredBy(conn.Peer().Name)
 	if refused != nil {
@@ -56,18 +56,19 @@ func (c *Client) open(ctx context.Context, call *rpc.Call) error {
 	return nil
 }
 
-// openDirect opens a stream to a key or a peer. The home carries no streams, so the client waits
-// until it knows the members.
+// openDirect opens a stream to a key or a peer. The contact node does not forward streams, so the
+// client first waits until it knows the members.
 func (c *Client) openDirect(ctx context.Context, call *rpc.Call) error {
-	if c.homeOnly {
-		return rpc.Errorf(rpc.InvalidArgument, "%s: a client with HomeOnly streams with the node that it is connected to, not by rpc.%s", call.Spec.Name(), call.Dest.Kind)
+	if c.contactOnly {
+		return rpc.Errorf(rpc.InvalidArgument, "%s: a client with ContactOnly can open streams only to its contact node, not by rpc.%s",
+			call.Spec.Name(), call.Dest.Kind)
 	}
 	if err := c.awaitMembers(ctx, c.timeout); err != nil {
-		if refused := context.Cause(c.watching); refused != nil {
+		if refused := context.Cause(c.watchCtx); refused != nil {
 			return rpc.Errorf(rpc.CodeOf(refused), "%s: a client needs %s for streams by rpc.%s: %v", call.Spec.Name(), admin.Watch.Name(), call.Dest.Kind, refused)
 		}
 		if ctx.Err() != nil {
-			return endOf(ctx, call)
+			return contextError(ctx, call)
 		}
 		return rpc.Errorf(rpc.DeadlineExceeded, "no answer to %s within the deadline", call.Spec.Name())
 	}

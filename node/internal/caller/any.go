@@ -13,18 +13,18 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// toAny carries a call to any node that serves the method, this one included. While none can be
-// reached it waits, as keyed calls do.
+// toAny sends the call to any node that serves the method, including this one. Like a keyed call,
+// it waits while no such node is reachable.
 func (cc *clientCall) toAny(ctx context.Context) error {
 	for {
 		v := cc.caller.router.View()
-		f, err := cc.toSome(ctx, v)
+		f, err := cc.tryCandidates(ctx, v)
 		if f == done {
 			return err
 		}
-		cc.last = err
+		cc.lastErr = err
 		if cc.isHedge {
-			return errNowhere
+			return errNoAlternative
 		}
 		if err := cc.pause(ctx, v); err != nil {
 			return err
@@ -32,19 +32,19 @@ func (cc *clientCall) toAny(ctx context.Context) error {
 	}
 }
 
-// toSome sends a call to the node that the policy picks. If that node did not execute the call, or
-// the call may be repeated, it goes on to the policy's next pick among the rest. The fate is done,
-// or unsent if a later try may succeed.
-func (cc *clientCall) toSome(ctx context.Context, v *routing.View) (outcome, error) {
+// tryCandidates sends the call to the node that the balancer picks. If that node did not execute
+// the call, or the call may be retried, it tries the remaining nodes. The outcome is done, or
+// unsent if a later attempt may succeed.
+func (cc *clientCall) tryCandidates(ctx context.Context, v *routing.View) (outcome, error) {
 	set, balancer, err := cc.caller.candidates(v, cc.call.Dest.Policy, cc.call.Spec)
 	if err != nil {
 		return done, err
 	}
-	cc.caller.wantLoads(balancer)
+	cc.caller.trackLoadsFor(balancer)
 	if cc.isHedge {
-		set = cc.elsewhereOf(set)
+		set = cc.withoutTried(set)
 	}
-	var lacking, lost error // from nodes without the method, and from nodes that could not be asked
+	var unimplemented, lost error // from nodes without the method, and from unreachable nodes
 	for len(set.Nodes) > 0 {
 		at := cc.caller.pick(v, set, balancer)
 		f, err := cc.toPick(ctx, v, set.Nodes[at])
@@ -52,22 +52,22 @@ func (cc *clientCall) toSome(ctx context.Context, v *routing.View) (outcome, err
 		case done:
 			return done, err
 		case missing:
-			lacking = err
+			unimplemented = err
 		case ambiguous:
 			if _, err := cc.next(ctx, v, ambiguous, "", err); err != nil {
 				return done, err
 			}
-			cc.last, lost = err, err
+			cc.lastErr, lost = err, err
 		default:
-			cc.last, lost = err, err
+			cc.lastErr, lost = err, err
 		}
 		set = set.Without(cc.caller.cfg.Zone, func(i int) bool { return i == at })
 	}
 	switch {
 	case lost != nil:
 		return unsent, lost
-	case lacking != nil:
-		return done, lacking
+	case unimplemented != nil:
+		return done, unimplemented
 	}
 	return unsent, rpc.Errorf(rpc.Unavailable, "no member serves yet: node %s: %s", cc.caller.cfg.Name, cc.caller.router.WhyNotReady(v))
 }
@@ -75,14 +75,14 @@ func (cc *clientCall) toSome(ctx context.Context, v *routing.View) (outcome, err
 // toPick makes one attempt at the node that was picked.
 func (cc *clientCall) toPick(ctx context.Context, v *routing.View, node *balance.Node) (outcome, error) {
 	if cc.hedge != nil {
-		cc.hedge.note(node.Name)
+		cc.hedge.addTried(node.Name)
 	}
 	if node.Name == cc.caller.cfg.Name {
 		return cc.toSelf(ctx, node)
 	}
 	p := v.Peers[node.Name]
 	if p == nil {
-		return unsent, rpc.Errorf(rpc.Unavailable, "%s is no live member", node.Name)
+		return unsent, rpc.Errorf(rpc.Unavailable, "%s is not a live member", node.Name)
 	}
 	f, _, err := cc.send(ctx, attempt{name: node.Name, peer: p, partition: wire.NoPartition})
 	return f, err
@@ -98,15 +98,14 @@ func (cc *clientCall) toSelf(ctx context.Context, node *balance.Node) (outcome, 
 	return f, err
 }
 
-// elsewhereOf returns set without the nodes that the first attempt was sent to.
-func (cc *clientCall) elsewhereOf(set *balance.Set) *balance.Set {
+// withoutTried returns set without the nodes that the primary attempt of a hedged call has tried.
+func (cc *clientCall) withoutTried(set *balance.Set) *balance.Set {
 	tried := cc.hedge.tried()
 	return set.Without(cc.caller.cfg.Zone, func(i int) bool { return slices.Contains(tried, set.Nodes[i].Name) })
 }
 
-// candidates returns the nodes that may get a method's calls to rpc.Any, and the balancer that
-// picks one. The set is empty while no member serves, unless this node can serve the method for
-// itself.
+// candidates returns the nodes that may receive a method's calls to rpc.Any, and the balancer that
+// picks one. If no member serves the method, the set is empty, unless servesItself adds this node.
 func (c *Caller) candidates(v *routing.View, policy rpc.Policy, spec *rpc.Spec) (*balance.Set, balance.Balancer, error) {
 	balancer, err := balance.ByName(string(policy))
 	if err != nil || policy == rpc.Bounded {
@@ -124,19 +123,19 @@ func (c *Caller) candidates(v *routing.View, policy rpc.Policy, spec *rpc.Spec) 
 	return set, balancer, nil
 }
 
-// wantLoads turns on the counting of in-flight calls when the first balancer needs it. Other
-// balancers and keyed calls do without, because counting costs time.
-func (c *Caller) wantLoads(b balance.Balancer) {
+// trackLoadsFor enables per-peer counting of in-flight calls if b needs it. Counting is off until
+// then because it slows down every call.
+func (c *Caller) trackLoadsFor(b balance.Balancer) {
 	switch b.(type) {
 	case balance.LeastLoaded, balance.ZoneFirst, balance.Bounded:
-		if !c.loads.Load() {
-			c.loads.Store(true)
+		if !c.trackLoads.Load() {
+			c.trackLoads.Store(true)
 		}
 	}
 }
 
-// pick returns the index of the node that the balancer picks. It picks again if that node is
-// ejected. If all nodes are ejected, the first pick stands.
+// pick returns the index of the node that the balancer picks, skipping nodes ejected as outliers.
+// If all nodes are ejected, it returns the first pick.
 func (c *Caller) pick(v *routing.View, set *balance.Set, b balance.Balancer) int {
 	const tries = 4
 	now := c.router.Now()
@@ -144,12 +143,12 @@ func (c *Caller) pick(v *routing.View, set *balance.Set, b balance.Balancer) int
 		p := v.Peers[set.Nodes[i].Name]
 		return p != nil && p.Ejected(now)
 	}
-	first := b.Pick(set, c.turns.Add(1), now)
+	first := b.Pick(set, c.picks.Add(1), now)
 	for i, try := first, 0; try < tries; try++ {
 		if !out(i) {
 			return i
 		}
-		i = b.Pick(set, c.turns.Add(1), now)
+		i = b.Pick(set, c.picks.Add(1), now)
 	}
 	for i := range set.Nodes {
 		if !out(i) {
@@ -159,8 +158,7 @@ func (c *Caller) pick(v *routing.View, set *balance.Set, b balance.Balancer) int
 	return first
 }
 
-// isFailure reports whether an error means that the node is unwell. Other errors come from a node
-// that did what it was asked to.
+// isFailure reports whether err indicates an unhealthy node, as opposed to an application error.
 func isFailure(err error) bool {
 	if err == nil {
 		return false
@@ -169,10 +167,10 @@ func isFailure(err error) bool {
 	return code == rpc.Unavailable || code == rpc.DeadlineExceeded
 }
 
-// recordOutcome records how an attempt at a peer went.
+// recordOutcome updates the peer's load and health statistics with the result of an attempt.
 func (cc *clientCall) recordOutcome(t *attempt, start time.Duration, reply *mesh.Reply, err error) {
 	now := cc.caller.router.Now()
-	cc.endedAt = now
+	cc.finishedAt = now
 	code, keyed := rpc.OK, t.partition != wire.NoPartition
 	if err != nil {
 		code = rpc.Unavailable
@@ -185,7 +183,7 @@ func (cc *clientCall) recordOutcome(t *attempt, start time.Duration, reply *mesh
 	failed := code == rpc.Unavailable || code == rpc.DeadlineExceeded
 	switch {
 	case !t.counted:
-	case keyed: // the time that its own keys cost says little about a node
+	case keyed: // keyed latency depends on the keys, so it must not affect balancing
 		t.peer.Load.Done()
 	default:
 		t.peer.Load.End(now, now-start, failed)
@@ -193,8 +191,8 @@ func (cc *clientCall) recordOutcome(t *attempt, start time.Duration, reply *mesh
 	cc.caller.router.RecordAttempt(t.peer, code, failed, now, now-start)
 }
 
-// servesItself reports whether this node serves its own calls to rpc.Any while no member does,
-// which happens while it joins or leaves. The built-in methods are the same on all nodes.
+// servesItself reports whether this node serves its own calls to rpc.Any when no member is
+// available, as happens while it joins or leaves. Every node serves the built-in methods.
 func (c *Caller) servesItself(spec *rpc.Spec) bool {
 	if c.server == nil {
 		return false

@@ -17,7 +17,7 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// attempt is the destination of one attempt.
+// attempt describes the destination and routing metadata of one attempt.
 type attempt struct {
 	name        string
 	peer        *routing.Peer
@@ -27,14 +27,14 @@ type attempt struct {
 	takeover    wire.Takeover
 	boot        uint64 // boot id of the process that was reached
 	counted     bool   // whether it counts among the peer's in-flight calls
-	hasty       bool   // others can be asked: wait for a connection no longer than Limits.ProbeTimeout
+	canFailOver bool   // other owners exist, so wait at most ProbeTimeout for a connection
 }
 
 // send makes one attempt at a remote peer. owner is set only if f is redirect.
 func (cc *clientCall) send(ctx context.Context, t attempt) (f outcome, owner string, err error) {
-	// Count the call before anything that waits, such as the first use of a type. Calls that begin
-	// at the same time must each see those already sent to the peer.
-	if t.counted = cc.caller.loads.Load(); t.counted {
+	// Count the call before any slow step, such as the first encoding of a type, so that concurrent
+	// calls see it when they pick a peer.
+	if t.counted = cc.caller.trackLoads.Load(); t.counted {
 		t.peer.Load.Begin()
 	}
 	if !cc.call.Spec.Streams() {
@@ -58,18 +58,18 @@ func (cc *clientCall) send(ctx context.Context, t attempt) (f outcome, owner str
 	return f, owner, err
 }
 
-// conclude evaluates what exchange has returned, and releases the reply.
+// conclude records and classifies the result of exchange, and releases the reply.
 func (cc *clientCall) conclude(ctx context.Context, t *attempt, start time.Duration, reply *mesh.Reply, err error) (outcome, string, error) {
 	if err == nil || ctx.Err() == nil {
 		cc.recordOutcome(t, start, reply, err)
 	} else if t.counted {
-		t.peer.Load.Done() // the caller has given up, which says nothing about the peer
+		t.peer.Load.Done() // the caller's context is done, which is not the peer's fault
 	}
 	switch {
 	case err != nil:
-		f, owner, failed := cc.failed(ctx, t.name, err)
+		f, owner, failed := cc.handleFailure(ctx, t.name, err)
 		if f == ambiguous && rpcwire.BrokenByPeer(err) {
-			cc.fell(process{t.name, t.boot})
+			cc.recordCrash(process{t.name, t.boot})
 		}
 		return f, owner, failed
 	case reply == nil:
@@ -77,7 +77,7 @@ func (cc *clientCall) conclude(ctx context.Context, t *attempt, start time.Durat
 		return done, "", nil
 	}
 	defer reply.Release()
-	return cc.answered(t.name, reply)
+	return cc.handleReply(t.name, reply)
 }
 
 // exchange sends the call and waits for its reply. The reply is nil without an error for a one-way
@@ -88,20 +88,20 @@ func (cc *clientCall) exchange(ctx context.Context, t *attempt) (*mesh.Reply, er
 		return nil, err
 	}
 	t.boot = conn.Peer().Boot
-	if cc.last != nil || cc.pauses > 0 { // the call has waited, or was tried on this node
-		cc.left = 0
+	if cc.lastErr != nil || cc.pauses > 0 { // time has passed since remaining was computed
+		cc.remaining = 0
 	}
-	var req mesh.Request // a literal would be built elsewhere and copied
+	var req mesh.Request // a composite literal would cost a copy
 	req.Method, req.Body, req.Into = cc.call.Spec.Name(), cc.body, cc.call.Into
-	req.Deadline, req.Left, req.Watch = cc.due, cc.left, cc.watch(t)
-	cc.left = 0
-	if cc.limit = conn.MaxBody(); len(cc.body) <= cc.limit { // a longer body is refused as it is
-		req.Body = cc.shrunk(cc.call.Spec.Compression())
+	req.Deadline, req.Left, req.Watch = cc.deadline, cc.remaining, cc.watch(t)
+	cc.remaining = 0
+	if cc.limit = conn.MaxBody(); len(cc.body) <= cc.limit { // the transport rejects a longer body
+		req.Body = cc.compress(cc.call.Spec.Compression())
 	}
 	cc.writeMeta(&req.Meta, t)
 	switch {
 	case cc.call.Spec.Streams():
-		return cc.openAt(ctx, conn, t.name, &req)
+		return cc.openStream(ctx, conn, t.name, &req)
 	case cc.call.OneWay:
 		cc.limit = min(cc.limit, mesh.MaxOneWay)
 		return nil, conn.Notify(&req)
@@ -109,7 +109,7 @@ func (cc *clientCall) exchange(ctx context.Context, t *attempt) (*mesh.Reply, er
 	return conn.Call(ctx, &req)
 }
 
-// connect returns a connection to the target. It needs a context only if none is open.
+// connect returns a connection to the attempt's peer, dialing if none is open.
 func (cc *clientCall) connect(ctx context.Context, t *attempt) (*mesh.Conn, error) {
 	to := t.peer.Peer
 	if spec := cc.call.Spec; cc.sent > 1 && (spec == handoff.Push.Spec() || spec == handoff.Confirm.Spec()) {
@@ -118,37 +118,37 @@ func (cc *clientCall) connect(ctx context.Context, t *attempt) (*mesh.Conn, erro
 	if c := to.Current(); c != nil {
 		return c, nil
 	}
-	cc.left = 0 // the dial takes some of it
-	due := cc.due
-	if t.hasty {
-		if soon := time.Now().Add(cc.caller.cfg.ProbeTimeout); soon.Before(due) {
-			due = soon
+	cc.remaining = 0 // stale after the dial
+	deadline := cc.deadline
+	if t.canFailOver {
+		if soon := time.Now().Add(cc.caller.cfg.ProbeTimeout); soon.Before(deadline) {
+			deadline = soon
 		}
 	}
-	bounded, cancel := context.WithDeadline(ctx, due)
+	bounded, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	conn, err := to.Conn(bounded)
 	cc.caller.router.NoteConn(t.peer, conn)
-	if err != nil && due != cc.due && bounded.Err() != nil && ctx.Err() == nil {
-		// The dial goes on. The next call may find it done.
-		err = &mesh.CallError{Unsent: true, Err: errSilent}
+	if err != nil && deadline != cc.deadline && bounded.Err() != nil && ctx.Err() == nil {
+		// The dial continues in the background, so a later call may use the connection.
+		err = &mesh.CallError{Unsent: true, Err: errDialTimeout}
 	}
 	return conn, err
 }
 
-// errLate is the error of a call whose deadline passed before it was sent.
-var errLate = &mesh.CallError{Unsent: true, Err: context.DeadlineExceeded}
+// errExpiredUnsent means that the deadline passed before the stream was opened.
+var errExpiredUnsent = &mesh.CallError{Unsent: true, Err: context.DeadlineExceeded}
 
-// errSilent means that a peer took longer than Limits.ProbeTimeout to answer.
-var errSilent = errors.New("no sign of life")
+// errDialTimeout means that a peer did not accept a connection within ProbeTimeout.
+var errDialTimeout = errors.New("no response within the probe timeout")
 
-// answered evaluates the reply of a peer. The string is the owner to go to after a redirect.
-func (cc *clientCall) answered(peer string, reply *mesh.Reply) (outcome, string, error) {
+// handleReply decodes and classifies a peer's reply. The string is the owner named by a redirect.
+func (cc *clientCall) handleReply(peer string, reply *mesh.Reply) (outcome, string, error) {
 	cc.served = reply.Meta.Takeover
 	if cc.served != wire.ServedByOwner && !reply.Meta.Refused && len(reply.Meta.Owner) > 0 {
 		peer = string(reply.Meta.Owner)
 	}
-	cc.noteEffect(execution.Effect(reply.Meta.Effect), reply.Meta.Refused)
+	cc.recordEffect(execution.Effect(reply.Meta.Effect), reply.Meta.Refused)
 	if reply.Code == mesh.CodeOK {
 		cc.reached = true
 		v, err := cc.caller.codec.DecodeReply(cc.call, reply)
@@ -164,9 +164,9 @@ func (cc *clientCall) answered(peer string, reply *mesh.Reply) (outcome, string,
 	cc.reached = cc.reached || executed
 	if cc.served == wire.Relayed && executed && (len(reply.Meta.Owner) == 0 || reply.Meta.Victim != 0) {
 		if reply.Meta.Victim != 0 {
-			cc.fell(process{peer, reply.Meta.Victim})
+			cc.recordCrash(process{peer, reply.Meta.Victim})
 		}
-		return cc.notRelayed(peer, e)
+		return cc.relayFailed(peer, e)
 	}
 	if e.Code == rpc.NotOwner && !executed {
 		cc.caller.stats.Add(stats.Redirects)
@@ -180,23 +180,23 @@ func (cc *clientCall) answered(peer string, reply *mesh.Reply) (outcome, string,
 	return done, "", e
 }
 
-// notRelayed classifies a call that a next owner relayed and lost.
-func (cc *clientCall) notRelayed(peer string, e *rpc.Error) (outcome, string, error) {
+// relayFailed classifies a call that a fallback owner relayed without getting a reply.
+func (cc *clientCall) relayFailed(peer string, e *rpc.Error) (outcome, string, error) {
 	if e.Code == rpc.DeadlineExceeded {
 		return done, "", cc.expired(e)
 	}
 	return ambiguous, "", fmt.Errorf("%s: %w", peer, e)
 }
 
-// failed classifies an attempt that got no answer.
-func (cc *clientCall) failed(ctx context.Context, peer string, err error) (outcome, string, error) {
+// handleFailure classifies an attempt that failed in the transport, without a reply.
+func (cc *clientCall) handleFailure(ctx context.Context, peer string, err error) (outcome, string, error) {
 	if !mesh.IsUnsent(err) {
 		cc.reached, cc.call.Effect = true, execution.Plain
 	}
 	switch {
 	case ctx.Err() != nil:
-		return done, "", cc.ended(ctx)
-	case !time.Now().Before(cc.due) || rpcwire.IsDeadline(err):
+		return done, "", cc.contextError(ctx)
+	case !time.Now().Before(cc.deadline) || rpcwire.IsDeadline(err):
 		return done, "", cc.expired(err)
 	case rpcwire.IsTooLarge(err):
 		return done, "", rpcwire.RequestTooLong(cc.call.Spec, len(cc.body), cc.limit, peer)
@@ -206,15 +206,15 @@ func (cc *clientCall) failed(ctx context.Context, peer string, err error) (outco
 		return unsent, "", fmt.Errorf("%s could not be reached: %w", peer, err)
 	}
 	if cc.lost == rpcwire.Unresponsive {
-		return ambiguous, "", fmt.Errorf("%s fell silent after the call was sent: %w", peer, err)
+		return ambiguous, "", fmt.Errorf("%s stopped responding after the call was sent: %w", peer, err)
 	}
 	return ambiguous, "", fmt.Errorf("the connection to %s broke after the call was sent: %w", peer, err)
 }
 
-// ended returns the error of a call whose context has ended.
-func (cc *clientCall) ended(ctx context.Context) error {
+// contextError returns the error of a call whose context is done.
+func (cc *clientCall) contextError(ctx context.Context) error {
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return cc.expired(cc.last)
+		return cc.expired(cc.lastErr)
 	}
 	return rpc.Errorf(rpc.Canceled, "the call of %s was canceled", cc.call.Spec.Name())
 }
@@ -222,12 +222,12 @@ func (cc *clientCall) ended(ctx context.Context) error {
 // expired returns the error of a call whose deadline has passed. cause may be nil.
 func (cc *clientCall) expired(cause error) error {
 	if cause == nil || errors.Is(cause, context.DeadlineExceeded) {
-		cause = cc.last
+		cause = cc.lastErr
 	}
 	if cause == nil {
 		return rpc.Errorf(rpc.DeadlineExceeded, "no answer to %s within the deadline", cc.call.Spec.Name())
 	}
-	if cc.reached { // the cause is that of an attempt before
+	if cc.reached { // cause belongs to an earlier attempt
 		return rpc.Errorf(rpc.DeadlineExceeded, "no answer to %s within the deadline; an earlier attempt: %v", cc.call.Spec.Name(), cause)
 	}
 	return rpc.Errorf(rpc.DeadlineExceeded, "%s did not succeed within the deadline: %v", cc.call.Spec.Name(), cause)
@@ -239,16 +239,15 @@ func (cc *clientCall) unknown(err error) error {
 		cc.call.Spec.Name(), err)
 }
 
-// If an owner leaves calls unanswered for Limits.ProbeTimeout over an open connection, the
-// transport probes it, once for all calls on that connection. A process with slow handlers still
-// answers the probe. Until the owner answers, the connection accepts no calls, so new ones go past
-// the owner as if it had no connection. In-flight calls that may be repeated end, and are repeated
-// at the next owner. The others keep waiting.
-
-// watch returns what happens to an attempt if its peer falls silent.
+// watch returns how the transport treats the attempt if its peer becomes unresponsive.
+//
+// When calls on an open connection get no reply for ProbeTimeout, the transport probes the peer
+// once for all of them. A process with slow handlers still answers the probe. Until the peer
+// answers, the connection rejects new calls, which then bypass that owner. In-flight calls that may
+// be retried (Yielding) are aborted and sent to the fallback owner. The others keep waiting.
 func (cc *clientCall) watch(t *attempt) mesh.Watch {
 	switch {
-	case !t.hasty: // there is no other node to ask
+	case !t.canFailOver: // there is no fallback owner
 		return mesh.Unwatched
 	case !cc.call.Spec.Idempotent(), cc.nested, cc.route.repeats >= cc.retries():
 		return mesh.Watched
@@ -256,30 +255,29 @@ func (cc *clientCall) watch(t *attempt) mesh.Watch {
 	return mesh.Yielding
 }
 
-// bytesOf returns the bytes of s without a copy. Nobody may change them.
-func bytesOf(s string) []byte { return unsafe.Slice(unsafe.StringData(s), len(s)) }
+// unsafeBytes returns the bytes of s without copying. They must not be modified.
+func unsafeBytes(s string) []byte { return unsafe.Slice(unsafe.StringData(s), len(s)) }
 
-// writeMeta writes the metadata of one attempt at a call. It sets fields one by one, because a
-// literal would be built elsewhere and copied.
+// writeMeta fills in the wire metadata of an attempt. It sets fields one by one because a composite
+// literal would cost a copy.
 func (cc *clientCall) writeMeta(m *wire.Meta, t *attempt) {
 	m.Partition, m.Fingerprint, m.Hops, m.Takeover = t.partition, t.fingerprint, uint8(t.hops), t.takeover
-	m.Attempt, m.Encoding, m.Priority = uint8(min(cc.route.repeats, 255)), cc.how, uint8(cc.priority)
+	m.Attempt, m.Encoding, m.Priority = uint8(min(cc.route.repeats, 255)), cc.encoding, uint8(cc.priority)
 	m.User = rpcwire.PairsOf(cc.call.Metadata)
 	if t.partition != wire.NoPartition {
-		m.Key = bytesOf(cc.call.Dest.Key)
+		m.Key = unsafeBytes(cc.call.Dest.Key)
 	}
 	if who := cc.call.For; who != nil {
 		rpcwire.SetCaller(m, who)
 	}
 }
 
-// openAt opens the stream at one peer, as exchange does for a call. A reply means that the peer
-// refuses it.
-func (cc *clientCall) openAt(ctx context.Context, conn *mesh.Conn, peer string, req *mesh.Request) (*mesh.Reply, error) {
-	if req.AcceptTimeout = time.Until(cc.due); req.AcceptTimeout <= 0 {
-		return nil, errLate
+// openStream opens the call's stream on conn. A non-nil reply means that the peer refused it.
+func (cc *clientCall) openStream(ctx context.Context, conn *mesh.Conn, peer string, req *mesh.Request) (*mesh.Reply, error) {
+	if req.AcceptTimeout = time.Until(cc.deadline); req.AcceptTimeout <= 0 {
+		return nil, errExpiredUnsent
 	}
-	if cc.endless {
+	if cc.unbounded {
 		req.Deadline, req.Left = time.Time{}, 0
 	}
 	s, refusal, err := conn.Open(ctx, req)

@@ -1,6 +1,5 @@
-// Package caller makes the outbound calls of a node or client. It takes one call from its policy to
-// its outcome: it picks the destination, sends attempts, follows redirects, fails over, hedges and
-// retries.
+// Package caller makes the outbound calls of a node or client. For each call it picks the
+// destination, sends attempts, follows redirects, fails over, hedges and retries.
 package caller
 
 import (
@@ -29,17 +28,17 @@ const DefaultTimeout = 5 * time.Second
 
 // Config configures a Caller.
 type Config struct {
-	Name         string         // of the node, or what error messages call a client
+	Name         string         // node name, or a client's label in error messages
 	Zone         string         // may be empty
-	Calls        rpc.CallPolicy // for methods that set none; zero fields mean the defaults
+	Calls        rpc.CallPolicy // default policy; zero fields select the built-in defaults
 	ProbeTimeout time.Duration  // see node.Limits
 
 	Interceptors []rpc.ClientInterceptor
 	Skip         func(context.Context, *rpc.Call) bool // see node.Interceptors; may be nil
-	// Next, if not nil, follows the interceptors instead of the Caller's own routing.
+	// Next, if not nil, is invoked after the interceptors instead of the Caller's own routing.
 	Next rpc.Invoker
 
-	Server *server.Server // serves the calls that stay on this node; nil for a client
+	Server *server.Server // serves local calls; nil for a client
 	Codec  *rpcwire.Codec
 	Guard  *guard.Guard
 	Stats  *stats.Stats
@@ -59,13 +58,13 @@ type Caller struct {
 	stats  *stats.Stats
 	log    zerolog.Logger
 
-	invoker rpc.Invoker // the client interceptors and what follows them
-	started atomic.Bool
-	calls   *inflight.Counter
-	budget  *budget.Budget // of retries and hedges
-	loads   atomic.Bool    // whether in-flight calls are counted by peer
-	turns   atomic.Uint64  // calls to rpc.Any so far
-	pauses  atomic.Uint64  // waits between attempts so far; seeds their jitter
+	invoker    rpc.Invoker // the client interceptor chain
+	started    atomic.Bool
+	calls      *inflight.Counter
+	budget     *budget.Budget // limits retries and hedges
+	trackLoads atomic.Bool    // whether in-flight calls are counted by peer
+	picks      atomic.Uint64  // balancer picks so far, offset by the seed
+	pauses     atomic.Uint64  // waits between attempts so far; seeds their jitter
 }
 
 // New returns a caller. Its waiting calls fail when ctx is done.
@@ -78,7 +77,7 @@ func New(ctx context.Context, router *routing.Router, cfg Config) *Caller {
 		cfg: cfg, ctx: ctx, router: router, server: cfg.Server, codec: cfg.Codec, guard: cfg.Guard, stats: cfg.Stats, log: cfg.Log,
 		calls: inflight.New(), budget: budget.New(budget.Config{}),
 	}
-	c.turns.Store(cfg.Seed)
+	c.picks.Store(cfg.Seed)
 	if cfg.Next == nil {
 		cfg.Next = c.dispatch
 	}
@@ -86,10 +85,10 @@ func New(ctx context.Context, router *routing.Router, cfg Config) *Caller {
 	return c
 }
 
-// Start allows calls. Call it when the router's endpoint can dial.
+// Start enables calls. Call it once the router's endpoint can dial.
 func (c *Caller) Start() { c.started.Store(true) }
 
-// Close refuses further calls. The channel is closed when the in-flight ones have returned.
+// Close rejects new calls. The channel is closed when all in-flight calls have returned.
 func (c *Caller) Close() <-chan struct{} { return c.calls.Close() }
 
 // BudgetLeft returns how many retries and hedges the budget allows now.
@@ -98,7 +97,7 @@ func (c *Caller) BudgetLeft() float64 { return c.budget.Left(c.router.Now()) }
 // Invoke makes a call or opens a stream, through the client interceptors.
 func (c *Caller) Invoke(ctx context.Context, call *rpc.Call) error {
 	if len(c.cfg.Interceptors) > 0 && (c.cfg.Skip == nil || !c.skips(ctx, call)) {
-		return c.intercepted(ctx, call)
+		return c.invokeIntercepted(ctx, call)
 	}
 	if c.cfg.Next != nil {
 		return c.cfg.Next(ctx, call)
@@ -106,8 +105,9 @@ func (c *Caller) Invoke(ctx context.Context, call *rpc.Call) error {
 	return c.dispatch(ctx, call)
 }
 
-// Direct makes a client's call without the interceptors. It does not wait for an owner to become
-// reachable. unreachable then reports that the call was not sent, so a member may forward it.
+// Direct sends a client's call to its destination node, skipping the interceptors. It does not wait
+// for an owner to become reachable. Instead it sets unreachable, which means that the call is safe
+// to forward through the contact node.
 func (c *Caller) Direct(ctx context.Context, call *rpc.Call) (unreachable bool, err error) {
 	if !c.calls.Enter() {
 		return false, c.notRunning()
@@ -115,7 +115,7 @@ func (c *Caller) Direct(ctx context.Context, call *rpc.Call) (unreachable bool, 
 	defer c.calls.Leave()
 	cc := clientCall{caller: c, call: call, stats: c.stats.Methods.OfSpec(call.Spec)}
 	err = cc.run(ctx)
-	return err != nil && cc.beyond, err
+	return err != nil && cc.unreachable, err
 }
 
 // notRunning returns the error of a call before Start or after Close.
@@ -129,9 +129,9 @@ func (c *Caller) notRunning() *rpc.Error {
 	return e.MarkNotExecuted(true)
 }
 
-// intercepted makes a call behind the client interceptors. It is a guard of its own, not
-// dispatch.Guard, because each function more on the stack of a call that waits costs it time.
-func (c *Caller) intercepted(ctx context.Context, call *rpc.Call) (err error) {
+// invokeIntercepted runs the client interceptors and recovers their panics. It does not use
+// dispatch.Guard because each extra stack frame slows down a call that blocks.
+func (c *Caller) invokeIntercepted(ctx context.Context, call *rpc.Call) (err error) {
 	call.TrackCopies()
 	var failed error
 	returned := false
@@ -140,17 +140,17 @@ func (c *Caller) intercepted(ctx context.Context, call *rpc.Call) (err error) {
 			broken := execution.Broken(recover(), failed)
 			err = c.guard.Panicked(broken, "client interceptors", call.Spec.Name()).MarkNotExecuted(!call.Reached())
 		}
-		if err != nil && call.Stream != nil { // the caller does not get it, so it cannot close it
+		if err != nil && call.Stream != nil { // the stream is not returned, so nobody else can close it
 			closeStream(call)
 		}
 	}()
 	if call.Crashes == nil {
 		failed = c.invoker(ctx, call)
 	} else {
-		failed = c.watched(ctx, call)
+		failed = c.invokeWatched(ctx, call)
 	}
 	if failed == nil && call.Spec.Streams() && call.Stream == nil {
-		failed = rpc.Errorf(rpc.Internal, "%s: a client interceptor has returned neither a stream nor an error", call.Spec.Name())
+		failed = rpc.Errorf(rpc.Internal, "%s: a client interceptor returned neither a stream nor an error", call.Spec.Name())
 	}
 	if failed != nil {
 		err = rpc.AsError(execution.Unguarded{Err: failed}).MarkNotExecuted(!call.Reached())
@@ -159,15 +159,15 @@ func (c *Caller) intercepted(ctx context.Context, call *rpc.Call) (err error) {
 	return err
 }
 
-// closeStream closes the stream of a call that has failed. An interceptor may have put a stream of
-// its own there.
+// closeStream closes the stream of a failed call. It recovers panics because an interceptor may
+// have substituted its own stream.
 func closeStream(call *rpc.Call) {
 	_, _ = dispatch.Guard(func() (any, error) { call.Stream.Close(); return nil, nil })
 	call.Stream = nil
 }
 
-// watched makes a call behind the client interceptors, and tells its CrashWatch when they run.
-func (c *Caller) watched(ctx context.Context, call *rpc.Call) error {
+// invokeWatched runs the client interceptors and notifies the call's CrashWatch while they execute.
+func (c *Caller) invokeWatched(ctx context.Context, call *rpc.Call) error {
 	watch := &interceptedWatch{w: call.Crashes}
 	watch.enter()
 	defer watch.leave()
@@ -178,23 +178,24 @@ func (c *Caller) watched(ctx context.Context, call *rpc.Call) error {
 	})(ctx, call)
 }
 
-// interceptedWatch tells a CrashWatch when client interceptors run, without what they wait for.
-// They may make the call more than once, and at the same time.
+// interceptedWatch reports to a CrashWatch the periods in which client interceptors execute,
+// excluding the time spent in the call itself. Interceptors may invoke the call several times, even
+// concurrently.
 type interceptedWatch struct {
-	w     execution.CrashWatch
-	ended atomic.Pointer[func()] // of the run that is told; nil: none is
+	w    execution.CrashWatch
+	stop atomic.Pointer[func()] // closes the current period; nil if there is none
 }
 
 func (i *interceptedWatch) enter() {
-	ended := i.w.Running()
-	i.set(&ended)
+	stop := i.w.Running()
+	i.set(&stop)
 }
 
 func (i *interceptedWatch) leave() { i.set(nil) }
 
 func (i *interceptedWatch) set(next *func()) {
-	if last := i.ended.Swap(next); last != nil {
-		(*last)()
+	if prev := i.stop.Swap(next); prev != nil {
+		(*prev)()
 	}
 }
 
@@ -211,8 +212,8 @@ func (c *Caller) dispatch(ctx context.Context, call *rpc.Call) error {
 	return nil
 }
 
-// failed returns the error of a call. It reports a one-way call as dropped, because the sender may
-// be a gateway that cannot pass the error on.
+// failed returns e. It also reports a one-way call as dropped, because the sender may be a gateway
+// that cannot pass the error on.
 func (c *Caller) failed(call *rpc.Call, e *rpc.Error) error {
 	if call.OneWay {
 		c.router.Endpoint.DropOneWay(call.Spec.Name(), e.Message)
@@ -220,7 +221,7 @@ func (c *Caller) failed(call *rpc.Call, e *rpc.Error) error {
 	return e
 }
 
-// Targets returns the names of the nodes that a destination of many stands for.
+// Targets returns the names of the nodes in a multi-node destination: rpc.ToAll or rpc.ToOwners.
 func (c *Caller) Targets(dest rpc.Dest) ([]string, error) {
 	if !c.started.Load() || c.calls.IsClosed() {
 		return nil, c.notRunning()
@@ -240,10 +241,11 @@ func (c *Caller) Targets(dest rpc.Dest) ([]string, error) {
 		}
 		return owners, nil
 	}
-	return nil, rpc.Errorf(rpc.InvalidArgument, "rpc.%s is not a destination of many", dest.Kind)
+	return nil, rpc.Errorf(rpc.InvalidArgument, "rpc.%s is not a multi-node destination", dest.Kind)
 }
 
-// skips asks the program whether a call needs no client interceptors.
+// skips reports whether Config.Skip exempts the call from the client interceptors. A panic in Skip
+// counts as false.
 func (c *Caller) skips(ctx context.Context, call *rpc.Call) (skip bool) {
 	defer func() {
 		if p := recover(); p != nil {

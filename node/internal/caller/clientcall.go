@@ -12,67 +12,68 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// clientCall is one call on its way, across all its attempts.
+// clientCall holds the state of one outbound call across all its attempts.
 //
-// Invariant: the request is encoded once, and no attempt changes it. The call ends by due.
+// Invariant: the request is encoded once, and no attempt modifies it. The call returns by its
+// deadline.
 type clientCall struct {
-	caller   *Caller
-	call     *rpc.Call
-	stats    *stats.Method
-	priority rpc.Priority
-	due      time.Time
-	left     time.Duration // time until due, for the first attempt; 0: read the clock
-	endless  bool          // a stream without a deadline: due bounds only its opening
-	nested   bool          // made on behalf of a call that was itself sent again
+	caller    *Caller
+	call      *rpc.Call
+	stats     *stats.Method
+	priority  rpc.Priority
+	deadline  time.Time
+	remaining time.Duration // time until deadline, cached for the first attempt; 0: read the clock
+	unbounded bool          // a stream without a timeout: deadline limits only its opening
+	nested    bool          // made by the handler of a retried call, or a hedge; not retried
 
 	request
 	route  route
 	sent   int  // attempts so far
 	pauses int  // waits so far
 	waited bool // the call has waited for a partition of this node to open
-	latest
+	lastAttempt
 
-	began   time.Duration // since the node's start
-	endedAt time.Duration // when the last attempt ended, if it was answered
-	reached bool          // an attempt may have been executed
-	hedge   *hedge        // the pair of attempts that this one belongs to; may be nil
-	isHedge bool          // this is a second attempt beside another
-	victims *victims      // processes that may have crashed because of the call; nil: none
+	began      time.Duration // relative to the node's start
+	finishedAt time.Duration // when the last remote attempt completed; 0 if none has
+	reached    bool          // an attempt may have been executed
+	hedge      *hedge        // shared by both attempts of a hedged call; otherwise nil
+	isHedge    bool          // this is the second attempt of a hedged call
+	crashes    *crashSet     // processes that the call may have crashed; may be nil
 }
 
 // request is the request of a call in its encoded form.
 type request struct {
-	body    []byte
-	encoded bool    // body is set
-	buffer  *[]byte // holds body, and is recycled; nil: body is the caller's
-	small   []byte  // body as it is sent, if compressed
-	how     uint8   // the encoding of small
-	limit   int     // longest request that the latest peer accepts, in bytes
+	body       []byte
+	encoded    bool    // body is set
+	buffer     *[]byte // pooled buffer that holds body; nil if the user owns body
+	compressed []byte  // cached result of compress
+	encoding   uint8   // wire encoding of compressed
+	limit      int     // longest request that the latest peer accepts, in bytes
 }
 
-// latest is how the latest attempt went.
-type latest struct {
-	last    error         // why it did not succeed
-	answer  *rpc.Error    // the error that a node answered with
-	refused bool          // that node refused it before any handler ran
-	lost    rpcwire.Loss  // how it lost its peer
-	served  wire.Takeover // how it was served, by the reply
-	beyond  bool          // no node that may serve the call could be reached; only for a Client
-	unheard error         // this node's answer to a one-way call, whose sender does not get it
+// lastAttempt is the result of the most recent attempt.
+type lastAttempt struct {
+	lastErr     error         // why it failed
+	answer      *rpc.Error    // the error that a node answered with
+	refused     bool          // that node refused it before any handler ran
+	lost        rpcwire.Loss  // how the connection failed, if it did
+	served      wire.Takeover // how it was served, according to the reply
+	unreachable bool          // no node that may serve the call was reachable; clients only
+	oneWayErr   error         // local error of a one-way call, not returned to the sender
 }
 
-// run makes the call and counts it.
+// run makes the call, including retries, and records its metrics.
 func (cc *clientCall) run(ctx context.Context) error {
 	c, call := cc.caller, cc.call
 	served, _ := rpc.InfoFrom(ctx)
 	cc.nested = served != nil && served.Attempt > 0
 	cc.priority = rpcwire.PriorityOf(call, served)
-	cc.due, cc.left, cc.began = rpcwire.DeadlineOf(ctx, call, c.cfg.Calls.Timeout, c.router.Started)
+	cc.deadline, cc.remaining, cc.began = rpcwire.DeadlineOf(ctx, call, c.cfg.Calls.Timeout, c.router.Started)
 	_, bounded := ctx.Deadline()
-	cc.endless = call.Spec.Streams() && !bounded && call.Timeout == 0 && call.Spec.Timeout() == 0
-	defer cc.end()
+	cc.unbounded = call.Spec.Streams() && !bounded && call.Timeout == 0 && call.Spec.Timeout() == 0
+	defer cc.release()
 	if ctx.Err() != nil {
-		return cc.ended(ctx)
+		return cc.contextError(ctx)
 	}
 	if served != nil {
 		own := call.Metadata
@@ -83,21 +84,21 @@ func (cc *clientCall) run(ctx context.Context) error {
 		return err
 	}
 	c.budget.Deposit(cc.began, 1)
-	err := cc.carry(ctx)
+	err := cc.deliver(ctx)
 	if err != nil {
-		err = cc.unanswered(cc.repeated(ctx, err))
+		err = cc.markIfUnknown(cc.retryErrors(ctx, err))
 	}
-	if err != nil || cc.endedAt == 0 {
-		cc.endedAt = c.router.Now()
+	if err != nil || cc.finishedAt == 0 {
+		cc.finishedAt = c.router.Now()
 	}
-	cc.stats.RecordCall(call.Dest.Kind, err, cc.endedAt-cc.began)
+	cc.stats.RecordCall(call.Dest.Kind, err, cc.finishedAt-cc.began)
 	if trace := stats.TraceOf(call.Metadata); trace != "" {
-		cc.stats.Took.SetExemplar(cc.endedAt-cc.began, trace, time.Now())
+		cc.stats.Took.SetExemplar(cc.finishedAt-cc.began, trace, time.Now())
 	}
 	return err
 }
 
-// policy returns the policy that the call is made by.
+// policy returns the method's call policy with defaults applied.
 func (cc *clientCall) policy() rpc.CallPolicy { return cc.call.Spec.Policy().Or(cc.caller.cfg.Calls) }
 
 // retries is policy().Retries, without the cost of the other fields.
@@ -105,10 +106,9 @@ func (cc *clientCall) retries() int {
 	return cmp.Or(cc.call.Spec.Policy().Retries, cc.caller.cfg.Calls.Retries)
 }
 
-// carry brings the call to its destination. If the policy says so, it makes a second attempt beside
-// the first.
-func (cc *clientCall) carry(ctx context.Context) (err error) {
-	if after := cc.hedgeAfter(); after > 0 {
+// deliver sends the call to its destination, with a hedge if the policy asks for one.
+func (cc *clientCall) deliver(ctx context.Context) (err error) {
+	if after := cc.hedgeDelay(); after > 0 {
 		return cc.withHedge(ctx, after)
 	}
 	switch cc.call.Dest.Kind {
@@ -123,14 +123,14 @@ func (cc *clientCall) carry(ctx context.Context) (err error) {
 	default:
 		return rpc.Errorf(rpc.InvalidArgument, "a call to rpc.%s has many destinations; use Gather", cc.call.Dest.Kind)
 	}
-	if err != nil && err == cc.unheard { // a peer would not have told the sender either
+	if err != nil && err == cc.oneWayErr { // a remote peer would not report it either
 		cc.caller.router.Endpoint.DropOneWay(cc.call.Spec.Name(), cc.answer.Message)
 		return nil
 	}
 	return err
 }
 
-// encode encodes the request once for all attempts. Raw bytes are sent from where they are.
+// encode encodes the request once for all attempts. A raw request is not copied.
 func (cc *clientCall) encode() error {
 	if cc.encoded {
 		return nil
@@ -152,19 +152,19 @@ func (cc *clientCall) encode() error {
 	return nil
 }
 
-// shrunk returns the encoded request as it is sent. It is compressed once for all attempts.
-func (cc *clientCall) shrunk(how rpc.Compression) []byte {
+// compress returns the body to send. It compresses the request at most once for all attempts.
+func (cc *clientCall) compress(how rpc.Compression) []byte {
 	if how == rpc.NoCompression {
 		return cc.body
 	}
-	if cc.small == nil {
-		cc.small, _, cc.how = cc.caller.codec.Compress(nil, cc.body, how)
+	if cc.compressed == nil {
+		cc.compressed, _, cc.encoding = cc.caller.codec.Compress(nil, cc.body, how)
 	}
-	return cc.small
+	return cc.compressed
 }
 
-// end recycles the call's buffer, and records whether the call may have been executed.
-func (cc *clientCall) end() {
+// release recycles the call's buffer and marks the call as reached if it may have been executed.
+func (cc *clientCall) release() {
 	if cc.reached {
 		cc.call.MarkReached()
 	}
@@ -173,10 +173,10 @@ func (cc *clientCall) end() {
 	}
 }
 
-// noteEffect records what an answer says about the handler's effects. Call it before the call
-// counts as reached. A refusal says nothing. The call counts as undone only if that holds for each
-// attempt that may have been executed.
-func (cc *clientCall) noteEffect(e execution.Effect, refused bool) {
+// recordEffect records the handler effect that a reply reports, unless the call was refused. Call
+// it before setting cc.reached. The call counts as undone only if every attempt that may have been
+// executed was undone.
+func (cc *clientCall) recordEffect(e execution.Effect, refused bool) {
 	if refused {
 		return
 	}

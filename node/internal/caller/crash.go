@@ -10,10 +10,10 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// maxDowned is how many processes may go down while they serve a call before the call is given up.
-// One may be chance. With more, the call is the likely cause, and the next owner that got it would
-// go down as well.
-const maxDowned = 2
+// maxCrashes is the number of processes that may crash while serving a call before it is abandoned.
+// One crash may be a coincidence. With more, the call is the likely cause and would crash the next
+// fallback owner too.
+const maxCrashes = 2
 
 // process identifies one run of a node.
 type process struct {
@@ -21,17 +21,15 @@ type process struct {
 	boot uint64
 }
 
-// victims are the processes whose connections broke while they served one call. Both attempts of a
-// hedged call share them.
-//
-// Invariant: no process is in it twice.
-type victims struct {
+// crashSet holds the distinct processes whose connections broke while they served one call. Both
+// attempts of a hedged call share it.
+type crashSet struct {
 	mu        sync.Mutex
 	processes []process
 }
 
 // add adds a process, unless it is already known.
-func (v *victims) add(p process) {
+func (v *crashSet) add(p process) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if !slices.Contains(v.processes, p) {
@@ -39,37 +37,37 @@ func (v *victims) add(p process) {
 	}
 }
 
-func (v *victims) all() []process {
+func (v *crashSet) all() []process {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return slices.Clone(v.processes)
 }
 
-// fell records a process that ended its connection while it served the call.
-func (cc *clientCall) fell(p process) {
+// recordCrash records that p may have crashed: its connection broke while it served the call.
+func (cc *clientCall) recordCrash(p process) {
 	if cc.call.Crashes != nil {
 		cc.call.Crashes.Lost(p.name, p.boot)
 	}
-	if cc.victims == nil {
-		cc.victims = new(victims)
+	if cc.crashes == nil {
+		cc.crashes = new(crashSet)
 	}
-	cc.victims.add(p)
+	cc.crashes.add(p)
 }
 
-// poisonous is the error of a call under which so many processes went down that it is not carried
-// on; nil: it may be.
-func (cc *clientCall) poisonous(ctx context.Context, cause error) *rpc.Error {
-	if cc.victims == nil {
+// checkPoison returns an error if the call must not be retried because it may be crashing the
+// processes that serve it. Otherwise it returns nil.
+func (cc *clientCall) checkPoison(ctx context.Context, cause error) *rpc.Error {
+	if cc.crashes == nil {
 		return nil
 	}
-	broken := cc.victims.all()
-	if cc.call.Crashes != nil && len(broken) > 0 { // its caller decides
+	broken := cc.crashes.all()
+	if cc.call.Crashes != nil && len(broken) > 0 { // the owner of the CrashWatch decides on retries
 		return rpc.Errorf(rpc.Unavailable, "outcome of %s unknown: %v", cc.call.Spec.Name(), cause)
 	}
-	if len(broken) < maxDowned {
+	if len(broken) < maxCrashes {
 		return nil
 	}
-	ctx, cancel := context.WithDeadline(ctx, cc.due)
+	ctx, cancel := context.WithDeadline(ctx, cc.deadline)
 	defer cancel()
 	var down []string
 	for _, p := range broken {
@@ -77,16 +75,16 @@ func (cc *clientCall) poisonous(ctx context.Context, cause error) *rpc.Error {
 			down = append(down, p.name)
 		}
 	}
-	if len(down) < maxDowned {
+	if len(down) < maxCrashes {
 		if ctx.Err() != nil {
-			return rpc.AsError(cc.ended(ctx))
+			return rpc.AsError(cc.contextError(ctx))
 		}
 		return nil
 	}
 	names := strings.Join(down, ", ")
 	cc.caller.stats.Add(stats.PoisonCalls)
 	cc.caller.log.Warn().Str("method", cc.call.Spec.Name()).Str("key", cc.call.Dest.Key).Strs("nodes", down).
-		Msg("nodes went down while they served a call; it is not carried on")
-	return rpc.Errorf(rpc.Unavailable, "%d nodes went down while serving %s: %s; the call is not carried on, lest it takes others down with it",
+		Msg("nodes crashed while serving a call; not retrying it")
+	return rpc.Errorf(rpc.Unavailable, "%d nodes crashed while serving %s: %s; the call is not retried because it may crash other nodes",
 		len(down), cc.call.Spec.Name(), names).After(rpc.NeverRetry)
 }

@@ -12,31 +12,32 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// mayFailOver reports whether other owners may be asked for this call.
+// mayFailOver reports whether the call may be sent to a fallback owner.
 func (cc *clientCall) mayFailOver(v *routing.View) bool {
 	return !cc.call.OwnerOnly && cc.caller.cfg.ProbeTimeout > 0 && v.Of(cc.call.Spec.ServiceID()).Table.Len() > 1
 }
 
-// pastOwner makes one attempt at a next owner, which may take over from the owners before it.
-func (cc *clientCall) pastOwner(ctx context.Context, v *routing.View, partition uint32) (outcome, string, error) {
-	place := v.Of(cc.call.Spec.ServiceID())
-	owners, past := place.Owners(partition, routing.MaxOwners), cc.route.past
-	if past >= len(owners) {
+// toFallback makes one attempt at the route's current fallback owner, which may take over from the
+// bypassed owners.
+func (cc *clientCall) toFallback(ctx context.Context, v *routing.View, partition uint32) (outcome, string, error) {
+	placement := v.Of(cc.call.Spec.ServiceID())
+	owners, n := placement.Owners(partition, routing.MaxOwners), cc.route.bypassed
+	if n >= len(owners) {
 		return unsent, "", rpc.Errorf(rpc.Unavailable, "no owner of the key could be reached")
 	}
-	before, name := owners[:past], owners[past]
+	before, name := owners[:n], owners[n]
 	if name == cc.caller.cfg.Name {
 		return cc.takeover(ctx, v, partition, before)
 	}
 	p := v.Peers[name]
 	if p == nil {
-		return unsent, "", rpc.Errorf(rpc.Unavailable, "owner %s is no live member", name)
+		return unsent, "", rpc.Errorf(rpc.Unavailable, "owner %s is not a live member", name)
 	}
 	f, owner, err := cc.send(ctx, attempt{
 		name: name, peer: p, partition: int64(partition), hops: cc.route.hops,
-		fingerprint: uint64(place.Table.Fingerprint()), takeover: wire.ForFailover, hasty: true,
+		fingerprint: uint64(placement.Table.Fingerprint()), takeover: wire.ForFailover, canFailOver: true,
 	})
-	// The node that was asked may have relayed the call to another one.
+	// The fallback owner may have relayed the call to one of the bypassed owners.
 	if by := slices.Index(before, cc.call.Peer); by >= 0 && f == done {
 		before = before[:by]
 	}
@@ -51,31 +52,31 @@ func (cc *clientCall) pastOwner(ctx context.Context, v *routing.View, partition 
 	return f, owner, err
 }
 
-// takeover serves a call on this node in a takeover from owners that it could not reach. This node
-// may itself be the one that is cut off, so its own finding is not enough. Another owner is asked
-// first. If that one finds the owners gone as well, it passes the call back to this node. The
-// confirmation is remembered for a while.
+// takeover serves a call on this node as the fallback for the unreachable owners in before. This
+// node may itself be partitioned, so its own probes are not enough: the call first goes to another
+// fallback owner. If that one cannot reach the owners either, it relays the call back to this node.
+// That confirmation is cached for a while.
 func (cc *clientCall) takeover(ctx context.Context, v *routing.View, partition uint32, before []string) (outcome, string, error) {
 	now := cc.caller.router.Now()
-	bounded, cancel := context.WithDeadline(ctx, cc.due)
+	bounded, cancel := context.WithDeadline(ctx, cc.deadline)
 	defer cancel()
 	for _, name := range before {
 		p := v.Peers[name]
 		if p == nil {
-			continue // the whole cluster agrees that it is gone
+			continue // no longer a live member
 		}
 		alive, err := cc.caller.router.Probe(bounded, p)
 		switch {
 		case bounded.Err() != nil:
-			return done, "", cc.ended(bounded)
+			return done, "", cc.contextError(bounded)
 		case err != nil:
 			return done, "", cc.stopped()
 		case alive:
 			p.MarkUp()
-			return unsent, "", rpc.Errorf(rpc.Unavailable, "owner %s could not be reached a moment ago", name)
+			return unsent, "", rpc.Errorf(rpc.Unavailable, "owner %s was temporarily unreachable", name)
 		case !p.ConfirmedDown(now):
 			cc.lost = rpcwire.NoConnection
-			return unsent, "", rpc.Errorf(rpc.Unavailable, "nobody else has confirmed that owner %s is gone: %v", name, cc.last)
+			return unsent, "", rpc.Errorf(rpc.Unavailable, "no other node has confirmed that owner %s is down: %v", name, cc.lastErr)
 		}
 	}
 	if !cc.caller.server.MayTakeOver(cc.call.Spec.ServiceID()) {

@@ -13,34 +13,34 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// hedge is a second attempt beside a call that has waited long for an answer.
+// hedge coordinates a slow call's first attempt with a second, concurrent one.
 //
-// Invariant: the call returns only when the second attempt has ended or was never made, because
-// both use its request.
+// Invariant: the call returns only after the second attempt has completed or if it never started,
+// because both attempts use the request.
 type hedge struct {
 	first  *clientCall
 	cancel context.CancelFunc // cancels the first attempt
 
-	mu      sync.Mutex
-	over    bool               // the first attempt has an answer
-	nodes   []string           // where the first attempt of a call to any node went
-	stop    context.CancelFunc // of the second attempt; nil before it runs
-	ended   chan struct{}      // closed when the second attempt has ended
-	reached bool               // once ended: the second attempt may have been executed
-	second  *clientCall        // once ended: the attempt, if its answer counts
-	err     error              // its answer
+	mu       sync.Mutex
+	canceled bool               // the first attempt has an answer
+	nodes    []string           // nodes tried by the first attempt of a call to rpc.Any
+	stop     context.CancelFunc // cancels the second attempt; nil before it starts
+	done     chan struct{}      // closed when the second attempt has completed
+	reached  bool               // valid after done: the second attempt may have been executed
+	second   *clientCall        // valid after done: the second attempt, if it won
+	err      error              // valid after done: the result of second
 }
 
 const (
-	// firstHedge is the delay for HedgeP95 before there are enough calls to measure.
-	firstHedge = 100 * time.Millisecond
-	// leastHedge is the shortest delay for HedgeP95. Anything less is within the noise.
-	leastHedge = time.Millisecond
+	// initialHedgeDelay is the delay for HedgeP95 until there are enough latency samples.
+	initialHedgeDelay = 100 * time.Millisecond
+	// minHedgeDelay is the shortest delay for HedgeP95. Shorter latencies are mostly noise.
+	minHedgeDelay = time.Millisecond
 )
 
-// hedgeAfter returns how long the call waits for its first answer before it is sent a second time.
-// 0 means that it is not.
-func (cc *clientCall) hedgeAfter() time.Duration {
+// hedgeDelay returns how long to wait for a reply before sending a second attempt, or 0 if the call
+// is not hedged.
+func (cc *clientCall) hedgeDelay() time.Duration {
 	after := cc.call.Spec.Policy().Hedge
 	if after == 0 {
 		after = cc.caller.cfg.Calls.Hedge
@@ -55,13 +55,13 @@ func (cc *clientCall) hedgeAfter() time.Duration {
 		return after
 	}
 	if p95 := cc.stats.P95.Value(cc.began); p95 > 0 {
-		return max(p95, leastHedge)
+		return max(p95, minHedgeDelay)
 	}
-	return firstHedge
+	return initialHedgeDelay
 }
 
-// withHedge carries the call, with a second attempt after a while. Both attempts share a copy of o
-// on the heap, which most calls do not need.
+// withHedge delivers the call and starts a second attempt after the given delay. It works on a heap
+// copy of cc, so that cc itself does not escape and unhedged calls do not allocate.
 func (cc *clientCall) withHedge(ctx context.Context, after time.Duration) error {
 	shared := new(clientCall)
 	*shared = *cc
@@ -76,27 +76,27 @@ func (cc *clientCall) hedged(ctx context.Context, after time.Duration) error {
 	}
 	bounded, cancel := context.WithCancel(ctx)
 	defer cancel()
-	cc.victims = new(victims) // shared by both attempts
-	h := &hedge{first: cc, cancel: cancel, ended: make(chan struct{})}
+	cc.crashes = new(crashSet) // shared by both attempts
+	h := &hedge{first: cc, cancel: cancel, done: make(chan struct{})}
 	cc.hedge = h
 	timer := time.AfterFunc(after, func() { h.run(ctx) })
 	returned := false
 	defer func() { // the second attempt must not outlive the call, even after a panic
 		if !returned && !timer.Stop() {
-			h.finish()
-			<-h.ended
+			h.cancelSecond()
+			<-h.done
 		}
 	}()
 	repeats := cc.route.repeats
-	err := cc.carry(bounded)
+	err := cc.deliver(bounded)
 	if returned = true; timer.Stop() {
 		return err
 	}
-	crowdedOut := cc.route.repeats > repeats && isTurnedAway(err) // perhaps by the second attempt
-	if err == nil || err == error(cc.answer) && !crowdedOut {
-		h.finish()
+	rejected := cc.route.repeats > repeats && isUnavailableOrExhausted(err) // perhaps by the second attempt
+	if err == nil || err == error(cc.answer) && !rejected {
+		h.cancelSecond()
 	}
-	<-h.ended
+	<-h.done
 	cc.reached = cc.reached || h.reached
 	cc.call.Effect = cc.call.Effect.Kind() // the other attempt may have been executed
 	if h.second == nil || err == nil {
@@ -109,13 +109,13 @@ func (cc *clientCall) hedged(ctx context.Context, after time.Duration) error {
 	return h.err
 }
 
-// isTurnedAway reports whether err is an answer that another attempt may improve on.
-func isTurnedAway(err error) bool {
+// isUnavailableOrExhausted reports whether err is a rejection that the other attempt may avoid.
+func isUnavailableOrExhausted(err error) bool {
 	return errors.Is(err, rpc.Unavailable) || errors.Is(err, rpc.ResourceExhausted)
 }
 
-// note records where the first attempt goes, for tried.
-func (h *hedge) note(node string) {
+// addTried records a node that the call was sent to.
+func (h *hedge) addTried(node string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.nodes = append(h.nodes, node)
@@ -127,11 +127,11 @@ func (h *hedge) tried() []string {
 	return slices.Clone(h.nodes)
 }
 
-// finish ends the second attempt, because the first has an answer.
-func (h *hedge) finish() {
+// cancelSecond cancels the second attempt, or prevents it from starting.
+func (h *hedge) cancelSecond() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.over = true
+	h.canceled = true
 	if h.stop != nil {
 		h.stop()
 	}
@@ -139,61 +139,60 @@ func (h *hedge) finish() {
 
 // run makes the second attempt.
 func (h *hedge) run(ctx context.Context) {
-	defer close(h.ended)
+	defer close(h.done)
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	h.mu.Lock()
 	h.stop = stop
-	over := h.over
+	canceled := h.canceled
 	h.mu.Unlock()
-	if over {
+	if canceled {
 		return
 	}
 	second := h.first.hedgeCall()
-	err := second.elsewhere(ctx)
+	err := second.sendHedge(ctx)
 	h.reached = second.reached
-	if err != nil && (err != error(second.answer) || isTurnedAway(err)) {
-		return // the first may still do better
+	if err != nil && (err != error(second.answer) || isUnavailableOrExhausted(err)) {
+		return // the first attempt may still succeed
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.over {
+	if h.canceled {
 		return
 	}
 	h.second, h.err = second, err
 	h.cancel()
 }
 
-// hedgeCall returns a copy of the call for an attempt beside the first. It shares the encoded
-// request.
+// hedgeCall returns a copy of the call for the second attempt. It shares the encoded request.
 func (cc *clientCall) hedgeCall() *clientCall {
 	call := &rpc.Call{
 		Spec: cc.call.Spec, Dest: cc.call.Dest, Metadata: cc.call.Metadata, Req: cc.call.Req,
 		OwnerOnly: cc.call.OwnerOnly, Crashes: cc.call.Crashes, For: cc.call.For, Attempts: cc.call.Attempts,
 	}
 	return &clientCall{
-		caller: cc.caller, call: call, stats: cc.stats, priority: cc.priority, due: cc.due, nested: true,
-		request: request{body: cc.body, encoded: true}, route: route{repeats: 1, past: 1, redialed: true}, sent: 1,
-		hedge: cc.hedge, isHedge: true, victims: cc.victims,
+		caller: cc.caller, call: call, stats: cc.stats, priority: cc.priority, deadline: cc.deadline, nested: true,
+		request: request{body: cc.body, encoded: true}, route: route{repeats: 1, bypassed: 1, redialed: true}, sent: 1,
+		hedge: cc.hedge, isHedge: true, crashes: cc.crashes,
 	}
 }
 
-// elsewhere makes the second attempt at other nodes than the first.
-func (cc *clientCall) elsewhere(ctx context.Context) error {
+// sendHedge sends the second attempt to a node that the first attempt did not use.
+func (cc *clientCall) sendHedge(ctx context.Context) error {
 	switch cc.call.Dest.Kind {
 	case rpc.ToAny:
-		if !cc.paid() {
-			return errNowhere
+		if !cc.chargeHedge() {
+			return errNoAlternative
 		}
 		return cc.toAny(ctx)
 	case rpc.ToKey:
-		return cc.atNextOwner(ctx)
+		return cc.hedgeAtFallback(ctx)
 	}
-	return errNowhere
+	return errNoAlternative
 }
 
-// paid reports whether the budget allows the second attempt, and counts it.
-func (cc *clientCall) paid() bool {
+// chargeHedge withdraws one attempt from the retry budget and reports whether that was allowed.
+func (cc *clientCall) chargeHedge() bool {
 	if !cc.caller.budget.Withdraw(cc.caller.router.Now()) {
 		cc.caller.stats.Add(stats.BudgetExhausted)
 		return false
@@ -202,41 +201,41 @@ func (cc *clientCall) paid() bool {
 	return true
 }
 
-// atNextOwner makes the second attempt at a keyed call. An owner that answers a probe is only slow.
-// Then the next owner is asked if calls of the method may spill. Otherwise nobody is, because the
-// call would come back to the first owner.
-func (cc *clientCall) atNextOwner(ctx context.Context) error {
+// hedgeAtFallback sends the second attempt of a keyed call to a fallback owner. If the owner
+// answers a probe, it is merely slow, and the attempt is sent only if the method may spill.
+// Otherwise the fallback owner would just relay it to the owner.
+func (cc *clientCall) hedgeAtFallback(ctx context.Context) error {
 	v := cc.caller.router.View()
 	if !v.Ready || !cc.mayFailOver(v) {
-		return errNowhere
+		return errNoAlternative
 	}
 	table := v.Of(cc.call.Spec.ServiceID()).Table
 	partition := table.Partition(cc.call.Dest.Key)
 	owner := v.Peers[table.Owner(partition)]
 	if owner == nil { // this node itself, or a member that is gone
-		return errNowhere
+		return errNoAlternative
 	}
-	bounded, cancel := context.WithDeadline(ctx, cc.due)
+	bounded, cancel := context.WithDeadline(ctx, cc.deadline)
 	defer cancel()
 	alive, err := cc.caller.router.Probe(bounded, owner)
-	if err != nil || alive && cc.spillFactor() == 0 || !cc.paid() {
-		return errNowhere
+	if err != nil || alive && cc.spillFactor() == 0 || !cc.chargeHedge() {
+		return errNoAlternative
 	}
 	if alive {
 		return cc.spillTo(ctx, v, partition, 1)
 	}
 	for {
 		cc.lost, cc.served = rpcwire.NotLost, wire.ServedByOwner
-		o, _, err := cc.pastOwner(ctx, v, partition)
+		o, _, err := cc.toFallback(ctx, v, partition)
 		if o == done || o == missing {
 			return err
 		}
 		e := event{outcome: unsent, lost: cc.lost, owners: table.Len()}
 		if do, _ := cc.route.next(e); do != sendAgain || cc.lost == rpcwire.NotLost {
-			return errNowhere
+			return errNoAlternative
 		}
 	}
 }
 
-// errNowhere means that there is no other node for a second attempt.
-var errNowhere = errors.New("node: no other node to ask")
+// errNoAlternative means that no other node can serve a hedged or spilled attempt.
+var errNoAlternative = errors.New("node: no alternative node for the attempt")

@@ -13,8 +13,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// toOne carries a call to one node: to the owner of its key, or to the node that it names. Both
-// wait and try again while the call is provably not executed.
+// toOne sends the call to the owner of its key, or to the node that it names. It waits and retries
+// as long as the route allows.
 func (cc *clientCall) toOne(ctx context.Context) error {
 	keyed := cc.call.Dest.Kind == rpc.ToKey
 	cc.route = route{repeats: cc.route.repeats}
@@ -32,18 +32,18 @@ func (cc *clientCall) toOne(ctx context.Context) error {
 		case o == done:
 			return err
 		case o == missing:
-			return cc.withServer(err)
-		case o == unsent && !keyed && try >= peerTries:
+			return cc.annotateUnimplemented(err)
+		case o == unsent && !keyed && try >= maxPeerAttempts:
 			return rpc.Errorf(rpc.Unavailable, "%v", err)
 		}
-		cc.last = err
+		cc.lastErr = err
 		do, err := cc.next(ctx, v, o, owner, err)
 		if err != nil {
 			return err
 		}
 		if do == awaitChange && cc.caller.server == nil && (cc.lost != rpcwire.NotLost || !v.Ready) {
-			cc.beyond = true
-			return rpc.Errorf(rpc.Unavailable, "%v", cc.last)
+			cc.unreachable = true
+			return rpc.Errorf(rpc.Unavailable, "%v", cc.lastErr)
 		}
 		if do == awaitChange {
 			if err := cc.pause(ctx, v); err != nil {
@@ -53,8 +53,9 @@ func (cc *clientCall) toOne(ctx context.Context) error {
 	}
 }
 
-// toOwner makes one attempt at an owner of the key: the one by v, the one that a peer named, or a
-// next one while those before it cannot be reached. The string is the owner that the peer named.
+// toOwner makes one attempt at the key's owner according to v, at the owner named by a redirect, or
+// at a fallback owner if the preceding owners are unreachable. The string is the owner named by a
+// new redirect.
 func (cc *clientCall) toOwner(ctx context.Context, v *routing.View) (outcome, string, error) {
 	self, w := cc.caller.cfg.Name, &cc.route
 	cc.lost, cc.served = rpcwire.NotLost, wire.ServedByOwner
@@ -73,7 +74,7 @@ func (cc *clientCall) toOwner(ctx context.Context, v *routing.View) (outcome, st
 		if again != nil && !cc.caller.server.EnterNested(ctx, cc.call.Spec.ServiceID(), &key) {
 			return cc.awaitPartition(ctx, v, again)
 		}
-		// This node's own table decides what it executes, whatever a peer believes.
+		// The local table decides what this node executes, even if a redirect disagrees.
 		f, err := cc.local(ctx, key)
 		return f, "", err
 	}
@@ -91,40 +92,40 @@ func (cc *clientCall) toOwner(ctx context.Context, v *routing.View) (outcome, st
 		}
 		return unsent, "", rpc.Errorf(rpc.Unavailable, "no live node owns the key")
 	}
-	if w.past == 0 && w.hint == "" && cc.caller.router.Bypasses(p) && cc.mayFailOver(v) {
+	if w.bypassed == 0 && w.hint == "" && cc.caller.router.Bypasses(p) && cc.mayFailOver(v) {
 		w.next(event{outcome: bypassed})
 	}
-	if w.past > 0 {
-		return cc.pastOwner(ctx, v, partition)
+	if w.bypassed > 0 {
+		return cc.toFallback(ctx, v, partition)
 	}
 	if w.hint == "" {
-		if f, did, err := cc.spilled(ctx, v, partition, p); did {
+		if f, handled, err := cc.trySpill(ctx, v, partition, p); handled {
 			return f, "", err
 		}
 	}
 	return cc.send(ctx, attempt{
 		name: owner, peer: p, partition: int64(partition),
-		fingerprint: uint64(table.Fingerprint()), hops: w.hops, hasty: cc.mayFailOver(v),
+		fingerprint: uint64(table.Fingerprint()), hops: w.hops, canFailOver: cc.mayFailOver(v),
 	})
 }
 
-// awaitPartition makes a call on this node wait until its partition is served.
+// awaitPartition blocks a local call until its partition opens or the view changes.
 func (cc *clientCall) awaitPartition(ctx context.Context, v *routing.View, again <-chan struct{}) (outcome, string, error) {
 	if !cc.waited {
 		cc.waited = true
 		cc.caller.stats.Add(stats.HeldCalls)
 	}
-	defer cc.waitEnds(cc.waits())
-	ctx, cancel := context.WithDeadline(ctx, cc.due)
+	defer cc.endWait(cc.beginWait())
+	ctx, cancel := context.WithDeadline(ctx, cc.deadline)
 	defer cancel()
 	if err := server.AwaitPartition(ctx, v, again); err != nil {
-		return done, "", cc.ended(ctx)
+		return done, "", cc.contextError(ctx)
 	}
-	return unsent, "", rpc.Errorf(rpc.Unavailable, "the partition was held up")
+	return unsent, "", rpc.Errorf(rpc.Unavailable, "the partition was temporarily closed")
 }
 
-// peerTries is how often a call to a named node is sent while it is provably not executed.
-const peerTries = 4
+// maxPeerAttempts limits the attempts to reach a named node while the call remains unsent.
+const maxPeerAttempts = 4
 
 // toNamed makes one attempt at the node that the call names.
 func (cc *clientCall) toNamed(ctx context.Context, v *routing.View) (outcome, error) {
@@ -144,14 +145,14 @@ func (cc *clientCall) toNamed(ctx context.Context, v *routing.View) (outcome, er
 	return o, err
 }
 
-// awaitSender lets a handler call back a node that gossip has not announced here yet. It returns
-// the member with this name, or nil after memberWait. If name is not the sender of the call that
-// ctx belongs to, it returns nil at once.
+// awaitSender lets a handler call back its sender before gossip has announced that node here. It
+// returns the named member, or nil after routing.MemberWait. If name is not the sender of the call
+// that ctx belongs to, it returns nil immediately.
 func (cc *clientCall) awaitSender(ctx context.Context, name string) (p *routing.Peer) {
 	if served, ok := rpc.InfoFrom(ctx); !ok || name == "" || served.Peer != name {
 		return nil
 	}
-	ctx, cancel := context.WithDeadline(ctx, deadline.Earlier(cc.due, time.Now().Add(routing.MemberWait)))
+	ctx, cancel := context.WithDeadline(ctx, deadline.Earlier(cc.deadline, time.Now().Add(routing.MemberWait)))
 	defer cancel()
 	_ = cc.caller.router.WaitView(ctx, func(v *routing.View) bool { // p stays nil on a timeout
 		p = v.Peers[name]

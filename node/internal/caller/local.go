@@ -13,17 +13,17 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// local makes one attempt on this node, and releases key. The outcome is done or missing, or unsent
-// if the key has moved on.
+// local makes one attempt on this node and releases key. The outcome is done, missing, or unsent if
+// this node is paused or no longer owns the key.
 func (cc *clientCall) local(ctx context.Context, key server.Key) (outcome, error) {
 	c := cc.caller
-	req := server.LocalRequest{Call: cc.call, Key: key, Deadline: cc.due, Endless: cc.endless, Attempt: cc.route.repeats, Priority: cc.priority}
+	req := server.LocalRequest{Call: cc.call, Key: key, Deadline: cc.deadline, Endless: cc.unbounded, Attempt: cc.route.repeats, Priority: cc.priority}
 	defer req.Key.Release()
 	if key.Keyed && c.router.Paused(time.Now()) {
 		return unsent, rpc.Errorf(rpc.Unavailable, "node %s is not ready: %s", c.cfg.Name, routing.WhyPaused)
 	}
 	if !cc.call.Spec.Streams() {
-		if err := cc.encodeHere(); err != nil {
+		if err := cc.encodeLocal(); err != nil {
 			return done, err
 		}
 		req.Body = cc.body
@@ -31,14 +31,14 @@ func (cc *clientCall) local(ctx context.Context, key server.Key) (outcome, error
 	result := c.server.ServeLocal(ctx, &req)
 	switch result.Outcome {
 	case server.Unserved:
-		return missing, cc.refusedHere(result.Err)
+		return missing, cc.recordLocalRefusal(result.Err)
 	case server.Refused:
 		if result.Err.Code == rpc.NotOwner {
-			return unsent, cc.refusedHere(result.Err)
+			return unsent, cc.recordLocalRefusal(result.Err)
 		}
-		return done, cc.refusedHere(result.Err)
+		return done, cc.recordLocalRefusal(result.Err)
 	case server.Executed:
-		cc.noteEffect(result.Effect, false)
+		cc.recordEffect(result.Effect, false)
 		cc.reached = true
 		return done, cc.localReply(&result)
 	case server.Accepted:
@@ -54,7 +54,7 @@ func (cc *clientCall) local(ctx context.Context, key server.Key) (outcome, error
 	case result.Stopping:
 		return done, cc.stopped()
 	case ctx.Err() != nil:
-		return done, cc.ended(ctx)
+		return done, cc.contextError(ctx)
 	}
 	return done, cc.expired(nil)
 }
@@ -62,9 +62,9 @@ func (cc *clientCall) local(ctx context.Context, key server.Key) (outcome, error
 // localReply returns the handler's error, or decodes its reply into the caller's type.
 func (cc *clientCall) localReply(result *server.LocalResult) error {
 	if result.Err != nil {
-		return cc.failedHere(result.Err)
+		return cc.recordLocalError(result.Err)
 	}
-	reply, err := cc.replyHere(result.Body)
+	reply, err := cc.decodeLocalReply(result.Body)
 	if err != nil {
 		return rpc.Errorf(rpc.Internal, "reply of %s by %s: %v", cc.call.Spec.Name(), cc.caller.cfg.Name, err)
 	}
@@ -73,8 +73,9 @@ func (cc *clientCall) localReply(result *server.LocalResult) error {
 	return nil
 }
 
-// replyHere decodes a reply. It does not copy long raw bytes.
-func (cc *clientCall) replyHere(body *[]byte) (any, error) {
+// decodeLocalReply decodes a local handler's reply and takes ownership of body. A raw reply that is
+// too large for the pool is returned without copying.
+func (cc *clientCall) decodeLocalReply(body *[]byte) (any, error) {
 	if cc.call.Spec.RawReply() {
 		if into := cc.call.Into; into != nil {
 			*into = append((*into)[:0], *body...)
@@ -89,9 +90,9 @@ func (cc *clientCall) replyHere(body *[]byte) (any, error) {
 	return cc.call.Spec.DecodeReply(*body)
 }
 
-// encodeHere encodes the request. It refuses a request that a peer with this node's limits would
-// refuse.
-func (cc *clientCall) encodeHere() error {
+// encodeLocal encodes the request of a local call. It enforces the same size limits as a remote
+// call to this node.
+func (cc *clientCall) encodeLocal() error {
 	if err := cc.encode(); err != nil {
 		return err
 	}
@@ -99,7 +100,7 @@ func (cc *clientCall) encodeHere() error {
 	fits := len(cc.body) <= limit
 	if cc.call.OneWay && len(cc.body) > mesh.MaxOneWay {
 		limit = min(limit, mesh.MaxOneWay)
-		fits = fits && len(cc.shrunk(cc.call.Spec.Compression())) <= limit
+		fits = fits && len(cc.compress(cc.call.Spec.Compression())) <= limit
 	}
 	if !fits {
 		return rpcwire.RequestTooLong(cc.call.Spec, len(cc.body), limit, cc.caller.cfg.Name)
@@ -108,32 +109,33 @@ func (cc *clientCall) encodeHere() error {
 }
 
 // refusedHere records that this node refused the call before any handler ran.
-func (cc *clientCall) refusedHere(e *rpc.Error) *rpc.Error {
-	cc.failedHere(e)
+func (cc *clientCall) recordLocalRefusal(e *rpc.Error) *rpc.Error {
+	cc.recordLocalError(e)
 	cc.refused = true
 	return e
 }
 
-// failedHere records that this node answered the call with an error. The caller of a one-way call
-// does not get it.
-func (cc *clientCall) failedHere(e *rpc.Error) *rpc.Error {
+// recordLocalError records that this node answered the call with an error. For a one-way call,
+// deliver later discards the error.
+func (cc *clientCall) recordLocalError(e *rpc.Error) *rpc.Error {
 	cc.answer, cc.refused = e, false
 	if cc.call.OneWay {
-		cc.unheard = e
+		cc.oneWayErr = e
 	} else {
 		cc.call.AnsweredBy(cc.caller.cfg.Name)
 	}
 	return e
 }
 
-// stopped returns the error of a call that the end of this node cut short.
+// stopped returns the error of a call that was aborted because this node is stopping.
 func (cc *clientCall) stopped() error {
 	return rpc.Errorf(rpc.Unavailable, "%s: node %s is stopping", cc.call.Spec.Name(), cc.caller.cfg.Name)
 }
 
-// withServer completes the error of a call whose owner does not serve its method. If this node does
-// serve it, the error says so, because the two nodes differ in what they serve.
-func (cc *clientCall) withServer(err error) error {
+// annotateUnimplemented extends the error of a call whose destination lacks the method. If this
+// node serves the method, the message says so, which reveals that the two nodes serve different
+// methods.
+func (cc *clientCall) annotateUnimplemented(err error) error {
 	e, ok := err.(*rpc.Error)
 	if ok && cc.call.Peer != cc.caller.cfg.Name && cc.caller.server != nil && cc.caller.server.Spec(cc.call.Spec.Name()) != nil {
 		e.Message += "; node " + cc.caller.cfg.Name + " serves it"

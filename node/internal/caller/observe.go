@@ -9,17 +9,17 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// observe tells the observer of the call how an attempt at a peer ended. start counts from the
+// observe reports a completed remote attempt to the call's observer. start is relative to the
 // node's start.
 func (cc *clientCall) observe(t *attempt, start time.Duration, o outcome, owner string, err error) {
-	cc.tell(rpc.Attempt{
+	cc.notifyObserver(rpc.Attempt{
 		Began: cc.caller.router.Started.Add(start), Ended: time.Now(), Node: t.name, Owner: owner, Hedge: cc.isHedge,
-		Outcome: cc.observed(o, err), Err: err,
+		Outcome: cc.attemptOutcome(o, err), Err: err,
 	})
 }
 
-// observed returns the outcome of the latest attempt as observers know it.
-func (cc *clientCall) observed(o outcome, err error) rpc.AttemptOutcome {
+// attemptOutcome converts the outcome of the last attempt to its public form.
+func (cc *clientCall) attemptOutcome(o outcome, err error) rpc.AttemptOutcome {
 	switch {
 	case o == redirect:
 		return rpc.AttemptRedirected
@@ -41,30 +41,30 @@ func (cc *clientCall) observed(o outcome, err error) rpc.AttemptOutcome {
 	return rpc.AttemptAnswered
 }
 
-// waits returns when a wait begins, for waitEnds. It is zero if nobody observes the call.
-func (cc *clientCall) waits() (began time.Time) {
+// beginWait returns the start time to pass to endWait, or zero if the call has no observer.
+func (cc *clientCall) beginWait() (began time.Time) {
 	if cc.call.Attempts != nil {
 		began = time.Now()
 	}
 	return began
 }
 
-// waitEnds tells the observer of the call of a wait that began then. These are two functions
-// because a closure would move each call to the heap.
-func (cc *clientCall) waitEnds(began time.Time) {
+// endWait reports a completed wait to the call's observer. beginWait does not return a closure
+// instead, because that would move every clientCall to the heap.
+func (cc *clientCall) endWait(began time.Time) {
 	if !began.IsZero() {
-		cc.tell(rpc.Attempt{Began: began, Ended: time.Now(), Outcome: rpc.AttemptWaited, Hedge: cc.isHedge})
+		cc.notifyObserver(rpc.Attempt{Began: began, Ended: time.Now(), Outcome: rpc.AttemptWaited, Hedge: cc.isHedge})
 	}
 }
 
-// tell calls the observer, which is the program's own code, behind a guard.
-func (cc *clientCall) tell(a rpc.Attempt) {
+// notifyObserver calls the observer, which is user code, and recovers its panics.
+func (cc *clientCall) notifyObserver(a rpc.Attempt) {
 	dispatch.GuardTo(func() (any, error) {
 		cc.call.Attempts.Attempted(a)
 		return nil, nil
 	}, func(_ any, err error) {
 		if p, panicked := err.(*execution.PanicError); panicked {
-			cc.caller.guard.Panicked(p, "observer of attempts", cc.call.Spec.Name())
+			cc.caller.guard.Panicked(p, "attempt observer", cc.call.Spec.Name())
 		}
 	})
 }

@@ -11,54 +11,53 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// MayYield reports whether the budget allows repeating a call whose peer is silent, and charges the
-// budget for it. A call that may not be repeated keeps waiting, because the peer may come back.
+// MayYield charges the retry budget for retrying a call whose peer is unresponsive, and reports
+// whether the budget allowed it. If not, the call keeps waiting, because the peer may recover.
 func (c *Caller) MayYield() bool {
 	return c.askBudget() == allowed
 }
 
-// Bounds of the wait for the tables to change.
+// Backoff limits for pause.
 const (
-	minRetry = 5 * time.Millisecond
-	maxRetry = 250 * time.Millisecond
+	minPause = 5 * time.Millisecond
+	maxPause = 250 * time.Millisecond
 )
 
-// pause waits before the next attempt at a call that was not executed. It returns when the view is
-// no longer v, or after a jittered time that grows with each pause. The error means that the call's
-// time is up.
+// pause waits before the next attempt until the view v is replaced or a jittered exponential
+// backoff elapses. It fails if the deadline passes, ctx is done or the node stops.
 func (cc *clientCall) pause(ctx context.Context, v *routing.View) error {
 	cc.caller.stats.Add(stats.Retries)
-	defer cc.waitEnds(cc.waits())
-	most := min(minRetry<<min(cc.pauses, 8), maxRetry)
+	defer cc.endWait(cc.beginWait())
+	limit := min(minPause<<min(cc.pauses, 8), maxPause)
 	cc.pauses++
-	wait := most/2 + cc.caller.jitter(most/2)
-	timer := time.NewTimer(min(wait, time.Until(cc.due)))
+	wait := limit/2 + cc.caller.jitter(limit/2)
+	timer := time.NewTimer(min(wait, time.Until(cc.deadline)))
 	defer timer.Stop()
 	select {
 	case <-v.Changed:
 	case <-timer.C:
 	case <-ctx.Done():
-		return cc.ended(ctx)
+		return cc.contextError(ctx)
 	case <-cc.caller.ctx.Done():
 		return cc.stopped()
 	}
-	if !time.Now().Before(cc.due) {
+	if !time.Now().Before(cc.deadline) {
 		return cc.expired(nil)
 	}
 	return nil
 }
 
-// jitter returns a random time from 0 to most.
-func (c *Caller) jitter(most time.Duration) time.Duration {
+// jitter returns a random duration from 0 to limit, inclusive.
+func (c *Caller) jitter(limit time.Duration) time.Duration {
 	random := rand.New(rand.NewPCG(c.cfg.Seed, c.pauses.Add(1)))
-	return time.Duration(random.Int64N(int64(most) + 1))
+	return time.Duration(random.Int64N(int64(limit) + 1))
 }
 
-// next has the route decide what follows an attempt that did not succeed with cause, and asks the
-// budget if it must. The error ends the call.
+// next advances the route after an attempt failed with cause, and charges the retry budget if
+// needed. A non-nil error is the call's final result.
 func (cc *clientCall) next(ctx context.Context, v *routing.View, o outcome, owner string, cause error) (action, error) {
 	e := event{outcome: o, lost: cc.lost}
-	if v.Peers[owner] != nil { // else it leads nowhere
+	if v.Peers[owner] != nil { // ignore redirects to unknown nodes
 		e.owner = owner
 	}
 	if cc.call.Dest.Kind == rpc.ToKey && cc.mayFailOver(v) {
@@ -68,10 +67,10 @@ func (cc *clientCall) next(ctx context.Context, v *routing.View, o outcome, owne
 		do, _ := cc.route.next(e)
 		return do, nil
 	}
-	cc.allowance(&e)
+	cc.fillRetryPolicy(&e)
 	e.idempotent = e.idempotent || cc.caller.cfg.Hooks.Planted().RetryAmbiguous
 	if e.idempotent {
-		if poison := cc.poisonous(ctx, cause); poison != nil {
+		if poison := cc.checkPoison(ctx, cause); poison != nil {
 			return giveUp, poison
 		}
 	}
@@ -86,7 +85,7 @@ func (cc *clientCall) next(ctx context.Context, v *routing.View, o outcome, owne
 	case do == giveUp:
 		failure := rpc.Errorf(rpc.Unavailable, "outcome of %s unknown, and it is not tried again, as %s: %v",
 			cc.call.Spec.Name(), why, cause)
-		if cc.nested && cc.victims != nil { // the earlier try may have brought down another process
+		if cc.nested && cc.crashes != nil { // an earlier try may have crashed another process
 			failure = failure.After(rpc.NeverRetry)
 		}
 		return giveUp, failure
@@ -95,12 +94,12 @@ func (cc *clientCall) next(ctx context.Context, v *routing.View, o outcome, owne
 	return do, nil
 }
 
-// allowance fills in whether the call may be sent again where that adds to the load.
-func (cc *clientCall) allowance(e *event) {
+// fillRetryPolicy sets the fields of e that determine whether the call may be retried.
+func (cc *clientCall) fillRetryPolicy(e *event) {
 	e.idempotent, e.nested, e.retries = cc.call.Spec.Idempotent(), cc.nested, cc.retries()
 }
 
-// askBudget asks the node's budget for one more attempt, and charges it.
+// askBudget tries to withdraw one attempt from the node's retry budget.
 func (c *Caller) askBudget() budgetAnswer {
 	if c.budget.Withdraw(c.router.Now()) {
 		return allowed
@@ -109,32 +108,32 @@ func (c *Caller) askBudget() budgetAnswer {
 	return denied
 }
 
-// unanswered returns the final form of a call's error, which may be nil. If nobody answered the
-// call but it may have been executed, the error tells the caller not to make it again. This does
-// not apply to a caller that watches crashes, which has a bound of its own.
-func (cc *clientCall) unanswered(err error) error {
+// markIfUnknown marks err as having an unknown outcome if the call may have been executed but got
+// no reply, so that the user does not retry it. Calls with a CrashWatch are exempt because they
+// limit their own retries. err may be nil.
+func (cc *clientCall) markIfUnknown(err error) error {
 	if err == nil || !cc.reached || err == error(cc.answer) || cc.call.Crashes != nil {
 		return err
 	}
 	return rpcwire.MarkOutcomeUnknown(cc.call.Spec, rpc.AsError(err))
 }
 
-// repeated continues a call that was answered with an error. It sends the call again as long as
-// that makes sense, and returns the final outcome.
-func (cc *clientCall) repeated(ctx context.Context, err error) error {
+// retryErrors retries a call that was answered with err, with backoff, while the error is retryable
+// and the policy, budget and deadline allow. It returns the final result.
+func (cc *clientCall) retryErrors(ctx context.Context, err error) error {
 	policy := cc.policy()
 	for err != nil {
-		answer, answered := err.(*rpc.Error)
-		if !answered || answer != cc.answer || cc.call.Spec.Streams() {
+		answer, ok := err.(*rpc.Error)
+		if !ok || answer != cc.answer || cc.call.Spec.Streams() {
 			return err
 		}
 		e := event{outcome: erred, code: answer.Code, after: answer.RetryAfter, refused: cc.refused}
-		cc.allowance(&e)
+		cc.fillRetryPolicy(&e)
 		if do, _ := cc.route.next(e); do != askBudget {
 			return err
 		}
 		wait := e.after + cc.caller.jitter(min(policy.Backoff<<min(cc.route.repeats, 16), policy.MaxBackoff))
-		if wait >= time.Until(cc.due) {
+		if wait >= time.Until(cc.deadline) {
 			return err
 		}
 		e.budget = cc.caller.askBudget()
@@ -145,14 +144,14 @@ func (cc *clientCall) repeated(ctx context.Context, err error) error {
 		if !cc.sleep(ctx, wait) {
 			return err
 		}
-		cc.last, err = err, cc.carry(ctx)
+		cc.lastErr, err = err, cc.deliver(ctx)
 	}
 	return nil
 }
 
-// sleep waits for d. It returns false if the call or the node ends first.
+// sleep waits for d. It returns false if ctx is done or the node stops first.
 func (cc *clientCall) sleep(ctx context.Context, d time.Duration) bool {
-	defer cc.waitEnds(cc.waits())
+	defer cc.endWait(cc.beginWait())
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {

@@ -8,56 +8,56 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// maxHops is how often a call follows a NotOwner before it waits for the tables to agree.
+// maxHops is the number of redirects that a call follows before it waits for the tables to
+// converge.
 const maxHops = 2
 
-// route is where a call stands between two attempts. next decides where it goes.
+// route is the state machine that decides where a call's next attempt goes.
 //
-// Invariant: only next changes a route, and next does no more than that: it sends nothing, reads no
-// clock and takes no lock. So each decision can be written down as a transcript, and those in
-// testdata/route.txt are tests. past is above 0 only if this node could not reach the owners before
-// it, or bypasses one because another owner has confirmed that it is gone.
+// Invariant: only next advances a route, and next is pure: it sends nothing, reads no clock and
+// takes no lock. The transcripts in testdata/route.txt test its decisions. bypassed is above 0 only
+// if this node could not reach the bypassed owners, or another owner confirmed that they are down.
 type route struct {
-	repeats  int    // attempts that added to the load
-	hint     string // the owner that a peer named; empty: the owner is that of this node's table
-	hops     int    // hints followed
-	past     int    // owners bypassed
+	repeats  int    // retries of attempts that may have been executed or were rejected
+	hint     string // owner named by a redirect; empty: use the local table
+	hops     int    // redirects followed
+	bypassed int    // owners bypassed
 	redialed bool   // the connection to the owner broke and was dialed again
 }
 
-// event is what happened to a call, with what its next step depends on.
+// event is the input to route.next: the result of an attempt, and the call's retry policy.
 type event struct {
 	outcome outcome
-	lost    rpcwire.Loss // how the attempt lost its peer
-	owner   string       // redirect: the owner that the peer named, if this node can reach it
-	owners  int          // nodes that may be asked for the key; less than 2: only the owner
+	lost    rpcwire.Loss // how the connection failed, if it did
+	owner   string       // redirect: the new owner, if it is a known peer
+	owners  int          // nodes that may serve the key; less than 2: no failover
 
-	// Of an answer that another attempt may not get:
+	// The error reply, if the outcome is erred:
 	code    rpc.Code
-	after   time.Duration // for how long the answer asks to wait; negative: for ever
+	after   time.Duration // retry delay that the reply requests; negative: never retry
 	refused bool          // the node refused the call before any handler ran
 
-	// Whether an attempt more is allowed where that adds to the load:
+	// The retry policy:
 	idempotent bool // the call may be executed more than once
-	nested     bool // it serves a call that was itself sent again
-	retries    int  // how many such attempts the call's policy allows
+	nested     bool // made by the handler of a retried call
+	retries    int  // maximum number of retries
 	budget     budgetAnswer
 }
 
-// outcome is the outcome of one attempt.
+// outcome classifies the result of one attempt.
 type outcome uint8
 
 const (
-	done      outcome = iota // answered: with a reply, or an error that stands
+	done      outcome = iota // final: a reply or an error
 	unsent                   // provably not executed: may be sent again
 	redirect                 // not executed, and the peer named the owner
 	missing                  // not executed: the peer serves no such method
-	ambiguous                // nobody knows whether it was executed
-	erred                    // answered with an error that may not come again
-	bypassed                 // not made, because calls go past the owner now
+	ambiguous                // may or may not have been executed
+	erred                    // answered with an error that may be transient
+	bypassed                 // not attempted, because the owner is currently bypassed
 )
 
-// budgetAnswer is what the node's budget for retries says.
+// budgetAnswer is the result of consulting the node's retry budget.
 type budgetAnswer uint8
 
 const (
@@ -70,36 +70,36 @@ const (
 type action uint8
 
 const (
-	finish      action = iota // it ends with the outcome of the last attempt
-	giveUp                    // it ends, and its outcome is unknown
-	sendAgain                 // it is sent again at once, to the node that the route leads to
-	awaitChange               // it waits for the tables to change, and begins anew
-	askBudget                 // it asks the budget, and then next once more
+	finish      action = iota // return the result of the last attempt
+	giveUp                    // fail with an unknown outcome
+	sendAgain                 // send immediately to the node that the route selects
+	awaitChange               // wait for the tables to change, then start over at the owner
+	askBudget                 // consult the retry budget, then call next again
 )
 
-// next moves the route on after an event, and returns what the call does. why completes "it is not
-// tried again, as ..." where the call gives up.
+// next advances the route after an event and returns the action to take. If a retry is denied, why
+// gives the reason for the error message.
 func (r *route) next(e event) (do action, why string) {
 	switch e.outcome {
 	case unsent, redirect:
-		return r.elsewhere(e), ""
+		return r.reroute(e), ""
 	case bypassed:
-		r.past = 1
+		r.bypassed = 1
 		return sendAgain, ""
 	case ambiguous:
 		if !e.idempotent {
 			return giveUp, "it is not idempotent"
 		}
-		if e.lost == rpcwire.Unresponsive { // the budget was asked when the peer fell silent
+		if e.lost == rpcwire.Unresponsive { // MayYield has already charged the budget
 			r.repeats++
-			return r.elsewhere(e), ""
+			return r.reroute(e), ""
 		}
 		if do, why = r.repeat(e); do == sendAgain {
-			do = r.elsewhere(e)
+			do = r.reroute(e)
 		}
 		return do, why
 	case erred:
-		if !e.mayPass() {
+		if !e.retryable() {
 			return finish, ""
 		}
 		if do, why = r.repeat(e); do == sendAgain {
@@ -113,10 +113,10 @@ func (r *route) next(e event) (do action, why string) {
 	return finish, ""
 }
 
-// elsewhere returns what follows an attempt that was not executed, or may be repeated. The owner
-// that a peer named is asked at once. So is a peer whose connection broke, since the process may be
-// alive: a dial finds out, and costs next to nothing if it is not. Then the next owners follow.
-func (r *route) elsewhere(e event) action {
+// reroute picks the destination after an attempt that was not executed or may be retried. It
+// follows a redirect immediately. It redials a broken connection once, because the process may be
+// alive and a refused dial is cheap. After that it tries the fallback owners in order.
+func (r *route) reroute(e event) action {
 	switch {
 	case e.outcome == redirect && e.owner != "" && e.owner != r.hint && r.hops < maxHops:
 		*r = route{repeats: r.repeats, hint: e.owner, hops: r.hops + 1}
@@ -125,17 +125,17 @@ func (r *route) elsewhere(e event) action {
 	case e.lost == rpcwire.BrokeInFlight && !r.redialed:
 		r.redialed = true
 		return sendAgain
-	case r.past+1 < min(routing.MaxOwners, e.owners):
-		r.past++
+	case r.bypassed+1 < min(routing.MaxOwners, e.owners):
+		r.bypassed++
 		return sendAgain
 	}
 	*r = route{repeats: r.repeats}
 	return awaitChange
 }
 
-// repeat returns whether the call may be sent once more although that adds to the load: sendAgain,
-// askBudget or giveUp. A call on behalf of one that was itself sent again is not repeated, so that
-// retries do not multiply along a chain.
+// repeat decides whether the policy and budget allow a retry, and returns sendAgain, askBudget or
+// giveUp. Calls made by the handler of a retried call are not retried, so that retries do not
+// multiply along a call chain.
 func (r *route) repeat(e event) (do action, why string) {
 	switch {
 	case e.nested:
@@ -151,12 +151,12 @@ func (r *route) repeat(e event) (do action, why string) {
 	return sendAgain, ""
 }
 
-// mayPass reports whether another attempt may succeed after an error was returned.
-func (e *event) mayPass() bool {
+// retryable reports whether the error reply in e allows a retry.
+func (e *event) retryable() bool {
 	switch {
 	case e.after < 0:
 		return false
-	case e.code == rpc.ResourceExhausted: // a quota would not have named a time
+	case e.code == rpc.ResourceExhausted: // without a delay, it may be a permanent quota
 		return e.refused || e.after > 0 && e.idempotent
 	}
 	return e.code == rpc.Unavailable && e.idempotent

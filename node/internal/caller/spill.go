@@ -12,8 +12,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// spillFactor returns how many times its share of this node's calls the owner of a key may have
-// before the next owner gets a call. 0 means that the owner gets every call.
+// spillFactor returns the multiple of its fair share of this node's in-flight calls above which an
+// owner's calls spill to a fallback owner. 0 disables spilling.
 func (cc *clientCall) spillFactor() float64 {
 	if cc.call.OwnerOnly || !cc.call.Spec.Idempotent() {
 		return 0
@@ -28,17 +28,16 @@ func (cc *clientCall) spillFactor() float64 {
 	return max(factor, 0)
 }
 
-// spilled makes one attempt at a next owner if the first owner has more calls than the call's
-// policy allows. did reports whether that settled the call. If not, the owner must be asked after
-// all.
-func (cc *clientCall) spilled(ctx context.Context, v *routing.View, partition uint32, owner *routing.Peer) (f outcome, did bool, err error) {
+// trySpill makes one attempt at a fallback owner if the owner's load exceeds the spill factor. If
+// handled is false, the call must still be sent to the owner.
+func (cc *clientCall) trySpill(ctx context.Context, v *routing.View, partition uint32, owner *routing.Peer) (f outcome, handled bool, err error) {
 	factor := cc.spillFactor()
 	if factor == 0 {
 		return 0, false, nil
 	}
-	place := v.Of(cc.call.Spec.ServiceID())
-	names := place.Owners(partition, routing.MaxOwners)
-	set := &balance.Set{Of: place.Set, Nodes: make([]*balance.Node, 0, routing.MaxOwners)}
+	placement := v.Of(cc.call.Spec.ServiceID())
+	names := placement.Owners(partition, routing.MaxOwners)
+	set := &balance.Set{Of: placement.Set, Nodes: make([]*balance.Node, 0, routing.MaxOwners)}
 	for _, name := range names {
 		if p := v.Peers[name]; p != nil {
 			set.Nodes = append(set.Nodes, p.Load)
@@ -50,51 +49,51 @@ func (cc *clientCall) spilled(ctx context.Context, v *routing.View, partition ui
 		return 0, false, nil
 	}
 	bounded := balance.Bounded{Factor: factor}
-	cc.caller.wantLoads(bounded)
+	cc.caller.trackLoadsFor(bounded)
 	at := bounded.Pick(set, 0, 0)
 	if at == 0 {
 		return 0, false, nil
 	}
-	if err := cc.spillTo(ctx, v, partition, at); err != errNowhere {
+	if err := cc.spillTo(ctx, v, partition, at); err != errNoAlternative {
 		return done, true, err
 	}
-	cc.lost = rpcwire.NotLost // however that attempt ended, the owner was not asked
+	cc.lost = rpcwire.NotLost // a failure of the fallback owner says nothing about the owner
 	return 0, false, nil
 }
 
-// spillTo makes one attempt at a next owner, because the first one has more than its share.
-// errNowhere means that the next owner did not serve the call.
+// spillTo makes one attempt at the fallback owner with index at, to relieve an overloaded owner. It
+// returns errNoAlternative if that node did not serve the call.
 func (cc *clientCall) spillTo(ctx context.Context, v *routing.View, partition uint32, at int) error {
-	place := v.Of(cc.call.Spec.ServiceID())
-	names := place.Owners(partition, at+1)
+	placement := v.Of(cc.call.Spec.ServiceID())
+	names := placement.Owners(partition, at+1)
 	if len(names) <= at {
-		return errNowhere
+		return errNoAlternative
 	}
 	name := names[at]
 	cc.caller.stats.Add(stats.Spills)
 	if name == cc.caller.cfg.Name {
 		if !cc.caller.server.MaySpill(cc.call.Spec.Name()) {
-			return errNowhere
+			return errNoAlternative
 		}
 		cc.caller.stats.Add(stats.SpillsServed)
 		cc.caller.router.Self.Begin()
 		defer cc.caller.router.Self.Done()
 		o, err := cc.local(ctx, server.Key{Keyed: true, Partition: partition, Takeover: wire.Spilled})
 		if o == unsent {
-			return errNowhere
+			return errNoAlternative
 		}
 		return err
 	}
 	p := v.Peers[name]
 	if p == nil {
-		return errNowhere
+		return errNoAlternative
 	}
 	f, _, err := cc.send(ctx, attempt{
 		name: name, peer: p, partition: int64(partition),
-		fingerprint: uint64(place.Table.Fingerprint()), takeover: wire.ForSpill, hasty: true,
+		fingerprint: uint64(placement.Table.Fingerprint()), takeover: wire.ForSpill, canFailOver: true,
 	})
 	if f != done {
-		return errNowhere
+		return errNoAlternative
 	}
 	return err
 }
