@@ -21,7 +21,7 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// resolve turns "host:port" into "ip:port", once for each address of the host.
+// resolve returns an "ip:port" for each IP address of the host in addr.
 func resolve(ctx context.Context, network transport.Network, addr string) ([]string, error) {
 	host, portText, err := net.SplitHostPort(addr)
 	if err != nil {

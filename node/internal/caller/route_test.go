@@ -23,7 +23,7 @@ var (
 	actionNames  = []string{"finish", "give up", "send again", "await change", "ask budget"}
 )
 
-// TestRoute holds the decisions of a call against the transcripts in testdata/route.txt, which say
+// TestRoute checks route.next against the transcripts in testdata/route.txt. That file explains
 // how to read and change them.
 func TestRoute(t *testing.T) {
 	const file = "testdata/route.txt"
