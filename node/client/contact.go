@@ -1,0 +1,245 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/internal/deadline"
+	"github.com/meshnode/meshnode/node/internal/routing"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mesh"
+)
+
+// resolve returns an "ip:port" for each IP address of the host in addr.
+func resolve(ctx context.Context, network transport.Network, addr string) ([]string, error) {
+	host, portText, err := net.SplitHostPort(addr)
+	if err != nil {
+		return nil, fmt.Errorf("address %q: want host:port, such as 127.0.0.1:7101", addr)
+	}
+	port, err := strconv.ParseUint(portText, 10, 16)
+	if err != nil || port == 0 {
+		return nil, fmt.Errorf("address %q: port %q; want a number from 1 to 65535", addr, portText)
+	}
+	ips, err := network.Resolve(ctx, host)
+	if err != nil {
+		return nil, fmt.Errorf("address %q: %w", addr, err)
+	}
+	if len(ips) == 0 {
+		return nil, fmt.Errorf("address %q: the name has no address", addr)
+	}
+	all := make([]string, len(ips))
+	for i, ip := range ips {
+		all[i] = netip.AddrPortFrom(ip, uint16(port)).String()
+	}
+	return all, nil
+}
+
+// candidates holds the addresses to try as the contact node, in addition to the known members.
+//
+// Invariant: failed lists each address that has failed since the last successful connection once,
+// most recent last. Searches that time out therefore still try every address eventually.
+type candidates struct {
+	target string   // the addr argument of Dial
+	addrs  []string // latest resolution of target, as "ip:port"
+	failed []string
+}
+
+// resolve resolves target again. If that yields no address, it keeps the previous ones.
+func (h *candidates) resolve(ctx context.Context, network transport.Network) (err error) {
+	var all, some []string
+	for one := range strings.SplitSeq(h.target, ",") {
+		some, err = resolve(ctx, network, strings.TrimPrefix(strings.TrimSpace(one), "dns+"))
+		all = append(all, some...)
+	}
+	if len(all) == 0 {
+		return err
+	}
+	h.addrs = all
+	return nil
+}
+
+// untried returns the distinct addresses that have not failed, in this order: the contact node, the
+// resolved target, the members. It drops failed addresses that are no longer among these.
+func (h *candidates) untried(contact string, members []membership.Member) (list []string) {
+	all := append([]string{contact}, h.addrs...)
+	for _, m := range members {
+		all = append(all, m.Addr.String())
+	}
+	h.failed = slices.DeleteFunc(h.failed, func(addr string) bool { return !slices.Contains(all, addr) })
+	for _, addr := range all {
+		if !slices.Contains(h.failed, addr) && !slices.Contains(list, addr) {
+			list = append(list, addr)
+		}
+	}
+	return list
+}
+
+// connectContact returns a connection to the contact node. If that node is unreachable or leaving,
+// it switches to one of the addresses passed to Dial, or to a member.
+func (c *Client) connectContact(ctx context.Context, leaving bool) (conn *mesh.Conn, err error) {
+	select {
+	case c.connecting <- struct{}{}:
+		defer func() { <-c.connecting }()
+	case <-ctx.Done():
+		return nil, &mesh.CallError{Unsent: true, Err: ctx.Err()}
+	}
+	h, contact, members := &c.candidates, c.contact.Load(), c.router.View().Members.Members
+	if leaving {
+		err = errContactLeaving
+	} else if conn = contact.Current(); conn != nil {
+		return conn, nil
+	}
+	untried := h.untried(contact.Addr(), members)
+	earlier := slices.Clone(h.failed)
+	try := func(addrs []string) bool {
+		for _, addr := range addrs {
+			if leaving && addr == contact.Addr() || err != nil && ctx.Err() != nil {
+				continue
+			}
+			found, failed := c.switchContact(ctx, addr, len(h.addrs)+len(members) > 1)
+			if failed == nil {
+				conn, err, h.failed = found, nil, nil
+				return true
+			}
+			err = cmp.Or(err, failed)
+			h.failed = append(slices.DeleteFunc(h.failed, func(a string) bool { return a == addr }), addr)
+		}
+		return false
+	}
+	if !try(untried) {
+		half, stop := deadline.Shorten(ctx, 2) // slow DNS must leave time to retry known addresses
+		defer stop()
+		bounded, cancel := context.WithTimeout(half, contactTimeout)
+		defer cancel()
+		_ = h.resolve(bounded, c.network)
+		try(append(h.untried(contact.Addr(), members), earlier...))
+	}
+	return conn, err
+}
+
+const (
+	// retireTimeout limits how long calls to the previous contact node may take to drain.
+	retireTimeout = 10 * time.Second
+	// The backoff between attempts to watch the members.
+	minWatchRetry, maxWatchRetry = 50 * time.Millisecond, 5 * time.Second
+)
+
+// contactTimeout limits each dial and each DNS lookup during the search for a contact node.
+const contactTimeout = 4 * probeTimeout
+
+// errContactLeaving means that the contact node is leaving and no other node is reachable.
+var errContactLeaving = &mesh.CallError{Unsent: true, Err: errors.New("the contact node is leaving")}
+
+// switchContact connects to addr and makes it the contact node. others says that there are more
+// candidates, in which case the dial is limited to contactTimeout.
+func (c *Client) switchContact(ctx context.Context, addr string, others bool) (*mesh.Conn, error) {
+	if others {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, contactTimeout)
+		defer cancel()
+	}
+	contact := c.contact.Load()
+	if addr == contact.Addr() {
+		return contact.Conn(ctx)
+	}
+	next := c.router.Endpoint.Peer("", addr)
+	conn, err := next.Conn(ctx)
+	if err != nil {
+		next.Close()
+		return nil, err
+	}
+	c.contact.Store(next)
+	c.background(func() { // let in-flight calls drain
+		ctx, cancel := context.WithTimeout(c.ctx, retireTimeout)
+		defer cancel()
+		contact.Retire(ctx)
+	})
+	return conn, nil
+}
+
+// background runs f in a goroutine that Close waits for. It does nothing after Close.
+func (c *Client) background(f func()) {
+	c.closeMu.Lock()
+	defer c.closeMu.Unlock()
+	if c.ctx.Err() == nil {
+		c.tasks.Go(f)
+	}
+}
+
+// startWatch starts watchLoop unless it has been started before.
+func (c *Client) startWatch() {
+	c.watchOnce.Do(func() { c.background(c.watchLoop) })
+}
+
+// canRouteDirectly reports whether calls may skip the contact node. They may not with ContactOnly,
+// before the members are known, or during forwardPeriod. It also starts the membership watch.
+func (c *Client) canRouteDirectly() bool {
+	c.startWatch()
+	until := c.forwardUntil.Load()
+	return !c.contactOnly && c.router.View().Ready && (until == 0 || int64(c.router.Now()) >= until)
+}
+
+// awaitMembers waits until the client knows the members. It fails if the timeout elapses, ctx is
+// done or the watch is refused.
+func (c *Client) awaitMembers(ctx context.Context, timeout time.Duration) error {
+	if c.startWatch(); c.router.View().Ready {
+		return nil
+	}
+	bounded, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	defer context.AfterFunc(c.watchCtx, cancel)()
+	return c.router.WaitView(bounded, func(v *routing.View) bool { return v.Ready })
+}
+
+// watchLoop keeps the member list up to date until the client is closed or the watch is refused.
+func (c *Client) watchLoop() {
+	ctx := c.ctx
+	for wait := minWatchRetry; ctx.Err() == nil; wait = min(2*wait, maxWatchRetry) {
+		before := c.router.View()
+		err := c.watch(ctx)
+		if err == nil && ctx.Err() == nil {
+			if _, err = c.connectContact(ctx, true); err == nil {
+				continue
+			}
+		}
+		if c.router.View() != before {
+			wait = minWatchRetry
+		}
+		switch rpc.CodeOf(err) {
+		case rpc.Unimplemented, rpc.PermissionDenied, rpc.Unauthenticated:
+			if !c.router.View().Ready { // a watch that once succeeded may succeed again
+				c.watchRefused(err)
+				return // the contact node forwards all calls from now on
+			}
+		}
+		pause.For(ctx, wait)
+	}
+}
+
+// connect returns a connection to the contact node, dialing if none is open.
+func (c *Client) connect(ctx context.Context, deadline time.Time) (*mesh.Conn, error) {
+	if conn := c.contact.Load().Current(); conn != nil {
+		return conn, nil
+	}
+	bounded, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	return c.connectContact(bounded, false)
+}
+
+// shouldResend reports whether err means that the node closed conn before accepting the request, so
+// that a new connection may succeed. Nodes close idle connections and those whose client
+// certificate has expired.
+func (c *Client) shouldResend(ctx context.Context, conn *mesh.Conn, err error) bool {
+	return conn != nil && mesh.IsUnsent(err) && ctx.Err() == nil && c.contact.Load().Current() != conn
+}
