@@ -7,6 +7,7 @@ import (
 	"io"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -108,7 +109,7 @@ func (p *population) interrupt(partition uint32) {
 		}
 	})
 	for _, c := range running {
-		rpc.CancelCall(c.Context)
+		execution.CancelCall(c.Context)
 	}
 }
 
