@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	// At maxSamples turns of a method, their history is reweighted to count as decayedSamples.
+	// After maxSamples calls of a method, its history is reweighted to count as decayedSamples.
 	decayedSamples = 16
 	maxSamples     = 64
 	// overloadMemory is how long an entity keeps its estimates after it has shed a call, even if
@@ -14,19 +14,19 @@ const (
 	overloadMemory = 10 * time.Second
 )
 
-// backlog estimates the work in a mailbox, so that an overloaded entity spends its time on calls
-// that can still meet their deadlines. Only an entity with waiting or recently shed calls has one;
-// other calls do not read the clock for it. The part's lock guards it.
+// backlog estimates the queued work in a mailbox, so that an overloaded entity serves only calls
+// that can still meet their deadlines. Only entities with queued or recently shed calls have one,
+// so other calls do not pay for timing. The shard's lock guards it.
 //
-// Invariant: the waiting counts of methods add up to the calls in the mailbox.
+// Invariant: the waiting counts of methods add up to the length of the mailbox.
 type backlog struct {
 	methods []*methodCost
-	running *methodCost // of the current turn; nil: the turn is not timed
-	started time.Time   // of the current turn
+	running *methodCost // method of the running call; nil if that is not timed
+	started time.Time   // start of the running call
 	shedAt  time.Time   // when a call was last shed or timed out
 }
 
-// methodCost is the duration of one method's turns at one entity.
+// methodCost tracks how long one method's calls take on one entity.
 type methodCost struct {
 	name         string
 	waiting      int
@@ -34,8 +34,8 @@ type methodCost struct {
 	sum, longest time.Duration
 }
 
-// mean ignores the longest turn, so that a single stall sheds nothing. It is 0 until two turns have
-// been timed.
+// mean excludes the longest sample, so that a single stall causes no shedding. It is 0 until there
+// are two samples.
 func (m *methodCost) mean() time.Duration {
 	if m.samples < 2 {
 		return 0
@@ -61,7 +61,7 @@ func (b *backlog) costOf(method string) *methodCost {
 	return m
 }
 
-// work returns how long the calls in the mailbox will take.
+// work returns the estimated time to run all calls in the mailbox.
 func (b *backlog) work() (total time.Duration) {
 	for _, m := range b.methods {
 		total += m.mean() * time.Duration(m.waiting)
@@ -69,11 +69,11 @@ func (b *backlog) work() (total time.Duration) {
 	return total
 }
 
-// sheds reports whether to refuse the first call of a mailbox, although its turn has come. That is
-// so if it cannot complete in time, or if it has used half of its slack and the mailbox holds more
-// work than its calls have time for. Serving such calls would keep the queue so long that every
-// reply arrives just too late. A burst that fits into its deadlines is not affected.
-func (b *backlog) sheds(first, last *waiting, now time.Time) bool {
+// shouldShed reports whether to reject the first call of a mailbox instead of running it. That is
+// the case if it cannot complete in time, or if it has used half of its slack and the mailbox holds
+// more work than its calls have time for. Serving such calls would keep the queue so long that
+// every reply arrives just too late. A burst that fits within its deadlines is not affected.
+func (b *backlog) shouldShed(first, last *waiter, now time.Time) bool {
 	cost, left := first.cost.mean(), first.deadline.Sub(now)
 	if left <= cost {
 		return true
@@ -81,7 +81,7 @@ func (b *backlog) sheds(first, last *waiting, now time.Time) bool {
 	return now.Sub(first.arrived) > left-cost && b.work() > left/2+last.deadline.Sub(now)/2
 }
 
-// deadlineOf returns the deadline of a call. A call without one gets a distant one.
+// deadlineOf returns the deadline of ctx, or a distant time if it has none.
 func deadlineOf(ctx context.Context) time.Time {
 	if deadline, ok := ctx.Deadline(); ok {
 		return deadline

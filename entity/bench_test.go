@@ -24,13 +24,13 @@ var (
 // BenchmarkCall compares calls of 10,000 entities at another node with typed calls by the same
 // keys.
 func BenchmarkCall(b *testing.B) {
-	l := newLab(b)
-	l.Setup = func(n *node.Node) {
+	h := newHarness(b)
+	h.Setup = func(n *node.Node) {
 		bump.Handle(entity.NewHost(n), func(_ *entity.Context, c *Counter, by *int) (*int, error) { c.N += *by; return &c.N, nil })
 		plain.Handle(n, func(_ context.Context, by *int) (*int, error) { return by, nil })
 	}
-	nodes := []*node.Node{l.Start("a"), l.Start("b")}
-	l.Agree()
+	nodes := []*node.Node{h.Start("a"), h.Start("b")}
+	h.Agree()
 	var keys []string
 	for i := 0; len(keys) < 10_000; i++ {
 		if _, owner := nodes[0].TableOf("counter").Lookup(fmt.Sprint(i)); owner == "b" {
@@ -67,13 +67,13 @@ func BenchmarkCall(b *testing.B) {
 // BenchmarkMemory reports what an idle entity takes beside its state, with a million of them and
 // keys of 16 bytes.
 func BenchmarkMemory(b *testing.B) {
-	l := newLab(b)
+	h := newHarness(b)
 	var host *entity.Host
-	l.Setup = func(n *node.Node) {
+	h.Setup = func(n *node.Node) {
 		host = entity.NewHost(n)
 		bump.Handle(host, func(_ *entity.Context, c *Counter, by *int) (*int, error) { c.N += *by; return &c.N, nil })
 	}
-	n := l.Start("a")
+	n := h.Start("a")
 	used := func() float64 {
 		var m runtime.MemStats
 		runtime.GC()
@@ -94,19 +94,19 @@ func BenchmarkMemory(b *testing.B) {
 // BenchmarkMove moves 10,000 entities to a node that joins, and reports how long its Stop takes to
 // hand them back.
 func BenchmarkMove(b *testing.B) {
-	l := newLab(b)
-	l.partitions = 1 << 14
-	stay := l.start("a")
+	h := newHarness(b)
+	h.partitions = 1 << 14
+	stay := h.start("a")
 	for i := range 20_000 { // half of them move
-		l.adds(stay, fmt.Sprint(i), 1)
+		h.deposit(stay, fmt.Sprint(i), 1)
 	}
 	var moves int
 	var took time.Duration
 	for b.Loop() {
 		moves++
-		n := l.start(fmt.Sprint("b", moves))
+		n := h.start(fmt.Sprint("b", moves))
 		for i := range 20_000 {
-			l.adds(stay, fmt.Sprint(i), 1)
+			h.deposit(stay, fmt.Sprint(i), 1)
 		}
 		began := time.Now()
 		if err := n.Stop(b.Context()); err != nil {

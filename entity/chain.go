@@ -13,40 +13,40 @@ import (
 const (
 	// maxChain limits the length of execution.ChainMetadata, in bytes.
 	maxChain = 32 << 10
-	// cycleGrace is how long a call waits for a turn on its own chain before it counts as a cycle.
-	// The call may come from a goroutine that the turn does not wait for.
+	// cycleGrace is how long a call waits for a running call on its own chain before it is reported
+	// as a deadlock. It may come from a goroutine that the running handler does not wait for.
 	cycleGrace = 100 * time.Millisecond
 )
 
-// chain returns the execution.ChainMetadata for the calls that this turn makes. The turn's element
-// is its id, a space, and the entity's name.
+// chain returns the execution.ChainMetadata to send with this handler's calls. It appends this
+// call's element: its chainID, a space, and the entity's name.
 func (c *Context) chain() string {
-	p := c.population
-	if c.turn.Load() == 0 {
-		c.turn.CompareAndSwap(0, p.turns.Add(1))
+	r := c.registry
+	if c.chainID.Load() == 0 {
+		c.chainID.CompareAndSwap(0, r.chainIDs.Add(1))
 	}
-	return c.about.Metadata[execution.ChainMetadata] + c.chainElement() + "\x00"
+	return c.info.Metadata[execution.ChainMetadata] + c.chainElement() + "\x00"
 }
 
 func (c *Context) chainElement() string {
-	name := strconv.Quote(c.population.name + "/" + c.entity.key) // escapes zero bytes
-	return strconv.FormatUint(c.turn.Load(), 36) + " " + name[1:len(name)-1]
+	name := strconv.Quote(c.registry.name + "/" + c.entity.key) // escapes zero bytes
+	return strconv.FormatUint(c.chainID.Load(), 36) + " " + name[1:len(name)-1]
 }
 
-// checkChain refuses a call whose chain is too long to pass on.
-func checkChain(about *rpc.Info) error {
-	if chain := about.Metadata[execution.ChainMetadata]; len(chain) > maxChain {
+// checkChain rejects a call whose chain is too long to extend.
+func checkChain(info *rpc.Info) error {
+	if chain := info.Metadata[execution.ChainMetadata]; len(chain) > maxChain {
 		return rpc.Errorf(rpc.ResourceExhausted, "%d entities wait for each other", strings.Count(chain, "\x00"))
 	}
 	return nil
 }
 
-// suspectCycle checks whether the running turn of an entity is on the chain of a call that has to
-// wait for it. If so, it returns the error for the call, which applies if that turn is still
-// running after grace.
+// suspectCycle checks whether an entity's running call is on the chain of a call queued behind it,
+// which suggests a deadlock. If so, it returns the error with which the queued call should fail if
+// the same call is still running after grace.
 func suspectCycle(call, running *Context) (grace time.Duration, err error) {
-	chain := call.about.Metadata[execution.ChainMetadata]
-	if chain == "" || running.turn.Load() == 0 {
+	chain := call.info.Metadata[execution.ChainMetadata]
+	if chain == "" || running.chainID.Load() == 0 {
 		return 0, nil
 	}
 	elements := strings.Split(strings.TrimSuffix(chain, "\x00"), "\x00")
@@ -56,7 +56,7 @@ func suspectCycle(call, running *Context) (grace time.Duration, err error) {
 	}
 	var names []string
 	for _, element := range elements[start:] {
-		if _, name, isTurn := strings.Cut(element, " "); isTurn {
+		if _, name, isCall := strings.Cut(element, " "); isCall {
 			names = append(names, name)
 		}
 	}

@@ -13,22 +13,22 @@ import (
 )
 
 func TestCycleThroughPlainMethods(t *testing.T) {
-	l := newLab(t)
+	h := newHarness(t)
 	hop := rpc.NewMethod[int, string]("plain.Hop") // calls itself, and the entity after the last hop
 	var via func(*node.Node) rpc.Caller
 	var dest rpc.CallOption
-	l.acts["hop"] = func(ctx *entity.Context, n *node.Node, _ *Account) (string, error) {
+	h.actions["hop"] = func(ctx *entity.Context, n *node.Node, _ *Account) (string, error) {
 		_, err := hop.Call(ctx, via(n), new(2), dest)
 		return "", err
 	}
-	cfg := l.simulation(2)
+	cfg := h.simulation(2)
 	cfg.Setup = func(_ int, n *node.Node) {
-		l.serve(n)
+		h.serve(n)
 		hop.Handle(n, func(ctx context.Context, left *int) (*string, error) {
 			if *left > 0 {
 				return hop.Call(ctx, n, new(*left-1))
 			}
-			return l.do.RPC().Call(ctx, n, new("read"), rpc.Key("a"))
+			return h.do.RPC().Call(ctx, n, new("read"), rpc.Key("a"))
 		})
 	}
 	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
@@ -42,7 +42,7 @@ func TestCycleThroughPlainMethods(t *testing.T) {
 		} {
 			for _, dest = range []rpc.CallOption{rpc.Peer(c.Node(0).Name()), rpc.Peer(c.Node(1).Name()), rpc.Any("")} {
 				start := time.Now()
-				_, err := l.do.Call(t.Context(), c.Node(0), "a", new("hop"))
+				_, err := h.do.Call(t.Context(), c.Node(0), "a", new("hop"))
 				if rpc.CodeOf(err) != rpc.FailedPrecondition || !strings.Contains(err.Error(), "account/a → account/a") || time.Since(start) > 200*time.Millisecond {
 					t.Errorf("after %v: %v", time.Since(start), err)
 				}
@@ -51,7 +51,7 @@ func TestCycleThroughPlainMethods(t *testing.T) {
 	})
 }
 
-// A goroutine that a turn starts and does not wait for may call the entity.
+// A goroutine that a handler starts without waiting for it may call the same entity.
 func TestDetachedCallIsNoCycle(t *testing.T) {
 	for name, tc := range map[string]struct {
 		delay, turn time.Duration // before the goroutine calls, and before the turn completes
@@ -66,9 +66,9 @@ func TestDetachedCallIsNoCycle(t *testing.T) {
 		"behind a slow queued call": {delay: 10 * time.Millisecond, turn: 50 * time.Millisecond, timeout: 30 * time.Second, busy: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newLab(t)
+			h := newHarness(t)
 			var result chan error
-			l.acts["spawn"] = func(turn *entity.Context, n *node.Node, _ *Account) (string, error) {
+			h.actions["spawn"] = func(turn *entity.Context, n *node.Node, _ *Account) (string, error) {
 				go func() {
 					ctx, cancel := context.WithoutCancel(turn), func() {}
 					if tc.timeout > 0 {
@@ -76,22 +76,22 @@ func TestDetachedCallIsNoCycle(t *testing.T) {
 					}
 					defer cancel()
 					<-time.After(tc.delay)
-					_, err := l.do.Call(ctx, n, "a", new("read"))
+					_, err := h.do.Call(ctx, n, "a", new("read"))
 					result <- err
 				}()
 				<-time.After(tc.turn)
 				return "", nil
 			}
-			l.acts["busy"] = func(ctx *entity.Context, n *node.Node, _ *Account) (string, error) {
-				_, err := l.do.Call(ctx, n, "b", new("read"))
+			h.actions["busy"] = func(ctx *entity.Context, n *node.Node, _ *Account) (string, error) {
+				_, err := h.do.Call(ctx, n, "b", new("read"))
 				<-time.After(4 * time.Second)
 				return "", err
 			}
-			sim.Test(t, l.simulation(1), func(t *testing.T, c *sim.Cluster) {
+			sim.Test(t, h.simulation(1), func(t *testing.T, c *sim.Cluster) {
 				result = make(chan error, 1)
-				_ = l.do.Send(t.Context(), c.Node(0), "a", new("spawn"), rpc.Timeout(time.Minute))
+				_ = h.do.Send(t.Context(), c.Node(0), "a", new("spawn"), rpc.Timeout(time.Minute))
 				if tc.busy {
-					l.does(t, c.Node(0), "a", "busy")
+					h.act(t, c.Node(0), "a", "busy")
 				}
 				if err := <-result; err != nil {
 					t.Error(err)
@@ -101,15 +101,15 @@ func TestDetachedCallIsNoCycle(t *testing.T) {
 	}
 }
 
-// A turn that does wait for a call with a detached context gets the error before the timeout.
+// A handler that blocks on a cyclic call with a detached context gets the error before the timeout.
 func TestCycleWithDetachedContext(t *testing.T) {
-	l := newLab(t)
-	l.acts["self"] = func(ctx *entity.Context, n *node.Node, _ *Account) (string, error) {
-		_, err := l.do.Call(context.WithoutCancel(ctx), n, "a", new("read"))
+	h := newHarness(t)
+	h.actions["self"] = func(ctx *entity.Context, n *node.Node, _ *Account) (string, error) {
+		_, err := h.do.Call(context.WithoutCancel(ctx), n, "a", new("read"))
 		return "", err
 	}
-	sim.Test(t, l.simulation(1), func(t *testing.T, c *sim.Cluster) {
-		if _, err := l.do.Call(t.Context(), c.Node(0), "a", new("self")); rpc.CodeOf(err) != rpc.FailedPrecondition {
+	sim.Test(t, h.simulation(1), func(t *testing.T, c *sim.Cluster) {
+		if _, err := h.do.Call(t.Context(), c.Node(0), "a", new("self")); rpc.CodeOf(err) != rpc.FailedPrecondition {
 			t.Error(err)
 		}
 	})

@@ -7,33 +7,35 @@ import (
 	"hash/maphash"
 	"sync/atomic"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Context is the context of a call while it has an entity. It is valid until the handler returns.
+// Context is the context of an entity's handler, which has exclusive access to the entity. It is
+// valid until the handler returns.
 type Context struct {
 	context.Context
-	population *population
-	at         *part
-	entity     *entity
-	about      *rpc.Info
-	forget     bool
-	running    bool   // the handler has begun and not returned
-	kept       bool   // the state is that of the store, if there is one
-	timer      string // the timer that makes the call; empty: none
-	timers     []timerChange
-	turn       atomic.Uint64 // id of the turn in call chains; 0 until it makes a call
+	registry  *registry
+	sh        *shard
+	entity    *entity
+	info      *rpc.Info
+	forget    bool
+	running   bool   // the handler has started and not returned
+	cacheable bool   // the in-memory state matches the store and may stay cached
+	timer     string // id of the timer that made the call, or empty
+	timers    []timerChange
+	chainID   atomic.Uint64 // identifies this call in call chains; 0 until its handler makes a call
 }
 
 // Key returns the key of the entity.
 func (c *Context) Key() string { return c.entity.key }
 
-// Info returns what is known of the call and its caller.
-func (c *Context) Info() *rpc.Info { return c.about }
+// Info returns details of the call and its caller.
+func (c *Context) Info() *rpc.Info { return c.info }
 
-// Forget ends the entity once the handler has returned without an error: its state and its timers
-// are gone, also from the store. Its next call begins with a new state.
+// Forget deletes the entity's state and timers, including from the store, once the handler returns
+// without an error. The next call starts with a new state.
 func (c *Context) Forget() { c.forget = true }
 
 // Value implements context.Context.
@@ -44,53 +46,54 @@ func (c *Context) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// turnEnd ends the turn of a call when its reply is encoded, which may be part of the state.
-type turnEnd Context
+// releaser releases the entity only after the reply is encoded, because the reply may point into
+// the state.
+type releaser Context
 
-// CallEnded implements rpc.Ender.
-func (c *turnEnd) CallEnded(execution.Internal) {
-	if !c.kept && c.population.store != nil { // the next call loads what was saved
+// CallCompleted implements execution.Completer.
+func (c *releaser) CallCompleted() {
+	if !c.cacheable && c.registry.store != nil { // the next call reloads from the store
 		c.entity.state, c.entity.raw = nil, nil
 	}
-	if c.running && c.timer != "" { // it has panicked, and would do so again
-		c.population.endTimer(c.at, c.entity, c.timer)
+	if c.running && c.timer != "" { // the handler panicked; do not retry the timer
+		c.registry.removeTimer(c.sh, c.entity, c.timer)
 	}
-	c.population.leave(c.at, c.entity)
+	c.registry.release(c.sh, c.entity)
 }
 
-// begin waits for the turn of a call. It returns a nil context if there is nothing to do.
-func (p *population) begin(ctx context.Context, queued execution.Queued) (*Context, error) {
-	about, ok := rpc.InfoFrom(ctx)
-	if !ok || !about.Keyed {
-		return nil, rpc.Errorf(rpc.InvalidArgument, "a call of %s needs the key of the entity", p.name)
+// begin acquires the call's entity. It returns nil, nil if the call is from a canceled timer.
+func (r *registry) begin(ctx context.Context, queued execution.Queued) (*Context, error) {
+	info, ok := rpc.InfoFrom(ctx)
+	if !ok || !info.Keyed {
+		return nil, rpc.Errorf(rpc.InvalidArgument, "a call of %s needs the key of the entity", r.name)
 	}
-	if !about.Caller.Member && about.Metadata[timerMetadata] != "" {
+	if !info.Caller.Member && info.Metadata[timerMetadata] != "" {
 		return nil, rpc.Errorf(rpc.PermissionDenied, "the metadata %s is the mesh's own", timerMetadata)
 	}
-	key := about.BorrowedKey()
-	if err := checkChain(about); err != nil {
+	key := info.Internal.BorrowedKey()
+	if err := checkChain(info); err != nil {
 		return nil, err
 	}
-	about.End()          // an interceptor may run the handler again, which must not wait for its own turn
-	if about.Refused() { // nor run here, if it is going to run at the new owner
-		return nil, p.errMoved(key)
+	info.Internal.Complete()     // An interceptor may run the handler again; do not deadlock on the first run.
+	if info.Internal.Refused() { // the call will be retried at the new owner
+		return nil, r.errMoved(key)
 	}
-	at := p.partOf(about)
-	c := &Context{Context: ctx, population: p, at: at, about: about}
-	if err := p.enter(c, key, queued); err != nil {
+	sh := r.shardOf(info)
+	c := &Context{Context: ctx, registry: r, sh: sh, info: info}
+	if err := r.acquire(c, key, queued); err != nil {
 		return nil, err
 	}
-	about.OnEnd((*turnEnd)(c))
+	info.Internal.OnComplete((*releaser)(c))
 	if queued != nil {
 		queued.Running()
 	}
-	if c.timer = about.Metadata[timerMetadata]; c.timer != "" && !p.hasTimer(at, c.entity, c.timer) {
+	if c.timer = info.Metadata[timerMetadata]; c.timer != "" && !r.hasTimer(sh, c.entity, c.timer) {
 		return nil, nil
 	}
 	return c, nil
 }
 
-// queuedOf returns what the node wants to be told of a call's progress, or nil.
+// queuedOf returns the node's progress hooks for a call, or nil.
 func queuedOf(ctx context.Context) execution.Queued {
 	queued, _ := ctx.Value(execution.QueuedKey{}).(execution.Queued)
 	return queued
@@ -99,70 +102,71 @@ func queuedOf(ctx context.Context) execution.Queued {
 // fetch returns the encoded state, from the store if necessary. It returns nil if the state is
 // decoded already, or if there is none.
 func (c *Context) fetch() (raw []byte, err error) {
-	e, p := c.entity, c.population
-	p.dropDoubtful(e)
-	if e.state != nil || e.raw != nil || p.store == nil {
+	e, r := c.entity, c.registry
+	r.dropIfStale(e)
+	if e.state != nil || e.raw != nil || r.store == nil {
 		return e.raw, nil
 	}
-	if raw, e.version, err = p.store.Load(c, p.name, e.key); err != nil {
-		return nil, rpc.Errorf(rpc.Unavailable, "the state of %s %.128q could not be loaded: %v", p.name, e.key, storeText(err)).MarkNotExecuted(true)
+	if raw, e.version, err = r.store.Load(c, r.name, e.key); err != nil {
+		return nil, dispatch.MarkNotExecuted(rpc.Errorf(rpc.Unavailable, "the state of %s %.128q could not be loaded: %v", r.name, e.key, storeText(err)), true)
 	}
-	e.saved = sum(raw)
+	e.saved = stateHash(raw)
 	return raw, nil
 }
 
-// load sees to it that the entity has its state.
+// load ensures that the entity's state is decoded in memory.
 func (c *Context) load() error {
-	e, p := c.entity, c.population
+	e, r := c.entity, c.registry
 	raw, err := c.fetch()
 	if err != nil || e.state != nil {
 		return err
 	}
 	if raw == nil {
-		e.state = p.fresh()
-		if p.store != nil { // a new entity is saved once it is changed
+		e.state = r.newState()
+		if r.store != nil { // a new entity is saved only once it changes
 			if raw, err := rpc.EncodeSorted(nil, e.state); err == nil {
-				e.saved = sum(raw)
+				e.saved = stateHash(raw)
 			}
 		}
 		return nil
 	}
 	if isLost(raw) {
-		return rpc.Errorf(rpc.Internal, "the state of %s %.128q was lost in a move: %s; %[1]s%[4]s deletes it", p.name, e.key, raw[1:], deleteMethod)
+		return rpc.Errorf(rpc.Internal, "the state of %s %.128q was lost in a move: %s; %[1]s%[4]s deletes it", r.name, e.key, raw[1:], deleteMethod)
 	}
-	state, err := p.decode(raw)
-	if err != nil { // raw stays, because another version of the program may know the type
+	state, err := r.decode(raw)
+	if err != nil { // keep raw: another version of the application may be able to decode it
 		e.raw = raw
-		return rpc.Errorf(rpc.Internal, "the state of %s %.128q does not fit its type: %v; %[1]s%[4]s deletes it", p.name, e.key, err, deleteMethod)
+		return rpc.Errorf(rpc.Internal, "the state of %s %.128q does not fit its type: %v; %[1]s%[4]s deletes it", r.name, e.key, err, deleteMethod)
 	}
 	e.state, e.raw = state, nil
 	return nil
 }
 
-// keep saves the state after the handler has returned err, and returns the error for the caller.
-func (c *Context) keep(err error) error {
-	e, p := c.entity, c.population
+// commit saves the state and applies the timer changes after the handler has returned err. It
+// returns the error for the caller.
+func (c *Context) commit(err error) error {
+	e, r := c.entity, c.registry
 	if err == nil {
 		if err = c.save(); err != nil {
-			return err // a timer that made the call tries again
+			return err // a timer that made this call is retried
 		}
 	}
 	if c.timer != "" {
-		p.endTimer(c.at, e, c.timer)
+		r.removeTimer(c.sh, e, c.timer)
 	}
-	if err == nil || p.store == nil { // else its changes are undone
+	if err == nil || r.store == nil { // with a store, a failed call is rolled back
 		c.applyTimers()
 	}
 	if c.forget && err == nil {
-		p.stopTimers(c.at, e)
+		r.stopTimers(c.sh, e)
 	}
 	return err
 }
 
-// save brings the state into the store, if there is one, or ends the entity.
+// save writes the state to the store, if there is one, or deletes it after Forget.
 func (c *Context) save() error {
-	e, p := c.entity, c.population
-	if p.store == nil {
+	e, r := c.entity, c.registry
+	if r.store == nil {
 		if c.forget {
 			e.state, e.raw = nil, nil
 		}
@@ -172,41 +176,41 @@ func (c *Context) save() error {
 	if !c.forget {
 		var err error
 		if raw, err = rpc.EncodeSorted(nil, e.state); err != nil {
-			return rpc.Errorf(rpc.Internal, "the state of %s %.128q cannot be saved: %v", p.name, e.key, err)
+			return rpc.Errorf(rpc.Internal, "the state of %s %.128q cannot be saved: %v", r.name, e.key, err)
 		}
 	}
-	if hash := sum(raw); hash != e.saved {
-		next, err := p.store.Save(c, p.name, e.key, raw, e.version)
+	if hash := stateHash(raw); hash != e.saved {
+		next, err := r.store.Save(c, r.name, e.key, raw, e.version)
 		switch {
 		case err != nil && finite(err) && errors.Is(err, ErrConflict):
-			return rpc.Errorf(rpc.Unavailable, "another node has served %s %.128q meanwhile; nothing was changed", p.name, e.key)
+			return rpc.Errorf(rpc.Unavailable, "another node has served %s %.128q meanwhile; nothing was changed", r.name, e.key)
 		case err != nil:
-			return rpc.Errorf(rpc.Unavailable, "the state of %s %.128q could not be saved: %v", p.name, e.key, storeText(err))
+			return rpc.Errorf(rpc.Unavailable, "the state of %s %.128q could not be saved: %v", r.name, e.key, storeText(err))
 		}
 		e.version, e.saved = next, hash
-		if c.about.Failover {
-			p.passOn(e.key)
+		if c.info.Failover {
+			r.scheduleReload(e.key)
 		}
 	}
-	c.kept = !c.forget && !c.about.Failover // the owner may be back and change it at any time
+	c.cacheable = !c.forget && !c.info.Failover // the owner may return and change it at any time
 	return nil
 }
 
-// finite reports whether there is an end to the errors that err wraps.
+// finite reports whether err's tree of wrapped errors is finite.
 func finite(err error) bool { return execution.Walk(err, func(error) {}) }
 
 // storeText returns the text of a store's error, even if that wraps itself.
 func storeText(err error) string {
 	if !finite(err) {
-		return execution.Endless(err)
+		return execution.UnboundedText(err)
 	}
 	return fmt.Sprint(err)
 }
 
 var seed = maphash.MakeSeed()
 
-// sum returns a hash of an encoded state, and 0 for none.
-func sum(state []byte) uint64 {
+// stateHash returns a nonzero hash of an encoded state, or 0 for nil.
+func stateHash(state []byte) uint64 {
 	if state == nil {
 		return 0
 	}

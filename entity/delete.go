@@ -6,24 +6,24 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// deleteMethod is the name of the method that deletes an entity, after that of its kind.
+// deleteMethod is appended to a kind's name to name the method that deletes an entity.
 const deleteMethod = ".DeleteState"
 
 func (k *kind) deleter() rpc.Method[struct{}, struct{}] {
 	return rpc.NewMethod[struct{}, struct{}](k.name+deleteMethod, rpc.Requires(rpc.RoleAdmin))
 }
 
-// Delete removes an entity as Context.Forget does, but without decoding its state. Use it for a
-// state that no handler can load. Deleting an entity that does not exist is no error. The caller
-// needs rpc.RoleAdmin. Other clients call the method KIND.DeleteState with the entity's key.
+// Delete removes an entity like Context.Forget, but without decoding its state. Use it for a state
+// that no handler can load. Deleting a nonexistent entity is not an error. The caller needs
+// rpc.RoleAdmin. Non-Go clients call the method KIND.DeleteState with the entity's key.
 func (k Kind[S]) Delete(ctx context.Context, c rpc.Caller, key string) error {
 	_, err := k.deleter().Call(ctx, c, nil, rpc.Key(key))
 	return err
 }
 
-func (p *population) serveDelete() {
-	p.deleter().Handle(mailboxes{p.host.node}, func(ctx context.Context, _ *struct{}) (*struct{}, error) {
-		c, err := p.begin(ctx, queuedOf(ctx))
+func (r *registry) serveDelete() {
+	r.deleter().Handle(mailboxRegistrar{r.host.node}, func(ctx context.Context, _ *struct{}) (*struct{}, error) {
+		c, err := r.begin(ctx, queuedOf(ctx))
 		if c == nil || err != nil {
 			return nil, err
 		}
@@ -31,6 +31,6 @@ func (p *population) serveDelete() {
 			return nil, err
 		}
 		c.Forget()
-		return nil, c.keep(nil)
+		return nil, c.commit(nil)
 	})
 }

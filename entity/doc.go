@@ -1,6 +1,6 @@
-// Package entity keeps one object per key: a cart, a session, a game. The node that owns the key
-// has the object in memory, and executes its calls one after the other. When the key moves, so does
-// the object.
+// Package entity implements virtual actors: one object per key, such as a cart, a session or a
+// game. The node that owns the key holds the object in memory and executes its calls one at a time.
+// When the key moves to another node, the object moves with it.
 //
 // A kind of entities and its methods are values, declared once and used by callers and handlers:
 //
@@ -20,12 +20,12 @@
 //
 //	count, err := Add.Call(ctx, n, "alice", &item) // from any node
 //
-// An entity begins to exist with its first call. Its handlers need no locks, because only one of
-// them runs at a time. The calls of other entities run meanwhile.
+// An entity is created by its first call. Its handlers need no locks, because only one of them runs
+// at a time. Different entities run concurrently.
 //
-// # What is kept
+// # Durability
 //
 // Without a Store, an entity lives in the memory of one process. It moves when members join or
-// leave, and it is lost if its process crashes. With a Store, its state is saved before a caller
-// gets the reply, and the next owner loads it. docs/entities.md says what follows from that.
+// leave, and is lost if its process crashes. With a Store, its state is saved before the caller
+// gets the reply, and the next owner loads it. See docs/entities.md for the guarantees.
 package entity

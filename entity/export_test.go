@@ -8,13 +8,13 @@ import (
 // Waiting returns how many calls wait for an entity.
 func (h *Host) Waiting(kind, key string) int {
 	h.mu.Lock()
-	p := h.all[kind]
+	r := h.all[kind]
 	h.mu.Unlock()
-	at := p.part(h.node.Table().Partition(key))
-	at.mu.Lock()
-	defer at.mu.Unlock()
-	if e := at.all[key]; e != nil {
-		return int(e.waits)
+	sh := r.shard(h.node.Table().Partition(key))
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	if e := sh.all[key]; e != nil {
+		return int(e.queued)
 	}
 	return 0
 }
@@ -22,13 +22,13 @@ func (h *Host) Waiting(kind, key string) int {
 // Active returns the keys of the entities in the host's memory.
 func (h *Host) Active(kind string) (keys []string) {
 	h.mu.Lock()
-	p := h.all[kind]
+	r := h.all[kind]
 	h.mu.Unlock()
-	for i := range p.parts {
-		if at := p.parts[i].Load(); at != nil {
-			at.mu.Lock()
-			keys = slices.AppendSeq(keys, maps.Keys(at.all))
-			at.mu.Unlock()
+	for i := range r.shards {
+		if sh := r.shards[i].Load(); sh != nil {
+			sh.mu.Lock()
+			keys = slices.AppendSeq(keys, maps.Keys(sh.all))
+			sh.mu.Unlock()
 		}
 	}
 	return keys

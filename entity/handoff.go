@@ -12,58 +12,59 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// lostMarker begins an encoded state that stands for one that could not be encoded. The reason
-// follows. MessagePack never uses this byte, so the entity's calls fail until it is deleted.
+// lostMarker is the first byte of the placeholder for a state that could not be encoded; the reason
+// follows. It is invalid MessagePack, so the entity's calls fail until it is deleted.
 const lostMarker = 0xc1
 
-// errBusy makes the handoff try again. It does not wait for takeovers, because they hold no permit.
+// errBusy makes the handoff retry. The handoff does not wait for takeover calls on its own, because
+// they hold no permit of the partition gate.
 var errBusy = errors.New("a call that began as a takeover is still running")
 
-// export writes the entities of a partition. A state that cannot be encoded must not keep the
-// others from moving, so a marker takes its place.
-func (p *population) export(partition uint32, w io.Writer) (partial error) {
-	at := p.parts[partition].Load()
-	if at == nil {
+// export writes the entities of a partition. A state that cannot be encoded is replaced by a
+// placeholder, so that it does not block the others.
+func (r *registry) export(partition uint32, w io.Writer) (partial error) {
+	sh := r.shards[partition].Load()
+	if sh == nil {
 		return nil
 	}
-	at.mu.Lock()
-	defer at.mu.Unlock()
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
 	scratch := make([]byte, 256)
-	state, record := scratch[:0:128], scratch[128:]
-	for _, e := range at.all {
-		if e.busy != nil && e.busy.about.Failover {
+	state, encoded := scratch[:0:128], scratch[128:]
+	for _, e := range sh.all {
+		if e.holder != nil && e.holder.info.Failover {
 			return errBusy
 		}
-		if e.busy != nil { // it holds a permit, so the drain timeout has expired
-			partial = errors.Join(partial, fmt.Errorf("%w: %s %.128q: its handler has not returned", node.ErrPartialExport, p.name, e.key))
+		if e.holder != nil { // it holds a permit, so the drain timeout has expired
+			partial = errors.Join(partial, fmt.Errorf("%w: %s %.128q: its handler has not returned", node.ErrPartialExport, r.name, e.key))
 			continue
 		}
-		m, err := p.prepareRecord(e, state[:0])
+		m, err := r.prepareRecord(e, state[:0])
 		if err != nil {
-			partial = errors.Join(partial, fmt.Errorf("%w: %s %.128q: %v", node.ErrPartialExport, p.name, e.key, err))
-			m.State = fmt.Appendf([]byte{lostMarker}, "node %s could not encode it: %v", p.host.node.Name(), err)
+			partial = errors.Join(partial, fmt.Errorf("%w: %s %.128q: %v", node.ErrPartialExport, r.name, e.key, err))
+			m.State = fmt.Appendf([]byte{lostMarker}, "node %s could not encode it: %v", r.host.node.Name(), err)
 		}
-		if record, err = m.appendTo(record[:0]); err != nil {
+		if encoded, err = m.appendTo(encoded[:0]); err != nil {
 			return err
 		}
-		if _, err := w.Write(record); err != nil {
+		if _, err := w.Write(encoded); err != nil {
 			return err
 		}
 	}
 	return partial
 }
 
-// prepareRecord returns the record of an idle entity, and marks its version as shared. After an
-// error, only its State is missing. The State may use buf.
-func (p *population) prepareRecord(e *entity, buf []byte) (m moved, err error) {
-	p.dropDoubtful(e)
-	m = moved{Key: e.key, State: e.raw, Version: e.version, Timers: e.timers.moved()}
+// prepareRecord returns the record of an idle entity, and marks its version as shared. On error,
+// the record is complete except for State. State may alias buf.
+func (r *registry) prepareRecord(e *entity, buf []byte) (m record, err error) {
+	r.dropIfStale(e)
+	m = record{Key: e.key, State: e.raw, Version: e.version, Timers: e.timers.records()}
 	if e.state != nil {
-		m.State, err = p.encodeGuarded(buf, e.state)
-		if p.store != nil && err != nil { // the store has it
+		m.State, err = r.encodeGuarded(buf, e.state)
+		if r.store != nil && err != nil { // the store has it
 			m.State, err = nil, nil
 		}
-		p.noteState(e, m.State)
+		r.noteState(e, m.State)
 	}
 	e.writes.shared = true
 	m.Written, m.Base = e.writes.last, e.writes.base
@@ -83,8 +84,8 @@ func (k *kind) encodeGuarded(buf []byte, state any) ([]byte, error) {
 	return encoded, err
 }
 
-// guard runs fn, which encodes or decodes a state. If that calls a marshaller of the application,
-// fn gets a goroutine of its own, because the marshaller may panic or exit it.
+// guard runs fn, which encodes or decodes a state. If the state has a custom marshaller, fn runs on
+// its own goroutine, because the marshaller may panic or call runtime.Goexit.
 func (k *kind) guard(fn func() error) error {
 	if !k.hasMarshaller() {
 		return fn()
@@ -94,18 +95,18 @@ func (k *kind) guard(fn func() error) error {
 	return <-done
 }
 
-// interrupt hurries the calls of a partition that has to move. Those in mailboxes are refused, so
-// that their callers turn to the new owner. Those that run are canceled.
-func (p *population) interrupt(partition uint32) {
+// interrupt cancels the running calls of a partition that is being handed off, and rejects the
+// queued ones, so that their callers retry at the new owner.
+func (r *registry) interrupt(partition uint32) {
 	var running []*Context
-	p.part(partition).each(func(e *entity) {
+	r.shard(partition).each(func(e *entity) {
 		for w := e.first; w != nil; w = e.first {
 			e.removeLocked(w)
 			w.call = nil
-			close(w.turn)
+			close(w.ready)
 		}
-		if e.busy != nil {
-			running = append(running, e.busy)
+		if e.holder != nil {
+			running = append(running, e.holder)
 		}
 	})
 	for _, c := range running {
@@ -113,79 +114,79 @@ func (p *population) interrupt(partition uint32) {
 	}
 }
 
-// importPartition installs a partition. If no member holds it, it adopts the entities that were
-// created here during a takeover.
-func (p *population) importPartition(a *node.Arrival) error {
+// importPartition installs a partition received in a handoff. If no member held the partition, it
+// adopts the entities that were created here during a takeover.
+func (r *registry) importPartition(a *node.Arrival) error {
 	if a.State == nil {
-		if p.store != nil { // the previous owner may have crashed before it reported its takeovers
-			p.reloads.epoch.Add(1)
+		if r.store != nil { // the previous owner may have crashed with reload notifications unsent
+			r.reloads.epoch.Add(1)
 		}
-		if takenOver, ok := p.takenOver.LoadAndDelete(a.Partition); ok {
-			p.parts[a.Partition].Store(takenOver.(*part)) // with the calls that run there
+		if takenOver, ok := r.takenOver.LoadAndDelete(a.Partition); ok {
+			r.shards[a.Partition].Store(takenOver.(*shard)) // including its running calls
 		}
 		return nil
 	}
-	all, err := p.read(a.State, make([]moved, 0, 16))
+	all, err := r.read(a.State, make([]record, 0, 16))
 	switch {
 	case err != nil:
 		return err
 	case a.Merge:
-		return p.merge(a, all)
+		return r.merge(a, all)
 	case len(all) == 0:
 		return nil
 	}
-	at := p.part(a.Partition)
-	at.mu.Lock()
-	defer at.mu.Unlock()
-	if at.all == nil {
-		at.all = make(map[string]*entity, len(all))
+	sh := r.shard(a.Partition)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	if sh.all == nil {
+		sh.all = make(map[string]*entity, len(all))
 	}
 	for i := range all {
-		p.installLocked(at, &all[i])
+		r.installLocked(sh, &all[i])
 	}
 	return nil
 }
 
-// installLocked adds an entity to a part, in the place of any other with its key.
-func (p *population) installLocked(at *part, m *moved) {
-	if old := at.all[m.Key]; old != nil {
+// installLocked adds an entity to a shard, replacing any other with its key.
+func (r *registry) installLocked(sh *shard, m *record) {
+	if old := sh.all[m.Key]; old != nil {
 		old.timers.stop()
-		p.removeLocked(at, old)
+		r.removeLocked(sh, old)
 	}
-	e := &entity{key: m.Key, raw: m.State, version: m.Version, used: p.now(), epoch: p.reloads.epoch.Load(), saved: sum(m.State)}
-	e.writes = writes{last: m.Written, base: m.Base, shared: true}
+	e := &entity{key: m.Key, raw: m.State, version: m.Version, lastUsed: r.now(), epoch: r.reloads.epoch.Load(), saved: stateHash(m.State)}
+	e.writes = writeTracker{last: m.Written, base: m.Base, shared: true}
 	for _, t := range m.Timers {
-		e.timers = e.timers.with(&timer{movedTimer: t})
+		e.timers = e.timers.with(&timer{timerRecord: t})
 	}
-	p.addLocked(at, e)
-	e.timers.start(p, e.key)
+	r.addLocked(sh, e)
+	e.timers.start(r, e.key)
 }
 
-// read appends the entities that export has written to all.
-func (p *population) read(state io.Reader, all []moved) ([]moved, error) {
+// read parses the output of export and appends the records to all.
+func (r *registry) read(state io.Reader, all []record) ([]record, error) {
 	var buf bytes.Buffer
 	if _, err := io.Copy(&buf, state); err != nil {
 		return nil, err
 	}
-	for r := (recordReader{rest: buf.Bytes()}); len(r.rest) > 0; {
-		if all = append(all, r.next()); r.err != nil {
-			return nil, fmt.Errorf("entity %d of %s in the partition: %w", len(all), p.name, r.err)
+	for reader := (recordReader{rest: buf.Bytes()}); len(reader.rest) > 0; {
+		if all = append(all, reader.next()); reader.err != nil {
+			return nil, fmt.Errorf("entity %d of %s in the partition: %w", len(all), r.name, reader.err)
 		}
 	}
 	return all, nil
 }
 
-// drop deletes a partition, because another node has it.
-func (p *population) drop(partition uint32) {
-	at := p.parts[partition].Swap(nil)
-	if at == nil {
+// drop deletes a partition after it was handed off.
+func (r *registry) drop(partition uint32) {
+	sh := r.shards[partition].Swap(nil)
+	if sh == nil {
 		return
 	}
-	at.mu.Lock()
-	defer at.mu.Unlock()
-	for _, e := range at.all {
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	for _, e := range sh.all {
 		e.timers.stop()
 	}
-	p.active.Add(-int64(len(at.all)))
-	at.all = nil
+	r.active.Add(-int64(len(sh.all)))
+	sh.all = nil
 }

@@ -16,13 +16,13 @@ import (
 )
 
 // wantBalances reads the entities concurrently, and fails the test unless all have the balance.
-func (l *lab) wantBalances(t *testing.T, n *node.Node, keys []string, balance int) {
+func (h *harness) wantBalances(t *testing.T, n *node.Node, keys []string, balance int) {
 	t.Helper()
 	problems := make([]string, len(keys))
 	var calls sync.WaitGroup
 	for i, key := range keys {
 		calls.Go(func() {
-			switch got, err := l.do.Call(t.Context(), n, key, new("read"), rpc.Timeout(2*time.Minute)); {
+			switch got, err := h.do.Call(t.Context(), n, key, new("read"), rpc.Timeout(2*time.Minute)); {
 			case err != nil:
 				problems[i] = fmt.Sprintf("%s: %v", key, err)
 			case *got != fmt.Sprint(balance):
@@ -37,12 +37,12 @@ func (l *lab) wantBalances(t *testing.T, n *node.Node, keys []string, balance in
 }
 
 // awaitCopies waits until the nodes together hold that many entities, owned or not.
-func (l *lab) awaitCopies(t *testing.T, c *sim.Cluster, want int) {
+func (h *harness) awaitCopies(t *testing.T, c *sim.Cluster, want int) {
 	t.Helper()
 	c.Eventually(t, 10*time.Second, func() error {
 		copies := 0
 		for i := range c.Len() {
-			copies += len(l.active(c.Node(i)))
+			copies += len(h.active(c.Node(i)))
 		}
 		if copies != want {
 			return fmt.Errorf("%d copies of %d entities", copies, want)
@@ -76,18 +76,18 @@ func noConflicts(t *testing.T) entity.Option {
 func TestHandoffAfterFalseDeath(t *testing.T) {
 	for name, reads := range map[string]int{"no calls": 0, "reads": 100} {
 		t.Run(name, func(t *testing.T) {
-			l := newLab(t, noConflicts(t))
-			cfg := l.simulation(3)
+			h := newHarness(t, noConflicts(t))
+			cfg := h.simulation(3)
 			cfg.Profile = membership.Local
 			sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
-				keys := l.funded(t, c.Node(2), 200)
-				freezeUntilDead(t, c, func() { l.wantBalances(t, c.Node(0), keys[:reads], 0) })
+				keys := h.fundedKeys(t, c.Node(2), 200)
+				freezeUntilDead(t, c, func() { h.wantBalances(t, c.Node(0), keys[:reads], 0) })
 				time.Sleep(5 * time.Second)
 				if err := c.Stop(2); err != nil {
 					t.Error(err)
 				}
-				l.wantBalances(t, c.Node(0), keys, 5)
-				l.awaitCopies(t, c, len(keys))
+				h.wantBalances(t, c.Node(0), keys, 5)
+				h.awaitCopies(t, c, len(keys))
 			})
 		})
 	}
@@ -96,7 +96,7 @@ func TestHandoffAfterFalseDeath(t *testing.T) {
 func TestHandoffMergesWritesDuringFalseDeath(t *testing.T) {
 	var mu sync.Mutex
 	var conflicts []string
-	l := newLab(t, entity.Merge(func(key string, newer, older *Account) *Account {
+	h := newHarness(t, entity.Merge(func(key string, newer, older *Account) *Account {
 		if newer.Balance != 1 || older.Balance != 5 {
 			t.Errorf("entity %s: the newer copy has %d and the older %d; want 1 and 5", key, newer.Balance, older.Balance)
 		}
@@ -105,20 +105,20 @@ func TestHandoffMergesWritesDuringFalseDeath(t *testing.T) {
 		conflicts = append(conflicts, key)
 		return &Account{Balance: newer.Balance + older.Balance}
 	}))
-	cfg := l.simulation(3)
+	cfg := h.simulation(3)
 	cfg.Profile = membership.Local
 	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
-		keys := l.funded(t, c.Node(2), 200)
+		keys := h.fundedKeys(t, c.Node(2), 200)
 		written, untouched := keys[:100], keys[100:]
 		freezeUntilDead(t, c, func() {
 			for _, key := range written {
-				l.adds(c.Node(0), key, 1)
+				h.deposit(c.Node(0), key, 1)
 			}
 		})
-		l.awaitCopies(t, c, len(keys))
+		h.awaitCopies(t, c, len(keys))
 		check := func() {
-			l.wantBalances(t, c.Node(0), written, 6)
-			l.wantBalances(t, c.Node(0), untouched, 5)
+			h.wantBalances(t, c.Node(0), written, 6)
+			h.wantBalances(t, c.Node(0), untouched, 5)
 		}
 		check()
 		if err := c.Stop(2); err != nil { // a stale copy on another node would reappear now
@@ -135,11 +135,11 @@ func TestHandoffMergesWritesDuringFalseDeath(t *testing.T) {
 
 // The pause is too short for a false death, so calls wait for the state.
 func TestHandoffWaitsForPausedOwner(t *testing.T) {
-	l := newLab(t, noConflicts(t))
-	sim.Test(t, l.simulation(3), func(t *testing.T, c *sim.Cluster) {
+	h := newHarness(t, noConflicts(t))
+	sim.Test(t, h.simulation(3), func(t *testing.T, c *sim.Cluster) {
 		var keys []string
 		for i := range 3 {
-			keys = append(keys, l.funded(t, c.Node(i), 200)...)
+			keys = append(keys, h.fundedKeys(t, c.Node(i), 200)...)
 		}
 		c.Pause(2)
 		time.AfterFunc(2*time.Second, func() { c.Resume(2) })
@@ -152,10 +152,10 @@ func TestHandoffWaitsForPausedOwner(t *testing.T) {
 		if !c.Member(2).Paused() {
 			t.Fatal("the new node did not join during the pause")
 		}
-		l.wantBalances(t, c.Node(0), keys, 5)
+		h.wantBalances(t, c.Node(0), keys, 5)
 		c.MustConverge(t, time.Minute)
-		l.wantBalances(t, c.Node(0), keys, 5)
-		l.awaitCopies(t, c, len(keys))
+		h.wantBalances(t, c.Node(0), keys, 5)
+		h.awaitCopies(t, c, len(keys))
 	})
 }
 
@@ -186,28 +186,28 @@ func TestHandoffWaitsForHandlerThatIgnoresContext(t *testing.T) {
 		"join, for a minute": {joinNode, time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newLab(t, noConflicts(t))
-			l.acts["slow"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) {
+			h := newHarness(t, noConflicts(t))
+			h.actions["slow"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) {
 				<-time.After(test.handler)
 				a.Balance++
 				return "", nil
 			}
-			sim.Test(t, l.simulation(2), func(t *testing.T, c *sim.Cluster) {
-				keys := l.funded(t, c.Node(1), 30)
+			sim.Test(t, h.simulation(2), func(t *testing.T, c *sim.Cluster) {
+				keys := h.fundedKeys(t, c.Node(1), 30)
 				errs := make([]error, len(keys))
 				var calls sync.WaitGroup
 				for i, key := range keys {
-					calls.Go(func() { _, errs[i] = l.do.Call(t.Context(), c.Node(0), key, new("slow"), rpc.Timeout(2*time.Minute)) })
+					calls.Go(func() { _, errs[i] = h.do.Call(t.Context(), c.Node(0), key, new("slow"), rpc.Timeout(2*time.Minute)) })
 				}
 				time.Sleep(100 * time.Millisecond)
 				test.move(t, c)
 				calls.Wait()
 				for i, key := range keys {
-					if got := l.does(t, c.Node(0), key, "read"); got != "6" && (got != "5" || errs[i] == nil) {
+					if got := h.act(t, c.Node(0), key, "read"); got != "6" && (got != "5" || errs[i] == nil) {
 						t.Errorf("entity %s has %s after a call that returned %v", key, got, errs[i])
 					}
 				}
-				l.awaitCopies(t, c, len(keys))
+				h.awaitCopies(t, c, len(keys))
 			})
 		})
 	}
@@ -215,45 +215,45 @@ func TestHandoffWaitsForHandlerThatIgnoresContext(t *testing.T) {
 
 // withLargeState runs f on two nodes. The second has 3 MiB of entities, and sends 32 KiB/s to each
 // other node.
-func withLargeState(t *testing.T, drainTimeout time.Duration, f func(t *testing.T, l *lab, c *sim.Cluster, keys []string)) {
-	l := newLab(t, noConflicts(t))
+func withLargeState(t *testing.T, drainTimeout time.Duration, f func(t *testing.T, h *harness, c *sim.Cluster, keys []string)) {
+	h := newHarness(t, noConflicts(t))
 	random := rand.NewChaCha8([32]byte{})
-	l.acts["grow"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) {
+	h.actions["grow"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) {
 		incompressible := make([]byte, 32<<10)
 		_, err := random.Read(incompressible)
 		a.Log[string(incompressible)] = 1
 		return "", err
 	}
-	cfg := l.simulation(2)
+	cfg := h.simulation(2)
 	cfg.Node = func(_ int, cfg *node.Config) { cfg.Limits.DrainTimeout = drainTimeout }
 	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
-		keys := l.funded(t, c.Node(1), 96)
+		keys := h.fundedKeys(t, c.Node(1), 96)
 		for _, key := range keys {
-			l.does(t, c.Node(1), key, "grow")
+			h.act(t, c.Node(1), key, "grow")
 		}
 		c.Change([]int{1}, nil, func(link *sim.Link) { link.Bandwidth = 32 << 10 })
-		f(t, l, c, keys)
+		f(t, h, c, keys)
 	})
 }
 
 func TestHandoffOfLargeStateArrivesLate(t *testing.T) {
 	for name, move := range map[string]func(*testing.T, *sim.Cluster){"join": joinNode, "leave": stopSecondNode} {
 		t.Run(name, func(t *testing.T) {
-			withLargeState(t, 5*time.Minute, func(t *testing.T, l *lab, c *sim.Cluster, keys []string) {
+			withLargeState(t, 5*time.Minute, func(t *testing.T, h *harness, c *sim.Cluster, keys []string) {
 				began := time.Now()
 				move(t, c)
-				l.wantBalances(t, c.Node(0), keys, 5)
+				h.wantBalances(t, c.Node(0), keys, 5)
 				if took := time.Since(began); !t.Failed() && took < 15*time.Second {
 					t.Errorf("the handoff took only %v; the test needs more state", took)
 				}
-				l.awaitCopies(t, c, len(keys))
+				h.awaitCopies(t, c, len(keys))
 			})
 		})
 	}
 }
 
 func TestStopFailsIfLargeStateStaysBehind(t *testing.T) {
-	withLargeState(t, node.DefaultDrainTimeout, func(t *testing.T, _ *lab, c *sim.Cluster, _ []string) {
+	withLargeState(t, node.DefaultDrainTimeout, func(t *testing.T, _ *harness, c *sim.Cluster, _ []string) {
 		if err := c.Stop(1); err == nil {
 			t.Error("Stop returned nil")
 		}

@@ -19,9 +19,9 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-const patience = 20 * time.Second
+const timeout = 20 * time.Second
 
-func TestMain(m *testing.M) { os.Exit(testkit.Run(m, patience)) }
+func TestMain(m *testing.M) { os.Exit(testkit.Run(m, timeout)) }
 
 // Account is the state of the tests' entities.
 type Account struct {
@@ -29,19 +29,19 @@ type Account struct {
 	Log     map[string]int
 }
 
-// lab has a kind of its own for each test, with methods that do what the test says.
-type lab struct {
+// harness is a test cluster that serves a kind of its own. Do runs the action named in its request.
+type harness struct {
 	*testcluster.Cluster[node.Config, *node.Node]
 
 	t          testing.TB
 	kind       entity.Kind[Account]
 	add        entity.Method[Account, int, Account]
 	do         entity.Method[Account, string, string]
-	acts       map[string]func(ctx *entity.Context, n *node.Node, a *Account) (string, error)
+	actions    map[string]func(ctx *entity.Context, n *node.Node, a *Account) (string, error)
 	store      entity.Store
-	pause      time.Duration // that an Add takes
+	pause      time.Duration // duration of an Add
 	partitions uint32
-	extra      func(*node.Node)      // registers more
+	extra      func(*node.Node)      // registers additional handlers
 	log        testkit.Log           // of all nodes
 	client     rpc.ClientInterceptor // of each node; may be nil
 	nodes      []*node.Node
@@ -49,31 +49,31 @@ type lab struct {
 	hosts      sync.Map     // name of the node → weak.Pointer[entity.Host]
 }
 
-func newLab(t testing.TB, opts ...entity.Option) *lab {
-	l := &lab{t: t, partitions: 1 << 10, kind: entity.New[Account]("account", opts...), acts: map[string]func(*entity.Context, *node.Node, *Account) (string, error){}}
-	l.Cluster = testcluster.New(t, node.New, l.defaults)
-	l.Setup = func(n *node.Node) {
-		l.host = l.serve(n)
-		if l.extra != nil {
-			l.extra(n)
+func newHarness(t testing.TB, opts ...entity.Option) *harness {
+	h := &harness{t: t, partitions: 1 << 10, kind: entity.New[Account]("account", opts...), actions: map[string]func(*entity.Context, *node.Node, *Account) (string, error){}}
+	h.Cluster = testcluster.New(t, node.New, h.defaults)
+	h.Setup = func(n *node.Node) {
+		h.host = h.serve(n)
+		if h.extra != nil {
+			h.extra(n)
 		}
 	}
-	l.add = entity.NewMethod[int, Account](l.kind, "Add")
-	l.do = entity.NewMethod[string, string](l.kind, "Do")
-	return l
+	h.add = entity.NewMethod[int, Account](h.kind, "Add")
+	h.do = entity.NewMethod[string, string](h.kind, "Do")
+	return h
 }
 
-// serve registers the lab's methods with a node.
-func (l *lab) serve(n *node.Node) *entity.Host {
-	h := entity.NewHost(n)
-	l.hosts.Store(n.Name(), weak.Make(h)) // weak, or ended nodes would stay in memory
-	if l.store != nil {
-		l.kind.Store(h, l.store)
+// serve registers the harness's methods with a node.
+func (h *harness) serve(n *node.Node) *entity.Host {
+	host := entity.NewHost(n)
+	h.hosts.Store(n.Name(), weak.Make(host)) // weak, so that stopped nodes can be collected
+	if h.store != nil {
+		h.kind.Store(host, h.store)
 	}
-	l.add.Handle(h, func(ctx *entity.Context, a *Account, amount *int) (*Account, error) {
+	h.add.Handle(host, func(ctx *entity.Context, a *Account, amount *int) (*Account, error) {
 		before := a.Balance
-		if l.pause > 0 {
-			<-time.After(l.pause)
+		if h.pause > 0 {
+			<-time.After(h.pause)
 		}
 		a.Balance = before + *amount
 		if a.Log == nil {
@@ -82,47 +82,47 @@ func (l *lab) serve(n *node.Node) *entity.Host {
 		a.Log[fmt.Sprint(a.Balance%7)]++
 		return a, nil
 	})
-	l.do.Handle(h, func(ctx *entity.Context, a *Account, what *string) (*string, error) {
-		answer, err := l.acts[*what](ctx, n, a)
+	h.do.Handle(host, func(ctx *entity.Context, a *Account, what *string) (*string, error) {
+		answer, err := h.actions[*what](ctx, n, a)
 		return &answer, err
 	})
-	return h
+	return host
 }
 
-func (l *lab) defaults(h testcluster.Host) node.Config {
+func (h *harness) defaults(host testcluster.Host) node.Config {
 	cfg := node.Config{
-		Name: h.Name, Cluster: h.Cluster, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network, Sim: node.Simulation{Seed: h.Seed},
-		Logger: h.Logger.Output(io.MultiWriter(&l.log, l.Log(h.Name))), Profile: membership.Local,
-		Limits: node.Limits{ProbeTimeout: patience}, Table: router.Params{Partitions: l.partitions},
+		Name: host.Name, Cluster: host.Cluster, Bind: host.Bind, Seeds: host.Seeds, Network: host.Network, Sim: node.Simulation{Seed: host.Seed},
+		Logger: host.Logger.Output(io.MultiWriter(&h.log, h.Log(host.Name))), Profile: membership.Local,
+		Limits: node.Limits{ProbeTimeout: timeout}, Table: router.Params{Partitions: h.partitions},
 	}
-	if l.client != nil {
-		cfg.Interceptors.Client = []rpc.ClientInterceptor{l.client}
+	if h.client != nil {
+		cfg.Interceptors.Client = []rpc.ClientInterceptor{h.client}
 	}
 	return cfg
 }
 
 // config returns the configuration of a node that joins the others.
-func (l *lab) config(name string) node.Config { return l.Config(name) }
+func (h *harness) config(name string) node.Config { return h.Config(name) }
 
-// start starts a node that serves the lab's methods.
-func (l *lab) start(name string) *node.Node {
-	l.t.Helper()
-	n := l.Start(name)
-	l.nodes = append(l.nodes, n)
+// start starts a node that serves the harness's methods.
+func (h *harness) start(name string) *node.Node {
+	h.t.Helper()
+	n := h.Start(name)
+	h.nodes = append(h.nodes, n)
 	return n
 }
 
-func (l *lab) adds(n *node.Node, key string, amount int) int {
-	l.t.Helper()
-	a, err := l.add.Call(l.t.Context(), n, key, &amount)
+func (h *harness) deposit(n *node.Node, key string, amount int) int {
+	h.t.Helper()
+	a, err := h.add.Call(h.t.Context(), n, key, &amount)
 	if err != nil {
-		l.t.Fatal(err)
+		h.t.Fatal(err)
 	}
 	return a.Balance
 }
 
-func activeKeys(t testing.TB, l *lab, n *node.Node) (keys []string) {
-	for key, err := range l.kind.Keys(t.Context(), n) {
+func activeKeys(t testing.TB, h *harness, n *node.Node) (keys []string) {
+	for key, err := range h.kind.Keys(t.Context(), n) {
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -10,91 +10,92 @@ import (
 
 	"github.com/meshnode/meshnode/internal/metrics"
 	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/rpc"
 )
 
-// Host has the entities of one node. Each node that serves a kind needs one, with the same methods.
+// Host runs the entities of one node. Every node that serves a kind needs a Host with the same
+// methods.
 type Host struct {
 	node *node.Node
 
 	mu  sync.Mutex
-	all map[string]*population
+	all map[string]*registry
 }
 
-// NewHost returns the host of a node. Register all methods with it before the node starts.
+// NewHost creates a host for n. Register all methods with it before the node starts.
 func NewHost(n *node.Node) *Host {
-	h := &Host{node: n, all: make(map[string]*population)}
+	h := &Host{node: n, all: make(map[string]*registry)}
 	n.AddMetrics(metrics.Collect(h.collect))
 	return h
 }
 
-// Store keeps the states of a kind in a store. Call it before the node starts, on every node that
-// serves the kind, with the same store behind it. Store panics if a method of the kind was
-// registered with the host before, or if Store was called before.
+// Store persists the kind's entities in s. Call it before the node starts, on every node that
+// serves the kind, and with the same backing storage. It panics if it is called twice, or after a
+// method of the kind was registered with h.
 func (k Kind[S]) Store(h *Host, s Store) {
-	h.populationOf(k.kind, s)
+	h.registryOf(k.kind, s)
 }
 
-// populationOf returns the entities of a kind. If there are none yet, it makes the node serve the
-// kind, with a store that may be nil.
-func (h *Host) populationOf(k *kind, store Store) *population {
+// registryOf returns the registry of a kind. On first use it creates the registry and registers the
+// kind with the node. store may be nil.
+func (h *Host) registryOf(k *kind, store Store) *registry {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if p := h.all[k.name]; p != nil {
-		if p.kind != k {
+	if r := h.all[k.name]; r != nil {
+		if r.kind != k {
 			panic(fmt.Sprintf("entity: two kinds are called %q", k.name))
 		}
 		if store != nil {
 			panic("entity: call Store of " + k.name + " before any of its methods is registered, and only once")
 		}
-		return p
+		return r
 	}
-	p := &population{kind: k, host: h, store: store, parts: make([]atomic.Pointer[part], h.node.Table().Params().Partitions), began: time.Now()}
-	p.stampID = stamp(rpc.ServiceID(h.node.Name()) % stampTick)
-	p.log = repeats.Bound(h.node.Logger(), 5)
-	p.turns.Store(rpc.ServiceID(h.node.Name()) + uint64(p.began.UnixNano()))
-	if p.checked = h.node.Simulation().Hooks.TestFailer() != nil; k.check != nil {
-		p.checked = *k.check
+	r := &registry{kind: k, host: h, store: store, shards: make([]atomic.Pointer[shard], h.node.Table().Params().Partitions), start: time.Now()}
+	r.stampID = stamp(rpcspec.ServiceID(h.node.Name()) % stampTick)
+	r.log = repeats.Bound(h.node.Logger(), 5)
+	r.chainIDs.Store(rpcspec.ServiceID(h.node.Name()) + uint64(r.start.UnixNano()))
+	if r.checked = h.node.Simulation().Hooks.TestFailer() != nil; k.check != nil {
+		r.checked = *k.check
 	}
 	err := h.node.HandOver(k.name, node.Handover{
-		Export: p.export, Import: p.importPartition, Drop: p.drop, Interrupt: p.interrupt,
+		Export: r.export, Import: r.importPartition, Drop: r.drop, Interrupt: r.interrupt,
 		InterruptAfter: k.interruptAfter, Takeovers: k.takeovers || store != nil,
 	})
 	if err != nil {
 		panic(err.Error())
 	}
-	p.serveKeys()
-	p.serveDelete()
+	r.serveKeys()
+	r.serveDelete()
 	if store != nil {
-		p.serveReload()
+		r.serveReload()
 	}
-	go p.sweep()
-	h.all[k.name] = p
-	return p
+	go r.sweep()
+	h.all[k.name] = r
+	return r
 }
 
-// collect adds what a host counts.
+// collect reports the host's metrics.
 func (h *Host) collect(s *metrics.Sink) {
 	h.mu.Lock()
 	all := slices.Collect(maps.Values(h.all))
 	h.mu.Unlock()
-	s.Family("meshnode_entities", "Entities of a kind in the memory of this node. A steady rise means that idle ones do not leave it.", "kind")
-	for _, p := range all {
-		s.Gauge(float64(p.active.Load()), p.name)
+	s.Family("meshnode_entities", "Entities in memory on this node. Steady growth means that idle entities are not evicted.", "kind")
+	for _, r := range all {
+		s.Gauge(float64(r.active.Load()), r.name)
 	}
 	for _, f := range []struct {
 		name, help string
-		value      func(*population) uint64
+		value      func(*registry) uint64
 	}{
-		{"meshnode_entities_created_total", "Entities that a call has brought into the memory of this node. A rise far above that of new keys means that idle ones leave memory too early.", func(p *population) uint64 { return p.created.Load() }},
-		{"meshnode_entities_passivated_total", "Entities that left the memory of this node because they were idle, or too many. A rise beside that of created ones means that they come back.", func(p *population) uint64 { return p.passed.Load() }},
-		{"meshnode_entities_refused_total", "Calls refused because too many waited for their entity, or the node had too many entities. A rise means a hot key or slow handlers.", func(p *population) uint64 { return p.overflows.Load() }},
-		{"meshnode_entities_shed_total", "Calls that were refused because their entity could not serve them before their deadline, or that timed out in its mailbox. A rise means a hot key or slow handlers.", func(p *population) uint64 { return p.shed.Load() }},
+		{"meshnode_entities_created_total", "Entities created or reloaded by a call. A rate far above that of new keys means that entities are evicted too early.", func(r *registry) uint64 { return r.created.Load() }},
+		{"meshnode_entities_passivated_total", "Entities evicted for idleness or to stay within a limit. If creations rise at the same rate, evicted entities are being reloaded.", func(r *registry) uint64 { return r.passivated.Load() }},
+		{"meshnode_entities_refused_total", "Calls rejected because a mailbox was full or the node reached its entity limit. An increase indicates a hot key or slow handlers.", func(r *registry) uint64 { return r.rejected.Load() }},
+		{"meshnode_entities_shed_total", "Calls shed because they could not meet their deadline, or that timed out in a mailbox. An increase indicates a hot key or slow handlers.", func(r *registry) uint64 { return r.shed.Load() }},
 	} {
 		s.Family(f.name, f.help, "kind")
-		for _, p := range all {
-			s.Counter(f.value(p), p.name)
+		for _, r := range all {
+			s.Counter(f.value(r), r.name)
 		}
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// keysMethod is the name of the method that lists the entities in a node's memory, behind that of
-// their kind.
+// keysMethod is appended to a kind's name to name the method that lists a node's in-memory
+// entities.
 const keysMethod = ".ActiveKeys"
 
 type (
@@ -20,40 +20,40 @@ type (
 	}
 	keysReply struct {
 		Keys []string `json:"keys"`
-		Next uint32   `json:"next"` // partition to go on with; 0: that was all
+		Next uint32   `json:"next"` // first partition of the next page; 0 on the last page
 	}
 )
 
-// keysPage is after how many bytes a page ends. It has whole partitions.
+// keysPage is the page size in bytes. A page is extended to the end of a partition.
 const keysPage = 256 << 10
 
-func (p *population) serveKeys() {
-	rpc.NewMethod[keysRequest, keysReply](p.name+keysMethod, rpc.Idempotent()).Handle(p.host.node, func(_ context.Context, req *keysRequest) (*keysReply, error) {
+func (r *registry) serveKeys() {
+	rpc.NewMethod[keysRequest, keysReply](r.name+keysMethod, rpc.Idempotent()).Handle(r.host.node, func(_ context.Context, req *keysRequest) (*keysReply, error) {
 		reply := &keysReply{Keys: []string{}}
-		size, table, self := 0, p.host.node.TableOf(p.name), p.host.node.Name()
-		for i := int(req.From); i < len(p.parts); i++ {
+		size, table, self := 0, r.host.node.TableOf(r.name), r.host.node.Name()
+		for i := int(req.From); i < len(r.shards); i++ {
 			if size >= keysPage {
 				reply.Next = uint32(i)
 				break
 			}
-			at := p.parts[i].Load()
-			if at == nil || table.Owner(uint32(i)) != self { // a node that was given up for dead may have entities of others
+			sh := r.shards[i].Load()
+			if sh == nil || table.Owner(uint32(i)) != self { // after a false death, a node may hold others' entities
 				continue
 			}
-			at.mu.Lock()
-			for key := range at.all {
+			sh.mu.Lock()
+			for key := range sh.all {
 				reply.Keys = append(reply.Keys, key)
 				size += len(key) + 8
 			}
-			at.mu.Unlock()
+			sh.mu.Unlock()
 		}
 		return reply, nil
 	})
 }
 
-// Keys returns an iterator over the keys of all entities that are in the memory of some node, in no
-// order. An entity that moves meanwhile may come twice or not at all. The error, with an empty key,
-// says that a node did not answer; the others still follow.
+// Keys returns an iterator over the keys of all entities that are in memory on any node, in no
+// particular order. An entity that moves meanwhile may appear twice or not at all. If a node does
+// not answer, the iterator yields an empty key and the error, and continues with the other nodes.
 func (k Kind[S]) Keys(ctx context.Context, n *node.Node) iter.Seq2[string, error] {
 	list := rpc.NewMethod[keysRequest, keysReply](k.name+keysMethod, rpc.Idempotent())
 	return func(yield func(string, error) bool) {
@@ -79,12 +79,12 @@ func (k Kind[S]) Keys(ctx context.Context, n *node.Node) iter.Seq2[string, error
 	}
 }
 
-// atOnce is how many calls of a Broadcast run at the same time.
-const atOnce = 64
+// maxFanOut limits the concurrent calls of a Broadcast or of a round of reload notifications.
+const maxFanOut = 64
 
-// Broadcast calls the method on all entities that Keys returns. done is called with each outcome,
-// on the goroutine of Broadcast, and may be nil. The error says that some could not be called: it
-// is the first one of Keys.
+// Broadcast calls the method on all entities that Keys returns. If done is not nil, it is called
+// with each result, on the calling goroutine. Broadcast returns the first error from Keys, which
+// means that some entities were not called.
 func (m Method[S, Req, Reply]) Broadcast(ctx context.Context, n *node.Node, req *Req, done func(key string, reply *Reply, err error)) error {
 	type outcome struct {
 		key   string
@@ -94,29 +94,29 @@ func (m Method[S, Req, Reply]) Broadcast(ctx context.Context, n *node.Node, req 
 	if done == nil {
 		done = func(string, *Reply, error) {}
 	}
-	ended, running := make(chan outcome, atOnce), 0
+	results, running := make(chan outcome, maxFanOut), 0
 	next := func() {
-		o := <-ended
+		o := <-results
 		running--
 		done(o.key, o.reply, o.err)
 	}
-	var failed error
+	var firstErr error
 	for key, err := range (Kind[S]{m.kind}).Keys(ctx, n) {
 		if err != nil {
-			failed = cmp.Or(failed, err)
+			firstErr = cmp.Or(firstErr, err)
 			continue
 		}
-		if running == atOnce {
+		if running == maxFanOut {
 			next()
 		}
 		running++
 		go func() {
-			reply, err := m.Call(ctx, dispatch.OwnCalls{Caller: n}, key, req)
-			ended <- outcome{key, reply, err}
+			reply, err := m.Call(ctx, dispatch.IsolatedCaller{Caller: n}, key, req)
+			results <- outcome{key, reply, err}
 		}()
 	}
 	for running > 0 {
 		next()
 	}
-	return failed
+	return firstErr
 }

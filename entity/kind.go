@@ -8,86 +8,87 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Defaults of a kind.
+// Default limits of a kind.
 const (
-	DefaultMailbox = 1000
-	DefaultMost    = 10_000_000
+	DefaultMailbox     = 1000
+	DefaultMaxEntities = 10_000_000
 )
 
-// Kind is a kind of entities. S is the state of one of them, a type that can be sent. Kinds are
-// immutable.
+// Kind is a type of entity, such as "cart". S is the state of one entity, and must be encodable by
+// package rpc. Kinds are immutable.
 type Kind[S any] struct{ *kind }
 
-// kind is a Kind without its type.
+// kind is a Kind without its type parameter.
 type kind struct {
 	name           string
 	idle           time.Duration
 	mailbox        int
-	most           int
+	maxEntities    int
 	interruptAfter time.Duration
 	takeovers      bool
-	check          *bool // see CheckState; nil: only in sim.Test
+	check          *bool // see CheckState; nil means only in sim.Test
 
-	fresh         func() any
+	newState      func() any
 	decode        func([]byte) (any, error)
-	hasMarshaller func() bool                            // reports whether encoding a state may call the program's own code
-	freshSum      func() uint64                          // returns the hash of a new state
+	hasMarshaller func() bool                            // reports whether encoding a state may run application code
+	initialHash   func() uint64                          // returns the hash of a new state
 	resolve       func(key string, newer, older any) any // see Merge; may be nil
 }
 
-// Option is a property of a kind.
+// Option configures a Kind.
 type Option func(*kind)
 
-// Idle removes an entity from memory when it has had no call for that long. With a Store, the next
-// call loads it again. Without one, it is forgotten. The default is to keep it.
+// Idle evicts an entity from memory once it has had no call for d. With a Store, the next call
+// reloads it; without one, its state is lost. By default idle entities stay in memory.
 func Idle(d time.Duration) Option { return func(k *kind) { k.idle = d } }
 
-// Mailbox sets how many calls may wait for one entity. Further ones get ResourceExhausted. The
-// default is DefaultMailbox.
+// Mailbox sets how many calls may be queued for one entity. Further calls fail with
+// ResourceExhausted. The default is DefaultMailbox.
 func Mailbox(calls int) Option { return func(k *kind) { k.mailbox = calls } }
 
-// Most sets how many entities a node may have in memory. With a Store, a further one displaces one
-// that was idle for long. Without one, its calls get ResourceExhausted. The default is DefaultMost.
-func Most(entities int) Option { return func(k *kind) { k.most = entities } }
+// MaxEntities limits how many entities of the kind a node holds in memory. At the limit, a kind
+// with a Store evicts an idle entity; without one, calls to new entities fail with
+// ResourceExhausted. The default is DefaultMaxEntities.
+func MaxEntities(entities int) Option { return func(k *kind) { k.maxEntities = entities } }
 
-// InterruptAfter sets how long a move waits before it cancels the contexts of the running calls,
-// and sends those in the mailboxes to the new owner. It still waits until the handlers return. The
-// default is node.DefaultInterruptAfter.
+// InterruptAfter sets how long a handoff waits before it cancels the running calls and redirects
+// the queued ones to the new owner. It still waits for the handlers to return. The default is
+// node.DefaultInterruptAfter.
 func InterruptAfter(d time.Duration) Option { return func(k *kind) { k.interruptAfter = d } }
 
-// Takeovers lets the next owner of a key serve it as soon as its owner crashes. Otherwise calls
-// wait until the members agree on the crash (usually 1 to 5 s). Such an entity begins without its
-// former state. If the owner was alive after all, what happened meanwhile is lost. Kinds with a
-// Store always do this, and lose no state.
+// Takeovers lets a key's fallback owner serve it as soon as the owner is unreachable. Otherwise
+// calls wait until the owner is declared dead (usually 1 to 5 s). The entity starts with a new
+// state on the fallback owner, and changes made there are lost if the owner turns out to be alive.
+// Kinds with a Store always allow takeovers, and lose no state.
 func Takeovers() Option { return func(k *kind) { k.takeovers = true } }
 
 // CheckState sets whether the state is encoded, decoded and compared after every call. If it would
-// not survive a move, the call fails with Internal, and the error and the log name the field. The
-// check is slow and meant for development. By default it runs only in sim.Test, where it also fails
-// the test.
+// not survive a handoff, the call fails with Internal, and the error and the log name the field.
+// The check is slow and meant for development. By default it runs only in sim.Test, where it also
+// fails the test.
 func CheckState(on bool) Option { return func(k *kind) { k.check = &on } }
 
-// New declares a kind of entities. The name is that of a service, such as "cart" for the methods
-// cart.Add and cart.Show.
+// New declares a kind. name is its service name, such as "cart" for the methods cart.Add and
+// cart.Show.
 //
-// New panics if values of S cannot be sent, or if S has fields that would be lost when an entity
-// moves, such as those not exported. If that is meant, tag such a field `msgpack:"-"`.
+// New panics if S cannot be encoded, or has fields that would be lost when an entity moves, such as
+// unexported ones. To drop a field on purpose, tag it `msgpack:"-"`.
 func New[S any](name string, opts ...Option) Kind[S] {
 	spec := rpc.NewMethod[S, S](name + ".State").Spec() // panics on a bad name or type
 	if err := (stateCheck{}).check(reflect.TypeFor[S](), name); err != nil {
 		panic("entity: " + err.Error())
 	}
 	k := &kind{
-		name: name, mailbox: DefaultMailbox, most: DefaultMost, hasMarshaller: spec.OwnReply,
-		fresh: func() any { return new(S) },
+		name: name, mailbox: DefaultMailbox, maxEntities: DefaultMaxEntities, hasMarshaller: spec.Internal.Reply.Custom,
+		newState: func() any { return new(S) },
 		decode: func(b []byte) (any, error) {
 			s := new(S)
 			return s, rpc.Decode(b, s)
 		},
 	}
-	k.freshSum = sync.OnceValue(func() uint64 {
-		state, _ := k.encodeGuarded(nil, k.fresh())
-		return sum(state)
+	k.initialHash = sync.OnceValue(func() uint64 {
+		state, _ := k.encodeGuarded(nil, k.newState())
+		return stateHash(state)
 	})
 	for _, o := range opts {
 		o(k)

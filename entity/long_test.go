@@ -16,4 +16,6 @@ func seeds() uint64 {
 	return 10
 }
 
-func TestManyStoredOutliveCrashes(t *testing.T) { storedOutlivesCrashes(t, 1, 1+seeds()) }
+func TestStoredStateSurvivesCrashesManySeeds(t *testing.T) {
+	storedStateSurvivesCrashes(t, 1, 1+seeds())
+}

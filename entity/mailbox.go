@@ -8,50 +8,50 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// retryAfter is how long a refused caller is told to wait.
+// retryAfter is the delay that an overloaded entity asks callers to wait before a retry.
 const retryAfter = 100 * time.Millisecond
 
-// waiting is a call in a mailbox.
+// waiter is a call queued in a mailbox.
 //
-// Invariant: turn is closed only after the call has left the mailbox. The call then has the entity,
-// or was shed, or call is nil because the entity moves.
-type waiting struct {
-	turn chan struct{}
-	call *Context
-	next *waiting
-	shed bool
+// Invariant: ready is closed only after the waiter has left the mailbox. Then either the call holds
+// the entity, or shed is set, or call is nil because the entity is being handed off.
+type waiter struct {
+	ready chan struct{}
+	call  *Context
+	next  *waiter
+	shed  bool
 
 	cost              *methodCost
 	arrived, deadline time.Time
 }
 
-// enter waits for the turn of a call and sets its entity. leave completes the turn. queued may be
-// nil.
-func (p *population) enter(call *Context, key string, queued execution.Queued) error {
-	at := call.at
-	at.mu.Lock()
-	e := at.all[key]
+// acquire blocks until the call has exclusive access to its entity, creating the entity if
+// necessary. release must follow. queued may be nil.
+func (r *registry) acquire(call *Context, key string, queued execution.Queued) error {
+	sh := call.sh
+	sh.mu.Lock()
+	e := sh.all[key]
 	if e == nil {
-		if p.active.Load() >= int64(p.most) && !p.displaceLocked(at) {
-			at.mu.Unlock()
-			return p.refuse(key, rpc.Errorf(rpc.ResourceExhausted, "node %s has %d entities of %s, as many as it may", p.host.node.Name(), p.most, p.name))
+		if r.active.Load() >= int64(r.maxEntities) && !r.evictOneLocked(sh) {
+			sh.mu.Unlock()
+			return r.reject(key, rpc.Errorf(rpc.ResourceExhausted, "node %s has %d entities of %s, as many as it may", r.host.node.Name(), r.maxEntities, r.name))
 		}
 		e = &entity{key: strings.Clone(key)}
-		p.addLocked(at, e)
-		p.created.Add(1)
+		r.addLocked(sh, e)
+		r.created.Add(1)
 	}
 	call.entity = e
-	running := e.busy
+	running := e.holder
 	if running == nil {
-		if e.busy = call; e.backlog != nil {
-			e.backlog.running, e.backlog.started = e.backlog.costOf(call.about.Method), time.Now()
+		if e.holder = call; e.backlog != nil {
+			e.backlog.running, e.backlog.started = e.backlog.costOf(call.info.Method), time.Now()
 		}
-		at.mu.Unlock()
+		sh.mu.Unlock()
 		return nil
 	}
-	if int(e.waits) >= p.mailbox {
-		at.mu.Unlock()
-		return p.refuse(key, rpc.Errorf(rpc.ResourceExhausted, "%d calls wait for %s %.128q already", p.mailbox, p.name, key).After(retryAfter))
+	if int(e.queued) >= r.mailbox {
+		sh.mu.Unlock()
+		return r.reject(key, rpc.Errorf(rpc.ResourceExhausted, "%d calls wait for %s %.128q already", r.mailbox, r.name, key).After(retryAfter))
 	}
 	if e.backlog == nil {
 		e.backlog = new(backlog)
@@ -59,22 +59,22 @@ func (p *population) enter(call *Context, key string, queued execution.Queued) e
 	now, deadline := time.Now(), deadlineOf(call)
 	if e.backlog.work() > deadline.Sub(now) {
 		e.backlog.shedAt = now
-		at.mu.Unlock()
-		return p.recordShed(key)
+		sh.mu.Unlock()
+		return r.recordShed(key)
 	}
-	w := &waiting{turn: make(chan struct{}), call: call, cost: e.backlog.costOf(call.about.Method), arrived: now, deadline: deadline}
+	w := &waiter{ready: make(chan struct{}), call: call, cost: e.backlog.costOf(call.info.Method), arrived: now, deadline: deadline}
 	e.pushLocked(w)
-	at.mu.Unlock()
+	sh.mu.Unlock()
 	if queued != nil {
 		queued.Waiting()
 	}
-	return p.await(call, w, running)
+	return r.await(call, w, running)
 }
 
-// await blocks until a call leaves the mailbox, and returns nil if it has the entity. running is
-// the turn that had the entity when the call arrived.
-func (p *population) await(call *Context, w *waiting, running *Context) error {
-	at, e := call.at, call.entity
+// await blocks until a call leaves the mailbox, and returns nil if it has acquired the entity.
+// running is the call that held the entity when this one arrived.
+func (r *registry) await(call *Context, w *waiter, running *Context) error {
+	sh, e := call.sh, call.entity
 	var graceOver <-chan time.Time
 	grace, cycle := suspectCycle(call, running)
 	if cycle != nil {
@@ -82,16 +82,16 @@ func (p *population) await(call *Context, w *waiting, running *Context) error {
 	}
 	for {
 		select {
-		case <-w.turn:
+		case <-w.ready:
 		case <-call.Done():
 		case <-graceOver:
 		}
 		err := call.Err()
-		at.mu.Lock()
-		hasTurn, moved, shed := e.busy == call, w.call == nil, w.shed
-		inMailbox := !hasTurn && !moved && !shed
-		if inMailbox && err == nil && e.busy != running { // the suspected turn has completed
-			at.mu.Unlock()
+		sh.mu.Lock()
+		acquired, handedOff, shed := e.holder == call, w.call == nil, w.shed
+		inMailbox := !acquired && !handedOff && !shed
+		if inMailbox && err == nil && e.holder != running { // the suspected call completed, so there is no deadlock
+			sh.mu.Unlock()
 			continue
 		}
 		expired := err != nil && !time.Now().Before(w.deadline)
@@ -100,75 +100,77 @@ func (p *population) await(call *Context, w *waiting, running *Context) error {
 				e.backlog.shedAt = time.Now()
 			}
 		}
-		at.mu.Unlock()
+		sh.mu.Unlock()
 		switch {
-		case moved:
-			call.about.SetRefused()
-			return p.errMoved(e.key)
-		case err == nil && hasTurn:
+		case handedOff:
+			call.info.SetRefused()
+			return r.errMoved(e.key)
+		case err == nil && acquired:
 			return nil
 		case err == nil && shed:
-			return p.recordShed(e.key)
+			return r.recordShed(e.key)
 		case err == nil:
 			return cycle
-		case hasTurn: // it came together with the error
-			p.leave(at, e)
+		case acquired: // acquired and canceled at the same time
+			r.release(sh, e)
 		}
 		if expired {
-			_ = p.recordShed(e.key)
+			_ = r.recordShed(e.key)
 		}
 		return err
 	}
 }
 
-// refuse counts and logs a call that exceeds a limit of the kind, and returns err.
-func (p *population) refuse(key string, err *rpc.Error) error {
-	p.overflows.Add(1)
-	p.logOverload(key, err)
+// reject counts and logs a call that exceeds a limit of the kind, and returns err.
+func (r *registry) reject(key string, err *rpc.Error) error {
+	r.rejected.Add(1)
+	r.logOverload(key, err)
 	return err
 }
 
-// recordShed counts and logs a call that gets no turn before its deadline, and returns its error.
-func (p *population) recordShed(key string) error {
-	err := rpc.Errorf(rpc.ResourceExhausted, "%s %.128q is overloaded: the call would not complete before its deadline", p.name, key).After(retryAfter)
-	p.shed.Add(1)
-	p.logOverload(key, err)
+// recordShed counts and logs a call that cannot run before its deadline, and returns its error.
+func (r *registry) recordShed(key string) error {
+	err := rpc.Errorf(rpc.ResourceExhausted, "%s %.128q is overloaded: the call would not complete before its deadline", r.name, key).After(retryAfter)
+	r.shed.Add(1)
+	r.logOverload(key, err)
 	return err
 }
 
-func (p *population) logOverload(key string, err *rpc.Error) {
-	p.log.Warn().Str("kind", p.name).Str("key", key[:min(len(key), 128)]).Str("reason", err.Message).Msg("an overloaded entity refused a call")
+func (r *registry) logOverload(key string, err *rpc.Error) {
+	r.log.Warn().Str("kind", r.name).Str("key", key[:min(len(key), 128)]).Str("reason", err.Message).Msg("overloaded entity rejected a call")
 }
 
-func (p *population) errMoved(key string) error {
-	return rpc.Errorf(rpc.Unavailable, "%s %.128q has moved while the call waited", p.name, key)
+func (r *registry) errMoved(key string) error {
+	return rpc.Errorf(rpc.Unavailable, "%s %.128q has moved while the call waited", r.name, key)
 }
 
-// leave completes the turn of a call. The entity goes to the next call that is not shed.
-func (p *population) leave(at *part, e *entity) {
-	at.mu.Lock()
-	defer at.mu.Unlock()
-	if e.backlog != nil && e.nextTurnLocked() {
+// release passes the entity to the next queued call, or marks it idle. It removes an idle entity
+// that has neither state nor timers.
+func (r *registry) release(sh *shard, e *entity) {
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	if e.backlog != nil && e.wakeNextLocked() {
 		return
 	}
-	e.busy, e.used = nil, p.now()
+	e.holder, e.lastUsed = nil, r.now()
 	if e.state == nil && e.raw == nil && e.timers == nil {
-		p.removeLocked(at, e)
+		r.removeLocked(sh, e)
 	}
 }
 
-// nextTurnLocked starts the turn of the next call in the mailbox, and reports whether there is one.
-func (e *entity) nextTurnLocked() bool {
+// wakeNextLocked passes the entity to the first queued call that is not shed, and reports whether
+// there is one.
+func (e *entity) wakeNextLocked() bool {
 	b, now := e.backlog, time.Now()
 	if b.running != nil {
 		b.running.observe(now.Sub(b.started))
 	}
 	for w := e.first; w != nil; w = e.first {
-		w.shed = b.sheds(w, e.last, now)
+		w.shed = b.shouldShed(w, e.last, now)
 		e.removeLocked(w)
-		close(w.turn)
+		close(w.ready)
 		if !w.shed {
-			e.busy, b.running, b.started = w.call, w.cost, now
+			e.holder, b.running, b.started = w.call, w.cost, now
 			return true
 		}
 		b.shedAt = now
@@ -179,22 +181,22 @@ func (e *entity) nextTurnLocked() bool {
 	return false
 }
 
-func (e *entity) pushLocked(w *waiting) {
+func (e *entity) pushLocked(w *waiter) {
 	if e.last == nil {
 		e.first = w
 	} else {
 		e.last.next = w
 	}
 	e.last = w
-	e.waits++
+	e.queued++
 	w.cost.waiting++
 }
 
-// removeLocked takes a call out of the mailbox.
-func (e *entity) removeLocked(w *waiting) {
-	var before *waiting
-	for at := e.first; at != nil; before, at = at, at.next {
-		if at != w {
+// removeLocked unlinks w from the mailbox.
+func (e *entity) removeLocked(w *waiter) {
+	var before *waiter
+	for cur := e.first; cur != nil; before, cur = cur, cur.next {
+		if cur != w {
 			continue
 		}
 		if before == nil {
@@ -205,7 +207,7 @@ func (e *entity) removeLocked(w *waiting) {
 		if e.last == w {
 			e.last = before
 		}
-		e.waits--
+		e.queued--
 		w.cost.waiting--
 		return
 	}

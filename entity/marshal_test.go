@@ -12,26 +12,27 @@ import (
 	"github.com/meshnode/meshnode/sim"
 )
 
-// moody is a state whose marshaller ends its goroutine if the text says so.
-type moody struct{ Text string }
+// exitingState is a state whose marshaller calls runtime.Goexit if its text says so.
+type exitingState struct{ Text string }
 
-func (m moody) MarshalText() ([]byte, error) {
+func (m exitingState) MarshalText() ([]byte, error) {
 	if m.Text == "exit" {
 		runtime.Goexit()
 	}
 	return []byte(m.Text), nil
 }
 
-func (m *moody) UnmarshalText(b []byte) error { m.Text = string(b); return nil }
+func (m *exitingState) UnmarshalText(b []byte) error { m.Text = string(b); return nil }
 
-// A marshaller that ends its goroutine costs its own entity only. The others of its partition move.
-func TestExitingMarshallerSparesOthers(t *testing.T) {
-	swap := entity.NewMethod[string, string](entity.New[moody]("moody", entity.CheckState(false)), "Swap")
-	l := newLab(t)
-	cfg := l.simulation(2)
+// A marshaller that calls runtime.Goexit loses only its own entity. The rest of the partition
+// moves.
+func TestGoexitInMarshallerAffectsOneEntity(t *testing.T) {
+	swap := entity.NewMethod[string, string](entity.New[exitingState]("moody", entity.CheckState(false)), "Swap")
+	h := newHarness(t)
+	cfg := h.simulation(2)
 	cfg.Table.Partitions = 16
 	cfg.Setup = func(_ int, n *node.Node) {
-		swap.Handle(entity.NewHost(n), func(_ *entity.Context, m *moody, text *string) (*string, error) {
+		swap.Handle(entity.NewHost(n), func(_ *entity.Context, m *exitingState, text *string) (*string, error) {
 			m.Text, *text = *text, m.Text
 			return text, nil
 		})
@@ -58,7 +59,7 @@ func TestExitingMarshallerSparesOthers(t *testing.T) {
 			if want != "exit" && (err != nil || *got != want) {
 				t.Errorf("entity %s has not moved: %v", key, err)
 			}
-			if want == "exit" && (!strings.Contains(fmt.Sprint(err), "lost in a move") || !strings.Contains(l.log.String(), `moody \"`+key+`\"`)) {
+			if want == "exit" && (!strings.Contains(fmt.Sprint(err), "lost in a move") || !strings.Contains(h.log.String(), `moody \"`+key+`\"`)) {
 				t.Errorf("the loss of entity %s is silent; its call returned %v", key, err)
 			}
 		}

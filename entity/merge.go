@@ -10,18 +10,18 @@ import (
 	"github.com/meshnode/meshnode/node"
 )
 
-// Merge sets how an entity is resolved that has changed on two nodes, which is possible after a
-// node was wrongly declared dead or the network was partitioned. fn gets both states, by the time
-// of their last change, and returns the state to keep. It may modify and return either, and nil
-// stands for newer. The states may have a common history. If fn panics, both copies stay, and the
-// merge is retried.
+// Merge sets how to resolve a conflict, in which an entity has changed on two nodes. That can
+// happen after a network partition, or after a node was wrongly declared dead. fn receives both
+// states, ordered by their last change, and returns the state to keep; nil means newer. It may
+// modify and return either. The states may have a common history. If fn panics, both copies are
+// kept and the merge is retried.
 //
-// By default newer is kept. Either way, each conflict is counted and logged. A kind with a Store
-// has no conflicts. New panics if S is not the state of its kind.
+// By default the newer state wins. Every conflict is counted and logged. A kind with a Store has no
+// conflicts. New panics if S is not the kind's state type.
 func Merge[S any](fn func(key string, newer, older *S) *S) Option {
 	return func(k *kind) {
-		if _, ok := k.fresh().(*S); !ok {
-			panic(fmt.Sprintf("entity: Merge for %v, but the state of %s is %v", reflect.TypeFor[S](), k.name, reflect.TypeOf(k.fresh()).Elem()))
+		if _, ok := k.newState().(*S); !ok {
+			panic(fmt.Sprintf("entity: Merge for %v, but the state of %s is %v", reflect.TypeFor[S](), k.name, reflect.TypeOf(k.newState()).Elem()))
 		}
 		k.resolve = func(key string, newer, older any) any {
 			if kept := fn(key, newer.(*S), older.(*S)); kept != nil {
@@ -32,92 +32,94 @@ func Merge[S any](fn func(key string, newer, older *S) *S) Option {
 	}
 }
 
-// stamp identifies a change of an entity. It is its time in Unix nanoseconds, with a hash of the
-// node's name in the low 16 bits to break ties. 0 stands for the new entity, which has no change.
+// stamp identifies a write to an entity. It is the time in Unix nanoseconds, with a hash of the
+// node's name in the low 16 bits to break ties. 0 means never written.
 type stamp int64
 
 const stampTick = 1 << 16
 
-// writes tracks when an entity without a store has changed. Handlers do not say whether they write,
-// and encoding the state after each call would be slow. So a call first compares the state's hash
-// if that was not done for a while, and attributes a difference to the previous call.
+// writeTracker tracks when an entity without a store was last written. Handlers do not report
+// writes, and encoding the state after each call would be slow. Instead, a call periodically
+// compares the state's hash before it runs, and attributes a difference to the previous call.
 //
-// Invariant: entity.saved is the hash of the state as of last. Any later change was made by a call
-// that began before the second nextCheck.
-type writes struct {
+// Invariant: entity.saved is the hash of the state as of last. Any later write was made by a call
+// that started before nextCheck.
+type writeTracker struct {
 	last      stamp
-	base      stamp         // of the latest version before last that another node may have too
-	called    time.Duration // when the latest call began, since population.began; 0: none since last
-	nextCheck uint32        // the second, as in entity.used, from which a call compares the hash
+	base      stamp         // the latest version before last that another node may also have
+	called    time.Duration // start of the latest call, since registry.start; 0 if none since the last check
+	nextCheck uint32        // when the hash is next compared, in the unit of entity.lastUsed
 	shared    bool          // another node may have the version last
 }
 
-// checkRate is how many bytes of an entity's state are hashed per second, at most.
+// checkRate limits how many bytes of an entity's state are hashed per second.
 const checkRate = 16 << 10
 
-// noteCall runs before the handler of an entity without a store.
-func (p *population) noteCall(e *entity) {
-	w, now := &e.writes, time.Since(p.began)+1
+// noteCall records the start of a call to an entity without a store, and checks for an earlier
+// write if a check is due.
+func (r *registry) noteCall(e *entity) {
+	w, now := &e.writes, time.Since(r.start)+1
 	second := uint32(now / time.Second)
 	if w.called == 0 {
 		w.nextCheck = max(w.nextCheck, second+1)
 	} else if second >= w.nextCheck {
-		state, _ := p.encodeGuarded(nil, e.state) // a state that cannot be encoded counts as changed
-		p.noteState(e, state)
+		state, _ := r.encodeGuarded(nil, e.state) // a state that cannot be encoded counts as changed
+		r.noteState(e, state)
 		w.nextCheck = second + 1 + uint32(len(state)/checkRate)
 	}
 	w.called = now
 }
 
-// noteState records a change if the encoded state differs from the one last seen.
-func (p *population) noteState(e *entity, state []byte) {
-	if p.store != nil || e.writes.called == 0 {
+// noteState records a write if the encoded state differs from the one last seen.
+func (r *registry) noteState(e *entity, state []byte) {
+	if r.store != nil || e.writes.called == 0 {
 		return
 	}
 	if e.saved == 0 {
-		e.saved = p.freshSum()
+		e.saved = r.initialHash()
 	}
-	if hash := sum(state); hash != e.saved || state == nil {
+	if hash := stateHash(state); hash != e.saved || state == nil {
 		e.saved = hash
-		p.noteWrite(&e.writes)
+		r.noteWrite(&e.writes)
 	}
 	e.writes.called = 0
 }
 
 // noteWrite records that the latest call has changed an entity.
-func (p *population) noteWrite(w *writes) {
+func (r *registry) noteWrite(w *writeTracker) {
 	if w.shared {
 		w.base, w.shared = w.last, false
 	}
-	w.last = p.stampAfter(w.last, time.Now().Add(w.called-time.Since(p.began)))
+	w.last = r.stampAfter(w.last, time.Now().Add(w.called-time.Since(r.start)))
 }
 
-// stampAfter returns a stamp of this node that is greater than before, whatever the clocks say.
-func (p *population) stampAfter(before stamp, at time.Time) stamp {
-	return max(stamp(at.UnixNano()), before+stampTick)&^(stampTick-1) | p.stampID
+// stampAfter returns this node's stamp for the given time. It is greater than before even if clocks
+// are skewed.
+func (r *registry) stampAfter(before stamp, when time.Time) stamp {
+	return max(stamp(when.UnixNano()), before+stampTick)&^(stampTick-1) | r.stampID
 }
 
 // merge merges the entities of another node's copy into a partition. If it fails, it installs
 // nothing, but may have evicted states that a store has.
-func (p *population) merge(a *node.Arrival, theirs []moved) error {
-	at := p.part(a.Partition)
-	at.mu.Lock()
-	defer at.mu.Unlock()
-	for _, e := range at.all {
-		if e.busy != nil {
+func (r *registry) merge(a *node.Arrival, theirs []record) error {
+	sh := r.shard(a.Partition)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	for _, e := range sh.all {
+		if e.holder != nil {
 			return errBusy
 		}
-		if p.store != nil { // either copy may be stale
+		if r.store != nil { // either copy may be stale
 			e.state, e.raw = nil, nil
 		}
 	}
-	var install []moved
+	var install []record
 	var conflicts []string
 	for _, other := range theirs {
-		var own moved
-		if e := at.all[other.Key]; e != nil {
+		var own record
+		if e := sh.all[other.Key]; e != nil {
 			var err error
-			if own, err = p.prepareRecord(e, nil); err != nil { // it cannot be passed to Merge, so it stays
+			if own, err = r.prepareRecord(e, nil); err != nil { // it cannot be passed to Merge, so keep the local copy
 				if other.Written != 0 {
 					conflicts = append(conflicts, other.Key)
 				}
@@ -125,26 +127,26 @@ func (p *population) merge(a *node.Arrival, theirs []moved) error {
 			}
 		}
 		switch {
-		case p.store != nil:
-			install = append(install, moved{Key: other.Key, Timers: joinTimers(own.Timers, other.Timers)})
+		case r.store != nil:
+			install = append(install, record{Key: other.Key, Timers: joinTimers(own.Timers, other.Timers)})
 		case other.Written == 0 || other.Written == own.Written || other.Written == own.Base:
 			// The other copy is unchanged, equal or an ancestor.
 		case own.Written == 0 || own.Written == other.Base: // this copy is unchanged or an ancestor
 			install = append(install, other)
 		default:
-			resolved, err := p.resolveConflict(own, other)
+			resolved, err := r.resolveConflict(own, other)
 			if err != nil {
-				return fmt.Errorf("the result of Merge for %s %.128q: %w", p.name, other.Key, err)
+				return fmt.Errorf("the result of Merge for %s %.128q: %w", r.name, other.Key, err)
 			}
 			install, conflicts = append(install, resolved), append(conflicts, other.Key)
 		}
 	}
 	for i := range install {
-		p.installLocked(at, &install[i])
+		r.installLocked(sh, &install[i])
 	}
-	log := p.host.node.Logger()
+	log := r.host.node.Logger()
 	for _, key := range conflicts {
-		log.Warn().Str("kind", p.name).Str("key", key).Str("member", a.From).Bool("by_merge_function", p.resolve != nil).
+		log.Warn().Str("kind", r.name).Str("key", key).Str("member", a.From).Bool("by_merge_function", r.resolve != nil).
 			Msg("merge conflict: an entity has changed on two nodes")
 	}
 	a.Conflicts = len(conflicts)
@@ -152,7 +154,7 @@ func (p *population) merge(a *node.Arrival, theirs []moved) error {
 }
 
 // resolveConflict combines two copies that have both changed.
-func (p *population) resolveConflict(own, other moved) (m moved, err error) {
+func (r *registry) resolveConflict(own, other record) (m record, err error) {
 	newer, older := own, other
 	if newer.Written < older.Written {
 		newer, older = older, newer
@@ -160,27 +162,27 @@ func (p *population) resolveConflict(own, other moved) (m moved, err error) {
 	if isLost(newer.State) {
 		newer.State, older.State = older.State, newer.State
 	}
-	m = moved{
+	m = record{
 		Key: own.Key, State: newer.State, Timers: joinTimers(newer.Timers, older.Timers),
-		Written: p.stampAfter(newer.Written, time.Unix(0, 0)), Base: other.Written,
+		Written: r.stampAfter(newer.Written, time.Unix(0, 0)), Base: other.Written,
 	}
-	if p.resolve == nil {
+	if r.resolve == nil {
 		return m, nil
 	}
-	newState, newErr := p.decode(newer.State)
-	oldState, oldErr := p.decode(older.State)
+	newState, newErr := r.decode(newer.State)
+	oldState, oldErr := r.decode(older.State)
 	if newErr == nil && oldErr == nil {
-		m.State, err = p.encodeGuarded(nil, p.resolve(m.Key, newState, oldState))
+		m.State, err = r.encodeGuarded(nil, r.resolve(m.Key, newState, oldState))
 	}
 	return m, err
 }
 
 func isLost(state []byte) bool { return bytes.HasPrefix(state, []byte{lostMarker}) }
 
-// joinTimers returns the preferred timers, and those others whose method is not among them.
-func joinTimers(preferred, others []movedTimer) []movedTimer {
+// joinTimers returns the union of two timer lists. For a method in both, preferred wins.
+func joinTimers(preferred, others []timerRecord) []timerRecord {
 	for _, t := range others {
-		if !slices.ContainsFunc(preferred, func(p movedTimer) bool { return p.Method == t.Method }) {
+		if !slices.ContainsFunc(preferred, func(o timerRecord) bool { return o.Method == t.Method }) {
 			preferred = append(preferred, t)
 		}
 	}

@@ -22,34 +22,34 @@ const splitKeys = 20
 // splitAndHeal runs a script on two nodes that are partitioned from each other, and heals the
 // partition. A step such as "a+3" adds to all entities at one node, and "a?" reads them. Steps are
 // the given time apart.
-func (l *lab) splitAndHeal(t *testing.T, script string, pause time.Duration) (a, b *node.Node) {
-	l.acts["read"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) { return fmt.Sprint(a.Balance), nil }
-	a, b = l.start("a"), l.start("b")
-	l.Agree()
-	l.Cut("a", "b")
-	l.Agree(a)
-	l.Agree(b)
+func (h *harness) splitAndHeal(t *testing.T, script string, pause time.Duration) (a, b *node.Node) {
+	h.actions["read"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) { return fmt.Sprint(a.Balance), nil }
+	a, b = h.start("a"), h.start("b")
+	h.Agree()
+	h.Cut("a", "b")
+	h.Agree(a)
+	h.Agree(b)
 	for step := range strings.FieldsSeq(script) {
-		n, amount := l.Node(step[:1]), 0
+		n, amount := h.Node(step[:1]), 0
 		_, _ = fmt.Sscan(step[1:], &amount)
 		for key := range splitKeys {
 			if amount == 0 {
-				l.does(t, n, fmt.Sprint(key), "read")
+				h.act(t, n, fmt.Sprint(key), "read")
 			} else {
-				l.adds(n, fmt.Sprint(key), amount)
+				h.deposit(n, fmt.Sprint(key), amount)
 			}
 		}
 		<-time.After(pause)
 	}
-	l.Heal()
-	l.Agree()
+	h.Heal()
+	h.Agree()
 	return a, b
 }
 
 // awaitMerged waits until no handoff is pending. Before that, an owner serves its own copy.
 func awaitMerged(t *testing.T, nodes ...*node.Node) {
 	t.Helper()
-	testkit.Eventually(t, patience, "the copies are merged", func() bool {
+	testkit.Eventually(t, timeout, "the copies are merged", func() bool {
 		return !slices.ContainsFunc(nodes, func(n *node.Node) bool {
 			ring, err := node.Ring.Call(t.Context(), n, &node.RingRequest{}, rpc.Peer(n.Name()))
 			return err != nil || len(ring.Waiting) > 0
@@ -73,14 +73,14 @@ func TestMergeKeepsTheLatestWrite(t *testing.T) {
 	} {
 		t.Run(test.script, func(t *testing.T) {
 			testcluster.Run(t, func(t *testing.T) {
-				l := newLab(t)
-				a, b := l.splitAndHeal(t, test.script, 3*time.Second)
+				h := newHarness(t)
+				a, b := h.splitAndHeal(t, test.script, 3*time.Second)
 				awaitMerged(t, a, b)
 				for key := range splitKeys {
-					l.wants(t, a, fmt.Sprint(key), test.balance)
+					h.wantBalance(t, a, fmt.Sprint(key), test.balance)
 				}
 				counted := a.Stats()["merge_conflicts"] + b.Stats()["merge_conflicts"]
-				if logged := strings.Count(l.log.String(), "merge conflict:"); int(counted) != test.conflicts || logged != test.conflicts {
+				if logged := strings.Count(h.log.String(), "merge conflict:"); int(counted) != test.conflicts || logged != test.conflicts {
 					t.Errorf("%d conflicts were counted and %d logged; want %d", counted, logged, test.conflicts)
 				}
 			})
@@ -91,29 +91,29 @@ func TestMergeKeepsTheLatestWrite(t *testing.T) {
 func TestMergeFunctionThatPanicsIsRetried(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		var calls atomic.Int64
-		l := newLab(t, entity.Merge(func(_ string, newer, older *Account) *Account {
+		h := newHarness(t, entity.Merge(func(_ string, newer, older *Account) *Account {
 			newer.Balance += older.Balance
 			if calls.Add(1)%7 == 1 {
 				panic("a bug")
 			}
 			return nil
 		}))
-		a, b := l.splitAndHeal(t, "a+1 b+2", time.Second)
+		a, b := h.splitAndHeal(t, "a+1 b+2", time.Second)
 		awaitMerged(t, a, b)
 		for key := range splitKeys {
-			l.wants(t, b, fmt.Sprint(key), 3)
+			h.wantBalance(t, b, fmt.Sprint(key), 3)
 		}
 	})
 }
 
 func TestMergeOfStoredEntitiesReloadsThem(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t, noConflicts(t))
-		l.store = new(entity.Memory)
-		a, b := l.splitAndHeal(t, "a+1 b+2", time.Second)
+		h := newHarness(t, noConflicts(t))
+		h.store = new(entity.MemoryStore)
+		a, b := h.splitAndHeal(t, "a+1 b+2", time.Second)
 		awaitMerged(t, a, b)
 		for key := range splitKeys {
-			l.wants(t, a, fmt.Sprint(key), 3)
+			h.wantBalance(t, a, fmt.Sprint(key), 3)
 		}
 	})
 }
@@ -131,34 +131,34 @@ func (s lostReply) Recv() ([]byte, error) {
 func TestMergeOfACopyWithItsDescendantIsNoConflict(t *testing.T) {
 	for _, writer := range []string{"a", "b"} {
 		testcluster.Run(t, func(t *testing.T) {
-			l := newLab(t, noConflicts(t))
+			h := newHarness(t, noConflicts(t))
 			var losing atomic.Bool
-			l.client = func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
+			h.client = func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
 				err := next(ctx, call)
 				if call.Stream != nil && losing.Load() {
 					call.Stream = lostReply{call.Stream}
 				}
 				return err
 			}
-			a, b := l.start("a"), l.start("b")
-			l.Agree()
-			key := l.funded(t, a, 1)[0]
+			a, b := h.start("a"), h.start("b")
+			h.Agree()
+			key := h.fundedKeys(t, a, 1)[0]
 			losing.Store(true)
 			a.SetServing(false)
-			testkit.Eventually(t, patience, "b has imported it", func() bool { return len(l.active(b)) == 1 })
-			l.Cut("a", "b")
+			testkit.Eventually(t, timeout, "b has imported it", func() bool { return len(h.active(b)) == 1 })
+			h.Cut("a", "b")
 			a.SetServing(true)
-			l.Agree(a)
-			l.Agree(b)
-			if len(l.active(a)) == 0 {
+			h.Agree(a)
+			h.Agree(b)
+			if len(h.active(a)) == 0 {
 				t.Fatal("the ack has arrived")
 			}
-			l.adds(l.Node(writer), key, 1)
+			h.deposit(h.Node(writer), key, 1)
 			losing.Store(false)
-			l.Heal()
-			l.Agree()
+			h.Heal()
+			h.Agree()
 			awaitMerged(t, a, b)
-			if got := l.adds(a, key, 0); got != 6 {
+			if got := h.deposit(a, key, 0); got != 6 {
 				t.Errorf("the balance is %d after a write at %s; want 6", got, writer)
 			}
 		})

@@ -7,19 +7,19 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Method is a typed method of a kind of entities. It is immutable.
+// Method is a typed method of a Kind. It is immutable.
 type Method[S, Req, Reply any] struct {
 	kind *kind
 	rpc  rpc.Method[Req, Reply]
 }
 
-// NewMethod declares a method of a kind. Its full name is that of the kind, a dot and name. Any
-// client of the mesh can call that with the entity's key. The options are those of rpc.NewMethod,
-// which also says when NewMethod panics. Handlers may wait for their turn, so rpc.Inline does not
-// work. The names ActiveKeys, DeleteState and ReloadState are taken.
+// NewMethod declares a method of a kind. Its full name is KIND.name, and any client can call it
+// with the entity's key. Options and panics are those of rpc.NewMethod. rpc.Inline is not allowed,
+// because calls block in the entity's mailbox. The names ActiveKeys, DeleteState and ReloadState
+// are reserved.
 func NewMethod[Req, Reply, S any](k Kind[S], name string, opts ...rpc.MethodOption) Method[S, Req, Reply] {
 	m := Method[S, Req, Reply]{k.kind, rpc.NewMethod[Req, Reply](k.name+"."+name, opts...)}
-	if m.rpc.Spec().Inline() {
+	if m.rpc.Spec().Internal.Inline {
 		panic("entity: " + m.Name() + " cannot be inline, because its handler waits for its turn")
 	}
 	return m
@@ -28,17 +28,17 @@ func NewMethod[Req, Reply, S any](k Kind[S], name string, opts ...rpc.MethodOpti
 // Name returns the full name of the method, such as "cart.Add".
 func (m Method[S, Req, Reply]) Name() string { return m.rpc.Name() }
 
-// RPC returns the method as one of package rpc.
+// RPC returns the underlying rpc.Method.
 func (m Method[S, Req, Reply]) RPC() rpc.Method[Req, Reply] { return m.rpc }
 
 // Kind returns the name of the method's kind.
 func (m Method[S, Req, Reply]) Kind() string { return m.kind.name }
 
-// Call calls the method on the entity with the key, wherever it is. Errors are those of
-// rpc.Method.Call, and ResourceExhausted if the entity is overloaded.
+// Call calls the method on the entity with the given key, on whichever node owns it. Errors are
+// those of rpc.Method.Call, and ResourceExhausted if the entity is overloaded.
 //
-// A handler that makes calls passes its ctx on. If a call comes back to an entity that waits for
-// it, through whatever methods, it fails with FailedPrecondition instead of timing out.
+// Handlers should pass their ctx to the calls that they make. A call that cycles back to an entity
+// blocked on it then fails with FailedPrecondition instead of timing out.
 func (m Method[S, Req, Reply]) Call(ctx context.Context, c rpc.Caller, key string, req *Req, opts ...rpc.CallOption) (*Reply, error) {
 	if len(opts) == 0 {
 		return m.rpc.Call(ctx, c, req, rpc.Key(key))
@@ -62,20 +62,18 @@ func (m Method[S, Req, Reply]) Await(ctx context.Context, q rpc.Queue, id string
 	return m.rpc.Await(ctx, q, id)
 }
 
-// Handle serves the method on the host's node. fn runs for one call of an entity at a time, in the
-// order in which the calls came. It may change state, and may return parts of it: they are sent
-// before the next call begins. It must not use state after it has returned. It may keep req, even
-// a []byte.
+// Handle registers fn as the method's handler on h. Each entity runs one call at a time, in arrival
+// order. fn may modify state and return parts of it, because the reply is encoded before the next
+// call starts. It must not use state after it returns. It may retain req, even a []byte.
 //
-// If fn returns an error, and the kind has a store, its changes are undone. Without a store they
-// stay.
+// If fn returns an error, its changes are rolled back if the kind has a store, and kept otherwise.
 //
-// Handle panics if the host serves the method already.
+// Handle panics if h already serves the method.
 func (m Method[S, Req, Reply]) Handle(h *Host, fn func(ctx *Context, state *S, req *Req) (*Reply, error)) {
-	p := h.populationOf(m.kind, nil)
-	m.rpc.Handle(mailboxes{h.node}, func(ctx context.Context, req *Req) (*Reply, error) {
+	r := h.registryOf(m.kind, nil)
+	m.rpc.Handle(mailboxRegistrar{h.node}, func(ctx context.Context, req *Req) (*Reply, error) {
 		queued := queuedOf(ctx)
-		c, err := p.begin(ctx, queued)
+		c, err := r.begin(ctx, queued)
 		if c == nil || err != nil {
 			return nil, err
 		}
@@ -88,26 +86,26 @@ func (m Method[S, Req, Reply]) Handle(h *Host, fn func(ctx *Context, state *S, r
 		if raw, borrowed := any(req).(*[]byte); borrowed { // it may become part of the state
 			*raw = slices.Clone(*raw)
 		}
-		if p.store == nil {
-			p.noteCall(c.entity)
+		if r.store == nil {
+			r.noteCall(c.entity)
 		}
 		c.running = true
 		reply, err := fn(c, c.entity.state.(*S), req)
 		c.running = false
-		if p.checked && (err == nil && !c.forget || err != nil && p.store == nil) { // the state stays
+		if r.checked && (err == nil && !c.forget || err != nil && r.store == nil) { // the state is kept
 			if fault := c.checkState(); fault != nil {
 				err = fault
 			}
 		}
-		return reply, c.keep(err)
+		return reply, c.commit(err)
 	})
 }
 
-// mailboxes registers handlers that queue their calls by key.
-type mailboxes struct{ rpc.Registrar }
+// mailboxRegistrar sets rpc.Handler.Mailbox on the handlers that it registers.
+type mailboxRegistrar struct{ rpc.Registrar }
 
 // Register implements rpc.Registrar.
-func (m mailboxes) Register(h *rpc.Handler) error {
+func (m mailboxRegistrar) Register(h *rpc.Handler) error {
 	h.Mailbox = true
 	return m.Registrar.Register(h)
 }

@@ -19,31 +19,31 @@ import (
 // A timer calls its method once, also if its entity has moved.
 func TestTimers(t *testing.T) {
 	t.Parallel()
-	l := newLab(t)
+	h := newHarness(t)
 	amount := 1
-	l.acts["after"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
-		return "", l.add.After(ctx, 500*time.Millisecond, &amount)
+	h.actions["after"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
+		return "", h.add.After(ctx, 500*time.Millisecond, &amount)
 	}
-	l.acts["cancel"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) { l.add.Cancel(ctx); return "", nil }
+	h.actions["cancel"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) { h.add.Cancel(ctx); return "", nil }
 	var rude atomic.Int64
-	l.client = func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
+	h.client = func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
 		if call.Metadata["mesh-entity-timer"] != "" && rude.Add(1)%4 == 1 {
 			runtime.Goexit()
 		}
 		return next(ctx, call)
 	}
-	a := l.start("a")
+	a := h.start("a")
 	for i := range 100 {
 		for _, what := range []string{"after", "cancel", "after", "after"}[:2+i%3] {
-			if _, err := l.do.Call(t.Context(), a, fmt.Sprint(i), &what); err != nil {
+			if _, err := h.do.Call(t.Context(), a, fmt.Sprint(i), &what); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	b := l.start("b")
-	testkit.Eventually(t, patience, "the timers are over", func() bool {
+	b := h.start("b")
+	testkit.Eventually(t, timeout, "the timers are over", func() bool {
 		for i := range 100 {
-			if l.adds(b, fmt.Sprint(i), 0) != min(i%3, 1) {
+			if h.deposit(b, fmt.Sprint(i), 0) != min(i%3, 1) {
 				return false
 			}
 		}
@@ -51,7 +51,7 @@ func TestTimers(t *testing.T) {
 	})
 	<-time.After(100 * time.Millisecond) // for a call too many
 	for i := range 100 {
-		if got := l.adds(b, fmt.Sprint(i), 0); got != min(i%3, 1) {
+		if got := h.deposit(b, fmt.Sprint(i), 0); got != min(i%3, 1) {
 			t.Errorf("%d: called %d times", i, got)
 		}
 	}
@@ -63,13 +63,13 @@ func TestTimers(t *testing.T) {
 // Members then count as crashed. So the test runs alone, and half of its calls are remote from the
 // start.
 func TestEntitiesMove(t *testing.T) {
-	l := newLab(t)
-	first := l.start("a")
-	l.start("b")
-	testkit.Eventually(t, patience, "both serve", func() bool { return first.TableOf("account").Len() == 2 })
+	h := newHarness(t)
+	first := h.start("a")
+	h.start("b")
+	testkit.Eventually(t, timeout, "both serve", func() bool { return first.TableOf("account").Len() == 2 })
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Log(l.log.String())
+			t.Log(h.log.String())
 		}
 	})
 	stop, calls, callers := make(chan struct{}), atomic.Int64{}, sync.WaitGroup{}
@@ -82,7 +82,7 @@ func TestEntitiesMove(t *testing.T) {
 				default:
 				}
 				one := 1
-				got, err := l.add.Call(context.Background(), first, fmt.Sprintf("%d/%d", i, at%200), &one)
+				got, err := h.add.Call(context.Background(), first, fmt.Sprintf("%d/%d", i, at%200), &one)
 				if err != nil || got.Balance != at/200+1 {
 					t.Errorf("%v, %v; want %d", got, err, at/200+1)
 					return
@@ -92,23 +92,23 @@ func TestEntitiesMove(t *testing.T) {
 		})
 	}
 	for _, name := range []string{"c", "d", "e"} {
-		n := l.start(name)
+		n := h.start(name)
 		before := calls.Load()
-		testkit.Eventually(t, patience, "calls go on", func() bool { return calls.Load() > before+1000 })
+		testkit.Eventually(t, timeout, "calls go on", func() bool { return calls.Load() > before+1000 })
 		if name != "d" {
 			if err := n.Stop(t.Context()); err != nil {
 				t.Error(err)
 			}
-			l.nodes = l.nodes[:len(l.nodes)-1]
+			h.nodes = h.nodes[:len(h.nodes)-1]
 		}
 	}
 	close(stop)
 	callers.Wait()
-	if keys := activeKeys(t, l, first); len(keys) != 1600 {
+	if keys := activeKeys(t, h, first); len(keys) != 1600 {
 		t.Errorf("%d entities", len(keys))
 	}
 	var sum int
-	if err := l.add.Broadcast(t.Context(), first, new(int), func(key string, a *Account, err error) {
+	if err := h.add.Broadcast(t.Context(), first, new(int), func(key string, a *Account, err error) {
 		if err != nil {
 			t.Errorf("%s: %v", key, err)
 			return
@@ -122,11 +122,11 @@ func TestEntitiesMove(t *testing.T) {
 			t.Error("a panic in Broadcast's done did not reach its caller")
 		}
 	}()
-	_ = l.add.Broadcast(t.Context(), first, new(int), func(string, *Account, error) { panic("enough") })
+	_ = h.add.Broadcast(t.Context(), first, new(int), func(string, *Account, error) { panic("enough") })
 }
 
-// Kinds whose entities would lose something when they move are refused.
-func TestWrongKinds(t *testing.T) {
+// New panics for state types that would lose data in a handoff.
+func TestNewRejectsLossyStateTypes(t *testing.T) {
 	t.Parallel()
 	type inner struct{ Shown, hidden int }
 	type lost struct {
@@ -164,34 +164,34 @@ func TestWrongKinds(t *testing.T) {
 // that takes long holds up no other entity.
 func TestNestedCallsWhileMoving(t *testing.T) {
 	t.Parallel()
-	l := newLab(t)
-	l.partitions = 16 // so that many share one
+	h := newHarness(t)
+	h.partitions = 16 // so that many share one
 	began := make(chan struct{}, 100)
-	l.acts["outer"] = func(ctx *entity.Context, n *node.Node, a *Account) (string, error) {
+	h.actions["outer"] = func(ctx *entity.Context, n *node.Node, a *Account) (string, error) {
 		began <- struct{}{}
 		<-time.After(300 * time.Millisecond)
 		a.Balance++
 		what := "inner"
-		_, err := l.do.Call(ctx, n, ctx.Key()+"'", &what)
+		_, err := h.do.Call(ctx, n, ctx.Key()+"'", &what)
 		return "", err
 	}
-	l.acts["inner"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) { a.Balance++; return "", nil }
-	a, b := l.start("a"), l.start("b")
-	testkit.Eventually(t, patience, "both serve", func() bool { return a.TableOf("account").Len() == 2 && b.TableOf("account").Len() == 2 })
+	h.actions["inner"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) { a.Balance++; return "", nil }
+	a, b := h.start("a"), h.start("b")
+	testkit.Eventually(t, timeout, "both serve", func() bool { return a.TableOf("account").Len() == 2 && b.TableOf("account").Len() == 2 })
 	for i := range 100 {
-		l.adds(a, fmt.Sprint(i), 5)
+		h.deposit(a, fmt.Sprint(i), 5)
 	}
 	var calls sync.WaitGroup
 	for i := range 100 {
 		calls.Go(func() {
 			what := "outer"
-			if _, err := l.do.Call(context.Background(), a, fmt.Sprint(i), &what); err != nil {
+			if _, err := h.do.Call(context.Background(), a, fmt.Sprint(i), &what); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 	for range 100 {
-		testkit.Await(t, patience, "the calls", began)
+		testkit.Await(t, timeout, "the calls", began)
 	}
 	start := time.Now()
 	if err := b.Stop(t.Context()); err != nil {
@@ -199,7 +199,7 @@ func TestNestedCallsWhileMoving(t *testing.T) {
 	}
 	calls.Wait()
 	for i := range 100 {
-		if got, inner := l.adds(a, fmt.Sprint(i), 0), l.adds(a, fmt.Sprint(i, "'"), 0); got != 6 || inner != 0 && inner != 1 {
+		if got, inner := h.deposit(a, fmt.Sprint(i), 0), h.deposit(a, fmt.Sprint(i, "'"), 0); got != 6 || inner != 0 && inner != 1 {
 			t.Errorf("%d: %d and %d", i, got, inner)
 		}
 	}
@@ -209,10 +209,10 @@ func TestNestedCallsWhileMoving(t *testing.T) {
 }
 
 // Bytes that are part of the state reach the caller as they were at the end of the call.
-func TestBytesOfTheState(t *testing.T) {
+func TestReplyAliasingStateIsStable(t *testing.T) {
 	t.Parallel()
 	type blob struct{ Data []byte }
-	l := newLab(t)
+	h := newHarness(t)
 	kind := entity.New[blob]("blob")
 	flip := entity.NewMethod[[]byte, []byte](kind, "Flip")
 	serve := func(n *node.Node) {
@@ -226,9 +226,9 @@ func TestBytesOfTheState(t *testing.T) {
 			return &b.Data, nil
 		})
 	}
-	l.extra = serve
-	a, b := l.start("a"), l.start("b")
-	testkit.Eventually(t, patience, "both serve", func() bool { return a.TableOf("blob").Len() == 2 && b.TableOf("blob").Len() == 2 })
+	h.extra = serve
+	a, b := h.start("a"), h.start("b")
+	testkit.Eventually(t, timeout, "both serve", func() bool { return a.TableOf("blob").Len() == 2 && b.TableOf("blob").Len() == 2 })
 	var calls sync.WaitGroup
 	for i := range 8 {
 		calls.Go(func() {

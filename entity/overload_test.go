@@ -18,12 +18,12 @@ const handlerTime = 20 * time.Millisecond
 
 // offer calls one entity at a multiple of its capacity for d. It returns the share of the capacity
 // that produced replies during the second half of d, and the number of failed calls.
-func (l *lab) offer(t *testing.T, c rpc.Caller, key string, load float64, timeout, d time.Duration) (goodput float64, failed int64) {
+func (h *harness) offer(t *testing.T, c rpc.Caller, key string, load float64, timeout, d time.Duration) (goodput float64, failed int64) {
 	var calls sync.WaitGroup
 	var good, bad atomic.Int64
 	for start := time.Now(); time.Since(start) < d; <-time.After(time.Duration(float64(handlerTime) / load)) {
 		calls.Go(func() {
-			if _, err := l.add.Call(t.Context(), c, key, new(1), rpc.Timeout(timeout)); err != nil {
+			if _, err := h.add.Call(t.Context(), c, key, new(1), rpc.Timeout(timeout)); err != nil {
 				bad.Add(1)
 			} else if at := time.Since(start); at > d/2 && at <= d {
 				good.Add(1)
@@ -46,21 +46,21 @@ func TestGoodputUnderOverload(t *testing.T) {
 	} {
 		for _, load := range []float64{1.2, 2, 10} {
 			t.Run(fmt.Sprintf("from %d timeout %v load %v", tc.from, tc.timeout, load), func(t *testing.T) {
-				l := newLab(t)
-				l.pause = handlerTime
-				cfg := l.simulation(1 + tc.from)
+				h := newHarness(t)
+				h.pause = handlerTime
+				cfg := h.simulation(1 + tc.from)
 				cfg.Link.Latency = sim.Constant(tc.latency)
 				cfg.Node = func(_ int, cfg *node.Config) { cfg.Limits.ProbeTimeout = time.Second }
 				sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
-					key := l.funded(t, c.Node(0), 1)[0]
-					goodput, failed := l.offer(t, c.Node(tc.from), key, load, tc.timeout, time.Second+time.Duration(float64(10*tc.timeout)/load))
+					key := h.fundedKeys(t, c.Node(0), 1)[0]
+					goodput, failed := h.offer(t, c.Node(tc.from), key, load, tc.timeout, time.Second+time.Duration(float64(10*tc.timeout)/load))
 					if goodput < 0.8 {
 						t.Errorf("goodput is %.0f %% of the capacity; want at least 80 %%", 100*goodput)
 					}
-					if shed := int64(l.hostOf(c.Node(0)).Shed("account")); shed < failed*9/10 || shed > failed || shed == 0 {
+					if shed := int64(h.hostOf(c.Node(0)).Shed("account")); shed < failed*9/10 || shed > failed || shed == 0 {
 						t.Errorf("%d calls failed, and %d are counted", failed, shed)
 					}
-					if lines := strings.Count(l.log.String(), "an overloaded entity refused a call"); lines < 1 || lines > 5 {
+					if lines := strings.Count(h.log.String(), "overloaded entity rejected a call"); lines < 1 || lines > 5 {
 						t.Errorf("%d log lines; want 1 to 5", lines)
 					}
 				})
@@ -71,22 +71,22 @@ func TestGoodputUnderOverload(t *testing.T) {
 
 // Calls that can meet their deadlines are not shed, even if they barely do or one call stalls.
 func TestBurstWithinDeadlineIsServed(t *testing.T) {
-	l := newLab(t)
-	l.acts["stall"] = func(*entity.Context, *node.Node, *Account) (string, error) {
+	h := newHarness(t)
+	h.actions["stall"] = func(*entity.Context, *node.Node, *Account) (string, error) {
 		<-time.After(3 * time.Second)
 		return "", nil
 	}
-	l.acts["work"] = func(*entity.Context, *node.Node, *Account) (string, error) { <-time.After(handlerTime); return "", nil }
-	sim.Test(t, l.simulation(1), func(t *testing.T, c *sim.Cluster) {
+	h.actions["work"] = func(*entity.Context, *node.Node, *Account) (string, error) { <-time.After(handlerTime); return "", nil }
+	sim.Test(t, h.simulation(1), func(t *testing.T, c *sim.Cluster) {
 		for _, act := range []string{"work", "stall"} {
-			if err := l.do.Send(t.Context(), c.Node(0), "x", &act); err != nil {
+			if err := h.do.Send(t.Context(), c.Node(0), "x", &act); err != nil {
 				t.Fatal(err)
 			}
 		}
 		var calls sync.WaitGroup
 		for range 95 {
 			calls.Go(func() {
-				if _, err := l.do.Call(t.Context(), c.Node(0), "x", new("work"), rpc.Timeout(5*time.Second)); err != nil {
+				if _, err := h.do.Call(t.Context(), c.Node(0), "x", new("work"), rpc.Timeout(5*time.Second)); err != nil {
 					t.Error(err)
 				}
 			})
@@ -95,20 +95,20 @@ func TestBurstWithinDeadlineIsServed(t *testing.T) {
 	})
 }
 
-func TestHotKeySparesOtherKeys(t *testing.T) {
+func TestHotKeyDoesNotStarveOthers(t *testing.T) {
 	for from := range 2 {
-		l := newLab(t)
-		l.pause = handlerTime
-		cfg := l.simulation(2)
+		h := newHarness(t)
+		h.pause = handlerTime
+		cfg := h.simulation(2)
 		cfg.Node = func(_ int, cfg *node.Config) { cfg.Limits.Admission.Adaptive = true }
 		sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
-			keys := l.funded(t, c.Node(0), 41)
+			keys := h.fundedKeys(t, c.Node(0), 41)
 			var hot sync.WaitGroup
 			defer hot.Wait()
-			hot.Go(func() { l.offer(t, c.Node(from), keys[40], 5, 3*time.Second, 4*time.Second) })
+			hot.Go(func() { h.offer(t, c.Node(from), keys[40], 5, 3*time.Second, 4*time.Second) })
 			time.Sleep(time.Second)
 			for _, key := range keys[:40] {
-				if _, err := l.add.Call(t.Context(), c.Node(from), key, new(1)); err != nil {
+				if _, err := h.add.Call(t.Context(), c.Node(from), key, new(1)); err != nil {
 					t.Errorf("from node %d: %v", from, err)
 				}
 				time.Sleep(50 * time.Millisecond)

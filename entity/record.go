@@ -8,27 +8,29 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// moved is an entity on its way to another node. An exported partition is a sequence of these, each
-// with its fields in this order: numbers as varints, the others behind their length.
+// record is an entity as transferred in a handoff. An exported partition is a sequence of records,
+// each with its fields in this order. Numbers are varints, and the other fields are
+// length-prefixed.
 //
-// Calls wait for every entity of a move, and MessagePack takes three times as long as this format.
-type moved struct {
+// The format is handwritten because calls block during a handoff, and MessagePack is three times
+// slower.
+type record struct {
 	Key     string
-	State   []byte       // empty: none
-	Timers  []movedTimer // as MessagePack; empty: none
+	State   []byte        // empty if there is none
+	Timers  []timerRecord // encoded as MessagePack
 	Version uint64
 	Written stamp
 	Base    stamp
 }
 
-type movedTimer struct {
+type timerRecord struct {
 	ID     string    `msgpack:"i"`
 	Method string    `msgpack:"m"`
 	Body   []byte    `msgpack:"b"`
 	Due    time.Time `msgpack:"d"`
 }
 
-func (m *moved) appendTo(b []byte) (_ []byte, err error) {
+func (m *record) appendTo(b []byte) (_ []byte, err error) {
 	var timers []byte
 	if len(m.Timers) > 0 {
 		if timers, err = rpc.Encode(nil, m.Timers); err != nil {
@@ -52,11 +54,11 @@ type recordReader struct {
 
 var errTruncated = errors.New("the export is truncated")
 
-// next returns the next entity. Its State shares the reader's memory.
-func (r *recordReader) next() moved {
-	m := moved{Key: string(r.bytes()), State: r.bytes()}
+// next returns the next record. Its State aliases the reader's buffer.
+func (r *recordReader) next() record {
+	m := record{Key: string(r.bytes()), State: r.bytes()}
 	if encoded := r.bytes(); encoded != nil {
-		var timers []movedTimer
+		var timers []timerRecord
 		r.err = rpc.Decode(encoded, &timers)
 		m.Timers = timers
 	}

@@ -10,91 +10,91 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// population holds the entities of one kind that are in the memory of one node.
+// registry holds one node's in-memory entities of one kind.
 //
-// Invariant: parts has the entities of each partition, and nothing of partitions whose state is at
-// another node. takenOver has those that were called while the owner of their key was gone. Their
-// part comes to parts as it is if this node becomes the owner without getting a state.
-type population struct {
+// Invariant: shards has no entities of partitions whose state is on another node. takenOver holds
+// the entities that were called here while their owner was unreachable. Such a shard moves to
+// shards unchanged if this node becomes the owner and no member hands off any state.
+type registry struct {
 	*kind
 	host    *Host
-	store   Store                  // may be nil
-	parts   []atomic.Pointer[part] // nil: nothing yet
-	began   time.Time
+	store   Store                   // may be nil
+	shards  []atomic.Pointer[shard] // by partition; created on first use
+	start   time.Time
 	stampID stamp          // the low bits of this node's stamps
-	log     zerolog.Logger // for lines that calls can cause at any rate
+	log     zerolog.Logger // rate-limited, for messages that calls can trigger
 	checked bool           // states are checked after every call; see CheckState
 
-	takenOver sync.Map // partition → *part
-	reloads   reloads
+	takenOver sync.Map // partition → *shard
+	reloads   reloader
 
-	active    atomic.Int64
-	created   atomic.Uint64
-	passed    atomic.Uint64 // left memory because they were idle or too many
-	overflows atomic.Uint64
-	shed      atomic.Uint64
-	turns     atomic.Uint64 // the last turn id; it starts at a value that other processes do not use
+	active     atomic.Int64
+	created    atomic.Uint64
+	passivated atomic.Uint64 // evicted for idleness or to stay within a limit
+	rejected   atomic.Uint64
+	shed       atomic.Uint64
+	chainIDs   atomic.Uint64 // the last Context.chainID; seeded to differ between processes
 }
 
-// part holds the entities of one partition.
-type part struct {
+// shard holds the entities of one partition.
+type shard struct {
 	mu  sync.Mutex
 	all map[string]*entity
 }
 
 // entity is one object with its mailbox.
 //
-// Invariant: busy is the call that has the entity, and only that call uses state, raw, version,
-// saved, writes and epoch. The part's lock guards the rest. first and last are the calls that wait,
-// in their order.
+// Invariant: holder is the running call, and only it accesses state, raw, version, saved, writes
+// and epoch. The shard's lock guards the other fields. first and last are the ends of the mailbox,
+// a FIFO list.
 type entity struct {
 	key     string
-	state   any    // nil: nothing yet, or raw has it
-	raw     []byte // the encoded state as it came from another node, until a call needs it
+	state   any    // nil if not loaded, or still encoded in raw
+	raw     []byte // the state as received in a handoff; decoded on first use
 	version uint64 // of the state in the store
-	saved   uint64 // hash of the state in the store, or else see writes
-	writes  writes
-	epoch   uint32  // reloads.epoch when the state came here
-	timers  *timers // nil: none
+	saved   uint64 // hash of the stored state; without a store, see writeTracker
+	writes  writeTracker
+	epoch   uint32  // reloader.epoch when the state was loaded
+	timers  *timers // nil if there are none
 
-	first, last *waiting
-	backlog     *backlog // not nil while calls wait
-	waits       int32
-	used        uint32   // when the last call ended, in seconds since the population's begin
-	busy        *Context // the call that has it; nil: none
+	first, last *waiter
+	backlog     *backlog // non-nil while calls are queued
+	queued      int32
+	lastUsed    uint32   // when the last call completed, in seconds since registry.start
+	holder      *Context // the running call, or nil
 }
 
-func (p *population) now() uint32 { return uint32(time.Since(p.began) / time.Second) }
+func (r *registry) now() uint32 { return uint32(time.Since(r.start) / time.Second) }
 
-// partOf returns the part that a call belongs to.
-func (p *population) partOf(about *rpc.Info) *part {
-	if !about.Failover {
-		return p.part(about.Partition)
+// shardOf returns the shard for a call. Takeover calls have separate shards.
+func (r *registry) shardOf(info *rpc.Info) *shard {
+	if !info.Failover {
+		return r.shard(info.Partition)
 	}
-	at, _ := p.takenOver.LoadOrStore(about.Partition, new(part))
-	return at.(*part)
+	sh, _ := r.takenOver.LoadOrStore(info.Partition, new(shard))
+	return sh.(*shard)
 }
 
-// part returns the entities of a partition.
-func (p *population) part(partition uint32) *part {
-	if at := p.parts[partition].Load(); at != nil {
-		return at
+// shard returns the shard of a partition, and creates it if necessary.
+func (r *registry) shard(partition uint32) *shard {
+	if sh := r.shards[partition].Load(); sh != nil {
+		return sh
 	}
-	p.parts[partition].CompareAndSwap(nil, new(part))
-	return p.parts[partition].Load()
+	r.shards[partition].CompareAndSwap(nil, new(shard))
+	return r.shards[partition].Load()
 }
 
-func (p *population) addLocked(at *part, e *entity) {
-	if at.all == nil {
-		at.all = make(map[string]*entity)
+func (r *registry) addLocked(sh *shard, e *entity) {
+	if sh.all == nil {
+		sh.all = make(map[string]*entity)
 	}
-	at.all[e.key] = e
-	p.active.Add(1)
+	sh.all[e.key] = e
+	r.active.Add(1)
 }
 
-func (p *population) removeLocked(at *part, e *entity) {
-	if at.all[e.key] == e {
-		delete(at.all, e.key)
-		p.active.Add(-1)
+func (r *registry) removeLocked(sh *shard, e *entity) {
+	if sh.all[e.key] == e {
+		delete(sh.all, e.key)
+		r.active.Add(-1)
 	}
 }

@@ -10,94 +10,95 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// reloadMethod is the name of the method that makes an entity load its state again, behind that of
-// its kind. The reply says whether only a node in the place of the owner has done so.
+// reloadMethod is appended to a kind's name to name the method that reloads an entity from the
+// store. It replies true if a fallback owner served it, in which case the owner was not reached.
 const reloadMethod = ".ReloadState"
 
-// An owner is told reloadPause after the change. If it does not answer within reloadPatience, it is
-// told again after the same pause, at most reloadTries times.
+// An owner is notified reloadDelay after a write. If it does not answer within reloadTimeout, the
+// notification is retried after the same delay, up to maxReloadAttempts times.
 const (
-	reloadPause    = 500 * time.Millisecond
-	reloadPatience = time.Second
-	reloadTries    = 100
+	reloadDelay       = 500 * time.Millisecond
+	reloadTimeout     = time.Second
+	maxReloadAttempts = 100
 )
 
-// reloads tells owners that their stored entities were changed in their place. Otherwise an owner
-// that was alive after all would show its former state until it saves.
+// reloader notifies owners that this node has written their stored entities during a takeover.
+// Otherwise an owner that was only unreachable would serve its stale cached state until its next
+// save.
 //
-// Invariant: keys has each key whose owner may not know yet, but for those that are being told. It
-// is nil while nobody tells.
-type reloads struct {
+// Invariant: keys holds every key whose owner still needs a notification, except those with one in
+// flight. It is nil exactly when notifyOwners is not running.
+type reloader struct {
 	method rpc.Method[struct{}, bool]
-	// epoch grows when a member has crashed. It may have had changes to tell of, so all states from
-	// before are loaded again. It stays 0 without a store.
+	// epoch is incremented when a member crashes. The member may have had notifications pending, so
+	// all states cached before then are reloaded. It stays 0 without a store.
 	epoch atomic.Uint32
 
 	mu   sync.Mutex
-	keys map[string]int // to how often that was tried
+	keys map[string]int // key → failed attempts
 }
 
-func (p *population) serveReload() {
-	p.reloads.method = rpc.NewMethod[struct{}, bool](p.name+reloadMethod, rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
-	p.reloads.method.Handle(p.host.node, func(ctx context.Context, _ *struct{}) (*bool, error) {
-		c, err := p.begin(ctx, nil) // at the end of the call, a state that was not kept leaves memory
+func (r *registry) serveReload() {
+	r.reloads.method = rpc.NewMethod[struct{}, bool](r.name+reloadMethod, rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
+	r.reloads.method.Handle(r.host.node, func(ctx context.Context, _ *struct{}) (*bool, error) {
+		c, err := r.begin(ctx, nil) // the call does not commit, so it drops the cached state
 		if c == nil || err != nil {
 			return nil, err
 		}
-		return &c.about.Failover, c.load()
+		return &c.info.Failover, c.load()
 	})
 }
 
-// dropDoubtful takes a stored state out of memory if a member has crashed since it came.
-func (p *population) dropDoubtful(e *entity) {
-	if epoch := p.reloads.epoch.Load(); e.epoch != epoch {
+// dropIfStale drops a cached state if a member has crashed since it was loaded.
+func (r *registry) dropIfStale(e *entity) {
+	if epoch := r.reloads.epoch.Load(); e.epoch != epoch {
 		e.state, e.raw, e.epoch = nil, nil, epoch
 	}
 }
 
-// passOn sees to it that the owner of a key notices that this node has changed the entity.
-func (p *population) passOn(key string) {
-	r := &p.reloads
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.keys == nil {
-		r.keys = make(map[string]int)
-		go p.tellOwners()
+// scheduleReload queues a notification to the owner of key that this node has written the entity.
+func (r *registry) scheduleReload(key string) {
+	rl := &r.reloads
+	rl.mu.Lock()
+	defer rl.mu.Unlock()
+	if rl.keys == nil {
+		rl.keys = make(map[string]int)
+		go r.notifyOwners()
 	}
-	r.keys[key] = 0
+	rl.keys[key] = 0
 }
 
-// tellOwners runs until all owners know.
-func (p *population) tellOwners() {
-	r := &p.reloads
+// notifyOwners sends the queued notifications until none are left or the node stops.
+func (r *registry) notifyOwners() {
+	rl := &r.reloads
 	for {
 		select {
-		case <-time.After(reloadPause):
-		case <-p.host.node.Done():
+		case <-time.After(reloadDelay):
+		case <-r.host.node.Done():
 			return
 		}
-		r.mu.Lock()
-		keys := r.keys
-		if r.keys = make(map[string]int); len(keys) == 0 {
-			r.keys = nil
+		rl.mu.Lock()
+		keys := rl.keys
+		if rl.keys = make(map[string]int); len(keys) == 0 {
+			rl.keys = nil
 		}
-		r.mu.Unlock()
+		rl.mu.Unlock()
 		if len(keys) == 0 {
 			return
 		}
 		var calls sync.WaitGroup
-		room := make(chan struct{}, atOnce)
-		for key, tries := range keys {
-			room <- struct{}{}
+		slots := make(chan struct{}, maxFanOut)
+		for key, attempts := range keys {
+			slots <- struct{}{}
 			calls.Go(func() {
-				defer func() { <-room }()
-				if tries == reloadTries || p.told(key) {
+				defer func() { <-slots }()
+				if attempts == maxReloadAttempts || r.notify(key) {
 					return
 				}
-				r.mu.Lock()
-				defer r.mu.Unlock()
-				if _, changed := r.keys[key]; !changed {
-					r.keys[key] = tries + 1
+				rl.mu.Lock()
+				defer rl.mu.Unlock()
+				if _, changed := rl.keys[key]; !changed {
+					rl.keys[key] = attempts + 1
 				}
 			})
 		}
@@ -105,8 +106,8 @@ func (p *population) tellOwners() {
 	}
 }
 
-// told reports whether the owner of a key has loaded the state again.
-func (p *population) told(key string) bool {
-	standing, err := p.reloads.method.Call(context.Background(), dispatch.OwnCalls{Caller: p.host.node}, nil, rpc.Key(key), rpc.Timeout(reloadPatience))
-	return err == nil && !*standing
+// notify asks the owner of key to reload the entity, and reports whether the owner itself did.
+func (r *registry) notify(key string) bool {
+	byFallback, err := r.reloads.method.Call(context.Background(), dispatch.IsolatedCaller{Caller: r.host.node}, nil, rpc.Key(key), rpc.Timeout(reloadTimeout))
+	return err == nil && !*byFallback
 }

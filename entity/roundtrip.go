@@ -9,26 +9,26 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// checkState returns an error, and reports it, if the state would not survive a move.
+// checkState logs and returns an error if the state changes when it is encoded and decoded.
 func (c *Context) checkState() error {
-	p, e := c.population, c.entity
-	err := p.guard(func() error {
+	r, e := c.registry, c.entity
+	err := r.guard(func() error {
 		raw, err := rpc.EncodeSorted(nil, e.state)
 		if err != nil {
 			return err
 		}
-		decoded, err := p.decode(raw)
+		decoded, err := r.decode(raw)
 		if err != nil {
 			return fmt.Errorf("it cannot be decoded: %w", err)
 		}
-		return stateDiff{}.compare(reflect.ValueOf(e.state), reflect.ValueOf(decoded), p.name)
+		return stateDiff{}.compare(reflect.ValueOf(e.state), reflect.ValueOf(decoded), r.name)
 	})
 	if err == nil {
 		return nil
 	}
-	fault := rpc.Errorf(rpc.Internal, "after %s, the state of %s %.128q would not survive a move: %s", c.about.Method, p.name, e.key, rpc.AsError(err).Message)
-	p.log.Error().Str("kind", p.name).Str("key", e.key).Str("error", fault.Message).Msg("the state of an entity would not survive a move")
-	if fail := p.host.node.Simulation().Hooks.TestFailer(); fail != nil {
+	fault := rpc.Errorf(rpc.Internal, "after %s, the state of %s %.128q would not survive a move: %s", c.info.Method, r.name, e.key, rpc.AsError(err).Message)
+	r.log.Error().Str("kind", r.name).Str("key", e.key).Str("error", fault.Message).Msg("entity state would not survive a handoff")
+	if fail := r.host.node.Simulation().Hooks.TestFailer(); fail != nil {
 		fail(fault)
 	}
 	return fault
@@ -43,14 +43,14 @@ type reference struct {
 	typ     reflect.Type
 }
 
-// compare returns an error that names the first difference that a handler could observe. It accepts
-// the losses that are harmless: nil for empty, the zone of a time, and the type of an error.
-// Types with their own marshaller are compared by encoded length only.
+// compare returns an error that names the first difference that a handler could observe. It ignores
+// harmless ones: nil versus empty, a time's zone, and an error's type. Types with a custom
+// marshaller are compared by encoded length only.
 func (seen stateDiff) compare(before, after reflect.Value, path string) error {
 	t := before.Type()
 	switch kind := t.Kind(); {
 	case kind == reflect.Interface:
-		return seen.compareHeld(before, after, path)
+		return seen.compareInterfaces(before, after, path)
 	case kind == reflect.Pointer:
 		if before.IsNil() || after.IsNil() {
 			return changed(before.IsNil() != after.IsNil(), path)
@@ -86,8 +86,8 @@ func (seen stateDiff) compare(before, after reflect.Value, path string) error {
 	return changed(!before.Equal(after) && before.Equal(before), path) // NaN differs from itself
 }
 
-// compareHeld compares the values in two interfaces.
-func (seen stateDiff) compareHeld(before, after reflect.Value, path string) error {
+// compareInterfaces compares the dynamic values of two interfaces.
+func (seen stateDiff) compareInterfaces(before, after reflect.Value, path string) error {
 	switch {
 	case before.IsNil() || after.IsNil() || before.Type() == reflect.TypeFor[error]():
 		return changed(before.IsNil() != after.IsNil(), path)
@@ -105,18 +105,19 @@ func (seen stateDiff) compareMaps(before, after reflect.Value, path string) erro
 		return err
 	}
 	for key, value := range before.Seq2() {
-		at, other := fmt.Sprintf("%s[%.40s]", path, fmt.Sprintf("%#v", key)), after.MapIndex(key)
+		entryPath, other := fmt.Sprintf("%s[%.40s]", path, fmt.Sprintf("%#v", key)), after.MapIndex(key)
 		if !other.IsValid() {
-			return fmt.Errorf("%s arrives under a different key", at)
+			return fmt.Errorf("%s arrives under a different key", entryPath)
 		}
-		if err := seen.compare(value, other, at); err != nil {
+		if err := seen.compare(value, other, entryPath); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// visit records a pointer or map. A second reference to it would arrive as a separate copy.
+// visit records a pointer or map, and fails on a second reference to it, which would be decoded as
+// a separate copy.
 func (seen stateDiff) visit(v reflect.Value, path string) error {
 	if v.Kind() == reflect.Pointer && v.Type().Elem().Size() == 0 { // all have the same address
 		return nil
@@ -129,7 +130,7 @@ func (seen stateDiff) visit(v reflect.Value, path string) error {
 	return nil
 }
 
-// sameEncodedLength compares two values of a type that encodes itself.
+// sameEncodedLength compares two values of a type with a custom marshaller.
 func sameEncodedLength(before, after reflect.Value) bool {
 	if t, ok := before.Interface().(time.Time); ok {
 		return t.Equal(after.Interface().(time.Time))

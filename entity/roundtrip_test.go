@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
@@ -45,7 +46,7 @@ var treeChanges = map[string]struct {
 }{
 	"parent pointer": {func(s *tree) { s.Root = &branch{}; s.Root.Kids = []*branch{{Parent: s.Root}} }, "contains itself, at Root.Kids[0].Parent.Kids[0]"},
 	"deep nesting": {func(s *tree) {
-		for range rpc.MaxDepth {
+		for range rpcspec.MaxDepth {
 			s.Root = &branch{Parent: s.Root}
 		}
 	}, "at Root.Parent.Parent"},
@@ -76,17 +77,17 @@ func treeMethod(opts ...entity.Option) (entity.Method[tree, string, bool], func(
 
 func TestCheckStateNamesTheField(t *testing.T) {
 	t.Parallel()
-	l := newLab(t)
+	h := newHarness(t)
 	m, serve := treeMethod(entity.CheckState(true))
-	l.extra = serve
-	n := l.start("a")
+	h.extra = serve
+	n := h.start("a")
 	for name, tc := range treeChanges {
 		_, err := m.Call(t.Context(), n, name, &name)
 		if tc.want == "" && err != nil || tc.want != "" && (rpc.CodeOf(err) != rpc.Internal || !strings.Contains(err.Error(), tc.want)) {
 			t.Errorf("%s: %v; want %q", name, err, tc.want)
 		}
 	}
-	if !strings.Contains(l.log.String(), "the state of an entity would not survive a move") {
+	if !strings.Contains(h.log.String(), "entity state would not survive a handoff") {
 		t.Error("nothing is logged")
 	}
 }
@@ -95,7 +96,7 @@ func TestCheckStateNamesTheField(t *testing.T) {
 func TestSimulatorChecksState(t *testing.T) {
 	m, serve := treeMethod()
 	var reported error
-	cfg := newLab(t).simulation(1)
+	cfg := newHarness(t).simulation(1)
 	cfg.Setup = func(_ int, n *node.Node) { serve(n) }
 	cfg.Node = func(_ int, cfg *node.Config) {
 		if cfg.Sim.Hooks.FailTest != nil {
@@ -112,29 +113,29 @@ func TestSimulatorChecksState(t *testing.T) {
 }
 
 func TestDeleteUndecodableStoredState(t *testing.T) {
-	l := newLab(t)
-	l.store = new(entity.Memory)
-	sim.Test(t, l.simulation(2), func(t *testing.T, c *sim.Cluster) {
+	h := newHarness(t)
+	h.store = new(entity.MemoryStore)
+	sim.Test(t, h.simulation(2), func(t *testing.T, c *sim.Cluster) {
 		client, err := c.Client(t.Context(), 0)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, key := range []string{"called", "never called"} {
-			if _, err := l.store.Save(t.Context(), "account", key, []byte("\xa5hello"), 0); err != nil {
+			if _, err := h.store.Save(t.Context(), "account", key, []byte("\xa5hello"), 0); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if _, err := l.add.Call(t.Context(), client, "called", new(1)); err == nil || !strings.Contains(err.Error(), "account.DeleteState deletes it") {
+		if _, err := h.add.Call(t.Context(), client, "called", new(1)); err == nil || !strings.Contains(err.Error(), "account.DeleteState deletes it") {
 			t.Errorf("before Delete: %v", err)
 		}
 		for _, key := range []string{"called", "never called", "absent"} {
-			if err := l.kind.Delete(t.Context(), client, key); err != nil {
+			if err := h.kind.Delete(t.Context(), client, key); err != nil {
 				t.Error(err)
 			}
-			if raw, _, _ := l.store.Load(t.Context(), "account", key); raw != nil {
+			if raw, _, _ := h.store.Load(t.Context(), "account", key); raw != nil {
 				t.Errorf("%s is still stored", key)
 			}
-			l.wants(t, c.Node(1), key, 0)
+			h.wantBalance(t, c.Node(1), key, 0)
 		}
 		guest := rpc.OnBehalf(rpc.Identity{Name: "guest", Role: rpc.RoleCall})
 		if _, err := rpc.NewMethod[struct{}, struct{}]("account.DeleteState").Call(t.Context(), c.Node(0), nil, rpc.Key("x"), guest); rpc.CodeOf(err) != rpc.PermissionDenied {
@@ -145,7 +146,7 @@ func TestDeleteUndecodableStoredState(t *testing.T) {
 
 func TestDeleteUndecodableMovedState(t *testing.T) {
 	m, serve := treeMethod(entity.CheckState(false))
-	cfg := newLab(t).simulation(2)
+	cfg := newHarness(t).simulation(2)
 	cfg.Setup = func(_ int, n *node.Node) { serve(n) }
 	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		change := func(from int, name string) error {

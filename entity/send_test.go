@@ -18,8 +18,8 @@ import (
 	"github.com/meshnode/meshnode/sim"
 )
 
-func (l *lab) hostOf(n *node.Node) *entity.Host {
-	host, _ := l.hosts.Load(n.Name())
+func (h *harness) hostOf(n *node.Node) *entity.Host {
+	host, _ := h.hosts.Load(n.Name())
 	return host.(weak.Pointer[entity.Host]).Value()
 }
 
@@ -57,7 +57,7 @@ func wantOrder(t *testing.T, m entity.Method[[]int, int, []int], c rpc.Caller, k
 
 func TestSendsKeepTheirOrder(t *testing.T) {
 	m, serve := appender()
-	cfg := newLab(t).simulation(2)
+	cfg := newHarness(t).simulation(2)
 	cfg.Setup = func(_ int, n *node.Node) { serve(n) }
 	cfg.Node = func(_ int, cfg *node.Config) { cfg.Interceptors.Server = []rpc.ServerInterceptor{delayEven} }
 	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
@@ -74,18 +74,18 @@ func TestSendsKeepTheirOrder(t *testing.T) {
 
 // Sends that wait at the new owner for their entity to arrive keep their order.
 func TestSendsKeepTheirOrderAtTheGate(t *testing.T) {
-	l := newLab(t)
+	h := newHarness(t)
 	var order []int
-	l.acts["slow"] = func(*entity.Context, *node.Node, *Account) (string, error) {
+	h.actions["slow"] = func(*entity.Context, *node.Node, *Account) (string, error) {
 		<-time.After(2 * time.Second)
 		return "", nil
 	}
 	for i := range 30 {
-		l.acts[fmt.Sprint(i)] = func(*entity.Context, *node.Node, *Account) (string, error) { order = append(order, i); return "", nil }
+		h.actions[fmt.Sprint(i)] = func(*entity.Context, *node.Node, *Account) (string, error) { order = append(order, i); return "", nil }
 	}
-	sim.Test(t, l.simulation(3), func(t *testing.T, c *sim.Cluster) {
-		key := l.funded(t, c.Node(2), 1)[0]
-		if err := l.do.Send(t.Context(), c.Node(2), key, new("slow")); err != nil {
+	sim.Test(t, h.simulation(3), func(t *testing.T, c *sim.Cluster) {
+		key := h.fundedKeys(t, c.Node(2), 1)[0]
+		if err := h.do.Send(t.Context(), c.Node(2), key, new("slow")); err != nil {
 			t.Fatal(err)
 		}
 		stopped, leaver := make(chan error), c.Node(2).Name()
@@ -99,11 +99,11 @@ func TestSendsKeepTheirOrderAtTheGate(t *testing.T) {
 			t.Fatal("the key has not begun to move")
 		}
 		for i := range 30 {
-			if err := l.do.Send(t.Context(), sender, key, new(fmt.Sprint(i))); err != nil {
+			if err := h.do.Send(t.Context(), sender, key, new(fmt.Sprint(i))); err != nil {
 				t.Error(err)
 			}
 		}
-		l.wants(t, sender, key, 5)
+		h.wantBalance(t, sender, key, 5)
 		if len(order) != 30 || !slices.IsSorted(order) {
 			t.Errorf("got %v; want 0 to 29 in order", order)
 		}
@@ -115,10 +115,10 @@ func TestSendsKeepTheirOrderAtTheGate(t *testing.T) {
 
 func TestNotificationsKeepTheirOrder(t *testing.T) {
 	t.Parallel()
-	l := newLab(t)
+	h := newHarness(t)
 	m, serve := appender()
-	l.extra = serve
-	n := l.start("a")
+	h.extra = serve
+	n := h.start("a")
 	conn, err := net.Dial("tcp", n.Addr().String())
 	if err != nil {
 		t.Fatal(err)
@@ -138,7 +138,7 @@ func TestNotificationsKeepTheirOrder(t *testing.T) {
 	if list, err := m.Call(t.Context(), n, "x", new(201)); err != nil || len(*list) != 202 || !slices.IsSorted(*list) {
 		t.Errorf("got %v, %v; want 0 to 201 in order", list, err)
 	}
-	testkit.Eventually(t, patience, "the malformed notification is counted", func() bool { return dropped(n) == 1 })
+	testkit.Eventually(t, timeout, "the malformed notification is counted", func() bool { return dropped(n) == 1 })
 }
 
 func dropped(nodes ...*node.Node) (total int) {
@@ -175,21 +175,21 @@ func TestDroppedSendsAreCounted(t *testing.T) {
 				continue
 			}
 			t.Run(fmt.Sprint(name, " from ", from), func(t *testing.T) {
-				l := newLab(t, tc.kind...)
+				h := newHarness(t, tc.kind...)
 				var executed atomic.Int64
-				l.acts["work"] = func(*entity.Context, *node.Node, *Account) (string, error) {
+				h.actions["work"] = func(*entity.Context, *node.Node, *Account) (string, error) {
 					executed.Add(1)
 					<-time.After(200 * time.Millisecond)
 					return "", rpc.Errorf(rpc.Internal, "an error of the handler is no drop")
 				}
-				cfg := l.simulation(2)
+				cfg := h.simulation(2)
 				if tc.config != nil {
 					cfg.Node = func(_ int, cfg *node.Config) { tc.config(cfg) }
 				}
 				sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
-					owner, other, key := c.Node(0), c.Node(1), l.funded(t, c.Node(0), 1)[0]
+					owner, other, key := c.Node(0), c.Node(1), h.fundedKeys(t, c.Node(0), 1)[0]
 					for range 100 {
-						if err := l.do.Send(t.Context(), c.Node(from), key, new("work")); err != nil {
+						if err := h.do.Send(t.Context(), c.Node(from), key, new("work")); err != nil {
 							t.Fatal(err)
 						}
 					}
@@ -200,10 +200,10 @@ func TestDroppedSendsAreCounted(t *testing.T) {
 					if got := dropped(owner, other); got == 0 || got+int(executed.Load()) != 100 {
 						t.Errorf("of 100 calls, %d were executed and %d dropped", executed.Load(), got)
 					}
-					if !slices.ContainsFunc(strings.Split(l.log.String(), "\n"), func(line string) bool {
+					if !slices.ContainsFunc(strings.Split(h.log.String(), "\n"), func(line string) bool {
 						return strings.Contains(line, "dropped a one-way call") && strings.Contains(line, "account.Do") && strings.Contains(line, tc.reason)
 					}) {
-						t.Errorf("the log does not say %q:\n%s", tc.reason, l.log.String())
+						t.Errorf("the log does not say %q:\n%s", tc.reason, h.log.String())
 					}
 				})
 			})
@@ -213,12 +213,12 @@ func TestDroppedSendsAreCounted(t *testing.T) {
 
 // A Send that arrives after its key has moved on is refused by the previous owner.
 func TestSendToPreviousOwnerIsCounted(t *testing.T) {
-	l := newLab(t)
-	sim.Test(t, l.simulation(3), func(t *testing.T, c *sim.Cluster) {
-		key := l.funded(t, c.Node(0), 1)[0]
-		l.wants(t, c.Node(1), key, 5)
+	h := newHarness(t)
+	sim.Test(t, h.simulation(3), func(t *testing.T, c *sim.Cluster) {
+		key := h.fundedKeys(t, c.Node(0), 1)[0]
+		h.wantBalance(t, c.Node(1), key, 5)
 		c.OneWay(1, 0).Latency(sim.Constant(300 * time.Millisecond))
-		if err := l.add.Send(t.Context(), c.Node(1), key, new(1)); err != nil {
+		if err := h.add.Send(t.Context(), c.Node(1), key, new(1)); err != nil {
 			t.Fatal(err)
 		}
 		c.Node(0).SetServing(false)
@@ -228,7 +228,7 @@ func TestSendToPreviousOwnerIsCounted(t *testing.T) {
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		if err := l.add.Send(ctx, c.Node(1), key, new(1)); err == nil || dropped(c.Node(1)) != 1 {
+		if err := h.add.Send(ctx, c.Node(1), key, new(1)); err == nil || dropped(c.Node(1)) != 1 {
 			t.Errorf("a canceled Send: %v, and %d dropped calls; want an error and 1", err, dropped(c.Node(1)))
 		}
 	})

@@ -23,22 +23,22 @@ import (
 	"github.com/meshnode/meshnode/sim"
 )
 
-// ledger has what the callers of a simulated cluster were told about counters.
+// ledger records the counter values that callers received in a simulated cluster.
 type ledger struct {
 	mu      sync.Mutex
-	told    map[string]map[int]bool // by key: the counts that calls have returned
+	acked    map[string]map[int]bool // by key: the counts that calls have returned
 	unknown map[string]int          // calls whose outcome is not known
 	calls   int
 }
 
 func newLedger() *ledger {
-	return &ledger{told: make(map[string]map[int]bool), unknown: make(map[string]int)}
+	return &ledger{acked: make(map[string]map[int]bool), unknown: make(map[string]int)}
 }
 
-// count makes a call and records its outcome. It returns what is wrong with it.
-func (l *ledger) count(ctx context.Context, lab *lab, n *node.Node, key string) string {
+// count makes a call and records its result. It returns a description of any violation.
+func (l *ledger) count(ctx context.Context, hs *harness, n *node.Node, key string) string {
 	one := 1
-	got, err := lab.add.Call(ctx, n, key, &one)
+	got, err := hs.add.Call(ctx, n, key, &one)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.calls++
@@ -49,18 +49,18 @@ func (l *ledger) count(ctx context.Context, lab *lab, n *node.Node, key string) 
 		l.unknown[key]++
 		return err.Error()
 	}
-	if l.told[key] == nil {
-		l.told[key] = make(map[int]bool)
+	if l.acked[key] == nil {
+		l.acked[key] = make(map[int]bool)
 	}
-	if l.told[key][got.Balance] {
+	if l.acked[key][got.Balance] {
 		return fmt.Sprintf("%s: two calls were the %dth", key, got.Balance)
 	}
-	l.told[key][got.Balance] = true
+	l.acked[key][got.Balance] = true
 	return ""
 }
 
-// callers makes calls from random nodes until stop is closed. bad gets what is wrong.
-func (l *ledger) callers(c *sim.Cluster, lab *lab, random func(int) int, stop <-chan struct{}, bad func(string)) *sync.WaitGroup {
+// callers makes calls from random nodes until stop is closed, and reports violations to bad.
+func (l *ledger) callers(c *sim.Cluster, hs *harness, random func(int) int, stop <-chan struct{}, bad func(string)) *sync.WaitGroup {
 	var all sync.WaitGroup
 	keys, pace := 50, testkit.Size(25*time.Millisecond, 5*time.Millisecond)
 	for i := range 4 {
@@ -75,7 +75,7 @@ func (l *ledger) callers(c *sim.Cluster, lab *lab, random func(int) int, stop <-
 				if n == nil {
 					continue
 				}
-				if why := l.count(context.Background(), lab, n, fmt.Sprintf("%d/%d", i, at%keys)); why != "" {
+				if why := l.count(context.Background(), hs, n, fmt.Sprintf("%d/%d", i, at%keys)); why != "" {
 					bad(why)
 				}
 			}
@@ -85,7 +85,7 @@ func (l *ledger) callers(c *sim.Cluster, lab *lab, random func(int) int, stop <-
 }
 
 // active returns the keys of the entities in the memory of a node. nil has none.
-func (l *lab) active(n *node.Node) []string {
+func (l *harness) active(n *node.Node) []string {
 	if n == nil {
 		return nil
 	}
@@ -93,23 +93,22 @@ func (l *lab) active(n *node.Node) []string {
 	return host.(weak.Pointer[entity.Host]).Value().Active("account")
 }
 
-// With a store, what a caller was told outlives crashes, frozen nodes and partitions, whatever else
-// fails.
-func TestStoredOutlivesCrashes(t *testing.T) { storedOutlivesCrashes(t, 0, 1) }
+// With a store, acknowledged writes survive crashes, paused nodes and network partitions.
+func TestStoredStateSurvivesCrashes(t *testing.T) { storedStateSurvivesCrashes(t, 0, 1) }
 
-func storedOutlivesCrashes(t *testing.T, first, end uint64) {
+func storedStateSurvivesCrashes(t *testing.T, first, end uint64) {
 	for seed := first; seed < end; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			lab := newLab(t)
-			lab.store = new(entity.Memory)
+			hs := newHarness(t)
+			hs.store = new(entity.MemoryStore)
 			cfg := sim.Config{
 				Nodes: 6, Seed: seed + 1, Profile: membership.Local, Table: router.Params{Partitions: 1 << 8},
-				Setup: func(_ int, n *node.Node) { lab.serve(n) },
+				Setup: func(_ int, n *node.Node) { hs.serve(n) },
 			}
 			sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 				random, l, stop := rand.New(rand.NewPCG(seed, 3)), newLedger(), make(chan struct{})
 				var failed atomic.Int64
-				callers := l.callers(c, lab, func(n int) int { return rand.IntN(2 * n) }, stop, func(why string) {
+				callers := l.callers(c, hs, func(n int) int { return rand.IntN(2 * n) }, stop, func(why string) {
 					if failed.Add(1); len(why) > 5 && why[len(why)-2:] == "th" {
 						t.Error(why)
 					}
@@ -151,17 +150,17 @@ func storedOutlivesCrashes(t *testing.T, first, end uint64) {
 				time.Sleep(10 * time.Second) // of virtual time: calls go on when all is well again
 				close(stop)
 				callers.Wait()
-				if keys := activeKeys(t, lab, c.Node(0)); len(keys) != len(slices.Compact(slices.Clone(keys))) {
+				if keys := activeKeys(t, hs, c.Node(0)); len(keys) != len(slices.Compact(slices.Clone(keys))) {
 					t.Errorf("some entity is active at two nodes: %v", keys)
 				}
-				for key, told := range l.told {
-					got, err := lab.add.Call(t.Context(), c.Node(0), key, new(int))
+				for key, acked := range l.acked {
+					got, err := hs.add.Call(t.Context(), c.Node(0), key, new(int))
 					if err != nil {
 						t.Errorf("%s: %v", key, err)
 						continue
 					}
-					if got.Balance < len(told) || got.Balance > len(told)+l.unknown[key] {
-						t.Errorf("%s: %d, after %d calls and %d of unknown outcome", key, got.Balance, len(told), l.unknown[key])
+					if got.Balance < len(acked) || got.Balance > len(acked)+l.unknown[key] {
+						t.Errorf("%s: %d, after %d calls and %d of unknown outcome", key, got.Balance, len(acked), l.unknown[key])
 					}
 				}
 				t.Logf("%d calls, %d failed", l.calls, failed.Load())
@@ -175,13 +174,13 @@ func ownedBy(n *node.Node, key string) bool {
 	return owner == n.Name()
 }
 
-// After a crash, entities of a kind with Takeovers serve at once, and keep what they do then.
-// Others wait until the members agree on the crash.
+// With Takeovers, entities are served right after a crash and keep those writes. Otherwise calls
+// wait until the owner is declared dead.
 func TestTakeovers(t *testing.T) {
 	for name, opts := range map[string][]entity.Option{"with": {entity.Takeovers()}, "without": nil} {
 		t.Run(name, func(t *testing.T) {
-			lab := newLab(t, opts...)
-			cfg := sim.Config{Nodes: 3, Seed: 1, Table: router.Params{Partitions: 1 << 8}, Profile: membership.Local, Setup: func(_ int, n *node.Node) { lab.serve(n) }}
+			hs := newHarness(t, opts...)
+			cfg := sim.Config{Nodes: 3, Seed: 1, Table: router.Params{Partitions: 1 << 8}, Profile: membership.Local, Setup: func(_ int, n *node.Node) { hs.serve(n) }}
 			sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 				key, amount := "0", 5
 				for i := 1; !ownedBy(c.Node(2), key); i++ {
@@ -190,7 +189,7 @@ func TestTakeovers(t *testing.T) {
 				var took time.Duration
 				for at, want := range []int{5, 5, 10} {
 					began := time.Now()
-					got, err := lab.add.Call(t.Context(), c.Node(0), key, &amount)
+					got, err := hs.add.Call(t.Context(), c.Node(0), key, &amount)
 					if err != nil || got.Balance != want {
 						t.Errorf("call %d: %v, %v; want %d", at, got, err, want)
 					}
@@ -212,39 +211,39 @@ func TestTakeovers(t *testing.T) {
 }
 
 // A timer whose method no node serves does not keep its entity in memory for ever.
-func TestTimerOfNoMethod(t *testing.T) {
-	lab := newLab(t, entity.Idle(time.Minute))
-	gone := entity.NewMethod[int, int](lab.kind, "Gone")
-	lab.acts["after"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
+func TestTimerOfUnknownMethodExpires(t *testing.T) {
+	hs := newHarness(t, entity.Idle(time.Minute))
+	gone := entity.NewMethod[int, int](hs.kind, "Gone")
+	hs.actions["after"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
 		return "", gone.After(ctx, time.Second, nil)
 	}
 	cfg := sim.Config{
-		Nodes: 1, Seed: 1, Table: router.Params{Partitions: 1 << 8}, Profile: membership.Local, Logger: zerolog.New(&lab.log),
-		Setup: func(_ int, n *node.Node) { lab.serve(n) },
+		Nodes: 1, Seed: 1, Table: router.Params{Partitions: 1 << 8}, Profile: membership.Local, Logger: zerolog.New(&hs.log),
+		Setup: func(_ int, n *node.Node) { hs.serve(n) },
 	}
 	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		what := "after"
-		if _, err := lab.do.Call(t.Context(), c.Node(0), "x", &what); err != nil {
+		if _, err := hs.do.Call(t.Context(), c.Node(0), "x", &what); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(9 * time.Minute)
-		if tries := strings.Count(lab.log.String(), "timer of an entity has failed"); len(lab.active(c.Node(0))) != 1 || tries > 20 {
-			t.Errorf("%d entities, after %d tries", len(lab.active(c.Node(0))), tries)
+		if tries := strings.Count(hs.log.String(), "entity timer failed"); len(hs.active(c.Node(0))) != 1 || tries > 20 {
+			t.Errorf("%d entities, after %d tries", len(hs.active(c.Node(0))), tries)
 		}
 		time.Sleep(5 * time.Minute)
-		if ended := strings.Count(lab.log.String(), "timer of an entity has ended"); len(lab.active(c.Node(0))) != 0 || ended != 1 {
-			t.Errorf("%d entities, %d timers have ended", len(lab.active(c.Node(0))), ended)
+		if ended := strings.Count(hs.log.String(), "entity timer dropped"); len(hs.active(c.Node(0))) != 0 || ended != 1 {
+			t.Errorf("%d entities, %d timers have ended", len(hs.active(c.Node(0))), ended)
 		}
 	})
 }
 
-// What the next owner has stored while the owner did not answer is seen at the owner, too, also by
-// calls that change nothing.
+// The owner sees writes that a fallback owner stored while it was unreachable, even in read-only
+// calls.
 func TestOwnerSeesTakeovers(t *testing.T) {
-	lab := newLab(t)
-	lab.store = new(entity.Memory)
-	lab.acts["read"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) { return fmt.Sprint(a.Balance), nil }
-	cfg := sim.Config{Nodes: 3, Seed: 1, Table: router.Params{Partitions: 1 << 8}, Profile: membership.LAN, Setup: func(_ int, n *node.Node) { lab.serve(n) }}
+	hs := newHarness(t)
+	hs.store = new(entity.MemoryStore)
+	hs.actions["read"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) { return fmt.Sprint(a.Balance), nil }
+	cfg := sim.Config{Nodes: 3, Seed: 1, Table: router.Params{Partitions: 1 << 8}, Profile: membership.LAN, Setup: func(_ int, n *node.Node) { hs.serve(n) }}
 	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		key, amount, read := "0", 5, "read"
 		for i := 1; !ownedBy(c.Node(2), key); i++ {
@@ -252,14 +251,14 @@ func TestOwnerSeesTakeovers(t *testing.T) {
 		}
 		add := func(want int) {
 			t.Helper()
-			if got, err := lab.add.Call(t.Context(), c.Node(0), key, &amount); err != nil || got.Balance != want {
+			if got, err := hs.add.Call(t.Context(), c.Node(0), key, &amount); err != nil || got.Balance != want {
 				t.Fatalf("%v, %v; want %d", got, err, want)
 			}
 		}
 		add(5)
 		c.Isolate(2)
 		for range 3 { // until the connection has broken
-			if _, err := lab.do.Call(t.Context(), c.Node(0), key, &read); err == nil {
+			if _, err := hs.do.Call(t.Context(), c.Node(0), key, &read); err == nil {
 				break
 			}
 		}
@@ -269,7 +268,7 @@ func TestOwnerSeesTakeovers(t *testing.T) {
 		}
 		c.Heal()
 		time.Sleep(10 * time.Second)
-		if got, err := lab.do.Call(t.Context(), c.Node(2), key, &read); err != nil || *got != "10" {
+		if got, err := hs.do.Call(t.Context(), c.Node(2), key, &read); err != nil || *got != "10" {
 			t.Errorf("%v, %v; want 10", *got, err)
 		}
 	})

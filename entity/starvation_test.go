@@ -17,57 +17,57 @@ import (
 )
 
 // withPair runs f on two nodes. The action "work" takes 20 ms.
-func withPair(t *testing.T, setup func(*lab), edit func(*node.Config), f func(t *testing.T, l *lab, a, b *node.Node)) {
+func withPair(t *testing.T, setup func(*harness), edit func(*node.Config), f func(t *testing.T, h *harness, a, b *node.Node)) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
-		l.partitions = 64
-		l.simulation(0) // defines the action "read"
-		l.acts["work"] = func(*entity.Context, *node.Node, *Account) (string, error) {
+		h := newHarness(t)
+		h.partitions = 64
+		h.simulation(0) // defines the action "read"
+		h.actions["work"] = func(*entity.Context, *node.Node, *Account) (string, error) {
 			time.Sleep(20 * time.Millisecond)
 			return "", nil
 		}
-		setup(l)
-		a, b := l.Start("a", edit), l.Start("b", edit)
-		l.Agree()
+		setup(h)
+		a, b := h.Start("a", edit), h.Start("b", edit)
+		h.Agree()
 		awaitMerged(t, a, b)
-		f(t, l, a, b)
+		f(t, h, a, b)
 	})
 }
 
-func (l *lab) wantHandoff(t *testing.T, from string, to *node.Node, keys []string) {
+func (h *harness) wantHandoff(t *testing.T, from string, to *node.Node, keys []string) {
 	t.Helper()
-	if err := l.Stop(from); err != nil {
+	if err := h.Stop(from); err != nil {
 		t.Error(err)
 	}
-	l.wantBalances(t, to, keys, 5)
+	h.wantBalances(t, to, keys, 5)
 }
 
 func TestHandoffWithSmallMessages(t *testing.T) {
-	withPair(t, func(*lab) {}, func(c *node.Config) { c.Limits.Transport.MaxBody = 64 << 10 }, func(t *testing.T, l *lab, a, b *node.Node) {
+	withPair(t, func(*harness) {}, func(c *node.Config) { c.Limits.Transport.MaxBody = 64 << 10 }, func(t *testing.T, h *harness, a, b *node.Node) {
 		random := rand.NewChaCha8([32]byte{})
-		l.acts["grow"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) {
+		h.actions["grow"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) {
 			incompressible := make([]byte, 1<<10)
 			_, err := random.Read(incompressible)
 			a.Log[string(incompressible)] = 1
 			return "", err
 		}
-		keys := l.funded(t, b, 200)
+		keys := h.fundedKeys(t, b, 200)
 		for _, key := range keys {
-			l.does(t, b, key, "grow")
+			h.act(t, b, key, "grow")
 		}
-		l.wantHandoff(t, "b", a, keys)
+		h.wantHandoff(t, "b", a, keys)
 	})
 }
 
 func TestHandoffPassesAFullConnection(t *testing.T) {
 	const limit = 16
 	hold := rpc.NewStream[int, int]("other.Hold")
-	withPair(t, func(l *lab) {
-		l.extra = func(n *node.Node) {
+	withPair(t, func(h *harness) {
+		h.extra = func(n *node.Node) {
 			hold.Handle(n, func(ctx context.Context, _ *rpc.ServerStream[int, int]) error { <-ctx.Done(); return nil })
 		}
-	}, func(c *node.Config) { c.Limits.Transport.MaxCalls = limit }, func(t *testing.T, l *lab, a, b *node.Node) {
-		keys := l.funded(t, b, 20)
+	}, func(c *node.Config) { c.Limits.Transport.MaxCalls = limit }, func(t *testing.T, h *harness, a, b *node.Node) {
+		keys := h.fundedKeys(t, b, 20)
 		for range limit {
 			s, err := hold.Open(t.Context(), b, rpc.Peer("a"))
 			if err != nil {
@@ -75,27 +75,27 @@ func TestHandoffPassesAFullConnection(t *testing.T) {
 			}
 			defer s.Close()
 		}
-		if err := l.Stop("b"); errors.Is(err, node.ErrStateLeft) { // the streams may outlast the drain
+		if err := h.Stop("b"); errors.Is(err, node.ErrStateLeft) { // the streams may outlast the drain
 			t.Error(err)
 		}
-		l.wantBalances(t, a, keys, 5)
+		h.wantBalances(t, a, keys, 5)
 	})
 }
 
-func TestStopWaitsForAMemberThatStandsBy(t *testing.T) {
-	withPair(t, func(*lab) {}, func(*node.Config) {}, func(t *testing.T, l *lab, a, b *node.Node) {
-		keys := l.funded(t, a, 20)
+func TestStopWaitsForStandbyMember(t *testing.T) {
+	withPair(t, func(*harness) {}, func(*node.Config) {}, func(t *testing.T, h *harness, a, b *node.Node) {
+		keys := h.fundedKeys(t, a, 20)
 		_ = b.SetServing(false)
 		time.AfterFunc(5*time.Second, func() { _ = b.SetServing(true) })
-		l.wantHandoff(t, "a", b, keys)
+		h.wantHandoff(t, "a", b, keys)
 	})
 }
 
 func TestLocalCallsDoNotKeepAPartitionFromMoving(t *testing.T) {
-	withPair(t, func(*lab) {}, func(*node.Config) {}, func(t *testing.T, l *lab, a, b *node.Node) {
-		target, callers := l.funded(t, b, 1)[0], l.funded(t, a, 3)
-		l.acts["outer"] = func(ctx *entity.Context, n *node.Node, _ *Account) (string, error) {
-			_, err := l.do.Call(ctx, n, target, new("work"))
+	withPair(t, func(*harness) {}, func(*node.Config) {}, func(t *testing.T, h *harness, a, b *node.Node) {
+		target, callers := h.fundedKeys(t, b, 1)[0], h.fundedKeys(t, a, 3)
+		h.actions["outer"] = func(ctx *entity.Context, n *node.Node, _ *Account) (string, error) {
+			_, err := h.do.Call(ctx, n, target, new("work"))
 			return "", err
 		}
 		_ = b.SetServing(false)
@@ -105,26 +105,26 @@ func TestLocalCallsDoNotKeepAPartitionFromMoving(t *testing.T) {
 		for _, key := range callers {
 			calls.Go(func() {
 				for range 100 {
-					l.does(t, a, key, "outer")
+					h.act(t, a, key, "outer")
 				}
 			})
 		}
 		<-time.After(time.Second)
 		_ = b.SetServing(true)
 		<-time.After(500 * time.Millisecond)
-		if _, err := l.do.Call(t.Context(), b, target, new("read"), rpc.Timeout(time.Second)); err != nil {
+		if _, err := h.do.Call(t.Context(), b, target, new("read"), rpc.Timeout(time.Second)); err != nil {
 			t.Error(err)
 		}
 	})
 }
 
-func TestBlockedExportSparesItsBatch(t *testing.T) {
+func TestBlockedExportDoesNotBlockBatch(t *testing.T) {
 	var exports, imports atomic.Int64
 	var release chan struct{}
-	withPair(t, func(l *lab) {
+	withPair(t, func(h *harness) {
 		release = make(chan struct{})
 		exports.Store(100) // not armed
-		l.extra = func(n *node.Node) {
+		h.extra = func(n *node.Node) {
 			_ = n.HandOver("raw", node.Handover{
 				Export: func(uint32, io.Writer) error {
 					if exports.Add(1) == 20 {
@@ -136,12 +136,12 @@ func TestBlockedExportSparesItsBatch(t *testing.T) {
 			})
 			rpc.NewMethod[int, int]("raw.Nothing").Handle(n, func(context.Context, *int) (*int, error) { return nil, nil })
 		}
-	}, func(*node.Config) {}, func(t *testing.T, l *lab, _, b *node.Node) {
+	}, func(*node.Config) {}, func(t *testing.T, h *harness, _, b *node.Node) {
 		defer close(release)
 		owned := len(b.TableOf("raw").Owned("b"))
 		exports.Store(0)
 		imports.Store(0)
-		if err := l.Stop("b"); !errors.Is(err, node.ErrStateLeft) || int(imports.Load()) < owned-1 {
+		if err := h.Stop("b"); !errors.Is(err, node.ErrStateLeft) || int(imports.Load()) < owned-1 {
 			t.Errorf("%d of %d partitions arrived, and Stop returned %v", imports.Load(), owned, err)
 		}
 	})

@@ -50,8 +50,8 @@ type (
 func (labeled[T]) MarshalBinary() ([]byte, error) { return nil, nil }
 func (level) MarshalText() ([]byte, error)        { return []byte("low"), nil }
 
-// refusal returns why a state cannot have a field of type T, or "".
-func refusal[T any]() (why string) {
+// rejection returns why a state cannot have a field of type T, or "".
+func rejection[T any]() (why string) {
 	defer func() { why, _ = recover().(string) }()
 	entity.New[struct{ F T }]("a")
 	return ""
@@ -59,23 +59,23 @@ func refusal[T any]() (why string) {
 
 func TestStatesThatWouldLoseData(t *testing.T) {
 	for i, c := range []struct{ got, want string }{
-		{refusal[atomic.Int64](), "a.F.v is not exported"},
-		{refusal[stamp](), "a.F.wall is not exported"},
-		{refusal[map[stamp]int](), "a.F[key].wall is not exported"},
-		{refusal[struct{ *base }](), "a.F.base is not exported"},
-		{refusal[[]event](), "embedded time.Time"},
-		{refusal[endpoint](), "embedded netip.Addr"},
-		{refusal[struct{ *big.Int }](), "embedded *big.Int"},
-		{refusal[shadowed](), "a.F.base.N and a.F.N have one name"},
-		{refusal[tagged](), "a.F.S.wall is not exported"},
-		{refusal[level](), "no method that decodes it"},
-		{refusal[locked](), ""},
-		{refusal[labeled[string]](), ""},
-		{refusal[struct{ base }](), ""},
-		{refusal[struct{ time.Time }](), ""},
-		{refusal[map[netip.Addr]*big.Int](), ""},
-		{refusal[map[string]struct{}](), ""},
-		{refusal[sync.Mutex](), ""},
+		{rejection[atomic.Int64](), "a.F.v is not exported"},
+		{rejection[stamp](), "a.F.wall is not exported"},
+		{rejection[map[stamp]int](), "a.F[key].wall is not exported"},
+		{rejection[struct{ *base }](), "a.F.base is not exported"},
+		{rejection[[]event](), "embedded time.Time"},
+		{rejection[endpoint](), "embedded netip.Addr"},
+		{rejection[struct{ *big.Int }](), "embedded *big.Int"},
+		{rejection[shadowed](), "a.F.base.N and a.F.N have one name"},
+		{rejection[tagged](), "a.F.S.wall is not exported"},
+		{rejection[level](), "no method that decodes it"},
+		{rejection[locked](), ""},
+		{rejection[labeled[string]](), ""},
+		{rejection[struct{ base }](), ""},
+		{rejection[struct{ time.Time }](), ""},
+		{rejection[map[netip.Addr]*big.Int](), ""},
+		{rejection[map[string]struct{}](), ""},
+		{rejection[sync.Mutex](), ""},
 	} {
 		if !strings.Contains(c.got, c.want) || c.want == "" && c.got != "" {
 			t.Errorf("%d: %q; want %q", i, c.got, c.want)
@@ -86,11 +86,11 @@ func TestStatesThatWouldLoseData(t *testing.T) {
 // An entity may keep the bytes of a request, and sets timers for its own kind only.
 func TestStateKeepsRawRequests(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		h := newHarness(t)
 		swap := entity.NewMethod[[]byte, string](entity.New[[]byte]("blob"), "Swap")
-		l.extra = func(*node.Node) {
-			swap.Handle(l.host, func(ctx *entity.Context, state, req *[]byte) (*string, error) {
-				if err := l.add.After(ctx, 0, nil); rpc.CodeOf(err) != rpc.InvalidArgument {
+		h.extra = func(*node.Node) {
+			swap.Handle(h.host, func(ctx *entity.Context, state, req *[]byte) (*string, error) {
+				if err := h.add.After(ctx, 0, nil); rpc.CodeOf(err) != rpc.InvalidArgument {
 					t.Errorf("a timer of another kind: %v", err)
 				}
 				before := string(*state)
@@ -98,7 +98,7 @@ func TestStateKeepsRawRequests(t *testing.T) {
 				return &before, nil
 			})
 		}
-		a := l.start("a")
+		a := h.start("a")
 		for i := range 20 {
 			key := fmt.Sprint("key ", i%10)
 			got, err := swap.Call(t.Context(), a, key, new([]byte(key)))
@@ -120,7 +120,7 @@ func (c circular) Unwrap() []error { return []error{c} }
 
 // failingStore cannot be compared, and saves nothing.
 type failingStore struct {
-	*entity.Memory
+	*entity.MemoryStore
 	fail func() error
 }
 
@@ -130,19 +130,19 @@ func (s failingStore) Save(context.Context, string, string, []byte, uint64) (uin
 
 func TestStoreErrorThatWrapsItself(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
-		l.store = failingStore{&entity.Memory{}, func() error { return circular{} }}
-		if _, err := l.add.Call(t.Context(), l.start("a"), "k", new(1)); rpc.CodeOf(err) != rpc.Unavailable {
+		h := newHarness(t)
+		h.store = failingStore{&entity.MemoryStore{}, func() error { return circular{} }}
+		if _, err := h.add.Call(t.Context(), h.start("a"), "k", new(1)); rpc.CodeOf(err) != rpc.Unavailable {
 			t.Error(err)
 		}
 	})
 }
 
-// A call that names a timer which has ended succeeds without its handler. Clients may not.
-func TestClientIsNoTimer(t *testing.T) {
+// A call from a canceled timer succeeds without running the handler. Clients cannot pose as timers.
+func TestClientCannotPoseAsTimer(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
-		_, err := l.add.Call(t.Context(), l.start("a"), "k", new(1), rpc.OnBehalf(rpc.Identity{}), rpc.WithMetadata("mesh-entity-timer", "x"))
+		h := newHarness(t)
+		_, err := h.add.Call(t.Context(), h.start("a"), "k", new(1), rpc.OnBehalf(rpc.Identity{}), rpc.WithMetadata("mesh-entity-timer", "x"))
 		if rpc.CodeOf(err) != rpc.PermissionDenied {
 			t.Error(err)
 		}

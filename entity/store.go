@@ -6,27 +6,25 @@ import (
 	"sync"
 )
 
-// Store keeps the states of entities outside the memory of their nodes. The states of all nodes
-// must be in one place, such as a database. Its methods are called from many goroutines, but for
-// one entity from one at a time.
+// Store persists the states of entities. All nodes must share the same storage, such as a database.
+// Its methods are called concurrently, but not for the same entity on one node.
 type Store interface {
-	// Load returns the state that was saved last, and its version. For an entity that was never
-	// saved, both are zero. For one that was forgotten, the state is nil.
+	// Load returns the last saved state and its version. Both are zero for an entity that was never
+	// saved. The state is nil for a deleted entity.
 	Load(ctx context.Context, kind, key string) (state []byte, version uint64, err error)
-	// Save replaces the state of an entity and returns the version of the new one. If the stored
-	// state has another version than the given one, Save changes nothing and returns ErrConflict.
-	// Another node has then served the key meanwhile. Version 0 means that there is no state yet. A
-	// nil state removes the entity, and next is not used. An entity must never have the same
-	// version twice, not even after it was removed.
+	// Save replaces an entity's state if its stored version equals version, and returns the new
+	// version. Otherwise another node has written the entity, and Save must change nothing and
+	// return ErrConflict. Version 0 means that there is no state yet. A nil state deletes the
+	// entity, and next is ignored. An entity's versions must never repeat, even after a deletion.
 	Save(ctx context.Context, kind, key string, state []byte, version uint64) (next uint64, err error)
 }
 
-// ErrConflict means that the stored state is not the one that was to be replaced.
+// ErrConflict is returned by Store.Save if the stored version is not the expected one.
 var ErrConflict = errors.New("entity: the stored state has another version")
 
-// Memory is a Store in the memory of one process. It is for tests, where it outlives the nodes that
-// share it. The zero value is ready.
-type Memory struct {
+// MemoryStore is an in-memory Store for tests, in which several nodes share it. The zero value is
+// ready to use.
+type MemoryStore struct {
 	mu     sync.Mutex
 	states map[[2]string]stored
 	last   uint64 // version
@@ -38,7 +36,7 @@ type stored struct {
 }
 
 // Load implements Store.
-func (m *Memory) Load(_ context.Context, kind, key string) ([]byte, uint64, error) {
+func (m *MemoryStore) Load(_ context.Context, kind, key string) ([]byte, uint64, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s := m.states[[2]string{kind, key}]
@@ -46,7 +44,7 @@ func (m *Memory) Load(_ context.Context, kind, key string) ([]byte, uint64, erro
 }
 
 // Save implements Store.
-func (m *Memory) Save(_ context.Context, kind, key string, state []byte, version uint64) (uint64, error) {
+func (m *MemoryStore) Save(_ context.Context, kind, key string, state []byte, version uint64) (uint64, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	id := [2]string{kind, key}

@@ -6,149 +6,149 @@ import (
 )
 
 const (
-	// standingFor is how long an entity of a takeover stays without a call. If its owner had
-	// crashed, the members would have agreed on that by then.
-	standingFor = 2 * time.Minute
-	// memoryShort is the share of the runtime's memory limit from which live objects are too many.
-	memoryShort = 0.8
+	// takeoverTTL is how long an idle entity from a takeover is kept. A crashed owner would have
+	// been declared dead by then.
+	takeoverTTL = 2 * time.Minute
+	// memoryThreshold is the fraction of GOMEMLIMIT at which the live heap triggers eviction.
+	memoryThreshold = 0.8
 )
 
-// sweep removes entities from memory that need not be there, until the node has stopped.
-func (p *population) sweep() {
+// sweep periodically evicts entities, until the node stops.
+func (r *registry) sweep() {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	var memory memoryWatch
 	for ticks := 1; ; ticks++ {
 		select {
 		case <-tick.C:
-		case <-p.host.node.Done():
+		case <-r.host.node.Done():
 			return
 		}
-		p.sweepStanding()
-		if p.idle > 0 && ticks%max(int(p.idle/4/time.Second), 1) == 0 {
-			p.passivate(p.idleFor(p.idle))
+		r.sweepTakeovers()
+		if r.idle > 0 && ticks%max(int(r.idle/4/time.Second), 1) == 0 {
+			r.passivate(r.idleFor(r.idle))
 		}
-		if p.store == nil {
+		if r.store == nil {
 			continue
 		}
-		if memory.short() {
-			p.passivate(p.idlerThanMean())
+		if memory.underPressure() {
+			r.passivate(r.idlerThanMean())
 		}
 	}
 }
 
-// allParts iterates over the parts that exist, also those of takeovers.
-func (p *population) allParts(yield func(*part) bool) {
-	for i := range p.parts {
-		if at := p.parts[i].Load(); at != nil && !yield(at) {
+// allShards iterates over the existing shards, including those of takeovers.
+func (r *registry) allShards(yield func(*shard) bool) {
+	for i := range r.shards {
+		if sh := r.shards[i].Load(); sh != nil && !yield(sh) {
 			return
 		}
 	}
-	p.takenOver.Range(func(_, at any) bool { return yield(at.(*part)) })
+	r.takenOver.Range(func(_, sh any) bool { return yield(sh.(*shard)) })
 }
 
-// each calls f for the entities of a part, with its lock held.
-func (at *part) each(f func(*entity)) {
-	at.mu.Lock()
-	defer at.mu.Unlock()
-	for _, e := range at.all {
+// each calls f for every entity of the shard, with its lock held.
+func (sh *shard) each(f func(*entity)) {
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	for _, e := range sh.all {
 		f(e)
 	}
 }
 
 // idleFor returns a function that reports whether an entity has had no call for at least d.
-func (p *population) idleFor(d time.Duration) func(*entity) bool {
-	since := time.Since(p.began) - d
-	return func(e *entity) bool { return e.busy == nil && time.Duration(e.used+1)*time.Second <= since } // used is rounded down
+func (r *registry) idleFor(d time.Duration) func(*entity) bool {
+	since := time.Since(r.start) - d
+	return func(e *entity) bool { return e.holder == nil && time.Duration(e.lastUsed+1)*time.Second <= since } // lastUsed is rounded down
 }
 
-// idlerThanMean returns a function that reports whether an entity has had no call for at least as
-// long as entities have on average.
-func (p *population) idlerThanMean() func(*entity) bool {
-	var sum, count uint64
-	for at := range p.allParts {
-		at.each(func(e *entity) {
+// idlerThanMean returns a function that reports whether an entity has been idle at least as long as
+// the average.
+func (r *registry) idlerThanMean() func(*entity) bool {
+	var total, count uint64
+	for sh := range r.allShards {
+		sh.each(func(e *entity) {
 			if e.timers == nil {
-				sum, count = sum+uint64(e.used), count+1
+				total, count = total+uint64(e.lastUsed), count+1
 			}
 		})
 	}
-	return func(e *entity) bool { return e.busy == nil && uint64(e.used)*count <= sum }
+	return func(e *entity) bool { return e.holder == nil && uint64(e.lastUsed)*count <= total }
 }
 
-// passivate removes the idle entities that wait for no timer.
-func (p *population) passivate(idle func(*entity) bool) {
-	for at := range p.allParts {
-		at.each(func(e *entity) {
+// passivate evicts the entities that match idle and have no timers.
+func (r *registry) passivate(idle func(*entity) bool) {
+	for sh := range r.allShards {
+		sh.each(func(e *entity) {
 			if idle(e) && e.timers == nil {
-				p.removeLocked(at, e)
-				p.passed.Add(1)
+				r.removeLocked(sh, e)
+				r.passivated.Add(1)
 			}
 		})
 	}
 }
 
-// sweepStanding removes what is left of takeovers whose owner was alive after all. A later crash of
-// that owner would bring it back.
-func (p *population) sweepStanding() {
-	over := p.idleFor(standingFor)
-	for _, takenOver := range p.takenOver.Range {
-		at := takenOver.(*part)
-		at.each(func(e *entity) {
-			if !over(e) {
+// sweepTakeovers removes the entities left from takeovers whose owner turned out to be alive. A
+// later crash of that owner would otherwise revive their stale state.
+func (r *registry) sweepTakeovers() {
+	expired := r.idleFor(takeoverTTL)
+	for _, takenOver := range r.takenOver.Range {
+		sh := takenOver.(*shard)
+		sh.each(func(e *entity) {
+			if !expired(e) {
 				return
 			}
 			if e.timers != nil {
-				log := p.host.node.Logger()
-				log.Warn().Str("kind", p.name).Str("key", e.key).Msg("timers that were set during a takeover are lost, because the owner was alive")
+				log := r.host.node.Logger()
+				log.Warn().Str("kind", r.name).Str("key", e.key).Msg("entity timers set during a takeover dropped: the owner is alive")
 			}
 			e.timers.stop()
-			p.removeLocked(at, e)
+			r.removeLocked(sh, e)
 		})
 	}
 }
 
 // memoryWatch notices when the process nears its memory limit (GOMEMLIMIT).
 type memoryWatch struct {
-	next uint64 // the first garbage collection that shows the effect of the last report
+	next uint64 // the first GC cycle that reflects the last eviction
 }
 
-// short reports whether live objects take too much of the limit.
-func (w *memoryWatch) short() bool {
+// underPressure reports whether the live heap exceeds memoryThreshold.
+func (w *memoryWatch) underPressure() bool {
 	s := []metrics.Sample{{Name: "/gc/cycles/total:gc-cycles"}, {Name: "/gc/heap/live:bytes"}, {Name: "/gc/gomemlimit:bytes"}}
 	metrics.Read(s)
 	cycles, live, limit := s[0].Value.Uint64(), s[1].Value.Uint64(), s[2].Value.Uint64()
-	if cycles < w.next || float64(live) < memoryShort*float64(limit) {
+	if cycles < w.next || float64(live) < memoryThreshold*float64(limit) {
 		return false
 	}
-	w.next = cycles + 2 // one may be under way
+	w.next = cycles + 2 // a cycle may already be in progress
 	return true
 }
 
-// displaceLocked removes an idle entity from memory to make room for another, if a store has it. It
-// takes the one of a few that was idle for longest. The caller holds the lock of its own part.
-func (p *population) displaceLocked(own *part) bool {
-	if p.store == nil {
+// evictOneLocked makes room for a new entity of a kind with a store. It evicts the least recently
+// used idle entity of the first shard that has one, and reports success. The caller holds own.mu.
+func (r *registry) evictOneLocked(own *shard) bool {
+	if r.store == nil {
 		return false
 	}
-	start := int(p.created.Load()) % len(p.parts)
-	for i := range p.parts {
-		at := p.parts[(start+i)%len(p.parts)].Load()
-		if at == nil || at != own && !at.mu.TryLock() { // whoever holds it may want to displace one here
+	start := int(r.created.Load()) % len(r.shards)
+	for i := range r.shards {
+		sh := r.shards[(start+i)%len(r.shards)].Load()
+		if sh == nil || sh != own && !sh.mu.TryLock() { // Lock could deadlock with another eviction
 			continue
 		}
 		var idlest *entity
-		for _, e := range at.all {
-			if e.busy == nil && e.timers == nil && (idlest == nil || e.used < idlest.used) {
+		for _, e := range sh.all {
+			if e.holder == nil && e.timers == nil && (idlest == nil || e.lastUsed < idlest.lastUsed) {
 				idlest = e
 			}
 		}
 		if idlest != nil {
-			p.removeLocked(at, idlest)
-			p.passed.Add(1)
+			r.removeLocked(sh, idlest)
+			r.passivated.Add(1)
 		}
-		if at != own {
-			at.mu.Unlock()
+		if sh != own {
+			sh.mu.Unlock()
 		}
 		if idlest != nil {
 			return true

@@ -10,89 +10,92 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// timerMetadata says which timer makes a call.
+// timerMetadata is the metadata key for the id of the timer that makes a call.
 const timerMetadata = "mesh-entity-timer"
 
-// timers are the calls that an entity has asked for. They move with it. nil stands for none.
+// timers holds an entity's pending timers, which move with it. A nil *timers is empty.
 //
-// Invariant: a timer is in the list until its call has ended. So it is called once, even if it is
-// due while the entity moves, or while the store is down.
+// Invariant: a timer stays in the list until its call has completed. So it runs once, even if it is
+// due during a handoff or while the store is down.
 type timers struct{ list []*timer }
 
 type timer struct {
-	movedTimer
-	alarm *time.Timer // nil: not started
+	timerRecord
+	alarm *time.Timer // nil until started
 }
 
-// After calls the method on the entity itself after some time, with req, unless Cancel or Forget
-// comes first. It replaces an earlier After of the same method. The call moves with the entity. It
-// is lost if the entity's process crashes, also if the kind has a store. It is lost as well if it
-// was set during a takeover, and the owner comes back. An entity that waits for such a call stays
-// in memory. After fails if the method is of another kind, or req cannot be encoded. It fails with
-// ResourceExhausted if req is longer than the node accepts (node.Node.MaxBody).
+// After sets a timer that calls the method with req on the current entity after d, unless Cancel or
+// Forget comes first. It replaces the method's earlier timer. An entity with a timer is not
+// evicted.
+//
+// Timers move with their entity, but are not persisted: they are lost if the process crashes, even
+// with a store. A timer set during a takeover is lost if the owner returns.
+//
+// After fails if the method belongs to another kind or req cannot be encoded, and with
+// ResourceExhausted if req exceeds the node's body limit.
 func (m Method[S, Req, Reply]) After(ctx *Context, d time.Duration, req *Req) error {
-	if m.kind != ctx.population.kind {
-		return rpc.Errorf(rpc.InvalidArgument, "%s is not a method of %s: an entity sets timers for itself only", m.Name(), ctx.population.name)
+	if m.kind != ctx.registry.kind {
+		return rpc.Errorf(rpc.InvalidArgument, "%s is not a method of %s: an entity sets timers for itself only", m.Name(), ctx.registry.name)
 	}
 	if req == nil {
 		req = new(Req)
 	}
-	body, err := m.rpc.Spec().EncodeRequest(nil, req, ctx.population.host.node.MaxBody())
+	body, err := m.rpc.Spec().Internal.Request.Encode(nil, req, ctx.registry.host.node.MaxBody())
 	if err != nil {
 		return err
 	}
 	due := time.Now().Add(d)
-	ctx.timers = append(ctx.timers, timerChange{m.Name(), &timer{movedTimer: movedTimer{
+	ctx.timers = append(ctx.timers, timerChange{m.Name(), &timer{timerRecord: timerRecord{
 		ID: m.Name() + "@" + strconv.FormatInt(due.UnixNano(), 36), Method: m.Name(), Body: body, Due: due,
 	}}})
 	return nil
 }
 
-// Cancel ends an After of the method.
+// Cancel cancels the current entity's timer for the method.
 func (m Method[S, Req, Reply]) Cancel(ctx *Context) {
 	ctx.timers = append(ctx.timers, timerChange{m.Name(), nil})
 }
 
-// timerChange is an After or a Cancel of a call. It counts when the call has succeeded, like its
-// changes of the state.
+// timerChange is a buffered After or Cancel. It is applied or rolled back together with the call's
+// changes to the state.
 type timerChange struct {
 	method string
-	timer  *timer // nil: Cancel
+	timer  *timer // nil for Cancel
 }
 
-// applyTimers makes the changes of a call's timers.
+// applyTimers applies the call's buffered timer changes.
 func (c *Context) applyTimers() {
 	if len(c.timers) == 0 {
 		return
 	}
-	c.at.mu.Lock()
-	defer c.at.mu.Unlock()
+	c.sh.mu.Lock()
+	defer c.sh.mu.Unlock()
 	e := c.entity
-	c.population.noteWrite(&e.writes)
+	c.registry.noteWrite(&e.writes)
 	for _, change := range c.timers {
 		e.timers = e.timers.without(change.method)
 		if change.timer != nil {
 			e.timers = e.timers.with(change.timer)
-			change.timer.start(c.population, e.key)
+			change.timer.start(c.registry, e.key)
 		}
 	}
 }
 
-// start sets the alarm of a timer. The caller holds the lock of the entity's part.
-func (t *timer) start(p *population, key string) {
+// start arms the timer. The caller holds the lock of the entity's shard.
+func (t *timer) start(r *registry, key string) {
 	if t.alarm != nil { // it was set during a takeover
 		t.alarm.Stop()
 	}
-	alive := weak.Make(p) // an alarm must not keep a node in memory that has stopped
+	ref := weak.Make(r) // a pending timer must not keep a stopped node in memory
 	t.alarm = time.AfterFunc(time.Until(t.Due), func() {
-		if p := alive.Value(); p != nil {
-			p.ring(key, t)
+		if r := ref.Value(); r != nil {
+			r.fire(key, t)
 		}
 	})
 }
 
-// ring makes the call of a timer, and tries again if that was not executed.
-func (p *population) ring(key string, t *timer) {
+// fire makes a timer's call, and retries if it fails while the timer is still pending.
+func (r *registry) fire(key string, t *timer) {
 	spec, err := rpc.Untyped(t.Method)
 	if err != nil {
 		return
@@ -100,41 +103,41 @@ func (p *population) ring(key string, t *timer) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	body := t.Body
-	err = dispatch.OwnCalls{Caller: p.host.node}.Invoke(ctx, &rpc.Call{
+	err = dispatch.IsolatedCaller{Caller: r.host.node}.Invoke(ctx, &rpc.Call{
 		Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: key}, Req: &body, Metadata: rpc.Metadata{timerMetadata: t.ID},
 	})
 	if err == nil {
 		return
 	}
 	select {
-	case <-p.host.node.Done():
+	case <-r.host.node.Done():
 		return
 	default:
 	}
-	at, late, log := p.part(p.host.node.Table().Partition(key)), time.Since(t.Due), p.host.node.Logger()
-	at.mu.Lock()
-	e := at.all[key]
-	waits := e != nil && e.timers.find(t.ID) != nil
-	if waits && late > goneAfter && rpc.CodeOf(err) == rpc.Unimplemented {
+	sh, late, log := r.shard(r.host.node.Table().Partition(key)), time.Since(t.Due), r.host.node.Logger()
+	sh.mu.Lock()
+	e := sh.all[key]
+	pending := e != nil && e.timers.find(t.ID) != nil
+	if pending && late > timerExpiry && rpc.CodeOf(err) == rpc.Unimplemented {
 		e.timers = e.timers.without(t.Method)
-		at.mu.Unlock()
-		log.Error().Err(err).Str("method", t.Method).Str("key", key).Msg("the timer of an entity has ended, because no node serves its method any more")
+		sh.mu.Unlock()
+		log.Error().Err(err).Str("method", t.Method).Str("key", key).Msg("entity timer dropped: its method is no longer registered")
 		return
 	}
-	at.mu.Unlock()
-	log.Warn().Err(err).Str("method", t.Method).Str("key", key).Bool("again", waits).Msg("the timer of an entity has failed")
-	if waits {
-		time.AfterFunc(min(max(late, minTimerPause), maxTimerPause), func() { p.ring(key, t) })
+	sh.mu.Unlock()
+	log.Warn().Err(err).Str("method", t.Method).Str("key", key).Bool("again", pending).Msg("entity timer failed")
+	if pending {
+		time.AfterFunc(min(max(late, minTimerBackoff), maxTimerBackoff), func() { r.fire(key, t) })
 	}
 }
 
-// A timer that has failed without having run its handler waits as long as it is late, within these
-// bounds. goneAfter is how late it must be to end if the node does not know its method. Until then
-// the entity may move to a node that does, as during an update of the program.
+// A failed timer is retried after a delay equal to its lateness, within these bounds. If its method
+// is not registered, it is dropped once it is timerExpiry late. Until then the entity may move to a
+// node that has the method, as in a rolling upgrade.
 const (
-	minTimerPause = time.Second
-	maxTimerPause = time.Minute
-	goneAfter     = 10 * time.Minute
+	minTimerBackoff = time.Second
+	maxTimerBackoff = time.Minute
+	timerExpiry     = 10 * time.Minute
 )
 
 // find returns the timer with an ID, or nil.
@@ -149,25 +152,25 @@ func (ts *timers) find(id string) *timer {
 	return nil
 }
 
-// hasTimer reports whether an entity still waits for a timer.
-func (p *population) hasTimer(at *part, e *entity, id string) bool {
-	at.mu.Lock()
-	defer at.mu.Unlock()
+// hasTimer reports whether an entity's timer is still pending.
+func (r *registry) hasTimer(sh *shard, e *entity, id string) bool {
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
 	return e.timers.find(id) != nil
 }
 
-// endTimer takes a timer off the list, unless its method was given another one meanwhile.
-func (p *population) endTimer(at *part, e *entity, id string) {
-	at.mu.Lock()
-	defer at.mu.Unlock()
+// removeTimer removes a timer, unless it has already been replaced.
+func (r *registry) removeTimer(sh *shard, e *entity, id string) {
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
 	if t := e.timers.find(id); t != nil {
 		e.timers = e.timers.without(t.Method)
 	}
 }
 
-func (p *population) stopTimers(at *part, e *entity) {
-	at.mu.Lock()
-	defer at.mu.Unlock()
+func (r *registry) stopTimers(sh *shard, e *entity) {
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
 	e.timers.stop()
 	e.timers = nil
 }
@@ -180,7 +183,7 @@ func (ts *timers) with(t *timer) *timers {
 	return ts
 }
 
-// without ends the timer of a method.
+// without stops the timer of a method and returns the remaining timers.
 func (ts *timers) without(method string) *timers {
 	if ts == nil {
 		return nil
@@ -206,18 +209,18 @@ func (ts *timers) stop() {
 	}
 }
 
-func (ts *timers) start(p *population, key string) {
+func (ts *timers) start(r *registry, key string) {
 	if ts != nil {
 		for _, t := range ts.list {
-			t.start(p, key)
+			t.start(r, key)
 		}
 	}
 }
 
-func (ts *timers) moved() (list []movedTimer) {
+func (ts *timers) records() (list []timerRecord) {
 	if ts != nil {
 		for _, t := range ts.list {
-			list = append(list, t.movedTimer)
+			list = append(list, t.timerRecord)
 		}
 	}
 	return list

@@ -10,25 +10,25 @@ import (
 	"github.com/meshnode/meshnode/sim"
 )
 
-// After takes the longest request that the node delivers, and no longer one.
+// After accepts requests up to the node's body limit.
 func TestTimerWithLongRequest(t *testing.T) {
 	const limit = 64 << 10
-	l := newLab(t)
+	h := newHarness(t)
 	longest := string(make([]byte, limit-3)) // a string of this length has a header of 3 bytes
-	l.acts[longest] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) { a.Balance++; return "", nil }
-	l.acts["after"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
-		if err := l.do.After(ctx, time.Second, &longest); err != nil {
+	h.actions[longest] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) { a.Balance++; return "", nil }
+	h.actions["after"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
+		if err := h.do.After(ctx, time.Second, &longest); err != nil {
 			return "", err
 		}
-		return rpc.CodeOf(l.do.After(ctx, time.Second, new(longest+"x"))).String(), nil
+		return rpc.CodeOf(h.do.After(ctx, time.Second, new(longest+"x"))).String(), nil
 	}
-	cfg := l.simulation(1)
+	cfg := h.simulation(1)
 	cfg.Node = func(_ int, cfg *node.Config) { cfg.Limits.Transport.MaxBody = limit }
 	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
-		if got := l.does(t, c.Node(0), "x", "after"); got != rpc.ResourceExhausted.String() {
+		if got := h.act(t, c.Node(0), "x", "after"); got != rpc.ResourceExhausted.String() {
 			t.Errorf("After with one byte too many: %s", got)
 		}
 		time.Sleep(2 * time.Second)
-		l.wants(t, c.Node(0), "x", 1)
+		h.wantBalance(t, c.Node(0), "x", 1)
 	})
 }

@@ -15,18 +15,17 @@ import (
 //   - else Canceled or DeadlineExceeded, for the errors of package context
 //   - else Internal.
 //
-// The message is err's own text, so whatever a wrapper adds is kept. A non-nil err is always a
+// The message is err's own text, including whatever wrappers add. A non-nil err is always a
 // failure: a nil *Error and one with the code OK become Internal.
 //
-// AsError calls the methods of err, which may be anybody's code. If one of them panics, the result
-// is an Internal error that says so. AsError does not follow an endless tree, and cuts text beyond
-// MaxMessage.
+// If a method of err panics, or err wraps itself, the result is an Internal error that says so.
+// Messages are truncated to 8 KiB.
 func AsError(err error) (e *Error) {
 	switch err := err.(type) {
 	case nil:
 		return nil
 	case *Error:
-		return err.failure()
+		return err.normalized()
 	case execution.Unguarded:
 		return convert(err.Err)
 	}
@@ -38,7 +37,7 @@ func AsError(err error) (e *Error) {
 	return convert(err)
 }
 
-// CodeOf returns the code of an error; nil is OK.
+// CodeOf returns the code of AsError(err), or OK if err is nil.
 func CodeOf(err error) Code {
 	if err == nil {
 		return OK
@@ -46,51 +45,51 @@ func CodeOf(err error) Code {
 	return AsError(err).Code
 }
 
-// convert is AsError without the protection against panics.
+// convert is AsError without recovering panics.
 func convert(err error) *Error {
 	if e, ok := err.(*Error); ok {
-		return e.failure()
+		return e.normalized()
 	}
-	var s search
-	if !execution.Walk(err, s.match) { // its text may be as endless as its tree
-		return &Error{Code: Internal, Message: execution.Endless(err)}
+	var s errorMatches
+	if !execution.Walk(err, s.match) { // its Error method may recurse forever too
+		return &Error{Code: Internal, Message: execution.UnboundedText(err)}
 	}
 	text := err.Error()
 	switch {
 	case s.found && s.err == nil:
-		return s.err.failure() // failure reports the nil *Error
+		return s.err.normalized() // normalized handles the nil *Error
 	case s.found:
-		return s.err.failure().within(text)
+		return s.err.normalized().withWrapperText(text)
 	case s.coded && text == s.code.String():
-		return (&Error{Code: s.code}).failure()
+		return (&Error{Code: s.code}).normalized()
 	case s.coded:
-		return (&Error{Code: s.code, Message: execution.Cut(text)}).failure()
+		return (&Error{Code: s.code, Message: execution.Truncate(text)}).normalized()
 	case s.canceled:
-		return &Error{Code: Canceled, Message: execution.Cut(text)}
+		return &Error{Code: Canceled, Message: execution.Truncate(text)}
 	case s.expired:
-		return &Error{Code: DeadlineExceeded, Message: execution.Cut(text)}
+		return &Error{Code: DeadlineExceeded, Message: execution.Truncate(text)}
 	}
-	return &Error{Code: Internal, Message: execution.Cut(text)}
+	return &Error{Code: Internal, Message: execution.Truncate(text)}
 }
 
-// failure returns e, or a corrected copy if e is nil, has the code OK or has too long a message.
-func (e *Error) failure() *Error {
+// normalized returns e, or a corrected copy if e is nil, has the code OK or has too long a message.
+func (e *Error) normalized() *Error {
 	switch {
 	case e == nil:
 		return &Error{Code: Internal, Message: "a nil *rpc.Error was returned as an error"}
 	case e.Code == OK:
-		return &Error{Code: Internal, Message: execution.Cut("an error with the code " + e.Error()), Detail: e.Detail}
-	case len(e.Message) > MaxMessage:
+		return &Error{Code: Internal, Message: execution.Truncate("an error with the code " + e.Error()), Detail: e.Detail}
+	case len(e.Message) > execution.MaxText:
 		short := *e
-		short.Message = execution.Cut(e.Message)
+		short.Message = execution.Truncate(e.Message)
 		return &short
 	}
 	return e
 }
 
-// within returns e with text, which is that of the error that wraps it. It removes the code's name
-// from text, because Error adds it again.
-func (e *Error) within(text string) *Error {
+// withWrapperText returns e with the text of the error that wraps it as its message. It removes the
+// code's name from text, because Error adds it again.
+func (e *Error) withWrapperText(text string) *Error {
 	own := e.Error()
 	if text == own {
 		return e
@@ -99,13 +98,13 @@ func (e *Error) within(text string) *Error {
 		text = strings.Replace(text, own, e.Message, 1)
 	}
 	wrapped := *e
-	wrapped.Message = execution.Cut(text)
+	wrapped.Message = execution.Truncate(text)
 	return &wrapped
 }
 
-// search is what the tree of an error contains. It finds what errors.As and errors.Is would, but in
-// one pass and with a limit.
-type search struct {
+// errorMatches collects the results of errors.As and errors.Is for one error tree, in a single
+// bounded pass.
+type errorMatches struct {
 	found    bool // an *Error
 	err      *Error
 	coded    bool // a Code
@@ -114,8 +113,8 @@ type search struct {
 	expired  bool
 }
 
-// match records what err is. Only the first match of each kind counts.
-func (s *search) match(err error) {
+// match inspects one error of the tree. The first match of each kind wins.
+func (s *errorMatches) match(err error) {
 	switch x := err.(type) {
 	case *Error:
 		if !s.found {
@@ -141,32 +140,22 @@ func (s *search) match(err error) {
 	s.expired = s.expired || err == context.DeadlineExceeded || matches && x.Is(context.DeadlineExceeded)
 }
 
-// NotExecuted reports whether err proves that the call was not executed: no handler anywhere has
-// begun to serve it. It is then safe to make the call again, whatever the method. After any other
-// error the call may have been executed. NotExecuted also works for errors that wrap an *Error.
+// NotExecuted reports whether err proves that no handler started the call. It is then safe to retry
+// the call, even if the method is not idempotent. After any other error the call may have been
+// executed. err may be an *Error or wrap one.
 func NotExecuted(err error) (yes bool) {
 	defer func() {
-		if recover() != nil { // a method of an error from outside this package
+		if recover() != nil { // a method of an application's error panicked
 			yes = false
 		}
 	}()
-	var s search
-	return execution.Walk(err, s.match) && s.found && s.err != nil && s.err.notExecuted
+	var s errorMatches
+	return execution.Walk(err, s.match) && s.found && s.err != nil && s.err.Internal.NotExecuted
 }
 
-// MarkNotExecuted returns e, or a copy of it, for which NotExecuted returns yes. It is for packages
-// that carry calls and for client interceptors, which know whether the call was sent. An error that
-// a handler returns counts as executed, however it is marked.
-func (e *Error) MarkNotExecuted(yes bool) *Error {
-	if e.notExecuted == yes {
-		return e
-	}
-	marked := *e
-	marked.notExecuted = yes
-	return &marked
-}
-
-// refuse returns the error for a call that this package refuses to start.
-func refuse(code Code, format string, args ...any) *Error {
-	return Errorf(code, format, args...).MarkNotExecuted(true)
+// reject returns the error for a call that is not sent at all.
+func reject(code Code, format string, args ...any) *Error {
+	e := Errorf(code, format, args...)
+	e.Internal.NotExecuted = true
+	return e
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/execution"
 )
 
 type (
@@ -24,7 +25,7 @@ func (f *forked) Unwrap() []error { return []error{f, f} }
 
 // An error is Internal if its methods panic, end the goroutine or lead in circles. It does no harm
 // to code that examines it.
-func TestErrorsWithOddMethods(t *testing.T) {
+func TestErrorsWithFaultyMethods(t *testing.T) {
 	t.Parallel()
 	circle := &lazy{}
 	circle.In = circle
@@ -81,7 +82,7 @@ func TestErrorsWithOddMethods(t *testing.T) {
 // A wrapper adds its text to the message and removes nothing.
 func TestWrappersKeepTheirText(t *testing.T) {
 	t.Parallel()
-	own := Errorf(NotFound, "no cart").After(7).MarkNotExecuted(true)
+	own := markNotExecuted(Errorf(NotFound, "no cart").After(7))
 	own.Detail = []byte("d")
 	for want, err := range map[string]error{
 		"cart 7: no cart":             fmt.Errorf("cart 7: %w", own),
@@ -101,8 +102,8 @@ func TestWrappersKeepTheirText(t *testing.T) {
 	}
 }
 
-// An endless text does not fill a reply.
-func TestLongErrorsAreCut(t *testing.T) {
+// Long messages are truncated.
+func TestLongErrorsAreTruncated(t *testing.T) {
 	t.Parallel()
 	for name, err := range map[string]error{
 		"text":    errors.New(strings.Repeat("ä", 1<<20)),
@@ -112,20 +113,20 @@ func TestLongErrorsAreCut(t *testing.T) {
 		"context": fmt.Errorf("%s %w", strings.Repeat("ä", 1<<20), context.Canceled),
 	} {
 		e := AsError(err)
-		if n := len(e.Message); n > MaxMessage || n < MaxMessage-4 || !strings.HasSuffix(e.Message, " bytes)") || strings.ContainsRune(e.Message, '\uFFFD') {
+		if n := len(e.Message); n > execution.MaxText || n < MaxMessage-4 || !strings.HasSuffix(e.Message, " bytes)") || strings.ContainsRune(e.Message, '\uFFFD') {
 			t.Errorf("%s: %d bytes, ends in %q", name, n, e.Message[n-30:])
 		}
 	}
-	exact := strings.Repeat("x", MaxMessage)
+	exact := strings.Repeat("x", execution.MaxText)
 	if e := AsError(errors.New(exact)); e.Message != exact {
 		t.Errorf("%d bytes became %d", len(exact), len(e.Message))
 	}
 }
 
-// cutter is a Caller whose calls do not return.
-type cutter struct{ how string }
+// abortingCaller is a Caller whose calls panic or call runtime.Goexit.
+type abortingCaller struct{ how string }
 
-func (c cutter) Invoke(_ context.Context, call *Call) error {
+func (c abortingCaller) Invoke(_ context.Context, call *Call) error {
 	switch {
 	case call.Dest.Peer != "b":
 		return nil
@@ -136,13 +137,15 @@ func (c cutter) Invoke(_ context.Context, call *Call) error {
 	return nil
 }
 
-func (c cutter) Targets(context.Context, Dest) ([]string, error) { return []string{"a", "b", "c"}, nil }
+func (c abortingCaller) Targets(context.Context, Dest) ([]string, error) {
+	return []string{"a", "b", "c"}, nil
+}
 
 // A call that does not return is one failed result of its Gather.
-func TestGatherOutlivesItsCalls(t *testing.T) {
+func TestGatherSurvivesPanicAndGoexit(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"panic", "exit"} {
-		results, err := hello().Gather(t.Context(), cutter{how}, &greeting{})
+		results, err := hello().Gather(t.Context(), abortingCaller{how}, &greeting{})
 		if err != nil || len(results) != 3 {
 			t.Fatalf("%v, %v", results, err)
 		}
@@ -154,15 +157,12 @@ func TestGatherOutlivesItsCalls(t *testing.T) {
 	}
 }
 
-func TestMarkNotExecuted(t *testing.T) {
+func TestNotExecuted(t *testing.T) {
 	t.Parallel()
 	e := Errorf(Unavailable, "x")
-	marked := e.MarkNotExecuted(true)
-	if NotExecuted(e) || !NotExecuted(marked) || NotExecuted(marked.MarkNotExecuted(false)) || !NotExecuted(marked.After(1)) {
-		t.Error("marks are not what was set")
-	}
-	if e.MarkNotExecuted(false) != e || marked.MarkNotExecuted(true) != marked {
-		t.Error("what says so already is copied")
+	marked := markNotExecuted(Errorf(Unavailable, "x"))
+	if NotExecuted(e) || !NotExecuted(marked) || !NotExecuted(marked.After(1)) {
+		t.Error("NotExecuted does not follow the mark")
 	}
 	for _, err := range []error{nil, NotFound, errors.New("x"), context.Canceled, (*Error)(nil), &odd{Fail: 1}} {
 		if NotExecuted(err) {
@@ -173,11 +173,11 @@ func TestMarkNotExecuted(t *testing.T) {
 		t.Error("a wrapper hides it")
 	}
 	for what, call := range map[string]func() error{
-		"timeout": func() error { _, err := hello().Call(t.Context(), cutter{}, nil, Timeout(-1)); return err },
-		"many":    func() error { _, err := hello().Call(t.Context(), cutter{}, nil, All()); return err },
-		"send":    func() error { return hello().Send(t.Context(), cutter{}, nil, All()) },
-		"gather":  func() error { _, err := hello().Gather(t.Context(), cutter{}, nil, Key("k")); return err },
-		"owners":  func() error { _, err := hello().Gather(t.Context(), cutter{}, nil, Owners("k", 0)); return err },
+		"timeout": func() error { _, err := hello().Call(t.Context(), abortingCaller{}, nil, Timeout(-1)); return err },
+		"many":    func() error { _, err := hello().Call(t.Context(), abortingCaller{}, nil, All()); return err },
+		"send":    func() error { return hello().Send(t.Context(), abortingCaller{}, nil, All()) },
+		"gather":  func() error { _, err := hello().Gather(t.Context(), abortingCaller{}, nil, Key("k")); return err },
+		"owners":  func() error { _, err := hello().Gather(t.Context(), abortingCaller{}, nil, Owners("k", 0)); return err },
 		"enqueue": func() error { _, err := hello().Enqueue(t.Context(), nil, nil); return err },
 	} {
 		if err := call(); CodeOf(err) != InvalidArgument || !NotExecuted(err) {
@@ -190,13 +190,13 @@ func TestMarkNotExecuted(t *testing.T) {
 func TestCallReached(t *testing.T) {
 	t.Parallel()
 	var plain, tracked Call
-	tracked.TrackCopies()
+	tracked.Internal.TrackCopies()
 	early, late := plain, tracked
-	late.MarkReached()
+	late.Internal.MarkReached()
 	if plain.Reached() || early.Reached() || !tracked.Reached() || !late.Reached() {
 		t.Error("copies are not tracked")
 	}
-	plain.MarkReached()
+	plain.Internal.MarkReached()
 	if !plain.Reached() {
 		t.Error("a call that was reached does not say so")
 	}

@@ -7,26 +7,26 @@ import "testing"
 // It runs alone, because it returns its call to the pool.
 func TestReachedCoversCopies(t *testing.T) {
 	c := new(Call)
-	c.TrackCopies()
+	c.Internal.TrackCopies()
 	early, late := *c, *c
 	if c.Reached() {
 		t.Error("reached before any attempt")
 	}
-	early.MarkReached()
+	early.Internal.MarkReached()
 	if !c.Reached() || !late.Reached() {
 		t.Error("the attempt at a copy is not seen")
 	}
-	early.TrackCopies() // by another node, which carries the copy
+	early.Internal.TrackCopies() // by another node, which carries the copy
 	if !c.Reached() {
 		t.Error("forgotten when the copy was carried elsewhere")
 	}
 	c.release()
-	c.TrackCopies()
-	late.MarkReached()
+	c.Internal.TrackCopies()
+	late.Internal.MarkReached()
 	if c.Reached() {
 		t.Error("a copy of an earlier call counts")
 	}
-	c.MarkReached()
+	c.Internal.MarkReached()
 	if !c.Reached() {
 		t.Error("the attempt at the call itself is not seen")
 	}

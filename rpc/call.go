@@ -6,19 +6,20 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 )
 
-// Caller carries calls to their destination. *node.Node is one.
+// Caller sends calls. *node.Node implements it.
 type Caller interface {
-	// Invoke makes the call and sets call.Reply and call.Peer. Its errors are *Error or wrap one.
+	// Invoke makes the call and sets call.Reply and call.Peer. Errors are *Error or wrap one.
 	Invoke(ctx context.Context, call *Call) error
-	// Targets returns the names of the nodes behind a destination that stands for several.
+	// Targets resolves a ToAll or ToOwners destination to node names.
 	Targets(ctx context.Context, dest Dest) ([]string, error)
 }
 
-// Registrar takes handlers. *node.Node is one.
+// Registrar registers handlers. *node.Node implements it.
 type Registrar interface {
-	// Register serves a method. It returns an error if the name is taken.
+	// Register adds a handler. It returns an error if the method already has one.
 	Register(h *Handler) error
 }
 
@@ -28,67 +29,68 @@ type Handler struct {
 	// Serve receives a pointer to the method's Req and returns a pointer to its Reply. For a Stream
 	// it receives a RawStream and returns nil.
 	Serve func(ctx context.Context, req any) (reply any, err error)
-	// Effect says how the handler keeps its effects, for callers that repeat calls. It is set by
-	// packages that keep them; others leave it zero.
+	// Effect describes how the handler persists its side effects, for callers that retry. It is
+	// reserved for this module; leave it zero.
 	Effect execution.Effect
 	// Mailbox means that Serve queues calls by key. The node then delivers each sender's one-way
-	// calls to a key in order. It is set by package entity; others leave it false.
+	// calls to a key in order. It is reserved for package entity; leave it false.
 	Mailbox bool
 }
 
-// Call is one call in progress, as client interceptors see it. It is reused once the call has
-// returned, so nobody may keep it.
+// Call is an outbound call, as seen by client interceptors. Do not retain it after the call
+// returns, because it is pooled.
 type Call struct {
 	Spec     *Spec
 	Dest     Dest
-	Metadata Metadata // sent along; nil is empty. Interceptors may add to it with SetMetadata
+	Metadata Metadata // may be nil; interceptors add to it with SetMetadata
 	Timeout  time.Duration
 	OneWay   bool
-	// OwnerOnly restricts a call with a key to the key's first owner.
+	// OwnerOnly disables failover: only the key's primary owner may serve the call.
 	OwnerOnly bool
-	// Priority of the call, if Prioritised; else its method's counts.
+	// Priority overrides the method's priority if HasPriority is set.
 	Priority    Priority
-	Prioritised bool
-	// For is the identity that the call is made for; nil means this node. It must not be changed.
+	HasPriority bool
+	// For is the identity on whose behalf the call is made; nil means this node. Do not modify it.
 	// See OnBehalf.
 	For *Identity
 
 	Req   any     // *Req of the method
 	Reply any     // *Reply of the method, once the call has succeeded
-	Into  *[]byte // memory for a reply of type []byte; may be nil
+	Into  *[]byte // buffer for a reply of type []byte; may be nil
 
 	// Peer is the name of the node that answered, with a reply or an error. It is empty if none
 	// did.
 	Peer string
-	// Stream is the stream that Open has opened. It is nil for calls. An interceptor may replace it
-	// by one that watches the messages.
+	// Stream is the stream opened by Open, and nil for unary calls. An interceptor may wrap it to
+	// observe the messages.
 	Stream RawStream
 
-	// Effect and Crashes are for callers that repeat calls by themselves, such as queues of durable
-	// calls.
+	// Effect and Crashes are reserved for this module's callers that retry on their own, such as
+	// queues of durable calls.
 	//
-	// Effect is how the handler that answered keeps its effects. It includes Undone only if that
-	// holds for every attempt that may have been executed.
+	// Effect reports how the handler that answered persists its side effects. It includes Undone
+	// only if every attempt that may have been executed was rolled back.
 	//
-	// Crashes is told which processes may go down with the call, and makes it end when one was lost
-	// under it, whatever its method says of repeating. If it is nil, the node's bound holds.
+	// Crashes is notified of the processes that the call may crash. If it is set, the call is not
+	// retried after a peer is lost with the call in flight, even if the method is idempotent. If it
+	// is nil, the node's limit on such retries applies.
 	Effect  execution.Effect
 	Crashes execution.CrashWatch
 
-	// Attempts is told of each attempt at the call. A client interceptor may set it, as that of
-	// package telemetry does. Nil: nobody is.
+	// Attempts, if not nil, observes each attempt. Client interceptors may set it, as package
+	// telemetry does.
 	Attempts AttemptObserver
 
-	id      string // see ID
-	peerOut *string
+	// Internal is reserved for this module and is not part of the API.
+	Internal execution.CallState
 
-	reach reach
+	id string // see ID
 }
 
-// calls holds Calls for reuse by Method.Call.
+// calls pools the Calls of Method.Call.
 var calls = sync.Pool{New: func() any { return new(Call) }}
 
-// DestKind is the kind of a destination.
+// DestKind says how the target nodes of a call are selected.
 type DestKind uint8
 
 // The kinds of destinations.
@@ -112,15 +114,14 @@ type Dest struct {
 	Peer   string // ToPeer
 	N      int    // ToOwners
 	Policy Policy // ToAny, and ToKey: Bounded or empty
-	// Service is the service of the method, with ToOwners. Empty stands for the mesh itself, which
-	// all members serve.
+	// Service selects the partition table for ToOwners. Empty means the cluster-wide table.
 	Service string
 }
 
 func (d *Dest) many() bool { return d.Kind == ToAll || d.Kind == ToOwners }
 
-// Metadata is what users send along with a call. Keys and values may be any bytes, within
-// MaxMetadata and MaxMetadataBytes.
+// Metadata holds key-value pairs that are sent with a call. Keys and values may contain any bytes.
+// The limits are 128 pairs and 52 KiB in total.
 type Metadata map[string]string
 
 type optionKind uint8
@@ -139,7 +140,7 @@ const (
 	optNotBefore
 )
 
-// CallOption is a property of one call. It is a plain value, so options cost no allocation.
+// CallOption configures one call. It is a plain value, so options do not allocate.
 type CallOption struct {
 	kind     optionKind
 	dest     Dest
@@ -151,7 +152,7 @@ type CallOption struct {
 	caller   *Identity
 }
 
-// Key sends the call to the node that owns the key. It may be any bytes, at most MaxKey of them.
+// Key sends the call to the node that owns the key. A key is any string of at most 8 KiB.
 func Key(key string) CallOption { return CallOption{dest: Dest{Kind: ToKey, Key: key}} }
 
 // Peer sends the call to the node with that name.
@@ -160,10 +161,10 @@ func Peer(name string) CallOption { return CallOption{dest: Dest{Kind: ToPeer, P
 // Any sends the call to any node that serves the method. The policy picks the node.
 func Any(policy Policy) CallOption { return CallOption{dest: Dest{Kind: ToAny, Policy: policy}} }
 
-// All sends the call to every node. It is for Gather.
+// All sends the call to every node. Use it with Gather.
 func All() CallOption { return CallOption{dest: Dest{Kind: ToAll}} }
 
-// Owners sends the call to the first n owners of the key. It is for Gather.
+// Owners sends the call to the first n owners of the key. Use it with Gather.
 func Owners(key string, n int) CallOption {
 	return CallOption{dest: Dest{Kind: ToOwners, Key: key, N: n}}
 }
@@ -180,19 +181,19 @@ func Timeout(d time.Duration) CallOption { return CallOption{kind: optTimeout, t
 // error. If no node answered, *by stays unchanged.
 func Answered(by *string) CallOption { return CallOption{kind: optAnswered, peer: by} }
 
-// ID names a durable call. However often the same id is enqueued, it is the same call. An id has 1
-// to MaxID bytes. Without this option the queue makes one.
+// ID sets the id of a durable call, of 1 to 128 bytes. Enqueuing the same id again does not add a
+// second call. By default the queue generates an id.
 func ID(id string) CallOption { return CallOption{kind: optID, val: id} }
 
-// Into provides memory for the reply of a method whose Reply is []byte. The call overwrites
-// *memory, grows it if necessary, and returns memory as the reply. This saves an allocation per
-// call. Do not use it during the call, nor for two calls at once. After a failed call its content
-// is undefined.
+// Into provides the buffer for the reply of a method whose Reply is []byte, which saves an
+// allocation. The call overwrites *memory, grows it if necessary, and returns memory as the reply.
+// Do not access the buffer during the call or share it between concurrent calls. Its content is
+// undefined after a failure.
 func Into(memory *[]byte) CallOption { return CallOption{kind: optInto, into: memory} }
 
 // apply sets the options on the call.
 func (c *Call) apply(opts []CallOption) error {
-	var policy Policy // of the destination, whatever the order of the options
+	var policy Policy // applied last, so that the order of the options does not matter
 	for i := range opts {
 		o := &opts[i]
 		switch o.kind {
@@ -202,11 +203,11 @@ func (c *Call) apply(opts []CallOption) error {
 			c.SetMetadata(o.key, o.val)
 		case optTimeout:
 			if o.timeout <= 0 {
-				return refuse(InvalidArgument, "%s: a timeout of %v; want a positive one", c.Spec.name, o.timeout)
+				return reject(InvalidArgument, "%s: a timeout of %v; want a positive one", c.Spec.name, o.timeout)
 			}
 			c.Timeout = o.timeout
 		case optAnswered:
-			c.peerOut = o.peer
+			c.Internal.PeerOut = o.peer
 		case optInto:
 			c.Into = o.into
 		case optPolicy:
@@ -214,16 +215,16 @@ func (c *Call) apply(opts []CallOption) error {
 		case optOwnerOnly:
 			c.OwnerOnly = true
 		case optID:
-			if o.val == "" || len(o.val) > MaxID {
-				return refuse(InvalidArgument, "%s: an id of %d bytes; want 1 to %d", c.Spec.name, len(o.val), MaxID)
+			if o.val == "" || len(o.val) > rpcspec.MaxID {
+				return reject(InvalidArgument, "%s: an id of %d bytes; want 1 to %d", c.Spec.name, len(o.val), rpcspec.MaxID)
 			}
 			c.id = o.val
 		case optOnBehalf:
 			c.For = o.caller
 		case optNotBefore:
-			return refuse(InvalidArgument, "%s: rpc.NotBefore is for durable calls (Enqueue)", c.Spec.name)
+			return reject(InvalidArgument, "%s: rpc.NotBefore is for durable calls (Enqueue)", c.Spec.name)
 		case optPriority:
-			c.Priority, c.Prioritised = Priority(o.n), true
+			c.Priority, c.HasPriority = Priority(o.n), true
 		}
 	}
 	if policy != "" {
@@ -240,40 +241,41 @@ func (c *Call) SetMetadata(key, value string) {
 	c.Metadata[key] = value
 }
 
-// AnsweredBy records the name of the node that answered. Callers (packages that carry calls) call
-// it.
-func (c *Call) AnsweredBy(peer string) {
-	c.Peer = peer
-	if c.peerOut != nil {
-		*c.peerOut = peer
-	}
+// Reached reports whether any attempt of the call, or of a copy made by an interceptor, may have
+// been executed. A client interceptor can check it to decide whether calling next again is safe.
+func (c *Call) Reached() bool { return c.Internal.Reached() }
+
+// release returns c to the pool.
+func (c *Call) release() {
+	*c = Call{Internal: c.Internal.Recycled()}
+	calls.Put(c)
 }
 
-// scatter begins scatterBurst calls at once. Each further call waits until another has ended, but
-// at most for scatterWait: peers that do not answer must not keep the others from being asked.
+// scatter starts scatterBurst calls at once. Each further call waits for an earlier one to
+// complete, but at most scatterWait, so that unresponsive peers cannot block the rest.
 const (
 	scatterBurst = 64
 	scatterWait  = 2 * time.Millisecond
 )
 
-// scatter makes one call to each peer and waits for all of them. It calls done once for each peer,
-// from several goroutines. That includes calls in which c panics or ends its goroutine.
+// scatter calls each peer and waits for all calls. It calls done once per peer, concurrently, even
+// if c panics or calls runtime.Goexit.
 func scatter(ctx context.Context, c Caller, call *Call, peers []string, done func(i int, one *Call, err error)) {
 	var wg sync.WaitGroup
-	ended := make(chan struct{}, len(peers))
+	slots := make(chan struct{}, len(peers))
 	for i, peer := range peers {
 		if i >= scatterBurst {
 			select {
-			case <-ended:
+			case <-slots:
 			case <-time.After(scatterWait):
 			}
 		}
 		wg.Go(func() {
-			defer func() { ended <- struct{}{} }()
+			defer func() { slots <- struct{}{} }()
 			one := Call{
 				Spec: call.Spec, Req: call.Req, Timeout: call.Timeout,
 				Dest:     Dest{Kind: ToPeer, Peer: peer},
-				Priority: call.Priority, Prioritised: call.Prioritised, For: call.For,
+				Priority: call.Priority, HasPriority: call.HasPriority, For: call.For,
 			}
 			for k, v := range call.Metadata {
 				one.SetMetadata(k, v)

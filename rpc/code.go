@@ -4,18 +4,20 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/execution"
 )
 
-// Code is the status of a call. The numbers are sent over the network. Codes that gRPC has too have
-// gRPC's numbers. A Code is an error, so errors.Is(err, NotFound) works.
+// Code is the status of a call. The values are part of the wire protocol, and match gRPC's where it
+// has the same code. Code implements error, so errors.Is(err, NotFound) works.
 type Code uint64
 
-// The codes.
+// The status codes.
 const (
 	OK                 Code = 0
 	Canceled           Code = 1  // the caller cancelled the call
-	InvalidArgument    Code = 3  // the request is wrong, whatever the state
-	DeadlineExceeded   Code = 4  // no answer within the deadline, or the handler said so
+	InvalidArgument    Code = 3  // the request is invalid regardless of state
+	DeadlineExceeded   Code = 4  // the deadline expired
 	NotFound           Code = 5  // the requested item does not exist
 	AlreadyExists      Code = 6  // the item to be created exists already
 	PermissionDenied   Code = 7  // the caller lacks the permission
@@ -23,7 +25,7 @@ const (
 	FailedPrecondition Code = 9  // the current state does not allow it
 	Unimplemented      Code = 12 // the node serves no such method
 	Internal           Code = 13 // the handler failed
-	Unavailable        Code = 14 // no node could be reached; try again
+	Unavailable        Code = 14 // no node could be reached; retry later
 	Unauthenticated    Code = 16 // the caller's identity is not known
 	NotOwner           Code = 17 // the node does not own the key; not executed
 )
@@ -48,32 +50,32 @@ func (c Code) String() string {
 // Error implements error.
 func (c Code) Error() string { return c.String() }
 
-// Codes returns all codes in the order of their numbers.
-func Codes() []Code {
-	return []Code{
-		OK, Canceled, InvalidArgument, DeadlineExceeded, NotFound, AlreadyExists,
-		PermissionDenied, ResourceExhausted, FailedPrecondition, Unimplemented,
-		Internal, Unavailable, Unauthenticated, NotOwner,
-	}
-}
-
 // Error describes why a call failed. It is the same on both sides of the connection.
 type Error struct {
 	Code    Code
-	Message string // for people
-	Detail  []byte // for programs: whatever handler and caller agreed on; may be nil
-	// RetryAfter is how long to wait before another try. 0 means that the handler made no
-	// statement, and NeverRetry that there should be no other try. It travels in milliseconds.
+	Message string // human-readable
+	Detail  []byte // application-defined; may be nil
+	// RetryAfter is how long to wait before a retry. 0 means unspecified, and NeverRetry forbids
+	// retries. It is sent with millisecond precision.
 	RetryAfter time.Duration
 
-	notExecuted bool // see NotExecuted
-	unanswered  bool // see MarkUnanswered
+	// Internal is reserved for this module and is not part of the API.
+	Internal execution.ErrorState `json:"-"`
 }
 
 // Errorf returns an *Error with code and a formatted message. It does not wrap the operand of a %w
 // in format, because causes are not sent to the caller.
 func Errorf(code Code, format string, args ...any) *Error {
 	return &Error{Code: code, Message: fmt.Sprintf(format, args...)}
+}
+
+// After returns a copy of e with RetryAfter set. Handlers use it to tell callers when to retry:
+//
+//	return nil, rpc.Errorf(rpc.Unavailable, "the shard is loading").After(time.Second)
+func (e *Error) After(d time.Duration) *Error {
+	later := *e
+	later.RetryAfter, later.Internal.Unanswered = d, false
+	return &later
 }
 
 // Error implements error. It returns the code's name and the message.

@@ -31,7 +31,7 @@ func TestCodeNumbers(t *testing.T) {
 		{Unauthenticated, 16, "Unauthenticated"},
 		{NotOwner, 17, "NotOwner"},
 	}
-	codes := Codes()
+	codes := allCodes()
 	if len(codes) != len(want) || len(codeNames) != len(want) {
 		t.Fatalf("%d codes and %d names, want %d", len(codes), len(codeNames), len(want))
 	}
@@ -51,9 +51,9 @@ func TestCodeNumbers(t *testing.T) {
 }
 
 // A code survives msgpack as the same number, whether it is known or not.
-func TestCodeTravels(t *testing.T) {
+func TestCodeRoundTrip(t *testing.T) {
 	t.Parallel()
-	for _, code := range append(Codes(), 2, 99, 1<<63) {
+	for _, code := range append(allCodes(), 2, 99, 1<<63) {
 		b, err := Encode(nil, &code)
 		if err != nil {
 			t.Fatal(err)
@@ -67,10 +67,10 @@ func TestCodeTravels(t *testing.T) {
 
 func TestErrorIs(t *testing.T) {
 	t.Parallel()
-	for _, code := range Codes()[1:] {
+	for _, code := range allCodes()[1:] {
 		var err error = Errorf(code, "why %d", 7)
 		wrapped := fmt.Errorf("around: %w", err)
-		for _, other := range Codes() {
+		for _, other := range allCodes() {
 			if got := errors.Is(err, other); got != (code == other) {
 				t.Errorf("errors.Is(%v, %v) = %v", err, other, got)
 			}

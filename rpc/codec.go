@@ -8,13 +8,13 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/pack"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 )
 
 // fallbackTag is the struct tag that names fields without a msgpack tag.
 const fallbackTag = "json"
 
-// encode appends v to dst as msgpack, at most limit bytes. A panic in a value's
-// own marshaller is an error like any other.
+// encode appends v to dst as msgpack. A panic in a custom marshaller is returned as an error.
 func encode(dst []byte, v any, b pack.Bounds) ([]byte, error) {
 	out, err := types().Append(dst, v, b)
 	if err != nil {
@@ -23,30 +23,30 @@ func encode(dst []byte, v any, b pack.Bounds) ([]byte, error) {
 	return out, nil
 }
 
-// panicText is what a method of a value panicked with, which may be anything.
+// panicText safely formats a recovered panic value.
 func panicText(p any) string { return (&execution.PanicError{Value: p}).Text() }
 
 // encodeError returns an *Error that explains why v cannot be encoded. Its code is
 // ResourceExhausted if v is too large, and InvalidArgument otherwise.
 func encodeError(v any, b pack.Bounds, err error) error {
 	if p, ok := err.(*pack.PathError); ok && p.Err == wire.ErrTooDeep {
-		return Errorf(InvalidArgument, "%s nests deeper than %d levels, or contains itself, at %.120s", typeName(v), MaxDepth, p.Path())
+		return Errorf(InvalidArgument, "%s nests deeper than %d levels, or contains itself, at %.120s", typeName(v), rpcspec.MaxDepth, p.Path())
 	}
-	switch err { // not errors.Is: err may come from a value's own marshaller
+	switch err { // not errors.Is, which would call methods of a custom marshaller's error
 	case wire.ErrTooLarge:
 		return Errorf(ResourceExhausted, "%s takes more than %d bytes", typeName(v), b.Size).After(NeverRetry)
 	case wire.ErrTooDeep:
-		return Errorf(InvalidArgument, "%s nests deeper than %d levels, or contains itself", typeName(v), MaxDepth)
+		return Errorf(InvalidArgument, "%s nests deeper than %d levels, or contains itself", typeName(v), rpcspec.MaxDepth)
 	}
-	return Errorf(InvalidArgument, "%s cannot be encoded: %v", typeName(v), tame(err))
+	return Errorf(InvalidArgument, "%s cannot be encoded: %v", typeName(v), sanitize(err))
 }
 
-// tame makes an error from a value's own methods safe to use. It returns the error itself, or only
-// its text if its methods panic or it unwraps without end.
-func tame(err error) (out error) {
+// sanitize makes an error from a custom marshaller safe to use. It returns err, or a plain
+// replacement if err's methods panic or it wraps itself.
+func sanitize(err error) (out error) {
 	switch p := err.(type) {
 	case *pack.PathError:
-		p.Err = tame(p.Err)
+		p.Err = sanitize(p.Err)
 		return p
 	case *pack.PanicError:
 		return fmt.Errorf("%w: %s", p, panicText(p.Value))
@@ -56,9 +56,9 @@ func tame(err error) (out error) {
 			out = errors.New((&execution.PanicError{Value: p, Of: execution.TypeOf(err)}).Error())
 		}
 	}()
-	var s search
+	var s errorMatches
 	if !execution.Walk(err, s.match) {
-		return errors.New(execution.Endless(err))
+		return errors.New(execution.UnboundedText(err))
 	}
 	_ = err.Error()
 	return err
@@ -76,45 +76,28 @@ func typeName(v any) string {
 	return t.String()
 }
 
-// decode reads exactly one msgpack value from b into v, a pointer. A panic in a
-// value's own unmarshaller is an error like any other.
-func decode(b []byte, v any) error {
-	if err := types().Decode(b, v); err != nil {
-		return explain(b, err)
-	}
-	return nil
-}
-
-// explain returns an error that says why b does not decode into a value. It checks first whether b
-// is valid msgpack at all.
-func explain(b []byte, err error) error {
-	if err := wire.Scan(b, MaxDepth); err != nil {
+// decodeError returns the error for a failure to decode b. Malformed msgpack takes precedence over
+// err.
+func decodeError(b []byte, err error) error {
+	if err := wire.Scan(b, rpcspec.MaxDepth); err != nil {
 		return fmt.Errorf("body is no valid msgpack: %w", err)
 	}
-	return tame(err)
-}
-
-// codec encodes and decodes pointers to one type.
-type codec struct {
-	append func(dst []byte, v any, b pack.Bounds) ([]byte, error) // errors are *Error
-	decode func(b []byte) (any, error)
-	own    func() bool // reports whether decode may call the program's own code
-	raw    bool        // bytes are sent unchanged
+	return sanitize(err)
 }
 
 // codecFor returns the codec of *T. It sends []byte unchanged. A decoded []byte is a copy, because
 // the transport reuses its buffers.
-func codecFor[T any]() codec {
+func codecFor[T any]() rpcspec.Codec {
 	if _, ok := any((*T)(nil)).(*[]byte); ok {
 		return rawCodec()
 	}
 	return typedCodec[T]()
 }
 
-func rawCodec() codec {
-	return codec{
-		raw: true, own: func() bool { return false },
-		append: func(dst []byte, v any, b pack.Bounds) ([]byte, error) {
+func rawCodec() rpcspec.Codec {
+	return rpcspec.Codec{
+		Raw: true, Custom: func() bool { return false },
+		Append: func(dst []byte, v any, b pack.Bounds) ([]byte, error) {
 			switch p := v.(type) {
 			case *[]byte:
 				if p != nil && len(*p) > b.Size {
@@ -129,7 +112,7 @@ func rawCodec() codec {
 			}
 			return dst, nil
 		},
-		decode: func(b []byte) (any, error) { return copyOf(b), nil },
+		Decode: func(b []byte) (any, error) { return copyOf(b), nil },
 	}
 }
 
@@ -158,29 +141,26 @@ func copyOf(b []byte) *[]byte {
 	}
 }
 
-// Encode appends v to dst, encoded as this package encodes requests and replies. Its errors are
-// *Error: InvalidArgument for values that cannot be sent or nest deeper than MaxDepth, and
-// ResourceExhausted for more than MaxBody bytes.
-func Encode(dst []byte, v any) ([]byte, error) { return encode(dst, v, bounds(MaxBody)) }
+// Encode appends v to dst, encoded like a request or reply. Errors are *Error: InvalidArgument if v
+// cannot be encoded or nests deeper than 64 levels, and ResourceExhausted if it exceeds 1 GiB.
+func Encode(dst []byte, v any) ([]byte, error) {
+	return encode(dst, v, rpcspec.Bounds(rpcspec.MaxBody))
+}
 
-// EncodeSorted is Encode with the entries of each map in the order of their keys. So equal values
-// have equal encodings, unless their types encode themselves.
+// EncodeSorted is Encode with map entries sorted by key. Equal values then have equal encodings,
+// unless their types have custom marshallers.
 func EncodeSorted(dst []byte, v any) ([]byte, error) {
-	b := bounds(MaxBody)
+	b := rpcspec.Bounds(rpcspec.MaxBody)
 	b.Sorted = true
 	return encode(dst, v, b)
 }
 
-// Decode reads one value that Encode wrote into v, a pointer. It is safe for untrusted bytes: it
-// uses at most 64 MiB of memory, or 64 times their length if that is more. If a value does not fit
-// its field, the error names the field's path.
-func Decode(b []byte, v any) error { return decode(b, v) }
-
-// bounds returns the bounds for a value of at most limit bytes. If limit is 0 or less, MaxBody
-// applies.
-func bounds(limit int) pack.Bounds {
-	if limit <= 0 || limit > MaxBody {
-		limit = MaxBody
+// Decode decodes one value written by Encode into v, which must be a pointer. It is safe for
+// untrusted input: it allocates at most 64 MiB or 64 times len(b), whichever is larger. If a value
+// does not fit its field, the error names the field.
+func Decode(b []byte, v any) error {
+	if err := types().Decode(b, v); err != nil {
+		return decodeError(b, err)
 	}
-	return pack.Bounds{Size: limit}
+	return nil
 }

@@ -155,12 +155,12 @@ func TestRawPassesThrough(t *testing.T) {
 	spec := NewMethod[[]byte, []byte]("raw").Spec()
 	for _, size := range []int{0, 1, 63, 64, 65, 487, 488, 489, 512, 4096, 1 << 20} {
 		in := bytes.Repeat([]byte{0xc1}, size) // no msgpack at all
-		b, err := spec.AppendRequest([]byte{7}, &in)
+		b, err := spec.Internal.Request.Encode([]byte{7}, &in, 0)
 		if err != nil || len(b) != size+1 || !bytes.Equal(b[1:], in) {
 			t.Fatalf("%d bytes are encoded as %d: %v", size, len(b), err)
 		}
 		frame := bytes.Clone(in)
-		v, err := spec.DecodeReply(frame)
+		v, err := spec.Internal.Reply.Decode(frame)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -185,12 +185,12 @@ func TestRawOfOtherTypes(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, v := range []any{nil, (*[]byte)(nil), new([]byte)} {
-		if b, err := spec.AppendReply([]byte("x"), v); err != nil || string(b) != "x" {
+		if b, err := spec.Internal.Reply.Encode([]byte("x"), v, 0); err != nil || string(b) != "x" {
 			t.Errorf("%T is encoded as %q, %v; want nothing", v, b, err)
 		}
 	}
 	for _, v := range []any{"text", []byte("no pointer"), &untagged{}, new(string)} {
-		if b, err := spec.AppendReply([]byte("x"), v); err == nil || string(b) != "x" {
+		if b, err := spec.Internal.Reply.Encode([]byte("x"), v, 0); err == nil || string(b) != "x" {
 			t.Errorf("%T is encoded as %q, %v; want an error", v, b, err)
 		}
 	}
@@ -217,19 +217,19 @@ func TestDecodedDoesNotAlias(t *testing.T) {
 	}
 }
 
-// moody panics in both directions.
-type moody struct{ Why string }
+// panicking panics in both directions.
+type panicking struct{ Why string }
 
-func (moody) MarshalMsgpack() ([]byte, error) { panic("marshaller") }
-func (*moody) UnmarshalMsgpack([]byte) error  { panic(errors.New("unmarshaller")) }
+func (panicking) MarshalMsgpack() ([]byte, error) { panic("marshaller") }
+func (*panicking) UnmarshalMsgpack([]byte) error  { panic(errors.New("unmarshaller")) }
 
 func TestPanickingMarshallers(t *testing.T) {
 	t.Parallel()
 	for range 3 { // pooled objects must still work afterwards
-		if b, err := Encode([]byte("x"), &moody{}); err == nil || string(b) != "x" {
+		if b, err := Encode([]byte("x"), &panicking{}); err == nil || string(b) != "x" {
 			t.Errorf("encoded as %q, %v", b, err)
 		}
-		if err := Decode([]byte{0xc3}, &moody{}); err == nil {
+		if err := Decode([]byte{0xc3}, &panicking{}); err == nil {
 			t.Error("decoded")
 		}
 		var any map[any]any // a slice cannot be a key: the library panics
@@ -247,25 +247,25 @@ func TestPanicsHaveAPath(t *testing.T) {
 	t.Parallel()
 	type shelf struct {
 		Items []struct{ Mood map[string]any }
-		Moods []*moody
+		Moods []*panicking
 		Err   error
 	}
-	spec := NewMethod[shelf, shelf]("lab.Shelf").Spec()
+	spec := NewMethod[shelf, shelf]("test.Shelf").Spec()
 	body := []byte("\x81\xa5Moods\x92\xc0\x81\xa3Why\xa1x")
 	for _, decode := range []func() error{
 		func() error { return Decode(body, new(shelf)) },
-		func() error { _, err := spec.DecodeRequest(body); return err },
+		func() error { _, err := spec.Internal.Request.Decode(body); return err },
 	} {
 		if err := decode(); err == nil || !strings.HasSuffix(err.Error(), "Moods[1]: its own code panicked: unmarshaller") {
 			t.Errorf("decoding: %v", err)
 		}
 	}
 	for want, v := range map[string]*shelf{
-		"Moods[1]: its own code panicked: marshaller":           {Moods: []*moody{nil, {}}},
-		`Items[0].Mood["k"]: its own code panicked: marshaller`: {Items: []struct{ Mood map[string]any }{{map[string]any{"k": moody{}}}}},
+		"Moods[1]: its own code panicked: marshaller":           {Moods: []*panicking{nil, {}}},
+		`Items[0].Mood["k"]: its own code panicked: marshaller`: {Items: []struct{ Mood map[string]any }{{map[string]any{"k": panicking{}}}}},
 		"Err: its own code panicked: boom":                      {Err: &odd{Fail: "boom"}},
 	} {
-		_, err := spec.AppendRequest(nil, v)
+		_, err := spec.Internal.Request.Encode(nil, v, 0)
 		if e := wantCode(t, err, InvalidArgument); !strings.HasSuffix(e.Message, "cannot be encoded: "+want) {
 			t.Errorf("encoding: %v, want %s", err, want)
 		}

@@ -5,17 +5,19 @@ import (
 	"errors"
 	"strings"
 	"testing"
+
+	"github.com/meshnode/meshnode/internal/rpcspec"
 )
 
 // takesAll is a queue that accepts every call and keeps the last one.
-type takesAll struct{ call DurableCall }
+type recordingQueue struct{ call DurableCall }
 
-func (q *takesAll) Add(_ context.Context, call DurableCall) (string, error) {
+func (q *recordingQueue) Add(_ context.Context, call DurableCall) (string, error) {
 	q.call = call
 	return "id", nil
 }
 
-func (q *takesAll) Await(context.Context, string) (DurableOutcome, error) {
+func (q *recordingQueue) Await(context.Context, string) (DurableOutcome, error) {
 	return DurableOutcome{}, NotFound
 }
 
@@ -26,7 +28,7 @@ func TestLongDurableCall(t *testing.T) {
 	for range 40 {
 		doubled = []any{doubled, doubled}
 	}
-	var q takesAll
+	var q recordingQueue
 	anything := NewMethod[any, string]("durable.Any")
 	enqueue := func(v any) (err error) {
 		_, err = anything.Enqueue(t.Context(), &q, &v, Key("k"))
@@ -77,7 +79,7 @@ func TestAwait(t *testing.T) {
 // A queue gets everything that the options say of the call.
 func TestEnqueueOptions(t *testing.T) {
 	t.Parallel()
-	var q takesAll
+	var q recordingQueue
 	m := NewMethod[string, string]("durable.Text")
 	text, alice := "hello", Identity{Name: "alice", Verified: true}
 	id, err := m.Enqueue(t.Context(), &q, &text, Key("k"), ID("order-17"), Timeout(5), WithMetadata("a", "b"), OnBehalf(alice))
@@ -88,7 +90,7 @@ func TestEnqueueOptions(t *testing.T) {
 	if c.Timeout != 5 || c.Metadata["a"] != "b" || c.For == nil || *c.For != alice {
 		t.Errorf("%+v for %v", c, c.For)
 	}
-	for what, opt := range map[string]CallOption{"empty": ID(""), "long": ID(strings.Repeat("x", MaxID+1)), "timeout": Timeout(0)} {
+	for what, opt := range map[string]CallOption{"empty": ID(""), "long": ID(strings.Repeat("x", rpcspec.MaxID+1)), "timeout": Timeout(0)} {
 		if _, err := m.Enqueue(t.Context(), &q, &text, Key("k"), opt); CodeOf(err) != InvalidArgument || !NotExecuted(err) {
 			t.Errorf("%s: %v", what, err)
 		}

@@ -7,24 +7,25 @@ import (
 	"slices"
 )
 
-// errExtension means that an extension value stands in a place where the decoder would misread its
+// errExtension reports an extension value in a position where the decoder would misread its
 // payload.
 var errExtension = errors.New("rpc: misplaced extension value")
 
-// keepPayloads is the capacity of the largest payload list that is kept for reuse.
-const keepPayloads = 1 << 10
+// maxPooledPayloads is the largest capacity of extensionGuard.payloads with which a decoder is
+// pooled.
+const maxPooledPayloads = 1 << 10
 
-// guarded is the reader that feeds the decoder. It protects the decoder from a flaw: where a map is
-// expected, the decoder skips the head of an extension value and reads the payload as a map, whose
-// length nobody has checked. The decoder reads a genuine payload in one piece. So if it asks for
-// the first byte of a payload alone, it is misreading it, and guarded returns an error.
-type guarded struct {
+// extensionGuard is the decoder's input. It works around a flaw in the msgpack library: where the
+// decoder expects a map, it skips an extension header and parses the unvalidated payload as a map.
+// Legitimate payloads are read in bulk, so extensionGuard fails any single-byte read at the start
+// of a payload.
+type extensionGuard struct {
 	bytes.Reader
 	payloads []int // offsets at which the payloads of extension values begin, ascending
 }
 
 // ReadByte implements io.ByteReader. It fails at the first byte of an extension value's payload.
-func (r *guarded) ReadByte() (byte, error) {
+func (r *extensionGuard) ReadByte() (byte, error) {
 	if len(r.payloads) > 0 {
 		if _, found := slices.BinarySearch(r.payloads, int(r.Size())-r.Len()); found {
 			return 0, errExtension
@@ -37,7 +38,7 @@ func (r *guarded) ReadByte() (byte, error) {
 // It skips empty payloads. b must have passed wire.Scan.
 func extensions(payloads []int, b []byte) []int {
 	for pos := 0; pos < len(b); {
-		head, payload := headOf(b[pos:])
+		head, payload := headerSize(b[pos:])
 		if c := b[pos]; payload > 0 && (c >= 0xc7 && c <= 0xc9 || c >= 0xd4 && c <= 0xd8) {
 			payloads = append(payloads, pos+head)
 		}
@@ -46,19 +47,19 @@ func extensions(payloads []int, b []byte) []int {
 	return payloads
 }
 
-// headOf returns the length in bytes of the head at the start of b, and the length of the payload
-// that follows. Only strings, binary and extension values have a payload. The elements of arrays
-// and maps do not count, because they have heads of their own.
-func headOf(b []byte) (head, payload int) {
+// headerSize returns the lengths in bytes of the msgpack header at the start of b and of its
+// payload. Only strings, binary and extension values have a payload; the elements of arrays and
+// maps have their own headers.
+func headerSize(b []byte) (head, payload int) {
 	switch c := b[0]; {
 	case c >= 0xa0 && c < 0xc0: // short str
 		return 1, int(c & 0x1f)
 	case c < 0xc4 || c >= 0xe0: // small numbers, arrays and maps; nil and bools
 		return 1, 0
 	case c <= 0xc6: // bin
-		return sized(b, 1<<(c-0xc4))
+		return readLength(b, 1<<(c-0xc4))
 	case c <= 0xc9: // ext: a type byte follows the length
-		head, payload = sized(b, 1<<(c-0xc7))
+		head, payload = readLength(b, 1<<(c-0xc7))
 		return head + 1, payload
 	case c <= 0xcb: // float
 		return 1 + 4<<(c-0xca), 0
@@ -69,7 +70,7 @@ func headOf(b []byte) (head, payload int) {
 	case c <= 0xd8: // ext of fixed length
 		return 2, 1 << (c - 0xd4)
 	case c <= 0xdb: // str
-		return sized(b, 1<<(c-0xd9))
+		return readLength(b, 1<<(c-0xd9))
 	case c <= 0xdd: // array
 		return 1 + 2<<(c-0xdc), 0
 	default: // map
@@ -77,9 +78,9 @@ func headOf(b []byte) (head, payload int) {
 	}
 }
 
-// sized returns the lengths of head and payload for a head whose first byte is followed by a length
-// of width bytes.
-func sized(b []byte, width int) (head, payload int) {
+// readLength returns the header and payload lengths of a value whose type byte is followed by a
+// length field of width bytes.
+func readLength(b []byte, width int) (head, payload int) {
 	switch width {
 	case 1:
 		payload = int(b[1])

@@ -8,18 +8,18 @@ import (
 	"time"
 )
 
-// Waits between two tries of Follow.
+// Bounds of Follow's backoff.
 const (
 	minFollowWait = 10 * time.Millisecond
 	maxFollowWait = time.Second
 )
 
-// Follow opens the stream at the owner of a key and returns an iterator over its messages. It opens
-// the stream again whenever it breaks: when the owner crashes or leaves, and, if the service hands
-// over its state (node.Node.HandOver, package entity), when the key moves.
+// Follow opens the stream at the owner of a key and returns an iterator over its messages. It
+// reopens the stream whenever it breaks: when the owner crashes or leaves, or when the key's state
+// is handed off to another node (as in package entity).
 //
-// resume returns the one request of each stream. It gets the last message that has come, or nil, so
-// that it can say where to go on:
+// resume returns the single request to send on each stream. It receives the last message, or nil at
+// first, so that it can ask to continue from there:
 //
 //	for msg, err := range watch.Follow(ctx, n, "lobby", func(last *Message) *Since {
 //		if last == nil {
@@ -28,18 +28,18 @@ const (
 //		return &Since{ID: last.ID}
 //	}) { ... }
 //
-// The iterator ends when the handler returns nil. If it returns another error than Unavailable, or
-// one that says NeverRetry, or ctx ends, or c has stopped, the last pair is a nil message and the
-// error. After any other RetryAfter, Follow waits at least that long.
+// The iteration stops when the handler returns nil. It stops with a nil message and an error if the
+// handler returns an error other than Unavailable or one with NeverRetry, if ctx is done, or if c
+// has stopped. Otherwise Follow waits at least the error's RetryAfter before it reopens the stream.
 func (m Stream[In, Out]) Follow(ctx context.Context, c StreamCaller, key string, resume func(last *Out) *In, opts ...CallOption) iter.Seq2[*Out, error] {
 	return func(yield func(*Out, error) bool) {
 		var last *Out
-		var ended <-chan struct{}
+		var stopped <-chan struct{}
 		if c, ok := c.(interface{ Done() <-chan struct{} }); ok {
-			ended = c.Done()
+			stopped = c.Done()
 		}
 		for wait := minFollowWait; ; wait = min(2*wait, maxFollowWait) {
-			more, began := true, time.Now()
+			more, start := true, time.Now()
 			opened, err := m.each(ctx, c, key, resume(last), opts, func(out *Out) bool {
 				last, wait = out, minFollowWait/2
 				more = yield(out, nil)
@@ -49,9 +49,9 @@ func (m Stream[In, Out]) Follow(ctx context.Context, c StreamCaller, key string,
 				return
 			}
 			e := AsError(err)
-			broke := e.Code == Unavailable || e.Code == DeadlineExceeded && (!opened || m.timedOut(opts, time.Since(began)))
-			forbidden := e.RetryAfter < 0 && !e.unanswered // resume makes it safe to repeat a stream that broke
-			if ctx.Err() != nil || !broke || forbidden {
+			retryable := e.Code == Unavailable || e.Code == DeadlineExceeded && (!opened || m.timedOut(opts, time.Since(start)))
+			forbidden := e.RetryAfter < 0 && !e.Internal.Unanswered // resume makes it safe to reopen a broken stream
+			if ctx.Err() != nil || !retryable || forbidden {
 				yield(nil, err)
 				return
 			}
@@ -60,7 +60,7 @@ func (m Stream[In, Out]) Follow(ctx context.Context, c StreamCaller, key string,
 			case <-timer.C:
 			case <-ctx.Done():
 				timer.Stop()
-			case <-ended:
+			case <-stopped:
 				timer.Stop()
 				yield(nil, err)
 				return
@@ -69,23 +69,24 @@ func (m Stream[In, Out]) Follow(ctx context.Context, c StreamCaller, key string,
 	}
 }
 
-// timedOut reports whether a stream that has lasted so long was ended by its own timeout. If not,
-// DeadlineExceeded is the handler's answer. The clock of the other node may run a little faster.
-func (m Stream[In, Out]) timedOut(opts []CallOption, lasted time.Duration) bool {
+// timedOut reports whether a stream that failed with DeadlineExceeded after elapsed hit its own
+// timeout, as opposed to the handler returning that code. It allows for the server's clock running
+// slightly faster.
+func (m Stream[In, Out]) timedOut(opts []CallOption, elapsed time.Duration) bool {
 	call := Call{Spec: m.spec}
-	_ = call.apply(opts) // Open has accepted them
-	timeout := cmp.Or(call.Timeout, m.spec.Timeout())
-	return timeout > 0 && lasted >= timeout-timeout/10
+	_ = call.apply(opts) // already validated by Open
+	timeout := cmp.Or(call.Timeout, m.spec.Policy().Timeout)
+	return timeout > 0 && elapsed >= timeout-timeout/10
 }
 
-// each opens the stream once and passes on its messages, until take returns false.
-func (m Stream[In, Out]) each(ctx context.Context, c StreamCaller, key string, req *In, opts []CallOption, take func(*Out) bool) (opened bool, err error) {
+// each opens the stream once and passes its messages to yield until that returns false.
+func (m Stream[In, Out]) each(ctx context.Context, c StreamCaller, key string, req *In, opts []CallOption, yield func(*Out) bool) (opened bool, err error) {
 	s, err := m.Open(ctx, c, append(opts[:len(opts):len(opts)], Key(key))...)
 	if err != nil {
 		return false, err
 	}
 	defer s.Close()
-	if err := s.Send(orZero(req)); err != nil && err != io.EOF { // after EOF, Recv says why
+	if err := s.Send(orZero(req)); err != nil && err != io.EOF { // after EOF, Recv returns the cause
 		return true, err
 	}
 	if err := s.CloseSend(); err != nil {
@@ -95,7 +96,7 @@ func (m Stream[In, Out]) each(ctx context.Context, c StreamCaller, key string, r
 		if err != nil {
 			return true, err
 		}
-		if !take(out) {
+		if !yield(out) {
 			return true, nil
 		}
 	}

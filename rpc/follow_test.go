@@ -8,7 +8,7 @@ import (
 )
 
 // Follow waits as long as an error asks for before it opens the stream again.
-func TestFollowWaitsAsAsked(t *testing.T) {
+func TestFollowHonorsRetryAfter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 25*time.Second)
 		defer cancel()

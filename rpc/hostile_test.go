@@ -10,6 +10,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 )
 
 // bound returns how many bytes the decoding of n bytes may allocate. That is a fixed amount for the
@@ -73,14 +74,14 @@ func TestHostileBodies(t *testing.T) {
 // A single value may take more memory than its bytes, but only by a fixed factor.
 func TestAmplification(t *testing.T) {
 	n := testkit.Size(1<<15, 1<<18)
-	sized := func(head byte, count int) []byte {
+	readLength := func(head byte, count int) []byte {
 		return binary.BigEndian.AppendUint32([]byte{head}, uint32(count))
 	}
 	bodies := map[string][]byte{
-		"nils in an array": append(sized(0xdd, n), bytes.Repeat([]byte{0xc0}, n)...),
-		"maps in an array": append(sized(0xdd, n), bytes.Repeat([]byte{0x80}, n)...),
-		"a map of one key": append(sized(0xdf, n/2), bytes.Repeat([]byte{0xa0, 0xc0}, n/2)...),
-		"times":            append(sized(0xdd, n/6), bytes.Repeat([]byte{0xd6, 0xff, 0, 0, 0, 0}, n/6)...),
+		"nils in an array": append(readLength(0xdd, n), bytes.Repeat([]byte{0xc0}, n)...),
+		"maps in an array": append(readLength(0xdd, n), bytes.Repeat([]byte{0x80}, n)...),
+		"a map of one key": append(readLength(0xdf, n/2), bytes.Repeat([]byte{0xa0, 0xc0}, n/2)...),
+		"times":            append(readLength(0xdd, n/6), bytes.Repeat([]byte{0xd6, 0xff, 0, 0, 0, 0}, n/6)...),
 	}
 	for what, body := range bodies {
 		for kind, v := range targets() {
@@ -124,7 +125,7 @@ func TestTruncated(t *testing.T) {
 
 func TestDepth(t *testing.T) {
 	t.Parallel()
-	for depth, want := range map[int]error{1: nil, MaxDepth: nil, MaxDepth + 1: wire.ErrTooDeep, 10 * MaxDepth: wire.ErrTooDeep} {
+	for depth, want := range map[int]error{1: nil, MaxDepth: nil, rpcspec.MaxDepth + 1: wire.ErrTooDeep, 10 * MaxDepth: wire.ErrTooDeep} {
 		body := append(bytes.Repeat([]byte{0x91}, depth), 0xc0)
 		var v any
 		if err := Decode(body, &v); !errors.Is(err, want) {
@@ -161,7 +162,7 @@ func TestTypeMismatch(t *testing.T) {
 }
 
 // A head has a length by its first byte. Only strings, bytes and extension values have a payload.
-func TestHeadOf(t *testing.T) {
+func TestHeaderSize(t *testing.T) {
 	t.Parallel()
 	for b, want := range map[string][2]int{
 		"\x07": {1, 0}, "\xff": {1, 0}, "\x82": {1, 0}, "\x93": {1, 0}, "\xc0": {1, 0}, "\xc3": {1, 0}, "\xa5": {1, 5},
@@ -173,22 +174,22 @@ func TestHeadOf(t *testing.T) {
 		"\xd9\x05": {2, 5}, "\xda\x01\x02": {3, 258}, "\xdb\x00\x01\x00\x02": {5, 65538},
 		"\xdc": {3, 0}, "\xdd": {5, 0}, "\xde": {3, 0}, "\xdf": {5, 0},
 	} {
-		if head, payload := headOf([]byte(b)); head != want[0] || payload != want[1] {
+		if head, payload := headerSize([]byte(b)); head != want[0] || payload != want[1] {
 			t.Errorf("% x: a head of %d and %d bytes, want %v", b, head, payload, want)
 		}
 	}
 }
 
-// headOf must find the same heads as the scan, which does not list them.
+// headerSize must find the same heads as the scan, which does not list them.
 func FuzzExtensions(f *testing.F) {
 	f.Add([]byte{0x93, 0xd6, 0xff, 0, 0, 0, 1, 0xc7, 1, 5, 9, 0xa1, 'x'})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if wire.Scan(b, MaxDepth) != nil {
+		if wire.Scan(b, rpcspec.MaxDepth) != nil {
 			return
 		}
 		pos := 0
 		for pos < len(b) {
-			head, payload := headOf(b[pos:])
+			head, payload := headerSize(b[pos:])
 			if head < 1 || payload < 0 || pos+head+payload > len(b) {
 				t.Fatalf("%x: a head of %d and %d bytes at %d", b, head, payload, pos)
 			}

@@ -42,7 +42,7 @@ func TestInfoKey(t *testing.T) {
 		t.Errorf("without a key: %q", info.Key())
 	}
 	memory := []byte("alice")
-	info.BorrowKey(memory)
+	info.Internal.BorrowKey(memory)
 	got := info.Key()
 	copy(memory, "xxxxx")
 	if got != "alice" {
@@ -52,28 +52,28 @@ func TestInfoKey(t *testing.T) {
 	if got := info.Key(); got != "bob" {
 		t.Errorf("%q, want bob", got)
 	}
-	info.BorrowKey(nil)
+	info.Internal.BorrowKey(nil)
 	if info.Key() != "" {
 		t.Errorf("no key is %q", info.Key())
 	}
 }
 
 // The effect of a failed call is its handler's, and undone only if somebody said so.
-func TestInfoFailed(t *testing.T) {
+func TestFailureEffect(t *testing.T) {
 	t.Parallel()
 	i, h := &Info{}, &Handler{Effect: execution.Transactional}
-	if i.Failed(h) != execution.Transactional {
+	if i.Internal.FailureEffect(h.Effect) != execution.Transactional {
 		t.Error("undone though nobody said so")
 	}
-	i.SetUndone(true)
-	if i.Failed(h) != execution.Transactional|execution.Undone {
+	i.Internal.SetUndone(true)
+	if i.Internal.FailureEffect(h.Effect) != execution.Transactional|execution.Undone {
 		t.Error("not undone")
 	}
 }
 
 // A context derived from a handler's ends with it and for the same reason. It needs no goroutine
 // for that, whatever the type of the parent.
-func TestServerContextEnds(t *testing.T) {
+func TestServerContextPropagatesCancellation(t *testing.T) {
 	t.Parallel()
 	parents := map[string]func() (context.Context, context.CancelFunc){
 		"cancel":   func() (context.Context, context.CancelFunc) { return context.WithCancel(t.Context()) },

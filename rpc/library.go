@@ -12,26 +12,25 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
-// library uses the msgpack library to encode and decode the types that define their own encoding.
-// They do so by implementing the library's interfaces, or are registered with it.
+// library adapts the msgpack library to pack.Library. It handles types with custom encodings: those
+// that implement the library's interfaces or are registered with it.
 type library struct{}
 
-// encoder is a msgpack encoder together with the buffer that it appends to. decoder is its
-// counterpart for reading. Each pair is pooled as one object, because the library would otherwise
-// allocate a part of it on each use.
+// encoder is a msgpack encoder with its output buffer, and decoder one with its input. Each is
+// pooled as one object, because the library would otherwise allocate on every use.
 //
 // Invariant: once err is set, buf does not grow.
 type encoder struct {
-	enc  *msgpack.Encoder
-	buf  []byte
-	from int // where the value begins in buf
-	scan wire.Scanner
-	err  error
+	enc   *msgpack.Encoder
+	buf   []byte
+	start int // offset of the value in buf
+	scan  wire.Scanner
+	err   error
 }
 
 type decoder struct {
 	dec *msgpack.Decoder
-	in  guarded
+	in  extensionGuard
 }
 
 var (
@@ -44,7 +43,7 @@ var (
 func (e *encoder) Write(b []byte) (int, error) {
 	if e.err == nil {
 		e.buf = append(e.buf, b...)
-		_, e.err = e.scan.Next(e.buf[e.from:])
+		_, e.err = e.scan.Next(e.buf[e.start:])
 	}
 	if e.err != nil {
 		return 0, e.err
@@ -63,9 +62,9 @@ var errNotOne = errors.New("its own marshaller did not write one value of msgpac
 // Append implements pack.Library.
 func (library) Append(dst []byte, v reflect.Value, b pack.Bounds) ([]byte, error) {
 	e := encoders.Get().(*encoder)
-	e.buf, e.from, e.err = dst, len(dst), nil
+	e.buf, e.start, e.err = dst, len(dst), nil
 	e.scan.Reset(b.Size, b.Depth)
-	// A value's own marshaller may have changed the settings.
+	// A custom marshaller may have changed the settings.
 	e.enc.Reset(e)
 	e.enc.UseCompactInts(true)
 	e.enc.SetCustomStructTag(fallbackTag)
@@ -86,8 +85,8 @@ func (library) Append(dst []byte, v reflect.Value, b pack.Bounds) ([]byte, error
 	return out, nil
 }
 
-// Decode implements pack.Library. b must have been checked, because the library allocates memory by
-// the lengths that b declares.
+// Decode implements pack.Library. b must have been validated, because the library allocates
+// according to the lengths that b declares.
 func (library) Decode(b []byte, v reflect.Value) error {
 	return withDecoder(b, func(d *msgpack.Decoder) error { return d.DecodeValue(v) })
 }
@@ -112,7 +111,7 @@ func withDecoder(b []byte, decode func(*msgpack.Decoder) error) error {
 		// Do not reuse the decoder: it keeps the data that it was recording when it failed.
 		return err
 	}
-	if cap(d.in.payloads) <= keepPayloads {
+	if cap(d.in.payloads) <= maxPooledPayloads {
 		d.in.Reset(nil)
 		decoders.Put(d)
 	}

@@ -7,15 +7,15 @@ import (
 	"testing"
 )
 
-// wilful is a value whose own methods do what the test tells them.
-type wilful struct{ does func() error }
+// scriptedValue is a value whose marshalling methods run a given function.
+type scriptedValue struct{ does func() error }
 
-func (s *wilful) MarshalText() ([]byte, error) { return nil, s.does() }
-func (s *wilful) UnmarshalText([]byte) error   { return s.does() }
+func (s *scriptedValue) MarshalText() ([]byte, error) { return nil, s.does() }
+func (s *scriptedValue) UnmarshalText([]byte) error   { return s.does() }
 
-// rough returns functions with awkward failures for the methods of values: errors that contain
-// themselves, and errors whose methods panic.
-func rough() map[string]func() error {
+// hostileFailures returns functions that fail with errors that wrap themselves or whose methods
+// panic.
+func hostileFailures() map[string]func() error {
 	circle := map[string]any{}
 	circle["self"] = circle
 	loop := &lazy{}
@@ -38,10 +38,10 @@ type deepKeys struct{ M map[string]any }
 
 // An error from a value's own methods may contain itself or unwrap without end. Encoding and
 // decoding must still return an error.
-func TestValuesFailWithoutEnd(t *testing.T) {
+func TestMarshallerReturnsCyclicError(t *testing.T) {
 	t.Parallel()
-	for name, does := range rough() {
-		for _, v := range []any{&wilful{does}, &struct{ In []*wilful }{[]*wilful{{does}}}, map[string]any{"k": &wilful{does}}} {
+	for name, does := range hostileFailures() {
+		for _, v := range []any{&scriptedValue{does}, &struct{ In []*scriptedValue }{[]*scriptedValue{{does}}}, map[string]any{"k": &scriptedValue{does}}} {
 			_, err := Encode(nil, v)
 			if CodeOf(err) != InvalidArgument || !strings.Contains(err.Error(), typeName(v)) || strings.Contains(err.Error(), "PathError") {
 				t.Errorf("%s: encoding %T gives %v", name, v, err)
@@ -50,7 +50,7 @@ func TestValuesFailWithoutEnd(t *testing.T) {
 		for _, c := range []struct {
 			value any
 			body  string
-		}{{&wilful{does}, "\xa1x"}, {&struct{ In []*wilful }{[]*wilful{{does}}}, "\x81\xa2In\x91\xa1x"}} {
+		}{{&scriptedValue{does}, "\xa1x"}, {&struct{ In []*scriptedValue }{[]*scriptedValue{{does}}}, "\x81\xa2In\x91\xa1x"}} {
 			err := Decode([]byte(c.body), c.value)
 			if err == nil || len(err.Error()) < 10 || errors.Is(err, NotFound) {
 				t.Errorf("%s: decoding %T gives %v", name, c.value, err)

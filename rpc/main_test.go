@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"runtime"
+	"slices"
 	"sync"
 	"testing"
 
@@ -48,15 +50,15 @@ func (m *mesh) Invoke(ctx context.Context, call *Call) error {
 	if err := m.fail[peer]; err != nil {
 		return err
 	}
-	call.AnsweredBy(peer)
+	setPeer(call, peer)
 	if h == nil {
 		return Errorf(Unimplemented, "no %s", call.Spec.Name())
 	}
-	body, err := call.Spec.AppendRequest(nil, call.Req)
+	body, err := call.Spec.Internal.Request.Encode(nil, call.Req, 0)
 	if err != nil {
 		return err
 	}
-	req, err := h.Spec.DecodeRequest(body)
+	req, err := h.Spec.Internal.Request.Decode(body)
 	if err != nil {
 		return err
 	}
@@ -65,12 +67,26 @@ func (m *mesh) Invoke(ctx context.Context, call *Call) error {
 	if err != nil || call.OneWay {
 		return err
 	}
-	if body, err = h.Spec.AppendReply(nil, reply); err != nil {
+	if body, err = h.Spec.Internal.Reply.Encode(nil, reply, 0); err != nil {
 		return err
 	}
-	call.Reply, err = call.Spec.DecodeReply(body)
+	call.Reply, err = call.Spec.Internal.Reply.Decode(body)
 	return err
 }
+
+// setPeer and markNotExecuted stand in for the functions of package dispatch, which imports rpc.
+func setPeer(call *Call, peer string) {
+	if call.Peer = peer; call.Internal.PeerOut != nil {
+		*call.Internal.PeerOut = peer
+	}
+}
+
+func markNotExecuted(e *Error) *Error {
+	e.Internal.NotExecuted = true
+	return e
+}
+
+func allCodes() []Code { return slices.Sorted(maps.Keys(codeNames)) }
 
 // last returns the call that arrived last.
 func (m *mesh) last(t *testing.T) *Call {

@@ -4,144 +4,66 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/meshnode/meshnode/internal/codec/pack"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 )
 
-// Spec describes a method without its Go types: its name, its promises, and how its values are
-// encoded. Specs are immutable.
+// Spec describes a method without its Go types. Specs are immutable.
 type Spec struct {
+	// Internal is reserved for this module and is not part of the API.
+	Internal rpcspec.Descriptor
+
 	name       string
-	serviceID  uint64 // see ServiceID
 	idempotent bool
-	inline     bool
-	streams    bool
-	unlimited  bool
-	compress   Compression
-	priority   Priority
-	role       Role
 	policy     CallPolicy
-	request    codec
-	reply      codec
 }
 
 // Name returns the method's name, such as "greeter.Hello".
 func (s *Spec) Name() string { return s.name }
 
-// Service returns the service of the method: what precedes the last dot of its name. The keys of a
-// service belong to the members that serve it.
-func (s *Spec) Service() string { return wire.ServiceOf(s.name) }
-
-// ServiceID returns the id of the service. It is for packages that carry calls.
-func (s *Spec) ServiceID() uint64 { return s.serviceID }
-
-// ServiceID returns the number that identifies a service in gossip and on disks. See Spec.Service.
-func ServiceID(service string) uint64 { return wire.ServiceID(service) }
-
-// ServiceOf returns the service of a method, as Spec.Service does.
-func ServiceOf(method string) string { return wire.ServiceOf(method) }
-
-// Idempotent reports whether it is harmless to execute a call twice.
+// Idempotent reports whether it is safe to execute a call twice.
 func (s *Spec) Idempotent() bool { return s.idempotent }
 
-// Compression returns the method by which long requests and replies are compressed on the network.
-func (s *Spec) Compression() Compression { return s.compress }
+// Streams reports whether the method is a Stream.
+func (s *Spec) Streams() bool { return s.Internal.Stream }
 
-// Streams reports whether the method is a Stream. The Handler of a Stream receives a RawStream.
-func (s *Spec) Streams() bool { return s.streams }
+// Policy returns the CallPolicy set by the method's options. Unset fields are zero.
+func (s *Spec) Policy() CallPolicy { return s.policy }
 
-// Unlimited reports whether calls of the method are exempt from the limit of node.Admission.
-func (s *Spec) Unlimited() bool { return s.unlimited }
-
-// Inline reports whether the method's handlers never block.
-func (s *Spec) Inline() bool { return s.inline }
-
-// AppendRequest is EncodeRequest with the limit MaxBody.
-func (s *Spec) AppendRequest(dst []byte, req any) ([]byte, error) {
-	return s.EncodeRequest(dst, req, MaxBody)
-}
-
-// EncodeRequest appends the encoded request to dst. req is a pointer to the method's Req. The
-// encoded request may have at most limit bytes; if limit is 0 or less, MaxBody applies. Errors are
-// *Error: ResourceExhausted if the request is too long, and InvalidArgument if it nests deeper than
-// MaxDepth or contains a value that cannot be sent. The message contains the path of that value's
-// field.
-func (s *Spec) EncodeRequest(dst []byte, req any, limit int) ([]byte, error) {
-	return s.encodeRequest(dst, req, bounds(limit))
-}
-
-// DecodeRequest returns a new *Req. It is safe for untrusted bytes. If a value does not fit its
-// field, the error names the field.
-func (s *Spec) DecodeRequest(b []byte) (any, error) { return s.request.decode(b) }
-
-// AppendReply is EncodeReply with the limit MaxBody.
-func (s *Spec) AppendReply(dst []byte, reply any) ([]byte, error) {
-	return s.EncodeReply(dst, reply, MaxBody)
-}
-
-// EncodeReply appends the encoded reply to dst, with the same rules as EncodeRequest. reply is a
-// pointer to the method's Reply. Errors are *Error, with Internal in place of InvalidArgument.
-func (s *Spec) EncodeReply(dst []byte, reply any, limit int) ([]byte, error) {
-	out, err := s.encode(&s.reply, "reply", dst, reply, bounds(limit))
-	if e, ok := err.(*Error); ok && e.Code == InvalidArgument {
-		e.Code = Internal
-	}
-	return out, err
-}
-
-func (s *Spec) encodeRequest(dst []byte, req any, b pack.Bounds) ([]byte, error) {
-	out, err := s.encode(&s.request, "request", dst, req, b)
-	if e, ok := err.(*Error); ok {
-		return dst, e.MarkNotExecuted(true)
-	}
-	return out, err
-}
-
-// encode encodes a request or a reply; role says which.
-func (s *Spec) encode(c *codec, role string, dst []byte, v any, b pack.Bounds) ([]byte, error) {
-	out, err := c.append(dst, v, b)
-	if err != nil {
-		e := AsError(err)
-		return dst, Errorf(e.Code, "%s of %s: %s", role, s.name, e.Message).After(e.RetryAfter)
-	}
-	return out, nil
-}
-
-// DecodeReply returns a new *Reply. It is safe for untrusted bytes.
-func (s *Spec) DecodeReply(b []byte) (any, error) { return s.reply.decode(b) }
-
-// MethodOption is a property of a method, for NewMethod.
+// MethodOption configures a Method or Stream.
 type MethodOption func(*Spec)
 
-// Idempotent promises that it is harmless to execute a call twice, including all calls that its
-// handler makes. Such a call may be sent again when its outcome is unknown.
+// Idempotent declares that it is safe to execute a call twice, including all calls that its handler
+// makes. Such a call may be retried when its outcome is unknown.
 func Idempotent() MethodOption { return func(s *Spec) { s.idempotent = true } }
 
-// Inline promises that the method's handlers never block: not on a lock that others hold for long,
-// not on a channel, a file, or another call. Inline handlers run on the goroutine that read the
-// request, which saves a switch to another goroutine and back. Until the handler returns, nothing
-// else is read from that connection. Its context is valid only until then.
-func Inline() MethodOption { return func(s *Spec) { s.inline = true } }
+// Inline declares that the method's handlers never block, whether on a contended lock, a channel, a
+// file or another call. Inline handlers run on the connection's read goroutine, which saves two
+// goroutine switches. Nothing else is read from the connection until the handler returns, and its
+// context is valid only until then.
+func Inline() MethodOption { return func(s *Spec) { s.Internal.Inline = true } }
 
-// Unlimited exempts the method's calls from the limit of calls that a node serves at a time
-// (node.Admission). It is for calls that only wait, such as long polls.
-func Unlimited() MethodOption { return func(s *Spec) { s.unlimited = true } }
+// Unlimited exempts the method from the node's concurrency limit (node.Admission). Use it for calls
+// that mostly wait, such as long polls.
+func Unlimited() MethodOption { return func(s *Spec) { s.Internal.Unlimited = true } }
 
-// Compression is a compression method for bodies. The numbers are sent over the network.
+// Compression is an algorithm for compressing bodies. The values are part of the wire protocol.
 type Compression uint8
 
-// The compression methods. S2 takes little time; Zstd makes bodies smallest.
+// The compression algorithms. S2 is faster; Zstd compresses better.
 const (
 	NoCompression Compression = iota
 	S2
 	Zstd
 )
 
-// Compress turns on compression for requests and replies of 512 bytes or more, where it makes them
-// smaller. It is off by default, because on a fast network it costs more time than it saves. A body
-// that would expand to more than the receiver's limit is refused with ResourceExhausted. Messages
-// of streams are not compressed.
-func Compress(how Compression) MethodOption { return func(s *Spec) { s.compress = how } }
+// Compress compresses requests and replies of 512 bytes or more, if that makes them smaller. It is
+// off by default, because on a fast network it costs more time than it saves. A body that
+// decompresses to more than the receiver's limit is rejected with ResourceExhausted. Stream
+// messages are not compressed.
+func Compress(how Compression) MethodOption {
+	return func(s *Spec) { s.Internal.Compression = uint8(how) }
+}
 
 // Method is a typed method. Declare it once as a value, and use it for callers and handlers alike.
 type Method[Req, Reply any] struct{ spec *Spec }
@@ -149,47 +71,56 @@ type Method[Req, Reply any] struct{ spec *Spec }
 // NewMethod declares a method. Its name has 1 to 128 printable ASCII characters without spaces, by
 // convention "service.Method". Names that begin with "mesh." are reserved for the mesh itself.
 //
-// NewMethod panics on a bad name. Methods are declared in package variables, so the mistake shows
-// when the program starts. It also panics, with the path of the field, if values of Req or Reply
-// cannot be sent. Those are types with funcs, channels, complex numbers, unsafe pointers, two
-// fields of one name, or maps whose keys are pointers. docs/types.md lists the types that can be
-// sent.
+// NewMethod panics if the name is invalid, or if Req or Reply cannot be encoded. Declare methods as
+// package variables, so that such mistakes show at startup. A type cannot be encoded if it contains
+// funcs, channels, complex numbers, unsafe pointers, two fields with the same name, or maps with
+// pointer keys; the panic names the field. See docs/types.md.
 func NewMethod[Req, Reply any](name string, opts ...MethodOption) Method[Req, Reply] {
-	s := &Spec{request: codecFor[Req](), reply: codecFor[Reply]()}
-	s.init(name, opts)
-	mustTravel[Req](name, "request")
-	mustTravel[Reply](name, "reply")
-	return Method[Req, Reply]{spec: s}
+	return Method[Req, Reply]{typedSpec[Req, Reply](name, opts)}
 }
 
-func (s *Spec) init(name string, opts []MethodOption) {
+const badName = "bad method name %q: want 1 to 128 printable ASCII characters without spaces"
+
+// typedSpec returns the Spec of a Method or Stream. It panics on an invalid name or type.
+func typedSpec[Req, Reply any](name string, opts []MethodOption) *Spec {
 	if !wire.ValidName(name) {
-		panic(fmt.Sprintf("rpc: bad method name %q: want 1 to 128 printable ASCII characters without spaces", name))
+		panic(fmt.Sprintf("rpc: "+badName, name))
 	}
-	s.name, s.serviceID = name, wire.ServiceID(wire.ServiceOf(name))
+	mustBeEncodable[Req](name, "request")
+	mustBeEncodable[Reply](name, "reply")
+	return newSpec(name, codecFor[Req](), codecFor[Reply](), opts)
+}
+
+func newSpec(name string, request, reply rpcspec.Codec, opts []MethodOption) *Spec {
+	request.Annotate = func(err error) error {
+		e := AsError(err)
+		return reject(e.Code, "request of %s: %s", name, e.Message).After(e.RetryAfter)
+	}
+	reply.Annotate = func(err error) error {
+		e := AsError(err)
+		code := e.Code
+		if code == InvalidArgument { // the handler is at fault, not the caller
+			code = Internal
+		}
+		return Errorf(code, "reply of %s: %s", name, e.Message).After(e.RetryAfter)
+	}
+	service := rpcspec.ServiceOf(name)
+	s := &Spec{name: name, Internal: rpcspec.Descriptor{
+		Service: service, ServiceID: rpcspec.ServiceID(service), Role: uint8(RoleCall), Request: request, Reply: reply,
+	}}
 	for _, o := range opts {
 		o(s)
 	}
+	return s
 }
 
-// Untyped returns the spec of a method of which only the name is known. Its requests and replies
-// are encoded bytes (*[]byte), as gateways handle them.
+// Untyped returns the Spec of a method known only by name, as in a gateway. Its requests and
+// replies are encoded bytes (*[]byte); see Encode and Decode.
 func Untyped(name string, opts ...MethodOption) (*Spec, error) {
 	if !wire.ValidName(name) {
-		return nil, Errorf(InvalidArgument, "bad method name %q: want 1 to 128 printable ASCII characters without spaces", name)
+		return nil, Errorf(InvalidArgument, badName, name)
 	}
-	s := &Spec{request: rawCodec(), reply: rawCodec()}
-	s.init(name, opts)
-	return s, nil
-}
-
-// UntypedStream is Untyped for a stream.
-func UntypedStream(name string, opts ...MethodOption) (*Spec, error) {
-	s, err := Untyped(name, opts...)
-	if err == nil {
-		s.streams = true
-	}
-	return s, err
+	return newSpec(name, rawCodec(), rawCodec(), opts), nil
 }
 
 // Name returns the method's name.
@@ -198,20 +129,18 @@ func (m Method[Req, Reply]) Name() string { return m.spec.name }
 // Spec returns the method's Spec.
 func (m Method[Req, Reply]) Spec() *Spec { return m.spec }
 
-// Handle serves the method: it registers fn with r, and fn then runs for each call that reaches r.
-// Many calls run concurrently.
+// Handle registers fn with r as the method's handler. Calls run concurrently.
 //
-// fn's ctx ends with the caller's deadline or cancellation, or when the call is answered. It has
-// none of the values of the caller's context.
+// fn's ctx is canceled when the caller cancels, the deadline expires or the call is answered. It
+// does not carry the values of the caller's context.
 //
-// The handler owns req and everything that req points to, wherever the caller is. A []byte request
-// is an exception: its bytes are valid only until the handler returns, so the handler must copy
-// what it keeps.
+// The handler owns req and everything it points to, even if the caller is local. The exception is a
+// []byte request, which is valid only until the handler returns; copy it to retain it.
 //
-// reply is encoded after fn has returned, and must not change until then. So fn must copy data that
-// other goroutines change. A nil reply stands for the zero Reply. If fn returns an error, its code,
-// message, detail and RetryAfter reach the caller. If fn panics, ends its goroutine
-// (runtime.Goexit) or returns an error whose methods panic, the caller gets Internal.
+// The reply is encoded after fn returns, so fn must copy data that other goroutines modify. A nil
+// reply means the zero Reply. If fn returns an error, its code, message, detail and RetryAfter
+// reach the caller. If fn panics, calls runtime.Goexit or returns an error whose methods panic, the
+// caller gets Internal.
 //
 // Handle panics if r already serves the name, or if fn is nil.
 func (m Method[Req, Reply]) Handle(r Registrar, fn func(ctx context.Context, req *Req) (*Reply, error)) {
@@ -234,8 +163,8 @@ func (m Method[Req, Reply]) Handle(r Registrar, fn func(ctx context.Context, req
 }
 
 // Call sends req and waits for the reply. An option sets the destination: Key, Peer or Any (the
-// default). A nil req stands for the zero Req. The caller may change req once Call has returned,
-// even if it ended early. Errors are *Error.
+// default). A nil req means the zero Req. The caller may modify req once Call has returned, even
+// after a timeout or cancellation. Errors are *Error.
 func (m Method[Req, Reply]) Call(ctx context.Context, c Caller, req *Req, opts ...CallOption) (*Reply, error) {
 	call := calls.Get().(*Call)
 	defer call.release()
@@ -244,10 +173,10 @@ func (m Method[Req, Reply]) Call(ctx context.Context, c Caller, req *Req, opts .
 		return nil, err
 	}
 	if call.id != "" {
-		return nil, refuse(InvalidArgument, "%s: an id is for Enqueue", m.spec.name)
+		return nil, reject(InvalidArgument, "%s: an id is for Enqueue", m.spec.name)
 	}
 	if call.Dest.many() {
-		return nil, refuse(InvalidArgument, "%s: Call has one destination; use Gather for rpc.%s", m.spec.name, call.Dest.Kind)
+		return nil, reject(InvalidArgument, "%s: Call has one destination; use Gather for rpc.%s", m.spec.name, call.Dest.Kind)
 	}
 	if err := c.Invoke(ctx, call); err != nil {
 		return nil, AsError(err)
@@ -256,12 +185,11 @@ func (m Method[Req, Reply]) Call(ctx context.Context, c Caller, req *Req, opts .
 	if err != nil || call.Into == nil {
 		return reply, err
 	}
-	return intoMemory(reply, call.Into), nil
+	return copyInto(reply, call.Into), nil
 }
 
-// intoMemory copies a []byte reply into the caller's memory unless it is already there. Only some
-// kinds of calls write the reply there directly.
-func intoMemory[Reply any](reply *Reply, into *[]byte) *Reply {
+// copyInto copies a []byte reply into the caller's buffer, unless it was already read into it.
+func copyInto[Reply any](reply *Reply, into *[]byte) *Reply {
 	b, raw := any(reply).(*[]byte)
 	if !raw || b == into {
 		return reply
@@ -270,7 +198,7 @@ func intoMemory[Reply any](reply *Reply, into *[]byte) *Reply {
 	return any(into).(*Reply)
 }
 
-// orZero returns p, or a pointer to a zero value if p is nil. A remote handler would get the same.
+// orZero returns p, or a pointer to a zero value if p is nil.
 func orZero[T any](p *T) *T {
 	if p == nil {
 		return new(T)
@@ -278,8 +206,8 @@ func orZero[T any](p *T) *T {
 	return p
 }
 
-// replyOf returns the reply of a successful call. An interceptor may have stored a value of any
-// type there. No value at all stands for the zero Reply.
+// replyOf returns the reply of a successful call, or the zero Reply if there is none. It checks the
+// type, because an interceptor may have stored any value.
 func replyOf[Reply any](call *Call) (*Reply, error) {
 	reply, ok := call.Reply.(*Reply)
 	if !ok && call.Reply != nil {
@@ -288,16 +216,16 @@ func replyOf[Reply any](call *Call) (*Reply, error) {
 	return orZero(reply), nil
 }
 
-// Send makes a one-way call. It returns once the request is on its way, and does not learn whether
-// the request was executed. An error means that it was not sent. The node that drops a one-way call
-// counts and logs it.
+// Send makes a one-way call. It returns once the request is sent or queued for sending, and does
+// not report whether it was executed. An error means that it was not sent. A node that drops a
+// one-way call counts and logs it.
 func (m Method[Req, Reply]) Send(ctx context.Context, c Caller, req *Req, opts ...CallOption) error {
 	call := Call{Spec: m.spec, Req: orZero(req), OneWay: true}
 	if err := call.apply(opts); err != nil {
 		return err
 	}
 	if call.Dest.many() {
-		return refuse(InvalidArgument, "%s: Send has one destination, not rpc.%s", m.spec.name, call.Dest.Kind)
+		return reject(InvalidArgument, "%s: Send has one destination, not rpc.%s", m.spec.name, call.Dest.Kind)
 	}
 	if err := c.Invoke(ctx, &call); err != nil {
 		return AsError(err)
@@ -308,7 +236,7 @@ func (m Method[Req, Reply]) Send(ctx context.Context, c Caller, req *Req, opts .
 // Result is one node's answer in a Gather.
 type Result[Reply any] struct {
 	Peer  string
-	Reply *Reply // nil if Err is not
+	Reply *Reply // nil if the call failed
 	Err   error  // an *Error
 }
 
@@ -317,7 +245,7 @@ type Result[Reply any] struct {
 // for Owners, in the order of the owners with the primary first. A failed call has its error in
 // Result.Err. Gather itself returns an error only if it could make no call at all.
 //
-// Of many nodes, it asks 64 at once, and each further one when another has answered, or after 2 ms.
+// Gather starts 64 calls at once, and each further one when another completes or after 2 ms.
 func (m Method[Req, Reply]) Gather(ctx context.Context, c Caller, req *Req, opts ...CallOption) ([]Result[Reply], error) {
 	call := Call{Spec: m.spec, Req: orZero(req), Dest: Dest{Kind: ToAll}}
 	if err := call.apply(opts); err != nil {
@@ -325,14 +253,16 @@ func (m Method[Req, Reply]) Gather(ctx context.Context, c Caller, req *Req, opts
 	}
 	switch d := &call.Dest; {
 	case !d.many():
-		return nil, refuse(InvalidArgument, "%s: Gather goes to rpc.All or rpc.Owners; use Call for rpc.%s", m.spec.name, d.Kind)
+		return nil, reject(InvalidArgument, "%s: Gather goes to rpc.All or rpc.Owners; use Call for rpc.%s", m.spec.name, d.Kind)
 	case d.Kind == ToOwners && d.N < 1:
-		return nil, refuse(InvalidArgument, "%s: %d owners asked for; want 1 or more", m.spec.name, d.N)
+		return nil, reject(InvalidArgument, "%s: %d owners asked for; want 1 or more", m.spec.name, d.N)
 	}
-	call.Dest.Service = ServiceOf(m.Name())
+	call.Dest.Service = m.spec.Internal.Service
 	peers, err := c.Targets(ctx, call.Dest)
-	if err != nil { // a question to other nodes may have failed, but no call was sent
-		return nil, AsError(err).MarkNotExecuted(true)
+	if err != nil { // only the lookup failed; no call was sent
+		e := *AsError(err)
+		e.Internal.NotExecuted = true
+		return nil, &e
 	}
 	results := make([]Result[Reply], len(peers))
 	scatter(ctx, c, &call, peers, func(i int, one *Call, err error) {

@@ -61,11 +61,11 @@ func TestMethodNames(t *testing.T) {
 func TestMethodOptions(t *testing.T) {
 	t.Parallel()
 	plain, full := hello().Spec(), hello(Idempotent(), DefaultTimeout(time.Minute)).Spec()
-	if plain.Idempotent() || plain.Timeout() != 0 {
-		t.Errorf("defaults are %v, %v", plain.Idempotent(), plain.Timeout())
+	if plain.Idempotent() || plain.Policy().Timeout != 0 {
+		t.Errorf("defaults are %v, %v", plain.Idempotent(), plain.Policy().Timeout)
 	}
-	if !full.Idempotent() || full.Timeout() != time.Minute {
-		t.Errorf("options give %v, %v", full.Idempotent(), full.Timeout())
+	if !full.Idempotent() || full.Policy().Timeout != time.Minute {
+		t.Errorf("options give %v, %v", full.Idempotent(), full.Policy().Timeout)
 	}
 	if spec, err := Untyped("a", Idempotent()); err != nil || !spec.Idempotent() {
 		t.Errorf("Untyped with options: %v", err)
@@ -102,7 +102,7 @@ func TestHandleNilReply(t *testing.T) {
 	}
 }
 
-// A Gather whose destinations could not be found out was not sent, whatever became of the question.
+// A Gather whose target lookup fails counts as not executed.
 func TestGatherWithoutTargets(t *testing.T) {
 	t.Parallel()
 	for _, why := range []error{Errorf(DeadlineExceeded, "no answer to mesh.Members"), context.DeadlineExceeded} {
@@ -114,15 +114,15 @@ func TestGatherWithoutTargets(t *testing.T) {
 	}
 }
 
-// leaves is a Caller whose interceptor answers each call itself.
-type leaves struct{ reply any }
+// fixedReply is a Caller whose interceptor answers each call itself.
+type fixedReply struct{ reply any }
 
-func (l leaves) Invoke(_ context.Context, call *Call) error {
+func (l fixedReply) Invoke(_ context.Context, call *Call) error {
 	call.Reply = l.reply
 	return nil
 }
 
-func (l leaves) Targets(context.Context, Dest) ([]string, error) { return []string{"a"}, nil }
+func (l fixedReply) Targets(context.Context, Dest) ([]string, error) { return []string{"a"}, nil }
 
 // Interceptors can put anything where a reply belongs.
 func TestRepliesByInterceptors(t *testing.T) {
@@ -141,7 +141,7 @@ func TestRepliesByInterceptors(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			m := leaves{c.left}
+			m := fixedReply{c.left}
 			reply, err := hello().Call(t.Context(), m, &greeting{})
 			if CodeOf(err) != c.code || err == nil && reply.Text != c.want {
 				t.Errorf("Call gives %v, %v; want %q, %v", reply, err, c.want, c.code)

@@ -26,8 +26,8 @@ func TestPolicyOptions(t *testing.T) {
 	if want := (CallPolicy{Timeout: 2 * time.Second, Retries: 5, Hedge: time.Millisecond}); s.Policy() != want {
 		t.Errorf("the policy is %+v, want %+v", s.Policy(), want)
 	}
-	if s.Priority() != Critical || !s.Unlimited() || s.Timeout() != 2*time.Second {
-		t.Errorf("priority %v, unlimited %v, timeout %v", s.Priority(), s.Unlimited(), s.Timeout())
+	if Priority(s.Internal.Priority) != Critical || !s.Internal.Unlimited || s.Policy().Timeout != 2*time.Second {
+		t.Errorf("priority %v, unlimited %v, timeout %v", Priority(s.Internal.Priority), s.Internal.Unlimited, s.Policy().Timeout)
 	}
 	for p, name := range map[Priority]string{PriorityDefault: "default", Critical: "critical", Sheddable: "sheddable", 9: "default"} {
 		if p.String() != name {
@@ -48,7 +48,7 @@ func TestPolicyCallOptions(t *testing.T) {
 			if want := (Dest{Kind: ToKey, Key: "k", Policy: Bounded}); c.Dest != want {
 				t.Errorf("the destination is %+v, want %+v", c.Dest, want)
 			}
-			if !c.OwnerOnly || !c.Prioritised || c.Priority != Sheddable {
+			if !c.OwnerOnly || !c.HasPriority || c.Priority != Sheddable {
 				t.Errorf("the call is %+v", c)
 			}
 			return nil

@@ -19,10 +19,10 @@ func TestProtocolCodes(t *testing.T) {
 	}
 	table, _, _ = strings.Cut(table, "\n\n")
 	rows := strings.Split(table, "\n")
-	if len(rows) != len(Codes()) {
-		t.Fatalf("%d codes are listed, want %d", len(rows), len(Codes()))
+	if len(rows) != len(allCodes()) {
+		t.Fatalf("%d codes are listed, want %d", len(rows), len(allCodes()))
 	}
-	for i, code := range Codes() {
+	for i, code := range allCodes() {
 		want := "| " + strconv.FormatUint(uint64(code), 10) + " | " + code.String() + " | "
 		if !strings.HasPrefix(rows[i], want) {
 			t.Errorf("row %q, want %q", rows[i], want)

@@ -11,26 +11,26 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// Registered implements pack.Library. The library has no way to ask which types are registered, so
-// Registered observes its behaviour. It checks whether the library treats a zero value of t
-// differently from one of an identical type without a name.
+// Registered implements pack.Library. The library cannot be asked which types are registered, so
+// Registered checks whether it treats a zero value of t differently from that of an identical
+// unnamed type.
 func (library) Registered(t reflect.Type) bool {
-	if marshaller(t) {
+	if hasMarshaler(t) {
 		return probe(t) != marshalled(t)
 	}
-	if endless(t, map[reflect.Type]bool{}) {
+	if isRecursive(t, map[reflect.Type]bool{}) {
 		return false
 	}
-	plain, ok := nameless(t)
+	plain, ok := unnamedLike(t)
 	switch {
 	case !ok: // the library encodes a struct as an array only if t is not registered
-		head, _ := encodeZero(t, true) // a field that fails comes after the head
+		head, _ := encodeZero(t, true) // the header is written even if a field fails
 		return head == "" || (head[0] < 0x90 || head[0] >= 0xa0) && head[0] != 0xdc && head[0] != 0xdd
 	case plain == t:
 		return false
 	}
-	got, want := watch(t), watch(plain)
-	if unmarshaller(t) {
+	got, want := observe(t), observe(plain)
+	if hasUnmarshaler(t) {
 		return got.encoded != want.encoded
 	}
 	return got != want
@@ -39,10 +39,10 @@ func (library) Registered(t reflect.Type) bool {
 // observation is how the library treats a type.
 type observation struct {
 	encoded string    // the encoded zero value, or "error: " and the reason
-	decoded [3]string // the errors for odd input; empty if the library accepts it
+	decoded [3]string // the errors for three probe inputs; empty if accepted
 }
 
-func watch(t reflect.Type) observation {
+func observe(t reflect.Type) observation {
 	o := observation{encoded: probe(t)}
 	for i, b := range [...]byte{0x01, 0xc0, 0x80} {
 		if err := probeDecode(t, b); err != nil {
@@ -58,42 +58,42 @@ func textOf(err error) string {
 	return text
 }
 
-// probeMost is how many bytes of a value's encoding are compared.
-const probeMost = 4 << 10
+// maxProbeBytes is how many bytes of a value's encoding are compared.
+const maxProbeBytes = 4 << 10
 
-// short is a writer that accepts at most probeMost bytes.
-type short struct{ buf []byte }
+// limitedWriter is a writer that accepts at most maxProbeBytes bytes.
+type limitedWriter struct{ buf []byte }
 
-var errShort = errors.New("that is enough")
+var errProbeLimit = errors.New("probe limit reached")
 
-func (s *short) Write(b []byte) (int, error) {
-	if len(s.buf)+len(b) > probeMost {
-		return 0, errShort
+func (s *limitedWriter) Write(b []byte) (int, error) {
+	if len(s.buf)+len(b) > maxProbeBytes {
+		return 0, errProbeLimit
 	}
 	s.buf = append(s.buf, b...)
 	return len(b), nil
 }
 
-// endless reports whether the library would overflow the stack on a zero value of t: it holds a
-// struct that embeds a pointer to itself, or a pointer type that points to itself. open has the
-// types that were seen, and is true for those that lead to t.
-func endless(t reflect.Type, open map[reflect.Type]bool) bool {
-	if leads, seen := open[t]; seen {
-		return leads
+// isRecursive reports whether the library would overflow the stack on a zero value of t, because t
+// contains a struct that embeds a pointer to itself or a pointer type that points to itself. onPath
+// holds the visited types, and is true for the ancestors of t.
+func isRecursive(t reflect.Type, onPath map[reflect.Type]bool) bool {
+	if active, seen := onPath[t]; seen {
+		return active
 	}
-	open[t] = true
-	defer func() { open[t] = false }()
+	onPath[t] = true
+	defer func() { onPath[t] = false }()
 	switch t.Kind() {
 	case reflect.Pointer:
-		return t.Elem().Kind() == reflect.Pointer && endless(t.Elem(), open)
+		return t.Elem().Kind() == reflect.Pointer && isRecursive(t.Elem(), onPath)
 	case reflect.Array:
-		return endless(t.Elem(), open)
+		return isRecursive(t.Elem(), onPath)
 	case reflect.Struct:
 		for f := range t.Fields() {
 			if f.Anonymous && f.Type.Kind() == reflect.Pointer {
 				f.Type = f.Type.Elem()
 			}
-			if (f.Anonymous || f.IsExported()) && endless(f.Type, open) {
+			if (f.Anonymous || f.IsExported()) && isRecursive(f.Type, onPath) {
 				return true
 			}
 		}
@@ -110,7 +110,7 @@ func probe(t reflect.Type) string {
 // encodeZero returns what the library writes for a zero value of t, up to a failure. If arrays is
 // set, the library encodes structs as arrays.
 func encodeZero(t reflect.Type, arrays bool) (encoded, failure string) {
-	var s short
+	var s limitedWriter
 	defer func() {
 		if p := recover(); p != nil { // registered functions may panic
 			encoded, failure = string(s.buf), "error: panic"
@@ -120,7 +120,7 @@ func encodeZero(t reflect.Type, arrays bool) (encoded, failure string) {
 	e.UseCompactInts(true)
 	e.UseArrayEncodedStructs(arrays)
 	e.SetCustomStructTag(fallbackTag)
-	if err := e.EncodeValue(reflect.New(t).Elem()); err != nil && !errors.Is(err, errShort) {
+	if err := e.EncodeValue(reflect.New(t).Elem()); err != nil && !errors.Is(err, errProbeLimit) {
 		failure = "error: " + textOf(err)
 	}
 	return string(s.buf), failure
@@ -137,14 +137,13 @@ func probeDecode(t reflect.Type, b byte) (err error) {
 	return d.DecodeValue(reflect.New(t).Elem())
 }
 
-// marshaller and unmarshaller report whether t has the methods of package encoding that the library
-// uses.
-func marshaller(t reflect.Type) bool {
+// hasMarshaler reports whether t implements a marshaler interface of package encoding.
+func hasMarshaler(t reflect.Type) bool {
 	p := reflect.PointerTo(t)
 	return p.Implements(reflect.TypeFor[encoding.BinaryMarshaler]()) || p.Implements(reflect.TypeFor[encoding.TextMarshaler]())
 }
 
-func unmarshaller(t reflect.Type) bool {
+func hasUnmarshaler(t reflect.Type) bool {
 	p := reflect.PointerTo(t)
 	return p.Implements(reflect.TypeFor[encoding.BinaryUnmarshaler]()) || p.Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
 }
@@ -176,14 +175,14 @@ func marshalled(t reflect.Type) (encoded string) {
 
 // binOf returns b as the library encodes it.
 func binOf(b []byte) string {
-	var s short
-	_ = msgpack.NewEncoder(&s).EncodeBytes(b) // bytes beyond probeMost are missing here as in probe
+	var s limitedWriter
+	_ = msgpack.NewEncoder(&s).EncodeBytes(b) // bytes beyond maxProbeBytes are missing here as in probe
 	return string(s.buf)
 }
 
-// nameless returns a type like t that cannot be registered. It returns false if there is none,
-// which happens for some structs.
-func nameless(t reflect.Type) (like reflect.Type, ok bool) {
+// unnamedLike returns an unnamed type with t's structure, which therefore is not registered. It
+// returns false for structs that reflect cannot recreate.
+func unnamedLike(t reflect.Type) (like reflect.Type, ok bool) {
 	defer func() {
 		if recover() != nil { // reflect cannot create every struct type
 			like, ok = nil, false
@@ -214,10 +213,10 @@ func nameless(t reflect.Type) (like reflect.Type, ok bool) {
 	case reflect.Func:
 		return reflect.TypeFor[func()](), true
 	}
-	return basic(t.Kind()), true
+	return basicType(t.Kind()), true
 }
 
-func basic(k reflect.Kind) reflect.Type {
+func basicType(k reflect.Kind) reflect.Type {
 	return map[reflect.Kind]reflect.Type{
 		reflect.Bool: reflect.TypeFor[bool](), reflect.String: reflect.TypeFor[string](),
 		reflect.Int: reflect.TypeFor[int](), reflect.Int8: reflect.TypeFor[int8](), reflect.Int16: reflect.TypeFor[int16](),

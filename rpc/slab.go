@@ -3,13 +3,12 @@ package rpc
 const (
 	slabBytes   = 4 << 10
 	slabHeaders = 64
-	// slabMost is the longest message in bytes that shares memory with others.
-	slabMost = 256
+	// maxSlabMessage is the size in bytes of the largest message that is copied into a slab.
+	maxSlabMessage = 256
 )
 
-// slab copies small messages into shared memory, because an allocation for each would cost more
-// than the message. A message that the program keeps also keeps its slab in memory: at most
-// slabBytes and the headers.
+// slab batches the allocations of small messages. A message that the application retains pins its
+// whole slab: at most slabBytes plus the slice headers.
 //
 // Invariant: no two copies overlap, and none can grow into the next.
 type slab struct {
@@ -19,7 +18,7 @@ type slab struct {
 
 // copy returns a pointer to a copy of b. The caller owns the copy.
 func (s *slab) copy(b []byte) *[]byte {
-	if len(b) > slabMost {
+	if len(b) > maxSlabMessage {
 		return copyOf(b)
 	}
 	if cap(s.bytes)-len(s.bytes) < len(b) {

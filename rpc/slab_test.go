@@ -13,7 +13,7 @@ func TestSlabKeepsCopies(t *testing.T) {
 		var s slab
 		var copies []*[]byte
 		var want [][]byte
-		for i, n := range rapid.SliceOfN(rapid.IntRange(0, 2*slabMost), 1, 300).Draw(t, "lengths") {
+		for i, n := range rapid.SliceOfN(rapid.IntRange(0, 2*maxSlabMessage), 1, 300).Draw(t, "lengths") {
 			b := bytes.Repeat([]byte{byte(i)}, n)
 			copies, want = append(copies, s.copy(b)), append(want, bytes.Clone(b))
 			clear(b) // as the next message would overwrite it

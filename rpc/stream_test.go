@@ -49,7 +49,7 @@ type opener struct {
 
 func (o opener) Open(_ context.Context, call *Call) error {
 	call.Stream = o.raw
-	call.AnsweredBy("b")
+	setPeer(call, "b")
 	return o.err
 }
 

@@ -7,34 +7,35 @@ import (
 	"sync/atomic"
 
 	"github.com/meshnode/meshnode/internal/codec/pack"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 )
 
-// types holds the plans for all types that are encoded and decoded.
+// types caches the compiled encoders and decoders of all types.
 var types = sync.OnceValue(func() *pack.Types {
-	return pack.New(pack.Config{Tag: "msgpack", Fallback: fallbackTag, MaxDepth: MaxDepth, Library: library{}})
+	return pack.New(pack.Config{Tag: "msgpack", Fallback: fallbackTag, MaxDepth: rpcspec.MaxDepth, Library: library{}})
 })
 
-// typed holds the codec of one type, once it has been made.
-type typed[T any] struct{ made atomic.Pointer[pack.Codec[T]] }
+// lazyCodec compiles the codec of T on first use.
+type lazyCodec[T any] struct{ cached atomic.Pointer[pack.Codec[T]] }
 
-// plan returns the codec. It makes it at the first use, not when the method is declared, because a
-// program may register its types with the msgpack library in an init.
-func (t *typed[T]) plan() (*pack.Codec[T], error) {
-	if c := t.made.Load(); c != nil {
+// codec returns the compiled codec. Compilation is deferred until after the method's declaration,
+// because the application may register types with the msgpack library in an init function.
+func (t *lazyCodec[T]) codec() (*pack.Codec[T], error) {
+	if c := t.cached.Load(); c != nil {
 		return c, nil
 	}
 	c, err := pack.For[T](types())
-	t.made.Store(c)
+	t.cached.Store(c)
 	return c, err
 }
 
 // typedCodec returns the codec of *T.
-func typedCodec[T any]() codec {
-	t := new(typed[T])
-	return codec{
-		own: func() bool { c, err := t.plan(); return err != nil || !c.Plain() },
-		append: func(dst []byte, v any, b pack.Bounds) ([]byte, error) {
-			c, err := t.plan()
+func typedCodec[T any]() rpcspec.Codec {
+	t := new(lazyCodec[T])
+	return rpcspec.Codec{
+		Custom: func() bool { c, err := t.codec(); return err != nil || !c.Plain() },
+		Append: func(dst []byte, v any, b pack.Bounds) ([]byte, error) {
+			c, err := t.codec()
 			p, _ := v.(*T) // an interceptor may have stored a value of another type
 			if p == nil || err != nil {
 				return encode(dst, v, b)
@@ -45,22 +46,22 @@ func typedCodec[T any]() codec {
 			}
 			return out, nil
 		},
-		decode: func(b []byte) (any, error) {
-			c, err := t.plan()
+		Decode: func(b []byte) (any, error) {
+			c, err := t.codec()
 			if err != nil {
 				return nil, fmt.Errorf("%v: %w", reflect.TypeFor[T](), err)
 			}
 			v, err := c.Decode(b)
 			if err != nil {
-				return nil, explain(b, err)
+				return nil, decodeError(b, err)
 			}
 			return v, nil
 		},
 	}
 }
 
-// mustTravel panics if values of T cannot travel, as a bad name does.
-func mustTravel[T any](method, role string) {
+// mustBeEncodable panics if T cannot be encoded. direction is "request" or "reply".
+func mustBeEncodable[T any](method, direction string) {
 	t := reflect.TypeFor[T]()
 	err := types().Check(t)
 	if err == nil {
@@ -74,5 +75,5 @@ func mustTravel[T any](method, role string) {
 	if _, ok := err.(*pack.PathError); ok {
 		field = "field "
 	}
-	panic(fmt.Sprintf("rpc: %s: %s type %s: %s%v", method, role, name, field, err))
+	panic(fmt.Sprintf("rpc: %s: %s type %s: %s%v", method, direction, name, field, err))
 }

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/meshnode/meshnode/internal/rpcspec"
 )
 
 // plain qualifies for the fast codec.
@@ -30,8 +32,8 @@ type plain struct {
 func both[T any](t *testing.T, b []byte) {
 	t.Helper()
 	want := new(T)
-	wantErr := decode(b, want)
-	got, err := codecFor[T]().decode(bytes.Clone(b))
+	wantErr := Decode(b, want)
+	got, err := codecFor[T]().Decode(bytes.Clone(b))
 	switch {
 	case (err == nil) != (wantErr == nil), err != nil && err.Error() != wantErr.Error():
 		t.Fatalf("%T: %x: %v, by Decode %v", want, b, err, wantErr)
@@ -84,7 +86,7 @@ func TestTyped(t *testing.T) {
 	}
 	c := codecFor[plain]()
 	for _, v := range []*plain{samplePlain(), {}, nil} {
-		got, err := c.append([]byte("head"), v, bounds(0))
+		got, err := c.Append([]byte("head"), v, rpcspec.Bounds(0))
 		want, wantErr := Encode([]byte("head"), v)
 		if err != nil || wantErr != nil || !bytes.Equal(got, want) {
 			t.Errorf("%+v is encoded as\n%x, %v; by the library as\n%x, %v", v, got, err, want, wantErr)
@@ -94,7 +96,7 @@ func TestTyped(t *testing.T) {
 			all(t, got[4:4+n])
 		}
 	}
-	if got, err := c.append(nil, "something else", bounds(0)); err != nil || string(got) != "\xaesomething else" {
+	if got, err := c.Append(nil, "something else", rpcspec.Bounds(0)); err != nil || string(got) != "\xaesomething else" {
 		t.Errorf("what an interceptor left is encoded as %q, %v", got, err)
 	}
 }
@@ -116,11 +118,11 @@ func TestRegistered(t *testing.T) {
 		v.Field(0).SetInt(int64(len(s)))
 		return err
 	})
-	b, err := c.append(nil, &holder{[]registered{{3}}}, bounds(0))
+	b, err := c.Append(nil, &holder{[]registered{{3}}}, rpcspec.Bounds(0))
 	if err != nil || !bytes.Contains(b, []byte("\xa3***")) {
 		t.Errorf("encoded as %q, %v", b, err)
 	}
-	v, err := c.decode(b)
+	v, err := c.Decode(b)
 	if err != nil || v.(*holder).List[0].A != 3 {
 		t.Errorf("decoded as %+v, %v", v, err)
 	}

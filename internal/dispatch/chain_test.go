@@ -149,12 +149,12 @@ func TestEmptyChains(t *testing.T) {
 	}
 }
 
-// RetryAfter never gets shorter on its way to the caller.
-func TestPushbackTravels(t *testing.T) {
+// The wire encoding never shortens RetryAfter.
+func TestPushbackRoundTrip(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		d := time.Duration(rapid.Int64Range(0, math.MaxInt64/2).Draw(t, "after"))
-		got := RetryAfterOf(rpc.Errorf(rpc.Unavailable, "down").After(d).Pushback())
+		got := RetryAfterOf(Pushback(rpc.Errorf(rpc.Unavailable, "down").After(d)))
 		if got != rpc.NeverRetry && (got < d || got > d+time.Millisecond) {
 			t.Fatalf("%v became %v", d, got)
 		}
@@ -162,13 +162,12 @@ func TestPushbackTravels(t *testing.T) {
 			t.Fatalf("%v became never", d)
 		}
 	})
-	if got := RetryAfterOf(rpc.Errorf(rpc.Unavailable, "down").After(rpc.NeverRetry).Pushback()); got != rpc.NeverRetry {
+	if got := RetryAfterOf(Pushback(rpc.Errorf(rpc.Unavailable, "down").After(rpc.NeverRetry))); got != rpc.NeverRetry {
 		t.Errorf("never became %v", got)
 	}
 }
 
-// A handler that returns the bare error of a context says whose patience has ended: the caller's,
-// or its own.
+// A bare context error from a handler says whether the caller's deadline or its own expired.
 func TestHandlerError(t *testing.T) {
 	t.Parallel()
 	late, cancel := context.WithDeadline(t.Context(), time.Unix(0, 0))

@@ -1,14 +1,11 @@
-// Package dispatch runs the program's code for a call: interceptors around what makes or serves the
-// call, behind a guard that no panic gets past. Packages that carry the calls of package rpc share
-// it.
+// Package dispatch holds the helpers for implementing rpc.Caller and rpc.Registrar in this module:
+// interceptor chains, panic recovery around application code, and conversions of rpc's errors,
+// roles and policies.
 package dispatch
 
 import (
 	"context"
-	"fmt"
-	"time"
 
-	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -36,10 +33,10 @@ func ChainServer(ctx context.Context, all []rpc.ServerInterceptor, info *rpc.Inf
 	})
 }
 
-// WithinCall returns a handler like h that runs only while the execution.Runs of its call lets it.
-func WithinCall(h *rpc.Handler) *rpc.Handler {
-	within := *h
-	within.Serve = func(ctx context.Context, req any) (any, error) {
+// BindToCall wraps h so that it cannot run concurrently or outlive its call. See execution.Runs.
+func BindToCall(h *rpc.Handler) *rpc.Handler {
+	bound := *h
+	bound.Serve = func(ctx context.Context, req any) (any, error) {
 		if runs, ok := ctx.Value(execution.RunsKey{}).(*execution.Runs); ok {
 			if !runs.Begin() {
 				return nil, rpc.Errorf(rpc.Internal, "%s: an interceptor has called next after the call has ended, or twice at once", h.Spec.Name())
@@ -48,46 +45,19 @@ func WithinCall(h *rpc.Handler) *rpc.Handler {
 		}
 		return h.Serve(ctx, req)
 	}
-	return &within
+	return &bound
 }
 
-// Guard runs the program's code. The error that it returns is nil, an *rpc.Error or an
-// *execution.PanicError. It is a PanicError if f panicked, or if a method of the error that f
-// returned did. Other errors of f are converted, so that none of their own methods are called
-// later. If f ends its goroutine, Guard cannot return. Use GuardTo for such functions.
+// Guard runs the application code f and recovers panics. The error is nil, an *rpc.Error, or an
+// *execution.PanicError if f or a method of its error panicked. If f calls runtime.Goexit, Guard
+// does not return; use GuardTo to handle that.
 func Guard(f func() (any, error)) (reply any, err error) {
 	GuardTo(f, func(r any, e error) { reply, err = r, e })
 	return reply, err
 }
 
-// GuardTo runs the program's code and passes the results of Guard to then. It calls then exactly
-// once and on the same goroutine. If f ends the goroutine, GuardTo still calls then but does not
-// return.
+// GuardTo is like Guard but passes the results to then, exactly once and on the same goroutine. If
+// f calls runtime.Goexit, GuardTo still calls then but does not return.
 func GuardTo(f func() (any, error), then func(reply any, err error)) {
 	execution.GuardTo(f, func(err error) error { return rpc.AsError(execution.Unguarded{Err: err}) }, then)
-}
-
-// HandlerError is rpc.AsError for what a handler has returned, with the context that it got. The
-// message of a bare error of context's says whose patience has ended, the caller's or one of the
-// handler's own.
-func HandlerError(ctx context.Context, err error) *rpc.Error {
-	if err != context.DeadlineExceeded && err != context.Canceled {
-		return rpc.AsError(err)
-	}
-	method := "the call"
-	if info, ok := rpc.InfoFrom(ctx); ok {
-		method = info.Method
-	}
-	if err == context.DeadlineExceeded && ctx.Err() == err { // as the caller says it, if it is the first to see it
-		return rpc.Errorf(rpc.DeadlineExceeded, "no answer to %s within the deadline", method)
-	}
-	return rpc.AsError(fmt.Errorf("the handler of %s returned %w", method, err))
-}
-
-// RetryAfterOf converts the result of rpc.Error.Pushback back to a duration.
-func RetryAfterOf(pushback uint32) time.Duration {
-	if pushback == wire.NeverAgain {
-		return rpc.NeverRetry
-	}
-	return time.Duration(pushback) * time.Millisecond
 }

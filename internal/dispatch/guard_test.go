@@ -87,7 +87,7 @@ func TestPanicText(t *testing.T) {
 			t.Errorf("%T is shown as %q, want %q", value, got, want)
 		}
 	}
-	if got := (&execution.PanicError{Value: strings.Repeat("x", 1<<20)}).Text(); len(got) > rpc.MaxMessage {
+	if got := (&execution.PanicError{Value: strings.Repeat("x", 1<<20)}).Text(); len(got) > execution.MaxText {
 		t.Errorf("a long text has %d bytes", len(got))
 	}
 }

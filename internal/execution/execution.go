@@ -1,6 +1,6 @@
-// Package execution has what is known about the execution of a call, apart from its reply: how its
-// effects are kept, which processes it may take with it, and whether the program's code returned.
-// Package rpc and the packages that carry its calls share it. Programs need none of it.
+// Package execution holds the per-call state that package rpc shares with the rest of this module:
+// whether a call was executed, how its side effects are persisted, and whether application code
+// panicked. It must not import rpc; helpers that need rpc's types are in package dispatch.
 package execution
 
 import (
@@ -8,34 +8,32 @@ import (
 	"fmt"
 )
 
-// Effect says how a handler keeps its effects: Plain, Guarded or Transactional. After an error,
-// Undone may be added. Components that repeat calls, such as an outbox, learn from it what a failed
-// attempt has left behind.
+// Effect describes how a handler persists its side effects: Plain, Guarded or Transactional. After
+// an error, Undone may be added. It tells components that retry, such as an outbox, whether a
+// failed attempt may have had side effects.
 type Effect uint8
 
-// The effects. Their numbers are part of the protocol (docs/protocol.md).
+// The effects. The values are part of the wire protocol (docs/protocol.md).
 const (
-	// Plain: the handler keeps its effects itself, and nothing is known about them. A call that it
-	// answered with an error may have taken effect. If the call is made again, it takes effect
-	// again.
+	// Plain is an ordinary handler. A failed call may have had side effects, and a retry repeats
+	// them.
 	Plain Effect = 0
-	// Guarded: the handler keeps its effects itself, and its replies are remembered. A call that it
-	// answered with an error may have taken effect.
+	// Guarded is a handler whose replies are recorded to deduplicate retries. A failed call may
+	// still have had side effects.
 	Guarded Effect = 1
-	// Transactional: the handler's effects are stored exactly once, together with its reply.
+	// Transactional is a handler whose side effects are committed exactly once, with its reply.
 	Transactional Effect = 2
-	// Undone is added to one of the others when the call has failed and left no effects.
+	// Undone is a flag added to the others if the call failed without side effects.
 	Undone Effect = 4
 )
 
-// Undone reports whether the call has left no effects. It is false for values that this version
-// does not know.
+// Undone reports whether the call had no side effects. It is false for unknown values.
 func (e Effect) Undone() bool { return e >= Undone && e.Kind() <= Transactional }
 
 // Kind returns the effect without Undone.
 func (e Effect) Kind() Effect { return e &^ Undone }
 
-// String returns the effect in words.
+// String implements fmt.Stringer.
 func (e Effect) String() string {
 	var text string
 	switch e.Kind() {
@@ -54,36 +52,30 @@ func (e Effect) String() string {
 	return text
 }
 
-// Internal is a parameter that only packages of this module can name. So only they can implement an
-// interface whose method takes one.
-type Internal struct{}
-
-// CrashWatch is told which processes a call may take with it. Its methods are called from any
-// goroutine.
+// CrashWatch is notified of the processes that a call could crash, so that its owner can detect
+// poison calls. Its methods are called from any goroutine.
 type CrashWatch interface {
-	// Running says that this very process begins to run code of the program's for the call: client
-	// interceptors, or what serves the call if the node does that itself. It returns what is called
-	// when that has ended, perhaps after the call has. The run of a handler that is not Plain is
-	// left out where no other such code runs: whoever keeps what it does knows of it.
+	// Running is called before this process runs application code for the call: client
+	// interceptors, or a local handler. The returned function is called when that code returns,
+	// which may be after the call has. A handler that is not Plain tracks its own executions, so it
+	// is reported only if other application code runs with it.
 	Running() (ended func())
-	// Lost says that a process of a peer ended its connection while it had the call. It need not
-	// have gone down. boot tells it from others of that name.
+	// Lost is called if the connection to a peer closes while the call is in flight there. The peer
+	// has not necessarily crashed. boot distinguishes incarnations of the peer.
 	Lost(peer string, boot uint64)
 }
 
-// InfoKey is the key by which a handler's context returns a pointer to its info.
+// InfoKey is the context key of a handler's *rpc.Info.
 type InfoKey struct{}
 
-// CallKey is the key by which a handler's context returns the context of the call itself, behind
-// those that interceptors have made of it.
+// CallKey is the context key of the call's root context, beneath any that interceptors derived.
 type CallKey struct{}
 
-// DurableKey names the metadata that make a call a durable one. Only members may send them.
+// DurableKey is the metadata key that marks a durable call. Only members may send it.
 const DurableKey = "mesh-durable"
 
-// ServerContext is the context of a handler. It adds Info, which is an rpc.Info, to its parent. It
-// is a type of its own, not context.WithValue, for two reasons. Packages that serve calls can
-// allocate it together with the parent, and it keeps the parent's AfterFunc.
+// ServerContext is the context of a handler; I is rpc.Info. Unlike context.WithValue, it can be
+// allocated together with its parent, and it exposes the parent's AfterFunc.
 type ServerContext[I any] struct {
 	context.Context
 	Info I

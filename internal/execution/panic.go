@@ -7,19 +7,18 @@ import (
 	"unicode/utf8"
 )
 
-// MaxText bounds the text of an error, in bytes.
+// MaxText is the maximum length of an error message in bytes, so that it fits in a reply's header.
 const MaxText = 8 << 10
 
-// PanicError means that the program's code panicked or ended its goroutine. The caller gets an
-// Internal error without the stack. Packages that run such code log the PanicError.
+// PanicError reports that application code panicked or called runtime.Goexit. The node logs it; the
+// caller gets an Internal error without the stack.
 type PanicError struct {
 	Value any // passed to panic; nil if Exited
 	Stack []byte
-	// Exited means that the code did not return but ended its goroutine with runtime.Goexit, as
-	// testing.T.FailNow does.
+	// Exited means that the code called runtime.Goexit, as testing.T.FailNow does.
 	Exited bool
-	// Of is set if the code returned an error whose methods panicked. It is the type of that error.
-	// It is empty if the code itself panicked.
+	// Of is the type of the returned error if one of that error's methods panicked. It is empty if
+	// the code itself panicked.
 	Of string
 }
 
@@ -36,62 +35,63 @@ func (e *PanicError) Error() string {
 	return "panicked: " + e.Text()
 }
 
-// Text returns Value as text. No Value can break it: it catches methods that panic or end their
-// goroutine, does not follow values that contain themselves, and cuts long text.
+// Text formats Value and truncates the result. It is safe for any Value, including cyclic ones and
+// those whose methods panic or call runtime.Goexit.
 func (e *PanicError) Text() string {
 	_, isError := e.Value.(error)
-	_, speaks := e.Value.(fmt.Stringer)
-	if isError || speaks {
-		return e.said()
+	_, isStringer := e.Value.(fmt.Stringer)
+	if isError || isStringer {
+		return e.safeText()
 	}
 	switch kind := reflect.ValueOf(e.Value).Kind(); {
 	case kind == reflect.String, kind >= reflect.Bool && kind <= reflect.Complex128 && kind != reflect.Uintptr:
-		return Cut(fmt.Sprint(e.Value))
+		return Truncate(fmt.Sprint(e.Value))
 	}
 	return fmt.Sprintf("a value of type %T", e.Value)
 }
 
-// said returns the text that Value's own methods produce. It runs them on a separate goroutine,
-// because they may end it, while the goroutine that needs the text has a call to answer.
-func (e *PanicError) said() string {
+// safeText runs methodText on a separate goroutine, because Value's methods may call runtime.Goexit
+// and the current goroutine still has to answer a call.
+func (e *PanicError) safeText() string {
 	text := fmt.Sprintf("a %T whose methods end their goroutine", e.Value)
-	over := make(chan struct{})
+	done := make(chan struct{})
 	go func() {
-		defer close(over)
+		defer close(done)
 		defer func() {
 			if recover() != nil {
 				text = fmt.Sprintf("a %T whose methods panic", e.Value)
 			}
 		}()
-		text = e.ask()
+		text = e.methodText()
 	}()
-	<-over
+	<-done
 	return text
 }
 
-// ask calls the methods of Value.
-func (e *PanicError) ask() string {
+// methodText returns the result of Value's Error or String method.
+func (e *PanicError) methodText() string {
 	err, ok := e.Value.(error)
 	if !ok {
-		return Cut(e.Value.(fmt.Stringer).String())
+		return Truncate(e.Value.(fmt.Stringer).String())
 	}
 	if !Walk(err, func(error) {}) {
-		return Endless(err)
+		return UnboundedText(err)
 	}
-	return Cut(err.Error())
+	return Truncate(err.Error())
 }
 
-// Unguarded asks rpc.AsError not to catch a panic of the methods of Err, because its caller does.
+// Unguarded wraps an error so that rpc.AsError lets panics in its methods propagate to the caller,
+// which recovers them itself.
 type Unguarded struct{ Err error }
 
 // Error implements error.
 func (u Unguarded) Error() string { return u.Err.Error() }
 
-// GuardTo runs the program's code and passes its results to then. It calls then exactly once and on
-// the same goroutine. If f ends the goroutine, GuardTo still calls then but does not return.
+// GuardTo runs the application code f and passes its results to then, exactly once and on the same
+// goroutine. If f calls runtime.Goexit, GuardTo still calls then but does not return.
 //
-// An error of f is replaced by what convert makes of it. If f or convert does not return, the error
-// is a *PanicError. convert calls the methods of the error, so that nobody has to do it later.
+// f's error is passed through convert, so that its methods also run under the guard. If f or
+// convert panics or exits, then receives a *PanicError.
 func GuardTo(f func() (any, error), convert func(error) error, then func(reply any, err error)) {
 	var (
 		reply    any
@@ -100,7 +100,7 @@ func GuardTo(f func() (any, error), convert func(error) error, then func(reply a
 	)
 	defer func() {
 		if !finished {
-			reply, err = nil, Broken(recover(), err)
+			reply, err = nil, NewPanicError(recover(), err)
 		}
 		then(reply, err)
 	}()
@@ -110,10 +110,10 @@ func GuardTo(f func() (any, error), convert func(error) error, then func(reply a
 	finished = true
 }
 
-// Broken returns the error of code that did not return. value is what recover has returned, and of
-// the error whose methods were running, or nil. It must be called where the stack is still that of
-// the code.
-func Broken(value any, of error) *PanicError {
+// NewPanicError returns the error for code that panicked or called runtime.Goexit. value is the
+// result of recover, and of is the error whose methods were running, or nil. Call it from the
+// deferred function, so that it captures the failing stack.
+func NewPanicError(value any, of error) *PanicError {
 	p := &PanicError{Value: value, Stack: debug.Stack(), Exited: value == nil}
 	if of != nil {
 		p.Of = TypeOf(of)
@@ -121,13 +121,12 @@ func Broken(value any, of error) *PanicError {
 	return p
 }
 
-// maxTree is how many errors in the tree of one error Walk looks at. An error may unwrap to itself.
+// maxTree limits how many errors Walk visits, because an error may wrap itself.
 const maxTree = 1000
 
-// Walk calls visit for err and for every error that it wraps, in the order of errors.Is. It reports
-// whether there is an end to them. If not, visit has seen some, and the text of err may be as
-// endless.
-func Walk(err error, visit func(error)) (ended bool) {
+// Walk calls visit for err and every error that it wraps, in the order of errors.Is. It returns
+// false if it gave up after maxTree errors; err.Error may then recurse forever too.
+func Walk(err error, visit func(error)) (finite bool) {
 	left := maxTree
 	walk(err, visit, &left)
 	return left >= 0
@@ -153,12 +152,12 @@ func walk(err error, visit func(error), left *int) {
 	}
 }
 
-// Endless returns the text for an error that Walk cannot walk through.
-func Endless(err error) string {
+// UnboundedText returns a substitute message for an error for which Walk returned false.
+func UnboundedText(err error) string {
 	return fmt.Sprintf("an error (%s) that unwraps without end", TypeOf(err))
 }
 
-// TypeOf returns the name of an error's type, and adds whether err is a nil pointer.
+// TypeOf returns the name of err's type, with a note if err is a nil pointer.
 func TypeOf(err error) string {
 	name := fmt.Sprintf("%T", err)
 	if v := reflect.ValueOf(err); v.Kind() == reflect.Pointer && v.IsNil() {
@@ -167,8 +166,8 @@ func TypeOf(err error) string {
 	return name
 }
 
-// Cut shortens a text to at most MaxText bytes.
-func Cut(text string) string {
+// Truncate shortens text to at most MaxText bytes, at a rune boundary.
+func Truncate(text string) string {
 	if len(text) <= MaxText {
 		return text
 	}

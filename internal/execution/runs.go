@@ -2,52 +2,53 @@ package execution
 
 import "sync/atomic"
 
-// RunsKey is the key by which a handler's context returns the *Runs of its call.
+// RunsKey is the context key of a call's *Runs.
 type RunsKey struct{}
 
-// Runs keeps the runs of a handler within their call. An interceptor may run the handler on another
-// goroutine and return without it, as one that enforces a timeout does. But what the handler uses
-// is lent for the call only: the bytes of its request, its key, the state of its partition.
+// Runs prevents a handler from outliving its call. An interceptor may run the handler on another
+// goroutine and return early, for example to enforce a timeout. But the request buffer, the key and
+// the partition's state are valid only during the call.
 //
-// Invariant: at most one run is under way, and none once Close has returned. The zero value is
-// open. It takes one word, because every call has one.
+// Invariant: at most one run is in progress, and none after Close has returned. The zero value is
+// open. It is one word in size, because every call has one.
 type Runs struct {
-	state atomic.Pointer[runState] // nil before the first run; else one of those below, or Close's
+	state atomic.Pointer[runState] // nil before the first run
 }
 
-// runState is known by its address. Only the one with which Close waits has a channel.
-type runState struct{ ended chan struct{} }
+// runState values are compared by address. Only the one that Close installs to wait has a channel.
+type runState struct{ done chan struct{} }
 
 var running, returned, closed, abandoned = &runState{}, &runState{}, &runState{}, &runState{}
 
-// Open makes a closed Runs ready for another call.
+// Open resets a closed Runs for another call.
 func (r *Runs) Open() { r.state.Store(nil) }
 
-// Begin reports whether a run may begin. If so, End must follow.
+// Begin starts a run, or returns false if r is closed or already running. End must follow a
+// successful Begin.
 func (r *Runs) Begin() bool {
 	return r.state.CompareAndSwap(nil, running) || r.state.CompareAndSwap(returned, running)
 }
 
-// End ends the run.
+// End completes the run and unblocks Close.
 func (r *Runs) End() {
 	if !r.state.CompareAndSwap(running, returned) {
-		close(r.state.Swap(abandoned).ended)
+		close(r.state.Swap(abandoned).done)
 	}
 }
 
-// Close refuses further runs. If one is under way, Close calls cancel and waits for it. Call it
-// once for each call.
+// Close prevents further runs. If one is in progress, Close calls cancel and waits for it. Call it
+// once per call.
 func (r *Runs) Close(cancel func()) {
 	for !r.state.CompareAndSwap(returned, closed) && !r.state.CompareAndSwap(nil, abandoned) {
-		ended := make(chan struct{})
-		if r.state.CompareAndSwap(running, &runState{ended}) {
+		done := make(chan struct{})
+		if r.state.CompareAndSwap(running, &runState{done}) {
 			cancel()
-			<-ended
+			<-done
 			return
 		}
 	}
 }
 
-// Abandoned reports whether Close came before or during the run. A goroutine may then still try to
-// begin one, so r must stay closed.
+// Abandoned reports whether Close was called before a run had completed. A goroutine may then still
+// call Begin, so r must not be reused.
 func (r *Runs) Abandoned() bool { return r.state.Load() == abandoned }

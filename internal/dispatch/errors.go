@@ -1,0 +1,71 @@
+package dispatch
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Codes returns all status codes in numeric order.
+func Codes() []rpc.Code {
+	return []rpc.Code{
+		rpc.OK, rpc.Canceled, rpc.InvalidArgument, rpc.DeadlineExceeded, rpc.NotFound, rpc.AlreadyExists,
+		rpc.PermissionDenied, rpc.ResourceExhausted, rpc.FailedPrecondition, rpc.Unimplemented,
+		rpc.Internal, rpc.Unavailable, rpc.Unauthenticated, rpc.NotOwner,
+	}
+}
+
+// HandlerError is rpc.AsError for an error returned by a handler that ran with ctx. For a bare
+// context error, the message tells the caller's deadline apart from one that the handler set.
+func HandlerError(ctx context.Context, err error) *rpc.Error {
+	if err != context.DeadlineExceeded && err != context.Canceled {
+		return rpc.AsError(err)
+	}
+	method := "the call"
+	if info, ok := rpc.InfoFrom(ctx); ok {
+		method = info.Method
+	}
+	if err == context.DeadlineExceeded && ctx.Err() == err { // same text as when the caller times out first
+		return rpc.Errorf(rpc.DeadlineExceeded, "no answer to %s within the deadline", method)
+	}
+	return rpc.AsError(fmt.Errorf("the handler of %s returned %w", method, err))
+}
+
+// MarkNotExecuted returns e, or a copy of it, for which rpc.NotExecuted returns yes. The mark is
+// ignored on errors that handlers return.
+func MarkNotExecuted(e *rpc.Error, yes bool) *rpc.Error {
+	if e.Internal.NotExecuted == yes {
+		return e
+	}
+	marked := *e
+	marked.Internal.NotExecuted = yes
+	return &marked
+}
+
+// MarkUnanswered returns a copy of e that forbids retries because the call's outcome is unknown.
+// rpc.Stream.Follow still reopens a stream after such an error.
+func MarkUnanswered(e *rpc.Error) *rpc.Error {
+	marked := e.After(rpc.NeverRetry)
+	marked.Internal.Unanswered = true
+	return marked
+}
+
+// Pushback returns the wire form of e.RetryAfter: milliseconds, rounded up.
+func Pushback(e *rpc.Error) uint32 {
+	ms := (e.RetryAfter + time.Millisecond - 1) / time.Millisecond
+	if e.RetryAfter < 0 || ms >= wire.NeverAgain {
+		return wire.NeverAgain
+	}
+	return uint32(ms)
+}
+
+// RetryAfterOf is the inverse of Pushback.
+func RetryAfterOf(pushback uint32) time.Duration {
+	if pushback == wire.NeverAgain {
+		return rpc.NeverRetry
+	}
+	return time.Duration(pushback) * time.Millisecond
+}

@@ -1,0 +1,150 @@
+package execution
+
+import (
+	"context"
+	"strings"
+	"sync/atomic"
+	"unsafe"
+)
+
+// CallState is the client-side state of an rpc.Call. It records whether the call may have been
+// executed, including through copies of the rpc.Call that client interceptors make.
+type CallState struct {
+	PeerOut *string // receives the name of the node that answers; may be nil
+
+	reached    bool   // an attempt with this copy may have been executed
+	generation uint64 // identifies this use of the pooled call; 0 if copies are not tracked
+	shared     *sharedState
+}
+
+// sharedState is shared by a CallState and its copies.
+//
+// Invariant: word is the owner's latest generation shifted left by one, plus a bit that is set if
+// any copy may have been executed. A copy that outlives its call cannot affect the next generation.
+type sharedState struct {
+	owner *CallState
+	word  atomic.Uint64
+}
+
+// MarkReached records that an attempt may have been executed.
+func (c *CallState) MarkReached() {
+	c.reached = true
+	if g := c.generation; g != 0 {
+		c.shared.word.CompareAndSwap(g<<1, g<<1|1)
+	}
+}
+
+// Reached reports whether MarkReached was called on c or on a tracked copy.
+func (c *CallState) Reached() bool {
+	return c.reached || c.generation != 0 && c.shared.word.Load() == c.generation<<1|1
+}
+
+// TrackCopies makes Reached cover copies of c. Call it before the client interceptors run.
+func (c *CallState) TrackCopies() {
+	if c.shared == nil || c.shared.owner != c {
+		c.shared = &sharedState{owner: c}
+	}
+	c.generation = c.shared.word.Load()>>1 + 1
+	c.shared.word.Store(c.generation << 1)
+}
+
+// Recycled returns the state for the next use of a pooled call. It retains the allocation of
+// TrackCopies.
+func (c *CallState) Recycled() CallState {
+	if c.shared == nil || c.shared.owner != c {
+		return CallState{}
+	}
+	return CallState{shared: c.shared}
+}
+
+// The values of rpc.Attempt.Outcome, which documents them.
+const (
+	AttemptAnswered   = "answered"
+	AttemptRedirected = "redirected"
+	AttemptRefused    = "refused"
+	AttemptUnsent     = "unsent"
+	AttemptUnknown    = "unknown"
+	AttemptTakenOver  = "taken over"
+	AttemptRelayed    = "relayed"
+	AttemptSpilled    = "spilled"
+	AttemptWaited     = "waited"
+)
+
+// ErrorState holds the flags of an rpc.Error that are not sent over the network.
+type ErrorState struct {
+	NotExecuted bool // no handler started the call
+	Unanswered  bool // RetryAfter is NeverRetry only because the call's outcome is unknown
+}
+
+// HandlerState is the server-side state of a call, stored in its rpc.Info.
+type HandlerState struct {
+	key         string
+	completer   Completer
+	keyBorrowed bool // key points into a buffer that is reused after the call
+	undone      bool
+	refused     bool
+}
+
+// Completer is notified when a call completes. A panic in CallCompleted crashes the process.
+type Completer interface{ CallCompleted() }
+
+// OnComplete registers c to be notified once the reply is encoded or the call has failed, even by a
+// panic. The reply must not change until then. Call it before the handler returns. It replaces any
+// earlier Completer.
+func (s *HandlerState) OnComplete(c Completer) { s.completer = c }
+
+// HasCompleter reports whether a Completer is waiting for Complete.
+func (s *HandlerState) HasCompleter() bool { return s.completer != nil }
+
+// Complete notifies and unregisters the Completer, if there is one.
+func (s *HandlerState) Complete() {
+	if c := s.completer; c != nil {
+		s.completer = nil
+		c.CallCompleted()
+	}
+}
+
+// Key returns the call's key. It copies a borrowed key.
+func (s *HandlerState) Key() string {
+	if s.keyBorrowed {
+		return strings.Clone(s.key)
+	}
+	return s.key
+}
+
+// BorrowedKey is Key without the copy. The result is valid until the handler returns.
+func (s *HandlerState) BorrowedKey() string { return s.key }
+
+// SetKey sets the call's key.
+func (s *HandlerState) SetKey(key string) { s.key, s.keyBorrowed = key, false }
+
+// BorrowKey sets the call's key without copying it. key must not change until the handler returns.
+func (s *HandlerState) BorrowKey(key []byte) {
+	s.key, s.keyBorrowed = unsafe.String(unsafe.SliceData(key), len(key)), true
+}
+
+// SetUndone sets whether the call's effects are rolled back if it fails. Call it before the handler
+// returns.
+func (s *HandlerState) SetUndone(yes bool) { s.undone = yes }
+
+// FailureEffect returns the Effect to report for a failed call, given that of its handler.
+func (s *HandlerState) FailureEffect(handler Effect) Effect {
+	if s.undone {
+		return handler | Undone
+	}
+	return handler
+}
+
+// SetRefused implements rpc.Info.SetRefused.
+func (s *HandlerState) SetRefused() { s.refused = true }
+
+// Refused reports whether SetRefused was called.
+func (s *HandlerState) Refused() bool { return s.refused }
+
+// CancelCall cancels the call that ctx belongs to, as if its caller had. It does nothing if ctx is
+// not derived from a handler's context.
+func CancelCall(ctx context.Context) {
+	if call, ok := ctx.Value(CallKey{}).(interface{ End(why error) }); ok {
+		call.End(context.Canceled)
+	}
+}

@@ -1,0 +1,63 @@
+// Package rpcspec holds the parts of an rpc.Spec that only this module uses, and the size limits of
+// calls. Package rpc fills in the Descriptor; nodes, clients and gateways read it.
+package rpcspec
+
+import (
+	"github.com/meshnode/meshnode/internal/codec/pack"
+	"github.com/meshnode/meshnode/internal/codec/wire"
+)
+
+// Descriptor describes how a method is routed, scheduled and encoded. It is immutable once the
+// method is declared.
+type Descriptor struct {
+	Service   string // ServiceOf the method's name
+	ServiceID uint64
+	Stream    bool
+	Inline    bool // handlers never block; see rpc.Inline
+	Unlimited bool // exempt from admission control; see rpc.Unlimited
+
+	Compression uint8 // an rpc.Compression
+	Priority    uint8 // an rpc.Priority
+	Role        uint8 // the lowest rpc.Role that may call the method; never zero
+
+	Request, Reply Codec
+}
+
+// ServiceOf returns the service of a method: the part of its name before the last dot.
+func ServiceOf(method string) string { return wire.ServiceOf(method) }
+
+// ServiceID returns the number that identifies a service in gossip and on disk.
+func ServiceID(service string) uint64 { return wire.ServiceID(service) }
+
+// Codec encodes and decodes pointers to a method's request or reply type.
+type Codec struct {
+	// Append appends the encoding of v to dst. Errors are *rpc.Error.
+	Append func(dst []byte, v any, b pack.Bounds) ([]byte, error)
+	// Annotate adds the method's name to an error of Append, and adjusts it for the caller.
+	Annotate func(error) error
+	// Decode returns a pointer to a new value. It is safe for untrusted input.
+	Decode func(b []byte) (any, error)
+	// Custom reports whether decoding may run application code, such as an unmarshaller.
+	Custom func() bool
+	// Raw is set if the type is []byte, which is sent unchanged instead of as msgpack.
+	Raw bool
+}
+
+// Encode appends the encoding of v to dst, limited to Bounds(limit). Errors are *rpc.Error:
+// ResourceExhausted if v is too large. If v cannot be encoded, the code is InvalidArgument for a
+// request and Internal for a reply, and the message names the field.
+func (c *Codec) Encode(dst []byte, v any, limit int) ([]byte, error) {
+	out, err := c.Append(dst, v, Bounds(limit))
+	if err != nil {
+		return dst, c.Annotate(err)
+	}
+	return out, nil
+}
+
+// Bounds returns the encoder bounds for at most limit bytes. A limit of 0 or less means MaxBody.
+func Bounds(limit int) pack.Bounds {
+	if limit <= 0 || limit > MaxBody {
+		limit = MaxBody
+	}
+	return pack.Bounds{Size: limit}
+}
