@@ -71,7 +71,7 @@ func (g *Gateway) describe(h http.Header, call *rpc.Call) {
 		h.Set("Mesh-Node", call.Peer)
 	}
 	if call.Dest.Kind == rpc.ToKey {
-		table := g.node.TableOfID(call.Spec.ServiceID())
+		table := g.node.TableOfID(call.Spec.Internal.ServiceID)
 		h.Set("Mesh-Partition", strconv.FormatUint(uint64(table.Partition(call.Dest.Key)), 10))
 		h.Set("Mesh-Fingerprint", table.Fingerprint().String())
 	}

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -26,8 +28,8 @@ func (p *parameter) header() string { return http.CanonicalHeaderKey("Mesh-" + p
 
 // parameters lists the parameters of a call, in the order of the documentation.
 func parameters() []parameter {
-	policies := make([]string, 0, len(rpc.Policies()))
-	for _, p := range rpc.Policies() {
+	policies := make([]string, 0, len(dispatch.Policies()))
+	for _, p := range dispatch.Policies() {
 		policies = append(policies, string(p))
 	}
 	flag := []string{"true", "false"}
@@ -157,8 +159,8 @@ func (a *asked) set(name, value string) (err error) {
 		}
 		a.dest, a.where = rpc.Dest{Kind: rpc.ToPeer, Peer: value}, append(a.where, name)
 	case "any":
-		if value != "" && !slices.Contains(rpc.Policies(), rpc.Policy(value)) {
-			return fmt.Errorf("want one of %v", rpc.Policies())
+		if value != "" && !slices.Contains(dispatch.Policies(), rpc.Policy(value)) {
+			return fmt.Errorf("want one of %v", dispatch.Policies())
 		}
 		a.dest, a.where = rpc.Dest{Kind: rpc.ToAny, Policy: rpc.Policy(value)}, append(a.where, name)
 	case "timeout":
@@ -174,8 +176,8 @@ func (a *asked) set(name, value string) (err error) {
 	case "priority":
 		a.priority, err = priorityOf(value)
 	case "durable":
-		if a.durable, a.id = true, value; len(value) > rpc.MaxID {
-			return fmt.Errorf("an id of %d bytes; want at most %d", len(value), rpc.MaxID)
+		if a.durable, a.id = true, value; len(value) > rpcspec.MaxID {
+			return fmt.Errorf("an id of %d bytes; want at most %d", len(value), rpcspec.MaxID)
 		}
 	case "delay":
 		if a.delay, err = time.ParseDuration(value); err != nil || a.delay <= 0 {
@@ -227,8 +229,8 @@ func (a *asked) check() error {
 		return badRequest("no destination; add one of ?key=KEY, ?peer=NAME and ?any, or a header such as Mesh-Key")
 	case len(a.where) > 1:
 		return badRequest(strings.Join(a.where, " and ") + " are different destinations; give one")
-	case len(a.dest.Key) > rpc.MaxKey:
-		return badRequest(fmt.Sprintf("a key of %d bytes; want at most %d", len(a.dest.Key), rpc.MaxKey))
+	case len(a.dest.Key) > rpcspec.MaxKey:
+		return badRequest(fmt.Sprintf("a key of %d bytes; want at most %d", len(a.dest.Key), rpcspec.MaxKey))
 	case a.ownerOnly && a.dest.Kind != rpc.ToKey:
 		return badRequest("owner-only is about the owner of a key; give a key")
 	case a.hedge != 0 && !a.idempotent:
@@ -254,7 +256,7 @@ func (a *asked) spec(method string, stream bool) (*rpc.Spec, error) {
 	}
 	untyped := rpc.Untyped
 	if stream {
-		untyped = rpc.UntypedStream
+		untyped = dispatch.UntypedStream
 	}
 	spec, err := untyped(method, opts...)
 	if err != nil {

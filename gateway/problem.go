@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -16,7 +17,7 @@ const statusClientGone = 499
 
 // CodeOf returns the code of the mesh for the status of an HTTP response that is no success.
 func CodeOf(status int) rpc.Code {
-	for _, code := range rpc.Codes() {
+	for _, code := range dispatch.Codes() {
 		if code != rpc.NotOwner && statusOf(code) == status {
 			return code
 		}

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -29,7 +30,7 @@ type activeToken struct {
 }
 
 func (t *activeToken) identity() rpc.Identity {
-	return rpc.Identity{Name: t.Name, Role: t.Role.Effective()}
+	return rpc.Identity{Name: t.Name, Role: dispatch.EffectiveRole(t.Role)}
 }
 
 // tokenSet holds the accepted tokens. The zero value is empty.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -183,7 +184,7 @@ func (v *view) allStandBy(counts func(*membership.Member) bool) (err error, some
 // member serves. It does so while it joins or leaves, for methods that it can serve. The mesh's own
 // methods are the same on all nodes, so it always serves those.
 func (s *serving) servesItself(method string) bool {
-	service := rpc.ServiceOf(method)
+	service := rpcspec.ServiceOf(method)
 	if service == "mesh" {
 		return true
 	}

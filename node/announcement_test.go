@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
@@ -70,7 +71,7 @@ func TestSetServing(t *testing.T) {
 
 // canServe reports whether a member says that it can serve a service now.
 func canServe(m membership.Member, service string) bool {
-	_, can := m.Services.Has(rpc.ServiceID(service))
+	_, can := m.Services.Has(rpcspec.ServiceID(service))
 	return can
 }
 
@@ -277,7 +278,7 @@ func TestZoneLeavesRoomForServices(t *testing.T) {
 			t.Fatal(err)
 		}
 		sees(t, []*Node{a}, "a", func(m membership.Member) bool {
-			there, can := m.Services.Has(rpc.ServiceID(service))
+			there, can := m.Services.Has(rpcspec.ServiceID(service))
 			return m.Services.Len() == 69 && there && !can
 		})
 		cfg = l.config("b")
@@ -360,7 +361,7 @@ func TestNobodyServesYet(t *testing.T) {
 		for _, state := range tt.states {
 			s.Members = append(s.Members, membership.Member{State: state})
 		}
-		if err := (&view{members: s}).nobodyServes(rpc.ServiceID("lab")); (err != nil) != tt.fails {
+		if err := (&view{members: s}).nobodyServes(rpcspec.ServiceID("lab")); (err != nil) != tt.fails {
 			t.Errorf("%v: %v", tt.states, err)
 		}
 	}

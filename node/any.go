@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/rpc"
@@ -107,11 +108,11 @@ func (cc *clientCall) elsewhereOf(set *balance.Set) *balance.Set {
 func (c *calling) candidates(v *view, policy rpc.Policy, spec *rpc.Spec) (*balance.Set, balance.Balancer, error) {
 	balancer, err := balance.ByName(string(policy))
 	if err != nil || policy == rpc.Bounded {
-		return nil, nil, rpc.Errorf(rpc.InvalidArgument, "no policy for calls to any node is called %q; there are %v", policy, rpc.Policies())
+		return nil, nil, rpc.Errorf(rpc.InvalidArgument, "no policy for calls to any node is called %q; there are %v", policy, dispatch.Policies())
 	}
-	set := v.of(spec.ServiceID()).set
+	set := v.of(spec.Internal.ServiceID).set
 	if len(set.Nodes) == 0 {
-		if err := v.nobodyServes(spec.ServiceID()); err != nil {
+		if err := v.nobodyServes(spec.Internal.ServiceID); err != nil {
 			return nil, nil, err
 		}
 		if c.serving.servesItself(spec.Name()) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/node/internal/handoff"
@@ -91,7 +92,7 @@ func (cc *clientCall) exchange(ctx context.Context, t *attempt) (*mesh.Reply, er
 	req.Deadline, req.Left, req.Watch = cc.due, cc.left, cc.watch(t)
 	cc.left = 0
 	if cc.limit = conn.MaxBody(); len(cc.body) <= cc.limit { // a longer body is refused as it is
-		req.Body = cc.shrunk(cc.call.Spec.Compression())
+		req.Body = cc.shrunk(rpc.Compression(cc.call.Spec.Internal.Compression))
 	}
 	cc.writeMeta(&req.Meta, t)
 	switch {
@@ -151,7 +152,7 @@ func (cc *clientCall) answered(peer string, reply *mesh.Reply) (outcome, string,
 			return done, "", rpc.Errorf(rpc.Internal, "reply of %s by %s: %v", cc.call.Spec.Name(), peer, err)
 		}
 		cc.call.Reply = v
-		cc.call.AnsweredBy(peer)
+		dispatch.SetPeer(cc.call, peer)
 		return done, "", nil
 	}
 	e := errorOf(reply)
@@ -167,7 +168,7 @@ func (cc *clientCall) answered(peer string, reply *mesh.Reply) (outcome, string,
 		cc.calling.stats.add(Redirects)
 		return redirect, string(reply.Meta.Owner), e
 	}
-	cc.call.AnsweredBy(peer)
+	dispatch.SetPeer(cc.call, peer)
 	cc.answer, cc.refused = e, !executed
 	if e.Code == rpc.Unimplemented && !executed {
 		return missing, "", e

@@ -3,6 +3,7 @@ package node
 import (
 	"fmt"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -13,8 +14,8 @@ func directRole(verified bool, certificateRole string) rpc.Role {
 	if !verified {
 		return rpc.RoleAdmin
 	}
-	role, _ := rpc.ParseRole(certificateRole) // none: the default role
-	return role.Effective()
+	role, _ := dispatch.ParseRole(certificateRole) // none: the default role
+	return dispatch.EffectiveRole(role)
 }
 
 // authorize returns the error for a caller that lacks the role that a method requires, or nil. It
@@ -25,7 +26,7 @@ func (s *serving) authorize(method string, need rpc.Role, who rpc.Identity) *rpc
 		s.stats.add(CallsDenied)
 		s.repeats.Warn().Str("method", method).Str("caller", who.Name).Stringer("role", who.Role).Stringer("required", need).
 			Msg("call denied: the caller lacks the required role")
-		return rpc.Errorf(rpc.PermissionDenied, "%s", denial(method, need, who)).MarkNotExecuted(true)
+		return dispatch.MarkNotExecuted(rpc.Errorf(rpc.PermissionDenied, "%s", denial(method, need, who)), true)
 	}
 	if need == rpc.RoleAdmin && !who.Member {
 		s.audit.Info().Str("method", method).Str("caller", who.Name).Stringer("role", who.Role).Bool("verified", who.Verified).
@@ -41,7 +42,7 @@ func denial(method string, need rpc.Role, who rpc.Identity) string {
 // authorizeRemote is authorize for a call from a connection. If it returns false, it has answered
 // the call.
 func (s *serving) authorizeRemote(in *mesh.Incoming, spec *rpc.Spec) bool {
-	need := spec.Role()
+	need := rpc.Role(spec.Internal.Role)
 	if in.Meta.Caller != 0 {
 		if need < rpc.RoleAdmin && carriedRole(in.Meta.Caller) >= need { // avoids copying the name
 			return true
@@ -77,5 +78,5 @@ func (s *serving) authorizeNode(in *mesh.Incoming, spec *rpc.Spec) bool {
 
 // carriedRole returns the role of the original caller of a forwarded call.
 func carriedRole(c mesh.Caller) rpc.Role {
-	return rpc.Role(c / mesh.CallerRole % 4).Effective()
+	return dispatch.EffectiveRole(rpc.Role(c / mesh.CallerRole % 4))
 }

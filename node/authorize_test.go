@@ -111,7 +111,7 @@ func (l *whoLab) entryPoints(t *testing.T, role rpc.Role) map[string]func(m guar
 	delete(all, "client, forwarded, stream") // mesh.Forward carries no streams
 	all["client, forwarded twice"] = func(m guardedMethods, id string) error {
 		inner := ForwardRequest{Method: m.plain.Name(), Body: mustMarshal(t, whoRequest{ID: id}), Peer: "c"}
-		body, err := Forward.Spec().AppendRequest(nil, &inner)
+		body, err := Forward.Spec().Internal.Request.Encode(nil, &inner, 0)
 		if err != nil {
 			return err
 		}

@@ -68,13 +68,13 @@ func (b *base) identity() rpc.Identity {
 // stops.
 func (b *base) notRunning() *rpc.Error {
 	if b.outside {
-		return rpc.Errorf(rpc.Unavailable, "the client is closed").MarkNotExecuted(true)
+		return dispatch.MarkNotExecuted(rpc.Errorf(rpc.Unavailable, "the client is closed"), true)
 	}
 	e := rpc.Errorf(rpc.FailedPrecondition, "node %s has not been started", b.cfg.Name)
 	if b.life.isStopping() {
 		e = rpc.Errorf(rpc.Unavailable, "node %s is not running any more", b.cfg.Name)
 	}
-	return e.MarkNotExecuted(true)
+	return dispatch.MarkNotExecuted(e, true)
 }
 
 // keepBuffer is the largest encoding buffer kept for reuse, in bytes.
@@ -160,7 +160,7 @@ func (s *serving) handle(ctx handlerContext, h *handler, req any) (any, error) {
 	if h.intercepted {
 		runs := ctx.Value(execution.RunsKey{}).(*execution.Runs)
 		runs.Open() // inline calls share their context
-		defer runs.Close(func() { rpc.CancelCall(ctx) })
+		defer runs.Close(func() { execution.CancelCall(ctx) })
 	}
 	reply, err := dispatch.ChainServer(ctx, s.cfg.Interceptors.Server, ctx.about(), h.Handler, req)
 	if err == context.DeadlineExceeded || err == context.Canceled {
@@ -181,7 +181,7 @@ func (b *base) protect(about *rpc.Info, work func() (any, error), then func(repl
 		case *execution.PanicError:
 			then(nil, b.panicked(err, "handler", about.Method))
 		case *rpc.Error:
-			then(nil, err.MarkNotExecuted(false)) // the mark belongs to another call
+			then(nil, dispatch.MarkNotExecuted(err, false)) // the mark belongs to another call
 		}
 	})
 }

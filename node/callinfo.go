@@ -5,8 +5,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -75,9 +77,9 @@ func (s *serving) contextOf(in *mesh.Incoming, h *handler, key *info) *servedCon
 func (c *servedContext) tellKey(in *mesh.Incoming, room []byte) {
 	switch text := in.Meta.Key; {
 	case in.Inline():
-		c.Info.BorrowKey(text)
+		c.Info.Internal.BorrowKey(text)
 	case len(text) <= len(room):
-		c.Info.BorrowKey(room[:copy(room, text)])
+		c.Info.Internal.BorrowKey(room[:copy(room, text)])
 	default:
 		c.Info.SetKey(string(text))
 	}
@@ -89,8 +91,8 @@ func (c *servedContext) tellKey(in *mesh.Incoming, room []byte) {
 func (s *serving) wrongKey(m *mesh.Meta) *mesh.Meta {
 	v := s.routing.view.Load()
 	switch partition := v.table.PartitionBytes(m.Key); {
-	case len(m.Key) > rpc.MaxKey:
-		return s.refusal(v, "a key of %d bytes; want at most %d", len(m.Key), rpc.MaxKey)
+	case len(m.Key) > rpcspec.MaxKey:
+		return s.refusal(v, "a key of %d bytes; want at most %d", len(m.Key), rpcspec.MaxKey)
 	case int64(partition) != m.Partition && m.Partition < int64(v.table.Params().Partitions):
 		return s.refusal(v, "the key %.64q is of partition %d, not %d", m.Key, partition, m.Partition)
 	}
@@ -254,7 +256,7 @@ func (cc *clientCall) caller() rpc.Identity {
 	if cc.call.For != nil {
 		who := *cc.call.For
 		who.Verified = who.Verified && cc.calling.cfg.TLS != nil // as another node would see it
-		who.Role = who.Role.Effective()
+		who.Role = dispatch.EffectiveRole(who.Role)
 		return who
 	}
 	return cc.calling.identity()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/internal/traffic/budget"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -35,13 +36,13 @@ func newCalling(b *base, r *routing, s *serving) *calling {
 // intercepted makes a call behind the client interceptors. It is a guard of its own, not
 // dispatch.Guard, because each function more on the stack of a call that waits costs it time.
 func (c *calling) intercepted(ctx context.Context, call *rpc.Call) (err error) {
-	call.TrackCopies()
+	call.Internal.TrackCopies()
 	var failed error
 	returned := false
 	defer func() {
 		if !returned {
-			broken := execution.Broken(recover(), failed)
-			err = c.panicked(broken, "client interceptors", call.Spec.Name()).MarkNotExecuted(!call.Reached())
+			broken := execution.NewPanicError(recover(), failed)
+			err = dispatch.MarkNotExecuted(c.panicked(broken, "client interceptors", call.Spec.Name()), !call.Reached())
 		}
 		if err != nil && call.Stream != nil { // the caller does not get it, so it cannot close it
 			closeStream(call)
@@ -56,7 +57,7 @@ func (c *calling) intercepted(ctx context.Context, call *rpc.Call) (err error) {
 		failed = rpc.Errorf(rpc.Internal, "%s: a client interceptor has returned neither a stream nor an error", call.Spec.Name())
 	}
 	if failed != nil {
-		err = rpc.AsError(execution.Unguarded{Err: failed}).MarkNotExecuted(!call.Reached())
+		err = dispatch.MarkNotExecuted(rpc.AsError(execution.Unguarded{Err: failed}), !call.Reached())
 	}
 	returned = true
 	return err
@@ -109,7 +110,7 @@ func (c *calling) dispatch(ctx context.Context, call *rpc.Call) error {
 	defer c.calls.leave()
 	cc := clientCall{calling: c, call: call, stats: c.methods.ofSpec(call.Spec)}
 	if err := cc.run(ctx); err != nil {
-		return c.failed(call, rpc.AsError(err).MarkNotExecuted(!call.Reached()))
+		return c.failed(call, dispatch.MarkNotExecuted(rpc.AsError(err), !call.Reached()))
 	}
 	return nil
 }
@@ -126,10 +127,10 @@ func (c *calling) failed(call *rpc.Call, e *rpc.Error) error {
 // priorityOf is what a call says of its priority, or its method, or else that of the call whose
 // handler makes it; nil: no handler does.
 func priorityOf(call *rpc.Call, served *rpc.Info) rpc.Priority {
-	if call.Prioritised {
+	if call.HasPriority {
 		return call.Priority
 	}
-	if p := call.Spec.Priority(); p != rpc.PriorityDefault || served == nil {
+	if p := rpc.Priority(call.Spec.Internal.Priority); p != rpc.PriorityDefault || served == nil {
 		return p
 	}
 	return served.Priority
@@ -138,11 +139,11 @@ func priorityOf(call *rpc.Call, served *rpc.Info) rpc.Priority {
 // checkMetadata refuses metadata and a key that a peer would refuse, or would treat as a violation
 // of the protocol. It does so wherever the call goes.
 func checkMetadata(call *rpc.Call) error {
-	if n := len(call.Metadata); n > rpc.MaxMetadata {
-		return rpc.Errorf(rpc.InvalidArgument, "%s: %d pairs of metadata; want at most %d", call.Spec.Name(), n, rpc.MaxMetadata)
+	if n := len(call.Metadata); n > rpcspec.MaxMetadata {
+		return rpc.Errorf(rpc.InvalidArgument, "%s: %d pairs of metadata; want at most %d", call.Spec.Name(), n, rpcspec.MaxMetadata)
 	}
-	if n := len(call.Dest.Key); n > rpc.MaxKey {
-		return rpc.Errorf(rpc.InvalidArgument, "%s: a key of %d bytes; want at most %d", call.Spec.Name(), n, rpc.MaxKey)
+	if n := len(call.Dest.Key); n > rpcspec.MaxKey {
+		return rpc.Errorf(rpc.InvalidArgument, "%s: a key of %d bytes; want at most %d", call.Spec.Name(), n, rpcspec.MaxKey)
 	}
 	if len(call.Metadata) == 0 { // even an empty range over a map calls into the runtime
 		return nil
@@ -151,9 +152,9 @@ func checkMetadata(call *rpc.Call) error {
 	for k, v := range call.Metadata {
 		size += len(k) + len(v)
 	}
-	if size > rpc.MaxMetadataBytes {
+	if size > rpcspec.MaxMetadataBytes {
 		return rpc.Errorf(rpc.ResourceExhausted, "the metadata of %s (%d bytes) exceed the limit of %d bytes for a call",
-			call.Spec.Name(), size, rpc.MaxMetadataBytes).After(rpc.NeverRetry)
+			call.Spec.Name(), size, rpcspec.MaxMetadataBytes).After(rpc.NeverRetry)
 	}
 	return nil
 }
@@ -168,7 +169,7 @@ func dueOf(ctx context.Context, call *rpc.Call, fallback time.Duration, start ti
 	due, bounded := ctx.Deadline()
 	timeout := call.Timeout
 	if timeout == 0 && !bounded {
-		if timeout = call.Spec.Timeout(); timeout == 0 {
+		if timeout = call.Spec.Policy().Timeout; timeout == 0 {
 			timeout = fallback
 		}
 	}
@@ -194,7 +195,7 @@ func (n *Node) Targets(_ context.Context, dest rpc.Dest) ([]string, error) {
 		if dest.N < 1 {
 			return nil, rpc.Errorf(rpc.InvalidArgument, "%d owners asked for; want 1 or more", dest.N)
 		}
-		table := v.of(rpc.ServiceID(dest.Service)).table
+		table := v.of(rpcspec.ServiceID(dest.Service)).table
 		owners := table.Owners(table.Partition(dest.Key), dest.N, nil)
 		if len(owners) == 0 {
 			return nil, rpc.Errorf(rpc.Unavailable, "no live node owns the key; node %s: %s", n.cfg.Name, n.routing.why(v))
@@ -208,7 +209,7 @@ func (n *Node) Targets(_ context.Context, dest rpc.Dest) ([]string, error) {
 func (c *calling) skips(ctx context.Context, call *rpc.Call) (skip bool) {
 	defer func() {
 		if p := recover(); p != nil {
-			c.panicked(execution.Broken(p, nil), "Interceptors.Skip", call.Spec.Name())
+			c.panicked(execution.NewPanicError(p, nil), "Interceptors.Skip", call.Spec.Name())
 			skip = false
 		}
 	}()

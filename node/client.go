@@ -147,7 +147,7 @@ func clientError(call *rpc.Call, err error) error {
 	if call.Reached() && call.Peer == "" && call.Spec != Forward.Spec() { // Forward itself says nothing of its call
 		e = onlyOnce(call.Spec, e)
 	}
-	return e.MarkNotExecuted(!call.Reached())
+	return dispatch.MarkNotExecuted(e, !call.Reached())
 }
 
 func (c *Client) invoke(ctx context.Context, call *rpc.Call) error {
@@ -159,7 +159,7 @@ func (c *Client) invoke(ctx context.Context, call *rpc.Call) error {
 	}
 	switch call.Dest.Kind {
 	case rpc.ToAny:
-		if call.Spec.ServiceID() != meshService() { // a program that only looks needs no other home
+		if call.Spec.Internal.ServiceID != meshService() { // a program that only looks needs no other home
 			c.learns()
 		}
 		return c.direct(ctx, call)
@@ -182,7 +182,7 @@ func (c *Client) invoke(ctx context.Context, call *rpc.Call) error {
 
 // direct calls the node that the client is connected to.
 func (c *Client) direct(ctx context.Context, call *rpc.Call) error {
-	body, err := call.Spec.EncodeRequest(nil, call.Req, c.bodies.guard())
+	body, err := call.Spec.Internal.Request.Encode(nil, call.Req, c.bodies.guard())
 	if err != nil {
 		return err
 	}
@@ -204,9 +204,9 @@ func (c *Client) direct(ctx context.Context, call *rpc.Call) error {
 		return failedAt(ctx, call, err)
 	}
 	defer reply.Release()
-	call.AnsweredBy(conn.Peer().Name)
+	dispatch.SetPeer(call, conn.Peer().Name)
 	if !reply.Meta.Refused {
-		call.MarkReached()
+		call.Internal.MarkReached()
 	}
 	if reply.Code != mesh.CodeOK {
 		return errorOf(reply)
@@ -224,7 +224,7 @@ func (c *Client) exchange(ctx context.Context, call *rpc.Call, req *mesh.Request
 		return nil, nil, err
 	}
 	if len(req.Body) <= conn.MaxBody() { // else it is refused as it is
-		req.Body, _, req.Meta.Encoding = c.bodies.shrink(nil, req.Body, call.Spec.Compression())
+		req.Body, _, req.Meta.Encoding = c.bodies.shrink(nil, req.Body, rpc.Compression(call.Spec.Internal.Compression))
 	}
 	if call.OneWay {
 		return conn, nil, conn.Notify(req)
@@ -245,7 +245,7 @@ func failedAt(ctx context.Context, call *rpc.Call, err error) error {
 		return nil
 	}
 	if !mesh.IsUnsent(err) {
-		call.MarkReached()
+		call.Internal.MarkReached()
 	}
 	switch {
 	case ctx.Err() != nil:
@@ -283,7 +283,7 @@ func errorOf(reply *mesh.Reply) *rpc.Error {
 
 // forwarded makes the node carry the call.
 func (c *Client) forwarded(ctx context.Context, call *rpc.Call) error {
-	body, err := call.Spec.EncodeRequest(nil, call.Req, c.bodies.guard())
+	body, err := call.Spec.Internal.Request.Encode(nil, call.Req, c.bodies.guard())
 	if err != nil {
 		return err
 	}
@@ -294,7 +294,7 @@ func (c *Client) forwarded(ctx context.Context, call *rpc.Call) error {
 	reply, err := Forward.Call(ctx, c, forwardRequest(call, body, priority), rpc.AtPriority(priority))
 	if err != nil {
 		if !rpc.NotExecuted(err) {
-			call.MarkReached()
+			call.Internal.MarkReached()
 		}
 		return asOf(call, err)
 	}
@@ -303,10 +303,10 @@ func (c *Client) forwarded(ctx context.Context, call *rpc.Call) error {
 	}
 	a := &reply.Answers[0]
 	if a.Node != "" {
-		call.AnsweredBy(a.Node)
+		dispatch.SetPeer(call, a.Node)
 	}
 	if !a.NotExecuted {
-		call.MarkReached()
+		call.Internal.MarkReached()
 	}
 	if err := a.Err(); err != nil {
 		return err
@@ -314,7 +314,7 @@ func (c *Client) forwarded(ctx context.Context, call *rpc.Call) error {
 	if call.OneWay {
 		return nil
 	}
-	if call.Reply, err = call.Spec.DecodeReply(a.Body); err != nil {
+	if call.Reply, err = call.Spec.Internal.Reply.Decode(a.Body); err != nil {
 		return rpc.Errorf(rpc.Internal, "reply of %s: %v", call.Spec.Name(), err)
 	}
 	return nil

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -83,7 +84,7 @@ func TestClientErrors(t *testing.T) {
 		nodes := l.cluster("a", "b")
 		c := dial(t, nodes[0], ClientConfig{})
 		nobody := rpc.NewMethod[job, report]("lab.Nobody")
-		many := make([]rpc.CallOption, rpc.MaxMetadata+1)
+		many := make([]rpc.CallOption, rpcspec.MaxMetadata+1)
 		for i := range many {
 			many[i] = rpc.WithMetadata(strings.Repeat("k", i), "")
 		}

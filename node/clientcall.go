@@ -74,7 +74,7 @@ func (cc *clientCall) run(ctx context.Context) error {
 	cc.priority = priorityOf(call, served)
 	cc.due, cc.left, cc.began = dueOf(ctx, call, c.cfg.Calls.Timeout, c.started)
 	_, bounded := ctx.Deadline()
-	cc.endless = call.Spec.Streams() && !bounded && call.Timeout == 0 && call.Spec.Timeout() == 0
+	cc.endless = call.Spec.Streams() && !bounded && call.Timeout == 0 && call.Spec.Policy().Timeout == 0
 	defer cc.end()
 	if ctx.Err() != nil {
 		return cc.ended(ctx)
@@ -140,14 +140,14 @@ func (cc *clientCall) encode() error {
 	if cc.encoded {
 		return nil
 	}
-	if cc.call.Spec.RawRequest() {
+	if cc.call.Spec.Internal.Request.Raw {
 		if b, ok := cc.call.Req.(*[]byte); ok && b != nil {
 			cc.body, cc.encoded = *b, true
 			return nil
 		}
 	}
 	buf := cc.calling.buffer()
-	b, err := cc.call.Spec.EncodeRequest((*buf)[:0], cc.call.Req, cc.calling.bodies.guard())
+	b, err := cc.call.Spec.Internal.Request.Encode((*buf)[:0], cc.call.Req, cc.calling.bodies.guard())
 	if err != nil {
 		cc.calling.recycle(buf)
 		return err
@@ -178,7 +178,7 @@ func tooLong(spec *rpc.Spec, length, limit int, peer string) *rpc.Error {
 // end recycles the call's buffer, and records whether the call may have been executed.
 func (cc *clientCall) end() {
 	if cc.reached {
-		cc.call.MarkReached()
+		cc.call.Internal.MarkReached()
 	}
 	if cc.buffer != nil {
 		cc.calling.recycle(cc.buffer)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/codec/compress"
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -22,7 +23,7 @@ type bodies struct {
 // guard returns how many bytes a value may take while it is encoded. It is above the limit, so that
 // a body somewhat too long is refused later, where both lengths and the peer are known. A value
 // that grows beyond guard may never end.
-func (b *bodies) guard() int { return min(2*b.limit, rpc.MaxBody) }
+func (b *bodies) guard() int { return min(2*b.limit, rpcspec.MaxBody) }
 
 // shrink returns a body as it is to be sent, and its encoding. It may write to buf, and returns it
 // for reuse, perhaps grown.
@@ -61,12 +62,12 @@ func (b *bodies) decodeReply(call *rpc.Call, reply *mesh.Reply) (any, error) {
 		if err != nil {
 			return nil, err
 		}
-		if spec.RawReply() {
+		if spec.Internal.Reply.Raw {
 			return &body, nil
 		}
-		return spec.DecodeReply(body)
+		return spec.Internal.Reply.Decode(body)
 	}
-	if spec.RawReply() {
+	if spec.Internal.Reply.Raw {
 		if call.Into != nil {
 			return call.Into, nil
 		}
@@ -75,5 +76,5 @@ func (b *bodies) decodeReply(call *rpc.Call, reply *mesh.Reply) (any, error) {
 			return &kept, nil
 		}
 	}
-	return spec.DecodeReply(reply.Body)
+	return spec.Internal.Reply.Decode(reply.Body)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -31,7 +32,7 @@ func (s *serving) enterNested(ctx context.Context, service uint64, key *info) bo
 	if !ok || !served.Keyed || served.Failover {
 		return false
 	}
-	if own := s.routing.handoffOf(rpc.ServiceID(rpc.ServiceOf(served.Method))); own == nil || own.Gate().IsOpen(served.Partition) {
+	if own := s.routing.handoffOf(rpcspec.ServiceID(rpcspec.ServiceOf(served.Method))); own == nil || own.Gate().IsOpen(served.Partition) {
 		return false
 	}
 	key.permit, ok = h.Gate().EnterNested(key.partition)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -37,7 +38,7 @@ func (s *serving) newHandler(h *rpc.Handler) *handler {
 	one := &handler{Handler: h, stats: s.methods.of(h.Spec.Name()), class: s.classOf(h.Spec)}
 	// The handler of a stream may wait for a message, which only the end of its call interrupts.
 	if len(s.cfg.Interceptors.Server) > 0 && !h.Spec.Streams() {
-		one.Handler, one.intercepted = dispatch.WithinCall(h), true
+		one.Handler, one.intercepted = dispatch.BindToCall(h), true
 	}
 	return one
 }
@@ -90,7 +91,7 @@ func (h *handlers) ofService(method string) *handler {
 	if services == nil {
 		return nil
 	}
-	create := (*services)[rpc.ServiceOf(method)]
+	create := (*services)[rpcspec.ServiceOf(method)]
 	if create == nil {
 		return nil
 	}
@@ -210,8 +211,8 @@ type limiters struct {
 
 // classOf returns the admission class that limits the calls of a method, or nil if nothing does.
 func (s *serving) classOf(spec *rpc.Spec) *admission.Class {
-	service := rpc.ServiceOf(spec.Name())
-	if !s.cfg.Limits.Admission.Adaptive || spec.Inline() || spec.Streams() || spec.Unlimited() || service == "mesh" {
+	service := rpcspec.ServiceOf(spec.Name())
+	if !s.cfg.Limits.Admission.Adaptive || spec.Internal.Inline || spec.Streams() || spec.Internal.Unlimited || service == "mesh" {
 		return nil
 	}
 	s.limiters.mu.Lock()
@@ -251,8 +252,8 @@ func (s *serving) take(h *handler, p rpc.Priority) (ticket, *rpc.Error) {
 	ok, after := h.class.Acquire(admission.Priority(p))
 	if !ok {
 		s.stats.add(Shed)
-		s.overload.Warn().Str("service", rpc.ServiceOf(h.Spec.Name())).Int64("retry_ms", after.Milliseconds()).Msg("more calls than this node can serve at a time: it refuses some")
-		e := rpc.Errorf(rpc.ResourceExhausted, "node %s has as many calls of %s as it can serve", s.cfg.Name, rpc.ServiceOf(h.Spec.Name()))
+		s.overload.Warn().Str("service", rpcspec.ServiceOf(h.Spec.Name())).Int64("retry_ms", after.Milliseconds()).Msg("more calls than this node can serve at a time: it refuses some")
+		e := rpc.Errorf(rpc.ResourceExhausted, "node %s has as many calls of %s as it can serve", s.cfg.Name, rpcspec.ServiceOf(h.Spec.Name()))
 		e.RetryAfter = after
 		return ticket{}, e
 	}
@@ -289,6 +290,6 @@ func outcomeOf(ctx context.Context, e *rpc.Error) admission.Outcome {
 // shed answers a call that admission has refused.
 func (s *serving) shed(in *mesh.Incoming, e *rpc.Error) {
 	refusal := s.refusal(s.routing.view.Load(), "%s", e.Message)
-	refusal.Pushback = e.Pushback()
+	refusal.Pushback = dispatch.Pushback(e)
 	_ = in.Reply(uint64(e.Code), refusal, nil)
 }

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/handoff"
-	"github.com/meshnode/meshnode/rpc"
 )
 
 // DefaultInterruptAfter is the default of Handover.InterruptAfter.
@@ -91,7 +91,7 @@ func (n *Node) HandOver(service string, h Handover) error {
 	case n.bodies.limit < handoff.MinBody(n.cfg.Table.Partitions):
 		return fmt.Errorf("node: a Handover needs a Limits.Transport.MaxBody of at least %d bytes", handoff.MinBody(n.cfg.Table.Partitions))
 	}
-	r, id := n.routing, rpc.ServiceID(service)
+	r, id := n.routing, rpcspec.ServiceID(service)
 	r.viewMu.Lock()
 	defer r.viewMu.Unlock()
 	if r.handoffOf(id) != nil {
@@ -126,7 +126,7 @@ func (r *routing) handoffOf(service uint64) *serviceHandoff { return r.allHandof
 
 func (n *Node) registerHandoff() {
 	handoff.Register(n, handoff.Process{Name: n.cfg.Name, Boot: n.boot}, func(service string) *handoff.Driver {
-		if h := n.routing.handoffOf(rpc.ServiceID(service)); h != nil {
+		if h := n.routing.handoffOf(rpcspec.ServiceID(service)); h != nil {
 			return h.Driver
 		}
 		return nil
@@ -159,7 +159,7 @@ func (r *routing) handoffConfig(service string, h Handover) handoff.Config {
 	return handoff.Config{
 		Service: service, Self: handoff.Process{Name: r.cfg.Name, Boot: r.boot}, Partitions: r.cfg.Table.Partitions,
 		State: state, InterruptAfter: cmp.Or(h.InterruptAfter, DefaultInterruptAfter), Rate: h.Rate, Mesh: r.mesh, Log: log,
-		Cluster: func() handoff.Cluster { return r.view.Load().clusterOf(rpc.ServiceID(service)) },
+		Cluster: func() handoff.Cluster { return r.view.Load().clusterOf(rpcspec.ServiceID(service)) },
 		Guard:   func(what string, f func() error, done func(error)) { r.guard(what+" of "+service, f, done) },
 		Count:   func(s handoff.Stat) { r.stats.add(handoffCounters[s]) },
 	}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -102,7 +103,7 @@ func (cc *clientCall) hedged(ctx context.Context, after time.Duration) error {
 	}
 	cc.calling.stats.add(HedgesWon)
 	cc.call.Reply, cc.call.Effect = h.second.call.Reply, h.second.call.Effect.Kind()
-	cc.call.AnsweredBy(h.second.call.Peer)
+	dispatch.SetPeer(cc.call, h.second.call.Peer)
 	cc.answer, cc.refused = h.second.answer, h.second.refused
 	return h.err
 }
@@ -208,7 +209,7 @@ func (cc *clientCall) atNextOwner(ctx context.Context) error {
 	if !v.ready || !cc.mayFailOver(v) {
 		return errNowhere
 	}
-	table := v.of(cc.call.Spec.ServiceID()).table
+	table := v.of(cc.call.Spec.Internal.ServiceID).table
 	partition := table.Partition(cc.call.Dest.Key)
 	owner := v.peers[table.Owner(partition)]
 	if owner == nil { // this node itself, or a member that is gone

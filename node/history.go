@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
-	"github.com/meshnode/meshnode/rpc"
 )
 
 // maxHistory is how many changes of the table a node remembers.
@@ -40,7 +40,7 @@ func (r *routing) noteLocked(next, old *view) {
 	names := r.announced.served.all()
 	r.announcedMu.Unlock()
 	for _, name := range names {
-		id := rpc.ServiceID(name)
+		id := rpcspec.ServiceID(name)
 		t := tables{old.tableOf(id), next.tableOf(id)}
 		if of[t] == nil && t != mesh {
 			pairs = append(pairs, t)
@@ -145,7 +145,7 @@ func (n *Node) historyOf(service uint64) (changes []TableChange) {
 	n.routing.announcedMu.Lock()
 	names := append(n.routing.announced.served.all(), meshName)
 	n.routing.announcedMu.Unlock()
-	at := slices.IndexFunc(names, func(name string) bool { return rpc.ServiceID(name) == service })
+	at := slices.IndexFunc(names, func(name string) bool { return rpcspec.ServiceID(name) == service })
 	if at < 0 {
 		return []TableChange{}
 	}

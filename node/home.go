@@ -174,7 +174,7 @@ func (c *Client) follow() {
 	ctx := c.n.ctx
 	for wait := minProofRetry; ctx.Err() == nil; wait = min(2*wait, maxProofRetry) {
 		before := c.n.routing.view.Load()
-		err := follow(ctx, dispatch.OwnCalls{Caller: c}, c.n)
+		err := follow(ctx, dispatch.IsolatedCaller{Caller: c}, c.n)
 		if err == nil && ctx.Err() == nil {
 			if _, err = c.settle(ctx, true); err == nil {
 				continue

@@ -240,7 +240,7 @@ func TestMemberByTheView(t *testing.T) {
 		} {
 			know(l.a, "x", c.p)
 			id := fmt.Sprint(i)
-			body, err := who.Spec().AppendRequest(nil, &whoRequest{ID: id})
+			body, err := who.Spec().Internal.Request.Encode(nil, &whoRequest{ID: id}, 0)
 			if err != nil {
 				t.Fatal(err)
 			}

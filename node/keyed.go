@@ -53,25 +53,25 @@ func (cc *clientCall) toOwner(ctx context.Context, v *view) (outcome, string, er
 	self, w := cc.calling.cfg.Name, &cc.route
 	cc.lost, cc.served = notLost, mesh.ServedByOwner
 	if !v.ready {
-		if err := v.nobodyServes(cc.call.Spec.ServiceID()); err != nil {
+		if err := v.nobodyServes(cc.call.Spec.Internal.ServiceID); err != nil {
 			return done, "", err
 		}
 		return unsent, "", rpc.Errorf(rpc.Unavailable, "node %s is not ready: %s", self, cc.calling.routing.why(v))
 	}
-	table := v.of(cc.call.Spec.ServiceID()).table
+	table := v.of(cc.call.Spec.Internal.ServiceID).table
 	partition := table.Partition(cc.call.Dest.Key)
 	owner := table.Owner(partition)
 	if owner == self {
 		key := info{keyed: true, partition: partition}
-		again := cc.calling.serving.enterPartition(v, cc.call.Spec.ServiceID(), &key)
-		if again != nil && !cc.calling.serving.enterNested(ctx, cc.call.Spec.ServiceID(), &key) {
+		again := cc.calling.serving.enterPartition(v, cc.call.Spec.Internal.ServiceID, &key)
+		if again != nil && !cc.calling.serving.enterNested(ctx, cc.call.Spec.Internal.ServiceID, &key) {
 			return cc.awaitPartition(ctx, v, again)
 		}
 		// This node's own table decides what it executes, whatever a peer believes.
 		f, err := cc.local(ctx, key)
 		return f, "", err
 	}
-	if key := (info{keyed: true, partition: partition}); cc.calling.serving.enterNested(ctx, cc.call.Spec.ServiceID(), &key) {
+	if key := (info{keyed: true, partition: partition}); cc.calling.serving.enterNested(ctx, cc.call.Spec.Internal.ServiceID, &key) {
 		f, err := cc.local(ctx, key)
 		return f, "", err
 	}
@@ -80,7 +80,7 @@ func (cc *clientCall) toOwner(ctx context.Context, v *view) (outcome, string, er
 	}
 	p := v.peers[owner]
 	if p == nil {
-		if err := v.nobodyServes(cc.call.Spec.ServiceID()); err != nil {
+		if err := v.nobodyServes(cc.call.Spec.Internal.ServiceID); err != nil {
 			return done, "", err
 		}
 		return unsent, "", rpc.Errorf(rpc.Unavailable, "no live node owns the key")

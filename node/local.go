@@ -66,7 +66,7 @@ func (cc *clientCall) local(ctx context.Context, key info) (outcome, error) {
 		return missing, cc.refusedHere(rpc.Errorf(rpc.Unimplemented, "%s is %s", h.Spec.Name(), shapeOf(h.Spec)))
 	}
 	if call.For != nil { // this node itself is admin
-		if denied := n.serving.authorize(h.Spec.Name(), h.Spec.Role(), cc.caller()); denied != nil {
+		if denied := n.serving.authorize(h.Spec.Name(), rpc.Role(h.Spec.Internal.Role), cc.caller()); denied != nil {
 			return done, cc.refusedHere(denied)
 		}
 	}
@@ -166,8 +166,8 @@ func (cc *clientCall) about(key info) rpc.Info {
 // left to the handler's goroutine, because that code may end its goroutine. If decode fails, the
 // call is over.
 func (c *localCall) decode(o *clientCall) (refused *rpc.Error) {
-	raw := c.h.Spec.RawRequest()
-	if raw || c.h.Spec.OwnRequest() {
+	raw := c.h.Spec.Internal.Request.Raw
+	if raw || c.h.Spec.Internal.Request.Custom() {
 		c.buffer = o.calling.buffer()
 		*c.buffer = append((*c.buffer)[:0], o.body...)
 		if !raw {
@@ -177,7 +177,7 @@ func (c *localCall) decode(o *clientCall) (refused *rpc.Error) {
 		c.req = &c.raw
 		return nil
 	}
-	o.calling.protect(&c.Info, func() (any, error) { return c.h.Spec.DecodeRequest(o.body) }, func(req any, e *rpc.Error) {
+	o.calling.protect(&c.Info, func() (any, error) { return c.h.Spec.Internal.Request.Decode(o.body) }, func(req any, e *rpc.Error) {
 		if c.req = req; e != nil {
 			refused = rpc.Errorf(rpc.InvalidArgument, "request of %s: %s", c.h.Spec.Name(), e.Message)
 			o.calling.serving.release(&c.servedContext, c.ticket, refused)
@@ -192,7 +192,7 @@ func (c *localCall) decode(o *clientCall) (refused *rpc.Error) {
 func (c *localCall) run() {
 	defer c.over()
 	n, began := c.serving, c.req != nil
-	if c.crashes != nil && (c.h.Effect == execution.Plain || len(n.cfg.Interceptors.Server) > 0 || c.h.Spec.OwnRequest() || c.h.Spec.OwnReply()) {
+	if c.crashes != nil && (c.h.Effect == execution.Plain || len(n.cfg.Interceptors.Server) > 0 || c.h.Spec.Internal.Request.Custom() || c.h.Spec.Internal.Reply.Custom()) {
 		defer c.crashes.Running()()
 	}
 	var watch watch
@@ -200,7 +200,7 @@ func (c *localCall) run() {
 	var body *[]byte
 	n.protect(&c.Info, func() (_ any, err error) {
 		if !began {
-			if c.req, err = c.h.Spec.DecodeRequest(*c.buffer); err != nil {
+			if c.req, err = c.h.Spec.Internal.Request.Decode(*c.buffer); err != nil {
 				return nil, rpc.Errorf(rpc.InvalidArgument, "%v", err)
 			}
 			began = true
@@ -213,7 +213,7 @@ func (c *localCall) run() {
 		body, err = n.replyHere(c.h, reply)
 		return nil, err
 	}, func(_ any, e *rpc.Error) {
-		c.Info.End()
+		c.Info.Internal.Complete()
 		c.permit.Release()
 		if began {
 			watch.stop(e)
@@ -229,11 +229,11 @@ func (c *localCall) run() {
 		case c.waiter == nil && e != nil:
 			n.failedOneWay(&c.servedContext, began, e)
 		case c.waiter == nil:
-		case e != nil && c.Info.Refused():
+		case e != nil && c.Info.Internal.Refused():
 			c.waiter.answer <- localAnswer{err: rpc.Errorf(rpc.NotOwner, "%s", e.Message), refused: true}
 		case e != nil:
 			c.waiter.answer <- localAnswer{
-				err: carried(e, n.bodies.limit), refused: !began, effect: c.Info.Failed(c.h.Handler),
+				err: carried(e, n.bodies.limit), refused: !began, effect: c.Info.Internal.FailureEffect(c.h.Effect),
 			}
 		default:
 			c.waiter.answer <- localAnswer{body: body, effect: c.h.Effect}
@@ -253,7 +253,7 @@ func (c *localCall) over() {
 // replyHere encodes a handler's reply for a caller on this node.
 func (s *serving) replyHere(h *handler, reply any) (*[]byte, error) {
 	buf := s.buffer()
-	b, err := h.Spec.EncodeReply((*buf)[:0], reply, s.bodies.guard())
+	b, err := h.Spec.Internal.Reply.Encode((*buf)[:0], reply, s.bodies.guard())
 	switch {
 	case err != nil:
 		err = s.unencodable(h, err)
@@ -273,7 +273,7 @@ func carried(e *rpc.Error, limit int) *rpc.Error {
 	if len(e.Detail) > limit {
 		return replyTooLong(len(e.Detail), limit)
 	}
-	fresh := &rpc.Error{Code: e.Code, Message: cut(e.Message), RetryAfter: dispatch.RetryAfterOf(e.Pushback())}
+	fresh := &rpc.Error{Code: e.Code, Message: cut(e.Message), RetryAfter: dispatch.RetryAfterOf(dispatch.Pushback(e))}
 	if len(e.Detail) > 0 {
 		fresh.Detail = bytes.Clone(e.Detail)
 	}
@@ -335,13 +335,13 @@ func (cc *clientCall) localReply(a localAnswer) error {
 		return rpc.Errorf(rpc.Internal, "reply of %s by %s: %v", cc.call.Spec.Name(), cc.calling.cfg.Name, err)
 	}
 	cc.call.Reply = reply
-	cc.call.AnsweredBy(cc.calling.cfg.Name)
+	dispatch.SetPeer(cc.call, cc.calling.cfg.Name)
 	return nil
 }
 
 // replyHere decodes a reply. It does not copy long raw bytes.
 func (cc *clientCall) replyHere(body *[]byte) (any, error) {
-	if cc.call.Spec.RawReply() {
+	if cc.call.Spec.Internal.Reply.Raw {
 		if into := cc.call.Into; into != nil {
 			*into = append((*into)[:0], *body...)
 			cc.calling.recycle(body)
@@ -352,7 +352,7 @@ func (cc *clientCall) replyHere(body *[]byte) (any, error) {
 		}
 	}
 	defer cc.calling.recycle(body)
-	return cc.call.Spec.DecodeReply(*body)
+	return cc.call.Spec.Internal.Reply.Decode(*body)
 }
 
 // encodeHere encodes the request. It refuses a request that a peer with this node's limits would
@@ -365,7 +365,7 @@ func (cc *clientCall) encodeHere() error {
 	fits := len(cc.body) <= limit
 	if cc.call.OneWay && len(cc.body) > mesh.MaxOneWay {
 		limit = min(limit, mesh.MaxOneWay)
-		fits = fits && len(cc.shrunk(cc.call.Spec.Compression())) <= limit
+		fits = fits && len(cc.shrunk(rpc.Compression(cc.call.Spec.Internal.Compression))) <= limit
 	}
 	if !fits {
 		return tooLong(cc.call.Spec, len(cc.body), limit, cc.calling.cfg.Name)
@@ -387,7 +387,7 @@ func (cc *clientCall) failedHere(e *rpc.Error) *rpc.Error {
 	if cc.call.OneWay {
 		cc.unheard = e
 	} else {
-		cc.call.AnsweredBy(cc.calling.cfg.Name)
+		dispatch.SetPeer(cc.call, cc.calling.cfg.Name)
 	}
 	return e
 }

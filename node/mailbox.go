@@ -71,7 +71,7 @@ func (s *serving) release(ctx *servedContext, t ticket, e *rpc.Error) {
 
 // failedOneWay reports a one-way call as dropped if it failed before the app's handler ran.
 func (s *serving) failedOneWay(ctx *servedContext, decoded bool, e *rpc.Error) {
-	dropped := !decoded || ctx.Info.Refused() || ctx.Runs.Abandoned()
+	dropped := !decoded || ctx.Info.Internal.Refused() || ctx.Runs.Abandoned()
 	if q, ok := ctx.Context.(*queuedCall); ok {
 		dropped = !q.executed
 	}
@@ -95,7 +95,7 @@ func (cc *clientCall) awaitPlace(ctx context.Context, h *handler) (*mesh.Place, 
 	if q, ok := ctx.Value(execution.QueuedKey{}).(*queuedCall); ok && q.place.Held() && !cc.call.OneWay {
 		return nil, nil // a server interceptor makes the call, and may hold the place to wait for
 	}
-	place := cc.calling.serving.localOrder.Join(cc.call.Spec.Service(), cc.call.Dest.Key, cc.call.OneWay)
+	place := cc.calling.serving.localOrder.Join(cc.call.Spec.Internal.Service, cc.call.Dest.Key, cc.call.OneWay)
 	if place.Ready() {
 		return place, nil
 	}

@@ -6,6 +6,8 @@ import (
 	"maps"
 	"unsafe"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -23,7 +25,7 @@ func ownMeta(ctx context.Context, call *rpc.Call) mesh.Meta {
 
 // state writes into m the identity of the caller that this node carries a call for.
 func state(m *mesh.Meta, who *rpc.Identity) {
-	m.Caller, m.CallerName = mesh.Carried+mesh.CallerRole*mesh.Caller(who.Role.Effective()), []byte(who.Name)
+	m.Caller, m.CallerName = mesh.Carried+mesh.CallerRole*mesh.Caller(dispatch.EffectiveRole(who.Role)), []byte(who.Name)
 	if who.Member {
 		m.Caller |= mesh.CallerMember
 	}
@@ -65,7 +67,7 @@ func copyOf(m rpc.Metadata) rpc.Metadata {
 	return maps.Clone(m)
 }
 
-func cut(text string) string { return text[:min(len(text), rpc.MaxMessage)] }
+func cut(text string) string { return text[:min(len(text), execution.MaxText)] }
 
 // refusal returns the metadata of a reply that comes from the node itself instead of a handler. It
 // says that nothing was executed. A handler may fail with the same codes, but its answer does not
@@ -84,7 +86,7 @@ func said(format string, args ...any) *mesh.Meta {
 // failure returns the metadata for a handler's error.
 func failure(key info, e *rpc.Error) *mesh.Meta {
 	return &mesh.Meta{
-		Partition: mesh.NoPartition, Message: []byte(e.Message), Takeover: key.takeover, Pushback: e.Pushback(),
+		Partition: mesh.NoPartition, Message: []byte(e.Message), Takeover: key.takeover, Pushback: dispatch.Pushback(e),
 	}
 }
 

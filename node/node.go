@@ -39,7 +39,7 @@ func New(cfg Config) (*Node, error) {
 		return nil, err
 	}
 	n := &Node{base: newBase(cfg)}
-	if n.routing, err = newRouting(n.base, dispatch.OwnCalls{Caller: n}); err != nil {
+	if n.routing, err = newRouting(n.base, dispatch.IsolatedCaller{Caller: n}); err != nil {
 		return nil, err
 	}
 	n.serving = &serving{base: n.base, routing: n.routing, overload: repeats.Bound(n.log, 1)}
@@ -65,7 +65,7 @@ func New(cfg Config) (*Node, error) {
 // rpc.Method instead, except in gateways.
 func (n *Node) Invoke(ctx context.Context, call *rpc.Call) error {
 	if n == nil {
-		return rpc.Errorf(rpc.FailedPrecondition, "%s: a nil *Node makes no calls", call.Spec.Name()).MarkNotExecuted(true)
+		return dispatch.MarkNotExecuted(rpc.Errorf(rpc.FailedPrecondition, "%s: a nil *Node makes no calls", call.Spec.Name()), true)
 	}
 	if around := &n.cfg.Interceptors; len(around.Client) == 0 || around.Skip != nil && n.calling.skips(ctx, call) {
 		return n.calling.dispatch(ctx, call)
@@ -79,7 +79,7 @@ func (n *Node) Register(h *rpc.Handler) error {
 	if err := n.serving.handlers.add(n.serving.newHandler(h)); err != nil {
 		return err
 	}
-	return n.routing.announceService(h.Spec.Service())
+	return n.routing.announceService(h.Spec.Internal.Service)
 }
 
 // Name returns the node's name.

@@ -19,26 +19,26 @@ func (cc *clientCall) observe(t *attempt, start time.Duration, o outcome, owner 
 }
 
 // observed returns the outcome of the latest attempt as observers know it.
-func (cc *clientCall) observed(o outcome, err error) rpc.AttemptOutcome {
+func (cc *clientCall) observed(o outcome, err error) string {
 	switch {
 	case o == redirect:
-		return rpc.AttemptRedirected
+		return execution.AttemptRedirected
 	case o == unsent:
-		return rpc.AttemptUnsent
+		return execution.AttemptUnsent
 	case err != nil && err != error(cc.answer):
-		return rpc.AttemptUnknown
+		return execution.AttemptUnknown
 	case err != nil && cc.refused:
-		return rpc.AttemptRefused
+		return execution.AttemptRefused
 	}
 	switch cc.served {
 	case mesh.ServedByReplica:
-		return rpc.AttemptTakenOver
+		return execution.AttemptTakenOver
 	case mesh.Relayed:
-		return rpc.AttemptRelayed
+		return execution.AttemptRelayed
 	case mesh.Spilled:
-		return rpc.AttemptSpilled
+		return execution.AttemptSpilled
 	}
-	return rpc.AttemptAnswered
+	return execution.AttemptAnswered
 }
 
 // waits returns when a wait begins, for waitEnds. It is zero if nobody observes the call.
@@ -53,7 +53,7 @@ func (cc *clientCall) waits() (began time.Time) {
 // because a closure would move each call to the heap.
 func (cc *clientCall) waitEnds(began time.Time) {
 	if !began.IsZero() {
-		cc.tell(rpc.Attempt{Began: began, Ended: time.Now(), Outcome: rpc.AttemptWaited, Hedge: cc.isHedge})
+		cc.tell(rpc.Attempt{Began: began, Ended: time.Now(), Outcome: execution.AttemptWaited, Hedge: cc.isHedge})
 	}
 }
 

@@ -3,8 +3,8 @@ package node
 import (
 	"context"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/router"
-	"github.com/meshnode/meshnode/rpc"
 )
 
 // OwnershipChange is what a new table means for this node. Several tables in quick succession may
@@ -39,7 +39,7 @@ func (n *Node) OnOwnership(service string, fn func(OwnershipChange)) {
 	r := n.routing
 	r.viewMu.Lock()
 	defer r.viewMu.Unlock()
-	h := &ownershipHook{service: rpc.ServiceID(service), fn: fn}
+	h := &ownershipHook{service: rpcspec.ServiceID(service), fn: fn}
 	h.table, _ = r.view.Load().table.With(nil) // a table without members can always be made
 	r.followers.hooks = append(r.followers.hooks, h)
 	r.notifyLocked(h)

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
@@ -25,7 +26,7 @@ type placement struct {
 // same, and there is one placement.
 type placements struct {
 	*placement                       // of the mesh's own methods, which all members serve
-	services   map[uint64]*placement // by rpc.Spec.ServiceID
+	services   map[uint64]*placement // by rpcspec.ServiceID
 }
 
 // of returns the placement of a service. The keys of a service that nobody has announced are those
@@ -52,7 +53,7 @@ func (p *placements) announced(service uint64) *router.Table {
 }
 
 // meshService is the id of the service that all members serve.
-func meshService() uint64 { return rpc.ServiceID(meshName) }
+func meshService() uint64 { return rpcspec.ServiceID(meshName) }
 
 const meshName = "mesh"
 
@@ -63,7 +64,7 @@ func (p *placements) named(service string) (uint64, *placement, error) {
 	if service == "" || service == meshName {
 		return meshService(), p.placement, nil
 	}
-	id := rpc.ServiceID(service)
+	id := rpcspec.ServiceID(service)
 	if one := p.services[id]; one != nil {
 		return id, one, nil
 	}
@@ -216,9 +217,9 @@ func (r *routing) fillSets(v *view) {
 // TableOf returns the ownership table of one service. Its members are those that serve the service,
 // also if none of them can at present. It is immutable. The service "mesh" stands for the mesh
 // itself, as Table does. The table is empty if nobody serves the service.
-func (n *Node) TableOf(service string) *router.Table { return n.TableOfID(rpc.ServiceID(service)) }
+func (n *Node) TableOf(service string) *router.Table { return n.TableOfID(rpcspec.ServiceID(service)) }
 
-// TableOfID is TableOf for the service with an rpc.Spec.ServiceID.
+// TableOfID is TableOf for the service with an rpcspec.ServiceID.
 func (n *Node) TableOfID(service uint64) *router.Table {
 	return n.routing.view.Load().announced(service)
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/codec/mprpc"
 	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -100,7 +101,7 @@ func (n *Node) canOfferLocked(service string) error {
 	}
 	// When a program disconnects, the whole service is taken down.
 	for method := range *n.serving.handlers.all.Load() {
-		if rpc.ServiceOf(method) == service {
+		if rpcspec.ServiceOf(method) == service {
 			return rpc.Errorf(rpc.FailedPrecondition, "node %s serves %q itself", n.cfg.Name, service)
 		}
 	}
@@ -116,7 +117,7 @@ func (n *Node) offerLocked(service string, one *program) error {
 		if now := p.find(service); now != nil {
 			return now.do(ctx, method, req)
 		}
-		return nil, rpc.Errorf(rpc.Unavailable, "the program that served %s has disconnected", method).MarkNotExecuted(true)
+		return nil, dispatch.MarkNotExecuted(rpc.Errorf(rpc.Unavailable, "the program that served %s has disconnected", method), true)
 	})
 	if err != nil {
 		p.all.Delete(service)

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/handoff"
-	"github.com/meshnode/meshnode/rpc"
 )
 
 // TestProtocolIsPinned fails if a change makes this build incompatible with earlier builds of the
@@ -71,7 +71,7 @@ func placementFacts(t *testing.T, n *Node) (facts []string) {
 	}
 	placed := n.routing.place(&n.routing.view.Load().placements, owners)
 	for _, service := range []string{"mesh", "cart", "example.v1.Orders", "unserved"} {
-		id := rpc.ServiceID(rpc.ServiceOf(service + ".Get"))
+		id := rpcspec.ServiceID(rpcspec.ServiceOf(service + ".Get"))
 		table, sum := placed.of(id).table, sha256.New()
 		for p := range params.Partitions {
 			fmt.Fprintln(sum, table.Owners(p, maxOwners, nil))

@@ -36,7 +36,7 @@ func TestWhoMayAskToBeReached(t *testing.T) {
 			{"no address but a complaint", "x", ReachRequest{Node: "x", Boot: 7, Yours: b}, rpc.OK, membership.ReachedNobody},
 		} {
 			conn := l.stranger(t, c.caller, 7, l.b)
-			body, err := Reach.Spec().AppendRequest(nil, &c.req)
+			body, err := Reach.Spec().Internal.Request.Encode(nil, &c.req, 0)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -49,7 +49,7 @@ func TestWhoMayAskToBeReached(t *testing.T) {
 			if rpc.Code(reply.Code) != c.code {
 				t.Errorf("%s: code %v, %s; want %v", c.name, rpc.Code(reply.Code), reply.Meta.Message, c.code)
 			} else if c.code == rpc.OK {
-				got, err := Reach.Spec().DecodeReply(reply.Body)
+				got, err := Reach.Spec().Internal.Reply.Decode(reply.Body)
 				if err != nil || *got.(*ReachReply) != (ReachReply{Reached: c.reached}) {
 					t.Errorf("%s: %+v, %v; want %v", c.name, got, err, c.reached)
 				}

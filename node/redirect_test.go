@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -246,7 +247,7 @@ func ask(t *testing.T, from *Node, to string, partition int64) (code rpc.Code, o
 	if err != nil {
 		t.Fatal(err)
 	}
-	body, err := work.Spec().AppendRequest(nil, &job{Key: fmt.Sprint("partition ", partition)})
+	body, err := work.Spec().Internal.Request.Encode(nil, &job{Key: fmt.Sprint("partition ", partition)}, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -309,7 +310,7 @@ func TestKeyOfAnotherPartition(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		long := strings.Repeat("k", rpc.MaxKey+1)
+		long := strings.Repeat("k", rpcspec.MaxKey+1)
 		for what, m := range map[string]mesh.Meta{
 			"of another owner":       {Partition: partition, Key: []byte(other)},
 			"none":                   {Partition: partition},
@@ -317,7 +318,7 @@ func TestKeyOfAnotherPartition(t *testing.T) {
 			"another, as a takeover": {Partition: partition, Key: []byte(other), Takeover: mesh.ForFailover},
 			"another, as a spill":    {Partition: partition, Key: []byte(other), Takeover: mesh.ForSpill},
 		} {
-			body, err := work.Spec().AppendRequest(nil, &job{Key: what})
+			body, err := work.Spec().Internal.Request.Encode(nil, &job{Key: what}, 0)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -62,7 +63,7 @@ func (cc *clientCall) next(ctx context.Context, v *view, o outcome, owner string
 		e.owner = owner
 	}
 	if cc.call.Dest.Kind == rpc.ToKey && cc.mayFailOver(v) {
-		e.owners = v.of(cc.call.Spec.ServiceID()).table.Len()
+		e.owners = v.of(cc.call.Spec.Internal.ServiceID).table.Len()
 	}
 	if o != ambiguous {
 		do, _ := cc.route.next(e)
@@ -126,7 +127,7 @@ func onlyOnce(spec *rpc.Spec, e *rpc.Error) *rpc.Error {
 	if e.Code != rpc.Unavailable || e.RetryAfter != 0 || spec.Idempotent() {
 		return e
 	}
-	return e.MarkUnanswered()
+	return dispatch.MarkUnanswered(e)
 }
 
 // repeated continues a call that was answered with an error. It sends the call again as long as

@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/internal/mesh"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -17,7 +18,7 @@ import (
 func (s *serving) Inline(in *mesh.Incoming) bool {
 	h := s.handlerOf(in)
 	// A next owner must probe the owner before it serves the call, which blocks.
-	return h != nil && h.Spec.Inline() && in.Meta.Takeover == mesh.ServedByOwner
+	return h != nil && h.Spec.Internal.Inline && in.Meta.Takeover == mesh.ServedByOwner
 }
 
 // handlerOf returns the handler of a call's method, or nil. It first tries the handler of an
@@ -89,10 +90,10 @@ func (s *serving) requestOf(spec *rpc.Spec, in *mesh.Incoming) (any, error) {
 			return nil, err
 		}
 	}
-	if spec.RawRequest() {
+	if spec.Internal.Request.Raw {
 		return &in.Body, nil
 	}
-	req, err := spec.DecodeRequest(in.Body)
+	req, err := spec.Internal.Request.Decode(in.Body)
 	if err != nil {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "%v", err)
 	}
@@ -113,7 +114,7 @@ func (s *serving) unencodable(h *handler, err error) *rpc.Error {
 // uncompressed replies go without them if the call is inline, or if it is keyed and the owner
 // serves it.
 func (s *serving) replyBody(in *mesh.Incoming, h *handler, key *info, body []byte) {
-	how := h.Spec.Compression()
+	how := rpc.Compression(h.Spec.Internal.Compression)
 	if len(body) > in.MaxReply() {
 		how = rpc.NoCompression // it is refused anyway
 	}
@@ -192,7 +193,7 @@ func (s *serving) admitOwned(in *mesh.Incoming, h *handler, key *info) bool {
 			_ = in.Reply(uint64(rpc.NotOwner), refusal, nil)
 			return false
 		}
-		again := s.enterPartition(v, h.Spec.ServiceID(), key)
+		again := s.enterPartition(v, h.Spec.Internal.ServiceID, key)
 		if again == nil {
 			if waits != 0 {
 				key.waited = s.since() - waits
@@ -228,7 +229,7 @@ func (s *serving) checkOwner(v *view, spec *rpc.Spec, m *mesh.Meta) *mesh.Meta {
 		return refusal
 	}
 	partition := uint32(m.Partition)
-	if owner := v.of(spec.ServiceID()).table.Owner(partition); owner != s.cfg.Name && !s.cfg.Sim.Hooks.Planted().ServeForeign {
+	if owner := v.of(spec.Internal.ServiceID).table.Owner(partition); owner != s.cfg.Name && !s.cfg.Sim.Hooks.Planted().ServeForeign {
 		return s.notOwner(v, partition, owner)
 	}
 	return nil
@@ -292,7 +293,7 @@ func (s *serving) refuseUnserved(in *mesh.Incoming) {
 	if key.keyed {
 		refusal := s.refuseKeyed(v, in.Meta)
 		if refusal == nil {
-			if owner := v.of(rpc.ServiceID(rpc.ServiceOf(method))).table.Owner(key.partition); owner != s.cfg.Name {
+			if owner := v.of(rpcspec.ServiceID(rpcspec.ServiceOf(method))).table.Owner(key.partition); owner != s.cfg.Name {
 				refusal = s.notOwner(v, key.partition, owner)
 			}
 		}
@@ -312,8 +313,8 @@ func (s *serving) whyUnserved(method string, key info) string {
 		return fmt.Sprintf("node %s serves no method %.128q", s.cfg.Name, method)
 	}
 	s.stats.add(KeyedUnserved)
-	service := rpc.ServiceOf(method)
-	if s.routing.view.Load().announced(rpc.ServiceID(service)).Len() == 0 {
+	service := rpcspec.ServiceOf(method)
+	if s.routing.view.Load().announced(rpcspec.ServiceID(service)).Len() == 0 {
 		return fmt.Sprintf("no member serves %.128q, the service of %.128q", service, method)
 	}
 	if s.unserved.news(method) {

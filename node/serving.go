@@ -99,14 +99,14 @@ func (s *service) work() (any, error) {
 	if err != nil || s.in.OneWay() {
 		return nil, err
 	}
-	if body, ok := reply.(*[]byte); ok && body != nil && s.h.Spec.RawReply() {
-		if s.body = *body; s.ctx.Info.Ends() { // it may change once the call has ended
+	if body, ok := reply.(*[]byte); ok && body != nil && s.h.Spec.Internal.Reply.Raw {
+		if s.body = *body; s.ctx.Info.Internal.HasCompleter() { // it may change once the call has ended
 			s.body = bytes.Clone(s.body)
 		}
 		return nil, nil
 	}
 	s.buffer = s.serving.buffer()
-	if s.body, err = s.h.Spec.EncodeReply((*s.buffer)[:0], reply, s.serving.bodies.guard()); err != nil {
+	if s.body, err = s.h.Spec.Internal.Reply.Encode((*s.buffer)[:0], reply, s.serving.bodies.guard()); err != nil {
 		return nil, s.serving.unencodable(s.h, err)
 	}
 	*s.buffer = s.body
@@ -116,7 +116,7 @@ func (s *service) work() (any, error) {
 // end answers the call, however work ended, and releases its resources.
 func (s *service) end(_ any, e *rpc.Error) {
 	n, in := s.serving, s.in
-	s.ctx.Info.End()
+	s.ctx.Info.Internal.Complete()
 	s.key.permit.Release()
 	if s.began {
 		s.watch.stop(e)
@@ -132,11 +132,11 @@ func (s *service) end(_ any, e *rpc.Error) {
 	case !s.began:
 		refusal := n.refusal(n.routing.view.Load(), "request of %s: %s", s.h.Spec.Name(), e.Message)
 		_ = in.Reply(uint64(e.Code), refusal, nil)
-	case e != nil && s.ctx.Info.Refused():
+	case e != nil && s.ctx.Info.Internal.Refused():
 		_ = in.Reply(uint64(rpc.NotOwner), n.refusal(n.routing.view.Load(), "%s", e.Message), nil)
 	case e != nil:
 		meta := failure(s.key, e)
-		meta.Effect = uint8(s.ctx.Info.Failed(s.h.Handler))
+		meta.Effect = uint8(s.ctx.Info.Internal.FailureEffect(s.h.Effect))
 		_ = in.Reply(uint64(e.Code), meta, e.Detail)
 	default:
 		n.replyBody(in, s.h, &s.key, s.body)
@@ -166,14 +166,14 @@ type watch struct {
 
 func (w *watch) begin(s *serving, h *handler, about *rpc.Info) {
 	w.serving, w.h = s, h
-	if !h.Spec.Inline() {
+	if !h.Spec.Internal.Inline {
 		w.start, w.trace = s.since(), traceOf(about.Metadata)
 	}
 }
 
 // stop counts the call by its outcome.
 func (w *watch) stop(e *rpc.Error) {
-	if !w.h.Spec.Inline() {
+	if !w.h.Spec.Internal.Inline {
 		took := w.serving.since() - w.start
 		w.h.stats.running.Observe(took)
 		if w.trace != "" {

@@ -32,7 +32,7 @@ func (cc *clientCall) spilled(ctx context.Context, v *view, partition uint32, ow
 	if factor == 0 {
 		return 0, false, nil
 	}
-	place := v.of(cc.call.Spec.ServiceID())
+	place := v.of(cc.call.Spec.Internal.ServiceID)
 	names := place.ownersOf(partition, maxOwners)
 	set := &balance.Set{Of: place.set, Nodes: make([]*balance.Node, 0, maxOwners)}
 	for _, name := range names {
@@ -61,7 +61,7 @@ func (cc *clientCall) spilled(ctx context.Context, v *view, partition uint32, ow
 // spillTo makes one attempt at a next owner, because the first one has more than its share.
 // errNowhere means that the next owner did not serve the call.
 func (cc *clientCall) spillTo(ctx context.Context, v *view, partition uint32, at int) error {
-	place := v.of(cc.call.Spec.ServiceID())
+	place := v.of(cc.call.Spec.Internal.ServiceID)
 	names := place.ownersOf(partition, at+1)
 	if len(names) <= at {
 		return errNowhere

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/mesh"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/rpc"
@@ -28,7 +29,7 @@ func (cc *clientCall) openAt(ctx context.Context, conn *mesh.Conn, peer string, 
 	if err != nil || refusal != nil {
 		return refusal, err
 	}
-	cc.call.AnsweredBy(peer)
+	dispatch.SetPeer(cc.call, peer)
 	cc.call.Stream = openedAt(s, cc.call.Spec)
 	return nil, nil
 }
@@ -225,7 +226,7 @@ func (cc *clientCall) localStream(ctx context.Context, key info, h *handler) err
 			end(e)
 		})
 	}()
-	cc.call.AnsweredBy(n.cfg.Name)
+	dispatch.SetPeer(cc.call, n.cfg.Name)
 	cc.call.Stream = &openedStream{spec: cc.call.Spec, raw: p.Caller(), status: p.Status}
 	return nil
 }
@@ -332,15 +333,15 @@ func (c *Client) open(ctx context.Context, call *rpc.Call) error {
 	if err != nil {
 		return failedAt(ctx, call, err)
 	}
-	call.AnsweredBy(conn.Peer().Name)
+	dispatch.SetPeer(call, conn.Peer().Name)
 	if refused != nil {
 		defer refused.Release()
 		if !refused.Meta.Refused {
-			call.MarkReached()
+			call.Internal.MarkReached()
 		}
 		return errorOf(refused)
 	}
-	call.MarkReached()
+	call.Internal.MarkReached()
 	call.Stream = openedAt(s, call.Spec)
 	return nil
 }

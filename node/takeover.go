@@ -21,7 +21,7 @@ func (s *serving) admitTakeover(ctx context.Context, spec *rpc.Spec, m *mesh.Met
 		return info{}, nil, refusal
 	}
 	partition := uint32(m.Partition)
-	place := v.of(spec.ServiceID())
+	place := v.of(spec.Internal.ServiceID)
 	owners := place.ownersOf(partition, maxOwners)
 	rank := slices.Index(owners, s.cfg.Name)
 	key = info{keyed: true, partition: partition}
@@ -56,7 +56,7 @@ func (s *serving) admitTakeover(ctx context.Context, spec *rpc.Spec, m *mesh.Met
 		return info{}, p, nil
 	}
 	s.routing.confirmGone(v, owners[:rank])
-	if !s.mayTakeOver(spec.ServiceID()) {
+	if !s.mayTakeOver(spec.Internal.ServiceID) {
 		return info{}, nil, s.refusal(v, "%s", noTakeover(owners[0]))
 	}
 	s.stats.add(FailoversServed)
@@ -74,7 +74,7 @@ func noTakeover(owner string) string {
 // the owner must not be surprised. So the node that serves the call has to agree, by the method's
 // policy or its own.
 func (s *serving) letsSpill(spec *rpc.Spec) bool {
-	return spec.Idempotent() && spec.Policy().Or(s.cfg.Calls).Spill > 0 && s.routing.handoffOf(spec.ServiceID()) == nil
+	return spec.Idempotent() && spec.Policy().Or(s.cfg.Calls).Spill > 0 && s.routing.handoffOf(spec.Internal.ServiceID) == nil
 }
 
 // relay passes a call on to the member that should serve it and that only the caller cannot reach.
@@ -134,7 +134,7 @@ func (s *serving) relayBy(ctx context.Context, conn *mesh.Conn, in *mesh.Incomin
 
 // mayFailOver reports whether other owners may be asked for this call.
 func (cc *clientCall) mayFailOver(v *view) bool {
-	return !cc.call.OwnerOnly && cc.calling.cfg.Limits.ProbeTimeout > 0 && v.of(cc.call.Spec.ServiceID()).table.Len() > 1
+	return !cc.call.OwnerOnly && cc.calling.cfg.Limits.ProbeTimeout > 0 && v.of(cc.call.Spec.Internal.ServiceID).table.Len() > 1
 }
 
 // loss is how an attempt lost its peer.
@@ -174,7 +174,7 @@ func lossOf(err error) loss {
 
 // pastOwner makes one attempt at a next owner, which may take over from the owners before it.
 func (cc *clientCall) pastOwner(ctx context.Context, v *view, partition uint32) (outcome, string, error) {
-	place := v.of(cc.call.Spec.ServiceID())
+	place := v.of(cc.call.Spec.Internal.ServiceID)
 	owners, past := place.ownersOf(partition, maxOwners), cc.route.past
 	if past >= len(owners) {
 		return unsent, "", rpc.Errorf(rpc.Unavailable, "no owner of the key could be reached")
@@ -233,7 +233,7 @@ func (cc *clientCall) takeover(ctx context.Context, v *view, partition uint32, b
 			return unsent, "", rpc.Errorf(rpc.Unavailable, "nobody else has confirmed that owner %s is gone: %v", name, cc.last)
 		}
 	}
-	if !cc.calling.serving.mayTakeOver(cc.call.Spec.ServiceID()) {
+	if !cc.calling.serving.mayTakeOver(cc.call.Spec.Internal.ServiceID) {
 		return unsent, "", rpc.Errorf(rpc.Unavailable, "%s", noTakeover(before[0]))
 	}
 	cc.calling.stats.add(Failovers)

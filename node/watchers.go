@@ -144,7 +144,7 @@ func (r *routing) eventFor(old, v *view) ([]byte, error) {
 	var event []byte
 	if e.All || len(e.Changed)+len(e.Gone) > 0 {
 		var err error
-		if event, err = Watch.Spec().AppendReply(nil, e); err != nil {
+		if event, err = Watch.Spec().Internal.Reply.Encode(nil, e, 0); err != nil {
 			return nil, err
 		}
 	}

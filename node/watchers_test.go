@@ -45,13 +45,13 @@ func TestWatchIsChecked(t *testing.T) {
 type forgetful struct{ rpc.RawStream }
 
 func (f forgetful) Send(msg []byte) error {
-	event, err := Watch.Spec().DecodeReply(msg)
+	event, err := Watch.Spec().Internal.Reply.Decode(msg)
 	if err != nil {
 		return err
 	}
 	if e := event.(*WatchEvent); !e.All {
 		e.Changed, e.Gone = nil, nil
-		if msg, err = Watch.Spec().AppendReply(nil, e); err != nil {
+		if msg, err = Watch.Spec().Internal.Reply.Encode(nil, e, 0); err != nil {
 			return err
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -42,7 +44,7 @@ func (s *sender) add(ctx context.Context, call rpc.DurableCall) (string, error) 
 // an earlier attempt may have been accepted, unless no such call can ever be.
 func refused(call *rpc.DurableCall, err error) *rpc.Error {
 	e := rpc.AsError(err)
-	return e.MarkNotExecuted(call.ID == "" || e.Code == rpc.InvalidArgument)
+	return dispatch.MarkNotExecuted(e, call.ID == "" || e.Code == rpc.InvalidArgument)
 }
 
 // maxMetadata is how many bytes of metadata a durable call may carry, and maxOwn how many of those
@@ -66,14 +68,14 @@ func validate(call *rpc.DurableCall) error {
 	if call.Key == "" {
 		return rpc.Errorf(rpc.InvalidArgument, "a durable call has a key, whose owner executes it")
 	}
-	if len(call.Key) > rpc.MaxKey {
-		return rpc.Errorf(rpc.InvalidArgument, "a key of %d bytes; want at most %d", len(call.Key), rpc.MaxKey)
+	if len(call.Key) > rpcspec.MaxKey {
+		return rpc.Errorf(rpc.InvalidArgument, "a key of %d bytes; want at most %d", len(call.Key), rpcspec.MaxKey)
 	}
 	if call.For != nil && len(call.For.Name) > maxCaller {
 		return rpc.Errorf(rpc.InvalidArgument, "the name of a caller has %d bytes; want at most %d", len(call.For.Name), maxCaller)
 	}
-	if len(call.ID) > rpc.MaxID {
-		return rpc.Errorf(rpc.InvalidArgument, "an id of %d bytes; want at most %d", len(call.ID), rpc.MaxID)
+	if len(call.ID) > rpcspec.MaxID {
+		return rpc.Errorf(rpc.InvalidArgument, "an id of %d bytes; want at most %d", len(call.ID), rpcspec.MaxID)
 	}
 	size, own := 0, 0
 	for k, v := range call.Metadata {
@@ -83,8 +85,8 @@ func validate(call *rpc.DurableCall) error {
 			size += len(k) + len(v)
 		}
 	}
-	if n := len(call.Metadata); n >= rpc.MaxMetadata || size > maxMetadata || own > maxOwn { // the box adds one pair of its own
-		return rpc.Errorf(rpc.InvalidArgument, "metadata of %d pairs and %d bytes; want at most %d and %d", n, size+own, rpc.MaxMetadata-1, maxMetadata)
+	if n := len(call.Metadata); n >= rpcspec.MaxMetadata || size > maxMetadata || own > maxOwn { // the box adds one pair of its own
+		return rpc.Errorf(rpc.InvalidArgument, "metadata of %d pairs and %d bytes; want at most %d and %d", n, size+own, rpcspec.MaxMetadata-1, maxMetadata)
 	}
 	if _, taken := call.Metadata[headerKey]; taken {
 		return rpc.Errorf(rpc.InvalidArgument, "the metadata %s is the outbox's own", headerKey)

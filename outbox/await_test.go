@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -29,7 +30,7 @@ func (k keeper) Invoke(ctx context.Context, call *rpc.Call) error {
 	switch {
 	case call.Spec == EnqueueMethod.Spec():
 		call.Reply = &EnqueueReply{ID: "id"}
-		call.AnsweredBy("a")
+		dispatch.SetPeer(call, "a")
 		return nil
 	case call.Spec == AwaitMethod.Spec():
 		ended = time.After(time.Until(k.ends))

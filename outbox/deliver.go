@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -84,7 +85,7 @@ func (s *sender) attempt(ctx context.Context, now, e *entry) outcome {
 	}
 	owner := ""
 	if s.cfg.Orphans.ServeAfter > 0 {
-		table := s.node.TableOf(rpc.ServiceOf(e.method))
+		table := s.node.TableOf(rpcspec.ServiceOf(e.method))
 		owner = table.Owner(table.Partition(e.key))
 	}
 	call, err := s.delivery(now, e, alone)
@@ -142,7 +143,7 @@ func (s *sender) outcomeOf(ctx context.Context, e *entry, call *rpc.Call, failed
 	down := s.countDown(ctx, e) // count now, because this process may be the next to crash
 	err := rpc.AsError(failed)
 	if err.Code == rpc.FailedPrecondition && rpc.NotExecuted(err) { // this node has not started yet
-		err = rpc.Errorf(rpc.Unavailable, "%s", err.Message).MarkNotExecuted(true)
+		err = dispatch.MarkNotExecuted(rpc.Errorf(rpc.Unavailable, "%s", err.Message), true)
 	}
 	if !down && owner != "" && s.cfg.MaxCrashes >= 0 && call.Peer == "" && unanswered(err) {
 		s.lostAt(e, owner)

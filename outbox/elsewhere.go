@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -45,7 +46,7 @@ func (r *remote) Add(ctx context.Context, call rpc.DurableCall) (string, error) 
 		req.Delay = max(wholeMillis(time.Until(call.NotBefore)), 0)
 	}
 	if call.For != nil {
-		return "", rpc.Errorf(rpc.PermissionDenied, "a durable call through a node is its caller's own; rpc.OnBehalf is for members").MarkNotExecuted(true)
+		return "", dispatch.MarkNotExecuted(rpc.Errorf(rpc.PermissionDenied, "a durable call through a node is its caller's own; rpc.OnBehalf is for members"), true)
 	}
 	var by string
 	reply, err := EnqueueMethod.Call(ctx, r.c, req, rpc.Key(call.Key), rpc.Answered(&by))
@@ -82,7 +83,7 @@ func (r *remote) Await(ctx context.Context, id string) (out rpc.DurableOutcome, 
 		}
 		by = next
 	}
-	return out, rpc.AsError(err).MarkNotExecuted(false) // only the question has failed, not the call
+	return out, dispatch.MarkNotExecuted(rpc.AsError(err), false) // only the question has failed, not the call
 }
 
 // awaitAt waits for the end of a call at the node that keeps it. It asks for the reason shortly

@@ -38,7 +38,7 @@ func (g *guard) Register(h *rpc.Handler) error {
 		}
 		return g.by.once(ctx, h, req)
 	}
-	g.by.keep(h.Spec.Service())
+	g.by.keep(h.Spec.Internal.Service)
 	return g.to.Register(&guarded)
 }
 
@@ -46,10 +46,10 @@ func (g *guard) Register(h *rpc.Handler) error {
 // Duplicates that arrive while the handler runs wait for it.
 func (r *receiver) once(ctx context.Context, h *rpc.Handler, req any) (any, error) {
 	info, _ := rpc.InfoFrom(ctx)
-	info.SetUndone(false) // an interceptor may call it more than once
+	info.Internal.SetUndone(false) // an interceptor may call it more than once
 	call, _, err := r.callOf(ctx)
 	if err != nil {
-		info.SetUndone(true)
+		info.Internal.SetUndone(true)
 		return nil, err
 	}
 	release, err := r.running.enter(ctx, running{call.Partition, call.ID})
@@ -59,12 +59,12 @@ func (r *receiver) once(ctx context.Context, h *rpc.Handler, req any) (any, erro
 	defer release()
 	encoded, known, err := r.state.Find(call)
 	if err != nil {
-		info.SetUndone(errors.Is(err, statestore.ErrNotHeld) || errors.Is(err, statestore.ErrOtherArguments))
+		info.Internal.SetUndone(errors.Is(err, statestore.ErrNotHeld) || errors.Is(err, statestore.ErrOtherArguments))
 		return nil, r.callError(err)
 	}
 	if known {
 		r.count(func(c *Counts) { c.Duplicates++ })
-		return h.Spec.DecodeReply(encoded)
+		return h.Spec.Internal.Reply.Decode(encoded)
 	}
 	return r.onceMore(ctx, h, call, req)
 }
@@ -85,7 +85,9 @@ func (r *receiver) onceMore(ctx context.Context, h *rpc.Handler, call statestore
 	if reply, err = h.Serve(ctx, req); err != nil {
 		return nil, dispatch.HandlerError(ctx, err) // here, where its methods may panic
 	}
-	_, _, err = r.state.Do(ctx, call, func(*statestore.Tx) ([]byte, error) { return h.Spec.EncodeReply(nil, reply, statestore.MaxValue) })
+	_, _, err = r.state.Do(ctx, call, func(*statestore.Tx) ([]byte, error) {
+		return h.Spec.Internal.Reply.Encode(nil, reply, statestore.MaxValue)
+	})
 	if err != nil {
 		return nil, r.callError(err)
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/internal/storage/statestore"
 	"github.com/meshnode/meshnode/internal/storage/wal"
 	"github.com/meshnode/meshnode/membership"
@@ -149,8 +150,8 @@ func TestLongReply(t *testing.T) {
 func TestLongestRequest(t *testing.T) {
 	t.Parallel()
 	for what, most := range map[string]int{"log": wal.DefaultMaxRecord, "state store": statestore.MaxValue} {
-		if most != rpc.MaxDurable {
-			t.Errorf("the %s takes %d bytes, not %d", what, most, rpc.MaxDurable)
+		if most != rpcspec.MaxDurable {
+			t.Errorf("the %s takes %d bytes, not %d", what, most, rpcspec.MaxDurable)
 		}
 	}
 }

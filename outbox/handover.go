@@ -108,7 +108,7 @@ func (m *partitionManager) recall(ctx context.Context, p uint64) bool {
 	if here.State != statestore.Offered {
 		return false
 	}
-	reply, err := refuseMethod.Call(ctx, dispatch.OwnCalls{Caller: m.node}, &moving{p, here.Epoch}, rpc.Peer(here.To), rpc.Timeout(askTimeout))
+	reply, err := refuseMethod.Call(ctx, dispatch.IsolatedCaller{Caller: m.node}, &moving{p, here.Epoch}, rpc.Peer(here.To), rpc.Timeout(askTimeout))
 	answer := recallPromised
 	switch {
 	case err != nil && m.abandoned(here.To):
@@ -191,7 +191,7 @@ func (m *partitionManager) serveRefuse(ctx context.Context, req *moving) (*refus
 func (m *partitionManager) fetch(from string, parts []uint64) (got bool) {
 	req := fetchRequest{From: m.node.Name(), Partitions: parts}
 	for len(req.Partitions) > 0 || len(req.Have) > 0 {
-		reply, err := fetchMethod.Call(m.ctx, dispatch.OwnCalls{Caller: m.node}, &req, rpc.Peer(from), rpc.Timeout(m.cfg.Attempt))
+		reply, err := fetchMethod.Call(m.ctx, dispatch.IsolatedCaller{Caller: m.node}, &req, rpc.Peer(from), rpc.Timeout(m.cfg.Attempt))
 		if err != nil {
 			m.cfg.Logger.Debug().Err(err).Str("from", from).Int("partitions", len(req.Partitions)).Msg("partitions cannot be fetched yet")
 			return got

@@ -19,7 +19,7 @@ import (
 )
 
 // testUnit returns a partition of the service of the tests' handlers.
-func testUnit(partition uint32) uint64 { return unitOf(addMethod.Spec().ServiceID(), partition) }
+func testUnit(partition uint32) uint64 { return unitOf(addMethod.Spec().Internal.ServiceID, partition) }
 
 // holders counts, for each partition, the machines that hold it.
 func (h *harness) holders() map[uint32]int {

@@ -13,6 +13,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
@@ -152,7 +153,7 @@ func (m *machine) add(ctx context.Context, tx *Tx, req *add) (*sum, error) {
 			return nil, err
 		}
 	}
-	for _, c := range rpc.Codes() {
+	for _, c := range dispatch.Codes() {
 		if c.String() == req.Fail {
 			return nil, rpc.Errorf(c, "as asked")
 		}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -74,7 +75,7 @@ func headerOf(info *rpc.Info) (h header, durable bool, err error) {
 	h.expires = time.UnixMilli(d.int())
 	copy(h.hash[:], d.take(len(h.hash)))
 	h.id = string(d.b)
-	if d.bad || h.id == "" || len(h.id) > rpc.MaxID {
+	if d.bad || h.id == "" || len(h.id) > rpcspec.MaxID {
 		return h, true, rpc.Errorf(rpc.InvalidArgument, "the metadata %s of a durable call cannot be read", headerKey)
 	}
 	return h, true, nil

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -184,7 +185,7 @@ func TestOnlyNodesDeliver(t *testing.T) {
 	if rpc.CodeOf(err) != rpc.PermissionDenied {
 		t.Errorf("by a client itself: %v", err)
 	}
-	if _, err := addMethod.Enqueue(t.Context(), a.box, &add{}, rpc.Key(strings.Repeat("k", rpc.MaxKey+1))); rpc.CodeOf(err) != rpc.InvalidArgument {
+	if _, err := addMethod.Enqueue(t.Context(), a.box, &add{}, rpc.Key(strings.Repeat("k", rpcspec.MaxKey+1))); rpc.CodeOf(err) != rpc.InvalidArgument {
 		t.Errorf("a key that is too long: %v", err)
 	}
 }

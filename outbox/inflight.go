@@ -14,6 +14,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/internal/storage/statestore"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -61,7 +62,7 @@ func openInflight(path string, log zerolog.Logger) (*inflight, []statestore.Call
 func inflightIn(text []byte) (calls []statestore.Call) {
 	for ; len(text) >= slotBytes; text = text[slotBytes:] {
 		n := int(text[4])
-		if n == 0 || n > rpc.MaxID || binary.LittleEndian.Uint32(text) != crc32.ChecksumIEEE(text[4:slotHead+n]) {
+		if n == 0 || n > rpcspec.MaxID || binary.LittleEndian.Uint32(text) != crc32.ChecksumIEEE(text[4:slotHead+n]) {
 			continue
 		}
 		c := statestore.Call{

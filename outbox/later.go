@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -82,7 +83,7 @@ func (s *sender) passOn(ctx context.Context) {
 	for range min(passers, len(all)) {
 		tasks.Go(func() {
 			for e := range calls {
-				table := s.node.TableOf(rpc.ServiceOf(EnqueueMethod.Name()))
+				table := s.node.TableOf(rpcspec.ServiceOf(EnqueueMethod.Name()))
 				owner := table.Owner(table.Partition(e.key))
 				if _, is := silent.Load(owner); is {
 					continue
@@ -130,7 +131,7 @@ func (s *sender) passOne(ctx context.Context, e *entry) error {
 	if r.caller != nil {
 		opts = append(opts, rpc.OnBehalf(*r.caller))
 	}
-	_, err = EnqueueMethod.Call(ctx, dispatch.OwnCalls{Caller: s.node}, req, opts...)
+	_, err = EnqueueMethod.Call(ctx, dispatch.IsolatedCaller{Caller: s.node}, req, opts...)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	q.by = nil

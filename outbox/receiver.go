@@ -65,7 +65,7 @@ func (r *receiver) purge() {
 // panics if r already serves the method.
 func Handle[Req, Reply any](b *Box, r rpc.Registrar, m rpc.Method[Req, Reply], fn func(ctx context.Context, tx *Tx, req *Req) (*Reply, error)) {
 	spec := m.Spec()
-	b.receiver.keep(spec.Service())
+	b.receiver.keep(spec.Internal.Service)
 	err := r.Register(&rpc.Handler{Spec: spec, Effect: execution.Transactional, Serve: func(ctx context.Context, req any) (any, error) {
 		var latest *Reply
 		encoded, dup, err := b.receiver.execute(ctx, func(tx *Tx) ([]byte, error) {
@@ -78,15 +78,15 @@ func Handle[Req, Reply any](b *Box, r rpc.Registrar, m rpc.Method[Req, Reply], f
 			}
 			latest = reply
 			if tx.id == "" {
-				return spec.AppendReply(nil, reply)
+				return spec.Internal.Reply.Encode(nil, reply, 0)
 			}
-			return spec.EncodeReply(nil, reply, statestore.MaxValue) // the reply is stored
+			return spec.Internal.Reply.Encode(nil, reply, statestore.MaxValue) // the reply is stored
 		})
 		if err != nil {
 			return nil, err
 		}
 		if dup || latest == nil {
-			return spec.DecodeReply(encoded)
+			return spec.Internal.Reply.Decode(encoded)
 		}
 		return latest, nil
 	}})
@@ -108,8 +108,8 @@ func (r *receiver) execute(ctx context.Context, run func(*Tx) ([]byte, error)) (
 	info, ok := rpc.InfoFrom(ctx)
 	none := false // the call has no effect
 	if ok {
-		info.SetUndone(false) // an interceptor may call it more than once
-		defer func() { info.SetUndone(none) }()
+		info.Internal.SetUndone(false) // an interceptor may call it more than once
+		defer func() { info.Internal.SetUndone(none) }()
 	}
 	call, alone, err := r.callOf(ctx)
 	if err != nil {

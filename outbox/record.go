@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -142,7 +143,7 @@ func appendCaller(b []byte, who *rpc.Identity) []byte {
 	if who == nil {
 		return append(b, 0)
 	}
-	bits := callerGiven + callerRole*byte(who.Role.Effective())
+	bits := callerGiven + callerRole*byte(dispatch.EffectiveRole(who.Role))
 	if who.Member {
 		bits |= callerMember
 	}
@@ -164,7 +165,7 @@ func (d *reader) caller() *rpc.Identity {
 	}
 	return &rpc.Identity{
 		Name: d.text(), Member: bits[0]&callerMember != 0, Verified: bits[0]&callerVerified != 0,
-		Role: rpc.Role(bits[0] / callerRole).Effective(),
+		Role: dispatch.EffectiveRole(rpc.Role(bits[0] / callerRole)),
 	}
 }
 

@@ -84,7 +84,7 @@ func (m *partitionManager) askOne(name string, parts []uint64) (*whereReply, err
 	for {
 		next := parts[:min(len(parts), askBatch)]
 		req := whereRequest{From: m.node.Name(), Partitions: next}
-		reply, err := whereMethod.Call(m.ctx, dispatch.OwnCalls{Caller: m.node}, &req, rpc.Peer(name), rpc.Timeout(askTimeout))
+		reply, err := whereMethod.Call(m.ctx, dispatch.IsolatedCaller{Caller: m.node}, &req, rpc.Peer(name), rpc.Timeout(askTimeout))
 		if err != nil {
 			return nil, err
 		}

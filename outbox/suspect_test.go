@@ -17,6 +17,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/internal/storage/statestore"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -165,7 +166,7 @@ func TestInflightFile(t *testing.T) {
 	}
 	at := time.UnixMilli(1_700_000_000_123)
 	first := f.begin(statestore.Call{ID: "first", Partition: 1, Expires: at})
-	second := f.begin(statestore.Call{ID: strings.Repeat("x", rpc.MaxID), Partition: 70_000, Hash: hash{1, 2}, Expires: at})
+	second := f.begin(statestore.Call{ID: strings.Repeat("x", rpcspec.MaxID), Partition: 70_000, Hash: hash{1, 2}, Expires: at})
 	f.end(first)
 	f.begin(statestore.Call{ID: "3", Partition: 3, Expires: at}) // reuses the first slot
 	third := f.begin(statestore.Call{ID: "4", Partition: 4, Expires: at})
@@ -174,7 +175,7 @@ func TestInflightFile(t *testing.T) {
 		t.Errorf("%d, %d, %d", first, second, third)
 	}
 	_, got, err := openInflight(path, zerolog.Nop())
-	if err != nil || len(got) != 2 || got[0].ID != "3" || got[1].Partition != 70_000 || got[1].Hash != (hash{1, 2}) || !got[1].Expires.Equal(at) || len(got[1].ID) != rpc.MaxID {
+	if err != nil || len(got) != 2 || got[0].ID != "3" || got[1].Partition != 70_000 || got[1].Hash != (hash{1, 2}) || !got[1].Expires.Equal(at) || len(got[1].ID) != rpcspec.MaxID {
 		t.Errorf("%+v, %v", got, err)
 	}
 	text, err := os.ReadFile(path)

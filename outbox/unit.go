@@ -5,12 +5,13 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // A unit is a partition of one service. Its state moves as a whole, to the node that owns the
-// partition by the table of the service. Its number has the id of the service (rpc.ServiceID) above
+// partition by the table of the service. Its number has the id of the service (rpcspec.ServiceID) above
 // the partition, so all boxes number it alike.
 const unitShift = 24 // more than the largest number of partitions takes
 
@@ -47,7 +48,7 @@ func (s *services) all() []string {
 // nameOf returns the service of a unit, or "" if no handler here belongs to it.
 func (s *services) nameOf(unit uint64) string {
 	for _, name := range s.all() {
-		if rpc.ServiceID(name) == unit>>unitShift {
+		if rpcspec.ServiceID(name) == unit>>unitShift {
 			return name
 		}
 	}
@@ -72,7 +73,7 @@ func ownerOf(n *node.Node, unit uint64) string {
 func (s *services) ownedBy(n *node.Node) (units []uint64) {
 	for _, name := range s.all() {
 		for _, p := range n.TableOf(name).Owned(n.Name()) {
-			units = append(units, unitOf(rpc.ServiceID(name), p))
+			units = append(units, unitOf(rpcspec.ServiceID(name), p))
 		}
 	}
 	slices.Sort(units)
@@ -81,5 +82,5 @@ func (s *services) ownedBy(n *node.Node) (units []uint64) {
 
 // unitOfCall returns the unit of the call that a handler serves.
 func unitOfCall(info *rpc.Info) uint64 {
-	return unitOf(rpc.ServiceID(rpc.ServiceOf(info.Method)), info.Partition)
+	return unitOf(rpcspec.ServiceID(rpcspec.ServiceOf(info.Method)), info.Partition)
 }

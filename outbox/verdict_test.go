@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -28,7 +30,7 @@ func TestVerdictsDocumented(t *testing.T) {
 			said[strings.Trim(name, "`")] = row[2]
 		}
 	}
-	for _, c := range rpc.Codes() {
+	for _, c := range dispatch.Codes() {
 		if c == rpc.OK {
 			continue
 		}
@@ -172,7 +174,7 @@ func unfit() []rpc.DurableCall {
 	return []rpc.DurableCall{
 		{Method: "a b", Key: "k"},
 		{Method: "test.Add"},
-		{Method: "test.Add", Key: "k", ID: strings.Repeat("x", rpc.MaxID+1)},
+		{Method: "test.Add", Key: "k", ID: strings.Repeat("x", rpcspec.MaxID+1)},
 		{Method: "test.Add", Key: "k", Metadata: rpc.Metadata{"k": strings.Repeat("x", maxMetadata)}},
 		{Method: "test.Add", Key: "k", Metadata: rpc.Metadata{headerKey: "x"}},
 	}

@@ -7,6 +7,7 @@ import (
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -66,7 +67,7 @@ func added(ctx context.Context, m rpc.Metadata, by propagation.TextMapPropagator
 	for key, value := range m {
 		size += len(key) + len(value)
 	}
-	if size > room || len(m)+4 >= rpc.MaxMetadata {
+	if size > room || len(m)+4 >= rpcspec.MaxMetadata {
 		return m
 	}
 	next := maps.Clone(m)
@@ -98,7 +99,7 @@ func Enqueue(ctx context.Context, call *rpc.DurableCall) {
 	if trace.SpanContextFromContext(ctx).IsSampled() {
 		call.Metadata = withSpan(ctx, call.Metadata)
 	}
-	if !parentOf(call.Metadata).IsSampled() || len(call.Metadata)+2 >= rpc.MaxMetadata {
+	if !parentOf(call.Metadata).IsSampled() || len(call.Metadata)+2 >= rpcspec.MaxMetadata {
 		return
 	}
 	call.Metadata[enqueuedKey] = call.Metadata[parentKey]

@@ -12,6 +12,7 @@ import (
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -26,9 +27,9 @@ func recorded() (*Tracer, *tracetest.SpanRecorder) {
 func TestAttemptsAreSpans(t *testing.T) {
 	t.Parallel()
 	began := time.Now().Add(-time.Minute)
-	answered := rpc.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: rpc.AttemptAnswered, Node: "c"}
-	redirected := rpc.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: rpc.AttemptRedirected, Node: "b", Owner: "c", Err: errors.New("not mine")}
-	waited := rpc.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: rpc.AttemptWaited}
+	answered := rpc.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: execution.AttemptAnswered, Node: "c"}
+	redirected := rpc.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: execution.AttemptRedirected, Node: "b", Owner: "c", Err: errors.New("not mine")}
+	waited := rpc.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: execution.AttemptWaited}
 	hedge := answered
 	hedge.Hedge = true
 	for name, c := range map[string]struct {

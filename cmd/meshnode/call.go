@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/outbox"
 	"github.com/meshnode/meshnode/rpc"
@@ -205,8 +206,8 @@ func (a *app) callDurably(ctx context.Context, req *node.ForwardRequest, f *call
 	if !req.Keyed {
 		return usagef("a durable call goes to the owner of a key: give --key")
 	}
-	if len(f.id) > rpc.MaxID {
-		return usagef("--id has %d bytes; want at most %d", len(f.id), rpc.MaxID)
+	if len(f.id) > rpcspec.MaxID {
+		return usagef("--id has %d bytes; want at most %d", len(f.id), rpcspec.MaxID)
 	}
 	return a.enqueue(ctx, &outbox.EnqueueRequest{
 		ID: f.id, Method: req.Method, Key: req.Key, Body: req.Body, Metadata: req.Metadata, Timeout: f.expire.Milliseconds(),

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -99,8 +100,8 @@ func parsePriority(text string) (rpc.Priority, error) {
 
 // policyNames returns the names of the policies for calls to any node.
 func policyNames() []string {
-	names := make([]string, 0, len(rpc.Policies()))
-	for _, p := range rpc.Policies() {
+	names := make([]string, 0, len(dispatch.Policies()))
+	for _, p := range dispatch.Policies() {
 		names = append(names, string(p))
 	}
 	return names

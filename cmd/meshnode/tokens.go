@@ -13,6 +13,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/gateway"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -39,7 +40,7 @@ func parseTokens(text string, minBare int) ([]gateway.Token, error) {
 		if len(words) == 0 || words[0][0] == '#' {
 			continue
 		}
-		role, err := rpc.ParseRole(words[0])
+		role, err := dispatch.ParseRole(words[0])
 		switch {
 		case len(words) != 3:
 			err = errors.New("want ROLE NAME SECRET")

@@ -64,7 +64,7 @@ func (p past) with(r *node.ActivityReply) past {
 
 // New returns a Survey. It holds nothing that must be closed.
 func New(cfg Config) *Survey {
-	cfg.Caller = dispatch.OwnCalls{Caller: cfg.Caller}
+	cfg.Caller = dispatch.IsolatedCaller{Caller: cfg.Caller}
 	return &Survey{cfg: cfg, events: newTimeline()}
 }
 

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/rpc"
 )
 
 // maxMethods is how many methods a Mesh has at most. Members that serve the same stay far below.
@@ -15,7 +15,7 @@ const maxMethods = 2000
 
 // own reports whether a method belongs to the mesh itself.
 func own(method string) bool {
-	service := rpc.ServiceOf(method)
+	service := rpcspec.ServiceOf(method)
 	return service == "mesh" || service == "outbox"
 }
 

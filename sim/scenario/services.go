@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -52,7 +53,7 @@ func (s *Scenario) resolveServices() ([]*service, error) {
 	}
 	all := make([]*service, 0, len(s.Services))
 	for _, name := range slices.Sorted(maps.Keys(s.Services)) {
-		if name == "" || len(name) > 64 || rpc.ServiceOf(name+".Read") != name {
+		if name == "" || len(name) > 64 || rpcspec.ServiceOf(name+".Read") != name {
 			return nil, fmt.Errorf("services: bad name %q", name)
 		}
 		for _, c := range name {

@@ -4,6 +4,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -131,7 +132,7 @@ func (r *run) checkOwner(i int, n *node.Node, info *rpc.Info, key string) {
 		r.check.broke(InvOwnership, "%s got a call for key %q that says nothing of a key", n.Name(), key)
 		return
 	}
-	service := rpc.ServiceOf(info.Method)
+	service := rpcspec.ServiceOf(info.Method)
 	table := n.TableOf(service)
 	if !info.Failover {
 		owned := r.tables.owned(i, service, info.Partition, table, n.Name())
@@ -161,7 +162,7 @@ func (r *run) checkFailover(i int, n *node.Node, table *router.Table, info *rpc.
 	}
 	caller, _ := r.index(info.Peer)
 	healthy := r.wellBefore(i, caller, n.Name(), table, info.Partition, now)
-	if before := r.tables.before(i, rpc.ServiceOf(info.Method), now); healthy != "" && before != nil {
+	if before := r.tables.before(i, rpcspec.ServiceOf(info.Method), now); healthy != "" && before != nil {
 		healthy = r.wellBefore(i, caller, n.Name(), before, info.Partition, now)
 	}
 	r.check.check(InvFailover, healthy == "", "%s served key %q in the place of %s, which is well (called by %s)",

@@ -49,7 +49,7 @@ type (
 type counting struct {
 	t       *testing.T
 	n       *node.Node
-	store   entity.Memory
+	store   entity.MemoryStore
 	box     *outbox.Box // makes the calls durable; may be nil
 	args    []string
 	members []*process

@@ -11,7 +11,7 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5"
 
-	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 )
 
 // FromJSON converts the one JSON value in text to msgpack. The error says in one line what is wrong
@@ -71,8 +71,8 @@ func (w *writer) value(in *json.Decoder, depth int) error {
 	case json.Number:
 		return w.number(t.String())
 	}
-	if depth == rpc.MaxDepth {
-		return fmt.Errorf("it nests deeper than %d levels", rpc.MaxDepth)
+	if depth == rpcspec.MaxDepth {
+		return fmt.Errorf("it nests deeper than %d levels", rpcspec.MaxDepth)
 	}
 	if token == json.Delim('[') {
 		return w.array(in, depth+1)

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -53,8 +54,8 @@ func TestDestinations(t *testing.T) {
 			t.Errorf("%s: to %+v in %v, want %+v in %v", one.name, got.Dest, got.Timeout, one.dest, one.timeout)
 		}
 		local := got.Spec.Name() == typed.Name()
-		if got.Spec.Idempotent() != local || local != (got.Spec.Timeout() == time.Minute) {
-			t.Errorf("%s: the call promises idempotent %v, timeout %v", one.name, got.Spec.Idempotent(), got.Spec.Timeout())
+		if got.Spec.Idempotent() != local || local != (got.Spec.Policy().Timeout == time.Minute) {
+			t.Errorf("%s: the call promises idempotent %v, timeout %v", one.name, got.Spec.Idempotent(), got.Spec.Policy().Timeout)
 		}
 	}
 }
@@ -115,7 +116,7 @@ func TestBadRequests(t *testing.T) {
 		{"meta a string", "x", []any{1, m{"meta": "red"}}},
 		{"meta of numbers", "x", []any{1, m{"meta": m{"a": 1}}}},
 		{"meta of the mesh", "x", []any{1, m{"meta": m{"mesh-durable": "1"}}}},
-		{"too much meta", "x", []any{1, m{"meta": pairs(rpc.MaxMetadata + 1)}}},
+		{"too much meta", "x", []any{1, m{"meta": pairs(rpcspec.MaxMetadata + 1)}}},
 		{"nothing to serve", "mesh.Serve", []any{}},
 		{"services a string", "mesh.Serve", []any{m{"services": "cart"}}},
 		{"services of numbers", "mesh.Serve", []any{m{"services": []any{1}}}},

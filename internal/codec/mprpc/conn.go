@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/mesh"
 )
 
@@ -166,7 +167,7 @@ func (c *conn) take(msg []byte) error {
 		if r.notify {
 			c.g.dropped(m.Method, refused)
 		} else {
-			c.answer(r.id, reply{err: refused.MarkNotExecuted(true)})
+			c.answer(r.id, reply{err: dispatch.MarkNotExecuted(refused, true)})
 		}
 		return nil
 	}

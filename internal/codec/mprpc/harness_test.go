@@ -91,7 +91,7 @@ func (l *harness) invoke(ctx context.Context, call *rpc.Call) error {
 	l.calls = append(l.calls, *call)
 	do := l.do[call.Spec.Name()]
 	l.mu.Unlock()
-	body, err := call.Spec.AppendRequest(nil, call.Req)
+	body, err := call.Spec.Internal.Request.Encode(nil, call.Req, 0)
 	if err == nil && do != nil {
 		body, err = do(ctx, call)
 	}

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -33,7 +34,7 @@ func TestMalformed(t *testing.T) {
 		"id a string":         {"\x94\x00\xa1x\xa1x\x90", malformed},
 		"id negative":         {"\x94\x00\xff\xa1x\x90", malformed},
 		"unused byte":         {"\x94\x00\x01\xc1", malformed},
-		"too deep":            {strings.Repeat("\x91", rpc.MaxDepth+3), malformed},
+		"too deep":            {strings.Repeat("\x91", rpcspec.MaxDepth+3), malformed},
 		"bin of 2 GiB":        {"\x94\x00\x01\xa1x\x91\xc6\x7f\xff\xff\xff", tooLarge},
 		"array of 100 Mi":     {"\xdd\x06\x00\x00\x00", tooLarge},
 		"map of 100 Mi":       {"\x94\x00\x01\xa1x\x91\xdf\x06\x00\x00\x00", tooLarge},

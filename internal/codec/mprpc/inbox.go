@@ -4,7 +4,7 @@ import (
 	"io"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 )
 
 const (
@@ -33,7 +33,7 @@ type inbox struct {
 
 func newInbox(src io.Reader, limit int, hold func(int) bool) *inbox {
 	in := &inbox{src: src, limit: limit, hold: hold, buf: make([]byte, firstRead)}
-	in.scan.Reset(limit, rpc.MaxDepth+envelope)
+	in.scan.Reset(limit, rpcspec.MaxDepth+envelope)
 	return in
 }
 
@@ -46,7 +46,7 @@ func (in *inbox) next() ([]byte, error) {
 	}
 	msg := in.buf[in.from : in.from+n : in.from+n]
 	in.from += n
-	in.scan.Reset(in.limit, rpc.MaxDepth+envelope)
+	in.scan.Reset(in.limit, rpcspec.MaxDepth+envelope)
 	return msg, nil
 }
 

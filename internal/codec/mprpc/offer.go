@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -138,13 +139,13 @@ func errorOf(value []byte) *rpc.Error {
 	}
 	e := codedError(code + ": " + message)
 	e.Detail = detail
-	return e.MarkNotExecuted(refused)
+	return dispatch.MarkNotExecuted(e, refused)
 }
 
 // codedError returns the error for a text such as "NotFound: no cart of alice".
 func codedError(text string) *rpc.Error {
 	name, rest, _ := strings.Cut(text, ": ")
-	for _, code := range rpc.Codes() {
+	for _, code := range dispatch.Codes() {
 		if code != rpc.OK && code.String() == name {
 			return rpc.Errorf(code, "%s", rest)
 		}

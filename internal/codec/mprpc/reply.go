@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -87,5 +88,5 @@ func appendErrorMap(dst []byte, e *rpc.Error) []byte {
 func presentable(e *rpc.Error) *rpc.Error {
 	text := e.Message[:min(len(e.Message), maxMessage)]
 	shown := &rpc.Error{Code: e.Code, Message: strings.ToValidUTF8(text, "\uFFFD"), Detail: e.Detail}
-	return shown.MarkNotExecuted(rpc.NotExecuted(e))
+	return dispatch.MarkNotExecuted(shown, rpc.NotExecuted(e))
 }

@@ -20,9 +20,9 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/rpc"
 )
 
 func TestMain(m *testing.M) { os.Exit(testkit.Run(m, limit)) }
@@ -147,7 +147,7 @@ func join(t testing.TB, all []*site, cfg Config, scheme string, handler func(nam
 	testkit.Eventually(t, limit, "all share the keys", func() bool {
 		return !slices.ContainsFunc(all, func(s *site) bool {
 			return s.node.TableOf("web").Len() != len(all) || slices.ContainsFunc(s.node.Members().Members, func(m membership.Member) bool {
-				_, healthy := m.Services.Has(rpc.ServiceID("web"))
+				_, healthy := m.Services.Has(rpcspec.ServiceID("web"))
 				return !healthy
 			})
 		})

@@ -13,6 +13,7 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
+	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -44,7 +45,7 @@ type attempts struct {
 
 // Attempted implements rpc.AttemptObserver. It counts the attempts that the mesh loses.
 func (a *attempts) Attempted(at rpc.Attempt) {
-	if at.Outcome == rpc.AttemptUnknown {
+	if at.Outcome == execution.AttemptUnknown {
 		a.executed++
 	}
 }
