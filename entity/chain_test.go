@@ -13,6 +13,7 @@ import (
 )
 
 func TestCycleThroughPlainMethods(t *testing.T) {
+	t.Parallel()
 	h := newHarness(t)
 	hop := rpc.NewMethod[int, string]("plain.Hop") // calls itself, and the entity after the last hop
 	var via func(*node.Node) rpc.Caller
@@ -53,6 +54,7 @@ func TestCycleThroughPlainMethods(t *testing.T) {
 
 // A goroutine that a handler starts without waiting for it may call the same entity.
 func TestDetachedCallIsNoCycle(t *testing.T) {
+	t.Parallel()
 	for name, tc := range map[string]struct {
 		delay, turn time.Duration // before the goroutine calls, and before the turn completes
 		timeout     time.Duration // of the goroutine's context; 0: none
@@ -103,6 +105,7 @@ func TestDetachedCallIsNoCycle(t *testing.T) {
 
 // A handler that blocks on a cyclic call with a detached context gets the error before the timeout.
 func TestCycleWithDetachedContext(t *testing.T) {
+	t.Parallel()
 	h := newHarness(t)
 	h.actions["self"] = func(ctx *entity.Context, n *node.Node, _ *Account) (string, error) {
 		_, err := h.do.Call(context.WithoutCancel(ctx), n, "a", new("read"))

@@ -16,6 +16,7 @@ import (
 )
 
 func TestEntitiesKeepTheirState(t *testing.T) {
+	t.Parallel()
 	testcluster.Run(t, func(t *testing.T) {
 		h := newHarness(t)
 		a, b := h.start("a"), h.start("b")
@@ -32,6 +33,7 @@ func TestEntitiesKeepTheirState(t *testing.T) {
 // Many calls for few entities lose no change, although handlers lock nothing and return their
 // state.
 func TestOneCallAtATime(t *testing.T) {
+	t.Parallel()
 	testcluster.Run(t, func(t *testing.T) {
 		h := newHarness(t)
 		a, b := h.start("a"), h.start("b")
@@ -53,6 +55,7 @@ func TestOneCallAtATime(t *testing.T) {
 
 // Calls are queued in arrival order. Excess calls are rejected, and expired ones leave the queue.
 func TestMailbox(t *testing.T) {
+	t.Parallel()
 	testcluster.Run(t, func(t *testing.T) {
 		h := newHarness(t, entity.Mailbox(3))
 		began, release := make(chan struct{}), make(chan struct{})
@@ -111,6 +114,7 @@ func TestMailbox(t *testing.T) {
 
 // An entity that calls itself, directly or through another, gets an error at once.
 func TestCallCycleFails(t *testing.T) {
+	t.Parallel()
 	testcluster.Run(t, func(t *testing.T) {
 		h := newHarness(t)
 		call := func(what, key string) func(ctx *entity.Context, n *node.Node, _ *Account) (string, error) {
@@ -152,6 +156,7 @@ func TestCallCycleFails(t *testing.T) {
 
 // A call without a key is refused.
 func TestCallWithoutKeyIsRejected(t *testing.T) {
+	t.Parallel()
 	testcluster.Run(t, func(t *testing.T) {
 		h := newHarness(t)
 		n := h.start("a")

@@ -61,6 +61,7 @@ func (h *harness) fundedKeys(t *testing.T, owner *node.Node, count int) (keys []
 }
 
 func TestIdleKeepsActiveEntities(t *testing.T) {
+	t.Parallel()
 	h := newHarness(t, entity.Idle(time.Second))
 	sim.Test(t, h.simulation(1), func(t *testing.T, c *sim.Cluster) {
 		key := h.fundedKeys(t, c.Node(0), 1)[0]
@@ -73,6 +74,7 @@ func TestIdleKeepsActiveEntities(t *testing.T) {
 
 // A timer runs once even if it panics. One that is still set does not keep its node in memory.
 func TestTimerThatPanics(t *testing.T) {
+	t.Parallel()
 	h := newHarness(t)
 	h.actions["ring"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) { a.Balance++; panic("no") }
 	h.actions["after"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
@@ -87,6 +89,7 @@ func TestTimerThatPanics(t *testing.T) {
 }
 
 func TestInterceptorRunsHandlerTwice(t *testing.T) {
+	t.Parallel()
 	h := newHarness(t)
 	cfg := h.simulation(1)
 	cfg.Node = func(_ int, cfg *node.Config) {
@@ -100,6 +103,7 @@ func TestInterceptorRunsHandlerTwice(t *testing.T) {
 
 // An entity moves even if draining its mailbox would take too long. Queued calls follow it.
 func TestQueuedCallsFollowHandoff(t *testing.T) {
+	t.Parallel()
 	h := newHarness(t)
 	h.actions["work"] = func(ctx *entity.Context, _ *node.Node, a *Account) (string, error) {
 		select {
@@ -134,6 +138,7 @@ func TestQueuedCallsFollowHandoff(t *testing.T) {
 
 // Handlers that never return lose only their own entities, however many partitions they are in.
 func TestStuckHandlersDoNotBlockHandoff(t *testing.T) {
+	t.Parallel()
 	h := newHarness(t)
 	h.actions["stuck"] = func(_ *entity.Context, n *node.Node, _ *Account) (string, error) { <-n.Done(); return "", nil }
 	sim.Test(t, h.simulation(2), func(t *testing.T, c *sim.Cluster) {
@@ -162,6 +167,7 @@ func (h *harness) awaitTakeover(t *testing.T, c *sim.Cluster, key string) {
 
 // State left from a takeover is not revived when the owner crashes later.
 func TestTakeoverStateExpires(t *testing.T) {
+	t.Parallel()
 	for name, test := range map[string]struct {
 		store entity.Store
 		later time.Duration
@@ -197,6 +203,7 @@ func TestTakeoverStateExpires(t *testing.T) {
 
 // A fallback owner writes a stored entity and crashes before it can notify the owner.
 func TestFallbackOwnerCrashesBeforeNotifying(t *testing.T) {
+	t.Parallel()
 	h := newHarness(t)
 	h.store = new(entity.MemoryStore)
 	h.actions["set"] = func(_ *entity.Context, n *node.Node, a *Account) (string, error) {
@@ -226,6 +233,7 @@ func TestFallbackOwnerCrashesBeforeNotifying(t *testing.T) {
 
 // An owner that was wrongly declared dead never sees its keys move, but still reloads them.
 func TestResumedOwnerReloads(t *testing.T) {
+	t.Parallel()
 	h := newHarness(t)
 	h.store = new(entity.MemoryStore)
 	sim.Test(t, h.simulation(3), func(t *testing.T, c *sim.Cluster) {

@@ -74,6 +74,7 @@ func noConflicts(t *testing.T) entity.Option {
 
 // An entity that was only read on another node during a false death has no conflict.
 func TestHandoffAfterFalseDeath(t *testing.T) {
+	t.Parallel()
 	for name, reads := range map[string]int{"no calls": 0, "reads": 100} {
 		t.Run(name, func(t *testing.T) {
 			h := newHarness(t, noConflicts(t))
@@ -94,6 +95,7 @@ func TestHandoffAfterFalseDeath(t *testing.T) {
 }
 
 func TestHandoffMergesWritesDuringFalseDeath(t *testing.T) {
+	t.Parallel()
 	var mu sync.Mutex
 	var conflicts []string
 	h := newHarness(t, entity.Merge(func(key string, newer, older *Account) *Account {
@@ -135,6 +137,7 @@ func TestHandoffMergesWritesDuringFalseDeath(t *testing.T) {
 
 // The pause is too short for a false death, so calls wait for the state.
 func TestHandoffWaitsForPausedOwner(t *testing.T) {
+	t.Parallel()
 	h := newHarness(t, noConflicts(t))
 	sim.Test(t, h.simulation(3), func(t *testing.T, c *sim.Cluster) {
 		var keys []string
@@ -177,6 +180,7 @@ func stopSecondNode(t *testing.T, c *sim.Cluster) {
 
 // The change of a call that failed may be lost. The rest of the state may not.
 func TestHandoffWaitsForHandlerThatIgnoresContext(t *testing.T) {
+	t.Parallel()
 	for name, test := range map[string]struct {
 		move    func(*testing.T, *sim.Cluster)
 		handler time.Duration
@@ -237,6 +241,7 @@ func withLargeState(t *testing.T, drainTimeout time.Duration, f func(t *testing.
 }
 
 func TestHandoffOfLargeStateArrivesLate(t *testing.T) {
+	t.Parallel()
 	for name, move := range map[string]func(*testing.T, *sim.Cluster){"join": joinNode, "leave": stopSecondNode} {
 		t.Run(name, func(t *testing.T) {
 			withLargeState(t, 5*time.Minute, func(t *testing.T, h *harness, c *sim.Cluster, keys []string) {
@@ -253,6 +258,7 @@ func TestHandoffOfLargeStateArrivesLate(t *testing.T) {
 }
 
 func TestStopFailsIfLargeStateStaysBehind(t *testing.T) {
+	t.Parallel()
 	withLargeState(t, node.DefaultDrainTimeout, func(t *testing.T, _ *harness, c *sim.Cluster, _ []string) {
 		if err := c.Stop(1); err == nil {
 			t.Error("Stop returned nil")

@@ -27,6 +27,7 @@ func (m *exitingState) UnmarshalText(b []byte) error { m.Text = string(b); retur
 // A marshaller that calls runtime.Goexit loses only its own entity. The rest of the partition
 // moves.
 func TestGoexitInMarshallerAffectsOneEntity(t *testing.T) {
+	t.Parallel()
 	swap := entity.NewMethod[string, string](entity.New[exitingState]("moody", entity.CheckState(false)), "Swap")
 	h := newHarness(t)
 	cfg := h.simulation(2)

@@ -58,6 +58,7 @@ func awaitMerged(t *testing.T, nodes ...*node.Node) {
 }
 
 func TestMergeKeepsTheLatestWrite(t *testing.T) {
+	t.Parallel()
 	for _, test := range []struct {
 		script             string
 		balance, conflicts int
@@ -89,6 +90,7 @@ func TestMergeKeepsTheLatestWrite(t *testing.T) {
 }
 
 func TestMergeFunctionThatPanicsIsRetried(t *testing.T) {
+	t.Parallel()
 	testcluster.Run(t, func(t *testing.T) {
 		var calls atomic.Int64
 		h := newHarness(t, entity.Merge(func(_ string, newer, older *Account) *Account {
@@ -107,6 +109,7 @@ func TestMergeFunctionThatPanicsIsRetried(t *testing.T) {
 }
 
 func TestMergeOfStoredEntitiesReloadsThem(t *testing.T) {
+	t.Parallel()
 	testcluster.Run(t, func(t *testing.T) {
 		h := newHarness(t, noConflicts(t))
 		h.store = new(entity.MemoryStore)
@@ -129,6 +132,7 @@ func (s lostReply) Recv() ([]byte, error) {
 // The receiver imports the entity, but is declared dead before its ack arrives. Both nodes then
 // hold the same version, and a write to either descends from it.
 func TestMergeOfACopyWithItsDescendantIsNoConflict(t *testing.T) {
+	t.Parallel()
 	for _, writer := range []string{"a", "b"} {
 		testcluster.Run(t, func(t *testing.T) {
 			h := newHarness(t, noConflicts(t))

@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -19,15 +20,19 @@ import (
 // A timer calls its method once, also if its entity has moved.
 func TestTimers(t *testing.T) {
 	t.Parallel()
+	testcluster.Run(t, testTimers)
+}
+
+func testTimers(t *testing.T) {
 	h := newHarness(t)
 	amount := 1
 	h.actions["after"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
 		return "", h.add.After(ctx, 500*time.Millisecond, &amount)
 	}
 	h.actions["cancel"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) { h.add.Cancel(ctx); return "", nil }
-	var rude atomic.Int64
+	var timerCalls atomic.Int64
 	h.client = func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
-		if call.Metadata["mesh-entity-timer"] != "" && rude.Add(1)%4 == 1 {
+		if call.Metadata["mesh-entity-timer"] != "" && timerCalls.Add(1)%4 == 1 {
 			runtime.Goexit()
 		}
 		return next(ctx, call)
@@ -41,7 +46,8 @@ func TestTimers(t *testing.T) {
 		}
 	}
 	b := h.start("b")
-	testkit.Eventually(t, timeout, "the timers are over", func() bool {
+	<-time.After(500 * time.Millisecond)
+	testkit.Eventually(t, timeout, "the timers have fired", func() bool {
 		for i := range 100 {
 			if h.deposit(b, fmt.Sprint(i), 0) != min(i%3, 1) {
 				return false
@@ -163,7 +169,6 @@ func TestNewRejectsLossyStateTypes(t *testing.T) {
 // An entity may call another one while both move, also one that shares its partition, and a call
 // that takes long holds up no other entity.
 func TestNestedCallsWhileMoving(t *testing.T) {
-	t.Parallel()
 	h := newHarness(t)
 	h.partitions = 16 // so that many share one
 	began := make(chan struct{}, 100)
@@ -210,7 +215,6 @@ func TestNestedCallsWhileMoving(t *testing.T) {
 
 // Bytes that are part of the state reach the caller as they were at the end of the call.
 func TestReplyAliasingStateIsStable(t *testing.T) {
-	t.Parallel()
 	type blob struct{ Data []byte }
 	h := newHarness(t)
 	kind := entity.New[blob]("blob")

@@ -35,6 +35,7 @@ func (h *harness) offer(t *testing.T, c rpc.Caller, key string, load float64, ti
 }
 
 func TestGoodputUnderOverload(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		from             int // node 0 owns the key
 		timeout, latency time.Duration
@@ -71,6 +72,7 @@ func TestGoodputUnderOverload(t *testing.T) {
 
 // Calls that can meet their deadlines are not shed, even if they barely do or one call stalls.
 func TestBurstWithinDeadlineIsServed(t *testing.T) {
+	t.Parallel()
 	h := newHarness(t)
 	h.actions["stall"] = func(*entity.Context, *node.Node, *Account) (string, error) {
 		<-time.After(3 * time.Second)
@@ -96,6 +98,7 @@ func TestBurstWithinDeadlineIsServed(t *testing.T) {
 }
 
 func TestHotKeyDoesNotStarveOthers(t *testing.T) {
+	t.Parallel()
 	for from := range 2 {
 		h := newHarness(t)
 		h.pause = handlerTime

@@ -94,6 +94,7 @@ func TestCheckStateNamesTheField(t *testing.T) {
 
 // sim.Test checks states by default, and learns of a fault even if no caller does.
 func TestSimulatorChecksState(t *testing.T) {
+	t.Parallel()
 	m, serve := treeMethod()
 	var reported error
 	cfg := newHarness(t).simulation(1)
@@ -113,6 +114,7 @@ func TestSimulatorChecksState(t *testing.T) {
 }
 
 func TestDeleteUndecodableStoredState(t *testing.T) {
+	t.Parallel()
 	h := newHarness(t)
 	h.store = new(entity.MemoryStore)
 	sim.Test(t, h.simulation(2), func(t *testing.T, c *sim.Cluster) {
@@ -145,6 +147,7 @@ func TestDeleteUndecodableStoredState(t *testing.T) {
 }
 
 func TestDeleteUndecodableMovedState(t *testing.T) {
+	t.Parallel()
 	m, serve := treeMethod(entity.CheckState(false))
 	cfg := newHarness(t).simulation(2)
 	cfg.Setup = func(_ int, n *node.Node) { serve(n) }

@@ -56,6 +56,7 @@ func wantOrder(t *testing.T, m entity.Method[[]int, int, []int], c rpc.Caller, k
 }
 
 func TestSendsKeepTheirOrder(t *testing.T) {
+	t.Parallel()
 	m, serve := appender()
 	cfg := newHarness(t).simulation(2)
 	cfg.Setup = func(_ int, n *node.Node) { serve(n) }
@@ -74,6 +75,7 @@ func TestSendsKeepTheirOrder(t *testing.T) {
 
 // Sends that wait at the new owner for their entity to arrive keep their order.
 func TestSendsKeepTheirOrderAtTheGate(t *testing.T) {
+	t.Parallel()
 	h := newHarness(t)
 	var order []int
 	h.actions["slow"] = func(*entity.Context, *node.Node, *Account) (string, error) {
@@ -114,7 +116,6 @@ func TestSendsKeepTheirOrderAtTheGate(t *testing.T) {
 }
 
 func TestNotificationsKeepTheirOrder(t *testing.T) {
-	t.Parallel()
 	h := newHarness(t)
 	m, serve := appender()
 	h.extra = serve
@@ -150,6 +151,7 @@ func dropped(nodes ...*node.Node) (total int) {
 
 // Each Send is either executed or counted as dropped.
 func TestDroppedSendsAreCounted(t *testing.T) {
+	t.Parallel()
 	refuse := func(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
 		if info.Method == "account.Do" {
 			return nil, rpc.Errorf(rpc.PermissionDenied, "refused by an interceptor")
@@ -213,6 +215,7 @@ func TestDroppedSendsAreCounted(t *testing.T) {
 
 // A Send that arrives after its key has moved on is refused by the previous owner.
 func TestSendToPreviousOwnerIsCounted(t *testing.T) {
+	t.Parallel()
 	h := newHarness(t)
 	sim.Test(t, h.simulation(3), func(t *testing.T, c *sim.Cluster) {
 		key := h.fundedKeys(t, c.Node(0), 1)[0]

@@ -26,7 +26,7 @@ import (
 // ledger records the counter values that callers received in a simulated cluster.
 type ledger struct {
 	mu      sync.Mutex
-	acked    map[string]map[int]bool // by key: the counts that calls have returned
+	acked   map[string]map[int]bool // by key: the counts that calls have returned
 	unknown map[string]int          // calls whose outcome is not known
 	calls   int
 }
@@ -94,7 +94,10 @@ func (l *harness) active(n *node.Node) []string {
 }
 
 // With a store, acknowledged writes survive crashes, paused nodes and network partitions.
-func TestStoredStateSurvivesCrashes(t *testing.T) { storedStateSurvivesCrashes(t, 0, 1) }
+func TestStoredStateSurvivesCrashes(t *testing.T) {
+	t.Parallel()
+	storedStateSurvivesCrashes(t, 0, 1)
+}
 
 func storedStateSurvivesCrashes(t *testing.T, first, end uint64) {
 	for seed := first; seed < end; seed++ {
@@ -177,6 +180,7 @@ func ownedBy(n *node.Node, key string) bool {
 // With Takeovers, entities are served right after a crash and keep those writes. Otherwise calls
 // wait until the owner is declared dead.
 func TestTakeovers(t *testing.T) {
+	t.Parallel()
 	for name, opts := range map[string][]entity.Option{"with": {entity.Takeovers()}, "without": nil} {
 		t.Run(name, func(t *testing.T) {
 			hs := newHarness(t, opts...)
@@ -212,6 +216,7 @@ func TestTakeovers(t *testing.T) {
 
 // A timer whose method no node serves does not keep its entity in memory for ever.
 func TestTimerOfUnknownMethodExpires(t *testing.T) {
+	t.Parallel()
 	hs := newHarness(t, entity.Idle(time.Minute))
 	gone := entity.NewMethod[int, int](hs.kind, "Gone")
 	hs.actions["after"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
@@ -240,6 +245,7 @@ func TestTimerOfUnknownMethodExpires(t *testing.T) {
 // The owner sees writes that a fallback owner stored while it was unreachable, even in read-only
 // calls.
 func TestOwnerSeesTakeovers(t *testing.T) {
+	t.Parallel()
 	hs := newHarness(t)
 	hs.store = new(entity.MemoryStore)
 	hs.actions["read"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) { return fmt.Sprint(a.Balance), nil }

@@ -43,6 +43,7 @@ func (h *harness) wantHandoff(t *testing.T, from string, to *node.Node, keys []s
 }
 
 func TestHandoffWithSmallMessages(t *testing.T) {
+	t.Parallel()
 	withPair(t, func(*harness) {}, func(c *node.Config) { c.Limits.Transport.MaxBody = 64 << 10 }, func(t *testing.T, h *harness, a, b *node.Node) {
 		random := rand.NewChaCha8([32]byte{})
 		h.actions["grow"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) {
@@ -60,6 +61,7 @@ func TestHandoffWithSmallMessages(t *testing.T) {
 }
 
 func TestHandoffPassesAFullConnection(t *testing.T) {
+	t.Parallel()
 	const limit = 16
 	hold := rpc.NewStream[int, int]("other.Hold")
 	withPair(t, func(h *harness) {
@@ -83,6 +85,7 @@ func TestHandoffPassesAFullConnection(t *testing.T) {
 }
 
 func TestStopWaitsForStandbyMember(t *testing.T) {
+	t.Parallel()
 	withPair(t, func(*harness) {}, func(*node.Config) {}, func(t *testing.T, h *harness, a, b *node.Node) {
 		keys := h.fundedKeys(t, a, 20)
 		_ = b.SetServing(false)
@@ -92,6 +95,7 @@ func TestStopWaitsForStandbyMember(t *testing.T) {
 }
 
 func TestLocalCallsDoNotKeepAPartitionFromMoving(t *testing.T) {
+	t.Parallel()
 	withPair(t, func(*harness) {}, func(*node.Config) {}, func(t *testing.T, h *harness, a, b *node.Node) {
 		target, callers := h.fundedKeys(t, b, 1)[0], h.fundedKeys(t, a, 3)
 		h.actions["outer"] = func(ctx *entity.Context, n *node.Node, _ *Account) (string, error) {
@@ -119,6 +123,7 @@ func TestLocalCallsDoNotKeepAPartitionFromMoving(t *testing.T) {
 }
 
 func TestBlockedExportDoesNotBlockBatch(t *testing.T) {
+	t.Parallel()
 	var exports, imports atomic.Int64
 	var release chan struct{}
 	withPair(t, func(h *harness) {

@@ -58,6 +58,7 @@ func rejection[T any]() (why string) {
 }
 
 func TestStatesThatWouldLoseData(t *testing.T) {
+	t.Parallel()
 	for i, c := range []struct{ got, want string }{
 		{rejection[atomic.Int64](), "a.F.v is not exported"},
 		{rejection[stamp](), "a.F.wall is not exported"},
@@ -85,6 +86,7 @@ func TestStatesThatWouldLoseData(t *testing.T) {
 
 // An entity may keep the bytes of a request, and sets timers for its own kind only.
 func TestStateKeepsRawRequests(t *testing.T) {
+	t.Parallel()
 	testcluster.Run(t, func(t *testing.T) {
 		h := newHarness(t)
 		swap := entity.NewMethod[[]byte, string](entity.New[[]byte]("blob"), "Swap")
@@ -129,6 +131,7 @@ func (s failingStore) Save(context.Context, string, string, []byte, uint64) (uin
 }
 
 func TestStoreErrorThatWrapsItself(t *testing.T) {
+	t.Parallel()
 	testcluster.Run(t, func(t *testing.T) {
 		h := newHarness(t)
 		h.store = failingStore{&entity.MemoryStore{}, func() error { return circular{} }}
@@ -140,6 +143,7 @@ func TestStoreErrorThatWrapsItself(t *testing.T) {
 
 // A call from a canceled timer succeeds without running the handler. Clients cannot pose as timers.
 func TestClientCannotPoseAsTimer(t *testing.T) {
+	t.Parallel()
 	testcluster.Run(t, func(t *testing.T) {
 		h := newHarness(t)
 		_, err := h.add.Call(t.Context(), h.start("a"), "k", new(1), rpc.OnBehalf(rpc.Identity{}), rpc.WithMetadata("mesh-entity-timer", "x"))

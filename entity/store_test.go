@@ -17,6 +17,7 @@ import (
 )
 
 func TestForget(t *testing.T) {
+	t.Parallel()
 	testcluster.Run(t, func(t *testing.T) {
 		for _, stored := range []bool{false, true} {
 			h := newHarness(t)
@@ -42,6 +43,7 @@ func TestForget(t *testing.T) {
 
 // Idle entities are evicted, and reloaded if there is a store.
 func TestIdle(t *testing.T) {
+	t.Parallel()
 	for _, stored := range []bool{false, true} {
 		t.Run(fmt.Sprintf("stored %v", stored), func(t *testing.T) {
 			testcluster.Run(t, func(t *testing.T) {
@@ -66,6 +68,7 @@ func TestIdle(t *testing.T) {
 
 // At the limit, a node rejects new entities, or evicts one if there is a store.
 func TestMaxEntities(t *testing.T) {
+	t.Parallel()
 	testcluster.Run(t, func(t *testing.T) {
 		h := newHarness(t, entity.MaxEntities(10))
 		n := h.start("a")
@@ -96,6 +99,7 @@ func TestMaxEntities(t *testing.T) {
 
 // A stored entity outlives every process. A failed call changes nothing.
 func TestStore(t *testing.T) {
+	t.Parallel()
 	testcluster.Run(t, func(t *testing.T) {
 		h := newHarness(t)
 		h.store = new(entity.MemoryStore)
@@ -123,6 +127,7 @@ func TestStore(t *testing.T) {
 
 // Calls that change nothing need no store.
 func TestReadsNeedNoStore(t *testing.T) {
+	t.Parallel()
 	testcluster.Run(t, func(t *testing.T) {
 		h := newHarness(t)
 		store := new(brokenStore)
@@ -165,6 +170,7 @@ func (s *brokenStore) Save(ctx context.Context, kind, key string, state []byte, 
 }
 
 func TestBrokenStore(t *testing.T) {
+	t.Parallel()
 	testcluster.Run(t, func(t *testing.T) {
 		h := newHarness(t)
 		store := new(brokenStore)
@@ -205,6 +211,7 @@ func TestBrokenStore(t *testing.T) {
 
 // A timer that is due while the store is down is called when it is back.
 func TestTimerWaitsForTheStore(t *testing.T) {
+	t.Parallel()
 	testcluster.Run(t, func(t *testing.T) {
 		h := newHarness(t)
 		store := new(brokenStore)
@@ -248,6 +255,7 @@ func (s *faultyStore) Load(ctx context.Context, kind, key string) ([]byte, uint6
 
 // A store fault for one entity affects no other, and clears when the store recovers.
 func TestStoreFaultAffectsOneEntity(t *testing.T) {
+	t.Parallel()
 	testcluster.Run(t, func(t *testing.T) {
 		h := newHarness(t)
 		store := &faultyStore{slow: make(chan struct{})}

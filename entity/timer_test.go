@@ -12,6 +12,7 @@ import (
 
 // After accepts requests up to the node's body limit.
 func TestTimerWithLongRequest(t *testing.T) {
+	t.Parallel()
 	const limit = 64 << 10
 	h := newHarness(t)
 	longest := string(make([]byte, limit-3)) // a string of this length has a header of 3 bytes

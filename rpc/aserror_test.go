@@ -113,7 +113,7 @@ func TestLongErrorsAreTruncated(t *testing.T) {
 		"context": fmt.Errorf("%s %w", strings.Repeat("ä", 1<<20), context.Canceled),
 	} {
 		e := AsError(err)
-		if n := len(e.Message); n > execution.MaxText || n < MaxMessage-4 || !strings.HasSuffix(e.Message, " bytes)") || strings.ContainsRune(e.Message, '\uFFFD') {
+		if n := len(e.Message); n > execution.MaxText || n < execution.MaxText-4 || !strings.HasSuffix(e.Message, " bytes)") || strings.ContainsRune(e.Message, '\uFFFD') {
 			t.Errorf("%s: %d bytes, ends in %q", name, n, e.Message[n-30:])
 		}
 	}

@@ -4,12 +4,13 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/rpcspec"
 )
 
 func TestOptions(t *testing.T) {
@@ -152,7 +153,7 @@ func TestGather(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := (Dest{Kind: ToOwners, Key: "k", N: 3, Service: ServiceOf(h.Name())}); asked != want {
+	if want := (Dest{Kind: ToOwners, Key: "k", N: 3, Service: rpcspec.ServiceOf(h.Name())}); asked != want {
 		t.Errorf("asked for the targets of %+v, want %+v", asked, want)
 	}
 	for i, want := range []struct {
@@ -255,8 +256,5 @@ func TestKindNames(t *testing.T) {
 		if kind.String() != want {
 			t.Errorf("%d is called %q, want %q", kind, kind, want)
 		}
-	}
-	if got := Policies(); got[0] != RoundRobin || slices.Contains(got, Bounded) {
-		t.Errorf("policies of calls to any node: %v", got)
 	}
 }

@@ -125,7 +125,7 @@ func TestTruncated(t *testing.T) {
 
 func TestDepth(t *testing.T) {
 	t.Parallel()
-	for depth, want := range map[int]error{1: nil, MaxDepth: nil, rpcspec.MaxDepth + 1: wire.ErrTooDeep, 10 * MaxDepth: wire.ErrTooDeep} {
+	for depth, want := range map[int]error{1: nil, rpcspec.MaxDepth: nil, rpcspec.MaxDepth + 1: wire.ErrTooDeep, 10 * rpcspec.MaxDepth: wire.ErrTooDeep} {
 		body := append(bytes.Repeat([]byte{0x91}, depth), 0xc0)
 		var v any
 		if err := Decode(body, &v); !errors.Is(err, want) {

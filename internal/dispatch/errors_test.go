@@ -32,3 +32,10 @@ func TestMarkNotExecuted(t *testing.T) {
 		t.Error("an error that needs no change was copied")
 	}
 }
+
+func TestPolicies(t *testing.T) {
+	t.Parallel()
+	if got := Policies(); got[0] != rpc.RoundRobin || slices.Contains(got, rpc.Bounded) {
+		t.Errorf("policies of calls to any node: %v", got)
+	}
+}
