@@ -33,7 +33,7 @@ func TestBuiltinRoles(t *testing.T) {
 		}
 	}
 	for _, name := range n.serving.handlers.names() {
-		got[name] = n.serving.served(name).Role()
+		got[name] = rpc.Role(n.serving.served(name).Internal.Role)
 	}
 	if !maps.Equal(got, want) {
 		t.Errorf("built-in methods require %v, want %v", got, want)
