@@ -1,6 +1,7 @@
 package entity_test
 
 import (
+	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -21,7 +22,12 @@ import (
 
 const timeout = 20 * time.Second
 
-func TestMain(m *testing.M) { os.Exit(testkit.Run(m, timeout)) }
+func TestMain(m *testing.M) {
+	// These tests are CPU-bound, and each leak check scans the whole heap, so more parallelism only
+	// adds work. The command line overrides this.
+	_ = flag.Set("test.parallel", "3")
+	os.Exit(testkit.Run(m, timeout))
+}
 
 // Account is the state of the tests' entities.
 type Account struct {
