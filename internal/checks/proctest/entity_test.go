@@ -50,7 +50,7 @@ type (
 type counterCluster struct {
 	t       *testing.T
 	n       *node.Node
-	store   entity.Memory
+	store   entity.MemoryStore
 	box     *outbox.Box // makes the calls durable; may be nil
 	args    []string
 	members []*process

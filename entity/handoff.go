@@ -1,0 +1,192 @@
+package entity
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// lostMarker is the first byte of the placeholder for a state that could not be encoded; the reason
+// follows. It is invalid MessagePack, so the entity's calls fail until it is deleted.
+const lostMarker = 0xc1
+
+// errBusy makes the handoff retry. The handoff does not wait for takeover calls on its own, because
+// they hold no permit of the partition gate.
+var errBusy = errors.New("a call that began as a takeover is still running")
+
+// export writes the entities of a partition. A state that cannot be encoded is replaced by a
+// placeholder, so that it does not block the others.
+func (r *registry) export(partition uint32, w io.Writer) (partial error) {
+	sh := r.shards[partition].Load()
+	if sh == nil {
+		return nil
+	}
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	scratch := make([]byte, 256)
+	state, encoded := scratch[:0:128], scratch[128:]
+	for _, e := range sh.all {
+		if e.holder != nil && e.holder.info.Failover {
+			return errBusy
+		}
+		if e.holder != nil { // it holds a permit, so the drain timeout has expired
+			partial = errors.Join(partial, fmt.Errorf("%w: %s %.128q: its handler has not returned", node.ErrPartialExport, r.name, e.key))
+			continue
+		}
+		m, err := r.prepareRecord(e, state[:0])
+		if err != nil {
+			partial = errors.Join(partial, fmt.Errorf("%w: %s %.128q: %v", node.ErrPartialExport, r.name, e.key, err))
+			m.State = fmt.Appendf([]byte{lostMarker}, "node %s could not encode it: %v", r.host.node.Name(), err)
+		}
+		if encoded, err = m.appendTo(encoded[:0]); err != nil {
+			return err
+		}
+		if _, err := w.Write(encoded); err != nil {
+			return err
+		}
+	}
+	return partial
+}
+
+// prepareRecord returns the record of an idle entity, and marks its version as shared. On error,
+// the record is complete except for State. State may alias buf.
+func (r *registry) prepareRecord(e *entity, buf []byte) (m record, err error) {
+	r.dropIfStale(e)
+	m = record{Key: e.key, State: e.raw, Version: e.version, Timers: e.timers.records()}
+	if e.state != nil {
+		m.State, err = r.encodeGuarded(buf, e.state)
+		if r.store != nil && err != nil { // the store has it
+			m.State, err = nil, nil
+		}
+		r.noteState(e, m.State)
+	}
+	e.writes.shared = true
+	m.Written, m.Base = e.writes.last, e.writes.base
+	return m, err
+}
+
+// encodeGuarded appends a state to buf. The error names the field that cannot be encoded.
+func (k *kind) encodeGuarded(buf []byte, state any) ([]byte, error) {
+	if !k.hasMarshaller() { // avoids the closure
+		return rpc.EncodeSorted(buf, state)
+	}
+	var encoded []byte
+	err := k.guard(func() (err error) {
+		encoded, err = rpc.EncodeSorted(buf, state)
+		return err
+	})
+	return encoded, err
+}
+
+// guard runs fn, which encodes or decodes a state. If the state has a custom marshaller, fn runs on
+// its own goroutine, because the marshaller may panic or call runtime.Goexit.
+func (k *kind) guard(fn func() error) error {
+	if !k.hasMarshaller() {
+		return fn()
+	}
+	done := make(chan error, 1)
+	go dispatch.GuardTo(func() (any, error) { return nil, fn() }, func(_ any, err error) { done <- err })
+	return <-done
+}
+
+// interrupt cancels the running calls of a partition that is being handed off, and rejects the
+// queued ones, so that their callers retry at the new owner.
+func (r *registry) interrupt(partition uint32) {
+	var running []*Context
+	r.shard(partition).each(func(e *entity) {
+		for w := e.first; w != nil; w = e.first {
+			e.removeLocked(w)
+			w.call = nil
+			close(w.ready)
+		}
+		if e.holder != nil {
+			running = append(running, e.holder)
+		}
+	})
+	for _, c := range running {
+		execution.CancelCall(c.Context)
+	}
+}
+
+// importPartition installs a partition received in a handoff. If no member held the partition, it
+// adopts the entities that were created here during a takeover.
+func (r *registry) importPartition(a *node.Arrival) error {
+	if a.State == nil {
+		if r.store != nil { // the previous owner may have crashed with reload notifications unsent
+			r.reloads.epoch.Add(1)
+		}
+		if takenOver, ok := r.takenOver.LoadAndDelete(a.Partition); ok {
+			r.shards[a.Partition].Store(takenOver.(*shard)) // including its running calls
+		}
+		return nil
+	}
+	all, err := r.read(a.State, make([]record, 0, 16))
+	switch {
+	case err != nil:
+		return err
+	case a.Merge:
+		return r.merge(a, all)
+	case len(all) == 0:
+		return nil
+	}
+	sh := r.shard(a.Partition)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	if sh.all == nil {
+		sh.all = make(map[string]*entity, len(all))
+	}
+	for i := range all {
+		r.installLocked(sh, &all[i])
+	}
+	return nil
+}
+
+// installLocked adds an entity to a shard, replacing any other with its key.
+func (r *registry) installLocked(sh *shard, m *record) {
+	if old := sh.all[m.Key]; old != nil {
+		old.timers.stop()
+		r.removeLocked(sh, old)
+	}
+	e := &entity{key: m.Key, raw: m.State, version: m.Version, lastUsed: r.now(), epoch: r.reloads.epoch.Load(), saved: stateHash(m.State)}
+	e.writes = writeTracker{last: m.Written, base: m.Base, shared: true}
+	for _, t := range m.Timers {
+		e.timers = e.timers.with(&timer{timerRecord: t})
+	}
+	r.addLocked(sh, e)
+	e.timers.start(r, e.key)
+}
+
+// read parses the output of export and appends the records to all.
+func (r *registry) read(state io.Reader, all []record) ([]record, error) {
+	var buf bytes.Buffer
+	if _, err := io.Copy(&buf, state); err != nil {
+		return nil, err
+	}
+	for reader := (recordReader{rest: buf.Bytes()}); len(reader.rest) > 0; {
+		if all = append(all, reader.next()); reader.err != nil {
+			return nil, fmt.Errorf("entity %d of %s in the partition: %w", len(all), r.name, reader.err)
+		}
+	}
+	return all, nil
+}
+
+// drop deletes a partition after it was handed off.
+func (r *registry) drop(partition uint32) {
+	sh := r.shards[partition].Swap(nil)
+	if sh == nil {
+		return
+	}
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	for _, e := range sh.all {
+		e.timers.stop()
+	}
+	r.active.Add(-int64(len(sh.all)))
+	sh.all = nil
+}
