@@ -217,13 +217,13 @@ func TestHandoffWaitsForHandlerThatIgnoresContext(t *testing.T) {
 	}
 }
 
-// withLargeState runs f on two nodes. The second has 3 MiB of entities, and sends 32 KiB/s to each
+// withLargeState runs f on two nodes. The second has 1.5 MiB of entities, and sends 16 KiB/s to each
 // other node.
 func withLargeState(t *testing.T, drainTimeout time.Duration, f func(t *testing.T, h *harness, c *sim.Cluster, keys []string)) {
 	h := newHarness(t, noConflicts(t))
 	random := rand.NewChaCha8([32]byte{})
 	h.actions["grow"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) {
-		incompressible := make([]byte, 32<<10)
+		incompressible := make([]byte, 16<<10)
 		_, err := random.Read(incompressible)
 		a.Log[string(incompressible)] = 1
 		return "", err
@@ -235,7 +235,7 @@ func withLargeState(t *testing.T, drainTimeout time.Duration, f func(t *testing.
 		for _, key := range keys {
 			h.act(t, c.Node(1), key, "grow")
 		}
-		c.Change([]int{1}, nil, func(link *sim.Link) { link.Bandwidth = 32 << 10 })
+		c.Change([]int{1}, nil, func(link *sim.Link) { link.Bandwidth = 16 << 10 })
 		f(t, h, c, keys)
 	})
 }

@@ -97,7 +97,7 @@ func (h *harness) serve(n *node.Node) *entity.Host {
 
 func (h *harness) defaults(host testcluster.Host) node.Config {
 	cfg := node.Config{
-		Name: host.Name, Cluster: host.Cluster, Bind: host.Bind, Seeds: host.Seeds, Network: host.Network, Sim: node.Simulation{Seed: host.Seed},
+		Name: host.Name, Cluster: host.Cluster, Bind: host.Bind, Seeds: host.Seeds, Network: host.Network,
 		Logger: host.Logger.Output(io.MultiWriter(&h.log, h.Log(host.Name))), Profile: membership.Local,
 		Limits: node.Limits{ProbeTimeout: timeout}, Table: router.Params{Partitions: h.partitions},
 	}

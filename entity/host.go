@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/metrics"
-	"github.com/meshnode/meshnode/internal/repeats"
+	"github.com/meshnode/meshnode/internal/ratelog"
 	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/node"
 )
@@ -26,7 +26,7 @@ type Host struct {
 // NewHost creates a host for n. Register all methods with it before the node starts.
 func NewHost(n *node.Node) *Host {
 	h := &Host{node: n, all: make(map[string]*registry)}
-	n.AddMetrics(metrics.Collect(h.collect))
+	n.Internal().Metrics.Add(h.collect)
 	return h
 }
 
@@ -53,9 +53,9 @@ func (h *Host) registryOf(k *kind, store Store) *registry {
 	}
 	r := &registry{kind: k, host: h, store: store, shards: make([]atomic.Pointer[shard], h.node.Table().Params().Partitions), start: time.Now()}
 	r.stampID = stamp(rpcspec.ServiceID(h.node.Name()) % stampTick)
-	r.log = repeats.Bound(h.node.Logger(), 5)
+	r.log = ratelog.Limit(h.node.Logger(), 5)
 	r.chainIDs.Store(rpcspec.ServiceID(h.node.Name()) + uint64(r.start.UnixNano()))
-	if r.checked = h.node.Simulation().Hooks.TestFailer() != nil; k.check != nil {
+	if r.checked = h.node.Internal().Hooks.TestFailer() != nil; k.check != nil {
 		r.checked = *k.check
 	}
 	err := h.node.HandOver(k.name, node.Handover{

@@ -28,7 +28,7 @@ func (c *Context) checkState() error {
 	}
 	fault := rpc.Errorf(rpc.Internal, "after %s, the state of %s %.128q would not survive a move: %s", c.info.Method, r.name, e.key, rpc.AsError(err).Message)
 	r.log.Error().Str("kind", r.name).Str("key", e.key).Str("error", fault.Message).Msg("entity state would not survive a handoff")
-	if fail := r.host.node.Simulation().Hooks.TestFailer(); fail != nil {
+	if fail := r.host.node.Internal().Hooks.TestFailer(); fail != nil {
 		fail(fault)
 	}
 	return fault

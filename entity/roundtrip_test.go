@@ -98,11 +98,11 @@ func TestSimulatorChecksState(t *testing.T) {
 	m, serve := treeMethod()
 	var reported error
 	cfg := newHarness(t).simulation(1)
-	cfg.Setup = func(_ int, n *node.Node) { serve(n) }
-	cfg.Node = func(_ int, cfg *node.Config) {
-		if cfg.Sim.Hooks.FailTest != nil {
-			cfg.Sim.Hooks.FailTest = func(err error) { reported = err }
+	cfg.Setup = func(_ int, n *node.Node) {
+		if hooks := n.Internal().Hooks; hooks.FailTest != nil {
+			hooks.FailTest = func(err error) { reported = err }
 		}
+		serve(n)
 	}
 	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		_ = m.Send(t.Context(), c.Node(0), "x", new("parent pointer"))

@@ -40,7 +40,7 @@ func (m Method[S, Req, Reply]) After(ctx *Context, d time.Duration, req *Req) er
 	if req == nil {
 		req = new(Req)
 	}
-	body, err := m.rpc.Spec().Internal.Request.Encode(nil, req, ctx.registry.host.node.MaxBody())
+	body, err := m.rpc.Spec().Internal.Request.Encode(nil, req, ctx.registry.host.node.Internal().MaxBody)
 	if err != nil {
 		return err
 	}

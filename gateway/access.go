@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/certs"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -59,8 +60,8 @@ func (a *access) authenticate(r *http.Request, tickets bool) (principal, error) 
 	var c principal
 	if verified(r) && (a.Certificates || !a.required) {
 		leaf := r.TLS.PeerCertificates[0]
-		role, _ := rpc.ParseRole(certs.Role(leaf)) // zero selects the default role
-		c.Identity = rpc.Identity{Name: certs.Subject(leaf), Verified: true, Role: role.Effective()}
+		role, _ := dispatch.ParseRole(certs.Role(leaf)) // zero selects the default role
+		c.Identity = rpc.Identity{Name: certs.Subject(leaf), Verified: true, Role: dispatch.EffectiveRole(role)}
 	}
 	if !a.required {
 		c.Role = rpc.RoleAdmin
@@ -71,7 +72,7 @@ func (a *access) authenticate(r *http.Request, tickets bool) (principal, error) 
 			return a.redeem(r, ticket)
 		}
 	}
-	if token := a.bearer(r); token != nil && token.Role.Effective() > c.Role {
+	if token := a.bearer(r); token != nil && dispatch.EffectiveRole(token.Role) > c.Role {
 		c = principal{token.identity(), token}
 	}
 	if c.Role != 0 {
@@ -104,7 +105,7 @@ func requireRole(who rpc.Identity, need rpc.Role, action string) error {
 	if who.Role >= need {
 		return nil
 	}
-	return &callError{rpc.Errorf(rpc.PermissionDenied, "%s requires the role %s; %s has the role %s", action, need, who, who.Role).MarkNotExecuted(true)}
+	return &callError{dispatch.MarkNotExecuted(rpc.Errorf(rpc.PermissionDenied, "%s requires the role %s; %s has the role %s", action, need, who, who.Role), true)}
 }
 
 // verified reports whether the client has shown a certificate that the server trusts. A

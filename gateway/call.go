@@ -72,7 +72,7 @@ func (g *Gateway) setRouteHeaders(h http.Header, call *rpc.Call) {
 		h.Set("Mesh-Node", call.Peer)
 	}
 	if call.Dest.Kind == rpc.ToKey {
-		table := g.node.Internal().TableOf(call.Spec.ServiceID())
+		table := g.node.Internal().TableOf(call.Spec.Internal.ServiceID)
 		h.Set("Mesh-Partition", strconv.FormatUint(uint64(table.Partition(call.Dest.Key)), 10))
 		h.Set("Mesh-Fingerprint", table.Fingerprint().String())
 	}

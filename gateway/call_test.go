@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -84,7 +85,7 @@ func TestFormats(t *testing.T) {
 func TestProblems(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t, 2, Config{})
-		for _, code := range rpc.Codes()[1:] {
+		for _, code := range dispatch.Codes()[1:] {
 			if code == rpc.NotOwner || code == rpc.Unavailable || code == rpc.ResourceExhausted {
 				continue // the node retries these
 			}

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -26,8 +28,8 @@ func (p *parameter) header() string { return http.CanonicalHeaderKey("Mesh-" + p
 
 // parameters lists the call parameters in documentation order.
 func parameters() []parameter {
-	policies := make([]string, 0, len(rpc.Policies()))
-	for _, p := range rpc.Policies() {
+	policies := make([]string, 0, len(dispatch.Policies()))
+	for _, p := range dispatch.Policies() {
 		policies = append(policies, string(p))
 	}
 	flag := []string{"true", "false"}
@@ -156,8 +158,8 @@ func (p *callParams) set(name, value string) (err error) {
 		}
 		p.dest, p.destNames = rpc.Dest{Kind: rpc.ToPeer, Peer: value}, append(p.destNames, name)
 	case "any":
-		if value != "" && !slices.Contains(rpc.Policies(), rpc.Policy(value)) {
-			return fmt.Errorf("want one of %v", rpc.Policies())
+		if value != "" && !slices.Contains(dispatch.Policies(), rpc.Policy(value)) {
+			return fmt.Errorf("want one of %v", dispatch.Policies())
 		}
 		p.dest, p.destNames = rpc.Dest{Kind: rpc.ToAny, Policy: rpc.Policy(value)}, append(p.destNames, name)
 	case "timeout":
@@ -173,8 +175,8 @@ func (p *callParams) set(name, value string) (err error) {
 	case "priority":
 		p.priority, err = parsePriority(value)
 	case "durable":
-		if p.durable, p.id = true, value; len(value) > rpc.MaxID {
-			return fmt.Errorf("an id of %d bytes; want at most %d", len(value), rpc.MaxID)
+		if p.durable, p.id = true, value; len(value) > rpcspec.MaxID {
+			return fmt.Errorf("an id of %d bytes; want at most %d", len(value), rpcspec.MaxID)
 		}
 	case "delay":
 		if p.delay, err = time.ParseDuration(value); err != nil || p.delay <= 0 {
@@ -226,8 +228,8 @@ func (p *callParams) check() error {
 		return badRequest("no destination; add one of ?key=KEY, ?peer=NAME and ?any, or a header such as Mesh-Key")
 	case len(p.destNames) > 1:
 		return badRequest(strings.Join(p.destNames, " and ") + " are different destinations; give one")
-	case len(p.dest.Key) > rpc.MaxKey:
-		return badRequest(fmt.Sprintf("a key of %d bytes; want at most %d", len(p.dest.Key), rpc.MaxKey))
+	case len(p.dest.Key) > rpcspec.MaxKey:
+		return badRequest(fmt.Sprintf("a key of %d bytes; want at most %d", len(p.dest.Key), rpcspec.MaxKey))
 	case p.ownerOnly && p.dest.Kind != rpc.ToKey:
 		return badRequest("owner-only is about the owner of a key; give a key")
 	case p.hedge != 0 && !p.idempotent:
@@ -253,7 +255,7 @@ func (p *callParams) spec(method string, stream bool) (*rpc.Spec, error) {
 	}
 	untyped := rpc.Untyped
 	if stream {
-		untyped = rpc.UntypedStream
+		untyped = dispatch.UntypedStream
 	}
 	spec, err := untyped(method, opts...)
 	if err != nil {

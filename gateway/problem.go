@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -16,7 +17,7 @@ const statusClientClosed = 499
 
 // CodeOf maps an HTTP error status to an RPC error code.
 func CodeOf(status int) rpc.Code {
-	for _, code := range rpc.Codes() {
+	for _, code := range dispatch.Codes() {
 		if code != rpc.NotOwner && statusOf(code) == status {
 			return code
 		}

@@ -107,7 +107,7 @@ func (l *whoLab) entryPoints(t *testing.T, role rpc.Role) map[string]func(m guar
 	}
 	pair, err := l.pki.ca.IssueClientWithRole("cli", role.String(), time.Hour)
 	security := l.pki.made("role", pair, err)
-	home := dial(t, l.a, client.Config{TLS: security, HomeOnly: true})
+	home := dial(t, l.a, client.Config{TLS: security, ContactOnly: true})
 	direct := dial(t, l.a, client.Config{TLS: security})
 	knows(t, direct, 3)
 	add("client, direct", direct, rpc.Peer("b"))
@@ -115,7 +115,7 @@ func (l *whoLab) entryPoints(t *testing.T, role rpc.Role) map[string]func(m guar
 	delete(all, "client, forwarded, stream") // mesh.Forward carries no streams
 	all["client, forwarded twice"] = func(m guardedMethods, id string) error {
 		inner := forward.Request{Method: m.plain.Name(), Body: mustMarshal(t, whoRequest{ID: id}), Peer: "c"}
-		body, err := forward.Method.Spec().AppendRequest(nil, &inner)
+		body, err := forward.Method.Spec().Internal.Request.Encode(nil, &inner, 0)
 		if err != nil {
 			return err
 		}

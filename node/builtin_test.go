@@ -186,7 +186,7 @@ func TestStats(t *testing.T) {
 // forwarded asks a to carry a call.
 func forwarded(t *testing.T, a *Node, req *forward.Request) ([]forward.Answer, error) {
 	t.Helper()
-	body, err := work.Spec().AppendRequest(nil, &job{Key: "forwarded"})
+	body, err := work.Spec().Internal.Request.Encode(nil, &job{Key: "forwarded"}, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -234,7 +234,7 @@ func TestForward(t *testing.T) {
 				if got.Code != rpc.OK || c.req.OneWay {
 					continue
 				}
-				reply, err := work.Spec().DecodeReply(got.Body)
+				reply, err := work.Spec().Internal.Reply.Decode(got.Body)
 				if err != nil || reply.(*report).Node != c.nodes[i] {
 					t.Errorf("%s: answer %d has the reply %+v, %v", what, i, reply, err)
 				}

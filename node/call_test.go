@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -199,7 +200,7 @@ func TestErrorsTravel(t *testing.T) {
 			{"NotOwner by the handler", rpc.Errorf(rpc.NotOwner, "moved"), rpc.NotOwner, "moved", ""},
 			{"Unimplemented by the handler", rpc.Errorf(rpc.Unimplemented, "later"), rpc.Unimplemented, "later", ""},
 		}
-		for _, code := range rpc.Codes()[1:] {
+		for _, code := range dispatch.Codes()[1:] {
 			err := &rpc.Error{Code: code, Message: "because", Detail: []byte("\x00detail")}
 			cases = append(cases, struct {
 				name    string

@@ -123,7 +123,7 @@ func (l *whoLab) sightings(t testing.TB, id string, count int) (all []sighting) 
 // of that node.
 func (l *whoLab) client(t *testing.T, at *Node, node string) *client.Client {
 	t.Helper()
-	cfg := client.Config{HomeOnly: true, Cluster: l.name}
+	cfg := client.Config{ContactOnly: true, Cluster: l.name}
 	switch {
 	case l.pki != nil && node != "":
 		cfg.TLS = l.pki.of(node)

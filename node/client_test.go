@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
@@ -84,7 +85,7 @@ func TestClientErrors(t *testing.T) {
 		nodes := l.cluster("a", "b")
 		c := dial(t, nodes[0], client.Config{})
 		nobody := rpc.NewMethod[job, report]("lab.Nobody")
-		many := make([]rpc.CallOption, rpc.MaxMetadata+1)
+		many := make([]rpc.CallOption, rpcspec.MaxMetadata+1)
 		for i := range many {
 			many[i] = rpc.WithMetadata(strings.Repeat("k", i), "")
 		}

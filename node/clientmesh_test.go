@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -61,7 +62,7 @@ func TestClientGoesStraight(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, owner := nodes[1].TableOf(rpc.ServiceOf(sums.Name())).Lookup(key); s.Peer() != owner {
+			if _, owner := nodes[1].TableOf(rpcspec.ServiceOf(sums.Name())).Lookup(key); s.Peer() != owner {
 				t.Errorf("stream to %s: %s; want %s", key, s.Peer(), owner)
 			}
 			s.Close()

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
@@ -73,7 +74,7 @@ func TestAny(t *testing.T) {
 		}
 		_, err := work.Call(t.Context(), nodes[0], &job{}, rpc.Any("nearest"))
 		e := wantCode(t, err, rpc.InvalidArgument)
-		for _, policy := range append(rpc.Policies(), "nearest") {
+		for _, policy := range append(dispatch.Policies(), "nearest") {
 			if !strings.Contains(e.Message, string(policy)) {
 				t.Errorf("the error does not name %q: %v", policy, e)
 			}
@@ -85,7 +86,7 @@ func TestAny(t *testing.T) {
 func TestPoliciesAreBalancers(t *testing.T) {
 	t.Parallel()
 	var names []string
-	for _, p := range append(rpc.Policies(), rpc.Bounded) {
+	for _, p := range append(dispatch.Policies(), rpc.Bounded) {
 		names = append(names, string(p))
 	}
 	if got := balance.Names(); !slices.Equal(got, names) {
@@ -109,7 +110,7 @@ func TestAnySkips(t *testing.T) {
 		for _, n := range nodes[1:] {
 			some.Handle(n, func(context.Context, *job) (*report, error) { return &report{Node: n.Name()}, nil })
 		}
-		for _, policy := range rpc.Policies() {
+		for _, policy := range dispatch.Policies() {
 			for _, n := range nodes {
 				byLoad := policy == rpc.LeastLoaded || policy == rpc.ZoneFirst // which may favour one of them
 				got := anyOf(t, n, some, 60, rpc.Any(policy))

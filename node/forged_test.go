@@ -55,7 +55,7 @@ func TestCallerCannotBeForged(t *testing.T) {
 			{"such a node, for itself", named, meta(wire.Meta{}), rpc.OK, x},
 		} {
 			id := fmt.Sprint(c.what, i)
-			body, err := who.Spec().AppendRequest(nil, &whoRequest{ID: id})
+			body, err := who.Spec().Internal.Request.Encode(nil, &whoRequest{ID: id}, 0)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -287,7 +287,7 @@ func TestClientInterceptorsThatDoNotReturn(t *testing.T) {
 		for _, n := range nodes {
 			handleSums(n)
 		}
-		a, client := nodes[0], dial(t, nodes[0], client.Config{HomeOnly: true})
+		a, client := nodes[0], dial(t, nodes[0], client.Config{ContactOnly: true})
 		for _, when := range []string{"before", "after"} {
 			for _, how := range manners {
 				mis := rpc.WithMetadata(when, how)

@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 
 	"github.com/meshnode/meshnode/internal/ratelog"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"
-	"github.com/meshnode/meshnode/rpc"
 )
 
 // DefaultInterruptAfter is the default of Handover.InterruptAfter.
@@ -93,7 +93,7 @@ func (n *Node) HandOver(service string, h Handover) error {
 	}
 	n.life.mu.Lock()
 	defer n.life.mu.Unlock()
-	if n.handoffs.Of(rpc.ServiceID(service)) != nil {
+	if n.handoffs.Of(rpcspec.ServiceID(service)) != nil {
 		return fmt.Errorf("node: the state of %q has a Handover already", service)
 	}
 	if n.ctx.Err() != nil {
@@ -132,8 +132,8 @@ func (n *Node) handoffConfig(service string, h Handover) handoff.Config {
 	}
 	return handoff.Config{
 		Service: service, Self: n.process(), Partitions: n.cfg.Table.Partitions,
-		State: state, InterruptAfter: cmp.Or(h.InterruptAfter, DefaultInterruptAfter), Rate: h.Rate, Takeovers: h.Takeovers, Mesh: dispatch.OwnCalls{Caller: n}, Log: log,
-		Cluster: func() handoff.Cluster { return clusterOf(n.router.View(), rpc.ServiceID(service)) },
+		State: state, InterruptAfter: cmp.Or(h.InterruptAfter, DefaultInterruptAfter), Rate: h.Rate, Takeovers: h.Takeovers, Mesh: dispatch.IsolatedCaller{Caller: n}, Log: log,
+		Cluster: func() handoff.Cluster { return clusterOf(n.router.View(), rpcspec.ServiceID(service)) },
 		Guard:   func(what string, f func() error, done func(error)) { n.guard.Here(what+" of "+service, f, done) },
 		Count:   func(s handoff.Stat) { n.stats.Add(handoffCounters[s]) },
 	}

@@ -227,7 +227,7 @@ func TestMemberByTheView(t *testing.T) {
 		} {
 			l.a.router.InjectPeer("x", c.boot, c.verified)
 			id := fmt.Sprint(i)
-			body, err := who.Spec().AppendRequest(nil, &whoRequest{ID: id})
+			body, err := who.Spec().Internal.Request.Encode(nil, &whoRequest{ID: id}, 0)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -45,7 +45,7 @@ func TestEndedCallsKeepNothing(t *testing.T) {
 		for _, n := range nodes {
 			handleSums(n)
 		}
-		client := dial(t, nodes[1], client.Config{HomeOnly: true})
+		client := dial(t, nodes[1], client.Config{ContactOnly: true})
 		if _, err := work.Call(t.Context(), client, &job{}); err != nil { // from now on it follows the members
 			t.Fatal(err)
 		}

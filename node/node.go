@@ -10,10 +10,12 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/codec/mprpc"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/internal/metrics"
 	"github.com/meshnode/meshnode/internal/plumbing"
 	"github.com/meshnode/meshnode/internal/ratelog"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/internal/traffic/outlier"
@@ -135,7 +137,7 @@ func (n *Node) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 // gateways.
 func (n *Node) Invoke(ctx context.Context, call *rpc.Call) error {
 	if n == nil {
-		return rpc.Errorf(rpc.FailedPrecondition, "%s: a nil *Node makes no calls", call.Spec.Name()).MarkNotExecuted(true)
+		return dispatch.MarkNotExecuted(rpc.Errorf(rpc.FailedPrecondition, "%s: a nil *Node makes no calls", call.Spec.Name()), true)
 	}
 	return n.caller.Invoke(ctx, call)
 }
@@ -172,7 +174,9 @@ func (n *Node) Table() *router.Table { return n.router.View().Table }
 
 // TableOf returns the ownership table of a service, such as "cart" for the method "cart.Add". Its
 // members are the nodes that serve the service; it is empty if there are none. It is immutable.
-func (n *Node) TableOf(service string) *router.Table { return n.router.TableOf(rpc.ServiceID(service)) }
+func (n *Node) TableOf(service string) *router.Table {
+	return n.router.TableOf(rpcspec.ServiceID(service))
+}
 
 // Members returns the live members that the node knows, itself included. The snapshot is immutable.
 func (n *Node) Members() *membership.Snapshot { return n.router.View().Members }

@@ -3,10 +3,10 @@ package node
 import (
 	"context"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/router"
-	"github.com/meshnode/meshnode/rpc"
 )
 
 // OwnershipChange is what a new table means for this node. Several tables in quick succession may
@@ -38,7 +38,7 @@ type OwnershipChange struct {
 // A node that leaves gracefully loses all its partitions, and Stop waits for fn within its drain
 // timeout. So fn must not call Stop.
 func (n *Node) OnOwnership(service string, fn func(OwnershipChange)) {
-	h := &ownershipHook{service: rpc.ServiceID(service), fn: fn}
+	h := &ownershipHook{service: rpcspec.ServiceID(service), fn: fn}
 	h.table, _ = n.Table().With(nil) // a table without members can always be made
 	n.life.mu.Lock()
 	n.life.hooks = append(n.life.hooks, h)

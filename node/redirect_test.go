@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/router"
@@ -92,7 +93,7 @@ func TestHandlerRefuses(t *testing.T) {
 		key := keysOf(nodes[0], "b", 1)[0]
 		callers := map[string]rpc.Caller{
 			"a": nodes[0], "b": nodes[1],
-			"a client": dial(t, nodes[0], client.Config{}), "its home": dial(t, nodes[0], client.Config{HomeOnly: true}),
+			"a client": dial(t, nodes[0], client.Config{}), "its home": dial(t, nodes[0], client.Config{ContactOnly: true}),
 		}
 		var wg sync.WaitGroup
 		for who, from := range callers {
@@ -242,7 +243,7 @@ func ask(t *testing.T, from *Node, to string, partition int64) (code rpc.Code, o
 	if err != nil {
 		t.Fatal(err)
 	}
-	body, err := work.Spec().AppendRequest(nil, &job{Key: fmt.Sprint("partition ", partition)})
+	body, err := work.Spec().Internal.Request.Encode(nil, &job{Key: fmt.Sprint("partition ", partition)}, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -305,7 +306,7 @@ func TestKeyOfAnotherPartition(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		long := strings.Repeat("k", rpc.MaxKey+1)
+		long := strings.Repeat("k", rpcspec.MaxKey+1)
 		for what, m := range map[string]wire.Meta{
 			"of another owner":       {Partition: partition, Key: []byte(other)},
 			"none":                   {Partition: partition},
@@ -313,7 +314,7 @@ func TestKeyOfAnotherPartition(t *testing.T) {
 			"another, as a takeover": {Partition: partition, Key: []byte(other), Takeover: wire.ForFailover},
 			"another, as a spill":    {Partition: partition, Key: []byte(other), Takeover: wire.ForSpill},
 		} {
-			body, err := work.Spec().AppendRequest(nil, &job{Key: what})
+			body, err := work.Spec().Internal.Request.Encode(nil, &job{Key: what}, 0)
 			if err != nil {
 				t.Fatal(err)
 			}

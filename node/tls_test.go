@@ -102,7 +102,7 @@ func TestTLSCluster(t *testing.T) {
 				t.Errorf("a client gets %+v, %v; want %s", got, err, owner.Name())
 			}
 		}
-		c := dial(t, nodes[1], client.Config{TLS: p.client(), HomeOnly: true})
+		c := dial(t, nodes[1], client.Config{TLS: p.client(), ContactOnly: true})
 		if got, err := work.Call(t.Context(), c, &job{}, rpc.Peer("c")); err != nil || got.Node != "c" {
 			t.Errorf("a client with a certificate gets %+v, %v", got, err)
 		}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -18,7 +19,7 @@ func TestOnlyMembersMovePartitions(t *testing.T) {
 	h := newHarness(t)
 	a, b := h.start("a"), h.start("b")
 	h.allHeld(a, b)
-	c, err := client.Dial(t.Context(), a.n.Addr().String(), client.Config{HomeOnly: true})
+	c, err := client.Dial(t.Context(), a.n.Addr().String(), client.Config{ContactOnly: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,7 +77,7 @@ func TestCallerOfDurableCalls(t *testing.T) {
 	h.allHeld(a, b)
 	here, there := keyOf(a, "a"), keyOf(a, "b")
 	self, other := rpc.Identity{Name: "a", Member: true, Role: rpc.RoleAdmin}, rpc.Identity{Name: "b", Member: true, Role: rpc.RoleAdmin}
-	c, err := client.Dial(t.Context(), a.n.Addr().String(), client.Config{HomeOnly: true})
+	c, err := client.Dial(t.Context(), a.n.Addr().String(), client.Config{ContactOnly: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -168,7 +169,7 @@ func TestOnlyNodesDeliver(t *testing.T) {
 	h := newHarness(t)
 	a, b := h.start("a"), h.start("b")
 	h.allHeld(a, b)
-	c, err := client.Dial(t.Context(), a.n.Addr().String(), client.Config{HomeOnly: true})
+	c, err := client.Dial(t.Context(), a.n.Addr().String(), client.Config{ContactOnly: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -184,7 +185,7 @@ func TestOnlyNodesDeliver(t *testing.T) {
 	if rpc.CodeOf(err) != rpc.PermissionDenied {
 		t.Errorf("by a client itself: %v", err)
 	}
-	if _, err := addMethod.Enqueue(t.Context(), a.box, &add{}, rpc.Key(strings.Repeat("k", rpc.MaxKey+1))); rpc.CodeOf(err) != rpc.InvalidArgument {
+	if _, err := addMethod.Enqueue(t.Context(), a.box, &add{}, rpc.Key(strings.Repeat("k", rpcspec.MaxKey+1))); rpc.CodeOf(err) != rpc.InvalidArgument {
 		t.Errorf("a key that is too long: %v", err)
 	}
 }

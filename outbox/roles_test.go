@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -22,7 +23,7 @@ func TestRolesOfMethods(t *testing.T) {
 	}
 	got := map[string]rpc.Role{}
 	for _, method := range served.Methods {
-		if rpc.ServiceOf(method) != "outbox" {
+		if rpcspec.ServiceOf(method) != "outbox" {
 			continue
 		}
 		spec, _ := rpc.Untyped(method)

@@ -150,7 +150,7 @@ func TestPoisonCalls(t *testing.T) {
 				err := x.call(t.Context(), c, keyOfOthers(c))
 				e := rpc.AsError(err)
 				if e == nil || e.Code != rpc.Unavailable || e.RetryAfter != rpc.NeverRetry || rpc.NotExecuted(e) ||
-					!strings.Contains(e.Message, "2 nodes went down while serving test.") {
+					!strings.Contains(e.Message, "2 nodes crashed while serving test.") {
 					t.Errorf("%v", err)
 				}
 				if got := p.ran.Load(); got != x.down {

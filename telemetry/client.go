@@ -7,6 +7,7 @@ import (
 	"go.opentelemetry.io/otel/baggage"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -97,15 +98,15 @@ func (a *attemptTracer) Attempted(at rpc.Attempt) {
 	if a.next != nil {
 		a.next.Attempted(at)
 	}
-	if at.Outcome == rpc.AttemptAnswered && !at.Hedge && !a.recorded.Load() {
+	if at.Outcome == execution.AttemptAnswered && !at.Hedge && !a.recorded.Load() {
 		return
 	}
 	a.recorded.Store(true)
 	name := "attempt"
-	if at.Outcome == rpc.AttemptWaited {
+	if at.Outcome == execution.AttemptWaited {
 		name = "wait"
 	}
-	_, span := a.tracer.Start(a.ctx, name, trace.WithTimestamp(at.Began), trace.WithAttributes(outcomeKey.String(string(at.Outcome))))
+	_, span := a.tracer.Start(a.ctx, name, trace.WithTimestamp(at.Began), trace.WithAttributes(outcomeKey.String(at.Outcome)))
 	if at.Node != "" {
 		span.SetAttributes(nodeKey.String(at.Node))
 	}

@@ -8,6 +8,7 @@ import (
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -62,7 +63,7 @@ func inject(ctx context.Context, m rpc.Metadata, propagator propagation.TextMapP
 	for key, value := range m {
 		size += len(key) + len(value)
 	}
-	if size > maxMetadataBytes || len(m)+4 >= rpc.MaxMetadata {
+	if size > maxMetadataBytes || len(m)+4 >= rpcspec.MaxMetadata {
 		return m
 	}
 	next := maps.Clone(m)
@@ -93,7 +94,7 @@ func Enqueue(ctx context.Context, call *rpc.DurableCall) {
 	if trace.SpanContextFromContext(ctx).IsSampled() {
 		call.Metadata = withSpan(ctx, call.Metadata)
 	}
-	if !parentOf(call.Metadata).IsSampled() || len(call.Metadata)+2 >= rpc.MaxMetadata {
+	if !parentOf(call.Metadata).IsSampled() || len(call.Metadata)+2 >= rpcspec.MaxMetadata {
 		return
 	}
 	call.Metadata[enqueuedKey] = call.Metadata[parentKey]

@@ -56,15 +56,15 @@ func MarkUnanswered(e *rpc.Error) *rpc.Error {
 // Pushback returns the wire form of e.RetryAfter: milliseconds, rounded up.
 func Pushback(e *rpc.Error) uint32 {
 	ms := (e.RetryAfter + time.Millisecond - 1) / time.Millisecond
-	if e.RetryAfter < 0 || ms >= wire.NeverAgain {
-		return wire.NeverAgain
+	if e.RetryAfter < 0 || ms >= wire.NoRetry {
+		return wire.NoRetry
 	}
 	return uint32(ms)
 }
 
 // RetryAfterOf is the inverse of Pushback.
 func RetryAfterOf(pushback uint32) time.Duration {
-	if pushback == wire.NeverAgain {
+	if pushback == wire.NoRetry {
 		return rpc.NeverRetry
 	}
 	return time.Duration(pushback) * time.Millisecond

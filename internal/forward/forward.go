@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -29,7 +30,7 @@ type Request struct {
 	Idempotent bool              `json:"idempotent,omitempty"`
 	OneWay     bool              `json:"one_way,omitempty"`
 	Metadata   map[string]string `json:"metadata,omitempty"`
-	// Policy picks the node for a call to any node, and is one of rpc.Policies. With Keyed it may
+	// Policy picks the node for a call to any node, and is one of dispatch.Policies. With Keyed it may
 	// be rpc.Bounded.
 	Policy    rpc.Policy   `json:"policy,omitempty"`
 	OwnerOnly bool         `json:"owner_only,omitempty"` // with Keyed: no other owner takes over
@@ -93,7 +94,7 @@ func (a *Answer) Err() error {
 		return nil
 	}
 	e := &rpc.Error{Code: a.Code, Message: a.Message, Detail: a.Detail, RetryAfter: dispatch.RetryAfterOf(a.Pushback)}
-	return e.MarkNotExecuted(a.NotExecuted)
+	return dispatch.MarkNotExecuted(e, a.NotExecuted)
 }
 
 // dest returns the destination of the call.
@@ -216,7 +217,7 @@ func forwardOne(ctx context.Context, n Node, call *rpc.Call) Answer {
 	if err != nil {
 		e := rpc.AsError(err)
 		a.Code, a.Message, a.Detail = e.Code, e.Message, e.Detail
-		a.Pushback, a.NotExecuted = e.Pushback(), rpc.NotExecuted(e)
+		a.Pushback, a.NotExecuted = dispatch.Pushback(e), rpc.NotExecuted(e)
 		return a
 	}
 	if reply, ok := call.Reply.(*[]byte); ok && reply != nil {
@@ -226,7 +227,7 @@ func forwardOne(ctx context.Context, n Node, call *rpc.Call) Answer {
 }
 
 func forwardMany(ctx context.Context, n Node, call *rpc.Call) *Reply {
-	call.Dest.Service = rpc.ServiceOf(call.Spec.Name())
+	call.Dest.Service = rpcspec.ServiceOf(call.Spec.Name())
 	peers, err := n.Targets(ctx, call.Dest)
 	if err != nil {
 		return unforwarded(err)

@@ -65,7 +65,7 @@ func (h history) with(r *admin.ActivityReply) history {
 
 // New returns a Poller. It starts no goroutines and needs no cleanup.
 func New(cfg Config) *Poller {
-	cfg.Caller = dispatch.OwnCalls{Caller: cfg.Caller}
+	cfg.Caller = dispatch.IsolatedCaller{Caller: cfg.Caller}
 	return &Poller{cfg: cfg, events: newTimeline()}
 }
 

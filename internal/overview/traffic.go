@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 )
 
 // maxMethods caps the methods and the services in a Mesh. A normal cluster stays far below it.
@@ -15,7 +15,7 @@ const maxMethods = 2000
 
 // isBuiltin reports whether a method is one of meshnode's own.
 func isBuiltin(method string) bool {
-	service := rpc.ServiceOf(method)
+	service := rpcspec.ServiceOf(method)
 	return service == "mesh" || service == "outbox"
 }
 

@@ -24,7 +24,7 @@ type Node struct {
 
 // Routing is a node's knowledge of the cluster.
 type Routing interface {
-	// TableOf returns the table of the service with an rpc.ServiceID.
+	// TableOf returns the table of the service with an rpcspec.ServiceID.
 	TableOf(service uint64) *router.Table
 	// History returns the latest table changes, oldest first.
 	History() []admin.TableChange

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/plumbing"
 	"github.com/meshnode/meshnode/node/internal/caller"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -167,7 +168,7 @@ func clientError(call *rpc.Call, err error) error {
 	if call.Reached() && call.Peer == "" && call.Spec != forward.Method.Spec() { // forward marks the inner call
 		e = rpcwire.MarkOutcomeUnknown(call.Spec, e)
 	}
-	return e.MarkNotExecuted(!call.Reached())
+	return dispatch.MarkNotExecuted(e, !call.Reached())
 }
 
 func (c *Client) invoke(ctx context.Context, call *rpc.Call) error {
@@ -179,7 +180,7 @@ func (c *Client) invoke(ctx context.Context, call *rpc.Call) error {
 	}
 	switch call.Dest.Kind {
 	case rpc.ToAny:
-		if call.Spec.ServiceID() != routing.MeshService() { // built-in methods alone do not start the watch
+		if call.Spec.Internal.ServiceID != routing.MeshService() { // built-in methods alone do not start the watch
 			c.startWatch()
 		}
 		return c.callContact(ctx, call)
@@ -202,7 +203,7 @@ func (c *Client) invoke(ctx context.Context, call *rpc.Call) error {
 
 // callContact sends the call to the contact node, which serves it.
 func (c *Client) callContact(ctx context.Context, call *rpc.Call) error {
-	body, err := call.Spec.EncodeRequest(nil, call.Req, c.codec.EncodeLimit())
+	body, err := call.Spec.Internal.Request.Encode(nil, call.Req, c.codec.EncodeLimit())
 	if err != nil {
 		return err
 	}
@@ -224,9 +225,9 @@ func (c *Client) callContact(ctx context.Context, call *rpc.Call) error {
 		return transportError(ctx, call, err)
 	}
 	defer reply.Release()
-	call.AnsweredBy(conn.Peer().Name)
+	dispatch.SetPeer(call, conn.Peer().Name)
 	if !reply.Meta.Refused {
-		call.MarkReached()
+		call.Internal.MarkReached()
 	}
 	if reply.Code != mesh.CodeOK {
 		return rpcwire.ErrorOf(reply)
@@ -245,7 +246,7 @@ func (c *Client) exchange(ctx context.Context, call *rpc.Call, req *mesh.Request
 		return nil, nil, err
 	}
 	if len(req.Body) <= conn.MaxBody() { // the transport rejects a longer body
-		req.Body, _, req.Meta.Encoding = c.codec.Compress(nil, req.Body, call.Spec.Compression())
+		req.Body, _, req.Meta.Encoding = c.codec.Compress(nil, req.Body, rpc.Compression(call.Spec.Internal.Compression))
 	}
 	if call.OneWay {
 		return conn, nil, conn.Notify(req)
@@ -266,7 +267,7 @@ func transportError(ctx context.Context, call *rpc.Call, err error) error {
 		return nil
 	}
 	if !mesh.IsUnsent(err) {
-		call.MarkReached()
+		call.Internal.MarkReached()
 	}
 	switch {
 	case ctx.Err() != nil:

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
@@ -13,7 +14,7 @@ import (
 
 // forward asks the contact node to send the call to its destination.
 func (c *Client) forward(ctx context.Context, call *rpc.Call) error {
-	body, err := call.Spec.EncodeRequest(nil, call.Req, c.codec.EncodeLimit())
+	body, err := call.Spec.Internal.Request.Encode(nil, call.Req, c.codec.EncodeLimit())
 	if err != nil {
 		return err
 	}
@@ -24,7 +25,7 @@ func (c *Client) forward(ctx context.Context, call *rpc.Call) error {
 	reply, err := forward.Method.Call(ctx, c, forward.NewRequest(call, body, priority), rpc.AtPriority(priority))
 	if err != nil {
 		if !rpc.NotExecuted(err) {
-			call.MarkReached()
+			call.Internal.MarkReached()
 		}
 		return renameForwardError(call, err)
 	}
@@ -33,10 +34,10 @@ func (c *Client) forward(ctx context.Context, call *rpc.Call) error {
 	}
 	a := &reply.Answers[0]
 	if a.Node != "" {
-		call.AnsweredBy(a.Node)
+		dispatch.SetPeer(call, a.Node)
 	}
 	if !a.NotExecuted {
-		call.MarkReached()
+		call.Internal.MarkReached()
 	}
 	if err := a.Err(); err != nil {
 		return err
@@ -44,7 +45,7 @@ func (c *Client) forward(ctx context.Context, call *rpc.Call) error {
 	if call.OneWay {
 		return nil
 	}
-	if call.Reply, err = call.Spec.DecodeReply(a.Body); err != nil {
+	if call.Reply, err = call.Spec.Internal.Reply.Decode(a.Body); err != nil {
 		return rpc.Errorf(rpc.Internal, "reply of %s: %v", call.Spec.Name(), err)
 	}
 	return nil

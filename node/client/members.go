@@ -26,7 +26,7 @@ const clientName = "a client"
 // watch applies the contact node's membership events to the router until the stream closes. It
 // returns nil if the contact node is leaving.
 func (c *Client) watch(ctx context.Context) error {
-	s, err := admin.Watch.Open(ctx, dispatch.OwnCalls{Caller: c})
+	s, err := admin.Watch.Open(ctx, dispatch.IsolatedCaller{Caller: c})
 	if err != nil {
 		return err
 	}

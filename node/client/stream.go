@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/mesh"
@@ -43,15 +44,15 @@ func (c *Client) open(ctx context.Context, call *rpc.Call) error {
 	if err != nil {
 		return transportError(ctx, call, err)
 	}
-	call.AnsweredBy(conn.Peer().Name)
+	dispatch.SetPeer(call, conn.Peer().Name)
 	if refused != nil {
 		defer refused.Release()
 		if !refused.Meta.Refused {
-			call.MarkReached()
+			call.Internal.MarkReached()
 		}
 		return rpcwire.ErrorOf(refused)
 	}
-	call.MarkReached()
+	call.Internal.MarkReached()
 	call.Stream = rpcwire.RemoteStream(s, call.Spec)
 	return nil
 }

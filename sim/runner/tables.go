@@ -4,6 +4,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -128,7 +129,7 @@ func (r *run) checkOwner(i int, n *node.Node, info *rpc.Info, key string) {
 		r.check.fail(invOwnership, "%s got a call for key %q that is not marked as keyed", n.Name(), key)
 		return
 	}
-	service := rpc.ServiceOf(info.Method)
+	service := rpcspec.ServiceOf(info.Method)
 	table := n.TableOf(service)
 	if !info.Failover {
 		owned := r.tables.owned(i, service, info.Partition, table, n.Name())
@@ -158,7 +159,7 @@ func (r *run) checkFailover(i int, n *node.Node, table *router.Table, info *rpc.
 	}
 	caller, _ := r.index(info.Peer)
 	healthy := r.bypassedOwner(i, caller, n.Name(), table, info.Partition, now)
-	if before := r.tables.before(i, rpc.ServiceOf(info.Method), now); healthy != "" && before != nil {
+	if before := r.tables.before(i, rpcspec.ServiceOf(info.Method), now); healthy != "" && before != nil {
 		healthy = r.bypassedOwner(i, caller, n.Name(), before, info.Partition, now)
 	}
 	r.check.check(invFailover, healthy == "", "%s served key %q instead of %s, which is healthy (called by %s)",

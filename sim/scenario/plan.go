@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/membership"
-	"github.com/meshnode/meshnode/rpc"
 )
 
 // faultKind lists the settings that a kind of fault accepts. template.yaml documents the kinds.
@@ -209,7 +209,7 @@ func (s *Scenario) resolveServices() (map[string][]int, error) {
 	}
 	all := make(map[string][]int, len(s.Services))
 	for _, name := range slices.Sorted(maps.Keys(s.Services)) {
-		if name == "" || len(name) > 64 || rpc.ServiceOf(name+".Read") != name {
+		if name == "" || len(name) > 64 || rpcspec.ServiceOf(name+".Read") != name {
 			return nil, fmt.Errorf("services: bad name %q", name)
 		}
 		for _, c := range name {

@@ -38,10 +38,10 @@ func (c *cluster) backlogAt(p *process) (pile func() (served func() int64)) {
 	}
 	table, _ := router.New(nil, router.Params{})
 	body, _ := rpc.Encode(nil, &admin.EchoRequest{Data: "piled up"})
-	forward, _ := rpc.Encode(nil, &forward.Request{Method: admin.Echo.Name(), Body: body, Keyed: true, Key: key})
+	forwarded, _ := rpc.Encode(nil, &forward.Request{Method: admin.Echo.Name(), Body: body, Keyed: true, Key: key})
 	requests := []mesh.Request{
 		{Method: admin.Echo.Name(), Body: body, Meta: wire.Meta{Partition: int64(table.Partition(key)), Key: []byte(key)}},
-		{Method: forward.Method.Name(), Body: forward, Meta: wire.Meta{Partition: wire.NoPartition}},
+		{Method: forward.Method.Name(), Body: forwarded, Meta: wire.Meta{Partition: wire.NoPartition}},
 	}
 	ep, err := mesh.NewEndpoint(mesh.Config{})
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -105,9 +106,9 @@ func (c *conn) sendRequest(ctx context.Context, method string, req []byte, outco
 	p := c.app
 	switch {
 	case p.closed || c.err != nil || c.drainErr != nil:
-		return 0, rpc.Errorf(rpc.Unavailable, "the app that serves %s is leaving", method).MarkNotExecuted(true)
+		return 0, dispatch.MarkNotExecuted(rpc.Errorf(rpc.Unavailable, "the app that serves %s is leaving", method), true)
 	case !c.holdLocked(size):
-		return 0, rpc.Errorf(rpc.ResourceExhausted, "the app that serves %s has too much to read", method).MarkNotExecuted(true)
+		return 0, dispatch.MarkNotExecuted(rpc.Errorf(rpc.ResourceExhausted, "the app that serves %s has too much to read", method), true)
 	}
 	p.lastID++
 	p.waiting[p.lastID] = outcome

@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/connlimit"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
@@ -168,7 +169,7 @@ func (c *conn) handleMessage(msg []byte) error {
 		if r.notify {
 			c.g.dropped(m.Method, refused)
 		} else {
-			c.respond(r.id, reply{err: refused.MarkNotExecuted(true)})
+			c.respond(r.id, reply{err: dispatch.MarkNotExecuted(refused, true)})
 		}
 		return nil
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -44,7 +45,7 @@ func (g *Gateway) assemble(method string, arg []byte, opts *options) (p parsedCa
 	served := g.cfg.Served(method)
 	var methodOpts []rpc.MethodOption
 	if served != nil {
-		methodOpts = append(methodOpts, rpc.DefaultTimeout(served.Timeout()), rpc.WithPriority(served.Priority()))
+		methodOpts = append(methodOpts, rpc.DefaultTimeout(served.Policy().Timeout), rpc.WithPriority(rpc.Priority(served.Internal.Priority)))
 		if served.Idempotent() {
 			methodOpts = append(methodOpts, rpc.Idempotent())
 		}
@@ -58,7 +59,7 @@ func (g *Gateway) assemble(method string, arg []byte, opts *options) (p parsedCa
 	if opts.dest.Kind == rpc.ToAny && served != nil {
 		p.call.Dest = rpc.Dest{Kind: rpc.ToPeer, Peer: g.cfg.Self}
 	}
-	if served != nil && served.RawRequest() && g.cfg.Untyped != nil && g.cfg.Untyped(method) {
+	if served != nil && served.Internal.Request.Raw && g.cfg.Untyped != nil && g.cfg.Untyped(method) {
 		served = nil // infer the encoding from the request, as for a remote method
 	}
 	var rawRequest bool
@@ -105,7 +106,7 @@ func (o *options) raw(served *rpc.Spec, arg []byte) (request, reply bool) {
 	case o.rawOption != rawUnset:
 		return o.rawOption == rawYes, o.rawOption == rawYes
 	case served != nil:
-		return served.RawRequest(), served.RawReply()
+		return served.Internal.Request.Raw, served.Internal.Reply.Raw
 	}
 	bin := wire.IsBin(arg)
 	return bin, bin
@@ -186,8 +187,8 @@ func (o *options) setMeta(value []byte) error {
 		case strings.HasPrefix(string(name), reservedMeta):
 			return rpc.Errorf(rpc.InvalidArgument, "option meta: %.64q: what begins with %s is the mesh's own", name, reservedMeta)
 		}
-		if o.meta[string(name)] = string(text); len(o.meta) > rpc.MaxMetadata {
-			return rpc.Errorf(rpc.InvalidArgument, "option meta: more than %d pairs", rpc.MaxMetadata)
+		if o.meta[string(name)] = string(text); len(o.meta) > rpcspec.MaxMetadata {
+			return rpc.Errorf(rpc.InvalidArgument, "option meta: more than %d pairs", rpcspec.MaxMetadata)
 		}
 		return nil
 	})

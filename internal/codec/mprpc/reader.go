@@ -4,7 +4,7 @@ import (
 	"io"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 )
 
 const (
@@ -33,7 +33,7 @@ type messageReader struct {
 
 func newMessageReader(src io.Reader, limit int, hold func(int) bool) *messageReader {
 	in := &messageReader{src: src, limit: limit, hold: hold, buf: make([]byte, initialReadBuffer)}
-	in.scan.Reset(limit, rpc.MaxDepth+envelopeDepth)
+	in.scan.Reset(limit, rpcspec.MaxDepth+envelopeDepth)
 	return in
 }
 
@@ -46,7 +46,7 @@ func (in *messageReader) next() ([]byte, error) {
 	}
 	msg := in.buf[in.from : in.from+n : in.from+n]
 	in.from += n
-	in.scan.Reset(in.limit, rpc.MaxDepth+envelopeDepth)
+	in.scan.Reset(in.limit, rpcspec.MaxDepth+envelopeDepth)
 	return msg, nil
 }
 

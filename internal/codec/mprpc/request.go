@@ -28,7 +28,7 @@ func (r *request) sequence() {
 		return
 	}
 	if p, err := r.c.g.parseCall(r.method, r.params); err == nil && p.call.Dest.Kind == rpc.ToKey {
-		r.place = r.c.order.Join(p.call.Spec.Service(), p.call.Dest.Key, r.notify)
+		r.place = r.c.order.Join(p.call.Spec.Internal.Service, p.call.Dest.Key, r.notify)
 	}
 }
 
@@ -74,7 +74,7 @@ func (r *request) invoke(ctx context.Context) reply {
 		if g.stats.add(failures); r.notify {
 			g.dropped(r.method, err)
 		}
-		return reply{err: rpc.AsError(err).MarkNotExecuted(true), full: p.errorMap}
+		return reply{err: dispatch.MarkNotExecuted(rpc.AsError(err), true), full: p.errorMap}
 	}
 	_ = r.place.Wait(ctx) // if ctx is done, the call fails with its error
 	p.call.OneWay, p.call.For = r.notify, &r.c.who.Identity

@@ -137,7 +137,7 @@ func (n *service) eventFor(old, v *routing.View) ([]byte, error) {
 	var event []byte
 	if e.All || len(e.Changed)+len(e.Gone) > 0 {
 		var err error
-		if event, err = admin.Watch.Spec().AppendReply(nil, e); err != nil {
+		if event, err = admin.Watch.Spec().Internal.Reply.Encode(nil, e, 0); err != nil {
 			return nil, err
 		}
 	}

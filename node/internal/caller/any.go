@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/server"
@@ -109,11 +110,11 @@ func (cc *clientCall) withoutTried(set *balance.Set) *balance.Set {
 func (c *Caller) candidates(v *routing.View, policy rpc.Policy, spec *rpc.Spec) (*balance.Set, balance.Balancer, error) {
 	balancer, err := balance.ByName(string(policy))
 	if err != nil || policy == rpc.Bounded {
-		return nil, nil, rpc.Errorf(rpc.InvalidArgument, "no policy for calls to any node is called %q; there are %v", policy, rpc.Policies())
+		return nil, nil, rpc.Errorf(rpc.InvalidArgument, "no policy for calls to any node is called %q; there are %v", policy, dispatch.Policies())
 	}
-	set := v.Of(spec.ServiceID()).Set
+	set := v.Of(spec.Internal.ServiceID).Set
 	if len(set.Nodes) == 0 {
-		if err := v.CheckServed(spec.ServiceID()); err != nil {
+		if err := v.CheckServed(spec.Internal.ServiceID); err != nil {
 			return nil, nil, err
 		}
 		if c.servesItself(spec) {
@@ -197,5 +198,5 @@ func (c *Caller) servesItself(spec *rpc.Spec) bool {
 	if c.server == nil {
 		return false
 	}
-	return spec.Service() == routing.MeshName || c.router.CanServe(spec.Service()) && c.server.Spec(spec.Name()) != nil
+	return spec.Internal.Service == routing.MeshName || c.router.CanServe(spec.Internal.Service) && c.server.Spec(spec.Name()) != nil
 }

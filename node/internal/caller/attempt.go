@@ -8,6 +8,7 @@ import (
 	"unsafe"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -96,7 +97,7 @@ func (cc *clientCall) exchange(ctx context.Context, t *attempt) (*mesh.Reply, er
 	req.Deadline, req.Left, req.Watch = cc.deadline, cc.remaining, cc.watch(t)
 	cc.remaining = 0
 	if cc.limit = conn.MaxBody(); len(cc.body) <= cc.limit { // the transport rejects a longer body
-		req.Body = cc.compress(cc.call.Spec.Compression())
+		req.Body = cc.compress(rpc.Compression(cc.call.Spec.Internal.Compression))
 	}
 	cc.writeMeta(&req.Meta, t)
 	switch {
@@ -156,7 +157,7 @@ func (cc *clientCall) handleReply(peer string, reply *mesh.Reply) (outcome, stri
 			return done, "", rpc.Errorf(rpc.Internal, "reply of %s by %s: %v", cc.call.Spec.Name(), peer, err)
 		}
 		cc.call.Reply = v
-		cc.call.AnsweredBy(peer)
+		dispatch.SetPeer(cc.call, peer)
 		return done, "", nil
 	}
 	e := rpcwire.ErrorOf(reply)
@@ -172,7 +173,7 @@ func (cc *clientCall) handleReply(peer string, reply *mesh.Reply) (outcome, stri
 		cc.caller.stats.Add(stats.Redirects)
 		return redirect, string(reply.Meta.Owner), e
 	}
-	cc.call.AnsweredBy(peer)
+	dispatch.SetPeer(cc.call, peer)
 	cc.answer, cc.refused = e, !executed
 	if e.Code == rpc.Unimplemented && !executed {
 		return missing, "", e
@@ -284,7 +285,7 @@ func (cc *clientCall) openStream(ctx context.Context, conn *mesh.Conn, peer stri
 	if err != nil || refusal != nil {
 		return refusal, err
 	}
-	cc.call.AnsweredBy(peer)
+	dispatch.SetPeer(cc.call, peer)
 	cc.call.Stream = rpcwire.RemoteStream(s, cc.call.Spec)
 	return nil, nil
 }

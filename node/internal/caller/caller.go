@@ -9,6 +9,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/node/internal/guard"
 	"github.com/meshnode/meshnode/node/internal/inflight"
@@ -126,19 +127,19 @@ func (c *Caller) notRunning() *rpc.Error {
 	} else if c.router.Stopping() {
 		e = rpc.Errorf(rpc.Unavailable, "node %s is not running any more", c.cfg.Name)
 	}
-	return e.MarkNotExecuted(true)
+	return dispatch.MarkNotExecuted(e, true)
 }
 
 // invokeIntercepted runs the client interceptors and recovers their panics. It does not use
 // dispatch.Guard because each extra stack frame slows down a call that blocks.
 func (c *Caller) invokeIntercepted(ctx context.Context, call *rpc.Call) (err error) {
-	call.TrackCopies()
+	call.Internal.TrackCopies()
 	var failed error
 	returned := false
 	defer func() {
 		if !returned {
-			broken := execution.Broken(recover(), failed)
-			err = c.guard.Panicked(broken, "client interceptors", call.Spec.Name()).MarkNotExecuted(!call.Reached())
+			broken := execution.NewPanicError(recover(), failed)
+			err = dispatch.MarkNotExecuted(c.guard.Panicked(broken, "client interceptors", call.Spec.Name()), !call.Reached())
 		}
 		if err != nil && call.Stream != nil { // the stream is not returned, so nobody else can close it
 			closeStream(call)
@@ -153,7 +154,7 @@ func (c *Caller) invokeIntercepted(ctx context.Context, call *rpc.Call) (err err
 		failed = rpc.Errorf(rpc.Internal, "%s: a client interceptor returned neither a stream nor an error", call.Spec.Name())
 	}
 	if failed != nil {
-		err = rpc.AsError(execution.Unguarded{Err: failed}).MarkNotExecuted(!call.Reached())
+		err = dispatch.MarkNotExecuted(rpc.AsError(execution.Unguarded{Err: failed}), !call.Reached())
 	}
 	returned = true
 	return err
@@ -207,7 +208,7 @@ func (c *Caller) dispatch(ctx context.Context, call *rpc.Call) error {
 	defer c.calls.Leave()
 	cc := clientCall{caller: c, call: call, stats: c.stats.Methods.OfSpec(call.Spec)}
 	if err := cc.run(ctx); err != nil {
-		return c.failed(call, rpc.AsError(err).MarkNotExecuted(!call.Reached()))
+		return c.failed(call, dispatch.MarkNotExecuted(rpc.AsError(err), !call.Reached()))
 	}
 	return nil
 }
@@ -234,7 +235,7 @@ func (c *Caller) Targets(dest rpc.Dest) ([]string, error) {
 		if dest.N < 1 {
 			return nil, rpc.Errorf(rpc.InvalidArgument, "%d owners asked for; want 1 or more", dest.N)
 		}
-		table := v.Of(rpc.ServiceID(dest.Service)).Table
+		table := v.Of(rpcspec.ServiceID(dest.Service)).Table
 		owners := table.Owners(table.Partition(dest.Key), dest.N, nil)
 		if len(owners) == 0 {
 			return nil, rpc.Errorf(rpc.Unavailable, "no live node owns the key; node %s: %s", c.cfg.Name, c.router.WhyNotReady(v))
@@ -249,7 +250,7 @@ func (c *Caller) Targets(dest rpc.Dest) ([]string, error) {
 func (c *Caller) skips(ctx context.Context, call *rpc.Call) (skip bool) {
 	defer func() {
 		if p := recover(); p != nil {
-			c.guard.Panicked(execution.Broken(p, nil), "Interceptors.Skip", call.Spec.Name())
+			c.guard.Panicked(execution.NewPanicError(p, nil), "Interceptors.Skip", call.Spec.Name())
 			skip = false
 		}
 	}()

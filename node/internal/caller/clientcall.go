@@ -70,7 +70,7 @@ func (cc *clientCall) run(ctx context.Context) error {
 	cc.priority = rpcwire.PriorityOf(call, served)
 	cc.deadline, cc.remaining, cc.began = rpcwire.DeadlineOf(ctx, call, c.cfg.Calls.Timeout, c.router.Started)
 	_, bounded := ctx.Deadline()
-	cc.unbounded = call.Spec.Streams() && !bounded && call.Timeout == 0 && call.Spec.Timeout() == 0
+	cc.unbounded = call.Spec.Streams() && !bounded && call.Timeout == 0 && call.Spec.Policy().Timeout == 0
 	defer cc.release()
 	if ctx.Err() != nil {
 		return cc.contextError(ctx)
@@ -135,14 +135,14 @@ func (cc *clientCall) encode() error {
 	if cc.encoded {
 		return nil
 	}
-	if cc.call.Spec.RawRequest() {
+	if cc.call.Spec.Internal.Request.Raw {
 		if b, ok := cc.call.Req.(*[]byte); ok && b != nil {
 			cc.body, cc.encoded = *b, true
 			return nil
 		}
 	}
 	buf := cc.caller.codec.Buffer()
-	b, err := cc.call.Spec.EncodeRequest((*buf)[:0], cc.call.Req, cc.caller.codec.EncodeLimit())
+	b, err := cc.call.Spec.Internal.Request.Encode((*buf)[:0], cc.call.Req, cc.caller.codec.EncodeLimit())
 	if err != nil {
 		cc.caller.codec.Recycle(buf)
 		return err
@@ -166,7 +166,7 @@ func (cc *clientCall) compress(how rpc.Compression) []byte {
 // release recycles the call's buffer and marks the call as reached if it may have been executed.
 func (cc *clientCall) release() {
 	if cc.reached {
-		cc.call.MarkReached()
+		cc.call.Internal.MarkReached()
 	}
 	if cc.buffer != nil {
 		cc.caller.codec.Recycle(cc.buffer)

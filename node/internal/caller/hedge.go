@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
@@ -104,7 +105,7 @@ func (cc *clientCall) hedged(ctx context.Context, after time.Duration) error {
 	}
 	cc.caller.stats.Add(stats.HedgesWon)
 	cc.call.Reply, cc.call.Effect = h.second.call.Reply, h.second.call.Effect.Kind()
-	cc.call.AnsweredBy(h.second.call.Peer)
+	dispatch.SetPeer(cc.call, h.second.call.Peer)
 	cc.answer, cc.refused = h.second.answer, h.second.refused
 	return h.err
 }
@@ -209,7 +210,7 @@ func (cc *clientCall) hedgeAtFallback(ctx context.Context) error {
 	if !v.Ready || !cc.mayFailOver(v) {
 		return errNoAlternative
 	}
-	table := v.Of(cc.call.Spec.ServiceID()).Table
+	table := v.Of(cc.call.Spec.Internal.ServiceID).Table
 	partition := table.Partition(cc.call.Dest.Key)
 	owner := v.Peers[table.Owner(partition)]
 	if owner == nil { // this node itself, or a member that is gone

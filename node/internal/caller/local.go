@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/server"
@@ -44,7 +45,7 @@ func (cc *clientCall) local(ctx context.Context, key server.Key) (outcome, error
 	case server.Accepted:
 		cc.reached, cc.call.Effect = true, execution.Plain
 		if cc.call.Spec.Streams() {
-			cc.call.AnsweredBy(c.cfg.Name)
+			dispatch.SetPeer(cc.call, c.cfg.Name)
 		}
 		return done, nil
 	case server.Abandoned:
@@ -69,14 +70,14 @@ func (cc *clientCall) localReply(result *server.LocalResult) error {
 		return rpc.Errorf(rpc.Internal, "reply of %s by %s: %v", cc.call.Spec.Name(), cc.caller.cfg.Name, err)
 	}
 	cc.call.Reply = reply
-	cc.call.AnsweredBy(cc.caller.cfg.Name)
+	dispatch.SetPeer(cc.call, cc.caller.cfg.Name)
 	return nil
 }
 
 // decodeLocalReply decodes a local handler's reply and takes ownership of body. A raw reply that is
 // too large for the pool is returned without copying.
 func (cc *clientCall) decodeLocalReply(body *[]byte) (any, error) {
-	if cc.call.Spec.RawReply() {
+	if cc.call.Spec.Internal.Reply.Raw {
 		if into := cc.call.Into; into != nil {
 			*into = append((*into)[:0], *body...)
 			cc.caller.codec.Recycle(body)
@@ -87,7 +88,7 @@ func (cc *clientCall) decodeLocalReply(body *[]byte) (any, error) {
 		}
 	}
 	defer cc.caller.codec.Recycle(body)
-	return cc.call.Spec.DecodeReply(*body)
+	return cc.call.Spec.Internal.Reply.Decode(*body)
 }
 
 // encodeLocal encodes the request of a local call. It enforces the same size limits as a remote
@@ -100,7 +101,7 @@ func (cc *clientCall) encodeLocal() error {
 	fits := len(cc.body) <= limit
 	if cc.call.OneWay && len(cc.body) > mesh.MaxOneWay {
 		limit = min(limit, mesh.MaxOneWay)
-		fits = fits && len(cc.compress(cc.call.Spec.Compression())) <= limit
+		fits = fits && len(cc.compress(rpc.Compression(cc.call.Spec.Internal.Compression))) <= limit
 	}
 	if !fits {
 		return rpcwire.RequestTooLong(cc.call.Spec, len(cc.body), limit, cc.caller.cfg.Name)
@@ -122,7 +123,7 @@ func (cc *clientCall) recordLocalError(e *rpc.Error) *rpc.Error {
 	if cc.call.OneWay {
 		cc.oneWayErr = e
 	} else {
-		cc.call.AnsweredBy(cc.caller.cfg.Name)
+		dispatch.SetPeer(cc.call, cc.caller.cfg.Name)
 	}
 	return e
 }

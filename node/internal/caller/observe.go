@@ -19,26 +19,26 @@ func (cc *clientCall) observe(t *attempt, start time.Duration, o outcome, owner 
 }
 
 // attemptOutcome converts the outcome of the last attempt to its public form.
-func (cc *clientCall) attemptOutcome(o outcome, err error) rpc.AttemptOutcome {
+func (cc *clientCall) attemptOutcome(o outcome, err error) string {
 	switch {
 	case o == redirect:
-		return rpc.AttemptRedirected
+		return execution.AttemptRedirected
 	case o == unsent:
-		return rpc.AttemptUnsent
+		return execution.AttemptUnsent
 	case err != nil && err != error(cc.answer):
-		return rpc.AttemptUnknown
+		return execution.AttemptUnknown
 	case err != nil && cc.refused:
-		return rpc.AttemptRefused
+		return execution.AttemptRefused
 	}
 	switch cc.served {
 	case wire.ServedByFallback:
-		return rpc.AttemptTakenOver
+		return execution.AttemptTakenOver
 	case wire.Relayed:
-		return rpc.AttemptRelayed
+		return execution.AttemptRelayed
 	case wire.Spilled:
-		return rpc.AttemptSpilled
+		return execution.AttemptSpilled
 	}
-	return rpc.AttemptAnswered
+	return execution.AttemptAnswered
 }
 
 // beginWait returns the start time to pass to endWait, or zero if the call has no observer.
@@ -53,7 +53,7 @@ func (cc *clientCall) beginWait() (began time.Time) {
 // instead, because that would move every clientCall to the heap.
 func (cc *clientCall) endWait(began time.Time) {
 	if !began.IsZero() {
-		cc.notifyObserver(rpc.Attempt{Began: began, Ended: time.Now(), Outcome: rpc.AttemptWaited, Hedge: cc.isHedge})
+		cc.notifyObserver(rpc.Attempt{Began: began, Ended: time.Now(), Outcome: execution.AttemptWaited, Hedge: cc.isHedge})
 	}
 }
 

@@ -61,7 +61,7 @@ func (cc *clientCall) next(ctx context.Context, v *routing.View, o outcome, owne
 		e.owner = owner
 	}
 	if cc.call.Dest.Kind == rpc.ToKey && cc.mayFailOver(v) {
-		e.owners = v.Of(cc.call.Spec.ServiceID()).Table.Len()
+		e.owners = v.Of(cc.call.Spec.Internal.ServiceID).Table.Len()
 	}
 	if o != ambiguous {
 		do, _ := cc.route.next(e)

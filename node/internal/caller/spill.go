@@ -35,7 +35,7 @@ func (cc *clientCall) trySpill(ctx context.Context, v *routing.View, partition u
 	if factor == 0 {
 		return 0, false, nil
 	}
-	placement := v.Of(cc.call.Spec.ServiceID())
+	placement := v.Of(cc.call.Spec.Internal.ServiceID)
 	names := placement.Owners(partition, routing.MaxOwners)
 	set := &balance.Set{Of: placement.Set, Nodes: make([]*balance.Node, 0, routing.MaxOwners)}
 	for _, name := range names {
@@ -64,7 +64,7 @@ func (cc *clientCall) trySpill(ctx context.Context, v *routing.View, partition u
 // spillTo makes one attempt at the fallback owner with index at, to relieve an overloaded owner. It
 // returns errNoAlternative if that node did not serve the call.
 func (cc *clientCall) spillTo(ctx context.Context, v *routing.View, partition uint32, at int) error {
-	placement := v.Of(cc.call.Spec.ServiceID())
+	placement := v.Of(cc.call.Spec.Internal.ServiceID)
 	names := placement.Owners(partition, at+1)
 	if len(names) <= at {
 		return errNoAlternative

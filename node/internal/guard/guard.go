@@ -35,7 +35,7 @@ func (g *Guard) Protect(about *rpc.Info, work func() (any, error), then func(rep
 		case *execution.PanicError:
 			then(nil, g.Panicked(err, "handler", about.Method))
 		case *rpc.Error:
-			then(nil, err.MarkNotExecuted(false)) // the mark belongs to another call
+			then(nil, dispatch.MarkNotExecuted(err, false)) // the mark belongs to another call
 		}
 	})
 }

@@ -95,6 +95,7 @@ type Driver struct {
 	draining map[uint32]*time.Timer // of closing partitions; calls State.Interrupt
 	jobs     jobQueue               // calls of State.Import and State.Drop
 	queues   map[Process]*sendQueue
+	brokeAt  map[Process]time.Time // when a batch to each peer last failed
 	arrivals map[transfer]*arrival
 	queries  map[Process]uint64 // the round of the query in flight to each member
 	orphans  orphans
@@ -117,7 +118,7 @@ func New(ctx context.Context, cfg Config) *Driver {
 	d := &Driver{
 		cfg: cfg, ctx: ctx, machine: newMachine(cfg.Self, cfg.Partitions), table: cfg.Cluster().Table, retry: minRetry,
 		draining: map[uint32]*time.Timer{}, queues: map[Process]*sendQueue{}, arrivals: map[transfer]*arrival{},
-		queries: map[Process]uint64{}, orphans: orphans{owners: map[uint32]string{}}, failures: map[string]error{},
+		brokeAt: map[Process]time.Time{}, queries: map[Process]uint64{}, orphans: orphans{owners: map[uint32]string{}}, failures: map[string]error{},
 	}
 	d.gate = newGate(cfg.Partitions, func(p uint32) {
 		d.mu.Lock()

@@ -6,6 +6,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -34,7 +35,7 @@ func (set *Set) Register(r rpc.Registrar, self Process) {
 		if err := checkReceiver(&req.Header); err != nil {
 			return nil, err
 		}
-		if d := set.Of(rpc.ServiceID(req.Header.Service)); d != nil {
+		if d := set.Of(rpcspec.ServiceID(req.Header.Service)); d != nil {
 			return d.serveConfirm(ctx, req)
 		}
 		return &ConfirmReply{Digest: req.Digest, Clock: 1}, nil
@@ -50,7 +51,7 @@ func (set *Set) Register(r rpc.Registrar, self Process) {
 		if err := checkReceiver(&req.Header); err != nil {
 			return err
 		}
-		if d := set.Of(rpc.ServiceID(req.Header.Service)); d != nil {
+		if d := set.Of(rpcspec.ServiceID(req.Header.Service)); d != nil {
 			return d.servePush(ctx, s, req)
 		}
 		return s.Send(&PushReply{NoHandoff: true})

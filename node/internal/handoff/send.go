@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"time"
 
@@ -21,6 +22,9 @@ const (
 	// partitions that calls wait for, so these overtake the others.
 	rampUp          = 100 * time.Millisecond
 	firstPartitions = 32
+	// See cautiousLocked.
+	cautionTime   = 5 * time.Minute
+	cautiousBytes = 16 << 10
 	// batchTime ends a batch whose exports are slow.
 	batchTime = 10 * time.Millisecond
 	// exportStall is how long finished exports wait for a slow one in their batch.
@@ -54,8 +58,10 @@ func (d *Driver) enqueueLocked(t transfer) {
 		time.AfterFunc(rampUp, func() {
 			d.mu.Lock()
 			defer d.mu.Unlock()
-			q.batches, q.partitions = maxBatches, batchPartitions
-			d.startWorkersLocked(q)
+			if !d.cautiousLocked(q.to) {
+				q.batches, q.partitions = maxBatches, batchPartitions
+				d.startWorkersLocked(q)
+			}
 		})
 	}
 	q.waiting = append(q.waiting, t)
@@ -125,6 +131,7 @@ func (d *Driver) sendEarly(q *sendQueue, batch []export) {
 // deliver sends a batch, and gives the machine the outcomes.
 func (d *Driver) deliver(s *rpc.ClientStream[PushRequest, PushReply], q *sendQueue, batch []export) {
 	reply, err := d.exchange(s, q.to, batch)
+	broke := err != nil
 	outcomes := make(map[uint32]outcome, len(batch))
 	for _, r := range reply.Results {
 		outcomes[r.Partition] = accepted
@@ -143,8 +150,16 @@ func (d *Driver) deliver(s *rpc.ClientStream[PushRequest, PushReply], q *sendQue
 	if err != nil {
 		d.failures[q.to.Name] = err
 	}
+	if broke {
+		maps.DeleteFunc(d.brokeAt, func(p Process, _ time.Time) bool { return !d.cautiousLocked(p) })
+		d.brokeAt[q.to] = time.Now()
+	}
 	q.prefer(reply.Awaited)
 }
+
+// cautiousLocked reports whether a batch to a peer has recently failed. On a slow link, large batches
+// can starve the probes of gossip and never complete. So small ones are sent, one at a time.
+func (d *Driver) cautiousLocked(to Process) bool { return time.Since(d.brokeAt[to]) < cautionTime }
 
 // prefer moves some partitions to the front. They are ascending.
 func (q *sendQueue) prefer(partitions []uint32) {
@@ -175,7 +190,7 @@ func (d *Driver) exportBatch(q *sendQueue) []export {
 	began, size := time.Now(), 0
 	untilReturn(func() {
 		for buf.Len() < batchBytes && time.Since(began) < batchTime {
-			t, ok := d.dequeue(q, size)
+			t, ok := d.dequeue(q, size, buf.Len())
 			if !ok {
 				return
 			}
@@ -211,11 +226,12 @@ func (d *Driver) export(t transfer, buf *bytes.Buffer, done func(data []byte)) {
 	})
 }
 
-// dequeue returns the next transfer for a batch that has size of them.
-func (d *Driver) dequeue(q *sendQueue, size int) (t transfer, ok bool) {
+// dequeue returns the next transfer for a batch that has size of them, with that many bytes.
+func (d *Driver) dequeue(q *sendQueue, size, bytes int) (t transfer, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if ok = len(q.waiting) > 0 && size < q.partitions && d.ctx.Err() == nil; ok {
+	full := size >= q.partitions || bytes >= cautiousBytes && d.cautiousLocked(q.to)
+	if ok = len(q.waiting) > 0 && !full && d.ctx.Err() == nil; ok {
 		t, q.waiting = q.waiting[0], q.waiting[1:]
 	}
 	return t, ok

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/router"
-	"github.com/meshnode/meshnode/rpc"
 )
 
 // maxHistory is how many changes of the table a node remembers.
@@ -23,7 +23,7 @@ func (r *Router) noteLocked(next, old *View) {
 	var pairs []tables // of the services, in the order of their names: a simulation repeats itself
 	names := r.Services()
 	for _, name := range names {
-		id := rpc.ServiceID(name)
+		id := rpcspec.ServiceID(name)
 		t := tables{old.tableOf(id), next.tableOf(id)}
 		if of[t] == nil && t != mesh {
 			pairs = append(pairs, t)
@@ -126,7 +126,7 @@ func (r *Router) History() []admin.TableChange {
 // services that it does not serve.
 func (r *Router) HistoryOf(service uint64) (changes []admin.TableChange) {
 	names := append(r.Services(), MeshName)
-	at := slices.IndexFunc(names, func(name string) bool { return rpc.ServiceID(name) == service })
+	at := slices.IndexFunc(names, func(name string) bool { return rpcspec.ServiceID(name) == service })
 	if at < 0 {
 		return []admin.TableChange{}
 	}

@@ -130,7 +130,7 @@ func (r *Router) askReach(ctx context.Context, addr netip.AddrPort, ask membersh
 
 // callReach calls Reach on a connection, which may lead to a node that is not a member yet.
 func (r *Router) callReach(ctx context.Context, conn *mesh.Conn, req *ReachRequest) (membership.ReachReply, error) {
-	body, err := Reach.Spec().AppendRequest(nil, req)
+	body, err := Reach.Spec().Internal.Request.Encode(nil, req, 0)
 	if err != nil {
 		return membership.ReachReply{}, err
 	}
@@ -152,7 +152,7 @@ func (r *Router) callReach(ctx context.Context, conn *mesh.Conn, req *ReachReque
 		}
 		return membership.ReachReply{}, err
 	}
-	decoded, err := Reach.Spec().DecodeReply(reply.Body)
+	decoded, err := Reach.Spec().Internal.Reply.Decode(reply.Body)
 	if err != nil {
 		return membership.ReachReply{}, err
 	}

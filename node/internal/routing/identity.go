@@ -3,6 +3,7 @@ package routing
 import (
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/mesh"
 )
@@ -13,8 +14,8 @@ func DirectRole(verified bool, certificateRole string) rpc.Role {
 	if !verified {
 		return rpc.RoleAdmin
 	}
-	role, _ := rpc.ParseRole(certificateRole) // none: the default role
-	return role.Effective()
+	role, _ := dispatch.ParseRole(certificateRole) // none: the default role
+	return dispatch.EffectiveRole(role)
 }
 
 // MemberWait is how long a call waits for this node to learn that the sender is a member.

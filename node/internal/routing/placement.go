@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
@@ -38,7 +39,7 @@ type Placement struct {
 // same, and there is one placement.
 type placements struct {
 	*Placement                       // of the mesh's own methods, which all members serve
-	services   map[uint64]*Placement // by rpc.Spec.ServiceID
+	services   map[uint64]*Placement // by rpcspec.ServiceID
 }
 
 // of returns the placement of a service. The keys of a service that nobody has announced are those
@@ -65,7 +66,7 @@ func (p *placements) Announced(service uint64) *router.Table {
 }
 
 // MeshService is the id of the service that all members serve.
-func MeshService() uint64 { return rpc.ServiceID(MeshName) }
+func MeshService() uint64 { return rpcspec.ServiceID(MeshName) }
 
 const MeshName = "mesh"
 
@@ -76,7 +77,7 @@ func (p *placements) Named(service string) (uint64, *Placement, error) {
 	if service == "" || service == MeshName {
 		return MeshService(), p.Placement, nil
 	}
-	id := rpc.ServiceID(service)
+	id := rpcspec.ServiceID(service)
 	if one := p.services[id]; one != nil {
 		return id, one, nil
 	}

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/meshnode/meshnode/internal/codec/compress"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/mesh"
 )
@@ -43,7 +44,7 @@ type Codec struct {
 // EncodeLimit returns how many bytes a value may take while it is encoded. It is above the limit, so that
 // a body somewhat too long is refused later, where both lengths and the peer are known. A value
 // that grows beyond guard may never end.
-func (b *Codec) EncodeLimit() int { return min(2*b.Limit, rpc.MaxBody) }
+func (b *Codec) EncodeLimit() int { return min(2*b.Limit, rpcspec.MaxBody) }
 
 // Compress returns a body as it is to be sent, and its encoding. It may write to buf, and returns it
 // for reuse, perhaps grown.
@@ -82,12 +83,12 @@ func (b *Codec) DecodeReply(call *rpc.Call, reply *mesh.Reply) (any, error) {
 		if err != nil {
 			return nil, err
 		}
-		if spec.RawReply() {
+		if spec.Internal.Reply.Raw {
 			return &body, nil
 		}
-		return spec.DecodeReply(body)
+		return spec.Internal.Reply.Decode(body)
 	}
-	if spec.RawReply() {
+	if spec.Internal.Reply.Raw {
 		if call.Into != nil {
 			return call.Into, nil
 		}
@@ -96,5 +97,5 @@ func (b *Codec) DecodeReply(call *rpc.Call, reply *mesh.Reply) (any, error) {
 			return &kept, nil
 		}
 	}
-	return spec.DecodeReply(reply.Body)
+	return spec.Internal.Reply.Decode(reply.Body)
 }

@@ -71,7 +71,7 @@ func MarkOutcomeUnknown(spec *rpc.Spec, e *rpc.Error) *rpc.Error {
 	if e.Code != rpc.Unavailable || e.RetryAfter != 0 || spec.Idempotent() {
 		return e
 	}
-	return e.MarkUnanswered()
+	return dispatch.MarkUnanswered(e)
 }
 
 // Loss is how an attempt lost its peer.

@@ -6,17 +6,19 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // PriorityOf is what a call says of its priority, or its method, or else that of the call whose
 // handler makes it; nil: no handler does.
 func PriorityOf(call *rpc.Call, served *rpc.Info) rpc.Priority {
-	if call.Prioritised {
+	if call.HasPriority {
 		return call.Priority
 	}
-	if p := call.Spec.Priority(); p != rpc.PriorityDefault || served == nil {
+	if p := rpc.Priority(call.Spec.Internal.Priority); p != rpc.PriorityDefault || served == nil {
 		return p
 	}
 	return served.Priority
@@ -25,11 +27,11 @@ func PriorityOf(call *rpc.Call, served *rpc.Info) rpc.Priority {
 // CheckMetadata refuses metadata and a key that a peer would refuse, or would treat as a violation
 // of the protocol. It does so wherever the call goes.
 func CheckMetadata(call *rpc.Call) error {
-	if n := len(call.Metadata); n > rpc.MaxMetadata {
-		return rpc.Errorf(rpc.InvalidArgument, "%s: %d pairs of metadata; want at most %d", call.Spec.Name(), n, rpc.MaxMetadata)
+	if n := len(call.Metadata); n > rpcspec.MaxMetadata {
+		return rpc.Errorf(rpc.InvalidArgument, "%s: %d pairs of metadata; want at most %d", call.Spec.Name(), n, rpcspec.MaxMetadata)
 	}
-	if n := len(call.Dest.Key); n > rpc.MaxKey {
-		return rpc.Errorf(rpc.InvalidArgument, "%s: a key of %d bytes; want at most %d", call.Spec.Name(), n, rpc.MaxKey)
+	if n := len(call.Dest.Key); n > rpcspec.MaxKey {
+		return rpc.Errorf(rpc.InvalidArgument, "%s: a key of %d bytes; want at most %d", call.Spec.Name(), n, rpcspec.MaxKey)
 	}
 	if len(call.Metadata) == 0 { // even an empty range over a map calls into the runtime
 		return nil
@@ -38,9 +40,9 @@ func CheckMetadata(call *rpc.Call) error {
 	for k, v := range call.Metadata {
 		size += len(k) + len(v)
 	}
-	if size > rpc.MaxMetadataBytes {
+	if size > rpcspec.MaxMetadataBytes {
 		return rpc.Errorf(rpc.ResourceExhausted, "the metadata of %s (%d bytes) exceed the limit of %d bytes for a call",
-			call.Spec.Name(), size, rpc.MaxMetadataBytes).After(rpc.NeverRetry)
+			call.Spec.Name(), size, rpcspec.MaxMetadataBytes).After(rpc.NeverRetry)
 	}
 	return nil
 }
@@ -55,7 +57,7 @@ func DeadlineOf(ctx context.Context, call *rpc.Call, fallback time.Duration, sta
 	due, bounded := ctx.Deadline()
 	timeout := call.Timeout
 	if timeout == 0 && !bounded {
-		if timeout = call.Spec.Timeout(); timeout == 0 {
+		if timeout = call.Spec.Policy().Timeout; timeout == 0 {
 			timeout = fallback
 		}
 	}
@@ -97,7 +99,7 @@ func WithChain(ctx context.Context, call *rpc.Call, served *rpc.Info) rpc.Metada
 
 // SetCaller writes into m the identity of the caller that this node carries a call for.
 func SetCaller(m *wire.Meta, who *rpc.Identity) {
-	m.Caller, m.CallerName = wire.CallerForwarded+wire.CallerRole*wire.Caller(who.Role.Effective()), []byte(who.Name)
+	m.Caller, m.CallerName = wire.CallerForwarded+wire.CallerRole*wire.Caller(dispatch.EffectiveRole(who.Role)), []byte(who.Name)
 	if who.Member {
 		m.Caller |= wire.CallerMember
 	}

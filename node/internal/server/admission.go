@@ -5,7 +5,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/metrics"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
@@ -34,8 +36,8 @@ type limiters struct {
 
 // classOf returns the admission class that limits the calls of a method, or nil if nothing does.
 func (s *Server) classOf(spec *rpc.Spec) *admission.Class {
-	service := rpc.ServiceOf(spec.Name())
-	if s.cfg.Admission == nil || spec.Inline() || spec.Streams() || spec.Unlimited() || service == "mesh" {
+	service := rpcspec.ServiceOf(spec.Name())
+	if s.cfg.Admission == nil || spec.Internal.Inline || spec.Streams() || spec.Internal.Unlimited || service == "mesh" {
 		return nil
 	}
 	s.limiters.mu.Lock()
@@ -74,8 +76,8 @@ func (s *Server) take(h *handler, p rpc.Priority) (ticket, *rpc.Error) {
 	ok, after := h.class.Acquire(admission.Priority(p))
 	if !ok {
 		s.stats.Add(stats.Shed)
-		s.overload.Warn().Str("service", rpc.ServiceOf(h.Spec.Name())).Int64("retry_ms", after.Milliseconds()).Msg("more calls than this node can serve at a time: it refuses some")
-		e := rpc.Errorf(rpc.ResourceExhausted, "node %s has as many calls of %s as it can serve", s.cfg.Name, rpc.ServiceOf(h.Spec.Name()))
+		s.overload.Warn().Str("service", rpcspec.ServiceOf(h.Spec.Name())).Int64("retry_ms", after.Milliseconds()).Msg("more calls than this node can serve at a time: it refuses some")
+		e := rpc.Errorf(rpc.ResourceExhausted, "node %s has as many calls of %s as it can serve", s.cfg.Name, rpcspec.ServiceOf(h.Spec.Name()))
 		e.RetryAfter = after
 		return ticket{}, e
 	}
@@ -112,6 +114,6 @@ func outcomeOf(ctx context.Context, e *rpc.Error) admission.Outcome {
 // shed answers a call that admission has refused.
 func (s *Server) shed(in *mesh.Incoming, e *rpc.Error) {
 	refusal := s.refusal(s.router.View(), "%s", e.Message)
-	refusal.Pushback = e.Pushback()
+	refusal.Pushback = dispatch.Pushback(e)
 	_ = in.Reply(uint64(e.Code), refusal, nil)
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
@@ -18,7 +19,7 @@ func (s *Server) authorize(method string, need rpc.Role, who rpc.Identity) *rpc.
 		s.stats.Add(stats.CallsDenied)
 		s.repeats.Warn().Str("method", method).Str("caller", who.Name).Stringer("role", who.Role).Stringer("required", need).
 			Msg("call denied: the caller lacks the required role")
-		return rpc.Errorf(rpc.PermissionDenied, "%s", denial(method, need, who)).MarkNotExecuted(true)
+		return dispatch.MarkNotExecuted(rpc.Errorf(rpc.PermissionDenied, "%s", denial(method, need, who)), true)
 	}
 	if need == rpc.RoleAdmin && !who.Member {
 		s.audit.Info().Str("method", method).Str("caller", who.Name).Stringer("role", who.Role).Bool("verified", who.Verified).
@@ -34,7 +35,7 @@ func denial(method string, need rpc.Role, who rpc.Identity) string {
 // authorizeRemote is authorize for a call from a connection. If it returns false, it has answered
 // the call.
 func (s *Server) authorizeRemote(in *mesh.Incoming, spec *rpc.Spec) bool {
-	need := spec.Role()
+	need := rpc.Role(spec.Internal.Role)
 	if in.Meta.Caller != 0 {
 		if need < rpc.RoleAdmin && carriedRole(in.Meta.Caller) >= need { // avoids copying the name
 			return true
@@ -70,5 +71,5 @@ func (s *Server) authorizeNode(in *mesh.Incoming, spec *rpc.Spec) bool {
 
 // carriedRole returns the role of the original caller of a forwarded call.
 func carriedRole(c wire.Caller) rpc.Role {
-	return rpc.Role(c / wire.CallerRole % 4).Effective()
+	return dispatch.EffectiveRole(rpc.Role(c / wire.CallerRole % 4))
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
@@ -79,9 +80,9 @@ func (s *Server) contextOf(in *mesh.Incoming, h *handler, key *Key) *servedConte
 func (c *servedContext) tellKey(in *mesh.Incoming, room []byte) {
 	switch text := in.Meta.Key; {
 	case in.Inline():
-		c.Info.BorrowKey(text)
+		c.Info.Internal.BorrowKey(text)
 	case len(text) <= len(room):
-		c.Info.BorrowKey(room[:copy(room, text)])
+		c.Info.Internal.BorrowKey(room[:copy(room, text)])
 	default:
 		c.Info.SetKey(string(text))
 	}
@@ -93,8 +94,8 @@ func (c *servedContext) tellKey(in *mesh.Incoming, room []byte) {
 func (s *Server) wrongKey(m *wire.Meta) *wire.Meta {
 	v := s.router.View()
 	switch partition := v.Table.PartitionBytes(m.Key); {
-	case len(m.Key) > rpc.MaxKey:
-		return s.refusal(v, "a key of %d bytes; want at most %d", len(m.Key), rpc.MaxKey)
+	case len(m.Key) > rpcspec.MaxKey:
+		return s.refusal(v, "a key of %d bytes; want at most %d", len(m.Key), rpcspec.MaxKey)
 	case int64(partition) != m.Partition && m.Partition < int64(v.Table.Params().Partitions):
 		return s.refusal(v, "the key %.64q is of partition %d, not %d", m.Key, partition, m.Partition)
 	}

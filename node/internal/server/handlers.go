@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"
@@ -37,7 +38,7 @@ func (s *Server) newHandler(h *rpc.Handler) *handler {
 	one := &handler{Handler: h, stats: s.stats.Methods.Of(h.Spec.Name()), class: s.classOf(h.Spec)}
 	// The handler of a stream may wait for a message, which only the end of its call interrupts.
 	if len(s.cfg.Interceptors) > 0 && !h.Spec.Streams() {
-		one.Handler, one.intercepted = dispatch.WithinCall(h), true
+		one.Handler, one.intercepted = dispatch.BindToCall(h), true
 	}
 	return one
 }
@@ -90,7 +91,7 @@ func (h *handlers) ofService(method string) *handler {
 	if services == nil {
 		return nil
 	}
-	create := (*services)[rpc.ServiceOf(method)]
+	create := (*services)[rpcspec.ServiceOf(method)]
 	if create == nil {
 		return nil
 	}
@@ -163,7 +164,7 @@ func (s *Server) Register(h *rpc.Handler) error {
 	if err := s.handlers.add(s.newHandler(h)); err != nil {
 		return err
 	}
-	return s.router.AnnounceService(h.Spec.Service())
+	return s.router.AnnounceService(h.Spec.Internal.Service)
 }
 
 // Methods returns the served methods, sorted. "cart.*" stands for a whole service.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/inflight"
@@ -63,7 +64,7 @@ func (s *Server) ServeLocal(ctx context.Context, req *LocalRequest) LocalResult 
 		return LocalResult{Outcome: Unserved, Err: rpc.Errorf(rpc.Unimplemented, "%s is %s", h.Spec.Name(), shapeOf(h.Spec))}
 	}
 	if call.For != nil { // this node itself is admin
-		if denied := s.authorize(h.Spec.Name(), h.Spec.Role(), s.localCaller(call)); denied != nil {
+		if denied := s.authorize(h.Spec.Name(), rpc.Role(h.Spec.Internal.Role), s.localCaller(call)); denied != nil {
 			return LocalResult{Outcome: Refused, Err: denied}
 		}
 	}
@@ -167,6 +168,6 @@ func (s *Server) localCaller(call *rpc.Call) rpc.Identity {
 	}
 	who := *call.For
 	who.Verified = who.Verified && s.cfg.TLS // as another node would see it
-	who.Role = who.Role.Effective()
+	who.Role = dispatch.EffectiveRole(who.Role)
 	return who
 }

@@ -41,8 +41,8 @@ type localCall struct {
 // left to the handler's goroutine, because that code may end its goroutine. If decode fails, the
 // call is over.
 func (c *localCall) decode(body []byte) (refused *rpc.Error) {
-	raw := c.h.Spec.RawRequest()
-	if raw || c.h.Spec.OwnRequest() {
+	raw := c.h.Spec.Internal.Request.Raw
+	if raw || c.h.Spec.Internal.Request.Custom() {
 		c.buffer = c.server.codec.Buffer()
 		*c.buffer = append((*c.buffer)[:0], body...)
 		if !raw {
@@ -52,7 +52,7 @@ func (c *localCall) decode(body []byte) (refused *rpc.Error) {
 		c.req = &c.raw
 		return nil
 	}
-	c.server.guard.Protect(&c.Info, func() (any, error) { return c.h.Spec.DecodeRequest(body) }, func(req any, e *rpc.Error) {
+	c.server.guard.Protect(&c.Info, func() (any, error) { return c.h.Spec.Internal.Request.Decode(body) }, func(req any, e *rpc.Error) {
 		if c.req = req; e != nil {
 			refused = rpc.Errorf(rpc.InvalidArgument, "request of %s: %s", c.h.Spec.Name(), e.Message)
 			c.server.release(&c.servedContext, c.ticket, refused)
@@ -67,7 +67,7 @@ func (c *localCall) decode(body []byte) (refused *rpc.Error) {
 func (c *localCall) run() {
 	defer c.over()
 	n, began := c.server, c.req != nil
-	if c.crashes != nil && (c.h.Effect == execution.Plain || len(n.cfg.Interceptors) > 0 || c.h.Spec.OwnRequest() || c.h.Spec.OwnReply()) {
+	if c.crashes != nil && (c.h.Effect == execution.Plain || len(n.cfg.Interceptors) > 0 || c.h.Spec.Internal.Request.Custom() || c.h.Spec.Internal.Reply.Custom()) {
 		defer c.crashes.Running()()
 	}
 	var watch watch
@@ -75,7 +75,7 @@ func (c *localCall) run() {
 	var body *[]byte
 	n.guard.Protect(&c.Info, func() (_ any, err error) {
 		if !began {
-			if c.req, err = c.h.Spec.DecodeRequest(*c.buffer); err != nil {
+			if c.req, err = c.h.Spec.Internal.Request.Decode(*c.buffer); err != nil {
 				return nil, rpc.Errorf(rpc.InvalidArgument, "%v", err)
 			}
 			began = true
@@ -88,7 +88,7 @@ func (c *localCall) run() {
 		body, err = n.replyHere(c.h, reply)
 		return nil, err
 	}, func(_ any, e *rpc.Error) {
-		c.Info.End()
+		c.Info.Internal.Complete()
 		c.permit.Release()
 		if began {
 			watch.stop(e)
@@ -104,12 +104,12 @@ func (c *localCall) run() {
 		case c.waiter == nil && e != nil:
 			n.failedOneWay(&c.servedContext, began, e)
 		case c.waiter == nil:
-		case e != nil && c.Info.Refused():
+		case e != nil && c.Info.Internal.Refused():
 			c.waiter.answer <- LocalResult{Outcome: Refused, Err: rpc.Errorf(rpc.NotOwner, "%s", e.Message)}
 		case e != nil && !began:
 			c.waiter.answer <- LocalResult{Outcome: Refused, Err: carried(e, n.codec.Limit)}
 		case e != nil:
-			c.waiter.answer <- LocalResult{Outcome: Executed, Err: carried(e, n.codec.Limit), Effect: c.Info.Failed(c.h.Handler)}
+			c.waiter.answer <- LocalResult{Outcome: Executed, Err: carried(e, n.codec.Limit), Effect: c.Info.Internal.FailureEffect(c.h.Effect)}
 		default:
 			c.waiter.answer <- LocalResult{Outcome: Executed, Body: body, Effect: c.h.Effect}
 		}
@@ -128,7 +128,7 @@ func (c *localCall) over() {
 // replyHere encodes a handler's reply for a caller on this node.
 func (s *Server) replyHere(h *handler, reply any) (*[]byte, error) {
 	buf := s.codec.Buffer()
-	b, err := h.Spec.EncodeReply((*buf)[:0], reply, s.codec.EncodeLimit())
+	b, err := h.Spec.Internal.Reply.Encode((*buf)[:0], reply, s.codec.EncodeLimit())
 	switch {
 	case err != nil:
 		err = s.unencodable(h, err)
@@ -148,7 +148,7 @@ func carried(e *rpc.Error, limit int) *rpc.Error {
 	if len(e.Detail) > limit {
 		return replyTooLong(len(e.Detail), limit)
 	}
-	fresh := &rpc.Error{Code: e.Code, Message: cut(e.Message), RetryAfter: dispatch.RetryAfterOf(e.Pushback())}
+	fresh := &rpc.Error{Code: e.Code, Message: cut(e.Message), RetryAfter: dispatch.RetryAfterOf(dispatch.Pushback(e))}
 	if len(e.Detail) > 0 {
 		fresh.Detail = bytes.Clone(e.Detail)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/codec/mprpc"
 	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -108,7 +109,7 @@ func (s *Server) canOfferLocked(service string) error {
 	}
 	// When a program disconnects, the whole service is taken down.
 	for method := range *s.handlers.all.Load() {
-		if rpc.ServiceOf(method) == service {
+		if rpcspec.ServiceOf(method) == service {
 			return rpc.Errorf(rpc.FailedPrecondition, "node %s serves %q itself", s.cfg.Name, service)
 		}
 	}
@@ -124,7 +125,7 @@ func (s *Server) offerLocked(service string, one *program) error {
 		if now := p.find(service); now != nil {
 			return now.do(ctx, method, req)
 		}
-		return nil, rpc.Errorf(rpc.Unavailable, "the program that served %s has disconnected", method).MarkNotExecuted(true)
+		return nil, dispatch.MarkNotExecuted(rpc.Errorf(rpc.Unavailable, "the program that served %s has disconnected", method), true)
 	})
 	if err != nil {
 		p.all.Delete(service)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
@@ -20,7 +21,7 @@ import (
 func (s *Server) Inline(in *mesh.Incoming) bool {
 	h := s.handlerOf(in)
 	// A next owner must probe the owner before it serves the call, which blocks.
-	return h != nil && h.Spec.Inline() && in.Meta.Takeover == wire.ServedByOwner
+	return h != nil && h.Spec.Internal.Inline && in.Meta.Takeover == wire.ServedByOwner
 }
 
 // handlerOf returns the handler of a call's method, or nil. It first tries the handler of an
@@ -92,10 +93,10 @@ func (s *Server) requestOf(spec *rpc.Spec, in *mesh.Incoming) (any, error) {
 			return nil, err
 		}
 	}
-	if spec.RawRequest() {
+	if spec.Internal.Request.Raw {
 		return &in.Body, nil
 	}
-	req, err := spec.DecodeRequest(in.Body)
+	req, err := spec.Internal.Request.Decode(in.Body)
 	if err != nil {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "%v", err)
 	}
@@ -116,7 +117,7 @@ func (s *Server) unencodable(h *handler, err error) *rpc.Error {
 // uncompressed replies go without them if the call is inline, or if it is keyed and the owner
 // serves it.
 func (s *Server) replyBody(in *mesh.Incoming, h *handler, key *Key, body []byte) {
-	how := h.Spec.Compression()
+	how := rpc.Compression(h.Spec.Internal.Compression)
 	if len(body) > in.MaxReply() {
 		how = rpc.NoCompression // it is refused anyway
 	}
@@ -195,7 +196,7 @@ func (s *Server) admitOwned(in *mesh.Incoming, h *handler, key *Key) bool {
 			_ = in.Reply(uint64(rpc.NotOwner), refusal, nil)
 			return false
 		}
-		again := s.EnterPartition(v, h.Spec.ServiceID(), key)
+		again := s.EnterPartition(v, h.Spec.Internal.ServiceID, key)
 		if again == nil {
 			if waits != 0 {
 				key.waited = s.router.Now() - waits
@@ -231,7 +232,7 @@ func (s *Server) checkOwner(v *routing.View, spec *rpc.Spec, m *wire.Meta) *wire
 		return refusal
 	}
 	partition := uint32(m.Partition)
-	if owner := v.Of(spec.ServiceID()).Table.Owner(partition); owner != s.cfg.Name && !s.cfg.Hooks.Planted().ServeForeign {
+	if owner := v.Of(spec.Internal.ServiceID).Table.Owner(partition); owner != s.cfg.Name && !s.cfg.Hooks.Planted().ServeForeign {
 		return s.notOwner(v, partition, owner)
 	}
 	return nil
@@ -295,7 +296,7 @@ func (s *Server) refuseUnserved(in *mesh.Incoming) {
 	if key.Keyed {
 		refusal := s.refuseKeyed(v, in.Meta)
 		if refusal == nil {
-			if owner := v.Of(rpc.ServiceID(rpc.ServiceOf(method))).Table.Owner(key.Partition); owner != s.cfg.Name {
+			if owner := v.Of(rpcspec.ServiceID(rpcspec.ServiceOf(method))).Table.Owner(key.Partition); owner != s.cfg.Name {
 				refusal = s.notOwner(v, key.Partition, owner)
 			}
 		}
@@ -315,8 +316,8 @@ func (s *Server) whyUnserved(method string, key Key) string {
 		return fmt.Sprintf("node %s serves no method %.128q", s.cfg.Name, method)
 	}
 	s.stats.Add(stats.KeyedUnserved)
-	service := rpc.ServiceOf(method)
-	if s.router.View().Announced(rpc.ServiceID(service)).Len() == 0 {
+	service := rpcspec.ServiceOf(method)
+	if s.router.View().Announced(rpcspec.ServiceID(service)).Len() == 0 {
 		return fmt.Sprintf("no member serves %.128q, the service of %.128q", service, method)
 	}
 	if s.unserved.news(method) {

@@ -44,7 +44,7 @@ func (s *Server) handle(ctx handlerContext, h *handler, req any) (any, error) {
 	if h.intercepted {
 		runs := ctx.Value(execution.RunsKey{}).(*execution.Runs)
 		runs.Open() // inline calls share their context
-		defer runs.Close(func() { rpc.CancelCall(ctx) })
+		defer runs.Close(func() { execution.CancelCall(ctx) })
 	}
 	reply, err := dispatch.ChainServer(ctx, s.cfg.Interceptors, ctx.about(), h.Handler, req)
 	if err == context.DeadlineExceeded || err == context.Canceled {
@@ -64,7 +64,7 @@ func (s *Server) run(ctx handlerContext, h *handler, req any, then func(reply an
 	})
 }
 
-func cut(text string) string { return text[:min(len(text), rpc.MaxMessage)] }
+func cut(text string) string { return text[:min(len(text), execution.MaxText)] }
 
 // refusal returns the metadata of a reply that comes from the node itself instead of a handler. It
 // says that nothing was executed. A handler may fail with the same codes, but its answer does not
@@ -83,7 +83,7 @@ func said(format string, args ...any) *wire.Meta {
 // failure returns the metadata for a handler's error.
 func failure(key Key, e *rpc.Error) *wire.Meta {
 	return &wire.Meta{
-		Partition: wire.NoPartition, Message: []byte(e.Message), Takeover: key.Takeover, Pushback: e.Pushback(),
+		Partition: wire.NoPartition, Message: []byte(e.Message), Takeover: key.Takeover, Pushback: dispatch.Pushback(e),
 	}
 }
 
@@ -142,14 +142,14 @@ func (s *service) work() (any, error) {
 	if err != nil || s.in.OneWay() {
 		return nil, err
 	}
-	if body, ok := reply.(*[]byte); ok && body != nil && s.h.Spec.RawReply() {
-		if s.body = *body; s.ctx.Info.Ends() { // it may change once the call has ended
+	if body, ok := reply.(*[]byte); ok && body != nil && s.h.Spec.Internal.Reply.Raw {
+		if s.body = *body; s.ctx.Info.Internal.HasCompleter() { // it may change once the call has ended
 			s.body = bytes.Clone(s.body)
 		}
 		return nil, nil
 	}
 	s.buffer = s.server.codec.Buffer()
-	if s.body, err = s.h.Spec.EncodeReply((*s.buffer)[:0], reply, s.server.codec.EncodeLimit()); err != nil {
+	if s.body, err = s.h.Spec.Internal.Reply.Encode((*s.buffer)[:0], reply, s.server.codec.EncodeLimit()); err != nil {
 		return nil, s.server.unencodable(s.h, err)
 	}
 	*s.buffer = s.body
@@ -159,7 +159,7 @@ func (s *service) work() (any, error) {
 // end answers the call, however work ended, and releases its resources.
 func (s *service) end(_ any, e *rpc.Error) {
 	n, in := s.server, s.in
-	s.ctx.Info.End()
+	s.ctx.Info.Internal.Complete()
 	s.key.permit.Release()
 	if s.began {
 		s.watch.stop(e)
@@ -175,11 +175,11 @@ func (s *service) end(_ any, e *rpc.Error) {
 	case !s.began:
 		refusal := n.refusal(n.router.View(), "request of %s: %s", s.h.Spec.Name(), e.Message)
 		_ = in.Reply(uint64(e.Code), refusal, nil)
-	case e != nil && s.ctx.Info.Refused():
+	case e != nil && s.ctx.Info.Internal.Refused():
 		_ = in.Reply(uint64(rpc.NotOwner), n.refusal(n.router.View(), "%s", e.Message), nil)
 	case e != nil:
 		meta := failure(s.key, e)
-		meta.Effect = uint8(s.ctx.Info.Failed(s.h.Handler))
+		meta.Effect = uint8(s.ctx.Info.Internal.FailureEffect(s.h.Effect))
 		_ = in.Reply(uint64(e.Code), meta, e.Detail)
 	default:
 		n.replyBody(in, s.h, &s.key, s.body)
@@ -209,14 +209,14 @@ type watch struct {
 
 func (w *watch) begin(s *Server, h *handler, about *rpc.Info) {
 	w.server, w.h = s, h
-	if !h.Spec.Inline() {
+	if !h.Spec.Internal.Inline {
 		w.start, w.trace = s.router.Now(), stats.TraceOf(about.Metadata)
 	}
 }
 
 // stop counts the call by its outcome.
 func (w *watch) stop(e *rpc.Error) {
-	if !w.h.Spec.Inline() {
+	if !w.h.Spec.Internal.Inline {
 		took := w.server.router.Now() - w.start
 		w.h.stats.Running.Observe(took)
 		if w.trace != "" {

@@ -51,7 +51,7 @@ func (s *Server) admitTakeover(ctx context.Context, spec *rpc.Spec, m *wire.Meta
 		return Key{}, nil, refusal
 	}
 	partition := uint32(m.Partition)
-	place := v.Of(spec.ServiceID())
+	place := v.Of(spec.Internal.ServiceID)
 	owners := place.Owners(partition, routing.MaxOwners)
 	rank := slices.Index(owners, s.cfg.Name)
 	key = Key{Keyed: true, Partition: partition}
@@ -86,7 +86,7 @@ func (s *Server) admitTakeover(ctx context.Context, spec *rpc.Spec, m *wire.Meta
 		return Key{}, p, nil
 	}
 	s.router.MarkDown(v, owners[:rank])
-	if !s.MayTakeOver(spec.ServiceID()) {
+	if !s.MayTakeOver(spec.Internal.ServiceID) {
 		return Key{}, nil, s.refusal(v, "%s", NoTakeover(owners[0]))
 	}
 	s.stats.Add(stats.FailoversServed)
@@ -104,7 +104,7 @@ func NoTakeover(owner string) string {
 // the owner must not be surprised. So the node that serves the call has to agree, by the method's
 // policy or its own.
 func (s *Server) letsSpill(spec *rpc.Spec) bool {
-	return spec.Idempotent() && spec.Policy().Or(rpc.CallPolicy{Spill: s.cfg.Spill}).Spill > 0 && s.cfg.Handoffs.Of(spec.ServiceID()) == nil
+	return spec.Idempotent() && spec.Policy().Or(rpc.CallPolicy{Spill: s.cfg.Spill}).Spill > 0 && s.cfg.Handoffs.Of(spec.Internal.ServiceID) == nil
 }
 
 // relay passes a call on to the member that should serve it and that only the caller cannot reach.

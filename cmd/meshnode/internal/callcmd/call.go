@@ -19,6 +19,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/forward"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/outbox"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -210,8 +211,8 @@ func callDurably(ctx context.Context, a *cli.App, req *forward.Request, f *callF
 	if !req.Keyed {
 		return cli.Usagef("--durable requires --key")
 	}
-	if len(f.id) > rpc.MaxID {
-		return cli.Usagef("--id has %d bytes; want at most %d", len(f.id), rpc.MaxID)
+	if len(f.id) > rpcspec.MaxID {
+		return cli.Usagef("--id has %d bytes; want at most %d", len(f.id), rpcspec.MaxID)
 	}
 	return outboxcmd.Enqueue(ctx, a, &outbox.EnqueueRequest{
 		ID: f.id, Method: req.Method, Key: req.Key, Body: req.Body, Metadata: req.Metadata, Timeout: f.expire.Milliseconds(),

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -98,8 +99,8 @@ func parsePriority(text string) (rpc.Priority, error) {
 
 // policyNames returns the names of the load balancing policies for --any.
 func policyNames() []string {
-	names := make([]string, 0, len(rpc.Policies()))
-	for _, p := range rpc.Policies() {
+	names := make([]string, 0, len(dispatch.Policies()))
+	for _, p := range dispatch.Policies() {
 		names = append(names, string(p))
 	}
 	return names

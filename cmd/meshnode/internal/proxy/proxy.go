@@ -18,9 +18,9 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
-	"github.com/meshnode/meshnode/rpc"
 )
 
 // Config configures a Proxy.
@@ -78,7 +78,7 @@ type Proxy struct {
 // proxy for the service.
 func New(cfg Config) *Proxy {
 	cfg.appWait, cfg.drainIdle = cmp.Or(cfg.appWait, defaultAppWait), cmp.Or(cfg.drainIdle, defaultDrainIdle)
-	p := &Proxy{cfg: cfg, service: rpc.ServiceID(cfg.Service), methods: methodsOf(cfg.Service)}
+	p := &Proxy{cfg: cfg, service: rpcspec.ServiceID(cfg.Service), methods: methodsOf(cfg.Service)}
 	p.exchanges.New = func() any { return new(exchange) }
 	p.routed = []string{cfg.Affinity.header}
 	for _, route := range cfg.Routes {
@@ -214,7 +214,7 @@ func (p *Proxy) prepare(x *exchange, peer netip.Addr) error {
 		p.stats.keyless.Add(1)
 	}
 	switch {
-	case len(x.key) > rpc.MaxKey:
+	case len(x.key) > rpcspec.MaxKey:
 		x.key = ""
 		return rejected(http.StatusBadRequest, "the key of the request is too long")
 	case p.repeatsRoutedHeader(x.req.Fields):

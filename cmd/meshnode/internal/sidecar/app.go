@@ -21,6 +21,7 @@ import (
 	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -232,7 +233,7 @@ func (a *App) transportError(ctx context.Context, method string, err error) erro
 		return ctx.Err()
 	}
 	if a.refused(err) {
-		return rpc.Errorf(rpc.Unavailable, "the app that serves %s does not run", method).MarkNotExecuted(true)
+		return dispatch.MarkNotExecuted(rpc.Errorf(rpc.Unavailable, "the app that serves %s does not run", method), true)
 	}
 	var urlErr *url.Error
 	if errors.As(err, &urlErr) {
