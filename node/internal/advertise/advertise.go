@@ -21,8 +21,8 @@ type Config struct {
 	Network         transport.Network
 }
 
-// sourceTimeout bounds the look-up of one seed's name while this node chooses its address.
-const sourceTimeout = 2 * time.Second
+// resolveTimeout limits the DNS lookup of each seed.
+const resolveTimeout = 2 * time.Second
 
 func Parse(text string) (netip.AddrPort, error) {
 	addr, err := netip.ParseAddrPort(text)
@@ -41,8 +41,8 @@ type Choice struct {
 	Why  string // empty if it was configured
 }
 
-// Choose returns the address to advertise. bound is the address that the node listens on, and
-// known are the members of an earlier run. It sends nothing except look-ups of the seeds' names.
+// Choose returns the address to advertise. bound is the listen address, and known are the peers
+// stored by an earlier run. Its only network traffic is DNS lookups of the seeds.
 func (c *Config) Choose(ctx context.Context, bound netip.AddrPort, known []membership.KnownPeer) (Choice, error) {
 	if c.Advertise != "" {
 		addr, err := Parse(c.Advertise)
@@ -65,16 +65,15 @@ func (c *Config) Choose(ctx context.Context, bound netip.AddrPort, known []membe
 	return Choice{netip.AddrPortFrom(ip, bound.Port()), why}, nil
 }
 
-// prefersIPv6 reports whether Bind is an IPv6 address such as [::]. The sockets take both families
-// in any case.
+// prefersIPv6 reports whether Bind is an IPv6 address such as [::]. The sockets accept both
+// families either way.
 func (c *Config) prefersIPv6() bool {
 	addr, err := netip.ParseAddrPort(c.Bind)
 	return err == nil && addr.Addr().Is6()
 }
 
-// sourceToSeeds returns the address of this host from which packets go to the first seed on another
-// host. If there is none, the first such member of an earlier run takes its place. to describes the
-// destination, for the log.
+// sourceToSeeds returns the local source address of the route to the first seed on another host or,
+// failing that, to the first such known peer. to describes that destination, for the log.
 func (c *Config) sourceToSeeds(ctx context.Context, known []membership.KnownPeer) (from netip.Addr, to string) {
 	network, ok := c.Network.(transport.SourceResolver)
 	if !ok {
@@ -93,7 +92,7 @@ func (c *Config) sourceToSeeds(ctx context.Context, known []membership.KnownPeer
 		if err != nil {
 			continue // membership reports the error
 		}
-		bounded, cancel := context.WithTimeout(ctx, sourceTimeout)
+		bounded, cancel := context.WithTimeout(ctx, resolveTimeout)
 		ips, _ := c.Network.Resolve(bounded, seed.Host)
 		cancel()
 		for _, ip := range ips {
@@ -110,7 +109,7 @@ func (c *Config) sourceToSeeds(ctx context.Context, known []membership.KnownPeer
 	return from, ""
 }
 
-// hostAddr returns an address of this host that others may reach. See firstAddr.
+// hostAddr returns the interface address of this host that firstAddr selects.
 func hostAddr(preferIPv6 bool) (netip.Addr, error) {
 	addrs, err := net.InterfaceAddrs()
 	if err != nil {
@@ -119,8 +118,8 @@ func hostAddr(preferIPv6 bool) (netip.Addr, error) {
 	return firstAddr(addrs, preferIPv6)
 }
 
-// firstAddr returns the first address that is neither loopback nor link-local, of the preferred
-// family before the other.
+// firstAddr returns the first global unicast address of the preferred family or, if there is none,
+// of the other family.
 func firstAddr(addrs []net.Addr, preferIPv6 bool) (found netip.Addr, err error) {
 	for _, a := range addrs {
 		prefix, err := netip.ParsePrefix(a.String())
@@ -139,7 +138,7 @@ func firstAddr(addrs []net.Addr, preferIPv6 bool) (found netip.Addr, err error) 
 	return found, nil
 }
 
-// FreePort reports whether the node listens on any free port and advertises that port.
+// FreePort reports whether the node listens on an ephemeral port and advertises that port.
 func (c *Config) FreePort() bool {
 	free := func(addr string) bool {
 		_, port, err := net.SplitHostPort(addr)
@@ -148,9 +147,8 @@ func (c *Config) FreePort() bool {
 	return free(c.Bind) && (c.Advertise == "" || free(c.Advertise))
 }
 
-// OnHost returns a function that reports whether an address belongs to this host at that moment. It
-// returns nil on a network that does not know where packets of this host come from, such as a
-// simulated one.
+// OnHost returns a function that reports whether an address currently belongs to this host. It
+// returns nil if the network cannot resolve source addresses, as in a simulation.
 func (c *Config) OnHost() func(netip.Addr) bool {
 	if _, real := c.Network.(transport.SourceResolver); !real {
 		return nil

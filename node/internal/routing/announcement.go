@@ -12,12 +12,12 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// announcement is what the application has announced about itself.
+// announcement is the serving state that this node publishes through gossip.
 type announcement struct {
 	off    bool         // the application serves nothing
-	damped bool         // the node has come and gone repeatedly, and owns nothing for a while
+	damped bool         // flap damping: the node owns no keys until its hold-down expires
 	served serviceNames // services with handlers
-	down   serviceNames // those that the application cannot serve now
+	down   serviceNames // services that the application cannot serve now
 
 	appUnhealthy bool
 }
@@ -27,7 +27,7 @@ type serviceNames string
 
 func (s serviceNames) all() []string { return strings.Fields(string(s)) }
 
-// with returns the set with a name, or without it.
+// with returns a copy of the set that contains name if yes is true, and omits it otherwise.
 func (s serviceNames) with(name string, yes bool) serviceNames {
 	names := slices.DeleteFunc(s.all(), func(one string) bool { return one == name })
 	if yes {
@@ -37,16 +37,16 @@ func (s serviceNames) with(name string, yes bool) serviceNames {
 	return serviceNames(strings.Join(names, " "))
 }
 
-// services returns what the member announces that it serves.
+// services returns the announced services in the form that gossip carries.
 func (a *announcement) services() membership.Services {
 	return membership.NewServices(a.served.all()...).WithDown(a.down.all()...)
 }
 
-// AnnounceService announces that this node has handlers for a service. The error means that gossip
-// has no room for so many.
+// AnnounceService announces that this node has handlers for a service. It fails if the list of
+// services no longer fits into the gossip metadata.
 func (r *Router) AnnounceService(service string) error {
 	if service == MeshName {
-		return nil // everybody serves it
+		return nil // every member serves it
 	}
 	err := r.setServing(func(s *announcement) { s.served = s.served.with(service, true) })
 	if errors.Is(err, membership.ErrMetaTooLarge) {
@@ -56,19 +56,19 @@ func (r *Router) AnnounceService(service string) error {
 }
 
 func (r *Router) setServing(edit func(*announcement)) error {
-	next, err := r.edited(edit)
+	next, err := r.updateAnnouncement(edit)
 	if err != nil {
 		return err
 	}
 	if cluster := r.cluster.Load(); cluster != nil && next {
-		return cluster.UpdateMeta(r.describe)
+		return cluster.UpdateMeta(r.fillMeta)
 	}
 	return nil
 }
 
-// edited changes what the application has announced and reports whether that is news. The error
-// means that gossip has no room for it.
-func (r *Router) edited(edit func(*announcement)) (news bool, err error) {
+// updateAnnouncement applies edit to the local announcement and reports whether it changed. It
+// fails, changing nothing, if the result might not fit into the gossip metadata.
+func (r *Router) updateAnnouncement(edit func(*announcement)) (changed bool, err error) {
 	r.announcedMu.Lock()
 	defer r.announcedMu.Unlock()
 	next := r.announced
@@ -80,14 +80,14 @@ func (r *Router) edited(edit func(*announcement)) (news bool, err error) {
 	if _, err := largest.Encode(); err != nil {
 		return false, err
 	}
-	news = next != r.announced
+	changed = next != r.announced
 	r.announced = next
-	return news, nil
+	return changed, nil
 }
 
-// describe writes what the application has announced into the metadata of a member. It leaves the
-// state alone unless the member has joined and is not leaving.
-func (r *Router) describe(m *membership.Meta) {
+// fillMeta copies the announcement into this node's gossip metadata. It changes m.State only if the
+// node has joined and is not stopping.
+func (r *Router) fillMeta(m *membership.Meta) {
 	r.announcedMu.Lock()
 	defer r.announcedMu.Unlock()
 	m.Services, m.AppUnhealthy = r.announced.services(), r.announced.appUnhealthy
@@ -104,15 +104,16 @@ func (r *Router) describe(m *membership.Meta) {
 	}
 }
 
-// ownsNothing reports whether a member in this state takes part and owns nothing.
+// ownsNothing reports whether s is the state of a member that has joined but owns no keys.
 func ownsNothing(s membership.State) bool {
 	return s == membership.StateStandby || s == membership.StateObserver
 }
 
-// maxService is the longest name of a service, in bytes. It is shorter than that of a method.
+// maxService is the maximum length of a service name, in bytes. Method names may be longer.
 const maxService = 127
 
-// ValidService reports whether a method can have a service of this name.
+// ValidService reports whether name is a valid service name: 1 to 127 printable ASCII characters
+// other than space.
 func ValidService(name string) bool {
 	for i := range len(name) {
 		if name[i] <= ' ' || name[i] > '~' {
@@ -122,20 +123,21 @@ func ValidService(name string) bool {
 	return name != "" && len(name) <= maxService
 }
 
-// CheckServed returns an error if no member can serve a call of a service and none is expected to
-// soon. That is so if every member with handlers for it is an observer or has announced that it
-// cannot serve, and at least one has announced that. With observers alone it returns nil, because
-// the servers may be restarting. If no member has handlers, all members count.
+// CheckServed returns Unavailable if no member can serve a service and none is expected to soon:
+// every member with handlers for it is on standby or an observer, and at least one is on standby.
+// With observers alone it returns nil, because the servers may be restarting. If no member has
+// handlers for the service, all members are considered.
 func (v *View) CheckServed(service uint64) error {
-	if err, some := v.allStandBy(func(m *membership.Member) bool { there, _ := m.Services.Has(service); return there }); some {
+	if err, some := v.checkStandby(func(m *membership.Member) bool { there, _ := m.Services.Has(service); return there }); some {
 		return err
 	}
-	err, _ := v.allStandBy(func(*membership.Member) bool { return true })
+	err, _ := v.checkStandby(func(*membership.Member) bool { return true })
 	return err
 }
 
-// allStandBy is nobodyServes for the members that count. It also reports whether there are any.
-func (v *View) allStandBy(counts func(*membership.Member) bool) (err error, some bool) {
+// checkStandby implements CheckServed for the members that counts selects. some reports whether it
+// selected any.
+func (v *View) checkStandby(counts func(*membership.Member) bool) (err error, some bool) {
 	standby, all := 0, 0
 	for i := range v.Members.Members {
 		m := &v.Members.Members[i]
@@ -169,7 +171,7 @@ func (r *Router) SetServiceServing(service string, can bool) error {
 
 // SetApp announces the health of the node's app.
 func (r *Router) SetApp(status admin.AppStatus) {
-	// Gossip always has room for the flag, so this fails only after the node has left.
+	// The size check reserves space for this flag, so this fails only after the node has left.
 	_ = r.setServing(func(a *announcement) {
 		r.app.Store(&status)
 		a.appUnhealthy = !status.Healthy

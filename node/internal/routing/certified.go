@@ -14,48 +14,48 @@ import (
 )
 
 const (
-	proofCheck      = 5 * time.Second  // how often certificates are checked, at least
-	maxProofMargin  = time.Minute      // ask for a newer one so early; a tenth of its life if less
-	joinProofsLimit = 15 * time.Second // how long a joining node waits for proofs
+	certCheckInterval = 5 * time.Second  // maximum interval between certificate checks
+	maxRenewMargin    = time.Minute      // renew this long before expiry, or 10% of the lifetime if less
+	joinVerifyTimeout = 15 * time.Second // how long a joining node waits for verifications
 )
 
-// certified reports whether this node's own certificate was valid when last checked.
-func (r *Router) certified() bool { return r.prover.own.Load() == nil }
+// ownCertValid reports whether this node's own certificate was valid when last checked.
+func (r *Router) ownCertValid() bool { return r.verifier.ownCertErr.Load() == nil }
 
-// isProven reports whether a member of v, this node included, has proved its identity. Without TLS
-// every member counts as proven.
-func (r *Router) isProven(v *View, name string) bool {
+// isVerified reports whether the identity of a member of v, which may be this node, is verified.
+// Without TLS every member counts as verified.
+func (r *Router) isVerified(v *View, name string) bool {
 	if name == r.cfg.Name {
-		return r.certified()
+		return r.ownCertValid()
 	}
-	return v.Peers[name].proof == proven
+	return v.Peers[name].identity == identityVerified
 }
 
-// halfProven reports whether a table of v would contain only the members that were first to prove
-// their identity. A joining node makes no such table.
-func (r *Router) halfProven(v *View) bool {
-	return r.cfg.TLS != nil && !v.Joined && !r.prover.late.Load() && v.pending() != ""
+// partlyVerified reports whether this node is joining and still waits to verify a serving member. A
+// table built from v would then contain only the members that were verified first.
+func (r *Router) partlyVerified(v *View) bool {
+	return r.cfg.TLS != nil && !v.Joined && !r.verifier.timedOut.Load() && v.pending() != ""
 }
 
-// waitProofs waits until every serving member has proved its identity or been refused, but at most
-// joinProofsLimit. The error is ctx's.
-func (r *Router) waitProofs(ctx context.Context, cluster *gossip.Cluster) error {
+// waitVerified waits until every serving member has been verified or rejected, for at most
+// joinVerifyTimeout. It fails if ctx is done or the membership cannot be synchronized.
+func (r *Router) waitVerified(ctx context.Context, cluster *gossip.Cluster) error {
 	if r.cfg.TLS == nil {
 		return nil
 	}
-	if err := cluster.Sync(ctx); err != nil { // else it may not know all serving members yet
+	if err := cluster.Sync(ctx); err != nil { // otherwise some serving members may be unknown
 		return err
 	}
 	heard := cluster.Snapshot().Version
-	bounded, cancel := context.WithTimeout(ctx, joinProofsLimit)
+	bounded, cancel := context.WithTimeout(ctx, joinVerifyTimeout)
 	defer cancel()
 	err := r.WaitView(bounded, func(v *View) bool { return v.Members.Version >= heard && v.pending() == "" })
 	if err == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
-	r.prover.late.Store(true)
+	r.verifier.timedOut.Store(true)
 	v := r.rebuild()
-	r.log.Warn().Str("member", v.pending()).Int64("waited_ms", joinProofsLimit.Milliseconds()).
+	r.log.Warn().Str("member", v.pending()).Int64("waited_ms", joinVerifyTimeout.Milliseconds()).
 		Msg("serving without a member that has neither proved its identity nor been refused: the table may differ from those of others")
 	return nil
 }
@@ -69,12 +69,12 @@ func (r *Router) rebuild() *View {
 	return r.view.Load()
 }
 
-// watchCertificates withdraws the proof of members whose certificates are no longer valid, and
-// keeps track of this node's own certificate. It runs with TLS only.
+// watchCertificates periodically checks this node's certificate and those of its peers. It verifies
+// a peer again if its certificate is about to expire or is no longer valid. It runs only with TLS.
 func (r *Router) watchCertificates() {
 	creds, asked := r.cfg.TLS.Own(), make(map[*mesh.Peer]time.Time)
 	for {
-		next := deadline.Earlier(time.Now().Add(proofCheck), r.checkOwn())
+		next := deadline.Earlier(time.Now().Add(certCheckInterval), r.checkOwnCert())
 		newTrust := r.cfg.TLS.Own() != creds
 		creds = r.cfg.TLS.Own()
 		latest := make(map[*mesh.Peer]time.Time, len(asked))
@@ -82,13 +82,13 @@ func (r *Router) watchCertificates() {
 			if at, ok := asked[p.Peer]; ok {
 				latest[p.Peer] = at
 			}
-			due, needed := r.renewal(p, newTrust)
-			if again := latest[p.Peer].Add(maxProofRetry); needed && !newTrust && again.After(time.Now()) {
+			due, needed := r.checkPeerCert(p, newTrust)
+			if again := latest[p.Peer].Add(maxVerifyBackoff); needed && !newTrust && again.After(time.Now()) {
 				due, needed = deadline.Earlier(due, again), false
 			}
 			if needed {
 				latest[p.Peer] = time.Now()
-				r.tasks.Go(func() { r.renew(p) })
+				r.tasks.Go(func() { r.reverify(p) })
 			}
 			next = deadline.Earlier(next, due)
 		}
@@ -103,20 +103,20 @@ func (r *Router) watchCertificates() {
 	}
 }
 
-// renewal reports whether a member must prove its identity anew, and when to check again at the
-// latest. A zero time sets no limit. If the member's certificate has ended, renewal makes it lapse.
-func (r *Router) renewal(p *Peer, newTrust bool) (due time.Time, needed bool) {
-	if p.proof == lapsed {
+// checkPeerCert reports whether p must be verified again, and the latest time for the next check
+// (zero: no limit). If p's certificate has expired, it also marks p as expired.
+func (r *Router) checkPeerCert(p *Peer, newTrust bool) (due time.Time, needed bool) {
+	if p.identity == identityExpired {
 		return due, true
 	}
-	if p.proof != proven || len(p.chain) == 0 {
+	if p.identity != identityVerified || len(p.chain) == 0 {
 		return due, false
 	}
 	end, now := notAfter(p.chain), time.Now()
-	margin := min(maxProofMargin, end.Sub(p.chain[0].NotBefore)/10)
+	margin := min(maxRenewMargin, end.Sub(p.chain[0].NotBefore)/10)
 	switch {
 	case now.After(end):
-		r.lapse(p, r.cfg.TLS.Verify(p.chain))
+		r.markExpired(p, r.cfg.TLS.Verify(p.chain))
 		return due, true
 	case newTrust && r.cfg.TLS.Verify(p.chain) != nil, !now.Before(end.Add(-margin)):
 		return end.Add(time.Millisecond), true
@@ -124,7 +124,7 @@ func (r *Router) renewal(p *Peer, newTrust bool) (due time.Time, needed bool) {
 	return end.Add(-margin), false
 }
 
-// notAfter returns the time at which the first of a chain's certificates expires.
+// notAfter returns the earliest expiry time in a certificate chain.
 func notAfter(chain []*x509.Certificate) time.Time {
 	end := chain[0].NotAfter
 	for _, c := range chain[1:] {
@@ -133,44 +133,44 @@ func notAfter(chain []*x509.Certificate) time.Time {
 	return end
 }
 
-// renew asks a member for the certificate that it uses now. It opens a new connection, because open
-// ones keep their old certificate.
-func (r *Router) renew(p *Peer) {
+// reverify verifies a member's current certificate. It dials a new connection, because an open one
+// keeps the certificate of its handshake.
+func (r *Router) reverify(p *Peer) {
 	select {
-	case r.prover.again <- struct{}{}:
-		defer func() { <-r.prover.again }()
+	case r.verifier.retrySlots <- struct{}{}:
+		defer func() { <-r.verifier.retrySlots }()
 	case <-r.ctx.Done():
 		return
 	}
 	conn, err := r.Endpoint.Dial(r.ctx, p.Addr(), p.Name())
 	var chain []*x509.Certificate
 	if err == nil {
-		chain, err = shown(conn, p.boot)
+		chain, err = peerChain(conn, p.boot)
 		conn.Close()
 	}
 	if err == nil {
-		if p.proof == lapsed {
+		if p.identity == identityExpired {
 			r.stats.Add(stats.IdentitiesProven)
 			r.log.Info().Str("member", p.Name()).Msg("a member has proved its identity again")
 		}
-		r.found(finding{peer: p.Peer, proof: proven, chain: chain})
+		r.submitResult(verifyResult{peer: p.Peer, identity: identityVerified, chain: chain})
 		return
 	}
-	if bad := r.cfg.TLS.Verify(p.chain); bad != nil && p.proof == proven {
-		r.lapse(p, errors.Join(bad, err))
+	if bad := r.cfg.TLS.Verify(p.chain); bad != nil && p.identity == identityVerified {
+		r.markExpired(p, errors.Join(bad, err))
 	}
 }
 
-// lapse records that a member's certificates no longer prove its identity.
-func (r *Router) lapse(p *Peer, why error) {
-	r.found(finding{peer: p.Peer, proof: lapsed, chain: p.chain, err: fmt.Errorf("%w any more: %w", errIdentity, why)})
+// markExpired records that a member's certificate chain has expired or is no longer trusted.
+func (r *Router) markExpired(p *Peer, why error) {
+	r.submitResult(verifyResult{peer: p.Peer, identity: identityExpired, chain: p.chain, err: fmt.Errorf("%w any more: %w", errIdentity, why)})
 }
 
-// lapses reports whether a finding of invalid certificates ends the proof of a member: it must
-// still be proven by those certificates. If so, lapses also logs and counts that.
-func (r *Router) lapses(p *Peer, f finding) bool {
-	if p.proof != proven || len(p.chain) == 0 || p.chain[0] != f.chain[0] {
-		return false // already known, or the member has newer certificates
+// acceptExpiry reports whether the expiry f applies to p, that is, whether p is still verified by
+// the chain in f. If so, it logs and counts the expiry.
+func (r *Router) acceptExpiry(p *Peer, f verifyResult) bool {
+	if p.identity != identityVerified || len(p.chain) == 0 || p.chain[0] != f.chain[0] {
+		return false // already expired, or verified by a newer certificate
 	}
 	r.stats.Add(stats.IdentitiesLapsed)
 	r.log.Warn().Err(f.err).Str("member", p.Name()).Str("addr", p.Addr()).
@@ -178,17 +178,17 @@ func (r *Router) lapses(p *Peer, f finding) bool {
 	return true
 }
 
-// checkOwn checks this node's own certificate. It returns when to check again at the latest. A zero
-// time sets no limit.
-func (r *Router) checkOwn() time.Time {
-	err, was := r.cfg.TLS.Valid(), r.prover.own.Load()
+// checkOwnCert validates this node's own certificate and publishes a new view if its validity has
+// changed. It returns the latest time for the next check (zero: no limit).
+func (r *Router) checkOwnCert() time.Time {
+	err, was := r.cfg.TLS.Valid(), r.verifier.ownCertErr.Load()
 	switch {
 	case err != nil && was == nil:
-		r.prover.own.Store(&err)
+		r.verifier.ownCertErr.Store(&err)
 		r.log.Error().Err(err).Msg("this node's certificate is good no more: it is not ready, and owns nothing, until there is a new one")
 		r.rebuild()
 	case err == nil && was != nil:
-		r.prover.own.Store(nil)
+		r.verifier.ownCertErr.Store(nil)
 		r.log.Info().Msg("this node's certificate is good again")
 		r.rebuild()
 	}

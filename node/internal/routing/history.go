@@ -13,14 +13,15 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// maxHistory is how many changes of the table a node remembers.
+// maxHistory is the number of table changes that a node keeps.
 const maxHistory = 16
 
-// noteLocked records how the tables of next differ from those of old. The caller holds viewMu.
-func (r *Router) noteLocked(next, old *View) {
+// recordChangesLocked records how the tables of next differ from those of old. The caller holds
+// viewMu.
+func (r *Router) recordChangesLocked(next, old *View) {
 	type tables struct{ old, now *router.Table }
 	mesh, of := tables{old.Table, next.Table}, make(map[tables][]string)
-	var pairs []tables // of the services, in the order of their names: a simulation repeats itself
+	var pairs []tables // ordered by service name, to keep simulations deterministic
 	names := r.Services()
 	for _, name := range names {
 		id := rpc.ServiceID(name)
@@ -44,7 +45,7 @@ func (r *Router) noteLocked(next, old *View) {
 	}
 }
 
-// countLocked counts a change of the table of the mesh itself.
+// countLocked adds a change of the cluster-wide table to the counters.
 func (r *Router) countLocked(c admin.TableChange) {
 	r.stats.Add(stats.TableChanges)
 	r.stats.AddN(stats.MovedPartitions, uint64(c.Moved))
@@ -52,19 +53,20 @@ func (r *Router) countLocked(c admin.TableChange) {
 	r.stats.AddN(stats.LostPartitions, uint64(c.Lost))
 }
 
-// recordLocked logs and remembers a change of a table, and returns it. Nil stands for an empty one.
+// recordLocked logs a change of one table, adds it to the history and returns it. A nil table
+// counts as empty.
 func (r *Router) recordLocked(next *View, old, table *router.Table, services []string) (c admin.TableChange) {
 	if !r.cfg.Hooks.Accounts() {
 		return c
 	}
-	none, _ := next.Table.With(nil) // a table without members can always be made
+	none, _ := next.Table.With(nil) // cannot fail for an empty table
 	old, table = cmp.Or(old, none), cmp.Or(table, none)
 	c = admin.TableChange{
 		At: time.Now(), Old: old.Fingerprint().String(), New: table.Fingerprint().String(), Owners: table.Len(), Services: services,
 	}
 	var gone []string
 	c.Joined, gone, c.Changed = compare(old, table)
-	c.Left, c.Crashed = r.departed.sort(next, gone)
+	c.Left, c.Crashed = r.departed.classify(next, gone)
 	moves, err := r.cfg.Hooks.Diff(old, table)
 	if err != nil {
 		r.log.Error().Err(err).Msg("tables cannot be compared")
@@ -89,13 +91,13 @@ func (r *Router) recordLocked(next *View, old, table *router.Table, services []s
 	event.Int("owners", c.Owners).Str("fingerprint", c.New).Strs("joined", c.Joined).Strs("left", c.Left).
 		Strs("crashed", c.Crashed).Int("moved", c.Moved).Int("gained", c.Gained).Int("lost", c.Lost).Msg("ownership changed")
 	r.history = append(r.history[max(len(r.history)-maxHistory+1, 0):], c)
-	if old.Len() > 0 { // else this node has only learned of its mesh, and nothing has moved
+	if old.Len() > 0 { // the first table moves no partitions
 		r.journal.add(admin.Event{Kind: admin.EventMoved, Change: &c})
 	}
 	return c
 }
 
-// compare returns the names of the members that differ.
+// compare returns the names of the members that were added to, removed from or changed in table.
 func compare(old, table *router.Table) (joined, gone, changed []string) {
 	for _, m := range table.Members() {
 		was, ok := old.Member(m.Name)
@@ -114,16 +116,16 @@ func compare(old, table *router.Table) (joined, gone, changed []string) {
 	return joined, gone, changed
 }
 
-// History returns the latest changes of the node's tables, the last one last. These are the tables
-// of the mesh itself, and of the services that this node serves. The slice is the caller's.
+// History returns a copy of the recent changes, oldest first, of the cluster-wide table and of the
+// tables of the services that this node serves.
 func (r *Router) History() []admin.TableChange {
 	r.viewMu.Lock()
 	defer r.viewMu.Unlock()
 	return append([]admin.TableChange(nil), r.history...)
 }
 
-// HistoryOf returns the changes of one service's table that the node has noted. It notes none of
-// services that it does not serve.
+// HistoryOf returns the recent changes of one service's table. The result is empty for a service
+// that this node does not serve.
 func (r *Router) HistoryOf(service uint64) (changes []admin.TableChange) {
 	names := append(r.Services(), MeshName)
 	at := slices.IndexFunc(names, func(name string) bool { return rpc.ServiceID(name) == service })
@@ -135,23 +137,23 @@ func (r *Router) HistoryOf(service uint64) (changes []admin.TableChange) {
 	})
 }
 
-// maxDepartures is how many departed members a node remembers.
+// maxDepartures is the number of departures that a node keeps.
 const maxDepartures = 64
 
-// departure records that a member's process is gone.
+// departure records that a member's process has left the cluster.
 type departure struct {
 	name    string
-	crashed bool // it had not announced that it leaves
+	crashed bool // it did not announce that it was draining
 }
 
-// departures remembers why members are gone, the latest last.
+// departures holds the most recent departures, oldest first.
 type departures struct {
 	mu   sync.Mutex
 	list []departure
 }
 
-// note remembers the members of old that are gone, or that another process has replaced.
-func (d *departures) note(old, next *membership.Snapshot) {
+// record adds a departure for each member of old that is missing from next or has restarted.
+func (d *departures) record(old, next *membership.Snapshot) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	DiffMembers(old.Members, next.Members, func(was, now *membership.Member) {
@@ -161,10 +163,10 @@ func (d *departures) note(old, next *membership.Snapshot) {
 	})
 }
 
-// sort divides the names that a table has lost into crashed members and others. The others are
-// leaving, have left, or are alive and own nothing for now. A joining member is a new process, so
-// its previous process counts.
-func (d *departures) sort(v *View, gone []string) (left, crashed []string) {
+// classify splits the members that were removed from a table into those that crashed and the rest,
+// which are draining, have left, or are alive but own no keys. A joining member has restarted, so
+// it is classified by the departure of its previous process.
+func (d *departures) classify(v *View, gone []string) (left, crashed []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, name := range gone {
@@ -189,10 +191,10 @@ func sameTable(a, b *router.Table) bool {
 	return a == b || a != nil && b != nil && a.Fingerprint() == b.Fingerprint()
 }
 
-// Compare returns the names of the members that differ between two tables. Of those that only old
-// has, crashed are the ones that exited without announcing it.
+// Compare returns the names of the members that differ between two tables. A member that is only in
+// old is in crashed if it exited without announcing it, and in left otherwise.
 func (r *Router) Compare(old, table *router.Table) (joined, left, crashed, changed []string) {
 	joined, gone, changed := compare(old, table)
-	left, crashed = r.departed.sort(r.View(), gone)
+	left, crashed = r.departed.classify(r.View(), gone)
 	return joined, left, crashed, changed
 }

@@ -14,19 +14,19 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// identify asks the process at addr for its identity, by a handshake. It returns refusals as errors
-// of package membership.
+// identify performs a handshake with the process at addr and returns its identity. Handshake
+// rejections are wrapped in the matching errors of package membership.
 func (r *Router) identify(ctx context.Context, addr netip.AddrPort) (membership.Identity, error) {
 	conn, err := r.Endpoint.Dial(ctx, addr.String(), "")
 	if err != nil {
-		return membership.Identity{}, asMembership(err)
+		return membership.Identity{}, membershipError(err)
 	}
 	defer conn.Close()
 	who := conn.Peer()
 	return membership.Identity{Name: who.Name, Boot: who.Boot}, nil
 }
 
-func asMembership(err error) error {
+func membershipError(err error) error {
 	for _, pair := range [][2]error{
 		{transport.ErrCluster, membership.ErrClusterMismatch},
 		{transport.ErrGossipKey, membership.ErrGossipKeyMismatch},
@@ -39,22 +39,22 @@ func asMembership(err error) error {
 	return err
 }
 
-// Reach asks a node to test whether it can reach the caller at the address that the caller
-// advertises. A joining node asks this before it is let in. Only nodes may call it, and only about
-// themselves or a member. The answer says no more than whether that node can be reached, and how.
+// Reach asks a node to test whether the caller is reachable at its advertised address. A joining
+// node calls it before it is admitted. Only nodes may call it, and only about themselves or a
+// member. The reply reveals only whether, and over which protocols, that node is reachable.
 var Reach = rpc.NewMethod[ReachRequest, ReachReply]("mesh.Reach", rpc.Idempotent(), rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
 
 type (
-	// ReachRequest says who the caller is and where it can be reached.
+	// ReachRequest identifies the caller and the address to test.
 	ReachRequest struct {
 		Node string `json:"node"` // name of the caller; Boot is its boot id
 		Boot uint64 `json:"boot"`
 		Addr string `json:"addr"` // "ip:port", for TCP and UDP; empty: only report Yours
-		// Yours is the address that the asked node advertises, if the caller could not reach it
-		// there, else empty.
+		// Yours is the callee's advertised address if the caller could not reach it there, and
+		// empty otherwise.
 		Yours string `json:"yours,omitempty"`
-		// WaitMillis is for how long, in ms, the asked node should own nothing, because the caller
-		// has seen it come and go repeatedly.
+		// WaitMillis is the hold-down for the callee, in ms: how long it should own no keys because
+		// the caller has seen it flap.
 		WaitMillis uint64 `json:"wait_ms,omitempty"`
 		// Probe limits the test to one TCP connection, and may name a member to test instead of the
 		// caller. See membership.ReachRequest.
@@ -66,8 +66,8 @@ type (
 	// ReachReply is the result of the test.
 	ReachReply struct {
 		Reached membership.Reachability `json:"reached"`
-		// WaitMillis is for how long, in ms, the caller should own nothing, because the asked node
-		// has seen it come and go repeatedly.
+		// WaitMillis is the hold-down for the caller, in ms: how long it should own no keys because
+		// the callee has seen it flap.
 		WaitMillis uint64 `json:"wait_ms,omitempty"`
 	}
 )
@@ -85,7 +85,7 @@ func (r *Router) AnswerReach(ctx context.Context, req *ReachRequest) (*ReachRepl
 	if req.Routed {
 		return &ReachReply{}, r.awaitRoute(ctx, req.Node, req.Boot)
 	}
-	ask := membership.ReachRequest{Name: req.Node, Boot: req.Boot, Wait: waitOf(req.WaitMillis), Probe: req.Probe}
+	ask := membership.ReachRequest{Name: req.Node, Boot: req.Boot, Wait: holdDownOf(req.WaitMillis), Probe: req.Probe}
 	for _, text := range []struct {
 		from string
 		to   *netip.AddrPort
@@ -106,16 +106,16 @@ func (r *Router) AnswerReach(ctx context.Context, req *ReachRequest) (*ReachRepl
 	return &ReachReply{Reached: reply.Reached, WaitMillis: uint64(reply.Wait.Milliseconds())}, nil
 }
 
-// waitOf converts a wait received from outside. It caps values that would overflow.
-func waitOf(millis uint64) time.Duration {
+// holdDownOf converts a hold-down received from a peer. It is capped at 24 hours to avoid overflow.
+func holdDownOf(millis uint64) time.Duration {
 	return time.Duration(min(millis, uint64(24*time.Hour/time.Millisecond))) * time.Millisecond
 }
 
-// askReach sends Reach to the node at addr. Membership calls it before this node joins by that one.
+// askReach calls Reach on the node at addr. Membership calls it before joining through that node.
 func (r *Router) askReach(ctx context.Context, addr netip.AddrPort, ask membership.ReachRequest) (membership.ReachReply, error) {
 	conn, err := r.Endpoint.Dial(ctx, addr.String(), ask.To)
 	if err != nil {
-		return membership.ReachReply{}, asMembership(err)
+		return membership.ReachReply{}, membershipError(err)
 	}
 	defer conn.Close()
 	req := ReachRequest{Node: ask.Name, Boot: ask.Boot, WaitMillis: uint64(ask.Wait.Milliseconds()), Probe: ask.Probe}
@@ -157,5 +157,5 @@ func (r *Router) callReach(ctx context.Context, conn *mesh.Conn, req *ReachReque
 		return membership.ReachReply{}, err
 	}
 	got := decoded.(*ReachReply)
-	return membership.ReachReply{Reached: got.Reached, Wait: waitOf(got.WaitMillis)}, nil
+	return membership.ReachReply{Reached: got.Reached, Wait: holdDownOf(got.WaitMillis)}, nil
 }

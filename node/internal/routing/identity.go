@@ -17,38 +17,38 @@ func DirectRole(verified bool, certificateRole string) rpc.Role {
 	return role.Effective()
 }
 
-// MemberWait is how long a call waits for this node to learn that the sender is a member.
+// MemberWait is how long an incoming call waits for its sender to appear as a member in the view.
 const MemberWait = 2 * time.Second
 
-// IdentityOf returns the identity of a peer by this view. A name alone does not make a member.
-// Somebody outside the cluster can hold a certificate of the CA, or claim any name where there are
-// no certificates.
+// IdentityOf returns the caller identity of a connected peer according to v. A matching name is not
+// enough to count as a member: a non-member can hold a certificate from the same CA or, without
+// TLS, claim any name.
 func (v *View) IdentityOf(p mesh.Identity) rpc.Identity {
 	who := rpc.Identity{Name: p.Subject, Verified: p.Verified, Role: DirectRole(p.Verified, p.Role)}
-	if known := v.lifeOf(p); known != nil {
-		who.Member = known.proof == proven
-		who.Verified = who.Verified && known.proof != lapsed
+	if known := v.peerByIdentity(p); known != nil {
+		who.Member = known.identity == identityVerified
+		who.Verified = who.Verified && known.identity != identityExpired
 		if who.Member {
 			who.Role = rpc.RoleAdmin
-		} else if known.proof == lapsed { // its connections outlive its certificate
+		} else if known.identity == identityExpired { // its connections outlive its certificate
 			who.Role = rpc.RoleCall
 		}
 	}
 	return who
 }
 
-// lifeOf returns the member that a peer says it is, if it is that process; else nil.
-func (v *View) lifeOf(p mesh.Identity) *Peer {
+// peerByIdentity returns the member with the name and boot id of p, or nil.
+func (v *View) peerByIdentity(p mesh.Identity) *Peer {
 	if known := v.Peers[p.Name]; known != nil && known.boot == p.Boot {
 		return known
 	}
 	return nil
 }
 
-// Vouches reports whether a connection stays though the certificate that it was opened with has
-// expired. Those of members do: by a newer one the member is proven as before, and without any it
-// still hands over what it had, though nobody takes it for verified.
+// Vouches reports whether a connection from p may stay open after its certificate has expired. Only
+// a member's may: either a newer certificate has verified the member, or it counts as unverified
+// but must still hand off its partitions.
 func (r *Router) Vouches(p mesh.Identity) bool {
-	known := r.view.Load().lifeOf(p)
-	return known != nil && (known.proof == proven || known.proof == lapsed)
+	known := r.view.Load().peerByIdentity(p)
+	return known != nil && (known.identity == identityVerified || known.identity == identityExpired)
 }

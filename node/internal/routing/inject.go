@@ -4,22 +4,23 @@ import (
 	"github.com/meshnode/meshnode/router"
 )
 
-// The methods in this file let tests give a node a view that gossip would not. The next membership
+// The Inject methods let tests install a view that gossip would not produce. The next membership
 // change replaces it.
 
-// InjectTable makes table that of all services.
+// InjectTable installs table for all services.
 func (r *Router) InjectTable(table *router.Table) {
 	r.inject(func(v *View) { v.placements = placements{Placement: &Placement{Table: table, Set: v.Set}} })
 }
 
-// InjectPeer makes the process the only peer, without a connection. A boot id of 0 leaves no peer.
+// InjectPeer replaces all peers with a single one that has no connection. If boot is 0, it removes
+// all peers.
 func (r *Router) InjectPeer(name string, boot uint64, verified bool) {
 	r.inject(func(v *View) {
 		if v.Peers = map[string]*Peer{}; boot == 0 {
 			return
 		}
 		if v.Peers[name] = (&Peer{boot: boot}); verified {
-			v.Peers[name].proof = proven
+			v.Peers[name].identity = identityVerified
 		}
 	})
 }

@@ -14,7 +14,7 @@ import (
 func (r *Router) Join(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(r.ctx, cancel)() // Stop ends it too
+	defer context.AfterFunc(r.ctx, cancel)() // also cancel when the node stops
 	for {
 		if err := r.joinOnce(ctx); err != nil {
 			return err
@@ -23,7 +23,7 @@ func (r *Router) Join(ctx context.Context) error {
 			break
 		}
 	}
-	r.onDamped() // in case damping was announced meanwhile
+	r.onDamped() // in case a hold-down began during the join
 	v := r.view.Load()
 	r.log.Info().Int("members", len(v.Members.Members)).
 		Stringer("fingerprint", v.Table.Fingerprint()).Msg("ready")
@@ -40,20 +40,21 @@ func (r *Router) joinOnce(ctx context.Context) error {
 	if err := r.WaitView(ctx, enough); err != nil {
 		return fmt.Errorf("node %s: %s: %w", r.cfg.Name, r.WhyNotReady(r.view.Load()), err)
 	}
-	// A node that announces that it serves gets calls, so it must know the other nodes that serve.
-	if err := r.waitProofs(ctx, cluster); err != nil {
+	// A node receives calls as soon as it announces that it serves, so it must have verified the
+	// other serving members by then.
+	if err := r.waitVerified(ctx, cluster); err != nil {
 		return fmt.Errorf("node %s: %s: %w", r.cfg.Name, r.WhyNotReady(r.view.Load()), err)
 	}
-	if err := r.waitDamped(ctx, cluster); err != nil {
+	if err := r.waitHoldDown(ctx, cluster); err != nil {
 		return fmt.Errorf("node %s: %s: %w", r.cfg.Name, r.WhyNotReady(r.view.Load()), err)
 	}
 	if err := r.announce(cluster); err != nil {
 		return err
 	}
-	// The members seen first may not serve yet. A table without the others would give their keys to
-	// the few.
+	// Some members may not be serving yet. A table without them would assign their keys to the few
+	// that are.
 	complete := func(v *View) bool {
-		return r.placed(v) && (v.pending() == "" || r.prover.late.Load()) || !cluster.Joined()
+		return r.hasExpectedOwners(v) && (v.pending() == "" || r.verifier.timedOut.Load()) || !cluster.Joined()
 	}
 	if err := r.WaitView(ctx, complete); err != nil {
 		return fmt.Errorf("node %s: %s: %w", r.cfg.Name, r.WhyNotReady(r.view.Load()), err)
@@ -61,8 +62,8 @@ func (r *Router) joinOnce(ctx context.Context) error {
 	return nil
 }
 
-// setReady publishes a view that is ready. It returns false if the node has lost its cluster
-// meanwhile. See joinAgain.
+// setReady publishes a view in which this node has joined. It returns false if the node has to join
+// again instead; see rejoin.
 func (r *Router) setReady() bool {
 	r.viewMu.Lock()
 	defer r.viewMu.Unlock()
@@ -76,12 +77,12 @@ func (r *Router) setReady() bool {
 	return true
 }
 
-// joinAgain returns this node to its state before it joined. It is called when this node has
-// founded a cluster, and members of the cluster that it belongs to turn up. The node owns nothing
-// until it has joined them.
-func (r *Router) joinAgain() {
+// rejoin resets this node to the joining state. Membership calls it when this node has bootstrapped
+// a cluster of its own and then discovers the cluster that it belongs to. The node owns no keys
+// until it has joined that cluster.
+func (r *Router) rejoin() {
 	cluster := r.cluster.Load()
-	if r.disown() {
+	if r.resetView() {
 		r.tasks.Go(func() {
 			if err := r.Join(r.ctx); err != nil && r.ctx.Err() == nil && !r.Stopping() {
 				r.cfg.OnFailure(err)
@@ -98,9 +99,9 @@ func (r *Router) joinAgain() {
 	}
 }
 
-// disown publishes a view in which this node owns nothing and is not ready. It returns false if
-// nothing changed because the node has yet to join.
-func (r *Router) disown() bool {
+// resetView publishes a view in which this node owns no keys and is not ready. It returns false,
+// and publishes nothing, if the node has not joined yet.
+func (r *Router) resetView() bool {
 	table, err := router.New(nil, r.cfg.Table)
 	if err != nil { // New has checked the parameters
 		r.log.Error().Err(err).Msg("no empty table can be made")
@@ -115,12 +116,12 @@ func (r *Router) disown() bool {
 	next := *old
 	next.placements = placements{Placement: &Placement{Table: table, Set: r.setOf(&next, nil)}}
 	next.Ready, next.Joined, next.Changed = false, false, make(chan struct{})
-	r.noteLocked(&next, old)
+	r.recordChangesLocked(&next, old)
 	r.publishLocked(old, &next)
 	return true
 }
 
-// routedDialProbes is the dial timeout of awaitRouted, in multiples of Limits.ProbeTimeout. It
+// routedDialProbes is the dial timeout of AwaitRouted, in multiples of Config.ProbeTimeout. It
 // allows for a TLS handshake on a busy machine.
 const routedDialProbes = 10
 
@@ -149,14 +150,14 @@ func (r *Router) AwaitRouted(ctx context.Context) {
 	all.Wait()
 }
 
-// awaitRoute is the receiving side of awaitRouted. It waits until the view shows that the process
-// has joined and, with TLS, has the result of its identity check.
+// awaitRoute is the server side of AwaitRouted. It waits until the view shows that the caller has
+// joined and that its identity verification is no longer pending.
 func (r *Router) awaitRoute(ctx context.Context, name string, boot uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, MemberWait)
 	defer cancel()
 	if r.WaitView(ctx, func(v *View) bool {
 		p := v.Peers[name]
-		return p != nil && p.boot == boot && p.state != membership.StateJoining && p.proof != unproven
+		return p != nil && p.boot == boot && p.state != membership.StateJoining && p.identity != identityPending
 	}) != nil {
 		return rpc.Errorf(rpc.Unavailable, "node %s does not route to %s yet", r.cfg.Name, name)
 	}

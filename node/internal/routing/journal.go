@@ -10,43 +10,44 @@ import (
 )
 
 const (
-	// maxEvents is how many events a node remembers.
+	// maxEvents is the capacity of the journal.
 	maxEvents = 256
-	// coalesceSpan is for how long the takeovers or merges for one member are one event.
+	// coalesceSpan is the window in which takeovers or merges for one member share one event.
 	coalesceSpan = time.Second
-	// coalesceDepth is how many of the latest events are searched for that one. It bounds what a
-	// takeover costs while several owners are gone.
+	// coalesceDepth is how many recent events are searched for one to coalesce with. It bounds the
+	// cost of recording a takeover while several owners are down.
 	coalesceDepth = 8
 )
 
-// journal remembers the latest events of a node, so that somebody who looks later can see them.
+// journal is a bounded log of a node's recent events, for the admin API.
 //
-// Invariant: list is sorted by Seq and has at most maxEvents.
+// Invariant: list is sorted by Seq and has at most maxEvents entries.
 type journal struct {
-	mu      sync.Mutex
-	ids, at uint64 // the latest ID and Seq
-	list    []admin.Event
+	mu              sync.Mutex
+	lastID, lastSeq uint64
+	list            []admin.Event
 }
 
-// add remembers an event.
+// add assigns e an ID and a timestamp, and appends it.
 func (j *journal) add(e admin.Event) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.ids++
-	e.ID, e.At = j.ids, time.Now()
+	j.lastID++
+	e.ID, e.At = j.lastID, time.Now()
 	j.appendLocked(e)
 }
 
 func (j *journal) appendLocked(e admin.Event) {
-	j.at++
-	e.Seq = j.at
+	j.lastSeq++
+	e.Seq = j.lastSeq
 	j.list = append(j.list[max(len(j.list)-maxEvents+1, 0):], e)
 }
 
 // RecordTakeover counts a call that the node has served in place of owner.
 func (r *Router) RecordTakeover(owner string) { r.journal.count(admin.EventTakeover, owner, 0) }
 
-// RecordMerge counts a merged partition. It reports whether that has started a new event.
+// RecordMerge counts a merged partition. It returns false if the merge was coalesced into a recent
+// event.
 func (r *Router) RecordMerge(from string, conflicts int) bool {
 	return r.journal.count(admin.EventMerged, from, conflicts)
 }
@@ -54,7 +55,8 @@ func (r *Router) RecordMerge(from string, conflicts int) bool {
 // Events returns the events whose Seq is greater than after.
 func (r *Router) Events(after uint64) []admin.Event { return r.journal.since(after) }
 
-// count adds to a recent event of the same kind and member. Otherwise it adds one and returns true.
+// count increments a recent event of the same kind and member. If there is none, it appends a new
+// event and returns true.
 func (j *journal) count(kind, member string, conflicts int) bool {
 	now := time.Now()
 	j.mu.Lock()
@@ -67,13 +69,14 @@ func (j *journal) count(kind, member string, conflicts int) bool {
 			return false
 		}
 	}
-	j.ids++
-	j.appendLocked(admin.Event{ID: j.ids, At: now, Kind: kind, Member: member, Count: 1, Conflicts: conflicts})
+	j.lastID++
+	j.appendLocked(admin.Event{ID: j.lastID, At: now, Kind: kind, Member: member, Count: 1, Conflicts: conflicts})
 	return true
 }
 
-// members remembers which processes are gone or back. Both lists are sorted by name.
-func (j *journal) members(old, next []membership.Member) {
+// recordMembers adds an event for each member that has left, crashed, or returned after being
+// declared dead. Both lists are sorted by name.
+func (j *journal) recordMembers(old, next []membership.Member) {
 	DiffMembers(old, next, func(was, now *membership.Member) {
 		switch {
 		case was != nil && (now == nil || now.Boot != was.Boot):
@@ -88,7 +91,7 @@ func (j *journal) members(old, next []membership.Member) {
 	})
 }
 
-// hasCrashed reports whether a process was found dead, and has not returned.
+// hasCrashed reports whether the process with this boot id was declared dead and has not returned.
 func (j *journal) hasCrashed(boot string) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -100,7 +103,7 @@ func (j *journal) hasCrashed(boot string) bool {
 	return false
 }
 
-// since returns the events behind a Seq. The slice is the caller's.
+// since returns a copy of the events whose Seq is greater than seq.
 func (j *journal) since(seq uint64) []admin.Event {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -113,9 +116,9 @@ func (j *journal) since(seq uint64) []admin.Event {
 	return slices.Clone(j.list[at:])
 }
 
-// onSuspect remembers that a member did not answer a probe of gossip.
+// onSuspect records that a member failed a gossip probe.
 func (r *Router) onSuspect(name string) {
-	if p := r.view.Load().Peers[name]; p != nil { // else it is known to be gone
+	if p := r.view.Load().Peers[name]; p != nil { // otherwise it has already been removed
 		r.journal.add(admin.Event{Kind: admin.EventSuspected, Member: name, Boot: FormatBoot(p.boot)})
 	}
 }

@@ -15,10 +15,10 @@ func TestJournal(t *testing.T) {
 		a, b := membership.Member{Name: "a", Boot: 1}, membership.Member{Name: "b", Boot: 2}
 		leaving, again := b, b
 		leaving.State, again.Boot = membership.StateDraining, 3
-		j.members([]membership.Member{a, b}, []membership.Member{b})
-		j.members([]membership.Member{b}, []membership.Member{a, b})       // the same process
-		j.members([]membership.Member{a, leaving}, []membership.Member{a}) // it said so
-		j.members([]membership.Member{a}, []membership.Member{a, again})   // another process
+		j.recordMembers([]membership.Member{a, b}, []membership.Member{b})
+		j.recordMembers([]membership.Member{b}, []membership.Member{a, b})       // the same process
+		j.recordMembers([]membership.Member{a, leaving}, []membership.Member{a}) // it said so
+		j.recordMembers([]membership.Member{a}, []membership.Member{a, again})   // another process
 		j.count(admin.EventTakeover, "a", 0)
 		j.count(admin.EventTakeover, "b", 0)
 		j.count(admin.EventTakeover, "a", 0)
@@ -38,8 +38,8 @@ func TestJournal(t *testing.T) {
 				t.Errorf("event %d: %+v; want %+v", i, e, w)
 			}
 		}
-		if news := j.since(known[len(known)-1].Seq); len(news) != 1 || news[0].ID != got[5].ID {
-			t.Errorf("news: %+v", news)
+		if changed := j.since(known[len(known)-1].Seq); len(changed) != 1 || changed[0].ID != got[5].ID {
+			t.Errorf("news: %+v", changed)
 		}
 		for range 2 * maxEvents {
 			j.add(admin.Event{Kind: admin.EventSuspected})

@@ -17,49 +17,48 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// HasExited reports whether a process is known to have ended: the cluster has lost it, another
-// process has its name, or its machine refuses connections in its place. A process that gives no
-// answer is not known to have.
+// HasExited reports whether a process is known to have exited: it is no longer a member, another
+// process has its name, or its host refuses connections. A process that times out or is unreachable
+// may still be running, so the result is false.
 func (r *Router) HasExited(ctx context.Context, name string, boot uint64) bool {
 	now := r.view.Load().Peers[name]
-	if now == nil || now.boot > boot { // boot ids grow with the time of the start
+	if now == nil || now.boot > boot { // boot ids increase with the start time
 		return true
 	}
-	ctx, cancel := context.WithTimeout(ctx, max(r.cfg.ProbeTimeout, aliveFor))
+	ctx, cancel := context.WithTimeout(ctx, max(r.cfg.ProbeTimeout, aliveTTL))
 	defer cancel()
 	conn, err := now.Probe(ctx)
 	switch {
 	case err == nil:
-		return conn.Peer().Boot != boot // gossip may not know it yet
-	case ctx.Err() != nil, rpcwire.IsTimeout(err), refusedByTheLiving(err):
+		return conn.Peer().Boot != boot // gossip may not have seen the restart yet
+	case ctx.Err() != nil, rpcwire.IsTimeout(err), rejectedByLivePeer(err):
 		return false
 	}
 	return !errors.Is(err, syscall.EHOSTUNREACH) && !errors.Is(err, syscall.ENETUNREACH)
 }
 
-// link is what this node has experienced with one other process. It outlives views: a process keeps
-// its link as long as it is a member.
+// link holds the probe results, bypass state and call statistics of one peer process. All views
+// share it for as long as that process is a member.
 type link struct {
-	// avoid is the time until which keyed calls go past the process. gone is the same for a process
-	// that another owner has confirmed gone, rather than one that only this node cannot reach. Both
-	// count from the node's start.
-	avoid, gone atomic.Int64
+	// Keyed calls bypass the peer until bypassUntil. downUntil is set as well if a fallback owner
+	// also failed to reach the peer. Both are durations since Router.Started.
+	bypassUntil, downUntil atomic.Int64
 
 	relayLog, takeoverLog logLimit
 
-	spare *mesh.Peer // a second connection, dialed only for handoffs that the first did not carry
+	spare *mesh.Peer // second connection, dialed only for handoffs that failed on the first
 
-	attempts stats.ByCode  // how attempts at calls ended
+	attempts stats.ByCode  // call attempts by status code
 	health   *outlier.Peer // outlier statistics of calls to the process
 
-	mu      sync.Mutex
-	asking  chan struct{} // closed when the probe in flight has its answer; nil: there is none
-	alive   bool          // the last answer
-	askedAt time.Duration // when it came, since the node's start; 0: never
+	mu       sync.Mutex
+	probing  chan struct{} // closed when the in-flight probe completes; nil if there is none
+	alive    bool          // result of the last probe
+	probedAt time.Duration // when it completed, since Router.Started; 0: never
 }
 
-// logLimit allows a log line once per minute. It holds the earliest time of the next line, counted
-// from the node's start.
+// logLimit allows one log line per minute. next is the earliest time of the next line, as a
+// duration since Router.Started.
 type logLimit struct{ next atomic.Int64 }
 
 func (l *logLimit) allow(now time.Duration) bool {
@@ -68,40 +67,42 @@ func (l *logLimit) allow(now time.Duration) bool {
 }
 
 const (
-	// aliveFor is how long a positive probe counts: long enough that a burst of calls probes once.
-	aliveFor = 20 * time.Millisecond
-	// goneFor is how long a failed probe counts. A process that comes back is skipped for as long.
-	goneFor = 250 * time.Millisecond
-	// avoidGone is how long calls go past an owner that another one confirmed gone. Each call that
-	// is served by a takeover begins this time anew.
-	avoidGone = time.Second
-	// avoidCutOff is the same for an owner that is alive and that only this node cannot reach.
-	avoidCutOff = 250 * time.Millisecond
+	// aliveTTL is how long a successful probe is cached, so that a burst of calls probes once.
+	aliveTTL = 20 * time.Millisecond
+	// deadTTL is how long a failed probe is cached, even if the peer recovers meanwhile.
+	deadTTL = 250 * time.Millisecond
+	// bypassDown is how long calls bypass an owner that a fallback owner confirmed down. Each call
+	// that is served by a takeover restarts the period.
+	bypassDown = time.Second
+	// bypassUnreachable is how long calls bypass a live owner that only this node cannot reach.
+	bypassUnreachable = 250 * time.Millisecond
 )
 
-// confirmGone makes calls go past a process that another owner has found gone as well.
-func (l *link) confirmGone(now time.Duration) {
-	l.avoid.Store(int64(now + avoidGone))
-	l.gone.Store(int64(now + avoidGone))
+// markDown makes calls bypass a peer that a fallback owner also failed to reach.
+func (l *link) markDown(now time.Duration) {
+	l.bypassUntil.Store(int64(now + bypassDown))
+	l.downUntil.Store(int64(now + bypassDown))
 }
 
-// cutOff makes calls go past a process that is alive and that only this node cannot reach.
-func (l *link) cutOff(now time.Duration) { l.avoid.Store(int64(now + avoidCutOff)) }
-
-// isBack ends both.
-func (l *link) isBack() {
-	l.avoid.Store(0)
-	l.gone.Store(0)
+// markUnreachable makes calls bypass a live peer that only this node cannot reach.
+func (l *link) markUnreachable(now time.Duration) {
+	l.bypassUntil.Store(int64(now + bypassUnreachable))
 }
 
-// confirmed reports whether another owner has recently found the process gone.
-func (l *link) confirmed(now time.Duration) bool { return l.gone.Load() > int64(now) }
+// markUp undoes markDown and markUnreachable.
+func (l *link) markUp() {
+	l.bypassUntil.Store(0)
+	l.downUntil.Store(0)
+}
 
-// passed reports whether calls go past the process now.
-func (l *link) passed(now time.Duration) bool { return l.avoid.Load() > int64(now) }
+// confirmedDown reports whether a fallback owner has recently failed to reach the peer too.
+func (l *link) confirmedDown(now time.Duration) bool { return l.downUntil.Load() > int64(now) }
 
-// ejected logs that a peer gets no calls to any node for a while.
-func (r *Router) ejected(of *outlier.Peer, wait time.Duration) {
+// bypassed reports whether keyed calls currently bypass the peer.
+func (l *link) bypassed(now time.Duration) bool { return l.bypassUntil.Load() > int64(now) }
+
+// onEject counts and logs the ejection of an outlier from calls to rpc.Any.
+func (r *Router) onEject(of *outlier.Peer, wait time.Duration) {
 	r.stats.Add(stats.Ejections)
 	for name, p := range r.view.Load().Peers {
 		if p.link.health == of {
@@ -111,20 +112,20 @@ func (r *Router) ejected(of *outlier.Peer, wait time.Duration) {
 	}
 }
 
-// freshLocked reports whether the last answer still counts. The caller holds mu.
+// freshLocked reports whether the cached probe result is still valid. The caller holds mu.
 func (l *link) freshLocked(now time.Duration) bool {
-	if l.askedAt == 0 {
+	if l.probedAt == 0 {
 		return false
 	}
 	if l.alive {
-		return now-l.askedAt < aliveFor
+		return now-l.probedAt < aliveTTL
 	}
-	return now-l.askedAt < goneFor
+	return now-l.probedAt < deadTTL
 }
 
-// Probe probes the process of p and reports whether it answers this node within
-// Limits.ProbeTimeout. Concurrent callers share one probe. The error means that ctx or the node
-// ended before the result was known.
+// Probe reports whether p responds within Config.ProbeTimeout. Results are cached briefly, and
+// concurrent callers share one probe. It fails if ctx is done or the node stops before the result
+// is known.
 func (r *Router) Probe(ctx context.Context, p *Peer) (alive bool, err error) {
 	l := p.link
 	for {
@@ -133,11 +134,11 @@ func (r *Router) Probe(ctx context.Context, p *Peer) (alive bool, err error) {
 			defer l.mu.Unlock()
 			return l.alive, nil
 		}
-		if l.asking == nil && !r.askLocked(p) {
+		if l.probing == nil && !r.startProbeLocked(p) {
 			l.mu.Unlock()
 			return false, context.Canceled
 		}
-		wait := l.asking
+		wait := l.probing
 		l.mu.Unlock()
 		select {
 		case <-wait:
@@ -147,41 +148,41 @@ func (r *Router) Probe(ctx context.Context, p *Peer) (alive bool, err error) {
 	}
 }
 
-// askLocked starts a probe of the process of p on its own goroutine. The caller may have less time
-// left than the probe takes, and others wait for the same answer. It returns false once the node
-// stops. The caller holds the link's mu.
-func (r *Router) askLocked(p *Peer) bool {
+// startProbeLocked probes p on a new goroutine, because the result is shared and the caller's
+// deadline may expire first. It returns false if the node is shutting down. The caller holds
+// p.link.mu.
+func (r *Router) startProbeLocked(p *Peer) bool {
 	if !r.probes.Enter() {
 		return false
 	}
-	asking := make(chan struct{})
-	p.link.asking = asking
+	probing := make(chan struct{})
+	p.link.probing = probing
 	go func() {
 		defer r.probes.Leave()
-		alive := r.askForLife(p)
+		alive := r.ping(p)
 		l := p.link
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.alive, l.askedAt, l.asking = alive, r.Now(), nil
-		close(asking)
+		l.alive, l.probedAt, l.probing = alive, r.Now(), nil
+		close(probing)
 	}()
 	return true
 }
 
-// askForLife probes the process. A connection that has just broken is no answer, so the second try
-// dials.
-func (r *Router) askForLife(p *Peer) bool {
+// ping sends admin.Ping to p and reports whether p is alive. A broken connection does not show that
+// p is down, so ping retries once on a new one.
+func (r *Router) ping(p *Peer) bool {
 	ctx, cancel := context.WithTimeout(r.ctx, r.cfg.ProbeTimeout)
 	defer cancel()
 	due, _ := ctx.Deadline()
 	for range 2 {
 		conn, err := p.Probe(ctx)
 		if err != nil {
-			return refusedByTheLiving(err)
+			return rejectedByLivePeer(err)
 		}
 		r.NoteConn(p, conn)
 		if conn.Peer().Boot != p.boot {
-			return false // another process has taken its place
+			return false // the peer has restarted
 		}
 		heard := conn.LastActivity()
 		reply, err := conn.Call(ctx, &mesh.Request{
@@ -193,18 +194,18 @@ func (r *Router) askForLife(p *Peer) bool {
 			return true
 		}
 		if ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) {
-			conn.MarkUnresponsive(heard) // perhaps only the connection is dead: the next probe dials
+			conn.MarkUnresponsive(heard) // only the connection may be dead: the next probe redials
 			return false
 		}
-		if refusedByTheLiving(err) {
+		if rejectedByLivePeer(err) {
 			return true
 		}
 	}
 	return false
 }
 
-// NoteConn tells membership of a process that has answered in a member's place and that gossip does not
-// know yet. A process that came back under that name may have found nobody. conn may be nil.
+// NoteConn reports p's address to membership as a join candidate if conn leads to a process with a
+// different boot id. A restarted member may have failed to find the cluster. conn may be nil.
 func (r *Router) NoteConn(p *Peer, conn *mesh.Conn) {
 	if conn == nil || conn.Peer().Boot == p.boot || r.cfg.External {
 		return
@@ -214,48 +215,48 @@ func (r *Router) NoteConn(p *Peer, conn *mesh.Conn) {
 	}
 }
 
-// refusedByTheLiving reports whether err comes from a process that is alive but has no room, or is
-// about to leave.
-func refusedByTheLiving(err error) bool {
-	var call *mesh.CallError // any other error means that this node's own time was up
+// rejectedByLivePeer reports whether err comes from a peer that is alive but overloaded or shutting
+// down.
+func rejectedByLivePeer(err error) bool {
+	var call *mesh.CallError // any other error is a local timeout or cancellation
 	return errors.As(err, &call) && rpcwire.LossOf(err) == rpcwire.NotLost && !errors.Is(err, mesh.ErrClosed)
 }
 
 // emptyRequest returns the encoding of a request without fields.
 func emptyRequest() []byte { return []byte{0x80} }
 
-// MarkDown records that this node and another one have found members gone. Calls go past them,
-// and gossip learns of it at once.
+// MarkDown records that neither this node nor a fallback owner could reach the named members. Calls
+// bypass them, and gossip is told to suspect them immediately.
 func (r *Router) MarkDown(v *View, names []string) {
 	now := r.Now()
 	for _, name := range names {
 		if p := v.Peers[name]; p != nil {
-			if !p.link.confirmed(now) && p.link.takeoverLog.allow(now) {
+			if !p.link.confirmedDown(now) && p.link.takeoverLog.allow(now) {
 				r.repeats.Warn().Str("member", name).Msg("a member answers neither this node nor another: the next owners take over its keys")
 			}
-			p.link.confirmGone(now)
+			p.link.markDown(now)
 			r.suspect(p)
 		}
 	}
 }
 
-// MarkUnreachable records that a next owner has reached an owner that this node could not reach, or that an
-// owner taken for gone is back.
+// MarkUnreachable records that a fallback owner has reached an owner that this node did not. If the
+// owner was marked down, the mark is cleared. Otherwise calls bypass it briefly, to be relayed.
 func (r *Router) MarkUnreachable(v *View, owner string) {
 	p := v.Peers[owner]
 	switch now := r.Now(); {
 	case p == nil:
-	case p.link.confirmed(now):
-		p.link.isBack()
-	case !p.link.passed(now): // else this call did not even try the owner
+	case p.link.confirmedDown(now):
+		p.link.markUp()
+	case !p.link.bypassed(now): // a call that bypassed the owner must not extend the bypass
 		if p.link.relayLog.allow(now) {
 			r.repeats.Warn().Str("member", owner).Msg("a member cannot be reached from here, and another one reaches it: that one passes calls on")
 		}
-		p.link.cutOff(now)
+		p.link.markUnreachable(now)
 	}
 }
 
-// suspect tells gossip that the process of p does not answer.
+// suspect tells gossip to suspect p.
 func (r *Router) suspect(p *Peer) {
 	if cluster := r.cluster.Load(); cluster != nil {
 		r.stats.Add(stats.Suspicions)
@@ -264,14 +265,16 @@ func (r *Router) suspect(p *Peer) {
 	}
 }
 
-// Bypasses reports whether keyed calls currently skip p. Usually it does not read the clock.
-func (r *Router) Bypasses(p *Peer) bool { return p.link.avoid.Load() != 0 && p.link.passed(r.Now()) }
+// Bypasses reports whether keyed calls currently bypass p. The fast path does not read the clock.
+func (r *Router) Bypasses(p *Peer) bool {
+	return p.link.bypassUntil.Load() != 0 && p.link.bypassed(r.Now())
+}
 
 // ConfirmedDown reports whether another member has recently failed to reach p too.
-func (p *Peer) ConfirmedDown(now time.Duration) bool { return p.link.confirmed(now) }
+func (p *Peer) ConfirmedDown(now time.Duration) bool { return p.link.confirmedDown(now) }
 
-// MarkUp records that p has answered, so that calls stop skipping it.
-func (p *Peer) MarkUp() { p.link.isBack() }
+// MarkUp records that p has responded, so that calls stop bypassing it.
+func (p *Peer) MarkUp() { p.link.markUp() }
 
 // Ejected reports whether p gets no calls to rpc.Any because it is an outlier.
 func (p *Peer) Ejected(now time.Duration) bool { return p.link.health.Ejected(now) }
@@ -279,9 +282,9 @@ func (p *Peer) Ejected(now time.Duration) bool { return p.link.health.Ejected(no
 // Spare returns a second connection to p, which is dialed on first use.
 func (p *Peer) Spare() *mesh.Peer { return p.link.spare }
 
-// RecordAttempt counts an attempt at p, and feeds the outlier detection.
+// RecordAttempt counts a call attempt to p and reports it to the outlier detector.
 func (r *Router) RecordAttempt(p *Peer, code rpc.Code, failed bool, now, took time.Duration) {
-	const samples = 8 // successes are sampled, by low digits of the clock
+	const samples = 8 // record 1 in 8 successes, chosen by low bits of the clock
 	p.link.attempts.Add(code)
 	if health := p.link.health; failed || health.Failing() {
 		r.health.Record(health, now, !failed, took)

@@ -36,7 +36,7 @@ func TestLosses(t *testing.T) {
 		if got := rpcwire.LossOf(c.err); got != c.loss {
 			t.Errorf("%v is loss %d, want %d", c.err, got, c.loss)
 		}
-		if got := refusedByTheLiving(c.err); got != c.alive {
+		if got := rejectedByLivePeer(c.err); got != c.alive {
 			t.Errorf("%v is said by the living: %v", c.err, got)
 		}
 	}

@@ -4,7 +4,7 @@ import (
 	"github.com/meshnode/meshnode/internal/metrics"
 )
 
-// CollectGossip adds what the membership counts.
+// CollectGossip writes the gossip metrics to s.
 func (r *Router) CollectGossip(s *metrics.Sink) {
 	cluster := r.cluster.Load()
 	if cluster == nil {
@@ -24,7 +24,7 @@ func (r *Router) CollectGossip(s *metrics.Sink) {
 	s.Gauge(float64(stats.Blocked))
 }
 
-// CollectAttempts adds the attempts at calls, by peer.
+// CollectAttempts writes the number of call attempts, by peer and code, to s.
 func (r *Router) CollectAttempts(s *metrics.Sink) {
 	peers := r.View().Peers
 	s.Family("meshnode_attempts_total", "Attempts at calls of this node, by peer and code. A rise of Unavailable means a peer that is down or out of reach.", "peer", "code")

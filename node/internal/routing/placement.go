@@ -10,7 +10,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// setOf returns the load statistics of the members with these names.
+// setOf returns the load-balancing set of the named members.
 func (r *Router) setOf(v *View, names []string) *balance.Set {
 	nodes := make([]*balance.Node, 0, len(names))
 	for _, name := range names {
@@ -23,27 +23,28 @@ func (r *Router) setOf(v *View, names []string) *balance.Set {
 	return balance.NewSet(nodes, r.cfg.Zone)
 }
 
-// Placement says which members serve some services, and which of them owns which keys.
+// Placement holds the members that serve one or more services, and their ownership table.
 //
-// Invariant: serving has the names of the table's members, sorted, and set their load statistics.
+// Invariant: serving lists the table's members in sorted order, and Set holds their load
+// statistics.
 type Placement struct {
 	Table   *router.Table
 	serving []string
-	Set     *balance.Set // for calls to any node
+	Set     *balance.Set // for calls to rpc.Any
 }
 
-// placements are the placements of all services.
+// placements maps each service to its placement.
 //
-// Invariant: services with the same members have the same placement. Usually all members serve the
-// same, and there is one placement.
+// Invariant: services with the same members share one Placement. Usually all members serve the same
+// services, so there is only one.
 type placements struct {
-	*Placement                       // of the mesh's own methods, which all members serve
+	*Placement                       // cluster-wide, for the built-in methods that all members serve
 	services   map[uint64]*Placement // by rpc.Spec.ServiceID
 }
 
-// of returns the placement of a service. The keys of a service that nobody has announced are those
-// Of the mesh itself. So the owner of a key says that it does not serve the method, or serves it
-// already.
+// Of returns the placement of a service. For a service that no member has announced, it returns the
+// cluster-wide placement. The key's owner there either rejects the method or has just registered
+// it.
 func (p *placements) Of(service uint64) *Placement {
 	if one := p.services[service]; one != nil {
 		return one
@@ -51,8 +52,7 @@ func (p *placements) Of(service uint64) *Placement {
 	return p.Placement
 }
 
-// Announced returns the table of a service, or an empty one if nobody has announced that it serves
-// it.
+// Announced returns the table of a service, or an empty table if no member has announced it.
 func (p *placements) Announced(service uint64) *router.Table {
 	if one := p.services[service]; one != nil {
 		return one.Table
@@ -60,7 +60,7 @@ func (p *placements) Announced(service uint64) *router.Table {
 	if service == MeshService() {
 		return p.Table
 	}
-	none, _ := p.Table.With(nil) // a table without members can always be made
+	none, _ := p.Table.With(nil) // cannot fail for an empty table
 	return none
 }
 
@@ -69,8 +69,8 @@ func MeshService() uint64 { return rpc.ServiceID(MeshName) }
 
 const MeshName = "mesh"
 
-// Named returns the id and the placement of a service that somebody asks about: "cart" or "cart.*".
-// An empty name stands for the mesh. The error means that nobody serves it.
+// Named returns the id and placement of a service given as "cart" or "cart.*". An empty name
+// selects the cluster-wide placement. It fails with NotFound if no member serves the service.
 func (p *placements) Named(service string) (uint64, *Placement, error) {
 	service = strings.TrimSuffix(service, ".*")
 	if service == "" || service == MeshName {
@@ -83,13 +83,14 @@ func (p *placements) Named(service string) (uint64, *Placement, error) {
 	return 0, nil, rpc.Errorf(rpc.NotFound, "no member serves %.128q; 'meshnode methods' lists what is served", service)
 }
 
-// tableOf returns the table of a service, or nil if nobody has announced that it serves it.
+// tableOf returns the table of a service. If no member has announced the service, it returns nil,
+// or the cluster-wide table if that is empty.
 func (p *placements) tableOf(service uint64) *router.Table {
 	if one := p.services[service]; one != nil {
 		return one.Table
 	}
 	if p.Table.Len() == 0 {
-		return p.Table // nobody serves anything
+		return p.Table // no member serves anything
 	}
 	return nil
 }
@@ -105,15 +106,15 @@ type serviceMember struct {
 	services membership.Services
 }
 
-func serverOf(m *membership.Member) serviceMember {
+func serviceMemberOf(m *membership.Member) serviceMember {
 	return serviceMember{router.Member{Name: m.Name, Zone: m.Zone, Weight: m.Weight}, m.Services}
 }
 
-// place deals out the keys of each service to the members that serve it. Tables whose members have
-// not changed stay.
+// place builds each service's table from the members that serve it. It reuses the tables of old
+// whose members have not changed.
 func (r *Router) place(old *placements, owners []serviceMember) placements {
 	all := make([]router.Member, len(owners))
-	groups := make(map[membership.Services][]int) // indices of the members that serve the same
+	groups := make(map[membership.Services][]int) // indices into owners, by set of services
 	var kinds []membership.Services
 	for i, m := range owners {
 		all[i] = m.Member
@@ -123,13 +124,13 @@ func (r *Router) place(old *placements, owners []serviceMember) placements {
 		groups[m.services] = append(groups[m.services], i)
 	}
 	next := placements{Placement: r.placementOf(old.Placement, all), services: make(map[uint64]*Placement)}
-	made := map[string]*Placement{} // by the kinds of members
+	made := map[string]*Placement{} // keyed by the result of servingGroups
 	for _, kind := range kinds {
 		for id := range kind.All() {
 			if next.services[id] != nil {
 				continue
 			}
-			which := r.serving(id, kinds)
+			which := r.servingGroups(id, kinds)
 			if made[string(which)] == nil {
 				var members []router.Member
 				for k, other := range kinds {
@@ -151,11 +152,11 @@ func (r *Router) place(old *placements, owners []serviceMember) placements {
 	return next
 }
 
-// placeAbsent adds an empty table for each service whose members own nothing now, but may soon:
-// they join, say that they cannot serve, or have yet to prove who they are. Without one, callers
-// would hear that nobody serves it.
+// placeAbsent adds an empty table for each service whose members own no keys yet, because they are
+// joining, on standby or unverified. Otherwise callers would be told that the service does not
+// exist.
 func (r *Router) placeAbsent(v *View) {
-	var nobody *Placement
+	var empty *Placement
 	for i := range v.Members.Members {
 		m := &v.Members.Members[i]
 		if m.State == membership.StateDraining || m.State == membership.StateObserver {
@@ -165,17 +166,17 @@ func (r *Router) placeAbsent(v *View) {
 			if v.services[id] != nil {
 				continue
 			}
-			if nobody == nil {
-				nobody = r.placementOf(v.Placement, nil)
+			if empty == nil {
+				empty = r.placementOf(v.Placement, nil)
 			}
-			v.services[id] = nobody
+			v.services[id] = empty
 		}
 	}
 }
 
-// serving returns which kinds of members own the keys of a service, as a 1 at their places: those
-// that can serve it or, if none can now, all that have handlers for it.
-func (r *Router) serving(service uint64, kinds []membership.Services) []byte {
+// servingGroups returns a mask over kinds, with a 1 for each group of members that owns keys of the
+// service: the groups that can serve it or, if none can, all that have handlers for it.
+func (r *Router) servingGroups(service uint64, kinds []membership.Services) []byte {
 	up, all, any := make([]byte, len(kinds)), make([]byte, len(kinds)), false
 	for k, kind := range kinds {
 		there, can := kind.Has(service)
@@ -192,8 +193,8 @@ func (r *Router) serving(service uint64, kinds []membership.Services) []byte {
 	return all
 }
 
-// placementOf deals out keys to members, sorted by name. It begins with an earlier placement, and
-// keeps its table if the members are the same.
+// placementOf derives the placement of members, which are sorted by name, from old. It returns old
+// if the members are the same or the table cannot be built.
 func (r *Router) placementOf(old *Placement, members []router.Member) *Placement {
 	if slices.Equal(members, old.Table.Members()) {
 		return old
@@ -226,6 +227,5 @@ func (r *Router) fillSets(v *View) {
 	v.placements = placements{Placement: filled(v.Placement), services: services}
 }
 
-// MaxOwners is how many owners of a partition may serve its keys: the first one normally, the
-// others if they take over.
+// MaxOwners is how many members may serve a partition: its owner and two fallback owners.
 const MaxOwners = 3

@@ -17,82 +17,82 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// errIdentity means that a member has not proved its identity, or no longer does.
+// errIdentity means that a member's identity could not be verified, or its verification expired.
 var errIdentity = errors.New("node: a member did not prove its identity")
 
-// proof is what this node knows about the identity of a member. Anybody with the gossip key can
-// appear under any name. A member is proven if it holds the certificate of its name and answers at
-// the gossiped address.
-type proof uint8
+// identityState is the state of a member's identity verification. Anyone with the gossip key can
+// announce any name, so a member is verified only if it presents a certificate for its name at its
+// gossiped address.
+type identityState uint8
 
 const (
-	unproven proof = iota // asked; no answer yet
-	doubted               // it could not prove it so far, and is asked again
-	proven                // while its certificate is valid; a restarted process is another peer
-	lapsed                // proven before, but its certificate is no longer valid; asked again
+	identityPending  identityState = iota // no result yet
+	identityRejected                      // verification has failed so far, and is retried
+	identityVerified                      // while its certificate is valid; a restart creates a new Peer
+	identityExpired                       // its certificate is no longer valid; verification is retried
 )
 
-// String returns the proof as the members command lists it.
-func (p proof) String() string { return [...]string{"pending", "refused", "proven", "expired"}[p] }
+// String returns the state as the members command prints it.
+func (p identity) String() string { return [...]string{"pending", "refused", "proven", "expired"}[p] }
 
 const (
-	maxProofs     = 8 // concurrent requests for a first proof, and as many for later ones
-	minProofRetry = 50 * time.Millisecond
-	maxProofRetry = 5 * time.Second
-	// doubts is how many failures in a row count as a refusal, if each may be temporary. Until
-	// then, a joining node waits for the proof.
-	doubts = 3
+	maxConcurrentVerify = 8 // limit for first attempts, and separately for retries
+	minVerifyBackoff    = 50 * time.Millisecond
+	maxVerifyBackoff    = 5 * time.Second
+	// maxVerifyFailures is how many consecutive, possibly transient failures count as a rejection.
+	// Until then, a joining node waits for the member.
+	maxVerifyFailures = 3
 )
 
-// prover makes members prove their identity. It is used with TLS only.
+// verifier holds the state of identity verification. It is used only with TLS.
 //
-// Invariant: at most one goroutine applies findings. Others leave theirs to that goroutine, so that
-// many proofs make few tables.
-type prover struct {
-	first, again chan struct{} // slots: members that fail again and again do not delay new ones
+// Invariant: at most one goroutine applies results. The others queue theirs for it, so that a burst
+// of verifications rebuilds the tables only a few times.
+type verifier struct {
+	firstSlots, retrySlots chan struct{} // separate semaphores, so that retries do not delay new members
 
-	late atomic.Bool           // a joining node no longer waits for proofs
-	own  atomic.Pointer[error] // why this node's own certificate is invalid; nil: it is valid
+	timedOut   atomic.Bool           // joinVerifyTimeout expired, so the join no longer waits
+	ownCertErr atomic.Pointer[error] // why this node's own certificate is invalid; nil if it is valid
 
 	mu       sync.Mutex
-	found    []finding
+	queue    []verifyResult
 	applying bool
 }
 
-// finding is the result of asking one peer for its proof.
-type finding struct {
-	peer  *mesh.Peer
-	proof proof
-	chain []*x509.Certificate // the certificates that prove it, or no longer do
-	err   error               // why it is not proven
+// verifyResult is the outcome of verifying one peer.
+type verifyResult struct {
+	peer     *mesh.Peer
+	identity identityState
+	chain    []*x509.Certificate // the chain that was verified or has expired
+	err      error               // why the peer is not verified
 }
 
-func (p *prover) init() {
-	p.first, p.again = make(chan struct{}, maxProofs), make(chan struct{}, maxProofs)
+func (p *verifier) init() {
+	p.firstSlots, p.retrySlots = make(chan struct{}, maxConcurrentVerify), make(chan struct{}, maxConcurrentVerify)
 }
 
-// wantProof makes a new peer prove its identity. Without TLS every peer counts as proven. So does
-// each that a member has told a client of.
-func (r *Router) wantProof(p *Peer) {
+// startVerify verifies a new peer in the background. Without TLS every peer counts as verified. So
+// does every peer of a client, which trusts the member list of its contact node.
+func (r *Router) startVerify(p *Peer) {
 	if r.cfg.TLS == nil || r.cfg.External {
-		p.proof = proven
+		p.identity = identityVerified
 		return
 	}
 	who, boot := p.Peer, p.boot
-	r.tasks.Go(func() { r.prove(who, boot) })
+	r.tasks.Go(func() { r.verify(who, boot) })
 }
 
-// prove asks a member until it has proved its identity or is gone.
-func (r *Router) prove(p *mesh.Peer, boot uint64) {
+// verify retries with backoff until the member is verified or removed, or the node stops.
+func (r *Router) verify(p *mesh.Peer, boot uint64) {
 	random := rand.New(rand.NewPCG(r.cfg.Seed, boot))
-	slots := r.prover.first
+	slots := r.verifier.firstSlots
 	for failures := 0; ; {
-		chain, err := r.ask(slots, p, boot)
-		slots = r.prover.again
+		chain, err := r.verifyOnce(slots, p, boot)
+		slots = r.verifier.retrySlots
 		switch {
 		case err == nil:
 			r.stats.Add(stats.IdentitiesProven)
-			r.found(finding{peer: p, proof: proven, chain: chain})
+			r.submitResult(verifyResult{peer: p, identity: identityVerified, chain: chain})
 			return
 		case errors.Is(err, mesh.ErrClosed) || r.ctx.Err() != nil:
 			return
@@ -103,11 +103,11 @@ func (r *Router) prove(p *mesh.Peer, boot uint64) {
 				r.log.Warn().Err(fmt.Errorf("%w: %w", errIdentity, err)).Str("member", p.Name()).Str("addr", p.Addr()).
 					Int("tries", failures).Msg("member is not routed to")
 			}
-			if failures == doubts || failures < doubts && isRefusal(err) {
-				r.found(finding{peer: p, proof: doubted, err: err})
+			if failures == maxVerifyFailures || failures < maxVerifyFailures && isRejection(err) {
+				r.submitResult(verifyResult{peer: p, identity: identityRejected, err: err})
 			}
 		}
-		wait := min(minProofRetry<<min(failures, 16), maxProofRetry)
+		wait := min(minVerifyBackoff<<min(failures, 16), maxVerifyBackoff)
 		timer := time.NewTimer(wait/2 + time.Duration(random.Int64N(int64(wait/2)+1)))
 		select {
 		case <-timer.C:
@@ -118,10 +118,9 @@ func (r *Router) prove(p *mesh.Peer, boot uint64) {
 	}
 }
 
-// ask obtains a connection to the peer and returns the certificates that the peer showed. TLS
-// connects only to the node of that name. ask also checks that it is the very process that gossip
-// announced.
-func (r *Router) ask(slots chan struct{}, p *mesh.Peer, boot uint64) ([]*x509.Certificate, error) {
+// verifyOnce connects to p and returns its certificate chain. The TLS handshake checks the name,
+// and verifyOnce checks that the boot id is the one that gossip announced.
+func (r *Router) verifyOnce(slots chan struct{}, p *mesh.Peer, boot uint64) ([]*x509.Certificate, error) {
 	select {
 	case slots <- struct{}{}:
 		defer func() { <-slots }()
@@ -132,21 +131,21 @@ func (r *Router) ask(slots chan struct{}, p *mesh.Peer, boot uint64) ([]*x509.Ce
 	if err != nil {
 		return nil, rpcwire.Cause(err)
 	}
-	return shown(conn, boot)
+	return peerChain(conn, boot)
 }
 
-// shown returns the certificates of a connection, if the process at its other end has the given
-// boot id.
-func shown(conn *mesh.Conn, boot uint64) ([]*x509.Certificate, error) {
+// peerChain returns the certificate chain of conn's peer. It fails if the peer's boot id is not
+// boot.
+func peerChain(conn *mesh.Conn, boot uint64) ([]*x509.Certificate, error) {
 	if got := conn.Peer().Boot; got != boot {
 		return nil, fmt.Errorf("%w: boot id %x answers, not %x", transport.ErrWrongPeer, got, boot)
 	}
 	return conn.Certificates(), nil
 }
 
-// isRefusal reports whether err means that another node is there, rather than that nobody could be
-// reached.
-func isRefusal(err error) bool {
+// isRejection reports whether err is a definite identity or TLS mismatch, as opposed to a network
+// failure.
+func isRejection(err error) bool {
 	for _, known := range []error{
 		transport.ErrCertificate, transport.ErrWrongPeer, transport.ErrNoTLS, transport.ErrTLSRequired,
 	} {
@@ -157,27 +156,27 @@ func isRefusal(err error) bool {
 	return false
 }
 
-// found applies a finding to the view, or leaves that to the goroutine that is already doing so.
-func (r *Router) found(f finding) {
-	p := &r.prover
+// submitResult applies f to the view, or queues it if another goroutine is applying results.
+func (r *Router) submitResult(f verifyResult) {
+	p := &r.verifier
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.found = append(p.found, f)
+	p.queue = append(p.queue, f)
 	if p.applying {
 		return
 	}
 	p.applying = true
-	for len(p.found) > 0 {
-		batch := p.found
-		p.found = nil
+	for len(p.queue) > 0 {
+		batch := p.queue
+		p.queue = nil
 		p.mu.Unlock()
-		r.applyProofs(batch)
+		r.applyResults(batch)
 		p.mu.Lock()
 	}
 	p.applying = false
 }
 
-func (r *Router) applyProofs(batch []finding) {
+func (r *Router) applyResults(batch []verifyResult) {
 	r.viewMu.Lock()
 	defer r.viewMu.Unlock()
 	old := r.view.Load()
@@ -185,13 +184,13 @@ func (r *Router) applyProofs(batch []finding) {
 	changed := false
 	for _, f := range batch {
 		if p := peers[f.peer.Name()]; p != nil && p.Peer == f.peer {
-			if f.proof == lapsed && !r.lapses(p, f) {
+			if f.identity == identityExpired && !r.acceptExpiry(p, f) {
 				continue
 			}
 			next := *p
-			next.proof, next.chain, next.doubt = f.proof, f.chain, ""
+			next.identity, next.chain, next.verifyErr = f.identity, f.chain, ""
 			if f.err != nil {
-				next.doubt = f.err.Error()
+				next.verifyErr = f.err.Error()
 			}
 			peers[f.peer.Name()] = &next
 			changed = true
@@ -202,23 +201,23 @@ func (r *Router) applyProofs(batch []finding) {
 	}
 }
 
-// pending returns the name of a serving member that may still prove its identity, or an empty
-// string.
+// pending returns the name of a serving member whose verification is pending, or "" if there is
+// none.
 func (v *View) pending() string {
 	for _, m := range v.Members.Members {
-		if p := v.Peers[m.Name]; p != nil && p.proof == unproven && m.State == membership.StateServing {
+		if p := v.Peers[m.Name]; p != nil && p.identity == identityPending && m.State == membership.StateServing {
 			return m.Name
 		}
 	}
 	return ""
 }
 
-// VerifiedNames returns the live members that have proved their identity, this node included, sorted.
-// The slice is the caller's.
+// VerifiedNames returns a new sorted slice with the names of this node and all verified live
+// members.
 func (v *View) VerifiedNames() []string {
 	names := make([]string, 0, len(v.Members.Members))
 	for _, m := range v.Members.Members {
-		if p := v.Peers[m.Name]; p == nil || p.proof == proven {
+		if p := v.Peers[m.Name]; p == nil || p.identity == identityVerified {
 			names = append(names, m.Name)
 		}
 	}

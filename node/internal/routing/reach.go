@@ -11,7 +11,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// FormatBoot returns a boot id as replies have it.
+// FormatBoot formats a boot id as it appears in admin replies.
 func FormatBoot(boot uint64) string { return fmt.Sprintf("%016x", boot) }
 
 // Members serves admin.Members.
@@ -28,7 +28,7 @@ func (r *Router) Members(ctx context.Context, req *admin.MembersRequest) (*admin
 	for _, s := range v.Table.Shares() {
 		shares[s.Name] = s.Fraction
 	}
-	reach := r.reach(ctx, v, known, req.Check)
+	reach := r.reachability(ctx, v, known, req.Check)
 	reply := &admin.MembersReply{Members: make([]admin.MemberInfo, 0, len(known))}
 	for _, m := range known {
 		one := admin.MemberInfo{
@@ -37,14 +37,14 @@ func (r *Router) Members(ctx context.Context, req *admin.MembersRequest) (*admin
 			AgeSeconds: time.Since(membership.BootTime(m.Boot)).Seconds(),
 		}
 		if p := v.Peers[m.Name]; p != nil && r.cfg.TLS != nil && p.boot == m.Boot {
-			one.Identity, one.Doubt = p.proof.String(), p.doubt
+			one.Identity, one.Doubt = p.identity.String(), p.verifyErr
 		}
-		if own := r.prover.own.Load(); own != nil && m.Name == r.cfg.Name {
-			one.Identity, one.Doubt = lapsed.String(), (*own).Error()
+		if own := r.verifier.ownCertErr.Load(); own != nil && m.Name == r.cfg.Name {
+			one.Identity, one.Doubt = identityExpired.String(), (*own).Error()
 		}
 		if m.Health == membership.HealthAlive || m.Health == membership.HealthSuspect {
 			one.Serving, one.Share, one.AppUnhealthy = m.State.String(), shares[m.Name], m.AppUnhealthy
-			if m.State == membership.StateServing && one.Identity != "" && one.Identity != proven.String() {
+			if m.State == membership.StateServing && one.Identity != "" && one.Identity != identityVerified.String() {
 				one.Serving = one.Identity
 			}
 		}
@@ -53,45 +53,45 @@ func (r *Router) Members(ctx context.Context, req *admin.MembersRequest) (*admin
 	return reply, nil
 }
 
-// Bounds of one MembersRequest.Check.
+// Limits for one request with MembersRequest.Check.
 const (
-	maxChecked     = 256 // members that are probed
-	maxCheckedOnce = 32  // concurrent probes
+	maxChecked          = 256 // members that are probed
+	maxConcurrentChecks = 32  // concurrent probes
 )
 
-// called is what calls to a member say about its connection.
-type called uint8
+// callState is a member's reachability as observed by this node's calls.
+type callState uint8
 
 const (
-	neverCalled called = iota
-	callsReach
+	callsUnknown callState = iota
+	callsSucceed
 	callsFail
 )
 
-// callsTo returns how this node's recent calls to the process of p went, without a probe.
-func (r *Router) callsTo(p *Peer) called {
-	if p.link.passed(r.Now()) {
+// callStateOf returns p's reachability according to recent calls and probes. It sends nothing.
+func (r *Router) callStateOf(p *Peer) callState {
+	if p.link.bypassed(r.Now()) {
 		return callsFail
 	}
 	if p.Current() != nil {
-		return callsReach
+		return callsSucceed
 	}
 	p.link.mu.Lock()
 	defer p.link.mu.Unlock()
-	if p.Failing() != nil || p.link.askedAt > 0 && !p.link.alive {
+	if p.Failing() != nil || p.link.probedAt > 0 && !p.link.alive {
 		return callsFail
 	}
-	return neverCalled
+	return callsUnknown
 }
 
-// reach returns how live members can be reached, by name. It leaves out this node, and members of
-// which nothing is known. If check is true, it first probes the members, as calls do when a member
-// falls silent. Those that do not answer get a ping by UDP. Gossip cannot say whether packets reach
-// them, because its probe also succeeds by way of other members.
-func (r *Router) reach(ctx context.Context, v *View, members []membership.Member, check bool) map[string]string {
-	var asking sync.WaitGroup
-	slots := make(chan struct{}, maxCheckedOnce)
-	found, lost := make([]called, len(members)), make([]bool, len(members))
+// reachability returns the admin.Reach* value of each live member, by name. It omits this node and
+// members with no data. If check is true, it first probes the members over TCP, and pings those
+// that fail over UDP. Gossip's own probes cannot replace that ping, because they also succeed
+// indirectly through other members.
+func (r *Router) reachability(ctx context.Context, v *View, members []membership.Member, check bool) map[string]string {
+	var probing sync.WaitGroup
+	slots := make(chan struct{}, maxConcurrentChecks)
+	found, lost := make([]callState, len(members)), make([]bool, len(members))
 	asked := 0
 	for i := range members {
 		m := &members[i]
@@ -99,8 +99,8 @@ func (r *Router) reach(ctx context.Context, v *View, members []membership.Member
 		if p == nil || p.boot != m.Boot || m.Health != membership.HealthAlive && m.Health != membership.HealthSuspect {
 			continue
 		}
-		if found[i] = r.callsTo(p); r.cfg.Hooks.Planted().TrustGossip {
-			found[i] = callsReach
+		if found[i] = r.callStateOf(p); r.cfg.Hooks.Planted().TrustGossip {
+			found[i] = callsSucceed
 			continue
 		}
 		if !check || asked == maxChecked || r.cfg.ProbeTimeout <= 0 {
@@ -108,17 +108,17 @@ func (r *Router) reach(ctx context.Context, v *View, members []membership.Member
 		}
 		asked++
 		slots <- struct{}{}
-		asking.Go(func() {
+		probing.Go(func() {
 			alive, err := r.Probe(ctx, p)
 			<-slots
 			if err == nil && alive {
-				found[i] = callsReach
+				found[i] = callsSucceed
 			} else if err == nil {
 				found[i], lost[i] = callsFail, !r.cluster.Load().Ping(m.Name)
 			}
 		})
 	}
-	asking.Wait()
+	probing.Wait()
 	by := make(map[string]string, len(members))
 	for i := range members {
 		if text := reachText(found[i], lost[i] || members[i].UDPBlocked); text != "" {
@@ -128,9 +128,9 @@ func (r *Router) reach(ctx context.Context, v *View, members []membership.Member
 	return by
 }
 
-// reachText combines the findings of calls and of gossip. Gossip reports only that packets do not
-// get through.
-func reachText(calls called, packetsLost bool) string {
+// reachText combines the TCP result from calls with the UDP result from gossip, which reports only
+// failures. It returns "" if there is no data.
+func reachText(calls callState, packetsLost bool) string {
 	switch {
 	case calls == callsFail && packetsLost:
 		return admin.ReachNone
@@ -138,7 +138,7 @@ func reachText(calls called, packetsLost bool) string {
 		return admin.ReachUDP
 	case packetsLost:
 		return admin.ReachTCP
-	case calls == callsReach:
+	case calls == callsSucceed:
 		return admin.ReachOK
 	}
 	return ""

@@ -13,8 +13,8 @@ import (
 	"github.com/meshnode/meshnode/membership/gossip"
 )
 
-// looksFor says what a node that has not found its cluster is looking for.
-func (r *Router) looksFor() string {
+// whyNotJoined describes why this node has not joined a cluster yet.
+func (r *Router) whyNotJoined() string {
 	c := r.cluster.Load()
 	if c != nil && c.Listening() {
 		return "it listens for members of its cluster before it founds one"
@@ -40,27 +40,27 @@ func (r *Router) looksFor() string {
 	return wanted + " that answers"
 }
 
-// dampedFor returns for how long this node must still own nothing because it has come and gone
-// repeatedly. It returns 0 or less if the time is over, or if no other member serves.
-func (r *Router) dampedFor(v *View, cluster *gossip.Cluster) time.Duration {
+// holdDownLeft returns the remaining time for which flap damping keeps this node from owning keys.
+// It returns 0 if the hold-down has expired or no other verified member serves.
+func (r *Router) holdDownLeft(v *View, cluster *gossip.Cluster) time.Duration {
 	until := cluster.DampedUntil()
 	if until.IsZero() {
 		return 0
 	}
 	left := time.Until(until)
 	for _, m := range v.Members.Members {
-		if left > 0 && m.Name != r.cfg.Name && m.State == membership.StateServing && r.isProven(v, m.Name) {
+		if left > 0 && m.Name != r.cfg.Name && m.State == membership.StateServing && r.isVerified(v, m.Name) {
 			return left
 		}
 	}
 	return 0
 }
 
-// waitDamped waits until damping no longer keeps this node from owning keys, or until ctx ends.
-func (r *Router) waitDamped(ctx context.Context, cluster *gossip.Cluster) error {
+// waitHoldDown waits until this node's hold-down no longer applies, or ctx is done.
+func (r *Router) waitHoldDown(ctx context.Context, cluster *gossip.Cluster) error {
 	for {
 		v := r.view.Load()
-		left := r.dampedFor(v, cluster)
+		left := r.holdDownLeft(v, cluster)
 		if left <= 0 {
 			return nil
 		}
@@ -76,64 +76,63 @@ func (r *Router) waitDamped(ctx context.Context, cluster *gossip.Cluster) error 
 	}
 }
 
-// onDamped makes a serving node own nothing for a while. Membership calls it and waits for it, so
-// the work runs in the background. A node that is not ready yet checks for damping itself before it
-// announces that it serves.
+// onDamped starts a hold-down on a node that has joined. It works in the background, because
+// membership blocks on the callback. A joining node waits for its hold-down in joinOnce instead.
 func (r *Router) onDamped() {
 	if r.view.Load().Joined {
-		r.tasks.Go(r.standBack)
+		r.tasks.Go(r.holdDown)
 	}
 }
 
-// standBack announces that this node owns nothing until it may own keys again.
-func (r *Router) standBack() {
+// holdDown puts this node on standby until its hold-down expires.
+func (r *Router) holdDown() {
 	cluster := r.cluster.Load()
-	if cluster == nil || r.dampedFor(r.view.Load(), cluster) <= 0 {
+	if cluster == nil || r.holdDownLeft(r.view.Load(), cluster) <= 0 {
 		return
 	}
-	news, err := r.edited(func(s *announcement) { s.damped = true })
-	if err != nil || !news {
-		return // the first caller waits on behalf of all
+	changed, err := r.updateAnnouncement(func(s *announcement) { s.damped = true })
+	if err != nil || !changed {
+		return // another goroutine already runs the hold-down
 	}
 	for {
-		if err := cluster.UpdateMeta(r.describe); err != nil {
+		if err := cluster.UpdateMeta(r.fillMeta); err != nil {
 			return
 		}
-		if err := r.waitDamped(r.ctx, cluster); err != nil {
+		if err := r.waitHoldDown(r.ctx, cluster); err != nil {
 			return
 		}
-		if _, err := r.edited(func(s *announcement) { s.damped = false }); err != nil {
+		if _, err := r.updateAnnouncement(func(s *announcement) { s.damped = false }); err != nil {
 			return
 		}
-		if r.dampedFor(r.view.Load(), cluster) <= 0 {
+		if r.holdDownLeft(r.view.Load(), cluster) <= 0 {
 			break
 		}
-		_, _ = r.edited(func(s *announcement) { s.damped = true })
+		_, _ = r.updateAnnouncement(func(s *announcement) { s.damped = true })
 	}
-	if err := cluster.UpdateMeta(r.describe); err == nil {
+	if err := cluster.UpdateMeta(r.fillMeta); err == nil {
 		r.log.Info().Msg("this node owns its share again")
 	}
 }
 
-// announce tells the cluster that the node has joined and what it serves.
+// announce gossips that this node has joined, and which services it serves.
 func (r *Router) announce(cluster *gossip.Cluster) error {
 	r.draftTables()
 	return cluster.UpdateMeta(func(m *membership.Meta) {
-		// If the node stops, Stop has announced that it drains, or is about to.
+		// A stopping node has announced that it is draining, or is about to.
 		if m.State == membership.StateJoining && !r.Stopping() && cluster.Joined() {
 			m.State = membership.StateServing
 		}
-		r.describe(m)
+		r.fillMeta(m)
 	})
 }
 
-// draftTables makes the tables that this node will have once it serves. A first table takes many
-// times as long as a change of one. Made after the announcement, it would hold up the keys that the
-// others have given up by then.
+// draftTables precomputes the tables that this node will have once it serves. Building a first
+// table takes many times longer than updating one. Doing it after the announcement would delay
+// calls for the keys that other members have already given up.
 func (r *Router) draftTables() {
 	v := r.view.Load()
 	own := membership.Meta{State: membership.StateServing}
-	r.describe(&own)
+	r.fillMeta(&own)
 	owners := r.servingMembers(v)
 	at, serves := slices.BinarySearchFunc(owners, r.cfg.Name, func(s serviceMember, name string) int { return strings.Compare(s.Name, name) })
 	self, listed := v.Members.Find(r.cfg.Name)
@@ -141,13 +140,13 @@ func (r *Router) draftTables() {
 		return
 	}
 	self.Services = own.Services
-	draft := r.place(&v.placements, slices.Insert(owners, at, serverOf(&self)))
+	draft := r.place(&v.placements, slices.Insert(owners, at, serviceMemberOf(&self)))
 	r.draft.Store(&draft)
 }
 
-// placed reports whether the table of v has all the owners that this node expects. A node that owns
-// nothing is not in the table itself, and needs an owner to route to.
-func (r *Router) placed(v *View) bool {
+// hasExpectedOwners reports whether v's table has at least the expected number of owners, including
+// this node unless it is an observer or on standby.
+func (r *Router) hasExpectedOwners(v *View) bool {
 	m, _ := v.Members.Find(r.cfg.Name)
 	if v.Table.Len() < r.expectedOwners(m.State) {
 		return false
@@ -164,7 +163,7 @@ func (r *Router) expectedOwners(own membership.State) int {
 	return r.cfg.MinMembers
 }
 
-// WhyNotReady returns what a node that is not ready waits for.
+// WhyNotReady describes the condition that keeps this node from being ready.
 func (r *Router) WhyNotReady(v *View) string {
 	cluster := r.cluster.Load()
 	switch {
@@ -175,15 +174,15 @@ func (r *Router) WhyNotReady(v *View) string {
 	case cluster == nil:
 		return "it was not started"
 	case !cluster.Joined():
-		return r.looksFor()
-	case r.dampedFor(v, cluster) > 0:
-		return fmt.Sprintf("it has come and gone again and again, and owns nothing for another %v", r.dampedFor(v, cluster).Round(time.Second))
+		return r.whyNotJoined()
+	case r.holdDownLeft(v, cluster) > 0:
+		return fmt.Sprintf("it has come and gone again and again, and owns nothing for another %v", r.holdDownLeft(v, cluster).Round(time.Second))
 	case len(v.Members.Members) < r.cfg.MinMembers:
 		return fmt.Sprintf("it sees %d of the %d members that it expects", len(v.Members.Members), r.cfg.MinMembers)
 	case r.paused.Load():
 		return WhyPaused
-	case !r.certified():
-		return fmt.Sprintf("its own certificate is good no more: %v", *r.prover.own.Load())
+	case !r.ownCertValid():
+		return fmt.Sprintf("its own certificate is good no more: %v", *r.verifier.ownCertErr.Load())
 	case v.pending() != "":
 		return fmt.Sprintf("it has yet to prove the identity of %s", v.pending())
 	}
@@ -196,20 +195,21 @@ func (r *Router) WhyNotReady(v *View) string {
 	return "it has just joined"
 }
 
-// WhyPaused is why a node serves no key after a pause.
+// WhyPaused is the reason that a node gives for not being ready after a process pause.
 const WhyPaused = "it did not run for a while, and asks others whether they still count it in"
 
-// Paused reports whether this node must serve no key although its view is ready, because it has
-// only just continued after a pause. now is when the call has arrived.
+// Paused reports whether this node has just resumed from a process pause, and must not serve keys
+// even if its view is ready. now is the arrival time of the call.
 func (r *Router) Paused(now time.Time) bool {
 	cluster := r.cluster.Load()
 	return cluster != nil && cluster.Paused(now)
 }
 
-// mayServe reports whether nothing keeps a node that has joined from serving and routing keys.
-func (r *Router) mayServe() bool { return r.certified() && !r.paused.Load() }
+// mayServe reports whether a node that has joined may serve and route keys: its certificate is
+// valid, and it is not recovering from a pause.
+func (r *Router) mayServe() bool { return r.ownCertValid() && !r.paused.Load() }
 
-// Readiness is Ready for the given view.
+// Readiness reports whether this node is ready according to v and, if it is not, the reason.
 func (r *Router) Readiness(v *View) (ready bool, why string) {
 	if v.Ready && !r.Stopping() {
 		return true, ""

@@ -41,8 +41,8 @@ type Config struct {
 	ProbeTimeout time.Duration
 	Outliers     outlier.Config
 	TLS          *transport.TLS
-	// External marks the router of a client. It is no member, and learns the members from Apply
-	// instead of Start.
+	// External marks the router of a client. A client is not a member: it does not call Start, and
+	// receives the member list through Apply.
 	External bool
 
 	OnResume  func()      // runs after a long pause of the process, before it serves keys again
@@ -79,7 +79,7 @@ type Router struct {
 
 	departed departures
 	journal  journal
-	prover   prover
+	verifier verifier
 	health   *outlier.Detector
 }
 
@@ -88,7 +88,7 @@ type lifecycle struct {
 	tasks             sync.WaitGroup
 	probes            *inflight.Counter
 	stopping, stopped atomic.Bool
-	paused            atomic.Bool // the process was paused, and checks that it is still a member
+	paused            atomic.Bool // the process has resumed from a pause and is confirming its membership
 }
 
 // gossipState is set by Start. The other fields may be read once cluster is not nil.
@@ -96,14 +96,14 @@ type gossipState struct {
 	cluster    atomic.Pointer[gossip.Cluster]
 	onSnapshot func(*membership.Snapshot)
 	hasSeeds   bool
-	knownPeers int    // how many peers of an earlier run there are
-	knownAt    string // where they are stored
+	knownPeers int    // number of peers stored by an earlier run
+	knownAt    string // location of the peer store, for messages
 }
 
 // views is written under Router.viewMu.
 type views struct {
 	view        atomic.Pointer[View]
-	draft       atomic.Pointer[placements] // the next tables are derived from these; nil: from view
+	draft       atomic.Pointer[placements] // base for the next tables; if nil, those of view are
 	history     []admin.TableChange        // oldest first
 	subscribers []func(old, next *View)
 }
@@ -119,17 +119,18 @@ func New(ctx context.Context, cfg Config) (*Router, error) {
 		cfg: cfg, log: cfg.Log, repeats: ratelog.Limit(cfg.Log, 100), stats: cfg.Stats, health: outlier.New(cfg.Outliers),
 	}
 	r.ctx, r.probes = ctx, inflight.New()
-	r.health.OnEject(r.ejected)
+	r.health.OnEject(r.onEject)
 	r.view.Store(&View{
 		placements: placements{Placement: &Placement{Table: table, Set: balance.NewSet(nil, cfg.Zone)}},
 		Members:    &membership.Snapshot{}, Peers: map[string]*Peer{}, Changed: make(chan struct{}),
 	})
-	r.prover.init()
+	r.verifier.init()
 	return r, nil
 }
 
-// Start starts gossip. It completes cfg with the router's own identity and callbacks. knownAt says
-// where cfg's known peers are stored. cfg.Events.OnChange, if set, is called until MarkStopping.
+// Start starts gossip, after adding the router's identity and callbacks to cfg. knownAt is the
+// location of the peer store, for messages. cfg.Events.OnChange, if set, is called until
+// MarkStopping.
 func (r *Router) Start(cfg gossip.Config, knownAt string) (*gossip.Cluster, error) {
 	if r.onSnapshot = cfg.Events.OnChange; r.onSnapshot == nil {
 		r.onSnapshot = func(*membership.Snapshot) {}
@@ -139,7 +140,7 @@ func (r *Router) Start(cfg gossip.Config, knownAt string) (*gossip.Cluster, erro
 	cfg.Meta.Boot, cfg.Meta.Zone, cfg.Meta.Weight, cfg.Meta.State = r.cfg.Boot, r.cfg.Zone, r.cfg.Weight, membership.StateJoining
 	cfg.Meta.Params = membership.TableParams{Partitions: r.cfg.Table.Partitions, SlackPermille: uint16(r.cfg.Table.SlackPermille)}
 	cfg.Identify, cfg.Reach = r.identify, r.askReach
-	cfg.Events = gossip.Events{OnChange: r.onMembers, OnSuspect: r.onSuspect, OnRejoin: r.joinAgain, OnDamped: r.onDamped, OnPaused: r.SetPaused}
+	cfg.Events = gossip.Events{OnChange: r.onMembers, OnSuspect: r.onSuspect, OnRejoin: r.rejoin, OnDamped: r.onDamped, OnPaused: r.SetPaused}
 	if r.cfg.TLS != nil {
 		cfg.Network = portmux.GossipNetwork(r.cfg.TLS, cfg.Network)
 	}
@@ -157,7 +158,7 @@ func (r *Router) Start(cfg gossip.Config, knownAt string) (*gossip.Cluster, erro
 	return cluster, nil
 }
 
-// Cluster returns the membership, or nil before Start.
+// Cluster returns the gossip cluster, or nil before Start.
 func (r *Router) Cluster() *gossip.Cluster { return r.cluster.Load() }
 
 // View returns the current view.
@@ -181,7 +182,7 @@ func (r *Router) Identity() rpc.Identity {
 	return rpc.Identity{Name: r.cfg.Name, Member: true, Verified: r.cfg.TLS != nil, Role: rpc.RoleAdmin}
 }
 
-// DampedUntil returns until when the node owns no keys because it has been flapping.
+// DampedUntil returns when this node's flap damping hold-down expires, or the zero time.
 func (r *Router) DampedUntil() time.Time {
 	if cluster := r.cluster.Load(); cluster != nil {
 		return cluster.DampedUntil()
@@ -210,8 +211,8 @@ func DefaultProbeTimeout(p membership.Profile) time.Duration {
 	return 50 * time.Millisecond
 }
 
-// SetPaused closes or reopens this node's keys around the check that follows a long pause of the
-// process. Membership calls it.
+// SetPaused stops or resumes the serving of keys. Membership calls it before and after it confirms
+// that this node is still a member following a long process pause.
 func (r *Router) SetPaused(paused bool) {
 	if paused {
 		r.cfg.OnResume()

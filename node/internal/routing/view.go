@@ -14,30 +14,29 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// View is what the node routes by: the members and the table at one moment. It is immutable, and a
-// newer one replaces it.
+// View is an immutable snapshot of the members and ownership tables that the node routes by.
 //
-// Invariant: changed is closed exactly when a newer view is in place. peers has the other members,
-// each as members describes it.
+// Invariant: Changed is closed once a newer view has been published. Peers has an entry for each
+// other member in Members.
 type View struct {
 	placements
 	Members *membership.Snapshot
 	Peers   map[string]*Peer // all members but this node
 	Ready   bool             // this node may route and serve keyed calls
-	Joined  bool             // it was ready once, and owns what the tables say
+	Joined  bool             // it has completed its join, so the tables are in effect
 	Changed chan struct{}
 }
 
-// Peer is one other member.
+// Peer is a view's handle for another member.
 type Peer struct {
 	*mesh.Peer
-	boot  uint64
-	state membership.State
-	proof proof
-	chain []*x509.Certificate // the certificates that prove it
-	doubt string              // why it is not proven; empty: it was not asked yet
-	link  *link
-	Load  *balance.Node // for calls that may go to several nodes
+	boot      uint64
+	state     membership.State
+	identity  identityState
+	chain     []*x509.Certificate // the chain that verified it
+	verifyErr string              // why verification failed; empty if pending or verified
+	link      *link
+	Load      *balance.Node // for calls that may go to several nodes
 }
 
 // IsMember reports whether a live member has this address.
@@ -54,30 +53,31 @@ func (r *Router) onMembers(s *membership.Snapshot) {
 	r.viewMu.Lock()
 	defer r.viewMu.Unlock()
 	old := r.view.Load()
-	r.departed.note(old.Members, s)
+	r.departed.record(old.Members, s)
 	if r.cfg.Hooks.Accounts() {
-		r.journal.members(old.Members.Members, s.Members)
+		r.journal.recordMembers(old.Members.Members, s.Members)
 	}
 	r.replaceLocked(old, s, r.peersOf(s, old))
 }
 
-// replaceLocked replaces old by a view of these members. The caller holds viewMu.
+// replaceLocked publishes a view of the members in s as the successor of old. The caller holds
+// viewMu.
 func (r *Router) replaceLocked(old *View, s *membership.Snapshot, peers map[string]*Peer) {
 	next := &View{
 		placements: old.placements, Members: s, Peers: peers,
 		Ready: old.Joined, Joined: old.Joined, Changed: make(chan struct{}),
 	}
 	next.Ready = next.Ready && r.mayServe()
-	if owners := r.servingMembers(next); r.wantsTable(next, owners) && !r.staleOnPurpose(old, len(owners)) {
+	if owners := r.servingMembers(next); r.wantsTable(next, owners) && !r.injectStaleTable(old, len(owners)) {
 		next.placements = r.place(cmp.Or(r.draft.Swap(nil), &old.placements), owners)
 		r.placeAbsent(next)
-		r.noteLocked(next, old)
+		r.recordChangesLocked(next, old)
 	}
 	r.fillSets(next)
 	r.publishLocked(old, next)
 }
 
-// publishLocked puts next in the place of old. The caller holds viewMu.
+// publishLocked makes next the current view and notifies subscribers. The caller holds viewMu.
 func (r *Router) publishLocked(old, next *View) {
 	r.cfg.Hooks.Publish(old.Table, next.Table)
 	r.view.Store(next)
@@ -87,37 +87,37 @@ func (r *Router) publishLocked(old, next *View) {
 	}
 }
 
-// wantsTable reports whether a table of these owners is useful. A joining node routes and serves by
-// no table until it is ready. It becomes ready only when it serves itself, all expected members
-// serve, and all serving members have proved their identity. Otherwise, when many nodes join at
-// once, each would make a table for every few of them and throw it away.
+// wantsTable reports whether to build tables for these owners. A joining node uses no table until
+// it is ready, which requires that it has announced itself, that the expected members serve, and
+// that they are verified. Without this check, nodes that join together would each build and discard
+// a table for every few arrivals.
 func (r *Router) wantsTable(v *View, owners []serviceMember) bool {
 	if v.Joined {
 		return true
 	}
 	self, _ := v.Members.Find(r.cfg.Name)
-	return self.State != membership.StateJoining && len(owners) >= r.expectedOwners(self.State) && !r.halfProven(v)
+	return self.State != membership.StateJoining && len(owners) >= r.expectedOwners(self.State) && !r.partlyVerified(v)
 }
 
-// staleOnPurpose reports whether the table must keep an owner that is gone, which is a planted
-// fault.
-func (r *Router) staleOnPurpose(old *View, owners int) bool {
+// injectStaleTable reports whether the simulator's StaleTable fault keeps a removed owner in the
+// table.
+func (r *Router) injectStaleTable(old *View, owners int) bool {
 	return r.cfg.Hooks.Planted().StaleTable && old.Ready && owners < old.Table.Len()
 }
 
-// servingMembers returns the members that own partitions. They announce that they serve and, with
-// TLS, have proved their identity. Suspects stay, because a suspicion is no fact.
+// servingMembers returns the members that own partitions: those that are serving and verified.
+// Suspected members are included, because the suspicion may be refuted.
 func (r *Router) servingMembers(v *View) []serviceMember {
 	owners := make([]serviceMember, 0, len(v.Members.Members))
 	for _, m := range v.Members.Members {
-		if m.State == membership.StateServing && r.isProven(v, m.Name) {
-			owners = append(owners, serverOf(&m))
+		if m.State == membership.StateServing && r.isVerified(v, m.Name) {
+			owners = append(owners, serviceMemberOf(&m))
 		}
 	}
 	return owners
 }
 
-// retireTimeout is how long calls to a member that has left may still take.
+// retireTimeout is how long in-flight calls to a member that left gracefully may take to complete.
 const retireTimeout = 5 * time.Second
 
 // peersOf returns the handles of all other members. Members that did not change keep theirs.
@@ -127,7 +127,7 @@ func (r *Router) peersOf(s *membership.Snapshot, old *View) map[string]*Peer {
 		switch {
 		case now == nil:
 			delete(peers, was.Name)
-			r.letGo(old.Peers[was.Name])
+			r.closePeer(old.Peers[was.Name])
 		case now.Name != r.cfg.Name:
 			peers[now.Name] = r.peerOf(now, old.Peers[now.Name])
 		}
@@ -135,29 +135,29 @@ func (r *Router) peersOf(s *membership.Snapshot, old *View) map[string]*Peer {
 	return peers
 }
 
-// DiffMembers calls tell for each difference between two lists of members, both sorted by name. was
-// is nil for a new member, now for one that is gone.
-func DiffMembers(old, next []membership.Member, tell func(was, now *membership.Member)) {
+// DiffMembers calls visit for each difference between two member lists, both sorted by name. was is
+// nil for an added member, and now is nil for a removed one.
+func DiffMembers(old, next []membership.Member, visit func(was, now *membership.Member)) {
 	for len(old) > 0 || len(next) > 0 {
 		switch {
 		case len(next) == 0 || len(old) > 0 && old[0].Name < next[0].Name:
-			tell(&old[0], nil)
+			visit(&old[0], nil)
 			old = old[1:]
 		case len(old) == 0 || next[0].Name < old[0].Name:
-			tell(nil, &next[0])
+			visit(nil, &next[0])
 			next = next[1:]
 		default:
 			if old[0] != next[0] {
-				tell(&old[0], &next[0])
+				visit(&old[0], &next[0])
 			}
 			old, next = old[1:], next[1:]
 		}
 	}
 }
 
-// peerOf returns the handle of a member: the old one if it is the same process at the same address,
-// or else a new one. Calls notice a restart sooner than gossip does. So a new handle keeps a
-// connection that already leads to the new process. Otherwise the old connection is let go.
+// peerOf returns the handle for m. It copies old if the process and address are unchanged, and
+// creates a new handle otherwise. Calls notice a restart before gossip does, so a new handle keeps
+// old's connection if that already leads to the new process. Otherwise old is closed.
 func (r *Router) peerOf(m *membership.Member, old *Peer) *Peer {
 	addr := m.Addr.String()
 	if old != nil && old.boot == m.Boot && old.Addr() == addr {
@@ -169,28 +169,28 @@ func (r *Router) peerOf(m *membership.Member, old *Peer) *Peer {
 		boot: m.Boot, state: m.State,
 		link: &link{health: r.health.Peer(), spare: r.Endpoint.Peer(m.Name, addr)}, Load: loadOf(nil, m),
 	}
-	if old != nil && old.Addr() == addr && old.leadsTo(m.Boot) {
+	if old != nil && old.Addr() == addr && old.connectedTo(m.Boot) {
 		r.health.Remove(old.link.health)
 		old.link.spare.Close()
 		p.Peer = old.Peer
 	} else {
 		p.Peer = r.Endpoint.Peer(m.Name, addr)
-		defer r.letGo(old)
+		defer r.closePeer(old)
 	}
-	r.wantProof(p)
+	r.startVerify(p)
 	return p
 }
 
-// leadsTo reports whether there is a connection to the process with the given boot id.
-func (p *Peer) leadsTo(boot uint64) bool {
+// connectedTo reports whether p has an open connection to the process with the given boot id.
+func (p *Peer) connectedTo(boot uint64) bool {
 	c := p.Current()
 	return c != nil && c.Peer().Boot == boot
 }
 
-// letGo closes the connections to a member that is gone or was restarted. It does so at once, so
-// that calls waiting for a dead process end. If the member had announced that it leaves, calls may
-// finish first.
-func (r *Router) letGo(p *Peer) {
+// closePeer closes the connections to a member that was removed or has restarted. It closes them
+// immediately, so that calls to a dead process fail fast. If the member was draining, in-flight
+// calls get retireTimeout to complete.
+func (r *Router) closePeer(p *Peer) {
 	if p == nil {
 		return
 	}
@@ -207,8 +207,7 @@ func (r *Router) letGo(p *Peer) {
 	})
 }
 
-// loadOf returns the load statistics of a member. They start anew if its zone or weight has
-// changed.
+// loadOf returns the load statistics of a member. They are reset if its zone or weight has changed.
 func loadOf(old *balance.Node, m *membership.Member) *balance.Node {
 	if old != nil && old.Zone == m.Zone && old.Weight == m.Weight {
 		return old
@@ -216,7 +215,7 @@ func loadOf(old *balance.Node, m *membership.Member) *balance.Node {
 	return balance.NewNode(m.Name, m.Zone, m.Weight)
 }
 
-// WaitView waits until a view satisfies want, or ctx ends.
+// WaitView waits until a view satisfies want, or ctx is done.
 func (r *Router) WaitView(ctx context.Context, want func(*View) bool) error {
 	for {
 		v := r.view.Load()

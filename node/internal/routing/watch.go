@@ -11,8 +11,9 @@ import (
 	"github.com/meshnode/meshnode/router"
 )
 
-// Apply updates the view of an External router from a member's event. The error means that the
-// event is wrong, or one before it was, so all members have to be told again.
+// Apply updates the view of an External router from an event sent by its contact node. An error
+// means that this event or an earlier one was invalid, and the client must request the full member
+// list.
 func (r *Router) Apply(e *admin.WatchEvent) error {
 	r.viewMu.Lock()
 	defer r.viewMu.Unlock()
@@ -50,17 +51,17 @@ func (r *Router) Apply(e *admin.WatchEvent) error {
 	}
 	slices.SortFunc(s.Members, func(a, b membership.Member) int { return strings.Compare(a.Name, b.Name) })
 	before := r.view.Load()
-	r.departed.note(before.Members, s)
+	r.departed.record(before.Members, s)
 	old.Joined = true
 	r.replaceLocked(&old, s, r.peersOf(s, before))
 	now := r.view.Load().Table.Fingerprint().String()
-	if e.All || now == e.Fingerprint { // who has told of all members can tell no more
+	if e.All || now == e.Fingerprint { // requesting the full list again would not help
 		return nil
 	}
 	return fmt.Errorf("node: member %s has the table %s; what it tells makes %s", e.Node, e.Fingerprint, now)
 }
 
-// Changes returns what has changed from one view to the next. If old is nil, that is everything.
+// Changes returns the watch event that leads from old to v. If old is nil, it lists all members.
 func (r *Router) Changes(old, v *View) *admin.WatchEvent {
 	e := &admin.WatchEvent{
 		Node: r.cfg.Name, All: old == nil, Partitions: v.Table.Params().Partitions, Slack: v.Table.Params().SlackPermille,
@@ -68,9 +69,9 @@ func (r *Router) Changes(old, v *View) *admin.WatchEvent {
 	}
 	var before []membership.Member
 	if old != nil {
-		before = r.membersFor(old)
+		before = r.clientMembers(old)
 	}
-	DiffMembers(before, r.membersFor(v), func(was, now *membership.Member) {
+	DiffMembers(before, r.clientMembers(v), func(was, now *membership.Member) {
 		if now == nil {
 			e.Gone = append(e.Gone, was.Name)
 			return
@@ -83,11 +84,12 @@ func (r *Router) Changes(old, v *View) *admin.WatchEvent {
 	return e
 }
 
-// membersFor returns the members of v as clients need them.
-func (r *Router) membersFor(v *View) []membership.Member {
+// clientMembers returns the members of v with only the fields that clients use. Unverified serving
+// members are reported as joining, so that clients do not route to them.
+func (r *Router) clientMembers(v *View) []membership.Member {
 	list := make([]membership.Member, len(v.Members.Members))
 	for i, m := range v.Members.Members {
-		if m.State == membership.StateServing && !r.isProven(v, m.Name) {
+		if m.State == membership.StateServing && !r.isVerified(v, m.Name) {
 			m.State = membership.StateJoining
 		}
 		list[i] = membership.Member{Name: m.Name, Addr: m.Addr, Zone: m.Zone, Weight: m.Weight, State: m.State, Boot: m.Boot, Services: m.Services}

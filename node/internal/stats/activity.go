@@ -6,8 +6,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Activity returns the counters of the methods that had calls, by name. There are maxMethods and
-// one for all others at most.
+// Activity returns the counters of each method that has had calls, sorted by name. There are at
+// most maxMethods entries, plus one for all other methods.
 func (m *Methods) Activity() []admin.MethodActivity {
 	list := []admin.MethodActivity{}
 	for _, s := range m.sorted() {
@@ -21,7 +21,7 @@ func (m *Methods) Activity() []admin.MethodActivity {
 func (m *Method) activity() admin.MethodActivity {
 	one := admin.MethodActivity{Method: m.name}
 	m.Served.Each(func(code string, n uint64) { addCalls(&one.Served, code, n) })
-	m.eachMade(func(_ rpc.DestKind, code string, n uint64) { addCalls(&one.Made, code, n) })
+	m.eachOutgoing(func(_ rpc.DestKind, code string, n uint64) { addCalls(&one.Made, code, n) })
 	one.Served.Took, one.Made.Took = timesOf(&m.Running), timesOf(&m.Took)
 	return one
 }
@@ -37,7 +37,7 @@ func addCalls(c *admin.CallCounts, code string, n uint64) {
 	c.Failed[code] += n
 }
 
-// timesOf returns the buckets of a histogram that are not empty.
+// timesOf returns the non-empty buckets of a histogram.
 func timesOf(h *metrics.Histogram) (times []admin.TimeCount) {
 	var s metrics.Snapshot
 	h.Snapshot(&s)

@@ -5,19 +5,19 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// The roles of a node in a call, as labels.
+// Values of the role label.
 const (
 	roleClient = "client"
 	roleServer = "server"
 )
 
-// Collect adds the calls that this node has made and served.
+// Collect writes the per-method call counts and latencies to s.
 func (ms *Methods) Collect(s *metrics.Sink) {
 	all := ms.sorted()
 	const calls, callsHelp = "meshnode_calls_total", "Calls by method and code: with the role client those that this node made, each once, however many attempts it took, and with the role server those that its handlers served. A rise of codes other than OK means failures."
 	s.Family(calls, callsHelp, "role", "method", "code", "destination")
 	for _, m := range all {
-		m.eachMade(func(kind rpc.DestKind, code string, count uint64) {
+		m.eachOutgoing(func(kind rpc.DestKind, code string, count uint64) {
 			s.Counter(count, roleClient, m.name, code, kind.String())
 		})
 	}

@@ -5,55 +5,53 @@ import (
 	"sync/atomic"
 )
 
-// Counter identifies a number that a Node counts since its start, in addition to the counters of
-// its transport.
+// Counter identifies one of the cumulative counters of a node or client. The transport has its own.
 type Counter int
 
 // The counters.
 const (
 	LocalCalls         Counter = iota // calls that this node served for itself
-	Redirects                         // calls that a peer refused as NotOwner
-	NotOwnerSent                      // calls that this node refused as NotOwner
+	Redirects                         // calls that a peer rejected with NotOwner
+	NotOwnerSent                      // calls that this node rejected with NotOwner
 	Retries                           // attempts after the first
-	Failovers                         // calls that a next owner answered, as the owner was gone
-	FailoversServed                   // calls that this node served, as the owner was gone
+	Failovers                         // calls that a fallback owner answered
+	FailoversServed                   // calls that this node served as a fallback owner
 	RelayedCalls                      // calls that reached their owner through another node
 	Relays                            // calls relayed to an owner that the caller could not reach
-	Spills                            // calls that went past an owner with more than its share
-	SpillsServed                      // calls that this node served for an owner with more than its share
-	Hedges                            // second attempts beside a first
-	HedgesWon                         // those whose answer came first
-	BudgetExhausted                   // retries that the budget did not allow
-	Shed                              // calls that this node refused because of overload
+	Spills                            // calls that bypassed an overloaded owner
+	SpillsServed                      // calls that this node served for an overloaded owner
+	Hedges                            // hedged attempts
+	HedgesWon                         // hedged attempts that responded first
+	BudgetExhausted                   // retries and hedges denied by the retry budget
+	Shed                              // calls that this node rejected because of overload
 	Suspicions                        // members that this node told gossip to suspect
 	Ejections                         // peers that were ejected as outliers
 	TableChanges                      // new ownership tables
 	MovedPartitions                   // partitions that changed their owner with these tables
-	GainedPartitions                  // those that this node gained
-	LostPartitions                    // those that it lost
+	GainedPartitions                  // moved partitions that this node gained
+	LostPartitions                    // moved partitions that this node lost
 	HeldCalls                         // calls that waited for the state of their partition
-	PartitionsSent                    // partitions whose state another node got from this one
-	PartitionsReceived                // partitions whose state came from another node
+	PartitionsSent                    // partitions handed off to another node
+	PartitionsReceived                // partitions handed off to this node
 	HandoverFailures                  // exports and imports that failed
 	HandoverInterrupts                // partitions whose handoff waited long for in-flight calls
 	PartitionsOrphaned                // partitions opened empty, as their owner was declared dead
 	PartitionsMerged                  // copies that were merged into partitions of this node
 	MergeConflicts                    // keys that had changed in both copies
-	Panics                            // program code that panicked or ended its goroutine
-	PoisonCalls                       // calls given up, as processes went down serving them
-	BadBodies                         // requests that could not be expanded or decoded
+	Panics                            // panics and runtime.Goexit calls in application code
+	PoisonCalls                       // calls abandoned because nodes crashed serving them
+	BadBodies                         // requests that could not be decompressed or decoded
 	KeyedUnserved                     // calls to keys of this node for methods that it does not serve
-	CallersRefused                    // calls whose sender was not believed about the caller
+	CallersRefused                    // forwarded calls from a sender not trusted to forward
 	CallsDenied                       // calls whose caller lacked the required role
 
-	IdentitiesProven  // members that proved their identity by TLS
-	IdentitiesRefused // failed tries of a member to prove it
+	IdentitiesProven  // successful identity verifications of members
+	IdentitiesRefused // failed identity verification attempts
 	IdentitiesLapsed  // members whose certificate has expired or is no longer trusted
 	counterCount
 )
 
-// counters holds the name of each counter, and a help text that says what it counts and what a rise
-// means.
+// counters holds the name and the metric help text of each counter.
 var counters = [counterCount]struct{ name, help string }{
 	LocalCalls:         {"local_calls", "Calls of this node that it served itself. A rise is traffic that needs no network."},
 	Redirects:          {"redirects", "Calls of this node that a peer refused as NotOwner. A rise for a moment goes with every change of the members; a steady one means tables that differ."},
@@ -106,7 +104,7 @@ type Stats struct {
 // New returns counters at zero.
 func New() *Stats {
 	s := new(Stats)
-	s.Methods.all.Store(&map[string]*Method{otherMethods: newMethodStats(otherMethods)})
+	s.Methods.all.Store(&map[string]*Method{otherMethods: newMethod(otherMethods)})
 	return s
 }
 

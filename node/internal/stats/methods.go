@@ -15,18 +15,18 @@ import (
 )
 
 const (
-	// maxMethods is how many methods have counters of their own. Names come from gateways and
-	// clients as well, so the methods beyond it share one set.
+	// maxMethods limits how many methods have their own counters, because gateways and clients can
+	// supply arbitrary names. Further methods share one set.
 	maxMethods = 200
 	// otherMethods is the name of that set.
 	otherMethods = "other"
-	// codeCount is the number of counters by code: one for each known code, at its number, and one
-	// for all others.
+	// codeCount is the size of ByCode: one counter per known code, indexed by the code, and one for
+	// all others.
 	codeCount = int(rpc.NotOwner) + 2
 	destKinds = int(rpc.ToOwners) + 1
 )
 
-// ByCode counts calls by how they ended.
+// ByCode counts calls by status code.
 type ByCode [codeCount]metrics.Counter
 
 func (c *ByCode) Add(code rpc.Code) { c[min(uint64(code), uint64(codeCount-1))].Add(1) }
@@ -44,49 +44,48 @@ func (c *ByCode) Each(yield func(code string, n uint64)) {
 	}
 }
 
-// Method holds what a node counts of one method, as a caller and as a server.
+// Method holds the client-side and server-side statistics of one method.
 type Method struct {
 	name   string
-	failed [destKinds]ByCode          // calls made that failed
-	others [destKinds]metrics.Counter // calls made to other destinations than keys
-	Took   metrics.Histogram          // calls made, from beginning to end
-	P95    *metrics.Recent            // of took
+	failed [destKinds]ByCode          // failed outgoing calls
+	others [destKinds]metrics.Counter // outgoing calls not addressed to a key
+	Took   metrics.Histogram          // latency of outgoing calls, including all attempts
+	P95    *metrics.Recent            // recent 95th percentile of Took
 
 	Served  ByCode
-	Running metrics.Histogram // handlers that are not inline
+	Running metrics.Histogram // run time of handlers, except inline ones
 }
 
-func newMethodStats(name string) *Method {
+func newMethod(name string) *Method {
 	m := &Method{name: name}
 	m.P95 = metrics.NewRecent(&m.Took, 0.95)
 	return m
 }
 
-// Methods holds the counters of all methods. Reading is lock-free: the map is replaced, never
-// changed.
+// Methods holds the counters of all methods. Reads are lock-free, because the map is copy-on-write.
 //
-// Invariant: it has at most maxMethods entries and otherMethods.
+// Invariant: the map has at most maxMethods entries besides otherMethods.
 type Methods struct {
-	latest [64]atomic.Pointer[knownMethod] // by address of the Spec: faster than by name
+	cache [64]atomic.Pointer[cacheEntry] // cache indexed by Spec address; faster than the map
 
 	mu  sync.Mutex
 	all atomic.Pointer[map[string]*Method]
 }
 
-// knownMethod holds the counters that were last used for the calls of one Spec.
-type knownMethod struct {
+// cacheEntry maps a Spec to its counters.
+type cacheEntry struct {
 	spec  *rpc.Spec
 	stats *Method
 }
 
-// OfSpec is of for the name of a spec.
+// OfSpec is like Of(s.Name()), but caches the result by the address of s.
 func (m *Methods) OfSpec(s *rpc.Spec) *Method {
-	slot := &m.latest[uintptr(unsafe.Pointer(s))>>5%uintptr(len(m.latest))]
+	slot := &m.cache[uintptr(unsafe.Pointer(s))>>5%uintptr(len(m.cache))]
 	if known := slot.Load(); known != nil && known.spec == s {
 		return known.stats
 	}
 	stats := m.Of(s.Name())
-	slot.Store(&knownMethod{s, stats})
+	slot.Store(&cacheEntry{s, stats})
 	return stats
 }
 
@@ -105,7 +104,7 @@ func (m *Methods) Of(name string) *Method {
 		return all[otherMethods]
 	}
 	next := maps.Clone(all)
-	next[name] = newMethodStats(name)
+	next[name] = newMethod(name)
 	m.all.Store(&next)
 	return next[name]
 }
@@ -120,13 +119,13 @@ func (m *Methods) sorted() []*Method {
 	return sorted
 }
 
-// TraceOf returns the id of the trace that metadata name, if that is sampled. They may come from
-// strangers.
+// TraceOf returns the trace id from the traceparent entry of m, or "" if the entry is missing,
+// malformed or not sampled. m may be untrusted input.
 func TraceOf(m rpc.Metadata) string {
 	if len(m) == 0 {
 		return ""
 	}
-	parent := m["traceparent"] // version-trace-span-flags, as the W3C has it
+	parent := m["traceparent"] // W3C Trace Context: version-trace-span-flags
 	if len(parent) < 55 || !strings.ContainsRune("13579bdf", rune(parent[54])) {
 		return ""
 	}
@@ -134,11 +133,11 @@ func TraceOf(m rpc.Metadata) string {
 	if _, err := hex.DecodeString(trace); err != nil {
 		return ""
 	}
-	return strings.Clone(trace) // the rest need not stay
+	return strings.Clone(trace) // do not retain the whole header
 }
 
-// RecordCall counts a call that this node made. Counting costs time, because processors compete for the
-// memory. So it does not count what can be derived.
+// RecordCall counts an outgoing call. Shared counters contend for cache lines, so successful keyed
+// calls get no counter of their own: eachOutgoing derives their number.
 func (m *Method) RecordCall(kind rpc.DestKind, err error, took time.Duration) {
 	m.Took.Observe(took)
 	if kind != rpc.ToKey {
@@ -149,8 +148,8 @@ func (m *Method) RecordCall(kind rpc.DestKind, err error, took time.Duration) {
 	}
 }
 
-// eachMade yields how many calls were made, by destination and code.
-func (m *Method) eachMade(yield func(kind rpc.DestKind, code string, n uint64)) {
+// eachOutgoing yields the number of outgoing calls by destination kind and code.
+func (m *Method) eachOutgoing(yield func(kind rpc.DestKind, code string, n uint64)) {
 	var s metrics.Snapshot
 	m.Took.Snapshot(&s)
 	keyed := s.Count()
@@ -163,7 +162,7 @@ func (m *Method) eachMade(yield func(kind rpc.DestKind, code string, n uint64)) 
 			good = keyed
 		}
 		m.failed[kind].Each(func(code string, n uint64) {
-			good -= min(n, good) // the two counters do not change at the same instant
+			good -= min(n, good) // the two counters are not updated atomically
 			yield(rpc.DestKind(kind), code, n)
 		})
 		if good > 0 {
