@@ -24,6 +24,7 @@ type Config struct {
 // resolveTimeout limits the DNS lookup of each seed.
 const resolveTimeout = 2 * time.Second
 
+// Parse parses an advertise address. It rejects addresses that other nodes cannot dial.
 func Parse(text string) (netip.AddrPort, error) {
 	addr, err := netip.ParseAddrPort(text)
 	if err != nil {
@@ -55,13 +56,13 @@ func (c *Config) Choose(ctx context.Context, bound netip.AddrPort, known []membe
 		return Choice{Addr: bound}, nil
 	}
 	if ip, to := c.sourceToSeeds(ctx, known); ip.IsValid() {
-		return Choice{netip.AddrPortFrom(ip, bound.Port()), "packets to " + to + " go from it"}, nil
+		return Choice{netip.AddrPortFrom(ip, bound.Port()), "it is the source address of the route to " + to}, nil
 	}
 	ip, err := hostAddr(c.prefersIPv6())
 	if err != nil {
 		return Choice{}, fmt.Errorf("bound to %s and no advertise address given: %w", bound, err)
 	}
-	why := "it is the first address of this host, and there is no seed or remembered peer on another host to choose by"
+	why := "it is the first address of this host, and there is no seed or known peer on another host to select a route by"
 	return Choice{netip.AddrPortFrom(ip, bound.Port()), why}, nil
 }
 
@@ -102,7 +103,7 @@ func (c *Config) sourceToSeeds(ctx context.Context, known []membership.KnownPeer
 		}
 	}
 	for _, k := range known {
-		if try("the remembered peer "+k.Name, k.Addr) {
+		if try("the known peer "+k.Name, k.Addr) {
 			return from, to
 		}
 	}
@@ -133,7 +134,7 @@ func firstAddr(addrs []net.Addr, preferIPv6 bool) (found netip.Addr, err error) 
 		}
 	}
 	if !found.IsValid() {
-		return found, errors.New("this host has no address but loopback")
+		return found, errors.New("this host has only loopback or link-local addresses")
 	}
 	return found, nil
 }

@@ -121,7 +121,7 @@ func (t *Tracker) save() error {
 	}()
 	if !slices.Equal(list, before) {
 		if err := t.store.Save(slices.Clone(list)); err != nil {
-			return fmt.Errorf("peers for the next start cannot be kept in %s: %w", t.where, err)
+			return fmt.Errorf("cannot save known peers to %s: %w", t.where, err)
 		}
 	}
 	saved = true
@@ -136,7 +136,7 @@ func (t *Tracker) Run(ctx context.Context, g *guard.Guard, log zerolog.Logger) {
 	save := func() time.Duration {
 		err := g.Run("Config.Join.PeerStore", t.save)
 		if err != nil && !failing {
-			log.Error().Err(err).Msg("the known peers could not be stored; trying again")
+			log.Error().Err(err).Msg("failed to save the known peers; retrying")
 		}
 		if failing = err != nil; failing {
 			return retryInterval

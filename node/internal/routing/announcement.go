@@ -50,7 +50,7 @@ func (r *Router) AnnounceService(service string) error {
 	}
 	err := r.setServing(func(s *announcement) { s.served = s.served.with(service, true) })
 	if errors.Is(err, membership.ErrMetaTooLarge) {
-		return fmt.Errorf("node: too many services: gossip has room for 69; give methods that belong together the same service, as in %s.Add and %s.Get", service, service)
+		return fmt.Errorf("node: too many services: gossip can carry at most 69; group related methods into one service, as in %s.Add and %s.Get", service, service)
 	}
 	return err
 }
@@ -156,7 +156,7 @@ func (v *View) checkStandby(counts func(*membership.Member) bool) (err error, so
 	if standby == 0 {
 		return nil, all > 0
 	}
-	return rpc.Errorf(rpc.Unavailable, "no member serves: %d of %d have said that they cannot serve now, the others are observers", standby, all), true
+	return rpc.Errorf(rpc.Unavailable, "no member serves: %d of %d are on standby, the others are observers", standby, all), true
 }
 
 // SetServing announces whether the application can serve at all.

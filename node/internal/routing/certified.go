@@ -56,7 +56,7 @@ func (r *Router) waitVerified(ctx context.Context, cluster *gossip.Cluster) erro
 	r.verifier.timedOut.Store(true)
 	v := r.rebuild()
 	r.log.Warn().Str("member", v.pending()).Int64("waited_ms", joinVerifyTimeout.Milliseconds()).
-		Msg("serving without a member that has neither proved its identity nor been refused: the table may differ from those of others")
+		Msg("timed out waiting to verify a member's identity; serving without it, so the table may differ from those of other nodes")
 	return nil
 }
 
@@ -72,14 +72,14 @@ func (r *Router) rebuild() *View {
 // watchCertificates periodically checks this node's certificate and those of its peers. It verifies
 // a peer again if its certificate is about to expire or is no longer valid. It runs only with TLS.
 func (r *Router) watchCertificates() {
-	creds, asked := r.cfg.TLS.Own(), make(map[*mesh.Peer]time.Time)
+	creds, attempted := r.cfg.TLS.Own(), make(map[*mesh.Peer]time.Time)
 	for {
 		next := deadline.Earlier(time.Now().Add(certCheckInterval), r.checkOwnCert())
 		newTrust := r.cfg.TLS.Own() != creds
 		creds = r.cfg.TLS.Own()
-		latest := make(map[*mesh.Peer]time.Time, len(asked))
+		latest := make(map[*mesh.Peer]time.Time, len(attempted))
 		for _, p := range r.view.Load().Peers {
-			if at, ok := asked[p.Peer]; ok {
+			if at, ok := attempted[p.Peer]; ok {
 				latest[p.Peer] = at
 			}
 			due, needed := r.checkPeerCert(p, newTrust)
@@ -92,7 +92,7 @@ func (r *Router) watchCertificates() {
 			}
 			next = deadline.Earlier(next, due)
 		}
-		asked = latest
+		attempted = latest
 		timer := time.NewTimer(time.Until(next))
 		select {
 		case <-timer.C:
@@ -151,7 +151,7 @@ func (r *Router) reverify(p *Peer) {
 	if err == nil {
 		if p.identity == identityExpired {
 			r.stats.Add(stats.IdentitiesProven)
-			r.log.Info().Str("member", p.Name()).Msg("a member has proved its identity again")
+			r.log.Info().Str("member", p.Name()).Msg("member identity verified again")
 		}
 		r.submitResult(verifyResult{peer: p.Peer, identity: identityVerified, chain: chain})
 		return
@@ -163,7 +163,7 @@ func (r *Router) reverify(p *Peer) {
 
 // markExpired records that a member's certificate chain has expired or is no longer trusted.
 func (r *Router) markExpired(p *Peer, why error) {
-	r.submitResult(verifyResult{peer: p.Peer, identity: identityExpired, chain: p.chain, err: fmt.Errorf("%w any more: %w", errIdentity, why)})
+	r.submitResult(verifyResult{peer: p.Peer, identity: identityExpired, chain: p.chain, err: fmt.Errorf("%w: certificate no longer valid: %w", errIdentity, why)})
 }
 
 // acceptExpiry reports whether the expiry f applies to p, that is, whether p is still verified by
@@ -174,7 +174,7 @@ func (r *Router) acceptExpiry(p *Peer, f verifyResult) bool {
 	}
 	r.stats.Add(stats.IdentitiesLapsed)
 	r.log.Warn().Err(f.err).Str("member", p.Name()).Str("addr", p.Addr()).
-		Msg("member is not routed to: its certificate is good no more")
+		Msg("not routing to member: its certificate is no longer valid")
 	return true
 }
 
@@ -185,11 +185,11 @@ func (r *Router) checkOwnCert() time.Time {
 	switch {
 	case err != nil && was == nil:
 		r.verifier.ownCertErr.Store(&err)
-		r.log.Error().Err(err).Msg("this node's certificate is good no more: it is not ready, and owns nothing, until there is a new one")
+		r.log.Error().Err(err).Msg("this node's certificate is no longer valid: the node is not ready and owns no keys until it is replaced")
 		r.rebuild()
 	case err == nil && was != nil:
 		r.verifier.ownCertErr.Store(nil)
-		r.log.Info().Msg("this node's certificate is good again")
+		r.log.Info().Msg("this node's certificate is valid again")
 		r.rebuild()
 	}
 	if err != nil {

@@ -69,7 +69,7 @@ func (r *Router) recordLocked(next *View, old, table *router.Table, services []s
 	c.Left, c.Crashed = r.departed.classify(next, gone)
 	moves, err := r.cfg.Hooks.Diff(old, table)
 	if err != nil {
-		r.log.Error().Err(err).Msg("tables cannot be compared")
+		r.log.Error().Err(err).Msg("failed to compare ownership tables")
 		return c
 	}
 	c.Moved = len(moves)

@@ -77,7 +77,7 @@ func (r *Router) AnswerReach(ctx context.Context, req *ReachRequest) (*ReachRepl
 	cluster := r.cluster.Load()
 	about, ok := rpc.InfoFrom(ctx)
 	if !ok || req.Node == "" || about.Peer != req.Node || about.Caller.Name != req.Node || req.Node == r.cfg.Name {
-		return nil, rpc.Errorf(rpc.PermissionDenied, "%s is for nodes, about themselves", Reach.Name())
+		return nil, rpc.Errorf(rpc.PermissionDenied, "%s may be called only by another node, under its own name", Reach.Name())
 	}
 	if cluster == nil || r.Stopping() {
 		return nil, rpc.Errorf(rpc.Unavailable, "node %s is stopping", r.cfg.Name)
@@ -147,7 +147,7 @@ func (r *Router) callReach(ctx context.Context, conn *mesh.Conn, req *ReachReque
 		err := rpcwire.ErrorOf(reply)
 		switch rpc.CodeOf(err) {
 		case rpc.Unimplemented, rpc.PermissionDenied, rpc.Unauthenticated:
-			r.log.Debug().Str("member", conn.Peer().Name).Err(err).Msg("a member does not try whether it reaches this node")
+			r.log.Debug().Str("member", conn.Peer().Name).Err(err).Msg("member declined the reachability check")
 			return membership.ReachReply{}, nil
 		}
 		return membership.ReachReply{}, err

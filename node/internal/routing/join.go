@@ -95,7 +95,7 @@ func (r *Router) rejoin() {
 		}
 	})
 	if err != nil && r.ctx.Err() == nil {
-		r.log.Error().Err(err).Msg("the others cannot be told that this node joins")
+		r.log.Error().Err(err).Msg("failed to announce that this node is rejoining")
 	}
 }
 
@@ -104,7 +104,7 @@ func (r *Router) rejoin() {
 func (r *Router) resetView() bool {
 	table, err := router.New(nil, r.cfg.Table)
 	if err != nil { // New has checked the parameters
-		r.log.Error().Err(err).Msg("no empty table can be made")
+		r.log.Error().Err(err).Msg("failed to build an empty ownership table")
 		return false
 	}
 	r.viewMu.Lock()

@@ -107,7 +107,7 @@ func (r *Router) onEject(of *outlier.Peer, wait time.Duration) {
 	for name, p := range r.view.Load().Peers {
 		if p.link.health == of {
 			r.log.Warn().Str("member", name).Int64("for_ms", wait.Milliseconds()).
-				Msg("a member answers calls worse than the others: it gets none that any node can serve, for a while")
+				Msg("member ejected as an outlier: it temporarily receives no load-balanced calls")
 		}
 	}
 }
@@ -232,7 +232,7 @@ func (r *Router) MarkDown(v *View, names []string) {
 	for _, name := range names {
 		if p := v.Peers[name]; p != nil {
 			if !p.link.confirmedDown(now) && p.link.takeoverLog.allow(now) {
-				r.repeats.Warn().Str("member", name).Msg("a member answers neither this node nor another: the next owners take over its keys")
+				r.repeats.Warn().Str("member", name).Msg("member is unreachable from this node and another one: calls for its keys go to fallback owners, or wait where takeover is disabled")
 			}
 			p.link.markDown(now)
 			r.suspect(p)
@@ -250,7 +250,7 @@ func (r *Router) MarkUnreachable(v *View, owner string) {
 		p.link.markUp()
 	case !p.link.bypassed(now): // a call that bypassed the owner must not extend the bypass
 		if p.link.relayLog.allow(now) {
-			r.repeats.Warn().Str("member", owner).Msg("a member cannot be reached from here, and another one reaches it: that one passes calls on")
+			r.repeats.Warn().Str("member", owner).Msg("member is unreachable from this node but not from another one: sending its calls to another member for relaying")
 		}
 		p.link.markUnreachable(now)
 	}

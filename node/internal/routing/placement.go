@@ -67,6 +67,7 @@ func (p *placements) Announced(service uint64) *router.Table {
 // MeshService is the id of the service that all members serve.
 func MeshService() uint64 { return rpc.ServiceID(MeshName) }
 
+// MeshName is the name of the built-in service that all members serve.
 const MeshName = "mesh"
 
 // Named returns the id and placement of a service given as "cart" or "cart.*". An empty name
@@ -201,7 +202,7 @@ func (r *Router) placementOf(old *Placement, members []router.Member) *Placement
 	}
 	table, err := r.cfg.Hooks.With(old.Table, members)
 	if err != nil {
-		r.log.Error().Err(err).Msg("ownership table cannot be built; the old one stays")
+		r.log.Error().Err(err).Msg("failed to build the ownership table; keeping the previous one")
 		return old
 	}
 	next := &Placement{Table: table, serving: make([]string, len(members))}

@@ -18,7 +18,7 @@ import (
 )
 
 // errIdentity means that a member's identity could not be verified, or its verification expired.
-var errIdentity = errors.New("node: a member did not prove its identity")
+var errIdentity = errors.New("node: member identity verification failed")
 
 // identityState is the state of a member's identity verification. Anyone with the gossip key can
 // announce any name, so a member is verified only if it presents a certificate for its name at its
@@ -33,7 +33,9 @@ const (
 )
 
 // String returns the state as the members command prints it.
-func (p identity) String() string { return [...]string{"pending", "refused", "proven", "expired"}[p] }
+func (s identityState) String() string {
+	return [...]string{"pending", "refused", "proven", "expired"}[s]
+}
 
 const (
 	maxConcurrentVerify = 8 // limit for first attempts, and separately for retries
@@ -101,7 +103,7 @@ func (r *Router) verify(p *mesh.Peer, boot uint64) {
 			r.stats.Add(stats.IdentitiesRefused)
 			if failures&(failures-1) == 0 { // log the 1st, 2nd, 4th, 8th failure and so on
 				r.log.Warn().Err(fmt.Errorf("%w: %w", errIdentity, err)).Str("member", p.Name()).Str("addr", p.Addr()).
-					Int("tries", failures).Msg("member is not routed to")
+					Int("tries", failures).Msg("not routing to member")
 			}
 			if failures == maxVerifyFailures || failures < maxVerifyFailures && isRejection(err) {
 				r.submitResult(verifyResult{peer: p, identity: identityRejected, err: err})
@@ -138,7 +140,7 @@ func (r *Router) verifyOnce(slots chan struct{}, p *mesh.Peer, boot uint64) ([]*
 // boot.
 func peerChain(conn *mesh.Conn, boot uint64) ([]*x509.Certificate, error) {
 	if got := conn.Peer().Boot; got != boot {
-		return nil, fmt.Errorf("%w: boot id %x answers, not %x", transport.ErrWrongPeer, got, boot)
+		return nil, fmt.Errorf("%w: peer has boot id %x, want %x", transport.ErrWrongPeer, got, boot)
 	}
 	return conn.Certificates(), nil
 }

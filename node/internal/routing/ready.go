@@ -17,24 +17,24 @@ import (
 func (r *Router) whyNotJoined() string {
 	c := r.cluster.Load()
 	if c != nil && c.Listening() {
-		return "it listens for members of its cluster before it founds one"
+		return "it is listening for existing members before it bootstraps a cluster"
 	}
 	if c != nil && (errors.Is(c.JoinError(), membership.ErrUnreachable) || errors.Is(c.JoinError(), membership.ErrNameNotReleased)) {
-		return fmt.Sprintf("its cluster does not let it in: %v", c.JoinError())
+		return fmt.Sprintf("its cluster has not admitted it: %v", c.JoinError())
 	}
 	var options []string
 	if r.hasSeeds {
 		options = append(options, "a seed")
 	}
 	if r.knownPeers == 1 {
-		options = append(options, "the peer in "+r.knownAt)
+		options = append(options, "the peer in "+r.storeName)
 	} else if r.knownPeers > 1 {
-		options = append(options, fmt.Sprintf("one of the %d peers in %s", r.knownPeers, r.knownAt))
+		options = append(options, fmt.Sprintf("one of the %d peers in %s", r.knownPeers, r.storeName))
 	}
-	wanted := "it looks for " + cmp.Or(strings.Join(options, ", or "), "a seed")
+	wanted := "it is looking for " + cmp.Or(strings.Join(options, ", or "), "a seed")
 	if c != nil {
 		if refusals := c.PermanentJoinError(); refusals != nil {
-			return fmt.Sprintf("%s that lets it in; refused by %v", wanted, refusals)
+			return fmt.Sprintf("%s that admits it; refused by %v", wanted, refusals)
 		}
 	}
 	return wanted + " that answers"
@@ -110,7 +110,7 @@ func (r *Router) holdDown() {
 		_, _ = r.updateAnnouncement(func(s *announcement) { s.damped = true })
 	}
 	if err := cluster.UpdateMeta(r.fillMeta); err == nil {
-		r.log.Info().Msg("this node owns its share again")
+		r.log.Info().Msg("hold-down ended; this node owns keys again")
 	}
 }
 
@@ -176,27 +176,27 @@ func (r *Router) WhyNotReady(v *View) string {
 	case !cluster.Joined():
 		return r.whyNotJoined()
 	case r.holdDownLeft(v, cluster) > 0:
-		return fmt.Sprintf("it has come and gone again and again, and owns nothing for another %v", r.holdDownLeft(v, cluster).Round(time.Second))
+		return fmt.Sprintf("it is flapping and is held down for another %v", r.holdDownLeft(v, cluster).Round(time.Second))
 	case len(v.Members.Members) < r.cfg.MinMembers:
 		return fmt.Sprintf("it sees %d of the %d members that it expects", len(v.Members.Members), r.cfg.MinMembers)
 	case r.paused.Load():
 		return WhyPaused
 	case !r.ownCertValid():
-		return fmt.Sprintf("its own certificate is good no more: %v", *r.verifier.ownCertErr.Load())
+		return fmt.Sprintf("its own certificate is no longer valid: %v", *r.verifier.ownCertErr.Load())
 	case v.pending() != "":
-		return fmt.Sprintf("it has yet to prove the identity of %s", v.pending())
+		return fmt.Sprintf("it is waiting to verify the identity of %s", v.pending())
 	}
 	switch serve := len(r.servingMembers(v)); {
 	case serve == 0:
-		return "no member serves that it could route to"
+		return "there is no serving member to route to"
 	case serve < r.cfg.MinMembers:
-		return fmt.Sprintf("%d of the %d members that it expects serve already", serve, r.cfg.MinMembers)
+		return fmt.Sprintf("%d of %d expected members are serving", serve, r.cfg.MinMembers)
 	}
 	return "it has just joined"
 }
 
 // WhyPaused is the reason that a node gives for not being ready after a process pause.
-const WhyPaused = "it did not run for a while, and asks others whether they still count it in"
+const WhyPaused = "it was paused and is confirming that it is still a member"
 
 // Paused reports whether this node has just resumed from a process pause, and must not serve keys
 // even if its view is ready. now is the arrival time of the call.

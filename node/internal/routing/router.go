@@ -97,7 +97,7 @@ type gossipState struct {
 	onSnapshot func(*membership.Snapshot)
 	hasSeeds   bool
 	knownPeers int    // number of peers stored by an earlier run
-	knownAt    string // location of the peer store, for messages
+	storeName  string // location of the peer store, for messages
 }
 
 // views is written under Router.viewMu.
@@ -128,14 +128,14 @@ func New(ctx context.Context, cfg Config) (*Router, error) {
 	return r, nil
 }
 
-// Start starts gossip, after adding the router's identity and callbacks to cfg. knownAt is the
+// Start starts gossip, after adding the router's identity and callbacks to cfg. storeName is the
 // location of the peer store, for messages. cfg.Events.OnChange, if set, is called until
 // MarkStopping.
-func (r *Router) Start(cfg gossip.Config, knownAt string) (*gossip.Cluster, error) {
+func (r *Router) Start(cfg gossip.Config, storeName string) (*gossip.Cluster, error) {
 	if r.onSnapshot = cfg.Events.OnChange; r.onSnapshot == nil {
 		r.onSnapshot = func(*membership.Snapshot) {}
 	}
-	r.hasSeeds, r.knownPeers, r.knownAt = len(cfg.Join.Seeds) > 0, len(cfg.Join.KnownPeers), knownAt
+	r.hasSeeds, r.knownPeers, r.storeName = len(cfg.Join.Seeds) > 0, len(cfg.Join.KnownPeers), storeName
 	cfg.Name, cfg.Profile, cfg.Logger, cfg.RandSeed, cfg.Planted = r.cfg.Name, r.cfg.Profile, r.log, r.cfg.Seed, r.cfg.Hooks.Planted()
 	cfg.Meta.Boot, cfg.Meta.Zone, cfg.Meta.Weight, cfg.Meta.State = r.cfg.Boot, r.cfg.Zone, r.cfg.Weight, membership.StateJoining
 	cfg.Meta.Params = membership.TableParams{Partitions: r.cfg.Table.Partitions, SlackPermille: uint16(r.cfg.Table.SlackPermille)}

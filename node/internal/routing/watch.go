@@ -41,7 +41,7 @@ func (r *Router) Apply(e *admin.WatchEvent) error {
 		state, known := membership.ParseState(m.State)
 		services := membership.Services(m.Services)
 		if err != nil || !known || m.Name == "" || !services.Valid() || !(m.Weight >= router.MinWeight && m.Weight <= router.MaxWeight) {
-			return fmt.Errorf("node: member %s tells nonsense about member %.128q", e.Node, m.Name)
+			return fmt.Errorf("node: member %s sent an invalid entry for member %.128q", e.Node, m.Name)
 		}
 		members[m.Name] = membership.Member{Name: m.Name, Addr: addr, Zone: m.Zone, Weight: m.Weight, State: state, Boot: m.Boot, Services: services}
 	}
@@ -58,7 +58,7 @@ func (r *Router) Apply(e *admin.WatchEvent) error {
 	if e.All || now == e.Fingerprint { // requesting the full list again would not help
 		return nil
 	}
-	return fmt.Errorf("node: member %s has the table %s; what it tells makes %s", e.Node, e.Fingerprint, now)
+	return fmt.Errorf("node: member %s has table %s, but its events produce table %s", e.Node, e.Fingerprint, now)
 }
 
 // Changes returns the watch event that leads from old to v. If old is nil, it lists all members.

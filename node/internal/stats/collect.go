@@ -14,7 +14,7 @@ const (
 // Collect writes the per-method call counts and latencies to s.
 func (ms *Methods) Collect(s *metrics.Sink) {
 	all := ms.sorted()
-	const calls, callsHelp = "meshnode_calls_total", "Calls by method and code: with the role client those that this node made, each once, however many attempts it took, and with the role server those that its handlers served. A rise of codes other than OK means failures."
+	const calls, callsHelp = "meshnode_calls_total", "Calls by method and code. The role client counts outgoing calls, once each regardless of retries; the role server counts calls served by this node's handlers. An increase of codes other than OK means failures."
 	s.Family(calls, callsHelp, "role", "method", "code", "destination")
 	for _, m := range all {
 		m.eachOutgoing(func(kind rpc.DestKind, code string, count uint64) {
@@ -25,7 +25,7 @@ func (ms *Methods) Collect(s *metrics.Sink) {
 	for _, m := range all {
 		m.Served.Each(func(code string, count uint64) { s.Counter(count, roleServer, m.name, code) })
 	}
-	s.Family("meshnode_call_duration_seconds", "How long calls took, by method: with the role client from beginning to end with all attempts, and with the role server in the handler, unless it is an inline one. A rise of both means slow handlers, and of the first alone slow peers, retries or a slow network.", "role", "method")
+	s.Family("meshnode_call_duration_seconds", "Call latency by method. The role client measures whole calls, including all attempts; the role server measures handlers, except inline ones. An increase of both means slow handlers; of client alone, slow peers, retries or a slow network.", "role", "method")
 	for _, m := range all {
 		for role, h := range map[string]*metrics.Histogram{roleClient: &m.Took, roleServer: &m.Running} {
 			s.Histogram(h, role, m.name)

@@ -29,6 +29,7 @@ const (
 // ByCode counts calls by status code.
 type ByCode [codeCount]metrics.Counter
 
+// Add counts one call.
 func (c *ByCode) Add(code rpc.Code) { c[min(uint64(code), uint64(codeCount-1))].Add(1) }
 
 // Each yields the counts that are not zero, with the names of their codes.
