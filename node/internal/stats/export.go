@@ -1,0 +1,78 @@
+package stats
+
+import (
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/metrics"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Values of the role label.
+const (
+	roleClient = "client"
+	roleServer = "server"
+)
+
+// Collect writes the per-method call counts and latencies to s.
+func (ms *Methods) Collect(s *metrics.Sink) {
+	all := ms.sorted()
+	const calls, callsHelp = "meshnode_calls_total", "Calls by method and code. The role client counts outgoing calls, once each regardless of retries; the role server counts calls served by this node's handlers. An increase of codes other than OK means failures."
+	s.Family(calls, callsHelp, "role", "method", "code", "destination")
+	for _, m := range all {
+		m.eachOutgoing(func(kind rpc.DestKind, code string, count uint64) {
+			s.Counter(count, roleClient, m.name, code, kind.String())
+		})
+	}
+	s.Family(calls, callsHelp, "role", "method", "code")
+	for _, m := range all {
+		m.Served.Each(func(code string, count uint64) { s.Counter(count, roleServer, m.name, code) })
+	}
+	s.Family("meshnode_call_duration_seconds", "Call latency by method. The role client measures whole calls, including all attempts; the role server measures handlers, except inline ones. An increase of both means slow handlers; of client alone, slow peers, retries or a slow network.", "role", "method")
+	for _, m := range all {
+		for role, h := range map[string]*metrics.Histogram{roleClient: &m.Took, roleServer: &m.Running} {
+			s.Histogram(h, role, m.name)
+		}
+	}
+}
+
+// Activity returns the counters of each method that has had calls, sorted by name. There are at
+// most maxMethods entries, plus one for all other methods.
+func (m *Methods) Activity() []admin.MethodActivity {
+	list := []admin.MethodActivity{}
+	for _, s := range m.sorted() {
+		if one := s.activity(); one.Served.Calls+one.Made.Calls > 0 {
+			list = append(list, one)
+		}
+	}
+	return list
+}
+
+func (m *Method) activity() admin.MethodActivity {
+	one := admin.MethodActivity{Method: m.name}
+	m.Served.Each(func(code string, n uint64) { addCalls(&one.Served, code, n) })
+	m.eachOutgoing(func(_ rpc.DestKind, code string, n uint64) { addCalls(&one.Made, code, n) })
+	one.Served.Took, one.Made.Took = timesOf(&m.Running), timesOf(&m.Took)
+	return one
+}
+
+func addCalls(c *admin.CallCounts, code string, n uint64) {
+	c.Calls += n
+	if code == rpc.OK.String() {
+		return
+	}
+	if c.Failed == nil {
+		c.Failed = make(map[string]uint64)
+	}
+	c.Failed[code] += n
+}
+
+// timesOf returns the non-empty buckets of a histogram.
+func timesOf(h *metrics.Histogram) (times []admin.TimeCount) {
+	var s metrics.Snapshot
+	h.Snapshot(&s)
+	for i, n := range s.Counts {
+		if n > 0 {
+			times = append(times, admin.TimeCount{Below: metrics.UpperBound(i), Calls: n})
+		}
+	}
+	return times
+}
