@@ -1,4 +1,4 @@
-// Package builtin serves the methods of package admin.
+// Package builtin implements the built-in RPC methods that package admin declares.
 package builtin
 
 import (
@@ -20,7 +20,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Config is the node that the methods describe.
+// Config gives the built-in methods access to their node.
 type Config struct {
 	Name, Cluster string
 	Boot          uint64
@@ -42,43 +42,43 @@ type service struct {
 
 // Register registers the handlers with cfg.Server. Their background work stops when ctx is done.
 func Register(ctx context.Context, cfg Config) {
-	n, s := &service{Config: cfg, ctx: ctx}, cfg.Server
-	admin.Ping.Handle(s, n.ping)
-	echoAny.Handle(s, n.echo)
-	admin.Members.Handle(s, cfg.Router.Members)
-	admin.Owner.Handle(s, n.ownersOfKeys)
-	admin.Explain.Handle(s, n.explain)
-	admin.Ring.Handle(s, n.ring)
-	admin.Activity.Handle(s, n.activity)
-	admin.Leave.Handle(s, n.leaveOnRequest)
-	admin.Methods.Handle(s, func(context.Context, *admin.MethodsRequest) (*admin.MethodsReply, error) {
-		return &admin.MethodsReply{Node: cfg.Name, Methods: s.Methods()}, nil
+	s, srv := &service{Config: cfg, ctx: ctx}, cfg.Server
+	admin.Ping.Handle(srv, s.ping)
+	echoAny.Handle(srv, s.echo)
+	admin.Members.Handle(srv, cfg.Router.Members)
+	admin.Owner.Handle(srv, s.owners)
+	admin.Explain.Handle(srv, s.explain)
+	admin.Ring.Handle(srv, s.ring)
+	admin.Activity.Handle(srv, s.activity)
+	admin.Leave.Handle(srv, s.leave)
+	admin.Methods.Handle(srv, func(context.Context, *admin.MethodsRequest) (*admin.MethodsReply, error) {
+		return &admin.MethodsReply{Node: cfg.Name, Methods: srv.Methods()}, nil
 	})
-	admin.Stats.Handle(s, func(context.Context, *admin.StatsRequest) (*admin.StatsReply, error) {
+	admin.Stats.Handle(srv, func(context.Context, *admin.StatsRequest) (*admin.StatsReply, error) {
 		return &admin.StatsReply{Counters: cfg.Counters()}, nil
 	})
-	admin.Metrics.Handle(s, func(context.Context, *admin.MetricsRequest) (*admin.MetricsReply, error) {
+	admin.Metrics.Handle(srv, func(context.Context, *admin.MetricsRequest) (*admin.MetricsReply, error) {
 		var text strings.Builder
 		err := cfg.Metrics.WriteText(&text)
 		return &admin.MetricsReply{Text: text.String()}, err
 	})
-	if err := s.Register(&rpc.Handler{Spec: admin.Watch.Spec(), Serve: n.watch}); err != nil {
+	if err := srv.Register(&rpc.Handler{Spec: admin.Watch.Spec(), Serve: s.watch}); err != nil {
 		panic(err) // as Handle does
 	}
 }
 
-func (n *service) ping(context.Context, *admin.PingRequest) (*admin.PingReply, error) {
-	v := n.Router.View()
+func (s *service) ping(context.Context, *admin.PingRequest) (*admin.PingReply, error) {
+	v := s.Router.View()
 	reply := &admin.PingReply{
-		Node: n.Name, Boot: routing.FormatBoot(n.Boot), Cluster: n.Cluster, Members: len(v.Members.Members),
+		Node: s.Name, Boot: routing.FormatBoot(s.Boot), Cluster: s.Cluster, Members: len(v.Members.Members),
 		Owners: v.Table.Len(), Fingerprint: v.Table.Fingerprint().String(),
-		MembersDigest: router.Fingerprint(v.Members.Digest).String(), App: n.Router.App(),
+		MembersDigest: router.Fingerprint(v.Members.Digest).String(), App: s.Router.App(),
 	}
-	reply.Ready, reply.Why = n.Router.Readiness(v)
+	reply.Ready, reply.Why = s.Router.Readiness(v)
 	return reply, nil
 }
 
-func (n *service) echo(ctx context.Context, req *any) (*admin.EchoReply, error) {
+func (s *service) echo(ctx context.Context, req *any) (*admin.EchoReply, error) {
 	info, _ := rpc.InfoFrom(ctx)
 	data := *req
 	if fields, ok := data.(map[string]any); ok && len(fields) == 1 { // an EchoRequest
@@ -89,7 +89,7 @@ func (n *service) echo(ctx context.Context, req *any) (*admin.EchoReply, error) 
 	if text, ok := data.(string); ok && !utf8.ValidString(text) { // old clients send bytes as strings
 		data = []byte(text)
 	}
-	return &admin.EchoReply{Node: n.Name, Data: data, Failover: info.Failover}, nil
+	return &admin.EchoReply{Node: s.Name, Data: data, Failover: info.Failover}, nil
 }
 
 // Limits of OwnerRequest.
@@ -98,15 +98,15 @@ const (
 	maxOwnerKeys  = 10_000
 )
 
-func (n *service) ownersOfKeys(_ context.Context, req *admin.OwnerRequest) (*admin.OwnerReply, error) {
+func (s *service) owners(_ context.Context, req *admin.OwnerRequest) (*admin.OwnerReply, error) {
 	if len(req.Keys) > maxOwnerKeys {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "%d keys asked for; want at most %d", len(req.Keys), maxOwnerKeys)
 	}
-	_, place, err := n.Router.View().Named(req.Service)
+	_, placement, err := s.Router.View().Named(req.Service)
 	if err != nil {
 		return nil, err
 	}
-	table := place.Table
+	table := placement.Table
 	count := req.N
 	if count <= 0 {
 		count = defaultOwners
@@ -123,18 +123,18 @@ func (n *service) ownersOfKeys(_ context.Context, req *admin.OwnerRequest) (*adm
 	return reply, nil
 }
 
-// leaveOnRequest answers first, because the drain waits for this call like for any other.
-func (n *service) leaveOnRequest(ctx context.Context, _ *admin.LeaveRequest) (*admin.LeaveReply, error) {
-	if info, ok := rpc.InfoFrom(ctx); ok { // members too, whose admin calls are not otherwise logged
-		n.Log.Info().Stringer("caller", info.Caller).Str("peer", info.Peer).Msg("leave requested")
+// leave stops the node in the background, because Stop drains in-flight calls, including this one.
+func (s *service) leave(ctx context.Context, _ *admin.LeaveRequest) (*admin.LeaveReply, error) {
+	if info, ok := rpc.InfoFrom(ctx); ok { // also for members, which the audit log skips
+		s.Log.Info().Stringer("caller", info.Caller).Str("peer", info.Peer).Msg("leave requested")
 	}
 	go func() {
-		if err := n.Stop(context.Background()); err != nil {
-			n.Log.Warn().Err(err).Msg("leave asked for by a peer")
+		if err := s.Stop(context.Background()); err != nil {
+			s.Log.Warn().Err(err).Msg("requested leave failed")
 		}
 	}()
-	return &admin.LeaveReply{Node: n.Name}, nil
+	return &admin.LeaveReply{Node: s.Name}, nil
 }
 
-// echoAny is Echo as nodes serve it.
+// echoAny is admin.Echo with an untyped request, so that it accepts any value.
 var echoAny = rpc.NewMethod[any, admin.EchoReply](admin.Echo.Name(), rpc.Idempotent(), rpc.Requires(rpc.RoleRead))

@@ -10,112 +10,114 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// watchers are the clients that follow the members. A node may have tens of thousands, so none has
-// a goroutine while nothing changes.
+// watchers tracks the clients that subscribe to membership changes. A node may have tens of
+// thousands, so an idle watcher has no goroutine.
 //
-// Invariant: each watcher is in all until its stream ends. While it is busy, one goroutine tells it
-// what has changed, and that one alone uses or ends its stream.
+// Invariant: a watcher is in all until its stream closes. While it is busy, exactly one goroutine
+// sends it updates, and only that goroutine may use or close its stream.
 type watchers struct {
-	mu      sync.Mutex
-	all     map[*watcher]struct{}
-	waiting bool // a goroutine waits for the next change
+	mu     sync.Mutex
+	all    map[*watcher]struct{}
+	waking bool // the wakeWatchers goroutine is running
 
-	from, to *routing.View // of event, which is the latest that was made
+	from, to *routing.View // event is the cached, encoded difference between these views
 	event    []byte
 }
 
-// watcher is one client. watchers.mu protects all fields but stream and end.
+// watcher is one subscribed client. watchers.mu guards all fields except stream and end.
 type watcher struct {
-	stream rpc.RawStream
-	end    func(error)
-	told   *routing.View // what the client knows; nil: nothing yet
-	busy   bool
-	gone   bool // the stream has ended, or will when the watcher is no longer busy
+	stream   rpc.RawStream
+	end      func(error)
+	lastSent *routing.View // the last view sent to the client; nil before the first
+	busy     bool
+	closed   bool // the stream is closed, or will be once the watcher is no longer busy
 }
 
-// watch serves Watch.
-func (n *service) watch(_ context.Context, stream any) (any, error) {
-	goOn := server.Detached(func(ctx context.Context, end func(error)) {
+// watch handles admin.Watch.
+func (s *service) watch(_ context.Context, stream any) (any, error) {
+	resume := server.Detached(func(ctx context.Context, end func(error)) {
 		w := &watcher{stream: stream.(rpc.RawStream), end: end, busy: true}
-		ws := &n.watchers
+		ws := &s.watchers
 		ws.mu.Lock()
 		if ws.all == nil {
 			ws.all = make(map[*watcher]struct{})
 		}
 		ws.all[w] = struct{}{}
-		if !ws.waiting {
-			ws.waiting = true
-			go n.wakeWatchers()
+		if !ws.waking {
+			ws.waking = true
+			go s.wakeWatchers()
 		}
 		ws.mu.Unlock()
-		context.AfterFunc(ctx, func() { n.leaveWatcher(w) })
-		go n.tellWatcher(w)
+		context.AfterFunc(ctx, func() { s.removeWatcher(w) })
+		go s.sendUpdates(w)
 	})
-	return server.Detach(stream, goOn), nil
+	return server.Detach(stream, resume), nil
 }
 
-// wakeWatchers starts a goroutine for each idle watcher whenever something changes, until there are
-// no watchers.
-func (n *service) wakeWatchers() {
-	for ws := &n.watchers; ; {
-		v := n.Router.View()
+// wakeWatchers starts a sendUpdates goroutine for each idle watcher whenever the view changes. It
+// exits when no watchers remain or the node stops.
+func (s *service) wakeWatchers() {
+	for ws := &s.watchers; ; {
+		v := s.Router.View()
 		ws.mu.Lock()
-		if len(ws.all) == 0 || n.ctx.Err() != nil {
-			ws.waiting = false
+		if len(ws.all) == 0 || s.ctx.Err() != nil {
+			ws.waking = false
 			ws.mu.Unlock()
 			return
 		}
 		for w := range ws.all {
-			if !w.busy && w.told != v {
+			if !w.busy && w.lastSent != v {
 				w.busy = true
-				go n.tellWatcher(w)
+				go s.sendUpdates(w)
 			}
 		}
 		ws.mu.Unlock()
 		select {
 		case <-v.Changed:
-		case <-n.ctx.Done():
+		case <-s.ctx.Done():
 		}
 	}
 }
 
-// leaveWatcher ends the stream of a watcher whose client has gone.
-func (n *service) leaveWatcher(w *watcher) {
-	n.watchers.mu.Lock()
-	now := !w.busy && !w.gone
-	w.gone = true
-	if now {
-		delete(n.watchers.all, w)
+// removeWatcher closes the stream of a disconnected client. If the watcher is busy, sendUpdates
+// closes it instead.
+func (s *service) removeWatcher(w *watcher) {
+	s.watchers.mu.Lock()
+	closeNow := !w.busy && !w.closed
+	w.closed = true
+	if closeNow {
+		delete(s.watchers.all, w)
 	}
-	n.watchers.mu.Unlock()
-	if now {
+	s.watchers.mu.Unlock()
+	if closeNow {
 		w.end(nil)
 	}
 }
 
-// tellWatcher tells a busy watcher everything that has changed.
-func (n *service) tellWatcher(w *watcher) {
-	for ws := &n.watchers; ; {
-		v, over := n.Router.View(), n.Router.Stopping() // if it is over, the client asks another node
+// sendUpdates sends events until a watcher is up to date, and then marks it idle. The caller must
+// have set w.busy.
+func (s *service) sendUpdates(w *watcher) {
+	for ws := &s.watchers; ; {
+		v, stopping := s.Router.View(), s.Router.Stopping() // if stopping, the client reconnects to another node
 		var err error
-		if v.Joined && v != w.told && !over {
+		if v.Joined && v != w.lastSent && !stopping {
 			var event []byte
-			if event, err = n.eventFor(w.told, v); event != nil {
+			if event, err = s.eventFor(w.lastSent, v); event != nil {
 				err = w.stream.Send(event)
 			}
 		}
 		ws.mu.Lock()
 		if v.Joined {
-			w.told = v
+			w.lastSent = v
 		}
-		if err != nil || over || w.gone {
-			w.gone = true
+		if err != nil || stopping || w.closed {
+			w.closed = true
 			delete(ws.all, w)
 			ws.mu.Unlock()
 			w.end(err)
 			return
 		}
-		if n.Router.View() == v {
+		if s.Router.View() == v {
 			w.busy = false
 			ws.mu.Unlock()
 			return
@@ -124,16 +126,16 @@ func (n *service) tellWatcher(w *watcher) {
 	}
 }
 
-// eventFor returns the encoded event for a client that knows old, or nil if nothing has changed for
-// it. Most watchers need the same one.
-func (n *service) eventFor(old, v *routing.View) ([]byte, error) {
-	ws := &n.watchers
+// eventFor returns the encoded changes from old to v, or nil if there are none. It caches the last
+// event, because most watchers need the same one.
+func (s *service) eventFor(old, v *routing.View) ([]byte, error) {
+	ws := &s.watchers
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	if ws.to == v && ws.from == old {
 		return ws.event, nil
 	}
-	e := n.Router.Changes(old, v)
+	e := s.Router.Changes(old, v)
 	var event []byte
 	if e.All || len(e.Changed)+len(e.Gone) > 0 {
 		var err error

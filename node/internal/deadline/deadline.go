@@ -1,4 +1,4 @@
-// Package deadline has helpers for waits that a deadline bounds.
+// Package deadline compares and shortens deadlines, and waits for channels under a context.
 package deadline
 
 import (
@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Earlier returns the earlier of two times. A zero time counts as none.
+// Earlier returns the earlier of two deadlines. A zero time means no deadline.
 func Earlier(a, b time.Time) time.Time {
 	if b.IsZero() || !a.IsZero() && a.Before(b) {
 		return a
@@ -14,9 +14,9 @@ func Earlier(a, b time.Time) time.Time {
 	return b
 }
 
-// AwaitAll waits until all channels are closed, or ctx ends.
-func AwaitAll(ctx context.Context, all ...<-chan struct{}) {
-	for _, c := range all {
+// AwaitAll waits until all channels are closed or ctx is done.
+func AwaitAll(ctx context.Context, chans ...<-chan struct{}) {
+	for _, c := range chans {
 		select {
 		case <-c:
 		case <-ctx.Done():
@@ -25,12 +25,12 @@ func AwaitAll(ctx context.Context, all ...<-chan struct{}) {
 	}
 }
 
-// Shorten returns ctx with an earlier deadline: it leaves out the last of so many parts of the
-// remaining time.
+// Shorten returns a context that expires earlier than ctx by 1/parts of the remaining time. If ctx
+// has no deadline, neither has the result.
 func Shorten(ctx context.Context, parts int) (context.Context, context.CancelFunc) {
-	due, bounded := ctx.Deadline()
-	if !bounded {
+	deadline, ok := ctx.Deadline()
+	if !ok {
 		return context.WithCancel(ctx)
 	}
-	return context.WithDeadline(ctx, due.Add(-time.Until(due)/time.Duration(parts)))
+	return context.WithDeadline(ctx, deadline.Add(-time.Until(deadline)/time.Duration(parts)))
 }

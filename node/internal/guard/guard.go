@@ -19,30 +19,30 @@ import (
 
 // Guard logs and counts the panics of one node or client.
 type Guard struct {
-	Node  string         // its name
+	Node  string         // the node's name
 	Log   zerolog.Logger // must be rate-limited
 	Stats *stats.Stats
 }
 
-// Protect runs work, which serves a call, and then calls then with the outcome. A panic ends the
-// call, not the node, and its stack stays in this node's log. If work ends its goroutine, protect
-// does not return, but it still calls then.
-func (g *Guard) Protect(about *rpc.Info, work func() (any, error), then func(reply any, e *rpc.Error)) {
+// Protect runs work, which serves a call, and passes the outcome to done. A panic fails the call
+// instead of crashing the process, and its stack appears only in this node's log. If work calls
+// runtime.Goexit, Protect does not return, but it still calls done.
+func (g *Guard) Protect(info *rpc.Info, work func() (any, error), done func(reply any, e *rpc.Error)) {
 	dispatch.GuardTo(work, func(reply any, err error) {
 		switch err := err.(type) {
 		case nil:
-			then(reply, nil)
+			done(reply, nil)
 		case *execution.PanicError:
-			then(nil, g.Panicked(err, "handler", about.Method))
+			done(nil, g.Panicked(err, "handler", info.Method))
 		case *rpc.Error:
-			then(nil, err.MarkNotExecuted(false)) // the mark belongs to another call
+			done(nil, err.MarkNotExecuted(false)) // the mark describes a nested call, not this one
 		}
 	})
 }
 
-// Panicked logs and counts that the program's code did not return. It returns the error for the
-// caller, which has everything but the stack.
-func (g *Guard) Panicked(p *execution.PanicError, what, name string) *rpc.Error {
+// Panicked logs and counts a panic or runtime.Goexit in application code. It returns the error for
+// the caller, which omits the panic value and the stack.
+func (g *Guard) Panicked(p *execution.PanicError, label, name string) *rpc.Error {
 	g.Stats.Add(stats.Panics)
 	event := g.Log.Error().Str("panic", p.Text())
 	if p.Of != "" {
@@ -55,45 +55,46 @@ func (g *Guard) Panicked(p *execution.PanicError, what, name string) *rpc.Error 
 	if p.Exited {
 		verb = "ended its goroutine"
 	}
-	event.Bytes("stack", p.Stack).Msg(what + " " + verb)
+	event.Bytes("stack", p.Stack).Msg(label + " " + verb)
 	switch {
 	case p.Of != "":
 		verb = fmt.Sprintf("returned an error (%s) whose methods do not return", p.Of)
 	case p.Exited:
 		verb = "ended its goroutine (runtime.Goexit) instead of returning"
 	}
-	return rpc.Errorf(rpc.Internal, "the %s of %s %s; the log of node %s has the stack", what, name, verb, g.Node)
+	return rpc.Errorf(rpc.Internal, "the %s of %s %s; the log of node %s has the stack", label, name, verb, g.Node)
 }
 
-// Run runs code of the program that serves no call. The code gets its own goroutine, so that it
-// may end it. The error has the text of what f returned, or says that f panicked, which has been
-// logged and counted. what names the code in messages.
-func (g *Guard) Run(what string, f func() error) error { return <-g.begin(what, f) }
+// Run runs an application callback and waits for it. f gets its own goroutine, so it may call
+// runtime.Goexit. The returned error has the text of f's error, or reports a panic, which is also
+// logged and counted. label names the callback in messages.
+func (g *Guard) Run(label string, f func() error) error { return <-g.start(label, f) }
 
-// RunUntil is like guarded, but does not wait for f after the end of ctx. f may then still run.
-func (g *Guard) RunUntil(ctx context.Context, what string, f func() error) error {
+// RunUntil is like Run, but returns when ctx is done, even if f is still running.
+func (g *Guard) RunUntil(ctx context.Context, label string, f func() error) error {
 	select {
-	case err := <-g.begin(what, f):
+	case err := <-g.start(label, f):
 		return err
 	case <-ctx.Done():
-		return fmt.Errorf("%s has not returned: %w", what, ctx.Err())
+		return fmt.Errorf("%s has not returned: %w", label, ctx.Err())
 	}
 }
 
-// begin is guarded without the wait.
-func (g *Guard) begin(what string, f func() error) <-chan error {
-	ended := make(chan error, 1)
-	go g.Here(what, f, func(err error) { ended <- err })
-	return ended
+// start runs f on a new goroutine and returns a channel that receives its error.
+func (g *Guard) start(label string, f func() error) <-chan error {
+	result := make(chan error, 1)
+	go g.Here(label, f, func(err error) { result <- err })
+	return result
 }
 
-// Here runs code of the program on this goroutine, which the code may exit, and then done.
-func (g *Guard) Here(what string, f func() error, done func(error)) {
+// Here is like Run, but runs f on the current goroutine and passes the error to done. It calls done
+// even if f calls runtime.Goexit.
+func (g *Guard) Here(label string, f func() error, done func(error)) {
 	dispatch.GuardTo(func() (any, error) { return nil, f() }, func(_ any, err error) {
 		switch err := err.(type) {
 		case *execution.PanicError:
-			g.Panicked(err, what, "")
-			done(fmt.Errorf("%s: %w", what, err))
+			g.Panicked(err, label, "")
+			done(fmt.Errorf("%s: %w", label, err))
 		case *rpc.Error:
 			done(errors.New(cmp.Or(err.Message, err.Error())))
 		default:

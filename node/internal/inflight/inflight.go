@@ -6,42 +6,43 @@ import (
 	"sync/atomic"
 )
 
-// Counter counts calls in flight and can be shut. It has no lock because every call passes it
-// twice.
+// Counter counts in-flight calls, and rejects new ones after Close. It is lock-free, because every
+// call updates it twice.
 type Counter struct {
-	state   atomic.Int64 // calls inside, and the bit inFlightShut
+	state   atomic.Int64 // the in-flight count, plus closedBit
 	once    sync.Once
 	drained chan struct{}
 }
 
-// closedBit is set in the state of a gate that is shut.
+// closedBit is set in Counter.state by Close.
 const closedBit = 1 << 62
 
+// New returns an open Counter.
 func New() *Counter { return &Counter{drained: make(chan struct{})} }
 
-// Enter counts a call, unless the gate is shut.
-func (g *Counter) Enter() bool {
-	if g.state.Add(1)&closedBit == 0 {
+// Enter counts a call and returns true, unless the counter is closed.
+func (c *Counter) Enter() bool {
+	if c.state.Add(1)&closedBit == 0 {
 		return true
 	}
-	g.Leave()
+	c.Leave()
 	return false
 }
 
-// Leave ends a call that entered.
-func (g *Counter) Leave() {
-	if g.state.Add(-1) == closedBit {
-		g.once.Do(func() { close(g.drained) })
+// Leave records that a call has completed. Call it once for each successful Enter.
+func (c *Counter) Leave() {
+	if c.state.Add(-1) == closedBit {
+		c.once.Do(func() { close(c.drained) })
 	}
 }
 
-// IsClosed reports whether the gate is shut.
-func (g *Counter) IsClosed() bool { return g.state.Load()&closedBit != 0 }
+// IsClosed reports whether Close has been called.
+func (c *Counter) IsClosed() bool { return c.state.Load()&closedBit != 0 }
 
-// Close shuts the gate and returns a channel that is closed when the last call has left.
-func (g *Counter) Close() <-chan struct{} {
-	if g.state.Or(closedBit) == 0 {
-		g.once.Do(func() { close(g.drained) })
+// Close rejects further calls, and returns a channel that is closed when the count reaches zero.
+func (c *Counter) Close() <-chan struct{} {
+	if c.state.Or(closedBit) == 0 {
+		c.once.Do(func() { close(c.drained) })
 	}
-	return g.drained
+	return c.drained
 }

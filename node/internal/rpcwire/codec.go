@@ -14,71 +14,72 @@ import (
 // MaxPooled is the largest encoding buffer kept for reuse, in bytes.
 const MaxPooled = 64 << 10
 
-// Buffer returns an empty buffer to encode into. recycle takes it back.
-func (b *Codec) Buffer() *[]byte {
-	if buf, ok := b.buffers.Get().(*[]byte); ok {
+// Buffer returns a pooled buffer, which may hold old data. Return it with Recycle.
+func (c *Codec) Buffer() *[]byte {
+	if buf, ok := c.buffers.Get().(*[]byte); ok {
 		return buf
 	}
 	return new([]byte)
 }
 
-func (b *Codec) Recycle(buf *[]byte) {
+// Recycle returns a buffer to the pool, unless its capacity exceeds MaxPooled.
+func (c *Codec) Recycle(buf *[]byte) {
 	if cap(*buf) <= MaxPooled {
-		b.buffers.Put(buf)
+		c.buffers.Put(buf)
 	}
 }
 
 // minCompressed is the smallest body that is worth compressing, in bytes.
 const minCompressed = 512
 
-// Codec compresses and expands the message bodies of one node or client.
+// Codec compresses and decompresses the message bodies of one node or client, and pools buffers.
 //
-// Invariant: an expanded body is at most limit bytes long, whatever the peer sent.
+// Invariant: a decompressed body is at most Limit bytes long, whatever the peer sent.
 type Codec struct {
 	codec   compress.Codec
 	Limit   int       // in bytes; set before the first call
 	buffers sync.Pool // of *[]byte
 }
 
-// EncodeLimit returns how many bytes a value may take while it is encoded. It is above the limit, so that
-// a body somewhat too long is refused later, where both lengths and the peer are known. A value
-// that grows beyond guard may never end.
-func (b *Codec) EncodeLimit() int { return min(2*b.Limit, rpc.MaxBody) }
+// EncodeLimit returns the size in bytes at which encoding a value is aborted, since the value may
+// be cyclic. It exceeds Limit so that a slightly oversized body is rejected later, where the error
+// can name both sizes and the peer.
+func (c *Codec) EncodeLimit() int { return min(2*c.Limit, rpc.MaxBody) }
 
-// Compress returns a body as it is to be sent, and its encoding. It may write to buf, and returns it
-// for reuse, perhaps grown.
-func (b *Codec) Compress(buf []byte, body []byte, how rpc.Compression) (sent, grown []byte, encoding uint8) {
-	if how == rpc.NoCompression || len(body) < minCompressed {
+// Compress returns the body to send and its encoding, which is 0 if compression is off or does not
+// pay. It uses buf as scratch space and returns it, possibly grown, for reuse.
+func (c *Codec) Compress(buf []byte, body []byte, compression rpc.Compression) (sent, grown []byte, encoding uint8) {
+	if compression == rpc.NoCompression || len(body) < minCompressed {
 		return body, buf, 0
 	}
-	small, err := b.codec.Append(buf[:0], body, compress.Algorithm(how))
-	if err != nil || len(small) >= len(body) {
+	compressed, err := c.codec.Append(buf[:0], body, compress.Algorithm(compression))
+	if err != nil || len(compressed) >= len(body) {
 		return body, buf, 0
 	}
-	return small, small, uint8(how)
+	return compressed, compressed, uint8(compression)
 }
 
-// Decompress returns a body as it was before shrink.
-func (b *Codec) Decompress(body []byte, encoding uint8) ([]byte, error) {
+// Decompress reverses Compress.
+func (c *Codec) Decompress(body []byte, encoding uint8) ([]byte, error) {
 	if encoding == 0 {
 		return body, nil
 	}
-	out, err := b.codec.Expand(nil, body, compress.Algorithm(encoding), b.Limit)
+	out, err := c.codec.Expand(nil, body, compress.Algorithm(encoding), c.Limit)
 	switch {
 	case errors.Is(err, compress.ErrTooLarge):
-		return nil, rpc.Errorf(rpc.ResourceExhausted, "the compressed body expands to more than %d bytes", b.Limit)
+		return nil, rpc.Errorf(rpc.ResourceExhausted, "the compressed body expands to more than %d bytes", c.Limit)
 	case err != nil:
-		return nil, rpc.Errorf(rpc.InvalidArgument, "the compressed body cannot be expanded: %v", err)
+		return nil, rpc.Errorf(rpc.InvalidArgument, "failed to decompress the body: %v", err)
 	}
 	return out, nil
 }
 
-// DecodeReply returns a reply in the method's type. It does not copy long bytes, nor bytes that
-// already lie in the caller's memory.
-func (b *Codec) DecodeReply(call *rpc.Call, reply *mesh.Reply) (any, error) {
+// DecodeReply decodes a reply into the method's reply type. A raw reply is not copied if it is
+// large or was read directly into the caller's buffer.
+func (c *Codec) DecodeReply(call *rpc.Call, reply *mesh.Reply) (any, error) {
 	spec := call.Spec
 	if encoding := reply.Meta.Encoding; encoding != 0 {
-		body, err := b.Decompress(reply.Body, encoding)
+		body, err := c.Decompress(reply.Body, encoding)
 		if err != nil {
 			return nil, err
 		}

@@ -11,14 +11,14 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// IsTooLarge reports whether a request exceeds the size that the peer accepts. An error that the peer
-// itself reports about a frame does not count.
+// IsTooLarge reports whether a request exceeds the size that the peer accepts. An error that the
+// peer itself reports about a frame does not count.
 func IsTooLarge(err error) bool {
 	var ce *mesh.CallError
 	return errors.As(err, &ce) && ce.Err == mesh.ErrBodyTooLarge
 }
 
-// Cause removes the note on whether a call was sent, because none was.
+// Cause strips the mesh.CallError wrapper, which records whether a call was sent, from err.
 func Cause(err error) error {
 	var ce *mesh.CallError
 	if errors.As(err, &ce) {
@@ -27,8 +27,8 @@ func Cause(err error) error {
 	return err
 }
 
-// IsDeadline reports whether err means that the call's own deadline has passed. It compares and does
-// not unwrap, because a timeout of a dial is not the call's deadline.
+// IsDeadline reports whether err means that the call's own deadline expired. It uses == instead of
+// errors.Is, so that a dial timeout does not match.
 func IsDeadline(err error) bool {
 	var ce *mesh.CallError
 	return err == context.DeadlineExceeded || errors.As(err, &ce) && ce.Err == context.DeadlineExceeded
@@ -44,29 +44,29 @@ func ErrorOf(reply *mesh.Reply) *rpc.Error {
 	return e
 }
 
-// RequestTooLong returns the error of a request that is longer than a peer accepts. Both lengths are in
-// bytes, before compression.
+// RequestTooLong returns the error for a request that exceeds a peer's size limit. length and limit
+// are in bytes, before compression.
 func RequestTooLong(spec *rpc.Spec, length, limit int, peer string) *rpc.Error {
 	return rpc.Errorf(rpc.ResourceExhausted, "the request of %s (%d bytes) exceeds the limit of %d bytes for calls to %s",
 		spec.Name(), length, limit, peer).After(rpc.NeverRetry)
 }
 
-// BrokenByPeer reports whether err, of a call with an unknown outcome, means that the process
-// serving it ended the connection. It is false for a process that leaves, which announces that
-// first. It is also false for one that is silent or cut off, which does not end the connection.
+// BrokenByPeer reports whether a call failed because the serving process dropped the connection, as
+// in a crash. It is false for a graceful shutdown, which the peer announces first, and for an
+// unresponsive or partitioned peer, which does not close the connection.
 func BrokenByPeer(err error) bool {
 	return LossOf(err) == BrokeInFlight && !errors.Is(err, mesh.ErrKeepalive) && !IsTimeout(err)
 }
 
-// IsTimeout reports whether err means that nothing came in time.
+// IsTimeout reports whether err is a handshake or network timeout.
 func IsTimeout(err error) bool {
-	var timed net.Error
-	return errors.Is(err, transport.ErrHandshakeTimeout) || errors.As(err, &timed) && timed.Timeout()
+	var netErr net.Error
+	return errors.Is(err, transport.ErrHandshakeTimeout) || errors.As(err, &netErr) && netErr.Timeout()
 }
 
-// MarkOutcomeUnknown marks an error that leaves open whether a method was executed: it must not be called
-// again, unless it is idempotent. Otherwise, if a handler made the call and returned the error, its
-// own caller would repeat it, and with it the method.
+// MarkOutcomeUnknown marks an Unavailable error as not retryable, because the method may have been
+// executed. Idempotent methods are exempt. Without the mark, a handler could return the error of a
+// nested call, its own caller would retry, and the nested method could run twice.
 func MarkOutcomeUnknown(spec *rpc.Spec, e *rpc.Error) *rpc.Error {
 	if e.Code != rpc.Unavailable || e.RetryAfter != 0 || spec.Idempotent() {
 		return e
@@ -74,32 +74,33 @@ func MarkOutcomeUnknown(spec *rpc.Spec, e *rpc.Error) *rpc.Error {
 	return e.MarkUnanswered()
 }
 
-// Loss is how an attempt lost its peer.
+// Loss classifies how a call attempt lost contact with its peer.
 type Loss uint8
 
+// Kinds of Loss.
 const (
 	NotLost       Loss = iota
-	NoConnection       // there was no connection, and none could be made
-	BrokeInFlight      // the connection ended while the call was in flight
-	Unresponsive       // the connection is there, but the peer did not answer a probe
+	NoConnection       // no connection could be established
+	BrokeInFlight      // the connection closed while the call was in flight
+	Unresponsive       // the connection is open, but the peer did not answer a probe
 )
 
-// LossOf returns how the peer was lost. It is notLost if the peer answers but does not accept the
+// LossOf classifies a transport error. It returns NotLost if the peer is reachable but rejected the
 // call.
 func LossOf(err error) Loss {
 	var call *mesh.CallError
 	switch {
 	case !errors.As(err, &call), call.Err == mesh.ErrClosed:
-		return NotLost // ErrClosed: this node closed the connection, because the member is gone
+		return NotLost // ErrClosed: this node closed the connection, because the member was removed
 	case call.Err == mesh.ErrUnresponsive:
 		return Unresponsive
 	}
-	for _, alive := range []error{
+	for _, rejection := range []error{
 		transport.ErrShutdown, mesh.ErrStopped, transport.ErrIdle, mesh.ErrTooManyCalls, mesh.ErrTooManyServed,
 		mesh.ErrTooManyBytes, transport.ErrTooManyConns, mesh.ErrWriteQueueFull,
 		mesh.ErrBodyTooLarge, mesh.ErrStalled,
 	} {
-		if errors.Is(err, alive) {
+		if errors.Is(err, rejection) {
 			return NotLost
 		}
 	}

@@ -10,20 +10,20 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// PriorityOf is what a call says of its priority, or its method, or else that of the call whose
-// handler makes it; nil: no handler does.
-func PriorityOf(call *rpc.Call, served *rpc.Info) rpc.Priority {
+// PriorityOf returns a call's priority: its own if set, else its method's, else that of parent.
+// parent describes the call whose handler makes this call, and is nil outside a handler.
+func PriorityOf(call *rpc.Call, parent *rpc.Info) rpc.Priority {
 	if call.Prioritised {
 		return call.Priority
 	}
-	if p := call.Spec.Priority(); p != rpc.PriorityDefault || served == nil {
+	if p := call.Spec.Priority(); p != rpc.PriorityDefault || parent == nil {
 		return p
 	}
-	return served.Priority
+	return parent.Priority
 }
 
-// CheckMetadata refuses metadata and a key that a peer would refuse, or would treat as a violation
-// of the protocol. It does so wherever the call goes.
+// CheckMetadata returns an error if a call's metadata or key exceeds the protocol's limits. Local
+// calls are checked too, so that they behave like remote ones.
 func CheckMetadata(call *rpc.Call) error {
 	if n := len(call.Metadata); n > rpc.MaxMetadata {
 		return rpc.Errorf(rpc.InvalidArgument, "%s: %d pairs of metadata; want at most %d", call.Spec.Name(), n, rpc.MaxMetadata)
@@ -45,47 +45,48 @@ func CheckMetadata(call *rpc.Call) error {
 	return nil
 }
 
-// DeadlineOf returns the time by which a call must have ended. That is the deadline of its context or
-// its own timeout, whichever is earlier. Without either, the method's timeout applies, or else the
-// fallback. left is the time until then if that is known without reading the clock again, else 0.
-// now is the time since start, which may be any time in the past. Counting from start takes one
-// reading of a clock instead of two.
-func DeadlineOf(ctx context.Context, call *rpc.Call, fallback time.Duration, start time.Time) (due time.Time, left, now time.Duration) {
+// DeadlineOf returns a call's deadline: the earlier of the context's deadline and the call's own
+// timeout. If neither is set, the method's timeout applies, or else fallback.
+//
+// left is the time until the deadline, or 0 if the deadline comes from ctx. now is the time elapsed
+// since start, which may be any past instant; time.Since reads one clock, whereas time.Now reads
+// two.
+func DeadlineOf(ctx context.Context, call *rpc.Call, fallback time.Duration, start time.Time) (deadline time.Time, left, now time.Duration) {
 	now = time.Since(start)
-	due, bounded := ctx.Deadline()
+	deadline, hasDeadline := ctx.Deadline()
 	timeout := call.Timeout
-	if timeout == 0 && !bounded {
+	if timeout == 0 && !hasDeadline {
 		if timeout = call.Spec.Timeout(); timeout == 0 {
 			timeout = fallback
 		}
 	}
 	if timeout != 0 {
-		if t := start.Add(now + timeout); !bounded || t.Before(due) {
+		if t := start.Add(now + timeout); !hasDeadline || t.Before(deadline) {
 			return t, timeout, now
 		}
 	}
-	return due, 0, now
+	return deadline, 0, now
 }
 
-// WithChain returns the metadata of a call that a handler makes. It adds the entity turns that wait
-// for the handler, so that an entity can detect a cycle through any method.
-func WithChain(ctx context.Context, call *rpc.Call, served *rpc.Info) rpc.Metadata {
-	if served == nil || call.OneWay {
+// WithChain returns the metadata for a call that a handler makes. It adds the chain of entity turns
+// that are blocked on the handler, so that an entity can detect a call cycle through any method.
+func WithChain(ctx context.Context, call *rpc.Call, parent *rpc.Info) rpc.Metadata {
+	if parent == nil || call.OneWay {
 		return call.Metadata
 	}
 	chain, isTurn := ctx.Value(execution.ChainKey{}).(string)
 	if !isTurn {
-		chain = served.Metadata[execution.ChainMetadata]
+		chain = parent.Metadata[execution.ChainMetadata]
 	}
 	if chain == "" {
 		return call.Metadata
 	}
 	if outer, ok := ctx.Value(execution.CallKey{}).(context.Context); ok {
-		if outer.Err() != nil { // the context has outlived the served call, so nobody waits
+		if outer.Err() != nil { // the parent call has completed, so no turn is blocked
 			return call.Metadata
 		}
-		outerDue, outerBounded := outer.Deadline()
-		if due, bounded := ctx.Deadline(); outerBounded && (!bounded || due.After(outerDue)) {
+		outerDeadline, outerHasDeadline := outer.Deadline()
+		if deadline, hasDeadline := ctx.Deadline(); outerHasDeadline && (!hasDeadline || deadline.After(outerDeadline)) {
 			chain += execution.ChainDetached + "\x00"
 		}
 	}
@@ -95,17 +96,18 @@ func WithChain(ctx context.Context, call *rpc.Call, served *rpc.Info) rpc.Metada
 	return metadata
 }
 
-// SetCaller writes into m the identity of the caller that this node carries a call for.
-func SetCaller(m *wire.Meta, who *rpc.Identity) {
-	m.Caller, m.CallerName = wire.CallerForwarded+wire.CallerRole*wire.Caller(who.Role.Effective()), []byte(who.Name)
-	if who.Member {
+// SetCaller records in m the original caller on whose behalf this node forwards a call.
+func SetCaller(m *wire.Meta, caller *rpc.Identity) {
+	m.Caller, m.CallerName = wire.CallerForwarded+wire.CallerRole*wire.Caller(caller.Role.Effective()), []byte(caller.Name)
+	if caller.Member {
 		m.Caller |= wire.CallerMember
 	}
-	if who.Verified {
+	if caller.Verified {
 		m.Caller |= wire.CallerVerified
 	}
 }
 
+// MetadataOf copies wire pairs into an rpc.Metadata. It returns nil if there are none.
 func MetadataOf(pairs []wire.Pair) rpc.Metadata {
 	if len(pairs) == 0 {
 		return nil
@@ -117,6 +119,7 @@ func MetadataOf(pairs []wire.Pair) rpc.Metadata {
 	return m
 }
 
+// PairsOf is the inverse of MetadataOf.
 func PairsOf(m rpc.Metadata) []wire.Pair {
 	if len(m) == 0 {
 		return nil
@@ -128,7 +131,7 @@ func PairsOf(m rpc.Metadata) []wire.Pair {
 	return pairs
 }
 
-// NodeMeta returns the metadata of calls that a node makes for itself, such as probes.
+// NodeMeta returns the metadata for a node's internal calls, such as probes.
 func NodeMeta() wire.Meta {
 	return wire.Meta{Partition: wire.NoPartition, Priority: uint8(rpc.Critical)}
 }

@@ -10,19 +10,19 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// LocalStream returns the caller's end of a stream that this node serves.
+// LocalStream returns the caller's side of a stream that this node serves.
 func LocalStream(p *mesh.Pipe, spec *rpc.Spec) rpc.RawStream {
-	return &openedStream{spec: spec, raw: p.Caller(), status: p.Status}
+	return &clientStream{spec: spec, raw: p.Caller(), status: p.Status}
 }
 
-// openedStream is the caller's end of a stream, wherever the stream is served.
-type openedStream struct {
+// clientStream is the caller's side of a local or remote stream.
+type clientStream struct {
 	spec   *rpc.Spec
 	raw    rawStream
-	status func() error // returns how the stream ended, after io.EOF; nil: without an error
+	status func() error // returns the handler's final error; valid after io.EOF
 }
 
-// rawStream is a *mesh.Stream or the caller's end of a pipe.
+// rawStream is a *mesh.Stream or the caller's side of a mesh.Pipe.
 type rawStream interface {
 	Send(msg []byte) error
 	Recv() ([]byte, error)
@@ -32,11 +32,12 @@ type rawStream interface {
 }
 
 // Send implements rpc.RawStream.
-func (s *openedStream) Send(msg []byte) error {
+func (s *clientStream) Send(msg []byte) error {
 	return brokenStream(s.spec, SendError(s.raw.Send(msg)))
 }
 
-// brokenStream returns the caller's error for a stream that its handler has not ended.
+// brokenStream applies MarkOutcomeUnknown to the error of a stream that failed in the transport
+// rather than in its handler.
 func brokenStream(spec *rpc.Spec, err error) error {
 	if e, ok := err.(*rpc.Error); ok {
 		return MarkOutcomeUnknown(spec, e)
@@ -45,7 +46,7 @@ func brokenStream(spec *rpc.Spec, err error) error {
 }
 
 // Recv implements rpc.RawStream.
-func (s *openedStream) Recv() ([]byte, error) {
+func (s *clientStream) Recv() ([]byte, error) {
 	msg, err := s.raw.Recv()
 	if err != io.EOF {
 		return msg, brokenStream(s.spec, RecvError(err))
@@ -56,18 +57,18 @@ func (s *openedStream) Recv() ([]byte, error) {
 	return nil, io.EOF
 }
 
-// MaxMessage returns how many bytes a message may have.
-func (s *openedStream) MaxMessage() int { return s.raw.MaxMessage() }
+// MaxMessage returns the maximum message size in bytes.
+func (s *clientStream) MaxMessage() int { return s.raw.MaxMessage() }
 
 // CloseSend implements rpc.RawStream.
-func (s *openedStream) CloseSend() error { return s.raw.CloseSend() }
+func (s *clientStream) CloseSend() error { return s.raw.CloseSend() }
 
 // Close implements rpc.RawStream.
-func (s *openedStream) Close() { s.raw.Close() }
+func (s *clientStream) Close() { s.raw.Close() }
 
-// RemoteStream returns the caller's end of a stream that a peer serves.
+// RemoteStream returns the caller's side of a stream that a peer serves.
 func RemoteStream(s *mesh.Stream, spec *rpc.Spec) rpc.RawStream {
-	return &openedStream{spec: spec, raw: s, status: func() error {
+	return &clientStream{spec: spec, raw: s, status: func() error {
 		status, err := s.Status()
 		switch {
 		case err != nil:
@@ -79,7 +80,8 @@ func RemoteStream(s *mesh.Stream, spec *rpc.Spec) rpc.RawStream {
 	}}
 }
 
-// SendError converts a transport's error into one of package rpc.
+// SendError converts the error of a transport stream's Send to an *rpc.Error, or to io.EOF if the
+// stream is closed.
 func SendError(err error) error {
 	switch err {
 	case nil:
@@ -87,11 +89,13 @@ func SendError(err error) error {
 	case mesh.ErrStreamEnded:
 		return io.EOF
 	case mesh.ErrSendClosed:
-		return rpc.Errorf(rpc.FailedPrecondition, "a message was sent behind CloseSend")
+		return rpc.Errorf(rpc.FailedPrecondition, "Send called after CloseSend")
 	}
 	return RecvError(err)
 }
 
+// RecvError converts the error of a transport stream's Recv to an *rpc.Error. It returns nil and
+// io.EOF unchanged.
 func RecvError(err error) error {
 	switch {
 	case err == nil || err == io.EOF:
@@ -99,11 +103,11 @@ func RecvError(err error) error {
 	case err == mesh.ErrBodyTooLarge:
 		return rpc.Errorf(rpc.ResourceExhausted, "a message exceeds what one of the nodes accepts")
 	case err == mesh.ErrStreamEnded: // this side closed it, or its handler returned
-		return rpc.Errorf(rpc.Canceled, "this side has ended the stream")
+		return rpc.Errorf(rpc.Canceled, "the stream was closed locally")
 	case errors.Is(err, mesh.ErrStopped):
-		return rpc.Errorf(rpc.Unavailable, "this node stopped before the stream had ended")
+		return rpc.Errorf(rpc.Unavailable, "this node stopped before the stream completed")
 	case errors.Is(err, transport.ErrShutdown):
-		return rpc.Errorf(rpc.Unavailable, "the other node stopped before the stream had ended")
+		return rpc.Errorf(rpc.Unavailable, "the other node stopped before the stream completed")
 	case errors.Is(err, context.DeadlineExceeded):
 		return StreamTimeout()
 	case errors.Is(err, context.Canceled):
@@ -112,7 +116,7 @@ func RecvError(err error) error {
 	return rpc.Errorf(rpc.Unavailable, "%v", err)
 }
 
-// StreamTimeout is how a stream ends at its deadline.
+// StreamTimeout returns the error for a stream whose deadline expired.
 func StreamTimeout() *rpc.Error {
-	return rpc.Errorf(rpc.DeadlineExceeded, "the stream did not end within its deadline")
+	return rpc.Errorf(rpc.DeadlineExceeded, "the stream exceeded its deadline")
 }

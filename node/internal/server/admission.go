@@ -12,16 +12,16 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// CollectAdmission adds what the limiters of adaptive admission have found.
-func (s *Server) CollectAdmission(to *metrics.Sink) {
-	to.Family("meshnode_admission_limit", "Calls of a service that this node serves at most at a time, as adaptive admission has found it. A fall means that the service got slower.", "service")
-	s.limiters.each(func(service string, l *admission.Limiter) { to.Gauge(float64(l.Limit()), service) })
-	to.Family("meshnode_admission_inflight", "Calls of a service that this node is serving now. At meshnode_admission_limit it is as busy as it can be.", "service")
-	s.limiters.each(func(service string, l *admission.Limiter) { to.Gauge(float64(l.InFlight()), service) })
-	to.Family("meshnode_admission_refused_total", "Calls of a service refused because meshnode_admission_limit was reached, by priority. A rise means overload.", "service", "priority")
+// CollectAdmission writes the metrics of the adaptive admission limiters to the sink.
+func (s *Server) CollectAdmission(sink *metrics.Sink) {
+	sink.Family("meshnode_admission_limit", "Concurrency limit that adaptive admission has set for a service. A drop means that its latency rose.", "service")
+	s.limiters.each(func(service string, l *admission.Limiter) { sink.Gauge(float64(l.Limit()), service) })
+	sink.Family("meshnode_admission_inflight", "In-flight calls of a service. The service is saturated when this reaches meshnode_admission_limit.", "service")
+	s.limiters.each(func(service string, l *admission.Limiter) { sink.Gauge(float64(l.InFlight()), service) })
+	sink.Family("meshnode_admission_refused_total", "Calls rejected because a service reached meshnode_admission_limit, by priority. An increase means overload.", "service", "priority")
 	s.limiters.each(func(service string, l *admission.Limiter) {
 		for _, p := range []rpc.Priority{rpc.PriorityDefault, rpc.Critical, rpc.Sheddable} {
-			to.Counter(l.Refused(admission.Priority(p)), service, p.String())
+			sink.Counter(l.Refused(admission.Priority(p)), service, p.String())
 		}
 	})
 }
@@ -32,8 +32,9 @@ type limiters struct {
 	all map[string]*admission.Limiter
 }
 
-// classOf returns the admission class that limits the calls of a method, or nil if nothing does.
-func (s *Server) classOf(spec *rpc.Spec) *admission.Class {
+// admissionClass returns a new admission class for a method, or nil if the method is exempt from
+// admission control.
+func (s *Server) admissionClass(spec *rpc.Spec) *admission.Class {
 	service := rpc.ServiceOf(spec.Name())
 	if s.cfg.Admission == nil || spec.Inline() || spec.Streams() || spec.Unlimited() || service == "mesh" {
 		return nil
@@ -51,7 +52,7 @@ func (s *Server) classOf(spec *rpc.Spec) *admission.Class {
 	return l.Class()
 }
 
-// each yields every service with its limiter.
+// each calls yield for every service and its limiter, with the lock held.
 func (l *limiters) each(yield func(service string, limiter *admission.Limiter)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -60,42 +61,44 @@ func (l *limiters) each(yield func(service string, limiter *admission.Limiter)) 
 	}
 }
 
-// ticket stands for an admitted call. The zero value is a call that is not limited.
+// ticket is the admission slot that a call holds. The zero value means that the call is exempt from
+// admission control.
 type ticket struct {
 	class *admission.Class
-	began time.Duration
+	start time.Duration
 }
 
-// take admits a call, or returns the error to refuse it with.
-func (s *Server) take(h *handler, p rpc.Priority) (ticket, *rpc.Error) {
+// acquireTicket admits a call, or returns a ResourceExhausted error if the service is at its
+// concurrency limit.
+func (s *Server) acquireTicket(h *handler, p rpc.Priority) (ticket, *rpc.Error) {
 	if h.class == nil {
 		return ticket{}, nil
 	}
-	ok, after := h.class.Acquire(admission.Priority(p))
+	ok, retryAfter := h.class.Acquire(admission.Priority(p))
 	if !ok {
 		s.stats.Add(stats.Shed)
-		s.overload.Warn().Str("service", rpc.ServiceOf(h.Spec.Name())).Int64("retry_ms", after.Milliseconds()).Msg("more calls than this node can serve at a time: it refuses some")
-		e := rpc.Errorf(rpc.ResourceExhausted, "node %s has as many calls of %s as it can serve", s.cfg.Name, rpc.ServiceOf(h.Spec.Name()))
-		e.RetryAfter = after
+		s.overloadLog.Warn().Str("service", rpc.ServiceOf(h.Spec.Name())).Int64("retry_ms", retryAfter.Milliseconds()).Msg("concurrency limit reached; rejecting calls")
+		e := rpc.Errorf(rpc.ResourceExhausted, "node %s is overloaded: service %s is at its concurrency limit", s.cfg.Name, rpc.ServiceOf(h.Spec.Name()))
+		e.RetryAfter = retryAfter
 		return ticket{}, e
 	}
 	return ticket{h.class, s.router.Now()}, nil
 }
 
-// giveBack ends an admitted call and reports its outcome to the limiter.
-func (s *Server) giveBack(ctx context.Context, t ticket, e *rpc.Error) {
+// releaseTicket frees a call's admission slot and reports its latency and outcome to the limiter.
+func (s *Server) releaseTicket(ctx context.Context, t ticket, e *rpc.Error) {
 	if t.class == nil {
 		return
 	}
 	now := s.router.Now()
-	t.class.Release(now, now-t.began, outcomeOf(ctx, e))
+	t.class.Release(now, now-t.start, outcomeOf(ctx, e))
 }
 
-// outcomeOf classifies the end of a call for the limiter, which learns from how long calls take.
+// outcomeOf classifies a completed call for the limiter, which adapts its limit to call latency.
 func outcomeOf(ctx context.Context, e *rpc.Error) admission.Outcome {
-	due, bounded := ctx.Deadline()
+	deadline, hasDeadline := ctx.Deadline()
 	switch {
-	case ctx.Err() != nil || bounded && !time.Now().Before(due):
+	case ctx.Err() != nil || hasDeadline && !time.Now().Before(deadline):
 		return admission.Late
 	case e == nil:
 		return admission.Done
@@ -104,13 +107,13 @@ func outcomeOf(ctx context.Context, e *rpc.Error) admission.Outcome {
 	case rpc.DeadlineExceeded:
 		return admission.Late
 	case rpc.InvalidArgument, rpc.PermissionDenied, rpc.Unauthenticated, rpc.NotOwner, rpc.ResourceExhausted, rpc.Unimplemented:
-		return admission.Ignored // refused before the work was done
+		return admission.Ignored // rejected early, so its latency says nothing about the load
 	}
 	return admission.Done
 }
 
-// shed answers a call that admission has refused.
-func (s *Server) shed(in *mesh.Incoming, e *rpc.Error) {
+// replyOverloaded replies to a call that admission control rejected, with a retry delay.
+func (s *Server) replyOverloaded(in *mesh.Incoming, e *rpc.Error) {
 	refusal := s.refusal(s.router.View(), "%s", e.Message)
 	refusal.Pushback = e.Pushback()
 	_ = in.Reply(uint64(e.Code), refusal, nil)

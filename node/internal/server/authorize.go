@@ -10,65 +10,66 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// authorize returns the error for a caller that lacks the role that a method requires, or nil. It
-// logs the admin calls of non-members. It runs at the serving node, whatever the entry point;
-// callers skip it only where it would neither deny nor log.
-func (s *Server) authorize(method string, need rpc.Role, who rpc.Identity) *rpc.Error {
-	if who.Role < need {
+// authorize returns PermissionDenied if the caller lacks the required role. It also writes the
+// audit log for admin calls by non-members. The serving node runs it for every entry point, and
+// skips it only where it would neither deny nor log.
+func (s *Server) authorize(method string, required rpc.Role, caller rpc.Identity) *rpc.Error {
+	if caller.Role < required {
 		s.stats.Add(stats.CallsDenied)
-		s.repeats.Warn().Str("method", method).Str("caller", who.Name).Stringer("role", who.Role).Stringer("required", need).
+		s.errorLog.Warn().Str("method", method).Str("caller", caller.Name).Stringer("role", caller.Role).Stringer("required", required).
 			Msg("call denied: the caller lacks the required role")
-		return rpc.Errorf(rpc.PermissionDenied, "%s", denial(method, need, who)).MarkNotExecuted(true)
+		return rpc.Errorf(rpc.PermissionDenied, "%s", denialMessage(method, required, caller)).MarkNotExecuted(true)
 	}
-	if need == rpc.RoleAdmin && !who.Member {
-		s.audit.Info().Str("method", method).Str("caller", who.Name).Stringer("role", who.Role).Bool("verified", who.Verified).
+	if required == rpc.RoleAdmin && !caller.Member {
+		s.auditLog.Info().Str("method", method).Str("caller", caller.Name).Stringer("role", caller.Role).Bool("verified", caller.Verified).
 			Msg("admin call")
 	}
 	return nil
 }
 
-func denial(method string, need rpc.Role, who rpc.Identity) string {
-	return fmt.Sprintf("%s requires the role %s; %.160s has the role %s", method, need, who, who.Role)
+func denialMessage(method string, required rpc.Role, caller rpc.Identity) string {
+	return fmt.Sprintf("%s requires the role %s; %.160s has the role %s", method, required, caller, caller.Role)
 }
 
-// authorizeRemote is authorize for a call from a connection. If it returns false, it has answered
-// the call.
+// authorizeRemote authorizes a call that arrived on a connection. If it returns false, it has
+// already sent the error reply.
 func (s *Server) authorizeRemote(in *mesh.Incoming, spec *rpc.Spec) bool {
-	need := spec.Role()
+	required := spec.Role()
 	if in.Meta.Caller != 0 {
-		if need < rpc.RoleAdmin && carriedRole(in.Meta.Caller) >= need { // avoids copying the name
+		if required < rpc.RoleAdmin && forwardedRole(in.Meta.Caller) >= required { // avoids copying the name
 			return true
 		}
 	} else if in.PeerName() != "" {
-		return need < rpc.RoleAdmin || s.authorizeNode(in, spec) // a node has at least RoleCall
+		return required < rpc.RoleAdmin || s.authorizeNode(in, spec) // a node has at least RoleCall
 	}
-	e := s.authorize(spec.Name(), need, s.callerOf(in))
+	e := s.authorize(spec.Name(), required, s.callerOf(in))
 	if e != nil {
 		_ = in.Reply(uint64(e.Code), s.refusal(s.router.View(), "%s", e.Message), nil)
 	}
 	return e == nil
 }
 
-// authorizeNode decides on an admin call that a node makes for itself. With TLS, a node's
+// authorizeNode authorizes an admin call that a node makes on its own behalf. With TLS, a node
 // certificate is not enough: the node must be a member. It may have just joined, so the call waits
-// for gossip, and a refusal tells the node to retry. Only Reach is called before joining.
+// for gossip, and the rejection is retryable. Reach is exempt, because nodes call it before
+// joining.
 func (s *Server) authorizeNode(in *mesh.Incoming, spec *rpc.Spec) bool {
-	if !s.cfg.TLS || s.noteOf(in).who.Member || spec == routing.Reach.Spec() {
+	if !s.cfg.TLS || s.peerStateOf(in).identity.Member || spec == routing.Reach.Spec() {
 		return true
 	}
 	s.awaitMember(in)
-	who := s.peerIdentity(in)
-	if who.Role == rpc.RoleAdmin { // a member by now, or its certificate has that role
-		_ = s.authorize(spec.Name(), rpc.RoleAdmin, who) // only logs
+	caller := s.peerIdentity(in)
+	if caller.Role == rpc.RoleAdmin { // it has become a member, or its certificate has the admin role
+		_ = s.authorize(spec.Name(), rpc.RoleAdmin, caller) // only for the audit log
 		return true
 	}
 	s.stats.Add(stats.CallsDenied)
-	refusal := s.refusal(s.router.View(), "%s, and node %s does not know it as a member yet", denial(spec.Name(), rpc.RoleAdmin, who), s.cfg.Name)
+	refusal := s.refusal(s.router.View(), "%s, and node %s does not know it as a member yet", denialMessage(spec.Name(), rpc.RoleAdmin, caller), s.cfg.Name)
 	_ = in.Reply(uint64(rpc.NotOwner), refusal, nil)
 	return false
 }
 
-// carriedRole returns the role of the original caller of a forwarded call.
-func carriedRole(c wire.Caller) rpc.Role {
+// forwardedRole returns the role of the original caller of a forwarded call.
+func forwardedRole(c wire.Caller) rpc.Role {
 	return rpc.Role(c / wire.CallerRole % 4).Effective()
 }

@@ -23,19 +23,19 @@ func (s *Server) EnterPartition(v *routing.View, service uint64, key *Key) (open
 	return opened
 }
 
-// EnterNested admits a local call to a closing partition, if it is made by a handler whose own
-// partition is closing too. Their handoffs could otherwise wait for each other. Other handlers
-// follow the key, or they could keep its partition from ever draining.
+// EnterNested admits a local call to a closing partition if the calling handler's own partition is
+// closing too, because the two handoffs could otherwise deadlock. Calls from other handlers must go
+// to the new owner, or they could keep the partition from ever draining.
 func (s *Server) EnterNested(ctx context.Context, service uint64, key *Key) bool {
 	h := s.cfg.Handoffs.Of(service)
 	if h == nil || h.Gate().IsSealed(key.Partition) {
 		return false
 	}
-	served, ok := rpc.InfoFrom(ctx)
-	if !ok || !served.Keyed || served.Failover {
+	info, ok := rpc.InfoFrom(ctx)
+	if !ok || !info.Keyed || info.Failover {
 		return false
 	}
-	if own := s.cfg.Handoffs.Of(rpc.ServiceID(rpc.ServiceOf(served.Method))); own == nil || own.Gate().IsOpen(served.Partition) {
+	if own := s.cfg.Handoffs.Of(rpc.ServiceID(rpc.ServiceOf(info.Method))); own == nil || own.Gate().IsOpen(info.Partition) {
 		return false
 	}
 	key.permit, ok = h.Gate().EnterNested(key.Partition)
@@ -58,15 +58,15 @@ func AwaitPartition(ctx context.Context, v *routing.View, opened <-chan struct{}
 	return ctx.Err() // several of these may have happened
 }
 
-// awaitServing is awaitPartition for a call from a peer. It returns false if it has answered the
-// call instead, because its deadline is near or its handler is inline.
-func (s *Server) awaitServing(in *mesh.Incoming, v *routing.View, opened <-chan struct{}) bool {
+// awaitPartitionRemote is AwaitPartition for a call from a peer. It rejects the call and returns
+// false if the handler is inline, the call is canceled, or its deadline is near.
+func (s *Server) awaitPartitionRemote(in *mesh.Incoming, v *routing.View, opened <-chan struct{}) bool {
 	if in.Inline() {
 		s.stats.Add(stats.NotOwnerSent)
 		_ = in.Reply(uint64(rpc.NotOwner), s.refusal(v, "node %s has just gained partition %d and is not ready to serve it", s.cfg.Name, in.Meta.Partition), nil)
 		return false
 	}
-	ctx, cancel := deadline.Shorten(in.Context(), 10) // so that the caller learns that it was not executed
+	ctx, cancel := deadline.Shorten(in.Context(), 10) // reply in time to report that the call was not executed
 	defer cancel()
 	if err := AwaitPartition(ctx, v, opened); err != nil {
 		_ = in.Reply(uint64(rpc.CodeOf(err)), s.refusal(v, "node %s was not ready to serve partition %d in time", s.cfg.Name, in.Meta.Partition), nil)
@@ -75,7 +75,7 @@ func (s *Server) awaitServing(in *mesh.Incoming, v *routing.View, opened <-chan 
 	return true
 }
 
-// Release returns the permit that EnterPartition or EnterNested has put into k, if it is still there.
+// Release releases the permit that EnterPartition or EnterNested stored in k, if k still holds it.
 func (k *Key) Release() {
 	k.permit.Release()
 	k.permit = handoff.Permit{}

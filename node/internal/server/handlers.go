@@ -15,78 +15,77 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// handlers holds the methods that a node serves. Reading is lock-free: the maps are replaced, never
-// changed.
-type handlers struct {
-	mu       sync.Mutex // serialises changes
+// registry holds the handlers of a node. Its maps are copy-on-write, so lookups take no lock.
+type registry struct {
+	mu       sync.Mutex // serializes writers
 	all      atomic.Pointer[map[string]*handler]
-	services atomic.Pointer[map[string]func(method string) *handler] // make handlers for whole services; nil: there are none
+	services atomic.Pointer[map[string]func(method string) *handler] // wildcard handler factories; may be nil
 }
 
-// handler is a method's handler with its counters.
+// handler is a method's handler with its metrics and admission class.
 type handler struct {
 	*rpc.Handler
-	stats *stats.Method
-	class *admission.Class // limits its calls; nil: they are not limited
-	made  bool             // for a method of a whole service, at its first call
+	stats    *stats.Method
+	class    *admission.Class // nil if exempt from admission control
+	wildcard bool             // created on demand for a service registered with HandleService
 
-	intercepted bool // interceptors run it, and its calls wait for it; see execution.Runs
+	intercepted bool // runs behind interceptors, and the call waits for it; see execution.Runs
 }
 
 func (s *Server) newHandler(h *rpc.Handler) *handler {
-	one := &handler{Handler: h, stats: s.stats.Methods.Of(h.Spec.Name()), class: s.classOf(h.Spec)}
-	// The handler of a stream may wait for a message, which only the end of its call interrupts.
+	wrapped := &handler{Handler: h, stats: s.stats.Methods.Of(h.Spec.Name()), class: s.admissionClass(h.Spec)}
+	// Streams are excluded: their handler may block in Recv until the call completes.
 	if len(s.cfg.Interceptors) > 0 && !h.Spec.Streams() {
-		one.Handler, one.intercepted = dispatch.WithinCall(h), true
+		wrapped.Handler, wrapped.intercepted = dispatch.WithinCall(h), true
 	}
-	return one
+	return wrapped
 }
 
-func (h *handlers) add(one *handler) error {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+func (r *registry) add(h *handler) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	next := make(map[string]*handler)
-	if old := h.all.Load(); old != nil {
+	if old := r.all.Load(); old != nil {
 		maps.Copy(next, *old)
 	}
-	name := one.Spec.Name()
-	if next[name] != nil && !next[name].made {
+	name := h.Spec.Name()
+	if next[name] != nil && !next[name].wildcard {
 		return fmt.Errorf("node: method %q has a handler already", name)
 	}
-	next[name] = one
-	h.all.Store(&next)
+	next[name] = h
+	r.all.Store(&next)
 	return nil
 }
 
 // find returns the handler of a method, or nil.
-func (h *handlers) find(name string) *handler {
-	if all := h.all.Load(); all != nil && (*all)[name] != nil {
+func (r *registry) find(name string) *handler {
+	if all := r.all.Load(); all != nil && (*all)[name] != nil {
 		return (*all)[name]
 	}
-	return h.ofService(name)
+	return r.findWildcard(name)
 }
 
 // findBytes is find without converting name to a string.
-func (h *handlers) findBytes(name []byte) *handler {
-	if all := h.all.Load(); all != nil {
-		if one := (*all)[string(name)]; one != nil {
-			return one
+func (r *registry) findBytes(name []byte) *handler {
+	if all := r.all.Load(); all != nil {
+		if h := (*all)[string(name)]; h != nil {
+			return h
 		}
 	}
-	if h.services.Load() == nil {
+	if r.services.Load() == nil {
 		return nil
 	}
-	return h.ofService(string(name))
+	return r.findWildcard(string(name))
 }
 
-// maxMade is how many handlers are kept for methods of whole services. It is bounded because
-// anybody can call any name.
-const maxMade = 1000
+// maxCachedHandlers is the registry size at which wildcard handlers are no longer cached. The limit
+// is needed because callers choose the method names.
+const maxCachedHandlers = 1000
 
-// ofService returns a handler for a method whose whole service is served, or nil. It keeps the
-// handler for later calls.
-func (h *handlers) ofService(method string) *handler {
-	services := h.services.Load()
+// findWildcard creates and caches a handler for a method of a service that was registered with
+// HandleService. It returns nil if there is no such service.
+func (r *registry) findWildcard(method string) *handler {
+	services := r.services.Load()
 	if services == nil {
 		return nil
 	}
@@ -94,60 +93,60 @@ func (h *handlers) ofService(method string) *handler {
 	if create == nil {
 		return nil
 	}
-	one := create(method)
-	if one == nil { // no method can have this name
+	h := create(method)
+	if h == nil { // invalid method name
 		return nil
 	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	all := *h.all.Load()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	all := *r.all.Load()
 	if all[method] != nil {
 		return all[method]
 	}
-	if len(all) < maxMade {
+	if len(all) < maxCachedHandlers {
 		next := maps.Clone(all)
-		next[method] = one
-		h.all.Store(&next)
+		next[method] = h
+		r.all.Store(&next)
 	}
-	return one
+	return h
 }
 
-// canAddService returns an error if a service can have no handler, or has one already.
-func (h *handlers) canAddService(service string) error {
+// canAddService returns an error if the service name is invalid or already has a wildcard handler.
+func (r *registry) canAddService(service string) error {
 	if !routing.ValidService(service) || service == routing.MeshName {
-		return fmt.Errorf("node: bad service name %.128q; want what precedes the last dot of a method's name", service)
+		return fmt.Errorf("node: bad service name %.128q; want the part of a method name before its last dot", service)
 	}
-	if all := h.services.Load(); all != nil && (*all)[service] != nil {
+	if all := r.services.Load(); all != nil && (*all)[service] != nil {
 		return fmt.Errorf("node: service %q has a handler already", service)
 	}
 	return nil
 }
 
-// addService serves a whole service.
-func (h *handlers) addService(service string, create func(method string) *handler) error {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if err := h.canAddService(service); err != nil {
+// addService registers the factory that creates a service's wildcard handlers.
+func (r *registry) addService(service string, create func(method string) *handler) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err := r.canAddService(service); err != nil {
 		return err
 	}
 	next := make(map[string]func(string) *handler)
-	if old := h.services.Load(); old != nil {
+	if old := r.services.Load(); old != nil {
 		maps.Copy(next, *old)
 	}
 	next[service] = create
-	h.services.Store(&next)
+	r.services.Store(&next)
 	return nil
 }
 
-// names returns the methods that were registered, and whole services with a star, sorted.
-func (h *handlers) names() (names []string) {
-	if services := h.services.Load(); services != nil {
+// names returns the sorted names of the registered methods. A wildcard appears as "service.*".
+func (r *registry) names() (names []string) {
+	if services := r.services.Load(); services != nil {
 		for service := range *services {
 			names = append(names, service+".*")
 		}
 	}
-	for name, one := range *h.all.Load() {
-		if !one.made {
+	for name, h := range *r.all.Load() {
+		if !h.wildcard {
 			names = append(names, name)
 		}
 	}
@@ -155,10 +154,10 @@ func (h *handlers) names() (names []string) {
 	return names
 }
 
-// ServiceFunc is node.ServiceFunc.
+// ServiceFunc handles any method of a service, with encoded bodies. See node.ServiceFunc.
 type ServiceFunc = func(ctx context.Context, method string, req []byte) ([]byte, error)
 
-// Register serves a method, and announces its service.
+// Register adds a method's handler and announces its service to the cluster.
 func (s *Server) Register(h *rpc.Handler) error {
 	if err := s.handlers.add(s.newHandler(h)); err != nil {
 		return err
@@ -166,10 +165,11 @@ func (s *Server) Register(h *rpc.Handler) error {
 	return s.router.AnnounceService(h.Spec.Service())
 }
 
-// Methods returns the served methods, sorted. "cart.*" stands for a whole service.
+// Methods returns the sorted names of the served methods. "cart.*" means all methods of cart.
 func (s *Server) Methods() []string { return s.handlers.names() }
 
-// HandleService serves every method of a service that has no handler of its own.
+// HandleService registers fn as the wildcard handler of a service: it serves every method that has
+// no handler of its own.
 func (s *Server) HandleService(service string, fn ServiceFunc) error {
 	err := s.handlers.addService(service, func(method string) *handler {
 		spec, err := rpc.Untyped(method)
@@ -180,13 +180,13 @@ func (s *Server) HandleService(service string, fn ServiceFunc) error {
 			Spec: spec,
 			Serve: func(ctx context.Context, req any) (any, error) {
 				reply, err := fn(ctx, method, *req.(*[]byte))
-				if about, ok := rpc.InfoFrom(ctx); ok && rpc.NotExecuted(err) {
-					about.SetRefused()
+				if info, ok := rpc.InfoFrom(ctx); ok && rpc.NotExecuted(err) {
+					info.SetRefused()
 				}
 				return &reply, err
 			},
 		})
-		h.made = true
+		h.wildcard = true
 		return h
 	})
 	if err != nil {

@@ -12,13 +12,13 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// LocalRequest is one attempt at a call that this node serves for itself.
+// LocalRequest is one attempt of a call whose caller and handler are on the same node.
 type LocalRequest struct {
 	Call     *rpc.Call
 	Body     []byte // the encoded request; unused for a stream
 	Key      Key
 	Deadline time.Time
-	Endless  bool // a stream whose Deadline bounds only its opening
+	Endless  bool // for a stream: Deadline applies only to opening it
 	Attempt  int  // see rpc.Info
 	Priority rpc.Priority
 }
@@ -29,40 +29,41 @@ type LocalResult struct {
 	Body    *[]byte // the encoded reply, in a buffer of the Codec; nil unless Executed without Err
 	Err     *rpc.Error
 	Effect  execution.Effect // if Executed
-	// Stopping says that a call is NotStarted or Abandoned because the node stops. Otherwise its
-	// context is done, or its deadline has expired.
+	// Stopping is true if the call is NotStarted or Abandoned because the node is stopping, and
+	// false if it was canceled or timed out.
 	Stopping bool
 }
 
-// Outcome says how far a local call has got.
+// Outcome reports how far a local call progressed.
 type Outcome uint8
 
-// The outcomes.
+// Outcomes of a local call.
 const (
 	Executed   Outcome = iota // the handler has returned
 	Accepted                  // the handler of a one-way call or a stream is running
-	Abandoned                 // the handler is running, but the caller cannot wait any longer
+	Abandoned                 // the handler is still running, but the caller stopped waiting
 	NotStarted                // the call was aborted before its handler ran
-	Refused                   // Err says why the handler did not run
-	Unserved                  // Err says that this node does not serve the method
+	Refused                   // the call was rejected; Err has the reason
+	Unserved                  // this node does not serve the method; Err has the details
 )
 
-// ServeLocal serves a call without a socket. It decodes the request, encodes the reply, and applies
-// the limits of a connection, so the application observes the same as with a remote call. The
-// handler runs on another goroutine, so that ServeLocal returns by the deadline even if the handler
-// ignores it. For a stream, it sets req.Call.Stream.
+// ServeLocal serves a call in process. It decodes the request, encodes the reply, and applies the
+// limits of a connection, so that the call behaves like a remote one. The handler runs on another
+// goroutine, so ServeLocal returns by the deadline even if the handler ignores it. For a stream, it
+// sets req.Call.Stream.
 //
-// If the handler starts, it takes the permit out of req.Key. The caller must always release req.Key.
+// If the handler starts, it takes ownership of the permit in req.Key. The caller must call
+// req.Key.Release in either case.
 func (s *Server) ServeLocal(ctx context.Context, req *LocalRequest) LocalResult {
 	call := req.Call
 	h := s.handlers.find(call.Spec.Name())
 	switch {
 	case h == nil:
-		return LocalResult{Outcome: Unserved, Err: rpc.Errorf(rpc.Unimplemented, "%s", s.whyUnserved(call.Spec.Name(), req.Key))}
+		return LocalResult{Outcome: Unserved, Err: rpc.Errorf(rpc.Unimplemented, "%s", s.unservedMessage(call.Spec.Name(), req.Key))}
 	case h.Spec.Streams() != call.Spec.Streams():
-		return LocalResult{Outcome: Unserved, Err: rpc.Errorf(rpc.Unimplemented, "%s is %s", h.Spec.Name(), shapeOf(h.Spec))}
+		return LocalResult{Outcome: Unserved, Err: rpc.Errorf(rpc.Unimplemented, "%s is %s", h.Spec.Name(), describeKind(h.Spec))}
 	}
-	if call.For != nil { // this node itself is admin
+	if call.For != nil { // the node's own calls always have the admin role
 		if denied := s.authorize(h.Spec.Name(), h.Spec.Role(), s.localCaller(call)); denied != nil {
 			return LocalResult{Outcome: Refused, Err: denied}
 		}
@@ -74,15 +75,15 @@ func (s *Server) ServeLocal(ctx context.Context, req *LocalRequest) LocalResult 
 	if !ok {
 		return s.aborted(ctx, NotStarted)
 	}
-	ticket, refused := s.take(h, req.Priority)
+	ticket, refused := s.acquireTicket(h, req.Priority)
 	if refused != nil {
 		place.Release()
 		return LocalResult{Outcome: Refused, Err: refused}
 	}
 	c := &localCall{server: s, h: h, ticket: ticket, crashes: call.Crashes}
-	s.initContext(&c.servedContext, req, req.Deadline)
+	s.initContext(&c.callContext, req, req.Deadline)
 	if h.Mailbox {
-		s.trackQueued(&c.servedContext, place, &c.ticket)
+		s.trackQueued(&c.callContext, place, &c.ticket)
 	}
 	if err := c.decode(req.Body); err != nil {
 		return LocalResult{Outcome: Refused, Err: err}
@@ -92,23 +93,23 @@ func (s *Server) ServeLocal(ctx context.Context, req *LocalRequest) LocalResult 
 
 // runLocal starts the handler of an admitted call, and waits for it unless the call is one-way.
 func (s *Server) runLocal(ctx context.Context, req *LocalRequest, c *localCall) (result LocalResult) {
-	left := time.Until(req.Deadline)
-	if c.inFlight, result = s.startLocal(ctx, left); c.inFlight == nil {
+	remaining := time.Until(req.Deadline)
+	if c.inFlight, result = s.startLocal(ctx, remaining); c.inFlight == nil {
 		c.call.End(context.Canceled)
-		s.release(&c.servedContext, c.ticket, rpc.AsError(context.Canceled))
+		s.release(&c.callContext, c.ticket, rpc.AsError(context.Canceled))
 		return result
 	}
 	c.permit, req.Key.permit = req.Key.permit, handoff.Permit{}
-	if req.Call.OneWay { // no caller waits that could cancel it when the node stops
-		c.unbind = context.AfterFunc(s.ctx, func() { c.call.End(context.Canceled) })
+	if req.Call.OneWay { // no caller is waiting, so cancel the handler here when the node stops
+		c.stopCancel = context.AfterFunc(s.ctx, func() { c.call.End(context.Canceled) })
 		s.workers.Submit(c)
 		return LocalResult{Outcome: Accepted}
 	}
-	w := s.newWaiter(left)
+	w := s.newWaiter(remaining)
 	c.waiter = w
 	s.workers.Submit(c)
 	select {
-	case result = <-w.answer:
+	case result = <-w.result:
 		s.recycleWaiter(w)
 		return result
 	case <-w.timer.C:
@@ -118,22 +119,22 @@ func (s *Server) runLocal(ctx context.Context, req *LocalRequest, c *localCall) 
 	case <-s.ctx.Done():
 		c.call.End(context.Canceled)
 	}
-	select { // if both are ready, the result wins
-	case result = <-w.answer:
+	select { // prefer the result if it is ready too
+	case result = <-w.result:
 		return result
 	default:
 		return s.aborted(ctx, Abandoned)
 	}
 }
 
-// startLocal counts a handler that is about to run, with left until its deadline. If it must not
-// run, the counter is nil, and the result says why.
-func (s *Server) startLocal(ctx context.Context, left time.Duration) (*inflight.Counter, LocalResult) {
+// startLocal counts a handler as in flight; remaining is the time until its deadline. If the
+// handler must not start, it returns a nil counter and the result for the caller.
+func (s *Server) startLocal(ctx context.Context, remaining time.Duration) (*inflight.Counter, LocalResult) {
 	running := s.enter()
 	if running == nil {
 		return nil, LocalResult{Outcome: NotStarted, Stopping: true}
 	}
-	if ctx.Err() != nil || left <= 0 {
+	if ctx.Err() != nil || remaining <= 0 {
 		running.Leave()
 		return nil, LocalResult{Outcome: NotStarted}
 	}
@@ -145,13 +146,13 @@ func (s *Server) aborted(ctx context.Context, o Outcome) LocalResult {
 	return LocalResult{Outcome: o, Stopping: ctx.Err() == nil && s.ctx.Err() != nil}
 }
 
-// initContext sets up the handler's context, which may outlive req. A zero due means no deadline.
-func (s *Server) initContext(c *servedContext, req *LocalRequest, due time.Time) {
+// initContext sets up the handler's context, which may outlive req. A zero deadline means none.
+func (s *Server) initContext(c *callContext, req *LocalRequest, deadline time.Time) {
 	call, key := req.Call, &req.Key
-	c.call.SetDeadline(due)
+	c.call.SetDeadline(deadline)
 	c.Context = &c.call
 	c.Info = rpc.Info{
-		Method: call.Spec.Name(), Caller: s.localCaller(call), Peer: s.cfg.Name, Metadata: copyOf(call.Metadata),
+		Method: call.Spec.Name(), Caller: s.localCaller(call), Peer: s.cfg.Name, Metadata: copyMetadata(call.Metadata),
 		Keyed: key.Keyed, Partition: key.Partition, Attempt: req.Attempt, Priority: req.Priority,
 		Failover: key.Takeover == wire.ServedByFallback, Spilled: key.Takeover == wire.Spilled,
 	}
@@ -165,8 +166,8 @@ func (s *Server) localCaller(call *rpc.Call) rpc.Identity {
 	if call.For == nil {
 		return s.router.Identity()
 	}
-	who := *call.For
-	who.Verified = who.Verified && s.cfg.TLS // as another node would see it
-	who.Role = who.Role.Effective()
-	return who
+	caller := *call.For
+	caller.Verified = caller.Verified && s.cfg.TLS // match what a remote node would see
+	caller.Role = caller.Role.Effective()
+	return caller
 }

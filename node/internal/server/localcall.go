@@ -15,31 +15,30 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// localCall is a call that this node serves for itself. Its context is of the same kind as that of
-// a call from a peer. So the handler sees the deadline and the cancellation of the caller's
-// context, but never its values.
+// localCall is a call whose caller and handler are on the same node. As with a remote call, the
+// handler's context has the caller's deadline and cancellation, but not its values.
 //
-// Invariant: what the handler gets and what it returns share no memory with the caller. The buffer
-// belongs to the handler until it has returned.
+// Invariant: the handler's request and reply share no memory with the caller. The handler owns
+// buffer until it returns.
 type localCall struct {
-	servedContext
-	h        *handler
-	req      any
-	raw      []byte  // what req points to, if the request is bytes
-	buffer   *[]byte // what raw lies in, or the request that is yet to be decoded; nil: nothing
-	ticket   ticket
-	server   *Server
-	inFlight *inflight.Counter
-	crashes  execution.CrashWatch // may be nil
-	permit   handoff.Permit       // through the gate of the call's key
-	waiter   *waiter              // whose caller waits for the answer; nil: a one-way call's does not
-	unbind   func() bool          // a one-way call from the node's end
+	callContext
+	h          *handler
+	req        any
+	raw        []byte  // the target of req, if the request type is []byte
+	buffer     *[]byte // pooled; backs raw or holds the undecoded request; may be nil
+	ticket     ticket
+	server     *Server
+	inFlight   *inflight.Counter
+	crashes    execution.CrashWatch // may be nil
+	permit     handoff.Permit       // from the partition gate of the call's key
+	waiter     *waiter              // receives the result; nil for a one-way call
+	stopCancel func() bool          // unregisters a one-way call's cancellation on node shutdown
 }
 
-// decode converts the request to the handler's type, in memory of its own. It runs on the caller's
-// goroutine, because the bytes are the caller's. A request that the program's own code decodes is
-// left to the handler's goroutine, because that code may end its goroutine. If decode fails, the
-// call is over.
+// decode copies or decodes the request into memory that the call owns. It runs on the caller's
+// goroutine, because the caller owns body. A request with a custom decoder is only copied, and run
+// decodes it, because application code may call runtime.Goexit. On failure, decode releases the
+// call's admission ticket.
 func (c *localCall) decode(body []byte) (refused *rpc.Error) {
 	raw := c.h.Spec.RawRequest()
 	if raw || c.h.Spec.OwnRequest() {
@@ -48,90 +47,90 @@ func (c *localCall) decode(body []byte) (refused *rpc.Error) {
 		if !raw {
 			return nil
 		}
-		c.raw = *c.buffer // the handler may put anything into its request
+		c.raw = *c.buffer // a separate slice header, because the handler may overwrite *req
 		c.req = &c.raw
 		return nil
 	}
 	c.server.guard.Protect(&c.Info, func() (any, error) { return c.h.Spec.DecodeRequest(body) }, func(req any, e *rpc.Error) {
 		if c.req = req; e != nil {
 			refused = rpc.Errorf(rpc.InvalidArgument, "request of %s: %s", c.h.Spec.Name(), e.Message)
-			c.server.release(&c.servedContext, c.ticket, refused)
+			c.server.release(&c.callContext, c.ticket, refused)
 			c.server.stats.Add(stats.BadBodies)
 		}
 	})
 	return refused
 }
 
-// run runs the handler, encodes what it returns, and answers the call. It does so even if the
-// handler ends the goroutine.
+// run runs the handler, encodes its reply, and delivers the result, even if the handler panics or
+// calls runtime.Goexit.
 func (c *localCall) run() {
-	defer c.over()
-	n, began := c.server, c.req != nil
-	if c.crashes != nil && (c.h.Effect == execution.Plain || len(n.cfg.Interceptors) > 0 || c.h.Spec.OwnRequest() || c.h.Spec.OwnReply()) {
+	defer c.finish()
+	s, decoded := c.server, c.req != nil
+	if c.crashes != nil && (c.h.Effect == execution.Plain || len(s.cfg.Interceptors) > 0 || c.h.Spec.OwnRequest() || c.h.Spec.OwnReply()) {
 		defer c.crashes.Running()()
 	}
-	var watch watch
-	watch.begin(n, c.h, &c.Info)
+	var timer handlerTimer
+	timer.begin(s, c.h, &c.Info)
 	var body *[]byte
-	n.guard.Protect(&c.Info, func() (_ any, err error) {
-		if !began {
+	s.guard.Protect(&c.Info, func() (_ any, err error) {
+		if !decoded {
 			if c.req, err = c.h.Spec.DecodeRequest(*c.buffer); err != nil {
 				return nil, rpc.Errorf(rpc.InvalidArgument, "%v", err)
 			}
-			began = true
-			watch.begin(n, c.h, &c.Info)
+			decoded = true
+			timer.begin(s, c.h, &c.Info)
 		}
-		reply, err := n.handle(&c.servedContext, c.h, c.req)
+		reply, err := s.handle(&c.callContext, c.h, c.req)
 		if err != nil || c.waiter == nil {
 			return nil, err
 		}
-		body, err = n.replyHere(c.h, reply)
+		body, err = s.encodeLocalReply(c.h, reply)
 		return nil, err
 	}, func(_ any, e *rpc.Error) {
 		c.Info.End()
 		c.permit.Release()
-		if began {
-			watch.stop(e)
+		if decoded {
+			timer.stop(e)
 		} else {
 			e = rpc.Errorf(e.Code, "request of %s: %s", c.h.Spec.Name(), e.Message)
-			n.stats.Add(stats.BadBodies)
+			s.stats.Add(stats.BadBodies)
 		}
-		n.release(&c.servedContext, c.ticket, e)
-		if c.buffer != nil { // the reply may have been part of it
-			n.codec.Recycle(c.buffer)
+		s.release(&c.callContext, c.ticket, e)
+		if c.buffer != nil { // only now, because the reply may have aliased the request
+			s.codec.Recycle(c.buffer)
 		}
 		switch {
 		case c.waiter == nil && e != nil:
-			n.failedOneWay(&c.servedContext, began, e)
+			s.failedOneWay(&c.callContext, decoded, e)
 		case c.waiter == nil:
 		case e != nil && c.Info.Refused():
-			c.waiter.answer <- LocalResult{Outcome: Refused, Err: rpc.Errorf(rpc.NotOwner, "%s", e.Message)}
-		case e != nil && !began:
-			c.waiter.answer <- LocalResult{Outcome: Refused, Err: carried(e, n.codec.Limit)}
+			c.waiter.result <- LocalResult{Outcome: Refused, Err: rpc.Errorf(rpc.NotOwner, "%s", e.Message)}
+		case e != nil && !decoded:
+			c.waiter.result <- LocalResult{Outcome: Refused, Err: copyError(e, s.codec.Limit)}
 		case e != nil:
-			c.waiter.answer <- LocalResult{Outcome: Executed, Err: carried(e, n.codec.Limit), Effect: c.Info.Failed(c.h.Handler)}
+			c.waiter.result <- LocalResult{Outcome: Executed, Err: copyError(e, s.codec.Limit), Effect: c.Info.Failed(c.h.Handler)}
 		default:
-			c.waiter.answer <- LocalResult{Outcome: Executed, Body: body, Effect: c.h.Effect}
+			c.waiter.result <- LocalResult{Outcome: Executed, Body: body, Effect: c.h.Effect}
 		}
 	})
 }
 
-// over ends a call whose handler has returned or ended its goroutine.
-func (c *localCall) over() {
+// finish cancels the handler's context and removes the call from the in-flight count.
+func (c *localCall) finish() {
 	c.call.End(context.Canceled)
-	if c.unbind != nil {
-		c.unbind()
+	if c.stopCancel != nil {
+		c.stopCancel()
 	}
 	c.inFlight.Leave()
 }
 
-// replyHere encodes a handler's reply for a caller on this node.
-func (s *Server) replyHere(h *handler, reply any) (*[]byte, error) {
+// encodeLocalReply encodes a handler's reply into a pooled buffer for a local caller.
+func (s *Server) encodeLocalReply(h *handler, reply any) (*[]byte, error) {
 	buf := s.codec.Buffer()
 	b, err := h.Spec.EncodeReply((*buf)[:0], reply, s.codec.EncodeLimit())
 	switch {
 	case err != nil:
-		err = s.unencodable(h, err)
+		err = s.encodeFailure(h, err)
 	case len(b) > s.codec.Limit:
 		err = replyTooLong(len(b), s.codec.Limit)
 	default:
@@ -142,52 +141,52 @@ func (s *Server) replyHere(h *handler, reply any) (*[]byte, error) {
 	return nil, err
 }
 
-// carried returns e as a remote caller would get it: a fresh value with only what travels. Its
-// detail is at most limit bytes long.
-func carried(e *rpc.Error, limit int) *rpc.Error {
+// copyError returns a copy of e with only the fields that a remote caller would receive. If the
+// detail exceeds limit bytes, it returns a ResourceExhausted error instead.
+func copyError(e *rpc.Error, limit int) *rpc.Error {
 	if len(e.Detail) > limit {
 		return replyTooLong(len(e.Detail), limit)
 	}
-	fresh := &rpc.Error{Code: e.Code, Message: cut(e.Message), RetryAfter: dispatch.RetryAfterOf(e.Pushback())}
+	clone := &rpc.Error{Code: e.Code, Message: truncateMessage(e.Message), RetryAfter: dispatch.RetryAfterOf(e.Pushback())}
 	if len(e.Detail) > 0 {
-		fresh.Detail = bytes.Clone(e.Detail)
+		clone.Detail = bytes.Clone(e.Detail)
 	}
-	return fresh
+	return clone
 }
 
-// replyTooLong returns the error that replaces a reply longer than the caller accepts. Both lengths
+// replyTooLong returns the error for a reply that exceeds the caller's size limit. Both arguments
 // are in bytes.
 func replyTooLong(length, limit int) *rpc.Error {
 	return rpc.Errorf(rpc.ResourceExhausted, "%s", mesh.ReplyTooLong(length, limit)).After(rpc.NeverRetry)
 }
 
-// copyOf returns metadata as a peer would receive them.
-func copyOf(m rpc.Metadata) rpc.Metadata {
+// copyMetadata returns a copy of m, or nil if m is empty, as a remote handler would receive it.
+func copyMetadata(m rpc.Metadata) rpc.Metadata {
 	if len(m) == 0 {
 		return nil
 	}
 	return maps.Clone(m)
 }
 
-// waiter is what a caller on this node waits with: for an answer, and for the end of its time.
+// waiter holds the result channel and the deadline timer that a local caller blocks on.
 //
-// Invariant: while a waiter is in a pool, answer is empty, nobody will send to it, and timer is
-// stopped. So a waiter whose call goes on without its caller is left to the garbage collector.
+// Invariant: a pooled waiter has an empty channel, no pending sender, and a stopped timer. The
+// waiter of an abandoned call is therefore never returned to the pool.
 type waiter struct {
-	answer chan LocalResult // capacity 1
+	result chan LocalResult // capacity 1
 	timer  *time.Timer
 }
 
-// newWaiter returns a waiter whose timer ends after left.
-func (s *Server) newWaiter(left time.Duration) *waiter {
+// newWaiter returns a waiter whose timer fires after remaining.
+func (s *Server) newWaiter(remaining time.Duration) *waiter {
 	if w, ok := s.waiters.Get().(*waiter); ok {
-		w.timer.Reset(left)
+		w.timer.Reset(remaining)
 		return w
 	}
-	return &waiter{answer: make(chan LocalResult, 1), timer: time.NewTimer(left)}
+	return &waiter{result: make(chan LocalResult, 1), timer: time.NewTimer(remaining)}
 }
 
-// recycleWaiter returns a waiter to the pool once its answer has been received.
+// recycleWaiter returns a waiter to the pool. Its result must have been received.
 func (s *Server) recycleWaiter(w *waiter) {
 	w.timer.Stop()
 	s.waiters.Put(w)

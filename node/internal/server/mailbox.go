@@ -9,11 +9,11 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// queuedCall is the context of a call whose handler has mailboxes, if the call is one-way or has an
-// admission ticket. It implements execution.Queued.
+// queuedCall is the context of a call to a handler with per-key mailboxes, if the call holds an
+// ordering place or an admission ticket. It implements execution.Queued.
 //
-// Invariant: the call counts for admission unless it waits in a mailbox. Otherwise the backlog of
-// one key would use up the limit of its whole service.
+// Invariant: the call holds its admission slot except while it waits in a mailbox. Otherwise the
+// backlog of one key would exhaust the limit of the whole service.
 type queuedCall struct {
 	*mesh.CallContext
 	server   *Server
@@ -23,8 +23,9 @@ type queuedCall struct {
 	executed bool
 }
 
-// trackQueued lets the handler report the progress of its call. The ticket moves into the context.
-func (s *Server) trackQueued(ctx *servedContext, place *mesh.Place, t *ticket) {
+// trackQueued installs a queuedCall in ctx, through which the handler reports the call's progress.
+// Ownership of the ticket moves to the context, and *t is cleared.
+func (s *Server) trackQueued(ctx *callContext, place *mesh.Place, t *ticket) {
 	if place.Held() || t.class != nil {
 		ctx.Context, *t = &queuedCall{CallContext: &ctx.call, server: s, place: place, ticket: *t}, ticket{}
 	}
@@ -59,17 +60,17 @@ func (q *queuedCall) Running() {
 // Executing implements execution.Queued.
 func (q *queuedCall) Executing() { q.executed = true }
 
-// release returns the admission ticket and the place of a call that has completed or failed.
-func (s *Server) release(ctx *servedContext, t ticket, e *rpc.Error) {
+// release frees the admission ticket and the ordering place of a completed or failed call.
+func (s *Server) release(ctx *callContext, t ticket, e *rpc.Error) {
 	if q, ok := ctx.Context.(*queuedCall); ok {
 		t = q.ticket
 		defer q.place.Release()
 	}
-	s.giveBack(ctx, t, e)
+	s.releaseTicket(ctx, t, e)
 }
 
 // failedOneWay reports a one-way call as dropped if it failed before the app's handler ran.
-func (s *Server) failedOneWay(ctx *servedContext, decoded bool, e *rpc.Error) {
+func (s *Server) failedOneWay(ctx *callContext, decoded bool, e *rpc.Error) {
 	dropped := !decoded || ctx.Info.Refused() || ctx.Runs.Abandoned()
 	if q, ok := ctx.Context.(*queuedCall); ok {
 		dropped = !q.executed
@@ -85,24 +86,25 @@ func (s *Server) Ordered(in *mesh.Incoming) bool {
 	return h != nil && h.Mailbox
 }
 
-// awaitPlace makes a local call wait for this node's earlier one-way calls to its key. The sender
-// itself waits, so a loop of Sends cannot pile up goroutines. ok is false if the wait is aborted.
+// awaitPlace blocks a local call until this node's earlier one-way calls to the same key are
+// enqueued. It blocks the sender, so that a loop of Sends cannot pile up goroutines. ok is false if
+// the call is canceled or times out, or the node stops.
 func (s *Server) awaitPlace(ctx context.Context, req *LocalRequest, h *handler) (_ *mesh.Place, ok bool) {
 	call := req.Call
 	if !h.Mailbox || !s.localOrder.Needed(call.OneWay) {
 		return nil, true
 	}
 	if q, ok := ctx.Value(execution.QueuedKey{}).(*queuedCall); ok && q.place.Held() && !call.OneWay {
-		return nil, true // a server interceptor makes the call, and may hold the place to wait for
+		return nil, true // called from a server interceptor, which could deadlock on its own place
 	}
 	place := s.localOrder.Join(call.Spec.Service(), call.Dest.Key, call.OneWay)
 	if place.Ready() {
 		return place, true
 	}
-	bounded, cancel := context.WithDeadline(ctx, req.Deadline)
+	waitCtx, cancel := context.WithDeadline(ctx, req.Deadline)
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
-	if place.Wait(bounded) == nil {
+	if place.Wait(waitCtx) == nil {
 		return place, true
 	}
 	place.Release()

@@ -15,22 +15,22 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// Inline implements mesh.Inliner. It looks up the method, for ServeCall as well, and reports
-// whether its handler never blocks.
+// Inline implements mesh.Inliner. It reports whether the call's handler never blocks, and caches
+// the handler lookup for ServeCall.
 func (s *Server) Inline(in *mesh.Incoming) bool {
 	h := s.handlerOf(in)
-	// A next owner must probe the owner before it serves the call, which blocks.
+	// A fallback owner must probe the owner before it serves the call, which blocks.
 	return h != nil && h.Spec.Inline() && in.Meta.Takeover == wire.ServedByOwner
 }
 
-// handlerOf returns the handler of a call's method, or nil. It first tries the handler of an
-// earlier call, which in remembers, because most calls are of the same method.
+// handlerOf returns the handler of a call's method, or nil. It first tries the handler cached in
+// in.Found, because consecutive calls usually have the same method.
 func (s *Server) handlerOf(in *mesh.Incoming) *handler {
 	if h, ok := in.Found.(*handler); ok && h.Spec.Name() == string(in.Method) {
 		return h
 	}
 	h := s.handlers.findBytes(in.Method)
-	if h != nil && !h.made { // the method may get a handler of its own
+	if h != nil && !h.wildcard { // a later Register may replace a wildcard handler
 		in.Found = h
 	}
 	return h
@@ -44,11 +44,11 @@ func (s *Server) ServeCall(in *mesh.Incoming) {
 		return
 	}
 	if h.Spec.Streams() != (in.Stream() != nil) {
-		refusal := s.refusal(s.router.View(), "%s is %s", h.Spec.Name(), shapeOf(h.Spec))
+		refusal := s.refusal(s.router.View(), "%s is %s", h.Spec.Name(), describeKind(h.Spec))
 		_ = in.Reply(uint64(rpc.Unimplemented), refusal, nil)
 		return
 	}
-	var call service // filled in where it lies: a copy of what was just written stalls the processor
+	var call inboundCall // filled in place: copying a freshly written struct stalls the CPU
 	call.server, call.in, call.h = s, in, h
 	if !s.admit(in, h, &call.key) {
 		return
@@ -58,34 +58,34 @@ func (s *Server) ServeCall(in *mesh.Incoming) {
 		return
 	}
 	var refused *rpc.Error
-	if call.ticket, refused = s.take(h, rpc.Priority(in.Meta.Priority)); refused != nil {
+	if call.ticket, refused = s.acquireTicket(h, rpc.Priority(in.Meta.Priority)); refused != nil {
 		call.key.permit.Release()
-		s.shed(in, refused)
+		s.replyOverloaded(in, refused)
 		return
 	}
-	if !in.Inline() { // an inline call is over before anybody could wait for it
-		if g := s.enter(); g != nil { // else the endpoint alone counts the call
-			defer g.Leave()
+	if !in.Inline() { // inline calls are too short for a drain to wait for
+		if counter := s.enter(); counter != nil { // nil during shutdown; the endpoint still counts the call
+			defer counter.Leave()
 		}
 	}
-	call.ctx = s.contextOf(in, h, &call.key)
+	call.ctx = s.contextFor(in, h, &call.key)
 	if h.Mailbox {
 		s.trackQueued(call.ctx, in.Place(), &call.ticket)
 	}
-	s.guard.Protect(&call.ctx.Info, call.work, call.end)
+	s.guard.Protect(&call.ctx.Info, call.execute, call.finish)
 }
 
-// shapeOf says how a method must be called.
-func shapeOf(s *rpc.Spec) string {
-	if s.Streams() {
-		return "a stream, to be opened rather than called"
+// describeKind describes, for an error message, whether a method is streaming or unary.
+func describeKind(spec *rpc.Spec) string {
+	if spec.Streams() {
+		return "a streaming method; open a stream instead of calling it"
 	}
-	return "no stream; it is to be called"
+	return "a unary method; call it instead of opening a stream"
 }
 
-// requestOf returns the request in the handler's type. Raw bytes stay in the call's buffer, which
-// is the handler's until it returns.
-func (s *Server) requestOf(spec *rpc.Spec, in *mesh.Incoming) (any, error) {
+// decodeRequest decompresses and decodes a call's request. A raw request is not copied: it aliases
+// the call's buffer, which the handler owns until it returns.
+func (s *Server) decodeRequest(spec *rpc.Spec, in *mesh.Incoming) (any, error) {
 	if in.Meta.Encoding != 0 {
 		var err error
 		if in.Body, err = s.codec.Decompress(in.Body, in.Meta.Encoding); err != nil {
@@ -102,63 +102,62 @@ func (s *Server) requestOf(spec *rpc.Spec, in *mesh.Incoming) (any, error) {
 	return req, nil
 }
 
-// unencodable logs why a reply cannot be encoded, and returns the error that the caller gets
-// instead.
-func (s *Server) unencodable(h *handler, err error) *rpc.Error {
-	s.repeats.Error().Err(err).Str("method", h.Spec.Name()).Msg("reply cannot be encoded")
+// encodeFailure logs why a reply could not be encoded, and returns the error for the caller.
+func (s *Server) encodeFailure(h *handler, err error) *rpc.Error {
+	s.errorLog.Error().Err(err).Str("method", h.Spec.Name()).Msg("reply cannot be encoded")
 	if errors.Is(err, rpc.ResourceExhausted) {
 		return rpc.Errorf(rpc.ResourceExhausted, "the reply exceeds the limit of %d bytes", s.codec.Limit).After(rpc.NeverRetry)
 	}
 	return rpc.Errorf(rpc.Internal, "the reply cannot be encoded")
 }
 
-// replyBody sends an encoded reply, compressed if the method says so. Metadata cost time, so
-// uncompressed replies go without them if the call is inline, or if it is keyed and the owner
-// serves it.
+// replyBody sends an encoded reply, compressed if the method asks for it. As a fast path, an
+// uncompressed reply of a plain handler omits the metadata if the call is inline, or is keyed and
+// served by its owner.
 func (s *Server) replyBody(in *mesh.Incoming, h *handler, key *Key, body []byte) {
-	how := h.Spec.Compression()
+	compression := h.Spec.Compression()
 	if len(body) > in.MaxReply() {
-		how = rpc.NoCompression // it is refused anyway
+		compression = rpc.NoCompression // the transport will reject it as too large anyway
 	}
-	if how == rpc.NoCompression && h.Effect == execution.Plain && (key.Keyed && key.Takeover == wire.ServedByOwner || in.Inline()) {
+	if compression == rpc.NoCompression && h.Effect == execution.Plain && (key.Keyed && key.Takeover == wire.ServedByOwner || in.Inline()) {
 		_ = in.Reply(mesh.CodeOK, nil, body)
 		return
 	}
 	meta := in.ReplyMeta()
 	meta.Takeover, meta.Load, meta.Effect = key.Takeover, uint32(s.router.Endpoint.Serving()), uint8(h.Effect)
-	if how == rpc.NoCompression {
+	if compression == rpc.NoCompression {
 		_ = in.Reply(mesh.CodeOK, meta, body)
 		return
 	}
 	buf := s.codec.Buffer()
 	defer s.codec.Recycle(buf)
-	body, *buf, meta.Encoding = s.codec.Compress(*buf, body, how)
+	body, *buf, meta.Encoding = s.codec.Compress(*buf, body, compression)
 	_ = in.Reply(mesh.CodeOK, meta, body)
 }
 
-// handlerContext is a context that knows its call.
+// handlerContext is a context that exposes the rpc.Info of its call.
 type handlerContext interface {
 	context.Context
-	about() *rpc.Info
+	info() *rpc.Info
 }
 
-func (c *servedContext) about() *rpc.Info { return &c.Info }
+func (c *callContext) info() *rpc.Info { return &c.Info }
 
-// admit decides whether this node serves a call. It checks the caller and its role,
-// and the key, which it describes in key. If the node does not serve the call, admit has answered
-// it.
+// admit reports whether this node should serve a call. It checks the caller's identity and role and
+// the ownership of the key, and fills in key. If it returns false, the call has already been
+// rejected or relayed.
 func (s *Server) admit(in *mesh.Incoming, h *handler, key *Key) bool {
-	// The sender of a Reach is no member yet.
+	// Reach is called before joining, so its sender is not a member yet.
 	if (in.Meta.Caller != 0 || len(s.cfg.Interceptors) > 0) && h.Spec != routing.Reach.Spec() {
 		s.awaitMember(in)
 	}
-	if in.Meta.Caller != 0 && !s.believes(in) || len(in.Meta.User) > 0 && !s.mayDeliver(in) || !s.authorizeRemote(in, h.Spec) {
+	if in.Meta.Caller != 0 && !s.trustsForwarder(in) || len(in.Meta.User) > 0 && !s.authorizeDurable(in) || !s.authorizeRemote(in, h.Spec) {
 		return false
 	}
 	if in.Meta.Partition == wire.NoPartition {
 		return true
 	}
-	if refusal := s.wrongKey(in.Meta); refusal != nil {
+	if refusal := s.validateKey(in.Meta); refusal != nil {
 		_ = in.Reply(uint64(rpc.InvalidArgument), refusal, nil)
 		return false
 	}
@@ -169,46 +168,46 @@ func (s *Server) admit(in *mesh.Incoming, h *handler, key *Key) bool {
 	if in.Meta.Takeover == wire.ServedByOwner {
 		return s.admitOwned(in, h, key)
 	}
-	taken, alive, refusal := s.admitTakeover(in.Context(), h.Spec, in.Meta)
+	takeoverKey, alive, refusal := s.admitTakeover(in.Context(), h.Spec, in.Meta)
 	switch {
 	case alive != nil:
 		s.relay(in, alive)
 	case refusal != nil:
 		_ = in.Reply(uint64(rpc.NotOwner), refusal, nil)
-	case taken.Takeover == wire.ServedByOwner: // the caller did not know that this node is the owner
+	case takeoverKey.Takeover == wire.ServedByOwner: // the caller did not know that this node is the owner
 		return s.admitOwned(in, h, key)
 	default:
-		*key = taken
+		*key = takeoverKey
 		return true
 	}
 	return false
 }
 
-// admitOwned decides about a call to an owner. The call waits while the node is not ready to serve
-// a partition that it has just gained.
+// admitOwned admits a keyed call if this node owns its partition. If the node has just acquired the
+// partition, the call blocks until the partition opens.
 func (s *Server) admitOwned(in *mesh.Incoming, h *handler, key *Key) bool {
 	key.Keyed, key.Partition = true, uint32(in.Meta.Partition)
-	var waits time.Duration // when the call began to wait, since the node's start; 0: it does not
+	var waitStart time.Duration // relative to the node's start; 0 if the call has not waited
 	for {
 		v := s.router.View()
 		if refusal := s.checkOwner(v, h.Spec, in.Meta); refusal != nil {
 			_ = in.Reply(uint64(rpc.NotOwner), refusal, nil)
 			return false
 		}
-		again := s.EnterPartition(v, h.Spec.ServiceID(), key)
-		if again == nil {
-			if waits != 0 {
-				key.waited = s.router.Now() - waits
+		opened := s.EnterPartition(v, h.Spec.ServiceID(), key)
+		if opened == nil {
+			if waitStart != 0 {
+				key.waited = s.router.Now() - waitStart
 			}
 			return true
 		}
-		if waits == 0 {
-			waits = s.router.Now()
+		if waitStart == 0 {
+			waitStart = s.router.Now()
 			if !in.Inline() {
 				s.stats.Add(stats.HeldCalls)
 			}
 		}
-		if !s.awaitServing(in, v, again) {
+		if !s.awaitPartitionRemote(in, v, opened) {
 			return false
 		}
 		if s.router.Paused(time.Now()) {
@@ -218,14 +217,15 @@ func (s *Server) admitOwned(in *mesh.Incoming, h *handler, key *Key) bool {
 	}
 }
 
-// refusePaused answers a keyed call for a node that has only just continued after a pause.
+// refusePaused rejects a keyed call because the process has just resumed from a pause, so its
+// routing table may be stale.
 func (s *Server) refusePaused(in *mesh.Incoming) {
 	s.stats.Add(stats.NotOwnerSent)
 	_ = in.Reply(uint64(rpc.NotOwner), s.refusal(s.router.View(), "node %s is not ready: %s", s.cfg.Name, routing.WhyPaused), nil)
 }
 
-// checkOwner checks a keyed call against this node's own table. The refusal names the owner by that
-// table, if the node has a table to trust.
+// checkOwner returns nil if this node owns the call's partition in v, or else a refusal. The
+// refusal names the owner if the node is ready.
 func (s *Server) checkOwner(v *routing.View, spec *rpc.Spec, m *wire.Meta) *wire.Meta {
 	if refusal := s.refuseKeyed(v, m); refusal != nil {
 		return refusal
@@ -237,7 +237,8 @@ func (s *Server) checkOwner(v *routing.View, spec *rpc.Spec, m *wire.Meta) *wire
 	return nil
 }
 
-// refuseKeyed returns the refusal of a keyed call that this node cannot even look up, or nil.
+// refuseKeyed returns a refusal if the node is not ready or the partition is out of range, or else
+// nil.
 func (s *Server) refuseKeyed(v *routing.View, m *wire.Meta) *wire.Meta {
 	partitions := v.Table.Params().Partitions
 	switch {
@@ -251,44 +252,43 @@ func (s *Server) refuseKeyed(v *routing.View, m *wire.Meta) *wire.Meta {
 	return nil
 }
 
-// notOwner returns the refusal of a call that another node should get. An empty owner means that
-// nobody owns any key now.
+// notOwner returns a refusal that redirects the caller to owner. An empty owner means that the
+// routing table is empty.
 func (s *Server) notOwner(v *routing.View, partition uint32, owner string) *wire.Meta {
 	s.stats.Add(stats.NotOwnerSent)
-	refusal := s.refusal(v, "node %s does not own partition %d; by its table %s does", s.cfg.Name, partition, owner)
+	refusal := s.refusal(v, "node %s does not own partition %d; its routing table says %s does", s.cfg.Name, partition, owner)
 	refusal.Owner = []byte(owner)
 	return refusal
 }
 
-// maxUnserved is how many unserved methods a node logs. It is bounded because anybody can ask for
-// any method.
+// maxUnserved limits how many unserved methods a node logs, because callers choose the names.
 const maxUnserved = 64
 
-// unserved holds the methods that this node does not serve although it was called with a key that
-// it owns. The zero value is ready.
+// unserved deduplicates the warnings about keyed calls that reached their owner but found no
+// handler. The zero value is ready to use.
 //
-// Invariant: told has each method that was logged, and at most maxUnserved.
+// Invariant: logged holds every method that was logged, and has at most maxUnserved entries.
 type unserved struct {
-	mu   sync.Mutex
-	told map[string]bool
+	mu     sync.Mutex
+	logged map[string]bool
 }
 
-// news reports whether a method should be logged. It returns true once for each method.
-func (u *unserved) news(method string) bool {
+// shouldLog returns true at most once per method, and for at most maxUnserved methods.
+func (u *unserved) shouldLog(method string) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.told[method] || len(u.told) >= maxUnserved {
+	if u.logged[method] || len(u.logged) >= maxUnserved {
 		return false
 	}
-	if u.told == nil {
-		u.told = make(map[string]bool)
+	if u.logged == nil {
+		u.logged = make(map[string]bool)
 	}
-	u.told[method] = true
+	u.logged[method] = true
 	return true
 }
 
-// refuseUnserved answers a call of a method that this node does not serve. For a keyed call it says
-// so only if this node owns the key. Otherwise the owner may well serve the method.
+// refuseUnserved rejects a call that has no handler with Unimplemented. If the call is keyed and
+// this node is not the owner, it replies NotOwner instead, because the owner may have a handler.
 func (s *Server) refuseUnserved(in *mesh.Incoming) {
 	v, method := s.router.View(), string(in.Method)
 	key := Key{Keyed: in.Meta.Partition != wire.NoPartition, Partition: uint32(in.Meta.Partition)}
@@ -304,13 +304,12 @@ func (s *Server) refuseUnserved(in *mesh.Incoming) {
 			return
 		}
 	}
-	_ = in.Reply(uint64(rpc.Unimplemented), s.refusal(v, "%s", s.whyUnserved(method, key)), nil)
+	_ = in.Reply(uint64(rpc.Unimplemented), s.refusal(v, "%s", s.unservedMessage(method, key)), nil)
 }
 
-// whyUnserved returns the message that this node does not serve a method. If the node should serve
-// it as the owner of a key, the message says what to do. The node then also counts the call, and
-// logs it once for each method.
-func (s *Server) whyUnserved(method string, key Key) string {
+// unservedMessage returns the error message for a method without a handler. It counts keyed calls,
+// and if the service is announced, it also logs the method once and explains the fix.
+func (s *Server) unservedMessage(method string, key Key) string {
 	if !key.Keyed {
 		return fmt.Sprintf("node %s serves no method %.128q", s.cfg.Name, method)
 	}
@@ -319,9 +318,9 @@ func (s *Server) whyUnserved(method string, key Key) string {
 	if s.router.View().Announced(rpc.ServiceID(service)).Len() == 0 {
 		return fmt.Sprintf("no member serves %.128q, the service of %.128q", service, method)
 	}
-	if s.unserved.news(method) {
+	if s.unserved.shouldLog(method) {
 		s.log.Warn().Str("method", method).Uint32("partition", key.Partition).Msg(
-			"this node owns keys of a method that it does not serve: calls to them fail; register the method on every member that serves its service")
+			"keyed calls fail because their owner has no handler for the method; register the method on every member that serves its service")
 	}
 	return fmt.Sprintf("node %s owns the key (partition %d) and serves no method %.128q, though it serves others of the service; "+
 		"if the name is right, register the method on every member that serves %.128q", s.cfg.Name, key.Partition, method, service)

@@ -27,14 +27,14 @@ import (
 
 // Config configures a Server.
 type Config struct {
-	Name         string // of the node
+	Name         string // the node's name
 	TLS          bool   // connections have verified identities
 	Interceptors []rpc.ServerInterceptor
-	Admission    *admission.Config // of each service; nil: no adaptive admission
+	Admission    *admission.Config // applied per service; nil disables adaptive admission
 	Spill        float64           // the default of rpc.CallPolicy.Spill
-	Handoffs     *handoff.Set      // their gates admit keyed calls
+	Handoffs     *handoff.Set      // their partition gates admit keyed calls
 
-	Invoke        rpc.Invoker // makes the calls of MessagePack-RPC clients
+	Invoke        rpc.Invoker // routes the calls of MessagePack-RPC clients
 	GatewayLimits mprpc.Limits
 
 	Codec *rpcwire.Codec
@@ -56,14 +56,14 @@ type Server struct {
 	stats  *stats.Stats
 
 	log zerolog.Logger
-	// These are rate-limited, each on its own, so that a flood of one kind cannot hide the others.
-	repeats, audit, overload zerolog.Logger
+	// Each logger has its own rate limit, so that a flood of one kind cannot hide the others.
+	errorLog, auditLog, overloadLog zerolog.Logger
 
-	running    atomic.Pointer[inflight.Counter] // handlers; replaced by DrainHandlers
-	handlers   handlers
+	running    atomic.Pointer[inflight.Counter] // counts running handlers; replaced by DrainHandlers
+	handlers   registry
 	limiters   limiters
 	unserved   unserved
-	programs   programs
+	apps       apps
 	workers    *workerpool.Pool[*localCall]
 	waiters    sync.Pool      // of *waiter
 	localOrder mesh.Sequencer // orders local calls
@@ -73,22 +73,22 @@ type Server struct {
 func New(ctx context.Context, router *routing.Router, cfg Config) *Server {
 	s := &Server{
 		cfg: cfg, ctx: ctx, router: router, codec: cfg.Codec, guard: cfg.Guard, stats: cfg.Stats, log: cfg.Log,
-		repeats: ratelog.Limit(cfg.Log, 100), audit: ratelog.Limit(cfg.Log, 1000), overload: ratelog.Limit(cfg.Log, 1),
+		errorLog: ratelog.Limit(cfg.Log, 100), auditLog: ratelog.Limit(cfg.Log, 1000), overloadLog: ratelog.Limit(cfg.Log, 1),
 	}
 	s.running.Store(inflight.New())
 	s.workers = workerpool.New((*localCall).run)
-	s.programs.changing = make(chan struct{}, 1)
+	s.apps.lock = make(chan struct{}, 1)
 	s.Gateway = mprpc.New(mprpc.Config{
-		Invoke: cfg.Invoke, Served: s.Spec, Untyped: s.untyped, MayOffer: s.mayOffer, Offer: s.offer,
+		Invoke: cfg.Invoke, Served: s.Spec, Untyped: s.isWildcard, MayOffer: s.authorizeOffer, Offer: s.offer,
 		Dropped: func(method, reason string) { router.Endpoint.DropOneWay(method, reason) },
 		Self:    cfg.Name, Logger: cfg.Log, Limits: cfg.GatewayLimits,
 	})
 	return s
 }
 
-// CloseHandlers stops counting handlers, and refuses further local calls. The channel is closed when
-// the handlers that started after the latest DrainHandlers have returned.
+// CloseHandlers stops counting new handlers and rejects further local calls. The returned channel
+// is closed when all handlers that started after the latest DrainHandlers have returned.
 func (s *Server) CloseHandlers() <-chan struct{} { return s.running.Load().Close() }
 
-// Close stops the idle goroutines.
+// Close stops the idle worker goroutines.
 func (s *Server) Close() { s.workers.Close() }

@@ -30,15 +30,15 @@ func TestSameHost(t *testing.T) {
 func TestUnservedIsToldInMeasure(t *testing.T) {
 	t.Parallel()
 	var u unserved
-	told := 0
+	logged := 0
 	for i := range 3 * maxUnserved {
 		for range 2 {
-			if u.news(fmt.Sprint("m", i)) {
-				told++
+			if u.shouldLog(fmt.Sprint("m", i)) {
+				logged++
 			}
 		}
 	}
-	if told != maxUnserved || len(u.told) != maxUnserved {
-		t.Errorf("%d lines, %d names, want %d", told, len(u.told), maxUnserved)
+	if logged != maxUnserved || len(u.logged) != maxUnserved {
+		t.Errorf("%d lines, %d names, want %d", logged, len(u.logged), maxUnserved)
 	}
 }

@@ -11,87 +11,88 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// servedStream is the handler's end of a stream.
-type servedStream struct {
-	goOn Detached // set by a handler whose stream goes on after it has returned
-	raw  interface {
+// serverStream is the handler's side of a stream.
+type serverStream struct {
+	resume Detached // set by Detach if the stream outlives its handler
+	raw    interface {
 		Send(msg []byte) error
 		Recv() ([]byte, error)
 		MaxMessage() int
 	}
 }
 
-// rest returns how the stream goes on after its handler has returned, or nil if it is over.
-func (s *servedStream) rest(reply any, e *rpc.Error) Detached {
-	if goOn, open := reply.(Detached); open {
-		return goOn
+// continuation returns the function that takes over the stream after its handler has returned, or
+// nil if the stream is complete.
+func (s *serverStream) continuation(reply any, e *rpc.Error) Detached {
+	if resume, ok := reply.(Detached); ok {
+		return resume
 	}
 	if e != nil {
 		return nil
 	}
-	return s.goOn
+	return s.resume
 }
 
-// MaxMessage returns how many bytes a message may have.
-func (s *servedStream) MaxMessage() int { return s.raw.MaxMessage() }
+// MaxMessage returns the maximum message size in bytes.
+func (s *serverStream) MaxMessage() int { return s.raw.MaxMessage() }
 
 // Send implements rpc.RawStream.
-func (s *servedStream) Send(msg []byte) error { return rpcwire.SendError(s.raw.Send(msg)) }
+func (s *serverStream) Send(msg []byte) error { return rpcwire.SendError(s.raw.Send(msg)) }
 
 // Recv implements rpc.RawStream.
-func (s *servedStream) Recv() ([]byte, error) {
+func (s *serverStream) Recv() ([]byte, error) {
 	msg, err := s.raw.Recv()
 	return msg, rpcwire.RecvError(err)
 }
 
-// CloseSend implements rpc.RawStream. It does nothing, because a server ends by returning.
-func (s *servedStream) CloseSend() error { return nil }
+// CloseSend implements rpc.RawStream. It is a no-op: a handler closes its stream by returning.
+func (s *serverStream) CloseSend() error { return nil }
 
 // Close implements rpc.RawStream.
-func (s *servedStream) Close() {}
+func (s *serverStream) Close() {}
 
 // serveStream serves a stream that a peer opened.
 func (s *Server) serveStream(in *mesh.Incoming, h *handler, key Key) {
-	ctx := s.contextOf(in, h, &key)
-	g := s.enter()
+	ctx := s.contextFor(in, h, &key)
+	running := s.enter()
 	stream := in.Stream()
 	stream.Accept()
 	var moved atomic.Bool
-	forget := key.permit.OnClose(func() {
+	unregister := key.permit.OnClose(func() {
 		moved.Store(true)
 		ctx.call.End(context.Canceled)
 	})
-	end := func(e *rpc.Error) {
-		forget()
+	finish := func(e *rpc.Error) {
+		unregister()
 		key.permit.Release()
 		if moved.Load() {
 			e = errStreamMoved(h.Spec.Name(), key.Partition)
 		}
-		if e = endOfStream(ctx, e); e == nil {
+		if e = streamStatus(ctx, e); e == nil {
 			_ = in.Reply(mesh.CodeOK, nil, nil)
 		} else {
-			_ = in.Reply(uint64(e.Code), failure(key, e), e.Detail)
+			_ = in.Reply(uint64(e.Code), errorMeta(key, e), e.Detail)
 		}
-		if g != nil {
-			g.Leave()
+		if running != nil {
+			running.Leave()
 		}
 	}
-	served := &servedStream{raw: stream}
+	served := &serverStream{raw: stream}
 	s.run(ctx, h, served, func(reply any, e *rpc.Error) {
-		goOn := served.rest(reply, e)
-		if goOn == nil {
-			end(e)
+		resume := served.continuation(reply, e)
+		if resume == nil {
+			finish(e)
 			return
 		}
 		in.Detach()
-		goOn(ctx, func(err error) {
-			end(streamFailure(err))
+		resume(ctx, func(err error) {
+			finish(streamFailure(err))
 			in.Finish()
 		})
 	})
 }
 
-// streamFailure returns the error with which a stream ends that was left open, or nil.
+// streamFailure converts the final error of a detached stream, preserving nil.
 func streamFailure(err error) *rpc.Error {
 	if err == nil {
 		return nil
@@ -99,78 +100,77 @@ func streamFailure(err error) *rpc.Error {
 	return rpc.AsError(err)
 }
 
-// endOfStream returns how a stream ends whose handler has returned e. A handler that returns nil
-// after the deadline may have been cut short, and its end can arrive before the caller's own timer
-// fires. The caller must not take that for a complete stream.
-func endOfStream(ctx context.Context, e *rpc.Error) *rpc.Error {
+// streamStatus returns the final status of a stream whose handler returned e. It turns success
+// after the deadline into a timeout: the handler may have stopped early, and its status can arrive
+// before the caller's own timer fires, so the caller would mistake the stream for complete.
+func streamStatus(ctx context.Context, e *rpc.Error) *rpc.Error {
 	if e == nil && ctx.Err() == context.DeadlineExceeded {
 		return rpcwire.StreamTimeout()
 	}
 	return e
 }
 
-// errStreamMoved is how a stream ends whose key moves to another node.
+// errStreamMoved returns the error that closes a stream whose key is moving to another node.
 func errStreamMoved(method string, partition uint32) *rpc.Error {
-	return rpc.Errorf(rpc.Unavailable, "%s: the key (partition %d) moves to another node; open the stream again", method, partition)
+	return rpc.Errorf(rpc.Unavailable, "%s: the key (partition %d) is moving to another node; open the stream again", method, partition)
 }
 
-// Detached is what the handler of a stream returns to the node if the stream goes on without a
-// goroutine. The node then calls it with the context of the stream, and with the function that ends
-// the stream.
-type Detached func(ctx context.Context, end func(error))
+// Detached continues a stream after its handler has returned, so that an idle stream needs no
+// goroutine. The server calls it with the stream's context and a function that closes the stream.
+type Detached func(ctx context.Context, finish func(error))
 
 // Detach returns what the handler of a stream must return, so that the stream continues without a
 // goroutine. stream is the handler's request.
 func Detach(stream any, resume Detached) any {
-	if s, own := stream.(*servedStream); own {
-		s.goOn = resume // interceptors may drop the reply, because streams have none
+	if s, ok := stream.(*serverStream); ok {
+		s.resume = resume // interceptors may drop the reply, because streams have none
 		return nil
 	}
 	return resume
 }
 
-// openLocal opens a stream that this node serves for itself.
+// openLocal opens a stream whose caller and handler are on the same node.
 func (s *Server) openLocal(ctx context.Context, req *LocalRequest, h *handler) LocalResult {
 	running, notStarted := s.startLocal(ctx, time.Until(req.Deadline))
 	if running == nil {
 		return notStarted
 	}
-	hctx, key := new(servedContext), req.Key
-	due, bounded, cancel := time.Time{}, ctx, context.CancelFunc(func() {})
+	handlerCtx, key := new(callContext), req.Key
+	deadline, streamCtx, cancel := time.Time{}, ctx, context.CancelFunc(func() {})
 	if !req.Endless {
-		due = req.Deadline
-		bounded, cancel = context.WithDeadline(ctx, due)
+		deadline = req.Deadline
+		streamCtx, cancel = context.WithDeadline(ctx, deadline)
 	}
-	s.initContext(hctx, req, due)
-	p := mesh.NewPipe(s.router.Endpoint.Limits(), hctx.call.End)
-	stopAbort := context.AfterFunc(bounded, func() { p.Abort(bounded.Err()) })
+	s.initContext(handlerCtx, req, deadline)
+	p := mesh.NewPipe(s.router.Endpoint.Limits(), handlerCtx.call.End)
+	stopAbort := context.AfterFunc(streamCtx, func() { p.Abort(streamCtx.Err()) })
 	stopCut := context.AfterFunc(s.ctx, func() { p.Cut(mesh.ErrStopped) })
 	req.Key.permit = handoff.Permit{}
-	forget := key.permit.OnClose(func() {
+	unregister := key.permit.OnClose(func() {
 		p.End(errStreamMoved(h.Spec.Name(), key.Partition))
-		hctx.call.End(context.Canceled)
+		handlerCtx.call.End(context.Canceled)
 	})
-	end := func(e *rpc.Error) {
+	finish := func(e *rpc.Error) {
 		defer running.Leave()
-		forget()
+		unregister()
 		key.permit.Release()
 		var status error
-		if e = endOfStream(hctx, e); e != nil {
-			status = carried(e, min(s.codec.Limit, mesh.MaxStreamDetail))
+		if e = streamStatus(handlerCtx, e); e != nil {
+			status = copyError(e, min(s.codec.Limit, mesh.MaxStreamDetail))
 		}
 		p.End(status)
-		hctx.call.End(context.Canceled)
+		handlerCtx.call.End(context.Canceled)
 		stopAbort() // a closed stream must not keep its contexts alive
 		stopCut()
 		cancel()
 	}
-	served := &servedStream{raw: p.Server()}
-	go s.run(hctx, h, served, func(reply any, e *rpc.Error) {
-		if goOn := served.rest(reply, e); goOn != nil {
-			goOn(hctx, func(err error) { end(streamFailure(err)) })
+	served := &serverStream{raw: p.Server()}
+	go s.run(handlerCtx, h, served, func(reply any, e *rpc.Error) {
+		if resume := served.continuation(reply, e); resume != nil {
+			resume(handlerCtx, func(err error) { finish(streamFailure(err)) })
 			return
 		}
-		end(e)
+		finish(e)
 	})
 	req.Call.Stream = rpcwire.LocalStream(p, req.Call.Spec)
 	return LocalResult{Outcome: Accepted}

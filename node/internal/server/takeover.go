@@ -14,19 +14,19 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// relayedMeta writes the metadata of a call that this node passes on for its caller.
-func (s *Server) relayedMeta(m *wire.Meta, in *mesh.Incoming) {
+// setRelayMeta fills m with the metadata for forwarding a call on behalf of its caller.
+func (s *Server) setRelayMeta(m *wire.Meta, in *mesh.Incoming) {
 	*m = wire.Meta{
 		Partition: in.Meta.Partition, Fingerprint: in.Meta.Fingerprint, Hops: in.Meta.Hops + 1,
 		Attempt: in.Meta.Attempt, Encoding: in.Meta.Encoding, Priority: in.Meta.Priority,
 		Takeover: in.Meta.Takeover, Key: in.Meta.Key, User: in.Meta.User,
 	}
-	who := s.callerOf(in)
-	rpcwire.SetCaller(m, &who)
+	caller := s.callerOf(in)
+	rpcwire.SetCaller(m, &caller)
 }
 
-// relayedAnswer returns the metadata with which the answer of a peer is passed back.
-func relayedAnswer(m *wire.Meta, peer string) wire.Meta {
+// relayedReplyMeta returns the metadata for passing a peer's reply back to the original caller.
+func relayedReplyMeta(m *wire.Meta, peer string) wire.Meta {
 	meta := wire.Meta{
 		Partition: wire.NoPartition, Fingerprint: m.Fingerprint, Refused: m.Refused, Owner: m.Owner,
 		Message: m.Message, Encoding: m.Encoding, Pushback: m.Pushback, Takeover: wire.Relayed, Effect: m.Effect, User: m.User,
@@ -40,32 +40,32 @@ func relayedAnswer(m *wire.Meta, peer string) wire.Meta {
 	return meta
 }
 
-// admitTakeover decides about a call that went past its owner. It returns one of three results:
-// what to tell the handler, the live owner to relay the call to, or a refusal.
+// admitTakeover handles a call that bypassed the key's owner for failover or spillover. It returns
+// one of: the Key to serve the call with, a reachable owner to relay it to, or a refusal.
 //
-// Invariant: this node takes over from other owners only if it is among the first maxOwners of the
-// partition by its own table, and none of the owners before it answered a probe just now.
+// Invariant: this node serves a failover only if its own table lists it among the partition's first
+// routing.MaxOwners owners, and every owner ranked before it has just failed a probe.
 func (s *Server) admitTakeover(ctx context.Context, spec *rpc.Spec, m *wire.Meta) (key Key, alive *routing.Peer, refusal *wire.Meta) {
 	v := s.router.View()
 	if refusal := s.refuseKeyed(v, m); refusal != nil {
 		return Key{}, nil, refusal
 	}
 	partition := uint32(m.Partition)
-	place := v.Of(spec.ServiceID())
-	owners := place.Owners(partition, routing.MaxOwners)
+	placement := v.Of(spec.ServiceID())
+	owners := placement.Owners(partition, routing.MaxOwners)
 	rank := slices.Index(owners, s.cfg.Name)
 	key = Key{Keyed: true, Partition: partition}
 	switch {
 	case rank == 0:
 		return key, nil, nil
 	case rank < 0:
-		return Key{}, nil, s.notOwner(v, partition, place.Table.Owner(partition))
-	case m.Takeover == wire.ForSpill && s.letsSpill(spec):
+		return Key{}, nil, s.notOwner(v, partition, placement.Table.Owner(partition))
+	case m.Takeover == wire.ForSpill && s.allowsSpill(spec):
 		s.stats.Add(stats.SpillsServed)
 		key.Takeover = wire.Spilled
 		return key, nil, nil
 	case m.Takeover != wire.ForFailover:
-		return Key{}, nil, s.notOwner(v, partition, place.Table.Owner(partition))
+		return Key{}, nil, s.notOwner(v, partition, placement.Table.Owner(partition))
 	}
 	for i, name := range owners[:rank] {
 		p := v.Peers[name]
@@ -74,8 +74,8 @@ func (s *Server) admitTakeover(ctx context.Context, spec *rpc.Spec, m *wire.Meta
 		}
 		alive, err := s.router.Probe(ctx, p)
 		switch {
-		case err != nil: // the call has ended, so nobody waits for an answer
-			return Key{}, nil, s.refusal(v, "nothing was known of %s when the call ended", name)
+		case err != nil: // the call was canceled or timed out, so the caller will not see this
+			return Key{}, nil, s.refusal(v, "the call was canceled or timed out while probing %s", name)
 		case !alive:
 			continue
 		}
@@ -95,20 +95,21 @@ func (s *Server) admitTakeover(ctx context.Context, spec *rpc.Spec, m *wire.Meta
 	return key, nil, nil
 }
 
-// NoTakeover says why nobody serves a key at present.
+// NoTakeover returns the error message for a key whose owner is unreachable and whose service does
+// not allow failover.
 func NoTakeover(owner string) string {
-	return fmt.Sprintf("%s, which had the key's state, is gone; another node serves the key once the tables say so", owner)
+	return fmt.Sprintf("%s holds the key's state and is unreachable; the key moves when the routing table changes", owner)
 }
 
-// letsSpill reports whether next owners may serve calls of a method. A handler that relies on being
-// the owner must not be surprised. So the node that serves the call has to agree, by the method's
-// policy or its own.
-func (s *Server) letsSpill(spec *rpc.Spec) bool {
+// allowsSpill reports whether this node may serve a method as a fallback owner while the owner is
+// overloaded. A handler may rely on running on the owner, so the serving node must opt in too,
+// through the method's policy or the node's default.
+func (s *Server) allowsSpill(spec *rpc.Spec) bool {
 	return spec.Idempotent() && spec.Policy().Or(rpc.CallPolicy{Spill: s.cfg.Spill}).Spill > 0 && s.cfg.Handoffs.Of(spec.ServiceID()) == nil
 }
 
-// relay passes a call on to the member that should serve it and that only the caller cannot reach.
-// It returns that member's answer to the caller. A relayed call is not relayed again.
+// relay forwards a call to an owner that this node can reach but the caller cannot, and passes the
+// reply back. A call is relayed at most once. Streams are redirected instead.
 func (s *Server) relay(in *mesh.Incoming, p *routing.Peer) {
 	s.stats.Add(stats.Relays)
 	v := s.router.View()
@@ -119,7 +120,7 @@ func (s *Server) relay(in *mesh.Incoming, p *routing.Peer) {
 	ctx := in.Context()
 	conn, err := p.Conn(ctx)
 	if err == nil {
-		err = s.relayBy(ctx, conn, in)
+		err = s.relayOver(ctx, conn, in)
 	}
 	var e *rpc.Error
 	var victim uint64
@@ -127,17 +128,17 @@ func (s *Server) relay(in *mesh.Incoming, p *routing.Peer) {
 	case err == nil:
 		return
 	case mesh.IsUnsent(err):
-		_ = in.Reply(uint64(rpc.NotOwner), s.refusal(v, "passing the call on to %s: %v", p.Name(), err), nil)
+		_ = in.Reply(uint64(rpc.NotOwner), s.refusal(v, "relaying the call to %s: %v", p.Name(), err), nil)
 		return
 	case ctx.Err() != nil, errors.Is(err, context.DeadlineExceeded):
-		e = rpc.Errorf(rpc.DeadlineExceeded, "%s, which the call was passed on to, did not answer in time", p.Name())
+		e = rpc.Errorf(rpc.DeadlineExceeded, "the call timed out after it was relayed to %s", p.Name())
 	default:
-		e = rpc.Errorf(rpc.Unavailable, "the connection to %s broke after the call was passed on: %v", p.Name(), err)
+		e = rpc.Errorf(rpc.Unavailable, "the connection to %s broke after the call was relayed: %v", p.Name(), err)
 		if rpcwire.BrokenByPeer(err) {
 			victim = conn.Peer().Boot
 		}
 	}
-	meta := said("%s", e.Message)
+	meta := messageMeta("%s", e.Message)
 	meta.Takeover = wire.Relayed
 	if victim != 0 {
 		meta.Owner, meta.Victim = []byte(conn.Peer().Name), victim
@@ -145,10 +146,10 @@ func (s *Server) relay(in *mesh.Incoming, p *routing.Peer) {
 	_ = in.Reply(uint64(e.Code), meta, nil)
 }
 
-// relayBy relays the call over a connection. The error means that there was no answer to return.
-func (s *Server) relayBy(ctx context.Context, conn *mesh.Conn, in *mesh.Incoming) error {
+// relayOver forwards a call over conn. If it returns an error, no reply has been sent.
+func (s *Server) relayOver(ctx context.Context, conn *mesh.Conn, in *mesh.Incoming) error {
 	req := mesh.Request{Method: string(in.Method), Body: in.Body, Deadline: in.Deadline}
-	s.relayedMeta(&req.Meta, in)
+	s.setRelayMeta(&req.Meta, in)
 	if in.OneWay() {
 		return conn.Notify(&req)
 	}
@@ -157,7 +158,7 @@ func (s *Server) relayBy(ctx context.Context, conn *mesh.Conn, in *mesh.Incoming
 		return err
 	}
 	defer reply.Release()
-	meta := relayedAnswer(reply.Meta, conn.Peer().Name)
+	meta := relayedReplyMeta(reply.Meta, conn.Peer().Name)
 	_ = in.Reply(reply.Code, &meta, reply.Body)
 	return nil
 }
@@ -165,5 +166,5 @@ func (s *Server) relayBy(ctx context.Context, conn *mesh.Conn, in *mesh.Incoming
 // MaySpill reports whether this node serves calls of a method for an overloaded owner.
 func (s *Server) MaySpill(method string) bool {
 	h := s.handlers.find(method)
-	return h != nil && s.letsSpill(h.Spec)
+	return h != nil && s.allowsSpill(h.Spec)
 }

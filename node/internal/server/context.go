@@ -1,0 +1,217 @@
+package server
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/node/internal/handoff"
+	"github.com/meshnode/meshnode/node/internal/routing"
+	"github.com/meshnode/meshnode/node/internal/rpcwire"
+	"github.com/meshnode/meshnode/node/internal/stats"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
+)
+
+// Key describes the routing key of a call and its admission to the key's partition.
+type Key struct {
+	Keyed     bool
+	Partition uint32
+	Takeover  wire.Takeover  // why a node other than the owner serves the call
+	permit    handoff.Permit // from the partition gate, if the service hands off state
+	waited    time.Duration  // time spent waiting for the partition to open
+}
+
+// callContext is a handler's context and its rpc.Info, in one allocation.
+type callContext struct {
+	call mesh.CallContext
+	execution.ServerContext[rpc.Info]
+}
+
+// keyedContext is a callContext with a buffer for the call's key in the same allocation.
+type keyedContext struct {
+	callContext
+	key [maxEmbeddedKey]byte
+}
+
+// maxEmbeddedKey is the length in bytes of the longest key that needs no separate allocation.
+const maxEmbeddedKey = 40
+
+// contextFor returns the handler's context for a call. The inline calls of one connection reuse a
+// single context.
+func (s *Server) contextFor(in *mesh.Incoming, h *handler, key *Key) *callContext {
+	ctx, reused := in.Scratch.(*callContext)
+	var keyBuf []byte
+	if !reused {
+		if key.Keyed && !in.Inline() && len(in.Meta.Key) <= maxEmbeddedKey {
+			keyed := new(keyedContext)
+			ctx, keyBuf = &keyed.callContext, keyed.key[:]
+		} else {
+			ctx = new(callContext)
+		}
+		ctx.Context = &ctx.call
+		if in.Inline() {
+			in.Scratch = ctx
+		}
+	}
+	in.Bind(&ctx.call)
+	ctx.Info = rpc.Info{
+		Method: h.Spec.Name(), Peer: in.PeerName(), Metadata: rpcwire.MetadataOf(in.Meta.User),
+		Keyed: key.Keyed, Partition: key.Partition, Attempt: int(in.Meta.Attempt),
+		Priority: rpc.Priority(in.Meta.Priority),
+		Failover: key.Takeover == wire.ServedByFallback, Spilled: key.Takeover == wire.Spilled, Waited: key.waited,
+	}
+	if in.Meta.Caller == 0 {
+		ctx.Info.Caller = s.peerStateOf(in).identity
+	} else {
+		ctx.Info.Caller = s.callerOf(in)
+	}
+	if key.Keyed {
+		ctx.setKey(in, keyBuf)
+	}
+	return ctx
+}
+
+// setKey stores the call's key in c.Info. The key of an inline call stays in the read buffer, which
+// is valid as long as the context. Other handlers may read the key after the frame has been reused,
+// so their key is copied, into keyBuf if it fits.
+func (c *callContext) setKey(in *mesh.Incoming, keyBuf []byte) {
+	switch key := in.Meta.Key; {
+	case in.Inline():
+		c.Info.BorrowKey(key)
+	case len(key) <= len(keyBuf):
+		c.Info.BorrowKey(keyBuf[:copy(keyBuf, key)])
+	default:
+		c.Info.SetKey(string(key))
+	}
+}
+
+// validateKey returns a refusal if the key is too long or does not hash to the call's partition, or
+// else nil. Handlers and interceptors make decisions by key, but routing uses the partition, so a
+// caller must not be able to combine one key with the partition of another.
+func (s *Server) validateKey(m *wire.Meta) *wire.Meta {
+	v := s.router.View()
+	switch partition := v.Table.PartitionBytes(m.Key); {
+	case len(m.Key) > rpc.MaxKey:
+		return s.refusal(v, "a key of %d bytes; want at most %d", len(m.Key), rpc.MaxKey)
+	case int64(partition) != m.Partition && m.Partition < int64(v.Table.Params().Partitions):
+		return s.refusal(v, "key %.64q belongs to partition %d, not %d", m.Key, partition, m.Partition)
+	}
+	return nil
+}
+
+// peerState caches the identity of a connection's peer, to avoid a lookup on every call.
+//
+// Invariant: a peerState is immutable, and identity is valid only for the view whose Changed
+// channel is viewChanged.
+type peerState struct {
+	viewChanged chan struct{}
+	identity    rpc.Identity
+	waited      bool // a call has already timed out in awaitMember
+	logged      bool // a rejected forwarded call has already been logged
+}
+
+// peerIdentity returns the identity of the peer that sent a call.
+func (s *Server) peerIdentity(in *mesh.Incoming) rpc.Identity {
+	return s.peerStateOf(in).identity
+}
+
+// peerStateOf returns the cached state of a call's peer, and refreshes it if the view has changed.
+func (s *Server) peerStateOf(in *mesh.Incoming) *peerState {
+	v, value := s.router.View(), in.ConnValue()
+	old, cached := value.Load().(*peerState)
+	if cached && old.viewChanged == v.Changed {
+		return old
+	}
+	state := &peerState{viewChanged: v.Changed, identity: v.IdentityOf(in.Peer())}
+	if cached {
+		state.waited, state.logged = old.waited, old.logged
+	}
+	value.Store(state)
+	return state
+}
+
+// updatePeerState replaces the peer's cached state with an edited copy.
+func (s *Server) updatePeerState(in *mesh.Incoming, edit func(*peerState)) {
+	next := *s.peerStateOf(in)
+	edit(&next)
+	in.ConnValue().Store(&next)
+}
+
+// awaitMember blocks until a sender that claims to be a node appears in the member list, for at
+// most routing.MemberWait. A new member may call before gossip has announced it here, and an
+// identity check would then reject it with a permanent error. Use awaitMember only before such a
+// check. A connection times out here at most once, because its peer may never become a member.
+func (s *Server) awaitMember(in *mesh.Incoming) {
+	state := s.peerStateOf(in)
+	if state.identity.Member || state.waited || in.Inline() || in.PeerName() == "" || in.PeerName() == s.cfg.Name {
+		return
+	}
+	ctx, cancel := context.WithTimeout(in.Context(), routing.MemberWait)
+	defer cancel()
+	err := s.router.WaitView(ctx, func(v *routing.View) bool { return s.ctx.Err() != nil || v.IdentityOf(in.Peer()).Member })
+	if err != nil && in.Context().Err() == nil {
+		s.updatePeerState(in, func(state *peerState) { state.waited = true })
+	}
+}
+
+// callerOf returns the sender of an admitted call, or the original caller if it was forwarded.
+func (s *Server) callerOf(in *mesh.Incoming) rpc.Identity {
+	m := in.Meta
+	if m.Caller == 0 {
+		return s.peerIdentity(in)
+	}
+	return rpc.Identity{
+		Name: string(m.CallerName), Member: m.Caller&wire.CallerMember != 0,
+		Verified: m.Caller&wire.CallerVerified != 0 && in.Peer().Verified, Role: forwardedRole(m.Caller),
+	}
+}
+
+// trustsForwarder reports whether the sender may forward a call on behalf of another caller. Only
+// members may. If it returns false, it has already sent the error reply. An unknown node may have
+// just joined, so it gets the retryable NotOwner.
+func (s *Server) trustsForwarder(in *mesh.Incoming) bool {
+	v, m := s.router.View(), in.Meta
+	malformed := m.Caller&wire.CallerForwarded == 0 || m.Caller&wire.CallerMember != 0 && len(m.CallerName) == 0
+	if !malformed && s.peerIdentity(in).Member {
+		return true
+	}
+	s.stats.Add(stats.CallersRefused)
+	if !s.peerStateOf(in).logged { // once per connection
+		s.updatePeerState(in, func(state *peerState) { state.logged = true })
+		s.log.Warn().Str("method", string(in.Method)).Str("peer", in.PeerName()).Str("certificate", in.Peer().Subject).Bytes("claimed", m.CallerName[:min(len(m.CallerName), 128)]).
+			Msg("rejected a call that a non-member forwarded on behalf of another caller")
+	}
+	code, refusal := rpc.NotOwner, s.refusal(v, "node %s does not know %s as a verified member yet; only members may forward calls", s.cfg.Name, in.PeerName())
+	switch {
+	case malformed:
+		code, refusal = rpc.InvalidArgument, s.refusal(v, "malformed caller identity in a forwarded call")
+	case in.PeerName() == "":
+		code, refusal = rpc.PermissionDenied, s.refusal(v, "only a member may forward a call on behalf of another caller")
+	}
+	_ = in.Reply(uint64(code), refusal, nil)
+	return false
+}
+
+// authorizeDurable reports whether a call may proceed, and rejects durable calls from non-members,
+// which could otherwise reuse the ID of another caller's call. The outbox cannot check this itself,
+// because a relay hides the sender.
+func (s *Server) authorizeDurable(in *mesh.Incoming) bool {
+	durable := slices.ContainsFunc(in.Meta.User, func(p wire.Pair) bool { return string(p.Key) == execution.DurableKey })
+	if !durable || s.router.Vouches(in.Peer()) {
+		return true
+	}
+	if s.awaitMember(in); s.router.Vouches(in.Peer()) {
+		return true
+	}
+	s.stats.Add(stats.CallersRefused)
+	v := s.router.View()
+	if in.PeerName() == "" {
+		_ = in.Reply(uint64(rpc.PermissionDenied), s.refusal(v, "metadata key %s is reserved for the outbox; enqueue the call instead", execution.DurableKey), nil)
+	} else { // the node may have just joined, so let it retry
+		_ = in.Reply(uint64(rpc.NotOwner), s.refusal(v, "node %s accepts durable calls from members only, and does not know %s as one yet", s.cfg.Name, in.PeerName()), nil)
+	}
+	return false
+}

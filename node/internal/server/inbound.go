@@ -1,0 +1,227 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/codec/mprpc"
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/node/internal/inflight"
+	"github.com/meshnode/meshnode/node/internal/routing"
+	"github.com/meshnode/meshnode/node/internal/stats"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
+)
+
+// enter counts a handler as in flight and returns the counter to call Leave on. It returns nil
+// after CloseHandlers.
+func (s *Server) enter() *inflight.Counter {
+	for {
+		counter := s.running.Load()
+		if counter.Enter() {
+			return counter
+		}
+		if s.running.Load() == counter {
+			return nil
+		}
+	}
+}
+
+// DrainHandlers returns a channel that is closed when all currently running handlers have returned.
+// Handlers that start later are tracked by a new counter.
+func (s *Server) DrainHandlers() <-chan struct{} { return s.running.Swap(inflight.New()).Close() }
+
+// handle runs a handler through the server interceptors. It must be called under Guard.Protect.
+func (s *Server) handle(ctx handlerContext, h *handler, req any) (any, error) {
+	if h.intercepted {
+		runs := ctx.Value(execution.RunsKey{}).(*execution.Runs)
+		runs.Open() // inline calls share their context
+		defer runs.Close(func() { rpc.CancelCall(ctx) })
+	}
+	reply, err := dispatch.ChainServer(ctx, s.cfg.Interceptors, ctx.info(), h.Handler, req)
+	if err == context.DeadlineExceeded || err == context.Canceled {
+		// Returned unchanged, the error would look like the caller's own timeout or cancellation.
+		err = dispatch.HandlerError(ctx, err)
+	}
+	return reply, err
+}
+
+// run runs and times a handler under Guard.Protect, and passes the outcome to done.
+func (s *Server) run(ctx handlerContext, h *handler, req any, done func(reply any, e *rpc.Error)) {
+	var timer handlerTimer
+	timer.begin(s, h, ctx.info())
+	s.guard.Protect(ctx.info(), func() (any, error) { return s.handle(ctx, h, req) }, func(reply any, e *rpc.Error) {
+		timer.stop(e)
+		done(reply, e)
+	})
+}
+
+func truncateMessage(text string) string { return text[:min(len(text), rpc.MaxMessage)] }
+
+// refusal returns the reply metadata for a call that the node rejected without executing it. A
+// handler may fail with the same codes, but its reply does not have the Refused flag.
+func (s *Server) refusal(v *routing.View, format string, args ...any) *wire.Meta {
+	m := messageMeta(format, args...)
+	m.Fingerprint, m.Refused = uint64(v.Table.Fingerprint()), true
+	return m
+}
+
+// messageMeta returns reply metadata that holds only an error message.
+func messageMeta(format string, args ...any) *wire.Meta {
+	return &wire.Meta{Partition: wire.NoPartition, Message: []byte(truncateMessage(fmt.Sprintf(format, args...)))}
+}
+
+// errorMeta returns the reply metadata for a handler's error.
+func errorMeta(key Key, e *rpc.Error) *wire.Meta {
+	return &wire.Meta{
+		Partition: wire.NoPartition, Message: []byte(e.Message), Takeover: key.Takeover, Pushback: e.Pushback(),
+	}
+}
+
+// Spec returns the spec of a method that this node serves, or nil.
+func (s *Server) Spec(method string) *rpc.Spec {
+	if h := s.handlers.find(method); h != nil {
+		return h.Spec
+	}
+	return nil
+}
+
+// isWildcard reports whether a method is served by its service's wildcard handler.
+func (s *Server) isWildcard(method string) bool {
+	h := s.handlers.find(method)
+	return h != nil && h.wildcard
+}
+
+// MsgpackRPCHandler returns the function that serves a MessagePack-RPC client's connection.
+func (s *Server) MsgpackRPCHandler() func(net.Conn) {
+	return func(nc net.Conn) {
+		client := mprpc.Client{Until: mesh.CertificateExpiry(nc), MayServe: sameHost(nc.LocalAddr(), nc.RemoteAddr())}
+		id := mesh.CertificateIdentity(nc)
+		client.Identity = rpc.Identity{Name: id.Subject, Verified: id.Verified, Role: routing.DirectRole(id.Verified, id.Role)}
+		s.Gateway.ServeConn(nc, client)
+	}
+}
+
+// inboundCall is the state of one unary call from a peer.
+//
+// Invariant: finish runs exactly once, even if application code in execute panics or calls
+// runtime.Goexit. The call therefore always gets its reply and releases its resources.
+type inboundCall struct {
+	server *Server
+	in     *mesh.Incoming
+	h      *handler
+	key    Key
+	ticket ticket
+	ctx    *callContext
+
+	decoded bool // the request is decoded, so the handler or an interceptor may have run
+	timer   handlerTimer
+	body    []byte  // the encoded reply
+	buffer  *[]byte // pooled; backs body; may be nil
+}
+
+// execute performs every step that may run application code: it decodes the request, runs the
+// handler, and encodes the reply.
+func (c *inboundCall) execute() (any, error) {
+	req, err := c.server.decodeRequest(c.h.Spec, c.in)
+	if err != nil {
+		return nil, err
+	}
+	c.decoded = true
+	c.timer.begin(c.server, c.h, &c.ctx.Info)
+	reply, err := c.server.handle(c.ctx, c.h, req)
+	if err != nil || c.in.OneWay() {
+		return nil, err
+	}
+	if body, ok := reply.(*[]byte); ok && body != nil && c.h.Spec.RawReply() {
+		if c.body = *body; c.ctx.Info.Ends() { // the OnEnd callback may modify it
+			c.body = bytes.Clone(c.body)
+		}
+		return nil, nil
+	}
+	c.buffer = c.server.codec.Buffer()
+	if c.body, err = c.h.Spec.EncodeReply((*c.buffer)[:0], reply, c.server.codec.EncodeLimit()); err != nil {
+		return nil, c.server.encodeFailure(c.h, err)
+	}
+	*c.buffer = c.body
+	return nil, nil
+}
+
+// finish sends the reply for execute's outcome, and releases the call's resources.
+func (c *inboundCall) finish(_ any, e *rpc.Error) {
+	s, in := c.server, c.in
+	c.ctx.Info.End()
+	c.key.permit.Release()
+	if c.decoded {
+		c.timer.stop(e)
+	} else {
+		s.stats.Add(stats.BadBodies)
+	}
+	s.release(c.ctx, c.ticket, e)
+	switch {
+	case in.OneWay():
+		if e != nil {
+			s.failedOneWay(c.ctx, c.decoded, e)
+		}
+	case !c.decoded:
+		refusal := s.refusal(s.router.View(), "request of %s: %s", c.h.Spec.Name(), e.Message)
+		_ = in.Reply(uint64(e.Code), refusal, nil)
+	case e != nil && c.ctx.Info.Refused():
+		_ = in.Reply(uint64(rpc.NotOwner), s.refusal(s.router.View(), "%s", e.Message), nil)
+	case e != nil:
+		meta := errorMeta(c.key, e)
+		meta.Effect = uint8(c.ctx.Info.Failed(c.h.Handler))
+		_ = in.Reply(uint64(e.Code), meta, e.Detail)
+	default:
+		s.replyBody(in, c.h, &c.key, c.body)
+	}
+	if c.buffer != nil {
+		s.codec.Recycle(c.buffer)
+	}
+	if in.Inline() { // reset the context for the connection's next inline call
+		late := c.h.intercepted && (e != nil || c.ctx.Runs.Abandoned()) // an interceptor may still call next
+		if c.ctx.call.Reset() && !late {
+			c.ctx.Info.Metadata = nil
+			c.ctx.Info.SetKey("")
+		} else { // another goroutine may still use the context
+			in.Scratch = nil
+		}
+	}
+}
+
+// handlerTimer records the latency and status code of one handler run. It skips the latency of
+// inline handlers, which take less time than reading the clock.
+type handlerTimer struct {
+	server *Server
+	h      *handler
+	start  time.Duration
+	trace  string // trace ID, if the call is sampled
+}
+
+func (t *handlerTimer) begin(s *Server, h *handler, info *rpc.Info) {
+	t.server, t.h = s, h
+	if !h.Spec.Inline() {
+		t.start, t.trace = s.router.Now(), stats.TraceOf(info.Metadata)
+	}
+}
+
+// stop records the latency and counts the call by status code.
+func (t *handlerTimer) stop(e *rpc.Error) {
+	if !t.h.Spec.Inline() {
+		elapsed := t.server.router.Now() - t.start
+		t.h.stats.Running.Observe(elapsed)
+		if t.trace != "" {
+			t.h.stats.Running.SetExemplar(elapsed, t.trace, time.Now())
+		}
+	}
+	code := rpc.OK
+	if e != nil {
+		code = e.Code
+	}
+	t.h.stats.Served.Add(code)
+}
