@@ -97,7 +97,7 @@ func TestCallerCannotBeForged(t *testing.T) {
 			}
 			l.seenMu.Unlock()
 		}
-		if got := strings.Count(l.log("a").String(), "says that it carries the call for somebody else"); got != 2 {
+		if got := strings.Count(l.log("a").String(), "forwarded on behalf of another caller"); got != 2 {
 			t.Errorf("%d lines for two connections", got)
 		}
 		c := l.client(t, l.a, "")

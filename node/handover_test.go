@@ -192,7 +192,7 @@ func TestStreamsEndWhenTheirKeyMoves(t *testing.T) {
 			_ = s.Send(new(string)) // Recv has the reason of a failure
 			_, err := s.Recv()
 			if _, owner := b.Table().Lookup(key); owner == "a" && err != nil ||
-				owner == "b" && (rpc.CodeOf(err) != rpc.Unavailable || !strings.Contains(err.Error(), "moves to another node")) {
+				owner == "b" && (rpc.CodeOf(err) != rpc.Unavailable || !strings.Contains(err.Error(), "is moving to another node")) {
 				t.Errorf("key %s of %s: %v", key, owner, err)
 			}
 		}

@@ -237,8 +237,8 @@ func TestRelayWarningIsLoggedOncePerMinute(t *testing.T) {
 		for end := time.Now().Add(90 * time.Second); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 			_, _ = safe.Call(t.Context(), a, &job{}, rpc.Key(key))
 		}
-		if log := c.log("a").String(); strings.Count(log, "passes calls on") != 2 {
-			t.Errorf("%d relay warnings in 90 s, want 2", strings.Count(log, "passes calls on"))
+		if log := c.log("a").String(); strings.Count(log, "for relaying") != 2 {
+			t.Errorf("%d relay warnings in 90 s, want 2", strings.Count(log, "for relaying"))
 		}
 	})
 }

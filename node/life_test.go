@@ -291,7 +291,7 @@ func TestPausedServesNoKeys(t *testing.T) {
 			return rpc.Code(reply.Code) == rpc.NotOwner
 		}
 		b.router.SetPaused(true)
-		if ready, why := b.Ready(); ready || !strings.Contains(why, "it did not run for a while") {
+		if ready, why := b.Ready(); ready || !strings.Contains(why, "it was paused") {
 			t.Errorf("ready %v: %q", ready, why)
 		}
 		if !refused() {

@@ -114,7 +114,7 @@ func (m blockedStore) String() string { return "nowhere" }
 // both sides with a reason.
 func TestStopIsBounded(t *testing.T) {
 	const late = drainTime + leaveTimeout + handlerGrace
-	const here, there = "Unavailable: this node stopped before the stream had ended", "Unavailable: the other node stopped before the stream had ended"
+	const here, there = "Unavailable: this node stopped before the stream completed", "Unavailable: the other node stopped before the stream completed"
 	for name, c := range map[string]struct {
 		edit  func(l *stopLab, cfg *Config)
 		open  func(l *stopLab)

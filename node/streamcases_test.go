@@ -35,7 +35,7 @@ func untilRecvFails(recv func() (*[]byte, error)) string {
 // streamDeadlines tests the effect of a deadline, whoever has set it.
 func streamDeadlines() []streamCase {
 	const soon = 80 * time.Millisecond
-	const late = "DeadlineExceeded: the stream did not end within its deadline"
+	const late = "DeadlineExceeded: the stream exceeded its deadline"
 	var all []streamCase
 	for name, how := range map[string]struct {
 		opts []rpc.MethodOption
@@ -122,7 +122,7 @@ func streamCancels() []streamCase {
 			cancel(errors.New("a cause"))
 			return untilRecvFails(s.Recv) + ", " + untilSendFails(s.Send)
 		}},
-		{name: "Close", serve: observeEnd, want: "Canceled: this side has ended the stream, " + canceled + " | " + told, call: func(t *testing.T, open opener) string {
+		{name: "Close", serve: observeEnd, want: "Canceled: the stream was closed locally, " + canceled + " | " + told, call: func(t *testing.T, open opener) string {
 			s := open(t.Context())
 			s.Close()
 			_, err := s.Recv()
@@ -139,7 +139,7 @@ func streamCancels() []streamCase {
 			go func() { sent <- untilSendFails(s.Send) }() // fills the window
 			s.Close()
 			got := await(t, "Recv", received)
-			if got == "Canceled: this side has ended the stream" { // it began after Close
+			if got == "Canceled: the stream was closed locally" { // it began after Close
 				got = canceled
 			}
 			return got + ", " + await(t, "Send", sent)

@@ -248,7 +248,7 @@ func streamEnds() []streamCase {
 	}
 	return append(all, []streamCase{
 		{
-			name: "after the end", want: "[] EOF, EOF EOF then Canceled: this side has ended the stream EOF fine | EOF Canceled: this side has ended the stream",
+			name: "after the end", want: "[] EOF, EOF EOF then Canceled: the stream was closed locally EOF fine | EOF Canceled: the stream was closed locally",
 			serve: func(_ context.Context, s *rpc.ServerStream[[]byte, []byte], told chan<- string) error {
 				go func() { // a goroutine that outlives its handler
 					sent := untilSendFails(func(*[]byte) error { return s.Send(text("")) })
@@ -268,7 +268,7 @@ func streamEnds() []streamCase {
 			},
 		},
 		{
-			name: "the caller closes its half", want: "[0 1 2] EOF, EOF FailedPrecondition: a message was sent behind CloseSend fine | [0 1 2] EOF, EOF",
+			name: "the caller closes its half", want: "[0 1 2] EOF, EOF FailedPrecondition: Send called after CloseSend fine | [0 1 2] EOF, EOF",
 			serve: func(_ context.Context, s *rpc.ServerStream[[]byte, []byte], told chan<- string) error {
 				told <- drain(func() (*[]byte, error) {
 					msg, err := s.Recv()

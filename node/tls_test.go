@@ -173,7 +173,7 @@ func TestImpostorOwnsNothing(t *testing.T) {
 				impostor.router.Endpoint = endpoint
 				go func() { _ = impostor.Start(t.Context()) }()
 				for _, n := range nodes {
-					l.log(n.Name()).wait(t, "warn", "did not prove its identity", `"member":"c"`)
+					l.log(n.Name()).wait(t, "warn", "identity verification failed", `"member":"c"`)
 					eventually(t, "the impostor is seen to serve, and doubted", func() error {
 						m, _ := n.Members().Find("c")
 						p := n.router.View().Peers["c"]

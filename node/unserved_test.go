@@ -59,7 +59,7 @@ func TestKeysGoToWhoServes(t *testing.T) {
 		if got := b.Stats()["keyed_unserved"]; got != uint64(2*len(callers)) {
 			t.Errorf("%d calls are counted", got)
 		}
-		if got := strings.Count(l.log("b").String(), "does not serve: calls to them fail"); got != 1 {
+		if got := strings.Count(l.log("b").String(), "has no handler for the method"); got != 1 {
 			t.Errorf("%d lines for one method", got)
 		}
 	})

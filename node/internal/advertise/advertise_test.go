@@ -61,12 +61,12 @@ func TestChooseAddr(t *testing.T) {
 		{"the first of two that is reached", "0.0.0.0:7101", "", []string{"10.8.0.9:1", "10.1.0.9:7101"}, nil, "10.1.0.1:7101", "the seed 10.1.0.9:7101"},
 		{"a name", "[::]:7101", "", []string{"mesh.test:7101"}, nil, "10.1.0.1:7101", "the seed mesh.test:7101 (10.1.0.9)"},
 		{"IPv6", "0.0.0.0:7101", "", []string{"[fd00::9]:7101"}, nil, "[fd00::1]:7101", "the seed [fd00::9]:7101"},
-		{"a name that nobody knows", "0.0.0.0:7101", "", []string{"nobody.test:1"}, peer, "10.2.0.1:7101", "the remembered peer p"},
-		{"a remembered peer", "0.0.0.0:7101", "", nil, peer, "10.2.0.1:7101", "the remembered peer p (10.2.0.9)"},
-		{"a seed on this host", "0.0.0.0:7101", "", []string{"127.0.0.1:7102"}, nil, own, "no seed or remembered peer on another host"},
-		{"a source that is another on each host", "0.0.0.0:7101", "", []string{"10.8.0.9:1"}, nil, own, "no seed or remembered peer on another host"},
-		{"no seeds", "0.0.0.0:7101", "", nil, nil, own, "no seed or remembered peer on another host"},
-		{"no seeds, IPv6", "[::]:7101", "", nil, nil, own, "no seed or remembered peer on another host"},
+		{"a name that nobody knows", "0.0.0.0:7101", "", []string{"nobody.test:1"}, peer, "10.2.0.1:7101", "the known peer p"},
+		{"a remembered peer", "0.0.0.0:7101", "", nil, peer, "10.2.0.1:7101", "the known peer p (10.2.0.9)"},
+		{"a seed on this host", "0.0.0.0:7101", "", []string{"127.0.0.1:7102"}, nil, own, "no seed or known peer on another host"},
+		{"a source that is another on each host", "0.0.0.0:7101", "", []string{"10.8.0.9:1"}, nil, own, "no seed or known peer on another host"},
+		{"no seeds", "0.0.0.0:7101", "", nil, nil, own, "no seed or known peer on another host"},
+		{"no seeds, IPv6", "[::]:7101", "", nil, nil, own, "no seed or known peer on another host"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cfg := Config{Bind: c.bind, Advertise: c.advertise, Seeds: c.seeds, Network: network}

@@ -35,7 +35,7 @@ func (g *Guard) Protect(info *rpc.Info, work func() (any, error), done func(repl
 		case *execution.PanicError:
 			done(nil, g.Panicked(err, "handler", info.Method))
 		case *rpc.Error:
-			done(nil, err.MarkNotExecuted(false)) // the mark describes a nested call, not this one
+			done(nil, dispatch.MarkNotExecuted(err, false)) // the mark describes a nested call, not this one
 		}
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
@@ -24,8 +25,8 @@ func DirectRole(verified bool, certificateRole string) rpc.Role {
 	if !verified {
 		return rpc.RoleAdmin
 	}
-	role, _ := rpc.ParseRole(certificateRole) // none: the default role
-	return role.Effective()
+	role, _ := dispatch.ParseRole(certificateRole) // none: the default role
+	return dispatch.EffectiveRole(role)
 }
 
 // MemberWait is how long an incoming call waits for its sender to appear as a member in the view.

@@ -6,17 +6,19 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // PriorityOf returns a call's priority: its own if set, else its method's, else that of parent.
 // parent describes the call whose handler makes this call, and is nil outside a handler.
 func PriorityOf(call *rpc.Call, parent *rpc.Info) rpc.Priority {
-	if call.Prioritised {
+	if call.HasPriority {
 		return call.Priority
 	}
-	if p := call.Spec.Priority(); p != rpc.PriorityDefault || parent == nil {
+	if p := rpc.Priority(call.Spec.Internal.Priority); p != rpc.PriorityDefault || parent == nil {
 		return p
 	}
 	return parent.Priority
@@ -25,11 +27,11 @@ func PriorityOf(call *rpc.Call, parent *rpc.Info) rpc.Priority {
 // CheckMetadata returns an error if a call's metadata or key exceeds the protocol's limits. Local
 // calls are checked too, so that they behave like remote ones.
 func CheckMetadata(call *rpc.Call) error {
-	if n := len(call.Metadata); n > rpc.MaxMetadata {
-		return rpc.Errorf(rpc.InvalidArgument, "%s: %d pairs of metadata; want at most %d", call.Spec.Name(), n, rpc.MaxMetadata)
+	if n := len(call.Metadata); n > rpcspec.MaxMetadata {
+		return rpc.Errorf(rpc.InvalidArgument, "%s: %d pairs of metadata; want at most %d", call.Spec.Name(), n, rpcspec.MaxMetadata)
 	}
-	if n := len(call.Dest.Key); n > rpc.MaxKey {
-		return rpc.Errorf(rpc.InvalidArgument, "%s: a key of %d bytes; want at most %d", call.Spec.Name(), n, rpc.MaxKey)
+	if n := len(call.Dest.Key); n > rpcspec.MaxKey {
+		return rpc.Errorf(rpc.InvalidArgument, "%s: a key of %d bytes; want at most %d", call.Spec.Name(), n, rpcspec.MaxKey)
 	}
 	if len(call.Metadata) == 0 { // even an empty range over a map calls into the runtime
 		return nil
@@ -38,9 +40,9 @@ func CheckMetadata(call *rpc.Call) error {
 	for k, v := range call.Metadata {
 		size += len(k) + len(v)
 	}
-	if size > rpc.MaxMetadataBytes {
+	if size > rpcspec.MaxMetadataBytes {
 		return rpc.Errorf(rpc.ResourceExhausted, "the metadata of %s (%d bytes) exceed the limit of %d bytes for a call",
-			call.Spec.Name(), size, rpc.MaxMetadataBytes).After(rpc.NeverRetry)
+			call.Spec.Name(), size, rpcspec.MaxMetadataBytes).After(rpc.NeverRetry)
 	}
 	return nil
 }
@@ -56,7 +58,7 @@ func DeadlineOf(ctx context.Context, call *rpc.Call, fallback time.Duration, sta
 	deadline, hasDeadline := ctx.Deadline()
 	timeout := call.Timeout
 	if timeout == 0 && !hasDeadline {
-		if timeout = call.Spec.Timeout(); timeout == 0 {
+		if timeout = call.Spec.Policy().Timeout; timeout == 0 {
 			timeout = fallback
 		}
 	}
@@ -98,7 +100,7 @@ func WithChain(ctx context.Context, call *rpc.Call, parent *rpc.Info) rpc.Metada
 
 // SetCaller records in m the original caller on whose behalf this node forwards a call.
 func SetCaller(m *wire.Meta, caller *rpc.Identity) {
-	m.Caller, m.CallerName = wire.CallerForwarded+wire.CallerRole*wire.Caller(caller.Role.Effective()), []byte(caller.Name)
+	m.Caller, m.CallerName = wire.CallerForwarded+wire.CallerRole*wire.Caller(dispatch.EffectiveRole(caller.Role)), []byte(caller.Name)
 	if caller.Member {
 		m.Caller |= wire.CallerMember
 	}

@@ -5,7 +5,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/metrics"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
@@ -35,8 +37,8 @@ type limiters struct {
 // admissionClass returns a new admission class for a method, or nil if the method is exempt from
 // admission control.
 func (s *Server) admissionClass(spec *rpc.Spec) *admission.Class {
-	service := rpc.ServiceOf(spec.Name())
-	if s.cfg.Admission == nil || spec.Inline() || spec.Streams() || spec.Unlimited() || service == "mesh" {
+	service := rpcspec.ServiceOf(spec.Name())
+	if s.cfg.Admission == nil || spec.Internal.Inline || spec.Streams() || spec.Internal.Unlimited || service == "mesh" {
 		return nil
 	}
 	s.limiters.mu.Lock()
@@ -77,8 +79,8 @@ func (s *Server) acquireTicket(h *handler, p rpc.Priority) (ticket, *rpc.Error) 
 	ok, retryAfter := h.class.Acquire(admission.Priority(p))
 	if !ok {
 		s.stats.Add(stats.Shed)
-		s.overloadLog.Warn().Str("service", rpc.ServiceOf(h.Spec.Name())).Int64("retry_ms", retryAfter.Milliseconds()).Msg("concurrency limit reached; rejecting calls")
-		e := rpc.Errorf(rpc.ResourceExhausted, "node %s is overloaded: service %s is at its concurrency limit", s.cfg.Name, rpc.ServiceOf(h.Spec.Name()))
+		s.overloadLog.Warn().Str("service", rpcspec.ServiceOf(h.Spec.Name())).Int64("retry_ms", retryAfter.Milliseconds()).Msg("concurrency limit reached; rejecting calls")
+		e := rpc.Errorf(rpc.ResourceExhausted, "node %s is overloaded: service %s is at its concurrency limit", s.cfg.Name, rpcspec.ServiceOf(h.Spec.Name()))
 		e.RetryAfter = retryAfter
 		return ticket{}, e
 	}
@@ -115,6 +117,6 @@ func outcomeOf(ctx context.Context, e *rpc.Error) admission.Outcome {
 // replyOverloaded replies to a call that admission control rejected, with a retry delay.
 func (s *Server) replyOverloaded(in *mesh.Incoming, e *rpc.Error) {
 	refusal := s.refusal(s.router.View(), "%s", e.Message)
-	refusal.Pushback = e.Pushback()
+	refusal.Pushback = dispatch.Pushback(e)
 	_ = in.Reply(uint64(e.Code), refusal, nil)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/codec/mprpc"
 	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -110,7 +111,7 @@ func (s *Server) canOfferLocked(service string) error {
 	// An app cannot share a service with Go handlers, because its disconnect withdraws the whole
 	// service.
 	for method := range *s.handlers.all.Load() {
-		if rpc.ServiceOf(method) == service {
+		if rpcspec.ServiceOf(method) == service {
 			return rpc.Errorf(rpc.FailedPrecondition, "node %s serves %q itself", s.cfg.Name, service)
 		}
 	}
@@ -126,7 +127,7 @@ func (s *Server) offerLocked(service string, owner *app) error {
 		if current := a.find(service); current != nil {
 			return current.serve(ctx, method, req)
 		}
-		return nil, rpc.Errorf(rpc.Unavailable, "the app that served %s has disconnected", method).MarkNotExecuted(true)
+		return nil, dispatch.MarkNotExecuted(rpc.Errorf(rpc.Unavailable, "the app that served %s has disconnected", method), true)
 	})
 	if err != nil {
 		a.all.Delete(service)

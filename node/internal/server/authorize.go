@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
@@ -18,7 +19,7 @@ func (s *Server) authorize(method string, required rpc.Role, caller rpc.Identity
 		s.stats.Add(stats.CallsDenied)
 		s.errorLog.Warn().Str("method", method).Str("caller", caller.Name).Stringer("role", caller.Role).Stringer("required", required).
 			Msg("call denied: the caller lacks the required role")
-		return rpc.Errorf(rpc.PermissionDenied, "%s", denialMessage(method, required, caller)).MarkNotExecuted(true)
+		return dispatch.MarkNotExecuted(rpc.Errorf(rpc.PermissionDenied, "%s", denialMessage(method, required, caller)), true)
 	}
 	if required == rpc.RoleAdmin && !caller.Member {
 		s.auditLog.Info().Str("method", method).Str("caller", caller.Name).Stringer("role", caller.Role).Bool("verified", caller.Verified).
@@ -34,7 +35,7 @@ func denialMessage(method string, required rpc.Role, caller rpc.Identity) string
 // authorizeRemote authorizes a call that arrived on a connection. If it returns false, it has
 // already sent the error reply.
 func (s *Server) authorizeRemote(in *mesh.Incoming, spec *rpc.Spec) bool {
-	required := spec.Role()
+	required := rpc.Role(spec.Internal.Role)
 	if in.Meta.Caller != 0 {
 		if required < rpc.RoleAdmin && forwardedRole(in.Meta.Caller) >= required { // avoids copying the name
 			return true
@@ -71,5 +72,5 @@ func (s *Server) authorizeNode(in *mesh.Incoming, spec *rpc.Spec) bool {
 
 // forwardedRole returns the role of the original caller of a forwarded call.
 func forwardedRole(c wire.Caller) rpc.Role {
-	return rpc.Role(c / wire.CallerRole % 4).Effective()
+	return dispatch.EffectiveRole(rpc.Role(c / wire.CallerRole % 4))
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
@@ -80,9 +81,9 @@ func (s *Server) contextFor(in *mesh.Incoming, h *handler, key *Key) *callContex
 func (c *callContext) setKey(in *mesh.Incoming, keyBuf []byte) {
 	switch key := in.Meta.Key; {
 	case in.Inline():
-		c.Info.BorrowKey(key)
+		c.Info.Internal.BorrowKey(key)
 	case len(key) <= len(keyBuf):
-		c.Info.BorrowKey(keyBuf[:copy(keyBuf, key)])
+		c.Info.Internal.BorrowKey(keyBuf[:copy(keyBuf, key)])
 	default:
 		c.Info.SetKey(string(key))
 	}
@@ -94,8 +95,8 @@ func (c *callContext) setKey(in *mesh.Incoming, keyBuf []byte) {
 func (s *Server) validateKey(m *wire.Meta) *wire.Meta {
 	v := s.router.View()
 	switch partition := v.Table.PartitionBytes(m.Key); {
-	case len(m.Key) > rpc.MaxKey:
-		return s.refusal(v, "a key of %d bytes; want at most %d", len(m.Key), rpc.MaxKey)
+	case len(m.Key) > rpcspec.MaxKey:
+		return s.refusal(v, "a key of %d bytes; want at most %d", len(m.Key), rpcspec.MaxKey)
 	case int64(partition) != m.Partition && m.Partition < int64(v.Table.Params().Partitions):
 		return s.refusal(v, "key %.64q belongs to partition %d, not %d", m.Key, partition, m.Partition)
 	}

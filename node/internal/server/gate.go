@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -35,7 +36,7 @@ func (s *Server) EnterNested(ctx context.Context, service uint64, key *Key) bool
 	if !ok || !info.Keyed || info.Failover {
 		return false
 	}
-	if own := s.cfg.Handoffs.Of(rpc.ServiceID(rpc.ServiceOf(info.Method))); own == nil || own.Gate().IsOpen(info.Partition) {
+	if own := s.cfg.Handoffs.Of(rpcspec.ServiceID(rpcspec.ServiceOf(info.Method))); own == nil || own.Gate().IsOpen(info.Partition) {
 		return false
 	}
 	key.permit, ok = h.Gate().EnterNested(key.Partition)

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"
@@ -36,7 +37,7 @@ func (s *Server) newHandler(h *rpc.Handler) *handler {
 	wrapped := &handler{Handler: h, stats: s.stats.Methods.Of(h.Spec.Name()), class: s.admissionClass(h.Spec)}
 	// Streams are excluded: their handler may block in Recv until the call completes.
 	if len(s.cfg.Interceptors) > 0 && !h.Spec.Streams() {
-		wrapped.Handler, wrapped.intercepted = dispatch.WithinCall(h), true
+		wrapped.Handler, wrapped.intercepted = dispatch.BindToCall(h), true
 	}
 	return wrapped
 }
@@ -89,7 +90,7 @@ func (r *registry) findWildcard(method string) *handler {
 	if services == nil {
 		return nil
 	}
-	create := (*services)[rpc.ServiceOf(method)]
+	create := (*services)[rpcspec.ServiceOf(method)]
 	if create == nil {
 		return nil
 	}
@@ -162,7 +163,7 @@ func (s *Server) Register(h *rpc.Handler) error {
 	if err := s.handlers.add(s.newHandler(h)); err != nil {
 		return err
 	}
-	return s.router.AnnounceService(h.Spec.Service())
+	return s.router.AnnounceService(h.Spec.Internal.Service)
 }
 
 // Methods returns the sorted names of the served methods. "cart.*" means all methods of cart.

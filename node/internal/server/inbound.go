@@ -41,7 +41,7 @@ func (s *Server) handle(ctx handlerContext, h *handler, req any) (any, error) {
 	if h.intercepted {
 		runs := ctx.Value(execution.RunsKey{}).(*execution.Runs)
 		runs.Open() // inline calls share their context
-		defer runs.Close(func() { rpc.CancelCall(ctx) })
+		defer runs.Close(func() { execution.CancelCall(ctx) })
 	}
 	reply, err := dispatch.ChainServer(ctx, s.cfg.Interceptors, ctx.info(), h.Handler, req)
 	if err == context.DeadlineExceeded || err == context.Canceled {
@@ -61,7 +61,7 @@ func (s *Server) run(ctx handlerContext, h *handler, req any, done func(reply an
 	})
 }
 
-func truncateMessage(text string) string { return text[:min(len(text), rpc.MaxMessage)] }
+func truncateMessage(text string) string { return text[:min(len(text), execution.MaxText)] }
 
 // refusal returns the reply metadata for a call that the node rejected without executing it. A
 // handler may fail with the same codes, but its reply does not have the Refused flag.
@@ -79,7 +79,7 @@ func messageMeta(format string, args ...any) *wire.Meta {
 // errorMeta returns the reply metadata for a handler's error.
 func errorMeta(key Key, e *rpc.Error) *wire.Meta {
 	return &wire.Meta{
-		Partition: wire.NoPartition, Message: []byte(e.Message), Takeover: key.Takeover, Pushback: e.Pushback(),
+		Partition: wire.NoPartition, Message: []byte(e.Message), Takeover: key.Takeover, Pushback: dispatch.Pushback(e),
 	}
 }
 
@@ -138,14 +138,14 @@ func (c *inboundCall) execute() (any, error) {
 	if err != nil || c.in.OneWay() {
 		return nil, err
 	}
-	if body, ok := reply.(*[]byte); ok && body != nil && c.h.Spec.RawReply() {
-		if c.body = *body; c.ctx.Info.Ends() { // the OnEnd callback may modify it
+	if body, ok := reply.(*[]byte); ok && body != nil && c.h.Spec.Internal.Reply.Raw {
+		if c.body = *body; c.ctx.Info.Internal.HasCompleter() { // the OnEnd callback may modify it
 			c.body = bytes.Clone(c.body)
 		}
 		return nil, nil
 	}
 	c.buffer = c.server.codec.Buffer()
-	if c.body, err = c.h.Spec.EncodeReply((*c.buffer)[:0], reply, c.server.codec.EncodeLimit()); err != nil {
+	if c.body, err = c.h.Spec.Internal.Reply.Encode((*c.buffer)[:0], reply, c.server.codec.EncodeLimit()); err != nil {
 		return nil, c.server.encodeFailure(c.h, err)
 	}
 	*c.buffer = c.body
@@ -155,7 +155,7 @@ func (c *inboundCall) execute() (any, error) {
 // finish sends the reply for execute's outcome, and releases the call's resources.
 func (c *inboundCall) finish(_ any, e *rpc.Error) {
 	s, in := c.server, c.in
-	c.ctx.Info.End()
+	c.ctx.Info.Internal.Complete()
 	c.key.permit.Release()
 	if c.decoded {
 		c.timer.stop(e)
@@ -171,11 +171,11 @@ func (c *inboundCall) finish(_ any, e *rpc.Error) {
 	case !c.decoded:
 		refusal := s.refusal(s.router.View(), "request of %s: %s", c.h.Spec.Name(), e.Message)
 		_ = in.Reply(uint64(e.Code), refusal, nil)
-	case e != nil && c.ctx.Info.Refused():
+	case e != nil && c.ctx.Info.Internal.Refused():
 		_ = in.Reply(uint64(rpc.NotOwner), s.refusal(s.router.View(), "%s", e.Message), nil)
 	case e != nil:
 		meta := errorMeta(c.key, e)
-		meta.Effect = uint8(c.ctx.Info.Failed(c.h.Handler))
+		meta.Effect = uint8(c.ctx.Info.Internal.FailureEffect(c.h.Effect))
 		_ = in.Reply(uint64(e.Code), meta, e.Detail)
 	default:
 		s.replyBody(in, c.h, &c.key, c.body)
@@ -205,14 +205,14 @@ type handlerTimer struct {
 
 func (t *handlerTimer) begin(s *Server, h *handler, info *rpc.Info) {
 	t.server, t.h = s, h
-	if !h.Spec.Inline() {
+	if !h.Spec.Internal.Inline {
 		t.start, t.trace = s.router.Now(), stats.TraceOf(info.Metadata)
 	}
 }
 
 // stop records the latency and counts the call by status code.
 func (t *handlerTimer) stop(e *rpc.Error) {
-	if !t.h.Spec.Inline() {
+	if !t.h.Spec.Internal.Inline {
 		elapsed := t.server.router.Now() - t.start
 		t.h.stats.Running.Observe(elapsed)
 		if t.trace != "" {

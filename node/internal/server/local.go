@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/inflight"
@@ -64,7 +65,7 @@ func (s *Server) ServeLocal(ctx context.Context, req *LocalRequest) LocalResult 
 		return LocalResult{Outcome: Unserved, Err: rpc.Errorf(rpc.Unimplemented, "%s is %s", h.Spec.Name(), describeKind(h.Spec))}
 	}
 	if call.For != nil { // the node's own calls always have the admin role
-		if denied := s.authorize(h.Spec.Name(), h.Spec.Role(), s.localCaller(call)); denied != nil {
+		if denied := s.authorize(h.Spec.Name(), rpc.Role(h.Spec.Internal.Role), s.localCaller(call)); denied != nil {
 			return LocalResult{Outcome: Refused, Err: denied}
 		}
 	}
@@ -168,6 +169,6 @@ func (s *Server) localCaller(call *rpc.Call) rpc.Identity {
 	}
 	caller := *call.For
 	caller.Verified = caller.Verified && s.cfg.TLS // match what a remote node would see
-	caller.Role = caller.Role.Effective()
+	caller.Role = dispatch.EffectiveRole(caller.Role)
 	return caller
 }

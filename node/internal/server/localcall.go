@@ -40,8 +40,8 @@ type localCall struct {
 // decodes it, because application code may call runtime.Goexit. On failure, decode releases the
 // call's admission ticket.
 func (c *localCall) decode(body []byte) (refused *rpc.Error) {
-	raw := c.h.Spec.RawRequest()
-	if raw || c.h.Spec.OwnRequest() {
+	raw := c.h.Spec.Internal.Request.Raw
+	if raw || c.h.Spec.Internal.Request.Custom() {
 		c.buffer = c.server.codec.Buffer()
 		*c.buffer = append((*c.buffer)[:0], body...)
 		if !raw {
@@ -51,7 +51,7 @@ func (c *localCall) decode(body []byte) (refused *rpc.Error) {
 		c.req = &c.raw
 		return nil
 	}
-	c.server.guard.Protect(&c.Info, func() (any, error) { return c.h.Spec.DecodeRequest(body) }, func(req any, e *rpc.Error) {
+	c.server.guard.Protect(&c.Info, func() (any, error) { return c.h.Spec.Internal.Request.Decode(body) }, func(req any, e *rpc.Error) {
 		if c.req = req; e != nil {
 			refused = rpc.Errorf(rpc.InvalidArgument, "request of %s: %s", c.h.Spec.Name(), e.Message)
 			c.server.release(&c.callContext, c.ticket, refused)
@@ -66,7 +66,7 @@ func (c *localCall) decode(body []byte) (refused *rpc.Error) {
 func (c *localCall) run() {
 	defer c.finish()
 	s, decoded := c.server, c.req != nil
-	if c.crashes != nil && (c.h.Effect == execution.Plain || len(s.cfg.Interceptors) > 0 || c.h.Spec.OwnRequest() || c.h.Spec.OwnReply()) {
+	if c.crashes != nil && (c.h.Effect == execution.Plain || len(s.cfg.Interceptors) > 0 || c.h.Spec.Internal.Request.Custom() || c.h.Spec.Internal.Reply.Custom()) {
 		defer c.crashes.Running()()
 	}
 	var timer handlerTimer
@@ -74,7 +74,7 @@ func (c *localCall) run() {
 	var body *[]byte
 	s.guard.Protect(&c.Info, func() (_ any, err error) {
 		if !decoded {
-			if c.req, err = c.h.Spec.DecodeRequest(*c.buffer); err != nil {
+			if c.req, err = c.h.Spec.Internal.Request.Decode(*c.buffer); err != nil {
 				return nil, rpc.Errorf(rpc.InvalidArgument, "%v", err)
 			}
 			decoded = true
@@ -87,7 +87,7 @@ func (c *localCall) run() {
 		body, err = s.encodeLocalReply(c.h, reply)
 		return nil, err
 	}, func(_ any, e *rpc.Error) {
-		c.Info.End()
+		c.Info.Internal.Complete()
 		c.permit.Release()
 		if decoded {
 			timer.stop(e)
@@ -103,12 +103,12 @@ func (c *localCall) run() {
 		case c.waiter == nil && e != nil:
 			s.failedOneWay(&c.callContext, decoded, e)
 		case c.waiter == nil:
-		case e != nil && c.Info.Refused():
+		case e != nil && c.Info.Internal.Refused():
 			c.waiter.result <- LocalResult{Outcome: Refused, Err: rpc.Errorf(rpc.NotOwner, "%s", e.Message)}
 		case e != nil && !decoded:
 			c.waiter.result <- LocalResult{Outcome: Refused, Err: copyError(e, s.codec.Limit)}
 		case e != nil:
-			c.waiter.result <- LocalResult{Outcome: Executed, Err: copyError(e, s.codec.Limit), Effect: c.Info.Failed(c.h.Handler)}
+			c.waiter.result <- LocalResult{Outcome: Executed, Err: copyError(e, s.codec.Limit), Effect: c.Info.Internal.FailureEffect(c.h.Effect)}
 		default:
 			c.waiter.result <- LocalResult{Outcome: Executed, Body: body, Effect: c.h.Effect}
 		}
@@ -127,7 +127,7 @@ func (c *localCall) finish() {
 // encodeLocalReply encodes a handler's reply into a pooled buffer for a local caller.
 func (s *Server) encodeLocalReply(h *handler, reply any) (*[]byte, error) {
 	buf := s.codec.Buffer()
-	b, err := h.Spec.EncodeReply((*buf)[:0], reply, s.codec.EncodeLimit())
+	b, err := h.Spec.Internal.Reply.Encode((*buf)[:0], reply, s.codec.EncodeLimit())
 	switch {
 	case err != nil:
 		err = s.encodeFailure(h, err)
@@ -147,7 +147,7 @@ func copyError(e *rpc.Error, limit int) *rpc.Error {
 	if len(e.Detail) > limit {
 		return replyTooLong(len(e.Detail), limit)
 	}
-	clone := &rpc.Error{Code: e.Code, Message: truncateMessage(e.Message), RetryAfter: dispatch.RetryAfterOf(e.Pushback())}
+	clone := &rpc.Error{Code: e.Code, Message: truncateMessage(e.Message), RetryAfter: dispatch.RetryAfterOf(dispatch.Pushback(e))}
 	if len(e.Detail) > 0 {
 		clone.Detail = bytes.Clone(e.Detail)
 	}

@@ -71,7 +71,7 @@ func (s *Server) release(ctx *callContext, t ticket, e *rpc.Error) {
 
 // failedOneWay reports a one-way call as dropped if it failed before the app's handler ran.
 func (s *Server) failedOneWay(ctx *callContext, decoded bool, e *rpc.Error) {
-	dropped := !decoded || ctx.Info.Refused() || ctx.Runs.Abandoned()
+	dropped := !decoded || ctx.Info.Internal.Refused() || ctx.Runs.Abandoned()
 	if q, ok := ctx.Context.(*queuedCall); ok {
 		dropped = !q.executed
 	}
@@ -97,7 +97,7 @@ func (s *Server) awaitPlace(ctx context.Context, req *LocalRequest, h *handler) 
 	if q, ok := ctx.Value(execution.QueuedKey{}).(*queuedCall); ok && q.place.Held() && !call.OneWay {
 		return nil, true // called from a server interceptor, which could deadlock on its own place
 	}
-	place := s.localOrder.Join(call.Spec.Service(), call.Dest.Key, call.OneWay)
+	place := s.localOrder.Join(call.Spec.Internal.Service, call.Dest.Key, call.OneWay)
 	if place.Ready() {
 		return place, true
 	}

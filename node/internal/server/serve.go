@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
@@ -20,7 +21,7 @@ import (
 func (s *Server) Inline(in *mesh.Incoming) bool {
 	h := s.handlerOf(in)
 	// A fallback owner must probe the owner before it serves the call, which blocks.
-	return h != nil && h.Spec.Inline() && in.Meta.Takeover == wire.ServedByOwner
+	return h != nil && h.Spec.Internal.Inline && in.Meta.Takeover == wire.ServedByOwner
 }
 
 // handlerOf returns the handler of a call's method, or nil. It first tries the handler cached in
@@ -92,10 +93,10 @@ func (s *Server) decodeRequest(spec *rpc.Spec, in *mesh.Incoming) (any, error) {
 			return nil, err
 		}
 	}
-	if spec.RawRequest() {
+	if spec.Internal.Request.Raw {
 		return &in.Body, nil
 	}
-	req, err := spec.DecodeRequest(in.Body)
+	req, err := spec.Internal.Request.Decode(in.Body)
 	if err != nil {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "%v", err)
 	}
@@ -115,7 +116,7 @@ func (s *Server) encodeFailure(h *handler, err error) *rpc.Error {
 // uncompressed reply of a plain handler omits the metadata if the call is inline, or is keyed and
 // served by its owner.
 func (s *Server) replyBody(in *mesh.Incoming, h *handler, key *Key, body []byte) {
-	compression := h.Spec.Compression()
+	compression := rpc.Compression(h.Spec.Internal.Compression)
 	if len(body) > in.MaxReply() {
 		compression = rpc.NoCompression // the transport will reject it as too large anyway
 	}
@@ -194,7 +195,7 @@ func (s *Server) admitOwned(in *mesh.Incoming, h *handler, key *Key) bool {
 			_ = in.Reply(uint64(rpc.NotOwner), refusal, nil)
 			return false
 		}
-		opened := s.EnterPartition(v, h.Spec.ServiceID(), key)
+		opened := s.EnterPartition(v, h.Spec.Internal.ServiceID, key)
 		if opened == nil {
 			if waitStart != 0 {
 				key.waited = s.router.Now() - waitStart
@@ -231,7 +232,7 @@ func (s *Server) checkOwner(v *routing.View, spec *rpc.Spec, m *wire.Meta) *wire
 		return refusal
 	}
 	partition := uint32(m.Partition)
-	if owner := v.Of(spec.ServiceID()).Table.Owner(partition); owner != s.cfg.Name && !s.cfg.Hooks.Planted().ServeForeign {
+	if owner := v.Of(spec.Internal.ServiceID).Table.Owner(partition); owner != s.cfg.Name && !s.cfg.Hooks.Planted().ServeForeign {
 		return s.notOwner(v, partition, owner)
 	}
 	return nil
@@ -295,7 +296,7 @@ func (s *Server) refuseUnserved(in *mesh.Incoming) {
 	if key.Keyed {
 		refusal := s.refuseKeyed(v, in.Meta)
 		if refusal == nil {
-			if owner := v.Of(rpc.ServiceID(rpc.ServiceOf(method))).Table.Owner(key.Partition); owner != s.cfg.Name {
+			if owner := v.Of(rpcspec.ServiceID(rpcspec.ServiceOf(method))).Table.Owner(key.Partition); owner != s.cfg.Name {
 				refusal = s.notOwner(v, key.Partition, owner)
 			}
 		}
@@ -314,8 +315,8 @@ func (s *Server) unservedMessage(method string, key Key) string {
 		return fmt.Sprintf("node %s serves no method %.128q", s.cfg.Name, method)
 	}
 	s.stats.Add(stats.KeyedUnserved)
-	service := rpc.ServiceOf(method)
-	if s.router.View().Announced(rpc.ServiceID(service)).Len() == 0 {
+	service := rpcspec.ServiceOf(method)
+	if s.router.View().Announced(rpcspec.ServiceID(service)).Len() == 0 {
 		return fmt.Sprintf("no member serves %.128q, the service of %.128q", service, method)
 	}
 	if s.unserved.shouldLog(method) {

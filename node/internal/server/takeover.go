@@ -51,7 +51,7 @@ func (s *Server) admitTakeover(ctx context.Context, spec *rpc.Spec, m *wire.Meta
 		return Key{}, nil, refusal
 	}
 	partition := uint32(m.Partition)
-	placement := v.Of(spec.ServiceID())
+	placement := v.Of(spec.Internal.ServiceID)
 	owners := placement.Owners(partition, routing.MaxOwners)
 	rank := slices.Index(owners, s.cfg.Name)
 	key = Key{Keyed: true, Partition: partition}
@@ -86,7 +86,7 @@ func (s *Server) admitTakeover(ctx context.Context, spec *rpc.Spec, m *wire.Meta
 		return Key{}, p, nil
 	}
 	s.router.MarkDown(v, owners[:rank])
-	if !s.MayTakeOver(spec.ServiceID()) {
+	if !s.MayTakeOver(spec.Internal.ServiceID) {
 		return Key{}, nil, s.refusal(v, "%s", NoTakeover(owners[0]))
 	}
 	s.stats.Add(stats.FailoversServed)
@@ -105,7 +105,7 @@ func NoTakeover(owner string) string {
 // overloaded. A handler may rely on running on the owner, so the serving node must opt in too,
 // through the method's policy or the node's default.
 func (s *Server) allowsSpill(spec *rpc.Spec) bool {
-	return spec.Idempotent() && spec.Policy().Or(rpc.CallPolicy{Spill: s.cfg.Spill}).Spill > 0 && s.cfg.Handoffs.Of(spec.ServiceID()) == nil
+	return spec.Idempotent() && spec.Policy().Or(rpc.CallPolicy{Spill: s.cfg.Spill}).Spill > 0 && s.cfg.Handoffs.Of(spec.Internal.ServiceID) == nil
 }
 
 // relay forwards a call to an owner that this node can reach but the caller cannot, and passes the

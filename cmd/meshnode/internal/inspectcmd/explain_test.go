@@ -138,7 +138,7 @@ func documentedStats(t *testing.T, meshnode clitest.Program) {
 func TestExplainDisagreement(t *testing.T) {
 	answer := func(name, fingerprint, owner string, age float64) forward.Answer {
 		body, err := rpc.Encode(nil, &admin.ExplainReply{
-			Node: name, Ready: name != "d", Why: "it looks for a seed", Key: "k", Fingerprint: fingerprint,
+			Node: name, Ready: name != "d", Why: "it is looking for a seed", Key: "k", Fingerprint: fingerprint,
 			Owners: []admin.OwnerInfo{{Name: owner, Passed: name == "b"}}, Members: 4, InTable: 3, Partitions: 16384, Slack: 50,
 			LastChange: &admin.TableChange{Joined: []string{"d", "e", "f", "g"}, Moved: 100}, AgeSeconds: age,
 		})
@@ -158,7 +158,7 @@ func TestExplainDisagreement(t *testing.T) {
 	for _, want := range []string{
 		"the members have 2 different views, 1 member is not ready, 1 member did not answer",
 		"4 members, 2 different tables, 1 not ready, 1 without an answer: key k", "no answer from c: DeadlineExceeded: no answer within the deadline",
-		"skips y (unreachable)", "not ready: it looks for a seed", "d, e, f and 1 more joined; 100 partitions moved",
+		"skips y (unreachable)", "not ready: it is looking for a seed", "d, e, f and 1 more joined; 100 partitions moved",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("no %q in\n%s", want, text)
