@@ -1,11 +1,15 @@
 package routing
 
 import (
+	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
 )
 
 // The methods in this file let tests give a node a view that gossip would not. The next membership
 // change replaces it.
+
+// InjectMembers applies s as if gossip had delivered it.
+func (r *Router) InjectMembers(s *membership.Snapshot) { r.onMembers(s) }
 
 // InjectTable makes table that of all services.
 func (r *Router) InjectTable(table *router.Table) {
