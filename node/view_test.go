@@ -24,7 +24,7 @@ func tell(n *Node, b func(*membership.Member) (stays bool)) {
 			next.Members = append(next.Members, m)
 		}
 	}
-	n.router.onMembers(next)
+	n.router.InjectMembers(next)
 }
 
 func gone(*membership.Member) bool { return false }
@@ -161,11 +161,11 @@ func TestNoServingAfterStop(t *testing.T) {
 		if err := a.open(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		first, _ := a.life.stop()
+		first, _ := a.beginStop()
 		defer a.shut(t.Context())
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
-		if err := a.join(ctx); !first || !errors.Is(err, context.DeadlineExceeded) {
+		if err := a.router.Join(ctx); !first || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("join gives %v", err)
 		}
 		if ready, _ := a.Ready(); ready || a.Table().Len() > 0 {

@@ -14,35 +14,6 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// What a member tells a client is checked.
-func TestWatchIsChecked(t *testing.T) {
-	t.Parallel()
-	n, err := newOutside(client.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer n.router.Endpoint.Close()
-	good := admin.WatchMember{Name: "a", Addr: "127.0.0.1:1", Weight: 1, State: "serving"}
-	for name, spoil := range map[string]func(*admin.WatchEvent, *admin.WatchMember){
-		"partitions": func(e *admin.WatchEvent, _ *admin.WatchMember) { e.Partitions = 3 },
-		"address":    func(_ *admin.WatchEvent, m *admin.WatchMember) { m.Addr = "x" },
-		"weight":     func(_ *admin.WatchEvent, m *admin.WatchMember) { m.Weight = -1 },
-		"state":      func(_ *admin.WatchEvent, m *admin.WatchMember) { m.State = "asleep" },
-		"services":   func(_ *admin.WatchEvent, m *admin.WatchMember) { m.Services = []byte("abc") },
-		"name":       func(_ *admin.WatchEvent, m *admin.WatchMember) { m.Name = "" },
-	} {
-		e, m := &admin.WatchEvent{All: true, Partitions: 64, Slack: 50}, good
-		spoil(e, &m)
-		e.Changed = []admin.WatchMember{m}
-		if err := n.learn(e); err == nil {
-			t.Errorf("%s: accepted", name)
-		}
-	}
-	if err := n.learn(&admin.WatchEvent{All: true, Partitions: 64, Slack: 50, Changed: []admin.WatchMember{good}}); err != nil || n.Table().Len() != 1 {
-		t.Errorf("%v, %d owners", err, n.Table().Len())
-	}
-}
-
 // forgetful is a watch whose events lack what has changed.
 type forgetful struct{ rpc.RawStream }
 

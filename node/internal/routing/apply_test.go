@@ -1,0 +1,42 @@
+package routing
+
+import (
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/node/internal/stats"
+	"github.com/meshnode/meshnode/transport/mesh"
+)
+
+// A client validates the membership events that it receives from a member.
+func TestApplyRejectsInvalidEvents(t *testing.T) {
+	t.Parallel()
+	r, err := New(t.Context(), Config{Name: "a client", Weight: 1, ProbeTimeout: time.Second, External: true, Stats: stats.New()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if r.Endpoint, err = mesh.NewEndpoint(mesh.Config{}); err != nil {
+		t.Fatal(err)
+	}
+	defer r.Endpoint.Close()
+	good := admin.WatchMember{Name: "a", Addr: "127.0.0.1:1", Weight: 1, State: "serving"}
+	for name, corrupt := range map[string]func(*admin.WatchEvent, *admin.WatchMember){
+		"partitions": func(e *admin.WatchEvent, _ *admin.WatchMember) { e.Partitions = 3 },
+		"address":    func(_ *admin.WatchEvent, m *admin.WatchMember) { m.Addr = "x" },
+		"weight":     func(_ *admin.WatchEvent, m *admin.WatchMember) { m.Weight = -1 },
+		"state":      func(_ *admin.WatchEvent, m *admin.WatchMember) { m.State = "asleep" },
+		"services":   func(_ *admin.WatchEvent, m *admin.WatchMember) { m.Services = []byte("abc") },
+		"name":       func(_ *admin.WatchEvent, m *admin.WatchMember) { m.Name = "" },
+	} {
+		e, m := &admin.WatchEvent{All: true, Partitions: 64, Slack: 50}, good
+		corrupt(e, &m)
+		e.Changed = []admin.WatchMember{m}
+		if err := r.Apply(e); err == nil {
+			t.Errorf("%s: accepted", name)
+		}
+	}
+	if err := r.Apply(&admin.WatchEvent{All: true, Partitions: 64, Slack: 50, Changed: []admin.WatchMember{good}}); err != nil || r.View().Table.Len() != 1 {
+		t.Errorf("%v, %d owners", err, r.View().Table.Len())
+	}
+}
