@@ -13,11 +13,11 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// overLab has nodes that serve at most so many calls at a time. The action "wait" holds one until
+// startLimitedCluster has nodes that serve at most so many calls at a time. The action "wait" holds one until
 // release is closed.
-func overLab(t *testing.T, most int) (l *harness, nodes []*Node, began chan string, release chan struct{}) {
+func startLimitedCluster(t *testing.T, most int) (l *harness, nodes []*Node, began chan string, release chan struct{}) {
 	t.Helper()
-	l = newLab(t)
+	l = newHarness(t)
 	l.edit = func(cfg *Config) {
 		cfg.Limits.Admission = Admission{Adaptive: true, Min: most, Initial: most, Max: most}
 	}
@@ -35,9 +35,9 @@ func overLab(t *testing.T, most int) (l *harness, nodes []*Node, began chan stri
 
 // A full node refuses at once, says when to try again, and has executed nothing. Critical calls are
 // admitted the longest.
-func TestAdmissionRefuses(t *testing.T) {
+func TestAdmissionRejectsWhenFull(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l, nodes, began, release := overLab(t, 4)
+		l, nodes, began, release := startLimitedCluster(t, 4)
 		once := rpc.WithPolicy(rpc.CallPolicy{Retries: rpc.NoRetries})
 		hold := rpc.NewMethod[job, report]("lab.Work", once)
 		var wg sync.WaitGroup
@@ -90,18 +90,18 @@ func TestAdmissionRefuses(t *testing.T) {
 
 // A refused call is sent again when the node says so, whatever its method, because nothing was
 // executed.
-func TestAdmissionIsRetried(t *testing.T) {
+func TestAdmissionRejectionIsRetried(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l, nodes, began, release := overLab(t, 1)
+		l, nodes, began, release := startLimitedCluster(t, 1)
 		var wg sync.WaitGroup
 		wg.Go(func() {
-			_, _ = work.Call(t.Context(), nodes[0], &job{Do: "wait"}, rpc.Peer("b"), rpc.Timeout(patience))
+			_, _ = work.Call(t.Context(), nodes[0], &job{Do: "wait"}, rpc.Peer("b"), rpc.Timeout(waitTimeout))
 		})
 		await(t, "a handler", began)
 		patient := rpc.NewMethod[job, report]("lab.Work", rpc.WithPolicy(rpc.CallPolicy{Retries: 50}))
 		answered := make(chan error, 1)
 		wg.Go(func() {
-			_, err := patient.Call(t.Context(), nodes[0], &job{Key: "again"}, rpc.Peer("b"), rpc.Timeout(patience))
+			_, err := patient.Call(t.Context(), nodes[0], &job{Key: "again"}, rpc.Peer("b"), rpc.Timeout(waitTimeout))
 			answered <- err
 		})
 		eventually(t, "a retry", func() error {
@@ -122,9 +122,9 @@ func TestAdmissionIsRetried(t *testing.T) {
 }
 
 // The budget bounds what retries add when half of all replies fail.
-func TestRetryStorm(t *testing.T) {
+func TestRetryBudgetLimitsRetries(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		var mu sync.Mutex
 		arrived := 0
 		l.do["half"] = func(context.Context, *Node, *job) (*report, error) {

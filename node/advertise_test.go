@@ -9,7 +9,7 @@ import (
 )
 
 // A node refuses to start with an address at which nobody can reach it.
-func TestAdvertiseThatIsNone(t *testing.T) {
+func TestUnusableAdvertiseAddrIsRejected(t *testing.T) {
 	for _, text := range []string{
 		"255.255.255.255:7101", "0.0.0.0:7101", "[::]:7101", "224.0.0.1:7101", "240.0.0.1:7101", "[ff02::1]:7101",
 		"[fe80::1%eth0]:7101", "host:7101", "10.0.0.1",
@@ -21,9 +21,9 @@ func TestAdvertiseThatIsNone(t *testing.T) {
 }
 
 // A node that is kept out for its address says so when asked why it is not ready.
-func TestKeptOutSaysWhy(t *testing.T) {
+func TestReadinessReportsRejectedAddr(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.start("a")
 		cfg := l.config("b")
 		cfg.Advertise = "10.0.9.9:7101"

@@ -18,8 +18,8 @@ import (
 
 var otherWork = rpc.NewMethod[job, report]("other.Work", rpc.Idempotent())
 
-// sees waits until every node sees a member in the given state.
-func sees(t *testing.T, nodes []*Node, name string, want func(membership.Member) bool) {
+// awaitState waits until every node sees a member in the given state.
+func awaitState(t *testing.T, nodes []*Node, name string, want func(membership.Member) bool) {
 	t.Helper()
 	eventually(t, "the news of "+name, func() error {
 		for _, n := range nodes {
@@ -34,13 +34,13 @@ func sees(t *testing.T, nodes []*Node, name string, want func(membership.Member)
 // A node that cannot serve owns nothing, and gets only calls that name it. It still makes calls.
 func TestSetServing(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c")
 		b := nodes[1]
 		if err := b.SetServing(false); err != nil {
 			t.Fatal(err)
 		}
-		sees(t, nodes, "b", func(m membership.Member) bool { return m.State == membership.StateStandby })
+		awaitState(t, nodes, "b", func(m membership.Member) bool { return m.State == membership.StateStandby })
 		eventually(t, "tables without b", func() error {
 			for _, n := range nodes {
 				if n.Table().Has("b") || n.Table().Fingerprint() != nodes[0].Table().Fingerprint() {
@@ -79,7 +79,7 @@ func canServe(m membership.Member, service string) bool {
 // If a node cannot serve one service, the next owners do. Other services stay.
 func TestSetServiceServing(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c")
 		for _, n := range nodes {
 			otherWork.Handle(n, func(ctx context.Context, req *job) (*report, error) { return l.serve(ctx, n, req) })
@@ -91,7 +91,7 @@ func TestSetServiceServing(t *testing.T) {
 		if err := nodes[1].SetServiceServing("lab", false); err != nil {
 			t.Fatal(err)
 		}
-		sees(t, nodes, "b", down(true))
+		awaitState(t, nodes, "b", down(true))
 		for _, n := range nodes {
 			for _, key := range keysOf(n, "b", 20) {
 				_, second := n.TableOf("lab").Lookup(key)
@@ -109,7 +109,7 @@ func TestSetServiceServing(t *testing.T) {
 		if err := nodes[1].SetServiceServing("lab", true); err != nil {
 			t.Fatal(err)
 		}
-		sees(t, nodes, "b", down(false))
+		awaitState(t, nodes, "b", down(false))
 		key := keysOf(nodes[0], "b", 1)[0]
 		if got, err := work.Call(t.Context(), nodes[0], &job{}, rpc.Key(key)); err != nil || got.Node != "b" {
 			t.Errorf("once it can: %+v, %v", got, err)
@@ -119,9 +119,9 @@ func TestSetServiceServing(t *testing.T) {
 
 // If none of the nodes that serve it can, they keep its keys, and report themselves what is wrong.
 // If they own nothing at all, callers hear that nobody can serve now.
-func TestServiceDownEverywhere(t *testing.T) {
+func TestServiceDownOnAllNodes(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c")
 		some := rpc.NewMethod[job, report]("some.Method")
 		for _, n := range nodes[1:] {
@@ -163,7 +163,7 @@ func TestServiceDownEverywhere(t *testing.T) {
 // A call that went past its owner reaches a node that knows of no owner at all.
 func TestTakeoverWithoutOwners(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b")
 		for _, n := range nodes {
 			if err := n.SetServing(false); err != nil {
@@ -195,9 +195,9 @@ func TestTakeoverWithoutOwners(t *testing.T) {
 	})
 }
 
-func TestSetServiceServingRefuses(t *testing.T) {
+func TestSetServiceServingErrors(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		a := l.start("a")
 		for _, name := range []string{"", "a b", "a\nb", "caf\u00e9", strings.Repeat("s", 128)} {
 			if a.SetServiceServing(name, false) == nil {
@@ -214,14 +214,14 @@ func TestSetServiceServingRefuses(t *testing.T) {
 		if served < 69 {
 			t.Errorf("%d services are too many", served)
 		}
-		sees(t, []*Node{a}, "a", func(m membership.Member) bool { return m.Services.Len() >= 69 })
+		awaitState(t, []*Node{a}, "a", func(m membership.Member) bool { return m.Services.Len() >= 69 })
 	})
 }
 
-// What the program announces before Start holds from the beginning.
+// What the application announces before Start holds from the beginning.
 func TestSetServingBeforeStart(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		a := l.start("a")
 		b := l.build(l.config("b"))
 		if err := b.SetServing(false); err != nil {
@@ -230,7 +230,7 @@ func TestSetServingBeforeStart(t *testing.T) {
 		if err := b.Start(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		sees(t, []*Node{a, b}, "b", func(m membership.Member) bool { return m.State == membership.StateStandby })
+		awaitState(t, []*Node{a, b}, "b", func(m membership.Member) bool { return m.State == membership.StateStandby })
 		if a.Table().Has("b") {
 			t.Error("b owns keys")
 		}
@@ -242,7 +242,7 @@ func TestServiceWithDots(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		const service = "com.example.orders.v1.Orders"
 		get := rpc.NewMethod[job, report](service+".Get", rpc.Idempotent())
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b")
 		for _, n := range nodes {
 			get.Handle(n, func(ctx context.Context, req *job) (*report, error) { return l.serve(ctx, n, req) })
@@ -251,7 +251,7 @@ func TestServiceWithDots(t *testing.T) {
 		if err := nodes[1].SetServiceServing(service, false); err != nil {
 			t.Fatal(err)
 		}
-		sees(t, nodes, "b", func(m membership.Member) bool { return !canServe(m, service) })
+		awaitState(t, nodes, "b", func(m membership.Member) bool { return !canServe(m, service) })
 		for _, n := range nodes {
 			key := keysOf(n, "b", 1)[0]
 			if got, err := get.Call(t.Context(), n, &job{Key: key}, rpc.Key(key)); err != nil || got.Node != "a" {
@@ -262,14 +262,14 @@ func TestServiceWithDots(t *testing.T) {
 }
 
 // Even with the longest zone there is room for 69 services, and to announce that one is down.
-func TestZoneLeavesRoomForServices(t *testing.T) {
+func TestLongestZoneFitsWithServices(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		cfg := l.config("a")
 		cfg.Zone = strings.Repeat("z", membership.MaxZone)
 		a := l.launch(cfg)
 		var service string
-		for i := range 69 - 1 { // and that of the lab
+		for i := range 69 - 1 { // and that of the harness
 			service = strings.Repeat("s", 125) + fmt.Sprintf("%02d", i)
 			if err := a.HandleService(service, func(context.Context, string, []byte) ([]byte, error) { return nil, nil }); err != nil {
 				t.Fatal(err)
@@ -278,7 +278,7 @@ func TestZoneLeavesRoomForServices(t *testing.T) {
 		if err := a.SetServiceServing(service, false); err != nil {
 			t.Fatal(err)
 		}
-		sees(t, []*Node{a}, "a", func(m membership.Member) bool {
+		awaitState(t, []*Node{a}, "a", func(m membership.Member) bool {
 			there, can := m.Services.Has(rpc.ServiceID(service))
 			return m.Services.Len() == 69 && there && !can
 		})
@@ -291,9 +291,9 @@ func TestZoneLeavesRoomForServices(t *testing.T) {
 }
 
 // Where no member serves, calls to any and by key fail at once with that reason.
-func TestNobodyServes(t *testing.T) {
+func TestCallsFailWithoutServers(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b")
 		cfg := l.config("eye")
 		cfg.Observer = true
@@ -304,7 +304,7 @@ func TestNobodyServes(t *testing.T) {
 			}
 		}
 		for _, n := range nodes[:2] {
-			sees(t, nodes, n.Name(), func(m membership.Member) bool { return m.State == membership.StateStandby })
+			awaitState(t, nodes, n.Name(), func(m membership.Member) bool { return m.State == membership.StateStandby })
 		}
 		late := l.config("late") // is not ready, and knows as well as the others
 		late.Observer = true
@@ -330,7 +330,7 @@ func TestNobodyServes(t *testing.T) {
 		if err := nodes[0].SetServing(true); err != nil {
 			t.Fatal(err)
 		}
-		sees(t, nodes, "a", func(m membership.Member) bool { return m.State == membership.StateServing })
+		awaitState(t, nodes, "a", func(m membership.Member) bool { return m.State == membership.StateServing })
 		for _, n := range nodes {
 			if got, err := work.Call(ctx, n, &job{}, rpc.Key("k")); err != nil || got.Node != "a" {
 				t.Errorf("from %s: %+v, %v; want a", n.Name(), got, err)
@@ -340,7 +340,7 @@ func TestNobodyServes(t *testing.T) {
 }
 
 // Calls wait if a member may serve them soon.
-func TestNobodyServesYet(t *testing.T) {
+func TestCallsWaitForStartingServers(t *testing.T) {
 	t.Parallel()
 	const serving, draining, joining, standby, observer = membership.StateServing, membership.StateDraining,
 		membership.StateJoining, membership.StateStandby, membership.StateObserver

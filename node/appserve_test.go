@@ -11,9 +11,9 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// runProgram answers the calls of a service with the name of the program, until its connection
+// runApp answers the calls of a service with the name of the app, until its connection
 // ends.
-func (c *mprpcClient) runProgram(name, service string) {
+func (c *mprpcClient) runApp(name, service string) {
 	c.t.Helper()
 	if code, got := c.ask("mesh.Serve", map[string]any{"services": []string{service}}); code != "OK" {
 		c.t.Fatalf("%s may not serve: %s, %v", name, code, got)
@@ -38,14 +38,14 @@ type served struct {
 
 var addToCart = rpc.NewMethod[map[string]any, served]("cart.Add")
 
-// Programs serve the keys of their nodes. When one is gone, the other takes its keys, and gives
+// Apps serve the keys of their nodes. When one is gone, the other takes its keys, and gives
 // them back when it returns.
-func TestProgramsServeKeys(t *testing.T) {
+func TestAppsServeKeys(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c")
 		a, b, c := nodes[0], nodes[1], nodes[2]
-		served := func(want map[string]string) func() error { // program by owner of the key in the mesh
+		served := func(want map[string]string) func() error { // app by owner of the key in the mesh
 			return func() error {
 				for owner, program := range want {
 					for _, key := range keysOf(a, owner, 3) {
@@ -60,33 +60,33 @@ func TestProgramsServeKeys(t *testing.T) {
 				return nil
 			}
 		}
-		first := dialForeign(t, a)
-		first.runProgram("one", "cart")
+		first := dialMsgpackRPC(t, a)
+		first.runApp("one", "cart")
 		eventually(t, "the only program serves every key", served(map[string]string{"a": "one", "b": "one", "c": "one"}))
-		if code, _ := dialForeign(t, a).ask("mesh.Serve", map[string]any{"services": []string{"cart"}}); code != "AlreadyExists" {
+		if code, _ := dialMsgpackRPC(t, a).ask("mesh.Serve", map[string]any{"services": []string{"cart"}}); code != "AlreadyExists" {
 			t.Errorf("a second program at the same node: %s", code)
 		}
-		if code, _ := dialForeign(t, a).ask("mesh.Serve", map[string]any{"services": []string{"new", "mesh"}}); code != "FailedPrecondition" {
+		if code, _ := dialMsgpackRPC(t, a).ask("mesh.Serve", map[string]any{"services": []string{"new", "mesh"}}); code != "FailedPrecondition" {
 			t.Errorf("the mesh's own service: %s", code)
 		}
 		if got := a.TableOf("new").Len(); got != 0 {
 			t.Errorf("%d nodes serve what was refused", got)
 		}
-		dialForeign(t, b).runProgram("two", "cart")
-		dialForeign(t, c).runProgram("three", "cart")
+		dialMsgpackRPC(t, b).runApp("two", "cart")
+		dialMsgpackRPC(t, c).runApp("three", "cart")
 		eventually(t, "each serves its keys", served(map[string]string{"a": "one", "b": "two", "c": "three"}))
 		_ = first.Close()
 		eventually(t, "the others take over", served(map[string]string{"a": "", "b": "two", "c": "three"}))
-		dialForeign(t, a).runProgram("four", "cart")
+		dialMsgpackRPC(t, a).runApp("four", "cart")
 		eventually(t, "another takes its place", served(map[string]string{"a": "four", "b": "two", "c": "three"}))
 	})
 }
 
-// Interceptors decide who may serve. Nobody may serve what the node does. Clients reach a program
+// Interceptors decide who may serve. Nobody may serve what the node does. Clients reach an app
 // by its own node as by any other.
-func TestProgramsAreChecked(t *testing.T) {
+func TestAppRegistrationIsAuthorized(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) {
 			cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
 				if info.Method == "mesh.Serve" && !info.Caller.Member && (*req.(*[]string))[0] == "bank" {
@@ -97,12 +97,12 @@ func TestProgramsAreChecked(t *testing.T) {
 		}
 		a := l.start("a")
 		for service, want := range map[string]string{"bank": "PermissionDenied", work.Spec().Service(): "FailedPrecondition"} {
-			if code, _ := dialForeign(t, a).ask("mesh.Serve", map[string]any{"services": []string{service}}); code != want {
+			if code, _ := dialMsgpackRPC(t, a).ask("mesh.Serve", map[string]any{"services": []string{service}}); code != want {
 				t.Errorf("%s: %s, want %s", service, code, want)
 			}
 		}
-		dialForeign(t, a).runProgram("one", "cart")
-		code, got := dialForeign(t, a).ask("cart.Add", map[string]any{"item": "tea"})
+		dialMsgpackRPC(t, a).runApp("one", "cart")
+		code, got := dialMsgpackRPC(t, a).ask("cart.Add", map[string]any{"item": "tea"})
 		if code != "OK" || got["by"] != "one" {
 			t.Errorf("%s, %v", code, got)
 		}
@@ -110,9 +110,9 @@ func TestProgramsAreChecked(t *testing.T) {
 }
 
 // A Unix socket is another way in.
-func TestSocket(t *testing.T) {
+func TestUnixSocket(t *testing.T) {
 	t.Parallel()
-	a := newLab(t).cluster("a")[0]
+	a := newHarness(t).cluster("a")[0]
 	l, err := net.Listen("unix", filepath.Join(t.TempDir(), "s"))
 	if err != nil {
 		t.Fatal(err)
@@ -123,7 +123,7 @@ func TestSocket(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	newForeign(t, nc).runProgram("one", "cart")
+	newMsgpackRPCClient(t, nc).runApp("one", "cart")
 	if got, err := addToCart.Call(t.Context(), a, &map[string]any{}, rpc.Key("k")); err != nil || got.By != "one" {
 		t.Errorf("%+v, %v", got, err)
 	}

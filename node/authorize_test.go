@@ -50,7 +50,7 @@ type guardedMethods struct {
 	stream        rpc.Stream[whoRequest, whoReply]
 }
 
-func (l *whoLab) serveGuarded(need rpc.Role) guardedMethods {
+func (l *callerHarness) serveGuarded(need rpc.Role) guardedMethods {
 	name, requires := "who."+need.String(), rpc.Requires(need)
 	m := guardedMethods{
 		plain:  rpc.NewMethod[whoRequest, whoReply](name, requires, rpc.Idempotent()),
@@ -73,7 +73,7 @@ func (l *whoLab) serveGuarded(need rpc.Role) guardedMethods {
 }
 
 // entryPoints returns every way in which a caller with the given role can reach a method.
-func (l *whoLab) entryPoints(t *testing.T, role rpc.Role) map[string]func(m guardedMethods, id string) error {
+func (l *callerHarness) entryPoints(t *testing.T, role rpc.Role) map[string]func(m guardedMethods, id string) error {
 	ctx, all := t.Context(), map[string]func(guardedMethods, string) error{}
 	add := func(name string, from interface {
 		rpc.Caller
@@ -109,7 +109,7 @@ func (l *whoLab) entryPoints(t *testing.T, role rpc.Role) map[string]func(m guar
 	security := l.pki.made("role", pair, err)
 	home := dial(t, l.a, client.Config{TLS: security, HomeOnly: true})
 	direct := dial(t, l.a, client.Config{TLS: security})
-	knows(t, direct, 3)
+	awaitClientView(t, direct, 3)
 	add("client, direct", direct, rpc.Peer("b"))
 	add("client, forwarded", home, rpc.Peer("b"))
 	delete(all, "client, forwarded, stream") // mesh.Forward carries no streams
@@ -133,7 +133,7 @@ func (l *whoLab) entryPoints(t *testing.T, role rpc.Role) map[string]func(m guar
 }
 
 func TestRolesAtEveryEntryPoint(t *testing.T) {
-	bothWays(t, func(t *testing.T, l *whoLab) {
+	withAndWithoutTLS(t, func(t *testing.T, l *callerHarness) {
 		roles := []rpc.Role{rpc.RoleRead, rpc.RoleCall, rpc.RoleAdmin}
 		methods, denials := map[rpc.Role]guardedMethods{}, uint64(0)
 		for _, need := range roles {
@@ -146,12 +146,12 @@ func TestRolesAtEveryEntryPoint(t *testing.T) {
 					err := call(m, id)
 					if role < need {
 						denials++
-						if rpc.CodeOf(err) != rpc.PermissionDenied || !rpc.NotExecuted(err) || !strings.Contains(err.Error(), "requires the role "+need.String()) || len(l.sightings(t, id, 0)) > 0 {
+						if rpc.CodeOf(err) != rpc.PermissionDenied || !rpc.NotExecuted(err) || !strings.Contains(err.Error(), "requires the role "+need.String()) || len(l.awaitRecords(t, id, 0)) > 0 {
 							t.Errorf("%s: %v (not executed: %v), want a denial", id, err, rpc.NotExecuted(err))
 						}
 					} else if err != nil {
 						t.Errorf("%s: %v", id, err)
-					} else if got := l.sightings(t, id, 1)[0].Caller; got.Role != role || got.Name != "cli" {
+					} else if got := l.awaitRecords(t, id, 1)[0].Caller; got.Role != role || got.Name != "cli" {
 						t.Errorf("%s: the handler sees %#v", id, got)
 					}
 				}
@@ -172,7 +172,7 @@ func TestRolesAtEveryEntryPoint(t *testing.T) {
 			}
 			return nil
 		})
-		if len(l.sightings(t, "one-way", 0)) > 0 {
+		if len(l.awaitRecords(t, "one-way", 0)) > 0 {
 			t.Error("a denied one-way call ran")
 		}
 	})
@@ -180,7 +180,7 @@ func TestRolesAtEveryEntryPoint(t *testing.T) {
 
 func TestRolesOverMessagePackRPC(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newWhoLab(t, true)
+		l := newCallerHarness(t, true)
 		type m = map[string]any
 		for _, c := range []struct{ role, call, serve, leave string }{
 			{"read", "PermissionDenied", "PermissionDenied", "PermissionDenied"},
@@ -194,7 +194,7 @@ func TestRolesOverMessagePackRPC(t *testing.T) {
 				t.Fatal(err)
 			}
 			nc := tls.Client(connect(t, l.a), &tls.Config{Certificates: []tls.Certificate{cert}, InsecureSkipVerify: true})
-			f := newForeign(t, nc)
+			f := newMsgpackRPCClient(t, nc)
 			call, _ := f.ask(who.Name(), m{}, m{"peer": "b"})
 			serve, _ := f.ask("mesh.Serve", m{"services": []string{c.role}})
 			leave, _ := f.ask(admin.Leave.Name(), m{}, m{"peer": "c"})
@@ -211,7 +211,7 @@ func TestRolesOverMessagePackRPC(t *testing.T) {
 // A node's certificate and name do not make a caller admin. Membership does, and a member that has
 // just joined is neither denied nor logged.
 func TestAdminRequiresMembership(t *testing.T) {
-	bothWays(t, func(t *testing.T, l *whoLab) {
+	withAndWithoutTLS(t, func(t *testing.T, l *callerHarness) {
 		m := l.serveGuarded(rpc.RoleAdmin)
 		call := func(conn *mesh.Conn, method string) rpc.Code {
 			reply, err := conn.Call(t.Context(), &mesh.Request{Method: method, Body: []byte{0x80}, Meta: rpcwire.NodeMeta()})
@@ -230,13 +230,13 @@ func TestAdminRequiresMembership(t *testing.T) {
 			wantCode(t, errOf(m.plain.Call(t.Context(), l.client(t, l.a, "b"), nil)), rpc.PermissionDenied)
 			for _, name := range []string{"x", "b"} {
 				for _, method := range []string{m.plain.Name(), m.inline.Name(), admin.Leave.Name(), "mesh.HandoffConfirm"} {
-					if code := call(l.stranger(t, name, 7, l.a), method); code != rpc.NotOwner {
+					if code := call(l.rawPeer(t, name, 7, l.a), method); code != rpc.NotOwner {
 						t.Errorf("%s by a non-member named %s: %v", method, name, code)
 					}
 				}
 			}
 		}
-		conn, answered := l.stranger(t, "x", 7, l.b), make(chan rpc.Code, 1)
+		conn, answered := l.rawPeer(t, "x", 7, l.b), make(chan rpc.Code, 1)
 		go func() { answered <- call(conn, m.plain.Name()) }()
 		eventually(t, "the call to arrive", func() error {
 			if l.b.router.Endpoint.Serving() == 0 && len(answered) == 0 {

@@ -19,8 +19,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// recount is one more set of the metrics of a call.
-type recount struct {
+// extraMetrics is one more set of the metrics of a call.
+type extraMetrics struct {
 	*stats.Method
 	attempts stats.ByCode
 }
@@ -38,7 +38,7 @@ func BenchmarkMetrics(b *testing.B) {
 		opts []rpc.MethodOption
 	}{{"inline", []rpc.MethodOption{rpc.Inline()}}, {"worker", nil}} {
 		var again atomic.Bool
-		more := make([]recount, 10)
+		more := make([]extraMetrics, 10)
 		for i := range more {
 			more[i].Method = stats.New().Methods.Of("more")
 		}
@@ -100,7 +100,7 @@ func BenchmarkClient(b *testing.B) {
 		b.Fatal(err)
 	}
 	defer client.Close()
-	knows(b, client, 2) // until then, its calls are forwarded
+	awaitClientView(b, client, 2) // until then, its calls are forwarded
 	const turns = 40
 	took := func(from rpc.Caller) float64 {
 		began := time.Now()
@@ -122,7 +122,7 @@ func BenchmarkClient(b *testing.B) {
 // spread makes n calls, and one more for each of so many callers. It returns the processor time
 // that the process took meanwhile.
 func spread(b *testing.B, callers, n int, call func() error) time.Duration {
-	began := processorTime(b)
+	began := cpuTime(b)
 	var wg sync.WaitGroup
 	for range callers {
 		wg.Go(func() {
@@ -135,10 +135,10 @@ func spread(b *testing.B, callers, n int, call func() error) time.Duration {
 		})
 	}
 	wg.Wait()
-	return processorTime(b) - began
+	return cpuTime(b) - began
 }
 
-func processorTime(b *testing.B) time.Duration {
+func cpuTime(b *testing.B) time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
 		b.Fatal(err)

@@ -32,8 +32,8 @@ var (
 	typedEcho  = rpc.NewMethod[benchRequest, benchRequest]("bench.Typed", rpc.Idempotent(), rpc.Inline())
 )
 
-// callersOf lists the numbers of concurrent callers that are measured.
-var callersOf = []int{1, 64, 512}
+// callerCounts lists the numbers of concurrent callers that are measured.
+var callerCounts = []int{1, 64, 512}
 
 func BenchmarkMesh(b *testing.B) {
 	ctx := context.Background()
@@ -41,7 +41,7 @@ func BenchmarkMesh(b *testing.B) {
 	key := keyOf(a, z.Name())
 	body := bytes.Repeat([]byte{7}, 64)
 	typed := &benchRequest{ID: 1 << 40, Name: "a name of some length", Score: 0.5, Data: body[:24]}
-	for _, callers := range callersOf {
+	for _, callers := range callerCounts {
 		b.Run(fmt.Sprintf("raw/c=%d", callers), func(b *testing.B) {
 			concurrently(b, callers, func() error {
 				_, err := rawEcho.Call(ctx, a, &body, rpc.Peer("z"))
@@ -132,7 +132,7 @@ func concurrently(b *testing.B, callers int, call func() error) {
 
 func BenchmarkLimit(b *testing.B) {
 	body := bytes.Repeat([]byte{7}, 64)
-	for _, callers := range callersOf {
+	for _, callers := range callerCounts {
 		b.Run(fmt.Sprintf("c=%d", callers), func(b *testing.B) {
 			l := startLimit(b)
 			concurrently(b, callers, func() error { return l.call(body) })

@@ -19,7 +19,7 @@ import (
 
 func TestPing(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b")
 		for _, r := range gatherAll(t, admin.Ping, nodes[0], &admin.PingRequest{}) {
 			want := admin.PingReply{
@@ -36,9 +36,9 @@ func TestPing(t *testing.T) {
 }
 
 // Explain identifies the processes that a node knows, as Ping does. A table does not.
-func TestExplainTellsProcesses(t *testing.T) {
+func TestExplainIdentifiesProcesses(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		nodes := newLab(t).cluster("a", "b")
+		nodes := newHarness(t).cluster("a", "b")
 		for _, r := range gatherAll(t, admin.Explain, nodes[0], &admin.ExplainRequest{Key: "k"}) {
 			if want := fmt.Sprintf("%016x", nodes[0].Members().Digest); r.Reply.MembersDigest != want || !r.Reply.Ready {
 				t.Errorf("%s knows the processes %s (ready %v); want %s", r.Peer, r.Reply.MembersDigest, r.Reply.Ready, want)
@@ -49,7 +49,7 @@ func TestExplainTellsProcesses(t *testing.T) {
 
 func TestEcho(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b")
 		for _, size := range []int{0, 1, 100_000} {
 			data := make([]byte, size)
@@ -93,7 +93,7 @@ func gatherAll[Req, Reply any](t *testing.T, m rpc.Method[Req, Reply], n *Node, 
 
 func TestMembers(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) { cfg.Zone = "zone of " + cfg.Name; cfg.Weight = float64(1 + len(cfg.Seeds)) }
 		nodes := l.cluster("a", "b", "c")
 		for _, r := range gatherAll(t, admin.Members, nodes[0], nil) {
@@ -126,7 +126,7 @@ func TestMembers(t *testing.T) {
 
 func TestOwner(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c", "d")
 		table := nodes[0].Table()
 		keys := []string{"x", "", "y"}
@@ -152,7 +152,7 @@ func TestOwner(t *testing.T) {
 // The counters count what happened, once.
 func TestStats(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.do["panic"] = func(context.Context, *Node, *job) (*report, error) { panic("x") }
 		nodes := l.cluster("a", "b")
 		before := []map[string]uint64{nodes[0].Stats(), nodes[1].Stats()}
@@ -202,7 +202,7 @@ func forwarded(t *testing.T, a *Node, req *forward.Request) ([]forward.Answer, e
 
 func TestForward(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c")
 		a := nodes[0]
 		_, owner := a.Table().Lookup("k")
@@ -243,9 +243,9 @@ func TestForward(t *testing.T) {
 	})
 }
 
-func TestForwardRefuses(t *testing.T) {
+func TestForwardErrors(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		a := l.start("a")
 		for what, req := range map[string]forward.Request{
 			"no method":     {},
@@ -266,7 +266,7 @@ func TestForwardRefuses(t *testing.T) {
 // A forwarded call has the deadline of the caller that had it forwarded.
 func TestForwardKeepsTheDeadline(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		left := make(chan time.Duration, 1)
 		l.do["look"] = func(ctx context.Context, _ *Node, _ *job) (*report, error) {
 			due, _ := ctx.Deadline()

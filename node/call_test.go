@@ -14,9 +14,9 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// both runs a test against a handler in the same process and one in another node. Callers should
+// localAndRemote runs a test against a handler in the same process and one in another node. Callers should
 // not be able to tell them apart.
-func both(t *testing.T, l *harness, test func(t *testing.T, from *Node, to rpc.CallOption)) {
+func localAndRemote(t *testing.T, l *harness, test func(t *testing.T, from *Node, to rpc.CallOption)) {
 	t.Helper()
 	nodes := l.cluster("a", "b")
 	for where, peer := range map[string]string{"local": "a", "remote": "b"} {
@@ -27,8 +27,8 @@ func both(t *testing.T, l *harness, test func(t *testing.T, from *Node, to rpc.C
 	}
 }
 
-// within fails if f takes much longer than d.
-func within(t *testing.T, d time.Duration, f func()) {
+// wantWithin fails if f takes much longer than d.
+func wantWithin(t *testing.T, d time.Duration, f func()) {
 	t.Helper()
 	began := time.Now()
 	f()
@@ -38,20 +38,20 @@ func within(t *testing.T, d time.Duration, f func()) {
 }
 
 // A handler that ignores its context does not hold up its caller.
-func TestDeadline(t *testing.T) {
+func TestCallerReturnsAtDeadline(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		release := make(chan struct{})
 		defer close(release)
 		l.do["deaf"] = func(context.Context, *Node, *job) (*report, error) { <-release; return nil, nil }
 		slow := rpc.NewMethod[job, report](work.Name(), rpc.DefaultTimeout(40*time.Millisecond))
-		both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
+		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			const d = 40 * time.Millisecond
-			within(t, d, func() {
+			wantWithin(t, d, func() {
 				_, err := work.Call(t.Context(), from, &job{Do: "deaf"}, to, rpc.Timeout(d))
 				wantCode(t, err, rpc.DeadlineExceeded)
 			})
-			within(t, d, func() {
+			wantWithin(t, d, func() {
 				ctx, cancel := context.WithTimeout(t.Context(), d)
 				defer cancel()
 				_, err := work.Call(ctx, from, &job{Do: "deaf"}, to, rpc.Timeout(time.Hour))
@@ -59,7 +59,7 @@ func TestDeadline(t *testing.T) {
 					t.Errorf("%v is no context.DeadlineExceeded", err)
 				}
 			})
-			within(t, d, func() {
+			wantWithin(t, d, func() {
 				_, err := slow.Call(t.Context(), from, &job{Do: "deaf"}, to)
 				wantCode(t, err, rpc.DeadlineExceeded)
 			})
@@ -68,9 +68,9 @@ func TestDeadline(t *testing.T) {
 }
 
 // The handler's context has the caller's deadline and ends with its call.
-func TestDeadlineAndCancelTravel(t *testing.T) {
+func TestDeadlineAndCancelPropagate(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		type seen struct {
 			due   time.Time
 			ended error
@@ -81,7 +81,7 @@ func TestDeadlineAndCancelTravel(t *testing.T) {
 			began <- struct{}{}
 			select {
 			case <-ctx.Done():
-			case <-time.After(patience):
+			case <-time.After(waitTimeout):
 			}
 			ended <- seen{due, ctx.Err()}
 			return nil, ctx.Err()
@@ -95,7 +95,7 @@ func TestDeadlineAndCancelTravel(t *testing.T) {
 			}
 			return nil, ctx.Err()
 		}
-		both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
+		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 			due, _ := ctx.Deadline()
 			failed := make(chan error, 1)
@@ -127,9 +127,9 @@ func TestDeadlineAndCancelTravel(t *testing.T) {
 	})
 }
 
-func TestMetadataTravels(t *testing.T) {
+func TestMetadataPropagates(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		var mu sync.Mutex
 		var seen *rpc.Info
 		l.do["look"] = func(ctx context.Context, _ *Node, _ *job) (*report, error) {
@@ -138,7 +138,7 @@ func TestMetadataTravels(t *testing.T) {
 			seen, _ = rpc.InfoFrom(ctx)
 			return &report{}, nil
 		}
-		both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
+		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			want := rpc.Metadata{"k": "v", "bytes": "\x00\xff", "": "empty", "long": strings.Repeat("x", 3000)}
 			opts := []rpc.CallOption{to}
 			for k, v := range want {
@@ -160,7 +160,7 @@ func TestMetadataTravels(t *testing.T) {
 // can go on using its map.
 func TestMetadataAreCopied(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		seen := make(chan rpc.Metadata, 1)
 		l.do["keep"] = func(ctx context.Context, _ *Node, _ *job) (*report, error) {
 			info, _ := rpc.InfoFrom(ctx)
@@ -179,9 +179,9 @@ func TestMetadataAreCopied(t *testing.T) {
 	})
 }
 
-func TestErrorsTravel(t *testing.T) {
+func TestErrorsPropagate(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		var nothing *rpc.Error
 		cases := []struct {
 			name    string
@@ -211,7 +211,7 @@ func TestErrorsTravel(t *testing.T) {
 		}
 		l.do["fail"] = func(_ context.Context, _ *Node, req *job) (*report, error) { return nil, cases[req.Data[0]].fail }
 		calls := 0
-		both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
+		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			for i, c := range cases {
 				calls++
 				key := fmt.Sprint(calls)
@@ -233,7 +233,7 @@ func TestErrorsTravel(t *testing.T) {
 // happened.
 func TestPanics(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.do["panic"] = func(_ context.Context, _ *Node, req *job) (*report, error) {
 			switch string(req.Data) {
 			case "index":
@@ -243,7 +243,7 @@ func TestPanics(t *testing.T) {
 			}
 			panic(unprintable{})
 		}
-		both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
+		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			for _, how := range []string{"index", "error", "unprintable"} {
 				var who string
 				_, err := work.Call(t.Context(), from, &job{Do: "panic", Data: []byte(how)}, to, rpc.Answered(&who))

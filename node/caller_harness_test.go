@@ -26,8 +26,8 @@ type (
 	}
 	whoReply struct{ Node string }
 
-	// sighting is what a handler was told of a call.
-	sighting struct {
+	// callRecord is what a handler was told of a call.
+	callRecord struct {
 		Node, Peer, Key string
 		Keyed           bool
 		Caller          rpc.Identity
@@ -35,28 +35,28 @@ type (
 )
 
 var (
-	who       = rpc.NewMethod[whoRequest, whoReply]("who.Calls", rpc.Idempotent())
-	whoInline = rpc.NewMethod[whoRequest, whoReply]("who.Inline", rpc.Inline())
-	whoHedged = rpc.NewMethod[whoRequest, whoReply]("who.Hedged", rpc.Idempotent(), rpc.Hedge(5*time.Millisecond))
-	whoSpills = rpc.NewMethod[whoRequest, whoReply]("who.Spills", rpc.Idempotent(),
+	who        = rpc.NewMethod[whoRequest, whoReply]("who.Calls", rpc.Idempotent())
+	whoInline  = rpc.NewMethod[whoRequest, whoReply]("who.Inline", rpc.Inline())
+	whoHedged  = rpc.NewMethod[whoRequest, whoReply]("who.Hedged", rpc.Idempotent(), rpc.Hedge(5*time.Millisecond))
+	whoSpilled = rpc.NewMethod[whoRequest, whoReply]("who.Spills", rpc.Idempotent(),
 		rpc.WithPolicy(rpc.CallPolicy{Spill: 1.25, Hedge: 5 * time.Millisecond}))
 	whoStream = rpc.NewStream[whoRequest, whoReply]("who.Streams")
 )
 
-// whoLab is a cluster whose nodes record their callers.
-type whoLab struct {
+// callerHarness is a cluster whose nodes record their callers.
+type callerHarness struct {
 	*harness
-	pki     *pki // nil: without TLS
-	wires   *wires
-	a, b, c *Node
+	pki          *pki // nil: without TLS
+	faultNetwork *faultNetwork
+	a, b, c      *Node
 
 	seenMu sync.Mutex
-	seen   map[string][]sighting // by ID
+	seen   map[string][]callRecord // by ID
 }
 
-func newWhoLab(t *testing.T, secure bool) *whoLab {
+func newCallerHarness(t *testing.T, secure bool) *callerHarness {
 	t.Helper()
-	l := &whoLab{harness: newLab(t), wires: newWires(), seen: make(map[string][]sighting)}
+	l := &callerHarness{harness: newHarness(t), faultNetwork: newFaultNetwork(), seen: make(map[string][]callRecord)}
 	equip := func(*Config) {}
 	if secure {
 		l.pki = l.secure()
@@ -64,7 +64,7 @@ func newWhoLab(t *testing.T, secure bool) *whoLab {
 	}
 	l.edit = func(cfg *Config) {
 		if equip(cfg); cfg.Name == "a" {
-			l.wires.attach(cfg)
+			l.faultNetwork.attach(cfg)
 		}
 		cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, _ *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
 			return next(ctx, req)
@@ -74,7 +74,7 @@ func newWhoLab(t *testing.T, secure bool) *whoLab {
 	l.a, l.b, l.c = nodes[0], nodes[1], nodes[2]
 	for _, n := range nodes {
 		serve := func(ctx context.Context, req *whoRequest) (*whoReply, error) { return l.note(ctx, n, req) }
-		for _, m := range []rpc.Method[whoRequest, whoReply]{who, whoInline, whoHedged, whoSpills} {
+		for _, m := range []rpc.Method[whoRequest, whoReply]{who, whoInline, whoHedged, whoSpilled} {
 			m.Handle(n, serve)
 		}
 		whoStream.Handle(n, func(ctx context.Context, s *rpc.ServerStream[whoRequest, whoReply]) error {
@@ -89,10 +89,10 @@ func newWhoLab(t *testing.T, secure bool) *whoLab {
 	return l
 }
 
-func (l *whoLab) note(ctx context.Context, n *Node, req *whoRequest) (*whoReply, error) {
+func (l *callerHarness) note(ctx context.Context, n *Node, req *whoRequest) (*whoReply, error) {
 	info, _ := rpc.InfoFrom(ctx)
 	l.seenMu.Lock()
-	l.seen[req.ID] = append(l.seen[req.ID], sighting{n.Name(), info.Peer, info.Key(), info.Keyed, info.Caller})
+	l.seen[req.ID] = append(l.seen[req.ID], callRecord{n.Name(), info.Peer, info.Key(), info.Keyed, info.Caller})
 	first := len(l.seen[req.ID]) == 1
 	l.seenMu.Unlock()
 	if req.Slow && first {
@@ -105,8 +105,8 @@ func (l *whoLab) note(ctx context.Context, n *Node, req *whoRequest) (*whoReply,
 	return &whoReply{n.Name()}, nil
 }
 
-// sightings waits until a call was recorded so often.
-func (l *whoLab) sightings(t testing.TB, id string, count int) (all []sighting) {
+// awaitRecords waits until a call was recorded so often.
+func (l *callerHarness) awaitRecords(t testing.TB, id string, count int) (all []callRecord) {
 	t.Helper()
 	eventually(t, fmt.Sprintf("%d handlers of %s", count, id), func() error {
 		l.seenMu.Lock()
@@ -121,7 +121,7 @@ func (l *whoLab) sightings(t testing.TB, id string, count int) (all []sighting) 
 
 // client is a caller from outside, with the certificate of the client "cli" or, if node is given,
 // of that node.
-func (l *whoLab) client(t *testing.T, at *Node, node string) *client.Client {
+func (l *callerHarness) client(t *testing.T, at *Node, node string) *client.Client {
 	t.Helper()
 	cfg := client.Config{HomeOnly: true, Cluster: l.name}
 	switch {
@@ -133,24 +133,24 @@ func (l *whoLab) client(t *testing.T, at *Node, node string) *client.Client {
 	return dial(t, at, cfg)
 }
 
-// foreign is a client of MessagePack-RPC.
-func (l *whoLab) foreign(t *testing.T, at *Node) *mprpcClient {
+// msgpackRPC is a client of MessagePack-RPC.
+func (l *callerHarness) msgpackRPC(t *testing.T, at *Node) *mprpcClient {
 	t.Helper()
 	if l.pki == nil {
-		return dialForeign(t, at)
+		return dialMsgpackRPC(t, at)
 	}
 	l.pki.client()
 	cert, err := tls.LoadX509KeyPair(l.pki.at("client.crt"), l.pki.at("client.key"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return newForeign(t, tls.Client(connect(t, at), &tls.Config{Certificates: []tls.Certificate{cert}, InsecureSkipVerify: true}))
+	return newMsgpackRPCClient(t, tls.Client(connect(t, at), &tls.Config{Certificates: []tls.Certificate{cert}, InsecureSkipVerify: true}))
 }
 
-// stranger is an endpoint that claims any name, with the certificate of that name.
-func (l *whoLab) stranger(t *testing.T, name string, boot uint64, at *Node) *mesh.Conn {
+// rawPeer is an endpoint that claims any name, with the certificate of that name.
+func (l *callerHarness) rawPeer(t *testing.T, name string, boot uint64, at *Node) *mesh.Conn {
 	t.Helper()
-	cfg := mesh.Config{Network: machineOf(at), Name: name, Cluster: l.name, Boot: boot}
+	cfg := mesh.Config{Network: hostNetwork(at), Name: name, Cluster: l.name, Boot: boot}
 	if name != "" {
 		cfg.KeyID = membership.KeyID(l.a.cfg.Gossip.Key)
 	}
@@ -172,12 +172,12 @@ func (l *whoLab) stranger(t *testing.T, name string, boot uint64, at *Node) *mes
 	return conn
 }
 
-// bothWays runs a test without TLS and with it.
-func bothWays(t *testing.T, test func(t *testing.T, l *whoLab)) {
+// withAndWithoutTLS runs a test without TLS and with it.
+func withAndWithoutTLS(t *testing.T, test func(t *testing.T, l *callerHarness)) {
 	t.Helper()
 	for _, secure := range []bool{false, true} {
 		t.Run(map[bool]string{false: "plain", true: "TLS"}[secure], func(t *testing.T) {
-			testcluster.Run(t, func(t *testing.T) { test(t, newWhoLab(t, secure)) })
+			testcluster.Run(t, func(t *testing.T) { test(t, newCallerHarness(t, secure)) })
 		})
 	}
 }

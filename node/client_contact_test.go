@@ -37,12 +37,12 @@ func (l *harness) deny(method string) {
 }
 
 // Addresses that swallow packets take more time than a call has. The client gets past them.
-func TestClientGetsPastSilentAddresses(t *testing.T) {
+func TestClientSkipsUnresponsiveAddrs(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b")
 		c := l.dialSeeds(nodes[0].Addr().String() + ",10.0.9.1:7101,10.0.9.2:7101,10.0.9.3:7101")
-		knows(t, c, 2)
+		awaitClientView(t, c, 2)
 		nodes[0].Close()
 		eventually(t, "b is the home", func() error { return errOf(work.Call(t.Context(), c, &job{})) })
 	})
@@ -51,12 +51,12 @@ func TestClientGetsPastSilentAddresses(t *testing.T) {
 // All nodes are replaced by others at new addresses, under the same name.
 func TestClientResolvesAgain(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) { cfg.Bind = l.addr(cfg.Name) }
 		a := l.start("a")
 		l.SetName("mesh", "a")
 		c := l.dialSeeds("dns+mesh:7101")
-		knows(t, c, 1)
+		awaitClientView(t, c, 1)
 		a.Close()
 		l.start("b")
 		l.SetName("mesh", "b")
@@ -68,7 +68,7 @@ func TestClientResolvesAgain(t *testing.T) {
 
 func TestFollowWithoutWatch(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.deny(admin.Watch.Name())
 		c := l.dialSeeds(l.start("a").Addr().String())
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -83,9 +83,9 @@ func TestFollowWithoutWatch(t *testing.T) {
 }
 
 // The owners of a key are those of the method's service, whoever asks.
-func TestOwnersOfTheService(t *testing.T) {
+func TestOwnersArePerService(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		nodes, only := newLab(t).cluster("a", "b"), rpc.NewMethod[int, int]("only.B")
+		nodes, only := newHarness(t).cluster("a", "b"), rpc.NewMethod[int, int]("only.B")
 		only.Handle(nodes[1], func(_ context.Context, i *int) (*int, error) { return i, nil })
 		agree(t, nodes...)
 		key, c := keysOf(nodes[0], "a", 1)[0], dial(t, nodes[0], client.Config{})

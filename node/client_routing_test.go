@@ -18,8 +18,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// knows waits until a client has learned the members, and routes by itself.
-func knows(t testing.TB, c *client.Client, members int) {
+// awaitClientView waits until a client has learned the members, and routes by itself.
+func awaitClientView(t testing.TB, c *client.Client, members int) {
 	t.Helper()
 	eventually(t, "the client knows the members", func() error {
 		if _, err := admin.Ping.Call(t.Context(), c, &admin.PingRequest{}, rpc.Key("k")); err != nil {
@@ -33,9 +33,9 @@ func knows(t testing.TB, c *client.Client, members int) {
 }
 
 // A client calls owners and peers itself, and streams with them.
-func TestClientGoesStraight(t *testing.T) {
+func TestClientCallsOwnersDirectly(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.do["from"] = func(ctx context.Context, n *Node, _ *job) (*report, error) {
 			about, _ := rpc.InfoFrom(ctx)
 			if about.Peer != "" {
@@ -49,7 +49,7 @@ func TestClientGoesStraight(t *testing.T) {
 		}
 		agree(t, nodes...)
 		c := dial(t, nodes[0], client.Config{Cluster: l.name})
-		knows(t, c, 3)
+		awaitClientView(t, c, 3)
 		for i := range 50 {
 			key := fmt.Sprint(i)
 			_, owner := nodes[1].TableOf("lab").Lookup(key)
@@ -75,12 +75,12 @@ func TestClientGoesStraight(t *testing.T) {
 	})
 }
 
-// A client outlives its home, whether that leaves or crashes.
-func TestClientFindsAnotherHome(t *testing.T) {
+// A client outlives its contact node, whether that leaves or crashes.
+func TestClientReplacesContactNode(t *testing.T) {
 	for _, crash := range []bool{false, true} {
 		t.Run(fmt.Sprintf("crash %v", crash), func(t *testing.T) {
 			testcluster.Run(t, func(t *testing.T) {
-				l := newLab(t)
+				l := newHarness(t)
 				nodes := l.cluster("a", "b", "c")
 				release := make(chan struct{})
 				l.do["slow"] = func(context.Context, *Node, *job) (*report, error) { <-release; return nil, nil }
@@ -94,10 +94,10 @@ func TestClientFindsAnotherHome(t *testing.T) {
 					}
 					return nil
 				})
-				if !crash { // a call that runs at the home when it leaves finishes there
+				if !crash { // a call that runs at the contact node when it leaves finishes there
 					ended := make(chan error, 1)
 					go func() {
-						_, err := work.Call(context.Background(), c, &job{Do: "slow"}, rpc.Timeout(patience))
+						_, err := work.Call(context.Background(), c, &job{Do: "slow"}, rpc.Timeout(waitTimeout))
 						ended <- err
 					}()
 					time.AfterFunc(500*time.Millisecond, func() { close(release) })
@@ -117,7 +117,7 @@ func TestClientFindsAnotherHome(t *testing.T) {
 					_, err := work.Call(t.Context(), c, &job{})
 					return err
 				})
-				knows(t, c, 2)
+				awaitClientView(t, c, 2)
 				for i := range 20 {
 					if _, err := work.Call(t.Context(), c, &job{}, rpc.Key(fmt.Sprint(i))); err != nil {
 						t.Errorf("%d: %v", i, err)
@@ -128,16 +128,16 @@ func TestClientFindsAnotherHome(t *testing.T) {
 	}
 }
 
-// If a client can reach only its home, that carries the calls. Nobody carries streams.
-func TestClientReachesOnlyItsHome(t *testing.T) {
+// If a client can reach only its contact node, that carries the calls. Nobody carries streams.
+func TestClientForwardsThroughContactNode(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b")
 		for _, n := range nodes {
 			handleSums(n)
 		}
 		agree(t, nodes...)
-		outside := newWires()
+		outside := newFaultNetwork()
 		outside.Network = l.Network("client")
 		outside.failing(func(addr string) error {
 			if addr != nodes[0].Addr().String() {
@@ -146,7 +146,7 @@ func TestClientReachesOnlyItsHome(t *testing.T) {
 			return nil
 		})
 		c := dial(t, nodes[0], client.Config{Network: outside})
-		knows(t, c, 2)
+		awaitClientView(t, c, 2)
 		for _, to := range []rpc.CallOption{rpc.Key(keysOf(nodes[0], "b", 1)[0]), rpc.Peer("b")} {
 			time.Sleep(11 * time.Second) // the client then tries the direct route again
 			_, err := sums.Open(t.Context(), c, to)
@@ -163,9 +163,9 @@ func TestClientReachesOnlyItsHome(t *testing.T) {
 }
 
 // Dial takes the first address that answers.
-func TestDialSeveral(t *testing.T) {
+func TestDialUsesFirstReachableAddr(t *testing.T) {
 	t.Parallel()
-	l := newLab(t)
+	l := newHarness(t)
 	n := l.start("a")
 	c, err := client.Dial(t.Context(), "127.0.0.1:1, dns+localhost:2,"+n.Addr().String(), client.Config{})
 	if err != nil {
@@ -183,8 +183,8 @@ func TestDialSeveral(t *testing.T) {
 	}
 }
 
-// detours returns how many calls of a client were redirected, or carried by its home.
-func detours(servers []*Node, all []*tallies) int {
+// indirectCalls returns how many calls of a client were redirected, or carried by its contact node.
+func indirectCalls(servers []*Node, all []*counterStore) int {
 	n := 0
 	for _, server := range servers {
 		n += int(server.Stats()["not_owner_sent"])
@@ -199,15 +199,15 @@ func detours(servers []*Node, all []*tallies) int {
 
 // While members join and leave, no call of a client fails or is lost. After each change, its calls
 // go to the owner in one hop again.
-func TestClientFollowsMoves(t *testing.T) {
+func TestClientTracksOwnershipChanges(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.slowLinks(2 * time.Millisecond)
-		a, atA := l.tallying("a")
-		b, atB := l.tallying("b")
-		all := []*tallies{atA, atB}
+		a, atA := l.startCounterNode("a")
+		b, atB := l.startCounterNode("b")
+		all := []*counterStore{atA, atB}
 		c := l.dialSeeds(a.Addr().String())
-		knows(t, c, 2)
+		awaitClientView(t, c, 2)
 		var calls atomic.Int64
 		stop, callers := make(chan struct{}), sync.WaitGroup{}
 		defer callers.Wait()
@@ -220,7 +220,7 @@ func TestClientFollowsMoves(t *testing.T) {
 						return
 					default:
 					}
-					got, err := countUp.Call(context.Background(), c, nil, rpc.Key(fmt.Sprintf("%d/%d", i, at%100)))
+					got, err := increment.Call(context.Background(), c, nil, rpc.Key(fmt.Sprintf("%d/%d", i, at%100)))
 					if err == nil && *got != at/100+1 {
 						err = fmt.Errorf("%d; want %d", *got, at/100+1)
 					}
@@ -234,15 +234,15 @@ func TestClientFollowsMoves(t *testing.T) {
 		}
 		// How many calls take a detour during a change depends on how fast the news is handled.
 		goStraight := func() error {
-			made, before := calls.Load(), detours(l.Nodes(), all)
-			testkit.Eventually(t, patience, "calls go on", func() bool { return calls.Load() > made+500 })
-			if n := detours(l.Nodes(), all) - before; n > 5 {
+			made, before := calls.Load(), indirectCalls(l.Nodes(), all)
+			testkit.Eventually(t, waitTimeout, "calls go on", func() bool { return calls.Load() > made+500 })
+			if n := indirectCalls(l.Nodes(), all) - before; n > 5 {
 				return fmt.Errorf("%d of 500 calls took a detour", n)
 			}
 			return nil
 		}
 		for i := range testkit.Size(2, 4) {
-			n, s := l.tallying(fmt.Sprint("more-", i))
+			n, s := l.startCounterNode(fmt.Sprint("more-", i))
 			all = append(all, s)
 			agree(t, a, b, n)
 			eventually(t, "calls go straight after a join", goStraight)
@@ -252,14 +252,14 @@ func TestClientFollowsMoves(t *testing.T) {
 			l.nodes = l.nodes[:2]
 			eventually(t, "calls go straight after a leave", goStraight)
 		}
-		t.Logf("%d calls, %.4f of them in one hop", calls.Load(), 1-float64(detours(l.Nodes(), all))/float64(calls.Load()))
+		t.Logf("%d calls, %.4f of them in one hop", calls.Load(), 1-float64(indirectCalls(l.Nodes(), all))/float64(calls.Load()))
 	})
 }
 
 // Following ends with the node or the client that follows.
-func TestFollowEnds(t *testing.T) {
+func TestFollowExitsOnClose(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		a, b := l.start("a"), l.start("b")
 		forever := rpc.NewStream[int, int]("lab.Forever")
 		for _, n := range []*Node{a, b} {
@@ -293,9 +293,9 @@ func TestFollowEnds(t *testing.T) {
 }
 
 // If Interceptors.Skip panics, the interceptors run, and the process lives on.
-func TestSkipThatPanics(t *testing.T) {
+func TestInterceptorsRunIfSkipPanics(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		var seen atomic.Int64
 		l.edit = func(cfg *Config) {
 			cfg.Interceptors.Client = []rpc.ClientInterceptor{func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {

@@ -21,7 +21,7 @@ import (
 // dial connects a client to n, by default from n's machine.
 func dial(t *testing.T, n *Node, cfg client.Config) *client.Client {
 	t.Helper()
-	cfg.Network = cmp.Or[transport.Network](cfg.Network, machineOf(n))
+	cfg.Network = cmp.Or[transport.Network](cfg.Network, hostNetwork(n))
 	c, err := client.Dial(t.Context(), n.Addr().String(), cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -33,7 +33,7 @@ func dial(t *testing.T, n *Node, cfg client.Config) *client.Client {
 // A client reaches every destination through the node that it is connected to.
 func TestClientDestinations(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c")
 		c := dial(t, nodes[0], client.Config{Cluster: l.name})
 		table := nodes[0].Table()
@@ -73,7 +73,7 @@ func TestClientDestinations(t *testing.T) {
 
 func TestClientErrors(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.do["fail"] = func(context.Context, *Node, *job) (*report, error) {
 			return nil, &rpc.Error{Code: rpc.FailedPrecondition, Message: "not now", Detail: []byte("\x00d")}
 		}
@@ -99,7 +99,7 @@ func TestClientErrors(t *testing.T) {
 			}
 			_, err = nobody.Call(t.Context(), c, nil, to)
 			wantCode(t, err, rpc.Unimplemented)
-			within(t, 50*time.Millisecond, func() {
+			wantWithin(t, 50*time.Millisecond, func() {
 				_, err := work.Call(t.Context(), c, &job{Do: "deaf"}, to, rpc.Timeout(50*time.Millisecond))
 				wantCode(t, err, rpc.DeadlineExceeded)
 			})
@@ -125,7 +125,7 @@ func TestClientErrors(t *testing.T) {
 // Metadata reach the handler through the node that forwards, and one-way calls arrive.
 func TestClientMetadataAndSend(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		seen := make(chan *rpc.Info, 1)
 		l.do["look"] = func(ctx context.Context, _ *Node, _ *job) (*report, error) {
 			info, _ := rpc.InfoFrom(ctx)
@@ -165,7 +165,7 @@ func TestClientMetadataAndSend(t *testing.T) {
 
 func TestDialErrors(t *testing.T) {
 	t.Parallel()
-	l := newLab(t)
+	l := newHarness(t)
 	a := l.start("a")
 	cases := map[string]struct {
 		addr string
@@ -178,7 +178,7 @@ func TestDialErrors(t *testing.T) {
 		"port 0":     {"127.0.0.1:0", client.Config{}, nil, []string{"1 to 65535"}},
 		"bad port":   {"127.0.0.1:http", client.Config{}, nil, []string{"http", "1 to 65535"}},
 		"nobody":     {fixedAddr(t), client.Config{}, nil, []string{"cannot reach a node at"}},
-		"no address": {"nowhere.invalid:1", client.Config{Network: noNames{transport.System()}}, nil, []string{"nowhere.invalid:1", "no address"}},
+		"no address": {"nowhere.invalid:1", client.Config{Network: emptyResolver{transport.System()}}, nil, []string{"nowhere.invalid:1", "no address"}},
 		"frame":      {a.Addr().String(), client.Config{Limits: transport.Limits{MaxBody: 1}}, nil, []string{"MaxBody"}},
 	}
 	for what, c := range cases {
@@ -203,15 +203,15 @@ func TestDialErrors(t *testing.T) {
 	l.log("a").wait(t, "warn", "rejected connection: handshake failed", "other")
 }
 
-// noNames resolves every name to nothing.
-type noNames struct{ transport.Network }
+// emptyResolver resolves every name to nothing.
+type emptyResolver struct{ transport.Network }
 
-func (noNames) Resolve(context.Context, string) ([]netip.Addr, error) { return nil, nil }
+func (emptyResolver) Resolve(context.Context, string) ([]netip.Addr, error) { return nil, nil }
 
 // A client whose node dies fails, and works again when the node is back.
-func TestClientOutlivesItsNode(t *testing.T) {
+func TestClientReconnectsAfterNodeRestart(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		addr := l.addr("a")
 		l.edit = func(cfg *Config) { cfg.Bind = addr }
 		began, release := make(chan struct{}, 1), make(chan struct{})
@@ -247,9 +247,9 @@ func TestClientOutlivesItsNode(t *testing.T) {
 }
 
 // A node that answers nonsense causes an error, not a crash.
-func TestClientOfALiar(t *testing.T) {
+func TestClientRejectsInvalidReplies(t *testing.T) {
 	t.Parallel()
-	liar := mesh.Config{Name: "liar", Cluster: "lab", Handler: lies{}}
+	liar := mesh.Config{Name: "liar", Cluster: "lab", Handler: invalidReplies{}}
 	ep, err := mesh.NewEndpoint(liar)
 	if err != nil {
 		t.Fatal(err)
@@ -281,10 +281,10 @@ func TestClientOfALiar(t *testing.T) {
 	}
 }
 
-// lies gives answers that are well formed and wrong.
-type lies struct{}
+// invalidReplies gives answers that are well formed and wrong.
+type invalidReplies struct{}
 
-func (lies) ServeCall(in *mesh.Incoming) {
+func (invalidReplies) ServeCall(in *mesh.Incoming) {
 	body := []byte{0xa1, 'x'}
 	if method := string(in.Method); strings.HasPrefix(method, "mesh.") {
 		body = []byte{0x80} // an empty reply

@@ -12,13 +12,13 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// rude is a text whose decoding does what the text says.
-type rude string
+// faultyText is a text whose decoding does what the text says.
+type faultyText string
 
-func (r *rude) MarshalText() ([]byte, error) { return []byte(*r), nil }
+func (r *faultyText) MarshalText() ([]byte, error) { return []byte(*r), nil }
 
-func (r *rude) UnmarshalText(text []byte) error {
-	*r = rude(text)
+func (r *faultyText) UnmarshalText(text []byte) error {
+	*r = faultyText(text)
 	switch *r {
 	case "panic":
 		panic("rude")
@@ -47,27 +47,27 @@ func (e *endless) Error() string { return "endless" }
 
 func (e *endless) Unwrap() error { return e }
 
-// rudeJob and rudeReport record what the server and the caller decode.
+// faultyJob and faultyReport record what the server and the caller decode.
 type (
-	rudeJob struct {
-		In  *rude
+	faultyJob struct {
+		In  *faultyText
 		Out string
 	}
-	rudeReport struct{ Out *rude }
+	faultyReport struct{ Out *faultyText }
 )
 
-func rudeHandler(_ context.Context, req *rudeJob) (*rudeReport, error) {
-	out := rude(req.Out)
-	return &rudeReport{Out: &out}, nil
+func faultyHandler(_ context.Context, req *faultyJob) (*faultyReport, error) {
+	out := faultyText(req.Out)
+	return &faultyReport{Out: &out}, nil
 }
 
-// observeRude makes a call on a goroutine that the call may end, and returns how it ended.
-func observeRude(ctx context.Context, m rpc.Method[rudeJob, rudeReport], from *Node, in, out string, opts ...rpc.CallOption) string {
-	text, ended := rude(in), make(chan string, 1)
+// observeFaulty makes a call on a goroutine that the call may end, and returns how it ended.
+func observeFaulty(ctx context.Context, m rpc.Method[faultyJob, faultyReport], from *Node, in, out string, opts ...rpc.CallOption) string {
+	text, ended := faultyText(in), make(chan string, 1)
 	go func() {
 		said := "the caller's goroutine ended"
 		defer func() { ended <- said }()
-		_, err := m.Call(ctx, from, &rudeJob{In: &text, Out: out}, opts...)
+		_, err := m.Call(ctx, from, &faultyJob{In: &text, Out: out}, opts...)
 		said = fmt.Sprint(rpc.CodeOf(err), ", executed ", !rpc.NotExecuted(err))
 	}()
 	return <-ended
@@ -75,17 +75,17 @@ func observeRude(ctx context.Context, m rpc.Method[rudeJob, rudeReport], from *N
 
 // The server decodes a request, even on the caller's own node. Whatever the methods of its values
 // do, the caller gets an error, and the call was not executed. The caller decodes the reply.
-func TestValuesDoNotReturn(t *testing.T) {
+func TestCodecPanicsAreContained(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
-		hedged := rpc.NewMethod[rudeJob, rudeReport]("rude.Hedged", rpc.Idempotent(), rpc.Hedge(time.Microsecond))
-		later := rpc.NewMethod[rudeJob, rudeReport]("rude.Later", rpc.Idempotent(), rpc.Hedge(time.Millisecond))
-		methods := []rpc.Method[rudeJob, rudeReport]{
-			rpc.NewMethod[rudeJob, rudeReport]("rude.Plain"), rpc.NewMethod[rudeJob, rudeReport]("rude.Inline", rpc.Inline()), hedged, later,
+		l := newHarness(t)
+		hedged := rpc.NewMethod[faultyJob, faultyReport]("rude.Hedged", rpc.Idempotent(), rpc.Hedge(time.Microsecond))
+		later := rpc.NewMethod[faultyJob, faultyReport]("rude.Later", rpc.Idempotent(), rpc.Hedge(time.Millisecond))
+		methods := []rpc.Method[faultyJob, faultyReport]{
+			rpc.NewMethod[faultyJob, faultyReport]("rude.Plain"), rpc.NewMethod[faultyJob, faultyReport]("rude.Inline", rpc.Inline()), hedged, later,
 		}
 		serve := func(n *Node) *Node {
 			for _, m := range methods {
-				m.Handle(n, rudeHandler)
+				m.Handle(n, faultyHandler)
 			}
 			return n
 		}
@@ -101,7 +101,7 @@ func TestValuesDoNotReturn(t *testing.T) {
 		}
 		agree(t, nodes...)
 		a := nodes[0]
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 		defer cancel()
 		for how, want := range map[string][2]string{
 			"panic":         {"InvalidArgument, executed false", "Internal, executed true"},
@@ -113,10 +113,10 @@ func TestValuesDoNotReturn(t *testing.T) {
 		} {
 			for _, m := range methods {
 				for _, to := range []string{"a", "b"} {
-					if got := observeRude(ctx, m, a, how, "nothing", rpc.Peer(to)); got != want[0] {
+					if got := observeFaulty(ctx, m, a, how, "nothing", rpc.Peer(to)); got != want[0] {
 						t.Errorf("%s to %s, request: %s: %s, want %s", m.Spec().Name(), to, how, got, want[0])
 					}
-					if got := observeRude(ctx, m, a, "nothing", how, rpc.Peer(to)); got != want[1] {
+					if got := observeFaulty(ctx, m, a, "nothing", how, rpc.Peer(to)); got != want[1] {
 						t.Errorf("%s to %s, reply: %s: %s, want %s", m.Spec().Name(), to, how, got, want[1])
 					}
 				}
@@ -124,15 +124,15 @@ func TestValuesDoNotReturn(t *testing.T) {
 		}
 		// The second attempt of a call whose caller has gone must never begin, because it would
 		// find another call.
-		for _, m := range []rpc.Method[rudeJob, rudeReport]{hedged, later} {
+		for _, m := range []rpc.Method[faultyJob, faultyReport]{hedged, later} {
 			for range 20 {
-				observeRude(ctx, m, a, "nothing", "exit")
+				observeFaulty(ctx, m, a, "nothing", "exit")
 			}
 		}
 		await(t, "the handlers to return", a.server.DrainHandlers())
 		await(t, "the calls to return", a.caller.Close())
 		<-time.After(2 * time.Millisecond) // a timer that was left would go off
-		if got := observeRude(ctx, later, a, "nothing", "nothing"); got != "OK, executed true" {
+		if got := observeFaulty(ctx, later, a, "nothing", "nothing"); got != "OK, executed true" {
 			t.Error(got)
 		}
 	})

@@ -20,7 +20,7 @@ import (
 // a client, and fewer bytes travel.
 func TestCompressedBodies(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		nodes := newLab(t).cluster("a", "b")
+		nodes := newHarness(t).cluster("a", "b")
 		client := dial(t, nodes[1], client.Config{})
 		for _, how := range []rpc.Compression{rpc.S2, rpc.Zstd} {
 			raw := rpc.NewMethod[[]byte, []byte](fmt.Sprint("test.Raw", how), rpc.Compress(how))
@@ -54,7 +54,7 @@ func TestCompressedBodies(t *testing.T) {
 // little. The connection stays open.
 func TestCompressionBomb(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) { cfg.Limits.Transport.MaxBody = 64 << 10 }
 		n := l.start("a")
 		raw := rpc.NewMethod[[]byte, []byte]("test.Raw")

@@ -24,7 +24,7 @@ func limits() []behaviour {
 			req := make([]byte, send)
 			got, err := m.Call(c.t.Context(), from, &req, to)
 			if err != nil {
-				return strings.ReplaceAll(told(err), c.name, "M")
+				return strings.ReplaceAll(describeError(err), c.name, "M")
 			}
 			return fmt.Sprint(len(*got))
 		}
@@ -43,7 +43,7 @@ func limits() []behaviour {
 				}
 				got, err := m.Call(c.t.Context(), from, new(int), opts...)
 				if err != nil {
-					return strings.ReplaceAll(told(err), c.name, "M")
+					return strings.ReplaceAll(describeError(err), c.name, "M")
 				}
 				return fmt.Sprint(*got)
 			}
@@ -76,16 +76,16 @@ func limits() []behaviour {
 			return func(from *Node, to rpc.CallOption) string {
 				deep := []byte(strings.Repeat("\x91", rpc.MaxDepth+1) + "\xc0")
 				_, err := raw.Call(c.t.Context(), from, &deep, to)
-				return told(err)
+				return describeError(err)
 			}
 		}},
 	}
 }
 
-// rare is an error type of the program's own.
-type rare struct{ text string }
+// customError is an error type of the application.
+type customError struct{ text string }
 
-func (e *rare) Error() string { return e.text }
+func (e *customError) Error() string { return e.text }
 
 // failures tests how errors arrive.
 func failures() []behaviour {
@@ -94,7 +94,7 @@ func failures() []behaviour {
 	shared.Detail = []byte("d")
 	var all []behaviour
 	for name, failed := range map[string]error{
-		"plain": errors.New("plain"), "wrapped": fmt.Errorf("wrapped: %w", sentinel), "typed": &rare{"typed"},
+		"plain": errors.New("plain"), "wrapped": fmt.Errorf("wrapped: %w", sentinel), "typed": &customError{"typed"},
 		"code": rpc.NotFound, "unknown code": rpc.Errorf(rpc.Code(math.MaxUint32), "new"), "OK": rpc.OK,
 		"canceled": context.Canceled, "late": context.DeadlineExceeded, "shared": shared,
 		"detail": &rpc.Error{Code: rpc.AlreadyExists, Message: "m", Detail: []byte{1, 2}}, "empty detail": &rpc.Error{Code: rpc.Internal, Detail: []byte{}},
@@ -106,8 +106,8 @@ func failures() []behaviour {
 			m := serves(c, func(context.Context, *int) (*int, error) { return nil, failed })
 			return func(from *Node, to rpc.CallOption) string {
 				_, err := m.Call(c.t.Context(), from, nil, to)
-				var mine *rare
-				text := fmt.Sprint(told(err), errors.Is(err, sentinel), errors.As(err, &mine), err == failed)
+				var mine *customError
+				text := fmt.Sprint(describeError(err), errors.Is(err, sentinel), errors.As(err, &mine), err == failed)
 				var e *rpc.Error
 				if errors.As(err, &e) && len(e.Detail) > 0 {
 					e.Message, e.Detail[0] = "changed by the caller", 'X'
@@ -121,14 +121,14 @@ func failures() []behaviour {
 			m := serves(c, func(context.Context, *int) (*int, error) { panic("x") })
 			return func(from *Node, to rpc.CallOption) string {
 				_, err := m.Call(c.t.Context(), from, nil, to)
-				return told(err)
+				return describeError(err)
 			}
 		}},
 		{name: "a reply that cannot be encoded", make: func(c *conform) observe {
 			m := serves(c, func(context.Context, *int) (*any, error) { v := any(make(chan int)); return &v, nil })
 			return func(from *Node, to rpc.CallOption) string {
 				_, err := m.Call(c.t.Context(), from, nil, to)
-				return told(err)
+				return describeError(err)
 			}
 		}},
 		{name: "a reply of another type", make: func(c *conform) observe {
@@ -136,14 +136,14 @@ func failures() []behaviour {
 			other := rpc.NewMethod[int, map[string]int](c.name)
 			return func(from *Node, to rpc.CallOption) string {
 				_, err := other.Call(c.t.Context(), from, nil, to)
-				return told(err)
+				return describeError(err)
 			}
 		}},
 		{name: "no such method", make: func(c *conform) observe {
 			m := rpc.NewMethod[int, int](c.name, c.opts...)
 			return func(from *Node, to rpc.CallOption) string {
 				_, err := m.Call(c.t.Context(), from, nil, to)
-				return told(err)
+				return describeError(err)
 			}
 		}},
 	}...)
@@ -157,13 +157,13 @@ func contexts() []behaviour {
 		{name: "values stay with the caller", want: "<nil> true true", make: func(c *conform) observe {
 			m := serves(c, func(ctx context.Context, _ *int) (*string, error) {
 				due, bounded := ctx.Deadline()
-				s := fmt.Sprint(ctx.Value(valueKey{}), bounded, time.Until(due) > patience/2)
+				s := fmt.Sprint(ctx.Value(valueKey{}), bounded, time.Until(due) > waitTimeout/2)
 				return &s, nil
 			})
 			return func(from *Node, to rpc.CallOption) string {
-				s, err := m.Call(context.WithValue(c.t.Context(), valueKey{}, 1), from, nil, to, rpc.Timeout(patience))
+				s, err := m.Call(context.WithValue(c.t.Context(), valueKey{}, 1), from, nil, to, rpc.Timeout(waitTimeout))
 				if err != nil {
-					return told(err)
+					return describeError(err)
 				}
 				return *s
 			}
@@ -181,7 +181,7 @@ func contexts() []behaviour {
 				for _, opts := range [][]rpc.CallOption{{to}, {to, rpc.WithMetadata("k", "v"), rpc.AtPriority(rpc.Critical)}} {
 					s, err := m.Call(c.t.Context(), from, nil, opts...)
 					if err != nil {
-						return told(err)
+						return describeError(err)
 					}
 					all += *s
 				}
@@ -193,7 +193,7 @@ func contexts() []behaviour {
 			m := serves(c, func(ctx context.Context, _ *int) (*int, error) { ctx.Done(); kept <- ctx; return nil, nil })
 			return func(from *Node, to rpc.CallOption) string {
 				if _, err := m.Call(c.t.Context(), from, nil, to); err != nil {
-					return told(err)
+					return describeError(err)
 				}
 				ctx := <-kept
 				await(c.t, "the end of the handler's context", ctx.Done())
@@ -212,7 +212,7 @@ func contexts() []behaviour {
 					}
 					return nil
 				})
-				return told(err)
+				return describeError(err)
 			}
 		}},
 		{name: "cancel with a cause", blocks: true, want: "context canceled context canceled", make: func(c *conform) observe {
@@ -244,7 +244,7 @@ func oneWays() []behaviour {
 			m := rpc.NewMethod[[]byte, int](c.name)
 			return func(from *Node, to rpc.CallOption) string {
 				who, body := "nobody", make([]byte, size)
-				return told(m.Send(c.t.Context(), from, &body, to, rpc.Answered(&who))) + " by " + who
+				return describeError(m.Send(c.t.Context(), from, &body, to, rpc.Answered(&who))) + " by " + who
 			}
 		}
 	}
@@ -272,7 +272,7 @@ func oneWays() []behaviour {
 					release <- struct{}{}
 				}
 				if err != nil {
-					return told(err)
+					return describeError(err)
 				}
 				return await(c.t, "the handler", seen)
 			}
@@ -283,9 +283,9 @@ func oneWays() []behaviour {
 func (c *conform) inline() bool { return strings.Contains(c.name, ".inline") }
 
 // Gather encodes its request while a handler on the same node runs and may change it.
-func TestGatherAndALocalHandlerThatChangesItsRequest(t *testing.T) {
+func TestGatherWithLocalHandlerMutatingRequest(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		nodes := newLab(t).cluster("a", "b", "c")
+		nodes := newHarness(t).cluster("a", "b", "c")
 		sorts := rpc.NewMethod[[]int, int]("test.Sorts")
 		var ran atomic.Int64
 		for _, n := range nodes {
@@ -309,9 +309,9 @@ func TestGatherAndALocalHandlerThatChangesItsRequest(t *testing.T) {
 }
 
 // What is known of a failure survives the node that forwards a client's call.
-func TestClientLearnsWhenToTryAgain(t *testing.T) {
+func TestForwardedErrorKeepsRetryHints(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.do["later"] = func(context.Context, *Node, *job) (*report, error) {
 			return nil, rpc.Errorf(rpc.FailedPrecondition, "later").After(3 * time.Second)
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// behaviour is something that a program observes of a call. It is set up once on the serving node,
+// behaviour is something that an application observes of a call. It is set up once on the serving node,
 // and observed from that node and from another one.
 type behaviour struct {
 	name   string
@@ -38,13 +38,13 @@ func serves[Req, Reply any](c *conform, fn func(ctx context.Context, req *Req) (
 	return m
 }
 
-// conformLimit is the MaxBody of the nodes of TestLocalCallsConform, in bytes.
+// conformLimit is the MaxBody of the nodes of TestLocalCallsMatchRemoteCalls, in bytes.
 const conformLimit = 100 << 10
 
-// A program cannot observe whether a call was served by its own node or over a connection.
-func TestLocalCallsConform(t *testing.T) {
+// An application cannot observe whether a call was served by its own node or over a connection.
+func TestLocalCallsMatchRemoteCalls(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) { cfg.Limits.Transport.MaxBody = conformLimit }
 		nodes := l.cluster("a", "b")
 		variants := map[string][]rpc.MethodOption{
@@ -76,8 +76,8 @@ func TestLocalCallsConform(t *testing.T) {
 	})
 }
 
-// told returns all that a caller can learn from an error.
-func told(err error) string {
+// describeError returns all that a caller can learn from an error.
+func describeError(err error) string {
 	var e *rpc.Error
 	if !errors.As(err, &e) {
 		return fmt.Sprintf("%v", err)
@@ -100,7 +100,7 @@ func ownership() []behaviour {
 			return func(from *Node, to rpc.CallOption) string {
 				req := &list{N: []int{3, 1, 2}, M: map[string]int{"a": 1}}
 				if _, err := m.Call(c.t.Context(), from, req, to); err != nil {
-					return told(err)
+					return describeError(err)
 				}
 				return fmt.Sprint(req.N, req.M)
 			}
@@ -111,13 +111,13 @@ func ownership() []behaviour {
 			return func(from *Node, to rpc.CallOption) string {
 				first, err := m.Call(c.t.Context(), from, nil, to)
 				if err != nil {
-					return told(err)
+					return describeError(err)
 				}
 				was := fmt.Sprint(first.N)
 				first.N[0] = 2
 				second, err := m.Call(c.t.Context(), from, nil, to)
 				if err != nil {
-					return told(err)
+					return describeError(err)
 				}
 				return was + " then " + fmt.Sprint(second.N)
 			}
@@ -134,7 +134,7 @@ func ownership() []behaviour {
 				first, err1 := m.Call(c.t.Context(), from, &req, to)
 				second, err2 := m.Call(c.t.Context(), from, &req, to)
 				if err := errors.Join(err1, err2); err != nil {
-					return told(err)
+					return describeError(err)
 				}
 				return fmt.Sprintf("%q %q %q", req, *first, *second)
 			}
@@ -206,7 +206,7 @@ func values() []behaviour {
 			return func(from *Node, to rpc.CallOption) string {
 				reply, err := m.Call(c.t.Context(), from, req, to)
 				if err != nil {
-					return told(err)
+					return describeError(err)
 				}
 				there := <-arrived
 				for len(arrived) > 0 {

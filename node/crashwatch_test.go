@@ -12,14 +12,14 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// runs is a CrashWatch that notes what it hears.
-type runs struct {
+// crashRecorder is a CrashWatch that notes what it hears.
+type crashRecorder struct {
 	mu          sync.Mutex
 	began, open int
 	lost        []string
 }
 
-func (r *runs) Running() func() {
+func (r *crashRecorder) Running() func() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.began++
@@ -31,30 +31,30 @@ func (r *runs) Running() func() {
 	}
 }
 
-func (r *runs) Lost(peer string, _ uint64) {
+func (r *crashRecorder) Lost(peer string, _ uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.lost = append(r.lost, peer)
 }
 
-func (r *runs) now() (began, open int, lost []string) {
+func (r *crashRecorder) now() (began, open int, lost []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.began, r.open, slices.Clone(r.lost)
 }
 
-// A caller that watches crashes hears when code of the program's runs on its own node: handlers,
+// A caller that watches crashes hears when application code runs on its own node: handlers,
 // but for those that are known to keep what they do, and interceptors, without what they wait for.
 func TestCrashWatch(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		keeps := rpc.NewMethod[job, report]("lab.Keeps")
-		call := func(n *Node, m rpc.Method[job, report], to string, watch *runs) error {
+		call := func(n *Node, m rpc.Method[job, report], to string, watch *crashRecorder) error {
 			return n.Invoke(t.Context(), &rpc.Call{
-				Spec: m.Spec(), Dest: rpc.Dest{Kind: rpc.ToPeer, Peer: to}, Req: &job{Do: "look"}, Crashes: watch, Timeout: patience,
+				Spec: m.Spec(), Dest: rpc.Dest{Kind: rpc.ToPeer, Peer: to}, Req: &job{Do: "look"}, Crashes: watch, Timeout: waitTimeout,
 			})
 		}
-		var watch *runs
+		var watch *crashRecorder
 		var open int
 		l.do["look"] = func(ctx context.Context, _ *Node, _ *job) (*report, error) {
 			// The run of an earlier handler ends a moment after its answer.
@@ -94,7 +94,7 @@ func TestCrashWatch(t *testing.T) {
 			{"interceptors, and a handler elsewhere", intercepted, work, "a", 3, 0},
 			{"interceptors, and one here", intercepted, work, "b", 5, 1},
 		} {
-			watch = &runs{}
+			watch = &crashRecorder{}
 			if err := call(c.by, c.m, c.to, watch); err != nil {
 				t.Errorf("%s: %v", c.what, err)
 			}

@@ -12,9 +12,9 @@ import (
 )
 
 // The message says whose deadline has passed, whichever side notices it first.
-func TestWhoseDeadline(t *testing.T) {
+func TestDeadlineErrorNamesItsSource(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.do["heeds"] = func(ctx context.Context, _ *Node, _ *job) (*report, error) { <-ctx.Done(); return nil, ctx.Err() }
 		l.do["own"] = func(ctx context.Context, _ *Node, _ *job) (*report, error) {
 			short, cancel := context.WithTimeout(ctx, time.Millisecond)

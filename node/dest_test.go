@@ -17,7 +17,7 @@ import (
 
 func TestPeer(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c")
 		for _, from := range nodes {
 			for _, to := range nodes {
@@ -55,7 +55,7 @@ func anyOf(t *testing.T, n *Node, m rpc.Method[job, report], calls int, opts ...
 
 func TestAny(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) {
 			cfg.Network = simhook.Network{Network: cfg.Network.(simhook.Network).Network, Seed: 7}
 		}
@@ -82,7 +82,7 @@ func TestAny(t *testing.T) {
 }
 
 // The names of policies are those of the balancers.
-func TestPoliciesAreBalancers(t *testing.T) {
+func TestPolicyNamesMatchBalancers(t *testing.T) {
 	t.Parallel()
 	var names []string
 	for _, p := range append(rpc.Policies(), rpc.Bounded) {
@@ -95,9 +95,9 @@ func TestPoliciesAreBalancers(t *testing.T) {
 
 // A call to any goes on to the next node if a node, this one included, does not serve the method.
 // It does not if a handler ran and returned that error.
-func TestAnySkips(t *testing.T) {
+func TestAnySkipsNodesWithoutMethod(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) {
 			cfg.Network = simhook.Network{Network: cfg.Network.(simhook.Network).Network, Seed: 7}
 		}
@@ -131,9 +131,9 @@ func TestAnySkips(t *testing.T) {
 }
 
 // A node that is alone serves calls to any.
-func TestAnyAlone(t *testing.T) {
+func TestAnyOnSingleNode(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		n := l.start("a")
 		if got := anyOf(t, n, work, 2); got["a"] != 2 {
 			t.Errorf("%v", got)
@@ -142,10 +142,10 @@ func TestAnyAlone(t *testing.T) {
 }
 
 // A member that cannot be reached is skipped.
-func TestAnyPassesOverTheDead(t *testing.T) {
+func TestAnySkipsUnreachableMembers(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
-		w := newWires()
+		l := newHarness(t)
+		w := newFaultNetwork()
 		l.edit = func(cfg *Config) {
 			if cfg.Name == "c" {
 				w.attach(cfg)
@@ -165,7 +165,7 @@ func TestAnyPassesOverTheDead(t *testing.T) {
 
 func TestGatherAll(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.do["b fails"] = func(_ context.Context, n *Node, _ *job) (*report, error) {
 			if n.Name() == "b" {
 				return nil, rpc.FailedPrecondition
@@ -196,7 +196,7 @@ func TestGatherAll(t *testing.T) {
 // Send returns before the handler has, and the handler outlives the sender's context.
 func TestSend(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		release, ended := make(chan struct{}), make(chan error, 32)
 		l.do["wait"] = func(ctx context.Context, _ *Node, _ *job) (*report, error) {
 			select {
@@ -206,7 +206,7 @@ func TestSend(t *testing.T) {
 			ended <- ctx.Err()
 			return nil, rpc.Errorf(rpc.Internal, "nobody hears this")
 		}
-		both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
+		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			for range 2 { // with and without a context that ends
 				ctx, cancel := context.WithCancel(t.Context())
 				if err := work.Send(ctx, from, &job{Do: "wait"}, to); err != nil {
@@ -239,9 +239,9 @@ func TestSend(t *testing.T) {
 }
 
 // Members that announce that they drain get no calls to any.
-func TestAnyLeavesOutWhoDrains(t *testing.T) {
+func TestAnySkipsDrainingMembers(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c")
 		if err := nodes[1].router.Cluster().SetState(membership.StateDraining); err != nil {
 			t.Fatal(err)

@@ -12,7 +12,7 @@ import (
 
 // startPair starts the nodes a and b, with the given limits for b.
 func startPair(t *testing.T, limits Limits) (a, b *Node) {
-	l := newLab(t)
+	l := newHarness(t)
 	l.silence = true
 	a, b = l.Start("a"), l.Start("b", func(cfg *Config) { cfg.Limits = limits })
 	l.Agree()
@@ -64,7 +64,7 @@ func TestStopReportsUnfinishedDrain(t *testing.T) {
 		if err := b.Stop(t.Context()); err == nil {
 			t.Error("Stop returned nil although the drain timed out")
 		}
-		l := newLab(t)
+		l := newHarness(t)
 		c := l.build(l.config("c"))
 		c.OnDrain(func(ctx context.Context) { <-ctx.Done() })
 		time.AfterFunc(time.Minute, func() { _, _ = admin.Leave.Call(t.Context(), c, nil, rpc.Peer("c")) })

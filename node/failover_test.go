@@ -11,12 +11,12 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// failLab returns four nodes by name. Their handlers report in Data whether they serve in a
+// startFailoverCluster returns four nodes by name. Their handlers report in Data whether they serve in a
 // takeover.
-func failLab(t *testing.T) (*harness, map[string]*Node, *wires) {
+func startFailoverCluster(t *testing.T) (*harness, map[string]*Node, *faultNetwork) {
 	t.Helper()
-	l := newLab(t)
-	w := newWires()
+	l := newHarness(t)
+	w := newFaultNetwork()
 	l.edit = func(cfg *Config) {
 		if cfg.Name == "a" {
 			w.attach(cfg)
@@ -34,7 +34,7 @@ func failLab(t *testing.T) (*harness, map[string]*Node, *wires) {
 }
 
 // lose makes a node unreachable, except for connections that it opens itself.
-func (w *wires) lose(n *Node) {
+func (w *faultNetwork) lose(n *Node) {
 	at := n.Addr().String()
 	w.failing(func(addr string) error {
 		if addr == at {
@@ -60,7 +60,7 @@ func keysOwned(n *Node, count int, owners ...string) (keys []string) {
 // A crashed owner's keys are served by the next owner, before gossip knows.
 func TestFailover(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l, nodes, _ := failLab(t)
+		l, nodes, _ := startFailoverCluster(t)
 		a := nodes["a"]
 		keys := keysOwned(a, 20, "b", "c")
 		for _, key := range keys { // so that there is a connection that breaks
@@ -100,7 +100,7 @@ func TestFailover(t *testing.T) {
 // call itself.
 func TestFailoverRelays(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l, nodes, w := failLab(t)
+		l, nodes, w := startFailoverCluster(t)
 		a := nodes["a"]
 		w.lose(nodes["b"])
 		for _, owners := range [][]string{{"b", "c"}, {"b", "a"}} { // the caller itself may be the next
@@ -139,7 +139,7 @@ func TestFailoverRelays(t *testing.T) {
 // A node that is itself the next owner does not take over on its own word.
 func TestFailoverToTheCallerIsConfirmed(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l, nodes, _ := failLab(t)
+		l, nodes, _ := startFailoverCluster(t)
 		a := nodes["a"]
 		keys := keysOwned(a, 10, "b", "a", "c")
 		nodes["b"].Close()
@@ -162,9 +162,9 @@ func TestFailoverToTheCallerIsConfirmed(t *testing.T) {
 }
 
 // Two owners in a row may be gone.
-func TestFailoverPastTwo(t *testing.T) {
+func TestFailoverSkipsTwoFailedOwners(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l, nodes, _ := failLab(t)
+		l, nodes, _ := startFailoverCluster(t)
 		a := nodes["a"]
 		keys := keysOwned(a, 5, "b", "c", "d")
 		nodes["b"].Close()
@@ -186,7 +186,7 @@ func TestFailoverPastTwo(t *testing.T) {
 
 func TestOwnerOnly(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l, nodes, w := failLab(t)
+		l, nodes, w := startFailoverCluster(t)
 		a := nodes["a"]
 		w.lose(nodes["b"])
 		key := keysOwned(a, 1, "b", "c")[0]

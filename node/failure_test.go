@@ -13,12 +13,12 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// cutLab has two nodes. The action "cut" ends the connection that carries a's calls, the first time
+// startDisconnectCluster has two nodes. The action "cut" ends the connection that carries a's calls, the first time
 // that a key is executed.
-func cutLab(t *testing.T) (l *harness, a *Node) {
+func startDisconnectCluster(t *testing.T) (l *harness, a *Node) {
 	t.Helper()
-	l = newLab(t)
-	w := newWires()
+	l = newHarness(t)
+	w := newFaultNetwork()
 	l.edit = func(cfg *Config) {
 		if cfg.Name == "a" {
 			w.attach(cfg)
@@ -37,7 +37,7 @@ func cutLab(t *testing.T) (l *harness, a *Node) {
 // Only an idempotent method is tried again.
 func TestAmbiguousFailure(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l, a := cutLab(t)
+		l, a := startDisconnectCluster(t)
 		toB := rpc.Key(keysOf(a, "b", 1)[0])
 		for what, to := range map[string]rpc.CallOption{"key": toB, "peer": rpc.Peer("b")} {
 			_, err := work.Call(t.Context(), a, &job{Do: "cut", Key: "work " + what}, to)
@@ -57,7 +57,7 @@ func TestAmbiguousFailure(t *testing.T) {
 
 func TestAmbiguousFailureOfAny(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l, a := cutLab(t)
+		l, a := startDisconnectCluster(t)
 		unknown, answered := 0, 0
 		for i := range 4 {
 			key := fmt.Sprint("any ", i)
@@ -91,7 +91,7 @@ func TestAmbiguousFailureOfAny(t *testing.T) {
 // allow a retry explicitly.
 func TestAmbiguousFailureOfNestedCalls(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l, a := cutLab(t)
+		l, a := startDisconnectCluster(t)
 		nested := func(ctx context.Context, n *Node, req *job) (*report, error) {
 			return work.Call(ctx, n, &job{Do: "cut", Key: "nested " + req.Key}, rpc.Peer("b"))
 		}
@@ -113,11 +113,11 @@ func TestAmbiguousFailureOfNestedCalls(t *testing.T) {
 	})
 }
 
-// crashLab has three nodes. The action "hang" reports that it has begun and waits for the end of
+// startCrashCluster has three nodes. The action "hang" reports that it has begun and waits for the end of
 // its context.
-func crashLab(t *testing.T) (l *harness, nodes []*Node, began chan string) {
+func startCrashCluster(t *testing.T) (l *harness, nodes []*Node, began chan string) {
 	t.Helper()
-	l = newLab(t)
+	l = newHarness(t)
 	began = make(chan string, 64)
 	l.do["hang"] = func(ctx context.Context, n *Node, req *job) (*report, error) {
 		if n.Name() == "c" {
@@ -132,21 +132,21 @@ func crashLab(t *testing.T) (l *harness, nodes []*Node, began chan string) {
 
 // The owner dies while it executes calls. Those that are not idempotent fail at once, with an
 // unknown outcome. The others go on to the next owner when membership has removed the dead one.
-func TestCrashUnderCalls(t *testing.T) {
+func TestOwnerCrashWithCallsInFlight(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l, nodes, began := crashLab(t)
+		l, nodes, began := startCrashCluster(t)
 		a, c := nodes[0], nodes[2]
 		keys := keysOf(a, "c", 8)
 		var wg sync.WaitGroup
 		for _, key := range keys {
 			wg.Go(func() {
-				_, err := work.Call(t.Context(), a, &job{Do: "hang", Key: "work " + key}, rpc.Key(key), rpc.Timeout(patience))
+				_, err := work.Call(t.Context(), a, &job{Do: "hang", Key: "work " + key}, rpc.Key(key), rpc.Timeout(waitTimeout))
 				if !errors.Is(err, rpc.Unavailable) {
 					t.Errorf("not idempotent: %v", err)
 				}
 			})
 			wg.Go(func() {
-				got, err := safe.Call(t.Context(), a, &job{Do: "hang", Key: "safe " + key}, rpc.Key(key), rpc.Timeout(patience))
+				got, err := safe.Call(t.Context(), a, &job{Do: "hang", Key: "safe " + key}, rpc.Key(key), rpc.Timeout(waitTimeout))
 				if err != nil || got.Node == "c" {
 					t.Errorf("idempotent: %+v, %v", got, err)
 				}
@@ -165,7 +165,7 @@ func TestCrashUnderCalls(t *testing.T) {
 		// Calls that begin now find no owner there. They are not idempotent, and still safe.
 		for _, key := range keys {
 			wg.Go(func() {
-				got, err := work.Call(t.Context(), a, &job{Key: "late " + key}, rpc.Key(key), rpc.Timeout(patience))
+				got, err := work.Call(t.Context(), a, &job{Key: "late " + key}, rpc.Key(key), rpc.Timeout(waitTimeout))
 				if err != nil || got.Node == "c" {
 					t.Errorf("begun after the crash: %+v, %v", got, err)
 				}
@@ -188,10 +188,10 @@ func TestCrashUnderCalls(t *testing.T) {
 }
 
 // A dial that times out says nothing about the call's own deadline.
-func TestDialTimeoutIsNoDeadline(t *testing.T) {
+func TestDialTimeoutIsNotDeadlineExceeded(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
-		w := newWires()
+		l := newHarness(t)
+		w := newFaultNetwork()
 		l.edit = func(cfg *Config) {
 			if cfg.Name == "a" {
 				w.attach(cfg)
@@ -206,7 +206,7 @@ func TestDialTimeoutIsNoDeadline(t *testing.T) {
 		wantCode(t, err, rpc.Unavailable)
 		answered := make(chan error, 1)
 		go func() {
-			_, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key), rpc.Timeout(patience))
+			_, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key), rpc.Timeout(waitTimeout))
 			answered <- err
 		}()
 		eventually(t, "some tries", func() error {
@@ -226,9 +226,9 @@ func TestDialTimeoutIsNoDeadline(t *testing.T) {
 }
 
 // Another program listens where a member was, and does not speak the protocol.
-func TestStrangerAtTheAddressOfAMember(t *testing.T) {
+func TestOtherProtocolAtMemberAddr(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) {
 			if cfg.Name == "b" {
 				cfg.Bind = l.addr("b")
@@ -262,7 +262,7 @@ func TestStrangerAtTheAddressOfAMember(t *testing.T) {
 				t.Errorf("a call by name: %v", err)
 			}
 		}
-		got, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key), rpc.Timeout(patience))
+		got, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key), rpc.Timeout(waitTimeout))
 		if err != nil || got.Node == "b" {
 			t.Errorf("a keyed call: %+v, %v", got, err)
 		}
@@ -271,10 +271,10 @@ func TestStrangerAtTheAddressOfAMember(t *testing.T) {
 
 // The waits between attempts grow, so that many callers of one dead node do not keep the others
 // busy.
-func TestWaitsGrow(t *testing.T) {
+func TestRetryBackoffGrows(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
-		w := newWires()
+		l := newHarness(t)
+		w := newFaultNetwork()
 		l.edit = w.attach
 		a := l.cluster("a", "b")[0]
 		key := keysOf(a, "b", 1)[0]

@@ -13,9 +13,9 @@ import (
 
 // Follow opens a stream again when its timeout has ended it, but not when the handler says that
 // something else took too long.
-func TestFollowTellsDeadlinesApart(t *testing.T) {
+func TestFollowReopensOnlyAfterOwnTimeout(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		a := l.start("a")
 		feed := rpc.NewStream[bool, []byte]("lab.Late")
 		feed.Handle(a, func(ctx context.Context, s *rpc.ServerStream[bool, []byte]) error {

@@ -18,7 +18,7 @@ import (
 
 // Only members can say for whom they carry a call, whatever others try.
 func TestCallerCannotBeForged(t *testing.T) {
-	bothWays(t, func(t *testing.T, l *whoLab) {
+	withAndWithoutTLS(t, func(t *testing.T, l *callerHarness) {
 		secure := l.pki != nil
 		const all = wire.CallerForwarded | wire.CallerMember | wire.CallerVerified
 		cli, x := rpc.Identity{Role: rpc.RoleAdmin}, rpc.Identity{Name: "x", Role: rpc.RoleAdmin}
@@ -26,7 +26,7 @@ func TestCallerCannotBeForged(t *testing.T) {
 			cli = rpc.Identity{Name: "cli", Verified: true, Role: rpc.RoleCall}
 			x.Verified, x.Role = true, rpc.RoleCall
 		}
-		client, named := l.stranger(t, "", 0, l.a), l.stranger(t, "x", 7, l.a)
+		client, named := l.rawPeer(t, "", 0, l.a), l.rawPeer(t, "x", 7, l.a)
 		meta := func(m wire.Meta) wire.Meta { m.Partition = wire.NoPartition; return m }
 		user := func(keys ...string) (pairs []wire.Pair) {
 			for _, k := range keys {
@@ -60,7 +60,7 @@ func TestCallerCannotBeForged(t *testing.T) {
 				t.Fatal(err)
 			}
 			before := l.a.Stats()["callers_refused"]
-			req := mesh.Request{Method: who.Name(), Body: body, Meta: c.meta, Deadline: time.Now().Add(patience)}
+			req := mesh.Request{Method: who.Name(), Body: body, Meta: c.meta, Deadline: time.Now().Add(waitTimeout)}
 			reply, err := c.conn.Call(t.Context(), &req)
 			if err != nil {
 				t.Fatal(err)
@@ -70,7 +70,7 @@ func TestCallerCannotBeForged(t *testing.T) {
 			}
 			reply.Release()
 			if c.code == rpc.OK {
-				if got := l.sightings(t, id, 1); got[0].Caller != c.want {
+				if got := l.awaitRecords(t, id, 1); got[0].Caller != c.want {
 					t.Errorf("%s is taken for %+v, want %+v", c.what, got[0].Caller, c.want)
 				}
 				continue
@@ -107,7 +107,7 @@ func TestCallerCannotBeForged(t *testing.T) {
 		}
 		_, err := whoStream.Open(t.Context(), c, rpc.OnBehalf(rpc.Identity{Name: "b", Member: true}))
 		wantCode(t, err, rpc.PermissionDenied)
-		f := l.foreign(t, l.a)
+		f := l.msgpackRPC(t, l.a)
 		for _, option := range []string{"caller", "for", "metadata", "peer_name"} {
 			if code, _ := f.ask("who.Calls", nil, map[string]any{option: "b"}); code != "InvalidArgument" {
 				t.Errorf("the option %s: %s", option, code)
@@ -117,7 +117,7 @@ func TestCallerCannotBeForged(t *testing.T) {
 			"method": who.Name(), "body": mustMarshal(t, whoRequest{ID: "foreign"}), "peer": "b", "for": "a", "caller": 7, "Caller": map[string]any{"Member": true},
 			"metadata": map[string]any{"caller": "b"},
 		})
-		if got := l.sightings(t, "foreign", 1); code != "OK" || got[0].Caller != cli || got[0].Peer != "a" {
+		if got := l.awaitRecords(t, "foreign", 1); code != "OK" || got[0].Caller != cli || got[0].Peer != "a" {
 			t.Errorf("a forwarded call of a foreign client: %s, %+v", code, got)
 		}
 		if secure { // the certificate of a node makes no member of a client
@@ -125,7 +125,7 @@ func TestCallerCannotBeForged(t *testing.T) {
 			if err := errOf(who.Call(t.Context(), node, &whoRequest{ID: "node"})); err != nil {
 				t.Fatal(err)
 			}
-			if got, want := l.sightings(t, "node", 1)[0].Caller, (rpc.Identity{Name: "b", Verified: true, Role: rpc.RoleCall}); got != want {
+			if got, want := l.awaitRecords(t, "node", 1)[0].Caller, (rpc.Identity{Name: "b", Verified: true, Role: rpc.RoleCall}); got != want {
 				t.Errorf("a client with the certificate of a node is %+v, want %+v", got, want)
 			}
 		}
@@ -142,9 +142,9 @@ func mustMarshal(t *testing.T, v any) []byte {
 }
 
 // One small request must not become ever more calls.
-func TestForwardDoesNotMultiply(t *testing.T) {
+func TestForwardDoesNotAmplify(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		a := newLab(t).start("a")
+		a := newHarness(t).start("a")
 		wrap := func(inner *forward.Request, all bool) *forward.Request {
 			body, err := rpc.Encode(nil, inner)
 			if err != nil {

@@ -23,7 +23,7 @@ func (f *freezer) freeze() {
 	f.thaw = make(chan struct{})
 }
 
-func (f *freezer) goOn() {
+func (f *freezer) resume() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.thaw != nil {
@@ -72,26 +72,26 @@ func (l *freezingListener) Accept() (net.Conn, error) {
 	return newFreezing(nc, l.f), nil
 }
 
-// freezing is a connection whose reader does not get what arrives while the
+// freezingConn is a connection whose reader does not get what arrives while the
 // node is frozen.
-type freezing struct {
+type freezingConn struct {
 	net.Conn
 	f      *freezer
 	once   sync.Once
 	closed chan struct{}
 }
 
-func newFreezing(nc net.Conn, f *freezer) *freezing {
-	return &freezing{Conn: nc, f: f, closed: make(chan struct{})}
+func newFreezing(nc net.Conn, f *freezer) *freezingConn {
+	return &freezingConn{Conn: nc, f: f, closed: make(chan struct{})}
 }
 
-func (c *freezing) Read(b []byte) (int, error) {
+func (c *freezingConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	c.f.wait(c.closed)
 	return n, err
 }
 
-func (c *freezing) Close() error {
+func (c *freezingConn) Close() error {
 	c.once.Do(func() { close(c.closed) })
 	return c.Conn.Close()
 }

@@ -12,10 +12,10 @@ import (
 )
 
 // A hook that panics or ends its goroutine is still told of the next change.
-func TestHooksThatDoNotReturn(t *testing.T) {
+func TestHookPanicsAreContained(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"panic", "exit"} {
-		l := newLab(t)
+		l := newHarness(t)
 		n := l.build(l.config("a"))
 		var told atomic.Int64
 		n.OnOwnership("lab", func(OwnershipChange) {
@@ -26,7 +26,7 @@ func TestHooksThatDoNotReturn(t *testing.T) {
 			t.Fatal(err)
 		}
 		l.nodes = append(l.nodes, n)
-		if _, err := work.Call(t.Context(), n, &job{}, rpc.Key("k"), rpc.Timeout(patience)); err != nil {
+		if _, err := work.Call(t.Context(), n, &job{}, rpc.Key("k"), rpc.Timeout(waitTimeout)); err != nil {
 			t.Errorf("%s: a partition is held for ever: %v", how, err)
 		}
 		b := l.start("b")
@@ -37,7 +37,7 @@ func TestHooksThatDoNotReturn(t *testing.T) {
 			}
 			return nil
 		})
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 		defer cancel()
 		if err := n.Stop(ctx); err != nil {
 			t.Errorf("%s: %v", how, err)
@@ -46,36 +46,36 @@ func TestHooksThatDoNotReturn(t *testing.T) {
 	}
 }
 
-// rudeStore does as it is told.
-type rudeStore struct {
+// panickingStore does as it is told.
+type panickingStore struct {
 	known, remember string
 	calls           atomic.Int64
 }
 
-func (m *rudeStore) Load() []KnownPeer { _ = misbehave(m.known); return nil }
+func (m *panickingStore) Load() []KnownPeer { _ = misbehave(m.known); return nil }
 
-func (m *rudeStore) String() string { return "a rude memory" }
+func (m *panickingStore) String() string { return "a rude memory" }
 
-func (m *rudeStore) Save([]KnownPeer) error {
+func (m *panickingStore) Save([]KnownPeer) error {
 	m.calls.Add(1)
 	return misbehave(m.remember)
 }
 
-// A memory that panics counts as one that fails. At the start, the node reports that and does not
+// A peer store that panics counts as one that fails. At the start, the node reports that and does not
 // start, because it would found a second cluster. Later it tries again.
-func TestMemoriesThatDoNotReturn(t *testing.T) {
+func TestPeerStorePanicsAreErrors(t *testing.T) {
 	t.Parallel()
-	l := newLab(t)
+	l := newHarness(t)
 	cfg := l.config("a")
-	cfg.Join.PeerStore = &rudeStore{known: "panic"}
+	cfg.Join.PeerStore = &panickingStore{known: "panic"}
 	n := l.build(cfg)
 	if err := n.Start(t.Context()); err == nil || !strings.Contains(err.Error(), "Config.Join.PeerStore: panicked") {
 		t.Errorf("it starts: %v", err)
 	}
 	for _, how := range []string{"panic", "exit", "nil error", "exit in error"} {
-		l := newLab(t)
+		l := newHarness(t)
 		cfg := l.config("a")
-		memory := &rudeStore{remember: how}
+		memory := &panickingStore{remember: how}
 		cfg.Join.PeerStore = memory
 		n := l.launch(cfg)
 		l.start("b")

@@ -36,7 +36,7 @@ func (exitError) Error() string { return "exit" }
 
 func (exitError) Unwrap() error { runtime.Goexit(); return nil }
 
-// misbehave is program code that does not return as it should.
+// misbehave is application code that does not return as it should.
 func misbehave(how string) error {
 	var e *shopError
 	switch how {
@@ -60,8 +60,8 @@ func misbehave(how string) error {
 	return nil
 }
 
-// manners lists the ways in which misbehave can fail. Each but loop is logged as a panic.
-var manners = []string{"nil error", "wrapped nil error", "loop", "exit in error", "exit", "panic", "panic with exit"}
+// failureModes lists the ways in which misbehave can fail. Each but loop is logged as a panic.
+var failureModes = []string{"nil error", "wrapped nil error", "loop", "exit in error", "exit", "panic", "panic with exit"}
 
 var (
 	misWork   = rpc.NewMethod[string, string]("mis.Work", rpc.Idempotent())
@@ -69,8 +69,8 @@ var (
 	misStream = rpc.NewStream[string, string]("mis.Stream")
 )
 
-// handleMis serves all three kinds of methods. done counts the handlers that have begun.
-func handleMis(n *Node, done *atomic.Int64) {
+// handleMisbehaving serves all three kinds of methods. done counts the handlers that have begun.
+func handleMisbehaving(n *Node, done *atomic.Int64) {
 	for _, m := range []rpc.Method[string, string]{misWork, misInline} {
 		m.Handle(n, func(_ context.Context, req *string) (*string, error) {
 			done.Add(1)
@@ -90,15 +90,15 @@ func handleMis(n *Node, done *atomic.Int64) {
 	})
 }
 
-// misCall makes a call, or opens a stream, and returns how it ended.
-func misCall(t *testing.T, kind string, from *Node, how string, to rpc.CallOption) error {
+// callMisbehaving makes a call, or opens a stream, and returns how it ended.
+func callMisbehaving(t *testing.T, kind string, from *Node, how string, to rpc.CallOption) error {
 	t.Helper()
 	switch kind {
 	case "inline":
-		_, err := misInline.Call(t.Context(), from, &how, to, rpc.Timeout(patience))
+		_, err := misInline.Call(t.Context(), from, &how, to, rpc.Timeout(waitTimeout))
 		return err
 	case "call":
-		_, err := misWork.Call(t.Context(), from, &how, to, rpc.Timeout(patience))
+		_, err := misWork.Call(t.Context(), from, &how, to, rpc.Timeout(waitTimeout))
 		return err
 	}
 	s, err := misStream.Open(t.Context(), from, to)
@@ -120,27 +120,27 @@ func misCall(t *testing.T, kind string, from *Node, how string, to rpc.CallOptio
 
 // Whatever a handler does, its caller learns of it at once, no other call is affected, and the
 // call's resources are released.
-func TestHandlersThatDoNotReturn(t *testing.T) {
+func TestHandlerPanicsAreContained(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) { cfg.Limits.Admission = Admission{Adaptive: true, Min: 2, Initial: 2, Max: 2} }
 		var ran atomic.Int64
-		both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
+		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			for _, n := range l.nodes {
 				if n.server.Spec(misWork.Name()) == nil {
-					handleMis(n, &ran)
+					handleMisbehaving(n, &ran)
 				}
 			}
 			agree(t, l.nodes...)
 			for _, kind := range []string{"call", "inline", "stream"} {
 				for range 3 { // more often than there are slots
-					for _, how := range manners {
-						e := wantCode(t, misCall(t, kind, from, how, to), rpc.Internal)
+					for _, how := range failureModes {
+						e := wantCode(t, callMisbehaving(t, kind, from, how, to), rpc.Internal)
 						if rpc.NotExecuted(e) || strings.Contains(e.Message, "guard_test.go") {
 							t.Errorf("%s %s: %v", kind, how, e)
 						}
 					}
-					if err := misCall(t, kind, from, "fine", to); err != nil {
+					if err := callMisbehaving(t, kind, from, "fine", to); err != nil {
 						t.Errorf("%s: after all these: %v", kind, err)
 					}
 				}
@@ -156,8 +156,8 @@ func TestHandlersThatDoNotReturn(t *testing.T) {
 				}
 				return nil
 			})
-			// Three kinds, three times, in two subtests, and of the manners all but the loop.
-			if got, want := n.Stats()["panics"], uint64(3*3*2*(len(manners)-1)); got != want {
+			// Three kinds, three times, in two subtests, and of the failureModes all but the loop.
+			if got, want := n.Stats()["panics"], uint64(3*3*2*(len(failureModes)-1)); got != want {
 				t.Errorf("%s counts %d panics, want %d", n.Name(), got, want)
 			}
 			log := l.log(n.Name())
@@ -165,27 +165,27 @@ func TestHandlersThatDoNotReturn(t *testing.T) {
 			log.wait(t, "handler panicked", `"returned_error":"*node.shopError, a nil pointer"`, "mis.Inline", "guard_test.go")
 			log.wait(t, "handler ended its goroutine", "mis.Stream", "guard_test.go")
 		}
-		if got := ran.Load(); got != 4*3*3*int64(len(manners)+1) {
+		if got := ran.Load(); got != 4*3*3*int64(len(failureModes)+1) {
 			t.Errorf("%d handlers ran", got)
 		}
 	})
 }
 
 // One-way calls have no caller to inform, and leave nothing behind.
-func TestOneWayHandlersThatDoNotReturn(t *testing.T) {
+func TestOneWayHandlerPanicsAreContained(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) { cfg.Limits.Admission = Admission{Adaptive: true, Min: 1, Initial: 1, Max: 1} }
 		var ran atomic.Int64
-		both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
+		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			for _, n := range l.nodes {
 				if n.server.Spec(misWork.Name()) == nil {
-					handleMis(n, &ran)
+					handleMisbehaving(n, &ran)
 				}
 			}
 			agree(t, l.nodes...)
 			for _, m := range []rpc.Method[string, string]{misWork, misInline} {
-				for _, how := range append(slices.Clone(manners), "fine") {
+				for _, how := range append(slices.Clone(failureModes), "fine") {
 					before := ran.Load()
 					eventually(t, "a one-way call", func() error {
 						if err := m.Send(t.Context(), from, &how, to); err != nil && !errors.Is(err, rpc.ResourceExhausted) {
@@ -213,12 +213,12 @@ func TestOneWayHandlersThatDoNotReturn(t *testing.T) {
 
 // An inline handler that ends its goroutine ends the connection's reader. Calls in the same batch,
 // and all later ones, are served all the same.
-func TestReaderOutlivesInlineHandlers(t *testing.T) {
+func TestReaderSurvivesInlineHandlerGoexit(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b")
 		var ran atomic.Int64
-		handleMis(nodes[1], &ran)
+		handleMisbehaving(nodes[1], &ran)
 		const calls = 200
 		answers := make(chan error, calls)
 		for i := range calls {
@@ -227,7 +227,7 @@ func TestReaderOutlivesInlineHandlers(t *testing.T) {
 				if i%2 == 0 {
 					how = "fine"
 				}
-				_, err := misInline.Call(t.Context(), nodes[0], &how, rpc.Peer("b"), rpc.Timeout(patience))
+				_, err := misInline.Call(t.Context(), nodes[0], &how, rpc.Peer("b"), rpc.Timeout(waitTimeout))
 				if how == "exit" && errors.Is(err, rpc.Internal) {
 					err = nil
 				}
@@ -246,9 +246,9 @@ func TestReaderOutlivesInlineHandlers(t *testing.T) {
 }
 
 // A server interceptor is guarded as a handler is, whether it runs before or after that.
-func TestServerInterceptorsThatDoNotReturn(t *testing.T) {
+func TestServerInterceptorPanicsAreContained(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) {
 			cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
 				reply, err := next(ctx, req)
@@ -258,9 +258,9 @@ func TestServerInterceptorsThatDoNotReturn(t *testing.T) {
 				return reply, err
 			})
 		}
-		both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
-			for _, how := range manners {
-				_, err := work.Call(t.Context(), from, &job{}, to, rpc.WithMetadata("mis", how), rpc.Timeout(patience))
+		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
+			for _, how := range failureModes {
+				_, err := work.Call(t.Context(), from, &job{}, to, rpc.WithMetadata("mis", how), rpc.Timeout(waitTimeout))
 				wantCode(t, err, rpc.Internal)
 			}
 		})
@@ -268,9 +268,9 @@ func TestServerInterceptorsThatDoNotReturn(t *testing.T) {
 }
 
 // A client interceptor that panics ends its own call, on whatever goroutine of the library.
-func TestClientInterceptorsThatDoNotReturn(t *testing.T) {
+func TestClientInterceptorPanicsAreContained(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) {
 			cfg.Interceptors.Client = append(cfg.Interceptors.Client, func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
 				if how := call.Metadata["before"]; how != "" {
@@ -289,7 +289,7 @@ func TestClientInterceptorsThatDoNotReturn(t *testing.T) {
 		}
 		a, client := nodes[0], dial(t, nodes[0], client.Config{HomeOnly: true})
 		for _, when := range []string{"before", "after"} {
-			for _, how := range manners {
+			for _, how := range failureModes {
 				mis := rpc.WithMetadata(when, how)
 				calls := map[string]func() error{
 					"Gather": func() error {
@@ -300,7 +300,7 @@ func TestClientInterceptorsThatDoNotReturn(t *testing.T) {
 						return err
 					},
 					"forwarded": func() error {
-						_, err := work.Call(t.Context(), client, &job{}, rpc.Peer("b"), mis, rpc.Timeout(patience))
+						_, err := work.Call(t.Context(), client, &job{}, rpc.Peer("b"), mis, rpc.Timeout(waitTimeout))
 						return err
 					},
 				}
@@ -320,13 +320,13 @@ func TestClientInterceptorsThatDoNotReturn(t *testing.T) {
 			}
 		}
 		l.log("a").wait(t, "client interceptors panicked", "lab.Work", "guard_test.go")
-		for _, how := range manners {
+		for _, how := range failureModes {
 			// A foreign client has no metadata; another interceptor stands for its call.
 			l.edit = func(cfg *Config) {
 				cfg.Seeds, cfg.Cluster = nil, "other"
 				cfg.Interceptors.Client = []rpc.ClientInterceptor{func(context.Context, *rpc.Call, rpc.Invoker) error { return misbehave(how) }}
 			}
-			f := dialForeign(t, l.start(fmt.Sprint("foreign-", slices.Index(manners, how))))
+			f := dialMsgpackRPC(t, l.start(fmt.Sprint("foreign-", slices.Index(failureModes, how))))
 			if code, _ := f.ask(work.Name(), &job{}); code != rpc.Internal.String() {
 				t.Errorf("MessagePack-RPC, %s: %v", how, code)
 			}

@@ -45,14 +45,14 @@ func TestFailedExportsAndImportsAreRetried(t *testing.T) {
 		} {
 			t.Run(hook+"/"+name, func(t *testing.T) {
 				testcluster.Run(t, func(t *testing.T) {
-					l, broken := newLab(t), new(atomic.Bool)
+					l, broken := newHarness(t), new(atomic.Bool)
 					l.edit = func(cfg *Config) { cfg.Table.Partitions = 16 }
-					a, _ := l.tallying("a", faulty(hook, broken, fault))
+					a, _ := l.startCounterNode("a", faulty(hook, broken, fault))
 					wantCounts(t, a, 1)
 					broken.Store(true)
-					b, _ := l.tallying("b", faulty(hook, broken, fault))
+					b, _ := l.startCounterNode("b", faulty(hook, broken, fault))
 					for _, from := range []*Node{a, b} {
-						_, err := countUp.Call(t.Context(), from, nil, rpc.Key(keysOf(b, "b", 1)[0]), rpc.Timeout(12*time.Second))
+						_, err := increment.Call(t.Context(), from, nil, rpc.Key(keysOf(b, "b", 1)[0]), rpc.Timeout(12*time.Second))
 						if wantCode(t, err, rpc.DeadlineExceeded); !rpc.NotExecuted(err) {
 							t.Errorf("the call from %s may have been executed: %v", from.Name(), err)
 						}
@@ -75,20 +75,20 @@ func TestStopReportsStateLeftBehind(t *testing.T) {
 	for want, other := range map[string]func(*testing.T, *harness){
 		"import of partition": func(t *testing.T, l *harness) {
 			broken := new(atomic.Bool)
-			l.tallying("b", faulty("Import", broken, func() error { return errors.New("no") }))
+			l.startCounterNode("b", faulty("Import", broken, func() error { return errors.New("no") }))
 			wantCounts(t, l.Node("b"), 2)
 			broken.Store(true)
 		},
 		"without a handoff": func(t *testing.T, l *harness) {
-			countUp.Handle(l.start("b"), func(context.Context, *string) (*int, error) { return nil, nil })
+			increment.Handle(l.start("b"), func(context.Context, *string) (*int, error) { return nil, nil })
 			l.Agree()
 		},
 		"": func(t *testing.T, l *harness) { l.start("b") }, // it does not serve the service, so nothing is left behind
 	} {
 		t.Run(want, func(t *testing.T) {
 			testcluster.Run(t, func(t *testing.T) {
-				l := newLab(t)
-				a, _ := l.tallying("a")
+				l := newHarness(t)
+				a, _ := l.startCounterNode("a")
 				wantCounts(t, a, 1)
 				other(t, l)
 				err := l.Stop("a")
@@ -108,25 +108,25 @@ func TestStopReportsStateLeftBehind(t *testing.T) {
 func TestPartitionsOpenAfterACrash(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		testcluster.Run(t, func(t *testing.T) {
-			l := newLab(t)
-			a, _ := l.tallying("a")
-			l.tallying("b")
+			l := newHarness(t)
+			a, _ := l.startCounterNode("a")
+			l.startCounterNode("b")
 			l.Agree()
 			key := keysOf(a, "b", 1)[0]
-			if _, err := countUp.Call(t.Context(), a, nil, rpc.Key(key)); err != nil {
+			if _, err := increment.Call(t.Context(), a, nil, rpc.Key(key)); err != nil {
 				t.Fatal(err)
 			}
 			cfg := l.config("joiner")
 			cfg.Join.MinMembers = 9
 			joiner := l.build(cfg)
-			tallied(t, joiner)
+			serveCounters(t, joiner)
 			go func() { _ = joiner.Run(t.Context()) }()
 			time.Sleep(time.Second)
 			l.Crash("b")
 			if time.Sleep(time.Millisecond); restart { // the reset of the connection has arrived
-				l.tallying("b")
+				l.startCounterNode("b")
 			}
-			if got, err := countUp.Call(t.Context(), a, nil, rpc.Key(key), rpc.Timeout(patience)); err != nil || *got != 1 {
+			if got, err := increment.Call(t.Context(), a, nil, rpc.Key(key), rpc.Timeout(waitTimeout)); err != nil || *got != 1 {
 				t.Errorf("restart %v: %v, %v", restart, got, err)
 			}
 			joiner.Close()
@@ -136,10 +136,10 @@ func TestPartitionsOpenAfterACrash(t *testing.T) {
 
 func TestInlineCallsAreResentWhileStateMoves(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l, broken := newLab(t), new(atomic.Bool)
-		a, _ := l.tallying("a", faulty("Export", broken, func() error { return errors.New("no") }))
+		l, broken := newHarness(t), new(atomic.Bool)
+		a, _ := l.startCounterNode("a", faulty("Export", broken, func() error { return errors.New("no") }))
 		broken.Store(true)
-		b, _ := l.tallying("b")
+		b, _ := l.startCounterNode("b")
 		quick := rpc.NewMethod[string, string]("tally.Quick", rpc.Inline())
 		quick.Handle(b, func(context.Context, *string) (*string, error) { return new("b"), nil })
 		began := time.Now()
@@ -152,7 +152,7 @@ func TestInlineCallsAreResentWhileStateMoves(t *testing.T) {
 
 func TestInterceptorsExitTheGoroutineOfHandoffCalls(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		var pushes, confirms atomic.Int64
 		l.edit = func(cfg *Config) {
 			cfg.Interceptors.Client = []rpc.ClientInterceptor{func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
@@ -162,9 +162,9 @@ func TestInterceptorsExitTheGoroutineOfHandoffCalls(t *testing.T) {
 				return next(ctx, call)
 			}}
 		}
-		a, _ := l.tallying("a")
+		a, _ := l.startCounterNode("a")
 		wantCounts(t, a, 1)
-		b, _ := l.tallying("b")
+		b, _ := l.startCounterNode("b")
 		if wantCounts(t, b, 2); pushes.Load() <= 8 || confirms.Load() == 0 {
 			t.Errorf("%d pushes, %d confirmations", pushes.Load(), confirms.Load())
 		}
@@ -173,8 +173,8 @@ func TestInterceptorsExitTheGoroutineOfHandoffCalls(t *testing.T) {
 
 func TestMalformedHandoffMessages(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
-		a, _ := l.tallying("a")
+		l := newHarness(t)
+		a, _ := l.startCounterNode("a")
 		b := l.start("b")
 		wantCounts(t, a, 1)
 		good := handoff.Header{Service: "tally", From: handoff.Process{Name: "b", Boot: b.boot}, To: handoff.Process{Name: "a", Boot: a.boot}}

@@ -13,17 +13,17 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-var countUp = rpc.NewMethod[string, int]("tally.Add")
+var increment = rpc.NewMethod[string, int]("tally.Add")
 
-// tallies counts the calls of each key, in the memory of one node. A merge adds up the counts, so
+// counterStore counts the calls of each key, in the memory of one node. A merge adds up the counts, so
 // a copy that is imported twice shows.
-type tallies struct {
+type counterStore struct {
 	mu      sync.Mutex
 	of      map[uint32]map[string]int
 	carried int // calls that another node passed on
 }
 
-func (s *tallies) handover(t testing.TB) Handover {
+func (s *counterStore) handover(t testing.TB) Handover {
 	return Handover{
 		Export: func(p uint32, w io.Writer) error {
 			s.mu.Lock()
@@ -59,9 +59,9 @@ func (s *tallies) handover(t testing.TB) Handover {
 	}
 }
 
-// tallied makes a node serve the counts of its keys, and hand them over.
-func tallied(t testing.TB, n *Node, edit ...func(*Handover)) *tallies {
-	s := &tallies{of: map[uint32]map[string]int{}}
+// serveCounters makes a node serve the counts of its keys, and hand them over.
+func serveCounters(t testing.TB, n *Node, edit ...func(*Handover)) *counterStore {
+	s := &counterStore{of: map[uint32]map[string]int{}}
 	h := s.handover(t)
 	for _, e := range edit {
 		e(&h)
@@ -69,7 +69,7 @@ func tallied(t testing.TB, n *Node, edit ...func(*Handover)) *tallies {
 	if err := n.HandOver("tally", h); err != nil {
 		t.Fatal(err)
 	}
-	countUp.Handle(n, func(ctx context.Context, _ *string) (*int, error) {
+	increment.Handle(n, func(ctx context.Context, _ *string) (*int, error) {
 		about, _ := rpc.InfoFrom(ctx)
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -86,11 +86,11 @@ func tallied(t testing.TB, n *Node, edit ...func(*Handover)) *tallies {
 	return s
 }
 
-// tallying starts a node that counts.
-func (l *harness) tallying(name string, edit ...func(*Handover)) (*Node, *tallies) {
+// startCounterNode starts a node that counts.
+func (l *harness) startCounterNode(name string, edit ...func(*Handover)) (*Node, *counterStore) {
 	l.t.Helper()
 	n := l.build(l.config(name))
-	s := tallied(l.t, n, edit...)
+	s := serveCounters(l.t, n, edit...)
 	if err := l.Launch(n); err != nil {
 		l.t.Fatal(err)
 	}
@@ -98,14 +98,14 @@ func (l *harness) tallying(name string, edit ...func(*Handover)) (*Node, *tallie
 	return n, s
 }
 
-// tallyKeys is how many keys wantCounts calls.
-const tallyKeys = 500
+// counterKeys is how many keys wantCounts calls.
+const counterKeys = 500
 
 // wantCounts counts each key once, and fails unless all then stand at want.
 func wantCounts(t *testing.T, n *Node, want int) {
 	t.Helper()
-	for i := range tallyKeys {
-		if got, err := countUp.Call(t.Context(), n, nil, rpc.Key(fmt.Sprint(i)), rpc.Timeout(patience)); err != nil {
+	for i := range counterKeys {
+		if got, err := increment.Call(t.Context(), n, nil, rpc.Key(fmt.Sprint(i)), rpc.Timeout(waitTimeout)); err != nil {
 			t.Fatalf("key %d: %v", i, err)
 		} else if *got != want {
 			t.Fatalf("key %d stands at %d; want %d", i, *got, want)

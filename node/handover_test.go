@@ -30,9 +30,9 @@ func padded(size int) func(*Handover) {
 	}
 }
 
-func TestStateMovesWhileCallsGoOn(t *testing.T) {
+func TestStateMovesUnderLoad(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.slowLinks(2 * time.Millisecond)
 		relay := rpc.NewMethod[string, int]("tally.Relay") // calls another key, which may move too
 		setup := l.Setup
@@ -40,10 +40,10 @@ func TestStateMovesWhileCallsGoOn(t *testing.T) {
 			setup(n)
 			relay.Handle(n, func(ctx context.Context, to *string) (*int, error) {
 				time.Sleep(time.Millisecond)
-				return countUp.Call(ctx, n, nil, rpc.Key(*to))
+				return increment.Call(ctx, n, nil, rpc.Key(*to))
 			})
 		}
-		first, _ := l.tallying("a")
+		first, _ := l.startCounterNode("a")
 		stop, callers := make(chan struct{}), sync.WaitGroup{}
 		defer callers.Wait()
 		defer close(stop)
@@ -65,7 +65,7 @@ func TestStateMovesWhileCallsGoOn(t *testing.T) {
 			})
 		}
 		for _, name := range []string{"b", "c", "d", "e"} {
-			l.tallying(name)
+			l.startCounterNode(name)
 			time.Sleep(200 * time.Millisecond)
 			if name == "b" || name == "d" {
 				continue
@@ -82,9 +82,9 @@ func TestStateMovesWhileCallsGoOn(t *testing.T) {
 
 func TestStateFollowsSetServing(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
-		a, _ := l.tallying("a")
-		b, atB := l.tallying("b")
+		l := newHarness(t)
+		a, _ := l.startCounterNode("a")
+		b, atB := l.startCounterNode("b")
 		wantCounts(t, a, 1)
 		for i, serves := range []bool{false, true} {
 			if err := b.SetServing(serves); err != nil {
@@ -105,18 +105,18 @@ func TestStateFollowsSetServing(t *testing.T) {
 func TestAwaitedStateComesFirst(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		const size, rate = 300_000, 1 << 20
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) { cfg.Table.Partitions = 64 }
-		a, _ := l.tallying("a", padded(size), func(h *Handover) { h.Rate = rate })
+		a, _ := l.startCounterNode("a", padded(size), func(h *Handover) { h.Rate = rate })
 		wantCounts(t, a, 1)
-		b, _ := l.tallying("b")
+		b, _ := l.startCounterNode("b")
 		began, gained := time.Now(), b.TableOf("tally").Owned("b")
 		all := time.Duration(len(gained)) * size * time.Second / rate
 		key := "x"
 		for i := 0; b.Table().Partition(key) != gained[len(gained)-1]; i++ {
 			key = fmt.Sprint("x", i)
 		}
-		if _, err := countUp.Call(t.Context(), b, nil, rpc.Key(key), rpc.Timeout(patience)); err != nil || time.Since(began) > all/2 {
+		if _, err := increment.Call(t.Context(), b, nil, rpc.Key(key), rpc.Timeout(waitTimeout)); err != nil || time.Since(began) > all/2 {
 			t.Errorf("the last partition came after %v of %v: %v", time.Since(began), all, err)
 		}
 		awaitWaiting(t, a, "partitions wait for b to acknowledge them")
@@ -130,23 +130,23 @@ func TestAwaitedStateComesFirst(t *testing.T) {
 // The connection breaks after imports and before their acks. The resends are not imported again.
 func TestLostAcksDuplicateNothing(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l, wires := newLab(t), newWires()
+		l, faultNetwork := newHarness(t), newFaultNetwork()
 		l.edit = func(cfg *Config) {
 			if cfg.Name == "a" {
-				wires.attach(cfg)
+				faultNetwork.attach(cfg)
 			}
 		}
 		var exports, imports atomic.Int64
-		a, _ := l.tallying("a", padded(10_000), func(h *Handover) {
+		a, _ := l.startCounterNode("a", padded(10_000), func(h *Handover) {
 			export := h.Export
 			h.Export = func(p uint32, w io.Writer) error { exports.Add(1); return export(p, w) }
 		})
 		wantCounts(t, a, 1)
-		b, _ := l.tallying("b", func(h *Handover) {
+		b, _ := l.startCounterNode("b", func(h *Handover) {
 			take := h.Import
 			h.Import = func(a *Arrival) error {
 				if imports.Add(1)%20 == 0 {
-					wires.cut()
+					faultNetwork.cut()
 				}
 				return take(a)
 			}
@@ -159,11 +159,11 @@ func TestLostAcksDuplicateNothing(t *testing.T) {
 	})
 }
 
-func TestStreamsEndWhenTheirKeyMoves(t *testing.T) {
+func TestStreamsCloseWhenTheirKeyMoves(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		watch := rpc.NewStream[string, string]("tally.Watch")
-		a, _ := l.tallying("a")
+		a, _ := l.startCounterNode("a")
 		watch.Handle(a, func(ctx context.Context, s *rpc.ServerStream[string, string]) error {
 			for {
 				if _, err := s.Recv(); err != nil {
@@ -186,7 +186,7 @@ func TestStreamsEndWhenTheirKeyMoves(t *testing.T) {
 			defer s.Close()
 			streams[s] = fmt.Sprint(i)
 		}
-		b, _ := l.tallying("b")
+		b, _ := l.startCounterNode("b")
 		time.Sleep(time.Second)
 		for s, key := range streams {
 			_ = s.Send(new(string)) // Recv has the reason of a failure
@@ -199,19 +199,19 @@ func TestStreamsEndWhenTheirKeyMoves(t *testing.T) {
 	})
 }
 
-func TestRawImportIsToldThatItMerges(t *testing.T) {
+func TestRawImportReportsMerge(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
-		a, _ := l.tallying("a")
-		l.tallying("b")
-		c, _ := l.tallying("c")
+		l := newHarness(t)
+		a, _ := l.startCounterNode("a")
+		l.startCounterNode("b")
+		c, _ := l.startCounterNode("c")
 		l.Agree()
 		wantCounts(t, a, 1)
 		l.Cut("c", "")
 		time.Sleep(20 * time.Second)
 		var conflicts int
-		for i := range tallyKeys {
-			if got, err := countUp.Call(t.Context(), a, nil, rpc.Key(fmt.Sprint(i))); err != nil {
+		for i := range counterKeys {
+			if got, err := increment.Call(t.Context(), a, nil, rpc.Key(fmt.Sprint(i))); err != nil {
 				t.Fatal(err)
 			} else if *got == 1 {
 				conflicts++
@@ -237,17 +237,17 @@ func TestRawImportIsToldThatItMerges(t *testing.T) {
 }
 
 // A node that may have been declared dead does not serve until the others have confirmed its copy.
-func TestResumedNodeAsksBeforeItServes(t *testing.T) {
+func TestResumedNodeConfirmsOwnershipBeforeServing(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
-		a, _ := l.tallying("a")
-		l.tallying("b")
+		l := newHarness(t)
+		a, _ := l.startCounterNode("a")
+		l.startCounterNode("b")
 		l.Agree()
 		wantCounts(t, a, 1)
 		l.Freeze("b")
 		a.router.SetPaused(true)
 		a.router.SetPaused(false)
-		_, err := countUp.Call(t.Context(), a, nil, rpc.Key(keysOf(a, "a", 1)[0]), rpc.Timeout(100*time.Millisecond))
+		_, err := increment.Call(t.Context(), a, nil, rpc.Key(keysOf(a, "a", 1)[0]), rpc.Timeout(100*time.Millisecond))
 		if !rpc.NotExecuted(err) {
 			t.Errorf("a call returned %v; want that it is not executed", err)
 		}
@@ -259,7 +259,7 @@ func TestResumedNodeAsksBeforeItServes(t *testing.T) {
 
 func TestInvalidHandovers(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		n, _ := newLab(t).tallying("a")
+		n, _ := newHarness(t).startCounterNode("a")
 		good := Handover{Export: func(uint32, io.Writer) error { return nil }, Import: func(*Arrival) error { return nil }}
 		for want, err := range map[string]error{
 			"has a Handover already":  n.HandOver("tally", good),

@@ -19,15 +19,15 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-func TestMain(m *testing.M) { os.Exit(testkit.Run(m, patience)) }
+func TestMain(m *testing.M) { os.Exit(testkit.Run(m, waitTimeout)) }
 
-// patience is how long a test waits for what must happen in the end.
-const patience = 20 * time.Second
+// waitTimeout is how long a test waits for what must happen in the end.
+const waitTimeout = 20 * time.Second
 
 type (
 	job struct {
 		Key  string
-		Do   string // the action of the lab that the handler takes; empty: none
+		Do   string // the action of the harness that the handler takes; empty: none
 		Data []byte
 	}
 	report struct {
@@ -36,7 +36,7 @@ type (
 		Partition uint32
 		Data      []byte
 	}
-	// workFunc is what a handler of the lab does in addition.
+	// workFunc is what a handler of the harness does in addition.
 	workFunc func(ctx context.Context, n *Node, req *job) (*report, error)
 )
 
@@ -62,7 +62,7 @@ type harness struct {
 	runs  map[string][]string // by key: the nodes that executed it
 }
 
-func newLab(t testing.TB) *harness {
+func newHarness(t testing.TB) *harness {
 	l := &harness{t: t, do: make(map[string]workFunc), runs: make(map[string][]string)}
 	l.Cluster = testcluster.New(t, New, l.defaults)
 	l.name = l.Name()
@@ -80,7 +80,7 @@ func (l *harness) defaults(h testcluster.Host) Config {
 		Profile: membership.Local, Table: router.Params{Partitions: 1 << 8},
 	}
 	if !l.silence {
-		cfg.Limits.ProbeTimeout = patience
+		cfg.Limits.ProbeTimeout = waitTimeout
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -182,8 +182,8 @@ func eventually(t testing.TB, what string, cond func() error) {
 		if err == nil {
 			return
 		}
-		if time.Since(began) > patience {
-			t.Fatalf("%s: not after %v: %v", what, patience, err)
+		if time.Since(began) > waitTimeout {
+			t.Fatalf("%s: not after %v: %v", what, waitTimeout, err)
 		}
 	}
 }
@@ -191,7 +191,7 @@ func eventually(t testing.TB, what string, cond func() error) {
 // await waits until a channel is closed or has a value.
 func await[T any](t testing.TB, what string, ch <-chan T) T {
 	t.Helper()
-	return testkit.Await(t, patience, what, ch)
+	return testkit.Await(t, waitTimeout, what, ch)
 }
 
 // wantCode fails unless err is an *rpc.Error with that code.

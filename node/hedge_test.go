@@ -13,28 +13,28 @@ import (
 
 var hedgedWork = rpc.NewMethod[job, report]("lab.Hedged", rpc.Idempotent(), rpc.Hedge(20*time.Millisecond))
 
-// hedgeLab has nodes that serve hedgedWork, too.
-func hedgeLab(t *testing.T, names ...string) (*harness, map[string]*Node) {
+// startHedgeCluster has nodes that serve hedgedWork, too.
+func startHedgeCluster(t *testing.T, names ...string) (*harness, map[string]*Node) {
 	t.Helper()
-	l := newLab(t)
-	nodes, _ := l.hedging(names...)
+	l := newHarness(t)
+	nodes, _ := l.startHedging(names...)
 	return l, nodes
 }
 
-// frozenLab is hedgeLab for a test that freezes b.
-func frozenLab(t *testing.T, names ...string) (map[string]*Node, *freezer) {
+// startFreezableCluster is startHedgeCluster for a test that freezes b.
+func startFreezableCluster(t *testing.T, names ...string) (map[string]*Node, *freezer) {
 	t.Helper()
-	l := newLab(t)
+	l := newHarness(t)
 	l.silence = true
-	return l.hedging(names...)
+	return l.startHedging(names...)
 }
 
-// hedging starts a cluster that serves hedgedWork and whose node b can be frozen.
-func (l *harness) hedging(names ...string) (map[string]*Node, *freezer) {
+// startHedging starts a cluster that serves hedgedWork and whose node b can be frozen.
+func (l *harness) startHedging(names ...string) (map[string]*Node, *freezer) {
 	t := l.t
 	t.Helper()
 	f := &freezer{}
-	t.Cleanup(f.goOn)
+	t.Cleanup(f.resume)
 	edit := l.edit
 	l.edit = func(cfg *Config) {
 		if edit != nil {
@@ -56,19 +56,19 @@ func (l *harness) hedging(names ...string) (map[string]*Node, *freezer) {
 	return nodes, f
 }
 
-// inFreezer runs a test in virtual time, where only a frozen node misses a probe.
-func inFreezer(t *testing.T, test func(t *testing.T, l *harness, a *Node, f *freezer)) {
+// runFreezable runs a test in virtual time, where only a frozen node misses a probe.
+func runFreezable(t *testing.T, test func(t *testing.T, l *harness, a *Node, f *freezer)) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.silence = true
-		nodes, f := l.hedging("a", "b", "c", "d")
+		nodes, f := l.startHedging("a", "b", "c", "d")
 		test(t, l, nodes["a"], f)
 	})
 }
 
 // A hedge gets past a frozen owner sooner than the three probe timeouts that a repeat takes.
-func TestHedgePastAFrozenOwner(t *testing.T) {
-	inFreezer(t, func(t *testing.T, _ *harness, a *Node, f *freezer) {
+func TestHedgeBypassesFrozenOwner(t *testing.T) {
+	runFreezable(t, func(t *testing.T, _ *harness, a *Node, f *freezer) {
 		keys := append(keysOwned(a, 5, "b", "c"), keysOwned(a, 5, "b", "a")...)
 		if _, err := work.Call(t.Context(), a, &job{Key: "before"}, rpc.Key(keys[0])); err != nil {
 			t.Fatal(err)
@@ -87,7 +87,7 @@ func TestHedgePastAFrozenOwner(t *testing.T) {
 		if got := a.Stats(); got["hedges"] == 0 || got["failovers"] == 0 {
 			t.Errorf("%d hedges, %d failovers", got["hedges"], got["failovers"])
 		}
-		f.goOn()
+		f.resume()
 		eventually(t, "the owner serves again", func() error {
 			got, err := hedgedWork.Call(t.Context(), a, &job{Key: "after", Do: "tell"}, rpc.Key(keys[0]))
 			if err != nil || got.Node != "b" {
@@ -103,7 +103,7 @@ func TestHedgePastAFrozenOwner(t *testing.T) {
 func TestHedgedCallIsRepeated(t *testing.T) {
 	for name, after := range map[string]time.Duration{"over": time.Millisecond, "not due": time.Minute} {
 		t.Run(name, func(t *testing.T) {
-			inFreezer(t, func(t *testing.T, l *harness, a *Node, f *freezer) {
+			runFreezable(t, func(t *testing.T, l *harness, a *Node, f *freezer) {
 				l.do["freeze b"] = func(ctx context.Context, n *Node, _ *job) (*report, error) {
 					if n.Name() == "b" {
 						<-time.After(30 * time.Millisecond)
@@ -124,8 +124,8 @@ func TestHedgedCallIsRepeated(t *testing.T) {
 
 // The next owner gets the hedge and the repeat, and has room for one. Its refusal of the repeat
 // does not end the hedge.
-func TestRefusedRepeatLeavesTheHedge(t *testing.T) {
-	inFreezer(t, func(t *testing.T, l *harness, a *Node, f *freezer) {
+func TestRejectedRepeatDoesNotCancelHedge(t *testing.T) {
+	runFreezable(t, func(t *testing.T, l *harness, a *Node, f *freezer) {
 		var taken atomic.Bool
 		l.do["one slot"] = func(_ context.Context, n *Node, _ *job) (*report, error) {
 			if taken.Swap(true) {
@@ -150,7 +150,7 @@ func TestRefusedRepeatLeavesTheHedge(t *testing.T) {
 // ended.
 func TestHedgeOfAny(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l, nodes := hedgeLab(t, "a", "b", "c")
+		l, nodes := startHedgeCluster(t, "a", "b", "c")
 		a := nodes["a"]
 		ended := make(chan struct{}, 100)
 		l.do["slow on b"] = func(ctx context.Context, n *Node, req *job) (*report, error) {
@@ -187,9 +187,9 @@ func TestHedgeOfAny(t *testing.T) {
 }
 
 // A quick answer costs no second attempt.
-func TestHedgeNotNeeded(t *testing.T) {
+func TestFastReplyIsNotHedged(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		_, nodes := hedgeLab(t, "a", "b", "c")
+		_, nodes := startHedgeCluster(t, "a", "b", "c")
 		quick := rpc.NewMethod[job, report]("lab.Hedged", rpc.Idempotent(), rpc.Hedge(time.Minute))
 		for i := range 50 {
 			key := fmt.Sprint("key-", i)
@@ -207,7 +207,7 @@ func TestHedgeNotNeeded(t *testing.T) {
 // answers.
 func TestHedgeOfASlowOwner(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l, nodes := hedgeLab(t, "a", "b", "c", "d")
+		l, nodes := startHedgeCluster(t, "a", "b", "c", "d")
 		a := nodes["a"]
 		spread := rpc.NewMethod[job, report]("lab.Spread", rpc.Idempotent(),
 			rpc.WithPolicy(rpc.CallPolicy{Spill: 1.25, Hedge: 20 * time.Millisecond}))
@@ -226,7 +226,7 @@ func TestHedgeOfASlowOwner(t *testing.T) {
 			return &report{Node: n.Name(), Data: fmt.Append(nil, info.Spilled)}, nil
 		}
 		key := keysOwned(a, 1, "b", "c")[0]
-		got, err := spread.Call(t.Context(), a, &job{Key: "spread", Do: "slow on b"}, rpc.Key(key), rpc.Timeout(patience))
+		got, err := spread.Call(t.Context(), a, &job{Key: "spread", Do: "slow on b"}, rpc.Key(key), rpc.Timeout(waitTimeout))
 		if won := a.Stats()["hedges_won"]; err != nil || got.Node != "c" || string(got.Data) != "true" || won != 1 {
 			t.Errorf("a method that may spill: %+v, %v, %d hedges won", got, err, won)
 		}
@@ -234,7 +234,7 @@ func TestHedgeOfASlowOwner(t *testing.T) {
 		time.Sleep(time.Second) // the probe's answer expires
 		answered := make(chan *report, 1)
 		go func() {
-			got, err := hedgedWork.Call(t.Context(), a, &job{Key: "slow", Do: "slow on b"}, rpc.Key(key), rpc.Timeout(patience))
+			got, err := hedgedWork.Call(t.Context(), a, &job{Key: "slow", Do: "slow on b"}, rpc.Key(key), rpc.Timeout(waitTimeout))
 			if err != nil {
 				t.Error(err)
 			}

@@ -17,8 +17,8 @@ import (
 )
 
 // However a call arrives, its handler learns the caller's identity and the key.
-func TestCaller(t *testing.T) {
-	bothWays(t, func(t *testing.T, l *whoLab) {
+func TestHandlerSeesCallerIdentity(t *testing.T) {
+	withAndWithoutTLS(t, func(t *testing.T, l *callerHarness) {
 		secure := l.pki != nil
 		a, cli := rpc.Identity{Name: "a", Member: true, Verified: secure, Role: rpc.RoleAdmin}, rpc.Identity{Role: rpc.RoleAdmin}
 		if secure {
@@ -29,7 +29,7 @@ func TestCaller(t *testing.T) {
 		keys := map[string]string{"a": keysOwned(l.a, 1, "a")[0], "b": keysOwned(l.a, 1, "b", "c")[0], "c": keysOwned(l.a, 1, "c", "b")[0]}
 		remote, here := keys["b"], keys["a"]
 		c := l.client(t, l.a, "")
-		f := l.foreign(t, l.a)
+		f := l.msgpackRPC(t, l.a)
 		type m = map[string]any
 		ask := func(id string, options m) error {
 			if code, _ := f.ask("who.Calls", m{"ID": id}, options); code != "OK" {
@@ -56,7 +56,7 @@ func TestCaller(t *testing.T) {
 		}
 		slow := func(from rpc.Caller, m rpc.Method[whoRequest, whoReply], opts ...rpc.CallOption) func(id string) error {
 			return func(id string) error {
-				return errOf(m.Call(t.Context(), from, &whoRequest{ID: id, Slow: true}, append(opts, rpc.Timeout(patience))...))
+				return errOf(m.Call(t.Context(), from, &whoRequest{ID: id, Slow: true}, append(opts, rpc.Timeout(waitTimeout))...))
 			}
 		}
 		viaForward := func(from rpc.Caller, at string, req forward.Request) func(id string) error {
@@ -103,7 +103,7 @@ func TestCaller(t *testing.T) {
 			{"stream", func(id string) error { return stream(l.a, id, rpc.Key(remote)) }, 1, a, "a", remote},
 			{"local stream", func(id string) error { return stream(l.a, id, rpc.Key(here)) }, 1, a, "a", here},
 			{"hedge", slow(l.a, whoHedged), 2, a, "a", ""},
-			{"spill", slow(l.a, whoSpills, rpc.Key(remote)), 2, a, "a", remote},
+			{"spill", slow(l.a, whoSpilled, rpc.Key(remote)), 2, a, "a", remote},
 			{"on behalf", call(l.a, who, rpc.Key(remote), rpc.OnBehalf(cli)), 1, cli, "a", remote},
 			{"on behalf, local", call(l.a, who, rpc.Key(here), rpc.OnBehalf(cli)), 1, cli, "a", here},
 			{"on behalf, of a gateway", call(l.a, who, rpc.Key(remote), rpc.OnBehalf(guest)), 1, believed, "a", remote},
@@ -144,9 +144,9 @@ func TestCaller(t *testing.T) {
 				t.Errorf("%s: %v", p.what, err)
 				continue
 			}
-			all := l.sightings(t, id, p.times)
+			all := l.awaitRecords(t, id, p.times)
 			for _, got := range all {
-				want := sighting{Node: got.Node, Peer: p.peer, Key: p.key, Keyed: p.key != "", Caller: p.caller}
+				want := callRecord{Node: got.Node, Peer: p.peer, Key: p.key, Keyed: p.key != "", Caller: p.caller}
 				if p.what == "client, gather" && got.Node == "a" {
 					want.Peer = "a"
 				}
@@ -173,15 +173,15 @@ func long(n *Node, owner string) string {
 
 // If an owner gets a call through another node, or a node serves it in a takeover, the handler is
 // told of the first caller.
-func TestCallerThroughOthers(t *testing.T) {
-	bothWays(t, func(t *testing.T, l *whoLab) {
+func TestForwardedCallKeepsCallerIdentity(t *testing.T) {
+	withAndWithoutTLS(t, func(t *testing.T, l *callerHarness) {
 		secure := l.pki != nil
 		a, cli := rpc.Identity{Name: "a", Member: true, Verified: secure, Role: rpc.RoleAdmin}, rpc.Identity{Role: rpc.RoleAdmin}
 		if secure {
 			cli = rpc.Identity{Name: "cli", Verified: true, Role: rpc.RoleCall}
 		}
 		c := l.client(t, l.a, "")
-		l.wires.lose(l.b)
+		l.faultNetwork.lose(l.b)
 		for _, owners := range [][]string{{"b", "c"}, {"b", "a"}} {
 			key := keysOwned(l.a, 1, owners...)[0]
 			for id, one := range map[string]struct {
@@ -191,8 +191,8 @@ func TestCallerThroughOthers(t *testing.T) {
 				if err := errOf(who.Call(t.Context(), one.from, &whoRequest{ID: id}, rpc.Key(key))); err != nil {
 					t.Fatalf("%s: %v", id, err)
 				}
-				want := sighting{"b", "c", key, true, one.want}
-				if got := l.sightings(t, id, 1); len(got) != 1 || got[0] != want {
+				want := callRecord{"b", "c", key, true, one.want}
+				if got := l.awaitRecords(t, id, 1); len(got) != 1 || got[0] != want {
 					t.Errorf("relayed %s of %v: %+v, want %+v", id, owners, got, want)
 				}
 			}
@@ -202,18 +202,18 @@ func TestCallerThroughOthers(t *testing.T) {
 		if err := errOf(who.Call(t.Context(), c, &whoRequest{ID: "taken over"}, rpc.Key(key))); err != nil {
 			t.Fatal(err)
 		}
-		want := sighting{l.sightings(t, "taken over", 1)[0].Node, "a", key, true, cli}
-		if got := l.sightings(t, "taken over", 1); got[0] != want {
+		want := callRecord{l.awaitRecords(t, "taken over", 1)[0].Node, "a", key, true, cli}
+		if got := l.awaitRecords(t, "taken over", 1); got[0] != want {
 			t.Errorf("taken over: %+v, want %+v", got, want)
 		}
 	})
 }
 
 // The current view decides who is a member, even on open connections.
-func TestMemberByTheView(t *testing.T) {
+func TestCallerMembershipFollowsView(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newWhoLab(t, false)
-		conn := l.stranger(t, "x", 7, l.a)
+		l := newCallerHarness(t, false)
+		conn := l.rawPeer(t, "x", 7, l.a)
 		for i, c := range []struct {
 			boot           uint64
 			verified, want bool
@@ -237,7 +237,7 @@ func TestMemberByTheView(t *testing.T) {
 			}
 			reply.Release()
 			want := rpc.Identity{Name: "x", Member: c.want, Role: rpc.RoleAdmin}
-			if got := l.sightings(t, id, 1)[0].Caller; got != want {
+			if got := l.awaitRecords(t, id, 1)[0].Caller; got != want {
 				t.Errorf("%d: %+v, want %+v", i, got, want)
 			}
 			l.a.router.InjectPeer("x", 0, false)
@@ -247,13 +247,13 @@ func TestMemberByTheView(t *testing.T) {
 
 // A node may call before gossip has announced it. If somebody decides by the caller, its calls wait
 // until it is known, and are not turned away.
-func TestCallerThatHasJustJoined(t *testing.T) {
-	bothWays(t, func(t *testing.T, l *whoLab) {
-		conn := l.stranger(t, "x", 7, l.b)
+func TestCallsFromNewMemberWaitForGossip(t *testing.T) {
+	withAndWithoutTLS(t, func(t *testing.T, l *callerHarness) {
+		conn := l.rawPeer(t, "x", 7, l.b)
 		stated := wire.Meta{Partition: wire.NoPartition, Caller: wire.CallerForwarded, CallerName: []byte("guest")}
 		answered := make(chan rpc.Code, 2)
 		for id, m := range map[string]wire.Meta{"itself": {Partition: wire.NoPartition}, "for another": stated} {
-			req := mesh.Request{Method: who.Name(), Body: mustMarshal(t, whoRequest{ID: id}), Meta: m, Deadline: time.Now().Add(patience)}
+			req := mesh.Request{Method: who.Name(), Body: mustMarshal(t, whoRequest{ID: id}), Meta: m, Deadline: time.Now().Add(waitTimeout)}
 			go func() {
 				reply, err := conn.Call(t.Context(), &req)
 				if err != nil {
@@ -286,7 +286,7 @@ func TestCallerThatHasJustJoined(t *testing.T) {
 		for id, want := range map[string]rpc.Identity{
 			"itself": {Name: "x", Member: true, Verified: l.pki != nil, Role: rpc.RoleAdmin}, "for another": {Name: "guest", Role: rpc.RoleCall},
 		} {
-			if got := l.sightings(t, id, 1)[0].Caller; got != want {
+			if got := l.awaitRecords(t, id, 1)[0].Caller; got != want {
 				t.Errorf("%s: %+v, want %+v", id, got, want)
 			}
 		}

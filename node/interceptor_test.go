@@ -17,7 +17,7 @@ import (
 // after it is admitted, even if both are the same node.
 func TestInterceptors(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		var mu sync.Mutex
 		var steps []string
 		note := func(step string) {
@@ -43,7 +43,7 @@ func TestInterceptors(t *testing.T) {
 				})
 			}
 		}
-		both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
+		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			mu.Lock()
 			steps = nil
 			mu.Unlock()
@@ -62,9 +62,9 @@ func TestInterceptors(t *testing.T) {
 }
 
 // A server interceptor may return something that is no reply. That is an error of this call only.
-func TestInterceptorsGiveAnything(t *testing.T) {
+func TestServerInterceptorReturnsWrongType(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) {
 			cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
 				switch info.Metadata["give"] {
@@ -79,7 +79,7 @@ func TestInterceptorsGiveAnything(t *testing.T) {
 			})
 		}
 		raw := rpc.NewMethod[[]byte, []byte]("lab.Raw")
-		both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
+		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			for _, n := range l.nodes {
 				_ = n.Register(&rpc.Handler{Spec: raw.Spec(), Serve: func(context.Context, any) (any, error) { return new([]byte), nil }})
 			}
@@ -96,9 +96,9 @@ func TestInterceptorsGiveAnything(t *testing.T) {
 }
 
 // A handler runs within its call, on whatever goroutine an interceptor starts it.
-func TestInterceptorsLeaveHandlersBehind(t *testing.T) {
+func TestInterceptorRunsHandlerOnOtherGoroutine(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		began, late := make(chan struct{}), make(chan func() error, 1)
 		var running atomic.Int32
 		l.do["linger"] = func(ctx context.Context, n *Node, _ *job) (*report, error) {
@@ -126,7 +126,7 @@ func TestInterceptorsLeaveHandlersBehind(t *testing.T) {
 				return nil, rpc.Errorf(rpc.NotFound, "too slow")
 			})
 		}
-		both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
+		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			wantCode(t, errOf(work.Call(t.Context(), from, &job{Do: "linger"}, to)), rpc.NotFound)
 			if running.Load() != 0 {
 				t.Error("the handler has outlived its call")
@@ -137,9 +137,9 @@ func TestInterceptorsLeaveHandlersBehind(t *testing.T) {
 }
 
 // A client interceptor may report success without a result, or drop a stream that it has opened.
-func TestClientInterceptorsGiveNothing(t *testing.T) {
+func TestClientInterceptorReturnsNoResult(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) {
 			cfg.Interceptors.Client = append(cfg.Interceptors.Client, func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
 				if call.Metadata["give"] == "nothing" {
@@ -182,7 +182,7 @@ func TestClientInterceptorsGiveNothing(t *testing.T) {
 // call, with its key and its caller.
 func TestLateNextOfInlineCall(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		quick, kept := rpc.NewMethod[int, int]("lab.Quick", rpc.Inline()), make(chan func() error, 1)
 		l.edit = func(cfg *Config) {
 			cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {

@@ -13,7 +13,7 @@ import (
 // Whatever way a call takes, rpc.Into puts the reply into the caller's memory.
 func TestIntoHoldsTheReply(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		nodes := newLab(t).cluster("a", "b")
+		nodes := newHarness(t).cluster("a", "b")
 		a := nodes[0]
 		client := dial(t, a, client.Config{})
 		for name, option := range map[string]rpc.MethodOption{

@@ -14,7 +14,7 @@ import (
 // In a large cluster Start waits for the seed only. The other members can still call back.
 func TestStartInLargeCluster(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		c := newLANLab(t)
+		c := newLANHarness(t)
 		callBack(c)
 		for i := range 65 {
 			c.start(fmt.Sprint("n", i))

@@ -17,10 +17,10 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// newLANLab is a simulated cluster with the LAN profile and a latency of 1 ms. The first node that
+// newLANHarness is a simulated cluster with the LAN profile and a latency of 1 ms. The first node that
 // starts is the seed of all others.
-func newLANLab(t *testing.T) *harness {
-	l := newLab(t)
+func newLANHarness(t *testing.T) *harness {
+	l := newHarness(t)
 	l.silence = true
 	l.slowLinks(time.Millisecond)
 	l.edit = func(cfg *Config) {
@@ -80,16 +80,16 @@ func TestMembersRouteToNodeWhenStartReturns(t *testing.T) {
 	}
 	for _, secure := range []bool{false, true} {
 		t.Run(fmt.Sprintf("simulated/tls=%v", secure), func(t *testing.T) {
-			testcluster.Run(t, func(t *testing.T) { run(t, newLANLab(t), secure) })
+			testcluster.Run(t, func(t *testing.T) { run(t, newLANHarness(t), secure) })
 		})
-		t.Run(fmt.Sprintf("loopback/tls=%v", secure), func(t *testing.T) { run(t, newLab(t), secure) })
+		t.Run(fmt.Sprintf("loopback/tls=%v", secure), func(t *testing.T) { run(t, newHarness(t), secure) })
 	}
 }
 
 // Run does not wait for the other members, so a call can overtake the news of the join.
 func TestCallBackToNodeThatIsNotListedYet(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		c := newLANLab(t)
+		c := newLANHarness(t)
 		callBack(c)
 		other := c.cluster("a", "c")[1]
 		n := c.build(c.config("b"))
@@ -106,7 +106,7 @@ func TestCallBackToNodeThatIsNotListedYet(t *testing.T) {
 
 func TestUnknownNameFailsAtOnce(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		c := newLANLab(t)
+		c := newLANHarness(t)
 		c.do["call nobody"] = func(ctx context.Context, n *Node, _ *job) (*report, error) {
 			return safe.Call(ctx, n, &job{}, rpc.Peer("nobody"))
 		}
@@ -142,7 +142,7 @@ func TestFaultyMembersDoNotBlockStart(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			testcluster.Run(t, func(t *testing.T) {
-				c := newLANLab(t)
+				c := newLANHarness(t)
 				callBack(c)
 				a := c.cluster("a", "b", "c", "d")[0]
 				tt.fault(c)
@@ -172,7 +172,7 @@ func TestNodeThatReachesOnlyItsSeedIsNotReady(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			testcluster.Run(t, func(t *testing.T) {
-				c := newLANLab(t)
+				c := newLANHarness(t)
 				members := c.cluster(tt.members...)
 				if tt.restart {
 					c.start("x").Close()
@@ -193,7 +193,7 @@ func TestNodeThatReachesOnlyItsSeedIsNotReady(t *testing.T) {
 				for _, wait := range []time.Duration{10 * time.Second, 80 * time.Second} {
 					time.Sleep(wait)
 					for _, n := range joiners {
-						wantKeptOut(c, n, members)
+						wantRejected(c, n, members)
 					}
 				}
 				if names := members[0].Members().Names(); !tt.restart && len(names) != len(members) {
@@ -206,8 +206,8 @@ func TestNodeThatReachesOnlyItsSeedIsNotReady(t *testing.T) {
 	}
 }
 
-// wantKeptOut checks that n owns no keys, and names the members that it cannot reach.
-func wantKeptOut(c *harness, n *Node, members []*Node) {
+// wantRejected checks that n owns no keys, and names the members that it cannot reach.
+func wantRejected(c *harness, n *Node, members []*Node) {
 	c.t.Helper()
 	ready, why := n.Ready()
 	log := c.log(n.Name()).String()
@@ -230,7 +230,7 @@ func wantKeptOut(c *harness, n *Node, members []*Node) {
 
 func TestRelayWarningIsLoggedOncePerMinute(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		c := newLANLab(t)
+		c := newLANHarness(t)
 		a := c.cluster("a", "b", "c", "d")[0]
 		c.Cut("a", "b")
 		key := keysOf(a, "b", 1)[0]

@@ -15,9 +15,9 @@ import (
 )
 
 // A keyed call lands on the owner, whichever node makes it. Every table names the same owner.
-func TestKeyedCallsLandOnTheOwner(t *testing.T) {
+func TestKeyedCallsReachOwner(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c", "d")
 		on := make(map[string]int)
 		for i := range 40 {
@@ -48,9 +48,9 @@ func TestKeyedCallsLandOnTheOwner(t *testing.T) {
 }
 
 // A call to the same process takes no connection, and shares no memory with its handler.
-func TestLocalShortCut(t *testing.T) {
+func TestLocalCallUsesNoConnection(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		reply := &report{Node: "made here"}
 		var seen *job
 		l.do["keep"] = func(_ context.Context, _ *Node, req *job) (*report, error) { seen = req; return reply, nil }
@@ -69,10 +69,10 @@ func TestLocalShortCut(t *testing.T) {
 
 // Caller and handler in one process may declare a method with different types. The values are then
 // encoded as for another process.
-func TestLocalWithOtherTypes(t *testing.T) {
+func TestLocalCallWithDifferentTypes(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		type theirs struct{ Node string }
-		l := newLab(t)
+		l := newHarness(t)
 		a := l.start("a")
 		other := rpc.NewMethod[map[string]string, theirs](work.Name())
 		got, err := other.Call(t.Context(), a, &map[string]string{"Key": "k"}, rpc.Key("k"))
@@ -92,7 +92,7 @@ func TestLocalWithOtherTypes(t *testing.T) {
 // A nil request means the zero request, here as elsewhere.
 func TestNilRequest(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		a := l.cluster("a", "b")[0]
 		for _, peer := range []string{"a", "b"} {
 			got, err := work.Call(t.Context(), a, nil, rpc.Peer(peer))
@@ -104,9 +104,9 @@ func TestNilRequest(t *testing.T) {
 }
 
 // Before a node is started, and after it has stopped, calls are refused at once.
-func TestKeyedCallsOutsideOfLife(t *testing.T) {
+func TestCallsFailUnlessRunning(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		a := l.build(l.config("a"))
 		if ready, why := a.Ready(); ready || !strings.Contains(why, "not started") {
 			t.Errorf("a new node is ready: %v, %q", ready, why)
@@ -114,14 +114,14 @@ func TestKeyedCallsOutsideOfLife(t *testing.T) {
 		if a.Addr().IsValid() {
 			t.Errorf("a new node has the address %v", a.Addr())
 		}
-		outside(t, a, rpc.FailedPrecondition, "not been started")
+		wantNotRunning(t, a, rpc.FailedPrecondition, "not been started")
 		a.Close()
-		outside(t, a, rpc.Unavailable, "not running any more")
+		wantNotRunning(t, a, rpc.Unavailable, "not running any more")
 	})
 }
 
-// outside makes a call of each kind on a node that is not running.
-func outside(t *testing.T, n *Node, code rpc.Code, why string) {
+// wantNotRunning makes a call of each kind on a node that is not running.
+func wantNotRunning(t *testing.T, n *Node, code rpc.Code, why string) {
 	t.Helper()
 	errs := make(map[string]error)
 	for _, to := range []rpc.CallOption{rpc.Key("k"), rpc.Peer(n.Name()), rpc.Peer("b"), rpc.Any("")} {
@@ -142,7 +142,7 @@ func outside(t *testing.T, n *Node, code rpc.Code, why string) {
 // All tables are equal after each join, whichever member the node joined by.
 func TestFingerprintsAgreeAfterJoins(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		zones := map[string]string{"a": "z1", "b": "z2", "c": "z1", "d": "z3"}
 		l.edit = func(cfg *Config) {
 			cfg.Zone = zones[cfg.Name]
@@ -170,7 +170,7 @@ func TestFingerprintsAgreeAfterJoins(t *testing.T) {
 // The owners of a key are asked in the order of the table.
 func TestGatherOwners(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c")
 		table := nodes[0].Table()
 		for _, key := range []string{"x", "y", "z"} {
@@ -192,9 +192,9 @@ func TestGatherOwners(t *testing.T) {
 // A call that ends early returns the error of its own context.
 //
 // It needs the real clock, on which a timeout of 1 ns expires before the call is sent.
-func TestEndedBeforeItBegan(t *testing.T) {
+func TestCallWithExpiredContext(t *testing.T) {
 	t.Parallel()
-	l := newLab(t)
+	l := newHarness(t)
 	nodes := l.cluster("a", "b")
 	for _, n := range nodes {
 		handleSums(n)

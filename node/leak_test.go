@@ -14,9 +14,9 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// keptByEach returns how many bytes one run of f leaves on the heap, by the difference
+// retainedPerRun returns how many bytes one run of f leaves on the heap, by the difference
 // that n of them make.
-func keptByEach(f func(), n int) float64 {
+func retainedPerRun(f func(), n int) float64 {
 	heap := func() int64 {
 		for range 3 { // pools are emptied by the second
 			runtime.GC()
@@ -38,9 +38,9 @@ func keptByEach(f func(), n int) float64 {
 // A call or stream that has ended keeps nothing while its caller's context lives. That holds for
 // calls to another node, to the same node, from a client, and over MessagePack-RPC. It does not
 // matter which side ended the stream, or whether the caller received to the end.
-func TestEndedCallsKeepNothing(t *testing.T) {
+func TestCompletedCallsRetainNoMemory(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b")
 		for _, n := range nodes {
 			handleSums(n)
@@ -49,8 +49,8 @@ func TestEndedCallsKeepNothing(t *testing.T) {
 		if _, err := work.Call(t.Context(), client, &job{}); err != nil { // from now on it follows the members
 			t.Fatal(err)
 		}
-		foreign := dialForeign(t, nodes[0])
-		if code, _ := foreign.ask("mesh.Ping"); code != "OK" { // silent, it would be cut before its turn
+		msgpackRPC := dialMsgpackRPC(t, nodes[0])
+		if code, _ := msgpackRPC.ask("mesh.Ping"); code != "OK" { // silent, it would be cut before its turn
 			t.Fatal(code)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
@@ -64,7 +64,7 @@ func TestEndedCallsKeepNothing(t *testing.T) {
 		}
 		ways := map[string]func(){
 			"MessagePack-RPC": func() {
-				if code, _ := foreign.ask("mesh.Ping"); code != "OK" {
+				if code, _ := msgpackRPC.ask("mesh.Ping"); code != "OK" {
 					t.Fatal(code)
 				}
 			},
@@ -120,12 +120,12 @@ func TestEndedCallsKeepNothing(t *testing.T) {
 		for name, run := range ways {
 			quiet := func() {
 				run()
-				eventually(t, "handlers end", func() error { return busy(nodes) })
+				eventually(t, "handlers end", func() error { return hasCallsInFlight(nodes) })
 			}
 			var sizes []float64
 			// Gossip and the runtime's caches add bytes that do not grow with n. What is kept does.
 			for n := 25; n <= 800 && (n == 25 || slices.Min(sizes) > 200); n *= 2 {
-				sizes = append(sizes, keptByEach(quiet, n))
+				sizes = append(sizes, retainedPerRun(quiet, n))
 			}
 			if slices.Min(sizes) > 200 {
 				t.Errorf("%s: each keeps %.0f bytes", name, sizes)
@@ -134,9 +134,9 @@ func TestEndedCallsKeepNothing(t *testing.T) {
 	})
 }
 
-// busy reports whether some node still serves calls of others, apart from the client that follows
+// hasCallsInFlight reports whether some node still serves calls of others, apart from the client that follows
 // the members.
-func busy(nodes []*Node) error {
+func hasCallsInFlight(nodes []*Node) error {
 	serving := -1
 	for _, n := range nodes {
 		serving += int(n.router.Endpoint.Serving())

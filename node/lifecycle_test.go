@@ -19,9 +19,9 @@ import (
 )
 
 // Stop and Close may be called at once, often, and before Start.
-func TestStopOften(t *testing.T) {
+func TestStopAndCloseAreIdempotent(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b")
 		var wg sync.WaitGroup
 		for i := range 8 {
@@ -53,7 +53,7 @@ func TestStopOften(t *testing.T) {
 // A second Stop waits no longer than its own context.
 func TestSecondStopHasItsOwnContext(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		_, b, _, _, release := deafLab(t)
+		_, b, _, _, release := startStuckHandlers(t)
 		stopped := make(chan error, 1)
 		go func() { stopped <- b.Stop(context.Background()) }()
 		eventually(t, "Stop has begun", func() error {
@@ -92,7 +92,7 @@ func TestStopWhileStarting(t *testing.T) {
 			for end, stop := range ends {
 				t.Run(fmt.Sprintf("%s of %s for %s", end, start, wait), func(t *testing.T) {
 					testcluster.Run(t, func(t *testing.T) {
-						l := newLab(t)
+						l := newHarness(t)
 						cfg := l.config("a")
 						edit(&cfg)
 						n := l.build(cfg)
@@ -112,9 +112,9 @@ func TestStopWhileStarting(t *testing.T) {
 }
 
 // A node that has not started has no calls to cut short, whatever ends its Stop early.
-func TestStopBeforeStartCutsNothing(t *testing.T) {
+func TestStopBeforeStartAbortsNothing(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
 		if err := l.build(l.config("a")).Stop(ended); err != nil {
@@ -124,11 +124,11 @@ func TestStopBeforeStartCutsNothing(t *testing.T) {
 }
 
 // A node may be stopped at any moment of its start.
-func TestEndAtAnyMoment(t *testing.T) {
+func TestStopAtAnyPointOfStart(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		const seed, rounds = 1, 40
 		random := rand.New(rand.NewPCG(seed, 0))
-		l := newLab(t)
+		l := newHarness(t)
 		a := l.start("a")
 		for i := range rounds {
 			n := l.build(l.config("b"))
@@ -159,7 +159,7 @@ func TestEndAtAnyMoment(t *testing.T) {
 // A peer or a client can make a node leave. Run then returns without an error.
 func TestLeaveOnRequest(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		a := l.start("a")
 		b := l.build(l.config("b"))
 		ended := make(chan error, 1)
@@ -181,13 +181,13 @@ func TestLeaveOnRequest(t *testing.T) {
 }
 
 // A fatal error of membership ends the node, however it was started.
-func TestMembershipFails(t *testing.T) {
+func TestFatalMembershipErrorStopsNode(t *testing.T) {
 	taken := &membership.NameTakenError{Name: "a"}
 	failed := make(chan error, 1)
 	failed <- taken
 	t.Run("Start", func(t *testing.T) {
 		testcluster.Run(t, func(t *testing.T) {
-			a := newLab(t).start("a")
+			a := newHarness(t).start("a")
 			failed := make(chan error, 1)
 			failed <- taken
 			a.watch(failed)
@@ -199,7 +199,7 @@ func TestMembershipFails(t *testing.T) {
 	})
 	t.Run("Run", func(t *testing.T) {
 		testcluster.Run(t, func(t *testing.T) {
-			l := newLab(t)
+			l := newHarness(t)
 			a := l.build(l.config("a"))
 			ended := make(chan error, 1)
 			go func() { ended <- a.Run(t.Context()) }()
@@ -213,10 +213,10 @@ func TestMembershipFails(t *testing.T) {
 }
 
 // The end of a node ends the calls that wait on it.
-func TestCloseEndsWaitingCalls(t *testing.T) {
+func TestCloseFailsWaitingCalls(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
-		w := newWires()
+		l := newHarness(t)
+		w := newFaultNetwork()
 		l.edit = w.attach
 		a := l.cluster("a", "b")[0]
 		key := keysOf(a, "b", 1)[0]
@@ -239,9 +239,9 @@ func TestCloseEndsWaitingCalls(t *testing.T) {
 
 // After a life with calls in all directions nothing is left open: no connections of nodes that
 // left, and none of their goroutines. The leak check at the end of all tests finds those.
-func TestNothingIsLeft(t *testing.T) {
+func TestStopLeaksNothing(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c")
 		for _, from := range nodes {
 			if _, err := work.Gather(t.Context(), from, &job{}); err != nil {
@@ -270,9 +270,9 @@ func TestNothingIsLeft(t *testing.T) {
 
 // A node that did not run for a while is not ready, and refuses keyed calls, until it knows that
 // the others still count it in.
-func TestPausedServesNoKeys(t *testing.T) {
+func TestPausedNodeRejectsKeyedCalls(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b")
 		b := nodes[1]
 		conn, err := nodes[0].router.View().Peers["b"].Conn(t.Context())

@@ -32,8 +32,8 @@ func keepsConn(t *testing.T, n *Node) (check func()) {
 // calls.
 func TestMetadataLimits(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
-		both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
+		l := newHarness(t)
+		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			defer keepsConn(t, from)()
 			opts := []rpc.CallOption{to}
 			for i := range rpc.MaxMetadata {
@@ -54,7 +54,7 @@ func TestMetadataLimits(t *testing.T) {
 // A long text is cut, not refused.
 func TestLongErrorText(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.do["talk"] = func(context.Context, *Node, *job) (*report, error) {
 			return nil, errors.New(strings.Repeat("x", 100<<10))
 		}
@@ -68,9 +68,9 @@ func TestLongErrorText(t *testing.T) {
 
 func TestUnimplemented(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nobody := rpc.NewMethod[job, report]("lab.Nobody")
-		both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
+		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			var who string
 			_, err := nobody.Call(t.Context(), from, &job{}, to, rpc.Answered(&who))
 			if e := wantCode(t, err, rpc.Unimplemented); who == "" || !strings.Contains(e.Message, "lab.Nobody") {
@@ -82,7 +82,7 @@ func TestUnimplemented(t *testing.T) {
 
 func TestFrameLimits(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.do["grow"] = func(_ context.Context, _ *Node, req *job) (*report, error) {
 			return &report{Data: make([]byte, len(req.Data)*100)}, nil
 		}
@@ -114,9 +114,9 @@ func TestFrameLimits(t *testing.T) {
 // Requests that are no msgpack, or not what the method accepts, do not reach the handler.
 func TestBadRequests(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		raw := rpc.NewMethod[[]byte, []byte](work.Name())
-		both(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
+		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			for _, body := range [][]byte{{}, {0xc1}, {0xdd, 0xff, 0xff, 0xff, 0xff}, {0xa1, 'x'}, {0x80, 0x80}} {
 				_, err := raw.Call(t.Context(), from, &body, to)
 				wantCode(t, err, rpc.InvalidArgument)

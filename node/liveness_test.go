@@ -13,7 +13,7 @@ import (
 // its calls back when it goes on. Package sim tests the same in virtual time.
 func TestFrozenOwner(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		nodes, f := frozenLab(t, "a", "b", "c", "d")
+		nodes, f := startFreezableCluster(t, "a", "b", "c", "d")
 		a := nodes["a"]
 		keys := append(keysOwned(a, 5, "b", "c"), keysOwned(a, 5, "b", "a")...)
 		for _, key := range keys {
@@ -24,7 +24,7 @@ func TestFrozenOwner(t *testing.T) {
 		f.freeze()
 		start := time.Now()
 		for _, key := range keys {
-			got, err := safe.Call(t.Context(), a, &job{Key: key, Do: "tell"}, rpc.Key(key), rpc.Timeout(patience))
+			got, err := safe.Call(t.Context(), a, &job{Key: key, Do: "tell"}, rpc.Key(key), rpc.Timeout(waitTimeout))
 			if err != nil {
 				t.Fatalf("%s: %v", key, err)
 			}
@@ -36,7 +36,7 @@ func TestFrozenOwner(t *testing.T) {
 		if got := a.Stats(); a.Table().Has("b") && (got["failovers"] == 0 || got["peers_silent"] == 0) {
 			t.Errorf("%d failovers, %d silent peers", got["failovers"], got["peers_silent"])
 		}
-		f.goOn()
+		f.resume()
 		eventually(t, "the owner serves again", func() error {
 			got, err := safe.Call(t.Context(), a, &job{Key: "after", Do: "tell"}, rpc.Key(keys[0]))
 			if err != nil || got.Node != "b" {

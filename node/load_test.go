@@ -42,7 +42,7 @@ func (ld *load) run(n *Node, name, do string) {
 		default:
 		}
 		key := fmt.Sprintf("%s.%d", name, i)
-		if _, err := work.Call(context.Background(), n, &job{Key: key, Do: do}, rpc.Key(key), rpc.Timeout(patience)); err != nil {
+		if _, err := work.Call(context.Background(), n, &job{Key: key, Do: do}, rpc.Key(key), rpc.Timeout(waitTimeout)); err != nil {
 			select {
 			case ld.failed <- fmt.Errorf("%s: %w", key, err):
 			default:
@@ -86,7 +86,7 @@ func (ld *load) end(t *testing.T, l *harness) {
 // stopNode stops a node gracefully, and fails if that is cut short.
 func stopNode(t *testing.T, n *Node) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	if err := n.Stop(ctx); err != nil {
 		t.Errorf("stopping %s: %v", n.Name(), err)
@@ -96,7 +96,7 @@ func stopNode(t *testing.T, n *Node) {
 // Joins and graceful leaves lose no call and execute none twice.
 func TestJoinAndLeaveUnderLoad(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.slowLinks(2 * time.Millisecond)
 		nodes := l.cluster("a", "b", "c")
 		ld := newLoad(t, "", nodes[0], nodes[1])

@@ -14,9 +14,9 @@ import (
 
 // The waiters of local calls are reused. A waiter whose answer comes after its caller has gone, or
 // never comes, is not.
-func TestLateLocalAnswers(t *testing.T) {
+func TestLateLocalReplyDoesNotReachReusedWaiter(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		release, begun, late := make(chan struct{}), make(chan struct{}, 100), make(chan struct{}, 100)
 		l.do["late"] = func(context.Context, *Node, *job) (*report, error) {
 			defer func() { late <- struct{}{} }()

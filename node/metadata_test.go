@@ -16,10 +16,10 @@ var (
 	tellingStream = rpc.NewStream[job, report]("telling.Streams", rpc.WithPriority(rpc.Sheddable))
 )
 
-// tellingLab is a cluster whose handlers tell what they know of each call.
-func tellingLab(t *testing.T) (a, b *Node, infos chan rpc.Info) {
+// startMetadataCluster is a cluster whose handlers tell what they know of each call.
+func startMetadataCluster(t *testing.T) (a, b *Node, infos chan rpc.Info) {
 	infos = make(chan rpc.Info, 10)
-	l := newLab(t)
+	l := newHarness(t)
 	nodes := l.cluster("a", "b")
 	for _, n := range nodes {
 		note := func(ctx context.Context) {
@@ -52,9 +52,9 @@ func tellingLab(t *testing.T) (a, b *Node, infos chan rpc.Info) {
 }
 
 // What a caller says of a call reaches the handler, whoever calls and in whatever way.
-func TestCallsAreToldOf(t *testing.T) {
+func TestCallOptionsReachHandler(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		a, _, infos := tellingLab(t)
+		a, _, infos := startMetadataCluster(t)
 		client := dial(t, a, client.Config{})
 		remote, here := rpc.Key(keysOf(a, "b", 1)[0]), rpc.Key(keysOf(a, "a", 1)[0])
 		type caller interface {
@@ -103,9 +103,9 @@ func TestCallsAreToldOf(t *testing.T) {
 
 // Calls that a handler makes through a client, and those of MessagePack-RPC clients, have a
 // priority like others.
-func TestPriorityByOtherWays(t *testing.T) {
+func TestPriorityThroughClients(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		a, _, infos := tellingLab(t)
+		a, _, infos := startMetadataCluster(t)
 		for _, owner := range []string{"a", "b"} {
 			req := &job{Do: "through a client", Key: keysOf(a, owner, 1)[0]}
 			for want, say := range map[rpc.Priority][]rpc.CallOption{rpc.Sheddable: nil, rpc.Critical: {rpc.AtPriority(rpc.Critical)}} {
@@ -117,7 +117,7 @@ func TestPriorityByOtherWays(t *testing.T) {
 				}
 			}
 		}
-		f := dialForeign(t, a)
+		f := dialMsgpackRPC(t, a)
 		for _, peer := range []string{"a", "b"} {
 			if code, _ := f.ask(telling.Name(), map[string]any{}, map[string]any{"peer": peer}); code != "OK" {
 				t.Fatal(errors.New(code))

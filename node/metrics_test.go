@@ -9,9 +9,9 @@ import (
 )
 
 // Every counter of a node has a help text.
-func TestCountersAreExplained(t *testing.T) {
+func TestCountersHaveHelpText(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.secure()
 		a := l.start("a")
 		var text strings.Builder

@@ -14,7 +14,7 @@ import (
 
 // Nodes that expect each other must not serve a key before all of them serve. Otherwise a table of
 // the first few would give them the keys of the others.
-func TestExpectWaitsForTheWholeTable(t *testing.T) {
+func TestMinMembersWaitsForCompleteTable(t *testing.T) {
 	const size = 4
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
@@ -58,7 +58,7 @@ func TestExpectWaitsForTheWholeTable(t *testing.T) {
 // first would be of no use.
 func TestOneTablePerJoin(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) { cfg.Join.MinMembers = 4 }
 		nodes := make([]*Node, 4)
 		var started sync.WaitGroup

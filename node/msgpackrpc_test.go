@@ -22,15 +22,15 @@ type mprpcClient struct {
 	dec *msgpack.Decoder
 }
 
-func dialForeign(t *testing.T, n *Node) *mprpcClient {
+func dialMsgpackRPC(t *testing.T, n *Node) *mprpcClient {
 	t.Helper()
-	return newForeign(t, connect(t, n))
+	return newMsgpackRPCClient(t, connect(t, n))
 }
 
-func newForeign(t *testing.T, nc net.Conn) *mprpcClient {
+func newMsgpackRPCClient(t *testing.T, nc net.Conn) *mprpcClient {
 	t.Helper()
 	t.Cleanup(func() { _ = nc.Close() })
-	if err := nc.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := nc.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	c := &mprpcClient{Conn: nc, t: t, dec: msgpack.NewDecoder(nc)}
@@ -42,7 +42,7 @@ func (c *mprpcClient) send(message ...any) {
 	c.t.Helper()
 	b, err := msgpack.Marshal(message)
 	if err == nil {
-		_ = c.SetDeadline(time.Now().Add(patience)) // for each request, however long the test takes
+		_ = c.SetDeadline(time.Now().Add(waitTimeout)) // for each request, however long the test takes
 		_, err = c.Write(b)
 	}
 	if err != nil {
@@ -75,15 +75,15 @@ func (c *mprpcClient) answer() (code string, result map[string]any) {
 }
 
 // A foreign client reaches owners, peers and any node through one of them.
-func TestForeignCalls(t *testing.T) {
+func TestMsgpackRPCCalls(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		type m = map[string]any
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c")
 		a := nodes[0]
 		solo := rpc.NewMethod[[]byte, []byte]("lab.Solo")
 		solo.Handle(nodes[2], func(_ context.Context, req *[]byte) (*[]byte, error) { return req, nil })
-		c := dialForeign(t, a)
+		c := dialMsgpackRPC(t, a)
 		for _, owner := range []string{"a", "b", "c"} {
 			for _, key := range keysOf(a, owner, 3) {
 				code, got := c.ask("lab.Work", m{"Key": key, "Data": []byte("x")}, m{"key": key})
@@ -123,9 +123,9 @@ func TestForeignCalls(t *testing.T) {
 }
 
 // A leaving node answers the calls that its foreign clients have already sent.
-func TestForeignDrain(t *testing.T) {
+func TestMsgpackRPCDrain(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		running, release := make(chan struct{}, 8), make(chan struct{})
 		l.do["block"] = func(_ context.Context, n *Node, _ *job) (*report, error) {
 			running <- struct{}{}
@@ -134,7 +134,7 @@ func TestForeignDrain(t *testing.T) {
 		}
 		nodes := l.cluster("a", "b")
 		a := nodes[0]
-		c := dialForeign(t, a)
+		c := dialMsgpackRPC(t, a)
 		for i, peer := range []string{"a", "b"} {
 			c.send(0, i, "lab.Work", []any{map[string]any{"Do": "block"}, map[string]any{"peer": peer}})
 		}
@@ -165,11 +165,11 @@ func TestForeignDrain(t *testing.T) {
 }
 
 // A node that is configured without such clients hangs up on them.
-func TestNoForeignClients(t *testing.T) {
+func TestMsgpackRPCDisabled(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) { cfg.NoMsgpackRPC = true }
 		a := l.start("a")
-		countedOnce(t, a, "a client", "\x94\x00\x01\xa5hello\x90", "streams_refused")
+		wantCountedOnce(t, a, "a client", "\x94\x00\x01\xa5hello\x90", "streams_refused")
 	})
 }

@@ -62,9 +62,9 @@ func (l *logs) wait(t testing.TB, parts ...string) {
 	})
 }
 
-// wires is the network of one node, whose outgoing connections a test can cut
+// faultNetwork is the network of one node, whose outgoing connections a test can cut
 // and whose dials it can make fail.
-type wires struct {
+type faultNetwork struct {
 	transport.Network
 
 	mu    sync.Mutex
@@ -72,15 +72,17 @@ type wires struct {
 	fail  func(addr string) error // of dials; nil lets all through
 }
 
-func newWires() *wires { return &wires{Network: transport.System(), conns: make(map[net.Conn]bool)} }
+func newFaultNetwork() *faultNetwork {
+	return &faultNetwork{Network: transport.System(), conns: make(map[net.Conn]bool)}
+}
 
 // attach puts w between a node and its network.
-func (w *wires) attach(cfg *Config) { w.Network, cfg.Network = cfg.Network, w }
+func (w *faultNetwork) attach(cfg *Config) { w.Network, cfg.Network = cfg.Network, w }
 
-// machineOf returns the network of n's machine, without the faults that a test has put before it.
-func machineOf(n *Node) transport.Network {
+// hostNetwork returns the network of n's machine, without the faults that a test has put before it.
+func hostNetwork(n *Node) transport.Network {
 	switch network := n.cfg.Network.(type) {
-	case *wires:
+	case *faultNetwork:
 		return network.Network
 	case *freezer:
 		return network.Network
@@ -92,7 +94,7 @@ func machineOf(n *Node) transport.Network {
 // connect opens a raw connection to n from its own machine.
 func connect(t testing.TB, n *Node) net.Conn {
 	t.Helper()
-	nc, err := machineOf(n).Dial(t.Context(), n.Addr().String())
+	nc, err := hostNetwork(n).Dial(t.Context(), n.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -100,7 +102,7 @@ func connect(t testing.TB, n *Node) net.Conn {
 	return nc
 }
 
-func (w *wires) Dial(ctx context.Context, addr string) (net.Conn, error) {
+func (w *faultNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	w.mu.Lock()
 	fail := w.fail
 	w.mu.Unlock()
@@ -119,14 +121,14 @@ func (w *wires) Dial(ctx context.Context, addr string) (net.Conn, error) {
 }
 
 // failing makes dials fail from now on.
-func (w *wires) failing(fail func(addr string) error) {
+func (w *faultNetwork) failing(fail func(addr string) error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.fail = fail
 }
 
 // cut ends every connection that was dialed so far.
-func (w *wires) cut() {
+func (w *faultNetwork) cut() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for nc := range w.conns {

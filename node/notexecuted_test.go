@@ -25,21 +25,21 @@ var (
 	noStream  = rpc.NewStream[countRequest, countReply]("lab.NoStream")
 )
 
-// executedLab is a cluster of "a", whose dials can be made to fail, and "b".
-type executedLab struct {
+// notExecutedHarness is a cluster of "a", whose dials can be made to fail, and "b".
+type notExecutedHarness struct {
 	*harness
-	a, b  *Node
-	wires *wires
-	gone  chan string // what a handler that waits has begun
-	tries atomic.Int64
+	a, b         *Node
+	faultNetwork *faultNetwork
+	gone         chan string // what a handler that waits has begun
+	tries        atomic.Int64
 }
 
-// newExecutedLab starts the nodes. Each serves at most maxServed calls at once; 0 is the default.
-func newExecutedLab(t *testing.T, maxServed int) *executedLab {
-	l := &executedLab{harness: newLab(t), wires: newWires(), gone: make(chan string, 100)}
+// newNotExecutedHarness starts the nodes. Each serves at most maxServed calls at once; 0 is the default.
+func newNotExecutedHarness(t *testing.T, maxServed int) *notExecutedHarness {
+	l := &notExecutedHarness{harness: newHarness(t), faultNetwork: newFaultNetwork(), gone: make(chan string, 100)}
 	l.edit = func(cfg *Config) {
 		if cfg.Name == "a" {
-			l.wires.attach(cfg)
+			l.faultNetwork.attach(cfg)
 		}
 		cfg.Limits.Transport = transport.Limits{MaxBody: 64 << 10, MaxServed: maxServed}
 	}
@@ -67,27 +67,27 @@ func newExecutedLab(t *testing.T, maxServed int) *executedLab {
 	return l
 }
 
-// cutOff makes b unreachable for a from now on.
-func (l *executedLab) cutOff() {
-	l.wires.failing(func(addr string) error {
+// disconnect makes b unreachable for a from now on.
+func (l *notExecutedHarness) disconnect() {
+	l.faultNetwork.failing(func(addr string) error {
 		if addr == l.b.Addr().String() {
 			return syscall.ECONNREFUSED
 		}
 		return nil
 	})
-	l.wires.cut()
+	l.faultNetwork.cut()
 }
 
 // call makes a call from a.
-func (l *executedLab) call(req *job, opts ...rpc.CallOption) error {
+func (l *notExecutedHarness) call(req *job, opts ...rpc.CallOption) error {
 	_, err := work.Call(l.t.Context(), l.a, req, opts...)
 	return err
 }
 
-// underWay returns the error of a call whose handler waits, and runs meanwhile once that handler
+// inFlight returns the error of a call whose handler waits, and runs meanwhile once that handler
 // has begun. On a busy machine a deadline can pass before the call is sent, so it calls again until
 // a handler has begun.
-func (l *executedLab) underWay(call func(*job) error, meanwhile func()) error {
+func (l *notExecutedHarness) inFlight(call func(*job) error, meanwhile func()) error {
 	ended := make(chan error, 1)
 	eventually(l.t, "a handler begins before its deadline", func() error {
 		key := fmt.Sprint(l.tries.Add(1))
@@ -108,8 +108,8 @@ func (l *executedLab) underWay(call func(*job) error, meanwhile func()) error {
 }
 
 // late returns the error of a call whose handler waits for the deadline.
-func (l *executedLab) late(m rpc.Method[job, report], from rpc.Caller, opts ...rpc.CallOption) error {
-	return l.underWay(func(req *job) error {
+func (l *notExecutedHarness) late(m rpc.Method[job, report], from rpc.Caller, opts ...rpc.CallOption) error {
+	return l.inFlight(func(req *job) error {
 		_, err := m.Call(l.t.Context(), from, req, append(opts, rpc.Timeout(50*time.Millisecond))...)
 		return err
 	}, func() {})
@@ -118,7 +118,7 @@ func (l *executedLab) late(m rpc.Method[job, report], from rpc.Caller, opts ...r
 // NotExecuted is true exactly when no handler can have begun.
 func TestNotExecuted(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newExecutedLab(t, 0)
+		l := newNotExecutedHarness(t, 0)
 		client := dial(t, l.a, client.Config{HomeOnly: true})
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -202,7 +202,7 @@ func TestNotExecuted(t *testing.T) {
 // A node that already serves as many calls as it accepts has not executed the call that it refuses.
 func TestNotExecutedWhenFull(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newExecutedLab(t, 2)
+		l := newNotExecutedHarness(t, 2)
 		ctx, cancel := context.WithCancel(t.Context())
 		calls := make(chan error, 2)
 		for range cap(calls) {
@@ -228,18 +228,18 @@ func TestNotExecutedWhenFull(t *testing.T) {
 
 // A peer that cannot be reached has not executed a call. One whose connection broke may have, and
 // later attempts that fail do not change that.
-func TestNotExecutedOutOfReach(t *testing.T) {
+func TestNotExecutedWhenUnreachable(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newExecutedLab(t, 0)
+		l := newNotExecutedHarness(t, 0)
 		key := rpc.Key(keysOf(l.a, "b", 1)[0])
 		soon := rpc.Timeout(300 * time.Millisecond)
 		under := func(m rpc.Method[job, report], opts ...rpc.CallOption) error {
-			l.wires.failing(nil)
+			l.faultNetwork.failing(nil)
 			eventually(t, "b is in reach", func() error { return l.call(&job{}, rpc.Peer("b"), soon) })
-			return l.underWay(func(req *job) error {
+			return l.inFlight(func(req *job) error {
 				_, err := m.Call(t.Context(), l.a, req, append(opts, soon)...)
 				return err
-			}, l.cutOff)
+			}, l.disconnect)
 		}
 		for what, err := range map[string]error{
 			"it broke under the call":              under(work, rpc.Peer("b")),
@@ -250,7 +250,7 @@ func TestNotExecutedOutOfReach(t *testing.T) {
 				t.Errorf("%s: %v: not executed", what, err)
 			}
 		}
-		l.cutOff()
+		l.disconnect()
 		send := work.Send(t.Context(), l.a, &job{}, rpc.Peer("b"), soon)
 		_, open := sums.Open(t.Context(), l.a, rpc.Peer("b"), soon)
 		var gather error
@@ -276,7 +276,7 @@ func TestNotExecutedOutOfReach(t *testing.T) {
 // A hedge that may have been executed counts, however the first attempt ended.
 func TestNotExecutedWithHedges(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newExecutedLab(t, 0)
+		l := newNotExecutedHarness(t, 0)
 		hedged := rpc.NewMethod[job, report](safe.Name(), rpc.Idempotent(), rpc.Hedge(time.Millisecond))
 		err := l.late(hedged, l.a)
 		if wantCode(t, err, rpc.DeadlineExceeded); rpc.NotExecuted(err) {
@@ -286,10 +286,10 @@ func TestNotExecutedWithHedges(t *testing.T) {
 }
 
 // MessagePack-RPC clients are told, too.
-func TestNotExecutedForeign(t *testing.T) {
+func TestNotExecutedOverMsgpackRPC(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newExecutedLab(t, 0)
-		f := dialForeign(t, l.a)
+		l := newNotExecutedHarness(t, 0)
+		f := dialMsgpackRPC(t, l.a)
 		for _, c := range []struct {
 			method string
 			req    *job

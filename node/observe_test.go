@@ -38,7 +38,7 @@ func (l *attemptLog) Attempted(a rpc.Attempt) {
 // the answer. One that panics does no harm.
 func TestAttemptsAreObserved(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		seen := &attemptLog{}
 		l.edit = func(cfg *Config) {
 			cfg.Interceptors.Client = append(cfg.Interceptors.Client, func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
@@ -52,7 +52,7 @@ func TestAttemptsAreObserved(t *testing.T) {
 		a := nodes[0]
 		var key string
 		for _, key = range keysOf(nodes[1], "c", 50) {
-			persuade(t, a, "a", "b")
+			injectOwners(t, a, "a", "b")
 			if _, believed := a.Table().Lookup(key); believed == "b" {
 				break
 			}
@@ -70,8 +70,8 @@ func TestAttemptsAreObserved(t *testing.T) {
 			t.Errorf("%d panics are counted, want 2", got)
 		}
 		// The wait for the others to agree is told as well.
-		persuade(t, nodes[2], "b")
-		persuade(t, nodes[1], "c")
+		injectOwners(t, nodes[2], "b")
+		injectOwners(t, nodes[1], "c")
 		seen.panic, seen.all = false, nil
 		eventually(t, "a call that gets as far as the wait", func() error {
 			_, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key), rpc.Timeout(200*time.Millisecond))
@@ -88,7 +88,7 @@ func observed(t *testing.T, from *Node, spec *rpc.Spec, key string) []string {
 	t.Helper()
 	seen := &attemptLog{}
 	err := from.Invoke(t.Context(), &rpc.Call{
-		Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: key}, Req: &job{Key: key}, Timeout: patience, Attempts: seen,
+		Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: key}, Req: &job{Key: key}, Timeout: waitTimeout, Attempts: seen,
 	})
 	if err != nil {
 		t.Errorf("%s: %v", key, err)
@@ -99,7 +99,7 @@ func observed(t *testing.T, from *Node, spec *rpc.Spec, key string) []string {
 // An observer learns how another node than the owner has answered.
 func TestTakeoversAreObserved(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		_, nodes, w := failLab(t)
+		_, nodes, w := startFailoverCluster(t)
 		a := nodes["a"]
 		key := keysOwned(a, 1, "b", "c")[0]
 		w.lose(nodes["b"])
@@ -120,7 +120,7 @@ func TestTakeoversAreObserved(t *testing.T) {
 // An observer is told of both attempts of a call that is hedged, and which of them was the second.
 func TestHedgesAreObserved(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l, nodes := hedgeLab(t, "a", "b", "c", "d")
+		l, nodes := startHedgeCluster(t, "a", "b", "c", "d")
 		l.do[""] = func(ctx context.Context, n *Node, _ *job) (*report, error) {
 			if n.Name() == "b" { // slow, but alive: the next owner may answer
 				<-ctx.Done()

@@ -14,7 +14,7 @@ import (
 // An observer reaches every owner. It owns no keys and gets no calls to any.
 func TestObserver(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b")
 		cfg := l.config("eye")
 		cfg.Observer = true
@@ -62,7 +62,7 @@ func TestAnyWaitsForServers(t *testing.T) {
 	} {
 		t.Run(how, func(t *testing.T) {
 			testcluster.Run(t, func(t *testing.T) {
-				l := newLab(t)
+				l := newHarness(t)
 				a := l.start("a")
 				cfg := l.config("eye")
 				cfg.Observer = true
@@ -71,7 +71,7 @@ func TestAnyWaitsForServers(t *testing.T) {
 				answers := make(chan error, 2)
 				for _, m := range []rpc.Method[job, report]{some, work} {
 					go func() {
-						got, err := m.Call(t.Context(), eye, &job{}, rpc.Timeout(patience))
+						got, err := m.Call(t.Context(), eye, &job{}, rpc.Timeout(waitTimeout))
 						if err == nil && got.Node != "b" {
 							err = fmt.Errorf("%s has answered", got.Node)
 						}

@@ -61,7 +61,7 @@ func (o *owned) has(t *testing.T, n *Node) {
 
 func TestOnOwnership(t *testing.T) {
 	t.Parallel()
-	l := newLab(t)
+	l := newHarness(t)
 	a := l.build(l.config("a"))
 	var early, late owned
 	a.OnOwnership("lab", func(c OwnershipChange) { early.apply("a", c) })
@@ -107,7 +107,7 @@ func TestOnOwnership(t *testing.T) {
 // Tables that arrive while a hook runs are combined into one change.
 func TestOwnershipIsCoalesced(t *testing.T) {
 	t.Parallel()
-	l := newLab(t)
+	l := newHarness(t)
 	a := l.start("a")
 	var o owned
 	entered, proceed := make(chan struct{}, 100), make(chan struct{})

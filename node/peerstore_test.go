@@ -14,21 +14,21 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// notebook is a Memory.
-type notebook struct {
+// fakeStore is an in-memory PeerStore.
+type fakeStore struct {
 	mu    sync.Mutex
 	peers []KnownPeer
 	when  []time.Time // of calls of Save
 	fail  error
 }
 
-func (b *notebook) Load() []KnownPeer {
+func (b *fakeStore) Load() []KnownPeer {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.peers
 }
 
-func (b *notebook) Save(peers []KnownPeer) error {
+func (b *fakeStore) Save(peers []KnownPeer) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.when = append(b.when, time.Now())
@@ -38,15 +38,15 @@ func (b *notebook) Save(peers []KnownPeer) error {
 	return b.fail
 }
 
-func (b *notebook) String() string { return "the notebook" }
+func (b *fakeStore) String() string { return "the notebook" }
 
-func (b *notebook) failing(err error) {
+func (b *fakeStore) failing(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.fail = err
 }
 
-func (b *notebook) names() []string {
+func (b *fakeStore) names() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	var names []string
@@ -57,7 +57,7 @@ func (b *notebook) names() []string {
 	return names
 }
 
-func (b *notebook) has(t *testing.T, names ...string) {
+func (b *fakeStore) has(t *testing.T, names ...string) {
 	t.Helper()
 	eventually(t, fmt.Sprintf("%v are remembered", names), func() error {
 		if got := b.names(); !slices.Equal(got, names) {
@@ -67,21 +67,21 @@ func (b *notebook) has(t *testing.T, names ...string) {
 	})
 }
 
-// remembering gives every node of a lab a notebook and an address that it keeps over its lives.
+// storeHarness gives every node of a harness a fakeStore and an address that it keeps over its lives.
 // Nodes have no seeds while alone is set.
-type remembering struct {
+type storeHarness struct {
 	*harness
-	books map[string]*notebook
+	books map[string]*fakeStore
 	addrs map[string]string
-	seeds []string // in place of the lab's, if alone
+	seeds []string // in place of the harness's, if alone
 	alone bool
 }
 
-func newRemembering(t *testing.T) *remembering {
-	r := &remembering{harness: newLab(t), books: map[string]*notebook{}, addrs: map[string]string{}}
+func newStoreHarness(t *testing.T) *storeHarness {
+	r := &storeHarness{harness: newHarness(t), books: map[string]*fakeStore{}, addrs: map[string]string{}}
 	r.edit = func(cfg *Config) {
 		if r.books[cfg.Name] == nil {
-			r.books[cfg.Name], r.addrs[cfg.Name] = &notebook{}, r.addr(cfg.Name)
+			r.books[cfg.Name], r.addrs[cfg.Name] = &fakeStore{}, r.addr(cfg.Name)
 		}
 		cfg.Bind, cfg.Join.PeerStore = r.addrs[cfg.Name], r.books[cfg.Name]
 		if r.alone {
@@ -93,11 +93,11 @@ func newRemembering(t *testing.T) *remembering {
 
 // A crashed node comes back without seeds, or with dead ones, and owns what it owned. So does a
 // whole cluster whose nodes are started at the same time.
-func TestRememberedPeersLeadBack(t *testing.T) {
+func TestRejoinThroughStoredPeers(t *testing.T) {
 	for name, seeds := range map[string][]string{"no seeds": nil, "dead seeds": {"127.0.0.1:1"}} {
 		t.Run(name, func(t *testing.T) {
 			testcluster.Run(t, func(t *testing.T) {
-				r := newRemembering(t)
+				r := newStoreHarness(t)
 				r.seeds = seeds
 				nodes := r.cluster("a", "b", "c")
 				r.books["a"].has(t, "b", "c")
@@ -134,9 +134,9 @@ func TestRememberedPeersLeadBack(t *testing.T) {
 
 // A node with known peers founds no cluster while it finds none of them, and says whom it looks
 // for. A node that never had peers, or saw all others leave, does found one.
-func TestRememberedPeersAreWaitedFor(t *testing.T) {
+func TestStoredPeersPreventBootstrap(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		r := newRemembering(t)
+		r := newStoreHarness(t)
 		nodes := r.cluster("a", "b")
 		r.books["b"].has(t, "a")
 		r.alone = true
@@ -175,9 +175,9 @@ func TestRememberedPeersAreWaitedFor(t *testing.T) {
 
 // Nodes that leave together remember each other. The last one to stop does not forget the others
 // because they left.
-func TestLeavingTogether(t *testing.T) {
+func TestSimultaneousLeaveKeepsStoredPeers(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		r := newRemembering(t)
+		r := newStoreHarness(t)
 		nodes := r.cluster("a", "b", "c")
 		for name, others := range map[string][]string{"a": {"b", "c"}, "b": {"a", "c"}, "c": {"a", "b"}} {
 			r.books[name].has(t, others...)

@@ -26,7 +26,7 @@ func failing(times int64, err *rpc.Error) (workFunc, *atomic.Int64) {
 
 // Answers that say that another try may help are tried again, as often as the policy says. Others
 // are not.
-func TestRetriesOfAnswers(t *testing.T) {
+func TestRetryableErrorsAreRetried(t *testing.T) {
 	down := rpc.Errorf(rpc.Unavailable, "down")
 	for what, c := range map[string]struct {
 		method rpc.Method[job, report]
@@ -46,7 +46,7 @@ func TestRetriesOfAnswers(t *testing.T) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			testcluster.Run(t, func(t *testing.T) {
-				l := newLab(t)
+				l := newHarness(t)
 				act, runs := failing(c.fails, c.err)
 				l.do["fail"] = act
 				a := l.cluster("a", "b")[0]
@@ -65,7 +65,7 @@ func TestRetriesOfAnswers(t *testing.T) {
 // The caller waits for as long as the answer asks.
 func TestPushback(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.do["fail"], _ = failing(1, rpc.Errorf(rpc.Unavailable, "down").After(120*time.Millisecond))
 		a := l.cluster("a", "b")[0]
 		start := time.Now()
@@ -79,9 +79,9 @@ func TestPushback(t *testing.T) {
 }
 
 // A call made on behalf of a retry is not retried itself.
-func TestChainStop(t *testing.T) {
+func TestNestedCallOfRetryIsNotRetried(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		fail, runs := failing(1<<40, rpc.Errorf(rpc.Unavailable, "down"))
 		l.do["fail"] = fail
 		l.do["on"] = func(ctx context.Context, n *Node, req *job) (*report, error) {
@@ -101,7 +101,7 @@ func TestChainStop(t *testing.T) {
 // Calls that a handler makes have the priority of the call that it serves.
 func TestPriorityIsInherited(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.do["tell"] = func(ctx context.Context, _ *Node, _ *job) (*report, error) {
 			info, _ := rpc.InfoFrom(ctx)
 			return &report{Data: []byte(info.Priority.String())}, nil
@@ -134,7 +134,7 @@ func TestPriorityIsInherited(t *testing.T) {
 // A peer that keeps failing gets no calls to any for a while.
 func TestEjection(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) { cfg.Limits.Outliers = Outliers{Failures: 3, Base: time.Hour, Most: time.Hour} }
 		var bad atomic.Int64
 		l.do["bad on b"] = func(_ context.Context, n *Node, _ *job) (*report, error) {
@@ -159,7 +159,7 @@ func TestEjection(t *testing.T) {
 // HedgeP95 follows the measured duration of calls.
 func TestHedgeP95(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		hedged := rpc.NewMethod[job, report]("lab.Safe", rpc.Idempotent(), rpc.Hedge(rpc.HedgeP95))
 		release := make(chan struct{})
 		var slow atomic.Bool
@@ -188,7 +188,7 @@ func TestHedgeP95(t *testing.T) {
 		slow.Store(true)
 		for range 6 {
 			start := time.Now()
-			if got, err := hedged.Call(t.Context(), a, &job{Do: "maybe slow"}, rpc.Timeout(patience)); err != nil || got.Node == "b" || time.Since(start) > 50*time.Millisecond {
+			if got, err := hedged.Call(t.Context(), a, &job{Do: "maybe slow"}, rpc.Timeout(waitTimeout)); err != nil || got.Node == "b" || time.Since(start) > 50*time.Millisecond {
 				t.Errorf("after %v: %+v, %v", time.Since(start), got, err)
 			}
 		}
@@ -199,7 +199,7 @@ func TestHedgeP95(t *testing.T) {
 // The metrics count calls by method, code, peer and destination.
 func TestWriteMetrics(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.do["fail"] = func(context.Context, *Node, *job) (*report, error) { return nil, rpc.NotFound }
 		nodes := l.cluster("a", "b")
 		a := nodes[0]

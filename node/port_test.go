@@ -15,10 +15,10 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Invalid bytes from strangers end their own connection, are counted, and disturb no other.
-func TestStrangersOnThePort(t *testing.T) {
+// Invalid bytes from unknown hosts end their own connection, are counted, and disturb no other.
+func TestInvalidBytesCloseOnlyTheirConnection(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b")
 		a := nodes[0]
 		cases := []struct {
@@ -35,10 +35,10 @@ func TestStrangersOnThePort(t *testing.T) {
 			{"garbled hello", "mesh\x00\x00\x00\x04\x93\x0b\x01\xc1", "conns_refused"},
 		}
 		for _, c := range cases {
-			countedOnce(t, a, c.name, c.sent, c.counter)
+			wantCountedOnce(t, a, c.name, c.sent, c.counter)
 		}
-		talk(t, a, "\xf4"+string(rune(len(l.name)))+l.name+"\xff\xff\xff\xff\xff") // as gossip of this cluster, but none
-		talk(t, a, "\xf4\x05other\x06\x83")
+		sendUntilClosed(t, a, "\xf4"+string(rune(len(l.name)))+l.name+"\xff\xff\xff\xff\xff") // as gossip of this cluster, but none
+		sendUntilClosed(t, a, "\xf4\x05other\x06\x83")
 		for _, n := range nodes {
 			for _, to := range []string{"a", "b"} {
 				if _, err := work.Call(t.Context(), n, &job{}, rpc.Peer(to)); err != nil {
@@ -52,12 +52,12 @@ func TestStrangersOnThePort(t *testing.T) {
 	})
 }
 
-// talk sends text to a node's port and waits until it hangs up.
-func talk(t *testing.T, n *Node, text string) {
+// sendUntilClosed sends text to a node's port and waits until it hangs up.
+func sendUntilClosed(t *testing.T, n *Node, text string) {
 	t.Helper()
 	nc := connect(t, n)
 	defer nc.Close()
-	if err := nc.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := nc.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := nc.Write([]byte(text)); err != nil {
@@ -69,9 +69,9 @@ func talk(t *testing.T, n *Node, text string) {
 }
 
 // A peer that breaks the protocol after a valid hello loses its connection.
-func TestFramesOfABadPeer(t *testing.T) {
+func TestProtocolViolationClosesConnection(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		a := l.start("a")
 		good := dial(t, a, client.Config{})
 		const hello = "mesh\x00\x00\x00\x04\x93\x0b\x01\x80" // of a client for any cluster
@@ -87,7 +87,7 @@ func TestFramesOfABadPeer(t *testing.T) {
 			"endless array": "\x00\x00\x00\x05\xdd\xff\xff\xff\xff",
 		} {
 			before := a.Stats()["protocol_errors"]
-			talk(t, a, hello+frame)
+			sendUntilClosed(t, a, hello+frame)
 			eventually(t, what+" is counted", func() error {
 				if got := a.Stats()["protocol_errors"] - before; got != 1 {
 					return fmt.Errorf("protocol_errors rose by %d", got)
@@ -102,15 +102,15 @@ func TestFramesOfABadPeer(t *testing.T) {
 	})
 }
 
-// A stranger holds as many silent connections as the port accepts, and more. Clients still get in,
-// and members join at once. The log names the stranger's address.
+// An attacker holds as many silent connections as the port accepts, and more. Clients still get in,
+// and members join at once. The log names the attacker's address.
 func TestFloodedPort(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		a := l.start("a")
-		stranger := l.Network("stranger")
+		rawPeer := l.Network("stranger")
 		for range 1000 {
-			nc, err := stranger.Dial(t.Context(), a.Addr().String())
+			nc, err := rawPeer.Dial(t.Context(), a.Addr().String())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -134,11 +134,11 @@ func TestFloodedPort(t *testing.T) {
 	})
 }
 
-// countedOnce sends text to the port of n, and checks that this adds 1 to a counter.
-func countedOnce(t *testing.T, n *Node, what, text, counter string) {
+// wantCountedOnce sends text to the port of n, and checks that this adds 1 to a counter.
+func wantCountedOnce(t *testing.T, n *Node, what, text, counter string) {
 	t.Helper()
 	before := n.Stats()[counter]
-	talk(t, n, text)
+	sendUntilClosed(t, n, text)
 	synctest.Wait()
 	if got := n.Stats()[counter] - before; got != 1 {
 		t.Errorf("%s: %s rose by %d", what, counter, got)

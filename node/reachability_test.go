@@ -15,10 +15,10 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// Only nodes can ask a node to test whether it reaches them, and only about themselves. Strangers
+// Only nodes can ask a node to test whether it reaches them, and only about themselves. Others
 // learn no more than a fixed outcome.
-func TestWhoMayAskToBeReached(t *testing.T) {
-	bothWays(t, func(t *testing.T, l *whoLab) {
+func TestReachabilityCheckIsRestricted(t *testing.T) {
+	withAndWithoutTLS(t, func(t *testing.T, l *callerHarness) {
 		silent := l.Listen("x") // accepts, and says nothing
 		b := l.b.Addr().String()
 		for _, c := range []struct {
@@ -37,7 +37,7 @@ func TestWhoMayAskToBeReached(t *testing.T) {
 			{"a port of something else", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: silent.Addr().String()}, rpc.OK, membership.ReachNoAnswer},
 			{"no address but a complaint", "x", routing.ReachRequest{Node: "x", Boot: 7, Yours: b}, rpc.OK, membership.ReachNoAnswer},
 		} {
-			conn := l.stranger(t, c.caller, 7, l.b)
+			conn := l.rawPeer(t, c.caller, 7, l.b)
 			body, err := routing.Reach.Spec().AppendRequest(nil, &c.req)
 			if err != nil {
 				t.Fatal(err)
@@ -63,9 +63,9 @@ func TestWhoMayAskToBeReached(t *testing.T) {
 
 // A node that nobody can reach is not let in. It reports what was tried, and is not ready
 // meanwhile.
-func TestUnreachableNodeIsNotLetIn(t *testing.T) {
+func TestUnreachableNodeCannotJoin(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		a := l.start("a")
 		cfg := l.config("b")
 		cfg.Advertise = l.addr("b") // b listens on another port
@@ -89,9 +89,9 @@ func TestUnreachableNodeIsNotLetIn(t *testing.T) {
 }
 
 // A member may not know the question, or its interceptors may refuse it. It still lets nodes in.
-func TestMemberThatIsNotAsked(t *testing.T) {
+func TestJoinWithoutReachabilityCheck(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) {
 			cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, about *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
 				if about.Method == routing.Reach.Name() {

@@ -17,9 +17,9 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// persuade makes n believe that these members own the partitions, until its
+// injectOwners makes n believe that these members own the partitions, until its
 // membership changes.
-func persuade(t *testing.T, n *Node, names ...string) {
+func injectOwners(t *testing.T, n *Node, names ...string) {
 	t.Helper()
 	members := make([]router.Member, len(names))
 	for i, name := range names {
@@ -33,13 +33,13 @@ func persuade(t *testing.T, n *Node, names ...string) {
 }
 
 // A node with an old table asks the wrong owner, which names the right one.
-func TestHintIsFollowed(t *testing.T) {
+func TestRedirectIsFollowed(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c")
 		a, b, c := nodes[0], nodes[1], nodes[2]
 		keys := keysOf(b, "c", 50)
-		persuade(t, a, "a", "b")
+		injectOwners(t, a, "a", "b")
 		followed := 0
 		for _, key := range keys {
 			_, believed := a.Table().Lookup(key)
@@ -75,9 +75,9 @@ func TestHintIsFollowed(t *testing.T) {
 
 // A handler that refuses a call has not executed it. The call goes on to the next owner of the key,
 // whatever its method and whoever made it.
-func TestHandlerRefuses(t *testing.T) {
+func TestHandlerRefusalTriesNextOwner(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		refused := make(chan struct{}, 1000)
 		l.do["lease"] = func(ctx context.Context, n *Node, _ *job) (*report, error) {
 			about, _ := rpc.InfoFrom(ctx)
@@ -107,7 +107,7 @@ func TestHandlerRefuses(t *testing.T) {
 				<-refused
 			}
 			wg.Go(func() {
-				got, err := work.Call(t.Context(), from, &job{Do: "lease"}, rpc.Key(key), rpc.Timeout(patience))
+				got, err := work.Call(t.Context(), from, &job{Do: "lease"}, rpc.Key(key), rpc.Timeout(waitTimeout))
 				if err != nil || got.Node != "a" || string(got.Data) != "0" {
 					t.Errorf("%s: %+v, %v", who, got, err)
 				}
@@ -121,21 +121,21 @@ func TestHandlerRefuses(t *testing.T) {
 
 // Two nodes that each believe the other to be the owner execute nothing. The caller follows two
 // hints, waits, and tries again until they agree.
-func TestDisagreement(t *testing.T) {
+func TestCallRetriesUntilTablesAgree(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c")
 		a, b, c := nodes[0], nodes[1], nodes[2]
 		key := keysOf(a, "b", 1)[0]
-		persuade(t, b, "c")
-		persuade(t, c, "b")
+		injectOwners(t, b, "c")
+		injectOwners(t, c, "b")
 		type outcome struct {
 			got *report
 			err error
 		}
 		answered := make(chan outcome, 1)
 		go func() {
-			got, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key), rpc.Timeout(patience))
+			got, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key), rpc.Timeout(waitTimeout))
 			answered <- outcome{got, err}
 		}()
 		eventually(t, "some rounds", func() error {
@@ -147,7 +147,7 @@ func TestDisagreement(t *testing.T) {
 		if ran := l.executed(key); len(ran) != 0 {
 			t.Errorf("executed on %v while nobody owned the key", ran)
 		}
-		persuade(t, b, "a", "b", "c")
+		injectOwners(t, b, "a", "b", "c")
 		o := await(t, "the answer", answered)
 		if o.err != nil || o.got.Node != "b" {
 			t.Errorf("%+v, %v", o.got, o.err)
@@ -168,12 +168,12 @@ func TestDisagreement(t *testing.T) {
 }
 
 // If a disagreement outlasts the call, the call's error names it as the reason.
-func TestDisagreementOutlastsTheCall(t *testing.T) {
+func TestTimeoutReportsTableMismatch(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b")
 		key := keysOf(nodes[0], "b", 1)[0]
-		persuade(t, nodes[1], "a")
+		injectOwners(t, nodes[1], "a")
 		eventually(t, "the error says why", func() error {
 			began := time.Now()
 			_, err := safe.Call(t.Context(), nodes[0], &job{Key: key}, rpc.Key(key), rpc.Timeout(100*time.Millisecond))
@@ -192,16 +192,16 @@ func TestDisagreementOutlastsTheCall(t *testing.T) {
 }
 
 // A wait for the tables ends with the change that brings them together.
-func TestWaitEndsWithTheView(t *testing.T) {
+func TestViewChangeInterruptsBackoff(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b")
 		a := nodes[0]
 		key := keysOf(a, "b", 1)[0]
-		persuade(t, nodes[1], "a")
+		injectOwners(t, nodes[1], "a")
 		answered := make(chan error, 1)
 		go func() {
-			_, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key), rpc.Timeout(patience))
+			_, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key), rpc.Timeout(waitTimeout))
 			answered <- err
 		}()
 		eventually(t, "a long wait", func() error {
@@ -211,7 +211,7 @@ func TestWaitEndsWithTheView(t *testing.T) {
 			return nil
 		})
 		before := a.Stats()["retries"]
-		persuade(t, a, "a")
+		injectOwners(t, a, "a")
 		if err := await(t, "the answer", answered); err != nil {
 			t.Error(err)
 		}
@@ -259,7 +259,7 @@ func ask(t *testing.T, from *Node, to string, partition int64) (code rpc.Code, o
 // Whatever a caller believes, a node executes only the keys that it owns by its own table.
 func TestOnlyOwnedKeysAreExecuted(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c")
 		a, b := nodes[0], nodes[1]
 		partitions := int64(b.Table().Params().Partitions)
@@ -293,9 +293,9 @@ func TestOnlyOwnedKeysAreExecuted(t *testing.T) {
 
 // A handler is told a key whose partition is the one that made this node serve the call. A caller
 // cannot combine one key with the partition of another.
-func TestKeyOfAnotherPartition(t *testing.T) {
+func TestKeyMustMatchPartition(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b")
 		a, b := nodes[0], nodes[1]
 		key := keysOf(a, "b", 1)[0]
@@ -343,9 +343,9 @@ func TestKeyOfAnotherPartition(t *testing.T) {
 }
 
 // A node that is not ready refuses keyed calls, without naming anybody.
-func TestNotReadyRefuses(t *testing.T) {
+func TestUnreadyNodeRejectsKeyedCalls(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		a := l.start("a")
 		cfg := l.config("b")
 		cfg.Join.MinMembers = 3

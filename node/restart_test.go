@@ -22,7 +22,7 @@ func TestRestart(t *testing.T) {
 	for where, same := range map[string]bool{"same address": true, "another address": false} {
 		t.Run(where, func(t *testing.T) {
 			testcluster.Run(t, func(t *testing.T) {
-				l := newLab(t)
+				l := newHarness(t)
 				addr := l.addr("b")
 				l.edit = func(cfg *Config) {
 					if cfg.Name == "b" {
@@ -55,9 +55,9 @@ func TestRestart(t *testing.T) {
 // A quick restart leaves the table as it was. Whether another member drops the name in between
 // depends on gossip. If it does, its hook is told of both changes, and never of one alone. The new
 // process gains all its partitions anew.
-func TestQuickRestartIsTold(t *testing.T) {
+func TestOwnershipHookAcrossQuickRestart(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		addr := l.addr("a")
 		l.edit = func(cfg *Config) {
 			if cfg.Name == "a" {
@@ -66,7 +66,7 @@ func TestQuickRestartIsTold(t *testing.T) {
 		}
 		nodes := l.cluster("a", "b", "c")
 		before := nodes[0].Table()
-		hooks := map[string]*tally{"b": watchOwnership(nodes[1]), "c": watchOwnership(nodes[2])}
+		hooks := map[string]*ownedSet{"b": watchOwnership(nodes[1]), "c": watchOwnership(nodes[2])}
 		for name, h := range hooks {
 			h.owns(t, name, before)
 		}
@@ -86,15 +86,15 @@ func TestQuickRestartIsTold(t *testing.T) {
 	})
 }
 
-// tally is the set of partitions that a node owns according to its hook.
-type tally struct {
+// ownedSet is the set of partitions that a node owns according to its hook.
+type ownedSet struct {
 	mu    sync.Mutex
 	owned map[uint32]bool
 	wrong error
 }
 
-func watchOwnership(n *Node) *tally {
-	y := &tally{owned: make(map[uint32]bool)}
+func watchOwnership(n *Node) *ownedSet {
+	y := &ownedSet{owned: make(map[uint32]bool)}
 	n.OnOwnership("lab", func(c OwnershipChange) {
 		y.mu.Lock()
 		defer y.mu.Unlock()
@@ -115,7 +115,7 @@ func watchOwnership(n *Node) *tally {
 }
 
 // owns waits until the hook was told of exactly what name owns by a table.
-func (y *tally) owns(t *testing.T, name string, table *router.Table) {
+func (y *ownedSet) owns(t *testing.T, name string, table *router.Table) {
 	t.Helper()
 	eventually(t, name+"'s hook knows what it owns", func() error {
 		y.mu.Lock()
@@ -138,9 +138,9 @@ func (y *tally) owns(t *testing.T, name string, table *router.Table) {
 }
 
 // A second live process with the same name is refused. The first does not notice.
-func TestNameTaken(t *testing.T) {
+func TestDuplicateNameIsRejected(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b")
 		a, b := nodes[0], nodes[1]
 		before := a.Table().Fingerprint()
@@ -167,7 +167,7 @@ func TestNameTaken(t *testing.T) {
 // and that the node before goes on.
 func refused(t *testing.T, edit func(*Config), want error, theirs, ours []string) {
 	t.Helper()
-	l := newLab(t)
+	l := newHarness(t)
 	a := l.start("a")
 	cfg := l.config("b")
 	edit(&cfg)
@@ -184,7 +184,7 @@ func refused(t *testing.T, edit func(*Config), want error, theirs, ours []string
 	}
 }
 
-func TestRefused(t *testing.T) {
+func TestIncompatibleNodeIsRejected(t *testing.T) {
 	cases := map[string]struct {
 		edit         func(*Config)
 		want         error
@@ -223,7 +223,7 @@ func TestRefused(t *testing.T) {
 // The error about a wrong gossip key contains no part of the key.
 func TestWrongGossipKey(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		one, two := membership.GenerateKey(), membership.GenerateKey()
 		l.edit = func(cfg *Config) { cfg.Gossip.Key = one }
 		nodes := l.cluster("a", "b")
@@ -266,7 +266,7 @@ func keepCalling(t *testing.T, nodes []*Node) (stop chan struct{}, calls <-chan 
 			}
 			n := nodes[i%len(nodes)]
 			key := time.Duration(i).String()
-			_, err := work.Call(t.Context(), n, &job{Key: key}, rpc.Key(key), rpc.Timeout(patience))
+			_, err := work.Call(t.Context(), n, &job{Key: key}, rpc.Key(key), rpc.Timeout(waitTimeout))
 			if err != nil && failed == nil {
 				failed = err
 			}

@@ -16,7 +16,7 @@ import (
 // handler of one method.
 func TestHandleService(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b")
 		a, b := nodes[0], nodes[1]
 		if err := b.HandleService("cart", func(context.Context, string, []byte) ([]byte, error) { return []byte{0xc0}, nil }); err != nil {

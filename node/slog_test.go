@@ -44,7 +44,7 @@ func (brokenSink) Enabled(context.Context, slog.Level) bool { return true }
 func (brokenSink) Handle(context.Context, slog.Record) error { panic("handler") }
 
 // A handler that panics loses its lines, and a line that is no JSON is passed on as it is.
-func TestFromSlogWithStrangeParts(t *testing.T) {
+func TestFromSlogWithPanicsAndInvalidJSON(t *testing.T) {
 	t.Parallel()
 	if _, err := (&slogWriter{brokenSink{}}).Write([]byte("{}")); err == nil || !strings.Contains(err.Error(), "panicked") {
 		t.Errorf("the error is %v", err)

@@ -14,7 +14,7 @@ import (
 // not idempotent, or are for the owner only, all go to the owner.
 func TestSpill(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		release := make(chan struct{})
 		began := make(chan string, 1000)
 		l.do["wait"] = func(ctx context.Context, n *Node, req *job) (*report, error) {
@@ -42,7 +42,7 @@ func TestSpill(t *testing.T) {
 		many := func(m rpc.Method[job, report], n int, opts ...rpc.CallOption) map[string]int {
 			var mu sync.Mutex
 			got := make(map[string]int)
-			opts = append(opts, rpc.Key(key), rpc.Timeout(patience))
+			opts = append(opts, rpc.Key(key), rpc.Timeout(waitTimeout))
 			for range n {
 				wg.Go(func() {
 					r, err := m.Call(t.Context(), a, &job{Do: "wait"}, opts...)

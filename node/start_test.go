@@ -20,9 +20,9 @@ import (
 
 // A node whose seed does not answer keeps looking, reports that, and joins as soon as the seed is
 // there.
-func TestRunWithoutItsSeed(t *testing.T) {
+func TestRunRetriesUnreachableSeed(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nowhere := l.addr("a")
 		cfg := l.config("b")
 		cfg.Seeds = []string{nowhere}
@@ -55,7 +55,7 @@ func TestRunWithoutItsSeed(t *testing.T) {
 		})
 		waiting := make(chan error, 1)
 		go func() {
-			_, err := work.Call(t.Context(), b, &job{}, rpc.Key("k"), rpc.Timeout(patience))
+			_, err := work.Call(t.Context(), b, &job{}, rpc.Key("k"), rpc.Timeout(waitTimeout))
 			waiting <- err
 		}()
 		l.edit = func(cfg *Config) { cfg.Bind = nowhere }
@@ -73,14 +73,14 @@ func TestRunWithoutItsSeed(t *testing.T) {
 }
 
 // Start returns at the end of its context, reports the reason, and leaves nothing open.
-func TestStartGivesUp(t *testing.T) {
+func TestStartHonorsContext(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		addr, nowhere := l.addr("a"), l.addr("nowhere")
 		other := l.config("other")
 		other.Cluster = "other"
-		foreign := l.build(other)
-		if err := foreign.Start(t.Context()); err != nil {
+		msgpackRPC := l.build(other)
+		if err := msgpackRPC.Start(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		for _, c := range []struct {
@@ -89,7 +89,7 @@ func TestStartGivesUp(t *testing.T) {
 			want string // in the error
 		}{
 			{func(cfg *Config) { cfg.Seeds = []string{nowhere} }, "a seed that answers", nowhere},
-			{func(cfg *Config) { cfg.Seeds = []string{nowhere, foreign.Addr().String()} }, "lets it in; refused by seed " + foreign.Addr().String(), "another cluster"},
+			{func(cfg *Config) { cfg.Seeds = []string{nowhere, msgpackRPC.Addr().String()} }, "lets it in; refused by seed " + msgpackRPC.Addr().String(), "another cluster"},
 			{func(cfg *Config) { cfg.Join.MinMembers = 3 }, "1 of the 3 members", "1 of the 3 members"},
 		} {
 			cfg := l.config("a")
@@ -125,9 +125,9 @@ func TestStartGivesUp(t *testing.T) {
 }
 
 // A node waits for as many members as it expects.
-func TestExpect(t *testing.T) {
+func TestStartWaitsForMinMembers(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) { cfg.Join.MinMembers = 3 }
 		cfg := l.config("a")
 		cfg.Bind = l.addr("a")
@@ -163,9 +163,9 @@ func TestExpect(t *testing.T) {
 	})
 }
 
-func TestPortTaken(t *testing.T) {
+func TestStartFailsIfPortInUse(t *testing.T) {
 	t.Parallel()
-	l := newLab(t)
+	l := newHarness(t)
 	a := l.start("a")
 	cfg := l.config("b")
 	cfg.Bind = a.Addr().String()
@@ -180,7 +180,7 @@ func TestPortTaken(t *testing.T) {
 
 func TestStartTwice(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		a := l.start("a")
 		if err := a.Start(t.Context()); !errors.Is(err, ErrStarted) {
 			t.Errorf("a second Start gives %v", err)
@@ -198,9 +198,9 @@ func TestStartTwice(t *testing.T) {
 }
 
 // A handler may be added to a running node.
-func TestRegisterLate(t *testing.T) {
+func TestRegisterAfterStart(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b")
 		late := rpc.NewMethod[job, report]("lab.Late")
 		_, err := late.Call(t.Context(), nodes[0], nil, rpc.Peer("b"))
@@ -245,7 +245,7 @@ func TestBadConfigs(t *testing.T) {
 		"negative frame":      {func(c *Config) { c.Limits.Transport.MaxBody = -1 }, []string{"MaxBody"}, ErrConfig},
 		"negative call limit": {func(c *Config) { c.Limits.Transport.MaxCalls = -1 }, []string{"MaxCalls"}, ErrConfig},
 	}
-	l := newLab(t)
+	l := newHarness(t)
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
 			cfg := l.config("a")
@@ -296,7 +296,7 @@ func TestZeroConfig(t *testing.T) {
 // Advertise gives others another address than the bound one.
 func TestAdvertise(t *testing.T) {
 	t.Parallel()
-	l := newLab(t)
+	l := newHarness(t)
 	l.edit = func(cfg *Config) { cfg.Bind = "0.0.0.0:0"; cfg.Advertise = "127.0.0.1:0" }
 	a := l.start("a")
 	if addr := a.Addr(); addr.Addr().String() != "127.0.0.1" || addr.Port() == 0 {

@@ -9,29 +9,29 @@ import (
 	"github.com/meshnode/meshnode/internal/testcluster"
 )
 
-// deafStore does not return from one of its methods until it is released.
-type deafStore struct {
+// hangingStore does not return from one of its methods until it is released.
+type hangingStore struct {
 	asked   chan string
-	deaf    string // the method that blocks
+	stuck   string // the method that blocks
 	release <-chan struct{}
 }
 
-func (m deafStore) wait(method string) {
-	if m.deaf == method {
+func (m hangingStore) wait(method string) {
+	if m.stuck == method {
 		m.asked <- method
 		<-m.release
 	}
 }
 
-func (m deafStore) Load() []KnownPeer { m.wait("Known"); return []KnownPeer{{Name: "z"}} }
+func (m hangingStore) Load() []KnownPeer { m.wait("Known"); return []KnownPeer{{Name: "z"}} }
 
-func (m deafStore) Save([]KnownPeer) error { return nil }
+func (m hangingStore) Save([]KnownPeer) error { return nil }
 
-func (m deafStore) String() string { m.wait("String"); return "nowhere" }
+func (m hangingStore) String() string { m.wait("String"); return "nowhere" }
 
-// A memory may never return, such as a file on a server that is gone. Stop and Close return all the
+// A peer store may never return, such as a file on a server that is gone. Stop and Close return all the
 // same, and so do Start and Run at the end of their context.
-func TestStopWhileMemoryIsDeaf(t *testing.T) {
+func TestStopWithBlockedPeerStore(t *testing.T) {
 	ends := map[string]func(*testing.T, *Node, context.CancelFunc){
 		"Stop":    func(t *testing.T, n *Node, _ context.CancelFunc) { stopNode(t, n) },
 		"Close":   func(_ *testing.T, n *Node, _ context.CancelFunc) { n.Close() },
@@ -42,10 +42,10 @@ func TestStopWhileMemoryIsDeaf(t *testing.T) {
 			for _, method := range []string{"Known", "String"} {
 				t.Run(fmt.Sprintf("%s of %s in %s", end, start, method), func(t *testing.T) {
 					testcluster.Run(t, func(t *testing.T) {
-						l := newLab(t)
+						l := newHarness(t)
 						cfg, release := l.config("a"), make(chan struct{})
 						defer close(release)
-						memory := deafStore{asked: make(chan string, 1), deaf: method, release: release}
+						memory := hangingStore{asked: make(chan string, 1), stuck: method, release: release}
 						cfg.Join.PeerStore = memory
 						n := l.build(cfg)
 						ctx, cancel := context.WithCancel(t.Context())

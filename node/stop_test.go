@@ -18,7 +18,7 @@ import (
 // the node waits for it.
 func TestLeaveFinishesNestedCalls(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		began, release := make(chan struct{}, 2), make(chan struct{})
 		l.do["nest"] = func(ctx context.Context, n *Node, req *job) (*report, error) {
 			began <- struct{}{}
@@ -35,7 +35,7 @@ func TestLeaveFinishesNestedCalls(t *testing.T) {
 		var wg sync.WaitGroup
 		for from, n := range map[string]*Node{"elsewhere": nodes[0], "here": nodes[2]} {
 			wg.Go(func() {
-				got, err := work.Call(t.Context(), n, &job{Do: "nest", Key: from}, rpc.Peer("c"), rpc.Timeout(patience))
+				got, err := work.Call(t.Context(), n, &job{Do: "nest", Key: from}, rpc.Peer("c"), rpc.Timeout(waitTimeout))
 				if err != nil || got.Node != "c" {
 					t.Errorf("called from %s: %+v, %v", from, got, err)
 				}
@@ -53,7 +53,7 @@ func TestLeaveFinishesNestedCalls(t *testing.T) {
 // Stop waits for handlers, then ends.
 func TestStopWaitsForCalls(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		began, release := make(chan struct{}, 4), make(chan struct{})
 		l.do["slow"] = func(_ context.Context, n *Node, _ *job) (*report, error) {
 			began <- struct{}{}
@@ -64,7 +64,7 @@ func TestStopWaitsForCalls(t *testing.T) {
 		var wg sync.WaitGroup
 		for _, n := range nodes {
 			wg.Go(func() {
-				got, err := work.Call(t.Context(), n, &job{Do: "slow"}, rpc.Peer("b"), rpc.Timeout(patience))
+				got, err := work.Call(t.Context(), n, &job{Do: "slow"}, rpc.Peer("b"), rpc.Timeout(waitTimeout))
 				if err != nil || got.Node != "b" {
 					t.Errorf("called from %s: %+v, %v", n.Name(), got, err)
 				}
@@ -110,11 +110,11 @@ func callsByName(t *testing.T, from *Node, name string, times int) error {
 	return nil
 }
 
-// deafLab has a node b that runs one handler for a and one for itself. Both ignore their contexts
+// startStuckHandlers has a node b that runs one handler for a and one for itself. Both ignore their contexts
 // until release is closed.
-func deafLab(t *testing.T) (a, b *Node, l *harness, failed chan error, release chan struct{}) {
+func startStuckHandlers(t *testing.T) (a, b *Node, l *harness, failed chan error, release chan struct{}) {
 	t.Helper()
-	l = newLab(t)
+	l = newHarness(t)
 	began, release := make(chan struct{}, 2), make(chan struct{})
 	l.do["deaf"] = func(context.Context, *Node, *job) (*report, error) {
 		began <- struct{}{}
@@ -134,7 +134,7 @@ func deafLab(t *testing.T) (a, b *Node, l *harness, failed chan error, release c
 }
 
 // Handlers that ignore their contexts hold up neither Stop beyond its context nor Close.
-func TestDeafHandlers(t *testing.T) {
+func TestStopWithHandlersIgnoringContext(t *testing.T) {
 	ends := map[string]func(t *testing.T, n *Node){
 		"Stop": func(t *testing.T, n *Node) {
 			ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
@@ -162,9 +162,9 @@ func TestDeafHandlers(t *testing.T) {
 	for name, end := range ends {
 		t.Run(name, func(t *testing.T) {
 			testcluster.Run(t, func(t *testing.T) {
-				_, b, l, failed, release := deafLab(t)
+				_, b, l, failed, release := startStuckHandlers(t)
 				defer close(release)
-				within(t, handlerGrace, func() { end(t, b) })
+				wantWithin(t, handlerGrace, func() { end(t, b) })
 				l.log("b").wait(t, "handlers still run")
 				for range 2 {
 					if err := await(t, "the end of a call", failed); !errors.Is(err, rpc.Unavailable) {
@@ -177,9 +177,9 @@ func TestDeafHandlers(t *testing.T) {
 }
 
 // The contexts of handlers end with the node, whoever made the calls.
-func TestCloseEndsHandlers(t *testing.T) {
+func TestCloseCancelsHandlers(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		began, ended := make(chan struct{}, 3), make(chan error, 3)
 		l.do["heed"] = func(ctx context.Context, _ *Node, _ *job) (*report, error) {
 			began <- struct{}{}
@@ -228,14 +228,14 @@ func TestCloseInsideHandler(t *testing.T) {
 	for _, from := range []string{"a", "b"} {
 		t.Run("called from "+from, func(t *testing.T) {
 			testcluster.Run(t, func(t *testing.T) {
-				l := newLab(t)
+				l := newHarness(t)
 				l.do["die"] = func(_ context.Context, n *Node, _ *job) (*report, error) { n.Close(); return nil, nil }
 				nodes := l.cluster("a", "b")
 				for _, n := range nodes {
 					if n.Name() != from {
 						continue
 					}
-					_, err := work.Call(t.Context(), n, &job{Do: "die"}, rpc.Peer("b"), rpc.Timeout(patience))
+					_, err := work.Call(t.Context(), n, &job{Do: "die"}, rpc.Peer("b"), rpc.Timeout(waitTimeout))
 					wantCode(t, err, rpc.Unavailable)
 				}
 				await(t, "the end of b", nodes[1].Done())

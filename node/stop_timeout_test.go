@@ -18,33 +18,33 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// stopLab is a node a that stays and a node b that stops, in virtual time.
-type stopLab struct {
+// stopHarness is a node a that stays and a node b that stops, in virtual time.
+type stopHarness struct {
 	t       *testing.T
 	cluster *harness
 	a, b    *Node
-	release chan struct{} // closed when what is deaf may end
+	release chan struct{} // closed when the stuck handlers may return
 	ends    chan string   // how what was open has ended
 	edit    func(cfg *Config)
-	deaf    atomic.Bool // client interceptors of the mesh's own calls wait for release
+	stuck   atomic.Bool // client interceptors of the mesh's own calls wait for release
 }
 
 const drainTime = 7 * time.Second
 
-func (l *stopLab) node(name string) *Node {
+func (l *stopHarness) node(name string) *Node {
 	cfg := l.cluster.config(name)
 	cfg.Limits = Limits{DrainTimeout: drainTime}
 	if name == "b" && l.edit != nil {
 		l.edit(&cfg)
 	}
 	n := l.cluster.build(cfg)
-	for _, m := range []rpc.Method[int, int]{deaf, deafInline} {
+	for _, m := range []rpc.Method[int, int]{stuck, stuckInline} {
 		m.Handle(n, func(context.Context, *int) (*int, error) { <-l.release; return nil, nil })
 	}
 	idle.Handle(n, func(ctx context.Context, s *rpc.ServerStream[int, int]) error {
 		_, err := s.Recv()
 		<-ctx.Done() // Recv may return a moment earlier
-		l.ends <- fmt.Sprintf("handler: %s, %v", ending(err), ctx.Err())
+		l.ends <- fmt.Sprintf("handler: %s, %v", describeEnd(err), ctx.Err())
 		return err
 	})
 	if err := l.cluster.Launch(n); err != nil {
@@ -54,13 +54,13 @@ func (l *stopLab) node(name string) *Node {
 }
 
 var (
-	deaf       = rpc.NewMethod[int, int]("stop.Deaf")
-	deafInline = rpc.NewMethod[int, int]("stop.DeafInline", rpc.Inline())
-	idle       = rpc.NewStream[int, int]("stop.Idle")
+	stuck       = rpc.NewMethod[int, int]("stop.Deaf")
+	stuckInline = rpc.NewMethod[int, int]("stop.DeafInline", rpc.Inline())
+	idle        = rpc.NewStream[int, int]("stop.Idle")
 )
 
 // open opens an idle stream.
-func (l *stopLab) open(from *Node, to string) {
+func (l *stopHarness) open(from *Node, to string) {
 	s, err := idle.Open(context.Background(), from, rpc.Peer(to))
 	if err != nil {
 		l.t.Fatal(err)
@@ -68,12 +68,12 @@ func (l *stopLab) open(from *Node, to string) {
 	go func() {
 		defer s.Close()
 		_, err := s.Recv()
-		l.ends <- "caller: " + ending(err)
+		l.ends <- "caller: " + describeEnd(err)
 	}()
 }
 
 // call makes a call that its handler does not end.
-func (l *stopLab) call(from *Node, m rpc.Method[int, int]) {
+func (l *stopHarness) call(from *Node, m rpc.Method[int, int]) {
 	go func() {
 		_, err := m.Call(context.Background(), from, nil, rpc.Peer("b"), rpc.Timeout(time.Hour))
 		l.ends <- fmt.Sprint(rpc.CodeOf(err))
@@ -81,7 +81,7 @@ func (l *stopLab) call(from *Node, m rpc.Method[int, int]) {
 }
 
 // client is a MessagePack-RPC client that sends a message unless the message is nil.
-func (l *stopLab) client(message []any) {
+func (l *stopHarness) client(message []any) {
 	nc, err := l.cluster.Dial(l.t.Context(), "tcp", l.b.Addr().String())
 	if err != nil {
 		l.t.Fatal(err)
@@ -112,69 +112,69 @@ func (m blockedStore) String() string { return "nowhere" }
 
 // Stop returns by the drain timeout, whatever is open and whoever has opened it. Streams end on
 // both sides with a reason.
-func TestStopIsBounded(t *testing.T) {
+func TestStopHonorsDrainTimeout(t *testing.T) {
 	const late = drainTime + leaveTimeout + handlerGrace
 	const here, there = "Unavailable: this node stopped before the stream had ended", "Unavailable: the other node stopped before the stream had ended"
 	for name, c := range map[string]struct {
-		edit  func(l *stopLab, cfg *Config)
-		open  func(l *stopLab)
+		edit  func(l *stopHarness, cfg *Config)
+		open  func(l *stopHarness)
 		ends  []string
 		least time.Duration
 		most  time.Duration
 	}{
 		"nothing": {most: 4 * time.Second},
 		"a stream from the other node": {
-			open: func(l *stopLab) { l.open(l.a, "b") }, least: drainTime, most: late,
+			open: func(l *stopHarness) { l.open(l.a, "b") }, least: drainTime, most: late,
 			ends: []string{"caller: " + there, "handler: " + here + ", context canceled"},
 		},
 		"a stream to the other node": {
-			open: func(l *stopLab) { l.open(l.b, "a") }, least: drainTime, most: late,
+			open: func(l *stopHarness) { l.open(l.b, "a") }, least: drainTime, most: late,
 			ends: []string{"caller: " + here, "handler: " + there + ", context canceled"},
 		},
 		"a local stream": {
-			open: func(l *stopLab) { l.open(l.b, "b") }, least: drainTime, most: late,
+			open: func(l *stopHarness) { l.open(l.b, "b") }, least: drainTime, most: late,
 			ends: []string{"caller: " + here, "handler: " + here + ", context canceled"},
 		},
-		"a deaf handler":              {open: func(l *stopLab) { l.call(l.a, deaf) }, least: drainTime, most: late, ends: []string{"Unavailable"}},
-		"a deaf local handler":        {open: func(l *stopLab) { l.call(l.b, deaf) }, least: drainTime, most: late, ends: []string{"Unavailable"}},
-		"a deaf inline handler":       {open: func(l *stopLab) { l.call(l.a, deafInline) }, least: drainTime, most: late, ends: []string{"Unavailable"}},
-		"a deaf local inline handler": {open: func(l *stopLab) { l.call(l.b, deafInline) }, least: drainTime, most: late, ends: []string{"Unavailable"}},
-		"a MessagePack-RPC client":    {open: func(l *stopLab) { l.client(nil) }, most: 5 * time.Second, ends: []string{"end of input"}},
+		"a deaf handler":              {open: func(l *stopHarness) { l.call(l.a, stuck) }, least: drainTime, most: late, ends: []string{"Unavailable"}},
+		"a deaf local handler":        {open: func(l *stopHarness) { l.call(l.b, stuck) }, least: drainTime, most: late, ends: []string{"Unavailable"}},
+		"a deaf inline handler":       {open: func(l *stopHarness) { l.call(l.a, stuckInline) }, least: drainTime, most: late, ends: []string{"Unavailable"}},
+		"a deaf local inline handler": {open: func(l *stopHarness) { l.call(l.b, stuckInline) }, least: drainTime, most: late, ends: []string{"Unavailable"}},
+		"a MessagePack-RPC client":    {open: func(l *stopHarness) { l.client(nil) }, most: 5 * time.Second, ends: []string{"end of input"}},
 		"a MessagePack-RPC client that waits": {
-			open: func(l *stopLab) { l.client([]any{0, 1, deaf.Name(), []any{0}}) }, least: drainTime, most: late, ends: []string{"end of input"},
+			open: func(l *stopHarness) { l.client([]any{0, 1, stuck.Name(), []any{0}}) }, least: drainTime, most: late, ends: []string{"end of input"},
 		},
-		"an interceptor": {edit: func(l *stopLab, cfg *Config) {
+		"an interceptor": {edit: func(l *stopHarness, cfg *Config) {
 			cfg.Interceptors.Client = []rpc.ClientInterceptor{func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
-				if call.Spec.Name() == deaf.Name() {
+				if call.Spec.Name() == stuck.Name() {
 					<-l.release
 				}
 				return next(ctx, call)
 			}}
-		}, open: func(l *stopLab) { l.client([]any{0, 1, deaf.Name(), []any{0}}) }, least: drainTime, most: late, ends: []string{"end of input"}},
-		"an ownership hook": {open: func(l *stopLab) {
+		}, open: func(l *stopHarness) { l.client([]any{0, 1, stuck.Name(), []any{0}}) }, least: drainTime, most: late, ends: []string{"end of input"}},
+		"an ownership hook": {open: func(l *stopHarness) {
 			l.b.OnOwnership("mesh", func(OwnershipChange) { <-l.release })
 		}, least: drainTime, most: late},
-		"an interceptor of the mesh's own calls": {edit: func(l *stopLab, cfg *Config) {
+		"an interceptor of the mesh's own calls": {edit: func(l *stopHarness, cfg *Config) {
 			cfg.Interceptors.Client = []rpc.ClientInterceptor{func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
-				if l.deaf.Load() && strings.HasPrefix(call.Spec.Name(), "mesh.") {
+				if l.stuck.Load() && strings.HasPrefix(call.Spec.Name(), "mesh.") {
 					<-l.release
 				}
 				return next(ctx, call)
 			}}
-		}, open: func(l *stopLab) {
+		}, open: func(l *stopHarness) {
 			l.b.OnOwnership("mesh", func(OwnershipChange) {})
 			synctest.Wait()
-			l.deaf.Store(true)
+			l.stuck.Store(true)
 		}, most: late},
-		"a memory": {edit: func(l *stopLab, cfg *Config) { cfg.Join.PeerStore = blockedStore{l.release} }, least: drainTime, most: late},
+		"a memory": {edit: func(l *stopHarness, cfg *Config) { cfg.Join.PeerStore = blockedStore{l.release} }, least: drainTime, most: late},
 		"a memory and a deaf handler": {
-			edit: func(l *stopLab, cfg *Config) { cfg.Join.PeerStore = blockedStore{l.release} },
-			open: func(l *stopLab) { l.call(l.a, deaf) }, least: drainTime, most: late, ends: []string{"Unavailable"},
+			edit: func(l *stopHarness, cfg *Config) { cfg.Join.PeerStore = blockedStore{l.release} },
+			open: func(l *stopHarness) { l.call(l.a, stuck) }, least: drainTime, most: late, ends: []string{"Unavailable"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			testcluster.Run(t, func(t *testing.T) {
-				l := &stopLab{t: t, cluster: newLab(t), release: make(chan struct{}), ends: make(chan string, 9)}
+				l := &stopHarness{t: t, cluster: newHarness(t), release: make(chan struct{}), ends: make(chan string, 9)}
 				if c.edit != nil {
 					l.edit = func(cfg *Config) { c.edit(l, cfg) }
 				}
@@ -194,7 +194,7 @@ func TestStopIsBounded(t *testing.T) {
 }
 
 // stops stops b, which must take between least and most.
-func (l *stopLab) stops(least, most time.Duration) {
+func (l *stopHarness) stops(least, most time.Duration) {
 	began := time.Now()
 	var ready sync.WaitGroup
 	ready.Go(func() { // from the first moment on
@@ -220,7 +220,7 @@ func (l *stopLab) stops(least, most time.Duration) {
 }
 
 // ended waits until everything that was open has ended, and returns how.
-func (l *stopLab) ended(want []string) {
+func (l *stopHarness) ended(want []string) {
 	var got []string
 	for range want {
 		got = append(got, await(l.t, "what was open", l.ends))

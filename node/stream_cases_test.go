@@ -18,7 +18,7 @@ type rawServer = rpc.ServerStream[[]byte, []byte]
 func observeEnd(ctx context.Context, s *rawServer, told chan<- string) error {
 	_, err := s.Recv()
 	<-ctx.Done()
-	told <- fmt.Sprintf("%s, %s, %v, %v", ending(err), untilSendFails(s.Send), ctx.Err(), context.Cause(ctx))
+	told <- fmt.Sprintf("%s, %s, %v, %v", describeEnd(err), untilSendFails(s.Send), ctx.Err(), context.Cause(ctx))
 	return ctx.Err()
 }
 
@@ -27,7 +27,7 @@ func observeEnd(ctx context.Context, s *rawServer, told chan<- string) error {
 func untilRecvFails(recv func() (*[]byte, error)) string {
 	for {
 		if _, err := recv(); err != nil {
-			return ending(err)
+			return describeEnd(err)
 		}
 	}
 }
@@ -93,7 +93,7 @@ func streamDeadlines() []streamCase {
 		name: "unread behind the deadline", opts: []rpc.MethodOption{rpc.DefaultTimeout(soon)}, timed: true,
 		want: "[0 1 2 3 4 5 6 7 8 9] EOF, EOF | fine",
 		serve: func(_ context.Context, s *rawServer, told chan<- string) error {
-			told <- ending(sendTen(s.Send))
+			told <- describeEnd(sendTen(s.Send))
 			return nil
 		},
 		call: func(t *testing.T, open opener) string {
@@ -126,7 +126,7 @@ func streamCancels() []streamCase {
 			s := open(t.Context())
 			s.Close()
 			_, err := s.Recv()
-			return ending(err) + ", " + untilSendFails(s.Send)
+			return describeEnd(err) + ", " + untilSendFails(s.Send)
 		}},
 		{name: "Close while both wait", serve: func(ctx context.Context, s *rawServer, told chan<- string) error {
 			<-ctx.Done()
@@ -135,7 +135,7 @@ func streamCancels() []streamCase {
 		}, want: canceled + ", " + canceled + " | done", call: func(t *testing.T, open opener) string {
 			s := open(t.Context())
 			received, sent := make(chan string), make(chan string)
-			go func() { _, err := s.Recv(); received <- ending(err) }()
+			go func() { _, err := s.Recv(); received <- describeEnd(err) }()
 			go func() { sent <- untilSendFails(s.Send) }() // fills the window
 			s.Close()
 			got := await(t, "Recv", received)
@@ -146,7 +146,7 @@ func streamCancels() []streamCase {
 		}},
 		{name: "the handler returns while the caller sends", serve: func(_ context.Context, s *rawServer, told chan<- string) error {
 			_, err := s.Recv()
-			told <- ending(err)
+			told <- describeEnd(err)
 			return rpc.Errorf(rpc.PermissionDenied, "enough")
 		}, want: "EOF [] PermissionDenied: enough, PermissionDenied: enough | fine", call: func(t *testing.T, open opener) string {
 			s := open(t.Context())
@@ -162,7 +162,7 @@ func streamLimits() []streamCase {
 		for {
 			msg, err := recv()
 			if err != nil {
-				return all + ending(err)
+				return all + describeEnd(err)
 			}
 			all += fmt.Sprint(len(*msg), " ")
 		}
@@ -171,7 +171,7 @@ func streamLimits() []streamCase {
 	send := func(send func(*[]byte) error) (all string) {
 		for _, size := range sizes {
 			b := make([]byte, size)
-			all += ending(send(&b)) + ", "
+			all += describeEnd(send(&b)) + ", "
 		}
 		return all
 	}
@@ -189,7 +189,7 @@ func streamLimits() []streamCase {
 			s := open(t.Context())
 			all := send(s.Send)
 			if err := s.CloseSend(); err != nil {
-				return ending(err)
+				return describeEnd(err)
 			}
 			return strings.TrimSuffix(all, " ")
 		}},
@@ -202,7 +202,7 @@ func streamLimits() []streamCase {
 				told <- "returned"
 				return &rpc.Error{Code: rpc.Internal, Detail: make([]byte, streamBody+1)}
 			}, want: `ResourceExhausted, message "the reply (40961 bytes) exceeds the caller's limit of 40960 bytes", detail [], retry after -1ns | returned`,
-			call: func(t *testing.T, open opener) string { _, err := open(t.Context()).Recv(); return ending(err) },
+			call: func(t *testing.T, open opener) string { _, err := open(t.Context()).Recv(); return describeEnd(err) },
 		},
 		{name: "back-pressure", want: "62 then 100 | 100 EOF", serve: func(ctx context.Context, s *rawServer, told chan<- string) error {
 			if err := s.Send(text("I take nothing yet")); err != nil {
@@ -212,7 +212,7 @@ func streamLimits() []streamCase {
 			n := 0
 			for {
 				if _, err := s.Recv(); err != nil {
-					told <- fmt.Sprint(n, " ", ending(err))
+					told <- fmt.Sprint(n, " ", describeEnd(err))
 					return nil
 				}
 				n++
@@ -220,7 +220,7 @@ func streamLimits() []streamCase {
 		}, call: func(t *testing.T, open opener) string {
 			s := open(t.Context())
 			if _, err := s.Recv(); err != nil {
-				return ending(err)
+				return describeEnd(err)
 			}
 			var sent atomic.Int64
 			done := make(chan error)
@@ -244,7 +244,7 @@ func streamLimits() []streamCase {
 			full := sent.Load()
 			takes[strings.Split(t.Name(), "/")[1]] <- struct{}{}
 			if err := await(t, "all sent", done); err != nil {
-				return ending(err)
+				return describeEnd(err)
 			}
 			return fmt.Sprint(full, " then ", sent.Load())
 		}},
@@ -272,7 +272,7 @@ func streamStalls() []streamCase {
 		}, call: func(t *testing.T, open opener) string {
 			s := open(t.Context())
 			defer s.Close()
-			return ending(s.Send(&long)) + ", " + ending(s.Send(text("x")))
+			return describeEnd(s.Send(&long)) + ", " + describeEnd(s.Send(text("x")))
 		}},
 	}
 }
@@ -314,12 +314,12 @@ func streamContexts() []streamCase {
 			for _, word := range []string{"one", "two"} {
 				buf := []byte(word)
 				if err := s.Send(&buf); err != nil {
-					return ending(err)
+					return describeEnd(err)
 				}
 				copy(buf, "YYYYY")
 			}
 			if err := s.CloseSend(); err != nil {
-				return ending(err)
+				return describeEnd(err)
 			}
 			return drain(s.Recv)
 		}},

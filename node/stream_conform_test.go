@@ -46,7 +46,7 @@ const (
 // streamPaths are the ways that a stream can take.
 func streamPaths(t *testing.T, edit func(*Config)) map[string][2]*Node {
 	build := func(name string, with func(l *harness)) []*Node {
-		l := newLab(t)
+		l := newHarness(t)
 		l.name += name
 		with(l)
 		more := l.edit
@@ -76,7 +76,7 @@ func streamPaths(t *testing.T, edit func(*Config)) map[string][2]*Node {
 
 // Neither end of a stream can observe whether the stream stays within one process, nor which
 // network it uses.
-func TestStreamsConform(t *testing.T) {
+func TestStreamsBehaveAlikeOnAllPaths(t *testing.T) {
 	t.Parallel()
 	var cases []streamCase
 	for _, some := range [][]streamCase{streamEnds(), streamDeadlines(), streamCancels(), streamLimits(), streamContexts()} {
@@ -87,7 +87,7 @@ func TestStreamsConform(t *testing.T) {
 
 // If the other side receives nothing for long, the sender learns of it, and a message that was cut
 // short is not continued.
-func TestStreamsStallAlike(t *testing.T) {
+func TestStalledStreamsFailOnAllPaths(t *testing.T) {
 	t.Parallel()
 	const stall = 50 * time.Millisecond
 	conformStreams(t, streamPaths(t, func(cfg *Config) { cfg.Limits.Transport.StallTimeout = stall }), streamStalls())
@@ -157,14 +157,14 @@ func drain(recv func() (*[]byte, error)) string {
 		msg, err := recv()
 		if err != nil {
 			_, again := recv()
-			return fmt.Sprintf("%v %s, %s", all, ending(err), ending(again))
+			return fmt.Sprintf("%v %s, %s", all, describeEnd(err), describeEnd(again))
 		}
 		all = append(all, string(*msg))
 	}
 }
 
-// ending returns how an operation on a stream has failed.
-func ending(err error) string {
+// describeEnd returns how an operation on a stream has failed.
+func describeEnd(err error) string {
 	var e *rpc.Error
 	switch {
 	case err == nil:
@@ -176,14 +176,14 @@ func ending(err error) string {
 	case errors.As(err, &e) && e.Code == rpc.Unavailable && len(e.Detail) == 0 && e.RetryAfter == rpc.NeverRetry:
 		return e.Error() + ", never again"
 	}
-	return told(err)
+	return describeError(err)
 }
 
 // untilSendFails sends until the end of the stream is known on this side.
 func untilSendFails(send func(*[]byte) error) string {
 	for {
 		if err := send(&[]byte{'x'}); err != nil {
-			return ending(err)
+			return describeEnd(err)
 		}
 	}
 }
@@ -207,7 +207,7 @@ func streamEnds() []streamCase {
 	end := func(result func() error) func(context.Context, *rpc.ServerStream[[]byte, []byte], chan<- string) error {
 		return func(_ context.Context, s *rpc.ServerStream[[]byte, []byte], told chan<- string) error {
 			err := sendTen(s.Send)
-			told <- ending(err)
+			told <- describeEnd(err)
 			if err != nil {
 				return err
 			}
@@ -220,13 +220,13 @@ func streamEnds() []streamCase {
 		call []rpc.CallOption
 		ctx  bool
 	}{
-		"no deadline": {}, "deadline of the method": {opts: []rpc.MethodOption{rpc.DefaultTimeout(patience)}},
-		"deadline of the call": {call: []rpc.CallOption{rpc.Timeout(patience)}}, "deadline of the context": {ctx: true},
+		"no deadline": {}, "deadline of the method": {opts: []rpc.MethodOption{rpc.DefaultTimeout(waitTimeout)}},
+		"deadline of the call": {call: []rpc.CallOption{rpc.Timeout(waitTimeout)}}, "deadline of the context": {ctx: true},
 	} {
 		read := func(t *testing.T, open opener) string {
 			ctx, cancel := context.WithCancel(t.Context())
 			if how.ctx {
-				ctx, cancel = context.WithTimeout(t.Context(), patience)
+				ctx, cancel = context.WithTimeout(t.Context(), waitTimeout)
 			}
 			defer cancel()
 			return drain(open(ctx, how.call...).Recv)
@@ -253,7 +253,7 @@ func streamEnds() []streamCase {
 				go func() { // a goroutine that outlives its handler
 					sent := untilSendFails(func(*[]byte) error { return s.Send(text("")) })
 					_, err := s.Recv()
-					told <- sent + " " + ending(err)
+					told <- sent + " " + describeEnd(err)
 				}()
 				return nil
 			},
@@ -264,7 +264,7 @@ func streamEnds() []streamCase {
 				all := drain(s.Recv) + " " + untilSendFails(s.Send)
 				s.Close()
 				_, err := s.Recv()
-				return all + " then " + ending(err) + " " + ending(s.Send(text("x"))) + " " + ending(s.CloseSend())
+				return all + " then " + describeEnd(err) + " " + describeEnd(s.Send(text("x"))) + " " + describeEnd(s.CloseSend())
 			},
 		},
 		{
@@ -283,14 +283,14 @@ func streamEnds() []streamCase {
 				s := open(t.Context())
 				for i := range 3 {
 					if err := s.Send(text(fmt.Sprint(i))); err != nil {
-						return ending(err)
+						return describeEnd(err)
 					}
 				}
 				if err := s.CloseSend(); err != nil {
-					return ending(err)
+					return describeEnd(err)
 				}
-				late := ending(s.Send(text("late")))
-				return drain(s.Recv) + " " + late + " " + ending(s.CloseSend())
+				late := describeEnd(s.Send(text("late")))
+				return drain(s.Recv) + " " + late + " " + describeEnd(s.CloseSend())
 			},
 		},
 	}...)

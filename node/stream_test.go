@@ -48,9 +48,9 @@ func handleSums(n *Node) {
 	})
 }
 
-// streamLab is a cluster of three that serves sums.
-func streamLab(t *testing.T) []*Node {
-	nodes := newLab(t).cluster("a", "b", "c")
+// startStreamCluster is a cluster of three that serves sums.
+func startStreamCluster(t *testing.T) []*Node {
+	nodes := newHarness(t).cluster("a", "b", "c")
 	for _, n := range nodes {
 		handleSums(n)
 	}
@@ -73,7 +73,7 @@ func openSums(t *testing.T, c rpc.StreamCaller, opts ...rpc.CallOption) *rpc.Cli
 // in order, both ways.
 func TestStreamReachesItsNode(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		nodes := streamLab(t)
+		nodes := startStreamCluster(t)
 		a := nodes[0]
 		client := dial(t, a, client.Config{})
 		for _, c := range []struct {
@@ -118,9 +118,9 @@ func TestStreamReachesItsNode(t *testing.T) {
 }
 
 // The handler's error arrives after its last message, unchanged.
-func TestStreamEndsByError(t *testing.T) {
+func TestStreamErrorFollowsLastMessage(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		nodes := streamLab(t)
+		nodes := startStreamCluster(t)
 		for _, where := range []string{"a", "b"} {
 			s := openSums(t, nodes[0], rpc.Peer(where))
 			for _, n := range []int{1, 2, -7} {
@@ -149,9 +149,9 @@ func TestStreamEndsByError(t *testing.T) {
 }
 
 // A stream that cannot be opened fails with the reason.
-func TestStreamRefusals(t *testing.T) {
+func TestStreamOpenErrors(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		nodes := streamLab(t)
+		nodes := startStreamCluster(t)
 		lost := rpc.NewStream[countRequest, countReply]("test.Nobody")
 		asCall := rpc.NewMethod[countRequest, countReply](sums.Name())
 		asStream := rpc.NewStream[job, report](work.Name())
@@ -183,7 +183,7 @@ func TestStreamRefusals(t *testing.T) {
 // The caller's cancellation and deadline reach the handler and end both sides.
 func TestStreamIsCancelled(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		nodes := newLab(t).cluster("a", "b")
+		nodes := newHarness(t).cluster("a", "b")
 		wait := rpc.NewStream[countRequest, countReply]("test.Wait")
 		var ends sync.Map // by stream, as one that was opened too late can have a handler all the same
 		for _, n := range nodes {
@@ -234,9 +234,9 @@ func TestStreamIsCancelled(t *testing.T) {
 
 // A stream that has ended keeps nothing while the context that it was opened with lives, even if it
 // is never closed.
-func TestEndedLocalStreamsKeepNothing(t *testing.T) {
+func TestCompletedLocalStreamsRetainNoMemory(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		a := newLab(t).start("a")
+		a := newHarness(t).start("a")
 		handleSums(a)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()

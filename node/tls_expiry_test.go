@@ -25,12 +25,12 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// life is how long the certificates in an expiryLab last that do expire.
-const life = 4 * time.Second
+// certLifetime is how long the certificates in an expiryHarness last that do expire.
+const certLifetime = 4 * time.Second
 
-// expiryLab is the node a, whose handler notes who calls, in virtual time, and others whose
+// expiryHarness is the node a, whose handler notes who calls, in virtual time, and others whose
 // certificates expire.
-type expiryLab struct {
+type expiryHarness struct {
 	*harness
 	ca    *certs.Authority
 	a     *Node
@@ -40,15 +40,15 @@ type expiryLab struct {
 	seen map[string]time.Duration // by caller: when it was last taken for verified, since begun
 }
 
-// seems is how a caller looks to those that decide by it.
-var seems = rpc.NewMethod[struct{}, rpc.Identity]("expiry.Seems")
+// callerIdentity is how a caller looks to those that decide by it.
+var callerIdentity = rpc.NewMethod[struct{}, rpc.Identity]("expiry.Seems")
 
-func newExpiryLab(t *testing.T) *expiryLab {
+func newExpiryHarness(t *testing.T) *expiryHarness {
 	ca, err := certs.NewAuthority(certs.AuthorityOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := &expiryLab{harness: newLab(t), ca: ca, begun: time.Now(), seen: make(map[string]time.Duration)}
+	l := &expiryHarness{harness: newHarness(t), ca: ca, begun: time.Now(), seen: make(map[string]time.Duration)}
 	l.a = l.node("a")
 	agree(t, l.a)
 	return l
@@ -56,12 +56,12 @@ func newExpiryLab(t *testing.T) *expiryLab {
 
 // security is the TLS of whoever has certificates that last so long: the first, and from half a
 // life on the second, if there is one.
-func (l *expiryLab) security(issue func(valid time.Duration) (*certs.Pair, error), lasts ...time.Duration) *transport.TLS {
+func (l *expiryHarness) security(issue func(valid time.Duration) (*certs.Pair, error), lasts ...time.Duration) *transport.TLS {
 	var all []*transport.Credentials
 	x, err := transport.NewTLS(transport.TLSConfig{Load: func() (*transport.Credentials, error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		at := min(int(time.Since(l.begun)/(life/2)), len(lasts)-1)
+		at := min(int(time.Since(l.begun)/(certLifetime/2)), len(lasts)-1)
 		if at < len(all) {
 			return all[at], nil
 		}
@@ -81,20 +81,20 @@ func (l *expiryLab) security(issue func(valid time.Duration) (*certs.Pair, error
 	return x
 }
 
-func (l *expiryLab) named(name string) func(time.Duration) (*certs.Pair, error) {
+func (l *expiryHarness) named(name string) func(time.Duration) (*certs.Pair, error) {
 	return func(valid time.Duration) (*certs.Pair, error) { return l.ca.IssueNode(name, valid) }
 }
 
-func (l *expiryLab) client(name string) func(time.Duration) (*certs.Pair, error) {
+func (l *expiryHarness) client(name string) func(time.Duration) (*certs.Pair, error) {
 	return func(valid time.Duration) (*certs.Pair, error) { return l.ca.IssueClient(name, valid) }
 }
 
-func (l *expiryLab) node(name string) *Node {
+func (l *expiryHarness) node(name string) *Node {
 	n := l.Start(name, func(cfg *Config) {
 		cfg.Limits = Limits{Transport: transport.Limits{Keepalive: time.Second}}
 		cfg.TLS, cfg.Gossip.Key = l.security(l.named(name), 24*time.Hour), []byte(strings.Repeat("k", 32))
 	})
-	seems.Handle(n, func(ctx context.Context, _ *struct{}) (*rpc.Identity, error) {
+	callerIdentity.Handle(n, func(ctx context.Context, _ *struct{}) (*rpc.Identity, error) {
 		info, _ := rpc.InfoFrom(ctx)
 		who := info.Caller
 		l.mu.Lock()
@@ -109,7 +109,7 @@ func (l *expiryLab) node(name string) *Node {
 
 // until makes calls until a time since the begin, and returns the first error. It runs in virtual
 // time.
-func (l *expiryLab) until(end, every time.Duration, call func() error) error {
+func (l *expiryHarness) until(end, every time.Duration, call func() error) error {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
 	for ; time.Since(l.begun) < end; <-tick.C {
@@ -120,18 +120,18 @@ func (l *expiryLab) until(end, every time.Duration, call func() error) error {
 	return nil
 }
 
-// foreign makes a call of a MessagePack-RPC client on one connection.
-func (l *expiryLab) foreign(name string) func() error {
+// msgpackRPC makes a call of a MessagePack-RPC client on one connection.
+func (l *expiryHarness) msgpackRPC(name string) func() error {
 	raw, err := l.Network(name).Dial(l.t.Context(), l.a.Addr().String())
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	creds := l.security(l.client(name), life).Own()
+	creds := l.security(l.client(name), certLifetime).Own()
 	nc := tls.Client(raw, &tls.Config{Certificates: []tls.Certificate{creds.Certificate}, InsecureSkipVerify: true})
 	l.t.Cleanup(func() { _ = raw.Close() })
 	dec := msgpack.NewDecoder(nc)
 	return func() error {
-		request, _ := msgpack.Marshal([]any{0, 1, seems.Name(), []any{}})
+		request, _ := msgpack.Marshal([]any{0, 1, callerIdentity.Name(), []any{}})
 		if _, err := nc.Write(request); err != nil {
 			return err
 		}
@@ -142,10 +142,10 @@ func (l *expiryLab) foreign(name string) func() error {
 
 // Whoever keeps a connection beyond the end of its certificate is not taken for verified for longer
 // than the rounds of the endpoint take, and the next connection needs a good certificate.
-func TestClientsCertificateExpires(t *testing.T) {
+func TestClientCertificateExpires(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newExpiryLab(t)
-		admin, err := client.Dial(t.Context(), l.a.Addr().String(), client.Config{Network: l.Network("admin"), TLS: l.security(l.client("admin"), life)})
+		l := newExpiryHarness(t)
+		admin, err := client.Dial(t.Context(), l.a.Addr().String(), client.Config{Network: l.Network("admin"), TLS: l.security(l.client("admin"), certLifetime)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -153,7 +153,7 @@ func TestClientsCertificateExpires(t *testing.T) {
 		// x is no member, but it has the certificate of a node.
 		x, err := mesh.NewEndpoint(mesh.Config{
 			Network: l.Network("x"), Name: "x", Cluster: l.a.cfg.Cluster, Boot: 7, KeyID: membership.KeyID(l.a.cfg.Gossip.Key),
-			TLS: (*transport.TLS)(l.security(l.named("x"), life)),
+			TLS: (*transport.TLS)(l.security(l.named("x"), certLifetime)),
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -162,14 +162,14 @@ func TestClientsCertificateExpires(t *testing.T) {
 		toA := x.Peer("a", l.a.Addr().String())
 		var all sync.WaitGroup
 		for name, call := range map[string]func() error{
-			"admin":   func() error { return errOf(seems.Call(t.Context(), admin, nil)) },
-			"foreign": l.foreign("foreign"),
+			"admin":   func() error { return errOf(callerIdentity.Call(t.Context(), admin, nil)) },
+			"foreign": l.msgpackRPC("foreign"),
 			"x": func() error {
 				conn, err := toA.Conn(t.Context())
 				if err != nil {
 					return err
 				}
-				reply, err := conn.Call(t.Context(), &mesh.Request{Method: seems.Name(), Body: []byte{0x80}, Meta: wire.Meta{Partition: wire.NoPartition}})
+				reply, err := conn.Call(t.Context(), &mesh.Request{Method: callerIdentity.Name(), Body: []byte{0x80}, Meta: wire.Meta{Partition: wire.NoPartition}})
 				if err == nil {
 					reply.Release()
 				}
@@ -180,10 +180,10 @@ func TestClientsCertificateExpires(t *testing.T) {
 			},
 		} {
 			all.Go(func() {
-				err := l.until(2*life, 200*time.Millisecond, call)
+				err := l.until(2*certLifetime, 200*time.Millisecond, call)
 				l.mu.Lock()
 				defer l.mu.Unlock()
-				if last := l.seen[name]; last < life-time.Second || last > life+time.Second {
+				if last := l.seen[name]; last < certLifetime-time.Second || last > certLifetime+time.Second {
 					t.Errorf("%s was taken for verified until %v", name, last)
 				}
 				if name == "foreign" && !errors.Is(err, io.EOF) || name != "foreign" && !strings.Contains(fmt.Sprint(err), "expired") {
@@ -197,18 +197,18 @@ func TestClientsCertificateExpires(t *testing.T) {
 
 // A client that has a new certificate in time goes on without an error, whatever it does at that
 // moment, and so do calls and streams that are under way.
-func TestRenewedClientGoesOn(t *testing.T) {
+func TestClientCertificateRenewalCausesNoErrors(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newExpiryLab(t)
+		l := newExpiryHarness(t)
 		// A request is in flight at almost any time.
 		l.Shape("admin", "", func(link *simnet.Link) { link.Latency = simnet.Uniform(20*time.Millisecond, 21*time.Millisecond) })
 		handleSums(l.a)
-		admin, err := client.Dial(t.Context(), l.a.Addr().String(), client.Config{Network: l.Network("admin"), TLS: l.security(l.client("admin"), life, 24*time.Hour)})
+		admin, err := client.Dial(t.Context(), l.a.Addr().String(), client.Config{Network: l.Network("admin"), TLS: l.security(l.client("admin"), certLifetime, 24*time.Hour)})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer admin.Close()
-		time.Sleep(life - 200*time.Millisecond - time.Since(l.begun))
+		time.Sleep(certLifetime - 200*time.Millisecond - time.Since(l.begun))
 		old, err := sums.Open(t.Context(), admin)
 		if err != nil {
 			t.Fatal(err)
@@ -216,8 +216,8 @@ func TestRenewedClientGoesOn(t *testing.T) {
 		defer old.Close()
 		var all sync.WaitGroup
 		for what, call := range map[string]func() error{
-			"call":      func() error { return errOf(seems.Call(t.Context(), admin, nil)) },
-			"forwarded": func() error { return errOf(seems.Call(t.Context(), admin, nil, rpc.Key("k"))) },
+			"call":      func() error { return errOf(callerIdentity.Call(t.Context(), admin, nil)) },
+			"forwarded": func() error { return errOf(callerIdentity.Call(t.Context(), admin, nil, rpc.Key("k"))) },
 			"stream": func() error {
 				s, err := sums.Open(t.Context(), admin)
 				if err == nil {
@@ -227,8 +227,8 @@ func TestRenewedClientGoesOn(t *testing.T) {
 			},
 		} {
 			all.Go(func() {
-				if err := l.until(life+500*time.Millisecond, time.Millisecond, call); err != nil {
-					t.Errorf("%s, %v after the certificate ended: %v", what, time.Since(l.begun)-life, err)
+				if err := l.until(certLifetime+500*time.Millisecond, time.Millisecond, call); err != nil {
+					t.Errorf("%s, %v after the certificate ended: %v", what, time.Since(l.begun)-certLifetime, err)
 				}
 			})
 		}

@@ -25,7 +25,7 @@ import (
 	"github.com/meshnode/meshnode/transport/portmux"
 )
 
-// pki makes the certificates of a lab.
+// pki makes the certificates of a harness.
 type pki struct {
 	t   testing.TB
 	dir string
@@ -73,7 +73,7 @@ func (p *pki) made(file string, pair *certs.Pair, err error) *transport.TLS {
 	return x
 }
 
-// secure makes the nodes of a lab use TLS.
+// secure makes the nodes of a harness use TLS.
 func (l *harness) secure() *pki {
 	p := newPKI(l.t)
 	l.edit = func(cfg *Config) {
@@ -85,7 +85,7 @@ func (l *harness) secure() *pki {
 // A cluster with TLS works like one without. A client needs a certificate.
 func TestTLSCluster(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		p := l.secure()
 		nodes := l.cluster("a", "b", "c")
 		for _, owner := range nodes {
@@ -96,7 +96,7 @@ func TestTLSCluster(t *testing.T) {
 			}
 		}
 		far := dial(t, nodes[1], client.Config{TLS: p.client()})
-		knows(t, far, 3)
+		awaitClientView(t, far, 3)
 		for _, owner := range nodes { // the client calls each member itself
 			if got, err := work.Call(t.Context(), far, &job{}, rpc.Key(keysOf(nodes[0], owner.Name(), 1)[0])); err != nil || got.Node != owner.Name() {
 				t.Errorf("a client gets %+v, %v; want %s", got, err, owner.Name())
@@ -130,7 +130,7 @@ func TestTLSCluster(t *testing.T) {
 // A member that comes back with its name is another process, and proves its identity anew.
 func TestTLSRestart(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.secure()
 		nodes := l.cluster("a", "b", "c")
 		addr := nodes[2].Addr().String()
@@ -161,7 +161,7 @@ func TestImpostorOwnsNothing(t *testing.T) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			testcluster.Run(t, func(t *testing.T) {
-				l := newLab(t)
+				l := newHarness(t)
 				l.secure()
 				nodes := l.cluster("a", "b")
 				impostor := l.build(l.config("x"))
@@ -236,9 +236,9 @@ func (g *gated) Dial(ctx context.Context, addr string) (net.Conn, error) {
 
 // A joining node is not ready before the serving members have proved their identity. Until then its
 // table would give it their keys.
-func TestJoiningWaitsForProofs(t *testing.T) {
+func TestJoinWaitsForIdentityChecks(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.secure()
 		nodes := l.cluster("a", "c", "d") // b joins only if it reaches most members
 		cfg := l.config("b")

@@ -12,9 +12,9 @@ import (
 )
 
 // One caller at a time has the turn at a node, from any node. A caller that is gone gives it back.
-func TestAlone(t *testing.T) {
+func TestTurnIsExclusive(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c")
 		a, b, c := nodes[0], nodes[1], nodes[2]
 		key := keysOf(a, "b", 1)[0]
@@ -23,7 +23,7 @@ func TestAlone(t *testing.T) {
 			defer cancel()
 			return turn.Take(ctx, n, key)
 		}
-		done, err := take(a, patience)
+		done, err := take(a, waitTimeout)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -38,7 +38,7 @@ func TestAlone(t *testing.T) {
 		}
 		done()
 		for _, n := range []*Node{b, a, c} {
-			if done, err = take(n, patience); err != nil {
+			if done, err = take(n, waitTimeout); err != nil {
 				t.Fatal(err)
 			}
 			if n != c {
@@ -46,7 +46,7 @@ func TestAlone(t *testing.T) {
 			}
 		}
 		c.Close()
-		if done, err = take(a, patience); err != nil {
+		if done, err = take(a, waitTimeout); err != nil {
 			t.Fatal(err)
 		}
 		done()

@@ -16,9 +16,9 @@ import (
 
 // The keys of a service belong to the members that serve it, whoever asks. A member that serves the
 // service but not the method says so, and what to do.
-func TestKeysGoToWhoServes(t *testing.T) {
+func TestKeysBelongToServersOfService(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b")
 		a, b := nodes[0], nodes[1]
 		some, other := rpc.NewMethod[job, report]("some.Method"), rpc.NewMethod[job, report]("some.Other")
@@ -38,7 +38,7 @@ func TestKeysGoToWhoServes(t *testing.T) {
 				t.Errorf("another service, from %s: %+v, %v", name, got, err)
 			}
 		}
-		if code, _ := dialForeign(t, b).ask(some.Name(), map[string]any{}, map[string]any{"key": key}); code != "OK" {
+		if code, _ := dialMsgpackRPC(t, b).ask(some.Name(), map[string]any{}, map[string]any{"key": key}); code != "OK" {
 			t.Errorf("MessagePack-RPC: %s", code)
 		}
 		serve(some, b)
@@ -67,15 +67,15 @@ func TestKeysGoToWhoServes(t *testing.T) {
 
 // A node that neither owns a key nor serves the method refers the caller to the owner. The tables
 // may differ for a moment, and the owner may serve the method.
-func TestUnservedAndNotOwned(t *testing.T) {
+func TestNonOwnerRedirectsUnservedMethod(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c")
 		a, b, c := nodes[0], nodes[1], nodes[2]
 		some := rpc.NewMethod[job, report]("some.Method", rpc.Idempotent())
 		some.Handle(c, func(context.Context, *job) (*report, error) { return &report{Node: "c"}, nil })
 		for _, key := range keysOf(b, "c", 20) {
-			persuade(t, a, "b", "a")
+			injectOwners(t, a, "b", "a")
 			if _, believed := a.Table().Lookup(key); believed != "b" {
 				continue
 			}
@@ -109,9 +109,9 @@ func TestUnservedAndNotOwned(t *testing.T) {
 
 // Who asks for the table of a service gets that one, with its own changes, or hears that nobody
 // serves it.
-func TestTablesAreAskedByName(t *testing.T) {
+func TestTableLookupByService(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c")
 		one, two := rpc.NewMethod[job, report]("one.Method"), rpc.NewMethod[job, report]("two.Method")
 		serve := func(m rpc.Method[job, report], n *Node) {

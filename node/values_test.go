@@ -25,15 +25,15 @@ type (
 	}
 )
 
-// ringOf is a value that contains itself.
-func ringOf() *ringed {
+// cyclic is a value that contains itself.
+func cyclic() *ringed {
 	r := &ringed{}
 	r.Next = r
 	return r
 }
 
-// wide is a value of 2^60 strings in little memory.
-func wide() *ringed {
+// hugeValue is a value of 2^60 strings in little memory.
+func hugeValue() *ringed {
 	list := []any{"x"}
 	for range 60 {
 		list = []any{list, list}
@@ -42,29 +42,29 @@ func wide() *ringed {
 }
 
 // Endless values cause an error of the call, as requests and as replies, in remote and local calls.
-func TestValuesWithoutEnd(t *testing.T) {
+func TestCyclicAndHugeValuesAreRejected(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		small := transport.Limits{MaxBody: 64 << 10}
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) { cfg.Limits.Transport.MaxBody = small.MaxBody }
 		nodes := l.cluster("a", "b")
 		m := rpc.NewMethod[ringed, ringed]("lab.Ring")
 		stream := rpc.NewStream[ringed, ringed]("lab.Rings")
-		reply := map[string]func() *ringed{"ring": ringOf, "wide": wide, "fine": func() *ringed { return nil }}
+		reply := map[string]func() *ringed{"ring": cyclic, "wide": hugeValue, "fine": func() *ringed { return nil }}
 		m.Handle(nodes[0], func(_ context.Context, req *ringed) (*ringed, error) { return reply[req.Any.(string)](), nil })
 		stream.Handle(nodes[0], func(_ context.Context, s *rpc.ServerStream[ringed, ringed]) error {
 			if _, err := s.Recv(); err != nil {
 				return err
 			}
-			return s.Send(ringOf())
+			return s.Send(cyclic())
 		})
 		client := dial(t, nodes[1], client.Config{Limits: small})
 		for name, from := range map[string]rpc.Caller{"local": nodes[0], "remote": nodes[1], "client": client} {
-			_, err := m.Call(t.Context(), from, ringOf(), rpc.Peer("a"))
+			_, err := m.Call(t.Context(), from, cyclic(), rpc.Peer("a"))
 			if e := wantCode(t, err, rpc.InvalidArgument); !strings.Contains(e.Message, "node.ringed nests deeper than 64 levels, or contains itself") {
 				t.Errorf("%s: %v", name, err)
 			}
-			_, err = m.Call(t.Context(), from, wide(), rpc.Peer("a"))
+			_, err = m.Call(t.Context(), from, hugeValue(), rpc.Peer("a"))
 			if e := wantCode(t, err, rpc.ResourceExhausted); e.RetryAfter != rpc.NeverRetry || !strings.Contains(e.Message, "node.ringed takes more than ") {
 				t.Errorf("%s: %v", name, err)
 			}
@@ -83,8 +83,8 @@ func TestValuesWithoutEnd(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			wantCode(t, s.Send(ringOf()), rpc.InvalidArgument)
-			wantCode(t, s.Send(wide()), rpc.ResourceExhausted)
+			wantCode(t, s.Send(cyclic()), rpc.InvalidArgument)
+			wantCode(t, s.Send(hugeValue()), rpc.ResourceExhausted)
 			if err := s.Send(&ringed{}); err != nil {
 				t.Error(err)
 			}
@@ -97,14 +97,14 @@ func TestValuesWithoutEnd(t *testing.T) {
 
 // Numbers that do not fit are refused with their path, from clients of any kind. Numbers that fit
 // arrive, in whatever form they were sent.
-func TestNumbersFromStrangers(t *testing.T) {
+func TestOutOfRangeNumbersAreRejected(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b")
 		m := rpc.NewMethod[counted, counted]("lab.Count")
 		m.Handle(nodes[0], func(_ context.Context, req *counted) (*counted, error) { return req, nil })
 		raw := rpc.NewMethod[any, any]("lab.Count") // a peer that knows other types
-		f := dialForeign(t, nodes[1])
+		f := dialMsgpackRPC(t, nodes[1])
 		type object = map[string]any
 		for want, req := range map[string]object{
 			"Items[3].Count: 300 does not fit uint8": {"Items": []any{nil, nil, nil, object{"Count": 300}}},
@@ -137,7 +137,7 @@ func TestNumbersFromStrangers(t *testing.T) {
 // A value echoed through an any comes back as it was sent, to clients in Go and in other languages.
 func TestEchoOfAny(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		nodes := l.cluster("a", "b")
 		m := rpc.NewMethod[map[string]any, map[string]any]("lab.Any")
 		m.Handle(nodes[0], func(_ context.Context, req *map[string]any) (*map[string]any, error) { return req, nil })
@@ -150,7 +150,7 @@ func TestEchoOfAny(t *testing.T) {
 				t.Errorf("from %s: %v, %v", from.Name(), *out, err)
 			}
 		}
-		f := dialForeign(t, nodes[1])
+		f := dialMsgpackRPC(t, nodes[1])
 		f.dec.UseLooseInterfaceDecoding(false)
 		code, out := f.ask("lab.Any", map[string]any{"b": []byte("\xff\xfe"), "s": "text"}, map[string]any{"peer": "a"})
 		if b, ok := out["b"].([]byte); code != "OK" || !ok || !bytes.Equal(b, []byte("\xff\xfe")) || out["s"] != "text" {

@@ -15,8 +15,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// tell gives n a snapshot in which b is in another state or missing.
-func tell(n *Node, b func(*membership.Member) (stays bool)) {
+// injectMemberB gives n a snapshot in which b is in another state or missing.
+func injectMemberB(n *Node, b func(*membership.Member) (stays bool)) {
 	old := n.Members()
 	next := &membership.Snapshot{Version: old.Version + 1, Self: old.Self}
 	for _, m := range old.Members {
@@ -27,12 +27,12 @@ func tell(n *Node, b func(*membership.Member) (stays bool)) {
 	n.router.InjectMembers(next)
 }
 
-func gone(*membership.Member) bool { return false }
+func removed(*membership.Member) bool { return false }
 
-// hanging makes a call from a to b whose handler waits until release.
-func hanging(t *testing.T) (a *Node, release chan struct{}, answered chan error) {
+// startBlockedCall makes a call from a to b whose handler waits until release.
+func startBlockedCall(t *testing.T) (a *Node, release chan struct{}, answered chan error) {
 	t.Helper()
-	l := newLab(t)
+	l := newHarness(t)
 	began, release := make(chan struct{}, 1), make(chan struct{})
 	l.do["hang"] = func(ctx context.Context, _ *Node, _ *job) (*report, error) {
 		began <- struct{}{}
@@ -54,10 +54,10 @@ func hanging(t *testing.T) (a *Node, release chan struct{}, answered chan error)
 
 // A call that waits for a dead member fails at once, even if the dead member's machine no longer
 // resets the connection.
-func TestDeathEndsCalls(t *testing.T) {
+func TestMemberDeathFailsCalls(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		a, _, answered := hanging(t)
-		tell(a, gone)
+		a, _, answered := startBlockedCall(t)
+		injectMemberB(a, removed)
 		wantCode(t, await(t, "the end of the call", answered), rpc.Unavailable)
 		if _, err := work.Call(t.Context(), a, &job{}, rpc.Peer("b")); !errors.Is(err, rpc.NotFound) {
 			t.Errorf("a call to the dead one: %v", err)
@@ -66,14 +66,14 @@ func TestDeathEndsCalls(t *testing.T) {
 }
 
 // A member that has announced that it leaves finishes its calls.
-func TestLeavingFinishesCalls(t *testing.T) {
+func TestLeavingMemberFinishesCalls(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		a, release, answered := hanging(t)
-		tell(a, func(m *membership.Member) bool { m.State = membership.StateDraining; return true })
+		a, release, answered := startBlockedCall(t)
+		injectMemberB(a, func(m *membership.Member) bool { m.State = membership.StateDraining; return true })
 		if a.Table().Has("b") || a.router.View().Peers["b"] == nil {
 			t.Error("who drains owns keys still, or cannot be called")
 		}
-		tell(a, gone)
+		injectMemberB(a, removed)
 		select {
 		case err := <-answered:
 			t.Errorf("the call ended with %v", err)
@@ -88,20 +88,20 @@ func TestLeavingFinishesCalls(t *testing.T) {
 
 // A member that was restarted at its address gets a new connection. Other news about a member does
 // not cause that.
-func TestNewLifeNewConnection(t *testing.T) {
+func TestRestartedMemberGetsNewConnection(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		a := l.cluster("a", "b")[0]
 		peer := func() *routing.Peer { return a.router.View().Peers["b"] }
 		first := peer().Peer
-		tell(a, func(m *membership.Member) bool { m.Weight = 3; return true })
+		injectMemberB(a, func(m *membership.Member) bool { m.Weight = 3; return true })
 		if peer().Peer != first {
 			t.Error("a new weight made a new connection")
 		}
 		if m, _ := a.Table().Member("b"); m.Weight != 3 {
 			t.Errorf("the table has the weight %v", m.Weight)
 		}
-		tell(a, func(m *membership.Member) bool { m.Boot++; return true })
+		injectMemberB(a, func(m *membership.Member) bool { m.Boot++; return true })
 		if peer().Peer == first || peer().Addr() != first.Addr() {
 			t.Error("a new life has the old connection")
 		}
@@ -113,9 +113,9 @@ func TestNewLifeNewConnection(t *testing.T) {
 
 // A leaving node waits until the others have noticed: here, as long as b answers that its table is
 // another one.
-func TestLeavingWaitsToBeForgotten(t *testing.T) {
+func TestStopWaitsForPeersToUpdateTables(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		var old atomic.Bool
 		old.Store(true)
 		l.edit = func(cfg *Config) {
@@ -156,7 +156,7 @@ func TestLeavingWaitsToBeForgotten(t *testing.T) {
 // A node that is being stopped does not begin to serve.
 func TestNoServingAfterStop(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		a := l.build(l.config("a"))
 		if err := a.open(t.Context()); err != nil {
 			t.Fatal(err)

@@ -14,10 +14,10 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// forgetful is a watch whose events lack what has changed.
-type forgetful struct{ rpc.RawStream }
+// lossyWatch is a watch whose events lack what has changed.
+type lossyWatch struct{ rpc.RawStream }
 
-func (f forgetful) Send(msg []byte) error {
+func (f lossyWatch) Send(msg []byte) error {
 	event, err := admin.Watch.Spec().DecodeReply(msg)
 	if err != nil {
 		return err
@@ -31,27 +31,27 @@ func (f forgetful) Send(msg []byte) error {
 	return f.RawStream.Send(msg)
 }
 
-// A client whose table differs from its home's asks for all members anew.
-func TestWatchThatLacksSomething(t *testing.T) {
+// A client whose table differs from its contact node's asks for all members anew.
+func TestWatchResyncsOnFingerprintMismatch(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) {
 			cfg.Interceptors.Server = []rpc.ServerInterceptor{func(ctx context.Context, about *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
 				if about.Method == admin.Watch.Name() {
-					req = forgetful{req.(rpc.RawStream)}
+					req = lossyWatch{req.(rpc.RawStream)}
 				}
 				return next(ctx, req)
 			}}
 		}
 		a := l.start("a")
 		c := dial(t, a, client.Config{})
-		knows(t, c, 1)
+		awaitClientView(t, c, 1)
 		b := l.start("b")
-		knows(t, c, 2)
+		awaitClientView(t, c, 2)
 		if err := b.Stop(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		knows(t, c, 1)
+		awaitClientView(t, c, 1)
 	})
 }
 
@@ -59,7 +59,7 @@ func TestWatchThatLacksSomething(t *testing.T) {
 // have none.
 func TestWatchBehindInterceptor(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) {
 			cfg.Interceptors.Server = []rpc.ServerInterceptor{func(ctx context.Context, _ *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
 				reply, err := next(ctx, req)
@@ -70,15 +70,15 @@ func TestWatchBehindInterceptor(t *testing.T) {
 			}}
 		}
 		nodes := l.cluster("a", "b")
-		knows(t, dial(t, nodes[0], client.Config{}), 2)
+		awaitClientView(t, dial(t, nodes[0], client.Config{}), 2)
 	})
 }
 
 // A client that does not read what it watches holds up nobody. It gets many changes as one when it
 // reads again, or an error if it slept for too long.
-func TestWatchThatSleeps(t *testing.T) {
+func TestSlowWatcherBlocksNobody(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) {
 			if cfg.Name == "hasty" {
 				cfg.Limits.Transport.StallTimeout = 200 * time.Millisecond
@@ -96,13 +96,13 @@ func TestWatchThatSleeps(t *testing.T) {
 			sleepers = append(sleepers, s)
 		}
 		awake := dial(t, nodes[0], client.Config{})
-		knows(t, awake, 3)
+		awaitClientView(t, awake, 3)
 		const changes = 20
 		for i := range changes {
 			if err := nodes[2].SetServing(i%2 == 1); err != nil {
 				t.Fatal(err)
 			}
-			knows(t, awake, 2+i%2)
+			awaitClientView(t, awake, 2+i%2)
 			if _, err := work.Call(t.Context(), awake, &job{}, rpc.Key(fmt.Sprint(i))); err != nil {
 				t.Error(err)
 			}

@@ -23,10 +23,10 @@ import (
 
 // Save is called when something has changed, at most once a second. It is called again some
 // time after an error, and at the end with what is left.
-func TestRememberedAtMostOnceASecond(t *testing.T) {
+func TestSaveIsRateLimited(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
 		log := &testkit.Log{}
-		book := &notebook{}
+		book := &fakeStore{}
 		tracker, _ := load(t, book)
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan struct{})
@@ -90,9 +90,9 @@ func TestRememberedAtMostOnceASecond(t *testing.T) {
 
 // Whatever happened in a cluster, a node remembers the members that are there. It also remembers
 // those that went without announcing it since they were last seen, the latest first.
-func TestAcquaintances(t *testing.T) {
+func TestKnownPeersTrackMembership(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		book := &notebook{}
+		book := &fakeStore{}
 		names := []string{"a", "b", "c", "d", "e"}
 		for _, name := range rapid.Permutation([]string{"c", "x", "self"}).Draw(t, "earlier") {
 			book.peers = append(book.peers, membership.KnownPeer{Name: name, Addr: addrOf(name)})
@@ -145,8 +145,8 @@ func TestAcquaintances(t *testing.T) {
 }
 
 // No more than membership.MaxKnownPeers are remembered, those that have been members for longest first.
-func TestRememberedAreBounded(t *testing.T) {
-	book := &notebook{}
+func TestKnownPeersAreBounded(t *testing.T) {
+	book := &fakeStore{}
 	for i := range 2 * membership.MaxKnownPeers {
 		book.peers = append(book.peers, membership.KnownPeer{Name: fmt.Sprintf("old%d", i), Addr: netip.AddrPortFrom(addrOf("o").Addr(), uint16(i+1))})
 	}
@@ -172,21 +172,21 @@ func addrOf(name string) netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, name[0]}), 7101)
 }
 
-// notebook is a Memory.
-type notebook struct {
+// fakeStore is an in-memory PeerStore.
+type fakeStore struct {
 	mu    sync.Mutex
 	peers []membership.KnownPeer
 	when  []time.Time // of calls of Save
 	fail  error
 }
 
-func (b *notebook) Load() []membership.KnownPeer {
+func (b *fakeStore) Load() []membership.KnownPeer {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.peers
 }
 
-func (b *notebook) Save(peers []membership.KnownPeer) error {
+func (b *fakeStore) Save(peers []membership.KnownPeer) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.when = append(b.when, time.Now())
@@ -196,15 +196,15 @@ func (b *notebook) Save(peers []membership.KnownPeer) error {
 	return b.fail
 }
 
-func (b *notebook) String() string { return "the notebook" }
+func (b *fakeStore) String() string { return "the notebook" }
 
-func (b *notebook) failing(err error) {
+func (b *fakeStore) failing(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.fail = err
 }
 
-func (b *notebook) names() []string {
+func (b *fakeStore) names() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	var names []string

@@ -9,7 +9,7 @@ import (
 
 // A member whose certificate has expired is not verified, though its connections stay. Those of
 // others do not, and a newer certificate counts for those that a member has opened before.
-func TestIdentityByProof(t *testing.T) {
+func TestIdentityFollowsCertificateExpiry(t *testing.T) {
 	for _, c := range []struct {
 		proof                     proof
 		boot                      uint64

@@ -13,7 +13,7 @@ import (
 )
 
 // An answer from a live process is never a loss, whatever it says.
-func TestLosses(t *testing.T) {
+func TestReplyIsNeverConnectionLoss(t *testing.T) {
 	t.Parallel()
 	unsent := func(err error) error { return &mesh.CallError{Unsent: true, Err: err} }
 	for _, c := range []struct {

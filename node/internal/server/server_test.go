@@ -26,8 +26,8 @@ func TestSameHost(t *testing.T) {
 	}
 }
 
-// Strangers cannot fill the log with names.
-func TestUnservedIsToldInMeasure(t *testing.T) {
+// Remote callers cannot fill the log with names.
+func TestUnservedMethodLogIsBounded(t *testing.T) {
 	t.Parallel()
 	var u unserved
 	told := 0
