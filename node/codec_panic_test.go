@@ -35,7 +35,7 @@ func (r *faultyText) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// exotic is an error whose methods panic if it is nil, endless one that unwraps to itself.
+// exotic is an error whose methods panic if it is nil. endless unwraps to itself.
 type (
 	exotic  struct{ text string }
 	endless struct{}
@@ -130,10 +130,10 @@ func TestCodecPanicsAreContained(t *testing.T) {
 			}
 		}
 		await(t, "the handlers to return", a.server.DrainHandlers())
-		await(t, "the calls to return", a.caller.Close())
 		<-time.After(2 * time.Millisecond) // a timer that was left would go off
 		if got := observeFaulty(ctx, later, a, "nothing", "nothing"); got != "OK, executed true" {
 			t.Error(got)
 		}
+		await(t, "the calls to return", a.caller.Close())
 	})
 }

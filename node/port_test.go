@@ -98,7 +98,7 @@ func TestProtocolViolationClosesConnection(t *testing.T) {
 		if _, err := work.Call(t.Context(), good, &job{}); err != nil {
 			t.Errorf("another client: %v", err)
 		}
-		l.log("a").wait(t, "warn", "broke the protocol")
+		l.log("a").wait(t, "warn", "closing connection: protocol violation")
 	})
 }
 
@@ -108,15 +108,15 @@ func TestFloodedPort(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
 		a := l.start("a")
-		rawPeer := l.Network("stranger")
+		attacker := l.Network("attacker")
 		for range 1000 {
-			nc, err := rawPeer.Dial(t.Context(), a.Addr().String())
+			nc, err := attacker.Dial(t.Context(), a.Addr().String())
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer nc.Close()
 		}
-		eventually(t, "strangers are displaced", func() error {
+		eventually(t, "idle connections are evicted", func() error {
 			if a.Stats()["strangers_displaced"] == 0 {
 				return errors.New("none was")
 			}
@@ -130,7 +130,7 @@ func TestFloodedPort(t *testing.T) {
 		if _, err := work.Call(t.Context(), b, &job{}, rpc.Peer("a")); err != nil {
 			t.Errorf("a member: %v", err)
 		}
-		l.log("a").wait(t, "warn", "strangers crowd the port", l.Machine("stranger").Addr().String())
+		l.log("a").wait(t, "warn", "too many unauthenticated connections", l.Machine("attacker").Addr().String())
 	})
 }
 
