@@ -8,42 +8,44 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // A hook that panics or ends its goroutine is still told of the next change.
 func TestHookPanicsAreContained(t *testing.T) {
-	t.Parallel()
-	for _, how := range []string{"panic", "exit"} {
-		l := newHarness(t)
-		n := l.build(l.config("a"))
-		var told atomic.Int64
-		n.OnOwnership("lab", func(OwnershipChange) {
-			told.Add(1)
-			_ = misbehave(how)
-		})
-		if err := n.Start(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		l.nodes = append(l.nodes, n)
-		if _, err := work.Call(t.Context(), n, &job{}, rpc.Key("k"), rpc.Timeout(waitTimeout)); err != nil {
-			t.Errorf("%s: a partition is held for ever: %v", how, err)
-		}
-		b := l.start("b")
-		agree(t, n, b)
-		eventually(t, "the second change", func() error {
-			if told.Load() < 2 {
-				return fmt.Errorf("%s: told %d times", how, told.Load())
+	testcluster.Run(t, func(t *testing.T) {
+		for _, how := range []string{"panic", "exit"} {
+			l := newHarness(t)
+			n := l.build(l.config("a"))
+			var told atomic.Int64
+			n.OnOwnership("lab", func(OwnershipChange) {
+				told.Add(1)
+				_ = misbehave(how)
+			})
+			if err := n.Start(t.Context()); err != nil {
+				t.Fatal(err)
 			}
-			return nil
-		})
-		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
-		defer cancel()
-		if err := n.Stop(ctx); err != nil {
-			t.Errorf("%s: %v", how, err)
+			l.nodes = append(l.nodes, n)
+			if _, err := work.Call(t.Context(), n, &job{}, rpc.Key("k"), rpc.Timeout(waitTimeout)); err != nil {
+				t.Errorf("%s: a partition is held for ever: %v", how, err)
+			}
+			b := l.start("b")
+			agree(t, n, b)
+			eventually(t, "the second change", func() error {
+				if told.Load() < 2 {
+					return fmt.Errorf("%s: told %d times", how, told.Load())
+				}
+				return nil
+			})
+			ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
+			defer cancel()
+			if err := n.Stop(ctx); err != nil {
+				t.Errorf("%s: %v", how, err)
+			}
+			l.log("a").wait(t, "ownership hook", `"stack"`, "guard_test.go")
 		}
-		l.log("a").wait(t, "ownership hook", `"stack"`, "guard_test.go")
-	}
+	})
 }
 
 // panickingStore does as it is told.
@@ -64,30 +66,31 @@ func (m *panickingStore) Save([]KnownPeer) error {
 // A peer store that panics counts as one that fails. At the start, the node reports that and does not
 // start, because it would found a second cluster. Later it tries again.
 func TestPeerStorePanicsAreErrors(t *testing.T) {
-	t.Parallel()
-	l := newHarness(t)
-	cfg := l.config("a")
-	cfg.Join.PeerStore = &panickingStore{known: "panic"}
-	n := l.build(cfg)
-	if err := n.Start(t.Context()); err == nil || !strings.Contains(err.Error(), "Config.Join.PeerStore: panicked") {
-		t.Errorf("it starts: %v", err)
-	}
-	for _, how := range []string{"panic", "exit", "nil error", "exit in error"} {
+	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
 		cfg := l.config("a")
-		memory := &panickingStore{remember: how}
-		cfg.Join.PeerStore = memory
-		n := l.launch(cfg)
-		l.start("b")
-		eventually(t, "it is asked to remember", func() error {
-			if memory.calls.Load() == 0 {
-				return errors.New(how)
-			}
-			return nil
-		})
-		n.Close()
-		if calls := memory.calls.Load(); calls < 2 || calls > 3 { // at the end once more
-			t.Errorf("%s: asked %d times", how, calls)
+		cfg.Join.PeerStore = &panickingStore{known: "panic"}
+		n := l.build(cfg)
+		if err := n.Start(t.Context()); err == nil || !strings.Contains(err.Error(), "Config.Join.PeerStore: panicked") {
+			t.Errorf("it starts: %v", err)
 		}
-	}
+		for _, how := range []string{"panic", "exit", "nil error", "exit in error"} {
+			l := newHarness(t)
+			cfg := l.config("a")
+			memory := &panickingStore{remember: how}
+			cfg.Join.PeerStore = memory
+			n := l.launch(cfg)
+			l.start("b")
+			eventually(t, "it is asked to remember", func() error {
+				if memory.calls.Load() == 0 {
+					return errors.New(how)
+				}
+				return nil
+			})
+			n.Close()
+			if calls := memory.calls.Load(); calls < 2 || calls > 3 { // at the end once more
+				t.Errorf("%s: asked %d times", how, calls)
+			}
+		}
+	})
 }

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync"
 	"testing"
+
+	"github.com/meshnode/meshnode/internal/testcluster"
 )
 
 // owned follows the changes that a hook is told, and checks that each begins where the last one
@@ -60,73 +62,75 @@ func (o *owned) has(t *testing.T, n *Node) {
 }
 
 func TestOnOwnership(t *testing.T) {
-	t.Parallel()
-	l := newHarness(t)
-	a := l.build(l.config("a"))
-	var early, late owned
-	a.OnOwnership("lab", func(c OwnershipChange) { early.apply("a", c) })
-	a.OnOwnership("lab", func(OwnershipChange) { panic("of a hook") })
-	if err := a.Start(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	l.nodes = append(l.nodes, a)
-	early.has(t, a)
-	b, c := l.start("b"), l.start("c")
-	agree(t, a, b, c)
-	early.has(t, a)
-	a.OnOwnership("lab", func(c OwnershipChange) { late.apply("a", c) })
-	late.has(t, a)
-	if err := c.Stop(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	agree(t, a, b)
-	early.has(t, a)
-	late.has(t, a)
-	if got := a.Stats(); got["panics"] == 0 || got["table_changes"] < 3 || got["moved_partitions"] == 0 || got["lost_partitions"] == 0 {
-		t.Errorf("counted: %v", got)
-	}
-	history := a.router.History()
-	last := history[len(history)-1]
-	early.mu.Lock()
-	if c := early.last; !slices.Equal(c.Left, []string{"c"}) || len(c.Joined) != 0 || len(c.Changed) != 0 {
-		t.Errorf("the hook was told that %v joined, %v left, %v changed", c.Joined, c.Left, c.Changed)
-	}
-	early.mu.Unlock()
-	if !slices.Equal(last.Left, []string{"c"}) || last.Moved < last.Required || last.Required == 0 || last.New != a.Table().Fingerprint().String() {
-		t.Errorf("the last change: %+v", last)
-	}
-	// A leaving node's hook is told that it loses everything before Stop returns.
-	if err := a.Stop(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if len(early.holds) != 0 || len(late.holds) != 0 {
-		t.Errorf("after Stop the hooks hold %d and %d partitions", len(early.holds), len(late.holds))
-	}
+	testcluster.Run(t, func(t *testing.T) {
+		l := newHarness(t)
+		a := l.build(l.config("a"))
+		var early, late owned
+		a.OnOwnership("lab", func(c OwnershipChange) { early.apply("a", c) })
+		a.OnOwnership("lab", func(OwnershipChange) { panic("of a hook") })
+		if err := a.Start(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		l.nodes = append(l.nodes, a)
+		early.has(t, a)
+		b, c := l.start("b"), l.start("c")
+		agree(t, a, b, c)
+		early.has(t, a)
+		a.OnOwnership("lab", func(c OwnershipChange) { late.apply("a", c) })
+		late.has(t, a)
+		if err := c.Stop(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		agree(t, a, b)
+		early.has(t, a)
+		late.has(t, a)
+		if got := a.Stats(); got["panics"] == 0 || got["table_changes"] < 3 || got["moved_partitions"] == 0 || got["lost_partitions"] == 0 {
+			t.Errorf("counted: %v", got)
+		}
+		history := a.router.History()
+		last := history[len(history)-1]
+		early.mu.Lock()
+		if c := early.last; !slices.Equal(c.Left, []string{"c"}) || len(c.Joined) != 0 || len(c.Changed) != 0 {
+			t.Errorf("the hook was told that %v joined, %v left, %v changed", c.Joined, c.Left, c.Changed)
+		}
+		early.mu.Unlock()
+		if !slices.Equal(last.Left, []string{"c"}) || last.Moved < last.Required || last.Required == 0 || last.New != a.Table().Fingerprint().String() {
+			t.Errorf("the last change: %+v", last)
+		}
+		// A leaving node's hook is told that it loses everything before Stop returns.
+		if err := a.Stop(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if len(early.holds) != 0 || len(late.holds) != 0 {
+			t.Errorf("after Stop the hooks hold %d and %d partitions", len(early.holds), len(late.holds))
+		}
+	})
 }
 
 // Tables that arrive while a hook runs are combined into one change.
 func TestOwnershipIsCoalesced(t *testing.T) {
-	t.Parallel()
-	l := newHarness(t)
-	a := l.start("a")
-	var o owned
-	entered, proceed := make(chan struct{}, 100), make(chan struct{})
-	a.OnOwnership("lab", func(c OwnershipChange) {
-		entered <- struct{}{}
-		<-proceed
-		o.apply("a", c)
+	testcluster.Run(t, func(t *testing.T) {
+		l := newHarness(t)
+		a := l.start("a")
+		var o owned
+		entered, proceed := make(chan struct{}, 100), make(chan struct{})
+		a.OnOwnership("lab", func(c OwnershipChange) {
+			entered <- struct{}{}
+			<-proceed
+			o.apply("a", c)
+		})
+		await(t, "the hook", entered)
+		nodes := []*Node{a}
+		for _, name := range []string{"b", "c", "d", "e"} {
+			nodes = append(nodes, l.start(name))
+			agree(t, nodes...)
+		}
+		close(proceed)
+		o.has(t, a)
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		if o.calls != 2 {
+			t.Errorf("%d calls, want 2: what was, and all the rest", o.calls)
+		}
 	})
-	await(t, "the hook", entered)
-	nodes := []*Node{a}
-	for _, name := range []string{"b", "c", "d", "e"} {
-		nodes = append(nodes, l.start(name))
-		agree(t, nodes...)
-	}
-	close(proceed)
-	o.has(t, a)
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.calls != 2 {
-		t.Errorf("%d calls, want 2: what was, and all the rest", o.calls)
-	}
 }
