@@ -13,8 +13,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// startLimitedCluster has nodes that serve at most so many calls at a time. The action "wait" holds one until
-// release is closed.
+// startLimitedCluster starts nodes that serve at most so many calls at a time. The action "wait" holds
+// one until release is closed.
 func startLimitedCluster(t *testing.T, most int) (l *harness, nodes []*Node, began chan string, release chan struct{}) {
 	t.Helper()
 	l = newHarness(t)
@@ -33,8 +33,8 @@ func startLimitedCluster(t *testing.T, most int) (l *harness, nodes []*Node, beg
 	return l, l.cluster("a", "b"), began, release
 }
 
-// A full node refuses at once, says when to try again, and has executed nothing. Critical calls are
-// admitted the longest.
+// A node at its limit rejects a call at once, with a retry delay and without executing it. Critical
+// calls are rejected last.
 func TestAdmissionRejectsWhenFull(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l, nodes, began, release := startLimitedCluster(t, 4)
@@ -88,8 +88,8 @@ func TestAdmissionRejectsWhenFull(t *testing.T) {
 	})
 }
 
-// A refused call is sent again when the node says so, whatever its method, because nothing was
-// executed.
+// A rejected call is retried after the delay that the node returns, even if it is not idempotent,
+// because it was not executed.
 func TestAdmissionRejectionIsRetried(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l, nodes, began, release := startLimitedCluster(t, 1)
@@ -121,7 +121,7 @@ func TestAdmissionRejectionIsRetried(t *testing.T) {
 	})
 }
 
-// The budget bounds what retries add when half of all replies fail.
+// The retry budget limits the extra load when half of all calls fail.
 func TestRetryBudgetLimitsRetries(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)

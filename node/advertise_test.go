@@ -20,7 +20,7 @@ func TestUnusableAdvertiseAddrIsRejected(t *testing.T) {
 	}
 }
 
-// A node that is kept out for its address says so when asked why it is not ready.
+// A node that cannot join because of its address reports that as its reason for not being ready.
 func TestReadinessReportsRejectedAddr(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)

@@ -70,7 +70,7 @@ func TestSetServing(t *testing.T) {
 	})
 }
 
-// canServe reports whether a member says that it can serve a service now.
+// canServe reports whether a member announces a service as available.
 func canServe(m membership.Member, service string) bool {
 	_, can := m.Services.Has(rpc.ServiceID(service))
 	return can
@@ -117,8 +117,8 @@ func TestSetServiceServing(t *testing.T) {
 	})
 }
 
-// If none of the nodes that serve it can, they keep its keys, and report themselves what is wrong.
-// If they own nothing at all, callers hear that nobody can serve now.
+// If a service is down on all its nodes, they keep its keys and return their own errors. If they
+// own no keys at all, callers get an error that no node can serve.
 func TestServiceDownOnAllNodes(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
@@ -160,7 +160,7 @@ func TestServiceDownOnAllNodes(t *testing.T) {
 	})
 }
 
-// A call that went past its owner reaches a node that knows of no owner at all.
+// A call that bypassed its owner reaches a node whose table has no owners.
 func TestTakeoverWithoutOwners(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
@@ -218,7 +218,7 @@ func TestSetServiceServingErrors(t *testing.T) {
 	})
 }
 
-// What the application announces before Start holds from the beginning.
+// A serving status that is set before Start applies from the first announcement.
 func TestSetServingBeforeStart(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
@@ -261,7 +261,7 @@ func TestServiceWithDots(t *testing.T) {
 	})
 }
 
-// Even with the longest zone there is room for 69 services, and to announce that one is down.
+// The longest zone name leaves space for 69 services, one of them marked as down.
 func TestLongestZoneFitsWithServices(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)

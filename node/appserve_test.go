@@ -11,8 +11,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// runApp answers the calls of a service with the name of the app, until its connection
-// ends.
+// runApp replies to the calls of a service with the app's name until the connection closes.
 func (c *mprpcClient) runApp(name, service string) {
 	c.t.Helper()
 	if code, got := c.ask("mesh.Serve", map[string]any{"services": []string{service}}); code != "OK" {
@@ -82,8 +81,8 @@ func TestAppsServeKeys(t *testing.T) {
 	})
 }
 
-// Interceptors decide who may serve. Nobody may serve what the node does. Clients reach an app
-// by its own node as by any other.
+// Interceptors authorize an app's registration. An app cannot register a service of the node.
+// Clients reach an app through any node.
 func TestAppRegistrationIsAuthorized(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)

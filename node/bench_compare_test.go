@@ -25,10 +25,9 @@ type extraMetrics struct {
 	attempts stats.ByCode
 }
 
-// BenchmarkMetrics measures how much of a typed keyed call goes into its metrics. Calls as they are
-// take turns with calls that are counted and timed ten times more, each time in other memory, on
-// both sides. The figure is a tenth of what that adds to the processor time, in percent: the median
-// of all turns.
+// BenchmarkMetrics measures the share of a typed keyed call's CPU time that goes into metrics.
+// Rounds of normal calls alternate with rounds in which both sides record ten extra sets of
+// metrics. The result is a tenth of the added CPU time, in percent, as the median of all rounds.
 func BenchmarkMetrics(b *testing.B) {
 	a, z := benchNodes(b)
 	typed := &benchRequest{ID: 1 << 40, Name: "a name of some length", Score: 0.5, Data: bytes.Repeat([]byte{7}, 24)}
@@ -146,7 +145,7 @@ func cpuTime(b *testing.B) time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// BenchmarkScrape measures a look at all metrics of a node that knows as many methods as it can.
+// BenchmarkScrape measures one scrape of a node that tracks the maximum number of methods.
 func BenchmarkScrape(b *testing.B) {
 	a, _ := benchNodes(b)
 	for i := range 200 {

@@ -140,8 +140,8 @@ func BenchmarkLimit(b *testing.B) {
 	}
 }
 
-// limit is the bare multiplexer: an 8-byte head (length, id) and a body, one
-// flusher on each side that writes what has gathered, the echo on the reader.
+// limit is a minimal multiplexer that shows the best possible throughput. A frame is an 8-byte
+// header (length, id) and a body. Each side batches its writes, and the reader echoes requests.
 type limit struct {
 	out   *limitWriter
 	mu    sync.Mutex
@@ -205,7 +205,7 @@ func (l *limit) call(body []byte) error {
 	return nil
 }
 
-// readLimit cuts a stream into frames until it ends.
+// readLimit splits a stream into frames until EOF.
 func readLimit(nc net.Conn, frame func(head, body []byte)) {
 	buf := make([]byte, 64<<10)
 	have := 0

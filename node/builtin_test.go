@@ -149,7 +149,7 @@ func TestOwner(t *testing.T) {
 	})
 }
 
-// The counters count what happened, once.
+// Each event is counted exactly once.
 func TestStats(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)

@@ -14,8 +14,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// localAndRemote runs a test against a handler in the same process and one in another node. Callers should
-// not be able to tell them apart.
+// localAndRemote runs a test against a handler in the same process and one in another node. Callers
+// should not be able to tell them apart.
 func localAndRemote(t *testing.T, l *harness, test func(t *testing.T, from *Node, to rpc.CallOption)) {
 	t.Helper()
 	nodes := l.cluster("a", "b")
@@ -67,7 +67,7 @@ func TestCallerReturnsAtDeadline(t *testing.T) {
 	})
 }
 
-// The handler's context has the caller's deadline and ends with its call.
+// The handler's context has the caller's deadline and is cancelled with the call.
 func TestDeadlineAndCancelPropagate(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
@@ -229,7 +229,7 @@ func TestErrorsPropagate(t *testing.T) {
 	})
 }
 
-// A panic ends the call, not the node. Its stack appears only in the log of the node where it
+// A panic fails the call, not the node. Its stack appears only in the log of the node where it
 // happened.
 func TestPanics(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {

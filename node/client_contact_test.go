@@ -36,7 +36,8 @@ func (l *harness) deny(method string) {
 	}
 }
 
-// Addresses that swallow packets take more time than a call has. The client gets past them.
+// Dials to addresses that drop packets outlast a call's timeout. The client still reaches a later
+// address.
 func TestClientSkipsUnresponsiveAddrs(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
@@ -82,7 +83,7 @@ func TestFollowWithoutWatch(t *testing.T) {
 	})
 }
 
-// The owners of a key are those of the method's service, whoever asks.
+// Nodes and clients both look up a key's owners in the table of the method's service.
 func TestOwnersArePerService(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		nodes, only := newHarness(t).cluster("a", "b"), rpc.NewMethod[int, int]("only.B")

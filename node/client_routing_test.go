@@ -128,7 +128,8 @@ func TestClientReplacesContactNode(t *testing.T) {
 	}
 }
 
-// If a client can reach only its contact node, that carries the calls. Nobody carries streams.
+// If a client can reach only its contact node, that node forwards its calls. Streams are not
+// forwarded.
 func TestClientForwardsThroughContactNode(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
@@ -256,7 +257,7 @@ func TestClientTracksOwnershipChanges(t *testing.T) {
 	})
 }
 
-// Following ends with the node or the client that follows.
+// Follow returns when its node or client is closed.
 func TestFollowExitsOnClose(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
@@ -292,7 +293,7 @@ func TestFollowExitsOnClose(t *testing.T) {
 	})
 }
 
-// If Interceptors.Skip panics, the interceptors run, and the process lives on.
+// If Interceptors.Skip panics, the interceptors run and the process survives.
 func TestInterceptorsRunIfSkipPanics(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)

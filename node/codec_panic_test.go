@@ -12,7 +12,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// faultyText is a text whose decoding does what the text says.
+// faultyText is a string whose value selects how its decoding fails.
 type faultyText string
 
 func (r *faultyText) MarshalText() ([]byte, error) { return []byte(*r), nil }
@@ -61,7 +61,8 @@ func faultyHandler(_ context.Context, req *faultyJob) (*faultyReport, error) {
 	return &faultyReport{Out: &out}, nil
 }
 
-// observeFaulty makes a call on a goroutine that the call may end, and returns how it ended.
+// observeFaulty makes a call on its own goroutine, which the call may exit, and describes the
+// result.
 func observeFaulty(ctx context.Context, m rpc.Method[faultyJob, faultyReport], from *Node, in, out string, opts ...rpc.CallOption) string {
 	text, ended := faultyText(in), make(chan string, 1)
 	go func() {

@@ -151,7 +151,7 @@ func failures() []behaviour {
 
 type valueKey struct{}
 
-// contexts tests what a handler learns from its context, and when the context ends.
+// contexts tests the values and the cancellation of a handler's context.
 func contexts() []behaviour {
 	return []behaviour{
 		{name: "values stay with the caller", want: "<nil> true true", make: func(c *conform) observe {
@@ -234,7 +234,7 @@ func contexts() []behaviour {
 	}
 }
 
-// oneWays tests what happens to calls that nobody answers.
+// oneWays tests one-way calls.
 func oneWays() []behaviour {
 	refused := func(wrong bool, size int) func(c *conform) observe {
 		return func(c *conform) observe {
@@ -308,7 +308,7 @@ func TestGatherWithLocalHandlerMutatingRequest(t *testing.T) {
 	})
 }
 
-// What is known of a failure survives the node that forwards a client's call.
+// An error keeps its retry information when a node forwards a client's call.
 func TestForwardedErrorKeepsRetryHints(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)

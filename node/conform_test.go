@@ -11,8 +11,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// behaviour is something that an application observes of a call. It is set up once on the serving node,
-// and observed from that node and from another one.
+// behaviour is something that an application observes of a call. It is set up once on the serving
+// node, and observed from that node and from another one.
 type behaviour struct {
 	name   string
 	blocks bool // not possible with an inline method
@@ -20,7 +20,7 @@ type behaviour struct {
 	make   func(c *conform) observe
 }
 
-// observe makes a call and returns what it has observed.
+// observe makes a call and describes the result.
 type observe func(from *Node, to rpc.CallOption) string
 
 // conform is a node that serves, in one variant of methods.
@@ -85,7 +85,7 @@ func describeError(err error) string {
 	return fmt.Sprintf("%v, message %q, detail %v, retry after %v", e.Code, e.Message, e.Detail, e.RetryAfter)
 }
 
-// ownership tests who may use which memory.
+// ownership tests that the caller and the handler share no memory.
 func ownership() []behaviour {
 	type list struct {
 		N []int

@@ -12,7 +12,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// crashRecorder is a CrashWatch that notes what it hears.
+// crashRecorder is a CrashWatch that records its notifications.
 type crashRecorder struct {
 	mu          sync.Mutex
 	began, open int
@@ -43,8 +43,9 @@ func (r *crashRecorder) now() (began, open int, lost []string) {
 	return r.began, r.open, slices.Clone(r.lost)
 }
 
-// A caller that watches crashes hears when application code runs on its own node: handlers,
-// but for those that are known to keep what they do, and interceptors, without what they wait for.
+// A CrashWatch is notified while application code runs on the caller's own node. That covers
+// handlers, unless they are known to persist their work, and interceptors, except while they wait
+// for the next step.
 func TestCrashWatch(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)

@@ -11,7 +11,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// The message says whose deadline has passed, whichever side notices it first.
+// The error message names whose deadline expired, whichever side notices it first.
 func TestDeadlineErrorNamesItsSource(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)

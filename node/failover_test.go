@@ -11,8 +11,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// startFailoverCluster returns four nodes by name. Their handlers report in Data whether they serve in a
-// takeover.
+// startFailoverCluster returns four nodes by name. Their handlers report in Data whether they serve
+// in a takeover.
 func startFailoverCluster(t *testing.T) (*harness, map[string]*Node, *faultNetwork) {
 	t.Helper()
 	l := newHarness(t)

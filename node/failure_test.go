@@ -13,8 +13,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// startDisconnectCluster has two nodes. The action "cut" ends the connection that carries a's calls, the first time
-// that a key is executed.
+// startDisconnectCluster starts two nodes. The action "cut" closes a's outgoing connections the
+// first time that a key is executed.
 func startDisconnectCluster(t *testing.T) (l *harness, a *Node) {
 	t.Helper()
 	l = newHarness(t)
@@ -113,8 +113,8 @@ func TestAmbiguousFailureOfNestedCalls(t *testing.T) {
 	})
 }
 
-// startCrashCluster has three nodes. The action "hang" reports that it has begun and waits for the end of
-// its context.
+// startCrashCluster starts three nodes. The action "hang" signals that it has started and blocks
+// until its context is done.
 func startCrashCluster(t *testing.T) (l *harness, nodes []*Node, began chan string) {
 	t.Helper()
 	l = newHarness(t)
@@ -130,8 +130,9 @@ func startCrashCluster(t *testing.T) (l *harness, nodes []*Node, began chan stri
 	return l, l.cluster("a", "b", "c"), began
 }
 
-// The owner dies while it executes calls. Those that are not idempotent fail at once, with an
-// unknown outcome. The others go on to the next owner when membership has removed the dead one.
+// The owner crashes with calls in flight. Those that are not idempotent fail at once, with an
+// unknown outcome. The others are retried on the next owner once membership has removed the dead
+// one.
 func TestOwnerCrashWithCallsInFlight(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l, nodes, began := startCrashCluster(t)
@@ -187,7 +188,7 @@ func TestOwnerCrashWithCallsInFlight(t *testing.T) {
 	})
 }
 
-// A dial that times out says nothing about the call's own deadline.
+// A dial timeout is not reported as the expiry of the call's deadline.
 func TestDialTimeoutIsNotDeadlineExceeded(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)

@@ -11,8 +11,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Follow opens a stream again when its timeout has ended it, but not when the handler says that
-// something else took too long.
+// Follow reopens a stream after its own timeout, but not when the handler returns DeadlineExceeded
+// for another reason.
 func TestFollowReopensOnlyAfterOwnTimeout(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)

@@ -16,7 +16,7 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// Only members can say for whom they carry a call, whatever others try.
+// Only members can name the original caller of a forwarded call.
 func TestCallerCannotBeForged(t *testing.T) {
 	withAndWithoutTLS(t, func(t *testing.T, l *callerHarness) {
 		secure := l.pki != nil

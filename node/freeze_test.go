@@ -72,8 +72,7 @@ func (l *freezingListener) Accept() (net.Conn, error) {
 	return newFreezing(nc, l.f), nil
 }
 
-// freezingConn is a connection whose reader does not get what arrives while the
-// node is frozen.
+// freezingConn is a connection whose reads block while the node is frozen.
 type freezingConn struct {
 	net.Conn
 	f      *freezer

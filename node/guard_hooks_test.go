@@ -12,15 +12,15 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// A hook that panics or ends its goroutine is still told of the next change.
+// A hook that panics or exits its goroutine is still notified of the next change.
 func TestHookPanicsAreContained(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		for _, how := range []string{"panic", "exit"} {
 			l := newHarness(t)
 			n := l.build(l.config("a"))
-			var told atomic.Int64
+			var notified atomic.Int64
 			n.OnOwnership("lab", func(OwnershipChange) {
-				told.Add(1)
+				notified.Add(1)
 				_ = misbehave(how)
 			})
 			if err := n.Start(t.Context()); err != nil {
@@ -33,8 +33,8 @@ func TestHookPanicsAreContained(t *testing.T) {
 			b := l.start("b")
 			agree(t, n, b)
 			eventually(t, "the second change", func() error {
-				if told.Load() < 2 {
-					return fmt.Errorf("%s: told %d times", how, told.Load())
+				if notified.Load() < 2 {
+					return fmt.Errorf("%s: notified %d times", how, notified.Load())
 				}
 				return nil
 			})
@@ -48,7 +48,7 @@ func TestHookPanicsAreContained(t *testing.T) {
 	})
 }
 
-// panickingStore does as it is told.
+// panickingStore is a PeerStore whose Load and Save fail in the given failure modes.
 type panickingStore struct {
 	known, remember string
 	calls           atomic.Int64
@@ -56,15 +56,15 @@ type panickingStore struct {
 
 func (m *panickingStore) Load() []KnownPeer { _ = misbehave(m.known); return nil }
 
-func (m *panickingStore) String() string { return "a rude memory" }
+func (m *panickingStore) String() string { return "a panicking store" }
 
 func (m *panickingStore) Save([]KnownPeer) error {
 	m.calls.Add(1)
 	return misbehave(m.remember)
 }
 
-// A peer store that panics counts as one that fails. At the start, the node reports that and does not
-// start, because it would found a second cluster. Later it tries again.
+// A peer store that panics counts as one that fails. At the start, the node reports that and does
+// not start, because it would found a second cluster. Later it tries again.
 func TestPeerStorePanicsAreErrors(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
@@ -77,18 +77,18 @@ func TestPeerStorePanicsAreErrors(t *testing.T) {
 		for _, how := range []string{"panic", "exit", "nil error", "exit in error"} {
 			l := newHarness(t)
 			cfg := l.config("a")
-			memory := &panickingStore{remember: how}
-			cfg.Join.PeerStore = memory
+			store := &panickingStore{remember: how}
+			cfg.Join.PeerStore = store
 			n := l.launch(cfg)
 			l.start("b")
 			eventually(t, "it is asked to remember", func() error {
-				if memory.calls.Load() == 0 {
+				if store.calls.Load() == 0 {
 					return errors.New(how)
 				}
 				return nil
 			})
 			n.Close()
-			if calls := memory.calls.Load(); calls < 2 || calls > 3 { // at the end once more
+			if calls := store.calls.Load(); calls < 2 || calls > 3 { // at the end once more
 				t.Errorf("%s: asked %d times", how, calls)
 			}
 		}

@@ -29,7 +29,7 @@ func (e *loopError) Error() string { return "loop: " + e.in.Error() }
 
 func (e *loopError) Unwrap() error { return e.in }
 
-// exitError ends the goroutine that calls its methods.
+// exitError exits the goroutine that unwraps it.
 type exitError struct{}
 
 func (exitError) Error() string { return "exit" }
@@ -90,7 +90,7 @@ func handleMisbehaving(n *Node, done *atomic.Int64) {
 	})
 }
 
-// callMisbehaving makes a call, or opens a stream, and returns how it ended.
+// callMisbehaving makes a call, or opens a stream, and returns its error.
 func callMisbehaving(t *testing.T, kind string, from *Node, how string, to rpc.CallOption) error {
 	t.Helper()
 	switch kind {
@@ -211,8 +211,8 @@ func TestOneWayHandlerPanicsAreContained(t *testing.T) {
 	})
 }
 
-// An inline handler that ends its goroutine ends the connection's reader. Calls in the same batch,
-// and all later ones, are served all the same.
+// An inline handler that exits its goroutine takes the connection's reader with it. Calls in the
+// same batch, and all later ones, are still served.
 func TestReaderSurvivesInlineHandlerGoexit(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
@@ -267,7 +267,7 @@ func TestServerInterceptorPanicsAreContained(t *testing.T) {
 	})
 }
 
-// A client interceptor that panics ends its own call, on whatever goroutine of the library.
+// A panic in a client interceptor fails only its own call, whichever goroutine runs it.
 func TestClientInterceptorPanicsAreContained(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)

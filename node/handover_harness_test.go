@@ -15,8 +15,8 @@ import (
 
 var increment = rpc.NewMethod[string, int]("tally.Add")
 
-// counterStore counts the calls of each key, in the memory of one node. A merge adds up the counts, so
-// a copy that is imported twice shows.
+// counterStore counts the calls of each key, in the memory of one node. A merge adds up the counts,
+// so a copy that is imported twice shows.
 type counterStore struct {
 	mu      sync.Mutex
 	of      map[uint32]map[string]int

@@ -21,7 +21,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(testkit.Run(m, waitTimeout)) }
 
-// waitTimeout is how long a test waits for what must happen in the end.
+// waitTimeout is how long a test waits for an expected event.
 const waitTimeout = 20 * time.Second
 
 type (

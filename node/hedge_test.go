@@ -13,7 +13,7 @@ import (
 
 var hedgedWork = rpc.NewMethod[job, report]("lab.Hedged", rpc.Idempotent(), rpc.Hedge(20*time.Millisecond))
 
-// startHedgeCluster has nodes that serve hedgedWork, too.
+// startHedgeCluster starts nodes that serve hedgedWork, too.
 func startHedgeCluster(t *testing.T, names ...string) (*harness, map[string]*Node) {
 	t.Helper()
 	l := newHarness(t)
@@ -66,7 +66,7 @@ func runFreezable(t *testing.T, test func(t *testing.T, l *harness, a *Node, f *
 	})
 }
 
-// A hedge gets past a frozen owner sooner than the three probe timeouts that a repeat takes.
+// A hedge bypasses a frozen owner sooner than the three probe timeouts that a repeat takes.
 func TestHedgeBypassesFrozenOwner(t *testing.T) {
 	runFreezable(t, func(t *testing.T, _ *harness, a *Node, f *freezer) {
 		keys := append(keysOwned(a, 5, "b", "c"), keysOwned(a, 5, "b", "a")...)
@@ -122,8 +122,8 @@ func TestHedgedCallIsRepeated(t *testing.T) {
 	}
 }
 
-// The next owner gets the hedge and the repeat, and has room for one. Its refusal of the repeat
-// does not end the hedge.
+// The next owner receives the hedge and the repeat, and admits only one. Rejecting the repeat does
+// not cancel the hedge.
 func TestRejectedRepeatDoesNotCancelHedge(t *testing.T) {
 	runFreezable(t, func(t *testing.T, l *harness, a *Node, f *freezer) {
 		var taken atomic.Bool
@@ -146,8 +146,8 @@ func TestRejectedRepeatDoesNotCancelHedge(t *testing.T) {
 	})
 }
 
-// A slow node holds up only the first attempt. The call has one answer, and the other attempt is
-// ended.
+// A slow node delays only the first attempt. The call has one reply, and the other attempt is
+// cancelled.
 func TestHedgeOfAny(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l, nodes := startHedgeCluster(t, "a", "b", "c")

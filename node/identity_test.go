@@ -171,8 +171,7 @@ func long(n *Node, owner string) string {
 	}
 }
 
-// If an owner gets a call through another node, or a node serves it in a takeover, the handler is
-// told of the first caller.
+// The handler sees the original caller of a call that is forwarded or served in a takeover.
 func TestForwardedCallKeepsCallerIdentity(t *testing.T) {
 	withAndWithoutTLS(t, func(t *testing.T, l *callerHarness) {
 		secure := l.pki != nil
@@ -245,8 +244,8 @@ func TestCallerMembershipFollowsView(t *testing.T) {
 	})
 }
 
-// A node may call before gossip has announced it. If somebody decides by the caller, its calls wait
-// until it is known, and are not turned away.
+// A node may make calls before gossip has announced it. If authorization depends on the caller,
+// these calls wait for the announcement instead of being rejected.
 func TestCallsFromNewMemberWaitForGossip(t *testing.T) {
 	withAndWithoutTLS(t, func(t *testing.T, l *callerHarness) {
 		conn := l.rawPeer(t, "x", 7, l.b)

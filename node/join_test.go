@@ -17,8 +17,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// newLANHarness is a simulated cluster with the LAN profile and a latency of 1 ms. The first node that
-// starts is the seed of all others.
+// newLANHarness is a simulated cluster with the LAN profile and a latency of 1 ms. The first node
+// that starts is the seed of all others.
 func newLANHarness(t *testing.T) *harness {
 	l := newHarness(t)
 	l.silence = true

@@ -189,9 +189,8 @@ func TestGatherOwners(t *testing.T) {
 	})
 }
 
-// A call that ends early returns the error of its own context.
-//
-// It needs the real clock, on which a timeout of 1 ns expires before the call is sent.
+// A call whose context is already done returns that context's error. The test needs the real clock,
+// on which a timeout of 1 ns expires before the call is sent.
 func TestCallWithExpiredContext(t *testing.T) {
 	t.Parallel()
 	l := newHarness(t)

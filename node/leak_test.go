@@ -35,9 +35,9 @@ func retainedPerRun(f func(), n int) float64 {
 	return float64(heap()-before) / float64(n)
 }
 
-// A call or stream that has ended keeps nothing while its caller's context lives. That holds for
-// calls to another node, to the same node, from a client, and over MessagePack-RPC. It does not
-// matter which side ended the stream, or whether the caller received to the end.
+// A completed call or stream retains no memory while its caller's context is alive. That holds for
+// remote, local, client and MessagePack-RPC calls, whichever side closed the stream, and whether or
+// not the caller read to EOF.
 func TestCompletedCallsRetainNoMemory(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
@@ -134,8 +134,8 @@ func TestCompletedCallsRetainNoMemory(t *testing.T) {
 	})
 }
 
-// hasCallsInFlight reports whether some node still serves calls of others, apart from the client that follows
-// the members.
+// hasCallsInFlight reports whether some node still serves calls of others, apart from the client
+// that follows the members.
 func hasCallsInFlight(nodes []*Node) error {
 	serving := -1
 	for _, n := range nodes {

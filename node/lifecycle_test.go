@@ -74,7 +74,7 @@ func TestSecondStopHasItsOwnContext(t *testing.T) {
 	})
 }
 
-// Stop and Close end whatever a starting node waits for, and Start and Run return.
+// Stop and Close interrupt every wait of a starting node, and Start and Run return.
 func TestStopWhileStarting(t *testing.T) {
 	waits := map[string]func(*Config){
 		"seed":   func(cfg *Config) { cfg.Seeds = []string{"10.0.9.9:7101"} },
@@ -111,7 +111,7 @@ func TestStopWhileStarting(t *testing.T) {
 	}
 }
 
-// A node that has not started has no calls to cut short, whatever ends its Stop early.
+// Stop reports no aborted calls for a node that has not started, even if it is interrupted.
 func TestStopBeforeStartAbortsNothing(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
@@ -180,7 +180,7 @@ func TestLeaveOnRequest(t *testing.T) {
 	})
 }
 
-// A fatal error of membership ends the node, however it was started.
+// A fatal membership error stops the node, however it was started.
 func TestFatalMembershipErrorStopsNode(t *testing.T) {
 	taken := &membership.NameTakenError{Name: "a"}
 	failed := make(chan error, 1)
@@ -212,7 +212,7 @@ func TestFatalMembershipErrorStopsNode(t *testing.T) {
 	})
 }
 
-// The end of a node ends the calls that wait on it.
+// Closing a node fails the calls that are waiting in it.
 func TestCloseFailsWaitingCalls(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
@@ -237,8 +237,8 @@ func TestCloseFailsWaitingCalls(t *testing.T) {
 	})
 }
 
-// After a life with calls in all directions nothing is left open: no connections of nodes that
-// left, and none of their goroutines. The leak check at the end of all tests finds those.
+// After calls in all directions, no connections or goroutines of departed nodes remain. The leak
+// check in TestMain detects the goroutines.
 func TestStopLeaksNothing(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)

@@ -28,8 +28,8 @@ func keepsConn(t *testing.T, n *Node) (check func()) {
 	}
 }
 
-// More pairs than the protocol allows are refused here. A peer would end the connection for all its
-// calls.
+// The caller rejects more metadata pairs than the protocol allows. A peer would close the
+// connection, which fails all its calls.
 func TestMetadataLimits(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
@@ -51,7 +51,7 @@ func TestMetadataLimits(t *testing.T) {
 	})
 }
 
-// A long text is cut, not refused.
+// A long error text is truncated, not rejected.
 func TestLongErrorText(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
@@ -111,7 +111,7 @@ func TestFrameLimits(t *testing.T) {
 	})
 }
 
-// Requests that are no msgpack, or not what the method accepts, do not reach the handler.
+// Requests that are invalid MessagePack or have the wrong type do not reach the handler.
 func TestBadRequests(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)

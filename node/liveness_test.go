@@ -9,8 +9,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// A frozen owner holds up calls for a few times Limits.ProbeTimeout, even without hedges, and gets
-// its calls back when it goes on. Package sim tests the same in virtual time.
+// A frozen owner delays calls by a few times Limits.ProbeTimeout, even without hedges, and receives
+// calls again when it resumes. Package sim tests the same in virtual time.
 func TestFrozenOwner(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		nodes, f := startFreezableCluster(t, "a", "b", "c", "d")

@@ -83,7 +83,7 @@ func (ld *load) end(t *testing.T, l *harness) {
 	})
 }
 
-// stopNode stops a node gracefully, and fails if that is cut short.
+// stopNode stops a node gracefully, and fails the test if the drain is aborted.
 func stopNode(t *testing.T, n *Node) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)

@@ -16,7 +16,7 @@ var (
 	tellingStream = rpc.NewStream[job, report]("telling.Streams", rpc.WithPriority(rpc.Sheddable))
 )
 
-// startMetadataCluster is a cluster whose handlers tell what they know of each call.
+// startMetadataCluster starts nodes whose handlers report the options and metadata of each call.
 func startMetadataCluster(t *testing.T) (a, b *Node, infos chan rpc.Info) {
 	infos = make(chan rpc.Info, 10)
 	l := newHarness(t)
@@ -51,7 +51,7 @@ func startMetadataCluster(t *testing.T) (a, b *Node, infos chan rpc.Info) {
 	return nodes[0], nodes[1], infos
 }
 
-// What a caller says of a call reaches the handler, whoever calls and in whatever way.
+// A call's options and metadata reach the handler, for every kind of caller and call.
 func TestCallOptionsReachHandler(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		a, _, infos := startMetadataCluster(t)

@@ -5,10 +5,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/codec/mprpc"
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node/internal/stats"
+	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// Every counter of a node has a help text.
+// Every counter of a node has a help text, and every help text has a counter.
 func TestCountersHaveHelpText(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
@@ -21,6 +24,13 @@ func TestCountersHaveHelpText(t *testing.T) {
 		for name := range a.Stats() {
 			if !regexp.MustCompile(`# HELP meshnode_` + name + `_total \w`).MatchString(text.String()) {
 				t.Errorf("%s has no help text", name)
+			}
+		}
+		for _, help := range []map[string]string{stats.Help(), mprpc.Help(), mesh.CounterHelp()} {
+			for name := range help {
+				if _, ok := a.Stats()[name]; !ok {
+					t.Errorf("%s has a help text but no counter", name)
+				}
 			}
 		}
 	})

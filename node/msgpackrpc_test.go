@@ -74,7 +74,7 @@ func (c *mprpcClient) answer() (code string, result map[string]any) {
 	return "OK", result
 }
 
-// A foreign client reaches owners, peers and any node through one of them.
+// A MessagePack-RPC client reaches owners, peers and any node through one node.
 func TestMsgpackRPCCalls(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		type m = map[string]any
@@ -122,7 +122,7 @@ func TestMsgpackRPCCalls(t *testing.T) {
 	})
 }
 
-// A leaving node answers the calls that its foreign clients have already sent.
+// A leaving node answers the calls that its MessagePack-RPC clients have already sent.
 func TestMsgpackRPCDrain(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)

@@ -62,8 +62,8 @@ func (l *logs) wait(t testing.TB, parts ...string) {
 	})
 }
 
-// faultNetwork is the network of one node, whose outgoing connections a test can cut
-// and whose dials it can make fail.
+// faultNetwork wraps one node's network, so that a test can close its outgoing connections and fail
+// its dials.
 type faultNetwork struct {
 	transport.Network
 
@@ -127,7 +127,7 @@ func (w *faultNetwork) failing(fail func(addr string) error) {
 	w.fail = fail
 }
 
-// cut ends every connection that was dialed so far.
+// cut closes every connection that was dialed so far.
 func (w *faultNetwork) cut() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

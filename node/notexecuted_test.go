@@ -34,7 +34,8 @@ type notExecutedHarness struct {
 	tries        atomic.Int64
 }
 
-// newNotExecutedHarness starts the nodes. Each serves at most maxServed calls at once; 0 is the default.
+// newNotExecutedHarness starts the nodes. Each serves at most maxServed calls at once; 0 is the
+// default.
 func newNotExecutedHarness(t *testing.T, maxServed int) *notExecutedHarness {
 	l := &notExecutedHarness{harness: newHarness(t), faultNetwork: newFaultNetwork(), gone: make(chan string, 100)}
 	l.edit = func(cfg *Config) {
@@ -273,7 +274,7 @@ func TestNotExecutedWhenUnreachable(t *testing.T) {
 	})
 }
 
-// A hedge that may have been executed counts, however the first attempt ended.
+// If a hedge may have been executed, so may the call, whatever the first attempt's result.
 func TestNotExecutedWithHedges(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newNotExecutedHarness(t, 0)
@@ -285,7 +286,7 @@ func TestNotExecutedWithHedges(t *testing.T) {
 	})
 }
 
-// MessagePack-RPC clients are told, too.
+// Errors sent to MessagePack-RPC clients also report that a call was not executed.
 func TestNotExecutedOverMsgpackRPC(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newNotExecutedHarness(t, 0)

@@ -12,7 +12,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// attemptLog is an observer that notes what it is told, and then panics if it is to.
+// attemptLog is an observer that records attempts, and optionally panics afterwards.
 type attemptLog struct {
 	mu    sync.Mutex
 	all   []string
@@ -34,8 +34,8 @@ func (l *attemptLog) Attempted(a rpc.Attempt) {
 	}
 }
 
-// An observer is told of each attempt: of the redirect by a node that does not own the key, and of
-// the answer. One that panics does no harm.
+// An observer is notified of each attempt: the redirect by a node that does not own the key, and
+// the reply. A panic in the observer does not affect the call.
 func TestAttemptsAreObserved(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
@@ -117,7 +117,7 @@ func TestTakeoversAreObserved(t *testing.T) {
 	})
 }
 
-// An observer is told of both attempts of a call that is hedged, and which of them was the second.
+// An observer is notified of both attempts of a hedged call, and of which one is the hedge.
 func TestHedgesAreObserved(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l, nodes := startHedgeCluster(t, "a", "b", "c", "d")

@@ -9,8 +9,8 @@ import (
 	"github.com/meshnode/meshnode/internal/testcluster"
 )
 
-// owned follows the changes that a hook is told, and checks that each begins where the last one
-// ended.
+// owned applies the changes that a hook receives, and checks that each starts from the previous
+// one's table.
 type owned struct {
 	mu      sync.Mutex
 	last    OwnershipChange
@@ -44,7 +44,7 @@ func (o *owned) apply(name string, c OwnershipChange) {
 	o.calls++
 }
 
-// has waits until the hook knows exactly what the node's table says.
+// has waits until the hook's partitions match the node's table.
 func (o *owned) has(t *testing.T, n *Node) {
 	t.Helper()
 	eventually(t, "the hook's view of "+n.Name(), func() error {

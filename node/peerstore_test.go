@@ -67,8 +67,8 @@ func (b *fakeStore) has(t *testing.T, names ...string) {
 	})
 }
 
-// storeHarness gives every node of a harness a fakeStore and an address that it keeps over its lives.
-// Nodes have no seeds while alone is set.
+// storeHarness gives every node a fakeStore and an address that it keeps across restarts. Nodes
+// have no seeds while alone is set.
 type storeHarness struct {
 	*harness
 	books map[string]*fakeStore
@@ -91,8 +91,8 @@ func newStoreHarness(t *testing.T) *storeHarness {
 	return r
 }
 
-// A crashed node comes back without seeds, or with dead ones, and owns what it owned. So does a
-// whole cluster whose nodes are started at the same time.
+// A crashed node rejoins without seeds, or with dead ones, and regains its partitions. So does a
+// whole cluster whose nodes restart at the same time.
 func TestRejoinThroughStoredPeers(t *testing.T) {
 	for name, seeds := range map[string][]string{"no seeds": nil, "dead seeds": {"127.0.0.1:1"}} {
 		t.Run(name, func(t *testing.T) {
@@ -132,8 +132,8 @@ func TestRejoinThroughStoredPeers(t *testing.T) {
 	}
 }
 
-// A node with known peers founds no cluster while it finds none of them, and says whom it looks
-// for. A node that never had peers, or saw all others leave, does found one.
+// A node with stored peers does not bootstrap a cluster while they are unreachable, and reports
+// which peers it is trying. A node that never had peers, or saw all others leave, does bootstrap.
 func TestStoredPeersPreventBootstrap(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		r := newStoreHarness(t)

@@ -24,8 +24,7 @@ func failing(times int64, err *rpc.Error) (workFunc, *atomic.Int64) {
 	}, &runs
 }
 
-// Answers that say that another try may help are tried again, as often as the policy says. Others
-// are not.
+// Retryable errors are retried as often as the policy allows. Other errors are not.
 func TestRetryableErrorsAreRetried(t *testing.T) {
 	down := rpc.Errorf(rpc.Unavailable, "down")
 	for what, c := range map[string]struct {

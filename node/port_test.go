@@ -15,7 +15,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Invalid bytes from unknown hosts end their own connection, are counted, and disturb no other.
+// A connection that sends invalid bytes is closed and counted. Other connections are unaffected.
 func TestInvalidBytesCloseOnlyTheirConnection(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)

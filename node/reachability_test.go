@@ -61,8 +61,7 @@ func TestReachabilityCheckIsRestricted(t *testing.T) {
 	})
 }
 
-// A node that nobody can reach is not let in. It reports what was tried, and is not ready
-// meanwhile.
+// An unreachable node cannot join. It reports the failed attempts, and is not ready meanwhile.
 func TestUnreachableNodeCannotJoin(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)

@@ -73,8 +73,8 @@ func TestRedirectIsFollowed(t *testing.T) {
 	})
 }
 
-// A handler that refuses a call has not executed it. The call goes on to the next owner of the key,
-// whatever its method and whoever made it.
+// A call that a handler refuses counts as not executed. It is retried on the key's next owner, for
+// any method and caller.
 func TestHandlerRefusalTriesNextOwner(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
@@ -191,7 +191,7 @@ func TestTimeoutReportsTableMismatch(t *testing.T) {
 	})
 }
 
-// A wait for the tables ends with the change that brings them together.
+// A call that waits for the tables to agree is retried as soon as the view changes.
 func TestViewChangeInterruptsBackoff(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
@@ -291,8 +291,8 @@ func TestOnlyOwnedKeysAreExecuted(t *testing.T) {
 	})
 }
 
-// A handler is told a key whose partition is the one that made this node serve the call. A caller
-// cannot combine one key with the partition of another.
+// The key that a handler sees belongs to the partition that the call was routed by. A caller cannot
+// combine one key with the partition of another.
 func TestKeyMustMatchPartition(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)

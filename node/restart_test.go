@@ -16,8 +16,8 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// A crashed process comes back under its name at once, at its address or at another one, and owns
-// what it owned before.
+// A crashed node rejoins at once under its name, at the same or another address, and regains its
+// partitions.
 func TestRestart(t *testing.T) {
 	for where, same := range map[string]bool{"same address": true, "another address": false} {
 		t.Run(where, func(t *testing.T) {
@@ -52,9 +52,9 @@ func TestRestart(t *testing.T) {
 	}
 }
 
-// A quick restart leaves the table as it was. Whether another member drops the name in between
-// depends on gossip. If it does, its hook is told of both changes, and never of one alone. The new
-// process gains all its partitions anew.
+// A quick restart leaves the table unchanged. Whether another member removes the node in between
+// depends on gossip. If it does, its hook receives both changes, never only one. The new process
+// gains all its partitions again.
 func TestOwnershipHookAcrossQuickRestart(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
@@ -114,7 +114,7 @@ func watchOwnership(n *Node) *ownedSet {
 	return y
 }
 
-// owns waits until the hook was told of exactly what name owns by a table.
+// owns waits until the hook's partitions are exactly those that name owns in a table.
 func (y *ownedSet) owns(t *testing.T, name string, table *router.Table) {
 	t.Helper()
 	eventually(t, name+"'s hook knows what it owns", func() error {
@@ -163,8 +163,8 @@ func TestDuplicateNameIsRejected(t *testing.T) {
 	})
 }
 
-// refused starts a node that the node before cannot accept. It checks that both report the reason
-// and that the node before goes on.
+// refused starts a node that is incompatible with a running one. It checks that both report the
+// reason and that the running node is unaffected.
 func refused(t *testing.T, edit func(*Config), want error, theirs, ours []string) {
 	t.Helper()
 	l := newHarness(t)

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// What a node logs arrives in a slog.Logger as if it had been written there.
+// A node's log lines reach a slog.Logger as if they had been written to it directly.
 func TestFromSlog(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer

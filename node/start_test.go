@@ -72,7 +72,7 @@ func TestRunRetriesUnreachableSeed(t *testing.T) {
 	})
 }
 
-// Start returns at the end of its context, reports the reason, and leaves nothing open.
+// Start returns when its context is done, reports the reason, and leaves nothing open.
 func TestStartHonorsContext(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)

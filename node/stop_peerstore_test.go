@@ -29,8 +29,8 @@ func (m hangingStore) Save([]KnownPeer) error { return nil }
 
 func (m hangingStore) String() string { m.wait("String"); return "nowhere" }
 
-// A peer store may never return, such as a file on a server that is gone. Stop and Close return all the
-// same, and so do Start and Run at the end of their context.
+// A peer store may block forever, for example on a dead file server. Stop and Close still return,
+// and so do Start and Run when their context is done.
 func TestStopWithBlockedPeerStore(t *testing.T) {
 	ends := map[string]func(*testing.T, *Node, context.CancelFunc){
 		"Stop":    func(t *testing.T, n *Node, _ context.CancelFunc) { stopNode(t, n) },

@@ -50,7 +50,7 @@ func TestLeaveFinishesNestedCalls(t *testing.T) {
 	})
 }
 
-// Stop waits for handlers, then ends.
+// Stop returns only after the running handlers have.
 func TestStopWaitsForCalls(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
@@ -110,8 +110,8 @@ func callsByName(t *testing.T, from *Node, name string, times int) error {
 	return nil
 }
 
-// startStuckHandlers has a node b that runs one handler for a and one for itself. Both ignore their contexts
-// until release is closed.
+// startStuckHandlers starts a node b that runs one handler for a and one for itself. Both ignore their
+// contexts until release is closed.
 func startStuckHandlers(t *testing.T) (a, b *Node, l *harness, failed chan error, release chan struct{}) {
 	t.Helper()
 	l = newHarness(t)
@@ -176,7 +176,7 @@ func TestStopWithHandlersIgnoringContext(t *testing.T) {
 	}
 }
 
-// The contexts of handlers end with the node, whoever made the calls.
+// Closing a node cancels the contexts of its handlers, for local and remote calls.
 func TestCloseCancelsHandlers(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)

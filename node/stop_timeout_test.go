@@ -72,7 +72,7 @@ func (l *stopHarness) open(from *Node, to string) {
 	}()
 }
 
-// call makes a call that its handler does not end.
+// call makes a call whose handler blocks.
 func (l *stopHarness) call(from *Node, m rpc.Method[int, int]) {
 	go func() {
 		_, err := m.Call(context.Background(), from, nil, rpc.Peer("b"), rpc.Timeout(time.Hour))
@@ -110,8 +110,8 @@ func (m blockedStore) Save([]KnownPeer) error { <-m.release; return nil }
 
 func (m blockedStore) String() string { return "nowhere" }
 
-// Stop returns by the drain timeout, whatever is open and whoever has opened it. Streams end on
-// both sides with a reason.
+// Stop returns within the drain timeout, whichever calls and streams are open. Both sides of a
+// stream get an error with the reason.
 func TestStopHonorsDrainTimeout(t *testing.T) {
 	const late = drainTime + leaveTimeout + handlerGrace
 	const here, there = "Unavailable: this node stopped before the stream had ended", "Unavailable: the other node stopped before the stream had ended"
@@ -219,7 +219,7 @@ func (l *stopHarness) stops(least, most time.Duration) {
 	}
 }
 
-// ended waits until everything that was open has ended, and returns how.
+// ended waits until all open calls and streams have finished, and returns their results.
 func (l *stopHarness) ended(want []string) {
 	var got []string
 	for range want {

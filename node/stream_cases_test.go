@@ -14,7 +14,7 @@ import (
 
 type rawServer = rpc.ServerStream[[]byte, []byte]
 
-// observeEnd waits for the end of a handler's context and returns the state of its stream then.
+// observeEnd waits until a handler's context is done and describes the state of its stream.
 func observeEnd(ctx context.Context, s *rawServer, told chan<- string) error {
 	_, err := s.Recv()
 	<-ctx.Done()
@@ -22,8 +22,8 @@ func observeEnd(ctx context.Context, s *rawServer, told chan<- string) error {
 	return ctx.Err()
 }
 
-// untilRecvFails receives until the end of the stream is known on this side. The two directions do
-// not end in the same instant, so what observeEnd sends in between may still arrive.
+// untilRecvFails receives until Recv fails. The two directions do not close at the same instant, so
+// messages that observeEnd sends in between may still arrive.
 func untilRecvFails(recv func() (*[]byte, error)) string {
 	for {
 		if _, err := recv(); err != nil {
@@ -32,7 +32,7 @@ func untilRecvFails(recv func() (*[]byte, error)) string {
 	}
 }
 
-// streamDeadlines tests the effect of a deadline, whoever has set it.
+// streamDeadlines tests the effect of a deadline that either side has set.
 func streamDeadlines() []streamCase {
 	const soon = 80 * time.Millisecond
 	const late = "DeadlineExceeded: the stream did not end within its deadline"
@@ -111,7 +111,7 @@ func streamDeadlines() []streamCase {
 	})
 }
 
-// streamCancels tests how the end of one side affects the other.
+// streamCancels tests how closing one side affects the other.
 func streamCancels() []streamCase {
 	const canceled = "Canceled: the stream was canceled"
 	const told = canceled + ", " + canceled + ", context canceled, context canceled"
@@ -277,7 +277,7 @@ func streamStalls() []streamCase {
 	}
 }
 
-// streamContexts tests what a handler knows of its stream, and who owns messages.
+// streamContexts tests a stream handler's context, and the ownership of messages.
 func streamContexts() []streamCase {
 	return []streamCase{
 		{name: "context and metadata", want: "[] EOF, EOF | <nil> false M v", serve: func(ctx context.Context, _ *rawServer, told chan<- string) error {

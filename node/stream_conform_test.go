@@ -15,8 +15,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// streamCase is something that the two ends of a stream observe. What the caller returns and what
-// the handler tells, parted by " | ", must be want wherever the stream is served.
+// streamCase is an observable behaviour of a stream. The caller's and the handler's results, joined
+// by " | ", must equal want wherever the stream is served.
 type streamCase struct {
 	name string
 	opts []rpc.MethodOption
@@ -29,7 +29,7 @@ type streamCase struct {
 	timed bool
 }
 
-// tooSlow is what a call returns if the deadline passed before what it is about could happen.
+// tooSlow is a case's result if the deadline expired before the tested event could happen.
 const tooSlow = "the machine was too slow"
 
 type (
@@ -85,8 +85,7 @@ func TestStreamsBehaveAlikeOnAllPaths(t *testing.T) {
 	conformStreams(t, streamPaths(t, func(*Config) {}), cases)
 }
 
-// If the other side receives nothing for long, the sender learns of it, and a message that was cut
-// short is not continued.
+// If the receiver stalls, Send fails, and a partly sent message is not resumed.
 func TestStalledStreamsFailOnAllPaths(t *testing.T) {
 	t.Parallel()
 	const stall = 50 * time.Millisecond
@@ -150,7 +149,8 @@ func pathOf(ctx context.Context) string {
 	return info.Metadata["path"]
 }
 
-// drain receives all messages, and returns what they were and, twice, how the stream ended.
+// drain receives all messages, and returns them with the results of the first two Recv calls that
+// fail.
 func drain(recv func() (*[]byte, error)) string {
 	var all []string
 	for {
@@ -179,7 +179,7 @@ func describeEnd(err error) string {
 	return describeError(err)
 }
 
-// untilSendFails sends until the end of the stream is known on this side.
+// untilSendFails sends until Send fails.
 func untilSendFails(send func(*[]byte) error) string {
 	for {
 		if err := send(&[]byte{'x'}); err != nil {
@@ -200,7 +200,8 @@ func sendTen(send func(*[]byte) error) error {
 	return nil
 }
 
-// streamEnds tests what arrives before the handler's end, and how both sides behave after it.
+// streamEnds tests which messages arrive before the handler returns, and how both sides behave
+// afterwards.
 func streamEnds() []streamCase {
 	const ten = "[0 1 2 3 4 5 6 7 8 9] "
 	failed := &rpc.Error{Code: rpc.AlreadyExists, Message: "m", Detail: []byte{7}, RetryAfter: 2 * time.Second}

@@ -48,7 +48,7 @@ func handleSums(n *Node) {
 	})
 }
 
-// startStreamCluster is a cluster of three that serves sums.
+// startStreamCluster starts a cluster of three that serves sums.
 func startStreamCluster(t *testing.T) []*Node {
 	nodes := newHarness(t).cluster("a", "b", "c")
 	for _, n := range nodes {
@@ -69,8 +69,8 @@ func openSums(t *testing.T, c rpc.StreamCaller, opts ...rpc.CallOption) *rpc.Cli
 	return s
 }
 
-// A stream goes where its destination says, which may be the caller's own node. Its messages arrive
-// in order, both ways.
+// A stream reaches its destination, which may be the caller's own node. Its messages arrive in
+// order, in both directions.
 func TestStreamReachesItsNode(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		nodes := startStreamCluster(t)
@@ -180,7 +180,7 @@ func TestStreamOpenErrors(t *testing.T) {
 	})
 }
 
-// The caller's cancellation and deadline reach the handler and end both sides.
+// The caller's cancellation and deadline reach the handler and close both sides.
 func TestStreamIsCancelled(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		nodes := newHarness(t).cluster("a", "b")
@@ -232,8 +232,7 @@ func TestStreamIsCancelled(t *testing.T) {
 	})
 }
 
-// A stream that has ended keeps nothing while the context that it was opened with lives, even if it
-// is never closed.
+// A completed stream retains no memory while its context is alive, even if Close is never called.
 func TestCompletedLocalStreamsRetainNoMemory(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		a := newHarness(t).start("a")

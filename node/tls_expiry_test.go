@@ -28,8 +28,8 @@ import (
 // certLifetime is how long the certificates in an expiryHarness last that do expire.
 const certLifetime = 4 * time.Second
 
-// expiryHarness is the node a, whose handler notes who calls, in virtual time, and others whose
-// certificates expire.
+// expiryHarness runs, in virtual time, a node a that records its callers, and peers and clients
+// whose certificates expire.
 type expiryHarness struct {
 	*harness
 	ca    *certs.Authority
@@ -40,7 +40,7 @@ type expiryHarness struct {
 	seen map[string]time.Duration // by caller: when it was last taken for verified, since begun
 }
 
-// callerIdentity is how a caller looks to those that decide by it.
+// callerIdentity returns the caller's identity as the server sees it.
 var callerIdentity = rpc.NewMethod[struct{}, rpc.Identity]("expiry.Seems")
 
 func newExpiryHarness(t *testing.T) *expiryHarness {
@@ -54,8 +54,8 @@ func newExpiryHarness(t *testing.T) *expiryHarness {
 	return l
 }
 
-// security is the TLS of whoever has certificates that last so long: the first, and from half a
-// life on the second, if there is one.
+// security returns a TLS configuration with certificates of the given lifetimes. The second one, if
+// any, replaces the first after half of certLifetime.
 func (l *expiryHarness) security(issue func(valid time.Duration) (*certs.Pair, error), lasts ...time.Duration) *transport.TLS {
 	var all []*transport.Credentials
 	x, err := transport.NewTLS(transport.TLSConfig{Load: func() (*transport.Credentials, error) {
@@ -140,8 +140,8 @@ func (l *expiryHarness) msgpackRPC(name string) func() error {
 	}
 }
 
-// Whoever keeps a connection beyond the end of its certificate is not taken for verified for longer
-// than the rounds of the endpoint take, and the next connection needs a good certificate.
+// A connection that outlives its certificate stops counting as verified at the endpoint's next
+// periodic check, and a new connection needs a valid certificate.
 func TestClientCertificateExpires(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newExpiryHarness(t)
@@ -195,8 +195,8 @@ func TestClientCertificateExpires(t *testing.T) {
 	})
 }
 
-// A client that has a new certificate in time goes on without an error, whatever it does at that
-// moment, and so do calls and streams that are under way.
+// A client that renews its certificate in time sees no errors, including in in-flight calls and
+// streams.
 func TestClientCertificateRenewalCausesNoErrors(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newExpiryHarness(t)

@@ -14,8 +14,8 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// The keys of a service belong to the members that serve it, whoever asks. A member that serves the
-// service but not the method says so, and what to do.
+// For every caller, the keys of a service belong to the members that serve it. A member that serves
+// the service but not the method returns an error that explains the fix.
 func TestKeysBelongToServersOfService(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
@@ -107,7 +107,7 @@ func TestNonOwnerRedirectsUnservedMethod(t *testing.T) {
 	})
 }
 
-// Who asks for the table of a service gets that one, with its own changes, or hears that nobody
+// A request for a service's table returns that table and its changes, or an error if no member
 // serves it.
 func TestTableLookupByService(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {

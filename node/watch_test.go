@@ -14,7 +14,7 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// lossyWatch is a watch whose events lack what has changed.
+// lossyWatch is a watch stream that drops the changes from its incremental events.
 type lossyWatch struct{ rpc.RawStream }
 
 func (f lossyWatch) Send(msg []byte) error {
@@ -74,8 +74,8 @@ func TestWatchBehindInterceptor(t *testing.T) {
 	})
 }
 
-// A client that does not read what it watches holds up nobody. It gets many changes as one when it
-// reads again, or an error if it slept for too long.
+// A client that stops reading its watch stream blocks nobody. When it reads again it receives the
+// changes as one event, or an error if it stalled for too long.
 func TestSlowWatcherBlocksNobody(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)

@@ -23,8 +23,8 @@ var (
 	actionNames  = []string{"finish", "give up", "send again", "await change", "ask budget"}
 )
 
-// TestRoute holds the decisions of a call against the transcripts in testdata/route.txt, which say
-// how to read and change them.
+// TestRoute compares routing decisions with the transcripts in testdata/route.txt, which also
+// explains their format.
 func TestRoute(t *testing.T) {
 	const file = "testdata/route.txt"
 	text, err := os.ReadFile(file)

@@ -21,8 +21,8 @@ import (
 	"github.com/meshnode/meshnode/node/internal/guard"
 )
 
-// Save is called when something has changed, at most once a second. It is called again some
-// time after an error, and at the end with what is left.
+// Save is called after a change, at most once a second. It is retried after an error, and called on
+// shutdown for unsaved changes.
 func TestSaveIsRateLimited(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
 		log := &testkit.Log{}
@@ -144,7 +144,8 @@ func TestKnownPeersTrackMembership(t *testing.T) {
 	})
 }
 
-// No more than membership.MaxKnownPeers are remembered, those that have been members for longest first.
+// No more than membership.MaxKnownPeers are remembered, those that have been members for longest
+// first.
 func TestKnownPeersAreBounded(t *testing.T) {
 	book := &fakeStore{}
 	for i := range 2 * membership.MaxKnownPeers {

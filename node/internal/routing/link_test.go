@@ -12,7 +12,7 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// An answer from a live process is never a loss, whatever it says.
+// An error reply from a live process never counts as a lost connection.
 func TestReplyIsNeverConnectionLoss(t *testing.T) {
 	t.Parallel()
 	unsent := func(err error) error { return &mesh.CallError{Unsent: true, Err: err} }

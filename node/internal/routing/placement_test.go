@@ -14,9 +14,9 @@ import (
 )
 
 // TestPlacements compares the placements of all services with a naive model, over random histories
-// of members that come, go, and change what they serve: the table of a service is that of the
-// members that serve it, whatever was before. Services with the same members share one, and a
-// service whose members stay keeps its own.
+// of joins, leaves and service changes. A service's table depends only on its current members.
+// Services with the same members share a table, and a service whose members are unchanged keeps its
+// table.
 func TestPlacements(t *testing.T) {
 	t.Parallel()
 	names := []string{"cart", "chat", "sessions", "limits"}

@@ -8,7 +8,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// TestMethodActivity checks that the counters of a method appear with both ends of its calls.
+// A method's activity counts both the calls made and the calls served.
 func TestMethodActivity(t *testing.T) {
 	m := &New().Methods
 	s := m.Of("cart.Add")
@@ -61,5 +61,12 @@ func TestTraceOf(t *testing.T) {
 		if got := TraceOf(rpc.Metadata{"traceparent": parent}); got != want {
 			t.Errorf("%q is of the trace %q, want %q", parent, got, want)
 		}
+	}
+}
+
+func TestCountersHaveUniqueNames(t *testing.T) {
+	t.Parallel()
+	if names := New().Values(); len(names) != int(counterCount) {
+		t.Errorf("%d counters have %d names", counterCount, len(names))
 	}
 }
