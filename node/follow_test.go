@@ -11,11 +11,11 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Follow opens a stream again when its timeout has ended it, but not when the handler says that
-// something else took too long.
-func TestFollowTellsDeadlinesApart(t *testing.T) {
+// Follow reopens a stream after its own timeout, but not when the handler returns DeadlineExceeded
+// for another reason.
+func TestFollowReopensOnlyAfterOwnTimeout(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		a := l.start("a")
 		feed := rpc.NewStream[bool, []byte]("lab.Late")
 		feed.Handle(a, func(ctx context.Context, s *rpc.ServerStream[bool, []byte]) error {

@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -24,8 +23,8 @@ var (
 	actionNames  = []string{"finish", "give up", "send again", "await change", "ask budget"}
 )
 
-// TestRoute checks route.next against the transcripts in testdata/route.txt. That file explains
-// how to read and change them.
+// TestRoute compares routing decisions with the transcripts in testdata/route.txt, which also
+// explains their format.
 func TestRoute(t *testing.T) {
 	const file = "testdata/route.txt"
 	text, err := os.ReadFile(file)
@@ -57,7 +56,7 @@ func TestRoute(t *testing.T) {
 		do, why := r.next(e)
 		got := actionNames[do]
 		if do == sendAgain {
-			got = strings.TrimSpace(got + " " + r.destination())
+			got = strings.TrimSpace(got + " " + r.place())
 		}
 		if why != "" {
 			got += ": " + why
@@ -74,13 +73,13 @@ func TestRoute(t *testing.T) {
 	}
 }
 
-// destination describes the node that the route leads to. It is empty for the owner.
-func (r *route) destination() string {
+// place describes the node that the route leads to. It is empty for the owner.
+func (r *route) place() string {
 	switch {
 	case r.hint != "":
 		return "to " + r.hint
-	case r.bypassed > 0:
-		return fmt.Sprintf("to next owner %d", r.bypassed)
+	case r.past > 0:
+		return fmt.Sprintf("to next owner %d", r.past)
 	case r.redialed:
 		return "on a new connection"
 	}
@@ -110,11 +109,11 @@ func (e *event) read(words []string) (err error) {
 		case "budget":
 			e.budget = budgetAnswer(max(slices.Index(budgetNames, value), 0))
 		case "code":
-			i := slices.IndexFunc(dispatch.Codes(), func(c rpc.Code) bool { return c.String() == value })
+			i := slices.IndexFunc(rpc.Codes(), func(c rpc.Code) bool { return c.String() == value })
 			if i < 0 {
 				return fmt.Errorf("no code %q", value)
 			}
-			e.code = dispatch.Codes()[i]
+			e.code = rpc.Codes()[i]
 		default:
 			if i := slices.Index(outcomeNames, word); i >= 0 {
 				e.outcome = outcome(i)

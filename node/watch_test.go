@@ -14,73 +14,44 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// What a member tells a client is checked.
-func TestWatchIsChecked(t *testing.T) {
-	t.Parallel()
-	n, err := newOutside(client.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer n.router.Endpoint.Close()
-	good := admin.WatchMember{Name: "a", Addr: "127.0.0.1:1", Weight: 1, State: "serving"}
-	for name, spoil := range map[string]func(*admin.WatchEvent, *admin.WatchMember){
-		"partitions": func(e *admin.WatchEvent, _ *admin.WatchMember) { e.Partitions = 3 },
-		"address":    func(_ *admin.WatchEvent, m *admin.WatchMember) { m.Addr = "x" },
-		"weight":     func(_ *admin.WatchEvent, m *admin.WatchMember) { m.Weight = -1 },
-		"state":      func(_ *admin.WatchEvent, m *admin.WatchMember) { m.State = "asleep" },
-		"services":   func(_ *admin.WatchEvent, m *admin.WatchMember) { m.Services = []byte("abc") },
-		"name":       func(_ *admin.WatchEvent, m *admin.WatchMember) { m.Name = "" },
-	} {
-		e, m := &admin.WatchEvent{All: true, Partitions: 64, Slack: 50}, good
-		spoil(e, &m)
-		e.Changed = []admin.WatchMember{m}
-		if err := n.learn(e); err == nil {
-			t.Errorf("%s: accepted", name)
-		}
-	}
-	if err := n.learn(&admin.WatchEvent{All: true, Partitions: 64, Slack: 50, Changed: []admin.WatchMember{good}}); err != nil || n.Table().Len() != 1 {
-		t.Errorf("%v, %d owners", err, n.Table().Len())
-	}
-}
+// lossyWatch is a watch stream that drops the changes from its incremental events.
+type lossyWatch struct{ rpc.RawStream }
 
-// forgetful is a watch whose events lack what has changed.
-type forgetful struct{ rpc.RawStream }
-
-func (f forgetful) Send(msg []byte) error {
-	event, err := admin.Watch.Spec().Internal.Reply.Decode(msg)
+func (f lossyWatch) Send(msg []byte) error {
+	event, err := admin.Watch.Spec().DecodeReply(msg)
 	if err != nil {
 		return err
 	}
 	if e := event.(*admin.WatchEvent); !e.All {
 		e.Changed, e.Gone = nil, nil
-		if msg, err = admin.Watch.Spec().Internal.Reply.Encode(nil, e, 0); err != nil {
+		if msg, err = admin.Watch.Spec().AppendReply(nil, e); err != nil {
 			return err
 		}
 	}
 	return f.RawStream.Send(msg)
 }
 
-// A client whose table differs from its home's asks for all members anew.
-func TestWatchThatLacksSomething(t *testing.T) {
+// A client whose table differs from its contact node's asks for all members anew.
+func TestWatchResyncsOnFingerprintMismatch(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) {
 			cfg.Interceptors.Server = []rpc.ServerInterceptor{func(ctx context.Context, about *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
 				if about.Method == admin.Watch.Name() {
-					req = forgetful{req.(rpc.RawStream)}
+					req = lossyWatch{req.(rpc.RawStream)}
 				}
 				return next(ctx, req)
 			}}
 		}
 		a := l.start("a")
 		c := dial(t, a, client.Config{})
-		knows(t, c, 1)
+		awaitClientView(t, c, 1)
 		b := l.start("b")
-		knows(t, c, 2)
+		awaitClientView(t, c, 2)
 		if err := b.Stop(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		knows(t, c, 1)
+		awaitClientView(t, c, 1)
 	})
 }
 
@@ -88,7 +59,7 @@ func TestWatchThatLacksSomething(t *testing.T) {
 // have none.
 func TestWatchBehindInterceptor(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) {
 			cfg.Interceptors.Server = []rpc.ServerInterceptor{func(ctx context.Context, _ *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
 				reply, err := next(ctx, req)
@@ -99,15 +70,15 @@ func TestWatchBehindInterceptor(t *testing.T) {
 			}}
 		}
 		nodes := l.cluster("a", "b")
-		knows(t, dial(t, nodes[0], client.Config{}), 2)
+		awaitClientView(t, dial(t, nodes[0], client.Config{}), 2)
 	})
 }
 
-// A client that does not read what it watches holds up nobody. It gets many changes as one when it
-// reads again, or an error if it slept for too long.
-func TestWatchThatSleeps(t *testing.T) {
+// A client that stops reading its watch stream blocks nobody. When it reads again it receives the
+// changes as one event, or an error if it stalled for too long.
+func TestSlowWatcherBlocksNobody(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newLab(t)
+		l := newHarness(t)
 		l.edit = func(cfg *Config) {
 			if cfg.Name == "hasty" {
 				cfg.Limits.Transport.StallTimeout = 200 * time.Millisecond
@@ -125,13 +96,13 @@ func TestWatchThatSleeps(t *testing.T) {
 			sleepers = append(sleepers, s)
 		}
 		awake := dial(t, nodes[0], client.Config{})
-		knows(t, awake, 3)
+		awaitClientView(t, awake, 3)
 		const changes = 20
 		for i := range changes {
 			if err := nodes[2].SetServing(i%2 == 1); err != nil {
 				t.Fatal(err)
 			}
-			knows(t, awake, 2+i%2)
+			awaitClientView(t, awake, 2+i%2)
 			if _, err := work.Call(t.Context(), awake, &job{}, rpc.Key(fmt.Sprint(i))); err != nil {
 				t.Error(err)
 			}

@@ -19,16 +19,15 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// recount is one more set of the metrics of a call.
-type recount struct {
+// extraMetrics is one more set of the metrics of a call.
+type extraMetrics struct {
 	*stats.Method
 	attempts stats.ByCode
 }
 
-// BenchmarkMetrics measures how much of a typed keyed call goes into its metrics. Calls as they are
-// take turns with calls that are counted and timed ten times more, each time in other memory, on
-// both sides. The figure is a tenth of what that adds to the processor time, in percent: the median
-// of all turns.
+// BenchmarkMetrics measures the share of a typed keyed call's CPU time that goes into metrics.
+// Rounds of normal calls alternate with rounds in which both sides record ten extra sets of
+// metrics. The result is a tenth of the added CPU time, in percent, as the median of all rounds.
 func BenchmarkMetrics(b *testing.B) {
 	a, z := benchNodes(b)
 	typed := &benchRequest{ID: 1 << 40, Name: "a name of some length", Score: 0.5, Data: bytes.Repeat([]byte{7}, 24)}
@@ -38,7 +37,7 @@ func BenchmarkMetrics(b *testing.B) {
 		opts []rpc.MethodOption
 	}{{"inline", []rpc.MethodOption{rpc.Inline()}}, {"worker", nil}} {
 		var again atomic.Bool
-		more := make([]recount, 10)
+		more := make([]extraMetrics, 10)
 		for i := range more {
 			more[i].Method = stats.New().Methods.Of("more")
 		}
@@ -100,7 +99,7 @@ func BenchmarkClient(b *testing.B) {
 		b.Fatal(err)
 	}
 	defer client.Close()
-	knows(b, client, 2) // until then, its calls are forwarded
+	awaitClientView(b, client, 2) // until then, its calls are forwarded
 	const turns = 40
 	took := func(from rpc.Caller) float64 {
 		began := time.Now()
@@ -122,7 +121,7 @@ func BenchmarkClient(b *testing.B) {
 // spread makes n calls, and one more for each of so many callers. It returns the processor time
 // that the process took meanwhile.
 func spread(b *testing.B, callers, n int, call func() error) time.Duration {
-	began := processorTime(b)
+	began := cpuTime(b)
 	var wg sync.WaitGroup
 	for range callers {
 		wg.Go(func() {
@@ -135,10 +134,10 @@ func spread(b *testing.B, callers, n int, call func() error) time.Duration {
 		})
 	}
 	wg.Wait()
-	return processorTime(b) - began
+	return cpuTime(b) - began
 }
 
-func processorTime(b *testing.B) time.Duration {
+func cpuTime(b *testing.B) time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
 		b.Fatal(err)
@@ -146,7 +145,7 @@ func processorTime(b *testing.B) time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// BenchmarkScrape measures a look at all metrics of a node that knows as many methods as it can.
+// BenchmarkScrape measures one scrape of a node that tracks the maximum number of methods.
 func BenchmarkScrape(b *testing.B) {
 	a, _ := benchNodes(b)
 	for i := range 200 {
