@@ -8,9 +8,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/vmihailenco/msgpack/v5"
 	"pgregory.net/rapid"
+
+	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
 func anyMeta() *rapid.Generator[Meta] {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -72,7 +73,7 @@ func TestSetServing(t *testing.T) {
 
 // canServe reports whether a member announces a service as available.
 func canServe(m membership.Member, service string) bool {
-	_, can := m.Services.Has(rpc.ServiceID(service))
+	_, can := m.Services.Has(rpcspec.ServiceID(service))
 	return can
 }
 
@@ -279,7 +280,7 @@ func TestLongestZoneFitsWithServices(t *testing.T) {
 			t.Fatal(err)
 		}
 		awaitState(t, []*Node{a}, "a", func(m membership.Member) bool {
-			there, can := m.Services.Has(rpc.ServiceID(service))
+			there, can := m.Services.Has(rpcspec.ServiceID(service))
 			return m.Services.Len() == 69 && there && !can
 		})
 		cfg = l.config("b")
@@ -362,7 +363,7 @@ func TestCallsWaitForStartingServers(t *testing.T) {
 		for _, state := range tt.states {
 			s.Members = append(s.Members, membership.Member{State: state})
 		}
-		if err := (&routing.View{Members: s}).CheckServed(rpc.ServiceID("lab")); (err != nil) != tt.fails {
+		if err := (&routing.View{Members: s}).CheckServed(rpcspec.ServiceID("lab")); (err != nil) != tt.fails {
 			t.Errorf("%v: %v", tt.states, err)
 		}
 	}

@@ -95,7 +95,7 @@ func TestAppRegistrationIsAuthorized(t *testing.T) {
 			})
 		}
 		a := l.start("a")
-		for service, want := range map[string]string{"bank": "PermissionDenied", work.Spec().Service(): "FailedPrecondition"} {
+		for service, want := range map[string]string{"bank": "PermissionDenied", work.Spec().Internal.Service: "FailedPrecondition"} {
 			if code, _ := dialMsgpackRPC(t, a).ask("mesh.Serve", map[string]any{"services": []string{service}}); code != want {
 				t.Errorf("%s: %s, want %s", service, code, want)
 			}

@@ -9,13 +9,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/node/internal/caller"
-	"github.com/meshnode/meshnode/node/internal/routing"
-
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/advertise"
+	"github.com/meshnode/meshnode/node/internal/caller"
+	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"

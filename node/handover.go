@@ -8,9 +8,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/rpcspec"
-
 	"github.com/meshnode/meshnode/internal/ratelog"
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/routing"

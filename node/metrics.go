@@ -6,10 +6,9 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/mprpc"
+	"github.com/meshnode/meshnode/internal/metrics"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/transport/mesh"
-
-	"github.com/meshnode/meshnode/internal/metrics"
 )
 
 func (n *Node) collectApp(s *metrics.Sink) {

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node/client"
@@ -45,9 +46,9 @@ func newNotExecutedHarness(t *testing.T, maxServed int) *notExecutedHarness {
 		cfg.Limits.Transport = transport.Limits{MaxBody: 64 << 10, MaxServed: maxServed}
 	}
 	l.do["fail"] = func(_ context.Context, _ *Node, req *job) (*report, error) {
-		for _, code := range rpc.Codes() {
+		for _, code := range dispatch.Codes() {
 			if code.String() == string(req.Data) {
-				return nil, rpc.Errorf(code, "by the handler").MarkNotExecuted(true)
+				return nil, dispatch.MarkNotExecuted(rpc.Errorf(code, "by the handler"), true)
 			}
 		}
 		return nil, errors.New(string(req.Data))
@@ -120,7 +121,7 @@ func (l *notExecutedHarness) late(m rpc.Method[job, report], from rpc.Caller, op
 func TestNotExecuted(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newNotExecutedHarness(t, 0)
-		client := dial(t, l.a, client.Config{HomeOnly: true})
+		client := dial(t, l.a, client.Config{ContactOnly: true})
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
 		tooLong := &job{Data: bytes.Repeat([]byte{1}, 100<<10)}
@@ -154,7 +155,7 @@ func TestNotExecuted(t *testing.T) {
 				"client, too late":     {false, rpc.DeadlineExceeded, l.late(work, client, to)},
 				"client, wrong":        {true, rpc.InvalidArgument, of(wrongWork.Call(t.Context(), client, &[]string{"x"}, toKey))},
 			}
-			for _, code := range rpc.Codes()[1:] {
+			for _, code := range dispatch.Codes()[1:] {
 				err := l.call(&job{Do: "fail", Data: []byte(code.String())}, to)
 				results["the handler says "+code.String()] = result{false, code, err}
 			}

@@ -134,7 +134,9 @@ func TestPriorityIsInherited(t *testing.T) {
 func TestEjection(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
-		l.edit = func(cfg *Config) { cfg.Limits.Outliers = Outliers{Failures: 3, Base: time.Hour, Most: time.Hour} }
+		l.edit = func(cfg *Config) {
+			cfg.Limits.Outliers = Outliers{Failures: 3, BaseEjection: time.Hour, MaxEjection: time.Hour}
+		}
 		var bad atomic.Int64
 		l.do["bad on b"] = func(_ context.Context, n *Node, _ *job) (*report, error) {
 			if n.Name() == "b" {

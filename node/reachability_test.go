@@ -38,7 +38,7 @@ func TestReachabilityCheckIsRestricted(t *testing.T) {
 			{"no address but a complaint", "x", routing.ReachRequest{Node: "x", Boot: 7, Yours: b}, rpc.OK, membership.ReachNoAnswer},
 		} {
 			conn := l.rawPeer(t, c.caller, 7, l.b)
-			body, err := routing.Reach.Spec().AppendRequest(nil, &c.req)
+			body, err := routing.Reach.Spec().Internal.Request.Encode(nil, &c.req, 0)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -51,7 +51,7 @@ func TestReachabilityCheckIsRestricted(t *testing.T) {
 			if rpc.Code(reply.Code) != c.code {
 				t.Errorf("%s: code %v, %s; want %v", c.name, rpc.Code(reply.Code), reply.Meta.Message, c.code)
 			} else if c.code == rpc.OK {
-				got, err := routing.Reach.Spec().DecodeReply(reply.Body)
+				got, err := routing.Reach.Spec().Internal.Reply.Decode(reply.Body)
 				if err != nil || *got.(*routing.ReachReply) != (routing.ReachReply{Reached: c.reached}) {
 					t.Errorf("%s: %+v, %v; want %v", c.name, got, err, c.reached)
 				}

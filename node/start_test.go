@@ -35,7 +35,7 @@ func TestRunRetriesUnreachableSeed(t *testing.T) {
 			t.Errorf("ready: %v, %q", ready, why)
 		}
 		_, err := work.Call(t.Context(), b, &job{}, rpc.Key("k"), rpc.Timeout(50*time.Millisecond))
-		if e := wantCode(t, err, rpc.DeadlineExceeded); !strings.Contains(e.Message, "looks for a seed") {
+		if e := wantCode(t, err, rpc.DeadlineExceeded); !strings.Contains(e.Message, "looking for a seed") {
 			t.Errorf("a keyed call does not say what it waited for: %v", e)
 		}
 		if got, err := work.Call(t.Context(), b, &job{}, rpc.Any("")); err != nil || got.Node != "b" {
@@ -48,7 +48,7 @@ func TestRunRetriesUnreachableSeed(t *testing.T) {
 		}
 		eventually(t, "a client hears what its keyed call waited for", func() error {
 			_, err := work.Call(t.Context(), c, &job{}, rpc.Key("k"), rpc.Timeout(300*time.Millisecond))
-			if strings.Contains(fmt.Sprint(err), "looks for a seed") {
+			if strings.Contains(fmt.Sprint(err), "looking for a seed") {
 				err = nil
 			}
 			return err
@@ -89,7 +89,7 @@ func TestStartHonorsContext(t *testing.T) {
 			want string // in the error
 		}{
 			{func(cfg *Config) { cfg.Seeds = []string{nowhere} }, "a seed that answers", nowhere},
-			{func(cfg *Config) { cfg.Seeds = []string{nowhere, msgpackRPC.Addr().String()} }, "lets it in; refused by seed " + msgpackRPC.Addr().String(), "another cluster"},
+			{func(cfg *Config) { cfg.Seeds = []string{nowhere, msgpackRPC.Addr().String()} }, "admits it; refused by seed " + msgpackRPC.Addr().String(), "another cluster"},
 			{func(cfg *Config) { cfg.Join.MinMembers = 3 }, "1 of the 3 members", "1 of the 3 members"},
 		} {
 			cfg := l.config("a")

@@ -18,13 +18,13 @@ import (
 type lossyWatch struct{ rpc.RawStream }
 
 func (f lossyWatch) Send(msg []byte) error {
-	event, err := admin.Watch.Spec().DecodeReply(msg)
+	event, err := admin.Watch.Spec().Internal.Reply.Decode(msg)
 	if err != nil {
 		return err
 	}
 	if e := event.(*admin.WatchEvent); !e.All {
 		e.Changed, e.Gone = nil, nil
-		if msg, err = admin.Watch.Spec().AppendReply(nil, e); err != nil {
+		if msg, err = admin.Watch.Spec().Internal.Reply.Encode(nil, e, 0); err != nil {
 			return err
 		}
 	}

@@ -21,8 +21,8 @@ import (
 	"github.com/meshnode/meshnode/internal/plumbing"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
-	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/prom"
 	"github.com/meshnode/meshnode/rpc"
 )

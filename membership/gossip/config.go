@@ -7,11 +7,12 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/meshnode/meshnode/internal/simulation/faultinject"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/internal/endpoint"
 	"github.com/meshnode/meshnode/transport"
-	"github.com/rs/zerolog"
 )
 
 // Config describes this node and how it finds its cluster.

@@ -16,12 +16,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/internal/timing"
 	"github.com/meshnode/meshnode/transport"
-	"github.com/rs/zerolog"
 )
 
 func TestMain(m *testing.M) { os.Exit(testkit.Run(m, 5*time.Second)) }

@@ -8,16 +8,15 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/plumbing"
-	"github.com/meshnode/meshnode/node/internal/caller"
-	"github.com/meshnode/meshnode/node/internal/routing"
-
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/internal/metrics"
+	"github.com/meshnode/meshnode/internal/plumbing"
+	"github.com/meshnode/meshnode/node/internal/caller"
+	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"

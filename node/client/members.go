@@ -5,6 +5,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/metrics"
 	"github.com/meshnode/meshnode/internal/ratelog"
@@ -13,8 +14,6 @@ import (
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
-
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/mesh"
 )

@@ -11,8 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/simulation/simtime"
 	"go.uber.org/goleak"
+
+	"github.com/meshnode/meshnode/internal/simulation/simtime"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

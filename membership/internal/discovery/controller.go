@@ -19,6 +19,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/meshnode/meshnode/internal/simulation/faultinject"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/internal/damping"
@@ -27,7 +29,6 @@ import (
 	"github.com/meshnode/meshnode/membership/internal/throttle"
 	"github.com/meshnode/meshnode/membership/internal/timing"
 	"github.com/meshnode/meshnode/transport"
-	"github.com/rs/zerolog"
 )
 
 // LargeCluster is the member count from which optional per-member traffic is reduced.

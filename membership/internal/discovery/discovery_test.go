@@ -11,10 +11,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/membership"
-	"github.com/meshnode/meshnode/membership/internal/roster"
 	"github.com/vmihailenco/msgpack/v5"
 	"pgregory.net/rapid"
+
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/internal/roster"
 )
 
 // A member of another version is refused for its version, whatever else its metadata holds.

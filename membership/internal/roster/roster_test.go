@@ -6,8 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/membership"
 	"pgregory.net/rapid"
+
+	"github.com/meshnode/meshnode/membership"
 )
 
 // The roster's members are the live ones, sorted, after any sequence of changes.

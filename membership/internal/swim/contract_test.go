@@ -14,12 +14,13 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/rs/zerolog"
+
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/simulation/simnet"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/internal/timing"
-	"github.com/rs/zerolog"
 )
 
 // The tests in this file check this package's assumptions about memberlist's internals against the

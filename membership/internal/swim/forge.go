@@ -5,8 +5,9 @@ import (
 	"net/netip"
 
 	"github.com/hashicorp/memberlist"
-	"github.com/meshnode/meshnode/membership"
 	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/meshnode/meshnode/membership"
 )
 
 // memberlist has no API to suspect a member, to declare it dead, or to send a message to chosen

@@ -21,10 +21,11 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/rs/zerolog"
+
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/internal/timing"
 	"github.com/meshnode/meshnode/transport"
-	"github.com/rs/zerolog"
 )
 
 var (

@@ -5,8 +5,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/meshnode/meshnode/membership/internal/throttle"
 	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/membership/internal/throttle"
 )
 
 // logWriter forwards memberlist's log to zerolog, and extracts the events that memberlist reports

@@ -5,8 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 func TestLogWriter(t *testing.T) {

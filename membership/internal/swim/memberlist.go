@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/hashicorp/memberlist"
+
 	"github.com/meshnode/meshnode/membership"
 )
 

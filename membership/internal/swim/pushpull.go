@@ -10,9 +10,10 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/meshnode/meshnode/membership"
 	"github.com/vmihailenco/msgpack/v5"
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
+
+	"github.com/meshnode/meshnode/membership"
 )
 
 // Limits on the contents of a push/pull.

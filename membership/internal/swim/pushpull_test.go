@@ -12,8 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/membership"
 	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/meshnode/meshnode/membership"
 )
 
 // stateBytes returns a push/pull message as memberlist would write it.

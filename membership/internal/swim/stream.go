@@ -8,9 +8,10 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/vmihailenco/msgpack/v5"
+
 	"github.com/meshnode/meshnode/internal/connlimit"
 	"github.com/meshnode/meshnode/membership/internal/endpoint"
-	"github.com/vmihailenco/msgpack/v5"
 )
 
 // maxStreams limits the concurrent inbound gossip streams. At the limit, the longest-idle stream of

@@ -8,9 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vmihailenco/msgpack/v5"
+
 	"github.com/meshnode/meshnode/internal/connlimit"
 	"github.com/meshnode/meshnode/membership/internal/endpoint"
-	"github.com/vmihailenco/msgpack/v5"
 )
 
 // Idle inbound streams are evicted and cannot block new ones.

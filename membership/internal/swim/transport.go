@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
 	"github.com/meshnode/meshnode/internal/connlimit"
 	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/membership/internal/endpoint"

@@ -9,13 +9,12 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/metrics"
 	"github.com/meshnode/meshnode/node/internal/handoff"
+	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/server"
 	"github.com/meshnode/meshnode/node/internal/stats"
-
-	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 )

@@ -9,18 +9,17 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/internal/simulation/simhook"
+	"github.com/meshnode/meshnode/internal/traffic/budget"
 	"github.com/meshnode/meshnode/node/internal/guard"
 	"github.com/meshnode/meshnode/node/internal/inflight"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/server"
 	"github.com/meshnode/meshnode/node/internal/stats"
-
-	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/traffic/budget"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -7,9 +7,8 @@ import (
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/node/internal/routing"
-	"github.com/meshnode/meshnode/node/internal/server"
-
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
+	"github.com/meshnode/meshnode/node/internal/server"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/mesh"
 )

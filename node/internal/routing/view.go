@@ -234,6 +234,9 @@ func (r *Router) WaitView(ctx context.Context, want func(*View) bool) error {
 // The Inject methods let tests install a view that gossip would not produce. The next membership
 // change replaces it.
 
+// InjectMembers applies s as if gossip had delivered it. It is for tests.
+func (r *Router) InjectMembers(s *membership.Snapshot) { r.onMembers(s) }
+
 // InjectTable installs table for all services.
 func (r *Router) InjectTable(table *router.Table) {
 	r.inject(func(v *View) { v.placements = placements{Placement: &Placement{Table: table, Set: v.Set}} })

@@ -82,7 +82,7 @@ var counters = [counterCount]struct{ name, help string }{
 	PartitionsMerged:   {"partitions_merged", "Second copies of partitions that this node merged into its own. An increase follows a false death or a network partition."},
 	MergeConflicts:     {"merge_conflicts", "Keys that had changed in both copies of a merged partition. Any increase may mean overwritten writes; for entities, the log names the keys."},
 	Panics:             {"panics", "Handlers, interceptors and hooks that panicked or called runtime.Goexit; their callers received Internal. Any increase is a bug; the log has the stack."},
-	PoisonCalls:        {"poison_calls", "Outgoing calls abandoned because two nodes went down while serving them. Any increase suggests requests that crash the server; the log names the method and the key."},
+	PoisonCalls:        {"poison_calls", "Outgoing calls abandoned because two nodes crashed while serving them. Any increase suggests requests that crash the server; the log names the method and the key."},
 	BadBodies:          {"bad_bodies", "Requests that could not be decompressed or decoded. An increase means mismatched request types or a broken encoder."},
 	KeyedUnserved:      {"keyed_unserved", "Keyed calls for a key that this node owns but a method that it does not serve. Either no member serves the service, or its members register different methods."},
 	CallersRefused:     {"callers_refused", "Forwarded calls rejected because the sender is not trusted to act for the original caller. Any increase means an unverified member or a spoofed identity."},
