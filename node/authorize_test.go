@@ -37,7 +37,7 @@ func TestBuiltinRoles(t *testing.T) {
 		}
 	}
 	for _, name := range n.server.Methods() {
-		got[name] = n.server.Spec(name).Role()
+		got[name] = rpc.Role(n.server.Spec(name).Internal.Role)
 	}
 	if !maps.Equal(got, want) {
 		t.Errorf("built-in methods require %v, want %v", got, want)

@@ -9,7 +9,7 @@ import (
 // are in prom and telemetry.
 func TestCoreHasNoHeavyDependencies(t *testing.T) {
 	heavy := regexp.MustCompile(`^(github\.com/prometheus|go\.opentelemetry\.io|google\.golang\.org/protobuf|github\.com/(golang|gogo)/protobuf)/`)
-	for _, root := range []string{"node", "client", "entity"} {
+	for _, root := range []string{"node", "node/client", "entity"} {
 		t.Run(root, func(t *testing.T) {
 			for _, p := range goList(t, "-deps", "./"+root) {
 				for _, imported := range p.Imports {

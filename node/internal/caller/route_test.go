@@ -24,8 +24,8 @@ var (
 	actionNames  = []string{"finish", "give up", "send again", "await change", "ask budget"}
 )
 
-// TestRoute compares routing decisions with the transcripts in testdata/route.txt, which also
-// explains their format.
+// TestRoute checks route.next against the transcripts in testdata/route.txt. That file explains
+// how to read and change them.
 func TestRoute(t *testing.T) {
 	const file = "testdata/route.txt"
 	text, err := os.ReadFile(file)
@@ -57,7 +57,7 @@ func TestRoute(t *testing.T) {
 		do, why := r.next(e)
 		got := actionNames[do]
 		if do == sendAgain {
-			got = strings.TrimSpace(got + " " + r.place())
+			got = strings.TrimSpace(got + " " + r.destination())
 		}
 		if why != "" {
 			got += ": " + why
@@ -74,13 +74,13 @@ func TestRoute(t *testing.T) {
 	}
 }
 
-// place describes the node that the route leads to. It is empty for the owner.
-func (r *route) place() string {
+// destination describes the node that the route leads to. It is empty for the owner.
+func (r *route) destination() string {
 	switch {
 	case r.hint != "":
 		return "to " + r.hint
-	case r.past > 0:
-		return fmt.Sprintf("to next owner %d", r.past)
+	case r.bypassed > 0:
+		return fmt.Sprintf("to next owner %d", r.bypassed)
 	case r.redialed:
 		return "on a new connection"
 	}
