@@ -107,9 +107,6 @@ func (h *harness) defaults(host testcluster.Host) node.Config {
 	return cfg
 }
 
-// config returns the configuration of a node that joins the others.
-func (h *harness) config(name string) node.Config { return h.Config(name) }
-
 // start starts a node that serves the harness's methods.
 func (h *harness) start(name string) *node.Node {
 	h.t.Helper()

@@ -153,7 +153,7 @@ func TestServiceDownOnAllNodes(t *testing.T) {
 		}
 		eventually(t, "a is told at once", func() error {
 			_, err := some.Call(t.Context(), nodes[0], &job{}, rpc.Key("k"))
-			if rpc.CodeOf(err) != rpc.Unavailable || !strings.Contains(err.Error(), "2 of 2 have said") {
+			if rpc.CodeOf(err) != rpc.Unavailable || !strings.Contains(err.Error(), "2 of 2 are on standby") {
 				return fmt.Errorf("%v", err)
 			}
 			return nil

@@ -40,12 +40,6 @@ func (b *fakeStore) Save(peers []KnownPeer) error {
 
 func (b *fakeStore) String() string { return "the notebook" }
 
-func (b *fakeStore) failing(err error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.fail = err
-}
-
 func (b *fakeStore) names() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()

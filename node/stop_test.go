@@ -165,7 +165,7 @@ func TestStopWithHandlersIgnoringContext(t *testing.T) {
 				_, b, l, failed, release := startStuckHandlers(t)
 				defer close(release)
 				wantWithin(t, handlerGrace, func() { end(t, b) })
-				l.log("b").wait(t, "handlers still run")
+				l.log("b").wait(t, "handlers that ignore their context")
 				for range 2 {
 					if err := await(t, "the end of a call", failed); !errors.Is(err, rpc.Unavailable) {
 						t.Errorf("a call ended with %v", err)
@@ -217,7 +217,7 @@ func TestCloseCancelsHandlers(t *testing.T) {
 				t.Error("a call succeeded")
 			}
 		}
-		if strings.Contains(l.log("b").String(), "handlers still run") {
+		if strings.Contains(l.log("b").String(), "handlers that ignore their context") {
 			t.Error("the log blames handlers that heeded their contexts")
 		}
 	})

@@ -27,7 +27,7 @@ func (s *Server) EnterPartition(v *routing.View, service uint64, key *Key) (open
 // EnterNested admits a local call to a closing partition if the calling handler's own partition is
 // closing too, because the two handoffs could otherwise deadlock. Calls from other handlers must go
 // to the new owner, or they could keep the partition from ever draining.
-func (s *Server) EnterNested(ctx context.Context, service uint64, key *Key) bool {
+func (s *Server) EnterNested(ctx context.Context, v *routing.View, service uint64, key *Key) bool {
 	h := s.cfg.Handoffs.Of(service)
 	if h == nil || h.Gate().IsSealed(key.Partition) {
 		return false
@@ -36,7 +36,10 @@ func (s *Server) EnterNested(ctx context.Context, service uint64, key *Key) bool
 	if !ok || !info.Keyed || info.Failover {
 		return false
 	}
-	if own := s.cfg.Handoffs.Of(rpcspec.ServiceID(rpcspec.ServiceOf(info.Method))); own == nil || own.Gate().IsOpen(info.Partition) {
+	ownService := rpcspec.ServiceID(rpcspec.ServiceOf(info.Method))
+	own := s.cfg.Handoffs.Of(ownService)
+	// The gate closes a moment after the table has changed, so both count.
+	if own == nil || own.Gate().IsOpen(info.Partition) && v.Of(ownService).Table.Owner(info.Partition) == s.cfg.Name {
 		return false
 	}
 	key.permit, ok = h.Gate().EnterNested(key.Partition)
