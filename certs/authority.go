@@ -67,8 +67,8 @@ func NewAuthority(o AuthorityOptions) (*Authority, error) {
 	return LoadAuthority(pair)
 }
 
-// LoadAuthority returns the authority with the certificate and key in p. It fails unless the
-// certificate is a CA certificate.
+// LoadAuthority returns the authority with the certificate and key in p. It fails unless they match
+// and the certificate is that of a CA that may sign certificates.
 func LoadAuthority(p *Pair) (*Authority, error) {
 	cert, key, err := p.parse()
 	if err != nil {
@@ -117,8 +117,8 @@ func (a *Authority) IssueClient(name string, valid time.Duration) (*Pair, error)
 	return a.IssueClientWithRole(name, "call", valid)
 }
 
-// IssueClientWithRole issues a certificate for an external client with the role "read", "call" or
-// "admin". name becomes its common name (see Subject). A node cannot use the certificate.
+// IssueClientWithRole is like IssueNode for an external client with the role "read", "call" or
+// "admin". name becomes the common name (see Subject). A node cannot use the certificate.
 func (a *Authority) IssueClientWithRole(name, role string, valid time.Duration) (*Pair, error) {
 	if err := checkName(name); err != nil {
 		return nil, err

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// maxName is the maximum length of a node name, in bytes.
+// maxName is the maximum length of a node or client name, in bytes.
 const maxName = 128
 
 // scheme is the URI scheme of node names that are not DNS names.
@@ -51,7 +51,7 @@ func nameURI(name string) *url.URL {
 	return &url.URL{Scheme: scheme, Opaque: url.PathEscape(name)}
 }
 
-// checkName returns an error unless name is a valid node name.
+// checkName returns an error unless name is a valid node or client name.
 func checkName(name string) error {
 	ok := len(name) > 0 && len(name) <= maxName
 	for i := range len(name) {

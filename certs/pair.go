@@ -19,7 +19,7 @@ var ErrExists = errors.New("certs: file exists")
 // Pair is a certificate with its private key, both in PEM.
 type Pair struct {
 	Cert []byte
-	Key  []byte // PKCS #8; secret
+	Key  []byte // secret; PKCS #8 if this package generated it
 }
 
 func newPair(der []byte, key *ecdsa.PrivateKey) (*Pair, error) {
@@ -46,7 +46,7 @@ func (p *Pair) parse() (*x509.Certificate, crypto.Signer, error) {
 	return both.Leaf, key, nil
 }
 
-// Certificate returns the parsed certificate.
+// Certificate returns the parsed certificate. It fails if the key does not match it.
 func (p *Pair) Certificate() (*x509.Certificate, error) {
 	cert, _, err := p.parse()
 	return cert, err

@@ -2,8 +2,8 @@ package transport
 
 import "github.com/meshnode/meshnode/transport/internal/connerr"
 
-// Errors for which a connection is rejected or closed. The reason is sent to the peer, so errors.Is
-// matches the same error on both sides, including in the errors of package node.
+// Errors for which a connection is rejected or closed. errors.Is matches them in the errors of
+// package node, and usually on both sides, because the rejecting side tries to send its reason.
 var (
 	// ErrCluster means that the other node belongs to another cluster.
 	ErrCluster = connerr.ErrCluster
@@ -38,12 +38,12 @@ var (
 	ErrTLSVersion = connerr.ErrTLSVersion
 	// ErrTLSProtocol means that the other side speaks another protocol over TLS.
 	ErrTLSProtocol = connerr.ErrTLSProtocol
-	// ErrTooManyConns means that the other node has reached its limit of connections.
+	// ErrTooManyConns means that a node at MaxConns rejected or evicted the connection.
 	ErrTooManyConns = connerr.ErrTooManyConns
 	// ErrHandshakeTimeout means that a dial or a handshake timed out.
 	ErrHandshakeTimeout = connerr.ErrHandshakeTimeout
-	// ErrIdle means that a connection was closed after IdleTimeout. The next call dials again.
+	// ErrIdle means that an idle or unresponsive connection was retired. The next call dials again.
 	ErrIdle = connerr.ErrIdle
-	// ErrShutdown means that a node is stopping. Calls that it has accepted still finish.
+	// ErrShutdown means that a node is stopping or a connection is draining. Accepted calls go on.
 	ErrShutdown = connerr.ErrShutdown
 )

@@ -21,8 +21,8 @@ type TLS = mtls.TLS
 //	Logger  zerolog.Logger
 //
 // Load returns the current credentials, and the same pointer as before if they have not changed.
-// NewTLS calls it, and then handshakes do, never concurrently. A handshake waits up to one second
-// for it, then uses the old credentials.
+// NewTLS calls it, and then handshakes, Own, Valid and Verify do, never concurrently. These wait up
+// to one second for it, then use the old credentials.
 type TLSConfig = mtls.Config
 
 // Credentials are a process's certificate and the CAs that it trusts. Do not modify them after Load
@@ -40,7 +40,7 @@ func NewTLS(cfg TLSConfig) (*TLS, error) { return mtls.New(cfg) }
 // intermediates, its private key, and the trusted CAs.
 //
 // Each call rereads the files and compares their content, so they may be replaced by a rename, in
-// place, or through a symbolic link. While they do not match each other, Load returns an error.
+// place, or through a symbolic link. Load fails while the key does not match the certificate.
 func CredentialFiles(cert, key, ca string) func() (*Credentials, error) {
 	return mtls.CredentialFiles(cert, key, ca)
 }

@@ -9,10 +9,10 @@ import (
 	"net/netip"
 )
 
-// ErrEvicted means that a connection was closed to make room for a new one.
+// ErrEvicted means that a full Limiter closed a connection, or that TryAdd rejected a new one.
 var ErrEvicted = errors.New("transport: connection evicted")
 
-// evictionError is ErrEvicted with the address that has the most connections.
+// evictionError is ErrEvicted with the address of the connection that was chosen for eviction.
 type evictionError struct {
 	what  string       // describes the connections
 	from  netip.Prefix // an IPv4 address or an IPv6 /64
@@ -43,7 +43,6 @@ type group struct {
 	index  int       // position in its heap, from 1; 0: not in a heap
 }
 
-// first returns the least recently active entry.
 func (g *group) first() *Entry { return g.list.Front().Value.(*Entry) }
 
 // before reports whether an entry of g should be evicted before one of o.
@@ -85,7 +84,7 @@ func (c *groupHeap) Pop() any {
 	return g
 }
 
-// fixLocked restores the heap order after g has changed.
+// fixLocked adds g to its heap, removes it if it is empty, or restores the order after a change.
 func (l *Limiter) fixLocked(g *group) {
 	c := &l.others
 	if g.member {

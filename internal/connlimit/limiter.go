@@ -18,8 +18,8 @@ const (
 
 // Limiter is a bounded set of inbound connections. When it is full, it makes room for a new
 // connection by evicting the least recently active one of the address with the most connections. A
-// flood therefore evicts only its own connections, however fast it reconnects. Part of the limit is
-// reserved for the addresses of cluster members.
+// flood from a few addresses therefore evicts its own connections first. Part of the limit can be
+// reserved for the addresses of cluster members; for other addresses, it is full that much earlier.
 //
 // A Limiter is safe for concurrent use.
 //
@@ -53,13 +53,13 @@ type Entry struct {
 }
 
 // NewUnauthenticated returns a Limiter for up to limit connections whose peers have not identified
-// themselves yet. isMember reports whether an address belongs to a member. It must not block, and
-// may be nil.
+// themselves yet. A quarter of the limit, but at most 128, is reserved for the addresses for which
+// isMember returns true. isMember must not block, and may be nil.
 func NewUnauthenticated(limit int, isMember func(netip.Addr) bool) *Limiter {
 	return newLimiter("unauthenticated connections", limit, min(memberReserve, limit/4), isMember)
 }
 
-// NewEstablished returns a Limiter for up to limit established connections, which what describes in
+// NewEstablished returns a Limiter for up to limit established connections. what names them in
 // errors. If isMember is not nil, a sixteenth of the limit is reserved for members.
 func NewEstablished(what string, limit int, isMember func(netip.Addr) bool) *Limiter {
 	reserve := 0
@@ -89,9 +89,9 @@ func (l *Limiter) Add(nc net.Conn) *Entry {
 }
 
 // TryAdd is like Add for a connection that may carry calls. inUse reports whether it does, and must
-// not block. Idle connections are evicted first. One that is in use is evicted only if its address
-// still has at least as many connections afterwards as the new one's; otherwise TryAdd returns an
-// error that wraps ErrEvicted. After Close it returns net.ErrClosed.
+// not block. Eviction skips up to maxSkipped connections in use. If the next is in use too, it is
+// evicted only if its address keeps at least as many connections as nc's then has; otherwise TryAdd
+// rejects nc with an error that wraps ErrEvicted. After Close it returns net.ErrClosed.
 func (l *Limiter) TryAdd(nc net.Conn, inUse func() bool) (*Entry, error) {
 	l.mu.Lock()
 	if l.closed {
@@ -185,7 +185,6 @@ func (l *Limiter) touchLocked(e *Entry) {
 	l.fixLocked(e.group)
 }
 
-// used reports whether the connection has calls in flight.
 func (e *Entry) used() bool { return e.inUse != nil && e.inUse() }
 
 // Leave removes the connection from the Limiter, and returns the result of Evicted.

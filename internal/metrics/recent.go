@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// recentWindow is the rotation interval of Recent, which covers the last one to two windows.
+	// recentWindow is the minimum time between rotations. Recent covers the last one to two.
 	recentWindow = 10 * time.Second
 	// recentTTL is how long Recent caches its result.
 	recentTTL = 100 * time.Millisecond
@@ -31,8 +31,8 @@ type Recent struct {
 // NewRecent returns a Recent for the quantile q of a histogram.
 func NewRecent(of *Histogram, q float64) *Recent { return &Recent{q: q, of: of} }
 
-// Value returns the quantile, or 0 until there have been enough observations. now is the time
-// elapsed since an arbitrary fixed instant.
+// Value returns the quantile. With fewer than recentMinCount recent observations, it returns the
+// previous result, initially 0. now is the time elapsed since an arbitrary fixed instant.
 func (r *Recent) Value(now time.Duration) time.Duration {
 	if int64(now) >= r.next.Load() && r.mu.TryLock() {
 		r.update(now)

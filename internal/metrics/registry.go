@@ -53,7 +53,7 @@ func NewRegistry(own Collect, guard func(ctx context.Context, what string, f fun
 	return &Registry{own: own, guard: guard, log: log}
 }
 
-// Add adds a collector. If it panics or times out, the scrape omits its metrics and logs a warning.
+// Add adds a collector. A scrape omits its metrics if it panics, times out or is still blocked.
 func (r *Registry) Add(c Collect) { r.add(collector{collect: c}) }
 
 // AddExternal is like Add, for a collector of another metrics library.

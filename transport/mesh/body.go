@@ -18,8 +18,8 @@ const (
 // bodyAssembler collects a multi-part body. It stores segments, so that the reader never recopies
 // earlier parts while other frames wait. The goroutine that consumes the body joins them.
 //
-// Invariant: have is the sum of the segments' lengths, and memory is at most have + maxSegment +
-// firstSegment.
+// Invariant: until join, received is the sum of the segments' lengths, and memory is at most
+// received + maxSegment + firstSegment.
 type bodyAssembler struct {
 	total    int // declared length; 0: none was declared
 	received int
@@ -29,7 +29,7 @@ type bodyAssembler struct {
 	tick     atomic.Int64 // endpoint tick of the last part
 }
 
-// add appends a part. It returns the credit to grant to the peer, or 0.
+// add appends a part. It returns credit for the peer once half of window is consumed, else 0.
 func (b *bodyAssembler) add(part []byte, window int64) (grant int64, err error) {
 	cost := int64(len(part) + frameCost)
 	if b.credit -= cost; b.credit < 0 {
@@ -57,7 +57,7 @@ func (b *bodyAssembler) add(part []byte, window int64) (grant int64, err error) 
 }
 
 // segmentSize returns the size of the next segment: the bytes received so far, clamped to
-// [firstSegment, maxSegment] and to the remaining length.
+// [firstSegment, maxSegment] and to the remaining length, but at least part, the bytes to store.
 func (b *bodyAssembler) segmentSize(part int) int {
 	size := min(max(b.received, firstSegment), maxSegment)
 	if b.total > 0 {

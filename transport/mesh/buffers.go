@@ -2,8 +2,8 @@ package mesh
 
 import "sync"
 
-// bufferSizes are the sizes of the buffers kept for reuse, in bytes. Larger buffers are left to the
-// garbage collector.
+// bufferSizes are the size classes of reused buffers, in bytes. A buffer of more than twice the
+// largest is left to the garbage collector.
 var bufferSizes = [...]int{16 << 10, 68 << 10, 132 << 10, batchLimit + 132<<10, 4 * batchLimit}
 
 // bufferPool pools byte slices by size class. The garbage collector frees unused ones, so a burst

@@ -38,7 +38,7 @@ const (
 // peer a cancel frame.
 //
 // A reply with a non-zero code is not an error. The error is a *CallError, context.DeadlineExceeded
-// or ctx.Err(). The last two are wrapped in an unsent *CallError if the call was never sent.
+// or ctx.Err(). The last two are wrapped in an unsent *CallError if req was not fully queued.
 func (c *Conn) Call(ctx context.Context, req *Request) (*Reply, error) {
 	r := c.ep.getReply(c)
 	r.into = req.Into
@@ -190,14 +190,14 @@ func withDeadline(ctx context.Context, deadline time.Time) (context.Context, con
 	return context.WithDeadline(ctx, deadline)
 }
 
-// forever is the timeout from which a call is treated as having no deadline. Much longer ones would
-// overflow int64 nanoseconds.
+// forever is the timeout from which this side no longer enforces a call's deadline. Much longer
+// ones would overflow int64 nanoseconds.
 const forever = 100 * 365 * 24 * time.Hour
 
 // recheckThreshold is the value of Request.Left below which timeLeft reads the clock.
 const recheckThreshold = 10 * time.Millisecond
 
-// timeLeft returns the time until the call's deadline, or 0 if it has none.
+// timeLeft returns the time until req's deadline, 0 if it has none, or an error if it has passed.
 func (c *Conn) timeLeft(req *Request) (time.Duration, error) {
 	if req.Deadline.IsZero() {
 		return 0, nil
@@ -239,8 +239,8 @@ func (c *Conn) checkWrite(err error) error {
 	return err
 }
 
-// callQueueFactor is the multiple of MaxQueued at which new calls are rejected. Replies block at
-// MaxQueued itself. Calls get more room because local callers already limit how much they queue.
+// callQueueFactor is the multiple of MaxQueued at which calls are rejected and control drops
+// frames. Replies block at MaxQueued. Calls get more room, because their callers limit them.
 const callQueueFactor = 4
 
 // writableLocked returns an error if nothing can be queued now.
@@ -255,7 +255,7 @@ func (c *Conn) writableLocked() error {
 	return nil
 }
 
-// checkSize returns an error for a call that exceeds the peer's limits.
+// checkSize returns an unsent error if req's header or body is too large; see fits.
 func (c *Conn) checkSize(req *Request) error {
 	if !c.fits(len(req.Method), &req.Meta, len(req.Body)) {
 		c.ep.stats.add(bodiesTooLarge, 1)
@@ -264,8 +264,8 @@ func (c *Conn) checkSize(req *Request) error {
 	return nil
 }
 
-// fits reports whether the peer accepts a call or reply with these parts. method and body are
-// lengths in bytes. m may be nil.
+// fits reports whether a call or reply with these parts is within the limits of both sides. method
+// and body are lengths in bytes. m may be nil.
 func (c *Conn) fits(method int, m *wire.Meta, body int) bool {
 	return headerBound(method, m) <= wire.MaxHeader && body <= c.maxBody && (m == nil || len(m.User) <= wire.MaxPairs)
 }
@@ -299,7 +299,7 @@ func (c *Conn) wait(ctx context.Context, r *Reply) error {
 	return ctx.Err()
 }
 
-// cancel sends a cancel frame for call id.
+// cancel queues a cancel frame for call id, unless the queue is full. why selects its code.
 func (c *Conn) cancel(id uint64, why error) {
 	c.ep.stats.add(callsCanceled, 1)
 	code := uint64(codeCanceled)
@@ -309,7 +309,7 @@ func (c *Conn) cancel(id uint64, why error) {
 	c.control(func(buf []byte) []byte { return wire.AppendCancel(buf, id, code) })
 }
 
-// control queues a control frame. It drops the frame if the queue is full.
+// control queues the frame that build appends, unless the queue is full or the writer is closed.
 func (c *Conn) control(build func([]byte) []byte) {
 	c.out.mu.Lock()
 	if c.writableLocked() != nil {
@@ -356,8 +356,8 @@ func (c *Conn) abortBody(r *Reply) bool {
 	return r.end == notQueued
 }
 
-// Notify sends a one-way call, which is neither answered nor acknowledged. An error means that the
-// call was not sent. The body is limited to MaxOneWay bytes.
+// Notify queues a one-way call, which is neither answered nor acknowledged. An error means that it
+// was not sent; nil does not mean that it arrived. The body is limited to MaxOneWay bytes.
 func (c *Conn) Notify(req *Request) error {
 	if err := c.checkSize(req); err != nil {
 		return err

@@ -50,7 +50,7 @@ type Conn struct {
 	pings   pings
 	reader  readerState
 
-	incomplete atomic.Int64 // declared bytes of the requests that are still being received
+	incomplete atomic.Int64 // declared bytes of multi-part requests being received or served
 
 	busy     atomic.Bool  // the reader has more frames to dispatch
 	goaway   atomic.Bool  // no new calls are sent, because one side has sent a goaway
@@ -70,10 +70,10 @@ type closeState struct {
 
 // peerLimits are the limits negotiated in the handshake.
 type peerLimits struct {
-	maxBody   int   // largest body that the peer accepts, in bytes
-	maxCalls  int   // maximum number of in-flight calls that the peer accepts
-	window    int64 // bytes that this side may send on a new stream
-	ownWindow int64 // bytes that the peer may send on a new stream
+	maxBody   int   // the smaller of the two sides' MaxBody
+	maxCalls  int   // the smaller of the two sides' MaxCalls
+	window    int64 // the peer's Window: initial credit for a multi-part body to the peer
+	ownWindow int64 // this side's Window: initial credit for a multi-part body from the peer
 	maxPart   int   // largest body of a data frame that the windows allow
 }
 
@@ -89,8 +89,8 @@ type readerState struct {
 	next     *Incoming // left over from the last inline call, for reuse
 }
 
-// newConn returns a connection whose handshake is complete. dialled is true for an outbound
-// connection.
+// newConn returns a connection whose handshake is complete. h is the peer's hello, and dialled is
+// true for an outbound connection.
 func newConn(ep *Endpoint, nc net.Conn, h *wire.Hello, dialled bool) *Conn {
 	cfg := &ep.cfg
 	c := &Conn{
@@ -198,7 +198,7 @@ func (c *Conn) Err() error {
 	}
 }
 
-// usable reports whether new calls can be sent.
+// usable reports whether the connection is open, has seen no goaway, and is not unresponsive.
 func (c *Conn) usable() bool {
 	select {
 	case <-c.closed:
@@ -229,8 +229,8 @@ func (c *Conn) fail(err error) {
 	})
 }
 
-// ioFailed closes the connection after an I/O error or EOF. If either side has sent a goaway, its
-// reason is more informative and replaces err.
+// ioFailed closes the connection after an I/O error or EOF. The reason in the peer's goaway, or
+// else the one passed to retire, is more informative and replaces err.
 func (c *Conn) ioFailed(err error) {
 	if refused := c.peerGoAway.Load(); refused != nil {
 		err = refused
@@ -291,8 +291,8 @@ func (c *Conn) sendGoAway(reason error) {
 	})
 }
 
-// drain closes the connection gracefully: no new calls start in either direction, in-flight calls
-// complete, and queued data is written. If ctx is done first, the remaining calls are aborted.
+// drain sends a goaway, so that no new calls start, and waits until the peer closes the connection
+// after the in-flight calls. If ctx is done first, drain aborts them and closes it itself.
 func (c *Conn) drain(ctx context.Context) {
 	c.sendGoAway(connerr.ErrShutdown)
 	stop := context.AfterFunc(ctx, func() { c.abort(ErrStopped) })
@@ -308,11 +308,10 @@ func (c *Conn) drain(ctx context.Context) {
 	}
 }
 
-// abortFlushTimeout limits how long abort waits for the write queue to be flushed.
 const abortFlushTimeout = 50 * time.Millisecond
 
-// abort flushes the write queue and closes the connection without waiting for the peer. The caller
-// has already queued a goaway with the reason.
+// abort closes the connection once the write queue is flushed, or after abortFlushTimeout. The
+// caller has already queued a goaway with the reason.
 func (c *Conn) abort(why error) {
 	timer := time.AfterFunc(abortFlushTimeout, func() { c.fail(why) })
 	defer timer.Stop()
@@ -345,7 +344,7 @@ func (c *Conn) handleGoAway(last uint64, err *connerr.RefusedError) {
 	c.closeIfDrained()
 }
 
-// closeIfDrained closes the connection if the peer has sent a goaway and no call is in flight.
+// closeIfDrained flushes and closes the connection if the peer sent a goaway and no call is left.
 func (c *Conn) closeIfDrained() {
 	if c.peerGoAway.Load() != nil && c.outCalls.count() == 0 && c.inCalls.empty() {
 		c.out.closeWhenFlushed()

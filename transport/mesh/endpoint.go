@@ -25,7 +25,7 @@ import (
 type Config struct {
 	Network transport.Network
 	Name    string // empty: a client, which other nodes never call
-	Cluster string // empty: a client that accepts any cluster
+	Cluster string // empty: matches any cluster
 	Boot    uint64 // distinguishes successive processes with the same name
 	KeyID   uint64 // identifies the gossip key; 0: none
 	Handler Handler
@@ -33,9 +33,9 @@ type Config struct {
 	// IsMember reports whether an address belongs to a cluster member. Part of each connection
 	// limit is reserved for members. It must not block, and may be nil.
 	IsMember func(netip.Addr) bool
-	// AllowExpired reports whether a connection may stay open after the peer's certificate has
-	// expired, because the caller has other proof of the peer's identity. It must not block. If it
-	// is nil, all such connections are closed.
+	// AllowExpired reports whether an inbound connection may carry new calls after the peer's
+	// certificate has expired, because the caller has other proof of the peer's identity. It must
+	// not block. If it is nil or returns false, the peer is sent a goaway.
 	AllowExpired func(Identity) bool
 	Logger       zerolog.Logger
 
@@ -93,7 +93,7 @@ type Endpoint struct {
 	conns       map[*Conn]struct{}
 	peers       map[*Peer]struct{}
 	state       endpointState
-	peerSeq     uint64         // number of dials so far; seeds each peer's jitter
+	peerSeq     uint64         // number of Peers created; seeds each one's jitter
 	active      sync.WaitGroup // handshakes, dials, connections, and maintain
 	maintaining chan struct{}  // closed to stop maintain; nil: it is not running
 
@@ -109,8 +109,8 @@ type loggers struct {
 
 // load is the current resource usage of inbound calls, over all connections.
 type load struct {
-	served     atomic.Int64 // calls being served
-	incomplete atomic.Int64 // declared bytes of partly received requests
+	served     atomic.Int64 // calls being served, except inline ones
+	incomplete atomic.Int64 // declared bytes of multi-part requests being received or served
 }
 
 // pools hold reusable objects. They are per endpoint, so that simulated nodes share no state.
@@ -276,11 +276,11 @@ func (ep *Endpoint) Conns() int {
 	return len(ep.conns)
 }
 
-// Serving returns the number of calls being served, over all connections.
+// Serving returns the number of calls being served over all connections, except inline ones.
 func (ep *Endpoint) Serving() int { return int(ep.served.Load()) }
 
-// Drain sends a goaway to every peer, waits for in-flight calls, and closes the connections. If ctx
-// is done first, the remaining calls are aborted. New connections are rejected once Drain starts.
+// Drain rejects new connections, sends a goaway on each open one, and waits until the peers have
+// closed them after their in-flight calls. If ctx is done first, Drain aborts the remaining calls.
 func (ep *Endpoint) Drain(ctx context.Context) {
 	var wg sync.WaitGroup
 	for _, c := range ep.advance(stateDraining) {

@@ -11,17 +11,17 @@ import (
 var (
 	// ErrClosed means that the connection, peer or endpoint is closed.
 	ErrClosed = errors.New("transport: closed")
-	// ErrStopped means that this process stopped before a call or stream completed.
+	// ErrStopped means that Drain or Retire gave up waiting for a call or stream to complete.
 	ErrStopped = errors.New("transport: this side stopped first")
 	// ErrBackoff means that the last dial failed and its backoff has not elapsed.
 	ErrBackoff = errors.New("transport: waiting before the next dial")
 	// ErrWriteQueueFull means that the peer reads more slowly than this side writes.
 	ErrWriteQueueFull = errors.New("transport: write queue full")
-	// ErrTooManyCalls means that the connection has as many calls in flight as the peer accepts.
+	// ErrTooManyCalls means that the connection has reached the MaxCalls of one of the sides.
 	ErrTooManyCalls = errors.New("transport: too many calls in flight")
 	// ErrTooManyServed means that the peer has reached MaxServed.
 	ErrTooManyServed = errors.New("transport: too many calls in flight at the node that was called")
-	// ErrTooManyBytes means that the peer has reached MaxIncomplete.
+	// ErrTooManyBytes means that the peer has reached MaxIncomplete, or this connection's share.
 	ErrTooManyBytes = errors.New("transport: too many bytes of requests in flight at the node that was called")
 	// ErrBodyTooLarge means that a request, reply or message exceeds the limit of one of the sides.
 	ErrBodyTooLarge = errors.New("transport: body too large")
@@ -35,7 +35,7 @@ var (
 	ErrUnresponsive = errors.New("transport: peer is unresponsive")
 	// ErrKeepalive means that the peer did not answer a ping in time.
 	ErrKeepalive = errors.New("transport: no answer to a keepalive ping")
-	// errDuplicateID means that a call reuses the id of one still in flight.
+	// errDuplicateID means that a call's ID is not greater than that of the previous call.
 	errDuplicateID = fmt.Errorf("%w: duplicate call id", connerr.ErrProtocol)
 	// errWrongSide means that a call's ID has the parity that its receiver uses.
 	errWrongSide = fmt.Errorf("%w: call id of the wrong side", connerr.ErrProtocol)

@@ -23,7 +23,7 @@ const (
 	frameCost = 32 // bytes
 	// minWindow is the smallest window that works, in bytes: parts are at most half of it.
 	minWindow = 1 << 10
-	// maxCredit bounds the total credit that a peer can grant, in bytes.
+	// maxCredit is the largest window, and the most credit that a sender may hold, in bytes.
 	maxCredit = 1 << 31
 )
 
@@ -62,8 +62,8 @@ type outflow struct {
 }
 
 // sendPart sends as much of body as one data frame and the windows allow, and returns the rest. It
-// waits for credit until ctx is done, the connection closes, or s is stopped. It also waits for
-// room in the write queue, because the peer's credit does not limit local memory.
+// waits for credit (see awaitCredit), and fails if s is stopped. It also waits for room in the
+// write queue, because the peer's credit does not limit local memory.
 func (c *Conn) sendPart(ctx context.Context, s *sender, body []byte) (rest []byte, err error) {
 	c.out.mu.Lock()
 	for {
@@ -160,7 +160,7 @@ func (c *Conn) addSenderLocked(s *sender) {
 	c.flow.senders[s.id] = s
 }
 
-// stopSender unregisters s and makes current and future sends on it fail with why.
+// stopSender unregisters s and makes its sends fail with why, unless s already has an error.
 func (c *Conn) stopSender(s *sender, why error) {
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()

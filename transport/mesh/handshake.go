@@ -16,10 +16,10 @@ import (
 	"github.com/meshnode/meshnode/transport/internal/mtls"
 )
 
-// maxHello is the size limit of a hello frame, in bytes.
+// maxHello limits, in bytes, a handshake frame and the data discarded from a rejected peer.
 const maxHello = 4 << 10
 
-// dial connects and performs the client side of the handshake.
+// dial connects and performs the client side of the handshake. addr and want are as in Dial.
 func (ep *Endpoint) dial(ctx context.Context, addr, want string) (*Conn, error) {
 	nc, err := ep.connect(ctx, addr)
 	if err != nil {
@@ -133,8 +133,9 @@ func helloFrame(dst []byte, h *wire.Hello) []byte {
 	return wire.End(wire.AppendHello(buf, h), at)
 }
 
-// checkHello returns an error if the sender of h is incompatible with this endpoint. Clients have
-// no gossip key and may omit the cluster name.
+// checkHello checks the version, cluster, gossip key and windows in the peer's hello h, and that
+// its name is want, unless want is empty. Cluster names are compared only if both sides have one,
+// and gossip keys only if both sides have a node name.
 func (ep *Endpoint) checkHello(h *wire.Hello, want string) error {
 	member := h.Name != "" && ep.cfg.Name != ""
 	switch {

@@ -14,8 +14,8 @@ import (
 // Identity is the identity of a peer, from its hello and, with TLS, from its certificate.
 //
 // Invariant: a Verified peer holds the key of a certificate for Name or, if Name is empty, for
-// Subject. The certificate was valid during the handshake. An inbound connection is closed when the
-// certificate expires, unless Config.AllowExpired permits it.
+// Subject. The certificate was valid during the handshake, but may have expired since. An inbound
+// connection then gets a goaway (see Config.AllowExpired), and its in-flight calls continue.
 type Identity struct {
 	Name     string // empty: a client, not a member
 	Cluster  string
@@ -63,8 +63,8 @@ func identityOf(nc net.Conn, h *wire.Hello) Identity {
 	return id
 }
 
-// CertificateIdentity returns the Subject and Role in the client certificate of a connection from a
-// portmux.Port. It returns the zero Identity without TLS.
+// CertificateIdentity returns a Verified Identity with the Subject and Role in the certificate of
+// nc's peer. nc may come from a portmux.Port. Without TLS it returns the zero Identity.
 func CertificateIdentity(nc net.Conn) Identity {
 	s, ok := unwrap(nc).(*mtls.Conn)
 	if !ok {
@@ -109,9 +109,9 @@ func chainExpiry(chain []*x509.Certificate) time.Time {
 	return end
 }
 
-// checkExpiry sends a goaway if the peer's certificate has expired, so that no further call is
-// admitted on the connection. In-flight calls and streams continue. The peer can redial with a
-// renewed certificate.
+// checkExpiry retires an inbound connection whose peer's certificate has expired, unless
+// Config.AllowExpired permits it. No further call is admitted, but in-flight calls and streams
+// continue. The peer can redial with a renewed certificate. now is the endpoint's tick.
 func (c *Conn) checkExpiry(now int64) {
 	if c.expires.IsZero() || c.activity.retiredAt > 0 || time.Now().Before(c.expires) {
 		return

@@ -39,7 +39,7 @@ func (ep *Endpoint) admitLocked(c *Conn) error {
 	return nil
 }
 
-// evict closes the connection to make room for a new one.
+// evict sends a goaway and closes the connection, aborting any calls, to make room for a new one.
 func (c *Conn) evict() {
 	ep := c.ep
 	ep.stats.add(connsEvicted, 1)

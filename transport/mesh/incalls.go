@@ -31,9 +31,9 @@ type inCalls struct {
 
 func (s *inCalls) init() { s.idleCh = make(chan struct{}) }
 
-// admit registers a call. Inline calls only set s.inline, because no frame can refer to one while
-// the reader is running it. Errors are ErrTooManyCalls, ErrShutdown, errDuplicateID and
-// errWrongSide.
+// admit registers a call, unless limit calls are registered already. Inline calls only set
+// s.inline, because no frame can refer to one while the reader is running it. Errors are
+// ErrTooManyCalls, ErrShutdown, errDuplicateID and errWrongSide.
 func (s *inCalls) admit(in *Incoming, limit int, inline bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -132,7 +132,6 @@ func (s *inCalls) growLocked() {
 	}
 }
 
-// findLocked returns the call of id, or nil.
 func (s *inCalls) findLocked(id uint64) *Incoming {
 	if len(s.slots) == 0 {
 		return nil

@@ -16,8 +16,8 @@ type Handler interface {
 	ServeCall(in *Incoming)
 }
 
-// Inliner is a Handler that knows which calls never block. Those run on the connection's reader
-// goroutine, which saves two goroutine switches. No other frame is read in the meantime.
+// Inliner is a Handler that knows which calls never block. Unless the write queue is congested,
+// such single-frame calls run on the connection's reader, which reads no other frame meanwhile.
 type Inliner interface {
 	Handler
 	// Inline reports whether serving in will never block. It runs on the reader before ServeCall,
@@ -63,8 +63,8 @@ type callState struct {
 	refs    atomic.Int32 // after Detach: how many of ServeCall and Finish are outstanding
 }
 
-// Context returns the call's context. It is done when the deadline passes, the caller cancels, the
-// connection closes, Reply is called, or ServeCall returns.
+// Context returns the call's context. It is done when the deadline passes or the call completes.
+// Unless the call is inline, a cancel frame or the connection's closing also cancels it.
 func (in *Incoming) Context() context.Context {
 	if in.ctx == nil {
 		in.Bind(new(CallContext))
@@ -112,10 +112,11 @@ func (in *Incoming) PeerName() string { return in.conn.peer.Name }
 // Peer returns the identity of the caller.
 func (in *Incoming) Peer() Identity { return in.conn.peer }
 
-// Reply answers the call. meta may be nil, and neither meta nor body is retained. For a multi-part
-// body, Reply blocks until it is sent. If body exceeds the peer's limit, or MaxStreamDetail for a
-// stream, the caller gets ResourceExhausted instead. An error means that the connection has closed.
-// For a one-way call nothing is sent, but a refusal is counted as a drop.
+// Reply answers the call; later calls do nothing. meta may be nil. Unless the call is inline, Reply
+// blocks while the write queue is full and until a multi-part body is queued. If body exceeds
+// MaxReply, or MaxStreamDetail for a stream, the caller gets ResourceExhausted instead. An error
+// means that the connection has closed. For a one-way call nothing is sent, but a refusal is
+// counted as a drop. body is not retained, and meta only by a multi-part inline reply.
 func (in *Incoming) Reply(code uint64, meta *wire.Meta, body []byte) error {
 	if in.replied {
 		return nil
@@ -140,7 +141,7 @@ func (in *Incoming) Reply(code uint64, meta *wire.Meta, body []byte) error {
 	return err
 }
 
-// MaxReply returns the length of the longest reply that the peer accepts, in bytes.
+// MaxReply returns the maximum length of a reply in bytes: the smaller of the two sides' MaxBody.
 func (in *Incoming) MaxReply() int { return in.conn.maxBody }
 
 // ReplyMeta returns an empty meta for Reply without allocating. It belongs to the call and is valid

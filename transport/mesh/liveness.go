@@ -12,7 +12,7 @@ import (
 //
 // A frozen process, a power failure or a black-holed route does not close a TCP connection. A peer
 // that leaves calls unanswered is therefore pinged; its reader responds however slow its handlers
-// are. Without a response, the connection accepts no new calls until it receives data again, and
+// are. Without a response, Peer stops handing out the connection until a frame arrives on it, and
 // Yielding calls fail with ErrUnresponsive and an unknown outcome if Yield allows it.
 type Liveness struct {
 	// After is how long a peer may send nothing while watched calls are pending before it is
@@ -80,7 +80,6 @@ func (q *livenessProbe) addLocked(now int64) {
 	}
 }
 
-// removeLocked stops counting a call.
 func (q *livenessProbe) removeLocked(w Watch) {
 	if w != Unwatched {
 		q.calls--
@@ -116,7 +115,7 @@ func (q *livenessProbe) checkLocked(now int64, last uint64) probeAction {
 	return probePing
 }
 
-// applyProbe sends a ping or marks the peer as unresponsive.
+// applyProbe sends a ping, or marks the peer as unresponsive and fails the calls that may yield.
 func (c *Conn) applyProbe(v probeAction) {
 	switch v {
 	case probePing:
@@ -134,12 +133,12 @@ func (c *Conn) applyProbe(v probeAction) {
 	}
 }
 
-// LastActivity returns an opaque value that increases whenever data arrives from the peer.
+// LastActivity returns an opaque value that increases whenever frames arrive from the peer.
 func (c *Conn) LastActivity() int64 { return c.activity.lastRead.Load() }
 
-// MarkUnresponsive makes the connection reject new calls until data arrives from the peer. It does
-// nothing if data has arrived since LastActivity returned last. Call it after a timeout: the next
-// dial then shows whether the peer or only this connection is dead.
+// MarkUnresponsive stops Peer from handing out the connection until a frame arrives on it; Call
+// still works. It does nothing unless LastActivity still returns lastRead. Call it after a timeout:
+// the next dial then shows whether the peer or only this connection is dead.
 func (c *Conn) MarkUnresponsive(lastRead int64) {
 	if c.LastActivity() == lastRead && c.activity.unresponsiveAt.Swap(lastRead+1) != lastRead+1 {
 		c.ep.stats.add(peersUnresponsive, 1)
@@ -153,8 +152,8 @@ func (c *Conn) unresponsive() bool {
 	return since != 0 && since == c.activity.lastRead.Load()+1
 }
 
-// retireIfUnresponsive sends a goaway on an unresponsive connection that a new one has replaced. If
-// the peer recovers, it closes the connection after its remaining replies.
+// retireIfUnresponsive sends a goaway on an unresponsive connection that a new one has replaced. A
+// peer that recovers then sends its remaining replies and closes the connection.
 func (c *Conn) retireIfUnresponsive() {
 	if c.unresponsive() && !c.goaway.Load() {
 		c.sendGoAway(connerr.ErrIdle)

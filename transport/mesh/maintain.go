@@ -14,7 +14,7 @@ import (
 // endpoint ticks, unless noted otherwise.
 type connActivity struct {
 	dialled        bool
-	lastReadTick   atomic.Int64          // when bytes last arrived
+	lastReadTick   atomic.Int64          // when a frame last arrived
 	active         atomic.Int64          // last call traffic that maintain cannot infer from the call tables
 	readBuffer     atomic.Int64          // size of the reader's buffer, in bytes
 	retireErr      atomic.Pointer[error] // the reason passed to retire; nil if the connection is not retiring
@@ -50,7 +50,6 @@ func (ep *Endpoint) maintain(stopped <-chan struct{}) {
 	}
 }
 
-// openConns returns the open connections.
 func (ep *Endpoint) openConns() []*Conn {
 	ep.mu.Lock()
 	defer ep.mu.Unlock()
@@ -114,8 +113,8 @@ func (c *Conn) keepalive(now int64) bool {
 }
 
 // checkIdle sends a goaway once the connection has been idle for IdleTimeout. A call that crosses
-// the goaway fails as unsent, and one that arrived before it is served. If the peer does not close
-// a retired connection within KeepaliveTimeout, this side does.
+// the goaway fails as unsent, and one that arrived before it is served. checkIdle also closes a
+// connection that was retired at least KeepaliveTimeout ago, once no call is in flight.
 func (c *Conn) checkIdle(now int64) {
 	cfg := &c.ep.cfg
 	last, unused := c.outCalls.issued(), c.isIdle()

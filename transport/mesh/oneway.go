@@ -6,8 +6,8 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
-// Orderer is a Handler with methods whose calls must start in the order in which they were sent.
-// See Sequencer.
+// Orderer is a Handler with methods whose calls must not overtake earlier one-way calls; see
+// Sequencer. Inline calls are not ordered.
 type Orderer interface {
 	Handler
 	// Ordered reports whether in must wait for the earlier one-way calls of its connection with the

@@ -32,7 +32,8 @@ type Reply struct {
 	done     chan struct{} // capacity 1: signalled once the reply is filled and out of the table
 }
 
-// maxPooledFrame is the largest frame buffer that a pooled object retains, in bytes.
+// maxPooledFrame is the largest frame buffer that a pooled object retains, in bytes. A larger
+// request uses the endpoint's buffer pool, and the body of a larger reply is copied separately.
 const maxPooledFrame = 4 << 10
 
 // Release returns the reply to the pool. It must not be used afterwards.
@@ -129,7 +130,7 @@ func (t *outCalls) addLocked(r *Reply, left time.Duration) {
 	t.rearmLocked()
 }
 
-// rearmLocked moves the timer forward if a deadline or a liveness check is due before it fires.
+// rearmLocked sets the timer earlier if a deadline or a liveness check is due before it fires.
 func (t *outCalls) rearmLocked() {
 	next := t.earliest
 	if q := t.probe.next; q != 0 && (next == 0 || q < next) {
@@ -227,7 +228,6 @@ func (t *outCalls) releaseBuffers() {
 	}
 }
 
-// count returns the number of pending calls.
 func (t *outCalls) count() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -253,7 +253,7 @@ func (t *outCalls) takeIfLocked(match func(*Reply) bool) (taken []*Reply) {
 	return taken
 }
 
-// armLocked sets the timer for a sweep at due.
+// armLocked sets the timer for a sweep at deadline, in ns since t.start, unless t is closed.
 func (t *outCalls) armLocked(deadline int64) {
 	if t.closed {
 		return

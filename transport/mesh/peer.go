@@ -14,8 +14,8 @@ const (
 	maxRedial = 3 * time.Second
 )
 
-// Peer maintains one connection to another process. It dials on first use and again after the
-// connection has closed. It runs one dial at a time, with jittered backoff after failures.
+// Peer maintains one connection to another process. It dials on first use and whenever the
+// connection is unusable. Except for Probe, it runs one dial at a time, with jittered backoff.
 //
 // Invariant: no lock is held while dialling. Callers that need the connection in the meantime wait
 // for the same dial.
@@ -211,8 +211,8 @@ func (p *Peer) dial(done chan struct{}) {
 // Close closes the connection and cancels any dial. In-flight calls fail.
 func (p *Peer) Close() { p.shutdown(func(c *Conn) { c.Close() }) }
 
-// Retire rejects new calls, waits for in-flight calls, and closes the connection. If ctx is done
-// first, the remaining calls are aborted.
+// Retire is like Close, but sends a goaway and waits until the other side closes the connection
+// after the in-flight calls. If ctx is done first, the remaining calls are aborted.
 func (p *Peer) Retire(ctx context.Context) { p.shutdown(func(c *Conn) { c.drain(ctx) }) }
 
 func (p *Peer) shutdown(how func(*Conn)) {

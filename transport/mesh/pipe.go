@@ -10,8 +10,8 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// Pipe is an in-process stream. It has the same windows, limits and errors as a Stream, so local
-// and remote calls behave alike.
+// Pipe is an in-process stream. It applies MaxBody, Window and StallTimeout with the same errors as
+// a Stream, so local and remote calls behave alike. Its windows are fixed; MaxUnread is ignored.
 //
 // Invariant: a pipe completes once, at the first call of End, Abort or Cut. After End, the caller
 // still receives the buffered messages and then io.EOF. After Abort or Cut, neither side receives
@@ -28,7 +28,7 @@ type Pipe struct {
 }
 
 // NewPipe returns a pipe with the limits l, which must include defaults, as Endpoint.Limits does.
-// Abort and Cut call cancel once, with context.Canceled or context.DeadlineExceeded. It cancels the
+// If Abort or Cut completes the pipe, it calls ending with a context error. ending must cancel the
 // handler's context and must not block.
 func NewPipe(l transport.Limits, ending func(why error)) *Pipe {
 	p := &Pipe{cancel: ending}
@@ -54,7 +54,7 @@ func (p *Pipe) End(status error) {
 // error. Abort does nothing if the stream has completed.
 func (p *Pipe) Abort(why error) { p.cut(why, why) }
 
-// Cut fails both sides with why, as a lost connection would.
+// Cut fails both sides with why, as a lost connection would, unless the stream has completed.
 func (p *Pipe) Cut(why error) { p.cut(why, context.Canceled) }
 
 func (p *Pipe) cut(why, ctxErr error) {

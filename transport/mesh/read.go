@@ -74,8 +74,8 @@ func (f *frameReader) fill(n int) error {
 	return nil
 }
 
-// evict frees space after the unread bytes. If the last read filled the buffer, data is arriving
-// fast or the frame is large, so it doubles the buffer.
+// makeRoom frees space after the unread bytes. If the last read filled the buffer, data is arriving
+// fast or the frame is large, so it doubles the buffer, up to maxReadBuffer.
 func (f *frameReader) makeRoom() {
 	if f.end == len(f.buf) && len(f.buf) < maxReadBuffer {
 		bigger := make([]byte, min(max(2*len(f.buf), minReadBuffer), maxReadBuffer))

@@ -75,7 +75,7 @@ func (q *recvQueue) releaseWindowLocked() {
 	}
 }
 
-// put adds a received part. An error is a protocol violation.
+// put adds a received part, or drops it after EOF or a failure. An error is a protocol violation.
 func (q *recvQueue) put(part []byte, more bool) error {
 	cost := int64(len(part) + frameCost)
 	q.mu.Lock()
@@ -110,7 +110,7 @@ func (q *recvQueue) setEOF(release bool) {
 	signal(q.wake)
 }
 
-// fail drops unread data and makes next return err. Only the first error is kept.
+// fail drops the parts not yet swapped out. After the others, next returns the first err given.
 func (q *recvQueue) fail(err error) {
 	q.mu.Lock()
 	if q.err == nil {
@@ -255,7 +255,6 @@ func (q *recvQueue) releaseBuffers() {
 	}
 }
 
-// freeLocked frees all buffers.
 func (q *recvQueue) freeLocked() {
 	q.filling, q.draining, q.spare, q.message, q.parked = nil, nil, nil, nil, nil
 }

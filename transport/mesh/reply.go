@@ -8,9 +8,9 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
-// reply queues a reply and unregisters its call. It blocks while the write queue is full. The call
-// stays registered until the reply is queued. Otherwise drain could close the connection too early,
-// and blocked calls would not count against the limits.
+// reply queues a reply and unregisters its call. Unless the call is inline, it blocks while the
+// write queue is full. The call stays registered until the reply is queued. Otherwise drain could
+// close the connection too early, and blocked calls would not count against the limits.
 func (c *Conn) reply(in *Incoming, code uint64, meta *wire.Meta, body []byte) error {
 	// A stream's data frames are its messages, so its status cannot be sent in parts.
 	if !c.fits(0, meta, len(body)) || in.stream != nil && len(body) > wire.MaxInline {
@@ -122,7 +122,7 @@ func (c *Conn) replyLongInline(in *Incoming, code uint64, meta *wire.Meta, body 
 	return nil
 }
 
-// codeOf returns the status code that reports a failure to send.
+// codeOf returns the status code for a context error, and codeUnavailable for any other error.
 func codeOf(err error) uint64 {
 	switch err {
 	case context.DeadlineExceeded:

@@ -38,8 +38,8 @@ type Place struct {
 // one-way or a one-way call is pending.
 func (s *Sequencer) Needed(oneWay bool) bool { return oneWay || s.keys.Load() > 0 }
 
-// Join appends a call to the sequence of its service and key, and returns its Place. A one-way call
-// must Release it.
+// Join appends a call to the sequence of its service and key, and returns its Place, which a
+// one-way call must Release. It returns nil for a two-way call that need not wait.
 func (s *Sequencer) Join(service, key string, oneWay bool) *Place {
 	id := sequenceKey{service, key}
 	s.mu.Lock()

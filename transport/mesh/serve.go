@@ -9,8 +9,8 @@ import (
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// handleCall admits and starts a call, a one-way call or a stream. It runs on a worker or, if the
-// Inliner allows it, on the reader.
+// handleCall admits a call, a one-way call or a stream. Once its body is complete, the call runs on
+// a worker or, if runsInline allows it, on the reader.
 func (c *Conn) handleCall(frame []byte) error {
 	c.reader.used = true
 	in := c.reader.next
@@ -128,8 +128,8 @@ func (c *Conn) admitBody(in *Incoming) error {
 	return nil
 }
 
-// incompleteShare limits one connection to MaxIncomplete/incompleteShare. So a connection that
-// declares bodies and never sends them does not lock out the others.
+// incompleteShare limits one connection to MaxIncomplete/incompleteShare, or MaxBody if that is
+// more, so that one that declares bodies and never sends them does not lock out the others.
 const incompleteShare = 4
 
 // reserve reserves n bytes for a request that will arrive in parts. It reports whether the limits
@@ -144,7 +144,6 @@ func (c *Conn) reserve(n int64) bool {
 	return false
 }
 
-// unreserve releases n bytes that reserve has reserved.
 func (c *Conn) unreserve(n int) {
 	c.incomplete.Add(-int64(n))
 	c.ep.incomplete.Add(-int64(n))
@@ -167,9 +166,9 @@ func (c *Conn) reject(in *Incoming, why error) error {
 	return why
 }
 
-// replyRejected replies to a call that was not admitted, unless it is one-way. An error is a
-// protocol violation. It runs on the reader and must not block, so the reply is dropped if the
-// write queue is full.
+// replyRejected replies to a call that admit rejected with err, unless it is one-way or came after
+// a goaway. It returns err if that is a protocol violation. It runs on the reader and must not
+// block, so the reply is dropped if the write queue is full.
 func (c *Conn) replyRejected(id uint64, kind wire.Kind, err error) error {
 	switch err {
 	case ErrTooManyCalls, ErrTooManyServed, ErrTooManyBytes:

@@ -48,7 +48,7 @@ func newServerStream(c *Conn, in *Incoming) *Stream {
 
 // Open opens a stream and waits until the peer accepts or rejects it. On rejection it returns a nil
 // stream and a Reply with a non-zero Code. ctx and req.Deadline apply to the stream's whole
-// lifetime. Errors are those of Call.
+// lifetime. req.Body must fit into one frame. Errors are those of Call.
 func (c *Conn) Open(ctx context.Context, req *Request) (*Stream, *Reply, error) {
 	r := c.ep.getReply(c)
 	s := newStream(c, 0)
@@ -124,8 +124,8 @@ func (s *Stream) Accept() {
 }
 
 // Send sends a message, and blocks while the peer's window is full. It does not retain msg. Errors
-// are ErrStreamEnded if the peer has closed the stream (Recv returns the reason), ErrBodyTooLarge,
-// ErrStalled, ErrClosed and context errors. After a partly sent message, every Send fails.
+// include ErrStreamEnded (Recv returns the reason), ErrSendClosed, ErrBodyTooLarge, ErrStalled,
+// ErrClosed and context errors. After a partly sent message, every Send fails.
 func (s *Stream) Send(msg []byte) error {
 	c := s.conn
 	if len(msg) > c.maxBody {
@@ -249,7 +249,7 @@ func (s *Stream) abort(why error) {
 	c.closeIfDrained()
 }
 
-// fail makes both Send and Recv fail with why.
+// fail makes Send and Recv fail with why. Recv may first return messages that it had buffered.
 func (s *Stream) fail(why error) {
 	s.watcher.stop()
 	s.conn.stopSender(s.out, why)
@@ -277,7 +277,6 @@ func (s *Stream) finished(err error) {
 	s.in.setEOF(true)
 }
 
-// handleHalfClose handles a half-close frame.
 func (c *Conn) handleHalfClose(id uint64) error {
 	s, _, known := c.inCalls.receiver(id)
 	if !known || id&1 != c.inCalls.odd {

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// batchLimit is the queue size, in bytes, above which senders of large bodies wait for their turn.
-// Writing batches that outgrow the CPU caches costs more than the wait.
+// batchLimit is the queue size, in bytes, above which senders of large bodies wait for their turn,
+// because batches that outgrow the CPU caches are slow. At twice that, no call runs inline.
 const batchLimit = 256 << 10
 
 // turnQueue is a FIFO of goroutines that wait to queue a large body. Each wakes the next if the

@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// streamFloor is the initial and minimum window of a stream, in bytes.
+	// streamFloor is a stream's initial and minimum window in bytes, unless Window is smaller.
 	streamFloor = wire.StreamWindow
 	// poolShare limits one loan to 1/poolShare of the pool's free bytes. With the defaults, 192
 	// streams get full windows, several hundred more get smaller ones, and the rest get the floor.

@@ -26,10 +26,10 @@ const (
 	// maxRetainedBuffer is the largest write buffer, in bytes, that a busy connection retains.
 	// Larger ones return to the endpoint's pool. An idle connection retains none.
 	maxRetainedBuffer = 128 << 10
-	// flushYields is how often the flusher yields while the reader is dispatching a batch.
+	// flushYields limits how often the flusher yields while the reader is dispatching a batch.
 	flushYields = 4
-	// directBody is the smallest body, in bytes, that is written without being copied into the
-	// queue. This applies only while no other write is in progress.
+	// directBody is the size, in bytes, from which a body counts as large: it is written without a
+	// copy if directLocked allows, grows the queue from the pool, and may wait in turnQueue.
 	directBody = 8 << 10
 )
 
@@ -39,9 +39,9 @@ type flushMode uint8
 const (
 	// byFlusher leaves it to the flusher goroutine, which batches frames of concurrent callers.
 	byFlusher flushMode = iota
-	// byCaller writes it synchronously, because no other call is in flight.
+	// byCaller writes it synchronously if commitLocked can. Use it if no other call is in flight.
 	byCaller
-	// byReader leaves it to the reader, which flushes before it blocks.
+	// byReader leaves it to the reader, which flushes before it blocks or at readerBatch bytes.
 	byReader
 )
 
@@ -320,7 +320,6 @@ func (w *writer) setDeadlineLocked() {
 	}
 }
 
-// waitLocked waits until room is signalled.
 func (w *writer) waitLocked() {
 	w.waiters++
 	w.room.Wait()

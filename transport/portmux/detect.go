@@ -63,8 +63,8 @@ func classify(first byte) protocol {
 }
 
 // detect returns the protocol of a new connection, from its first byte or its TLS handshake, and a
-// connection that starts at that protocol's first byte. On error the connection must be rejected,
-// and the returned one is where to send the reason.
+// connection that starts at that protocol's first byte. It touches entry as data arrives. On error
+// the connection must be rejected, and the returned one is where to send the reason.
 func (h *Handlers) detect(nc net.Conn, entry *connlimit.Entry) (stream net.Conn, kind protocol, err error) {
 	var first [1]byte
 	_ = nc.SetReadDeadline(time.Now().Add(firstByteTimeout))
@@ -124,9 +124,9 @@ func detectTLS(t *mtls.TLS, raw net.Conn) (net.Conn, protocol, error) {
 // maxLinger is how many bytes are discarded from a rejected connection: one mesh hello.
 const maxLinger = 4 << 10
 
-// explain sends the reason for a rejection in a form that the peer understands: an HTTP response,
-// or a goaway, which a TLS client sees as a plaintext response. After a failed TLS handshake,
-// crypto/tls has already sent an alert.
+// explain tells a rejected peer the reason err in two cases: an HTTP client gets a response (see
+// answerHTTP), and a peer that disagrees with the port about TLS gets a goaway, if it uses TLS or
+// the mesh protocol. After a failed TLS handshake, crypto/tls has already sent an alert.
 func explain(nc net.Conn, kind protocol, err error, secure bool) {
 	switch {
 	case err == errNoData || err == errNoHandler || errors.Is(err, connlimit.ErrEvicted):

@@ -107,7 +107,7 @@ func sniffForeign(nc net.Conn, first byte) *foreignError {
 }
 
 // answerHTTP sends a 400 response that explains that this is not an HTTP port, and then discards
-// the request.
+// the request. err is the foreignError, and secure is true if the port requires TLS.
 func answerHTTP(nc net.Conn, err error, secure bool) {
 	const plain = "This port speaks the protocol of a meshnode mesh, not HTTP."
 	text := plain + " 'meshnode run --http' serves calls and metrics at another port; 'meshnode stats --prometheus' prints the metrics too.\n"

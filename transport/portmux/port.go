@@ -53,7 +53,6 @@ func Open(ctx context.Context, network transport.Network, addr string) (*Port, e
 	}
 }
 
-// bindAddr returns the address to bind for addr.
 func bindAddr(ctx context.Context, network transport.Network, addr string) (netip.AddrPort, error) {
 	if literal, err := netip.ParseAddrPort(addr); err == nil {
 		return literal, nil
@@ -178,7 +177,7 @@ func (p *Port) Serve(h Handlers) error {
 	}
 }
 
-// refused counts and reports a rejected connection.
+// refused calls h.Refused. With TLS, it also counts most rejections as failed handshakes.
 func (h *Handlers) refused(nc net.Conn, k protocol, why error) {
 	if h.TLS != nil && !errors.Is(why, errNoData) && !errors.Is(why, connlimit.ErrEvicted) && why != errClosed {
 		mtls.CountRejected(h.TLS)

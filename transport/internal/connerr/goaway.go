@@ -9,7 +9,7 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
-// SendTimeout limits each step of telling a rejected peer the reason.
+// SendTimeout limits each step of a rejection: naming a foreign protocol, sending, and lingering.
 const SendTimeout = time.Second
 
 // reasons maps goaway codes to errors. The codes are part of the protocol: append only.
@@ -53,7 +53,7 @@ func FromCode(code uint64, text string) *RefusedError {
 	return &RefusedError{Err: known, Text: text}
 }
 
-// Send writes a goaway frame with reason to a connection that has carried no calls.
+// Send tries to write a goaway frame with reason to nc, which must not have carried any calls.
 func Send(nc net.Conn, reason error) {
 	buf, at := wire.Begin(nil)
 	buf = wire.AppendGoAway(buf, 0, Code(reason))

@@ -47,8 +47,8 @@ func (c *Conn) Close() error {
 	return c.Conn.Close()
 }
 
-// Client performs the client side of a handshake, with a config from ClientConfig. It closes raw on
-// failure.
+// Client performs the client side of a handshake, with a config from ClientConfig, and counts the
+// result in t. It closes raw on failure.
 func Client(ctx context.Context, t *TLS, raw net.Conn, config *tls.Config) (*Conn, error) {
 	tc := tls.Client(raw, config)
 	err := tc.HandshakeContext(ctx)
@@ -70,8 +70,8 @@ func Client(ctx context.Context, t *TLS, raw net.Conn, config *tls.Config) (*Con
 	return &Conn{tc}, nil
 }
 
-// Server performs the server side of a handshake, within timeout. The caller must close raw on
-// failure, and must clear its deadline on success.
+// Server performs the server side of a handshake, within timeout. On failure, the caller must close
+// raw and count the failure (see CountRejected). On success, it must clear raw's deadline.
 func Server(t *TLS, raw net.Conn, timeout time.Duration) (*Conn, error) {
 	var offer clientOffer
 	config := t.currentConfigs().server

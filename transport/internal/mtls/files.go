@@ -17,9 +17,8 @@ const maxCredentialFile = 1 << 20
 
 // CredentialFiles returns a Config.Load that reads PEM files; see transport.CredentialFiles.
 //
-// Each call reads the files again and compares their contents. So the files may be replaced in any
-// way: by a rename, in place, or behind a symbolic link. If the files do not match each other, for
-// example in the middle of a change, Load returns an error.
+// Each call rereads the files and compares their content, so they may be replaced by a rename, in
+// place, or through a symbolic link. Load fails while the key does not match the certificate.
 func CredentialFiles(cert, key, ca string) func() (*Credentials, error) {
 	f := &credentialFiles{paths: [3]string{cert, key, ca}}
 	return f.load
@@ -84,8 +83,8 @@ func (f *credentialFiles) parse() (*Credentials, error) {
 	return &Credentials{Certificate: pair, CAs: cas}, nil
 }
 
-// parseCAs parses a CA bundle and fails on any invalid block. A silently skipped CA would be
-// noticed only when a peer is rejected.
+// parseCAs parses a CA bundle. It fails if there is no PEM block, or if one is not a valid
+// certificate. Text that is not well-formed PEM is skipped.
 func parseCAs(text []byte) (*x509.CertPool, error) {
 	pool, found := x509.NewCertPool(), 0
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {

@@ -21,7 +21,6 @@ import (
 	"github.com/meshnode/meshnode/certs"
 )
 
-// defaultRecheck is the default of Config.Recheck.
 const defaultRecheck = time.Second
 
 // Credentials are a process's certificate and the CAs that it trusts. They are immutable.
@@ -33,9 +32,8 @@ type Credentials struct {
 // Config configures a TLS.
 type Config struct {
 	// Load returns the current credentials, and the same pointer as before if they have not
-	// changed. It is called by New and then by handshakes, at most once per Recheck and never
-	// concurrently. A handshake waits up to one second for it, then uses the old credentials.
-	// Required.
+	// changed. New calls it, and then Own does, at most once per Recheck and never concurrently.
+	// Own, which every handshake calls, waits up to one second for it. Required.
 	Load    func() (*Credentials, error)
 	Recheck time.Duration // minimum interval between calls of Load; 0: one second
 	Logger  zerolog.Logger
@@ -86,8 +84,8 @@ func New(cfg Config) (*TLS, error) {
 	return t, nil
 }
 
-// load calls Config.Load on its own goroutine, so that it survives runtime.Goexit. It converts
-// panics to errors, including a panic in the Error method of the returned error.
+// load calls Config.Load on a new goroutine, so that runtime.Goexit cannot stop the caller. It
+// converts that and panics to errors, including a panic in the returned error's Error method.
 func (t *TLS) load() (*Credentials, error) {
 	var creds *Credentials
 	err := errors.New("transport: TLSConfig.Load ended its goroutine (runtime.Goexit)")
@@ -153,7 +151,7 @@ func RequireName(t *TLS, name string) error {
 	return nil
 }
 
-// Own returns the current credentials. It reloads them first, at most once per Recheck.
+// Own returns the current credentials. Once per Recheck it first waits up to a second for a reload.
 func (t *TLS) Own() *Credentials {
 	now, due := int64(time.Since(t.start)), t.checkAt.Load()
 	if now >= due && t.checkAt.CompareAndSwap(due, now+int64(t.cfg.Recheck)) {
@@ -248,5 +246,5 @@ func CounterHelp() map[string]string {
 	}
 }
 
-// CountRejected counts an inbound connection that was rejected during or instead of a handshake.
+// CountRejected counts a rejected inbound connection as a failed handshake.
 func CountRejected(t *TLS) { t.handshakesFailed.Add(1) }

@@ -23,8 +23,8 @@ func checkNodeName(leaf *x509.Certificate, name string) error {
 	return fmt.Errorf("%w: it names %.256q, not %q", connerr.ErrCertificateName, names, name)
 }
 
-// checkNodeUsage returns an error if leaf is restricted to clients, by its role or by its extended
-// key usage.
+// checkNodeUsage returns an error if leaf is restricted to clients: it has a role other than
+// "admin", or its extended key usages exclude serverAuth.
 func checkNodeUsage(leaf *x509.Certificate) error {
 	if role := certs.Role(leaf); role != "" && role != "admin" { // a node has admin rights
 		return fmt.Errorf("%w: it is for clients with the role %s, not for nodes", connerr.ErrCertificateUse, role)
@@ -46,9 +46,9 @@ func verifyChain(leaf *x509.Certificate, roots, intermediates *x509.CertPool, us
 	return chainError(err)
 }
 
-// Verify checks a node's certificate chain, leaf first, against the current time and CAs. It
-// returns the error that a handshake would, such as ErrCertificateExpired or ErrUnknownCA. An empty
-// chain is accepted.
+// Verify checks a node's certificate chain, leaf first, against the current time and CAs, but does
+// not check its name or role. Errors wrap ErrCertificate, for example as ErrCertificateExpired or
+// ErrUnknownCA. An empty chain is accepted.
 func (t *TLS) Verify(chain []*x509.Certificate) error {
 	if len(chain) == 0 {
 		return nil
