@@ -14,7 +14,7 @@ type (
 	ActivityRequest struct {
 		After uint64 `json:"after,omitempty"` // only events with a greater Seq
 	}
-	// ActivityReply is a snapshot of a node. Its counters count from the start of the node's process.
+	// ActivityReply is a snapshot of a node. Its counters count from the node's creation.
 	ActivityReply struct {
 		Node          string           `json:"node"`
 		Boot          string           `json:"boot"` // boot id of its process, 16 hex digits
@@ -84,7 +84,7 @@ type TableChange struct {
 // The kinds of events.
 const (
 	EventSuspected = "suspected" // a member failed a probe, and may still be alive
-	EventCrashed   = "crashed"   // a member was declared dead
+	EventCrashed   = "crashed"   // a member was declared dead, or restarted without leaving
 	EventLeft      = "left"      // a member has left gracefully
 	EventReturned  = "returned"  // a member that was declared dead is back, and was never restarted
 	EventMoved     = "moved"     // partitions have new owners

@@ -9,8 +9,8 @@ var (
 	// Ping asks a node for its state. The goroutine that reads the connection answers it, so a live
 	// process answers even when it is busy.
 	Ping = rpc.NewMethod[PingRequest, PingReply]("mesh.Ping", rpc.Idempotent(), rpc.Inline(), rpc.Requires(rpc.RoleRead))
-	// Echo returns the data that it gets, and the name of the node that answered. Requests need not
-	// be an EchoRequest: any value is returned whole.
+	// Echo returns the request's Data and the name of the node that answered. A request that is not an
+	// EchoRequest is returned whole, as Data.
 	Echo = rpc.NewMethod[EchoRequest, EchoReply]("mesh.Echo", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 	// Members lists the members that a node knows, including dead ones.
 	Members = rpc.NewMethod[MembersRequest, MembersReply]("mesh.Members", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
@@ -49,7 +49,7 @@ type (
 	EchoRequest struct {
 		Data any `json:"data"`
 	}
-	// EchoReply returns it.
+	// EchoReply holds the echoed value and the name of the node that answered.
 	EchoReply struct {
 		Node string `json:"node"`
 		Data any    `json:"data"`
@@ -96,7 +96,7 @@ type (
 		// PingReply has the reason.
 		AppUnhealthy bool `json:"app_unhealthy,omitempty"`
 	}
-	// OwnerRequest asks for the owners of keys.
+	// OwnerRequest asks for the owners of at most 10,000 keys.
 	OwnerRequest struct {
 		Keys    []string `json:"keys"`
 		N       int      `json:"n"`                 // owners to return for each key; 0: 3

@@ -6,7 +6,7 @@ import (
 
 // These methods explain where keys go.
 var (
-	// Explain returns how a node sees one key.
+	// Explain returns a key's partition, owner and fallback owners by the asked node's table.
 	Explain = rpc.NewMethod[ExplainRequest, ExplainReply]("mesh.Explain", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 	// Ring returns how a node's table divides the keys, and the latest changes of the table.
 	Ring = rpc.NewMethod[RingRequest, RingReply]("mesh.Ring", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
@@ -27,7 +27,7 @@ type (
 		Why         string      `json:"why,omitempty"` // the reason, if the node is not ready
 		Key         string      `json:"key"`
 		Partition   uint32      `json:"partition"`
-		Owners      []OwnerInfo `json:"owners"` // the first is the owner; the others would take over in this order
+		Owners      []OwnerInfo `json:"owners"` // the owner, then up to two fallback owners in order
 		Held        bool        `json:"held"`   // this node owns the key and does not serve it yet
 		Fingerprint string      `json:"fingerprint"`
 		// MembersDigest is the same as in PingReply. Members that are ready agree if they have the
@@ -79,7 +79,7 @@ type (
 	}
 	// MetricsRequest is empty.
 	MetricsRequest struct{}
-	// MetricsReply holds the text.
+	// MetricsReply holds the metrics in the Prometheus text format.
 	MetricsReply struct {
 		Text string `json:"text"`
 	}

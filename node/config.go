@@ -42,9 +42,9 @@ type Config struct {
 	// Bind is the "ip:port" to listen on with TCP and UDP, or "host:port" with a name of this host.
 	// Port 0 takes any free port. Empty: DefaultBind.
 	Bind string
-	// Advertise is the "ip:port" where others reach this node. Empty: the bound address. If that is
-	// 0.0.0.0 or ::, the node uses its source address for the first remote seed or known peer, or
-	// else the host's first non-loopback address. The log says which address was chosen, and why.
+	// Advertise is the "ip:port" where others reach this node; port 0 means the bound port. Empty: the
+	// bound address. If that is 0.0.0.0 or ::, the node uses its source address for the first remote
+	// seed or known peer, or else the host's first global unicast address, and logs why.
 	Advertise string
 	// Seeds are the members to join through: "ip:port", or "host:port" for every address of a name. Give all
 	// nodes the same seeds, including the first node: a node skips its own addresses. A node
@@ -238,10 +238,10 @@ type PeerStore interface {
 	// or the node is stopped. The node does not modify the slice. It ignores invalid peers, and those
 	// beyond membership.MaxKnownPeers.
 	Load() []KnownPeer
-	// Save replaces the stored peers. There are at most membership.MaxKnownPeers, the longest-lived
-	// first, and Save may keep the slice. The node calls it from one goroutine: at most once a second
-	// when the peers change, again after an error, and once when it stops. Save may block. Stop waits
-	// for it until its context is done or the drain timeout expires, but at least for a second.
+	// Save replaces the stored peers: at most membership.MaxKnownPeers, the longest-lived first. It
+	// may keep the slice. Calls never overlap: at most one a second when the peers change, again after
+	// an error, and one at shutdown if changes are unsaved. Save may block. Stop waits for it until
+	// its context is done or the drain timeout expires, but at least for a second.
 	Save(peers []KnownPeer) error
 	// String returns the store's location, such as a path, for log messages.
 	String() string

@@ -138,7 +138,7 @@ func (n *Node) handoffConfig(service string, h Handover) handoff.Config {
 	}
 }
 
-// clusterOf returns the members that may hold state of a service, whether they own keys or not.
+// clusterOf returns a service's table and the members with handlers for it, which may hold state.
 func clusterOf(v *routing.View, service uint64) handoff.Cluster {
 	c := handoff.Cluster{Table: v.Announced(service), Changed: v.Changed}
 	if !v.Joined {

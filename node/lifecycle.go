@@ -71,7 +71,7 @@ func (n *Node) beginStop() (first, running bool) {
 	return first, l.started
 }
 
-// fail records the failure that stops the node.
+// fail records err as the reason why the node stops. It does not stop the node.
 func (l *lifecycle) fail(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -94,9 +94,9 @@ func (l *lifecycle) reason(err error) error {
 // differs), or if ctx is done first. ctx does not limit how long the node runs. It runs until Stop,
 // or until it finds an older process with its name; see Done.
 //
-// When Start returns, the other members route to the node: all of them in a cluster of up to 64,
-// and the seed in a larger one, where the rest follow by gossip. Start skips a member that does not
-// accept a connection within ten times Limits.ProbeTimeout, and waits at most 2 s for all of them.
+// Before it returns, Start waits up to 2 s until the other members route to the node: all of them
+// in a cluster of up to 64, and the seed in a larger one. The rest follow by gossip. It skips a
+// member that accepts no connection within ten times Limits.ProbeTimeout (at least its default).
 func (n *Node) Start(ctx context.Context) error {
 	if err := n.open(ctx); err != nil {
 		return err
@@ -108,8 +108,8 @@ func (n *Node) Start(ctx context.Context) error {
 	return nil
 }
 
-// abortStart closes a node whose start has failed with err, and returns the reason. That is ErrStopped if the
-// start failed because the node was stopped.
+// abortStart closes a node whose start has failed with err, and returns the reason. That is
+// ErrStopped if the start failed because the node was stopped.
 func (n *Node) abortStart(ctx context.Context, err error) error {
 	if n.router.Stopping() && ctx.Err() == nil {
 		<-n.life.stopped // not Close, which would abort a Stop

@@ -160,7 +160,7 @@ func (n *Node) Logger() zerolog.Logger { return n.log }
 // Internal is for other packages of this module. It is not part of the API.
 func (n *Node) Internal() *plumbing.Node { return &n.internal }
 
-// Addr returns the address that the node advertises. It is zero before Start.
+// Addr returns the address that the node advertises. It is zero until Start has chosen it.
 func (n *Node) Addr() netip.AddrPort {
 	if addr := n.addr.Load(); addr != nil {
 		return *addr
@@ -168,8 +168,8 @@ func (n *Node) Addr() netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-// Table returns the cluster-wide ownership table, whose members are all nodes that serve anything.
-// It is immutable. The keys of your services follow TableOf instead.
+// Table returns the cluster-wide ownership table, whose members are all serving nodes, with or
+// without services. It is immutable. The keys of your services follow TableOf instead.
 func (n *Node) Table() *router.Table { return n.router.View().Table }
 
 // TableOf returns the ownership table of a service, such as "cart" for the method "cart.Add". Its
@@ -181,8 +181,8 @@ func (n *Node) TableOf(service string) *router.Table {
 // Members returns the live members that the node knows, itself included. The snapshot is immutable.
 func (n *Node) Members() *membership.Snapshot { return n.router.View().Members }
 
-// Changed returns a channel that is closed at the next change of Members, a table or Ready. To miss
-// no change, get the channel before you read these.
+// Changed returns a channel that is closed at the next change of Members, a table or Ready, except
+// when Ready turns false because of Stopping. To miss no change, get the channel before you read.
 func (n *Node) Changed() <-chan struct{} { return n.router.View().Changed }
 
 // Ready reports whether the node routes and serves keyed calls, and if not, why. A node that is

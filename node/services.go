@@ -24,10 +24,10 @@ func (n *Node) HandleService(service string, fn ServiceFunc) error {
 	return n.server.HandleService(service, fn)
 }
 
-// SetServing announces whether the application can serve. Use it when the process is healthy but its
-// database, for example, is not. While the application cannot serve, the node owns no keys and gets
-// no calls to rpc.Any. It still routes its own calls, and calls to rpc.Peer still reach it. The
-// change spreads by gossip, and calls that arrive until then are served. SetServing may be called
+// SetServing announces whether the application can serve. Use it when the process is healthy but
+// its database, for example, is not. While the application cannot serve, the node owns no keys and
+// gets no calls to rpc.Any. It still routes its own calls, and calls to rpc.Peer still reach it.
+// The change spreads by gossip, so calls may still arrive for a moment. SetServing may be called
 // before Start.
 func (n *Node) SetServing(can bool) error {
 	return n.router.SetServing(can)

@@ -16,9 +16,9 @@ import (
 )
 
 // Stop leaves gracefully. It reports that the node is not ready, keeps serving for
-// Limits.ShutdownDelay, announces that the node leaves, and waits until the others stop routing to it.
-// Then it hands off its state, runs the OnDrain functions, lets in-flight calls and streams finish,
-// and closes everything.
+// Limits.ShutdownDelay, announces the leave, and waits up to 3 s until the others stop routing to
+// the node. Then it hands off its state while the OnDrain functions run, lets in-flight calls and
+// streams finish, and closes everything.
 //
 // If state stays behind although another member serves its service, the error wraps ErrStateLeft.
 //
@@ -80,8 +80,8 @@ func (n *Node) leaveError(ctx context.Context, aborted, stateErr error) (err err
 
 // OnDrain registers a function that Stop runs once the node has given up its keys. Use it to drain
 // a server in front of the node: stop accepting, and return when the accepted requests are
-// complete. The node makes and serves calls until drain returns. drain's context is done at the
-// drain timeout. Several functions run concurrently. Close runs none.
+// complete. The node makes and serves calls until drain returns or a tenth of the drain time is
+// left. drain's context is done at the drain timeout. Functions run concurrently. Close runs none.
 func (n *Node) OnDrain(drain func(ctx context.Context)) {
 	n.life.mu.Lock()
 	defer n.life.mu.Unlock()
@@ -264,8 +264,8 @@ const (
 	agreeTimeout     = 3 * time.Second
 )
 
-// awaitUnrouted waits until every other member has the same table as this node, whose table no
-// longer contains this node. After that no call is routed to it.
+// awaitUnrouted waits, for at most agreeTimeout, until this node is out of its own cluster-wide
+// table and the other members have that table too, so that they route no new calls to it.
 func (n *Node) awaitUnrouted(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, agreeTimeout)
 	defer cancel()
@@ -283,8 +283,7 @@ func (n *Node) awaitUnrouted(ctx context.Context) {
 	}
 }
 
-// othersAgree reports whether every other member has this node's table, or false if ctx is
-// done first.
+// othersAgree is askFingerprints, but returns false as soon as ctx is done.
 func (n *Node) othersAgree(ctx context.Context) bool {
 	agreed := make(chan bool, 1)
 	n.runUntil(ctx, func() { agreed <- n.askFingerprints(ctx) })
@@ -296,7 +295,7 @@ func (n *Node) othersAgree(ctx context.Context) bool {
 	}
 }
 
-// askFingerprints reports whether every other member has the fingerprint of this node's table.
+// askFingerprints reports whether all reachable, ready members have this node's cluster-wide table.
 func (n *Node) askFingerprints(ctx context.Context) bool {
 	results, err := admin.Ping.Gather(ctx, n, &admin.PingRequest{}, rpc.Timeout(agreePingTimeout))
 	if err != nil {

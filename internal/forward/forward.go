@@ -42,7 +42,7 @@ type Request struct {
 	Spill   float64 `json:"spill,omitempty"`
 }
 
-// NewRequest returns the request that forwards a call.
+// NewRequest returns the request that forwards call, whose encoded request is body.
 func NewRequest(call *rpc.Call, body []byte, priority rpc.Priority) *Request {
 	policy := call.Spec.Policy()
 	req := &Request{
@@ -58,7 +58,6 @@ func NewRequest(call *rpc.Call, body []byte, priority rpc.Priority) *Request {
 	return req
 }
 
-// options returns the method options that the request stands for.
 func (r *Request) options() []rpc.MethodOption {
 	policy := rpc.CallPolicy{Retries: r.Retries, Hedge: time.Duration(r.HedgeUS), Spill: r.Spill}
 	if r.HedgeUS > 0 {
@@ -97,7 +96,6 @@ func (a *Answer) Err() error {
 	return dispatch.MarkNotExecuted(e, a.NotExecuted)
 }
 
-// dest returns the destination of the call.
 func (r *Request) dest() (rpc.Dest, error) {
 	where := 0
 	for _, given := range []bool{r.Keyed, r.Peer != "", r.All} {
@@ -127,7 +125,8 @@ type Node interface {
 	rpc.Registrar
 }
 
-// Register serves Method at n, whose identity is self.
+// Register serves Method at n. self is n's own identity: calls from any other caller are made on
+// that caller's behalf.
 func Register(n Node, self rpc.Identity) {
 	Method.Handle(n, func(ctx context.Context, req *Request) (*Reply, error) { return serve(ctx, n, self, req) })
 }
@@ -160,16 +159,15 @@ func serve(ctx context.Context, n Node, self rpc.Identity, req *Request) (*Reply
 	return &Reply{Answers: []Answer{forwardOne(ctx, n, &call)}}, nil
 }
 
-// unforwarded returns the reply to a request that was not forwarded.
+// unforwarded returns a reply whose only answer is err, marked as not executed.
 func unforwarded(err error) *Reply {
 	e := rpc.AsError(err)
 	return &Reply{Answers: []Answer{{Code: e.Code, Message: e.Message, NotExecuted: true}}}
 }
 
-// ownMetadata is the prefix of the metadata keys that are reserved for calls between members.
+// ownMetadata is the prefix of the metadata keys that a forwarded call must not carry.
 const ownMetadata = "mesh-"
 
-// checkMetadata refuses metadata that are reserved for the mesh itself.
 func (r *Request) checkMetadata() error {
 	for k := range r.Metadata {
 		if strings.HasPrefix(k, ownMetadata) {
@@ -199,7 +197,7 @@ func (r *Request) checkNesting() error {
 }
 
 // forwardTimeout returns a timeout a little shorter than the time that the caller has left, so that
-// the reason of a failure gets back before the caller gives up. 0 means no bound.
+// the reason for a failure arrives before the caller gives up. It is 0 if ctx has no deadline.
 func forwardTimeout(ctx context.Context) time.Duration {
 	const most = 50 * time.Millisecond
 	due, bounded := ctx.Deadline()

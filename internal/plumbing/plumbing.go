@@ -24,12 +24,12 @@ type Node struct {
 
 // Routing is a node's knowledge of the cluster.
 type Routing interface {
-	// TableOf returns the table of the service with an rpcspec.ServiceID.
+	// TableOf returns a service's table, or an empty one. service is an rpcspec.ServiceID.
 	TableOf(service uint64) *router.Table
 	// History returns the latest table changes, oldest first.
 	History() []admin.TableChange
-	// HasExited reports whether a process is known to have exited. An unreachable one is not.
+	// HasExited reports whether a process has exited or is no longer a member. It may probe it.
 	HasExited(ctx context.Context, name string, boot uint64) bool
-	// DampedUntil returns until when the node owns no keys because it has been flapping.
+	// DampedUntil returns when the node's flap damping hold-down expires, or the zero time.
 	DampedUntil() time.Time
 }

@@ -17,9 +17,9 @@ type (
 	turnReply   struct{}
 )
 
-// Take waits for the turn at the node that owns a key. Call done to give it back. One caller in
-// the cluster has the turn at a time. It is for calls that may crash the process that serves
-// them: if they take turns, a crash identifies the call that caused it. Other calls do not wait.
+// Take waits for the turn at the node that owns key. Call done to release it. Each node grants one
+// turn at a time, for all its keys, so callers that agree on the owner exclude each other. It is
+// for calls that may crash their server: if they take turns, a crash identifies the cause.
 //
 // ctx bounds the wait only. The turn is also released when n stops. Errors are *rpc.Error.
 func Take(ctx context.Context, n rpc.StreamCaller, key string) (done func(), err error) {
@@ -48,7 +48,7 @@ func Take(ctx context.Context, n rpc.StreamCaller, key string) (done func(), err
 	return nil, rpc.AsError(err)
 }
 
-// Register makes a node hand out turns.
+// Register serves Take at n. Only nodes may take a turn, and only on their own behalf.
 func Register(n rpc.Registrar) {
 	taken := make(chan struct{}, 1)
 	stream.Handle(n, func(ctx context.Context, s *rpc.ServerStream[turnRequest, turnReply]) error {

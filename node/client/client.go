@@ -37,7 +37,7 @@ type Config struct {
 	Cluster string
 	// Network dials connections and resolves names. The default is the operating system's network.
 	Network transport.Network
-	// Timeout applies to calls that have no other deadline. The default is 5 seconds.
+	// Timeout applies to calls without another deadline, and to opening a stream. Default 5 s.
 	Timeout time.Duration
 	// TLS secures the connections. If it is nil they are unencrypted, and a cluster that uses TLS
 	// rejects them.
@@ -60,8 +60,8 @@ type Config struct {
 // serves its calls to rpc.Any. If the contact node fails or leaves, the client switches to another.
 //
 // Calls to a key or a peer go directly to the destination node, with the same retries, hedging and
-// failover as a node's calls. The contact node forwards them while the client does not know the
-// members yet or cannot reach the destination.
+// failover as a node's calls. The contact node forwards them, except streams, while the client does
+// not know the members yet, and for 10 s after it has failed to reach any destination.
 type Client struct {
 	router  *routing.Router
 	caller  *caller.Caller // sends calls directly to their destination
@@ -91,8 +91,8 @@ type Client struct {
 // probeTimeout is the client's equivalent of node.Limits.ProbeTimeout. It allows for WAN latency.
 const probeTimeout = 500 * time.Millisecond
 
-// forwardPeriod is how long all calls go through the contact node after a direct call found its
-// destination unreachable.
+// forwardPeriod is how long calls to any key or peer go through the contact node after a direct
+// call found its destination unreachable. Streams are never forwarded.
 const forwardPeriod = 10 * time.Second
 
 // Dial connects to the first reachable node in addr, which becomes the contact node. ctx limits
@@ -200,7 +200,7 @@ func (c *Client) invoke(ctx context.Context, call *rpc.Call) error {
 	return rpc.Errorf(rpc.InvalidArgument, "a call to rpc.%s has many destinations; use Gather", call.Dest.Kind)
 }
 
-// callContact sends the call to the contact node, which serves it.
+// callContact sends a call to rpc.Any to the contact node, which serves it itself.
 func (c *Client) callContact(ctx context.Context, call *rpc.Call) error {
 	body, err := call.Spec.Internal.Request.Encode(nil, call.Req, c.codec.EncodeLimit())
 	if err != nil {

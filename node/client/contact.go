@@ -85,8 +85,8 @@ func (h *candidates) untried(contact string, members []membership.Member) (list 
 	return list
 }
 
-// connectContact returns a connection to the contact node. If that node is unreachable or leaving,
-// it switches to one of the addresses passed to Dial, or to a member.
+// connectContact returns a connection to the contact node. If that node is unreachable, or leaving
+// is true, it switches to one of the addresses passed to Dial, or to a member.
 func (c *Client) connectContact(ctx context.Context, leaving bool) (conn *mesh.Conn, err error) {
 	select {
 	case c.connecting <- struct{}{}:
@@ -177,7 +177,6 @@ func (c *Client) background(f func()) {
 	}
 }
 
-// startWatch starts watchLoop unless it has been started before.
 func (c *Client) startWatch() {
 	c.watchOnce.Do(func() { c.background(c.watchLoop) })
 }
@@ -237,9 +236,9 @@ func (c *Client) connect(ctx context.Context, deadline time.Time) (*mesh.Conn, e
 	return c.connectContact(bounded, false)
 }
 
-// shouldResend reports whether err means that the node closed conn before accepting the request, so
-// that a new connection may succeed. Nodes close idle connections and those whose client
-// certificate has expired.
+// shouldResend reports whether the request was not sent and conn is no longer the contact node's
+// connection, so that a new connection may succeed. This happens, for example, when a node retires
+// a connection that is idle or whose client certificate has expired.
 func (c *Client) shouldResend(ctx context.Context, conn *mesh.Conn, err error) bool {
 	return conn != nil && mesh.IsUnsent(err) && ctx.Err() == nil && c.contact.Load().Current() != conn
 }

@@ -22,8 +22,8 @@ import (
 // same name.
 const clientName = "a client"
 
-// watch applies the contact node's membership events to the router until the stream closes. It
-// returns nil if the contact node is leaving.
+// watch applies the contact node's membership events to the router until the stream closes or an
+// event is invalid. It returns nil if the contact node closed the stream because it is leaving.
 func (c *Client) watch(ctx context.Context) error {
 	s, err := admin.Watch.Open(ctx, dispatch.IsolatedCaller{Caller: c})
 	if err != nil {

@@ -110,7 +110,6 @@ func (c *Config) sourceToSeeds(ctx context.Context, known []membership.KnownPeer
 	return from, ""
 }
 
-// hostAddr returns the interface address of this host that firstAddr selects.
 func hostAddr(preferIPv6 bool) (netip.Addr, error) {
 	addrs, err := net.InterfaceAddrs()
 	if err != nil {

@@ -91,7 +91,7 @@ func (s *service) echo(ctx context.Context, req *any) (*admin.EchoReply, error) 
 	return &admin.EchoReply{Node: s.Name, Data: data, Failover: info.Failover}, nil
 }
 
-// Limits of OwnerRequest.
+// The default of OwnerRequest.N, and the most keys in one request.
 const (
 	defaultOwners = 3
 	maxOwnerKeys  = 10_000

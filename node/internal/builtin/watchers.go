@@ -94,8 +94,8 @@ func (s *service) removeWatcher(w *watcher) {
 	}
 }
 
-// sendUpdates sends events until a watcher is up to date, and then marks it idle. The caller must
-// have set w.busy.
+// sendUpdates sends events until a watcher is up to date, and then marks it idle. It closes the
+// stream on an error, a disconnect, or if the node is stopping. The caller must have set w.busy.
 func (s *service) sendUpdates(w *watcher) {
 	for ws := &s.watchers; ; {
 		v, stopping := s.Router.View(), s.Router.Stopping() // if stopping, the client reconnects to another node

@@ -73,7 +73,6 @@ func (cc *clientCall) tryCandidates(ctx context.Context, v *routing.View) (outco
 	return unsent, rpc.Errorf(rpc.Unavailable, "no member serves yet: node %s: %s", cc.caller.cfg.Name, cc.caller.router.WhyNotReady(v))
 }
 
-// toPick makes one attempt at the node that was picked.
 func (cc *clientCall) toPick(ctx context.Context, v *routing.View, node *balance.Node) (outcome, error) {
 	if cc.hedge != nil {
 		cc.hedge.addTried(node.Name)
@@ -89,7 +88,6 @@ func (cc *clientCall) toPick(ctx context.Context, v *routing.View, node *balance
 	return f, err
 }
 
-// toSelf serves a call to rpc.Any on this node.
 func (cc *clientCall) toSelf(ctx context.Context, node *balance.Node) (outcome, error) {
 	node.Begin()
 	start := cc.caller.router.Now()
@@ -159,7 +157,7 @@ func (c *Caller) pick(v *routing.View, set *balance.Set, b balance.Balancer) int
 	return first
 }
 
-// isFailure reports whether err indicates an unhealthy node, as opposed to an application error.
+// isFailure reports whether err counts against the node's health: Unavailable or DeadlineExceeded.
 func isFailure(err error) bool {
 	if err == nil {
 		return false
@@ -168,7 +166,7 @@ func isFailure(err error) bool {
 	return code == rpc.Unavailable || code == rpc.DeadlineExceeded
 }
 
-// recordOutcome updates the peer's load and health statistics with the result of an attempt.
+// recordOutcome updates the peer's load and health with an attempt that began at Router.Now start.
 func (cc *clientCall) recordOutcome(t *attempt, start time.Duration, reply *mesh.Reply, err error) {
 	now := cc.caller.router.Now()
 	cc.finishedAt = now

@@ -234,7 +234,7 @@ func (cc *clientCall) expired(cause error) error {
 	return rpc.Errorf(rpc.DeadlineExceeded, "%s did not succeed within the deadline: %v", cc.call.Spec.Name(), cause)
 }
 
-// unknown returns the error of a call that may have been executed and must not be sent again.
+// unknown returns the error of a call that may have been executed and is not idempotent.
 func (cc *clientCall) unknown(err error) error {
 	return rpc.Errorf(rpc.Unavailable, "outcome of %s unknown: %v (it is not tried again, because it is not declared idempotent)",
 		cc.call.Spec.Name(), err)

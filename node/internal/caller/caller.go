@@ -47,7 +47,7 @@ type Config struct {
 	Log    zerolog.Logger
 }
 
-// Caller makes calls between Start and Close. It is safe for concurrent use.
+// Caller makes calls until Close; a node's only after Start. It is safe for concurrent use.
 type Caller struct {
 	cfg    Config
 	ctx    context.Context
@@ -85,7 +85,7 @@ func New(ctx context.Context, router *routing.Router, cfg Config) *Caller {
 	return c
 }
 
-// Start enables calls. Call it once the router's endpoint can dial.
+// Start enables Targets and the Caller's own routing. Call it once the router's endpoint can dial.
 func (c *Caller) Start() { c.started.Store(true) }
 
 // Close rejects new calls. The channel is closed when all in-flight calls have returned.
@@ -94,7 +94,7 @@ func (c *Caller) Close() <-chan struct{} { return c.calls.Close() }
 // BudgetLeft returns how many retries and hedges the budget allows now.
 func (c *Caller) BudgetLeft() float64 { return c.budget.Left(c.router.Now()) }
 
-// Invoke makes a call or opens a stream, through the client interceptors.
+// Invoke makes a call or opens a stream, through the client interceptors unless it skips them.
 func (c *Caller) Invoke(ctx context.Context, call *rpc.Call) error {
 	if len(c.cfg.Interceptors) > 0 && (c.cfg.Skip == nil || !c.skips(ctx, call)) {
 		return c.invokeIntercepted(ctx, call)
@@ -106,8 +106,8 @@ func (c *Caller) Invoke(ctx context.Context, call *rpc.Call) error {
 }
 
 // Direct sends a client's call to its destination node, skipping the interceptors. It does not wait
-// for an owner to become reachable. Instead it sets unreachable, which means that the call is safe
-// to forward through the contact node.
+// for an owner to become reachable. Instead it sets unreachable: the call was not executed or is
+// idempotent, so it is safe to forward through the contact node.
 func (c *Caller) Direct(ctx context.Context, call *rpc.Call) (unreachable bool, err error) {
 	if !c.calls.Enter() {
 		return false, c.notRunning()

@@ -98,7 +98,6 @@ func (cc *clientCall) run(ctx context.Context) error {
 	return err
 }
 
-// policy returns the method's call policy with defaults applied.
 func (cc *clientCall) policy() rpc.CallPolicy { return cc.call.Spec.Policy().Or(cc.caller.cfg.Calls) }
 
 // retries is policy().Retries, without the cost of the other fields.

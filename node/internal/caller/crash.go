@@ -28,7 +28,6 @@ type crashSet struct {
 	processes []process
 }
 
-// add adds a process, unless it is already known.
 func (v *crashSet) add(p process) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -52,10 +52,10 @@ func (cc *clientCall) toFallback(ctx context.Context, v *routing.View, partition
 	return f, owner, err
 }
 
-// takeover serves a call on this node as the fallback for the unreachable owners in before. This
-// node may itself be partitioned, so its own probes are not enough: the call first goes to another
-// fallback owner. If that one cannot reach the owners either, it relays the call back to this node.
-// That confirmation is cached for a while.
+// takeover serves a call on this node as the fallback for the owners in before, if each fails a
+// probe and another node has recently confirmed that it is down; this node may itself be
+// partitioned. Without that confirmation the outcome is unsent, and the route tries the next
+// fallback owner, which relays the call back to this node if it cannot reach them either.
 func (cc *clientCall) takeover(ctx context.Context, v *routing.View, partition uint32, before []string) (outcome, string, error) {
 	now := cc.caller.router.Now()
 	bounded, cancel := context.WithDeadline(ctx, cc.deadline)

@@ -115,7 +115,6 @@ func isUnavailableOrExhausted(err error) bool {
 	return errors.Is(err, rpc.Unavailable) || errors.Is(err, rpc.ResourceExhausted)
 }
 
-// addTried records a node that the call was sent to.
 func (h *hedge) addTried(node string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -178,7 +177,7 @@ func (cc *clientCall) hedgeCall() *clientCall {
 	}
 }
 
-// sendHedge sends the second attempt to a node that the first attempt did not use.
+// sendHedge sends the second attempt to an untried node or a fallback owner, if the budget allows.
 func (cc *clientCall) sendHedge(ctx context.Context) error {
 	switch cc.call.Dest.Kind {
 	case rpc.ToAny:
@@ -238,5 +237,5 @@ func (cc *clientCall) hedgeAtFallback(ctx context.Context) error {
 	}
 }
 
-// errNoAlternative means that no other node can serve a hedged or spilled attempt.
+// errNoAlternative means that a hedged or spilled attempt was not sent, or no other node served it.
 var errNoAlternative = errors.New("node: no alternative node for the attempt")

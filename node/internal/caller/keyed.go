@@ -14,7 +14,7 @@ import (
 )
 
 // toOne sends the call to the owner of its key, or to the node that it names. It waits and retries
-// as long as the route allows.
+// as long as the route allows. A client does not wait for an unreachable node; see Caller.Direct.
 func (cc *clientCall) toOne(ctx context.Context) error {
 	keyed := cc.call.Dest.Kind == rpc.ToKey
 	cc.route = route{repeats: cc.route.repeats}
@@ -109,7 +109,7 @@ func (cc *clientCall) toOwner(ctx context.Context, v *routing.View) (outcome, st
 	})
 }
 
-// awaitPartition blocks a local call until its partition opens or the view changes.
+// awaitPartition blocks a local call until again is closed, v is replaced or the call times out.
 func (cc *clientCall) awaitPartition(ctx context.Context, v *routing.View, again <-chan struct{}) (outcome, string, error) {
 	if !cc.waited {
 		cc.waited = true
@@ -124,7 +124,7 @@ func (cc *clientCall) awaitPartition(ctx context.Context, v *routing.View, again
 	return unsent, "", rpc.Errorf(rpc.Unavailable, "the partition was temporarily closed")
 }
 
-// maxPeerAttempts limits the attempts to reach a named node while the call remains unsent.
+// maxPeerAttempts is the attempt from which a call to a named node fails if it cannot be sent.
 const maxPeerAttempts = 4
 
 // toNamed makes one attempt at the node that the call names.

@@ -108,7 +108,7 @@ func (cc *clientCall) encodeLocal() error {
 	return nil
 }
 
-// refusedHere records that this node refused the call before any handler ran.
+// recordLocalRefusal records that this node refused the call without executing it, and returns e.
 func (cc *clientCall) recordLocalRefusal(e *rpc.Error) *rpc.Error {
 	cc.recordLocalError(e)
 	cc.refused = true

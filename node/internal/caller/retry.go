@@ -54,7 +54,7 @@ func (c *Caller) jitter(limit time.Duration) time.Duration {
 }
 
 // next advances the route after an attempt failed with cause, and charges the retry budget if
-// needed. A non-nil error is the call's final result.
+// needed. owner is the node that a redirect named. A non-nil error is the call's final result.
 func (cc *clientCall) next(ctx context.Context, v *routing.View, o outcome, owner string, cause error) (action, error) {
 	e := event{outcome: o, lost: cc.lost}
 	if v.Peers[owner] != nil { // ignore redirects to unknown nodes
@@ -108,8 +108,8 @@ func (c *Caller) askBudget() budgetAnswer {
 	return denied
 }
 
-// markIfUnknown marks err as having an unknown outcome if the call may have been executed but got
-// no reply, so that the user does not retry it. Calls with a CrashWatch are exempt because they
+// markIfUnknown applies rpcwire.MarkOutcomeUnknown to err if the call may have been executed but
+// got no reply, so that the user does not retry it. Calls with a CrashWatch are exempt because they
 // limit their own retries. err may be nil.
 func (cc *clientCall) markIfUnknown(err error) error {
 	if err == nil || !cc.reached || err == error(cc.answer) || cc.call.Crashes != nil {

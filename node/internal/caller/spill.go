@@ -61,8 +61,8 @@ func (cc *clientCall) trySpill(ctx context.Context, v *routing.View, partition u
 	return 0, false, nil
 }
 
-// spillTo makes one attempt at the fallback owner with index at, to relieve an overloaded owner. It
-// returns errNoAlternative if that node did not serve the call.
+// spillTo makes one attempt at the owner of rank at, where 0 is the overloaded primary. It returns
+// errNoAlternative if there is no final result, although that node may have executed the call.
 func (cc *clientCall) spillTo(ctx context.Context, v *routing.View, partition uint32, at int) error {
 	placement := v.Of(cc.call.Spec.Internal.ServiceID)
 	names := placement.Owners(partition, at+1)
@@ -98,7 +98,6 @@ func (cc *clientCall) spillTo(ctx context.Context, v *routing.View, partition ui
 	return err
 }
 
-// checkPolicy refuses a policy that keyed calls do not support.
 func checkPolicy(call *rpc.Call) error {
 	if p := call.Dest.Policy; p != "" && p != rpc.Bounded {
 		return rpc.Errorf(rpc.InvalidArgument, "no policy for calls with a key is called %q; there is %q", p, rpc.Bounded)

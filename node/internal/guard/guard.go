@@ -40,8 +40,8 @@ func (g *Guard) Protect(info *rpc.Info, work func() (any, error), done func(repl
 	})
 }
 
-// Panicked logs and counts a panic or runtime.Goexit in application code. It returns the error for
-// the caller, which omits the panic value and the stack.
+// Panicked logs and counts a panic or runtime.Goexit in the code that label names. name is the
+// method, if any. It returns the error for the caller, without the panic value and the stack.
 func (g *Guard) Panicked(p *execution.PanicError, label, name string) *rpc.Error {
 	g.Stats.Add(stats.Panics)
 	event := g.Log.Error().Str("panic", p.Text())
@@ -80,7 +80,6 @@ func (g *Guard) RunUntil(ctx context.Context, label string, f func() error) erro
 	}
 }
 
-// start runs f on a new goroutine and returns a channel that receives its error.
 func (g *Guard) start(label string, f func() error) <-chan error {
 	result := make(chan error, 1)
 	go g.Here(label, f, func(err error) { result <- err })

@@ -13,12 +13,12 @@ import (
 const abandonGrace = 500 * time.Millisecond
 
 // Drain waits until this node, which must be leaving the table, has handed off all partitions, or
-// no member is left that could serve them. The error says what stays behind when ctx is done, or
-// what was exported only in part. If the last other member is declared dead meanwhile, Drain waits
-// for its return: the transfer itself may have starved its probes.
+// no member is left that could serve them. The error lists the partitions that remain when ctx is
+// done, or a partial export. If the last other member is declared dead meanwhile, Drain waits for
+// its return: the transfer itself may have starved its probes.
 //
-// What stays behind is lost. So Drain interrupts in-flight calls after half of the time at the
-// latest. At the deadline, if there is a State.Interrupt, it exports their partitions while they
+// The remaining state is lost. So if there is a State.Interrupt, Drain calls it for in-flight calls
+// after half of the time at the latest, and at the deadline exports their partitions while they
 // still run.
 func (d *Driver) Drain(ctx context.Context) error {
 	if due, ok := ctx.Deadline(); ok {
@@ -48,8 +48,8 @@ func (d *Driver) awaitDrained(ctx context.Context) error {
 	}
 }
 
-// drainResult returns the result of Drain. If there is none yet, and it is not late, it returns a
-// channel that is closed at the next step of the machine.
+// drainResult returns the result of Drain, or else a channel that is closed at the next step of the
+// machine. late says that the time is up, which forces a result.
 func (d *Driver) drainResult(late bool) (progress <-chan struct{}, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -85,7 +85,7 @@ func (d *Driver) interruptAll() {
 	}
 }
 
-// abandonCalls seals the closing partitions by force. It returns false if it seals none.
+// abandonCalls force-seals the closing partitions if State.Interrupt is set. False: it sealed none.
 func (d *Driver) abandonCalls() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -29,7 +29,7 @@ type State struct {
 	Interrupt func(partition uint32) // may be nil
 }
 
-// Cluster is what the node knows of the members at one moment.
+// Cluster is a snapshot of the members that may hold a service's state, and of its table.
 type Cluster struct {
 	// Members serve the service and are not declared dead. They are sorted by name.
 	Members []Process
@@ -61,7 +61,7 @@ type Config struct {
 	Log   zerolog.Logger
 }
 
-// Stat is something that has happened to one partition.
+// Stat is a countable event of one partition.
 type Stat uint8
 
 // The stats.
@@ -128,13 +128,13 @@ func New(ctx context.Context, cfg Config) *Driver {
 	return d
 }
 
-// Takeovers returns Config.Takeovers.
+// Takeovers reports whether fallback owners may serve the service's keys without their state.
 func (d *Driver) Takeovers() bool { return d.cfg.Takeovers }
 
 // Gate returns the gate that the service's keyed calls must pass.
 func (d *Driver) Gate() *Gate { return d.gate }
 
-// Run follows the cluster. It returns when the context is done and all goroutines have exited.
+// Run applies cluster changes. It returns when the context is done and its goroutines have exited.
 func (d *Driver) Run() {
 	report := time.NewTicker(reportInterval)
 	defer report.Stop()
@@ -198,7 +198,7 @@ func (d *Driver) refresh() <-chan struct{} {
 }
 
 // awaitView waits until the machine's view satisfies ready, for at most timeout. A node that has
-// yet to hear of a membership change uses it to delay a message instead of rejecting it.
+// not yet received a membership change uses it to delay a message instead of rejecting it.
 func (d *Driver) awaitView(ctx context.Context, timeout time.Duration, ready func(*machine) bool) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -282,8 +282,8 @@ func (d *Driver) fireTimer() {
 	d.stepLocked(timerFired{})
 }
 
-// sealLocked tells the machine if a closing partition has no calls in flight. If it still has
-// some, they are interrupted later.
+// sealLocked seals a closing partition without in-flight calls, and notifies the machine. If calls
+// remain, it schedules their interruption.
 func (d *Driver) sealLocked(p uint32) {
 	switch {
 	case d.machine.partitions[p].phase != closing || d.ctx.Err() != nil:

@@ -13,7 +13,7 @@ type Process struct {
 	Boot uint64 `json:"boot"`
 }
 
-// view is what a node knows of the cluster. It is immutable.
+// view is an immutable snapshot of the members and partition owners that the machine acts on.
 type view struct {
 	members []Process           // that may hold state and are not declared dead, sorted by name
 	digest  uint64              // of members
@@ -51,7 +51,7 @@ type transfer struct {
 	id        uint64
 }
 
-// outcome is how an attempt at a transfer has ended.
+// outcome is the result of one attempt at a transfer.
 type outcome uint8
 
 const (

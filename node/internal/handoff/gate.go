@@ -31,7 +31,7 @@ func newGate(partitions uint32, onEmpty func(uint32)) *Gate {
 	}
 }
 
-// Permit keeps a partition from being sealed until it is released. The zero Permit does nothing.
+// Permit keeps a partition from being sealed, except by force. The zero Permit does nothing.
 type Permit struct {
 	gate      *Gate
 	partition uint32
@@ -76,7 +76,7 @@ func (g *Gate) IsOpen(partition uint32) bool { return g.states[partition].Load()
 // IsSealed reports whether not even nested calls may enter a partition.
 func (g *Gate) IsSealed(partition uint32) bool { return g.states[partition].Load()&flagUnsealed == 0 }
 
-// Release ends the call. Call it once.
+// Release removes the call from the partition's in-flight count. Call it once.
 func (p Permit) Release() {
 	if p.gate != nil && p.gate.states[p.partition].Add(^uint32(0)) == flagUnsealed {
 		p.gate.onEmpty(p.partition)

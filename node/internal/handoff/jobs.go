@@ -11,7 +11,7 @@ type jobQueue struct {
 	workers int
 }
 
-// runLocked runs f behind the guard, and then done.
+// runLocked queues f, and then done, for a worker. what names the State function in messages.
 func (d *Driver) runLocked(what string, f func() error, done func(error)) {
 	d.jobs.waiting = append(d.jobs.waiting, func() { d.cfg.Guard(what, f, done) })
 	if d.jobs.workers == maxJobs {

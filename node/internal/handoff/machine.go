@@ -2,7 +2,7 @@ package handoff
 
 import "slices"
 
-// phase is what a node does with one partition. Its gate admits calls only in phase open.
+// phase is the state of a node's copy of one partition. Only phase open admits non-nested calls.
 type phase uint8
 
 const (
@@ -39,8 +39,8 @@ type decision struct {
 	outcome outcome
 }
 
-// maxDeparted is for how many senders outside the view decisions are kept. Such a sender may be
-// alive, and resend.
+// maxDeparted is how many senders outside the view keep their recorded decisions. Such a sender may
+// be alive, and resend.
 const maxDeparted = 64
 
 // machine is the protocol at one node, for one service.

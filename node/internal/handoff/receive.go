@@ -10,7 +10,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// How long a message waits for this node to hear of the membership change that has caused it. A
+// How long a received message waits for the membership change that caused it to reach this node. A
 // push waits briefly, because it may be the sender that has the older view.
 const (
 	pushViewWait    = 100 * time.Millisecond
@@ -23,7 +23,8 @@ type arrival struct {
 	results chan<- Result // of the latest batch that carried it; has room for the answer
 }
 
-// Register serves Push and Confirm for the process self. A service without a driver holds nothing.
+// Register serves Push and Confirm for the process self. A service without a driver blocks no
+// partition and refuses every push.
 func (set *Set) Register(r rpc.Registrar, self Process) {
 	checkReceiver := func(h *Header) error {
 		if h.To != self {

@@ -25,7 +25,7 @@ const (
 	// See cautiousLocked.
 	cautionTime   = 5 * time.Minute
 	cautiousBytes = 16 << 10
-	// batchTime ends a batch whose exports are slow.
+	// batchTime is how long a batch keeps starting further exports.
 	batchTime = 10 * time.Millisecond
 	// exportStall is how long finished exports wait for a slow one in their batch.
 	exportStall = 100 * time.Millisecond
@@ -91,7 +91,7 @@ func (d *Driver) continueOrRetire(q *sendQueue) bool {
 	return false
 }
 
-// cancelQueuedLocked returns the waiting transfers to the machine.
+// cancelQueuedLocked empties q and reports its transfers to the machine as unsent.
 func (d *Driver) cancelQueuedLocked(q *sendQueue) {
 	waiting := q.waiting
 	q.waiting = nil
@@ -115,7 +115,7 @@ func (d *Driver) sendBatch(q *sendQueue) {
 	}
 }
 
-// sendEarly sends the exports that a batch had finished when one of the others stalled.
+// sendEarly sends a batch's finished exports on a new stream, once exportStall has elapsed.
 func (d *Driver) sendEarly(q *sendQueue, batch []export) {
 	s, err := Push.Open(d.ctx, d.cfg.Mesh, rpc.Peer(q.to.Name))
 	if err != nil {
@@ -161,7 +161,7 @@ func (d *Driver) deliver(s *rpc.ClientStream[PushRequest, PushReply], q *sendQue
 // can starve the probes of gossip and never complete. So small ones are sent, one at a time.
 func (d *Driver) cautiousLocked(to Process) bool { return time.Since(d.brokeAt[to]) < cautionTime }
 
-// prefer moves some partitions to the front. They are ascending.
+// prefer moves the transfers of partitions, which must be ascending, to the front of the queue.
 func (q *sendQueue) prefer(partitions []uint32) {
 	front := 0
 	for i, t := range q.waiting {
@@ -172,7 +172,6 @@ func (q *sendQueue) prefer(partitions []uint32) {
 	}
 }
 
-// exportBatch takes transfers from the queue and exports them.
 func (d *Driver) exportBatch(q *sendQueue) []export {
 	var batch []export // guarded by mu
 	takeLocked := func() (taken []export) {
@@ -226,7 +225,7 @@ func (d *Driver) export(t transfer, buf *bytes.Buffer, done func(data []byte)) {
 	})
 }
 
-// dequeue returns the next transfer for a batch that has size of them, with that many bytes.
+// dequeue pops a transfer for a batch of size transfers and bytes bytes, unless that batch is full.
 func (d *Driver) dequeue(q *sendQueue, size, bytes int) (t transfer, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -282,7 +281,7 @@ func (d *Driver) exchange(s *rpc.ClientStream[PushRequest, PushReply], to Proces
 	return *reply, nil
 }
 
-// pace waits until Config.Rate allows n more bytes.
+// pace waits until Config.Rate has covered the bytes sent earlier, and charges n more.
 func (d *Driver) pace(n int) {
 	if d.cfg.Rate == 0 {
 		return

@@ -61,7 +61,7 @@ func (s *Set) Drain(ctx context.Context) error {
 	return errors.New(strings.Join(left, "; "))
 }
 
-// Waits returns what the partitions of the selected services wait for, by service.
+// Waits returns Driver.Waits of each service whose id selected accepts, sorted by service.
 func (s *Set) Waits(selected func(service uint64) bool) (all []admin.HandoffWait) {
 	for id, d := range s.all() {
 		if !selected(id) {

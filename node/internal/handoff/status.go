@@ -41,8 +41,8 @@ func (w Wait) String() string {
 	return text
 }
 
-// waits returns what the partitions wait for, sorted. A missing partition counts for each member
-// that has yet to confirm it.
+// waits groups the partitions that are not open by reason, sorted. A missing one counts for each
+// member that has yet to confirm it; if there is none and importFailed is set, as WaitImport.
 func (m *machine) waits(importFailed bool) (all []Wait) {
 	counts, missing := map[Wait]int{}, 0
 	for i, s := range m.partitions {
@@ -104,7 +104,7 @@ func (d *Driver) waitsLocked() []Wait {
 // reportInterval is how often a handoff that takes long is logged.
 const reportInterval = 10 * time.Second
 
-// logWaits logs the waits that were also among those of the previous call, and returns all.
+// logWaits logs the current waits that are also in before, and returns all current ones.
 func (d *Driver) logWaits(before []Wait) []Wait {
 	now := d.Waits()
 	for _, w := range now {

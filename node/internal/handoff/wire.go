@@ -10,7 +10,7 @@ var (
 	Confirm = rpc.NewMethod[ConfirmRequest, ConfirmReply]("mesh.HandoffConfirm", rpc.Requires(rpc.RoleAdmin))
 )
 
-// Limits of a batch and of its messages. A batch ends with the partition that exceeds batchBytes.
+// Limits of a batch and of its messages. The partition that reaches batchBytes is a batch's last.
 const (
 	batchPartitions = 512
 	batchBytes      = 256 << 10
@@ -27,7 +27,7 @@ func MinBody(partitions uint32) int {
 	return 5*int(partitions) + 1<<10 // a query may list all partitions
 }
 
-// Header names the service and both processes.
+// Header names the service, the sending process and the intended receiver.
 type Header struct {
 	Service string  `json:"service"`
 	From    Process `json:"from"`
@@ -63,7 +63,7 @@ type Result struct {
 	Accepted  bool   `json:"a,omitempty"`
 }
 
-// ConfirmRequest is a query.
+// ConfirmRequest asks a member which of Partitions it may hold. See query for Since.
 type ConfirmRequest struct {
 	Header     Header   `json:"header"`
 	Digest     uint64   `json:"digest"` // of the sender's view
@@ -71,7 +71,7 @@ type ConfirmRequest struct {
 	Since      uint64   `json:"since"`
 }
 
-// ConfirmReply is an answer.
+// ConfirmReply lists the partitions that the member cannot rule out holding. See answer.
 type ConfirmReply struct {
 	Digest  uint64   `json:"digest"`
 	Clock   uint64   `json:"clock"`

@@ -62,10 +62,10 @@ func Load(ctx context.Context, g *guard.Guard, store Store) (*Tracker, []members
 	return t, slices.Clone(t.gone), nil
 }
 
-// Location returns where the peers are stored.
+// Location returns the store's String, as read by Load.
 func (t *Tracker) Location() string { return t.where }
 
-// Observe updates the peer list from a snapshot. Members that left gracefully are dropped. Those
+// Observe updates the peer list from a snapshot. Members that were draining are dropped. Others
 // that disappeared are kept, because they may return and because an isolated node must not conclude
 // that it is the only member.
 func (t *Tracker) Observe(s *membership.Snapshot) {
@@ -128,7 +128,7 @@ func (t *Tracker) save() error {
 	return nil
 }
 
-// Run saves changes until ctx is done, and then saves once more.
+// Run saves changes until ctx is done, and then any that are still unsaved.
 func (t *Tracker) Run(ctx context.Context, g *guard.Guard, log zerolog.Logger) {
 	failing := false
 	timer := time.NewTimer(0)

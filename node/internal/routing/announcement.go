@@ -169,7 +169,7 @@ func (r *Router) SetServiceServing(service string, can bool) error {
 	return r.setServing(func(a *announcement) { a.down = a.down.with(service, !can) })
 }
 
-// SetApp announces the health of the node's app.
+// SetApp stores the status of the node's app, and gossips whether the app is healthy.
 func (r *Router) SetApp(status admin.AppStatus) {
 	// The size check reserves space for this flag, so this fails only after the node has left.
 	_ = r.setServing(func(a *announcement) {
@@ -189,7 +189,7 @@ func (r *Router) App() *admin.AppStatus {
 // Services returns the services that the node has handlers for, sorted.
 func (r *Router) Services() []string { return r.announcement().served.all() }
 
-// CanServe reports whether the node would own keys of a service if it had handlers for it.
+// CanServe reports whether the node is not an observer, on standby or marked down for a service.
 func (r *Router) CanServe(service string) bool {
 	a := r.announcement()
 	return !r.cfg.Observer && !a.off && !a.damped && !slices.Contains(a.down.all(), service)

@@ -104,7 +104,7 @@ func (r *Router) watchCertificates() {
 }
 
 // checkPeerCert reports whether p must be verified again, and the latest time for the next check
-// (zero: no limit). If p's certificate has expired, it also marks p as expired.
+// (zero: no limit). It marks an expired p. newTrust says that this node's credentials have changed.
 func (r *Router) checkPeerCert(p *Peer, newTrust bool) (due time.Time, needed bool) {
 	if p.identity == identityExpired {
 		return due, true

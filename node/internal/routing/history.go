@@ -45,7 +45,6 @@ func (r *Router) recordChangesLocked(next, old *View) {
 	}
 }
 
-// countLocked adds a change of the cluster-wide table to the counters.
 func (r *Router) countLocked(c admin.TableChange) {
 	r.stats.Add(stats.TableChanges)
 	r.stats.AddN(stats.MovedPartitions, uint64(c.Moved))
@@ -53,8 +52,8 @@ func (r *Router) countLocked(c admin.TableChange) {
 	r.stats.AddN(stats.LostPartitions, uint64(c.Lost))
 }
 
-// recordLocked logs a change of one table, adds it to the history and returns it. A nil table
-// counts as empty.
+// recordLocked logs a change from old to table, adds it to the history and returns it. A nil table
+// counts as empty. services are those that use the table; nil means all.
 func (r *Router) recordLocked(next *View, old, table *router.Table, services []string) (c admin.TableChange) {
 	if !r.cfg.Hooks.Accounts() {
 		return c

@@ -19,8 +19,8 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// DirectRole returns the role of a non-member that is connected to this node. Without TLS there are
-// no credentials, so every caller is admin.
+// DirectRole returns the role of a non-member that is connected to this node: certificateRole or
+// the default. If verified is false, there is no TLS, and every caller is admin.
 func DirectRole(verified bool, certificateRole string) rpc.Role {
 	if !verified {
 		return rpc.RoleAdmin
@@ -29,7 +29,8 @@ func DirectRole(verified bool, certificateRole string) rpc.Role {
 	return dispatch.EffectiveRole(role)
 }
 
-// MemberWait is how long an incoming call waits for its sender to appear as a member in the view.
+// MemberWait limits each wait for gossip to announce a new member: by an incoming call for its
+// sender, by a handler that calls that sender back, and by both sides of AwaitRouted.
 const MemberWait = 2 * time.Second
 
 // IdentityOf returns the caller identity of a connected peer according to v. A matching name is not
@@ -57,9 +58,9 @@ func (v *View) peerByIdentity(p mesh.Identity) *Peer {
 	return nil
 }
 
-// Vouches reports whether a connection from p may stay open after its certificate has expired. Only
-// a member's may: either a newer certificate has verified the member, or it counts as unverified
-// but must still hand off its partitions.
+// Vouches reports whether p is a member that is verified, or was until its certificate expired.
+// Such a peer may make durable calls, and its connections may outlive their certificate: either a
+// newer one has verified it, or it must still hand off its partitions.
 func (r *Router) Vouches(p mesh.Identity) bool {
 	known := r.view.Load().peerByIdentity(p)
 	return known != nil && (known.identity == identityVerified || known.identity == identityExpired)
@@ -90,7 +91,7 @@ const (
 	minVerifyBackoff    = 50 * time.Millisecond
 	maxVerifyBackoff    = 5 * time.Second
 	// maxVerifyFailures is how many consecutive, possibly transient failures count as a rejection.
-	// Until then, a joining node waits for the member.
+	// Until then, a joining node waits for the member, for at most joinVerifyTimeout.
 	maxVerifyFailures = 3
 )
 

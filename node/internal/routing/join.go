@@ -30,7 +30,7 @@ func (r *Router) Join(ctx context.Context) error {
 	return nil
 }
 
-// joinOnce does everything that must happen before a node is ready.
+// joinOnce joins, announces this node, and waits for the expected members to be verified and serve.
 func (r *Router) joinOnce(ctx context.Context) error {
 	cluster := r.cluster.Load()
 	if err := cluster.Join(ctx); err != nil {
@@ -125,9 +125,9 @@ func (r *Router) resetView() bool {
 // allows for a TLS handshake on a busy machine.
 const routedDialProbes = 10
 
-// AwaitRouted waits until this node's neighbors route to it. Each member batches membership changes
-// before it applies them, so this node can be ready before they know of it. Failures are ignored,
-// because gossip reaches those members later.
+// AwaitRouted waits up to MemberWait until this node's neighbors route to it. Each member batches
+// membership changes before it applies them, so this node can be ready before they know of it.
+// Failures are ignored, because gossip reaches those members later.
 func (r *Router) AwaitRouted(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, MemberWait)
 	defer cancel()

@@ -46,8 +46,8 @@ func (j *journal) appendLocked(e admin.Event) {
 // RecordTakeover counts a call that the node has served in place of owner.
 func (r *Router) RecordTakeover(owner string) { r.journal.count(admin.EventTakeover, owner, 0) }
 
-// RecordMerge counts a merged partition. It returns false if the merge was coalesced into a recent
-// event.
+// RecordMerge counts a partition merged from the member from, with conflicts conflicting keys. It
+// returns false if the merge was coalesced into a recent event.
 func (r *Router) RecordMerge(from string, conflicts int) bool {
 	return r.journal.count(admin.EventMerged, from, conflicts)
 }
@@ -116,7 +116,6 @@ func (j *journal) since(seq uint64) []admin.Event {
 	return slices.Clone(j.list[at:])
 }
 
-// onSuspect records that a member failed a gossip probe.
 func (r *Router) onSuspect(name string) {
 	if p := r.view.Load().Peers[name]; p != nil { // otherwise it has already been removed
 		r.journal.add(admin.Event{Kind: admin.EventSuspected, Member: name, Boot: FormatBoot(p.boot)})

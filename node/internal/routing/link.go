@@ -17,9 +17,9 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// HasExited reports whether a process is known to have exited: it is no longer a member, another
-// process has its name, or its host refuses connections. A process that times out or is unreachable
-// may still be running, so the result is false.
+// HasExited reports whether a process counts as exited: it is no longer a member (even if wrongly
+// declared dead), another process has its name, or its host refuses connections. A member that
+// times out or is unreachable may still be running, so the result is false.
 func (r *Router) HasExited(ctx context.Context, name string, boot uint64) bool {
 	now := r.view.Load().Peers[name]
 	if now == nil || now.boot > boot { // boot ids increase with the start time
@@ -67,7 +67,7 @@ func (l *logLimit) allow(now time.Duration) bool {
 }
 
 const (
-	// aliveTTL is how long a successful probe is cached, so that a burst of calls probes once.
+	// aliveTTL is how long a successful probe is cached, and the shortest timeout of HasExited.
 	aliveTTL = 20 * time.Millisecond
 	// deadTTL is how long a failed probe is cached, even if the peer recovers meanwhile.
 	deadTTL = 250 * time.Millisecond
@@ -256,7 +256,6 @@ func (r *Router) MarkUnreachable(v *View, owner string) {
 	}
 }
 
-// suspect tells gossip to suspect p.
 func (r *Router) suspect(p *Peer) {
 	if cluster := r.cluster.Load(); cluster != nil {
 		r.stats.Add(stats.Suspicions)
@@ -276,13 +275,13 @@ func (p *Peer) ConfirmedDown(now time.Duration) bool { return p.link.confirmedDo
 // MarkUp records that p has responded, so that calls stop bypassing it.
 func (p *Peer) MarkUp() { p.link.markUp() }
 
-// Ejected reports whether p gets no calls to rpc.Any because it is an outlier.
+// Ejected reports whether calls to rpc.Any avoid p as an outlier. now is a Router.Now value.
 func (p *Peer) Ejected(now time.Duration) bool { return p.link.health.Ejected(now) }
 
-// Spare returns a second connection to p, which is dialed on first use.
+// Spare returns the handle of a second connection to p, which is dialed on first use.
 func (p *Peer) Spare() *mesh.Peer { return p.link.spare }
 
-// RecordAttempt counts a call attempt to p and reports it to the outlier detector.
+// RecordAttempt counts an attempt to p that completed at now. failed counts against p's health.
 func (r *Router) RecordAttempt(p *Peer, code rpc.Code, failed bool, now, took time.Duration) {
 	const samples = 8 // record 1 in 8 successes, chosen by low bits of the clock
 	p.link.attempts.Add(code)

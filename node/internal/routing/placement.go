@@ -65,14 +65,14 @@ func (p *placements) Announced(service uint64) *router.Table {
 	return none
 }
 
-// MeshService is the id of the service that all members serve.
+// MeshService returns the id of the service that all members serve.
 func MeshService() uint64 { return rpcspec.ServiceID(MeshName) }
 
 // MeshName is the name of the built-in service that all members serve.
 const MeshName = "mesh"
 
 // Named returns the id and placement of a service given as "cart" or "cart.*". An empty name
-// selects the cluster-wide placement. It fails with NotFound if no member serves the service.
+// selects the cluster-wide placement. It fails with NotFound if no member has announced it.
 func (p *placements) Named(service string) (uint64, *Placement, error) {
 	service = strings.TrimSuffix(service, ".*")
 	if service == "" || service == MeshName {

@@ -84,7 +84,7 @@ func (r *Router) onDamped() {
 	}
 }
 
-// holdDown puts this node on standby until its hold-down expires.
+// holdDown puts this node on standby until its hold-down expires or no other member serves.
 func (r *Router) holdDown() {
 	cluster := r.cluster.Load()
 	if cluster == nil || r.holdDownLeft(r.view.Load(), cluster) <= 0 {

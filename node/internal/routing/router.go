@@ -211,8 +211,8 @@ func DefaultProbeTimeout(p membership.Profile) time.Duration {
 	return 50 * time.Millisecond
 }
 
-// SetPaused stops or resumes the serving of keys. Membership calls it before and after it confirms
-// that this node is still a member following a long process pause.
+// SetPaused stops or resumes the serving of keys, and first runs Config.OnResume if paused is true.
+// Membership calls it before and after it confirms that this node is still a member after a pause.
 func (r *Router) SetPaused(paused bool) {
 	if paused {
 		r.cfg.OnResume()

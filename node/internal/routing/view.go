@@ -188,9 +188,9 @@ func (p *Peer) connectedTo(boot uint64) bool {
 	return c != nil && c.Peer().Boot == boot
 }
 
-// closePeer closes the connections to a member that was removed or has restarted. It closes them
-// immediately, so that calls to a dead process fail fast. If the member was draining, in-flight
-// calls get retireTimeout to complete.
+// closePeer closes the connections to a member that was removed or has restarted, so that calls to
+// a dead process fail fast. If the member was draining, in-flight calls on the main connection
+// first get retireTimeout to complete.
 func (r *Router) closePeer(p *Peer) {
 	if p == nil {
 		return
@@ -242,8 +242,8 @@ func (r *Router) InjectTable(table *router.Table) {
 	r.inject(func(v *View) { v.placements = placements{Placement: &Placement{Table: table, Set: v.Set}} })
 }
 
-// InjectPeer replaces all peers with a single one that has no connection. If boot is 0, it removes
-// all peers.
+// InjectPeer replaces all peers with a single one that has no connection, and is verified or
+// pending. If boot is 0, it removes all peers.
 func (r *Router) InjectPeer(name string, boot uint64, verified bool) {
 	r.inject(func(v *View) {
 		if v.Peers = map[string]*Peer{}; boot == 0 {

@@ -76,7 +76,7 @@ func (c *Codec) Decompress(body []byte, encoding uint8) ([]byte, error) {
 }
 
 // DecodeReply decodes a reply into the method's reply type. A raw reply is not copied if it is
-// large or was read directly into the caller's buffer.
+// large, was compressed, or was read directly into call.Into.
 func (c *Codec) DecodeReply(call *rpc.Call, reply *mesh.Reply) (any, error) {
 	spec := call.Spec
 	if encoding := reply.Meta.Encoding; encoding != 0 {

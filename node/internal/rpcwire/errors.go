@@ -64,9 +64,9 @@ func IsTimeout(err error) bool {
 	return errors.Is(err, transport.ErrHandshakeTimeout) || errors.As(err, &netErr) && netErr.Timeout()
 }
 
-// MarkOutcomeUnknown marks an Unavailable error as not retryable, because the method may have been
-// executed. Idempotent methods are exempt. Without the mark, a handler could return the error of a
-// nested call, its own caller would retry, and the nested method could run twice.
+// MarkOutcomeUnknown marks an Unavailable error without a RetryAfter as not retryable, because the
+// method may have been executed. Idempotent methods are exempt. Without the mark, a handler could
+// return a nested call's error, its own caller would retry, and the nested method could run twice.
 func MarkOutcomeUnknown(spec *rpc.Spec, e *rpc.Error) *rpc.Error {
 	if e.Code != rpc.Unavailable || e.RetryAfter != 0 || spec.Idempotent() {
 		return e
@@ -86,7 +86,7 @@ const (
 )
 
 // LossOf classifies a transport error. It returns NotLost if the peer is reachable but rejected the
-// call.
+// call, or the cause is local, such as a limit, a shutdown or a cancellation.
 func LossOf(err error) Loss {
 	var call *mesh.CallError
 	switch {

@@ -133,7 +133,7 @@ func PairsOf(m rpc.Metadata) []wire.Pair {
 	return pairs
 }
 
-// NodeMeta returns the metadata for a node's internal calls, such as probes.
+// NodeMeta returns the metadata for probes and reachability checks: no key, and critical priority.
 func NodeMeta() wire.Meta {
 	return wire.Meta{Partition: wire.NoPartition, Priority: uint8(rpc.Critical)}
 }

@@ -148,7 +148,7 @@ func (s *Server) withdrawLocked(services []string, owner *app) {
 	}
 }
 
-// sameHost reports whether both ends of a TCP connection are on this host.
+// sameHost reports whether a TCP connection comes from a loopback address or from its local IP.
 func sameHost(local, remote net.Addr) bool {
 	localTCP, _ := local.(*net.TCPAddr)
 	remoteTCP, _ := remote.(*net.TCPAddr)

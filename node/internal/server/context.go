@@ -89,9 +89,9 @@ func (c *callContext) setKey(in *mesh.Incoming, keyBuf []byte) {
 	}
 }
 
-// validateKey returns a refusal if the key is too long or does not hash to the call's partition, or
-// else nil. Handlers and interceptors make decisions by key, but routing uses the partition, so a
-// caller must not be able to combine one key with the partition of another.
+// validateKey returns a refusal if the key is too long or does not hash to the call's partition. It
+// leaves a partition that is out of range to refuseKeyed. Handlers and interceptors decide by key,
+// but routing uses the partition, so a caller must not combine one key with another's partition.
 func (s *Server) validateKey(m *wire.Meta) *wire.Meta {
 	v := s.router.View()
 	switch partition := v.Table.PartitionBytes(m.Key); {
@@ -114,7 +114,6 @@ type peerState struct {
 	logged      bool // a rejected forwarded call has already been logged
 }
 
-// peerIdentity returns the identity of the peer that sent a call.
 func (s *Server) peerIdentity(in *mesh.Incoming) rpc.Identity {
 	return s.peerStateOf(in).identity
 }
@@ -134,17 +133,16 @@ func (s *Server) peerStateOf(in *mesh.Incoming) *peerState {
 	return state
 }
 
-// updatePeerState replaces the peer's cached state with an edited copy.
 func (s *Server) updatePeerState(in *mesh.Incoming, edit func(*peerState)) {
 	next := *s.peerStateOf(in)
 	edit(&next)
 	in.ConnValue().Store(&next)
 }
 
-// awaitMember blocks until a sender that claims to be a node appears in the member list, for at
-// most routing.MemberWait. A new member may call before gossip has announced it here, and an
-// identity check would then reject it with a permanent error. Use awaitMember only before such a
-// check. A connection times out here at most once, because its peer may never become a member.
+// awaitMember blocks until a sender that claims to be a node is a verified member, for at most
+// routing.MemberWait. Inline calls do not wait. A new member may call before gossip has announced
+// it here, and an identity check would then reject it with a permanent error. Use it only before
+// such a check. A connection times out here at most once, as its peer may never become a member.
 func (s *Server) awaitMember(in *mesh.Incoming) {
 	state := s.peerStateOf(in)
 	if state.identity.Member || state.waited || in.Inline() || in.PeerName() == "" || in.PeerName() == s.cfg.Name {

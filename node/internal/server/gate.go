@@ -12,8 +12,8 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// EnterPartition admits a keyed call to a partition that this node owns in v. If the partition is
-// not open, it returns a channel that is closed when it opens.
+// EnterPartition stores a permit for key's partition in key, if the service hands off state. If the
+// partition is not open, it returns a channel that is closed when it opens. It checks no ownership.
 func (s *Server) EnterPartition(v *routing.View, service uint64, key *Key) (opened <-chan struct{}) {
 	if h := s.cfg.Handoffs.Of(service); h != nil {
 		key.permit, opened = h.Gate().Enter(key.Partition)
@@ -24,9 +24,9 @@ func (s *Server) EnterPartition(v *routing.View, service uint64, key *Key) (open
 	return opened
 }
 
-// EnterNested admits a local call to a closing partition if the calling handler's own partition is
-// closing too, because the two handoffs could otherwise deadlock. Calls from other handlers must go
-// to the new owner, or they could keep the partition from ever draining.
+// EnterNested admits a local call to a partition that is not sealed, if the handler in ctx runs in
+// a partition that is closing or moving, because the two handoffs could otherwise deadlock. Calls
+// from other handlers must go to the new owner, or they could keep the partition from draining.
 func (s *Server) EnterNested(ctx context.Context, v *routing.View, service uint64, key *Key) bool {
 	h := s.cfg.Handoffs.Of(service)
 	if h == nil || h.Gate().IsSealed(key.Partition) {

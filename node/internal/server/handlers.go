@@ -58,7 +58,6 @@ func (r *registry) add(h *handler) error {
 	return nil
 }
 
-// find returns the handler of a method, or nil.
 func (r *registry) find(name string) *handler {
 	if all := r.all.Load(); all != nil && (*all)[name] != nil {
 		return (*all)[name]

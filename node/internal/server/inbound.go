@@ -32,8 +32,8 @@ func (s *Server) enter() *inflight.Counter {
 	}
 }
 
-// DrainHandlers returns a channel that is closed when all currently running handlers have returned.
-// Handlers that start later are tracked by a new counter.
+// DrainHandlers returns a channel that is closed when the running handlers, except those of inline
+// calls from peers, have returned. Handlers that start later are tracked by a new counter.
 func (s *Server) DrainHandlers() <-chan struct{} { return s.running.Swap(inflight.New()).Close() }
 
 // handle runs a handler through the server interceptors. It must be called under Guard.Protect.
@@ -91,7 +91,6 @@ func (s *Server) Spec(method string) *rpc.Spec {
 	return nil
 }
 
-// isWildcard reports whether a method is served by its service's wildcard handler.
 func (s *Server) isWildcard(method string) bool {
 	h := s.handlers.find(method)
 	return h != nil && h.wildcard

@@ -80,15 +80,15 @@ func (s *Server) failedOneWay(ctx *callContext, decoded bool, e *rpc.Error) {
 	}
 }
 
-// Ordered implements mesh.Orderer.
+// Ordered implements mesh.Orderer. It reports whether the call's handler has per-key mailboxes.
 func (s *Server) Ordered(in *mesh.Incoming) bool {
 	h := s.handlerOf(in)
 	return h != nil && h.Mailbox
 }
 
-// awaitPlace blocks a local call until this node's earlier one-way calls to the same key are
-// enqueued. It blocks the sender, so that a loop of Sends cannot pile up goroutines. ok is false if
-// the call is canceled or times out, or the node stops.
+// awaitPlace blocks a local call to a mailbox handler until this node's earlier one-way calls to
+// the same key are enqueued. It blocks the sender, so that a loop of Sends cannot pile up
+// goroutines. ok is false if the call is canceled or times out, or the node stops.
 func (s *Server) awaitPlace(ctx context.Context, req *LocalRequest, h *handler) (_ *mesh.Place, ok bool) {
 	call := req.Call
 	if !h.Mailbox || !s.localOrder.Needed(call.OneWay) {

@@ -16,8 +16,8 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// Inline implements mesh.Inliner. It reports whether the call's handler never blocks, and caches
-// the handler lookup for ServeCall.
+// Inline implements mesh.Inliner. It reports whether the method is rpc.Inline and the call is not a
+// failover or spillover. It caches the handler lookup for ServeCall.
 func (s *Server) Inline(in *mesh.Incoming) bool {
 	h := s.handlerOf(in)
 	// A fallback owner must probe the owner before it serves the call, which blocks.
@@ -76,7 +76,6 @@ func (s *Server) ServeCall(in *mesh.Incoming) {
 	s.guard.Protect(&call.ctx.Info, call.execute, call.finish)
 }
 
-// describeKind describes, for an error message, whether a method is streaming or unary.
 func describeKind(spec *rpc.Spec) string {
 	if spec.Streams() {
 		return "a streaming method; open a stream instead of calling it"
@@ -184,8 +183,8 @@ func (s *Server) admit(in *mesh.Incoming, h *handler, key *Key) bool {
 	return false
 }
 
-// admitOwned admits a keyed call if this node owns its partition. If the node has just acquired the
-// partition, the call blocks until the partition opens.
+// admitOwned admits a keyed call if this node owns its partition, and otherwise rejects it. If the
+// partition is not open, the call blocks until it opens; an inline call is rejected instead.
 func (s *Server) admitOwned(in *mesh.Incoming, h *handler, key *Key) bool {
 	key.Keyed, key.Partition = true, uint32(in.Meta.Partition)
 	var waitStart time.Duration // relative to the node's start; 0 if the call has not waited

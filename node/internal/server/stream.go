@@ -92,7 +92,6 @@ func (s *Server) serveStream(in *mesh.Incoming, h *handler, key Key) {
 	})
 }
 
-// streamFailure converts the final error of a detached stream, preserving nil.
 func streamFailure(err error) *rpc.Error {
 	if err == nil {
 		return nil

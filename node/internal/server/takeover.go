@@ -101,9 +101,9 @@ func NoTakeover(owner string) string {
 	return fmt.Sprintf("%s holds the key's state and is unreachable; the key moves when the routing table changes", owner)
 }
 
-// allowsSpill reports whether this node may serve a method as a fallback owner while the owner is
-// overloaded. A handler may rely on running on the owner, so the serving node must opt in too,
-// through the method's policy or the node's default.
+// allowsSpill reports whether this node may serve a method for an overloaded owner: the method is
+// idempotent and its service hands off no state. A handler may rely on running on the owner, so
+// this node must opt in too, through the method's policy or the node's default.
 func (s *Server) allowsSpill(spec *rpc.Spec) bool {
 	return spec.Idempotent() && spec.Policy().Or(rpc.CallPolicy{Spill: s.cfg.Spill}).Spill > 0 && s.cfg.Handoffs.Of(spec.Internal.ServiceID) == nil
 }

@@ -13,7 +13,7 @@ const (
 	LocalCalls         Counter = iota // calls that this node served for itself
 	Redirects                         // calls that a peer rejected with NotOwner
 	NotOwnerSent                      // calls that this node rejected with NotOwner
-	Retries                           // attempts after the first
+	Retries                           // retries and backoff waits, but not redirects or failovers
 	Failovers                         // calls that a fallback owner answered
 	FailoversServed                   // calls that this node served as a fallback owner
 	RelayedCalls                      // calls that reached their owner through another node
@@ -42,7 +42,7 @@ const (
 	PoisonCalls                       // calls abandoned because nodes crashed serving them
 	BadBodies                         // requests that could not be decompressed or decoded
 	KeyedUnserved                     // calls to keys of this node for methods that it does not serve
-	CallersRefused                    // forwarded calls from a sender not trusted to forward
+	CallersRefused                    // forwarded or durable calls rejected as not from a member
 	CallsDenied                       // calls whose caller lacked the required role
 
 	IdentitiesProven  // successful identity verifications of members

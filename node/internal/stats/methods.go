@@ -90,7 +90,7 @@ func (m *Methods) OfSpec(s *rpc.Spec) *Method {
 	return stats
 }
 
-// Of returns the counters of a method.
+// Of returns the counters of a method. Methods beyond the first maxMethods share one set.
 func (m *Methods) Of(name string) *Method {
 	if s := (*m.all.Load())[name]; s != nil {
 		return s
@@ -110,7 +110,6 @@ func (m *Methods) Of(name string) *Method {
 	return next[name]
 }
 
-// sorted returns the counters in the order of their names.
 func (m *Methods) sorted() []*Method {
 	all := *m.all.Load()
 	sorted := make([]*Method, 0, len(all))
