@@ -36,7 +36,6 @@ func main() {
 	os.Exit(a.Execute(ctx, newRoot(a), os.Args[1:]))
 }
 
-// newRoot assembles the command tree.
 func newRoot(a *cli.App) *cobra.Command {
 	root := cli.NewRoot(a,
 		cli.Group{Title: "Run nodes:", Commands: slices.Concat(runcmd.Commands(a), devcmd.Commands(a), simcmd.Commands(a))},

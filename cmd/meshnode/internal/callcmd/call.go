@@ -148,7 +148,7 @@ func completeMethods(_ *cobra.Command, args []string, _ string) ([]string, cobra
 	}, cobra.ShellCompDirectiveNoFileComp
 }
 
-// buildRequest converts the flags and arguments into a request for mesh.Forward.
+// buildRequest converts the flags and args (method, optional JSON) into a mesh.Forward request.
 func buildRequest(a *cli.App, cmd *cobra.Command, f *callFlags, args []string) (*forward.Request, error) {
 	if _, err := rpc.Untyped(args[0]); err != nil {
 		return nil, cli.Usagef("%s", rpc.AsError(err).Message)
@@ -206,7 +206,7 @@ func (f *callFlags) destination(cmd *cobra.Command, req *forward.Request) error 
 	return nil
 }
 
-// callDurably enqueues req in the outbox of the node at --addr.
+// callDurably enqueues req, which must have a key, in the outbox of the node at --addr.
 func callDurably(ctx context.Context, a *cli.App, req *forward.Request, f *callFlags) error {
 	if !req.Keyed {
 		return cli.Usagef("--durable requires --key")

@@ -55,7 +55,7 @@ func (r *keyReader) Read(b []byte) (int, error) {
 }
 
 // each calls fn for every non-empty line, without its line ending, and then closes the file. It
-// stops early if ctx is canceled or fn fails.
+// stops early if ctx is canceled, fn fails or a line exceeds maxKey.
 func (r *keyReader) each(ctx context.Context, fn func(key string) error) (err error) {
 	defer func() { err = errors.Join(err, r.in.Close()) }()
 	lines := bufio.NewScanner(r)

@@ -126,7 +126,7 @@ func policyArgument(args []string, given *rpc.Policy) []string {
 	return args
 }
 
-// validate rejects conflicting flags.
+// validate rejects flags that conflict with --durable or require it, and a misspelled --any policy.
 func (f *callFlags) validate(cmd *cobra.Command, args []string) error {
 	if !f.durable {
 		for _, name := range []string{"id", "expire", "delay", "no-wait"} {

@@ -129,7 +129,7 @@ func routeAll(ctx context.Context, keys *keyReader, workers int, fn func(key str
 	return err
 }
 
-// routeOne calls the owner of key and returns the name of the node that replied.
+// routeOne calls --method for key and returns the replying node: the owner or a fallback owner.
 func routeOne(ctx context.Context, c rpc.Caller, f *routeFlags, key string) (string, error) {
 	if f.method == admin.Echo.Name() {
 		by, err := cli.EchoKey(ctx, c, key, rpc.Timeout(f.timeout))

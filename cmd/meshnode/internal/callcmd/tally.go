@@ -29,7 +29,6 @@ type tally struct {
 	took     histogram
 }
 
-// keyFailure is the error of one key.
 type keyFailure struct {
 	Key     string `json:"key"`
 	Code    string `json:"code"`
@@ -57,7 +56,7 @@ func (t *tally) add(key, name string, took time.Duration, err error) {
 	}
 }
 
-// counts returns the numbers for the progress bar.
+// counts returns the number of keys recorded so far, and how many of them failed.
 func (t *tally) counts() (total, failed int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -79,7 +78,7 @@ type routeReport struct {
 	Failures  []keyFailure       `json:"failures,omitempty"`
 }
 
-// report returns the totals. It must not be called before the last add has returned.
+// report returns the totals; skipped is the number of empty lines. No add may be in progress.
 func (t *tally) report(elapsed time.Duration, skipped int) *routeReport {
 	return &routeReport{
 		Total: t.total, Failed: t.failed, Skipped: skipped, PerNode: t.perNode,

@@ -212,7 +212,7 @@ func (f *certFlags) issue(ca *certs.Authority, name string, one *certJSON) (*cer
 	return pair, nil
 }
 
-// fileName percent-encodes name so that it is a valid file name on every platform.
+// fileName percent-encodes every byte of name except ASCII letters, digits, "-", "_" and ".".
 func fileName(name string) string {
 	var b strings.Builder
 	for _, c := range []byte(name) {

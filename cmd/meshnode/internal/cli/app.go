@@ -46,7 +46,7 @@ func (a *App) OutputFlag(cmd *cobra.Command) {
 	ChoiceFlag(cmd, &a.output, "output", "o", outputText, "output `format`: text or json", outputText, outputJSON)
 }
 
-// Print writes v to stdout with -o json, and lines otherwise.
+// Print writes to stdout: v as JSON if the command was run with -o json, and lines otherwise.
 func (a *App) Print(v any, lines ...string) error {
 	if a.JSON() {
 		return a.PrintJSON(v)

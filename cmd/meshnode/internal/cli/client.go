@@ -18,7 +18,7 @@ import (
 // DefaultAddr is the default of both run's --bind and the other commands' --addr.
 const DefaultAddr = "127.0.0.1:7101"
 
-// PollTimeout limits a single status request to a node.
+// PollTimeout limits one status request to a node, or one connection attempt while polling.
 const PollTimeout = time.Second
 
 // AnyAddrFlag adds --addr and the TLS flags to a command that can use any node. --addr accepts a
@@ -29,13 +29,13 @@ func (a *App) AnyAddrFlag(cmd *cobra.Command) {
 	a.tls.AddTo(cmd)
 }
 
-// AddrFlag adds --addr and the TLS flags to a command that targets one specific node.
+// AddrFlag adds --addr, with the help text usage, and the TLS flags to a command for a single node.
 func (a *App) AddrFlag(cmd *cobra.Command, usage string) {
 	Flag(cmd, &a.Addr, "addr", "a", DefaultAddr, usage+" (a single address)", ParseHostPort)
 	a.tls.AddTo(cmd)
 }
 
-// Dial connects to the node at --addr.
+// Dial connects to the node at --addr, or the first reachable one if --addr is a list.
 func (a *App) Dial(ctx context.Context) (*client.Client, error) {
 	security, err := a.tls.Load(zerolog.Nop())
 	if err != nil {
@@ -76,7 +76,7 @@ func Forward(ctx context.Context, c rpc.Caller, req *forward.Request, opts ...rp
 	return reply.Answers, nil
 }
 
-// EchoKey calls mesh.Echo on the owner of key and verifies the reply.
+// EchoKey calls mesh.Echo on key's owner or a fallback owner, through c, and verifies the reply.
 func EchoKey(ctx context.Context, c rpc.Caller, key string, opts ...rpc.CallOption) (EchoResult, error) {
 	body, err := rpc.Encode(nil, &admin.EchoRequest{Data: key})
 	if err != nil {

@@ -14,8 +14,8 @@ const EnvPrefix = "MESHNODE_"
 // exclusive annotates mutually exclusive flags.
 const exclusive = "meshnode_exclusive"
 
-// MarkExclusive marks flags as mutually exclusive: if one is on the command line, the environment
-// variables of the others are ignored.
+// MarkExclusive makes cmd ignore the environment variables of the named flags if one of those flags
+// is on the command line. It does not reject a command line that has several of them.
 func MarkExclusive(cmd *cobra.Command, names ...string) {
 	for _, name := range names {
 		annotate(cmd.Flags().Lookup(name), exclusive, "true")
@@ -46,7 +46,7 @@ func documentEnv(root *cobra.Command) {
 	}
 }
 
-// applyEnv sets flags that were not given from their environment variables.
+// applyEnv sets flags that are not on the command line from their non-empty environment variables.
 func applyEnv(cmd *cobra.Command) error {
 	flags := cmd.Flags()
 	chosen := false // an exclusive flag is on the command line

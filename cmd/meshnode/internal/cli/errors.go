@@ -93,7 +93,7 @@ func Action(body func(ctx context.Context, cmd *cobra.Command, args []string) er
 	}
 }
 
-// report prints err as a single line on stderr and returns the exit status.
+// report prints err to stderr, unless it is nil or already logged, and returns the exit status.
 func (a *App) report(cmd *cobra.Command, err error) int {
 	if err == nil {
 		return ExitOK
@@ -140,7 +140,7 @@ func (f *Failure) toJSON() ErrorJSON {
 	return ErrorJSON{Code: code.String(), Message: message, NotExecuted: f.notExecuted}
 }
 
-// unknownCommand returns the error for an unknown subcommand, with a spelling suggestion.
+// unknownCommand returns the error for an unknown subcommand, suggesting a similar one if any.
 func unknownCommand(parent *cobra.Command, name string) error {
 	if near := parent.SuggestionsFor(name); len(near) > 0 {
 		return fmt.Errorf("unknown command %q (did you mean %q?)", name, near[0])
@@ -162,7 +162,7 @@ func flagError(err error) error {
 	return err
 }
 
-// invalidValue returns an error for an invalid value of a flag or a variable.
+// invalidValue returns an error that says why the flag or variable what rejects the value given.
 func invalidValue(what, given string, why error) error {
 	if strings.Contains(why.Error(), strconv.Quote(given)) { // why already quotes the value
 		return fmt.Errorf("%s: %w", what, why)

@@ -37,8 +37,8 @@ func (v *value[T]) String() string { return v.text }
 // backquotes.
 func (v *value[T]) Type() string { return "value" }
 
-// Flag adds a flag to cmd whose text is converted by parse and stored in *to. initial is the
-// default; if it is empty, *to keeps its value.
+// Flag adds --name (-short, unless empty) to cmd. parse converts its text, and the result is stored
+// in *to. initial is the default text; if it is empty, *to keeps its value.
 func Flag[T any](cmd *cobra.Command, to *T, name, short, initial, usage string, parse func(string) (T, error)) {
 	v := &value[T]{to: to, parse: parse}
 	if initial != "" {
@@ -49,7 +49,7 @@ func Flag[T any](cmd *cobra.Command, to *T, name, short, initial, usage string, 
 	cmd.Flags().VarP(v, name, short, usage)
 }
 
-// ChoiceFlag adds a string flag to cmd that accepts only the given choices, with shell completion.
+// ChoiceFlag is Flag for a string that must be one of choices, with shell completion.
 func ChoiceFlag(cmd *cobra.Command, to *string, name, short, initial, usage string, choices ...string) {
 	Flag(cmd, to, name, short, initial, usage, func(text string) (string, error) {
 		if !slices.Contains(choices, text) {

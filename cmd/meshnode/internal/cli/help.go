@@ -70,8 +70,8 @@ func (a *App) HelpWidth() int { return min(render.Columns(a.Stdout), 120) }
 // heading annotates a flag with the title of its group in the help.
 const heading = "meshnode_heading"
 
-// GroupFlags lists all of cmd's flags that have no group yet under title in the help. Call it after
-// defining each group's flags.
+// GroupFlags puts the flags of cmd that have no group yet under the heading title in the help. Call
+// it after defining each group's flags.
 func GroupFlags(cmd *cobra.Command, title string) {
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		if f.Annotations[heading] == nil {

@@ -43,7 +43,7 @@ func NewRoot(a *App, groups ...Group) *cobra.Command {
 	return root
 }
 
-// Parent makes cmd a command that only groups subs. Run on its own, it prints its help.
+// Parent adds subs to cmd and returns cmd. Run without a subcommand, cmd prints its help.
 func Parent(cmd *cobra.Command, subs ...*cobra.Command) *cobra.Command {
 	cmd.SuggestionsMinimumDistance = 2
 	cmd.Args = func(cmd *cobra.Command, args []string) error {

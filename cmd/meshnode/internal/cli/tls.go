@@ -28,7 +28,7 @@ func (f *TLSFlags) AddTo(cmd *cobra.Command) {
 	flags.StringVar(&f.CA, "tls-ca", "", "PEM `file` with one or more trusted CA certificates")
 }
 
-// Load reads the files. It returns nil if TLS is not configured.
+// Load reads the files. It returns nil if no path is set, and a usage error if only some are.
 func (f *TLSFlags) Load(log zerolog.Logger) (*transport.TLS, error) {
 	var missing []string
 	for i, path := range f.paths() {

@@ -24,7 +24,7 @@ import (
 // Program runs a meshnode command tree in the test's process.
 type Program func(*cli.App) *cobra.Command
 
-// With returns a Program that has only the commands of the given packages.
+// With returns a Program with the given packages' commands, plus help, version and completion.
 func With(packages ...func(*cli.App) []*cobra.Command) Program {
 	return func(a *cli.App) *cobra.Command {
 		group := cli.Group{Title: "Commands:"}
@@ -121,7 +121,7 @@ func WaitFor(t *testing.T, cond func() bool) {
 	testkit.Eventually(t, 30*time.Second, "the condition", cond)
 }
 
-// LogField returns a field of the first line with this message in a JSON log, or "".
+// LogField returns a string field of the first line with this message in a JSON log, or "".
 func LogField(log, message, field string) string {
 	for line := range strings.Lines(log) {
 		var entry map[string]any
@@ -143,7 +143,7 @@ func Decode[T any](t *testing.T, text string) T {
 	return v
 }
 
-// StartCluster starts nodes n1, n2, ... on loopback and waits until they have converged.
+// StartCluster starts size nodes (n1, n2, ...) on loopback and waits until they have converged.
 func StartCluster(t *testing.T, size int) []*node.Node {
 	t.Helper()
 	nodes := make([]*node.Node, size)

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// maxPeers is the maximum number of peers that are saved.
+// maxPeers is the maximum number of peers that are saved or loaded.
 const maxPeers = 256
 
 // maxPeersFile limits the size of peers.json, in bytes. It is ten times the size of maxPeers
@@ -75,8 +75,8 @@ func (d *Dir) Peers() ([]Peer, error) {
 	return peers, nil
 }
 
-// SavePeers durably saves the first maxPeers of peers. It returns ErrClosed or a file system error,
-// in which case the previously saved peers remain.
+// SavePeers durably saves the first maxPeers of peers. It returns ErrClosed or a file system error.
+// After an error the file holds either the previous peers or the new ones.
 func (d *Dir) SavePeers(peers []Peer) error {
 	f := peersFile{Format: format, Saved: time.Now().UTC().Truncate(time.Second), Peers: []peerEntry{}}
 	for _, p := range peers[:min(len(peers), maxPeers)] {

@@ -32,7 +32,7 @@ type appFailure struct {
 	exited bool
 }
 
-// appFailure returns nil if all apps are healthy. It prefers to describe an app that has exited.
+// appFailure returns nil unless a ping reported an unhealthy app. It prefers one that has exited.
 func (s *snapshot) appFailure() *appFailure {
 	var f *appFailure
 	for _, p := range s.procs {
@@ -66,7 +66,8 @@ func (f *appFailure) quotedOutput() (lines []string) {
 	return lines
 }
 
-// appError prints the unhealthy app's output and returns the error for dev --once.
+// appError returns the error for dev --once. The app's output goes to stderr or, with -o json, into
+// the error.
 func appError(a *cli.App, f *appFailure) error {
 	if a.JSON() {
 		return cli.Failf(rpc.Unavailable, "%s", strings.Join(f.lines(), "\n"))

@@ -203,7 +203,7 @@ func newProcesses(addrs, web []string, profile string) []*process {
 	return all
 }
 
-// appArgs returns the arguments of run that start the app and its proxy, if any.
+// appArgs returns run's arguments for --app-command, or nil. proxy is the --proxy address, or "".
 func (f *devFlags) appArgs(proxy string) []string {
 	if f.appCommand == "" {
 		return nil
@@ -215,7 +215,7 @@ func (f *devFlags) appArgs(proxy string) []string {
 	return append(append(args, "--"), shellArgs(f.appCommand)...)
 }
 
-// openLogs creates the log directory. cleanup removes it unless it was set with --log-dir.
+// openLogs creates --log-dir or, unless --verbose is set, a temporary one that cleanup removes.
 func (c *cluster) openLogs(flags *devFlags) (cleanup func() error, err error) {
 	keep := func() error { return nil }
 	switch {

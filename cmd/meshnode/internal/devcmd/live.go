@@ -41,7 +41,7 @@ func runLive(ctx context.Context, a *cli.App, w *watcher, f *devFlags) error {
 }
 
 // viewFor returns the function that displays a snapshot. On a terminal it redraws the view in
-// place; otherwise it prints one line per change.
+// place; elsewhere, or with --verbose or -o json, it prints one line per change.
 func viewFor(a *cli.App, f *devFlags) func(*snapshot) error {
 	if a.JSON() {
 		return (&jsonView{app: a}).show
@@ -130,7 +130,6 @@ func (s *snapshot) summary() string {
 	return text + fmt.Sprintf(", %d of %d agree on table %s", have, ready, fingerprint)
 }
 
-// liveLines renders the live view.
 func liveLines(s *snapshot) []render.Line {
 	t := render.NewTable("NAME", "STATE", "ADDRESS", ">SHARE", "", "TABLE", ">PID", "NOTE")
 	rows := s.rows()

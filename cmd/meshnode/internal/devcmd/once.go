@@ -33,7 +33,7 @@ type onceReport struct {
 	Members     []admin.MemberInfo `json:"members"`
 }
 
-// mismatch describes a key that its owner did not serve.
+// mismatch describes a key that its owner did not serve, or whose owner the nodes disagree on.
 type mismatch struct {
 	Key      string `json:"key"`
 	Entry    string `json:"entry"`              // the node through which the call was sent

@@ -129,7 +129,6 @@ func (s *snapshot) common() (fingerprint string, have, ready int) {
 	return fingerprint, have, ready
 }
 
-// allExited reports whether every process has exited.
 func (s *snapshot) allExited() bool {
 	return !slices.ContainsFunc(s.procs, func(p processStatus) bool { return p.exit == "" })
 }
@@ -201,8 +200,8 @@ type statusGroup struct {
 	first *processStatus
 }
 
-// disagreement returns an error that explains why the cluster has not converged. Its length does
-// not grow with the cluster size.
+// disagreement returns an error that explains why the cluster has not converged: a process exited
+// (failed), or else timeout expired. Its length does not grow with the cluster size.
 func (s *snapshot) disagreement(timeout time.Duration, failed bool) error {
 	what := "the nodes did not agree within " + render.Duration(timeout)
 	if failed {

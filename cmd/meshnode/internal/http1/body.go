@@ -9,9 +9,9 @@ import (
 	"strings"
 )
 
-// Buffer moves the body from m.Body to m.Data until it is complete or Data exceeds limit bytes. It
-// reads nothing if the declared length exceeds limit. It returns the errors of m.Body, and may be
-// called again after a timeout.
+// Buffer moves the body from m.Body to m.Data until it is complete (m.Body is then nil) or Data
+// exceeds limit bytes. It reads nothing if the declared length exceeds limit. It returns the errors
+// of m.Body other than io.EOF, and may be called again after a timeout.
 func (m *Message) Buffer(limit int) error {
 	if m.Length > int64(limit) {
 		return nil

@@ -105,7 +105,6 @@ func trim(s string) string {
 	return s
 }
 
-// byteSet is a set of bytes.
 type byteSet [256]bool
 
 const alphanumeric = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"

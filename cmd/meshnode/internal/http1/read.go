@@ -277,8 +277,8 @@ func (p *parser) field(f Field) error {
 	return nil
 }
 
-// applyConnection interprets the Connection field and removes the fields that it names, except for
-// forwarding headers: a client must not be able to strip what a load balancer added.
+// applyConnection interprets the Connection field and removes the fields that it names, except TE
+// and forwarding headers: a client must not be able to strip what a load balancer added.
 func (p *parser) applyConnection() {
 	m := p.m
 	upgrade, keepAlive := false, !m.HTTP10
@@ -299,8 +299,8 @@ func (p *parser) applyConnection() {
 	}
 }
 
-// HopByHop reports whether a field describes a connection or the framing on it, and therefore
-// cannot be part of Message.Fields.
+// HopByHop reports whether a field describes a connection or the framing on it. Message.Fields
+// holds no such field, except "TE: trailers".
 func HopByHop(f Field) bool {
 	return slices.ContainsFunc([]string{
 		"Connection", "Content-Length", "Keep-Alive", "Proxy-Authenticate", "Proxy-Authorization", "Proxy-Connection",

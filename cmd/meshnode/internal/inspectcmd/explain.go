@@ -68,7 +68,7 @@ type explanation struct {
 	Silent []silentNode `json:"silent"` // members that did not answer
 }
 
-// viewGroup is a set of members with the same routing table and the same set of live processes.
+// viewGroup is a set of members that report the same table fingerprint and membership digest.
 type viewGroup struct {
 	Fingerprint   string               `json:"fingerprint"`
 	MembersDigest string               `json:"members_digest"`
@@ -77,7 +77,7 @@ type viewGroup struct {
 	Members       []admin.ExplainReply `json:"members"`
 }
 
-// silentNode is a member that failed to reply.
+// silentNode is a member that did not reply, or replied with an error or an invalid body.
 type silentNode struct {
 	Node  string        `json:"node"`
 	Error cli.ErrorJSON `json:"error"`

@@ -60,7 +60,7 @@ func runRing(ctx context.Context, a *cli.App, c rpc.Caller, all bool, service st
 // shownShares is the number of most loaded, and of least loaded, members that ring lists.
 const shownShares = 8
 
-// ringLines formats the reply of mesh.Ring as text.
+// ringLines formats the reply of mesh.Ring as text. all lists every member, however many there are.
 func ringLines(r *admin.RingReply, all bool, now time.Time) []string {
 	lines := []string{fmt.Sprintf("table %s of %s: %s, %s partitions, slack %d‰, spread %.3f, %s KiB",
 		r.Fingerprint, r.Node, render.Plural(len(r.Shares), "owner", "owners"), render.Thousands(int64(r.Partitions)), r.Slack, r.Spread,

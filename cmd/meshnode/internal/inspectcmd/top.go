@@ -196,7 +196,7 @@ func topMembers(m *overview.Mesh, limit int) []render.Line {
 	return lines
 }
 
-// statusServing is the status of a member that owns keys and responds.
+// statusServing is the Serving value of a member that can own keys.
 const statusServing = "serving"
 
 // memberStatus returns the STATE column for a member.
@@ -254,7 +254,7 @@ func eventColor(kind string) string {
 	return ""
 }
 
-// perSecond formats a rate with about three digits.
+// perSecond formats a rate: with two significant digits below 10, otherwise as a whole number.
 func perSecond(rate float64) string {
 	switch {
 	case rate == 0:
@@ -265,7 +265,7 @@ func perSecond(rate float64) string {
 	return render.Thousands(int64(rate + 0.5))
 }
 
-// millis formats a latency in milliseconds. 0 means there were no samples.
+// millis formats a latency that is given in milliseconds. 0 means no samples and yields "-".
 func millis(ms float64) string {
 	if ms == 0 {
 		return "-"

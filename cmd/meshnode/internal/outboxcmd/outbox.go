@@ -77,7 +77,7 @@ func Commands(a *cli.App) []*cobra.Command {
 // subcommand is the body of an outbox subcommand.
 type subcommand func(ctx context.Context, box backend, args []string) error
 
-// addSubcommand adds cmd to parent, with the flags that select an outbox.
+// addSubcommand adds cmd to parent. cmd runs body on the outbox that --dir or --addr selects.
 func addSubcommand(a *cli.App, parent *cobra.Command, f *outboxFlags, cmd *cobra.Command, body subcommand) *cobra.Command {
 	cmd.RunE = cli.Action(func(ctx context.Context, cmd *cobra.Command, args []string) (err error) {
 		switch {

@@ -68,7 +68,7 @@ func (p *Proxy) unwrap(text string) session {
 	return session{tokens.names[token], value}
 }
 
-// readSession sets x.session, and removes the token from the request.
+// readSession sets x.session from the affinity cookie or header, if any, and strips its token.
 func (p *Proxy) readSession(x *exchange) {
 	a := p.cfg.Affinity
 	if a == (Affinity{}) {
@@ -108,7 +108,8 @@ func editCookie(header, name string, edit func(string) string) string {
 	return strings.Join(kept, "; ")
 }
 
-// pinSession adds the serving node's token to the response's affinity cookie or header.
+// pinSession adds the serving node's token to the affinity cookie or header that the app set. If
+// the app set no cookie, it may add one to pin a request that has no key.
 func (p *Proxy) pinSession(x *exchange) {
 	a := p.cfg.Affinity
 	if a == (Affinity{}) {

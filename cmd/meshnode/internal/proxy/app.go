@@ -21,14 +21,14 @@ import (
 )
 
 const (
-	// Bodies up to these sizes in bytes are buffered. A buffered request can be retried, and takes
-	// the fast path.
+	// Bodies up to these sizes in bytes are buffered, unless they arrive slowly (see bufferWait). A
+	// buffered request can be retried, and takes the fast path unless it is an upgrade.
 	maxBufferedRequest  = 64 << 10
 	maxBufferedResponse = 256 << 10
 	// largeReadBuffer is the size in bytes to which a connection's read buffer grows after a long
 	// response. That saves a system call for each such response.
 	largeReadBuffer = 32 << 10
-	// bufferWait is how long the proxy waits for the rest of a body before it starts to stream it.
+	// bufferWait is how long a response body or chunked request body is awaited before streaming.
 	bufferWait = 10 * time.Millisecond
 	// appIdleTimeout is how long an idle connection to the app is kept. Many servers close theirs
 	// after 2 to 5 s.
@@ -38,8 +38,8 @@ const (
 	justUsed = 100 * time.Microsecond
 )
 
-// callApp sends x.req to the local app and sets x.resp. It calls connected once it has a
-// connection, before it first reads x.req.Body.
+// callApp sends x.req to the local app, unless its path names a mesh method, and sets x.resp. It
+// calls connected once it has a connection, before it first reads x.req.Body.
 func (p *Proxy) callApp(ctx context.Context, x *exchange, connected func()) (err error) {
 	if callsMethod(x.req.Target, p.cfg.App.Services()) {
 		return rejected(http.StatusForbidden, "this path belongs to a service of the mesh, which the proxy does not expose")
@@ -168,7 +168,7 @@ func bufferBriefly(conn net.Conn, m *http1.Message, limit int) error {
 	return err
 }
 
-// appBody is the streamed body of a response. It calls release once: at EOF or when it is closed.
+// appBody is a streamed body. It calls release once: with true at EOF, or with false on Close.
 type appBody struct {
 	io.Reader
 	once    sync.Once
@@ -200,8 +200,8 @@ type appPool struct {
 	idle []*appConn // most recently used last
 }
 
-// get returns an idle connection that the app has not closed, or a new one. If the request is
-// retryable, it does not check a connection that was in use a moment ago.
+// get returns an idle connection that appears to be open, or a new one. If the request is
+// retryable, it does not check a connection that has been idle for less than justUsed.
 func (a *appPool) get(ctx context.Context, retryable bool) (*appConn, error) {
 	for c := a.pop(); c != nil; c = a.pop() {
 		if idle := time.Since(c.used); retryable && idle < justUsed || idle < appIdleTimeout && socket.Peek(c.Conn) == socket.Idle {
@@ -226,7 +226,7 @@ func (a *appPool) pop() (c *appConn) {
 	return c
 }
 
-// put keeps a connection if it is reusable, and closes it otherwise.
+// put pools c if it is reusable and has no unread input, and closes it otherwise.
 func (a *appPool) put(c *appConn, reusable bool) {
 	if !reusable || c.in.Buffered() > 0 {
 		_ = c.Close()

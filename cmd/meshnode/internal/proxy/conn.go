@@ -20,10 +20,11 @@ import (
 const (
 	// idleTimeout is how long a client may leave its connection idle.
 	idleTimeout = 2 * time.Minute
-	// clientTimeout is how long a client may take to send a buffered request, or to read 64 KiB.
+	// clientTimeout is how long a client may take to send a buffered request or to read one write.
+	// It also limits the app's silence in a tunnel that the client has half-closed.
 	clientTimeout = 20 * time.Second
-	// uploadTimeout is how long a streamed request body may stall. If the app causes the stall,
-	// Config.Timeout applies instead, when set.
+	// uploadTimeout is how long a streamed request body may stall, except for an HTTP/2 client's
+	// body of unknown length. If the app causes the stall, a non-zero Config.Timeout applies.
 	uploadTimeout = time.Minute
 	// lingerTimeout is how long the proxy discards input before it closes a connection. Unread
 	// input would cause a reset, and the client could lose the last response.
@@ -128,7 +129,7 @@ func (c *clientConn) serve() {
 	}
 }
 
-// awaitRequest waits for the first byte of a request.
+// awaitRequest waits for a request's first byte. It returns false on a close or an idle timeout.
 func (c *clientConn) awaitRequest() bool {
 	now := time.Now()
 	c.idleSince.Store(now.UnixNano())

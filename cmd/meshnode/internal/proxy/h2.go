@@ -219,7 +219,6 @@ func (p *Proxy) callH2C(ctx context.Context, x *exchange, connected func()) erro
 	return nil
 }
 
-// h2Request converts m to an http.Request.
 func h2Request(m *http1.Message) *http.Request {
 	r := &http.Request{
 		Method: m.Method, Host: m.Host, ContentLength: m.ContentLength(),

@@ -14,7 +14,7 @@ func (p *Proxy) trusts(addr netip.Addr) bool {
 }
 
 // clientOf returns the client behind a trusted peer: the last address in X-Forwarded-For that is
-// not a trusted proxy. The client could have forged any earlier address.
+// not a trusted proxy (earlier ones may be forged), or else the earliest trusted hop it reaches.
 func (p *Proxy) clientOf(fields http1.Fields, peer netip.Addr) netip.Addr {
 	client := peer
 	for _, hop := range slices.Backward(slices.Collect(fields.List("X-Forwarded-For"))) {
@@ -74,7 +74,7 @@ func (p *Proxy) filterTrailer(r *http1.Message) {
 	})
 }
 
-// reserved reports whether the proxy drops a request header of this name.
+// reserved reports whether the proxy drops this request header. trusted: the peer is trusted.
 //
 // CGI, WSGI, Rack and PHP map "Mesh_Key", and some "Mesh.Key", to the same variable as "Mesh-Key".
 // So such an alias is dropped for every header that the proxy sets or interprets.
@@ -97,8 +97,8 @@ func (p *Proxy) reserved(name string, trusted bool) bool {
 	})
 }
 
-// repeatsRoutedHeader reports whether a header used for routing occurs more than once. The app
-// could then read a different key than the proxy did.
+// repeatsRoutedHeader reports whether a header that a route reads, other than Cookie, occurs more
+// than once. The app could then read a different key than the proxy did.
 func (p *Proxy) repeatsRoutedHeader(fields http1.Fields) bool {
 	return slices.ContainsFunc(p.cfg.Routes, func(r Route) bool {
 		is := func(f http1.Field) bool { return f.Is(r.header) }

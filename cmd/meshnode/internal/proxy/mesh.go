@@ -47,7 +47,7 @@ func methodsOf(service string) methods {
 	}
 }
 
-// forwardCall forwards a buffered request to another node as one call (the fast path).
+// forwardCall sends a buffered request to dest as one call (the fast path), and sets x.resp.
 func (p *Proxy) forwardCall(ctx context.Context, x *exchange, dest rpc.Dest) error {
 	x.encode(&x.req)
 	call := &rpc.Call{Spec: p.methods.call.Spec(), Dest: dest, Req: &x.scratch.out, Into: &x.scratch.reply}

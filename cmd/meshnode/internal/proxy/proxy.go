@@ -198,7 +198,7 @@ func (p *Proxy) handle(ctx context.Context, x *exchange, peer netip.Addr) bool {
 	return true
 }
 
-// prepare finds the key of a request and rewrites its headers for the app.
+// prepare sets the client, session and key of x and rewrites its headers, or rejects the request.
 func (p *Proxy) prepare(x *exchange, peer netip.Addr) error {
 	trusted := p.trusts(peer)
 	x.client = peer

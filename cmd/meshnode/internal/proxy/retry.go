@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// defaultAppWait is how long a request keeps retrying while no app is available.
+	// defaultAppWait is how long a request keeps retrying attempts that no app has executed.
 	defaultAppWait = 5 * time.Second
 	// restartWait is how long a retry waits for the app that dropped the request. If the request
 	// has crashed that app, sending it elsewhere would crash another.
@@ -27,7 +27,7 @@ const (
 	minBackoff, maxBackoff = 5 * time.Millisecond, 250 * time.Millisecond
 )
 
-// errDropped means that an app received a request and returned no valid response.
+// errDropped means that an app may have received a request, and returned no valid response.
 var errDropped = errors.New("the app gave no valid response")
 
 func dropped(cause error) error { return fmt.Errorf("%w: %v", errDropped, cause) }
@@ -77,8 +77,8 @@ func readError(err error) error {
 	return rejected(http.StatusBadRequest, "the request is incomplete: "+err.Error())
 }
 
-// send obtains an app's response head within Config.Timeout. Here and in its callees, ctx covers
-// only the wait for the head; a streamed response body is aborted by closing x.upstream.
+// send obtains an app's response head, within Config.Timeout if set. Here and in its callees, ctx
+// covers only the wait for the head; closing x.upstream aborts a streamed response body.
 func (p *Proxy) send(ctx context.Context, x *exchange) error {
 	if x.req.Body == nil && p.cfg.Timeout == 0 {
 		return p.retry(ctx, x)

@@ -16,7 +16,7 @@ import (
 
 const (
 	// maxConns limits client connections, excluding upgraded ones. At the limit, a new connection
-	// evicts the longest-idle one.
+	// evicts the longest-idle one, or waits if none is idle.
 	maxConns = 10_000
 	// acceptBackoff is the wait after a failed Accept, and between tries for a connection slot.
 	acceptBackoff = 50 * time.Millisecond

@@ -33,9 +33,9 @@ func (h halfCloser) CloseWrite() error {
 // switchHead returns the encoded 101 response, followed by any bytes that the app sent after it.
 func switchHead(x *exchange) []byte { return append(x.resp.Append(nil), x.resp.Data...) }
 
-// tunnel copies in both directions after an upgrade, starting with toClient and toApp. It closes
+// tunnel writes the buffered bytes toClient and toApp, then copies in both directions. It closes
 // both connections when the app has closed its direction. If the client closes its direction first,
-// the app may send until it has been silent for clientTimeout.
+// the app may send until it has been silent for at least clientTimeout.
 func tunnel(client, app duplex, toClient, toApp []byte) {
 	defer client.Close()
 	defer app.Close()
@@ -135,8 +135,8 @@ func (p *Proxy) trackLongLived(x *exchange) (untrack func()) {
 	}
 }
 
-// closeLongLived closes the responses whose key has moved. With drain set, it closes all of them,
-// including any registered later.
+// closeLongLived closes the responses whose key has moved, unless Config.KeepOnMove is set. With
+// drain set, it closes all of them, including any registered later.
 func (p *Proxy) closeLongLived(drain bool) {
 	set := &p.longLived
 	set.mu.Lock()

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/term"
 )
 
-// TerminalSize returns the size of the terminal that stream writes to. ok is false if stream is not
-// a terminal.
+// TerminalSize returns the size of the terminal that stream writes to, or 80x24 if the size is
+// unknown. ok is false if stream is not a terminal.
 func TerminalSize(stream any) (columns, rows int, ok bool) {
 	f, isFile := stream.(*os.File)
 	if !isFile || !term.IsTerminal(int(f.Fd())) {
@@ -29,7 +29,7 @@ func IsTerminal(stream any) bool {
 	return ok
 }
 
-// UseColor reports whether output to stream may contain color.
+// UseColor reports whether stream is a terminal and neither NO_COLOR nor TERM=dumb is set.
 func UseColor(stream any) bool {
 	return os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" && IsTerminal(stream)
 }

@@ -36,7 +36,7 @@ func Plural(n int, one, many string) string {
 // MaxNames is the usual limit for Join.
 const MaxNames = 3
 
-// Join joins up to limit names with commas and appends the number of omitted ones.
+// Join joins the first limit names with commas, followed by "and N more" if any are omitted.
 func Join(names []string, limit int) string {
 	text := strings.Join(names[:min(len(names), limit)], ", ")
 	if more := len(names) - limit; more > 0 {
@@ -48,7 +48,7 @@ func Join(names []string, limit int) string {
 // Percent formats 0.2013 as 20.1%.
 func Percent(fraction float64) string { return strconv.FormatFloat(100*fraction, 'f', 1, 64) + "%" }
 
-// Duration formats d with about three significant digits.
+// Duration formats d in µs, ms or s, such as 250 µs, 12.5 ms or 90.00 s.
 func Duration(d time.Duration) string {
 	switch {
 	case d < time.Millisecond:
@@ -63,7 +63,7 @@ func Duration(d time.Duration) string {
 	return fmt.Sprintf("%.2f s", d.Seconds())
 }
 
-// Age formats an age in seconds: 42s, 3m12s, 5h07m, 12d03h.
+// Age formats a number of seconds as 42s, 3m12s, 5h07m or 12d03h.
 func Age(seconds float64) string {
 	s := int64(max(seconds, 0))
 	switch {
@@ -88,7 +88,7 @@ func Bar(fraction float64, columns int) string {
 	return drawn
 }
 
-// BarWidth is the width of a bar that represents the whole key space, in columns.
+// BarWidth is the standard width of a full bar, in columns.
 const BarWidth = 40
 
 // Printable returns a key unchanged, or quoted if it is empty or not safe to print.
@@ -118,7 +118,7 @@ func Dash(text string) string {
 // AppDown is displayed instead of "serving" for a member whose app is unhealthy.
 const AppDown = "app down"
 
-// Wrap breaks text at white space into lines of at most columns bytes.
+// Wrap breaks text at white space into lines of at most columns bytes. A longer word is not split.
 func Wrap(text string, columns int) []string {
 	var lines []string
 	line := ""

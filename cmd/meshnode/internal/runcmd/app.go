@@ -60,7 +60,7 @@ func (f *AppFlags) RoutingArgs() (args []string) {
 	return args
 }
 
-// Routed reports whether the flags call for a proxy.
+// Routed reports whether --route or --affinity is set, so that the node needs a proxy.
 func (f *AppFlags) Routed() bool { return f.proxy.routed() }
 
 // Values of --app-format.
@@ -135,7 +135,7 @@ func (f *AppFlags) open(ctx context.Context, a *cli.App, n *node.Node, cfg *node
 	return s, f.registerHTTP(ctx, s, n, cfg)
 }
 
-// registerHTTP registers the services of an HTTP app.
+// registerHTTP sets s.app and s.port, and registers the app's services on n as not yet serving.
 func (f *AppFlags) registerHTTP(ctx context.Context, s *appRunner, n *node.Node, cfg *node.Config) error {
 	at := f.url
 	if at == "" {
@@ -180,9 +180,9 @@ func freePort(ctx context.Context) (string, error) {
 	return port, errors.Join(err, l.Close())
 }
 
-// start launches the app once the node's address arrives on listening, and monitors its health. env
-// holds additional environment variables without their prefix; empty values are skipped. fail is
-// called if the app cannot be started.
+// start monitors the app's health, and launches a child app once the node's address arrives on
+// listening. env holds extra environment variables without their prefix; empty values are skipped.
+// fail is called if the app cannot be started.
 func (s *appRunner) start(ctx context.Context, n *node.Node, listening <-chan net.Addr, env map[string]string, fail func(error)) {
 	if s == nil {
 		return
@@ -215,7 +215,7 @@ func (s *appRunner) start(ctx context.Context, n *node.Node, listening <-chan ne
 	})
 }
 
-// close stops the app and waits until it has exited.
+// close stops the health checks and, if the node started the app, stops it and waits for its exit.
 func (s *appRunner) close() {
 	if s != nil && s.stop != nil {
 		s.stop()

@@ -168,9 +168,9 @@ func (f *runFlags) noteDefaultCluster(cfg *node.Config) {
 	}
 }
 
-// openListeners starts the HTTP gateway, the proxy and the Unix socket. env holds the environment
-// variables that give the app their addresses. The caller must call shutdown, even after an error;
-// it blocks until the node has stopped.
+// openListeners starts the HTTP gateway, proxy and Unix socket, if configured. env tells the app
+// how to reach the gateway and socket. The caller must call shutdown, even after an error, and only
+// once the node has stopped.
 func (f *runFlags) openListeners(ctx context.Context, a *cli.App, n *node.Node, queue rpc.Queue, runner *appRunner, cfg *node.Config) (env map[string]string, shutdown func(), err error) {
 	var server *httpServer
 	stopProxy, awaitSocket := func() {}, func() {}
@@ -228,8 +228,8 @@ func addProcessMetrics(n *node.Node) {
 	prom.Add(n, collectors.NewBuildInfoCollector())
 }
 
-// drain waits for in-flight HTTP requests after the node has given up its keys. front, runner and
-// gateway may be nil. The gateway drains last because the app may call it while serving a request.
+// drain waits, until ctx is done, for in-flight HTTP requests after the node gave up its keys. Any
+// of front, runner and gateway may be nil. The gateway drains last because the app may call it.
 func drain(ctx context.Context, front *proxy.Proxy, runner *appRunner, gateway *httpServer) {
 	if front != nil {
 		front.Drain(ctx)

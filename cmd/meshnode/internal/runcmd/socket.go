@@ -12,8 +12,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// serveSocket serves MessagePack-RPC on a Unix socket until n stops. Only the user running the node
-// may connect. wait blocks until the server has stopped.
+// serveSocket serves MessagePack-RPC on the Unix socket at path, if not empty, until n stops. The
+// socket has mode 0600. wait blocks until the server has stopped.
 func serveSocket(path string, n *node.Node, cfg *node.Config) (wait func(), err error) {
 	if path == "" {
 		return func() {}, nil

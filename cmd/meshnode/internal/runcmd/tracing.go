@@ -163,7 +163,7 @@ func (t *tracing) extractor() func(ctx context.Context, parent string) context.C
 // flushTimeout limits how long shutdown waits for the remaining spans to be exported.
 const flushTimeout = 2 * time.Second
 
-// close flushes the remaining spans.
+// close flushes the remaining spans, waiting up to flushTimeout.
 func (t *tracing) close() {
 	if t == nil {
 		return

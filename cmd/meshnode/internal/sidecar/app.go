@@ -53,7 +53,7 @@ type App struct {
 // connections after 2 to 5 s, and a call that races with that close has an unknown outcome.
 const idleTimeout = time.Second
 
-// maxReply is the size limit in bytes for an app's response.
+// maxReply is the size limit in bytes for an app's reply to a call. The proxy does not apply it.
 const maxReply = 64 << 20
 
 // New returns a client for the app at cfg.URL, which need not be running yet.
@@ -102,7 +102,7 @@ func (a *App) Services() []string { return a.cfg.Services }
 // H2C reports whether the app speaks HTTP/2 instead of HTTP/1.
 func (a *App) H2C() bool { return a.h2c }
 
-// Track counts a request as in flight until done is called.
+// Track counts a request as in flight, which blocks AwaitIdle, until the caller calls done.
 func (a *App) Track() (done func()) {
 	a.active.Add(1)
 	return func() { a.active.Add(-1) }
@@ -286,8 +286,8 @@ const (
 	maxErrorBody = 64 << 10
 )
 
-// statusError converts a non-2xx response to an RPC error. The error's detail is the body, or only
-// its "data" member if the body is an RFC 9457 problem that has one.
+// statusError converts a non-2xx response to an RPC error. Its detail is the body, or only the
+// "data" member of an RFC 9457 problem or of an object with just "detail" and "data".
 func statusError(resp *http.Response, body []byte) error {
 	e := rpc.Errorf(gateway.CodeOf(resp.StatusCode), "%s", http.StatusText(resp.StatusCode))
 	kind := resp.Header.Get("Content-Type")

@@ -73,8 +73,8 @@ func (c *Child) snapshot() childState {
 	return childState{reason: Starting}
 }
 
-// Gate returns the Network to use in the Config of c.App. It refuses connections while the app is
-// not running, so that no request reaches another process on the app's port.
+// Gate wraps network for use in the Config of c.App. The result refuses connections while the app
+// is not running, so that requests do not reach another process on the app's port.
 func (c *Child) Gate(network transport.Network) transport.Network {
 	c.network = network
 	return gatedNetwork{network, c}

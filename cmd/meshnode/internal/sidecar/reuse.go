@@ -14,7 +14,7 @@ import (
 // notices a closed connection only when a goroutine has read its EOF, which takes a while on a busy
 // machine. Until then a POST would fail with an unknown outcome, although no app has seen it.
 //
-// Invariant: no byte is written to a connection that the app had closed before the request began.
+// Invariant (Unix only): nothing is written to a connection whose close arrived before the request.
 type checkedTransport struct{ *http.Transport }
 
 // RoundTrip implements http.RoundTripper for requests that have GetBody or no body. Each retry

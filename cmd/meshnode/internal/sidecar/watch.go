@@ -92,8 +92,8 @@ func (m *monitor) run(ctx context.Context) {
 	}
 }
 
-// check returns the app's current status. A healthy app may fail a few probes, but is unhealthy as
-// soon as its process exits.
+// check returns the app's current status. A healthy app turns unhealthy after maxFailures failed
+// probes in a row, or as soon as its process exits. A crash-looping app stays unhealthy.
 func (m *monitor) check(ctx context.Context) admin.AppStatus {
 	before := m.child.snapshot()
 	err := m.probe(ctx)

@@ -151,7 +151,7 @@ func showFuzz(a *cli.App, out *fuzzJSON, r *scenario.Result) error {
 	return &cli.Failure{Code: rpc.Internal, Logged: !a.JSON(), Err: fmt.Errorf("seed %d broke %s", out.Seed, out.Broken[0].Invariant)}
 }
 
-// writeScenario writes s to a file, with a description of the invariant it violates.
+// writeScenario names s after its seed, describes r's first violation in it, and writes it to path.
 func writeScenario(path string, s *scenario.Scenario, r *scenario.Result) error {
 	s.Name = "found-" + fmt.Sprint(s.Seed)
 	s.Story = fmt.Sprintf("Found by meshnode sim fuzz with seed %d. It breaks %s: %s", s.Seed, r.Broken[0].Invariant, render.OneLine(r.Broken[0].Detail))

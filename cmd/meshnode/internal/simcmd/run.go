@@ -96,7 +96,7 @@ func replayCommand(name string, s *scenario.Scenario, f *simFlags) string {
 	return command
 }
 
-// showResult prints a result. It returns an error if an invariant broke.
+// showResult prints r, also as HTML to the file page if set. It fails if an invariant broke.
 func showResult(a *cli.App, r *scenario.Result, page string) error {
 	if page != "" {
 		var b bytes.Buffer

@@ -61,7 +61,7 @@ func startWorkers(a *cli.App, n int) (*workerPool, error) {
 	return p, nil
 }
 
-// run runs a scenario in an idle process. It waits for one if necessary.
+// run runs a scenario in an idle process. ctx cancels only the wait for one, not the run.
 func (p *workerPool) run(ctx context.Context, s *scenario.Scenario) (*scenario.Result, error) {
 	var w *worker
 	select {

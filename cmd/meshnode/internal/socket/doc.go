@@ -1,7 +1,7 @@
 // Package socket checks the state of a connection without consuming its data.
 //
 // The peer may have closed an idle pooled connection. A request written to it fails with an unknown
-// outcome. Peek detects the close before the request is written.
+// outcome. On Unix, Peek detects a close that has arrived before the request is written.
 package socket
 
 // State is the read-side state of a connection.
