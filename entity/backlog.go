@@ -69,10 +69,11 @@ func (b *backlog) work() (total time.Duration) {
 	return total
 }
 
-// shouldShed reports whether to reject the first call of a mailbox instead of running it. That is
-// the case if it cannot complete in time, or if it has used half of its slack and the mailbox holds
-// more work than its calls have time for. Serving such calls would keep the queue so long that
-// every reply arrives just too late. A burst that fits within its deadlines is not affected.
+// shouldShed reports whether to reject first, the oldest call of a mailbox whose newest is last.
+// That is the case if it cannot complete in time, or if it has used half of its slack and the
+// mailbox holds more work than its calls have time for. Serving such calls would keep the queue so
+// long that every reply arrives just too late. A burst that fits within its deadlines is not
+// affected.
 func (b *backlog) shouldShed(first, last *waiter, now time.Time) bool {
 	cost, left := first.cost.mean(), first.deadline.Sub(now)
 	if left <= cost {

@@ -61,7 +61,8 @@ func (c *releaser) CallCompleted() {
 	c.registry.release(c.sh, c.entity)
 }
 
-// begin acquires the call's entity. It returns nil, nil if the call is from a canceled timer.
+// begin acquires the call's entity until the call completes, and reports progress to queued, which
+// may be nil. It returns nil, nil if the call is from a timer that is no longer pending.
 func (r *registry) begin(ctx context.Context, queued execution.Queued) (*Context, error) {
 	info, ok := rpc.InfoFrom(ctx)
 	if !ok || !info.Keyed {
@@ -93,7 +94,9 @@ func (r *registry) begin(ctx context.Context, queued execution.Queued) (*Context
 	return c, nil
 }
 
-// queuedOf returns the node's progress hooks for a call, or nil.
+// queuedOf returns the hooks by which the handler of ctx tells the node that its call waits or
+// runs. It returns nil if the call holds neither an admission slot nor a place in its sender's
+// order.
 func queuedOf(ctx context.Context) execution.Queued {
 	queued, _ := ctx.Value(execution.QueuedKey{}).(execution.Queued)
 	return queued
@@ -142,8 +145,8 @@ func (c *Context) load() error {
 	return nil
 }
 
-// commit saves the state and applies the timer changes after the handler has returned err. It
-// returns the error for the caller.
+// commit takes the handler's error and returns the caller's. It saves the state if err is nil. It
+// applies the timer changes, unless the kind has a store and the handler or the save failed.
 func (c *Context) commit(err error) error {
 	e, r := c.entity, c.registry
 	if err == nil {
@@ -163,7 +166,7 @@ func (c *Context) commit(err error) error {
 	return err
 }
 
-// save writes the state to the store, if there is one, or deletes it after Forget.
+// save writes a changed state to the store, if there is one, or deletes the state after Forget.
 func (c *Context) save() error {
 	e, r := c.entity, c.registry
 	if r.store == nil {

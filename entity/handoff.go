@@ -21,7 +21,8 @@ const lostMarker = 0xc1
 var errBusy = errors.New("a call that began as a takeover is still running")
 
 // export writes the entities of a partition. A state that cannot be encoded is replaced by a
-// placeholder, so that it does not block the others.
+// placeholder, so that it does not block the others, and an entity with a running call is omitted;
+// both yield node.ErrPartialExport. A running takeover call makes export fail with errBusy.
 func (r *registry) export(partition uint32, w io.Writer) (partial error) {
 	sh := r.shards[partition].Load()
 	if sh == nil {

@@ -75,7 +75,6 @@ func (h *Host) registryOf(k *kind, store Store) *registry {
 	return r
 }
 
-// collect reports the host's metrics.
 func (h *Host) collect(s *metrics.Sink) {
 	h.mu.Lock()
 	all := slices.Collect(maps.Values(h.all))

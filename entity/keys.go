@@ -84,7 +84,7 @@ const maxFanOut = 64
 
 // Broadcast calls the method on all entities that Keys returns. If done is not nil, it is called
 // with each result, on the calling goroutine. Broadcast returns the first error from Keys, which
-// means that some entities were not called.
+// means that some entities were not called. Only done sees the errors of the calls.
 func (m Method[S, Req, Reply]) Broadcast(ctx context.Context, n *node.Node, req *Req, done func(key string, reply *Reply, err error)) error {
 	type outcome struct {
 		key   string

@@ -38,8 +38,9 @@ type kind struct {
 // Option configures a Kind.
 type Option func(*kind)
 
-// Idle evicts an entity from memory once it has had no call for d. With a Store, the next call
-// reloads it; without one, its state is lost. By default idle entities stay in memory.
+// Idle evicts an entity from memory once it has had no call for d, unless it has a timer. With a
+// Store, the next call reloads it; without one, its state is lost. By default idle entities stay in
+// memory.
 func Idle(d time.Duration) Option { return func(k *kind) { k.idle = d } }
 
 // Mailbox sets how many calls may be queued for one entity. Further calls fail with
@@ -47,8 +48,8 @@ func Idle(d time.Duration) Option { return func(k *kind) { k.idle = d } }
 func Mailbox(calls int) Option { return func(k *kind) { k.mailbox = calls } }
 
 // MaxEntities limits how many entities of the kind a node holds in memory. At the limit, a kind
-// with a Store evicts an idle entity; without one, calls to new entities fail with
-// ResourceExhausted. The default is DefaultMaxEntities.
+// with a Store evicts an idle entity; if it cannot, or has no Store, calls to new entities fail
+// with ResourceExhausted. Handoffs may exceed the limit. The default is DefaultMaxEntities.
 func MaxEntities(entities int) Option { return func(k *kind) { k.maxEntities = entities } }
 
 // InterruptAfter sets how long a handoff waits before it cancels the running calls and redirects

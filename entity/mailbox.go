@@ -26,7 +26,8 @@ type waiter struct {
 }
 
 // acquire blocks until the call has exclusive access to its entity, creating the entity if
-// necessary. release must follow. queued may be nil.
+// necessary. On success, release must follow. If the call has to wait, acquire tells queued, which
+// may be nil.
 func (r *registry) acquire(call *Context, key string, queued execution.Queued) error {
 	sh := call.sh
 	sh.mu.Lock()
@@ -192,7 +193,6 @@ func (e *entity) pushLocked(w *waiter) {
 	w.cost.waiting++
 }
 
-// removeLocked unlinks w from the mailbox.
 func (e *entity) removeLocked(w *waiter) {
 	var before *waiter
 	for cur := e.first; cur != nil; before, cur = cur, cur.next {

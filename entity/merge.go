@@ -16,8 +16,9 @@ import (
 // modify and return either. The states may have a common history. If fn panics, both copies are
 // kept and the merge is retried.
 //
-// By default the newer state wins. Every conflict is counted and logged. A kind with a Store has no
-// conflicts. New panics if S is not the kind's state type.
+// Without Merge, or if either state cannot be decoded, the newer state wins. Every conflict is
+// counted and logged. A kind with a Store has no conflicts. New panics if S is not the kind's state
+// type.
 func Merge[S any](fn func(key string, newer, older *S) *S) Option {
 	return func(k *kind) {
 		if _, ok := k.newState().(*S); !ok {
@@ -70,7 +71,8 @@ func (r *registry) noteCall(e *entity) {
 	w.called = now
 }
 
-// noteState records a write if the encoded state differs from the one last seen.
+// noteState records a write if the encoded state differs from the one last seen. It does nothing
+// for a kind with a store, or if the entity has had no call since the last check.
 func (r *registry) noteState(e *entity, state []byte) {
 	if r.store != nil || e.writes.called == 0 {
 		return
@@ -99,8 +101,8 @@ func (r *registry) stampAfter(before stamp, when time.Time) stamp {
 	return max(stamp(when.UnixNano()), before+stampTick)&^(stampTick-1) | r.stampID
 }
 
-// merge merges the entities of another node's copy into a partition. If it fails, it installs
-// nothing, but may have evicted states that a store has.
+// merge merges theirs, the records sent by a.From, into this node's copy of a.Partition. If it
+// fails, it installs nothing, but may have evicted states that a store has.
 func (r *registry) merge(a *node.Arrival, theirs []record) error {
 	sh := r.shard(a.Partition)
 	sh.mu.Lock()

@@ -58,7 +58,7 @@ type entity struct {
 	timers  *timers // nil if there are none
 
 	first, last *waiter
-	backlog     *backlog // non-nil while calls are queued
+	backlog     *backlog // non-nil while calls are queued, and for a while after one was shed
 	queued      int32
 	lastUsed    uint32   // when the last call completed, in seconds since registry.start
 	holder      *Context // the running call, or nil
@@ -75,7 +75,6 @@ func (r *registry) shardOf(info *rpc.Info) *shard {
 	return sh.(*shard)
 }
 
-// shard returns the shard of a partition, and creates it if necessary.
 func (r *registry) shard(partition uint32) *shard {
 	if sh := r.shards[partition].Load(); sh != nil {
 		return sh

@@ -14,8 +14,8 @@ import (
 // store. It replies true if a fallback owner served it, in which case the owner was not reached.
 const reloadMethod = ".ReloadState"
 
-// An owner is notified reloadDelay after a write. If it does not answer within reloadTimeout, the
-// notification is retried after the same delay, up to maxReloadAttempts times.
+// Notifications are sent in rounds, reloadDelay apart. One that the owner itself does not answer
+// successfully within reloadTimeout is sent again in the next round, up to maxReloadAttempts times.
 const (
 	reloadDelay       = 500 * time.Millisecond
 	reloadTimeout     = time.Second
@@ -30,8 +30,9 @@ const (
 // flight. It is nil exactly when notifyOwners is not running.
 type reloader struct {
 	method rpc.Method[struct{}, bool]
-	// epoch is incremented when a member crashes. The member may have had notifications pending, so
-	// all states cached before then are reloaded. It stays 0 without a store.
+	// epoch is incremented when this node gains a partition that no live member held. A crashed
+	// owner may have had notifications pending, so all cached states are reloaded. 0 without a
+	// store.
 	epoch atomic.Uint32
 
 	mu   sync.Mutex
@@ -49,7 +50,7 @@ func (r *registry) serveReload() {
 	})
 }
 
-// dropIfStale drops a cached state if a member has crashed since it was loaded.
+// dropIfStale drops a cached state if reloader.epoch has advanced since it was loaded.
 func (r *registry) dropIfStale(e *entity) {
 	if epoch := r.reloads.epoch.Load(); e.epoch != epoch {
 		e.state, e.raw, e.epoch = nil, nil, epoch

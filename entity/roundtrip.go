@@ -86,7 +86,6 @@ func (seen stateDiff) compare(before, after reflect.Value, path string) error {
 	return changed(!before.Equal(after) && before.Equal(before), path) // NaN differs from itself
 }
 
-// compareInterfaces compares the dynamic values of two interfaces.
 func (seen stateDiff) compareInterfaces(before, after reflect.Value, path string) error {
 	switch {
 	case before.IsNil() || after.IsNil() || before.Type() == reflect.TypeFor[error]():
@@ -130,7 +129,7 @@ func (seen stateDiff) visit(v reflect.Value, path string) error {
 	return nil
 }
 
-// sameEncodedLength compares two values of a type with a custom marshaller.
+// sameEncodedLength reports whether two values encode to equal lengths; times must be equal.
 func sameEncodedLength(before, after reflect.Value) bool {
 	if t, ok := before.Interface().(time.Time); ok {
 		return t.Equal(after.Interface().(time.Time))

@@ -47,7 +47,7 @@ func (r *registry) allShards(yield func(*shard) bool) {
 	r.takenOver.Range(func(_, sh any) bool { return yield(sh.(*shard)) })
 }
 
-// each calls f for every entity of the shard, with its lock held.
+// each calls f for every entity of the shard, with the shard's lock held.
 func (sh *shard) each(f func(*entity)) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
@@ -88,8 +88,8 @@ func (r *registry) passivate(idle func(*entity) bool) {
 	}
 }
 
-// sweepTakeovers removes the entities left from takeovers whose owner turned out to be alive. A
-// later crash of that owner would otherwise revive their stale state.
+// sweepTakeovers removes takeover entities that have been idle for takeoverTTL, with their timers.
+// Their owner is presumably alive, and its later crash would revive their stale state.
 func (r *registry) sweepTakeovers() {
 	expired := r.idleFor(takeoverTTL)
 	for _, takenOver := range r.takenOver.Range {
@@ -113,7 +113,8 @@ type memoryWatch struct {
 	next uint64 // the first GC cycle that reflects the last eviction
 }
 
-// underPressure reports whether the live heap exceeds memoryThreshold.
+// underPressure reports whether the live heap has reached memoryThreshold. After it has returned
+// true, it returns false for two GC cycles.
 func (w *memoryWatch) underPressure() bool {
 	s := []metrics.Sample{{Name: "/gc/cycles/total:gc-cycles"}, {Name: "/gc/heap/live:bytes"}, {Name: "/gc/gomemlimit:bytes"}}
 	metrics.Read(s)
@@ -126,7 +127,8 @@ func (w *memoryWatch) underPressure() bool {
 }
 
 // evictOneLocked makes room for a new entity of a kind with a store. It evicts the least recently
-// used idle entity of the first shard that has one, and reports success. The caller holds own.mu.
+// used idle entity without timers from the first shard that has one, skipping shards that others
+// have locked, and reports success. The caller holds own.mu.
 func (r *registry) evictOneLocked(own *shard) bool {
 	if r.store == nil {
 		return false

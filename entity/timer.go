@@ -25,8 +25,8 @@ type timer struct {
 }
 
 // After sets a timer that calls the method with req on the current entity after d, unless Cancel or
-// Forget comes first. It replaces the method's earlier timer. An entity with a timer is not
-// evicted.
+// Forget comes first. It replaces the method's earlier timer when the handler returns; with a
+// store, only if the call succeeds. An entity with a timer is not evicted.
 //
 // Timers move with their entity, but are not persisted: they are lost if the process crashes, even
 // with a store. A timer set during a takeover is lost if the owner returns.
@@ -51,7 +51,7 @@ func (m Method[S, Req, Reply]) After(ctx *Context, d time.Duration, req *Req) er
 	return nil
 }
 
-// Cancel cancels the current entity's timer for the method.
+// Cancel cancels the current entity's timer for the method. It takes effect when After would.
 func (m Method[S, Req, Reply]) Cancel(ctx *Context) {
 	ctx.timers = append(ctx.timers, timerChange{m.Name(), nil})
 }
@@ -140,7 +140,6 @@ const (
 	timerExpiry     = 10 * time.Minute
 )
 
-// find returns the timer with an ID, or nil.
 func (ts *timers) find(id string) *timer {
 	if ts != nil {
 		for _, t := range ts.list {
@@ -152,7 +151,6 @@ func (ts *timers) find(id string) *timer {
 	return nil
 }
 
-// hasTimer reports whether an entity's timer is still pending.
 func (r *registry) hasTimer(sh *shard, e *entity, id string) bool {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()

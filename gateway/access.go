@@ -55,7 +55,8 @@ type principal struct {
 const bearerChallenge = `Bearer realm="meshnode"`
 
 // authenticate identifies the sender of a request. If it has both a token and a certificate, the
-// one with the higher role applies. If tickets is true, a ticket is accepted instead.
+// higher role applies, and on a tie the certificate. If tickets is true, a ticket in a GET
+// overrides both. If no credentials are configured, every sender is an admin.
 func (a *access) authenticate(r *http.Request, tickets bool) (principal, error) {
 	var c principal
 	if verified(r) && (a.Certificates || !a.required) {
@@ -99,8 +100,8 @@ func (a *access) bearer(r *http.Request) *activeToken {
 	return a.tokens.find(strings.TrimSpace(secret))
 }
 
-// requireRole authorizes an action that the gateway performs itself. Mesh calls are authorized by
-// the node that serves them.
+// requireRole fails with PermissionDenied, naming action, if who has a lower role than need. It is
+// for the gateway's own actions; mesh calls are authorized by the node that serves them.
 func requireRole(who rpc.Identity, need rpc.Role, action string) error {
 	if who.Role >= need {
 		return nil
@@ -124,7 +125,8 @@ func identityOf(r *http.Request) rpc.Identity {
 	return r.Context().Value(identityKey{}).(rpc.Identity)
 }
 
-// checkOrigin rejects cross-origin browser requests and DNS rebinding. The gateway uses no cookies,
+// checkOrigin rejects cross-origin browser requests, except from Access.Origins. It also rejects
+// DNS rebinding, but only on a loopback port without authentication. The gateway uses no cookies,
 // but a browser can reach ports that a remote attacker cannot, such as those on loopback.
 func (a *access) checkOrigin(r *http.Request) error {
 	origin := r.Header.Get("Origin")
@@ -160,8 +162,8 @@ func onLoopback(r *http.Request) bool {
 	return err == nil && at.Addr().Unmap().IsLoopback()
 }
 
-// isLocalHost reports whether a Host header is plausible for a loopback port. In a DNS rebinding
-// attack the header holds the attacker's domain.
+// isLocalHost reports whether a Host header is localhost, any IP address or an allowed origin's. In
+// a DNS rebinding attack the header holds the attacker's domain.
 func (a *access) isLocalHost(host string) bool {
 	name := host
 	if h, _, err := net.SplitHostPort(host); err == nil {

@@ -25,7 +25,8 @@ func (g *Gateway) setBodyDeadline(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// readBody buffers the request body, enforcing the size, memory and time limits.
+// readBody buffers the request body within the size, memory and time limits. The caller releases
+// it.
 func (g *Gateway) readBody(w http.ResponseWriter, r *http.Request) (*body, error) {
 	limit := g.cfg.Limits.MaxBody
 	tooLong := &httpError{status: http.StatusRequestEntityTooLarge, text: fmt.Sprintf("the body is longer than %d bytes", limit)}

@@ -78,7 +78,6 @@ func (g *Gateway) setRouteHeaders(h http.Header, call *rpc.Call) {
 	}
 }
 
-// writeReply writes a call's reply as the HTTP response, in the given format.
 func writeReply(w http.ResponseWriter, out format, reply []byte) {
 	body, raw := out.decode(reply)
 	if raw {

@@ -92,7 +92,6 @@ func (g *Gateway) retryCall(w http.ResponseWriter, r *http.Request, q url.Values
 	return g.decide(w, r, q, outboxDecision{ID: q.Get("id"), Retry: true})
 }
 
-// dropCall deletes a dead letter.
 func (g *Gateway) dropCall(w http.ResponseWriter, r *http.Request, q url.Values) error {
 	return g.decide(w, r, q, outboxDecision{ID: q.Get("id"), Drop: true})
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/meshnode/meshnode/node"
 )
 
-// heartbeatInterval is how often an idle event stream sends a heartbeat.
+// heartbeatInterval is how often an idle /v1/events stream sends a heartbeat.
 const heartbeatInterval = 15 * time.Second
 
 // eventWriter sends server-sent events to one client.
@@ -23,7 +23,6 @@ type eventWriter struct {
 	control *http.ResponseController
 }
 
-// startEvents writes the headers of a server-sent event stream.
 func startEvents(w http.ResponseWriter) *eventWriter {
 	h := w.Header()
 	h.Set("Content-Type", "text/event-stream")
@@ -58,7 +57,7 @@ func (e *eventWriter) send(name string, data []byte) error {
 const lastEventID = "Last-Event-ID"
 
 // eventID returns the "id" field of an unnamed event's JSON object, if that is a number or a string
-// that is valid in a header. Otherwise it returns "".
+// of at most 256 bytes without control characters. Otherwise it returns "".
 func eventID(name string, data []byte) string {
 	if name != "" || !bytes.Contains(data, []byte(`"id":`)) {
 		return ""
@@ -240,7 +239,8 @@ func memberEvents(old, now []membership.Member) (events []memberEvent) {
 	return events
 }
 
-// memberEventOf describes a member's change. old is nil if it joined; now is nil if it departed.
+// memberEventOf describes a member's change. old is nil if it joined; now is nil if it departed,
+// which is reported as left if it was draining and as crashed otherwise.
 func memberEventOf(old, now *membership.Member) memberEvent {
 	if now == nil {
 		e := memberEvent{Name: old.Name, Addr: old.Addr.String(), Zone: old.Zone, Was: old.State.String(), State: "crashed"}

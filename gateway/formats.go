@@ -103,7 +103,8 @@ func qualityOf(params string) float64 {
 	return 1
 }
 
-// encode validates a request body and converts it to the payload of a call.
+// encode converts a request body to a call's payload. It validates all but raw bodies, and treats
+// empty JSON as {}.
 func (f format) encode(body []byte) ([]byte, error) {
 	switch f {
 	case formatJSON:

@@ -29,15 +29,15 @@ type Config struct {
 	Queue rpc.Queue
 	// Limits caps the resources that clients can use.
 	Limits Limits
-	// Logger receives errors and an audit line per admin request. The zero value logs nothing.
+	// Logger receives errors and an audit line per request that Protect admits. Zero logs nothing.
 	Logger zerolog.Logger
 }
 
 // Limits caps the resources that clients can use. Zero fields take the defaults.
 type Limits struct {
-	MaxBody       int           // size of one request body, in bytes; default 8 MiB
+	MaxBody       int           // bytes in one request body or WebSocket message; default 8 MiB
 	MaxBodies     int64         // total size of the bodies in memory, in bytes; default 256 MiB
-	MaxConns      int           // open connections in Serve; default 4,096
+	MaxConns      int           // open connections in Serve, except WebSockets; default 4,096
 	MaxStreams    int           // open streams, including event subscriptions; default 10,000
 	ClientTimeout time.Duration // how long a client may stall a read or write; default 20 s
 }
@@ -110,8 +110,8 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	g.mux.ServeHTTP(rw, r)
 }
 
-// Protect wraps next so that it requires rpc.RoleAdmin and logs each request. Use it for handlers
-// that you serve next to the gateway, such as pprof.
+// Protect wraps next so that it requires rpc.RoleAdmin and logs each request that it admits. Use it
+// for handlers that you serve next to the gateway, such as pprof.
 func (g *Gateway) Protect(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c, err := g.access.authenticate(r, false)
@@ -126,7 +126,6 @@ func (g *Gateway) Protect(next http.Handler) http.Handler {
 	})
 }
 
-// serve handles a request that matched the route.
 func (g *Gateway) serve(w http.ResponseWriter, r *http.Request, rt *route) {
 	if rt.path == "/" {
 		// The console's static files contain no cluster data, so they need no token.
@@ -187,7 +186,7 @@ func (rt *route) checkMethod(r *http.Request) error {
 }
 
 // parseQuery returns the request's query parameters. It rejects unknown names, so that a typo is
-// not silently ignored.
+// not silently ignored, and repeated ones except on /v1/owner.
 func (rt *route) parseQuery(r *http.Request) (url.Values, error) {
 	if r.URL.RawQuery == "" {
 		return nil, nil
@@ -207,7 +206,7 @@ func (rt *route) parseQuery(r *http.Request) (url.Values, error) {
 	return q, nil
 }
 
-// listNames formats names for an error message: after the prefix some, or as none if empty.
+// listNames returns the text some followed by the names, or the text none if there are no names.
 func listNames(some, none string, names []string) string {
 	if len(names) == 0 {
 		return none

@@ -15,7 +15,6 @@ import (
 //go:embed schemas.json
 var schemas string
 
-// object is a JSON object in the OpenAPI document.
 type object = map[string]any
 
 func schemaRef(name string) object { return object{"$ref": "#/components/schemas/" + name} }
@@ -119,7 +118,6 @@ func (rt *route) responses(method string) object {
 	return all
 }
 
-// queryParameter returns the OpenAPI description of one of the route's query parameters.
 func (rt *route) queryParameter(name string) object {
 	p := object{"name": name, "in": "query", "schema": stringSchema()}
 	switch {

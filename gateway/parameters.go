@@ -47,7 +47,6 @@ func parameters() []parameter {
 	}
 }
 
-// callParameters returns the names of the parameters of a call.
 func callParameters() []string {
 	all := parameters()
 	names := make([]string, len(all))
@@ -62,7 +61,6 @@ const (
 	metaPrefix   = "Mesh-Meta-"
 )
 
-// callParams holds the parsed parameters of a call.
 type callParams struct {
 	dest       rpc.Dest
 	destNames  []string // names of the destination parameters that were set
@@ -188,7 +186,7 @@ func (p *callParams) set(name, value string) (err error) {
 	return err
 }
 
-// maxTimeout is the longest timeout of a call. Streams have none.
+// maxTimeout is the largest value of the timeout, hedge and ticket ttl parameters.
 const maxTimeout = time.Hour
 
 func parseDuration(value string) (time.Duration, error) {

@@ -112,7 +112,7 @@ func (p *poller) latest() (snapshot, <-chan struct{}) {
 	return p.last, p.next
 }
 
-// mesh responds with one cluster snapshot. Rates need two polls, so it may block for a second.
+// mesh responds with one cluster snapshot. Rates need two polls, so it may block for one interval.
 func (g *Gateway) mesh(w http.ResponseWriter, r *http.Request, _ url.Values) error {
 	p, unsubscribe := g.pollers.subscribe(g.node, identityOf(r))
 	defer unsubscribe()

@@ -35,7 +35,6 @@ func CodeOf(status int) rpc.Code {
 	return rpc.Internal
 }
 
-// statusOf maps an RPC error code to an HTTP status.
 func statusOf(code rpc.Code) int {
 	switch code {
 	case rpc.OK:
@@ -101,7 +100,6 @@ const (
 	outcomeUnknown     = "unknown"      // it may have been executed
 )
 
-// callError wraps the RPC error of a failed call.
 type callError struct{ err *rpc.Error }
 
 func (e *callError) Error() string { return e.err.Error() }
@@ -160,7 +158,6 @@ func dataOf(detail []byte) json.RawMessage {
 	return text[:len(text)-1]
 }
 
-// writeProblem writes err as an error response.
 func writeProblem(w http.ResponseWriter, err error) {
 	p := problemOf(w.Header(), err)
 	w.Header().Set("Content-Type", "application/problem+json")

@@ -36,7 +36,7 @@ func (g *Gateway) routes() []route {
 	}
 }
 
-// index lists the routes as text.
+// index lists the routes as text for /, and responds with 404 for any other unmatched path.
 func (g *Gateway) index(w http.ResponseWriter, r *http.Request, _ url.Values) error {
 	if r.URL.Path != "/" {
 		return &httpError{status: http.StatusNotFound, text: "there is nothing at this path; / lists what there is"}

@@ -18,7 +18,7 @@ import (
 const (
 	maxHeader   = 80 << 10 // enough for a key and all metadata
 	idleTimeout = 2 * time.Minute
-	// shutdownTimeout is how long in-flight requests may run after Serve's context is done.
+	// shutdownTimeout is how long in-flight requests may run during shutdown; see Serve.
 	shutdownTimeout = 5 * time.Second
 	// shutdownDelay is how long open connections may start a request after the listener closes.
 	shutdownDelay = 100 * time.Millisecond
@@ -30,8 +30,9 @@ const (
 //
 // When ctx is done, Serve stops accepting, closes idle connections, WebSockets and GET event
 // streams, and waits for the other requests. It aborts them after 5 s or, if the node is stopping,
-// 5 s after the node has stopped. Then it returns nil. To drain the gateway with its node, cancel
-// ctx in a node.Node.OnDrain callback, and wait there for Serve to return.
+// 5 s after the node has stopped. Then it returns nil; the gateway cannot serve such streams again.
+// To drain the gateway with its node, cancel ctx in a node.Node.OnDrain callback, and wait there
+// for Serve to return.
 func (g *Gateway) Serve(ctx context.Context, l net.Listener, handler http.Handler, tlsConfig *tls.Config) error {
 	if handler == nil {
 		handler = g
@@ -67,7 +68,7 @@ func (g *Gateway) Serve(ctx context.Context, l net.Listener, handler http.Handle
 }
 
 // limitKeepAlive closes an HTTP/1 connection after the response if the node is stopping, or if the
-// request's framing may have been ambiguous.
+// request's framing may have been ambiguous. It also answers "OPTIONS *" itself.
 //
 // If a request has both Content-Length and Transfer-Encoding, an upstream proxy may disagree about
 // where it ends, so the bytes after it may be a smuggled request (RFC 9112, section 6.1). net/http
@@ -86,7 +87,7 @@ func (g *Gateway) limitKeepAlive(next http.Handler) http.Handler {
 	})
 }
 
-// shutdown waits for the in-flight requests of a server that no longer accepts, and closes it.
+// shutdown drains and closes a server that no longer accepts, with the timeouts of Serve.
 func (g *Gateway) shutdown(s *http.Server) {
 	g.cancel()
 	grace, cancel := context.WithCancel(context.Background())
@@ -107,7 +108,6 @@ func (g *Gateway) shutdown(s *http.Server) {
 	}
 }
 
-// stopping reports whether the node has begun to stop.
 func (g *Gateway) stopping() bool {
 	select {
 	case <-g.node.Stopping():
@@ -126,7 +126,7 @@ func (d debugLog) Write(line []byte) (int, error) {
 }
 
 // connLimiter limits the open connections of a server. At the limit it evicts the longest-idle
-// connection, so idle clients cannot displace active ones.
+// connection, or closes the new one if none is idle. Hijacked connections do not count.
 //
 // Invariant: lru holds every connection without an in-flight request, longest idle first, and idle
 // maps each of them to its element in lru.

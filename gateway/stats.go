@@ -13,14 +13,12 @@ import (
 	"github.com/meshnode/meshnode/prom"
 )
 
-// stats holds the gateway's counters.
 type stats struct {
 	byStatus  metrics.ByStatus // 0: the connection was hijacked or broke
 	conns     metrics.Counter  // accepted
 	displaced metrics.Counter  // evicted at the connection limit
 }
 
-// collect adds the gateway's own metrics.
 func (g *Gateway) collect(s *metrics.Sink) {
 	s.Family("meshnode_http_responses_total", "HTTP gateway responses by status; 0 means a hijacked or broken connection. A rise in 5xx means failing calls, a rise in 4xx invalid requests.", "status")
 	s.Counters(&g.stats.byStatus)
@@ -46,7 +44,6 @@ func (g *Gateway) scraper() http.Handler {
 	})
 }
 
-// scrapeLog logs errors from collecting metrics.
 type scrapeLog struct{ zerolog.Logger }
 
 func (s scrapeLog) Write(line []byte) (int, error) {

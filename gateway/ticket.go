@@ -22,7 +22,8 @@ import (
 const (
 	ticketParameter  = "ticket"
 	defaultTicketTTL = "1m"
-	// minTicketSecret is in bytes. A ticket lets its holder guess the token's secret offline.
+	// minTicketSecret is the length in bytes of the shortest secret that may issue tickets, because
+	// a ticket lets its holder guess the secret offline.
 	minTicketSecret = 16
 )
 
@@ -32,7 +33,7 @@ type ticketReply struct {
 	Expires time.Time `json:"expires"`
 }
 
-// signTicket returns the ticket for a URL. It ignores the order of the query's parameters.
+// signTicket returns the ticket for u until expiry (Unix seconds), regardless of the query's order.
 func signTicket(secret string, u *url.URL, expiry int64) string {
 	query := u.Query()
 	query.Del(ticketParameter)

@@ -22,8 +22,8 @@ type Moves []Move
 // Diff returns the partitions whose primary owner differs between old and t. A nil old stands for a
 // table without members, in which no partition has an owner. The caller owns the slice.
 //
-// Diff fails if the tables have different numbers of
-// partitions. In that case every key may have moved.
+// Diff fails if the tables have different numbers of partitions. In that case every key may have
+// moved.
 func (t *Table) Diff(old *Table) (Moves, error) {
 	if old == nil {
 		old = &Table{params: t.params}

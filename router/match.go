@@ -78,7 +78,6 @@ func (h bidHeap) heapify() {
 	}
 }
 
-// siftDown restores the heap order below i.
 func (h bidHeap) siftDown(i int) {
 	for {
 		child := 2*i + 1

@@ -66,8 +66,8 @@ type Params struct {
 	// DefaultPartitions. Use at least a hundred partitions per member to get even shares.
 	Partitions uint32
 	// SlackPermille is how far a member may exceed its fair share of the partitions, in thousandths
-	// of that share, from 1 to 1000. 0 means 50. Less slack balances
-	// better, but moves more partitions when members change.
+	// of that share, from 1 to 1000. 0 means 50. Less slack balances better, but moves more
+	// partitions when members change.
 	SlackPermille int
 }
 

@@ -77,7 +77,6 @@ func (t *Table) placeAll() *placement {
 	return p
 }
 
-// count sets counts from primary.
 func (p *placement) count(members int) {
 	p.counts = make([]uint32, members)
 	for _, m := range p.primary {

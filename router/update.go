@@ -25,7 +25,8 @@ func (t *Table) placeFrom(old *Table) *placement {
 	return u.finish()
 }
 
-// fewChanges limits incremental updates to changes of at most one in fewChanges members.
+// An update is incremental if the joins and departures number at most one per fewChanges members,
+// or just one. A changed weight counts as both.
 const fewChanges = 8
 
 // update computes the placement of one table incrementally from that of another.
@@ -103,7 +104,7 @@ func newUpdate(old, next *Table) (*update, bool) {
 }
 
 // copyHeld gives each remaining member the partitions that it held, up to its new capacity. All
-// other partitions become unassigned.
+// other partitions become unassigned. index maps old member indexes to new ones, or to -1.
 func (u *update) copyHeld(index []int32) {
 	capacity := make([]uint32, len(u.held))
 	copy(capacity, u.next.bounds)
@@ -343,7 +344,6 @@ func (u *update) refill(member int) {
 	}
 }
 
-// finish returns the result as a placement.
 func (u *update) finish() *placement {
 	t := &placement{primary: make([]uint16, len(u.holder))}
 	for p, m := range u.holder {

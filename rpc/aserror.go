@@ -140,9 +140,10 @@ func (s *errorMatches) match(err error) {
 	s.expired = s.expired || err == context.DeadlineExceeded || matches && x.Is(context.DeadlineExceeded)
 }
 
-// NotExecuted reports whether err proves that no handler started the call. It is then safe to retry
-// the call, even if the method is not idempotent. After any other error the call may have been
-// executed. err may be an *Error or wrap one.
+// NotExecuted reports whether err proves that no handler started the call, or that the handler
+// refused it (Info.SetRefused). It is then safe to retry the call, even if the method is not
+// idempotent. After any other error the call may have been executed. err may be an *Error or wrap
+// one.
 func NotExecuted(err error) (yes bool) {
 	defer func() {
 		if recover() != nil { // a method of an application's error panicked

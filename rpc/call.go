@@ -45,7 +45,7 @@ type Call struct {
 	Metadata Metadata // may be nil; interceptors add to it with SetMetadata
 	Timeout  time.Duration
 	OneWay   bool
-	// OwnerOnly disables failover: only the key's primary owner may serve the call.
+	// OwnerOnly disables failover and spilling: only the key's primary owner may serve the call.
 	OwnerOnly bool
 	// Priority overrides the method's priority if HasPriority is set.
 	Priority    Priority
@@ -59,7 +59,7 @@ type Call struct {
 	Into  *[]byte // buffer for a reply of type []byte; may be nil
 
 	// Peer is the name of the node that answered, with a reply or an error. It is empty if none
-	// did.
+	// did. See Answered for the answers that do not count.
 	Peer string
 	// Stream is the stream opened by Open, and nil for unary calls. An interceptor may wrap it to
 	// observe the messages.
@@ -161,7 +161,7 @@ func Peer(name string) CallOption { return CallOption{dest: Dest{Kind: ToPeer, P
 // Any sends the call to any node that serves the method. The policy picks the node.
 func Any(policy Policy) CallOption { return CallOption{dest: Dest{Kind: ToAny, Policy: policy}} }
 
-// All sends the call to every node. Use it with Gather.
+// All sends the call to every member, whether or not it serves the method. Use it with Gather.
 func All() CallOption { return CallOption{dest: Dest{Kind: ToAll}} }
 
 // Owners sends the call to the first n owners of the key. Use it with Gather.
@@ -174,11 +174,12 @@ func WithMetadata(key, value string) CallOption {
 	return CallOption{kind: optMetadata, key: key, val: value}
 }
 
-// Timeout limits the duration of the call. The deadline of its context applies as well.
+// Timeout limits the call to d, which must be positive. The context's deadline applies as well.
 func Timeout(d time.Duration) CallOption { return CallOption{kind: optTimeout, timeout: d} }
 
-// Answered stores the name of the node that answered in *by, whether the answer was a reply or an
-// error. If no node answered, *by stays unchanged.
+// Answered stores the name of the node that answered in *by, whether with a reply or an error. A
+// redirect does not set *by, nor does a reply that the calling node cannot decode. Gather ignores
+// it.
 func Answered(by *string) CallOption { return CallOption{kind: optAnswered, peer: by} }
 
 // ID sets the id of a durable call, of 1 to 128 bytes. Enqueuing the same id again does not add a
@@ -191,7 +192,6 @@ func ID(id string) CallOption { return CallOption{kind: optID, val: id} }
 // undefined after a failure.
 func Into(memory *[]byte) CallOption { return CallOption{kind: optInto, into: memory} }
 
-// apply sets the options on the call.
 func (c *Call) apply(opts []CallOption) error {
 	var policy Policy // applied last, so that the order of the options does not matter
 	for i := range opts {
@@ -245,7 +245,6 @@ func (c *Call) SetMetadata(key, value string) {
 // been executed. A client interceptor can check it to decide whether calling next again is safe.
 func (c *Call) Reached() bool { return c.Internal.Reached() }
 
-// release returns c to the pool.
 func (c *Call) release() {
 	*c = Call{Internal: c.Internal.Recycled()}
 	calls.Put(c)
@@ -258,8 +257,9 @@ const (
 	scatterWait  = 2 * time.Millisecond
 )
 
-// scatter calls each peer and waits for all calls. It calls done once per peer, concurrently, even
-// if c panics or calls runtime.Goexit.
+// scatter sends a copy of call to each peer through c, and waits for all. It calls done with the
+// peer's index and the copy, once per peer and concurrently, even if c panics or calls
+// runtime.Goexit.
 func scatter(ctx context.Context, c Caller, call *Call, peers []string, done func(i int, one *Call, err error)) {
 	var wg sync.WaitGroup
 	slots := make(chan struct{}, len(peers))

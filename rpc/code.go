@@ -63,8 +63,8 @@ type Error struct {
 	Internal execution.ErrorState `json:"-"`
 }
 
-// Errorf returns an *Error with code and a formatted message. It does not wrap the operand of a %w
-// in format, because causes are not sent to the caller.
+// Errorf returns an *Error with code and a formatted message. It does not support %w in format,
+// because causes are not sent to the caller.
 func Errorf(code Code, format string, args ...any) *Error {
 	return &Error{Code: code, Message: fmt.Sprintf(format, args...)}
 }

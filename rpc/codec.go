@@ -116,8 +116,7 @@ func rawCodec() rpcspec.Codec {
 	}
 }
 
-// copyOf returns a pointer to a copy of b. A small copy and its slice share one
-// allocation.
+// copyOf returns a pointer to a copy of b. A small copy and its slice share one allocation.
 func copyOf(b []byte) *[]byte {
 	switch n := len(b); {
 	case n <= 64:
@@ -141,8 +140,9 @@ func copyOf(b []byte) *[]byte {
 	}
 }
 
-// Encode appends v to dst, encoded like a request or reply. Errors are *Error: InvalidArgument if v
-// cannot be encoded or nests deeper than 64 levels, and ResourceExhausted if it exceeds 1 GiB.
+// Encode appends v to dst as msgpack, like a request or reply, except that a []byte is encoded too.
+// Errors are *Error: InvalidArgument if v cannot be encoded or nests deeper than 64 levels, and
+// ResourceExhausted if it exceeds 1 GiB.
 func Encode(dst []byte, v any) ([]byte, error) {
 	return encode(dst, v, rpcspec.Bounds(rpcspec.MaxBody))
 }

@@ -28,9 +28,10 @@ const (
 //		return &Since{ID: last.ID}
 //	}) { ... }
 //
-// The iteration stops when the handler returns nil. It stops with a nil message and an error if the
-// handler returns an error other than Unavailable or one with NeverRetry, if ctx is done, or if c
-// has stopped. Otherwise Follow waits at least the error's RetryAfter before it reopens the stream.
+// The iteration stops when the handler returns nil. Follow reopens the stream after Unavailable and
+// after the stream's own timeout, and first waits at least the error's RetryAfter. It yields a nil
+// message and the error, and stops, after any other error, if the handler set NeverRetry, if ctx is
+// done, or if c has stopped.
 func (m Stream[In, Out]) Follow(ctx context.Context, c StreamCaller, key string, resume func(last *Out) *In, opts ...CallOption) iter.Seq2[*Out, error] {
 	return func(yield func(*Out, error) bool) {
 		var last *Out

@@ -42,7 +42,7 @@ type Info struct {
 	// Partition is the partition of the key, if Keyed.
 	Partition uint32
 	// Attempt is the number of earlier attempts that may have been executed. If it is not 0, the
-	// handler's own calls are not retried, so that retries do not multiply along a call chain.
+	// handler's own calls are retried only if unsent, so that retries do not multiply.
 	Attempt  int
 	Priority Priority
 	// Failover means that this node serves the call as a fallback owner, because both it and the

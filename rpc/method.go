@@ -38,9 +38,9 @@ type MethodOption func(*Spec)
 func Idempotent() MethodOption { return func(s *Spec) { s.idempotent = true } }
 
 // Inline declares that the method's handlers never block, whether on a contended lock, a channel, a
-// file or another call. Inline handlers run on the connection's read goroutine, which saves two
-// goroutine switches. Nothing else is read from the connection until the handler returns, and its
-// context is valid only until then.
+// file or another call. A remote call then runs on the connection's read goroutine, which saves two
+// goroutine switches, unless this node serves it as a fallback owner. Nothing else is read from the
+// connection until the handler returns, and its context is valid only until then.
 func Inline() MethodOption { return func(s *Spec) { s.Internal.Inline = true } }
 
 // Unlimited exempts the method from the node's concurrency limit (node.Admission). Use it for calls
@@ -198,7 +198,6 @@ func copyInto[Reply any](reply *Reply, into *[]byte) *Reply {
 	return any(into).(*Reply)
 }
 
-// orZero returns p, or a pointer to a zero value if p is nil.
 func orZero[T any](p *T) *T {
 	if p == nil {
 		return new(T)

@@ -16,18 +16,19 @@ import (
 // calls rejected by an overloaded node, and of idempotent calls with an unknown outcome or the
 // answer Unavailable.
 type CallPolicy struct {
-	// Timeout limits calls whose context has no deadline. Default 5 s.
+	// Timeout limits unary calls with neither a context deadline nor a Timeout option. Default 5 s.
 	Timeout time.Duration
 	// Retries is the maximum number of retries per call. Default 2; NoRetries disables them.
-	// Retries and hedges share one budget per node, so they add at most 20% to the load.
+	// Retries and hedges share one budget per node: 20% of its calls plus 10 per second.
 	Retries int
-	// Backoff is the maximum delay before the first retry. It doubles with each retry, up to
-	// MaxBackoff. The actual delay is random between 0 and that value (full jitter), or the error's
-	// RetryAfter. Defaults 10 ms and 1 s.
+	// Backoff limits the delay before a call that was answered with an error is retried. The limit
+	// doubles with each retry, up to MaxBackoff. The delay is random within the limit (full
+	// jitter), plus the error's RetryAfter. Defaults 10 ms and 1 s.
 	Backoff, MaxBackoff time.Duration
 	// Hedge is the delay after which an unanswered idempotent call is also sent to another node.
 	// For a keyed call that is the fallback owner, which serves it only if it cannot reach the
-	// owner either. HedgeP95 uses the method's 95th percentile latency. Default NoHedge.
+	// owner either. HedgeP95 uses the method's 95th percentile latency. Default NoHedge. Streams,
+	// one-way calls and calls made by the handler of a retried call are never hedged.
 	Hedge time.Duration
 	// Spill sends an idempotent keyed call to the fallback owner if the owner has more than Spill
 	// times its share of this node's in-flight calls. 1.25 is a good value. The serving node must
@@ -53,7 +54,7 @@ func (p CallPolicy) Or(other CallPolicy) CallPolicy {
 	}
 }
 
-// DefaultTimeout sets the method's timeout for calls whose context has no deadline.
+// DefaultTimeout sets the timeout of calls with neither a context deadline nor a Timeout option.
 func DefaultTimeout(d time.Duration) MethodOption {
 	return func(s *Spec) { s.policy.Timeout = d }
 }
@@ -70,8 +71,8 @@ func Hedge(after time.Duration) MethodOption { return func(s *Spec) { s.policy.H
 func WithPriority(p Priority) MethodOption { return func(s *Spec) { s.Internal.Priority = uint8(p) } }
 
 // Priority determines which calls an overloaded node rejects first. Calls made by a handler inherit
-// the priority of the call being served, unless their method or an option sets one. The values are
-// part of the wire protocol.
+// the priority of the call being served, unless AtPriority is given or their method's priority is
+// not PriorityDefault. The values are part of the wire protocol.
 type Priority uint8
 
 // The priorities.
@@ -111,8 +112,8 @@ const (
 // Balance sets the load-balancing policy of a call. A keyed call accepts only Bounded.
 func Balance(p Policy) CallOption { return CallOption{kind: optPolicy, dest: Dest{Policy: p}} }
 
-// OwnerOnly disables failover for a keyed call: no fallback owner serves it while the owner is
-// unreachable.
+// OwnerOnly disables failover and spilling for a keyed call: no fallback owner serves it, even if
+// the owner is unreachable or overloaded.
 func OwnerOnly() CallOption { return CallOption{kind: optOwnerOnly} }
 
 // AtPriority sets the priority of one call.

@@ -61,7 +61,6 @@ func textOf(err error) string {
 // maxProbeBytes is how many bytes of a value's encoding are compared.
 const maxProbeBytes = 4 << 10
 
-// limitedWriter is a writer that accepts at most maxProbeBytes bytes.
 type limitedWriter struct{ buf []byte }
 
 var errProbeLimit = errors.New("probe limit reached")

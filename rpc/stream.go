@@ -120,7 +120,7 @@ func (m *messages[Send, Recv]) send(msg *Send) error {
 }
 
 // messageLimit returns the size in bytes at which encoding a message is aborted, or 0 if raw has no
-// limit. It exceeds raw's limit, so that raw itself rejects and counts most oversized messages.
+// limit. It is twice raw's limit, so that raw itself rejects and counts most oversized messages.
 func messageLimit(raw RawStream) int {
 	if r, ok := raw.(interface{ MaxMessage() int }); ok {
 		return 2 * r.MaxMessage()

@@ -29,7 +29,6 @@ func (t *lazyCodec[T]) codec() (*pack.Codec[T], error) {
 	return c, err
 }
 
-// typedCodec returns the codec of *T.
 func typedCodec[T any]() rpcspec.Codec {
 	t := new(lazyCodec[T])
 	return rpcspec.Codec{

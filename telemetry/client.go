@@ -24,8 +24,9 @@ func (t *Tracer) Client(ctx context.Context, call *rpc.Call, next rpc.Invoker) e
 	return t.traceCall(ctx, call, next)
 }
 
-// Skip reports whether Client would do nothing for this call. If Client is a node's only client
-// interceptor, set Skip as Interceptors.Skip to make unsampled calls cheaper.
+// Skip reports whether Client would do nothing: the call is unsampled and ctx has no baggage. If
+// Client is a node's only client interceptor, set Skip as Interceptors.Skip to make such calls
+// cheaper.
 func (t *Tracer) Skip(ctx context.Context, call *rpc.Call) bool {
 	if t.shouldSample(ctx, call) {
 		if call.Attempts == nil {
@@ -62,7 +63,6 @@ func (t *Tracer) shouldSample(ctx context.Context, call *rpc.Call) bool {
 	return !inHandler
 }
 
-// traceCall invokes next inside a client span.
 func (t *Tracer) traceCall(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
 	if !trace.SpanContextFromContext(ctx).IsValid() {
 		ctx = w3c.Extract(ctx, carrier(call.Metadata))

@@ -52,12 +52,12 @@ func enqueuer(m rpc.Metadata) trace.SpanContext {
 	return parentOf(rpc.Metadata{parentKey: m[enqueuedKey]})
 }
 
-// maxMetadataBytes is the metadata size above which no trace context is injected. Tracing must not
-// push a call over a size limit, and the outbox's limit is lower than the node's.
+// maxMetadataBytes is the metadata size above which no trace context or baggage is added. Tracing
+// must not push a call over a size limit, and the outbox's limit is lower than the node's.
 const maxMetadataBytes = 32 << 10
 
-// inject returns a copy of m with the propagator's fields added, or m itself if it is too large. It
-// copies because the application may reuse the map.
+// inject returns a copy of m with the propagator's fields added, or m itself if it has too many
+// bytes or pairs. It copies because the application may reuse the map.
 func inject(ctx context.Context, m rpc.Metadata, propagator propagation.TextMapPropagator) rpc.Metadata {
 	size := 0
 	for key, value := range m {
@@ -74,7 +74,7 @@ func inject(ctx context.Context, m rpc.Metadata, propagator propagation.TextMapP
 	return next
 }
 
-// withSpan returns m with the span in ctx as the parent.
+// withSpan returns m with the span in ctx as the parent, if m is small enough for inject.
 func withSpan(ctx context.Context, m rpc.Metadata) rpc.Metadata {
 	next := inject(ctx, m, propagation.TraceContext{})
 	if next[stateKey] != "" && trace.SpanContextFromContext(ctx).TraceState().Len() == 0 {
@@ -87,8 +87,8 @@ func withBaggage(ctx context.Context, m rpc.Metadata) rpc.Metadata {
 	return inject(ctx, m, propagation.Baggage{})
 }
 
-// Enqueue records the span in ctx in a durable call's metadata. Set it as the outbox's
-// Config.OnAdd. The call's execution joins the trace of ctx, except that a delayed call
+// Enqueue records the span in ctx, if it is sampled, in a durable call's metadata. Set it as the
+// outbox's Config.OnAdd. The call's execution joins the trace of ctx, except that a delayed call
 // (rpc.NotBefore) starts a new trace. In both cases its spans link to the enqueuing span.
 func Enqueue(ctx context.Context, call *rpc.DurableCall) {
 	if trace.SpanContextFromContext(ctx).IsSampled() {

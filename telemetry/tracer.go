@@ -18,8 +18,9 @@ type Config struct {
 	// Provider creates the spans. Nil means the global provider (see otel.SetTracerProvider).
 	Provider trace.TracerProvider
 	// Ratio is the fraction, up to 1, of calls without a parent span that start a trace. Zero means
-	// 1, and a negative value means none. The provider's sampler then runs for each selected call,
-	// which allocates. At high call rates, set Ratio and use an always-on sampler.
+	// 1, and a negative value means none. Built-in methods, and a node's own streams and nested
+	// calls, never do. The provider's sampler then runs for each selected call, which allocates. At
+	// high call rates, set Ratio and use an always-on sampler.
 	Ratio float64
 }
 

@@ -33,7 +33,8 @@ func ChainServer(ctx context.Context, all []rpc.ServerInterceptor, info *rpc.Inf
 	})
 }
 
-// BindToCall wraps h so that it cannot run concurrently or outlive its call. See execution.Runs.
+// BindToCall wraps h so that it cannot run twice at once for one call, or outlive that call. It has
+// no effect if the context has no execution.Runs.
 func BindToCall(h *rpc.Handler) *rpc.Handler {
 	bound := *h
 	bound.Serve = func(ctx context.Context, req any) (any, error) {

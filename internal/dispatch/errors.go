@@ -34,8 +34,8 @@ func HandlerError(ctx context.Context, err error) *rpc.Error {
 	return rpc.AsError(fmt.Errorf("the handler of %s returned %w", method, err))
 }
 
-// MarkNotExecuted returns e, or a copy of it, for which rpc.NotExecuted returns yes. The mark is
-// ignored on errors that handlers return.
+// MarkNotExecuted returns e, or a copy, with the mark that rpc.NotExecuted reads set to the value
+// of yes. The node clears the mark on errors that handlers return.
 func MarkNotExecuted(e *rpc.Error, yes bool) *rpc.Error {
 	if e.Internal.NotExecuted == yes {
 		return e
@@ -53,7 +53,8 @@ func MarkUnanswered(e *rpc.Error) *rpc.Error {
 	return marked
 }
 
-// Pushback returns the wire form of e.RetryAfter: milliseconds, rounded up.
+// Pushback returns the wire form of e.RetryAfter: milliseconds, rounded up, or wire.NoRetry if it
+// is negative or too large.
 func Pushback(e *rpc.Error) uint32 {
 	ms := (e.RetryAfter + time.Millisecond - 1) / time.Millisecond
 	if e.RetryAfter < 0 || ms >= wire.NoRetry {

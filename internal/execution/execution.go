@@ -27,7 +27,7 @@ const (
 	Undone Effect = 4
 )
 
-// Undone reports whether the call had no side effects. It is false for unknown values.
+// Undone reports whether the call failed without side effects. It is false for unknown values.
 func (e Effect) Undone() bool { return e >= Undone && e.Kind() <= Transactional }
 
 // Kind returns the effect without Undone.

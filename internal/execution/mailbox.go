@@ -4,13 +4,14 @@ package execution
 type QueuedKey struct{}
 
 // Queued lets a handler with mailboxes (rpc.Handler.Mailbox) report a call's progress to the node.
-// The context has one only if the node needs the reports. Only the handler's goroutine may use it.
+// The context has one only if the call holds an admission slot or a place in its sender's order.
+// Only the handler's goroutine may use it.
 type Queued interface {
 	// Waiting reports that the call is in a mailbox, behind other calls. The sender's next call may
 	// proceed, and this one does not count for adaptive admission.
 	Waiting()
-	// Running reports that the call has left the mailbox to run. The sender's next call may
-	// proceed.
+	// Running reports that the call has acquired its key, with or without waiting. The sender's
+	// next call may proceed.
 	Running()
 	// Executing reports that the app's handler starts. A one-way call that fails before that
 	// counts as dropped.

@@ -15,7 +15,7 @@ type (
 		// Agree reports whether all live members responded, are ready, and have the same routing
 		// table and member set.
 		Agree       bool     `json:"agree"`
-		Fingerprint string   `json:"fingerprint"` // of the routing table
+		Fingerprint string   `json:"fingerprint"` // of the first responding member's routing table
 		Partitions  uint32   `json:"partitions"`
 		Members     []Member `json:"members"` // sorted by name; includes recently departed members
 		Silent      []Silent `json:"silent"`  // live members that did not respond
@@ -73,7 +73,7 @@ type (
 	Event struct {
 		ID        string             `json:"id"`
 		At        time.Time          `json:"at"`
-		Kind      string             `json:"kind"` // "joined", or a admin.Event kind
+		Kind      string             `json:"kind"` // "joined", or an admin.Event kind
 		Member    string             `json:"member,omitempty"`
 		Count     int                `json:"count,omitempty"`     // failover calls, or partitions merged
 		Conflicts int                `json:"conflicts,omitempty"` // keys that had changed in both merged copies

@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// MemberTimeout is the timeout of the query to each member.
+	// MemberTimeout is the timeout of each call of a poll, and of the gateway's calls to all
+	// members.
 	MemberTimeout = 900 * time.Millisecond
 	// maxConcurrent is how many members are queried concurrently.
 	maxConcurrent = 64
@@ -74,8 +75,8 @@ func Interval(members int) time.Duration {
 	return min(max(time.Duration(members)*10*time.Millisecond, time.Second), 10*time.Second)
 }
 
-// Poll queries all members and returns a snapshot. It fails only if the member list is unavailable
-// or ctx is done.
+// Poll queries the live members and returns a snapshot. It fails only if the member list is
+// unavailable or ctx is done.
 func (p *Poller) Poll(ctx context.Context) (*Mesh, error) {
 	contact := rpc.Any("")
 	if p.cfg.Node != "" {
@@ -95,7 +96,6 @@ func (p *Poller) Poll(ctx context.Context) (*Mesh, error) {
 	return m, ctx.Err()
 }
 
-// options returns the options of a call to one member.
 func (p *Poller) options(to rpc.CallOption) []rpc.CallOption {
 	return append([]rpc.CallOption{to, rpc.Timeout(MemberTimeout)}, p.cfg.Options...)
 }

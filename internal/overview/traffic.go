@@ -13,7 +13,6 @@ import (
 // maxMethods caps the methods and the services in a Mesh. A normal cluster stays far below it.
 const maxMethods = 2000
 
-// isBuiltin reports whether a method is one of meshnode's own.
 func isBuiltin(method string) bool {
 	service := rpcspec.ServiceOf(method)
 	return service == "mesh" || service == "outbox"
@@ -39,7 +38,6 @@ func (s *trafficSum) addServices(names []string) {
 	}
 }
 
-// services returns the services, sorted by name.
 func (s *trafficSum) services() []Service {
 	list := []Service{}
 	for _, name := range slices.Sorted(maps.Keys(s.served)) {

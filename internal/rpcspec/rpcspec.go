@@ -37,7 +37,7 @@ type Codec struct {
 	Annotate func(error) error
 	// Decode returns a pointer to a new value. It is safe for untrusted input.
 	Decode func(b []byte) (any, error)
-	// Custom reports whether decoding may run application code, such as an unmarshaller.
+	// Custom reports whether encoding or decoding may run application code, such as a marshaller.
 	Custom func() bool
 	// Raw is set if the type is []byte, which is sent unchanged instead of as msgpack.
 	Raw bool
@@ -54,7 +54,7 @@ func (c *Codec) Encode(dst []byte, v any, limit int) ([]byte, error) {
 	return out, nil
 }
 
-// Bounds returns the encoder bounds for at most limit bytes. A limit of 0 or less means MaxBody.
+// Bounds limits an encoding to limit bytes, or to MaxBody if limit is larger or not positive.
 func Bounds(limit int) pack.Bounds {
 	if limit <= 0 || limit > MaxBody {
 		limit = MaxBody
