@@ -88,7 +88,7 @@ func New(cfg Config) (*Cluster, error) {
 	return c, nil
 }
 
-// add adds a member that is down.
+// add adds a member without starting its process.
 func (c *Cluster) add() *Member {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -230,7 +230,6 @@ func (c *Cluster) processLogger(process *simnet.Stack) zerolog.Logger {
 	}))
 }
 
-// hooks returns the simulation hooks for a node's process.
 func (c *Cluster) hooks(m *Member) *simhook.Hooks {
 	h := &simhook.Hooks{Tables: c.tables, Bugs: c.opts.Bugs, FailTest: c.cfg.failTest}
 	if c.opts.OnTableChange != nil {
@@ -239,8 +238,8 @@ func (c *Cluster) hooks(m *Member) *simhook.Hooks {
 	return h
 }
 
-// seedsLocked returns the seeds of a new process: the addresses of the first nodes, except its own.
-// The first process of node 0 has none, because it bootstraps the cluster.
+// seedsLocked returns the seeds of m's new process: up to Config.Seeds addresses of other nodes,
+// node 0 and then the first that were ever booted. Node 0's first process bootstraps and has none.
 func (c *Cluster) seedsLocked(m *Member) []string {
 	if m.Index == 0 && m.process == 1 {
 		return nil

@@ -38,7 +38,7 @@ type Config struct {
 	// Stagger is the time between the starts of two nodes. 0: DefaultStagger; negative: all nodes
 	// start at once.
 	Stagger time.Duration
-	// Seeds is how many of the first nodes each node uses as seeds. 0: three.
+	// Seeds limits a node's seeds, which are the first other nodes that were started. 0: three.
 	Seeds int
 	// Setup registers the handlers of a node. It is called before each start of the node, also
 	// after a restart. i is the node's index. If Setup panics, that start fails with an error. May

@@ -10,12 +10,13 @@ import (
 	"github.com/meshnode/meshnode/router"
 )
 
-// convergePoll is how often WaitConverged checks the cluster.
+// convergePoll is the polling interval of WaitConverged and Eventually, in virtual time.
 const convergePoll = 20 * time.Millisecond
 
-// WaitConverged waits until all running nodes have joined and route by the same table, which
-// contains exactly these nodes. It ignores paused nodes and returns how long it waited. If ctx is
-// done first, the error says which nodes differ.
+// WaitConverged waits until all running nodes are ready and have the same member list and table,
+// with one owner per node that is not an observer. It ignores paused nodes, which must have left
+// the table. It returns how long it waited. If ctx is done first, the error says which nodes
+// differ.
 func (c *Cluster) WaitConverged(ctx context.Context) (time.Duration, error) {
 	start := time.Now()
 	for {
@@ -67,7 +68,7 @@ func (c *Cluster) divergence() string {
 }
 
 // describeGroups lists the nodes that have each table fingerprint or membership digest, shortest
-// description first.
+// description first. It names at most four groups and three nodes in each.
 func describeGroups[K ~uint64](tables map[K][]string) string {
 	groups := make([]string, 0, len(tables))
 	for f, names := range tables {

@@ -40,7 +40,7 @@ func (c *Cluster) reapLocked(m *Member, n *node.Node) {
 }
 
 // Stop shuts a node down gracefully and waits for its process to exit, for at most the node's drain
-// timeout. It returns the error of node.Node.Stop.
+// timeout. It returns the error of node.Node.Stop, or ErrDown if the node is not running.
 func (c *Cluster) Stop(i int) error {
 	m := c.Member(i)
 	n := c.Node(i)

@@ -29,7 +29,7 @@ func (c *Cluster) Partition(groups ...[]int) {
 	c.cut(func(from, to *simnet.Host) bool { return sides[from] != sides[to] })
 }
 
-// Isolate cuts a node off from all others until Heal is called.
+// Isolate cuts node i off from all other hosts, including clients, until Heal is called.
 func (c *Cluster) Isolate(i int) {
 	h := c.Member(i).host
 	c.cut(func(from, to *simnet.Host) bool { return (from == h) != (to == h) })
@@ -53,8 +53,8 @@ func (c *Cluster) Heal() {
 	}
 }
 
-// Change modifies the links from some nodes to others, in this direction only, until undo is
-// called. A nil slice means all hosts, including clients.
+// Change lets apply modify the links from some nodes to others, in this direction only, until undo
+// is called. A nil slice means all hosts, including clients.
 func (c *Cluster) Change(from, to []int, apply func(*Link)) (undo func()) {
 	match := func(set []int) func(*simnet.Host) bool {
 		if set == nil {
@@ -108,7 +108,7 @@ func (l *LinkControl) Latency(d Dist) *LinkControl { return l.Set(func(s *Link) 
 // Cut blocks all traffic.
 func (l *LinkControl) Cut() *LinkControl { return l.Set(func(s *Link) { s.Cut = true }) }
 
-// Restore resets the links to Config.Link, overriding all earlier changes.
+// Restore resets the links to Config.Link, overriding earlier changes, even Partition and Isolate.
 func (l *LinkControl) Restore() *LinkControl {
 	plain := l.c.cfg.Link
 	return l.Set(func(s *Link) { *s = plain })

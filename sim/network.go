@@ -51,7 +51,7 @@ type Event struct {
 	//	lost     a datagram was lost
 	//	full     a datagram was dropped by a full queue
 	//	segment  bytes were written to a stream
-	//	dial     a stream was opened
+	//	dial     a connection was attempted
 	//	refused  a connection was refused, because nothing listens there
 	//	reset    a stream was reset
 	//	host     a host changed state; To names the transition

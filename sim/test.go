@@ -104,7 +104,7 @@ func seedOf(t *testing.T, seed uint64) uint64 {
 	return seed
 }
 
-// leakGrace is how long goroutines may outlive their process.
+// leakGrace plus two detection times is how long goroutines may outlive their process.
 const leakGrace = 2 * time.Minute
 
 // finish closes a test's cluster and returns the leaks of its processes.

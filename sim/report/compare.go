@@ -14,8 +14,8 @@ import (
 const worseBy = 0.10 + 1e-9 // the small addend keeps 8.72 against 9.592 unmarked
 
 // Compare writes two runs side by side for a terminal of the given width; 0 means 80 columns. It
-// marks the figures of b that are more than 10 % worse than those of a. It returns only write
-// errors.
+// marks the figures of b that are over 10 % worse than in a, except neutral ones such as the number
+// of calls. It returns only write errors.
 func Compare(w io.Writer, a, b *scenario.Result, columns int, styles ...Style) error {
 	s := newTextWriter(columns, styles)
 	s.wrapped("A: ", OneLine(a.Scenario)+", "+runLine(a))
@@ -87,7 +87,6 @@ func (s *textWriter) compareFigures(a, b *scenario.Result) {
 	}
 }
 
-// compare returns the line that compares figure b with figure a.
 func compare(a, b figure) comparison {
 	row := comparison{name: a.name, a: a.text(), b: b.text()}
 	if a.none || b.none {

@@ -27,7 +27,7 @@ type figure struct {
 	unit   unit
 	note   string // explanation shown beside the value
 	better better
-	minor  bool // shown in comparisons, but not in the summary
+	minor  bool // omitted by Text
 }
 
 // text formats the value with its unit, or as a dash if there is none.
@@ -82,7 +82,8 @@ func figures(r *scenario.Result) []figure {
 	return all
 }
 
-// spread returns two figures for s: its median, and its maximum, which only comparisons show.
+// spread returns two figures for s: its median, and its maximum, which Text omits. The median's
+// note is meaning or, for several values, their range and count, with the noun one or many.
 func spread(name string, s *scenario.Spread, meaning, one, many string) []figure {
 	middle := figure{name: name, unit: seconds, better: less, none: true, note: meaning}
 	if s == nil || s.N == 0 {

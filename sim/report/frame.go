@@ -57,7 +57,7 @@ const maxEdges = 20
 // Edges reports whether spans get a line at their start. The template calls it.
 func (f *frame) Edges() bool { return len(f.Spans) <= maxEdges }
 
-// span returns a period as a span. If until is not after from, the span is a point.
+// span converts a period in seconds to a span, which is a point unless until is after from.
 func (f *frame) span(from, until float64, text string) span {
 	if math.IsNaN(from) {
 		from = 0
@@ -171,7 +171,6 @@ func (f *frame) timeline(r *scenario.Result) *timeline {
 	return t
 }
 
-// faultTime returns the time of a fault as text.
 func faultTime(fault scenario.FaultRecord) string {
 	if fault.UntilS > fault.AtS {
 		return decimals(fault.AtS, 1) + " – " + clock(fault.UntilS)

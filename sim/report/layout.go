@@ -6,8 +6,8 @@ import (
 	"unicode/utf8"
 )
 
-// textWriter buffers lines for a terminal. No line is wider than columns, except for single long
-// words and for commands, which must stay on one line to be copied.
+// textWriter buffers lines for a terminal. Only wrapped breaks lines at columns; line and painted
+// do not, so that commands stay on one line to be copied.
 type textWriter struct {
 	b        strings.Builder
 	columns  int

@@ -22,7 +22,7 @@ var plotHTML string
 //go:embed page.css
 var pageCSS string
 
-// maxRows is the largest number of rows in a table of a page.
+// maxRows is the largest number of rows in a page's table of faults and in its table of samples.
 const maxRows = 200
 
 // page is the input of the template. Its texts may come from untrusted files. The template escapes
@@ -49,7 +49,6 @@ type page struct {
 // tile is a headline figure at the top of the page.
 type tile struct{ Name, Value, Note string }
 
-// row is a line of a table.
 type row struct{ Name, Value, Note string }
 
 // invariant is an invariant with its outcome.
@@ -76,8 +75,8 @@ func HTML(w io.Writer, r *scenario.Result) error {
 	return err
 }
 
-// sanitizeRune replaces control and format characters with spaces. Untrusted text could use them to
-// display a different command from the one that is copied.
+// sanitizeRune replaces control and format characters, except newline, with spaces. Untrusted text
+// could use them to display a different command from the one that is copied.
 func sanitizeRune(r rune) rune {
 	if r == 0xfffe || r == 0xffff || r != '\n' && unicode.In(r, unicode.Cc, unicode.Cf) {
 		return ' '
@@ -112,7 +111,6 @@ func newPage(r *scenario.Result) *page {
 	return p
 }
 
-// tiles returns the headline figures.
 func tiles(r *scenario.Result) []tile {
 	all := figures(r)
 	var out []tile

@@ -68,7 +68,6 @@ type legend struct {
 // hover is an interval on the time axis and its tooltip.
 type hover struct{ X, Width, Text string }
 
-// draw returns the plot of a graph.
 func (f *frame) draw(g graph) *plot {
 	p := &plot{Title: g.title, Axis: g.axis, Note: g.note, Height: plotHeight, Frame: f}
 	all := g.curves

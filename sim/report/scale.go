@@ -107,7 +107,7 @@ func timeTicks(end float64) []tick {
 	return all
 }
 
-// timeText formats a label of the time axis, in a unit that suits the step.
+// timeText formats the label at second at, in a unit that suits the step by and the axis's end.
 func timeText(at, by, end float64) string {
 	switch {
 	case end > 7200:

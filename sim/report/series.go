@@ -6,7 +6,6 @@ import (
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
-// plots returns all plots of a page.
 func plots(f *frame, r *scenario.Result) []*plot {
 	var all []*plot
 	for _, g := range []graph{
@@ -125,7 +124,7 @@ func floats(values []float64) []float64 {
 	return all
 }
 
-// positive replaces zeros, which stand for intervals without a value, with gaps.
+// positive replaces values below 1e-9 with gaps. A zero stands for an interval without a value.
 func positive(values []float64) []float64 {
 	all := floats(values)
 	for i, v := range all {

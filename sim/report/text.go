@@ -11,7 +11,7 @@ import (
 // Style is an option for the form of text output.
 type Style uint8
 
-// Coloured makes headings bold and violations red, with ANSI escape codes.
+// Coloured makes headings bold, failures red and a clean verdict green, with ANSI escape codes.
 const Coloured Style = 1
 
 // Limits on the length of lists in text output. The remaining entries are only counted.

@@ -14,8 +14,8 @@ import (
 // members must report it.
 const blockedAfter = 10 * time.Second
 
-// checkBlocked runs just before a fault that blocks TCP is reverted. It checks that the member
-// lists on both sides report the other side as unreachable by TCP.
+// checkBlocked runs just before a fault is reverted. If it blocked TCP for at least blockedAfter,
+// ev.Nodes and others must report each other as unreachable by TCP, except halted or suspect nodes.
 func (r *run) checkBlocked(ctx context.Context, ev *scenario.Event, others []int) {
 	if ev.Do != "link" || !ev.Fault.Link.NoTCP || ctx.Err() != nil || ev.Until-ev.At < blockedAfter {
 		return
@@ -49,8 +49,8 @@ func (r *run) checkBlockedOf(ctx context.Context, i int, others []int) {
 	}
 }
 
-// checkHeal checks Expect.Heal. took is the time since a link fault was reverted. It is called for
-// each sample up to and including the first in which the nodes have converged.
+// checkHeal checks Expect.Heal if the last change reverted a link fault, took ago. It is called for
+// each sample up to and including the first in which the nodes have converged (agreed).
 func (r *run) checkHeal(took time.Duration, agreed bool) {
 	limit := r.scenario.Expect.Heal.D()
 	if limit == 0 || !r.truth.healed() || !agreed && took <= limit {
@@ -64,8 +64,8 @@ func (r *run) checkHeal(took time.Duration, agreed bool) {
 }
 
 // checkNoResurrection checks that a member that left gracefully and was removed from all tables
-// does not reappear in one. A new process may reuse its name. Nodes that were down, paused or
-// partitioned are exempt, because they list the member until they learn that it left.
+// does not reappear in one. A new process may reuse its name. Nodes that a recent fault affected
+// are exempt until they first drop the member, as they may have missed it.
 func (s *sampler) checkNoResurrection(now time.Time) {
 	left := s.run.truth.departed()
 	if len(left) == 0 {

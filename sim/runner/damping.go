@@ -38,8 +38,9 @@ func (r *run) quietSince() (since time.Time, ok bool) {
 	return since, ok
 }
 
-// checkNoFlapping is called when the table of node i changes. The change is a violation unless a
-// fault is active or was reverted within the convergence timeout.
+// checkNoFlapping is called when the table of node i changes. The change is a violation unless the
+// links are permanently degraded, or a fault or flap damping was active within the convergence
+// timeout.
 func (r *run) checkNoFlapping(i int, now time.Time) {
 	since, quiet := r.quietSince()
 	if !quiet || r.truth.degradedLinks || now.Sub(since) <= r.convergeTimeout() {

@@ -77,7 +77,7 @@ func (e *entities) merge(key string, newer, older *journal) *journal {
 	return newer
 }
 
-// populate writes to every entity once, so that all have state before the first fault.
+// populate tries one write to every entity, so that they have state before the first fault.
 func (e *entities) populate() {
 	w := e.run.work
 	for k := range uint64(w.spec.Keys.Count) {
@@ -104,8 +104,9 @@ func (e *entities) crashed() {
 	e.lastCrash = e.run.now()
 }
 
-// stopped checks the result of a Stop that started at began. A failed Stop counts as a crash. So
-// does the Stop of a node that knows no other serving member, which drops its state by design.
+// stopped checks that a Stop that started at began succeeded, unless a fault or crash was recent. A
+// failed Stop counts as a crash. So does the Stop of a node that knows no other serving member,
+// which drops its state by design.
 func (e *entities) stopped(n *node.Node, began time.Duration, err error) {
 	if e == nil || errors.Is(err, sim.ErrDown) {
 		return
@@ -122,7 +123,8 @@ func (e *entities) stopped(n *node.Node, began time.Duration, err error) {
 	}
 }
 
-// faultSince reports whether a fault other than a join or a leave was active after t.
+// faultSince reports whether the links are permanently degraded or a fault other than a join or a
+// leave began or ended after t.
 func (r *run) faultSince(t time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

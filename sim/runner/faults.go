@@ -23,7 +23,7 @@ func (r *run) playScript(ctx context.Context) {
 	}
 }
 
-// halfOpenTimeout is how long a half-open connection may stay in use before a keepalive closes it.
+// halfOpenTimeout is how long a half-open fault counts as active, so that keepalives can detect it.
 const halfOpenTimeout = 30 * time.Second
 
 // isProcessFault reports whether a kind of fault affects processes rather than links.
@@ -35,7 +35,7 @@ func isProcessFault(do string) bool {
 	return true
 }
 
-// inject applies one fault, records it in the ground truth and schedules its recovery.
+// inject applies and records one fault and, if it is a lasting one, schedules its recovery.
 func (r *run) inject(ctx context.Context, ev *scenario.Event) {
 	involved, others := ev.Nodes, []int(nil)
 	if !isProcessFault(ev.Do) {
@@ -161,7 +161,7 @@ func (r *run) others(ev *scenario.Event) []int {
 	return rest
 }
 
-// record adds a fault to the result.
+// record adds a fault to the result and the trace.
 func (r *run) record(ev *scenario.Event) {
 	rec := scenario.FaultRecord{Do: ev.Do, AtS: r.now().Seconds()}
 	if ev.Until > 0 {

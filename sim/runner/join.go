@@ -40,7 +40,7 @@ func (r *run) cannotJoin(i int) bool {
 }
 
 // checkFirstTable checks that a starting node does not form a cluster of its own: if there are no
-// link faults and other nodes have been serving for a while, its first table must contain one of
+// link faults and other nodes have served for over a second, its first table must contain one of
 // them.
 func (r *run) checkFirstTable(i int, old, next *router.Table) {
 	if old.Len() > 0 || next.Len() == 0 || !onlyProcessesFail(r.scenario) {

@@ -75,7 +75,7 @@ func effect(ev *scenario.Event) string {
 	return "down"
 }
 
-// restart kills a node's process, if it has one, and starts another.
+// restart kills the process of node i, if it has one, and calls start to start another.
 func (r *run) restart(i int, start func(int) error) {
 	r.processes.mu.Lock()
 	defer r.processes.mu.Unlock()
@@ -160,7 +160,6 @@ func (r *run) reachesMajority(i int) bool {
 	return 2*reached > all
 }
 
-// add starts a new node.
 func (r *run) add() {
 	if _, err := r.cluster.Add(); err != nil {
 		r.check.fail(invAlive, "a new node cannot start: %v", err)
@@ -170,7 +169,8 @@ func (r *run) add() {
 // duplicateTimeout limits the join attempt of a process with a duplicate name.
 const duplicateTimeout = time.Minute
 
-// startDuplicate starts a second process with the name of node i and checks that it is rejected.
+// startDuplicate starts a second process with the name of node i, in the background. It checks that
+// the process is rejected, unless a recent fault affected node i.
 func (r *run) startDuplicate(i int) {
 	r.faultTasks.Go(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), duplicateTimeout)

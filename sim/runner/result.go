@@ -13,8 +13,8 @@ import (
 // convergeTimeout is Scenario.ConvergeTimeout for the current cluster size.
 func (r *run) convergeTimeout() time.Duration { return r.scenario.ConvergeTimeout(r.cluster.Len()) }
 
-// settle waits until the nodes have converged or the convergence timeout has passed, so that even a
-// short script checks the state after its last fault.
+// settle waits until the nodes have converged and detected all crashes, or the convergence timeout
+// has passed, so that even a short script checks the state after its last fault.
 func (r *run) settle(ctx context.Context) {
 	for {
 		since, quiet := r.quietSince()
@@ -55,7 +55,7 @@ func (r *run) checkDetection(name string, took float64) {
 	r.check.check(invExpect, took <= limit.Seconds(), "detect: all nodes detected the crash of %s after %.2f s; want at most %v", name, took, limit)
 }
 
-// checkExpectations checks the summary against Scenario.Expect.
+// checkExpectations checks the summary against Scenario.Expect, except Heal and Detect.
 func (r *run) checkExpectations(sum *scenario.Summary) {
 	e := &r.scenario.Expect
 	if e.Availability > 0 {
@@ -76,7 +76,7 @@ func (r *run) checkExpectations(sum *scenario.Summary) {
 	}
 }
 
-// result assembles the Result of the run.
+// result checks the scenario's expectations and assembles the Result of the run.
 func (r *run) result() *scenario.Result {
 	sum := r.summary()
 	r.checkExpectations(&sum)
@@ -96,7 +96,7 @@ func (r *run) result() *scenario.Result {
 	return res
 }
 
-// replay returns the command that repeats the run.
+// replay returns the command that runs the scenario of this name with the same nodes and seed.
 func (r *run) replay() string {
 	return fmt.Sprintf("meshnode sim %s --nodes %d --seed %d", r.scenario.Name, r.scenario.Nodes, r.scenario.Seed)
 }

@@ -25,7 +25,7 @@ type Options struct {
 	Trace io.Writer
 	// Logger receives the logs of the nodes.
 	Logger zerolog.Logger
-	// Progress is called regularly, in real time, with the progress of the run. It may be nil.
+	// Progress, if not nil, is called regularly with the virtual time and Scenario.Duration.
 	Progress func(at, total time.Duration)
 	// Stall is how long, in real time, virtual time may fail to advance. 0 means one minute.
 	Stall time.Duration
@@ -137,8 +137,8 @@ func (r *run) isClient(i int) bool {
 	return i >= r.scenario.Nodes && i < r.scenario.Nodes+r.scenario.Workload.Clients
 }
 
-// hasDegradedLinks reports whether the links are permanently so lossy or slow that a live peer may
-// appear dead at any time.
+// hasDegradedLinks reports whether any link permanently has loss, a bandwidth limit or a latency
+// above about 10 ms, so that a live peer may appear dead at any time.
 func hasDegradedLinks(s *scenario.Scenario) bool {
 	bad := func(l *scenario.Link) bool {
 		return l.Loss > 0 || l.Bandwidth > 0 || l.Latency.Draw(1<<63) > 10*time.Millisecond
@@ -197,7 +197,7 @@ func (r *run) play(ctx context.Context) error {
 
 // joinAll starts the nodes and waits for them to converge. A failure to converge is a violation,
 // not an error, and so is a violation that cancels ctx; the run then continues. joinAll returns an
-// error only if the scenario itself is invalid.
+// error only if a node fails to start before the timeout.
 func (r *run) joinAll(ctx context.Context) error {
 	joining, done := context.WithTimeout(ctx, joinTimeout)
 	defer done()
@@ -254,8 +254,8 @@ func (r *run) finalChecks() {
 	r.check.check(invLeaks, len(left) == 0, "%d processes: %v", len(left), firstOf(left))
 }
 
-// leakGrace is how long goroutines may outlive their process. memberlist's goroutines exit a few
-// probe intervals later, and its suspicion timers retain the node's memory until they fire.
+// leakGrace plus two detection times is how long goroutines may outlive their process. memberlist's
+// exit a few probe intervals later, and its suspicion timers retain the node until they fire.
 const leakGrace = 3 * time.Minute
 
 func firstOf(list []string) string {

@@ -74,7 +74,7 @@ func (s *sampler) sample() {
 	}
 }
 
-// takeSnapshot samples every node.
+// takeSnapshot samples every node, and updates the address book and the damping deadline.
 func (s *sampler) takeSnapshot(now time.Time) snapshot {
 	l := snapshot{tables: map[router.Fingerprint]int{}, digests: map[uint64]int{}}
 	owners := s.run.owners()
@@ -141,7 +141,7 @@ func (r *run) tableMismatch(who string, table *router.Table) string {
 }
 
 // checkConvergence checks that the nodes converge within the convergence timeout after the last
-// fault.
+// fault or damping. A mesh whose nodes cannot find each other is exempt.
 func (s *sampler) checkConvergence(l *snapshot, now time.Time) {
 	agreed := len(l.tables) == 1 && len(l.digests) == 1 && l.missing == "" && l.notReady == ""
 	if agreed && l.last.Len() > 0 {

@@ -34,7 +34,7 @@ type nodeTables struct {
 
 func newTables(r *run) *tables { return &tables{run: r, nodes: map[int]*nodeTables{}} }
 
-// onChange is called before node i starts to route by a new table.
+// onChange records and checks a table change. It runs before node i starts to route by next.
 func (t *tables) onChange(i int, old, next *router.Table) {
 	former := t.run.serviceTables(t.run.cluster.Node(i))
 	t.mu.Lock()
@@ -91,8 +91,8 @@ func (t *tables) countFalsePositives(i int, old, next *router.Table) {
 	}
 }
 
-// owned reports whether node i owns a partition, or did within tableSlack. A handler may start just
-// after the table has changed.
+// owned reports whether node i, called name, owns a partition in the table now, or did within
+// tableSlack (failoverSlack after a process fault). A handler may start just after a change.
 func (t *tables) owned(i int, service string, partition uint32, now *router.Table, name string) bool {
 	if now.Owner(partition) == name {
 		return true
@@ -145,12 +145,12 @@ func (r *run) checkOwner(i int, n *node.Node, info *rpc.Info, key string) {
 	r.checkFailover(i, n, table, info, key)
 }
 
-// failoverSlack is how long after a fault a node may still be bypassed. A caller that found it
-// unresponsive does not retry it immediately.
+// failoverSlack is how long after a fault or a join a node may be bypassed, since callers do not
+// retry it at once, and how long a replaced table may justify a failover or a delayed handler.
 const failoverSlack = 3 * time.Second
 
-// checkFailover checks a call that node i served as a fallback owner. Either all preferred owners
-// or node i itself must have been affected by a fault within failoverSlack.
+// checkFailover checks a call that node i served as a fallback owner. Unless node i may look faulty
+// itself, it must not have bypassed a healthy owner in both its current and its recent table.
 func (r *run) checkFailover(i int, n *node.Node, table *router.Table, info *rpc.Info, key string) {
 	now := time.Now()
 	if r.truth.mayLookFaulty(i, failoverSlack, now) {
@@ -166,8 +166,8 @@ func (r *run) checkFailover(i int, n *node.Node, table *router.Table, info *rpc.
 		n.Name(), key, healthy, info.Peer)
 }
 
-// bypassedOwner returns a healthy owner that precedes the named node in the failover order, or ""
-// if there is none.
+// bypassedOwner returns an owner that precedes node i, called name, in the failover order although
+// it is healthy and both i and caller know its current process. It returns "" if there is none.
 func (r *run) bypassedOwner(i, caller int, name string, table *router.Table, partition uint32, now time.Time) string {
 	for _, owner := range table.Owners(partition, failoverOwners, nil) {
 		if owner == name {
@@ -231,7 +231,7 @@ func (r *run) reachable(i, j int) bool {
 }
 
 // removalJustified reports whether node i has a reason to remove j from its table: a recent fault
-// affected either node, or j has only just joined.
+// affected either node, they cannot reach each other, or j is not ready or has only just joined.
 func (r *run) removalJustified(i, j int, now time.Time) bool {
 	within := r.scenario.Profile.DetectionTime(r.cluster.Len())
 	ready, since := r.control.Ready(j)

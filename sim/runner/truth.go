@@ -91,7 +91,7 @@ func (t *groundTruth) end(nodes []int, onProcess bool, now time.Time) {
 	}
 }
 
-// started records that a node has a new process.
+// started records that node i has a new process.
 func (t *groundTruth) started(i int, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -100,8 +100,8 @@ func (t *groundTruth) started(i int, now time.Time) {
 	h.down, h.leaving, h.replaced = false, false, false
 }
 
-// replace records that a duplicate was admitted under the name of node i and then killed, while the
-// original process was paused. Late gossip about the duplicate's death may evict the original.
+// replace records that a duplicate was admitted under the name of node i and then killed. Late
+// gossip about the duplicate's death may evict the original process.
 func (t *groundTruth) replace(i int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -123,8 +123,8 @@ func (t *groundTruth) killed(i int, now time.Time) {
 	h.down, h.leaving = true, false
 }
 
-// beginLeave records the start of a graceful leave by the process with the given boot ID. It
-// returns the generation to pass to finishLeave.
+// beginLeave records the start of a graceful leave by the process with the given boot ID. announced
+// means that it reaches most other nodes. Pass the result to finishLeave.
 func (t *groundTruth) beginLeave(i int, boot uint64, announced bool, now time.Time) (generation int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -241,7 +241,7 @@ func (t *groundTruth) undetected() []undetected {
 	return found
 }
 
-// dropped records that a live node no longer lists a dead one. byAll means that no live node does.
+// dropped records that a live node no longer lists dead node i. byAll means that no live node does.
 // It reports whether this is the first time.
 func (t *groundTruth) dropped(i int, byAll bool, now time.Time) (first bool) {
 	t.mu.Lock()

@@ -82,7 +82,7 @@ func newWorkload(r *run) *workload {
 	return w
 }
 
-// serve registers the methods on a node.
+// serve registers on node i the handlers of the services that it serves, or of the entities.
 func (w *workload) serve(i int, n *node.Node) {
 	if w.entities != nil {
 		w.entities.serve(n)
@@ -110,7 +110,7 @@ func (w *workload) reply(ctx context.Context, n *node.Node, req *workRequest) (*
 	return &workReply{Node: n.Name()}, nil
 }
 
-// execute checks one execution of a call.
+// execute checks that node i may execute a call and that a write runs once. It counts failovers.
 func (w *workload) execute(ctx context.Context, i int, n *node.Node, req *workRequest, writes bool) {
 	info, _ := rpc.InfoFrom(ctx)
 	w.run.checkOwner(i, n, info, req.Key)
@@ -195,7 +195,7 @@ func (w *workload) key() uint64 {
 	return w.rnd.Uint64N(uint64(w.spec.Keys.Count))
 }
 
-// call makes one call from a node and checks its outcome.
+// call makes one call from n, whose index is from, and checks it unless that node was halted.
 func (w *workload) call(from int, n *node.Node, to *service, req *workRequest, writes bool) {
 	method := to.read
 	if writes {
@@ -253,7 +253,7 @@ func (w *workload) recordCall(code string, took time.Duration, failed bool) {
 	w.interval.millis = append(w.interval.millis, millis)
 }
 
-// recordAbandoned counts a call whose caller was killed or paused.
+// recordAbandoned counts a call whose caller was down, leaving, paused or slow.
 func (w *workload) recordAbandoned() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -261,7 +261,7 @@ func (w *workload) recordAbandoned() {
 	w.byCode[callerGone]++
 }
 
-// callerGone is the status code under which calls of killed or paused callers are counted.
+// callerGone is the status code under which recordAbandoned counts calls.
 const callerGone = "CallerGone"
 
 // take returns the tally since its last call and starts a new one.
@@ -291,8 +291,8 @@ func (w *workload) await() int {
 	return w.inFlight
 }
 
-// sleep is pause.For, except that short sleeps ignore cancellation. That saves two timers and a
-// channel per call.
+// sleep is pause.For, except that cancellation does not interrupt a sleep of up to 25 ms. That
+// saves two timers and a channel per call.
 func sleep(ctx context.Context, d time.Duration) bool {
 	if d > 25*time.Millisecond {
 		return pause.For(ctx, d)

@@ -48,7 +48,7 @@ func (n Nodes) MarshalYAML() ([]byte, error) {
 	return []byte("[" + strings.Join(words, ", ") + "]"), nil
 }
 
-// quoted quotes a word that YAML would not read as a string.
+// quoted quotes a word that contains a colon or a slash.
 func quoted(word string) string {
 	if _, err := strconv.Atoi(word); err == nil || !strings.ContainsAny(word, ":/") {
 		return word
@@ -70,7 +70,8 @@ func (n Nodes) resolve(count int, zoneOf func(int) string, rnd *rand.Rand) ([]in
 	return slices.Compact(all), nil
 }
 
-// pick returns the indices that one selector matches. If zoneOf is nil, it only checks the syntax.
+// pick returns the indices that one selector matches. If zoneOf or rnd is nil, zone: or random:
+// selectors respectively are only checked and match nothing.
 func pick(word string, count int, zoneOf func(int) string, rnd *rand.Rand) ([]int, error) {
 	kind, arg, _ := strings.Cut(word, ":")
 	switch {

@@ -75,7 +75,7 @@ func (s *Scenario) Write(w io.Writer) error {
 	return err
 }
 
-// maxRun is the longest run, in virtual time.
+// maxRun is the largest Scenario.Duration.
 const maxRun = 24 * time.Hour
 
 // checkFields checks the ranges of the scalar settings.

@@ -11,8 +11,9 @@ import (
 )
 
 // Random generates a scenario from a seed: a small mesh under load with one to eight faults, in
-// which all invariants should hold. All faults are reverted before the script finishes, except that
-// one scenario in three has a permanent crash. Some seeds select a variant:
+// which all invariants should hold. All faults are reverted before the script finishes, except a
+// permanent crash in one scenario in three and a permanent leave in some. Some seeds select a
+// variant:
 //
 // Every fourth has entities, whose handoffs coincide with faults, and finishes with a rolling
 // restart. Every sixth has a fault that outlasts gossip's memory of dead members. In every
@@ -126,7 +127,7 @@ func (s *Scenario) randomJoin(rnd *rand.Rand) string {
 	return ""
 }
 
-// randomFault generates one fault that is reverted before the script finishes.
+// randomFault generates one fault. All but "unreachable" are reverted before the script finishes.
 func (s *Scenario) randomFault(rnd *rand.Rand) Fault {
 	span := s.Duration.D() * 3 / 4
 	between := func(low, high time.Duration) Duration {

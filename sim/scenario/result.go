@@ -8,7 +8,7 @@ type Result struct {
 	Scenario string  `json:"scenario"`
 	Story    string  `json:"story,omitempty"`
 	Seed     uint64  `json:"seed"`
-	Nodes    int     `json:"nodes"` // peak number
+	Nodes    int     `json:"nodes"` // at the start, without clients
 	Profile  string  `json:"profile"`
 	VirtualS float64 `json:"virtual_s"`
 	WallS    float64 `json:"wall_s"`
@@ -101,7 +101,7 @@ type LoadStats struct {
 	PacketsPerNode     float64 `json:"packets_per_s"`      // datagrams sent by each node per second
 	MeshBytesPerNode   float64 `json:"mesh_bytes_per_s"`   // sent for calls, by each node per second
 	Goroutines         int     `json:"goroutines"`         // peak
-	HeapMiB            float64 `json:"heap_mib"`           // peak
+	HeapMiB            float64 `json:"heap_mib"`           // at the end of the run
 }
 
 // Spread is the minimum, the median and the maximum of N values.

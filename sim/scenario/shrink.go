@@ -13,8 +13,8 @@ type Runner func(ctx context.Context, s *Scenario) (*Result, error)
 // are not fully deterministic, and the result must fail reliably.
 const shrinkTries = 3
 
-// confirmTries is how often the final candidate is rerun. Among many flaky candidates, some fail
-// shrinkTries times by chance.
+// confirmTries is how many more runs of the final candidate must violate the invariant, or Shrink
+// falls back on the previous one. Some flaky candidates fail shrinkTries times by chance.
 const confirmTries = 4
 
 // Shrink minimizes a scenario while it still violates the invariant. It tries no load first, then
@@ -64,8 +64,8 @@ func Shrink(ctx context.Context, s *Scenario, invariant string, run Runner, prog
 	return accepted[len(accepted)-1]
 }
 
-// shrinkFaults removes faults: first half of them at a time, then a quarter, and so on down to
-// single ones.
+// shrinkFaults offers accept copies of *best with fewer faults: half of them removed at a time,
+// then a quarter, down to single ones. accept updates *best. smaller reports whether it ever did.
 func shrinkFaults(best **Scenario, accept func(*Scenario, string) bool) (smaller bool) {
 	for size := (len((*best).Timeline) + 1) / 2; size > 0; size /= 2 {
 		for at := 0; at < len((*best).Timeline); {

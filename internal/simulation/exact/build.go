@@ -34,8 +34,8 @@ func DefaultCache() (string, error) {
 	return filepath.Join(base, "meshnode", "exact"), nil
 }
 
-// Build returns the program for cfg. It uses the embedded program, then the cache, and otherwise
-// runs the go command, which takes from seconds to a minute.
+// Build returns the program for cfg: the embedded one, if any, when Dir and Package are the
+// defaults; else a cached one; else one built by the go command, which takes up to a minute or so.
 func Build(ctx context.Context, cfg BuildConfig) (*Program, error) {
 	if cfg.Package == "" {
 		cfg.Package = DefaultPackage

@@ -93,8 +93,8 @@ func touch(name string) {
 	_ = os.Chtimes(name, now, now)
 }
 
-// prune removes all but the latest entries, and interrupted builds. An entry that cannot be
-// removed, for example because it is in use, is left for the next time.
+// prune keeps the keepEntries most recently used programs and compiled forms, and removes the rest
+// and any unfinished build older than keepBuilds. If a removal fails, the next prune retries it.
 func prune(cache string, now time.Time) {
 	entries, err := os.ReadDir(cache)
 	if err != nil {

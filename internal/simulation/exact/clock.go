@@ -9,8 +9,8 @@ import (
 // deadline would never finish.
 const yieldTime = time.Microsecond
 
-// clock is the virtual clock of a program. It advances only when the program sleeps, that is, when
-// all its goroutines are blocked. Computation takes no time.
+// clock is the virtual clock of a program. It advances only when the program yields or sleeps, that
+// is, when all its goroutines are blocked. Computation takes no time.
 //
 // Only the program calls the clock, from one goroutine. Other goroutines read moves and set
 // stopped, which aborts the program the next time it reads the clock.
@@ -31,7 +31,7 @@ func (c *clock) check() {
 	}
 }
 
-// stop aborts the program with err. Only the first call has an effect.
+// stop makes the program's next use of the clock abort it with err. Only the first call counts.
 func (c *clock) stop(err error) { c.stopped.CompareAndSwap(nil, &err) }
 
 func (c *clock) walltime() (sec int64, nsec int32) {

@@ -13,7 +13,6 @@ import (
 	"strings"
 )
 
-// modulePath is the path of this module.
 const modulePath = "github.com/meshnode/meshnode"
 
 // goCommand runs the go command in dir, for wasip1, and returns its output. It overrides user
@@ -38,9 +37,9 @@ func goCommand(ctx context.Context, dir string, args ...string) ([]byte, error) 
 }
 
 // findSource returns the root directory of this module's sources. If dir is not empty, it must be
-// in the module. Otherwise findSource tries, in order, the module of the working directory, the
-// version that this executable was built from, and the version that the working directory's module
-// requires.
+// in the module. Otherwise findSource uses the first that applies: the working directory's module
+// if it is this one, the version that this executable was built from, or the version that the
+// working directory's module requires.
 func findSource(ctx context.Context, dir string) (string, error) {
 	root, path, err := mainModule(ctx, dir)
 	switch {
@@ -65,7 +64,7 @@ func findSource(ctx context.Context, dir string) (string, error) {
 		"or use a release of meshnode, which needs none", ErrNoSource, modulePath)
 }
 
-// mainModule returns the directory and the path of the module that contains dir. Both are empty if
+// mainModule returns the directory and the path of the module that contains dir. root is empty if
 // there is none.
 func mainModule(ctx context.Context, dir string) (root, path string, err error) {
 	if dir != "" {
@@ -82,7 +81,7 @@ func mainModule(ctx context.Context, dir string) (root, path string, err error) 
 }
 
 // ownVersion returns the released version of this module that this executable was built from. It
-// returns "" if the executable was built from a checkout or by another module.
+// returns "" if the version is "(devel)" or "+dirty", or if the main module is another one.
 func ownVersion() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok || info.Main.Path != modulePath || info.Main.Version == "(devel)" || strings.Contains(info.Main.Version, "+dirty") {
@@ -91,7 +90,7 @@ func ownVersion() string {
 	return info.Main.Version
 }
 
-// downloaded returns the directory of a version of this module in the module cache.
+// downloaded downloads a version of this module to the module cache and returns its directory.
 func downloaded(ctx context.Context, version string) (string, error) {
 	// Run outside of any module, whose settings might replace this one.
 	empty, err := os.MkdirTemp("", "meshnode-exact-")

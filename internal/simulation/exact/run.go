@@ -117,7 +117,7 @@ func Run(ctx context.Context, p *Program, cfg RunConfig) (*Result, error) {
 	return res, err
 }
 
-// module returns the program's environment, which is its only source of input.
+// module returns the program's arguments, environment, standard streams, random source and clock.
 func (cfg *RunConfig) module(c *clock) wazero.ModuleConfig {
 	gc := "off"
 	if cfg.GCPercent > 0 {

@@ -125,9 +125,9 @@ func (s *sources) copyTo(dir string) error {
 	return writeFile(filepath.Join(dir, filepath.FromSlash(sockaddrDir), "go.mod"), sockaddrMod())
 }
 
-// WriteModfile writes the files that the go command needs to vet and build packages of this module
-// for wasip1 with -modfile. These are go.mod, go.sum and the replacement of the module that does
-// not compile. source has the same meaning as BuildConfig.Dir.
+// WriteModfile writes to dir the files that the go command needs to vet and build packages of this
+// module for wasip1 with -modfile. These are go.mod, go.sum and the replacement of the module that
+// does not compile. source has the same meaning as BuildConfig.Dir.
 func WriteModfile(ctx context.Context, source, dir string) error {
 	root, err := findSource(ctx, source)
 	if err != nil {
@@ -177,7 +177,7 @@ func writeFile(name string, data []byte) error {
 	return nil
 }
 
-// downloadedDir parses the output of go mod download -json.
+// downloadedDir returns the module directory named in the output of go mod download -json.
 func downloadedDir(out []byte) (string, error) {
 	var got struct{ Dir, Error string }
 	if err := json.Unmarshal(out, &got); err != nil || got.Dir == "" {

@@ -45,7 +45,7 @@ func (h *Hooks) With(old *router.Table, members []router.Member) (*router.Table,
 	return h.Tables.With(old, members)
 }
 
-// Publish reports a change of a node's table to the Published hook.
+// Publish passes a node's table change to the Published hook, if it is set and old != next.
 func (h *Hooks) Publish(old, next *router.Table) {
 	if h != nil && h.Published != nil && old != next {
 		h.Published(old, next)
@@ -71,7 +71,8 @@ type Network struct {
 	Hooks *Hooks // may be nil
 }
 
-// Unwrap returns the settings that network carries, if any, and the network without them.
+// Unwrap splits network into its simulator settings and the plain network. If it carries no seed,
+// the returned Seed is the current time.
 func Unwrap(network transport.Network) (Network, transport.Network) {
 	sim, ok := network.(Network)
 	if ok {

@@ -62,7 +62,6 @@ func (s *Stack) Dial(ctx context.Context, addr string) (net.Conn, error) {
 // context.DeadlineExceeded.
 type timeoutError struct{}
 
-// Error implements error.
 func (timeoutError) Error() string { return "i/o timeout" }
 
 // Timeout and Temporary implement net.Error.
@@ -74,7 +73,7 @@ func (timeoutError) Is(target error) bool {
 	return target == context.DeadlineExceeded || target == os.ErrDeadlineExceeded
 }
 
-// dialError converts a context error to the error that package net returns for it.
+// dialError converts context.DeadlineExceeded to timeoutError and returns other errors unchanged.
 func dialError(err error) error {
 	if err == context.DeadlineExceeded {
 		return timeoutError{}
@@ -115,8 +114,8 @@ func (s *Stack) attempt(to netip.AddrPort) (attempt, error) {
 	return attempt{wait: wait, answered: true, number: number}, nil
 }
 
-// connect creates the stream after an answered attempt. It returns nil, nil if the attempt must be
-// retried, because the backlog is full or the host has moved or lost power since.
+// connect creates the stream for an answered attempt, or fails if nothing listens. It returns nil,
+// nil for a retry: the backlog is full, or the host has moved or lost power.
 func (s *Stack) connect(to netip.AddrPort, number uint64) (net.Conn, error) {
 	n := s.host.net
 	n.mu.Lock()

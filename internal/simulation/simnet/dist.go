@@ -16,7 +16,7 @@ const (
 	KindPareto
 )
 
-// maxDelay caps every sample. An unbounded tail would stall a run.
+// maxDelay caps every sample of a Dist, and the retransmission interval of a stream behind a cut.
 const maxDelay = time.Minute
 
 // Dist is a distribution of delays. The zero value means no delay. Draws are between zero and one

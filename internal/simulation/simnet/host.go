@@ -98,7 +98,7 @@ func (h *Host) Move(addr netip.Addr) {
 	h.net.byAddr[addr] = h
 }
 
-// Kill kills the process. Its streams are reset, and packets to it are lost.
+// Kill kills the host's process, if any. Its streams are reset, and packets to it are lost.
 func (h *Host) Kill() { h.terminate(false) }
 
 // PowerOff turns the machine off. Unlike Kill, it sends no resets.
@@ -201,8 +201,8 @@ func (h *Host) Slow() time.Duration {
 	return h.cpu.slow
 }
 
-// admit reports whether the host can process a delivery now. If not, again is the time to retry;
-// zero means after Resume.
+// admit reports whether the host can process a delivery now, and if so charges the SetSlow delay.
+// If not, again is the time to retry; zero means after Resume.
 func (h *Host) admit(now time.Time) (ok bool, again time.Time) {
 	h.cpu.mu.Lock()
 	defer h.cpu.mu.Unlock()
@@ -218,14 +218,13 @@ func (h *Host) admit(now time.Time) (ok bool, again time.Time) {
 	return true, time.Time{}
 }
 
-// count updates the host's traffic counters.
 func (h *Host) count(add func(*Traffic)) {
 	h.cpu.mu.Lock()
 	defer h.cpu.mu.Unlock()
 	add(&h.cpu.bytes)
 }
 
-// firstEphemeral is the first port for outgoing streams.
+// firstEphemeral is the first port for outgoing streams and for sockets bound to port 0.
 const firstEphemeral = 32768
 
 // Stack is the network stack of one process. It implements transport.Network.
@@ -292,7 +291,7 @@ func (s *Stack) condsLocked() []*timedCond {
 	return conds
 }
 
-// freePortLocked returns an unused port.
+// freePortLocked returns the next ephemeral port that no listener or datagram socket is bound to.
 func (s *Stack) freePortLocked() uint16 {
 	for {
 		port := s.port

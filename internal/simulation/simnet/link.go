@@ -79,7 +79,7 @@ func (n *Net) Link(from, to *Host) Link {
 	return n.linkLocked(from, to).rules
 }
 
-// Reaches reports whether a stream segment sent now would reach a running process on the host to.
+// Reaches reports whether the link between the hosts carries streams and a process runs on to.
 func (n *Net) Reaches(from, to *Host) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -13,7 +13,6 @@ import (
 // backlog is the length of the accept queue. Further connection attempts are not answered.
 const backlog = 256
 
-// listener accepts streams.
 type listener struct {
 	timedCond
 	stack   *Stack
@@ -22,7 +21,8 @@ type listener struct {
 	closed  bool
 }
 
-// bindLocked checks an address to listen on and returns it with its port filled in.
+// bindLocked checks an address to listen on and returns it with the host's IP and a nonzero port.
+// taken reports whether a port is already bound.
 func (s *Stack) bindLocked(network, addr string, taken func(uint16) bool) (netip.AddrPort, error) {
 	at, err := netip.ParseAddrPort(addr)
 	if err != nil {

@@ -46,7 +46,7 @@ const (
 	EventLost    EventKind = "lost"    // a datagram was lost
 	EventFull    EventKind = "full"    // a datagram was dropped by a full queue
 	EventSegment EventKind = "segment" // bytes were written to a stream
-	EventDial    EventKind = "dial"    // a stream was opened
+	EventDial    EventKind = "dial"    // a connection was attempted
 	EventRefused EventKind = "refused" // a connection was refused because nothing listens there
 	EventReset   EventKind = "reset"   // a stream was reset
 	EventHost    EventKind = "host"    // a host changed state; To names the transition

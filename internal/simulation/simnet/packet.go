@@ -138,8 +138,8 @@ func (p *packetConn) awaitWritable() error {
 	return nil
 }
 
-// send applies the link's loss, delay, reordering and duplication to a datagram, and queues it at
-// the receiver.
+// send applies the link's rules and Config.Strip to a datagram, and queues it at the receiver
+// unless it is lost.
 func (s *Stack) send(from, to netip.AddrPort, b []byte) {
 	n, now := s.host.net, time.Now()
 	n.mu.Lock()

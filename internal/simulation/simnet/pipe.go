@@ -13,9 +13,9 @@ const (
 	pipeCapacity = 256 << 10
 	// retransmit is TCP's initial retransmission timeout. It doubles with each retry.
 	retransmit = 200 * time.Millisecond
-	// maxRetransmit caps the retransmission timeout for random loss. All retries are drawn when the
-	// segment is sent, so the cap keeps them short in case the link improves. They add up to about
-	// three seconds.
+	// maxRetransmit is the last retransmission timeout for random loss; the segment then gets
+	// through. All retries are drawn when the segment is sent, so they are limited to three seconds
+	// in all in case the link improves.
 	maxRetransmit = 1600 * time.Millisecond
 	// gossipMark is the first byte of memberlist's streams.
 	gossipMark = 244
@@ -145,7 +145,7 @@ func (p *pipe) write(b []byte) (n int, err error) {
 }
 
 // awaitSpace blocks until the pipe can take some of want bytes, and returns how many. It also sets
-// p.writing to exclude other writers, unless the caller already holds that.
+// p.writing to exclude other writers. held means that the caller has already set it.
 func (p *pipe) awaitSpace(want int, held bool) (int, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -121,7 +121,7 @@ func sizeOf(segments []segment) (bytes int) {
 	return bytes
 }
 
-// closeWriter closes the writing end, either with an end-of-stream segment or with a reset.
+// closeWriter closes the writing end and sends a reset if reset is true, else an end of stream.
 func (p *pipe) closeWriter(reset bool) {
 	p.mu.Lock()
 	closed := p.writer.closed

@@ -152,7 +152,6 @@ func (p *pipe) propagateReset(at time.Time) {
 	}
 }
 
-// account adds sent bytes to the host's traffic counters.
 func (p *pipe) account(size int) {
 	p.from.host.count(func(t *Traffic) {
 		if p.gossip {

@@ -64,8 +64,8 @@ func (c *conn) closed() bool {
 	return c.in.reader.closed
 }
 
-// abandon closes the stream of a process that has exited. If sendReset is true, the peer gets a
-// reset.
+// abandon closes a stream whose process has exited or that was never accepted. If sendReset is
+// true, the peer gets a reset.
 func (c *conn) abandon(sendReset bool) {
 	c.untrack()
 	c.in.closeReader()
@@ -76,7 +76,6 @@ func (c *conn) abandon(sendReset bool) {
 	c.out.powerOff()
 }
 
-// untrack removes the stream from its Stack.
 func (c *conn) untrack() {
 	n := c.stack.host.net
 	n.mu.Lock()

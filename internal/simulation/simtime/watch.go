@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// DefaultStall is how long, in real time, virtual time may fail to advance.
+// DefaultStall is the default limit of Watch: the real time for which virtual time may stand still.
 const DefaultStall = time.Minute
 
 // Stalled is the error for a run whose virtual time has stopped advancing.

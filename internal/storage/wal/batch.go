@@ -59,8 +59,8 @@ func (l *Log) await(b *batch, own bool) {
 	<-b.done
 }
 
-// add puts a record into the current batch. at is the record's offset from the batch's base. own
-// can only be true if waits is.
+// add puts a record into the current batch, after waiting for any full one. at is its offset from
+// the batch's base. waits means that the caller will await the batch; only then can own be true.
 func (l *Log) add(kind uint8, data []byte, waits bool) (b *batch, at int64, own bool, err error) {
 	switch {
 	case kind == commitKind:
@@ -93,7 +93,7 @@ func (l *Log) add(kind uint8, data []byte, waits bool) (b *batch, at int64, own 
 	return b, at, own, nil
 }
 
-// commit writes a batch. Only the batch's owner calls it.
+// commit waits for the previous batch, writes b and wakes its waiters. Only b's owner calls it.
 func (l *Log) commit(b *batch) {
 	<-b.before
 	runtime.Gosched() // callers woken by the previous batch may have records for this one
@@ -112,7 +112,7 @@ func (l *Log) commit(b *batch) {
 	close(b.done)
 }
 
-// write writes a batch to the disk and syncs it.
+// write writes and syncs a batch unless it is empty. It starts a new segment if the tail is full.
 func (l *Log) write(b *batch) error {
 	if l.cfg.ReadOnly || b.records == 0 {
 		return nil

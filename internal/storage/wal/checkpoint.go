@@ -84,7 +84,7 @@ func (l *Log) newCheckpoint(number uint64) (*Checkpoint, error) {
 }
 
 // Add writes a record and returns its position, which is valid after Commit. See Log.Append for
-// kind and data. Commit returns any error of Add again.
+// kind and data. A write error also fails Commit; ErrKind and ErrTooLarge only reject this record.
 func (c *Checkpoint) Add(kind uint8, data []byte) (Position, error) {
 	switch {
 	case c.err != nil:

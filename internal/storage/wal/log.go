@@ -101,10 +101,10 @@ func (l *Log) Append(kind uint8, data []byte) (Position, error) {
 	return Position{b.file, b.base + at}, nil
 }
 
-// Lazy adds a record to the next batch and returns at once. The record is written after
-// Config.LazyDelay at the latest. It is lost if the process dies before that. Lazy and other
-// records keep their common order. See Append for kind, data and errors. A write that fails later
-// is reported to subsequent calls.
+// Lazy adds a record to the next batch and blocks only if that batch is full. A commit of the
+// record is started within Config.LazyDelay; it is lost if the process dies before that completes.
+// Lazy and other records keep their common order. See Append for kind, data and errors. A write
+// that fails later is reported to subsequent calls.
 func (l *Log) Lazy(kind uint8, data []byte) error {
 	_, _, _, err := l.add(kind, data, false)
 	if err != nil {

@@ -12,7 +12,7 @@ const firstRead = 1 << 10
 
 // Read reads a record again at a position that came from Open, Append or a committed Checkpoint. It
 // verifies the checksum and returns a *CorruptError if the disk does not hold what was written. The
-// record's data is in buf if the whole encoded record fits there, and otherwise in new memory.
+// record's data is in buf if buf can hold 1 KiB and the encoded record, else in new memory.
 func (l *Log) Read(p Position, buf []byte) (Record, error) {
 	h, ok := l.files.acquire(p.file)
 	if !ok {
@@ -58,7 +58,7 @@ func (l *Log) Read(p Position, buf []byte) (Record, error) {
 	return Record{Pos: p, Kind: record[4], Data: record[recordHead : size-recordTail : size-recordTail]}, nil
 }
 
-// readUpTo appends to buf until it has n bytes or the file ends.
+// readUpTo extends buf, which holds the file's bytes from offset, to n bytes or until EOF.
 func readUpTo(h *handle, buf []byte, offset int64, n int) ([]byte, error) {
 	have := len(buf)
 	got, err := h.f.ReadAt(buf[have:n], offset+int64(have))

@@ -56,8 +56,8 @@ func (r *recoverer) run() error {
 	return r.begin()
 }
 
-// list finds the log's files and removes unfinished checkpoints. It returns the numbers of all
-// segments, in order.
+// list finds the log's files and, unless ReadOnly is set, removes unfinished checkpoints. It
+// returns the numbers of all segments, in order.
 func (r *recoverer) list() (numbers []uint64, err error) {
 	names, err := r.l.cfg.FS.List(r.l.cfg.Dir)
 	if err != nil {

@@ -155,7 +155,7 @@ func (s *scan) corrupt() error {
 	return &CorruptError{File: s.name, Offset: s.bad, Why: s.why}
 }
 
-// checkpoint reads a whole checkpoint. If f is nil, the checkpoint is only verified.
+// checkpoint verifies a whole checkpoint and passes each record to f, unless f is nil.
 func (s *scan) checkpoint(f func(Record) error) (records int, err error) {
 	for ; ; records++ {
 		s.w.keep(s.start)

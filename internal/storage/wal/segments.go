@@ -113,8 +113,8 @@ func (r *recoverer) checkTornWrite(s *scan) error {
 	return nil
 }
 
-// begin makes the end of the last segment durable and begins a new segment, because each segment is
-// written by one Open at most.
+// begin makes the last segment durable and begins a new one, because each segment is written by one
+// Open at most. A last segment without batches is recreated instead.
 func (r *recoverer) begin() error {
 	l := r.l
 	number, before := r.found.From.File(), int64(0)

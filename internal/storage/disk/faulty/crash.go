@@ -34,8 +34,8 @@ func (s *FS) Crash(seed uint64) *FS {
 	return after
 }
 
-// Kill returns the file system as it is after the process dies at this moment while the system
-// continues. All written data is there, and as durable as it was.
+// Kill returns a copy of the file system as it is if the process dies now and the system continues.
+// All written data is there, and as durable as it was. Locks and the Inject function are gone.
 func (s *FS) Kill() *FS {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -91,8 +91,9 @@ func New() *FS {
 	}
 }
 
-// Inject sets a function that is called before each operation. If f returns an error, the operation
-// returns it too and is not executed. The exception is a Short, which executes part of a Write.
+// Inject sets a function that is called before each operation that has a Kind. If f returns an
+// error, the operation fails with it and is not executed, except that a Short executes part of a
+// Write. After a failed Sync, later ones skip the unsynced sectors.
 func (s *FS) Inject(f func(Op) error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -160,7 +161,7 @@ func (s *FS) Rename(from, to string) error {
 	return nil
 }
 
-// Remove removes a name.
+// Remove removes a file. A power failure may undo that until the next SyncDir.
 func (s *FS) Remove(name string) error {
 	name = filepath.Clean(name)
 	if err := s.ask(Op{Kind: Remove, Name: name}); err != nil {
