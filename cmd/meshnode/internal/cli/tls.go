@@ -74,5 +74,5 @@ func dialHint(err error) string {
 	case errors.Is(err, transport.ErrTLS):
 		return "see the node's log for details"
 	}
-	return "is a node running there? set the address with --addr or " + EnvName("addr") + " says where"
+	return "is a node running there? set the address with --addr or " + EnvName("addr")
 }

@@ -143,13 +143,13 @@ func (p *process) lastLogLine() string {
 // the killed ones. The first process stops last, so that the others can notify it. stop returns
 // when all have exited.
 func (c *cluster) stop(timeout time.Duration) (killed []string) {
-	deadline := time.After(timeout)
+	deadline := time.Now().Add(timeout)
 	return append(terminate(c.all[1:], deadline), terminate(c.all[:1], deadline)...)
 }
 
-// terminate sends SIGTERM to procs and kills those still running when deadline fires. It kills them
+// terminate sends SIGTERM to procs and kills those still running at the deadline. It kills them
 // immediately on Windows, which has no SIGTERM.
-func terminate(procs []*process, deadline <-chan time.Time) (killed []string) {
+func terminate(procs []*process, deadline time.Time) (killed []string) {
 	for _, p := range procs {
 		if p.running() && p.cmd.Process.Signal(syscall.SIGTERM) != nil {
 			_ = p.cmd.Process.Kill()
@@ -162,8 +162,7 @@ func terminate(procs []*process, deadline <-chan time.Time) (killed []string) {
 		select {
 		case <-p.done:
 			continue
-		case <-deadline:
-			deadline = time.After(0) // the deadline has passed for the remaining processes too
+		case <-time.After(time.Until(deadline)):
 		}
 		if p.running() {
 			_ = p.cmd.Process.Kill()
