@@ -19,7 +19,7 @@ type JoinConfig struct {
 	Seeds []string
 	// KnownPeers are members saved by a previous run of this node, most likely to be alive first.
 	// They are tried along with the seeds. Invalid entries and those beyond MaxKnownPeers are
-	// ignored. A node with known peers never bootstraps: it retries until one answers. Nodes that
+	// ignored. A node with known peers does not bootstrap: it retries until it joins. Nodes that
 	// know each other and start simultaneously form one cluster. The slice is copied.
 	KnownPeers []KnownPeer
 	// Bootstrap makes the node start a new cluster if no seed answers in the first round, or

@@ -13,5 +13,5 @@
 // while it is alive or suspect.
 //
 // The package has no state and does no network I/O. Its functions are safe for concurrent use, and
-// its errors wrap the Err variables.
+// its errors, except those of ParseProfile, wrap the Err variables.
 package membership

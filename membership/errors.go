@@ -15,8 +15,8 @@ var (
 	// message would apply to the other process.
 	ErrNameTaken = errors.New("membership: node name is taken")
 	// ErrNameNotReleased means that the cluster still lists a previous process with this node's
-	// name at another address, where it does not answer. The error clears when the cluster detects
-	// that the process is dead.
+	// name at another address, where it does not answer, or that a younger joining process has the
+	// name. It clears when that process is removed.
 	ErrNameNotReleased = errors.New("membership: previous process with this name is still listed")
 	// ErrClusterMismatch means that a peer belongs to another cluster.
 	ErrClusterMismatch = errors.New("membership: peer belongs to another cluster")
@@ -28,10 +28,10 @@ var (
 	ErrProtocolMismatch = errors.New("membership: protocol version is not supported")
 	// ErrBadMeta means that metadata cannot be decoded or holds a value out of range.
 	ErrBadMeta = errors.New("membership: bad metadata")
-	// ErrMetaTooLarge means that metadata takes more than 512 bytes.
+	// ErrMetaTooLarge means that metadata takes more than 512 bytes, or its zone exceeds MaxZone.
 	ErrMetaTooLarge = errors.New("membership: metadata too large")
-	// ErrUnreachable means that this node or a member cannot be reached by the other at its
-	// advertised address. Joining is retried.
+	// ErrUnreachable means that this node and its seed, or too many other members, cannot reach
+	// each other at their advertised addresses. Joining is retried.
 	ErrUnreachable = errors.New("membership: the advertised address cannot be reached")
 	// ErrLoopback means that only one of this node and the member that it wants to join advertises
 	// a loopback address.

@@ -68,9 +68,10 @@ type Snapshot struct {
 	Self string
 	// Members are sorted by name, without duplicates.
 	Members []Member
-	// Digest is a hash of the members and all that they publish, including their boot ids and
-	// addresses. Equal members have equal digests on every node, whatever the order in which the
-	// node learned of them. Different members have equal digests with a probability of about 2^-64.
+	// Digest is a hash of the members and all that they publish except AppUnhealthy, including boot
+	// ids and addresses. Equal members have equal digests on every node, whatever the order in
+	// which the node learned of them. Different members have equal digests with a probability of
+	// about 2^-64.
 	//
 	// A table's fingerprint does not include boot ids. So a restart changes Digest but not the
 	// fingerprint.

@@ -64,8 +64,8 @@ func (m Meta) Encode() ([]byte, error) {
 }
 
 // DecodeMeta decodes the output of Meta.Encode, ignoring elements that a newer version has
-// appended. It allocates no more than the length of the input. On failure the error wraps
-// ErrBadMeta, and the result holds only the protocol version, if that could be read.
+// appended. It rejects input of more than 512 bytes. On failure the error wraps ErrBadMeta, and the
+// result holds only the protocol version, if that could be read.
 func DecodeMeta(b []byte) (Meta, error) {
 	if len(b) > metaLimit {
 		return Meta{}, fmt.Errorf("%w: %d bytes, the limit is %d", ErrBadMeta, len(b), metaLimit)

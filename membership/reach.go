@@ -31,7 +31,7 @@ type ReachRequest struct {
 	To string
 }
 
-// Reachability is the result of an attempt to reach a process at its advertised address.
+// Reachability is the result of a member's attempt to reach a process at its advertised address.
 type Reachability uint8
 
 // The results, as sent on the wire. Treat an unknown value as a rejection.

@@ -24,7 +24,7 @@ import (
 
 // Errors of Cluster methods.
 var (
-	// ErrNotRunning means that a method was called before Start or after Stop.
+	// ErrNotRunning means that a method was called before Start or after Stop, or Start twice.
 	ErrNotRunning = swim.ErrStopped
 	// ErrLeft means that Join or UpdateMeta was called after Leave.
 	ErrLeft = errors.New("membership: node has left the cluster")
@@ -49,7 +49,7 @@ var (
 // A crashed member stays in the snapshot until it is declared dead, even while it is suspect. Every
 // 2 s (Local), 15 s (LAN) or 60 s (WAN), each node tries to reconnect to up to 32 missing seeds and
 // dead members, so partitions of up to a day heal automatically. A node that has lost all other
-// members retries its seeds as it did at startup.
+// members retries its seeds with backoff, but does not bootstrap.
 type Cluster struct {
 	cfg  Config
 	tune timing.Config
@@ -260,9 +260,9 @@ func (c *Cluster) Stop() {
 	close(c.life.stopped)
 }
 
-// Failed delivers at most one fatal error, after which the node must call Stop without Leave. The
-// only such error is ErrNameTaken: either an older live process with this name has appeared, or
-// this node was considered dead for so long that a new process took its name.
+// Failed delivers fatal errors, and buffers one. After the first, the caller must call Stop without
+// Leave. The only such error is ErrNameTaken: another live process has won this node's name, as
+// described under Names at Cluster.
 func (c *Cluster) Failed() <-chan error { return c.life.failed }
 
 // fail delivers a fatal error on Failed, unless one is pending.
@@ -314,7 +314,7 @@ const (
 	forPauses
 )
 
-// random returns a source of random numbers for one goroutine.
+// random returns a generator for one goroutine, seeded by Config.RandSeed, p and the node's port.
 func (c *Cluster) random(p purpose) *rand.Rand {
 	return rand.New(rand.NewPCG(c.cfg.RandSeed, uint64(p)<<16|uint64(c.cfg.Advertise.Port())))
 }

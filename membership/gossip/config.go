@@ -84,10 +84,10 @@ type Events struct {
 	// OnDamped is called when DampedUntil has changed. It must not block, and is called from any
 	// goroutine.
 	OnDamped func()
-	// OnPaused is called with true when this process detects that it was paused long enough to have
-	// been declared dead and replaced. It is called with false once the other members list it as
-	// live again, or cannot be reached. In between, at most a few seconds, the node should not
-	// serve anything that depends on its membership. If it was replaced, an error on Failed follows
+	// OnPaused is called with true when a joined node with other members detects a pause long
+	// enough to have got it declared dead and replaced. It is called with false once the other
+	// members list it as live again, or cannot be reached. In between, the node should not serve
+	// anything that depends on its membership. If it was replaced, an error on Failed follows
 	// instead of the second call. Calls are serial.
 	OnPaused func(bool)
 }

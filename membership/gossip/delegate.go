@@ -121,8 +121,8 @@ func (d delegate) OnSuspect(name string) {
 	}
 }
 
-// OnPacket makes an unknown sender a join candidate. Only packets of unknown senders are
-// authenticated here, so packets of members are not decrypted twice.
+// OnPacket records the arrival for flap damping, and makes an unknown sender a join candidate if
+// its packet is authentic. Packets of members are not checked here, to avoid decrypting them twice.
 func (d delegate) OnPacket(from netip.AddrPort, packet []byte, now time.Time) {
 	c := d.c
 	if from == c.cfg.Advertise || c.hasLeft() {

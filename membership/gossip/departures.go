@@ -11,7 +11,8 @@ import (
 	"github.com/meshnode/meshnode/membership/internal/swim"
 )
 
-// tombstoned reports whether a tombstone forbids the process to be alive in this state.
+// tombstoned reports whether the process has a tombstone. It is false if state is StateDraining and
+// the roster has the process and has not recorded it as left.
 func (c *Cluster) tombstoned(name string, boot uint64, state membership.State) bool {
 	return c.tombstones.Has(boot) && (state != membership.StateDraining || !c.roster.MayDrain(name, boot))
 }
@@ -29,8 +30,8 @@ func (c *Cluster) enforceTombstones() {
 	}
 }
 
-// resolveDepartures records which departed members died and which left, and adds tombstones for the
-// latter.
+// resolveDepartures records which departed members died and which left, and adds tombstones for
+// those that left or were draining.
 func (c *Cluster) resolveDepartures(ctx context.Context) {
 	if !c.roster.Unresolved() {
 		return

@@ -69,10 +69,11 @@ func (c *Cluster) AddCandidate(addr netip.AddrPort, boot uint64) {
 }
 
 // AnswerReach handles a peer's Config.Reach request. It tests whether the requester answers at
-// req.Addr, over the mesh protocol with its name and boot id, and over UDP. The caller must verify
-// that the request came from a process named req.Name. req.Wait is honored only if the requester is
-// or was a member. AnswerReach takes at most 3 s (LAN), 10 s (WAN) or 1 s (Local). Errors:
-// ErrNotRunning, and ErrBadMeta for an invalid name or address.
+// req.Addr, over the mesh protocol with its name and boot id, and over UDP; with req.Probe, it only
+// tests that target by TCP. The caller must verify that the request came from a process named
+// req.Name. req.Wait is honored only if the requester is or was a member and is reached.
+// AnswerReach takes at most 3 s (LAN), 10 s (WAN) or 1 s (Local). Errors: ErrNotRunning, and
+// ErrBadMeta for an invalid name or address.
 func (c *Cluster) AnswerReach(ctx context.Context, req membership.ReachRequest) (membership.ReachReply, error) {
 	if !c.running() {
 		return membership.ReachReply{}, ErrNotRunning

@@ -16,8 +16,8 @@ const (
 	reportEvery  = time.Minute
 )
 
-// pingMember pings a member by UDP, and records and reports whether it answered. It returns true if
-// the process is no longer a live member.
+// pingMember pings a member by UDP. If it does not answer, pingMember records it as TCP-only and
+// returns false. For a process that is no longer a live member, it returns true without a ping.
 func (c *Cluster) pingMember(name string, boot uint64) bool {
 	m, ok := c.roster.Get(name)
 	if !ok || m.Boot != boot || c.pingTwice(m) {
@@ -29,7 +29,7 @@ func (c *Cluster) pingMember(name string, boot uint64) bool {
 	return false
 }
 
-// pingTwice reports whether a member answers one of two pings; one lost packet proves nothing.
+// pingTwice reports whether m answers one of two pings, or the Cluster is not running.
 func (c *Cluster) pingTwice(m membership.Member) bool {
 	if !c.running() {
 		return true
@@ -162,7 +162,6 @@ func (p *packetLoss) members(r *roster.Roster) []membership.Member {
 	return live
 }
 
-// has reports whether this process is in the set.
 func (p *packetLoss) has(name string, boot uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

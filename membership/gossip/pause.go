@@ -47,7 +47,8 @@ func (c *Cluster) Paused(now time.Time) bool {
 }
 
 // afterPause asks members whether they still list this process as live, and fails the node if it
-// was replaced. It calls Events.OnPaused before asking, and again if the node may resume.
+// was replaced. It calls Events.OnPaused before asking, and again if the node may resume. It does
+// nothing if the node is alone, joining or has left. gap is the length of the pause.
 func (c *Cluster) afterPause(gap time.Duration, random *rand.Rand) {
 	others := c.roster.Sample(random, pauseCheckMembers, c.cfg.Name)
 	if len(others) == 0 || !c.Joined() || c.hasLeft() {

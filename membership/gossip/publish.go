@@ -46,7 +46,7 @@ func (p *publisher) notify() {
 func (c *Cluster) Snapshot() *membership.Snapshot { return c.publish.snap.Load() }
 
 // Sync blocks until Snapshot reflects every change that this node has received so far. OnChange may
-// not have been called for it yet. It fails with ErrNotRunning or the error of ctx.
+// not have been called for it yet. It fails with ErrNotRunning after Stop, or the error of ctx.
 func (c *Cluster) Sync(ctx context.Context) error {
 	done := make(chan struct{})
 	select {

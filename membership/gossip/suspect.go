@@ -114,8 +114,8 @@ func (c *Cluster) sweepAfterLoss(s *sweepState, rnd *rand.Rand) {
 	})
 }
 
-// sweep suspects the members that answer neither by UDP nor by TCP. It tries both because a network
-// may pass only one.
+// sweep suspects those of others that answer neither by UDP nor by TCP. It tries both because a
+// network may pass only one.
 func (c *Cluster) sweep(others []membership.Member) {
 	next := make(chan membership.Member)
 	var wg sync.WaitGroup
@@ -138,7 +138,7 @@ func (c *Cluster) sweep(others []membership.Member) {
 	wg.Wait()
 }
 
-// answers reports whether a process answers a ping or a connection.
+// answers reports whether m answers a UDP ping or, failing that, by TCP; then it marks m TCP-only.
 func (c *Cluster) answers(m membership.Member) bool {
 	if c.pingTwice(m) {
 		return true

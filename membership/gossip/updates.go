@@ -19,7 +19,7 @@ const (
 	smallFanout = 3
 	largeFanout = 16
 
-	maxPushPulls      = 32 // in progress at once
+	maxPushPulls      = 32 // in progress at once in pushPullRandom
 	maxPendingUpdates = 16 // queued returned members, and queued lost members
 )
 
@@ -201,8 +201,8 @@ func (c *Cluster) sendMeta() {
 	c.list.SendAlive(states[own], addrs...)
 }
 
-// pushUpdates spreads a join or a metadata change by push/pull. After a join it also pings the
-// contact, because this node does not know yet whether UDP works.
+// pushUpdates spreads a join by push/pull, and a metadata change only if UDP is blocked. After a
+// join it pings contact, the member joined through, and widens the fanout if that does not answer.
 func (c *Cluster) pushUpdates(kinds updateKind, contact membership.Identity, rnd *rand.Rand) {
 	if kinds&clusterJoined != 0 {
 		answers := make(chan bool, 1)
@@ -231,8 +231,8 @@ func (c *Cluster) pushPullFanout() int {
 	return smallFanout
 }
 
-// pushPullRandom starts concurrent push/pulls with up to limit random live members. It returns a
-// channel that is closed when all have completed or timed out.
+// pushPullRandom starts concurrent push/pulls with up to limit random live members, fewer if
+// maxPushPulls are in progress. The channel is closed when all have completed or timed out.
 func (c *Cluster) pushPullRandom(limit int, rnd *rand.Rand) <-chan struct{} {
 	var running sync.WaitGroup
 	for _, m := range c.roster.Sample(rnd, limit, c.cfg.Name) {
@@ -278,8 +278,8 @@ func (c *Cluster) pushPullReturned(names []string, rnd *rand.Rand) {
 	}
 }
 
-// pushLeave spreads this node's leave by push/pull. It waits until due, but at most two probe
-// timeouts, in case one of the chosen members is dead.
+// pushLeave spreads this node's leave by push/pull and waits for the exchanges, but not past due or
+// two probe timeouts, in case one of the chosen members is dead.
 func (c *Cluster) pushLeave(due time.Time) {
 	rnd := c.random(forLeaving)
 	limit := c.pushPullFanout()

@@ -16,6 +16,6 @@
 // # Failures
 //
 // Expand is safe for untrusted input and fails only with errors of this package. It checks the
-// declared size against the limit before it allocates anything. So a body costs at most the limit
-// plus 1 MiB.
+// declared size against the limit before it allocates. So a call allocates at most the limit plus 1
+// MiB, and a copy of dst if that has to grow.
 package compress

@@ -17,8 +17,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// ToJSON converts the one msgpack value in b to compact JSON. b may be untrusted. The error says
-// why b is not a valid value.
+// ToJSON converts the one msgpack value in b to compact JSON. b may be untrusted. It fails if b is
+// invalid, or if an array or map used as a map key contains another such key.
 func ToJSON(b []byte) (json.RawMessage, error) {
 	var d document
 	if err := rpc.Decode(b, &d); err != nil {
@@ -173,7 +173,6 @@ func (r *reader) extension(dst []byte) ([]byte, error) {
 	return append(appendBase64(dst, data), '}'), nil
 }
 
-// timestampExt is the extension type of msgpack's timestamps.
 const timestampExt = -1
 
 // timestamp decodes the three formats of a timestamp. It returns false for anything else, and for

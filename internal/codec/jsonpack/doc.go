@@ -13,8 +13,8 @@
 //
 // To JSON: integers are exact. Floats always have a point or an exponent, so that a value survives
 // the round trip. NaN and the infinities, which JSON lacks, become strings. Binary becomes base64.
-// Timestamps become RFC 3339 strings, and other extensions {"ext": type, "data": base64}. Map keys
-// that are not strings become strings.
+// Timestamps of the years 0 to 9999 become RFC 3339 strings, and all other extension values {"ext":
+// type, "data": base64}. Map keys that are not strings become strings.
 //
 // # Concurrency and failures
 //

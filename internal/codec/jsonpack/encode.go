@@ -14,8 +14,8 @@ import (
 	"github.com/meshnode/meshnode/internal/rpcspec"
 )
 
-// FromJSON converts the one JSON value in text to msgpack. The error says in one line what is wrong
-// and where.
+// FromJSON converts the one JSON value in text to msgpack. The error is one line. Only a syntax
+// error includes the byte offset.
 func FromJSON(text []byte) ([]byte, error) {
 	if !utf8.Valid(text) {
 		return nil, errors.New("the text is not UTF-8")

@@ -8,8 +8,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Built-in methods. A client calls serveMethod to register its services. If it opts in, it is
-// notified of cancelled calls with cancelMethod.
+// Built-in methods. A client calls serveMethod to register its services. If it opts in, the gateway
+// sends it a cancelMethod notification when a call to it is cancelled.
 const (
 	serveMethod  = "mesh.Serve"
 	cancelMethod = "mesh.Cancel"
@@ -31,14 +31,13 @@ type app struct {
 func (p *app) serving() bool { return p != nil && p.offered }
 func (p *app) busy() bool    { return p != nil && len(p.waiting) > 0 }
 
-// serves reports whether the client serves methods.
 func (c *conn) serves() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.app.serving()
 }
 
-// offer handles mesh.Serve.
+// offer handles mesh.Serve: if the client is authorized, it registers the services in params.
 func (c *conn) offer(params []byte) reply {
 	offer, err := parseServeRequest(params)
 	if err != nil {
@@ -96,7 +95,7 @@ func (c *conn) callApp(ctx context.Context, method string, req []byte) ([]byte, 
 	}
 }
 
-// sendRequest queues a request for the app. After an error, the request was not sent.
+// sendRequest queues a request for the app, whose response goes to outcome. An error means unsent.
 func (c *conn) sendRequest(ctx context.Context, method string, req []byte, outcome chan<- reply) (id uint64, err error) {
 	arg := replyOf(req, false)
 	about := appendCallInfo(nil, ctx)

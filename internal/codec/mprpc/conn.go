@@ -31,8 +31,8 @@ const (
 // conn is one client connection.
 //
 // Invariant: calls counts the goroutines that serve requests and notifications. Each queues its
-// response before it exits. The function that sets err also closes the connection, and nothing is
-// queued afterwards. held is this client's share of Gateway.held.
+// response, if any, before it exits. fail sets err and closes the connection, and nothing is queued
+// afterwards. held is this client's share of Gateway.held.
 type conn struct {
 	g      *Gateway
 	nc     net.Conn
@@ -113,7 +113,7 @@ func (c *conn) readLoop() error {
 	}
 }
 
-// read waits for more bytes until due.
+// read waits for more bytes until due (zero: no deadline). It fails once the connection is drained.
 func (c *conn) read(due time.Time) error {
 	c.mu.Lock()
 	switch {
@@ -191,7 +191,7 @@ func (c *conn) flush() {
 	}
 }
 
-// linger half-closes the connection and discards further input for up to lingerTimeout.
+// linger half-closes the connection, if possible, and discards input for up to lingerTimeout.
 func (c *conn) linger() {
 	half, ok := c.nc.(interface{ CloseWrite() error })
 	if !ok || half.CloseWrite() != nil {
@@ -230,7 +230,7 @@ func (c *conn) fail(err error) {
 	c.changed.Broadcast()
 }
 
-// report counts and logs the reason why the connection was closed.
+// report logs why the connection closed, and counts violations, timeouts, overload and evictions.
 func (c *conn) report() {
 	if crowded := c.place.Evicted(); crowded != nil && c.err == connlimit.ErrEvicted {
 		c.err = crowded // this error names the address with too many clients

@@ -35,8 +35,8 @@ type Config struct {
 	// Untyped reports whether this node serves a method without knowing its types. If nil, all
 	// methods are typed.
 	Untyped func(method string) bool
-	// MayOffer returns an error if a client may not serve the services. If nil, Client.MayServe
-	// alone decides.
+	// MayOffer is a further check of a client that has Client.MayServe: an error rejects its offer
+	// of the services. It may be nil.
 	MayOffer func(ctx context.Context, about rpc.Info, services []string) error
 	// Offer registers services on this node, with do as their handler, and returns a function that
 	// unregisters them. If nil, no client may serve.
@@ -165,7 +165,7 @@ func (g *Gateway) ServeConn(nc net.Conn, who Client) {
 	c.run()
 }
 
-// admit registers a new connection, evicting an idle one if necessary.
+// admit registers nc. At MaxConns it evicts an idle connection, or fails if there is none.
 func (g *Gateway) admit(nc net.Conn, who Client) (*conn, error) {
 	c := newConn(g, nc, who)
 	var err error
@@ -203,9 +203,9 @@ func (g *Gateway) remove(c *conn) {
 	g.changed.Broadcast()
 }
 
-// Drain rejects new connections and requests, waits for the responses to in-flight requests, and
-// closes the connections. If ctx is done first, Drain returns and leaves the rest to Close. Apps
-// stay connected, because running handlers may still call them; see DrainApps.
+// Drain rejects new connections. On those of clients that are not apps, it rejects new requests,
+// waits for the in-flight ones and closes the connection. If ctx is done first, it leaves the rest
+// to Close. Apps are unaffected, because running handlers may still call them; see DrainApps.
 func (g *Gateway) Drain(ctx context.Context) { g.drain(ctx, (*conn).serves) }
 
 // DrainApps is Drain for all remaining connections, including those of apps.

@@ -54,7 +54,7 @@ func (c *conn) hold(bytes int) bool {
 }
 
 // holdLocked reserves bytes of Limits.MaxHeld, or releases them if the number is negative. It
-// returns false if too few are left.
+// returns false if that would exceed MaxHeld, or a quarter of it for this client.
 func (c *conn) holdLocked(bytes int) bool {
 	limit := c.g.cfg.Limits.MaxHeld
 	if bytes > 0 {

@@ -10,7 +10,6 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// serveRequest is the parsed request of mesh.Serve.
 type serveRequest struct {
 	services []string
 	cancels  bool
@@ -144,7 +143,7 @@ func parseAppError(value []byte) *rpc.Error {
 	return dispatch.MarkNotExecuted(e, refused)
 }
 
-// codedError returns the error for a text such as "NotFound: no cart of alice".
+// codedError parses a text such as "NotFound: no cart". Without a known code it returns Internal.
 func codedError(text string) *rpc.Error {
 	name, rest, _ := strings.Cut(text, ": ")
 	for _, code := range dispatch.Codes() {

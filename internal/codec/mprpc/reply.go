@@ -8,7 +8,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// maxErrorText is the maximum length of an error message, in bytes.
+// maxErrorText is the length in bytes at which error messages in responses are truncated.
 const maxErrorText = 8 << 10
 
 // reply is the response to one request: an error, or the encoded result.
@@ -19,8 +19,8 @@ type reply struct {
 	bin  bool // body is the content of a binary value, not a value itself
 }
 
-// replyOf wraps the body of a mesh reply. raw means that the body is not msgpack. A malformed body
-// is sent as binary too, so that it cannot corrupt the stream of responses.
+// replyOf wraps a body for sending to the client, as a result or as the argument of a call to its
+// app. If raw is set or the body is malformed, it is sent as binary, which keeps the stream intact.
 func replyOf(body []byte, raw bool) reply {
 	return reply{body: body, bin: raw || wire.Scan(body, wire.MaxDepth) != nil}
 }

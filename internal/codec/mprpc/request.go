@@ -32,7 +32,7 @@ func (r *request) sequence() {
 	}
 }
 
-// dropped reports a notification that the gateway itself rejects. method is an encoded value.
+// dropped calls Config.Dropped for a notification that the gateway rejects. method is encoded.
 func (g *Gateway) dropped(method []byte, err error) {
 	if name, _ := wire.Text(method); g.cfg.Dropped != nil {
 		g.cfg.Dropped(string(name), rpc.AsError(err).Message)
@@ -59,7 +59,7 @@ func (r *request) serve() {
 	response = r.invoke(ctx)
 }
 
-// invoke parses the request and makes the call.
+// invoke handles mesh.Serve itself. It parses any other request and makes the mesh call.
 func (r *request) invoke(ctx context.Context) reply {
 	g := r.c.g
 	if name, ok := wire.Text(r.method); ok && string(name) == serveMethod {

@@ -17,7 +17,6 @@ const (
 	counterCount
 )
 
-// counters holds the name and help text of each counter.
 var counters = [counterCount]struct{ name, help string }{
 	conns:        {"mprpc_conns", "Connections of MessagePack-RPC clients accepted."},
 	connsRefused: {"mprpc_conns_refused", "MessagePack-RPC connections rejected at the connection limit or during shutdown."},

@@ -62,7 +62,6 @@ func (c *compiler) customCodecOf(t reflect.Type) *customCodec {
 // libraryCodec returns the customCodec of types that are registered with the library.
 func libraryCodec() *customCodec { return &customCodec{encode: byLibrary, decode: byLibrary} }
 
-// registered reports whether t is registered with the library.
 func (c *compiler) registered(t reflect.Type) bool {
 	k := t.Kind()
 	return c.types.cfg.Library != nil && k != reflect.Interface && k != reflect.Pointer && c.types.cfg.Library.Registered(t)
@@ -140,7 +139,7 @@ func (r *reader) methods(how mechanism, v any) error {
 	return v.(encoding.BinaryUnmarshaler).UnmarshalBinary(b)
 }
 
-// encodeCustom encodes a value of a type that encodes itself. nil stays nil.
+// encodeCustom encodes a value with its type's custom encoder, or else by its kind. nil stays nil.
 func (w *writer) encodeCustom(n *node, p unsafe.Pointer) error {
 	switch how := n.custom.encode; {
 	case n.nilValue(p):
@@ -162,7 +161,7 @@ func (w *writer) encodeCustom(n *node, p unsafe.Pointer) error {
 	return fmt.Errorf("%v can be decoded only", n.typ)
 }
 
-// decodeCustom decodes a value of a type that decodes itself. nil becomes the zero value.
+// decodeCustom decodes with the type's custom decoder, or else by kind. nil becomes the zero value.
 func (r *reader) decodeCustom(n *node, p unsafe.Pointer) error {
 	r.customPos = r.pos
 	if r.pos < len(r.buf) && r.buf[r.pos] == 0xc0 {

@@ -24,10 +24,11 @@
 //
 // # Untrusted input
 //
-// Decode reads its input once. It never panics, unless a type's own method does. It allocates at
-// most 64 MiB, or 64 bytes for each byte of input if that is more; strings and byte slices are not
-// counted. It rejects everything that wire.Scan rejects, even in unknown fields. The result shares
-// no memory with the input.
+// Decode reads its input once. It never panics: a panic in a type's own method becomes a
+// *PanicError. It allocates at most 64 MiB, or 64 bytes for each byte of input if that is more;
+// strings, byte slices and the allocations of custom decoders are not counted. It rejects
+// everything that wire.Scan rejects, even in unknown fields. The result shares no memory with the
+// input.
 //
 // # Concurrency
 //

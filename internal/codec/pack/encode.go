@@ -204,7 +204,7 @@ func (n *node) present(p unsafe.Pointer) int {
 	return count
 }
 
-// omitted reports whether the field is omitted. p points to the field, or is nil.
+// omitted reports whether to omit the field at p. p is nil if an embedded pointer to it is nil.
 func (f *field) omitted(p unsafe.Pointer) bool {
 	return p == nil || f.omit && f.empty(p) || f.zero != nil && f.zero(p)
 }

@@ -24,8 +24,8 @@ func (e *PathError) Path() string { return strings.TrimPrefix(e.path, ".") }
 // Unwrap returns the error without its path.
 func (e *PathError) Unwrap() error { return e.Err }
 
-// at prepends one step to the error's path: ".Name" or "[3]". It does not change errors about the
-// value as a whole.
+// at prepends step, such as ".Name" or "[3]", to the error's path. It returns the size and syntax
+// errors of package wire unchanged, except for ErrTooDeep.
 func at(err error, step string) error {
 	if p, ok := err.(*PathError); ok {
 		p.path = step + p.path

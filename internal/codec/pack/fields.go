@@ -162,7 +162,7 @@ func goPath(t reflect.Type, index []int) string {
 
 // collect returns all fields of t and of the structs embedded in it, level by level. If a struct is
 // embedded on several levels, the first level counts. If it is embedded twice on the same level,
-// its fields hide each other.
+// its fields are returned twice, and dominant rejects them unless a shallower field hides them.
 func (c *compiler) collect(t reflect.Type) ([]candidate, error) {
 	var out []candidate
 	visited := map[reflect.Type]bool{}

@@ -79,7 +79,6 @@ type compiler struct {
 // maxPointerChain limits consecutive pointer types, to detect a type that points to itself.
 const maxPointerChain = 64
 
-// compile returns the plan of t.
 func (c *compiler) compile(t reflect.Type) (*node, error) {
 	if n, ok := c.known[t]; ok {
 		return n, nil
@@ -173,7 +172,7 @@ func (c *compiler) plan(t reflect.Type) (*node, error) {
 	return nil, fmt.Errorf("%v %w", t.Kind(), errUnsupported)
 }
 
-// scalar returns the op of a type that contains no others. It returns false for all other types.
+// scalar returns the op of a bool, integer, float or string type, and false for any other type.
 func scalar(t reflect.Type) (op, bool) {
 	switch k := t.Kind(); k {
 	case reflect.Bool:
@@ -296,8 +295,8 @@ func (c *compiler) planMap(t reflect.Type) (*node, error) {
 	return n, nil
 }
 
-// validKey reports whether a map key of this type is equal to itself after a round trip. Keys with
-// pointers are not, which also excludes recursive keys.
+// validKey reports whether the type may be a map key. It rejects types that contain pointers or
+// interfaces with methods, whose values would differ after a round trip.
 func (n *node) validKey() bool {
 	switch n.op {
 	case opIncomplete, opPointer, opError, opInterface:

@@ -7,7 +7,6 @@ import (
 	"unsafe"
 )
 
-// tag is the parsed tag of a field.
 type tag struct {
 	name      string
 	aliases   []string // further names that are accepted when decoding

@@ -117,11 +117,12 @@ func For[T any](ts *Types) (*Codec[T], error) {
 	return &Codec[T]{root: root, types: ts}, nil
 }
 
-// Plain reports whether encoding and decoding run no user code. A panic in user code is returned as
-// a *PanicError.
+// Plain reports whether T is free of interfaces, recursion, custom marshalling and IsZero calls,
+// and nests within Config.MaxDepth. If so, encoding and decoding run no user code.
 func (c *Codec[T]) Plain() bool { return c.root.plain }
 
-// Append appends the encoding of *v to dst. Its errors are those of Types.Append.
+// Append appends the encoding of *v to dst. Its errors are those of Types.Append. For a plain type
+// it checks b.Depth only if it has to sort maps.
 func (c *Codec[T]) Append(dst []byte, v *T, b Bounds) ([]byte, error) {
 	if c.root.plain && !(b.Sorted && c.root.maps) {
 		end := len(dst) + b.Size
@@ -143,8 +144,8 @@ const (
 	inlineArenaInput = 128 // the longest input, in bytes, whose value gets that arena
 )
 
-// Decode decodes b, which must consist of one value. The result does not refer to b. Errors are
-// those of wire.Scan, or a *PathError for a value that does not fit its field.
+// Decode decodes b, which must consist of one value. The result does not refer to b. It fails on
+// malformed input, a type mismatch or the memory limit; errors within a field may be a *PathError.
 func (c *Codec[T]) Decode(b []byte) (*T, error) {
 	r := reader{buf: b, maxDepth: c.types.cfg.MaxDepth, types: c.types, budget: allowance(len(b))}
 	var v *T

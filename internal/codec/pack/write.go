@@ -205,7 +205,6 @@ func (w *writer) pairs(n *node, p unsafe.Pointer) error {
 	return nil
 }
 
-// entryPlans returns the plans of a map's keys and elements.
 func (w *writer) entryPlans(n *node) (key, elem *node, err error) {
 	if n.op == opMap {
 		return n.key, n.elem, nil
@@ -230,7 +229,7 @@ func (w *writer) sort(order []pair) {
 	}
 }
 
-// iface appends the dynamic value of an interface. An error is encoded as its message.
+// iface appends the dynamic value of an interface, or the message if the static type is error.
 func (w *writer) iface(n *node, p unsafe.Pointer) error {
 	if n.op == opAny {
 		return w.any(*(*any)(p))
@@ -277,8 +276,8 @@ func (w *writer) any(v any) error {
 	return w.checkSize()
 }
 
-// reflected appends a copy of v. A copy is necessary because a value in an interface has no address
-// and must not be changed.
+// reflected encodes v by its type's plan, from a copy, because a value in an interface has no
+// address. An error whose struct has no encoded fields is encoded as its message.
 func (w *writer) reflected(v any) error {
 	n, err := w.types.node(reflect.TypeOf(v))
 	if err != nil {

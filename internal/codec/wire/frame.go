@@ -168,7 +168,8 @@ func appendNumbers(dst []byte, k Kind, numbers ...uint64) []byte {
 }
 
 // Parse reads the header of one frame, without its length field, into h. It returns the body, which
-// aliases frame. For a hello the body begins with its map; see ParseHello.
+// aliases frame. For a hello the body begins with its map; see ParseHello. Kinds without metadata
+// leave h.Meta unchanged.
 //
 // Parse ignores extra header elements, which a later minor version may add. Errors: ErrTruncated,
 // ErrMalformed, ErrUnknownKind, ErrLength, ErrTooDeep, ErrHeaderTooLarge.

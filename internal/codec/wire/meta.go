@@ -104,7 +104,6 @@ func (m *Meta) Reset() {
 	*m = Meta{Partition: NoPartition, User: m.User[:0]}
 }
 
-// emptyMap is the encoding of a map without pairs.
 const emptyMap = 0x80
 
 // appendMeta appends m as a msgpack map, with the integer keys first. m may be nil.

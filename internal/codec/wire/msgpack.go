@@ -11,7 +11,7 @@ import (
 var (
 	// ErrTruncated means that the input ends within a value.
 	ErrTruncated = errors.New("wire: truncated input")
-	// ErrMalformed means that a value has the wrong type.
+	// ErrMalformed means that a value has the wrong type or range, or an array the wrong length.
 	ErrMalformed = errors.New("wire: malformed input")
 	// ErrTooDeep means that arrays and maps are nested deeper than the limit.
 	ErrTooDeep = errors.New("wire: nested too deep")
@@ -21,7 +21,7 @@ var (
 	ErrLength = errors.New("wire: declared length exceeds the input")
 	// ErrUnknownKind means that the first number of a frame is not a known kind.
 	ErrUnknownKind = errors.New("wire: unknown frame kind")
-	// ErrHeaderTooLarge means that the header exceeds MaxHeader.
+	// ErrHeaderTooLarge means that the header exceeds MaxHeader bytes or MaxPairs user pairs.
 	ErrHeaderTooLarge = errors.New("wire: frame header too large")
 )
 
@@ -45,7 +45,6 @@ func AppendStr(dst []byte, s string) []byte {
 	return append(appendStrHeader(dst, len(s)), s...)
 }
 
-// appendStrHeader appends the header of a string of n bytes.
 func appendStrHeader(dst []byte, n int) []byte {
 	switch {
 	case n < 32:

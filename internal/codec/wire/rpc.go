@@ -57,7 +57,7 @@ func ParseRPCResponse(msg []byte) (id uint64, failure, result []byte, ok bool) {
 	return id, failure, result, c.err == nil
 }
 
-// value returns the bytes of the next value, of any type and depth.
+// value returns the bytes of the next value, which may have any type and nest up to MaxDepth.
 func (c *cursor) value() []byte {
 	if c.err != nil {
 		return nil

@@ -2,7 +2,7 @@ package wire
 
 import "strings"
 
-// ServiceOf returns the service of a method: what precedes the last dot of its name, or the whole
+// ServiceOf returns the service of a method: the part before the last dot of its name, or the whole
 // name if it has none.
 func ServiceOf(method string) string {
 	if at := strings.LastIndexByte(method, '.'); at >= 0 {

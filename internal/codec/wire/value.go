@@ -10,7 +10,7 @@ var ErrTooLarge = errors.New("wire: value exceeds the limit")
 // value, however small the pieces are. A value whose declared lengths exceed the limit is rejected
 // before its bytes arrive.
 //
-// Invariant: pos is where the next header begins. owed is the number of headers still to come.
+// Invariant: pos is where the next header begins. pending is the number of headers still to come.
 // open[1:depth+1] says how many of them belong to each open container, and open[0] how many to the
 // stream.
 //
@@ -57,7 +57,7 @@ func (s *Scanner) Next(b []byte) (int, error) {
 	return s.pos, nil
 }
 
-// checkLimit returns ErrTooLarge if the value needs bytes beyond the limit.
+// checkLimit returns ErrTooLarge if an incomplete value, with seen bytes so far, cannot fit.
 func (s *Scanner) checkLimit(seen int) error {
 	if seen >= s.limit {
 		return ErrTooLarge
@@ -65,7 +65,7 @@ func (s *Scanner) checkLimit(seen int) error {
 	return nil
 }
 
-// consume consumes one header and its payload.
+// consume advances past a value's own size bytes, and expects its children nested values next.
 func (s *Scanner) consume(size, children int) error {
 	if size > s.limit || children > s.limit {
 		return ErrTooLarge

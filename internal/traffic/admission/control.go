@@ -7,7 +7,7 @@ import (
 
 // Tuning constants, chosen with the simulation in sim_test.go.
 const (
-	minWindowCalls = 16         // calls needed to evaluate a window
+	minWindowCalls = 16         // calls that complete a window, validate a probe or lower a baseline
 	minClassCalls  = 4          // calls needed to trust the mean latency of a class
 	probeCalls     = 32         // calls that complete a probe
 	noiseMargin    = octave / 2 // a mean further than this below the baseline is not noise
@@ -17,7 +17,7 @@ const (
 	lateShare      = 0.1        // share of late calls above which the limit is too high, whatever the latency
 	lateCut        = 0.9        // factor applied to the limit when lateShare is exceeded
 
-	maxWindowAge = time.Second // age at which a window with few calls is evaluated
+	maxWindowAge = time.Second // age at which a sparse window is evaluated; also the gap between untrusted probes
 	holdOff      = time.Second // how long the limit does not grow after late calls
 	minRetry     = 5 * time.Millisecond
 	maxRetry     = time.Second
@@ -79,7 +79,8 @@ func (l *Limiter) advanceLocked(now time.Duration) {
 	}
 }
 
-// windowLocked adjusts the limit according to a window of n calls.
+// windowLocked evaluates a window of n calls. It adjusts the limit only if at least half of it was
+// in use, and begins a probe if calls were rejected and one is due.
 func (l *Limiter) windowLocked(now time.Duration, n int) {
 	peak := float64(l.peak.Swap(l.inflight.Load()))
 	late := float64(l.late.Swap(0)) / float64(n)
@@ -174,8 +175,8 @@ func unpackSamples(samples uint64) (n, mean float64) {
 }
 
 // setBoundsLocked reserves a fifth of the limit for critical calls, and another fifth for critical
-// and default calls. For a small limit each part is a third. A fifth would be a single call, and
-// two critical calls often arrive together.
+// and default calls. For a small limit each part is a third, up to three calls, because two
+// critical calls often arrive together. Every priority may run at least one call.
 func (l *Limiter) setBoundsLocked(limit float64) {
 	n := int64(limit)
 	part := max(n/5, min(3, n/3), 1)

@@ -26,7 +26,7 @@ type Outcome uint8
 // Outcomes.
 const (
 	Done    Outcome = iota // the handler ran, so the latency is sampled
-	Late                   // the caller had timed out, which indicates overload
+	Late                   // the caller had timed out or cancelled, which counts as overload
 	Ignored                // rejected or failed early, so the latency is not sampled
 )
 
@@ -116,7 +116,7 @@ type Class struct {
 // them only with over 800,000 calls per millisecond.
 const countShift = 40
 
-// Class creates a new class.
+// Class adds a class that shares l's limit and has its own baseline latency.
 func (l *Limiter) Class() *Class {
 	c := &Class{limiter: l}
 	l.mu.Lock()
@@ -158,8 +158,8 @@ func (l *Limiter) reject(p Priority) time.Duration {
 	return wait
 }
 
-// Release frees the slot of a call that Acquire admitted. now is monotonic time since any fixed
-// origin; small reorderings between goroutines are tolerated. took is the time since Acquire.
+// Release frees the slot of an admitted call, and samples took, the time since Acquire, unless
+// outcome is Ignored. now is monotonic time since any fixed origin; it may be slightly reordered.
 func (c *Class) Release(now, took time.Duration, outcome Outcome) {
 	l := c.limiter
 	l.inflight.Add(-1)
@@ -179,7 +179,7 @@ func (c *Class) Release(now, took time.Duration, outcome Outcome) {
 // calls may use only a part of it.
 func (l *Limiter) Limit() int { return int(l.bounds[Critical].Load()) }
 
-// InFlight returns the number of calls that are running.
+// InFlight returns the number of calls that were admitted or resumed and not released yet.
 func (l *Limiter) InFlight() int { return int(max(l.inflight.Load(), 0)) }
 
 // Refused returns how many calls of a priority were rejected so far.

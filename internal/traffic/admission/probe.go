@@ -53,7 +53,7 @@ func (l *Limiter) updateBaselinesLocked(complete bool) {
 	l.trusted = complete && !dropped
 }
 
-// endProbeLocked restores the limit.
+// endProbeLocked lifts the probe's bound on non-critical calls and begins a new window.
 func (l *Limiter) endProbeLocked(now time.Duration) {
 	l.stage = steady
 	l.setBoundsLocked(l.limit)

@@ -35,8 +35,9 @@ func pickTwo(draw uint64, n int) (a, b int) {
 	return a, b
 }
 
-// ZoneFirst picks the less loaded of two nodes in the caller's zone. If a node elsewhere is far
-// less loaded, the zone is overloaded and the call spills over to that node.
+// ZoneFirst picks the less loaded of two nodes in the caller's zone. If that node has minSpillCalls
+// in flight and over spillFactor times the load of the better of two nodes elsewhere, the call
+// spills over to the latter. With no local or no remote nodes, it acts as LeastLoaded.
 type ZoneFirst struct{}
 
 const (
@@ -74,9 +75,10 @@ func (s *Set) lessLoaded(among []int, draw uint64, now time.Duration) int {
 	return among[a]
 }
 
-// Bounded picks the first node that has no more than its bounded share of the calls in flight. Use
-// it for nodes in a meaningful order, such as the owners of a key (Mirrokni, Thorup and
-// Zadimoghaddam, Consistent Hashing with Bounded Loads, 2018).
+// Bounded picks the first node with fewer calls in flight than Factor times its fair share, or than
+// minBound. If there is none, it picks node 0. Use it for nodes in a meaningful order, such as the
+// owners of a key (Mirrokni, Thorup and Zadimoghaddam, Consistent Hashing with Bounded Loads,
+// 2018).
 type Bounded struct {
 	// Factor is the maximum load of a node as a multiple of its fair share. 0 means DefaultFactor.
 	Factor float64

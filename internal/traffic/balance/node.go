@@ -41,7 +41,7 @@ func (n *Node) Begin() { n.inFlight.Add(1) }
 // Done records the completion of a call without sampling its latency.
 func (n *Node) Done() { n.inFlight.Add(-1) }
 
-// End records the completion of a call and samples its latency.
+// End records the completion of a call and samples its latency, at least failurePenalty if failed.
 //
 // The latency is a peak EWMA, as in Finagle and Linkerd: a sample above the average replaces it at
 // once and then decays. If two calls complete concurrently, one sample may be lost, which is
@@ -73,8 +73,8 @@ func (n *Node) InFlight() int64 { return n.inFlight.Load() }
 func (n *Node) average() float64 { return math.Float64frombits(n.latency.Load()) }
 
 // Load estimates the wait of the next call: the recent latency, times the calls in front of it,
-// divided by the weight. It is in nanoseconds, but only good for comparison. A node that has never
-// been called counts as fast until it has a call in flight.
+// divided by the weight. It is in nanoseconds, but only good for comparison. Without a latency
+// sample, the load is 0 while the node is idle, and each call in flight counts as failurePenalty.
 func (n *Node) Load(now time.Duration) float64 {
 	calls := n.inFlight.Load()
 	latency := n.average()

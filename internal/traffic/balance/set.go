@@ -31,7 +31,7 @@ func NewSet(nodes []*Node, zone string) *Set {
 	return s
 }
 
-// Without returns a new set without the nodes for whose index out returns true.
+// Without returns a new set, for a caller in zone, without the nodes for which out(index) is true.
 func (s *Set) Without(zone string, out func(i int) bool) *Set {
 	var rest []*Node
 	for i, n := range s.Nodes {
@@ -42,7 +42,6 @@ func (s *Set) Without(zone string, out func(i int) bool) *Set {
 	return NewSet(rest, zone)
 }
 
-// inFlight returns the number of calls in flight to all nodes of the set.
 func (s *Set) inFlight() (sum int64) {
 	for _, n := range s.Nodes {
 		sum += n.InFlight()

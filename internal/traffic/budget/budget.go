@@ -82,7 +82,6 @@ func New(cfg Config) *Budget {
 	return b
 }
 
-// slot returns the length of a slot.
 func (b *Budget) slot() time.Duration { return b.cfg.Recent / slots }
 
 // Deposit records a number of calls. It also closes an expired slot. Otherwise calls from a long

@@ -47,7 +47,7 @@ const (
 
 // Detector compares nodes and ejects bad ones. Make it with New.
 //
-// Invariant: at any time at most Share of the peers are ejected.
+// Invariant: an ejection never raises the ejected peers above Share of all peers, rounded down.
 type Detector struct {
 	cfg       Config
 	next      atomic.Int64 // when to compare
@@ -77,8 +77,8 @@ func New(cfg Config) *Detector {
 	return &Detector{cfg: cfg}
 }
 
-// OnEject sets a callback for each ejection. The callback must not use the detector. Call OnEject
-// before the first call is recorded.
+// OnEject sets f to be called with each ejected peer and the length of its ejection. f runs under
+// the detector's lock and must not use the detector. Call OnEject before recording any call.
 func (d *Detector) OnEject(f func(p *Peer, wait time.Duration)) { d.onEject = f }
 
 // Peer adds a node and returns its record.
@@ -90,7 +90,7 @@ func (d *Detector) Peer() *Peer {
 	return p
 }
 
-// Remove removes a node.
+// Remove stops comparing p with the other nodes and counting it toward Config.Share.
 func (d *Detector) Remove(p *Peer) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -135,7 +135,7 @@ func (d *Detector) RecordSample(p *Peer, now time.Duration, ok bool, latency tim
 	}
 }
 
-// ejectLocked ejects a node, unless too many are ejected already.
+// ejectLocked ejects p, unless it is ejected already or that would exceed Config.Share.
 func (d *Detector) ejectLocked(p *Peer, now time.Duration) {
 	out := 0
 	for _, o := range d.peers {

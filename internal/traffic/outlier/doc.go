@@ -10,9 +10,10 @@
 // for a latency far above theirs. The criteria for failures follow Envoy's outlier detection. The
 // criterion for latency and the defaults are this package's own.
 //
-// Each ejection of a node is longer than the one before. The node comes back on probation: its next
-// failure ejects it again. By default at most a third of the nodes are ejected at a time. So a
-// false positive, or a problem on the caller's side, cannot remove all nodes.
+// Each ejection of a node is longer than the one before, up to MaxEjection; intervals without
+// failures shorten it again. If the node's first call afterwards fails, it is ejected again. By
+// default at most a third of the nodes are ejected at a time. So a false positive, or a problem on
+// the caller's side, cannot remove all nodes.
 //
 // # Concurrency
 //

@@ -66,7 +66,6 @@ func (d *Damper) MaxWait() time.Duration { return d.maxWait }
 // stablePeriod is how long a member must stay up before its earlier failures are forgotten.
 func (d *Damper) stablePeriod() time.Duration { return 600 * d.tune.ProbeInterval }
 
-// defaultMaxWait is the default for the longest hold-down.
 const defaultMaxWait = 5 * time.Minute
 
 // RecordFailure records that m has failed. replaced means that a new process has taken its name.
@@ -162,7 +161,8 @@ func (d *Damper) recordReturnLocked(name string, boot uint64, now time.Time) {
 
 // RecordPacket records the arrival of a gossip packet. A long gap while several other members were
 // live means that this node was paused or partitioned. It then cannot know when other members
-// returned or how many failed together, so it briefly leaves hold-downs to the other nodes.
+// returned or how many failed together, so it briefly leaves hold-downs to the other nodes. A gap
+// half as long already makes Isolated true. self is this node's name.
 func (d *Damper) RecordPacket(r *roster.Roster, self string, now time.Time) {
 	last := d.lastPacket.Swap(now.UnixNano())
 	if d.silent(last, now) {
@@ -249,8 +249,9 @@ func (d *Damper) individualLocked(e failure) bool {
 
 // HoldDown applies a hold-down that a peer has requested for this node, and reports whether it took
 // effect. Several members request one for the same return, and one that was paused or partitioned
-// may do so much later. Each further return has a longer hold-down, up to maxWait, so a request
-// that is no longer than the previous one is a duplicate.
+// may do so much later. Each further return has a longer hold-down, so a request no longer than the
+// previous one is a duplicate, unless that one was maxWait or expired a stablePeriod ago. One that
+// adds at most a second is ignored too.
 func (d *Damper) HoldDown(wait time.Duration, now time.Time) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

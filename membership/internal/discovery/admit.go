@@ -12,10 +12,10 @@ import (
 	"github.com/meshnode/meshnode/membership/internal/swim"
 )
 
-// CheckMerge returns an error if a peer's member list contains an incompatible member. It also
+// CheckMerge returns an error if a peer's member list contains an incompatible live member. It also
 // rejects a name that a live member has at another address, if either side is a single node. Two
 // larger groups merge regardless, because a partition with one duplicate name must heal; conflict
-// resolution then stops the younger process.
+// resolution then stops one of the processes.
 func (c *Controller) CheckMerge(states []swim.Node) error {
 	alone := c.roster.Others(c.cfg.Name) == 0
 	for _, s := range states {

@@ -53,9 +53,9 @@ func (d *search) decideBootstrap(err error) (reason string, listen time.Duration
 	return fmt.Sprintf("%s, and no gossip was received within %v", noPeers, c.tune.ListenTime), 0
 }
 
-// bootstrap makes this node the first member of a new cluster. It warns if the node could never
-// discover an existing cluster at other addresses. A DNS seed could, since it is resolved
-// periodically.
+// bootstrap makes this node the first member of a new cluster. It logs reason as a warning, unless
+// Bootstrap or FreePort is set or a seed is a DNS name, which may later resolve to an existing
+// cluster.
 func (d *search) bootstrap(reason string) {
 	d.bootstrapped = true
 	isName := func(s membership.Seed) bool { _, err := netip.ParseAddr(s.Host); return err != nil }
@@ -76,8 +76,8 @@ func (d *search) bootstrappedAlone() bool {
 // recheckBootstrap returns a node that bootstrapped alone to joining if a hint leads to an existing
 // cluster. The node then owns no keys until it has joined or bootstrapped again.
 //
-// A process that is still joining does not count as a cluster. Otherwise the first node would lose
-// its keys as soon as a second one contacted it.
+// If that cluster already lists this process, the node merges and keeps serving. A process that is
+// still joining does not count, or the first node would lose its keys when a second contacted it.
 func (d *search) recheckBootstrap(ctx context.Context) {
 	c := d.c
 	for _, addr := range c.candidates.hints() {
@@ -110,7 +110,8 @@ func (d *search) recheckBootstrap(ctx context.Context) {
 
 // listenForCluster waits for gossip from a running cluster if all members found are still joining.
 // They may be that cluster's seeds, restarted together. It returns as soon as any member is past
-// StateJoining, or after a running cluster would have sent a beacon.
+// StateJoining, or after a running cluster would have sent a beacon. It does not wait with
+// FreePort, or with Bootstrap and no known peers.
 func (d *search) listenForCluster(ctx context.Context) {
 	c := d.c
 	if c.cfg.Join.Bootstrap && len(c.join.known) == 0 || c.cfg.Join.FreePort || c.cfg.Planted.FoundAlone {

@@ -50,7 +50,7 @@ type candidates struct {
 	addrs []netip.AddrPort // the hints
 }
 
-// hints returns the addresses to try. The caller owns the slice.
+// hints returns a copy of the addresses kept for the next join round.
 func (c *candidates) hints() []netip.AddrPort {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -65,15 +65,14 @@ func (c *candidates) addHint(addr netip.AddrPort) {
 	}
 }
 
-// dropHint removes a hint.
 func (c *candidates) dropHint(addr netip.AddrPort) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.addrs = slices.DeleteFunc(c.addrs, func(a netip.AddrPort) bool { return a == addr })
 }
 
-// AddCandidate queues addr for a check, unless the process with this boot id is this node or the
-// known member there. boot is 0 if unknown. It never blocks.
+// AddCandidate queues addr for a check, unless the process with this boot id (0 if unknown) is this
+// node or the known member there. It never blocks: it drops recently queued addresses and overflow.
 func (c *Controller) AddCandidate(addr netip.AddrPort, boot uint64) {
 	if m, ok := c.roster.At(addr); boot == c.cfg.Meta.Boot || ok && m.Boot == boot {
 		return

@@ -26,8 +26,8 @@ type conflict struct {
 	other netip.AddrPort
 }
 
-// ReportConflict queues the resolution of a name that is known at one address and was seen at
-// another. It never blocks.
+// ReportConflict queues the resolution of a name that is listed at known and was seen at other. It
+// never blocks: if the queue is full, it drops the report.
 func (c *Controller) ReportConflict(name string, known, other netip.AddrPort) {
 	select {
 	case c.conflicts <- conflict{name, known, other}:
@@ -134,9 +134,9 @@ func (c *Controller) checkNameAt(ctx context.Context, addr netip.AddrPort) error
 		membership.ErrNameNotReleased, c.cfg.Name, addr)
 }
 
-// checkDuplicateName handles a peer that lists a live process with this node's name at another
-// address. If this node has already joined, the two are on different sides of a partition that must
-// heal, so it returns nil and leaves the conflict to conflictLoop.
+// checkDuplicateName returns the join error when a peer lists a live process with this node's name
+// at addr, with meta. If this node has already joined, the two are on different sides of a
+// partition that must heal, so it returns nil and leaves the conflict to conflictLoop.
 func (c *Controller) checkDuplicateName(ctx context.Context, addr netip.AddrPort, meta membership.Meta) error {
 	if c.Joined() {
 		c.ReportConflict(c.cfg.Name, c.cfg.Advertise, addr)

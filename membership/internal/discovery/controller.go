@@ -31,7 +31,8 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// LargeCluster is the member count from which optional per-member traffic is reduced.
+// LargeCluster is the member count above which a node sends metadata changes directly to only one
+// member, uses one push/pull to spread a join or leave, and stops probing absent peers.
 const LargeCluster = 64
 
 // Config configures a Controller. Fields that gossip.Config also has mean the same here.

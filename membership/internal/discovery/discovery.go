@@ -86,7 +86,7 @@ func (d *search) step(ctx context.Context) time.Duration {
 	return max(d.healInterval()-time.Since(began), c.tune.ProbeInterval)
 }
 
-// healInterval returns the time until the next call of heal.
+// healInterval resets the backoff and returns the jittered time until the next call of heal.
 func (d *search) healInterval() time.Duration {
 	d.failures = 0
 	wait := d.c.tune.HealInterval
@@ -168,7 +168,7 @@ func (d *search) succeed(ctx context.Context) {
 
 // joinRemaining joins the other seeds and known peers that are not yet in the cluster this node has
 // just found. Nodes that start simultaneously first form small groups, and this merges them. It
-// takes at most one probe timeout.
+// stops probing after one probe timeout.
 func (d *search) joinRemaining(ctx context.Context) {
 	c := d.c
 	var targets []target

@@ -14,11 +14,11 @@ import (
 
 // Errors for use within this package.
 var (
-	// ErrForeignCluster means that the process at a remembered address has no member in common with
-	// this node. It may belong to another cluster with the same name.
+	// ErrForeignCluster means that the process at an address other than a seed's failed
+	// checkSameCluster. It may belong to another cluster with the same name.
 	ErrForeignCluster = errors.New("membership: process may belong to another cluster")
-	// errNotAccepted means that a seed answered but did not add this node. The seed's log has the
-	// reason. A retry may succeed.
+	// errNotAccepted means that a peer answered but did not add this node, or was skipped because
+	// it is still joining; see deferJoin. A retry may succeed.
 	errNotAccepted = errors.New("membership: seed did not accept this node")
 	// errLoopsBack means that a seed address led to this node although it is not one of its own. It
 	// is a virtual IP or a NAT address, and other nodes may be behind it.
@@ -48,7 +48,7 @@ type seedError struct {
 	rejected bool           // the process passed inspection, but the join failed
 }
 
-// inCluster reports whether a process of this cluster refused this node.
+// inCluster reports whether the error shows that the target is a process of this cluster.
 func (e *seedError) inCluster() bool {
 	for _, known := range [...]error{membership.ErrNameTaken, membership.ErrNameNotReleased, membership.ErrParamsMismatch, membership.ErrProtocolMismatch} {
 		if errors.Is(e.err, known) {

@@ -240,7 +240,8 @@ func (c *Controller) DetectMerge(member *membership.Member, now time.Time) {
 }
 
 // merged returns the two groups, excluding this node, once wait has passed since a merge began. It
-// returns nil if there is nothing for this node to report.
+// returns nil if a partition healed, this node is not its group's oldest, or a group is a single
+// node.
 func (m *mergeDetector) merged(now time.Time, wait time.Duration) (ours, theirs []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -271,5 +272,4 @@ func (c *Controller) logMerge() {
 		Msg("two separate clusters have merged; if this is unintended, give them different names (--cluster)")
 }
 
-// firstFew returns the first few names.
 func firstFew(names []string) []string { return names[:min(len(names), 5)] }

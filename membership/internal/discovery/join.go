@@ -124,7 +124,6 @@ func (j *joiner) setListening(on bool) {
 	j.listening = on
 }
 
-// setError sets the result of JoinError.
 func (j *joiner) setError(err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

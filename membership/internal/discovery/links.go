@@ -33,8 +33,9 @@ type linkResult struct {
 // checkLinks stops this node from joining if it cannot connect with half or more of the sampled
 // members, for example because it shares an IP family only with its seed p. Such a node would own
 // keys that most callers cannot reach, and its failed probes would make healthy members suspect.
-// Members that are down do not count. checkLinks returns as soon as a majority of links is certain
-// to be up. Errors: errIsolated, and those of requestReach and ctx.
+// The seed counts as one working link, and members that are down do not count. checkLinks returns
+// once a majority is certain to be up, or at once if this node has joined. Errors: errIsolated, and
+// those of requestReach and ctx.
 func (c *Controller) checkLinks(ctx context.Context, p peer) error {
 	sample := c.linkSample(p)
 	if len(sample) == 0 || c.Joined() {
@@ -122,8 +123,8 @@ func (c *Controller) testLink(seed peer, m listedMember, wasCut bool) linkState 
 	return direct
 }
 
-// probeMember is the seed's side of testLink. It dials only addresses of live members, so a
-// requester cannot use it to scan other hosts.
+// probeMember is the seed's side of testLink: it returns ReachTCPOnly if the named member answers,
+// and otherwise ReachNoAnswer. It dials only live members, so it cannot be used to scan hosts.
 func (c *Controller) probeMember(ctx context.Context, name string) membership.Reachability {
 	ctx, cancel := context.WithTimeout(ctx, c.tune.ProbeTimeout)
 	defer cancel()
@@ -145,8 +146,8 @@ func (c *Controller) replacePrevious(seed peer) {
 	}
 }
 
-// rejectIsolated records a failed checkLinks and returns its error. The text is stable between
-// rounds, because it is logged whenever it changes.
+// rejectIsolated defers the join and returns errIsolated for the unreachable members in cut and up
+// working links. The text is stable between rounds, because it is logged whenever it changes.
 func (c *Controller) rejectIsolated(cut []listedMember, up int) error {
 	c.join.deferJoin(c.admissionWait()) // or isolated nodes would form their own cluster
 	c.join.mu.Lock()

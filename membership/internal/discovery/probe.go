@@ -17,7 +17,7 @@ import (
 
 // Limits for contacting other processes.
 const (
-	maxContacts      = 8 // processes contacted at once
+	maxContacts      = 8 // concurrent probes or replaceMember calls; also heal's batch size
 	MaxPushPullTries = 4 // attempts of a repeated push/pull with one process
 )
 
@@ -136,8 +136,8 @@ func (c *Controller) inspect(ctx context.Context, t target, addr netip.AddrPort)
 
 // realAddr returns the address at which to join p: its advertised address if it answers there, and
 // otherwise the inspected one. Behind a virtual IP each connection may reach a different process.
-// states is the member list read at the inspected address; the error is errSelf if it came from a
-// process other than p.
+// states is the member list read at the inspected address; the error is errSelf if it lacks p, and
+// so came from another process.
 func (c *Controller) realAddr(ctx context.Context, p peer, states []swim.Node) (netip.AddrPort, error) {
 	for _, s := range states {
 		meta, err := membership.DecodeMeta(s.Meta)
@@ -177,7 +177,6 @@ func (c *Controller) inspectBehindVIP(ctx context.Context, t target, addr netip.
 	return peer{}, last
 }
 
-// probeResult is the result of contacting one target.
 type probeResult struct {
 	index int
 	peer  peer
@@ -239,7 +238,7 @@ func (c *Controller) preferJoined(results <-chan probeResult, n int, wg *sync.Wa
 }
 
 // joinAny probes the targets concurrently and joins the first one that it can. If there is none, it
-// returns an error per target, in order, omitting targets that are this node.
+// returns an error per target other than this node, in order, or only the first ErrNameTaken.
 //
 // While this node's join is deferred, joinAny skips peers that are still joining. They may be
 // waiting for the same cluster, and together the two would form a second one.

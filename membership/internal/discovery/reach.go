@@ -85,7 +85,7 @@ func (c *Controller) tryReach(ctx context.Context, req membership.ReachRequest) 
 	return reached, nil
 }
 
-// answersPing reports whether the process of that name answers gossip's pings.
+// answersPing reports whether the named process at addr answers one of reachPings UDP pings.
 func (c *Controller) answersPing(ctx context.Context, name string, addr netip.AddrPort) bool {
 	for i := 0; i < reachPings && ctx.Err() == nil; i++ {
 		if c.list.Ping(name, addr) == nil {
@@ -150,7 +150,8 @@ func (c *Controller) requestReach(ctx context.Context, p peer, req membership.Re
 	return nil
 }
 
-// checkPeerAddr returns nil if the peer itself answers at the address that it advertises.
+// checkPeerAddr returns ErrUnreachable if p advertises an address other than the one it was found
+// at, and does not answer there.
 func (c *Controller) checkPeerAddr(ctx context.Context, p peer) error {
 	if !p.advertised.IsValid() || p.advertised == p.addr {
 		return nil
@@ -206,8 +207,8 @@ func newReachLimiter() *reachLimiter {
 	return &reachLimiter{busy: map[string]bool{}, failed: map[netip.Addr]failures{}}
 }
 
-// begin reports whether an attempt to reach a process at this host may begin now. If so, the caller
-// must call end.
+// begin reports whether a test of the named process at host may begin: not if one is running for
+// name, too many are running, or host has failed too often. After true, the caller must call end.
 func (l *reachLimiter) begin(name string, host netip.Addr, now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -23,12 +23,10 @@ type target struct {
 	memberName string // the name of the member that was known there; may be empty
 }
 
-// knownTarget returns the known peer as a target to contact.
 func knownTarget(k membership.KnownPeer) target {
 	return target{name: k.Name + " (" + k.Addr.String() + ")", addr: k.Addr, known: true, unverified: true, memberName: k.Name}
 }
 
-// failed returns err as the error of this target.
 func (t *target) failed(err error) *seedError {
 	se := &seedError{seed: t.name, known: t.known, err: err}
 	if t.hint {

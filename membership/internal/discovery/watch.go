@@ -76,8 +76,8 @@ type absentPeer struct {
 	until time.Time // expiry; heal extends it while the target stays a seed or known peer
 }
 
-// noteAbsence adds t to the absent peers if err means that it did not answer, and removes it
-// otherwise.
+// noteAbsence adds t to the absent peers if err means that it did not answer and the list has room.
+// Otherwise it removes t.
 func (c *Controller) noteAbsence(t target, err error) {
 	a := &c.candidates.absent
 	a.mu.Lock()

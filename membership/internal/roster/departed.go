@@ -184,7 +184,7 @@ func (r *Roster) Prune(now time.Time) {
 	}
 }
 
-// Forget removes a departed member.
+// Forget drops the record of a departed member, so that this node stops reconnecting to it.
 func (r *Roster) Forget(name string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

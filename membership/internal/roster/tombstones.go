@@ -27,7 +27,8 @@ type Tombstones struct {
 	left map[uint64]time.Time // when each process left, by boot id
 }
 
-// Add records processes that left at the time at, and reports whether any of them is new.
+// Add records that the processes with these boot ids left at the time at, unless that is more than
+// tombstoneTTL before now. It reports whether it added any.
 func (t *Tombstones) Add(now, at time.Time, boots ...uint64) (added bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -62,14 +63,14 @@ func (t *Tombstones) evictLocked(now time.Time) {
 	}
 }
 
-// Any reports whether any process has left.
+// Any reports whether there are any tombstones, including expired ones that are not evicted yet.
 func (t *Tombstones) Any() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return len(t.left) > 0
 }
 
-// Has reports whether a process has left.
+// Has reports whether boot has a tombstone. An expired one counts until it is evicted.
 func (t *Tombstones) Has(boot uint64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

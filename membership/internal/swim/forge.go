@@ -31,7 +31,7 @@ func (l *List) Lookup(name string, boot uint64) (n Node, all []Node, ok bool) {
 // InjectSuspect makes the local memberlist suspect n, as after a failed probe.
 func (l *List) InjectSuspect(n Node) { l.inject(faultMessage(suspectMessage, n, l.cfg.Name)) }
 
-// SendSuspect sends the message that this node suspects n to one member.
+// SendSuspect notifies the member at the address to that this node suspects n.
 func (l *List) SendSuspect(n Node, to netip.AddrPort) {
 	l.send(faultMessage(suspectMessage, n, l.cfg.Name), to)
 }

@@ -64,8 +64,8 @@ func (w *logWriter) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// repeated reports whether a line is of a kind that was logged within the last minute. A member
-// without a route, such as one of another IP family, causes these lines in every round.
+// repeated reports whether a line is of one of three noisy kinds, and that kind was logged within
+// the last minute. A member without a route, such as of another IP family, causes them each round.
 func (w *logWriter) repeated(text []byte) bool {
 	for _, kind := range [...]string{"Failed to send ", "Refuting a suspect ", "Push/Pull with "} {
 		if bytes.HasPrefix(text, []byte(kind)) {

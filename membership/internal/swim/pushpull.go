@@ -48,7 +48,6 @@ func (c codec) readState(ctx context.Context, conn net.Conn) (nodes []Node, err 
 	return nil, fmt.Errorf("%w: message type %d", errBadState, kind)
 }
 
-// emptyPushPull returns a push/pull message without states.
 func emptyPushPull() []byte {
 	var buf bytes.Buffer // never fails a write
 	buf.WriteByte(pushPullMessage)

@@ -185,7 +185,7 @@ func (t *netTransport) readPackets() {
 	}
 }
 
-// forward passes a copy of a packet to memberlist, without duplicate messages.
+// forward passes a copy of a packet to memberlist, without repeated alive messages if unencrypted.
 func (t *netTransport) forward(b []byte, from net.Addr, now time.Time) {
 	if t.dedup != nil {
 		if b = t.dedup.strip(b, now); b == nil {

@@ -8,7 +8,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// Throttle allows each key once per Period. It is safe for concurrent use.
+// Throttle allows each key once per Period, until maxKeys resets it. It is safe for concurrent use.
 type Throttle struct {
 	Period time.Duration
 

@@ -73,7 +73,7 @@ func (t *Config) MaxSuspicion(n int) time.Duration {
 	return suspicion
 }
 
-// MaxPause returns how long a process can be paused without any risk of being declared dead.
+// MaxPause returns the shortest suspicion timeout: a shorter pause alone does not cause removal.
 func (t *Config) MaxPause() time.Duration { return time.Duration(t.SuspicionMult) * t.ProbeInterval }
 
 // SettleDelay returns how long to wait, after the given attempt (counted from 0), for memberlist to
