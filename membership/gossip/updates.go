@@ -272,7 +272,7 @@ func (c *Cluster) pushPullNode(m membership.Member) bool {
 func (c *Cluster) pushPullReturned(names []string, rnd *rand.Rand) {
 	for _, name := range names {
 		m, ok := c.roster.Get(name)
-		if ok && rnd.IntN(c.roster.Others(c.cfg.Name)) <= smallFanout {
+		if ok && rnd.IntN(max(c.roster.Others(c.cfg.Name), 1)) <= smallFanout {
 			c.tasks.Go(func() { c.pushPullNode(m) })
 		}
 	}

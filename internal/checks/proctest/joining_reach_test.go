@@ -104,7 +104,7 @@ func TestJoiningBoundToAll(t *testing.T) {
 		l.virtualNetwork.run("ip", "-n", h.ns, "link", "set", "eth0", "up")
 		l.virtualNetwork.run("ip", "-n", h.ns, "addr", "replace", h.ip+"/24", "dev", "eth0")
 		p := l.daemon(h, fmt.Sprintf("node-%d", i+1), "--bind", "0.0.0.0:7101", "--join", l.hosts[0].addr())
-		waitForLog(t, 10*time.Second, p, "packets to the seed "+l.hosts[0].addr())
+		waitForLog(t, 10*time.Second, p, "route to the seed "+l.hosts[0].addr())
 		members = append(members, p)
 	}
 	l.waitConverged(20*time.Second, members...)
