@@ -6,9 +6,9 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/checks/testca"
 	"github.com/meshnode/meshnode/transport"
 	"github.com/meshnode/meshnode/transport/internal/mtls"
-	"github.com/meshnode/meshnode/transport/internal/testca"
 )
 
 // clientName is the name in the certificate of a client that has no name in the mesh.

@@ -12,11 +12,11 @@ import (
 
 	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/checks/testca"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/transport"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/internal/mtls"
-	"github.com/meshnode/meshnode/transport/internal/testca"
 	"github.com/meshnode/meshnode/transport/portmux"
 )
 

@@ -10,10 +10,10 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/checks/testca"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/connlimit"
 	"github.com/meshnode/meshnode/transport"
-	"github.com/meshnode/meshnode/transport/internal/testca"
 )
 
 // dialFromOtherAddr dials from another address than the harness's, if the network has one.

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/checks/testca"
 	"github.com/meshnode/meshnode/internal/connlimit"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
 	"github.com/meshnode/meshnode/transport/internal/mtls"
-	"github.com/meshnode/meshnode/transport/internal/testca"
 )
 
 // TestTLSSlowHandshake checks that a handshake that stops in the middle is aborted after five

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/checks/testca"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
 	"github.com/meshnode/meshnode/transport/internal/mtls"
-	"github.com/meshnode/meshnode/transport/internal/testca"
 )
 
 func TestMain(m *testing.M) { os.Exit(testkit.Run(m, time.Second)) }

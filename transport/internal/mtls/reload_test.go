@@ -16,11 +16,11 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/certs"
+	"github.com/meshnode/meshnode/internal/checks/testca"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/internal/mtls"
-	"github.com/meshnode/meshnode/transport/internal/testca"
 )
 
 // TestInvalidReloadKeepsCredentials checks that invalid credentials are logged once and counted
