@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -216,32 +215,6 @@ func TestNotify(t *testing.T) {
 		same(l, "different ones", len(seen), 100)
 		counts(l, h.Endpoint, callsReceived, 100)
 		same(l, "calls that wait", c.outCalls.count(), 0)
-	})
-}
-
-func TestPing(t *testing.T) {
-	t.Parallel()
-	overAll(t, func(l *harness) {
-		c, _ := l.pair(echo{})
-		var wg sync.WaitGroup
-		for range 20 {
-			wg.Go(func() {
-				took, err := c.Ping(context.Background())
-				if err != nil || took <= 0 {
-					l.Errorf("ping: %v, %v", took, err)
-				}
-			})
-		}
-		wg.Wait()
-		ended, cancel := context.WithCancel(context.Background())
-		cancel()
-		if _, err := c.Ping(ended); err != nil && !errors.Is(err, context.Canceled) {
-			l.Errorf("ping with an ended context: %v", err)
-		}
-		c.Close()
-		_, err := c.Ping(context.Background())
-		is(l, "ping on a closed connection", err, ErrClosed, true)
-		same(l, "pings that wait", len(c.pings.waits), 0)
 	})
 }
 

@@ -185,19 +185,6 @@ func (c *Conn) MaxBody() int { return c.maxBody }
 // RemoteAddr returns the address of the peer.
 func (c *Conn) RemoteAddr() net.Addr { return c.nc.RemoteAddr() }
 
-// Closed returns a channel that is closed when the connection closes. Err then returns the cause.
-func (c *Conn) Closed() <-chan struct{} { return c.closed }
-
-// Err returns why the connection closed, or nil while it is open.
-func (c *Conn) Err() error {
-	select {
-	case <-c.closed:
-		return c.cause
-	default:
-		return nil
-	}
-}
-
 // usable reports whether new calls can be sent.
 func (c *Conn) usable() bool {
 	select {

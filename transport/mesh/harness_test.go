@@ -257,3 +257,16 @@ func reasons() (errs []error) {
 	}
 	return errs
 }
+
+// Closed returns a channel that is closed when the connection closes. Err then returns the cause.
+func (c *Conn) Closed() <-chan struct{} { return c.closed }
+
+// Err returns why the connection closed, or nil while it is open.
+func (c *Conn) Err() error {
+	select {
+	case <-c.closed:
+		return c.cause
+	default:
+		return nil
+	}
+}

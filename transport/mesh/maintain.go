@@ -1,8 +1,6 @@
 package mesh
 
 import (
-	"context"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -160,13 +158,8 @@ func (c *Conn) dropStalled(id uint64) {
 	})
 }
 
-// pings tracks outstanding pings and rate-limits those of the peer.
+// pings is a token bucket that rate-limits the pings of the peer. Only the reader uses it.
 type pings struct {
-	mu    sync.Mutex
-	last  uint64
-	waits map[uint64]chan struct{}
-
-	// A token bucket, used only by the reader.
 	tokens  int
 	counted time.Time
 }
@@ -191,49 +184,4 @@ func (c *Conn) handlePing(n uint64) error {
 	p.tokens--
 	c.control(func(buf []byte) []byte { return wire.AppendPong(buf, n) })
 	return nil
-}
-
-// Ping measures the round-trip time to the peer's reader. The peer closes the connection if it gets
-// more than a burst of 200 pings plus 50 per second.
-func (c *Conn) Ping(ctx context.Context) (time.Duration, error) {
-	n, pong := c.pings.add()
-	defer c.pings.remove(n)
-	start := time.Now()
-	c.control(func(buf []byte) []byte { return wire.AppendPing(buf, n) })
-	select {
-	case <-pong:
-		return time.Since(start), nil
-	case <-ctx.Done():
-		return 0, ctx.Err()
-	case <-c.closed:
-		return 0, unsent(ErrClosed)
-	}
-}
-
-func (p *pings) add() (n uint64, pong <-chan struct{}) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.waits == nil {
-		p.waits = make(map[uint64]chan struct{})
-	}
-	p.last++
-	ch := make(chan struct{}, 1)
-	p.waits[p.last] = ch
-	return p.last, ch
-}
-
-func (p *pings) remove(n uint64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	delete(p.waits, n)
-}
-
-// pong wakes the goroutine that waits for ping n, if any. Keepalive and liveness pings use 0.
-func (p *pings) pong(n uint64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if ch := p.waits[n]; ch != nil {
-		delete(p.waits, n)
-		ch <- struct{}{}
-	}
 }

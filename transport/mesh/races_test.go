@@ -93,7 +93,7 @@ func closeRacesWithAll(t *testing.T, rounds int) {
 							return
 						}
 						if err == nil {
-							_, _ = c.Ping(context.Background())
+							_, _ = c.Call(context.Background(), &Request{Method: "m"})
 							c.Close()
 						}
 					}

@@ -198,7 +198,7 @@ func (c *Conn) dispatch(frame []byte) error {
 	case wire.KindPing:
 		return c.handlePing(h.Code)
 	case wire.KindPong:
-		c.pings.pong(h.Code)
+		// The reader has already recorded the activity, which is all that a ping asks for.
 	case wire.KindGoAway:
 		refused := connerr.FromCode(h.Code, printable(body))
 		refused.By = c.peer.Name
