@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -136,10 +137,7 @@ func negotiateLimits(h *wire.Hello, cfg *Config) peerLimits {
 
 // windowSize converts a window in a hello to bytes. 0 means the protocol's default.
 func windowSize(n uint64) int64 {
-	if n == 0 {
-		n = wire.DefaultWindow
-	}
-	return int64(min(n, maxCredit))
+	return int64(min(cmp.Or(n, wire.DefaultWindow), maxCredit))
 }
 
 // begin adds the reader, which run starts, to c.loops, and starts the flusher if data is queued.
@@ -309,13 +307,7 @@ func (c *Conn) abort(why error) {
 
 // finishSending half-closes the connection if no outbound call is pending.
 func (c *Conn) finishSending() {
-	if c.outCalls.count() == 0 {
-		closeWrite(c.nc)
-	}
-}
-
-func closeWrite(nc net.Conn) {
-	if half, ok := nc.(interface{ CloseWrite() error }); ok {
+	if half, ok := c.nc.(interface{ CloseWrite() error }); ok && c.outCalls.count() == 0 {
 		_ = half.CloseWrite()
 	}
 }

@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -294,7 +296,7 @@ func (ep *Endpoint) advance(to endpointState) []*Conn {
 	ep.mu.Lock()
 	defer ep.mu.Unlock()
 	ep.state = max(ep.state, to)
-	return ep.openConnsLocked()
+	return slices.Collect(maps.Keys(ep.conns))
 }
 
 func (ep *Endpoint) stopMaintaining() {

@@ -3,6 +3,7 @@ package mesh
 import (
 	"crypto/x509"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/meshnode/meshnode/certs"
@@ -100,13 +101,7 @@ func CertificateExpiry(nc net.Conn) (end time.Time) {
 
 // chainExpiry returns the earliest NotAfter in chain.
 func chainExpiry(chain []*x509.Certificate) time.Time {
-	end := chain[0].NotAfter
-	for _, c := range chain[1:] {
-		if c.NotAfter.Before(end) {
-			end = c.NotAfter
-		}
-	}
-	return end
+	return slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
 }
 
 // checkExpiry sends a goaway if the peer's certificate has expired, so that no further call is

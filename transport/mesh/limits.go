@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -48,9 +49,7 @@ func setDefaultLimits(l *transport.Limits) error {
 			*d.field = d.value
 		}
 	}
-	if l.IdleTimeout == 0 {
-		l.IdleTimeout = defaultIdleTimeout
-	}
+	l.IdleTimeout = cmp.Or(l.IdleTimeout, defaultIdleTimeout)
 	for _, n := range []struct {
 		name         string
 		field        *int
@@ -66,9 +65,7 @@ func setDefaultLimits(l *transport.Limits) error {
 		{"Window", &l.Window, defaultWindow, minWindow},
 		{"ConnWindow", &l.ConnWindow, defaultConnWindow, minWindow},
 	} {
-		if *n.field == 0 {
-			*n.field = n.value
-		}
+		*n.field = cmp.Or(*n.field, n.value)
 		if *n.field < n.least {
 			return fmt.Errorf("transport: %s is %d; want %d or more", n.name, *n.field, n.least)
 		}

@@ -1,6 +1,8 @@
 package mesh
 
 import (
+	"maps"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -52,15 +54,7 @@ func (ep *Endpoint) maintain(stopped <-chan struct{}) {
 func (ep *Endpoint) openConns() []*Conn {
 	ep.mu.Lock()
 	defer ep.mu.Unlock()
-	return ep.openConnsLocked()
-}
-
-func (ep *Endpoint) openConnsLocked() []*Conn {
-	conns := make([]*Conn, 0, len(ep.conns))
-	for c := range ep.conns {
-		conns = append(conns, c)
-	}
-	return conns
+	return slices.Collect(maps.Keys(ep.conns))
 }
 
 // maintain runs one round of keepalive, certificate and idle checks. It also frees unused buffers

@@ -168,3 +168,10 @@ func (r *raw) ended() {
 		return
 	}
 }
+
+// closeWrite half-closes nc, if it supports that.
+func closeWrite(nc net.Conn) {
+	if half, ok := nc.(interface{ CloseWrite() error }); ok {
+		_ = half.CloseWrite()
+	}
+}

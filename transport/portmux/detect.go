@@ -26,17 +26,7 @@ const (
 
 // String returns the protocol's name for logs.
 func (k protocol) String() string {
-	switch k {
-	case protoMesh:
-		return "mesh"
-	case protoGossip:
-		return "gossip"
-	case protoMsgpackRPC:
-		return "msgpack-rpc"
-	case protoTLS:
-		return "tls"
-	}
-	return "unknown"
+	return [...]string{protoUnknown: "unknown", protoMesh: "mesh", protoGossip: "gossip", protoMsgpackRPC: "msgpack-rpc", protoTLS: "tls"}[k]
 }
 
 // classify identifies a protocol by its first byte:

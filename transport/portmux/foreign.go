@@ -36,8 +36,8 @@ func (e *foreignError) Unwrap() error { return errForeign }
 
 // isHTTP reports whether err is a foreignError for any version of HTTP.
 func isHTTP(err error) bool {
-	var foreign *foreignError
-	return errors.As(err, &foreign) && (foreign.protocol == nameHTTP || foreign.protocol == nameHTTP2)
+	foreign, ok := errors.AsType[*foreignError](err)
+	return ok && (foreign.protocol == nameHTTP || foreign.protocol == nameHTTP2)
 }
 
 const (
@@ -116,8 +116,7 @@ func answerHTTP(nc net.Conn, err error, secure bool) {
 	}
 	answer := "HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Type: text/plain; charset=utf-8\r\n" +
 		fmt.Sprintf("Content-Length: %d\r\n\r\n", len(text))
-	var foreign *foreignError
-	if !errors.As(err, &foreign) || !strings.HasPrefix(foreign.prefix, "HEAD ") {
+	if foreign, ok := errors.AsType[*foreignError](err); !ok || !strings.HasPrefix(foreign.prefix, "HEAD ") {
 		answer += text
 	}
 	_ = nc.SetDeadline(time.Now().Add(connerr.SendTimeout))

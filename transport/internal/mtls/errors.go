@@ -90,8 +90,7 @@ func isIO(err error) bool {
 }
 
 func clientError(err error) error {
-	var plain tls.RecordHeaderError
-	if errors.As(err, &plain) {
+	if _, plain := errors.AsType[tls.RecordHeaderError](err); plain {
 		return fmt.Errorf("%w: the response is not TLS: %w", connerr.ErrNoTLS, err)
 	}
 	timedOut := errors.Is(err, os.ErrDeadlineExceeded)

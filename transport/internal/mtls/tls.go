@@ -176,11 +176,9 @@ func (t *TLS) reload() {
 		defer t.loading.Store(false)
 		t.replace(t.load())
 	}()
-	timer := time.NewTimer(loadTimeout)
-	defer timer.Stop()
 	select {
 	case <-done:
-	case <-timer.C:
+	case <-time.After(loadTimeout):
 		t.cfg.Logger.Warn().Msg("loading TLS credentials is slow; using the previous ones")
 	}
 }

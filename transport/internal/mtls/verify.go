@@ -29,10 +29,8 @@ func checkNodeUsage(leaf *x509.Certificate) error {
 	if role := certs.Role(leaf); role != "" && role != "admin" { // a node has admin rights
 		return fmt.Errorf("%w: it is for clients with the role %s, not for nodes", connerr.ErrCertificateUse, role)
 	}
-	for _, use := range leaf.ExtKeyUsage {
-		if use == x509.ExtKeyUsageServerAuth || use == x509.ExtKeyUsageAny {
-			return nil
-		}
+	if slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageServerAuth) || slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageAny) {
+		return nil
 	}
 	if len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) == 0 {
 		return nil // the certificate does not restrict its use
