@@ -1,7 +1,6 @@
 package swim
 
 import (
-	"bytes"
 	"net/netip"
 
 	"github.com/hashicorp/memberlist"
@@ -68,17 +67,11 @@ func (l *List) inject(message []byte) { l.transport.inject(l.codec.packet(messag
 
 // faultMessage encodes a suspect or dead message about n, sent by the member named from.
 func faultMessage(kind byte, n Node, from string) []byte {
-	var buf bytes.Buffer // never fails a write
-	buf.WriteByte(kind)
-	enc := msgpack.NewEncoder(&buf)
-	_ = enc.EncodeMapLen(3)
-	_ = enc.EncodeString("Incarnation")
-	_ = enc.EncodeUint(uint64(n.Incarnation))
-	_ = enc.EncodeString("Node")
-	_ = enc.EncodeString(n.Name)
-	_ = enc.EncodeString("From")
-	_ = enc.EncodeString(from)
-	return buf.Bytes()
+	body, _ := msgpack.Marshal(struct {
+		Incarnation uint // a uint32 would be encoded at a fixed width
+		Node, From  string
+	}{uint(n.Incarnation), n.Name, from})
+	return append([]byte{kind}, body...)
 }
 
 // aliveMessageOf encodes an alive message for a member that has this node's protocol versions.

@@ -2,7 +2,6 @@ package swim
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -50,17 +49,11 @@ func (c codec) readState(ctx context.Context, conn net.Conn) (nodes []Node, err 
 
 // emptyPushPull returns a push/pull message without states.
 func emptyPushPull() []byte {
-	var buf bytes.Buffer // never fails a write
-	buf.WriteByte(pushPullMessage)
-	enc := msgpack.NewEncoder(&buf)
-	_ = enc.EncodeMapLen(3)
-	_ = enc.EncodeString("Nodes")
-	_ = enc.EncodeInt(0)
-	_ = enc.EncodeString("UserStateLen")
-	_ = enc.EncodeInt(0)
-	_ = enc.EncodeString("Join")
-	_ = enc.EncodeBool(false)
-	return buf.Bytes()
+	body, _ := msgpack.Marshal(struct {
+		Nodes, UserStateLen int
+		Join                bool
+	}{})
+	return append([]byte{pushPullMessage}, body...)
 }
 
 // RemoteState returns the members that the process at addr knows, including the dead. The peer
