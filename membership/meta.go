@@ -58,29 +58,18 @@ const (
 	StateObserver
 )
 
+var stateNames = [...]string{"serving", "draining", "joining", "standby", "observer"}
+
 // ParseState is the inverse of State.String. It returns false for an unknown name.
 func ParseState(name string) (State, bool) {
-	for s := StateServing; s <= StateObserver; s++ {
-		if s.String() == name {
-			return s, true
-		}
-	}
-	return 0, false
+	i := slices.Index(stateNames[:], name)
+	return State(max(i, 0)), i >= 0
 }
 
 // String returns the lowercase name of the state.
 func (s State) String() string {
-	switch s {
-	case StateServing:
-		return "serving"
-	case StateDraining:
-		return "draining"
-	case StateJoining:
-		return "joining"
-	case StateStandby:
-		return "standby"
-	case StateObserver:
-		return "observer"
+	if int(s) < len(stateNames) {
+		return stateNames[s]
 	}
 	return fmt.Sprintf("state(%d)", uint8(s))
 }

@@ -2,6 +2,7 @@ package membership
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"math"
 
@@ -23,9 +24,7 @@ const metaFields = 8
 // validate it before they check the version. Errors: ErrBadMeta for an invalid field, and
 // ErrMetaTooLarge.
 func (m Meta) Encode() ([]byte, error) {
-	if m.Weight == 0 {
-		m.Weight = 1
-	}
+	m.Weight = cmp.Or(m.Weight, 1)
 	if len(m.Zone) > MaxZone {
 		return nil, fmt.Errorf("%w: %s", ErrMetaTooLarge, zoneTooLong(m.Zone))
 	}

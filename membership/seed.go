@@ -35,11 +35,10 @@ func ParseSeed(text string) (Seed, error) {
 	}
 	host, port, err := net.SplitHostPort(rest)
 	if err != nil {
-		var ae *net.AddrError
 		if !strings.Contains(rest, ":") {
 			return bad("missing port, want host:port")
 		}
-		if errors.As(err, &ae) {
+		if ae, ok := errors.AsType[*net.AddrError](err); ok {
 			return bad(ae.Err + ", want host:port")
 		}
 		return bad("want host:port")

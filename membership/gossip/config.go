@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -115,8 +116,6 @@ func (cfg *Config) validate() error {
 		return bad("unknown profile %d", cfg.Profile)
 	}
 	cfg.Advertise = endpoint.Unmap(cfg.Advertise)
-	if cfg.Meta.Weight == 0 {
-		cfg.Meta.Weight = 1
-	}
+	cfg.Meta.Weight = cmp.Or(cfg.Meta.Weight, 1)
 	return nil
 }

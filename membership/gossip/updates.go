@@ -286,11 +286,10 @@ func (c *Cluster) pushLeave(due time.Time) {
 	if c.udpBlocked() {
 		limit = largeFanout
 	}
-	timeout := time.NewTimer(min(time.Until(due), 2*c.tune.ProbeTimeout))
-	defer timeout.Stop()
+	timeout := time.After(min(time.Until(due), 2*c.tune.ProbeTimeout))
 	select {
 	case <-c.pushPullRandom(limit, rnd):
-	case <-timeout.C:
+	case <-timeout:
 	case <-c.ctx.Done():
 	}
 }

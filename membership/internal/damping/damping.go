@@ -4,6 +4,7 @@
 package damping
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"sync"
@@ -54,10 +55,7 @@ const (
 // New returns a Damper whose hold-downs last at most maxWait. Zero means 5 minutes, and a negative
 // value disables damping.
 func New(t *timing.Config, maxWait time.Duration) *Damper {
-	if maxWait == 0 {
-		maxWait = defaultMaxWait
-	}
-	return &Damper{tune: t, maxWait: maxWait, returnedAt: map[string]time.Time{}}
+	return &Damper{tune: t, maxWait: cmp.Or(maxWait, defaultMaxWait), returnedAt: map[string]time.Time{}}
 }
 
 // MaxWait returns the longest hold-down. It is negative if damping is disabled.

@@ -143,8 +143,7 @@ func (c *Controller) checkDuplicateName(ctx context.Context, addr netip.AddrPort
 		return nil
 	}
 	err := c.checkNameAt(ctx, addr)
-	var taken *membership.NameTakenError
-	if errors.As(err, &taken) {
+	if taken, ok := errors.AsType[*membership.NameTakenError](err); ok {
 		return c.duplicateName(taken.Boot, addr, meta.State)
 	}
 	return err

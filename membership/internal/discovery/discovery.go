@@ -209,8 +209,7 @@ func (d *search) rejoin(ctx context.Context) time.Duration {
 		return d.healInterval()
 	}
 	d.logRefusals(err)
-	var taken *membership.NameTakenError
-	if errors.As(err, &taken) && c.younger(taken) {
+	if taken, ok := errors.AsType[*membership.NameTakenError](err); ok && c.younger(taken) {
 		c.hooks.Fail(err)
 	} else {
 		d.logRetry(err)
@@ -325,8 +324,7 @@ func (c *Controller) MemberJoined(name string) {
 
 // logRefusals logs the rejections among the errors of a round, once per seed and reason.
 func (d *search) logRefusals(err error) {
-	var seeds seedErrors
-	if errors.As(err, &seeds) && d.c.ctx.Err() == nil {
+	if seeds, ok := errors.AsType[seedErrors](err); ok && d.c.ctx.Err() == nil {
 		for _, se := range seeds {
 			d.logRefusal(se)
 		}

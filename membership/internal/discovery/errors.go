@@ -50,12 +50,7 @@ type seedError struct {
 
 // inCluster reports whether a process of this cluster refused this node.
 func (e *seedError) inCluster() bool {
-	for _, known := range [...]error{membership.ErrNameTaken, membership.ErrNameNotReleased, membership.ErrParamsMismatch, membership.ErrProtocolMismatch} {
-		if errors.Is(e.err, known) {
-			return true
-		}
-	}
-	return e.rejected
+	return e.rejected || isAny(e.err, membership.ErrNameTaken, membership.ErrNameNotReleased, membership.ErrParamsMismatch, membership.ErrProtocolMismatch)
 }
 
 func (e *seedError) Error() string {
@@ -112,12 +107,12 @@ func (e seedErrors) permanent() bool {
 
 // permanent reports whether err is a rejection that retrying will not fix.
 func permanent(err error) bool {
-	for _, known := range [...]error{membership.ErrClusterMismatch, membership.ErrGossipKeyMismatch, membership.ErrParamsMismatch, membership.ErrProtocolMismatch, membership.ErrLoopback} {
-		if errors.Is(err, known) {
-			return true
-		}
-	}
-	return errors.Is(err, membership.ErrNameTaken)
+	return isAny(err, membership.ErrClusterMismatch, membership.ErrGossipKeyMismatch, membership.ErrParamsMismatch,
+		membership.ErrProtocolMismatch, membership.ErrLoopback, membership.ErrNameTaken)
+}
+
+func isAny(err error, targets ...error) bool {
+	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 }
 
 // unanswered reports whether err means that no process could be reached, rather than that one
@@ -131,14 +126,8 @@ func unanswered(err error) bool {
 
 // allUnanswered reports whether a round that failed with err has reached no process but this one.
 func allUnanswered(err error) bool {
-	var seeds seedErrors
-	if !errors.As(err, &seeds) {
-		return errors.Is(err, errAlone)
+	if seeds, ok := errors.AsType[seedErrors](err); ok {
+		return !slices.ContainsFunc(seeds, func(se *seedError) bool { return !unanswered(se.err) })
 	}
-	for _, se := range seeds {
-		if !unanswered(se.err) {
-			return false
-		}
-	}
-	return true
+	return errors.Is(err, errAlone)
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/netip"
 	"slices"
+	"sort"
 	"strings"
 	"sync"
 	"time"
@@ -101,12 +102,7 @@ func (d *search) rotate(rest []missingPeer, limit int) []missingPeer {
 	}
 	at := d.rnd.IntN(len(rest))
 	if d.lastTried != "" {
-		at, _ = slices.BinarySearchFunc(rest, d.lastTried, func(p missingPeer, last string) int {
-			if p.name <= last {
-				return -1
-			}
-			return 1
-		})
+		at = sort.Search(len(rest), func(i int) bool { return rest[i].name > d.lastTried })
 	}
 	return slices.Concat(rest[at:], rest[:at])[:limit]
 }

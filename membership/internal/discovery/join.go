@@ -71,8 +71,7 @@ func (c *Controller) JoinError() error {
 
 // PermanentJoinError returns the part of JoinError that retrying will not fix, or nil.
 func (c *Controller) PermanentJoinError() error {
-	var all seedErrors
-	errors.As(c.JoinError(), &all)
+	all, _ := errors.AsType[seedErrors](c.JoinError())
 	if refused := slices.DeleteFunc(slices.Clone(all), func(se *seedError) bool { return !permanent(se.err) }); len(refused) > 0 {
 		return refused
 	}

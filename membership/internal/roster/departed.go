@@ -105,28 +105,23 @@ func (r *Roster) HasLeft(id membership.Identity) bool {
 
 // Lost returns the members that died without draining, most recent first.
 func (r *Roster) Lost() []membership.Member {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	var lost []membership.Member
-	for _, p := range r.departed {
-		if p.Health == membership.HealthDead && p.State != membership.StateDraining {
-			lost = append(lost, p.Member)
-		}
-	}
-	slices.SortFunc(lost, func(a, b membership.Member) int {
-		return cmp.Or(b.Since.Compare(a.Since), strings.Compare(a.Name, b.Name))
+	return r.departedWhere(func(p departure) bool {
+		return p.Health == membership.HealthDead && p.State != membership.StateDraining
 	})
-	return lost
 }
 
 // WatchedDeparted returns the departed members that self watches for a restart, most recent first.
 // It omits those whose address now belongs to a live member.
 func (r *Roster) WatchedDeparted(self string) []membership.Member {
+	return r.departedWhere(func(p departure) bool { return r.addrOf[p.Addr] == nil && r.followsLocked(self, p.Name) })
+}
+
+// departedWhere returns the departed members that match, most recent first. match runs under r.mu.
+func (r *Roster) departedWhere(match func(departure) bool) (former []membership.Member) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	var former []membership.Member
-	for name, p := range r.departed {
-		if r.addrOf[p.Addr] == nil && r.followsLocked(self, name) {
+	for _, p := range r.departed {
+		if match(p) {
 			former = append(former, p.Member)
 		}
 	}
@@ -174,8 +169,7 @@ func (r *Roster) Prune(now time.Time) {
 		}
 	}
 	if excess := len(r.departed) - maxDeparted; excess > 0 {
-		names := slices.Collect(maps.Keys(r.departed))
-		slices.SortFunc(names, func(a, b string) int {
+		names := slices.SortedFunc(maps.Keys(r.departed), func(a, b string) int {
 			return cmp.Or(r.departed[a].Since.Compare(r.departed[b].Since), strings.Compare(a, b))
 		})
 		for _, name := range names[:excess] {

@@ -166,12 +166,7 @@ func (r *Roster) Peers(self string, boot uint64) (others []string, oldest bool) 
 func (r *Roster) HasHost(addr netip.Addr) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, m := range r.live {
-		if m.Addr.Addr() == addr {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(r.sorted, func(m *membership.Member) bool { return m.Addr.Addr() == addr })
 }
 
 // Addrs returns the addresses of the live members.
@@ -189,11 +184,8 @@ func (r *Roster) Addrs() map[netip.AddrPort]bool {
 func (r *Roster) KnowsName(name string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if _, ok := r.live[name]; ok {
-		return true
-	}
-	_, ok := r.departed[name]
-	return ok
+	_, departed := r.departed[name]
+	return departed || r.live[name] != nil
 }
 
 // KnowsBoot reports whether the latest member of this name, live or departed, is the process with

@@ -1,6 +1,7 @@
 package roster
 
 import (
+	"cmp"
 	"encoding/binary"
 	"slices"
 	"sync"
@@ -102,10 +103,7 @@ func (t *Tombstones) Encode(now time.Time) []byte {
 		return nil
 	}
 	slices.SortFunc(last, func(a, b tombstone) int {
-		if c := b.at.Compare(a.at); c != 0 {
-			return c
-		}
-		return int(int64(a.boot>>1) - int64(b.boot>>1))
+		return cmp.Or(b.at.Compare(a.at), cmp.Compare(a.boot>>1, b.boot>>1))
 	})
 	last = last[:min(len(last), maxTombstonesSent)]
 	out := append(make([]byte, 0, 1+tombstoneSize*len(last)), tombstonesVersion)

@@ -107,7 +107,9 @@ func (l *List) Start() error {
 	if !setIncarnation(ml, firstIncarnation(l.cfg.Boot)) {
 		l.cfg.Logger.Warn().Msg("unsupported memberlist version: incarnation counter not found; messages about a previous process may apply to this one")
 	}
-	l.transport.startReading()
+	// Read packets only now that memberlist has its own state. Otherwise it would adopt stale gossip
+	// about a previous process with this name as that state.
+	l.transport.reader.Go(l.transport.readPackets)
 	return nil
 }
 

@@ -48,7 +48,7 @@ type netTransport struct {
 
 var _ memberlist.NodeAwareTransport = (*netTransport)(nil)
 
-// newTransport returns a transport that reads no packets until startReading is called.
+// newTransport returns a transport that reads no packets until List.Start runs readPackets.
 func newTransport(ctx context.Context, cfg *Config) *netTransport {
 	t := &netTransport{
 		network: cfg.Network, packets: cfg.Packets, advertise: cfg.Advertise, cluster: cfg.Cluster,
@@ -69,10 +69,6 @@ func newTransport(ctx context.Context, cfg *Config) *netTransport {
 	t.ctx, t.cancel = context.WithCancel(ctx)
 	return t
 }
-
-// startReading starts the packet reader. Call it only after memberlist has its own state, or
-// memberlist would adopt stale gossip about a previous process with this name as that state.
-func (t *netTransport) startReading() { t.reader.Go(t.readPackets) }
 
 func (t *netTransport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	return t.advertise.Addr().AsSlice(), int(t.advertise.Port()), nil
