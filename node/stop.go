@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/node/internal/deadline"
@@ -274,9 +275,7 @@ func (n *Node) awaitUnrouted(ctx context.Context) {
 		return
 	}
 	for !n.othersAgree(ctx) {
-		select {
-		case <-time.After(agreePoll):
-		case <-ctx.Done():
+		if !pause.For(ctx, agreePoll) {
 			n.log.Warn().Msg("some members may still route to this node")
 			return
 		}

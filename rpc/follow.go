@@ -55,13 +55,10 @@ func (m Stream[In, Out]) Follow(ctx context.Context, c StreamCaller, key string,
 				yield(nil, err)
 				return
 			}
-			timer := time.NewTimer(max(wait, e.RetryAfter))
 			select {
-			case <-timer.C:
+			case <-time.After(max(wait, e.RetryAfter)):
 			case <-ctx.Done():
-				timer.Stop()
 			case <-stopped:
-				timer.Stop()
 				yield(nil, err)
 				return
 			}

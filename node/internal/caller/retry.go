@@ -152,10 +152,8 @@ func (cc *clientCall) retryErrors(ctx context.Context, err error) error {
 // sleep waits for d. It returns false if ctx is done or the node stops first.
 func (cc *clientCall) sleep(ctx context.Context, d time.Duration) bool {
 	defer cc.endWait(cc.beginWait())
-	timer := time.NewTimer(d)
-	defer timer.Stop()
 	select {
-	case <-timer.C:
+	case <-time.After(d):
 		return true
 	case <-ctx.Done():
 	case <-cc.caller.ctx.Done():

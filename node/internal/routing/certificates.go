@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/stats"
@@ -93,11 +94,7 @@ func (r *Router) watchCertificates() {
 			next = deadline.Earlier(next, due)
 		}
 		attempted = latest
-		timer := time.NewTimer(time.Until(next))
-		select {
-		case <-timer.C:
-		case <-r.ctx.Done():
-			timer.Stop()
+		if !pause.For(r.ctx, time.Until(next)) {
 			return
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
@@ -158,11 +159,7 @@ func (r *Router) verify(p *mesh.Peer, boot uint64) {
 			}
 		}
 		wait := min(minVerifyBackoff<<min(failures, 16), maxVerifyBackoff)
-		timer := time.NewTimer(wait/2 + time.Duration(random.Int64N(int64(wait/2)+1)))
-		select {
-		case <-timer.C:
-		case <-r.ctx.Done():
-			timer.Stop()
+		if !pause.For(r.ctx, wait/2+time.Duration(random.Int64N(int64(wait/2)+1))) {
 			return
 		}
 	}

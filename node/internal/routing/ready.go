@@ -64,13 +64,10 @@ func (r *Router) waitHoldDown(ctx context.Context, cluster *gossip.Cluster) erro
 		if left <= 0 {
 			return nil
 		}
-		timer := time.NewTimer(left)
 		select {
-		case <-timer.C:
+		case <-time.After(left):
 		case <-v.Changed:
-			timer.Stop()
 		case <-ctx.Done():
-			timer.Stop()
 			return ctx.Err()
 		}
 	}
