@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -160,21 +161,15 @@ func (c Config) withDefaults() (Config, error) {
 	if strings.Contains(c.Name, "/") {
 		return c, bad("node name %q; want printable ASCII without spaces and slashes", c.Name)
 	}
-	if c.Cluster == "" {
-		c.Cluster = DefaultCluster
-	}
+	c.Cluster = cmp.Or(c.Cluster, DefaultCluster)
 	if err := membership.CheckZone(c.Zone); err != nil {
 		return c, bad("%w", err)
 	}
-	if c.Bind == "" {
-		c.Bind = DefaultBind
-	}
+	c.Bind = cmp.Or(c.Bind, DefaultBind)
 	if c.Network == nil {
 		c.Network = transport.System()
 	}
-	if c.Weight == 0 {
-		c.Weight = 1
-	}
+	c.Weight = cmp.Or(c.Weight, 1)
 	// The table keeps thousandths, and gossip must announce the same weight.
 	c.Weight = math.Round(c.Weight*1000) / 1000
 	if !(c.Weight >= router.MinWeight && c.Weight <= router.MaxWeight) {
@@ -190,9 +185,7 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Limits.DrainTimeout <= 0 {
 		c.Limits.DrainTimeout = DefaultDrainTimeout
 	}
-	if c.Limits.ProbeTimeout == 0 {
-		c.Limits.ProbeTimeout = routing.DefaultProbeTimeout(c.Profile)
-	}
+	c.Limits.ProbeTimeout = cmp.Or(c.Limits.ProbeTimeout, routing.DefaultProbeTimeout(c.Profile))
 	if err := c.Table.Validate(); err != nil {
 		return c, bad("%w", err)
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/mesh"
@@ -13,11 +14,7 @@ import (
 
 // openAtContact opens a stream to the contact node, dialing if necessary.
 func (c *Client) openAtContact(ctx context.Context, req *mesh.Request) (*mesh.Conn, *mesh.Stream, *mesh.Reply, error) {
-	deadline := time.Now().Add(req.AcceptTimeout)
-	if !req.Deadline.IsZero() && req.Deadline.Before(deadline) {
-		deadline = req.Deadline
-	}
-	conn, err := c.connect(ctx, deadline)
+	conn, err := c.connect(ctx, deadline.Earlier(time.Now().Add(req.AcceptTimeout), req.Deadline))
 	if err != nil {
 		return nil, nil, nil, err
 	}

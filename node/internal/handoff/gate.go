@@ -1,6 +1,7 @@
 package handoff
 
 import (
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -139,10 +140,5 @@ func (g *Gate) forceSeal(partition uint32) { g.states[partition].And(^uint32(fla
 func (g *Gate) awaited() []uint32 {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	all := make([]uint32, 0, len(g.waiting))
-	for p := range g.waiting {
-		all = append(all, p)
-	}
-	slices.Sort(all)
-	return all
+	return slices.Sorted(maps.Keys(g.waiting))
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/pause"
@@ -123,11 +124,7 @@ func (r *Router) checkPeerCert(p *Peer, newTrust bool) (due time.Time, needed bo
 
 // notAfter returns the earliest expiry time in a certificate chain.
 func notAfter(chain []*x509.Certificate) time.Time {
-	end := chain[0].NotAfter
-	for _, c := range chain[1:] {
-		end = deadline.Earlier(end, c.NotAfter)
-	}
-	return end
+	return slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
 }
 
 // reverify verifies a member's current certificate. It dials a new connection, because an open one

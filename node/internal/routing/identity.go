@@ -193,14 +193,8 @@ func peerChain(conn *mesh.Conn, boot uint64) ([]*x509.Certificate, error) {
 // isRejection reports whether err is a definite identity or TLS mismatch, as opposed to a network
 // failure.
 func isRejection(err error) bool {
-	for _, known := range []error{
-		transport.ErrCertificate, transport.ErrWrongPeer, transport.ErrNoTLS, transport.ErrTLSRequired,
-	} {
-		if errors.Is(err, known) {
-			return true
-		}
-	}
-	return false
+	return errors.Is(err, transport.ErrCertificate) || errors.Is(err, transport.ErrWrongPeer) ||
+		errors.Is(err, transport.ErrNoTLS) || errors.Is(err, transport.ErrTLSRequired)
 }
 
 // submitResult applies f to the view, or queues it if another goroutine is applying results.

@@ -1,6 +1,7 @@
 package routing
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"time"
@@ -107,12 +108,7 @@ func (j *journal) hasCrashed(boot string) bool {
 func (j *journal) since(seq uint64) []admin.Event {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	at, _ := slices.BinarySearchFunc(j.list, seq+1, func(e admin.Event, seq uint64) int {
-		if e.Seq < seq {
-			return -1
-		}
-		return 1
-	})
+	at, _ := slices.BinarySearchFunc(j.list, seq+1, func(e admin.Event, seq uint64) int { return cmp.Compare(e.Seq, seq) })
 	return slices.Clone(j.list[at:])
 }
 

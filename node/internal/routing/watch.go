@@ -2,6 +2,7 @@ package routing
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -45,10 +46,7 @@ func (r *Router) Apply(e *admin.WatchEvent) error {
 		}
 		members[m.Name] = membership.Member{Name: m.Name, Addr: addr, Zone: m.Zone, Weight: m.Weight, State: state, Boot: m.Boot, Services: services}
 	}
-	s := &membership.Snapshot{Members: make([]membership.Member, 0, len(members))}
-	for _, m := range members {
-		s.Members = append(s.Members, m)
-	}
+	s := &membership.Snapshot{Members: slices.Collect(maps.Values(members))}
 	slices.SortFunc(s.Members, func(a, b membership.Member) int { return strings.Compare(a.Name, b.Name) })
 	before := r.view.Load()
 	r.departed.record(before.Members, s)

@@ -20,8 +20,7 @@ func IsTooLarge(err error) bool {
 
 // Cause strips the mesh.CallError wrapper, which records whether a call was sent, from err.
 func Cause(err error) error {
-	var ce *mesh.CallError
-	if errors.As(err, &ce) {
+	if ce, ok := errors.AsType[*mesh.CallError](err); ok {
 		return ce.Err
 	}
 	return err
@@ -37,9 +36,7 @@ func IsDeadline(err error) bool {
 // ErrorOf returns the error that a reply carries.
 func ErrorOf(reply *mesh.Reply) *rpc.Error {
 	e := &rpc.Error{Code: rpc.Code(reply.Code), Message: string(reply.Meta.Message)}
-	if len(reply.Body) > 0 {
-		e.Detail = append([]byte(nil), reply.Body...)
-	}
+	e.Detail = append([]byte(nil), reply.Body...)
 	e.RetryAfter = dispatch.RetryAfterOf(reply.Meta.Pushback)
 	return e
 }

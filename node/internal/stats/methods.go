@@ -112,12 +112,7 @@ func (m *Methods) Of(name string) *Method {
 
 // sorted returns the counters in the order of their names.
 func (m *Methods) sorted() []*Method {
-	all := *m.all.Load()
-	sorted := make([]*Method, 0, len(all))
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		sorted = append(sorted, all[name])
-	}
-	return sorted
+	return slices.SortedFunc(maps.Values(*m.all.Load()), func(a, b *Method) int { return strings.Compare(a.name, b.name) })
 }
 
 // TraceOf returns the trace id from the traceparent entry of m, or "" if the entry is missing,
