@@ -40,8 +40,6 @@ type lifecycle struct {
 	callbacks sync.WaitGroup // goroutines that run the application's code; added to under mu, or by Stop
 }
 
-func (l *lifecycle) init() { l.leaving, l.stopped = make(chan struct{}), make(chan struct{}) }
-
 // start moves from new to running. If it succeeds, it locks opening.
 func (l *lifecycle) start() error {
 	l.mu.Lock()

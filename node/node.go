@@ -75,7 +75,7 @@ func New(cfg Config) (*Node, error) {
 	n := &Node{cfg: cfg, log: cfg.Logger.With().Str("node", cfg.Name).Logger(), stats: stats.New()}
 	n.boot = membership.NewBootID(time.Now(), rand.New(rand.NewPCG(sim.Seed, 0)))
 	n.guard = &guard.Guard{Node: cfg.Name, Log: ratelog.Limit(n.log, 100), Stats: n.stats}
-	n.life.init()
+	n.life.leaving, n.life.stopped = make(chan struct{}), make(chan struct{})
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	if err := n.wire(sim.Seed, sim.Hooks); err != nil {
 		return nil, bad("%w", err)

@@ -166,17 +166,6 @@ func (n *Node) leave(ctx context.Context, cluster *gossip.Cluster) (handlers <-c
 	return handlers, err
 }
 
-// runUntil runs f, which makes calls. It returns when f has returned or ctx is done, because the
-// application's client interceptors may ignore ctx. shut waits handlerGrace longer for f.
-func (n *Node) runUntil(ctx context.Context, f func()) {
-	over := make(chan struct{})
-	n.life.callbacks.Go(func() {
-		defer close(over)
-		f()
-	})
-	deadline.AwaitAll(ctx, over)
-}
-
 // Close stops the node at once, as a crash would: it notifies no member and hands off no state. It
 // aborts a Stop that is in progress.
 func (n *Node) Close() {
@@ -283,14 +272,15 @@ func (n *Node) awaitUnrouted(ctx context.Context) {
 }
 
 // othersAgree reports whether every other member has this node's table, or false if ctx is
-// done first.
+// done first. It asks on another goroutine, because the application's client interceptors may
+// ignore ctx. shut waits handlerGrace longer for that goroutine.
 func (n *Node) othersAgree(ctx context.Context) bool {
 	agreed := make(chan bool, 1)
-	n.runUntil(ctx, func() { agreed <- n.askFingerprints(ctx) })
+	n.life.callbacks.Go(func() { agreed <- n.askFingerprints(ctx) })
 	select {
 	case yes := <-agreed:
 		return yes
-	default:
+	case <-ctx.Done():
 		return false
 	}
 }

@@ -194,8 +194,7 @@ func (cc *clientCall) sendHedge(ctx context.Context) error {
 
 // chargeHedge withdraws one attempt from the retry budget and reports whether that was allowed.
 func (cc *clientCall) chargeHedge() bool {
-	if !cc.caller.budget.Withdraw(cc.caller.router.Now()) {
-		cc.caller.stats.Add(stats.BudgetExhausted)
+	if cc.caller.askBudget() == denied {
 		return false
 	}
 	cc.caller.stats.Add(stats.Hedges)

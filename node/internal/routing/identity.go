@@ -118,10 +118,6 @@ type verifyResult struct {
 	err      error               // why the peer is not verified
 }
 
-func (p *verifier) init() {
-	p.firstSlots, p.retrySlots = make(chan struct{}, maxConcurrentVerify), make(chan struct{}, maxConcurrentVerify)
-}
-
 // startVerify verifies a new peer in the background. Without TLS every peer counts as verified. So
 // does every peer of a client, which trusts the member list of its contact node.
 func (r *Router) startVerify(p *Peer) {

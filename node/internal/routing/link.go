@@ -78,26 +78,6 @@ const (
 	bypassUnreachable = 250 * time.Millisecond
 )
 
-// markDown makes calls bypass a peer that a fallback owner also failed to reach.
-func (l *link) markDown(now time.Duration) {
-	l.bypassUntil.Store(int64(now + bypassDown))
-	l.downUntil.Store(int64(now + bypassDown))
-}
-
-// markUnreachable makes calls bypass a live peer that only this node cannot reach.
-func (l *link) markUnreachable(now time.Duration) {
-	l.bypassUntil.Store(int64(now + bypassUnreachable))
-}
-
-// markUp undoes markDown and markUnreachable.
-func (l *link) markUp() {
-	l.bypassUntil.Store(0)
-	l.downUntil.Store(0)
-}
-
-// confirmedDown reports whether a fallback owner has recently failed to reach the peer too.
-func (l *link) confirmedDown(now time.Duration) bool { return l.downUntil.Load() > int64(now) }
-
 // bypassed reports whether keyed calls currently bypass the peer.
 func (l *link) bypassed(now time.Duration) bool { return l.bypassUntil.Load() > int64(now) }
 
@@ -231,10 +211,11 @@ func (r *Router) MarkDown(v *View, names []string) {
 	now := r.Now()
 	for _, name := range names {
 		if p := v.Peers[name]; p != nil {
-			if !p.link.confirmedDown(now) && p.link.takeoverLog.allow(now) {
+			if !p.ConfirmedDown(now) && p.link.takeoverLog.allow(now) {
 				r.repeats.Warn().Str("member", name).Msg("member is unreachable from this node and another one: calls for its keys go to fallback owners, or wait where takeover is disabled")
 			}
-			p.link.markDown(now)
+			p.link.bypassUntil.Store(int64(now + bypassDown))
+			p.link.downUntil.Store(int64(now + bypassDown))
 			r.suspect(p)
 		}
 	}
@@ -246,13 +227,13 @@ func (r *Router) MarkUnreachable(v *View, owner string) {
 	p := v.Peers[owner]
 	switch now := r.Now(); {
 	case p == nil:
-	case p.link.confirmedDown(now):
-		p.link.markUp()
+	case p.ConfirmedDown(now):
+		p.MarkUp()
 	case !p.link.bypassed(now): // a call that bypassed the owner must not extend the bypass
 		if p.link.relayLog.allow(now) {
 			r.repeats.Warn().Str("member", owner).Msg("member is unreachable from this node but not from another one: sending its calls to another member for relaying")
 		}
-		p.link.markUnreachable(now)
+		p.link.bypassUntil.Store(int64(now + bypassUnreachable))
 	}
 }
 
@@ -271,10 +252,13 @@ func (r *Router) Bypasses(p *Peer) bool {
 }
 
 // ConfirmedDown reports whether another member has recently failed to reach p too.
-func (p *Peer) ConfirmedDown(now time.Duration) bool { return p.link.confirmedDown(now) }
+func (p *Peer) ConfirmedDown(now time.Duration) bool { return p.link.downUntil.Load() > int64(now) }
 
 // MarkUp records that p has responded, so that calls stop bypassing it.
-func (p *Peer) MarkUp() { p.link.markUp() }
+func (p *Peer) MarkUp() {
+	p.link.bypassUntil.Store(0)
+	p.link.downUntil.Store(0)
+}
 
 // Ejected reports whether p gets no calls to rpc.Any because it is an outlier.
 func (p *Peer) Ejected(now time.Duration) bool { return p.link.health.Ejected(now) }

@@ -124,7 +124,7 @@ func New(ctx context.Context, cfg Config) (*Router, error) {
 		placements: placements{Placement: &Placement{Table: table, Set: balance.NewSet(nil, cfg.Zone)}},
 		Members:    &membership.Snapshot{}, Peers: map[string]*Peer{}, Changed: make(chan struct{}),
 	})
-	r.verifier.init()
+	r.verifier.firstSlots, r.verifier.retrySlots = make(chan struct{}, maxConcurrentVerify), make(chan struct{}, maxConcurrentVerify)
 	return r, nil
 }
 

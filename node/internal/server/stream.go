@@ -86,18 +86,10 @@ func (s *Server) serveStream(in *mesh.Incoming, h *handler, key Key) {
 		}
 		in.Detach()
 		resume(ctx, func(err error) {
-			finish(streamFailure(err))
+			finish(rpc.AsError(err))
 			in.Finish()
 		})
 	})
-}
-
-// streamFailure converts the final error of a detached stream, preserving nil.
-func streamFailure(err error) *rpc.Error {
-	if err == nil {
-		return nil
-	}
-	return rpc.AsError(err)
 }
 
 // streamStatus returns the final status of a stream whose handler returned e. It turns success
@@ -167,7 +159,7 @@ func (s *Server) openLocal(ctx context.Context, req *LocalRequest, h *handler) L
 	served := &serverStream{raw: p.Server()}
 	go s.run(handlerCtx, h, served, func(reply any, e *rpc.Error) {
 		if resume := served.continuation(reply, e); resume != nil {
-			resume(handlerCtx, func(err error) { finish(streamFailure(err)) })
+			resume(handlerCtx, func(err error) { finish(rpc.AsError(err)) })
 			return
 		}
 		finish(e)
