@@ -1,6 +1,7 @@
 package certs
 
 import (
+	"cmp"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -43,16 +44,10 @@ type AuthorityOptions struct {
 
 // NewAuthority creates an authority with a new key (ECDSA P-256).
 func NewAuthority(o AuthorityOptions) (*Authority, error) {
-	if o.Name == "" {
-		o.Name = DefaultAuthorityName
-	}
-	if o.Valid == 0 {
-		o.Valid = DefaultAuthorityValid
-	}
 	now := time.Now()
 	template := &x509.Certificate{
-		Subject:   pkix.Name{CommonName: o.Name},
-		NotBefore: now.Add(-backdate), NotAfter: now.Add(o.Valid),
+		Subject:   pkix.Name{CommonName: cmp.Or(o.Name, DefaultAuthorityName)},
+		NotBefore: now.Add(-backdate), NotAfter: now.Add(cmp.Or(o.Valid, DefaultAuthorityValid)),
 		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true,
 		KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}

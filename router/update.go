@@ -49,7 +49,7 @@ const fewChanges = 8
 // held may still list partitions that have moved to another holder. compact removes them in one
 // pass before the list is read, instead of one pass per partition.
 type update struct {
-	old, next  *Table
+	next       *Table
 	was        *placement // the placement of old
 	holder     []int32    // by partition; -1 if unassigned
 	held       []bidHeap  // by member; a heap if heaps is set, otherwise in no order
@@ -79,16 +79,13 @@ func newUpdate(old, next *Table) (*update, bool) {
 	}
 	n := len(next.members)
 	u := &update{
-		old: old, next: next, was: old.place(), holder: make([]int32, next.params.Partitions),
+		next: next, was: old.place(), holder: make([]int32, next.params.Partitions),
 		held: make([]bidHeap, n), heaps: make([]bool, n), dirty: make([]bool, n),
 		queue: make([][]uint32, n), isVacant: make([]bool, n),
 	}
 	u.copyHeld(index)
 	u.copyQueues(index)
-	isNew := make([]bool, n)
-	for i := range isNew {
-		isNew[i] = true
-	}
+	isNew := slices.Repeat([]bool{true}, n)
 	for _, at := range index {
 		if at >= 0 {
 			isNew[at] = false

@@ -36,8 +36,7 @@ func FromJSON(text []byte) ([]byte, error) {
 func wellFormed(text []byte) error {
 	var raw json.RawMessage
 	err := json.Unmarshal(text, &raw)
-	var syntax *json.SyntaxError
-	if errors.As(err, &syntax) {
+	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
 		return fmt.Errorf("%w (after byte %d)", err, syntax.Offset)
 	}
 	return err

@@ -3,7 +3,9 @@ package mprpc
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -244,11 +246,7 @@ func (g *Gateway) stop() []*conn {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.stopping = true
-	open := make([]*conn, 0, len(g.conns))
-	for c := range g.conns {
-		open = append(open, c)
-	}
-	return open
+	return slices.Collect(maps.Keys(g.conns))
 }
 
 // wait blocks until the given connections are closed or ctx is done.

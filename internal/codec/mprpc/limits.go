@@ -57,10 +57,8 @@ func (c *conn) hold(bytes int) bool {
 // returns false if too few are left.
 func (c *conn) holdLocked(bytes int) bool {
 	limit := c.g.cfg.Limits.MaxHeld
-	if bytes > 0 {
-		if c.held+bytes > limit/4 || c.g.held.Load()+int64(bytes) > int64(limit) {
-			return false
-		}
+	if bytes > 0 && (c.held+bytes > limit/4 || c.g.held.Load()+int64(bytes) > int64(limit)) {
+		return false
 	}
 	c.forceLocked(bytes)
 	return true

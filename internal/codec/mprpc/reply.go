@@ -58,14 +58,11 @@ func (r *reply) appendValue(dst []byte) []byte {
 // client and pynvim show. The kind is 1 ("validation") if the call was provably not executed, and
 // otherwise 0.
 func appendError(dst []byte, e *rpc.Error) []byte {
-	text, kind := e.Code.String(), byte(0)
-	if e.Message != "" {
-		text += ": " + e.Message
-	}
+	var kind byte
 	if rpc.NotExecuted(e) {
 		kind = 1
 	}
-	return wire.AppendRPCError(dst, kind, text)
+	return wire.AppendRPCError(dst, kind, e.Error())
 }
 
 // appendErrorMap appends {"code": name, "message": text, "detail": bytes or nil, "not_executed":

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 	"unsafe"
 )
 
@@ -146,18 +147,11 @@ func (c *candidate) conflicts(o *candidate) bool {
 
 // goPath returns the name of a field of t, preceded by the names of the structs that embed it.
 func goPath(t reflect.Type, index []int) string {
-	path := ""
-	for i, at := range index {
-		if t.Kind() == reflect.Pointer {
-			t = t.Elem()
-		}
-		if i > 0 {
-			path += "."
-		}
-		path += t.Field(at).Name
-		t = t.Field(at).Type
+	names := make([]string, len(index))
+	for i := range index {
+		names[i] = t.FieldByIndex(index[:i+1]).Name
 	}
-	return path
+	return strings.Join(names, ".")
 }
 
 // collect returns all fields of t and of the structs embedded in it, level by level. If a struct is

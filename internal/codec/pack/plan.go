@@ -3,6 +3,7 @@ package pack
 import (
 	"errors"
 	"fmt"
+	"math/bits"
 	"reflect"
 	"time"
 )
@@ -195,15 +196,7 @@ func scalar(t reflect.Type) (op, bool) {
 // sized returns the op for an integer of size bytes. first is the op for one byte, and those for 2,
 // 4 and 8 bytes follow it.
 func sized(first op, size uintptr) op {
-	switch size {
-	case 1:
-		return first
-	case 2:
-		return first + 1
-	case 4:
-		return first + 2
-	}
-	return first + 3
+	return first + op(bits.TrailingZeros(uint(size)))
 }
 
 func (c *compiler) planSlice(t reflect.Type) (*node, error) {
