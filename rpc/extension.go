@@ -2,9 +2,10 @@ package rpc
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"slices"
+
+	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
 // errExtension reports an extension value in a position where the decoder would misread its
@@ -38,56 +39,21 @@ func (r *extensionGuard) ReadByte() (byte, error) {
 // It skips empty payloads. b must have passed wire.Scan.
 func extensions(payloads []int, b []byte) []int {
 	for pos := 0; pos < len(b); {
-		head, payload := headerSize(b[pos:])
-		if c := b[pos]; payload > 0 && (c >= 0xc7 && c <= 0xc9 || c >= 0xd4 && c <= 0xd8) {
+		size, _, err := wire.ScanHead(b[pos:])
+		if err != nil {
+			break
+		}
+		head := size
+		switch c := b[pos]; {
+		case c >= 0xc7 && c <= 0xc9: // a length and a type byte follow
+			head = 2 + 1<<(c-0xc7)
+		case c >= 0xd4 && c <= 0xd8: // only a type byte follows
+			head = 2
+		}
+		if head < size {
 			payloads = append(payloads, pos+head)
 		}
-		pos += head + payload
+		pos += size
 	}
 	return payloads
-}
-
-// headerSize returns the lengths in bytes of the msgpack header at the start of b and of its
-// payload. Only strings, binary and extension values have a payload; the elements of arrays and
-// maps have their own headers.
-func headerSize(b []byte) (head, payload int) {
-	switch c := b[0]; {
-	case c >= 0xa0 && c < 0xc0: // short str
-		return 1, int(c & 0x1f)
-	case c < 0xc4 || c >= 0xe0: // small numbers, arrays and maps; nil and bools
-		return 1, 0
-	case c <= 0xc6: // bin
-		return readLength(b, 1<<(c-0xc4))
-	case c <= 0xc9: // ext: a type byte follows the length
-		head, payload = readLength(b, 1<<(c-0xc7))
-		return head + 1, payload
-	case c <= 0xcb: // float
-		return 1 + 4<<(c-0xca), 0
-	case c <= 0xcf: // uint
-		return 1 + 1<<(c-0xcc), 0
-	case c <= 0xd3: // int
-		return 1 + 1<<(c-0xd0), 0
-	case c <= 0xd8: // ext of fixed length
-		return 2, 1 << (c - 0xd4)
-	case c <= 0xdb: // str
-		return readLength(b, 1<<(c-0xd9))
-	case c <= 0xdd: // array
-		return 1 + 2<<(c-0xdc), 0
-	default: // map
-		return 1 + 2<<(c-0xde), 0
-	}
-}
-
-// readLength returns the header and payload lengths of a value whose type byte is followed by a
-// length field of width bytes.
-func readLength(b []byte, width int) (head, payload int) {
-	switch width {
-	case 1:
-		payload = int(b[1])
-	case 2:
-		payload = int(binary.BigEndian.Uint16(b[1:]))
-	default:
-		payload = int(binary.BigEndian.Uint32(b[1:]))
-	}
-	return 1 + width, payload
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -161,8 +162,8 @@ func TestTypeMismatch(t *testing.T) {
 	}
 }
 
-// A head has a length by its first byte. Only strings, bytes and extension values have a payload.
-func TestHeaderSize(t *testing.T) {
+// extensions skips every kind of value, and lists the payloads of extension values only.
+func TestExtensionOffsets(t *testing.T) {
 	t.Parallel()
 	for b, want := range map[string][2]int{
 		"\x07": {1, 0}, "\xff": {1, 0}, "\x82": {1, 0}, "\x93": {1, 0}, "\xc0": {1, 0}, "\xc3": {1, 0}, "\xa5": {1, 5},
@@ -174,26 +175,24 @@ func TestHeaderSize(t *testing.T) {
 		"\xd9\x05": {2, 5}, "\xda\x01\x02": {3, 258}, "\xdb\x00\x01\x00\x02": {5, 65538},
 		"\xdc": {3, 0}, "\xdd": {5, 0}, "\xde": {3, 0}, "\xdf": {5, 0},
 	} {
-		if head, payload := headerSize([]byte(b)); head != want[0] || payload != want[1] {
-			t.Errorf("% x: a head of %d and %d bytes, want %v", b, head, payload, want)
+		value := make([]byte, want[0]+want[1]) // header and payload
+		copy(value, b)
+		offsets := []int{len(value) + 2}
+		if c := b[0]; c >= 0xc7 && c <= 0xc9 || c >= 0xd4 && c <= 0xd8 {
+			offsets = []int{want[0], len(value) + 2}
+		}
+		if got := extensions(nil, append(value, 0xd4, 1, 0)); !slices.Equal(got, offsets) {
+			t.Errorf("% x and an extension value: payloads at %v, want %v", b, got, offsets)
 		}
 	}
 }
 
-// headerSize must find the same heads as the scan, which does not list them.
+// Every payload that extensions lists must lie within the input.
 func FuzzExtensions(f *testing.F) {
 	f.Add([]byte{0x93, 0xd6, 0xff, 0, 0, 0, 1, 0xc7, 1, 5, 9, 0xa1, 'x'})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if wire.Scan(b, rpcspec.MaxDepth) != nil {
 			return
-		}
-		pos := 0
-		for pos < len(b) {
-			head, payload := headerSize(b[pos:])
-			if head < 1 || payload < 0 || pos+head+payload > len(b) {
-				t.Fatalf("%x: a head of %d and %d bytes at %d", b, head, payload, pos)
-			}
-			pos += head + payload
 		}
 		for _, at := range extensions(nil, b) {
 			if at < 2 || at >= len(b) {

@@ -119,7 +119,7 @@ type guarded struct {
 // payloads returns the offsets of the payloads of all extensions in b. b must have passed Scan.
 func payloads(b []byte) (at []int) {
 	for pos := 0; pos < len(b); {
-		size, _, _ := scanHead(b[pos:])
+		size, _, _ := ScanHead(b[pos:])
 		head := 0
 		switch c := b[pos]; {
 		case c >= 0xd4 && c <= 0xd8:

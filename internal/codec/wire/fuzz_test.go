@@ -134,7 +134,7 @@ func FuzzMeta(f *testing.F) {
 
 // naive is a simple, recursive version of Scan.
 func naive(b []byte, depth int) (rest []byte, ok bool) {
-	size, children, err := scanHead(b)
+	size, children, err := ScanHead(b)
 	if err != nil || size > len(b) || children > len(b)-size || (children > 0 && depth == 0) {
 		return nil, false
 	}

@@ -54,7 +54,7 @@ func scanValue(b []byte, maxDepth int) (int, error) {
 			depth--
 		}
 		open[depth]--
-		size, children, err := scanHead(b[pos:])
+		size, children, err := ScanHead(b[pos:])
 		if err != nil {
 			return 0, err
 		}
@@ -76,9 +76,9 @@ func scanValue(b []byte, maxDepth int) (int, error) {
 	}
 }
 
-// scanHead reads the header of one value. size is the length of the value in bytes without its
+// ScanHead reads the header of one value. size is the length of the value in bytes without its
 // children. children is the number of values inside it, where each pair of a map counts as two.
-func scanHead(b []byte) (size, children int, err error) {
+func ScanHead(b []byte) (size, children int, err error) {
 	if len(b) == 0 {
 		return 0, 0, ErrTruncated
 	}
@@ -182,7 +182,7 @@ func (s *Scanner) Next(b []byte) (int, error) {
 		if s.pos >= len(b) {
 			return 0, s.checkLimit(len(b))
 		}
-		size, children, err := scanHead(b[s.pos:])
+		size, children, err := ScanHead(b[s.pos:])
 		if err == ErrTruncated { // the rest of the header is still to come
 			return 0, s.checkLimit(len(b))
 		}
