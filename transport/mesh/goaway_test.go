@@ -146,7 +146,7 @@ func TestDrainFrameSequence(t *testing.T) {
 		}}})
 		r := l.rawClient(h)
 		r.sendCall(5, "m")
-		r.send(func(b []byte) []byte { return wire.AppendNotify(b, "m", nil) })
+		r.send(func(b []byte) []byte { return appendRequest(b, wire.KindNotify, 0, "m", nil) })
 		eventually(l, "calls", func() bool { return h.stats.get(callsReceived) == 2 })
 		drained := make(chan struct{})
 		go func() { h.Drain(context.Background()); close(drained) }()

@@ -128,7 +128,7 @@ func TestInvalidHello(t *testing.T) {
 		{"declared 4 GiB", wire.Preface + "\xff\xff\xff\xff", connerr.ErrFrameTooLarge},
 		{"declared 2 GiB", wire.Preface + "\x80\x00\x00\x00", connerr.ErrFrameTooLarge},
 		{"empty frame", wire.Preface + "\x00\x00\x00\x00", connerr.ErrProtocol},
-		{"a call", wire.Preface + string(frame(func(b []byte) []byte { return wire.AppendCall(b, 1, "m", nil) })), connerr.ErrProtocol},
+		{"a call", wire.Preface + string(frame(func(b []byte) []byte { return appendRequest(b, wire.KindCall, 1, "m", nil) })), connerr.ErrProtocol},
 		{"bad name", hello(wire.Hello{Version: wire.Version, Name: "a b"}), connerr.ErrProtocol},
 		{"garbage", wire.Preface + "\x00\x00\x00\x05garba", connerr.ErrProtocol},
 		{"lying map", wire.Preface + "\x00\x00\x00\x08\x93\x0b\x01\xdf\xff\xff\xff\xff", connerr.ErrProtocol},

@@ -31,15 +31,15 @@ var violations = []struct {
 	{"reply to nothing", frame(reply(1, "")), errUnexpectedFrame, connerr.ErrProtocol},
 	{"reply to the largest id", frame(reply(1<<64-1, "")), errUnexpectedFrame, connerr.ErrProtocol},
 	{"call of the wrong side", callFrame(10), errWrongSide, connerr.ErrProtocol},
-	{"stream of the wrong side", frame(func(b []byte) []byte { return wire.AppendOpen(b, 10, "echo", nil) }), errWrongSide, connerr.ErrProtocol},
+	{"stream of the wrong side", frame(func(b []byte) []byte { return appendRequest(b, wire.KindOpen, 10, "echo", nil) }), errWrongSide, connerr.ErrProtocol},
 	{"stream with a body in parts", frame(func(b []byte) []byte {
-		return wire.AppendOpen(b, 11, "echo", &wire.Meta{Partition: wire.NoPartition, Length: 9})
+		return appendRequest(b, wire.KindOpen, 11, "echo", &wire.Meta{Partition: wire.NoPartition, Length: 9})
 	}), errBodyLength, connerr.ErrProtocol},
 	{"one-way call with a body in parts", frame(func(b []byte) []byte {
-		return wire.AppendNotify(b, "echo", &wire.Meta{Partition: wire.NoPartition, Length: 9})
+		return appendRequest(b, wire.KindNotify, 0, "echo", &wire.Meta{Partition: wire.NoPartition, Length: 9})
 	}), errBodyLength, connerr.ErrProtocol},
 	{"body in parts and in the call", frame(func(b []byte) []byte {
-		return append(wire.AppendCall(b, 11, "echo", &wire.Meta{Partition: wire.NoPartition, Length: 9}), 'x')
+		return append(appendRequest(b, wire.KindCall, 11, "echo", &wire.Meta{Partition: wire.NoPartition, Length: 9}), 'x')
 	}), errBodyLength, connerr.ErrProtocol},
 	{"body longer than declared", append(partsCall(11, 9), dataFrame(11, 10)...), errBodyLength, connerr.ErrProtocol},
 	{"empty part of a body", append(partsCall(11, 9), dataFrame(11, 0)...), errBodyLength, connerr.ErrProtocol},
@@ -66,14 +66,14 @@ var violations = []struct {
 	{"frame over the limit", binaryLength(wire.MaxFrame + 1), connerr.ErrFrameTooLarge, connerr.ErrFrameTooLarge},
 	{"frame of 4 GiB", binaryLength(1<<32 - 1), connerr.ErrFrameTooLarge, connerr.ErrFrameTooLarge},
 	{"header over its limit", frame(func(b []byte) []byte {
-		return wire.AppendNotify(b, string(make([]byte, wire.MaxHeader)), nil)
+		return appendRequest(b, wire.KindNotify, 0, string(make([]byte, wire.MaxHeader)), nil)
 	}), wire.ErrHeaderTooLarge, connerr.ErrProtocol},
 }
 
 // partsCall builds a call whose body follows in parts.
 func partsCall(id, length uint64) []byte {
 	return frame(func(b []byte) []byte {
-		return wire.AppendCall(b, id, "echo", &wire.Meta{Partition: wire.NoPartition, Length: length})
+		return appendRequest(b, wire.KindCall, id, "echo", &wire.Meta{Partition: wire.NoPartition, Length: length})
 	})
 }
 
@@ -82,11 +82,11 @@ func dataFrame(id uint64, n int) []byte {
 }
 
 func openFrame(id uint64, method string) []byte {
-	return frame(func(b []byte) []byte { return wire.AppendOpen(b, id, method, nil) })
+	return frame(func(b []byte) []byte { return appendRequest(b, wire.KindOpen, id, method, nil) })
 }
 
 func callFrame(id uint64) []byte {
-	return frame(func(b []byte) []byte { return wire.AppendCall(b, id, "echo", nil) })
+	return frame(func(b []byte) []byte { return appendRequest(b, wire.KindCall, id, "echo", nil) })
 }
 
 func binaryLength(n uint32) []byte {
@@ -147,7 +147,7 @@ func TestHarmlessFrames(t *testing.T) {
 			func(b []byte) []byte { return wire.AppendPong(b, 99) },
 			func(b []byte) []byte { return append(b, "\x94\x08\x05\xa1x\xc0ignored"...) }, // newer elements
 			func(b []byte) []byte { return append(wire.AppendPing(b, 6), "a body"...) },
-			func(b []byte) []byte { return wire.AppendNotify(b, "nobody serves this", nil) },
+			func(b []byte) []byte { return appendRequest(b, wire.KindNotify, 0, "nobody serves this", nil) },
 		} {
 			r.send(build)
 		}
@@ -252,7 +252,7 @@ func TestFloodOverTheCallLimit(t *testing.T) {
 			for id := range uint64(calls) {
 				r.sendCall(2*id+1, "m")
 			}
-			r.send(func(b []byte) []byte { return wire.AppendNotify(b, "m", nil) })
+			r.send(func(b []byte) []byte { return appendRequest(b, wire.KindNotify, 0, "m", nil) })
 		}()
 		for id := uint64(limit + 1); id <= calls; id++ {
 			_, head, _ := r.next()

@@ -173,7 +173,7 @@ func TestDisconnectAfterRequestBody(t *testing.T) {
 // id when the window is used up.
 func replyMidway(l *harness, r *raw, method string, length int, timeout time.Duration) (id uint64) {
 	r.send(func(b []byte) []byte {
-		return wire.AppendCall(b, 1, method, &wire.Meta{Partition: wire.NoPartition, Timeout: timeout})
+		return appendRequest(b, wire.KindCall, 1, method, &wire.Meta{Partition: wire.NoPartition, Timeout: timeout})
 	})
 	for got := 0; got+wire.Chunk+frameCost <= min(length, defaultWindow); {
 		_, h, body := r.next()
@@ -282,7 +282,7 @@ func TestDrainWithBodiesInParts(t *testing.T) {
 		go func() { h.Drain(context.Background()); close(drained) }()
 		same(l, "goaway's last id", r.skipTo(wire.KindGoAway).ID, 1)
 		r.write(append(partsCall(3, 20), dataFrame(3, 10)...)) // crossed the goaway on the way
-		r.write(frame(func(b []byte) []byte { return wire.AppendOpen(b, 5, "echo", nil) }))
+		r.write(frame(func(b []byte) []byte { return appendRequest(b, wire.KindOpen, 5, "echo", nil) }))
 		r.write(frame(func(b []byte) []byte { return wire.AppendHalfClose(b, 5) }))
 		r.write(dataFrame(1, 10))
 		head := r.skipTo(wire.KindReply)

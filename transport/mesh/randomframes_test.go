@@ -58,9 +58,9 @@ func (p *script) frame(op uint64) []byte {
 		switch op {
 		case 0, 1, 2:
 			p.id += 2
-			return append(wire.AppendCall(b, p.id, p.method(), p.meta()), p.text(p.next())...)
+			return append(appendRequest(b, wire.KindCall, p.id, p.method(), p.meta()), p.text(p.next())...)
 		case 3:
-			return append(wire.AppendNotify(b, p.method(), p.meta()), p.text(p.next())...)
+			return append(appendRequest(b, wire.KindNotify, 0, p.method(), p.meta()), p.text(p.next())...)
 		case 4, 5:
 			return wire.AppendCancel(b, p.anID(), p.next())
 		case 6:
@@ -93,7 +93,7 @@ func (p *script) dataFrame(op uint64, b []byte) []byte {
 		p.id += 2
 		p.streams = append(p.streams, p.id)
 		method := string("rrrqe"[p.next()%5])
-		return append(wire.AppendOpen(b, p.id, method, p.meta()), p.text(p.next()%64)...)
+		return append(appendRequest(b, wire.KindOpen, p.id, method, p.meta()), p.text(p.next()%64)...)
 	case 19:
 		return wire.AppendHalfClose(b, p.aStream())
 	case 20:
@@ -105,7 +105,7 @@ func (p *script) dataFrame(op uint64, b []byte) []byte {
 		m := p.meta()
 		m.Length = 1 + p.next()<<(p.next()%10)
 		p.body, p.rest = p.id, m.Length
-		return wire.AppendCall(b, p.id, p.method(), m)
+		return appendRequest(b, wire.KindCall, p.id, p.method(), m)
 	case 24, 25, 26:
 		n := min(p.rest, 1+p.next()*4)
 		p.rest -= n
@@ -136,7 +136,7 @@ func (p *script) end(b []byte) []byte {
 func (p *script) strange(b []byte) []byte {
 	switch p.next() % 6 {
 	case 0:
-		return wire.AppendCall(b, p.anID(), p.method(), nil)
+		return appendRequest(b, wire.KindCall, p.anID(), p.method(), nil)
 	case 1:
 		return append(wire.AppendData(b, p.anID(), false), make([]byte, p.next()*20)...)
 	case 2:
@@ -149,5 +149,5 @@ func (p *script) strange(b []byte) []byte {
 	p.id += 2
 	m := p.meta()
 	m.Length = p.next() << (p.next() & 63)
-	return wire.AppendCall(b, p.id, p.method(), m)
+	return appendRequest(b, wire.KindCall, p.id, p.method(), m)
 }

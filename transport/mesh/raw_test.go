@@ -120,7 +120,7 @@ func (r *raw) send(build func([]byte) []byte) {
 // sendCall writes a call without meta.
 func (r *raw) sendCall(id uint64, method string) {
 	r.Helper()
-	r.send(func(b []byte) []byte { return wire.AppendCall(b, id, method, nil) })
+	r.send(func(b []byte) []byte { return appendRequest(b, wire.KindCall, id, method, nil) })
 }
 
 // next reads one frame.
@@ -174,4 +174,12 @@ func closeWrite(nc net.Conn) {
 	if half, ok := nc.(interface{ CloseWrite() error }); ok {
 		_ = half.CloseWrite()
 	}
+}
+
+// appendRequest appends the header of a call, open or notify frame. m may be nil.
+func appendRequest(dst []byte, k wire.Kind, id uint64, method string, m *wire.Meta) []byte {
+	if m == nil {
+		m = &wire.Meta{Partition: wire.NoPartition}
+	}
+	return wire.AppendRequest(dst, k, id, method, m, m.Timeout, m.Length)
 }

@@ -60,7 +60,7 @@ func TestFrameByteByByte(t *testing.T) {
 		r := l.rawWithoutDeadline(h)
 		far := h.far(t)
 		start := time.Now()
-		_ = r.trickle(frame(func(b []byte) []byte { return wire.AppendCall(b, 1, string(make([]byte, 1000)), nil) }))
+		_ = r.trickle(frame(func(b []byte) []byte { return appendRequest(b, wire.KindCall, 1, string(make([]byte, 1000)), nil) }))
 		if took := time.Since(start); took > 2*(defaultKeepalive+defaultKeepaliveTimeout) {
 			t.Errorf("cut after %v", took)
 		}

@@ -134,7 +134,7 @@ func TestStreamDeadlineWithIdleCaller(t *testing.T) {
 		h := l.host(Config{Name: "b", Handler: p})
 		r := l.rawClient(h)
 		r.send(func(b []byte) []byte {
-			return wire.AppendOpen(b, 1, "m", &wire.Meta{Partition: wire.NoPartition, Timeout: 50 * time.Millisecond})
+			return appendRequest(b, wire.KindOpen, 1, "m", &wire.Meta{Partition: wire.NoPartition, Timeout: 50 * time.Millisecond})
 		})
 		is(l, "there", receive(l, "end there", p.ended), context.DeadlineExceeded, false)
 		head := r.skipTo(wire.KindReply)
@@ -200,7 +200,7 @@ func TestStreamsOverTheLimit(t *testing.T) {
 		r := l.rawClient(h)
 		go func() {
 			for id := range uint64(10) {
-				r.send(func(b []byte) []byte { return wire.AppendOpen(b, 2*id+1, "m", nil) })
+				r.send(func(b []byte) []byte { return appendRequest(b, wire.KindOpen, 2*id+1, "m", nil) })
 			}
 		}()
 		for range 7 {
@@ -210,7 +210,7 @@ func TestStreamsOverTheLimit(t *testing.T) {
 		counts(l, h.Endpoint, streamsOpened, 6)
 		r.send(func(b []byte) []byte { return wire.AppendCancel(b, 1, codeCanceled) })
 		r.skipTo(wire.KindReply)
-		r.send(func(b []byte) []byte { return wire.AppendOpen(b, 99, "m", nil) })
+		r.send(func(b []byte) []byte { return appendRequest(b, wire.KindOpen, 99, "m", nil) })
 		for r.skipTo(wire.KindWindow).ID != 99 { // with room again; earlier answers may be late
 		}
 	})
@@ -323,7 +323,7 @@ func TestCallerErrorFailsOnlyItsStream(t *testing.T) {
 					},
 				}})
 				r := l.rawClient(h)
-				r.send(func(b []byte) []byte { return wire.AppendOpen(b, 1, "m", nil) })
+				r.send(func(b []byte) []byte { return appendRequest(b, wire.KindOpen, 1, "m", nil) })
 				r.write(test.frames)
 				same(l, "Recv", receive(l, "end", ended), test.want)
 				same(l, "reply", r.skipTo(wire.KindReply).ID, 1)

@@ -17,7 +17,7 @@
 // caller appends the body, and End fills in the length.
 //
 //	buf, at := wire.Begin(buf)
-//	buf = wire.AppendCall(buf, id, "greeter.Hello", &wire.Meta{Partition: wire.NoPartition})
+//	buf = wire.AppendReply(buf, id, code, &wire.Meta{Partition: wire.NoPartition})
 //	buf = append(buf, body...)
 //	buf = wire.End(buf, at)
 //

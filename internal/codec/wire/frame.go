@@ -88,12 +88,6 @@ func EndSplit(buf []byte, at, extra int) []byte {
 // 2 GiB and more are returned as 2 GiB - 1, which exceeds every limit.
 func Length(b []byte) int { return int(min(binary.BigEndian.Uint32(b), math.MaxInt32)) }
 
-// AppendCall appends the header of a call.
-func AppendCall(dst []byte, id uint64, method string, m *Meta) []byte {
-	dst = AppendUint(append(dst, 0x94, byte(KindCall)), id)
-	return appendMeta(AppendStr(dst, method), m)
-}
-
 // AppendRequest appends the header of a call, open or notify frame; a notify ignores id. timeout
 // and length override those of m, so that callers can share one m without copying it.
 func AppendRequest(dst []byte, k Kind, id uint64, method string, m *Meta, timeout time.Duration, length uint64) []byte {
@@ -109,17 +103,6 @@ func AppendRequest(dst []byte, k Kind, id uint64, method string, m *Meta, timeou
 func AppendReply(dst []byte, id, code uint64, m *Meta) []byte {
 	dst = AppendUint(append(dst, 0x94, byte(KindReply)), id)
 	return appendMeta(AppendUint(dst, code), m)
-}
-
-// AppendNotify appends the header of a one-way call.
-func AppendNotify(dst []byte, method string, m *Meta) []byte {
-	return appendMeta(AppendStr(append(dst, 0x93, byte(KindNotify)), method), m)
-}
-
-// AppendOpen appends the header that opens a stream.
-func AppendOpen(dst []byte, id uint64, method string, m *Meta) []byte {
-	dst = AppendUint(append(dst, 0x94, byte(KindOpen)), id)
-	return appendMeta(AppendStr(dst, method), m)
 }
 
 // AppendData appends the header of a data frame. The frame contains a message of a stream, a part

@@ -277,3 +277,20 @@ func one(b bool) int {
 	}
 	return 0
 }
+
+// AppendCall appends the header of a call.
+func AppendCall(dst []byte, id uint64, method string, m *Meta) []byte {
+	dst = AppendUint(append(dst, 0x94, byte(KindCall)), id)
+	return appendMeta(AppendStr(dst, method), m)
+}
+
+// AppendNotify appends the header of a one-way call.
+func AppendNotify(dst []byte, method string, m *Meta) []byte {
+	return appendMeta(AppendStr(append(dst, 0x93, byte(KindNotify)), method), m)
+}
+
+// AppendOpen appends the header that opens a stream.
+func AppendOpen(dst []byte, id uint64, method string, m *Meta) []byte {
+	dst = AppendUint(append(dst, 0x94, byte(KindOpen)), id)
+	return appendMeta(AppendStr(dst, method), m)
+}
