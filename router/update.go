@@ -50,7 +50,7 @@ const fewChanges = 8
 // pass before the list is read, instead of one pass per partition.
 type update struct {
 	next       *Table
-	was        *placement // the placement of old
+	was        *placement // the placement of the previous table
 	holder     []int32    // by partition; -1 if unassigned
 	held       []bidHeap  // by member; a heap if heaps is set, otherwise in no order
 	heaps      []bool     // by member

@@ -53,14 +53,10 @@ func (s *service) ring(_ context.Context, req *admin.RingRequest) (*admin.RingRe
 		Waiting: s.Handoffs.Waits(func(id uint64) bool { return id == service || service == routing.MeshService() }),
 	}
 	for _, share := range table.Shares() {
-		reply.Shares = append(reply.Shares, shareInfo(&share))
+		reply.Shares = append(reply.Shares, admin.ShareInfo{
+			Name: share.Name, Zone: share.Zone, Weight: share.Weight, Partitions: share.Partitions, Capacity: share.Capacity,
+			Fraction: share.Fraction, Load: share.Load,
+		})
 	}
 	return reply, nil
-}
-
-func shareInfo(share *router.Share) admin.ShareInfo {
-	return admin.ShareInfo{
-		Name: share.Name, Zone: share.Zone, Weight: share.Weight, Partitions: share.Partitions, Capacity: share.Capacity,
-		Fraction: share.Fraction, Load: share.Load,
-	}
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -115,12 +116,7 @@ const maxService = 127
 // ValidService reports whether name is a valid service name: 1 to 127 printable ASCII characters
 // other than space.
 func ValidService(name string) bool {
-	for i := range len(name) {
-		if name[i] <= ' ' || name[i] > '~' {
-			return false
-		}
-	}
-	return name != "" && len(name) <= maxService
+	return wire.ValidName(name) && len(name) <= maxService
 }
 
 // CheckServed returns Unavailable if no member can serve a service and none is expected to soon:
