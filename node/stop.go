@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/node/internal/deadline"
@@ -165,17 +166,6 @@ func (n *Node) leave(ctx context.Context, cluster *gossip.Cluster) (handlers <-c
 	return handlers, err
 }
 
-// runUntil runs f, which makes calls. It returns when f has returned or ctx is done, because the
-// application's client interceptors may ignore ctx. shut waits handlerGrace longer for f.
-func (n *Node) runUntil(ctx context.Context, f func()) {
-	over := make(chan struct{})
-	n.life.callbacks.Go(func() {
-		defer close(over)
-		f()
-	})
-	deadline.AwaitAll(ctx, over)
-}
-
 // Close stops the node at once, as a crash would: it notifies no member and hands off no state. It
 // aborts a Stop that is in progress.
 func (n *Node) Close() {
@@ -274,23 +264,23 @@ func (n *Node) awaitUnrouted(ctx context.Context) {
 		return
 	}
 	for !n.othersAgree(ctx) {
-		select {
-		case <-time.After(agreePoll):
-		case <-ctx.Done():
+		if !pause.For(ctx, agreePoll) {
 			n.log.Warn().Msg("some members may still route to this node")
 			return
 		}
 	}
 }
 
-// othersAgree is askFingerprints, but returns false as soon as ctx is done.
+// othersAgree reports whether every other member has this node's table, or false if ctx is
+// done first. It asks on another goroutine, because the application's client interceptors may
+// ignore ctx. shut waits handlerGrace longer for that goroutine.
 func (n *Node) othersAgree(ctx context.Context) bool {
 	agreed := make(chan bool, 1)
-	n.runUntil(ctx, func() { agreed <- n.askFingerprints(ctx) })
+	n.life.callbacks.Go(func() { agreed <- n.askFingerprints(ctx) })
 	select {
 	case yes := <-agreed:
 		return yes
-	default:
+	case <-ctx.Done():
 		return false
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
@@ -118,10 +119,6 @@ type verifyResult struct {
 	err      error               // why the peer is not verified
 }
 
-func (p *verifier) init() {
-	p.firstSlots, p.retrySlots = make(chan struct{}, maxConcurrentVerify), make(chan struct{}, maxConcurrentVerify)
-}
-
 // startVerify verifies a new peer in the background. Without TLS every peer counts as verified. So
 // does every peer of a client, which trusts the member list of its contact node.
 func (r *Router) startVerify(p *Peer) {
@@ -159,11 +156,7 @@ func (r *Router) verify(p *mesh.Peer, boot uint64) {
 			}
 		}
 		wait := min(minVerifyBackoff<<min(failures, 16), maxVerifyBackoff)
-		timer := time.NewTimer(wait/2 + time.Duration(random.Int64N(int64(wait/2)+1)))
-		select {
-		case <-timer.C:
-		case <-r.ctx.Done():
-			timer.Stop()
+		if !pause.For(r.ctx, wait/2+time.Duration(random.Int64N(int64(wait/2)+1))) {
 			return
 		}
 	}
@@ -197,14 +190,8 @@ func peerChain(conn *mesh.Conn, boot uint64) ([]*x509.Certificate, error) {
 // isRejection reports whether err is a definite identity or TLS mismatch, as opposed to a network
 // failure.
 func isRejection(err error) bool {
-	for _, known := range []error{
-		transport.ErrCertificate, transport.ErrWrongPeer, transport.ErrNoTLS, transport.ErrTLSRequired,
-	} {
-		if errors.Is(err, known) {
-			return true
-		}
-	}
-	return false
+	return errors.Is(err, transport.ErrCertificate) || errors.Is(err, transport.ErrWrongPeer) ||
+		errors.Is(err, transport.ErrNoTLS) || errors.Is(err, transport.ErrTLSRequired)
 }
 
 // submitResult applies f to the view, or queues it if another goroutine is applying results.
