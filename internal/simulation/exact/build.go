@@ -1,6 +1,7 @@
 package exact
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,9 +38,7 @@ func DefaultCache() (string, error) {
 // Build returns the program for cfg. It uses the embedded program, then the cache, and otherwise
 // runs the go command, which takes from seconds to a minute.
 func Build(ctx context.Context, cfg BuildConfig) (*Program, error) {
-	if cfg.Package == "" {
-		cfg.Package = DefaultPackage
-	}
+	cfg.Package = cmp.Or(cfg.Package, DefaultPackage)
 	if cfg.Progress == nil {
 		cfg.Progress = func(string) {}
 	}

@@ -19,8 +19,8 @@ func TestBuildOnce(t *testing.T) {
 	if err != nil || compiled != 1 {
 		t.Fatalf("first build: %v, compiled %d times", err, compiled)
 	}
-	if first.Embedded || !strings.HasPrefix(first.GoVersion, "go1.") || len(first.Hash) != 64 {
-		t.Errorf("program: embedded %v, %q, hash %q", first.Embedded, first.GoVersion, first.Hash)
+	if !strings.HasPrefix(first.GoVersion, "go1.") || len(first.Hash) != 64 {
+		t.Errorf("program: %q, hash %q", first.GoVersion, first.Hash)
 	}
 	for _, step := range []struct {
 		name, file, text string

@@ -24,7 +24,7 @@ func TestPack(t *testing.T) {
 		t.Fatal(err)
 	}
 	q, err := Unpack(bytes.NewReader(packed.Bytes()))
-	if err != nil || !bytes.Equal(q.Wasm, p.Wasm) || q.Hash != p.Hash || q.GoVersion != p.GoVersion || q.Embedded {
+	if err != nil || !bytes.Equal(q.Wasm, p.Wasm) || q.Hash != p.Hash || q.GoVersion != p.GoVersion {
 		t.Fatalf("Unpack gives %+v, %v", q, err)
 	}
 	var text bytes.Buffer
@@ -45,7 +45,7 @@ func TestPack(t *testing.T) {
 
 func TestEmbedded(t *testing.T) {
 	p, err := Embedded()
-	if err != nil || (p != nil) != (embedded() != nil) || p != nil && !p.Embedded {
+	if err != nil || (p != nil) != (embeddedWasm != nil) {
 		t.Errorf("Embedded gives %v, %v", p, err)
 	}
 }

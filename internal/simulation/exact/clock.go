@@ -20,8 +20,6 @@ type clock struct {
 	stopped atomic.Pointer[error]
 }
 
-func newClock(start time.Time) *clock { return &clock{now: start.UnixNano()} }
-
 // check panics with the error passed to stop, and wazero returns it as the error of the call. Go's
 // scheduler reads the clock whenever there are timers, so only a program that computes endlessly
 // never gets here.

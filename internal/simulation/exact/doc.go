@@ -3,7 +3,7 @@
 // moves only while the whole program sleeps.
 //
 //	prog, err := exact.Build(ctx, exact.BuildConfig{Package: "./internal/simulation/exact/simulator"})
-//	res, err := exact.Run(ctx, prog, exact.RunConfig{Stdin: scenario, Seed: 7, Stdout: os.Stdout})
+//	err = exact.Run(ctx, prog, exact.RunConfig{Stdin: scenario, Seed: 7, Stdout: os.Stdout})
 //
 // These are the only sources of nondeterminism in a Go program. WebAssembly has one thread and no
 // preemption. So the random bytes that the runtime requests at its start determine the scheduler's

@@ -8,5 +8,3 @@ import _ "embed"
 //
 //go:embed guest.wasm.gz
 var embeddedWasm []byte
-
-func embedded() []byte { return embeddedWasm }

@@ -2,4 +2,5 @@
 
 package exact
 
-func embedded() []byte { return nil }
+// embeddedWasm is nil, because this executable has no program.
+var embeddedWasm []byte

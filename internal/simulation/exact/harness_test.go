@@ -43,15 +43,14 @@ func (l *harness) program(t *testing.T, pkg string) *Program {
 // runOutput is the outcome of a run.
 type runOutput struct {
 	stdout, stderr string
-	res            *Result
 	err            error
 }
 
 func (l *harness) run(ctx context.Context, p *Program, cfg RunConfig) runOutput {
 	var stdout, stderr bytes.Buffer
 	cfg.Stdout, cfg.Stderr, cfg.Cache = &stdout, &stderr, l.cache
-	res, err := Run(ctx, p, cfg)
-	return runOutput{stdout.String(), stderr.String(), res, err}
+	err := Run(ctx, p, cfg)
+	return runOutput{stdout.String(), stderr.String(), err}
 }
 
 // module is a small module that looks like this one to Build. It has the same name and one program

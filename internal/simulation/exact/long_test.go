@@ -44,7 +44,7 @@ func TestReplay(t *testing.T) {
 		return r
 	}
 	first := simulate(1)
-	t.Logf("%d events, %+v, program %s by %s", strings.Count(first.stderr, "\nt "), *first.res, p.Hash, p.GoVersion)
+	t.Logf("%d events, program %s by %s", strings.Count(first.stderr, "\nt "), p.Hash, p.GoVersion)
 	for i := range 2 {
 		if again := simulate(1); again.stderr != first.stderr || again.stdout != first.stdout {
 			t.Fatalf("run %d differs, from this line on: %s", i+2, firstDifference(first.stderr+first.stdout, again.stderr+again.stdout))

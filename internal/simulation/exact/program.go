@@ -34,7 +34,6 @@ type Program struct {
 	Wasm      []byte
 	Hash      string // SHA-256 of Wasm, in hex
 	GoVersion string // version of the compiler, such as "go1.26.0"
-	Embedded  bool   // the program is embedded in this executable
 }
 
 // maxWasm limits the size of a module that is read. Go's modules have around 20 MB.
@@ -78,14 +77,8 @@ func Unpack(r io.Reader) (*Program, error) {
 
 // Embedded returns the program embedded in this executable, or nil if there is none.
 func Embedded() (*Program, error) {
-	packed := embedded()
-	if packed == nil {
+	if embeddedWasm == nil {
 		return nil, nil
 	}
-	p, err := Unpack(bytes.NewReader(packed))
-	if err != nil {
-		return nil, err
-	}
-	p.Embedded = true
-	return p, nil
+	return Unpack(bytes.NewReader(embeddedWasm))
 }

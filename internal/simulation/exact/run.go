@@ -1,6 +1,7 @@
 package exact
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -8,7 +9,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"runtime"
-	"strconv"
 	"time"
 
 	"github.com/tetratelabs/wazero"
@@ -19,22 +19,23 @@ import (
 
 // Defaults of RunConfig.
 const (
-	DefaultWatchdog  = 30 * time.Second
-	DefaultMemory    = 4 << 30
-	DefaultGCPercent = 400
+	DefaultWatchdog = 30 * time.Second
+	DefaultMemory   = 4 << 30
 )
 
-// RunConfig configures a run. The fields up to GCPercent determine the program's behavior. The zero
+// startTime is the start of the virtual clock, 2000-01-01 UTC, in ns since 1970.
+const startTime = 946_684_800 * int64(time.Second)
+
+// gcPercent is the program's GOGC. It is fixed, because collections take part in the scheduling.
+const gcPercent = "400"
+
+// RunConfig configures a run. The fields up to Memory determine the program's behavior. The zero
 // value runs the program without arguments and input, with seed 0.
 type RunConfig struct {
 	Args   []string // without the program's name
 	Stdin  io.Reader
 	Seed   uint64
-	Start  time.Time // start of the virtual clock, 1971 to 2200; zero: 2000-01-01 UTC
-	Memory uint64    // bytes, rounded down to 64 KiB, at most 4 GiB; 0: DefaultMemory
-	// GCPercent is the GOGC setting of the program. It matters because garbage collections take
-	// part in the scheduling. 0 means DefaultGCPercent, and a negative value disables collections.
-	GCPercent int
+	Memory uint64 // bytes, rounded down to 64 KiB, at most 4 GiB; 0: DefaultMemory
 
 	Stdout, Stderr io.Writer // nil: discarded
 	// Cache is the directory for compiled programs. Empty means DefaultCache. If there is none,
@@ -45,38 +46,15 @@ type RunConfig struct {
 	Watchdog time.Duration
 }
 
-// Result describes the cost of a run.
-type Result struct {
-	Virtual time.Duration // virtual time that passed in the program
-	Wall    time.Duration // real time of the run, without Compile
-	Compile time.Duration // real time to compile the program or to load its compiled form
-	Sleeps  uint64        // how often the virtual clock moved
-	Memory  uint64        // memory size of the program at its end, in bytes
-}
-
 const (
 	pageSize = 64 << 10
 	maxPages = 1 << 16
 )
 
 func (cfg RunConfig) withDefaults() (RunConfig, error) {
-	if cfg.Start.IsZero() {
-		cfg.Start = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
-	}
-	if y := cfg.Start.Year(); y < 1971 || y > 2200 {
-		return cfg, fmt.Errorf("%w: start in %d; want 1971 to 2200", ErrConfig, y)
-	}
-	if cfg.Memory == 0 {
-		cfg.Memory = DefaultMemory
-	}
+	cfg.Memory, cfg.Watchdog = cmp.Or(cfg.Memory, DefaultMemory), cmp.Or(cfg.Watchdog, DefaultWatchdog)
 	if pages := cfg.Memory / pageSize; pages < 1 || pages > maxPages {
 		return cfg, fmt.Errorf("%w: %d bytes of memory; want 64 KiB to 4 GiB", ErrConfig, cfg.Memory)
-	}
-	if cfg.GCPercent == 0 {
-		cfg.GCPercent = DefaultGCPercent
-	}
-	if cfg.Watchdog == 0 {
-		cfg.Watchdog = DefaultWatchdog
 	}
 	if cfg.Cache == "" {
 		cfg.Cache, _ = DefaultCache() // without a cache folder, nothing is kept
@@ -84,49 +62,33 @@ func (cfg RunConfig) withDefaults() (RunConfig, error) {
 	return cfg, nil
 }
 
-// Run runs p until it exits. A nil error means exit status 0. The result is also returned with an
-// error, unless the program did not start or could not be stopped.
-func Run(ctx context.Context, p *Program, cfg RunConfig) (*Result, error) {
+// Run runs p until it exits. A nil error means exit status 0.
+func Run(ctx context.Context, p *Program, cfg RunConfig) error {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if p == nil {
-		return nil, fmt.Errorf("%w: none", ErrProgram)
+		return fmt.Errorf("%w: none", ErrProgram)
 	}
-	began := time.Now()
 	engine, err := newEngine(ctx, p, cfg)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	compiled := time.Since(began)
-	clock := newClock(cfg.Start)
-	began = time.Now()
-	memory, err := runWithWatchdog(ctx, clock, cfg.Watchdog, func() (uint64, error) {
+	clock := &clock{now: startTime}
+	return runWithWatchdog(ctx, clock, cfg.Watchdog, func() error {
 		// clock.stop aborts the program the next time it reads the clock. Cancelling ctx has no
 		// direct effect, because wazero's cancellation checks would make it three times slower.
 		return engine.run(context.WithoutCancel(ctx), cfg.module(clock))
 	})
-	if errors.Is(err, errAbandoned) {
-		return nil, err // clock and engine are still in use
-	}
-	res := &Result{
-		Virtual: time.Duration(clock.now - cfg.Start.UnixNano()), Wall: time.Since(began), Compile: compiled,
-		Sleeps: clock.moves.Load(), Memory: memory,
-	}
-	return res, err
 }
 
 // module returns the program's environment, which is its only source of input.
 func (cfg *RunConfig) module(c *clock) wazero.ModuleConfig {
-	gc := "off"
-	if cfg.GCPercent > 0 {
-		gc = strconv.Itoa(cfg.GCPercent)
-	}
 	m := wazero.NewModuleConfig().
 		WithName("program").
 		WithArgs(append([]string{"program"}, cfg.Args...)...).
-		WithEnv("GOGC", gc).
+		WithEnv("GOGC", gcPercent).
 		// If a memory profile sample is taken while the scheduler allocates a goroutine, it reads
 		// past the end of the stack (go1.26). With over 256 MiB of memory that crashes the program.
 		WithEnv("GODEBUG", "memprofilerate=0").
@@ -192,25 +154,16 @@ func newEngine(ctx context.Context, p *Program, cfg RunConfig) (_ *engine, err e
 }
 
 // run runs the program and releases the engine's resources.
-func (e *engine) run(ctx context.Context, m wazero.ModuleConfig) (memory uint64, err error) {
+func (e *engine) run(ctx context.Context, m wazero.ModuleConfig) error {
 	defer e.close(ctx)
-	instance, err := e.runtime.InstantiateModule(ctx, e.compiled, m)
-	if instance != nil {
-		if m := instance.ExportedMemory("memory"); m != nil {
-			memory = uint64(m.Size())
-		}
+	_, err := e.runtime.InstantiateModule(ctx, e.compiled, m)
+	switch exit, exited := errors.AsType[*sys.ExitError](err); {
+	case err == nil, exited && exit.ExitCode() == 0:
+		return nil
+	case exited:
+		return &ExitError{Code: exit.ExitCode()}
 	}
-	var exit *sys.ExitError
-	switch {
-	case err == nil:
-		return memory, nil
-	case errors.As(err, &exit):
-		if exit.ExitCode() == 0 {
-			return memory, nil
-		}
-		return memory, &ExitError{Code: exit.ExitCode()}
-	}
-	return memory, fmt.Errorf("%w: %w", ErrTrap, err)
+	return fmt.Errorf("%w: %w", ErrTrap, err)
 }
 
 func (e *engine) close(ctx context.Context) {

@@ -51,18 +51,9 @@ func testRandomness(t *testing.T, l *harness, p *Program) {
 
 // The clock moves only while the program sleeps.
 func testVirtualTime(t *testing.T, l *harness, p *Program) {
-	for want, cfg := range map[string]RunConfig{
-		"2000-01-01T00:00:00Z": {},
-		"2031-05-06T07:08:09Z": {Start: time.Date(2031, 5, 6, 7, 8, 9, 0, time.UTC)},
-	} {
-		cfg.Args = []string{"clock"}
-		r := l.run(t.Context(), p, cfg)
-		if want += "\n0s\n36h0m0s\n36h0m0.000000001s\n"; r.err != nil || r.stdout != want {
-			t.Errorf("%v, clock:\n%swant:\n%s", r.err, r.stdout, want)
-		}
-		if r.res.Virtual < 36*time.Hour || r.res.Virtual > 36*time.Hour+time.Second || r.res.Sleeps == 0 || r.res.Memory < 1<<20 {
-			t.Errorf("result: %+v", r.res)
-		}
+	r := l.run(t.Context(), p, RunConfig{Args: []string{"clock"}})
+	if want := "2000-01-01T00:00:00Z\n0s\n36h0m0s\n36h0m0.000000001s\n"; r.err != nil || r.stdout != want {
+		t.Errorf("%v, clock:\n%swant:\n%s", r.err, r.stdout, want)
 	}
 }
 
@@ -74,9 +65,6 @@ func testEnvironment(t *testing.T, l *harness, p *Program) {
 	r := l.run(t.Context(), p, RunConfig{Args: []string{"echo", "a", "b c"}, Stdin: strings.NewReader(text)})
 	if r.err != nil || r.stdout != text || r.stderr != "[\"a\" \"b c\"] 400 0\n" {
 		t.Errorf("%v, %d bytes of %d come back, stderr %q", r.err, len(r.stdout), len(text), r.stderr)
-	}
-	if r := l.run(t.Context(), p, RunConfig{Args: []string{"echo"}, GCPercent: -1}); r.stderr != "[] off 0\n" {
-		t.Errorf("without collections: stderr %q", r.stderr)
 	}
 }
 
@@ -104,7 +92,6 @@ func testErrors(t *testing.T, l *harness, p *Program) {
 		{"memory", ctx, RunConfig{Memory: 64 << 20}, exit(2), "out of memory"},
 		{"spin", ctx, RunConfig{Watchdog: 100 * time.Millisecond}, is(ErrStuck), ""},
 		{"spin", brief, RunConfig{Watchdog: -1}, is(context.DeadlineExceeded), ""},
-		{"exit", ctx, RunConfig{Start: time.Unix(0, 0)}, is(ErrConfig), ""},
 		{"exit", ctx, RunConfig{Memory: 5 << 30}, is(ErrConfig), ""},
 		{"exit", ctx, RunConfig{Memory: 1}, is(ErrConfig), ""},
 	} {
@@ -155,7 +142,7 @@ func testCompiledOnce(t *testing.T, l *harness, p *Program) {
 			t.Fatal(err)
 		}
 	}
-	if res, err := Run(t.Context(), p, RunConfig{Args: []string{"clock"}}); err != nil || res.Virtual < 36*time.Hour {
-		t.Errorf("without a cache: %+v, %v", res, err)
+	if err := Run(t.Context(), p, RunConfig{Args: []string{"clock"}}); err != nil {
+		t.Errorf("without a cache: %v", err)
 	}
 }

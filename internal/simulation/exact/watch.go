@@ -17,16 +17,9 @@ const stopTimeout = 10 * time.Second
 
 // runWithWatchdog calls run, which must be the only user of c. It stops the program when ctx is
 // done, or when the clock has not advanced for limit. A negative limit disables that check.
-func runWithWatchdog(ctx context.Context, c *clock, limit time.Duration, run func() (uint64, error)) (uint64, error) {
-	type outcome struct {
-		memory uint64
-		err    error
-	}
-	done := make(chan outcome, 1)
-	go func() {
-		memory, err := run()
-		done <- outcome{memory, err}
-	}()
+func runWithWatchdog(ctx context.Context, c *clock, limit time.Duration, run func() error) error {
+	done := make(chan error, 1)
+	go func() { done <- run() }()
 	stuck := make(<-chan time.Time) // never fires
 	if limit > 0 {
 		t := time.NewTicker(limit)
@@ -36,8 +29,8 @@ func runWithWatchdog(ctx context.Context, c *clock, limit time.Duration, run fun
 	for moves := c.moves.Load(); ; {
 		var cause error
 		select {
-		case o := <-done:
-			return o.memory, o.err
+		case err := <-done:
+			return err
 		case <-ctx.Done():
 			cause = ctx.Err()
 		case <-stuck:
@@ -50,13 +43,13 @@ func runWithWatchdog(ctx context.Context, c *clock, limit time.Duration, run fun
 		}
 		c.stop(cause)
 		select {
-		case o := <-done:
-			if errors.Is(o.err, cause) {
-				return o.memory, cause // without the WebAssembly stack trace
+		case err := <-done:
+			if errors.Is(err, cause) {
+				return cause // without the WebAssembly stack trace
 			}
-			return o.memory, o.err
+			return err
 		case <-time.After(stopTimeout):
-			return 0, fmt.Errorf("%w; %w", cause, errAbandoned)
+			return fmt.Errorf("%w; %w", cause, errAbandoned)
 		}
 	}
 }

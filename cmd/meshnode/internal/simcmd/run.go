@@ -212,7 +212,7 @@ func runExact(ctx context.Context, a *cli.App, s *scenario.Scenario, opts runner
 		args = append(args, "trace")
 	}
 	stderr := &wasmStderr{trace: opts.Trace, progress: opts.Progress}
-	_, err = exact.Run(ctx, program, exact.RunConfig{
+	err = exact.Run(ctx, program, exact.RunConfig{
 		Args: args, Stdin: &in, Stdout: &out, Stderr: stderr, Seed: max(s.Seed, 1),
 	})
 	if err != nil {
