@@ -47,10 +47,7 @@ func Pareto(low time.Duration, alpha float64) Dist {
 func (d Dist) Draw(r uint64) time.Duration {
 	switch d.Kind {
 	case KindUniform:
-		if d.B <= d.A {
-			return bounded(float64(d.A))
-		}
-		return bounded(float64(d.A) + unit(r)*float64(d.B-d.A))
+		return bounded(float64(d.A) + unit(r)*float64(max(d.B, d.A)-d.A))
 	case KindNormal:
 		// Box-Muller transform. The second random number is a hash of the first.
 		radius := math.Sqrt(-2 * math.Log(1-unit(r)))

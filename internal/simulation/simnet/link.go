@@ -1,6 +1,7 @@
 package simnet
 
 import (
+	"slices"
 	"time"
 )
 
@@ -62,12 +63,7 @@ func (n *Net) AddRule(r Rule) RuleID {
 // RemoveRule removes a rule. It does nothing if the rule is already gone.
 func (n *Net) RemoveRule(id RuleID) {
 	n.mu.Lock()
-	for i, r := range n.rules {
-		if r.id == id {
-			n.rules = append(n.rules[:i:i], n.rules[i+1:]...)
-			break
-		}
-	}
+	n.rules = slices.DeleteFunc(n.rules, func(r activeRule) bool { return r.id == id })
 	n.mu.Unlock()
 	n.rulesChanged()
 }

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"hash/crc32"
+	"hash/fnv"
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
@@ -22,9 +24,6 @@ type Config struct {
 	// Trace is called for each event, one at a time. It must return quickly and must not use the
 	// network. It may be nil.
 	Trace func(Event)
-	// Strip filters each datagram on its way to a host, to simulate the loss of specific messages.
-	// It returns the bytes to deliver, or nil to drop the datagram. It may be nil.
-	Strip func(to *Host, packet []byte) []byte
 }
 
 // Event is something that happened on the network.
@@ -61,7 +60,6 @@ type Net struct {
 	cfg Config
 
 	mu      sync.Mutex
-	hosts   []*Host
 	byAddr  map[netip.Addr]*Host
 	byName  map[string]*Host
 	names   map[string]dnsRecord
@@ -101,26 +99,21 @@ func (n *Net) Host(name string, addr netip.Addr) *Host {
 	}
 	h := &Host{net: n, name: name, addr: addr, hash: hashOf(name)}
 	n.byAddr[addr], n.byName[name] = h, h
-	n.hosts = append(n.hosts, h)
 	return h
 }
 
 // hashOf returns the mixed FNV-1a hash of a name.
 func hashOf(name string) uint64 {
-	h := uint64(14695981039346656037)
-	for i := range len(name) {
-		h = (h ^ uint64(name[i])) * 1099511628211
-	}
-	return mix(h)
+	h := fnv.New64a()
+	_, _ = h.Write([]byte(name)) // cannot fail
+	return mix(h.Sum64())
 }
 
 // Hosts returns all hosts, sorted by name.
 func (n *Net) Hosts() []*Host {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	hosts := slices.Clone(n.hosts)
-	slices.SortFunc(hosts, func(a, b *Host) int { return cmp.Compare(a.name, b.name) })
-	return hosts
+	return slices.SortedFunc(maps.Values(n.byName), func(a, b *Host) int { return cmp.Compare(a.name, b.name) })
 }
 
 // SetName sets the DNS answer for a host name: these addresses, after a delay. If err is not nil,

@@ -173,14 +173,8 @@ func (s *Stack) send(from, to netip.AddrPort, b []byte) {
 	}
 	due = n.roundToGrain(due)
 	double := chance(l.rules.Duplicate, roll(l.hash, seq, rollDuplicate))
-	strip := n.cfg.Strip
 	n.mu.Unlock()
 	b = append([]byte(nil), b...)
-	if strip != nil {
-		if b = strip(host, b); b == nil {
-			return
-		}
-	}
 	full := !dst.push(datagram{due: due, from: from, b: b})
 	if double {
 		full = !dst.push(datagram{due: due, from: from, b: b}) || full

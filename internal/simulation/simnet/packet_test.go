@@ -155,24 +155,6 @@ func TestBandwidth(t *testing.T) {
 	})
 }
 
-// Stripped data does not arrive.
-func TestStrip(t *testing.T) {
-	cfg := Config{Strip: func(to *Host, b []byte) []byte {
-		if to.Name() == "b" && b[0] == 'x' {
-			return nil
-		}
-		return b[1:]
-	}}
-	runTestNet(t, cfg, func(w *testNet) {
-		p, q := w.packets(w.a), w.packets(w.b)
-		w.post(p, q, "x1")
-		w.post(p, q, "y2")
-		if texts, _ := w.drain(q); fmt.Sprint(texts) != "[2]" {
-			w.Errorf("%q", texts)
-		}
-	})
-}
-
 // With a grain, datagrams arrive together at its multiples. They are late by less than one grain
 // and never early.
 func TestGrain(t *testing.T) {
