@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/overview"
+	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -97,9 +98,7 @@ func (p *poller) run(ctx context.Context, s *overview.Poller) {
 		close(p.next)
 		p.next = make(chan struct{})
 		p.mu.Unlock()
-		select {
-		case <-time.After(time.Until(began.Add(wait))):
-		case <-ctx.Done():
+		if !pause.For(ctx, time.Until(began.Add(wait))) {
 			return
 		}
 	}

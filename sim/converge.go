@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/router"
 )
 
@@ -23,9 +24,7 @@ func (c *Cluster) WaitConverged(ctx context.Context) (time.Duration, error) {
 		if reason == "" {
 			return time.Since(start), nil
 		}
-		select {
-		case <-time.After(convergePoll):
-		case <-ctx.Done():
+		if !pause.For(ctx, convergePoll) {
 			return time.Since(start), fmt.Errorf("sim: not converged after %v: %s", time.Since(start), reason)
 		}
 	}

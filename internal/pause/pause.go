@@ -1,8 +1,9 @@
-// Package pause provides a cancellable sleep.
+// Package pause provides a cancellable sleep and a periodic call.
 package pause
 
 import (
 	"context"
+	"sync"
 	"time"
 )
 
@@ -19,4 +20,27 @@ func For(ctx context.Context, d time.Duration) bool {
 	case <-ctx.Done():
 		return false
 	}
+}
+
+// Every calls f periodically on a new goroutine. stop waits for that goroutine to exit, and is
+// idempotent.
+func Every(period time.Duration, f func()) (stop func()) {
+	quit := make(chan struct{})
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		ticker := time.NewTicker(period)
+		defer ticker.Stop()
+		for {
+			select {
+			case <-ticker.C:
+				f()
+			case <-quit:
+				return
+			}
+		}
+	})
+	return sync.OnceFunc(func() {
+		close(quit)
+		wg.Wait()
+	})
 }

@@ -1,10 +1,11 @@
-package pause
+package pause_test
 
 import (
 	"context"
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
 )
 
@@ -13,10 +14,10 @@ func TestFor(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		began := time.Now()
-		if !For(ctx, 0) || !For(ctx, 40*time.Second) || time.Since(began) != 40*time.Second {
+		if !pause.For(ctx, 0) || !pause.For(ctx, 40*time.Second) || time.Since(began) != 40*time.Second {
 			t.Errorf("after %v", time.Since(began))
 		}
-		if For(ctx, time.Hour) || For(ctx, 0) || time.Since(began) != time.Minute {
+		if pause.For(ctx, time.Hour) || pause.For(ctx, 0) || time.Since(began) != time.Minute {
 			t.Errorf("after the end of the context: %v", time.Since(began))
 		}
 	})

@@ -1,9 +1,9 @@
 package runner
 
 import (
-	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
 	"github.com/meshnode/meshnode/sim/scenario"
 )
@@ -23,37 +23,14 @@ func (o *Options) runVirtual(s *scenario.Scenario, f func()) error {
 	w := simtime.Watch(o.Stall, func(s *simtime.Stalled) { stalled(s, s.Stacks) })
 	defer w.Stop()
 	if o.Progress != nil && simtime.Virtual {
-		defer every(progressPeriod, func() { o.Progress(w.At(), s.Duration.D()) })()
+		defer pause.Every(progressPeriod, func() { o.Progress(w.At(), s.Duration.D()) })()
 	}
 	return simtime.Run(func() {
 		defer w.Pulse()()
 		if o.Progress != nil && !simtime.Virtual {
 			start := time.Now()
-			defer every(virtualProgressPeriod, func() { o.Progress(time.Since(start), s.Duration.D()) })()
+			defer pause.Every(virtualProgressPeriod, func() { o.Progress(time.Since(start), s.Duration.D()) })()
 		}
 		f()
-	})
-}
-
-// every calls f periodically on a new goroutine. stop waits for that goroutine to exit, and is
-// idempotent.
-func every(period time.Duration, f func()) (stop func()) {
-	quit := make(chan struct{})
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		ticker := time.NewTicker(period)
-		defer ticker.Stop()
-		for {
-			select {
-			case <-ticker.C:
-				f()
-			case <-quit:
-				return
-			}
-		}
-	})
-	return sync.OnceFunc(func() {
-		close(quit)
-		wg.Wait()
 	})
 }

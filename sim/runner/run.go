@@ -160,7 +160,7 @@ func (r *run) play(ctx context.Context) error {
 	for _, l := range r.plan.Links {
 		r.changeLinks(l.Nodes, l.To, l.Fault.OneWay, l.Fault.Link.Apply)
 	}
-	stopSampling := every(r.sampler.step, r.sampler.sample)
+	stopSampling := pause.Every(r.sampler.step, r.sampler.sample)
 	defer stopSampling()
 	if err := r.joinAll(ctx); err != nil {
 		return err

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/pause"
 )
 
 // DefaultStall is how long, in real time, virtual time may fail to advance.
@@ -91,22 +93,5 @@ const pulsePeriod = 50 * time.Millisecond
 // bubble.
 func (w *Watchdog) Pulse() (stop func()) {
 	start := time.Now()
-	end := make(chan struct{})
-	var done sync.WaitGroup
-	done.Go(func() {
-		ticker := time.NewTicker(pulsePeriod)
-		defer ticker.Stop()
-		for {
-			select {
-			case <-ticker.C:
-				w.at.Store(int64(time.Since(start)))
-			case <-end:
-				return
-			}
-		}
-	})
-	return func() {
-		close(end)
-		done.Wait()
-	}
+	return pause.Every(pulsePeriod, func() { w.at.Store(int64(time.Since(start))) })
 }

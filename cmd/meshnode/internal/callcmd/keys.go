@@ -8,12 +8,12 @@ import (
 	"io"
 	"os"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/internal/pause"
 )
 
 // maxKey is the maximum length of a line in the key file, in bytes.
@@ -95,25 +95,13 @@ func showProgress(a *cli.App, t *tally, keys *keyReader, start time.Time) (stop 
 	if !render.IsTerminal(a.Stderr) {
 		return func() {}
 	}
-	done := make(chan struct{})
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		ticker := time.NewTicker(progressInterval)
-		defer ticker.Stop()
-		for {
-			select {
-			case <-done:
-				render.Progress(a.Stderr, "")
-				return
-			case <-ticker.C:
-			}
-			total, failed := t.counts()
-			render.Progress(a.Stderr, progressLine(keys, total, failed, time.Since(start)))
-		}
+	stopDrawing := pause.Every(progressInterval, func() {
+		total, failed := t.counts()
+		render.Progress(a.Stderr, progressLine(keys, total, failed, time.Since(start)))
 	})
 	return func() {
-		close(done)
-		wg.Wait()
+		stopDrawing()
+		render.Progress(a.Stderr, "")
 	}
 }
 

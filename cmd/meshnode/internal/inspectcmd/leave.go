@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -91,10 +92,7 @@ func awaitStop(ctx context.Context, a *cli.App, before *admin.PingReply, timeout
 		case ctx.Err() != nil:
 			return ctx.Err()
 		}
-		select {
-		case <-time.After(stopPoll):
-		case <-ctx.Done():
-		}
+		pause.For(ctx, stopPoll)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/overview"
+	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -72,9 +73,7 @@ func runTop(ctx context.Context, a *cli.App, c rpc.Caller, once bool) error {
 		if err != nil {
 			return err
 		}
-		select {
-		case <-time.After(time.Until(began.Add(overview.Interval(len(mesh.Members))))):
-		case <-ctx.Done():
+		if !pause.For(ctx, time.Until(began.Add(overview.Interval(len(mesh.Members))))) {
 			return nil
 		}
 	}

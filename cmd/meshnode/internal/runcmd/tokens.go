@@ -14,6 +14,7 @@ import (
 
 	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -86,14 +87,7 @@ func newTokenReloads() *prometheus.CounterVec {
 func (f *tokenFile) watch(ctx context.Context) {
 	type snapshot struct{ text, err string }
 	previous, handled := snapshot{text: f.text}, snapshot{text: f.text}
-	tick := time.NewTicker(tokenPoll)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
+	for pause.For(ctx, tokenPoll) {
 		text, err := os.ReadFile(f.path)
 		now := snapshot{text: string(text)}
 		if err != nil {

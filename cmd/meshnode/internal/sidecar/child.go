@@ -15,6 +15,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -149,10 +150,7 @@ func (c *Child) run(ctx context.Context, n *node.Node, signals <-chan os.Signal)
 			}
 		}
 		c.publish(s)
-		select {
-		case <-time.After(backoff):
-		case <-ctx.Done():
-		}
+		pause.For(ctx, backoff)
 	}
 	<-ctx.Done() // the monitor has yet to report the exit
 	return nil
