@@ -17,8 +17,8 @@ const (
 	pidWidth  = 20
 )
 
-// lock takes an operating system file lock, which is released even if the process crashes.
-func lock(name string) (io.Closer, error) {
+// Lock takes an operating system file lock, which is released even if the process crashes.
+func (system) Lock(name string) (io.Closer, error) {
 	l := flock.New(name, flock.SetFlag(os.O_CREATE|os.O_RDWR), flock.SetPermissions(fileMode))
 	got, err := l.TryLock()
 	if err != nil {

@@ -1,7 +1,7 @@
 package disk
 
 import (
-	"io"
+	"cmp"
 	"os"
 	"runtime"
 )
@@ -50,14 +50,8 @@ func (system) SyncDir(dir string) error {
 	if err != nil {
 		return Classify(err)
 	}
-	err = f.Sync()
-	if closed := f.Close(); err == nil {
-		err = closed
-	}
-	return Classify(err)
+	return Classify(cmp.Or(f.Sync(), f.Close()))
 }
-
-func (system) Lock(name string) (io.Closer, error) { return lock(name) }
 
 // systemFile is a file of the operating system whose errors are classified.
 type systemFile struct{ f *os.File }

@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"cmp"
 	"os"
 	"path/filepath"
 	"time"
@@ -49,10 +50,7 @@ func (l *Log) Begin() (*Checkpoint, error) {
 	b.rotate = true
 	l.mu.Unlock()
 	l.await(b, own)
-	err := b.err
-	if err == nil {
-		err = b.rotateErr
-	}
+	err := cmp.Or(b.err, b.rotateErr)
 	var c *Checkpoint
 	if err == nil {
 		c, err = l.newCheckpoint(b.next)
@@ -177,14 +175,7 @@ func (c *Checkpoint) Abort() error {
 // removing the file. A file that stays does no harm, because Open removes it.
 func (c *Checkpoint) abort() error {
 	c.finish()
-	err := c.err
-	if e := c.f.Close(); err == nil {
-		err = e
-	}
-	if e := c.log.cfg.FS.Remove(c.name + tmpSuffix); err == nil {
-		err = e
-	}
-	return err
+	return cmp.Or(c.err, c.f.Close(), c.log.cfg.FS.Remove(c.name+tmpSuffix))
 }
 
 func (c *Checkpoint) finish() {

@@ -1,6 +1,9 @@
 package wal
 
 import (
+	"cmp"
+	"maps"
+	"slices"
 	"sync"
 
 	"github.com/meshnode/meshnode/internal/storage/disk"
@@ -70,15 +73,10 @@ func (t *files) drop(file uint64) error {
 // dropAll empties the table. It returns the first error.
 func (t *files) dropAll() (first error) {
 	t.mu.Lock()
-	all := make([]uint64, 0, len(t.open))
-	for file := range t.open {
-		all = append(all, file)
-	}
+	all := slices.Collect(maps.Keys(t.open))
 	t.mu.Unlock()
 	for _, file := range all {
-		if err := t.drop(file); first == nil {
-			first = err
-		}
+		first = cmp.Or(first, t.drop(file))
 	}
 	return first
 }

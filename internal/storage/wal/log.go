@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"cmp"
 	"io"
 	"sync"
 	"time"
@@ -145,14 +146,9 @@ func (l *Log) Close() error {
 	close(l.quit)
 	<-l.flushed
 	l.await(b, own)
-	err := b.err
-	if e := l.files.dropAll(); err == nil {
-		err = e
-	}
+	err := cmp.Or(b.err, l.files.dropAll())
 	if l.lock != nil {
-		if e := l.lock.Close(); err == nil {
-			err = e
-		}
+		err = cmp.Or(err, l.lock.Close())
 	}
 	return err
 }

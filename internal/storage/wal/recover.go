@@ -99,9 +99,7 @@ func (r *recoverer) readCheckpoint() error {
 			return err
 		}
 		r.found.Fallback = true
-		if r.found.Damage == nil {
-			r.found.Damage = err
-		}
+		r.found.Damage = cmp.Or(r.found.Damage, err)
 	}
 	return nil
 }

@@ -110,8 +110,7 @@ func (s *FS) ask(op Op) error {
 		return nil
 	}
 	if err := inject(op); err != nil {
-		var short *Short
-		if errors.As(err, &short) {
+		if _, short := errors.AsType[*Short](err); short {
 			return err
 		}
 		return disk.Classify(&fs.PathError{Op: op.Kind.String(), Path: op.Name, Err: err})
