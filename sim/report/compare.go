@@ -159,8 +159,7 @@ func (s *textWriter) compareViolations(a, b *scenario.Result) {
 	}
 	list := func(where string, r, other *scenario.Result, both bool) {
 		for _, broken := range r.Broken {
-			same := func(o scenario.Violation) bool { return o.Invariant == broken.Invariant }
-			if slices.ContainsFunc(other.Broken, same) != both {
+			if other.Violated(broken.Invariant) != both {
 				continue
 			}
 			s.painted(red, where+": "+OneLine(broken.Invariant))

@@ -118,9 +118,7 @@ func checks(r *scenario.Result) (total uint64, held int, never []string) {
 		total += c.Times
 		if c.Times == 0 {
 			never = append(never, c.Invariant)
-			continue
-		}
-		if !slices.ContainsFunc(r.Broken, func(b scenario.Violation) bool { return b.Invariant == c.Invariant }) {
+		} else if !r.Violated(c.Invariant) {
 			held++
 		}
 	}

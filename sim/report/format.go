@@ -22,13 +22,9 @@ func decimals(v float64, digits int) string {
 	}
 	text := strconv.FormatFloat(v, 'f', digits, 64)
 	whole, fraction, _ := strings.Cut(text, ".")
-	sign := ""
-	if rest, minus := strings.CutPrefix(whole, "-"); minus {
-		sign, whole = "-", rest
-	}
 	var b strings.Builder
 	for i, d := range whole {
-		if i > 0 && (len(whole)-i)%3 == 0 {
+		if i > 0 && (len(whole)-i)%3 == 0 && whole[i-1] != '-' {
 			b.WriteByte(',')
 		}
 		b.WriteRune(d)
@@ -36,7 +32,7 @@ func decimals(v float64, digits int) string {
 	if fraction != "" {
 		fraction = "." + fraction
 	}
-	return sign + b.String() + fraction
+	return b.String() + fraction
 }
 
 // threeDigits formats a number with about three significant digits, such as 0.42, 12.4 and 1,234.

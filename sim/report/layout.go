@@ -2,6 +2,7 @@ package report
 
 import (
 	"io"
+	"slices"
 	"strings"
 	"unicode/utf8"
 )
@@ -18,11 +19,7 @@ func newTextWriter(columns int, styles []Style) *textWriter {
 	if columns <= 0 {
 		columns = 80
 	}
-	s := &textWriter{columns: max(columns, 40)}
-	for _, style := range styles {
-		s.coloured = s.coloured || style == Coloured
-	}
-	return s
+	return &textWriter{columns: max(columns, 40), coloured: slices.Contains(styles, Coloured)}
 }
 
 // ANSI escape codes.

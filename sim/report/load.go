@@ -19,11 +19,6 @@ var ErrNotResult = errors.New("not the result of a simulation")
 // maxJSON is the largest input of Load, in bytes. 100,000 samples take 10 MB.
 const maxJSON = 64 << 20
 
-// requiredFields returns the JSON fields that every result has.
-func requiredFields() []string {
-	return []string{"scenario", "seed", "nodes", "virtual_s", "broken", "summary"}
-}
-
 // Load reads a result in the format of `meshnode sim -o json`. It ignores unknown fields, which a
 // newer release may have added. If the input is not a consistent result, the error wraps
 // [ErrNotResult]. Read errors are returned unchanged.
@@ -39,7 +34,7 @@ func Load(from io.Reader) (*scenario.Result, error) {
 	if err := json.Unmarshal(text, &fields); err != nil {
 		return nil, fmt.Errorf("%w: %s", ErrNotResult, describeJSONError(text, err))
 	}
-	for _, name := range requiredFields() {
+	for _, name := range []string{"scenario", "seed", "nodes", "virtual_s", "broken", "summary"} {
 		if _, ok := fields[name]; !ok {
 			return nil, fmt.Errorf("%w: it has no %q", ErrNotResult, name)
 		}

@@ -34,7 +34,7 @@ type page struct {
 	Verdict  string
 	AllHeld  bool // every invariant was checked and held
 	Run      string
-	Tiles    []tile
+	Tiles    []row
 	Plots    []*plot
 	Timeline *timeline
 	Faults   []row
@@ -46,10 +46,7 @@ type page struct {
 	Every    int // number of samples for each row of Samples
 }
 
-// tile is a headline figure at the top of the page.
-type tile struct{ Name, Value, Note string }
-
-// row is a line of a table.
+// row is a line of a table, or a headline figure at the top of the page.
 type row struct{ Name, Value, Note string }
 
 // invariant is an invariant with its outcome.
@@ -113,32 +110,23 @@ func newPage(r *scenario.Result) *page {
 }
 
 // tiles returns the headline figures.
-func tiles(r *scenario.Result) []tile {
+func tiles(r *scenario.Result) []row {
 	all := figures(r)
-	var out []tile
+	var out []row
 	for _, name := range []string{
 		"availability", "detection time", "convergence", "false positives",
 		"latency p50", "latency p99", "latency max", "moved partitions", "gossip per node", "virtual/wall",
 	} {
-		f := figureByName(all, name)
+		f := all[slices.IndexFunc(all, func(f figure) bool { return f.name == name })]
 		if f.name == "virtual/wall" {
 			f.note = clock(r.VirtualS) + " in " + seconds(r.WallS)
 		}
 		if f.none {
 			f.note = "not in this run"
 		}
-		out = append(out, tile{f.name, f.text(), f.note})
+		out = append(out, row{f.name, f.text(), f.note})
 	}
 	return out
-}
-
-// figureByName returns the named figure, or an empty one if there is none.
-func figureByName(all []figure, name string) figure {
-	i := slices.IndexFunc(all, func(f figure) bool { return f.name == name })
-	if i < 0 {
-		return figure{name: name, none: true}
-	}
-	return all[i]
 }
 
 // invariants returns the state of each checked invariant, followed by any violations that have no

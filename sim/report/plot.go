@@ -47,7 +47,7 @@ type plot struct {
 	Ticks  []tick // of the value axis
 	Shapes []shape
 	Legend []legend
-	Hovers []hover
+	Hovers []span
 }
 
 // tick is a label beside an axis. At is its position in pixels or per cent.
@@ -64,9 +64,6 @@ type legend struct {
 	Style, Name string
 	Area        bool
 }
-
-// hover is an interval on the time axis and its tooltip.
-type hover struct{ X, Width, Text string }
 
 // draw returns the plot of a graph.
 func (f *frame) draw(g graph) *plot {
@@ -147,11 +144,9 @@ func (p *plot) shapes(f *frame, g graph, ys scale) {
 func toPixels(ys []float64, s scale) []float64 {
 	all := make([]float64, len(ys))
 	for i, v := range ys {
-		switch {
-		case math.IsNaN(v), s.log && v <= 0:
+		all[i] = s.at(v)
+		if math.IsNaN(v) || s.log && v <= 0 {
 			all[i] = math.NaN()
-		default:
-			all[i] = s.at(v)
 		}
 	}
 	return all
@@ -179,10 +174,10 @@ func between(u unit, lowest, highest float64) string {
 }
 
 // hovers divides the samples into at most maxHovers equal intervals and returns a tooltip for each.
-func (f *frame) hovers(all []curve, u unit) []hover {
+func (f *frame) hovers(all []curve, u unit) []span {
 	n := len(f.times)
 	each := max((n+maxHovers-1)/maxHovers, 1)
-	var out []hover
+	var out []span
 	for from := 0; from < n; from += each {
 		to := min(from+each, n)
 		until := f.end
@@ -206,7 +201,7 @@ func (f *frame) hovers(all []curve, u unit) []hover {
 			}
 		}
 		x := f.scale.at(f.times[from])
-		out = append(out, hover{px(x), px(f.scale.at(until) - x), strings.Join(lines, "\n")})
+		out = append(out, span{px(x), px(f.scale.at(until) - x), strings.Join(lines, "\n")})
 	}
 	return out
 }

@@ -25,7 +25,7 @@ func members(s *scenario.Series) graph {
 		low:  &curve{"fewest seen", "c1", numbers(s.SeenMin)},
 		high: &curve{"most seen", "c1", numbers(s.SeenMax)},
 		curves: []curve{
-			{"mean seen", "c1", floats(s.SeenMean)},
+			{"mean seen", "c1", numbers(s.SeenMean)},
 			{"processes that run", "c2 dashed", numbers(s.Live)},
 		},
 	}
@@ -97,7 +97,7 @@ func gossip(s *scenario.Series) graph {
 	return graph{
 		title: "Gossip traffic", axis: "bytes/s per node", empty: "no samples", unit: bytesPerS,
 		note:   "sent by each live node",
-		curves: []curve{{"sent", "c1", floats(s.GossipPerSec)}},
+		curves: []curve{{"sent", "c1", numbers(s.GossipPerSec)}},
 	}
 }
 
@@ -109,25 +109,17 @@ func threeOrWhole(v float64) string {
 	return threeDigits(v)
 }
 
-func numbers(ints []int) []float64 {
-	all := make([]float64, len(ints))
-	for i, n := range ints {
-		all[i] = drawable(float64(n))
-	}
-	return all
-}
-
-func floats(values []float64) []float64 {
+func numbers[T int | float64](values []T) []float64 {
 	all := make([]float64, len(values))
-	for i, v := range values {
-		all[i] = drawable(v)
+	for i, n := range values {
+		all[i] = drawable(float64(n))
 	}
 	return all
 }
 
 // positive replaces zeros, which stand for intervals without a value, with gaps.
 func positive(values []float64) []float64 {
-	all := floats(values)
+	all := numbers(values)
 	for i, v := range all {
 		if v < 1e-9 {
 			all[i] = math.NaN()

@@ -2,6 +2,7 @@ package report
 
 import (
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -132,10 +133,8 @@ func bandPath(xs, low, high []float64) string {
 	lows := polylines(xs, low)
 	for i, r := range polylines(xs, high) {
 		upper, lower := r.envelope(math.Min), lows[i].envelope(math.Max)
-		for j := len(lower) - 1; j >= 0; j-- {
-			upper = append(upper, lower[j])
-		}
-		upper.path(&b)
+		slices.Reverse(lower)
+		append(upper, lower...).path(&b)
 		b.WriteByte('Z')
 	}
 	return b.String()
