@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"time"
@@ -59,18 +60,11 @@ type Config struct {
 }
 
 func (c Config) withDefaults() (Config, error) {
-	if c.Nodes == 0 {
-		c.Nodes = defaultNodes
-	}
+	c.Nodes = cmp.Or(c.Nodes, defaultNodes)
 	if c.Nodes < 0 || c.Nodes > maxNodes {
 		return c, fmt.Errorf("sim: %d nodes; want 1 to %d", c.Nodes, maxNodes)
 	}
-	if c.Link == (Link{}) {
-		c.Link = DefaultLink()
-	}
-	if c.Stagger == 0 {
-		c.Stagger = DefaultStagger
-	}
+	c.Link, c.Stagger = cmp.Or(c.Link, DefaultLink()), cmp.Or(c.Stagger, DefaultStagger)
 	if c.Seeds <= 0 {
 		c.Seeds = defaultSeeds
 	}

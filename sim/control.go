@@ -81,6 +81,6 @@ func (c *Cluster) runExtra(host *simnet.Host, salt uint64, cfg node.Config, run 
 	n.Close()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.exited = append(c.exited, newExitedProcess(host.Name(), n, time.Now()))
+	c.exited = append(c.exited, newExitedProcess(host.Name(), n))
 	return err
 }

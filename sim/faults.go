@@ -35,7 +35,7 @@ func (c *Cluster) reapLocked(m *Member, n *node.Node) {
 		n.Close()
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.exited = append(c.exited, newExitedProcess(process, n, time.Now()))
+		c.exited = append(c.exited, newExitedProcess(process, n))
 	})
 }
 
@@ -52,7 +52,7 @@ func (c *Cluster) Stop(i int) error {
 	defer c.mu.Unlock()
 	if m.node == n { // not crashed meanwhile
 		m.node, m.ready = nil, false
-		c.exited = append(c.exited, newExitedProcess(m.labelLocked(), n, time.Now()))
+		c.exited = append(c.exited, newExitedProcess(m.labelLocked(), n))
 		m.host.Kill()
 	}
 	return err

@@ -26,8 +26,8 @@ type exitedProcess struct {
 	at      time.Time
 }
 
-func newExitedProcess(process string, n *node.Node, at time.Time) exitedProcess {
-	return exitedProcess{process: process, node: weak.Make(n), at: at}
+func newExitedProcess(process string, n *node.Node) exitedProcess {
+	return exitedProcess{process: process, node: weak.Make(n), at: time.Now()}
 }
 
 // leaks reports the goroutines and nodes that outlive processes that exited at least grace ago,

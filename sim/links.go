@@ -12,19 +12,11 @@ import (
 // Partition splits the network into groups of nodes that cannot reach each other. Clients and
 // unlisted nodes belong to the first group. Partitions accumulate until Heal.
 func (c *Cluster) Partition(groups ...[]int) {
-	side := func(h *simnet.Host) int {
-		for k, g := range groups {
-			for _, i := range g {
-				if c.Member(i).host == h {
-					return k
-				}
-			}
-		}
-		return 0
-	}
 	sides := map[*simnet.Host]int{}
-	for _, h := range c.net.Hosts() {
-		sides[h] = side(h)
+	for k, group := range slices.Backward(groups) { // a node in two groups belongs to the first
+		for _, i := range group {
+			sides[c.Member(i).host] = k
+		}
 	}
 	c.cut(func(from, to *simnet.Host) bool { return sides[from] != sides[to] })
 }

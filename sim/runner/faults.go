@@ -28,11 +28,7 @@ const halfOpenTimeout = 30 * time.Second
 
 // isProcessFault reports whether a kind of fault affects processes rather than links.
 func isProcessFault(do string) bool {
-	switch do {
-	case "partition", "isolate", "cut", "link", "reset", "half-open":
-		return false
-	}
-	return true
+	return !slices.Contains([]string{"partition", "isolate", "cut", "link", "reset", "half-open"}, do)
 }
 
 // inject applies one fault, records it in the ground truth and schedules its recovery.
@@ -64,7 +60,7 @@ func (r *run) inject(ctx context.Context, ev *scenario.Event) {
 		if undo != nil {
 			undo()
 		}
-		r.trace.note("over", ev.Do, r.names(ev.Nodes))
+		r.trace.note("over", ev.Do, strings.Join(r.names(ev.Nodes), " "))
 		r.truth.end(involved, isProcessFault(ev.Do), time.Now())
 	})
 }
@@ -167,9 +163,7 @@ func (r *run) record(ev *scenario.Event) {
 	if ev.Until > 0 {
 		rec.UntilS = (r.start.Sub(r.began) + ev.Until).Seconds()
 	}
-	for _, i := range ev.Nodes {
-		rec.Nodes = append(rec.Nodes, r.cluster.Member(i).Name)
-	}
+	rec.Nodes = r.names(ev.Nodes)
 	switch {
 	case ev.Do == "slow":
 		rec.Detail = ev.Fault.Work.String() + " for each packet and call"
@@ -178,7 +172,7 @@ func (r *run) record(ev *scenario.Event) {
 	case ev.Fault.OneWay:
 		rec.Detail = "one way"
 	}
-	r.trace.note("fault", ev.Do, r.names(ev.Nodes))
+	r.trace.note("fault", ev.Do, strings.Join(rec.Nodes, " "))
 	r.mu.Lock()
 	r.faults = append(r.faults, rec)
 	r.mu.Unlock()
@@ -209,10 +203,9 @@ func linkText(l *scenario.Link) string {
 	return strings.Join(parts, ", ")
 }
 
-func (r *run) names(nodes []int) string {
-	names := make([]string, len(nodes))
-	for k, i := range nodes {
-		names[k] = r.cluster.Member(i).Name
+func (r *run) names(nodes []int) (names []string) {
+	for _, i := range nodes {
+		names = append(names, r.cluster.Member(i).Name)
 	}
-	return strings.Join(names, " ")
+	return names
 }

@@ -2,6 +2,7 @@ package runner
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -61,13 +62,12 @@ type checker struct {
 	mu     sync.Mutex
 	start  time.Time
 	times  map[string]uint64
-	broken map[string]*scenario.Violation
-	order  []string
+	broken []scenario.Violation     // in order of first violation
 	first  func(scenario.Violation) // called for the first violation of each invariant; may be nil
 }
 
 func newChecker(start time.Time, first func(scenario.Violation)) *checker {
-	return &checker{start: start, times: map[string]uint64{}, broken: map[string]*scenario.Violation{}, first: first}
+	return &checker{start: start, times: map[string]uint64{}, first: first}
 }
 
 // pass counts a successful check of an invariant.
@@ -90,16 +90,13 @@ func (c *checker) check(invariant string, ok bool, format string, args ...any) {
 func (c *checker) fail(invariant, format string, args ...any) {
 	c.mu.Lock()
 	c.times[invariant]++
-	b := c.broken[invariant]
-	if b != nil {
-		b.Count++
+	if i := slices.IndexFunc(c.broken, func(b scenario.Violation) bool { return b.Invariant == invariant }); i >= 0 {
+		c.broken[i].Count++
 		c.mu.Unlock()
 		return
 	}
-	b = &scenario.Violation{Invariant: invariant, AtS: time.Since(c.start).Seconds(), Detail: fmt.Sprintf(format, args...), Count: 1}
-	c.broken[invariant] = b
-	c.order = append(c.order, invariant)
-	first := *b
+	first := scenario.Violation{Invariant: invariant, AtS: time.Since(c.start).Seconds(), Detail: fmt.Sprintf(format, args...), Count: 1}
+	c.broken = append(c.broken, first)
 	c.mu.Unlock()
 	if c.first != nil {
 		c.first(first)
@@ -111,10 +108,7 @@ func (c *checker) fail(invariant, format string, args ...any) {
 func (c *checker) report() (broken []scenario.Violation, checked []scenario.CheckCount) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	broken = []scenario.Violation{}
-	for _, name := range c.order {
-		broken = append(broken, *c.broken[name])
-	}
+	broken = append([]scenario.Violation{}, c.broken...)
 	for _, inv := range invariants() {
 		inv.Times = c.times[inv.Invariant]
 		checked = append(checked, inv)

@@ -3,6 +3,7 @@ package runner
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"slices"
 	"time"
 
@@ -83,22 +84,16 @@ func (r *run) result() *scenario.Result {
 	res := &scenario.Result{
 		Scenario: r.scenario.Name, Story: r.scenario.Story, Seed: r.scenario.Seed, Nodes: r.scenario.Nodes,
 		Profile: r.scenario.Profile.String(), VirtualS: r.virtual.Seconds(),
-		Provenance: scenario.Provenance{Go: versions(), Replay: r.replay()}, Summary: sum, Series: r.sampler.series, Planted: r.scenario.Plant,
+		Summary: sum, Series: r.sampler.series, Planted: r.scenario.Plant,
 	}
+	res.Go = fmt.Sprintf("%s %s/%s", runtime.Version(), runtime.GOOS, runtime.GOARCH)
+	res.Replay = fmt.Sprintf("meshnode sim %s --nodes %d --seed %d", res.Scenario, res.Nodes, res.Seed)
 	r.mu.Lock()
-	res.Faults = r.faults
+	res.Faults = append([]scenario.FaultRecord{}, r.faults...) // [] instead of null in JSON
 	r.mu.Unlock()
-	if res.Faults == nil {
-		res.Faults = []scenario.FaultRecord{}
-	}
 	res.Broken, res.Checked = r.check.report()
 	res.TraceHash, res.Events = r.trace.result()
 	return res
-}
-
-// replay returns the command that repeats the run.
-func (r *run) replay() string {
-	return fmt.Sprintf("meshnode sim %s --nodes %d --seed %d", r.scenario.Name, r.scenario.Nodes, r.scenario.Seed)
 }
 
 func (r *run) summary() scenario.Summary {

@@ -2,10 +2,8 @@ package runner
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"math/rand/v2"
-	"runtime"
 	"sync"
 	"time"
 
@@ -39,9 +37,7 @@ type Options struct {
 // Violated invariants are reported in the result.
 func Run(s *scenario.Scenario, opts Options) (*scenario.Result, error) {
 	own := *s
-	if own.Seed == 0 {
-		own.Seed = 1
-	}
+	own.Seed = max(own.Seed, 1)
 	plan, err := own.Plan()
 	if err != nil {
 		return nil, err
@@ -263,11 +259,6 @@ func firstOf(list []string) string {
 		return ""
 	}
 	return list[0]
-}
-
-// versions returns the Go version and the platform.
-func versions() string {
-	return fmt.Sprintf("%s %s/%s", runtime.Version(), runtime.GOOS, runtime.GOARCH)
 }
 
 // alive reports whether the process of node i is running, paused or not.

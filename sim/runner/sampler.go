@@ -69,9 +69,7 @@ func (s *sampler) sample() {
 	s.checkConvergence(&l, now)
 	s.checkNoResurrection(now)
 	s.append(&l)
-	if n := runtime.NumGoroutine(); n > s.goroutines {
-		s.goroutines = n
-	}
+	s.goroutines = max(s.goroutines, runtime.NumGoroutine())
 }
 
 // takeSnapshot samples every node.
@@ -194,7 +192,7 @@ func (s *sampler) recordDetections(now time.Time) {
 			}
 		}
 		took := now.Sub(d.since).Seconds()
-		if out > 0 && s.run.truth.dropped(d.index, listed == 0, now) {
+		if out > 0 && s.run.truth.dropped(d.index, listed == 0) {
 			s.first = append(s.first, took)
 		}
 		if listed == 0 && out > 0 {

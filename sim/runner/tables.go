@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"sync"
 	"time"
 
@@ -112,10 +113,7 @@ func (t *tables) owned(i int, service string, partition uint32, now *router.Tabl
 
 // previous returns the table of a service before the last change.
 func (nt *nodeTables) previous(service string) *router.Table {
-	if before := nt.services[service]; before != nil {
-		return before
-	}
-	return nt.before
+	return cmp.Or(nt.services[service], nt.before)
 }
 
 // tableSlack is how long a node may still execute a call after its table has moved the partition

@@ -34,7 +34,7 @@ type host struct {
 	announced  bool      // it could reach most other nodes at that time
 	replaced   bool      // a duplicate took its name while it was paused
 	seen       bool      // a live node may still list it although it is down
-	firstOut   time.Time // when the first live node dropped it; zero if none has yet
+	dropped    bool      // a live node has dropped it
 }
 
 func newGroundTruth(start time.Time, degradedLinks bool) *groundTruth {
@@ -148,7 +148,7 @@ func (t *groundTruth) finishLeave(i, generation int, now time.Time) bool {
 // changeLocked records the time at which a node's process starts, leaves or exits.
 func (t *groundTruth) changeLocked(i int, now time.Time) *host {
 	h := t.hostLocked(i)
-	h.downAt, h.firstOut, h.seen = now, time.Time{}, true
+	h.downAt, h.dropped, h.seen = now, false, true
 	h.lastFault, h.lastHalt = now, now
 	return h
 }
@@ -166,13 +166,7 @@ func (t *groundTruth) mayLookFaulty(i int, within time.Duration, now time.Time) 
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	h := t.hosts[i]
-	switch {
-	case t.degradedLinks:
-		return true
-	case h == nil:
-		return false
-	}
-	return h.faults > 0 || h.down || h.leaving || !h.lastFault.IsZero() && now.Sub(h.lastFault) <= within
+	return t.degradedLinks || h != nil && h.faulty(within, now)
 }
 
 // halted reports whether a process fault affects node i now, or did within the given time.
@@ -243,14 +237,11 @@ func (t *groundTruth) undetected() []undetected {
 
 // dropped records that a live node no longer lists a dead one. byAll means that no live node does.
 // It reports whether this is the first time.
-func (t *groundTruth) dropped(i int, byAll bool, now time.Time) (first bool) {
+func (t *groundTruth) dropped(i int, byAll bool) (first bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	h := t.hostLocked(i)
-	first = h.firstOut.IsZero()
-	if first {
-		h.firstOut = now
-	}
+	first, h.dropped = !h.dropped, true
 	if byAll {
 		h.seen = false
 	}
@@ -263,5 +254,9 @@ func (t *groundTruth) affected(i int, within time.Duration, now time.Time) bool 
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	h := t.hosts[i]
-	return h != nil && (h.faults > 0 || h.down || h.leaving || h.replaced || !h.lastFault.IsZero() && now.Sub(h.lastFault) <= within)
+	return h != nil && (h.replaced || h.faulty(within, now))
+}
+
+func (h *host) faulty(within time.Duration, now time.Time) bool {
+	return h.faults > 0 || h.down || h.leaving || !h.lastFault.IsZero() && now.Sub(h.lastFault) <= within
 }

@@ -67,15 +67,9 @@ func newWorkload(r *run) *workload {
 		w.entities = newEntities(r)
 		w.services[0].read, w.services[0].write = w.entities.read.RPC(), w.entities.write.RPC()
 	}
-	if w.spec.Timeout == 0 {
-		w.spec.Timeout = scenario.Duration(defaultTimeout)
-	}
-	if w.spec.Keys.Count == 0 {
-		w.spec.Keys.Count = defaultKeys
-	}
-	if w.spec.Keys.Skew == 0 {
-		w.spec.Keys.Skew = defaultSkew
-	}
+	w.spec.Timeout = cmp.Or(w.spec.Timeout, scenario.Duration(defaultTimeout))
+	w.spec.Keys.Count = cmp.Or(w.spec.Keys.Count, defaultKeys)
+	w.spec.Keys.Skew = cmp.Or(w.spec.Keys.Skew, defaultSkew)
 	if w.spec.Keys.Distribution == "zipf" {
 		w.zipf = rand.NewZipf(w.rnd, w.spec.Keys.Skew, 1, uint64(w.spec.Keys.Count-1))
 	}

@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -140,23 +141,12 @@ func (l *Link) check(where string) error {
 
 // Apply copies the nonzero settings of l to a simulated link.
 func (l *Link) Apply(to *sim.Link) {
-	if !l.Latency.IsZero() {
-		to.Latency = l.Latency
-	}
-	set := func(dst *float64, v float64) {
-		if v != 0 {
-			*dst = v
-		}
-	}
-	set(&to.Loss, l.Loss)
-	set(&to.Duplicate, l.Duplicate)
-	set(&to.Reorder, l.Reorder)
-	if l.Jitter != 0 {
-		to.Jitter = l.Jitter.D()
-	}
-	if l.Bandwidth != 0 {
-		to.Bandwidth = l.Bandwidth
-	}
+	to.Latency = cmp.Or(l.Latency, to.Latency)
+	to.Loss = cmp.Or(l.Loss, to.Loss)
+	to.Duplicate = cmp.Or(l.Duplicate, to.Duplicate)
+	to.Reorder = cmp.Or(l.Reorder, to.Reorder)
+	to.Jitter = cmp.Or(l.Jitter.D(), to.Jitter)
+	to.Bandwidth = cmp.Or(l.Bandwidth, to.Bandwidth)
 	to.NoPackets = to.NoPackets || l.NoUDP
 	to.NoStreams = to.NoStreams || l.NoTCP
 }

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/rpcspec"
@@ -174,13 +175,7 @@ func (s *Scenario) zoneOf(i int) string {
 
 // without returns the indices below count that are not in some.
 func without(count int, some []int) []int {
-	var rest []int
-	for i := range count {
-		if !slices.Contains(some, i) {
-			rest = append(rest, i)
-		}
-	}
-	return rest
+	return slices.DeleteFunc(span(0, count), func(i int) bool { return slices.Contains(some, i) })
 }
 
 // ConvergeTimeout returns how long after the last fault a cluster of the given size may take to
@@ -209,13 +204,9 @@ func (s *Scenario) resolveServices() (map[string][]int, error) {
 	}
 	all := make(map[string][]int, len(s.Services))
 	for _, name := range slices.Sorted(maps.Keys(s.Services)) {
-		if name == "" || len(name) > 64 || rpcspec.ServiceOf(name+".Read") != name {
+		unprintable := strings.ContainsFunc(name, func(c rune) bool { return c <= ' ' || c > '~' })
+		if name == "" || len(name) > 64 || unprintable || rpcspec.ServiceOf(name+".Read") != name {
 			return nil, fmt.Errorf("services: bad name %q", name)
-		}
-		for _, c := range name {
-			if c <= ' ' || c > '~' {
-				return nil, fmt.Errorf("services: bad name %q", name)
-			}
 		}
 		nodes, err := s.Services[name].resolve(total, s.zoneOf, nil)
 		if err != nil {

@@ -50,10 +50,7 @@ func Source(name string) ([]byte, error) {
 }
 
 //go:embed template.yaml
-var templateFile embed.FS
+var template string
 
 // Template returns a scenario in YAML with an explanation of every setting.
-func Template() []byte {
-	text, _ := templateFile.ReadFile("template.yaml") // cannot fail: the file is embedded
-	return text
-}
+func Template() []byte { return []byte(template) }
