@@ -2,6 +2,7 @@ package cli
 
 import (
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -114,11 +115,5 @@ func setFromEnv(f *pflag.Flag, text string) error {
 // StripEnv returns environ without the MESHNODE_ variables, which configure this process and must
 // not leak into its children.
 func StripEnv(environ []string) []string {
-	var kept []string
-	for _, pair := range environ {
-		if !strings.HasPrefix(pair, EnvPrefix) {
-			kept = append(kept, pair)
-		}
-	}
-	return kept
+	return slices.DeleteFunc(slices.Clone(environ), func(pair string) bool { return strings.HasPrefix(pair, EnvPrefix) })
 }

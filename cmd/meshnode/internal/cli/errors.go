@@ -53,8 +53,8 @@ func CallFailure(err error, notExecuted bool) error {
 	if err == nil || IsUsage(err) {
 		return err
 	}
-	var f *Failure
-	if !errors.As(err, &f) {
+	f, ok := errors.AsType[*Failure](err)
+	if !ok {
 		f = &Failure{Err: err}
 		err = f
 	}
@@ -85,8 +85,7 @@ func Usagef(format string, args ...any) error {
 func Action(body func(ctx context.Context, cmd *cobra.Command, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		err := body(cmd.Context(), cmd, args)
-		var f *Failure
-		if err == nil || errors.As(err, &f) || IsUsage(err) {
+		if _, failed := errors.AsType[*Failure](err); err == nil || failed || IsUsage(err) {
 			return err
 		}
 		return &Failure{Err: err}

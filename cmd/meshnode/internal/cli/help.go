@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -29,10 +30,7 @@ func newHelp(a *App) *cobra.Command {
 
 func (a *App) help(cmd *cobra.Command, _ []string) {
 	var b strings.Builder
-	b.WriteString(strings.TrimSpace(cmd.Long))
-	if cmd.Long == "" {
-		b.WriteString(cmd.Short)
-	}
+	b.WriteString(cmp.Or(strings.TrimSpace(cmd.Long), cmd.Short))
 	b.WriteString("\n\nUsage:\n")
 	if cmd.Runnable() || !cmd.HasAvailableSubCommands() {
 		fmt.Fprintf(&b, "  %s\n", cmd.UseLine())

@@ -53,8 +53,7 @@ func (f *TLSFlags) Load(log zerolog.Logger) (*transport.TLS, error) {
 
 // flagFor returns the flag that names the file in err, or all three flags if err names none.
 func (f *TLSFlags) flagFor(err error) string {
-	var pathErr *fs.PathError
-	if errors.As(err, &pathErr) {
+	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
 		if i := slices.Index(f.paths(), pathErr.Path); i >= 0 {
 			return tlsFlagNames()[i]
 		}

@@ -41,10 +41,10 @@ func writeFile(dir, name string, v any) error {
 	}
 	path := filepath.Join(dir, name)
 	temp := path + tempSuffix
-	if err := writeSynced(temp, append(data, '\n')); err != nil {
-		return errors.Join(err, removeIfExists(temp))
+	if err = writeSynced(temp, append(data, '\n')); err == nil {
+		err = os.Rename(temp, path)
 	}
-	if err := os.Rename(temp, path); err != nil {
+	if err != nil {
 		return errors.Join(err, removeIfExists(temp))
 	}
 	return disk.System().SyncDir(dir)

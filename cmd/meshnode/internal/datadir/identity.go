@@ -18,17 +18,15 @@ const maxIdentity = 16 << 10
 
 // Identity identifies the node that owns a directory.
 type Identity struct {
-	Name    string
-	Cluster string
-	Created time.Time // when the directory was first used
+	Name    string    `json:"name"`
+	Cluster string    `json:"cluster"`
+	Created time.Time `json:"created"` // when the directory was first used
 }
 
 // identityFile is the content of identity.json.
 type identityFile struct {
-	Format  int       `json:"format"`
-	Name    string    `json:"name"`
-	Cluster string    `json:"cluster"`
-	Created time.Time `json:"created"`
+	Format int `json:"format"`
+	Identity
 }
 
 // parseIdentity parses identity.json. It returns ErrNewerFormat, or ErrDamaged if the data is
@@ -41,7 +39,7 @@ func parseIdentity(data []byte) (Identity, error) {
 	if f.Name == "" || f.Cluster == "" {
 		return Identity{}, fmt.Errorf("%w: it lacks a name or a cluster", ErrDamaged)
 	}
-	return Identity{Name: f.Name, Cluster: f.Cluster, Created: f.Created}, nil
+	return f.Identity, nil
 }
 
 // parse checks the format version in data and decodes data into v.
@@ -103,7 +101,7 @@ func createIdentity(path string, cfg Config) (Identity, error) {
 	if err := cfg.check(id); err != nil {
 		return Identity{}, err
 	}
-	return id, writeFile(path, identityName, identityFile{Format: format, Name: id.Name, Cluster: id.Cluster, Created: id.Created})
+	return id, writeFile(path, identityName, identityFile{Format: format, Identity: id})
 }
 
 func (c *Config) check(id Identity) error {

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -234,16 +235,13 @@ func (c *cluster) openLogs(flags *devFlags) (cleanup func() error, err error) {
 // stopAll stops all processes and reports whether they all exited with status 0.
 func stopAll(a *cli.App, c *cluster) (clean bool) {
 	began, running := time.Now(), 0
-	clean = true
 	for _, p := range c.all {
 		if p.running() {
 			running++
 		}
 	}
 	killed := c.stop(stopTimeout)
-	for _, p := range c.all {
-		clean = clean && p.cmd.ProcessState.Success()
-	}
+	clean = !slices.ContainsFunc(c.all, func(p *process) bool { return !p.cmd.ProcessState.Success() })
 	if a.JSON() {
 		return clean
 	}

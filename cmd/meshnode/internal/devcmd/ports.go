@@ -55,8 +55,7 @@ func openLoopback[T any](port int, open func(addr string) (T, error)) (opened T,
 
 // portInUseError returns an error that suggests another --base-port.
 func portInUseError(port int, f *devFlags, err error) error {
-	var errno syscall.Errno
-	if errors.As(err, &errno) {
+	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		err = errno
 	}
 	other := f.basePort + maxNodes

@@ -255,7 +255,7 @@ func (g *viewGroup) lines(limit int, digest bool) []string {
 		lines = append(lines, fmt.Sprintf("processes    %s, of %s", g.MembersDigest, render.Plural(first.Members, "live member", "live members")))
 	}
 	if c := first.LastChange; c != nil {
-		lines = append(lines, fmt.Sprintf("last change  %s ago: %s", render.Age(first.AgeSeconds), changeText(c)))
+		lines = append(lines, fmt.Sprintf("last change  %s ago: %s; %s", render.Age(first.AgeSeconds), whoChanged(c), render.Plural(c.Moved, "partition moved", "partitions moved")))
 	}
 	t := render.NewTable("MEMBER", ">SEES", ">CHANGED", "NOTE")
 	members := slices.Clone(g.Members)
@@ -293,11 +293,6 @@ func explainNote(m *admin.ExplainReply) string {
 	return strings.Join(notes, "; ")
 }
 
-// changeText describes a change of a table in a few words.
-func changeText(c *admin.TableChange) string {
-	return fmt.Sprintf("%s; %s", whoChanged(c), render.Plural(c.Moved, "partition moved", "partitions moved"))
-}
-
 // whoChanged lists the members whose join, departure or update caused a table change.
 func whoChanged(c *admin.TableChange) string {
 	var parts []string
@@ -306,8 +301,7 @@ func whoChanged(c *admin.TableChange) string {
 		names []string
 	}{{"joined", c.Joined}, {"left", c.Left}, {"crashed", c.Crashed}, {"changed", c.Changed}} {
 		if len(p.names) > 0 {
-			const limit = 3
-			parts = append(parts, render.Join(p.names, limit)+" "+p.what)
+			parts = append(parts, render.Join(p.names, render.MaxNames)+" "+p.what)
 		}
 	}
 	return strings.Join(parts, ", ")

@@ -46,21 +46,17 @@ func newMembers(a *cli.App) *cobra.Command {
   meshnode members --addr 10.0.0.7:7101 -o json | jq -r '.[] | select(.state == "alive") | .name'`,
 		Args: cli.NoArgs,
 		RunE: a.WithClient(func(ctx context.Context, c rpc.Caller, _ []string) error {
-			return runMembers(ctx, a, c, wide)
+			reply, err := admin.Members.Call(ctx, c, &admin.MembersRequest{Check: true})
+			if err != nil {
+				return err
+			}
+			return a.Print(reply.Members, membersTable(reply.Members, wide).Lines()...)
 		}),
 	}
 	a.AnyAddrFlag(cmd)
 	cmd.Flags().BoolVarP(&wide, "wide", "w", false, "show all columns")
 	a.OutputFlag(cmd)
 	return cmd
-}
-
-func runMembers(ctx context.Context, a *cli.App, c rpc.Caller, wide bool) error {
-	reply, err := admin.Members.Call(ctx, c, &admin.MembersRequest{Check: true})
-	if err != nil {
-		return err
-	}
-	return a.Print(reply.Members, membersTable(reply.Members, wide).Lines()...)
 }
 
 // membersTable formats the member list. Unless wide is set, it fits in 80 columns for typical

@@ -51,13 +51,11 @@ func runMethods(ctx context.Context, a *cli.App, c rpc.Caller, builtin bool) err
 	}
 	by, silent := serversOf(answers, builtin)
 	list := make([]methodJSON, 0, len(by))
+	t := render.NewTable("METHOD", ">NODES", "NAMES")
 	for _, name := range slices.Sorted(maps.Keys(by)) {
 		slices.Sort(by[name])
 		list = append(list, methodJSON{name, by[name]})
-	}
-	t := render.NewTable("METHOD", ">NODES", "NAMES")
-	for _, m := range list {
-		t.Add(m.Method, render.Thousands(len(m.Nodes)), render.Join(m.Nodes, render.MaxNames))
+		t.Add(name, render.Thousands(len(by[name])), render.Join(by[name], render.MaxNames))
 	}
 	err = a.Print(list, t.Lines()...)
 	if err == nil && len(silent) > 0 {

@@ -39,7 +39,11 @@ func newRing(a *cli.App) *cobra.Command {
   meshnode ring --addr 10.0.0.7:7101 -o json | jq .spread`,
 		Args: cli.NoArgs,
 		RunE: a.WithClient(func(ctx context.Context, c rpc.Caller, _ []string) error {
-			return runRing(ctx, a, c, all, service)
+			reply, err := admin.Ring.Call(ctx, c, &admin.RingRequest{Service: service})
+			if err != nil {
+				return err
+			}
+			return a.Print(reply, ringLines(reply, all, time.Now())...)
 		}),
 	}
 	a.AnyAddrFlag(cmd)
@@ -47,14 +51,6 @@ func newRing(a *cli.App) *cobra.Command {
 	serviceFlag(cmd, &service)
 	a.OutputFlag(cmd)
 	return cmd
-}
-
-func runRing(ctx context.Context, a *cli.App, c rpc.Caller, all bool, service string) error {
-	reply, err := admin.Ring.Call(ctx, c, &admin.RingRequest{Service: service})
-	if err != nil {
-		return err
-	}
-	return a.Print(reply, ringLines(reply, all, time.Now())...)
 }
 
 // shownShares is the number of most loaded, and of least loaded, members that ring lists.

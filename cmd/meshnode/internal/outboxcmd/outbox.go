@@ -6,7 +6,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"slices"
 	"strconv"
 	"time"
@@ -120,14 +119,11 @@ func runDrop(ctx context.Context, a *cli.App, box backend, id string) error {
 	return dropDeadLetter(ctx, a, box, call)
 }
 
-func oneID(_ *cobra.Command, args []string) error {
-	switch len(args) {
-	case 0:
+func oneID(cmd *cobra.Command, args []string) error {
+	if len(args) == 0 {
 		return errors.New("no id given; 'meshnode outbox list' shows them")
-	case 1:
-		return nil
 	}
-	return fmt.Errorf("unexpected argument %q", args[1])
+	return cli.NoArgs(cmd, args[1:])
 }
 
 func runStatus(ctx context.Context, a *cli.App, box backend) error {

@@ -3,6 +3,7 @@
 package render
 
 import (
+	"cmp"
 	"fmt"
 	"path/filepath"
 	"strconv"
@@ -108,12 +109,7 @@ func Truncate(line string, columns int) string {
 }
 
 // Dash returns text, or "-" if it is empty.
-func Dash(text string) string {
-	if text == "" {
-		return "-"
-	}
-	return text
-}
+func Dash(text string) string { return cmp.Or(text, "-") }
 
 // AppDown is displayed instead of "serving" for a member whose app is unhealthy.
 const AppDown = "app down"

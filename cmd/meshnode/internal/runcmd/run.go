@@ -124,7 +124,10 @@ func runConfig(ctx context.Context, a *cli.App, f *runFlags, cfg *node.Config) (
 func serveNode(ctx context.Context, a *cli.App, f *runFlags, n *node.Node, cfg *node.Config, listening <-chan net.Addr) (err error) {
 	cfg.Logger = n.Logger() // adds the node name to each entry
 	addProcessMetrics(n)
-	f.noteDefaultCluster(cfg)
+	if cfg.Cluster == node.DefaultCluster && !f.clusterSet {
+		cfg.Logger.Info().Str("cluster", cfg.Cluster).
+			Msg("no --cluster given: this cluster will merge with any reachable cluster that also uses the default name")
+	}
 	var queue rpc.Queue
 	if f.dataDir != "" {
 		box, openErr := f.openOutbox(n)
@@ -158,14 +161,6 @@ func serveNode(ctx context.Context, a *cli.App, f *runFlags, n *node.Node, cfg *
 		return err
 	}
 	return nil
-}
-
-// noteDefaultCluster logs the risk of using the default cluster name, unless it was set explicitly.
-func (f *runFlags) noteDefaultCluster(cfg *node.Config) {
-	if cfg.Cluster == node.DefaultCluster && !f.clusterSet {
-		cfg.Logger.Info().Str("cluster", cfg.Cluster).
-			Msg("no --cluster given: this cluster will merge with any reachable cluster that also uses the default name")
-	}
 }
 
 // openListeners starts the HTTP gateway, the proxy and the Unix socket. env holds the environment

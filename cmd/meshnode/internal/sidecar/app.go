@@ -235,8 +235,7 @@ func (a *App) transportError(ctx context.Context, method string, err error) erro
 	if a.refused(err) {
 		return dispatch.MarkNotExecuted(rpc.Errorf(rpc.Unavailable, "the app that serves %s does not run", method), true)
 	}
-	var urlErr *url.Error
-	if errors.As(err, &urlErr) {
+	if urlErr, ok := errors.AsType[*url.Error](err); ok {
 		err = urlErr.Err
 	}
 	return rpc.Errorf(rpc.Unavailable, "the app that serves %s broke off: %v", method, err)

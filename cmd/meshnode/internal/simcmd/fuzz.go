@@ -100,9 +100,7 @@ type fuzzJSON struct {
 }
 
 func runFuzz(ctx context.Context, a *cli.App, f *fuzzFlags) error {
-	if f.workers == 0 {
-		f.workers = runtime.GOMAXPROCS(0)
-	}
+	f.workers = cmp.Or(f.workers, runtime.GOMAXPROCS(0))
 	if f.runs < 1 || f.minutes <= 0 || f.workers < 1 {
 		return cli.Usagef("--runs, --minutes and --workers must be above 0")
 	}

@@ -147,16 +147,14 @@ type listedJSON struct {
 
 func runList(a *cli.App) error {
 	var all []listedJSON
+	var lines []string
 	for _, name := range scenario.Names() {
 		s, err := scenario.Shipped(name)
 		if err != nil {
 			return err
 		}
 		all = append(all, listedJSON{name, s.Nodes, s.Profile.String(), s.Duration.D().Seconds(), s.Story})
-	}
-	var lines []string
-	for _, s := range all {
-		lines = append(lines, "", fmt.Sprintf("%s (%d nodes, %s, %.0f s)", s.Name, s.Nodes, s.Profile, s.Duration))
+		lines = append(lines, "", fmt.Sprintf("%s (%d nodes, %s, %.0f s)", name, s.Nodes, s.Profile, s.Duration.D().Seconds()))
 		for _, line := range render.Wrap(s.Story, a.HelpWidth()-2) {
 			lines = append(lines, "  "+line)
 		}
