@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"net/url"
@@ -84,8 +85,7 @@ func writeReply(w http.ResponseWriter, out format, reply []byte) {
 	if raw {
 		w.Header().Set("Mesh-Encoding", "base64")
 	}
-	w.Header().Set("Content-Type", out.mediaType())
-	writeBody(w, http.StatusOK, body)
+	writeBody(w, http.StatusOK, out.mediaType(), body)
 }
 
 // enqueue adds a durable call to the queue and waits for its result. It responds with 202 instead
@@ -110,11 +110,7 @@ func (g *Gateway) enqueue(w http.ResponseWriter, r *http.Request, params *callPa
 	if params.delay > 0 || strings.Contains(r.Header.Get("Prefer"), "respond-async") {
 		return writeAccepted(w, id)
 	}
-	timeout := params.timeout
-	if timeout == 0 {
-		timeout = node.DefaultCallTimeout
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), timeout)
+	ctx, cancel := context.WithTimeout(r.Context(), cmp.Or(params.timeout, node.DefaultCallTimeout))
 	defer cancel()
 	result, err := g.cfg.Queue.Await(ctx, id)
 	switch {
@@ -131,8 +127,7 @@ func (g *Gateway) enqueue(w http.ResponseWriter, r *http.Request, params *callPa
 
 // writeAccepted responds with 202: the durable call is stored but has not completed.
 func writeAccepted(w http.ResponseWriter, id string) error {
-	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Location", "/v1/outbox?id="+url.QueryEscape(id))
-	writeBody(w, http.StatusAccepted, marshal(outboxID{id}))
+	writeBody(w, http.StatusAccepted, "application/json", marshal(outboxID{id}))
 	return nil
 }

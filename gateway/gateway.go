@@ -198,21 +198,17 @@ func (rt *route) parseQuery(r *http.Request) (url.Values, error) {
 	}
 	for name, values := range q {
 		if !slices.Contains(rt.query, name) {
-			return nil, badRequest(fmt.Sprintf("no query parameter is called %.64q; %s", name, listNames("there are", "there is none", rt.query)))
+			known := "there is none"
+			if len(rt.query) > 0 {
+				known = "there are " + strings.Join(rt.query, ", ")
+			}
+			return nil, badRequest(fmt.Sprintf("no query parameter is called %.64q; %s", name, known))
 		}
 		if len(values) > 1 && rt.path != "/v1/owner" {
 			return nil, badRequest(fmt.Sprintf("the query has %s %d times; want it once", name, len(values)))
 		}
 	}
 	return q, nil
-}
-
-// listNames formats names for an error message: after the prefix some, or as none if empty.
-func listNames(some, none string, names []string) string {
-	if len(names) == 0 {
-		return none
-	}
-	return some + " " + strings.Join(names, ", ")
 }
 
 // responseWriter records the response status and sets write deadlines to time out slow readers.

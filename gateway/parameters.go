@@ -183,7 +183,7 @@ func (p *callParams) set(name, value string) (err error) {
 			return errors.New("want a time such as 90s or 72h")
 		}
 	default:
-		return errors.New(listNames("there is none of this name; there are", "", append(callParameters(), "meta-*")))
+		return fmt.Errorf("there is none of this name; there are %s, meta-*", strings.Join(callParameters(), ", "))
 	}
 	return err
 }

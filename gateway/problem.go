@@ -163,8 +163,7 @@ func dataOf(detail []byte) json.RawMessage {
 // writeProblem writes err as an error response.
 func writeProblem(w http.ResponseWriter, err error) {
 	p := problemOf(w.Header(), err)
-	w.Header().Set("Content-Type", "application/problem+json")
-	writeBody(w, p.Status, marshal(p))
+	writeBody(w, p.Status, "application/problem+json", marshal(p))
 }
 
 // marshal encodes v as one line of JSON. Callers pass only types that cannot fail to encode.
@@ -178,22 +177,21 @@ func marshal(v any) []byte {
 
 // writeJSON writes v as a 200 response. It returns nil so that handlers can return its result.
 func writeJSON(w http.ResponseWriter, v any) error {
-	w.Header().Set("Content-Type", "application/json")
-	writeBody(w, http.StatusOK, marshal(v))
+	writeBody(w, http.StatusOK, "application/json", marshal(v))
 	return nil
 }
 
 // writeText writes a plain text response. Like writeJSON, it always returns nil.
 func writeText(w http.ResponseWriter, status int, text string) error {
-	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	writeBody(w, status, []byte(text))
+	writeBody(w, status, "text/plain; charset=utf-8", []byte(text))
 	return nil
 }
 
 // writeBody writes a complete response. It ignores write errors, which mean that the client
 // disconnected.
-func writeBody(w http.ResponseWriter, status int, body []byte) {
+func writeBody(w http.ResponseWriter, status int, media string, body []byte) {
 	h := w.Header()
+	h.Set("Content-Type", media)
 	h.Set("Content-Length", strconv.Itoa(len(body)))
 	h.Set("Cache-Control", "no-store")
 	h.Set("X-Content-Type-Options", "nosniff")

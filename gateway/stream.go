@@ -107,14 +107,13 @@ func sendEvents(w http.ResponseWriter, stream rpc.RawStream, first []byte) error
 	}
 	for err == nil || errors.Is(err, io.EOF) { // after io.EOF from Send, Recv returns the status
 		var msg []byte
-		if msg, err = stream.Recv(); err == nil {
-			text, _ := formatJSON.decode(msg)
-			if out.send("", text[:len(text)-1]) != nil {
-				return nil
-			}
-			continue
+		if msg, err = stream.Recv(); err != nil {
+			break
 		}
-		break
+		text, _ := formatJSON.decode(msg)
+		if out.send("", text[:len(text)-1]) != nil {
+			return nil
+		}
 	}
 	if errors.Is(err, io.EOF) {
 		_ = out.send("end", []byte("{}"))
