@@ -204,7 +204,7 @@ type appPool struct {
 // retryable, it does not check a connection that was in use a moment ago.
 func (a *appPool) get(ctx context.Context, retryable bool) (*appConn, error) {
 	for c := a.pop(); c != nil; c = a.pop() {
-		if idle := time.Since(c.used); retryable && idle < justUsed || idle < appIdleTimeout && socket.Peek(c.Conn) == socket.Idle {
+		if idle := time.Since(c.used); retryable && idle < justUsed || idle < appIdleTimeout && socket.Idle(c.Conn) {
 			return c, nil
 		}
 		_ = c.Close()

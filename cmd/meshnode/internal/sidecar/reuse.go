@@ -23,7 +23,7 @@ func (t checkedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	for body := r.Body; ; {
 		var stale atomic.Bool
 		check := func(got httptrace.GotConnInfo) {
-			if stale.Store(got.Reused && socket.Peek(got.Conn) != socket.Idle); stale.Load() {
+			if stale.Store(got.Reused && !socket.Idle(got.Conn)); stale.Load() {
 				_ = got.Conn.Close()
 			}
 		}

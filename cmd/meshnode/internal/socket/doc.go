@@ -1,15 +1,5 @@
 // Package socket checks the state of a connection without consuming its data.
 //
 // The peer may have closed an idle pooled connection. A request written to it fails with an unknown
-// outcome. Peek detects the close before the request is written.
+// outcome. Idle detects the close before the request is written.
 package socket
-
-// State is the read-side state of a connection.
-type State uint8
-
-// The results of Peek.
-const (
-	Idle    State = iota // open, with nothing to read
-	HasData              // open, with unread bytes
-	Closed               // closed by either side
-)

@@ -10,8 +10,8 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
-// Peek detects a close behind unread data, and works after the read deadline has passed.
-func TestPeek(t *testing.T) {
+// Idle detects a close and unread data, and works after the read deadline has passed.
+func TestIdle(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -21,8 +21,8 @@ func TestPeek(t *testing.T) {
 	for _, c := range []struct {
 		sends  string
 		closes bool
-		want   State
-	}{{"", false, Idle}, {"x", false, HasData}, {"", true, Closed}, {"x", true, Closed}} {
+		want   bool
+	}{{"", false, true}, {"x", false, false}, {"", true, false}, {"x", true, false}} {
 		client, err := net.Dial("tcp", l.Addr().String())
 		if err != nil {
 			t.Fatal(err)
@@ -38,6 +38,6 @@ func TestPeek(t *testing.T) {
 		if c.closes {
 			_ = client.Close()
 		}
-		testkit.Eventually(t, 20*time.Second, fmt.Sprintf("%+v", c), func() bool { return Peek(conn) == c.want })
+		testkit.Eventually(t, 20*time.Second, fmt.Sprintf("%+v", c), func() bool { return Idle(conn) == c.want })
 	}
 }

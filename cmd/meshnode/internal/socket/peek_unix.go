@@ -7,29 +7,20 @@ import (
 	"syscall"
 )
 
-// Peek returns the state of conn without blocking or consuming data. A connection without a file
-// descriptor is reported as Idle.
-func Peek(conn net.Conn) State {
+// Idle reports whether conn is open and has nothing to read, without blocking or consuming data. A
+// connection without a file descriptor counts as idle.
+func Idle(conn net.Conn) (idle bool) {
 	from, ok := conn.(syscall.Conn)
 	if !ok {
-		return Idle
+		return true
 	}
 	raw, err := from.SyscallConn()
 	if err != nil {
-		return Closed
+		return false
 	}
-	state := Closed
 	err = raw.Control(func(fd uintptr) { // Read would fail after a deadline
-		n, _, err := syscall.Recvfrom(int(fd), make([]byte, 1), syscall.MSG_PEEK|syscall.MSG_DONTWAIT)
-		switch {
-		case err == syscall.EAGAIN || err == syscall.EWOULDBLOCK:
-			state = Idle
-		case err == nil && n > 0 && !peerClosed(int(fd)):
-			state = HasData
-		}
+		_, _, err := syscall.Recvfrom(int(fd), make([]byte, 1), syscall.MSG_PEEK|syscall.MSG_DONTWAIT)
+		idle = err == syscall.EAGAIN || err == syscall.EWOULDBLOCK
 	})
-	if err != nil { // closed locally
-		return Closed
-	}
-	return state
+	return idle && err == nil // Control fails if conn was closed locally
 }
