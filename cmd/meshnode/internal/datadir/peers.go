@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"path/filepath"
 	"time"
+
+	"github.com/meshnode/meshnode/membership"
 )
 
 // maxPeers is the maximum number of peers that are saved.
@@ -17,10 +19,7 @@ const maxPeers = 256
 const maxPeersFile = 1 << 20
 
 // Peer is another member of the cluster.
-type Peer struct {
-	Name string
-	Addr netip.AddrPort // for UDP and TCP
-}
+type Peer = membership.KnownPeer
 
 // peersFile is the content of peers.json. Addresses are decoded as text, so that an invalid one
 // does not affect the others.

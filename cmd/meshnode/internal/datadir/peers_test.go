@@ -77,7 +77,7 @@ func TestDamagedPeers(t *testing.T) {
 			t.Errorf("%.60q gives %d peers, %v; want %d, %v", c.text, len(peers), err, c.peers, c.err)
 		}
 	}
-	want := []Peer{{"b", netip.MustParseAddrPort("10.0.0.1:7101")}}
+	want := []Peer{{Name: "b", Addr: netip.MustParseAddrPort("10.0.0.1:7101")}}
 	if err := d.SavePeers(want); err != nil {
 		t.Fatal(err)
 	}
@@ -89,7 +89,7 @@ func TestDamagedPeers(t *testing.T) {
 // A failed save leaves the previously saved peers, and no other files.
 func TestFailedSaveKeepsPreviousPeers(t *testing.T) {
 	d := open(t, Config{Path: t.TempDir(), Name: "a", DefaultCluster: "c"})
-	before := []Peer{{"b", netip.MustParseAddrPort("10.0.0.1:7101")}}
+	before := []Peer{{Name: "b", Addr: netip.MustParseAddrPort("10.0.0.1:7101")}}
 	if err := d.SavePeers(before); err != nil {
 		t.Fatal(err)
 	}
@@ -124,7 +124,7 @@ func TestSavePeersIsAtomic(t *testing.T) {
 	d := open(t, Config{Path: t.TempDir(), Name: "a", DefaultCluster: "c"})
 	lists := [2][]Peer{{}, nil}
 	for i := range maxPeers {
-		lists[1] = append(lists[1], Peer{fmt.Sprintf("n%d", i), netip.MustParseAddrPort("10.0.0.1:7101")})
+		lists[1] = append(lists[1], Peer{Name: fmt.Sprintf("n%d", i), Addr: netip.MustParseAddrPort("10.0.0.1:7101")})
 	}
 	if err := d.SavePeers(nil); err != nil {
 		t.Fatal(err)

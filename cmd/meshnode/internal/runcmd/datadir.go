@@ -21,13 +21,7 @@ type peerStore struct {
 func (s *peerStore) Load() []node.KnownPeer { return s.known }
 
 // Save implements node.PeerStore.
-func (s *peerStore) Save(peers []node.KnownPeer) error {
-	saved := make([]datadir.Peer, len(peers))
-	for i, p := range peers {
-		saved[i] = datadir.Peer(p)
-	}
-	return s.dir.SavePeers(saved)
-}
+func (s *peerStore) Save(peers []node.KnownPeer) error { return s.dir.SavePeers(peers) }
 
 // String implements node.PeerStore.
 func (s *peerStore) String() string { return s.dir.PeersFile() }
@@ -64,7 +58,6 @@ func openDataDir(path string, cfg *node.Config, clusterSet bool) (*datadir.Dir, 
 // loadPeers reads the saved peers. An unreadable file is only a warning if there are seeds. Without
 // seeds it is an error, because the node would bootstrap a second cluster.
 func loadPeers(dir *datadir.Dir, cfg *node.Config) (*peerStore, error) {
-	store := &peerStore{dir: dir}
 	peers, err := dir.Peers()
 	if err != nil && len(cfg.Seeds) == 0 {
 		return nil, fmt.Errorf("%w; specify a member with --join, or remove the file to bootstrap a new cluster", err)
@@ -72,8 +65,5 @@ func loadPeers(dir *datadir.Dir, cfg *node.Config) (*peerStore, error) {
 	if err != nil {
 		cfg.Logger.Warn().Err(err).Msg("cannot read saved peers; using only --join")
 	}
-	for _, p := range peers {
-		store.known = append(store.known, node.KnownPeer(p))
-	}
-	return store, nil
+	return &peerStore{dir, peers}, nil
 }
