@@ -3,6 +3,7 @@ package exact
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -103,7 +104,11 @@ func downloaded(ctx context.Context, version string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("%w: this executable is %s %s, and its sources cannot be downloaded: %w", ErrNoSource, modulePath, version, err)
 	}
-	return downloadedDir(out)
+	var got struct{ Dir, Error string }
+	if err := json.Unmarshal(out, &got); err != nil || got.Dir == "" {
+		return "", fmt.Errorf("%w: go mod download: %s", ErrNoSource, got.Error)
+	}
+	return got.Dir, nil
 }
 
 // sourceFiles returns the Go files in folder, without tests. folder and the results are relative to

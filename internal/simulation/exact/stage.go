@@ -176,12 +176,3 @@ func writeFile(name string, data []byte) error {
 	}
 	return nil
 }
-
-// downloadedDir parses the output of go mod download -json.
-func downloadedDir(out []byte) (string, error) {
-	var got struct{ Dir, Error string }
-	if err := json.Unmarshal(out, &got); err != nil || got.Dir == "" {
-		return "", fmt.Errorf("%w: go mod download: %s", ErrNoSource, got.Error)
-	}
-	return got.Dir, nil
-}

@@ -84,19 +84,15 @@ func newCompletion(a *App) *cobra.Command {
 			return nil
 		},
 		RunE: Action(func(_ context.Context, cmd *cobra.Command, args []string) error {
-			return a.completion(cmd.Root(), args[0])
+			switch args[0] {
+			case "bash":
+				return cmd.Root().GenBashCompletionV2(a.Stdout, true)
+			case "zsh":
+				return cmd.Root().GenZshCompletion(a.Stdout)
+			case "fish":
+				return cmd.Root().GenFishCompletion(a.Stdout, true)
+			}
+			return cmd.Root().GenPowerShellCompletionWithDesc(a.Stdout)
 		}),
 	}
-}
-
-func (a *App) completion(root *cobra.Command, shell string) error {
-	switch shell {
-	case "bash":
-		return root.GenBashCompletionV2(a.Stdout, true)
-	case "zsh":
-		return root.GenZshCompletion(a.Stdout)
-	case "fish":
-		return root.GenFishCompletion(a.Stdout, true)
-	}
-	return root.GenPowerShellCompletionWithDesc(a.Stdout)
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/runcmd"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/transport"
 )
 
@@ -142,7 +143,7 @@ func runDev(ctx context.Context, a *cli.App, f *devFlags) (err error) {
 	if err := c.start(); err != nil {
 		return errors.Join(err, cleanup())
 	}
-	w := newWatcher(c.all, tlsConfig)
+	w := &watcher{tls: tlsConfig, procs: c.all, clients: make([]*client.Client, len(c.all))}
 	defer func() {
 		w.close()
 		clean := stopAll(a, c)

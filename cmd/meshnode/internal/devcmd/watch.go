@@ -23,10 +23,6 @@ type watcher struct {
 	tls     *transport.TLS   // nil: no TLS
 }
 
-func newWatcher(procs []*process, tlsConfig *transport.TLS) *watcher {
-	return &watcher{tls: tlsConfig, procs: procs, clients: make([]*client.Client, len(procs))}
-}
-
 func (w *watcher) close() {
 	for _, c := range w.clients {
 		if c != nil {

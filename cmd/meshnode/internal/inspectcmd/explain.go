@@ -240,10 +240,7 @@ func (g *viewGroup) lines(limit int, digest bool) []string {
 	}
 	owner, then := "none", "none"
 	if len(owners) > 0 {
-		owner = owners[0]
-	}
-	if len(owners) > 1 {
-		then = strings.Join(owners[1:], ", ")
+		owner, then = owners[0], cmp.Or(strings.Join(owners[1:], ", "), then)
 	}
 	lines := []string{
 		fmt.Sprintf("owner        %s", owner),

@@ -106,10 +106,8 @@ func topLines(m *overview.Mesh, rows int) []render.Line {
 	lines := topSummary(m)
 	methods := slices.DeleteFunc(overview.Busiest(m.Methods), func(m overview.Method) bool { return m.Own })
 	tail := topCalls(methods[:min(len(methods), topMethods)])
-	events := slices.Clone(m.Events[max(len(m.Events)-topEvents, 0):])
-	slices.Reverse(events) // the latest first
 	tail = append(tail, render.Line{})
-	for _, e := range events {
+	for _, e := range slices.Backward(m.Events[max(len(m.Events)-topEvents, 0):]) {
 		tail = append(tail, render.Line{Text: e.At.Local().Format(time.TimeOnly) + "  " + render.OneLine(eventText(&e)), Color: eventColor(e.Kind)})
 	}
 	lines = append(lines, topMembers(m, max(rows-len(lines)-len(tail), 2))...)

@@ -19,10 +19,6 @@ type portHolder struct {
 	held      []net.Listener
 }
 
-func newPortHolder() *portHolder {
-	return &portHolder{Network: transport.System(), listening: make(chan net.Addr, 1)}
-}
-
 // Listen implements transport.Network.
 func (p *portHolder) Listen(ctx context.Context, addr string) (net.Listener, error) {
 	ln, err := p.Network.Listen(ctx, addr)

@@ -21,6 +21,7 @@ import (
 	"github.com/meshnode/meshnode/prom"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/telemetry"
+	"github.com/meshnode/meshnode/transport"
 )
 
 const runLong = `Runs a node until it receives a signal or 'meshnode leave'.
@@ -96,7 +97,7 @@ func runNode(ctx context.Context, a *cli.App, f *runFlags) error {
 // runConfig opens the data directory and the trace exporter and runs the node. It releases the
 // node's port only after closing the directory.
 func runConfig(ctx context.Context, a *cli.App, f *runFlags, cfg *node.Config) (err error) {
-	port := newPortHolder()
+	port := &portHolder{Network: transport.System(), listening: make(chan net.Addr, 1)}
 	defer port.release()
 	cfg.Network = port
 	if f.dataDir != "" {

@@ -107,20 +107,16 @@ func showResult(a *cli.App, r *scenario.Result, page string) error {
 			return err
 		}
 	}
-	if a.JSON() {
-		if err := a.PrintJSON(r); err != nil {
-			return err
-		}
-	} else if err := textResult(a, r, page); err != nil {
+	if err := printResult(a, r, page); err != nil || r.Held() {
 		return err
-	}
-	if len(r.Broken) == 0 {
-		return nil
 	}
 	return &cli.Failure{Code: rpc.Internal, Logged: !a.JSON(), Err: fmt.Errorf("%s of %s broke: %s", render.Plural(len(r.Broken), "invariant", "invariants"), r.Scenario, r.Broken[0].Invariant)}
 }
 
-func textResult(a *cli.App, r *scenario.Result, page string) error {
+func printResult(a *cli.App, r *scenario.Result, page string) error {
+	if a.JSON() {
+		return a.PrintJSON(r)
+	}
 	var styles []report.Style
 	if render.UseColor(a.Stdout) {
 		styles = append(styles, report.Coloured)
