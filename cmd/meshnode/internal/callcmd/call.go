@@ -1,3 +1,5 @@
+// Package callcmd implements the commands that call methods through a running node: call, for a
+// single JSON request, and route, for a file of keys.
 package callcmd
 
 import (
@@ -310,4 +312,9 @@ func printAnswers(a *cli.App, answers []forward.Answer) error {
 		return cli.CallFailure(err, notExecuted)
 	}
 	return nil
+}
+
+// Commands returns call and route.
+func Commands(a *cli.App) []*cobra.Command {
+	return []*cobra.Command{newCall(a), newRoute(a)}
 }
