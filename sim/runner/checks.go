@@ -2,10 +2,15 @@ package runner
 
 import (
 	"context"
+	"errors"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/scenario"
 )
@@ -100,4 +105,130 @@ func (s *sampler) checkNoResurrection(now time.Time) {
 			s.run.check.fail(invNoResurrection, "%s, which left %v ago, is an owner by the table of %s", name, now.Sub(l.since).Round(time.Millisecond), blamed)
 		}
 	}
+}
+
+// dampingDeadline tracks flap damping. A flapping node is deliberately kept out of the tables for a
+// while, so the cluster cannot be expected to converge before the damping expires.
+type dampingDeadline struct {
+	mu     sync.Mutex
+	damped time.Time // when the last damping expires
+}
+
+// extend moves the deadline to until, if that is later.
+func (c *dampingDeadline) extend(until time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if until.After(c.damped) {
+		c.damped = until
+	}
+}
+
+// quietSince returns the time since which no fault has been active and no node has been damped. ok
+// is false while a fault is active.
+func (r *run) quietSince() (since time.Time, ok bool) {
+	since, ok = r.truth.quietSince()
+	r.damping.mu.Lock()
+	defer r.damping.mu.Unlock()
+	if r.damping.damped.After(since) {
+		since = r.damping.damped
+	}
+	return since, ok
+}
+
+// checkNoFlapping is called when the table of node i changes. The change is a violation unless a
+// fault is active or was reverted within the convergence timeout.
+func (r *run) checkNoFlapping(i int, now time.Time) {
+	since, quiet := r.quietSince()
+	if !quiet || r.truth.degradedLinks || now.Sub(since) <= r.convergeTimeout() {
+		return
+	}
+	r.check.fail(invFlapping, "the table of %s changed %v after the last fault",
+		r.cluster.Member(i).Name, now.Sub(since).Round(time.Millisecond))
+}
+
+// startUnreachable runs a node with a wrong advertised address for the duration of the fault, and
+// checks that the cluster rejects it. The ground truth omits this fault, because it must have no
+// effect on the other nodes.
+func (r *run) startUnreachable(ctx context.Context, ev *scenario.Event) {
+	at := -1
+	if len(ev.Nodes) > 0 {
+		at = ev.Nodes[0]
+	}
+	r.faultTasks.Go(func() {
+		ctx, cancel := context.WithDeadline(ctx, r.start.Add(ev.Until))
+		defer cancel()
+		began := time.Now()
+		name, err := r.control.StartUnreachable(ctx, at)
+		r.trace.note("unreachable", name, "")
+		// During other faults, its last join attempt may have found no member to reject it.
+		since, quiet := r.truth.quietSince()
+		disturbed := !quiet || since.After(began) || r.truth.degradedLinks || r.owners() < r.scenario.Nodes
+		r.check.check(invReach, errors.Is(err, membership.ErrUnreachable) || disturbed && err != nil, "%s, which is unreachable, got %v; want %v",
+			name, err, membership.ErrUnreachable)
+	})
+}
+
+// seedName is the DNS name that all nodes use as their seed with scenario.JoinName.
+const seedName = "mesh.internal"
+
+// seeds sets the seeds of a node that is about to start, as Scenario.Join says.
+func (r *run) seeds(i int, cfg *node.Config) {
+	switch {
+	case r.scenario.Join == scenario.JoinFirst && i == 0:
+		cfg.Seeds = nil
+	case r.scenario.Join == scenario.JoinName:
+		all := make([]int, r.cluster.Len())
+		for k := range all {
+			all[k] = k
+		}
+		r.cluster.SetDNS(seedName, time.Millisecond, all...)
+		cfg.Seeds, cfg.Join.Bootstrap = []string{seedName + ":7101"}, false
+	}
+}
+
+// cannotJoin reports whether node i is legitimately not ready: it has seeds, has not joined yet,
+// and all other nodes are down, which it cannot distinguish from a partition.
+func (r *run) cannotJoin(i int) bool {
+	for j := range r.cluster.Len() {
+		if j != i && r.alive(j) {
+			return false
+		}
+	}
+	joined, _ := r.control.Ready(i)
+	return !joined && r.cluster.Len() > 1 && (r.scenario.Join != scenario.JoinFirst || i > 0)
+}
+
+// checkFirstTable checks that a starting node does not form a cluster of its own: if there are no
+// link faults and other nodes have been serving for a while, its first table must contain one of
+// them.
+func (r *run) checkFirstTable(i int, old, next *router.Table) {
+	if old.Len() > 0 || next.Len() == 0 || !onlyProcessesFail(r.scenario) {
+		return
+	}
+	now, missed := time.Now(), ""
+	for j := range r.cluster.Len() {
+		n := r.cluster.Node(j)
+		if j == i || n == nil || r.isClient(j) || r.truth.stopped(j, time.Second, now) {
+			continue
+		}
+		// Nodes that start together may each serve for a moment before they learn of each other.
+		_, since := r.control.Ready(j)
+		if ready, _ := n.Ready(); !ready || since.IsZero() || now.Sub(since) <= time.Second {
+			continue
+		}
+		if next.Len() > 1 && !n.Table().Has(n.Name()) { // it is a standby
+			continue
+		}
+		if missed = n.Name(); next.Has(missed) {
+			missed = ""
+			break
+		}
+	}
+	r.check.check(invFirstTable, missed == "", "the first table of %s has %d members, and none of those that already serve, such as %s",
+		r.cluster.Member(i).Name, next.Len(), missed)
+}
+
+// onlyProcessesFail reports whether all links are good throughout the run.
+func onlyProcessesFail(s *scenario.Scenario) bool {
+	return !hasDegradedLinks(s) && !slices.ContainsFunc(s.Timeline, func(f scenario.Fault) bool { return !isProcessFault(f.Do) })
 }

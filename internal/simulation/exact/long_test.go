@@ -78,7 +78,7 @@ func TestBuildIsTheSameAnywhere(t *testing.T) {
 		m.write("go.mod", "module "+modulePath+"\n\ngo 1.26.0\n\nrequire "+sockaddrModule+" v1.0.7\n")
 		m.write("go.sum", string(sum))
 		m.write("tiny/use.go", "package main\n\nimport _ \""+sockaddrModule+"\"\n")
-		for _, name := range []string{"doc.go", "sockaddr.go", "rfc6890.go"} {
+		for _, name := range []string{"doc.go", "sockaddr.go"} {
 			text, err := os.ReadFile(filepath.Join("sockaddr", name))
 			if err != nil {
 				t.Fatal(err)
