@@ -1,6 +1,9 @@
 package gateway
 
 import (
+	"context"
+	"crypto/sha256"
+	"crypto/subtle"
 	"crypto/x509"
 	"fmt"
 	"net"
@@ -9,6 +12,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/certs"
@@ -193,4 +198,77 @@ func (a *access) handleCORS(w http.ResponseWriter, r *http.Request) bool {
 	h.Set("Access-Control-Max-Age", "600")
 	w.WriteHeader(http.StatusNoContent)
 	return true
+}
+
+// Token is a credential that a client sends as "Authorization: Bearer SECRET".
+type Token struct {
+	Name   string   // identifies the client in logs and in rpc.Info.Caller
+	Role   rpc.Role // zero means rpc.RoleCall
+	Secret string   // a token with an empty secret is ignored
+}
+
+// activeToken is a token that the gateway accepts.
+//
+// Invariant: ctx is canceled once the token is no longer in its tokenSet.
+type activeToken struct {
+	Token
+	digest [sha256.Size]byte // of Secret, so that comparisons do not reveal its length
+	ctx    context.Context
+	revoke context.CancelFunc
+}
+
+func (t *activeToken) identity() rpc.Identity {
+	return rpc.Identity{Name: t.Name, Role: dispatch.EffectiveRole(t.Role)}
+}
+
+// tokenSet holds the accepted tokens. The zero value is empty.
+//
+// Invariant: the slice is replaced, never modified, so requests read it without a lock.
+type tokenSet struct {
+	mu     sync.Mutex // serializes replace
+	active atomic.Pointer[[]*activeToken]
+}
+
+// SetTokens replaces Access.Tokens. If a token is removed or changed, its tickets become invalid
+// and its open streams are closed. It has no effect on a gateway that was created without any
+// credentials.
+func (g *Gateway) SetTokens(tokens []Token) { g.access.tokens.replace(tokens) }
+
+func (s *tokenSet) all() []*activeToken {
+	if all := s.active.Load(); all != nil {
+		return *all
+	}
+	return nil
+}
+
+func (s *tokenSet) replace(tokens []Token) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	old, next := s.all(), []*activeToken{}
+	for _, token := range tokens {
+		if i := slices.IndexFunc(old, func(t *activeToken) bool { return t.Token == token }); i >= 0 {
+			next = append(next, old[i])
+		} else if token.Secret != "" {
+			t := &activeToken{Token: token, digest: sha256.Sum256([]byte(token.Secret))}
+			t.ctx, t.revoke = context.WithCancel(context.Background())
+			next = append(next, t)
+		}
+	}
+	s.active.Store(&next)
+	for _, t := range old {
+		if !slices.Contains(next, t) {
+			t.revoke()
+		}
+	}
+}
+
+// find returns the token with the given secret, or nil.
+func (s *tokenSet) find(secret string) *activeToken {
+	digest := sha256.Sum256([]byte(secret))
+	for _, t := range s.all() {
+		if subtle.ConstantTimeCompare(digest[:], t.digest[:]) == 1 {
+			return t
+		}
+	}
+	return nil
 }

@@ -1,9 +1,12 @@
 package telemetry
 
 import (
+	"context"
+	"log/slog"
 	"strings"
 	"sync/atomic"
 
+	"github.com/rs/zerolog"
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
@@ -103,4 +106,23 @@ func recordError(span trace.Span, err error, server bool) {
 		}
 	}
 	span.SetStatus(codes.Error, e.Message)
+}
+
+// Logger returns log with the fields trace_id and span_id of the span in ctx. If that span is not
+// sampled, it returns log unchanged.
+func Logger(ctx context.Context, log zerolog.Logger) zerolog.Logger {
+	span := trace.SpanContextFromContext(ctx)
+	if !span.IsSampled() {
+		return log
+	}
+	return log.With().Stringer("trace_id", span.TraceID()).Stringer("span_id", span.SpanID()).Logger()
+}
+
+// Slog is Logger for log/slog.
+func Slog(ctx context.Context, log *slog.Logger) *slog.Logger {
+	span := trace.SpanContextFromContext(ctx)
+	if !span.IsSampled() {
+		return log
+	}
+	return log.With("trace_id", span.TraceID().String(), "span_id", span.SpanID().String())
 }
