@@ -26,8 +26,8 @@ type exitedProcess struct {
 	at      time.Time
 }
 
-func newExitedProcess(process string, n *node.Node, at time.Time) exitedProcess {
-	return exitedProcess{process: process, node: weak.Make(n), at: at}
+func newExitedProcess(process string, n *node.Node) exitedProcess {
+	return exitedProcess{process: process, node: weak.Make(n), at: time.Now()}
 }
 
 // leaks reports the goroutines and nodes that outlive processes that exited at least grace ago,
@@ -108,7 +108,7 @@ func dumpGoroutines(id string) *goroutines {
 // background reports whether a goroutine profile record belongs to the runtime, package testing or
 // the simulator.
 func background(record string) bool {
-	for _, of := range []string{"\ttesting.", "\ttesting/", "\truntime.main", "/internal/simulation/simtime.", "\truntime/pprof.", "\tos/signal.", "/sim.(*Cluster)."} {
+	for _, of := range []string{"\ttesting.", "\ttesting/", "\truntime.main", "/internal/simulation/simtime.", "/internal/pause.Every", "\truntime/pprof.", "\tos/signal.", "/sim.(*Cluster)."} {
 		if strings.Contains(record, of) {
 			return true
 		}

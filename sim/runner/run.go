@@ -2,16 +2,15 @@ package runner
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"math/rand/v2"
-	"runtime"
 	"sync"
 	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/internal/simulation/simtime"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/sim"
@@ -39,9 +38,7 @@ type Options struct {
 // Violated invariants are reported in the result.
 func Run(s *scenario.Scenario, opts Options) (*scenario.Result, error) {
 	own := *s
-	if own.Seed == 0 {
-		own.Seed = 1
-	}
+	own.Seed = max(own.Seed, 1)
 	plan, err := own.Plan()
 	if err != nil {
 		return nil, err
@@ -160,7 +157,7 @@ func (r *run) play(ctx context.Context) error {
 	for _, l := range r.plan.Links {
 		r.changeLinks(l.Nodes, l.To, l.Fault.OneWay, l.Fault.Link.Apply)
 	}
-	stopSampling := every(r.sampler.step, r.sampler.sample)
+	stopSampling := pause.Every(r.sampler.step, r.sampler.sample)
 	defer stopSampling()
 	if err := r.joinAll(ctx); err != nil {
 		return err
@@ -265,10 +262,32 @@ func firstOf(list []string) string {
 	return list[0]
 }
 
-// versions returns the Go version and the platform.
-func versions() string {
-	return fmt.Sprintf("%s %s/%s", runtime.Version(), runtime.GOOS, runtime.GOARCH)
-}
-
 // alive reports whether the process of node i is running, paused or not.
 func (r *run) alive(i int) bool { return r.cluster.Node(i) != nil }
+
+// progressPeriod is how often Options.Progress is called, in real time.
+const progressPeriod = 100 * time.Millisecond
+
+// virtualProgressPeriod is how often Options.Progress is called if there is no real clock (wasip1).
+const virtualProgressPeriod = time.Second
+
+// runVirtual runs f in virtual time under a watchdog, and reports its progress.
+func (o *Options) runVirtual(s *scenario.Scenario, f func()) error {
+	stalled := o.Stalled
+	if stalled == nil {
+		stalled = func(err error, stacks []byte) { panic(err.Error() + "\n" + string(stacks)) }
+	}
+	w := simtime.Watch(o.Stall, func(s *simtime.Stalled) { stalled(s, s.Stacks) })
+	defer w.Stop()
+	if o.Progress != nil && simtime.Virtual {
+		defer pause.Every(progressPeriod, func() { o.Progress(w.At(), s.Duration.D()) })()
+	}
+	return simtime.Run(func() {
+		defer w.Pulse()()
+		if o.Progress != nil && !simtime.Virtual {
+			start := time.Now()
+			defer pause.Every(virtualProgressPeriod, func() { o.Progress(time.Since(start), s.Duration.D()) })()
+		}
+		f()
+	})
+}

@@ -3,13 +3,16 @@ package runner
 import (
 	"cmp"
 	"context"
+	"maps"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/scenario"
 )
@@ -67,15 +70,9 @@ func newWorkload(r *run) *workload {
 		w.entities = newEntities(r)
 		w.services[0].read, w.services[0].write = w.entities.read.RPC(), w.entities.write.RPC()
 	}
-	if w.spec.Timeout == 0 {
-		w.spec.Timeout = scenario.Duration(defaultTimeout)
-	}
-	if w.spec.Keys.Count == 0 {
-		w.spec.Keys.Count = defaultKeys
-	}
-	if w.spec.Keys.Skew == 0 {
-		w.spec.Keys.Skew = defaultSkew
-	}
+	w.spec.Timeout = cmp.Or(w.spec.Timeout, scenario.Duration(defaultTimeout))
+	w.spec.Keys.Count = cmp.Or(w.spec.Keys.Count, defaultKeys)
+	w.spec.Keys.Skew = cmp.Or(w.spec.Keys.Skew, defaultSkew)
 	if w.spec.Keys.Distribution == "zipf" {
 		w.zipf = rand.NewZipf(w.rnd, w.spec.Keys.Skew, 1, uint64(w.spec.Keys.Count-1))
 	}
@@ -314,3 +311,56 @@ const (
 	defaultKeys    = 1000
 	defaultSkew    = 1.1
 )
+
+// service is one of the services that the workload calls. Its two methods have the same handler,
+// but only read is idempotent.
+type service struct {
+	name  string
+	nodes []int // by index, ascending; nil: all serve it
+	read  rpc.Method[workRequest, workReply]
+	write rpc.Method[workRequest, workReply]
+}
+
+func newService(name string, nodes []int) *service {
+	return &service{
+		name: name, nodes: nodes,
+		read:  rpc.NewMethod[workRequest, workReply](name+".Read", rpc.Idempotent()),
+		write: rpc.NewMethod[workRequest, workReply](name + ".Write"),
+	}
+}
+
+// servedBy reports whether node i serves the service.
+func (s *service) servedBy(i int) bool {
+	if s.nodes == nil {
+		return true
+	}
+	_, found := slices.BinarySearch(s.nodes, i)
+	return found
+}
+
+// defaultService is the service of a scenario that names none.
+const defaultService = "sim"
+
+// serviceTables returns a node's current table for each service, or nil if there is only one
+// service.
+func (r *run) serviceTables(n *node.Node) map[string]*router.Table {
+	if n == nil || len(r.work.services) < 2 {
+		return nil
+	}
+	all := make(map[string]*router.Table, len(r.work.services))
+	for _, s := range r.work.services {
+		all[s.name] = n.TableOf(s.name)
+	}
+	return all
+}
+
+// newServices returns the services of a plan, sorted by name.
+func newServices(nodes map[string][]int) (all []*service) {
+	if len(nodes) == 0 {
+		return []*service{newService(defaultService, nil)}
+	}
+	for _, name := range slices.Sorted(maps.Keys(nodes)) {
+		all = append(all, newService(name, nodes[name]))
+	}
+	return all
+}

@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -140,26 +141,82 @@ func (l *Link) check(where string) error {
 
 // Apply copies the nonzero settings of l to a simulated link.
 func (l *Link) Apply(to *sim.Link) {
-	if !l.Latency.IsZero() {
-		to.Latency = l.Latency
-	}
-	set := func(dst *float64, v float64) {
-		if v != 0 {
-			*dst = v
-		}
-	}
-	set(&to.Loss, l.Loss)
-	set(&to.Duplicate, l.Duplicate)
-	set(&to.Reorder, l.Reorder)
-	if l.Jitter != 0 {
-		to.Jitter = l.Jitter.D()
-	}
-	if l.Bandwidth != 0 {
-		to.Bandwidth = l.Bandwidth
-	}
+	to.Latency = cmp.Or(l.Latency, to.Latency)
+	to.Loss = cmp.Or(l.Loss, to.Loss)
+	to.Duplicate = cmp.Or(l.Duplicate, to.Duplicate)
+	to.Reorder = cmp.Or(l.Reorder, to.Reorder)
+	to.Jitter = cmp.Or(l.Jitter.D(), to.Jitter)
+	to.Bandwidth = cmp.Or(l.Bandwidth, to.Bandwidth)
 	to.NoPackets = to.NoPackets || l.NoUDP
 	to.NoStreams = to.NoStreams || l.NoTCP
 }
 
 // Bugs returns the names that Scenario.Plant accepts.
 func Bugs() []string { return control.BugNames() }
+
+// ParseWith is Parse with overrides. Each entry of set is KEY=VALUE, where KEY is a path such as
+// nodes, workload.rate or timeline.0.at, and VALUE is YAML. The file must be valid both with and
+// without the overrides.
+func ParseWith(text []byte, set []string) (*Scenario, error) {
+	s, err := Parse(bytes.NewReader(text))
+	if err != nil || len(set) == 0 {
+		return s, err
+	}
+	var doc any
+	if err := yaml.UnmarshalWithOptions(text, &doc, yaml.UseOrderedMap()); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrScenario, err)
+	}
+	for _, one := range set {
+		key, value, ok := strings.Cut(one, "=")
+		if !ok || key == "" {
+			return nil, fmt.Errorf("%w: %q; want KEY=VALUE, such as workload.rate=500", ErrScenario, one)
+		}
+		var v any
+		if err := yaml.UnmarshalWithOptions([]byte(value), &v, yaml.UseOrderedMap()); err != nil {
+			return nil, fmt.Errorf("%w: the value of %s is not valid YAML: %q", ErrScenario, key, value)
+		}
+		if doc, err = put(doc, strings.Split(key, "."), v); err != nil {
+			return nil, fmt.Errorf("%w: %s: %w", ErrScenario, key, err)
+		}
+	}
+	changed, err := yaml.Marshal(doc)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrScenario, err)
+	}
+	s, err = Parse(bytes.NewReader(changed))
+	if err != nil {
+		return nil, fmt.Errorf("with %s: %w", strings.Join(set, ", "), err)
+	}
+	return s, nil
+}
+
+// put returns doc with the value at path replaced. It adds missing mappings.
+func put(doc any, path []string, value any) (any, error) {
+	if len(path) == 0 {
+		return value, nil
+	}
+	switch d := doc.(type) {
+	case nil:
+		inner, err := put(nil, path[1:], value)
+		return yaml.MapSlice{{Key: path[0], Value: inner}}, err
+	case yaml.MapSlice:
+		for i := range d {
+			if fmt.Sprint(d[i].Key) == path[0] {
+				inner, err := put(d[i].Value, path[1:], value)
+				d[i].Value = inner
+				return d, err
+			}
+		}
+		inner, err := put(nil, path[1:], value)
+		return append(d, yaml.MapItem{Key: path[0], Value: inner}), err
+	case []any:
+		var i int
+		if _, err := fmt.Sscanf(path[0], "%d", &i); err != nil || i < 0 || i >= len(d) {
+			return nil, fmt.Errorf("%q is not an index in a list of %d", path[0], len(d))
+		}
+		inner, err := put(d[i], path[1:], value)
+		d[i] = inner
+		return d, err
+	}
+	return nil, fmt.Errorf("%q is not a part of %v", path[0], doc)
+}

@@ -1,6 +1,7 @@
 package exact
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,9 +38,7 @@ func DefaultCache() (string, error) {
 // Build returns the program for cfg: the embedded one, if any, when Dir and Package are the
 // defaults; else a cached one; else one built by the go command, which takes up to a minute or so.
 func Build(ctx context.Context, cfg BuildConfig) (*Program, error) {
-	if cfg.Package == "" {
-		cfg.Package = DefaultPackage
-	}
+	cfg.Package = cmp.Or(cfg.Package, DefaultPackage)
 	if cfg.Progress == nil {
 		cfg.Progress = func(string) {}
 	}

@@ -44,7 +44,7 @@ func TestReplay(t *testing.T) {
 		return r
 	}
 	first := simulate(1)
-	t.Logf("%d events, %+v, program %s by %s", strings.Count(first.stderr, "\nt "), *first.res, p.Hash, p.GoVersion)
+	t.Logf("%d events, program %s by %s", strings.Count(first.stderr, "\nt "), p.Hash, p.GoVersion)
 	for i := range 2 {
 		if again := simulate(1); again.stderr != first.stderr || again.stdout != first.stdout {
 			t.Fatalf("run %d differs, from this line on: %s", i+2, firstDifference(first.stderr+first.stdout, again.stderr+again.stdout))
@@ -78,7 +78,7 @@ func TestBuildIsTheSameAnywhere(t *testing.T) {
 		m.write("go.mod", "module "+modulePath+"\n\ngo 1.26.0\n\nrequire "+sockaddrModule+" v1.0.7\n")
 		m.write("go.sum", string(sum))
 		m.write("tiny/use.go", "package main\n\nimport _ \""+sockaddrModule+"\"\n")
-		for _, name := range []string{"doc.go", "sockaddr.go", "rfc6890.go"} {
+		for _, name := range []string{"doc.go", "sockaddr.go"} {
 			text, err := os.ReadFile(filepath.Join("sockaddr", name))
 			if err != nil {
 				t.Fatal(err)

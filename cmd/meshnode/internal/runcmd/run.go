@@ -5,8 +5,11 @@ package runcmd
 import (
 	"context"
 	"errors"
+	"math"
 	"net"
 	"path/filepath"
+	"runtime"
+	"runtime/debug"
 
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/spf13/cobra"
@@ -21,6 +24,7 @@ import (
 	"github.com/meshnode/meshnode/prom"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/telemetry"
+	"github.com/meshnode/meshnode/transport"
 )
 
 const runLong = `Runs a node until it receives a signal or 'meshnode leave'.
@@ -96,7 +100,7 @@ func runNode(ctx context.Context, a *cli.App, f *runFlags) error {
 // runConfig opens the data directory and the trace exporter and runs the node. It releases the
 // node's port only after closing the directory.
 func runConfig(ctx context.Context, a *cli.App, f *runFlags, cfg *node.Config) (err error) {
-	port := newPortHolder()
+	port := &portHolder{Network: transport.System(), listening: make(chan net.Addr, 1)}
 	defer port.release()
 	cfg.Network = port
 	if f.dataDir != "" {
@@ -124,7 +128,10 @@ func runConfig(ctx context.Context, a *cli.App, f *runFlags, cfg *node.Config) (
 func serveNode(ctx context.Context, a *cli.App, f *runFlags, n *node.Node, cfg *node.Config, listening <-chan net.Addr) (err error) {
 	cfg.Logger = n.Logger() // adds the node name to each entry
 	addProcessMetrics(n)
-	f.noteDefaultCluster(cfg)
+	if cfg.Cluster == node.DefaultCluster && !f.clusterSet {
+		cfg.Logger.Info().Str("cluster", cfg.Cluster).
+			Msg("no --cluster given: this cluster will merge with any reachable cluster that also uses the default name")
+	}
 	var queue rpc.Queue
 	if f.dataDir != "" {
 		box, openErr := f.openOutbox(n)
@@ -158,14 +165,6 @@ func serveNode(ctx context.Context, a *cli.App, f *runFlags, n *node.Node, cfg *
 		return err
 	}
 	return nil
-}
-
-// noteDefaultCluster logs the risk of using the default cluster name, unless it was set explicitly.
-func (f *runFlags) noteDefaultCluster(cfg *node.Config) {
-	if cfg.Cluster == node.DefaultCluster && !f.clusterSet {
-		cfg.Logger.Info().Str("cluster", cfg.Cluster).
-			Msg("no --cluster given: this cluster will merge with any reachable cluster that also uses the default name")
-	}
 }
 
 // openListeners starts the HTTP gateway, proxy and Unix socket, if configured. env tells the app
@@ -246,4 +245,21 @@ func drain(ctx context.Context, front *proxy.Proxy, runner *appRunner, gateway *
 	case <-closed:
 	case <-ctx.Done():
 	}
+}
+
+// ballastSize is the minimum heap growth between garbage collections, in bytes.
+const ballastSize = 32 << 20
+
+// allocateBallast makes garbage collection less frequent until release is called. By default the
+// collector runs whenever the heap doubles. With a live heap of a few megabytes under load, that is
+// dozens of times per second, which adds latency.
+//
+// The ballast is never written, so it only uses address space. It would count against GOMEMLIMIT,
+// so it is skipped when a limit is set.
+func allocateBallast() (release func()) {
+	if debug.SetMemoryLimit(-1) != math.MaxInt64 {
+		return func() {}
+	}
+	ballast := make([]byte, ballastSize)
+	return func() { runtime.KeepAlive(ballast) }
 }
