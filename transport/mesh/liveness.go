@@ -115,7 +115,8 @@ func (q *livenessProbe) checkLocked(now int64, last uint64) probeAction {
 	return probePing
 }
 
-// applyProbe sends a ping, or marks the peer as unresponsive and fails the calls that may yield.
+// applyProbe sends a ping. If the ping has timed out, it marks the peer unresponsive, and fails
+// calls with the Watch mode Yielding with ErrUnresponsive, if Liveness.Yield allows it.
 func (c *Conn) applyProbe(v probeAction) {
 	switch v {
 	case probePing:

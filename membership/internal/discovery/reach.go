@@ -151,7 +151,7 @@ func (c *Controller) requestReach(ctx context.Context, p peer, req membership.Re
 }
 
 // checkPeerAddr returns ErrUnreachable if p advertises an address other than the one it was found
-// at, and does not answer there.
+// at, and nothing, or a different process, answers there.
 func (c *Controller) checkPeerAddr(ctx context.Context, p peer) error {
 	if !p.advertised.IsValid() || p.advertised == p.addr {
 		return nil

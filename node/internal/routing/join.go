@@ -99,8 +99,8 @@ func (r *Router) rejoin() {
 	}
 }
 
-// resetView publishes a view in which this node owns no keys and is not ready. It returns false,
-// and publishes nothing, if the node has not joined yet.
+// resetView returns the node to joining: it publishes a view with an empty table that is neither
+// joined nor ready. It returns false, and publishes nothing, if the node has not joined yet.
 func (r *Router) resetView() bool {
 	table, err := router.New(nil, r.cfg.Table)
 	if err != nil { // New has checked the parameters
