@@ -77,7 +77,6 @@ func overVirtual(t *testing.T, test func(*harness)) {
 				continue
 			}
 			t.Run(name, func(t *testing.T) {
-				t.Parallel()
 				simtime.Test(t, func(t *testing.T) { test(&harness{t, networks(t)[name]()}) })
 			})
 		}

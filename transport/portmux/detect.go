@@ -26,6 +26,9 @@ const (
 
 // String returns the protocol's name for logs.
 func (k protocol) String() string {
+	if k > protoTLS {
+		k = protoUnknown
+	}
 	return [...]string{protoUnknown: "unknown", protoMesh: "mesh", protoGossip: "gossip", protoMsgpackRPC: "msgpack-rpc", protoTLS: "tls"}[k]
 }
 
