@@ -35,6 +35,9 @@ type Handler struct {
 	// Mailbox means that Serve queues calls by key. The node then delivers each sender's one-way
 	// calls to a key in order. It is reserved for package entity; leave it false.
 	Mailbox bool
+	// StoreClock is not nil if Serve deduplicates calls by their id. It returns the time on which
+	// ids expire. It is reserved for package entity; leave it nil.
+	StoreClock func() time.Time
 }
 
 // Call is an outbound call, as seen by client interceptors. Do not retain it after the call

@@ -22,4 +22,8 @@ type Bugs struct {
 	HealRarely   bool // a node tries to rejoin missing members at most once a minute, and never probes them
 	HealOne      bool // a node tries to rejoin one random missing member at a time, and never probes them
 	PacketsOnly  bool // a node announces joins and leaves only by UDP gossip, without a push/pull
+
+	ReplyBeforeCommit bool // a durable entity replies without waiting for its commit
+	UncheckedReads    bool // a durable entity does not validate the version that a read-only call has read
+	NoDeduplication   bool // a durable entity does not record or look up the results of calls
 }

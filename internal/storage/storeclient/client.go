@@ -1,0 +1,198 @@
+// Package storeclient is a node's access to its store. It batches concurrent loads and commits,
+// bounds each operation in time, contains the panics of a custom store, estimates the store's clock,
+// and collects metrics.
+package storeclient
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/ratelog"
+	"github.com/meshnode/meshnode/store"
+)
+
+const (
+	// timeout bounds each operation, so that a broken connection cannot block later batches.
+	timeout = 5 * time.Second
+	// concurrency is the number of batches of loads, and of commits, that may be in flight.
+	concurrency = 2
+	// batchBytes is the size at which a batch of commits is closed.
+	batchBytes = 4 << 20
+)
+
+// Client wraps a store.Store. It is safe for concurrent use, and runs goroutines only while
+// operations are in flight.
+type Client struct {
+	ctx   context.Context
+	store store.Store
+	log   zerolog.Logger
+
+	loads   batcher[*load]
+	commits batcher[Job]
+	stats   stats
+
+	start     time.Time
+	clock     atomic.Int64          // the store's time at start, in Unix nanoseconds
+	lastError atomic.Pointer[error] // of the latest operation; nil if it succeeded
+
+	sent     chan struct{}
+	mu       sync.Mutex
+	earliest time.Time // see TakeEarliest
+}
+
+// New returns a client for s. Its operations fail once ctx is done.
+func New(ctx context.Context, s store.Store, log zerolog.Logger) *Client {
+	c := &Client{ctx: ctx, store: s, log: ratelog.Limit(log, 1), start: time.Now(), sent: make(chan struct{}, 1)}
+	c.clock.Store(c.start.UnixNano())
+	c.loads.maxWorkers, c.loads.flush = concurrency, c.flushLoads
+	c.commits.maxWorkers, c.commits.flush = concurrency, c.flushCommits
+	return c
+}
+
+// Now estimates the store's time. It lags by the latency of the latest response. Before the first
+// response it is the local time.
+func (c *Client) Now() time.Time { return time.Unix(0, c.clock.Load()).Add(time.Since(c.start)) }
+
+func (c *Client) observeClock(now time.Time) {
+	if !now.IsZero() {
+		c.clock.Store(now.Add(-time.Since(c.start)).UnixNano())
+	}
+}
+
+// LastError returns the error of the latest operation, or nil if it succeeded.
+func (c *Client) LastError() error {
+	if err := c.lastError.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// do runs one operation of the store. f runs on its own goroutine, because a custom store may call
+// runtime.Goexit.
+func do[T any](ctx context.Context, c *Client, op operation, f func(context.Context) (T, error)) (result T, err error) {
+	bounded, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	began, done := time.Now(), make(chan error, 1)
+	go execution.GuardTo(func() (_ any, err error) {
+		result, err = f(bounded)
+		return nil, err
+	}, flatten, func(_ any, err error) { done <- err })
+	err = <-done
+	c.stats.durations[op].Observe(time.Since(began))
+	switch {
+	case err == nil:
+		c.lastError.Store(nil)
+		return result, nil
+	case ctx.Err() != nil: // not the store's fault
+		return result, err
+	case bounded.Err() != nil:
+		err = fmt.Errorf("%w: no response within %v", store.ErrUnavailable, timeout)
+	}
+	c.lastError.Store(&err)
+	c.stats.failures[op][causeOf(err)].Add(1)
+	c.log.Warn().Err(err).Str("operation", operations[op]).Msg("store operation failed")
+	return result, err
+}
+
+// flatten replaces the error of a custom store by one whose methods are safe to call. It keeps the
+// text and the cause.
+func flatten(err error) error {
+	if !execution.Walk(err, func(error) {}) {
+		return errors.New(execution.UnboundedText(err))
+	}
+	return &failure{text: execution.Truncate(err.Error()), cause: causes[causeOf(err)].err}
+}
+
+type failure struct {
+	text  string
+	cause error // may be nil
+}
+
+func (f *failure) Error() string { return f.text }
+func (f *failure) Unwrap() error { return f.cause }
+
+// checkLength fails a batched operation that did not return one result per request.
+func checkLength[T any](results []T, err error, want int) ([]T, error) {
+	if err == nil && len(results) != want {
+		err = fmt.Errorf("the store returned %d results for %d requests", len(results), want)
+	}
+	return results, err
+}
+
+// load is a queued Load. value and err are set before done is closed.
+type load struct {
+	ctx   context.Context
+	read  store.Read
+	value store.Value
+	err   error
+	done  chan struct{}
+}
+
+// Load reads one record in the next batch.
+func (c *Client) Load(ctx context.Context, read store.Read) (store.Value, error) {
+	l := &load{ctx: ctx, read: read, done: make(chan struct{})}
+	c.loads.add(l)
+	select {
+	case <-l.done:
+		return l.value, l.err
+	case <-ctx.Done():
+		return store.Value{}, ctx.Err()
+	}
+}
+
+func (c *Client) flushLoads(loads []*load) int {
+	live, reads := make([]*load, 0, len(loads)), make([]store.Read, 0, len(loads))
+	for _, l := range loads {
+		if l.ctx.Err() == nil {
+			live, reads = append(live, l), append(reads, l.read)
+		}
+	}
+	if len(live) == 0 {
+		return len(loads)
+	}
+	values, err := do(c.ctx, c, opLoad, func(ctx context.Context) ([]store.Value, error) {
+		values, err := c.store.Load(ctx, reads)
+		return checkLength(values, err, len(reads))
+	})
+	if err == nil {
+		c.observeClock(values[0].Now)
+	}
+	for i, l := range live {
+		if l.err = err; err == nil {
+			l.value = values[i]
+		}
+		close(l.done)
+	}
+	return len(loads)
+}
+
+// Claim calls the store's Claim.
+func (c *Client) Claim(ctx context.Context, limit int, lease time.Duration) (store.Claims, error) {
+	claims, err := do(ctx, c, opClaim, func(ctx context.Context) (store.Claims, error) { return c.store.Claim(ctx, limit, lease) })
+	if err == nil {
+		c.observeClock(claims.Now)
+	}
+	return claims, err
+}
+
+// Scan calls the store's Scan.
+func (c *Client) Scan(ctx context.Context, q store.ScanQuery) ([]store.Record, error) {
+	return do(ctx, c, opList, func(ctx context.Context) ([]store.Record, error) { return c.store.Scan(ctx, q) })
+}
+
+// Messages calls the store's Messages.
+func (c *Client) Messages(ctx context.Context, q store.MessageQuery) ([]store.Message, error) {
+	return do(ctx, c, opList, func(ctx context.Context) ([]store.Message, error) { return c.store.Messages(ctx, q) })
+}
+
+// Backlog calls the store's Backlog.
+func (c *Client) Backlog(ctx context.Context) (store.Backlog, error) {
+	return do(ctx, c, opList, c.store.Backlog)
+}

@@ -1,0 +1,61 @@
+package storeclient
+
+import (
+	"errors"
+
+	"github.com/meshnode/meshnode/internal/metrics"
+	"github.com/meshnode/meshnode/store"
+)
+
+// operation is an index into operations.
+type operation int
+
+const (
+	opLoad operation = iota
+	opCommit
+	opClaim
+	opList
+)
+
+var operations = [...]string{"load", "commit", "claim", "list"}
+
+// causes lists the labels of failed operations. The last one matches any error.
+var causes = [...]struct {
+	label string
+	err   error
+}{{"unavailable", store.ErrUnavailable}, {"read_only", store.ErrReadOnly}, {"full", store.ErrFull}, {"other", nil}}
+
+// causeOf returns the index of an error's cause in causes.
+func causeOf(err error) int {
+	i := 0
+	for causes[i].err != nil && !errors.Is(err, causes[i].err) {
+		i++
+	}
+	return i
+}
+
+type stats struct {
+	durations [len(operations)]metrics.Histogram
+	failures  [len(operations)][len(causes)]metrics.Counter
+
+	committed, conflicts, rejected, unknown metrics.Counter // transactions
+}
+
+// Collect writes the client's metrics.
+func (c *Client) Collect(s *metrics.Sink) {
+	s.Family("meshnode_store_duration_seconds", "Duration of store operations; a load or a commit is one batch. Every durable call waits for a commit, so this bounds its latency.", "operation")
+	for op, name := range operations {
+		s.Histogram(&c.stats.durations[op], name)
+	}
+	s.Family("meshnode_store_failures_total", "Failed store operations. Calls to durable entities wait and then fail while this increases.", "operation", "cause")
+	for op, name := range operations {
+		for i, cause := range causes {
+			s.Counter(c.stats.failures[op][i].Load(), name, cause.label)
+		}
+	}
+	s.Family("meshnode_store_transactions_total", "Transactions by outcome. Conflicts are normal while keys move; a sustained rate means that two nodes serve the same keys.", "outcome")
+	s.Counter(c.stats.committed.Load(), "committed")
+	s.Counter(c.stats.conflicts.Load(), "conflict")
+	s.Counter(c.stats.rejected.Load(), "rejected")
+	s.Counter(c.stats.unknown.Load(), "unknown")
+}

@@ -1,0 +1,97 @@
+package store
+
+import "time"
+
+// Message is a stored call: a durable call, or a timer of an entity.
+//
+// Invariant: among the pending Ordered messages of one target, all but the one with the lowest Seq
+// are Blocked. No other message is.
+type Message struct {
+	// The sender sets these fields, and they do not change.
+
+	ID      string // unique in the store
+	Target  EntityID
+	Method  string
+	Body    []byte // the encoded request
+	Header  []byte // opaque to the store
+	Timer   string // the name of the target's timer; empty for a durable call
+	Ordered bool   // it is delivered only after the earlier Ordered messages of its target
+	// Due is the earliest time of delivery. If it is zero, Commit sets it to Delay from now.
+	Due   time.Time
+	Delay time.Duration // zero in a stored message
+
+	// The store sets these fields, and ignores them in Txn.Send.
+
+	// Seq is greater than that of all messages that were stored before this one's Commit began, and
+	// of those that precede it in its transaction. It distinguishes a timer from its replacement.
+	Seq         uint64
+	Created     time.Time
+	Status      Status
+	Blocked     bool
+	NextAttempt time.Time // initially Due; meaningful only while the message is pending
+	Attempts    int
+	Progress
+}
+
+// Status is the state of a message.
+type Status uint8
+
+// The statuses. The values are stored.
+const (
+	Pending Status = iota + 1 // not yet delivered
+	Done                      // delivered, and retained for its reply
+	Dead                      // a dead letter: failed or canceled, and retained until it is updated
+)
+
+// Progress is the part of a message that an Update replaces.
+type Progress struct {
+	Claimed bool   // an attempt has started, and its outcome is not recorded
+	Crashes int    // processes that have exited while they executed the message
+	Code    uint64 // the rpc.Code of the latest failure, or 0
+	Error   string // the text of that failure
+	Reply   []byte // the encoded reply, or the detail of the error
+}
+
+// Update changes the message with the given ID and Seq, which must have the status From. It
+// replaces the message's Progress, and does the following, depending on To:
+//
+//   - Pending: sets NextAttempt to Delay from now. A dead letter also gets a new Seq, its Due
+//     becomes that NextAttempt, and its Attempts become 0.
+//   - Done: retains the message for Delay. If Delay is 0, it deletes the message.
+//   - Dead: retains the message indefinitely.
+type Update struct {
+	ID       string
+	Seq      uint64
+	From, To Status // From is not Done
+	Delay    time.Duration
+	Progress
+}
+
+// Claims is the result of Store.Claim.
+type Claims struct {
+	Messages []Message
+	// Next is the earliest NextAttempt of the pending messages that are not Blocked, except those
+	// in Messages. It is zero if there are none.
+	Next time.Time
+	Now  time.Time
+}
+
+// MessageQuery selects a page of messages. Its zero fields match all messages.
+type MessageQuery struct {
+	Status Status
+	Target *EntityID
+	Timers bool   // only timers
+	After  uint64 // only messages with a greater Seq
+	Limit  int    // must be positive
+}
+
+// MaxBacklog is the number at which the counts of a Backlog saturate, to bound their cost.
+const MaxBacklog = 10_000
+
+// Backlog describes the messages that need attention.
+type Backlog struct {
+	Due    int       // deliverable messages; see Store.Claim
+	Oldest time.Time // their earliest NextAttempt; zero if there are none
+	Dead   int       // dead letters
+	Now    time.Time
+}

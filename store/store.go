@@ -1,0 +1,120 @@
+// Package store defines the storage contract of durable entities and durable calls, and implements
+// it in memory. Package store/postgres implements it on PostgreSQL, and store/storetest is the
+// conformance suite for any implementation.
+//
+// A store holds three kinds of records:
+//
+//   - the state of each entity, with a version for optimistic concurrency control;
+//   - the results of calls, by call id, so that a retry returns the first result;
+//   - messages: durable calls and timers, each with a target and a due time.
+//
+// Apps only open a store and pass it to entity.WithStore. The rest of this package is for those who
+// implement one.
+package store
+
+import (
+	"context"
+	"errors"
+	"time"
+)
+
+// Store is the storage that all nodes of a cluster share. Its methods are safe for concurrent use
+// and linearizable, and return soon after ctx is done. They neither modify nor retain their
+// arguments, and the caller owns their results.
+//
+// All times are on the store's clock, with a precision of a microsecond. The clocks of the nodes do
+// not matter. Keys, ids and all other strings may contain any bytes, and compare bytewise.
+//
+// A store deletes expired results and completed messages on its own, and never returns them.
+type Store interface {
+	// Load returns one Value for each Read, in order. A record that does not exist is no error.
+	Load(ctx context.Context, reads []Read) ([]Value, error)
+	// Commit applies the transactions as if one at a time, and returns one Outcome for each, in
+	// order. Each succeeds or fails on its own, and is durable if it succeeds. If Commit returns an
+	// error, any of them may have been applied, or may still be.
+	Commit(ctx context.Context, txns []Txn) ([]Outcome, error)
+	// Claim returns up to limit deliverable messages, preferring those with the earliest
+	// NextAttempt. A message is deliverable if it is pending, its NextAttempt has come, and it is
+	// not Blocked. Claim increments the Attempts of each, sets Claimed, and moves NextAttempt to
+	// lease from now, so that other nodes skip it. The returned messages show the new Attempts, but
+	// the earlier Claimed and NextAttempt.
+	//
+	// The cost of Claim does not grow with the number of messages that are not deliverable.
+	Claim(ctx context.Context, limit int, lease time.Duration) (Claims, error)
+	// Scan returns the entities that match q, ordered by key, without their State.
+	Scan(ctx context.Context, q ScanQuery) ([]Record, error)
+	// Messages returns the messages that match q, ordered by Seq, without their Body and Reply.
+	Messages(ctx context.Context, q MessageQuery) ([]Message, error)
+	// Backlog counts the messages that need attention.
+	Backlog(ctx context.Context) (Backlog, error)
+}
+
+// Errors of a single transaction, in Outcome.Err. It changed nothing.
+var (
+	// ErrConflict means that a precondition of the transaction does not hold.
+	ErrConflict = errors.New("store: transaction conflict")
+	// ErrInvalid is wrapped by the errors of Txn.Validate, except for ErrTooLarge.
+	ErrInvalid = errors.New("store: invalid transaction")
+	// ErrTooLarge means that the transaction exceeds MaxTxnSize.
+	ErrTooLarge = errors.New("store: transaction too large")
+)
+
+// Errors that a method of Store wraps if it knows the cause of its failure.
+var (
+	// ErrUnavailable means that the store cannot be reached, or has not answered in time.
+	ErrUnavailable = errors.New("store unavailable")
+	// ErrReadOnly means that the store rejects writes, as a standby does.
+	ErrReadOnly = errors.New("store is read-only")
+	// ErrFull means that the store is out of space.
+	ErrFull = errors.New("store is full")
+)
+
+// EntityID identifies an entity. For a message to a plain method, Kind is the method's service.
+type EntityID struct{ Kind, Key string }
+
+// Version identifies a state of one entity. 0 means that the entity does not exist. Each write
+// gets a version that is greater than all earlier ones of the entity, even across a deletion. It is
+// also at least the time of the write in Unix microseconds, so that a store that is restored from a
+// backup does not repeat the versions that it lost.
+type Version uint64
+
+// Record is the stored state of an entity.
+type Record struct {
+	Entity  EntityID
+	Version Version
+	Schema  uint32 // the version of the state's shape, chosen by the app
+	State   []byte
+}
+
+// Result is the recorded outcome of a call to an entity. It outlives the entity.
+type Result struct {
+	Call  string // the call's id, unique per entity
+	Value []byte // opaque to the store
+	// Expires is when the store forgets the result. From then on it also rejects it, so a delayed
+	// duplicate cannot be applied.
+	Expires time.Time
+}
+
+// Read selects one record: the message with the id Message if that is set, or else the result of
+// Entity's call Call if that is set, or else the state of Entity.
+type Read struct {
+	Entity  EntityID
+	Call    string
+	Message string
+}
+
+// Value answers a Read. Only the selected field and Now are set.
+type Value struct {
+	Record  Record   // Version is 0 if the entity does not exist
+	Result  *Result  // nil if there is none
+	Message *Message // nil if there is none
+	Now     time.Time
+}
+
+// ScanQuery selects a page of the entities of one kind.
+type ScanQuery struct {
+	Kind   string
+	Prefix string // of the keys
+	From   string // the lowest key to return; to continue a scan, append "\x00" to its last key
+	Limit  int    // must be positive
+}
