@@ -21,12 +21,12 @@ type (
 		Cluster       string           `json:"cluster"`
 		Ready         bool             `json:"ready"`
 		Why           string           `json:"why,omitempty"` // the reason, if the node is not ready
-		Fingerprint   string           `json:"fingerprint"`   // of its table, 16 hex digits
+		Fingerprint   string           `json:"fingerprint"`   // of the cluster-wide table, 16 hex digits
 		MembersDigest string           `json:"members_digest"`
 		Partitions    uint32           `json:"partitions"`
-		AgeSeconds    float64          `json:"age_s"`              // since the start, to compare two replies
+		AgeSeconds    float64          `json:"age_s"`              // node uptime, for computing rates from two replies
 		Serving       int              `json:"serving"`            // in-flight inbound calls
-		Services      []string         `json:"services,omitempty"` // with handlers, by name
+		Services      []string         `json:"services,omitempty"` // services that the node has handlers for, sorted
 		Methods       []MethodActivity `json:"methods"`            // by name; "other" is all beyond the first 200
 		Events        []Event          `json:"events"`             // the oldest first
 		App           *AppStatus       `json:"app,omitempty"`      // nil: the node has no app
@@ -36,14 +36,14 @@ type (
 	// MethodActivity counts the calls of one method.
 	MethodActivity struct {
 		Method string     `json:"method"`
-		Served CallCounts `json:"served"` // by handlers of the node
-		Made   CallCounts `json:"made"`   // by the node, each once, however many attempts it took
+		Served CallCounts `json:"served"` // inbound calls
+		Made   CallCounts `json:"made"`   // outbound calls, counted once regardless of retries
 	}
 	// CallCounts counts calls by result and latency.
 	CallCounts struct {
 		Calls  uint64            `json:"calls"`
 		Failed map[string]uint64 `json:"failed,omitempty"` // by code
-		// Took has the calls that were timed: all that were made, and those served by handlers that
+		// Took is the latency histogram. It covers all outbound calls, and inbound calls whose handlers
 		// are not inline.
 		Took []TimeCount `json:"took,omitempty"`
 	}
@@ -70,15 +70,15 @@ type TableChange struct {
 	Old      string    `json:"old"` // fingerprints, 16 hex digits
 	New      string    `json:"new"`
 	Owners   int       `json:"owners"`             // members in the new table
-	Services []string  `json:"services,omitempty"` // that use this table, if the node serves them; empty: all
+	Services []string  `json:"services,omitempty"` // the node's services that use this table; empty: all
 	Joined   []string  `json:"joined,omitempty"`   // members that only the new table has
 	Left     []string  `json:"left,omitempty"`     // gone from the new table, but not crashed
 	Crashed  []string  `json:"crashed,omitempty"`  // members that exited without announcing it
 	Changed  []string  `json:"changed,omitempty"`  // members with another weight or zone
 	Moved    int       `json:"moved"`              // partitions that changed their owner
 	Required int       `json:"required"`           // the moves to or from members that joined or left
-	Gained   int       `json:"gained"`             // by the node
-	Lost     int       `json:"lost"`               // by the node
+	Gained   int       `json:"gained"`             // partitions that moved to this node
+	Lost     int       `json:"lost"`               // partitions that moved away from this node
 }
 
 // The kinds of events.
@@ -95,11 +95,11 @@ const (
 // Event is a membership or ownership event that a node has observed.
 type Event struct {
 	ID  uint64 `json:"id"`  // counts the events of the node's process, from 1
-	Seq uint64 `json:"seq"` // grows with every event, and when the Count of one grows
+	Seq uint64 `json:"seq"` // cursor for ActivityRequest.After; reassigned when Count grows
 	// At is when it happened, by the node's clock. For takeovers and merges, it is the first one's time.
 	At        time.Time    `json:"at"`
-	Kind      string       `json:"kind"`                // one of those above
-	Member    string       `json:"member,omitempty"`    // that the event is about
+	Kind      string       `json:"kind"`                // one of the Event constants
+	Member    string       `json:"member,omitempty"`    // the member that the event is about
 	Boot      string       `json:"boot,omitempty"`      // boot id of its process, 16 hex digits; empty: unknown
 	Count     int          `json:"count,omitempty"`     // calls that were taken over, or partitions that were merged
 	Conflicts int          `json:"conflicts,omitempty"` // keys that had changed in both merged copies

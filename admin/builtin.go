@@ -34,9 +34,9 @@ type (
 		Cluster     string `json:"cluster"`
 		Ready       bool   `json:"ready"`
 		Why         string `json:"why,omitempty"` // the reason, if the node is not ready
-		Members     int    `json:"members"`       // live ones
+		Members     int    `json:"members"`       // live members
 		Owners      int    `json:"owners"`        // members in its table
-		Fingerprint string `json:"fingerprint"`   // of its table, 16 hex digits
+		Fingerprint string `json:"fingerprint"`   // of the cluster-wide table, 16 hex digits
 		// MembersDigest is the digest of the node's snapshot of live members, 16 hex digits. Nodes
 		// that are ready and have the same digest and the same fingerprint route to the same
 		// processes. The fingerprint alone does not distinguish a restarted member from its former

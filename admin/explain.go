@@ -28,7 +28,7 @@ type (
 		Key         string      `json:"key"`
 		Partition   uint32      `json:"partition"`
 		Owners      []OwnerInfo `json:"owners"` // the owner, then up to two fallback owners in order
-		Held        bool        `json:"held"`   // this node owns the key and does not serve it yet
+		Held        bool        `json:"held"`   // this node owns the key, but its partition is not open yet
 		Fingerprint string      `json:"fingerprint"`
 		// MembersDigest is the same as in PingReply. Members that are ready agree if they have the
 		// same digest and the same fingerprint.
@@ -57,7 +57,7 @@ type (
 		Fingerprint string      `json:"fingerprint"`
 		Partitions  uint32      `json:"partitions"`
 		Slack       int         `json:"slack_permille"`
-		Spread      float64     `json:"spread"` // largest load of all: 1 is perfect balance
+		Spread      float64     `json:"spread"` // highest ShareInfo.Load; 1 is perfect balance
 		Bytes       int         `json:"bytes"`  // memory that the table takes
 		Shares      []ShareInfo `json:"shares"` // by name
 		// Changes are the latest table changes, oldest first. A node records none for a service that
@@ -95,5 +95,5 @@ type HandoffWait struct {
 	Reason string `json:"reason"`
 	Node   string `json:"node,omitempty"`
 	Error  string `json:"error,omitempty"` // the latest failure
-	Text   string `json:"text"`            // all of this as a phrase
+	Text   string `json:"text"`            // human-readable summary
 }

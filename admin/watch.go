@@ -18,7 +18,7 @@ type (
 		All        bool          `json:"all,omitempty"`
 		Partitions uint32        `json:"partitions"`
 		Slack      int           `json:"slack_permille"`
-		Changed    []WatchMember `json:"changed,omitempty"` // or new; with All: every member
+		Changed    []WatchMember `json:"changed,omitempty"` // new or changed members; with All: every member
 		Gone       []string      `json:"gone,omitempty"`
 		// Fingerprint is that of the cluster-wide table after the change, 16 hex digits.
 		Fingerprint string `json:"fingerprint"`
@@ -31,6 +31,6 @@ type (
 		Weight   float64 `json:"weight"`
 		State    string  `json:"state"` // as in MemberInfo.Serving; a member that is not proven is joining
 		Boot     uint64  `json:"boot"`
-		Services []byte  `json:"services,omitempty"` // ids of services, as gossip has them
+		Services []byte  `json:"services,omitempty"` // service ids, encoded as membership.Services
 	}
 )

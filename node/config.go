@@ -115,9 +115,9 @@ type Gossip struct {
 // Interceptors run around calls. The first of each list is the outermost.
 type Interceptors struct {
 	Client []rpc.ClientInterceptor // around the calls that the node makes
-	Server []rpc.ServerInterceptor // around those that it serves
-	// Skip reports whether a call may bypass the client interceptors. It saves time if they ignore
-	// most calls, as that of package telemetry does. Nil: no call bypasses them.
+	Server []rpc.ServerInterceptor // around the calls that the node serves
+	// Skip reports whether a call may bypass the client interceptors. Use it if they ignore
+	// most calls, as package telemetry's does. Nil: no call bypasses them.
 	Skip func(ctx context.Context, call *rpc.Call) bool
 }
 
@@ -217,7 +217,7 @@ type Outliers struct {
 // Inline methods, streams, rpc.Unlimited methods and the built-in methods are not limited.
 type Admission struct {
 	Adaptive bool
-	// Min and Max bound the limit, which starts at Initial. Zeros mean 4, 64 and 8192.
+	// Min (default 4) and Max (8192) bound the concurrency limit, which starts at Initial (64).
 	Min, Initial, Max int
 }
 

@@ -22,7 +22,7 @@ const DefaultInterruptAfter = 5 * time.Second
 var (
 	// ErrStateLeft is wrapped by the error of Stop and Run if state was not handed off.
 	ErrStateLeft = errors.New("state was not handed off")
-	// ErrPartialExport is for a Handover.Export that has left out state which it can never write.
+	// ErrPartialExport lets Handover.Export report state that it skipped because a retry cannot help.
 	// If Export returns an error that wraps it, the rest of the partition moves. The error is
 	// logged and counted, and if the node is leaving, Stop returns it.
 	ErrPartialExport = handoff.ErrPartialExport
@@ -45,21 +45,21 @@ type Handover struct {
 	// Use it to cancel them: the handoff waits until they have returned. May be nil.
 	//
 	// If it is set, and calls are still running at the drain timeout of Stop, Export and Drop run
-	// beside them, to save what they can. Stop then returns ErrStateLeft.
+	// concurrently with them, as a best effort. Stop then returns ErrStateLeft.
 	Interrupt      func(partition uint32)
 	InterruptAfter time.Duration // 0: DefaultInterruptAfter
 	// Takeovers lets fallback owners serve keys while their owner is unreachable and not yet
 	// declared dead. They do so without its state, and their changes are not handed off. Otherwise
 	// calls wait.
 	Takeovers bool
-	// Rate limits what this node sends, in bytes per second. 0: no limit.
+	// Rate limits the state that this node sends, in bytes per second. 0: no limit.
 	Rate int
 }
 
-// Arrival is the argument of Handover.Import.
+// Arrival is a partition that this node is about to serve. It is the argument of Handover.Import.
 type Arrival struct {
 	Partition uint32
-	// State reads what Export has written at the node From. It is nil, and From is empty, if no
+	// State reads the output of Export on the node From. It is nil, and From is empty, if no
 	// live member holds the partition: it is new, or its owner was declared dead.
 	State io.Reader
 	From  string

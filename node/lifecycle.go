@@ -23,7 +23,7 @@ var (
 
 // lifecycle is the state of a node: new, running, stopping or stopped, in this order only.
 type lifecycle struct {
-	opening sync.Mutex // held while Start opens the port and gossip, which shut closes
+	opening sync.Mutex // held while Start opens the port and gossip, so that shut waits
 
 	mu       sync.Mutex
 	started  bool
@@ -55,7 +55,7 @@ func (l *lifecycle) start() error {
 	return nil
 }
 
-// beginStop moves to stopping. Only the first caller gets first as true. running reports whether
+// beginStop moves to stopping. first is true only for the first caller. running reports whether
 // the node was started.
 func (n *Node) beginStop() (first, running bool) {
 	l := &n.life

@@ -9,15 +9,15 @@ import (
 	"github.com/meshnode/meshnode/router"
 )
 
-// OwnershipChange is what a new table means for this node. Several tables in quick succession may
-// be one change.
+// OwnershipChange is the difference between two ownership tables. Updates in quick succession may
+// be combined into one change.
 type OwnershipChange struct {
 	// Old and New are the tables before and after. They are immutable.
 	Old, New *router.Table
 	// OldFingerprint and NewFingerprint are the fingerprints of the two tables.
 	OldFingerprint, NewFingerprint router.Fingerprint
-	// Gained and Lost are the partitions that this node owns only by New and only by Old,
-	// ascending, with their owners by both. The slices are the callback's.
+	// Gained and Lost are the partitions that moved to and from this node, in ascending order, each
+	// with its old and new owner. The callback may keep the slices.
 	Gained, Lost router.Moves
 	// Moved is how many partitions changed their owner in the whole cluster. New.Diff(Old) returns
 	// them all.
@@ -49,11 +49,11 @@ func (n *Node) OnOwnership(service string, fn func(OwnershipChange)) {
 
 // ownershipHook is a callback of OnOwnership. lifecycle.mu guards it.
 //
-// Invariant: while the node has joined and table is not the latest, a goroutine notifies fn.
+// Invariant: while the node has joined and table is not the latest, a goroutine is calling fn.
 type ownershipHook struct {
 	service uint64
 	fn      func(OwnershipChange)
-	table   *router.Table // the latest that fn was given
+	table   *router.Table // the table that was last passed to fn
 	running chan struct{} // closed when the goroutine exits; nil: there is none
 }
 

@@ -146,7 +146,7 @@ func (n *Node) leave(ctx context.Context, cluster *gossip.Cluster) (handlers <-c
 		err = fmt.Errorf("%w: %w", ErrStateLeft, err)
 	}
 	deadline.AwaitAll(early, handlers, drained)
-	n.waitHooks(early)            // they learn that this node lost everything
+	n.waitHooks(early)            // the hooks see the loss of all partitions
 	n.server.Gateway.Drain(early) // first, because its clients call through the caller
 	calls, late := n.caller.Close(), n.server.CloseHandlers()
 	n.router.Endpoint.Drain(ctx)
@@ -162,7 +162,7 @@ func (n *Node) leave(ctx context.Context, cluster *gossip.Cluster) (handlers <-c
 	if err := cluster.Leave(broadcast); err != nil {
 		n.log.Warn().Err(err).Msg("failed to broadcast the leave")
 	}
-	n.server.Gateway.DrainApps(ctx) // last, because handlers may have needed them
+	n.server.Gateway.DrainApps(ctx) // last, because handlers may still call the apps
 	return handlers, err
 }
 
@@ -243,7 +243,7 @@ func (n *Node) awaitTasks(limit, grace context.Context) {
 	deadline.AwaitAll(grace, done)
 	select {
 	case <-done:
-	case <-time.After(handlerGrace / 4): // the others exit at once
+	case <-time.After(handlerGrace / 4): // the other goroutines exit at once
 		n.log.Error().Msg("stopped while the peer store is still saving")
 	}
 }

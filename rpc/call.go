@@ -164,7 +164,7 @@ func Any(policy Policy) CallOption { return CallOption{dest: Dest{Kind: ToAny, P
 // All sends the call to every member, whether or not it serves the method. Use it with Gather.
 func All() CallOption { return CallOption{dest: Dest{Kind: ToAll}} }
 
-// Owners sends the call to the first n owners of the key. Use it with Gather.
+// Owners sends the call to the key's owner and its first n-1 fallback owners. Use it with Gather.
 func Owners(key string, n int) CallOption {
 	return CallOption{dest: Dest{Kind: ToOwners, Key: key, N: n}}
 }

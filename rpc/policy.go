@@ -96,8 +96,7 @@ func (p Priority) String() string {
 // Policy names a load-balancing policy.
 type Policy string
 
-// The load-balancing policies. Bounded is for keyed calls. The others are for Any; a new one must
-// also be listed in internal/dispatch.
+// The load-balancing policies. Bounded is for keyed calls. The others are for Any.
 const (
 	RoundRobin  Policy = "round-robin"  // each node in turn; the default
 	Random      Policy = "random"       // every node is equally likely

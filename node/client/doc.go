@@ -8,6 +8,6 @@
 //	defer c.Close()
 //	reply, err := Hello.Call(ctx, c, &HelloRequest{Name: "alice"}, rpc.Key("alice"))
 //
-// Timeouts, retries and errors work as they do for calls made by a node; see package node. [Client]
-// describes how calls are routed.
+// Calls to a key or a peer behave as a node's do; see package node. Calls to rpc.Any go to one node,
+// without load balancing or retry policy. [Client] describes how calls are routed.
 package client

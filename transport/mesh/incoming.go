@@ -128,7 +128,7 @@ func (in *Incoming) Reply(code uint64, meta *wire.Meta, body []byte) error {
 		return nil
 	}
 	if len(body) > wire.MaxInline && !in.inline {
-		in.Context() // sendBody needs the context, which would be born canceled once replied is set
+		in.Context() // sendBody needs the context, which Bind cancels at once if replied is set
 	}
 	in.replied = true
 	if in.stream != nil {

@@ -47,7 +47,7 @@ type Config struct {
 	Log    zerolog.Logger
 }
 
-// Caller makes calls until Close; a node's only after Start. It is safe for concurrent use.
+// Caller makes calls until Close. A node must call Start first. It is safe for concurrent use.
 type Caller struct {
 	cfg    Config
 	ctx    context.Context

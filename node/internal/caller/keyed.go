@@ -124,7 +124,7 @@ func (cc *clientCall) awaitPartition(ctx context.Context, v *routing.View, again
 	return unsent, "", rpc.Errorf(rpc.Unavailable, "the partition was temporarily closed")
 }
 
-// maxPeerAttempts is the attempt from which a call to a named node fails if it cannot be sent.
+// maxPeerAttempts limits the attempts of a call to a named node while it cannot be sent.
 const maxPeerAttempts = 4
 
 // toNamed makes one attempt at the node that the call names.

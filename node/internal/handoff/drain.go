@@ -85,7 +85,7 @@ func (d *Driver) interruptAll() {
 	}
 }
 
-// abandonCalls force-seals the closing partitions if State.Interrupt is set. False: it sealed none.
+// abandonCalls force-seals the closing partitions if State.Interrupt is set. It reports whether it did.
 func (d *Driver) abandonCalls() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -16,7 +16,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// ErrPartialExport is wrapped by the error of an export that has written all it can.
+// ErrPartialExport marks an export that skipped some state, and is sent instead of retried.
 var ErrPartialExport = errors.New("some state was not exported")
 
 // State is the application's state. Its functions may run concurrently for different partitions.
@@ -99,12 +99,12 @@ type Driver struct {
 	arrivals map[transfer]*arrival
 	queries  map[Process]uint64 // the round of the query in flight to each member
 	orphans  orphans
-	failures map[string]error // the latest one with each peer, and of this node's own imports
+	failures map[string]error // latest error by peer name; local imports use this node's name
 	partial  error            // the latest ErrPartialExport since this node left the table
 	// deadOwner is the member whose death has emptied the table, if any. It may still be alive.
 	deadOwner string
 	received  time.Time // when a copy was last imported
-	paced     time.Time // until when the bytes sent so far use up Config.Rate
+	paced     time.Time // earliest time of the next send under Config.Rate
 }
 
 // orphans are the missing partitions whose owner was declared dead.

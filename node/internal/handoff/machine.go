@@ -240,7 +240,7 @@ func (m *machine) onCopy(t transfer) {
 	_, arriving := m.incoming[p]
 	_, leaving := m.outgoing[p]
 	switch last := m.decisions[t.peer][p]; {
-	case arriving && m.incoming[p] == t: // the end of the import answers it
+	case arriving && m.incoming[p] == t: // a resend; onImported answers it
 	case t.id == last.id:
 		m.emit(sendOutcome{t, last.outcome})
 	case t.id < last.id || !m.owns(p) || arriving || leaving:

@@ -18,7 +18,7 @@ const (
 	// maxBatches is how many batches are in flight to one peer, so that a large or slow partition
 	// does not delay all others.
 	maxBatches = 4
-	// For the time rampUp, one batch of firstPartitions is in flight instead. Each reply names the
+	// During rampUp, only one batch of firstPartitions is in flight. Each reply names the
 	// partitions that calls wait for, so these overtake the others.
 	rampUp          = 100 * time.Millisecond
 	firstPartitions = 32
@@ -101,7 +101,7 @@ func (d *Driver) cancelQueuedLocked(q *sendQueue) {
 }
 
 func (d *Driver) sendBatch(q *sendQueue) {
-	s, err := Push.Open(d.ctx, d.cfg.Mesh, rpc.Peer(q.to.Name)) // first, so that no export is in vain
+	s, err := Push.Open(d.ctx, d.cfg.Mesh, rpc.Peer(q.to.Name)) // before exporting, in case the peer is down
 	if err != nil {
 		d.mu.Lock()
 		defer d.mu.Unlock()

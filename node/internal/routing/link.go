@@ -206,7 +206,7 @@ func rejectedByLivePeer(err error) bool {
 func emptyRequest() []byte { return []byte{0x80} }
 
 // MarkDown records that neither this node nor a fallback owner could reach the named members. Calls
-// bypass them, and gossip is told to suspect them immediately.
+// bypass them, and gossip suspects them immediately.
 func (r *Router) MarkDown(v *View, names []string) {
 	now := r.Now()
 	for _, name := range names {

@@ -155,7 +155,7 @@ func (r *Router) place(old *placements, owners []serviceMember) placements {
 }
 
 // placeAbsent adds an empty table for each service whose members own no keys yet, because they are
-// joining, on standby or unverified. Otherwise callers would be told that the service does not
+// joining, on standby or unverified. Otherwise callers would get an error that the service does not
 // exist.
 func (r *Router) placeAbsent(v *View) {
 	var empty *Placement

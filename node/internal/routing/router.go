@@ -91,7 +91,7 @@ type lifecycle struct {
 	paused            atomic.Bool // the process has resumed from a pause and is confirming its membership
 }
 
-// gossipState is set by Start. The other fields may be read once cluster is not nil.
+// gossipState is set by Start. Read its fields only after cluster is not nil.
 type gossipState struct {
 	cluster    atomic.Pointer[gossip.Cluster]
 	onSnapshot func(*membership.Snapshot)
@@ -103,7 +103,7 @@ type gossipState struct {
 // views is written under Router.viewMu.
 type views struct {
 	view        atomic.Pointer[View]
-	draft       atomic.Pointer[placements] // base for the next tables; if nil, those of view are
+	draft       atomic.Pointer[placements] // precomputed by draftTables; nil: build on view's tables
 	history     []admin.TableChange        // oldest first
 	subscribers []func(old, next *View)
 }

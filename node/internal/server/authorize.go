@@ -13,7 +13,7 @@ import (
 
 // authorize returns PermissionDenied if the caller lacks the required role. It also writes the
 // audit log for admin calls by non-members. Every entry point runs it, except for calls that are
-// plainly allowed and for those that authorizeNode decides.
+// allowed by a fast path in authorizeRemote and those that authorizeNode decides.
 func (s *Server) authorize(method string, required rpc.Role, caller rpc.Identity) *rpc.Error {
 	if caller.Role < required {
 		s.stats.Add(stats.CallsDenied)

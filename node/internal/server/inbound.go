@@ -138,7 +138,7 @@ func (c *inboundCall) execute() (any, error) {
 		return nil, err
 	}
 	if body, ok := reply.(*[]byte); ok && body != nil && c.h.Spec.Internal.Reply.Raw {
-		if c.body = *body; c.ctx.Info.Internal.HasCompleter() { // the OnEnd callback may modify it
+		if c.body = *body; c.ctx.Info.Internal.HasCompleter() { // Complete runs a callback that may modify it
 			c.body = bytes.Clone(c.body)
 		}
 		return nil, nil

@@ -24,7 +24,7 @@ const (
 	HedgesWon                         // hedged attempts that responded first
 	BudgetExhausted                   // retries and hedges denied by the retry budget
 	Shed                              // calls that this node rejected because of overload
-	Suspicions                        // members that this node told gossip to suspect
+	Suspicions                        // members that this node reported to gossip as suspect
 	Ejections                         // peers that were ejected as outliers
 	TableChanges                      // new ownership tables
 	MovedPartitions                   // partitions that changed their owner with these tables
