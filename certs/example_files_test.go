@@ -53,7 +53,7 @@ func ExampleLoadAuthority() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	ca, err := certs.LoadAuthority(first.Pair()) // in a program, from certs.ReadFiles
+	ca, err := certs.LoadAuthority(first.Pair()) // in an app, from certs.ReadFiles
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -157,7 +157,7 @@ func TestMetadataPropagates(t *testing.T) {
 	})
 }
 
-// The handler has its own copy of the metadata. The caller may return before the handler ends, and
+// The handler has its own copy of the metadata. The caller may return before the handler does, and
 // can go on using its map.
 func TestMetadataAreCopied(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {

@@ -26,7 +26,7 @@ type (
 	}
 	whoReply struct{ Node string }
 
-	// callRecord is what a handler was told of a call.
+	// callRecord holds the details of a call as its handler saw them.
 	callRecord struct {
 		Node, Peer, Key string
 		Keyed           bool

@@ -58,7 +58,7 @@ func TestCrashWatch(t *testing.T) {
 		var watch *crashRecorder
 		var open int
 		l.do["look"] = func(ctx context.Context, _ *Node, _ *job) (*report, error) {
-			// The run of an earlier handler ends a moment after its answer.
+			// An earlier handler still counts as running for a moment after its reply.
 			for _, open, _ = watch.now(); open > 1 && ctx.Err() == nil; _, open, _ = watch.now() {
 				runtime.Gosched()
 			}

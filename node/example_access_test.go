@@ -25,7 +25,7 @@ var (
 
 // access allows members to report, and the client admin to reset. Anybody
 // with the role call may call the rest. It checks info.Caller, which is the same whichever member
-// has carried the call, and not info.Peer.
+// forwarded the call, and not info.Peer.
 func access(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
 	may := true
 	switch info.Method {
@@ -40,8 +40,8 @@ func access(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler
 	return next(ctx, req)
 }
 
-// An interceptor decides who may call what. It sees the caller that proved itself to the mesh,
-// wherever the call has entered.
+// An interceptor decides who may call what. It sees the authenticated original caller,
+// whichever node received the call first.
 func Example_access() {
 	ca, err := certs.NewAuthority(certs.AuthorityOptions{})
 	if err != nil {
@@ -79,7 +79,7 @@ func Example_access() {
 			fmt.Println(err)
 			return
 		}
-		_, err = Reset.Call(ctx, c, nil, rpc.Peer("node-a")) // node-b carries the call
+		_, err = Reset.Call(ctx, c, nil, rpc.Peer("node-a")) // node-b forwards the call
 		say(name+":", err)
 		_, err = Report.Call(ctx, c, nil, rpc.Peer("node-a"))
 		say(name+":", err)

@@ -82,7 +82,7 @@ func ExampleConfig() {
 	// hello erin, this is b
 }
 
-// A client is no member of the cluster. It makes its calls through one node.
+// A client calls the cluster without joining it. It needs the address of only one node.
 func ExampleDial() {
 	ctx := context.Background()
 	a := start(node.Config{Name: "a"})
@@ -96,7 +96,7 @@ func ExampleDial() {
 	}
 	defer client.Close()
 	name := "alice"
-	reply, err := greet.Call(ctx, client, &name, rpc.Key(name)) // node b carries it to the owner
+	reply, err := greet.Call(ctx, client, &name, rpc.Key(name)) // reaches the owner, although the client dialed node b
 	if err != nil {
 		log.Fatal(err)
 	}

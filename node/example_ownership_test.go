@@ -28,7 +28,7 @@ func ExampleNode_OnOwnership() {
 		fmt.Println(err)
 		return
 	}
-	<-told // a node that stops earlier is not told what it would have gained
+	<-told // wait, or Stop could combine the gain with the loss
 	if err := n.Stop(ctx); err != nil {
 		fmt.Println(err)
 	}

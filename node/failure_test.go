@@ -226,7 +226,7 @@ func TestDialTimeoutIsNotDeadlineExceeded(t *testing.T) {
 	})
 }
 
-// Another program listens where a member was, and does not speak the protocol.
+// An unrelated process listens on a former member's address, and does not speak the protocol.
 func TestOtherProtocolAtMemberAddr(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)

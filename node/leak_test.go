@@ -92,7 +92,7 @@ func TestCompletedCallsRetainNoMemory(t *testing.T) {
 				}
 				for {
 					if err := s.Send(&countRequest{}); err != nil {
-						return // it has ended, and that is all we want to know
+						return // only its completion matters
 					}
 					<-time.After(testcluster.Latency)
 				}

@@ -69,7 +69,7 @@ func TestAttemptsAreObserved(t *testing.T) {
 		if got := a.Stats()["panics"]; got != 2 {
 			t.Errorf("%d panics are counted, want 2", got)
 		}
-		// The wait for the others to agree is told as well.
+		// The wait for the tables to converge is reported too.
 		injectOwners(t, nodes[2], "b")
 		injectOwners(t, nodes[1], "c")
 		seen.panic, seen.all = false, nil

@@ -97,7 +97,7 @@ func TestOnOwnership(t *testing.T) {
 		if !slices.Equal(last.Left, []string{"c"}) || last.Moved < last.Required || last.Required == 0 || last.New != a.Table().Fingerprint().String() {
 			t.Errorf("the last change: %+v", last)
 		}
-		// A leaving node's hook is told that it loses everything before Stop returns.
+		// A leaving node's hook is notified of the loss of all partitions before Stop returns.
 		if err := a.Stop(t.Context()); err != nil {
 			t.Fatal(err)
 		}

@@ -177,7 +177,7 @@ func TestSimultaneousLeaveKeepsStoredPeers(t *testing.T) {
 			r.books[name].has(t, others...)
 		}
 		for _, n := range nodes {
-			n.beginStop() // all are told before any has left
+			n.beginStop() // all begin to stop before any has left
 		}
 		for _, n := range nodes {
 			n.leave(t.Context(), n.router.Cluster())

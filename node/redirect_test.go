@@ -157,7 +157,7 @@ func TestCallRetriesUntilTablesAgree(t *testing.T) {
 			t.Errorf("executed on %v, want once", ran)
 		}
 		// Each round is one attempt and two hops behind it; the last one may have
-		// been cut short by success.
+		// succeeded before its last hop.
 		rounds, redirects := a.Stats()["retries"], a.Stats()["redirects"]
 		if redirects < 3*rounds || redirects > 3*(rounds+1) {
 			t.Errorf("%d redirects in %d rounds", redirects, rounds)

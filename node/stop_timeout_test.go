@@ -24,7 +24,7 @@ type stopHarness struct {
 	cluster *harness
 	a, b    *Node
 	release chan struct{} // closed when the stuck handlers may return
-	ends    chan string   // how what was open has ended
+	ends    chan string   // results of the open calls and streams
 	edit    func(cfg *Config)
 	stuck   atomic.Bool // client interceptors of the mesh's own calls wait for release
 }

@@ -55,7 +55,7 @@ func streamDeadlines() []streamCase {
 				return tooSlow
 			}
 			received, sent := untilRecvFails(s.Recv), untilSendFails(s.Send)
-			if sent == "EOF" { // the handler's end came first, and Recv says how it ended
+			if sent == "EOF" { // the handler returned first, and Recv has its status
 				sent = late
 			}
 			return received + ", " + sent

@@ -21,7 +21,7 @@ type streamCase struct {
 	name string
 	opts []rpc.MethodOption
 	want string
-	// serve is the handler. Its last word to told is what it has observed.
+	// serve is the handler. Finally it sends its observations to told.
 	serve func(ctx context.Context, s *rpc.ServerStream[[]byte, []byte], told chan<- string) error
 	call  func(t *testing.T, open opener) string
 	// timed says that the stream has a short deadline. If that passes before the stream is open,

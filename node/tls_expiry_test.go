@@ -173,7 +173,7 @@ func TestClientCertificateExpires(t *testing.T) {
 				if err == nil {
 					reply.Release()
 				}
-				if mesh.IsUnsent(err) { // the connection has just ended; the next dial says why
+				if mesh.IsUnsent(err) { // the connection has just closed; the next dial reports why
 					return nil
 				}
 				return err

@@ -2,8 +2,8 @@ package rpc
 
 import "testing"
 
-// A call is reached if a copy of it is. A copy that is executed after the call has ended, and after
-// its memory is used for another one, says nothing of that one.
+// A call is reached if a copy of it is. A copy that is executed after the call has returned, and after
+// the Call is reused, does not mark the new call as reached.
 // It runs alone, because it returns its call to the pool.
 func TestReachedCoversCopies(t *testing.T) {
 	c := new(Call)

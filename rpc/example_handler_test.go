@@ -25,7 +25,7 @@ func startServing(m rpc.Method[string, string], fn func(context.Context, *string
 	return n
 }
 
-// The code of an error says on both sides what went wrong. Detail is for programs.
+// An error has the same code on both sides. Detail carries machine-readable data.
 func ExampleErrorf() {
 	buy := rpc.NewMethod[string, string]("shop.Buy")
 	n := startServing(buy, func(_ context.Context, item *string) (*string, error) {
@@ -65,7 +65,7 @@ func ExampleNotExecuted() {
 	// false Internal: the printer failed after bill 17 was paid
 }
 
-// The context of a handler ends with the caller's patience.
+// The context of a handler is canceled when the caller's deadline expires.
 func ExampleTimeout() {
 	search := rpc.NewMethod[string, string]("index.Search")
 	n := startServing(search, func(ctx context.Context, _ *string) (*string, error) {
@@ -79,7 +79,7 @@ func ExampleTimeout() {
 	// Output: true
 }
 
-// Metadata travel beside the request. The handler finds them in the Info of its context.
+// Metadata is sent with the request. The handler finds it in the Info of its context.
 func ExampleWithMetadata() {
 	greet := rpc.NewMethod[string, string]("greeter.Greet")
 	n := startServing(greet, func(ctx context.Context, name *string) (*string, error) {
@@ -101,7 +101,7 @@ func ExampleWithMetadata() {
 	// Output: hallo alice
 }
 
-// A node that has as many calls as it can serve refuses the sheddable ones first. This node serves
+// A node near its concurrency limit rejects sheddable calls first. This node serves
 // two calls at a time, and one of them runs already.
 func ExamplePriority() {
 	ctx := context.Background()
@@ -132,7 +132,7 @@ func ExamplePriority() {
 // A handler that cannot serve its key now refuses the call, which is then sent again to the owner.
 // Here that is still the same node, which has its lease by then.
 func ExampleInfo_SetRefused() {
-	leased := false // in a program, what the store of the rooms says
+	leased := false // a real app would ask its lease store
 	enter := rpc.NewMethod[string, string]("room.Enter")
 	n := startServing(enter, func(ctx context.Context, name *string) (*string, error) {
 		info, _ := rpc.InfoFrom(ctx)

@@ -15,7 +15,7 @@ func TestFollowHonorsRetryAfter(t *testing.T) {
 		busy, opened := opener{raw: &scripted{last: Errorf(Unavailable, "loading").After(10 * time.Second)}}, 0
 		for range numbers.Follow(ctx, busy, "k", func(*int) *any { opened++; return nil }) {
 		}
-		if opened != 4 { // the last try finds that ctx has ended
+		if opened != 4 { // the last attempt finds that ctx is done
 			t.Errorf("%d tries; want 4", opened)
 		}
 	})

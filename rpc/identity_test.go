@@ -32,7 +32,7 @@ func (r replies) Invoke(_ context.Context, call *Call) error {
 
 func (replies) Targets(context.Context, Dest) ([]string, error) { return nil, nil }
 
-// The reply of a call with Into is in the memory that the program has provided, whoever answered.
+// The reply of a call with Into is in the caller's buffer, whichever node answered.
 func TestInto(t *testing.T) {
 	t.Parallel()
 	echo := NewMethod[[]byte, []byte]("test.Echo")

@@ -71,7 +71,7 @@ func TestFailureEffect(t *testing.T) {
 	}
 }
 
-// A context derived from a handler's ends with it and for the same reason. It needs no goroutine
+// A context derived from a handler's is canceled with it, with the same error. It needs no goroutine
 // for that, whatever the type of the parent.
 func TestServerContextPropagatesCancellation(t *testing.T) {
 	t.Parallel()

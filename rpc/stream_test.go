@@ -85,7 +85,7 @@ func TestStreamOpenErrors(t *testing.T) {
 	}
 }
 
-// Messages arrive as values until the other side has ended the stream, for a reason or without one.
+// Messages arrive as values until the other side closes the stream, with or without an error.
 func TestStreamReceives(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -138,7 +138,7 @@ func TestStreamSends(t *testing.T) {
 	if len(raw.sent) != 1 {
 		t.Errorf("sent %q", raw.sent)
 	}
-	raw.refuse = io.EOF // the other side has ended the stream
+	raw.refuse = io.EOF // the other side has closed the stream
 	if err := send(s, 7); err != io.EOF {
 		t.Errorf("after the end: %v", err)
 	}

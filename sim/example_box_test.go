@@ -17,7 +17,7 @@ import (
 
 var count = rpc.NewMethod[string, int]("example.Count")
 
-// boxes holds the boxes of simulated nodes. A box is closed when its node's process ends, for
+// boxes holds the boxes of simulated nodes. A box is closed when its node's process exits, for
 // whatever reason. The next process waits for that, because the box locks its directory.
 type boxes struct {
 	dir string

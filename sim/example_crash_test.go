@@ -59,8 +59,8 @@ func ExampleTest() {
 	sim.Test(t, threeNodes, survivesCrash)
 }
 
-// The owner of a key crashes. The next owner answers, and becomes the owner once the others have
-// noticed. Virtual time passes while the program waits.
+// The owner of a key crashes. A fallback owner answers, and becomes the owner once the others have
+// noticed. Virtual time passes while all goroutines wait.
 func ExampleCluster_Crash() {
 	err := sim.Run(threeNodes, nil, func() {
 		c, err := sim.New(threeNodes)

@@ -59,7 +59,7 @@ var inner = map[string]func(ctx context.Context, n *node.Node, req *poisonReques
 // poisoned is a cluster in which every node except the caller serves poison.
 type poisoned struct {
 	c    *sim.Cluster
-	how  func(c *sim.Cluster, i int) // ends the process, or does something else to it
+	how  func(c *sim.Cluster, i int) // kills the process, or injects another fault
 	most int64                       // how many calls do that; later ones are served normally
 	ran  atomic.Int64
 }
@@ -238,7 +238,7 @@ func TestCallsThatAreNotPoison(t *testing.T) {
 		call := rpc.Call{
 			Spec: poison.Spec(), Dest: rpc.Dest{Kind: rpc.ToKey, Key: keyOfOthers(c)}, Req: &poisonRequest{}, Timeout: time.Minute, Crashes: &lost,
 		}
-		for tries := 1; ; tries++ { // each ends with the process that had it
+		for tries := 1; ; tries++ { // each attempt crashes the process that serves it
 			err := c.Node(0).Invoke(t.Context(), &call)
 			if err == nil && tries == 4 {
 				break

@@ -28,7 +28,7 @@ func reachOf(t *testing.T, c *sim.Cluster, i int, check bool) string {
 }
 
 // If UDP or TCP is blocked, each node reports that for the members that it cannot reach. Once it is
-// unblocked, the node reports that all is well. The test asks with and without a fresh probe.
+// unblocked, the node reports them as reachable. The test asks with and without a fresh probe.
 func TestMembersShowReach(t *testing.T) {
 	for name, tt := range map[string]struct {
 		apply         func(*sim.Link)

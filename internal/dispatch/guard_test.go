@@ -54,7 +54,7 @@ func TestGuard(t *testing.T) {
 	}
 }
 
-// exitText ends the goroutine that calls its String method.
+// exitText exits the goroutine that calls its String method.
 type exitText struct{}
 
 func (exitText) String() string { runtime.Goexit(); return "" }
@@ -92,7 +92,7 @@ func TestPanicText(t *testing.T) {
 	}
 }
 
-// GuardTo distinguishes code that ends its goroutine from code that panics, and calls then in both
+// GuardTo distinguishes code that exits its goroutine from code that panics, and calls then in both
 // cases.
 func TestGuardToOutlivesGoexit(t *testing.T) {
 	t.Parallel()

@@ -184,7 +184,7 @@ func (n *testNode) mustJoin() {
 	}
 }
 
-// crash ends the node without a leave message.
+// crash stops the node without a leave message.
 func (n *testNode) crash() {
 	n.once.Do(func() {
 		n.harness.mu.Lock()

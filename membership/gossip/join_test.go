@@ -123,7 +123,7 @@ func TestJoinWaitsForItsSeed(t *testing.T) {
 		if b.Joined() {
 			t.Error("b says that it has joined")
 		}
-		// Join's search goes on after the context has ended.
+		// Join keeps retrying after its context is done.
 		a := h.open(h.config("a"), gone.addr)
 		a.mustJoin()
 		eventually(t, 5*time.Second, "b has joined", b.Joined)

@@ -166,7 +166,7 @@ func TestPlantedFoundAlone(t *testing.T) {
 	}
 }
 
-// TestViolationWhileJoining checks that an invariant that breaks while the nodes join ends the run
+// TestViolationWhileJoining checks that an invariant that breaks while the nodes join fails the run
 // like one that breaks later. So do nodes that never join. Seed 14 has a client that finds no node,
 // and seed 15 two nodes that serve all keys.
 func TestViolationWhileJoining(t *testing.T) {

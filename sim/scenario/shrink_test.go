@@ -116,7 +116,7 @@ func TestShrinkNeedsReliableBugs(t *testing.T) {
 	}, nil)
 }
 
-// Validate names the setting that a program has got wrong.
+// Validate names the invalid setting.
 func TestValidate(t *testing.T) {
 	t.Parallel()
 	for want, change := range map[string]func(*scenario.Scenario){

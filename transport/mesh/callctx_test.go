@@ -48,7 +48,7 @@ func TestCallContextCanceledBeforeUse(t *testing.T) {
 	}
 }
 
-// TestCallContextDeadline checks that the deadline ends the context exactly on time, by whichever
+// TestCallContextDeadline checks that the deadline cancels the context exactly on time, by whichever
 // method a caller waits. Time is virtual.
 func TestCallContextDeadline(t *testing.T) {
 	for name, ask := range map[string]func(*CallContext) error{

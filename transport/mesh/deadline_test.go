@@ -151,7 +151,7 @@ func TestCancel(t *testing.T) {
 	})
 }
 
-// TestContextDeadline checks that a deadline in ctx alone ends the call, and that the peer is
+// TestContextDeadline checks that a deadline in ctx alone fails the call, and that the peer is
 // notified.
 func TestContextDeadline(t *testing.T) {
 	l := &harness{t, transport.System()}

@@ -54,7 +54,7 @@ func (d *ledger) load(l *harness, c *Conn, numbers *atomic.Uint32, outcome []boo
 	return &wg
 }
 
-// check compares what the callers were told with what was executed.
+// check compares the callers' results with the calls that were executed.
 func (d *ledger) check(l *harness, outcome []bool) {
 	l.Helper()
 	for n := range outcome {

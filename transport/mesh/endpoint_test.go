@@ -95,7 +95,7 @@ func pendingHandshakeLimit(t *testing.T) {
 	same(t, "pendingHandshakes", h.pendingHandshakes(), 0)
 }
 
-// TestEndpointClose checks that Close ends everything, may be called again, and prevents new
+// TestEndpointClose checks that Close stops everything, may be called again, and prevents new
 // connections.
 func TestEndpointClose(t *testing.T) {
 	t.Parallel()

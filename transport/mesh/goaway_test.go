@@ -135,7 +135,7 @@ func TestGoAwayWhileServing(t *testing.T) {
 }
 
 // TestDrainFrameSequence checks that a draining side answers no call above the id in its goaway,
-// and ends the stream only after the peer has done so.
+// and closes the stream only after the peer has done so.
 func TestDrainFrameSequence(t *testing.T) {
 	t.Parallel()
 	overAll(t, func(l *harness) {

@@ -10,7 +10,7 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
-// TestHandlerCallsGoexit checks that a Handler that ends its goroutine ends only its own
+// TestHandlerCallsGoexit checks that a Handler that exits its goroutine fails only its own
 // call. Workers and the reader must be replaced, and everything that the call reserved must be
 // released.
 func TestHandlerCallsGoexit(t *testing.T) {

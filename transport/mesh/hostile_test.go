@@ -93,7 +93,7 @@ func binaryLength(n uint32) []byte {
 	return []byte{byte(n >> 24), byte(n >> 16), byte(n >> 8), byte(n)}
 }
 
-// TestViolations checks that a violation ends its connection with a specific error, which is
+// TestViolations checks that a violation closes its connection with a specific error, which is
 // counted and sent to the peer. The calls served there must be cancelled, and other connections
 // must continue.
 func TestViolations(t *testing.T) {
@@ -181,7 +181,7 @@ func TestEOFIsNoViolation(t *testing.T) {
 	}
 }
 
-// TestMalformedReply checks that an unreadable reply ends the connection, although only the caller
+// TestMalformedReply checks that an unreadable reply closes the connection, although only the caller
 // parses it. All calls are then ambiguous, and their errors name the violation.
 func TestMalformedReply(t *testing.T) {
 	t.Parallel()

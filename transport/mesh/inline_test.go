@@ -60,7 +60,7 @@ func TestInlineHandlers(t *testing.T) {
 	})
 }
 
-// TestInlineContext checks that the context of an inline call has its deadline and ends with the
+// TestInlineContext checks that the context of an inline call has its deadline and is canceled with the
 // call.
 func TestInlineContext(t *testing.T) {
 	t.Parallel()

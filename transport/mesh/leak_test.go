@@ -116,7 +116,7 @@ func leakCall(l *harness, ctx context.Context, c *Conn, req *Request) {
 	r.Release()
 }
 
-// ended waits until the caller's side of a stream has ended.
+// ended waits until the caller's side of a stream has completed.
 func ended(l *harness, s *Stream) {
 	if s == nil {
 		return

@@ -97,7 +97,7 @@ func TestKeepaliveWithResponsivePeer(t *testing.T) {
 	}
 }
 
-// TestIdleTimeout checks that an idle connection between two endpoints ends after
+// TestIdleTimeout checks that an idle connection between two endpoints closes after
 // IdleTimeout. The next call must dial again.
 func TestIdleTimeout(t *testing.T) {
 	simtime.Test(t, func(t *testing.T) {
@@ -133,7 +133,7 @@ func TestIdleTimeout(t *testing.T) {
 	})
 }
 
-// closeAll ends everything that must end inside a synctest bubble.
+// closeAll closes everything that must stop inside a synctest bubble.
 func (l *harness) closeAll(h *host, eps ...*Endpoint) {
 	for _, ep := range eps {
 		ep.Close()
@@ -164,7 +164,7 @@ func TestActiveConnectionIsNotIdle(t *testing.T) {
 			s := (&harness{TB: t}).stream(c, "echo", nil)
 			pass(5 * defaultIdleTimeout)
 			s.Close()
-			pass(defaultIdleTimeout / 2) // the idle time starts when the call ends
+			pass(defaultIdleTimeout / 2) // the idle time starts when the call completes
 		},
 		"calls of the other side": func(t *testing.T, c *Conn) {
 			for range 20 {

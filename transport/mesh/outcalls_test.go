@@ -76,7 +76,7 @@ func (g *ring) takeKnown(t *rapid.T, id uint64) {
 	delete(g.model, id)
 }
 
-// above takes the calls that a goaway ends.
+// above takes the calls that a goaway fails.
 func (g *ring) above(t *rapid.T) {
 	last := rapid.Uint64Range(0, g.last).Draw(t, "last")
 	g.check(t, g.table.takeIf(func(r *Reply) bool { return r.id > last }),

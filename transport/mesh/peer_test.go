@@ -200,7 +200,7 @@ func TestPeerBackoff(t *testing.T) {
 	})
 }
 
-// TestPeerRecovers checks that a successful dial ends the backoff.
+// TestPeerRecovers checks that a successful dial resets the backoff.
 func TestPeerRecovers(t *testing.T) {
 	_, n, _, p := peerHarness(t, memnet.New(1000), echo{})
 	broken := errors.New("no route")

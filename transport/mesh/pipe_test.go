@@ -70,7 +70,7 @@ func TestPipeCarriesMessages(t *testing.T) {
 	})
 }
 
-// TestPipeCompletesOnce checks that a stream ends only once: later attempts to end it change
+// TestPipeCompletesOnce checks that a stream completes only once: later attempts change
 // nothing.
 func TestPipeCompletesOnce(t *testing.T) {
 	t.Parallel()

@@ -68,7 +68,7 @@ func TestProbeDuringBlockedDial(t *testing.T) {
 	}
 }
 
-// TestCloseCancelsProbe checks that Close also ends the dials of Probe.
+// TestCloseCancelsProbe checks that Close also cancels the dials of Probe.
 func TestCloseCancelsProbe(t *testing.T) {
 	_, n, _, p := peerHarness(t, memnet.New(1000), echo{})
 	dialling := make(chan struct{}, 10)

@@ -116,7 +116,7 @@ func (p *script) run() {
 // lastPing is a number that no other ping of a script uses.
 const lastPing = 1 << 40
 
-// finish ends the stream in such a way that the host can read all of it. If no frame was damaged,
+// finish closes the stream so that the host can read all of it. If no frame was damaged,
 // it first waits until the host has read everything.
 func (p *script) finish() {
 	if !p.damaged {
@@ -131,14 +131,14 @@ func (p *script) finish() {
 	closeWrite(p.nc)
 }
 
-// listen reads the host's frames until the stream ends. All of them must be well-formed, and no
+// listen reads the host's frames until the stream closes. All of them must be well-formed, and no
 // call may be answered twice.
 func (p *script) listen() error {
 	answered := map[uint64]bool{}
 	for {
 		b, err := p.frames.next()
 		if err != nil {
-			return nil // in whatever way the stream ends
+			return nil // EOF or any other error
 		}
 		var h wire.Header
 		if _, err := wire.Parse(b, &h); err != nil {
@@ -168,7 +168,7 @@ func (p *script) listen() error {
 // hostCalls is how many calls the host makes to the script.
 const hostCalls = 4
 
-// callAll makes calls of every kind to the script. ended is closed when all of them have ended.
+// callAll makes calls of every kind to the script. ended is closed when all of them have returned.
 func callAll(far *Conn) (ended <-chan struct{}) {
 	all := make(chan struct{})
 	var wg sync.WaitGroup

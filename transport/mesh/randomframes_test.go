@@ -2,7 +2,7 @@ package mesh
 
 import "github.com/meshnode/meshnode/internal/codec/wire"
 
-// next returns the next operand, or 0 if the script has ended.
+// next returns the next operand, or 0 at the end of the script.
 func (p *script) next() uint64 {
 	if len(p.left) == 0 {
 		return 0

@@ -138,7 +138,7 @@ func (r *raw) next() (frame []byte, h wire.Header, body string) {
 	return frame, h, string(b)
 }
 
-// refusal reads frames up to a goaway and checks that the stream ends. It returns the goaway's
+// refusal reads frames up to a goaway and checks that the stream closes. It returns the goaway's
 // error.
 func (r *raw) refusal() error {
 	r.Helper()
@@ -153,7 +153,7 @@ func (r *raw) refusal() error {
 	}
 }
 
-// ended fails the test unless the other side has ended the stream.
+// ended fails the test unless the other side has closed the stream.
 func (r *raw) ended() {
 	r.Helper()
 	for {

@@ -80,7 +80,7 @@ func TestReasonsAreNeutral(t *testing.T) {
 	}
 }
 
-// TestGoAwayErrorNamesPeer checks that the errors of dropped calls name the peer that ended the
+// TestGoAwayErrorNamesPeer checks that the errors of dropped calls name the peer that closed the
 // connection.
 func TestGoAwayErrorNamesPeer(t *testing.T) {
 	l := &harness{t, memnet.New(1000)}

@@ -113,7 +113,7 @@ func TestStalledRequestBody(t *testing.T) {
 		same(t, "slow one", fmt.Sprint(head.ID, " ", head.Code), "5 0")
 		same(t, "protocol errors", h.stats.get(protocolErrors), 0)
 		_ = r.nc.Close()
-		time.Sleep(defaultKeepalive) // until the pongs have ended
+		time.Sleep(defaultKeepalive) // until the pongs have stopped
 		l.closeAll(h)
 	})
 }

@@ -40,7 +40,7 @@ type soak struct {
 	}
 }
 
-// soakLedger records how often each call was executed, and whether its caller was told that it was
+// soakLedger records how often each call was executed, and whether its caller saw it fail as
 // unsent. The index is the call's number.
 type soakLedger struct {
 	mu     sync.RWMutex
@@ -150,7 +150,7 @@ func (s *soak) run(d time.Duration) {
 	}
 }
 
-// endAfter ends the load after d. On a busy machine it waits until something has succeeded.
+// endAfter stops the load after d. On a busy machine it waits until something has succeeded.
 func (s *soak) endAfter(d time.Duration) {
 	defer close(s.end)
 	<-time.After(d)
@@ -213,7 +213,7 @@ func (s *soak) settle() {
 	}
 }
 
-// sabotage ends a connection every second, each time in another way.
+// sabotage breaks a connection every second, each time in another way.
 func (s *soak) sabotage(r *rand.Rand, d time.Duration) {
 	tick := time.NewTicker(min(time.Second, max(d/10, 50*time.Millisecond)))
 	defer tick.Stop()

@@ -49,7 +49,7 @@ func (p *drainingStream) ServeCall(in *Incoming) {
 }
 
 // TestStreamFailureReachesBothSides checks that both halves on both sides notice the end of a
-// stream, whatever ends it.
+// stream, whatever the cause.
 func TestStreamFailureReachesBothSides(t *testing.T) {
 	type ends struct{ recv, status, there error }
 	for name, test := range map[string]struct {
@@ -58,7 +58,7 @@ func TestStreamFailureReachesBothSides(t *testing.T) {
 	}{
 		"cancel": {func(_ *Stream, cancel func(), _ *Conn) { cancel() }, ends{context.Canceled, context.Canceled, context.Canceled}},
 		"deadline": {
-			func(*Stream, func(), *Conn) {}, // it ends without help
+			func(*Stream, func(), *Conn) {}, // the stream fails by itself
 			ends{context.DeadlineExceeded, context.DeadlineExceeded, context.DeadlineExceeded},
 		},
 		"cut there": {func(_ *Stream, _ func(), far *Conn) { far.Close() }, ends{ErrClosed, ErrClosed, ErrClosed}},
@@ -109,7 +109,7 @@ func TestStreamFailureReachesBothSides(t *testing.T) {
 	}
 }
 
-// TestCloseCancels checks that Close cancels a stream that has not ended.
+// TestCloseCancels checks that Close cancels a stream that is still open.
 func TestCloseCancels(t *testing.T) {
 	t.Parallel()
 	overAll(t, func(l *harness) {
@@ -125,7 +125,7 @@ func TestCloseCancels(t *testing.T) {
 	})
 }
 
-// TestStreamDeadlineWithIdleCaller checks that the deadline ends a stream whose caller sends
+// TestStreamDeadlineWithIdleCaller checks that the deadline fails a stream whose caller sends
 // nothing at all.
 func TestStreamDeadlineWithIdleCaller(t *testing.T) {
 	overAllVirtual(t, func(l *harness) {
@@ -291,7 +291,7 @@ func TestAcceptAfterCancel(t *testing.T) {
 	}
 }
 
-// TestCallerErrorFailsOnlyItsStream checks that a caller's mistake inside a stream ends that
+// TestCallerErrorFailsOnlyItsStream checks that a caller's mistake inside a stream fails that
 // stream, but not the connection.
 func TestCallerErrorFailsOnlyItsStream(t *testing.T) {
 	t.Parallel()

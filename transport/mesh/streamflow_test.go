@@ -254,7 +254,7 @@ func (d *duplex) send(s *Stream) (left bool, err error) {
 }
 
 // receive checks the messages that arrive. They must be the first ones of d, and all of them if the
-// stream ends well.
+// stream succeeds.
 func (d *duplex) receive(s *Stream) (n int, err error) {
 	for {
 		msg, err := s.Recv()

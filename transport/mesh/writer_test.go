@@ -18,7 +18,7 @@ import (
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
 
-// writerPair returns a writer and the far end of its stream. stop ends the writer and returns the
+// writerPair returns a writer and the far end of its stream. stop closes the writer and returns the
 // error that its flusher reported.
 func writerPair(buffer, limit int) (w *writer, far *memnet.Conn, stop func() error) {
 	near, far := memnet.Pair(buffer)
@@ -117,7 +117,7 @@ func TestWriterKeepsFramesWhole(t *testing.T) {
 	}
 }
 
-// TestCloseWhenFlushed checks that closeWhenFlushed ends the connection, but not before everything
+// TestCloseWhenFlushed checks that closeWhenFlushed closes the connection, but not before everything
 // is written.
 func TestCloseWhenFlushed(t *testing.T) {
 	w, far, stop := writerPair(10, 1<<20)
@@ -263,7 +263,7 @@ type sink struct {
 func (s *sink) Write(b []byte) (int, error)      { return s.Writer.Write(b) }
 func (s *sink) SetWriteDeadline(time.Time) error { return nil }
 
-// TestSynchronousWriteFails checks that a failed write by a caller also ends the connection.
+// TestSynchronousWriteFails checks that a failed write by a caller also closes the connection.
 func TestSynchronousWriteFails(t *testing.T) {
 	broken := errors.New("broken")
 	w := loneWriter(&sink{Writer: &failingWriter{3, broken}}, time.Hour, 1<<20)

@@ -29,7 +29,7 @@ func dialFromOtherAddr(ctx context.Context, network transport.Network, addr stri
 }
 
 // flood opens n streams to addr that send only text. It opens each again as soon as it is closed,
-// until ctx ends or it has opened most streams. It returns once n have been opened.
+// until ctx is done or it has opened most streams. It returns once n have been opened.
 func flood(l *harness, ctx context.Context, wg *sync.WaitGroup, addr, text string, n, limit int) {
 	var first sync.WaitGroup
 	first.Add(n)

@@ -72,7 +72,7 @@ func TestDispatchByProtocol(t *testing.T) {
 		for data, kind := range map[string]protocol{
 			"\x00":         protoUnknown,
 			"\x94\x00\x01": protoMsgpackRPC, // a known kind without a function
-			"":             protoUnknown,    // ended before its first byte
+			"":             protoUnknown,    // closed before its first byte
 		} {
 			nc := s.send(data)
 			same(l, fmt.Sprintf("refused %q as", data), receive(l, "refusal", s.refused), kind.String())

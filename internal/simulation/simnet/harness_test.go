@@ -44,7 +44,7 @@ func runTestNet(t *testing.T, cfg Config, f func(*testNet)) {
 	})
 }
 
-// within returns a context that ends after d.
+// within returns a context that expires after d.
 func (w *testNet) within(d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(w.Context(), d)
 	w.Cleanup(cancel)

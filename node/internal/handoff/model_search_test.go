@@ -290,7 +290,7 @@ func (c *checker) settle(w world) {
 	c.settles[hash] = true
 }
 
-// timeOut ends the attempts whose messages were lost, and fires the timers.
+// timeOut fails the attempts whose messages were lost, and fires the timers.
 func (c *checker) timeOut(w world) {
 	waiting := false
 	for i, n := range w.nodes {
