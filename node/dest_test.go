@@ -208,7 +208,7 @@ func TestSend(t *testing.T) {
 			return nil, rpc.Errorf(rpc.Internal, "nobody hears this")
 		}
 		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
-			for range 2 { // with and without a cancelable context
+			for range 2 {
 				ctx, cancel := context.WithCancel(t.Context())
 				if err := work.Send(ctx, from, &job{Do: "wait"}, to); err != nil {
 					t.Fatal(err)
