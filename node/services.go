@@ -63,9 +63,8 @@ func (n *Node) Readiness() (ready bool, why string) {
 // ServiceFunc serves the calls of a whole service. req and the reply are encoded: see rpc.Untyped.
 // req is valid until the function returns. The context has the rpc.Info of the call.
 //
-// An error for which rpc.NotExecuted is true, such as that of an unsent nested call, counts as
-// rpc.Info.SetRefused: a keyed call is retried until its deadline, even if the method is not
-// idempotent. Do not return such an error after a side effect.
+// As with any handler, the call counts as executed whatever error the function returns, unless it
+// calls rpc.Info.SetRefused.
 type ServiceFunc func(ctx context.Context, method string, req []byte) (reply []byte, err error)
 
 // ServeMsgpackRPC serves MessagePack-RPC clients that connect to l, until the node stops. It is

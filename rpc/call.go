@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/callid"
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/internal/rpcspec"
 )
@@ -86,8 +87,6 @@ type Call struct {
 
 	// Internal is reserved for this module and is not part of the API.
 	Internal execution.CallState
-
-	id string // see ID
 }
 
 // calls pools the Calls of Method.Call.
@@ -185,8 +184,12 @@ func Timeout(d time.Duration) CallOption { return CallOption{kind: optTimeout, t
 // it.
 func Answered(by *string) CallOption { return CallOption{kind: optAnswered, peer: by} }
 
-// ID sets the id of a durable call, of 1 to 128 bytes. Enqueuing the same id again does not add a
-// second call. By default the queue generates an id.
+// ID sets an idempotency key of 1 to 128 bytes.
+//
+// With Call and Send, a durable entity applies only the first call with the key, and answers later
+// ones with the same result for as long as it retains it. Other methods reject the call with
+// FailedPrecondition. With Enqueue, the key is the id of the durable call, and enqueuing it again
+// does not add a second call.
 func ID(id string) CallOption { return CallOption{kind: optID, val: id} }
 
 // Into provides the buffer for the reply of a method whose Reply is []byte, which saves an
@@ -221,7 +224,7 @@ func (c *Call) apply(opts []CallOption) error {
 			if o.val == "" || len(o.val) > rpcspec.MaxID {
 				return reject(InvalidArgument, "%s: an id of %d bytes; want 1 to %d", c.Spec.name, len(o.val), rpcspec.MaxID)
 			}
-			c.id = o.val
+			c.Internal.ID = callid.Key(o.val)
 		case optOnBehalf:
 			c.For = o.caller
 		case optNotBefore:
@@ -280,6 +283,7 @@ func scatter(ctx context.Context, c Caller, call *Call, peers []string, done fun
 				Dest:     Dest{Kind: ToPeer, Peer: peer},
 				Priority: call.Priority, HasPriority: call.HasPriority, For: call.For,
 			}
+			one.Internal.ID = call.Internal.ID
 			for k, v := range call.Metadata {
 				one.SetMetadata(k, v)
 			}

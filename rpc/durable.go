@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/codec/pack"
 	"github.com/meshnode/meshnode/internal/rpcspec"
 )
 
@@ -76,13 +75,15 @@ func (m Method[Req, Reply]) Enqueue(ctx context.Context, q Queue, req *Req, opts
 		return "", reject(InvalidArgument, "%s: a durable call goes to the owner of a key; give it rpc.Key", m.spec.name)
 	}
 	// Sort map keys, because queues deduplicate calls by comparing their bodies.
-	request := &m.spec.Internal.Request
-	body, err := request.Append(nil, orZero(req), pack.Bounds{Size: rpcspec.MaxDurable, Sorted: true})
+	body, err := m.spec.Internal.Request.EncodeSorted(nil, orZero(req), rpcspec.MaxDurable)
 	if err != nil {
-		return "", request.Annotate(err)
+		return "", err
+	}
+	if key := call.Internal.ID; key != nil {
+		id = key.ID.Token
 	}
 	id, err = q.Add(ctx, DurableCall{
-		ID: call.id, Method: m.spec.name, Key: call.Dest.Key, Body: body, Timeout: call.Timeout, NotBefore: due,
+		ID: id, Method: m.spec.name, Key: call.Dest.Key, Body: body, Timeout: call.Timeout, NotBefore: due,
 		Metadata: call.Metadata, For: call.For,
 	})
 	if err != nil {

@@ -51,7 +51,7 @@ type Info struct {
 	// Spilled means that this node serves the call as a fallback owner, because the owner is
 	// overloaded. See CallPolicy.Spill.
 	Spilled bool
-	// Waited is how long a remote call waited here for its partition to open. It is 0 for local calls.
+	// Waited is how long the call waited on this node for its partition to open.
 	Waited time.Duration
 
 	// Internal is reserved for this module and is not part of the API.

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -52,7 +53,7 @@ func NewMessage(call rpc.DurableCall, retention time.Duration) (store.Message, e
 }
 
 // ReceiptMetadata is the metadata key of an encoded Receipt. Only members may send it.
-const ReceiptMetadata = "mesh-message"
+const ReceiptMetadata = execution.ReceiptKey
 
 // Receipt accompanies the call that delivers a message. A durable entity uses it to consume the
 // message in the transaction that applies it, and reports that by execution.Transactional.

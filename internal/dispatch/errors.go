@@ -45,6 +45,14 @@ func MarkNotExecuted(e *rpc.Error, yes bool) *rpc.Error {
 	return &marked
 }
 
+// Refuse calls SetRefused for the call that ctx belongs to, and returns e, marked as not executed.
+func Refuse(ctx context.Context, e *rpc.Error) error {
+	if info, ok := rpc.InfoFrom(ctx); ok {
+		info.SetRefused()
+	}
+	return MarkNotExecuted(e, true)
+}
+
 // MarkUnanswered returns a copy of e that forbids retries because the call's outcome is unknown.
 // rpc.Stream.Follow still reopens a stream after such an error.
 func MarkUnanswered(e *rpc.Error) *rpc.Error {

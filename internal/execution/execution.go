@@ -75,6 +75,10 @@ type CallKey struct{}
 // DurableKey is the metadata key that marks a durable call. Only members may send it.
 const DurableKey = "mesh-durable"
 
+// ReceiptKey is the metadata key of the receipt with which a call delivers a stored message. Only
+// members may send it.
+const ReceiptKey = "mesh-message"
+
 // ServerContext is the context of a handler; I is rpc.Info. Unlike context.WithValue, it can be
 // allocated together with its parent, and it exposes the parent's AfterFunc.
 type ServerContext[I any] struct {

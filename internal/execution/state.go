@@ -5,12 +5,15 @@ import (
 	"strings"
 	"sync/atomic"
 	"unsafe"
+
+	"github.com/meshnode/meshnode/internal/callid"
 )
 
 // CallState is the client-side state of an rpc.Call. It records whether the call may have been
 // executed, including through copies of the rpc.Call that client interceptors make.
 type CallState struct {
-	PeerOut *string // receives the name of the node that answers; may be nil
+	PeerOut *string          // receives the name of the node that answers; may be nil
+	ID      *callid.Assigned // nil unless the call has an id, or has been refused for lacking one
 
 	reached    bool   // an attempt with this copy may have been executed
 	generation uint64 // identifies this use of the pooled call; 0 if copies are not tracked
@@ -70,10 +73,15 @@ const (
 	AttemptWaited     = "waited"
 )
 
-// ErrorState holds the flags of an rpc.Error that are not sent over the network.
+// ErrorState holds the fields of an rpc.Error that a handler does not pass on to its caller.
 type ErrorState struct {
 	NotExecuted bool // no handler started the call
 	Unanswered  bool // RetryAfter is NeverRetry only because the call's outcome is unknown
+	// Interrupted means that the node that made the call stopped, or that a client lost its contact
+	// node. A client retries such a call if it has an id.
+	Interrupted bool
+	LostBoot    uint64 // boot id of the contact node, if it may have crashed during the call
+	StoreTime   uint64 // not 0 if the call was refused for its id; see wire.Meta
 }
 
 // HandlerState is the server-side state of a call, stored in its rpc.Info.

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/callid"
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
@@ -40,6 +41,11 @@ type Request struct {
 	Retries int     `json:"retries,omitempty"`
 	HedgeUS int64   `json:"hedge_us,omitempty"`
 	Spill   float64 `json:"spill,omitempty"`
+	// ID is the value for callid.Metadata, and may be empty.
+	ID string `json:"id,omitempty"`
+	// OwnID means that the sender provides the id, so that it can retry the call through another
+	// node. A refusal of the id is returned in Answer.StoreTime. Otherwise this node handles it.
+	OwnID bool `json:"own_id,omitempty"`
 }
 
 // NewRequest returns the request that forwards call, whose encoded request is body.
@@ -51,6 +57,7 @@ func NewRequest(call *rpc.Call, body []byte, priority rpc.Priority) *Request {
 		Keyed: call.Dest.Kind == rpc.ToKey, Key: call.Dest.Key, Peer: call.Dest.Peer,
 		Policy: call.Dest.Policy, OwnerOnly: call.OwnerOnly, Priority: priority,
 		Retries: policy.Retries, HedgeUS: int64(policy.Hedge), Spill: policy.Spill,
+		ID: call.Internal.ID.Text(call.Reached()), OwnID: true,
 	}
 	if policy.Hedge > 0 {
 		req.HedgeUS = max(policy.Hedge.Microseconds(), 1)
@@ -85,6 +92,9 @@ type Answer struct {
 	Pushback    uint32   `json:"pushback,omitempty"`     // rpc.Error.Pushback
 	NotExecuted bool     `json:"not_executed,omitempty"` // see rpc.NotExecuted
 	ElapsedUS   int64    `json:"elapsed_us"`             // as measured by the forwarding node
+	StoreTime   uint64   `json:"store_time,omitempty"`   // see Request.OwnID and wire.Meta
+	// Interrupted means that the forwarding node gave up because it is stopping.
+	Interrupted bool `json:"interrupted,omitempty"`
 }
 
 // Err returns the error that the answer carries, an *rpc.Error, or nil if it carries a reply.
@@ -93,6 +103,7 @@ func (a *Answer) Err() error {
 		return nil
 	}
 	e := &rpc.Error{Code: a.Code, Message: a.Message, Detail: a.Detail, RetryAfter: dispatch.RetryAfterOf(a.Pushback)}
+	e.Internal.StoreTime, e.Internal.Interrupted = a.StoreTime, a.Interrupted
 	return dispatch.MarkNotExecuted(e, a.NotExecuted)
 }
 
@@ -119,6 +130,32 @@ func (r *Request) dest() (rpc.Dest, error) {
 	return rpc.Dest{Kind: rpc.ToAny, Policy: r.Policy}, nil
 }
 
+// Call returns the untyped call that r describes.
+func (r *Request) Call() (*rpc.Call, error) {
+	spec, err := rpc.Untyped(r.Method, r.options()...)
+	if err != nil {
+		return nil, err
+	}
+	call := &rpc.Call{Spec: spec, Req: &r.Body, OneWay: r.OneWay, Metadata: r.Metadata, OwnerOnly: r.OwnerOnly}
+	if call.Dest, err = r.dest(); err != nil {
+		return nil, err
+	}
+	if r.ID == "" && !r.OwnID {
+		return call, nil
+	}
+	id := &callid.Assigned{Origin: callid.Chosen, Omitted: r.ID == ""}
+	if r.OwnID {
+		id.Origin = callid.Forwarded
+	}
+	if id.Sent() {
+		if id.ID, err = callid.Parse(r.ID); err != nil {
+			return nil, rpc.Errorf(rpc.InvalidArgument, "%s: %v", r.Method, err)
+		}
+	}
+	call.Internal.ID = id
+	return call, nil
+}
+
 // Node is the node that forwards calls.
 type Node interface {
 	rpc.Caller
@@ -132,11 +169,7 @@ func Register(n Node, self rpc.Identity) {
 }
 
 func serve(ctx context.Context, n Node, self rpc.Identity, req *Request) (*Reply, error) {
-	spec, err := rpc.Untyped(req.Method, req.options()...)
-	if err != nil {
-		return unforwarded(err), nil
-	}
-	dest, err := req.dest()
+	call, err := req.Call()
 	if err != nil {
 		return unforwarded(err), nil
 	}
@@ -146,17 +179,14 @@ func serve(ctx context.Context, n Node, self rpc.Identity, req *Request) (*Reply
 	if err := req.checkNesting(); err != nil {
 		return unforwarded(err), nil
 	}
-	call := rpc.Call{
-		Spec: spec, Dest: dest, Req: &req.Body, OneWay: req.OneWay, Metadata: req.Metadata,
-		Timeout: forwardTimeout(ctx), OwnerOnly: req.OwnerOnly,
-	}
+	call.Timeout = forwardTimeout(ctx)
 	if about, ok := rpc.InfoFrom(ctx); ok && about.Caller != self {
 		call.For = &about.Caller
 	}
-	if dest.Kind == rpc.ToAll || dest.Kind == rpc.ToOwners {
-		return forwardMany(ctx, n, &call), nil
+	if call.Dest.Kind == rpc.ToAll || call.Dest.Kind == rpc.ToOwners {
+		return forwardMany(ctx, n, call), nil
 	}
-	return &Reply{Answers: []Answer{forwardOne(ctx, n, &call)}}, nil
+	return &Reply{Answers: []Answer{forwardOne(ctx, n, call)}}, nil
 }
 
 // unforwarded returns a reply whose only answer is err, marked as not executed.
@@ -216,6 +246,8 @@ func forwardOne(ctx context.Context, n Node, call *rpc.Call) Answer {
 		e := rpc.AsError(err)
 		a.Code, a.Message, a.Detail = e.Code, e.Message, e.Detail
 		a.Pushback, a.NotExecuted = dispatch.Pushback(e), rpc.NotExecuted(e)
+		// A sender that has canceled ctx does not read the answer, so the cause is this node.
+		a.StoreTime, a.Interrupted = e.Internal.StoreTime, e.Internal.Interrupted || ctx.Err() == context.Canceled
 		return a
 	}
 	if reply, ok := call.Reply.(*[]byte); ok && reply != nil {

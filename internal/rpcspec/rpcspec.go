@@ -54,6 +54,17 @@ func (c *Codec) Encode(dst []byte, v any, limit int) ([]byte, error) {
 	return out, nil
 }
 
+// EncodeSorted is Encode with map entries sorted by key.
+func (c *Codec) EncodeSorted(dst []byte, v any, limit int) ([]byte, error) {
+	bounds := Bounds(limit)
+	bounds.Sorted = true
+	out, err := c.Append(dst, v, bounds)
+	if err != nil {
+		return dst, c.Annotate(err)
+	}
+	return out, nil
+}
+
 // Bounds limits an encoding to limit bytes, or to MaxBody if limit is larger or not positive.
 func Bounds(limit int) pack.Bounds {
 	if limit <= 0 || limit > MaxBody {

@@ -11,6 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/dedup"
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/internal/metrics"
@@ -182,32 +183,39 @@ func (c *Client) invoke(ctx context.Context, call *rpc.Call) error {
 		if call.Spec.Internal.ServiceID != routing.MeshService() { // built-in methods alone do not start the watch
 			c.startWatch()
 		}
-		return c.callContact(ctx, call)
+		deadline := c.deadline(ctx, call)
+		return c.caller.IDs().ThroughContact(ctx, call, deadline, func() error { return c.callContact(ctx, call, deadline) })
 	case rpc.ToKey, rpc.ToPeer:
 		if call.OneWay && !c.contactOnly {
 			// Wait for the members, or a later direct call could overtake this forwarded one.
 			_ = c.awaitMembers(ctx, min(time.Until(c.deadline(ctx, call))/2, c.timeout))
 		}
-		if c.canRouteDirectly() {
-			unreachable, err := c.caller.Direct(ctx, call)
-			if !unreachable {
-				return err
-			}
-			c.forwardUntil.Store(int64(c.router.Now() + forwardPeriod))
+		if !c.canRouteDirectly() {
+			return c.forward(ctx, call, c.deadline(ctx, call))
 		}
-		return c.forward(ctx, call)
+		forwardBy, err := c.caller.Direct(ctx, call)
+		if forwardBy.IsZero() {
+			return err
+		}
+		c.forwardUntil.Store(int64(c.router.Now() + forwardPeriod))
+		return c.forward(ctx, call, forwardBy)
 	}
 	return rpc.Errorf(rpc.InvalidArgument, "a call to rpc.%s has many destinations; use Gather", call.Dest.Kind)
 }
 
 // callContact sends a call to rpc.Any to the contact node, which serves it itself.
-func (c *Client) callContact(ctx context.Context, call *rpc.Call) error {
-	body, err := call.Spec.Internal.Request.Encode(nil, call.Req, c.codec.EncodeLimit())
+func (c *Client) callContact(ctx context.Context, call *rpc.Call, deadline time.Time) error {
+	body, err := dedup.Encode(nil, call, c.codec.EncodeLimit())
 	if err != nil {
 		return err
 	}
-	req := mesh.Request{Method: call.Spec.Name(), Body: body, Deadline: c.deadline(ctx, call), Into: call.Into}
-	req.Meta = requestMeta(ctx, call)
+	req := mesh.Request{Method: call.Spec.Name(), Body: body, Deadline: deadline, Into: call.Into}
+	if req.Meta, err = requestMeta(ctx, call, deadline); err != nil {
+		return err
+	}
+	if inner, forwards := call.Req.(*forward.Request); call.Internal.ID.Sent() || forwards && inner.ID != "" {
+		req.Watch = mesh.Abortable // it is retried through another contact node
+	}
 	conn, reply, err := c.exchange(ctx, call, &req)
 	if c.shouldResend(ctx, conn, err) {
 		req.Body, req.Meta.Encoding = body, 0
@@ -221,7 +229,7 @@ func (c *Client) callContact(ctx context.Context, call *rpc.Call) error {
 		return rpcwire.RequestTooLong(call.Spec, len(body), limit, conn.Peer().Name)
 	}
 	if err != nil || call.OneWay {
-		return transportError(ctx, call, err)
+		return c.contactError(ctx, call, conn, err)
 	}
 	defer reply.Release()
 	dispatch.SetPeer(call, conn.Peer().Name)
@@ -229,7 +237,7 @@ func (c *Client) callContact(ctx context.Context, call *rpc.Call) error {
 		call.Internal.MarkReached()
 	}
 	if reply.Code != mesh.CodeOK {
-		return rpcwire.ErrorOf(reply)
+		return dispatch.MarkNotExecuted(rpcwire.ErrorOf(reply), reply.Meta.Refused)
 	}
 	if call.Reply, err = c.codec.DecodeReply(call, reply); err != nil {
 		return rpc.Errorf(rpc.Internal, "reply of %s: %v", call.Spec.Name(), err)
@@ -259,6 +267,23 @@ func (c *Client) deadline(ctx context.Context, call *rpc.Call) time.Time {
 	return deadline
 }
 
+// contactError is transportError for a unary call to the contact node. It also says whether another
+// contact node may succeed, and whether this one may have crashed. conn may be nil.
+func (c *Client) contactError(ctx context.Context, call *rpc.Call, conn *mesh.Conn, err error) error {
+	if err == nil {
+		return nil
+	}
+	if call.Peer != "" { // from an earlier attempt
+		dispatch.SetPeer(call, "")
+	}
+	e := rpc.AsError(transportError(ctx, call, err))
+	e.Internal.Interrupted = e.Code == rpc.Unavailable && c.ctx.Err() == nil
+	if conn != nil && !mesh.IsUnsent(err) && rpcwire.BrokenByPeer(err) {
+		e.Internal.LostBoot = conn.Peer().Boot
+	}
+	return e
+}
+
 // transportError converts a transport error, which may be nil, to an RPC error. It marks the call
 // as reached if it may have been executed.
 func transportError(ctx context.Context, call *rpc.Call, err error) error {
@@ -285,10 +310,15 @@ func contextError(ctx context.Context, call *rpc.Call) *rpc.Error {
 	return rpc.Errorf(rpc.Canceled, "the call of %s was canceled", call.Spec.Name())
 }
 
-// requestMeta returns the wire metadata of a call or stream to the contact node.
-func requestMeta(ctx context.Context, call *rpc.Call) wire.Meta {
+// requestMeta returns the wire metadata of a call or stream to the contact node. For a call that a
+// durable entity makes, it first waits for the entity's commits, at most until deadline.
+func requestMeta(ctx context.Context, call *rpc.Call, deadline time.Time) (wire.Meta, error) {
 	served, _ := rpc.InfoFrom(ctx)
-	return wire.Meta{
-		Partition: wire.NoPartition, Priority: uint8(rpcwire.PriorityOf(call, served)), User: rpcwire.PairsOf(rpcwire.WithChain(ctx, call, served)),
+	if served != nil {
+		if err := dedup.AwaitCommits(ctx, deadline); err != nil {
+			return wire.Meta{}, err
+		}
 	}
+	pairs := rpcwire.AppendID(rpcwire.PairsOf(rpcwire.WithChain(ctx, call, served)), call.Internal.ID.Text(call.Reached()))
+	return wire.Meta{Partition: wire.NoPartition, Priority: uint8(rpcwire.PriorityOf(call, served)), User: pairs}, nil
 }

@@ -3,59 +3,26 @@ package client
 import (
 	"context"
 	"errors"
-	"strings"
+	"time"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // forward asks the contact node to send the call to its destination.
-func (c *Client) forward(ctx context.Context, call *rpc.Call) error {
-	body, err := call.Spec.Internal.Request.Encode(nil, call.Req, c.codec.EncodeLimit())
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithDeadline(ctx, c.deadline(ctx, call))
-	defer cancel()
+func (c *Client) forward(ctx context.Context, call *rpc.Call, deadline time.Time) error {
 	served, _ := rpc.InfoFrom(ctx)
-	priority := rpcwire.PriorityOf(call, served)
-	reply, err := forward.Method.Call(ctx, c, forward.NewRequest(call, body, priority), rpc.AtPriority(priority))
-	if err != nil {
-		if !rpc.NotExecuted(err) {
-			call.Internal.MarkReached()
-		}
-		return renameForwardError(call, err)
-	}
-	if len(reply.Answers) != 1 {
-		return rpc.Errorf(rpc.Internal, "%d answers to a call that went to one node", len(reply.Answers))
-	}
-	a := &reply.Answers[0]
-	if a.Node != "" {
-		dispatch.SetPeer(call, a.Node)
-	}
-	if !a.NotExecuted {
-		call.Internal.MarkReached()
-	}
-	if err := a.Err(); err != nil {
+	sender := forward.Sender{Caller: c, IDs: c.caller.IDs(), Limit: c.codec.EncodeLimit()}
+	a, err := sender.Send(ctx, call, rpcwire.PriorityOf(call, served), deadline)
+	if err != nil || call.OneWay {
 		return err
-	}
-	if call.OneWay {
-		return nil
 	}
 	if call.Reply, err = call.Spec.Internal.Reply.Decode(a.Body); err != nil {
 		return rpc.Errorf(rpc.Internal, "reply of %s: %v", call.Spec.Name(), err)
 	}
 	return nil
-}
-
-// renameForwardError replaces the forwarding method's name in err with that of the forwarded call.
-func renameForwardError(call *rpc.Call, err error) error {
-	e := rpc.AsError(err)
-	e.Message = strings.ReplaceAll(e.Message, forward.Method.Name(), call.Spec.Name())
-	return e
 }
 
 // Targets implements [rpc.Caller]. It asks the contact node for the names of the nodes in dest,

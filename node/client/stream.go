@@ -32,8 +32,12 @@ func (c *Client) open(ctx context.Context, call *rpc.Call) error {
 	if call.Dest.Kind != rpc.ToAny {
 		return c.openDirect(ctx, call)
 	}
+	meta, err := requestMeta(ctx, call, c.deadline(ctx, call))
+	if err != nil {
+		return err
+	}
 	deadline, _, _ := rpcwire.DeadlineOf(ctx, call, 0, c.router.Started)
-	req := mesh.Request{Method: call.Spec.Name(), Deadline: deadline, AcceptTimeout: c.timeout, Meta: requestMeta(ctx, call)}
+	req := mesh.Request{Method: call.Spec.Name(), Deadline: deadline, AcceptTimeout: c.timeout, Meta: meta}
 	conn, s, refused, err := c.openAtContact(ctx, &req)
 	if c.shouldResend(ctx, conn, err) {
 		conn, s, refused, err = c.openAtContact(ctx, &req)

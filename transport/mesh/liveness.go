@@ -19,7 +19,7 @@ type Liveness struct {
 	// pinged. It is also the timeout of that ping. 0 disables detection.
 	After time.Duration
 	// Yield reports whether one Yielding call may be failed. It runs with a lock held and must not
-	// block. If it is nil, no call is failed.
+	// block. If it is nil, no Yielding call is failed.
 	Yield func() bool
 }
 
@@ -31,6 +31,7 @@ const (
 	Unwatched Watch = iota
 	Watched         // the peer is probed, but the call keeps waiting
 	Yielding        // the call fails with ErrUnresponsive, if Liveness.Yield allows it
+	Abortable       // the call fails with ErrUnresponsive
 )
 
 // maxProbeBackoff caps the interval between probes of a peer that answers pings but not its pending
@@ -116,7 +117,7 @@ func (q *livenessProbe) checkLocked(now int64, last uint64) probeAction {
 }
 
 // applyProbe sends a ping. If the ping has timed out, it marks the peer unresponsive, and fails
-// calls with the Watch mode Yielding with ErrUnresponsive, if Liveness.Yield allows it.
+// calls with ErrUnresponsive according to their Watch mode.
 func (c *Conn) applyProbe(v probeAction) {
 	switch v {
 	case probePing:
@@ -124,10 +125,8 @@ func (c *Conn) applyProbe(v probeAction) {
 	case probeTimedOut:
 		c.MarkUnresponsive(c.LastActivity())
 		yield := c.ep.cfg.Liveness.Yield
-		if yield == nil {
-			return
-		}
-		for _, r := range c.outCalls.takeIf(func(r *Reply) bool { return r.watch == Yielding && yield() }) {
+		abort := func(r *Reply) bool { return r.watch == Abortable || r.watch == Yielding && yield != nil && yield() }
+		for _, r := range c.outCalls.takeIf(abort) {
 			c.cancel(r.id, ErrUnresponsive)
 			r.finish(&CallError{Err: ErrUnresponsive})
 		}

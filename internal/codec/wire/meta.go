@@ -29,6 +29,7 @@ const (
 	keyRefused     = 19 // on failed replies: 1 if the sender itself rejected the call, so that no handler ran
 	keyEffect      = 20 // on replies: how the handler persists its effects; see execution.Effect
 	keyBrokenBoot  = 21 // on relayed replies: boot ID of the owner whose connection broke during the call
+	keyStoreTime   = 22 // on replies that refuse a call for its id: the store's time in Unix milliseconds, or NoStore
 )
 
 // NoPartition in Meta.Partition means that the call has no key.
@@ -63,6 +64,9 @@ const (
 // NoRetry in Meta.Pushback tells the caller not to retry.
 const NoRetry = 1<<32 - 1
 
+// NoStore in Meta.StoreTime means that the handler does not deduplicate calls, so it takes no id.
+const NoStore = 1
+
 // MaxPairs is the largest number of the user's metadata pairs in one header.
 const MaxPairs = 128
 
@@ -96,6 +100,7 @@ type Meta struct {
 	Refused     bool   // the sender itself rejected the call, so no handler ran
 	Effect      uint8  // how the handler persists its effects; 0 if not set
 	Victim      uint64 // boot ID of Owner, whose connection broke during the call; 0 for none
+	StoreTime   uint64 // if the call is refused for its id: Unix milliseconds, or NoStore
 	User        []Pair
 }
 
@@ -154,6 +159,7 @@ func appendMetaWith(dst []byte, m *Meta, timeout time.Duration, length uint64) [
 	}
 	number(keyEffect, uint64(m.Effect))
 	number(keyBrokenBoot, m.Victim)
+	number(keyStoreTime, m.StoreTime)
 	for _, p := range m.User {
 		dst = appendBytes(appendBytes(dst, p.Key), p.Value)
 	}
@@ -237,6 +243,8 @@ func (c *cursor) metaField(m *Meta) {
 		m.Effect = c.uint8()
 	case keyBrokenBoot:
 		m.Victim = c.uint()
+	case keyStoreTime:
+		m.StoreTime = c.uint()
 	default:
 		c.skip()
 	}

@@ -8,6 +8,7 @@ import (
 	"unsafe"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/dedup"
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/node/internal/handoff"
@@ -53,7 +54,7 @@ func (cc *clientCall) send(ctx context.Context, t attempt) (f outcome, owner str
 	cc.sent++
 	reply, err := cc.exchange(ctx, &t)
 	f, owner, err = cc.conclude(ctx, &t, start, reply, err)
-	if cc.call.Attempts != nil {
+	if cc.call.Attempts != nil && !dedup.IsRefusal(err) {
 		cc.observe(&t, start, f, owner, err)
 	}
 	return f, owner, err
@@ -61,10 +62,10 @@ func (cc *clientCall) send(ctx context.Context, t attempt) (f outcome, owner str
 
 // conclude records and classifies the result of exchange, and releases the reply.
 func (cc *clientCall) conclude(ctx context.Context, t *attempt, start time.Duration, reply *mesh.Reply, err error) (outcome, string, error) {
-	if err == nil || ctx.Err() == nil {
+	if err == nil && (reply == nil || reply.Meta.StoreTime == 0) || err != nil && ctx.Err() == nil {
 		cc.recordOutcome(t, start, reply, err)
 	} else if t.counted {
-		t.peer.Load.Done() // the caller's context is done, which is not the peer's fault
+		t.peer.Load.Done() // a canceled call or a refused id says nothing about the peer's health
 	}
 	switch {
 	case err != nil:
@@ -245,11 +246,13 @@ func (cc *clientCall) unknown(err error) error {
 // When calls on an open connection get no reply for ProbeTimeout, the transport probes the peer
 // once for all of them. A process with slow handlers still answers the probe. Until the peer
 // answers, the connection rejects new calls, which then bypass that owner. In-flight calls that may
-// be retried (Yielding) are aborted and sent to the fallback owner. The others keep waiting.
+// be retried are aborted and sent to the fallback owner. The others keep waiting.
 func (cc *clientCall) watch(t *attempt) mesh.Watch {
 	switch {
 	case !t.canFailOver: // there is no fallback owner
 		return mesh.Unwatched
+	case cc.call.Internal.ID.Sent():
+		return mesh.Abortable
 	case !cc.call.Spec.Idempotent(), cc.nested, cc.route.repeats >= cc.retries():
 		return mesh.Watched
 	}
@@ -264,7 +267,7 @@ func unsafeBytes(s string) []byte { return unsafe.Slice(unsafe.StringData(s), le
 func (cc *clientCall) writeMeta(m *wire.Meta, t *attempt) {
 	m.Partition, m.Fingerprint, m.Hops, m.Takeover = t.partition, t.fingerprint, uint8(t.hops), t.takeover
 	m.Attempt, m.Encoding, m.Priority = uint8(min(cc.route.repeats, 255)), cc.encoding, uint8(cc.priority)
-	m.User = rpcwire.PairsOf(cc.call.Metadata)
+	m.User = rpcwire.AppendID(rpcwire.PairsOf(cc.call.Metadata), cc.idText())
 	if t.partition != wire.NoPartition {
 		m.Key = unsafeBytes(cc.call.Dest.Key)
 	}

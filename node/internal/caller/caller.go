@@ -9,6 +9,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/dedup"
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/internal/rpcspec"
@@ -59,6 +60,8 @@ type Caller struct {
 	log    zerolog.Logger
 
 	invoker    rpc.Invoker // the client interceptor chain
+	next       rpc.Invoker // what follows the interceptors
+	ids        dedup.Methods
 	started    atomic.Bool
 	calls      *inflight.Counter
 	budget     *budget.Budget // limits retries and hedges
@@ -78,10 +81,10 @@ func New(ctx context.Context, router *routing.Router, cfg Config) *Caller {
 		calls: inflight.New(), budget: budget.New(budget.Config{}),
 	}
 	c.picks.Store(cfg.Seed)
-	if cfg.Next == nil {
-		cfg.Next = c.dispatch
+	if c.next = cfg.Next; c.next == nil {
+		c.next = c.dispatch
 	}
-	c.invoker = dispatch.ChainClient(cfg.Interceptors, cfg.Next)
+	c.invoker = dispatch.ChainClient(cfg.Interceptors, c.next)
 	return c
 }
 
@@ -93,6 +96,9 @@ func (c *Caller) Close() <-chan struct{} { return c.calls.Close() }
 
 // BudgetLeft returns how many retries and hedges the budget allows now.
 func (c *Caller) BudgetLeft() float64 { return c.budget.Left(c.router.Now()) }
+
+// IDs returns the methods that the caller knows to deduplicate calls.
+func (c *Caller) IDs() *dedup.Methods { return &c.ids }
 
 // Invoke makes a call or opens a stream, through the client interceptors unless it skips them.
 func (c *Caller) Invoke(ctx context.Context, call *rpc.Call) error {
@@ -106,16 +112,18 @@ func (c *Caller) Invoke(ctx context.Context, call *rpc.Call) error {
 }
 
 // Direct sends a client's call to its destination node, skipping the interceptors. It does not wait
-// for an owner to become reachable. Instead it sets unreachable: the call was not executed or is
-// idempotent, so it is safe to forward through the contact node.
-func (c *Caller) Direct(ctx context.Context, call *rpc.Call) (unreachable bool, err error) {
+// for an owner to become reachable. Instead it sets forwardBy to the call's deadline: the call was
+// not executed, is idempotent or has an id, so it is safe to forward through the contact node.
+func (c *Caller) Direct(ctx context.Context, call *rpc.Call) (forwardBy time.Time, err error) {
 	if !c.calls.Enter() {
-		return false, c.notRunning()
+		return time.Time{}, c.notRunning()
 	}
 	defer c.calls.Leave()
 	cc := clientCall{caller: c, call: call, stats: c.stats.Methods.OfSpec(call.Spec)}
-	err = cc.run(ctx)
-	return err != nil && cc.unreachable, err
+	if err = cc.run(ctx); err != nil && cc.unreachable {
+		forwardBy = cc.deadline
+	}
+	return forwardBy, err
 }
 
 // notRunning returns the error of a call before Start or after Close.
@@ -125,6 +133,7 @@ func (c *Caller) notRunning() *rpc.Error {
 		e = rpc.Errorf(rpc.Unavailable, "the client is closed")
 	} else if c.router.Stopping() {
 		e = rpc.Errorf(rpc.Unavailable, "node %s is not running any more", c.cfg.Name)
+		e.Internal.Interrupted = true
 	}
 	return dispatch.MarkNotExecuted(e, true)
 }
@@ -174,7 +183,7 @@ func (c *Caller) invokeWatched(ctx context.Context, call *rpc.Call) error {
 	return dispatch.ChainClient(c.cfg.Interceptors, func(ctx context.Context, call *rpc.Call) error {
 		watch.leave()
 		defer watch.enter()
-		return c.dispatch(ctx, call)
+		return c.next(ctx, call)
 	})(ctx, call)
 }
 

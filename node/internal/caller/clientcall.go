@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/dedup"
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
@@ -14,8 +15,8 @@ import (
 
 // clientCall holds the state of one outbound call across all its attempts.
 //
-// Invariant: the request is encoded once, and no attempt modifies it. The call returns by its
-// deadline.
+// Invariant: no attempt modifies the encoded request or the id; they change only between two
+// runs of deliver. The call returns by its deadline.
 type clientCall struct {
 	caller    *Caller
 	call      *rpc.Call
@@ -28,9 +29,9 @@ type clientCall struct {
 
 	request
 	route  route
-	sent   int  // attempts so far
-	pauses int  // waits so far
-	waited bool // the call has waited for a partition of this node to open
+	sent   int           // attempts so far
+	pauses int           // waits so far
+	waited time.Duration // spent waiting for a partition of this node to open
 	lastAttempt
 
 	began      time.Duration // relative to the node's start
@@ -78,7 +79,14 @@ func (cc *clientCall) run(ctx context.Context) error {
 	if served != nil {
 		own := call.Metadata
 		defer func() { call.Metadata = own }()
+		if err := dedup.AwaitCommits(ctx, cc.deadline); err != nil {
+			return err
+		}
+		cc.remaining = 0 // stale after the wait
 		call.Metadata = rpcwire.WithChain(ctx, call, served)
+	}
+	if err := c.ids.Assign(ctx, call, cc.deadline); err != nil {
+		return err
 	}
 	if err := rpcwire.CheckMetadata(call); err != nil {
 		return err
@@ -87,6 +95,9 @@ func (cc *clientCall) run(ctx context.Context) error {
 	err := cc.deliver(ctx)
 	if err != nil {
 		err = cc.markIfUnknown(cc.retryErrors(ctx, err))
+		if dedup.IsRefusal(err) { // the sender of a forwarded call sends it again
+			return err
+		}
 	}
 	if err != nil || cc.finishedAt == 0 {
 		cc.finishedAt = c.router.Now()
@@ -103,6 +114,20 @@ func (cc *clientCall) policy() rpc.CallPolicy { return cc.call.Spec.Policy().Or(
 // retries is policy().Retries, without the cost of the other fields.
 func (cc *clientCall) retries() int {
 	return cmp.Or(cc.call.Spec.Policy().Retries, cc.caller.cfg.Calls.Retries)
+}
+
+// idText returns the id to send with the next attempt, or "" if the call has none.
+func (cc *clientCall) idText() string {
+	if cc.call.Internal.ID == nil {
+		return ""
+	}
+	return cc.call.Internal.ID.Text(cc.isHedge || cc.unresolved())
+}
+
+// unresolved reports whether the call has an id, and an attempt with it may have been executed.
+func (cc *clientCall) unresolved() bool {
+	id := cc.call.Internal.ID
+	return id.Sent() && (cc.reached || cc.call.Reached() || id.ID.Retry)
 }
 
 // deliver sends the call to its destination, with a hedge if the policy asks for one.
@@ -141,7 +166,7 @@ func (cc *clientCall) encode() error {
 		}
 	}
 	buf := cc.caller.codec.Buffer()
-	b, err := cc.call.Spec.Internal.Request.Encode((*buf)[:0], cc.call.Req, cc.caller.codec.EncodeLimit())
+	b, err := dedup.Encode((*buf)[:0], cc.call, cc.caller.codec.EncodeLimit())
 	if err != nil {
 		cc.caller.codec.Recycle(buf)
 		return err

@@ -84,6 +84,7 @@ func (cc *clientCall) takeover(ctx context.Context, v *routing.View, partition u
 	}
 	cc.caller.stats.Add(stats.Failovers)
 	cc.caller.stats.Add(stats.FailoversServed)
+	cc.caller.router.RecordTakeover(before[0])
 	f, err := cc.local(ctx, server.Key{Keyed: true, Partition: partition, Takeover: wire.ServedByFallback})
 	return f, "", err
 }

@@ -170,6 +170,7 @@ func (cc *clientCall) hedgeCall() *clientCall {
 		Spec: cc.call.Spec, Dest: cc.call.Dest, Metadata: cc.call.Metadata, Req: cc.call.Req,
 		OwnerOnly: cc.call.OwnerOnly, Crashes: cc.call.Crashes, For: cc.call.For, Attempts: cc.call.Attempts,
 	}
+	call.Internal.ID = cc.call.Internal.ID
 	return &clientCall{
 		caller: cc.caller, call: call, stats: cc.stats, priority: cc.priority, deadline: cc.deadline, nested: true,
 		request: request{body: cc.body, encoded: true}, route: route{repeats: 1, bypassed: 1, redialed: true}, sent: 1,

@@ -33,7 +33,7 @@ func (cc *clientCall) toOne(ctx context.Context) error {
 			return err
 		case o == missing:
 			return cc.annotateUnimplemented(err)
-		case o == unsent && !keyed && try >= maxPeerAttempts:
+		case o == unsent && !keyed && try >= maxPeerAttempts && !cc.unresolved():
 			return rpc.Errorf(rpc.Unavailable, "%v", err)
 		}
 		cc.lastErr = err
@@ -111,14 +111,16 @@ func (cc *clientCall) toOwner(ctx context.Context, v *routing.View) (outcome, st
 
 // awaitPartition blocks a local call until again is closed, v is replaced or the call times out.
 func (cc *clientCall) awaitPartition(ctx context.Context, v *routing.View, again <-chan struct{}) (outcome, string, error) {
-	if !cc.waited {
-		cc.waited = true
+	if cc.waited == 0 {
 		cc.caller.stats.Add(stats.HeldCalls)
 	}
+	start := cc.caller.router.Now()
 	defer cc.endWait(cc.beginWait())
 	ctx, cancel := context.WithDeadline(ctx, cc.deadline)
 	defer cancel()
-	if err := server.AwaitPartition(ctx, v, again); err != nil {
+	err := server.AwaitPartition(ctx, v, again)
+	cc.waited += max(cc.caller.router.Now()-start, 1) // not 0, so that the call is counted once
+	if err != nil {
 		return done, "", cc.contextError(ctx)
 	}
 	return unsent, "", rpc.Errorf(rpc.Unavailable, "the partition was temporarily closed")

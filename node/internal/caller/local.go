@@ -18,6 +18,7 @@ import (
 func (cc *clientCall) local(ctx context.Context, key server.Key) (outcome, error) {
 	c := cc.caller
 	req := server.LocalRequest{Call: cc.call, Key: key, Deadline: cc.deadline, Endless: cc.unbounded, Attempt: cc.route.repeats, Priority: cc.priority}
+	req.ID, req.Key.Waited = cc.idText(), cc.waited
 	defer req.Key.Release()
 	if key.Keyed && c.router.Paused(time.Now()) {
 		return unsent, rpc.Errorf(rpc.Unavailable, "node %s is not ready: %s", c.cfg.Name, routing.WhyPaused)
@@ -129,7 +130,9 @@ func (cc *clientCall) recordLocalError(e *rpc.Error) *rpc.Error {
 
 // stopped returns the error of a call that was aborted because this node is stopping.
 func (cc *clientCall) stopped() error {
-	return rpc.Errorf(rpc.Unavailable, "%s: node %s is stopping", cc.call.Spec.Name(), cc.caller.cfg.Name)
+	e := rpc.Errorf(rpc.Unavailable, "%s: node %s is stopping", cc.call.Spec.Name(), cc.caller.cfg.Name)
+	e.Internal.Interrupted = true
+	return e
 }
 
 // annotateUnimplemented extends the error of a call whose destination lacks the method. If this

@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/dedup"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
@@ -69,7 +71,7 @@ func (cc *clientCall) next(ctx context.Context, v *routing.View, o outcome, owne
 	}
 	cc.fillRetryPolicy(&e)
 	e.idempotent = e.idempotent || cc.caller.cfg.Hooks.Planted().RetryAmbiguous
-	if e.idempotent {
+	if e.idempotent || e.identified {
 		if poison := cc.checkPoison(ctx, cause); poison != nil {
 			return giveUp, poison
 		}
@@ -80,7 +82,7 @@ func (cc *clientCall) next(ctx context.Context, v *routing.View, o outcome, owne
 		do, why = cc.route.next(e)
 	}
 	switch {
-	case !e.idempotent:
+	case !e.idempotent && !e.identified:
 		return giveUp, cc.unknown(cause)
 	case do == giveUp:
 		failure := rpc.Errorf(rpc.Unavailable, "outcome of %s unknown, and it is not tried again, as %s: %v",
@@ -97,6 +99,7 @@ func (cc *clientCall) next(ctx context.Context, v *routing.View, o outcome, owne
 // fillRetryPolicy sets the fields of e that determine whether the call may be retried.
 func (cc *clientCall) fillRetryPolicy(e *event) {
 	e.idempotent, e.nested, e.retries = cc.call.Spec.Idempotent(), cc.nested, cc.retries()
+	e.identified, e.unresolved = cc.call.Internal.ID.Sent(), cc.unresolved()
 }
 
 // askBudget tries to withdraw one attempt from the node's retry budget.
@@ -112,6 +115,9 @@ func (c *Caller) askBudget() budgetAnswer {
 // got no reply, so that the user does not retry it. Calls with a CrashWatch are exempt because they
 // limit their own retries. err may be nil.
 func (cc *clientCall) markIfUnknown(err error) error {
+	if err != nil && cc.call.Internal.ID.Sent() && (cc.reached || cc.call.Reached()) && (cc.refused || err != error(cc.answer)) {
+		return dedup.Unknown(cc.call, err)
+	}
 	if err == nil || !cc.reached || err == error(cc.answer) || cc.call.Crashes != nil {
 		return err
 	}
@@ -124,20 +130,32 @@ func (cc *clientCall) retryErrors(ctx context.Context, err error) error {
 	policy := cc.policy()
 	for err != nil {
 		answer, ok := err.(*rpc.Error)
-		if !ok || answer != cc.answer || cc.call.Spec.Streams() {
+		if !ok || answer != cc.answer || cc.call.Spec.Streams() && !dedup.IsRefusal(answer) {
 			return err
+		}
+		if dedup.IsRefusal(answer) {
+			if err = cc.changeID(ctx, answer); err != nil {
+				return err
+			}
+			err = cc.deliver(ctx)
+			continue
 		}
 		e := event{outcome: erred, code: answer.Code, after: answer.RetryAfter, refused: cc.refused}
 		cc.fillRetryPolicy(&e)
-		if do, _ := cc.route.next(e); do != askBudget {
+		backoff := min(policy.Backoff<<min(cc.route.repeats, 16), policy.MaxBackoff)
+		do, _ := cc.route.next(e)
+		if do == finish {
 			return err
 		}
-		wait := e.after + cc.caller.jitter(min(policy.Backoff<<min(cc.route.repeats, 16), policy.MaxBackoff))
+		wait := e.after + cc.caller.jitter(backoff)
 		if wait >= time.Until(cc.deadline) {
 			return err
 		}
-		e.budget = cc.caller.askBudget()
-		if do, _ := cc.route.next(e); do != sendAgain {
+		if do == askBudget {
+			e.budget = cc.caller.askBudget()
+			do, _ = cc.route.next(e)
+		}
+		if do != sendAgain {
 			return err
 		}
 		cc.caller.stats.Add(stats.Retries)
@@ -147,6 +165,17 @@ func (cc *clientCall) retryErrors(ctx context.Context, err error) error {
 		cc.lastErr, err = err, cc.deliver(ctx)
 	}
 	return nil
+}
+
+// changeID handles a refusal of the call's id. It returns nil if the call is to be sent again.
+func (cc *clientCall) changeID(ctx context.Context, refusal *rpc.Error) error {
+	cc.release()
+	cc.request, cc.remaining = request{}, 0 // a request with an id is encoded differently
+	err := cc.caller.ids.Refused(ctx, cc.call, cc.deadline, refusal)
+	if err == nil {
+		dispatch.SetPeer(cc.call, "") // the refusal was not the call's answer
+	}
+	return err
 }
 
 // sleep waits for d. It returns false if ctx is done or the node stops first.

@@ -39,6 +39,8 @@ type event struct {
 
 	// The retry policy:
 	idempotent bool // the call may be executed more than once
+	identified bool // the call has an id, so the handler deduplicates its attempts
+	unresolved bool // an earlier attempt with that id may have been executed
 	nested     bool // made by the handler of a retried call
 	retries    int  // maximum number of retries
 	budget     budgetAnswer
@@ -87,10 +89,12 @@ func (r *route) next(e event) (do action, why string) {
 		r.bypassed = 1
 		return sendAgain, ""
 	case ambiguous:
-		if !e.idempotent {
+		if !e.idempotent && !e.identified {
 			return giveUp, "it is not idempotent"
 		}
-		if e.lost == rpcwire.Unresponsive { // MayYield has already charged the budget
+		// Only the deadline limits a call with an id. For an unresponsive peer, MayYield has already
+		// charged the budget.
+		if e.identified || e.lost == rpcwire.Unresponsive {
 			r.repeats++
 			return r.reroute(e), ""
 		}
@@ -138,6 +142,7 @@ func (r *route) reroute(e event) action {
 // multiply along a call chain.
 func (r *route) repeat(e event) (do action, why string) {
 	switch {
+	case e.unresolved && e.refused: // giving up would leave the outcome unknown
 	case e.nested:
 		return giveUp, "it serves a call that is itself a retry"
 	case r.repeats >= e.retries:

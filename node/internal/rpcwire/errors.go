@@ -38,6 +38,9 @@ func ErrorOf(reply *mesh.Reply) *rpc.Error {
 	e := &rpc.Error{Code: rpc.Code(reply.Code), Message: string(reply.Meta.Message)}
 	e.Detail = append([]byte(nil), reply.Body...)
 	e.RetryAfter = dispatch.RetryAfterOf(reply.Meta.Pushback)
+	if reply.Meta.Refused {
+		e.Internal.StoreTime = reply.Meta.StoreTime
+	}
 	return e
 }
 

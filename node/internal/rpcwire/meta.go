@@ -3,8 +3,10 @@ package rpcwire
 import (
 	"context"
 	"maps"
+	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/callid"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/execution"
@@ -27,8 +29,8 @@ func PriorityOf(call *rpc.Call, parent *rpc.Info) rpc.Priority {
 // CheckMetadata returns an error if a call's metadata or key exceeds the protocol's limits. Local
 // calls are checked too, so that they behave like remote ones.
 func CheckMetadata(call *rpc.Call) error {
-	if n := len(call.Metadata); n > rpcspec.MaxMetadata {
-		return rpc.Errorf(rpc.InvalidArgument, "%s: %d pairs of metadata; want at most %d", call.Spec.Name(), n, rpcspec.MaxMetadata)
+	if n := len(call.Metadata); n > rpcspec.MaxMetadata || n == rpcspec.MaxMetadata && call.Internal.ID.Sent() {
+		return rpc.Errorf(rpc.InvalidArgument, "%s: %d pairs of metadata; want at most %d, including the call's id", call.Spec.Name(), n, rpcspec.MaxMetadata)
 	}
 	if n := len(call.Dest.Key); n > rpcspec.MaxKey {
 		return rpc.Errorf(rpc.InvalidArgument, "%s: a key of %d bytes; want at most %d", call.Spec.Name(), n, rpcspec.MaxKey)
@@ -131,6 +133,24 @@ func PairsOf(m rpc.Metadata) []wire.Pair {
 		pairs = append(pairs, wire.Pair{Key: []byte(k), Value: []byte(v)})
 	}
 	return pairs
+}
+
+// AppendID appends the pair for a call's id, which is the result of callid.Assigned.Text.
+func AppendID(pairs []wire.Pair, id string) []wire.Pair {
+	if id == "" {
+		return pairs
+	}
+	return append(pairs, wire.Pair{Key: []byte(callid.Metadata), Value: []byte(id)})
+}
+
+// Lookup returns the value that MetadataOf(pairs) has for key.
+func Lookup(pairs []wire.Pair, key string) (string, bool) {
+	for _, p := range slices.Backward(pairs) {
+		if string(p.Key) == key {
+			return string(p.Value), true
+		}
+	}
+	return "", false
 }
 
 // NodeMeta returns the metadata for probes and reachability checks: no key, and critical priority.

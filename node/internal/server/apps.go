@@ -124,10 +124,15 @@ func (s *Server) offerLocked(service string, owner *app) error {
 		return s.router.SetServiceServing(service, true)
 	}
 	err := s.HandleService(service, func(ctx context.Context, method string, req []byte) ([]byte, error) {
-		if current := a.find(service); current != nil {
-			return current.serve(ctx, method, req)
+		current := a.find(service)
+		if current == nil {
+			return nil, dispatch.Refuse(ctx, rpc.Errorf(rpc.Unavailable, "the app that served %s has disconnected", method))
 		}
-		return nil, dispatch.MarkNotExecuted(rpc.Errorf(rpc.Unavailable, "the app that served %s has disconnected", method), true)
+		reply, err := current.serve(ctx, method, req)
+		if rpc.NotExecuted(err) { // the app did not receive the call, or has refused it
+			err = dispatch.Refuse(ctx, rpc.AsError(err))
+		}
+		return reply, err
 	})
 	if err != nil {
 		a.all.Delete(service)

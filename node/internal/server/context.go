@@ -22,7 +22,7 @@ type Key struct {
 	Partition uint32
 	Takeover  wire.Takeover  // why a node other than the owner serves the call
 	permit    handoff.Permit // from the partition gate, if the service hands off state
-	waited    time.Duration  // time spent waiting for the partition to open
+	Waited    time.Duration  // time spent waiting for the partition to open
 }
 
 // callContext is a handler's context and its rpc.Info, in one allocation.
@@ -62,7 +62,7 @@ func (s *Server) contextFor(in *mesh.Incoming, h *handler, key *Key) *callContex
 		Method: h.Spec.Name(), Peer: in.PeerName(), Metadata: rpcwire.MetadataOf(in.Meta.User),
 		Keyed: key.Keyed, Partition: key.Partition, Attempt: int(in.Meta.Attempt),
 		Priority: rpc.Priority(in.Meta.Priority),
-		Failover: key.Takeover == wire.ServedByFallback, Spilled: key.Takeover == wire.Spilled, Waited: key.waited,
+		Failover: key.Takeover == wire.ServedByFallback, Spilled: key.Takeover == wire.Spilled, Waited: key.Waited,
 	}
 	if in.Meta.Caller == 0 {
 		ctx.Info.Caller = s.peerStateOf(in).identity
@@ -195,11 +195,13 @@ func (s *Server) trustsForwarder(in *mesh.Incoming) bool {
 }
 
 // authorizeDurable reports whether a call may proceed, and rejects durable calls from non-members,
-// which could otherwise reuse the ID of another caller's call. The outbox cannot check this itself,
+// which could otherwise reuse the ID of another caller's call. The handler cannot check this itself,
 // because a relay hides the sender.
 func (s *Server) authorizeDurable(in *mesh.Incoming) bool {
-	durable := slices.ContainsFunc(in.Meta.User, func(p wire.Pair) bool { return string(p.Key) == execution.DurableKey })
-	if !durable || s.router.Vouches(in.Peer()) {
+	reserved := slices.IndexFunc(in.Meta.User, func(p wire.Pair) bool {
+		return string(p.Key) == execution.DurableKey || string(p.Key) == execution.ReceiptKey
+	})
+	if reserved < 0 || s.router.Vouches(in.Peer()) {
 		return true
 	}
 	if s.awaitMember(in); s.router.Vouches(in.Peer()) {
@@ -208,7 +210,7 @@ func (s *Server) authorizeDurable(in *mesh.Incoming) bool {
 	s.stats.Add(stats.CallersRefused)
 	v := s.router.View()
 	if in.PeerName() == "" {
-		_ = in.Reply(uint64(rpc.PermissionDenied), s.refusal(v, "metadata key %s is reserved for the outbox; enqueue the call instead", execution.DurableKey), nil)
+		_ = in.Reply(uint64(rpc.PermissionDenied), s.refusal(v, "metadata key %s is reserved for members; enqueue the call instead", in.Meta.User[reserved].Key), nil)
 	} else { // the node may have just joined, so let it retry
 		_ = in.Reply(uint64(rpc.NotOwner), s.refusal(v, "node %s accepts durable calls from members only, and does not know %s as one yet", s.cfg.Name, in.PeerName()), nil)
 	}

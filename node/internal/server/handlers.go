@@ -180,9 +180,6 @@ func (s *Server) HandleService(service string, fn ServiceFunc) error {
 			Spec: spec,
 			Serve: func(ctx context.Context, req any) (any, error) {
 				reply, err := fn(ctx, method, *req.(*[]byte))
-				if info, ok := rpc.InfoFrom(ctx); ok && rpc.NotExecuted(err) {
-					info.SetRefused()
-				}
 				return &reply, err
 			},
 		})

@@ -18,6 +18,7 @@ type LocalRequest struct {
 	Call     *rpc.Call
 	Body     []byte // the encoded request; unused for a stream
 	Key      Key
+	ID       string // the value for callid.Metadata; may be empty
 	Deadline time.Time
 	Endless  bool // for a stream: Deadline applies only to opening it
 	Attempt  int  // see rpc.Info
@@ -67,6 +68,11 @@ func (s *Server) ServeLocal(ctx context.Context, req *LocalRequest) LocalResult 
 	if call.For != nil { // the node's own calls always have the admin role
 		if denied := s.authorize(h.Spec.Name(), rpc.Role(h.Spec.Internal.Role), s.localCaller(call)); denied != nil {
 			return LocalResult{Outcome: Refused, Err: denied}
+		}
+	}
+	if h.StoreClock != nil || req.ID != "" || len(call.Metadata) > 0 {
+		if refused := req.checkID(h); refused != nil {
+			return LocalResult{Outcome: Refused, Err: refused}
 		}
 	}
 	if h.Spec.Streams() {
@@ -153,9 +159,9 @@ func (s *Server) initContext(c *callContext, req *LocalRequest, deadline time.Ti
 	c.call.SetDeadline(deadline)
 	c.Context = &c.call
 	c.Info = rpc.Info{
-		Method: call.Spec.Name(), Caller: s.localCaller(call), Peer: s.cfg.Name, Metadata: copyMetadata(call.Metadata),
+		Method: call.Spec.Name(), Caller: s.localCaller(call), Peer: s.cfg.Name, Metadata: req.metadata(),
 		Keyed: key.Keyed, Partition: key.Partition, Attempt: req.Attempt, Priority: req.Priority,
-		Failover: key.Takeover == wire.ServedByFallback, Spilled: key.Takeover == wire.Spilled,
+		Failover: key.Takeover == wire.ServedByFallback, Spilled: key.Takeover == wire.Spilled, Waited: key.Waited,
 	}
 	if key.Keyed {
 		c.Info.SetKey(call.Dest.Key)

@@ -54,6 +54,10 @@ func (s *Server) ServeCall(in *mesh.Incoming) {
 	if !s.admit(in, h, &call.key) {
 		return
 	}
+	if (h.StoreClock != nil || len(in.Meta.User) > 0) && !s.acceptsID(in, h) {
+		call.key.Release()
+		return
+	}
 	if h.Spec.Streams() {
 		s.serveStream(in, h, call.key)
 		return
@@ -197,7 +201,7 @@ func (s *Server) admitOwned(in *mesh.Incoming, h *handler, key *Key) bool {
 		opened := s.EnterPartition(v, h.Spec.Internal.ServiceID, key)
 		if opened == nil {
 			if waitStart != 0 {
-				key.waited = s.router.Now() - waitStart
+				key.Waited = s.router.Now() - waitStart
 			}
 			return true
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/meshnode/meshnode/internal/callid"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
@@ -30,6 +31,7 @@ func relayedReplyMeta(m *wire.Meta, peer string) wire.Meta {
 	meta := wire.Meta{
 		Partition: wire.NoPartition, Fingerprint: m.Fingerprint, Refused: m.Refused, Owner: m.Owner,
 		Message: m.Message, Encoding: m.Encoding, Pushback: m.Pushback, Takeover: wire.Relayed, Effect: m.Effect, User: m.User,
+		StoreTime: m.StoreTime,
 	}
 	if m.Takeover == wire.ServedByFallback {
 		meta.Takeover = wire.ServedByFallback
@@ -152,6 +154,9 @@ func (s *Server) relayOver(ctx context.Context, conn *mesh.Conn, in *mesh.Incomi
 	s.setRelayMeta(&req.Meta, in)
 	if in.OneWay() {
 		return conn.Notify(&req)
+	}
+	if _, identified := rpcwire.Lookup(in.Meta.User, callid.Metadata); identified {
+		req.Watch = mesh.Abortable // the caller retries it
 	}
 	reply, err := conn.Call(ctx, &req)
 	if err != nil {

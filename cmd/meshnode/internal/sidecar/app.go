@@ -233,7 +233,7 @@ func (a *App) transportError(ctx context.Context, method string, err error) erro
 		return ctx.Err()
 	}
 	if a.refused(err) {
-		return dispatch.MarkNotExecuted(rpc.Errorf(rpc.Unavailable, "the app that serves %s does not run", method), true)
+		return dispatch.Refuse(ctx, rpc.Errorf(rpc.Unavailable, "the app that serves %s does not run", method))
 	}
 	if urlErr, ok := errors.AsType[*url.Error](err); ok {
 		err = urlErr.Err

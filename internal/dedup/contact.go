@@ -1,0 +1,51 @@
+package dedup
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// The limits of the backoff between attempts through a contact node.
+const minBackoff, maxBackoff = 5 * time.Millisecond, 250 * time.Millisecond
+
+// ThroughContact makes a call of a client that leaves routing to its contact node. It provides the
+// call's id, and retries a call with an id until the deadline if the contact node fails or stops.
+//
+// send makes one attempt, and marks the call as reached if it may have been executed. Its error
+// has the mark of rpc.NotExecuted if that attempt was not. call.Peer names the node that answered.
+func (m *Methods) ThroughContact(ctx context.Context, call *rpc.Call, deadline time.Time, send func() error) error {
+	if err := m.Assign(ctx, call, deadline); err != nil {
+		return err
+	}
+	var crashed uint64 // boot id of a contact node that may have crashed during the call
+	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
+		err := send()
+		if IsRefusal(err) {
+			if err = m.Refused(ctx, call, deadline, rpc.AsError(err)); err == nil {
+				continue
+			}
+		}
+		if err == nil || !call.Internal.ID.Sent() {
+			return err
+		}
+		e := rpc.AsError(err)
+		again := e.Internal.Interrupted || call.Reached() && e.Internal.NotExecuted && e.Code == rpc.ResourceExhausted && e.RetryAfter >= 0
+		if lost := e.Internal.LostBoot; lost != 0 {
+			if call.Crashes != nil || crashed != 0 && crashed != lost {
+				again, e = false, rpc.Errorf(rpc.Unavailable, "%s; the call is not retried because it may crash other nodes", e.Message)
+			}
+			crashed = lost
+		}
+		if wait := max(e.RetryAfter, 0) + backoff/2 + rand.N(backoff/2); again && wait < time.Until(deadline) && pause.For(ctx, wait) {
+			continue
+		}
+		if call.Reached() && (call.Peer == "" || e.Internal.NotExecuted || again) {
+			return Unknown(call, e)
+		}
+		return e
+	}
+}

@@ -1,0 +1,215 @@
+// Package dedup is the protocol by which callers and servers agree on the ids of calls (package
+// callid). A server refuses a call whose id does not suit the handler, and the caller learns from
+// the refusal whether the method deduplicates, and the time of its store.
+//
+// Invariant: a call with an id runs only in a handler that deduplicates, and its id changes only
+// while no attempt with it may have been executed. It is therefore safe to retry such a call.
+package dedup
+
+import (
+	"context"
+	"maps"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/callid"
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+const (
+	// maxLifetime caps the part of a call's timeout for which its generated id is valid.
+	maxLifetime = 24 * time.Hour
+	// maxAhead is how far ahead of the store's clock a generated id may expire.
+	maxAhead = maxLifetime + time.Hour
+	// maxRefusals ends a call whose servers keep disagreeing about its id.
+	maxRefusals = 8
+)
+
+// Check returns the error with which a server refuses a call to h, or nil. metadata looks up the
+// call's metadata.
+func Check(h *rpc.Handler, oneWay bool, metadata func(key string) (string, bool)) *rpc.Error {
+	text, identified := metadata(callid.Metadata)
+	if !identified {
+		if h.StoreClock == nil || oneWay {
+			return nil
+		}
+		if _, message := metadata(execution.ReceiptKey); message {
+			return nil
+		}
+		return refusal(h, "%s deduplicates calls, and this one has no id")
+	}
+	id, err := callid.Parse(text)
+	switch {
+	case err != nil:
+		return rpc.Errorf(rpc.InvalidArgument, "%s: %v", h.Spec.Name(), err)
+	case h.StoreClock == nil:
+		return refusal(h, "%s does not deduplicate calls, so it takes no idempotency key; only methods of durable entities do")
+	case id.Explicit():
+		return nil
+	}
+	switch left := id.Expires.Sub(h.StoreClock()); {
+	case left <= 0:
+		return refusal(h, "the id of the call of %s has expired")
+	case left > maxAhead:
+		return refusal(h, "the id of the call of %s expires too far in the future")
+	}
+	return nil
+}
+
+func refusal(h *rpc.Handler, format string) *rpc.Error {
+	e := rpc.Errorf(rpc.FailedPrecondition, format, h.Spec.Name())
+	e.Internal.StoreTime = wire.NoStore
+	if h.StoreClock != nil {
+		e.Internal.StoreTime = uint64(max(h.StoreClock().UnixMilli(), wire.NoStore+1))
+	}
+	return e
+}
+
+// IsRefusal reports whether err is a refusal by Check that the caller has yet to handle.
+func IsRefusal(err error) bool {
+	e, ok := err.(*rpc.Error)
+	return ok && e != nil && e.Internal.StoreTime != 0
+}
+
+// Methods is a caller's set of the methods that deduplicate. The zero value is empty. It is safe
+// for concurrent use.
+//
+// Invariant: a published map is immutable, and is nil until the first refusal.
+type Methods struct {
+	mu     sync.Mutex // serializes writers
+	clocks atomic.Pointer[map[string]clock]
+}
+
+// clock estimates a store's time with the local monotonic clock.
+type clock struct{ store, local time.Time }
+
+func (c clock) now() time.Time { return c.store.Add(time.Since(c.local)) }
+
+// Assign gives the call an id if it has none and its method is known to deduplicate.
+func (m *Methods) Assign(ctx context.Context, call *rpc.Call, deadline time.Time) error {
+	if m.clocks.Load() == nil {
+		return nil
+	}
+	return m.assign(ctx, call, deadline)
+}
+
+func (m *Methods) assign(ctx context.Context, call *rpc.Call, deadline time.Time) (err error) {
+	if c, known := (*m.clocks.Load())[call.Spec.Name()]; known && call.Internal.ID == nil && needsID(call) {
+		call.Internal.ID, err = newID(ctx, call, c, deadline)
+	}
+	return err
+}
+
+// needsID reports whether the caller provides the id of a call to a method that deduplicates. A
+// one-way call gets none, because its sender would not learn of a refusal.
+func needsID(call *rpc.Call) bool {
+	_, message := call.Metadata[execution.ReceiptKey]
+	_, identified := call.Metadata[callid.Metadata]
+	return !message && !identified && !call.OneWay && !call.Spec.Streams()
+}
+
+// newID derives an id from the handler that makes the call, or else generates one.
+func newID(ctx context.Context, call *rpc.Call, c clock, deadline time.Time) (*callid.Assigned, error) {
+	if len(call.Metadata) >= rpcspec.MaxMetadata {
+		return nil, rpc.Errorf(rpc.InvalidArgument, "%s: %d pairs of metadata leave no room for the call's id", call.Spec.Name(), len(call.Metadata))
+	}
+	if parent, ok := ctx.Value(callid.ParentKey{}).(callid.Parent); ok {
+		request, err := call.Spec.Internal.Request.EncodeSorted(nil, call.Req, rpcspec.MaxBody)
+		if err != nil {
+			return nil, err
+		}
+		if id, ok := parent.ChildID(call.Spec.Name(), call.Dest.Key, request); ok {
+			return &callid.Assigned{ID: id, Origin: callid.Derived}, nil
+		}
+	}
+	return &callid.Assigned{ID: callid.New(c.now().Add(min(time.Until(deadline), maxLifetime)))}, nil
+}
+
+// Refused learns from e, for which IsRefusal is true, and changes the call's id to suit it. It
+// returns nil if the call is to be sent again, and otherwise the call's error. call.Reached must be
+// up to date.
+func (m *Methods) Refused(ctx context.Context, call *rpc.Call, deadline time.Time, e *rpc.Error) error {
+	deduplicates := e.Internal.StoreTime != wire.NoStore
+	c := clock{time.UnixMilli(int64(e.Internal.StoreTime)), time.Now()}
+	m.learn(call.Spec.Name(), c, deduplicates)
+	next := callid.Assigned{Omitted: true}
+	if call.Internal.ID != nil {
+		next = *call.Internal.ID
+	}
+	switch {
+	case next.Origin == callid.Forwarded:
+		return e
+	case next.Origin == callid.Chosen, !needsID(call), next.Refusals >= maxRefusals, next.Sent() && call.Reached(),
+		next.Origin == callid.Derived && next.Sent() && deduplicates:
+		return rpc.Errorf(e.Code, "%s", e.Message)
+	case deduplicates && next.Origin == callid.Generated:
+		fresh, err := newID(ctx, call, c, deadline)
+		if err != nil {
+			return err
+		}
+		next.ID, next.Origin = fresh.ID, fresh.Origin
+	}
+	next.Omitted = !deduplicates
+	next.Refusals++
+	call.Internal.ID = &next
+	return nil
+}
+
+func (m *Methods) learn(method string, c clock, deduplicates bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var clocks map[string]clock
+	if p := m.clocks.Load(); p != nil {
+		clocks = *p
+	}
+	old, known := clocks[method]
+	if known == deduplicates && (!known || old.now().Sub(c.store).Abs() < time.Second) {
+		return // concurrent calls were refused alike
+	}
+	next := make(map[string]clock, len(clocks)+1)
+	maps.Copy(next, clocks)
+	if next[method] = c; !deduplicates {
+		delete(next, method)
+	}
+	m.clocks.Store(&next)
+}
+
+// AwaitCommits blocks a call that a handler makes until it cannot reveal uncommitted state of a
+// durable entity. If it fails, the call must not be sent.
+func AwaitCommits(ctx context.Context, deadline time.Time) error {
+	parent, ok := ctx.Value(callid.ParentKey{}).(callid.Parent)
+	if !ok {
+		return nil
+	}
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	return parent.AwaitCommits(ctx)
+}
+
+// Encode appends the call's request to dst. If the call has an id, it sorts maps, so that equal
+// requests have equal bytes.
+func Encode(dst []byte, call *rpc.Call, limit int) ([]byte, error) {
+	if call.Internal.ID.Sent() {
+		return call.Spec.Internal.Request.EncodeSorted(dst, call.Req, limit)
+	}
+	return call.Spec.Internal.Request.Encode(dst, call.Req, limit)
+}
+
+// Unknown returns the error of a call with an id that may have been executed, and that failed with
+// err instead of an answer of its handler. Its code is DeadlineExceeded, Canceled or Unavailable.
+func Unknown(call *rpc.Call, err error) *rpc.Error {
+	e := *rpc.AsError(err)
+	if prefix := "outcome of " + call.Spec.Name() + " unknown: "; !strings.HasPrefix(e.Message, prefix) {
+		e.Message = prefix + e.Message
+	}
+	if e.Code != rpc.DeadlineExceeded && e.Code != rpc.Canceled {
+		e.Code, e.RetryAfter = rpc.Unavailable, rpc.NeverRetry // a new call would have a new id
+	}
+	e.Internal.NotExecuted = false
+	return &e
+}

@@ -1,0 +1,45 @@
+package server
+
+import (
+	"github.com/meshnode/meshnode/internal/callid"
+	"github.com/meshnode/meshnode/internal/dedup"
+	"github.com/meshnode/meshnode/node/internal/rpcwire"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/mesh"
+)
+
+// acceptsID reports whether a call's id, or its lack of one, suits the handler. If it returns
+// false, it has already sent the refusal.
+func (s *Server) acceptsID(in *mesh.Incoming, h *handler) bool {
+	e := dedup.Check(h.Handler, in.OneWay(), func(key string) (string, bool) { return rpcwire.Lookup(in.Meta.User, key) })
+	if e != nil {
+		refusal := s.refusal(s.router.View(), "%s", e.Message)
+		refusal.StoreTime = e.Internal.StoreTime
+		_ = in.Reply(uint64(e.Code), refusal, nil)
+	}
+	return e == nil
+}
+
+// checkID is acceptsID for a local call. It returns the refusal, or nil.
+func (req *LocalRequest) checkID(h *handler) *rpc.Error {
+	return dedup.Check(h.Handler, req.Call.OneWay, func(key string) (string, bool) {
+		if key == callid.Metadata && req.ID != "" {
+			return req.ID, true
+		}
+		value, ok := req.Call.Metadata[key]
+		return value, ok
+	})
+}
+
+// metadata returns the metadata that the handler of a local call sees.
+func (req *LocalRequest) metadata() rpc.Metadata {
+	m := copyMetadata(req.Call.Metadata)
+	if req.ID == "" {
+		return m
+	}
+	if m == nil {
+		m = make(rpc.Metadata, 1)
+	}
+	m[callid.Metadata] = req.ID
+	return m
+}
