@@ -45,6 +45,9 @@ func (g *Gateway) call(w http.ResponseWriter, r *http.Request, q url.Values) err
 	}
 	call := params.newCall(r, spec)
 	call.Req = &req
+	if call.Internal.ID, err = idempotencyKey(r.Header); err != nil {
+		return err
+	}
 	if err := g.node.Invoke(r.Context(), call); err != nil {
 		g.setRouteHeaders(w.Header(), call)
 		return &callError{rpc.AsError(err)}

@@ -7,6 +7,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"github.com/meshnode/meshnode/internal/rpcspec"
 )
 
 // schemas holds the JSON Schemas of the response types, by name. TestSchemas derives the file from
@@ -60,6 +62,12 @@ func (rt *route) operation(method string) object {
 		params = append(params, object{
 			"name": "method", "in": "path", "required": true, "schema": stringSchema(),
 			"description": "The name of the method, such as cart.Add.",
+		})
+	}
+	if rt.id == "call" {
+		params = append(params, object{
+			"name": idempotencyHeader, "in": "header", "schema": object{"type": "string", "minLength": 1, "maxLength": rpcspec.MaxID},
+			"description": "A durable entity applies only the first call with this key, and repeats its result. Other methods reject the call.",
 		})
 	}
 	for _, name := range rt.query {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/callid"
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
@@ -96,6 +97,21 @@ func parseParams(r *http.Request, q url.Values) (*callParams, error) {
 	}
 	p.propagateTrace(r.Header)
 	return p, p.check()
+}
+
+// idempotencyHeader is the request header for rpc.ID.
+const idempotencyHeader = "Idempotency-Key"
+
+// idempotencyKey returns the call id that a request's headers set, or nil.
+func idempotencyKey(h http.Header) (*callid.Assigned, error) {
+	switch values := h[idempotencyHeader]; {
+	case len(values) == 0:
+		return nil, nil
+	case len(values) > 1 || values[0] == "" || len(values[0]) > rpcspec.MaxID:
+		return nil, badRequest(fmt.Sprintf("the header %s: want one value of 1 to %d bytes", idempotencyHeader, rpcspec.MaxID))
+	default:
+		return callid.Key(values[0]), nil
+	}
 }
 
 // maxTrace is the size in bytes of the longest trace header that is propagated.

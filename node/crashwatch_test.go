@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -108,6 +109,17 @@ func TestCrashWatch(t *testing.T) {
 				}
 				return nil
 			})
+		}
+	})
+}
+
+func TestClientWithInterceptorsAndCrashWatch(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		pass := func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error { return next(ctx, call) }
+		c := dial(t, newHarness(t).start("a"), client.Config{Interceptors: []rpc.ClientInterceptor{pass}})
+		call := &rpc.Call{Spec: work.Spec(), Req: &job{}, Crashes: new(crashRecorder)}
+		if err := c.Invoke(t.Context(), call); err != nil || call.Peer != "a" {
+			t.Errorf("answered by %q: %v", call.Peer, err)
 		}
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -157,6 +158,15 @@ func TestFailoverToTheCallerIsConfirmed(t *testing.T) {
 		}
 		if got := nodes["c"].Stats()["relays"]; got == 0 {
 			t.Error("nobody else was asked")
+		}
+		var recorded uint64
+		for _, e := range a.router.Events(0) {
+			if e.Kind == admin.EventTakeover {
+				recorded += uint64(e.Count)
+			}
+		}
+		if served := a.Stats()["failovers_served"]; served < 2 || recorded != uint64(served) {
+			t.Errorf("the events record %d of %d takeovers", recorded, served)
 		}
 	})
 }

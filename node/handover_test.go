@@ -273,3 +273,29 @@ func TestInvalidHandovers(t *testing.T) {
 		}
 	})
 }
+
+func TestLocalCallReportsWait(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newHarness(t)
+		var waited time.Duration
+		l.edit = func(cfg *Config) {
+			cfg.Table.Partitions = 64
+			cfg.Interceptors.Server = []rpc.ServerInterceptor{func(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
+				if strings.HasPrefix(info.Key(), "key-") {
+					waited = info.Waited
+				}
+				return next(ctx, req)
+			}}
+		}
+		a, _ := l.startCounterNode("a", padded(300_000), func(h *Handover) { h.Rate = 1 << 20 })
+		wantCounts(t, a, 1)
+		b, _ := l.startCounterNode("b")
+		key, began := keysOf(b, "b", 1)[0], time.Now()
+		if _, err := increment.Call(t.Context(), b, nil, rpc.Key(key), rpc.Timeout(waitTimeout)); err != nil {
+			t.Fatal(err)
+		}
+		if took := time.Since(began); waited == 0 || waited < took/2 || waited > took {
+			t.Errorf("Waited is %v for a call that took %v", waited, took)
+		}
+	})
+}

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 	"testing"
 
 	"github.com/meshnode/meshnode/admin"
@@ -41,6 +42,31 @@ func TestHandleService(t *testing.T) {
 		methods, err := admin.Methods.Call(t.Context(), a, &admin.MethodsRequest{}, rpc.Peer("b"))
 		if err != nil || !slices.Contains(methods.Methods, "cart.*") || !slices.Contains(methods.Methods, "cart.Add") {
 			t.Errorf("%+v, %v", methods, err)
+		}
+	})
+}
+
+// The error of an unsent nested call does not make the outer call count as not executed.
+func TestServiceFuncRefusesOnlyExplicitly(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		nodes := newHarness(t).cluster("a", "b")
+		var runs atomic.Int32
+		err := nodes[1].HandleService("cart", func(ctx context.Context, method string, _ []byte) ([]byte, error) {
+			if info, _ := rpc.InfoFrom(ctx); runs.Add(1) == 1 && method == "cart.Refuse" {
+				info.SetRefused()
+			}
+			_, err := work.Call(ctx, nodes[1], &job{}, rpc.Peer("nobody"))
+			return nil, err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for method, want := range map[string]int32{"cart.Add": 1, "cart.Refuse": 2} {
+			runs.Store(0)
+			_, err := rpc.NewMethod[job, report](method).Call(t.Context(), nodes[0], &job{}, rpc.Peer("b"))
+			if wantCode(t, err, rpc.NotFound); rpc.NotExecuted(err) || runs.Load() != want {
+				t.Errorf("%s ran %d times, want %d; not executed: %v", method, runs.Load(), want, rpc.NotExecuted(err))
+			}
 		}
 	})
 }

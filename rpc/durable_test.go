@@ -95,7 +95,4 @@ func TestEnqueueOptions(t *testing.T) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
-	if _, err := m.Call(t.Context(), &mesh{}, &text, ID("order-17")); CodeOf(err) != InvalidArgument {
-		t.Errorf("an id of a call that is not durable: %v", err)
-	}
 }

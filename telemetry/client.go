@@ -7,6 +7,7 @@ import (
 	"go.opentelemetry.io/otel/baggage"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/meshnode/meshnode/internal/dedup"
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -80,7 +81,9 @@ func (t *Tracer) traceCall(ctx context.Context, call *rpc.Call, next rpc.Invoker
 	if call.Peer != "" {
 		span.SetAttributes(nodeKey.String(call.Peer))
 	}
-	recordError(span, err, false)
+	if !dedup.IsRefusal(err) { // the client that this node forwards for sends the call again
+		recordError(span, err, false)
+	}
 	return err
 }
 

@@ -183,6 +183,33 @@ func TestNonMemberClient(t *testing.T) {
 	}
 }
 
+// The refusal by which a caller learns that a method deduplicates is not an error.
+func TestIDRefusalFailsNoSpan(t *testing.T) {
+	t.Parallel()
+	l := newHarness(t, 1)
+	m := rpc.NewMethod[text, text]("test.Deduplicates")
+	err := l.b.Register(&rpc.Handler{Spec: m.Spec(), StoreClock: time.Now, Serve: func(_ context.Context, req any) (any, error) { return req, nil }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := client.Dial(t.Context(), l.a.Addr().String(), client.Config{ContactOnly: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if _, err := m.Call(t.Context(), c, &text{}, rpc.Peer("b")); err != nil {
+		t.Fatal(err)
+	}
+	if l.ended()["client "+m.Name()] == nil {
+		t.Fatal("the forwarded call has no span")
+	}
+	for _, span := range l.spans.Ended() {
+		if strings.HasPrefix(span.Name(), "test.") && span.Status().Code == codes.Error {
+			t.Errorf("%s failed: %v", span.Name(), span.Status())
+		}
+	}
+}
+
 // A caller error fails only the client span. A call at the metadata limit is sent without trace
 // context.
 func TestErrorsAndFullMetadata(t *testing.T) {

@@ -49,7 +49,7 @@ func TestUsageErrors(t *testing.T) {
 		{"call mesh.Ping --peer=", "--peer needs the name of a node", "call"},
 		{"call mesh.Ping --any=nearest", "want round-robin", "call"},
 		{"call mesh.Ping --any nearest", "invalid character 'e'", "call"},
-		{"call mesh.Ping --key k --id x", "--id requires --durable", "call"},
+		{"call mesh.Ping --key k --id=", "--id has 0 bytes", "call"},
 		{"call mesh.Ping --key k --expire 1h", "--expire requires --durable", "call"},
 		{"call mesh.Ping --key k --delay 1h", "--delay requires --durable", "call"},
 		{"call mesh.Ping --key k --no-wait", "--no-wait requires --durable", "call"},

@@ -40,7 +40,7 @@ func (m *Methods) ThroughContact(ctx context.Context, call *rpc.Call, deadline t
 			}
 			crashed = lost
 		}
-		if wait := max(e.RetryAfter, 0) + backoff/2 + rand.N(backoff/2); again && wait < time.Until(deadline) && pause.For(ctx, wait) {
+		if wait := max(e.RetryAfter, 0) + jittered(backoff, deadline); again && wait < time.Until(deadline) && pause.For(ctx, wait) {
 			continue
 		}
 		if call.Reached() && (call.Peer == "" || e.Internal.NotExecuted || again) {
@@ -48,4 +48,10 @@ func (m *Methods) ThroughContact(ctx context.Context, call *rpc.Call, deadline t
 		}
 		return e
 	}
+}
+
+// jittered returns a duration from half of backoff to backoff. The call's deadline seeds it.
+func jittered(backoff time.Duration, deadline time.Time) time.Duration {
+	random := rand.New(rand.NewPCG(uint64(deadline.UnixNano()), uint64(backoff)))
+	return backoff - time.Duration(random.Int64N(int64(backoff/2)))
 }

@@ -26,7 +26,7 @@ const (
 	maxLifetime = 24 * time.Hour
 	// maxAhead is how far ahead of the store's clock a generated id may expire.
 	maxAhead = maxLifetime + time.Hour
-	// maxRefusals ends a call whose servers keep disagreeing about its id.
+	// maxRefusals limits the resends of a call whose servers keep disagreeing about its id.
 	maxRefusals = 8
 )
 
@@ -48,7 +48,7 @@ func Check(h *rpc.Handler, oneWay bool, metadata func(key string) (string, bool)
 	case err != nil:
 		return rpc.Errorf(rpc.InvalidArgument, "%s: %v", h.Spec.Name(), err)
 	case h.StoreClock == nil:
-		return refusal(h, "%s does not deduplicate calls, so it takes no idempotency key; only methods of durable entities do")
+		return refusal(h, "%s does not deduplicate calls, so it rejects ids and idempotency keys; only durable entities accept them")
 	case id.Explicit():
 		return nil
 	}
@@ -144,7 +144,9 @@ func (m *Methods) Refused(ctx context.Context, call *rpc.Call, deadline time.Tim
 	switch {
 	case next.Origin == callid.Forwarded:
 		return e
-	case next.Origin == callid.Chosen, !needsID(call), next.Refusals >= maxRefusals, next.Sent() && call.Reached(),
+	case next.Sent() && call.Reached():
+		return Unknown(call, rpc.Errorf(e.Code, "%s", e.Message))
+	case next.Origin == callid.Chosen, !needsID(call), next.Refusals >= maxRefusals,
 		next.Origin == callid.Derived && next.Sent() && deduplicates:
 		return rpc.Errorf(e.Code, "%s", e.Message)
 	case deduplicates && next.Origin == callid.Generated:

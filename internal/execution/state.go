@@ -77,8 +77,8 @@ const (
 type ErrorState struct {
 	NotExecuted bool // no handler started the call
 	Unanswered  bool // RetryAfter is NeverRetry only because the call's outcome is unknown
-	// Interrupted means that the node that made the call stopped, or that a client lost its contact
-	// node. A client retries such a call if it has an id.
+	// Interrupted means that a node stopped while it made or served the call, or that a client lost
+	// its contact node. A client retries such a call if it has an id.
 	Interrupted bool
 	LostBoot    uint64 // boot id of the contact node, if it may have crashed during the call
 	StoreTime   uint64 // not 0 if the call was refused for its id; see wire.Meta

@@ -144,6 +144,9 @@ func describeMeta(m *Meta) string {
 			s += fmt.Sprintf(" %s=%d", f.name, f.value)
 		}
 	}
+	if m.StoreTime != 0 || m.Aborted {
+		s += fmt.Sprintf(" store-time=%d aborted=%v", m.StoreTime, m.Aborted)
+	}
 	if m.Victim != 0 {
 		s += fmt.Sprintf(" victim=%d", m.Victim)
 	}

@@ -30,6 +30,7 @@ const (
 	keyEffect      = 20 // on replies: how the handler persists its effects; see execution.Effect
 	keyBrokenBoot  = 21 // on relayed replies: boot ID of the owner whose connection broke during the call
 	keyStoreTime   = 22 // on replies that refuse a call for its id: the store's time in Unix milliseconds, or NoStore
+	keyAborted     = 23 // on failed replies: 1 if the sender stopped while a handler that deduplicates ran
 )
 
 // NoPartition in Meta.Partition means that the call has no key.
@@ -98,6 +99,7 @@ type Meta struct {
 	Key         []byte // the key that belongs to Partition
 	CallerName  []byte // name of the caller that Caller describes
 	Refused     bool   // the sender itself rejected the call, so no handler ran
+	Aborted     bool   // the sender stopped while a handler that deduplicates ran, so the outcome is unknown
 	Effect      uint8  // how the handler persists its effects; 0 if not set
 	Victim      uint64 // boot ID of Owner, whose connection broke during the call; 0 for none
 	StoreTime   uint64 // if the call is refused for its id: Unix milliseconds, or NoStore
@@ -160,6 +162,9 @@ func appendMetaWith(dst []byte, m *Meta, timeout time.Duration, length uint64) [
 	number(keyEffect, uint64(m.Effect))
 	number(keyBrokenBoot, m.Victim)
 	number(keyStoreTime, m.StoreTime)
+	if m.Aborted {
+		number(keyAborted, 1)
+	}
 	for _, p := range m.User {
 		dst = appendBytes(appendBytes(dst, p.Key), p.Value)
 	}
@@ -245,6 +250,8 @@ func (c *cursor) metaField(m *Meta) {
 		m.Victim = c.uint()
 	case keyStoreTime:
 		m.StoreTime = c.uint()
+	case keyAborted:
+		m.Aborted = c.uint() != 0
 	default:
 		c.skip()
 	}

@@ -170,6 +170,9 @@ func (cc *clientCall) handleReply(peer string, reply *mesh.Reply) (outcome, stri
 		}
 		return cc.relayFailed(peer, e)
 	}
+	if reply.Meta.Aborted && executed {
+		return ambiguous, "", fmt.Errorf("%s stopped while it served the call: %s", peer, e.Message)
+	}
 	if e.Code == rpc.NotOwner && !executed {
 		cc.caller.stats.Add(stats.Redirects)
 		return redirect, string(reply.Meta.Owner), e

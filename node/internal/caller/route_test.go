@@ -95,6 +95,10 @@ func (e *event) read(words []string) (err error) {
 		switch name {
 		case "idempotent":
 			e.idempotent = true
+		case "identified":
+			e.identified = true
+		case "unresolved":
+			e.unresolved = true
 		case "nested":
 			e.nested = true
 		case "refused":

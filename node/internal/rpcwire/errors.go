@@ -38,6 +38,7 @@ func ErrorOf(reply *mesh.Reply) *rpc.Error {
 	e := &rpc.Error{Code: rpc.Code(reply.Code), Message: string(reply.Meta.Message)}
 	e.Detail = append([]byte(nil), reply.Body...)
 	e.RetryAfter = dispatch.RetryAfterOf(reply.Meta.Pushback)
+	e.Internal.Interrupted = reply.Meta.Aborted
 	if reply.Meta.Refused {
 		e.Internal.StoreTime = reply.Meta.StoreTime
 	}

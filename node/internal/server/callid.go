@@ -20,6 +20,10 @@ func (s *Server) acceptsID(in *mesh.Incoming, h *handler) bool {
 	return e == nil
 }
 
+// aborts reports whether an error of h is to count as an unknown outcome, which the caller retries:
+// h deduplicates, and the node's shutdown may have caused the error.
+func (s *Server) aborts(h *handler) bool { return h.StoreClock != nil && s.ctx.Err() != nil }
+
 // checkID is acceptsID for a local call. It returns the refusal, or nil.
 func (req *LocalRequest) checkID(h *handler) *rpc.Error {
 	return dedup.Check(h.Handler, req.Call.OneWay, func(key string) (string, bool) {

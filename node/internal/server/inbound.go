@@ -175,6 +175,7 @@ func (c *inboundCall) finish(_ any, e *rpc.Error) {
 	case e != nil:
 		meta := errorMeta(c.key, e)
 		meta.Effect = uint8(c.ctx.Info.Internal.FailureEffect(c.h.Effect))
+		meta.Aborted = s.aborts(c.h)
 		_ = in.Reply(uint64(e.Code), meta, e.Detail)
 	default:
 		s.replyBody(in, c.h, &c.key, c.body)

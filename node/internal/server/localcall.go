@@ -107,6 +107,8 @@ func (c *localCall) run() {
 			c.waiter.result <- LocalResult{Outcome: Refused, Err: rpc.Errorf(rpc.NotOwner, "%s", e.Message)}
 		case e != nil && !decoded:
 			c.waiter.result <- LocalResult{Outcome: Refused, Err: copyError(e, s.codec.Limit)}
+		case e != nil && s.aborts(c.h):
+			c.waiter.result <- LocalResult{Outcome: Abandoned, Stopping: true}
 		case e != nil:
 			c.waiter.result <- LocalResult{Outcome: Executed, Err: copyError(e, s.codec.Limit), Effect: c.Info.Internal.FailureEffect(c.h.Effect)}
 		default:

@@ -19,7 +19,9 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/outboxcmd"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/internal/callid"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+	"github.com/meshnode/meshnode/internal/dedup"
 	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/outbox"
@@ -32,6 +34,9 @@ of a key, a named node, all nodes, or any node.
 A call that was not executed is retried until it times out. If a key's owner is
 unreachable, a fallback owner serves the call, provided that it cannot reach the
 owner either. --owner-only disables this failover.
+
+A call to a durable entity is also retried if its outcome is unknown, and is applied
+once. With --id, running the command again returns the result of the first call.
 
 The request is JSON, given as an argument, as @file, or as - for standard input. It
 defaults to {} and is sent as msgpack. Numbers without a decimal point or exponent
@@ -133,7 +138,7 @@ func (f *callFlags) add(cmd *cobra.Command, a *cli.App) {
 	flags.BoolVar(&f.idempotent, "idempotent", false, "mark the call as safe to execute twice, so it is retried when its outcome is unknown")
 	f.policy.add(cmd)
 	flags.BoolVar(&f.durable, "durable", false, "persist the call on the node at --addr first, so it survives crashes")
-	flags.StringVar(&f.id, "id", "", "deduplication `id` of a durable call; generated if omitted")
+	flags.StringVar(&f.id, "id", "", "idempotency `key` of a call to a durable entity, or id of a durable call; generated if omitted")
 	cli.Flag(cmd, &f.expire, "expire", "", "24h", "stop retrying a durable call after this `duration`", cli.ParseTimeout)
 	cli.Flag(cmd, &f.delay, "delay", "", "0", "delay a durable call by this `duration`; --expire starts afterwards", cli.ParseDuration)
 	flags.BoolVar(&f.noWait, "no-wait", false, "print the id of a durable call instead of waiting for its result")
@@ -161,6 +166,12 @@ func buildRequest(a *cli.App, cmd *cobra.Command, f *callFlags, args []string) (
 	}
 	if err := f.policy.apply(req); err != nil {
 		return nil, err
+	}
+	if !f.durable && cmd.Flags().Changed("id") {
+		if f.id == "" || len(f.id) > rpcspec.MaxID {
+			return nil, cli.Usagef("--id has %d bytes; want 1 to %d", len(f.id), rpcspec.MaxID)
+		}
+		req.ID = callid.Key(f.id).Text(false)
 	}
 	for _, pair := range f.meta {
 		if req.Metadata == nil {
@@ -228,17 +239,22 @@ func runCall(ctx context.Context, a *cli.App, req *forward.Request, timeout time
 		return cli.CallFailure(err, true)
 	}
 	defer c.Close()
-	answers, err := cli.Forward(ctx, c, req, rpc.Timeout(timeout))
-	if err != nil {
-		return cli.CallFailure(err, rpc.NotExecuted(err))
-	}
 	if req.All {
+		answers, err := cli.Forward(ctx, c, req, rpc.Timeout(timeout))
+		if err != nil {
+			return cli.CallFailure(err, rpc.NotExecuted(err))
+		}
 		return printAnswers(a, answers)
 	}
-	if err := answers[0].Err(); err != nil {
-		return cli.CallFailure(err, rpc.NotExecuted(err))
+	call, err := req.Call()
+	if err != nil {
+		return cli.CallFailure(err, true)
 	}
-	return printAnswer(a, toJSON(&answers[0]))
+	answer, err := forward.Sender{Caller: c, IDs: new(dedup.Methods)}.Send(ctx, call, req.Priority, time.Now().Add(timeout))
+	if err != nil {
+		return cli.CallFailure(err, !call.Reached())
+	}
+	return printAnswer(a, toJSON(answer))
 }
 
 func checkPair(text string) error {

@@ -9,11 +9,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"go.uber.org/goleak"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
+	"github.com/meshnode/meshnode/internal/callid"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -35,6 +37,13 @@ func serveTestMethods(nodes []*node.Node) {
 		rpc.NewMethod[any, whoReply]("test.Who").Handle(n, func(ctx context.Context, req *any) (*whoReply, error) {
 			info, _ := rpc.InfoFrom(ctx)
 			return &whoReply{Node: n.Name(), Meta: info.Metadata, Got: *req}, nil
+		})
+		_ = n.Register(&rpc.Handler{ // the name is free
+			Spec: rpc.NewMethod[any, string]("test.ID").Spec(), StoreClock: time.Now,
+			Serve: func(ctx context.Context, _ any) (any, error) {
+				info, _ := rpc.InfoFrom(ctx)
+				return new(info.Metadata[callid.Metadata]), nil
+			},
 		})
 		rpc.NewMethod[any, []byte]("test.Raw").Handle(n, func(context.Context, *any) (*[]byte, error) {
 			return &[]byte{0xc1, 0xff}, nil
@@ -65,12 +74,25 @@ func TestCommands(t *testing.T) {
 	})
 	t.Setenv(cli.EnvName("addr"), nodes[1].Addr().String())
 	t.Run("call", func(t *testing.T) { testCall(t, nodes) })
+	t.Run("call id", testCallID)
 	t.Run("call all", testCallAll)
 	t.Run("call fails", testCallFails)
 	t.Run("not executed", testNotExecuted)
 	t.Run("request", testRequest)
 	t.Run("route", func(t *testing.T) { testRoute(t, nodes) })
 	t.Run("route fails", testRouteFails)
+}
+
+func testCallID(t *testing.T) {
+	if out := meshnode.MustRun(t, "call", "test.ID", "--key", "k"); !strings.Contains(out, `"g`) {
+		t.Errorf("without --id: %s", out)
+	}
+	if out := meshnode.MustRun(t, "call", "test.ID", "--key", "k", "--id", "order-17"); !strings.Contains(out, `"korder-17"`) {
+		t.Errorf("with --id: %s", out)
+	}
+	if r := meshnode.Run(t, "", "call", "test.Who", "--key", "k", "--id", "order-17"); !strings.Contains(r.Stderr, "does not deduplicate") {
+		t.Errorf("--id for a plain method: %+v", r)
+	}
 }
 
 func testCall(t *testing.T, nodes []*node.Node) {

@@ -129,7 +129,7 @@ func policyArgument(args []string, given *rpc.Policy) []string {
 // validate rejects flags that conflict with --durable or require it, and a misspelled --any policy.
 func (f *callFlags) validate(cmd *cobra.Command, args []string) error {
 	if !f.durable {
-		for _, name := range []string{"id", "expire", "delay", "no-wait"} {
+		for _, name := range []string{"expire", "delay", "no-wait"} {
 			if cli.Given(cmd, name) {
 				return cli.Usagef("--%s requires --durable", name)
 			}
