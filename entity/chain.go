@@ -29,7 +29,7 @@ func (c *Context) chain() string {
 }
 
 func (c *Context) chainElement() string {
-	name := strconv.Quote(c.registry.name + "/" + c.entity.key) // escapes zero bytes
+	name := strconv.Quote(c.registry.name + "/" + c.Key()) // escapes zero bytes
 	return strconv.FormatUint(c.chainID.Load(), 36) + " " + name[1:len(name)-1]
 }
 
@@ -46,7 +46,7 @@ func checkChain(info *rpc.Info) error {
 // the same call is still running after grace.
 func suspectCycle(call, running *Context) (grace time.Duration, err error) {
 	chain := call.info.Metadata[execution.ChainMetadata]
-	if chain == "" || running.chainID.Load() == 0 {
+	if chain == "" || running == nil || running.chainID.Load() == 0 {
 		return 0, nil
 	}
 	elements := strings.Split(strings.TrimSuffix(chain, "\x00"), "\x00")

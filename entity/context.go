@@ -2,12 +2,10 @@ package entity
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"hash/maphash"
 	"sync/atomic"
 
-	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/callid"
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -16,32 +14,61 @@ import (
 // valid until the handler returns.
 type Context struct {
 	context.Context
-	registry  *registry
-	sh        *shard
-	entity    *entity
-	info      *rpc.Info
-	forget    bool
-	running   bool   // the handler has started and not returned
-	cacheable bool   // the in-memory state matches the store and may stay cached
-	timer     string // id of the timer that made the call, or empty
-	timers    []timerChange
-	chainID   atomic.Uint64 // identifies this call in call chains; 0 until its handler makes a call
+	registry *registry
+	sh       *shard
+	entity   *entity // nil in a cached read
+	info     *rpc.Info
+	txn      *transaction // nil for an in-memory kind
+	forget   bool
+	running  bool          // the handler has started and not returned
+	timer    *timer        // the in-memory timer that made the call, or nil
+	effects  *effects      // nil if there are none
+	chainID  atomic.Uint64 // identifies this call in call chains; 0 until its handler makes a call
 }
 
 // Key returns the key of the entity.
-func (c *Context) Key() string { return c.entity.key }
+func (c *Context) Key() string {
+	if c.txn != nil {
+		return c.txn.target.Key
+	}
+	return c.entity.key
+}
+
+// Version returns the version of the state that the handler has received, or 0 for a new or
+// in-memory entity. It first waits until that state is committed; return its error from the handler.
+//
+// Each change of a durable entity gets a higher version, also after a deletion. So an external
+// system can use it as a fencing token, and reject writes with a lower one. It fences older states,
+// not concurrent runs: two nodes may run handlers on the same version, and only one commits.
+func (c *Context) Version() (uint64, error) {
+	switch t := c.txn; {
+	case t == nil:
+		return 0, nil
+	case t.snapshot != nil:
+		return uint64(t.snapshot.Version), nil
+	}
+	if err := c.txn.AwaitCommits(c); err != nil {
+		return 0, err
+	}
+	c.sh.mu.Lock()
+	defer c.sh.mu.Unlock()
+	return uint64(c.entity.durable.Committed().Version), nil
+}
 
 // Info returns details of the call and its caller.
 func (c *Context) Info() *rpc.Info { return c.info }
 
-// Forget deletes the entity's state and timers, including from the store, once the handler returns
-// without an error. The next call starts with a new state.
+// Forget deletes the entity's state and timers once the handler returns without an error. The next
+// call starts with a new state.
 func (c *Context) Forget() { c.forget = true }
 
 // Value implements context.Context.
 func (c *Context) Value(key any) any {
 	if key == (execution.ChainKey{}) {
 		return c.chain()
+	}
+	if c.txn != nil && key == (callid.ParentKey{}) {
+		return c.txn
 	}
 	return c.Context.Value(key)
 }
@@ -52,44 +79,51 @@ type releaser Context
 
 // CallCompleted implements execution.Completer.
 func (c *releaser) CallCompleted() {
-	if !c.cacheable && c.registry.store != nil { // the next call reloads from the store
-		c.entity.state, c.entity.raw = nil, nil
-	}
-	if c.running && c.timer != "" { // the handler panicked; do not retry the timer
-		c.registry.removeTimer(c.sh, c.entity, c.timer)
+	if c.running && c.timer != nil { // the handler panicked; do not retry the tick
+		c.effects = nil
+		(*Context)(c).applyTimers()
 	}
 	c.registry.release(c.sh, c.entity)
 }
 
-// begin acquires the call's entity until the call completes, and reports progress to queued, which
-// may be nil. It returns nil, nil if the call is from a timer that is no longer pending.
-func (r *registry) begin(ctx context.Context, queued execution.Queued) (*Context, error) {
+// admit returns the Info of a call that may enter an entity's mailbox.
+func (r *registry) admit(ctx context.Context) (*rpc.Info, error) {
 	info, ok := rpc.InfoFrom(ctx)
-	if !ok || !info.Keyed {
+	switch {
+	case !ok || !info.Keyed:
 		return nil, rpc.Errorf(rpc.InvalidArgument, "a call of %s needs the key of the entity", r.name)
-	}
-	if !info.Caller.Member && info.Metadata[timerMetadata] != "" {
-		return nil, rpc.Errorf(rpc.PermissionDenied, "the metadata %s is the mesh's own", timerMetadata)
-	}
-	key := info.Internal.BorrowedKey()
-	if err := checkChain(info); err != nil {
-		return nil, err
+	case !info.Caller.Member && info.Metadata[timerMetadata] != "":
+		return nil, rpc.Errorf(rpc.PermissionDenied, "the metadata key %s is reserved", timerMetadata)
 	}
 	info.Internal.Complete()     // An interceptor may run the handler again; do not deadlock on the first run.
 	if info.Internal.Refused() { // the call will be retried at the new owner
-		return nil, r.errMoved(key)
+		return nil, r.errMoved(info.Key())
+	}
+	return info, checkChain(info)
+}
+
+// begin acquires an in-memory entity until the call completes, and reports progress to queued, which
+// may be nil. It returns nil, nil if the call is from a timer that is no longer pending.
+func (r *registry) begin(ctx context.Context, queued execution.Queued) (*Context, error) {
+	info, err := r.admit(ctx)
+	if err != nil {
+		return nil, err
 	}
 	sh := r.shardOf(info)
 	c := &Context{Context: ctx, registry: r, sh: sh, info: info}
-	if err := r.acquire(c, key, queued); err != nil {
+	if err := r.acquire(c, info.Internal.BorrowedKey(), queued); err != nil {
 		return nil, err
 	}
 	info.Internal.OnComplete((*releaser)(c))
 	if queued != nil {
 		queued.Running()
 	}
-	if c.timer = info.Metadata[timerMetadata]; c.timer != "" && !r.hasTimer(sh, c.entity, c.timer) {
-		return nil, nil
+	if id := info.Metadata[timerMetadata]; id != "" {
+		sh.mu.Lock()
+		defer sh.mu.Unlock()
+		if c.timer = c.entity.timers.find(id); c.timer == nil {
+			return nil, nil
+		}
 	}
 	return c, nil
 }
@@ -102,112 +136,41 @@ func queuedOf(ctx context.Context) execution.Queued {
 	return queued
 }
 
-// fetch returns the encoded state, from the store if necessary. It returns nil if the state is
-// decoded already, or if there is none.
-func (c *Context) fetch() (raw []byte, err error) {
-	e, r := c.entity, c.registry
-	r.dropIfStale(e)
-	if e.state != nil || e.raw != nil || r.store == nil {
-		return e.raw, nil
-	}
-	if raw, e.version, err = r.store.Load(c, r.name, e.key); err != nil {
-		return nil, dispatch.MarkNotExecuted(rpc.Errorf(rpc.Unavailable, "the state of %s %.128q could not be loaded: %v", r.name, e.key, storeText(err)), true)
-	}
-	e.saved = stateHash(raw)
-	return raw, nil
-}
-
-// load ensures that the entity's state is decoded in memory.
-func (c *Context) load() error {
-	e, r := c.entity, c.registry
-	raw, err := c.fetch()
-	if err != nil || e.state != nil {
-		return err
-	}
-	if raw == nil {
+// load ensures that an in-memory entity's state is decoded.
+func (c *Context) load() (err error) {
+	switch e, r := c.entity, c.registry; {
+	case e.state != nil:
+	case e.raw == nil:
 		e.state = r.newState()
-		if r.store != nil { // a new entity is saved only once it changes
-			if raw, err := rpc.EncodeSorted(nil, e.state); err == nil {
-				e.saved = stateHash(raw)
-			}
+	case isLost(e.raw):
+		return rpc.Errorf(rpc.Internal, "the state of %s %.128q was lost in a move: %s; %[1]s%[4]s deletes it", r.name, e.key, e.raw[1:], deleteMethod)
+	default: // on an error, keep raw: another version of the app may be able to decode it
+		if e.state, err = r.decodeVersioned(e.key, e.schema, e.raw); err == nil {
+			e.raw = nil
 		}
-		return nil
-	}
-	if isLost(raw) {
-		return rpc.Errorf(rpc.Internal, "the state of %s %.128q was lost in a move: %s; %[1]s%[4]s deletes it", r.name, e.key, raw[1:], deleteMethod)
-	}
-	state, err := r.decode(raw)
-	if err != nil { // keep raw: another version of the application may be able to decode it
-		e.raw = raw
-		return rpc.Errorf(rpc.Internal, "the state of %s %.128q does not fit its type: %v; %[1]s%[4]s deletes it", r.name, e.key, err, deleteMethod)
-	}
-	e.state, e.raw = state, nil
-	return nil
-}
-
-// commit takes the handler's error and returns the caller's. It saves the state if err is nil. It
-// applies the timer changes, unless the kind has a store and the handler or the save failed.
-func (c *Context) commit(err error) error {
-	e, r := c.entity, c.registry
-	if err == nil {
-		if err = c.save(); err != nil {
-			return err // a timer that made this call is retried
-		}
-	}
-	if c.timer != "" {
-		r.removeTimer(c.sh, e, c.timer)
-	}
-	if err == nil || r.store == nil { // with a store, a failed call is rolled back
-		c.applyTimers()
-	}
-	if c.forget && err == nil {
-		r.stopTimers(c.sh, e)
 	}
 	return err
 }
 
-// save writes a changed state to the store, if there is one, or deletes the state after Forget.
-func (c *Context) save() error {
+// apply carries out the effects of an in-memory entity's handler. Only Forget requires that the
+// handler has succeeded.
+func (c *Context) apply(succeeded bool) {
 	e, r := c.entity, c.registry
-	if r.store == nil {
-		if c.forget {
-			e.state, e.raw = nil, nil
-		}
-		return nil
+	if c.effects != nil || c.timer != nil {
+		c.applyTimers()
 	}
-	var raw []byte
-	if !c.forget {
-		var err error
-		if raw, err = rpc.EncodeSorted(nil, e.state); err != nil {
-			return rpc.Errorf(rpc.Internal, "the state of %s %.128q cannot be saved: %v", r.name, e.key, err)
-		}
+	if c.forget && succeeded {
+		e.state, e.raw = nil, nil
+		r.stopTimers(c.sh, e)
 	}
-	if hash := stateHash(raw); hash != e.saved {
-		next, err := r.store.Save(c, r.name, e.key, raw, e.version)
-		switch {
-		case err != nil && finite(err) && errors.Is(err, ErrConflict):
-			return rpc.Errorf(rpc.Unavailable, "another node has served %s %.128q meanwhile; nothing was changed", r.name, e.key)
-		case err != nil:
-			return rpc.Errorf(rpc.Unavailable, "the state of %s %.128q could not be saved: %v", r.name, e.key, storeText(err))
-		}
-		e.version, e.saved = next, hash
-		if c.info.Failover {
-			r.scheduleReload(e.key)
-		}
+	if c.effects == nil {
+		return
 	}
-	c.cacheable = !c.forget && !c.info.Failover // the owner may return and change it at any time
-	return nil
-}
-
-// finite reports whether err's tree of wrapped errors is finite.
-func finite(err error) bool { return execution.Walk(err, func(error) {}) }
-
-// storeText returns the text of a store's error, even if that wraps itself.
-func storeText(err error) string {
-	if !finite(err) {
-		return execution.UnboundedText(err)
+	for _, m := range c.effects.calls {
+		spec, _ := rpc.Untyped(m.Method) // Outbox has checked the name
+		call := rpc.Call{Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: m.Key}, Req: &m.Body, Metadata: m.Metadata, For: m.For, OneWay: true}
+		_ = r.host.node.Invoke(context.WithoutCancel(c), &call) // the node counts and logs a dropped call
 	}
-	return fmt.Sprint(err)
 }
 
 var seed = maphash.MakeSeed()

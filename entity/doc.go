@@ -25,7 +25,8 @@
 //
 // # Durability
 //
-// Without a Store, an entity lives in the memory of one process. It moves when members join or
-// leave, and is lost if its process crashes. With a Store, its state is saved before the caller
-// gets the reply, and the next owner loads it. See docs/entities.md for the guarantees.
+// By default an entity lives in the memory of one process. It moves when members join or leave, and
+// is lost if its process crashes. With the option [Durable], it lives in the host's store, and each
+// call is a transaction: what was acknowledged is never lost or applied twice. Handlers are the same
+// for both. See docs/entities.md for the guarantees.
 package entity

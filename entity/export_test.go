@@ -40,3 +40,10 @@ func (h *Host) Shed(kind string) uint64 {
 	defer h.mu.Unlock()
 	return h.all[kind].shed.Load()
 }
+
+// Reruns returns how many calls of a kind were rolled back and queued again.
+func (h *Host) Reruns(kind string) uint64 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.all[kind].reruns.Load()
+}

@@ -169,13 +169,12 @@ func (h *harness) awaitTakeover(t *testing.T, c *sim.Cluster, key string) {
 func TestTakeoverStateExpires(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
-		store entity.Store
-		later time.Duration
-		want  int
-	}{"stored": {new(entity.MemoryStore), 20 * time.Second, 106}, "in memory": {nil, 3 * time.Minute, 0}} {
+		create func(testing.TB, ...entity.Option) *harness
+		later  time.Duration
+		want   int
+	}{"durable": {newDurableHarness, 20 * time.Second, 106}, "in memory": {newHarness, 3 * time.Minute, 0}} {
 		t.Run(name, func(t *testing.T) {
-			h := newHarness(t, entity.Takeovers())
-			h.store = test.store
+			h := test.create(t, entity.Takeovers())
 			h.actions["after"] = func(ctx *entity.Context, _ *node.Node, a *Account) (string, error) {
 				a.Balance++
 				return fmt.Sprint(ctx.Info().Failover), h.add.After(ctx, time.Hour, nil)
@@ -193,7 +192,7 @@ func TestTakeoverStateExpires(t *testing.T) {
 				c.Crash(2)
 				c.MustConverge(t, time.Minute)
 				h.wantBalance(t, c.Node(0), key, test.want)
-				if test.store == nil && !strings.Contains(h.log.String(), "during a takeover dropped") {
+				if h.store == nil && !strings.Contains(h.log.String(), "during a takeover dropped") {
 					t.Error("the log does not say that a timer is lost")
 				}
 			})
@@ -201,11 +200,10 @@ func TestTakeoverStateExpires(t *testing.T) {
 	}
 }
 
-// A fallback owner writes a stored entity and crashes before it can notify the owner.
-func TestFallbackOwnerCrashesBeforeNotifying(t *testing.T) {
+// A fallback owner writes a durable entity and crashes. The owner still sees the write.
+func TestFallbackOwnerCrashesAfterWriting(t *testing.T) {
 	t.Parallel()
-	h := newHarness(t)
-	h.store = new(entity.MemoryStore)
+	h := newDurableHarness(t)
 	h.actions["set"] = func(_ *entity.Context, n *node.Node, a *Account) (string, error) {
 		a.Balance = 100
 		return n.Name(), nil
@@ -234,8 +232,7 @@ func TestFallbackOwnerCrashesBeforeNotifying(t *testing.T) {
 // An owner that was wrongly declared dead never sees its keys move, but still reloads them.
 func TestResumedOwnerReloads(t *testing.T) {
 	t.Parallel()
-	h := newHarness(t)
-	h.store = new(entity.MemoryStore)
+	h := newDurableHarness(t)
 	sim.Test(t, h.simulation(3), func(t *testing.T, c *sim.Cluster) {
 		key := h.fundedKeys(t, c.Node(2), 1)[0]
 		c.Pause(2)
@@ -243,15 +240,13 @@ func TestResumedOwnerReloads(t *testing.T) {
 		h.deposit(c.Node(0), key, 100)
 		c.Resume(2)
 		c.MustConverge(t, time.Minute)
-		time.Sleep(4 * time.Second)
 		h.wantBalance(t, c.Node(2), key, 105)
 	})
 }
 
 // Near the memory limit, the least recently used entities are evicted.
 func TestEvictionUnderMemoryPressure(t *testing.T) {
-	h := newHarness(t)
-	h.store = new(entity.MemoryStore)
+	h := newDurableHarness(t)
 	sim.Test(t, h.simulation(1), func(t *testing.T, c *sim.Cluster) {
 		n := c.Node(0)
 		keys := h.fundedKeys(t, n, 10)

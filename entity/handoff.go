@@ -60,13 +60,10 @@ func (r *registry) export(partition uint32, w io.Writer) (partial error) {
 // prepareRecord returns the record of an idle entity, and marks its version as shared. On error,
 // the record is complete except for State. State may alias buf.
 func (r *registry) prepareRecord(e *entity, buf []byte) (m record, err error) {
-	r.dropIfStale(e)
-	m = record{Key: e.key, State: e.raw, Version: e.version, Timers: e.timers.records()}
+	m = record{Key: e.key, State: e.raw, Schema: e.schema, Timers: e.timers.records()}
 	if e.state != nil {
 		m.State, err = r.encodeGuarded(buf, e.state)
-		if r.store != nil && err != nil { // the store has it
-			m.State, err = nil, nil
-		}
+		m.Schema = r.schema
 		r.noteState(e, m.State)
 	}
 	e.writes.shared = true
@@ -121,9 +118,6 @@ func (r *registry) interrupt(partition uint32) {
 // adopts the entities that were created here during a takeover.
 func (r *registry) importPartition(a *node.Arrival) error {
 	if a.State == nil {
-		if r.store != nil { // the previous owner may have crashed with reload notifications unsent
-			r.reloads.epoch.Add(1)
-		}
 		if takenOver, ok := r.takenOver.LoadAndDelete(a.Partition); ok {
 			r.shards[a.Partition].Store(takenOver.(*shard)) // including its running calls
 		}
@@ -156,7 +150,7 @@ func (r *registry) installLocked(sh *shard, m *record) {
 		old.timers.stop()
 		r.removeLocked(sh, old)
 	}
-	e := &entity{key: m.Key, raw: m.State, version: m.Version, lastUsed: r.now(), epoch: r.reloads.epoch.Load(), saved: stateHash(m.State)}
+	e := &entity{key: m.Key, raw: m.State, schema: m.Schema, lastUsed: r.now(), saved: stateHash(m.State)}
 	e.writes = writeTracker{last: m.Written, base: m.Base, shared: true}
 	for _, t := range m.Timers {
 		e.timers = e.timers.with(&timer{timerRecord: t})
@@ -204,16 +198,18 @@ type record struct {
 	Key     string
 	State   []byte        // empty if there is none
 	Timers  []timerRecord // encoded as MessagePack
-	Version uint64
+	Schema  uint32
 	Written stamp
 	Base    stamp
 }
 
 type timerRecord struct {
-	ID     string    `msgpack:"i"`
-	Method string    `msgpack:"m"`
-	Body   []byte    `msgpack:"b"`
-	Due    time.Time `msgpack:"d"`
+	ID       string    `msgpack:"i"`
+	Name     string    `msgpack:"n"`
+	Schedule string    `msgpack:"s,omitempty"` // empty unless the timer is periodic
+	Method   string    `msgpack:"m"`
+	Body     []byte    `msgpack:"b"`
+	Due      time.Time `msgpack:"d"`
 }
 
 func (m *record) appendTo(b []byte) (_ []byte, err error) {
@@ -226,7 +222,7 @@ func (m *record) appendTo(b []byte) (_ []byte, err error) {
 	b = append(binary.AppendUvarint(b, uint64(len(m.Key))), m.Key...)
 	b = append(binary.AppendUvarint(b, uint64(len(m.State))), m.State...)
 	b = append(binary.AppendUvarint(b, uint64(len(timers))), timers...)
-	for _, n := range [...]uint64{m.Version, uint64(m.Written), uint64(m.Base)} {
+	for _, n := range [...]uint64{uint64(m.Schema), uint64(m.Written), uint64(m.Base)} {
 		b = binary.AppendUvarint(b, n)
 	}
 	return b, nil
@@ -248,7 +244,7 @@ func (r *recordReader) next() record {
 		r.err = rpc.Decode(encoded, &timers)
 		m.Timers = timers
 	}
-	m.Version, m.Written, m.Base = r.number(), stamp(r.number()), stamp(r.number())
+	m.Schema, m.Written, m.Base = uint32(r.number()), stamp(r.number()), stamp(r.number())
 	return m
 }
 

@@ -13,11 +13,13 @@ import (
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/simulation/faultstore"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
 )
 
 const timeout = 20 * time.Second
@@ -44,8 +46,9 @@ type harness struct {
 	add        entity.Method[Account, int, Account]
 	do         entity.Method[Account, string, string]
 	actions    map[string]func(ctx *entity.Context, n *node.Node, a *Account) (string, error)
-	store      entity.Store
-	pause      time.Duration // duration of an Add
+	store      store.Store       // nil unless the kind is durable
+	faults     *faultstore.Store // the store of newDurableHarness
+	pause      time.Duration     // duration of an Add
 	partitions uint32
 	extra      func(*node.Node)      // registers additional handlers
 	log        testkit.Log           // of all nodes
@@ -69,13 +72,25 @@ func newHarness(t testing.TB, opts ...entity.Option) *harness {
 	return h
 }
 
+// newDurableHarness returns a harness whose kind is durable. All nodes share one store.
+func newDurableHarness(t testing.TB, opts ...entity.Option) *harness {
+	h := newHarness(t, append(opts, entity.Durable())...)
+	h.faults = faultstore.New(store.NewMemory(), 1)
+	h.store = h.faults
+	return h
+}
+
+// forBothKinds runs a test in virtual time, with an in-memory kind and with a durable one.
+func forBothKinds(t *testing.T, test func(t *testing.T, h *harness), opts ...entity.Option) {
+	for name, create := range map[string]func(testing.TB, ...entity.Option) *harness{"in memory": newHarness, "durable": newDurableHarness} {
+		t.Run(name, func(t *testing.T) { testcluster.Run(t, func(t *testing.T) { test(t, create(t, opts...)) }) })
+	}
+}
+
 // serve registers the harness's methods with a node.
 func (h *harness) serve(n *node.Node) *entity.Host {
-	host := entity.NewHost(n)
+	host := entity.NewHost(n, entity.WithStore(h.store))
 	h.hosts.Store(n.Name(), weak.Make(host)) // weak, so that stopped nodes can be collected
-	if h.store != nil {
-		h.kind.Store(host, h.store)
-	}
 	h.add.Handle(host, func(ctx *entity.Context, a *Account, amount *int) (*Account, error) {
 		before := a.Balance
 		if h.pause > 0 {

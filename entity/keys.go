@@ -10,8 +10,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// keysMethod is appended to a kind's name to name the method that lists a node's in-memory
-// entities.
+// keysMethod is appended to a kind's name to name the method that lists the entities in a node's
+// memory.
 const keysMethod = ".ActiveKeys"
 
 type (
@@ -79,7 +79,7 @@ func (k Kind[S]) Keys(ctx context.Context, n *node.Node) iter.Seq2[string, error
 	}
 }
 
-// maxFanOut limits the concurrent calls of a Broadcast or of a round of reload notifications.
+// maxFanOut limits the concurrent calls of a Broadcast.
 const maxFanOut = 64
 
 // Broadcast calls the method on all entities that Keys returns. If done is not nil, it is called

@@ -12,6 +12,7 @@ import (
 const (
 	DefaultMailbox     = 1000
 	DefaultMaxEntities = 10_000_000
+	DefaultIdle        = 10 * time.Minute // of a durable kind
 )
 
 // Kind is a type of entity, such as "cart". S is the state of one entity, and must be encodable by
@@ -21,6 +22,9 @@ type Kind[S any] struct{ *kind }
 // kind is a Kind without its type parameter.
 type kind struct {
 	name           string
+	durable        bool
+	expire         time.Duration
+	schema         uint32
 	idle           time.Duration
 	mailbox        int
 	maxEntities    int
@@ -30,25 +34,36 @@ type kind struct {
 
 	newState      func() any
 	decode        func([]byte) (any, error)
-	hasMarshaller func() bool                            // reports whether encoding a state may run application code
-	initialHash   func() uint64                          // returns the hash of a new state
-	resolve       func(key string, newer, older any) any // see Merge; may be nil
+	hasMarshaller func() bool                                  // reports whether encoding a state may run application code
+	initialHash   func() uint64                                // returns the hash of a new state
+	migrate       func(from uint32, state []byte) (any, error) // see Schema; may be nil
+	resolve       func(key string, newer, older any) any       // see Merge; may be nil
 }
 
 // Option configures a Kind.
 type Option func(*kind)
 
-// Idle evicts an entity from memory once it has had no call for d, unless it has a timer. With a
-// Store, the next call reloads it; without one, its state is lost. By default idle entities stay in
-// memory.
+// Durable keeps the kind's entities in the host's store; see WithStore. Each call is then a
+// transaction: its changes to the state, its timers, its messages and its reply are committed
+// together before the caller gets the reply, or not at all. A handler may run more than once for one
+// call, but only one run is committed. A key has at most store.MaxKey bytes.
+func Durable() Option { return func(k *kind) { k.durable = true } }
+
+// Expire deletes a durable entity, with its timers, once its state has not changed for d. It applies
+// to states that are written while the option is set. New panics if the kind is not Durable.
+func Expire(d time.Duration) Option { return func(k *kind) { k.expire = d } }
+
+// Idle evicts an entity from memory once it has had no call for d. The next call reloads a durable
+// entity; its default is DefaultIdle. An in-memory entity is lost, unless it has a timer; by default
+// it is never evicted.
 func Idle(d time.Duration) Option { return func(k *kind) { k.idle = d } }
 
 // Mailbox sets how many calls may be queued for one entity. Further calls fail with
 // ResourceExhausted. The default is DefaultMailbox.
 func Mailbox(calls int) Option { return func(k *kind) { k.mailbox = calls } }
 
-// MaxEntities limits how many entities of the kind a node holds in memory. At the limit, a kind
-// with a Store evicts an idle entity; if it cannot, or has no Store, calls to new entities fail
+// MaxEntities limits how many entities of the kind a node holds in memory. At the limit, a
+// durable kind evicts an idle entity. If it cannot, or is not durable, calls to new entities fail
 // with ResourceExhausted. Handoffs may exceed the limit. The default is DefaultMaxEntities.
 func MaxEntities(entities int) Option { return func(k *kind) { k.maxEntities = entities } }
 
@@ -60,7 +75,7 @@ func InterruptAfter(d time.Duration) Option { return func(k *kind) { k.interrupt
 // Takeovers lets a key's fallback owner serve it as soon as the owner is unreachable. Otherwise
 // calls wait until the owner is declared dead (usually 1 to 5 s). The entity starts with a new
 // state on the fallback owner, and changes made there are lost if the owner turns out to be alive.
-// Kinds with a Store always allow takeovers, and lose no state.
+// Durable kinds always allow takeovers, and lose no state.
 func Takeovers() Option { return func(k *kind) { k.takeovers = true } }
 
 // CheckState sets whether the state is encoded, decoded and compared after every call. If it would
@@ -80,7 +95,7 @@ func New[S any](name string, opts ...Option) Kind[S] {
 		panic("entity: " + err.Error())
 	}
 	k := &kind{
-		name: name, mailbox: DefaultMailbox, maxEntities: DefaultMaxEntities, hasMarshaller: spec.Internal.Reply.Custom,
+		name: name, schema: 1, mailbox: DefaultMailbox, maxEntities: DefaultMaxEntities, hasMarshaller: spec.Internal.Reply.Custom,
 		newState: func() any { return new(S) },
 		decode: func(b []byte) (any, error) {
 			s := new(S)
@@ -93,6 +108,12 @@ func New[S any](name string, opts ...Option) Kind[S] {
 	})
 	for _, o := range opts {
 		o(k)
+	}
+	if k.expire > 0 && !k.durable {
+		panic("entity: Expire needs Durable; use Idle for the in-memory kind " + name)
+	}
+	if k.durable && k.idle == 0 {
+		k.idle = DefaultIdle
 	}
 	return Kind[S]{k}
 }

@@ -16,10 +16,11 @@ const retryAfter = 100 * time.Millisecond
 // Invariant: ready is closed only after the waiter has left the mailbox. Then either the call holds
 // the entity, or shed is set, or call is nil because the entity is being handed off.
 type waiter struct {
-	ready chan struct{}
-	call  *Context
-	next  *waiter
-	shed  bool
+	ready     chan struct{}
+	call      *Context
+	next      *waiter
+	shed      bool
+	inMailbox bool
 
 	cost              *methodCost
 	arrived, deadline time.Time
@@ -35,11 +36,18 @@ func (r *registry) acquire(call *Context, key string, queued execution.Queued) e
 	if e == nil {
 		if r.active.Load() >= int64(r.maxEntities) && !r.evictOneLocked(sh) {
 			sh.mu.Unlock()
-			return r.reject(key, rpc.Errorf(rpc.ResourceExhausted, "node %s has %d entities of %s, as many as it may", r.host.node.Name(), r.maxEntities, r.name))
+			return r.reject(key, rpc.Errorf(rpc.ResourceExhausted, "node %s has reached its limit of %d entities of %s", r.host.node.Name(), r.maxEntities, r.name))
 		}
 		e = &entity{key: strings.Clone(key)}
+		if r.durable {
+			e.durable = &durableState{registry: r, sh: sh, entity: e}
+		}
 		r.addLocked(sh, e)
 		r.created.Add(1)
+	}
+	if e.durable != nil && e.durable.Len() >= r.mailbox {
+		sh.mu.Unlock()
+		return r.reject(key, rpc.Errorf(rpc.ResourceExhausted, "%d calls of %s %.128q wait for the store already", r.mailbox, r.name, key).After(retryAfter))
 	}
 	call.entity = e
 	running := e.holder
@@ -57,13 +65,12 @@ func (r *registry) acquire(call *Context, key string, queued execution.Queued) e
 	if e.backlog == nil {
 		e.backlog = new(backlog)
 	}
-	now, deadline := time.Now(), deadlineOf(call)
-	if e.backlog.work() > deadline.Sub(now) {
-		e.backlog.shedAt = now
+	w := e.newWaiter(call)
+	if e.backlog.work() > w.deadline.Sub(w.arrived) {
+		e.backlog.shedAt = w.arrived
 		sh.mu.Unlock()
 		return r.recordShed(key)
 	}
-	w := &waiter{ready: make(chan struct{}), call: call, cost: e.backlog.costOf(call.info.Method), arrived: now, deadline: deadline}
 	e.pushLocked(w)
 	sh.mu.Unlock()
 	if queued != nil {
@@ -72,8 +79,13 @@ func (r *registry) acquire(call *Context, key string, queued execution.Queued) e
 	return r.await(call, w, running)
 }
 
+// newWaiter returns a mailbox entry for a call. The entity must have a backlog.
+func (e *entity) newWaiter(call *Context) *waiter {
+	return &waiter{ready: make(chan struct{}), call: call, cost: e.backlog.costOf(call.info.Method), arrived: time.Now(), deadline: deadlineOf(call)}
+}
+
 // await blocks until a call leaves the mailbox, and returns nil if it has acquired the entity.
-// running is the call that held the entity when this one arrived.
+// running is the call that held the entity when this one arrived, or nil.
 func (r *registry) await(call *Context, w *waiter, running *Context) error {
 	sh, e := call.sh, call.entity
 	var graceOver <-chan time.Time
@@ -150,11 +162,15 @@ func (r *registry) errMoved(key string) error {
 func (r *registry) release(sh *shard, e *entity) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
+	r.releaseLocked(sh, e)
+}
+
+func (r *registry) releaseLocked(sh *shard, e *entity) {
 	if e.backlog != nil && e.wakeNextLocked() {
 		return
 	}
 	e.holder, e.lastUsed = nil, r.now()
-	if e.state == nil && e.raw == nil && e.timers == nil {
+	if e.durable == nil && e.state == nil && e.raw == nil && e.timers == nil || e.durable != nil && e.durable.isEmpty() {
 		r.removeLocked(sh, e)
 	}
 }
@@ -165,6 +181,7 @@ func (e *entity) wakeNextLocked() bool {
 	b, now := e.backlog, time.Now()
 	if b.running != nil {
 		b.running.observe(now.Sub(b.started))
+		b.running = nil
 	}
 	for w := e.first; w != nil; w = e.first {
 		w.shed = b.shouldShed(w, e.last, now)
@@ -188,7 +205,16 @@ func (e *entity) pushLocked(w *waiter) {
 	} else {
 		e.last.next = w
 	}
-	e.last = w
+	e.last, w.inMailbox = w, true
+	e.queued++
+	w.cost.waiting++
+}
+
+func (e *entity) pushFrontLocked(w *waiter) {
+	if e.first == nil {
+		e.last = w
+	}
+	e.first, w.next, w.inMailbox = w, e.first, true
 	e.queued++
 	w.cost.waiting++
 }
@@ -207,6 +233,7 @@ func (e *entity) removeLocked(w *waiter) {
 		if e.last == w {
 			e.last = before
 		}
+		w.inMailbox = false
 		e.queued--
 		w.cost.waiting--
 		return

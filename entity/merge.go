@@ -3,7 +3,6 @@ package entity
 import (
 	"bytes"
 	"fmt"
-	"reflect"
 	"slices"
 	"time"
 
@@ -17,13 +16,11 @@ import (
 // kept and the merge is retried.
 //
 // Without Merge, or if either state cannot be decoded, the newer state wins. Every conflict is
-// counted and logged. A kind with a Store has no conflicts. New panics if S is not the kind's state
+// counted and logged. A durable kind has no conflicts. New panics if S is not the kind's state
 // type.
 func Merge[S any](fn func(key string, newer, older *S) *S) Option {
 	return func(k *kind) {
-		if _, ok := k.newState().(*S); !ok {
-			panic(fmt.Sprintf("entity: Merge for %v, but the state of %s is %v", reflect.TypeFor[S](), k.name, reflect.TypeOf(k.newState()).Elem()))
-		}
+		mustBeStateOf[S](k, "Merge")
 		k.resolve = func(key string, newer, older any) any {
 			if kept := fn(key, newer.(*S), older.(*S)); kept != nil {
 				return kept
@@ -39,7 +36,7 @@ type stamp int64
 
 const stampTick = 1 << 16
 
-// writeTracker tracks when an entity without a store was last written. Handlers do not report
+// writeTracker tracks when an in-memory entity was last written. Handlers do not report
 // writes, and encoding the state after each call would be slow. Instead, a call periodically
 // compares the state's hash before it runs, and attributes a difference to the previous call.
 //
@@ -56,7 +53,7 @@ type writeTracker struct {
 // checkRate limits how many bytes of an entity's state are hashed per second.
 const checkRate = 16 << 10
 
-// noteCall records the start of a call to an entity without a store, and checks for an earlier
+// noteCall records the start of a call to an in-memory entity, and checks for an earlier
 // write if a check is due.
 func (r *registry) noteCall(e *entity) {
 	w, now := &e.writes, time.Since(r.start)+1
@@ -72,9 +69,9 @@ func (r *registry) noteCall(e *entity) {
 }
 
 // noteState records a write if the encoded state differs from the one last seen. It does nothing
-// for a kind with a store, or if the entity has had no call since the last check.
+// if the entity has had no call since the last check.
 func (r *registry) noteState(e *entity, state []byte) {
-	if r.store != nil || e.writes.called == 0 {
+	if e.writes.called == 0 {
 		return
 	}
 	if e.saved == 0 {
@@ -102,7 +99,7 @@ func (r *registry) stampAfter(before stamp, when time.Time) stamp {
 }
 
 // merge merges theirs, the records sent by a.From, into this node's copy of a.Partition. If it
-// fails, it installs nothing, but may have evicted states that a store has.
+// fails, it installs nothing.
 func (r *registry) merge(a *node.Arrival, theirs []record) error {
 	sh := r.shard(a.Partition)
 	sh.mu.Lock()
@@ -110,9 +107,6 @@ func (r *registry) merge(a *node.Arrival, theirs []record) error {
 	for _, e := range sh.all {
 		if e.holder != nil {
 			return errBusy
-		}
-		if r.store != nil { // either copy may be stale
-			e.state, e.raw = nil, nil
 		}
 	}
 	var install []record
@@ -129,8 +123,6 @@ func (r *registry) merge(a *node.Arrival, theirs []record) error {
 			}
 		}
 		switch {
-		case r.store != nil:
-			install = append(install, record{Key: other.Key, Timers: joinTimers(own.Timers, other.Timers)})
 		case other.Written == 0 || other.Written == own.Written || other.Written == own.Base:
 			// The other copy is unchanged, equal or an ancestor.
 		case own.Written == 0 || own.Written == other.Base: // this copy is unchanged or an ancestor
@@ -162,29 +154,30 @@ func (r *registry) resolveConflict(own, other record) (m record, err error) {
 		newer, older = older, newer
 	}
 	if isLost(newer.State) {
-		newer.State, older.State = older.State, newer.State
+		newer.State, newer.Schema, older.State = older.State, older.Schema, newer.State
 	}
 	m = record{
-		Key: own.Key, State: newer.State, Timers: joinTimers(newer.Timers, older.Timers),
+		Key: own.Key, State: newer.State, Schema: newer.Schema, Timers: joinTimers(newer.Timers, older.Timers),
 		Written: r.stampAfter(newer.Written, time.Unix(0, 0)), Base: other.Written,
 	}
 	if r.resolve == nil {
 		return m, nil
 	}
-	newState, newErr := r.decode(newer.State)
-	oldState, oldErr := r.decode(older.State)
+	newState, newErr := r.decodeVersioned(m.Key, newer.Schema, newer.State)
+	oldState, oldErr := r.decodeVersioned(m.Key, older.Schema, older.State)
 	if newErr == nil && oldErr == nil {
 		m.State, err = r.encodeGuarded(nil, r.resolve(m.Key, newState, oldState))
+		m.Schema = r.schema
 	}
 	return m, err
 }
 
 func isLost(state []byte) bool { return bytes.HasPrefix(state, []byte{lostMarker}) }
 
-// joinTimers returns the union of two timer lists. For a method in both, preferred wins.
+// joinTimers returns the union of two timer lists. For a name in both, preferred wins.
 func joinTimers(preferred, others []timerRecord) []timerRecord {
 	for _, t := range others {
-		if !slices.ContainsFunc(preferred, func(o timerRecord) bool { return o.Method == t.Method }) {
+		if !slices.ContainsFunc(preferred, func(o timerRecord) bool { return o.Name == t.Name }) {
 			preferred = append(preferred, t)
 		}
 	}

@@ -109,19 +109,6 @@ func TestMergeFunctionThatPanicsIsRetried(t *testing.T) {
 	})
 }
 
-func TestMergeOfStoredEntitiesReloadsThem(t *testing.T) {
-	t.Parallel()
-	testcluster.Run(t, func(t *testing.T) {
-		h := newHarness(t, noConflicts(t))
-		h.store = new(entity.MemoryStore)
-		a, b := h.splitAndHeal(t, "a+1 b+2", time.Second)
-		awaitMerged(t, a, b)
-		for key := range splitKeys {
-			h.wantBalance(t, a, fmt.Sprint(key), 3)
-		}
-	})
-}
-
 // lostReply is a stream whose replies do not arrive.
 type lostReply struct{ rpc.RawStream }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -15,8 +16,8 @@ type Method[S, Req, Reply any] struct {
 
 // NewMethod declares a method of a kind. Its full name is KIND.name, and any client can call it
 // with the entity's key. Options and panics are those of rpc.NewMethod. rpc.Inline is not allowed,
-// because calls block in the entity's mailbox. The names ActiveKeys, DeleteState and ReloadState
-// are reserved.
+// because calls block in the entity's mailbox. The names ActiveKeys, DeleteState, InspectState and
+// ListStates are reserved.
 func NewMethod[Req, Reply, S any](k Kind[S], name string, opts ...rpc.MethodOption) Method[S, Req, Reply] {
 	m := Method[S, Req, Reply]{k.kind, rpc.NewMethod[Req, Reply](k.name+"."+name, opts...)}
 	if m.rpc.Spec().Internal.Inline {
@@ -36,6 +37,9 @@ func (m Method[S, Req, Reply]) Kind() string { return m.kind.name }
 
 // Call calls the method on the entity with the given key, on whichever node owns it. Errors are
 // those of rpc.Method.Call, and ResourceExhausted if the entity is overloaded.
+//
+// A call to a durable entity is retried until its deadline, and is applied at most once. To retry
+// safely beyond that, or from another process, pass an idempotency key with rpc.ID.
 //
 // Handlers should pass their ctx to the calls that they make. A call that cycles back to an entity
 // blocked on it then fails with FailedPrecondition instead of timing out.
@@ -62,15 +66,32 @@ func (m Method[S, Req, Reply]) Await(ctx context.Context, q rpc.Queue, id string
 	return m.rpc.Await(ctx, q, id)
 }
 
+// CachedRead is an option for a method that only reads. A durable kind then serves it from the last
+// committed state in memory, without waiting for other calls or for the store, so it keeps working
+// while the store is down. It sees all changes made through the same node. After the key was served
+// elsewhere, it may miss those changes for a second, or for as long as the store takes more than
+// 100 ms to respond. A handler that changes anything fails with FailedPrecondition.
+func CachedRead() rpc.MethodOption { return func(s *rpc.Spec) { s.Internal.CachedRead = true } }
+
 // Handle registers fn as the method's handler on h. Each entity runs one call at a time, in arrival
 // order. fn may modify state and return parts of it, because the reply is encoded before the next
 // call starts. It must not use state after it returns. It may retain req, even a []byte.
 //
-// If fn returns an error, its changes are rolled back if the kind has a store, and kept otherwise.
+// If fn returns an error, a durable kind rolls back its changes, and an in-memory kind keeps them.
 //
-// Handle panics if h already serves the method.
+// Handle panics if h already serves the method, or if the kind is durable and h has no store.
 func (m Method[S, Req, Reply]) Handle(h *Host, fn func(ctx *Context, state *S, req *Req) (*Reply, error)) {
-	r := h.registryOf(m.kind, nil)
+	r := h.registryOf(m.kind)
+	if r.durable {
+		r.handleDurable(&durableMethod{m.rpc.Spec(), func() any { return new(Reply) }, func(c *Context, state, req any) (any, error) {
+			reply, err := fn(c, state.(*S), req.(*Req))
+			if reply == nil {
+				reply = new(Reply)
+			}
+			return reply, err
+		}})
+		return
+	}
 	m.rpc.Handle(mailboxRegistrar{h.node}, func(ctx context.Context, req *Req) (*Reply, error) {
 		queued := queuedOf(ctx)
 		c, err := r.begin(ctx, queued)
@@ -86,19 +107,28 @@ func (m Method[S, Req, Reply]) Handle(h *Host, fn func(ctx *Context, state *S, r
 		if raw, borrowed := any(req).(*[]byte); borrowed { // it may become part of the state
 			*raw = slices.Clone(*raw)
 		}
-		if r.store == nil {
-			r.noteCall(c.entity)
-		}
+		r.noteCall(c.entity)
 		c.running = true
 		reply, err := fn(c, c.entity.state.(*S), req)
 		c.running = false
-		if r.checked && (err == nil && !c.forget || err != nil && r.store == nil) { // the state is kept
-			if fault := c.checkState(); fault != nil {
+		if r.checked && (err != nil || !c.forget) { // the state is kept
+			if fault := c.checkState(c.entity.state); fault != nil {
 				err = fault
 			}
 		}
-		return reply, c.commit(err)
+		c.apply(err == nil)
+		return reply, err
 	})
+}
+
+func (r *registry) handleDurable(m *durableMethod) {
+	err := r.host.node.Register(&rpc.Handler{
+		Spec: m.spec, Mailbox: true, Effect: execution.Transactional, StoreClock: r.clock,
+		Serve: func(ctx context.Context, req any) (any, error) { return r.serveDurable(ctx, m, req) },
+	})
+	if err != nil {
+		panic(err)
+	}
 }
 
 // mailboxRegistrar sets rpc.Handler.Mailbox on the handlers that it registers.
@@ -126,15 +156,17 @@ func (k Kind[S]) Delete(ctx context.Context, c rpc.Caller, key string) error {
 }
 
 func (r *registry) serveDelete() {
+	if r.durable {
+		r.handleDurable(&durableMethod{spec: r.deleter().Spec(), zeroReply: func() any { return new(struct{}) }})
+		return
+	}
 	r.deleter().Handle(mailboxRegistrar{r.host.node}, func(ctx context.Context, _ *struct{}) (*struct{}, error) {
 		c, err := r.begin(ctx, queuedOf(ctx))
 		if c == nil || err != nil {
 			return nil, err
 		}
-		if _, err := c.fetch(); err != nil { // a store needs the version
-			return nil, err
-		}
 		c.Forget()
-		return nil, c.commit(nil)
+		c.apply(true)
+		return nil, nil
 	})
 }

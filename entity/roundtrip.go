@@ -10,10 +10,10 @@ import (
 )
 
 // checkState logs and returns an error if the state changes when it is encoded and decoded.
-func (c *Context) checkState() error {
-	r, e := c.registry, c.entity
+func (c *Context) checkState(state any) error {
+	r := c.registry
 	err := r.guard(func() error {
-		raw, err := rpc.EncodeSorted(nil, e.state)
+		raw, err := rpc.EncodeSorted(nil, state)
 		if err != nil {
 			return err
 		}
@@ -21,13 +21,13 @@ func (c *Context) checkState() error {
 		if err != nil {
 			return fmt.Errorf("it cannot be decoded: %w", err)
 		}
-		return stateDiff{}.compare(reflect.ValueOf(e.state), reflect.ValueOf(decoded), r.name)
+		return stateDiff{}.compare(reflect.ValueOf(state), reflect.ValueOf(decoded), r.name)
 	})
 	if err == nil {
 		return nil
 	}
-	fault := rpc.Errorf(rpc.Internal, "after %s, the state of %s %.128q would not survive a move: %s", c.info.Method, r.name, e.key, rpc.AsError(err).Message)
-	r.log.Error().Str("kind", r.name).Str("key", e.key).Str("error", fault.Message).Msg("entity state would not survive a handoff")
+	fault := rpc.Errorf(rpc.Internal, "after %s, the state of %s %.128q would not survive a move: %s", c.info.Method, r.name, c.Key(), rpc.AsError(err).Message)
+	r.log.Error().Str("kind", r.name).Str("key", c.Key()).Str("error", fault.Message).Msg("entity state would not survive a handoff")
 	if fail := r.host.node.Internal().Hooks.TestFailer(); fail != nil {
 		fail(fault)
 	}

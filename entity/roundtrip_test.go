@@ -115,17 +115,14 @@ func TestSimulatorChecksState(t *testing.T) {
 
 func TestDeleteUndecodableStoredState(t *testing.T) {
 	t.Parallel()
-	h := newHarness(t)
-	h.store = new(entity.MemoryStore)
+	h := newDurableHarness(t)
 	sim.Test(t, h.simulation(2), func(t *testing.T, c *sim.Cluster) {
 		client, err := c.Client(t.Context(), 0)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, key := range []string{"called", "never called"} {
-			if _, err := h.store.Save(t.Context(), "account", key, []byte("\xa5hello"), 0); err != nil {
-				t.Fatal(err)
-			}
+			h.put(t, key, 1, "hello")
 		}
 		if _, err := h.add.Call(t.Context(), client, "called", new(1)); err == nil || !strings.Contains(err.Error(), "account.DeleteState deletes it") {
 			t.Errorf("before Delete: %v", err)
@@ -134,7 +131,7 @@ func TestDeleteUndecodableStoredState(t *testing.T) {
 			if err := h.kind.Delete(t.Context(), client, key); err != nil {
 				t.Error(err)
 			}
-			if raw, _, _ := h.store.Load(t.Context(), "account", key); raw != nil {
+			if h.stored(t, key).Version != 0 {
 				t.Errorf("%s is still stored", key)
 			}
 			h.wantBalance(t, c.Node(1), key, 0)

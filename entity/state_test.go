@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/big"
 	"net/netip"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,6 +16,7 @@ import (
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
 )
 
 type (
@@ -120,25 +122,34 @@ type circular struct{}
 func (c circular) Error() string   { return "because " + c.Unwrap()[0].Error() }
 func (c circular) Unwrap() []error { return []error{c} }
 
-// failingStore cannot be compared, and saves nothing.
+// failingStore fails each commit with the result of fail.
 type failingStore struct {
-	*entity.MemoryStore
+	store.Store
 	fail func() error
 }
 
-func (s failingStore) Save(context.Context, string, string, []byte, uint64) (uint64, error) {
-	return 0, s.fail()
+func (s failingStore) Commit(context.Context, []store.Txn) ([]store.Outcome, error) {
+	return nil, s.fail()
 }
 
-func TestStoreErrorThatWrapsItself(t *testing.T) {
+func TestBrokenCustomStoreFailsOnlyTheCall(t *testing.T) {
 	t.Parallel()
-	testcluster.Run(t, func(t *testing.T) {
-		h := newHarness(t)
-		h.store = failingStore{&entity.MemoryStore{}, func() error { return circular{} }}
-		if _, err := h.add.Call(t.Context(), h.start("a"), "k", new(1)); rpc.CodeOf(err) != rpc.Unavailable {
-			t.Error(err)
-		}
-	})
+	for name, fail := range map[string]func() error{
+		"unwraps":   func() error { return circular{} },
+		"panicked":  func() error { panic("no") },
+		"Goexit":    func() error { runtime.Goexit(); return nil },
+		"0 results": func() error { return nil },
+	} {
+		testcluster.Run(t, func(t *testing.T) {
+			h := newDurableHarness(t)
+			h.store = failingStore{slowStore(h), fail}
+			_, err := h.add.Call(t.Context(), h.start("a"), "k", new(1))
+			wantError(t, err, rpc.Unavailable, "unknown")
+			if !strings.Contains(h.log.String(), name) {
+				t.Errorf("the log does not mention %q", name)
+			}
+		})
+	}
 }
 
 // A call from a canceled timer succeeds without running the handler. Clients cannot pose as timers.

@@ -28,10 +28,7 @@ func (r *registry) sweep() {
 		if r.idle > 0 && ticks%max(int(r.idle/4/time.Second), 1) == 0 {
 			r.passivate(r.idleFor(r.idle))
 		}
-		if r.store == nil {
-			continue
-		}
-		if memory.underPressure() {
+		if r.durable && memory.underPressure() {
 			r.passivate(r.idlerThanMean())
 		}
 	}
@@ -68,19 +65,17 @@ func (r *registry) idlerThanMean() func(*entity) bool {
 	var total, count uint64
 	for sh := range r.allShards {
 		sh.each(func(e *entity) {
-			if e.timers == nil {
-				total, count = total+uint64(e.lastUsed), count+1
-			}
+			total, count = total+uint64(e.lastUsed), count+1
 		})
 	}
 	return func(e *entity) bool { return e.holder == nil && uint64(e.lastUsed)*count <= total }
 }
 
-// passivate evicts the entities that match idle and have no timers.
+// passivate evicts the entities that match idle and are evictable.
 func (r *registry) passivate(idle func(*entity) bool) {
 	for sh := range r.allShards {
 		sh.each(func(e *entity) {
-			if idle(e) && e.timers == nil {
+			if idle(e) && e.evictable() {
 				r.removeLocked(sh, e)
 				r.passivated.Add(1)
 			}
@@ -126,11 +121,11 @@ func (w *memoryWatch) underPressure() bool {
 	return true
 }
 
-// evictOneLocked makes room for a new entity of a kind with a store. It evicts the least recently
-// used idle entity without timers from the first shard that has one, skipping shards that others
+// evictOneLocked makes room for a new entity of a durable kind. It evicts the least recently
+// used idle entity from the first shard that has one, skipping shards that others
 // have locked, and reports success. The caller holds own.mu.
 func (r *registry) evictOneLocked(own *shard) bool {
-	if r.store == nil {
+	if !r.durable {
 		return false
 	}
 	start := int(r.created.Load()) % len(r.shards)
@@ -141,7 +136,7 @@ func (r *registry) evictOneLocked(own *shard) bool {
 		}
 		var idlest *entity
 		for _, e := range sh.all {
-			if e.holder == nil && e.timers == nil && (idlest == nil || e.lastUsed < idlest.lastUsed) {
+			if e.evictable() && (idlest == nil || e.lastUsed < idlest.lastUsed) {
 				idlest = e
 			}
 		}

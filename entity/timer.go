@@ -2,10 +2,12 @@ package entity
 
 import (
 	"context"
-	"strconv"
+	"crypto/rand"
+	"slices"
 	"time"
 	"weak"
 
+	"github.com/meshnode/meshnode/entity/internal/schedule"
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -13,10 +15,10 @@ import (
 // timerMetadata is the metadata key for the id of the timer that makes a call.
 const timerMetadata = "mesh-entity-timer"
 
-// timers holds an entity's pending timers, which move with it. A nil *timers is empty.
+// timers holds an in-memory entity's pending timers, which move with it. A nil *timers is empty.
 //
 // Invariant: a timer stays in the list until its call has completed. So it runs once, even if it is
-// due during a handoff or while the store is down.
+// due during a handoff.
 type timers struct{ list []*timer }
 
 type timer struct {
@@ -24,60 +26,43 @@ type timer struct {
 	alarm *time.Timer // nil until started
 }
 
-// After sets a timer that calls the method with req on the current entity after d, unless Cancel or
-// Forget comes first. It replaces the method's earlier timer when the handler returns; with a
-// store, only if the call succeeds. An entity with a timer is not evicted.
-//
-// Timers move with their entity, but are not persisted: they are lost if the process crashes, even
-// with a store. A timer set during a takeover is lost if the owner returns.
-//
-// After fails if the method belongs to another kind or req cannot be encoded, and with
-// ResourceExhausted if req exceeds the node's body limit.
-func (m Method[S, Req, Reply]) After(ctx *Context, d time.Duration, req *Req) error {
-	if m.kind != ctx.registry.kind {
-		return rpc.Errorf(rpc.InvalidArgument, "%s is not a method of %s: an entity sets timers for itself only", m.Name(), ctx.registry.name)
-	}
-	if req == nil {
-		req = new(Req)
-	}
-	body, err := m.rpc.Spec().Internal.Request.Encode(nil, req, ctx.registry.host.node.Internal().MaxBody)
-	if err != nil {
-		return err
-	}
-	due := time.Now().Add(d)
-	ctx.timers = append(ctx.timers, timerChange{m.Name(), &timer{timerRecord: timerRecord{
-		ID: m.Name() + "@" + strconv.FormatInt(due.UnixNano(), 36), Method: m.Name(), Body: body, Due: due,
-	}}})
-	return nil
-}
-
-// Cancel cancels the current entity's timer for the method. It takes effect when After would.
-func (m Method[S, Req, Reply]) Cancel(ctx *Context) {
-	ctx.timers = append(ctx.timers, timerChange{m.Name(), nil})
-}
-
-// timerChange is a buffered After or Cancel. It is applied or rolled back together with the call's
-// changes to the state.
-type timerChange struct {
-	method string
-	timer  *timer // nil for Cancel
-}
-
-// applyTimers applies the call's buffered timer changes.
-func (c *Context) applyTimers() {
-	if len(c.timers) == 0 {
+// rearm sets the next tick of the periodic timer that made this call, unless the handler has
+// replaced or canceled it. periodic is empty for other timers.
+func (c *Context) rearm(name, periodic string, due time.Time, body []byte) {
+	if periodic == "" || c.effects != nil && slices.ContainsFunc(c.effects.timers, func(t timerChange) bool { return t.name == name }) {
 		return
 	}
+	next, err := schedule.Next(periodic, due, c.registry.clock())
+	if err != nil {
+		c.registry.log.Error().Err(err).Str("method", c.info.Method).Str("key", c.Key()).Msg("periodic timer stopped: it has no next tick")
+		return
+	}
+	c.changeTimer(timerChange{name: name, method: c.info.Method, body: body, when: Schedule{at: next, periodic: periodic}})
+}
+
+// applyTimers completes the in-memory timer that made the call, and applies the call's changes.
+func (c *Context) applyTimers() {
 	c.sh.mu.Lock()
 	defer c.sh.mu.Unlock()
 	e := c.entity
+	if t := c.timer; t != nil {
+		e.timers = e.timers.without(t.Name)
+		c.rearm(t.Name, t.Schedule, t.Due, t.Body)
+	}
+	if c.effects == nil || len(c.effects.timers) == 0 {
+		return
+	}
 	c.registry.noteWrite(&e.writes)
-	for _, change := range c.timers {
-		e.timers = e.timers.without(change.method)
-		if change.timer != nil {
-			e.timers = e.timers.with(change.timer)
-			change.timer.start(c.registry, e.key)
+	for _, change := range c.effects.timers {
+		if e.timers = e.timers.without(change.name); change.method == "" {
+			continue
 		}
+		t := &timer{timerRecord: timerRecord{ID: rand.Text(), Name: change.name, Method: change.method, Body: change.body, Due: change.when.at, Schedule: change.when.periodic}}
+		if t.Due.IsZero() {
+			t.Due = time.Now().Add(change.when.delay)
+		}
+		e.timers = e.timers.with(t)
+		t.start(c.registry, e.key)
 	}
 }
 
@@ -119,7 +104,7 @@ func (r *registry) fire(key string, t *timer) {
 	e := sh.all[key]
 	pending := e != nil && e.timers.find(t.ID) != nil
 	if pending && late > timerExpiry && rpc.CodeOf(err) == rpc.Unimplemented {
-		e.timers = e.timers.without(t.Method)
+		e.timers = e.timers.without(t.Name)
 		sh.mu.Unlock()
 		log.Error().Err(err).Str("method", t.Method).Str("key", key).Msg("entity timer dropped: its method is no longer registered")
 		return
@@ -151,21 +136,6 @@ func (ts *timers) find(id string) *timer {
 	return nil
 }
 
-func (r *registry) hasTimer(sh *shard, e *entity, id string) bool {
-	sh.mu.Lock()
-	defer sh.mu.Unlock()
-	return e.timers.find(id) != nil
-}
-
-// removeTimer removes a timer, unless it has already been replaced.
-func (r *registry) removeTimer(sh *shard, e *entity, id string) {
-	sh.mu.Lock()
-	defer sh.mu.Unlock()
-	if t := e.timers.find(id); t != nil {
-		e.timers = e.timers.without(t.Method)
-	}
-}
-
 func (r *registry) stopTimers(sh *shard, e *entity) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
@@ -181,14 +151,14 @@ func (ts *timers) with(t *timer) *timers {
 	return ts
 }
 
-// without stops the timer of a method and returns the remaining timers.
-func (ts *timers) without(method string) *timers {
+// without stops the timer with a name and returns the remaining timers.
+func (ts *timers) without(name string) *timers {
 	if ts == nil {
 		return nil
 	}
 	var rest *timers
 	for _, t := range ts.list {
-		if t.Method != method {
+		if t.Name != name {
 			rest = rest.with(t)
 		} else if t.alarm != nil {
 			t.alarm.Stop()

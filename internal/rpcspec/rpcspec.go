@@ -15,6 +15,8 @@ type Descriptor struct {
 	Stream    bool
 	Inline    bool // handlers never block; see rpc.Inline
 	Unlimited bool // exempt from admission control; see rpc.Unlimited
+	// CachedRead means that a durable entity may serve the method from memory; see entity.CachedRead.
+	CachedRead bool
 
 	Compression uint8 // an rpc.Compression
 	Priority    uint8 // an rpc.Priority

@@ -1,0 +1,269 @@
+package entity
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/meshnode/meshnode/entity/internal/pipeline"
+	"github.com/meshnode/meshnode/internal/callid"
+	"github.com/meshnode/meshnode/store"
+)
+
+// durableState is the part of an entity that only durable kinds have. It is the entity's
+// storeclient.Job.
+//
+// Invariant: while the pipeline is loaded, entity.state is nil or its decoded head. The shard's lock
+// guards all fields but decoded, which belongs to the entity's holder.
+type durableState struct {
+	pipeline.Pipeline[*transaction]
+	registry *registry
+	sh       *shard
+	entity   *entity
+
+	decoded decodedState
+
+	// snapshot is the latest committed record, for cached reads. Unlike the pipeline, it survives a
+	// rollback. checked is when it was last compared with the store, or zero if there is none.
+	snapshot store.Record
+	checked  time.Time
+}
+
+// isEmpty reports whether the entity has neither a stored state nor uncommitted calls, as far as this
+// node knows.
+func (d *durableState) isEmpty() bool { return d.Len() == 0 && d.snapshot.Version == 0 }
+
+// runOnce runs the handler, releases the entity, and waits for the commit. The call must hold the
+// entity. If t.requeued is set afterwards, the run was rolled back, and the results mean nothing.
+func (t *transaction) runOnce() (outcome, error) {
+	r, d := t.registry, t.entity.durable
+	txn, out, err := t.prepare()
+	if err == nil {
+		err = t.Err() // do not commit a call that its caller has given up on
+	}
+	t.sh.mu.Lock()
+	if err != nil || t.requeued != nil {
+		t.discardLocked()
+		t.sh.mu.Unlock()
+		return out, err
+	}
+	if txn == nil {
+		r.releaseLocked(t.sh, t.entity)
+		t.sh.mu.Unlock()
+		return out, nil
+	}
+	settled := make(chan struct{})
+	t.settled = settled
+	wasIdle := d.Append(t, *txn)
+	r.releaseLocked(t.sh, t.entity)
+	t.sh.mu.Unlock()
+	if wasIdle {
+		r.host.store.Submit(d)
+	}
+	if r.bugs.ReplyBeforeCommit {
+		return out, nil
+	}
+	if t.queued != nil {
+		t.queued.Waiting()
+	}
+	select {
+	case <-settled:
+		return out, nil
+	case <-t.Done():
+	}
+	t.sh.mu.Lock()
+	defer t.sh.mu.Unlock()
+	if t.settled == nil { // it was settled at the same time
+		return out, nil
+	}
+	t.ambiguous = true
+	return outcome{}, errStoreTimeout
+}
+
+// discardLocked releases the entity after a run whose changes to the state must not be kept. Unless
+// commits are pending, the next call reloads, because a stale state may have caused the failure.
+func (t *transaction) discardLocked() {
+	e := t.entity
+	if e.state = nil; e.durable.Len() == 0 {
+		e.durable.Abort()
+	}
+	t.registry.releaseLocked(t.sh, e)
+}
+
+// prepare runs the handler on the latest state. It returns the transaction that makes the outcome
+// final, or nil if the outcome is final already.
+func (t *transaction) prepare() (*store.Txn, outcome, error) {
+	r, e := t.registry, t.entity
+	head, fresh, err := t.head()
+	if err != nil {
+		return nil, outcome{}, err
+	}
+	if t.id.Token == "" { // after the load, which has set the clock
+		t.id = callid.New(r.clock().Add(time.Until(deadlineOf(t))))
+	}
+	if e.state == nil && t.method.run != nil {
+		if e.state, e.durable.decoded, err = r.decodeStored(t.target.Key, head); err != nil {
+			return nil, outcome{}, err
+		}
+	}
+	out, state, err := t.runHandler(e.state)
+	if err != nil {
+		return nil, out, err
+	}
+	step, err := t.stepOf(&out, state, head.exists, &e.durable.decoded)
+	if err != nil {
+		return nil, out, err
+	}
+	if out.err != nil || step.Op == store.Delete {
+		e.state = nil
+	} else if step.Op == store.Put {
+		e.durable.decoded.encoded = state
+	}
+	readOnly := step.Op == store.Check && step.Result == nil && step.Consume == nil && len(step.Remove)+len(step.Send) == 0
+	if readOnly && (fresh || r.bugs.UncheckedReads) {
+		return nil, out, nil
+	}
+	txn := step.Txn(t.target)
+	return &txn, out, t.validate(&txn)
+}
+
+// errRolledBack aborts a run whose call is in the mailbox again.
+var errRolledBack = errors.New("rolled back")
+
+// head returns the state on which the call runs. fresh means that it was loaded during this call, so
+// a read needs no further validation.
+func (t *transaction) head() (head storedState, fresh bool, err error) {
+	e, d := t.entity, t.entity.durable
+	t.sh.mu.Lock()
+	defer t.sh.mu.Unlock()
+	if t.requeued != nil && t.requeued.inMailbox {
+		return head, false, errRolledBack
+	}
+	t.requeued = nil
+	if fresh = !d.Loaded(); fresh { // the pipeline is idle, so no rollback can intervene
+		t.sh.mu.Unlock()
+		v, err := t.registry.load(t, store.Read{Entity: t.target})
+		t.sh.mu.Lock()
+		if err != nil {
+			return head, false, err
+		}
+		d.Load(v.Record)
+		d.snapshot, d.checked, e.state = v.Record, time.Now(), nil
+	}
+	head.state, head.schema, head.exists = d.Head()
+	return head, fresh, nil
+}
+
+// Prepare implements storeclient.Job.
+func (d *durableState) Prepare() (store.Txn, bool) {
+	d.sh.mu.Lock()
+	defer d.sh.mu.Unlock()
+	return d.Begin(), true
+}
+
+// Finish implements storeclient.Job.
+func (d *durableState) Finish(outcome store.Outcome, err error) {
+	d.sh.mu.Lock()
+	if err != nil || outcome.Err != nil {
+		d.rollBackLocked(outcome.Err, err != nil)
+		d.sh.mu.Unlock()
+		return
+	}
+	for _, t := range d.Commit(outcome.Version) {
+		t.settleLocked()
+	}
+	d.snapshot, d.checked = d.Committed(), time.Now()
+	more := d.Len() > 0
+	if d.entity.holder == nil && d.isEmpty() {
+		d.registry.removeLocked(d.sh, d.entity)
+	}
+	d.sh.mu.Unlock()
+	if more {
+		d.registry.host.store.Submit(d)
+	}
+}
+
+func (t *transaction) settleLocked() {
+	close(t.settled)
+	t.settled = nil
+}
+
+// rollBackLocked discards all uncommitted calls after a failed commit. It puts them back at the front
+// of the mailbox in their order, followed by the running call, which has seen their changes. refusal
+// is the store's error for the transaction, unless its outcome is unknown.
+func (d *durableState) rollBackLocked(refusal error, unknown bool) {
+	e := d.entity
+	calls, sent := d.Abort()
+	for i, t := range calls {
+		if i < sent && !unknown && !errors.Is(refusal, store.ErrConflict) {
+			t.rejected = refusal
+		}
+		t.ambiguous = t.ambiguous || unknown && i < sent
+		t.settleLocked()
+	}
+	if e.holder != nil {
+		calls = append(calls, e.holder.txn)
+	}
+	if e.backlog == nil {
+		e.backlog = new(backlog)
+	}
+	for _, t := range slices.Backward(calls) {
+		if !t.left && t.rejected == nil {
+			t.requeued = e.newWaiter(&t.Context)
+			e.pushFrontLocked(t.requeued)
+		}
+	}
+	if e.holder == nil {
+		d.registry.releaseLocked(d.sh, e)
+	}
+}
+
+// A cached read compares the entity with the store if that was last tried snapshotTTL ago, and waits
+// at most refreshTimeout for the answer.
+const (
+	snapshotTTL    = time.Second
+	refreshTimeout = 100 * time.Millisecond
+)
+
+// readCached runs the handler on a private copy of the last committed state, without entering the
+// mailbox. It returns false if the entity is not in memory.
+func (t *transaction) readCached() (out outcome, cached bool, err error) {
+	r := t.registry
+	t.sh.mu.Lock()
+	e := t.sh.all[t.target.Key]
+	if e == nil || e.durable.checked.IsZero() {
+		t.sh.mu.Unlock()
+		return outcome{}, false, nil
+	}
+	d, record, due := e.durable, e.durable.snapshot, time.Since(e.durable.checked) > snapshotTTL
+	e.lastUsed = r.now()
+	t.sh.mu.Unlock()
+	if due {
+		record = d.refresh(t, t.target, record)
+	}
+	t.snapshot = &record
+	state, decoded, err := r.decodeStored(t.target.Key, storedState{record.State, record.Schema, record.Version != 0})
+	if err != nil {
+		return outcome{}, true, err
+	}
+	out, after, err := t.runHandler(state)
+	if err == nil && out.err == nil {
+		err = t.checkReadOnly(!bytes.Equal(after, decoded.encoded))
+	}
+	return out, true, err
+}
+
+// refresh returns the stored record, or old if the store does not answer quickly.
+func (d *durableState) refresh(ctx context.Context, id store.EntityID, old store.Record) store.Record {
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	defer cancel()
+	v, err := d.registry.host.store.Load(ctx, store.Read{Entity: id})
+	d.sh.mu.Lock()
+	defer d.sh.mu.Unlock()
+	if d.checked = time.Now(); err == nil && d.snapshot.Version == old.Version { // else a commit was faster
+		d.snapshot = v.Record
+	}
+	return d.snapshot
+}

@@ -1,0 +1,182 @@
+package entity
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/meshnode/meshnode/entity/internal/schedule"
+	"github.com/meshnode/meshnode/internal/delivery"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+// Schedule says when a timer fires. The zero value fires once, immediately.
+//
+// A periodic timer never overlaps with itself. If it misses ticks, because the cluster was down or
+// its handler was slow or failing, it fires once for all of them, and then continues with the next
+// tick in the future.
+type Schedule struct {
+	delay    time.Duration
+	at       time.Time
+	periodic string // see package schedule
+	err      error
+}
+
+// In fires once, after d.
+func In(d time.Duration) Schedule { return Schedule{delay: max(d, 0)} }
+
+// At fires once, at t, or immediately if t has passed. A durable kind uses the store's clock.
+func At(t time.Time) Schedule {
+	if t.Unix() <= 0 {
+		return Schedule{}
+	}
+	return Schedule{at: t}
+}
+
+// Every fires at a fixed rate, first after one period. The period must be at least 1 ms.
+func Every(period time.Duration) Schedule {
+	periodic, err := schedule.Every(period)
+	return Schedule{delay: period, periodic: periodic, err: err}
+}
+
+// Cron fires at the times that a cron expression matches. The expression has five fields (minute,
+// hour, day of month, month, day of week), or is a descriptor such as "@daily". zone is an IANA time
+// zone such as "Europe/Berlin"; empty means UTC.
+func Cron(expression, zone string) Schedule {
+	periodic, err := schedule.Cron(expression, zone)
+	return Schedule{periodic: periodic, err: err}
+}
+
+// effects holds the timer changes and messages of a running call.
+//
+// Invariant: timers has at most one element per name.
+type effects struct {
+	timers   []timerChange
+	calls    []rpc.DurableCall // the messages of an in-memory kind
+	messages []store.Message   // the messages of a durable kind, with distinct ids
+}
+
+// timerChange sets or cancels the timer with a name.
+type timerChange struct {
+	name   string
+	method string // empty to cancel
+	body   []byte
+	when   Schedule
+}
+
+func (c *Context) ensureEffects() *effects {
+	if c.effects == nil {
+		c.effects = new(effects)
+	}
+	return c.effects
+}
+
+func (c *Context) changeTimer(change timerChange) {
+	e := c.ensureEffects()
+	e.timers = append(slices.DeleteFunc(e.timers, func(o timerChange) bool { return o.name == change.name }), change)
+}
+
+// reservedPrefix starts the names of the timers and metadata keys that this module uses.
+const reservedPrefix = "mesh-"
+
+// SetTimer sets a timer that calls the method with req on the current entity. It replaces the
+// entity's timer with the same name, which has 1 to 256 bytes and does not start with "mesh-".
+//
+// For a durable kind, the timer is committed with the state, and each tick takes effect exactly
+// once. If its handler fails, the tick is retried with backoff. For an in-memory kind, the timer
+// moves with its entity and keeps it in memory, a crash loses it, and a failed tick is not retried.
+//
+// The error is InvalidArgument if the name, the schedule or req is invalid, or if the method belongs
+// to another kind. It is ResourceExhausted if req exceeds the node's body limit.
+func (m Method[S, Req, Reply]) SetTimer(ctx *Context, name string, when Schedule, req *Req) error {
+	r := ctx.registry
+	if when.err == nil && when.periodic != "" && when.delay == 0 { // a cron expression
+		now := r.clock()
+		when.at, when.err = schedule.Next(when.periodic, now, now)
+	}
+	switch {
+	case m.kind != r.kind:
+		return rpc.Errorf(rpc.InvalidArgument, "%s is not a method of %s: an entity sets timers for itself only", m.Name(), r.name)
+	case name == "" || len(name) > store.MaxName || strings.HasPrefix(name, reservedPrefix) && name != m.Name():
+		return rpc.Errorf(rpc.InvalidArgument, "timer name %.64q: want 1 to %d bytes that do not start with %s", name, store.MaxName, reservedPrefix)
+	case when.err != nil:
+		return rpc.Errorf(rpc.InvalidArgument, "timer %q: %v", name, when.err)
+	case req == nil:
+		req = new(Req)
+	}
+	body, err := m.rpc.Spec().Internal.Request.Encode(nil, req, r.host.node.Internal().MaxBody)
+	if err != nil {
+		return err
+	}
+	ctx.changeTimer(timerChange{name: name, method: m.Name(), body: body, when: when})
+	return nil
+}
+
+// CancelTimer cancels the entity's timer with that name, if there is one. Once the call has
+// succeeded, the timer has no further effect, even if it was already due.
+func (c *Context) CancelTimer(name string) { c.changeTimer(timerChange{name: name}) }
+
+// After is SetTimer with In(d), for a timer that has the method's name.
+func (m Method[S, Req, Reply]) After(ctx *Context, d time.Duration, req *Req) error {
+	return m.SetTimer(ctx, m.Name(), In(d), req)
+}
+
+// Cancel cancels the timer that After has set.
+func (m Method[S, Req, Reply]) Cancel(ctx *Context) { ctx.CancelTimer(m.Name()) }
+
+// Outbox returns the queue for the messages that the handler sends to entities or plain methods:
+//
+//	_, err := reserve.Enqueue(ctx, ctx.Outbox(), "tea", &amount)
+//
+// For a durable kind, they are durable calls that are committed with the state: they are delivered
+// if and only if this call succeeds. Their replies are discarded unless they have an rpc.ID. For an
+// in-memory kind, they are one-way calls, sent when the handler returns, and rpc.NotBefore is
+// rejected. The queue's Await always fails.
+func (c *Context) Outbox() rpc.Queue { return (*outbox)(c) }
+
+type outbox Context
+
+// Add implements rpc.Queue.
+func (o *outbox) Add(_ context.Context, call rpc.DurableCall) (string, error) {
+	c, r := (*Context)(o), o.registry
+	if limit := r.host.node.Internal().MaxBody; len(call.Body) > limit {
+		return "", rpc.Errorf(rpc.ResourceExhausted, "the request of %s has %d bytes; want at most %d", call.Method, len(call.Body), limit).After(rpc.NeverRetry)
+	}
+	if !r.durable && !call.NotBefore.IsZero() {
+		return "", rpc.Errorf(rpc.FailedPrecondition, "%s is not durable, so it cannot delay a message; set a timer that sends it", r.name)
+	}
+	for key := range call.Metadata {
+		if strings.HasPrefix(key, reservedPrefix) {
+			return "", rpc.Errorf(rpc.InvalidArgument, "metadata key %.64q: the prefix %s is reserved", key, reservedPrefix)
+		}
+	}
+	for _, key := range [...]string{"traceparent", "tracestate"} { // the message continues this call's trace
+		if value := c.info.Metadata[key]; value != "" && call.Metadata[key] == "" {
+			if call.Metadata == nil {
+				call.Metadata = rpc.Metadata{}
+			}
+			call.Metadata[key] = value
+		}
+	}
+	retention := r.host.retention
+	if call.ID == "" {
+		retention = 0
+	}
+	message, err := delivery.NewMessage(call, retention)
+	if err != nil {
+		return "", err
+	}
+	if e := c.ensureEffects(); !r.durable {
+		e.calls = append(e.calls, call)
+	} else if call.ID == "" || !slices.ContainsFunc(e.messages, func(m store.Message) bool { return m.ID == call.ID }) {
+		e.messages = append(e.messages, message)
+	}
+	return message.ID, nil
+}
+
+// Await implements rpc.Queue.
+func (o *outbox) Await(context.Context, string) (rpc.DurableOutcome, error) {
+	return rpc.DurableOutcome{}, rpc.Errorf(rpc.FailedPrecondition, "a handler cannot await its own messages, because they are sent after it returns")
+}

@@ -1,0 +1,320 @@
+package entity
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/callid"
+	"github.com/meshnode/meshnode/internal/codec/pack"
+	"github.com/meshnode/meshnode/internal/delivery"
+	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+// durableMethod is a method of a durable kind, without its types.
+type durableMethod struct {
+	spec      *rpc.Spec
+	zeroReply func() any
+	// run calls the handler. It is nil for the method that deletes an entity, which needs no state.
+	run func(c *Context, state, req any) (reply any, err error)
+}
+
+// transaction is one call to a durable entity. The call waits in the mailbox, runs its handler,
+// appends the effects to the entity's pipeline, releases the entity, and waits for the commit. If the
+// commit fails, it returns to the front of the mailbox and runs again.
+//
+// Invariant: the call is answered only with an outcome that the store has confirmed, or with an
+// error that says whether its outcome is unknown.
+type transaction struct {
+	Context
+	method  *durableMethod
+	target  store.EntityID
+	req     any    // nil once a run has consumed it
+	request []byte // req, encoded deterministically
+	queued  execution.Queued
+
+	id      callid.ID         // zero for a one-way call until it first runs
+	oneWay  bool              // the call came without an id, so no caller retries it
+	receipt *delivery.Receipt // of the message that the call delivers, or nil
+	runs    int
+	// snapshot is the record on which a cached read runs, or nil.
+	snapshot *store.Record
+
+	// The shard's lock guards these fields.
+	settled   chan struct{} // closed when the latest run is committed or rolled back
+	requeued  *waiter       // the call's place in the mailbox after a rollback
+	rejected  error         // why the store refuses the call's transaction for good
+	ambiguous bool          // a commit of the call has failed with an unknown outcome
+	left      bool          // the call has returned
+
+	childMu  sync.Mutex
+	children map[string]uint64 // counts the running handler's identical calls; nil between runs
+}
+
+// serveDurable serves one call to a durable entity.
+func (r *registry) serveDurable(ctx context.Context, m *durableMethod, req any) (any, error) {
+	info, err := r.admit(ctx)
+	if err != nil {
+		return nil, err
+	}
+	// Give up shortly before the caller does, to tell it why.
+	deadline := deadlineOf(ctx)
+	bounded, cancel := context.WithDeadline(ctx, deadline.Add(-min(time.Until(deadline)/20, 100*time.Millisecond)))
+	defer cancel()
+	t := &transaction{method: m, req: req, queued: queuedOf(ctx), target: store.EntityID{Kind: r.name, Key: info.Key()}}
+	t.Context.Context, t.registry, t.sh, t.info, t.txn = bounded, r, r.shard(info.Partition), info, t
+	if err := t.parse(); err != nil {
+		return nil, err
+	}
+	defer t.leave()
+	out, err := t.execute()
+	if err != nil {
+		return nil, t.failure(err)
+	}
+	if t.queued != nil {
+		t.queued.Executing()
+	}
+	if out.err != nil {
+		return nil, out.err
+	}
+	if out.reply == nil { // a message that another attempt has delivered
+		return m.zeroReply(), nil
+	}
+	reply, err := m.spec.Internal.Reply.Decode(out.reply)
+	if err != nil {
+		return nil, rpc.Errorf(rpc.Internal, "%s was applied, but its reply cannot be decoded: %v", m.spec.Name(), err).After(rpc.NeverRetry)
+	}
+	return reply, nil
+}
+
+// parse checks the key, reads the call's id or receipt, and encodes the request.
+func (t *transaction) parse() (err error) {
+	if n := len(t.target.Key); n > store.MaxKey {
+		return rpc.Errorf(rpc.InvalidArgument, "a key of %d bytes; a durable entity's key has at most %d", n, store.MaxKey)
+	}
+	if t.receipt, err = delivery.ReceiptOf(t.info.Metadata); err != nil {
+		return err
+	}
+	if text, ok := t.info.Metadata[callid.Metadata]; t.receipt != nil {
+		t.id = callid.ID{Token: t.receipt.ID}.Derive(binary.AppendUvarint(nil, t.receipt.Seq))
+	} else if !ok {
+		t.oneWay = true
+	} else if t.id, err = callid.Parse(text); err != nil {
+		return rpc.Errorf(rpc.InvalidArgument, "%v", err)
+	}
+	t.request, err = t.method.spec.Internal.Request.Append(nil, t.req, pack.Bounds{Size: rpcspec.MaxBody, Sorted: true})
+	return err
+}
+
+// execute runs the call until its outcome is committed, or is found to have been committed before.
+// The error is a failure of the runtime; that of the handler is part of the outcome.
+func (t *transaction) execute() (outcome, error) {
+	r := t.registry
+	if t.method.spec.Internal.CachedRead && t.receipt == nil {
+		if out, cached, err := t.readCached(); cached {
+			return out, err
+		}
+	}
+	if t.receipt == nil && t.mayBeDuplicate() {
+		if out, found, err := t.lookUp(); found || err != nil {
+			return out, err
+		}
+	}
+	if err := r.acquire(&t.Context, t.target.Key, t.queued); err != nil {
+		return outcome{}, err
+	}
+	for {
+		if t.queued != nil {
+			t.queued.Running()
+		}
+		out, err := t.runOnce()
+		t.sh.mu.Lock()
+		place, rejected := t.requeued, t.rejected
+		t.sh.mu.Unlock()
+		switch {
+		case rejected != nil:
+			return outcome{}, rpc.Errorf(rpc.Internal, "the store has rejected the transaction: %v", rejected)
+		case place == nil:
+			return out, err
+		}
+		if out, found, err := t.prepareRerun(place); found || err != nil {
+			return out, err
+		}
+	}
+}
+
+// mayBeDuplicate reports whether another attempt may have applied the call.
+func (t *transaction) mayBeDuplicate() bool {
+	return t.id.Token != "" && (t.id.Explicit() || t.id.Retry)
+}
+
+// prepareRerun handles a rollback. Unless it finds the call's outcome in the store, it waits at
+// place until the call holds the entity again.
+func (t *transaction) prepareRerun(place *waiter) (out outcome, found bool, err error) {
+	r := t.registry
+	r.reruns.Add(1)
+	if t.runs > 0 {
+		if out, found, err = t.lookUp(); found || err != nil {
+			return out, found, err
+		}
+	}
+	if t.Err() != nil {
+		return outcome{}, false, t.Err()
+	}
+	t.sh.mu.Lock()
+	ambiguous := t.ambiguous
+	t.sh.mu.Unlock()
+	expired := t.id.Token != "" && !t.id.Explicit() && !r.clock().Before(t.id.Expires)
+	if (expired || t.contended()) && !ambiguous && !t.oneWay {
+		t.info.SetRefused()
+		return outcome{}, false, r.errMoved(t.target.Key)
+	}
+	if expired {
+		return outcome{}, false, rpc.Errorf(rpc.Unavailable, "the call's id has expired")
+	}
+	t.id.Retry = t.id.Retry || ambiguous
+	return outcome{}, false, r.await(&t.Context, place, nil)
+}
+
+// maxFailoverRuns is how often a fallback owner runs a call before it redirects it to the owner.
+const maxFailoverRuns = 3
+
+// contended reports whether the call should go to the key's owner. A busy owner would otherwise
+// win every conflict.
+func (t *transaction) contended() bool {
+	n := t.registry.host.node
+	return n.TableOf(t.target.Kind).Owner(t.info.Partition) != n.Name() && (!t.info.Failover || t.runs >= maxFailoverRuns)
+}
+
+// lookUp reads whether the call was applied before, and returns that outcome.
+func (t *transaction) lookUp() (out outcome, found bool, err error) {
+	if t.receipt != nil {
+		v, err := t.registry.load(t, store.Read{Message: t.receipt.ID})
+		m := v.Message
+		return outcome{}, err == nil && (m == nil || m.Seq != t.receipt.Seq || m.Status != store.Pending), err
+	}
+	if t.registry.bugs.NoDeduplication {
+		return outcome{}, false, nil
+	}
+	v, err := t.registry.load(t, store.Read{Entity: t.target, Call: t.id.Stored()})
+	if err != nil || v.Result == nil {
+		return outcome{}, false, err
+	}
+	t.registry.deduplicated.Add(1)
+	return t.decodeResult(v.Result.Value), true, nil
+}
+
+// Limits of the backoff between failed loads.
+const (
+	minLoadBackoff = 5 * time.Millisecond
+	maxLoadBackoff = 250 * time.Millisecond
+)
+
+// errStoreTimeout means that a call has run out of time while it waited for the store.
+var errStoreTimeout = errors.New("the store has not responded in time")
+
+// load reads a record. It retries until ctx is done, so that calls outlast a database restart.
+func (r *registry) load(ctx context.Context, read store.Read) (store.Value, error) {
+	for backoff := minLoadBackoff; ; backoff = min(2*backoff, maxLoadBackoff) {
+		v, err := r.host.store.Load(ctx, read)
+		if err == nil {
+			return v, nil
+		}
+		select {
+		case <-time.After(backoff):
+		case <-ctx.Done():
+			return v, errStoreTimeout
+		}
+	}
+}
+
+// failure converts a failure of the runtime into the caller's error.
+func (t *transaction) failure(err error) error {
+	r := t.registry
+	if t.info.Internal.Refused() {
+		return err
+	}
+	e := dispatch.HandlerError(t, err)
+	if last := r.host.store.LastError(); err == errStoreTimeout || last != nil && t.Err() != nil {
+		if last == nil {
+			last = err
+		}
+		e = rpc.Errorf(rpc.Unavailable, "%s %.128q: %v", r.name, t.target.Key, last)
+	}
+	t.sh.mu.Lock()
+	unknown := t.ambiguous || t.id.Retry
+	t.sh.mu.Unlock()
+	if !unknown || t.receipt != nil { // a message can always be retried
+		return e
+	}
+	return dispatch.MarkUnanswered(rpc.Errorf(rpc.Unavailable, "outcome of %s unknown: %s", t.info.Method, e.Message))
+}
+
+// leave gives up the entity and the place in its mailbox, if the call still has them. It also runs
+// if the handler panics.
+func (t *transaction) leave() {
+	t.setRunning(false)
+	e := t.entity
+	if e == nil {
+		return
+	}
+	t.sh.mu.Lock()
+	defer t.sh.mu.Unlock()
+	t.left = true
+	if t.requeued != nil {
+		e.removeLocked(t.requeued)
+	}
+	if e.holder == &t.Context {
+		t.discardLocked()
+	}
+}
+
+// setRunning starts or ends the period in which the handler's calls get derived ids.
+func (t *transaction) setRunning(running bool) {
+	t.childMu.Lock()
+	defer t.childMu.Unlock()
+	t.running, t.children = running, nil
+}
+
+// ChildID implements callid.Parent.
+func (t *transaction) ChildID(method, key string, request []byte) (callid.ID, bool) {
+	t.childMu.Lock()
+	defer t.childMu.Unlock()
+	if !t.running || t.id.Token == "" {
+		return callid.ID{}, false
+	}
+	if t.children == nil {
+		t.children = map[string]uint64{}
+	}
+	id := t.id.Derive([]byte(t.target.Kind), []byte(t.target.Key), []byte(method), []byte(key), request)
+	t.children[id.Token]++
+	id = id.Derive(binary.AppendUvarint(nil, t.children[id.Token]))
+	id.Retry = id.Retry || t.runs > 1
+	return id, true
+}
+
+// AwaitCommits implements callid.Parent.
+func (t *transaction) AwaitCommits(ctx context.Context) error {
+	t.sh.mu.Lock()
+	if e := t.entity; e != nil && e.holder == &t.Context && e.durable.Len() > 0 {
+		settled := e.durable.Last().settled
+		t.sh.mu.Unlock()
+		select {
+		case <-settled:
+		case <-ctx.Done():
+			return rpc.Errorf(rpc.Unavailable, "%s %.128q: %v", t.target.Kind, t.target.Key, errStoreTimeout)
+		}
+		t.sh.mu.Lock()
+	}
+	defer t.sh.mu.Unlock()
+	if t.requeued != nil && !t.left {
+		return rpc.Errorf(rpc.Unavailable, "the state of %s %.128q was rolled back; its handler runs again", t.target.Kind, t.target.Key)
+	}
+	return nil
+}
