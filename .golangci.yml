@@ -114,6 +114,7 @@ linters:
             - "!${base-path}/internal/checks/**"
             - "!${base-path}/internal/testcluster/**"
             - "!${base-path}/internal/overview/**"
+            - "!${base-path}/internal/delivery/**"
             - "!${base-path}/internal/simulation/exact/**"
             - "!$test"
           deny:

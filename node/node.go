@@ -82,7 +82,7 @@ func New(cfg Config) (*Node, error) {
 	}
 	n.internal = plumbing.Node{
 		Routing: n.router, Metrics: metrics.NewRegistry(n.collect, n.guard.RunUntil, n.log), Hooks: sim.Hooks,
-		MaxBody: n.router.Endpoint.Limits().MaxBody, AppServices: n.server.AppServices,
+		MaxBody: n.router.Endpoint.Limits().MaxBody, AppServices: n.server.AppServices, Lifetime: n.ctx,
 	}
 	builtin.Register(n.ctx, builtin.Config{
 		Name: cfg.Name, Cluster: cfg.Cluster, Boot: n.boot, Router: n.router, Server: n.server, Handoffs: &n.handoffs,

@@ -3,11 +3,9 @@
 package delivery
 
 import (
-	"crypto/rand"
-	"maps"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -30,29 +28,16 @@ func (h *Header) Encode() []byte {
 	return b
 }
 
-// NewMessage returns the message for a durable call, with a random id unless the call has one. The
-// delay is measured from now, so the sender's clock need not agree with the store's.
-func NewMessage(call rpc.DurableCall, retention time.Duration) (store.Message, error) {
-	if _, err := rpc.Untyped(call.Method); err != nil {
-		return store.Message{}, err
+func headerOf(m *store.Message) (*Header, error) {
+	h := new(Header)
+	if len(m.Header) == 0 {
+		return h, nil
 	}
-	header := Header{Metadata: maps.Clone(call.Metadata), Caller: call.For, Timeout: call.Timeout, Retention: retention}
-	m := store.Message{
-		ID: call.ID, Target: store.EntityID{Kind: rpcspec.ServiceOf(call.Method), Key: call.Key},
-		Method: call.Method, Body: call.Body, Header: header.Encode(),
-	}
-	if m.ID == "" {
-		m.ID = rand.Text()
-	}
-	if !call.NotBefore.IsZero() {
-		m.Delay = max(time.Until(call.NotBefore), 0)
-	}
-	m.Ordered = m.Delay == 0
-	return m, nil
+	return h, rpc.Decode(m.Header, h)
 }
 
 // ReceiptMetadata is the metadata key of an encoded Receipt. Only members may send it.
-const ReceiptMetadata = "mesh-message"
+const ReceiptMetadata = execution.ReceiptKey
 
 // Receipt accompanies the call that delivers a message. A durable entity uses it to consume the
 // message in the transaction that applies it, and reports that by execution.Transactional.

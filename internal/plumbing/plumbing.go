@@ -18,6 +18,8 @@ type Node struct {
 	Metrics *metrics.Registry
 	Hooks   *simhook.Hooks // nil outside the simulator
 	MaxBody int            // the limit on a request or reply, in bytes
+	// Lifetime is done when the node closes: at the end of Stop, or at once on Close.
+	Lifetime context.Context
 	// AppServices returns the services that connected MessagePack-RPC clients serve, sorted.
 	AppServices func() []string
 }

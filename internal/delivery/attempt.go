@@ -1,0 +1,241 @@
+package delivery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/internal/turn"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+const (
+	// attemptTimeout is the deadline of the call that delivers a message.
+	attemptTimeout = 30 * time.Second
+	// maxCrashes is the number of crashes at which a suspect becomes a dead letter.
+	maxCrashes = 3
+	// turnKey is the same for all suspects, because a poison message also loses the claims of the
+	// node that it crashes, whatever their targets.
+	turnKey = "delivery"
+	// turnTimeout is how long a suspect waits for the turn before it is postponed.
+	turnTimeout = 10 * time.Second
+	// firstTurn limits the turn of a suspect without crashes. Any crash makes many of these, and
+	// slow ones must not delay the rest.
+	firstTurn = 100 * time.Millisecond
+)
+
+// attempt is one delivery of a claimed message.
+//
+// A message is a suspect if it was still Claimed when this node claimed it: the process that
+// delivered or executed it has exited. Suspects run one at a time in the cluster, and count a crash
+// before they run, because afterwards nobody may be left to count it.
+//
+// Invariant: at most one update of the message is in flight, so that none overtakes another.
+type attempt struct {
+	*dispatcher
+	message store.Message
+	upSince time.Time // see failure.upSince
+
+	crashes int                     // the stored Crashes, including this attempt's
+	lost    atomic.Pointer[process] // set if the connection closed with the call in flight
+}
+
+type process struct {
+	name string
+	boot uint64
+}
+
+// Running implements execution.CrashWatch. The claim already records a crash of this process.
+func (a *attempt) Running() func() { return func() {} }
+
+// Lost implements execution.CrashWatch.
+func (a *attempt) Lost(peer string, boot uint64) { a.lost.Store(&process{peer, boot}) }
+
+func (a *attempt) run(congested bool) {
+	m := &a.message
+	a.crashes = m.Crashes
+	header, err := headerOf(m)
+	switch {
+	case err != nil:
+		a.record(a.deadLetter(rpc.Internal, "malformed header: "+err.Error()), outcomeDead)
+	case m.Crashes >= maxCrashes:
+		text := fmt.Sprintf("a process exited during each of %d deliveries; the call may crash its server", m.Crashes)
+		a.record(a.deadLetter(rpc.Internal, text), outcomePoison)
+	case congested:
+		a.postpone(backoff(m))
+	case m.Claimed:
+		a.deliverSuspect(header)
+	default:
+		a.deliver(header)
+	}
+	if m.Ordered {
+		signal(a.unblocked)
+	}
+}
+
+func (a *attempt) deliverSuspect(header *Header) {
+	var release func()
+	var err error
+	a.withLease(func(ctx context.Context) {
+		ctx, cancel := context.WithTimeout(ctx, turnTimeout)
+		defer cancel()
+		release, err = turn.Take(ctx, dispatch.IsolatedCaller{Caller: a.node}, turnKey)
+	})
+	switch {
+	case err == nil:
+		release = sync.OnceFunc(release)
+		defer release()
+	case isPermanent(rpc.AsError(err)): // an interceptor rejects the stream; run without the turn
+		release = func() {}
+	default:
+		a.postpone(min(backoff(&a.message), lease))
+		return
+	}
+	if a.crashes++; a.commit(a.renewal()) != nil {
+		return
+	}
+	if a.message.Crashes == 0 {
+		defer time.AfterFunc(firstTurn, release).Stop()
+	}
+	a.deliver(header)
+}
+
+// deliver calls the target and records the outcome.
+func (a *attempt) deliver(header *Header) {
+	m := &a.message
+	spec, err := rpc.Untyped(m.Method)
+	if err != nil {
+		a.record(a.deadLetter(rpc.InvalidArgument, rpc.AsError(err).Message), outcomeDead)
+		return
+	}
+	receipt := Receipt{ID: m.ID, Seq: m.Seq, Timer: m.Timer, Due: m.Due, Retention: header.Retention, Schedule: header.Schedule}
+	call := &rpc.Call{
+		Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: m.Target.Key}, Req: &m.Body, Timeout: attemptTimeout,
+		Metadata: maps.Clone(header.Metadata), For: header.Caller, Crashes: a,
+	}
+	call.SetMetadata(ReceiptMetadata, receipt.Encode())
+	if m.Attempts == 1 {
+		a.stats.lateness.Observe(max(a.store.Now().Sub(m.Due), 0))
+	}
+	a.withLease(func(ctx context.Context) { err = dispatch.IsolatedCaller{Caller: a.node}.Invoke(ctx, call) })
+	if err != nil {
+		a.fail(header, rpc.AsError(err), call.Peer != "" && !rpc.NotExecuted(err))
+		return
+	}
+	if call.Effect.Kind() == execution.Transactional && a.isConsumed() {
+		a.stats.outcomes[outcomeDelivered].Add(1)
+		return
+	}
+	var reply []byte
+	if p, ok := call.Reply.(*[]byte); ok && p != nil {
+		reply = *p
+	}
+	a.record(receipt.Complete(reply), outcomeDelivered)
+}
+
+// isConsumed reports whether the handler has completed or replaced the message. A transactional
+// handler that is not a durable entity ignores the receipt.
+func (a *attempt) isConsumed() bool {
+	value, err := a.store.Load(a.ctx, store.Read{Message: a.message.ID})
+	m := value.Message
+	return err == nil && (m == nil || m.Seq != a.message.Seq || m.Status != store.Pending)
+}
+
+// fail records a failed call. answered means that err comes from the handler.
+func (a *attempt) fail(header *Header, err *rpc.Error, answered bool) {
+	m := &a.message
+	if a.calls.Err() != nil { // this node is leaving
+		a.postpone(0)
+		return
+	}
+	f := failure{message: m, header: header, err: err, now: a.store.Now(), upSince: a.upSince}
+	u := f.update()
+	if lost := a.lost.Load(); lost != nil && a.node.Internal().HasExited(a.ctx, lost.name, lost.boot) {
+		u.Claimed, u.Crashes = true, a.crashes
+	} else if !answered { // the attempt neither clears a suspect nor counts against it
+		u.Claimed, u.Crashes = m.Claimed, m.Crashes
+	}
+	if u.To == store.Dead {
+		a.record(u, outcomeDead)
+	} else {
+		a.record(u, outcomeFailed)
+	}
+}
+
+// postpone releases the claim, and restores the progress from before it.
+func (a *attempt) postpone(delay time.Duration) { a.record(a.pending(delay), outcomePostponed) }
+
+func (a *attempt) pending(delay time.Duration) store.Update {
+	m := &a.message
+	return store.Update{ID: m.ID, Seq: m.Seq, From: store.Pending, To: store.Pending, Delay: delay, Progress: m.Progress}
+}
+
+func (a *attempt) renewal() store.Update {
+	u := a.pending(lease)
+	u.Claimed, u.Crashes = true, a.crashes
+	return u
+}
+
+func (a *attempt) deadLetter(code rpc.Code, text string) store.Update {
+	u := a.pending(0)
+	u.To, u.Progress = store.Dead, store.Progress{Crashes: a.crashes, Code: uint64(code), Error: text}
+	return u
+}
+
+// withLease runs f, and renews the lease until f returns. It cancels f's context if the message
+// is no longer pending.
+func (a *attempt) withLease(f func(context.Context)) {
+	ctx, cancel := context.WithCancel(a.calls)
+	defer cancel()
+	defer pause.Every(lease/3, func() {
+		outcome, _ := a.store.Commit(a.ctx, store.Txn{Updates: []store.Update{a.renewal()}})
+		if errors.Is(outcome.Err, store.ErrConflict) {
+			cancel()
+		}
+	})()
+	f(ctx)
+}
+
+// commit applies u, and retries while the store fails. The attempt keeps its slot meanwhile.
+func (a *attempt) commit(u store.Update) error {
+	for {
+		outcome, err := a.store.Commit(a.ctx, store.Txn{Updates: []store.Update{u}})
+		if err == nil {
+			return outcome.Err
+		}
+		if !pause.For(a.ctx, idlePoll/2) {
+			return err
+		}
+	}
+}
+
+// record commits the outcome of the attempt. A conflict means that the message was completed,
+// canceled or replaced meanwhile.
+func (a *attempt) record(u store.Update, result outcome) {
+	err := a.commit(u)
+	if errors.Is(err, store.ErrTooLarge) {
+		u, result = a.deadLetter(rpc.ResourceExhausted, "the handler has run, but its reply is too large to store"), outcomeDead
+		err = a.commit(u)
+	}
+	if err != nil {
+		return
+	}
+	a.stats.outcomes[result].Add(1)
+	m, cause := &a.message, &rpc.Error{Code: rpc.Code(u.Code), Message: u.Error}
+	switch {
+	case u.To == store.Dead:
+		a.deadLog.Error().Err(cause).Str("id", m.ID).Str("method", m.Method).Str("key", m.Target.Key).
+			Msg("durable call or timer became a dead letter")
+	case result == outcomeFailed:
+		a.log.Warn().Err(cause).Str("id", m.ID).Str("method", m.Method).Str("key", m.Target.Key).Dur("retry_ms", u.Delay).
+			Msg("failed to deliver a durable call or timer")
+	}
+}

@@ -1,0 +1,155 @@
+package delivery
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/internal/ratelog"
+	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/node"
+)
+
+const (
+	// lease is how long other nodes skip a claimed message. It delays the messages of a node that
+	// has crashed.
+	lease = 5 * time.Second
+	// idlePoll is the longest time between claims. It bounds the delay of a message whose sender
+	// does not deliver it.
+	idlePoll = time.Second
+	// busyGap and idleGap are the shortest pauses after a claim with and without messages.
+	busyGap, idleGap = time.Millisecond, 10 * time.Millisecond
+	// drainGrace is how long a node that leaves waits for its deliveries before it cancels them, and
+	// then again for the store to record their outcomes.
+	drainGrace = 5 * time.Second
+)
+
+// dispatcher claims due messages and delivers each on its own goroutine.
+//
+// Invariant: each claimed message holds a slot and counts in deliveries until its outcome is
+// recorded. Only run adds to deliveries, and it closes stopped when it returns.
+type dispatcher struct {
+	node  *node.Node
+	store *storeclient.Client
+	slots *slots
+	stats stats
+
+	log, deadLog zerolog.Logger // rate-limited separately, so that retries do not hide dead letters
+
+	ctx         context.Context // of store operations; done when the node closes
+	calls       context.Context // of attempts; also done when a drain aborts them
+	cancelCalls context.CancelFunc
+
+	unblocked  chan struct{} // receives a value after the delivery of an ordered message
+	stopped    chan struct{}
+	deliveries sync.WaitGroup
+}
+
+func newDispatcher(n *node.Node, c *storeclient.Client) *dispatcher {
+	d := &dispatcher{
+		node: n, store: c, slots: newSlots(), ctx: n.Internal().Lifetime,
+		log: ratelog.Limit(n.Logger(), 2), deadLog: ratelog.Limit(n.Logger(), 10),
+		unblocked: make(chan struct{}, 1), stopped: make(chan struct{}),
+	}
+	d.calls, d.cancelCalls = context.WithCancel(d.ctx)
+	return d
+}
+
+// run claims messages until the node begins to stop.
+func (d *dispatcher) run() {
+	defer close(d.stopped)
+	var upSince time.Time // see failure.upSince
+	for d.awaitCapacity() {
+		d.store.TakeEarliest() // the claim covers all earlier commits
+		limit := d.slots.free()
+		claims, err := d.store.Claim(d.ctx, limit, lease)
+		if err != nil { // the client has logged it
+			upSince = time.Time{}
+			d.sleep(idlePoll, idlePoll)
+			continue
+		}
+		if upSince.IsZero() {
+			upSince = claims.Now
+		}
+		for i := range claims.Messages {
+			a := &attempt{dispatcher: d, message: claims.Messages[i], upSince: upSince}
+			release, congested := d.slots.acquire(a.message.Target)
+			d.deliveries.Go(func() {
+				defer release()
+				a.run(congested)
+			})
+		}
+		gap, wait := idleGap, idlePoll
+		if len(claims.Messages) > 0 {
+			gap = busyGap
+		}
+		if !claims.Next.IsZero() {
+			wait = min(wait, claims.Next.Sub(claims.Now))
+		}
+		d.sleep(gap, wait)
+	}
+}
+
+// awaitCapacity waits until the node is ready and has a free slot. It returns false if the node is
+// stopping.
+func (d *dispatcher) awaitCapacity() bool {
+	for {
+		changed := d.node.Changed()
+		if ready, _ := d.node.Ready(); ready && d.slots.free() > 0 {
+			return true
+		}
+		select {
+		case <-changed:
+		case <-d.slots.freed:
+		case <-d.node.Stopping():
+			return false
+		}
+	}
+}
+
+// sleep waits for at least gap, and then until a message may be deliverable or wait has passed.
+func (d *dispatcher) sleep(gap, wait time.Duration) {
+	until := time.Now().Add(wait)
+	pause.For(d.ctx, gap)
+	timer := time.NewTimer(time.Until(until))
+	defer timer.Stop()
+	for {
+		select {
+		case <-d.store.Sent():
+			if due := d.store.TakeEarliest(); !due.IsZero() && due.Before(until) {
+				until = due
+				timer.Reset(time.Until(until))
+			}
+			continue
+		case <-timer.C:
+		case <-d.unblocked:
+		case <-d.node.Stopping():
+		}
+		return
+	}
+}
+
+// drain lets the deliveries finish, and then cancels the rest, which releases their messages.
+func (d *dispatcher) drain(ctx context.Context) {
+	finished := make(chan struct{})
+	go func() {
+		defer close(finished)
+		<-d.stopped
+		d.deliveries.Wait()
+	}()
+	grace := drainGrace
+	if deadline, ok := ctx.Deadline(); ok {
+		grace = min(grace, time.Until(deadline)/3)
+	}
+	for range 2 {
+		select {
+		case <-finished:
+		case <-ctx.Done():
+		case <-time.After(grace):
+		}
+		d.cancelCalls()
+	}
+}

@@ -1,0 +1,88 @@
+package queue
+
+import (
+	"context"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// State is the state of a durable call.
+type State string
+
+// The states.
+const (
+	Pending State = "pending" // not yet delivered
+	Done    State = "done"    // delivered, and retained for its reply
+	Dead    State = "dead"    // a dead letter: failed or canceled, and retained until Retry or Drop
+)
+
+// Call describes a durable call, or a timer of a durable entity. Times are on the store's clock.
+type Call struct {
+	ID       string    `json:"id"`
+	Method   string    `json:"method"`
+	Key      string    `json:"key"`
+	Timer    string    `json:"timer,omitempty"`  // the timer's name; empty for a durable call
+	Caller   string    `json:"caller,omitempty"` // who enqueued it, as in rpc.Identity.String
+	State    State     `json:"state"`
+	Enqueued time.Time `json:"enqueued"`
+	Due      time.Time `json:"due"`
+	// Blocked means that the call waits for an earlier pending call to its service and key.
+	Blocked bool `json:"blocked,omitempty"`
+	// Attempts is how often a node has claimed the call. If it is 0, the call has not run since it
+	// was enqueued or retried.
+	Attempts    int       `json:"attempts"`
+	NextAttempt time.Time `json:"next_attempt,omitzero"` // zero unless pending and not blocked
+	// Code and Error describe the latest failure. Code is rpc.OK if there is none.
+	Code  rpc.Code `json:"code,omitempty"`
+	Error string   `json:"error,omitempty"`
+	// Request and Reply are encoded, and only Show sets them. The Reply of a dead letter is the
+	// Detail of its error.
+	Request []byte `json:"request,omitempty"`
+	Reply   []byte `json:"reply,omitempty"`
+}
+
+// Query selects a page of calls. Its zero value selects the oldest 100.
+type Query struct {
+	State State `json:"state,omitempty"` // empty matches all
+	// Service and Key select the calls to one key. Set both or neither. The service of an entity's
+	// methods is its kind.
+	Service string `json:"service,omitempty"`
+	Key     string `json:"key,omitempty"`
+	After   uint64 `json:"after,omitempty"` // the Next of the previous page
+	Limit   int    `json:"limit,omitempty"` // 0 means 100; more than 1,000 means 1,000
+}
+
+// Page is the result of List.
+type Page struct {
+	Calls []Call `json:"calls"`          // oldest first, with Error truncated to 512 bytes
+	Next  uint64 `json:"next,omitempty"` // the After of the next page; 0 if this is the last one
+}
+
+// Status counts the calls and timers that need attention. The counts saturate at 10,000.
+type Status struct {
+	// Due counts those that are ready for an attempt and that no node has claimed. It excludes
+	// those that are blocked or wait for a retry.
+	Due    int       `json:"due"`
+	Oldest time.Time `json:"oldest,omitzero"` // since when the first of them has been ready
+	Dead   int       `json:"dead"`            // dead letters
+	Now    time.Time `json:"now"`             // the store's time
+}
+
+// CallID returns the id of the durable call that a handler is serving, or false for an ordinary
+// call. Every delivery of a call has the same id, so a handler can use it to detect duplicates.
+func CallID(ctx context.Context) (id string, ok bool) {
+	info, ok := rpc.InfoFrom(ctx)
+	if !ok {
+		return "", false
+	}
+	var receipt struct { // a part of delivery.Receipt
+		ID string `msgpack:"i"`
+	}
+	text, ok := info.Metadata[execution.ReceiptKey]
+	if !ok || rpc.Decode([]byte(text), &receipt) != nil {
+		return "", false
+	}
+	return receipt.ID, true
+}
