@@ -1,0 +1,235 @@
+package store
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/google/btree"
+)
+
+// Memory is a Store that keeps its records in the process, for tests and development. Its clock is
+// time.Now. It starts no goroutines and needs no closing. Its methods fail only if ctx is done or a
+// query's Limit is not positive.
+//
+// Invariant: the effect and the result of a method depend only on the records, now and the
+// arguments. While a method runs, no record has expired.
+type Memory struct {
+	mu       sync.Mutex
+	now      time.Time // never decreases
+	version  Version   // the greatest that any entity has had
+	entities *btree.BTreeG[*Record]
+	results  map[resultID]*storedResult
+	expiry   *btree.BTreeG[*storedResult] // the values of results, by Expires
+	messages *messageTable
+}
+
+type resultID struct {
+	entity EntityID
+	call   string
+}
+
+type storedResult struct {
+	entity EntityID
+	Result
+}
+
+// treeDegree is the minimum number of children of a B-tree's inner node.
+const treeDegree = 32
+
+// NewMemory returns an empty store.
+func NewMemory() *Memory {
+	return &Memory{
+		entities: btree.NewG(treeDegree, func(a, b *Record) bool { return compareEntities(a.Entity, b.Entity) < 0 }),
+		results:  make(map[resultID]*storedResult),
+		expiry: btree.NewG(treeDegree, func(a, b *storedResult) bool {
+			return cmp.Or(a.Expires.Compare(b.Expires), compareEntities(a.entity, b.entity), strings.Compare(a.Call, b.Call)) < 0
+		}),
+		messages: newMessageTable(),
+	}
+}
+
+func compareEntities(a, b EntityID) int {
+	return cmp.Or(strings.Compare(a.Kind, b.Kind), strings.Compare(a.Key, b.Key))
+}
+
+// storedTime returns t with the precision of a store, and without its monotonic clock reading.
+func storedTime(t time.Time) time.Time { return t.Truncate(time.Microsecond).UTC() }
+
+// do advances the clock, deletes the expired records and calls f, all under the lock.
+func (s *Memory) do(ctx context.Context, f func()) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if now := storedTime(time.Now()); now.After(s.now) {
+		s.now = now
+	}
+	for r, ok := s.expiry.Min(); ok && !r.Expires.After(s.now); r, ok = s.expiry.Min() {
+		s.expiry.DeleteMin()
+		delete(s.results, resultID{r.entity, r.Call})
+	}
+	s.messages.expire(s.now)
+	f()
+	return nil
+}
+
+// Load implements Store.
+func (s *Memory) Load(ctx context.Context, reads []Read) (values []Value, err error) {
+	err = s.do(ctx, func() {
+		values = make([]Value, len(reads))
+		for i, r := range reads {
+			values[i] = s.loadLocked(r)
+		}
+	})
+	return values, err
+}
+
+func (s *Memory) loadLocked(r Read) Value {
+	v := Value{Now: s.now}
+	switch {
+	case r.Message != "":
+		if m := s.messages.byID[r.Message]; m != nil {
+			v.Message = new(cloneMessage(m.Message))
+		}
+	case r.Call != "":
+		if res := s.results[resultID{r.Entity, r.Call}]; res != nil {
+			v.Result = &Result{Call: res.Call, Value: bytes.Clone(res.Value), Expires: res.Expires}
+		}
+	default:
+		v.Record = s.recordLocked(r.Entity)
+		v.Record.State = bytes.Clone(v.Record.State)
+	}
+	return v
+}
+
+// recordLocked returns the entity's record, whose State belongs to the store.
+func (s *Memory) recordLocked(id EntityID) Record {
+	absent := Record{Entity: id}
+	if r, ok := s.entities.Get(&absent); ok {
+		return *r
+	}
+	return absent
+}
+
+// Commit implements Store.
+func (s *Memory) Commit(ctx context.Context, txns []Txn) (outcomes []Outcome, err error) {
+	err = s.do(ctx, func() {
+		outcomes = make([]Outcome, len(txns))
+		for i := range txns {
+			outcomes[i] = s.commitLocked(&txns[i])
+		}
+	})
+	return outcomes, err
+}
+
+func (s *Memory) commitLocked(t *Txn) Outcome {
+	out := Outcome{Err: t.Validate(), Now: s.now}
+	if out.Err == nil && s.conflictsLocked(t) {
+		out.Err = ErrConflict
+	}
+	if out.Err != nil {
+		return out
+	}
+	for i := range t.Updates {
+		s.messages.update(&t.Updates[i], s.now)
+	}
+	for i := range t.Changes {
+		out.Version = s.changeLocked(&t.Changes[i])
+	}
+	for _, id := range t.Remove {
+		s.messages.removeTimer(id)
+	}
+	for i := range t.Send {
+		if !s.messages.send(&t.Send[i], s.now) {
+			out.Skipped++
+		}
+	}
+	return out
+}
+
+func (s *Memory) conflictsLocked(t *Txn) bool {
+	for _, c := range t.Changes {
+		if s.recordLocked(c.Entity).Version != c.Version {
+			return true
+		}
+		for _, r := range c.Results {
+			if s.results[resultID{c.Entity, r.Call}] != nil || !storedTime(r.Expires).After(s.now) {
+				return true
+			}
+		}
+	}
+	for _, u := range t.Updates {
+		if m := s.messages.byID[u.ID]; m == nil || m.Seq != u.Seq || m.Status != u.From {
+			return true
+		}
+	}
+	return false
+}
+
+// changeLocked applies c and returns the entity's version.
+func (s *Memory) changeLocked(c *Change) Version {
+	for _, r := range c.Results {
+		stored := &storedResult{c.Entity, Result{Call: r.Call, Value: bytes.Clone(r.Value), Expires: storedTime(r.Expires)}}
+		s.results[resultID{c.Entity, r.Call}] = stored
+		s.expiry.ReplaceOrInsert(stored)
+	}
+	switch c.Op {
+	case Put:
+		s.version = max(s.version+1, Version(max(s.now.UnixMicro(), 0)))
+		s.entities.ReplaceOrInsert(&Record{Entity: c.Entity, Version: s.version, Schema: c.Schema, State: bytes.Clone(c.State)})
+		return s.version
+	case Delete:
+		s.entities.Delete(&Record{Entity: c.Entity})
+		s.messages.removeTimers(c.Entity)
+		return 0
+	default:
+		return c.Version
+	}
+}
+
+// Claim implements Store.
+func (s *Memory) Claim(ctx context.Context, limit int, lease time.Duration) (claims Claims, err error) {
+	err = s.do(ctx, func() { claims = s.messages.claim(limit, lease, s.now) })
+	return claims, err
+}
+
+// Scan implements Store.
+func (s *Memory) Scan(ctx context.Context, q ScanQuery) (page []Record, err error) {
+	if q.Limit <= 0 {
+		return nil, limitError(q.Limit)
+	}
+	first := &Record{Entity: EntityID{q.Kind, max(q.Prefix, q.From)}}
+	err = s.do(ctx, func() {
+		s.entities.AscendGreaterOrEqual(first, func(r *Record) bool {
+			if r.Entity.Kind != q.Kind || !strings.HasPrefix(r.Entity.Key, q.Prefix) {
+				return false
+			}
+			page = append(page, Record{Entity: r.Entity, Version: r.Version, Schema: r.Schema})
+			return len(page) < q.Limit
+		})
+	})
+	return page, err
+}
+
+// Messages implements Store.
+func (s *Memory) Messages(ctx context.Context, q MessageQuery) (page []Message, err error) {
+	if q.Limit <= 0 {
+		return nil, limitError(q.Limit)
+	}
+	err = s.do(ctx, func() { page = s.messages.list(q) })
+	return page, err
+}
+
+func limitError(limit int) error { return fmt.Errorf("store: a limit of %d; want at least 1", limit) }
+
+// Backlog implements Store.
+func (s *Memory) Backlog(ctx context.Context) (backlog Backlog, err error) {
+	err = s.do(ctx, func() { backlog = s.messages.backlog(s.now) })
+	return backlog, err
+}
