@@ -1,0 +1,73 @@
+// Package storetest is the conformance suite for implementations of store.Store.
+package storetest
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/store"
+)
+
+// Run checks an implementation against the contract in package store. It calls open once per
+// subtest, for an empty store that nothing else uses; open registers any cleanup with its t. The
+// subtests run one at a time and in real time, and wait about half a second in total.
+//
+// Run cannot check durability, or the behavior of a store whose database fails.
+func Run(t *testing.T, open func(t *testing.T) store.Store) {
+	for _, c := range testCases() {
+		t.Run(c.name, func(t *testing.T) { c.run(t, open(t)) })
+	}
+}
+
+// caseTimeout limits one test case, so that a store that deadlocks fails it.
+const caseTimeout = 2 * time.Minute
+
+type testCase struct {
+	name string
+	test func(*harness)
+}
+
+func (c testCase) run(t reporter, s store.Store) {
+	ctx, cancel := context.WithTimeout(context.Background(), caseTimeout)
+	defer cancel()
+	h := &harness{t: t, s: s, ctx: ctx, cancel: cancel}
+	h.guard(func() { c.test(h) })
+}
+
+func testCases() []testCase {
+	return []testCase{
+		{"EmptyStore", testEmptyStore},
+		{"CanceledContext", testCanceledContext},
+		{"State", testState},
+		{"Versions", testVersions},
+		{"LoadSelectsOneRecord", testLoadSelectsOneRecord},
+		{"Results", testResults},
+		{"ResultExpiry", testResultExpiry},
+		{"Scan", testScan},
+		{"ArbitraryBytes", testArbitraryBytes},
+		{"ExtremeValues", testExtremeValues},
+		{"NoSharedMemory", testNoSharedMemory},
+		{"InvalidTransactionInBatch", testInvalidTransactionInBatch},
+		{"ConflictChangesNothing", testConflictChangesNothing},
+		{"ConflictsWithinBatch", testConflictsWithinBatch},
+		{"OrderWithinTransaction", testOrderWithinTransaction},
+		{"Send", testSend},
+		{"Timers", testTimers},
+		{"Updates", testUpdates},
+		{"Retention", testRetention},
+		{"Claim", testClaim},
+		{"LeaseExpiry", testLeaseExpiry},
+		{"Ordering", testOrdering},
+		{"MessageQueries", testMessageQueries},
+		{"Backlog", testBacklog},
+		{"BacklogSaturates", testBacklogSaturates},
+		{"ConcurrentIncrements", testConcurrentIncrements},
+		{"ConcurrentDuplicates", testConcurrentDuplicates},
+		{"ConcurrentDeleteAndTimer", testConcurrentDeleteAndTimer},
+		{"ConcurrentClaims", testConcurrentClaims},
+		{"ConcurrentSendAndCompletion", testConcurrentSendAndCompletion},
+		{"ConcurrentOrderedDelivery", testConcurrentOrderedDelivery},
+		{"MatchesMemory", testMatchesMemory},
+	}
+}

@@ -1,0 +1,141 @@
+package storetest
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/meshnode/meshnode/store"
+)
+
+// In virtual time the clock stands still between waits, which real time does not test.
+func TestMemoryInVirtualTime(t *testing.T) {
+	for _, c := range testCases() {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { c.run(t, store.NewMemory()) })
+		})
+	}
+}
+
+// broken is a Memory with a bug in each method whose field is set.
+type broken struct {
+	*store.Memory
+	commit func(s store.Store, txn store.Txn) store.Outcome
+	claim  func(s store.Store, limit int, lease time.Duration) (store.Claims, error)
+	scan   func(q *store.ScanQuery)
+}
+
+func (b broken) Commit(ctx context.Context, txns []store.Txn) (outcomes []store.Outcome, err error) {
+	if b.commit == nil {
+		return b.Memory.Commit(ctx, txns)
+	}
+	for _, txn := range txns {
+		outcomes = append(outcomes, b.commit(b.Memory, merge(txn)))
+	}
+	return outcomes, nil
+}
+
+func (b broken) Claim(ctx context.Context, limit int, lease time.Duration) (store.Claims, error) {
+	if b.claim == nil {
+		return b.Memory.Claim(ctx, limit, lease)
+	}
+	return b.claim(b.Memory, limit, lease)
+}
+
+func (b broken) Scan(ctx context.Context, q store.ScanQuery) ([]store.Record, error) {
+	if b.scan != nil {
+		b.scan(&q)
+	}
+	return b.Memory.Scan(ctx, q)
+}
+
+func commitOne(s store.Store, txn store.Txn) store.Outcome {
+	outcomes, _ := s.Commit(context.Background(), []store.Txn{txn})
+	return outcomes[0]
+}
+
+// checkThenWrite checks the version of an entity without locking it.
+func checkThenWrite(s store.Store, txn store.Txn) store.Outcome {
+	c := &txn.Changes[0]
+	if o := commitOne(s, change(c.Entity, c.Version, store.Check)); o.Err != nil {
+		return o
+	}
+	time.Sleep(time.Millisecond)
+	values, _ := s.Load(context.Background(), []store.Read{{Entity: c.Entity}})
+	c.Version = values[0].Record.Version
+	return commitOne(s, txn)
+}
+
+func sendDespiteConflict(s store.Store, txn store.Txn) store.Outcome {
+	o := commitOne(s, txn)
+	if o.Err != nil {
+		commitOne(s, send(txn.Send...))
+	}
+	return o
+}
+
+func editMessages(edit func(*store.Message)) func(store.Store, store.Txn) store.Outcome {
+	return func(s store.Store, txn store.Txn) store.Outcome {
+		for i := range txn.Send {
+			edit(&txn.Send[i])
+		}
+		return commitOne(s, txn)
+	}
+}
+
+func dropResults(s store.Store, txn store.Txn) store.Outcome {
+	for i := range txn.Changes {
+		txn.Changes[i].Results = nil
+	}
+	return commitOne(s, txn)
+}
+
+func ignoreRemove(s store.Store, txn store.Txn) store.Outcome {
+	txn.Remove = nil
+	return commitOne(s, txn)
+}
+
+func claimWithoutLease(s store.Store, limit int, _ time.Duration) (store.Claims, error) {
+	return s.Claim(context.Background(), limit, 0)
+}
+
+type failureCounter struct{ atomic.Int64 }
+
+func (*failureCounter) Helper()                 {}
+func (f *failureCounter) Errorf(string, ...any) { f.Add(1) }
+
+func TestSuiteFindsBugs(t *testing.T) {
+	unordered := editMessages(func(m *store.Message) { m.Ordered = false })
+	for _, bug := range []struct {
+		name, foundBy string
+		store         broken
+	}{
+		{"LostUpdate", "ConcurrentIncrements", broken{commit: checkThenWrite}},
+		{"NotAtomic", "ConflictChangesNothing", broken{commit: sendDespiteConflict}},
+		{"NoResults", "ConcurrentDuplicates", broken{commit: dropResults}},
+		{"NoOrder", "Ordering", broken{commit: unordered}},
+		{"NoRemove", "MatchesMemory", broken{commit: ignoreRemove}},
+		{"TextColumn", "ArbitraryBytes", broken{commit: editMessages(func(m *store.Message) { m.Method = strings.ToValidUTF8(m.Method, "?") })}},
+		{"NoLease", "ConcurrentClaims", broken{claim: claimWithoutLease}},
+		{"NeverClaims", "LeaseExpiry", broken{claim: func(s store.Store, _ int, lease time.Duration) (store.Claims, error) {
+			return s.Claim(context.Background(), 0, lease)
+		}}},
+		{"PrefixOverflow", "Scan", broken{scan: func(q *store.ScanQuery) { q.Prefix = strings.TrimRight(q.Prefix, "\xff") }}},
+	} {
+		t.Run(bug.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cases := testCases()
+				c := cases[slices.IndexFunc(cases, func(c testCase) bool { return c.name == bug.foundBy })]
+				bug.store.Memory = store.NewMemory()
+				var failures failureCounter
+				if c.run(&failures, bug.store); failures.Load() == 0 {
+					t.Errorf("the case %s passed", c.name)
+				}
+			})
+		})
+	}
+}
