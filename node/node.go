@@ -38,7 +38,7 @@ import (
 // Protocol is the version of everything that members must agree on above the framing: gossip
 // metadata, key hashing, ownership tables and the methods that members call on each other. Nodes
 // with different versions refuse to join each other. Clients are not affected.
-const Protocol = 3
+const Protocol = 4
 
 // Node is one member of the mesh. Create it with New, register handlers, and start it with Start or
 // Run. All methods are safe for concurrent use.
@@ -82,7 +82,7 @@ func New(cfg Config) (*Node, error) {
 	}
 	n.internal = plumbing.Node{
 		Routing: n.router, Metrics: metrics.NewRegistry(n.collect, n.guard.RunUntil, n.log), Hooks: sim.Hooks,
-		MaxBody: n.router.Endpoint.Limits().MaxBody, AppServices: n.server.AppServices,
+		MaxBody: n.router.Endpoint.Limits().MaxBody, AppServices: n.server.AppServices, Lifetime: n.ctx,
 	}
 	builtin.Register(n.ctx, builtin.Config{
 		Name: cfg.Name, Cluster: cfg.Cluster, Boot: n.boot, Router: n.router, Server: n.server, Handoffs: &n.handoffs,
