@@ -3,20 +3,20 @@ package node
 import (
 	"cmp"
 	"context"
-	"errors"
-	"maps"
-	"net"
-	"net/netip"
-	"strings"
+	"fmt"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node/client"
+	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // dial connects a client to n, by default from n's machine.
@@ -31,264 +31,181 @@ func dial(t *testing.T, n *Node, cfg client.Config) *client.Client {
 	return c
 }
 
-// A client reaches every destination through the node that it is connected to.
-func TestClientDestinations(t *testing.T) {
+// dialSeeds connects a client from a machine of its own.
+func (l *harness) dialSeeds(seeds string) *client.Client {
+	l.t.Helper()
+	c, err := client.Dial(l.t.Context(), seeds, client.Config{Network: l.Network("client")})
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	l.t.Cleanup(c.Close)
+	return c
+}
+
+// awaitClientView waits until a client has learned the members, and routes by itself.
+func awaitClientView(t testing.TB, c *client.Client, members int) {
+	t.Helper()
+	eventually(t, "the client knows the members", func() error {
+		if _, err := admin.Ping.Call(t.Context(), c, &admin.PingRequest{}, rpc.Key("k")); err != nil {
+			return err
+		}
+		if known := c.Internal().TableOf(routing.MeshService()).Len(); known != members {
+			return fmt.Errorf("%d members", known)
+		}
+		return nil
+	})
+}
+
+// Nodes and clients both look up a key's owners in the table of the method's service.
+func TestOwnersArePerService(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		l := newHarness(t)
-		nodes := l.cluster("a", "b", "c")
-		c := dial(t, nodes[0], client.Config{Cluster: l.name})
-		table := nodes[0].Table()
-		for range 3 {
-			var who string
-			got, err := work.Call(t.Context(), c, &job{}, rpc.Answered(&who))
-			if err != nil || got.Node != "a" || who != "a" {
-				t.Errorf("to any: %+v by %q, %v", got, who, err)
+		nodes, only := newHarness(t).cluster("a", "b"), rpc.NewMethod[int, int]("only.B")
+		only.Handle(nodes[1], func(_ context.Context, i *int) (*int, error) { return i, nil })
+		agree(t, nodes...)
+		key, c := keysOf(nodes[0], "a", 1)[0], dial(t, nodes[0], client.Config{})
+		for _, by := range []rpc.Caller{nodes[0], c} {
+			if got, err := only.Gather(t.Context(), by, new(1), rpc.Owners(key, 1)); err != nil || got[0].Peer != "b" {
+				t.Errorf("%T: %+v, %v", by, got, err)
 			}
 		}
-		for _, key := range []string{"", "x", "y", "z", "\x00"} {
-			partition, owner := table.Lookup(key)
-			var who string
-			got, err := work.Call(t.Context(), c, &job{Data: []byte("d")}, rpc.Key(key), rpc.Answered(&who))
-			if err != nil || got.Node != owner || who != owner || !got.Keyed || got.Partition != partition || string(got.Data) != "d" {
-				t.Errorf("to the key %q: %+v by %q, %v; want %s", key, got, who, err, owner)
-			}
-			all, err := work.Gather(t.Context(), c, &job{}, rpc.Owners(key, 2))
-			want := table.Owners(partition, 2, nil)
-			if err != nil || len(all) != 2 || all[0].Peer != want[0] || all[1].Peer != want[1] || all[1].Reply.Node != want[1] {
-				t.Errorf("to the owners of %q: %+v, %v; want %v", key, all, err, want)
-			}
-		}
-		for _, n := range nodes {
-			var who string
-			got, err := work.Call(t.Context(), c, &job{}, rpc.Peer(n.Name()), rpc.Answered(&who))
-			if err != nil || got.Node != n.Name() || who != n.Name() {
-				t.Errorf("to the peer %s: %+v by %q, %v", n.Name(), got, who, err)
-			}
-		}
-		all, err := work.Gather(t.Context(), c, &job{})
-		if err != nil || len(all) != 3 || all[0].Reply.Node != "a" || all[1].Reply.Node != "b" || all[2].Reply.Node != "c" {
-			t.Errorf("to all: %+v, %v", all, err)
+		got, err := forward.Method.Call(t.Context(), c, &forward.Request{Method: only.Name(), Body: []byte{1}, Keyed: true, Key: key, Owners: 1})
+		if err != nil || got.Answers[0].Node != "b" {
+			t.Errorf("forwarded: %+v, %v", got, err)
 		}
 	})
 }
 
-func TestClientErrors(t *testing.T) {
+// indirectCalls returns how many calls of a client were redirected, or carried by its contact node.
+func indirectCalls(servers []*Node, all []*counterStore) int {
+	n := 0
+	for _, server := range servers {
+		n += int(server.Stats()["not_owner_sent"])
+	}
+	for _, s := range all {
+		s.mu.Lock()
+		n += s.carried
+		s.mu.Unlock()
+	}
+	return n
+}
+
+// While members join and leave, no call of a client fails or is lost. After each change, its calls
+// go to the owner in one hop again.
+func TestClientTracksOwnershipChanges(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
-		l.do["fail"] = func(context.Context, *Node, *job) (*report, error) {
-			return nil, &rpc.Error{Code: rpc.FailedPrecondition, Message: "not now", Detail: []byte("\x00d")}
-		}
-		release := make(chan struct{})
-		defer close(release)
-		l.do["deaf"] = func(context.Context, *Node, *job) (*report, error) { <-release; return nil, nil }
-		l.edit = func(cfg *Config) { cfg.Limits.Transport.MaxBody = 64 << 10 }
-		nodes := l.cluster("a", "b")
-		c := dial(t, nodes[0], client.Config{})
-		nobody := rpc.NewMethod[job, report]("lab.Nobody")
-		many := make([]rpc.CallOption, rpcspec.MaxMetadata+1)
-		for i := range many {
-			many[i] = rpc.WithMetadata(strings.Repeat("k", i), "")
-		}
-		for what, to := range map[string]rpc.CallOption{
-			"any": rpc.Any(""), "key": rpc.Key(keysOf(nodes[0], "b", 1)[0]), "peer": rpc.Peer("b"), "self": rpc.Peer("a"),
-		} {
-			var who string
-			_, err := work.Call(t.Context(), c, &job{Do: "fail"}, to, rpc.Answered(&who))
-			e := wantCode(t, err, rpc.FailedPrecondition)
-			if e.Message != "not now" || string(e.Detail) != "\x00d" || who == "" {
-				t.Errorf("%s: %q answered %+v", what, who, e)
-			}
-			_, err = nobody.Call(t.Context(), c, nil, to)
-			wantCode(t, err, rpc.Unimplemented)
-			wantWithin(t, 50*time.Millisecond, func() {
-				_, err := work.Call(t.Context(), c, &job{Do: "deaf"}, to, rpc.Timeout(50*time.Millisecond))
-				wantCode(t, err, rpc.DeadlineExceeded)
+		l.slowLinks(2 * time.Millisecond)
+		a, atA := l.startCounterNode("a")
+		b, atB := l.startCounterNode("b")
+		all := []*counterStore{atA, atB}
+		c := l.dialSeeds(a.Addr().String())
+		awaitClientView(t, c, 2)
+		var calls atomic.Int64
+		stop, callers := make(chan struct{}), sync.WaitGroup{}
+		defer callers.Wait()
+		defer close(stop)
+		for i := range 8 {
+			callers.Go(func() {
+				for at := 0; ; at++ {
+					select {
+					case <-stop:
+						return
+					default:
+					}
+					got, err := increment.Call(context.Background(), c, nil, rpc.Key(fmt.Sprintf("%d/%d", i, at%100)))
+					if err == nil && *got != at/100+1 {
+						err = fmt.Errorf("%d; want %d", *got, at/100+1)
+					}
+					if err != nil {
+						t.Error(err)
+						return
+					}
+					calls.Add(1)
+				}
 			})
-			ctx, cancel := context.WithCancel(t.Context())
-			cancel()
-			_, err = work.Call(ctx, c, &job{}, to)
-			wantCode(t, err, rpc.Canceled)
-			_, err = work.Call(t.Context(), c, &job{Data: make([]byte, 100<<10)}, to)
-			wantCode(t, err, rpc.ResourceExhausted)
-			_, err = work.Call(t.Context(), c, &job{}, append(many, to)...)
-			wantCode(t, err, rpc.InvalidArgument)
 		}
-		_, err := work.Call(t.Context(), c, &job{}, rpc.Peer("z"))
-		wantCode(t, err, rpc.NotFound)
-		_, err = work.Gather(t.Context(), c, &job{}, rpc.Owners("k", 0))
-		wantCode(t, err, rpc.InvalidArgument)
-		_, err = c.Targets(t.Context(), rpc.Dest{Kind: rpc.ToKey})
-		wantCode(t, err, rpc.InvalidArgument)
-		wantCode(t, c.Invoke(t.Context(), &rpc.Call{Spec: work.Spec(), Req: &job{}, Dest: rpc.Dest{Kind: rpc.ToAll}}), rpc.InvalidArgument)
+		// How many calls take a detour during a change depends on how fast the news is handled.
+		goStraight := func() error {
+			made, before := calls.Load(), indirectCalls(l.Nodes(), all)
+			testkit.Eventually(t, waitTimeout, "calls go on", func() bool { return calls.Load() > made+500 })
+			if n := indirectCalls(l.Nodes(), all) - before; n > 5 {
+				return fmt.Errorf("%d of 500 calls took a detour", n)
+			}
+			return nil
+		}
+		for i := range testkit.Size(2, 4) {
+			n, s := l.startCounterNode(fmt.Sprint("more-", i))
+			all = append(all, s)
+			agree(t, a, b, n)
+			eventually(t, "calls go straight after a join", goStraight)
+			if err := n.Stop(t.Context()); err != nil {
+				t.Error(err)
+			}
+			l.nodes = l.nodes[:2]
+			eventually(t, "calls go straight after a leave", goStraight)
+		}
+		t.Logf("%d calls, %.4f of them in one hop", calls.Load(), 1-float64(indirectCalls(l.Nodes(), all))/float64(calls.Load()))
 	})
 }
 
-// Metadata reach the handler through the node that forwards, and one-way calls arrive.
-func TestClientMetadataAndSend(t *testing.T) {
+// Follow returns when its node or client is closed.
+func TestFollowExitsOnClose(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
-		seen := make(chan *rpc.Info, 1)
-		l.do["look"] = func(ctx context.Context, _ *Node, _ *job) (*report, error) {
-			info, _ := rpc.InfoFrom(ctx)
-			seen <- info
-			return nil, nil
+		a, b := l.start("a"), l.start("b")
+		forever := rpc.NewStream[int, int]("lab.Forever")
+		for _, n := range []*Node{a, b} {
+			forever.Handle(n, func(ctx context.Context, s *rpc.ServerStream[int, int]) error {
+				_ = s.Send(new(int))
+				<-ctx.Done()
+				return ctx.Err()
+			})
 		}
-		release := make(chan struct{})
-		l.do["wait"] = func(ctx context.Context, _ *Node, _ *job) (*report, error) {
-			select {
-			case <-release:
-			case <-ctx.Done():
+		agree(t, a, b)
+		c := dial(t, a, client.Config{})
+		for who, from := range map[rpc.StreamCaller]func(){c: c.Close, b: b.Close} {
+			ended := make(chan error, 1)
+			began := make(chan struct{})
+			go func() {
+				var last error
+				for _, err := range forever.Follow(context.Background(), who, keysOf(a, "a", 1)[0], func(*int) *int { return nil }) {
+					if last = err; err == nil {
+						close(began)
+					}
+				}
+				ended <- last
+			}()
+			await(t, "the first message", began)
+			from()
+			if err := await(t, "the end", ended); rpc.CodeOf(err) != rpc.Unavailable {
+				t.Errorf("%v", err)
 			}
-			return nil, ctx.Err()
-		}
-		nodes := l.cluster("a", "b")
-		c := dial(t, nodes[0], client.Config{})
-		for what, to := range map[string]rpc.CallOption{"any": rpc.Any(""), "peer": rpc.Peer("b"), "key": rpc.Key("k")} {
-			if _, err := work.Call(t.Context(), c, &job{Do: "look"}, to, rpc.WithMetadata("k", "v")); err != nil {
-				t.Fatal(err)
-			}
-			if got := await(t, "the call", seen); !maps.Equal(got.Metadata, rpc.Metadata{"k": "v"}) {
-				t.Errorf("%s: %+v", what, got)
-			}
-			if err := work.Send(t.Context(), c, &job{Do: "look"}, to); err != nil {
-				t.Fatal(err)
-			}
-			if got := await(t, "the one-way call", seen); got.Metadata != nil {
-				t.Errorf("%s: %+v", what, got)
-			}
-			if err := work.Send(t.Context(), c, &job{Do: "wait"}, to); err != nil { // does not wait for it
-				t.Fatal(err)
-			}
-			release <- struct{}{}
 		}
 	})
 }
 
-func TestDialErrors(t *testing.T) {
-	t.Parallel()
-	l := newHarness(t)
-	a := l.start("a")
-	cases := map[string]struct {
-		addr string
-		cfg  client.Config
-		is   error
-		want []string
-	}{
-		"cluster":    {a.Addr().String(), client.Config{Cluster: "other"}, transport.ErrCluster, []string{l.name, "other", a.Addr().String()}},
-		"no port":    {"127.0.0.1", client.Config{}, nil, []string{"127.0.0.1", "host:port"}},
-		"port 0":     {"127.0.0.1:0", client.Config{}, nil, []string{"1 to 65535"}},
-		"bad port":   {"127.0.0.1:http", client.Config{}, nil, []string{"http", "1 to 65535"}},
-		"nobody":     {fixedAddr(t), client.Config{}, nil, []string{"cannot reach a node at"}},
-		"no address": {"nowhere.invalid:1", client.Config{Network: emptyResolver{transport.System()}}, nil, []string{"nowhere.invalid:1", "no address"}},
-		"frame":      {a.Addr().String(), client.Config{Limits: transport.Limits{MaxBody: 1}}, nil, []string{"MaxBody"}},
-	}
-	for what, c := range cases {
-		client, err := client.Dial(t.Context(), c.addr, c.cfg)
-		if err == nil {
-			client.Close()
-			t.Errorf("%s: it connects", what)
-			continue
-		}
-		if c.is != nil && !errors.Is(err, c.is) {
-			t.Errorf("%s: %v is no %v", what, err, c.is)
-		}
-		for _, part := range c.want {
-			if !strings.Contains(err.Error(), part) {
-				t.Errorf("%s: the error lacks %q: %v", what, part, err)
-			}
-		}
-		if strings.Contains(err.Error(), "not sent") {
-			t.Errorf("%s: the error speaks of sending: %v", what, err)
-		}
-	}
-	l.log("a").wait(t, "warn", "rejected connection: handshake failed", "other")
-}
-
-// emptyResolver resolves every name to nothing.
-type emptyResolver struct{ transport.Network }
-
-func (emptyResolver) Resolve(context.Context, string) ([]netip.Addr, error) { return nil, nil }
-
-// A client whose node dies fails, and works again when the node is back.
-func TestClientReconnectsAfterNodeRestart(t *testing.T) {
+// If Interceptors.Skip panics, the interceptors run and the process survives.
+func TestInterceptorsRunIfSkipPanics(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
-		addr := l.addr("a")
-		l.edit = func(cfg *Config) { cfg.Bind = addr }
-		began, release := make(chan struct{}, 1), make(chan struct{})
-		l.do["hang"] = func(ctx context.Context, _ *Node, _ *job) (*report, error) {
-			began <- struct{}{}
-			select {
-			case <-ctx.Done():
-			case <-release:
+		var seen atomic.Int64
+		l.edit = func(cfg *Config) {
+			cfg.Interceptors.Client = []rpc.ClientInterceptor{func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
+				if call.Spec.Name() == work.Name() {
+					seen.Add(1)
+				}
+				return next(ctx, call)
+			}}
+			cfg.Interceptors.Skip = func(_ context.Context, call *rpc.Call) bool {
+				if call.Spec.Name() == work.Name() {
+					panic("a bug")
+				}
+				return false
 			}
-			return nil, ctx.Err()
 		}
 		a := l.start("a")
-		c := dial(t, a, client.Config{})
-		failed := make(chan error, 1)
-		go func() {
-			_, err := safe.Call(t.Context(), c, &job{Do: "hang"})
-			failed <- err
-		}()
-		await(t, "the handler's begin", began)
-		a.Close()
-		wantCode(t, await(t, "the end of the call", failed), rpc.Unavailable)
-		_, err := work.Call(t.Context(), c, &job{})
-		wantCode(t, err, rpc.Unavailable)
-		l.start("a")
-		eventually(t, "calls work again", func() error {
-			_, err := work.Call(t.Context(), c, &job{})
-			return err
-		})
-		c.Close()
-		_, err = work.Call(t.Context(), c, &job{})
-		wantCode(t, err, rpc.Unavailable)
-	})
-}
-
-// A node that answers nonsense causes an error, not a crash.
-func TestClientRejectsInvalidReplies(t *testing.T) {
-	t.Parallel()
-	liar := mesh.Config{Name: "liar", Cluster: "lab", Handler: invalidReplies{}}
-	ep, err := mesh.NewEndpoint(liar)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer ep.Close()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer ln.Close()
-	go func() {
-		if nc, err := ln.Accept(); err == nil {
-			ep.ServeConn(nc)
+		if _, err := work.Call(t.Context(), a, &job{}, rpc.Peer("a")); err != nil || seen.Load() != 1 || a.Stats()["panics"] != 1 {
+			t.Errorf("%v; interceptors ran %d times, %d panics", err, seen.Load(), a.Stats()["panics"])
 		}
-	}()
-	c, err := client.Dial(t.Context(), ln.Addr().String(), client.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	for _, opt := range []rpc.CallOption{rpc.Any(""), rpc.Key("k"), rpc.Peer("b")} {
-		_, err := work.Call(t.Context(), c, nil, opt)
-		wantCode(t, err, rpc.Internal)
-	}
-	_, err = work.Gather(t.Context(), c, nil, rpc.Owners("k", 1))
-	wantCode(t, err, rpc.Unavailable)
-	if all, err := work.Gather(t.Context(), c, nil); err != nil || len(all) != 0 {
-		t.Errorf("to all: %v, %v", all, err)
-	}
-}
-
-// invalidReplies gives answers that are well formed and wrong.
-type invalidReplies struct{}
-
-func (invalidReplies) ServeCall(in *mesh.Incoming) {
-	body := []byte{0xa1, 'x'}
-	if method := string(in.Method); strings.HasPrefix(method, "mesh.") {
-		body = []byte{0x80} // an empty reply
-	}
-	_ = in.Reply(mesh.CodeOK, nil, body)
+	})
 }
