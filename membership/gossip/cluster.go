@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/simulation/faultinject"
+	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/internal/damping"
 	"github.com/meshnode/meshnode/membership/internal/discovery"
@@ -54,6 +56,8 @@ type Cluster struct {
 	cfg  Config
 	tune timing.Config
 	log  *throttle.Logger
+
+	planted faultinject.Bugs // zero outside the simulator's own tests
 
 	list      *swim.List
 	discovery *discovery.Controller
@@ -98,11 +102,14 @@ const (
 // New validates cfg and returns a Cluster that has not started. If Start succeeds, the caller must
 // call Stop. Errors: ErrConfig, ErrSeed, ErrKey, ErrBadMeta and ErrMetaTooLarge.
 func New(cfg Config) (*Cluster, error) {
+	var sim simhook.Network
+	sim, cfg.Network = simhook.Unwrap(cfg.Network)
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
 	c := &Cluster{
 		cfg: cfg, tune: timing.Of(cfg.Profile.String()), log: throttle.NewLogger(cfg.Logger),
+		planted:    sim.Hooks.Planted(),
 		own:        ownMeta{updating: make(chan struct{}, 1)},
 		roster:     roster.New(),
 		publish:    publisher{changes: make(chan struct{}, 1), flushes: make(chan chan<- struct{})},

@@ -10,7 +10,6 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/internal/simulation/faultinject"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/internal/endpoint"
 	"github.com/meshnode/meshnode/transport"
@@ -64,9 +63,6 @@ type Config struct {
 	Logger zerolog.Logger
 	// RandSeed makes the order of seeds and the jitter of retries repeatable.
 	RandSeed uint64
-	// Planted enables deliberate bugs for the simulator's own tests. Its type is internal; leave it
-	// zero.
-	Planted faultinject.Bugs
 }
 
 // Events holds optional callbacks. They must not call Stop.

@@ -41,7 +41,7 @@ func (d delegate) Admit(n swim.Node) error {
 	if err == nil && d.c.tombstoned(n.Name, meta.Boot, meta.State) {
 		return swim.ErrTombstone // the sender missed the leave and will learn of it
 	}
-	if d.c.cfg.Planted.NoRefutation && err == nil && d.c.roster.KnowsState(n.Name, meta) {
+	if d.c.planted.NoRefutation && err == nil && d.c.roster.KnowsState(n.Name, meta) {
 		err = errRefutationIgnored
 	}
 	if err != nil && d.c.log.Allow("alive", time.Now()) {

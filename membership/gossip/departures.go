@@ -45,7 +45,7 @@ func (c *Cluster) resolveDepartures(ctx context.Context) {
 		health[s.Name] = s.Health
 	}
 	left := c.roster.ResolveDepartures(health)
-	if c.cfg.Planted.ForgetLeft {
+	if c.planted.ForgetLeft {
 		return
 	}
 	for _, m := range left {

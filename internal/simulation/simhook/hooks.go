@@ -66,7 +66,7 @@ func (h *Hooks) Diff(old, next *router.Table) (router.Moves, error) {
 }
 
 // Network is the transport.Network of a simulated node. It carries the simulator's settings to the
-// node, so that they need no place in the public node.Config.
+// node, so that they need no place in the public node.Config and gossip.Config.
 type Network struct {
 	transport.Network
 	Seed  uint64 // of all randomness in the node; 0: the current time

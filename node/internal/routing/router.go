@@ -136,7 +136,7 @@ func (r *Router) Start(cfg gossip.Config, storeName string) (*gossip.Cluster, er
 		r.onSnapshot = func(*membership.Snapshot) {}
 	}
 	r.hasSeeds, r.knownPeers, r.storeName = len(cfg.Join.Seeds) > 0, len(cfg.Join.KnownPeers), storeName
-	cfg.Name, cfg.Profile, cfg.Logger, cfg.RandSeed, cfg.Planted = r.cfg.Name, r.cfg.Profile, r.log, r.cfg.Seed, r.cfg.Hooks.Planted()
+	cfg.Name, cfg.Profile, cfg.Logger, cfg.RandSeed = r.cfg.Name, r.cfg.Profile, r.log, r.cfg.Seed
 	cfg.Meta.Boot, cfg.Meta.Zone, cfg.Meta.Weight, cfg.Meta.State = r.cfg.Boot, r.cfg.Zone, r.cfg.Weight, membership.StateJoining
 	cfg.Meta.Params = membership.TableParams{Partitions: r.cfg.Table.Partitions, SlackPermille: uint16(r.cfg.Table.SlackPermille)}
 	cfg.Identify, cfg.Reach = r.identify, r.askReach
@@ -144,6 +144,7 @@ func (r *Router) Start(cfg gossip.Config, storeName string) (*gossip.Cluster, er
 	if r.cfg.TLS != nil {
 		cfg.Network = portmux.GossipNetwork(r.cfg.TLS, cfg.Network)
 	}
+	cfg.Network = simhook.Network{Network: cfg.Network, Hooks: r.cfg.Hooks} // outermost, for gossip to unwrap
 	cluster, err := gossip.New(cfg)
 	if err != nil {
 		return nil, err
