@@ -70,6 +70,35 @@ func TestCredentialFiles(t *testing.T) {
 	}
 }
 
+// A damaged block in a CA bundle is an error. Skipping it would silently distrust that CA.
+func TestCredentialFilesRejectsMalformedCA(t *testing.T) {
+	t.Parallel()
+	authority := newAuthority(t)
+	id, good := newIdentity(t, authority), string(authority.Pair().Cert)
+	notBase64 := strings.Replace(good, "\n", "\n!", 1)
+	for name, c := range map[string]struct {
+		bundle    string
+		malformed bool
+	}{
+		"comments":       {"# from -----BEGIN on\n" + good + "\nsubject=b\n" + good + "# end", false},
+		"CRLF":           {strings.ReplaceAll(good+good, "\n", "\r\n"), false},
+		"invalid first":  {notBase64 + good, true},
+		"invalid last":   {good + notBase64, true},
+		"invalid only":   {notBase64, true},
+		"truncated":      {good + good[:len(good)/2], true},
+		"no BEGIN line":  {good + good[1:], true},
+		"no final break": {good + strings.TrimSpace(good) + good, true},
+	} {
+		if err := os.WriteFile(id.ca, []byte(c.bundle), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		_, err := transport.CredentialFiles(id.cert, id.key, id.ca)()
+		if (err != nil) != c.malformed || err != nil && !strings.Contains(err.Error(), "malformed PEM") {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
 // NewTLS rejects credentials that no peer would accept.
 func TestNewTLS(t *testing.T) {
 	t.Parallel()

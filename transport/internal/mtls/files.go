@@ -83,8 +83,8 @@ func (f *credentialFiles) parse() (*Credentials, error) {
 	return &Credentials{Certificate: pair, CAs: cas}, nil
 }
 
-// parseCAs parses a CA bundle. It fails if there is no PEM block, or if one is not a valid
-// certificate. Text that is not well-formed PEM is skipped.
+// parseCAs parses a CA bundle. It fails if there is no PEM block, or if one is malformed or not a
+// valid certificate. Text between the blocks, such as comments, is ignored.
 func parseCAs(text []byte) (*x509.CertPool, error) {
 	pool, found := x509.NewCertPool(), 0
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
@@ -97,6 +97,12 @@ func parseCAs(text []byte) (*x509.CertPool, error) {
 		}
 		pool.AddCert(cert)
 		found++
+	}
+	// pem.Decode skips malformed blocks, so count the boundary lines. Either one may be damaged.
+	lines := append([]byte("\n"), text...)
+	blocks := max(bytes.Count(lines, []byte("\n-----BEGIN")), bytes.Count(lines, []byte("\n-----END")))
+	if found < blocks {
+		return nil, fmt.Errorf("it holds malformed PEM: %d of %d blocks cannot be decoded", blocks-found, blocks)
 	}
 	if found == 0 {
 		return nil, errors.New("it holds no PEM certificate")
