@@ -107,6 +107,29 @@ func TestNodes(t *testing.T) {
 	}
 }
 
+func TestRandomNodesInLinks(t *testing.T) {
+	s, err := ParseWith([]byte(`
+name: x
+nodes: 9
+duration: 10s
+links:
+  - {from: "random:2", to: "random:3", link: {loss: 0.1}}
+`), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	plan, err := s.Plan()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if l := plan.Links[0]; len(l.Nodes) != 2 || len(l.To) != 3 {
+		t.Errorf("from %v to %v; want 2 and 3 nodes", l.Nodes, l.To)
+	}
+	if again, err := s.Plan(); err != nil || !reflect.DeepEqual(again.Links, plan.Links) {
+		t.Errorf("the same seed selects %+v, then %+v, %v", plan.Links, again.Links, err)
+	}
+}
+
 func TestOverride(t *testing.T) {
 	text, err := Source("crash-one")
 	if err != nil {

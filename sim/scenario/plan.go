@@ -55,12 +55,13 @@ func (s *Scenario) Plan() (p Plan, err error) {
 	if p.Events, err = s.events(); err != nil {
 		return p, fmt.Errorf("%w: %w", ErrScenario, err)
 	}
-	for _, l := range s.Links {
+	for i, l := range s.Links {
+		rnd := rand.New(rand.NewPCG(s.Seed, ^uint64(i))) // the timeline uses the streams from 0 up
 		ev := Event{Do: "link", Fault: &Fault{Link: l.Link, OneWay: l.OneWay}}
-		if ev.Nodes, err = l.From.resolve(s.Nodes, s.zoneOf, nil); err != nil {
+		if ev.Nodes, err = l.From.resolve(s.Nodes, s.zoneOf, rnd); err != nil {
 			return p, fmt.Errorf("%w: links: from: %w", ErrScenario, err)
 		}
-		if ev.To, err = l.To.resolve(s.Nodes, s.zoneOf, nil); err != nil {
+		if ev.To, err = l.To.resolve(s.Nodes, s.zoneOf, rnd); err != nil {
 			return p, fmt.Errorf("%w: links: to: %w", ErrScenario, err)
 		}
 		p.Links = append(p.Links, ev)
