@@ -32,7 +32,7 @@ func TestBadInput(t *testing.T) {
 			{"POST", "/v1/call/cart.Add?kay=k", "", nil, 400, "there are key, peer, any"},
 			{"POST", "/v1/call/cart.Add?key=%zz", "", nil, 400, "query"},
 			{"POST", "/v1/call/cart.Add?key=k", "", []string{"Mesh-Colour", "red"}, 400, "there are key, peer, any"},
-			{"POST", "/v1/call/cart.Add?key=k", "", []string{"Mesh-Meta-Mesh-Durable", "x"}, 400, "mesh's own"},
+			{"POST", "/v1/call/cart.Add?key=k", "", []string{"Mesh-Meta-Mesh-Durable", "x"}, 400, "is reserved"},
 			{"POST", "/v1/call/cart.Add?key=k&timeout=5", "", nil, 400, "500ms"},
 			{"POST", "/v1/call/cart.Add?key=k&timeout=-5s", "", nil, 400, "500ms"},
 			{"POST", "/v1/call/cart.Add?any=fastest", "", nil, 400, "round-robin"},

@@ -136,7 +136,7 @@ func (p *callParams) setHeader(header string, values []string, q url.Values) err
 
 func (p *callParams) setMetadata(key, value string) error {
 	if key == "" || strings.HasPrefix(key, "mesh-") {
-		return errors.New("metadata that begin with mesh- are the mesh's own")
+		return errors.New("the metadata prefix mesh- is reserved")
 	}
 	if p.metadata == nil {
 		p.metadata = make(rpc.Metadata)

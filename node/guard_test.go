@@ -163,7 +163,7 @@ func TestHandlerPanicsAreContained(t *testing.T) {
 			log := l.log(n.Name())
 			log.wait(t, "handler panicked", `"panic":"a value of type map[string]interface {}"`, "mis.Work", "guard_test.go")
 			log.wait(t, "handler panicked", `"returned_error":"*node.shopError, a nil pointer"`, "mis.Inline", "guard_test.go")
-			log.wait(t, "handler ended its goroutine", "mis.Stream", "guard_test.go")
+			log.wait(t, "handler called runtime.Goexit", "mis.Stream", "guard_test.go")
 		}
 		if got := ran.Load(); got != 4*3*3*int64(len(failureModes)+1) {
 			t.Errorf("%d handlers ran", got)

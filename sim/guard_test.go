@@ -29,8 +29,8 @@ func TestConfigCallbackPanics(t *testing.T) {
 		"Config.Setup of n001 panicked: of node 1":                      {Setup: func(i int, _ *node.Node) { broken(i) }},
 		"Config.Node of n001 panicked: of node 1":                       {Node: func(i int, _ *node.Config) { broken(i) }},
 		"Config.Setup of n001 panicked: a value of type []interface {}": {Setup: func(i int, _ *node.Node) { odd(i) }},
-		"Config.Setup of n001 ended its goroutine":                      {Setup: func(i int, _ *node.Node) { exits(i) }},
-		"Config.Node of n001 ended its goroutine":                       {Node: func(i int, _ *node.Config) { exits(i) }},
+		"Config.Setup of n001 called runtime.Goexit":                    {Setup: func(i int, _ *node.Node) { exits(i) }},
+		"Config.Node of n001 called runtime.Goexit":                     {Node: func(i int, _ *node.Config) { exits(i) }},
 	} {
 		cfg.Nodes, cfg.Seed, cfg.Profile = 2, 1, membership.Local
 		c, err := sim.New(cfg)

@@ -26,11 +26,11 @@ type PanicError struct {
 func (e *PanicError) Error() string {
 	switch {
 	case e.Of != "" && e.Exited:
-		return fmt.Sprintf("a method of the error that was returned (%s) ended its goroutine", e.Of)
+		return fmt.Sprintf("a method of the error that was returned (%s) called runtime.Goexit", e.Of)
 	case e.Of != "":
 		return fmt.Sprintf("a method of the error that was returned (%s) panicked: %s", e.Of, e.Text())
 	case e.Exited:
-		return "ended its goroutine (runtime.Goexit)"
+		return "called runtime.Goexit"
 	}
 	return "panicked: " + e.Text()
 }

@@ -171,7 +171,7 @@ const ownMetadata = "mesh-"
 func (r *Request) checkMetadata() error {
 	for k := range r.Metadata {
 		if strings.HasPrefix(k, ownMetadata) {
-			return rpc.Errorf(rpc.InvalidArgument, "the metadata %.64q: what begins with %s is the mesh's own", k, ownMetadata)
+			return rpc.Errorf(rpc.InvalidArgument, "the metadata %.64q: the prefix %s is reserved", k, ownMetadata)
 		}
 	}
 	return nil
@@ -238,7 +238,7 @@ func forwardMany(ctx context.Context, n Node, call *rpc.Call) *Reply {
 		one.Dest = rpc.Dest{Kind: rpc.ToPeer, Peer: peer}
 		wg.Go(func() {
 			// This answer stands if an interceptor exits the goroutine.
-			reply.Answers[i] = Answer{Node: peer, Code: rpc.Internal, Message: "the call was cut short"}
+			reply.Answers[i] = Answer{Node: peer, Code: rpc.Internal, Message: "the call was aborted"}
 			a := forwardOne(ctx, n, &one)
 			a.Node = peer
 			reply.Answers[i] = a

@@ -59,7 +59,7 @@ var violations = []struct {
 	{"kind of no meaning", []byte("\x00\x00\x00\x02\x92\x0c"), wire.ErrUnknownKind, connerr.ErrProtocol},
 	{"empty frame", []byte("\x00\x00\x00\x00"), wire.ErrTruncated, connerr.ErrProtocol},
 	{"no array", []byte("\x00\x00\x00\x01\xc0"), wire.ErrMalformed, connerr.ErrProtocol},
-	{"call cut short", []byte("\x00\x00\x00\x03\x94\x00\x0a"), wire.ErrTruncated, connerr.ErrProtocol},
+	{"truncated call", []byte("\x00\x00\x00\x03\x94\x00\x0a"), wire.ErrTruncated, connerr.ErrProtocol},
 	{"call that lies", []byte("\x00\x00\x00\x0a\x94\x00\x0a\xa1m\xdf\xff\xff\xff\xff"), wire.ErrTruncated, connerr.ErrProtocol},
 	{"ping without a number", []byte("\x00\x00\x00\x02\x91\x08"), wire.ErrTruncated, connerr.ErrProtocol},
 	{"reply without an id", []byte("\x00\x00\x00\x02\x91\x01"), wire.ErrTruncated, connerr.ErrProtocol},

@@ -185,7 +185,7 @@ func (o *options) setMeta(value []byte) error {
 		case !named || !ok:
 			return rpc.Errorf(rpc.InvalidArgument, "option meta: want strings, by name")
 		case strings.HasPrefix(string(name), reservedMeta):
-			return rpc.Errorf(rpc.InvalidArgument, "option meta: %.64q: what begins with %s is the mesh's own", name, reservedMeta)
+			return rpc.Errorf(rpc.InvalidArgument, "option meta: %.64q: the prefix %s is reserved", name, reservedMeta)
 		}
 		if o.meta[string(name)] = string(text); len(o.meta) > rpcspec.MaxMetadata {
 			return rpc.Errorf(rpc.InvalidArgument, "option meta: more than %d pairs", rpcspec.MaxMetadata)

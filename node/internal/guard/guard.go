@@ -53,14 +53,14 @@ func (g *Guard) Panicked(p *execution.PanicError, label, name string) *rpc.Error
 	}
 	verb := "panicked"
 	if p.Exited {
-		verb = "ended its goroutine"
+		verb = "called runtime.Goexit"
 	}
 	event.Bytes("stack", p.Stack).Msg(label + " " + verb)
 	switch {
 	case p.Of != "":
 		verb = fmt.Sprintf("returned an error (%s) whose methods do not return", p.Of)
 	case p.Exited:
-		verb = "ended its goroutine (runtime.Goexit) instead of returning"
+		verb = "called runtime.Goexit instead of returning"
 	}
 	return rpc.Errorf(rpc.Internal, "the %s of %s %s; the log of node %s has the stack", label, name, verb, g.Node)
 }

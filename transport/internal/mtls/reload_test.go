@@ -149,7 +149,7 @@ func TestLoadPanicsOrExits(t *testing.T) {
 	for want, load := range map[string]func() (*mtls.Credentials, error){
 		"panicked: boom":               func() (*mtls.Credentials, error) { panic("boom") },
 		"panicked: runtime error":      func() (*mtls.Credentials, error) { var none *fragile; return nil, none },
-		"ended its goroutine":          func() (*mtls.Credentials, error) { runtime.Goexit(); return nil, nil },
+		"called runtime.Goexit":        func() (*mtls.Credentials, error) { runtime.Goexit(); return nil, nil },
 		"neither credentials nor":      func() (*mtls.Credentials, error) { return nil, nil },
 		"PANIC=Error method":           func() (*mtls.Credentials, error) { panic(claimed{}) },
 		"panicked: a value of type []": func() (*mtls.Credentials, error) { l := []any{nil}; l[0] = l; panic(l) },

@@ -88,7 +88,7 @@ func New(cfg Config) (*TLS, error) {
 // converts that and panics to errors, including a panic in the returned error's Error method.
 func (t *TLS) load() (*Credentials, error) {
 	var creds *Credentials
-	err := errors.New("transport: TLSConfig.Load ended its goroutine (runtime.Goexit)")
+	err := errors.New("transport: TLSConfig.Load called runtime.Goexit")
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
