@@ -6,7 +6,9 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/meshnode/meshnode/internal/testcluster"
 )
@@ -58,6 +60,38 @@ func TestSmuggledRequestIsNotServed(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestHandlerCannotKeepAmbiguousConnection(t *testing.T) {
+	const chunked = echoHead + chunkedField + "\r\n0\r\n\r\n"
+	for name, handle := range map[string]func(http.ResponseWriter){
+		"header replaced": func(w http.ResponseWriter) { w.Header().Set("Connection", "keep-alive") },
+		// httputil.ReverseProxy clears the header after it relays a 1xx response.
+		"header cleared": func(w http.ResponseWriter) { clear(w.Header()); w.(http.Flusher).Flush() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			testcluster.Run(t, func(t *testing.T) {
+				l := newHarness(t, 1, Config{})
+				var served atomic.Int32
+				l.urls[0] = l.listenWith(New(l.nodes[0], Config{}), http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+					served.Add(1)
+					handle(w)
+				}))
+				for _, raw := range []string{
+					chunked, chunked + lastRequest, chunked + "malformed\r\n\r\n",
+					"GET / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n" + lastRequest,
+				} {
+					start := time.Now()
+					got := l.statuses(raw)
+					took := time.Since(start)
+					time.Sleep(time.Second) // a buffered request could run after the close
+					if n := served.Swap(0); n != 1 || !slices.Equal(got, []int{200}) || took > time.Second {
+						t.Errorf("%q: served %d, statuses %d, closed after %v; want one 200 and a prompt close", raw, n, got, took)
+					}
+				}
+			})
+		})
+	}
 }
 
 func TestUnambiguousRequestsKeepConnection(t *testing.T) {

@@ -107,10 +107,16 @@ func (l *harness) add(cfg Config) {
 // listen serves a gateway on a free port and returns its URL.
 func (l *harness) listen(g *Gateway) string {
 	l.t.Helper()
+	return l.listenWith(g, nil)
+}
+
+// listenWith is like listen, with a custom handler.
+func (l *harness) listenWith(g *Gateway, handler http.Handler) string {
+	l.t.Helper()
 	at := l.Listen("gateway")
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
-	go func() { ended <- g.Serve(ctx, at, nil, nil) }()
+	go func() { ended <- g.Serve(ctx, at, handler, nil) }()
 	l.t.Cleanup(func() {
 		cancel()
 		if err := testkit.Await(l.t, testTimeout, "end of Serve", ended); err != nil {

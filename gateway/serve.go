@@ -38,15 +38,20 @@ func (g *Gateway) Serve(ctx context.Context, l net.Listener, handler http.Handle
 		handler = g
 	}
 	conns := &connLimiter{limit: g.cfg.Limits.MaxConns, stats: &g.stats, idle: make(map[net.Conn]*list.Element)}
+	closer := new(connCloser)
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetHTTP2(true)
 	protocols.SetUnencryptedHTTP2(true)
 	s := &http.Server{
-		Handler: g.limitKeepAlive(handler), TLSConfig: tlsConfig, Protocols: protocols, MaxHeaderBytes: maxHeader,
+		Handler: g.limitKeepAlive(handler, closer), TLSConfig: tlsConfig, Protocols: protocols, MaxHeaderBytes: maxHeader,
 		ReadHeaderTimeout: g.cfg.Limits.ClientTimeout, IdleTimeout: idleTimeout,
 		DisableGeneralOptionsHandler: true, // it would bypass limitKeepAlive
-		ConnState:                    conns.onState, ErrorLog: log.New(debugLog{g.cfg.Logger}, "", 0),
+		ConnContext:                  withConn, ErrorLog: log.New(debugLog{g.cfg.Logger}, "", 0),
+		ConnState: func(nc net.Conn, state http.ConnState) {
+			closer.onState(nc, state)
+			conns.onState(nc, state)
+		},
 	}
 	served := make(chan error, 1)
 	go func() {
@@ -74,9 +79,17 @@ func (g *Gateway) Serve(ctx context.Context, l net.Listener, handler http.Handle
 // where it ends, so the bytes after it may be a smuggled request (RFC 9112, section 6.1). net/http
 // hides the conflict by removing Content-Length from chunked requests and Transfer-Encoding from
 // HTTP/1.0 requests. Both kinds are therefore always the last on their connection.
-func (g *Gateway) limitKeepAlive(next http.Handler) http.Handler {
+func (g *Gateway) limitKeepAlive(next http.Handler, closer *connCloser) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.ProtoMajor == 1 && (len(r.TransferEncoding) > 0 || r.ProtoMinor == 0 || g.stopping()) {
+		nc := r.Context().Value(connKey{})
+		if _, closed := closer.marked.Load(nc); closed {
+			panic(http.ErrAbortHandler) // net/http had buffered this request before the close
+		}
+		ambiguous := r.ProtoMajor == 1 && (len(r.TransferEncoding) > 0 || r.ProtoMinor == 0)
+		if ambiguous {
+			closer.marked.Store(nc, nil)
+		}
+		if ambiguous || r.ProtoMajor == 1 && g.stopping() {
 			w.Header().Set("Connection", "close")
 		}
 		if r.RequestURI == "*" && r.Method == http.MethodOptions {
@@ -85,6 +98,30 @@ func (g *Gateway) limitKeepAlive(next http.Handler) http.Handler {
 		}
 		next.ServeHTTP(w, r)
 	})
+}
+
+// connKey is the context key of a request's net.Conn.
+type connKey struct{}
+
+func withConn(ctx context.Context, nc net.Conn) context.Context {
+	return context.WithValue(ctx, connKey{}, nc)
+}
+
+// connCloser closes marked connections after their current response. "Connection: close" alone is
+// not enough, because a handler can replace or delete the header.
+type connCloser struct {
+	marked sync.Map // set of net.Conn
+}
+
+func (c *connCloser) onState(nc net.Conn, state http.ConnState) {
+	switch state {
+	case http.StateIdle:
+		if _, ok := c.marked.Load(nc); ok {
+			_ = nc.Close()
+		}
+	case http.StateHijacked, http.StateClosed:
+		c.marked.Delete(nc)
+	}
 }
 
 // shutdown drains and closes a server that no longer accepts, with the timeouts of Serve.
