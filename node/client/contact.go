@@ -190,7 +190,7 @@ func (c *Client) canRouteDirectly() bool {
 }
 
 // awaitMembers waits until the client knows the members. It fails if the timeout elapses, ctx is
-// done or the watch is refused.
+// done, the watch is refused or the client is closed.
 func (c *Client) awaitMembers(ctx context.Context, timeout time.Duration) error {
 	if c.startWatch(); c.router.View().Ready {
 		return nil
@@ -198,6 +198,7 @@ func (c *Client) awaitMembers(ctx context.Context, timeout time.Duration) error 
 	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	defer context.AfterFunc(c.watchCtx, cancel)()
+	defer context.AfterFunc(c.ctx, cancel)()
 	return c.router.WaitView(bounded, func(v *routing.View) bool { return v.Ready })
 }
 

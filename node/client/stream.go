@@ -62,6 +62,9 @@ func (c *Client) openDirect(ctx context.Context, call *rpc.Call) error {
 			call.Spec.Name(), call.Dest.Kind)
 	}
 	if err := c.awaitMembers(ctx, c.timeout); err != nil {
+		if c.ctx.Err() != nil {
+			return rpc.Errorf(rpc.Unavailable, "%s: the client is closed", call.Spec.Name())
+		}
 		if refused := context.Cause(c.watchCtx); refused != nil {
 			return rpc.Errorf(rpc.CodeOf(refused), "%s: a client needs %s for streams by rpc.%s: %v", call.Spec.Name(), admin.Watch.Name(), call.Dest.Kind, refused)
 		}
