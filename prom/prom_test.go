@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/common/model"
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/metrics"
 	"github.com/meshnode/meshnode/internal/plumbing"
 	"github.com/meshnode/meshnode/internal/testcluster"
@@ -214,6 +215,20 @@ func TestAddedMetricCannotReplaceBuiltin(t *testing.T) {
 			t.Error("no error for a reserved name")
 		}
 		wantLines(t, text.String(), "meshnode_ready 1")
+	})
+}
+
+func TestMetricsMethodSurvivesDuplicateCollector(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		n := newCluster(t).Start("a")
+		twice := gauge("twice", nil, seven)
+		prom.Add(n, twice)
+		prom.Add(n, twice)
+		reply, err := admin.Metrics.Call(t.Context(), n, &admin.MetricsRequest{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		wantLines(t, reply.Text, "twice 7", "meshnode_ready 1")
 	})
 }
 

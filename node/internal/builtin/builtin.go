@@ -58,8 +58,10 @@ func Register(ctx context.Context, cfg Config) {
 	})
 	admin.Metrics.Handle(srv, func(context.Context, *admin.MetricsRequest) (*admin.MetricsReply, error) {
 		var text strings.Builder
-		err := cfg.Metrics.WriteText(&text)
-		return &admin.MetricsReply{Text: text.String()}, err
+		if err := cfg.Metrics.WriteText(&text); err != nil { // text still holds the valid metrics
+			s.Log.Warn().Err(err).Msg("invalid metrics omitted")
+		}
+		return &admin.MetricsReply{Text: text.String()}, nil
 	})
 	if err := srv.Register(&rpc.Handler{Spec: admin.Watch.Spec(), Serve: s.watch}); err != nil {
 		panic(err) // as Handle does
