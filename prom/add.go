@@ -41,6 +41,9 @@ func takeSnapshot(c prometheus.Collector) snapshot {
 	}()
 	for i, m := range s {
 		e := evaluated{desc: m.Desc(), value: new(dto.Metric)}
+		if e.desc == nil { // a registry would panic
+			e.desc = prometheus.NewInvalidDesc(errors.New("a collector sent a metric with a nil Desc"))
+		}
 		e.err = m.Write(e.value)
 		s[i] = e
 	}
