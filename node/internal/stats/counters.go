@@ -56,7 +56,7 @@ var counters = [counterCount]struct{ name, help string }{
 	LocalCalls:         {"local_calls", "Calls that this node made and served itself, without using the network."},
 	Redirects:          {"redirects", "Outgoing calls that a peer rejected with NotOwner. A brief increase follows every membership change; a sustained one means that ownership tables disagree."},
 	NotOwnerSent:       {"not_owner_sent", "Incoming calls rejected because this node does not own the key. A brief increase follows every membership change; a sustained one means that ownership tables disagree."},
-	Retries:            {"retries", "Call attempts after the first. An increase means failing or unreachable peers."},
+	Retries:            {"retries", "Call retries and backoff waits, excluding redirects and failovers. An increase means failing or unreachable peers."},
 	Failovers:          {"failovers", "Outgoing calls answered by a fallback owner. An increase means that an owner is unreachable."},
 	FailoversServed:    {"failovers_served", "Calls that this node served as a fallback owner. An increase means that an owner is unreachable."},
 	RelayedCalls:       {"relayed_calls", "Outgoing calls that another member relayed to the owner. An increase means that this node cannot reach a live owner."},
