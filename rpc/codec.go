@@ -80,7 +80,7 @@ func typeName(v any) string {
 // err.
 func decodeError(b []byte, err error) error {
 	if err := wire.Scan(b, rpcspec.MaxDepth); err != nil {
-		return fmt.Errorf("body is no valid msgpack: %w", err)
+		return fmt.Errorf("body is not valid msgpack: %w", err)
 	}
 	return sanitize(err)
 }
@@ -108,7 +108,7 @@ func rawCodec() rpcspec.Codec {
 				}
 			case nil:
 			default:
-				return dst, Errorf(InvalidArgument, "a %T where *[]byte goes", v)
+				return dst, Errorf(InvalidArgument, "got %T, want *[]byte", v)
 			}
 			return dst, nil
 		},

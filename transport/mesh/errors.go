@@ -26,7 +26,7 @@ var (
 	// ErrBodyTooLarge means that a request, reply or message exceeds the limit of one of the sides.
 	ErrBodyTooLarge = errors.New("transport: body too large")
 	// ErrStreamEnded means that the stream has completed or was closed.
-	ErrStreamEnded = errors.New("transport: the stream has ended")
+	ErrStreamEnded = errors.New("transport: stream closed")
 	// ErrSendClosed means that a message was sent after CloseSend.
 	ErrSendClosed = errors.New("transport: no more can be sent on this stream")
 	// ErrStalled means that the other side accepted no data for StallTimeout.

@@ -112,7 +112,7 @@ func TestForeignProtocolsAreLogged(t *testing.T) {
 		"hello there":                                  `the stream begins with \"h`,
 		"GETAWAY":                                      `the stream begins with \"GETAWAY`,
 		"\x00" + strings.Repeat("z", 100):              `the stream begins with \"\\x00z`,
-		"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03": "TLS where only plain streams are taken",
+		"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03": "TLS connection to a plaintext listener",
 		"\x94\x00\x01":                                 "protocol not enabled",
 		"menu, please":                                 "bad preface",
 	} {

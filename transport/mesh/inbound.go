@@ -33,7 +33,7 @@ func (g inboundConn) Close() error {
 func (ep *Endpoint) admitLocked(c *Conn) error {
 	entry, err := ep.inbound.TryAdd(inboundConn{c.nc, c}, func() bool { return !c.isIdle() })
 	if err != nil {
-		return fmt.Errorf("%w: %s has %d, all with calls under way", connerr.ErrTooManyConns, describe(ep.cfg.Name), ep.cfg.MaxConns)
+		return fmt.Errorf("%w: %s has %d, all with calls in flight", connerr.ErrTooManyConns, describe(ep.cfg.Name), ep.cfg.MaxConns)
 	}
 	c.limiterEntry = entry
 	return nil

@@ -46,7 +46,7 @@ func TestRejectionTextOnBothSides(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dialled, dialler := handshakeErrors(t, c.server, c.client, "b")
 			same(t, "the one who was dialled says", dialled, "transport: "+c.says)
-			same(t, "the dialler says", dialler, "transport: "+c.says+` (said by "b")`)
+			same(t, "the dialler says", dialler, "transport: "+c.says+` (reported by "b")`)
 		})
 	}
 }
@@ -89,7 +89,7 @@ func TestGoAwayErrorNamesPeer(t *testing.T) {
 	go h.Drain(t.Context())
 	receive(t, "end", c.Closed())
 	var refused *connerr.RefusedError
-	if !errors.As(c.Err(), &refused) || refused.By != "b" || c.Err().Error() != `transport: shutting down (said by "b")` {
+	if !errors.As(c.Err(), &refused) || refused.By != "b" || c.Err().Error() != `transport: shutting down (reported by "b")` {
 		t.Errorf("the connection ended with %v", c.Err())
 	}
 }

@@ -199,11 +199,11 @@ func TestErrorTexts(t *testing.T) {
 	}{
 		{unsent(connerr.ErrShutdown), "transport: shutting down (not sent)"},
 		{&CallError{Err: ErrClosed}, "transport: closed (outcome unknown)"},
-		{connerr.FromCode(2, ""), "transport: protocol version mismatch (said by the peer)"},
-		{connerr.FromCode(2, "x"), "transport: protocol version mismatch (the peer says: x)"},
-		{&connerr.RefusedError{Err: connerr.ErrVersion, Text: "x", By: "b"}, `transport: protocol version mismatch ("b" says: x)`},
-		{&connerr.RefusedError{Err: connerr.ErrVersion, By: "b"}, `transport: protocol version mismatch (said by "b")`},
-		{&connerr.RefusedError{Err: connerr.ErrVersion, Text: connerr.ErrVersion.Error() + ": y", By: "b"}, `transport: protocol version mismatch: y (said by "b")`},
+		{connerr.FromCode(2, ""), "transport: protocol version mismatch (reported by the peer)"},
+		{connerr.FromCode(2, "x"), "transport: protocol version mismatch (reported by the peer: x)"},
+		{&connerr.RefusedError{Err: connerr.ErrVersion, Text: "x", By: "b"}, `transport: protocol version mismatch (reported by "b": x)`},
+		{&connerr.RefusedError{Err: connerr.ErrVersion, By: "b"}, `transport: protocol version mismatch (reported by "b")`},
+		{&connerr.RefusedError{Err: connerr.ErrVersion, Text: connerr.ErrVersion.Error() + ": y", By: "b"}, `transport: protocol version mismatch: y (reported by "b")`},
 	} {
 		same(t, "text", c.err.Error(), c.want)
 		if strings.Contains(c.err.Error(), "\n") {

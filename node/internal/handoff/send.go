@@ -306,7 +306,7 @@ func (d *Driver) queryLocked(to Process, q query) {
 			err = d.checkRange(reply.Blocked...)
 		}
 		if err == nil && reply.Digest != req.Digest {
-			err = errors.New("it knows other members than this node")
+			err = errors.New("the peer's member list differs from this node's")
 		}
 		d.mu.Lock()
 		defer d.mu.Unlock()

@@ -28,8 +28,8 @@ func TestReplyIsNeverConnectionLoss(t *testing.T) {
 		{&mesh.CallError{Err: fmt.Errorf("%w: %w", mesh.ErrClosed, io.EOF)}, rpcwire.BrokeInFlight, false},
 		{&mesh.CallError{Err: fmt.Errorf("%w: %w", mesh.ErrClosed, mesh.ErrKeepalive)}, rpcwire.BrokeInFlight, false},
 		{unsent(mesh.ErrClosed), rpcwire.NotLost, false}, // by this node itself
-		{unsent(fmt.Errorf("%w to b: %w", mesh.ErrBackoff, fmt.Errorf("%w (said by the peer)", transport.ErrTooManyConns))), rpcwire.NotLost, true},
-		{unsent(fmt.Errorf("%w (said by the peer)", transport.ErrShutdown)), rpcwire.NotLost, true},
+		{unsent(fmt.Errorf("%w to b: %w", mesh.ErrBackoff, fmt.Errorf("%w (reported by the peer)", transport.ErrTooManyConns))), rpcwire.NotLost, true},
+		{unsent(fmt.Errorf("%w (reported by the peer)", transport.ErrShutdown)), rpcwire.NotLost, true},
 		{unsent(mesh.ErrTooManyCalls), rpcwire.NotLost, true},
 		{context.DeadlineExceeded, rpcwire.NotLost, false}, // nothing is known of the peer
 	} {

@@ -26,7 +26,7 @@ var (
 	ErrPingFlood        = errors.New("transport: too many pings")
 	ErrWindowOverflow   = errors.New("transport: flow control window overflow")
 	ErrTLSRequired      = errors.New("transport: plain stream where TLS is required")
-	ErrNoTLS            = errors.New("transport: TLS where only plain streams are taken")
+	ErrNoTLS            = errors.New("transport: TLS connection to a plaintext listener")
 )
 
 // Errors of the TLS handshake. Most reach the peer as a TLS alert, which for a rejected server
@@ -68,12 +68,12 @@ func (e *RefusedError) Error() string {
 		by = strconv.Quote(e.By)
 	}
 	if e.Text == "" {
-		return fmt.Sprintf("%v (said by %s)", e.Err, by)
+		return fmt.Sprintf("%v (reported by %s)", e.Err, by)
 	}
 	if detail, ok := strings.CutPrefix(e.Text, e.Err.Error()); ok {
-		return fmt.Sprintf("%v%s (said by %s)", e.Err, detail, by)
+		return fmt.Sprintf("%v%s (reported by %s)", e.Err, detail, by)
 	}
-	return fmt.Sprintf("%v (%s says: %s)", e.Err, by, e.Text)
+	return fmt.Sprintf("%v (reported by %s: %s)", e.Err, by, e.Text)
 }
 
 // Unwrap returns the named error.
