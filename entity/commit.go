@@ -78,7 +78,7 @@ func (t *transaction) runOnce() (outcome, error) {
 	if t.settled == nil { // it was settled at the same time
 		return out, nil
 	}
-	t.ambiguous = true
+	t.ambiguous++
 	return outcome{}, errStoreTimeout
 }
 
@@ -197,10 +197,11 @@ func (d *durableState) rollBackLocked(refusal error, unknown bool) {
 	e := d.entity
 	calls, sent := d.Abort()
 	for i, t := range calls {
-		if i < sent && !unknown && !errors.Is(refusal, store.ErrConflict) {
+		if i < sent && unknown {
+			t.ambiguous++
+		} else if i < sent && !errors.Is(refusal, store.ErrConflict) {
 			t.rejected = refusal
 		}
-		t.ambiguous = t.ambiguous || unknown && i < sent
 		t.settleLocked()
 	}
 	if e.holder != nil {

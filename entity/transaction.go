@@ -50,7 +50,7 @@ type transaction struct {
 	settled   chan struct{} // closed when the latest run is committed or rolled back
 	requeued  *waiter       // the call's place in the mailbox after a rollback
 	rejected  error         // why the store refuses the call's transaction for good
-	ambiguous bool          // a commit of the call has failed with an unknown outcome
+	ambiguous int           // commits of the call that have failed with an unknown outcome
 	left      bool          // the call has returned
 
 	childMu  sync.Mutex
@@ -159,6 +159,12 @@ func (t *transaction) mayBeDuplicate() bool {
 func (t *transaction) prepareRerun(place *waiter) (out outcome, found bool, err error) {
 	r := t.registry
 	r.reruns.Add(1)
+	t.sh.mu.Lock()
+	failures := t.ambiguous
+	t.sh.mu.Unlock()
+	if failures > 0 && !backOff(t, failures-1) {
+		return outcome{}, false, errStoreTimeout
+	}
 	if t.runs > 0 {
 		if out, found, err = t.lookUp(); found || err != nil {
 			return out, found, err
@@ -167,18 +173,15 @@ func (t *transaction) prepareRerun(place *waiter) (out outcome, found bool, err 
 	if t.Err() != nil {
 		return outcome{}, false, t.Err()
 	}
-	t.sh.mu.Lock()
-	ambiguous := t.ambiguous
-	t.sh.mu.Unlock()
 	expired := t.id.Token != "" && !t.id.Explicit() && !r.clock().Before(t.id.Expires)
-	if (expired || t.contended()) && !ambiguous && !t.oneWay {
+	if (expired || t.contended()) && failures == 0 && !t.oneWay {
 		t.info.SetRefused()
 		return outcome{}, false, r.errMoved(t.target.Key)
 	}
 	if expired {
 		return outcome{}, false, rpc.Errorf(rpc.Unavailable, "the call's id has expired")
 	}
-	t.id.Retry = t.id.Retry || ambiguous
+	t.id.Retry = t.id.Retry || failures > 0
 	return outcome{}, false, r.await(&t.Context, place, nil)
 }
 
@@ -210,26 +213,28 @@ func (t *transaction) lookUp() (out outcome, found bool, err error) {
 	return t.decodeResult(v.Result.Value), true, nil
 }
 
-// Limits of the backoff between failed loads.
-const (
-	minLoadBackoff = 5 * time.Millisecond
-	maxLoadBackoff = 250 * time.Millisecond
-)
+// backOff waits 5 to 320 ms before the store is tried again after the given number of retries. It
+// returns false if ctx is done first.
+func backOff(ctx context.Context, retries int) bool {
+	select {
+	case <-time.After(5 * time.Millisecond << min(retries, 6)):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
 
 // errStoreTimeout means that a call has run out of time while it waited for the store.
 var errStoreTimeout = errors.New("the store has not responded in time")
 
 // load reads a record. It retries until ctx is done, so that calls outlast a database restart.
 func (r *registry) load(ctx context.Context, read store.Read) (store.Value, error) {
-	for backoff := minLoadBackoff; ; backoff = min(2*backoff, maxLoadBackoff) {
-		v, err := r.host.store.Load(ctx, read)
-		if err == nil {
+	for retries := 0; ; retries++ {
+		if v, err := r.host.store.Load(ctx, read); err == nil {
 			return v, nil
 		}
-		select {
-		case <-time.After(backoff):
-		case <-ctx.Done():
-			return v, errStoreTimeout
+		if !backOff(ctx, retries) {
+			return store.Value{}, errStoreTimeout
 		}
 	}
 }
@@ -248,7 +253,7 @@ func (t *transaction) failure(err error) error {
 		e = rpc.Errorf(rpc.Unavailable, "%s %.128q: %v", r.name, t.target.Key, last)
 	}
 	t.sh.mu.Lock()
-	unknown := t.ambiguous || t.id.Retry
+	unknown := t.ambiguous > 0 || t.id.Retry
 	t.sh.mu.Unlock()
 	if !unknown || t.receipt != nil { // a message can always be retried
 		return e
