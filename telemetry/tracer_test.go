@@ -192,7 +192,8 @@ func TestIDRefusalFailsNoSpan(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := client.Dial(t.Context(), l.a.Addr().String(), client.Config{ContactOnly: true})
+	tracer := New(Config{Provider: sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(l.spans))})
+	c, err := client.Dial(t.Context(), l.a.Addr().String(), client.Config{ContactOnly: true, Interceptors: []rpc.ClientInterceptor{tracer.Client}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -200,13 +201,17 @@ func TestIDRefusalFailsNoSpan(t *testing.T) {
 	if _, err := m.Call(t.Context(), c, &text{}, rpc.Peer("b")); err != nil {
 		t.Fatal(err)
 	}
-	if l.ended()["client "+m.Name()] == nil {
-		t.Fatal("the forwarded call has no span")
-	}
+	calls := 0
 	for _, span := range l.spans.Ended() {
-		if strings.HasPrefix(span.Name(), "test.") && span.Status().Code == codes.Error {
+		if span.Name() != m.Name() || span.SpanKind() != trace.SpanKindClient {
+			continue
+		}
+		if calls++; span.Status().Code == codes.Error {
 			t.Errorf("%s failed: %v", span.Name(), span.Status())
 		}
+	}
+	if calls != 3 {
+		t.Errorf("%d client spans, want one of the client and two of its contact node", calls)
 	}
 }
 

@@ -197,6 +197,7 @@ func (e *example) set(name, value string) (err error) {
 		"id": &h.ID, "last": &h.ID, "code": &h.Code, "credit": &h.Code, "n": &h.Code, "version": &e.hello.Version,
 		"boot": &e.hello.Boot, "key": &e.hello.KeyID, "max_body": &e.hello.MaxBody, "max_calls": &e.hello.MaxCalls,
 		"window": &e.hello.Window, "conn_window": &e.hello.ConnWindow, "fingerprint": &m.Fingerprint, "length": &m.Length, "victim": &m.Victim,
+		"store-time": &m.StoreTime,
 	}
 	small := map[string]*uint8{
 		"hops": &m.Hops, "attempt": &m.Attempt, "encoding": &m.Encoding, "priority": &m.Priority,
@@ -221,6 +222,8 @@ func (e *example) set(name, value string) (err error) {
 		var u uint64
 		u, err = strconv.ParseUint(value, 0, 32)
 		*medium[name] = uint32(u)
+	case name == "aborted":
+		m.Aborted = value == "1"
 	case name == "refused":
 		m.Refused = value == "1"
 	case texts[name] != nil:

@@ -29,8 +29,12 @@ func PriorityOf(call *rpc.Call, parent *rpc.Info) rpc.Priority {
 // CheckMetadata returns an error if a call's metadata or key exceeds the protocol's limits. Local
 // calls are checked too, so that they behave like remote ones.
 func CheckMetadata(call *rpc.Call) error {
-	if n := len(call.Metadata); n > rpcspec.MaxMetadata || n == rpcspec.MaxMetadata && call.Internal.ID.Sent() {
-		return rpc.Errorf(rpc.InvalidArgument, "%s: %d pairs of metadata; want at most %d, including the call's id", call.Spec.Name(), n, rpcspec.MaxMetadata)
+	pairs := len(call.Metadata)
+	if call.Internal.ID.Sent() {
+		pairs++
+	}
+	if pairs > rpcspec.MaxMetadata {
+		return rpc.Errorf(rpc.InvalidArgument, "%s: %d pairs of metadata; want at most %d", call.Spec.Name(), pairs, rpcspec.MaxMetadata)
 	}
 	if n := len(call.Dest.Key); n > rpcspec.MaxKey {
 		return rpc.Errorf(rpc.InvalidArgument, "%s: a key of %d bytes; want at most %d", call.Spec.Name(), n, rpcspec.MaxKey)
