@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/entity/internal/pipeline"
 	"github.com/meshnode/meshnode/internal/callid"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -103,30 +104,45 @@ func (t *transaction) prepare() (*store.Txn, outcome, error) {
 	if t.id.Token == "" { // after the load, which has set the clock
 		t.id = callid.New(r.clock().Add(time.Until(deadlineOf(t))))
 	}
-	if e.state == nil && t.method.run != nil {
-		if e.state, e.durable.decoded, err = r.decodeStored(t.target.Key, head); err != nil {
-			return nil, outcome{}, err
-		}
-	}
-	out, state, err := t.runHandler(e.state)
-	if err != nil {
+	txn, out, err := t.runOn(head)
+	if err != nil && t.info.Internal.Refused() {
 		return nil, out, err
 	}
-	step, err := t.stepOf(&out, state, head.exists, &e.durable.decoded)
-	if err != nil {
-		return nil, out, err
+	if err != nil { // an error may be due to a stale state, so it is validated like a reply
+		out = outcome{err: dispatch.HandlerError(t, err)}
+		txn, e.state = store.Txn{Changes: []store.Change{{Entity: t.target}}}, nil
+		t.record(&txn, &out)
 	}
-	if out.err != nil || step.Op == store.Delete {
-		e.state = nil
-	} else if step.Op == store.Put {
-		e.durable.decoded.encoded = state
-	}
-	readOnly := step.Op == store.Check && step.Result == nil && step.Consume == nil && len(step.Remove)+len(step.Send) == 0
-	if readOnly && (fresh || r.bugs.UncheckedReads) {
+	if isReadOnly(&txn) && (fresh || r.bugs.UncheckedReads) {
 		return nil, out, nil
 	}
-	txn := step.Txn(t.target)
-	return &txn, out, t.validate(&txn)
+	return &txn, out, nil
+}
+
+// runOn runs the handler on head, and returns its transaction. If it fails, for whatever reason,
+// entity.state may contain changes that must be dropped.
+func (t *transaction) runOn(head storedState) (txn store.Txn, out outcome, err error) {
+	e := t.entity
+	if e.state == nil && t.method.run != nil {
+		if e.state, e.durable.decoded, err = t.registry.decodeStored(t.target.Key, head); err != nil {
+			return txn, out, err
+		}
+	}
+	var state []byte
+	if out.reply, state, err = t.runHandler(e.state); err != nil {
+		return txn, out, err
+	}
+	if txn, err = t.effectsOf(out.reply, state, head.exists, &e.durable.decoded); err != nil {
+		return txn, out, err
+	}
+	switch txn.Changes[0].Op {
+	case store.Delete:
+		e.state = nil
+	case store.Put:
+		e.durable.decoded.encoded = state
+	}
+	t.record(&txn, &out)
+	return txn, out, t.validate(&txn)
 }
 
 // errRolledBack aborts a run whose call is in the mailbox again.
@@ -249,11 +265,11 @@ func (t *transaction) readCached() (out outcome, cached bool, err error) {
 	if err != nil {
 		return outcome{}, true, err
 	}
-	out, after, err := t.runHandler(state)
-	if err == nil && out.err == nil {
+	reply, after, err := t.runHandler(state)
+	if err == nil {
 		err = t.checkReadOnly(!bytes.Equal(after, decoded.encoded))
 	}
-	return out, true, err
+	return outcome{reply: reply}, true, err
 }
 
 // refresh returns the stored record, or old if the store does not answer quickly.

@@ -11,33 +11,7 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// Step is the effect of one call.
-type Step struct {
-	Op     store.Op
-	Schema uint32 // for store.Put
-	State  []byte // for store.Put
-
-	Result  *store.Result // to record; may be nil
-	Consume *store.Update // completes the message that the call delivers; may be nil
-	Remove  []string      // ids of canceled timers; none of them is in Send
-	Send    []store.Message
-}
-
-// Txn returns the transaction that applies only this step.
-func (s *Step) Txn(entity store.EntityID) store.Txn {
-	change := store.Change{Entity: entity, Op: s.Op, Schema: s.Schema, State: s.State}
-	if s.Result != nil {
-		change.Results = []store.Result{*s.Result}
-	}
-	txn := store.Txn{Changes: []store.Change{change}, Remove: s.Remove, Send: s.Send}
-	if s.Consume != nil {
-		txn.Updates = []store.Update{*s.Consume}
-	}
-	return txn
-}
-
-// maxMerged is the size in bytes up to which steps are merged. It is far below store.MaxTxnSize, so
-// merging valid steps gives a valid transaction.
+// maxMerged is the size in bytes up to which transactions are merged, not counting the state.
 const maxMerged = 1 << 20
 
 // Pipeline holds an entity's last committed record and the transactions that build on it. C is the
@@ -53,7 +27,7 @@ type Pipeline[C any] struct {
 	calls     int // in pending
 }
 
-// transaction is a sequence of merged steps.
+// transaction is the merged effect of consecutive calls.
 type transaction[C any] struct {
 	store.Txn
 	calls []C
@@ -88,8 +62,9 @@ func (p *Pipeline[C]) Head() (state []byte, schema uint32, exists bool) {
 	return p.committed.State, p.committed.Schema, p.committed.Version != 0
 }
 
-// Append adds a call that has run on Head. txn is the result of its Step.Txn, and must be valid. If
-// Append returns true, the pipeline was idle, and the caller must arrange for a call of Begin.
+// Append adds a call that has run on Head. txn is its effect: a valid transaction with one Change,
+// whose Version is ignored, and with no id in both Remove and Send. If Append returns true,
+// the pipeline was idle, and the caller must arrange for a call of Begin.
 func (p *Pipeline[C]) Append(call C, txn store.Txn) (wasIdle bool) {
 	p.calls++
 	size := txn.Size() - len(txn.Changes[0].State)

@@ -11,55 +11,49 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/meshnode/meshnode/entity/internal/pipeline"
 	"github.com/meshnode/meshnode/internal/delivery"
-	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
 
-// outcome is what the handler of a durable entity has returned.
+// outcome is the reply or the error of a call to a durable entity.
 type outcome struct {
 	reply []byte // encoded; not nil unless err is set, or there is no reply to report
 	err   *rpc.Error
 }
 
-// runHandler runs the handler once. If the handler succeeds, it also returns the encoded state.
-func (t *transaction) runHandler(state any) (out outcome, encoded []byte, err error) {
+// runHandler runs the handler once, and returns the encoded reply and state.
+func (t *transaction) runHandler(state any) (reply, encoded []byte, err error) {
 	r, codecs := t.registry, &t.method.spec.Internal
 	t.forget, t.effects = t.method.run == nil, nil
 	t.runs++
-	var reply any = &struct{}{}
+	var result any = &struct{}{}
 	if t.method.run != nil {
 		req := t.req
 		if t.req = nil; req == nil || codecs.Request.Raw { // an earlier run may have modified it; a raw one is borrowed
 			if req, err = codecs.Request.Decode(t.request); err != nil {
-				return out, nil, rpc.Errorf(rpc.Internal, "the request of %s does not survive encoding: %v", t.info.Method, err)
+				return nil, nil, rpc.Errorf(rpc.Internal, "the request of %s does not survive encoding: %v", t.info.Method, err)
 			}
 		}
 		t.setRunning(true)
-		reply, err = t.method.run(&t.Context, state, req)
-		t.setRunning(false)
-	}
-	switch {
-	case err != nil && t.info.Internal.Refused():
-		return out, nil, err
-	case err != nil:
-		return outcome{err: dispatch.HandlerError(t, err)}, nil, nil
+		result, err = t.method.run(&t.Context, state, req)
+		if t.setRunning(false); err != nil {
+			return nil, nil, err
+		}
 	}
 	// Encode the reply now, because it may point into the state, and must not fail after the commit.
-	if out.reply, err = codecs.Reply.Encode([]byte{}, reply, r.host.node.Internal().MaxBody); err != nil || t.forget {
-		return out, nil, err
+	if reply, err = codecs.Reply.Encode([]byte{}, result, r.host.node.Internal().MaxBody); err != nil || t.forget {
+		return reply, nil, err
 	}
 	if r.checked {
 		if err := t.checkState(state); err != nil {
-			return out, nil, err
+			return nil, nil, err
 		}
 	}
 	if encoded, err = rpc.EncodeSorted(nil, state); err != nil {
-		return out, nil, rpc.Errorf(rpc.Internal, "the state of %s %.128q cannot be saved: %v", r.name, t.target.Key, err)
+		return nil, nil, rpc.Errorf(rpc.Internal, "the state of %s %.128q cannot be saved: %v", r.name, t.target.Key, err)
 	}
-	return out, encoded, nil
+	return reply, encoded, nil
 }
 
 // checkReadOnly fails if a cached read has tried to change anything.
@@ -70,37 +64,48 @@ func (t *transaction) checkReadOnly(changed bool) error {
 	return nil
 }
 
-// stepOf returns the effects of a run. state is the encoded state after it, and before describes the
-// state that it ran on.
-func (t *transaction) stepOf(out *outcome, state []byte, existed bool, before *decodedState) (step pipeline.Step, err error) {
+// effectsOf returns the transaction of a successful run. state is the encoded state after it, and before
+// describes the state that it ran on.
+func (t *transaction) effectsOf(reply, state []byte, existed bool, before *decodedState) (txn store.Txn, err error) {
+	change := store.Change{Entity: t.target}
+	changed := !bytes.Equal(state, before.encoded)
+	if err := t.checkReadOnly(changed); err != nil {
+		return txn, err
+	}
+	setsTimer := t.effects != nil && slices.ContainsFunc(t.effects.timers, func(c timerChange) bool { return c.method != "" })
+	switch {
+	case t.forget:
+		change.Op = store.Delete
+	case changed && before.unknownField != "":
+		return txn, t.registry.errUnknownField(t.target.Key, before.unknownField)
+	case changed || setsTimer && !existed: // an entity with a timer exists, so that List finds it
+		change.Op, change.Schema, change.State = store.Put, t.registry.schema, state
+	}
+	txn.Changes = []store.Change{change}
+	t.addEffects(&txn, reply)
+	return txn, nil
+}
+
+// record adds the call's outcome to its transaction if the call changes
+// anything. A retry records it in any case, or else an earlier attempt could still commit. A call with
+// an idempotency key does too, unless its caller may want to retry a transient error.
+func (t *transaction) record(txn *store.Txn, out *outcome) {
 	r := t.registry
-	if out.err == nil {
-		changed := !bytes.Equal(state, before.encoded)
-		if err := t.checkReadOnly(changed); err != nil {
-			return step, err
-		}
-		setsTimer := t.effects != nil && slices.ContainsFunc(t.effects.timers, func(c timerChange) bool { return c.method != "" })
-		switch {
-		case t.forget:
-			step.Op = store.Delete
-		case changed && before.unknownField != "":
-			return step, r.errUnknownField(t.target.Key, before.unknownField)
-		case changed || setsTimer && !existed: // an entity with a timer exists, so that List finds it
-			step.Op, step.Schema, step.State = store.Put, r.schema, state
-		}
-		t.addEffects(&step, out.reply)
+	transient := t.id.Explicit() && out.err != nil && isTransient(out.err)
+	if t.receipt != nil || r.bugs.NoDeduplication || isReadOnly(txn) && (!t.mayBeDuplicate() || transient) {
+		return
 	}
-	changes := step.Op != store.Check || len(step.Remove)+len(step.Send) > 0
-	// A retry must record even an error, or else an earlier attempt could still commit. An
-	// idempotency key does not, if a later retry may succeed.
-	final := out.err == nil || !t.id.Explicit() || !isTransient(out.err)
-	if t.receipt == nil && (changes || t.mayBeDuplicate() && final) && !r.bugs.NoDeduplication {
-		step.Result = &store.Result{Call: t.id.Stored(), Value: t.encodeResult(out), Expires: t.id.Expires}
-		if t.id.Explicit() {
-			step.Result.Expires = r.clock().Add(r.host.retention)
-		}
+	result := store.Result{Call: t.id.Stored(), Value: t.encodeResult(out), Expires: t.id.Expires}
+	if t.id.Explicit() {
+		result.Expires = r.clock().Add(r.host.retention)
 	}
-	return step, nil
+	txn.Changes[0].Results = []store.Result{result}
+}
+
+// isReadOnly reports whether a transaction only checks its entity's version.
+func isReadOnly(txn *store.Txn) bool {
+	c := &txn.Changes[0]
+	return c.Op == store.Check && len(c.Results)+len(txn.Updates)+len(txn.Remove)+len(txn.Send) == 0
 }
 
 // isTransient reports whether the same call may succeed later.
@@ -111,32 +116,32 @@ func isTransient(e *rpc.Error) bool {
 // expiryTimer is the name of the timer that implements Expire.
 const expiryTimer = reservedPrefix + "expiry"
 
-// addEffects adds a successful run's timers and messages to its step, and consumes the message that
+// addEffects adds a successful run's timers and messages to its transaction, and consumes the message that
 // the call delivers.
-func (t *transaction) addEffects(step *pipeline.Step, reply []byte) {
-	r := t.registry
+func (t *transaction) addEffects(txn *store.Txn, reply []byte) {
+	r, op := t.registry, txn.Changes[0].Op
 	if m := t.receipt; m != nil {
-		step.Consume = new(m.Complete(reply))
+		txn.Updates = []store.Update{m.Complete(reply)}
 		t.rearm(m.Timer, m.Schedule, m.Due, t.request)
 	}
-	if r.expire > 0 && step.Op == store.Put {
+	if r.expire > 0 && op == store.Put {
 		t.changeTimer(timerChange{name: expiryTimer, method: r.name + deleteMethod, body: []byte{emptyMap}, when: In(r.expire)})
 	}
 	if t.effects == nil {
 		return
 	}
-	step.Send = t.effects.messages
-	if step.Op == store.Delete { // it removes all timers
+	txn.Send = t.effects.messages
+	if op == store.Delete { // it removes all timers
 		return
 	}
 	for _, c := range t.effects.timers {
 		id := timerID(t.target, c.name)
 		if c.method == "" {
-			step.Remove = append(step.Remove, id)
+			txn.Remove = append(txn.Remove, id)
 			continue
 		}
 		header := delivery.Header{Schedule: c.when.periodic}
-		step.Send = append(step.Send, store.Message{
+		txn.Send = append(txn.Send, store.Message{
 			ID: id, Target: t.target, Method: c.method, Body: c.body, Header: header.Encode(), Timer: c.name, Due: c.when.at, Delay: c.when.delay,
 		})
 	}
