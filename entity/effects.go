@@ -43,7 +43,8 @@ func Every(period time.Duration) Schedule {
 
 // Cron fires at the times that a cron expression matches. The expression has five fields (minute,
 // hour, day of month, month, day of week), or is a descriptor such as "@daily". zone is an IANA time
-// zone such as "Europe/Berlin"; empty means UTC.
+// zone such as "Europe/Berlin"; empty means UTC. When daylight saving time skips a matching
+// time, the timer fires an hour later; when it repeats one, the timer fires once.
 func Cron(expression, zone string) Schedule {
 	periodic, err := schedule.Cron(expression, zone)
 	return Schedule{periodic: periodic, err: err}

@@ -55,11 +55,28 @@ func Next(schedule string, previous, now time.Time) (time.Time, error) {
 	}
 	parsed, err := cron.ParseStandard(schedule)
 	if err == nil {
-		if next := parsed.Next(now); !next.IsZero() {
+		next := parsed.Next(now)
+		for !next.IsZero() && isRepeated(parsed, previous, next) {
+			next = parsed.Next(next)
+		}
+		if !next.IsZero() {
 			return next, nil
 		}
 		err = ErrNoTick
 	}
 	_, expression, _ := strings.Cut(schedule, " ")
 	return time.Time{}, fmt.Errorf("cron expression %.128q: %w", expression, err)
+}
+
+// isRepeated reports whether next matches only because the clocks were set back since previous. As
+// in cron(8), that is no tick, unless the schedule runs in every hour.
+func isRepeated(s cron.Schedule, previous, next time.Time) bool {
+	const everyHour = 1<<24 - 1
+	spec, ok := s.(*cron.SpecSchedule)
+	if !ok || spec.Hour&everyHour == everyHour {
+		return false
+	}
+	_, before := previous.In(spec.Location).Zone()
+	_, after := next.In(spec.Location).Zone()
+	return next.Sub(previous) <= time.Duration(before-after)*time.Second
 }
