@@ -1,0 +1,50 @@
+package entity_test
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"time"
+
+	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+// A cart survives its node. Repeating a call with the same idempotency key has no further effect.
+func ExampleDurable() {
+	carts := entity.New[Cart]("cart", entity.Durable())
+	addItem := entity.NewMethod[string, int](carts, "Add")
+	clearCart := entity.NewMethod[struct{}, struct{}](carts, "Clear")
+
+	ctx, db := context.Background(), store.NewMemory() // in production, postgres.Open
+	for _, order := range []string{"order-17", "order-17", "order-18"} {
+		n, err := node.New(node.Config{Name: "a", Cluster: "example-durable"})
+		if err != nil {
+			log.Fatal(err)
+		}
+		host := entity.NewHost(n, entity.WithStore(db))
+		addItem.Handle(host, func(ctx *entity.Context, cart *Cart, item *string) (*int, error) {
+			cart.Items = append(cart.Items, *item)
+			return new(len(cart.Items)), clearCart.SetTimer(ctx, "abandoned", entity.In(72*time.Hour), nil)
+		})
+		clearCart.Handle(host, func(ctx *entity.Context, _ *Cart, _ *struct{}) (*struct{}, error) {
+			ctx.Forget()
+			return nil, nil
+		})
+		if err := n.Start(ctx); err != nil {
+			log.Fatal(err)
+		}
+		count, err := addItem.Call(ctx, n, "alice", new("tea"), rpc.ID(order))
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Println(order, *count)
+		n.Close() // like a crash
+	}
+	// Output:
+	// order-17 1
+	// order-17 1
+	// order-18 2
+}
