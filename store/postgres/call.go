@@ -1,0 +1,149 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/meshnode/meshnode/store"
+)
+
+// SQLSTATE codes. Those that start with MN are raised by this package's routines.
+const (
+	codeOtherVersion  = "MN001"
+	codeNewerVersion  = "MN002"
+	codeNoSchema      = "3F000"
+	codeNoRoutine     = "42883"
+	codeSerialization = "40001"
+	codeDeadlock      = "40P01"
+	codeUnique        = "23505"
+	codeReadOnly      = "25006"
+	codeDiskFull      = "53100"
+)
+
+// maxAttempts limits the attempts of a statement that the server has rolled back because of
+// another one.
+const maxAttempts = 10
+
+// call runs a routine, and passes its rows to read, which may be nil and may run again after a
+// rollback. verb is the SQL before the routine's name. call migrates the schema if the routine is
+// missing or belongs to another version.
+func (s *Store) call(ctx context.Context, verb, routine string, a *args, read func(pgx.Rows) error) error {
+	sql := append(make([]byte, 0, 256), verb+" "+s.schema+"."+routine+"($1"...)
+	for i := 2; i <= len(a.values); i++ {
+		sql = strconv.AppendInt(append(sql, ",$"...), int64(i), 10)
+	}
+	sql = append(sql, ')')
+	run := func(ctx context.Context, conn *pgx.Conn) error {
+		binary := []int16{pgx.BinaryFormatCode}
+		rows := pgx.RowsFromResultReader(conn.TypeMap(), conn.PgConn().ExecParams(ctx, string(sql), a.values, nil, binary, binary))
+		defer rows.Close()
+		if read != nil {
+			if err := read(rows); err != nil {
+				return err
+			}
+		}
+		rows.Close()
+		return rows.Err()
+	}
+	err := s.retry(ctx, run, codeSerialization, codeDeadlock, codeUnique)
+	if hasCode(err, codeOtherVersion, codeNoSchema, codeNoRoutine) {
+		if err = s.migrate(ctx); err == nil {
+			err = s.retry(ctx, run, codeSerialization, codeDeadlock, codeUnique)
+		}
+	}
+	return classify(err)
+}
+
+// scanRow reads the only row of a result into dest.
+func scanRow(dest ...any) func(pgx.Rows) error {
+	return func(rows pgx.Rows) error {
+		_, err := pgx.CollectOneRow(rows, func(row pgx.CollectableRow) (struct{}, error) {
+			return struct{}{}, row.Scan(dest...)
+		})
+		return err
+	}
+}
+
+// retry runs f on a connection, and again while it fails with one of the codes.
+func (s *Store) retry(ctx context.Context, f func(context.Context, *pgx.Conn) error, codes ...string) (err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(s.closed, cancel)()
+	for range maxAttempts {
+		if err = s.attempt(ctx, f); !hasCode(err, codes...) {
+			break
+		}
+	}
+	return err
+}
+
+func (s *Store) attempt(ctx context.Context, f func(context.Context, *pgx.Conn) error) error {
+	conn, err := s.pool.Acquire(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Release()
+	pg := conn.Conn().PgConn()
+	err = f(ctx, conn.Conn())
+	if pg.CustomData()[unreplicated] != nil {
+		delete(pg.CustomData(), unreplicated)
+		err = errors.New("the wait for the synchronous standby was canceled")
+	}
+	if pg.IsClosed() || hasCode(err, codeReadOnly) {
+		s.pool.Reset() // the other connections lead to the same server, which may be the wrong one now
+	}
+	if pg.IsClosed() {
+		// Free the slot now. pgx waits up to 15 s for an unresponsive server to confirm the close.
+		conn.Hijack()
+	}
+	return err
+}
+
+// unreplicated is the key in a connection's custom data that onNotice sets.
+const unreplicated = "unreplicated"
+
+// onNotice detects a commit whose wait for the synchronous standby was canceled. The server reports
+// success and only adds a warning, although a failover can still lose the transaction.
+func onNotice(conn *pgconn.PgConn, n *pgconn.Notice) {
+	if n.Routine == "SyncRepWaitForLSN" {
+		conn.CustomData()[unreplicated] = true
+	}
+}
+
+// hasCode reports whether err has a SQLSTATE that starts with one of the prefixes.
+func hasCode(err error, prefixes ...string) bool {
+	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok {
+		for _, prefix := range prefixes {
+			if strings.HasPrefix(pgErr.Code, prefix) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// classify wraps err in the named error for its cause, if there is one.
+func classify(err error) error {
+	_, fromServer := errors.AsType[*pgconn.PgError](err)
+	_, connecting := errors.AsType[*pgconn.ConnectError](err)
+	switch {
+	case err == nil, errors.Is(err, store.ErrReadOnly):
+		return err
+	case hasCode(err, codeNewerVersion):
+		return fmt.Errorf("%w: %w", ErrNewerSchema, err)
+	case hasCode(err, codeReadOnly):
+		return fmt.Errorf("%w: %w", store.ErrReadOnly, err)
+	case hasCode(err, codeDiskFull):
+		return fmt.Errorf("%w: %w", store.ErrFull, err)
+	// The classes: connection, rollback, resources, lock timeout, cancel or shutdown, I/O.
+	case !fromServer, connecting, hasCode(err, "08", "40", "53", "55P03", "57", "58"):
+		return fmt.Errorf("%w: %w", store.ErrUnavailable, err)
+	}
+	return fmt.Errorf("postgres: %w", err)
+}

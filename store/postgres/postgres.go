@@ -1,0 +1,169 @@
+// Package postgres implements store.Store on PostgreSQL 14 or later. docs/postgres.md describes
+// how to operate it.
+//
+// Each method is one call of a PL/pgSQL routine, whose plans the server caches. Connections hold no
+// state, so they may pass through PgBouncer in transaction mode.
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"regexp"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/store"
+)
+
+// ErrNewerSchema means that a later release has migrated the tables. The store does not use them.
+var ErrNewerSchema = errors.New("postgres: the database has a newer schema version")
+
+// Config configures a Store.
+type Config struct {
+	// URL has the form postgres://user@host:port/database?sslmode=verify-full, with libpq's
+	// parameters and pgx's pool_max_conns. It may list several hosts; the store uses the primary.
+	// The PG* environment variables supply what it omits, so it may be empty.
+	URL string
+	// Password overrides that of the URL, PGPASSWORD and the password file. No password appears in
+	// logs or errors.
+	Password string
+	// Schema holds the tables. Clusters that share a database need different ones. It has 1 to 63
+	// lower-case letters, digits, hyphens and underscores. The default is "meshnode".
+	Schema string
+	// Logger receives failures of background pruning. The zero value discards them.
+	Logger zerolog.Logger
+}
+
+// Store is a store.Store in one schema of a PostgreSQL database.
+//
+// Invariant: it holds no data, and no assumption about the database. Every call checks the schema
+// version and that the server is a primary, so the database may be replaced at any time.
+type Store struct {
+	pool   *pgxpool.Pool
+	schema string // quoted
+	log    zerolog.Logger
+
+	stop   context.CancelFunc
+	closed context.Context // done once Close is called
+	pruner sync.WaitGroup
+}
+
+var _ store.Store = (*Store)(nil)
+
+const connectTimeout = 5 * time.Second
+
+var schemaName = regexp.MustCompile(`^[a-z0-9_-]{1,63}$`)
+
+// Open returns a store, which the caller must close. It fails only if cfg is invalid: the store
+// connects, and creates or migrates its tables, when it is used. ctx does not limit its lifetime.
+func Open(ctx context.Context, cfg Config) (*Store, error) {
+	schema := cmp.Or(cfg.Schema, "meshnode")
+	if !schemaName.MatchString(schema) || strings.HasPrefix(schema, "pg_") {
+		return nil, fmt.Errorf("postgres: invalid schema %q; want 1 to 63 of a-z, 0-9, - and _, without the prefix pg_", schema)
+	}
+	pc, err := parseURL(cfg.URL)
+	if err != nil {
+		return nil, err
+	}
+	pc.PingTimeout = cmp.Or(pc.PingTimeout, connectTimeout)
+	cc := pc.ConnConfig
+	cc.Password = cmp.Or(cfg.Password, cc.Password)
+	cc.ConnectTimeout = cmp.Or(cc.ConnectTimeout, connectTimeout)
+	cc.RuntimeParams["application_name"] = cmp.Or(cc.RuntimeParams["application_name"], "meshnode")
+	cc.OnNotice = onNotice
+	cc.ValidateConnect = requirePrimary
+	s := &Store{schema: `"` + schema + `"`, log: cfg.Logger}
+	s.closed, s.stop = context.WithCancel(context.WithoutCancel(ctx))
+	if s.pool, err = pgxpool.NewWithConfig(s.closed, pc); err != nil {
+		s.stop()
+		return nil, fmt.Errorf("postgres: %w", err)
+	}
+	s.pruner.Go(s.pruneLoop)
+	return s, nil
+}
+
+// parseURL never quotes the URL or the parser's error: a password cannot be found reliably in a
+// malformed URL.
+func parseURL(url string) (*pgxpool.Config, error) {
+	scheme, rest, _ := strings.Cut(url, "://")
+	if url != "" && scheme != "postgres" && scheme != "postgresql" {
+		return nil, errors.New("postgres: the URL must start with postgres:// or postgresql://")
+	}
+	// Otherwise a part of the password would become the host or the database, which errors name.
+	if at := strings.LastIndex(rest, "@"); at >= 0 && strings.ContainsAny(rest[:at], "@/?#") {
+		return nil, errors.New("postgres: the URL has an ambiguous @; percent-encode @, /, ? and # in its values")
+	}
+	pc, err := pgxpool.ParseConfig(url)
+	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
+		return nil, fmt.Errorf("postgres: %w", pathErr)
+	}
+	if err != nil {
+		return nil, errors.New("postgres: invalid URL or PG* environment variable; the details may contain a password and are omitted")
+	}
+	return pc, nil
+}
+
+// requirePrimary makes pgx try the next host if conn leads to a standby.
+func requirePrimary(_ context.Context, conn *pgconn.PgConn) error {
+	if conn.ParameterStatus("in_hot_standby") == "on" {
+		return fmt.Errorf("%w: the server is a standby", store.ErrReadOnly)
+	}
+	return nil
+}
+
+// Ping connects, and creates or migrates the tables if necessary. Like all methods, it fails with
+// ErrNewerSchema, store.ErrReadOnly, store.ErrFull or store.ErrUnavailable if it knows the cause.
+func (s *Store) Ping(ctx context.Context) error {
+	return s.call(ctx, "SELECT", "begin_call", newArgs(), nil)
+}
+
+// Close aborts the calls in progress and closes the connections. Later calls fail with
+// store.ErrUnavailable.
+func (s *Store) Close() {
+	s.stop()
+	s.pruner.Wait()
+	s.pool.Close()
+}
+
+const (
+	pruneInterval = time.Second
+	pruneTimeout  = 30 * time.Second
+	pruneRows     = 2000 // per table and transaction
+)
+
+// pruneLoop deletes expired records until the store is closed. It logs only the first failure of a
+// series.
+func (s *Store) pruneLoop() {
+	tick := time.NewTicker(pruneInterval)
+	defer tick.Stop()
+	for failing := false; ; {
+		select {
+		case <-s.closed.Done():
+			return
+		case <-tick.C:
+		}
+		err := s.prune()
+		if err != nil && !failing && s.closed.Err() == nil {
+			s.log.Warn().Err(err).Msg("cannot prune expired records in PostgreSQL")
+		}
+		failing = err != nil
+	}
+}
+
+// prune deletes expired records in steps, until none are left or another node takes over.
+func (s *Store) prune() (err error) {
+	for more := true; more && err == nil; {
+		ctx, cancel := context.WithTimeout(s.closed, pruneTimeout)
+		err = s.call(ctx, "CALL", "prune", newArgs().int(pruneRows).out(1), scanRow(&more))
+		cancel()
+	}
+	return err
+}
