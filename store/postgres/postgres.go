@@ -65,6 +65,14 @@ var schemaName = regexp.MustCompile(`^[a-z0-9_-]{1,63}$`)
 // Open returns a store, which the caller must close. It fails only if cfg is invalid: the store
 // connects, and creates or migrates its tables, when it is used. ctx does not limit its lifetime.
 func Open(ctx context.Context, cfg Config) (*Store, error) {
+	s, err := newStore(ctx, cfg)
+	if err == nil {
+		s.pruner.Go(s.pruneLoop)
+	}
+	return s, err
+}
+
+func newStore(ctx context.Context, cfg Config) (*Store, error) {
 	schema := cmp.Or(cfg.Schema, "meshnode")
 	if !schemaName.MatchString(schema) || strings.HasPrefix(schema, "pg_") {
 		return nil, fmt.Errorf("postgres: invalid schema %q; want 1 to 63 of a-z, 0-9, - and _, without the prefix pg_", schema)
@@ -86,7 +94,6 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		s.stop()
 		return nil, fmt.Errorf("postgres: %w", err)
 	}
-	s.pruner.Go(s.pruneLoop)
 	return s, nil
 }
 
