@@ -112,7 +112,7 @@ func (s *Server) Query(sql string) string {
 	if err != nil {
 		s.t.Fatalf("%s: %v", sql, err)
 	}
-	if rows := results[len(results)-1].Rows; len(rows) > 0 {
+	if rows := results[len(results)-1].Rows; len(rows) > 0 && len(rows[0]) > 0 {
 		return string(rows[0][0])
 	}
 	return ""

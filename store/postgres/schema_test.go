@@ -1,0 +1,226 @@
+//go:build process
+
+package postgres
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/pgtest"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/store"
+)
+
+func testConcurrentMigrations(t *testing.T, db *pgtest.Server) {
+	for _, setup := range []string{
+		"SELECT",
+		"DROP SCHEMA meshnode CASCADE; CREATE SCHEMA meshnode",
+		"DROP SCHEMA meshnode CASCADE; CREATE SCHEMA meshnode; CREATE TABLE meshnode.migrations (version bigint PRIMARY KEY)",
+	} {
+		db.Query(setup)
+		var stores []*Store
+		for range 10 {
+			s := open(t, db.URL(), "")
+			wantError(t, s.pool.Ping(t.Context()), nil) // connect first, so that the migrations overlap
+			stores = append(stores, s)
+		}
+		var wg sync.WaitGroup
+		for i, s := range stores {
+			wg.Go(func() {
+				if err := <-commitAsync(t.Context(), s, put(strconv.Itoa(i), 0, "1")); err != nil {
+					t.Error(err)
+				}
+				s.Close()
+			})
+		}
+		wg.Wait()
+		if got := db.Query("SELECT (count(*), (SELECT count(*) FROM meshnode.version_floor)) FROM meshnode.entities"); got != "(10,1)" {
+			t.Errorf("got %s entities and version floors", got)
+		}
+	}
+}
+
+func testNewerSchema(t *testing.T, db *pgtest.Server) {
+	running := openWithoutPruner(t, db.URL(), "")
+	db.Query(fmt.Sprintf("INSERT INTO meshnode.migrations VALUES (%d); DROP FUNCTION meshnode.scan", schemaVersion+1))
+	wantAllFail(t, running, testTimeout, ErrNewerSchema)
+	wantError(t, open(t, db.URL(), "").Ping(t.Context()), ErrNewerSchema)
+}
+
+func testTwoSchemas(t *testing.T, db *pgtest.Server) {
+	stores := map[string]*Store{"default": open(t, db.URL(), ""), "reserved word": open(t, db.URL(), "select")}
+	for name, s := range stores {
+		commit(t, s, put("a", 0, name, "call"), send("m", []byte(name)))
+	}
+	for name, s := range stores {
+		wantState(t, s, "a", name)
+		if c, err := s.Claim(t.Context(), 10, time.Minute); err != nil || len(c.Messages) != 1 || string(c.Messages[0].Body) != name {
+			t.Errorf("%s: claimed %+v, %v", name, c, err)
+		}
+	}
+	db.Query(`DROP SCHEMA "select" CASCADE`)
+}
+
+// The role and the schema are those of docs/postgres.md.
+func testPrivileges(t *testing.T, db *pgtest.Server) {
+	db.Query("CREATE ROLE meshnode LOGIN PASSWORD '" + pgtest.Password + "'")
+	s := open(t, strings.Replace(db.URL(), "postgres@", "meshnode@", 1), "")
+	if err := s.Ping(t.Context()); !hasCode(err, "42501") {
+		t.Errorf("got %v; want insufficient_privilege", err)
+	}
+	db.Query("CREATE SCHEMA meshnode AUTHORIZATION meshnode")
+	commit(t, s, put("a", 0, "1", "call"))
+	deliver(t, s, 1)
+	db.Query("SET ROLE meshnode; SELECT pg_logical_emit_message(true, 'meshnode', '')")
+}
+
+func testPassword(t *testing.T, db *pgtest.Server) {
+	const wrong = "wrong-" + pgtest.Password
+	inURL := func(password string) string {
+		return strings.Replace(db.URL(), "postgres@", "postgres:"+password+"@", 1)
+	}
+	for _, c := range []struct {
+		cfg  Config
+		want error
+	}{
+		{Config{URL: inURL(pgtest.Password)}, nil},
+		{Config{URL: inURL(wrong), Password: pgtest.Password}, nil},
+		{Config{URL: inURL(wrong)}, store.ErrUnavailable},
+		{Config{URL: db.URL(), Password: wrong}, store.ErrUnavailable},
+	} {
+		s, err := Open(t.Context(), c.cfg)
+		wantError(t, err, nil)
+		err = s.Ping(t.Context())
+		s.Close()
+		if wantError(t, err, c.want); strings.Contains(fmt.Sprintf("%+v", err), pgtest.Password) {
+			t.Errorf("the error has the password: %v", err)
+		}
+	}
+}
+
+// A version that is ahead of the clock is what remains after the clock was set back.
+func testVersionFloor(t *testing.T, db *pgtest.Server) {
+	s := open(t, db.URL(), "")
+	commit(t, s, put("a", 0, "1"))
+	db.Query("UPDATE meshnode.entities SET version = version + 3600e6")
+	ahead := wantState(t, s, "a", "1")
+	next := commit(t, s, put("a", ahead, "2"))
+	commit(t, s, store.Txn{Changes: []store.Change{{Entity: entity("a"), Version: next, Op: store.Delete}}})
+	if again := commit(t, s, put("a", 0, "3")); next <= ahead || again <= next || again != wantState(t, s, "a", "3") {
+		t.Errorf("versions %d, %d, and after a deletion %d", ahead, next, again)
+	}
+}
+
+func testPruning(t *testing.T, db *pgtest.Server) {
+	s := openWithoutPruner(t, db.URL(), "")
+	commit(t, s, put("a", 0, "1", "live"), send("done", nil), send("dead", nil), send("retained", nil), send("pending", nil))
+	commit(t, s, store.Txn{Updates: []store.Update{
+		{ID: "done", Seq: 1, From: store.Pending, To: store.Done, Delay: time.Microsecond},
+		{ID: "dead", Seq: 2, From: store.Pending, To: store.Dead},
+		{ID: "retained", Seq: 3, From: store.Pending, To: store.Done, Delay: time.Hour},
+	}})
+	db.Query(fmt.Sprintf("INSERT INTO meshnode.results SELECT i, int4send(i), '', '', '' FROM generate_series(1, %d) i", 3*pruneRows))
+	const counts = "SELECT (count(*), (SELECT count(*) FROM meshnode.messages), (SELECT count(*) FROM meshnode.locks)) FROM meshnode.results"
+
+	exec, before := session(t, db), db.Query(counts)
+	exec("BEGIN; SELECT FROM meshnode.prune_horizon FOR UPDATE") // another node is pruning
+	if wantError(t, s.prune(), nil); db.Query(counts) != before {
+		t.Error("two nodes prune at once")
+	}
+	exec("ROLLBACK")
+
+	open(t, db.URL(), "")
+	open(t, db.URL(), "")
+	testkit.Eventually(t, testTimeout, "pruning", func() bool { return db.Query(counts) == "(1,3,0)" })
+}
+
+// A duplicate has read the clock before its id expires, and looks for the id after it is pruned.
+func testPruneDuringCommit(t *testing.T, db *pgtest.Server) {
+	s := openWithoutPruner(t, db.URL(), "")
+	txn := put("a", 0, "1", "call")
+	txn.Changes[0].Version = commit(t, s, txn)
+	exec := session(t, db)
+	exec("BEGIN; LOCK meshnode.results")
+	done := commitAsync(t.Context(), s, txn)
+	db.Await(oneWaitsForLock)
+	exec("UPDATE meshnode.prune_horizon SET expires = (SELECT expires FROM meshnode.results); DELETE FROM meshnode.results; COMMIT")
+	wantError(t, <-done, store.ErrConflict)
+}
+
+// The server's clock is set back after a result was pruned.
+func testClockBehindHorizon(t *testing.T, db *pgtest.Server) {
+	s := openWithoutPruner(t, db.URL(), "")
+	txn := put("a", 0, "1", "call")
+	txn.Changes[0].Version = commit(t, s, txn)
+	definition := db.Query("SELECT pg_get_functiondef('meshnode.clock'::regproc)")
+	db.Query(strings.Replace(definition, "clock_timestamp()", "clock_timestamp() + interval '2 hours'", 1))
+	wantError(t, s.prune(), nil)
+	db.Query(definition)
+	db.Await("SELECT count(*) = 0 FROM meshnode.results")
+	wantConflict(t, s, txn)
+}
+
+// The plans are made while the statistics say that the tables are empty, and used when they are not.
+func testPlansSurviveGrowth(t *testing.T, db *pgtest.Server) {
+	s := openWithoutPruner(t, db.URL()+"&pool_max_conns=1", "")
+	db.Query("VACUUM ANALYZE meshnode.entities, meshnode.results, meshnode.messages, meshnode.locks")
+	useEveryStatement(t, s, "1")
+	db.Query(fmt.Sprintf(`CREATE TEMP VIEW n AS SELECT i, int4send(i) id, 4e15::bigint future FROM generate_series(1, %d) i;
+		INSERT INTO meshnode.entities SELECT 1, 0, 'kind', id, '' FROM n;
+		INSERT INTO meshnode.results SELECT future, id, 'kind', 'a', '' FROM n;
+		INSERT INTO meshnode.messages (seq, created, due, next_attempt, ordered, blocked, id, kind, key, method, timer, header, body)
+		SELECT nextval('meshnode.message_seq'), 0, 0, CASE WHEN i %% 2 = 0 OR i = 1 THEN future ELSE 0 END, i %% 2 = 1, i %% 2 = 1 AND i > 1,
+			id, 'kind', 'busy', 'M', CASE WHEN i %% 2 = 0 THEN id ELSE '' END, '', '' FROM n`, testkit.Size(20_000, 1_000_000)))
+	for _, run := range []string{"2", "3"} {
+		before := rowsRead(t, s)
+		useEveryStatement(t, s, run)
+		after := rowsRead(t, s)
+		t.Logf("%d rows and index entries read", after-before)
+		if after-before > 1000 {
+			t.Error("want at most 1000")
+		}
+		db.Query("ANALYZE") // makes new plans
+	}
+}
+
+// rowsRead returns the number of rows and index entries that the only connection of s has read.
+func rowsRead(t *testing.T, s *Store) (n int) {
+	const sum = `SELECT sum(pg_stat_get_tuples_returned(oid) + pg_stat_get_xact_tuples_returned(oid))::bigint
+		FROM pg_class WHERE relnamespace = 'meshnode'::regnamespace`
+	wantError(t, s.pool.QueryRow(t.Context(), sum).Scan(&n), nil)
+	return n
+}
+
+func useEveryStatement(t *testing.T, s *Store, key string) {
+	busy := entity("busy")
+	txn := put(key, 0, "1", "call")
+	txn.Send = []store.Message{
+		{ID: "timer", Target: entity(key), Method: "M", Timer: "T", Delay: time.Hour},
+		{ID: "ordered" + key, Target: busy, Method: "M", Ordered: true, Delay: time.Hour},
+	}
+	txn.Changes[0].Version = commit(t, s, txn)
+	txn.Changes[0].Results, txn.Remove = nil, []string{"absent"}
+	v := commit(t, s, txn)
+	values, err := s.Load(t.Context(), []store.Read{{Entity: entity(key)}, {Entity: entity(key), Call: "call"}, {Message: "ordered" + key}})
+	wantError(t, err, nil)
+	commit(t, s, store.Txn{
+		Changes: []store.Change{{Entity: entity(key), Version: v, Op: store.Delete}},
+		Updates: []store.Update{{ID: "ordered" + key, Seq: values[2].Message.Seq, From: store.Pending, To: store.Done, Delay: time.Microsecond}},
+	})
+	deliver(t, s, 2)
+	wantError(t, s.prune(), nil)
+	_, err = s.Backlog(t.Context())
+	wantError(t, err, nil)
+	_, err = s.Scan(t.Context(), store.ScanQuery{Kind: "kind", Limit: 5})
+	wantError(t, err, nil)
+	other := entity("other")
+	for _, q := range []store.MessageQuery{{}, {Status: store.Dead}, {Target: &busy}, {Target: &busy, Timers: true}, {Target: &other}} {
+		q.Limit = 5
+		_, err = s.Messages(t.Context(), q)
+		wantError(t, err, nil)
+	}
+}
