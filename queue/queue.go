@@ -13,6 +13,8 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
@@ -24,13 +26,16 @@ import (
 
 var methods = queuerpc.Declare[Call, Query, Page, Status]()
 
-// Queue implements rpc.Queue. It holds no state and is safe for concurrent use, and any Queue of a
+// Queue implements rpc.Queue. It is safe for concurrent use, and any Queue of a
 // cluster can answer for any call.
 //
 // Errors are *rpc.Error: Unimplemented if no node has a store, Unavailable or DeadlineExceeded if
 // the store is down, ResourceExhausted if it is full, and NotFound for an id that is unknown,
 // dropped or past its retention.
-type Queue struct{ caller rpc.Caller }
+type Queue struct {
+	caller rpc.Caller
+	calls  atomic.Uint64 // the key of the latest call to another node
+}
 
 // New returns a queue that reaches the store through c, which is a node or a client. A node with a
 // store uses its own. Otherwise the queue calls any node that has one.
@@ -53,7 +58,9 @@ func invoke[Req, Reply any](ctx context.Context, q *Queue, m rpc.Method[Req, Rep
 			return reply, err
 		}
 	}
-	reply, err := m.Call(ctx, q.caller, req, opts...)
+	// The key only picks a node. A client would send a call to rpc.Any to its contact node, which
+	// may have no store.
+	reply, err := m.Call(ctx, q.caller, req, append(opts, rpc.Key(strconv.FormatUint(q.calls.Add(1), 10)))...)
 	switch {
 	case err == nil:
 		return reply, nil

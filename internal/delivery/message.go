@@ -54,8 +54,6 @@ func validate(call *rpc.DurableCall) error {
 		return err
 	}
 	switch {
-	case rpcspec.ServiceOf(call.Method) == "":
-		return rpc.Errorf(rpc.InvalidArgument, "a durable call needs a method of the form service.Method, not %q", call.Method)
 	case call.Key == "" || len(call.Key) > store.MaxKey:
 		return rpc.Errorf(rpc.InvalidArgument, "a durable call has a key of %d bytes; want 1 to %d", len(call.Key), store.MaxKey)
 	case len(call.ID) > rpcspec.MaxID:

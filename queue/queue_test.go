@@ -1,0 +1,243 @@
+package queue_test
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/simulation/faultstore"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/queue"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+func TestAnyCallerAnswersForAnyCall(t *testing.T) {
+	run(t, nil, func(t *testing.T, c *cluster) {
+		c.retention = 10 * time.Second
+		queues := []*queue.Queue{c.start("a", "b", "bare"), queue.New(c.Node("bare")), c.dial("bare")}
+		for i, id := range numbered("call", len(queues)) {
+			c.enqueue(queues[i], "k", id)
+			for _, q := range queues {
+				c.must(c.await(q, id, 200*time.Millisecond))
+			}
+		}
+		time.Sleep(c.retention)
+		c.wantCode(c.await(queues[0], "call0", time.Second), rpc.NotFound)
+	})
+}
+
+func TestNoNodeHasStore(t *testing.T) {
+	run(t, nil, func(t *testing.T, c *cluster) {
+		for _, q := range []*queue.Queue{c.start("bare1", "bare2"), c.dial("bare1")} {
+			_, err := echo.Enqueue(t.Context(), q, nil, rpc.Key("k"))
+			if c.wantCode(err, rpc.Unimplemented); !strings.Contains(err.Error(), "no node has one") || !rpc.NotExecuted(err) {
+				t.Errorf("got %v", err)
+			}
+			c.wantCode(c.await(q, "id", time.Second), rpc.Unimplemented)
+		}
+	})
+}
+
+func TestSameIDMeansSameCall(t *testing.T) {
+	run(t, nil, func(t *testing.T, c *cluster) {
+		q, id := c.start("a"), "once"
+		for range 2 {
+			c.enqueue(q, "k", id)
+			c.must(c.await(q, id, time.Second))
+		}
+		_, err := echo.Enqueue(t.Context(), q, &id, rpc.Key("other"), rpc.ID(id))
+		c.wantCode(err, rpc.FailedPrecondition)
+		_, err = echo.Enqueue(t.Context(), q, nil, rpc.Key("k"), rpc.ID(id))
+		c.wantCode(err, rpc.FailedPrecondition)
+		if got := c.received(""); len(got) != 1 {
+			t.Errorf("received %q", got)
+		}
+	})
+}
+
+func TestRetriedAddStoresOneCall(t *testing.T) {
+	run(t, nil, func(t *testing.T, c *cluster) {
+		q := c.start("a", "b")
+		c.store.Set(faultstore.Faults{LostReply: 0.3})
+		accepted := 0
+		for range 20 {
+			if _, err := echo.Enqueue(t.Context(), q, nil, rpc.Key("k")); err == nil {
+				accepted++
+			} else if rpc.NotExecuted(err) {
+				t.Errorf("a stored call failed as not executed: %v", err)
+			}
+			time.Sleep(time.Second)
+		}
+		c.store.Set(faultstore.Faults{})
+		page, err := q.List(t.Context(), queue.Query{})
+		if c.must(err); len(page.Calls) != 20 || accepted < 15 {
+			t.Errorf("%d calls are stored and %d were accepted, of 20", len(page.Calls), accepted)
+		}
+	})
+}
+
+func TestAddRejectsInvalidCalls(t *testing.T) {
+	run(t, nil, func(t *testing.T, c *cluster) {
+		q, long := c.start("a"), strings.Repeat("x", 50<<10)
+		for name, call := range map[string]rpc.DurableCall{
+			"method":   {Method: "a b", Key: "k"},
+			"no key":   {Method: "s.M"},
+			"long key": {Method: "s.M", Key: long[:1025]},
+			"long id":  {Method: "s.M", Key: "k", ID: long[:129]},
+			"timer id": {Method: "s.M", Key: "k", ID: "timer-" + long[:24]},
+			"reserved": {Method: "s.M", Key: "k", Metadata: rpc.Metadata{"mesh-message": ""}},
+			"metadata": {Method: "s.M", Key: "k", Metadata: rpc.Metadata{"m": long}},
+		} {
+			if _, err := q.Add(t.Context(), call); rpc.CodeOf(err) != rpc.InvalidArgument || !rpc.NotExecuted(err) {
+				t.Errorf("%s: got %v", name, err)
+			}
+		}
+		for _, query := range []queue.Query{{State: "late"}, {Key: "k"}, {Limit: -1}} {
+			_, err := q.List(t.Context(), query)
+			c.wantCode(err, rpc.InvalidArgument)
+		}
+		c.store.Set(faultstore.Faults{Full: true})
+		_, err := echo.Enqueue(t.Context(), q, nil, rpc.Key("k"))
+		c.wantCode(err, rpc.ResourceExhausted)
+	})
+}
+
+func TestHandlerSeesIDCallerAndMetadata(t *testing.T) {
+	alice := rpc.Identity{Name: "alice", Role: rpc.RoleCall}
+	run(t, func(ctx context.Context, _ *cluster, _ *node.Node, req string) error {
+		info, _ := rpc.InfoFrom(ctx)
+		id, ok := queue.CallID(ctx)
+		if id != req || ok != (req != "") || ok && (info.Caller != alice || info.Metadata["m"] != "v") {
+			return rpc.Errorf(rpc.InvalidArgument, "id %q, %v, info %+v", id, ok, info)
+		}
+		return nil
+	}, func(t *testing.T, c *cluster) {
+		q := c.start("bare", "a")
+		c.enqueue(q, "k", "id", rpc.OnBehalf(alice), rpc.WithMetadata("m", "v"))
+		c.must(c.await(q, "id", time.Second))
+		_, err := echo.Call(t.Context(), c.Node("a"), nil)
+		c.must(err)
+		if _, ok := queue.CallID(t.Context()); ok {
+			t.Error("an id outside a handler")
+		}
+	})
+}
+
+// as makes a node's calls with another role.
+type as struct {
+	rpc.Caller
+	role rpc.Role
+}
+
+func (a as) Invoke(ctx context.Context, call *rpc.Call) error {
+	call.For = &rpc.Identity{Role: a.role}
+	return a.Caller.Invoke(ctx, call)
+}
+
+func TestRoles(t *testing.T) {
+	run(t, nil, func(t *testing.T, c *cluster) {
+		c.start("a")
+		for role := rpc.RoleRead; role <= rpc.RoleAdmin; role++ {
+			ctx, q := t.Context(), queue.New(as{c.Node("a"), role})
+			second := func(_ any, err error) error { return err }
+			for needed, errs := range map[rpc.Role][]error{
+				rpc.RoleRead:  {second(q.Show(ctx, "x")), second(q.Await(ctx, "x")), second(q.Status(ctx)), second(q.List(ctx, queue.Query{}))},
+				rpc.RoleCall:  {second(echo.Enqueue(ctx, q, nil, rpc.Key("k")))},
+				rpc.RoleAdmin: {second(q.Cancel(ctx, "x")), q.Retry(ctx, "x"), q.Drop(ctx, "x")},
+			} {
+				for i, err := range errs {
+					if (rpc.CodeOf(err) == rpc.PermissionDenied) != (role < needed) {
+						t.Errorf("%v, method %d of %v: %v", role, i, needed, err)
+					}
+				}
+			}
+		}
+		// A call keeps the role of its enqueuer.
+		q := queue.New(as{c.Node("a"), rpc.RoleCall})
+		id, err := q.Add(t.Context(), rpc.DurableCall{Method: "mesh.Leave", Key: "k", Body: []byte{0x80}})
+		c.must(err)
+		c.wantCode(c.await(q, id, time.Second), rpc.PermissionDenied)
+	})
+}
+
+func TestCancelRetryDrop(t *testing.T) {
+	run(t, func(ctx context.Context, c *cluster, _ *node.Node, req string) error {
+		if req == "first" && len(c.received(req)) == 1 {
+			return sleep(ctx, time.Hour)
+		}
+		return nil
+	}, func(t *testing.T, c *cluster) {
+		ctx, q := t.Context(), c.start("a")
+		c.enqueue(q, "k", "first")
+		c.enqueue(q, "k", "second")
+		c.enqueue(q, "k", "later", rpc.NotBefore(time.Now().Add(time.Hour)))
+		for id, want := range map[string]string{"first": "being delivered", "second": "blocked", "later": "due at"} {
+			short, cancel := context.WithTimeout(ctx, time.Second)
+			_, err := q.Await(short, id)
+			cancel()
+			if c.wantCode(err, rpc.DeadlineExceeded); !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want %q", err, want)
+			}
+		}
+		c.wantCode(q.Retry(ctx, "first"), rpc.FailedPrecondition)
+		call, err := q.Cancel(ctx, "first")
+		if c.must(err); call.State != queue.Dead || call.Attempts != 1 || !strings.HasPrefix(call.Reason(), "Canceled") {
+			t.Errorf("canceled %+v", call)
+		}
+		c.wantCode(c.await(q, "first", time.Second), rpc.Canceled)
+		c.must(c.await(q, "second", time.Second))
+		status, err := q.Status(ctx)
+		if c.must(err); status.Dead != 1 || status.Due != 0 {
+			t.Errorf("status %+v", status)
+		}
+		c.must(q.Retry(ctx, "first"))
+		c.must(c.await(q, "first", time.Second))
+		c.wantCode(q.Drop(ctx, "first"), rpc.FailedPrecondition)
+		c.must(q.Drop(ctx, "later"))
+		_, err = q.Show(ctx, "later")
+		c.wantCode(err, rpc.NotFound)
+		call, err = q.Show(ctx, "first")
+		if c.must(err); string(call.Request) != string(call.Reply) || len(call.Reply) == 0 || call.Reason() != "" {
+			t.Errorf("shown %+v", call)
+		}
+	})
+}
+
+func TestListPages(t *testing.T) {
+	run(t, nil, func(t *testing.T, c *cluster) {
+		q, want := c.start("a"), numbered("later", 6)
+		c.enqueue(q, "k", "done")
+		c.must(c.await(q, "done", time.Second))
+		for _, id := range want {
+			c.enqueue(q, "k", id, rpc.NotBefore(time.Now().Add(time.Hour)))
+			c.enqueue(q, "other", "other"+id, rpc.NotBefore(time.Now().Add(time.Hour)))
+		}
+		var got []string
+		query := queue.Query{State: queue.Pending, Service: "queue", Key: "k", Limit: 3}
+		for range 2 {
+			page, err := q.List(t.Context(), query)
+			c.must(err)
+			for _, call := range page.Calls {
+				got = append(got, call.ID)
+			}
+			query.After = page.Next
+		}
+		if !slices.Equal(got, want) || query.After != 0 {
+			t.Errorf("listed %q, next %d", got, query.After)
+		}
+	})
+}
+
+func TestAwaitSurvivesNodesAndStore(t *testing.T) {
+	run(t, nil, func(t *testing.T, c *cluster) {
+		c.start("a", "b")
+		q := c.dial("a")
+		c.enqueue(q, "k", "id", rpc.NotBefore(time.Now().Add(20*time.Second)))
+		time.AfterFunc(time.Second, func() { c.Crash("a") })
+		time.AfterFunc(10*time.Second, func() { c.store.Set(faultstore.Faults{Stalled: true}) })
+		time.AfterFunc(30*time.Second, func() { c.store.Set(faultstore.Faults{}) })
+		c.must(c.await(q, "id", 35*time.Second))
+	})
+}
