@@ -9,7 +9,7 @@ groups:
           severity: critical
         annotations:
           summary: '{{ $labels.instance }} does not answer.'
-          description: 'Prometheus cannot get the metrics of the node. Other nodes have taken over its keys if it is gone.'
+          description: 'Prometheus cannot scrape the node. If it has crashed, other nodes have taken over its keys.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodedown
       - alert: MeshnodeNotReady
         expr: meshnode_ready == 0 unless meshnode_app_healthy == 0
@@ -18,7 +18,7 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} serves no keyed calls.'
-          description: 'The node runs, but it is still joining, leaving or waiting for something.'
+          description: 'The node is running but not ready. /readyz reports the reason.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodenotready
       - alert: MeshnodeAppUnhealthy
         expr: meshnode_app_healthy == 0
@@ -55,7 +55,7 @@ groups:
           severity: critical
         annotations:
           summary: 'The nodes of {{ $labels.job }} see different members.'
-          description: 'The network may be cut, or there are two clusters. Each side then serves all keys.'
+          description: 'The network may be partitioned, or there are two clusters. Each side then serves all keys.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodemembersdiffer
       - alert: MeshnodeMemberUnreachable
         expr: max_over_time(meshnode_unreachable_members[2m]) > 0
@@ -64,7 +64,7 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} cannot reach {{ $value }} live members.'
-          description: 'Its calls go to them through other nodes, or to the next owners.'
+          description: 'Its calls to them are relayed by other nodes, or served by fallback owners.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodememberunreachable
       - alert: MeshnodeGossipBlocked
         expr: meshnode_gossip_blocked_members > 0
@@ -73,7 +73,7 @@ groups:
           severity: warning
         annotations:
           summary: 'Gossip packets of {{ $labels.instance }} do not reach {{ $value }} members.'
-          description: 'Connections do. Joins, leaves and crashes are noticed later.'
+          description: 'TCP works but UDP is blocked, so joins, leaves and crashes are detected late.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodegossipblocked
       - alert: MeshnodeRestarts
         expr: changes(process_start_time_seconds{job="meshnode"}[1h]) > 2
@@ -81,7 +81,7 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} has started {{ $value }} times within an hour.'
-          description: 'Each crash moves keys. A node that crashes often owns none for a while.'
+          description: 'Each crash moves keys. A flapping node is held down and temporarily owns none.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnoderestarts
       - alert: MeshnodeCallsFail
         expr: |
@@ -92,7 +92,7 @@ groups:
           severity: critical
         annotations:
           summary: '{{ $value | humanizePercentage }} of the calls of {{ $labels.method }} fail.'
-          description: 'These calls ended as Unavailable, DeadlineExceeded, Internal or ResourceExhausted, after all retries.'
+          description: 'These calls failed with Unavailable, DeadlineExceeded, Internal or ResourceExhausted, after all retries.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodecallsfail
       - alert: MeshnodeCallsSlow
         expr: histogram_quantile(0.99, sum by (job, method, le) (rate(meshnode_call_duration_seconds_bucket{role="client", method!~"mesh\\..+"}[5m]))) > 1
@@ -101,7 +101,7 @@ groups:
           severity: warning
         annotations:
           summary: '1 % of the calls of {{ $labels.method }} take longer than {{ $value | humanizeDuration }}.'
-          description: 'Change the limit of 1 s to what your callers expect.'
+          description: 'The p99 latency is above 1 s. Adjust this threshold to your latency target.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodecallsslow
       - alert: MeshnodeOverloaded
         expr: rate(meshnode_shed_total[5m]) + rate(meshnode_calls_over_limit_total[5m]) > 0
@@ -110,7 +110,7 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} refuses {{ $value | humanize }} calls a second.'
-          description: 'It has more to do than it can.'
+          description: 'The node is overloaded and is shedding load.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodeoverloaded
       - alert: MeshnodePanics
         expr: increase(meshnode_panics_total[10m]) > 0
@@ -126,7 +126,7 @@ groups:
           severity: critical
         annotations:
           summary: '{{ $labels.instance }} may have lost state.'
-          description: 'Its owner was declared dead, two copies were in conflict, or an export or import failed.'
+          description: 'The owner of a partition was declared dead, a merge had conflicts, or an export or import failed.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodestatelost
       - alert: MeshnodeDeadLetters
         expr: meshnode_outbox_calls{state="dead"} > 0
@@ -134,7 +134,7 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} has {{ $value }} dead letters.'
-          description: 'These durable calls are not tried again unless somebody asks for it.'
+          description: 'These durable calls are not retried until an operator requests it.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodedeadletters
       - alert: MeshnodeDurableCallsStuck
         expr: meshnode_outbox_oldest_call_age_seconds > 600
@@ -143,7 +143,7 @@ groups:
           severity: warning
         annotations:
           summary: 'A durable call on {{ $labels.instance }} has been pending for {{ $value | humanizeDuration }}.'
-          description: 'Nobody serves it, or its handler fails.'
+          description: 'No member serves its method, or its handler keeps failing.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodedurablecallsstuck
       - alert: MeshnodeDurableStateAwaited
         expr: meshnode_outbox_partitions{state="awaited"} > 0
@@ -159,8 +159,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: '{{ $labels.instance }} takes no more durable calls.'
-          description: 'It cannot write its log.'
+          summary: '{{ $labels.instance }} rejects new durable calls.'
+          description: 'Writes to its write-ahead log fail.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodeoutboxbroken
       - alert: MeshnodeCertificateExpires
         expr: meshnode_certificate_expiry_timestamp_seconds - time() < 7 * 86400
@@ -169,5 +169,5 @@ groups:
           severity: warning
         annotations:
           summary: 'The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.'
-          description: 'Without a valid one, the others refuse the node.'
+          description: 'Once it expires, the other members reject the node.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodecertificateexpires

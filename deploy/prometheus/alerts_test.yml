@@ -117,7 +117,7 @@ tests:
           - exp_labels: {job: meshnode, instance: b, severity: critical}
             exp_annotations:
               summary: 'b does not answer.'
-              description: 'Prometheus cannot get the metrics of the node. Other nodes have taken over its keys if it is gone.'
+              description: 'Prometheus cannot scrape the node. If it has crashed, other nodes have taken over its keys.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodedown
       - eval_time: 1h
         alertname: MeshnodeNotReady
@@ -125,7 +125,7 @@ tests:
           - exp_labels: {job: meshnode, instance: b, severity: warning}
             exp_annotations:
               summary: 'b serves no keyed calls.'
-              description: 'The node runs, but it is still joining, leaving or waiting for something.'
+              description: 'The node is running but not ready. /readyz reports the reason.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodenotready
       - eval_time: 1h
         alertname: MeshnodeMembersDiffer
@@ -133,7 +133,7 @@ tests:
           - exp_labels: {job: meshnode, severity: critical}
             exp_annotations:
               summary: 'The nodes of meshnode see different members.'
-              description: 'The network may be cut, or there are two clusters. Each side then serves all keys.'
+              description: 'The network may be partitioned, or there are two clusters. Each side then serves all keys.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodemembersdiffer
       - eval_time: 1h
         alertname: MeshnodeMemberUnreachable
@@ -141,7 +141,7 @@ tests:
           - exp_labels: {job: meshnode, instance: b, severity: warning}
             exp_annotations:
               summary: 'b cannot reach 2 live members.'
-              description: 'Its calls go to them through other nodes, or to the next owners.'
+              description: 'Its calls to them are relayed by other nodes, or served by fallback owners.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodememberunreachable
       - eval_time: 1h
         alertname: MeshnodeGossipBlocked
@@ -149,7 +149,7 @@ tests:
           - exp_labels: {job: meshnode, instance: b, severity: warning}
             exp_annotations:
               summary: 'Gossip packets of b do not reach 3 members.'
-              description: 'Connections do. Joins, leaves and crashes are noticed later.'
+              description: 'TCP works but UDP is blocked, so joins, leaves and crashes are detected late.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodegossipblocked
       - eval_time: 1h
         alertname: MeshnodeRestarts
@@ -157,7 +157,7 @@ tests:
           - exp_labels: {job: meshnode, instance: b, severity: warning}
             exp_annotations:
               summary: 'b has started 3 times within an hour.'
-              description: 'Each crash moves keys. A node that crashes often owns none for a while.'
+              description: 'Each crash moves keys. A flapping node is held down and temporarily owns none.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnoderestarts
       - eval_time: 1h
         alertname: MeshnodeCallsFail
@@ -165,7 +165,7 @@ tests:
           - exp_labels: {job: meshnode, method: cart.Add, severity: critical}
             exp_annotations:
               summary: '10% of the calls of cart.Add fail.'
-              description: 'These calls ended as Unavailable, DeadlineExceeded, Internal or ResourceExhausted, after all retries.'
+              description: 'These calls failed with Unavailable, DeadlineExceeded, Internal or ResourceExhausted, after all retries.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodecallsfail
       - eval_time: 1h
         alertname: MeshnodeCallsSlow
@@ -173,7 +173,7 @@ tests:
           - exp_labels: {job: meshnode, method: cart.Add, severity: warning}
             exp_annotations:
               summary: '1 % of the calls of cart.Add take longer than 1.99s.'
-              description: 'Change the limit of 1 s to what your callers expect.'
+              description: 'The p99 latency is above 1 s. Adjust this threshold to your latency target.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodecallsslow
       - eval_time: 1h
         alertname: MeshnodeOverloaded
@@ -181,7 +181,7 @@ tests:
           - exp_labels: {job: meshnode, instance: b, severity: warning}
             exp_annotations:
               summary: 'b refuses 2 calls a second.'
-              description: 'It has more to do than it can.'
+              description: 'The node is overloaded and is shedding load.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodeoverloaded
       - eval_time: 1h
         alertname: MeshnodePanics
@@ -197,7 +197,7 @@ tests:
           - exp_labels: {job: meshnode, instance: b, severity: critical}
             exp_annotations:
               summary: 'b may have lost state.'
-              description: 'Its owner was declared dead, two copies were in conflict, or an export or import failed.'
+              description: 'The owner of a partition was declared dead, a merge had conflicts, or an export or import failed.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodestatelost
       - eval_time: 1h
         alertname: MeshnodeDeadLetters
@@ -205,7 +205,7 @@ tests:
           - exp_labels: {job: meshnode, instance: b, state: dead, severity: warning}
             exp_annotations:
               summary: 'b has 2 dead letters.'
-              description: 'These durable calls are not tried again unless somebody asks for it.'
+              description: 'These durable calls are not retried until an operator requests it.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodedeadletters
       - eval_time: 1h
         alertname: MeshnodeDurableCallsStuck
@@ -213,7 +213,7 @@ tests:
           - exp_labels: {job: meshnode, instance: b, severity: warning}
             exp_annotations:
               summary: 'A durable call on b has been pending for 1h 0m 0s.'
-              description: 'Nobody serves it, or its handler fails.'
+              description: 'No member serves its method, or its handler keeps failing.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodedurablecallsstuck
       - eval_time: 1h
         alertname: MeshnodeDurableStateAwaited
@@ -228,8 +228,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: meshnode, instance: b, severity: critical}
             exp_annotations:
-              summary: 'b takes no more durable calls.'
-              description: 'It cannot write its log.'
+              summary: 'b rejects new durable calls.'
+              description: 'Writes to its write-ahead log fail.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodeoutboxbroken
       - eval_time: 1h
         alertname: MeshnodeCertificateExpires
@@ -237,7 +237,7 @@ tests:
           - exp_labels: {job: meshnode, instance: b, severity: warning}
             exp_annotations:
               summary: 'The certificate of b expires in 1d 0h 0m 0s.'
-              description: 'Without a valid one, the others refuse the node.'
+              description: 'Once it expires, the other members reject the node.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodecertificateexpires
       - eval_time: 1h
         alertname: MeshnodeAppUnhealthy
