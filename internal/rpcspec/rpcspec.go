@@ -15,6 +15,8 @@ type Descriptor struct {
 	Stream    bool
 	Inline    bool // handlers never block; see rpc.Inline
 	Unlimited bool // exempt from admission control; see rpc.Unlimited
+	// CachedRead means that a durable entity may serve the method from memory; see entity.CachedRead.
+	CachedRead bool
 
 	Compression uint8 // an rpc.Compression
 	Priority    uint8 // an rpc.Priority
@@ -48,6 +50,17 @@ type Codec struct {
 // request and Internal for a reply, and the message names the field.
 func (c *Codec) Encode(dst []byte, v any, limit int) ([]byte, error) {
 	out, err := c.Append(dst, v, Bounds(limit))
+	if err != nil {
+		return dst, c.Annotate(err)
+	}
+	return out, nil
+}
+
+// EncodeSorted is Encode with map entries sorted by key.
+func (c *Codec) EncodeSorted(dst []byte, v any, limit int) ([]byte, error) {
+	bounds := Bounds(limit)
+	bounds.Sorted = true
+	out, err := c.Append(dst, v, bounds)
 	if err != nil {
 		return dst, c.Annotate(err)
 	}

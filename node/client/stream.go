@@ -32,8 +32,12 @@ func (c *Client) open(ctx context.Context, call *rpc.Call) error {
 	if call.Dest.Kind != rpc.ToAny {
 		return c.openDirect(ctx, call)
 	}
+	meta, err := requestMeta(ctx, call, c.deadline(ctx, call))
+	if err != nil {
+		return err
+	}
 	deadline, _, _ := rpcwire.DeadlineOf(ctx, call, 0, c.router.Started)
-	req := mesh.Request{Method: call.Spec.Name(), Deadline: deadline, AcceptTimeout: c.timeout, Meta: requestMeta(ctx, call)}
+	req := mesh.Request{Method: call.Spec.Name(), Deadline: deadline, AcceptTimeout: c.timeout, Meta: meta}
 	conn, s, refused, err := c.openAtContact(ctx, &req)
 	if c.shouldResend(ctx, conn, err) {
 		conn, s, refused, err = c.openAtContact(ctx, &req)
@@ -62,6 +66,9 @@ func (c *Client) openDirect(ctx context.Context, call *rpc.Call) error {
 			call.Spec.Name(), call.Dest.Kind)
 	}
 	if err := c.awaitMembers(ctx, c.timeout); err != nil {
+		if c.ctx.Err() != nil {
+			return rpc.Errorf(rpc.Unavailable, "%s: the client is closed", call.Spec.Name())
+		}
 		if refused := context.Cause(c.watchCtx); refused != nil {
 			return rpc.Errorf(rpc.CodeOf(refused), "%s: a client needs %s for streams by rpc.%s: %v", call.Spec.Name(), admin.Watch.Name(), call.Dest.Kind, refused)
 		}
