@@ -1,0 +1,349 @@
+package entity_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/checks/linearize"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/simulation/faultinject"
+	"github.com/meshnode/meshnode/internal/simulation/faultstore"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/queue"
+	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/sim"
+	"github.com/meshnode/meshnode/store"
+)
+
+// TestLinearizability calls durable entities while processes, the network and the store fail. Set
+// ENTITY_SEEDS to the number of seeds for a longer run.
+func TestLinearizability(t *testing.T) {
+	t.Parallel()
+	seeds := testkit.Size(2, 20)
+	if text := os.Getenv("ENTITY_SEEDS"); text != "" {
+		var err error
+		if seeds, err = strconv.Atoi(text); err != nil {
+			t.Fatalf("ENTITY_SEEDS: %v", err)
+		}
+	}
+	for seed := range uint64(seeds) {
+		t.Run(fmt.Sprint(seed+1), func(t *testing.T) {
+			t.Parallel()
+			r := simulate(t, seed+1, faultinject.Bugs{})
+			t.Logf("%d acknowledged, %d other calls, %d ticks, %d messages", r.acked, r.failed, r.ticks, r.messages)
+			if err := r.Err(); err != nil {
+				t.Error(err)
+			}
+			if len(r.problems) > 0 {
+				t.Errorf("%d problems with timers and messages:\n%s", len(r.problems), strings.Join(r.problems[:min(len(r.problems), 10)], "\n"))
+			}
+			if r.acked < 300 || r.ticks < 10 || r.messages < 10 {
+				t.Error("too few calls, ticks or messages have succeeded for a meaningful check")
+			}
+		})
+	}
+}
+
+func TestLinearizabilityFindsPlantedBugs(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		bugs     faultinject.Bugs
+		evidence func(linearize.Report) []string
+	}{
+		"ReplyBeforeCommit": {faultinject.Bugs{ReplyBeforeCommit: true}, func(r linearize.Report) []string { return r.Lost }},
+		"UncheckedReads":    {faultinject.Bugs{UncheckedReads: true}, func(r linearize.Report) []string { return r.Violations }},
+		"NoDeduplication":   {faultinject.Bugs{NoDeduplication: true}, func(r linearize.Report) []string { return r.Doubled }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			for seed := range uint64(10) {
+				if evidence := c.evidence(simulate(t, seed+1, c.bugs).Report); len(evidence) > 0 {
+					t.Logf("seed %d has %d findings, such as %s", seed+1, len(evidence), evidence[0])
+					return
+				}
+			}
+			t.Error("no seed has found the bug")
+		})
+	}
+}
+
+const (
+	simulatedNodes   = 5 // and a spare one that joins and leaves
+	simulatedClients = 2
+	hotKeys          = 2
+	coldKeys         = 60
+	faultDuration    = 20 * time.Second
+	// callInterval is the mean time between the starts of two calls, which may overlap.
+	callInterval = 10 * time.Millisecond
+)
+
+// simulation is one run of a cluster under load and faults.
+type simulation struct {
+	seed    uint64
+	kind    *journalKind
+	cluster *sim.Cluster
+	clients []rpc.Caller
+	history linearize.History
+	lastID  atomic.Uint64
+
+	backend store.Store // without faults
+	mu      sync.Mutex
+	stores  []*nodeStore // by node
+}
+
+type simulationResult struct {
+	linearize.Report
+	problems                       []string // with timers and messages
+	acked, failed, ticks, messages int
+}
+
+func simulate(t *testing.T, seed uint64, bugs faultinject.Bugs) simulationResult {
+	s := &simulation{seed: seed, kind: newJournalKind()}
+	openStores := sync.OnceFunc(s.openStores) // in virtual time
+	cfg := sim.Config{
+		Nodes: simulatedNodes, Seed: seed, Table: router.Params{Partitions: 1 << 8},
+		Profile: []membership.Profile{membership.Local, membership.LAN}[seed%2],
+		Setup: func(i int, n *node.Node) {
+			openStores()
+			n.Internal().Hooks.Bugs = bugs
+			s.kind.serve(entity.NewHost(n, entity.WithStore(s.stores[i])), n)
+		},
+	}
+	var journals map[string]*journal
+	var problems []string
+	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+		s.cluster = c
+		for i := range simulatedClients {
+			client, err := c.Client(t.Context(), i)
+			if err != nil {
+				t.Fatal(err)
+			}
+			s.clients = append(s.clients, client)
+		}
+		stopCalls := s.startCalls()
+		s.injectFaults(t, faultDuration)
+		stopCalls()
+		problems = s.settle(t)
+		journals = s.finalJournals(t)
+		s.cluster, s.clients = nil, nil // sim.Test checks that they can be collected
+	})
+	return s.check(journals, problems)
+}
+
+// openStores gives two of three seeds a store whose clock is minutes away from that of the nodes.
+func (s *simulation) openStores() {
+	s.backend = faultstore.Skew(store.NewMemory(), []time.Duration{0, 5 * time.Minute, -5 * time.Minute}[s.seed%3])
+	for i := range simulatedNodes + 1 {
+		s.stores = append(s.stores, &nodeStore{Store: faultstore.New(s.backend, s.seed<<8+uint64(i))})
+		s.setStoreFaults(i, func(n *nodeStore) { n.faults = healthyStore() })
+	}
+}
+
+// startCalls starts calls at a rate that does not depend on their latency. stop waits for them.
+func (s *simulation) startCalls() (stop func()) {
+	var wg sync.WaitGroup
+	var stopped atomic.Bool
+	wg.Go(func() {
+		for r := rand.New(rand.NewPCG(s.seed, 100)); !stopped.Load(); {
+			// A burst to one key makes calls run on uncommitted state.
+			key, burst := randomKey(r), 1+r.IntN(2)*r.IntN(5)
+			for range burst {
+				own := rand.New(rand.NewPCG(r.Uint64(), 0))
+				wg.Go(func() { s.randomCall(own, key) })
+			}
+			time.Sleep(randomDuration(r, 2*time.Duration(burst)*callInterval))
+		}
+	})
+	return func() {
+		stopped.Store(true)
+		wg.Wait()
+	}
+}
+
+func randomKey(r *rand.Rand) string {
+	if r.IntN(3) == 0 {
+		return fmt.Sprint("hot", r.IntN(hotKeys))
+	}
+	return fmt.Sprint("cold", r.IntN(coldKeys))
+}
+
+func (s *simulation) randomCaller(r *rand.Rand) rpc.Caller {
+	if i := r.IntN(s.cluster.Len() + simulatedClients); i < s.cluster.Len() {
+		if n := s.cluster.Node(i); n != nil {
+			return n
+		}
+	}
+	return s.clients[r.IntN(simulatedClients)]
+}
+
+func (s *simulation) randomCall(r *rand.Rand, key string) {
+	req := &appendRequest{ID: s.lastID.Add(1)}
+	switch r.IntN(12) {
+	case 0, 1:
+		req.Timer, req.Delay, req.Periodic = fmt.Sprint("timer", r.IntN(2)), time.Millisecond+randomDuration(r, time.Second), r.IntN(4) == 0
+	case 2:
+		req.Timer = fmt.Sprint("timer", r.IntN(2))
+	case 3, 4:
+		req.SendTo = randomKey(r)
+	case 5: // these keys make no calls, so there is no cycle
+		req.Nested = fmt.Sprint("nested", r.IntN(5))
+	}
+	req.Fail = r.IntN(20) == 0
+	switch choice := r.IntN(20); {
+	case choice < 7:
+		s.read(r, key)
+	case choice < 17:
+		s.append(r, key, req)
+	case choice < 19: // an idempotency key from several callers, concurrently and afterwards
+		id := rpc.ID(fmt.Sprint(req.ID))
+		var wg sync.WaitGroup
+		own := rand.New(rand.NewPCG(r.Uint64(), 0))
+		wg.Go(func() { s.append(own, key, req, id) })
+		s.append(r, key, req, id)
+		time.Sleep(randomDuration(r, 2*time.Second))
+		s.append(r, key, req, id)
+		wg.Wait()
+	default:
+		req.Fail = false
+		s.enqueue(r, key, req)
+	}
+}
+
+// callContext has a deadline that is sometimes too short, so that callers abandon running calls.
+func callContext(r *rand.Rand) (context.Context, context.CancelFunc) {
+	limit := []time.Duration{10 * time.Millisecond, time.Second, 5 * time.Second, 10 * time.Second}[r.IntN(4)]
+	return context.WithTimeout(context.Background(), limit/4+randomDuration(r, limit))
+}
+
+func (s *simulation) read(r *rand.Rand, key string) {
+	ctx, cancel := callContext(r)
+	defer cancel()
+	op := linearize.Op{Key: key, Call: int64(s.cluster.Now())}
+	length, err := s.kind.length.Call(ctx, s.randomCaller(r), key, nil)
+	if op.Return, op.Outcome = int64(s.cluster.Now()), linearize.OutcomeOf(err); err == nil {
+		op.Length = *length
+	}
+	s.history.Add(op)
+}
+
+func (s *simulation) append(r *rand.Rand, key string, req *appendRequest, opts ...rpc.CallOption) {
+	ctx, cancel := callContext(r)
+	defer cancel()
+	began := s.cluster.Now()
+	reply, err := s.kind.append.Call(ctx, s.randomCaller(r), key, req, opts...)
+	s.recordAppend(key, req, began, linearize.OutcomeOf(err), reply)
+}
+
+func (s *simulation) enqueue(r *rand.Rand, key string, req *appendRequest) {
+	ctx, cancel := callContext(r)
+	defer cancel()
+	began := s.cluster.Now()
+	id, err := s.kind.append.Enqueue(ctx, queue.New(s.randomCaller(r)), key, req)
+	if err != nil {
+		s.recordAppend(key, req, began, linearize.OutcomeOf(err), nil)
+	} else if reply, err := s.kind.append.Await(ctx, queue.New(s.randomCaller(r)), id); err != nil {
+		s.recordAppend(key, req, began, linearize.Accepted, nil)
+	} else {
+		s.recordAppend(key, req, began, linearize.Acked, reply)
+	}
+}
+
+// recordAppend adds a completed append to the history. reply matters only if it is acknowledged.
+func (s *simulation) recordAppend(key string, req *appendRequest, began time.Duration, outcome linearize.Outcome, reply *appendReply) {
+	op := linearize.Op{Key: key, ID: req.ID, Call: int64(began), Return: int64(s.cluster.Now()), Outcome: outcome}
+	nested := op
+	nested.Key, nested.Outcome = req.Nested, max(outcome, linearize.Unknown) // a nested call is not rolled back
+	if outcome == linearize.Acked {
+		op.Length, nested.Length = reply.Length, reply.NestedLength
+	} else if req.Fail {
+		op.Outcome = linearize.Rejected
+	}
+	if s.history.Add(op); req.Nested != "" {
+		s.history.Add(nested)
+	}
+}
+
+// settle waits until no call, timer or message can take effect any more. It describes the messages
+// that were not delivered.
+func (s *simulation) settle(t *testing.T) (problems []string) {
+	list := func(status store.Status) []store.Message {
+		page, err := s.backend.Messages(t.Context(), store.MessageQuery{Status: status, Limit: 10})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return page
+	}
+	for _, n := range s.stores {
+		n.Wait()
+	}
+	for deadline := time.Now().Add(5 * time.Minute); len(list(store.Pending)) > 0 && time.Now().Before(deadline); {
+		time.Sleep(time.Second)
+	}
+	for _, m := range append(list(store.Pending), list(store.Dead)...) {
+		problems = append(problems, fmt.Sprintf("not delivered: %s to %q, status %d, blocked %t, %d attempts, %+v", m.Method, m.Target.Key, m.Status, m.Blocked, m.Attempts, m.Progress))
+	}
+	s.cluster.MustConverge(t, 2*time.Minute)
+	return problems
+}
+
+// finalJournals decodes the states in the store. It also reads each key through the healed cluster,
+// which must succeed.
+func (s *simulation) finalJournals(t *testing.T) map[string]*journal {
+	keys := map[string]bool{}
+	for _, op := range s.history.Ops() {
+		keys[op.Key] = true
+	}
+	stored, err := s.backend.Scan(t.Context(), store.ScanQuery{Kind: "journal", Limit: 1000})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, r := range stored {
+		keys[r.Entity.Key] = true
+	}
+	journals := map[string]*journal{}
+	for key := range keys {
+		began := s.cluster.Now()
+		length, err := s.kind.length.Call(t.Context(), s.cluster.Node(0), key, nil)
+		if err != nil {
+			t.Fatalf("reading %q after the faults: %v", key, err)
+		}
+		s.history.Add(linearize.Op{Key: key, Call: int64(began), Return: int64(s.cluster.Now()), Outcome: linearize.Acked, Length: *length})
+		values, err := s.backend.Load(t.Context(), []store.Read{{Entity: store.EntityID{Kind: "journal", Key: key}}})
+		if journals[key] = new(journal); err == nil && values[0].Record.Version != 0 {
+			err = rpc.Decode(values[0].Record.State, journals[key])
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	return journals
+}
+
+func (s *simulation) check(journals map[string]*journal, problems []string) (r simulationResult) {
+	r.messages, r.problems = checkMessages(journals)
+	r.problems = append(problems, r.problems...)
+	logs := map[string][]uint64{}
+	for key, j := range journals {
+		ticks, problems := j.checkTimers(key)
+		logs[key], r.ticks, r.problems = j.Log, r.ticks+ticks, append(r.problems, problems...)
+	}
+	ops := s.history.Ops()
+	for _, op := range ops {
+		if op.Outcome == linearize.Acked {
+			r.acked++
+		}
+	}
+	r.Report, r.failed = linearize.Check(ops, logs, time.Minute), len(ops)-r.acked
+	return r
+}
