@@ -27,7 +27,7 @@ type appendRequest struct {
 	Periodic bool
 	SendTo   string // the target of two messages
 	Nested   string // the key of an entity to which the handler appends the same ID
-	Fail     bool   // the handler fails after it has made its changes
+	Flaky    bool   // half of the runs of the handler fail, after they have made their changes
 }
 
 type appendReply struct{ Length, NestedLength int }
@@ -126,7 +126,7 @@ func (k *journalKind) handleAppend(ctx *entity.Context, caller rpc.Caller, j *jo
 		}
 		reply.NestedLength = nested.Length
 	}
-	if req.Fail {
+	if req.Flaky && time.Now().UnixMicro()%2 == 0 {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "the request asks for a failure")
 	}
 	return reply, nil

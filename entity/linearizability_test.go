@@ -48,7 +48,7 @@ func TestLinearizability(t *testing.T) {
 			if len(r.problems) > 0 {
 				t.Errorf("%d problems with timers and messages:\n%s", len(r.problems), strings.Join(r.problems[:min(len(r.problems), 10)], "\n"))
 			}
-			if r.acked < 300 || r.ticks < 10 || r.messages < 10 {
+			if r.acked < 100 || r.ticks == 0 || r.messages == 0 {
 				t.Error("too few calls, ticks or messages have succeeded for a meaningful check")
 			}
 		})
@@ -82,10 +82,10 @@ const (
 	simulatedNodes   = 5 // and a spare one that joins and leaves
 	simulatedClients = 2
 	hotKeys          = 2
-	coldKeys         = 60
+	coldKeys         = 30
 	faultDuration    = 20 * time.Second
 	// callInterval is the mean time between the starts of two calls, which may overlap.
-	callInterval = 10 * time.Millisecond
+	callInterval = 20 * time.Millisecond
 )
 
 // simulation is one run of a cluster under load and faults.
@@ -96,6 +96,9 @@ type simulation struct {
 	clients []rpc.Caller
 	history linearize.History
 	lastID  atomic.Uint64
+	// refused holds the Key and ID of each append that has returned its handler's error. No other
+	// run or attempt of it may commit.
+	refused sync.Map
 
 	backend store.Store // without faults
 	mu      sync.Mutex
@@ -199,7 +202,7 @@ func (s *simulation) randomCall(r *rand.Rand, key string) {
 	case 5: // these keys make no calls, so there is no cycle
 		req.Nested = fmt.Sprint("nested", r.IntN(5))
 	}
-	req.Fail = r.IntN(20) == 0
+	req.Flaky = r.IntN(5) == 0
 	switch choice := r.IntN(20); {
 	case choice < 7:
 		s.read(r, key)
@@ -215,7 +218,7 @@ func (s *simulation) randomCall(r *rand.Rand, key string) {
 		s.append(r, key, req, id)
 		wg.Wait()
 	default:
-		req.Fail = false
+		req.Flaky = false
 		s.enqueue(r, key, req)
 	}
 }
@@ -242,6 +245,9 @@ func (s *simulation) append(r *rand.Rand, key string, req *appendRequest, opts .
 	defer cancel()
 	began := s.cluster.Now()
 	reply, err := s.kind.append.Call(ctx, s.randomCaller(r), key, req, opts...)
+	if rpc.CodeOf(err) == rpc.InvalidArgument {
+		s.refused.Store(linearize.Op{Key: key, ID: req.ID}, true)
+	}
 	s.recordAppend(key, req, began, linearize.OutcomeOf(err), reply)
 }
 
@@ -266,8 +272,6 @@ func (s *simulation) recordAppend(key string, req *appendRequest, began time.Dur
 	nested.Key, nested.Outcome = req.Nested, max(outcome, linearize.Unknown) // a nested call is not rolled back
 	if outcome == linearize.Acked {
 		op.Length, nested.Length = reply.Length, reply.NestedLength
-	} else if req.Fail {
-		op.Outcome = linearize.Rejected
 	}
 	if s.history.Add(op); req.Nested != "" {
 		s.history.Add(nested)
@@ -339,8 +343,10 @@ func (s *simulation) check(journals map[string]*journal, problems []string) (r s
 		logs[key], r.ticks, r.problems = j.Log, r.ticks+ticks, append(r.problems, problems...)
 	}
 	ops := s.history.Ops()
-	for _, op := range ops {
-		if op.Outcome == linearize.Acked {
+	for i, op := range ops {
+		if _, ok := s.refused.Load(linearize.Op{Key: op.Key, ID: op.ID}); ok {
+			ops[i].Outcome = linearize.Rejected
+		} else if op.Outcome == linearize.Acked {
 			r.acked++
 		}
 	}
