@@ -79,7 +79,7 @@ func (c *Context) changeTimer(change timerChange) {
 	e.timers = append(slices.DeleteFunc(e.timers, func(o timerChange) bool { return o.name == change.name }), change)
 }
 
-// reservedPrefix starts the names of the timers and metadata keys that this module uses.
+// reservedPrefix starts the names of the timers that this package sets.
 const reservedPrefix = "mesh-"
 
 // SetTimer sets a timer that calls the method with req on the current entity. It replaces the
@@ -148,19 +148,7 @@ func (o *outbox) Add(_ context.Context, call rpc.DurableCall) (string, error) {
 	if !r.durable && !call.NotBefore.IsZero() {
 		return "", rpc.Errorf(rpc.FailedPrecondition, "%s is not durable, so it cannot delay a message; set a timer that sends it", r.name)
 	}
-	for key := range call.Metadata {
-		if strings.HasPrefix(key, reservedPrefix) {
-			return "", rpc.Errorf(rpc.InvalidArgument, "metadata key %.64q: the prefix %s is reserved", key, reservedPrefix)
-		}
-	}
-	for _, key := range [...]string{"traceparent", "tracestate"} { // the message continues this call's trace
-		if value := c.info.Metadata[key]; value != "" && call.Metadata[key] == "" {
-			if call.Metadata == nil {
-				call.Metadata = rpc.Metadata{}
-			}
-			call.Metadata[key] = value
-		}
-	}
+	delivery.ContinueTrace(&call, c.info.Metadata)
 	retention := r.host.retention
 	if call.ID == "" {
 		retention = 0

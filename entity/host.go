@@ -1,7 +1,6 @@
 package entity
 
 import (
-	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -63,12 +62,7 @@ func NewHost(n *node.Node, opts ...HostOption) *Host {
 	}
 	n.Internal().Metrics.Add(h.collect)
 	if h.backend != nil {
-		ctx, cancel := context.WithCancel(context.Background())
-		go func() {
-			<-n.Done()
-			cancel()
-		}()
-		h.store = storeclient.New(ctx, h.backend, n.Logger())
+		h.store = storeclient.New(n.Internal().Lifetime, h.backend, n.Logger())
 		n.Internal().Metrics.Add(h.store.Collect)
 		delivery.Start(n, h.store, delivery.Config{Retention: h.retention})
 	}

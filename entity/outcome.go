@@ -2,11 +2,8 @@ package entity
 
 import (
 	"bytes"
-	"crypto/sha256"
-	"encoding/base64"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
@@ -135,7 +132,7 @@ func (t *transaction) addEffects(txn *store.Txn, reply []byte) {
 		return
 	}
 	for _, c := range t.effects.timers {
-		id := timerID(t.target, c.name)
+		id := delivery.TimerID(t.target, c.name)
 		if c.method == "" {
 			txn.Remove = append(txn.Remove, id)
 			continue
@@ -149,12 +146,6 @@ func (t *transaction) addEffects(txn *store.Txn, reply []byte) {
 
 // emptyMap is the MessagePack encoding of an empty struct.
 const emptyMap = 0x80
-
-// timerID returns the message id of an entity's timer. Setting the timer again replaces the message.
-func timerID(target store.EntityID, name string) string {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%q%q%q", target.Kind, target.Key, name))
-	return "timer-" + base64.RawURLEncoding.EncodeToString(sum[:18])
-}
 
 // validate applies the store's limits to one call's transaction, so that it cannot make the calls
 // that are merged with it fail.

@@ -86,7 +86,7 @@ func TestAddRejectsInvalidCalls(t *testing.T) {
 			"no key":   {Method: "s.M"},
 			"long key": {Method: "s.M", Key: long[:1025]},
 			"long id":  {Method: "s.M", Key: "k", ID: long[:129]},
-			"timer id": {Method: "s.M", Key: "k", ID: "timer-" + long[:24]},
+			"timer id": {Method: "s.M", Key: "k", ID: "mesh-timer-x"},
 			"reserved": {Method: "s.M", Key: "k", Metadata: rpc.Metadata{"mesh-message": ""}},
 			"metadata": {Method: "s.M", Key: "k", Metadata: rpc.Metadata{"m": long}},
 		} {

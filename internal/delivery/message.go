@@ -3,6 +3,9 @@ package delivery
 import (
 	"cmp"
 	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base64"
+	"fmt"
 	"maps"
 	"strings"
 	"time"
@@ -19,9 +22,14 @@ const (
 	maxCallerName    = 1 << 10
 )
 
-// timerIDLength is the length of the ids that package entity gives to timers. A durable call with
-// such an id would keep the timer from being stored.
-const timerIDLength = 30
+const timerPrefix = "mesh-timer-"
+
+// TimerID returns the message id of an entity's timer. Setting the timer again replaces the message.
+// No durable call may have such an id, because it would keep the timer from being stored.
+func TimerID(target store.EntityID, name string) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q%q%q", target.Kind, target.Key, name))
+	return timerPrefix + base64.RawURLEncoding.EncodeToString(sum[:15])
+}
 
 // enqueuedBy is the metadata key of the traceparent of the enqueuing span. Package telemetry links
 // the spans of the delivery to it.
@@ -58,8 +66,8 @@ func validate(call *rpc.DurableCall) error {
 		return rpc.Errorf(rpc.InvalidArgument, "a durable call has a key of %d bytes; want 1 to %d", len(call.Key), store.MaxKey)
 	case len(call.ID) > rpcspec.MaxID:
 		return rpc.Errorf(rpc.InvalidArgument, "an id of %d bytes; want at most %d", len(call.ID), rpcspec.MaxID)
-	case strings.HasPrefix(call.ID, "timer-") && len(call.ID) == timerIDLength:
-		return rpc.Errorf(rpc.InvalidArgument, "the id %q has the form that is reserved for timers", call.ID)
+	case strings.HasPrefix(call.ID, timerPrefix):
+		return rpc.Errorf(rpc.InvalidArgument, "ids that start with %s are reserved for timers", timerPrefix)
 	case call.For != nil && len(call.For.Name) > maxCallerName:
 		return rpc.Errorf(rpc.InvalidArgument, "a caller's name of %d bytes; want at most %d", len(call.For.Name), maxCallerName)
 	}
