@@ -128,14 +128,49 @@ groups:
           summary: '{{ $labels.instance }} may have lost state.'
           description: 'The owner of a partition was declared dead, a merge had conflicts, or an export or import failed.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodestatelost
+      - alert: MeshnodeStoreFailing
+        expr: sum by (job, instance, cause) (rate(meshnode_store_failures_total[2m])) > 0
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'The store operations of {{ $labels.instance }} fail: {{ $labels.cause }}.'
+          description: 'Calls to durable entities fail, and timers and durable calls wait.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodestorefailing
       - alert: MeshnodeDeadLetters
+        expr: max by (job) (meshnode_queue_dead_letters) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The store has {{ $value }} dead letters.'
+          description: 'These durable calls and timers are not retried until an operator requests it.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodedeadletters
+      - alert: MeshnodeDeliveriesLate
+        expr: max by (job) (meshnode_queue_oldest_due_seconds) > 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A durable call or timer has waited {{ $value | humanizeDuration }} for delivery.'
+          description: 'The nodes do not keep up with the messages that are due.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodedeliverieslate
+      - alert: MeshnodeDeliveriesFailing
+        expr: sum by (job) (rate(meshnode_queue_deliveries_total{outcome="failed"}[2m])) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Deliveries of durable calls or timers keep failing.'
+          description: 'A failing call blocks the later calls to its key.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodedeliveriesfailing
+      - alert: MeshnodeOutboxDeadLetters
         expr: meshnode_outbox_calls{state="dead"} > 0
         labels:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} has {{ $value }} dead letters.'
           description: 'These durable calls are not retried until an operator requests it.'
-          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodedeadletters
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodeoutboxdeadletters
       - alert: MeshnodeDurableCallsStuck
         expr: meshnode_outbox_oldest_call_age_seconds > 600
         for: 5m

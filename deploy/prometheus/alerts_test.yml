@@ -68,6 +68,18 @@ tests:
         values: 0+0x70
       - series: 'meshnode_handover_failures_total{job="meshnode", instance="b"}'
         values: 0+0x55 1+0x20
+      - series: 'meshnode_store_failures_total{job="meshnode", instance="a", operation="claim", cause="unavailable"}'
+        values: 0+0x57 1+0x12
+      - series: 'meshnode_store_failures_total{job="meshnode", instance="b", operation="claim", cause="read_only"}'
+        values: 0+60x70
+      - series: 'meshnode_queue_dead_letters{job="meshnode", instance="a"}'
+        values: 2+0x70
+      - series: 'meshnode_queue_dead_letters{job="meshnode", instance="b"}'
+        values: 2+0x70
+      - series: 'meshnode_queue_oldest_due_seconds{job="meshnode", instance="b"}'
+        values: 0+60x70
+      - series: 'meshnode_queue_deliveries_total{job="meshnode", instance="b", outcome="failed"}'
+        values: 0+1x70
       - series: 'meshnode_outbox_orphans_served_total{job="meshnode", instance="a"}'
         values: 0+0x70
       - series: 'meshnode_outbox_orphans_served_total{job="meshnode", instance="b"}'
@@ -200,13 +212,45 @@ tests:
               description: 'The owner of a partition was declared dead, a merge had conflicts, or an export or import failed.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodestatelost
       - eval_time: 1h
+        alertname: MeshnodeStoreFailing
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, cause: read_only, severity: critical}
+            exp_annotations:
+              summary: 'The store operations of b fail: read_only.'
+              description: 'Calls to durable entities fail, and timers and durable calls wait.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodestorefailing
+      - eval_time: 1h
         alertname: MeshnodeDeadLetters
+        exp_alerts:
+          - exp_labels: {job: meshnode, severity: warning}
+            exp_annotations:
+              summary: 'The store has 2 dead letters.'
+              description: 'These durable calls and timers are not retried until an operator requests it.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodedeadletters
+      - eval_time: 1h
+        alertname: MeshnodeDeliveriesLate
+        exp_alerts:
+          - exp_labels: {job: meshnode, severity: warning}
+            exp_annotations:
+              summary: 'A durable call or timer has waited 1h 0m 0s for delivery.'
+              description: 'The nodes do not keep up with the messages that are due.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodedeliverieslate
+      - eval_time: 1h
+        alertname: MeshnodeDeliveriesFailing
+        exp_alerts:
+          - exp_labels: {job: meshnode, severity: warning}
+            exp_annotations:
+              summary: 'Deliveries of durable calls or timers keep failing.'
+              description: 'A failing call blocks the later calls to its key.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodedeliveriesfailing
+      - eval_time: 1h
+        alertname: MeshnodeOutboxDeadLetters
         exp_alerts:
           - exp_labels: {job: meshnode, instance: b, state: dead, severity: warning}
             exp_annotations:
               summary: 'b has 2 dead letters.'
               description: 'These durable calls are not retried until an operator requests it.'
-              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodedeadletters
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/runbook.md#meshnodeoutboxdeadletters
       - eval_time: 1h
         alertname: MeshnodeDurableCallsStuck
         exp_alerts:

@@ -170,7 +170,11 @@ func TestPrometheus(t *testing.T) {
 	for i := range n {
 		name := fmt.Sprintf("node-%d", i+1)
 		c.http[name] = "http://" + addrs[n+i]
-		c.cluster.add(name, addrs[i], "--http", addrs[n+i], "--data-dir", t.TempDir(), "--adaptive-admission", "--app", app, "--serve", "shop.*", "--bootstrap-expect", fmt.Sprint(n))
+		args := []string{"--http", addrs[n+i], "--adaptive-admission", "--app", app, "--serve", "shop.*", "--bootstrap-expect", fmt.Sprint(n)}
+		if i == 0 {
+			args = append(args, "--store", "memory")
+		}
+		c.cluster.add(name, addrs[i], args...)
 	}
 	c.waitConverged(n, 30*time.Second)
 	c.waitAppsHealthy()
@@ -186,6 +190,7 @@ func TestPrometheus(t *testing.T) {
 				t.Errorf("%s: %d %s %v", what, status, text, err)
 			}
 		}
+		p.await("meshnode_queue_lateness_seconds_count", 1) // a rate needs an earlier sample
 	}
 	checkMetrics(t, c.http["node-1"])
 	killed := c.members[n-1]
