@@ -158,7 +158,7 @@ func durable(t *testing.T, c *cluster, b *tab) {
 	}
 	b.show("durable", 1280, 860, "light")
 	b.until("the dead letters", `document.querySelectorAll('[data-call]').length == 2`)
-	if got := b.text(`[data-call="order-17"]`); !strings.Contains(got, "the shop is closed") || !strings.Contains(got, "node-2") {
+	if got := b.text(`[data-call="order-17"]`); !strings.Contains(got, "the shop is closed") || !strings.Contains(got, "1 attempt") {
 		t.Errorf("the dead letter: %s", got)
 	}
 	c.ready.Store(true)

@@ -14,6 +14,8 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/console"
 	"github.com/meshnode/meshnode/internal/overview"
+	"github.com/meshnode/meshnode/queue"
+	"github.com/meshnode/meshnode/rpc"
 )
 
 // manyMembers returns a fake overview of a cluster with n members.
@@ -96,7 +98,10 @@ func manyHandler(t *testing.T, n, takeovers int) http.Handler {
 		}
 		_ = json.NewEncoder(w).Encode(map[string]any{"key": r.FormValue("key"), "agree": len(frozenMember) == 0, "members": members, "silent": frozenMember})
 	})
-	mux.HandleFunc("/v1/outbox/calls", func(w http.ResponseWriter, r *http.Request) { writeCalls(w, r, n) })
+	mux.HandleFunc("/v1/queue", func(w http.ResponseWriter, _ *http.Request) {
+		_ = json.NewEncoder(w).Encode(queue.Status{Due: 17, Dead: 10_000})
+	})
+	mux.HandleFunc("/v1/queue/calls", writeCalls)
 	return mux
 }
 
@@ -113,21 +118,16 @@ func pastEvents(n int) (events []overview.Event) {
 	return events
 }
 
-// writeCalls answers with 120 durable calls of each member in each state.
-func writeCalls(w http.ResponseWriter, r *http.Request, n int) {
-	const all = 120
+// writeCalls answers with a full page of durable calls in the requested state.
+func writeCalls(w http.ResponseWriter, r *http.Request) {
 	limit, _ := strconv.Atoi(r.FormValue("limit"))
-	nodes := make([]any, n)
-	for i := range nodes {
-		calls := make([]any, min(limit, all))
-		for j := range calls {
-			at := time.Now().Add(time.Duration(j-all) * time.Minute)
-			calls[j] = map[string]any{
-				"id": fmt.Sprintf("order-%d-%d", i, j), "method": "order.Place", "key": fmt.Sprint("user-", j), "state": r.FormValue("state"), "enqueued": at, "ended": at,
-				"attempts": 3, "reason": "FailedPrecondition: the card of this customer has expired", "may_have_run": j%2 == 0,
-			}
-		}
-		nodes[i] = map[string]any{"node": nameOf(i), "status": map[string]int{"pending": all, "later": all, "dead": all}, "calls": calls}
+	page := queue.Page{Next: uint64(limit)}
+	for i := range limit {
+		at := time.Now().Add(time.Duration(i-limit) * time.Minute)
+		page.Calls = append(page.Calls, queue.Call{
+			ID: fmt.Sprint("order-", i), Method: "order.Place", Key: fmt.Sprint("user-", i), State: queue.State(r.FormValue("state")), Enqueued: at, Due: at,
+			Attempts: 3, Code: rpc.FailedPrecondition, Error: "the card of this customer has expired",
+		})
 	}
-	_ = json.NewEncoder(w).Encode(map[string]any{"nodes": nodes, "silent": []any{}})
+	_ = json.NewEncoder(w).Encode(page)
 }

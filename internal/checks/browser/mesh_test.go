@@ -47,9 +47,9 @@ func startCluster(t *testing.T) *cluster {
 	t.Cleanup(app.Close)
 	c.addrs = freeAddrs(t, members)
 	for i, web := range freeAddrs(t, members) {
-		args := []string{"--expect", fmt.Sprint(members), "--http", web, "--data-dir", t.TempDir(), "--app", app.URL, "--serve", "cart.*,order.*"}
+		args := []string{"--expect", fmt.Sprint(members), "--http", web, "--app", app.URL, "--serve", "cart.*,order.*"}
 		if i == 0 {
-			args = append(args, "--bootstrap")
+			args = append(args, "--bootstrap", "--store", "memory")
 		}
 		c.urls = append(c.urls, "http://"+web)
 		c.start(fmt.Sprintf("node-%d", i+1), []string{"west", "east", "north"}[i%3], c.addrs[i], args...)

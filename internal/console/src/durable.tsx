@@ -1,84 +1,85 @@
-import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
-import { get, post, query } from './api'
-import { count, list, plural, time } from './format'
-import type { Durable as Calls, DurableCall } from './types'
+import { useEffect, useRef, useState } from 'preact/hooks'
+import { get, post, query, Refused } from './api'
+import { count, day, plural, time } from './format'
+import type { DurableCall, QueuePage, QueueStatus } from './types'
 
-const every = 3000 // between two looks, in milliseconds; more if the nodes take long to answer
-const page = 50
-const maxListed = 1000 // calls that a node lists
+const pollInterval = 3000 // in milliseconds; longer if the store is slow
+const pageSize = 50
+const maxListed = 1000 // the largest page that a node returns
+const maxCount = 10_000 // where the counts of the status saturate
 
 const tabs = [
-  { name: 'dead', title: 'Dead letters', none: 'No call was given up.' },
-  { name: 'pending', title: 'Pending', none: 'No call waits.' },
-  { name: 'later', title: 'Due later', none: 'No call is due later.' },
+  { name: 'dead', title: 'Dead letters', none: 'There are no dead letters.' },
+  { name: 'pending', title: 'Pending', none: 'No call or timer is pending.' },
 ] as const
 
 type Tab = (typeof tabs)[number]['name']
 
-interface Wish {
-  verb: 'retry' | 'drop'
-  node: string
+const verbs = {
+  retry: { label: 'Retry', question: 'Retry this call?', done: 'is pending again', effect: 'Unless its target is a durable entity, an earlier attempt may have had an effect.' },
+  drop: { label: 'Drop', question: 'Delete this call?', done: 'is deleted', effect: 'It is not delivered again, and cannot be restored.' },
+  cancel: { label: 'Stop', question: 'Stop delivering this call?', done: 'is canceled', effect: 'It becomes a dead letter, which you can retry.' },
+}
+
+interface Action {
+  verb: keyof typeof verbs
   call: DurableCall
 }
 
-// useCalls asks for the calls of a tab again and again: the oldest of each node. It asks at once when turn or limit grows.
-function useCalls(tab: Tab, turn: number, limit: number): [Calls | undefined, string] {
-  const [calls, setCalls] = useState<Calls>()
-  const [problem, setProblem] = useState('')
+// useCalls polls the status and the oldest calls of a tab. A change of revision polls at once.
+function useCalls(tab: Tab, revision: number, limit: number) {
+  const [result, setResult] = useState<{ tab: Tab; status: QueueStatus; page: QueuePage }>()
+  const [error, setError] = useState<Error>()
   useEffect(() => {
     const stop = new AbortController()
     let timer = 0
-    const look = async () => {
+    const poll = async () => {
       const began = performance.now()
       try {
-        setCalls(await get<Calls>('v1/outbox/calls' + query({ state: tab, limit: String(limit) }), stop.signal))
-        setProblem('')
+        const status = await get<QueueStatus>('v1/queue', stop.signal)
+        setResult({ tab, status, page: await get<QueuePage>('v1/queue/calls' + query({ state: tab, limit: String(limit) }), stop.signal) })
+        setError(undefined)
       } catch (e) {
-        if (!stop.signal.aborted) setProblem((e as Error).message)
+        if (!stop.signal.aborted) setError(e as Error)
       }
-      if (!stop.signal.aborted) timer = window.setTimeout(look, Math.max(every, 10 * (performance.now() - began)))
+      if (!stop.signal.aborted) timer = window.setTimeout(poll, Math.max(pollInterval, 10 * (performance.now() - began)))
     }
-    look()
+    poll()
     return () => {
       stop.abort()
       clearTimeout(timer)
     }
-  }, [tab, turn, limit])
-  return [calls, problem]
+  }, [tab, revision, limit])
+  return { status: result?.status, page: result?.tab === tab ? result.page : undefined, error }
 }
 
 export function Durable() {
   const [tab, setTab] = useState<Tab>('dead')
-  const [turn, setTurn] = useState(0)
-  const [wish, setWish] = useState<Wish>()
-  const [said, setSaid] = useState('')
-  const [most, setMost] = useState(page)
-  const [calls, problem] = useCalls(tab, turn, Math.min(most + 1, maxListed)) // one more says that there are more
-  const sum = (of: (s: Calls['nodes'][number]['status']) => number) => calls?.nodes.reduce((n, one) => n + of(one.status), 0) ?? 0
-  const counts = { dead: sum((s) => s.dead), later: sum((s) => s.later ?? 0), pending: sum((s) => s.pending) }
-  // The page is drawn with each event, and there may be many thousand calls.
-  const rows = useMemo(() => {
-    const all = calls?.nodes.flatMap((n) => n.calls.map((call) => ({ node: n.node, call, at: Date.parse(call.enqueued) }))) ?? []
-    return all.filter(({ call }) => call.state === tab).sort((a, b) => a.at - b.at)
-  }, [calls, tab])
-  const decide = async ({ verb, node, call }: Wish) => {
-    setWish(undefined)
+  const [revision, setRevision] = useState(0)
+  const [action, setAction] = useState<Action>()
+  const [notice, setNotice] = useState('')
+  const [limit, setLimit] = useState(pageSize)
+  const { status, page, error } = useCalls(tab, revision, limit)
+  const apply = async ({ verb, call }: Action) => {
+    setAction(undefined)
     try {
-      await post(`v1/outbox/${verb}` + query({ id: call.id, node }))
-      setSaid(verb === 'retry' ? `${call.id} is pending again.` : `${call.id} is forgotten.`)
+      await post(`v1/queue/${verb}` + query({ id: call.id }))
+      setNotice(`${call.id} ${verbs[verb].done}.`)
     } catch (e) {
-      setSaid((e as Error).message)
+      setNotice((e as Error).message)
     }
-    setTurn((n) => n + 1)
+    setRevision((n) => n + 1)
   }
-  if (calls?.nodes.length === 0) {
+  if (error instanceof Refused && error.status === 501) {
     return (
       <section class="panel">
         <h2>Durable calls</h2>
-        <p class="empty">No node keeps durable calls. Those started with <code>--data-dir</code> do: a call is on their disk until it was executed.</p>
+        <p class="empty">No node has a store. Start one with <code>--store</code>. For the calls in an outbox, use <code>meshnode outbox</code>.</p>
       </section>
     )
   }
+  const capped = (n: number) => count(n) + (n >= maxCount ? '+' : '')
+  const counts = status && { dead: capped(status.dead), pending: capped(status.due) + ' due' }
   return (
     <section class="panel">
       <header>
@@ -88,67 +89,64 @@ export function Durable() {
           {tabs.map((t) => (
             <label key={t.name}>
               <input type="radio" name="calls" checked={tab === t.name} onChange={() => setTab(t.name)} />
-              <span>{t.title} {calls && <small>{count(counts[t.name])}</small>}</span>
+              <span>{t.title} {counts && <small>{counts[t.name]}</small>}</span>
             </label>
           ))}
         </fieldset>
       </header>
-      <p role="status" class="said">{said}</p>
-      {problem && <p class="problem" role="alert">{problem}</p>}
-      {calls && calls.silent.length > 0 && <p class="problem">{plural(calls.silent.length, 'node')} did not answer: {list(calls.silent.map((s) => s.node), 5)}</p>}
+      <p role="status" class="said">{notice}</p>
+      {error && <p class="problem" role="alert">{error.message}</p>}
       <ul class="calls">
-        {rows.slice(0, most).map(({ node, call }) => <Call key={node + '/' + call.id} node={node} call={call} wish={setWish} />)}
+        {page?.calls.map((call) => <Call key={call.id} call={call} ask={setAction} />)}
       </ul>
-      {rows.length > most && <button type="button" class="plain" onClick={() => setMost(most + page)}>Show more</button>}
-      {!calls && !problem && <p class="empty">Asking all nodes.</p>}
-      {calls && counts[tab] === 0 && <p class="empty">{tabs.find((t) => t.name === tab)!.none}</p>}
-      {wish && <Confirm wish={wish} yes={() => decide(wish)} no={() => setWish(undefined)} />}
+      {page?.next && limit < maxListed && <button type="button" class="plain" onClick={() => setLimit(limit + pageSize)}>Show more</button>}
+      {!page && !error && <p class="empty">Loading.</p>}
+      {page?.calls.length === 0 && <p class="empty">{tabs.find((t) => t.name === tab)!.none}</p>}
+      {action && <Confirm action={action} yes={() => apply(action)} no={() => setAction(undefined)} />}
     </section>
   )
 }
 
-function Call({ node, call, wish }: { node: string; call: DurableCall; wish: (w: Wish) => void }) {
-  const dead = call.state === 'dead'
+function Call({ call, ask }: { call: DurableCall; ask: (a: Action) => void }) {
+  const offered: Action['verb'][] = call.state === 'dead' ? ['retry', 'drop'] : ['cancel']
+  const reason = call.blocked ? 'Blocked by an earlier call to its key.' : call.error
   return (
     <li data-call={call.id}>
       <div>
         <b class="cut">{call.method}</b> <span class="cut">for <q>{call.key}</q></span>
-        <small class="cut"><code>{call.id}</code> at {node}</small>
-        {call.reason && <p>{call.reason}</p>}
+        <small class="cut"><code>{call.id}</code>{call.timer && <>, timer <q>{call.timer}</q></>}</small>
+        {reason && <p>{reason}</p>}
       </div>
       <small>
-        {dead && call.ended ? `given up at ${time(call.ended)}` : call.state === 'later' ? `due at ${time(call.due!)}` : `taken at ${time(call.enqueued)}`}
+        due {day(call.due)}, {time(call.due)}
         <br />
-        {plural(call.attempts, 'attempt')}{call.may_have_run && ', may have run'}
+        {plural(call.attempts, 'attempt')}
       </small>
-      {dead && (
-        <div class="buttons">
-          <button type="button" onClick={() => wish({ verb: 'retry', node, call })} aria-label={`Retry ${call.id}`}>Retry</button>
-          <button type="button" class="danger" onClick={() => wish({ verb: 'drop', node, call })} aria-label={`Drop ${call.id}`}>Drop</button>
-        </div>
-      )}
+      <div class="buttons">
+        {offered.map((verb) => (
+          <button key={verb} type="button" class={verb === 'retry' ? undefined : 'danger'} onClick={() => ask({ verb, call })} aria-label={`${verbs[verb].label} ${call.id}`}>
+            {verbs[verb].label}
+          </button>
+        ))}
+      </div>
     </li>
   )
 }
 
 // Confirm asks before something changes. Escape says no. A dialog that is closed, not just removed, gives the focus back.
-function Confirm({ wish, yes, no }: { wish: Wish; yes: () => void; no: () => void }) {
+function Confirm({ action, yes, no }: { action: Action; yes: () => void; no: () => void }) {
   const dialog = useRef<HTMLDialogElement>(null)
   useEffect(() => dialog.current!.showModal(), [])
-  const retry = wish.verb === 'retry'
+  const verb = verbs[action.verb]
   const close = () => dialog.current!.close()
   return (
     <dialog ref={dialog} aria-labelledby="confirm" onClose={no}>
-      <h2 id="confirm">{retry ? 'Make this call again?' : 'Forget this call?'}</h2>
-      <p><b>{wish.call.method}</b> for <q>{wish.call.key}</q>, <code>{wish.call.id}</code></p>
-      <p>
-        {retry
-          ? wish.call.may_have_run ? 'An attempt may have executed it. Its handler may see it a second time.' : 'It was not executed yet. Its owner gets it at once.'
-          : 'It will never be executed, and cannot be brought back.'}
-      </p>
+      <h2 id="confirm">{verb.question}</h2>
+      <p><b>{action.call.method}</b> for <q>{action.call.key}</q>, <code>{action.call.id}</code></p>
+      <p>{verb.effect}</p>
       <div class="buttons">
         <button type="button" onClick={close}>Cancel</button>
-        <button type="button" class={retry ? 'primary' : 'danger'} onClick={() => { close(); yes() }}>{retry ? 'Retry' : 'Drop'}</button>
+        <button type="button" class={action.verb === 'retry' ? 'primary' : 'danger'} onClick={() => { close(); yes() }}>{verb.label}</button>
       </div>
     </dialog>
   )

@@ -1,4 +1,4 @@
-// What the endpoints under /v1 send. The types are those of internal/overview, of package node and of package outbox.
+// What the endpoints under /v1 send. The types are those of internal/overview, of package node and of package queue.
 
 export interface Member {
   name: string
@@ -102,21 +102,20 @@ export interface DurableCall {
   id: string
   method: string
   key: string
+  timer?: string
   state: string
-  enqueued: string
-  due?: string
-  expires: string
-  ended?: string
+  due: string
+  blocked?: boolean
   attempts: number
-  reason?: string
-  may_have_run?: boolean
+  error?: string
 }
 
-export interface Durable {
-  nodes: {
-    node: string
-    status: { pending: number; later?: number; blocked?: number; failing?: number; done: number; dead: number; broken?: string }
-    calls: DurableCall[]
-  }[]
-  silent: { node: string; error: string }[]
+export interface QueuePage {
+  calls: DurableCall[]
+  next?: number
+}
+
+export interface QueueStatus {
+  due: number
+  dead: number
 }
