@@ -55,7 +55,8 @@ func TestHelp(t *testing.T) {
 	want := []string{
 		"call", "cert", "cert ca", "cert issue", "completion", "dev",
 		"explain", "health", "keygen", "leave", "members", "methods",
-		"outbox", "outbox cancel", "outbox drop", "outbox list", "outbox retry", "outbox show", "outbox status", "owner", "ring", "route", "run",
+		"outbox", "outbox cancel", "outbox drop", "outbox list", "outbox retry", "outbox show", "outbox status", "owner",
+		"queue", "queue cancel", "queue drop", "queue list", "queue retry", "queue show", "queue status", "ring", "route", "run",
 		"sim", "sim compare", "sim fuzz", "sim init", "sim list", "stats", "top", "version",
 	}
 	if !slices.Equal(names, want) {

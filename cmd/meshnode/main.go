@@ -15,6 +15,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/devcmd"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/inspectcmd"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/outboxcmd"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/queuecmd"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/runcmd"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/simcmd"
@@ -39,7 +40,7 @@ func main() {
 func newRoot(a *cli.App) *cobra.Command {
 	root := cli.NewRoot(a,
 		cli.Group{Title: "Run nodes:", Commands: slices.Concat(runcmd.Commands(a), devcmd.Commands(a), simcmd.Commands(a))},
-		cli.Group{Title: "Inspect and call running nodes:", Commands: slices.Concat(inspectcmd.Commands(a), callcmd.Commands(a), outboxcmd.Commands(a))},
+		cli.Group{Title: "Inspect and call running nodes:", Commands: slices.Concat(inspectcmd.Commands(a), callcmd.Commands(a), queuecmd.Commands(a), outboxcmd.Commands(a))},
 		cli.Group{Title: "Other:", Commands: certcmd.Commands(a)},
 	)
 	root.Long = rootLong

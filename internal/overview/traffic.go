@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
@@ -15,7 +16,7 @@ const maxMethods = 2000
 
 func isBuiltin(method string) bool {
 	service := rpcspec.ServiceOf(method)
-	return service == "mesh" || service == "outbox"
+	return strings.HasPrefix(service+".", "mesh.") || service == "outbox"
 }
 
 // trafficSum aggregates the traffic of all members.

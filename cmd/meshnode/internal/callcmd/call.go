@@ -18,6 +18,7 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/outboxcmd"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/queuecmd"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/forward"
@@ -42,10 +43,11 @@ The reply is printed as JSON: binary data as base64, timestamps as RFC 3339, oth
 extensions as {"ext":type,"data":base64}, and map keys as strings. A reply that is
 not msgpack is printed as base64, with "raw":true.
 
-With --durable, the node at --addr persists the call in its --data-dir before
-acknowledging it, and delivers it despite crashes. The call takes effect exactly once
-if the handler keeps its state in the outbox. The command waits up to --timeout for
-the result. With --no-wait or --delay it prints the call's id and exits.
+With --durable, the call is persisted in the cluster's store before it is acknowledged,
+and delivered despite crashes: exactly once to a durable entity, and at least once to
+any other handler. If no node has a store, the outbox of the node at --addr keeps it.
+The command waits up to --timeout for the result. With --no-wait or --delay it prints
+the call's id and exits.
 
 With -o json the output is {"node","reply","elapsed_us"}, with the latency measured
 by the node at --addr. With --all it is an array of these (one per line in text
@@ -132,7 +134,7 @@ func (f *callFlags) add(cmd *cobra.Command, a *cli.App) {
 	flags.VarP(&cli.List{Items: &f.meta, Check: checkPair}, "meta", "m", "send `key=value` as call metadata; repeatable")
 	flags.BoolVar(&f.idempotent, "idempotent", false, "mark the call as safe to execute twice, so it is retried when its outcome is unknown")
 	f.policy.add(cmd)
-	flags.BoolVar(&f.durable, "durable", false, "persist the call on the node at --addr first, so it survives crashes")
+	flags.BoolVar(&f.durable, "durable", false, "persist the call first, so it survives crashes")
 	flags.StringVar(&f.id, "id", "", "deduplication `id` of a durable call; generated if omitted")
 	cli.Flag(cmd, &f.expire, "expire", "", "24h", "stop retrying a durable call after this `duration`", cli.ParseTimeout)
 	cli.Flag(cmd, &f.delay, "delay", "", "0", "delay a durable call by this `duration`; --expire starts afterwards", cli.ParseDuration)
@@ -208,7 +210,7 @@ func (f *callFlags) destination(cmd *cobra.Command, req *forward.Request) error 
 	return nil
 }
 
-// callDurably enqueues req, which must have a key, in the outbox of the node at --addr.
+// callDurably enqueues req, which must have a key.
 func callDurably(ctx context.Context, a *cli.App, req *forward.Request, f *callFlags) error {
 	if !req.Keyed {
 		return cli.Usagef("--durable requires --key")
@@ -216,10 +218,18 @@ func callDurably(ctx context.Context, a *cli.App, req *forward.Request, f *callF
 	if len(f.id) > rpcspec.MaxID {
 		return cli.Usagef("--id has %d bytes; want at most %d", len(f.id), rpcspec.MaxID)
 	}
+	call := rpc.DurableCall{ID: f.id, Method: req.Method, Key: req.Key, Body: req.Body, Metadata: req.Metadata, Timeout: f.expire}
+	if f.delay > 0 {
+		call.NotBefore = time.Now().Add(f.delay)
+	}
+	wait := !f.noWait && f.delay == 0
+	if err := queuecmd.Enqueue(ctx, a, call, wait, f.timeout); !errors.Is(err, queuecmd.ErrNoStore) {
+		return err
+	}
 	return outboxcmd.Enqueue(ctx, a, &outbox.EnqueueRequest{
 		ID: f.id, Method: req.Method, Key: req.Key, Body: req.Body, Metadata: req.Metadata, Timeout: f.expire.Milliseconds(),
 		Delay: f.delay.Milliseconds(),
-	}, !f.noWait && f.delay == 0, f.timeout)
+	}, wait, f.timeout)
 }
 
 func runCall(ctx context.Context, a *cli.App, req *forward.Request, timeout time.Duration) error {

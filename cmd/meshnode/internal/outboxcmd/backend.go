@@ -104,7 +104,7 @@ func invoke[Req, Reply any](ctx context.Context, r *nodeBackend, m rpc.Method[Re
 // explainNoOutbox replaces the error from a node without an outbox with advice on enabling it.
 func explainNoOutbox(err error, addr string) error {
 	if errors.Is(err, rpc.Unimplemented) {
-		return cli.Failf(rpc.Unimplemented, "the node at %s has no outbox: run it with --data-dir", addr)
+		return cli.Failf(rpc.Unimplemented, "the node at %s has no outbox: run it with --data-dir, or use a store with --store", addr)
 	}
 	return err
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-const outboxLong = `Inspects durable calls and manages dead letters.
+const outboxLong = `Inspects the outbox, which keeps the durable calls of a node without a store.
 
 A durable call stays on the disk of the node that accepted it until the key's owner
 has executed it. A call that fails permanently, expires or is canceled becomes a dead
@@ -50,7 +50,7 @@ type outboxFlags struct {
 // Commands returns the outbox command.
 func Commands(a *cli.App) []*cobra.Command {
 	f := &outboxFlags{}
-	cmd := cli.Parent(&cobra.Command{Use: "outbox", Short: "Inspect durable calls and manage dead letters", Long: outboxLong, Example: outboxExample})
+	cmd := cli.Parent(&cobra.Command{Use: "outbox", Short: "Like queue, for the outbox of a node without a store", Long: outboxLong, Example: outboxExample})
 	addSubcommand(a, cmd, f, &cobra.Command{
 		Use: "status", Short: "Show the backlog and the state of the log", Args: cli.NoArgs,
 		Example: "  meshnode outbox status --dir /var/lib/meshnode\n  meshnode outbox status -o json | jq .pending",

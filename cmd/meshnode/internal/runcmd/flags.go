@@ -36,6 +36,7 @@ type runFlags struct {
 	ephemeral    bool
 	damping      time.Duration
 	clusterSet   bool // --cluster was set
+	store        storeFlags
 	tls          cli.TLSFlags
 	http         httpFlags
 	trace        traceFlags
@@ -66,12 +67,13 @@ func (f *runFlags) add(cmd *cobra.Command) {
 		"withhold keys from a flapping node for up to this `duration` after it rejoins; 0 disables damping", cli.ParseDuration)
 	cli.GroupFlags(cmd, "Cluster")
 
-	flags.StringVarP(&f.dataDir, "data-dir", "d", "", "persist the node's identity, known peers and durable calls in this `directory`")
-	flags.BoolVar(&f.ephemeral, "ephemeral", false, "--data-dir is lost on exit, as in a container without a volume: hand delayed durable calls to other nodes when leaving")
+	f.store.add(cmd)
+	flags.StringVarP(&f.dataDir, "data-dir", "d", "", "persist the node's identity and known peers in this `directory`; without --store, also durable calls, in an outbox")
+	flags.BoolVar(&f.ephemeral, "ephemeral", false, "--data-dir is lost on exit, as in a container without a volume: hand delayed outbox calls to other nodes when leaving")
 	cli.Flag(cmd, &f.orphansAfter, "orphans-after", "", "0s",
-		"serve durable calls for keys whose holder is gone after this `duration`, without the state that only it had; 0 waits forever", cli.ParseDuration)
+		"serve outbox calls for keys whose holder is gone after this `duration`, without the state that only it had; 0 waits forever", cli.ParseDuration)
 	cli.Flag(cmd, &f.giveUpAfter, "give-up-after", "", outbox.DefaultGiveUpAfter.String(),
-		"dead-letter a durable call whose method no node has served for this `duration`; allow time for a rolling upgrade", cli.ParseTimeout)
+		"dead-letter a call in the outbox whose method no node has served for this `duration`; allow time for a rolling upgrade", cli.ParseTimeout)
 	cli.GroupFlags(cmd, "Storage and durable calls")
 
 	flags.StringVar(&f.gossipKey, "gossip-key", "", "encrypt gossip with this base64 `key` from 'meshnode keygen', or @file")

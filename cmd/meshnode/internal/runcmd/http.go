@@ -81,8 +81,8 @@ func (s *httpServer) close() {
 	}
 }
 
-// serve starts the HTTP gateway for n, or returns nil without --http. queue accepts durable calls
-// and may be nil.
+// serve starts the HTTP gateway for n, or returns nil without --http. queue accepts durable calls;
+// nil means the cluster's store.
 func (f *httpFlags) serve(ctx context.Context, a *cli.App, n *node.Node, queue rpc.Queue, cfg *node.Config) (*httpServer, error) {
 	if f.addr == "" {
 		return nil, f.rejectUnused()

@@ -23,7 +23,9 @@ import (
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/outbox"
 	"github.com/meshnode/meshnode/prom"
+	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
 )
 
 var update = flag.Bool("update", false, "regenerate docs/metrics.md")
@@ -61,7 +63,7 @@ func scrapeAllMetrics(t *testing.T) (text string) {
 		t.Fatal(err)
 	}
 	count := entity.NewMethod[int, int](entity.New[int]("counter"), "Add")
-	count.Handle(entity.NewHost(a), func(_ *entity.Context, state, req *int) (*int, error) { return req, nil })
+	count.Handle(entity.NewHost(a, entity.WithStore(store.NewMemory())), func(_ *entity.Context, state, req *int) (*int, error) { return req, nil })
 	app, err := sidecar.New(sidecar.Config{URL: "http://127.0.0.1:1"})
 	if err != nil {
 		t.Fatal(err)
@@ -76,6 +78,13 @@ func scrapeAllMetrics(t *testing.T) (text string) {
 	}
 	clitest.WaitFor(t, func() bool { return a.Table().Len() == 2 })
 	if _, err := admin.Ping.Call(t.Context(), a, &admin.PingRequest{}, rpc.Peer("b")); err != nil {
+		t.Fatal(err)
+	}
+	id, err := admin.Echo.Enqueue(t.Context(), queue.New(a), nil, rpc.Key("k"))
+	if err == nil {
+		_, err = admin.Echo.Await(t.Context(), queue.New(a), id)
+	}
+	if err != nil {
 		t.Fatal(err)
 	}
 	front := httptest.NewUnstartedServer(nil).Listener

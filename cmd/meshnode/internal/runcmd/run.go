@@ -1,5 +1,5 @@
 // Package runcmd implements the run command: the daemon. It turns flags into a node configuration
-// and wires up the data directory, outbox, HTTP gateway, app, proxy and tracing around the node.
+// and wires up the data directory, store, HTTP gateway, app, proxy and tracing around the node.
 package runcmd
 
 import (
@@ -39,9 +39,13 @@ SIGINT and SIGTERM shut the node down gracefully: it fails its readiness check, 
 serving for --shutdown-delay, hands off its keys, and waits up to --drain-timeout for
 in-flight requests. A second signal makes it exit immediately with status 130.
 
-With --data-dir the node persists its identity, its known peers and durable calls. After a
-restart it rejoins those peers without --join, and never starts a second cluster. Give the
-first nodes --bootstrap-expect, so that they meet before they assign keys for durable calls.
+With --data-dir the node persists its identity and its known peers. After a restart it
+rejoins those peers without --join, and never starts a second cluster.
+
+With --store the node keeps durable calls in PostgreSQL, and delivers them. All nodes of
+a cluster that have a store must use the same database and schema. The node starts and
+serves other calls while the database is down. Without --store, durable calls use an
+outbox in --data-dir; give the first nodes --bootstrap-expect for that.
 
 The node can serve methods through an app written in any language. Give the app's URL with
 --app, or its command after --, in which case the node starts it, restarts it if it exits,
@@ -49,15 +53,17 @@ and passes it PORT, MESHNODE_ADDR, MESHNODE_HTTP and MESHNODE_APP_TOKEN. With --
 node shards plain HTTP requests across unmodified apps.
 
 Documentation:
-  docs/operating.md   bootstrapping, shutdown and the data directory
-  docs/tls.md         certificates and gossip encryption
-  docs/http.md        the HTTP API and its authentication
-  docs/sidecar.md     apps
-  docs/proxy.md       the sharding proxy`
+  docs/operating.md       bootstrapping, shutdown and the data directory
+  docs/durable-calls.md   durable calls and the store
+  docs/tls.md             certificates and gossip encryption
+  docs/http.md            the HTTP API and its authentication
+  docs/sidecar.md         apps
+  docs/proxy.md           the sharding proxy`
 
 const runExample = `  meshnode run --name a --join 127.0.0.1:7101 --http 127.0.0.1:7180
   meshnode run --name b --bind 127.0.0.1:7102 --join 127.0.0.1:7101 --data-dir /var/lib/meshnode/b
   meshnode run --bind 0.0.0.0:7101 --join mesh.internal:7101 --bootstrap-expect 3
+  meshnode run --store postgres://mesh@db.internal/mesh --store-password-file db.password
   meshnode run -n a -j m:7101 --gossip-key @gossip.key \
     --tls-ca ca.crt --tls-cert a.crt --tls-key a.key
   meshnode run --join 127.0.0.1:7101 --http 127.0.0.1:7180 --serve 'cart.*' -- python3 cart.py
@@ -123,7 +129,7 @@ func runConfig(ctx context.Context, a *cli.App, f *runFlags, cfg *node.Config) (
 	return serveNode(ctx, a, f, n, cfg, port.listening)
 }
 
-// serveNode starts the outbox, the listeners and the app for n, and runs n until it stops. The
+// serveNode starts the store, the listeners and the app for n, and runs n until it stops. The
 // node's address arrives on listening once it is bound.
 func serveNode(ctx context.Context, a *cli.App, f *runFlags, n *node.Node, cfg *node.Config, listening <-chan net.Addr) (err error) {
 	cfg.Logger = n.Logger() // adds the node name to each entry
@@ -132,7 +138,13 @@ func serveNode(ctx context.Context, a *cli.App, f *runFlags, n *node.Node, cfg *
 		cfg.Logger.Info().Str("cluster", cfg.Cluster).
 			Msg("no --cluster given: this cluster will merge with any reachable cluster that also uses the default name")
 	}
-	var queue rpc.Queue
+	closeStore, err := f.store.open(ctx, n, cfg.Cluster)
+	if err != nil {
+		n.Close()
+		return err
+	}
+	defer closeStore()
+	var queue rpc.Queue // nil means the cluster's store
 	if f.dataDir != "" {
 		box, openErr := f.openOutbox(n)
 		if openErr != nil {
@@ -140,7 +152,9 @@ func serveNode(ctx context.Context, a *cli.App, f *runFlags, n *node.Node, cfg *
 			return openErr
 		}
 		defer func() { err = errors.Join(err, box.Close()) }()
-		queue = box
+		if f.store.url == "" { // otherwise the outbox only delivers the calls that it has
+			queue = box
+		}
 	}
 	runner, err := f.app.open(ctx, a, n, cfg)
 	if err != nil {

@@ -1,0 +1,162 @@
+// Package queuecmd implements the queue command, which inspects and manages the durable calls in a
+// cluster's store, and the enqueuing for call --durable.
+package queuecmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+	"github.com/meshnode/meshnode/queue"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+const queueLong = `Inspects the durable calls and timers in the cluster's store, and manages dead
+letters. Any node can answer, provided that one runs with --store.
+
+A call is pending until it is delivered. It is then done, and keeps its reply for the
+node's --store-retention. A call that fails permanently, times out or is canceled is
+dead: it stays until you 'retry' or 'drop' it.
+
+Undelayed calls to one key are delivered in order, so a failing call blocks the later
+ones. To find it, list the pending calls of that key: it is the first, and REASON has
+its latest error.
+
+Documentation: docs/durable-calls.md`
+
+const queueExample = `  meshnode queue status
+  meshnode queue list --state dead --addr 127.0.0.1:7101
+  meshnode queue show order-17
+  meshnode queue retry order-17`
+
+// Commands returns the queue command.
+func Commands(a *cli.App) []*cobra.Command {
+	parent := cli.Parent(&cobra.Command{Use: "queue", Short: "Inspect durable calls and manage dead letters", Long: queueLong, Example: queueExample})
+	add := func(cmd *cobra.Command, body func(context.Context, *queue.Queue, []string) error) *cobra.Command {
+		cmd.RunE = a.WithClient(func(ctx context.Context, c rpc.Caller, args []string) error { return body(ctx, queue.New(c), args) })
+		a.AnyAddrFlag(cmd)
+		a.OutputFlag(cmd)
+		parent.AddCommand(cmd)
+		return cmd
+	}
+	add(&cobra.Command{
+		Use: "status", Short: "Show the backlog and the number of dead letters", Args: cli.NoArgs,
+		Example: "  meshnode queue status\n  meshnode queue status -o json | jq .dead",
+	}, func(ctx context.Context, q *queue.Queue, _ []string) error { return status(ctx, a, q) })
+
+	var query queue.Query
+	cmd := add(&cobra.Command{
+		Use: "list", Short: "List calls and timers, oldest first", Args: cli.NoArgs,
+		Example: "  meshnode queue list --state dead\n  meshnode queue list --state pending --service cart --key alice",
+	}, func(ctx context.Context, q *queue.Queue, _ []string) error { return list(ctx, a, q, query) })
+	cli.ChoiceFlag(cmd, (*string)(&query.State), "state", "s", "", "list only calls in this `state`: pending, done or dead", "pending", "done", "dead")
+	cmd.Flags().StringVar(&query.Service, "service", "", "list only calls to this `service` or entity kind; requires --key")
+	cmd.Flags().StringVarP(&query.Key, "key", "k", "", "list only calls to this `key`; requires --service")
+	cli.Flag(cmd, &query.Limit, "limit", "n", "100", "list at most `n` calls", cli.ParseCount(1, 1000))
+	cmd.Flags().Uint64Var(&query.After, "after", 0, "continue at this `position`, which the previous page has printed")
+
+	for _, sub := range []struct {
+		name, short string
+		body        func(context.Context, *cli.App, *queue.Queue, string) error
+	}{
+		{"show", "Show a call's request, and its reply or error, as JSON", show},
+		{"cancel", "Cancel a pending call, making it a dead letter", cancel},
+		{"retry", "Enqueue a dead letter again", retry},
+		{"drop", "Delete a dead letter, or cancel and delete a pending call", drop},
+	} {
+		add(&cobra.Command{Use: sub.name + " ID", Short: sub.short, Example: "  meshnode queue " + sub.name + " order-17", Args: oneID},
+			func(ctx context.Context, q *queue.Queue, args []string) error { return sub.body(ctx, a, q, args[0]) })
+	}
+	return []*cobra.Command{parent}
+}
+
+func oneID(cmd *cobra.Command, args []string) error {
+	if len(args) == 0 {
+		return errors.New("no id given; 'meshnode queue list' shows them")
+	}
+	return cli.NoArgs(cmd, args[1:])
+}
+
+func status(ctx context.Context, a *cli.App, q *queue.Queue) error {
+	s, err := q.Status(ctx)
+	if err != nil {
+		return err
+	}
+	count := func(n int) string {
+		if n >= store.MaxBacklog {
+			return render.Thousands(n) + " or more"
+		}
+		return render.Thousands(n)
+	}
+	t := render.NewTable("", "")
+	t.Add("due", count(s.Due))
+	if !s.Oldest.IsZero() {
+		t.Add("longest wait", render.Duration(s.Now.Sub(s.Oldest)))
+	}
+	t.Add("dead letters", count(s.Dead))
+	return a.Print(s, t.Lines()[1:]...) // skip the empty heading
+}
+
+func list(ctx context.Context, a *cli.App, q *queue.Queue, query queue.Query) error {
+	if (query.Service == "") != (query.Key == "") {
+		return cli.Usagef("--service and --key go together")
+	}
+	page, err := q.List(ctx, query)
+	if err != nil {
+		return err
+	}
+	t := render.NewTable("ID", "STATE", "METHOD", "KEY", ">AGE", ">ATTEMPTS", "REASON")
+	for _, call := range page.Calls {
+		age := render.Duration(max(time.Since(call.Enqueued), 0))
+		t.Add(call.ID, string(call.State), call.Method, call.Key, age, strconv.Itoa(call.Attempts), call.Reason())
+	}
+	if page.Next != 0 && !a.JSON() {
+		defer fmt.Fprintf(a.Stderr, "there are more; continue with --after %d\n", page.Next)
+	}
+	return a.Print(page, t.Lines()...)
+}
+
+func show(ctx context.Context, a *cli.App, q *queue.Queue, id string) error {
+	call, err := q.Show(ctx, id)
+	if err != nil {
+		return err
+	}
+	return a.PrintJSON(struct {
+		*queue.Call
+		Request any `json:"request,omitempty"`
+		Reply   any `json:"reply,omitempty"`
+	}{call, jsonpack.Printable(call.Request), jsonpack.Printable(call.Reply)})
+}
+
+func cancel(ctx context.Context, a *cli.App, q *queue.Queue, id string) error {
+	call, err := q.Cancel(ctx, id)
+	if err != nil {
+		return err
+	}
+	if call.Attempts == 0 {
+		return a.Print(call, id+" is canceled before its first attempt")
+	}
+	return a.Print(call, id+" is canceled; unless its target is a durable entity, an attempt may have had an effect")
+}
+
+func retry(ctx context.Context, a *cli.App, q *queue.Queue, id string) error {
+	if err := q.Retry(ctx, id); err != nil {
+		return err
+	}
+	return a.Print(map[string]string{"id": id, "state": "pending"}, id+" is pending again")
+}
+
+func drop(ctx context.Context, a *cli.App, q *queue.Queue, id string) error {
+	if err := q.Drop(ctx, id); err != nil {
+		return err
+	}
+	return a.Print(map[string]string{"id": id, "state": "dropped"}, id+" is dropped")
+}

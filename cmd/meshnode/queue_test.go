@@ -1,0 +1,83 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
+	"github.com/meshnode/meshnode/queue"
+)
+
+// startWithStore starts a node. expect runs a command on it, checks the exit status and a part of
+// the output, and returns the standard output.
+func startWithStore(t *testing.T, flags ...string) (node *clitest.Process, expect func(command string, status int, want string) string) {
+	node = meshnode.Start(t, append([]string{"run", "--bootstrap", "--bind", "127.0.0.1:0", "--profile", "local", "--name", "a"}, flags...)...)
+	addr := node.Addr(t)
+	node.WaitReady(t)
+	return node, func(command string, status int, want string) string {
+		t.Helper()
+		r := meshnode.Run(t, "", append(strings.Fields(command), "--addr", addr)...)
+		if r.Status != status || !strings.Contains(r.Stdout+r.Stderr, want) {
+			t.Errorf("%s: %+v; want status %d and %q", command, r, status, want)
+		}
+		return r.Stdout
+	}
+}
+
+func TestQueue(t *testing.T) {
+	t.Parallel()
+	_, expect := startWithStore(t, "--store", "memory", "--data-dir", t.TempDir())
+	expect(`call mesh.Echo {"data":"hi"} --key k --durable --id one`, 0, `"data":"hi"`)
+	expect(`call mesh.Echo {"data":"other"} --key k --durable --id one`, cli.ExitFailure, "another")
+	expect("queue show one", 0, `"data": "hi"`)
+	expect("outbox show one", cli.ExitFailure, "no durable call")
+	expect(`call mesh.Echo {"data":1} --key k --durable --id bad`, cli.ExitFailure, "bad is a dead letter")
+	expect("call mesh.Echo --key k --durable --delay 1h --id later", 0, "later")
+	expect("call mesh.Echo --key k --durable --delay 1h --id never -o json", 0, `"id": "never"`)
+	expect("call mesh.Echo --key k --durable --id later --timeout 50ms", cli.ExitFailure, "queue show later")
+	expect("queue list --state pending --service mesh --key k", 0, "due at")
+	expect("queue list --key k", cli.ExitUsage, "go together")
+	expect("queue list -n 1", 0, "continue with --after")
+	page := clitest.Decode[queue.Page](t, expect("queue list -n 3 -o json", 0, ""))
+	expect(fmt.Sprint("queue list --after ", page.Next), 0, "never")
+	expect("queue cancel later", 0, "before its first attempt")
+	expect("queue status", 0, "dead letters")
+	expect("queue status -o json", 0, `"dead": 2`)
+	expect("queue retry later", 0, "pending again")
+	expect("call mesh.Echo --key k --durable --id later", 0, `"node":"a"`)
+	expect("queue drop never", 0, "dropped")
+	expect("queue show never -o json", cli.ExitFailure, `"NotFound"`)
+	expect("queue drop", cli.ExitUsage, "no id given")
+}
+
+func TestNodeServesWhileDatabaseIsDown(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "password")
+	if err := os.WriteFile(file, []byte("secret-in-file\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	node, expect := startWithStore(t, "--cluster", "shop", "--store", "postgres://mesh:secret-in-url@127.0.0.1:1/db", "--store-password-file", file)
+	expect("call mesh.Ping --any", 0, "")
+	expect("call mesh.Echo --key k --durable", cli.ExitFailure, "store unavailable")
+	node.MustStop(t)
+	if log := node.Stderr.String(); strings.Contains(log, "secret") || !strings.Contains(log, "meshnode_shop") || !strings.Contains(log, "store operation failed") {
+		t.Errorf("the log:\n%s", log)
+	}
+}
+
+func TestInvalidStoreFlags(t *testing.T) {
+	t.Parallel()
+	for _, flags := range []string{
+		"--store mysql://mesh:secret@host/db", "--store postgres://mesh:secret@host:port/db", "--store postgres://mesh:secret@host/db --store-schema A.B",
+		"--store memory --store-retention 1s", "--store-schema shop", "--store postgres://host/db --store-password-file " + os.DevNull,
+	} {
+		r := meshnode.Run(t, "", strings.Fields("run --bind 127.0.0.1:0 "+flags)...)
+		if r.Status != cli.ExitUsage || strings.Contains(r.Stderr, "secret") {
+			t.Errorf("%s: %+v", flags, r)
+		}
+	}
+}
