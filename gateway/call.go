@@ -90,31 +90,32 @@ func writeReply(w http.ResponseWriter, out format, reply []byte) {
 // enqueue adds a durable call to the queue and waits for its result. It responds with 202 instead
 // if the timeout expires, the call is delayed, or the client sent "Prefer: respond-async".
 func (g *Gateway) enqueue(w http.ResponseWriter, r *http.Request, params *callParams, out format, call rpc.DurableCall) error {
-	if g.cfg.Queue == nil {
-		return &httpError{status: http.StatusNotImplemented, text: "this node keeps no durable calls: it has no directory for them (meshnode run --data-dir)"}
+	calls, location := rpc.Queue(g.queueFor(r)), "/v1/queue/call?id="
+	if g.cfg.Queue != nil {
+		calls, location = g.cfg.Queue, "/v1/outbox?id="
 	}
 	who := identityOf(r)
-	if err := requireRole(who, rpc.RoleCall, "a durable call"); err != nil { // as for outbox.Enqueue
+	if err := requireRole(who, rpc.RoleCall, "a durable call"); err != nil {
 		return err
 	}
 	call.ID, call.Key, call.Metadata, call.For = params.id, params.dest.Key, params.metadata, &who
 	if params.delay > 0 {
 		call.NotBefore = time.Now().Add(params.delay)
 	}
-	id, err := g.cfg.Queue.Add(r.Context(), call)
+	id, err := calls.Add(r.Context(), call)
 	if err != nil {
 		return &callError{rpc.AsError(err)}
 	}
 	w.Header().Set("Mesh-Durable", id)
 	if params.delay > 0 || strings.Contains(r.Header.Get("Prefer"), "respond-async") {
-		return writeAccepted(w, id)
+		return writeAccepted(w, location, id)
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), cmp.Or(params.timeout, node.DefaultCallTimeout))
 	defer cancel()
-	result, err := g.cfg.Queue.Await(ctx, id)
+	result, err := calls.Await(ctx, id)
 	switch {
 	case err != nil && ctx.Err() != nil:
-		return writeAccepted(w, id)
+		return writeAccepted(w, location, id)
 	case err != nil:
 		return &callError{rpc.AsError(err)}
 	case result.Err != nil:
@@ -124,9 +125,13 @@ func (g *Gateway) enqueue(w http.ResponseWriter, r *http.Request, params *callPa
 	return nil
 }
 
+type acceptedCall struct {
+	ID string `json:"id"`
+}
+
 // writeAccepted responds with 202: the durable call is stored but has not completed.
-func writeAccepted(w http.ResponseWriter, id string) error {
-	w.Header().Set("Location", "/v1/outbox?id="+url.QueryEscape(id))
-	writeBody(w, http.StatusAccepted, "application/json", marshal(outboxID{id}))
+func writeAccepted(w http.ResponseWriter, location, id string) error {
+	w.Header().Set("Location", location+url.QueryEscape(id))
+	writeBody(w, http.StatusAccepted, "application/json", marshal(acceptedCall{id}))
 	return nil
 }

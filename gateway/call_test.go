@@ -137,10 +137,10 @@ func TestDisconnectCancelsCall(t *testing.T) {
 	})
 }
 
-// queue is a fake rpc.Queue. The id of a call selects its result.
-type queue struct{ got rpc.DurableCall }
+// fakeQueue is a fake rpc.Queue. The id of a call selects its result.
+type fakeQueue struct{ got rpc.DurableCall }
 
-func (q *queue) Add(_ context.Context, call rpc.DurableCall) (string, error) {
+func (q *fakeQueue) Add(_ context.Context, call rpc.DurableCall) (string, error) {
 	if call.ID == "refused" {
 		return "", rpc.Errorf(rpc.FailedPrecondition, "another call has the id")
 	}
@@ -148,7 +148,7 @@ func (q *queue) Add(_ context.Context, call rpc.DurableCall) (string, error) {
 	return call.ID, nil
 }
 
-func (q *queue) Await(ctx context.Context, id string) (rpc.DurableOutcome, error) {
+func (q *fakeQueue) Await(ctx context.Context, id string) (rpc.DurableOutcome, error) {
 	switch id {
 	case "slow":
 		<-ctx.Done()
@@ -161,7 +161,7 @@ func (q *queue) Await(ctx context.Context, id string) (rpc.DurableOutcome, error
 
 func TestDurableCalls(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		q := &queue{}
+		q := &fakeQueue{}
 		l := newHarness(t, 1, Config{Queue: q})
 		for _, c := range []struct {
 			id, prefer, more string
@@ -187,7 +187,7 @@ func TestDurableCalls(t *testing.T) {
 			t.Errorf("the last call waits %v", wait)
 		}
 		l = newHarness(t, 1, Config{})
-		if a := l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k&durable", ""); a.StatusCode != 501 || !strings.Contains(a.body, "--data-dir") {
+		if a := l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k&durable", ""); a.StatusCode != 501 || !strings.Contains(a.body, "--store") {
 			t.Errorf("without a queue: %d %s", a.StatusCode, a.body)
 		}
 		if a := l.send("GET", l.urls[0]+"/v1/outbox", ""); a.StatusCode != 404 || !strings.Contains(a.body, "--data-dir") {

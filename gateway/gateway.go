@@ -25,7 +25,7 @@ import (
 type Config struct {
 	// Access configures authentication and allowed origins.
 	Access Access
-	// Queue stores durable calls. If nil, they are rejected.
+	// Queue stores durable calls in an outbox. If nil, they go to the cluster's store.
 	Queue rpc.Queue
 	// Limits caps the resources that clients can use.
 	Limits Limits

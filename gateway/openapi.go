@@ -121,13 +121,13 @@ func (rt *route) responses(method string) object {
 func (rt *route) queryParameter(name string) object {
 	p := object{"name": name, "in": "query", "schema": stringSchema()}
 	switch {
-	case name == "n" || name == "limit":
+	case name == "n" || name == "limit" || name == "after":
 		p["schema"] = object{"type": "integer", "minimum": 1}
 	case name == "key" && rt.path == "/v1/owner":
 		p["schema"] = object{"type": "array", "items": stringSchema()}
 	}
 	if !rt.callsMethod() {
-		p["required"] = slices.Contains([]string{"key", "url"}, name) || name == "id" && rt.methods[0] == http.MethodPost
+		p["required"] = slices.Contains([]string{"key", "url", "id"}, name) && rt.path != "/v1/queue/calls" && rt.path != "/v1/outbox"
 		return p
 	}
 	for _, param := range parameters() {

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/jsonschema-go/jsonschema"
 
@@ -17,6 +18,7 @@ import (
 	"github.com/meshnode/meshnode/internal/overview"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/outbox"
+	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -25,22 +27,26 @@ var update = flag.Bool("update", false, "rewrite schemas.json")
 // deriveSchemas returns the contents of schemas.json.
 func deriveSchemas(t *testing.T) string {
 	types := map[string]any{
-		"Accepted": outboxID{}, "Counters": map[string]uint64{}, "DurableCall": outbox.CallInfo{}, "DurableCalls": durableCalls{},
+		"Accepted": acceptedCall{}, "Counters": map[string]uint64{}, "DurableCall": outbox.CallInfo{}, "DurableCalls": durableCalls{},
 		"DurableNode": durableNode{}, "Explanation": explanation{}, "KeyOwner": admin.KeyOwner{}, "MemberInfo": admin.MemberInfo{},
 		"Mesh": overview.Mesh{}, "OutboxStatus": outbox.Status{}, "Problem": problem{}, "Rates": overview.Rates{},
 		"Ring": admin.RingReply{}, "TableChange": admin.TableChange{}, "Ticket": ticketReply{},
+		"QueueStatus": queue.Status{}, "QueuePage": queue.Page{}, "QueuedCall": queue.Call{}, "ShownCall": shownCall{},
 	}
 	ref := func(name string) *jsonschema.Schema { return &jsonschema.Schema{Ref: "#/components/schemas/" + name} }
 	known := map[reflect.Type]*jsonschema.Schema{
 		reflect.TypeFor[[]byte]():          {Type: "string", ContentEncoding: "base64"},
 		reflect.TypeFor[json.RawMessage](): {Description: "Any JSON value."},
 	}
-	for _, name := range []string{"Rates", "TableChange", "DurableNode"} { // parts of other types
+	for _, name := range []string{"Rates", "TableChange", "DurableNode", "QueuedCall"} { // parts of other types
 		known[reflect.TypeOf(types[name])] = ref(name)
 	}
 	all := map[string]*jsonschema.Schema{}
 	for name, v := range types {
 		others := maps.Clone(known)
+		if name == "ShownCall" { // it embeds the type
+			delete(others, reflect.TypeFor[queue.Call]())
+		}
 		delete(others, reflect.TypeOf(v))
 		s, err := jsonschema.ForType(reflect.TypeOf(v), &jsonschema.ForOptions{TypeSchemas: others})
 		if err != nil {
@@ -140,6 +146,12 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 		if err := box.Start(l.nodes[0]); err != nil {
 			t.Fatal(err)
 		}
+		addStore(t, l.nodes[1])
+		for _, id := range []string{"q", "q2"} {
+			if _, err := admin.Echo.Enqueue(t.Context(), queue.New(l.nodes[0]), nil, rpc.Key("k"), rpc.ID(id), rpc.NotBefore(time.Now().Add(time.Hour))); err != nil {
+				t.Fatal(err)
+			}
+		}
 		g := New(l.nodes[0], Config{Access: Access{Tokens: testTokens()}, Queue: box})
 		at := l.listen(g)
 		text := l.send("GET", at+"/v1/openapi.json", "", bearerOf(rpc.RoleRead)...)
@@ -168,6 +180,12 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 			{read, 200, "GET /v1/outbox, GET /v1/outbox?id=dead, GET /v1/outbox?id=later, GET /v1/outbox/calls, GET /v1/outbox/calls?state=later, GET /v1/mesh"},
 			{read, 200, "GET /livez, GET /readyz, GET /metrics, GET /v1/openapi.json, GET /"},
 			{read, 200, "GET /v1/events, GET /v1/mesh/events"},
+			{read, 200, "GET /v1/queue, GET /v1/queue/calls, GET /v1/queue/call?id=q&wait=1s"},
+			{call, 403, "POST /v1/queue/cancel?id=q, POST /v1/queue/retry?id=q, POST /v1/queue/drop?id=q"},
+			{admin, 200, "POST /v1/queue/cancel?id=q"},
+			{admin, 204, "POST /v1/queue/retry?id=q"},
+			{admin, 200, "GET /v1/queue/call?id=q&wait=1s"},
+			{admin, 204, "POST /v1/queue/drop?id=q2"},
 			{admin, 204, "POST /v1/outbox/drop?id=dead, POST /v1/outbox/retry?id=dead2"},
 		} {
 			for request := range strings.SplitSeq(c.requests, ", ") {

@@ -110,3 +110,27 @@ func (g *Gateway) decide(w http.ResponseWriter, r *http.Request, q url.Values, d
 	w.WriteHeader(http.StatusNoContent)
 	return nil
 }
+
+// Outbox methods, declared here so that the gateway does not link package outbox into binaries that
+// use no durable calls.
+var (
+	outboxStatus = rpc.NewMethod[struct{}, any]("outbox.Status", rpc.Idempotent())
+	outboxShow   = rpc.NewMethod[acceptedCall, any]("outbox.Show", rpc.Idempotent())
+)
+
+func (g *Gateway) outbox(w http.ResponseWriter, r *http.Request, q url.Values) error {
+	var reply *any
+	var err error
+	if id := q.Get("id"); id != "" {
+		reply, err = callLocal(g, r, outboxShow, &acceptedCall{id})
+	} else {
+		reply, err = callLocal(g, r, outboxStatus, &struct{}{})
+	}
+	if e, ok := err.(*callError); ok && e.err.Code == rpc.Unimplemented {
+		return &httpError{status: http.StatusNotFound, text: "this node keeps no durable calls: it has no directory for them (meshnode run --data-dir)"}
+	}
+	if err != nil {
+		return err
+	}
+	return writeJSON(w, reply)
+}

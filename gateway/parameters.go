@@ -42,7 +42,7 @@ func parameters() []parameter {
 		{name: "hedge", summary: "Also send an idempotent call to another node if there is no reply after this delay. p95 uses the 95th percentile latency."},
 		{name: "priority", summary: "The priority under overload: sheddable calls are rejected first, critical calls last.", choices: []string{"critical", "default", "sheddable"}},
 		{name: "owner-only", summary: "Only the owner of the key may serve the call. Disables failover.", choices: flag},
-		{name: "durable", summary: "Persist the call on this node before responding, so that it survives crashes. The value is its id, which deduplicates calls."},
+		{name: "durable", summary: "Persist the call before responding, so that it survives crashes. The value is its id, which deduplicates calls."},
 		{name: "delay", summary: "Delay a durable call by this duration, such as 90s or 72h. The response does not wait for it."},
 	}
 }

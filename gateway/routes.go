@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+
+	"github.com/meshnode/meshnode/queue"
 )
 
 // routes returns all endpoints in documentation order.
@@ -20,6 +22,12 @@ func (g *Gateway) routes() []route {
 		{id: "getRing", path: "/v1/ring", methods: get, reply: schemaRef("Ring"), query: []string{"service"}, serve: g.ring, summary: "Each member's share of the partitions, and recent changes."},
 		{id: "explainKey", path: "/v1/explain", methods: get, reply: schemaRef("Explanation"), query: []string{"key", "service"}, serve: g.explain, summary: "How each member routes one key."},
 		{id: "getStats", path: "/v1/stats", methods: get, reply: schemaRef("Counters"), serve: g.counters, summary: "The counters of this node."},
+		{id: "getQueue", path: "/v1/queue", methods: get, reply: schemaRef("QueueStatus"), serve: g.queueStatus, summary: "The backlog of durable calls and the number of dead letters."},
+		{id: "listQueuedCalls", path: "/v1/queue/calls", methods: get, reply: schemaRef("QueuePage"), query: []string{"state", "service", "key", "after", "limit"}, serve: g.listQueue, summary: "A page of durable calls and timers, oldest first."},
+		{id: "getQueuedCall", path: "/v1/queue/call", methods: get, reply: schemaRef("ShownCall"), query: []string{"id", "wait"}, serve: g.showCall, summary: "One durable call with its request and reply; wait awaits its completion."},
+		{id: "cancelQueuedCall", path: "/v1/queue/cancel", methods: post, reply: schemaRef("QueuedCall"), query: []string{"id"}, serve: g.cancelCall, summary: "Make a pending call a dead letter."},
+		{id: "retryQueuedCall", path: "/v1/queue/retry", methods: post, query: []string{"id"}, serve: g.updateCall((*queue.Queue).Retry), summary: "Enqueue a dead letter again."},
+		{id: "dropQueuedCall", path: "/v1/queue/drop", methods: post, query: []string{"id"}, serve: g.updateCall((*queue.Queue).Drop), summary: "Delete a dead letter or a pending call."},
 		{id: "getOutbox", path: "/v1/outbox", methods: get, reply: object{"oneOf": []object{schemaRef("OutboxStatus"), schemaRef("DurableCall")}}, query: []string{"id"}, serve: g.outbox, summary: "The status of this node's outbox, or of one durable call."},
 		{id: "listDurableCalls", path: "/v1/outbox/calls", methods: get, reply: schemaRef("DurableCalls"), query: []string{"state", "limit"}, serve: g.listDurable, summary: "The durable calls of all members: pending, done or dead."},
 		{id: "retryDeadLetter", path: "/v1/outbox/retry", methods: post, query: []string{"id", "node"}, serve: g.retryCall, summary: "Make a dead letter pending again."},

@@ -115,34 +115,6 @@ func (g *Gateway) explain(w http.ResponseWriter, r *http.Request, q url.Values) 
 	return writeJSON(w, x)
 }
 
-// Outbox methods, declared here so that the gateway does not link package outbox into binaries that
-// use no durable calls.
-var (
-	outboxStatus = rpc.NewMethod[struct{}, any]("outbox.Status", rpc.Idempotent())
-	outboxShow   = rpc.NewMethod[outboxID, any]("outbox.Show", rpc.Idempotent())
-)
-
-type outboxID struct {
-	ID string `json:"id"`
-}
-
-func (g *Gateway) outbox(w http.ResponseWriter, r *http.Request, q url.Values) error {
-	var reply *any
-	var err error
-	if id := q.Get("id"); id != "" {
-		reply, err = callLocal(g, r, outboxShow, &outboxID{id})
-	} else {
-		reply, err = callLocal(g, r, outboxStatus, &struct{}{})
-	}
-	if e, ok := err.(*callError); ok && e.err.Code == rpc.Unimplemented {
-		return &httpError{status: http.StatusNotFound, text: "this node keeps no durable calls: it has no directory for them (meshnode run --data-dir)"}
-	}
-	if err != nil {
-		return err
-	}
-	return writeJSON(w, reply)
-}
-
 func (g *Gateway) live(w http.ResponseWriter, _ *http.Request, _ url.Values) error {
 	return writeText(w, http.StatusOK, "ok\n")
 }

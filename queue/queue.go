@@ -14,7 +14,6 @@ import (
 	"context"
 	"crypto/rand"
 	"strconv"
-	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
@@ -32,10 +31,7 @@ var methods = queuerpc.Declare[Call, Query, Page, Status]()
 // Errors are *rpc.Error: Unimplemented if no node has a store, Unavailable or DeadlineExceeded if
 // the store is down, ResourceExhausted if it is full, and NotFound for an id that is unknown,
 // dropped or past its retention.
-type Queue struct {
-	caller rpc.Caller
-	calls  atomic.Uint64 // the key of the latest call to another node
-}
+type Queue struct{ caller rpc.Caller }
 
 // New returns a queue that reaches the store through c, which is a node or a client. A node with a
 // store uses its own. Otherwise the queue calls any node that has one.
@@ -60,7 +56,7 @@ func invoke[Req, Reply any](ctx context.Context, q *Queue, m rpc.Method[Req, Rep
 	}
 	// The key only picks a node. A client would send a call to rpc.Any to its contact node, which
 	// may have no store.
-	reply, err := m.Call(ctx, q.caller, req, append(opts, rpc.Key(strconv.FormatUint(q.calls.Add(1), 10)))...)
+	reply, err := m.Call(ctx, q.caller, req, append(opts, rpc.Key(strconv.FormatInt(time.Now().UnixNano(), 36)))...)
 	switch {
 	case err == nil:
 		return reply, nil

@@ -241,3 +241,28 @@ func TestAwaitSurvivesNodesAndStore(t *testing.T) {
 		c.must(c.await(q, "id", 35*time.Second))
 	})
 }
+
+func TestDeliveryContinuesTrace(t *testing.T) {
+	run(t, func(ctx context.Context, _ *cluster, _ *node.Node, req string) error {
+		want := map[string]string{"now": "span", "later": ""}[req] // a delayed call only links to the span
+		if info, _ := rpc.InfoFrom(ctx); info.Metadata["traceparent"] != want || info.Metadata["mesh-enqueued-by"] != "span" {
+			return rpc.Errorf(rpc.InvalidArgument, "metadata %q", info.Metadata)
+		}
+		return nil
+	}, func(t *testing.T, c *cluster) {
+		c.start("a")
+		q := queue.New(traced{c.Node("a")})
+		c.enqueue(q, "k", "now")
+		c.enqueue(q, "k", "later", rpc.NotBefore(time.Now().Add(time.Second)))
+		c.must(c.await(q, "now", time.Second))
+		c.must(c.await(q, "later", 2*time.Second))
+	})
+}
+
+// traced adds a trace context to calls, as the interceptor of package telemetry does.
+type traced struct{ rpc.Caller }
+
+func (c traced) Invoke(ctx context.Context, call *rpc.Call) error {
+	call.SetMetadata("traceparent", "span")
+	return c.Caller.Invoke(ctx, call)
+}

@@ -1,0 +1,49 @@
+package gateway
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/delivery"
+	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/queue"
+	"github.com/meshnode/meshnode/store"
+)
+
+// addStore gives a running node a store, and waits until the other nodes know.
+func addStore(t *testing.T, n *node.Node) {
+	delivery.Start(n, storeclient.New(t.Context(), store.NewMemory(), n.Logger()), delivery.Config{})
+	time.Sleep(2 * time.Second)
+}
+
+// The gateway's own node has no store.
+func TestDurableCallsUseStore(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newHarness(t, 2, Config{})
+		addStore(t, l.nodes[1])
+		send := func(method, path string, status int, want string) response {
+			t.Helper()
+			a := l.send(method, l.urls[0]+path, map[string]string{"POST": `{"data":"hi"}`}[method], "Content-Type", "application/json")
+			if a.StatusCode != status || !strings.Contains(a.body, want) {
+				t.Errorf("%s %s: %d %s; want %d %s", method, path, a.StatusCode, a.body, status, want)
+			}
+			return a
+		}
+		send("POST", "/v1/call/mesh.Echo?key=k&durable=now", 200, `"data":"hi"`)
+		location := send("POST", "/v1/call/mesh.Echo?key=k&durable=a%26b&delay=10s", 202, "").Header.Get("Location")
+		send("GET", location+"&wait=1s", 200, `"state":"pending"`)
+		send("GET", location+"&wait=1m", 200, `"reply":{`)
+		page := decoded[queue.Page](t, send("GET", "/v1/queue/calls?state=done&service=mesh&key=k&limit=1", 200, `"id":"now"`))
+		send("GET", fmt.Sprint("/v1/queue/calls?after=", page.Next), 200, `[{"id":"a`)
+		send("GET", "/v1/queue/call?id=unknown&wait=1m", 404, "unknown")
+		for _, path := range []string{"call", "call?id=x&wait=1h", "calls?state=x", "calls?limit=0", "calls?after=x", "calls?key=k"} {
+			send("GET", "/v1/queue/"+path, 400, "")
+		}
+		send("POST", "/v1/queue/cancel", 400, "id")
+		send("POST", "/v1/queue/drop", 400, "id")
+	})
+}
