@@ -22,7 +22,7 @@ const (
 	GiveUp
 )
 
-// String returns the text that docs/durable-calls.md uses for the verdict.
+// String returns the text that docs/outbox.md uses for the verdict.
 func (v Verdict) String() string {
 	switch v {
 	case TryAgain:
@@ -35,7 +35,7 @@ func (v Verdict) String() string {
 	return fmt.Sprintf("Verdict(%d)", uint8(v))
 }
 
-// Judge is the default of Config.Judge. docs/durable-calls.md lists its verdicts in a table.
+// Judge is the default of Config.Judge. docs/outbox.md lists its verdicts in a table.
 func Judge(err *rpc.Error) Verdict {
 	switch err.Code {
 	case rpc.InvalidArgument, rpc.NotFound, rpc.AlreadyExists, rpc.PermissionDenied, rpc.FailedPrecondition, rpc.Unauthenticated:

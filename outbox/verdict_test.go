@@ -17,15 +17,15 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// The table of verdicts in docs/durable-calls.md matches Judge for each code.
+// The table of verdicts in docs/outbox.md matches Judge for each code.
 func TestVerdictsDocumented(t *testing.T) {
 	t.Parallel()
-	text, err := os.ReadFile("../docs/durable-calls.md")
+	text, err := os.ReadFile("../docs/outbox.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	said := map[string]string{}
-	for _, row := range regexp.MustCompile("(?m)^\\| ((?:`\\w+`(?:, )?)+|[a-z ]+) \\| ([^|]+) \\| [^|]+ \\|$").FindAllStringSubmatch(string(text), -1) {
+	for _, row := range regexp.MustCompile("(?m)^\\| ((?:`\\w+`(?:, )?)+|[a-z ]+) \\| ([^|]+) \\|$").FindAllStringSubmatch(string(text), -1) {
 		for _, name := range strings.Split(row[1], ", ") {
 			said[strings.Trim(name, "`")] = row[2]
 		}
