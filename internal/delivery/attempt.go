@@ -99,13 +99,14 @@ func (a *attempt) deliverSuspect(header *Header) {
 		a.postpone(min(backoff(&a.message), lease))
 		return
 	}
-	if a.crashes++; a.commit(a.renewal()) != nil {
-		return
+	limit := attemptTimeout + lease // a node that has lost its store must not keep the turn
+	if a.crashes++; a.crashes == 1 {
+		limit = firstTurn
 	}
-	if a.message.Crashes == 0 {
-		defer time.AfterFunc(firstTurn, release).Stop()
+	defer time.AfterFunc(limit, release).Stop()
+	if a.commit(a.renewal()) == nil {
+		a.deliver(header)
 	}
-	a.deliver(header)
 }
 
 // deliver calls the target and records the outcome.
