@@ -417,3 +417,17 @@ func TestCrashReloadsOnlyTheCrashedNodesEntities(t *testing.T) {
 		}
 	})
 }
+
+// Even the first call of a process has an id, so it survives the crash of the owner.
+func TestFirstCallSurvivesCrash(t *testing.T) {
+	runDurable(t, func(t *testing.T, h *harness) {
+		a, _, owner := h.start("a"), h.start("b"), h.start("c")
+		h.Agree()
+		key := h.fundedKeys(t, owner, 1)[0]
+		h.Freeze("c")
+		time.AfterFunc(time.Millisecond, func() { h.Crash("c") })
+		if got := h.deposit(a, key, 1); got != 6 {
+			t.Errorf("balance %d; want 6", got)
+		}
+	})
+}

@@ -20,6 +20,7 @@ type Method[S, Req, Reply any] struct {
 // ListStates are reserved.
 func NewMethod[Req, Reply, S any](k Kind[S], name string, opts ...rpc.MethodOption) Method[S, Req, Reply] {
 	m := Method[S, Req, Reply]{k.kind, rpc.NewMethod[Req, Reply](k.name+"."+name, opts...)}
+	m.rpc.Spec().Internal.Durable = k.durable
 	if m.rpc.Spec().Internal.Inline {
 		panic("entity: " + m.Name() + " cannot be inline, because its handler waits for its turn")
 	}

@@ -92,14 +92,23 @@ func (c clock) now() time.Time { return c.store.Add(time.Since(c.local)) }
 
 // Assign gives the call an id if it has none and its method is known to deduplicate.
 func (m *Methods) Assign(ctx context.Context, call *rpc.Call, deadline time.Time) error {
-	if m.clocks.Load() == nil {
+	if m.clocks.Load() == nil && !call.Spec.Internal.Durable {
 		return nil
 	}
 	return m.assign(ctx, call, deadline)
 }
 
 func (m *Methods) assign(ctx context.Context, call *rpc.Call, deadline time.Time) (err error) {
-	if c, known := (*m.clocks.Load())[call.Spec.Name()]; known && call.Internal.ID == nil && needsID(call) {
+	var c clock
+	known := false
+	if clocks := m.clocks.Load(); clocks != nil {
+		c, known = (*clocks)[call.Spec.Name()]
+	}
+	if !known && call.Spec.Internal.Durable { // trust the local clock until a refusal corrects it
+		now := time.Now()
+		c, known = clock{now, now}, true
+	}
+	if known && call.Internal.ID == nil && needsID(call) {
 		call.Internal.ID, err = newID(ctx, call, c, deadline)
 	}
 	return err

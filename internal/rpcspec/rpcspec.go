@@ -15,6 +15,8 @@ type Descriptor struct {
 	Stream    bool
 	Inline    bool // handlers never block; see rpc.Inline
 	Unlimited bool // exempt from admission control; see rpc.Unlimited
+	// Durable means that the method is declared for a durable entity, so its first call needs an id.
+	Durable bool
 	// CachedRead means that a durable entity may serve the method from memory; see entity.CachedRead.
 	CachedRead bool
 
