@@ -66,7 +66,7 @@ linters:
         #   4  entity, outbox, gateway, prom, telemetry
         #   3  node, node/client
         #   2  membership, admin, node/internal, internal
-        #   1  certs, router, rpc, transport
+        #   1  certs, router, rpc, store, transport
         #
         # The rules add up: each one covers a layer and all layers below it. The compiler already
         # keeps cmd private.
@@ -87,6 +87,7 @@ linters:
             - "${base-path}/certs/**"
             - "${base-path}/router/**"
             - "${base-path}/rpc/**"
+            - "${base-path}/store/**"
             - "${base-path}/transport/**"
             - "${base-path}/membership/**"
             - "${base-path}/admin/**"
@@ -106,6 +107,7 @@ linters:
             - "${base-path}/certs/**"
             - "${base-path}/router/**"
             - "${base-path}/rpc/**"
+            - "${base-path}/store/**"
             - "${base-path}/transport/**"
             - "${base-path}/membership/**"
             - "${base-path}/admin/**"
@@ -125,6 +127,7 @@ linters:
             - "${base-path}/certs/**"
             - "${base-path}/router/**"
             - "${base-path}/rpc/**"
+            - "${base-path}/store/**"
             - "${base-path}/transport/**"
             - "!$test"
           deny:
@@ -167,6 +170,18 @@ linters:
             - "!$test"
           deny:
             - {pkg: github.com/hashicorp/memberlist, desc: only the adapter membership/internal/swim may use it}
+        postgres:
+          files:
+            - $all
+            - "!${base-path}/store/postgres/**"
+            - "!${base-path}/cmd/**"
+            - "!${base-path}/examples/**"
+            - "!${base-path}/bench/**"
+            - "!${base-path}/internal/checks/**"
+            - "!$test"
+          deny:
+            - {pkg: github.com/jackc, desc: only store/postgres may use the driver}
+            - {pkg: github.com/meshnode/meshnode/store/postgres, desc: libraries take a store.Store}
         test-support:
           files:
             - $all

@@ -47,6 +47,17 @@ run_joining() {
   proctest joining 15m '^TestJoining' -test.count="${JOINING_COUNT:-1}" -test.skip "$(size 'ManyDeadMembers|FrozenLeaver' '^$')"
 }
 
+require_postgres() {
+  require postgresql compgen -G '/usr/lib/postgresql/*/bin/initdb'
+  require pgbouncer test -x /usr/sbin/pgbouncer
+}
+
+run_postgres() {
+  require_postgres
+  go_test postgres -timeout 10m -tags "$(size process process,long)" -coverprofile "$work/postgres.out" ./store/postgres
+  COVER_PROFILE=$work/postgres.out proctest postgres-coverage 1m '^TestCoverage'
+}
+
 run_words() {
   require wamerican test -r "${WORDS:-/usr/share/dict/american-english}"
   proctest words 10m '^TestWordList'

@@ -39,36 +39,13 @@ func (a *args) out(n int) *args { return a.arrays(make([]array, n)...) }
 // elements must have the same type.
 type array []byte
 
-// next counts an element, and appends its size, which is -1 for NULL.
+// next counts an element, and appends its size.
 func (a *array) next(oid uint32, size int) {
 	if *a == nil {
-		*a = make([]byte, 0, 128)
-		for _, word := range [...]uint32{1, 0, oid, 0, 1} { // dimensions, flags, type, length, lower bound
-			*a = binary.BigEndian.AppendUint32(*a, word)
-		}
+		*a = appendWords(make([]byte, 0, 512), 1, 0, oid, 0, 1) // dimensions, flags, type, length, lower bound
 	}
-	length := (*a)[12:]
-	binary.BigEndian.PutUint32(length, binary.BigEndian.Uint32(length)+1)
-	*a = binary.BigEndian.AppendUint32(*a, uint32(size))
-}
-
-func (a *array) int(v int64) {
-	a.next(pgtype.Int8OID, 8)
-	*a = binary.BigEndian.AppendUint64(*a, uint64(v))
-}
-
-// time appends Unix microseconds, or NULL for the zero time.
-func (a *array) time(v time.Time) {
-	if v.IsZero() {
-		a.next(pgtype.Int8OID, -1)
-		return
-	}
-	a.int(v.UnixMicro())
-}
-
-func (a *array) bool(v bool) {
-	a.next(pgtype.BoolOID, 1)
-	*a = append(*a, boolByte(v))
+	increase((*a)[12:], 1)
+	*a = appendWords(*a, uint32(size))
 }
 
 func (a *array) string(v string) {
@@ -76,10 +53,71 @@ func (a *array) string(v string) {
 	*a = append(*a, v...)
 }
 
-func (a *array) bytes(v []byte) {
-	a.next(pgtype.ByteaOID, len(v))
-	*a = append(*a, v...)
+// userTypeOID stands for any composite type. The server checks only the OIDs of built-in types.
+const userTypeOID = 16384
+
+// record appends an element of a composite type, as yet without fields.
+func (a *array) record() record {
+	a.next(userTypeOID, 4)
+	*a = appendWords(*a, 0)
+	return record{a, len(*a) - 8}
 }
+
+// record is the last element of an array. Its size and its number of fields are at offset.
+type record struct {
+	a      *array
+	offset int
+}
+
+// next counts a field, and appends its type and size, which is -1 for NULL.
+func (r record) next(oid uint32, size int) {
+	increase((*r.a)[r.offset:], 8+max(size, 0))
+	increase((*r.a)[r.offset+4:], 1)
+	*r.a = appendWords(*r.a, oid, uint32(size))
+}
+
+func (r record) int(v int64) record {
+	r.next(pgtype.Int8OID, 8)
+	*r.a = binary.BigEndian.AppendUint64(*r.a, uint64(v))
+	return r
+}
+
+// time appends Unix microseconds, or NULL for the zero time.
+func (r record) time(v time.Time) record {
+	if v.IsZero() {
+		r.next(pgtype.Int8OID, -1)
+		return r
+	}
+	return r.int(v.UnixMicro())
+}
+
+func (r record) bool(v bool) record {
+	r.next(pgtype.BoolOID, 1)
+	*r.a = append(*r.a, boolByte(v))
+	return r
+}
+
+func (r record) string(v string) record {
+	r.next(pgtype.ByteaOID, len(v))
+	*r.a = append(*r.a, v...)
+	return r
+}
+
+func (r record) bytes(v []byte) record {
+	r.next(pgtype.ByteaOID, len(v))
+	*r.a = append(*r.a, v...)
+	return r
+}
+
+func appendWords(b []byte, words ...uint32) []byte {
+	for _, word := range words {
+		b = binary.BigEndian.AppendUint32(b, word)
+	}
+	return b
+}
+
+// increase adds n to the word at the start of b.
+func increase(b []byte, n int) { binary.BigEndian.PutUint32(b, binary.BigEndian.Uint32(b)+uint32(n)) }
 
 func boolByte(v bool) byte {
 	if v {

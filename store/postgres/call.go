@@ -95,7 +95,7 @@ func (s *Store) attempt(ctx context.Context, f func(context.Context, *pgx.Conn) 
 		delete(pg.CustomData(), unreplicated)
 		err = errors.New("the wait for the synchronous standby was canceled")
 	}
-	if pg.IsClosed() || hasCode(err, codeReadOnly) {
+	if pg.IsClosed() && ctx.Err() == nil || hasCode(err, codeReadOnly) {
 		s.pool.Reset() // the other connections lead to the same server, which may be the wrong one now
 	}
 	if pg.IsClosed() {

@@ -11,8 +11,8 @@ import (
 // maxBytes limits the payload of a round of Commit and of a Claim. PostgreSQL's limit is 1 GiB.
 const maxBytes = 64 << 20
 
-// Commit implements store.Store. It takes one round trip, and further ones only for transactions
-// that write what an earlier one in txns uses, or the reverse, and for each 64 MiB.
+// Commit implements store.Store. It takes one round trip, unless txns exceeds 64 MiB, or one of its
+// transactions writes an entity or message that another one uses.
 func (s *Store) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome, error) {
 	outcomes := make([]store.Outcome, len(txns))
 	for i := range txns {
@@ -108,8 +108,8 @@ func (s *Store) commitRound(ctx context.Context, txns []store.Txn, round []int, 
 	for n, i := range round {
 		b.add(int64(n+1), &txns[i])
 	}
-	a := newArgs().int(int64(len(round))).arrays(b.names).arrays(b.changes[:]...).arrays(b.results[:]...).
-		arrays(b.updates[:]...).arrays(b.removes[:]...).arrays(b.sends[:]...).out(4)
+	a := newArgs().int(int64(len(round))).bool(b.hasPuts).
+		arrays(b.names, b.changes, b.results, b.updates, b.removals, b.sends).out(4)
 	var (
 		now        micros
 		minVersion uint64
@@ -143,14 +143,13 @@ func (s *Store) commitRound(ctx context.Context, txns []store.Txn, round []int, 
 	return time.Time(now), nil
 }
 
-// batch holds the array arguments of commit_batch, in the order of its parameters.
+// batch holds the arguments of commit_batch. The fields of each record are those of its type in
+// writes.sql.
 type batch struct {
+	hasPuts bool
 	names   array // to lock; a name that two resources share only makes one wait for the other
-	changes [8]array
-	results [6]array
-	updates [11]array
-	removes [2]array
-	sends   [11]array
+
+	changes, results, updates, removals, sends array
 }
 
 func (b *batch) add(txn int64, t *store.Txn) {
@@ -158,68 +157,39 @@ func (b *batch) add(txn int64, t *store.Txn) {
 		b.addChange(txn, &t.Changes[i], len(t.Updates)+len(t.Remove)+len(t.Send) > 0)
 	}
 	for i := range t.Updates {
-		u, col := &t.Updates[i], &b.updates
+		u := &t.Updates[i]
 		b.names.string(u.ID)
-		col[0].int(txn)
-		col[1].string(u.ID)
-		col[2].int(int64(u.Seq))
-		col[3].int(int64(u.From))
-		col[4].int(int64(u.To))
-		col[5].int(u.Delay.Microseconds())
-		col[6].bool(u.Claimed)
-		col[7].int(int64(u.Crashes))
-		col[8].int(int64(u.Code))
-		col[9].string(u.Error)
-		col[10].bytes(u.Reply)
+		b.updates.record().int(txn).int(int64(u.Seq)).int(int64(u.From)).int(int64(u.To)).int(u.Delay.Microseconds()).
+			int(int64(u.Crashes)).int(int64(u.Code)).bool(u.Claimed).string(u.ID).string(u.Error).bytes(u.Reply)
 	}
 	for _, id := range t.Remove {
 		b.names.string(id)
-		b.removes[0].int(txn)
-		b.removes[1].string(id)
+		b.removals.record().int(txn).string(id)
 	}
 	for i := range t.Send {
-		m, col := &t.Send[i], &b.sends
+		m := &t.Send[i]
 		b.names.string(m.ID)
 		if m.Ordered || m.Timer != "" {
 			b.names.string(m.Target.Kind + m.Target.Key)
 		}
-		col[0].int(txn)
-		col[1].string(m.ID)
-		col[2].string(m.Target.Kind)
-		col[3].string(m.Target.Key)
-		col[4].string(m.Method)
-		col[5].bytes(m.Body)
-		col[6].bytes(m.Header)
-		col[7].string(m.Timer)
-		col[8].bool(m.Ordered)
-		col[9].time(m.Due)
-		col[10].int(m.Delay.Microseconds())
+		b.sends.record().int(txn).time(m.Due).int(m.Delay.Microseconds()).bool(m.Ordered).string(m.ID).
+			string(m.Target.Kind).string(m.Target.Key).string(m.Method).string(m.Timer).bytes(m.Header).bytes(m.Body)
 	}
 }
 
 // addChange locks the entity unless the transaction only reads. The lock is that of its row, and
 // also that of its name if it has no row or loses its timers.
 func (b *batch) addChange(txn int64, c *store.Change, writesMessages bool) {
+	kind, key := c.Entity.Kind, c.Entity.Key
 	lock := writesMessages || c.Op != store.Check || len(c.Results) > 0
 	if lock && (c.Version == 0 || c.Op == store.Delete) {
-		b.names.string(c.Entity.Kind + c.Entity.Key)
+		b.names.string(kind + key)
 	}
-	col := &b.changes
-	col[0].int(txn)
-	col[1].string(c.Entity.Kind)
-	col[2].string(c.Entity.Key)
-	col[3].int(int64(c.Version))
-	col[4].int(int64(c.Op))
-	col[5].bool(lock)
-	col[6].int(int64(c.Schema))
-	col[7].bytes(c.State)
+	b.hasPuts = b.hasPuts || c.Op == store.Put
+	b.changes.record().int(txn).int(int64(c.Version)).int(int64(c.Op)).int(int64(c.Schema)).bool(lock).
+		string(kind).string(key).bytes(c.State)
 	for i := range c.Results {
-		r, col := &c.Results[i], &b.results
-		col[0].int(txn)
-		col[1].string(c.Entity.Kind)
-		col[2].string(c.Entity.Key)
-		col[3].string(r.Call)
-		col[4].bytes(r.Value)
-		col[5].int(r.Expires.UnixMicro())
+		r := &c.Results[i]
+		b.results.record().int(txn).int(r.Expires.UnixMicro()).string(kind).string(key).string(r.Call).bytes(r.Value)
 	}
 }

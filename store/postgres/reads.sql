@@ -1,37 +1,38 @@
 -- The routines that all calls share, and the reads.
 
-CREATE OR REPLACE FUNCTION meshnode.clock() RETURNS bigint LANGUAGE plpgsql AS $$
-BEGIN
-  RETURN (SELECT greatest((extract(epoch FROM clock_timestamp()) * 1000000)::bigint, expires)
-          FROM meshnode.prune_horizon LIMIT 1);
-END $$;
+CREATE OR REPLACE FUNCTION meshnode.clock() RETURNS bigint LANGUAGE sql AS $$
+  SELECT (extract(epoch FROM clock_timestamp()) * 1000000)::bigint
+$$;
 
--- Every call starts with this function. client is the schema version that the caller expects.
-CREATE OR REPLACE FUNCTION meshnode.begin_call(client bigint) RETURNS void LANGUAGE plpgsql AS $$
+-- Every call starts with this function, which returns the time on the store's clock. client is the
+-- schema version that the caller expects.
+CREATE OR REPLACE FUNCTION meshnode.begin_call(client bigint) RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
-  installed bigint;
+  unused text; -- an assignment is faster than PERFORM
+  at bigint;
 BEGIN
   IF pg_is_in_recovery() THEN
     RAISE 'the server is a standby' USING ERRCODE = 'read_only_sql_transaction';
   END IF;
   -- The settings last until the end of the transaction. Plans are cached, and may be made while the
   -- tables are empty, so the planner gets no alternative to the indexes.
-  PERFORM set_config('plan_cache_mode', 'force_generic_plan', true), set_config('jit', 'off', true),
-    set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true),
-    set_config('max_parallel_workers_per_gather', '0', true),
-    set_config('client_min_messages', 'warning', true), -- see onNotice
-    CASE WHEN current_setting('synchronous_commit') NOT IN ('on', 'remote_apply')
+  unused := set_config('plan_cache_mode', 'force_generic_plan', true) || set_config('jit', 'off', true)
+    || set_config('enable_seqscan', 'off', true) || set_config('enable_bitmapscan', 'off', true)
+    || CASE WHEN current_setting('synchronous_commit') NOT IN ('on', 'remote_apply')
       THEN set_config('synchronous_commit', 'on', true) END;
-  SELECT version INTO installed FROM meshnode.migrations ORDER BY version DESC LIMIT 1;
-  IF installed IS DISTINCT FROM client THEN
-    RAISE 'schema version %', installed USING ERRCODE = 'MN001';
+  SELECT greatest(meshnode.clock(), (SELECT expires FROM meshnode.prune_horizon LIMIT 1)) INTO at
+  WHERE client = (SELECT version FROM meshnode.migrations ORDER BY version DESC LIMIT 1);
+  IF at IS NULL THEN
+    RAISE 'the schema has another version' USING ERRCODE = 'MN001';
   END IF;
   -- A commit becomes visible without being replicated if its wait for the standby is canceled or
   -- the server restarts. A WAL record makes even a read wait until the standby has all that it saw.
   -- It also keeps a primary whose standby was promoted from serving stale reads.
   IF current_setting('synchronous_standby_names') <> '' THEN
-    PERFORM pg_logical_emit_message(true, 'meshnode', '');
+    PERFORM pg_logical_emit_message(true, 'meshnode', ''),
+      set_config('client_min_messages', 'warning', true); -- see onNotice
   END IF;
+  RETURN at;
 END $$;
 
 -- Returns one row for each read, all from one snapshot. A read with an id selects a message, and
@@ -39,8 +40,7 @@ END $$;
 CREATE OR REPLACE FUNCTION meshnode.load(client bigint, kinds bytea[], keys bytea[], calls bytea[], ids bytea[])
 RETURNS TABLE (at bigint, version_or_expiry bigint, state_schema bigint, data bytea) LANGUAGE plpgsql AS $$
 BEGIN
-  PERFORM meshnode.begin_call(client);
-  at := meshnode.clock();
+  at := meshnode.begin_call(client);
   RETURN QUERY
   SELECT at, coalesce(v.number, 0), coalesce(v.schema, 0), v.data
   FROM unnest(kinds, keys, calls, ids) WITH ORDINALITY q(kind, key, call, id, n)
@@ -75,9 +75,8 @@ DECLARE
   at bigint;
   m meshnode.messages;
 BEGIN
-  PERFORM meshnode.begin_call(client);
+  at := meshnode.begin_call(client);
   PERFORM set_config('enable_sort', 'off', true); -- a range must come from its index in order
-  at := meshnode.clock();
   FOR m IN
     SELECT page.* FROM generate_series(1, 3) part, LATERAL (
       (SELECT * FROM meshnode.messages
@@ -102,8 +101,7 @@ CREATE OR REPLACE FUNCTION meshnode.backlog(
   client bigint, max_count bigint, OUT at bigint, OUT deliverable bigint, OUT oldest bigint, OUT dead bigint)
 LANGUAGE plpgsql AS $$
 BEGIN
-  PERFORM meshnode.begin_call(client);
-  at := meshnode.clock();
+  at := meshnode.begin_call(client);
   SELECT count(*), min(ready),
     (SELECT count(*) FROM (SELECT FROM meshnode.messages WHERE status = 3 LIMIT max_count) d)
   INTO deliverable, oldest, dead

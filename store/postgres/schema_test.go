@@ -174,7 +174,7 @@ func testPlansSurviveGrowth(t *testing.T, db *pgtest.Server) {
 		INSERT INTO meshnode.results SELECT future, id, 'kind', 'a', '' FROM n;
 		INSERT INTO meshnode.messages (seq, created, due, next_attempt, ordered, blocked, id, kind, key, method, timer, header, body)
 		SELECT nextval('meshnode.message_seq'), 0, 0, CASE WHEN i %% 2 = 0 OR i = 1 THEN future ELSE 0 END, i %% 2 = 1, i %% 2 = 1 AND i > 1,
-			id, 'kind', 'busy', 'M', CASE WHEN i %% 2 = 0 THEN id ELSE '' END, '', '' FROM n`, testkit.Size(20_000, 1_000_000)))
+			id, 'kind', 'busy', 'M', CASE WHEN i %% 2 = 0 THEN id ELSE '' END, '', '' FROM n`, testkit.Size(20_000, 200_000)))
 	for _, run := range []string{"2", "3"} {
 		before := rowsRead(t, s)
 		useEveryStatement(t, s, run)

@@ -13,21 +13,23 @@ BEGIN
   RETURN (SELECT id FROM meshnode.messages WHERE kind = of_kind AND key = of_key AND class = 2 ORDER BY seq LIMIT 1);
 END $$;
 
--- Applies transactions that do not depend on each other; see splitRounds. The arrays with one
--- prefix are the columns of a list: c for Changes, r for Results, u for Updates, x for Remove, s for
--- Send. They are null if the list is empty. Its column txn numbers the transactions from 1.
---
+-- The parts of transactions, as batch.add encodes them. txn numbers the transactions from 1.
+CREATE TYPE meshnode.change AS (
+  txn bigint, version bigint, op bigint, schema bigint, lock boolean, kind bytea, key bytea, state bytea);
+CREATE TYPE meshnode.result AS (txn bigint, expires bigint, kind bytea, key bytea, call bytea, value bytea);
+CREATE TYPE meshnode.message_update AS (
+  txn bigint, seq bigint, old bigint, new bigint, delay bigint, crashes bigint, code bigint,
+  claimed boolean, id bytea, error bytea, reply bytea);
+CREATE TYPE meshnode.removal AS (txn bigint, id bytea);
+CREATE TYPE meshnode.new_message AS (
+  txn bigint, due bigint, delay bigint, ordered boolean, id bytea, kind bytea, key bytea,
+  method bytea, timer bytea, header bytea, body bytea);
+
+-- Applies transactions that do not depend on each other; see splitRounds. An empty list is null.
 -- Locks are taken in a fixed order: names, entities, messages, the version floor.
 CREATE OR REPLACE PROCEDURE meshnode.commit_batch(
-  client bigint, txns bigint, names bytea[],
-  c_txn bigint[], c_kind bytea[], c_key bytea[], c_version bigint[], c_op bigint[], c_lock boolean[],
-  c_schema bigint[], c_state bytea[],
-  r_txn bigint[], r_kind bytea[], r_key bytea[], r_call bytea[], r_value bytea[], r_expires bigint[],
-  u_txn bigint[], u_id bytea[], u_seq bigint[], u_from bigint[], u_to bigint[], u_delay bigint[],
-  u_claimed boolean[], u_crashes bigint[], u_code bigint[], u_error bytea[], u_reply bytea[],
-  x_txn bigint[], x_id bytea[],
-  s_txn bigint[], s_id bytea[], s_kind bytea[], s_key bytea[], s_method bytea[], s_body bytea[],
-  s_header bytea[], s_timer bytea[], s_ordered boolean[], s_due bigint[], s_delay bigint[],
+  client bigint, txns bigint, has_puts boolean, names bytea[], changes meshnode.change[], results meshnode.result[],
+  updates meshnode.message_update[], removals meshnode.removal[], sends meshnode.new_message[],
   OUT at bigint,
   OUT min_version bigint, -- a Put writes this version, or the old one plus 1 if that is greater
   OUT ok boolean[],       -- by transaction
@@ -37,67 +39,60 @@ DECLARE
   t bigint;
   item record;
   target record;
-  expired tid[];
-  deleted bigint; -- the highest version
-  existing bigint[];
+  expired meshnode.result[]; -- those whose id has an expired result that is not pruned yet
+  deleted bigint;   -- the highest version of a deleted entity
+  existing bytea[]; -- the ids of the skipped messages
 BEGIN
   IF current_setting('transaction_isolation') <> 'read committed' THEN
     COMMIT;
     SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
   END IF;
-  PERFORM meshnode.begin_call(client);
+  at := meshnode.begin_call(client);
   ok := array_fill(true, ARRAY[txns::integer]);
-  min_version := 0;
 
   -- Lock, and check the preconditions.
-  IF u_txn IS NOT NULL THEN
+  IF updates IS NOT NULL THEN
     names := names || ARRAY(
       SELECT (SELECT m.kind || m.key FROM meshnode.messages m WHERE m.id = u.id AND (m.ordered OR m.timer <> ''))
-      FROM unnest(u_id) u(id));
+      FROM unnest(updates) u);
   END IF;
   IF names IS NOT NULL THEN
     INSERT INTO meshnode.locks SELECT DISTINCT name FROM unnest(names) name WHERE name IS NOT NULL ORDER BY name;
   END IF;
-  IF c_txn IS NOT NULL THEN
+  IF changes IS NOT NULL THEN
     FOR t IN
-      SELECT c.txn FROM (
-        SELECT * FROM unnest(c_txn, c_kind, c_key, c_version, c_lock) c(txn, kind, key, version, lock)
-        ORDER BY key, kind) c
+      SELECT c.txn FROM (SELECT txn, kind, key, version, lock FROM unnest(changes) ORDER BY key, kind) c
       WHERE c.version <> coalesce(CASE WHEN c.lock
         THEN (SELECT e.version FROM meshnode.entities e WHERE e.kind = c.kind AND e.key = c.key FOR NO KEY UPDATE)
         ELSE (SELECT e.version FROM meshnode.entities e WHERE e.kind = c.kind AND e.key = c.key) END, 0)
     LOOP ok[t] := false; END LOOP;
   END IF;
-  IF u_txn IS NOT NULL THEN
+  IF updates IS NOT NULL THEN
     FOR t IN
-      SELECT u.txn FROM unnest(u_txn, u_id, u_seq, u_from) u(txn, id, seq, status)
-      WHERE (SELECT m.seq = u.seq AND m.status = u.status FROM meshnode.messages m WHERE m.id = u.id FOR UPDATE) IS NOT TRUE
+      SELECT u.txn FROM unnest(updates) u
+      WHERE (SELECT m.seq = u.seq AND m.status = u.old FROM meshnode.messages m WHERE m.id = u.id FOR UPDATE) IS NOT TRUE
     LOOP ok[t] := false; END LOOP;
   END IF;
-  at := meshnode.clock();
-  IF r_txn IS NOT NULL THEN
+  at := greatest(at, meshnode.clock()); -- the locks may have taken a while
+  min_version := at;
+  IF results IS NOT NULL THEN
     -- The horizon comes from the same snapshot as the results: an id that is pruned meanwhile is
     -- either still visible, or not after the horizon.
     FOR item IN
-      SELECT r.txn, old.ctid, r.expires <= h.now OR old.expires > h.now AS conflict
-      FROM unnest(r_txn, r_kind, r_key, r_call, r_expires) r(txn, kind, key, call, expires)
+      SELECT r.txn, r AS result, r.expires <= h.now OR old.expires > h.now AS conflict
+      FROM unnest(results) r
       CROSS JOIN (SELECT greatest(at, (SELECT expires FROM meshnode.prune_horizon LIMIT 1))) h(now)
-      LEFT JOIN LATERAL (SELECT o.ctid, o.expires FROM meshnode.results o
+      LEFT JOIN LATERAL (SELECT o.expires FROM meshnode.results o
         WHERE o.call = r.call AND o.kind = r.kind AND o.key = r.key OFFSET 0) old ON true
       WHERE r.expires <= h.now OR old.expires IS NOT NULL
     LOOP
-      IF item.conflict THEN ok[item.txn] := false; ELSE expired := expired || item.ctid; END IF;
+      IF item.conflict THEN ok[item.txn] := false; ELSE expired := expired || item.result; END IF;
     END LOOP;
   END IF;
 
   -- Updates.
-  IF u_txn IS NOT NULL THEN
-    FOR item IN
-      SELECT *, u.old = 3 AND u.new = 1 AS retry
-      FROM unnest(u_txn, u_id, u_from, u_to, u_delay, u_claimed, u_crashes, u_code, u_error, u_reply)
-        u(txn, id, old, new, delay, claimed, crashes, code, error, reply)
-      WHERE ok[u.txn]
-    LOOP
+  IF updates IS NOT NULL THEN
+    FOR item IN SELECT *, u.old = 3 AND u.new = 1 AS retry FROM unnest(updates) u WHERE ok[u.txn] LOOP
       IF item.new = 2 AND item.delay = 0 THEN
         DELETE FROM meshnode.messages WHERE id = item.id RETURNING kind, key, ordered INTO target;
       ELSE
@@ -119,63 +114,58 @@ BEGIN
   END IF;
 
   -- Changes.
-  IF 1 = ANY (c_op) THEN
+  IF names IS NOT NULL THEN -- otherwise no entity is created or deleted
     SELECT greatest(at, version + 1) INTO min_version FROM meshnode.version_floor LIMIT 1;
-    INSERT INTO meshnode.entities (kind, key, version, schema, state)
-    SELECT c.kind, c.key, greatest(min_version, c.version + 1), c.schema, c.state
-    FROM unnest(c_txn, c_kind, c_key, c_version, c_op, c_schema, c_state) c(txn, kind, key, version, op, schema, state)
-    WHERE c.op = 1 AND ok[c.txn]
-    ON CONFLICT (kind, key) DO UPDATE SET version = excluded.version, schema = excluded.schema, state = excluded.state;
-  END IF;
-  IF 2 = ANY (c_op) THEN
-    FOR item IN
-      SELECT * FROM unnest(c_txn, c_kind, c_key, c_version, c_op) c(txn, kind, key, version, op) WHERE c.op = 2 AND ok[c.txn]
-    LOOP
+    FOR item IN SELECT c.kind, c.key, c.version FROM unnest(changes) c WHERE c.op = 2 AND ok[c.txn] LOOP
       DELETE FROM meshnode.entities WHERE kind = item.kind AND key = item.key;
       DELETE FROM meshnode.messages WHERE kind = item.kind AND key = item.key AND class = 1;
       deleted := greatest(deleted, item.version);
     END LOOP;
   END IF;
-  IF expired IS NOT NULL THEN
-    DELETE FROM meshnode.results WHERE ctid = ANY (expired);
+  IF has_puts THEN
+    INSERT INTO meshnode.entities (kind, key, version, schema, state)
+    SELECT c.kind, c.key, greatest(min_version, c.version + 1), c.schema, c.state
+    FROM unnest(changes) c WHERE c.op = 1 AND ok[c.txn]
+    ON CONFLICT (kind, key) DO UPDATE SET version = excluded.version, schema = excluded.schema, state = excluded.state;
   END IF;
-  IF r_txn IS NOT NULL THEN
+  IF expired IS NOT NULL THEN
+    FOR item IN SELECT r.call, r.kind, r.key FROM unnest(expired) r WHERE ok[r.txn] LOOP
+      DELETE FROM meshnode.results WHERE call = item.call AND kind = item.kind AND key = item.key;
+    END LOOP;
+  END IF;
+  IF results IS NOT NULL THEN
     INSERT INTO meshnode.results (kind, key, call, value, expires)
-    SELECT r.kind, r.key, r.call, r.value, r.expires
-    FROM unnest(r_txn, r_kind, r_key, r_call, r_value, r_expires) r(txn, kind, key, call, value, expires)
-    WHERE ok[r.txn];
+    SELECT r.kind, r.key, r.call, r.value, r.expires FROM unnest(results) r WHERE ok[r.txn];
   END IF;
 
   -- Remove and Send.
-  IF x_txn IS NOT NULL THEN
+  IF removals IS NOT NULL THEN
     DELETE FROM meshnode.messages
-    WHERE id = ANY (ARRAY(SELECT x.id FROM unnest(x_txn, x_id) x(txn, id) WHERE ok[x.txn])) AND timer <> '';
+    WHERE id = ANY (ARRAY(SELECT x.id FROM unnest(removals) x WHERE ok[x.txn])) AND timer <> '';
   END IF;
-  IF s_txn IS NOT NULL THEN
-    existing := '{}';
+  IF sends IS NOT NULL THEN
     FOR item IN
-      SELECT s.n, s.txn, s.id, old.expires <= at OR old.timer <> '' AND s.timer <> '' AS replace
-      FROM unnest(s_txn, s_id, s_timer) WITH ORDINALITY s(txn, id, timer, n),
+      SELECT s.txn, s.id, old.expires <= at OR old.timer <> '' AND s.timer <> '' AS replace
+      FROM unnest(sends) s,
         LATERAL (SELECT m.expires, m.timer FROM meshnode.messages m WHERE m.id = s.id OFFSET 0) old
       WHERE ok[s.txn]
     LOOP
       IF item.replace THEN
         DELETE FROM meshnode.messages WHERE id = item.id;
       ELSE
-        existing := existing || item.n;
+        existing := existing || item.id;
         skipped := skipped || item.txn;
       END IF;
     END LOOP;
     -- nextval is evaluated after the sort.
     INSERT INTO meshnode.messages (seq, created, due, next_attempt, ordered, blocked, id, kind, key, method, timer, header, body)
     SELECT nextval('meshnode.message_seq'), at, coalesce(s.due, at + s.delay), coalesce(s.due, at + s.delay), s.ordered,
-      s.ordered AND (row_number() OVER (PARTITION BY s.kind, s.key, s.ordered ORDER BY s.n) > 1
+      s.ordered AND (row_number() OVER (PARTITION BY s.kind, s.key, s.ordered ORDER BY s.ordinality) > 1
         OR EXISTS (SELECT FROM meshnode.messages m WHERE m.kind = s.kind AND m.key = s.key AND m.class = 2 OFFSET 0)),
       s.id, s.kind, s.key, s.method, s.timer, s.header, s.body
-    FROM unnest(s_txn, s_id, s_kind, s_key, s_method, s_body, s_header, s_timer, s_ordered, s_due, s_delay)
-      WITH ORDINALITY s(txn, id, kind, key, method, body, header, timer, ordered, due, delay, n)
-    WHERE ok[s.txn] AND s.n NOT IN (SELECT unnest(existing))
-    ORDER BY s.n;
+    FROM unnest(sends) WITH ORDINALITY s
+    WHERE ok[s.txn] AND s.id NOT IN (SELECT unnest(existing))
+    ORDER BY s.ordinality;
   END IF;
 
   IF deleted > 0 THEN
@@ -199,8 +189,7 @@ BEGIN
     COMMIT;
     SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
   END IF;
-  PERFORM meshnode.begin_call(client);
-  at := meshnode.clock();
+  at := meshnode.begin_call(client);
   FOR m IN SELECT * FROM meshnode.messages WHERE ready <= at ORDER BY ready, seq LIMIT max_rows FOR UPDATE SKIP LOCKED LOOP
     m.attempts := m.attempts + 1;
     ids := ids || m.id;
@@ -228,8 +217,7 @@ BEGIN
     COMMIT;
     SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
   END IF;
-  PERFORM meshnode.begin_call(client);
-  at := meshnode.clock();
+  at := meshnode.begin_call(client);
   more := false;
   -- An idle store writes nothing, not even the lock.
   PERFORM FROM meshnode.prune_horizon

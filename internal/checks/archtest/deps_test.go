@@ -5,11 +5,11 @@ import (
 	"testing"
 )
 
-// Apps that embed a node must not have to link Prometheus, protobuf or OpenTelemetry. The adapters
-// are in prom and telemetry.
+// Apps that embed a node must not have to link Prometheus, protobuf, OpenTelemetry or pgx. The
+// adapters are in prom, telemetry and store/postgres.
 func TestCoreHasNoHeavyDependencies(t *testing.T) {
-	heavy := regexp.MustCompile(`^(github\.com/prometheus|go\.opentelemetry\.io|google\.golang\.org/protobuf|github\.com/(golang|gogo)/protobuf)/`)
-	for _, root := range []string{"node", "node/client", "entity"} {
+	heavy := regexp.MustCompile(`^(github\.com/(prometheus|jackc)|go\.opentelemetry\.io|google\.golang\.org/protobuf|github\.com/(golang|gogo)/protobuf)/`)
+	for _, root := range []string{"node", "node/client", "entity", "store"} {
 		t.Run(root, func(t *testing.T) {
 			for _, p := range goList(t, "-deps", "./"+root) {
 				for _, imported := range p.Imports {
