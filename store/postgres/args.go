@@ -7,8 +7,8 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 )
 
-// args are the arguments of a routine in PostgreSQL's binary format; nil is NULL. Without a prepared
-// statement, pgx would send text, which costs both sides more.
+// args are the arguments of a routine in PostgreSQL's binary format; nil is NULL. Without a
+// prepared statement, pgx would send text, which costs both sides more.
 type args struct{ values [][]byte }
 
 // newArgs starts with the schema version, the first argument of every routine.

@@ -190,7 +190,9 @@ func (p *proxy) forwardRequests(server net.Conn, client io.Reader) {
 			_ = server.Close()
 			return
 		}
-		p.requests.Add(1)
+		if !strings.Contains(string(buf[:n]), "-- ping") { // the pool tests connections that were idle
+			p.requests.Add(1)
+		}
 		if strings.HasSuffix(string(buf[:n]), "S\x00\x00\x00\x04") {
 			if withheld := int(p.withhold.Swap(0)); withheld > 0 {
 				_, _ = server.Write(buf[:n-withheld])

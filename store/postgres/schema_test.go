@@ -164,7 +164,7 @@ func testClockBehindHorizon(t *testing.T, db *pgtest.Server) {
 	wantConflict(t, s, txn)
 }
 
-// The plans are made while the statistics say that the tables are empty, and used when they are not.
+// The plans are made for empty tables, and used for large ones.
 func testPlansSurviveGrowth(t *testing.T, db *pgtest.Server) {
 	s := openWithoutPruner(t, db.URL()+"&pool_max_conns=1", "")
 	db.Query("VACUUM ANALYZE meshnode.entities, meshnode.results, meshnode.messages, meshnode.locks")

@@ -58,12 +58,16 @@ func testBlockedCommit(t *testing.T, db *pgtest.Server) {
 	v := commit(t, s, put("a", 0, "1"))
 	session(t, db)("BEGIN; SELECT FROM meshnode.entities FOR UPDATE")
 
-	err := <-commitAsync(within(t, shortTimeout), s, put("a", v, "2"))
+	ctx, cancel := context.WithCancel(t.Context())
+	done := commitAsync(ctx, s, put("a", v, "2"))
+	db.Await(oneWaitsForLock)
+	cancel()
+	err := <-done
 	wantError(t, err, store.ErrUnavailable)
-	wantError(t, err, context.DeadlineExceeded)
+	wantError(t, err, context.Canceled)
 	db.Await(noneWaitsForLock) // abandoned calls do not use up the server's connections
 
-	done := commitAsync(t.Context(), s, put("a", v, "2"))
+	done = commitAsync(t.Context(), s, put("a", v, "2"))
 	db.Await(oneWaitsForLock)
 	commit(t, s, put("b", 0, "1"), check("a", v))
 	wantState(t, s, "a", "1")
