@@ -35,7 +35,7 @@ func TestQueue(t *testing.T) {
 	expect(`call mesh.Echo {"data":"other"} --key k --durable --id one`, cli.ExitFailure, "another")
 	expect("queue show one", 0, `"data": "hi"`)
 	expect("outbox show one", cli.ExitFailure, "no durable call")
-	expect(`call mesh.Echo true --key k --durable --id bad`, cli.ExitFailure, "bad is a dead letter")
+	expect(`call mesh.Explain {"service":"unknown"} --key k --durable --id bad`, cli.ExitFailure, "bad is a dead letter")
 	expect("call mesh.Echo --key k --durable --delay 1h --id later", 0, "later")
 	expect("call mesh.Echo --key k --durable --delay 1h --id never -o json", 0, `"id": "never"`)
 	expect("call mesh.Echo --key k --durable --id later --timeout 50ms", cli.ExitFailure, "queue show later")
