@@ -288,6 +288,8 @@ func (s *simulation) settle(t *testing.T) (problems []string) {
 		}
 		return page
 	}
+	s.cluster.MustConverge(t, 2*time.Minute)
+	time.Sleep(20 * time.Second) // calls that their callers have abandoned may still arrive and commit
 	for _, n := range s.stores {
 		n.Wait()
 	}
@@ -297,7 +299,6 @@ func (s *simulation) settle(t *testing.T) (problems []string) {
 	for _, m := range append(list(store.Pending), list(store.Dead)...) {
 		problems = append(problems, fmt.Sprintf("not delivered: %s to %q, status %d, blocked %t, %d attempts, %+v", m.Method, m.Target.Key, m.Status, m.Blocked, m.Attempts, m.Progress))
 	}
-	s.cluster.MustConverge(t, 2*time.Minute)
 	return problems
 }
 
