@@ -9,7 +9,7 @@
 #   ENTITY_MOVES=6    joins and leaves in the step entities
 #   ENTITY_KILLS=6    kills in the step entities
 #   CRASH_KILLS=10    kills in the step durable
-#   CRASH_RATE=150    transfers per second and node in the step durable
+#   CRASH_RATE=100    transfers per second and node in the step durable
 #   CRASH_SEED=N      replays the random choices of a failed run
 #   SIM_FUZZ=60       random scenarios in the step sim
 #   SIM_NODES=100     size of the large simulated cluster
@@ -28,8 +28,12 @@ run_process() {
 run_dev() { proctest dev 5m '^TestDev'; }
 run_entities() { proctest entities 15m '^TestEntity'; }
 run_chaos() { proctest chaos 20m '^TestChaos' -test.count="${CHAOS_COUNT:-$(size 1 2)}"; }
-run_durable() { proctest durable 10m '^Test(Crash|TransferExample)'; }
 run_sim() { proctest sim 30m '^TestSim' -test.skip "$(size '^TestSim(LargeCluster|Exact)' '^$')"; }
+
+run_durable() {
+  require postgresql compgen -G '/usr/lib/postgresql/*/bin/initdb'
+  proctest durable 10m '^Test(Crash|TransferExample)'
+}
 
 require_netns() {
   require 'iproute2 iptables' has ip iptables

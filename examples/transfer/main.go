@@ -1,223 +1,122 @@
-// Command transfer moves money between accounts that are spread over the mesh. It uses durable
-// calls, so an accepted transfer is applied exactly once, despite crashes.
+// Command transfer moves money between accounts on three nodes, and then audits them. Read package
+// bank first: it has the entities, and this file has their client.
 //
-//	go run ./examples/transfer -data /tmp/bank -nodes 3
-//	go run ./examples/transfer/check /tmp/bank
+//	go run ./examples/transfer
+//	go run ./examples/transfer --store postgres://user@localhost/db
 //
-// Or run each node in its own process, so that you can kill and restart it at any time:
-//
-//	go run ./examples/transfer -data /tmp/bank -name a -bind 127.0.0.1:7301 -join 127.0.0.1:7301
-//	go run ./examples/transfer -data /tmp/bank -name b -bind 127.0.0.1:7302 -join 127.0.0.1:7301
+// With PostgreSQL, the accounts persist from run to run, and you can kill a run at any time: the
+// next one completes its transfers. The password comes from PGPASSWORD.
 package main
 
 import (
 	"context"
-	"errors"
+	"crypto/rand"
 	"flag"
 	"fmt"
+	"io"
 	"log"
 	"os"
-	"os/signal"
-	"path/filepath"
-	"slices"
-	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/examples/transfer/bank"
+	"github.com/meshnode/meshnode/examples/transfer/check"
+	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/outbox"
+	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/store/postgres"
 )
 
-var names = []string{"alice", "bob", "carol", "dave", "erin", "frank", "grace", "heidi"}
-
-const opening = 100 // amount in each new account
-
-// options holds the flags.
-type options struct {
-	data             string
-	nodes, transfers int
-	cfg              node.Config // of each node; Name is set only for a single node in its own process
-	join             string
-}
-
 func main() {
-	var o options
-	flag.StringVar(&o.data, "data", "", "parent directory of the nodes' data directories")
-	flag.IntVar(&o.nodes, "nodes", 3, "nodes in this process")
-	flag.IntVar(&o.transfers, "transfers", 20, "how many transfers each node makes")
-	flag.StringVar(&o.cfg.Name, "name", "", "run a single node with this name until interrupted")
-	flag.StringVar(&o.cfg.Bind, "bind", node.DefaultBind, "ip:port to listen on, with -name")
-	flag.StringVar(&o.join, "join", "", "ip:port of the seed node, with -name")
+	url := flag.String("store", "", "a postgres:// URL; the default is a store in memory")
 	flag.Parse()
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	defer stop()
-	if o.data == "" {
-		log.Fatal("usage: transfer -data DIR [-nodes N | -name NAME [-bind IP:PORT] -join IP:PORT] [-transfers N]")
-	}
-	if err := o.run(ctx); err != nil {
+	if err := run(*url, os.Stdout); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func (o *options) run(ctx context.Context) (err error) {
-	var members []*member
-	defer func() { // one after the other, so that each node can hand over its accounts
-		for _, t := range members {
-			if serr := t.stop(); err == nil {
-				err = serr
-			}
-		}
-	}()
-	configs := []node.Config{o.cfg}
-	if o.cfg.Name == "" {
-		configs = slices.Repeat(configs, o.nodes)
-	} else if o.join != "" {
-		configs[0].Seeds = []string{o.join}
-	}
-	for i, cfg := range configs {
-		if o.cfg.Name == "" {
-			cfg.Name = fmt.Sprintf("node-%d", i+1)
-		}
-		if i > 0 {
-			cfg.Seeds = []string{members[0].n.Addr().String()}
-		}
-		t, err := start(ctx, cfg, o.data)
-		if err != nil {
-			return err
-		}
-		members = append(members, t)
-	}
-	if err := openAll(ctx, members[0]); err != nil {
-		return err
-	}
-	var all sync.WaitGroup
-	for _, t := range members {
-		all.Go(func() { t.transfers(ctx, o.transfers) })
-	}
-	all.Wait()
-	if o.cfg.Name != "" {
-		<-ctx.Done()
-		return nil
-	}
-	return total(ctx, members)
-}
-
-// member is a node that stores accounts and also makes transfers as a client.
-type member struct {
-	n        *node.Node
-	box      *outbox.Box
-	receipts *bank.Receipts
-}
-
-// start starts a node on its directory, which holds its accounts and unfinished calls.
-func start(ctx context.Context, cfg node.Config, data string) (*member, error) {
-	n, err := node.New(cfg)
-	if err != nil {
-		return nil, err
-	}
-	t := &member{n: n}
-	if t.box, err = outbox.Open(filepath.Join(data, cfg.Name), outbox.Config{}); err != nil {
-		return nil, err
-	}
-	if t.receipts, err = bank.OpenReceipts(filepath.Join(data, cfg.Name+".receipts")); err != nil {
-		return nil, err
-	}
-	bank.Serve(t.box, n)
-	if err := t.box.Start(n); err != nil {
-		return nil, err
-	}
-	return t, n.Start(ctx)
-}
-
-func (t *member) stop() error {
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+func run(url string, out io.Writer) error {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	if err := t.n.Stop(ctx); err != nil {
-		return err
-	}
-	if err := t.box.Close(); err != nil {
-		return err
-	}
-	return t.receipts.Close()
-}
-
-// openAll opens the accounts. Accounts that already exist do not change.
-func openAll(ctx context.Context, t *member) error {
-	for _, name := range names {
-		id, err := bank.OpenAccount(ctx, t.box, name, opening)
+	var s store.Store = store.NewMemory()
+	if url != "" {
+		db, err := postgres.Open(ctx, postgres.Config{URL: url, Schema: "transfer"})
 		if err != nil {
 			return err
 		}
-		if err := t.receipts.Add(bank.Receipt{Kind: bank.Opened, ID: id, From: name, Amount: opening}); err != nil {
+		defer db.Close()
+		if err := db.Ping(ctx); err != nil {
 			return err
 		}
-		reply, err := bank.Open.Await(ctx, t.box, id)
+		s = db
+	}
+
+	var n *node.Node
+	var seeds []string
+	for _, name := range []string{"a", "b", "c"} {
+		var err error
+		if n, err = node.New(node.Config{Name: name, Seeds: seeds, Profile: membership.Local}); err != nil {
+			return err
+		}
+		defer n.Close()
+		bank.Serve(entity.NewHost(n, entity.WithStore(s)))
+		if err := n.Start(ctx); err != nil {
+			return err
+		}
+		seeds = append(seeds, n.Addr().String())
+	}
+
+	receipts, err := pay(ctx, n, out)
+	if err != nil {
+		return err
+	}
+	report, err := check.Audit(ctx, s, receipts)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintln(out, report)
+	return report.Err()
+}
+
+// pay makes transfers through c, which is any node or client, and returns the acknowledged ones.
+func pay(ctx context.Context, c rpc.Caller, out io.Writer) ([]check.Receipt, error) {
+	// A call with an idempotency key is applied once, however often you repeat it.
+	deposit := bank.Transfer{ID: rand.Text(), To: "alice", Amount: 100}
+	for range 2 {
+		balance, err := bank.Credit.Call(ctx, c, deposit.To, &deposit, rpc.ID(deposit.ID))
 		if err != nil {
-			return err
+			return nil, err
 		}
-		fmt.Printf("%s is open with %d\n", name, reply.Balance)
+		fmt.Fprintf(out, "deposit 100: alice has %d\n", *balance)
 	}
-	return nil
-}
+	receipts := []check.Receipt{{Transfer: deposit, Status: check.Applied}}
 
-// transfers makes up to count transfers between rotating pairs of accounts, and prints the results.
-func (t *member) transfers(ctx context.Context, count int) {
-	began := time.Now().UnixMilli()
-	for i := range count {
-		from := i % len(names)
-		m := bank.MoveRequest{
-			ID:   fmt.Sprintf("%s-%d-%d", t.n.Name(), began, i),
-			From: names[from], To: names[(from+1+i/len(names))%len(names)], Amount: int64(10 + i*i%50),
+	// Once Enqueue returns, a durable call is delivered even if this process exits. The calls to one
+	// account run in order.
+	q := queue.New(c)
+	for _, t := range []bank.Transfer{
+		{ID: rand.Text(), From: "alice", To: "bob", Amount: 70},
+		{ID: rand.Text(), From: "alice", To: "carol", Amount: 5000},
+		{ID: rand.Text(), From: "alice", To: "carol", Amount: 30},
+	} {
+		if _, err := bank.Debit.Enqueue(ctx, q, t.From, &t, rpc.ID(t.ID)); err != nil {
+			return nil, err
 		}
-		if m.From == m.To {
-			continue
-		}
-		if err := t.transfer(ctx, m); err != nil {
-			fmt.Printf("%s: %v: %v\n", m.ID, &m, err)
-		}
+		receipts = append(receipts, check.Receipt{Transfer: t, Status: check.Enqueued})
 	}
-}
 
-func (t *member) transfer(ctx context.Context, m bank.MoveRequest) error {
-	if err := bank.Transfer(ctx, t.box, m); err != nil {
-		return err
-	}
-	// From here on the transfer will be made or refused, even if this process is killed.
-	if err := t.receipts.Add(bank.Receipt{Kind: bank.Debited, ID: m.ID, From: m.From, To: m.To, Amount: m.Amount}); err != nil {
-		return err
-	}
-	reply, err := bank.Debit.Await(ctx, t.box, m.ID)
-	switch {
-	case errors.Is(err, rpc.FailedPrecondition):
-		return errors.Join(err, t.receipts.Add(bank.Receipt{Kind: bank.Refused, ID: m.ID, From: m.From}))
-	case err != nil:
-		return err
-	}
-	fmt.Printf("%s: %v: %s has %d left\n", m.ID, &m, m.From, reply.Balance)
-	return nil
-}
-
-// total waits until no money is in transit, and prints the sum of all balances.
-func total(ctx context.Context, members []*member) error {
-	want := int64(opening * len(names))
-	for ctx.Err() == nil {
-		var sum int64
-		for _, name := range names {
-			reply, err := bank.Balance.Call(ctx, members[0].n, &bank.BalanceRequest{Account: name}, rpc.Key(name))
-			if err != nil {
-				return err
-			}
-			sum += reply.Balance
-		}
-		if sum == want {
-			fmt.Printf("%d in all, as there was at the beginning\n", sum)
-			return nil
-		}
-		select {
-		case <-time.After(10 * time.Millisecond):
-		case <-ctx.Done():
+	// Any process can await a durable call by its id. A refused one becomes a dead letter.
+	for _, t := range receipts[1:] {
+		switch balance, err := bank.Debit.Await(ctx, q, t.ID); rpc.CodeOf(err) {
+		case rpc.OK:
+			fmt.Fprintf(out, "pay %s %d: alice has %d\n", t.To, t.Amount, *balance)
+		case rpc.FailedPrecondition:
+			fmt.Fprintf(out, "pay %s %d: %v\n", t.To, t.Amount, err)
+		default:
+			return nil, err
 		}
 	}
-	return ctx.Err()
+	return receipts, nil
 }

@@ -1,36 +1,20 @@
 package main
 
 import (
-	"context"
+	"strings"
 	"testing"
-	"time"
-
-	"github.com/meshnode/meshnode/membership"
-	"github.com/meshnode/meshnode/outbox"
 )
 
-// TestRun runs the example twice on the same directories. The accounts persist, run returns only
-// when the balances add up, and no call is left pending.
 func TestRun(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	o := options{data: t.TempDir(), nodes: 2, transfers: 9}
-	o.cfg.Table.Partitions, o.cfg.Profile = 64, membership.Local
-	for range 2 {
-		if err := o.run(ctx); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for _, name := range []string{"node-1", "node-2"} {
-		box, err := outbox.Open(o.data+"/"+name, outbox.Config{ReadOnly: true})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if s := box.Status(); s.Pending != 0 || s.Done == 0 {
-			t.Errorf("%s: %+v", name, s)
-		}
-		if err := box.Close(); err != nil {
-			t.Error(err)
-		}
+	const want = `deposit 100: alice has 100
+deposit 100: alice has 100
+pay bob 70: alice has 30
+pay carol 5000: FailedPrecondition: insufficient funds: alice has 30
+pay carol 30: alice has 0
+3 accounts hold 100 of 100 deposited; 2 transfers, 1 dead letters, 0 faults
+`
+	var out strings.Builder
+	if err := run("", &out); err != nil || out.String() != want {
+		t.Errorf("%v; got\n%swant\n%s", err, &out, want)
 	}
 }

@@ -1,224 +1,162 @@
-package main
+package check
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/meshnode/meshnode/examples/transfer/bank"
-	"github.com/meshnode/meshnode/outbox"
 )
 
-// The kinds of findings.
+// Fault is a kind of violation.
+type Fault string
+
+// The faults.
 const (
-	lost      = "lost"      // there is a receipt, but neither an effect nor a dead letter
-	doubled   = "doubled"   // one ID has two effects of the same kind
-	halved    = "halved"    // a debit without a credit, or the reverse
-	refused   = "refused"   // a refused transfer has an effect
-	differs   = "differs"   // an effect differs from the receipt
-	order     = "order"     // transfers of one client and one payer are out of order
-	sum       = "sum"       // the balances do not add up to the opening amounts
-	journal   = "journal"   // a journal does not match the balance
-	pending   = "pending"   // a call is still to be executed
-	heldTwice = "partition" // two nodes hold the same partition
+	Lost      Fault = "lost"      // an acknowledged transfer or the credit of a debit is missing
+	Doubled   Fault = "doubled"   // a transfer was debited or credited more than once
+	Reordered Fault = "reordered" // a transfer overtook an earlier one from the same account
+	Unwanted  Fault = "unwanted"  // a transfer was refused or is a dead letter, but was applied
+	Mismatch  Fault = "mismatch"  // a receipt, a debit, a credit or a balance contradicts another
+	WrongSum  Fault = "wrong sum" // the balances do not add up to the deposits
 )
 
-var kinds = []string{lost, doubled, halved, refused, differs, order, sum, journal, pending, heldTwice}
-
-// report is the result of the check, with its statistics.
-type report struct {
-	OK         bool           `json:"ok"`
-	Nodes      int            `json:"nodes"`
-	Partitions int            `json:"partitions"`
-	Accounts   int            `json:"accounts"`
-	Sum        int64          `json:"sum"`
-	OpenedWith int64          `json:"opened_with"`
-	Opens      int            `json:"opens"`     // receipts
-	Transfers  int            `json:"transfers"` // receipts
-	Told       int            `json:"told"`      // receipts of refusals
-	Torn       int            `json:"torn"`      // number of torn receipts
-	Applied    int            `json:"applied"`   // transfers with a receipt
-	Refused    int            `json:"refused"`   // transfers with a receipt that were permanently refused
-	Expired    int            `json:"expired"`   // transfers with a receipt that expired, applied or not
-	Unasked    int            `json:"unasked"`   // transfers without a receipt: the client was killed too early
-	Findings   map[string]int `json:"findings"`
-	Examples   []string       `json:"examples"` // texts of the first findings of each kind
+// Report is the result of an audit.
+type Report struct {
+	Accounts       int
+	Sum, Deposited int64
+	Transfers      int // applied, without deposits
+	DeadLetters    int
+	Faults         map[Fault][]string // a description of each violation
 }
 
-// maxExamples is the number of findings of each kind that are described in Examples.
-const maxExamples = 5
+func (r *Report) String() string {
+	faults := 0
+	for _, list := range r.Faults {
+		faults += len(list)
+	}
+	return fmt.Sprintf("%d accounts hold %d of %d deposited; %d transfers, %d dead letters, %d faults",
+		r.Accounts, r.Sum, r.Deposited, r.Transfers, r.DeadLetters, faults)
+}
 
-func (r *report) find(kind, format string, args ...any) {
-	if r.Findings[kind]++; r.Findings[kind] <= maxExamples {
-		r.Examples = append(r.Examples, kind+": "+fmt.Sprintf(format, args...))
+// Err describes the first violation of each kind, or returns nil if there are none.
+func (r *Report) Err() (err error) {
+	for _, f := range slices.Sorted(maps.Keys(r.Faults)) {
+		err = errors.Join(err, fmt.Errorf("%s (%d): %s", f, len(r.Faults[f]), r.Faults[f][0]))
+	}
+	return err
+}
+
+func (r *Report) add(f Fault, format string, args ...any) {
+	r.Faults[f] = append(r.Faults[f], fmt.Sprintf(format, args...))
+}
+
+// entry is a transfer and its position in a journal.
+type entry struct {
+	bank.Transfer
+	position int
+}
+
+// audit holds the first debit and the first credit of each transfer, by id. A deposit is both.
+type audit struct {
+	Report
+	debits, credits map[string]entry
+}
+
+func verify(accounts map[string]*bank.Account, dead map[string]bool, clients [][]Receipt) *Report {
+	a := &audit{
+		Report: Report{Accounts: len(accounts), DeadLetters: len(dead), Faults: map[Fault][]string{}},
+		debits: map[string]entry{}, credits: map[string]entry{},
+	}
+	for name, account := range accounts {
+		a.index(name, account)
+	}
+	if a.Sum != a.Deposited {
+		a.add(WrongSum, "the accounts hold %d of %d deposited", a.Sum, a.Deposited)
+	}
+	for id, debit := range a.debits {
+		if _, ok := a.credits[id]; !ok {
+			a.add(Lost, "%+v was debited but not credited", debit.Transfer)
+		}
+		if dead[id] {
+			a.add(Unwanted, "%+v is a dead letter", debit.Transfer)
+		}
+	}
+	for name, account := range accounts {
+		a.checkCredits(name, account.Journal)
+	}
+	for _, receipts := range clients {
+		a.checkReceipts(receipts, dead)
+	}
+	return &a.Report
+}
+
+// index adds an account's journal to the audit, and compares it with the balance.
+func (a *audit) index(name string, account *bank.Account) {
+	var balance int64
+	for i, t := range account.Journal {
+		side, amount := a.credits, t.Amount
+		if t.From == name {
+			side, amount = a.debits, -t.Amount
+		} else if t.To != name {
+			a.add(Mismatch, "%+v is in the journal of %s", t, name)
+		}
+		balance += amount
+		if _, ok := side[t.ID]; ok {
+			a.add(Doubled, "%+v was applied again by %s", t, name)
+			continue
+		}
+		side[t.ID] = entry{t, i}
+		switch t.From {
+		case "":
+			a.debits[t.ID] = entry{t, i}
+			a.Deposited += t.Amount
+		case name:
+			a.Transfers++
+		}
+	}
+	if a.Sum += account.Balance; balance != account.Balance {
+		a.add(Mismatch, "%s has %d, but its journal adds up to %d", name, account.Balance, balance)
 	}
 }
 
-// effects holds the journal entries of one ID, by kind.
-type effects map[bank.Kind][]effect
-
-type effect struct {
-	account string
-	numbered
-}
-
-// verify runs all checks on the books.
-func verify(b *books) *report {
-	r := &report{
-		Nodes: len(b.nodes), Partitions: b.partitions, Accounts: len(b.accounts), Torn: b.torn,
-		Findings: map[string]int{}, Examples: []string{},
-	}
-	all := map[string]effects{}
-	for _, name := range slices.Sorted(maps.Keys(b.accounts)) {
-		r.account(b.accounts[name], all)
-	}
-	if r.Sum != r.OpenedWith {
-		r.find(sum, "the balances are %d in all, the accounts were opened with %d", r.Sum, r.OpenedWith)
-	}
-	dead := r.checkUnfinished(b.unfinished, all)
-	for _, id := range slices.Sorted(maps.Keys(all)) {
-		r.onceEach(id, all[id])
-	}
-	receipts := map[string]bool{}
-	for _, list := range b.receipts {
-		for i := range list {
-			receipts[list[i].ID] = true
-			r.receipt(&list[i], all[list[i].ID], dead)
+// checkCredits checks that an account's credits match their debits, in the order of each payer.
+func (a *audit) checkCredits(name string, journal []bank.Transfer) {
+	latest := map[string]entry{} // by payer
+	for i, t := range journal {
+		if t.From == name || a.credits[t.ID].position != i {
+			continue
 		}
-		r.inOrder(list, b.accounts)
-	}
-	for id, e := range all {
-		if len(e[bank.Debited]) > 0 && !receipts[id] {
-			r.Unasked++
-		}
-	}
-	for _, text := range b.twice {
-		r.find(heldTwice, "%s", text)
-	}
-	r.OK = len(r.Findings) == 0
-	return r
-}
-
-// account checks one account and adds its journal entries to all.
-func (r *report) account(a *account, all map[string]effects) {
-	r.Sum += a.Balance
-	var total int64
-	for i, e := range a.journal {
-		if e.number != uint64(i+1) {
-			r.find(journal, "%s: entry %d where %d is due", a.Name, e.number, i+1)
-		}
-		total += e.Amount
-		if e.Kind == bank.Opened {
-			r.OpenedWith += e.Amount
-		}
-		if all[e.ID] == nil {
-			all[e.ID] = effects{}
-		}
-		all[e.ID][e.Kind] = append(all[e.ID][e.Kind], effect{a.Name, e})
-	}
-	if total != a.Balance || uint64(len(a.journal)) != a.Entries {
-		r.find(journal, "%s: balance %d after %d entries; the journal has %d entries and gives %d", a.Name, a.Balance, a.Entries, len(a.journal), total)
-	}
-}
-
-// checkUnfinished checks the pending and dead calls. It returns the dead letters by ID.
-func (r *report) checkUnfinished(unfinished []outbox.CallInfo, all map[string]effects) map[string]outbox.CallInfo {
-	dead := map[string]outbox.CallInfo{}
-	for _, l := range unfinished {
-		switch {
-		case l.State != "dead":
-			r.find(pending, "%s %s of %s: %s", l.Method, l.ID, l.Key, l.Reason)
-		case l.Method == bank.Credit.Name():
-			r.find(lost, "the money of %s: %s", l.ID, l.Reason)
+		switch debit := a.debits[t.ID]; {
+		case debit.Transfer != t:
+			a.add(Mismatch, "%+v was credited without such a debit", t)
+		case debit.position < latest[t.From].position:
+			a.add(Reordered, "%+v was credited after %s, but debited before it", t, latest[t.From].ID)
 		default:
-			dead[l.ID] = l
-			if e := all[l.ID]; !expired(l) && len(e[bank.Debited])+len(e[bank.Credited]) > 0 {
-				r.find(refused, "%s was made, and is a dead letter: %s", l.ID, l.Reason)
-			}
-		}
-	}
-	return dead
-}
-
-// expired reports whether a call became a dead letter by expiring. Such a call may have been
-// executed and its reply lost.
-func expired(l outbox.CallInfo) bool { return !l.Ended.Before(l.Expires) }
-
-// onceEach checks that an ID has each effect at most once, and that its debit and credit match.
-func (r *report) onceEach(id string, e effects) {
-	for _, kind := range []bank.Kind{bank.Opened, bank.Debited, bank.Credited} {
-		if list := e[kind]; len(list) > 1 {
-			r.find(doubled, "%s: %s %d times, at %s entry %d and %s entry %d", id, kind, len(list),
-				list[0].account, list[0].number, list[1].account, list[1].number)
-		}
-	}
-	debits, credits := e[bank.Debited], e[bank.Credited]
-	switch {
-	case len(debits) > 0 && len(credits) == 0:
-		r.find(halved, "%s: %d was taken from %s, and %s has not got it", id, -debits[0].Amount, debits[0].account, debits[0].Peer)
-	case len(credits) > 0 && len(debits) == 0:
-		r.find(halved, "%s: %s has got %d, and nobody gave it", id, credits[0].account, credits[0].Amount)
-	case len(credits) > 0 && (credits[0].Amount != -debits[0].Amount || credits[0].account != debits[0].Peer || credits[0].Peer != debits[0].account):
-		r.find(differs, "%s: %+v was taken, %+v given", id, debits[0], credits[0])
-	}
-}
-
-// receipt checks that the accounts reflect a receipt.
-func (r *report) receipt(p *bank.Receipt, e effects, dead map[string]outbox.CallInfo) {
-	if p.Kind == bank.Refused {
-		r.Told++
-		if len(e) > 0 {
-			r.find(refused, "%s was made, and a client was told that it is refused", p.ID)
-		}
-		return
-	}
-	want := effect{p.From, numbered{Entry: bank.Entry{Kind: p.Kind, ID: p.ID, Peer: p.To, Amount: p.Amount}}}
-	if p.Kind == bank.Opened {
-		r.Opens++
-	} else {
-		r.Transfers++
-		want.Amount = -p.Amount
-	}
-	letter, isDead := dead[p.ID]
-	switch {
-	case isDead && expired(letter):
-		r.Expired++
-	case isDead:
-		r.Refused++
-	case len(e[p.Kind]) == 0:
-		r.find(lost, "%s: %s %d of %s", p.ID, p.Kind, p.Amount, p.From)
-	default:
-		got := e[p.Kind][0]
-		got.number = 0
-		if got != want {
-			r.find(differs, "%s: promised was %+v, made was %+v", p.ID, want, got)
-		}
-		if p.Kind == bank.Debited {
-			r.Applied++
+			latest[t.From] = debit
 		}
 	}
 }
 
-// inOrder checks, for each payer, that the transfers of a client were made in the order of its
-// receipts.
-func (r *report) inOrder(list []bank.Receipt, accounts map[string]*account) {
-	position := make(map[string]int, len(list))
-	for i, p := range list {
-		if p.Kind == bank.Debited {
-			position[p.ID] = i + 1
-		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(accounts)) {
-		latest := 0
-		for _, e := range accounts[name].journal {
-			at := position[e.ID]
-			if e.Kind != bank.Debited || at == 0 {
-				continue
-			}
-			if at < latest {
-				r.find(order, "%s: %s was made after %s, and enqueued before it", name, e.ID, list[latest-1].ID)
-			}
-			latest = max(latest, at)
+// checkReceipts checks the receipts of one client. Its enqueued transfers from one account must be
+// debited in order.
+func (a *audit) checkReceipts(receipts []Receipt, dead map[string]bool) {
+	latest := map[string]entry{} // by payer
+	for _, r := range receipts {
+		switch debit, applied := a.debits[r.ID]; {
+		case !applied && (r.Status == Refused || r.Status == Enqueued && dead[r.ID]):
+		case !applied:
+			a.add(Lost, "%+v was %s, but is in no journal", r.Transfer, r.Status)
+		case r.Status == Refused:
+			a.add(Unwanted, "%+v was refused", r.Transfer)
+		case debit.Transfer != r.Transfer:
+			a.add(Mismatch, "%+v was applied as %+v", r.Transfer, debit.Transfer)
+		case r.Status != Enqueued || r.From == "":
+		case debit.position < latest[r.From].position:
+			a.add(Reordered, "%+v was debited before %s, but enqueued after it", r.Transfer, latest[r.From].ID)
+		default:
+			latest[r.From] = debit
 		}
 	}
 }

@@ -144,13 +144,3 @@ func TestWordList(t *testing.T) {
 		}
 	}
 }
-
-// TestTransferExample runs the example twice on the same data directories, then its checker.
-func TestTransferExample(t *testing.T) {
-	example, dir := t.TempDir()+"/transfer", t.TempDir()
-	mustExecute(t, 10*time.Minute, "go", "build", "-o", example, "../../../examples/transfer")
-	for range 2 {
-		mustExecute(t, 2*time.Minute, example, "-data", dir, "-transfers", "10")
-	}
-	t.Log(mustExecute(t, time.Minute, checker, dir))
-}

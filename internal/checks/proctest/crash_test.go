@@ -3,15 +3,16 @@
 package proctest
 
 import (
-	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/examples/transfer/check"
+	"github.com/meshnode/meshnode/internal/checks/pgtest"
 )
 
 // killAtRandom kills and restarts random nodes until it reaches the given number of kills. Nodes
-// die while they accept, deliver and execute transfers, and during recovery. Each node is both a
+// die while they accept, deliver and execute transfers, and while they start. Each node is both a
 // sender and a receiver.
 func (c *crash) killAtRandom(kills int) {
 	c.t.Helper()
@@ -32,7 +33,7 @@ func (c *crash) killAtRandom(kills int) {
 			for k := range crashNodes {
 				c.start(k)
 			}
-		case 3, 4: // again during its recovery
+		case 3, 4: // again while it starts
 			c.kill(i)
 			c.start(i)
 			c.wait(120 * time.Millisecond)
@@ -49,86 +50,54 @@ func (c *crash) killAtRandom(kills int) {
 			c.start(i)
 		}
 		if c.random.IntN(3) > 0 {
-			c.ready(60 * time.Second)
+			c.await("ready", c.nodes...)
 		}
 	}
 }
 
-// logStats logs the test's measurements.
-func (c *crash) logStats(v *verdict) {
-	var duplicates, executed, enqueued, notHeld, fetched, found uint64
-	var opened, joined, served []float64
-	for i, p := range c.all {
-		s := p.lastEvent()
-		duplicates, executed, enqueued = duplicates+s.Counts.Duplicates, executed+s.Counts.Executed, enqueued+s.Counts.Enqueued
-		notHeld, fetched, found = notHeld+s.Counts.NotHeld, fetched+s.Counts.Fetched, found+uint64(s.Found)
-		if i < crashNodes {
-			continue // the first start has nothing to recover
-		}
-		for what, list := range map[string]*[]float64{"recovered": &opened, "ready": &joined, "serving": &served} {
-			if s, ok := p.firstEvent(what); ok {
-				*list = append(*list, s.MS)
-			}
-		}
-	}
-	c.t.Logf("%d kills, %d of them before the killed had executed a call again; each a sender and a receiver; %d left gracefully meanwhile", c.kills, c.early, c.left)
-	c.t.Logf("%d transfers acknowledged: %d applied, %d refused, %d expired; %d applied that were not acknowledged; %d accounts hold %d",
-		v.Transfers, v.Applied, v.Refused, v.Expired, v.Unasked, v.Accounts, v.Sum)
-	c.t.Logf("as far as the killed could tell: %d calls enqueued, %d executed, %d duplicates suppressed, %d sent to who did not hold the partition, %d partitions moved, %d calls found pending at starts",
-		enqueued, executed, duplicates, notHeld, fetched, found)
-	c.t.Logf("after a start, ms: the log recovered %s; joined %s; first call executed %s", spread(opened), spread(joined), spread(served))
-}
-
-// spread returns the median and the maximum.
-func spread(list []float64) string {
-	if len(list) == 0 {
-		return "never"
-	}
-	slices.Sort(list)
-	return fmt.Sprintf("p50 %.0f, at most %.0f", list[len(list)/2], list[len(list)-1])
-}
-
-// Nodes that process durable transfers are killed at random. Every acknowledged transfer must be
-// applied exactly once or become a dead letter. Transfers from the same client and account must be
-// applied in order.
+// Nodes that process transfers are killed at random. Every acknowledged transfer must be applied
+// exactly once or become a dead letter. Durable calls from one client to one account, and the
+// messages between two accounts, must be applied in order.
 func TestCrash(t *testing.T) {
 	c := newCrash(t, "")
 	c.killAtRandom(int(envUint("CRASH_KILLS", 10)))
-	c.finish()
-	v := c.check()
-	c.logStats(&v)
-	if !v.OK {
-		t.Errorf("%v\n%s", v.Findings, strings.Join(v.Examples, "\n"))
+	report, receipts := c.audit()
+	if err := report.Err(); err != nil {
+		t.Error(err)
 	}
-	if v.Applied == 0 || v.Refused == 0 || v.Accounts == 0 {
-		t.Errorf("nothing was tested: %+v", v)
+	if report.Transfers == 0 || report.DeadLetters == 0 || len(receipts) < 3 {
+		t.Error("the load has not produced every outcome")
 	}
 }
 
-// If receivers forget which calls they have executed, the checker must find duplicate effects and
-// missing money.
-func TestCrashWithoutDedup(t *testing.T) {
-	v := crashWithBug(t, "no-dedup")
-	if v.OK || v.Findings["doubled"] == 0 {
-		t.Errorf("nothing is doubled: %+v", v)
-	}
-}
+// If an entity does not consume a message in the transaction that applies it, the checker must find
+// doubled transfers.
+func TestCrashWithoutDedup(t *testing.T) { crashWithBug(t, "no-dedup", check.Doubled) }
 
-// If calls are acknowledged before they are on the disk, the checker must find lost calls.
-func TestCrashWithEarlyAck(t *testing.T) {
-	v := crashWithBug(t, "early-receipt")
-	if v.OK || v.Findings["lost"] == 0 {
-		t.Errorf("nothing is lost: %+v", v)
-	}
-}
+// If calls are acknowledged before they are stored, the checker must find lost transfers.
+func TestCrashWithEarlyAck(t *testing.T) { crashWithBug(t, "early-receipt", check.Lost) }
 
-// crashWithBug runs the crash test with an injected bug and returns the checker's verdict.
-func crashWithBug(t *testing.T, plant string) verdict {
+// crashWithBug kills each node once, and expects the checker to find the injected bug.
+func crashWithBug(t *testing.T, plant string, want check.Fault) {
 	c := newCrash(t, plant)
-	c.killAtRandom(5)
-	c.finish()
-	v := c.check()
-	c.logStats(&v)
-	t.Logf("found: %v, such as\n  %s", v.Findings, strings.Join(v.Examples, "\n  "))
-	return v
+	for i := range crashNodes {
+		c.kill(i)
+		c.start(i)
+		c.await("ready", c.nodes[i])
+	}
+	report, _ := c.audit()
+	if t.Log(report.Err()); len(report.Faults[want]) == 0 {
+		t.Errorf("no transfer is %s", want)
+	}
+}
+
+// The example's accounts persist in PostgreSQL from one run to the next.
+func TestTransferExample(t *testing.T) {
+	url := pgtest.Start(t).URL()
+	t.Setenv("PGPASSWORD", pgtest.Password)
+	for _, want := range []string{"hold 100 of 100 deposited; 2 transfers", "hold 200 of 200 deposited; 4 transfers"} {
+		if out := mustExecute(t, 2*time.Minute, transferExample, "--store", url); !strings.Contains(out, want) {
+			t.Errorf("%q is missing in\n%s", want, out)
+		}
+	}
 }

@@ -4,36 +4,44 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/delivery"
+	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // The bugs that can be injected.
 const (
-	// noDedup disables deduplication by removing the metadata that identifies a call.
+	// noDedup hides from an entity which message it applies, so the message is consumed in a
+	// separate transaction.
 	noDedup = "no-dedup"
-	// earlyReceipt records a receipt before its call is persisted.
+	// earlyReceipt prints a receipt before its call is persisted.
 	earlyReceipt = "early-receipt"
 )
 
-// lateWrite is the time between an early receipt and the write of its call.
-const lateWrite = 20 * time.Millisecond
+// bugWindow is how long a call stays exposed to an injected bug, so that every kill hits some.
+const bugWindow = 200 * time.Millisecond
 
 var errUnknownBug = errors.New("unknown bug")
 
 // injectBug applies the selected bug, if any, to the node's configuration.
-func (w *bankWorker) injectBug(cfg *node.Config) error {
-	switch w.o.bug {
+func (w *worker) injectBug(cfg *node.Config) error {
+	switch w.bug {
 	case "", earlyReceipt:
 	case noDedup:
 		cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
-			info.Metadata = nil
+			if _, ok := info.Metadata[delivery.ReceiptMetadata]; ok {
+				info.Metadata = maps.Clone(info.Metadata)
+				delete(info.Metadata, delivery.ReceiptMetadata)
+				defer pause.For(ctx, bugWindow)
+			}
 			return next(ctx, req)
 		})
 	default:
-		return fmt.Errorf("%w: %s", errUnknownBug, w.o.bug)
+		return fmt.Errorf("%w: %s", errUnknownBug, w.bug)
 	}
 	return nil
 }

@@ -2,105 +2,104 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/examples/transfer/bank"
+	"github.com/meshnode/meshnode/examples/transfer/check"
 	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
+)
+
+const (
+	// payers is the number of goroutines that make transfers. Each account belongs to one of them,
+	// so its transfers have a defined order.
+	payers   = 16
+	accounts = 12 * payers
+	funds    = 200 // deposited in each account
+	// burst is the number of consecutive transfers between the same accounts. They are pending at
+	// the same time, which tests their order.
+	burst = 3
 )
 
 func account(i int) string { return fmt.Sprintf("account-%d", i) }
 
-// open opens the accounts and waits until all are open.
-func (w *bankWorker) open(ctx context.Context) error {
-	for i := range w.o.accounts {
-		id, err := bank.OpenAccount(ctx, w.box, account(i), w.o.opening)
-		if err != nil {
-			return err
-		}
-		if err := w.receipts.Add(bank.Receipt{Kind: bank.Opened, ID: id, From: account(i), Amount: w.o.opening}); err != nil {
-			return err
-		}
-	}
-	for i := range w.o.accounts {
-		if _, err := bank.Open.Await(ctx, w.box, "open/"+account(i)); err != nil {
-			return err
-		}
-	}
-	return nil
+// record prints a receipt. It is one write to a pipe, so a kill neither loses nor tears it.
+func record(t *bank.Transfer, status check.Status) {
+	_ = json.NewEncoder(os.Stdout).Encode(check.Receipt{Transfer: *t, Status: status}) // fails only if the test has exited
 }
 
-// payers is the number of goroutines that make transfers. Each account belongs to one of them, so
-// its transfers have a defined order.
-const payers = 16
-
-// load makes transfers until ctx is done.
-func (w *bankWorker) load(ctx context.Context) {
-	if w.o.rate <= 0 {
-		return
+// recordOutcome prints the receipt for the outcome of a call, if it is known.
+func recordOutcome(ctx context.Context, t *bank.Transfer, err error) {
+	switch {
+	case err == nil:
+		record(t, check.Applied)
+	case errors.Is(err, rpc.FailedPrecondition) && !rpc.NotExecuted(err):
+		record(t, check.Refused)
+	case ctx.Err() == nil:
+		fmt.Fprintf(os.Stderr, "bankworker: %s: %v\n", t.ID, err)
 	}
+}
+
+// deposit funds the accounts, and prints "funded".
+func (w *worker) deposit(ctx context.Context) {
+	for i := range accounts {
+		t := &bank.Transfer{ID: "deposit-" + account(i), To: account(i), Amount: funds}
+		_, err := bank.Credit.Call(ctx, w.n, t.To, t, rpc.ID(t.ID))
+		recordOutcome(ctx, t, err)
+	}
+	fmt.Println("funded")
+}
+
+// load starts transfers until working is done, and waits for their outcomes until ctx is done. One
+// burst in four uses calls with idempotency keys, and the others use durable calls.
+func (w *worker) load(ctx, working context.Context) {
 	var all sync.WaitGroup
-	var count atomic.Uint64
-	for payer := range min(payers, w.o.accounts) {
+	for payer := range payers {
 		all.Go(func() {
-			random := rand.New(rand.NewPCG(w.o.seed, uint64(payer)))
-			for w.pause(ctx, random) {
-				m := w.choose(random, payer)
-				m.ID = fmt.Sprintf("%s-%d-%06d", w.n.Name(), w.began.UnixMilli(), count.Add(1))
-				if err := w.transfer(ctx, m); err != nil && ctx.Err() == nil {
-					fmt.Fprintln(os.Stderr, "bankworker: a transfer was not accepted:", err)
-					continue
+			random := rand.New(rand.NewPCG(w.seed, uint64(payer)))
+			for n := 0; pause.For(working, time.Duration(random.ExpFloat64()*burst*payers/w.rate*float64(time.Second))); n++ {
+				from := payer + payers*random.IntN(accounts/payers)
+				to, durable := (from+1+random.IntN(accounts-1))%accounts, random.IntN(4) > 0
+				for i := range burst {
+					t := &bank.Transfer{
+						ID:   fmt.Sprintf("%d-%d-%d", w.seed, payer, n*burst+i),
+						From: account(from), To: account(to), Amount: 1 + random.Int64N(funds/2),
+					}
+					if !durable {
+						_, err := bank.Debit.Call(ctx, w.n, t.From, t, rpc.ID(t.ID))
+						recordOutcome(ctx, t, err)
+					} else if w.enqueue(ctx, t) && i == burst-1 { // Await polls, so only some are awaited
+						all.Go(func() {
+							_, err := bank.Debit.Await(ctx, queue.New(w.n), t.ID)
+							recordOutcome(ctx, t, err)
+						})
+					}
 				}
-				all.Go(func() { w.await(ctx, &m) })
 			}
 		})
 	}
 	all.Wait()
 }
 
-// pause sleeps for a random interval between two transfers. It returns false if ctx is done.
-func (w *bankWorker) pause(ctx context.Context, random *rand.Rand) bool {
-	return pause.For(ctx, time.Duration(random.ExpFloat64()*payers/w.o.rate*float64(time.Second)))
-}
-
-// choose returns a transfer from one of the payer's accounts to any other account.
-func (w *bankWorker) choose(random *rand.Rand, payer int) bank.MoveRequest {
-	from := payer + payers*random.IntN((w.o.accounts-1-payer)/payers+1)
-	to := (from + 1 + random.IntN(w.o.accounts-1)) % w.o.accounts
-	return bank.MoveRequest{From: account(from), To: account(to), Amount: 1 + random.Int64N(w.o.opening/2)}
-}
-
-// transfer submits a transfer and records the receipt for it.
-func (w *bankWorker) transfer(ctx context.Context, m bank.MoveRequest) error {
-	receipt := bank.Receipt{Kind: bank.Debited, ID: m.ID, From: m.From, To: m.To, Amount: m.Amount}
-	if w.o.bug == earlyReceipt {
-		if err := w.receipts.Add(receipt); err != nil {
-			return err
-		}
-		select {
-		case <-time.After(lateWrite):
-		case <-ctx.Done():
-		}
+// enqueue makes a durable call, and reports whether it was acknowledged.
+func (w *worker) enqueue(ctx context.Context, t *bank.Transfer) bool {
+	if w.bug == earlyReceipt {
+		record(t, check.Enqueued)
+		pause.For(ctx, bugWindow)
 	}
-	if err := bank.Transfer(ctx, w.box, m); err != nil || w.o.bug == earlyReceipt {
-		return err
+	if _, err := bank.Debit.Enqueue(ctx, queue.New(w.n), t.From, t, rpc.ID(t.ID)); err != nil {
+		fmt.Fprintf(os.Stderr, "bankworker: %s: %v\n", t.ID, err)
+		return false
 	}
-	return w.receipts.Add(receipt)
-}
-
-// await waits for the outcome of a transfer, and records it if the transfer was refused.
-func (w *bankWorker) await(ctx context.Context, m *bank.MoveRequest) {
-	_, err := bank.Debit.Await(ctx, w.box, m.ID)
-	if !errors.Is(err, rpc.FailedPrecondition) {
-		return
+	if w.bug != earlyReceipt {
+		record(t, check.Enqueued)
 	}
-	if err := w.receipts.Add(bank.Receipt{Kind: bank.Refused, ID: m.ID, From: m.From}); err != nil {
-		fmt.Fprintln(os.Stderr, "bankworker: receipts:", err)
-	}
+	return true
 }
