@@ -69,6 +69,7 @@ func (t *transaction) runOnce() (outcome, error) {
 	if t.queued != nil {
 		t.queued.Waiting()
 	}
+	defer addElapsed(&t.stats().CommitWait, time.Now())
 	select {
 	case <-settled:
 		return out, nil
@@ -160,7 +161,7 @@ func (t *transaction) head() (head storedState, fresh bool, err error) {
 	t.requeued = nil
 	if fresh = !d.Loaded(); fresh { // the pipeline is idle, so no rollback can intervene
 		t.sh.mu.Unlock()
-		v, err := t.registry.load(t, store.Read{Entity: t.target})
+		v, err := t.read(store.Read{Entity: t.target})
 		t.sh.mu.Lock()
 		if err != nil {
 			return head, false, err
@@ -258,7 +259,9 @@ func (t *transaction) readCached() (out outcome, cached bool, err error) {
 	e.lastUsed = r.now()
 	t.sh.mu.Unlock()
 	if due {
+		began := time.Now()
 		record = d.refresh(t, t.target, record)
+		addElapsed(&t.stats().LoadWait, began)
 	}
 	t.snapshot = &record
 	state, decoded, err := r.decodeStored(t.target.Key, storedState{record.State, record.Schema, record.Version != 0})

@@ -153,14 +153,7 @@ func (o *outbox) Add(_ context.Context, call rpc.DurableCall) (string, error) {
 			return "", rpc.Errorf(rpc.InvalidArgument, "metadata key %.64q: the prefix %s is reserved", key, reservedPrefix)
 		}
 	}
-	for _, key := range [...]string{"traceparent", "tracestate"} { // the message continues this call's trace
-		if value := c.info.Metadata[key]; value != "" && call.Metadata[key] == "" {
-			if call.Metadata == nil {
-				call.Metadata = rpc.Metadata{}
-			}
-			call.Metadata[key] = value
-		}
-	}
+	delivery.ContinueTrace(&call, c.info.Metadata)
 	retention := r.host.retention
 	if call.ID == "" {
 		retention = 0

@@ -74,6 +74,7 @@ func (r *registry) serveDurable(ctx context.Context, m *durableMethod, req any) 
 	}
 	defer t.leave()
 	out, err := t.execute()
+	t.stats().Runs += int32(t.runs)
 	if err != nil {
 		return nil, t.failure(err)
 	}
@@ -162,7 +163,9 @@ func (t *transaction) prepareRerun(place *waiter) (out outcome, found bool, err 
 	t.sh.mu.Lock()
 	failures := t.ambiguous
 	t.sh.mu.Unlock()
-	if failures > 0 && !backOff(t, failures-1) {
+	began := time.Now()
+	timedOut := failures > 0 && !backOff(t, failures-1)
+	if t.stats().CommitWait += time.Since(began); timedOut {
 		return outcome{}, false, errStoreTimeout
 	}
 	if t.runs > 0 {
@@ -197,15 +200,16 @@ func (t *transaction) contended() bool {
 
 // lookUp reads whether the call was applied before, and returns that outcome.
 func (t *transaction) lookUp() (out outcome, found bool, err error) {
+	defer func() { t.stats().Deduplicated = found }()
 	if t.receipt != nil {
-		v, err := t.registry.load(t, store.Read{Message: t.receipt.ID})
+		v, err := t.read(store.Read{Message: t.receipt.ID})
 		m := v.Message
 		return outcome{}, err == nil && (m == nil || m.Seq != t.receipt.Seq || m.Status != store.Pending), err
 	}
 	if t.registry.bugs.NoDeduplication {
 		return outcome{}, false, nil
 	}
-	v, err := t.registry.load(t, store.Read{Entity: t.target, Call: t.id.Stored()})
+	v, err := t.read(store.Read{Entity: t.target, Call: t.id.Stored()})
 	if err != nil || v.Result == nil {
 		return outcome{}, false, err
 	}
@@ -227,17 +231,22 @@ func backOff(ctx context.Context, retries int) bool {
 // errStoreTimeout means that a call has run out of time while it waited for the store.
 var errStoreTimeout = errors.New("the store has not responded in time")
 
-// load reads a record. It retries until ctx is done, so that calls outlast a database restart.
-func (r *registry) load(ctx context.Context, read store.Read) (store.Value, error) {
+// read loads a record. It retries until the call times out, to outlast a database restart.
+func (t *transaction) read(read store.Read) (store.Value, error) {
+	defer addElapsed(&t.stats().LoadWait, time.Now())
 	for retries := 0; ; retries++ {
-		if v, err := r.host.store.Load(ctx, read); err == nil {
+		if v, err := t.registry.host.store.Load(t, read); err == nil {
 			return v, nil
 		}
-		if !backOff(ctx, retries) {
+		if !backOff(t, retries) {
 			return store.Value{}, errStoreTimeout
 		}
 	}
 }
+
+func (t *transaction) stats() *execution.TransactionStats { return &t.info.Internal.Transaction }
+
+func addElapsed(total *time.Duration, since time.Time) { *total += time.Since(since) }
 
 // failure converts a failure of the runtime into the caller's error.
 func (t *transaction) failure(err error) error {

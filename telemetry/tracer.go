@@ -77,6 +77,11 @@ const (
 	attemptKey   = attribute.Key("mesh.attempt")
 	callerKey    = attribute.Key("mesh.caller")
 	servedAsKey  = attribute.Key("mesh.served_as")
+
+	runsKey         = attribute.Key("mesh.entity.runs")
+	deduplicatedKey = attribute.Key("mesh.entity.deduplicated")
+	loadKey         = attribute.Key("mesh.entity.load_ms")
+	commitKey       = attribute.Key("mesh.entity.commit_ms")
 )
 
 // startOptions returns the options common to client and server spans.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 	"sync/atomic"
+	"time"
 	"unsafe"
 
 	"github.com/meshnode/meshnode/internal/callid"
@@ -86,11 +87,22 @@ type ErrorState struct {
 
 // HandlerState is the server-side state of a call, stored in its rpc.Info.
 type HandlerState struct {
+	Transaction TransactionStats
+
 	key         string
 	completer   Completer
 	keyBorrowed bool // key points into a buffer that is reused after the call
 	undone      bool
 	refused     bool
+}
+
+// TransactionStats describes a call to a durable entity, for traces. It is zero for other calls.
+// Only the call's goroutine writes it, so an interceptor can read it once the handler has returned.
+type TransactionStats struct {
+	LoadWait     time.Duration // for reads from the store, including their retries
+	CommitWait   time.Duration // for commits, including the backoff after a failed one
+	Runs         int32         // of the handler
+	Deduplicated bool          // the store showed that the call had been applied
 }
 
 // Completer is notified when a call completes. A panic in CallCompleted crashes the process.
