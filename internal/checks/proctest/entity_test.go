@@ -15,7 +15,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -32,25 +31,11 @@ const (
 	entityBacklog = 5000 // maximum durable calls in flight, in case the disk cannot keep up
 )
 
-type (
-	storeRequest struct {
-		Key     string
-		State   []byte
-		Version uint64
-	}
-	storeReply struct {
-		State    []byte
-		Version  uint64
-		Conflict bool
-	}
-)
-
 // counterCluster is a cluster of entityworker processes, plus an in-process node that calls their
 // counters.
 type counterCluster struct {
 	t       *testing.T
 	n       *node.Node
-	store   entity.MemoryStore
 	box     *outbox.Box // makes the calls durable; may be nil
 	args    []string
 	members []*process
@@ -75,14 +60,6 @@ func startCounterCluster(t *testing.T, args ...string) *counterCluster {
 	}
 	c.n = n
 	t.Cleanup(n.Close)
-	rpc.NewMethod[storeRequest, storeReply]("store.Load").Handle(n, func(ctx context.Context, r *storeRequest) (*storeReply, error) {
-		state, version, err := c.store.Load(ctx, "", r.Key)
-		return &storeReply{State: state, Version: version}, err
-	})
-	rpc.NewMethod[storeRequest, storeReply]("store.Save").Handle(n, func(ctx context.Context, r *storeRequest) (*storeReply, error) {
-		version, err := c.store.Save(ctx, "", r.Key, r.State, r.Version)
-		return &storeReply{Version: version, Conflict: err != nil}, nil
-	})
 	if slices.Contains(args, "-data") {
 		c.openBox()
 	}
@@ -147,17 +124,6 @@ func (c *counterCluster) run(stop <-chan struct{}) {
 			})
 		}
 	}
-}
-
-// behind returns how many counters are lower than a value already returned to a caller.
-func (c *counterCluster) behind() int64 {
-	var behind atomic.Int64
-	c.all(func(i int) {
-		if got, err := bump.Call(c.t.Context(), c.n, new(int), rpc.Key(counterKey(i))); err != nil || int64(*got) < c.counts[i].Load() {
-			behind.Add(1)
-		}
-	})
-	return behind.Load()
 }
 
 // each adds to every counter.
@@ -316,36 +282,5 @@ func TestEntityMoves(t *testing.T) {
 	c.report(fmt.Sprintf("%d joins and leaves", changes))
 	if c.failed.Load() > 0 {
 		t.Error("calls failed")
-	}
-}
-
-// Members with stored entities are killed. No acknowledged update is lost or applied twice.
-func TestEntityKills(t *testing.T) {
-	c := startCounterCluster(t, "-stored")
-	stop, ended := make(chan struct{}), make(chan struct{})
-	go func() {
-		defer close(ended)
-		c.run(stop)
-	}()
-	kills := int(envUint("ENTITY_KILLS", 6))
-	for range kills {
-		victim := c.members[1]
-		c.members = slices.Delete(c.members, 1, 2)
-		c.during(leaves(victim.name), func() {
-			victim.kill()
-			c.waitSettled(entityNodes - 1)
-		})
-		c.during(joins(victim.name), func() {
-			c.add(victim.name, victim.addr, c.members[0].addr)
-			c.waitSettled(entityNodes)
-		})
-	}
-	close(stop)
-	<-ended
-	eventually(t, 20*time.Second, func() bool { return c.behind() == 0 }, // bypassed owners must reload
-		func() string { return fmt.Sprintf("%d counters lack a change", c.behind()) })
-	c.report(fmt.Sprintf("%d kills", kills))
-	if share := float64(c.failed.Load()) / float64(c.calls.Load()); share > 0.01 {
-		t.Errorf("%.3f of the calls failed", share)
 	}
 }

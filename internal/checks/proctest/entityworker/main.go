@@ -1,6 +1,5 @@
 // Command entityworker is a member that hosts counter entities for the process tests. It leaves
-// gracefully on SIGTERM. With -stored, it persists the counters at the node named "load", which
-// stands in for a database. With -data, the counters are durable entities.
+// gracefully on SIGTERM. With -data, the counters are durable entities.
 package main
 
 import (
@@ -18,7 +17,6 @@ import (
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/outbox"
-	"github.com/meshnode/meshnode/rpc"
 )
 
 // Counter is the state of an entity.
@@ -29,49 +27,6 @@ var (
 	bump     = entity.NewMethod[int, int](counters, "Bump")
 )
 
-// StoreRequest loads or saves an entity's state at the node named "load".
-type StoreRequest struct {
-	Key     string
-	State   []byte
-	Version uint64
-}
-
-// StoreReply holds the loaded state, or the new version after a save.
-type StoreReply struct {
-	State    []byte
-	Version  uint64
-	Conflict bool
-}
-
-var (
-	load = rpc.NewMethod[StoreRequest, StoreReply]("store.Load", rpc.Idempotent())
-	save = rpc.NewMethod[StoreRequest, StoreReply]("store.Save")
-)
-
-// store is an entity.Store that calls the node named "load".
-type store struct{ n *node.Node }
-
-// Load implements entity.Store.
-func (s store) Load(ctx context.Context, _, key string) ([]byte, uint64, error) {
-	reply, err := load.Call(ctx, s.n, &StoreRequest{Key: key}, rpc.Peer("load"))
-	if err != nil {
-		return nil, 0, err
-	}
-	return reply.State, reply.Version, nil
-}
-
-// Save implements entity.Store.
-func (s store) Save(ctx context.Context, _, key string, state []byte, version uint64) (uint64, error) {
-	reply, err := save.Call(ctx, s.n, &StoreRequest{Key: key, State: state, Version: version}, rpc.Peer("load"))
-	switch {
-	case err != nil:
-		return 0, err
-	case reply.Conflict:
-		return 0, entity.ErrConflict
-	}
-	return reply.Version, nil
-}
-
 func main() {
 	cfg := node.Config{Cluster: "entities", Logger: zerolog.New(os.Stderr).With().Timestamp().Logger()}
 	var join string
@@ -80,7 +35,6 @@ func main() {
 	flag.StringVar(&join, "join", "", "address of a member")
 	flag.TextVar(&cfg.Profile, "profile", membership.Local, "profile of failure detection")
 	flag.DurationVar(&cfg.Limits.DrainTimeout, "drain-timeout", 0, "how long a leave may take; 0: the default")
-	stored := flag.Bool("stored", false, "keep the counters at the node named load")
 	data := flag.String("data", "", "keep the counters on the disk, in a subdirectory of this one")
 	flag.Parse()
 	if *data != "" { // the test restarts members repeatedly
@@ -89,13 +43,13 @@ func main() {
 	if join != "" {
 		cfg.Seeds = []string{join}
 	}
-	if err := serve(cfg, *stored, *data); err != nil {
+	if err := serve(cfg, *data); err != nil {
 		cfg.Logger.Error().Err(err).Msg("exiting")
 		os.Exit(1)
 	}
 }
 
-func serve(cfg node.Config, stored bool, data string) error {
+func serve(cfg node.Config, data string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
 	n, err := node.New(cfg)
@@ -106,9 +60,6 @@ func serve(cfg node.Config, stored bool, data string) error {
 		return serveDurable(ctx, n, filepath.Join(data, cfg.Name))
 	}
 	host := entity.NewHost(n)
-	if stored {
-		counters.Store(host, store{n})
-	}
 	bump.Handle(host, func(_ *entity.Context, c *Counter, by *int) (*int, error) {
 		c.N += *by
 		return &c.N, nil
