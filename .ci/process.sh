@@ -31,7 +31,7 @@ run_chaos() { proctest chaos 20m '^TestChaos' -test.count="${CHAOS_COUNT:-$(size
 run_sim() { proctest sim 30m '^TestSim' -test.skip "$(size '^TestSim(LargeCluster|Exact)' '^$')"; }
 
 run_durable() {
-  require postgresql compgen -G '/usr/lib/postgresql/*/bin/initdb'
+  require_postgres
   proctest durable 10m '^Test(Crash|TransferExample)'
 }
 

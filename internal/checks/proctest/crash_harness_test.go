@@ -33,15 +33,21 @@ type bankNode struct {
 	in       io.WriteCloser
 	eof      chan struct{}   // closed at EOF of its standard output
 	receipts []check.Receipt // complete after eof or the event "quiet"
-	events   sync.Map        // has a key for each other line of its output
+	events   sync.Map        // has a key for each other line of its output, and "busy" after 10 transfers
 }
 
 func (p *bankNode) readOutput(out io.Reader) {
 	defer close(p.eof)
+	applied := 0
 	for lines := bufio.NewScanner(out); lines.Scan(); {
 		var r check.Receipt
 		if json.Unmarshal(lines.Bytes(), &r) == nil {
 			p.receipts = append(p.receipts, r)
+			if r.Status == check.Applied && r.From != "" {
+				if applied++; applied == 10 {
+					p.events.Store("busy", true)
+				}
+			}
 		} else {
 			p.events.Store(lines.Text(), true)
 		}
@@ -78,6 +84,7 @@ func newCrash(t *testing.T, plant string) *crash {
 	c.await("ready", c.nodes...)
 	fmt.Fprintln(c.nodes[0].in, "deposit")
 	c.await("funded", c.nodes[0])
+	c.await("busy", c.nodes...)
 	return c
 }
 

@@ -77,13 +77,14 @@ func TestCrashWithoutDedup(t *testing.T) { crashWithBug(t, "no-dedup", check.Dou
 // If calls are acknowledged before they are stored, the checker must find lost transfers.
 func TestCrashWithEarlyAck(t *testing.T) { crashWithBug(t, "early-receipt", check.Lost) }
 
-// crashWithBug kills each node once, and expects the checker to find the injected bug.
+// crashWithBug kills all nodes at once, and expects the checker to find the injected bug.
 func crashWithBug(t *testing.T, plant string, want check.Fault) {
 	c := newCrash(t, plant)
 	for i := range crashNodes {
 		c.kill(i)
+	}
+	for i := range crashNodes {
 		c.start(i)
-		c.await("ready", c.nodes[i])
 	}
 	report, _ := c.audit()
 	if t.Log(report.Err()); len(report.Faults[want]) == 0 {

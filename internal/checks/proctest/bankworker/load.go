@@ -26,6 +26,8 @@ const (
 	// burst is the number of consecutive transfers between the same accounts. They are pending at
 	// the same time, which tests their order.
 	burst = 3
+	// maxBursts limits a payer's pending bursts, so that a slow machine builds up no backlog.
+	maxBursts = 3
 )
 
 func account(i int) string { return fmt.Sprintf("account-%d", i) }
@@ -49,11 +51,15 @@ func recordOutcome(ctx context.Context, t *bank.Transfer, err error) {
 
 // deposit funds the accounts, and prints "funded".
 func (w *worker) deposit(ctx context.Context) {
+	var all sync.WaitGroup
 	for i := range accounts {
-		t := &bank.Transfer{ID: "deposit-" + account(i), To: account(i), Amount: funds}
-		_, err := bank.Credit.Call(ctx, w.n, t.To, t, rpc.ID(t.ID))
-		recordOutcome(ctx, t, err)
+		all.Go(func() {
+			t := &bank.Transfer{ID: "deposit-" + account(i), To: account(i), Amount: funds}
+			_, err := bank.Credit.Call(ctx, w.n, t.To, t, rpc.ID(t.ID), rpc.Timeout(time.Minute))
+			recordOutcome(ctx, t, err)
+		})
 	}
+	all.Wait()
 	fmt.Println("funded")
 }
 
@@ -64,6 +70,7 @@ func (w *worker) load(ctx, working context.Context) {
 	for payer := range payers {
 		all.Go(func() {
 			random := rand.New(rand.NewPCG(w.seed, uint64(payer)))
+			pending := make(chan struct{}, maxBursts)
 			for n := 0; pause.For(working, time.Duration(random.ExpFloat64()*burst*payers/w.rate*float64(time.Second))); n++ {
 				from := payer + payers*random.IntN(accounts/payers)
 				to, durable := (from+1+random.IntN(accounts-1))%accounts, random.IntN(4) > 0
@@ -76,7 +83,9 @@ func (w *worker) load(ctx, working context.Context) {
 						_, err := bank.Debit.Call(ctx, w.n, t.From, t, rpc.ID(t.ID))
 						recordOutcome(ctx, t, err)
 					} else if w.enqueue(ctx, t) && i == burst-1 { // Await polls, so only some are awaited
+						pending <- struct{}{}
 						all.Go(func() {
+							defer func() { <-pending }()
 							_, err := bank.Debit.Await(ctx, queue.New(w.n), t.ID)
 							recordOutcome(ctx, t, err)
 						})
