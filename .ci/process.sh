@@ -8,6 +8,8 @@
 #   CHAOS_KILLS=20    kills per chaos test
 #   ENTITY_MOVES=6    joins and leaves in the step entities
 #   ENTITY_KILLS=6    kills in the step entities
+#   FAULT_SECONDS=60  duration of the faults in the step faults
+#   FAULT_SEED=N      replays their order
 #   CRASH_KILLS=10    kills in the step durable
 #   CRASH_RATE=150    transfers per second and node in the step durable
 #   CRASH_SEED=N      replays the random choices of a failed run
@@ -17,16 +19,16 @@
 
 if ((!full)); then
   export ENTITY_MOVES=${ENTITY_MOVES:-2} ENTITY_KILLS=${ENTITY_KILLS:-2} CHAOS_KILLS=${CHAOS_KILLS:-6}
+  export FAULT_SECONDS=${FAULT_SECONDS:-8}
 fi
 
 # Runs every test that no other step selects.
 run_process() {
   proctest process 15m . -test.count="${PROC_COUNT:-$(size 1 10)}" \
-    -test.skip '^Test(Apps|Chaos|Coverage|Crash|Dev|Entity|Foreign|Joining|Partition|Prometheus|Proxy|Sidecar|Sim|TransferExample|WordList)'
+    -test.skip '^Test(Apps|Chaos|Coverage|Crash|Dev|Entity|Foreign|Joining|Partition|Prometheus|Proxy|Sidecar|Sim|Store|TransferExample|WordList)'
 }
 
 run_dev() { proctest dev 5m '^TestDev'; }
-run_entities() { proctest entities 15m '^TestEntity'; }
 run_chaos() { proctest chaos 20m '^TestChaos' -test.count="${CHAOS_COUNT:-$(size 1 2)}"; }
 run_durable() { proctest durable 10m '^Test(Crash|TransferExample)'; }
 run_sim() { proctest sim 30m '^TestSim' -test.skip "$(size '^TestSim(LargeCluster|Exact)' '^$')"; }
@@ -34,6 +36,19 @@ run_sim() { proctest sim 30m '^TestSim' -test.skip "$(size '^TestSim(LargeCluste
 require_netns() {
   require 'iproute2 iptables' has ip iptables
   [[ $(id -u) == 0 ]] || unavailable 'root, to create network namespaces'
+}
+
+require_postgres() { require postgresql compgen -G '/usr/lib/postgresql/*/bin/initdb'; }
+
+run_entities() {
+  require_postgres
+  proctest entities 15m '^TestEntity'
+}
+
+run_faults() {
+  require_netns
+  require_postgres
+  proctest faults 20m '^TestStore'
 }
 
 run_partition() {

@@ -45,6 +45,11 @@ type options struct {
 	overload       bool
 	storm          bool
 	entities       bool
+	durable        bool
+	timers         bool
+	pending        int
+	profile        string
+	worker         []string
 	scaling        bool
 	redo           bool
 	dir            string
@@ -68,6 +73,12 @@ func parse(args []string, usage io.Writer) (options, error) {
 	f.BoolVar(&o.overload, "overload", false, "put three times what it can do on a service, for 30 s (--quick: 5 s), with and without adaptive admission, instead")
 	f.BoolVar(&o.storm, "storm", false, "have none, half or all of the replies fail for 10 s (--quick: 3 s), and count what retries add, instead")
 	f.BoolVar(&o.entities, "entities", false, "compare entities with the virtual actors of Proto.Actor, instead")
+	f.BoolVar(&o.durable, "durable", false, "compare durable entities on three processes with bare updates of PostgreSQL, instead (default 3 rounds, --time 10s; --quick: 1s)")
+	f.BoolVar(&o.timers, "timers", false, "measure durable timers, and table sizes over --time of steady load, instead (default --time 2m; --quick: 3s)")
+	f.IntVar(&o.pending, "pending", 1_000_000, "with --timers: pending timers (--quick: 20,000)")
+	f.StringVar(&o.profile, "profile", "", "with --durable or --timers: write a CPU profile of each process and phase to this `folder`")
+	f.StringArrayVar(&o.worker, "worker", nil, "run as a node of --durable or --timers: its name, seed and database")
+	f.Lookup("worker").Hidden = true
 	f.BoolVar(&o.scaling, "scaling", false, "simulate meshes of --sizes nodes (default 10,30,100,200,300; --quick: fewer), fit how figures grow, and extrapolate, instead")
 	f.BoolVar(&o.redo, "redo", false, "compare logs on a disk, with --callers writers (default 1,16,256) and a million entries to recover, instead")
 	f.StringVar(&o.dir, "dir", "", "with --redo: a `folder` on the disk to measure (default a temporary one)")
@@ -92,7 +103,31 @@ func parse(args []string, usage io.Writer) (options, error) {
 	if o.redo && !f.Changed("callers") {
 		o.callers = []int{1, 16, 256}
 	}
+	if o.durable || o.timers {
+		o.storeDefaults(f)
+	}
 	return o, o.check()
+}
+
+// storeDefaults applies the defaults of --durable and --timers.
+func (o *options) storeDefaults(f *pflag.FlagSet) {
+	if !f.Changed("rounds") {
+		o.rounds = 3
+	}
+	if o.quick && !f.Changed("pending") {
+		o.pending = 20_000
+	}
+	switch {
+	case f.Changed("time"):
+	case o.durable && o.quick:
+		o.window = time.Second
+	case o.durable:
+		o.window = 10 * time.Second
+	case o.quick:
+		o.window = 3 * time.Second
+	default:
+		o.window = 2 * time.Minute
+	}
 }
 
 func (o options) check() error {
@@ -114,6 +149,8 @@ func (o options) check() error {
 		return errors.New("--rounds: at least 1")
 	case o.window < minWindow:
 		return fmt.Errorf("--time: at least %v", minWindow)
+	case o.pending < entityKeys || o.pending > 1000*entityKeys:
+		return fmt.Errorf("--pending: %d is not within %d and %d", o.pending, entityKeys, 1000*entityKeys)
 	case o.messages < 1:
 		return errors.New("--messages: at least 1")
 	case (o.streams || o.mixed || o.storm || o.redo) && o.svg != "":
@@ -141,6 +178,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	}
 	if o.entities {
 		return runEntities(ctx, o, stdout)
+	}
+	if o.durable || o.timers || o.worker != nil {
+		return runStore(ctx, o, stdout, stderr)
 	}
 	if o.scaling {
 		return runScaling(ctx, o, stdout, stderr)

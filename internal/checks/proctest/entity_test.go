@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/pgtest"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -72,7 +73,7 @@ func startCounterCluster(t *testing.T, args ...string) *counterCluster {
 		c.add(fmt.Sprint("node-", i), freeAddrs(t, 1)[0], first.addr)
 	}
 	c.waitSettled(entityNodes)
-	if c.box == nil {
+	if len(args) == 0 {
 		c.each(0) // activate all counters, so that they are handed off
 	}
 	return c
@@ -83,7 +84,7 @@ func (c *counterCluster) add(name, addr, join string) *process {
 	c.t.Helper()
 	p := &process{name: name, addr: addr, log: &testkit.Log{}, done: make(chan struct{})}
 	p.cmd = exec.Command(entityWorker, append([]string{"-name", name, "-bind", addr, "-join", join}, c.args...)...)
-	p.cmd.Stderr, p.cmd.Env = p.log, append(os.Environ(), "GOMAXPROCS=1")
+	p.cmd.Stderr, p.cmd.Env = p.log, append(os.Environ(), "GOMAXPROCS=1", "PGPASSWORD="+pgtest.Password)
 	p.launch(c.t)
 	c.members = append(c.members, p)
 	return p
@@ -242,11 +243,16 @@ func (c *counterCluster) bump(i, by int) {
 // report checks all counters against their expected values and logs the measurements.
 func (c *counterCluster) report(what string) {
 	c.t.Helper()
-	c.each(0)
+	calls := c.calls.Load()
+	c.all(func(i int) {
+		if len(c.args) == 0 || c.counts[i].Load()+c.unknown[i].Load() > 0 { // else it is not stored
+			c.bump(i, 0)
+		}
+	})
 	slices.Sort(c.pauses)
 	at := func(share float64) time.Duration { return c.pauses[int(float64(len(c.pauses)-1)*share)] }
 	c.t.Logf("%s: %d calls, %d failed, %d lost or doubled; pauses of %d keys that moved: p50 %v, p99 %v, at most %v",
-		what, c.calls.Load(), c.failed.Load(), c.wrong.Load(), len(c.pauses), at(0.5), at(0.99), at(1))
+		what, calls, c.failed.Load(), c.wrong.Load(), len(c.pauses), at(0.5), at(0.99), at(1))
 	if at(0.99) > 5*time.Second {
 		c.t.Error("keys pause for too long when they move")
 	}
@@ -280,6 +286,36 @@ func TestEntityMoves(t *testing.T) {
 	close(stop)
 	<-ended
 	c.report(fmt.Sprintf("%d joins and leaves", changes))
+	if c.failed.Load() > 0 {
+		t.Error("calls failed")
+	}
+}
+
+// Owners of durable entities are killed under load. No call fails, although the method is not
+// idempotent, and none is lost or applied twice. Only the pauses of kills are reported.
+func TestEntityKills(t *testing.T) {
+	c := startCounterCluster(t, "-store", pgtest.Start(t).URL())
+	stop, began := make(chan struct{}), time.Now()
+	var load sync.WaitGroup
+	load.Go(func() { c.run(stop) })
+	endLoad := sync.OnceFunc(func() { close(stop); load.Wait() })
+	defer endLoad()
+	kills := int(envUint("ENTITY_KILLS", 6))
+	for range kills {
+		want := c.calls.Load() + entityRate/2
+		eventually(t, time.Minute, func() bool { return c.calls.Load() >= want },
+			func() string { return fmt.Sprintf("%d calls have completed; want %d", c.calls.Load(), want) })
+		victim := c.members[1]
+		c.members = slices.Delete(c.members, 1, 2)
+		c.during(leaves(victim.name), func() {
+			victim.kill()
+			c.waitSettled(entityNodes - 1)
+		})
+		c.add(victim.name, victim.addr, c.members[0].addr)
+		c.waitSettled(entityNodes)
+	}
+	endLoad()
+	c.report(fmt.Sprintf("%d kills under %.0f calls/s", kills, float64(c.calls.Load())/time.Since(began).Seconds()))
 	if c.failed.Load() > 0 {
 		t.Error("calls failed")
 	}

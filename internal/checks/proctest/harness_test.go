@@ -43,6 +43,10 @@ func TestMain(m *testing.M) {
 		*program = filepath.Join(dir, filepath.Base(source))
 		build.Args = append(build.Args, source)
 	}
+	if os.Getenv("PROCTEST_NETNS") != "" { // the parent has built them; see inPrivateNetwork
+		m.Run()
+		return
+	}
 	if out, err := build.CombinedOutput(); err != nil {
 		fmt.Fprintf(os.Stderr, "building the programs: %v\n%s", err, out)
 		os.Exit(1)

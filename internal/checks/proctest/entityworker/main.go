@@ -1,5 +1,6 @@
 // Command entityworker is a member that hosts counter entities for the process tests. It leaves
-// gracefully on SIGTERM. With -data, the counters are durable entities.
+// gracefully on SIGTERM. With -store, the counters are durable, and it also hosts logs. With -data,
+// the counters use package entity/durable.
 package main
 
 import (
@@ -8,6 +9,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"strings"
 	"syscall"
 
 	"github.com/rs/zerolog"
@@ -32,24 +34,25 @@ func main() {
 	var join string
 	flag.StringVar(&cfg.Name, "name", "", "name of the node")
 	flag.StringVar(&cfg.Bind, "bind", "", "address")
-	flag.StringVar(&join, "join", "", "address of a member")
+	flag.StringVar(&join, "join", "", "addresses of members, separated by commas")
 	flag.TextVar(&cfg.Profile, "profile", membership.Local, "profile of failure detection")
 	flag.DurationVar(&cfg.Limits.DrainTimeout, "drain-timeout", 0, "how long a leave may take; 0: the default")
+	url := flag.String("store", "", "URL of the PostgreSQL database")
 	data := flag.String("data", "", "keep the counters on the disk, in a subdirectory of this one")
 	flag.Parse()
-	if *data != "" { // the test restarts members repeatedly
+	if *data != "" || *url != "" { // the test restarts members repeatedly
 		cfg.Limits.Damping = -1
 	}
 	if join != "" {
-		cfg.Seeds = []string{join}
+		cfg.Seeds = strings.Split(join, ",")
 	}
-	if err := serve(cfg, *data); err != nil {
+	if err := serve(cfg, *url, *data); err != nil {
 		cfg.Logger.Error().Err(err).Msg("exiting")
 		os.Exit(1)
 	}
 }
 
-func serve(cfg node.Config, data string) error {
+func serve(cfg node.Config, url, data string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
 	n, err := node.New(cfg)
@@ -59,12 +62,16 @@ func serve(cfg node.Config, data string) error {
 	if data != "" {
 		return serveDurable(ctx, n, filepath.Join(data, cfg.Name))
 	}
-	host := entity.NewHost(n)
-	bump.Handle(host, func(_ *entity.Context, c *Counter, by *int) (*int, error) {
-		c.N += *by
-		return &c.N, nil
-	})
+	if url != "" {
+		return serveStored(ctx, n, url)
+	}
+	bump.Handle(entity.NewHost(n), add)
 	return n.Run(ctx)
+}
+
+func add(_ *entity.Context, c *Counter, by *int) (*int, error) {
+	c.N += *by
+	return &c.N, nil
 }
 
 func serveDurable(ctx context.Context, n *node.Node, dir string) error {

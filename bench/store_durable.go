@@ -1,0 +1,154 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/meshnode/meshnode/internal/checks/pgtest"
+)
+
+const (
+	durableCallers  = 256
+	bareConnections = 64
+)
+
+// updateRun is the result of one load.
+type updateRun struct {
+	rate     float64 // per second
+	p50, p99 time.Duration
+	cpu      time.Duration // of the workers, per update; 0 for bare updates
+	updates  int64         // of entities, including the warm-up
+}
+
+// runDurable compares calls to durable entities with one PostgreSQL transaction per update.
+func (c *storeCluster) runDurable(ctx context.Context, o options, out io.Writer) {
+	c.db.Query(fmt.Sprintf(`CREATE TABLE bare (key int PRIMARY KEY, version bigint NOT NULL, state bytea NOT NULL) WITH (fillfactor = 70);
+		INSERT INTO bare SELECT i, 0, repeat('x', %d)::bytea FROM generate_series(1, %d) i; ANALYZE bare`, stateBytes, entityKeys))
+	loads := []struct {
+		name string
+		run  func() updateRun
+	}{
+		{fmt.Sprintf("bare updates, %d connections", bareConnections), func() updateRun { return c.pgbench(ctx, bareConnections, o.window) }},
+		{fmt.Sprintf("entities, %d callers", durableCallers), func() updateRun { return c.updates(ctx, "many", durableCallers, c.keys, o.window) }},
+		{fmt.Sprintf("one entity, %d callers", durableCallers), func() updateRun { return c.updates(ctx, "hot", durableCallers, c.keys[:1], o.window) }},
+		{"bare updates, 1 connection", func() updateRun { return c.pgbench(ctx, 1, o.window) }},
+		{"entities, 1 caller", func() updateRun { return c.updates(ctx, "single", 1, c.keys, o.window) }},
+	}
+	rounds, acknowledged := make([][]updateRun, o.rounds), int64(len(c.keys))
+	for i := range rounds {
+		for _, l := range loads {
+			r := l.run()
+			rounds[i], acknowledged = append(rounds[i], r), acknowledged+r.updates
+		}
+	}
+	if applied := c.total(ctx, func(a *account) int { return a.Updates }); applied != acknowledged {
+		c.Fatalf("%d updates were acknowledged, but %d applied", acknowledged, applied)
+	}
+	over := func(of func([]updateRun) float64) float64 {
+		var list []float64
+		for _, round := range rounds {
+			list = append(list, of(round))
+		}
+		slices.Sort(list)
+		return list[len(list)/2]
+	}
+	fmt.Fprintf(out, "medians of %s of %v\n%-30s %10s %9s %9s %22s\n", roundsText(o.rounds), o.window, "", "updates/s", "p50, µs", "p99, µs", "nodes' CPU/update, µs")
+	for i, l := range loads {
+		fmt.Fprintf(out, "%-30s %10.0f %9.0f %9.0f %22.1f\n", l.name, over(func(r []updateRun) float64 { return r[i].rate }),
+			over(func(r []updateRun) float64 { return micros(r[i].p50) }), over(func(r []updateRun) float64 { return micros(r[i].p99) }),
+			over(func(r []updateRun) float64 { return micros(r[i].cpu) }))
+	}
+	fmt.Fprintf(out, "within a round:\n  rate of entities / bare updates    %5.2fx (target: at least 2.5)\n", over(func(r []updateRun) float64 { return r[1].rate / r[0].rate }))
+	fmt.Fprintf(out, "  rate of one entity / all entities  %5.2fx (target: at least 1)\n", over(func(r []updateRun) float64 { return r[2].rate / r[1].rate }))
+	fmt.Fprintf(out, "  p50 of one caller / a bare update  %5.2fx (target: at most 3)\n", over(func(r []updateRun) float64 { return float64(r[4].p50) / float64(r[3].p50) }))
+}
+
+// updates calls random keys in a closed loop, for a fifth of the window and then for the window.
+func (c *storeCluster) updates(ctx context.Context, phase string, callers int, keys []string, window time.Duration) updateRun {
+	call := func(ctx context.Context) error {
+		_, err := update.Call(ctx, c.n, keys[rand.IntN(len(keys))], nil)
+		return err
+	}
+	warm := c.closedLoop(ctx, callers, window/5, call)
+	defer c.profile(ctx, phase)()
+	before, began := c.usage(ctx, false, new(histogram)), time.Now()
+	h := c.closedLoop(ctx, callers, window, call)
+	r := updateRun{rate: float64(h.total) / time.Since(began).Seconds(), p50: h.quantile(0.5), p99: h.quantile(0.99), updates: int64(warm.total + h.total)}
+	for i, u := range c.usage(ctx, false, new(histogram)) {
+		r.cpu += (u.CPU - before[i].CPU) / time.Duration(max(h.total, 1))
+	}
+	return r
+}
+
+// closedLoop repeats call from several goroutines for d, and returns its latencies.
+func (c *storeCluster) closedLoop(ctx context.Context, callers int, d time.Duration, call func(context.Context) error) *histogram {
+	var g errgroup.Group
+	latencies, end := make([]histogram, callers), time.Now().Add(d)
+	for i := range latencies {
+		g.Go(func() error {
+			for began := time.Now(); began.Before(end); began = time.Now() {
+				if err := call(ctx); err != nil {
+					return err
+				}
+				latencies[i].add(time.Since(began))
+			}
+			return nil
+		})
+	}
+	c.check(g.Wait())
+	all := new(histogram)
+	for i := range latencies {
+		all.merge(&latencies[i])
+	}
+	return all
+}
+
+// pgbench updates random rows with a prepared statement, one per transaction. It rounds the window
+// up to whole seconds.
+func (c *storeCluster) pgbench(ctx context.Context, connections int, window time.Duration) (r updateRun) {
+	dir, err := os.MkdirTemp("", "pgbench")
+	c.check(err)
+	defer os.RemoveAll(dir)
+	program := "pgbench"
+	if paths, _ := filepath.Glob("/usr/lib/postgresql/*/bin/pgbench"); len(paths) > 0 {
+		program = paths[len(paths)-1]
+	}
+	cmd := exec.CommandContext(ctx, program, "--no-vacuum", "--protocol=prepared", "--file=-", "--log",
+		fmt.Sprint("--client=", connections), fmt.Sprint("--jobs=", min(connections, runtime.NumCPU())),
+		fmt.Sprint("--time=", int64((window+time.Second-1)/time.Second)), c.db.URL())
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "PGPASSWORD="+pgtest.Password)
+	cmd.Stdin = strings.NewReader(fmt.Sprintf("\\set key random(1, %d)\nUPDATE bare SET version = version + 1, state = '%s' WHERE key = :key;\n",
+		entityKeys, strings.Repeat("y", stateBytes)))
+	output, err := cmd.CombinedOutput()
+	_, tps, _ := strings.Cut(string(output), "\ntps = ") // excludes the time to connect
+	if _, scanErr := fmt.Sscan(tps, &r.rate); err != nil || scanErr != nil {
+		c.Fatalf("pgbench: %v\n%s", err, output)
+	}
+	var h histogram
+	logs, _ := filepath.Glob(filepath.Join(dir, "pgbench_log.*"))
+	for _, path := range logs {
+		log, err := os.ReadFile(path)
+		c.check(err)
+		for line := range strings.Lines(string(log)) { // client, transaction, latency in µs, ...
+			latency, err := strconv.Atoi(strings.Fields(line)[2])
+			c.check(err)
+			h.add(time.Duration(latency) * time.Microsecond)
+		}
+	}
+	r.p50, r.p99 = h.quantile(0.5), h.quantile(0.99)
+	return r
+}

@@ -1,0 +1,64 @@
+package main
+
+import (
+	"context"
+	"os"
+	"strconv"
+	"time"
+
+	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/store/postgres"
+)
+
+// Log is the state of the entity that package linearize checks.
+type Log struct{ IDs []uint64 }
+
+// Entry appends ID to a log. If Child is not 0, the same transaction schedules its append: by a
+// message to the log To, or if To is empty, by a timer after Delay.
+type Entry struct {
+	ID, Child uint64
+	To        string
+	Delay     time.Duration
+}
+
+// poisonStatus is the exit status of a process that has served log.Poison.
+const poisonStatus = 42
+
+var (
+	storedBump = entity.NewMethod[int, int](entity.New[Counter]("counter", entity.Durable()), "Bump")
+
+	logs      = entity.New[Log]("log", entity.Durable())
+	appendLog = entity.NewMethod[Entry, int](logs, "Append")
+	readLog   = entity.NewMethod[struct{}, Log](logs, "Read")
+	poisonLog = entity.NewMethod[struct{}, struct{}](logs, "Poison")
+)
+
+func serveStored(ctx context.Context, n *node.Node, url string) error {
+	db, err := postgres.Open(ctx, postgres.Config{URL: url, Logger: n.Logger()})
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	host := entity.NewHost(n, entity.WithStore(db))
+	storedBump.Handle(host, add)
+	appendLog.Handle(host, appendEntry)
+	readLog.Handle(host, func(_ *entity.Context, l *Log, _ *struct{}) (*Log, error) { return l, nil })
+	poisonLog.Handle(host, func(*entity.Context, *Log, *struct{}) (*struct{}, error) {
+		os.Exit(poisonStatus)
+		return nil, nil
+	})
+	return n.Run(ctx)
+}
+
+func appendEntry(ctx *entity.Context, l *Log, e *Entry) (_ *int, err error) {
+	l.IDs = append(l.IDs, e.ID)
+	switch child := (&Entry{ID: e.Child}); {
+	case e.Child == 0:
+	case e.To != "":
+		_, err = appendLog.Enqueue(ctx, ctx.Outbox(), e.To, child)
+	default:
+		err = appendLog.SetTimer(ctx, strconv.FormatUint(e.Child, 10), entity.In(e.Delay), child)
+	}
+	return new(len(l.IDs)), err
+}

@@ -1,0 +1,138 @@
+//go:build process
+
+package proctest
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/linearize"
+	"github.com/meshnode/meshnode/node/client"
+	"github.com/meshnode/meshnode/queue"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+const (
+	activeLogs    = 16   // keys that are called at the same time
+	idsPerKeySet  = 4000 // after this many appends the load moves to new keys, to keep states small
+	logCallPeriod = 10 * time.Millisecond
+	logCallLimit  = 32 // concurrent calls per route
+)
+
+// logLoad calls logs and records the history.
+type logLoad struct {
+	began   time.Time
+	ids     atomic.Uint64
+	history linearize.History
+
+	mu      sync.Mutex
+	parents []parentEntry
+}
+
+// parentEntry is an append that sets a timer or sends a message.
+type parentEntry struct {
+	logEntry
+	key  string
+	call int64
+}
+
+func (l *logLoad) now() int64 { return int64(time.Since(l.began)) }
+
+// keys returns the number of logs that may have been called.
+func (l *logLoad) keys() int { return int(l.ids.Load()/idsPerKeySet+1) * activeLogs }
+
+func logKey(i int) string { return fmt.Sprint("log-", i) }
+
+func (l *logLoad) pickKey() string { return logKey(l.keys() - 1 - rand.IntN(activeLogs)) }
+
+// run makes calls through c at a fixed rate until ctx is done, and then waits for them.
+func (l *logLoad) run(ctx context.Context, c rpc.Caller) {
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	slots := make(chan struct{}, logCallLimit)
+	for tick := time.Tick(logCallPeriod); ctx.Err() == nil; <-tick {
+		select {
+		case slots <- struct{}{}:
+			calls.Go(func() { l.call(c); <-slots })
+		default:
+		}
+	}
+}
+
+// runThrough is run with a client of one member, which routes the calls by its own table.
+func (l *logLoad) runThrough(ctx context.Context, addr string) {
+	for tick := time.Tick(100 * time.Millisecond); ctx.Err() == nil; <-tick {
+		if c, err := client.Dial(ctx, addr, client.Config{}); err == nil {
+			l.run(ctx, c)
+			c.Close()
+		}
+	}
+}
+
+// call makes one random call. Its timeout is shorter than some faults, so that outcomes are unknown.
+func (l *logLoad) call(c rpc.Caller) {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+	defer cancel()
+	op := linearize.Op{Key: l.pickKey(), Call: l.now()}
+	switch key, choice := rpc.Key(op.Key), rand.IntN(10); {
+	case choice < 3:
+		state, err := readLog.Call(ctx, c, nil, key)
+		if op.Outcome = linearize.OutcomeOf(err); err == nil {
+			op.Length = len(state.IDs)
+		}
+	case choice < 4:
+		op.ID, op.Outcome = l.ids.Add(1), linearize.Unknown
+		if _, err := appendLog.Enqueue(ctx, queue.New(c), &logEntry{ID: op.ID}, key); err == nil {
+			op.Outcome = linearize.Accepted
+		}
+	default:
+		entry := l.newEntry(op)
+		length, err := appendLog.Call(ctx, c, &entry, key)
+		if op.ID, op.Outcome = entry.ID, linearize.OutcomeOf(err); err == nil {
+			op.Length = *length
+		}
+	}
+	op.Return = l.now()
+	l.history.Add(op)
+}
+
+// newEntry returns the request of an append. One in five sets a timer, and as many send a message.
+func (l *logLoad) newEntry(op linearize.Op) logEntry {
+	e := logEntry{ID: l.ids.Add(1)}
+	switch rand.IntN(5) {
+	case 0:
+		e.Child, e.Delay = l.ids.Add(1), rand.N(time.Second)
+	case 1:
+		e.Child, e.To = l.ids.Add(1), l.pickKey()
+	default:
+		return e
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.parents = append(l.parents, parentEntry{e, op.Key, op.Call})
+	return e
+}
+
+// addChildren adds the timers and messages of the applied appends to the history. Each must be
+// applied once, and a timer not early. Those of other appends must not be. Call it after the load.
+func (l *logLoad) addChildren(logs map[string][]uint64) (timers, messages int) {
+	for _, p := range l.parents {
+		if !slices.Contains(logs[p.key], p.ID) {
+			continue
+		}
+		op := linearize.Op{Key: p.To, ID: p.Child, Call: p.call + int64(p.Delay), Outcome: linearize.Accepted}
+		if p.To == "" {
+			op.Key = p.key
+			timers++
+		} else {
+			messages++
+		}
+		l.history.Add(op)
+	}
+	return timers, messages
+}

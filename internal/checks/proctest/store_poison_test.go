@@ -1,0 +1,61 @@
+//go:build process
+
+package proctest
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/pgtest"
+	"github.com/meshnode/meshnode/queue"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+// A durable call whose handler exits its process becomes a dead letter after a few crashes. The
+// calls that are enqueued meanwhile are applied once, including those behind it on the same key.
+func TestStorePoisonCall(t *testing.T) {
+	t.Parallel()
+	db, addrs := pgtest.Start(t), freeAddrs(t, 4)
+	c := &storeCluster{t: t, db: db, url: db.URL(), addrs: addrs[1:]}
+	c.start(addrs[0])
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	q, began := queue.New(c.n), time.Now()
+	poison, err := poisonLog.Enqueue(ctx, q, nil, rpc.Key("log-0"), rpc.ID("poison"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	const keys = 20
+	var innocent, crashes int
+	for tick := time.Tick(50 * time.Millisecond); c.messages(store.Dead) == 0 || innocent < keys; <-tick {
+		if crashes += c.restartExited(poisonStatus); ctx.Err() != nil {
+			t.Fatalf("no dead letter after %d crashes", crashes)
+		}
+		for range 2 { // after an error, the same id is enqueued again
+			attempt, cancel := context.WithTimeout(ctx, time.Second)
+			_, err := appendLog.Enqueue(attempt, q, &logEntry{ID: uint64(innocent)}, rpc.Key(fmt.Sprint("log-", innocent%keys)), rpc.ID(fmt.Sprint(innocent)))
+			cancel()
+			if err == nil {
+				innocent++
+			}
+		}
+	}
+	t.Logf("a dead letter after %d crashes and %.1f s", crashes, time.Since(began).Seconds())
+	eventually(t, time.Minute, func() bool { crashes += c.restartExited(poisonStatus); return c.messages(store.Pending) == 0 },
+		func() string { return fmt.Sprintf("%d calls are pending", c.messages(store.Pending)) })
+	if _, err := poisonLog.Await(ctx, q, poison); rpc.CodeOf(err) != rpc.Internal || !strings.Contains(err.Error(), "a process exited") {
+		t.Errorf("the poison call's outcome is %v", err)
+	}
+	if dead := c.messages(store.Dead); dead != 1 || crashes < 3 || crashes > 8 {
+		t.Errorf("%d dead letters after %d crashes; want 1 after 3 to 8", dead, crashes)
+	}
+	for i := range innocent {
+		if length, err := appendLog.Await(ctx, q, fmt.Sprint(i)); err != nil || *length != i/keys+1 {
+			t.Fatalf("call %d of %d: length %v, %v; want %d", i, innocent, length, err, i/keys+1)
+		}
+	}
+}
