@@ -29,7 +29,7 @@ const (
 	entityCount   = 100_000
 	entityRate    = 2000 // calls per second
 	entityNodes   = 5
-	entityBacklog = 5000 // maximum durable calls in flight, in case the disk cannot keep up
+	entityBacklog = 5000 // maximum calls in flight that need a disk, in case it cannot keep up
 )
 
 // counterCluster is a cluster of entityworker processes, plus an in-process node that calls their
@@ -114,7 +114,7 @@ func (c *counterCluster) run(stop <-chan struct{}) {
 		}
 		for due := int(time.Since(began).Seconds() * entityRate); sent < due; sent++ {
 			i := rand.IntN(entityCount)
-			if c.box != nil && underWay.Load() >= entityBacklog || !c.busy[i].TryLock() {
+			if len(c.args) > 0 && underWay.Load() >= entityBacklog || !c.busy[i].TryLock() {
 				continue
 			}
 			underWay.Add(1)

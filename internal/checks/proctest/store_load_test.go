@@ -64,13 +64,16 @@ func (l *logLoad) run(ctx context.Context, c rpc.Caller) {
 	}
 }
 
-// runThrough is run with a client of one member, which routes the calls by its own table.
+// runThrough is run with a client that routes by the table of the member at addr. A client moves to
+// another member after a failure, so it is replaced regularly.
 func (l *logLoad) runThrough(ctx context.Context, addr string) {
 	for tick := time.Tick(100 * time.Millisecond); ctx.Err() == nil; <-tick {
-		if c, err := client.Dial(ctx, addr, client.Config{}); err == nil {
-			l.run(ctx, c)
+		session, cancel := context.WithTimeout(ctx, 10*time.Second)
+		if c, err := client.Dial(session, addr, client.Config{}); err == nil {
+			l.run(session, c)
 			c.Close()
 		}
+		cancel()
 	}
 }
 
