@@ -16,8 +16,8 @@ import (
 // durableState is the part of an entity that only durable kinds have. It is the entity's
 // storeclient.Job.
 //
-// Invariant: while the pipeline is loaded, entity.state is nil or its decoded head. The shard's lock
-// guards all fields but decoded, which belongs to the entity's holder.
+// Invariant: while the pipeline is loaded, entity.state is nil or the decoded Pipeline.Head. The
+// shard's lock guards all fields but decoded, which only the running call accesses.
 type durableState struct {
 	pipeline.Pipeline[*transaction]
 	registry *registry
@@ -27,13 +27,13 @@ type durableState struct {
 	decoded decodedState
 
 	// snapshot is the latest committed record, for cached reads. Unlike the pipeline, it survives a
-	// rollback. checked is when it was last compared with the store, or zero if there is none.
+	// rollback. checked is when it was last set or a refresh was tried; zero if never.
 	snapshot store.Record
 	checked  time.Time
 }
 
-// isEmpty reports whether the entity has neither a stored state nor uncommitted calls, as far as this
-// node knows.
+// isEmpty reports whether the entity has neither a stored state nor uncommitted calls, as far as
+// this node knows.
 func (d *durableState) isEmpty() bool { return d.Len() == 0 && d.snapshot.Version == 0 }
 
 // runOnce runs the handler, releases the entity, and waits for the commit. The call must hold the
@@ -94,8 +94,8 @@ func (t *transaction) discardLocked() {
 	t.registry.releaseLocked(t.sh, e)
 }
 
-// prepare runs the handler on the latest state. It returns the transaction that makes the outcome
-// final, or nil if the outcome is final already.
+// prepare runs the handler on the latest state. It returns the transaction to commit before the
+// reply, or nil if the call only read a state that it has just loaded.
 func (t *transaction) prepare() (*store.Txn, outcome, error) {
 	r, e := t.registry, t.entity
 	head, fresh, err := t.head()
@@ -146,11 +146,11 @@ func (t *transaction) runOn(head storedState) (txn store.Txn, out outcome, err e
 	return txn, out, t.validate(&txn)
 }
 
-// errRolledBack aborts a run whose call is in the mailbox again.
+// errRolledBack aborts a run because a rollback has put its call back in the mailbox.
 var errRolledBack = errors.New("rolled back")
 
-// head returns the state on which the call runs. fresh means that it was loaded during this call, so
-// a read needs no further validation.
+// head returns the state on which the call runs. fresh means that it was loaded during this call,
+// so a read needs no further validation.
 func (t *transaction) head() (head storedState, fresh bool, err error) {
 	e, d := t.entity, t.entity.durable
 	t.sh.mu.Lock()
@@ -207,9 +207,9 @@ func (t *transaction) settleLocked() {
 	t.settled = nil
 }
 
-// rollBackLocked discards all uncommitted calls after a failed commit. It puts them back at the front
-// of the mailbox in their order, followed by the running call, which has seen their changes. refusal
-// is the store's error for the transaction, unless its outcome is unknown.
+// rollBackLocked discards all uncommitted calls after a failed commit. It puts them back at the
+// front of the mailbox in their order, followed by the running call, which has seen their changes.
+// refusal is Outcome.Err; unless it is a conflict, the calls that were sent fail instead.
 func (d *durableState) rollBackLocked(refusal error, unknown bool) {
 	e := d.entity
 	calls, sent := d.Abort()
@@ -238,8 +238,8 @@ func (d *durableState) rollBackLocked(refusal error, unknown bool) {
 	}
 }
 
-// A cached read compares the entity with the store if that was last tried snapshotTTL ago, and waits
-// at most refreshTimeout for the answer.
+// A cached read reloads a snapshot that was last checked more than snapshotTTL ago, and waits at
+// most refreshTimeout for the store.
 const (
 	snapshotTTL    = time.Second
 	refreshTimeout = 100 * time.Millisecond
@@ -275,14 +275,14 @@ func (t *transaction) readCached() (out outcome, cached bool, err error) {
 	return outcome{reply: reply}, true, err
 }
 
-// refresh returns the stored record, or old if the store does not answer quickly.
+// refresh reloads and returns the snapshot. It keeps the current one if the store fails or is slow.
 func (d *durableState) refresh(ctx context.Context, id store.EntityID, old store.Record) store.Record {
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	v, err := d.registry.host.store.Load(ctx, store.Read{Entity: id})
 	d.sh.mu.Lock()
 	defer d.sh.mu.Unlock()
-	if d.checked = time.Now(); err == nil && d.snapshot.Version == old.Version { // else a commit was faster
+	if d.checked = time.Now(); err == nil && d.snapshot.Version == old.Version { // else a commit has replaced it
 		d.snapshot = v.Record
 	}
 	return d.snapshot

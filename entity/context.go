@@ -35,7 +35,8 @@ func (c *Context) Key() string {
 }
 
 // Version returns the version of the state that the handler has received, or 0 for a new or
-// in-memory entity. It first waits until that state is committed; return its error from the handler.
+// in-memory entity. It first waits until that state is committed; the handler should return any
+// error.
 //
 // Each change of a durable entity gets a higher version, also after a deletion. So an external
 // system can use it as a fencing token, and reject writes with a lower one. It fences older states,
@@ -86,7 +87,7 @@ func (c *releaser) CallCompleted() {
 	c.registry.release(c.sh, c.entity)
 }
 
-// admit returns the Info of a call that may enter an entity's mailbox.
+// admit checks that a call may enter an entity's mailbox, and returns its Info.
 func (r *registry) admit(ctx context.Context) (*rpc.Info, error) {
 	info, ok := rpc.InfoFrom(ctx)
 	switch {
@@ -102,8 +103,8 @@ func (r *registry) admit(ctx context.Context) (*rpc.Info, error) {
 	return info, checkChain(info)
 }
 
-// begin acquires an in-memory entity until the call completes, and reports progress to queued, which
-// may be nil. It returns nil, nil if the call is from a timer that is no longer pending.
+// begin acquires an in-memory entity until the call completes, and reports progress to queued,
+// which may be nil. It returns nil, nil if the call is from a timer that is no longer pending.
 func (r *registry) begin(ctx context.Context, queued execution.Queued) (*Context, error) {
 	info, err := r.admit(ctx)
 	if err != nil {
@@ -152,8 +153,8 @@ func (c *Context) load() (err error) {
 	return err
 }
 
-// apply carries out the effects of an in-memory entity's handler. Only Forget requires that the
-// handler has succeeded.
+// apply sets the timers and sends the messages of an in-memory entity's handler, even if it has
+// failed. It applies Forget only if the handler has succeeded.
 func (c *Context) apply(succeeded bool) {
 	e, r := c.entity, c.registry
 	if c.effects != nil || c.timer != nil {

@@ -42,8 +42,8 @@ func Every(period time.Duration) Schedule {
 }
 
 // Cron fires at the times that a cron expression matches. The expression has five fields (minute,
-// hour, day of month, month, day of week), or is a descriptor such as "@daily". zone is an IANA time
-// zone such as "Europe/Berlin"; empty means UTC. When daylight saving time skips a matching
+// hour, day of month, month, day of week), or is a descriptor such as "@daily". zone is an IANA
+// time zone such as "Europe/Berlin"; empty means UTC. When daylight saving time skips a matching
 // time, the timer fires an hour later; when it repeats one, the timer fires once.
 func Cron(expression, zone string) Schedule {
 	periodic, err := schedule.Cron(expression, zone)
@@ -89,8 +89,8 @@ const reservedPrefix = "mesh-"
 // once. If its handler fails, the tick is retried with backoff. For an in-memory kind, the timer
 // moves with its entity and keeps it in memory, a crash loses it, and a failed tick is not retried.
 //
-// The error is InvalidArgument if the name, the schedule or req is invalid, or if the method belongs
-// to another kind. It is ResourceExhausted if req exceeds the node's body limit.
+// The error is InvalidArgument if the name, the schedule or req is invalid, or if the method
+// belongs to another kind. It is ResourceExhausted if req exceeds the node's body limit.
 func (m Method[S, Req, Reply]) SetTimer(ctx *Context, name string, when Schedule, req *Req) error {
 	r := ctx.registry
 	if when.err == nil && when.periodic != "" && when.delay == 0 { // a cron expression
@@ -131,10 +131,10 @@ func (m Method[S, Req, Reply]) Cancel(ctx *Context) { ctx.CancelTimer(m.Name()) 
 //
 //	_, err := reserve.Enqueue(ctx, ctx.Outbox(), "tea", &amount)
 //
-// For a durable kind, they are durable calls that are committed with the state: they are delivered
-// if and only if this call succeeds. Their replies are discarded unless they have an rpc.ID. For an
-// in-memory kind, they are one-way calls, sent when the handler returns, and rpc.NotBefore is
-// rejected. The queue's Await always fails.
+// For a durable kind, they are durable calls that are committed with the state: they are sent only
+// if this call succeeds. Only one with an rpc.ID keeps its reply; it is skipped if that id is in
+// use. For an in-memory kind, they are one-way calls, sent when the handler returns, and
+// rpc.NotBefore is rejected. The queue's Await always fails.
 func (c *Context) Outbox() rpc.Queue { return (*outbox)(c) }
 
 type outbox Context

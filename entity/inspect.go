@@ -57,9 +57,9 @@ func (k *kind) inspector() rpc.Method[struct{}, Details] {
 	return rpc.NewMethod[struct{}, Details](k.name+".InspectState", rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
 }
 
-// List iterates over the stored entities of a durable kind whose keys start with prefix, in bytewise
-// order of their keys. It reads pages of 1,000, so it is no snapshot. After an error it stops.
-// Non-Go clients call the method KIND.ListStates.
+// List iterates over the stored entities of a durable kind whose keys start with prefix, in
+// bytewise order of their keys. It reads pages of 1,000, so the result is not a snapshot. It stops
+// after an error. Non-Go clients call the method KIND.ListStates.
 func (k Kind[S]) List(ctx context.Context, c rpc.Caller, prefix string) iter.Seq2[Summary, error] {
 	return func(yield func(Summary, error) bool) {
 		for req := (listRequest{Prefix: prefix}); ; {

@@ -45,17 +45,17 @@ type Option func(*kind)
 
 // Durable keeps the kind's entities in the host's store; see WithStore. Each call is then a
 // transaction: its changes to the state, its timers, its messages and its reply are committed
-// together before the caller gets the reply, or not at all. A handler may run more than once for one
-// call, but only one run is committed. A key has at most store.MaxKey bytes.
+// together before the caller gets the reply, or not at all. A handler may run more than once for
+// one call, but only one run is committed. A key has at most store.MaxKey bytes.
 func Durable() Option { return func(k *kind) { k.durable = true } }
 
-// Expire deletes a durable entity, with its timers, once its state has not changed for d. It applies
-// to states that are written while the option is set. New panics if the kind is not Durable.
+// Expire deletes a durable entity, with its timers, once its state has not changed for d. The timer
+// is stored, and outlives the option. New panics if the kind is not Durable.
 func Expire(d time.Duration) Option { return func(k *kind) { k.expire = d } }
 
-// Idle evicts an entity from memory once it has had no call for d. The next call reloads a durable
-// entity; its default is DefaultIdle. An in-memory entity is lost, unless it has a timer; by default
-// it is never evicted.
+// Idle evicts an entity from memory once it has had no call for d. A durable entity is reloaded by
+// its next call; the default is DefaultIdle. An in-memory entity loses its state, but is not
+// evicted while it has a timer; the default is never.
 func Idle(d time.Duration) Option { return func(k *kind) { k.idle = d } }
 
 // Mailbox sets how many calls may be queued for one entity. Further calls fail with

@@ -69,9 +69,9 @@ func (m Method[S, Req, Reply]) Await(ctx context.Context, q rpc.Queue, id string
 
 // CachedRead is an option for a method that only reads. A durable kind then serves it from the last
 // committed state in memory, without waiting for other calls or for the store, so it keeps working
-// while the store is down. It sees all changes made through the same node. After the key was served
-// elsewhere, it may miss those changes for a second, or for as long as the store takes more than
-// 100 ms to respond. A handler that changes anything fails with FailedPrecondition.
+// while the store is down. It sees all changes made through the same node. It may miss changes made
+// through other nodes for a second, or for as long as the store is down or takes more than 100 ms
+// to respond. A handler that changes anything fails with FailedPrecondition.
 func CachedRead() rpc.MethodOption { return func(s *rpc.Spec) { s.Internal.CachedRead = true } }
 
 // Handle registers fn as the method's handler on h. Each entity runs one call at a time, in arrival

@@ -15,7 +15,7 @@ import (
 
 // outcome is the reply or the error of a call to a durable entity.
 type outcome struct {
-	reply []byte // encoded; not nil unless err is set, or there is no reply to report
+	reply []byte // encoded; nil if err is set, or if the message was no longer pending
 	err   *rpc.Error
 }
 
@@ -38,7 +38,7 @@ func (t *transaction) runHandler(state any) (reply, encoded []byte, err error) {
 			return nil, nil, err
 		}
 	}
-	// Encode the reply now, because it may point into the state, and must not fail after the commit.
+	// Encode the reply now: it may point into the state, and must not fail after the commit.
 	if reply, err = codecs.Reply.Encode([]byte{}, result, r.host.node.Internal().MaxBody); err != nil || t.forget {
 		return reply, nil, err
 	}
@@ -53,7 +53,7 @@ func (t *transaction) runHandler(state any) (reply, encoded []byte, err error) {
 	return reply, encoded, nil
 }
 
-// checkReadOnly fails if a cached read has tried to change anything.
+// checkReadOnly fails if the method is a CachedRead and its handler has tried to change anything.
 func (t *transaction) checkReadOnly(changed bool) error {
 	if t.method.spec.Internal.CachedRead && (changed || t.forget || t.effects != nil) {
 		return rpc.Errorf(rpc.FailedPrecondition, "%s is a cached read, so it must not change the state, set timers or send messages", t.info.Method)
@@ -61,8 +61,8 @@ func (t *transaction) checkReadOnly(changed bool) error {
 	return nil
 }
 
-// effectsOf returns the transaction of a successful run. state is the encoded state after it, and before
-// describes the state that it ran on.
+// effectsOf returns the transaction of a successful run. state is the new encoded state, and before
+// describes the state that the run started with.
 func (t *transaction) effectsOf(reply, state []byte, existed bool, before *decodedState) (txn store.Txn, err error) {
 	change := store.Change{Entity: t.target}
 	changed := !bytes.Equal(state, before.encoded)
@@ -83,9 +83,9 @@ func (t *transaction) effectsOf(reply, state []byte, existed bool, before *decod
 	return txn, nil
 }
 
-// record adds the call's outcome to its transaction if the call changes
-// anything. A retry records it in any case, or else an earlier attempt could still commit. A call with
-// an idempotency key does too, unless its caller may want to retry a transient error.
+// record adds the call's outcome to txn, for deduplication. It skips a delivered message, and a
+// call that changes nothing, unless that call is a retry (an earlier attempt could still commit) or
+// has an idempotency key. A transient error is not recorded under an idempotency key.
 func (t *transaction) record(txn *store.Txn, out *outcome) {
 	r := t.registry
 	transient := t.id.Explicit() && out.err != nil && isTransient(out.err)
@@ -113,8 +113,8 @@ func isTransient(e *rpc.Error) bool {
 // expiryTimer is the name of the timer that implements Expire.
 const expiryTimer = reservedPrefix + "expiry"
 
-// addEffects adds a successful run's timers and messages to its transaction, and consumes the message that
-// the call delivers.
+// addEffects adds a successful run's timers and messages to its transaction, and consumes the
+// message that the call delivers.
 func (t *transaction) addEffects(txn *store.Txn, reply []byte) {
 	r, op := t.registry, txn.Changes[0].Op
 	if m := t.receipt; m != nil {

@@ -15,13 +15,13 @@ import (
 // Schema sets the version of the state's shape. The default is 1. Raise it whenever you remove,
 // rename or reinterpret a field.
 //
-// migrate converts a state with the lower version from; decode it with rpc.Decode into the type that
-// it had then. The result is stored with the entity's next change. If migrate is nil, an old state
-// is decoded as it is, and loses the fields that S lacks.
+// migrate converts a state with the lower version from; decode it with rpc.Decode into the type
+// that it had then. The result is stored with the entity's next change. If migrate is nil, an old
+// state is decoded as it is, and loses the fields that S lacks.
 //
-// A node never damages a state that it does not fully understand. It rejects calls to a state with a
-// higher version. It also rejects changes to a durable state with the same version that has a field
-// which S lacks. Both errors are Unavailable, because they end with the rollout.
+// A node never damages a state that it does not fully understand. It rejects calls to a state with
+// a higher version. It also rejects changes to a durable state with the same version that has a
+// field which S lacks. Both errors are Unavailable, because an upgrade resolves them.
 //
 // New panics if S is not the kind's state type, or if version is 0.
 func Schema[S any](version uint32, migrate func(from uint32, state []byte) (*S, error)) Option {
@@ -107,8 +107,8 @@ func (r *registry) decodeStored(key string, stored storedState) (state any, d de
 	return state, d, nil
 }
 
-// droppedField returns the path of a map entry that the encoded value before has and after lacks, or
-// "". Entries with empty values do not count, because omitempty drops them too.
+// droppedField compares two encoded values, and returns the path of a map entry that only before
+// has, or "". Entries with empty values do not count, because omitempty drops them too.
 func droppedField(before, after []byte) string {
 	var old, now any
 	if rpc.Decode(before, &old) != nil || rpc.Decode(after, &now) != nil { // an extension type

@@ -121,9 +121,9 @@ func (w *memoryWatch) underPressure() bool {
 	return true
 }
 
-// evictOneLocked makes room for a new entity of a durable kind. It evicts the least recently
-// used idle entity from the first shard that has one, skipping shards that others
-// have locked, and reports success. The caller holds own.mu.
+// evictOneLocked makes room for a new entity of a durable kind. It evicts the least recently used
+// idle entity from the first shard that has one, skipping shards that others have locked, and
+// reports success. The caller holds own.mu.
 func (r *registry) evictOneLocked(own *shard) bool {
 	if !r.durable {
 		return false

@@ -40,7 +40,7 @@ func (c *Context) rearm(name, periodic string, due time.Time, body []byte) {
 	c.changeTimer(timerChange{name: name, method: c.info.Method, body: body, when: Schedule{at: next, periodic: periodic}})
 }
 
-// applyTimers completes the in-memory timer that made the call, and applies the call's changes.
+// applyTimers removes or rearms the timer that made an in-memory call, and applies effects.timers.
 func (c *Context) applyTimers() {
 	c.sh.mu.Lock()
 	defer c.sh.mu.Unlock()

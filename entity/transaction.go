@@ -26,8 +26,8 @@ type durableMethod struct {
 }
 
 // transaction is one call to a durable entity. The call waits in the mailbox, runs its handler,
-// appends the effects to the entity's pipeline, releases the entity, and waits for the commit. If the
-// commit fails, it returns to the front of the mailbox and runs again.
+// appends the effects to the entity's pipeline, releases the entity, and waits for the commit. If
+// the commit fails, it returns to the front of the mailbox and runs again.
 //
 // Invariant: the call is answered only with an outcome that the store has confirmed, or with an
 // error that says whether its outcome is unknown.
@@ -49,7 +49,7 @@ type transaction struct {
 	// The shard's lock guards these fields.
 	settled   chan struct{} // closed when the latest run is committed or rolled back
 	requeued  *waiter       // the call's place in the mailbox after a rollback
-	rejected  error         // why the store refuses the call's transaction for good
+	rejected  error         // the store's permanent error for the call's transaction
 	ambiguous int           // commits of the call that have failed with an unknown outcome
 	left      bool          // the call has returned
 
@@ -155,8 +155,8 @@ func (t *transaction) mayBeDuplicate() bool {
 	return t.id.Token != "" && (t.id.Explicit() || t.id.Retry)
 }
 
-// prepareRerun handles a rollback. Unless it finds the call's outcome in the store, it waits at
-// place until the call holds the entity again.
+// prepareRerun handles a rollback. Unless it finds the call's outcome in the store, it waits in the
+// mailbox, where place is its entry, until the call holds the entity again.
 func (t *transaction) prepareRerun(place *waiter) (out outcome, found bool, err error) {
 	r := t.registry
 	r.reruns.Add(1)
@@ -191,14 +191,15 @@ func (t *transaction) prepareRerun(place *waiter) (out outcome, found bool, err 
 // maxFailoverRuns is how often a fallback owner runs a call before it redirects it to the owner.
 const maxFailoverRuns = 3
 
-// contended reports whether the call should go to the key's owner. A busy owner would otherwise
-// win every conflict.
+// contended reports whether a rolled-back call should be redirected because another node owns its
+// key. A busy owner would otherwise win every conflict.
 func (t *transaction) contended() bool {
 	n := t.registry.host.node
 	return n.TableOf(t.target.Kind).Owner(t.info.Partition) != n.Name() && (!t.info.Failover || t.runs >= maxFailoverRuns)
 }
 
-// lookUp reads whether the call was applied before, and returns that outcome.
+// lookUp returns the stored outcome of an earlier attempt. For a message, found means that it is no
+// longer pending, and the outcome is empty.
 func (t *transaction) lookUp() (out outcome, found bool, err error) {
 	defer func() { t.stats().Deduplicated = found }()
 	if t.receipt != nil {
@@ -270,8 +271,8 @@ func (t *transaction) failure(err error) error {
 	return dispatch.MarkUnanswered(rpc.Errorf(rpc.Unavailable, "outcome of %s unknown: %s", t.info.Method, e.Message))
 }
 
-// leave gives up the entity and the place in its mailbox, if the call still has them. It also runs
-// if the handler panics.
+// leave releases the entity and removes the call from its mailbox, if necessary. It also runs if
+// the handler panics.
 func (t *transaction) leave() {
 	t.setRunning(false)
 	e := t.entity
@@ -289,7 +290,7 @@ func (t *transaction) leave() {
 	}
 }
 
-// setRunning starts or ends the period in which the handler's calls get derived ids.
+// setRunning records whether the handler is running. Only then does ChildID return ids.
 func (t *transaction) setRunning(running bool) {
 	t.childMu.Lock()
 	defer t.childMu.Unlock()

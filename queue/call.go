@@ -60,7 +60,7 @@ type Page struct {
 	Next  uint64 `json:"next,omitempty"` // the After of the next page; 0 if this is the last one
 }
 
-// Status counts the calls and timers that need attention. The counts saturate at 10,000.
+// Status counts the calls and timers that are due or dead. The counts saturate at 10,000.
 type Status struct {
 	// Due counts those that are ready for an attempt and that no node has claimed. It excludes
 	// those that are blocked or wait for a retry.

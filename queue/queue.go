@@ -25,8 +25,8 @@ import (
 
 var methods = queuerpc.Declare[Call, Query, Page, Status]()
 
-// Queue implements rpc.Queue. It is safe for concurrent use, and any Queue of a
-// cluster can answer for any call.
+// Queue implements rpc.Queue. It is safe for concurrent use, and any Queue of a cluster can answer
+// for any call.
 //
 // Errors are *rpc.Error: Unimplemented if no node has a store, Unavailable or DeadlineExceeded if
 // the store is down, ResourceExhausted if it is full, and NotFound for an id that is unknown,
@@ -37,7 +37,7 @@ type Queue struct{ caller rpc.Caller }
 // store uses its own. Otherwise the queue calls any node that has one.
 func New(c rpc.Caller) *Queue { return &Queue{caller: c} }
 
-// member is the part of a *node.Node that tells whether it has a store.
+// member has the methods of a *node.Node that invoke needs to find out whether it has a store.
 type member interface {
 	Name() string
 	TableOf(service string) *router.Table
@@ -150,7 +150,7 @@ func (q *Queue) List(ctx context.Context, query Query) (*Page, error) {
 	return invoke(ctx, q, methods.List, &query)
 }
 
-// Status counts the calls that need attention. It needs rpc.RoleRead.
+// Status counts the due calls and the dead letters. It needs rpc.RoleRead.
 func (q *Queue) Status(ctx context.Context) (*Status, error) {
 	return invoke(ctx, q, methods.Status, nil)
 }

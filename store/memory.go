@@ -17,7 +17,7 @@ import (
 // query's Limit is not positive.
 //
 // Invariant: the effect and the result of a method depend only on the records, now and the
-// arguments. While a method runs, no record has expired.
+// arguments. Each method first deletes the expired records.
 type Memory struct {
 	mu       sync.Mutex
 	now      time.Time // never decreases

@@ -7,7 +7,7 @@ import "time"
 // Invariant: among the pending Ordered messages of one target, all but the one with the lowest Seq
 // are Blocked. No other message is.
 type Message struct {
-	// The sender sets these fields, and they do not change.
+	// The sender sets these fields. Only Due can change later; see Update.
 
 	ID      string // unique in the store
 	Target  EntityID
@@ -88,7 +88,7 @@ type MessageQuery struct {
 // MaxBacklog is the number at which the counts of a Backlog saturate, to bound their cost.
 const MaxBacklog = 10_000
 
-// Backlog describes the messages that need attention.
+// Backlog counts the deliverable messages and the dead letters, each up to MaxBacklog.
 type Backlog struct {
 	Due    int       // deliverable messages; see Store.Claim
 	Oldest time.Time // their earliest NextAttempt; zero if there are none

@@ -45,11 +45,11 @@ type Store interface {
 	Scan(ctx context.Context, q ScanQuery) ([]Record, error)
 	// Messages returns the messages that match q, ordered by Seq, without their Body and Reply.
 	Messages(ctx context.Context, q MessageQuery) ([]Message, error)
-	// Backlog counts the messages that need attention.
+	// Backlog counts the deliverable messages and the dead letters.
 	Backlog(ctx context.Context) (Backlog, error)
 }
 
-// Errors of a single transaction, in Outcome.Err. It changed nothing.
+// Errors in Outcome.Err. A transaction that fails with one of them has changed nothing.
 var (
 	// ErrConflict means that a precondition of the transaction does not hold.
 	ErrConflict = errors.New("store: transaction conflict")
@@ -90,8 +90,8 @@ type Record struct {
 type Result struct {
 	Call  string // the call's id, unique per entity
 	Value []byte // opaque to the store
-	// Expires is when the store forgets the result. From then on it also rejects it, so a delayed
-	// duplicate cannot be applied.
+	// Expires is when the store forgets the result. From then on a transaction that records it
+	// conflicts, so a delayed duplicate cannot be applied.
 	Expires time.Time
 }
 

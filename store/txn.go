@@ -18,13 +18,13 @@ const (
 // Txn is a transaction. It fails with ErrConflict unless all of these hold before it:
 //
 //   - each entity in Changes has the expected version;
-//   - no result in Changes is recorded already, or has expired;
+//   - each result in Changes is not recorded yet, and has not expired;
 //   - each message in Updates has the given Seq and the status From.
 //
 // Otherwise it applies Updates, Changes, Remove and Send, in this order.
 type Txn struct {
-	// Changes has at most one element for now. It is a list so that a transaction can later span
-	// several entities.
+	// Changes has at most one element. It is a list so that the contract can later allow several
+	// entities.
 	Changes []Change
 	Updates []Update // at most one per message
 	// Remove lists the ids of timers to delete, whatever their status. They need not exist.

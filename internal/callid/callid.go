@@ -59,8 +59,8 @@ func (id ID) Derive(parts ...[]byte) ID {
 	return id
 }
 
-// String returns "k" and an idempotency key. For a generated id it returns "g", or "r" on a retry,
-// then Expires in Unix seconds, a colon and the token.
+// String returns "kTOKEN" for an idempotency key, and "gEXPIRES:TOKEN" for a generated id, with "r"
+// instead of "g" on a retry. EXPIRES is in Unix seconds.
 func (id ID) String() string {
 	if id.Retry && !id.Explicit() {
 		return "r" + id.Stored()[1:]
@@ -101,13 +101,13 @@ func Parse(text string) (ID, error) {
 // ParentKey is the context key of a Parent.
 type ParentKey struct{}
 
-// Parent is the running handler of a durable entity, as seen by the calls that it makes. Its methods
-// are safe for concurrent use.
+// Parent is the running handler of a durable entity, as seen by the calls that it makes. Its
+// methods are safe for concurrent use.
 type Parent interface {
 	// AwaitCommits is the output gate: it blocks until the entity's earlier calls are committed, so
 	// that no call reveals state that may be rolled back. If it fails, the call must not be sent.
 	AwaitCommits(ctx context.Context) error
-	// ChildID returns the id for a call to a durable entity. Call it once per call. It returns false
-	// if the handler has returned.
+	// ChildID returns the id for a call to a durable entity. Call it once per call. It returns
+	// false if the handler has returned.
 	ChildID(method, key string, request []byte) (ID, bool)
 }

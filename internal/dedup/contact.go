@@ -12,11 +12,11 @@ import (
 // The limits of the backoff between attempts through a contact node.
 const minBackoff, maxBackoff = 5 * time.Millisecond, 250 * time.Millisecond
 
-// ThroughContact makes a call of a client that leaves routing to its contact node. It provides the
-// call's id, and retries a call with an id until the deadline if the contact node fails or stops.
+// ThroughContact makes a client's call through its contact node. It assigns the call's id, and
+// retries a call with an id until the deadline if the contact node fails or stops.
 //
-// send makes one attempt, and marks the call as reached if it may have been executed. Its error
-// has the mark of rpc.NotExecuted if that attempt was not. call.Peer names the node that answered.
+// send makes one attempt, and marks the call as reached if it may have been executed. Otherwise its
+// error satisfies rpc.NotExecuted. call.Peer names the node that answered.
 func (m *Methods) ThroughContact(ctx context.Context, call *rpc.Call, deadline time.Time, send func() error) error {
 	if err := m.Assign(ctx, call, deadline); err != nil {
 		return err

@@ -1,6 +1,6 @@
 // Package dedup is the protocol by which callers and servers agree on the ids of calls (package
-// callid). A server refuses a call whose id does not suit the handler, and the caller learns from
-// the refusal whether the method deduplicates, and the time of its store.
+// callid). A server refuses a call whose id is missing, expired or unexpected. The refusal tells
+// the caller whether the method deduplicates, and the time on the store's clock.
 //
 // Invariant: a call with an id runs only in a handler that deduplicates, and its id changes only
 // while no attempt with it may have been executed. It is therefore safe to retry such a call.
@@ -139,7 +139,7 @@ func newID(ctx context.Context, call *rpc.Call, c clock, deadline time.Time) (*c
 	return &callid.Assigned{ID: callid.New(c.now().Add(min(time.Until(deadline), maxLifetime)))}, nil
 }
 
-// Refused learns from e, for which IsRefusal is true, and changes the call's id to suit it. It
+// Refused handles e, for which IsRefusal is true: it adds, replaces or omits the call's id. It
 // returns nil if the call is to be sent again, and otherwise the call's error. call.Reached must be
 // up to date.
 func (m *Methods) Refused(ctx context.Context, call *rpc.Call, deadline time.Time, e *rpc.Error) error {
@@ -190,8 +190,8 @@ func (m *Methods) learn(method string, c clock, deduplicates bool) {
 	m.clocks.Store(&next)
 }
 
-// AwaitCommits blocks a call that a handler makes until it cannot reveal uncommitted state of a
-// durable entity. If it fails, the call must not be sent.
+// AwaitCommits waits for the earlier commits of the durable entity whose handler ctx belongs to, if
+// any. If it fails, the handler's call must not be sent: it could reveal uncommitted state.
 func AwaitCommits(ctx context.Context, deadline time.Time) error {
 	parent, ok := ctx.Value(callid.ParentKey{}).(callid.Parent)
 	if !ok {

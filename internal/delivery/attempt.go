@@ -20,23 +20,23 @@ import (
 const (
 	// attemptTimeout is the deadline of the call that delivers a message.
 	attemptTimeout = 30 * time.Second
-	// maxCrashes is the number of crashes at which a suspect becomes a dead letter.
+	// maxCrashes is the number of crashes at which a suspect (see attempt) becomes a dead letter.
 	maxCrashes = 3
-	// turnKey is the same for all suspects, because a poison message also loses the claims of the
-	// node that it crashes, whatever their targets.
+	// turnKey names the best-effort lock (package turn) that all suspects share, because one crash
+	// makes suspects of messages to any target.
 	turnKey = "delivery"
-	// turnTimeout is how long a suspect waits for the turn before it is postponed.
+	// turnTimeout is how long a suspect waits for the lock before it is postponed.
 	turnTimeout = 10 * time.Second
-	// firstTurn limits the turn of a suspect without crashes. Any crash makes many of these, and
-	// slow ones must not delay the rest.
+	// firstTurn is how long a suspect holds the lock in its first delivery. Any crash creates many
+	// such suspects, and slow ones must not delay the rest.
 	firstTurn = 100 * time.Millisecond
 )
 
 // attempt is one delivery of a claimed message.
 //
 // A message is a suspect if it was still Claimed when this node claimed it: the process that
-// delivered or executed it has exited. Suspects run one at a time in the cluster, and count a crash
-// before they run, because afterwards nobody may be left to count it.
+// delivered or executed it has exited. Suspects run one at a time in the cluster, and their Crashes
+// is incremented before they run, because a crashed process cannot record it.
 //
 // Invariant: at most one update of the message is in flight, so that none overtakes another.
 type attempt struct {
@@ -93,13 +93,13 @@ func (a *attempt) deliverSuspect(header *Header) {
 	case err == nil:
 		release = sync.OnceFunc(release)
 		defer release()
-	case isPermanent(rpc.AsError(err)): // an interceptor rejects the stream; run without the turn
+	case isPermanent(rpc.AsError(err)): // an interceptor rejects the stream; run without the lock
 		release = func() {}
 	default:
 		a.postpone(min(backoff(&a.message), lease))
 		return
 	}
-	limit := attemptTimeout + lease // a node that has lost its store must not keep the turn
+	limit := attemptTimeout + lease // a node that has lost its store must not keep the lock
 	if a.crashes++; a.crashes == 1 {
 		limit = firstTurn
 	}

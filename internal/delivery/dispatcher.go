@@ -17,13 +17,13 @@ const (
 	// lease is how long other nodes skip a claimed message. It delays the messages of a node that
 	// has crashed.
 	lease = 5 * time.Second
-	// idlePoll is the longest time between claims. It bounds the delay of a message whose sender
-	// does not deliver it.
+	// idlePoll is the longest time between claims. It bounds how late this node notices a message
+	// that another node has stored.
 	idlePoll = time.Second
 	// busyGap and idleGap are the shortest pauses after a claim with and without messages.
 	busyGap, idleGap = time.Millisecond, 10 * time.Millisecond
-	// drainGrace is how long a node that leaves waits for its deliveries before it cancels them, and
-	// then again for the store to record their outcomes.
+	// drainGrace is how long a node that leaves waits for its deliveries before it cancels them,
+	// and then again for the store to record their outcomes.
 	drainGrace = 5 * time.Second
 )
 

@@ -18,7 +18,7 @@ type Header struct {
 	Timeout time.Duration `msgpack:"t,omitempty"`
 	// Retention is how long the reply is kept. 0 deletes the message when it is delivered.
 	Retention time.Duration `msgpack:"r,omitempty"`
-	// Schedule is the recurrence of a periodic timer, in the format of package entity.
+	// Schedule is the recurrence of a periodic timer, in the format of package schedule.
 	Schedule string `msgpack:"s,omitempty"`
 }
 
@@ -40,7 +40,7 @@ func headerOf(m *store.Message) (*Header, error) {
 const ReceiptMetadata = execution.ReceiptKey
 
 // Receipt accompanies the call that delivers a message. A durable entity uses it to consume the
-// message in the transaction that applies it, and reports that by execution.Transactional.
+// message in the transaction that applies it, and then reports execution.Transactional.
 type Receipt struct {
 	ID        string        `msgpack:"i"`
 	Seq       uint64        `msgpack:"q"`

@@ -24,8 +24,8 @@ const (
 
 const timerPrefix = "mesh-timer-"
 
-// TimerID returns the message id of an entity's timer. Setting the timer again replaces the message.
-// No durable call may have such an id, because it would keep the timer from being stored.
+// TimerID returns the message id of an entity's timer. Setting the timer again replaces the
+// message. No durable call may have such an id, because it would keep the timer from being stored.
 func TimerID(target store.EntityID, name string) string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q%q%q", target.Kind, target.Key, name))
 	return timerPrefix + base64.RawURLEncoding.EncodeToString(sum[:15])
@@ -35,9 +35,9 @@ func TimerID(target store.EntityID, name string) string {
 // the spans of the delivery to it.
 const enqueuedBy = "mesh-enqueued-by"
 
-// NewMessage returns the message for a durable call, with a random id unless the call has one. The
-// delay is measured from now, so the sender's clock need not agree with the store's. It fails with
-// InvalidArgument if the call can never be delivered.
+// NewMessage returns the message for a durable call, with a random id unless the call has one. It
+// converts NotBefore to a delay, so the sender's clock need not agree with the store's. It fails
+// with InvalidArgument if the call can never be delivered.
 func NewMessage(call rpc.DurableCall, retention time.Duration) (store.Message, error) {
 	if err := validate(&call); err != nil {
 		return store.Message{}, err

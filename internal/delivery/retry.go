@@ -26,7 +26,7 @@ type failure struct {
 	header  *Header
 	err     *rpc.Error
 	now     time.Time
-	// upSince is when the node's current run of successful claims began.
+	// upSince is the time of the node's first successful claim since it started or a claim failed.
 	upSince time.Time
 }
 

@@ -14,13 +14,13 @@ const (
 	slowAfter = 250 * time.Millisecond
 	// maxDeliveries limits all deliveries of a node, and so its memory.
 	maxDeliveries = 2048
-	// A kind or a target with this many slow deliveries gets no further ones.
+	// Messages to a kind or a target with this many slow deliveries are postponed.
 	maxSlowPerKind, maxSlowPerTarget = 512, 8
 )
 
 // slots bounds the concurrent deliveries of a node, so that slow targets cannot occupy all of them.
 //
-// Invariant: active ≤ total. The maps count the total-active slow deliveries, and hold no zeros.
+// Invariant: active ≤ total. The other deliveries are slow; the maps count them, and hold no zeros.
 type slots struct {
 	freed chan struct{} // receives a value when free may have increased
 
@@ -41,8 +41,8 @@ func (s *slots) free() int {
 	return min(maxActive-s.active, maxDeliveries-s.total)
 }
 
-// acquire takes a slot until release is called. congested means that the target should not be
-// called now.
+// acquire takes a slot until release is called. congested means that the target or its kind has too
+// many slow deliveries.
 func (s *slots) acquire(target store.EntityID) (release func(), congested bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

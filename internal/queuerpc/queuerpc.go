@@ -10,7 +10,7 @@ import (
 // Service is served by the nodes that have a store.
 const Service = "mesh.queue"
 
-// AddRequest is an rpc.DurableCall. Its caller is that of the call to Add.
+// AddRequest is the wire form of an rpc.DurableCall, which is delivered on behalf of Add's caller.
 type AddRequest struct {
 	ID       string        `json:"id"`
 	Method   string        `json:"method"`

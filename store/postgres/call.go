@@ -26,8 +26,7 @@ const (
 	codeDiskFull      = "53100"
 )
 
-// maxAttempts limits the attempts of a statement that the server has rolled back because of
-// another one.
+// maxAttempts limits the attempts of a statement that conflicts with concurrent ones.
 const maxAttempts = 10
 
 // call runs a routine, and passes its rows to read, which may be nil and may run again after a

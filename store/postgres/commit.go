@@ -147,7 +147,7 @@ func (s *Store) commitRound(ctx context.Context, txns []store.Txn, round []int, 
 // writes.sql.
 type batch struct {
 	hasPuts bool
-	names   array // to lock; a name that two resources share only makes one wait for the other
+	names   array // the names to lock; a collision only causes a wait
 
 	changes, results, updates, removals, sends array
 }
@@ -177,8 +177,8 @@ func (b *batch) add(txn int64, t *store.Txn) {
 	}
 }
 
-// addChange locks the entity unless the transaction only reads. The lock is that of its row, and
-// also that of its name if it has no row or loses its timers.
+// addChange encodes c and its results. Unless the transaction only reads, it requests a lock on the
+// entity's row, and also on its name if it has no row or is being deleted.
 func (b *batch) addChange(txn int64, c *store.Change, writesMessages bool) {
 	kind, key := c.Entity.Kind, c.Entity.Key
 	lock := writesMessages || c.Op != store.Check || len(c.Results) > 0

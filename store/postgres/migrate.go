@@ -21,7 +21,7 @@ var migrations = [...][]string{
 const schemaVersion = len(migrations)
 
 // migrationScript is one transaction in one message, so a client that stalls holds no lock. Its
-// arguments are the schema version and the steps.
+// arguments are the schema version, the steps and the quoted schema name.
 const migrationScript = `
 SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
 DO $script$

@@ -128,7 +128,7 @@ func (t *transaction[C]) merge(next *store.Txn) {
 	}
 }
 
-// Begin returns the oldest transaction, which is in flight until Commit or Abort.
+// Begin returns the oldest transaction, and marks it as in flight until Commit or Abort.
 func (p *Pipeline[C]) Begin() store.Txn {
 	t := p.pending[0]
 	p.inFlight, t.Changes[0].Version = true, p.committed.Version
@@ -146,8 +146,8 @@ func (p *Pipeline[C]) Commit(version store.Version) []C {
 	return t.calls
 }
 
-// Abort discards all transactions, and unloads the pipeline. It returns their calls in order; the
-// first sent of them were in flight. Call it when the transaction in flight has failed, or while the
+// Abort discards all transactions, and unloads the pipeline. It returns their calls in order;
+// calls[:sent] were in flight. Call it when the transaction in flight has failed, or while the
 // pipeline is idle.
 func (p *Pipeline[C]) Abort() (calls []C, sent int) {
 	if p.inFlight {

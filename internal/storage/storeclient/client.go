@@ -1,6 +1,6 @@
 // Package storeclient is a node's access to its store. It batches concurrent loads and commits,
-// bounds each operation in time, contains the panics of a custom store, estimates the store's clock,
-// and collects metrics.
+// bounds each operation in time, recovers from the panics of a custom store, estimates the store's
+// clock, and collects metrics.
 package storeclient
 
 import (

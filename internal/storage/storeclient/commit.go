@@ -117,7 +117,7 @@ func (c *Client) noteDue(after time.Duration) {
 	}
 }
 
-// Sent returns a channel that receives a value when the result of TakeEarliest changes.
+// Sent returns a channel that receives a value when a commit makes TakeEarliest's time earlier.
 func (c *Client) Sent() <-chan struct{} { return c.sent }
 
 // TakeEarliest returns the earliest local time at which a message becomes deliverable, among those

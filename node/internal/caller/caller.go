@@ -97,7 +97,7 @@ func (c *Caller) Close() <-chan struct{} { return c.calls.Close() }
 // BudgetLeft returns how many retries and hedges the budget allows now.
 func (c *Caller) BudgetLeft() float64 { return c.budget.Left(c.router.Now()) }
 
-// IDs returns the methods that the caller knows to deduplicate calls.
+// IDs returns the caller's set of deduplicating methods, which assigns the ids of calls to them.
 func (c *Caller) IDs() *dedup.Methods { return &c.ids }
 
 // Invoke makes a call or opens a stream, through the client interceptors unless it skips them.
@@ -112,8 +112,8 @@ func (c *Caller) Invoke(ctx context.Context, call *rpc.Call) error {
 }
 
 // Direct sends a client's call to its destination node, skipping the interceptors. It does not wait
-// for an owner to become reachable. Instead it sets forwardBy to the call's deadline: the call was
-// not executed, is idempotent or has an id, so it is safe to forward through the contact node.
+// for an owner to become reachable. Instead it sets forwardBy to the call's deadline if the contact
+// node can safely forward the call: it was not executed, is idempotent or has an id.
 func (c *Caller) Direct(ctx context.Context, call *rpc.Call) (forwardBy time.Time, err error) {
 	if !c.calls.Enter() {
 		return time.Time{}, c.notRunning()

@@ -92,8 +92,8 @@ func (r *route) next(e event) (do action, why string) {
 		if !e.idempotent && !e.identified {
 			return giveUp, "it is not idempotent"
 		}
-		// Only the deadline limits a call with an id. For an unresponsive peer, MayYield has already
-		// charged the budget.
+		// Only the deadline limits a call with an id. For an unresponsive peer, MayYield has
+		// already charged the budget.
 		if e.identified || e.lost == rpcwire.Unresponsive {
 			r.repeats++
 			return r.reroute(e), ""

@@ -8,8 +8,8 @@ import (
 	"github.com/meshnode/meshnode/transport/mesh"
 )
 
-// acceptsID reports whether a call's id, or its lack of one, suits the handler. If it returns
-// false, it has already sent the refusal.
+// acceptsID reports whether a call passes dedup.Check. If it returns false, it has already sent the
+// refusal.
 func (s *Server) acceptsID(in *mesh.Incoming, h *handler) bool {
 	e := dedup.Check(h.Handler, in.OneWay(), func(key string) (string, bool) { return rpcwire.Lookup(in.Meta.User, key) })
 	if e != nil {
@@ -20,8 +20,8 @@ func (s *Server) acceptsID(in *mesh.Incoming, h *handler) bool {
 	return e == nil
 }
 
-// aborts reports whether an error of h is to count as an unknown outcome, which the caller retries:
-// h deduplicates, and the node's shutdown may have caused the error.
+// aborts reports whether h deduplicates and the node is closing. The shutdown may then have caused
+// h's error, so the caller treats the outcome as unknown and retries.
 func (s *Server) aborts(h *handler) bool { return h.StoreClock != nil && s.ctx.Err() != nil }
 
 // checkID is acceptsID for a local call. It returns the refusal, or nil.

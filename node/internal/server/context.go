@@ -195,8 +195,8 @@ func (s *Server) trustsForwarder(in *mesh.Incoming) bool {
 }
 
 // authorizeDurable reports whether a call may proceed, and rejects durable calls from non-members,
-// which could otherwise reuse the ID of another caller's call. The handler cannot check this itself,
-// because a relay hides the sender.
+// which could otherwise reuse the ID of another caller's call. The handler cannot check this
+// itself, because a relay hides the sender.
 func (s *Server) authorizeDurable(in *mesh.Incoming) bool {
 	reserved := slices.IndexFunc(in.Meta.User, func(p wire.Pair) bool {
 		return string(p.Key) == execution.DurableKey || string(p.Key) == execution.ReceiptKey
