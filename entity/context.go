@@ -35,8 +35,7 @@ func (c *Context) Key() string {
 }
 
 // Version returns the version of the state that the handler has received, or 0 for a new or
-// in-memory entity. It first waits until that state is committed; the handler should return any
-// error.
+// in-memory entity. It first waits until that state is committed; a handler must return its error.
 //
 // Each change of a durable entity gets a higher version, also after a deletion. So an external
 // system can use it as a fencing token, and reject writes with a lower one. It fences older states,

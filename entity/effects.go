@@ -132,7 +132,7 @@ func (m Method[S, Req, Reply]) Cancel(ctx *Context) { ctx.CancelTimer(m.Name()) 
 //	_, err := reserve.Enqueue(ctx, ctx.Outbox(), "tea", &amount)
 //
 // For a durable kind, they are durable calls that are committed with the state: they are sent only
-// if this call succeeds. Only one with an rpc.ID keeps its reply; it is skipped if that id is in
+// if this call succeeds. A message with an rpc.ID keeps its reply, but is skipped if that id is in
 // use. For an in-memory kind, they are one-way calls, sent when the handler returns, and
 // rpc.NotBefore is rejected. The queue's Await always fails.
 func (c *Context) Outbox() rpc.Queue { return (*outbox)(c) }

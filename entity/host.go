@@ -180,7 +180,7 @@ type entity struct {
 	writes  writeTracker
 	schema  uint32        // of raw
 	timers  *timers       // nil if there are none
-	durable *durableState // nil for an in-memory kind; only that uses the five fields above
+	durable *durableState // nil for an in-memory kind; if set, raw, saved, writes, schema and timers are unused
 
 	first, last *waiter
 	backlog     *backlog // non-nil while calls are queued, and for a while after one was shed
