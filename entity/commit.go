@@ -272,9 +272,19 @@ func (t *transaction) readCached() (out outcome, cached bool, err error) {
 	return outcome{reply: reply}, true, err
 }
 
+// expireSnapshot makes the next cached read compare the entity with the store. Call it when the
+// call turns out to have been committed, which the pipeline has not seen.
+func (t *transaction) expireSnapshot() {
+	t.sh.mu.Lock()
+	defer t.sh.mu.Unlock()
+	if e := t.sh.all[t.target.Key]; e != nil && !e.durable.checked.IsZero() {
+		e.durable.checked = time.Now().Add(-2 * snapshotTTL)
+	}
+}
+
 // refresh returns the stored record, or old if the store does not answer quickly.
 func (d *durableState) refresh(ctx context.Context, id store.EntityID, old store.Record) store.Record {
-	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), refreshTimeout) // it counts for all callers
 	defer cancel()
 	v, err := d.registry.host.store.Load(ctx, store.Read{Entity: id})
 	d.sh.mu.Lock()

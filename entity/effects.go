@@ -1,6 +1,7 @@
 package entity
 
 import (
+	"bytes"
 	"context"
 	"slices"
 	"strings"
@@ -132,8 +133,9 @@ func (m Method[S, Req, Reply]) Cancel(ctx *Context) { ctx.CancelTimer(m.Name()) 
 //	_, err := reserve.Enqueue(ctx, ctx.Outbox(), "tea", &amount)
 //
 // For a durable kind, they are durable calls that are committed with the state: they are delivered
-// if and only if this call succeeds. Their replies are discarded unless they have an rpc.ID. For an
-// in-memory kind, they are one-way calls, sent when the handler returns, and rpc.NotBefore is
+// if and only if this call succeeds. Their replies are discarded unless they have an rpc.ID. Ids
+// are shared by the whole cluster: a message is dropped if the store has any other with its id. For
+// an in-memory kind, they are one-way calls, sent when the handler returns, and rpc.NotBefore is
 // rejected. The queue's Await always fails.
 func (c *Context) Outbox() rpc.Queue { return (*outbox)(c) }
 
@@ -159,10 +161,24 @@ func (o *outbox) Add(_ context.Context, call rpc.DurableCall) (string, error) {
 	}
 	if e := c.ensureEffects(); !r.durable {
 		e.calls = append(e.calls, call)
-	} else if call.ID == "" || !slices.ContainsFunc(e.messages, func(m store.Message) bool { return m.ID == call.ID }) {
-		e.messages = append(e.messages, message)
+	} else if err := e.addMessage(message, call.ID != ""); err != nil {
+		return "", err
 	}
 	return message.ID, nil
+}
+
+// addMessage adds m unless the handler has sent it already. named means that the app chose its id.
+func (e *effects) addMessage(m store.Message, named bool) error {
+	i := -1
+	if named {
+		i = slices.IndexFunc(e.messages, func(o store.Message) bool { return o.ID == m.ID })
+	}
+	if i < 0 {
+		e.messages = append(e.messages, m)
+	} else if o := &e.messages[i]; o.Method != m.Method || o.Target != m.Target || !bytes.Equal(o.Body, m.Body) {
+		return rpc.Errorf(rpc.FailedPrecondition, "the id %q belongs to a call with another method, key or request", m.ID)
+	}
+	return nil
 }
 
 // Await implements rpc.Queue.

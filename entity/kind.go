@@ -50,7 +50,8 @@ type Option func(*kind)
 func Durable() Option { return func(k *kind) { k.durable = true } }
 
 // Expire deletes a durable entity, with its timers, once its state has not changed for d. It applies
-// to states that are written while the option is set. New panics if the kind is not Durable.
+// to states that are written while the option is set, and ends when you remove the option. New panics
+// if the kind is not Durable.
 func Expire(d time.Duration) Option { return func(k *kind) { k.expire = d } }
 
 // Idle evicts an entity from memory once it has had no call for d. The next call reloads a durable

@@ -71,6 +71,8 @@ func (t *transaction) effectsOf(reply, state []byte, existed bool, before *decod
 	}
 	setsTimer := t.effects != nil && slices.ContainsFunc(t.effects.timers, func(c timerChange) bool { return c.method != "" })
 	switch {
+	case t.receipt != nil && t.receipt.Timer == expiryTimer && t.registry.expire <= 0:
+		// The app has removed Expire, so later writes have not postponed this timer.
 	case t.forget:
 		change.Op = store.Delete
 	case changed && before.unknownField != "":
@@ -83,13 +85,15 @@ func (t *transaction) effectsOf(reply, state []byte, existed bool, before *decod
 	return txn, nil
 }
 
-// record adds the call's outcome to its transaction if the call changes
-// anything. A retry records it in any case, or else an earlier attempt could still commit. A call with
-// an idempotency key does too, unless its caller may want to retry a transient error.
+// record adds the call's outcome to its transaction if the call changes anything. A possible duplicate
+// records it in any case, or else an earlier attempt could still commit, unless it is repeatable.
 func (t *transaction) record(txn *store.Txn, out *outcome) {
 	r := t.registry
-	transient := t.id.Explicit() && out.err != nil && isTransient(out.err)
-	if t.receipt != nil || r.bugs.NoDeduplication || isReadOnly(txn) && (!t.mayBeDuplicate() || transient) {
+	if t.unrecorded = false; t.receipt != nil || r.bugs.NoDeduplication {
+		return
+	}
+	if isReadOnly(txn) && (!t.mayBeDuplicate() || t.isRepeatable(out)) {
+		t.unrecorded = t.mayBeDuplicate() || t.id.Nested
 		return
 	}
 	result := store.Result{Call: t.id.Stored(), Value: t.encodeResult(out), Expires: t.id.Expires}
@@ -97,6 +101,16 @@ func (t *transaction) record(txn *store.Txn, out *outcome) {
 		result.Expires = r.clock().Add(r.host.retention)
 	}
 	txn.Changes[0].Results = []store.Result{result}
+}
+
+// isRepeatable reports whether a later call with the same id must run again if this one has changed
+// nothing. Callers retry transient errors, and a handler that is retried for hours must not keep
+// reading the same state of another entity.
+func (t *transaction) isRepeatable(out *outcome) bool {
+	if t.id.Explicit() && t.id.Nested {
+		return true
+	}
+	return (t.id.Explicit() || t.method.spec.Idempotent()) && out.err != nil && isTransient(out.err)
 }
 
 // isReadOnly reports whether a transaction only checks its entity's version.

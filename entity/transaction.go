@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
+	"runtime/debug"
 	"sync"
 	"time"
 
@@ -43,6 +45,9 @@ type transaction struct {
 	oneWay  bool              // the call came without an id, so no caller retries it
 	receipt *delivery.Receipt // of the message that the call delivers, or nil
 	runs    int
+	// unrecorded means that the latest run has changed and recorded nothing, although another attempt
+	// may have applied the call.
+	unrecorded bool
 	// snapshot is the record on which a cached read runs, or nil.
 	snapshot *store.Record
 
@@ -58,7 +63,7 @@ type transaction struct {
 }
 
 // serveDurable serves one call to a durable entity.
-func (r *registry) serveDurable(ctx context.Context, m *durableMethod, req any) (any, error) {
+func (r *registry) serveDurable(ctx context.Context, m *durableMethod, req any) (reply any, err error) {
 	info, err := r.admit(ctx)
 	if err != nil {
 		return nil, err
@@ -73,6 +78,7 @@ func (r *registry) serveDurable(ctx context.Context, m *durableMethod, req any) 
 		return nil, err
 	}
 	defer t.leave()
+	defer t.recoverIfUnknown(&err)
 	out, err := t.execute()
 	if err != nil {
 		return nil, t.failure(err)
@@ -86,8 +92,7 @@ func (r *registry) serveDurable(ctx context.Context, m *durableMethod, req any) 
 	if out.reply == nil { // a message that another attempt has delivered
 		return m.zeroReply(), nil
 	}
-	reply, err := m.spec.Internal.Reply.Decode(out.reply)
-	if err != nil {
+	if reply, err = m.spec.Internal.Reply.Decode(out.reply); err != nil {
 		return nil, rpc.Errorf(rpc.Internal, "%s was applied, but its reply cannot be decoded: %v", m.spec.Name(), err).After(rpc.NeverRetry)
 	}
 	return reply, nil
@@ -136,10 +141,15 @@ func (t *transaction) execute() (outcome, error) {
 		out, err := t.runOnce()
 		t.sh.mu.Lock()
 		place, rejected := t.requeued, t.rejected
+		if place != nil && place.inMailbox && t.entity.holder == &t.Context {
+			t.discardLocked() // it got the entity after one rollback, and was requeued by the next
+		}
 		t.sh.mu.Unlock()
 		switch {
 		case rejected != nil:
 			return outcome{}, rpc.Errorf(rpc.Internal, "the store has rejected the transaction: %v", rejected)
+		case place == nil && err == nil && t.unrecorded:
+			return t.confirm(out)
 		case place == nil:
 			return out, err
 		}
@@ -149,9 +159,24 @@ func (t *transaction) execute() (outcome, error) {
 	}
 }
 
-// mayBeDuplicate reports whether another attempt may have applied the call.
+// mayBeDuplicate reports whether another attempt may well have applied the call. Nested calls are
+// rarely duplicates, so they find out by a conflict, or in confirm.
 func (t *transaction) mayBeDuplicate() bool {
-	return t.id.Token != "" && (t.id.Explicit() || t.id.Retry)
+	return t.id.Token != "" && (t.id.Explicit() && !t.id.Nested || t.id.Retry)
+}
+
+// confirm returns the final outcome after an unrecorded run. That run may have seen the changes of
+// another attempt, whose outcome then counts. It also does not keep a delayed commit from succeeding.
+func (t *transaction) confirm(out outcome) (outcome, error) {
+	if stored, found, err := t.lookUp(); found || err != nil {
+		return stored, err
+	}
+	t.sh.mu.Lock()
+	defer t.sh.mu.Unlock()
+	if out.err != nil && t.ambiguous > 0 {
+		return outcome{}, out.err
+	}
+	return out, nil
 }
 
 // prepareRerun handles a rollback. Unless it finds the call's outcome in the store, it waits at
@@ -197,6 +222,11 @@ func (t *transaction) contended() bool {
 
 // lookUp reads whether the call was applied before, and returns that outcome.
 func (t *transaction) lookUp() (out outcome, found bool, err error) {
+	defer func() {
+		if found {
+			t.expireSnapshot()
+		}
+	}()
 	if t.receipt != nil {
 		v, err := t.registry.load(t, store.Read{Message: t.receipt.ID})
 		m := v.Message
@@ -252,13 +282,30 @@ func (t *transaction) failure(err error) error {
 		}
 		e = rpc.Errorf(rpc.Unavailable, "%s %.128q: %v", r.name, t.target.Key, last)
 	}
-	t.sh.mu.Lock()
-	unknown := t.ambiguous > 0 || t.id.Retry
-	t.sh.mu.Unlock()
-	if !unknown || t.receipt != nil { // a message can always be retried
+	if !t.mayBeApplied() {
 		return e
 	}
 	return dispatch.MarkUnanswered(rpc.Errorf(rpc.Unavailable, "outcome of %s unknown: %s", t.info.Method, e.Message))
+}
+
+// mayBeApplied reports whether the caller must be told that a failed call may have been applied.
+func (t *transaction) mayBeApplied() bool {
+	t.sh.mu.Lock()
+	defer t.sh.mu.Unlock()
+	return (t.ambiguous > 0 || t.id.Retry) && t.receipt == nil // a message can always be retried
+}
+
+// recoverIfUnknown turns a panic into an unknown outcome if an earlier run may have been applied. The
+// node would report it as a plain failure.
+func (t *transaction) recoverIfUnknown(err *error) {
+	if !t.mayBeApplied() {
+		return
+	}
+	if value := recover(); value != nil {
+		t.registry.log.Error().Str("method", t.info.Method).Str("panic", fmt.Sprint(value)).Bytes("stack", debug.Stack()).
+			Msg("entity handler panicked in a call that may have been applied")
+		*err = t.failure(rpc.Errorf(rpc.Internal, "the handler panicked; the log of node %s has the stack", t.registry.host.node.Name()))
+	}
 }
 
 // leave gives up the entity and the place in its mailbox, if the call still has them. It also runs
@@ -300,7 +347,7 @@ func (t *transaction) ChildID(method, key string, request []byte) (callid.ID, bo
 	id := t.id.Derive([]byte(t.target.Kind), []byte(t.target.Key), []byte(method), []byte(key), request)
 	t.children[id.Token]++
 	id = id.Derive(binary.AppendUvarint(nil, t.children[id.Token]))
-	id.Retry = id.Retry || t.runs > 1
+	id.Retry, id.Nested = id.Retry || t.runs > 1, true
 	return id, true
 }
 

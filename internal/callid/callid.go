@@ -33,8 +33,10 @@ type ID struct {
 	// Expires is on the store's clock, in whole seconds. It is zero for an idempotency key, whose
 	// result is kept for the server's retention period.
 	Expires time.Time
-	// Retry means that an earlier attempt with this generated id may have been executed.
+	// Retry means that an earlier attempt with this id may have been executed.
 	Retry bool
+	// Nested means that a handler makes the call, and may have made it in an earlier run.
+	Nested bool
 }
 
 // New returns a random id that is valid until Margin after deadline, on the store's clock.
@@ -59,16 +61,23 @@ func (id ID) Derive(parts ...[]byte) ID {
 	return id
 }
 
-// String returns "k" and an idempotency key. For a generated id it returns "g", or "r" on a retry,
-// then Expires in Unix seconds, a colon and the token.
+// String returns "k" ("K" on a retry) and an idempotency key. For a generated id it returns "g" ("r"
+// on a retry), then Expires in Unix seconds, a colon and the token. A nested id has the prefix "n".
 func (id ID) String() string {
-	if id.Retry && !id.Explicit() {
-		return "r" + id.Stored()[1:]
+	text := id.Stored()
+	switch {
+	case id.Retry && id.Explicit():
+		text = "K" + text[1:]
+	case id.Retry:
+		text = "r" + text[1:]
 	}
-	return id.Stored()
+	if id.Nested {
+		return "n" + text
+	}
+	return text
 }
 
-// Stored returns the id under which the call's result is recorded: String without the retry flag.
+// Stored returns the id under which the call's result is recorded: String without the flags.
 func (id ID) Stored() string {
 	if id.Explicit() {
 		return "k" + id.Token
@@ -81,9 +90,10 @@ var errMalformed = errors.New("malformed call id in the metadata " + Metadata)
 // Parse is the inverse of ID.String. It is safe for untrusted input.
 func Parse(text string) (ID, error) {
 	var id ID
+	text, nested := strings.CutPrefix(text, "n")
 	switch {
-	case strings.HasPrefix(text, "k"):
-		id.Token = text[1:]
+	case strings.HasPrefix(text, "k"), strings.HasPrefix(text, "K"):
+		id = ID{Token: text[1:], Retry: text[0] == 'K'}
 	case strings.HasPrefix(text, "g"), strings.HasPrefix(text, "r"):
 		expires, token, _ := strings.Cut(text[1:], ":")
 		seconds, err := strconv.ParseUint(expires, 10, 36)
@@ -95,6 +105,7 @@ func Parse(text string) (ID, error) {
 	if id.Token == "" || len(id.Token) > rpcspec.MaxID {
 		return ID{}, errMalformed
 	}
+	id.Nested = nested
 	return id, nil
 }
 
