@@ -133,7 +133,7 @@ func (t *transaction) runOn(head storedState) (txn store.Txn, out outcome, err e
 	if out.reply, state, err = t.runHandler(e.state); err != nil {
 		return txn, out, err
 	}
-	if txn, err = t.effectsOf(out.reply, state, head.exists, &e.durable.decoded); err != nil {
+	if txn, err = t.effectsOf(out.reply, state, head, &e.durable.decoded); err != nil {
 		return txn, out, err
 	}
 	switch txn.Changes[0].Op {
@@ -170,6 +170,7 @@ func (t *transaction) head() (head storedState, fresh bool, err error) {
 		d.snapshot, d.checked, e.state = v.Record, time.Now(), nil
 	}
 	head.state, head.schema, head.exists = d.Head()
+	head.version = d.Committed().Version
 	return head, fresh, nil
 }
 
@@ -264,7 +265,7 @@ func (t *transaction) readCached() (out outcome, cached bool, err error) {
 		addElapsed(&t.stats().LoadWait, began)
 	}
 	t.snapshot = &record
-	state, decoded, err := r.decodeStored(t.target.Key, storedState{record.State, record.Schema, record.Version != 0})
+	state, decoded, err := r.decodeStored(t.target.Key, storedState{record.State, record.Schema, record.Version != 0, record.Version})
 	if err != nil {
 		return outcome{}, true, err
 	}

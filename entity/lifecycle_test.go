@@ -58,6 +58,8 @@ func TestExpire(t *testing.T) {
 			h.deposit(n, "x", 1)
 			time.Sleep(9 * time.Second)
 		}
+		h.put(t, "x", 1, Account{Balance: 2}) // by a node without the option
+		time.Sleep(9 * time.Second)
 		h.wantBalance(t, n, "x", 2) // a read does not extend it
 		time.Sleep(1100 * time.Millisecond)
 		if h.stored(t, "x").Version != 0 {

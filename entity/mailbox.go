@@ -45,7 +45,7 @@ func (r *registry) acquire(call *Context, key string, queued execution.Queued) e
 		r.addLocked(sh, e)
 		r.created.Add(1)
 	}
-	if e.durable != nil && e.durable.Len() >= r.mailbox {
+	if e.durable != nil && e.durable.Len() > r.mailbox {
 		sh.mu.Unlock()
 		return r.reject(key, rpc.Errorf(rpc.ResourceExhausted, "%d calls of %s %.128q wait for the store already", r.mailbox, r.name, key).After(retryAfter))
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -63,7 +64,7 @@ func (t *transaction) checkReadOnly(changed bool) error {
 
 // effectsOf returns the transaction of a successful run. state is the new encoded state, and before
 // describes the state that the run started with.
-func (t *transaction) effectsOf(reply, state []byte, existed bool, before *decodedState) (txn store.Txn, err error) {
+func (t *transaction) effectsOf(reply, state []byte, head storedState, before *decodedState) (txn store.Txn, err error) {
 	change := store.Change{Entity: t.target}
 	changed := !bytes.Equal(state, before.encoded)
 	if err := t.checkReadOnly(changed); err != nil {
@@ -71,13 +72,12 @@ func (t *transaction) effectsOf(reply, state []byte, existed bool, before *decod
 	}
 	setsTimer := t.effects != nil && slices.ContainsFunc(t.effects.timers, func(c timerChange) bool { return c.method != "" })
 	switch {
-	case t.receipt != nil && t.receipt.Timer == expiryTimer && t.registry.expire <= 0:
-		// The app has removed Expire, so later writes have not postponed this timer.
+	case t.receipt != nil && t.receipt.Timer == expiryTimer && t.postponeExpiry(head.version):
 	case t.forget:
 		change.Op = store.Delete
 	case changed && before.unknownField != "":
 		return txn, t.registry.errUnknownField(t.target.Key, before.unknownField)
-	case changed || setsTimer && !existed: // an entity with a timer exists, so that List finds it
+	case changed || setsTimer && !head.exists: // an entity with a timer exists, so that List finds it
 		change.Op, change.Schema, change.State = store.Put, t.registry.schema, state
 	}
 	txn.Changes = []store.Change{change}
@@ -127,6 +127,21 @@ func isTransient(e *rpc.Error) bool {
 // expiryTimer is the name of the timer that implements Expire.
 const expiryTimer = reservedPrefix + "expiry"
 
+// postponeExpiry reports whether an entity must outlive its expiry timer, and then sets the timer
+// anew. A node without Expire may have written the given version, and left the timer unchanged.
+func (t *transaction) postponeExpiry(written store.Version) bool {
+	r := t.registry
+	left := time.UnixMicro(int64(written)).Add(r.expire).Sub(r.clock())
+	if r.expire > 0 && left > 0 {
+		t.expireIn(left)
+	}
+	return r.expire <= 0 || left > 0
+}
+
+func (t *transaction) expireIn(d time.Duration) {
+	t.changeTimer(timerChange{name: expiryTimer, method: t.registry.name + deleteMethod, body: []byte{emptyMap}, when: In(d)})
+}
+
 // addEffects adds a successful run's timers and messages to its transaction, and consumes the
 // message that the call delivers.
 func (t *transaction) addEffects(txn *store.Txn, reply []byte) {
@@ -136,7 +151,7 @@ func (t *transaction) addEffects(txn *store.Txn, reply []byte) {
 		t.rearm(m.Timer, m.Schedule, m.Due, t.request)
 	}
 	if r.expire > 0 && op == store.Put {
-		t.changeTimer(timerChange{name: expiryTimer, method: r.name + deleteMethod, body: []byte{emptyMap}, when: In(r.expire)})
+		t.expireIn(r.expire)
 	}
 	if t.effects == nil {
 		return

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
 )
 
 // Schema sets the version of the state's shape. The default is 1. Raise it whenever you remove,
@@ -78,9 +79,10 @@ func (r *registry) errUnknownField(key, field string) error {
 
 // storedState is the encoded state of a durable entity.
 type storedState struct {
-	state  []byte
-	schema uint32
-	exists bool
+	state   []byte
+	schema  uint32
+	exists  bool
+	version store.Version // the latest committed one
 }
 
 // decodedState describes the state that decodeStored has returned.

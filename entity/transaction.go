@@ -4,8 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"fmt"
-	"runtime/debug"
 	"sync"
 	"time"
 
@@ -311,7 +309,8 @@ func (t *transaction) recoverIfUnknown(err *error) {
 		return
 	}
 	if value := recover(); value != nil {
-		t.registry.log.Error().Str("method", t.info.Method).Str("panic", fmt.Sprint(value)).Bytes("stack", debug.Stack()).
+		p := execution.NewPanicError(value, nil)
+		t.registry.log.Error().Str("method", t.info.Method).Str("panic", p.Text()).Bytes("stack", p.Stack).
 			Msg("entity handler panicked in a call that may have been applied")
 		*err = t.failure(rpc.Errorf(rpc.Internal, "the handler panicked; the log of node %s has the stack", t.registry.host.node.Name()))
 	}

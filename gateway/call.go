@@ -40,14 +40,18 @@ func (g *Gateway) call(w http.ResponseWriter, r *http.Request, q url.Values) err
 	if err != nil {
 		return err
 	}
+	key, err := idempotencyKey(r.Header)
+	if err != nil {
+		return err
+	}
 	if params.durable {
+		if key != nil && params.id == "" {
+			params.id = key.ID.Token
+		}
 		return g.enqueue(w, r, params, out, rpc.DurableCall{Method: spec.Name(), Body: req})
 	}
 	call := params.newCall(r, spec)
-	call.Req = &req
-	if call.Internal.ID, err = idempotencyKey(r.Header); err != nil {
-		return err
-	}
+	call.Req, call.Internal.ID = &req, key
 	if err := g.node.Invoke(r.Context(), call); err != nil {
 		g.setRouteHeaders(w.Header(), call)
 		return &callError{rpc.AsError(err)}

@@ -43,6 +43,8 @@ func TestDurableCallsUseStore(t *testing.T) {
 		for _, path := range []string{"call", "call?id=x&wait=1h", "calls?state=x", "calls?limit=0", "calls?after=x", "calls?key=k"} {
 			send("GET", "/v1/queue/"+path, 400, "")
 		}
+		l.send("POST", l.urls[0]+"/v1/call/mesh.Echo?key=k&durable", "{}", "Content-Type", "application/json", idempotencyHeader, "order-17")
+		send("GET", "/v1/queue/call?id=order-17", 200, `"state":"done"`)
 		send("POST", "/v1/queue/cancel", 400, "id")
 		send("POST", "/v1/queue/drop", 400, "id")
 	})

@@ -12,15 +12,15 @@ import (
 	cron "github.com/netresearch/go-cron"
 )
 
-// MinPeriod is the shortest period of a timer.
-const MinPeriod = time.Millisecond
+// minPeriod is the shortest period of a timer.
+const minPeriod = time.Millisecond
 
 const everyPrefix = "@every "
 
 // Every returns the schedule that ticks at a fixed rate.
 func Every(period time.Duration) (string, error) {
-	if period < MinPeriod {
-		return "", fmt.Errorf("a period of %v; want at least %v", period, MinPeriod)
+	if period < minPeriod {
+		return "", fmt.Errorf("a period of %v; want at least %v", period, minPeriod)
 	}
 	return everyPrefix + period.String(), nil
 }
@@ -37,8 +37,8 @@ func Cron(expression, zone string) (string, error) {
 	return "CRON_TZ=" + location.String() + " " + expression, nil
 }
 
-// ErrNoTick means that a cron expression matches no time in the next five years.
-var ErrNoTick = errors.New("it never matches")
+// errNoTick means that a cron expression matches no time in the next five years.
+var errNoTick = errors.New("it never matches")
 
 // Next returns the first tick after both previous and now, so missed ticks are skipped. A fixed
 // rate keeps the phase of previous.
@@ -48,7 +48,7 @@ func Next(schedule string, previous, now time.Time) (time.Time, error) {
 	}
 	if text, ok := strings.CutPrefix(schedule, everyPrefix); ok {
 		period, err := time.ParseDuration(text)
-		if err != nil || period < MinPeriod {
+		if err != nil || period < minPeriod {
 			return time.Time{}, fmt.Errorf("invalid schedule %.128q", schedule)
 		}
 		return now.Add(period - now.Sub(previous)%period), nil
@@ -62,7 +62,7 @@ func Next(schedule string, previous, now time.Time) (time.Time, error) {
 		if !next.IsZero() {
 			return next, nil
 		}
-		err = ErrNoTick
+		err = errNoTick
 	}
 	_, expression, _ := strings.Cut(schedule, " ")
 	return time.Time{}, fmt.Errorf("cron expression %.128q: %w", expression, err)
