@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/checks/pgtest"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -29,20 +29,7 @@ const (
 	entityCount   = 100_000
 	entityRate    = 2000 // calls per second
 	entityNodes   = 5
-	entityBacklog = 5000 // maximum durable calls in flight, in case the disk cannot keep up
-)
-
-type (
-	storeRequest struct {
-		Key     string
-		State   []byte
-		Version uint64
-	}
-	storeReply struct {
-		State    []byte
-		Version  uint64
-		Conflict bool
-	}
+	entityBacklog = 5000 // maximum calls in flight that need a disk, in case it cannot keep up
 )
 
 // counterCluster is a cluster of entityworker processes, plus an in-process node that calls their
@@ -50,7 +37,6 @@ type (
 type counterCluster struct {
 	t       *testing.T
 	n       *node.Node
-	store   entity.MemoryStore
 	box     *outbox.Box // makes the calls durable; may be nil
 	args    []string
 	members []*process
@@ -75,14 +61,6 @@ func startCounterCluster(t *testing.T, args ...string) *counterCluster {
 	}
 	c.n = n
 	t.Cleanup(n.Close)
-	rpc.NewMethod[storeRequest, storeReply]("store.Load").Handle(n, func(ctx context.Context, r *storeRequest) (*storeReply, error) {
-		state, version, err := c.store.Load(ctx, "", r.Key)
-		return &storeReply{State: state, Version: version}, err
-	})
-	rpc.NewMethod[storeRequest, storeReply]("store.Save").Handle(n, func(ctx context.Context, r *storeRequest) (*storeReply, error) {
-		version, err := c.store.Save(ctx, "", r.Key, r.State, r.Version)
-		return &storeReply{Version: version, Conflict: err != nil}, nil
-	})
 	if slices.Contains(args, "-data") {
 		c.openBox()
 	}
@@ -95,7 +73,7 @@ func startCounterCluster(t *testing.T, args ...string) *counterCluster {
 		c.add(fmt.Sprint("node-", i), freeAddrs(t, 1)[0], first.addr)
 	}
 	c.waitSettled(entityNodes)
-	if c.box == nil {
+	if len(args) == 0 {
 		c.each(0) // activate all counters, so that they are handed off
 	}
 	return c
@@ -106,7 +84,7 @@ func (c *counterCluster) add(name, addr, join string) *process {
 	c.t.Helper()
 	p := &process{name: name, addr: addr, log: &testkit.Log{}, done: make(chan struct{})}
 	p.cmd = exec.Command(entityWorker, append([]string{"-name", name, "-bind", addr, "-join", join}, c.args...)...)
-	p.cmd.Stderr, p.cmd.Env = p.log, append(os.Environ(), "GOMAXPROCS=1")
+	p.cmd.Stderr, p.cmd.Env = p.log, append(os.Environ(), "GOMAXPROCS=1", "PGPASSWORD="+pgtest.Password)
 	p.launch(c.t)
 	c.members = append(c.members, p)
 	return p
@@ -136,7 +114,7 @@ func (c *counterCluster) run(stop <-chan struct{}) {
 		}
 		for due := int(time.Since(began).Seconds() * entityRate); sent < due; sent++ {
 			i := rand.IntN(entityCount)
-			if c.box != nil && underWay.Load() >= entityBacklog || !c.busy[i].TryLock() {
+			if len(c.args) > 0 && underWay.Load() >= entityBacklog || !c.busy[i].TryLock() {
 				continue
 			}
 			underWay.Add(1)
@@ -147,17 +125,6 @@ func (c *counterCluster) run(stop <-chan struct{}) {
 			})
 		}
 	}
-}
-
-// behind returns how many counters are lower than a value already returned to a caller.
-func (c *counterCluster) behind() int64 {
-	var behind atomic.Int64
-	c.all(func(i int) {
-		if got, err := bump.Call(c.t.Context(), c.n, new(int), rpc.Key(counterKey(i))); err != nil || int64(*got) < c.counts[i].Load() {
-			behind.Add(1)
-		}
-	})
-	return behind.Load()
 }
 
 // each adds to every counter.
@@ -276,11 +243,16 @@ func (c *counterCluster) bump(i, by int) {
 // report checks all counters against their expected values and logs the measurements.
 func (c *counterCluster) report(what string) {
 	c.t.Helper()
-	c.each(0)
+	calls := c.calls.Load()
+	c.all(func(i int) {
+		if len(c.args) == 0 || c.counts[i].Load()+c.unknown[i].Load() > 0 { // else it is not stored
+			c.bump(i, 0)
+		}
+	})
 	slices.Sort(c.pauses)
 	at := func(share float64) time.Duration { return c.pauses[int(float64(len(c.pauses)-1)*share)] }
 	c.t.Logf("%s: %d calls, %d failed, %d lost or doubled; pauses of %d keys that moved: p50 %v, p99 %v, at most %v",
-		what, c.calls.Load(), c.failed.Load(), c.wrong.Load(), len(c.pauses), at(0.5), at(0.99), at(1))
+		what, calls, c.failed.Load(), c.wrong.Load(), len(c.pauses), at(0.5), at(0.99), at(1))
 	if at(0.99) > 5*time.Second {
 		c.t.Error("keys pause for too long when they move")
 	}
@@ -319,33 +291,32 @@ func TestEntityMoves(t *testing.T) {
 	}
 }
 
-// Members with stored entities are killed. No acknowledged update is lost or applied twice.
+// Owners of durable entities are killed under load. No call fails, although the method is not
+// idempotent, and none is lost or applied twice. Only the pauses of kills are reported.
 func TestEntityKills(t *testing.T) {
-	c := startCounterCluster(t, "-stored")
-	stop, ended := make(chan struct{}), make(chan struct{})
-	go func() {
-		defer close(ended)
-		c.run(stop)
-	}()
+	c := startCounterCluster(t, "-store", pgtest.Start(t).URL())
+	stop, began := make(chan struct{}), time.Now()
+	var load sync.WaitGroup
+	load.Go(func() { c.run(stop) })
+	endLoad := sync.OnceFunc(func() { close(stop); load.Wait() })
+	defer endLoad()
 	kills := int(envUint("ENTITY_KILLS", 6))
 	for range kills {
+		want := c.calls.Load() + entityRate/2
+		eventually(t, time.Minute, func() bool { return c.calls.Load() >= want },
+			func() string { return fmt.Sprintf("%d calls have completed; want %d", c.calls.Load(), want) })
 		victim := c.members[1]
 		c.members = slices.Delete(c.members, 1, 2)
 		c.during(leaves(victim.name), func() {
 			victim.kill()
 			c.waitSettled(entityNodes - 1)
 		})
-		c.during(joins(victim.name), func() {
-			c.add(victim.name, victim.addr, c.members[0].addr)
-			c.waitSettled(entityNodes)
-		})
+		c.add(victim.name, victim.addr, c.members[0].addr)
+		c.waitSettled(entityNodes)
 	}
-	close(stop)
-	<-ended
-	eventually(t, 20*time.Second, func() bool { return c.behind() == 0 }, // bypassed owners must reload
-		func() string { return fmt.Sprintf("%d counters lack a change", c.behind()) })
-	c.report(fmt.Sprintf("%d kills", kills))
-	if share := float64(c.failed.Load()) / float64(c.calls.Load()); share > 0.01 {
-		t.Errorf("%.3f of the calls failed", share)
+	endLoad()
+	c.report(fmt.Sprintf("%d kills under %.0f calls/s", kills, float64(c.calls.Load())/time.Since(began).Seconds()))
+	if c.failed.Load() > 0 {
+		t.Error("calls failed")
 	}
 }

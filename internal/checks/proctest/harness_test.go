@@ -23,7 +23,7 @@ import (
 )
 
 // Paths of the programs under test, which TestMain builds once.
-var daemon, worker, entityWorker, bankWorker, checker string
+var daemon, worker, entityWorker, bankWorker, transferExample string
 
 func TestMain(m *testing.M) {
 	dir := os.Getenv("PROCTEST_PROGRAMS") // shared between runs, to avoid relinking
@@ -37,11 +37,15 @@ func TestMain(m *testing.M) {
 	}
 	build := exec.Command("go", "build", "-o", dir+"/")
 	for program, source := range map[*string]string{
-		&daemon: "../../../cmd/meshnode", &checker: "../../../examples/transfer/check",
+		&daemon: "../../../cmd/meshnode", &transferExample: "../../../examples/transfer",
 		&worker: "./worker", &entityWorker: "./entityworker", &bankWorker: "./bankworker",
 	} {
 		*program = filepath.Join(dir, filepath.Base(source))
 		build.Args = append(build.Args, source)
+	}
+	if os.Getenv("PROCTEST_NETNS") != "" { // the parent has built them; see inPrivateNetwork
+		m.Run()
+		return
 	}
 	if out, err := build.CombinedOutput(); err != nil {
 		fmt.Fprintf(os.Stderr, "building the programs: %v\n%s", err, out)

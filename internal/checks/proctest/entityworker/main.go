@@ -1,6 +1,6 @@
 // Command entityworker is a member that hosts counter entities for the process tests. It leaves
-// gracefully on SIGTERM. With -stored, it persists the counters at the node named "load", which
-// stands in for a database. With -data, the counters are durable entities.
+// gracefully on SIGTERM. With -store, the counters are durable, and it also hosts logs. With -data,
+// the counters use package entity/durable.
 package main
 
 import (
@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"strings"
 	"syscall"
 
 	"github.com/rs/zerolog"
@@ -18,7 +19,6 @@ import (
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/outbox"
-	"github.com/meshnode/meshnode/rpc"
 )
 
 // Counter is the state of an entity.
@@ -29,73 +29,30 @@ var (
 	bump     = entity.NewMethod[int, int](counters, "Bump")
 )
 
-// StoreRequest loads or saves an entity's state at the node named "load".
-type StoreRequest struct {
-	Key     string
-	State   []byte
-	Version uint64
-}
-
-// StoreReply holds the loaded state, or the new version after a save.
-type StoreReply struct {
-	State    []byte
-	Version  uint64
-	Conflict bool
-}
-
-var (
-	load = rpc.NewMethod[StoreRequest, StoreReply]("store.Load", rpc.Idempotent())
-	save = rpc.NewMethod[StoreRequest, StoreReply]("store.Save")
-)
-
-// store is an entity.Store that calls the node named "load".
-type store struct{ n *node.Node }
-
-// Load implements entity.Store.
-func (s store) Load(ctx context.Context, _, key string) ([]byte, uint64, error) {
-	reply, err := load.Call(ctx, s.n, &StoreRequest{Key: key}, rpc.Peer("load"))
-	if err != nil {
-		return nil, 0, err
-	}
-	return reply.State, reply.Version, nil
-}
-
-// Save implements entity.Store.
-func (s store) Save(ctx context.Context, _, key string, state []byte, version uint64) (uint64, error) {
-	reply, err := save.Call(ctx, s.n, &StoreRequest{Key: key, State: state, Version: version}, rpc.Peer("load"))
-	switch {
-	case err != nil:
-		return 0, err
-	case reply.Conflict:
-		return 0, entity.ErrConflict
-	}
-	return reply.Version, nil
-}
-
 func main() {
 	cfg := node.Config{Cluster: "entities", Logger: zerolog.New(os.Stderr).With().Timestamp().Logger()}
 	var join string
 	flag.StringVar(&cfg.Name, "name", "", "name of the node")
 	flag.StringVar(&cfg.Bind, "bind", "", "address")
-	flag.StringVar(&join, "join", "", "address of a member")
+	flag.StringVar(&join, "join", "", "addresses of members, separated by commas")
 	flag.TextVar(&cfg.Profile, "profile", membership.Local, "profile of failure detection")
 	flag.DurationVar(&cfg.Limits.DrainTimeout, "drain-timeout", 0, "how long a leave may take; 0: the default")
-	stored := flag.Bool("stored", false, "keep the counters at the node named load")
+	url := flag.String("store", "", "URL of the PostgreSQL database")
 	data := flag.String("data", "", "keep the counters on the disk, in a subdirectory of this one")
 	flag.Parse()
-	if *data != "" { // the test restarts members repeatedly
+	if *data != "" || *url != "" { // the test restarts members repeatedly
 		cfg.Limits.Damping = -1
 	}
 	if join != "" {
-		cfg.Seeds = []string{join}
+		cfg.Seeds = strings.Split(join, ",")
 	}
-	if err := serve(cfg, *stored, *data); err != nil {
+	if err := serve(cfg, *url, *data); err != nil {
 		cfg.Logger.Error().Err(err).Msg("exiting")
 		os.Exit(1)
 	}
 }
 
-func serve(cfg node.Config, stored bool, data string) error {
+func serve(cfg node.Config, url, data string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
 	n, err := node.New(cfg)
@@ -105,15 +62,16 @@ func serve(cfg node.Config, stored bool, data string) error {
 	if data != "" {
 		return serveDurable(ctx, n, filepath.Join(data, cfg.Name))
 	}
-	host := entity.NewHost(n)
-	if stored {
-		counters.Store(host, store{n})
+	if url != "" {
+		return serveStored(ctx, n, url)
 	}
-	bump.Handle(host, func(_ *entity.Context, c *Counter, by *int) (*int, error) {
-		c.N += *by
-		return &c.N, nil
-	})
+	bump.Handle(entity.NewHost(n), add)
 	return n.Run(ctx)
+}
+
+func add(_ *entity.Context, c *Counter, by *int) (*int, error) {
+	c.N += *by
+	return &c.N, nil
 }
 
 func serveDurable(ctx context.Context, n *node.Node, dir string) error {
