@@ -118,7 +118,7 @@ func (c *storeCluster) closedLoop(ctx context.Context, callers int, d time.Durat
 }
 
 // pgbench updates random rows with a prepared statement, one per transaction. It rounds the window
-// up to whole seconds.
+// up to whole seconds, and adds time for connecting, which pgbench excludes from its rate.
 func (c *storeCluster) pgbench(ctx context.Context, connections int, window time.Duration) (r updateRun) {
 	dir, err := os.MkdirTemp("", "pgbench")
 	c.check(err)
@@ -129,7 +129,7 @@ func (c *storeCluster) pgbench(ctx context.Context, connections int, window time
 	}
 	cmd := exec.CommandContext(ctx, program, "--no-vacuum", "--protocol=prepared", "--file=-", "--log",
 		fmt.Sprint("--client=", connections), fmt.Sprint("--jobs=", min(connections, runtime.NumCPU())),
-		fmt.Sprint("--time=", int64((window+time.Second-1)/time.Second)), c.db.URL())
+		fmt.Sprint("--time=", int((window+time.Second-1)/time.Second)+connections/32), c.db.URL())
 	cmd.Dir, cmd.Env = dir, append(os.Environ(), "PGPASSWORD="+pgtest.Password)
 	cmd.Stdin = strings.NewReader(fmt.Sprintf("\\set key random(1, %d)\nUPDATE bare SET version = version + 1, state = '%s' WHERE key = :key;\n",
 		entityKeys, strings.Repeat("y", stateBytes)))
