@@ -42,8 +42,6 @@ require_netns() {
   [[ $(id -u) == 0 ]] || unavailable 'root, to create network namespaces'
 }
 
-require_postgres() { require postgresql compgen -G '/usr/lib/postgresql/*/bin/initdb'; }
-
 run_entities() {
   require_postgres
   proctest entities 15m '^TestEntity'
