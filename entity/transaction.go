@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
+	"runtime/debug"
 	"sync"
 	"time"
 
@@ -26,8 +28,8 @@ type durableMethod struct {
 }
 
 // transaction is one call to a durable entity. The call waits in the mailbox, runs its handler,
-// appends the effects to the entity's pipeline, releases the entity, and waits for the commit. If the
-// commit fails, it returns to the front of the mailbox and runs again.
+// appends the effects to the entity's pipeline, releases the entity, and waits for the commit. If
+// the commit fails, it returns to the front of the mailbox and runs again.
 //
 // Invariant: the call is answered only with an outcome that the store has confirmed, or with an
 // error that says whether its outcome is unknown.
@@ -43,13 +45,16 @@ type transaction struct {
 	oneWay  bool              // the call came without an id, so no caller retries it
 	receipt *delivery.Receipt // of the message that the call delivers, or nil
 	runs    int
+	// unrecorded means that the latest run has changed and recorded nothing, although another attempt
+	// may have applied the call.
+	unrecorded bool
 	// snapshot is the record on which a cached read runs, or nil.
 	snapshot *store.Record
 
 	// The shard's lock guards these fields.
 	settled   chan struct{} // closed when the latest run is committed or rolled back
 	requeued  *waiter       // the call's place in the mailbox after a rollback
-	rejected  error         // why the store refuses the call's transaction for good
+	rejected  error         // the store's permanent error for the call's transaction
 	ambiguous int           // commits of the call that have failed with an unknown outcome
 	left      bool          // the call has returned
 
@@ -58,7 +63,7 @@ type transaction struct {
 }
 
 // serveDurable serves one call to a durable entity.
-func (r *registry) serveDurable(ctx context.Context, m *durableMethod, req any) (any, error) {
+func (r *registry) serveDurable(ctx context.Context, m *durableMethod, req any) (reply any, err error) {
 	info, err := r.admit(ctx)
 	if err != nil {
 		return nil, err
@@ -73,6 +78,7 @@ func (r *registry) serveDurable(ctx context.Context, m *durableMethod, req any) 
 		return nil, err
 	}
 	defer t.leave()
+	defer t.recoverIfUnknown(&err)
 	out, err := t.execute()
 	t.stats().Runs += int32(t.runs)
 	if err != nil {
@@ -87,8 +93,7 @@ func (r *registry) serveDurable(ctx context.Context, m *durableMethod, req any) 
 	if out.reply == nil { // a message that another attempt has delivered
 		return m.zeroReply(), nil
 	}
-	reply, err := m.spec.Internal.Reply.Decode(out.reply)
-	if err != nil {
+	if reply, err = m.spec.Internal.Reply.Decode(out.reply); err != nil {
 		return nil, rpc.Errorf(rpc.Internal, "%s was applied, but its reply cannot be decoded: %v", m.spec.Name(), err).After(rpc.NeverRetry)
 	}
 	return reply, nil
@@ -137,10 +142,15 @@ func (t *transaction) execute() (outcome, error) {
 		out, err := t.runOnce()
 		t.sh.mu.Lock()
 		place, rejected := t.requeued, t.rejected
+		if place != nil && place.inMailbox && t.entity.holder == &t.Context {
+			t.discardLocked() // it got the entity after one rollback, and was requeued by the next
+		}
 		t.sh.mu.Unlock()
 		switch {
 		case rejected != nil:
 			return outcome{}, rpc.Errorf(rpc.Internal, "the store has rejected the transaction: %v", rejected)
+		case place == nil && err == nil && t.unrecorded:
+			return t.confirm(out)
 		case place == nil:
 			return out, err
 		}
@@ -150,13 +160,28 @@ func (t *transaction) execute() (outcome, error) {
 	}
 }
 
-// mayBeDuplicate reports whether another attempt may have applied the call.
+// mayBeDuplicate reports whether another attempt may well have applied the call. Nested calls are
+// rarely duplicates, so they find out by a conflict, or in confirm.
 func (t *transaction) mayBeDuplicate() bool {
-	return t.id.Token != "" && (t.id.Explicit() || t.id.Retry)
+	return t.id.Token != "" && (t.id.Explicit() && !t.id.Nested || t.id.Retry)
 }
 
-// prepareRerun handles a rollback. Unless it finds the call's outcome in the store, it waits at
-// place until the call holds the entity again.
+// confirm returns the final outcome after an unrecorded run. That run may have seen the changes of
+// another attempt, whose outcome then counts. It also does not keep a delayed commit from succeeding.
+func (t *transaction) confirm(out outcome) (outcome, error) {
+	if stored, found, err := t.lookUp(); found || err != nil {
+		return stored, err
+	}
+	t.sh.mu.Lock()
+	defer t.sh.mu.Unlock()
+	if out.err != nil && t.ambiguous > 0 {
+		return outcome{}, out.err
+	}
+	return out, nil
+}
+
+// prepareRerun handles a rollback. Unless it finds the call's outcome in the store, it waits in the
+// mailbox, where place is its entry, until the call holds the entity again.
 func (t *transaction) prepareRerun(place *waiter) (out outcome, found bool, err error) {
 	r := t.registry
 	r.reruns.Add(1)
@@ -191,16 +216,21 @@ func (t *transaction) prepareRerun(place *waiter) (out outcome, found bool, err 
 // maxFailoverRuns is how often a fallback owner runs a call before it redirects it to the owner.
 const maxFailoverRuns = 3
 
-// contended reports whether the call should go to the key's owner. A busy owner would otherwise
-// win every conflict.
+// contended reports whether a rolled-back call should be redirected because another node owns its
+// key. A busy owner would otherwise win every conflict.
 func (t *transaction) contended() bool {
 	n := t.registry.host.node
 	return n.TableOf(t.target.Kind).Owner(t.info.Partition) != n.Name() && (!t.info.Failover || t.runs >= maxFailoverRuns)
 }
 
-// lookUp reads whether the call was applied before, and returns that outcome.
+// lookUp returns the stored outcome of an earlier attempt. For a message, found means that it is no
+// longer pending, and the outcome is empty.
 func (t *transaction) lookUp() (out outcome, found bool, err error) {
-	defer func() { t.stats().Deduplicated = found }()
+	defer func() {
+		if found {
+			t.expireSnapshot()
+		}
+	}()
 	if t.receipt != nil {
 		v, err := t.read(store.Read{Message: t.receipt.ID})
 		m := v.Message
@@ -261,13 +291,30 @@ func (t *transaction) failure(err error) error {
 		}
 		e = rpc.Errorf(rpc.Unavailable, "%s %.128q: %v", r.name, t.target.Key, last)
 	}
-	t.sh.mu.Lock()
-	unknown := t.ambiguous > 0 || t.id.Retry
-	t.sh.mu.Unlock()
-	if !unknown || t.receipt != nil { // a message can always be retried
+	if !t.mayBeApplied() {
 		return e
 	}
 	return dispatch.MarkUnanswered(rpc.Errorf(rpc.Unavailable, "outcome of %s unknown: %s", t.info.Method, e.Message))
+}
+
+// mayBeApplied reports whether the caller must be told that a failed call may have been applied.
+func (t *transaction) mayBeApplied() bool {
+	t.sh.mu.Lock()
+	defer t.sh.mu.Unlock()
+	return (t.ambiguous > 0 || t.id.Retry) && t.receipt == nil // a message can always be retried
+}
+
+// recoverIfUnknown turns a panic into an unknown outcome if an earlier run may have been applied. The
+// node would report it as a plain failure.
+func (t *transaction) recoverIfUnknown(err *error) {
+	if !t.mayBeApplied() {
+		return
+	}
+	if value := recover(); value != nil {
+		t.registry.log.Error().Str("method", t.info.Method).Str("panic", fmt.Sprint(value)).Bytes("stack", debug.Stack()).
+			Msg("entity handler panicked in a call that may have been applied")
+		*err = t.failure(rpc.Errorf(rpc.Internal, "the handler panicked; the log of node %s has the stack", t.registry.host.node.Name()))
+	}
 }
 
 // leave gives up the entity and the place in its mailbox, if the call still has them. It also runs
@@ -289,7 +336,7 @@ func (t *transaction) leave() {
 	}
 }
 
-// setRunning starts or ends the period in which the handler's calls get derived ids.
+// setRunning records whether the handler is running. Only then does ChildID return ids.
 func (t *transaction) setRunning(running bool) {
 	t.childMu.Lock()
 	defer t.childMu.Unlock()
@@ -309,7 +356,7 @@ func (t *transaction) ChildID(method, key string, request []byte) (callid.ID, bo
 	id := t.id.Derive([]byte(t.target.Kind), []byte(t.target.Key), []byte(method), []byte(key), request)
 	t.children[id.Token]++
 	id = id.Derive(binary.AppendUvarint(nil, t.children[id.Token]))
-	id.Retry = id.Retry || t.runs > 1
+	id.Retry, id.Nested = id.Retry || t.runs > 1, true
 	return id, true
 }
 
