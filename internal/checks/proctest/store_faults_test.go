@@ -58,17 +58,9 @@ type fault struct {
 }
 
 func (c *faultCluster) faults() []fault {
-	restart := func(i int, allowed int) func() {
-		return func() {
-			if status := c.members[i].waitExit(c.t); status != allowed && status != -1 {
-				c.t.Errorf("%s exited with status %d", c.members[i].name, status)
-			}
-			c.startMember(i)
-		}
-	}
 	return []fault{
-		{"kill", func(i int) func() { c.signal(i, syscall.SIGKILL); return restart(i, -1) }},
-		{"leave", func(i int) func() { c.signal(i, syscall.SIGTERM); return restart(i, 0) }},
+		{"kill", func(i int) func() { c.signal(i, syscall.SIGKILL); return func() { c.restart(i) } }},
+		{"leave", func(i int) func() { c.signal(i, syscall.SIGTERM); return func() { c.restart(i) } }},
 		{"freeze", func(i int) func() { c.signal(i, syscall.SIGSTOP); return func() { c.signal(i, syscall.SIGCONT) } }},
 		// The member's client still reaches it, so two nodes serve the same keys.
 		{"partition", func(i int) func() {
@@ -88,6 +80,19 @@ func (c *faultCluster) faults() []fault {
 			return func() {}
 		}},
 	}
+}
+
+// restart waits until member i exits, and starts it again. A leave may time out while other members
+// are frozen or cut off.
+func (c *faultCluster) restart(i int) {
+	p := c.members[i]
+	switch status := p.waitExit(c.t); {
+	case status == 1 && strings.Contains(p.log.String(), "by its drain timeout"):
+		c.t.Logf("the leave of %s timed out", p.name)
+	case status > 0:
+		c.t.Errorf("%s exited with status %d", p.name, status)
+	}
+	c.startMember(i)
 }
 
 func (c *faultCluster) signal(i int, s syscall.Signal) {
