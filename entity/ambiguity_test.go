@@ -276,15 +276,3 @@ func TestRapidRollbacks(t *testing.T) {
 		h.wantBalance(t, n, "x", 1000)
 	})
 }
-
-func TestMessageIDOfAnotherRequest(t *testing.T) {
-	runDurable(t, func(t *testing.T, h *harness) {
-		h.define("send", func(ctx *entity.Context) error {
-			_, err := h.add.Enqueue(ctx, ctx.Outbox(), "y", new(1), rpc.ID("order"))
-			_, err2 := h.add.Enqueue(ctx, ctx.Outbox(), "z", new(1), rpc.ID("order"))
-			return errors.Join(err, err2)
-		})
-		_, err := h.do.Call(t.Context(), h.start("a"), "x", new("send"))
-		wantError(t, err, rpc.FailedPrecondition, "another method, key or request")
-	})
-}

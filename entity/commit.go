@@ -19,7 +19,7 @@ import (
 // Invariant: while the pipeline is loaded, entity.state is nil or the decoded Pipeline.Head. The
 // shard's lock guards all fields but decoded, which only the running call accesses.
 type durableState struct {
-	pipeline.Pipeline[*transaction]
+	pipeline.Pipeline[*durableCall]
 	registry *registry
 	sh       *shard
 	entity   *entity
@@ -38,9 +38,9 @@ func (d *durableState) isEmpty() bool { return d.Len() == 0 && d.snapshot.Versio
 
 // runOnce runs the handler, releases the entity, and waits for the commit. The call must hold the
 // entity. If t.requeued is set afterwards, the run was rolled back, and the results mean nothing.
-func (t *transaction) runOnce() (outcome, error) {
+func (t *durableCall) runOnce() (outcome, error) {
 	r, d := t.registry, t.entity.durable
-	txn, out, err := t.prepare()
+	txn, out, err := t.runLatest()
 	if err == nil {
 		err = t.Err() // do not commit a call that its caller has given up on
 	}
@@ -86,7 +86,7 @@ func (t *transaction) runOnce() (outcome, error) {
 
 // discardLocked releases the entity after a run whose changes to the state must not be kept. Unless
 // commits are pending, the next call reloads, because a stale state may have caused the failure.
-func (t *transaction) discardLocked() {
+func (t *durableCall) discardLocked() {
 	e := t.entity
 	if e.state = nil; e.durable.Len() == 0 {
 		e.durable.Abort()
@@ -94,9 +94,9 @@ func (t *transaction) discardLocked() {
 	t.registry.releaseLocked(t.sh, e)
 }
 
-// prepare runs the handler on the latest state. It returns the transaction to commit before the
+// runLatest runs the handler on the latest state. It returns the transaction to commit before the
 // reply, or nil if the call only read a state that it has just loaded.
-func (t *transaction) prepare() (*store.Txn, outcome, error) {
+func (t *durableCall) runLatest() (*store.Txn, outcome, error) {
 	r, e := t.registry, t.entity
 	head, fresh, err := t.head()
 	if err != nil {
@@ -122,7 +122,7 @@ func (t *transaction) prepare() (*store.Txn, outcome, error) {
 
 // runOn runs the handler on head, and returns its transaction. If it fails, for whatever reason,
 // entity.state may contain changes that must be dropped.
-func (t *transaction) runOn(head storedState) (txn store.Txn, out outcome, err error) {
+func (t *durableCall) runOn(head storedState) (txn store.Txn, out outcome, err error) {
 	e := t.entity
 	if e.state == nil && t.method.run != nil {
 		if e.state, e.durable.decoded, err = t.registry.decodeStored(t.target.Key, head); err != nil {
@@ -151,7 +151,7 @@ var errRolledBack = errors.New("rolled back")
 
 // head returns the state on which the call runs. fresh means that it was loaded during this call,
 // so a read needs no further validation.
-func (t *transaction) head() (head storedState, fresh bool, err error) {
+func (t *durableCall) head() (head storedState, fresh bool, err error) {
 	e, d := t.entity, t.entity.durable
 	t.sh.mu.Lock()
 	defer t.sh.mu.Unlock()
@@ -203,7 +203,7 @@ func (d *durableState) Finish(outcome store.Outcome, err error) {
 	}
 }
 
-func (t *transaction) settleLocked() {
+func (t *durableCall) settleLocked() {
 	close(t.settled)
 	t.settled = nil
 }
@@ -223,7 +223,7 @@ func (d *durableState) rollBackLocked(refusal error, unknown bool) {
 		t.settleLocked()
 	}
 	if e.holder != nil {
-		calls = append(calls, e.holder.txn)
+		calls = append(calls, e.holder.durable)
 	}
 	if e.backlog == nil {
 		e.backlog = new(backlog)
@@ -248,7 +248,7 @@ const (
 
 // readCached runs the handler on a private copy of the last committed state, without entering the
 // mailbox. It returns false if the entity is not in memory.
-func (t *transaction) readCached() (out outcome, cached bool, err error) {
+func (t *durableCall) readCached() (out outcome, cached bool, err error) {
 	r := t.registry
 	t.sh.mu.Lock()
 	e := t.sh.all[t.target.Key]
@@ -278,7 +278,7 @@ func (t *transaction) readCached() (out outcome, cached bool, err error) {
 
 // expireSnapshot makes the next cached read compare the entity with the store. Call it when the
 // call turns out to have been committed, which the pipeline has not seen.
-func (t *transaction) expireSnapshot() {
+func (t *durableCall) expireSnapshot() {
 	t.sh.mu.Lock()
 	defer t.sh.mu.Unlock()
 	if e := t.sh.all[t.target.Key]; e != nil && !e.durable.checked.IsZero() {

@@ -18,7 +18,7 @@ type Context struct {
 	sh       *shard
 	entity   *entity // nil in a cached read
 	info     *rpc.Info
-	txn      *transaction // nil for an in-memory kind
+	durable  *durableCall // nil for an in-memory kind
 	forget   bool
 	running  bool          // the handler has started and not returned
 	timer    *timer        // the in-memory timer that made the call, or nil
@@ -28,8 +28,8 @@ type Context struct {
 
 // Key returns the key of the entity.
 func (c *Context) Key() string {
-	if c.txn != nil {
-		return c.txn.target.Key
+	if c.durable != nil {
+		return c.durable.target.Key
 	}
 	return c.entity.key
 }
@@ -41,13 +41,13 @@ func (c *Context) Key() string {
 // system can use it as a fencing token, and reject writes with a lower one. It fences older states,
 // not concurrent runs: two nodes may run handlers on the same version, and only one commits.
 func (c *Context) Version() (uint64, error) {
-	switch t := c.txn; {
+	switch t := c.durable; {
 	case t == nil:
 		return 0, nil
 	case t.snapshot != nil:
 		return uint64(t.snapshot.Version), nil
 	}
-	if err := c.txn.AwaitCommits(c); err != nil {
+	if err := c.durable.AwaitCommits(c); err != nil {
 		return 0, err
 	}
 	c.sh.mu.Lock()
@@ -67,8 +67,8 @@ func (c *Context) Value(key any) any {
 	if key == (execution.ChainKey{}) {
 		return c.chain()
 	}
-	if c.txn != nil && key == (callid.ParentKey{}) {
-		return c.txn
+	if c.durable != nil && key == (callid.ParentKey{}) {
+		return c.durable
 	}
 	return c.Context.Value(key)
 }

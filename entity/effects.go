@@ -1,7 +1,6 @@
 package entity
 
 import (
-	"bytes"
 	"context"
 	"slices"
 	"strings"
@@ -118,7 +117,11 @@ func (m Method[S, Req, Reply]) SetTimer(ctx *Context, name string, when Schedule
 
 // CancelTimer cancels the entity's timer with that name, if there is one. Once the call has
 // succeeded, the timer has no further effect, even if it was already due.
-func (c *Context) CancelTimer(name string) { c.changeTimer(timerChange{name: name}) }
+func (c *Context) CancelTimer(name string) {
+	if name != expiryTimer {
+		c.changeTimer(timerChange{name: name})
+	}
+}
 
 // After is SetTimer with In(d), for a timer that has the method's name.
 func (m Method[S, Req, Reply]) After(ctx *Context, d time.Duration, req *Req) error {
@@ -133,10 +136,9 @@ func (m Method[S, Req, Reply]) Cancel(ctx *Context) { ctx.CancelTimer(m.Name()) 
 //	_, err := reserve.Enqueue(ctx, ctx.Outbox(), "tea", &amount)
 //
 // For a durable kind, they are durable calls that are committed with the state: they are delivered
-// if and only if this call succeeds. Their replies are discarded unless they have an rpc.ID. Ids
-// are shared by the whole cluster: a message is dropped if the store has any other with its id. For
-// an in-memory kind, they are one-way calls, sent when the handler returns, and rpc.NotBefore is
-// rejected. The queue's Await always fails.
+// if and only if this call succeeds. For an in-memory kind, they are one-way calls, sent when the
+// handler returns, and rpc.NotBefore is rejected. Their replies are discarded, so Await always
+// fails. rpc.ID is rejected, because a message needs no deduplication.
 func (c *Context) Outbox() rpc.Queue { return (*outbox)(c) }
 
 type outbox Context
@@ -147,38 +149,23 @@ func (o *outbox) Add(_ context.Context, call rpc.DurableCall) (string, error) {
 	if limit := r.host.node.Internal().MaxBody; len(call.Body) > limit {
 		return "", rpc.Errorf(rpc.ResourceExhausted, "the request of %s has %d bytes; want at most %d", call.Method, len(call.Body), limit).After(rpc.NeverRetry)
 	}
+	if call.ID != "" { // the store would drop the message if any other had that id
+		return "", rpc.Errorf(rpc.InvalidArgument, "a handler's message takes no rpc.ID; it is sent once without one")
+	}
 	if !r.durable && !call.NotBefore.IsZero() {
 		return "", rpc.Errorf(rpc.FailedPrecondition, "%s is not durable, so it cannot delay a message; set a timer that sends it", r.name)
 	}
 	delivery.ContinueTrace(&call, c.info.Metadata)
-	retention := r.host.retention
-	if call.ID == "" {
-		retention = 0
-	}
-	message, err := delivery.NewMessage(call, retention)
+	message, err := delivery.NewMessage(call, 0)
 	if err != nil {
 		return "", err
 	}
-	if e := c.ensureEffects(); !r.durable {
+	if e := c.ensureEffects(); r.durable {
+		e.messages = append(e.messages, message)
+	} else {
 		e.calls = append(e.calls, call)
-	} else if err := e.addMessage(message, call.ID != ""); err != nil {
-		return "", err
 	}
 	return message.ID, nil
-}
-
-// addMessage adds m unless the handler has sent it already. named means that the app chose its id.
-func (e *effects) addMessage(m store.Message, named bool) error {
-	i := -1
-	if named {
-		i = slices.IndexFunc(e.messages, func(o store.Message) bool { return o.ID == m.ID })
-	}
-	if i < 0 {
-		e.messages = append(e.messages, m)
-	} else if o := &e.messages[i]; o.Method != m.Method || o.Target != m.Target || !bytes.Equal(o.Body, m.Body) {
-		return rpc.Errorf(rpc.FailedPrecondition, "the id %q belongs to a call with another method, key or request", m.ID)
-	}
-	return nil
 }
 
 // Await implements rpc.Queue.

@@ -214,6 +214,8 @@ func TestMessagesKeepTheirOrder(t *testing.T) {
 			}
 			_, err := note.Enqueue(ctx, ctx.Outbox(), "y", nil, rpc.WithMetadata("mesh-message", "forged"))
 			wantError(t, err, rpc.InvalidArgument, "reserved")
+			_, err = note.Enqueue(ctx, ctx.Outbox(), "y", nil, rpc.ID("order"))
+			wantError(t, err, rpc.InvalidArgument, "rpc.ID")
 			return "", nil
 		}
 		n, _ := h.start("a"), h.start("b")

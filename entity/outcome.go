@@ -21,7 +21,7 @@ type outcome struct {
 }
 
 // runHandler runs the handler once, and returns the encoded reply and state.
-func (t *transaction) runHandler(state any) (reply, encoded []byte, err error) {
+func (t *durableCall) runHandler(state any) (reply, encoded []byte, err error) {
 	r, codecs := t.registry, &t.method.spec.Internal
 	t.forget, t.effects = t.method.run == nil, nil
 	t.runs++
@@ -55,7 +55,7 @@ func (t *transaction) runHandler(state any) (reply, encoded []byte, err error) {
 }
 
 // checkReadOnly fails if the method is a CachedRead and its handler has tried to change anything.
-func (t *transaction) checkReadOnly(changed bool) error {
+func (t *durableCall) checkReadOnly(changed bool) error {
 	if t.method.spec.Internal.CachedRead && (changed || t.forget || t.effects != nil) {
 		return rpc.Errorf(rpc.FailedPrecondition, "%s is a cached read, so it must not change the state, set timers or send messages", t.info.Method)
 	}
@@ -64,7 +64,7 @@ func (t *transaction) checkReadOnly(changed bool) error {
 
 // effectsOf returns the transaction of a successful run. state is the new encoded state, and before
 // describes the state that the run started with.
-func (t *transaction) effectsOf(reply, state []byte, head storedState, before *decodedState) (txn store.Txn, err error) {
+func (t *durableCall) effectsOf(reply, state []byte, head storedState, before *decodedState) (txn store.Txn, err error) {
 	change := store.Change{Entity: t.target}
 	changed := !bytes.Equal(state, before.encoded)
 	if err := t.checkReadOnly(changed); err != nil {
@@ -87,7 +87,7 @@ func (t *transaction) effectsOf(reply, state []byte, head storedState, before *d
 
 // record adds the call's outcome to its transaction if the call changes anything. A possible duplicate
 // records it in any case, or else an earlier attempt could still commit, unless it is repeatable.
-func (t *transaction) record(txn *store.Txn, out *outcome) {
+func (t *durableCall) record(txn *store.Txn, out *outcome) {
 	r := t.registry
 	if t.unrecorded = false; t.receipt != nil || r.bugs.NoDeduplication {
 		return
@@ -106,7 +106,7 @@ func (t *transaction) record(txn *store.Txn, out *outcome) {
 // isRepeatable reports whether a later call with the same id must run again if this one has changed
 // nothing. Callers retry transient errors, and a handler that is retried for hours must not keep
 // reading the same state of another entity.
-func (t *transaction) isRepeatable(out *outcome) bool {
+func (t *durableCall) isRepeatable(out *outcome) bool {
 	if t.id.Explicit() && t.id.Nested {
 		return true
 	}
@@ -129,7 +129,7 @@ const expiryTimer = reservedPrefix + "expiry"
 
 // postponeExpiry reports whether an entity must outlive its expiry timer, and then sets the timer
 // anew. A node without Expire may have written the given version, and left the timer unchanged.
-func (t *transaction) postponeExpiry(written store.Version) bool {
+func (t *durableCall) postponeExpiry(written store.Version) bool {
 	r := t.registry
 	left := time.UnixMicro(int64(written)).Add(r.expire).Sub(r.clock())
 	if r.expire > 0 && left > 0 {
@@ -138,13 +138,13 @@ func (t *transaction) postponeExpiry(written store.Version) bool {
 	return r.expire <= 0 || left > 0
 }
 
-func (t *transaction) expireIn(d time.Duration) {
+func (t *durableCall) expireIn(d time.Duration) {
 	t.changeTimer(timerChange{name: expiryTimer, method: t.registry.name + deleteMethod, body: []byte{emptyMap}, when: In(d)})
 }
 
 // addEffects adds a successful run's timers and messages to its transaction, and consumes the
 // message that the call delivers.
-func (t *transaction) addEffects(txn *store.Txn, reply []byte) {
+func (t *durableCall) addEffects(txn *store.Txn, reply []byte) {
 	r, op := t.registry, txn.Changes[0].Op
 	if m := t.receipt; m != nil {
 		txn.Updates = []store.Update{m.Complete(reply)}
@@ -178,7 +178,7 @@ const emptyMap = 0x80
 
 // validate applies the store's limits to one call's transaction, so that it cannot make the calls
 // that are merged with it fail.
-func (t *transaction) validate(txn *store.Txn) error {
+func (t *durableCall) validate(txn *store.Txn) error {
 	err := txn.Validate()
 	switch {
 	case err == nil:
@@ -204,11 +204,11 @@ type storedError struct {
 }
 
 // fingerprint hashes the call's method and request.
-func (t *transaction) fingerprint() uint64 {
+func (t *durableCall) fingerprint() uint64 {
 	return xxhash.Sum64String(t.info.Method)*31 + xxhash.Sum64(t.request)
 }
 
-func (t *transaction) encodeResult(out *outcome) []byte {
+func (t *durableCall) encodeResult(out *outcome) []byte {
 	b := binary.BigEndian.AppendUint64(make([]byte, 0, 9+len(out.reply)), t.fingerprint())
 	if out.err == nil {
 		return append(append(b, resultReply), out.reply...)
@@ -218,7 +218,7 @@ func (t *transaction) encodeResult(out *outcome) []byte {
 }
 
 // decodeResult returns the outcome for a call whose id has the stored result b.
-func (t *transaction) decodeResult(b []byte) outcome {
+func (t *durableCall) decodeResult(b []byte) outcome {
 	var e storedError
 	switch {
 	case len(b) < 9 || b[8] != resultReply && (b[8] != resultError || rpc.Decode(b[9:], &e) != nil):

@@ -25,13 +25,13 @@ type durableMethod struct {
 	run func(c *Context, state, req any) (reply any, err error)
 }
 
-// transaction is one call to a durable entity. The call waits in the mailbox, runs its handler,
+// durableCall is one call to a durable entity. The call waits in the mailbox, runs its handler,
 // appends the effects to the entity's pipeline, releases the entity, and waits for the commit. If
 // the commit fails, it returns to the front of the mailbox and runs again.
 //
 // Invariant: the call is answered only with an outcome that the store has confirmed, or with an
 // error that says whether its outcome is unknown.
-type transaction struct {
+type durableCall struct {
 	Context
 	method  *durableMethod
 	target  store.EntityID
@@ -70,8 +70,8 @@ func (r *registry) serveDurable(ctx context.Context, m *durableMethod, req any) 
 	deadline := deadlineOf(ctx)
 	bounded, cancel := context.WithDeadline(ctx, deadline.Add(-min(time.Until(deadline)/20, 100*time.Millisecond)))
 	defer cancel()
-	t := &transaction{method: m, req: req, queued: queuedOf(ctx), target: store.EntityID{Kind: r.name, Key: info.Key()}}
-	t.Context.Context, t.registry, t.sh, t.info, t.txn = bounded, r, r.shard(info.Partition), info, t
+	t := &durableCall{method: m, req: req, queued: queuedOf(ctx), target: store.EntityID{Kind: r.name, Key: info.Key()}}
+	t.Context.Context, t.registry, t.sh, t.info, t.durable = bounded, r, r.shard(info.Partition), info, t
 	if err := t.parse(); err != nil {
 		return nil, err
 	}
@@ -98,7 +98,7 @@ func (r *registry) serveDurable(ctx context.Context, m *durableMethod, req any) 
 }
 
 // parse checks the key, reads the call's id or receipt, and encodes the request.
-func (t *transaction) parse() (err error) {
+func (t *durableCall) parse() (err error) {
 	if n := len(t.target.Key); n > store.MaxKey {
 		return rpc.Errorf(rpc.InvalidArgument, "a key of %d bytes; a durable entity's key has at most %d", n, store.MaxKey)
 	}
@@ -118,7 +118,7 @@ func (t *transaction) parse() (err error) {
 
 // execute runs the call until its outcome is committed, or is found to have been committed before.
 // The error is a failure of the runtime; that of the handler is part of the outcome.
-func (t *transaction) execute() (outcome, error) {
+func (t *durableCall) execute() (outcome, error) {
 	r := t.registry
 	if t.method.spec.Internal.CachedRead && t.receipt == nil {
 		if out, cached, err := t.readCached(); cached {
@@ -160,13 +160,13 @@ func (t *transaction) execute() (outcome, error) {
 
 // mayBeDuplicate reports whether another attempt may well have applied the call. Nested calls are
 // rarely duplicates, so they find out by a conflict, or in confirm.
-func (t *transaction) mayBeDuplicate() bool {
+func (t *durableCall) mayBeDuplicate() bool {
 	return t.id.Token != "" && (t.id.Explicit() && !t.id.Nested || t.id.Retry)
 }
 
 // confirm returns the final outcome after an unrecorded run. That run may have seen the changes of
 // another attempt, whose outcome then counts. It also does not keep a delayed commit from succeeding.
-func (t *transaction) confirm(out outcome) (outcome, error) {
+func (t *durableCall) confirm(out outcome) (outcome, error) {
 	if stored, found, err := t.lookUp(); found || err != nil {
 		return stored, err
 	}
@@ -180,7 +180,7 @@ func (t *transaction) confirm(out outcome) (outcome, error) {
 
 // prepareRerun handles a rollback. Unless it finds the call's outcome in the store, it waits in the
 // mailbox, where place is its entry, until the call holds the entity again.
-func (t *transaction) prepareRerun(place *waiter) (out outcome, found bool, err error) {
+func (t *durableCall) prepareRerun(place *waiter) (out outcome, found bool, err error) {
 	r := t.registry
 	r.reruns.Add(1)
 	t.sh.mu.Lock()
@@ -216,14 +216,14 @@ const maxFailoverRuns = 3
 
 // contended reports whether a rolled-back call should be redirected because another node owns its
 // key. A busy owner would otherwise win every conflict.
-func (t *transaction) contended() bool {
+func (t *durableCall) contended() bool {
 	n := t.registry.host.node
 	return n.TableOf(t.target.Kind).Owner(t.info.Partition) != n.Name() && (!t.info.Failover || t.runs >= maxFailoverRuns)
 }
 
 // lookUp returns the stored outcome of an earlier attempt. For a message, found means that it is no
 // longer pending, and the outcome is empty.
-func (t *transaction) lookUp() (out outcome, found bool, err error) {
+func (t *durableCall) lookUp() (out outcome, found bool, err error) {
 	defer func() {
 		if found {
 			t.expireSnapshot()
@@ -260,7 +260,7 @@ func backOff(ctx context.Context, retries int) bool {
 var errStoreTimeout = errors.New("the store has not responded in time")
 
 // read loads a record. It retries until the call times out, to outlast a database restart.
-func (t *transaction) read(read store.Read) (store.Value, error) {
+func (t *durableCall) read(read store.Read) (store.Value, error) {
 	defer addElapsed(&t.stats().LoadWait, time.Now())
 	for retries := 0; ; retries++ {
 		if v, err := t.registry.host.store.Load(t, read); err == nil {
@@ -272,12 +272,12 @@ func (t *transaction) read(read store.Read) (store.Value, error) {
 	}
 }
 
-func (t *transaction) stats() *execution.TransactionStats { return &t.info.Internal.Transaction }
+func (t *durableCall) stats() *execution.TransactionStats { return &t.info.Internal.Transaction }
 
 func addElapsed(total *time.Duration, since time.Time) { *total += time.Since(since) }
 
 // failure converts a failure of the runtime into the caller's error.
-func (t *transaction) failure(err error) error {
+func (t *durableCall) failure(err error) error {
 	r := t.registry
 	if t.info.Internal.Refused() {
 		return err
@@ -296,7 +296,7 @@ func (t *transaction) failure(err error) error {
 }
 
 // mayBeApplied reports whether the caller must be told that a failed call may have been applied.
-func (t *transaction) mayBeApplied() bool {
+func (t *durableCall) mayBeApplied() bool {
 	t.sh.mu.Lock()
 	defer t.sh.mu.Unlock()
 	return (t.ambiguous > 0 || t.id.Retry) && t.receipt == nil // a message can always be retried
@@ -304,7 +304,7 @@ func (t *transaction) mayBeApplied() bool {
 
 // recoverIfUnknown turns a panic into an unknown outcome if an earlier run may have been applied. The
 // node would report it as a plain failure.
-func (t *transaction) recoverIfUnknown(err *error) {
+func (t *durableCall) recoverIfUnknown(err *error) {
 	if !t.mayBeApplied() {
 		return
 	}
@@ -318,7 +318,7 @@ func (t *transaction) recoverIfUnknown(err *error) {
 
 // leave gives up the entity and the place in its mailbox, if the call still has them. It also runs
 // if the handler panics.
-func (t *transaction) leave() {
+func (t *durableCall) leave() {
 	t.setRunning(false)
 	e := t.entity
 	if e == nil {
@@ -336,14 +336,14 @@ func (t *transaction) leave() {
 }
 
 // setRunning records whether the handler is running. Only then does ChildID return ids.
-func (t *transaction) setRunning(running bool) {
+func (t *durableCall) setRunning(running bool) {
 	t.childMu.Lock()
 	defer t.childMu.Unlock()
 	t.running, t.children = running, nil
 }
 
 // ChildID implements callid.Parent.
-func (t *transaction) ChildID(method, key string, request []byte) (callid.ID, bool) {
+func (t *durableCall) ChildID(method, key string, request []byte) (callid.ID, bool) {
 	t.childMu.Lock()
 	defer t.childMu.Unlock()
 	if !t.running || t.id.Token == "" {
@@ -360,7 +360,7 @@ func (t *transaction) ChildID(method, key string, request []byte) (callid.ID, bo
 }
 
 // AwaitCommits implements callid.Parent.
-func (t *transaction) AwaitCommits(ctx context.Context) error {
+func (t *durableCall) AwaitCommits(ctx context.Context) error {
 	t.sh.mu.Lock()
 	if e := t.entity; e != nil && e.holder == &t.Context && e.durable.Len() > 0 {
 		settled := e.durable.Last().settled
