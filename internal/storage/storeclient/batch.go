@@ -2,18 +2,18 @@ package storeclient
 
 import "sync"
 
-// batcher groups the items that arrive while earlier batches are in flight. It adds no delay: an
-// item that finds an idle worker is sent alone.
+// batcher groups the items that arrive while a batch is in flight. It adds no delay: an item that
+// finds it idle is sent alone. A second batch in flight would only make both smaller.
 //
-// Invariant: if queue is not empty, at least one worker is running.
+// Invariant: if queue is not empty, work is running.
 type batcher[T any] struct {
-	maxWorkers int
+	spawn func(func())
 	// flush processes a prefix of items, and returns its length, which is at least 1.
 	flush func(items []T) int
 
 	mu      sync.Mutex
 	queue   []T
-	workers int
+	running bool
 }
 
 // maxBatch limits the number of items in a batch.
@@ -23,9 +23,9 @@ func (b *batcher[T]) add(item T) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.queue = append(b.queue, item)
-	if b.workers < b.maxWorkers {
-		b.workers++
-		go b.work()
+	if !b.running {
+		b.running = true
+		b.spawn(b.work)
 	}
 }
 
@@ -37,12 +37,10 @@ func (b *batcher[T]) work() {
 	}
 }
 
-// take returns all queued items. If there are none, it retires the calling worker.
+// take returns all queued items. If there are none, work must return.
 func (b *batcher[T]) take() (items []T) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if items, b.queue = b.queue, nil; items == nil {
-		b.workers--
-	}
+	items, b.queue, b.running = b.queue, nil, b.queue != nil
 	return items
 }

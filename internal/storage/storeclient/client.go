@@ -15,25 +15,24 @@ import (
 
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/internal/ratelog"
+	"github.com/meshnode/meshnode/internal/workerpool"
 	"github.com/meshnode/meshnode/store"
 )
 
 const (
 	// timeout bounds each operation, so that a broken connection cannot block later batches.
 	timeout = 5 * time.Second
-	// concurrency is the number of batches of loads, and of commits, that may be in flight.
-	concurrency = 2
 	// batchBytes is the size at which a batch of commits is closed.
 	batchBytes = 4 << 20
 )
 
-// Client wraps a store.Store. It is safe for concurrent use, and runs goroutines only while
-// operations are in flight.
+// Client wraps a store.Store. It is safe for concurrent use.
 type Client struct {
 	ctx   context.Context
 	store store.Store
 	log   zerolog.Logger
 
+	workers *workerpool.Pool[func()] // their stacks have grown already
 	loads   batcher[*load]
 	commits batcher[Job]
 	stats   stats
@@ -51,8 +50,10 @@ type Client struct {
 func New(ctx context.Context, s store.Store, log zerolog.Logger) *Client {
 	c := &Client{ctx: ctx, store: s, log: ratelog.Limit(log, 1), start: time.Now(), sent: make(chan struct{}, 1)}
 	c.clock.Store(c.start.UnixNano())
-	c.loads.maxWorkers, c.loads.flush = concurrency, c.flushLoads
-	c.commits.maxWorkers, c.commits.flush = concurrency, c.flushCommits
+	c.workers = workerpool.New(func(task func()) { task() })
+	context.AfterFunc(ctx, c.workers.Close)
+	c.loads.spawn, c.loads.flush = c.workers.Submit, c.flushLoads
+	c.commits.spawn, c.commits.flush = c.workers.Submit, c.flushCommits
 	return c
 }
 
@@ -80,10 +81,12 @@ func do[T any](ctx context.Context, c *Client, op operation, f func(context.Cont
 	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	began, done := time.Now(), make(chan error, 1)
-	go execution.GuardTo(func() (_ any, err error) {
-		result, err = f(bounded)
-		return nil, err
-	}, flatten, func(_ any, err error) { done <- err })
+	c.workers.Submit(func() {
+		execution.GuardTo(func() (_ any, err error) {
+			result, err = f(bounded)
+			return nil, err
+		}, flatten, func(_ any, err error) { done <- err })
+	})
 	err = <-done
 	c.stats.durations[op].Observe(time.Since(began))
 	switch {
