@@ -27,7 +27,7 @@ func (cc *clientCall) toFallback(ctx context.Context, v *routing.View, partition
 	}
 	before, name := owners[:n], owners[n]
 	if name == cc.caller.cfg.Name {
-		return cc.takeover(ctx, v, partition, before)
+		return cc.takeover(ctx, v, partition, before, n == placement.Table.Len()-1)
 	}
 	p := v.Peers[name]
 	if p == nil {
@@ -55,8 +55,9 @@ func (cc *clientCall) toFallback(ctx context.Context, v *routing.View, partition
 // takeover serves a call on this node as the fallback for the owners in before, if each fails a
 // probe and another node has recently confirmed that it is down; this node may itself be
 // partitioned. Without that confirmation the outcome is unsent, and the route tries the next
-// fallback owner, which relays the call back to this node if it cannot reach them either.
-func (cc *clientCall) takeover(ctx context.Context, v *routing.View, partition uint32, before []string) (outcome, string, error) {
+// fallback owner, which relays the call back to this node if it cannot reach them either. If
+// there is none, a call with an id needs no confirmation, because its store rejects a second writer.
+func (cc *clientCall) takeover(ctx context.Context, v *routing.View, partition uint32, before []string, last bool) (outcome, string, error) {
 	now := cc.caller.router.Now()
 	bounded, cancel := context.WithDeadline(ctx, cc.deadline)
 	defer cancel()
@@ -74,7 +75,7 @@ func (cc *clientCall) takeover(ctx context.Context, v *routing.View, partition u
 		case alive:
 			p.MarkUp()
 			return unsent, "", rpc.Errorf(rpc.Unavailable, "owner %s was temporarily unreachable", name)
-		case !p.ConfirmedDown(now):
+		case !p.ConfirmedDown(now) && !(last && cc.call.Internal.ID.Sent()):
 			cc.lost = rpcwire.NoConnection
 			return unsent, "", rpc.Errorf(rpc.Unavailable, "no other node has confirmed that owner %s is down: %v", name, cc.lastErr)
 		}
