@@ -80,7 +80,7 @@ func (c *storeCluster) runDurable(ctx context.Context, o options, out io.Writer)
 // updates calls random keys in a closed loop, for a fifth of the window and then for the window.
 func (c *storeCluster) updates(ctx context.Context, phase string, callers int, keys []string, window time.Duration) updateRun {
 	call := func(ctx context.Context) error {
-		_, err := update.Call(ctx, c.n, keys[rand.IntN(len(keys))], nil)
+		_, err := update.Call(ctx, c.n, keys[randomIndex(len(keys))], nil)
 		return err
 	}
 	warm := c.closedLoop(ctx, callers, window/5, call)
@@ -152,3 +152,6 @@ func (c *storeCluster) pgbench(ctx context.Context, connections int, window time
 	r.p50, r.p99 = h.quantile(0.5), h.quantile(0.99)
 	return r
 }
+
+// randomIndex returns a number below n. Concurrent callers need no shared, seeded source.
+func randomIndex(n int) int { return rand.IntN(n) } //nolint:forbidigo // runs need not repeat

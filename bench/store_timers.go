@@ -78,7 +78,7 @@ func (b *timerBench) steady(ctx context.Context, phase string, d time.Duration, 
 		for i := 0; i < count && loading.Err() == nil; i++ {
 			time.Sleep(time.Until(began.Add(time.Duration(i) * time.Second / timerRate)))
 			calls.Go(func() error {
-				_, err := arm.Call(ctx, b.n, b.keys[rand.IntN(len(b.keys))], &armRequest{First: first + i, Count: 1, Delay: timerDelay})
+				_, err := arm.Call(ctx, b.n, b.keys[randomIndex(len(b.keys))], &armRequest{First: first + i, Count: 1, Delay: timerDelay})
 				return err
 			})
 		}

@@ -192,6 +192,9 @@ func (p *callParams) set(name, value string) (err error) {
 		if p.durable, p.id = true, value; len(value) > rpcspec.MaxID {
 			return fmt.Errorf("an id of %d bytes; want at most %d", len(value), rpcspec.MaxID)
 		}
+		if value == "true" || value == "false" { // all such calls would share one id
+			return errors.New("want the call's id, or no value to generate one")
+		}
 	case "delay":
 		if p.delay, err = time.ParseDuration(value); err != nil || p.delay <= 0 {
 			return errors.New("want a time such as 90s or 72h")

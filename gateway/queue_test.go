@@ -45,6 +45,7 @@ func TestDurableCallsUseStore(t *testing.T) {
 		}
 		l.send("POST", l.urls[0]+"/v1/call/mesh.Echo?key=k&durable", "{}", "Content-Type", "application/json", idempotencyHeader, "order-17")
 		send("GET", "/v1/queue/call?id=order-17", 200, `"state":"done"`)
+		send("POST", "/v1/call/mesh.Echo?key=k&durable=true", 400, "no value to generate")
 		send("POST", "/v1/queue/cancel", 400, "id")
 		send("POST", "/v1/queue/drop", 400, "id")
 	})

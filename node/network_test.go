@@ -5,37 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/transport"
 )
-
-// portsTried counts the ports that fixedAddr has tried.
-var portsTried atomic.Int64
-
-// fixedAddr returns an address that is free now and that no connection takes by chance, because
-// ports for outgoing connections begin at 32768. It takes the ports in turn, so it does not give
-// out one that a test still holds unused.
-func fixedAddr(t testing.TB) string {
-	t.Helper()
-	const from, ports = 20_000, 12_000
-	for range ports {
-		addr := fmt.Sprintf("127.0.0.1:%d", from+(int64(os.Getpid())*997+portsTried.Add(1))%ports)
-		ln, err := net.Listen("tcp", addr)
-		if err != nil {
-			continue
-		}
-		_ = ln.Close()
-		return addr
-	}
-	t.Fatal("no port is free")
-	return ""
-}
 
 // logs collects the lines of a logger.
 type logs testkit.Log

@@ -124,7 +124,7 @@ func TestSuiteFindsBugs(t *testing.T) {
 		{"NeverClaims", "LeaseExpiry", broken{claim: func(s store.Store, _ int, lease time.Duration) (store.Claims, error) {
 			return s.Claim(context.Background(), 0, lease)
 		}}},
-		{"PrefixOverflow", "Scan", broken{scan: func(q *store.ScanQuery) { q.Prefix = strings.TrimRight(q.Prefix, "\xff") }}},
+		{"PrefixOverflow", "Scan", broken{scan: func(q *store.ScanQuery) { q.Prefix = strings.TrimSuffix(strings.TrimSuffix(q.Prefix, "\xff"), "\xff") }}},
 	} {
 		t.Run(bug.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
