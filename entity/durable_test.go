@@ -237,7 +237,7 @@ func TestIdempotencyKey(t *testing.T) {
 		add(5) // the result outlives the entity
 		h.wantBalance(t, n, "x", 0)
 		h.Crash("a")
-		time.Sleep(entity.DefaultRetention)
+		time.Sleep(retention)
 		n = h.start("b")
 		add(5)
 		h.wantBalance(t, n, "x", 5)

@@ -77,11 +77,11 @@ func TestInvalidTimers(t *testing.T) {
 func TestCronSkipsMissedTicks(t *testing.T) {
 	runDurable(t, func(t *testing.T, h *harness) {
 		h.define("set", func(ctx *entity.Context) error {
-			return h.add.SetTimer(ctx, "daily", entity.Cron("0 9 * * *", "Asia/Tokyo"), new(1))
+			return h.add.SetTimer(ctx, "report", entity.Cron("*/10 * * * *", "Asia/Kathmandu"), new(1))
 		})
 		h.act(t, h.start("a"), "x", "set")
 		h.Crash("a")
-		tick := time.Now().Truncate(24 * time.Hour).Add(5 * 24 * time.Hour) // 9:00 in Tokyo is midnight in UTC
+		tick := time.Now().Truncate(time.Hour).Add(35 * time.Minute) // Kathmandu is at UTC+5:45
 		time.Sleep(time.Until(tick) - 10*time.Second)
 		n := h.start("b")
 		time.Sleep(time.Until(tick) - time.Millisecond)

@@ -22,7 +22,10 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-const timeout = 20 * time.Second
+const (
+	timeout   = 20 * time.Second
+	retention = 30 * time.Minute
+)
 
 func TestMain(m *testing.M) {
 	// These tests are CPU-bound, and each leak check scans the whole heap, so more parallelism only
@@ -89,7 +92,7 @@ func forBothKinds(t *testing.T, test func(t *testing.T, h *harness), opts ...ent
 
 // serve registers the harness's methods with a node.
 func (h *harness) serve(n *node.Node) *entity.Host {
-	host := entity.NewHost(n, entity.WithStore(h.store))
+	host := entity.NewHost(n, entity.WithStore(h.store), entity.Retention(retention))
 	h.hosts.Store(n.Name(), weak.Make(host)) // weak, so that stopped nodes can be collected
 	h.add.Handle(host, func(ctx *entity.Context, a *Account, amount *int) (*Account, error) {
 		before := a.Balance
