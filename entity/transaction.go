@@ -225,7 +225,7 @@ func (t *durableCall) contended() bool {
 // longer pending, and the outcome is empty.
 func (t *durableCall) lookUp() (out outcome, found bool, err error) {
 	defer func() {
-		if found {
+		if t.stats().Deduplicated = found; found {
 			t.expireSnapshot()
 		}
 	}()
