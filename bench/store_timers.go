@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -167,7 +166,7 @@ type probe struct{ histogram }
 func (p *probe) run(ctx context.Context, call func(key string) error) error {
 	for tick := time.Tick(10 * time.Millisecond); ctx.Err() == nil; <-tick {
 		began := time.Now()
-		if err := call(fmt.Sprint("key-", rand.IntN(entityKeys))); err != nil {
+		if err := call(fmt.Sprint("key-", randomIndex(entityKeys))); err != nil {
 			return err
 		}
 		p.add(time.Since(began))
