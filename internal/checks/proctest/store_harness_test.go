@@ -22,7 +22,7 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// The logs of command entityworker, which documents them.
+// These types mirror the log entity of command entityworker, which documents them.
 type (
 	logState struct{ IDs []uint64 }
 	logEntry struct {
