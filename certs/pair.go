@@ -16,7 +16,8 @@ import (
 // ErrExists means that a file already exists.
 var ErrExists = errors.New("certs: file exists")
 
-// Pair is a certificate with its private key, both in PEM.
+// Pair is a certificate with its private key, both in PEM. Cert may be a bundle, as during the
+// rotation of a CA; the certificate that matches Key is then used.
 type Pair struct {
 	Cert []byte
 	Key  []byte // secret; PKCS #8 if this package generated it
@@ -33,9 +34,14 @@ func newPair(der []byte, key *ecdsa.PrivateKey) (*Pair, error) {
 	}, nil
 }
 
-// parse returns the leaf certificate and the key. It fails if they do not match.
+// parse returns the key, and the first certificate that matches it.
 func (p *Pair) parse() (*x509.Certificate, crypto.Signer, error) {
-	both, err := tls.X509KeyPair(p.Cert, p.Key)
+	both, err := tls.X509KeyPair(p.Cert, p.Key) // considers only the first certificate
+	for block, rest := pem.Decode(p.Cert); err != nil && block != nil; block, rest = pem.Decode(rest) {
+		if later, laterErr := tls.X509KeyPair(rest, p.Key); laterErr == nil {
+			both, err = later, nil
+		}
+	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("certs: %w", err)
 	}

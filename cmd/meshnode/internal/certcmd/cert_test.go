@@ -109,3 +109,28 @@ func TestRenewIntoAnotherDirectory(t *testing.T) {
 	})
 	p.MustStop(t)
 }
+
+func TestIssueFindsItsCAInBundle(t *testing.T) {
+	var bundle []byte
+	var pairs []*certs.Pair
+	for range 4 {
+		ca, err := certs.NewAuthority(certs.AuthorityOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		pairs = append(pairs, ca.Pair())
+	}
+	for _, pair := range pairs[:3] { // the last CA is not in the bundle
+		bundle = append(bundle, pair.Cert...)
+	}
+	for i, pair := range pairs {
+		dir := t.TempDir()
+		path := func(name string) string { return filepath.Join(dir, name) }
+		if err := (&certs.Pair{Cert: bundle, Key: pair.Key}).WriteFiles(path("ca.crt"), path("ca.key"), false); err != nil {
+			t.Fatal(err)
+		}
+		if r := meshnode.Run(t, "", "cert", "issue", "a", "--dir", dir); (r.Status == cli.ExitOK) != (i < 3) {
+			t.Errorf("with the key of CA %d: %+v", i, r)
+		}
+	}
+}
