@@ -7,9 +7,9 @@
 //
 // # Flags and environment
 //
-// Every flag has an environment variable: --gossip-key is MESHNODE_GOSSIP_KEY. A flag on the
-// command line takes precedence. An empty variable counts as unset, except that an empty security
-// setting is an error.
+// Every flag has an environment variable, except destructive ones such as --force: --gossip-key is
+// MESHNODE_GOSSIP_KEY. A flag on the command line takes precedence. An empty variable counts as
+// unset, except that an empty security setting is an error.
 //
 // # Failures
 //

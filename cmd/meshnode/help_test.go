@@ -14,7 +14,7 @@ import (
 	"github.com/meshnode/meshnode/node"
 )
 
-// Every command has a description and examples, and each flag names its variable.
+// Every command has a description and examples, and each flag names its variable unless it is destructive.
 func TestHelp(t *testing.T) {
 	root := newRoot(&cli.App{Stdout: &bytes.Buffer{}, Stderr: &bytes.Buffer{}})
 	var names []string
@@ -41,8 +41,11 @@ func TestHelp(t *testing.T) {
 			if f.Hidden {
 				return
 			}
-			if !strings.Contains(text, "--"+f.Name) || !strings.Contains(text, "["+cli.EnvName(f.Name)+"]") {
-				t.Errorf("%s --help lacks --%s or its variable", cmd.Name(), f.Name)
+			if !strings.Contains(text, "--"+f.Name) || strings.Contains(text, "["+cli.EnvName(f.Name)+"]") == cli.IsDestructive(f.Name) {
+				t.Errorf("%s --help lacks --%s, or is wrong about its variable", cmd.Name(), f.Name)
+			}
+			if cli.IsDestructive(f.Name) && cmd.Flags().Lookup("config") != nil {
+				t.Errorf("%s would read --%s from its configuration file", cmd.Name(), f.Name)
 			}
 		})
 		for line := range strings.Lines(text) {

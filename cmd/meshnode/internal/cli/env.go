@@ -36,13 +36,26 @@ func EnvName(flag string) string {
 	return EnvPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
+// IsDestructive reports whether a flag lets a command overwrite or discard data. Such a flag has no
+// environment variable, because a variable that is meant for one command applies to all of them.
+func IsDestructive(flag string) bool { return flag == "force" || flag == "keep" || flag == "renew" }
+
+// visitEnvFlags calls visit for each flag that has an environment variable.
+func visitEnvFlags(flags *pflag.FlagSet, visit func(*pflag.Flag)) {
+	flags.VisitAll(func(f *pflag.Flag) {
+		if !IsDestructive(f.Name) {
+			visit(f)
+		}
+	})
+}
+
 // documentEnv appends each flag's environment variable to its help text, and keeps the flags in
 // definition order.
 func documentEnv(root *cobra.Command) {
 	for _, cmd := range root.Commands() {
 		documentEnv(cmd)
 		cmd.Flags().SortFlags = false
-		cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		visitEnvFlags(cmd.Flags(), func(f *pflag.Flag) {
 			f.Usage += " [" + EnvName(f.Name) + "]"
 		})
 	}
@@ -54,7 +67,7 @@ func applyEnv(cmd *cobra.Command) error {
 	chosen := false // an exclusive flag is on the command line
 	flags.Visit(func(f *pflag.Flag) { chosen = chosen || f.Annotations[exclusive] != nil })
 	var failed error
-	flags.VisitAll(func(f *pflag.Flag) {
+	visitEnvFlags(flags, func(f *pflag.Flag) {
 		text := os.Getenv(EnvName(f.Name))
 		if text == "" || f.Changed || f.Name == "help" || failed != nil {
 			return
@@ -136,7 +149,7 @@ func UnknownEnv(cmd *cobra.Command, environ []string) (unknown []string) {
 
 // envNames returns the variables of cmd and its subcommands.
 func envNames(cmd *cobra.Command) (names []string) {
-	cmd.Flags().VisitAll(func(f *pflag.Flag) { names = append(names, EnvName(f.Name)) })
+	visitEnvFlags(cmd.Flags(), func(f *pflag.Flag) { names = append(names, EnvName(f.Name)) })
 	for _, sub := range cmd.Commands() {
 		names = append(names, envNames(sub)...)
 	}

@@ -81,3 +81,17 @@ func TestEnvironment(t *testing.T) {
 		})
 	}
 }
+
+func TestDestructiveFlagsIgnoreEnvironment(t *testing.T) {
+	for _, name := range []string{"force", "keep", "renew"} {
+		t.Setenv(EnvName(name), "true")
+		cmd := new(cobra.Command)
+		value := cmd.Flags().String(name, "", "")
+		if err := applyEnv(cmd); err != nil || *value != "" {
+			t.Errorf("--%s is %q, %v; want it unset", name, *value, err)
+		}
+		if unknown := UnknownEnv(cmd, []string{EnvName(name) + "=true"}); len(unknown) != 1 {
+			t.Errorf("%s is not reported as unknown", EnvName(name))
+		}
+	}
+}
