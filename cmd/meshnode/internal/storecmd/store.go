@@ -91,6 +91,9 @@ func Commands(a *cli.App) []*cobra.Command {
 		Example: "  meshnode store status\n  meshnode store status -o json | jq .tolerates",
 	}, func(ctx context.Context, c *client.Client, _ []string) error { return status(ctx, a, c) })
 
+	canStop := &canStop{app: a}
+	canStop.addFlags(add(canStop.command(), canStop.run))
+
 	oneFile := cli.ArgCount(1, 1, "want one file")
 	add(&cobra.Command{
 		Use: "backup FILE", Short: "Write a consistent backup while the cluster runs", Long: backupLong, Args: oneFile,
