@@ -52,13 +52,19 @@ func (a *appHost) Serve(declared appproto.Kind, app appproto.App) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if r := h.all[declared.Name]; r != nil && r.app != nil {
+		if r.durable == declared.Memory {
+			return errStorageChanged(r.name, r.durable)
+		}
 		r.declared.Store(options)
 		return nil
 	} else if r != nil {
 		return fmt.Errorf("the kind %s has Go handlers", declared.Name)
 	}
+	if !declared.Memory && h.store == nil {
+		return errNoStore(declared.Name)
+	}
 	k := newKind(declared.Name, func() any { return newDocument([]byte("null"), 0) })
-	k.durable, k.interruptAfter, k.check = h.store != nil, appInterruptAfter, new(false)
+	k.durable, k.interruptAfter, k.check = !declared.Memory, appInterruptAfter, new(false)
 	k.hasMarshaller = func() bool { return false }
 	if k.durable {
 		k.idle = DefaultIdle
@@ -67,6 +73,18 @@ func (a *appHost) Serve(declared appproto.Kind, app appproto.App) error {
 	r.declared.Store(options)
 	r.app = &appKind{r, app, map[appproto.Cause]*atomic.Uint64{appproto.Invalid: {}, appproto.Timeout: {}, appproto.Crash: {}}}
 	return h.addLocked(r, func() error { return h.node.Internal().HandleService(k.name, r.app.handler) })
+}
+
+func errNoStore(kind string) error {
+	return fmt.Errorf(`the kind %s is durable, but this node has no store; start it with --store, or declare the kind with storage "memory" (without an SDK: --entity %[1]s:memory)`, kind)
+}
+
+func errStorageChanged(kind string, wasDurable bool) error {
+	const advice = "undo the change, or stop all nodes and start them again"
+	if wasDurable {
+		return fmt.Errorf(`%s is durable on this node, but the app now declares storage "memory"; %s, with %[1]s:memory if --entity names it`, kind, advice)
+	}
+	return fmt.Errorf("%s is in memory on this node, but the app now declares it durable; %s, which discards its state", kind, advice)
 }
 
 // handler returns the handler of a method.
@@ -292,12 +310,12 @@ func (a *appKind) send(c *Context, m *appproto.Message) (member string, err erro
 	}
 	if m.After > 0 {
 		if !a.durable {
-			return "after", errors.New("a delayed message needs --store; set a timer that sends it")
+			return "after", errors.New("an in-memory kind cannot delay a message; set a timer that sends it, or make the kind durable")
 		}
 		call.NotBefore = time.Now().Add(m.After)
 	}
 	if !a.durable && len(m.Request) > maxOneWay {
-		return "request", fmt.Errorf("%d bytes; want at most %d without --store", len(m.Request), maxOneWay)
+		return "request", fmt.Errorf("%d bytes; want at most %d from an in-memory kind", len(m.Request), maxOneWay)
 	}
 	_, err = c.Outbox().Add(c, call)
 	return "", err

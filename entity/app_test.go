@@ -23,7 +23,7 @@ func TestAppResponseWithInvalidEffectChangesNothing(t *testing.T) {
 	swap := rpc.NewMethod[object, int]("cell.Swap")
 	forBothKinds(t, func(t *testing.T, h *harness) {
 		h.extra = func(*node.Node) {
-			if err := h.host.Internal().Serve(appproto.Kind{Name: "cell"}, scriptedApp{}); err != nil {
+			if err := h.host.Internal().Serve(appproto.Kind{Name: "cell", Memory: h.store == nil}, scriptedApp{}); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -45,6 +45,8 @@ func TestConfigErrors(t *testing.T) {
 		"store-replicas: 5":                      "require --store builtin",
 		"http: 0.0.0.0:7180":                     "unauthenticated remote access",
 		"entity: [cart]":                         "--entity requires an app",
+		"entity: [cart:memory]":                  "--entity requires an app",
+		"entity: [cart:memroy]":                  "or cart:memory",
 		"command: [no-such-app]":                 "not found",
 		"http-token: @tokens":                    "in quotes",
 		"http: localhost:1\nhttp-token: main.go": "put @ before it",

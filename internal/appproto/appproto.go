@@ -23,7 +23,7 @@ const ManifestPath = "/.well-known/meshnode-entities"
 // Host is the entity runtime, as seen by the sidecar.
 type Host interface {
 	// Serve serves a kind through an app. A later call for the same kind only updates its options.
-	// It fails if the name is invalid, or the node has other handlers for it.
+	// It fails if the name is invalid, the node has other handlers for it, or its storage has changed.
 	Serve(kind Kind, app App) error
 }
 
@@ -92,6 +92,7 @@ func (r *Request) Body() []byte {
 // Kind is an app's declaration of a kind.
 type Kind struct {
 	Name    string
+	Memory  bool               // in memory, even on a node with a store; otherwise durable
 	Expire  time.Duration      // 0: never
 	Methods []entityrpc.Method // sorted by name; empty if unknown
 }
@@ -116,6 +117,7 @@ func ParseManifest(text []byte) (kinds []Kind, err error) {
 		} else if slices.ContainsFunc(kinds, func(other Kind) bool { return other.Name == k.Name }) {
 			o.fail("name", "%q occurs twice", k.Name)
 		}
+		k.Memory = o.choice("storage", "durable", "memory") == "memory"
 		for m := range o.objects("methods") {
 			method := entityrpc.Method{Name: m.text("name", true), Timeout: m.duration("timeout")}
 			if err := CheckMethod(k.Name, method.Name); err != nil {

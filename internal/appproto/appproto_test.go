@@ -93,7 +93,14 @@ func TestParseManifest(t *testing.T) {
 	if err != nil || kinds[0].Expire != 30*time.Minute || kinds[0].Methods[1].Name != "Say" || kinds[0].Methods[1].Timeout != 2*time.Minute {
 		t.Errorf("%+v, %v", kinds, err)
 	}
+	kinds, err = ParseManifest([]byte(`{"kinds": [{"name": "a"}, {"name": "b", "storage": "durable"}, {"name": "c", "storage": "memory"}]}`))
+	if err != nil || kinds[0].Memory || kinds[1].Memory || !kinds[2].Memory {
+		t.Errorf("%+v, %v", kinds, err)
+	}
 	for text, want := range map[string]string{
+		`{"kinds": [{"name": "a", "storage": "disk"}]}`: `kinds[0].storage: "disk"; want "durable" or "memory"`,
+		`{"kinds": [{"name": "a", "storage": ""}]}`:     "kinds[0].storage: ",
+		`{"kinds": [{"name": "a", "storage": true}]}`:   "kinds[0].storage: ",
 		`<html>`:                                    ErrNoManifest.Error(),
 		`{"status": "ok"}`:                          ErrNoManifest.Error(),
 		`{"kinds": [{"name": "mesh.queue"}]}`:       "kinds[0].name: bad kind",

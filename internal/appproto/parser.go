@@ -121,6 +121,18 @@ func (o *object) text(name string, required bool) (text string) {
 	return text
 }
 
+// choice returns a member that is one of two strings, or the first of them if it is absent.
+func (o *object) choice(name, first, second string) string {
+	raw, text := o.optional(name), ""
+	if raw == nil {
+		return first
+	}
+	if _ = json.Unmarshal(raw, &text); text != first && text != second { // text stays empty for another type
+		o.fail(name, "%.64s; want %q or %q", raw, first, second)
+	}
+	return text
+}
+
 // duration returns a member that is not negative, or 0 if it is absent.
 func (o *object) duration(name string) time.Duration {
 	raw, text := o.optional(name), ""

@@ -17,6 +17,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/filewatch"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/appproto"
 	"github.com/meshnode/meshnode/internal/entityrpc"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -79,7 +80,7 @@ const (
 // addServe adds the flags for the app's kinds, services and health check.
 func (f *AppFlags) addServe(cmd *cobra.Command) {
 	cmd.Flags().Var(&cli.List{Items: &f.kinds, Check: checkKind, Commas: true}, "entity",
-		"`kind` of entity that the app serves; an SDK app needs it only together with --serve or --proxy; repeatable or comma-separated")
+		"`kind` of entity that the app serves, durable unless written as KIND:memory; an SDK app needs it only together with --serve or --proxy; repeatable or comma-separated")
 	cmd.Flags().Var(&cli.List{Items: &f.services, Check: checkService, Commas: true}, "serve",
 		"`service` that the app serves, such as 'cart.*'; repeatable or comma-separated")
 	cli.Flag(cmd, &f.health, "app-health", "", "", "HTTP `path` that returns 2xx while the app is healthy; by default the app is healthy while its port is open", parsePath)
@@ -92,9 +93,15 @@ func checkService(text string) error {
 	return nil
 }
 
+// kindOf returns the kind that a value of --entity declares.
+func kindOf(text string) appproto.Kind {
+	name, memory := strings.CutSuffix(text, ":memory")
+	return appproto.Kind{Name: name, Memory: memory}
+}
+
 func checkKind(text string) error {
-	if entityrpc.CheckKind(text) != nil || strings.Contains(text, "*") {
-		return errors.New("want the name of a kind, such as cart")
+	if name := kindOf(text).Name; entityrpc.CheckKind(name) != nil || strings.ContainsAny(name, "*:") {
+		return errors.New("want the name of a kind, such as cart, or cart:memory for an in-memory kind")
 	}
 	return nil
 }
@@ -162,7 +169,11 @@ func (f *AppFlags) open(ctx context.Context, a *cli.App, n *node.Node, host *ent
 	if len(f.kinds) == 0 && (len(f.services) > 0 || f.proxy.addr != "") { // an unmodified app is not asked for a manifest
 		return s, nil
 	}
-	if err := s.app.ServeEntities(n, sidecar.EntityConfig{Host: host.Internal(), Kinds: f.kinds}); err != nil {
+	entities := sidecar.EntityConfig{Host: host.Internal()}
+	for _, text := range f.kinds {
+		entities.Kinds = append(entities.Kinds, kindOf(text))
+	}
+	if err := s.app.ServeEntities(n, entities); err != nil {
 		return nil, cli.Usagef("--entity: %w", err)
 	}
 	return s, nil

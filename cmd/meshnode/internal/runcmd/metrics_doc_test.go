@@ -19,6 +19,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/gateway"
+	"github.com/meshnode/meshnode/internal/appproto"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/queue"
@@ -67,7 +68,7 @@ func scrapeAllMetrics(t *testing.T) (text string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := app.ServeEntities(a, sidecar.EntityConfig{Host: host.Internal(), Kinds: []string{"cart"}}); err != nil {
+	if err := host.Internal().Serve(appproto.Kind{Name: "cart"}, nil); err != nil {
 		t.Fatal(err)
 	}
 	requests := proxy.New(proxy.Config{Node: a, App: app, Service: "web", RequireKey: true})

@@ -38,14 +38,15 @@ in-flight requests. A second signal makes it exit immediately with status 130.
 With --data-dir the node persists its identity and its known peers. After a restart it
 rejoins those peers without --join, and never starts a second cluster.
 
-With --store, entities are durable and the node delivers durable calls. All nodes that have
+With --store, the node can serve durable kinds and deliver durable calls. All nodes that have
 a store must use the same one. With --store builtin, the nodes that have a --data-dir
 replicate it; run 'meshnode store init' once when they are up. Only a node with no seeds
 and --store-replicas 1 does that itself. Other calls continue while the store is down.
 
 An app in any language can serve entities, whose state the node keeps. Give its URL with
 --app, or its command after --; the node then runs and restarts it, and passes it PORT. An
-app with an SDK announces its kinds; name those of any other app with --entity. With --serve
+app with an SDK announces its kinds; name those of any other app with --entity. A kind is
+durable and needs --store, unless it has storage "memory" or the suffix :memory. With --serve
 the app serves plain methods instead, and --proxy shards HTTP requests across unmodified apps.
 
 Documentation:
@@ -62,8 +63,8 @@ const runExample = `  meshnode run --name a --join 127.0.0.1:7101 --http 127.0.0
   meshnode run --store postgres://mesh@db.internal/mesh --store-password-file db.password
   meshnode run -n a -j m:7101 --gossip-key @gossip.key \
     --tls-ca ca.crt --tls-cert a.crt --tls-key a.key
-  meshnode run --join 127.0.0.1:7101 --http 127.0.0.1:7180 -- python3 counter.py
-  meshnode run --join 127.0.0.1:7101 --http 127.0.0.1:7180 --entity cart -- ruby cart.rb
+  meshnode run --join 127.0.0.1:7101 --store builtin --data-dir data -- python3 counter.py
+  meshnode run --join 127.0.0.1:7101 --http 127.0.0.1:7180 --entity cart:memory -- ruby cart.rb
   meshnode run --join 127.0.0.1:7101 --proxy 127.0.0.1:8080 --route header:X-User -- node app.js
   MESHNODE_NAME=c MESHNODE_BIND=127.0.0.1:7103 MESHNODE_JOIN=127.0.0.1:7101 meshnode run`
 

@@ -42,7 +42,7 @@ const (
 
 func (f *storeFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVar(&f.url, "store", "", "keep entities and durable calls in this `store`: builtin, which the nodes with a --data-dir replicate, or a postgres:// URL")
+	flags.StringVar(&f.url, "store", "", "keep durable entities and calls in this `store`: builtin, which the nodes with a --data-dir replicate, or a postgres:// URL")
 	cli.Flag(cmd, &f.builtin.Replicas, "store-replicas", "", "3",
 		"keep `n` copies of the built-in store: 1, 3, 5 or 7; it survives the loss of fewer than half", func(text string) (int, error) {
 			if choices := []string{"1", "3", "5", "7"}; !slices.Contains(choices, text) {

@@ -12,6 +12,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/appproto"
@@ -21,7 +22,7 @@ import (
 // EntityConfig describes the entities that an app serves.
 type EntityConfig struct {
 	Host  appproto.Host
-	Kinds []string // served even if the app has no manifest
+	Kinds []appproto.Kind // served even if the app has no manifest
 }
 
 const (
@@ -43,6 +44,7 @@ type entities struct {
 	node     *node.Node
 	cfg      EntityConfig
 	suspects suspects
+	rejected atomic.Bool // the latest declaration has failed, so the app gets no calls
 
 	lock     chan struct{} // guards the fields below; not a mutex, because announcing waits for a timer
 	declared []appproto.Kind
@@ -53,10 +55,22 @@ type entities struct {
 }
 
 // ServeEntities makes n serve the app's kinds once it is healthy: those of cfg, and those that its
-// manifest announces. Call it before Watch or Child.Run.
+// manifest announces. Call it before Watch or Child.Run. Even the kinds of cfg wait for the app,
+// because its manifest may declare their storage.
 func (a *App) ServeEntities(n *node.Node, cfg EntityConfig) error {
 	a.entities = &entities{app: a, node: n, cfg: cfg, lock: make(chan struct{}, 1)}
-	return a.entities.declare(nil)
+	return a.entities.reserve(cfg.Kinds)
+}
+
+// reserve keeps the proxy from exposing the kinds' handlers. It fails if a plain service has one of their names.
+func (e *entities) reserve(kinds []appproto.Kind) error {
+	e.app.withKinds.Store(new(slices.Concat(e.app.cfg.Services, namesOf(kinds))))
+	for _, k := range kinds {
+		if slices.Contains(e.app.cfg.Services, k.Name) || k.Name == e.app.cfg.Proxied {
+			return fmt.Errorf("%s cannot be both a kind and a plain service", k.Name)
+		}
+	}
+	return nil
 }
 
 func (e *entities) acquire() (release func()) {
@@ -65,25 +79,23 @@ func (e *entities) acquire() (release func()) {
 }
 
 // declare serves the kinds of a manifest and of the configuration, and withdraws all others.
-func (e *entities) declare(kinds []appproto.Kind) error {
-	for _, name := range e.cfg.Kinds {
-		if !hasKind(kinds, name) {
-			kinds = append(kinds, appproto.Kind{Name: name})
+func (e *entities) declare(kinds []appproto.Kind) (err error) {
+	defer e.acquire()()
+	defer func() { e.rejected.Store(err != nil) }()
+	for _, k := range e.cfg.Kinds {
+		if i := slices.Index(namesOf(kinds), k.Name); i < 0 {
+			kinds = append(kinds, k)
+		} else if k.Memory && !kinds[i].Memory {
+			return fmt.Errorf(`the app declares %s durable, but the node has --entity %[1]s:memory; remove the suffix, or declare storage "memory"`, k.Name)
 		}
 	}
-	defer e.acquire()()
-	if reflect.DeepEqual(kinds, e.declared) {
+	if !e.rejected.Load() && reflect.DeepEqual(kinds, e.declared) {
 		return nil
 	}
-	var names []string
-	for _, k := range kinds {
-		names = append(names, k.Name)
+	if err := e.reserve(kinds); err != nil {
+		return err
 	}
-	e.app.withKinds.Store(new(slices.Concat(e.app.cfg.Services, names)))
 	for _, k := range kinds {
-		if slices.Contains(e.app.cfg.Services, k.Name) || k.Name == e.app.cfg.Proxied {
-			return fmt.Errorf("%s cannot be both a kind and a plain service", k.Name)
-		}
 		if !hasKind(e.declared, k.Name) {
 			e.announce(k.Name, false)
 		}
@@ -95,13 +107,18 @@ func (e *entities) declare(kinds []appproto.Kind) error {
 		e.announce(k.Name, e.serving && hasKind(kinds, k.Name))
 	}
 	e.declared = kinds
-	e.app.cfg.Logger.Info().Strs("kinds", names).Msg("serving entities through the app")
+	e.app.cfg.Logger.Info().Strs("kinds", namesOf(kinds)).Msg("serving entities through the app")
 	return nil
 }
 
-func hasKind(kinds []appproto.Kind, name string) bool {
-	return slices.ContainsFunc(kinds, func(k appproto.Kind) bool { return k.Name == name })
+func namesOf(kinds []appproto.Kind) (names []string) {
+	for _, k := range kinds {
+		names = append(names, k.Name)
+	}
+	return names
 }
+
+func hasKind(kinds []appproto.Kind, name string) bool { return slices.Contains(namesOf(kinds), name) }
 
 func (e *entities) announce(kind string, up bool) { e.app.announce(e.node, kind, up) }
 
@@ -146,7 +163,7 @@ var errNoKinds = errors.New("the app announces no entities; an HTTP app without 
 // discover reads the app's manifest, and serves its kinds.
 func (e *entities) discover(ctx context.Context) error {
 	release := e.acquire()
-	plain := e.plain
+	plain, declared := e.plain, e.declared
 	release()
 	if plain {
 		return nil
@@ -168,11 +185,12 @@ func (e *entities) discover(ctx context.Context) error {
 		return fmt.Errorf("invalid manifest: %w", err)
 	case len(e.cfg.Kinds) == 0:
 		return errNoKinds
-	case resp.status == 0 || resp.status >= 500 && resp.status != http.StatusNotImplemented: // it may have one later
-		return nil
+	}
+	if err := e.declare(declared); err != nil {
+		return err
 	}
 	defer e.acquire()()
-	e.plain = true
+	e.plain = resp.status != 0 && (resp.status < 500 || resp.status == http.StatusNotImplemented) // otherwise it may have one later
 	return nil
 }
 
@@ -181,6 +199,9 @@ func (e *entities) Refresh(ctx context.Context) { _ = e.discover(ctx) } // the n
 
 // Invoke implements appproto.App.
 func (e *entities) Invoke(ctx context.Context, req *appproto.Request) (*appproto.Response, error) {
+	if e.rejected.Load() {
+		return nil, appproto.ErrRetry
+	}
 	defer e.app.Track()()
 	attempt, err := e.suspects.admit(ctx, callKey{req.Method, req.Key}, func() bool {
 		_, err := e.app.get(ctx, appproto.ManifestPath) // a dying process may still accept connections

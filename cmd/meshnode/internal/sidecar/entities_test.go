@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/appproto"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entityrpc"
@@ -26,15 +27,16 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-const testManifest = `{"kinds": [{"name": "counter", "methods": [{"name": "Add"}, {"name": "Get"}, {"name": "Echo"}, {"name": "Slow", "timeout": "10s"},
+const testManifest = `{"kinds": [{"name": "counter", "storage": STORAGE, "methods": [{"name": "Add"}, {"name": "Get"}, {"name": "Echo"}, {"name": "Slow", "timeout": "10s"},
 	{"name": "Crash"}, {"name": "Hang"}, {"name": "Block"}, {"name": "Stream"}]}]}`
 
 // entityTest is a cluster in virtual time whose nodes each supervise a simulated app.
 type entityTest struct {
 	*testing.T
 	cluster  *testcluster.Cluster[node.Config, *node.Node]
-	store    store.Store // nil: in memory
-	kinds    []string    // for EntityConfig
+	store    store.Store     // may be nil
+	memory   bool            // the storage that replaces STORAGE in the manifest
+	kinds    []appproto.Kind // for EntityConfig
 	manifest atomic.Value
 	starts   atomic.Int32
 	children sync.Map // node name → *Child
@@ -45,7 +47,7 @@ func forBothStores(t *testing.T, test func(e *entityTest)) {
 	for _, mode := range []string{"in memory", "durable"} {
 		t.Run(mode, func(t *testing.T) {
 			testcluster.Run(t, func(t *testing.T) {
-				e := &entityTest{T: t}
+				e := &entityTest{T: t, memory: mode != "durable"}
 				if e.manifest.Store(testManifest); mode == "durable" {
 					e.store = store.NewMemory()
 				}
@@ -157,11 +159,18 @@ func (a *simulatedApp) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.WriteString(w, last)
 	default:
 		if manifest := a.test.manifest.Load().(string); manifest != "" {
-			_, _ = io.WriteString(w, manifest)
+			_, _ = io.WriteString(w, strings.ReplaceAll(manifest, "STORAGE", storageOf(a.test.memory)))
 		} else {
 			w.WriteHeader(http.StatusNotImplemented)
 		}
 	}
+}
+
+func storageOf(memory bool) string {
+	if memory {
+		return `"memory"`
+	}
+	return `"durable"`
 }
 
 func (e *entityTest) kill(name string) {
@@ -330,7 +339,7 @@ func TestManifestChanges(t *testing.T) {
 		a := e.start("a")
 		_, why := a.Readiness()
 		e.expect(why, "invalid manifest: kinds[0].expires: unknown member")
-		e.manifest.Store(`{"kinds": [{"name": "counter", "expire": "1m", "methods": [{"name": "Hang", "timeout": "1s"}]}, {"name": "old"}]}`)
+		e.manifest.Store(`{"kinds": [{"name": "counter", "storage": STORAGE, "expire": "1m", "methods": [{"name": "Hang", "timeout": "1s"}]}, {"name": "old", "storage": STORAGE}]}`)
 		time.Sleep(2 * time.Second)
 		e.expect(e.call(a, "Hang", "k", ""), "no response within 1s")
 		for _, want := range []string{"1", "2", "3"} {
@@ -351,7 +360,7 @@ func TestAppWithoutManifest(t *testing.T) {
 		e.manifest.Store("")
 		_, why := e.start("a").Readiness()
 		e.expect(why, "needs --entity")
-		e.kinds = []string{"counter"}
+		e.kinds = []appproto.Kind{{Name: "counter", Memory: e.memory}}
 		e.expect(e.call(e.start("b"), "Add", "k", ""), "1")
 	})
 }
@@ -359,7 +368,7 @@ func TestAppWithoutManifest(t *testing.T) {
 // The proxy rejects the paths of Services. Otherwise its clients could run handlers on forged states.
 func TestServicesIncludeKinds(t *testing.T) {
 	forBothStores(t, func(e *entityTest) {
-		e.kinds = []string{"cart"}
+		e.kinds = []appproto.Kind{{Name: "cart", Memory: e.memory}}
 		e.start("a")
 		child, _ := e.children.Load("a")
 		if got := strings.Join(child.(*Child).App.Services(), " "); got != "counter cart" {
