@@ -13,6 +13,7 @@ const invalid = {
 
 const probe = entity("probe", {
   state: { value: null },
+  storage: process.env.STORAGE,
   expire: "1h",
   schema: 2,
   migrate: (state, schema) => ({ value: [schema, state] }),

@@ -2,6 +2,7 @@
 import asyncio
 import datetime
 import math
+import os
 import time
 
 from meshnode import App, Entity, EntityError, serve
@@ -14,7 +15,8 @@ invalid = {
     "key": {1: 2}, "surrogate": "\ud800", "integer": 2**64, "cycle": cyclic, "function": len,
 }
 
-probe = Entity("probe", state={"value": None}, expire="1h", schema=2, migrate=lambda state, schema: {"value": [schema, state]})
+storage = {"storage": os.environ["STORAGE"]} if "STORAGE" in os.environ else {}
+probe = Entity("probe", state={"value": None}, expire="1h", schema=2, migrate=lambda state, schema: {"value": [schema, state]}, **storage)
 probe.method("Get")(lambda ctx: ctx.state["value"])
 
 

@@ -87,6 +87,9 @@ func startChatCluster(t *testing.T, s sdk, durable bool, idle time.Duration) *ch
 	t.Helper()
 	c := &chatCluster{t: t, durable: durable}
 	c.app = append([]string{"env", "IDLE=" + idle.String(), "ARCHIVE=archive.Add"}, s.command(t, "assistant/assistant")...)
+	if !durable {
+		c.app = inMemory(c.app)
+	}
 	c.client.Transport = &http.Transport{MaxIdleConnsPerHost: 128}
 	t.Cleanup(c.client.CloseIdleConnections)
 	c.startArchive()

@@ -38,6 +38,9 @@ func (s sdk) command(t *testing.T, program string) []string {
 	return []string{s.interpreter, filepath.Join(dir, program+s.extension)}
 }
 
+// inMemory returns a command line that makes a test app declare the storage "memory".
+func inMemory(app []string) []string { return append([]string{"env", "STORAGE=memory"}, app...) }
+
 type object = map[string]any
 
 // decodeExact decodes JSON without rounding its numbers.
@@ -182,6 +185,8 @@ func startSDKNode(t *testing.T, store string, app []string) *sdkNode {
 	addrs := sdkAddrs(t, 2)
 	args := []string{"--bootstrap", "--http", addrs[1]}
 	switch store {
+	case "memory":
+		app = inMemory(app)
 	case "builtin":
 		args = append(args, "--store", "builtin", "--store-replicas", "1", "--data-dir", t.TempDir())
 	case "postgres":

@@ -67,7 +67,7 @@ func checkManifest(t *testing.T, addr string) {
 		body, err = io.ReadAll(resp.Body)
 		return err == nil
 	}, func() string { return "the app serves no manifest" })
-	for _, want := range []string{`{"kinds":[{"name":"probe","expire":"1h",`, `{"name":"Get"}`, `{"name":"Hang","timeout":"300ms"}`} {
+	for _, want := range []string{`{"kinds":[{"name":"probe","expire":"1h","storage":"durable",`, `{"name":"Get"}`, `{"name":"Hang","timeout":"300ms"}`} {
 		if !bytes.Contains(body, []byte(want)) {
 			t.Errorf("the manifest lacks %s: %s", want, body)
 		}
@@ -261,7 +261,7 @@ func TestSDKHandlersAreNotExposedByTheProxy(t *testing.T) {
 			t.Run(s.name+"/"+want, func(t *testing.T) {
 				addrs := sdkAddrs(t, 2)
 				proxy := []string{"--bootstrap", "--proxy", addrs[1], "--route", "header:X-User", "--"}
-				(&sdkNode{bind: addrs[0], args: slices.Concat(flags, proxy, s.command(t, "conformance/app"))}).start(t)
+				(&sdkNode{bind: addrs[0], args: slices.Concat(flags, proxy, inMemory(s.command(t, "conformance/app")))}).start(t)
 				const forged = `{"key": "k", "call_id": "c", "version": 0, "schema": 2, "state": {"value": 1}, "request": null}`
 				req, err := http.NewRequest(http.MethodPost, "http://"+addrs[1]+"/probe.Get", strings.NewReader(forged))
 				must(t, err)

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing, closing
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, Literal, TypeVar
 
 from ._errors import EntityError
 from ._json import dumps
@@ -47,17 +47,21 @@ class Entity(Generic[S]):
 
     Each new entity gets a copy of state. expire deletes an entity once its state has not changed
     for that long. schema is the version of the state's shape. migrate(state, schema) converts a
-    state of an older schema, and runs on each call until one changes the state.
+    state of an older schema, and runs on each call until one changes the state. The storage
+    "durable" needs a node with a store. With "memory", a crash loses the node's entities.
     """
 
     def __init__(
-        self, kind: str, *, state: S, expire: Duration | None = None, schema: int = 1, migrate: Callable[[Any, int], S] | None = None
+        self, kind: str, *, state: S, storage: Literal["durable", "memory"] = "durable", expire: Duration | None = None,
+        schema: int = 1, migrate: Callable[[Any, int], S] | None = None,
     ) -> None:
+        if storage not in ("durable", "memory"):
+            raise ValueError(f'{kind}: storage {storage}: want "durable" or "memory"')
         if schema < 1:
             raise ValueError(f"{kind}: schema {schema}: want an integer from 1")
         if schema > 1 and migrate is None:
             raise ValueError(f"{kind}: schema {schema} needs a migrate function")
-        self.kind, self.schema = kind, schema
+        self.kind, self.storage, self.schema = kind, storage, schema
         self._initial, self._expire, self._migrate = dumps(state, "state"), duration(expire), migrate
         self._methods: dict[str, _Method] = {}
 
@@ -80,7 +84,7 @@ class Entity(Generic[S]):
 
     def _manifest(self) -> dict[str, Any]:
         methods = [_present(name=name, timeout=method.timeout) for name, method in self._methods.items()]
-        return _present(name=self.kind, expire=self._expire, methods=methods)
+        return _present(name=self.kind, expire=self._expire, storage=self.storage, methods=methods)
 
     def _load(self, state: Any, schema: int) -> Any:
         """Return the state that a handler sees: the initial one, or the stored one in the current schema."""
@@ -123,7 +127,7 @@ class Context(Generic[S]):
         """Change it in place, or assign to it."""
         self.key: str = envelope["key"]
         self.call_id: str = envelope.get("call_id", "")
-        """With a store, it is the same each time that the handler runs for this call."""
+        """In a durable kind, it is the same each time that the handler runs for this call."""
         self.version: int = envelope.get("version", 0)
         """The version of the committed state: 0 for a new or in-memory entity."""
         self.cancelled = False
@@ -158,7 +162,7 @@ class Context(Generic[S]):
         self._timers[name] = None
 
     def send(self, method: str, key: str, request: Any = None, *, after: Duration | None = None) -> None:
-        """Send a message to a method such as "stock.Reserve" after the commit. after needs a store."""
+        """Send a message to a method such as "stock.Reserve" after the commit. after needs a durable kind."""
         self._messages.append(dumps(_present(method=method, key=key, request=request, after=duration(after)), "message"))
 
     def publish(self, event: Any) -> None:

@@ -61,6 +61,10 @@ class HarnessTest(unittest.TestCase):
         h.fire("idle")
         self.assertEqual((h.exists, h.timers), (False, {}))
 
+    def test_rejects_unknown_storage(self) -> None:
+        with self.assertRaisesRegex(ValueError, 'x: storage disk: want "durable" or "memory"'):
+            Entity("x", state=0, storage="disk")  # type: ignore[arg-type]
+
     def test_migrates(self) -> None:
         self.assertEqual(Harness(cart, state=["old"], schema=1).call("Add", "tea"), 2)
 

@@ -41,7 +41,7 @@ export class App {
       if (this.#entities.has(entity.kind)) throw new TypeError(`the kind ${entity.kind} is defined twice`);
       this.#entities.set(entity.kind, entity);
       const methods = Object.keys(entity.methods).map((name) => ({ name, timeout: duration(entity.timeouts?.[name]) }));
-      return { name: entity.kind, expire: duration(entity.expire), methods };
+      return { name: entity.kind, expire: duration(entity.expire), storage: entity.storage, methods };
     });
     this.#manifest = { status: 200, body: stringify({ kinds }, "manifest") };
   }

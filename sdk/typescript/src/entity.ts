@@ -12,7 +12,7 @@ export interface Context<S> {
   /** Change it in place, or assign to it. */
   state: S;
   readonly key: string;
-  /** With a store, it is the same each time that the handler runs for this call. */
+  /** In a durable kind, it is the same each time that the handler runs for this call. */
   readonly callId: string;
   /** The version of the committed state: 0 for a new or in-memory entity. */
   readonly version: number;
@@ -21,7 +21,7 @@ export interface Context<S> {
   /** Schedules a call to a method of this entity, such as "Clear". It replaces the timer of that name. */
   setTimer(name: string, method: string, options: Schedule & { request?: unknown }): void;
   cancelTimer(name: string): void;
-  /** Sends a message to a method such as "stock.Reserve" after the commit. `after` needs a store. */
+  /** Sends a message to a method such as "stock.Reserve" after the commit. `after` needs a durable kind. */
   send(method: string, key: string, request?: unknown, options?: { after?: Duration }): void;
   /** Sends an event to the entity's subscribers after the commit. */
   publish(event: unknown): void;
@@ -41,6 +41,8 @@ export interface Definition<S, M> {
   methods: M & Methods<S>;
   /** Time limits by method. The default is 5 s. */
   timeouts?: { [Name in keyof NoInfer<M>]?: Duration };
+  /** "durable", the default, needs a node with a store. With "memory", a crash loses the node's entities. */
+  storage?: "durable" | "memory";
   /** Deletes an entity once its state has not changed for this long. */
   expire?: Duration;
   /** The version of the state's shape. The default is 1. */
@@ -57,13 +59,14 @@ export interface Entity<K extends string = string, S = any, M = any> extends Rea
 
 /** Defines a kind of entity. Pass the result to `serve` or `fetchHandler`. */
 export function entity<K extends string, S, M extends Methods<S>>(kind: K, definition: Definition<S, M>): Entity<K, S, M> {
-  const { schema = 1, migrate, methods, timeouts = {} } = definition;
+  const { storage = "durable", schema = 1, migrate, methods, timeouts = {} } = definition;
+  if (storage !== "durable" && storage !== "memory") throw new TypeError(`${kind}: storage ${storage}: want "durable" or "memory"`);
   if (!Number.isInteger(schema) || schema < 1) throw new RangeError(`${kind}: schema ${schema}: want an integer from 1`);
   if (schema > 1 && !migrate) throw new TypeError(`${kind}: schema ${schema} needs a migrate function`);
   for (const name of Object.keys(timeouts)) {
     if (!Object.hasOwn(methods, name)) throw new TypeError(`${kind}: timeouts.${name}: there is no such method`);
   }
-  return { ...definition, kind, schema, state: parse(stringify(definition.state, "state")) };
+  return { ...definition, kind, storage, schema, state: parse(stringify(definition.state, "state")) };
 }
 
 /** Returns a duration in the node's format. */

@@ -37,6 +37,11 @@ const cart = entity("cart", {
 
 const post = { method: "POST", body: stringify({ key: "k", schema: 2, state: { items: ["é"] } }) };
 
+test("an unknown storage is rejected", () => {
+  // @ts-expect-error: there is no such storage
+  assert.throws(() => entity("x", { state: 0, storage: "disk", methods: {} }), /x: storage disk: want "durable" or "memory"/);
+});
+
 test("the harness records effects, fires timers, and discards a failed call", async () => {
   const h = new Harness(cart);
   assert.equal(await h.call("Add", "tea"), 1);

@@ -12,6 +12,7 @@ async function* model(turns, text) { // stands in for a language model
 
 const chat = entity("chat", {
   state: { turns: [] },
+  storage: process.env.STORAGE,
   timeouts: { Say: "2m" },
   methods: {
     async *Say(ctx, request) {

@@ -5,7 +5,7 @@ import os
 from meshnode import Entity, EntityError, serve
 
 IDLE = os.environ.get("IDLE", "30m")
-chat = Entity("chat", state={"turns": []})
+chat = Entity("chat", state={"turns": []}, storage=os.environ.get("STORAGE", "durable"))
 
 async def model(turns, text):  # stands in for a language model
     for word in f"Turn {len(turns) + 1}: you said {text}".split(" "):
