@@ -10,4 +10,5 @@ COPY examples/counter/counter.py /app/
 USER 65532:65532
 # The node is the main process, so it stops the app only after it has drained.
 ENTRYPOINT ["/usr/bin/meshnode"]
+# The counter is durable, so set MESHNODE_STORE, as compose.yaml does.
 CMD ["run", "--", "python3", "/app/counter.py"]

@@ -16,6 +16,6 @@ data-dir: /var/lib/meshnode
 #tls-key: /etc/meshnode/node.key
 
 #http: 0.0.0.0:7180
-# Once all nodes run, create the store with "meshnode store init --nodes N".
+# Durable kinds need a store. Once all nodes run, create it with "meshnode store init --nodes N".
 #store: builtin
 #command: [python3, /opt/shop/app.py]
