@@ -43,7 +43,7 @@ export function Entities({ words }: { words: URLSearchParams }) {
     return (
       <section class="panel entities">
         <h2>Entities</h2>
-        {failure || <p class="empty">{kinds ? <>No node hosts entities. Start one with <code>meshnode run --entity KIND -- COMMAND</code>.</> : 'Loading.'}</p>}
+        {failure || <p class="empty">{kinds ? <>No node hosts entities. Start one with <code>meshnode dev --app-command COMMAND</code>.</> : 'Loading.'}</p>}
       </section>
     )
   }
