@@ -1,9 +1,12 @@
 package disk
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"path/filepath"
 )
 
 // Error kinds, for errors.Is.
@@ -61,11 +64,45 @@ type FS interface {
 	MkdirAll(dir string) error
 	// SyncDir returns once the names in a directory are on the disk.
 	SyncDir(dir string) error
+	// Exists reports false if there is certainly no file with that name.
+	Exists(name string) bool
+	// Space returns the free and the total bytes of the volume that holds a directory.
+	Space(dir string) (free, total int64, err error)
+	// Reserve makes a file occupy size bytes of its volume, where the system can do so without writing
+	// them. A size of 0 removes the file.
+	Reserve(name string, size int64) error
 	// Lock locks a file, and creates it if necessary. The lock excludes other processes and also
 	// further calls in this one. It lasts until the Closer is closed or the process exits. Lock
 	// does not wait: if the file is already locked, it returns an *InUseError. Unlocking does not
 	// remove the file.
 	Lock(name string) (io.Closer, error)
+}
+
+// WriteFile atomically and durably replaces a small file.
+func WriteFile(fsys FS, name string, data []byte) error {
+	temp := name + ".tmp"
+	f, err := fsys.Open(temp, os.O_RDWR|os.O_CREATE)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteAt(data, 0)
+	if err = cmp.Or(err, f.Truncate(int64(len(data))), f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	if err := fsys.Rename(temp, name); err != nil {
+		return err
+	}
+	return fsys.SyncDir(filepath.Dir(name))
+}
+
+// ReadFile returns up to the first 4 KiB of a file.
+func ReadFile(fsys FS, name string) ([]byte, error) {
+	f, err := fsys.Open(name, os.O_RDONLY)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close() // only read
+	return io.ReadAll(io.NewSectionReader(f, 0, 4<<10))
 }
 
 // fullError adds ErrFull to an error and keeps its text.

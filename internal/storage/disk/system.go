@@ -36,6 +36,22 @@ func (system) Rename(from, to string) error { return Classify(os.Rename(from, to
 func (system) Remove(name string) error     { return Classify(os.Remove(name)) }
 func (system) MkdirAll(dir string) error    { return Classify(os.MkdirAll(dir, dirMode)) }
 
+func (system) Exists(name string) bool {
+	_, err := os.Stat(name)
+	return !errors.Is(err, os.ErrNotExist)
+}
+
+func (system) Reserve(name string, size int64) error {
+	if size == 0 {
+		return os.Remove(name)
+	}
+	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, fileMode)
+	if err != nil {
+		return Classify(err)
+	}
+	return Classify(cmp.Or(f.Truncate(size), allocate(f, size), f.Close()))
+}
+
 func (system) List(dir string) ([]string, error) {
 	entries, err := os.ReadDir(dir) // sorted
 	if err != nil {

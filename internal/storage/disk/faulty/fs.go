@@ -74,6 +74,9 @@ type FS struct {
 	changes []change // since the last sync, in order
 	dirs    map[string]bool
 	locks   map[string]bool
+
+	capacity int64
+	reserved map[string]int64 // by name
 }
 
 // change is a change of names in one folder.
@@ -87,7 +90,7 @@ type change struct {
 func New() *FS {
 	return &FS{
 		names: make(map[string]*inode), durable: make(map[string]*inode), dirs: make(map[string]bool),
-		locks: make(map[string]bool),
+		locks: make(map[string]bool), reserved: make(map[string]int64),
 	}
 }
 

@@ -134,6 +134,9 @@ func (f *file) WriteAt(p []byte, offset int64) (int, error) {
 	}
 	f.fs.mu.Lock()
 	defer f.fs.mu.Unlock()
+	if err := f.fs.checkSpaceLocked(offset + int64(n-len(f.node.now))); err != nil {
+		return 0, err
+	}
 	f.node.write(p[:n], offset)
 	return n, err
 }
@@ -187,7 +190,7 @@ func (s *FS) Crash(seed uint64) *FS {
 		}
 	}
 	after := New()
-	maps.Copy(after.dirs, s.dirs)
+	after.capacity, after.reserved, after.dirs = s.capacity, maps.Clone(s.reserved), maps.Clone(s.dirs)
 	// An inode may have two names. A single rename is never half done, but of two renames each may
 	// take effect or not.
 	made := make(map[*inode]*inode)
@@ -208,7 +211,7 @@ func (s *FS) Kill() *FS {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	after := New()
-	maps.Copy(after.dirs, s.dirs)
+	after.capacity, after.reserved, after.dirs = s.capacity, maps.Clone(s.reserved), maps.Clone(s.dirs)
 	made := make(map[*inode]*inode)
 	move := func(n *inode) *inode {
 		if n != nil && made[n] == nil {
