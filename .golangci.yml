@@ -118,6 +118,7 @@ linters:
             - "!${base-path}/internal/testcluster/**"
             - "!${base-path}/internal/overview/**"
             - "!${base-path}/internal/delivery/**"
+            - "!${base-path}/internal/storage/monitor/**"
             - "!${base-path}/internal/simulation/exact/**"
             - "!$test"
           deny:

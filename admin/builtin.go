@@ -44,6 +44,10 @@ type (
 		MembersDigest string `json:"members_digest"`
 		// App is nil if the node has no app. Ready does not depend on it; see Node.Readiness.
 		App *AppStatus `json:"app,omitempty"`
+		// StorageProblem is why the node's store or storage settings make it fail Node.Readiness.
+		StorageProblem string `json:"storage_problem,omitempty"`
+		Store          string `json:"store,omitempty"` // the id of the store that it is bound to, 16 hex digits
+		Time           int64  `json:"time"`            // on its wall clock, in Unix microseconds
 		// PeakOwners is the highest number of owners that the node knows its cluster to have had.
 		PeakOwners int `json:"peak_owners,omitempty"`
 		Versions

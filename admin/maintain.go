@@ -9,9 +9,10 @@ import (
 
 // These methods change the member that receives the call, until it restarts. Call them with rpc.Peer.
 var (
-	// Drain cordons a member, so that it owns no keys, and returns when it has handed off its state.
-	// The member stays cordoned if the call times out. The error is FailedPrecondition if it is the
-	// last member that serves one of its services.
+	// Drain cordons a member, so that it owns no keys, and returns when it has handed off its state and
+	// its copy of the built-in store. The member stays cordoned if the call times out, or if no spare
+	// can take that copy (FailedPrecondition). The last member that serves a service is not cordoned,
+	// and fails with FailedPrecondition too.
 	Drain = rpc.NewMethod[struct{}, struct{}]("mesh.Drain", rpc.Idempotent(), rpc.DefaultTimeout(time.Minute), rpc.Requires(rpc.RoleAdmin))
 	// Uncordon undoes Drain.
 	Uncordon = rpc.NewMethod[struct{}, struct{}]("mesh.Uncordon", rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))

@@ -6,27 +6,38 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// These methods operate the built-in store. Only nodes that use it serve them.
+// These methods operate the store. Only nodes that have one serve them.
 var (
 	// StoreStatus asks all members about the store. It also works without a leader.
 	StoreStatus = rpc.NewMethod[struct{}, StoreStatusReply]("mesh.StoreStatus", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 	// StoreInit creates the store. It fails with AlreadyExists if a member knows one, and with
 	// Unavailable if a member does not answer. The store is writable once it has enough voters.
 	StoreInit = rpc.NewMethod[struct{}, StoreStatusReply]("mesh.StoreInit", rpc.DefaultTimeout(time.Minute), rpc.Requires(rpc.RoleAdmin))
-	// StoreRecover restarts the store from its most recent surviving copy, after a majority of its
-	// voters is lost for good. It fails with FailedPrecondition while a majority is reachable.
+	// StoreRecover restarts the built-in store from its most recent surviving copy, after a majority of its
+	// voters is lost for good. It fails with FailedPrecondition while a majority is reachable, unless an
+	// earlier recovery has left two histories.
 	StoreRecover = rpc.NewMethod[StoreRecoverRequest, StoreRecoverReply]("mesh.StoreRecover", rpc.DefaultTimeout(10*time.Minute), rpc.Requires(rpc.RoleAdmin))
+	// StoreCompact makes each replica of the built-in store rewrite its database without the free space.
+	// It returns when all are done. Calls continue meanwhile.
+	StoreCompact = rpc.NewMethod[struct{}, StoreStatusReply]("mesh.StoreCompact", rpc.DefaultTimeout(time.Hour), rpc.Requires(rpc.RoleAdmin))
 )
 
 type (
-	// StoreStatusReply is the state of the built-in store.
+	// StoreStatusReply is the state of the store. Replicas is 0 unless it is the built-in one.
 	StoreStatusReply struct {
 		ID     string `json:"id,omitempty"`     // 16 hex digits; empty before StoreInit
 		Leader string `json:"leader,omitempty"` // the node's name; empty if there is none
 		Term   uint64 `json:"term"`
 		// Problem says why the store rejects writes, and what to do. It is empty if it accepts them.
-		Problem  string `json:"problem,omitempty"`
-		Replicas int    `json:"replicas"` // the requested number of voters
+		Problem string `json:"problem,omitempty"`
+		// Warnings name what puts data at risk although the store may accept writes, such as a member with
+		// the wrong store, a missing copy or a full disk.
+		Warnings []string `json:"warnings,omitempty"`
+		// Skew is how far the wall clock of SkewOf is ahead of the members' median, in seconds. No other
+		// member or database differs more.
+		Skew     float64 `json:"skew_seconds"`
+		SkewOf   string  `json:"skew_of,omitempty"`
+		Replicas int     `json:"replicas"` // the requested number of voters
 		// Tolerates is how many more voters can fail before the store stops. It is negative if too
 		// many have failed.
 		Tolerates int         `json:"tolerates"`
@@ -40,13 +51,16 @@ type (
 		Role    string `json:"role"`              // "leader", "voter", "learner" or "spare"
 		Healthy bool   `json:"healthy"`
 		Problem string `json:"problem,omitempty"` // why it is not healthy, or what is in a spare's directory
-		Lag     uint64 `json:"lag"`               // log entries behind the leader
+		Lag     uint64 `json:"lag"`               // log entries behind the leader, or without one, the longest log
 		Bytes   int64  `json:"bytes"`             // of its database and log
+		Free    int64  `json:"free,omitempty"`    // bytes on its volume
 	}
 
 	// StoreRecoverRequest asks for a recovery. Without Force, the reply only describes it.
 	StoreRecoverRequest struct {
 		Force bool `json:"force"`
+		// Keep decides between two histories: it names a node with a copy of the one that survives.
+		Keep string `json:"keep,omitempty"`
 	}
 	// StoreRecoverReply describes a recovery. Writes after LastWrite that only the Lost voters had
 	// stored are missing from the recovered store, even if they were acknowledged.

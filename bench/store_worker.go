@@ -113,7 +113,7 @@ func openStore(ctx context.Context, n *node.Node, location string) (store.Store,
 	if err != nil {
 		return nil, err
 	}
-	return db, db.Ping(ctx)
+	return db, db.Init(ctx)
 }
 
 type storeWorker struct {

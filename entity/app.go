@@ -61,7 +61,8 @@ func (a *appHost) Serve(declared appproto.Kind, app appproto.App) error {
 		return fmt.Errorf("the kind %s has Go handlers", declared.Name)
 	}
 	if !declared.Memory && h.store == nil {
-		return errNoStore(declared.Name)
+		storage := h.node.Internal().Storage
+		return cmp.Or(storage.DeclareStorage(declared.Name, true), errors.New(storage.Refusal(declared.Name)))
 	}
 	k := newKind(declared.Name, func() any { return newDocument([]byte("null"), 0) })
 	k.durable, k.interruptAfter, k.check = !declared.Memory, appInterruptAfter, new(false)
@@ -73,10 +74,6 @@ func (a *appHost) Serve(declared appproto.Kind, app appproto.App) error {
 	r.declared.Store(options)
 	r.app = &appKind{r, app, map[appproto.Cause]*atomic.Uint64{appproto.Invalid: {}, appproto.Timeout: {}, appproto.Crash: {}}}
 	return h.addLocked(r, func() error { return h.node.Internal().HandleService(k.name, r.app.handler) })
-}
-
-func errNoStore(kind string) error {
-	return fmt.Errorf(`the kind %s is durable, but this node has no store; start it with --store, or declare the kind with storage "memory" (without an SDK: --entity %[1]s:memory)`, kind)
 }
 
 func errStorageChanged(kind string, wasDurable bool) error {
@@ -264,7 +261,7 @@ func (a *appKind) setTimer(c *Context, t *appproto.Timer) (member string, err er
 		when = Cron(t.Cron, t.Zone)
 	}
 	method := a.name + "." + strings.TrimPrefix(t.Method, a.name+".")
-	if when = when.resolve(a.clock()); when.err != nil {
+	if when = when.resolve(a.wall()); when.err != nil {
 		return t.When, when.err
 	}
 	if err := checkTimerName(t.Name); err != nil {

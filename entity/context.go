@@ -98,6 +98,9 @@ func (r *registry) admit(ctx context.Context) (*rpc.Info, error) {
 	case !info.Caller.Member && info.Metadata[timerMetadata] != "":
 		return nil, rpc.Errorf(rpc.PermissionDenied, "the metadata key %s is reserved", timerMetadata)
 	}
+	if err := r.host.refusal(r.name); err != nil {
+		return nil, err
+	}
 	info.Internal.Complete()     // An interceptor may run the handler again; do not deadlock on the first run.
 	if info.Internal.Refused() { // the call will be retried at the new owner
 		return nil, r.errMoved(info.Key())

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/entity/internal/schedule"
 	"github.com/meshnode/meshnode/internal/delivery"
+	"github.com/meshnode/meshnode/internal/schedule"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -19,15 +19,16 @@ import (
 // tick in the future.
 type Schedule struct {
 	delay    time.Duration
-	at       time.Time
-	periodic string // see package schedule
+	at       time.Time // in wall time, except for the next tick of a fixed rate, which is in store time
+	periodic string    // see package schedule
 	err      error
 }
 
 // In fires once, after d.
 func In(d time.Duration) Schedule { return Schedule{delay: max(d, 0)} }
 
-// At fires once, at t, or immediately if t has passed. A durable kind uses the store's clock.
+// At fires once, at t, or immediately if t has passed. A durable kind follows the wall clocks of the
+// majority of the members.
 func At(t time.Time) Schedule {
 	if t.Unix() <= 0 {
 		return Schedule{}
@@ -48,6 +49,11 @@ func Every(period time.Duration) Schedule {
 func Cron(expression, zone string) Schedule {
 	periodic, err := schedule.Cron(expression, zone)
 	return Schedule{periodic: periodic, err: err}
+}
+
+// followsWall reports whether s.at is a wall time.
+func (s Schedule) followsWall() bool {
+	return !s.at.IsZero() && (s.periodic == "" || strings.HasPrefix(s.periodic, schedule.CronPrefix))
 }
 
 // resolve returns the schedule with the first tick of a cron expression, or with an error.
@@ -119,7 +125,7 @@ func checkTimerName(name string) error {
 // belongs to another kind. It is ResourceExhausted if req exceeds the node's body limit.
 func (m Method[S, Req, Reply]) SetTimer(ctx *Context, name string, when Schedule, req *Req) error {
 	r := ctx.registry
-	switch when = when.resolve(r.clock()); {
+	switch when = when.resolve(r.wall()); {
 	case m.kind != r.kind:
 		return rpc.Errorf(rpc.InvalidArgument, "%s is not a method of %s: an entity sets timers for itself only", m.Name(), r.name)
 	case name != m.Name() && checkTimerName(name) != nil:

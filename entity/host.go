@@ -13,8 +13,10 @@ import (
 	"github.com/meshnode/meshnode/internal/metrics"
 	"github.com/meshnode/meshnode/internal/ratelog"
 	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/storage/monitor"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -25,6 +27,7 @@ type Host struct {
 	backend   store.Store
 	store     *storeclient.Client // nil without a backend
 	retention time.Duration
+	idFile    string
 
 	mu  sync.Mutex
 	all map[string]*registry
@@ -33,10 +36,16 @@ type Host struct {
 // HostOption configures a Host.
 type HostOption func(*Host)
 
-// WithStore keeps the host's Durable kinds in s. All nodes of a cluster must use the same storage.
-// The node also serves package queue and backups, and delivers timers and durable calls. Close s
-// after the node has stopped.
+// WithStore keeps the host's Durable kinds in s. The node also serves package queue and backups, and
+// delivers timers and durable calls. Close s after the node has stopped.
+//
+// All nodes of a cluster must use the same store. One that joins with another serves no durable kind, and
+// fails Node.Readiness. One that cannot use the store leaves its keys to those that can.
 func WithStore(s store.Store) HostOption { return func(h *Host) { h.backend = s } }
+
+// RememberStore makes the node save the id of its store in a file, whose directory must exist. After a
+// restart, it refuses any other store until you delete the file.
+func RememberStore(file string) HostOption { return func(h *Host) { h.idFile = file } }
 
 // DefaultRetention is the default of Retention.
 const DefaultRetention = 24 * time.Hour
@@ -61,6 +70,7 @@ func NewHost(n *node.Node, opts ...HostOption) *Host {
 	if h.backend != nil {
 		h.store = storeclient.New(n.Internal().Lifetime, h.backend, n.Logger())
 		n.Internal().Metrics.Add(h.store.Collect)
+		monitor.Start(n, h.store, h.backend, h.idFile, delivery.Retime)
 		delivery.Start(n, h.store, h.retention)
 		backup.Serve(n, h.backend)
 	}
@@ -103,6 +113,9 @@ func (h *Host) newRegistry(k *kind) *registry {
 
 // addLocked registers a kind with the node. announce may register its first handler, and fail.
 func (h *Host) addLocked(r *registry, announce func() error) error {
+	if err := h.node.Internal().Storage.DeclareStorage(r.name, r.durable); err != nil {
+		return err
+	}
 	if !r.durable { // a durable kind needs no handoff, because a new owner loads from the store
 		if err := h.node.HandOver(r.name, node.Handover{
 			Export: r.export, Import: r.importPartition, Drop: r.drop, Interrupt: r.interrupt,
@@ -120,6 +133,14 @@ func (h *Host) addLocked(r *registry, announce func() error) error {
 	r.serveBuiltins()
 	go r.sweep()
 	h.all[r.name] = r
+	return nil
+}
+
+// refusal returns an error while the node must not serve a kind.
+func (h *Host) refusal(kind string) error {
+	if why := h.node.Internal().Storage.Refusal(kind); why != "" {
+		return rpc.Errorf(rpc.Unavailable, "%s refuses the call: %s", h.node.Name(), why)
+	}
 	return nil
 }
 

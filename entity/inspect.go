@@ -231,7 +231,7 @@ func (r *registry) inspectStored(ctx context.Context, _ *struct{}) (*entityrpc.D
 		var header delivery.Header
 		_ = rpc.Decode(m.Header, &header) // show the rest of a damaged timer
 		d.Timers = append(d.Timers, entityrpc.Timer{
-			ID: m.ID, Name: m.Timer, Method: m.Method, Due: m.Due, Schedule: header.Schedule, Error: m.Error, Dead: m.Status == store.Dead,
+			ID: m.ID, Name: m.Timer, Method: m.Method, Due: r.host.store.ToWall(m.Due), Schedule: header.Schedule, Error: m.Error, Dead: m.Status == store.Dead,
 		})
 	}
 	return d, nil

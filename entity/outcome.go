@@ -150,7 +150,11 @@ func (t *durableCall) addEffects(txn *store.Txn, reply []byte) {
 	r, op := t.registry, txn.Changes[0].Op
 	if m := t.receipt; m != nil {
 		txn.Updates = []store.Update{m.Complete(reply)}
-		t.rearm(m.Timer, m.Schedule, m.Due, t.request)
+		due := m.Due
+		if !m.At.IsZero() {
+			due = m.At
+		}
+		t.rearm(m.Timer, m.Schedule, due, t.request)
 	}
 	if expire := r.expiry(); expire > 0 && op == store.Put {
 		t.expireIn(expire)
@@ -168,9 +172,12 @@ func (t *durableCall) addEffects(txn *store.Txn, reply []byte) {
 			txn.Remove = append(txn.Remove, id)
 			continue
 		}
-		header := delivery.Header{Schedule: c.when.periodic}
+		header, due := delivery.Header{Schedule: c.when.periodic}, c.when.at
+		if c.when.followsWall() {
+			header.At, due = due.UnixMicro(), delivery.DueAt(due, r.host.store.Offset())
+		}
 		txn.Send = append(txn.Send, store.Message{
-			ID: id, Target: t.target, Method: c.method, Body: c.body, Header: header.Encode(), Timer: c.name, Due: c.when.at, Delay: c.when.delay,
+			ID: id, Target: t.target, Method: c.method, Body: c.body, Header: header.Encode(), Timer: c.name, Due: due, Delay: c.when.delay,
 		})
 	}
 }

@@ -103,7 +103,15 @@ func (e *entity) evictable() bool {
 	return e.holder == nil && e.timers == nil && (e.durable == nil || e.durable.Len() == 0)
 }
 
-// clock returns the time by which the kind's timers fire.
+// wall returns the time for schedules with a time of day.
+func (r *registry) wall() time.Time {
+	if r.durable {
+		return r.host.store.Wall()
+	}
+	return time.Now()
+}
+
+// clock returns the time for delays, expiry and call ids.
 func (r *registry) clock() time.Time {
 	if r.durable {
 		return r.host.store.Now()

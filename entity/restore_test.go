@@ -25,7 +25,7 @@ func (h *harness) migrate(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.store = store.NewMemory()
-	if _, err := backup.Restore(t.Context(), h.store, &file, summary); err != nil {
+	if _, err := backup.Restore(t.Context(), h.store, &file, summary, false); err != nil {
 		t.Fatal(err)
 	}
 }

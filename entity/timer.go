@@ -4,11 +4,12 @@ import (
 	"context"
 	"crypto/rand"
 	"slices"
+	"strings"
 	"time"
 	"weak"
 
-	"github.com/meshnode/meshnode/entity/internal/schedule"
 	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/schedule"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -32,7 +33,11 @@ func (c *Context) rearm(name, periodic string, due time.Time, body []byte) {
 	if periodic == "" || c.effects != nil && slices.ContainsFunc(c.effects.timers, func(t timerChange) bool { return t.name == name }) {
 		return
 	}
-	next, err := schedule.Next(periodic, due, c.registry.clock())
+	now := c.registry.clock()
+	if strings.HasPrefix(periodic, schedule.CronPrefix) {
+		now = c.registry.wall()
+	}
+	next, err := schedule.Next(periodic, due, now)
 	if err != nil {
 		c.registry.log.Error().Err(err).Str("method", c.info.Method).Str("key", c.Key()).Msg("periodic timer stopped: it has no next tick")
 		return

@@ -157,6 +157,8 @@ func (t *durableCall) execute() (outcome, error) {
 		}
 		t.sh.mu.Unlock()
 		switch {
+		case errors.Is(rejected, store.ErrFull):
+			return outcome{}, rpc.Errorf(rpc.Unavailable, "%s %.128q was not changed: %v", t.target.Kind, t.target.Key, rejected)
 		case rejected != nil:
 			return outcome{}, rpc.Errorf(rpc.Internal, "the store has rejected the transaction: %v", rejected)
 		case place == nil && err == nil && t.unrecorded:

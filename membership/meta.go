@@ -14,8 +14,8 @@ import (
 // metaLimit is memberlist's limit on encoded metadata, in bytes.
 const metaLimit = 512
 
-// MaxZone is the maximum length of a zone name in bytes. It leaves 345 of the 512 bytes of metadata
-// for services, which is enough for 69.
+// MaxZone is the maximum length of a zone name in bytes. It leaves enough of the 512 bytes of
+// metadata for 55 services.
 const MaxZone = 128
 
 // Limits of Meta.Weight.
@@ -37,6 +37,17 @@ type Meta struct {
 	Services Services
 	// AppUnhealthy is shown to operators. It does not affect ownership.
 	AppUnhealthy bool
+	Storage      Storage
+}
+
+// Storage says where a member keeps state. The members that serve a service must agree on it. A member
+// publishes a value only once it serves by it.
+type Storage struct {
+	Store  uint64 // the id of its store, or 0
+	Usable bool   // it can use that store now
+	// Classes has a byte for each of Meta.Services, in their order: 1 if the service keeps its state in
+	// memory, 2 if in the store, and otherwise 0. Trailing zeros are omitted.
+	Classes string
 }
 
 // State is a member's role in serving calls, as published by the member itself.

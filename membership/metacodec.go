@@ -19,8 +19,8 @@ const metaFormat = 1
 const metaFields = 8
 
 // Encode returns the metadata as a msgpack array: format, boot, zone, weight, state, protocol,
-// partitions and slack. A reserved empty string, Services and AppUnhealthy follow; trailing zero
-// values among these are omitted. The reserved element must be empty because builds of protocol 1
+// partitions and slack. A reserved empty string, Services, AppUnhealthy and the three fields of Storage
+// follow; trailing zero values among these are omitted. The reserved element must be empty because builds of protocol 1
 // validate it before they check the version. Errors: ErrBadMeta for an invalid field, and
 // ErrMetaTooLarge.
 func (m Meta) Encode() ([]byte, error) {
@@ -32,9 +32,12 @@ func (m Meta) Encode() ([]byte, error) {
 		return nil, err
 	}
 	fields := metaFields
-	if m.AppUnhealthy {
+	switch {
+	case m.Storage != Storage{}:
+		fields += 6
+	case m.AppUnhealthy:
 		fields += 3
-	} else if m.Services != "" {
+	case m.Services != "":
 		fields += 2
 	}
 	var buf bytes.Buffer // never fails a write
@@ -52,8 +55,13 @@ func (m Meta) Encode() ([]byte, error) {
 		_ = enc.EncodeString("")
 		_ = enc.EncodeString(string(m.Services))
 	}
-	if m.AppUnhealthy {
-		_ = enc.EncodeBool(true)
+	if fields > metaFields+2 {
+		_ = enc.EncodeBool(m.AppUnhealthy)
+	}
+	if fields > metaFields+3 {
+		_ = enc.EncodeUint(m.Storage.Store)
+		_ = enc.EncodeBool(m.Storage.Usable)
+		_ = enc.EncodeString(m.Storage.Classes)
 	}
 	if buf.Len() > metaLimit {
 		return nil, fmt.Errorf("%w: %d bytes, of which the zone is %d and the services are %d; the limit is %d, "+
@@ -98,7 +106,10 @@ func DecodeMeta(b []byte) (Meta, error) {
 	if n > metaFields+2 {
 		m.AppUnhealthy = in.bool("app health")
 	}
-	if in.err == nil && n <= metaFields+3 && in.r.Len() > 0 {
+	if n > metaFields+3 {
+		m.Storage = Storage{Store: in.uint("store", math.MaxUint64), Usable: in.bool("store health"), Classes: in.text("storage classes")}
+	}
+	if in.err == nil && n <= metaFields+6 && in.r.Len() > 0 {
 		in.fail(fmt.Sprintf("%d bytes after the last element", in.r.Len()))
 	}
 	if in.err == nil {

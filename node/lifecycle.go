@@ -31,7 +31,8 @@ type lifecycle struct {
 	cause    error         // the failure that stops the node; nil after Stop or Close
 	leaving  chan struct{} // closed when stopping is set
 	stopped  chan struct{} // closed when stopped
-	drains   []func(context.Context)
+	drains   []func(context.Context) error
+	cordons  []func(context.Context) error
 	hooks    []*ownershipHook
 
 	drainErr error // the result of Stop; set before stopped is closed

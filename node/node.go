@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"sync/atomic"
-	"time"
 
 	"github.com/rs/zerolog"
 
@@ -46,7 +45,7 @@ import (
 // Protocol is the version of everything that members must agree on above the framing: gossip
 // metadata, key hashing, ownership tables and the methods that members call on each other. Nodes
 // with different versions refuse to join each other. Clients are not affected.
-const Protocol = 4
+const Protocol = 5
 
 // Node is one member of the mesh. Create it with New, register handlers, and start it with Start or
 // Run. All methods are safe for concurrent use.
@@ -85,7 +84,7 @@ func New(cfg Config) (*Node, error) {
 		return nil, err
 	}
 	n := &Node{cfg: cfg, log: cfg.Logger.With().Str("node", cfg.Name).Logger(), stats: stats.New()}
-	n.boot = membership.NewBootID(time.Now(), rand.New(rand.NewPCG(sim.Seed, 0)))
+	n.boot = membership.NewBootID(sim.Hooks.Wall(), rand.New(rand.NewPCG(sim.Seed, 0)))
 	n.guard = &guard.Guard{Node: cfg.Name, Log: ratelog.Limit(n.log, 100), Stats: n.stats}
 	n.life.leaving, n.life.stopped = make(chan struct{}), make(chan struct{})
 	n.ctx, n.cancel = context.WithCancel(context.Background())
@@ -98,7 +97,7 @@ func New(cfg Config) (*Node, error) {
 		ProbeTimeout: cmp.Or(max(cfg.Limits.ProbeTimeout, 0), routing.DefaultProbeTimeout(cfg.Profile)),
 	})
 	n.internal = plumbing.Node{
-		Epochs:  n.epochs.Track,
+		Epochs: n.epochs.Track, Storage: n.router, OnStop: n.onStop, OnCordon: n.onCordon,
 		Routing: n.router, Metrics: metrics.NewRegistry(n.collect, n.guard.RunUntil, n.log), Hooks: sim.Hooks,
 		MaxBody: n.router.Endpoint.Limits().MaxBody, Lifetime: n.ctx, Zone: cfg.Zone, Timeout: cmp.Or(cfg.Calls.Timeout, caller.DefaultTimeout),
 		HandleService: n.server.HandleAll, Kinds: entityrpc.NewCatalog(n), Chunks: chunks.Register(n), Streamed: chunks.NewRunning(n),
@@ -109,6 +108,7 @@ func New(cfg Config) (*Node, error) {
 		Stats: n.stats, Metrics: n.internal.Metrics, Counters: n.Stats, Stop: n.Stop, Log: ratelog.Limit(n.log, 1000),
 		Versions: admin.Versions{Version: version.String(), AppVersion: cfg.AppVersion},
 		Caller:   dispatch.IsolatedCaller{Caller: n}, Keyring: n.keyring, AwaitUnrouted: n.awaitUnrouted, Peers: n.peers.Load,
+		AfterCordon: n.afterCordon, Wall: sim.Hooks.Wall,
 	})
 	routing.Reach.Handle(n, n.router.AnswerReach)
 	n.handoffs.Register(whileSenderLives{n}, n.process())

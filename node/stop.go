@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,7 +22,8 @@ import (
 // the node. Then it hands off its state while the OnDrain functions run, lets in-flight calls and
 // streams finish, and closes everything.
 //
-// If state stays behind although another member serves its service, the error wraps ErrStateLeft.
+// If state stays behind although another member serves its service, or the node's copy of the built-in
+// store could not be moved to a spare in time, the error wraps ErrStateLeft.
 //
 // If ctx is done, Limits.DrainTimeout expires or Close is called first, Stop aborts the rest and
 // returns an error. Calls then fail because their connection is closed, and both ends of a stream
@@ -84,20 +86,46 @@ func (n *Node) leaveError(ctx context.Context, aborted, stateErr error) (err err
 // complete. The node makes and serves calls until drain returns or a tenth of the drain time is
 // left. drain's context is done at the drain timeout. Functions run concurrently. Close runs none.
 func (n *Node) OnDrain(drain func(ctx context.Context)) {
+	n.onStop(func(ctx context.Context) error { drain(ctx); return nil })
+}
+
+func (n *Node) onStop(drain func(context.Context) error) {
 	n.life.mu.Lock()
 	defer n.life.mu.Unlock()
 	n.life.drains = append(n.life.drains, drain)
 }
 
-// runDrains starts the OnDrain functions. The channel is closed when all have returned.
-func (n *Node) runDrains(ctx context.Context) <-chan struct{} {
+func (n *Node) onCordon(f func(context.Context) error) {
+	n.life.mu.Lock()
+	defer n.life.mu.Unlock()
+	n.life.cordons = append(n.life.cordons, f)
+}
+
+func (n *Node) afterCordon(ctx context.Context) (err error) {
+	n.life.mu.Lock()
+	cordons := n.life.cordons
+	n.life.mu.Unlock()
+	for _, f := range cordons {
+		err = cmp.Or(err, f(ctx))
+	}
+	return err
+}
+
+// runDrains starts the OnDrain functions. The first channel is closed when all have returned, and failed holds their errors.
+func (n *Node) runDrains(ctx context.Context) (_ <-chan struct{}, failed chan error) {
 	n.life.mu.Lock()
 	drains := n.life.drains
 	n.life.mu.Unlock()
 	var all sync.WaitGroup
+	failed = make(chan error, len(drains))
 	for _, drain := range drains {
 		all.Go(func() {
-			_ = n.guard.Run("OnDrain function", func() error { drain(ctx); return nil }) // logs a panic
+			_ = n.guard.Run("OnDrain function", func() error { // logs a panic
+				if err := drain(ctx); err != nil {
+					failed <- err
+				}
+				return nil
+			})
 		})
 	}
 	done := make(chan struct{})
@@ -105,7 +133,7 @@ func (n *Node) runDrains(ctx context.Context) <-chan struct{} {
 		defer close(done)
 		all.Wait()
 	})
-	return done
+	return done, failed
 }
 
 // delayShutdown waits for Limits.ShutdownDelay, unless the node was never ready.
@@ -141,7 +169,7 @@ func (n *Node) leave(ctx context.Context, cluster *gossip.Cluster) (handlers <-c
 	early, cancel := deadline.Shorten(ctx, goawayShare)
 	defer cancel()
 	handlers = n.server.DrainHandlers()
-	drained := n.runDrains(ctx)
+	drained, failed := n.runDrains(ctx)
 	if err = n.handoffs.Drain(ctx); err != nil {
 		err = fmt.Errorf("%w: %w", ErrStateLeft, err)
 	}
@@ -156,6 +184,9 @@ func (n *Node) leave(ctx context.Context, cluster *gossip.Cluster) (handlers <-c
 	deadline.AwaitAll(ctx, handlers, drained, late, calls)
 	if ctx.Err() != nil {
 		n.log.Warn().Dur("drain_timeout_ms", n.cfg.Limits.DrainTimeout).Msg("aborting unfinished calls and streams")
+	}
+	if err == nil && len(failed) > 0 {
+		err = fmt.Errorf("%w: %w", ErrStateLeft, <-failed)
 	}
 	broadcast, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
 	defer cancel()

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/rand"
+	"encoding/binary"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,16 +15,19 @@ import (
 	"github.com/google/btree"
 )
 
-// Memory is a Store that keeps its records in the process, for tests and development. Its clock is
-// time.Now. It starts no goroutines and needs no closing. Its methods fail only if ctx is done, a
+// Memory is a Store that keeps its records in the process, for tests and development. It
+// starts no goroutines and needs no closing. Its methods fail only if ctx is done, a
 // query's Limit is not positive, or the yield of Export fails.
 //
 // Invariant: the effect and the result of a method depend only on the records, now and the
 // arguments. Each method first deletes the expired records.
 type Memory struct {
 	mu       sync.Mutex
-	now      time.Time // never decreases
-	version  Version   // the greatest that any entity has had
+	id       uint64
+	created  time.Time     // the origin of the clock, with a monotonic reading
+	advanced time.Duration // the sum of the steps of Advance
+	now      time.Time     // never decreases
+	version  Version       // the greatest that any entity has had
 	entities *btree.BTreeG[*Record]
 	results  map[resultID]*storedResult
 	expiry   *btree.BTreeG[*storedResult] // the values of results, by Expires
@@ -44,7 +49,10 @@ const treeDegree = 32
 
 // NewMemory returns an empty store.
 func NewMemory() *Memory {
+	var id [8]byte
+	_, _ = rand.Read(id[:]) // never fails
 	return &Memory{
+		id: binary.LittleEndian.Uint64(id[:]) | 1, created: time.Now(),
 		entities: btree.NewG(treeDegree, func(a, b *Record) bool { return compareEntities(a.Entity, b.Entity) < 0 }),
 		results:  make(map[resultID]*storedResult),
 		expiry: btree.NewG(treeDegree, func(a, b *storedResult) bool {
@@ -68,7 +76,7 @@ func (s *Memory) do(ctx context.Context, f func()) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if now := storedTime(time.Now()); now.After(s.now) {
+	if now := storedTime(s.created.Add(time.Since(s.created) + s.advanced)); now.After(s.now) {
 		s.now = now
 	}
 	for r, ok := s.expiry.Min(); ok && !r.Expires.After(s.now); r, ok = s.expiry.Min() {
@@ -78,6 +86,17 @@ func (s *Memory) do(ctx context.Context, f func()) error {
 	s.messages.expire(s.now)
 	f()
 	return nil
+}
+
+// Info implements Store.
+func (s *Memory) Info(ctx context.Context) (info Info, err error) {
+	err = s.do(ctx, func() { info = Info{ID: s.id, Now: s.now} })
+	return info, err
+}
+
+// Advance implements Store.
+func (s *Memory) Advance(ctx context.Context, t time.Time) error {
+	return s.do(ctx, func() { s.advanced += max(t.Sub(s.now), 0) })
 }
 
 // Load implements Store.

@@ -22,8 +22,9 @@ import (
 // and linearizable, and return soon after ctx is done. They neither modify nor retain their
 // arguments, and the caller owns their results.
 //
-// All times are on the store's clock, with a precision of a microsecond. The clocks of the nodes do
-// not matter. Keys, ids and all other strings may contain any bytes, and compare bytewise.
+// All times are on the store's clock, with a precision of a microsecond. It starts near the wall clock,
+// and advances at the rate of real time: it follows no jump of any wall clock, and so may differ from
+// all of them. Keys, ids and all other strings may contain any bytes, and compare bytewise.
 //
 // A store deletes expired results and completed messages on its own, and never returns them.
 type Store interface {
@@ -51,6 +52,23 @@ type Store interface {
 	// then the messages, ordered by Status and then by Seq. It stops at the first error of yield,
 	// and returns it. A slow yield neither delays other methods nor makes Export buffer records.
 	Export(ctx context.Context, yield func(Item) error) error
+	// Info identifies the store and reads its clock. It may return the ID even with an error.
+	Info(ctx context.Context) (Info, error)
+	// Advance durably moves the store's clock forward to t, unless it has passed t. In either case, it
+	// clears Info.Resumed.
+	Advance(ctx context.Context, t time.Time) error
+}
+
+// Info describes a store.
+type Info struct {
+	ID  uint64 // random, and not 0
+	Now time.Time
+	// Resumed means that no process has kept the store's time for a while, and that the clock has resumed
+	// where it had stopped. The nodes find out how long that was, and call Advance.
+	Resumed bool
+	Wall    time.Time // on the wall clock of the database server; zero if there is none
+	// Degraded says why other nodes should serve the entities if they can, although this one can read.
+	Degraded string
 }
 
 // Errors in Outcome.Err. A transaction that fails with one of them has changed nothing.
@@ -71,9 +89,12 @@ var (
 	// for longer than a failover takes. Durable calls then fail at once, instead of retrying until
 	// their deadline.
 	ErrNoQuorum = errors.New("store has no quorum")
+	// ErrNotInitialized accompanies ErrUnavailable if the database answers, but holds no store.
+	ErrNotInitialized = errors.New("the store does not exist")
 	// ErrReadOnly means that the store rejects writes, as a standby does.
 	ErrReadOnly = errors.New("store is read-only")
 	// ErrFull means that the store is out of space.
+	// It may also be the error of one transaction that would add data.
 	ErrFull = errors.New("store is full")
 )
 

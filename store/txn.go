@@ -56,8 +56,8 @@ type Change struct {
 
 // Outcome is the result of one transaction.
 type Outcome struct {
-	// Err is nil if the transaction was applied. Otherwise it wraps ErrConflict, ErrInvalid or
-	// ErrTooLarge, and only Now is set.
+	// Err is nil if the transaction was applied. Otherwise it wraps ErrConflict, ErrInvalid,
+	// ErrTooLarge or ErrFull, and only Now is set.
 	Err     error
 	Version Version // of the entity after the transaction
 	Skipped int     // messages of Txn.Send whose id existed

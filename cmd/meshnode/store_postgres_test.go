@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/internal/backup"
 	"github.com/meshnode/meshnode/internal/checks/pgtest"
 	"github.com/meshnode/meshnode/store"
@@ -64,13 +65,17 @@ func TestMigrateToPostgresAndBack(t *testing.T) {
 	want, before := readBackup(t, file)
 	_, first := startSingle(t, t.TempDir())
 	_, database := startWithStore(t, "--store", url)
+	database("store status", cli.ExitFailure, "meshnode store init")
+	database("store init", 0, "clocks")
+	database("store init", cli.ExitFailure, "already")
+	database("store init --nodes 3", 0, "clocks")
 	_, last := startSingle(t, t.TempDir())
 	for i, expect := range []expectFunc{first, database, last} {
 		if expect("store restore "+file, 0, "2,500 entities, 2,500 call results"); i == 0 {
 			fillStore(expect)
 		}
 		wantFilled(expect)
-		expect("store backup "+file, 0, "3 messages")
+		expect("store backup --force "+file, 0, "3 messages")
 		got, after := readBackup(t, file)
 		if !maps.Equal(got, want) || !maps.EqualFunc(before, after, cmp.Less) {
 			t.Fatalf("store %d: the records have changed, or a version has not increased", i)

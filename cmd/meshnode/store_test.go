@@ -63,7 +63,8 @@ func TestBackupAndRestore(t *testing.T) {
 		bare("store "+command, cli.ExitFailure, "has no store")
 	}
 	_, down := startWithStore(t, "--store", "postgres://127.0.0.1:1/db")
-	down("store status", cli.ExitFailure, "only backup and restore")
+	down("store status", cli.ExitFailure, "store unavailable")
+	down("store recover", cli.ExitFailure, "not the built-in one")
 	down("store backup "+file, cli.ExitFailure, "store unavailable")
 	entries, err := os.ReadDir(dir) // the failures have left only the earlier backup
 	if info, _ := os.Stat(file); err != nil || len(entries) != 1 || runtime.GOOS != "windows" && info.Mode().Perm() != 0o600 {
@@ -79,8 +80,38 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	expect("store restore "+file+".cut", cli.ExitFailure, "nothing was restored")
-	expect("store restore "+file, 0, "restored 0 entities, 0 call results and 3 messages")
+	expect("store backup "+file, cli.ExitFailure, "but the store is empty")
+	expect("call mesh.Echo --key k --durable --delay 1h --id early", 0, "early")
+	expect("store backup "+file, cli.ExitFailure, "is a backup of the store")
+	expect("store restore "+file, cli.ExitFailure, "--force")
+	expect("store restore --force "+file, 0, "restored 0 entities, 0 call results and 3 messages")
+	expect("queue show early", cli.ExitFailure, "no durable call")
 	wantFilled(expect)
+	expect("store backup --force "+file, 0, "3 messages")
+	expect("store compact", 0, "1 of 1")
+	expect("queue show later", 0, "later")
+}
+
+func TestDataDirectoryRemembersItsStore(t *testing.T) {
+	t.Parallel()
+	data := t.TempDir()
+	node, _ := startSingle(t, data)
+	clitest.WaitFor(t, func() bool { _, err := os.Stat(filepath.Join(data, "store-id")); return err == nil })
+	node.MustStop(t)
+	if r := meshnode.Run(t, "", "run", "--bind", "127.0.0.1:0", "--data-dir", data); r.Status != cli.ExitUsage || !strings.Contains(r.Stderr, "--store is not set") {
+		t.Errorf("without --store: %+v", r)
+	}
+	if err := os.WriteFile(filepath.Join(data, "store-id"), []byte("00000000000000aa\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	node, expect := startWithStore(t, "--store", "builtin", "--store-replicas", "1", "--data-dir", data)
+	expect("call mesh.Echo --key k --durable", cli.ExitFailure, "belongs to the store 00000000000000aa")
+	expect("health --ready", cli.ExitFailure, "store-id")
+	node.MustStop(t)
+	if err := os.Remove(filepath.Join(data, "store-id")); err != nil {
+		t.Fatal(err)
+	}
+	startSingle(t, data)
 }
 
 func TestStoreInitAndRecover(t *testing.T) {

@@ -81,7 +81,7 @@ func TestNodesWaitForCompleteRestore(t *testing.T) {
 		a, b := c.Start("a"), c.Start("b")
 		c.Agree()
 		broken := io.MultiReader(bytes.NewReader(file[:len(file)-10]), iotest.ErrReader(io.ErrClosedPipe))
-		if _, err := backup.Upload(ctx, a, &slowEnd{broken}, summary); !errors.Is(err, io.ErrClosedPipe) {
+		if _, err := backup.Upload(ctx, a, &slowEnd{broken}, summary, false); !errors.Is(err, io.ErrClosedPipe) {
 			t.Fatalf("got %v", err)
 		}
 		for _, n := range []*node.Node{a, b} {
@@ -94,7 +94,7 @@ func TestNodesWaitForCompleteRestore(t *testing.T) {
 			t.Fatalf("the first message is %+v, %v; want it restored but not delivered", m, err)
 		}
 
-		report, err := backup.Upload(ctx, b, bytes.NewReader(file), summary)
+		report, err := backup.Upload(ctx, b, bytes.NewReader(file), summary, false)
 		if err != nil || !report.Resumed || report.Overwritten != 0 {
 			t.Fatalf("got %+v, %v", report, err)
 		}
@@ -105,7 +105,7 @@ func TestNodesWaitForCompleteRestore(t *testing.T) {
 		if got, err := push.Call(ctx, a, "k", new("last")); err != nil || !slices.Equal(*got, append(want, "last")) {
 			t.Errorf("got %v, %v", got, err)
 		}
-		if _, err := backup.Upload(ctx, a, bytes.NewReader(file), summary); !errors.Is(err, rpc.FailedPrecondition) {
+		if _, err := backup.Upload(ctx, a, bytes.NewReader(file), summary, false); !errors.Is(err, rpc.FailedPrecondition) {
 			t.Errorf("a second restore: %v", err)
 		}
 	})
@@ -143,7 +143,7 @@ func TestRecordsLargerThanMeshMessages(t *testing.T) {
 		file, summary := download(t, c, "old")
 		c.Crash("old")
 		s = store.NewMemory()
-		_, err := backup.Upload(t.Context(), c.Start("new"), bytes.NewReader(file), summary)
+		_, err := backup.Upload(t.Context(), c.Start("new"), bytes.NewReader(file), summary, false)
 		must(t, err)
 		want, _ := source.Load(t.Context(), []store.Read{{Message: "large-2"}})
 		if got, _ := s.Load(t.Context(), []store.Read{{Message: "large-2"}}); !bytes.Equal(got[0].Message.Body, want[0].Message.Body) {

@@ -3,6 +3,7 @@
 // A backup is the line "meshnode backup 1" and then a Zstandard stream. The stream holds the items
 // in the order of Store.Export, each after its length as a uvarint; then a length of 0; and then
 // the SHA-256 of all the stream's bytes before it. fields defines the encoding of an item.
+// The first item names the store, and one may hold its storeclient.Clock. Neither is restored.
 package backup
 
 import (
@@ -17,9 +18,11 @@ import (
 	"hash"
 	"io"
 	"strings"
+	"time"
 
 	"github.com/klauspost/compress/zstd"
 
+	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -39,11 +42,41 @@ type Summary struct {
 	Results    int           `json:"results"`
 	Messages   int           `json:"messages"`
 	MaxVersion store.Version `json:"max_version"`
-	Checksum   string        `json:"checksum"` // in hex; it identifies the backup
+	Checksum   string        `json:"checksum"`        // in hex; it identifies the backup
+	Store      string        `json:"store,omitempty"` // the id of its store, 16 hex digits; empty in a backup of version 0.1
+	Offset     time.Duration `json:"offset_ns"`       // its store time plus Offset is wall time
+}
+
+// storeKind is the kind of the item whose state is Summary.Store.
+const storeKind = "mesh.store"
+
+// isData reports whether an item holds data of the app.
+func isData(item *store.Item) bool {
+	kind := item.Entity.Kind
+	return kind != storeKind && kind != storeclient.ClockKind && kind != storeclient.RestoreKind
+}
+
+// Peek describes the start of a backup: its store, and whether it has any entity or message.
+func Peek(r io.Reader) (storeID string, hasData bool, err error) {
+	errStop := errors.New("stop")
+	summary, err := Read(r, func(item store.Item) error {
+		if item.Result != nil {
+			return nil
+		}
+		return errStop
+	})
+	if hasData = err == errStop; hasData {
+		err = nil
+	}
+	return summary.Store, hasData, err
 }
 
 // Write writes a backup of s to w.
 func Write(ctx context.Context, s store.Store, w io.Writer) error {
+	info, err := s.Info(ctx)
+	if err != nil {
+		return err
+	}
 	if _, err := io.WriteString(w, magic+version); err != nil {
 		return err
 	}
@@ -54,7 +87,7 @@ func Write(ctx context.Context, s store.Store, w io.Writer) error {
 	sum := sha256.New()
 	out := io.MultiWriter(compressed, sum)
 	var length, data []byte
-	err = s.Export(ctx, func(item store.Item) error {
+	write := func(item store.Item) error {
 		if item.Record != nil && item.Entity == marker() {
 			return errIncomplete()
 		}
@@ -65,8 +98,11 @@ func Write(ctx context.Context, s store.Store, w io.Writer) error {
 		}
 		_, err := out.Write(data)
 		return err
-	})
-	if err != nil {
+	}
+	if err := write(store.Item{Entity: store.EntityID{Kind: storeKind}, Record: &store.Record{State: fmt.Appendf(nil, "%016x", info.ID)}}); err != nil {
+		return err
+	}
+	if err := s.Export(ctx, write); err != nil {
 		return err
 	}
 	end := []byte{0} // a length of 0
@@ -77,7 +113,7 @@ func Write(ctx context.Context, s store.Store, w io.Writer) error {
 	return compressed.Close()
 }
 
-// Read calls yield with each item of the backup in r, and verifies the backup when it reaches the
+// Read calls yield with each item of data in the backup in r, and verifies the backup when it reaches the
 // end. It returns the errors of r and yield unchanged.
 func Read(r io.Reader, yield func(store.Item) error) (Summary, error) {
 	src := &source{r: r}
@@ -98,8 +134,11 @@ func Read(r io.Reader, yield func(store.Item) error) (Summary, error) {
 		if !more {
 			return d.summary, nil
 		}
+		if !isData(&item) {
+			continue
+		}
 		if err := yield(item); err != nil {
-			return Summary{}, err
+			return d.summary, err
 		}
 	}
 }
@@ -162,6 +201,11 @@ func (d *decoder) next() (item store.Item, more bool, err error) {
 	}
 	d.sum.Write(data)
 	switch item, err = parseItem(data); {
+	case item.Record != nil && item.Entity.Kind == storeKind:
+		d.summary.Store = string(item.Record.State[:min(len(item.Record.State), 16)])
+	case item.Record != nil && item.Entity.Kind == storeclient.ClockKind:
+		d.summary.Offset = storeclient.ParseClock(item.Record).Offset
+	case !isData(&item):
 	case item.Record != nil:
 		d.summary.Entities++
 		d.summary.MaxVersion = max(d.summary.MaxVersion, item.Record.Version)

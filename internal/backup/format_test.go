@@ -78,7 +78,7 @@ func TestReadsFormat1(t *testing.T) {
 		if !reflect.DeepEqual(got, sample()) {
 			t.Errorf("got %+v", got)
 		}
-		if want := (Summary{1, 1, 2, 1 << 50, summary.Checksum}); summary != want || len(summary.Checksum) != 64 {
+		if want := (Summary{1, 1, 2, 1 << 50, summary.Checksum, summary.Store, 0}); summary != want || len(summary.Checksum) != 64 {
 			t.Errorf("got %+v", summary)
 		}
 	}
@@ -149,3 +149,5 @@ func FuzzParseItem(f *testing.F) {
 		}
 	})
 }
+
+func (fixed) Info(context.Context) (store.Info, error) { return store.Info{ID: 1}, nil }

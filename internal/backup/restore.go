@@ -28,7 +28,7 @@ type Report struct {
 func marker() store.EntityID { return store.EntityID{Kind: storeclient.RestoreKind} }
 
 func errIncomplete() error {
-	return rpc.Errorf(rpc.FailedPrecondition, "the store holds an incomplete restore; finish it with the same file, or start with a new store")
+	return rpc.Errorf(rpc.FailedPrecondition, "the store holds an incomplete restore; finish it with the same file, or restore another with --force")
 }
 
 // restorer copies items into a store. It loads each batch and commits the missing items, so it can
@@ -38,9 +38,12 @@ func errIncomplete() error {
 // backup's checksum and has this restorer's version. The marker keeps nodes from using the store.
 // A later restore rewrites it, which stops this one.
 type restorer struct {
-	store   store.Store
-	version store.Version
-	report  Report
+	store    store.Store
+	version  store.Version
+	report   Report
+	replace  bool          // it first deletes what the store holds
+	shift    time.Duration // from the store time of the backup to that of the store
+	advanced bool          // it has moved store time forward
 
 	batch []store.Item // all of one type
 	size  int          // of batch, in bytes
@@ -51,21 +54,27 @@ type restorer struct {
 
 // Restore copies the backup in r to s. want is the result of an earlier Read of the same backup. s
 // must be empty, or hold an incomplete restore of this backup; otherwise Restore fails with
-// FailedPrecondition. After any other failure, nodes may reject calls until a Restore succeeds.
+// FailedPrecondition, unless replace is set. After any other failure, nodes may reject calls until a Restore succeeds.
 //
 // Entities get new, greater versions. Messages get a new Created, and their Attempts become 0.
 // Expired results and replies are skipped.
-func Restore(ctx context.Context, s store.Store, r io.Reader, want Summary) (Report, error) {
-	re := &restorer{store: s, report: Report{Summary: want}, large: make(map[store.EntityID]store.Version)}
+func Restore(ctx context.Context, s store.Store, r io.Reader, want Summary, replace bool) (Report, error) {
+	re := &restorer{store: s, replace: replace, report: Report{Summary: want}, large: make(map[store.EntityID]store.Version)}
 	if err := re.begin(ctx); err != nil {
 		return Report{}, err
 	}
-	got, err := Read(r, func(item store.Item) error { return re.add(ctx, item) })
+	if err := re.prepare(ctx); err != nil {
+		return Report{}, err
+	}
+	got, err := Read(r, func(item store.Item) error { return re.add(ctx, re.shifted(item)) })
 	if err == nil && got != want {
 		err = fmt.Errorf("%w: it has changed since it was verified", ErrDamaged)
 	}
 	if err == nil {
 		err = re.flush(ctx)
+	}
+	if err == nil && re.advanced {
+		err = re.announceClock(ctx)
 	}
 	if err != nil {
 		return Report{}, err
@@ -83,13 +92,9 @@ func (re *restorer) begin(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	old, now := values[0].Record, values[0].Now
+	old := values[0].Record
 	re.version, re.report.Resumed = old.Version, old.Version != 0
-	// A new version is at least the store's time, and must exceed all fencing tokens of the backup.
-	if behind := time.UnixMicro(int64(re.report.MaxVersion)).Sub(now); behind >= storeclient.RestoreGrace {
-		return rpc.Errorf(rpc.FailedPrecondition, "the store's clock is %v behind the backup, so versions would decrease; correct the clock or wait", behind.Round(time.Second))
-	}
-	if re.report.Resumed && string(old.State) != re.report.Checksum {
+	if re.report.Resumed && string(old.State) != re.report.Checksum && !re.replace {
 		return errIncomplete()
 	}
 	if err := re.requireEmpty(ctx); err != nil {
@@ -100,7 +105,7 @@ func (re *restorer) begin(ctx context.Context) error {
 	}
 	// The store rejects a transaction with an expired store.Result. Attach one as a deadline, so that a
 	// delayed commit cannot recreate the marker after a later restore has completed.
-	now = values[0].Now
+	now := values[0].Now
 	deadline := store.Result{Call: fmt.Sprint(re.version, now.UnixMicro()), Expires: now.Add(storeclient.RestoreGrace)}
 	if err := re.setMarker(ctx, store.Put, deadline); err != nil {
 		return err
@@ -117,14 +122,14 @@ func (re *restorer) begin(ctx context.Context) error {
 }
 
 func (re *restorer) requireEmpty(ctx context.Context) error {
-	if re.report.Resumed {
+	if re.report.Resumed || re.replace {
 		return nil
 	}
 	return re.store.Export(ctx, func(item store.Item) error {
-		if item.Entity == marker() {
+		if !isData(&item) {
 			return nil
 		}
-		return rpc.Errorf(rpc.FailedPrecondition, "the store is not empty: it has a record of %s %.64q; restore into a new store, before clients call it", item.Entity.Kind, item.Entity.Key)
+		return rpc.Errorf(rpc.FailedPrecondition, "the store is not empty: it has a record of %s %.64q; to discard all that it holds, restore with --force", item.Entity.Kind, item.Entity.Key)
 	})
 }
 

@@ -16,10 +16,11 @@ var (
 	restoreStream = rpc.NewStream[chunk, Report]("mesh.StoreRestore", rpc.Requires(rpc.RoleAdmin))
 )
 
-// chunk is a part of a backup. The first chunk of a restore has only Summary.
+// chunk is a part of a backup. The first chunk of a restore has no Data.
 type chunk struct {
 	Data    []byte  `json:"data,omitempty"`
 	Summary Summary `json:"summary"`
+	Replace bool    `json:"replace,omitempty"`
 }
 
 // chunkSize limits chunk.Data, because a record may exceed the limit on a message. It fits
@@ -36,7 +37,7 @@ func Serve(r rpc.Registrar, s store.Store) {
 		if err != nil {
 			return err
 		}
-		report, err := Restore(ctx, s, &chunkReader{recv: stream.Recv}, first.Summary)
+		report, err := Restore(ctx, s, &chunkReader{recv: stream.Recv}, first.Summary, first.Replace)
 		if err != nil {
 			return toRPC(err)
 		}
@@ -74,13 +75,13 @@ func Download(ctx context.Context, c rpc.StreamCaller, w io.Writer) (Summary, er
 func Verify(r io.Reader) (Summary, error) { return Read(r, func(store.Item) error { return nil }) }
 
 // Upload runs Restore on a node. It fails with Unimplemented if the node has no store.
-func Upload(ctx context.Context, c rpc.StreamCaller, r io.Reader, want Summary) (*Report, error) {
+func Upload(ctx context.Context, c rpc.StreamCaller, r io.Reader, want Summary, replace bool) (*Report, error) {
 	stream, err := restoreStream.Open(ctx, c)
 	if err != nil {
 		return nil, err
 	}
 	defer stream.Close()
-	if err = stream.Send(&chunk{Summary: want}); err == nil {
+	if err = stream.Send(&chunk{Summary: want, Replace: replace}); err == nil {
 		_, err = io.Copy(chunkWriter(stream.Send), r)
 	}
 	if err == nil {

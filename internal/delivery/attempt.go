@@ -22,6 +22,8 @@ const (
 	// attemptTimeout is the deadline of the call that delivers a message, unless its entity
 	// declares a longer one.
 	attemptTimeout = 30 * time.Second
+	// earlyTolerance covers the lag of the node's estimate of store time.
+	earlyTolerance = 500 * time.Millisecond
 	// maxCrashes is the number of crashes at which a suspect (see attempt) becomes a dead letter.
 	maxCrashes = 3
 	// turnKey names the best-effort lock (package turn) that all suspects share, because one crash
@@ -68,6 +70,8 @@ func (a *attempt) run(congested bool) {
 	case m.Crashes >= maxCrashes:
 		text := fmt.Sprintf("a process exited during each of %d deliveries; the call may crash its server", m.Crashes)
 		a.record(a.deadLetter(rpc.Internal, text), outcomePoison)
+	case header.At != 0 && a.store.Wall().Add(earlyTolerance).UnixMicro() < header.At: // Retime has yet to move it
+		a.postpone(time.UnixMicro(header.At).Sub(a.store.Wall()))
 	case congested:
 		a.postpone(backoff(m))
 	case m.Claimed:
@@ -116,7 +120,7 @@ func (a *attempt) deliver(header *Header) {
 		a.record(a.deadLetter(rpc.InvalidArgument, rpc.AsError(err).Message), outcomeDead)
 		return
 	}
-	receipt := queuerpc.Receipt{ID: m.ID, Seq: m.Seq, Timer: m.Timer, Due: m.Due, Retention: header.Retention, Schedule: header.Schedule, Nonce: header.Nonce}
+	receipt := queuerpc.Receipt{ID: m.ID, Seq: m.Seq, Timer: m.Timer, Due: m.Due, Retention: header.Retention, Schedule: header.Schedule, Nonce: header.Nonce, At: header.wallTime(m)}
 	call := &rpc.Call{
 		Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: m.Target.Key}, Req: &m.Body, Timeout: attemptTimeout,
 		Metadata: maps.Clone(header.Metadata), For: header.Caller, Crashes: a,

@@ -20,6 +20,9 @@ type Header struct {
 	Retention time.Duration `msgpack:"r,omitempty"`
 	// Schedule is the recurrence of a periodic timer, in the format of package schedule.
 	Schedule string `msgpack:"s,omitempty"`
+	// At is the wall time at which a timer fires, in Unix microseconds. The message's Due follows from it;
+	// see Retime. It is 0 for a delay or a fixed rate.
+	At int64 `msgpack:"a,omitempty"`
 	// Nonce distinguishes the message from earlier ones with its id. Unlike store.Message.Seq, it
 	// survives a restore.
 	Nonce []byte `msgpack:"n,omitempty"`

@@ -118,14 +118,14 @@ func (s *service) isVisible(ctx context.Context, m *store.Message) bool {
 }
 
 // describe returns the public form of m, without its request and reply.
-func describe(m *store.Message) *queue.Call {
+func (s *service) describe(m *store.Message) *queue.Call {
 	call := &queue.Call{
 		ID: m.ID, Method: m.Method, Key: m.Target.Key, Timer: m.Timer, State: states[m.Status],
-		Enqueued: m.Created, Due: m.Due, Attempts: m.Attempts, Code: rpc.Code(m.Code), Error: m.Error,
+		Enqueued: s.store.ToWall(m.Created), Due: s.store.ToWall(m.Due), Attempts: m.Attempts, Code: rpc.Code(m.Code), Error: m.Error,
 	}
 	if m.Status == store.Pending {
 		if call.Blocked = m.Blocked; !m.Blocked {
-			call.NextAttempt = m.NextAttempt
+			call.NextAttempt = s.store.ToWall(m.NextAttempt)
 		}
 	}
 	if header, err := headerOf(m); err == nil && header.Caller != nil {
@@ -142,7 +142,7 @@ func (s *service) show(ctx context.Context, req *queuerpc.CallRequest) (*queue.C
 	if !s.isVisible(ctx, m) {
 		return nil, rpc.Errorf(rpc.PermissionDenied, "the access policy does not allow the method and key of the durable call %q", m.ID)
 	}
-	call := describe(m)
+	call := s.describe(m)
 	if call.Reply = m.Reply; !req.OmitRequest {
 		call.Request = m.Body
 	}
@@ -179,7 +179,7 @@ func (s *service) list(ctx context.Context, req *queue.Query) (*queue.Page, erro
 		if !s.isVisible(ctx, &messages[i]) {
 			continue
 		}
-		call := describe(&messages[i])
+		call := s.describe(&messages[i])
 		call.Error = strings.ToValidUTF8(call.Error[:min(len(call.Error), maxListedError)], "")
 		page.Calls = append(page.Calls, *call)
 	}
@@ -191,7 +191,7 @@ func (s *service) status(ctx context.Context, _ *struct{}) (*queue.Status, error
 	if err != nil {
 		return nil, storeError(err)
 	}
-	return &queue.Status{Due: b.Due, Oldest: b.Oldest, Dead: b.Dead, Now: b.Now}, nil
+	return &queue.Status{Due: b.Due, Oldest: s.store.ToWall(b.Oldest), Dead: b.Dead, Now: s.store.ToWall(b.Now)}, nil
 }
 
 // updater returns a handler that applies change to a message, unless it is done or already has the
@@ -223,7 +223,7 @@ func (s *service) updater(change store.Update) func(context.Context, *queuerpc.C
 					m.Attempts++
 				}
 			}
-			return describe(m), nil
+			return s.describe(m), nil
 		}
 	}
 }

@@ -21,6 +21,7 @@ import (
 // Node is the result of node.Node.Internal. That of a client has only Routing and Metrics.
 type Node struct {
 	Routing
+	Storage Storage
 	Metrics *metrics.Registry
 	Hooks   *simhook.Hooks // nil outside the simulator
 	MaxBody int            // the limit on a request or reply, in bytes
@@ -28,6 +29,10 @@ type Node struct {
 	Timeout time.Duration  // of a call for which neither the caller nor the method sets one
 	// Lifetime is done when the node closes: at the end of Stop, or at once on Close.
 	Lifetime context.Context
+	// OnStop adds a function like node.Node.OnDrain does. Its error makes Stop fail.
+	OnStop func(func(context.Context) error)
+	// OnCordon adds a function that admin.Drain runs after the handoff. Its error makes the drain fail.
+	OnCordon func(func(context.Context) error)
 	// Epochs returns the ownership epochs of a service, given by its rpcspec.ServiceID. Call it before
 	// the node starts.
 	Epochs func(service uint64) Epochs

@@ -18,6 +18,7 @@ type Receipt struct {
 	Retention time.Duration `msgpack:"r,omitempty"`
 	Schedule  string        `msgpack:"s,omitempty"`
 	Nonce     []byte        `msgpack:"o,omitempty"` // see delivery.Header
+	At        time.Time     `msgpack:"a,omitempty"` // the wall time of the tick; zero if the timer follows store time
 }
 
 // Encode returns the value for execution.ReceiptKey.

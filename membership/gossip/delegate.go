@@ -147,6 +147,6 @@ func newMember(n swim.Node) (membership.Member, error) {
 	meta, err := membership.DecodeMeta(n.Meta)
 	return membership.Member{
 		Name: n.Name, Addr: n.Addr, Zone: meta.Zone, Weight: meta.Weight, State: meta.State, Boot: meta.Boot,
-		Protocol: meta.Protocol, Params: meta.Params, Services: meta.Services, AppUnhealthy: meta.AppUnhealthy,
+		Protocol: meta.Protocol, Params: meta.Params, Services: meta.Services, AppUnhealthy: meta.AppUnhealthy, Storage: meta.Storage,
 	}, err
 }

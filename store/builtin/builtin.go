@@ -29,6 +29,7 @@ import (
 	"github.com/meshnode/meshnode/internal/metrics"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/store/builtin/internal/replica"
+	"github.com/meshnode/meshnode/store/builtin/internal/state"
 )
 
 // The defaults of Config.
@@ -89,10 +90,12 @@ type Store struct {
 	cancel  context.CancelFunc
 	workers sync.WaitGroup
 
-	wake chan struct{} // receives a value when the manager should run
-	// foreign is set on the leader while a member leads another store. It is the reason for
-	// rejecting all requests but exports: keys would move between the stores with their owners.
-	foreign atomic.Pointer[string]
+	wake   chan struct{} // receives a value when the manager should run
+	clock  replica.Clock
+	format int // see replica.Config.Format
+	// contested is set on the leader while a member holds a history that contests a forced recovery.
+	contested atomic.Bool
+	caughtUp  atomic.Bool // this node's replica has caught up since Open, or it had none
 
 	stats             replica.Stats
 	denied, malformed metrics.Counter
@@ -115,6 +118,9 @@ func Open(n *node.Node, cfg Config) (*Store, error) {
 		cfg: cfg, node: n, log: n.Logger(), wake: make(chan struct{}, 1),
 		mesh: mesh{caller: dispatch.IsolatedCaller{Caller: n}, maxBody: n.Internal().MaxBody, timeout: cfg.ElectionTimeout},
 	}
+	if s.format = state.Format; n.Internal().Hooks != nil {
+		s.format = cmp.Or(n.Internal().Hooks.StoreFormat, s.format)
+	}
 	s.ctx, s.cancel = context.WithCancel(n.Internal().Lifetime)
 	s.locator = newLocator(s.search, cfg.ElectionTimeout)
 	if cfg.Dir != "" {
@@ -131,7 +137,8 @@ func Open(n *node.Node, cfg Config) (*Store, error) {
 	n.Internal().Metrics.Add(s.collect)
 	s.workers.Go(func() { s.locator.run(s.ctx) })
 	if s.dir != nil {
-		n.OnDrain(s.leave)
+		n.Internal().OnStop(s.leave)
+		n.Internal().OnCordon(s.giveUpCopy)
 		s.workers.Go(s.manage)
 	}
 	return s, nil
@@ -142,7 +149,7 @@ func (s *Store) openDirectory() error {
 	dir, group, err := openDirectory(&replica.Config{
 		FS: hooks.FileSystem(), Dir: s.cfg.Dir, Node: s.node.Name(), Zone: s.node.Internal().Zone, Network: s.mesh,
 		Replicas: s.cfg.Replicas, ElectionTimeout: s.cfg.ElectionTimeout, Changed: s.replicaChanged,
-		Stats: &s.stats, Log: s.log, Bugs: hooks.Planted(),
+		Clock: &s.clock, Format: s.format, Stats: &s.stats, Log: s.log, Bugs: hooks.Planted(),
 	})
 	if err != nil {
 		return err
@@ -156,6 +163,8 @@ func (s *Store) openDirectory() error {
 func (s *Store) register() {
 	handleForMembers(s, probeMethod, s.serveProbe)
 	handleForMembers(s, bootstrapMethod, s.serveBootstrap)
+	handleForMembers(s, retireMethod, s.serveRetire)
+	handleForMembers(s, compactMethod, s.serveCompactReplica)
 	handleForMembers(s, raftMethod, s.serveRaft)
 	handleForMembers(s, callMethod, s.serveCall)
 	handleStreamForMembers(s, largeRaftStream, s.serveLargeRaft)
@@ -165,6 +174,7 @@ func (s *Store) register() {
 	admin.StoreStatus.Handle(s.node, s.serveStatus)
 	admin.StoreInit.Handle(s.node, s.serveInit)
 	admin.StoreRecover.Handle(s.node, s.serveRecover)
+	admin.StoreCompact.Handle(s.node, s.serveCompact)
 }
 
 func (s *Store) replicaChanged(status *replica.Status) {

@@ -43,7 +43,7 @@ func (s *Store) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome, 
 		for size := 0; n < len(txns) && size < batchBytes; n++ {
 			size += txns[n].Size()
 		}
-		batch, err := s.commitBatch(ctx, txns[:n])
+		batch, err := s.commitBatch(ctx, txns[:n], false)
 		if err != nil {
 			return nil, err
 		}
@@ -54,17 +54,23 @@ func (s *Store) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome, 
 	}
 }
 
-func (s *Store) commitBatch(ctx context.Context, txns []store.Txn) ([]store.Outcome, error) {
+// commitBatch commits txns in one log entry. If full is set, it rejects those that would grow the store.
+func (s *Store) commitBatch(ctx context.Context, txns []store.Txn, full bool) ([]store.Outcome, error) {
 	req, outcomes := state.Request{Op: state.Check, Txns: slices.Clone(txns)}, make([]store.Outcome, len(txns))
 	for i := range txns {
-		if outcomes[i].Err = txns[i].Validate(); outcomes[i].Err != nil {
+		if outcomes[i].Err = txns[i].Validate(); outcomes[i].Err == nil && full && state.Grows(&txns[i]) {
+			outcomes[i].Err = replica.ErrFull
+		}
+		if outcomes[i].Err != nil {
 			req.Txns[i] = store.Txn{} // keeps the outcomes aligned
 		} else if writes(&txns[i]) {
 			req.Op = state.Commit
 		}
 	}
 	reply, err := s.call(ctx, &req)
-	if err != nil {
+	if errors.Is(err, replica.ErrFull) && !full {
+		return s.commitBatch(ctx, txns, true)
+	} else if err != nil {
 		return nil, err
 	} else if len(reply.Outcomes) != len(txns) {
 		return nil, state.ErrMalformed
@@ -115,12 +121,33 @@ func (s *Store) Backlog(ctx context.Context) (store.Backlog, error) {
 	return store.Backlog{Due: reply.Due, Oldest: reply.Earliest, Dead: reply.Dead, Now: reply.Now}, err
 }
 
+// Info implements store.Store. The store is degraded for a node until its replica has caught up after a start.
+func (s *Store) Info(ctx context.Context) (store.Info, error) {
+	reply, err := s.call(ctx, &state.Request{Op: state.Info})
+	known, _ := s.locator.known()
+	if err != nil {
+		return store.Info{ID: known.Store}, err
+	}
+	s.clock.Observe(reply.Now.UnixMicro(), !reply.Resumed)
+	return store.Info{ID: known.Store, Now: reply.Now, Resumed: reply.Resumed, Degraded: s.whyBehind(ctx)}, nil
+}
+
+// Advance implements store.Store.
+func (s *Store) Advance(ctx context.Context, t time.Time) error {
+	if _, err := s.Info(ctx); err != nil { // the clock must not become exact while it is behind the leader's
+		return err
+	}
+	s.clock.Observe(t.UnixMicro(), true) // the request carries it
+	_, err := s.call(ctx, &state.Request{Op: state.Commit})
+	return err
+}
+
 // Export implements store.Store. It reads from the leader, and fails if that node exits meanwhile.
 func (s *Store) Export(ctx context.Context, yield func(store.Item) error) error {
 	var failed error // a failure after the export has started; a retry would repeat items
 	err := s.retry(ctx, true, func(ctx context.Context, to target, answered func()) error {
 		started := false
-		err := s.mesh.stream(ctx, exportStream, to.node(), newFrame(to, nil), nil, func(chunk []byte) (err error) {
+		err := s.mesh.stream(ctx, exportStream, to.node(), s.newFrame(to, nil), nil, func(chunk []byte) (err error) {
 			if started {
 				failed = state.DecodeExport(chunk, yield)
 				return failed
@@ -144,6 +171,9 @@ func (s *Store) Export(ctx context.Context, yield func(store.Item) error) error 
 
 // call executes a request on the leader.
 func (s *Store) call(ctx context.Context, req *state.Request) (state.Reply, error) {
+	if s.dir.contests() {
+		return state.Reply{}, fmt.Errorf("%w: %s", store.ErrUnavailable, errContested)
+	}
 	var reply []byte
 	request := req.Encode()
 	err := s.retry(ctx, req.Op.IsRead(), func(ctx context.Context, to target, _ func()) (err error) {
@@ -162,7 +192,7 @@ func (s *Store) send(ctx context.Context, to target, request []byte) ([]byte, er
 		return s.execute(ctx, to.Group, request)
 	}
 	// A read is repeated on a stream if its reply is too large. A claim cannot be, so it starts on one.
-	frame, useStream := newFrame(to, request), state.OpOf(request) == state.Claim
+	frame, useStream := s.newFrame(to, request), state.OpOf(request) == state.Claim
 	reply, err := decodeReply(s.mesh.call(ctx, to.node(), frame, useStream))
 	if errors.Is(err, errTooLarge) {
 		return decodeReply(s.mesh.call(ctx, to.node(), frame, true))
@@ -196,9 +226,9 @@ func (s *Store) retry(ctx context.Context, repeatable bool, f attemptFunc) error
 			err := s.attempt(ctx, to, f)
 			if reason, refused := errors.AsType[refusal](err); refused {
 				return fmt.Errorf("%w: %s", store.ErrUnavailable, reason)
-			} else if err == nil {
+			} else if err == nil || errors.Is(err, replica.ErrFull) {
 				s.locator.confirm(to)
-				return nil
+				return err
 			}
 			// PermissionDenied comes before any execution, but rpc.NotExecuted does not cover it.
 			if !repeatable && !errors.Is(err, replica.ErrNotLeader) && !rpc.NotExecuted(err) && !errors.Is(err, rpc.PermissionDenied) {

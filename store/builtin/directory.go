@@ -13,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/store/builtin/internal/replica"
+	"github.com/meshnode/meshnode/store/builtin/internal/state"
 )
 
 // condition is the state of a node's directory. It is "" for a node without one.
@@ -24,13 +25,12 @@ const (
 	opening    condition = "opening"
 	empty      condition = "empty"
 	running    condition = "running"
-	failing    condition = "failing" // the disk has returned an error; the replica is opened again later
+	failing    condition = "failing"  // the disk has returned an error; the replica is opened again later
+	outdated   condition = "outdated" // the replica needs a newer version of meshnode
 	damaged    condition = "damaged"
 	copied     condition = "copied"
 	superseded condition = "superseded" // by a forced recovery
 )
-
-var errSuperseded = errors.New("its copy predates a forced recovery; the leader replaces it when it needs this node")
 
 // Backoff after a disk failure.
 const (
@@ -55,6 +55,7 @@ type directory struct {
 	stopped      *replica.Status    // status of a replica that failed to open, if a forced recovery could use it
 	next         uint64             // the id that this node proposes for its next replica
 	joining      uint64             // the learner's id, if the latest replacement was a join
+	contested    uint64             // the epoch of the recovery that the replica contests, or 0
 	initializing bool               // Init is checking that no store exists
 	failed       time.Time          // when the disk last failed
 	pending      func() error       // changes the files before they are opened again
@@ -147,9 +148,12 @@ func (d *directory) recordExit(status *replica.Status, err error) condition {
 		d.condition = opening
 	case errors.Is(err, replica.ErrEmpty):
 		d.condition, d.problem = empty, nil
-	case errors.Is(err, errSuperseded):
+	case errors.Is(err, replica.ErrSuperseded):
 		d.condition = superseded
 		log.Warn().Msg("stopped the store's replica, because the store was recovered by force from another copy")
+	case errors.Is(err, state.ErrUnreadable):
+		d.condition, d.stopped = outdated, nil
+		log.Error().Err(err).Msg("stopped the store's replica, which needs a newer version")
 	case errors.Is(err, replica.ErrCopied):
 		d.condition = copied
 		log.Warn().Err(err).Msg("the store's directory is a copy and does not vote; the leader can rebuild it")
@@ -166,7 +170,7 @@ func (d *directory) recordExit(status *replica.Status, err error) condition {
 // replaceLocked stops the replica. supervise then calls prepare, and opens the directory again.
 func (d *directory) replaceLocked(prepare func() error) {
 	d.condition, d.problem, d.replica, d.stopped, d.pending = opening, nil, nil, nil, prepare
-	d.joining = 0
+	d.joining, d.contested = 0, 0
 	d.interrupt()
 }
 
@@ -188,14 +192,14 @@ func (d *directory) statusLocked() *replica.Status {
 }
 
 func (d *directory) canJoinLocked() bool {
-	return d.condition != opening && d.condition != failing && !d.initializing && time.Since(d.failed) > failureWindow
+	return d.condition != opening && d.condition != failing && d.condition != outdated && d.contested == 0 && !d.initializing && time.Since(d.failed) > failureWindow
 }
 
 // describe sets the fields of r that concern the directory.
 func (d *directory) describe(r *report) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	r.Condition, r.Bootstrapping, r.Status = d.condition, d.initializing, d.statusLocked()
+	r.Condition, r.Bootstrapping, r.Contests, r.Status = d.condition, d.initializing, d.contested != 0, d.statusLocked()
 	if d.condition == opening {
 		r.Joining = d.joining
 	}
@@ -223,13 +227,38 @@ func (d *directory) join(id replica.Identity) {
 	d.joining = id.ID
 }
 
-// supersede stops a replica of an earlier epoch than the group's.
-func (d *directory) supersede(group replica.Group) {
+// supersede retires a replica of an earlier epoch than the group's. The recovery has assumed that its voters
+// were lost. If they have a leader, or have written since, the replica contests the recovery instead,
+// unless an operator has decided. d may be nil.
+func (d *directory) supersede(group replica.Group, decided bool) {
+	if d == nil {
+		return
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.replica != nil && d.replica.Status().Epoch < group.Epoch {
-		d.replaceLocked(func() error { return errSuperseded })
+	s := d.statusLocked()
+	if s == nil || s.Store != group.Store || s.Epoch >= group.Epoch {
+		return
 	}
+	_, served := d.cfg.Clock.Now() // voters that have just booted together have a leader too, but have served nobody
+	live := s.Leader != 0 && s.Writable && served
+	switch {
+	case decided || d.contested != group.Epoch && !live && uint64(s.LastWrite) <= group.Epoch:
+		d.replaceLocked(func() error { return replica.Retire(d.cfg, group) })
+	case d.contested != group.Epoch:
+		d.contested = group.Epoch
+		d.cfg.Log.Error().Msg("the store was recovered by force although this copy's voters were running; both histories reject all requests")
+	}
+}
+
+// contests reports whether the replica contests a recovery. d may be nil.
+func (d *directory) contests() bool {
+	if d == nil {
+		return false
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.contested != 0
 }
 
 // setInitializing sets the flag that excludes a concurrent Init, and reports whether it changed.

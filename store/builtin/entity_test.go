@@ -23,6 +23,19 @@ type app struct {
 	plain             rpc.Method[int, int]
 }
 
+// idFile is where the nodes of an app remember their store.
+const idFile = "/store-id"
+
+// addToAll adds 1 to 30 durable entities, each of which must then have the given sum.
+func (a *app) addToAll(c *cluster, via string, want int) {
+	c.t.Helper()
+	for key := range 30 {
+		if sum, err := a.durable.Call(c.t.Context(), c.Node(via), fmt.Sprint(key), new(1), rpc.Timeout(30*time.Second)); err != nil || *sum != want {
+			c.t.Fatalf("key %d through %s: %v, %v; want %d", key, via, sum, err, want)
+		}
+	}
+}
+
 func serveApp(c *cluster) *app {
 	a := &app{
 		durable:  entity.NewMethod[int, int](entity.New[int]("durable", entity.Durable()), "Add"),
@@ -31,7 +44,8 @@ func serveApp(c *cluster) *app {
 	}
 	add := func(_ *entity.Context, sum, n *int) (*int, error) { *sum += *n; return sum, nil }
 	c.serve = func(n *node.Node, s store.Store) {
-		host := entity.NewHost(n, entity.WithStore(s))
+		_ = c.disk(n.Name()).MkdirAll("/")
+		host := entity.NewHost(n, entity.WithStore(s), entity.RememberStore(idFile))
 		a.durable.Handle(host, add)
 		a.inMemory.Handle(host, add)
 		a.plain.Handle(n, func(_ context.Context, n *int) (*int, error) { return n, nil })

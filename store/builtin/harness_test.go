@@ -14,6 +14,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/internal/storage/disk/faulty"
 	"github.com/meshnode/meshnode/internal/testcluster"
@@ -49,6 +50,9 @@ type cluster struct {
 	faults map[string]func(faulty.Op) error
 	stores map[string]*builtin.Store
 	acked  map[string]store.Version
+
+	skews   sync.Map // node name → how far its wall clock is ahead
+	formats sync.Map // node name → the newest format that its next process supports
 }
 
 // scenario runs f in virtual time, on a cluster without nodes.
@@ -74,7 +78,13 @@ func subScenario(t *testing.T, name any, f func(t *testing.T, c *cluster)) {
 func (c *cluster) nodeConfig(h testcluster.Host) node.Config {
 	fsys, network := c.disk(h.Name).Kill(), h.Network.(simhook.Network)
 	c.setDisk(h.Name, fsys)
-	network.Hooks = &simhook.Hooks{Disk: fsys}
+	network.Hooks = &simhook.Hooks{Disk: fsys, Skew: func() time.Duration {
+		skew, _ := c.skews.LoadOrStore(h.Name, time.Duration(0))
+		return skew.(time.Duration)
+	}}
+	if format, ok := c.formats.Load(h.Name); ok {
+		network.Hooks.StoreFormat = format.(int)
+	}
 	_, zone, _ := strings.Cut(h.Name, "-")
 	return node.Config{
 		Name: h.Name, Cluster: h.Cluster, Bind: h.Bind, Seeds: h.Seeds, Network: network, Logger: h.Logger.Level(zerolog.InfoLevel), Zone: zone,
@@ -251,6 +261,24 @@ func (c *cluster) await(via, what string, cond func(*admin.StoreStatusReply) boo
 		} else if time.Now().After(deadline) {
 			c.t.Fatalf("timed out waiting for %s; status on %s: %+v", what, via, status)
 		}
+	}
+}
+
+func (c *cluster) awaitReady(names ...string) {
+	c.t.Helper()
+	for _, name := range names {
+		testkit.Eventually(c.t, 2*time.Minute, name+" to be ready", func() bool {
+			ready, _ := c.Node(name).Readiness()
+			return ready
+		})
+	}
+}
+
+func (c *cluster) wantNotReady(name string, texts ...string) {
+	c.t.Helper()
+	ready, why := c.Node(name).Readiness()
+	if wantText(c.t, why, texts...); ready {
+		c.t.Errorf("%s is ready", name)
 	}
 }
 

@@ -2,6 +2,7 @@ package builtin_test
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"testing"
@@ -161,7 +162,7 @@ func TestInitInterruptedAtEachStep(t *testing.T) {
 
 func TestTwoStoresNeverMerge(t *testing.T) {
 	scenario(t, func(t *testing.T, c *cluster) {
-		left, right := []string{"a", "b", "c"}, []string{"d", "e", "f"}
+		a, left, right := serveApp(c), []string{"a", "b", "c"}, []string{"d", "e", "f"}
 		c.create(left...)
 		var seeds []string
 		for _, name := range right {
@@ -177,13 +178,19 @@ func TestTwoStoresNeverMerge(t *testing.T) {
 		c.Agree()
 		time.Sleep(2 * time.Second)
 		for _, name := range []string{"b", "e", "x"} {
-			c.wantRefusal(name, "two stores")
+			for key := range 8 {
+				_, err := a.durable.Call(t.Context(), c.Node(name), fmt.Sprint(key), new(1))
+				wantText(t, fmt.Sprint(err), c.status("a").ID, c.status("d").ID)
+			}
+			c.wantNotReady(name, "on this node, but")
 		}
+		wantText(t, c.status("b").Problem, "both sides refuse", "on d, e, f")
 		wantText(t, entryOf(c.status("a"), "d").Problem, "another store")
 		for _, name := range append(right, "x") {
 			c.stop(name)
 		}
 		c.awaitHealthy()
+		c.awaitReady("b")
 		if c.verify("b"); c.replicaIDs()["b"] != ids["b"] {
 			t.Error("the replicas have changed")
 		}

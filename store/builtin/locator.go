@@ -202,6 +202,15 @@ func (l *locator) pinLocked(group replica.Group) {
 	}
 }
 
+// prefer makes a node that is not pinned yet look for the given store.
+func (l *locator) prefer(id uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.pinned && l.route.Store != id {
+		l.route, l.config = route{Group: replica.Group{Store: id}}, roster.Config{}
+	}
+}
+
 // learn adopts a route if it is newer than the known one.
 func (l *locator) learn(r route) {
 	l.mu.Lock()

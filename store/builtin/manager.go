@@ -2,14 +2,14 @@ package builtin
 
 import (
 	"context"
-	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/store/builtin/internal/replica"
 	"github.com/meshnode/meshnode/store/builtin/internal/roster"
+	"github.com/meshnode/meshnode/store/builtin/internal/state"
 )
 
 // Pauses between the manager's rounds.
@@ -30,11 +30,13 @@ func (s *Store) manage() {
 	var nextFull time.Time // when to probe all members again
 	for stopping := s.node.Stopping(); ; {
 		changed, wait := s.node.Changed(), idleRound
-		s.dir.supersede(s.locator.current().Group)
-		if r := s.dir.current(); r != nil && r.Status().Leads() {
+		s.dir.supersede(s.locator.current().Group, false)
+		if r := s.dir.current(); s.dir.contests() {
+			s.pursueContest(r)
+		} else if r != nil && r.Status().Leads() {
 			wait = s.manageOnce(r, &nextFull)
 		} else {
-			s.foreign.Store(nil)
+			s.contested.Store(false)
 			if r != nil && r.Status().Leader == 0 {
 				signal(s.locator.wanted) // the replica may have been removed or superseded
 			}
@@ -61,7 +63,7 @@ func (s *Store) manageOnce(r *replica.Replica, nextFull *time.Time) (wait time.D
 	var v *survey
 	if full {
 		v, *nextFull = s.surveyAll(s.ctx), time.Now().Add(fullSurveyInterval)
-		s.checkForeignStores(v)
+		s.contested.Store(len(v.contestants()) > 0)
 		if len(v.reports) < len(s.node.Members().Names()) {
 			*nextFull = time.Now().Add(idleRound) // a new member answers only when it knows this one
 		}
@@ -73,12 +75,17 @@ func (s *Store) manageOnce(r *replica.Replica, nextFull *time.Time) (wait time.D
 	if situation == nil || leader.Identity != before.Identity || leader.Term != before.Term || leader.Config.Index != before.Config.Index {
 		return busyRound
 	}
+	if s.contested.Load() { // a spare may hold the other history
+		*nextFull = time.Time{}
+		return idleRound
+	}
 	if change := situation.Plan(); !change.IsZero() {
 		r.Reconfigure(s.ctx, leader, change)
 		*nextFull = time.Time{}
 		return busyRound
 	}
-	if situation.IsSettled() && s.foreign.Load() == nil {
+	if situation.IsSettled() {
+		s.upgradeFormat(r, v, leader)
 		return min(settledInterval, time.Until(*nextFull))
 	}
 	if soon := time.Now().Add(idleRound); soon.Before(*nextFull) {
@@ -90,20 +97,26 @@ func (s *Store) manageOnce(r *replica.Replica, nextFull *time.Time) (wait time.D
 	return idleRound
 }
 
-// checkForeignStores updates s.foreign from a survey of all members.
-func (s *Store) checkForeignStores(v *survey) {
-	leaders := v.nodes(func(r *report) bool { return r.Status.Leads() && r.Status.Store != v.route.Store && r.Status.Writable })
-	if len(leaders) == 0 {
-		s.foreign.Store(nil)
-		return
+// upgradeFormat raises the format of the store to the newest that all its replicas support.
+func (s *Store) upgradeFormat(r *replica.Replica, v *survey, leader *replica.Status) {
+	format := s.format
+	for _, m := range leader.Config.Members {
+		if v.reports[m.Node] == nil {
+			return
+		}
+		format = min(format, v.reports[m.Node].Format)
 	}
-	other := v.reports[leaders[0]].Status.Store
-	nodes := v.nodes(func(r *report) bool { return r.Route.Store == other })
-	reason := fmt.Sprintf("the cluster has two stores: this one is %016x, but %s use %016x; stop the nodes of the wrong one",
-		v.route.Store, strings.Join(nodes, ", "), other)
-	if s.foreign.Swap(&reason) == nil {
-		s.log.Error().Strs("members", nodes).Msg("some members use another store; both stores reject all requests")
+	if format > leader.Format && s.propose(r, &state.Request{Op: state.Upgrade, Format: format}) == nil {
+		s.log.Info().Int("format", format).Msg("upgraded the format of the store; older versions can no longer hold a copy")
 	}
+}
+
+// propose executes a request of the manager on its replica. After a failure, the next round tries again.
+func (s *Store) propose(r *replica.Replica, req *state.Request) error {
+	ctx, cancel := context.WithTimeout(s.ctx, s.cfg.ElectionTimeout)
+	defer cancel()
+	_, err := r.Execute(ctx, req.Encode())
+	return err
 }
 
 // situation returns the planner's input, and the leader's status that it is based on. It is nil if no
@@ -122,19 +135,28 @@ func (s *Store) situation(v *survey) (*roster.Situation, *replica.Status) {
 		} else if m.Voter && progress.Silent < s.cfg.ElectionTimeout { // it runs, but its Config.Replicas is unknown
 			situation.Target = max(situation.Target, status.Config.Voters())
 		}
-		situation.Replicas = append(situation.Replicas, roster.Replica{Member: m, Presence: v.presence(m), Silent: progress.Silent, CaughtUp: progress.CaughtUp})
+		situation.Replicas = append(situation.Replicas, roster.Replica{
+			Member: m, Presence: v.presence(m), Silent: progress.Silent, CaughtUp: progress.CaughtUp, Cordoned: s.isCordoned(m.Node),
+		})
 	}
 	for _, name := range v.nodes(func(r *report) bool { return isSpare(r, status) }) {
-		situation.Spares = append(situation.Spares, roster.Member{ID: v.reports[name].Next, Node: name, Zone: v.reports[name].Zone})
+		if !s.isCordoned(name) {
+			situation.Spares = append(situation.Spares, roster.Member{ID: v.reports[name].Next, Node: name, Zone: v.reports[name].Zone})
+		}
 	}
 	return situation, status
+}
+
+func (s *Store) isCordoned(name string) bool {
+	m, _ := s.node.Members().Find(name)
+	return m.State == membership.StateCordoned
 }
 
 // isSpare reports whether the leader may add a node as a learner, which empties its directory.
 func isSpare(r *report, leader *replica.Status) bool {
 	_, invited := leader.Config.Member(r.Next)
-	member := slices.ContainsFunc(leader.Config.Members, func(m roster.Member) bool { return r.runs(m.ID) })
-	return r.Next != 0 && !invited && !member && !r.Leaving && (r.Route.Store == 0 || r.Route.Group == leader.Group)
+	member := slices.ContainsFunc(leader.Config.Members, func(m roster.Member) bool { return r.runs(m.ID) && !r.Status.NoRoom })
+	return r.Next != 0 && !invited && !member && !r.Leaving && r.Format >= leader.Format && (r.Route.Store == 0 || r.Route.Group == leader.Group)
 }
 
 // replicas returns the requested number of voters: the highest among the voters' nodes, so that one
@@ -146,33 +168,4 @@ func (v *survey) replicas() (n int) {
 		}
 	}
 	return n
-}
-
-// leave delays the exit of a voter's node until the leadership is handed over, and until the quorum
-// no longer depends on it, if spare nodes allow that.
-func (s *Store) leave(ctx context.Context) {
-	if deadline, ok := ctx.Deadline(); ok { // reserve a quarter of the time for the node's own shutdown
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)*3/4)
-		defer cancel()
-	}
-	for leaderSeen := time.Now(); ; {
-		r := s.dir.current()
-		if r == nil {
-			return
-		}
-		v := s.surveyAll(ctx)
-		if situation, _ := s.situation(v); situation != nil && situation.MayLeave(r.Status().ID) {
-			return
-		}
-		if v.leader() != nil {
-			leaderSeen = time.Now()
-		} else if v.outage() != nil || time.Since(leaderSeen) > 3*s.cfg.ElectionTimeout {
-			return // without a leader, nothing can change
-		}
-		if !pause.For(ctx, 2*minRound) {
-			s.log.Warn().Msg("leaving although the store's quorum may depend on this node")
-			return
-		}
-	}
 }

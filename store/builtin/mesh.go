@@ -9,6 +9,7 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store/builtin/internal/replica"
 	"github.com/meshnode/meshnode/store/builtin/internal/state"
 )
 
@@ -17,6 +18,8 @@ import (
 var (
 	probeMethod     = rpc.NewMethod[probe, report]("mesh.StoreProbe", rpc.Requires(rpc.RoleAdmin))
 	bootstrapMethod = rpc.NewMethod[bootstrapRequest, struct{}]("mesh.StoreBootstrap", rpc.Requires(rpc.RoleAdmin))
+	retireMethod    = rpc.NewMethod[replica.Group, struct{}]("mesh.StoreRetire", rpc.Requires(rpc.RoleAdmin))
+	compactMethod   = rpc.NewMethod[struct{}, struct{}]("mesh.StoreCompactReplica", rpc.Requires(rpc.RoleAdmin))
 	raftMethod      = rpc.NewMethod[[]byte, struct{}](wire.RaftMethod, rpc.Inline(), rpc.Requires(rpc.RoleAdmin))
 	callMethod      = rpc.NewMethod[[]byte, []byte]("mesh.StoreCall", rpc.Requires(rpc.RoleAdmin))
 

@@ -15,8 +15,8 @@ func gauge(on bool) float64 {
 
 func (s *Store) collect(out *metrics.Sink) {
 	r := s.report()
-	out.Family("meshnode_raft_directory", "1 for the condition of this node's directory of the built-in store. Alert on failing or damaged.", "condition")
-	for _, c := range []condition{opening, empty, running, failing, damaged, copied, superseded} {
+	out.Family("meshnode_raft_directory", "1 for the condition of this node's directory of the built-in store. Alert on any but opening, empty and running.", "condition")
+	for _, c := range []condition{opening, empty, running, failing, outdated, damaged, copied, superseded} {
 		out.Gauge(gauge(r.Condition == c), string(c))
 	}
 	status := r.Status
@@ -25,7 +25,7 @@ func (s *Store) collect(out *metrics.Sink) {
 	}
 	out.Family("meshnode_raft_leader", "1 if this node leads the built-in store. Alert if the sum over the cluster is 0.")
 	out.Gauge(gauge(status.Leads()))
-	out.Family("meshnode_raft_refusing", "1 if this node leads but rejects writes: the store has never had all its replicas, or the cluster has two stores.")
+	out.Family("meshnode_raft_refusing", "1 if this node leads but rejects writes: the store has never had all its replicas, has two histories, or is nearly full.")
 	out.Gauge(gauge(status.Leads() && r.Refusal != ""))
 	collectReplica(out, status)
 	out.Family("meshnode_raft_elections_won_total", "Times that this node became the leader. A steady rate means a slow disk, a busy CPU or a lossy network.")
@@ -51,6 +51,14 @@ func collectReplica(out *metrics.Sink, status *replica.Status) {
 	out.Family("meshnode_raft_applied_index", "The last log entry that this node's replica has applied. The difference to the leader's is its lag.")
 	if status != nil {
 		out.Gauge(float64(status.Applied))
+	}
+	out.Family("meshnode_raft_disk_low", "1 if less than the reserve is free on the replica's volume. The store rejects new data once its majority depends on such voters.")
+	if status != nil {
+		out.Gauge(gauge(status.LowSpace))
+	}
+	out.Family("meshnode_raft_disk_free_bytes", "Free space on the replica's volume.")
+	if status != nil && status.Free > 0 {
+		out.Gauge(float64(status.Free))
 	}
 	out.Family("meshnode_raft_size_bytes", "Size of the replica's database and redo log.")
 	if status != nil {

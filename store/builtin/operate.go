@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/internal/storage/monitor"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store/builtin/internal/replica"
 )
@@ -52,7 +53,9 @@ func (s *Store) tryInit(ctx context.Context) (again bool, err error) {
 		defer s.dir.setInitializing(false)
 	}
 	v := s.surveyAll(ctx)
-	if known := v.nodes(func(r *report) bool { return r.Route.Store != 0 || r.Status != nil || r.Condition == damaged }); len(known) > 0 {
+	if known := v.nodes(func(r *report) bool {
+		return r.Route.Store != 0 || r.Status != nil || r.Condition == damaged || r.Condition == superseded
+	}); len(known) > 0 {
 		return false, fmt.Errorf("%w: it is known to %s", ErrInitialized, strings.Join(known, ", "))
 	}
 	for _, name := range s.node.Members().Names() {
@@ -65,7 +68,11 @@ func (s *Store) tryInit(ctx context.Context) (again bool, err error) {
 			return true, rpc.Errorf(rpc.Unavailable, "%s is initializing the store too", name)
 		}
 	}
+	if err := monitor.CheckUnbound(ctx, s.node); err != nil {
+		return false, err
+	}
 	if s.dir != nil {
+		s.clock.Observe(v.medianWall(), true)
 		return false, s.dir.bootstrap(ctx, replica.Group{Store: newID()}, 0)
 	}
 	candidates := v.nodes(func(r *report) bool { return r.Condition == empty })
@@ -78,6 +85,16 @@ func (s *Store) tryInit(ctx context.Context) (again bool, err error) {
 	return false, err
 }
 
+// medianWall returns the median of the wall clocks, in Unix microseconds.
+func (v *survey) medianWall() int64 {
+	var walls []int64
+	for _, name := range v.nodes(func(r *report) bool { return r.Wall != 0 }) {
+		walls = append(walls, v.reports[name].Wall)
+	}
+	slices.Sort(walls)
+	return walls[(len(walls)-1)/2]
+}
+
 func (s *Store) serveInit(ctx context.Context, _ *struct{}) (*admin.StoreStatusReply, error) {
 	if err := s.Init(ctx); errors.Is(err, ErrInitialized) {
 		return nil, rpc.Errorf(rpc.AlreadyExists, "%v", err)
@@ -87,59 +104,31 @@ func (s *Store) serveInit(ctx context.Context, _ *struct{}) (*admin.StoreStatusR
 	return s.serveStatus(ctx, nil)
 }
 
-// bootstrapRequest completes a forced recovery: the data of replica Source starts a new group.
-type bootstrapRequest struct {
-	Group  replica.Group
-	Source uint64
-}
-
-func (s *Store) serveBootstrap(ctx context.Context, _ string, req *bootstrapRequest) (*struct{}, error) {
-	if known := s.locator.current(); s.dir == nil || req.Source == 0 || req.Group.Store != known.Store || req.Group.Epoch <= known.Epoch {
-		return nil, rpc.Errorf(rpc.FailedPrecondition, "this node has no copy of that store, or it was recovered meanwhile")
-	}
-	s.log.Warn().Msg("recovering the store by force from this node's copy")
-	return nil, s.dir.bootstrap(ctx, req.Group, req.Source)
-}
-
-func (s *Store) serveRecover(ctx context.Context, req *admin.StoreRecoverRequest) (*admin.StoreRecoverReply, error) {
+// serveCompact compacts one replica after the other, so that at most one is slowed down.
+func (s *Store) serveCompact(ctx context.Context, _ *struct{}) (*admin.StoreStatusReply, error) {
 	v := s.surveyAll(ctx)
-	if busy := v.nodes(func(r *report) bool { return r.Condition == opening }); len(busy) > 0 {
-		return nil, rpc.Errorf(rpc.Unavailable, "%s is still opening its copy; try again", busy[0])
+	if len(v.config.Members) == 0 {
+		return nil, rpc.Errorf(rpc.Unavailable, "%v", v.outage())
 	}
-	hasLeader := v.any(func(r *report) bool {
-		return r.Status != nil && r.Status.Group == v.route.Group && r.Status.Leader != 0
-	})
-	if hasLeader || v.outage() == nil {
-		return nil, rpc.Errorf(rpc.FailedPrecondition, "the store has a leader or a majority of its voters, and needs no recovery")
-	}
-	copies := v.nodes(func(r *report) bool {
-		return r.Status != nil && r.Status.Store == v.route.Store && r.Status.Applied > 0
-	})
-	if v.route.Store == 0 && !v.any(func(r *report) bool { return r.Problem != "" }) {
-		return nil, rpc.Errorf(rpc.FailedPrecondition, "there is nothing to recover: %v", v.outage())
-	}
-	if len(copies) == 0 {
-		return nil, rpc.Errorf(rpc.FailedPrecondition, "no reachable node has a usable copy of the store; start a new cluster with empty directories, and restore a backup")
-	}
-	name := slices.MaxFunc(copies, func(a, b string) int {
-		x, y := v.reports[a].Status, v.reports[b].Status
-		return cmp.Or(cmp.Compare(x.Epoch, y.Epoch), cmp.Compare(x.LastTerm, y.LastTerm), cmp.Compare(x.Last, y.Last))
-	})
-	source := v.reports[name].Status
-	reply := &admin.StoreRecoverReply{Node: name, Index: source.Last, Lost: []string{}}
-	if source.LastWrite != 0 {
-		reply.LastWrite = time.UnixMicro(source.LastWrite).UTC()
-	}
+	var failed []string
 	for _, m := range v.config.Members {
-		if m.Votes() && !v.isUp(m) && m.ID != source.ID {
-			reply.Lost = append(reply.Lost, m.Node)
+		if _, err := compactMethod.Call(ctx, s.mesh.caller, nil, rpc.Peer(m.Node), rpc.Timeout(time.Hour)); err != nil {
+			failed = append(failed, fmt.Sprintf("%s (%s)", m.Node, rpc.AsError(err).Message))
 		}
 	}
-	if !req.Force {
-		return reply, nil
+	if len(failed) > 0 {
+		return nil, rpc.Errorf(rpc.Unavailable, "cannot compact the copy on %s", strings.Join(failed, ", "))
 	}
-	// With the time as the epoch, the later of two recoveries that do not know of each other prevails.
-	group := replica.Group{Store: source.Store, Epoch: max(v.route.Epoch+1, uint64(time.Now().UnixMicro()))}
-	_, err := bootstrapMethod.Call(ctx, s.mesh.caller, &bootstrapRequest{group, source.ID}, rpc.Peer(name))
-	return reply, err
+	return s.serveStatus(ctx, nil)
+}
+
+func (s *Store) serveCompactReplica(ctx context.Context, _ string, _ *struct{}) (*struct{}, error) {
+	r := s.dir.current()
+	if r == nil {
+		return nil, rpc.Errorf(rpc.Unavailable, "its replica does not run")
+	}
+	if err := r.Compact(ctx); err != nil {
+		return nil, rpc.Errorf(rpc.Unavailable, "%v", err)
+	}
+	return nil, nil
 }

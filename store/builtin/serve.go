@@ -12,24 +12,30 @@ import (
 )
 
 // The frame of a call is: u64 store, u64 epoch, a byte that is 1 if the receiver should relay the
-// call to the leader, and the state.Request.
-const frameHeader = 17
+// call to the leader, u64 replica.Clock.Stamp, and the state.Request.
+const frameHeader = 25
 
-func newFrame(to target, request []byte) []byte {
+func (s *Store) newFrame(to target, request []byte) []byte {
 	frame := make([]byte, frameHeader, frameHeader+len(request))
 	binary.LittleEndian.PutUint64(frame, to.Store)
 	binary.LittleEndian.PutUint64(frame[8:], to.Epoch)
 	if to.via != "" {
 		frame[16] = 1
 	}
+	binary.LittleEndian.PutUint64(frame[17:], s.clock.Stamp())
 	return append(frame, request...)
 }
 
-func parseFrame(frame []byte) (group replica.Group, relay bool, request []byte, err error) {
+// acceptFrame parses a frame, and merges its sender's clock. So a node that has kept running restores
+// store time before its first request, after all voters have restarted.
+func (s *Store) acceptFrame(frame []byte) (group replica.Group, relay bool, request []byte, err error) {
 	if len(frame) < frameHeader {
 		return group, false, nil, state.ErrMalformed
 	}
 	group = replica.Group{Store: binary.LittleEndian.Uint64(frame), Epoch: binary.LittleEndian.Uint64(frame[8:])}
+	if known, _ := s.locator.known(); known.Group == group {
+		s.clock.Merge(binary.LittleEndian.Uint64(frame[17:]))
+	}
 	return group, frame[16] == 1, frame[frameHeader:], nil
 }
 
@@ -40,6 +46,7 @@ const (
 	replyNotLeader        // nothing
 	replyRefused          // the reason
 	replyTooLarge         // nothing; the request is a read that must use a stream
+	replyFull             // nothing
 )
 
 var errTooLarge = errors.New("the reply needs a stream")
@@ -56,6 +63,8 @@ func encodeReply(reply []byte, err error) ([]byte, error) {
 	switch {
 	case errors.Is(err, replica.ErrNotLeader):
 		return []byte{replyNotLeader}, nil
+	case errors.Is(err, replica.ErrFull):
+		return []byte{replyFull}, nil
 	case err != nil:
 		return nil, err
 	}
@@ -74,6 +83,8 @@ func decodeReply(reply []byte, err error) ([]byte, error) {
 			return nil, replica.ErrNotLeader
 		case replyRefused:
 			return nil, refusal(reply[:last])
+		case replyFull:
+			return nil, replica.ErrFull
 		case replyTooLarge:
 			return nil, errTooLarge
 		}
@@ -87,8 +98,8 @@ func (s *Store) execute(ctx context.Context, group replica.Group, request []byte
 	if r == nil || r.Status().Group != group {
 		return nil, replica.ErrNotLeader
 	}
-	if reason := s.foreign.Load(); reason != nil {
-		return nil, refusal(*reason)
+	if s.isContested() {
+		return nil, errContested
 	}
 	reply, err := r.Execute(ctx, request)
 	if errors.Is(err, replica.ErrTooFewVoters) {
@@ -104,9 +115,12 @@ func tooFewVoters(status *replica.Status, want int) string {
 
 // executeFrame returns the encoded reply to the frame of a call.
 func (s *Store) executeFrame(ctx context.Context, frame []byte) ([]byte, error) {
-	group, relay, request, err := parseFrame(frame)
+	group, relay, request, err := s.acceptFrame(frame)
 	if err != nil {
 		return nil, err
+	}
+	if state.OpOf(request) == state.Upgrade { // only the leader knows when
+		return nil, state.ErrMalformed
 	}
 	if !relay {
 		return encodeReply(s.execute(ctx, group, request))
@@ -148,14 +162,14 @@ func (s *Store) serveExport(ctx context.Context, _ string, b blobs) error {
 	if err != nil {
 		return err
 	}
-	group, relay, _, err := parseFrame(frame)
+	group, relay, _, err := s.acceptFrame(frame)
 	if err != nil {
 		return err
 	}
 	if to := (target{route: s.locator.current()}); relay && to.Group == group && to.Leader != "" {
-		return s.mesh.stream(ctx, exportStream, to.Leader, newFrame(to, nil), nil, b.send)
+		return s.mesh.stream(ctx, exportStream, to.Leader, s.newFrame(to, nil), nil, b.send)
 	}
-	r := s.dir.current() // s.foreign is ignored, so that each of two stores can be backed up
+	r := s.dir.current() // a contested store can be backed up
 	if r == nil || r.Status().Group != group {
 		return b.send([]byte{replyNotLeader})
 	}

@@ -5,8 +5,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/storage/monitor"
 	"github.com/meshnode/meshnode/store/builtin/internal/roster"
 )
 
@@ -23,8 +25,15 @@ func (s *Store) serveStatus(ctx context.Context, _ *struct{}) (*admin.StoreStatu
 	} else {
 		reply.Problem = "no leader is reachable; the voters may be electing one"
 	}
+	reply.Problem = cmp.Or(v.describeContest(), reply.Problem)
 	for _, m := range v.config.Members {
-		reply.Nodes = append(reply.Nodes, v.describeReplica(m))
+		n := v.describeReplica(m)
+		if reply.Nodes = append(reply.Nodes, n); n.Problem != "" && m.Votes() {
+			reply.Warnings = append(reply.Warnings, fmt.Sprintf("the copy on %s is at risk: %s", n.Node, n.Problem))
+		}
+	}
+	if voters := v.config.Voters(); reply.Problem == "" && voters < reply.Replicas {
+		reply.Warnings = append(reply.Warnings, fmt.Sprintf("the store has %d of %d voters; start more nodes with a data directory", voters, reply.Replicas))
 	}
 	slices.SortStableFunc(reply.Nodes, func(a, b admin.StoreNode) int { return cmp.Compare(a.Node, b.Node) })
 	reply.Tolerates = v.config.Slack(func(m roster.Member) bool { return v.describeReplica(m).Healthy })
@@ -36,9 +45,12 @@ func (s *Store) serveStatus(ctx context.Context, _ *struct{}) (*admin.StoreStatu
 		spare := admin.StoreNode{Node: name, Zone: r.Zone, Role: "spare", Healthy: r.Next != 0, Problem: r.Problem}
 		if r.Route.Store != 0 && r.Route.Store != v.route.Store {
 			spare.Healthy, spare.Problem = false, fmt.Sprintf("it belongs to another store, %016x", r.Route.Store)
+		} else if r.Contests {
+			spare.Problem = "it holds the history from before the recovery"
 		}
 		reply.Nodes = append(reply.Nodes, spare)
 	}
+	monitor.Describe(ctx, s.node, reply, time.Time{})
 	return reply, nil
 }
 
@@ -49,7 +61,12 @@ func (v *survey) describeReplica(m roster.Member) admin.StoreNode {
 	}
 	r := v.reports[m.Node]
 	if r.runs(m.ID) {
-		n.Healthy, n.Zone, n.Bytes = true, r.Zone, r.Status.Bytes
+		n.Healthy, n.Zone, n.Bytes, n.Free = true, r.Zone, r.Status.Bytes, r.Status.Free
+		for _, other := range v.reports {
+			if other.Status != nil && other.Status.Group == r.Status.Group && other.Status.Last > r.Status.Last {
+				n.Lag = max(n.Lag, other.Status.Last-r.Status.Last)
+			}
+		}
 	}
 	if leader := v.leader(); leader != nil {
 		progress := leader.Status.Progress[m.ID]
@@ -58,13 +75,23 @@ func (v *survey) describeReplica(m roster.Member) admin.StoreNode {
 		if m.ID == leader.Status.ID {
 			n.Role = "leader"
 		}
+	} else if !m.Votes() {
+		n.Healthy = false
 	}
 	switch {
+	case r.runs(m.ID) && r.Leaving:
+		n.Healthy, n.Problem = false, "shutting down"
+	case r.runs(m.ID) && r.Status.Deleted:
+		n.Healthy, n.Problem = false, "its files were deleted; it is writing them again"
+	case n.Healthy && r.runs(m.ID) && r.Status.LowSpace:
+		n.Problem = "its disk is nearly full"
 	case n.Healthy:
 	case !v.isUp(m):
 		n.Problem = v.whyDown(m)
 	case r.Condition == opening:
 		n.Problem = "opening its copy"
+	case v.leader() == nil:
+		n.Problem = "waiting for a leader"
 	default:
 		n.Problem = "catching up"
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/builtin/internal/replica"
@@ -17,15 +18,17 @@ import (
 
 // probe asks a node for its report, and carries the sender's latest route.
 type probe struct {
-	Route   route
-	Leaving bool // the sender is shutting down, so the leader should plan now
+	Route  route
+	Urgent bool // the sender is shutting down or contests a recovery, so the leader should act now
 }
 
 // report describes a node's part in the store.
 type report struct {
 	Route    route // zero unless the node has used a store, or its directory belongs to one
 	Zone     string
-	Replicas int // Config.Replicas
+	Replicas int   // Config.Replicas
+	Format   int   // the newest that it supports
+	Wall     int64 // its wall clock, in Unix microseconds
 	Leaving  bool
 	Refusal  string // why it rejects requests as the leader
 
@@ -36,6 +39,7 @@ type report struct {
 	Next          uint64 // the id with which it would join as a learner; 0 if it cannot now
 	Joining       uint64 // the id of the new learner that it is opening, or 0
 	Bootstrapping bool   // Init is in progress
+	Contests      bool   // see directory.supersede
 }
 
 // runs reports whether the node runs the replica with the given id. r may be nil.
@@ -51,23 +55,27 @@ func (s *Store) isLeaving() bool {
 }
 
 func (s *Store) report() *report {
-	r := &report{Zone: s.node.Internal().Zone, Replicas: s.cfg.Replicas, Leaving: s.isLeaving()}
+	r := &report{Zone: s.node.Internal().Zone, Replicas: s.cfg.Replicas, Format: s.format, Wall: s.node.Internal().Hooks.Wall().UnixMicro(), Leaving: s.isLeaving()}
 	if s.dir != nil {
 		s.dir.describe(r)
 	}
 	r.Route, _ = s.locator.known()
-	if reason := s.foreign.Load(); reason != nil {
-		r.Refusal = *reason
-	} else if r.Status.Leads() && !r.Status.Writable {
+	switch {
+	case !r.Status.Leads():
+	case s.isContested():
+		r.Refusal = errContested.Error()
+	case !r.Status.Writable:
 		r.Refusal = tooFewVoters(r.Status, s.cfg.Replicas)
+	case r.Status.Full:
+		r.Refusal = replica.ErrFull.Error()
 	}
 	return r
 }
 
 func (s *Store) serveProbe(_ context.Context, _ string, p *probe) (*report, error) {
 	before := s.locator.current()
-	s.locator.learn(p.Route)
-	if p.Leaving || s.locator.current() != before {
+	s.learn(p.Route)
+	if p.Urgent || s.locator.current() != before {
 		signal(s.wake)
 	}
 	return s.report(), nil
@@ -91,7 +99,7 @@ func (s *Store) survey(ctx context.Context, nodes ...string) *survey {
 		nodes = append(nodes, m.Node)
 	}
 	slices.Sort(nodes)
-	result, req := &survey{reports: make(map[string]*report)}, &probe{Route: known, Leaving: s.isLeaving()}
+	result, req := &survey{reports: make(map[string]*report)}, &probe{Route: known, Urgent: s.isLeaving() || s.dir.contests()}
 	var mu sync.Mutex
 	var probes sync.WaitGroup
 	slots, members := make(chan struct{}, maxProbes), s.node.Members()
@@ -129,11 +137,27 @@ func (s *Store) probe(ctx context.Context, name string, req *probe) *report {
 	case err != nil || r.Condition == running && r.Status == nil:
 		return nil
 	}
-	s.locator.learn(r.Route)
+	s.learn(r.Route)
 	if r.Status != nil {
 		s.locator.learnFrom(r.Status)
 	}
+	if r.Contests && r.Route.Group == s.locator.current().Group {
+		s.contested.Store(true) // now, because the survey may wait for a silent member
+	}
 	return r
+}
+
+// learn adopts another node's route if it is newer. A node that has no store yet looks for the one that
+// the members use, and not for that of a machine that has returned.
+func (s *Store) learn(r route) {
+	if known, _ := s.locator.known(); known.Store == 0 {
+		members := s.node.Members().Members
+		if i := slices.IndexFunc(members, func(m membership.Member) bool { return m.Storage.Usable }); i >= 0 {
+			s.locator.prefer(members[i].Storage.Store)
+		}
+	}
+	s.locator.learn(r)
+	s.dir.supersede(s.locator.current().Group, false)
 }
 
 // nodes returns the names of the nodes that have answered and match, sorted.
@@ -154,9 +178,9 @@ func (v *survey) leader() *report {
 // presence classifies a replica by its node's report.
 func (v *survey) presence(m roster.Member) roster.Presence {
 	switch r := v.reports[m.Node]; {
-	case r == nil || r.Condition == "" || r.Condition == failing:
+	case r == nil || r.Condition == "" || r.Condition == failing || r.Condition == outdated:
 		return roster.Absent
-	case r.Condition != opening && !r.runs(m.ID) && r.Next != m.ID, r.Joining != 0 && r.Joining != m.ID:
+	case r.Condition != opening && !r.runs(m.ID) && r.Next != m.ID, r.Joining != 0 && r.Joining != m.ID, r.runs(m.ID) && r.Status.NoRoom:
 		return roster.Disowned
 	case r.Leaving:
 		return roster.Leaving
@@ -176,6 +200,8 @@ func (v *survey) whyDown(m roster.Member) string {
 		return "unreachable"
 	case r.Problem != "":
 		return r.Problem
+	case r.runs(m.ID):
+		return "a snapshot does not fit beside its copy; the leader rebuilds it"
 	case r.Condition == "":
 		return "it runs without its data directory"
 	}

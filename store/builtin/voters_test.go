@@ -60,9 +60,11 @@ func TestVotersSpreadOverZones(t *testing.T) {
 	})
 }
 
+// Five voters can spare one, so even a graceful stop starts no replacement.
 func TestRestartKeepsVoters(t *testing.T) {
 	scenario(t, func(t *testing.T, c *cluster) {
-		voters := c.create("a", "b", "c", "d")
+		c.cfg.Replicas = 5
+		voters := c.create("a", "b", "c", "d", "e", "f")[:2]
 		before := c.replicaIDs()
 		for _, name := range voters {
 			for _, exit := range []func(){func() { c.stop(name) }, func() { c.crash(name) }} {

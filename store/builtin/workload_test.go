@@ -127,11 +127,15 @@ func wantText(t *testing.T, got string, texts ...string) {
 
 // metric returns the value of a series, without its prefix, or -1 if the node does not have it.
 func (c *cluster) metric(name, series string) float64 {
+	return c.nodeMetric(name, "meshnode_raft_"+series)
+}
+
+func (c *cluster) nodeMetric(name, series string) float64 {
 	var text strings.Builder
 	if err := c.Node(name).WriteMetrics(&text); err != nil {
 		c.t.Error(err)
 	}
-	_, rest, _ := strings.Cut(text.String(), "\nmeshnode_raft_"+series+" ")
+	_, rest, _ := strings.Cut(text.String(), "\n"+series+" ")
 	number, _, _ := strings.Cut(rest, "\n")
 	value, err := strconv.ParseFloat(number, 64)
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -17,6 +18,9 @@ import (
 const (
 	codeOtherVersion  = "MN001"
 	codeNewerVersion  = "MN002"
+	codeUnconfirmed   = "MN003"
+	codeNoStore       = "MN004"
+	codeNoPrivilege   = "42501"
 	codeNoSchema      = "3F000"
 	codeNoRoutine     = "42883"
 	codeSerialization = "40001"
@@ -29,10 +33,23 @@ const (
 // maxAttempts limits the attempts of a statement that conflicts with concurrent ones.
 const maxAttempts = 10
 
-// call runs a routine, and passes its rows to read, which may be nil and may run again after a
-// rollback. verb is the SQL before the routine's name. call migrates the schema if the routine is
-// missing or belongs to another version.
-func (s *Store) call(ctx context.Context, verb, routine string, a *args, read func(pgx.Rows) error) error {
+// call is run for a routine that needs store time. It confirms that time if necessary.
+func (s *Store) call(ctx context.Context, verb, routine string, a *args, read func(pgx.Rows) error) (err error) {
+	for attempt := 0; attempt == 0 || attempt < maxAttempts && hasCode(err, codeUnconfirmed); attempt++ {
+		if attempt > 0 || s.clock.isStale() {
+			if _, err := s.syncClock(ctx, time.Time{}); err != nil {
+				return err
+			}
+		}
+		err = s.run(ctx, verb, routine, a, read)
+	}
+	return err
+}
+
+// run runs a routine, and passes its rows to read, which may be nil and may run again after a
+// rollback. verb is the SQL before the routine's name. run migrates the schema if the routine is
+// missing or belongs to an older version.
+func (s *Store) run(ctx context.Context, verb, routine string, a *args, read func(pgx.Rows) error) error {
 	sql := append(make([]byte, 0, 256), verb+" "+s.schema+"."+routine+"($1"...)
 	for i := 2; i <= len(a.values); i++ {
 		sql = strconv.AppendInt(append(sql, ",$"...), int64(i), 10)
@@ -52,7 +69,7 @@ func (s *Store) call(ctx context.Context, verb, routine string, a *args, read fu
 	}
 	err := s.retry(ctx, run, codeSerialization, codeDeadlock, codeUnique)
 	if hasCode(err, codeOtherVersion, codeNoSchema, codeNoRoutine) {
-		if err = s.migrate(ctx); err == nil {
+		if err = s.migrate(ctx, false); err == nil {
 			err = s.retry(ctx, run, codeSerialization, codeDeadlock, codeUnique)
 		}
 	}
@@ -136,12 +153,16 @@ func classify(err error) error {
 		return err
 	case hasCode(err, codeNewerVersion):
 		return fmt.Errorf("%w: %w", ErrNewerSchema, err)
+	case hasCode(err, codeNoStore):
+		pgErr, _ := errors.AsType[*pgconn.PgError](err)
+		return fmt.Errorf("%w: %w %s; in a new cluster, run 'meshnode store init', and otherwise check the database and --store-schema",
+			store.ErrUnavailable, store.ErrNotInitialized, pgErr.Message)
 	case hasCode(err, codeReadOnly):
 		return fmt.Errorf("%w: %w", store.ErrReadOnly, err)
 	case hasCode(err, codeDiskFull):
 		return fmt.Errorf("%w: %w", store.ErrFull, err)
 	// The classes: connection, rollback, resources, lock timeout, cancel or shutdown, I/O.
-	case !fromServer, connecting, hasCode(err, "08", "40", "53", "55P03", "57", "58"):
+	case !fromServer, connecting, hasCode(err, codeUnconfirmed, "08", "40", "53", "55P03", "57", "58"):
 		return fmt.Errorf("%w: %w", store.ErrUnavailable, err)
 	}
 	return fmt.Errorf("postgres: %w", err)

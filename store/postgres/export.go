@@ -23,7 +23,7 @@ const (
 // Export implements store.Store. It occupies one connection with one read-only transaction, which
 // keeps vacuum from removing old rows until Export returns.
 func (s *Store) Export(ctx context.Context, yield func(store.Item) error) error {
-	if err := s.Ping(ctx); err != nil { // creates the tables
+	if err := s.Ping(ctx); err != nil { // migrates the tables
 		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)

@@ -3,6 +3,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/jackc/pgx/v5"
 
 	"github.com/meshnode/meshnode/internal/checks/pgtest"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
@@ -28,7 +31,18 @@ func within(t testing.TB, d time.Duration) context.Context {
 	return ctx
 }
 
+// open returns a store, which it creates if necessary.
 func open(t testing.TB, url, schema string) *Store {
+	t.Helper()
+	s := attach(t, url, schema)
+	if err := s.Init(within(t, testTimeout)); err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// attach returns a store that has not connected yet.
+func attach(t testing.TB, url, schema string) *Store {
 	t.Helper()
 	s, err := Open(t.Context(), Config{URL: url, Password: pgtest.Password, Schema: schema})
 	if err != nil {
@@ -100,6 +114,7 @@ func wantError(t *testing.T, err, want error) {
 func wantAllFail(t *testing.T, s *Store, timeout time.Duration, want error) {
 	t.Helper()
 	errs := map[string]error{"Ping": s.Ping(within(t, timeout))}
+	_, errs["Info"] = s.Info(within(t, timeout))
 	_, errs["Load"] = s.Load(within(t, timeout), []store.Read{{Entity: entity("a")}})
 	_, errs["Commit"] = s.Commit(within(t, timeout), []store.Txn{check("a", 0)})
 	_, errs["Claim"] = s.Claim(within(t, timeout), 1, time.Second)
@@ -226,8 +241,14 @@ func openWithoutPruner(t testing.TB, url, schema string) *Store {
 		t.Fatal(err)
 	}
 	t.Cleanup(s.Close)
-	if err := s.Ping(within(t, testTimeout)); err != nil {
+	if err := cmp.Or(s.Init(within(t, testTimeout)), s.Ping(within(t, testTimeout))); err != nil {
 		t.Fatal(err)
 	}
+	// Its clock needs no confirmation either, however slowly the test runs.
+	_, err = s.pool.Exec(t.Context(), "CREATE OR REPLACE FUNCTION "+s.schema+".clock() RETURNS bigint LANGUAGE sql AS 'SELECT "+s.schema+".server_time()'", pgx.QueryExecModeSimpleProtocol)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.clock.latest.Load().received = time.Now().Add(time.Hour)
 	return s
 }

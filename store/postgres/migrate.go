@@ -12,22 +12,33 @@ import (
 //go:embed *.sql
 var sqlFiles embed.FS
 
-// migrations lists the files that each schema version adds. Any change to the tables or routines
-// of a release needs a new element.
-var migrations = [...][]string{
-	{"tables.sql", "reads.sql", "writes.sql"},
+// migration is what a schema version adds. Any change to the tables or routines of a release needs one.
+//
+// It must add before it removes: the previous release keeps running, so a routine or column that it
+// uses may be dropped only by the migration after, which then raises oldestClient.
+type migration struct {
+	files        []string
+	oldestClient int // the oldest schema version whose release can use the result
+}
+
+var migrations = [...]migration{
+	{[]string{"tables.sql", "reads.sql", "writes.sql"}, 1},
+	{[]string{"clock.sql"}, 2}, // version 0.1 does not confirm store time
 }
 
 const schemaVersion = len(migrations)
 
 // migrationScript is one transaction in one message, so a client that stalls holds no lock. Its
-// arguments are the schema version, the steps and the quoted schema name.
+// arguments are the schema version, the steps, the quoted schema name, and whether to create the store.
 const migrationScript = `
 SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
 DO $script$
 DECLARE
   installed bigint;
 BEGIN
+  IF NOT %[4]t AND to_regclass('%[3]s.migrations') IS NULL THEN
+    RAISE 'in the schema %[3]s of the database %%', current_database() USING ERRCODE = 'MN004';
+  END IF;
   IF to_regnamespace('%[3]s') IS NULL THEN -- IF NOT EXISTS would need a privilege on the database
     CREATE SCHEMA %[3]s;
   END IF;
@@ -36,25 +47,33 @@ BEGIN
   END IF;
   LOCK TABLE %[3]s.migrations IN EXCLUSIVE MODE;
   SELECT coalesce(max(version), 0) INTO installed FROM %[3]s.migrations;
-  IF installed > %[1]d THEN
+  IF installed > %[1]d THEN -- only a routine that this release needs and that is gone leads here
     RAISE 'found version %%, but this release supports %[1]d', installed USING ERRCODE = 'MN002';
   END IF;
   %[2]s
 END $script$`
 
-// migrate brings the schema to schemaVersion. Nodes that do so at once wait for each other's table
+// Init creates the store unless it exists. Call it once in the life of a cluster, and not at every start:
+// a mistyped schema would then be an empty store instead of an error.
+func (s *Store) Init(ctx context.Context) error { return classify(s.migrate(ctx, true)) }
+
+// migrate brings the schema to schemaVersion, and creates it if create is set. Nodes that do so at once wait for each other's table
 // lock. Before that table exists, all but one fail to create it, and try again.
-func (s *Store) migrate(ctx context.Context) error {
+func (s *Store) migrate(ctx context.Context, create bool) error {
 	var steps strings.Builder
-	for i, files := range migrations {
+	for i, m := range migrations {
 		fmt.Fprintf(&steps, "IF installed <= %d THEN\n", i)
-		for _, name := range files {
+		for _, name := range m.files {
 			sql, _ := sqlFiles.ReadFile(name) // embedded
 			fmt.Fprintf(&steps, "EXECUTE $file$%s$file$;\n", strings.ReplaceAll(string(sql), "meshnode.", s.schema+"."))
 		}
-		fmt.Fprintf(&steps, "INSERT INTO %s.migrations VALUES (%d);\nEND IF;\n", s.schema, i+1)
+		fmt.Fprintf(&steps, "INSERT INTO %s.migrations VALUES (%d);\n", s.schema, i+1)
+		if i > 0 { // the column exists
+			fmt.Fprintf(&steps, "UPDATE %s.migrations SET oldest_client = %d WHERE version = %d;\n", s.schema, m.oldestClient, i+1)
+		}
+		steps.WriteString("END IF;\n")
 	}
-	script := fmt.Sprintf(migrationScript, schemaVersion, steps.String(), s.schema)
+	script := fmt.Sprintf(migrationScript, schemaVersion, steps.String(), s.schema, create)
 	const duplicateSchema, duplicateTable, duplicateType = "42P06", "42P07", "42710"
 	return s.retry(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		return conn.PgConn().Exec(ctx, script).Close()

@@ -23,7 +23,7 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// ErrNewerSchema means that a later release has migrated the tables. The store does not use them.
+// ErrNewerSchema means that a later release has migrated the tables so far that this one cannot use them.
 var ErrNewerSchema = errors.New("postgres: the database has a newer schema version")
 
 // Config configures a Store.
@@ -44,16 +44,17 @@ type Config struct {
 
 // Store is a store.Store in one schema of a PostgreSQL database.
 //
-// Invariant: it holds no data, and no assumption about the database. Every call checks the schema
-// version and that the server is a primary, so the database may be replaced at any time.
+// Invariant: it holds no data. Every call checks the schema version, that the server is a primary, and
+// that its clock has not jumped, so the database may fail over at any time.
 type Store struct {
 	pool   *pgxpool.Pool
 	schema string // quoted
 	log    zerolog.Logger
 
-	stop   context.CancelFunc
-	closed context.Context // done once Close is called
-	pruner sync.WaitGroup
+	stop    context.CancelFunc
+	closed  context.Context // done once Close is called
+	workers sync.WaitGroup
+	clock   clockSync
 }
 
 var _ store.Store = (*Store)(nil)
@@ -63,11 +64,12 @@ const connectTimeout = 5 * time.Second
 var schemaName = regexp.MustCompile(`^[a-z0-9_-]{1,63}$`)
 
 // Open returns a store, which the caller must close. It fails only if cfg is invalid: the store
-// connects, and creates or migrates its tables, when it is used. ctx does not limit its lifetime.
+// connects, and migrates its tables, when it is used. Only Init creates them. ctx does not limit its lifetime.
 func Open(ctx context.Context, cfg Config) (*Store, error) {
 	s, err := newStore(ctx, cfg)
 	if err == nil {
-		s.pruner.Go(s.pruneLoop)
+		s.workers.Go(s.pruneLoop)
+		s.workers.Go(s.confirmLoop)
 	}
 	return s, err
 }
@@ -88,7 +90,7 @@ func newStore(ctx context.Context, cfg Config) (*Store, error) {
 	cc.RuntimeParams["application_name"] = cmp.Or(cc.RuntimeParams["application_name"], "meshnode")
 	cc.OnNotice = onNotice
 	cc.ValidateConnect = requirePrimary
-	s := &Store{schema: `"` + schema + `"`, log: cfg.Logger}
+	s := &Store{schema: `"` + schema + `"`, log: cfg.Logger, clock: clockSync{lock: make(chan struct{}, 1)}}
 	s.closed, s.stop = context.WithCancel(context.WithoutCancel(ctx))
 	if s.pool, err = pgxpool.NewWithConfig(s.closed, pc); err != nil {
 		s.stop()
@@ -126,7 +128,7 @@ func requirePrimary(_ context.Context, conn *pgconn.PgConn) error {
 	return nil
 }
 
-// Ping connects, and creates or migrates the tables if necessary. Like all methods, it fails with
+// Ping connects, and migrates the tables if necessary. Like all methods, it fails with
 // ErrNewerSchema, store.ErrReadOnly, store.ErrFull or store.ErrUnavailable if it knows the cause.
 func (s *Store) Ping(ctx context.Context) error {
 	return s.call(ctx, "SELECT", "begin_call", newArgs(), nil)
@@ -136,7 +138,7 @@ func (s *Store) Ping(ctx context.Context) error {
 // store.ErrUnavailable.
 func (s *Store) Close() {
 	s.stop()
-	s.pruner.Wait()
+	s.workers.Wait()
 	s.pool.Close()
 }
 
@@ -158,7 +160,7 @@ func (s *Store) pruneLoop() {
 		case <-tick.C:
 		}
 		err := s.prune()
-		if err != nil && !failing && s.closed.Err() == nil {
+		if err != nil && !errors.Is(err, store.ErrNotInitialized) && !failing && s.closed.Err() == nil {
 			s.log.Warn().Err(err).Msg("cannot prune expired records in PostgreSQL")
 		}
 		failing = err != nil

@@ -3,6 +3,7 @@
 package postgres
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -24,14 +25,14 @@ func testConcurrentMigrations(t *testing.T, db *pgtest.Server) {
 		db.Query(setup)
 		var stores []*Store
 		for range 10 {
-			s := open(t, db.URL(), "")
+			s := attach(t, db.URL(), "")
 			wantError(t, s.pool.Ping(t.Context()), nil) // connect first, so that the migrations overlap
 			stores = append(stores, s)
 		}
 		var wg sync.WaitGroup
 		for i, s := range stores {
 			wg.Go(func() {
-				if err := <-commitAsync(t.Context(), s, put(strconv.Itoa(i), 0, "1")); err != nil {
+				if err := cmp.Or(s.Init(t.Context()), <-commitAsync(t.Context(), s, put(strconv.Itoa(i), 0, "1"))); err != nil {
 					t.Error(err)
 				}
 				s.Close()
@@ -46,9 +47,33 @@ func testConcurrentMigrations(t *testing.T, db *pgtest.Server) {
 
 func testNewerSchema(t *testing.T, db *pgtest.Server) {
 	running := openWithoutPruner(t, db.URL(), "")
-	db.Query(fmt.Sprintf("INSERT INTO meshnode.migrations VALUES (%d); DROP FUNCTION meshnode.scan", schemaVersion+1))
+	db.Query(fmt.Sprintf("INSERT INTO meshnode.migrations VALUES (%d, %d); ALTER TABLE meshnode.entities ADD added bigint", schemaVersion+1, schemaVersion))
+	commit(t, running, put("a", 0, "1", "call")) // the next release has only added
+	wantState(t, attach(t, db.URL(), ""), "a", "1")
+	db.Query(fmt.Sprintf("INSERT INTO meshnode.migrations VALUES (%d, %d); DROP FUNCTION meshnode.scan", schemaVersion+2, schemaVersion+1))
 	wantAllFail(t, running, testTimeout, ErrNewerSchema)
-	wantError(t, open(t, db.URL(), "").Ping(t.Context()), ErrNewerSchema)
+	wantError(t, attach(t, db.URL(), "").Ping(t.Context()), ErrNewerSchema)
+}
+
+func testOnlyInitCreatesTheStore(t *testing.T, db *pgtest.Server) {
+	wantAllFail(t, attach(t, db.URL(), "typo"), testTimeout, store.ErrNotInitialized)
+	if got := db.Query("SELECT to_regnamespace('typo')"); got != "" {
+		t.Errorf("the schema %s exists", got)
+	}
+}
+
+// Version 0.1 has left its clock standing a day ahead.
+func testMigrationFromFirstVersion(t *testing.T, db *pgtest.Server) {
+	db.Query("CREATE SCHEMA meshnode; CREATE TABLE meshnode.migrations (version bigint PRIMARY KEY); INSERT INTO meshnode.migrations VALUES (1)")
+	for _, name := range migrations[0].files {
+		sql, _ := sqlFiles.ReadFile(name)
+		db.Query(string(sql))
+	}
+	ahead := time.Now().Add(24 * time.Hour)
+	db.Query(fmt.Sprintf("INSERT INTO meshnode.entities VALUES (7, 0, 'kind', 'a', 'old'); UPDATE meshnode.prune_horizon SET expires = %d", ahead.UnixMicro()))
+	s := attach(t, db.URL(), "")
+	wantState(t, s, "a", "old")
+	testkit.Eventually(t, testTimeout, "the clock to run", func() bool { return info(t, s).Now.Sub(ahead) > 50*time.Millisecond })
 }
 
 func testTwoSchemas(t *testing.T, db *pgtest.Server) {
@@ -68,18 +93,25 @@ func testTwoSchemas(t *testing.T, db *pgtest.Server) {
 // The role and the schema are those of docs/how-to/use-postgres.md.
 func testPrivileges(t *testing.T, db *pgtest.Server) {
 	db.Query("CREATE ROLE meshnode LOGIN PASSWORD '" + pgtest.Password + "'")
-	s := open(t, strings.Replace(db.URL(), "postgres@", "meshnode@", 1), "")
-	if err := s.Ping(t.Context()); !hasCode(err, "42501") {
+	s := attach(t, strings.Replace(db.URL(), "postgres@", "meshnode@", 1), "")
+	if err := s.Init(t.Context()); !hasCode(err, "42501") {
 		t.Errorf("got %v; want insufficient_privilege", err)
 	}
 	db.Query("CREATE SCHEMA meshnode AUTHORIZATION meshnode")
+	wantError(t, s.Init(t.Context()), nil)
 	commit(t, s, put("a", 0, "1", "call"))
 	deliver(t, s, 1)
 	db.Query("SET ROLE meshnode; SELECT pg_logical_emit_message(true, 'meshnode', '')")
+	before := info(t, s).Degraded
+	db.Query("REVOKE INSERT ON meshnode.results FROM meshnode")
+	if after := info(t, s).Degraded; before != "" || !strings.Contains(after, "INSERT on results") {
+		t.Errorf("degraded: %q, and then %q", before, after)
+	}
 }
 
 func testPassword(t *testing.T, db *pgtest.Server) {
 	const wrong = "wrong-" + pgtest.Password
+	open(t, db.URL(), "")
 	inURL := func(password string) string {
 		return strings.Replace(db.URL(), "postgres@", "postgres:"+password+"@", 1)
 	}
@@ -149,19 +181,6 @@ func testPruneDuringCommit(t *testing.T, db *pgtest.Server) {
 	db.Await(oneWaitsForLock)
 	exec("UPDATE meshnode.prune_horizon SET expires = (SELECT expires FROM meshnode.results); DELETE FROM meshnode.results; COMMIT")
 	wantError(t, <-done, store.ErrConflict)
-}
-
-// The server's clock is set back after a result was pruned.
-func testClockBehindHorizon(t *testing.T, db *pgtest.Server) {
-	s := openWithoutPruner(t, db.URL(), "")
-	txn := put("a", 0, "1", "call")
-	txn.Changes[0].Version = commit(t, s, txn)
-	definition := db.Query("SELECT pg_get_functiondef('meshnode.clock'::regproc)")
-	db.Query(strings.Replace(definition, "clock_timestamp()", "clock_timestamp() + interval '2 hours'", 1))
-	wantError(t, s.prune(), nil)
-	db.Query(definition)
-	db.Await("SELECT count(*) = 0 FROM meshnode.results")
-	wantConflict(t, s, txn)
 }
 
 // The plans are made for empty tables, and used for large ones.

@@ -25,26 +25,30 @@ func TestOneServer(t *testing.T) {
 	t.Parallel()
 	db := pgtest.Start(t, "autovacuum = off")
 	for name, test := range map[string]func(*testing.T, *pgtest.Server){
-		"BlockedCommit":            testBlockedCommit,
-		"Deadlock":                 testDeadlock,
-		"ReadOnly":                 testReadOnly,
-		"Full":                     testFull,
-		"TimeoutAfterSuccess":      testTimeoutAfterSuccess,
-		"ConnectionBreaksMidBatch": testConnectionBreaksMidBatch,
-		"StalledSender":            testStalledSender,
-		"StalledReceiver":          testStalledReceiver,
-		"OneRoundTrip":             testOneRoundTrip,
-		"ReadsWriteNothing":        testReadsWriteNothing,
-		"ConcurrentMigrations":     testConcurrentMigrations,
-		"NewerSchema":              testNewerSchema,
-		"TwoSchemas":               testTwoSchemas,
-		"Privileges":               testPrivileges,
-		"Password":                 testPassword,
-		"VersionFloor":             testVersionFloor,
-		"Pruning":                  testPruning,
-		"PruneDuringCommit":        testPruneDuringCommit,
-		"ClockBehindHorizon":       testClockBehindHorizon,
-		"PlansSurviveGrowth":       testPlansSurviveGrowth,
+		"BlockedCommit":              testBlockedCommit,
+		"Deadlock":                   testDeadlock,
+		"ReadOnly":                   testReadOnly,
+		"Full":                       testFull,
+		"TimeoutAfterSuccess":        testTimeoutAfterSuccess,
+		"ConnectionBreaksMidBatch":   testConnectionBreaksMidBatch,
+		"StalledSender":              testStalledSender,
+		"StalledReceiver":            testStalledReceiver,
+		"OneRoundTrip":               testOneRoundTrip,
+		"ReadsWriteNothing":          testReadsWriteNothing,
+		"ConcurrentMigrations":       testConcurrentMigrations,
+		"NewerSchema":                testNewerSchema,
+		"TwoSchemas":                 testTwoSchemas,
+		"Privileges":                 testPrivileges,
+		"Password":                   testPassword,
+		"VersionFloor":               testVersionFloor,
+		"Pruning":                    testPruning,
+		"PruneDuringCommit":          testPruneDuringCommit,
+		"ClockJumps":                 testClockJumps,
+		"ClockAfterDowntime":         testClockAfterDowntime,
+		"OnlyInitCreatesTheStore":    testOnlyInitCreatesTheStore,
+		"MigrationFromFirstVersion":  testMigrationFromFirstVersion,
+		"RestoredDumpIsAnotherStore": testRestoredDumpIsAnotherStore,
+		"PlansSurviveGrowth":         testPlansSurviveGrowth,
 	} {
 		t.Run(name, func(t *testing.T) {
 			db.Query("DROP SCHEMA IF EXISTS meshnode CASCADE")
@@ -93,9 +97,12 @@ func failResults(db *pgtest.Server, condition string, n int) {
 func testReadOnly(t *testing.T, db *pgtest.Server) {
 	v := commit(t, open(t, db.URL(), ""), put("a", 0, "1"))
 	db.Set("default_transaction_read_only", "on")
-	s := open(t, db.URL(), "")
+	s := attach(t, db.URL(), "")
 	wantError(t, <-commitAsync(t.Context(), s, put("a", v, "2")), store.ErrReadOnly)
-	wantError(t, open(t, db.URL(), "absent").Ping(t.Context()), store.ErrReadOnly)
+	if info(t, s).Degraded == "" {
+		t.Error("it is not degraded")
+	}
+	wantError(t, attach(t, db.URL(), "absent").Init(t.Context()), store.ErrReadOnly)
 	wantState(t, s, "a", "1")
 	db.Set("default_transaction_read_only", "off")
 	testkit.Eventually(t, testTimeout, "a commit", func() bool { return <-commitAsync(t.Context(), s, put("a", v, "2")) == nil })
@@ -207,9 +214,10 @@ func TestCrashKeepsCommitsDespiteAsynchronousDefault(t *testing.T) {
 	t.Parallel()
 	db := pgtest.Start(t, "synchronous_commit = off", "wal_writer_delay = 10s")
 	db.Stop()
-	s := open(t, db.URL(), "")
+	s := attach(t, db.URL(), "")
 	wantAllFail(t, s, testTimeout, store.ErrUnavailable)
 	db.Start()
+	wantError(t, s.Init(t.Context()), nil)
 	awaitHealthy(t, s)
 	for i, stop := range []func(){db.Kill, db.Stop} {
 		key := fmt.Sprint(i)
@@ -250,7 +258,7 @@ func TestSynchronousFailover(t *testing.T) {
 	s := openWithoutPruner(t, fmt.Sprintf("postgres://postgres@127.0.0.1:%d,127.0.0.1:%d/postgres", standby.Port, db.Port), "")
 	old := openWithoutPruner(t, db.URL(), "")
 	v := commit(t, s, put("a", 0, "replicated"))
-	wantAllFail(t, open(t, standby.URL(), ""), testTimeout, store.ErrReadOnly)
+	wantAllFail(t, attach(t, standby.URL(), ""), testTimeout, store.ErrReadOnly)
 	standby.Await("SELECT to_regclass('meshnode.entities') IS NOT NULL")
 	conn := standby.Connect() // skips requirePrimary, as a pooler's connection may
 	_, err := conn.Exec(t.Context(), "SELECT meshnode.begin_call(1)")

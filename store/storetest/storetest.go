@@ -38,6 +38,7 @@ func (c testCase) run(t reporter, s store.Store) {
 func testCases() []testCase {
 	return []testCase{
 		{"EmptyStore", testEmptyStore},
+		{"Clock", testClock},
 		{"CanceledContext", testCanceledContext},
 		{"State", testState},
 		{"Versions", testVersions},

@@ -122,3 +122,22 @@ func testOrderWithinTransaction(h *harness) {
 	h.conflict("an update of the earlier message with a reused id", update(reused, store.Done, 0))
 	h.claimAll("rearmed", "new", "removed", "reused")
 }
+
+func testClock(h *harness) {
+	info := func() store.Info {
+		info, err := h.s.Info(h.ctx)
+		h.require(err == nil && info.ID != 0, "Info: %+v, %v", info, err)
+		return info
+	}
+	before := info()
+	ahead := before.Now.Add(time.Hour)
+	for _, to := range []time.Time{ahead, before.Now} { // the second has passed
+		err := h.s.Advance(h.ctx, to)
+		h.require(err == nil, "Advance: %v", err)
+		after := info()
+		h.equal("the id and Resumed", []any{after.ID, after.Resumed}, []any{before.ID, false})
+		h.between("the time", after.Now, ahead, ahead.Add(caseTimeout), 0)
+	}
+	outcomes, err := h.s.Commit(h.ctx, []store.Txn{{Changes: []store.Change{{Entity: store.EntityID{Kind: "kind"}, Op: store.Put}}}})
+	h.require(err == nil && outcomes[0].Version >= store.Version(ahead.UnixMicro()), "Commit: %+v, %v; want a version from %v", outcomes, err, ahead)
+}

@@ -174,6 +174,23 @@ func (s *Store) Backlog(ctx context.Context) (store.Backlog, error) {
 	return roundTrip(ctx, s, false, func(Faults) (store.Backlog, error) { return s.inner.Backlog(ctx) })
 }
 
+// Info implements store.Store.
+func (s *Store) Info(ctx context.Context) (store.Info, error) {
+	return roundTrip(ctx, s, false, func(f Faults) (store.Info, error) {
+		info, err := s.inner.Info(ctx)
+		if f.ReadOnly {
+			info.Degraded = injected(store.ErrReadOnly).Error()
+		}
+		return info, err
+	})
+}
+
+// Advance implements store.Store.
+func (s *Store) Advance(ctx context.Context, t time.Time) error {
+	_, err := roundTrip(ctx, s, true, func(Faults) (any, error) { return nil, s.inner.Advance(ctx, t) })
+	return err
+}
+
 // Export implements store.Store.
 func (s *Store) Export(ctx context.Context, yield func(store.Item) error) error {
 	_, err := roundTrip(ctx, s, false, func(Faults) (any, error) { return nil, s.inner.Export(ctx, yield) })

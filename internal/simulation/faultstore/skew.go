@@ -82,3 +82,13 @@ func (s skewed) Export(ctx context.Context, yield func(store.Item) error) error 
 		return yield(item)
 	})
 }
+
+func (s skewed) Info(ctx context.Context) (store.Info, error) {
+	info, err := s.Store.Info(ctx)
+	shift(s.offset, &info.Now)
+	return info, err
+}
+
+func (s skewed) Advance(ctx context.Context, t time.Time) error {
+	return s.Store.Advance(ctx, t.Add(-s.offset))
+}

@@ -22,8 +22,20 @@ type Hooks struct {
 	Bugs faultinject.Bugs
 	// Disk, if not nil, replaces the operating system's file system for the built-in store.
 	Disk disk.FS
+	// Skew, if not nil, returns how far the node's wall clock is ahead. Monotonic time is not affected.
+	Skew func() time.Duration
+	// StoreFormat, if not 0, is the newest format of the built-in store that the node supports.
+	StoreFormat int
 	// FailTest, if not nil, fails the test that runs the node. It turns on development checks.
 	FailTest func(error)
+}
+
+// Wall reads the node's wall clock. The result has no monotonic reading.
+func (h *Hooks) Wall() time.Time {
+	if h == nil || h.Skew == nil {
+		return time.Now().Round(0)
+	}
+	return time.Now().Round(0).Add(h.Skew())
 }
 
 // TestFailer returns h.FailTest, or nil if h is nil.

@@ -28,6 +28,9 @@ const (
 
 // Client wraps a store.Store. It is safe for concurrent use.
 type Client struct {
+	// Gate, if not nil, is called before each operation, which fails with its error. Set it before the first.
+	Gate func(context.Context) error
+
 	ctx   context.Context
 	store store.Store
 	log   zerolog.Logger
@@ -39,6 +42,7 @@ type Client struct {
 
 	start     time.Time
 	clock     atomic.Int64          // the store's time at start, in Unix nanoseconds
+	offset    atomic.Int64          // Clock.Offset
 	lastError atomic.Pointer[error] // of the latest operation; nil if it succeeded
 
 	restore atomic.Pointer[restoreCheck] // the latest; nil before the first
@@ -59,16 +63,6 @@ func New(ctx context.Context, s store.Store, log zerolog.Logger) *Client {
 	return c
 }
 
-// Now estimates the store's time. It lags by the latency of the latest response. Before the first
-// response it is the local time.
-func (c *Client) Now() time.Time { return time.Unix(0, c.clock.Load()).Add(time.Since(c.start)) }
-
-func (c *Client) observeClock(now time.Time) {
-	if !now.IsZero() {
-		c.clock.Store(now.Add(-time.Since(c.start)).UnixNano())
-	}
-}
-
 // LastError returns the error of the latest operation, or nil if it succeeded.
 func (c *Client) LastError() error {
 	if err := c.lastError.Load(); err != nil {
@@ -77,9 +71,20 @@ func (c *Client) LastError() error {
 	return nil
 }
 
-// do runs one operation of the store. f runs on its own goroutine, because a custom store may call
+// do is run, if the gate allows it.
+func do[T any](ctx context.Context, c *Client, op operation, f func(context.Context) (T, error)) (zero T, err error) {
+	if c.Gate != nil {
+		if err := c.Gate(ctx); err != nil {
+			c.lastError.Store(&err)
+			return zero, err
+		}
+	}
+	return run(ctx, c, op, f)
+}
+
+// run runs one operation of the store. f runs on its own goroutine, because a custom store may call
 // runtime.Goexit.
-func do[T any](ctx context.Context, c *Client, op operation, f func(context.Context) (T, error)) (result T, err error) {
+func run[T any](ctx context.Context, c *Client, op operation, f func(context.Context) (T, error)) (result T, err error) {
 	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	began, done := time.Now(), make(chan error, 1)
@@ -93,7 +98,9 @@ func do[T any](ctx context.Context, c *Client, op operation, f func(context.Cont
 	c.stats.durations[op].Observe(time.Since(began))
 	switch {
 	case err == nil:
-		c.lastError.Store(nil)
+		if op != opCheck { // which only reads, and so says nothing about commits
+			c.lastError.Store(nil)
+		}
 		return result, nil
 	case ctx.Err() != nil: // not the store's fault
 		return result, err

@@ -15,9 +15,10 @@ const (
 	opCommit
 	opClaim
 	opList
+	opCheck
 )
 
-var operations = [...]string{"load", "commit", "claim", "list"}
+var operations = [...]string{"load", "commit", "claim", "list", "check"}
 
 // causes lists the labels of failed operations. The last one matches any error.
 var causes = [...]struct {

@@ -217,8 +217,8 @@ const (
 	fnvPrime  = 1099511628211
 )
 
-// memberDigest hashes a member's name, address and metadata, except AppUnhealthy. It omits fields
-// that depend on the observer, such as Health.
+// memberDigest hashes a member's name, address and metadata, except AppUnhealthy and Storage. It omits
+// fields that depend on the observer, such as Health.
 func memberDigest(m *membership.Member) uint64 {
 	h := uint64(fnvOffset)
 	for _, text := range [...]string{m.Name, m.Zone, string(m.Services)} {

@@ -3,8 +3,10 @@ package builtin
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/rs/zerolog"
@@ -37,6 +39,8 @@ type Config struct {
 	Stop          func(context.Context) error // see node.Node.Stop
 	AwaitUnrouted func(context.Context)       // waits briefly until no member routes to this node
 	Peers         func() *peerstore.Tracker   // returns nil without a peer store
+	AfterCordon   func(context.Context) error // see plumbing.Node.OnCordon
+	Wall          func() time.Time            // reads the wall clock
 	Log           zerolog.Logger              // must be rate-limited
 }
 
@@ -87,9 +91,13 @@ func (s *service) ping(context.Context, *admin.PingRequest) (*admin.PingReply, e
 		Node: s.Name, Boot: routing.FormatBoot(s.Boot), Cluster: s.Cluster, Members: len(v.Members.Members),
 		Owners: v.Table.Len(), Fingerprint: v.Table.Fingerprint().String(),
 		MembersDigest: router.Fingerprint(v.Members.Digest).String(), App: s.Router.App(),
-		PeakOwners: s.Router.PeakOwners(), Versions: s.Versions,
+		PeakOwners: s.Router.PeakOwners(), Versions: s.Versions, Time: s.Wall().UnixMicro(),
 	}
 	reply.Ready, reply.Why = s.Router.Readiness(v)
+	reply.StorageProblem, _ = s.Router.StorageProblem()
+	if id := s.Router.StoreID(); id != 0 {
+		reply.Store = fmt.Sprintf("%016x", id)
+	}
 	return reply, nil
 }
 

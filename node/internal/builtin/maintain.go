@@ -39,7 +39,7 @@ func (s *service) drain(ctx context.Context, _ *struct{}) (*struct{}, error) {
 			return nil, cmp.Or(s.Router.SetCordoned(false), err)
 		}
 		if !s.Router.View().Table.Has(s.Name) && !s.Handoffs.HoldsState() {
-			return nil, nil
+			return nil, s.AfterCordon(ctx)
 		}
 		if !s.Router.Cordoned() {
 			return nil, rpc.Errorf(rpc.Aborted, "%s was uncordoned meanwhile", s.Name)

@@ -25,6 +25,7 @@ type announcement struct {
 	appUnhealthy bool
 	cordoned     bool
 	weight       float64
+	storage      storageAnnouncement
 }
 
 // serviceNames is a set of names, sorted and separated by spaces. It is comparable.
@@ -44,7 +45,9 @@ func (s serviceNames) with(name string, yes bool) serviceNames {
 
 // services returns the announced services in the form that gossip carries.
 func (a *announcement) services() membership.Services {
-	return membership.NewServices(a.served.all()...).WithDown(a.down.all()...)
+	hidden := a.storage.hidden.all()
+	served := slices.DeleteFunc(a.served.all(), func(name string) bool { return slices.Contains(hidden, name) })
+	return membership.NewServices(served...).WithDown(a.down.all()...).WithDown(a.storage.down.all()...)
 }
 
 // AnnounceService announces that this node has handlers for a service. It fails if the list of
@@ -55,7 +58,7 @@ func (r *Router) AnnounceService(service string) error {
 	}
 	err := r.setServing(func(s *announcement) { s.served = s.served.with(service, true) })
 	if errors.Is(err, membership.ErrMetaTooLarge) {
-		return fmt.Errorf("node: too many services: gossip can carry at most 69; group related methods into one service, as in %s.Add and %s.Get", service, service)
+		return fmt.Errorf("node: too many services: gossip can carry at most 55; group related methods into one service, as in %s.Add and %s.Get", service, service)
 	}
 	return err
 }
@@ -78,13 +81,16 @@ func (r *Router) updateAnnouncement(edit func(*announcement)) (changed bool, err
 	defer r.announcedMu.Unlock()
 	next := r.announced
 	edit(&next)
+	services := membership.NewServices(next.served.all()...)
 	largest := membership.Meta{
-		Boot: math.MaxUint64, Zone: r.cfg.Zone, Protocol: math.MaxUint16, Services: next.services(), AppUnhealthy: true,
-		Params: membership.TableParams{Partitions: math.MaxUint32, SlackPermille: math.MaxUint16},
+		Boot: math.MaxUint64, Zone: r.cfg.Zone, Protocol: math.MaxUint16, Services: services,
+		Storage: membership.Storage{Store: math.MaxUint64, Classes: string(make([]byte, services.Len()))},
+		Params:  membership.TableParams{Partitions: math.MaxUint32, SlackPermille: math.MaxUint16},
 	}
 	if _, err := largest.Encode(); err != nil {
 		return false, err
 	}
+	next.storage = r.evaluateStorageLocked()
 	changed = next != r.announced
 	r.announced = next
 	return changed, nil
@@ -96,6 +102,7 @@ func (r *Router) fillMeta(m *membership.Meta) {
 	r.announcedMu.Lock()
 	defer r.announcedMu.Unlock()
 	m.Services, m.AppUnhealthy, m.Weight = r.announced.services(), r.announced.appUnhealthy, r.announced.weight
+	m.Storage = r.announced.storage.storageOf(m.Services)
 	if m.State != membership.StateServing && !ownsNothing(m.State) || r.Stopping() {
 		return
 	}
@@ -222,7 +229,7 @@ func (r *Router) Services() []string { return r.announcement().served.all() }
 // CanServe reports whether the node is not an observer, on standby or marked down for a service.
 func (r *Router) CanServe(service string) bool {
 	a := r.announcement()
-	return !r.cfg.Observer && !a.off && !a.damped && !a.cordoned && !slices.Contains(a.down.all(), service)
+	return !r.cfg.Observer && !a.off && !a.damped && !a.cordoned && !slices.Contains(slices.Concat(a.down.all(), a.storage.down.all(), a.storage.hidden.all()), service)
 }
 
 func (r *Router) announcement() announcement {

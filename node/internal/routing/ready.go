@@ -114,6 +114,7 @@ func (r *Router) holdDown() {
 
 // announce gossips that this node has joined, and which services it serves.
 func (r *Router) announce(cluster *gossip.Cluster) error {
+	_, _ = r.updateAnnouncement(func(*announcement) { r.storage.joined = true }) // its size does not change
 	r.draftTables()
 	return cluster.UpdateMeta(func(m *membership.Meta) {
 		// A stopping node has announced that it is draining, or is about to.

@@ -79,6 +79,8 @@ type Router struct {
 	announcedMu sync.Mutex
 	announced   announcement
 	app         atomic.Pointer[admin.AppStatus] // written under announcedMu; nil: there is no app
+	storage     storage
+	verdict     atomic.Pointer[storageVerdict] // written under announcedMu; nil: nothing is refused
 
 	viewMu sync.Mutex
 	views

@@ -51,6 +51,7 @@ func (r *Router) onMembers(s *membership.Snapshot) {
 	if !r.Stopping() { // members that leave together must find each other again
 		r.onSnapshot(s)
 	}
+	r.reviewStorage()
 	r.viewMu.Lock()
 	defer r.viewMu.Unlock()
 	old := r.view.Load()

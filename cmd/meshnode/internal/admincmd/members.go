@@ -40,15 +40,15 @@ func memberCommand(a *cli.App, cmd *cobra.Command, result string, change func(ct
 func newDrain(a *cli.App) *cobra.Command {
 	var timeout time.Duration
 	cmd := &cobra.Command{
-		Use: "drain NAME", Short: "Take a member's keys away without stopping it",
-		Long: `Cordons a member, and waits until it has handed off its state. The member then owns no keys. It
-still routes calls, stays ready, and keeps its copy of the built-in store. It stays cordoned until
-'meshnode uncordon' or its restart, even if this command times out.
+		Use: "drain NAME", Short: "Move a member's keys and data away without stopping it",
+		Long: `Cordons a member, and waits until it has handed off its state, and a spare has taken over its copy of
+the built-in store. You can then discard the machine. The member still routes calls and stays ready.
+It stays cordoned until 'meshnode uncordon' or its restart, even if this command fails.
 
 The last member that serves a service cannot be drained.`,
 		Example: "  meshnode drain node-2",
 	}
-	cli.Flag(cmd, &timeout, "timeout", "t", "1m", "wait up to this `duration` for the handoff", cli.ParseTimeout)
+	cli.Flag(cmd, &timeout, "timeout", "t", "10m", "wait up to this `duration` for the handoff and the copy", cli.ParseTimeout)
 	return memberCommand(a, cmd, "drained", func(ctx context.Context, c rpc.Caller, args []string) error {
 		if !a.JSON() {
 			fmt.Fprintln(a.Stderr, "draining", args[0])

@@ -18,7 +18,8 @@ passes and 1 if it fails.
 
 Without --ready this is a liveness probe: it passes if the node answers. With --ready
 it is a readiness probe, like /readyz: it fails while the node is joining or
-leaving, and while its app is unhealthy.`
+leaving, while its app is unhealthy, while its storage settings differ from those of the
+other members, and while only they can use the store.`
 
 func newHealth(a *cli.App) *cobra.Command {
 	var ready bool
@@ -48,6 +49,9 @@ func runHealth(ctx context.Context, a *cli.App, ready bool) error {
 	p, err := ping(ctx, a)
 	if err != nil {
 		return err
+	}
+	if p.Ready && p.StorageProblem != "" {
+		p.Ready, p.Why = false, p.StorageProblem
 	}
 	if p.Ready && p.App != nil {
 		p.Ready, p.Why = p.App.Healthy, p.App.Reason

@@ -40,8 +40,8 @@ rejoins those peers without --join, and never starts a second cluster.
 
 With --store, the node can serve durable kinds and deliver durable calls. All nodes that have
 a store must use the same one. With --store builtin, the nodes that have a --data-dir
-replicate it; run 'meshnode store init' once when they are up. Only a node with no seeds
-and --store-replicas 1 does that itself. Other calls continue while the store is down.
+replicate it. With any store, run 'meshnode store init' once when they are up; only a node
+with no seeds and --store-replicas 1 does that itself. Other calls continue while the store is down.
 
 An app in any language can serve entities, whose state the node keeps. Give its URL with
 --app, or its command after --; the node then runs and restarts it, and passes it PORT. An

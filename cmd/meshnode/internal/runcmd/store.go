@@ -84,8 +84,15 @@ func (f *storeFlags) open(ctx context.Context, n *node.Node, cfg *node.Config, d
 		return nil, nil, err
 	}
 	var s store.Store
+	var idFile string
+	if dataDir != "" {
+		idFile = filepath.Join(dataDir, "store-id")
+	}
 	switch f.url {
 	case "":
+		if _, err := os.Stat(idFile); err == nil {
+			return nil, nil, cli.Usagef("the data directory belongs to a node with a store, but --store is not set; set it, or to run without a store, delete %s", idFile)
+		}
 		return entity.NewHost(n), func() {}, nil
 	case builtinStore:
 		s, closeStore, err = f.openBuiltin(ctx, n, cfg, dataDir)
@@ -95,7 +102,7 @@ func (f *storeFlags) open(ctx context.Context, n *node.Node, cfg *node.Config, d
 	if err != nil {
 		return nil, nil, err
 	}
-	return entity.NewHost(n, entity.WithStore(s), entity.Retention(f.retention)), closeStore, nil
+	return entity.NewHost(n, entity.WithStore(s), entity.RememberStore(idFile), entity.Retention(f.retention)), closeStore, nil
 }
 
 func (f *storeFlags) openBuiltin(ctx context.Context, n *node.Node, cfg *node.Config, dataDir string) (store.Store, func(), error) {

@@ -10,24 +10,68 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/backup"
 	"github.com/meshnode/meshnode/internal/storage/disk"
+	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 const backupLong = `Writes all entities, call results, durable calls and timers, as of one instant, to FILE.
 Calls continue meanwhile. The file is compressed and checksummed, but not encrypted; only
-you can read it. It replaces an existing FILE only once it is complete and verified.`
+you can read it. It replaces an existing FILE only once it is complete and verified. It never
+replaces a backup of another store, or one with data by an empty one, unless you give --force.`
 
-const restoreLong = `Verifies FILE, and then copies it into the cluster's store, which must be empty. The
-backup may come from another kind of store.
+const restoreLong = `Verifies FILE, and then copies it into the cluster's store, which must be empty unless
+you give --force. The backup may come from another kind of store.
 
 Until the restore is complete, the nodes reject durable calls and deliver no messages. If
 it is interrupted, run it again with the same file.`
 
-func writeBackup(ctx context.Context, a *cli.App, c rpc.StreamCaller, path string) error {
+func addBackupCommands(a *cli.App, add addFunc) {
+	var force bool
+	oneFile := cli.ArgCount(1, 1, "want one file")
+	add(&cobra.Command{
+		Use: "backup FILE", Short: "Write a consistent backup while the cluster runs", Long: backupLong, Args: oneFile,
+		Example: "  meshnode store backup mesh.backup",
+	}, func(ctx context.Context, c *client.Client, args []string) error {
+		return writeBackup(ctx, a, c, args[0], force)
+	}).Flags().BoolVar(&force, "force", false, "replace FILE, whatever it holds")
+	add(&cobra.Command{
+		Use: "restore FILE", Short: "Restore a backup", Long: restoreLong, Args: oneFile,
+		Example: "  meshnode store restore mesh.backup",
+	}, func(ctx context.Context, c *client.Client, args []string) error {
+		return restore(ctx, a, c, args[0], force)
+	}).Flags().BoolVar(&force, "force", false, "first delete all that the store holds")
+}
+
+// checkReplace fails if the file at path may hold data that the new backup lacks.
+func checkReplace(path string, next backup.Summary) error {
+	f, err := os.Open(path)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer f.Close() // only read
+	var why string
+	switch storeID, hasData, _ := backup.Peek(f); {
+	case !hasData: // or it is no backup
+		return nil
+	case next.Entities+next.Messages == 0:
+		why = "holds data, but the store is empty"
+	case storeID != "" && storeID != next.Store:
+		why = fmt.Sprintf("is a backup of the store %q, but this is %s", storeID, next.Store)
+	default:
+		return nil
+	}
+	return cli.Failf(rpc.FailedPrecondition, "%s %s; it is unchanged; choose another file, or replace it with --force", path, why)
+}
+
+func writeBackup(ctx context.Context, a *cli.App, c rpc.StreamCaller, path string, force bool) error {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
 		return cli.Usagef("%s is not a regular file", path)
 	}
@@ -40,6 +84,9 @@ func writeBackup(ctx context.Context, a *cli.App, c rpc.StreamCaller, path strin
 	p := newProgress(ctx, a, "backing up", 0)
 	summary, err := backup.Download(ctx, c, io.MultiWriter(f, p))
 	p.clear()
+	if err == nil && !force {
+		err = checkReplace(path, summary)
+	}
 	if err == nil {
 		err = f.Sync()
 	}
@@ -58,7 +105,7 @@ func writeBackup(ctx context.Context, a *cli.App, c rpc.StreamCaller, path strin
 	}{summary, p.done}, fmt.Sprintf("wrote %s to %s (%s)", counts(summary), path, render.Bytes(p.done)))
 }
 
-func restore(ctx context.Context, a *cli.App, c rpc.StreamCaller, path string) error {
+func restore(ctx context.Context, a *cli.App, c rpc.StreamCaller, path string, force bool) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err
@@ -78,7 +125,7 @@ func restore(ctx context.Context, a *cli.App, c rpc.StreamCaller, path string) e
 		return cli.Failf(rpc.InvalidArgument, "%s: %w; nothing was restored", path, err)
 	}
 	p = newProgress(ctx, a, "restoring", info.Size())
-	report, err := backup.Upload(ctx, c, io.TeeReader(io.NewSectionReader(f, 0, info.Size()), p), summary)
+	report, err := backup.Upload(ctx, c, io.TeeReader(io.NewSectionReader(f, 0, info.Size()), p), summary, force)
 	p.clear()
 	switch {
 	case errors.Is(err, rpc.FailedPrecondition), errors.Is(err, rpc.Unimplemented), errors.Is(err, rpc.PermissionDenied):

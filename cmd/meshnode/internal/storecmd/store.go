@@ -1,5 +1,5 @@
-// Package storecmd implements the store command, which operates the built-in store, and backs up
-// and restores any store.
+// Package storecmd implements the store command, which creates, inspects, backs up and restores
+// any store, and maintains the built-in one.
 package storecmd
 
 import (
@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -25,30 +26,39 @@ import (
 const storeLong = `Operates the store that holds durable entities, durable calls and timers. --addr must
 name a node that runs with --store.
 
-init, status and recover are for the built-in store. backup and restore work with any
-store, so they also migrate between the built-in store and PostgreSQL.
+compact and recover are for the built-in store. backup and restore work with any store, so
+they also migrate between the built-in store and PostgreSQL.
 
 Documentation: docs/how-to/run-builtin-store.md`
 
-const initLong = `Creates the built-in store, and waits until it accepts writes. Run it once per cluster,
-after you have started the nodes with --store builtin and --data-dir.
+const initLong = `Creates the store, and waits until it accepts writes. Run it once per cluster, after you
+have started the nodes with --store. It fails if a member knows a store, and never changes one.
 
-The store accepts writes once it has --store-replicas voters. init fails if the cluster
-already has a store, and never changes one.
+The built-in store accepts writes once --store-replicas nodes with a --data-dir hold a copy.
 
 In a script, give --nodes the number of all nodes with a data directory. init then
-succeeds if the store exists, and creates it only after all of them have reported that
-they have none, so a network partition cannot cause a second store.`
+succeeds if the store exists. It creates the built-in one only after all of them have reported
+that they have none, so a network partition cannot cause a second store.`
 
-const statusLong = `Shows the leader and the replicas of the built-in store, and how many more voters can
-fail. LAG counts the log entries that a replica is behind the leader. A spare is a node
-with a data directory that holds no copy.
+const statusLong = `Shows the store's id and the clock that differs most from the majority's. For the built-in
+store, it shows the leader and the replicas, and how many more voters can fail. LAG counts
+the log entries that a replica is behind, and FREE the space on its volume. A spare is a
+node with a data directory that holds no copy.
 
-The exit status is 1 if the store does not accept writes.`
+The exit status is 1 if the store does not accept writes, or if there is a warning: a copy
+is missing, behind or short of space, or a member cannot use the store.`
+
+const compactLong = `Rewrites the database of each replica of the built-in store without its free space, one
+after the other. Calls continue meanwhile. A replica needs room for a second copy of its data.
+
+A replica also does this by itself once more than half of its file is free.`
 
 const recoverLong = `Restarts the built-in store from its most recent surviving copy, after a majority of its
 voters is lost for good. Writes that only the lost voters had stored are then missing,
 even if they were acknowledged. If a lost voter can still return, start it instead.
+
+If the voters were only cut off, the store has two histories when they return, and rejects
+all requests. Choose one with --keep.
 
 Without --force it changes nothing, and prints what a recovery would do.`
 
@@ -75,10 +85,19 @@ func Commands(a *cli.App) []*cobra.Command {
 		parent.AddCommand(cmd)
 		return cmd
 	}
+	addStoreCommands(a, add)
+	addBackupCommands(a, add)
+	return []*cobra.Command{parent}
+}
+
+// addFunc adds a subcommand whose body gets a client and the arguments.
+type addFunc = func(cmd *cobra.Command, body func(context.Context, *client.Client, []string) error) *cobra.Command
+
+func addStoreCommands(a *cli.App, add addFunc) {
 	var timeout time.Duration
 	var nodes int
 	cmd := add(&cobra.Command{
-		Use: "init", Short: "Create the built-in store", Long: initLong, Args: cli.NoArgs,
+		Use: "init", Short: "Create the store", Long: initLong, Args: cli.NoArgs,
 		Example: "  meshnode store init --addr 127.0.0.1:7101",
 	}, func(ctx context.Context, c *client.Client, _ []string) error {
 		return initStore(ctx, a, c, nodes, timeout)
@@ -87,39 +106,32 @@ func Commands(a *cli.App) []*cobra.Command {
 	cli.Flag(cmd, &timeout, "timeout", "t", "2m", "wait up to this `duration` for the store to accept writes", cli.ParseTimeout)
 
 	add(&cobra.Command{
-		Use: "status", Short: "Show the built-in store's leader, replicas and health", Long: statusLong, Args: cli.NoArgs,
+		Use: "status", Short: "Show the store's health, replicas and clocks", Long: statusLong, Args: cli.NoArgs,
 		Example: "  meshnode store status\n  meshnode store status -o json | jq .tolerates",
 	}, func(ctx context.Context, c *client.Client, _ []string) error { return status(ctx, a, c) })
 
 	canStop := &canStop{app: a}
 	canStop.addFlags(add(canStop.command(), canStop.run))
 
-	oneFile := cli.ArgCount(1, 1, "want one file")
 	add(&cobra.Command{
-		Use: "backup FILE", Short: "Write a consistent backup while the cluster runs", Long: backupLong, Args: oneFile,
-		Example: "  meshnode store backup mesh.backup",
-	}, func(ctx context.Context, c *client.Client, args []string) error {
-		return writeBackup(ctx, a, c, args[0])
-	})
-	add(&cobra.Command{
-		Use: "restore FILE", Short: "Restore a backup into an empty store", Long: restoreLong, Args: oneFile,
-		Example: "  meshnode store restore mesh.backup",
-	}, func(ctx context.Context, c *client.Client, args []string) error { return restore(ctx, a, c, args[0]) })
+		Use: "compact", Short: "Return the built-in store's free space to the volumes", Long: compactLong, Args: cli.NoArgs,
+		Example: "  meshnode store compact",
+	}, func(ctx context.Context, c *client.Client, _ []string) error { return compact(ctx, a, c) })
 
-	var force bool
+	var req admin.StoreRecoverRequest
 	cmd = add(&cobra.Command{
 		Use: "recover", Short: "Restart the built-in store after the loss of a majority", Long: recoverLong, Args: cli.NoArgs,
-		Example: "  meshnode store recover\n  meshnode store recover --force",
-	}, func(ctx context.Context, c *client.Client, _ []string) error { return recoverStore(ctx, a, c, force) })
-	cmd.Flags().BoolVar(&force, "force", false, "recover, and accept the loss of recent writes")
-	return []*cobra.Command{parent}
+		Example: "  meshnode store recover\n  meshnode store recover --force\n  meshnode store recover --keep node-2 --force",
+	}, func(ctx context.Context, c *client.Client, _ []string) error { return recoverStore(ctx, a, c, &req) })
+	cmd.Flags().BoolVar(&req.Force, "force", false, "recover, and accept the loss of recent writes")
+	cmd.Flags().StringVar(&req.Keep, "keep", "", "of two histories, keep the one on this `node`")
 }
 
 // explainUnimplemented returns the error for a node that lacks a method of the store.
 func explainUnimplemented(ctx context.Context, c rpc.Caller) error {
 	reply, err := admin.Methods.Call(ctx, c, &admin.MethodsRequest{})
 	if err == nil && slices.Contains(reply.Methods, queuerpc.Service+".Add") {
-		return cli.Failf(rpc.Unimplemented, "the node's store is not the built-in one; with PostgreSQL, only backup and restore apply")
+		return cli.Failf(rpc.Unimplemented, "the node's store is not the built-in one, so this command does not apply")
 	}
 	return cli.Failf(rpc.Unimplemented, "the node has no store; use the --addr of a node that runs with --store")
 }
@@ -132,7 +144,7 @@ func createStore(ctx context.Context, c rpc.Caller, nodes int, timeout time.Dura
 		if err != nil || s.ID != "" {
 			return s, err
 		}
-		if len(s.Nodes) >= nodes {
+		if len(s.Nodes) >= nodes || s.Replicas == 0 {
 			break
 		}
 		if time.Since(began) > timeout {
@@ -176,59 +188,108 @@ func status(ctx context.Context, a *cli.App, c rpc.Caller) error {
 	if err != nil {
 		return err
 	}
-	if err := a.Print(s, statusLines(s)...); err != nil || s.Problem == "" {
+	if err := a.Print(s, statusLines(s)...); err != nil {
 		return err
 	}
-	return cli.Failf(rpc.Unavailable, "%s", s.Problem)
+	if s.Problem != "" {
+		return cli.Failf(rpc.Unavailable, "%s", s.Problem)
+	} else if len(s.Warnings) > 0 {
+		return cli.Failf(rpc.FailedPrecondition, "the store accepts writes, but has %s", render.Plural(len(s.Warnings), "warning", "warnings"))
+	}
+	return nil
 }
 
 func statusLines(s *admin.StoreStatusReply) []string {
 	voters := 0
-	nodes := render.NewTable("NODE", "ZONE", "ROLE", ">LAG", ">SIZE", "HEALTH")
+	nodes := render.NewTable("NODE", "ZONE", "ROLE", ">LAG", ">SIZE", ">FREE", "HEALTH")
 	for _, n := range s.Nodes {
-		lag, size, health := "-", "-", render.OneLine(n.Problem)
+		lag, size, free, health := "-", "-", "-", render.OneLine(n.Problem)
 		if n.Healthy && (n.Role == "leader" || n.Role == "voter") {
 			voters++
 		}
 		if n.Replica != "" && n.Bytes > 0 {
 			lag, size = render.Thousands(n.Lag), render.Bytes(n.Bytes)
 		}
+		if n.Free > 0 {
+			free = render.Bytes(n.Free)
+		}
 		if n.Healthy && health == "" {
 			health = "ok"
 		}
-		nodes.Add(n.Node, render.Dash(n.Zone), n.Role, lag, size, render.Dash(health))
+		nodes.Add(n.Node, render.Dash(n.Zone), n.Role, lag, size, free, render.Dash(health))
 	}
-	t := render.NewTable("", "")
+	t, builtin := render.NewTable("", ""), s.Replicas > 0
 	t.Add("store", render.Dash(s.ID))
-	if s.ID != "" {
+	if s.ID != "" && builtin {
 		t.Add("leader", fmt.Sprintf("%s (term %d)", cmp.Or(s.Leader, "none"), s.Term))
 		t.Add("voters", fmt.Sprintf("%d of %d are healthy", voters, s.Replicas))
 	}
-	if s.ID != "" && s.Tolerates >= 0 {
+	if s.ID != "" && builtin && s.Tolerates >= 0 {
 		t.Add("tolerates", render.Plural(s.Tolerates, "failure", "failures"))
 	}
-	return append(append(t.Lines()[1:], ""), nodes.Lines()...) // skip the empty heading
+	t.Add("clocks", describeSkew(s))
+	for _, warning := range s.Warnings {
+		t.Add("warning", render.OneLine(warning))
+	}
+	lines := t.Lines()[1:] // skip the empty heading
+	if builtin {
+		lines = append(append(lines, ""), nodes.Lines()...)
+	}
+	return lines
 }
 
-func recoverStore(ctx context.Context, a *cli.App, c rpc.Caller, force bool) error {
-	r, err := admin.StoreRecover.Call(ctx, c, &admin.StoreRecoverRequest{Force: force})
+func describeSkew(s *admin.StoreStatusReply) string {
+	direction := "ahead of"
+	if s.Skew < 0 {
+		direction = "behind"
+	}
+	if seconds := math.Abs(s.Skew); seconds >= 1 {
+		return fmt.Sprintf("%s is %v %s the majority", render.OneLine(s.SkewOf), time.Duration(math.Round(seconds))*time.Second, direction)
+	}
+	return "agree within 1s"
+}
+
+func compact(ctx context.Context, a *cli.App, c rpc.Caller) error {
+	began := time.Now()
+	stop := pause.Every(10*time.Second, func() {
+		if !a.JSON() {
+			fmt.Fprintln(a.Stderr, "compacting for", time.Since(began).Round(time.Second))
+		}
+	})
+	s, err := admin.StoreCompact.Call(ctx, c, &struct{}{})
+	if stop(); err != nil {
+		return err
+	}
+	return a.Print(s, statusLines(s)...)
+}
+
+const (
+	recoverPreview = `Nothing has changed. The list of voters comes from that copy, and may be out of date: if its node
+was cut off, the store may be running on others. If the lost voters cannot return, wipe their
+data directories, and run this again with --force.`
+	keepPreview = `Nothing has changed. With --force, the other history is retired, and its files are kept.`
+)
+
+func recoverStore(ctx context.Context, a *cli.App, c rpc.Caller, req *admin.StoreRecoverRequest) error {
+	r, err := admin.StoreRecover.Call(ctx, c, req)
 	if err != nil {
 		return err
 	}
-	missing := "any write"
-	if !r.LastWrite.IsZero() {
+	missing, lost, outcome := "any write", "lost voters", recoverPreview
+	if req.Keep != "" {
+		missing, lost, outcome = "writes that only the other history has", "other history", keepPreview
+	} else if !r.LastWrite.IsZero() {
 		missing = "writes after " + r.LastWrite.UTC().Format("2006-01-02 15:04:05 MST")
 	}
 	t := render.NewTable("", "")
 	t.Add("source", fmt.Sprintf("the copy on %s, up to log entry %s", r.Node, render.Thousands(r.Index)))
-	t.Add("lost voters", strings.Join(r.Lost, ", "))
+	t.Add(lost, render.Dash(strings.Join(r.Lost, ", ")))
 	t.Add("may be missing", missing+", even if acknowledged")
-	outcome := "Nothing has changed. If the lost voters cannot return, run this again with --force."
-	if force {
+	if req.Force {
 		outcome = "The store is recovered. It accepts writes once it has all its voters again; see 'meshnode store status'."
 	}
 	return a.Print(struct {
 		*admin.StoreRecoverReply
 		Recovered bool `json:"recovered"`
-	}{r, force}, append(t.Lines()[1:], "", outcome)...)
+	}{r, req.Force}, append(t.Lines()[1:], "", outcome)...)
 }

@@ -32,14 +32,15 @@ type boltFile struct {
 	wedged bool // begin has panicked, so bbolt's locks are held for ever
 }
 
-func openFile(fsys disk.FS, path string) (file, error) {
+// openFile opens or creates a file. If trusted is set, this process has just written it.
+func openFile(fsys disk.FS, path string, trusted bool) (file, error) {
 	if fsys != disk.System() {
 		return openModel(fsys, path)
 	}
 	_, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = disk.Classify(createBolt(path))
-	} else if err == nil {
+	} else if err == nil && !trusted {
 		err = checkPages(path)
 	}
 	if err != nil {
@@ -78,7 +79,7 @@ func createBolt(path string) error {
 }
 
 func openBolt(path string, readOnly bool) (*bbolt.DB, error) {
-	options := &bbolt.Options{ReadOnly: readOnly, Timeout: time.Second, FreelistType: bbolt.FreelistMapType, NoStatistics: true}
+	options := &bbolt.Options{ReadOnly: readOnly, Timeout: time.Second, FreelistType: bbolt.FreelistMapType}
 	// Growing the mapping waits for all snapshots, and stalls all reads meanwhile. Windows would
 	// grow the file to the size of the mapping.
 	if runtime.GOOS != "windows" {
@@ -132,6 +133,8 @@ func (f *boltFile) write(changes []change) error {
 }
 
 func (f *boltFile) size() int64 { return f.bytes.Load() }
+
+func (f *boltFile) reusable() int64 { return int64(f.db.Stats().FreeAlloc) }
 
 func (f *boltFile) close() error {
 	if f.wedged { // no begin runs concurrently

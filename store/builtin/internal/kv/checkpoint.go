@@ -11,7 +11,7 @@ import (
 // items that have expired at now. It may run on another goroutine while the database is in use.
 // When it has succeeded, call EndCheckpoint. If it fails, close the database.
 func (db *DB) BeginCheckpoint(meta []byte, now int64) (write func() error) {
-	frozen := db.active
+	frozen, compaction := db.active, db.compaction
 	db.active, db.frozen, db.bytes = newMemtable(len(frozen.items)), frozen, 0
 	return func() error {
 		return Guard(func() error {
@@ -20,7 +20,10 @@ func (db *DB) BeginCheckpoint(meta []byte, now int64) (write func() error) {
 				return err
 			}
 			key, value := []byte(metaKey), append(binary.LittleEndian.AppendUint64(nil, db.digest), meta...)
-			return db.file.write(append(changes, change{key, seal(key, value, 0)}))
+			if err := db.file.write(append(changes, change{key, seal(key, value, 0)})); err != nil || compaction == nil {
+				return err
+			}
+			return compaction.step(db.file, frozen, meta, now)
 		})
 	}
 }

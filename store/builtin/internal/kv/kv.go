@@ -36,6 +36,8 @@ type file interface {
 	// write applies changes to distinct keys atomically and durably.
 	write(changes []change) error
 	size() int64
+	// reusable returns the part of size that holds no items, as of the latest write.
+	reusable() int64
 	close() error
 }
 
@@ -61,7 +63,7 @@ const metaKey = "\x00"
 // DB is an open database. One goroutine must call all its methods.
 //
 // Invariant: an item's current value is in the first of active, frozen and file that has its key.
-// frozen is empty except during a checkpoint, which owns digest and sweepFrom.
+// frozen is empty except during a checkpoint, which owns digest, sweepFrom and *compaction.
 type DB struct {
 	file           file
 	active, frozen *memtable
@@ -69,6 +71,8 @@ type DB struct {
 
 	digest    uint64          // the sum of the checksums of the file's items
 	sweepFrom map[byte][]byte // by table: where the next search for expired items starts
+
+	compaction *compaction // nil unless one is in progress
 
 	snapshots sync.Map // the set of open *Snapshot
 }
@@ -78,7 +82,7 @@ type DB struct {
 func Open(fsys disk.FS, path string) (db *DB, meta []byte, err error) {
 	db = &DB{active: newMemtable(0), frozen: newMemtable(0), sweepFrom: make(map[byte][]byte)}
 	err = Guard(func() (err error) {
-		if db.file, err = openFile(fsys, path); err == nil {
+		if db.file, err = openFile(fsys, path, false); err == nil {
 			meta, err = db.verify()
 		}
 		return err
@@ -154,12 +158,17 @@ func (db *DB) Dirty() (keys, size int) { return len(db.active.items), db.bytes }
 // Size returns the size of the file in bytes.
 func (db *DB) Size() int64 { return db.file.size() }
 
+// Reusable returns the bytes of the file that hold no items. Later writes fill them, and a compaction
+// returns them to the volume.
+func (db *DB) Reusable() int64 { return db.file.reusable() }
+
 // Close closes all snapshots and the file. No checkpoint may be running. Writes since the last
 // checkpoint are lost.
 func (db *DB) Close() error {
 	for s := range db.snapshots.Range {
 		s.(*Snapshot).Close()
 	}
+	db.AbortCompaction()
 	return db.file.close()
 }
 
@@ -176,7 +185,7 @@ func (db *DB) Move(fsys disk.FS, from, to string) error {
 		return err
 	}
 	return Guard(func() (err error) {
-		db.file, err = openFile(fsys, to)
+		db.file, err = openFile(fsys, to, true)
 		return err
 	})
 }

@@ -54,6 +54,7 @@ func (f *modelFile) write(changes []change) error {
 
 func (f *modelFile) begin() (fileView, error) { return *f.items.Load(), nil }
 func (f *modelFile) size() int64              { return f.bytes.Load() }
+func (f *modelFile) reusable() int64          { return 0 }
 func (f *modelFile) close() error             { return nil }
 
 type modelView []change

@@ -30,7 +30,7 @@ var ErrNewerFormat = errors.New("written by a newer version")
 
 const (
 	magic      = "mnraft\x00"
-	format     = 1
+	format     = 2 // has the layout of 1, but locks out version 0.1, which skips entries that it cannot read
 	headerSize = 28
 	frameSize  = 8 // the length and the checksum of a record
 
@@ -152,7 +152,7 @@ func Read(fsys disk.FS, path string) (c Contents, err error) {
 	if len(content) < headerSize || string(content[:len(magic)]) != magic || le.Uint32(content[crcOffset:]) != checksum(content[:crcOffset]) {
 		return c, fmt.Errorf("%s: %w: invalid header", path, disk.ErrCorrupt)
 	}
-	if content[len(magic)] != format {
+	if content[len(magic)] > format {
 		return c, fmt.Errorf("%s: %w: format %d, this version reads %d", path, ErrNewerFormat, content[len(magic)], format)
 	}
 	rest := content[headerSize:]

@@ -4,23 +4,28 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"slices"
+	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/builtin/internal/kv"
 	"github.com/meshnode/meshnode/store/builtin/internal/state"
 )
 
-// Errors of Execute and Snapshot. Only the first two prove that the request had no effect.
+// Errors of Execute and Snapshot. Only the first three prove that the request had no effect.
 var (
 	// ErrNotLeader means that the replica does not lead the group, or has dropped the request. Retry
 	// at the leader.
 	ErrNotLeader = errors.New("the replica is not the leader")
 	// ErrTooFewVoters means that Config.Replicas voters have not existed yet.
 	ErrTooFewVoters = errors.New("the store has too few voters")
-	errInterrupted  = errors.New("the replica stopped following the log before the outcome was known")
+	// ErrFull means that a transaction of the request would grow a store whose disks are nearly full.
+	ErrFull        = fmt.Errorf("%w: the disks of its voters are nearly full; delete entities, or grow the volumes", store.ErrFull)
+	errInterrupted = errors.New("the replica stopped following the log before the outcome was known")
 )
 
 // A proposal's entry holds: u64 number of the call, u64 time, the request. A call is identified by
@@ -33,9 +38,14 @@ type proposal struct {
 	request []byte
 }
 
+// parseProposal returns false for a change of the configuration, and for a new leader's empty entry. An
+// entry of an unknown layout has no request, so applying it fails.
 func parseProposal(e *raftpb.Entry) (p proposal, ok bool) {
-	if e.GetType() != raftpb.EntryNormal || len(e.Data) < proposalHeader {
+	switch normal := e.GetType() == raftpb.EntryNormal; {
+	case e.GetType() == raftpb.EntryConfChangeV2 || normal && len(e.Data) == 0:
 		return p, false
+	case !normal || len(e.Data) < proposalHeader:
+		return p, true
 	}
 	return proposal{binary.LittleEndian.Uint64(e.Data), int64(binary.LittleEndian.Uint64(e.Data[8:])), e.Data[proposalHeader:]}, true
 }
@@ -46,6 +56,7 @@ type call struct {
 	data []byte // proposalHeader reserved bytes, then the request
 	// snapshot replaces data in a call of Snapshot. It runs on the replica's goroutine.
 	snapshot func() error
+	grows    bool // see state.Grows
 
 	term   uint64 // in which it was proposed
 	number uint64 // of the proposal, or of the read index request
@@ -93,7 +104,14 @@ func (c *calls) dropCanceled() {
 // Execute executes an encoded state.Request linearizably, and returns the encoded reply. It does not
 // retain request.
 func (r *Replica) Execute(ctx context.Context, request []byte) ([]byte, error) {
-	return r.await(&call{ctx: ctx, data: append(make([]byte, proposalHeader, proposalHeader+len(request)), request...)})
+	var grows bool
+	if op := state.OpOf(request); !op.IsRead() || op == state.Check {
+		var err error
+		if grows, err = state.Validate(request); err != nil {
+			return nil, err
+		}
+	}
+	return r.await(&call{ctx: ctx, grows: grows, data: append(make([]byte, proposalHeader, proposalHeader+len(request)), request...)})
 }
 
 // Snapshot returns the state as of an instant during the call. It is closed when ctx is done, which
@@ -101,7 +119,7 @@ func (r *Replica) Execute(ctx context.Context, request []byte) ([]byte, error) {
 func (r *Replica) Snapshot(ctx context.Context) (*kv.Snapshot, error) {
 	var snapshot *kv.Snapshot
 	_, err := r.await(&call{ctx: ctx, snapshot: func() (err error) {
-		if snapshot, err = r.machine.DB.Snapshot(r.clock.now()); err == nil {
+		if snapshot, err = r.machine.DB.Snapshot(r.now()); err == nil {
 			context.AfterFunc(ctx, snapshot.Close)
 		}
 		return err
@@ -147,7 +165,7 @@ func (r *Replica) dispatch() error {
 	if r.applied.Term != status.GetTerm() || status.LeadTransferee != raft.None || r.isMemtableFull() {
 		return nil
 	}
-	now, oldProposed, oldReads := r.clock.now(), len(r.calls.proposed), len(r.calls.reads)
+	now, full, oldProposed, oldReads := r.now(), r.isFull(), len(r.calls.proposed), len(r.calls.reads)
 	var entries []*raftpb.Entry
 	for len(r.calls.queued) > 0 {
 		c := r.calls.queued[0]
@@ -162,6 +180,8 @@ func (r *Replica) dispatch() error {
 			r.calls.reads = append(r.calls.reads, c)
 		case !r.isWritable():
 			c.finish(nil, ErrTooFewVoters)
+		case full && c.grows:
+			c.finish(nil, ErrFull)
 		default:
 			r.calls.number++
 			c.term, c.number = status.GetTerm(), r.calls.number
@@ -178,6 +198,11 @@ func (r *Replica) dispatch() error {
 		}
 	}
 	return r.requestReadIndex(r.calls.reads[oldReads:])
+}
+
+func (r *Replica) now() int64 {
+	t, _ := r.cfg.Clock.Now()
+	return t
 }
 
 func (r *Replica) isWritable() bool {
@@ -223,7 +248,11 @@ func (r *Replica) read(c *call) error {
 		c.finish(nil, c.snapshot())
 		return nil
 	}
-	now := r.clock.now()
+	now, exact := r.cfg.Clock.Now()
+	if state.OpOf(c.request()) == state.Info {
+		c.finish((&state.Reply{Now: time.UnixMicro(now), Resumed: !exact}).Encode(), nil)
+		return nil
+	}
 	if writes, err := r.machine.Writes(c.request(), now); err != nil {
 		return err
 	} else if writes { // a message has become deliverable meanwhile
@@ -249,14 +278,14 @@ func (r *Replica) apply(e *raftpb.Entry) error {
 	if !ok {
 		return nil
 	}
-	r.clock.observe(p.time)
+	r.cfg.Clock.Observe(p.time, false)
 	r.applied.Writable = true
-	reply, err := r.machine.Apply(p.request, p.time)
-	if err != nil && !errors.Is(err, state.ErrMalformed) {
-		return err
+	reply, err := r.machine.Apply(p.request, p.time, r.cfg.Format)
+	if err != nil {
+		return fmt.Errorf("log entry %d: %w", e.GetIndex(), err)
 	}
 	if list := r.calls.proposed; len(list) > 0 && list[0].term == e.GetTerm() && list[0].number == p.number {
-		list[0].finish(reply, err)
+		list[0].finish(reply, nil)
 		r.calls.proposed = list[1:]
 	}
 	return nil

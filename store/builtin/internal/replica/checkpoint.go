@@ -22,8 +22,9 @@ type limits struct {
 	retain, retainForSilent, retainForActive int
 }
 
-// checkpointInterval is the longest time for which a write is only in the log.
-const checkpointInterval = time.Minute
+// checkpointInterval is the longest time for which a write is only in the log. lowSpaceInterval replaces it
+// while space is low, because deletions free nothing before a checkpoint.
+const checkpointInterval, lowSpaceInterval = time.Minute, time.Second
 
 // limitsFor returns small limits for a simulated disk, so that short tests reach them.
 func limitsFor(fsys disk.FS) limits {
@@ -31,6 +32,17 @@ func limitsFor(fsys disk.FS) limits {
 		return limits{keys: 64, bytes: 32 << 10, log: 16 << 10, retain: 4 << 10, retainForSilent: 16 << 10, retainForActive: 1 << 20}
 	}
 	return limits{keys: 48 << 10, bytes: 16 << 20, log: 32 << 20, retain: 4 << 20, retainForSilent: 64 << 20, retainForActive: 192 << 20}
+}
+
+// within lowers the limits so that the log and a checkpoint fit into the given bytes of a volume.
+func (l limits) within(bytes int64) limits {
+	const page, smallest = 4 << 10, 16 << 10
+	bytes = max(bytes, smallest)
+	l.log, l.bytes = min(l.log, bytes/4), int(min(int64(l.bytes), bytes/8))
+	if bytes < 128<<20 {
+		l.keys = min(l.keys, max(int(bytes/4/page), 64))
+	}
+	return l
 }
 
 type checkpointResult struct {
@@ -62,15 +74,24 @@ func (r *Replica) throttleCatchUp() error {
 
 // maybeCheckpoint starts a checkpoint if one is due. All applied entries must be in the log.
 func (r *Replica) maybeCheckpoint() {
-	if r.checkpointDone != nil || r.applied.Applied == r.saved {
+	if r.checkpointDone != nil {
 		return
+	}
+	_, copying, _ := r.machine.DB.Compaction()
+	if r.applied.Applied == r.saved && !copying {
+		return
+	}
+	interval := checkpointInterval
+	if r.space.low {
+		interval = lowSpaceInterval
 	}
 	keys, size := r.machine.DB.Dirty()
 	large := keys >= r.limits.keys || size >= r.limits.bytes || r.log.Size() >= 2*r.limits.log
 	// Save a new configuration at once: a replica that fails to open reports the one in its checkpoint.
-	if !large && r.applied.Config.Index <= r.saved && time.Since(r.lastCheckpoint) < checkpointInterval {
+	if !large && !copying && r.applied.Config.Index <= r.saved && time.Since(r.lastCheckpoint) < interval {
 		return
 	}
+	r.makeRoom(r.reserve() / 2)
 	write, index := r.machine.DB.BeginCheckpoint(r.checkpointMeta(), r.machine.Now), r.applied.Applied
 	done := make(chan checkpointResult, 1)
 	r.checkpointDone, r.lastCheckpoint = done, time.Now()
@@ -102,7 +123,7 @@ func (r *Replica) finishCheckpoint(result checkpointResult) error {
 	}
 	r.machine.DB.EndCheckpoint()
 	r.saved = result.index
-	r.compact()
+	r.dropSaved()
 	if r.log.Size() < r.limits.log {
 		return nil
 	}
@@ -125,8 +146,8 @@ func (r *Replica) truncateLog() error {
 	return err
 }
 
-// compact drops saved entries from memory, except those that other replicas are likely to need.
-func (r *Replica) compact() {
+// dropSaved drops saved entries from memory, except those that other replicas are likely to need.
+func (r *Replica) dropSaved() {
 	const entryOverhead = 128 // bytes
 	first, _ := r.storage.FirstIndex()
 	silent, active := r.saved, r.saved // the lowest acknowledged index: of all replicas, and of those that respond

@@ -6,18 +6,24 @@ import (
 	"time"
 )
 
-func TestClockThatIsAheadKeepsRunningAndConverges(t *testing.T) {
+func TestClockRunsFromTheLatestTimeThatItHasSeen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var c clock
-		c.observe(time.Now().Add(time.Minute).UnixMicro()) // an entry of the previous leader
-		before := c.now()
+		var resumed, running Clock
+		want := func(c *Clock, micros int64, exact bool) {
+			t.Helper()
+			if got, gotExact := c.Now(); got != micros || gotExact != exact {
+				t.Errorf("got %d, %t; want %d, %t", got, gotExact, micros, exact)
+			}
+		}
+		resumed.Observe(5e6, false) // an entry in its log
+		running.Observe(60e6, true)
 		time.Sleep(10 * time.Second)
-		if got := time.Duration(c.now()-before) * time.Microsecond; got != 9*time.Second {
-			t.Errorf("the clock has advanced by %v in 10s", got)
+		resumed.Observe(7e6, false)
+		want(&resumed, 15e6, false)
+		if resumed.Stamp() != 0 {
+			t.Error("a clock that lacks its downtime is passed on")
 		}
-		time.Sleep(10 * time.Minute)
-		if got := time.UnixMicro(c.now()); !got.Equal(time.Now()) {
-			t.Errorf("the clock shows %v at %v", got, time.Now())
-		}
+		resumed.Merge(running.Stamp())
+		want(&resumed, 70e6, true)
 	})
 }

@@ -19,13 +19,15 @@ import (
 	"github.com/meshnode/meshnode/store/builtin/internal/state"
 )
 
-// Errors of Open, besides disk.ErrCorrupt and those of the file system.
+// Errors of Open, besides disk.ErrCorrupt, state.ErrUnreadable and those of the file system.
 var (
 	// ErrEmpty means that the directory holds no replica.
 	ErrEmpty = errors.New("the directory holds no replica")
 	// ErrCopied means that the directory is not the original. It may lack votes and entries that the
 	// original has acknowledged.
 	ErrCopied = errors.New("the directory is a copy")
+	// ErrSuperseded means that Retire was called.
+	ErrSuperseded = errors.New("its copy predates a forced recovery; the leader replaces it when it needs this node")
 )
 
 // The files of a directory.
@@ -33,6 +35,9 @@ const (
 	logFile      = "redo.log"
 	stateFile    = "state.db"
 	snapshotFile = "snapshot.db" // a snapshot that is being received
+	compactFile  = "compact.db"  // the result of a compaction in progress
+	ballastFile  = "ballast"     // see space
+	retiredFile  = "RETIRED"     // the Group that has superseded the other files, in JSON
 )
 
 // Group identifies a Raft group. A forced recovery keeps Store and raises Epoch.
@@ -118,6 +123,10 @@ func load(cfg *Config) (*contents, error) {
 		_ = db.Close()
 		return nil, fmt.Errorf("%s: %w: it is missing, or does not match the log", cfg.path(stateFile), disk.ErrCorrupt)
 	}
+	if err := c.applied.CheckFormat(cfg.Format); err != nil {
+		_ = db.Close()
+		return nil, err
+	}
 	c.dropApplied()
 	switch {
 	case cfg.Bugs.TrustDamagedLog:
@@ -130,9 +139,22 @@ func load(cfg *Config) (*contents, error) {
 	return c, logErr
 }
 
-// Peek returns the group of the directory's replica without verifying its state. The group is zero
+// Retire records that a newer group has superseded the directory's replica, which then never runs again.
+func Retire(cfg *Config, by Group) error {
+	return disk.WriteFile(cfg.FS, cfg.path(retiredFile), mustMarshal(by))
+}
+
+// Peek returns the latest group that the directory knows, without verifying its state. The group is zero
 // if the directory is empty or the log is unreadable. It fails only with redo.ErrNewerFormat.
 func Peek(cfg *Config) (Group, error) {
+	group, err := peekLog(cfg)
+	if text, missing := disk.ReadFile(cfg.FS, cfg.path(retiredFile)); missing == nil {
+		_ = json.Unmarshal(text, &group) // a damaged file still retires the replica
+	}
+	return group, err
+}
+
+func peekLog(cfg *Config) (Group, error) {
 	log, err := redo.Read(cfg.FS, cfg.path(logFile))
 	if errors.Is(err, redo.ErrNewerFormat) {
 		return Group{}, err
@@ -194,7 +216,7 @@ func createLog(cfg *Config, head logHead, hard *raftpb.HardState, entries []*raf
 // Join empties the directory and assigns it to a new learner. The files of another group stay, with
 // the suffix ".old", because they may have writes that a forced recovery has lost.
 func Join(cfg *Config, id Identity) error {
-	old, err := Peek(cfg)
+	old, err := peekLog(cfg)
 	if err != nil {
 		return err
 	}
@@ -219,7 +241,10 @@ func Join(cfg *Config, id Identity) error {
 	if err != nil {
 		return err
 	}
-	return log.Close()
+	if err := log.Close(); err != nil || !cfg.FS.Exists(cfg.path(retiredFile)) {
+		return err
+	}
+	return cmp.Or(cfg.FS.Remove(cfg.path(retiredFile)), cfg.FS.SyncDir(cfg.Dir))
 }
 
 // Bootstrap atomically assigns the directory to the only voter of a new group. The group starts with
@@ -249,7 +274,7 @@ func (c *contents) finishBootstrap(cfg *Config) error {
 	machine := state.Machine{DB: c.db, Counters: c.applied.Counters}
 	for _, e := range c.entries {
 		if p, ok := parseProposal(e); ok {
-			if _, err := machine.Apply(p.request, p.time); err != nil && !errors.Is(err, state.ErrMalformed) {
+			if _, err := machine.Apply(p.request, p.time, cfg.Format); err != nil {
 				return err
 			}
 		}
@@ -274,7 +299,7 @@ func (c *contents) status() *Status {
 	for _, e := range c.entries {
 		s.Last, s.LastTerm = e.GetIndex(), e.GetTerm()
 		if p, ok := parseProposal(e); ok {
-			s.LastWrite = p.time
+			s.LastWrite = max(s.LastWrite, p.time)
 		}
 	}
 	return s

@@ -26,6 +26,13 @@ type Status struct {
 	Last, LastTerm uint64 // of its last log entry
 	LastWrite      int64  // the time of its last write, in Unix microseconds
 	Bytes          int64  // of its files
+	Format         int    // see state.Counters; at least 1
+
+	Free     int64 // bytes on its volume; 0 if that is unknown
+	LowSpace bool  // less than its reserve is free
+	Deleted  bool  // its files were deleted, and it has yet to write them again
+	NoRoom   bool  // it needs a snapshot, which does not fit beside its state
+	Full     bool  // it leads, and rejects transactions that grow the store
 
 	Progress map[uint64]Progress // by replica; only a leader has it
 
@@ -56,10 +63,12 @@ func (r *Replica) publish() *Status {
 	basic := r.node.BasicStatus()
 	s := &Status{
 		at: time.Now(), Identity: r.id, Term: basic.GetTerm(), Leader: basic.Lead, Writable: r.isWritable(), Config: r.applied.Config,
-		Applied: r.applied.Applied, Last: r.lastIndex(), LastWrite: r.machine.Now, Bytes: r.machine.DB.Size() + r.log.Size(),
+		Applied: r.applied.Applied, Last: r.lastIndex(), LastWrite: max(r.machine.Now, r.lastWrite), Bytes: r.machine.DB.Size() + r.log.Size(),
+		Format: max(r.machine.Format, 1), Free: r.space.free, LowSpace: r.space.low, Deleted: r.space.deleted, NoRoom: r.space.noRoom,
 	}
 	s.LastTerm, _ = r.storage.Term(s.Last) // never fails for the last index
 	if s.Leads() {
+		s.Full = r.isFull()
 		s.Progress = map[uint64]Progress{s.ID: {CaughtUp: true}}
 		r.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
 			if p := r.peers[id]; p != nil {

@@ -24,18 +24,24 @@ type Network interface {
 	SendSnapshot(ctx context.Context, node string, packet []byte, dump func(send func(chunk []byte) error) error) error
 }
 
-// Packet holds Raft messages for one replica. It is encoded as: u64 store, u64 epoch, and a
-// raftpb.Message whose Responses are the messages.
+// Packet holds Raft messages for one replica. It is encoded as: u64 store, u64 epoch, u64 Clock.Stamp,
+// a byte that is 1 if the sender lacks space, and a raftpb.Message whose Responses are the messages.
 type Packet struct {
-	From     string // the sending node
-	To       Identity
-	messages []*raftpb.Message // not empty
+	From       string // the sending node
+	To         Identity
+	messages   []*raftpb.Message // not empty
+	stamp      uint64
+	lacksSpace bool
 }
 
-const packetHeader = 16
+const packetHeader = 25
 
 func (r *Replica) encodePacket(messages ...*raftpb.Message) []byte {
 	b := binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, r.id.Store), r.id.Epoch)
+	b = append(binary.LittleEndian.AppendUint64(b, r.cfg.Clock.Stamp()), 0)
+	if s := r.Status(); s.LowSpace || s.Deleted {
+		b[packetHeader-1] = 1
+	}
 	b, _ = proto.MarshalOptions{}.MarshalAppend(b, &raftpb.Message{Responses: messages}) // it has no required fields
 	return b
 }
@@ -48,6 +54,7 @@ func ParsePacket(from string, data []byte) (Packet, error) {
 	}
 	group := Group{binary.LittleEndian.Uint64(data), binary.LittleEndian.Uint64(data[8:])}
 	p := Packet{From: from, To: Identity{group, all.Responses[0].GetTo()}, messages: all.Responses}
+	p.stamp, p.lacksSpace = binary.LittleEndian.Uint64(data[16:]), data[packetHeader-1] == 1
 	for _, m := range p.messages {
 		if m.GetTo() != p.To.ID || m.GetTerm() == 0 || m.GetFrom() == raft.None || m.GetFrom() == p.To.ID || raft.IsLocalMsgTarget(m.GetFrom()) {
 			return Packet{}, state.ErrMalformed
@@ -56,22 +63,19 @@ func ParsePacket(from string, data []byte) (Packet, error) {
 	return p, nil
 }
 
-type inbound struct {
-	node     string
-	messages []*raftpb.Message
-}
-
 // Receive queues a packet for this replica. It drops the packet instead of blocking.
 func (r *Replica) Receive(p Packet) {
+	r.cfg.Clock.Merge(p.stamp)
 	select {
-	case r.inbox <- inbound{p.From, p.messages}:
+	case r.inbox <- p:
 	default:
 	}
 }
 
-func (r *Replica) step(in inbound) error {
+func (r *Replica) step(in Packet) error {
 	for _, m := range in.messages {
-		p := r.peer(m.GetFrom(), in.node)
+		p := r.peer(m.GetFrom(), in.From)
+		p.lacksSpace = in.lacksSpace
 		switch m.GetType() {
 		case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp:
 			p.lastResponse = time.Now()
@@ -101,6 +105,7 @@ type peer struct {
 	appends, others chan *raftpb.Message
 	lastAppend      atomic.Pointer[raftpb.Message] // the latest with entries, until it has been sent
 
+	lacksSpace   bool // as of its latest packet
 	stop         context.CancelFunc
 	lastResponse time.Time // or when the peer was added, or this replica became the leader
 }

@@ -34,6 +34,8 @@ type Config struct {
 	Dir        string // exists, and is locked
 	Node, Zone string
 	Network    Network
+	Clock      *Clock
+	Format     int // the newest that the replica supports; see state.Format
 	// Replicas is the number of voters that must exist before the group accepts its first write.
 	Replicas        int
 	ElectionTimeout time.Duration // elections start after one to two times this
@@ -66,20 +68,21 @@ type Replica struct {
 	ctx      context.Context // done when Run stops
 	cancel   context.CancelFunc
 	workers  sync.WaitGroup
-	inbox    chan inbound
+	inbox    chan Packet
 	requests chan *call
 	tasks    chan func() error // an error stops the replica
 	status   atomic.Pointer[Status]
 
-	node    *raft.RawNode
-	storage storage
-	log     *redo.Log
-	hard    *raftpb.HardState // the latest; its Commit is saved only with other changes
-	machine state.Machine
-	applied checkpoint // its Counters are stale; see checkpointMeta
-	clock   clock
-	calls   calls
-	peers   map[uint64]*peer
+	node      *raft.RawNode
+	storage   storage
+	log       *redo.Log
+	hard      *raftpb.HardState // the latest; its Commit is saved only with other changes
+	machine   state.Machine
+	applied   checkpoint // its Counters are stale; see checkpointMeta
+	calls     calls
+	peers     map[uint64]*peer
+	space     space
+	lastWrite int64 // the time of the last entry in the log at Open
 
 	leaderContact time.Time          // when a leader's message last arrived
 	leaderCtx     context.Context    // of outgoing snapshots; done when this replica stops leading
@@ -97,7 +100,13 @@ type Replica struct {
 // describes the data that a forced recovery could use, and is nil if there is none.
 func Open(ctx context.Context, cfg *Config) (r *Replica, status *Status, err error) {
 	began := time.Now()
-	_ = cfg.FS.Remove(cfg.path(snapshotFile)) // it exists only after an interrupted transfer
+	for _, name := range []string{snapshotFile, compactFile} { // they exist only after an interruption
+		_ = cfg.FS.Remove(cfg.path(name))
+	}
+	_ = cfg.FS.Reserve(cfg.path(ballastFile), 0) // the disk may be full
+	if cfg.FS.Exists(cfg.path(retiredFile)) {
+		return nil, nil, ErrSuperseded
+	}
 	c, err := load(cfg)
 	if c == nil {
 		return nil, nil, err
@@ -114,6 +123,8 @@ func Open(ctx context.Context, cfg *Config) (r *Replica, status *Status, err err
 		return nil, status, err
 	}
 	r.ctx, r.cancel = context.WithCancel(ctx)
+	r.lastWrite = status.LastWrite
+	r.measureSpace()
 	cfg.Log.Info().Str("replica", fmt.Sprintf("%016x", r.id.ID)).Uint64("recovery_point", r.saved).Int("entries_to_replay", len(c.entries)).
 		Int("torn_bytes", c.torn).Int64("state_bytes", c.db.Size()).Dur("took_ms", time.Since(began)).Msg("opened the store's replica")
 	return r, r.publish(), nil
@@ -130,12 +141,12 @@ func start(cfg *Config, c *contents) (r *Replica, err error) {
 	}
 	r = &Replica{
 		cfg: cfg, id: c.head.Identity, limits: limitsFor(cfg.FS),
-		inbox: make(chan inbound, 1024), requests: make(chan *call, 256), tasks: make(chan func() error),
+		inbox: make(chan Packet, 1024), requests: make(chan *call, 256), tasks: make(chan func() error),
 		hard: c.hard, machine: state.Machine{DB: c.db, Counters: c.applied.Counters}, applied: c.applied,
 		peers: make(map[uint64]*peer), saved: c.applied.Applied, lastCheckpoint: time.Now(),
 	}
 	r.applied.Store, r.storage = r.id.Store, storage{raft.NewMemoryStorage(), r}
-	r.clock.observe(c.applied.Now)
+	cfg.Clock.Observe(c.applied.Now, false)
 	if err := errors.Join(r.storage.ApplySnapshot(r.snapshotMetadata()), r.storage.SetHardState(c.hard), r.storage.Append(c.entries)); err != nil {
 		return nil, err
 	}
@@ -170,6 +181,8 @@ func (r *Replica) Run() error {
 	r.cancel()
 	r.workers.Wait()
 	r.calls.abort()
+	r.space.notify(errInterrupted)
+	_ = r.cfg.FS.Reserve(r.cfg.path(ballastFile), 0)
 	_ = r.log.Close() // all acknowledged records are synced
 	if r.machine.DB != nil {
 		_ = r.machine.DB.Close()
@@ -219,6 +232,9 @@ func (r *Replica) tick() error {
 		_ = r.node.ForgetLeader()
 	}
 	r.calls.dropCanceled()
+	if err := r.watchDisk(); err != nil {
+		return err
+	}
 	r.publish()
 	for ; len(r.unsynced) > 0; r.unsynced = r.unsynced[1:] {
 		if err := r.log.Append(r.unsynced[0]); err != nil {
@@ -235,6 +251,9 @@ func (r *Replica) advance() error {
 			return err
 		}
 		if err := r.throttleCatchUp(); err != nil {
+			return err
+		}
+		if err := r.maybeCompact(); err != nil {
 			return err
 		}
 		r.maybeCheckpoint()
@@ -288,6 +307,7 @@ func (r *Replica) handleReady(rd raft.Ready) error {
 // persist makes the hard state and the entries durable.
 func (r *Replica) persist(entries []*raftpb.Entry) error {
 	began, record := time.Now(), logRecord(r.hard, entries)
+	r.makeRoom(int64(len(record)))
 	if r.cfg.Bugs.AckBeforeSync {
 		r.unsynced = append(r.unsynced, record)
 	} else if err := r.log.Append(record); err != nil {
@@ -326,27 +346,4 @@ func (r *Replica) submit(ctx context.Context, task func() error) error {
 	case <-r.ctx.Done():
 		return ErrNotLeader
 	}
-}
-
-// clock is the store's clock, in Unix microseconds. It is the leader's wall clock, unless an earlier
-// leader's was ahead. It then runs a tenth slower until the wall clock catches up, so that it
-// neither goes back nor stands still.
-type clock struct {
-	latest int64
-	at     time.Time // when the clock showed latest
-}
-
-func (c *clock) observe(t int64) {
-	if t > c.latest {
-		c.latest, c.at = t, time.Now()
-	}
-}
-
-func (c *clock) now() int64 {
-	t := time.Now().UnixMicro()
-	if c.latest > 0 {
-		t = max(t, c.latest+time.Since(c.at).Microseconds()*9/10)
-	}
-	c.observe(t)
-	return t
 }

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -54,8 +55,12 @@ func (r *Replica) sendSnapshot(m *raftpb.Message, node string) {
 // chunks, and then io.EOF. The replica's state changes only if all chunks arrive.
 func (r *Replica) ReceiveSnapshot(ctx context.Context, p Packet, next func() ([]byte, error)) error {
 	m := p.messages[0]
-	if m.GetType() != raftpb.MsgSnap || json.Unmarshal(m.GetSnapshot().GetData(), new(checkpoint)) != nil {
+	var meta checkpoint
+	if m.GetType() != raftpb.MsgSnap || json.Unmarshal(m.GetSnapshot().GetData(), &meta) != nil {
 		return state.ErrMalformed
+	}
+	if err := meta.CheckFormat(r.cfg.Format); err != nil {
+		return cmp.Or(r.submit(ctx, func() error { return err }), err)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -69,7 +74,7 @@ func (r *Replica) ReceiveSnapshot(ctx context.Context, p Packet, next func() ([]
 			done <- errors.New("the replica is receiving another snapshot")
 		} else {
 			r.abortReceive = cancel
-			r.workers.Go(func() { done <- r.receive(ctx, inbound{p.From, p.messages[:1]}, chunks) })
+			r.workers.Go(func() { done <- r.receive(ctx, p, chunks) })
 		}
 		return nil
 	})
@@ -92,7 +97,7 @@ func (r *Replica) ReceiveSnapshot(ctx context.Context, p Packet, next func() ([]
 var errTransfer = errors.New("the snapshot is incomplete or malformed")
 
 // receive writes the chunks to snapshotFile, and then passes the snapshot's message to Raft.
-func (r *Replica) receive(ctx context.Context, in inbound, chunks <-chan []byte) error {
+func (r *Replica) receive(ctx context.Context, in Packet, chunks <-chan []byte) error {
 	var db *kv.DB
 	err := r.detectStall(func() error {
 		err := r.cfg.FS.Remove(r.cfg.path(snapshotFile)) // in case an earlier attempt to remove it has failed
@@ -116,10 +121,13 @@ func (r *Replica) receive(ctx context.Context, in inbound, chunks <-chan []byte)
 		switch {
 		case errors.Is(err, errTransfer):
 			return nil
+		case errors.Is(err, disk.ErrFull) && r.applied.Applied > 0: // the leader adds this node anew, which empties it
+			r.space.noRoom = true
+			return nil
 		case err != nil:
 			return err
 		}
-		r.peer(in.messages[0].GetFrom(), in.node) // registers the sender, for the response
+		r.peer(in.messages[0].GetFrom(), in.From) // registers the sender, for the response
 		_ = r.node.Step(in.messages[0])
 		return r.advance()
 	})
@@ -175,7 +183,8 @@ func (r *Replica) installSnapshot(snapshot *raftpb.Snapshot, hard *raftpb.HardSt
 	}
 	_ = json.Unmarshal(snapshot.GetData(), &r.applied) // ReceiveSnapshot has checked it
 	r.machine, r.saved = state.Machine{DB: db, Counters: r.applied.Counters}, r.applied.Applied
-	r.clock.observe(r.applied.Now)
+	r.cfg.Clock.Observe(r.applied.Now, false)
+	r.space.noRoom, r.space.deleted = false, false
 	finishAll(&r.calls.proposed, errInterrupted)
 	if err := r.storage.ApplySnapshot(snapshot); err != nil {
 		return err

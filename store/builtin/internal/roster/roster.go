@@ -83,6 +83,7 @@ type Replica struct {
 	Presence Presence
 	Silent   time.Duration // since its last response to this leader
 	CaughtUp bool          // it responds, and follows the log closely
+	Cordoned bool          // an operator wants its node to give up the replica
 }
 
 // Situation is the input of Plan.
@@ -137,6 +138,9 @@ func (s *Situation) Plan() Change {
 	slices.SortFunc(surplus, s.compare)
 	// Unwanted voters stay until their replacements are promoted.
 	keep := min(max(s.Target-len(voters), 0), len(surplus))
+	if len(surplus) > 0 && surplus[0].ID == s.Leader { // it hands over once another voter exists
+		keep = max(keep, 1)
+	}
 	for _, r := range surplus[keep:] {
 		change.Remove = append(change.Remove, r.ID)
 	}
@@ -153,18 +157,18 @@ func (s *Situation) Plan() Change {
 }
 
 // MayLeave reports whether the node of a replica may exit now: either the other replicas keep a
-// leader and a quorum, or waiting would not help.
+// leader and can lose one more voter, or waiting would not help.
 func (s *Situation) MayLeave(id uint64) bool {
 	switch {
 	case !slices.ContainsFunc(s.Replicas, func(r Replica) bool { return r.ID == id && r.Voter }):
 		return true
 	case id == s.Leader && s.successor() != 0:
 		return false
-	case !s.isQuorumLeaving():
+	case !s.isQuorumEndangered():
 		return true
 	}
-	// Waiting helps only if a new voter is being added, or a present one is catching up.
-	return !slices.ContainsFunc(s.wanted(), func(r Replica) bool { return !r.Voter || r.Presence == Present && !r.CaughtUp })
+	// Waiting helps only if the voters are changing, or a present one is catching up.
+	return s.Plan().IsZero() && !slices.ContainsFunc(s.wanted(), func(r Replica) bool { return !r.Voter || r.Presence == Present && !r.CaughtUp })
 }
 
 // IsSettled reports whether the requested voters exist and are healthy, and there are no others.
@@ -174,29 +178,43 @@ func (s *Situation) IsSettled() bool {
 
 func isHealthyVoter(r Replica) bool { return r.Voter && r.isHealthy() }
 
-// successor returns the voter that a leaving leader hands over to, or 0.
+// successor returns the voter that a leaving or cordoned leader hands over to, or 0. It prefers the newest,
+// because machines are usually replaced oldest first, and a change of the leader restarts all copying.
 func (s *Situation) successor() uint64 {
-	leaving := slices.ContainsFunc(s.Replicas, func(r Replica) bool { return r.ID == s.Leader && r.Presence == Leaving })
-	if i := slices.IndexFunc(s.Replicas, isHealthyVoter); leaving && i >= 0 {
-		return s.Replicas[i].ID
+	var leader Replica
+	for _, r := range s.Replicas {
+		if r.ID == s.Leader {
+			leader = r
+		}
+	}
+	voters := count(s.Replicas, func(r Replica) bool { return r.Voter })
+	if voters < len(s.Replicas) && count(s.Replicas, isHealthyVoter) < majority(voters) {
+		return 0 // the quorum outlives this leader only if the learner completes its copy
+	}
+	for _, r := range slices.Backward(s.Replicas) {
+		if isHealthyVoter(r) && (leader.Presence == Leaving || leader.Cordoned && !r.Cordoned) {
+			return r.ID
+		}
 	}
 	return 0
 }
 
-// isQuorumLeaving reports whether the quorum depends on voters that are shutting down.
-func (s *Situation) isQuorumLeaving() bool {
+// isQuorumEndangered reports whether voters are shutting down, and the rest could not lose another.
+func (s *Situation) isQuorumEndangered() bool {
 	return slices.ContainsFunc(s.Replicas, func(r Replica) bool { return r.Voter && r.Presence == Leaving }) &&
-		count(s.Replicas, isHealthyVoter) < majority(count(s.Replicas, func(r Replica) bool { return r.Voter }))
+		count(s.Replicas, isHealthyVoter) <= majority(count(s.Replicas, func(r Replica) bool { return r.Voter }))
 }
 
 // wanted returns up to Target replicas and spares that should be the voters. It spreads them over
 // the zones first, and then prefers the current ones.
 func (s *Situation) wanted() (chosen []Replica) {
-	urgent := s.isQuorumLeaving()
+	urgent := s.isQuorumEndangered()
 	candidates := slices.DeleteFunc(slices.Clone(s.Replicas), func(r Replica) bool {
 		switch {
+		case r.Cordoned:
+			return true
 		case r.ID == s.Leader:
-			return false
+			return urgent && r.Presence == Leaving
 		case !r.Voter:
 			return r.Presence == Disowned || r.Presence == Leaving || r.Silent >= learnerTimeout
 		}
@@ -225,7 +243,9 @@ func (s *Situation) wanted() (chosen []Replica) {
 func (s *Situation) compare(a, b Replica) int {
 	rank := func(r Replica) int { // the index of the first condition that holds
 		return slices.Index([]bool{
-			r.ID == s.Leader, isHealthyVoter(r), r.Voter && r.CaughtUp, r.Voter && r.Presence != Disowned, true,
+			r.ID == s.Leader, isHealthyVoter(r), r.Voter && r.CaughtUp, r.Voter && r.Presence == Present,
+			!r.Voter, // a learner goes on copying after the voter that it replaces has exited
+			r.Voter && r.Presence != Disowned, true,
 		}, true)
 	}
 	return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.Node, b.Node))

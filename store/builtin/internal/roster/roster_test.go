@@ -20,6 +20,8 @@ func parse(target int, nodes string) *Situation {
 				r.Voter = false
 			case "leaving":
 				r.Presence = Leaving
+			case "cordoned":
+				r.Cordoned = true
 			case "behind":
 				r.CaughtUp = false
 			case "down":
@@ -89,9 +91,17 @@ func TestPlan(t *testing.T) {
 		{"zones at growth", 3, "a,@x b,spare,@x c,spare,@y d,spare,@y e,spare,@z", "learn c; +c; learn e; +e"},
 		{"new zone", 3, "b,@x a,@x c,@y d,spare,@z", "learn d; -a+d"},
 		{"leaving leader", 3, "a,leaving b,behind c", "lead c"},
-		{"leave with a quorum", 3, "a b,leaving c d,spare", ""},
+		{"leave that endangers the quorum", 3, "a b,leaving c d,spare", "learn d; -b+d"},
+		{"leave that does not", 5, "a b,leaving c d e f,spare", ""},
+		{"copy goes on after the exit", 3, "a b,down c d,learner,behind", ""},
+		{"leader completes the copy that the quorum needs", 3, "a,leaving b c,down d,learner,behind", ""},
+		{"and then hands over to it", 3, "a,leaving b c,down d,learner", "-c+d; lead d"},
+		{"only voter leaves", 1, "a,leaving b,spare", "learn b; +b; lead b; -a"},
+		{"cordoned leader", 3, "a,cordoned b c d,spare", "lead c; learn d; -a+d"},
+		{"cordoned without a spare", 3, "a b,cordoned c", ""},
+		{"all are cordoned", 3, "a,cordoned b,cordoned c,cordoned", ""},
 		{"leave without a quorum", 3, "a b,leaving c,down d,spare", "learn d; -c+d"},
-		{"two leave at once", 3, "a,leaving b,leaving c d,spare e,spare", "lead c; learn d; -b+d"},
+		{"two leave at once", 3, "a,leaving b,leaving c d,spare e,spare", "lead c; learn d; -b+d; learn e; -a+e"},
 		{"all leave", 3, "a,leaving b,leaving c,leaving", ""},
 		{"leave while a voter restarts", 3, "a b,leaving c,behind", ""},
 	} {
@@ -104,6 +114,8 @@ func TestPlan(t *testing.T) {
 func TestMayLeave(t *testing.T) {
 	for nodes, want := range map[string]bool{
 		"b a,leaving c":                       true,
+		"b a,leaving c d,spare":               false,
+		"b a,leaving c d,learner":             false,
 		"a,leaving b c":                       false, // it still leads
 		"b a,leaving c,down":                  true,  // nothing helps
 		"b a,leaving c,down d,spare":          false,

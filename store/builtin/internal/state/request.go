@@ -1,6 +1,8 @@
 package state
 
 import (
+	"errors"
+	"slices"
 	"time"
 
 	"github.com/meshnode/meshnode/store"
@@ -9,7 +11,7 @@ import (
 // Op is an operation of the store. It is the first byte of an encoded Request.
 type Op uint8
 
-// The operations. The values are stored in the log. Those after Claim only read.
+// The operations. The values are stored in the log.
 const (
 	Commit Op = iota + 1
 	Claim
@@ -18,10 +20,22 @@ const (
 	Scan
 	Messages
 	Backlog
+	Upgrade // raises Counters.Format
+	Info    // answered by the replica
 )
 
+// Format is the newest format of log entries and records that this version reads.
+//
+// To change a layout or the effect of an operation, raise Format, and use the change only where
+// Counters.Format has reached it. The leader raises that once all replicas support it. Its Upgrade entry
+// precedes all that need the new format, so an older replica stops there.
+const Format = 1
+
+// ErrUnreadable means that a log entry or a snapshot needs a newer version of meshnode.
+var ErrUnreadable = errors.New("the store has data that this version cannot read")
+
 // IsRead reports whether the operation never changes the state, so that it is safe to repeat.
-func (op Op) IsRead() bool { return op > Claim }
+func (op Op) IsRead() bool { return op != Commit && op != Claim && op != Upgrade }
 
 // OpOf returns the operation of an encoded request, or 0 if it is empty.
 func OpOf(request []byte) Op {
@@ -40,6 +54,29 @@ type Request struct {
 	Reads    []store.Read  // Load
 	Scan     store.ScanQuery
 	Messages store.MessageQuery
+	Format   int // Upgrade
+}
+
+// smallTxn is the size in bytes up to which a transaction without a new state or message is accepted when
+// the disks are nearly full.
+const smallTxn = 16 << 10
+
+// Grows reports whether a transaction needs lasting space.
+func Grows(t *store.Txn) bool {
+	return len(t.Send) > 0 || t.Size() > smallTxn || slices.ContainsFunc(t.Changes, func(c store.Change) bool { return c.Op == store.Put })
+}
+
+// Validate checks a request before the leader proposes it, and reports whether any of its transactions
+// Grows. Apply checks nothing, because replicas of two versions could disagree on what is valid.
+func Validate(request []byte) (grows bool, err error) {
+	req, err := decode(request, (*coder).request)
+	for i := range req.Txns {
+		if err == nil && req.Txns[i].Validate() != nil {
+			err = ErrMalformed
+		}
+		grows = grows || Grows(&req.Txns[i])
+	}
+	return grows, err
 }
 
 // Encode returns the encoded request.
@@ -67,7 +104,9 @@ func (c *coder) request(r *Request) {
 		c.bool(&r.Messages.Timers)
 		number(c, &r.Messages.After)
 		number(c, &r.Messages.Limit)
-	case Backlog:
+	case Upgrade:
+		number(c, &r.Format)
+	case Backlog, Info:
 	default:
 		c.failed = true
 	}
@@ -83,6 +122,12 @@ type Reply struct {
 	Earliest time.Time       // Claims.Next or Backlog.Oldest
 	Due      int
 	Dead     int
+	Resumed  bool // Info
+}
+
+// Encode returns the encoded reply.
+func (r *Reply) Encode() []byte {
+	return encode(make([]byte, 0, 64+12*len(r.Outcomes)), r, (*coder).reply)
 }
 
 // DecodeReply decodes a reply, whose byte slices point into data.
@@ -97,4 +142,5 @@ func (c *coder) reply(r *Reply) {
 	c.time(&r.Earliest)
 	number(c, &r.Due)
 	number(c, &r.Dead)
+	c.bool(&r.Resumed)
 }

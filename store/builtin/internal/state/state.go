@@ -15,7 +15,10 @@
 package state
 
 import (
+	"cmp"
 	"encoding/binary"
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/meshnode/meshnode/store"
@@ -34,9 +37,10 @@ const (
 
 // Counters is the part of the state that is not in the database. Save it with each checkpoint.
 type Counters struct {
-	Now     int64         `json:"now"`     // the time of the latest write, in Unix microseconds
-	Version store.Version `json:"version"` // the highest entity version assigned so far
-	Seq     uint64        `json:"seq"`     // the highest message Seq assigned so far
+	Now     int64         `json:"now"`              // the time of the latest write, in Unix microseconds
+	Version store.Version `json:"version"`          // the highest entity version assigned so far
+	Seq     uint64        `json:"seq"`              // the highest message Seq assigned so far
+	Format  int           `json:"format,omitempty"` // of the entries and records that may be written; 0 means 1
 }
 
 // Machine executes requests. It is not safe for concurrent use, and must run under kv.Guard.
@@ -58,10 +62,23 @@ type session struct {
 }
 
 // Apply executes the request of a log entry at the time now, in Unix microseconds, and returns the
-// encoded reply. After ErrMalformed, only Counters.Now has changed.
-func (m *Machine) Apply(request []byte, now int64) ([]byte, error) {
+// encoded reply. supported is the newest format that the replica reads. After ErrUnreadable, the machine
+// must not be used.
+func (m *Machine) Apply(request []byte, now int64, supported int) ([]byte, error) {
 	m.Now = max(m.Now, now)
-	return m.run(request, now, true)
+	reply, err := m.run(request, now, true)
+	if errors.Is(err, ErrMalformed) {
+		return nil, fmt.Errorf("%w: a log entry of an unknown layout", ErrUnreadable)
+	}
+	return reply, cmp.Or(err, m.CheckFormat(supported))
+}
+
+// CheckFormat fails with ErrUnreadable if the state needs a newer format than the supported one.
+func (c *Counters) CheckFormat(supported int) error {
+	if c.Format > supported {
+		return fmt.Errorf("%w: it has format %d, but this node supports %d; upgrade meshnode", ErrUnreadable, c.Format, supported)
+	}
+	return nil
 }
 
 // Query executes a request without changing anything. A Claim returns no messages.
@@ -71,7 +88,7 @@ func (m *Machine) Query(request []byte, now int64) ([]byte, error) { return m.ru
 // would return messages, so that an idle store writes nothing.
 func (m *Machine) Writes(request []byte, now int64) (writes bool, err error) {
 	if op := OpOf(request); op != Claim {
-		return op == Commit, nil
+		return !op.IsRead(), nil
 	}
 	err = m.begin(now, func(s *session) {
 		_, next := s.deliverable(0)
@@ -98,7 +115,7 @@ func (m *Machine) run(request []byte, now int64, write bool) (encoded []byte, er
 	}
 	err = m.begin(now, func(s *session) {
 		reply := s.execute(&req, write)
-		encoded = encode(make([]byte, 0, 64+12*len(reply.Outcomes)), &reply, (*coder).reply)
+		encoded = reply.Encode()
 	})
 	return encoded, err
 }
@@ -122,6 +139,8 @@ func (s *session) execute(req *Request, write bool) Reply {
 		reply.Records = s.scan(req.Scan)
 	case Messages:
 		reply.Messages = s.list(req.Messages)
+	case Upgrade:
+		s.Format = max(s.Format, req.Format)
 	case Backlog:
 		reply.Due, reply.Earliest, reply.Dead = s.backlog()
 	}
@@ -221,7 +240,7 @@ func (s *session) scan(q store.ScanQuery) (page []store.Record) {
 }
 
 func (s *session) commit(t *store.Txn, write bool) (out store.Outcome) {
-	if t.Validate() != nil || s.conflicts(t) {
+	if s.conflicts(t) {
 		return store.Outcome{Err: store.ErrConflict}
 	}
 	if len(t.Changes) > 0 {

@@ -3,6 +3,7 @@ package state
 import (
 	"encoding/hex"
 	"errors"
+	"math"
 	"reflect"
 	"testing"
 	"time"
@@ -61,7 +62,7 @@ func TestStoredFormatIsStable(t *testing.T) {
 			"0e74016b01616f0000000000000001016d00"
 	)
 	m := newMachine(t)
-	if _, err := m.Apply(sampleCommit(), start); err != nil {
+	if _, err := m.Apply(sampleCommit(), start, Format); err != nil {
 		t.Fatal(err)
 	}
 	if got := hex.EncodeToString(sampleCommit()); got != wantEntry {
@@ -69,6 +70,32 @@ func TestStoredFormatIsStable(t *testing.T) {
 	}
 	if got := hex.EncodeToString(dump(t, m)); got != wantItems {
 		t.Errorf("the items are %s", got)
+	}
+}
+
+func TestApplyStopsAtWhatItCannotRead(t *testing.T) {
+	for name, entry := range map[string][]byte{
+		"a newer format":       (&Request{Op: Upgrade, Format: Format + 1}).Encode(),
+		"an unknown operation": {99},
+		"an added field":       append(sampleCommit(), 1),
+		"no request":           nil,
+	} {
+		if _, err := newMachine(t).Apply(entry, start, Format); !errors.Is(err, ErrUnreadable) {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
+
+// What an older version would find invalid, such as a transaction on two entities, is applied all the same.
+func TestApplyDoesNotValidate(t *testing.T) {
+	m, a, b := newMachine(t), store.EntityID{Kind: "k", Key: "a"}, store.EntityID{Kind: "k", Key: "b"}
+	entry := (&Request{Op: Commit, Txns: []store.Txn{{Changes: []store.Change{{Entity: a, Op: store.Put}, {Entity: b, Op: store.Put}}}}}).Encode()
+	if _, err := Validate(entry); !errors.Is(err, ErrMalformed) {
+		t.Errorf("Validate: got %v", err)
+	}
+	encoded, err := m.Apply(entry, start, Format)
+	if reply, _ := DecodeReply(encoded); err != nil || reply.Outcomes[0].Err != nil {
+		t.Errorf("Apply: got %+v, %v", reply, err)
 	}
 }
 
@@ -87,11 +114,12 @@ func FuzzApply(f *testing.F) {
 	f.Fuzz(func(t *testing.T, request []byte) {
 		m, follower := newMachine(t), newMachine(t)
 		for _, entry := range [][]byte{sampleCommit(), request} {
-			reply, err := m.Apply(entry, start)
+			if _, err := Validate(entry); err != nil {
+				continue
+			}
+			reply, err := m.Apply(entry, start, math.MaxInt)
 			if err == nil {
 				_, err = DecodeReply(reply)
-			} else if errors.Is(err, ErrMalformed) {
-				err = nil
 			}
 			if err = errors.Join(err, m.DB.Checkpoint(nil, start)); err != nil {
 				t.Fatal(err)

@@ -17,6 +17,9 @@ const minPeriod = time.Millisecond
 
 const everyPrefix = "@every "
 
+// CronPrefix starts the schedule of a cron expression.
+const CronPrefix = "CRON_TZ="
+
 // Every returns the schedule that ticks at a fixed rate.
 func Every(period time.Duration) (string, error) {
 	if period < minPeriod {
@@ -34,7 +37,7 @@ func Cron(expression, zone string) (string, error) {
 	case strings.Contains(expression, "TZ="):
 		return "", fmt.Errorf("cron expression %.128q: pass the time zone separately", expression)
 	}
-	return "CRON_TZ=" + location.String() + " " + expression, nil
+	return CronPrefix + location.String() + " " + expression, nil
 }
 
 // errNoTick means that a cron expression matches no time in the next five years.

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/entity/internal/schedule"
+	"github.com/meshnode/meshnode/internal/schedule"
 )
 
 func TestNext(t *testing.T) {

@@ -1,0 +1,139 @@
+package entity_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/simulation/faultstore"
+	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/store"
+)
+
+// depositAll adds 1 to 30 entities, each of which must then have the given balance.
+func (h *harness) depositAll(n *node.Node, want int) {
+	h.t.Helper()
+	for key := range 30 {
+		if got := h.deposit(n, fmt.Sprint(key), 1); got != want {
+			h.t.Fatalf("key %d through %s: a balance of %d; want %d", key, n.Name(), got, want)
+		}
+	}
+}
+
+// wantReadiness checks that n is ready, or else not ready for a reason that contains all texts.
+func wantReadiness(t *testing.T, n *node.Node, texts ...string) {
+	t.Helper()
+	ready, why := n.Readiness()
+	for _, text := range texts {
+		if !strings.Contains(why, text) {
+			t.Errorf("%s: the reason %q lacks %q", n.Name(), why, text)
+		}
+	}
+	if ready != (len(texts) == 0) {
+		t.Errorf("%s: ready %t, %q", n.Name(), ready, why)
+	}
+}
+
+func idOf(t *testing.T, s store.Store) string {
+	info, err := s.Info(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return fmt.Sprintf("%016x", info.ID)
+}
+
+func TestNodeWithAnotherStoreServesNothing(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		h := newDurableHarness(t)
+		a, _, _ := h.start("a"), h.start("b"), h.start("c")
+		h.depositAll(a, 1)
+		h.store = store.NewMemory()
+		d := h.start("d")
+		h.depositAll(d, 2)
+		h.Agree()
+		h.depositAll(a, 3)
+		wantReadiness(t, d, idOf(t, h.store)+" on this node", idOf(t, h.faults)+" on a, b, c")
+		wantReadiness(t, a)
+
+		for _, name := range []string{"a", "b", "c"} { // it must not take over
+			h.Crash(name)
+		}
+		h.Agree()
+		if _, err := h.add.Call(t.Context(), d, "0", new(1)); err == nil {
+			t.Error("a call has succeeded on the wrong store")
+		}
+		h.store = h.faults
+		h.depositAll(h.start("a"), 4)
+	})
+}
+
+func TestNodeWithAnotherStorageClassServesNothing(t *testing.T) {
+	forBothKinds(t, func(t *testing.T, h *harness) {
+		a, _ := h.start("a"), h.start("b")
+		h.depositAll(a, 1)
+		other, texts := entity.New[Account]("account"), []string{"is in memory on this node", "durable on a, b"}
+		if h.store == nil {
+			other, texts = entity.New[Account]("account", entity.Durable()), []string{"is durable on this node", "in memory on a, b"}
+		}
+		h.Setup = func(n *node.Node) {
+			var opts []entity.HostOption
+			if h.store == nil {
+				opts = append(opts, entity.WithStore(store.NewMemory()))
+			}
+			entity.NewMethod[int, Account](other, "Add").Handle(entity.NewHost(n, opts...), func(_ *entity.Context, a *Account, _ *int) (*Account, error) { return a, nil })
+		}
+		c := h.Start("c")
+		h.depositAll(c, 2)
+		wantReadiness(t, c, texts...)
+		wantReadiness(t, a)
+		if err := h.Stop("c"); err != nil {
+			t.Error(err)
+		}
+		h.depositAll(a, 3)
+	})
+}
+
+func TestReadinessIncludesTheStoreRelativeToPeers(t *testing.T) {
+	for name, fault := range map[string]faultstore.Faults{"down": {Down: true}, "stalled": {Stalled: true}, "read-only": {ReadOnly: true}} {
+		t.Run(name, func(t *testing.T) {
+			testcluster.Run(t, func(t *testing.T) {
+				h, shared := newDurableHarness(t), store.NewMemory()
+				others, own := faultstore.New(shared, 1), faultstore.New(shared, 1)
+				h.store = others
+				a, _ := h.start("a"), h.start("b")
+				h.depositAll(a, 1)
+				h.store = own
+				own.Set(fault)
+				c := h.start("c")
+				wantReadiness(t, c, "other members can use the store")
+				h.depositAll(c, 2)
+
+				own.Set(faultstore.Faults{})
+				testkit.Eventually(t, timeout, "c to own keys", func() bool { return a.TableOf("account").Has("c") })
+				own.Set(fault)
+				time.Sleep(2 * time.Second)
+				own.Set(faultstore.Faults{})
+				time.Sleep(time.Second)
+				if wantReadiness(t, c); !a.TableOf("account").Has("c") {
+					t.Error("a brief failure has moved keys")
+				}
+
+				own.Set(fault)
+				time.Sleep(15 * time.Second)
+				wantReadiness(t, c, "other members can use the store")
+				h.depositAll(c, 3)
+
+				others.Set(fault)
+				for range 20 {
+					time.Sleep(time.Second)
+					wantReadiness(t, a)
+				}
+				wantReadiness(t, c)
+			})
+		})
+	}
+}

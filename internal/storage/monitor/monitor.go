@@ -1,0 +1,227 @@
+// Package monitor decides whether a node may use its store. It binds the node to one store, reports to
+// the cluster whether the node can use it, and keeps the relation of store time to wall time.
+package monitor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/internal/metrics"
+	"github.com/meshnode/meshnode/internal/plumbing"
+	"github.com/meshnode/meshnode/internal/storage/disk"
+	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/store"
+)
+
+const (
+	// The pauses between checks, once the store has answered, and before.
+	checkInterval, firstInterval = time.Second, 200 * time.Millisecond
+	// A node gives up its keys after its checks have failed for downAfter, which outlasts a failover. It
+	// takes them back after they have passed for upAfter.
+	downAfter, upAfter = 3 * time.Second, 2 * time.Second
+)
+
+// monitor checks the store of one node.
+//
+// Invariant: open is set only while the latest answer came from the store that the node is bound to, and
+// its clock had been corrected for any downtime.
+type monitor struct {
+	node   *node.Node
+	client *storeclient.Client
+	log    zerolog.Logger
+	idFile string // may be empty
+
+	open   atomic.Bool
+	latest atomic.Pointer[observation] // nil until a check has passed
+
+	lock       chan struct{} // guards the fields below; not a mutex, because a check waits for the store
+	state      plumbing.StoreState
+	remembered bool      // idFile holds state.ID
+	wasUp      bool      // state.Down has been empty
+	flipping   time.Time // since when the checks contradict state.Down; zero if the latest does not
+	resuming   time.Time // since when the node waits for the clocks of the members; zero if it does not
+}
+
+// observation is the result of a check.
+type observation struct {
+	clock      storeclient.Clock
+	serverSkew *time.Duration // of the database server's wall clock; nil if there is none
+}
+
+// Start sets the gate of c, and monitors its store until n closes. It serves admin.StoreStatus and
+// admin.StoreInit, unless the store does. Call it before n starts. idFile, if not empty, is where the node
+// remembers the store's id across restarts. retime is delivery.Retime.
+func Start(n *node.Node, c *storeclient.Client, backend store.Store, idFile string, retime retimeFunc) {
+	m := &monitor{node: n, client: c, log: n.Logger(), idFile: idFile, lock: make(chan struct{}, 1)}
+	c.Gate = m.gate
+	m.state.Down = "it has not answered yet"
+	m.recall()
+	n.Internal().Storage.SetStore(m.state)
+	n.Internal().Metrics.Add(m.collect)
+	serveAdmin(n, c, backend)
+	go m.run(n.Internal().Lifetime)
+	go (&timekeeper{monitor: m, retime: retime}).run(n.Internal().Lifetime)
+}
+
+// recall reads idFile.
+func (m *monitor) recall() {
+	if m.idFile == "" {
+		return
+	}
+	text, err := disk.ReadFile(m.node.Internal().Hooks.FileSystem(), m.idFile)
+	if err == nil {
+		m.state.ID, err = strconv.ParseUint(strings.TrimSpace(string(text)), 16, 64)
+	}
+	if m.remembered = err == nil; err != nil && !errors.Is(err, fs.ErrNotExist) {
+		m.state.Refusal = fmt.Sprintf("cannot read the id of this node's store from %s: %v; check --store, delete that file, and restart the node", m.idFile, err)
+	}
+}
+
+func (m *monitor) run(ctx context.Context) {
+	for ctx.Err() == nil {
+		changed, wait := m.node.Changed(), checkInterval
+		if _ = m.check(ctx); m.open.Load() { // the state holds the error
+			changed = nil
+		} else {
+			wait = firstInterval
+		}
+		select {
+		case <-time.After(wait):
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// errRefused makes calls fail at once, instead of waiting for the store.
+type errRefused string
+
+func (e errRefused) Error() string   { return string(e) }
+func (e errRefused) Unwrap() []error { return []error{store.ErrUnavailable, store.ErrNoQuorum} }
+
+// gate fails unless the node may use the store. While it may not, it checks at once, so that calls
+// succeed as soon as possible.
+func (m *monitor) gate(ctx context.Context) (err error) {
+	if !m.open.Load() {
+		err = m.check(ctx)
+	}
+	if refusal := m.node.Internal().Storage.Refusal(""); refusal != "" {
+		return errRefused(refusal)
+	}
+	return err
+}
+
+// check inspects the store, and publishes the result. It returns why the store cannot be used.
+func (m *monitor) check(ctx context.Context) error {
+	wasOpen := m.open.Load()
+	select {
+	case m.lock <- struct{}{}:
+		defer func() { <-m.lock }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if !wasOpen && m.open.Load() { // another check has just passed
+		return nil
+	}
+	before := m.state
+	info, clock, err := m.client.Inspect(ctx)
+	if m.bind(info.ID); m.state.Refusal != "" {
+		m.open.Store(false)
+		err = errRefused(m.state.Refusal)
+	} else if err == nil && info.Resumed {
+		m.open.Store(false)
+		err = m.resume(ctx, info, clock)
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	down := info.Degraded
+	if err != nil {
+		down = err.Error()
+	} else {
+		m.observe(info, clock)
+	}
+	m.setDown(down)
+	if m.state != before {
+		m.node.Internal().Storage.SetStore(m.state)
+	}
+	if err == nil {
+		m.open.Store(true)
+		m.remember()
+	}
+	return err
+}
+
+// bind compares the id of the store that has answered, if any, with the one that the node is bound to.
+func (m *monitor) bind(id uint64) {
+	switch s := &m.state; {
+	case id == 0 || id == s.ID || s.Refusal != "":
+	case s.ID == 0:
+		s.ID = id
+	case m.remembered:
+		s.Refusal = fmt.Sprintf("this node's data directory belongs to the store %016x, but its settings lead to %016x; correct them, "+
+			"or to change stores, delete %s; then restart the node", s.ID, id, m.idFile)
+	default:
+		s.Refusal = fmt.Sprintf("this node has used the store %016x, which was replaced by %016x; restart the node to change stores", s.ID, id)
+	}
+}
+
+// remember writes idFile once the members have accepted this node's store.
+func (m *monitor) remember() {
+	self, _ := m.node.Members().Find(m.node.Name())
+	if m.idFile == "" || m.remembered || !self.Storage.Usable {
+		return
+	}
+	err := disk.WriteFile(m.node.Internal().Hooks.FileSystem(), m.idFile, fmt.Appendf(nil, "%016x\n", m.state.ID))
+	if m.remembered = err == nil; err != nil {
+		m.log.Warn().Err(err).Msg("cannot save the id of the store")
+	}
+}
+
+func (m *monitor) observe(info store.Info, clock storeclient.Clock) {
+	o := &observation{clock: clock}
+	if !info.Wall.IsZero() && !info.Resumed {
+		o.serverSkew = new(info.Wall.Sub(info.Now.Add(clock.Offset)))
+	}
+	m.latest.Store(o)
+	m.resuming = time.Time{}
+}
+
+// setDown updates the state with hysteresis. down is empty after a check without any problem.
+func (m *monitor) setDown(down string) {
+	delay := downAfter
+	if down == "" {
+		delay = upAfter
+	}
+	flips := (down == "") != (m.state.Down == "")
+	if !lasted(&m.flipping, flips, delay) && flips && m.wasUp {
+		return
+	}
+	m.state.Down, m.flipping, m.wasUp = down, time.Time{}, m.wasUp || down == ""
+}
+
+func (m *monitor) collect(s *metrics.Sink) {
+	self, _ := m.node.Members().Find(m.node.Name())
+	s.Family("meshnode_store_usable", "1 if this node can use its store. Otherwise it gives up its durable keys to the members that can.")
+	if self.Storage.Usable {
+		s.Gauge(1)
+	} else {
+		s.Gauge(0)
+	}
+	s.Family("meshnode_clock_skew_seconds", "How far the wall clock of this node, or of its database, is ahead of the majority's. Stored data is not affected. Alert on more than a few seconds in either direction.", "clock")
+	if o := m.latest.Load(); o != nil {
+		s.Gauge(m.node.Internal().Hooks.Wall().Sub(m.client.Wall()).Seconds(), "node")
+		if o.serverSkew != nil {
+			s.Gauge(o.serverSkew.Seconds(), "database")
+		}
+	}
+}

@@ -1,0 +1,111 @@
+package monitor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+// Describe completes the status of a store with what the members report: their problems and their clocks.
+// database is the reading of the database server's wall clock, or zero.
+func Describe(ctx context.Context, n *node.Node, status *admin.StoreStatusReply, database time.Time) {
+	var r readings
+	var names []string
+	now := time.Now()
+	for _, reply := range ping(ctx, n) {
+		r, names = append(r, time.UnixMicro(reply.Time).Sub(now)), append(names, reply.Node)
+		if reply.StorageProblem != "" {
+			status.Warnings = append(status.Warnings, reply.Node+" is not ready: "+reply.StorageProblem)
+		}
+	}
+	if self, _ := n.Members().Find(n.Name()); status.Problem == "" && (self.Storage.Store != 0 || !anyUsable(n)) {
+		status.Problem = n.Internal().Storage.Refusal("")
+	}
+	median, _, ok := r.bounds(0)
+	if !database.IsZero() {
+		r, names = append(r, database.Sub(now)), append(names, "the database")
+	}
+	for i, reading := range r {
+		if skew := (reading - median).Round(time.Millisecond).Seconds(); ok && math.Abs(skew) > math.Abs(status.Skew) {
+			status.Skew, status.SkewOf = skew, names[i]
+		}
+	}
+}
+
+func anyUsable(n *node.Node) bool {
+	for _, m := range n.Members().Members {
+		if m.Storage.Usable {
+			return true
+		}
+	}
+	return false
+}
+
+// CheckUnbound fails if a member is bound to a store, so that a new one would hide its data.
+func CheckUnbound(ctx context.Context, n *node.Node) error {
+	replies := ping(ctx, n)
+	if i := slices.IndexFunc(replies, func(r *admin.PingReply) bool { return r.Store != "" }); i >= 0 {
+		return rpc.Errorf(rpc.FailedPrecondition, "%s is bound to the store %s, which this node cannot find; check the settings and the data directories. "+
+			"To start with a new store instead, stop all nodes, and delete the file store-id in their data directories", replies[i].Node, replies[i].Store)
+	}
+	return nil
+}
+
+// initializer is a store that must be created before its first use, such as postgres.Store.
+type initializer interface {
+	Init(context.Context) error
+}
+
+// serveAdmin serves admin.StoreStatus and admin.StoreInit, unless n has handlers for them.
+func serveAdmin(n *node.Node, c *storeclient.Client, backend store.Store) {
+	status := func(ctx context.Context, _ *struct{}) (*admin.StoreStatusReply, error) {
+		reply := &admin.StoreStatusReply{Nodes: []admin.StoreNode{}}
+		limited, cancel := context.WithTimeout(ctx, statusTimeout)
+		defer cancel()
+		info, _, err := c.Inspect(limited)
+		if reply.Problem = info.Degraded; err != nil {
+			reply.Problem = err.Error()
+		}
+		if info.ID != 0 {
+			reply.ID = fmt.Sprintf("%016x", info.ID)
+		}
+		Describe(ctx, n, reply, info.Wall)
+		return reply, nil
+	}
+	admin.StoreStatus.Handle(unlessServed{n}, status)
+	admin.StoreInit.Handle(unlessServed{n}, func(ctx context.Context, _ *struct{}) (*admin.StoreStatusReply, error) {
+		s, ok := backend.(initializer)
+		if _, err := backend.Info(ctx); err == nil || !ok {
+			return nil, rpc.Errorf(rpc.AlreadyExists, "the store is initialized already")
+		} else if !errors.Is(err, store.ErrNotInitialized) {
+			return nil, rpc.Errorf(rpc.Unavailable, "%v", err)
+		}
+		if err := CheckUnbound(ctx, n); err != nil {
+			return nil, err
+		}
+		if err := s.Init(ctx); err != nil {
+			return nil, rpc.Errorf(rpc.Unavailable, "%v", err)
+		}
+		return status(ctx, nil)
+	})
+}
+
+// statusTimeout leaves time to report a store that does not answer.
+const statusTimeout = 2 * time.Second
+
+// unlessServed is a registrar that keeps an existing handler.
+type unlessServed struct{ rpc.Registrar }
+
+func (r unlessServed) Register(h *rpc.Handler) error {
+	_ = r.Registrar.Register(h) // fails only if the method has a handler
+	return nil
+}

@@ -1,0 +1,173 @@
+package monitor
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+const (
+	pingTimeout  = 500 * time.Millisecond // it bounds the error of a reading
+	pollInterval = 5 * time.Second
+	// followAfter is how long the majority must differ from the offset, so that a brief jump fires nothing.
+	followAfter = 15 * time.Second
+	// resumeTimeout is how long a resumed store waits for a majority of clocks that agree.
+	resumeTimeout = 10 * time.Second
+	// shrinkAfter is how long members must be missing before they no longer count as expected.
+	shrinkAfter = 10 * time.Minute
+	// lateCommits is how long after a change of the offset a timer may still be committed with the old one.
+	lateCommits = 30 * time.Second
+)
+
+// ping asks all members for their clocks and storage. It omits those that do not answer.
+func ping(ctx context.Context, n *node.Node) (replies []*admin.PingReply) {
+	results, _ := admin.Ping.Gather(ctx, dispatch.IsolatedCaller{Caller: n}, nil, rpc.Timeout(pingTimeout))
+	for _, r := range results {
+		if r.Err == nil {
+			replies = append(replies, r.Reply)
+		}
+	}
+	return replies
+}
+
+// poll reads the wall clocks of the members. now is the store time to which the readings refer.
+func (m *monitor) poll(ctx context.Context) (r readings, now time.Time, members int) {
+	now = m.client.Now()
+	for _, reply := range ping(ctx, m.node) {
+		r = append(r, time.UnixMicro(reply.Time).Sub(now))
+	}
+	return r, now, len(m.node.Members().Members)
+}
+
+// resume advances the clock of a store that has resumed by its downtime. The node must not write before:
+// the step would shorten the delays and expiries of those writes.
+func (m *monitor) resume(ctx context.Context, info store.Info, clock storeclient.Clock) error {
+	waiting := fmt.Errorf("%w: after downtime, it waits for a majority of the members to agree on the time", store.ErrUnavailable)
+	if ready, _ := m.node.Ready(); !ready {
+		return waiting
+	}
+	if m.resuming.IsZero() {
+		m.resuming = time.Now()
+	}
+	var server readings
+	if !info.Wall.IsZero() {
+		server = readings{info.Wall.Sub(info.Now)}
+	}
+	r, now, members := m.poll(ctx)
+	downtime, ok := r.downtime(clock.Offset, max(clock.Members, members), server, time.Since(m.resuming) >= resumeTimeout)
+	if !ok {
+		return waiting
+	}
+	if err := m.client.Advance(ctx, now.Add(downtime)); err != nil {
+		return err
+	}
+	m.log.Info().Dur("downtime_ms", downtime).Int("clocks", len(r)).Msg("resumed the store's clock")
+	_, _, err := m.client.Inspect(ctx) // reads the new time
+	return err
+}
+
+// retimeFunc moves a page of timers to the current offset, and returns the next cursor, or 0 at the end.
+type retimeFunc = func(ctx context.Context, c *storeclient.Client, cursor uint64) (uint64, error)
+
+// timekeeper makes the offset follow the wall clocks of the majority. One runs on each node, but only that
+// of the first member that can use the store acts. The version of the clock's entity resolves any overlap.
+type timekeeper struct {
+	*monitor
+	retime retimeFunc
+
+	wrongSince time.Time // since when the majority differs from the offset; zero if it does not
+	shortSince time.Time // since when members are missing; zero if none are
+
+	retiming time.Time // the Clock.Changed that the fields below refer to
+	began    time.Time // the store time at which the latest pass over the timers began
+	cursor   uint64    // of that pass; 0 if it is complete
+}
+
+func (k *timekeeper) run(ctx context.Context) {
+	for first := true; ctx.Err() == nil; {
+		changed := k.node.Changed()
+		if !k.isResponsible() {
+			k.wrongSince, k.shortSince = time.Time{}, time.Time{}
+			select {
+			case <-changed:
+			case <-ctx.Done():
+			}
+			continue
+		}
+		if _, clock, err := k.client.Inspect(ctx); err == nil && k.open.Load() {
+			k.step(ctx, clock, first)
+			first = false
+		}
+		pause.For(ctx, pollInterval)
+	}
+}
+
+func (k *timekeeper) isResponsible() bool {
+	ready, _ := k.node.Ready()
+	for _, m := range k.node.Members().Members {
+		if m.Storage.Usable {
+			return ready && m.Name == k.node.Name()
+		}
+	}
+	return false
+}
+
+// lasted reports whether a condition has held for d, and maintains the time since which it holds.
+func lasted(since *time.Time, holds bool, d time.Duration) bool {
+	if !holds {
+		*since = time.Time{}
+	} else if since.IsZero() {
+		*since = time.Now()
+	}
+	return holds && time.Since(*since) >= d
+}
+
+// step updates the clock's entity. The first step follows the majority at once, because the store may be
+// new, or may have resumed without its downtime.
+func (k *timekeeper) step(ctx context.Context, clock storeclient.Clock, first bool) {
+	r, now, members := k.poll(ctx)
+	next := clock
+	if lasted(&k.shortSince, members < clock.Members, shrinkAfter) || members > max(clock.Members, 1) {
+		next.Members = members
+	}
+	offset := r.follow(clock.Offset, max(next.Members, members))
+	if lasted(&k.wrongSince, offset != clock.Offset, followAfter) || first && offset != clock.Offset {
+		next.Offset, next.Changed, k.wrongSince = offset, now, time.Time{}
+	} else if !clock.Changed.IsZero() && k.retimeTimers(ctx, clock.Changed) {
+		next.Changed = time.Time{}
+	}
+	if next != clock && k.client.SaveClock(ctx, next) == nil && next.Offset != clock.Offset {
+		k.log.Warn().Dur("step_ms", next.Offset-clock.Offset).Msg("the majority's wall clocks have moved; timers with a time of day follow them")
+		k.retimeTimers(ctx, next.Changed)
+	}
+}
+
+// retimeTimers works for up to pollInterval on the timers, after the offset has changed at the given store
+// time. It makes one pass at once, and another after lateCommits. It reports whether both are complete.
+func (k *timekeeper) retimeTimers(ctx context.Context, changed time.Time) (done bool) {
+	settled := changed.Add(lateCommits)
+	switch now := k.client.Now(); {
+	case !changed.Equal(k.retiming), k.cursor == 0 && now.After(settled):
+		k.retiming, k.began, k.cursor = changed, now, 0
+	case k.cursor == 0:
+		return false
+	}
+	for end := time.Now().Add(pollInterval); time.Now().Before(end); {
+		cursor, err := k.retime(ctx, k.client, k.cursor)
+		if err != nil {
+			return false
+		}
+		if k.cursor = cursor; cursor == 0 {
+			return k.began.After(settled)
+		}
+	}
+	return false
+}

@@ -1,0 +1,269 @@
+package routing
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/plumbing"
+	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/storage/agreement"
+	"github.com/meshnode/meshnode/membership"
+)
+
+// The values of membership.Storage.Classes.
+const classMemory, classDurable = 1, 2
+
+// storeGrace is how long a ready node may be unable to use a store that others can use. The members
+// notice the start and the end of an outage at slightly different times.
+const storeGrace = 3 * time.Second
+
+// storage is where this node keeps state, and how that compares to the other members. Router.announcedMu
+// guards it.
+type storage struct {
+	joined bool                 // it has seen the members, so it may announce its values
+	state  *plumbing.StoreState // nil without a store
+	store  agreement.Subject
+	kinds  map[uint64]*storedService // by rpcspec.ServiceID
+
+	wasReady    bool      // the store has not always kept it from being ready
+	behindSince time.Time // since when others can use the store, and it cannot; zero if that is not so
+}
+
+// storedService is a service that keeps state.
+type storedService struct {
+	name  string
+	class uint64
+	agreement.Subject
+}
+
+// storageAnnouncement is the part of an announcement that follows from storage.
+type storageAnnouncement struct {
+	store           uint64
+	usable          bool
+	memory, durable serviceNames // whose class is announced
+	hidden          serviceNames // that the node must never own, because the others disagree
+	down            serviceNames // that need the store, while it cannot be used
+}
+
+// storageVerdict holds the reasons for which the node refuses calls. It is immutable.
+type storageVerdict struct {
+	store    string            // for everything that uses the store
+	services map[string]string // by name
+}
+
+// DeclareStorage implements plumbing.Storage.
+func (r *Router) DeclareStorage(service string, durable bool) error {
+	class := uint64(classMemory)
+	if durable {
+		class = classDurable
+	}
+	return r.setServing(func(*announcement) {
+		if r.storage.kinds == nil {
+			r.storage.kinds = make(map[uint64]*storedService)
+		}
+		r.storage.kinds[rpcspec.ServiceID(service)] = &storedService{name: service, class: class}
+	})
+}
+
+// SetStore implements plumbing.Storage.
+func (r *Router) SetStore(state plumbing.StoreState) {
+	_ = r.setServing(func(*announcement) { r.storage.state = &state }) // fails only after the node has left
+}
+
+// Refusal implements plumbing.Storage.
+func (r *Router) Refusal(service string) string {
+	switch v := r.verdict.Load(); {
+	case v == nil:
+		return ""
+	case service == "":
+		return v.store
+	default:
+		return v.services[service]
+	}
+}
+
+// StoreID returns the id of the store that the node is bound to, or 0.
+func (r *Router) StoreID() uint64 {
+	r.announcedMu.Lock()
+	defer r.announcedMu.Unlock()
+	if r.storage.state == nil {
+		return 0
+	}
+	return r.storage.state.ID
+}
+
+// StorageProblem returns why storage makes the node fail its readiness probe, or "". mismatch means that
+// only an operator can resolve it.
+func (r *Router) StorageProblem() (why string, mismatch bool) {
+	r.announcedMu.Lock()
+	defer r.announcedMu.Unlock()
+	s := &r.storage
+	if v := r.verdict.Load(); v != nil {
+		if v.store != "" {
+			return v.store, true
+		}
+		return v.services[slices.Min(slices.Collect(maps.Keys(v.services)))], true
+	}
+	if !s.behindSince.IsZero() && (!s.wasReady || time.Since(s.behindSince) >= storeGrace) {
+		return "other members can use the store, but this one cannot: " + s.state.Down, false
+	}
+	return "", false
+}
+
+// reviewStorage compares this node's storage with that of the members. Call it before they are published,
+// so that the node never serves beside a member that it disagrees with.
+func (r *Router) reviewStorage() {
+	r.announcedMu.Lock()
+	defer r.announcedMu.Unlock()
+	if next := r.evaluateStorageLocked(); next != r.announced.storage {
+		r.announced.storage = next
+		r.tasks.Go(func() { _ = r.cluster.Load().UpdateMeta(r.fillMeta) }) // fails only after the node has left
+	}
+}
+
+// evaluateStorageLocked publishes the verdict, and returns what to announce.
+func (r *Router) evaluateStorageLocked() (a storageAnnouncement) {
+	s := &r.storage
+	if s.state == nil && len(s.kinds) == 0 {
+		return a
+	}
+	othersUsable := s.joined && s.observe(r.cfg.Name, r.cluster.Load().Snapshot())
+	v := &storageVerdict{store: s.storeRefusal(), services: make(map[string]string)}
+	healthy := s.state != nil && s.state.Down == "" && v.store == ""
+	if s.store.Announced {
+		a.store, a.usable = s.state.ID, healthy
+	}
+	for _, k := range s.kinds {
+		durable := k.class == classDurable
+		if refusal := s.refusalOf(k, v.store); refusal != "" {
+			v.services[k.name] = refusal
+		}
+		a.memory, a.durable = a.memory.with(k.name, k.Announced && !durable), a.durable.with(k.name, k.Announced && durable)
+		opposed := !k.Announced && len(k.Opponents) > 0 || durable && !s.store.Announced && len(s.store.Opponents) > 0
+		a.hidden = a.hidden.with(k.name, opposed && v.services[k.name] != "")
+		a.down = a.down.with(k.name, durable && !healthy)
+	}
+	if healthy || !othersUsable || s.state == nil {
+		s.wasReady, s.behindSince = s.wasReady || s.joined, time.Time{}
+	} else if s.behindSince.IsZero() {
+		s.behindSince = time.Now()
+	}
+	if v.store == "" && len(v.services) == 0 {
+		v = nil
+	}
+	r.logVerdict(r.verdict.Swap(v), v)
+	return a
+}
+
+// observe passes the announcements of the other members to the subjects. It reports whether one of them
+// can use its store.
+func (s *storage) observe(self string, members *membership.Snapshot) (othersUsable bool) {
+	stores, classes := make(map[string]uint64), make(map[uint64]map[string]uint64, len(s.kinds))
+	for id := range s.kinds {
+		classes[id] = make(map[string]uint64)
+	}
+	for i := range members.Members {
+		m, at := &members.Members[i], 0
+		if m.Name == self {
+			continue
+		}
+		if m.Storage.Store != 0 {
+			stores[m.Name], othersUsable = m.Storage.Store, othersUsable || m.Storage.Usable
+		}
+		for id := range m.Services.All() {
+			if at < len(m.Storage.Classes) && m.Storage.Classes[at] != 0 && classes[id] != nil {
+				classes[id][m.Name] = uint64(m.Storage.Classes[at])
+			}
+			at++
+		}
+	}
+	var own uint64
+	if s.state != nil && (s.state.Refusal == "" || s.store.Announced) {
+		own = s.state.ID
+	}
+	s.store.Observe(own, stores)
+	for id, k := range s.kinds {
+		if k.class == classMemory || s.state != nil {
+			k.Observe(k.class, classes[id])
+		}
+	}
+	return othersUsable
+}
+
+func describeStore(id uint64) string { return fmt.Sprintf("%016x", id) }
+
+func describeClass(class uint64) string {
+	if class == classMemory {
+		return "in memory"
+	}
+	return "durable"
+}
+
+// advice tells the operator how to resolve a disagreement.
+func advice(s *agreement.Subject) string {
+	if s.Announced {
+		return "both sides refuse until you stop the nodes that are wrong"
+	}
+	return "correct this node's settings and restart it"
+}
+
+// storeRefusal returns why the node must not use its store, or "".
+func (s *storage) storeRefusal() string {
+	switch state := s.state; {
+	case state == nil:
+		return ""
+	case state.Refusal != "":
+		return state.Refusal
+	case state.ID == 0 || len(s.store.Opponents) == 0:
+		return ""
+	}
+	return fmt.Sprintf("the store is %s on this node, but %s; %s", describeStore(s.state.ID), s.store.Describe(describeStore), advice(&s.store))
+}
+
+// refusalOf returns why the node must not serve k, or "".
+func (s *storage) refusalOf(k *storedService, storeRefusal string) string {
+	switch {
+	case len(k.Opponents) > 0:
+		return fmt.Sprintf("the kind %s is %s on this node, but %s; %s", k.name, describeClass(k.class), k.Describe(describeClass), advice(&k.Subject))
+	case k.class == classMemory:
+		return ""
+	case s.state != nil:
+		return storeRefusal
+	case len(s.store.Opponents) > 0:
+		return fmt.Sprintf("the kind %s is durable, but this node has no store, while the store is %s; restart it with their --store", k.name, s.store.Describe(describeStore))
+	}
+	return fmt.Sprintf(`the kind %s is durable, but this node has no store; restart it with --store, or declare the kind with storage "memory" (without an SDK: --entity %[1]s:memory)`, k.name)
+}
+
+func (r *Router) logVerdict(old, next *storageVerdict) {
+	if next == nil {
+		if old != nil {
+			r.log.Info().Msg("the storage mismatch is resolved")
+		}
+		return
+	}
+	if old == nil || old.store != next.store || !maps.Equal(old.services, next.services) {
+		r.repeats.Error().Str("reason", cmp.Or(next.store, cmp.Or(slices.Sorted(maps.Values(next.services))...))).
+			Msg("storage mismatch; this node refuses the affected kinds and is not ready")
+	}
+}
+
+// storageOf returns the gossip form of a, for a member that announces the given services.
+func (a *storageAnnouncement) storageOf(services membership.Services) membership.Storage {
+	classOf := make(map[uint64]byte)
+	for _, name := range a.memory.all() {
+		classOf[rpcspec.ServiceID(name)] = classMemory
+	}
+	for _, name := range a.durable.all() {
+		classOf[rpcspec.ServiceID(name)] = classDurable
+	}
+	var classes []byte
+	for id := range services.All() {
+		classes = append(classes, classOf[id])
+	}
+	return membership.Storage{Store: a.store, Usable: a.usable, Classes: strings.TrimRight(string(classes), "\x00")}
+}

@@ -1,0 +1,168 @@
+package builtin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store/builtin/internal/replica"
+	"github.com/meshnode/meshnode/store/builtin/internal/roster"
+	"github.com/meshnode/meshnode/store/builtin/internal/state"
+)
+
+const errContested = refusal("the store has two histories, because it was recovered by force while its voters were running; see 'meshnode store status'")
+
+func (s *Store) isContested() bool { return s.contested.Load() || s.dir.contests() }
+
+// contestants returns the nodes whose replicas contest a recovery of this store.
+func (v *survey) contestants() []string {
+	return v.nodes(func(r *report) bool { return r.Contests && r.Route.Store == v.route.Store })
+}
+
+// describeContest names both histories, and says how to choose one. It returns "" if there is only one.
+func (v *survey) describeContest() string {
+	old := v.contestants()
+	if len(old) == 0 {
+		return ""
+	}
+	recovered := v.nodes(func(r *report) bool { return r.Status != nil && r.Status.Group == v.route.Group })
+	return fmt.Sprintf("the store has two histories, and rejects all requests: it was recovered by force on %s, but its earlier voters were still running on %s; "+
+		"choose one with 'meshnode store recover --keep NODE'", cmp.Or(strings.Join(recovered, ", "), "a node that is unreachable"), strings.Join(old, ", "))
+}
+
+// pursueContest tells the recovered group of the contest. As the leader, it also commits an entry that is
+// later than the recovery, so that the voters still contest it after a restart. r may be nil.
+func (s *Store) pursueContest(r *replica.Replica) {
+	known := s.locator.current()
+	if r != nil && r.Status().Leads() && uint64(r.Status().LastWrite) <= known.Epoch {
+		_ = s.propose(r, &state.Request{Op: state.Commit})
+	}
+	s.survey(s.ctx, known.Leader)
+}
+
+// bootstrapRequest completes a forced recovery: the data of replica Source starts a new group.
+type bootstrapRequest struct {
+	Group  replica.Group
+	Source uint64
+}
+
+func (s *Store) serveBootstrap(ctx context.Context, _ string, req *bootstrapRequest) (*struct{}, error) {
+	if known := s.locator.current(); s.dir == nil || req.Source == 0 || req.Group.Store != known.Store || req.Group.Epoch <= known.Epoch {
+		return nil, rpc.Errorf(rpc.FailedPrecondition, "this node has no copy of that store, or it was recovered meanwhile")
+	}
+	s.log.Warn().Msg("recovering the store by force from this node's copy")
+	return nil, s.dir.bootstrap(ctx, req.Group, req.Source)
+}
+
+// serveRetire carries out an operator's decision for the history of the given group.
+func (s *Store) serveRetire(_ context.Context, _ string, group *replica.Group) (*struct{}, error) {
+	s.dir.supersede(*group, true)
+	s.learn(route{Group: *group})
+	return nil, nil
+}
+
+func (s *Store) serveRecover(ctx context.Context, req *admin.StoreRecoverRequest) (*admin.StoreRecoverReply, error) {
+	v := s.surveyAll(ctx)
+	name, err := v.recoverySource(req.Keep)
+	if err != nil {
+		return nil, err
+	}
+	source := v.reports[name].Status
+	reply := &admin.StoreRecoverReply{Node: name, Index: source.Last, Lost: []string{}}
+	if now, exact := s.clock.Now(); source.LastWrite != 0 {
+		reply.LastWrite = time.UnixMicro(source.LastWrite).UTC()
+		if exact { // store time may differ from wall time
+			reply.LastWrite = time.UnixMicro(v.medianWall() - (now - source.LastWrite)).UTC()
+		}
+	}
+	others := v.nodes(func(r *report) bool {
+		return r.Status != nil && r.Status.Store == source.Store && r.Status.ID != source.ID
+	})
+	for _, other := range others {
+		if req.Keep != "" && v.reports[other].Status.Group != source.Group {
+			reply.Lost = append(reply.Lost, other)
+		}
+	}
+	for _, m := range v.config.Members {
+		if req.Keep == "" && m.Votes() && !v.isUp(m) && m.ID != source.ID {
+			reply.Lost = append(reply.Lost, m.Node)
+		}
+	}
+	if !req.Force {
+		return reply, nil
+	}
+	group := replica.Group{Store: source.Store, Epoch: s.nextEpoch(v)}
+	if _, err := bootstrapMethod.Call(ctx, s.mesh.caller, &bootstrapRequest{group, source.ID}, rpc.Peer(name)); err != nil {
+		return nil, err
+	}
+	for _, other := range others { // one that misses this contests the recovery, or retires by itself
+		_, _ = retireMethod.Call(ctx, s.mesh.caller, &group, rpc.Peer(other))
+	}
+	return reply, nil
+}
+
+// nextEpoch returns the epoch of a recovery, which is its store time. So a replica can tell whether it
+// has written since.
+func (s *Store) nextEpoch(v *survey) uint64 {
+	now, exact := s.clock.Now()
+	if !exact {
+		now = max(now, v.medianWall())
+	}
+	return max(v.route.Epoch+1, uint64(now))
+}
+
+// recoverySource returns the node with the most recent copy. If keep is set, that copy belongs to the same
+// history as that of the node keep.
+func (v *survey) recoverySource(keep string) (name string, err error) {
+	if busy := v.nodes(func(r *report) bool { return r.Condition == opening }); len(busy) > 0 {
+		return "", rpc.Errorf(rpc.Unavailable, "%s is still opening its copy; try again", busy[0])
+	}
+	copies := v.nodes(func(r *report) bool {
+		return r.Status != nil && r.Status.Store == v.route.Store && r.Status.Applied > 0
+	})
+	switch contest := v.describeContest(); {
+	case keep == "":
+		if why := cmp.Or(contest, v.whyNotRecover(len(copies))); why != "" {
+			return "", rpc.Errorf(rpc.FailedPrecondition, "%s", why)
+		}
+	case contest == "":
+		return "", rpc.Errorf(rpc.FailedPrecondition, "the store has only one history, so there is none to choose")
+	case !slices.Contains(copies, keep):
+		return "", rpc.Errorf(rpc.InvalidArgument, "%.64q holds no copy of the store; want one of %s", keep, strings.Join(copies, ", "))
+	default:
+		copies = slices.DeleteFunc(copies, func(name string) bool { return v.reports[name].Status.Group != v.reports[keep].Status.Group })
+	}
+	return slices.MaxFunc(copies, func(a, b string) int {
+		x, y := v.reports[a].Status, v.reports[b].Status
+		return cmp.Or(cmp.Compare(x.Epoch, y.Epoch), cmp.Compare(x.LastTerm, y.LastTerm), cmp.Compare(x.Last, y.Last))
+	}), nil
+}
+
+// whyNotRecover returns why a forced recovery is needless or impossible, or "".
+func (v *survey) whyNotRecover(copies int) string {
+	hasLeader := v.any(func(r *report) bool {
+		return r.Status != nil && r.Status.Group == v.route.Group && r.Status.Leader != 0
+	})
+	repairable := func(m roster.Member) bool {
+		r := v.reports[m.Node]
+		return v.isUp(m) || r != nil && (r.Full || r.Condition == outdated)
+	}
+	switch {
+	case hasLeader || v.outage() == nil:
+		return "the store has a leader or a majority of its voters, and needs no recovery"
+	case len(v.config.Members) > 0 && v.config.Slack(repairable) >= 0:
+		return fmt.Sprintf("a majority of the copies is intact, so repair their nodes instead: %v", v.outage())
+	case v.route.Store == 0 && !v.any(func(r *report) bool { return r.Problem != "" }):
+		return fmt.Sprintf("there is nothing to recover: %v", v.outage())
+	case copies == 0 && v.any(func(r *report) bool { return r.Condition == superseded }):
+		return "the reachable copies predate an earlier recovery; start the nodes that it has moved the store to, or see docs/how-to/run-builtin-store.md"
+	case copies == 0:
+		return "no reachable node has a usable copy of the store; start a new cluster with empty directories, and restore a backup"
+	}
+	return ""
+}

@@ -1,0 +1,112 @@
+-- Migration 2: the id of the store, its clock, and the routines that all calls share.
+
+-- The oldest schema version whose release can still use the tables.
+ALTER TABLE meshnode.migrations ADD COLUMN oldest_client bigint NOT NULL DEFAULT 1;
+
+CREATE FUNCTION meshnode.server_time() RETURNS bigint LANGUAGE sql AS $$
+  SELECT (extract(epoch FROM clock_timestamp()) * 1000000)::bigint
+$$;
+
+-- One row. Store time is the server's time plus the correction. The nodes compare it with their monotonic
+-- clocks, and confirm it about twice a second; see clock.go.
+CREATE TABLE meshnode.store (
+  id         bigint PRIMARY KEY,
+  correction bigint NOT NULL,
+  confirmed  bigint NOT NULL, -- the store time at which a node last did so
+  resumed    boolean NOT NULL -- see store.Info
+) WITH (fillfactor = 10, vacuum_truncate = off);
+INSERT INTO meshnode.store
+SELECT ('x' || md5(gen_random_uuid()::text))::bit(63)::bigint, greatest(now, h.expires) - now, greatest(now, h.expires), false
+FROM meshnode.server_time() now, meshnode.prune_horizon h;
+
+-- Returns store time. It fails if that is not shortly after the last confirmation, because the server's
+-- clock may have jumped. A transaction that cannot write gets the nearest plausible time instead.
+CREATE OR REPLACE FUNCTION meshnode.clock() RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+  at bigint;
+  plausible bigint;
+BEGIN
+  SELECT now + correction, least(greatest(now + correction, confirmed), confirmed + 1500000) INTO STRICT at, plausible
+  FROM meshnode.store, meshnode.server_time() now ORDER BY id LIMIT 1;
+  IF at <> plausible AND NOT current_setting('transaction_read_only')::boolean THEN
+    RAISE 'no node has confirmed the time of the store' USING ERRCODE = 'MN003';
+  END IF;
+  RETURN plausible;
+END $$;
+
+-- Every call starts with this function. client is the schema version that the caller knows.
+CREATE OR REPLACE FUNCTION meshnode.check_call(client bigint) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+  unused text; -- an assignment is faster than PERFORM
+  installed bigint;
+  oldest bigint;
+BEGIN
+  IF pg_is_in_recovery() THEN
+    RAISE 'the server is a standby' USING ERRCODE = 'read_only_sql_transaction';
+  END IF;
+  -- The settings last until the end of the transaction. Plans are cached, and may be made while the
+  -- tables are empty, so the planner gets no alternative to the indexes.
+  unused := set_config('plan_cache_mode', 'force_generic_plan', true) || set_config('jit', 'off', true)
+    || set_config('enable_seqscan', 'off', true) || set_config('enable_bitmapscan', 'off', true)
+    || CASE WHEN current_setting('synchronous_commit') NOT IN ('on', 'remote_apply')
+      THEN set_config('synchronous_commit', 'on', true) END;
+  SELECT version, oldest_client INTO installed, oldest FROM meshnode.migrations ORDER BY version DESC LIMIT 1;
+  IF client > installed THEN
+    RAISE 'the schema has an older version' USING ERRCODE = 'MN001';
+  ELSIF client < oldest THEN
+    RAISE 'found version %, which needs a release with version % or later', installed, oldest USING ERRCODE = 'MN002';
+  END IF;
+  -- A commit becomes visible without being replicated if its wait for the standby is canceled or
+  -- the server restarts. A WAL record makes even a read wait until the standby has all that it saw.
+  -- It also keeps a primary whose standby was promoted from serving stale reads.
+  IF current_setting('synchronous_standby_names') <> '' THEN
+    PERFORM pg_logical_emit_message(true, 'meshnode', ''),
+      set_config('client_min_messages', 'warning', true); -- see onNotice
+  END IF;
+  RETURN true;
+END $$;
+
+-- Checks the call, and returns store time.
+CREATE OR REPLACE FUNCTION meshnode.begin_call(client bigint) RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+  unused boolean;
+BEGIN
+  unused := meshnode.check_call(client);
+  RETURN greatest(meshnode.clock(), (SELECT expires FROM meshnode.prune_horizon LIMIT 1));
+END $$;
+
+-- The id covers the database cluster and the table, so that a restored dump is another store. A standby
+-- is the same one.
+CREATE FUNCTION meshnode.read_clock(
+  client bigint, OUT id bigint, OUT server bigint, OUT correction bigint, OUT confirmed bigint, OUT resumed boolean)
+LANGUAGE plpgsql AS $$
+BEGIN
+  PERFORM meshnode.check_call(client);
+  SELECT s.id # s.tableoid::bigint # (SELECT system_identifier FROM pg_control_system()), meshnode.server_time(), s.correction, s.confirmed, s.resumed
+  INTO STRICT id, server, correction, confirmed, resumed FROM meshnode.store s ORDER BY s.id LIMIT 1;
+END $$;
+
+-- Does nothing if another node has changed the row since it was read.
+CREATE PROCEDURE meshnode.write_clock(
+  client bigint, old_confirmed bigint, old_correction bigint, new_confirmed bigint, new_correction bigint, new_resumed boolean, OUT done boolean)
+LANGUAGE plpgsql AS $$
+BEGIN
+  IF current_setting('transaction_isolation') <> 'read committed' THEN
+    COMMIT;
+    SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+  END IF;
+  PERFORM meshnode.check_call(client);
+  UPDATE meshnode.store SET confirmed = new_confirmed, correction = new_correction, resumed = new_resumed
+  WHERE id >= 0 AND confirmed = old_confirmed AND correction = old_correction;
+  done := FOUND;
+  COMMIT;
+END $$;
+
+-- Returns why this session cannot commit, or ''.
+CREATE FUNCTION meshnode.why_degraded(client bigint) RETURNS text LANGUAGE sql AS $$
+  SELECT CASE WHEN current_setting('transaction_read_only')::boolean THEN 'its sessions are read-only' ELSE coalesce((
+    SELECT format('the role %s lacks the privilege %s on %s', current_user, privilege, c.oid::regclass)
+    FROM pg_class c, unnest(ARRAY['SELECT', 'INSERT', 'UPDATE', 'DELETE']) privilege
+    WHERE c.oid = ANY (ARRAY['meshnode.entities', 'meshnode.results', 'meshnode.messages', 'meshnode.locks']::regclass[])
+      AND NOT has_table_privilege(c.oid, privilege) LIMIT 1), '') END
+$$;

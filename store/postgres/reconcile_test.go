@@ -1,0 +1,42 @@
+package postgres
+
+import (
+	"testing"
+	"time"
+)
+
+// The node's previous reading showed store time 100 s. Times are in milliseconds.
+func TestReconcile(t *testing.T) {
+	const start, day = 100_000, 86_400_000
+	for name, c := range map[string]struct {
+		elapsed, roundTrip int64 // on the node's clock; elapsed is -1 without a previous reading
+		shown, confirmed   int64
+		resumed            bool
+		want               int64
+		wantResumed        bool
+	}{
+		"steady":                        {500, 0, start + 500, start, false, start + 500, false},
+		"jump forward":                  {500, 0, start + day, start, false, start + 500, false},
+		"jump back":                     {500, 0, start - day, start, false, start + 500, false},
+		"small jump back":               {500, 0, start + 200, start, false, start + 500, false},
+		"slow request":                  {500, 30_000, start + 30_000, start, false, start + 30_000, false},
+		"database was down":             {day, 0, start + day, start, false, start + day, false},
+		"this node was suspended":       {500, 0, start + day, start + day - 300, false, start + day, false},
+		"suspended, and then a jump":    {500, 0, start + 9*day, start + day, false, start + day, false},
+		"new node":                      {-1, 0, start + 300, start, false, start + 300, false},
+		"new node after downtime":       {-1, 0, start + day, start, false, start, true},
+		"a new node has resumed it too": {day, 0, start + 100, start, true, start + day, false},
+	} {
+		origin := time.Now()
+		at := func(ms int64) time.Time { return origin.Add(time.Duration(ms) * time.Millisecond) }
+		previous := &reading{clockRow: clockRow{server: start * 1000}, sent: origin, received: origin}
+		if c.elapsed < 0 {
+			previous = nil
+		}
+		row := clockRow{server: c.shown * 1000, confirmed: c.confirmed * 1000, resumed: c.resumed}
+		got := reconcile(previous, reading{clockRow: row, sent: at(c.elapsed), received: at(c.elapsed + c.roundTrip)})
+		if got.now() != c.want*1000 || got.resumed != c.wantResumed || got.now()-got.confirmed >= confirmInterval.Microseconds() {
+			t.Errorf("%s: %+v", name, got)
+		}
+	}
+}
