@@ -55,6 +55,7 @@ type Member struct {
 
 	cluster *Cluster
 	host    *simnet.Host
+	skew    atomic.Int64 // of its wall clock, in nanoseconds
 
 	// Guarded by Cluster.mu:
 	node       *node.Node
@@ -241,6 +242,7 @@ func (c *Cluster) processLogger(process *simnet.Stack) zerolog.Logger {
 
 func (c *Cluster) hooks(m *Member) *simhook.Hooks {
 	h := &simhook.Hooks{Tables: c.tables, Bugs: c.opts.Bugs, FailTest: c.cfg.failTest}
+	h.Skew = func() time.Duration { return time.Duration(m.skew.Load()) }
 	if c.opts.OnTableChange != nil {
 		h.Published = func(old, next *router.Table) { c.opts.OnTableChange(m.Index, old, next) }
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/storage/disk/faulty"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -97,6 +98,25 @@ func (c *Cluster) Resume(i int) { c.Member(i).host.Resume() }
 // Slow adds a processing delay to each packet and segment that a node receives, and to each handler
 // call and disk sync. 0 removes the delay.
 func (c *Cluster) Slow(i int, work time.Duration) { c.Member(i).host.SetSlow(work) }
+
+// SkewClock makes the wall clock of a node's machine jump, so that it is ahead by skew, which may be
+// negative. 0 corrects it. This affects what meshnode reads from that clock, but not time.Now in your code.
+func (c *Cluster) SkewClock(i int, skew time.Duration) { c.Member(i).skew.Store(int64(skew)) }
+
+// ReplaceDisk crashes a node, and gives its machine an empty disk. The returned function crashes it again,
+// and puts the old disk back. Neither starts the node.
+func (c *Cluster) ReplaceDisk(i int) (restore func()) {
+	other := faulty.New()
+	swap := func() {
+		c.Crash(i)
+		m := c.Member(i)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		m.disk, other = other, m.disk
+	}
+	swap()
+	return swap
+}
 
 // delayHandler is the server interceptor that delays the handlers of a paused or slow node.
 func (m *Member) delayHandler(ctx context.Context, _ *rpc.Info, req any, next rpc.ServerHandler) (any, error) {

@@ -22,38 +22,53 @@ import (
 // journal is the state of an entity: the IDs of the writes that were applied to it.
 type journal struct{ Writes []uint64 }
 
-// entities serves the workload with one in-memory entity per key, and checks that handoffs keep
+// entities serves the workload with one entity per key, and checks that handoffs or the store keep
 // their state. It is nil in a scenario without entities.
 //
-// Invariant: a write in acked may be missing from its entity only if it is in discarded, or was
-// executed no later than lastCrash.
+// Invariant: a write in acked may be missing from its entity only if it is in discarded, or is in
+// memory and was executed no later than lastCrash.
 type entities struct {
 	run         *run
+	durable     bool
 	read, write entity.Method[journal, workRequest, workReply]
 	dump        entity.Method[journal, struct{}, journal]
 
-	mu        sync.Mutex
-	acked     map[string][]uint64 // by key
-	discarded map[uint64]bool     // writes that only the losing copy of a reported conflict had
-	lastCrash time.Duration       // when a process last exited without handing off its state; 0: never
+	mu         sync.Mutex
+	acked      map[string][]uint64  // by key
+	ackedAt    map[uint64]time.Time // by write
+	discarded  map[uint64]bool      // writes that only the losing copy of a conflict or a recovery had
+	wrongStore map[int]int          // by node: the number of active faults that give it another store
+	lastCrash  time.Duration        // when a process last exited without handing off its state; 0: never
 }
 
 func newEntities(r *run) *entities {
-	e := &entities{run: r, acked: map[string][]uint64{}, discarded: map[uint64]bool{}}
-	kind := entity.New[journal](defaultService, entity.Merge(e.merge))
+	e := &entities{run: r, acked: map[string][]uint64{}, discarded: map[uint64]bool{}, ackedAt: map[uint64]time.Time{}, wrongStore: map[int]int{}}
+	opts := []entity.Option{entity.Merge(e.merge)}
+	if e.durable = r.scenario.Workload.Durable; e.durable {
+		opts = []entity.Option{entity.Durable(), entity.Expire(durableExpiry)}
+	}
+	kind := entity.New[journal](defaultService, opts...)
 	e.read = entity.NewMethod[workRequest, workReply](kind, "Read", rpc.Idempotent())
 	e.write = entity.NewMethod[workRequest, workReply](kind, "Write")
 	e.dump = entity.NewMethod[struct{}, journal](kind, "Dump", rpc.Idempotent())
 	return e
 }
 
-func (e *entities) serve(n *node.Node) {
-	host, w := entity.NewHost(n), e.run.work
+func (e *entities) serve(i int, n *node.Node) {
+	var host *entity.Host
+	if e.durable {
+		host = e.openStore(i, n)
+	} else {
+		host = entity.NewHost(n)
+	}
+	w := e.run.work
 	e.read.Handle(host, func(ctx *entity.Context, _ *journal, req *workRequest) (*workReply, error) {
 		return w.reply(ctx, n, req)
 	})
 	e.write.Handle(host, func(ctx *entity.Context, j *journal, req *workRequest) (*workReply, error) {
-		w.checkOnce(n, ctx.Info(), req)
+		if !e.durable { // a durable handler may run again; the audit finds a write that was applied twice
+			w.checkOnce(n, ctx.Info(), req)
+		}
 		reply, err := w.reply(ctx, n, req)
 		if err == nil {
 			j.Writes = append(j.Writes, req.ID)
@@ -81,6 +96,9 @@ func (e *entities) merge(key string, newer, older *journal) *journal {
 // populate tries one write to every entity, so that they have state before the first fault.
 func (e *entities) populate() {
 	w := e.run.work
+	if e.durable {
+		e.run.initStore()
+	}
 	for k := range uint64(w.spec.Keys.Count) {
 		req := &workRequest{ID: 1<<32 + k, Key: keyName(k)} // above the IDs of the dispatcher
 		if _, n := e.run.caller(w.rnd); n != nil && w.send(n, e.write.RPC(), req) == nil {
@@ -92,7 +110,7 @@ func (e *entities) populate() {
 func (e *entities) acknowledged(req *workRequest) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.acked[req.Key] = append(e.acked[req.Key], req.ID)
+	e.acked[req.Key], e.ackedAt[req.ID] = append(e.acked[req.Key], req.ID), time.Now()
 }
 
 // crashed records that a process has exited without handing off its state.
@@ -143,7 +161,10 @@ func (e *entities) audit(ctx context.Context) {
 	}
 	keys, deadline := e.run.work.spec.Keys.Count, time.Now().Add(e.run.convergeTimeout())
 	for {
-		lost, copies := e.lostWrites(n), e.copies()
+		lost, copies := e.lostWrites(n), keys
+		if !e.durable { // any node may cache a durable entity
+			copies = e.copies()
+		}
 		if len(lost) == 0 && copies == keys || time.Now().After(deadline) {
 			e.run.check.check(invState, len(lost) == 0, "%d of %d entities: %s", len(lost), keys, cmp.Or(lost...))
 			e.run.check.check(invCopies, copies == keys, "the nodes hold %d copies of %d entities", copies, keys)
@@ -167,19 +188,18 @@ func (e *entities) lostWrites(n *node.Node) (lost []string) {
 		distinct := slices.Compact(slices.Sorted(slices.Values(j.Writes)))
 		e.run.check.check(invOnce, len(distinct) == len(j.Writes), "%s has a write twice: %v", key, j.Writes)
 		if missing := e.missing(key, j); len(missing) > 0 {
-			lost = append(lost, fmt.Sprintf("%s has %d writes and lacks %d, the last executed on %s at %v",
-				key, len(j.Writes), len(missing), missing[len(missing)-1].node, missing[len(missing)-1].at))
+			lost = append(lost, fmt.Sprintf("%s has %d writes and lacks %d, the last %s", key, len(j.Writes), len(missing), missing[len(missing)-1]))
 		}
 	}
 	return lost
 }
 
-func (e *entities) missing(key string, j *journal) (writes []executed) {
+func (e *entities) missing(key string, j *journal) (writes []string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, id := range e.acked[key] {
-		if x := e.run.work.executionOf(id); !slices.Contains(j.Writes, id) && !e.discarded[id] && x.at > e.lastCrash {
-			writes = append(writes, x)
+		if x := e.run.work.executionOf(id); !slices.Contains(j.Writes, id) && !e.discarded[id] && (e.durable || x.at > e.lastCrash) {
+			writes = append(writes, fmt.Sprintf("acknowledged by %s at %v", cmp.Or(x.node, "the store"), e.ackedAt[id].Sub(e.run.began)))
 		}
 	}
 	return writes

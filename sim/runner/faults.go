@@ -76,6 +76,15 @@ func (r *run) apply(ev *scenario.Event) (undo func()) {
 	case "crash", "power-off", "pause", "slow":
 		each(func(i int) { r.applyProcessFault(i, ev) })
 		return func() { each(func(i int) { r.revertProcessFault(i, ev) }) }
+	case "clock":
+		each(func(i int) { r.cluster.SkewClock(i, ev.Fault.Ahead.D()-ev.Fault.Behind.D()) })
+		return func() { each(func(i int) { r.cluster.SkewClock(i, 0) }) }
+	case "wrong-store", "new-disk":
+		undos := map[int]func(){}
+		each(func(i int) { undos[i] = r.applyMistake(i, ev.Do) })
+		return func() { each(func(i int) { undos[i]() }) }
+	case "lose-majority":
+		return r.loseMajority(ev)
 	case "restart":
 		each(func(i int) { r.restart(i, r.cluster.Boot) })
 	case "move":
@@ -167,6 +176,8 @@ func (r *run) record(ev *scenario.Event) {
 	switch {
 	case ev.Do == "slow":
 		rec.Detail = ev.Fault.Work.String() + " for each packet and call"
+	case ev.Do == "clock":
+		rec.Detail = "by " + (ev.Fault.Ahead - ev.Fault.Behind).String()
 	case ev.Do == "link":
 		rec.Detail = linkText(&ev.Fault.Link)
 	case ev.Fault.OneWay:

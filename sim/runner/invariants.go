@@ -50,7 +50,7 @@ func invariants() []scenario.CheckCount {
 		{Invariant: invBlocked, Meaning: "the member list reports peers to which TCP is blocked"},
 		{Invariant: invFirstTable, Meaning: "if some nodes already serve, a new node's first table has one of them"},
 		{Invariant: invServed, Meaning: "no call reaches a node that does not serve its service"},
-		{Invariant: invState, Meaning: "an entity keeps every acknowledged write, unless a later crash or a reported conflict discarded it"},
+		{Invariant: invState, Meaning: "an entity keeps every acknowledged write, unless a reported conflict, a forced recovery or, in memory, a later crash discarded it"},
 		{Invariant: invCopies, Meaning: "at the end each entity has exactly one copy"},
 		{Invariant: invStop, Meaning: "once the faults are over, a node with entities stops without an error"},
 		{Invariant: invExpect, Meaning: "the scenario's own expectations"},

@@ -46,3 +46,24 @@ func BenchmarkRandom(b *testing.B) {
 	}
 	b.ReportMetric(virtual/b.Elapsed().Seconds(), "virtual-s/s")
 }
+
+// MISTAKE_SEEDS sets the number of scenarios.
+func TestOperatorMistakesLoseNoWrite(t *testing.T) {
+	seeds, err := strconv.Atoi(os.Getenv("MISTAKE_SEEDS"))
+	if err != nil {
+		seeds = testkit.Size(3, 20)
+	}
+	for i := range uint64(seeds) {
+		s := scenario.Random(10*i + 3)
+		t.Run(s.Name, func(t *testing.T) {
+			t.Parallel()
+			result, err := Run(s, Options{})
+			if err != nil || !s.Workload.Durable {
+				t.Fatalf("durable: %t, %v", s.Workload.Durable, err)
+			}
+			for _, v := range result.Broken {
+				t.Errorf("%+v", v)
+			}
+		})
+	}
+}

@@ -81,7 +81,7 @@ func newWorkload(r *run) *workload {
 // serve registers on node i the handlers of the services that it serves, or of the entities.
 func (w *workload) serve(i int, n *node.Node) {
 	if w.entities != nil {
-		w.entities.serve(n)
+		w.entities.serve(i, n)
 		return
 	}
 	handle := func(writes bool) func(context.Context, *workRequest) (*workReply, error) {

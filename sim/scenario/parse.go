@@ -105,6 +105,8 @@ func (s *Scenario) checkFields() error {
 		return bad("workload.keys.count: %d; want up to 10000000", w.Keys.Count)
 	case w.Entities && len(s.Services) > 0:
 		return bad("workload.entities: all nodes serve the entities; want no services")
+	case w.Durable && (!w.Entities || s.Nodes < 3):
+		return bad("workload.durable: want workload.entities, and at least 3 nodes")
 	case s.Join != "" && s.Join != JoinFirst && s.Join != JoinName:
 		return bad("join: %q; want %s or %s, or nothing", s.Join, JoinFirst, JoinName)
 	case s.Expect.Availability < 0 || s.Expect.Availability > 1:

@@ -17,12 +17,17 @@ type faultKind struct {
 	nodes   bool // Fault.Nodes is required
 	links   bool // it affects the links between Fault.Nodes and Fault.To
 	lasting bool // Fault.For is allowed
+	durable bool // Workload.Durable is required
 }
 
 func kindOf(name string) (k faultKind, ok bool) {
 	switch name {
-	case "crash", "power-off", "stop", "pause", "slow", "isolate":
+	case "crash", "power-off", "stop", "pause", "slow", "isolate", "clock":
 		return faultKind{nodes: true, lasting: true}, true
+	case "wrong-store", "new-disk":
+		return faultKind{nodes: true, lasting: true, durable: true}, true
+	case "lose-majority":
+		return faultKind{lasting: true, durable: true}, true
 	case "restart", "move", "impostor":
 		return faultKind{nodes: true}, true
 	case "add":
@@ -115,6 +120,10 @@ func (s *Scenario) expand(f *Fault, rnd *rand.Rand) ([]Event, error) {
 		return nil, fmt.Errorf("for: want how long it tries; nodes: want one, or none")
 	case f.Do == "slow" && f.Work == 0:
 		return nil, fmt.Errorf("work: want how long a slow node takes")
+	case k.durable && !s.Workload.Durable:
+		return nil, fmt.Errorf("%s needs workload.durable", f.Do)
+	case f.Do == "clock" && (f.Ahead == 0) == (f.Behind == 0):
+		return nil, fmt.Errorf("want either ahead or behind")
 	case f.Do == "add" && f.Count < 1:
 		return nil, fmt.Errorf("count: want how many nodes")
 	case f.At.D() > s.Duration.D():

@@ -20,7 +20,11 @@ import (
 // Every fourth has entities, whose handoffs coincide with faults, and finishes with a rolling
 // restart. Every sixth has a fault that outlasts gossip's memory of dead members. In every
 // thirtieth, most of a larger mesh crashes and a partition between the survivors must heal in time.
+// Every tenth has durable entities, and an operator who makes mistakes.
 func Random(seed uint64) *Scenario {
+	if seed%mistakesEvery == mistakesAt {
+		return randomMistakes(seed)
+	}
 	if seed%entitiesEvery == 0 {
 		return randomEntities(seed)
 	}
@@ -260,6 +264,45 @@ func (s *Scenario) randomDisruption(rnd *rand.Rand, at Duration) Fault {
 		f.Do, f.OneWay = "cut", true
 	}
 	return f
+}
+
+// Random calls randomMistakes if seed%mistakesEvery == mistakesAt.
+const mistakesAt, mistakesEvery = 3, 10
+
+// randomMistakes returns a scenario in which durable entities are called while clocks jump, nodes start with
+// the wrong store, and disks return, all beside crashes. In half of them, the store is then recovered by
+// force, and its old voters return. At the end all machines lose power, and boot in any order.
+func randomMistakes(seed uint64) *Scenario {
+	rnd := rand.New(rand.NewPCG(seed, 0x6d697374))
+	s := &Scenario{
+		Name: fmt.Sprintf("random-%d", seed), Seed: seed, Nodes: 5, Profile: membership.Local, Partitions: 256, Join: JoinName,
+		Workload: Workload{Entities: true, Durable: true, Rate: 10, Writes: 0.8, Keys: Keys{Count: 30}},
+	}
+	const second = Duration(time.Second)
+	kinds := []string{"clock", "wrong-store", "new-disk"} // once each, so that at most one copy is lost for good
+	for range 1 + rnd.IntN(5) {
+		kinds = append(kinds, []string{"crash", "crash", "power-off", "stop", "pause", "isolate", "clock"}[rnd.IntN(7)])
+	}
+	for _, kind := range kinds {
+		f := Fault{At: logUniform(rnd, 3*time.Second, 20*time.Second), Do: kind, Nodes: Nodes{fmt.Sprint(rnd.IntN(s.Nodes))}}
+		f.For = logUniform(rnd, time.Second, 25*time.Second)
+		if jump := logUniform(rnd, 24*time.Hour, 10*365*24*time.Hour); kind == "clock" && rnd.IntN(3) > 0 {
+			f.Ahead = jump
+		} else if kind == "clock" {
+			f.Behind = jump
+		}
+		s.Timeline = append(s.Timeline, f)
+	}
+	end := 60 * second
+	if rnd.IntN(2) == 0 {
+		s.Timeline = append(s.Timeline, Fault{At: end, Do: "lose-majority", For: 15 * second})
+		end += 25 * second
+	}
+	for i := range s.Nodes {
+		s.Timeline = append(s.Timeline, Fault{At: end, Do: "power-off", Nodes: Nodes{fmt.Sprint(i)}, For: logUniform(rnd, time.Second, 20*time.Second)})
+	}
+	s.Duration = end + 25*second
+	return s
 }
 
 // logUniform draws a time between low and high. Each order of magnitude is equally likely.

@@ -85,6 +85,8 @@ type Workload struct {
 	// Entities makes each key an in-memory entity that records its writes. Every entity gets one
 	// write before the script starts. It cannot be combined with Scenario.Services.
 	Entities bool `yaml:"entities,omitempty"`
+	// Durable keeps those entities in the built-in store, with three copies. It needs Entities.
+	Durable bool `yaml:"durable,omitempty"`
 	// Keys are the keys of the calls.
 	Keys Keys `yaml:"keys,omitempty"`
 	// Writes is the fraction of calls that are not idempotent, 0 to 1.
@@ -122,6 +124,9 @@ type Fault struct {
 	Every Duration `yaml:"every,omitempty"`
 	// Work is how long a slow node takes for each packet and call.
 	Work Duration `yaml:"work,omitempty"`
+	// Ahead and Behind say how wrong the wall clock is during a "clock" fault.
+	Ahead  Duration `yaml:"ahead,omitempty"`
+	Behind Duration `yaml:"behind,omitempty"`
 	// Count is the number of nodes to add.
 	Count int `yaml:"count,omitempty"`
 	// Link holds the settings that a "link" fault applies.

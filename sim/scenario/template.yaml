@@ -37,6 +37,7 @@ workload:
   writes: 0.3            # the part that must not be executed twice
   # clients: 2           # nodes that own nothing make the calls; 0: the nodes do
   # entities: true       # each key is an in-memory entity, which must keep its writes
+  # durable: true        # those entities are in the built-in store instead
   # timeout: 2s
   # work: uniform 1ms 5ms            # of a handler
   # keys: {count: 1000, distribution: zipf, skew: 1.1}
@@ -46,6 +47,9 @@ workload:
 #   restart, move          at the same or at another address
 #   stop                   leave gracefully; for: start them again
 #   pause, slow            freeze; work that long on each packet and call (work: 5ms)
+#   clock                  the wall clock jumps (ahead: 8760h, or behind: 1h)
+#   wrong-store, new-disk  restart on another store, or on an empty disk; for: the old one returns
+#   lose-majority          crash most voters of the store, and recover it by force; for: they return
 #   add                    start new nodes (count: 3)
 #   impostor               start a second process under a node's name
 #   unreachable            start a node that nobody reaches where it says (for: 30s)
