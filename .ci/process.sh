@@ -30,7 +30,7 @@ fi
 # Runs every test that no other step selects.
 run_process() {
   proctest process 15m . -test.count="${PROC_COUNT:-$(size 1 10)}" \
-    -test.skip '^Test(Apps|Chaos|Chat|Coverage|Crash|Dev|Entity|Example|Foreign|Joining|Leader|Operate|Partition|Prometheus|Proxy|SDK|Sidecar|Sim|Store|Subscribers|WordList)'
+    -test.skip '^Test(Apps|Chaos|Chat|Coverage|Crash|Dev|Entity|Example|Foreign|Joining|Leader|Mistake|Operate|Partition|Prometheus|Proxy|SDK|Sidecar|Sim|Store|Subscribers|WordList)'
 }
 
 run_dev() { proctest dev 5m '^TestDev'; }
@@ -72,6 +72,13 @@ run_faults() {
   require_netns
   ((!full)) || require_postgres
   proctest faults 20m '^TestStore' -test.skip "$(skip_on_postgres)"
+}
+
+run_mistakes() {
+  require_netns
+  require_postgres
+  require 'python3 libfaketime' compgen -G '/usr/lib/*/faketime/libfaketime.so.1'
+  proctest mistakes 15m '^TestMistake'
 }
 
 run_partition() {

@@ -281,7 +281,7 @@ func TestEntityMoves(t *testing.T) {
 // Owners of durable entities are killed under load. No call fails, although the method is not
 // idempotent, and none is lost or applied twice. Only the pauses of kills are reported.
 func TestEntityKills(t *testing.T) {
-	c := startCounterCluster(t, "-store", pgtest.Start(t).URL())
+	c := startCounterCluster(t, "-store", onPostgres(t).url)
 	stop, began := make(chan struct{}), time.Now()
 	var load sync.WaitGroup
 	load.Go(func() { c.run(stop) })

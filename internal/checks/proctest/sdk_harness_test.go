@@ -19,7 +19,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/checks/pgtest"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
@@ -190,7 +189,7 @@ func startSDKNode(t *testing.T, store string, app []string) *sdkNode {
 	case "builtin":
 		args = append(args, "--store", "builtin", "--store-replicas", "1", "--data-dir", t.TempDir())
 	case "postgres":
-		args = append(args, "--store", pgtest.Start(t).URL())
+		args = append(args, "--store", onPostgres(t).url)
 	}
 	n := &sdkNode{bind: addrs[0], url: "http://" + addrs[1], args: slices.Concat(args, []string{"--"}, app)}
 	n.start(t)

@@ -26,8 +26,21 @@ type storeLocation struct {
 	root string // holds each worker's directory of the built-in store
 }
 
-func onPostgres(t *testing.T) storeLocation { return storeLocation{url: pgtest.Start(t).URL()} }
-func onBuiltin(t *testing.T) storeLocation  { return storeLocation{root: t.TempDir()} }
+// onPostgres starts a server, and creates the store in its default schema.
+func onPostgres(t *testing.T) storeLocation {
+	url := pgtest.Start(t).URL()
+	initPostgres(t, url, "")
+	return storeLocation{url: url}
+}
+
+func initPostgres(t *testing.T, url, schema string) {
+	db, err := postgres.Open(t.Context(), postgres.Config{URL: url, Password: pgtest.Password, Schema: schema})
+	must(t, err)
+	defer db.Close()
+	must(t, db.Init(t.Context()))
+}
+
+func onBuiltin(t *testing.T) storeLocation { return storeLocation{root: t.TempDir()} }
 
 // of returns the flag -store of the named worker.
 func (l storeLocation) of(name string) string {
@@ -58,6 +71,7 @@ func startObserver(t *testing.T, cfg node.Config, where storeLocation, service s
 		db, err := postgres.Open(ctx, postgres.Config{URL: where.url, Password: pgtest.Password})
 		must(t, err)
 		t.Cleanup(db.Close)
+		must(t, db.Init(ctx))
 		o.store = db
 	} else {
 		s, err := builtin.Open(n, builtin.Config{})
