@@ -13,7 +13,7 @@ build_release() {
 run_release() { build_release "$work/release"; }
 
 run_deploy() {
-  local dir=$work/deploy arch artifact
+  local dir=$work/deploy arch artifact apiserver controllers
   local -A netns node_pid
   require_netns
   require 'systemd rpm skopeo jq curl openssl python3' has systemd-analyze rpm skopeo jq curl openssl /usr/bin/python3
@@ -30,13 +30,18 @@ run_deploy() {
   check_chart
   check_postgres_pod
   check_cluster
+  start_controllers
+  check_scaling
+  check_upgrades
+  stop_process "$controllers" || true
+  stop_process "$apiserver" || true # it cannot exit after etcd
 }
 
 require_kubernetes() {
   local prefix=${XDG_CACHE_HOME:-$HOME/.cache}/meshnode-ci/deploy
   local packages=(kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 etcd docker-compose)
   PATH=$prefix/bin:$PATH
-  has kube-apiserver kubectl helm etcd docker-compose ||
+  has kube-apiserver kube-controller-manager kubectl helm etcd docker-compose ||
     micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "${packages[@]}" ||
     unavailable "micromamba and the conda-forge packages ${packages[*]}"
 }
@@ -105,10 +110,10 @@ start_apiserver() {
   wait_for 120 on 9 kubectl get --raw /readyz
 } >/dev/null
 
-# check_chart: applies each variant under the strictest pod security standard, and saves the
+# check_chart: validates each variant under the strictest pod security standard, and saves the
 # objects that the server returns.
 check_chart() {
-  local values variant apiserver
+  local values variant
   start_apiserver
   apiserver=$!
   for values in "$chart"/ci/*-values.yaml; do
@@ -117,17 +122,16 @@ check_chart() {
     on 9 kubectl create namespace "$variant"
     on 9 kubectl label namespace "$variant" pod-security.kubernetes.io/warn=restricted
     helm template shop "$chart" --namespace "$variant" --values "$values" |
-      on 9 kubectl apply --server-side --warnings-as-errors --namespace "$variant" -f - -o json >"$dir/$variant.json"
+      on 9 kubectl apply --server-side --dry-run=server --warnings-as-errors --namespace "$variant" -f - -o json >"$dir/$variant.json"
   done
   on 9 kubectl create secret generic mesh --from-file="$dir/secret"
   on 9 helm install shop "$chart" --no-hooks --set secret=mesh,image=example.com/meshnode:1,app.image=example.com/shop:1
-  stop_process "$apiserver" || true
 }
 
-# create_pod POD VARIANT KIND [FILTER]: saves the pod template of a workload, changed by a jq filter.
+# create_pod POD VARIANT KIND/NAME [FILTER]: saves the pod template of a workload, changed by a jq filter.
 create_pod() {
   mkdir "$dir/$1"
-  jq -e ".items[] | select(.kind == \"$3\").spec.template.spec | ${4:-.}" "$dir/$2.json" >"$dir/$1/spec.json"
+  jq -e ".items[] | select(.kind + \"/\" + .metadata.name == \"$3\").spec.template.spec | ${4:-.}" "$dir/$2.json" >"$dir/$1/spec.json"
   jq -e '.items[] | select(.kind == "ConfigMap")' "$dir/$2.json" >"$dir/$1/config.json"
 }
 
@@ -136,7 +140,7 @@ container() { "${@:4}" nsenter --net --target "${netns[$1]}" unshare --mount .ci
 
 start_node_pod() {
   local name
-  create_pod "shop-$1" builtin StatefulSet
+  create_pod "shop-$1" builtin StatefulSet/shop
   container "$1" "shop-$1" issue-cert >/dev/null
   for name in renew-cert app node; do container "$1" "shop-$1" "$name" background; done
   node_pid[$1]=$!
@@ -145,9 +149,16 @@ start_node_pod() {
 # init_job [FILTER]: runs the job in a pod with a random name.
 init_job() {
   local pod=shop-init-$SRANDOM
-  create_pod "$pod" builtin Job "$@"
-  container 9 "$pod" issue-cert >/dev/null
-  container 9 "$pod" init
+  create_pod "$pod" builtin Job/shop-init "$@"
+  run_job_pod "$pod"
+}
+
+run_job_pod() { container 9 "$1" issue-cert >/dev/null && container 9 "$1" store; }
+
+restart_node() {
+  container "$1" "shop-$1" node background
+  node_pid[$1]=$!
+  await_probe "$1" readinessProbe
 }
 
 # await_probe HOST PROBE: like the kubelet, it has no credentials and does not verify the server.
@@ -170,9 +181,10 @@ serial_differs() { served_serial "$1" | grep -vx "$2"; }
 # check_postgres_pod: validates the node's arguments and the files that they name. The image has no
 # Python, so another command replaces the app's.
 check_postgres_pod() {
-  create_pod postgres postgres Deployment '.containers[0].args |= ["config", "check"] + .[1:-2] + ["/usr/bin/meshnode"]'
+  create_pod postgres postgres Deployment/shop '.containers[0].args |= ["config", "check"] + .[1:-2] + ["/usr/bin/meshnode"]'
   container 9 postgres issue-cert >/dev/null
   container 9 postgres node
+  jq -e '[.items[] | select(.kind == "Job").metadata.annotations["helm.sh/hook"]] == ["post-install"]' "$dir/postgres.json" >/dev/null
 }
 
 check_cluster() {
@@ -207,7 +219,116 @@ check_cluster() {
   stop_process "${node_pid[1]}"
   expect_count 3 3
   init_job | grep -x "$store"
-  container 1 shop-1 node background
-  await_probe 1 readinessProbe
+  restart_node 1
   expect_count 1 4
+}
+
+kube() { on 9 kubectl --namespace builtin "$@"; }
+set_phase() { kube patch pod "$1" --subresource status --patch "{\"status\": {\"phase\": \"$2\"}}" >/dev/null; }
+pod_revision() { kube get statefulset shop -o json | jq -e 'select(.status.observedGeneration == .metadata.generation).status.updateRevision'; }
+settled_revision() { wait_for 30 pod_revision && pod_revision; }
+
+start_controllers() {
+  background nsenter --net --target "${netns[9]}" kube-controller-manager --kubeconfig "$KUBECONFIG" --leader-elect=false \
+    --secure-port 0 --controllers statefulset,job,serviceaccount,garbagecollector
+  controllers=$!
+  wait_for 60 kube get serviceaccount default
+}
+
+# expect_helm STATUS TEXT ARG...: runs helm, and the pods of its hooks in place of the kubelet. It
+# checks helm's exit status, and that its output or a hook's has the text.
+expect_helm() {
+  local helm pod phase status=0
+  : >"$dir/helm.log"
+  on 9 helm --namespace builtin --timeout 1m "${@:3}" &>>"$dir/helm.log" &
+  helm=$!
+  while kill -0 "$helm" 2>/dev/null; do
+    for pod in $(kube get pods --selector job-name --field-selector status.phase=Pending -o jsonpath='{.items[*].metadata.name}'); do
+      mkdir "$dir/$pod"
+      kube get pod "$pod" -o json | jq .spec >"$dir/$pod/spec.json"
+      cp "$dir/shop-1/config.json" "$dir/$pod"
+      jq -r '.containers[0].args | join(" ")' "$dir/$pod/spec.json" >>"$dir/helm.log"
+      run_job_pod "$pod" &>>"$dir/helm.log" && phase=Succeeded || phase=Failed
+      set_phase "$pod" "$phase"
+    done
+    sleep 0.3
+  done
+  wait "$helm" || status=$?
+  ((status == $1)) && grep -e "$2" "$dir/helm.log" && return
+  echo "helm ${*:3}: exit status $status; want $1 and '$2'"
+  cat "$dir/helm.log"
+  return 1
+}
+
+# upgrade STATUS TEXT VALUES: changes some values, and keeps the others.
+upgrade() { expect_helm "$1" "$2" upgrade shop "$chart" --reuse-values --set "$3"; }
+
+# Of the StatefulSet's pods, shop-1 to shop-3 stand for the running nodes, and the others stay pending.
+check_scaling() {
+  local revision
+  echo 'five pods and copies cannot become three in one step'
+  expect_helm 0 deployed install shop "$chart" --values "$chart/ci/builtin-values.yaml" \
+    --set replicas=5,store.builtin.replicas=5 --set-json 'policy={"rules": []}'
+  wait_for 30 set_phase shop-3 Running
+  upgrade 1 'without shop-3 and any 1 voter' replicas=3,store.builtin.replicas=3
+  kube get pod shop-3 shop-4 >/dev/null
+
+  echo 'a healthy store allows a restart'
+  upgrade 0 'can-stop --timeout=5s --tolerate=1 ' store.builtin.replicas=3
+  revision=$(settled_revision)
+  kube delete pods --selector app.kubernetes.io/instance=shop --wait=false >/dev/null # completes the rollout
+
+  echo 'scaling checks only the running pods that it deletes, and restarts no others'
+  wait_for 30 set_phase shop-3 Running
+  upgrade 0 deployed replicas=4
+  upgrade 0 'can-stop --timeout=5s shop-3 --addr' replicas=3
+  wait_for 30 kube wait --for delete pod/shop-3 --timeout 1s
+  [[ $(settled_revision) == "$revision" ]]
+
+  echo 'a recreated StatefulSet has larger volumes, and the same pods'
+  kube delete statefulset shop --cascade=orphan
+  upgrade 0 deployed store.builtin.size=20Gi
+  [[ $(settled_revision) == "$revision" ]]
+}
+
+# pre_stop HOST: runs the preStop command in the node's container.
+pre_stop() {
+  local variables command
+  mapfile -d '' variables <"/proc/${node_pid[$1]}/environ"
+  mapfile -t command < <(jq -r '.containers[0].lifecycle.preStop.exec.command[]' "$dir/shop-$1/spec.json")
+  env -i "${variables[@]}" "$(command -v nsenter)" --target "${node_pid[$1]}" --net --mount --root \
+    --setuid 65532 --setgid 65532 "${command[@]}"
+}
+
+check_upgrades() {
+  local revision waiting
+  echo 'while a node is down, the hook refuses a restart, but allows more pods and a changed policy'
+  revision=$(settled_revision)
+  stop_process "${node_pid[1]}"
+  upgrade 1 'unhealthy voters: shop-1' config.log-level=debug
+  upgrade 0 deployed 'replicas=5,policy.rules[0].callers={shop},policy.rules[0].methods={counter.*}'
+  [[ $(settled_revision) == "$revision" ]]
+
+  echo 'the override applies to one upgrade'
+  upgrade 0 deployed config.log-level=debug,skipQuorumCheck=repair
+  [[ $(settled_revision) != "$revision" ]]
+  upgrade 1 'unhealthy voters: shop-1' config.log-level=warn
+
+  echo 'a rollback is refused too, unless it skips the hooks'
+  expect_helm 1 'unhealthy voters: shop-1' rollback shop
+  expect_helm 0 success rollback shop --no-hooks
+
+  echo 'a store with one copy can be upgraded, also to three'
+  upgrade 0 deployed store.builtin.replicas=1,skipQuorumCheck=shrink
+  upgrade 0 deployed config.log-level=error
+  upgrade 0 deployed store.builtin.replicas=3
+
+  echo 'a stopping voter waits until the missing one is back'
+  pre_stop 2 &
+  waiting=$!
+  sleep 3
+  kill -0 "$waiting"
+  restart_node 1
+  wait "$waiting"
+  upgrade 0 'can-stop --timeout=5s --tolerate=1 ' config.log-level=debug
 }

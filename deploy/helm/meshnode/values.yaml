@@ -22,6 +22,8 @@ store:
     replicas: 3
     size: 10Gi
     storageClass: ""
+    # How long a stopping voter waits until the others form a healthy majority.
+    quorumWaitSeconds: 120
   postgres:
     url: ""
     # A Secret with the key "password".
@@ -41,6 +43,10 @@ policy: {}
 # More flags of "meshnode run". A change restarts the pods.
 config:
   log-level: info
+
+# For repairs: your reason to upgrade although the built-in store may lose its majority.
+# It applies only to the upgrade that changes this text.
+skipQuorumCheck: ""
 
 shutdownDelaySeconds: 5
 drainTimeoutSeconds: 20

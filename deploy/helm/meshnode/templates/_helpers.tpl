@@ -1,4 +1,4 @@
-{{/* Selects the nodes, but not the pod of the init job. */}}
+{{/* Selects the nodes, but not the pods of the jobs. */}}
 {{- define "meshnode.selector" -}}
 {app.kubernetes.io/name: meshnode, app.kubernetes.io/instance: {{ quote .Release.Name }}}
 {{- end }}
@@ -87,4 +87,29 @@ args:
       csi.cert-manager.io/{{ $name }}: {{ quote $value }}
       {{- end }}
 {{- end }}
+{{- end }}
+
+{{/* The pod of a job that runs "meshnode store". It takes the root context, the restart policy and the arguments. */}}
+{{- define "meshnode.storeCommand" -}}
+{{- $root := first . -}}
+{{ include "meshnode.pod" $root }}
+restartPolicy: {{ index . 1 }}
+{{- if not $root.Values.tls.csi.issuer }}
+initContainers:
+  - name: issue-cert
+    {{- include "meshnode.issuer" $root | nindent 4 }}
+      - --client
+      - --role=admin
+      - --force
+{{- end }}
+containers:
+  - name: store
+    {{- include "meshnode.container" $root | nindent 4 }}
+    args: {{ concat (list "store") (last .) (list (print "--addr=" (include "meshnode.seeds" $root))) | toJson }}
+    volumeMounts:
+      - {name: secret, mountPath: /secret, readOnly: true}
+      - {name: tls, mountPath: /tls, readOnly: true}
+volumes:
+  {{- $cert := dict "common-name" (print "store-" (first (last .))) "uri-sans" "meshnode-role:admin" "key-usages" "digital signature,client auth" }}
+  {{- include "meshnode.credentials" (list $root $cert) | nindent 2 }}
 {{- end }}

@@ -1,7 +1,5 @@
-{{- $app := .Values.app }}
 {{- $store := .Values.store }}
 {{- $builtin := eq $store.type "builtin" }}
-{{- $host := include "meshnode.host" . }}
 {{- if not (has $store.type (list "builtin" "postgres")) }}
   {{- fail "store.type must be builtin or postgres" }}
 {{- else if and $builtin (lt (int .Values.replicas) (int $store.builtin.replicas)) }}
@@ -11,9 +9,15 @@ apiVersion: apps/v1
 kind: {{ ternary "StatefulSet" "Deployment" $builtin }}
 metadata:
   name: {{ .Release.Name }}
+  {{- if $builtin }}
+  annotations: # for the next upgrade's quorum check
+    meshnode/template: {{ include "meshnode.template" . | sha256sum | quote }}
+    meshnode/store-replicas: {{ quote $store.builtin.replicas }}
+    meshnode/skip-quorum-check: {{ quote .Values.skipQuorumCheck }}
+  {{- end }}
 spec:
   replicas: {{ .Values.replicas }}
-  minReadySeconds: 15 # lets a voter catch up, and a broken app crash, before the next pod restarts
+  minReadySeconds: 15 # lets a broken app crash before the next pod restarts
   selector:
     matchLabels: {{ include "meshnode.selector" . }}
   {{- if $builtin }}
@@ -32,13 +36,23 @@ spec:
   strategy:
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
   {{- end }}
+  {{- include "meshnode.template" . }}
+
+{{- /* Any change to this restarts all pods, so it must not depend on .Values.replicas. */}}
+{{- define "meshnode.template" }}
+{{- $app := .Values.app }}
+{{- $store := .Values.store }}
+{{- $builtin := eq $store.type "builtin" }}
+{{- $host := include "meshnode.host" . }}
+{{- /* A single copy has no majority to wait for. */}}
+{{- $quorumWait := ternary (int $store.builtin.quorumWaitSeconds) 0 (and $builtin (gt (int $store.builtin.replicas) 1)) }}
   template:
     metadata:
       labels: {{ include "meshnode.selector" . }}
       annotations: {{ merge (dict "checksum/config" (toJson .Values.config | sha256sum)) .Values.podAnnotations | toJson }}
     spec:
       {{- include "meshnode.pod" . | nindent 6 }}
-      terminationGracePeriodSeconds: {{ add .Values.shutdownDelaySeconds .Values.drainTimeoutSeconds 15 }}
+      terminationGracePeriodSeconds: {{ add $quorumWait .Values.shutdownDelaySeconds .Values.drainTimeoutSeconds 15 }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           whenUnsatisfiable: {{ .Values.zoneSpread }}
@@ -83,6 +97,7 @@ spec:
           {{- include "meshnode.container" . | nindent 10 }}
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: MESHNODE_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
+            - {name: MESHNODE_BOOTSTRAP_EXPECT, valueFrom: {configMapKeyRef: {name: {{ .Release.Name }}, key: bootstrap-expect}}}
             {{- if not $app.image }}
             {{- range $app.env }}
             - {{ toJson . }}
@@ -96,7 +111,6 @@ spec:
             - --advertise=$(POD_IP):7101
             - --join={{ include "meshnode.seeds" . }}
             - --cluster={{ .Values.config.cluster | default .Release.Name }}
-            - --bootstrap-expect={{ min (add1 (div .Values.replicas 2)) 3 }}
             - --gossip-key=@/secret/gossip.key
             - --shutdown-delay={{ .Values.shutdownDelaySeconds }}s
             - --drain-timeout={{ .Values.drainTimeoutSeconds }}s
@@ -128,6 +142,11 @@ spec:
             - {name: mesh, containerPort: 7101, protocol: TCP}
             - {name: gossip, containerPort: 7101, protocol: UDP}
             - {name: https, containerPort: 7180}
+          {{- if $quorumWait }}
+          lifecycle:
+            preStop:
+              exec: {command: [/usr/bin/meshnode, store, can-stop, --self, --timeout={{ $quorumWait }}s]}
+          {{- end }}
           startupProbe:
             httpGet: {scheme: HTTPS, port: 7180, path: /livez}
             periodSeconds: 2
@@ -164,3 +183,4 @@ spec:
         {{- range .Values.extraVolumes }}
         - {{ toJson . }}
         {{- end }}
+{{- end }}
