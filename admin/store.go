@@ -67,7 +67,7 @@ type (
 	StoreRecoverReply struct {
 		Node      string    `json:"node"`       // its copy is the source
 		Index     uint64    `json:"index"`      // of that copy's last log entry
-		LastWrite time.Time `json:"last_write"` // the time of its last write; zero if there is none
+		LastWrite time.Time `json:"last_write"` // the time of its last write; zero if unknown
 		Lost      []string  `json:"lost"`       // the nodes of the voters that are given up
 	}
 )

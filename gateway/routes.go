@@ -40,7 +40,7 @@ func (g *Gateway) routes() []route {
 		{id: "cancelQueuedCall", path: "/v1/queue/cancel", methods: post, reply: schemaRef("QueuedCall"), query: []string{"id"}, serve: g.cancelCall, summary: "Make a pending call a dead letter."},
 		{id: "retryQueuedCall", path: "/v1/queue/retry", methods: post, query: []string{"id"}, serve: g.updateCall((*queue.Queue).Retry), summary: "Enqueue a dead letter again."},
 		{id: "dropQueuedCall", path: "/v1/queue/drop", methods: post, query: []string{"id"}, serve: g.updateCall((*queue.Queue).Drop), summary: "Delete a dead letter or a pending call."},
-		{id: "getStore", path: "/v1/store", methods: get, reply: schemaRef("StoreStatus"), serve: g.storeStatus, summary: "The leader, replicas and health of the built-in store."},
+		{id: "getStore", path: "/v1/store", methods: get, reply: schemaRef("StoreStatus"), serve: g.storeStatus, summary: "The health of the store, and the replicas of the built-in one."},
 		{id: "getMesh", path: "/v1/mesh", methods: get, reply: schemaRef("Mesh"), serve: g.mesh, summary: "A snapshot of the cluster: members, traffic and recent events."},
 		{id: "watchMesh", path: "/v1/mesh/events", methods: get, events: true, query: []string{ticketParameter}, serve: g.meshEvents, summary: "Periodic cluster snapshots, as server-sent events."},
 		{id: "watchEvents", path: "/v1/events", methods: get, events: true, query: []string{ticketParameter}, serve: g.events, summary: "Membership, ownership and readiness changes, as server-sent events."},

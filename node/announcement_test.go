@@ -212,10 +212,10 @@ func TestSetServiceServingErrors(t *testing.T) {
 				t.Errorf("the error is %v", err)
 			}
 		}
-		if served < 69 {
+		if served < 55 {
 			t.Errorf("%d services are too many", served)
 		}
-		awaitState(t, []*Node{a}, "a", func(m membership.Member) bool { return m.Services.Len() >= 69 })
+		awaitState(t, []*Node{a}, "a", func(m membership.Member) bool { return m.Services.Len() >= 55 })
 	})
 }
 
@@ -262,7 +262,7 @@ func TestServiceWithDots(t *testing.T) {
 	})
 }
 
-// The longest zone name leaves space for 69 services, one of them marked as down.
+// The longest zone name leaves space for 55 services, one of them marked as down.
 func TestLongestZoneFitsWithServices(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
@@ -270,7 +270,7 @@ func TestLongestZoneFitsWithServices(t *testing.T) {
 		cfg.Zone = strings.Repeat("z", membership.MaxZone)
 		a := l.launch(cfg)
 		var service string
-		for i := range 69 - 1 { // and that of the harness
+		for i := range 55 - 1 { // and that of the harness
 			service = strings.Repeat("s", 125) + fmt.Sprintf("%02d", i)
 			if err := a.HandleService(service, func(context.Context, string, []byte) ([]byte, error) { return nil, nil }); err != nil {
 				t.Fatal(err)
@@ -281,7 +281,7 @@ func TestLongestZoneFitsWithServices(t *testing.T) {
 		}
 		awaitState(t, []*Node{a}, "a", func(m membership.Member) bool {
 			there, can := m.Services.Has(rpcspec.ServiceID(service))
-			return m.Services.Len() == 69 && there && !can
+			return m.Services.Len() == 55 && there && !can
 		})
 		cfg = l.config("b")
 		cfg.Zone = strings.Repeat("z", membership.MaxZone+1)

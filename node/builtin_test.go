@@ -27,8 +27,8 @@ func TestPing(t *testing.T) {
 				Fingerprint: nodes[0].Table().Fingerprint().String(), MembersDigest: fmt.Sprintf("%016x", nodes[0].Members().Digest),
 			}
 			i := slices.IndexFunc(nodes, func(n *Node) bool { return n.Name() == r.Peer })
-			want.Boot = routing.FormatBoot(nodes[i].boot)
-			if *r.Reply != want {
+			want.Boot, want.Time = routing.FormatBoot(nodes[i].boot), r.Reply.Time
+			if *r.Reply != want || time.Since(time.UnixMicro(want.Time)).Abs() > time.Second {
 				t.Errorf("%s answers %+v, want %+v", r.Peer, *r.Reply, want)
 			}
 		}

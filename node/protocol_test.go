@@ -49,7 +49,7 @@ func placementFacts(t *testing.T, n *Node) (facts []string) {
 	event := admin.WatchEvent{All: true, Partitions: params.Partitions, Slack: params.SlackPermille}
 	for i, meta := range []membership.Meta{
 		{Zone: "z1", Weight: 1, Services: both},
-		{Zone: "z1", Weight: 2.5, Services: both},
+		{Zone: "z1", Weight: 2.5, Services: both, Storage: membership.Storage{Store: 7, Usable: true, Classes: "\x02\x01"}},
 		{Zone: "z2", Weight: 1, Services: both.WithDown("cart")},
 		{Zone: "z2", Weight: 0.5, Services: membership.NewServices("cart")},
 		{Zone: "z3", Weight: 1, Services: membership.NewServices("cart")},

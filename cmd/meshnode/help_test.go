@@ -62,7 +62,7 @@ func TestHelp(t *testing.T) {
 		"leave", "members", "methods", "owner", "policy", "policy test",
 		"queue", "queue cancel", "queue drop", "queue list", "queue retry", "queue show", "queue status", "ring", "route", "run",
 		"sim", "sim compare", "sim fuzz", "sim init", "sim list", "stats",
-		"store", "store backup", "store can-stop", "store init", "store recover", "store restore", "store status", "top", "uncordon", "version", "weight",
+		"store", "store backup", "store can-stop", "store compact", "store init", "store recover", "store restore", "store status", "top", "uncordon", "version", "weight",
 	}
 	if !slices.Equal(names, want) {
 		t.Errorf("commands are %v; want %v", names, want)

@@ -56,7 +56,7 @@ func collectReplica(out *metrics.Sink, status *replica.Status) {
 	if status != nil {
 		out.Gauge(gauge(status.LowSpace))
 	}
-	out.Family("meshnode_raft_disk_free_bytes", "Free space on the replica's volume.")
+	out.Family("meshnode_raft_disk_free_bytes", "Free space on the replica's volume, including the space that it has reserved. Alert if its trend reaches zero.")
 	if status != nil && status.Free > 0 {
 		out.Gauge(float64(status.Free))
 	}

@@ -74,11 +74,12 @@ func (s *Store) serveRecover(ctx context.Context, req *admin.StoreRecoverRequest
 	}
 	source := v.reports[name].Status
 	reply := &admin.StoreRecoverReply{Node: name, Index: source.Last, Lost: []string{}}
-	if now, exact := s.clock.Now(); source.LastWrite != 0 {
-		reply.LastWrite = time.UnixMicro(source.LastWrite).UTC()
-		if exact { // store time may differ from wall time
-			reply.LastWrite = time.UnixMicro(v.medianWall() - (now - source.LastWrite)).UTC()
-		}
+	lastWrite, wall := source.LastWrite, v.medianWall()
+	if now, exact := s.clock.Now(); exact { // store time may differ from wall time
+		lastWrite += wall - now
+	}
+	if source.LastWrite != 0 && lastWrite <= wall {
+		reply.LastWrite = time.UnixMicro(lastWrite).UTC()
 	}
 	others := v.nodes(func(r *report) bool {
 		return r.Status != nil && r.Status.Store == source.Store && r.Status.ID != source.ID

@@ -275,7 +275,7 @@ func recoverStore(ctx context.Context, a *cli.App, c rpc.Caller, req *admin.Stor
 	if err != nil {
 		return err
 	}
-	missing, lost, outcome := "any write", "lost voters", recoverPreview
+	missing, lost, outcome := "writes that only the lost voters have", "lost voters", recoverPreview
 	if req.Keep != "" {
 		missing, lost, outcome = "writes that only the other history has", "other history", keepPreview
 	} else if !r.LastWrite.IsZero() {
