@@ -153,7 +153,7 @@ groups:
           severity: critical
         annotations:
           summary: '{{ $labels.instance }} leads the built-in store, but rejects writes.'
-          description: 'The cluster has two stores, or a new store does not have all its voters yet.'
+          description: 'The disks are nearly full, a recovery has left two histories, or a new store lacks voters.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodestorerefusing
       - alert: MeshnodeStoreAtRisk
         expr: min by (job) (meshnode_raft_tolerated_failures) <= 0
@@ -165,7 +165,7 @@ groups:
           description: 'If one more voter fails, the store stops.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodestoreatrisk
       - alert: MeshnodeStoreReplicaBroken
-        expr: meshnode_raft_directory{condition=~"failing|damaged|copied"} == 1
+        expr: meshnode_raft_directory{condition=~"failing|damaged|copied|superseded|outdated"} == 1
         for: 2m
         labels:
           severity: warning
@@ -173,6 +173,33 @@ groups:
           summary: 'The store directory of {{ $labels.instance }} is {{ $labels.condition }}.'
           description: 'The node cannot vote until its disk works and its copy is rebuilt.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodestorereplicabroken
+      - alert: MeshnodeStoreDiskLow
+        expr: meshnode_raft_disk_low == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The store volume of {{ $labels.instance }} is nearly full.'
+          description: 'The store rejects new data once its majority depends on such voters.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodestoredisklow
+      - alert: MeshnodeStorageMismatch
+        expr: meshnode_storage_mismatch == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $labels.instance }} has another store, or another storage for a kind, than its peers.'
+          description: 'It is not ready, and does not serve the affected kinds.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodestoragemismatch
+      - alert: MeshnodeClockSkew
+        expr: abs(meshnode_clock_skew_seconds) > 5
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The {{ $labels.clock }} clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} off.'
+          description: 'Timers with a time of day fire at the wrong time if a majority of the clocks is wrong.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodeclockskew
       - alert: MeshnodeDeadLetters
         expr: max by (job) (meshnode_queue_dead_letters) > 0
         labels:

@@ -88,8 +88,16 @@ tests:
         values: 1+0x70
       - series: 'meshnode_raft_directory{job="meshnode", instance="a", condition="failing"}'
         values: 0+0x70
-      - series: 'meshnode_raft_directory{job="meshnode", instance="b", condition="failing"}'
+      - series: 'meshnode_raft_directory{job="meshnode", instance="b", condition="superseded"}'
         values: 0+0x50 1+0x20
+      - series: 'meshnode_raft_disk_low{job="meshnode", instance="b"}'
+        values: 0+0x50 1+0x20
+      - series: 'meshnode_storage_mismatch{job="meshnode", instance="b"}'
+        values: 0+0x50 1+0x20
+      - series: 'meshnode_clock_skew_seconds{job="meshnode", instance="a", clock="node"}'
+        values: 1+0x70
+      - series: 'meshnode_clock_skew_seconds{job="meshnode", instance="b", clock="database"}'
+        values: 0+0x50 -60+0x20
       - series: 'meshnode_queue_dead_letters{job="meshnode", instance="a"}'
         values: 2+0x70
       - series: 'meshnode_queue_dead_letters{job="meshnode", instance="b"}'
@@ -231,7 +239,7 @@ tests:
           - exp_labels: {job: meshnode, instance: b, severity: critical}
             exp_annotations:
               summary: 'b leads the built-in store, but rejects writes.'
-              description: 'The cluster has two stores, or a new store does not have all its voters yet.'
+              description: 'The disks are nearly full, a recovery has left two histories, or a new store lacks voters.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodestorerefusing
       - eval_time: 1h
         alertname: MeshnodeStoreAtRisk
@@ -244,11 +252,35 @@ tests:
       - eval_time: 1h
         alertname: MeshnodeStoreReplicaBroken
         exp_alerts:
-          - exp_labels: {job: meshnode, instance: b, condition: failing, severity: warning}
+          - exp_labels: {job: meshnode, instance: b, condition: superseded, severity: warning}
             exp_annotations:
-              summary: 'The store directory of b is failing.'
+              summary: 'The store directory of b is superseded.'
               description: 'The node cannot vote until its disk works and its copy is rebuilt.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodestorereplicabroken
+      - eval_time: 1h
+        alertname: MeshnodeStoreDiskLow
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, severity: warning}
+            exp_annotations:
+              summary: 'The store volume of b is nearly full.'
+              description: 'The store rejects new data once its majority depends on such voters.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodestoredisklow
+      - eval_time: 1h
+        alertname: MeshnodeStorageMismatch
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, severity: critical}
+            exp_annotations:
+              summary: 'b has another store, or another storage for a kind, than its peers.'
+              description: 'It is not ready, and does not serve the affected kinds.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodestoragemismatch
+      - eval_time: 1h
+        alertname: MeshnodeClockSkew
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, clock: database, severity: warning}
+            exp_annotations:
+              summary: 'The database clock of b is 1m 0s off.'
+              description: 'Timers with a time of day fire at the wrong time if a majority of the clocks is wrong.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodeclockskew
       - eval_time: 1h
         alertname: MeshnodeDeadLetters
         exp_alerts:

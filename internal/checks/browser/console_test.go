@@ -186,7 +186,7 @@ func durable(t *testing.T, c *cluster, b *tab) {
 func builtinStore(t *testing.T, _ *cluster, b *tab) {
 	b.show("store", 1280, 860, "light")
 	b.until("three healthy voters", `document.querySelectorAll('[data-replica] .state.good').length == 3`)
-	if got := b.text("[data-store]"); !strings.Contains(got, "1 failure") || !strings.Contains(got, "Accepted") {
+	if got := b.text("[data-store]"); !strings.Contains(got, "1 failure") || !strings.Contains(got, "Accepted") || !strings.Contains(got, "Agree") {
 		t.Errorf("the figures: %s", got)
 	}
 }

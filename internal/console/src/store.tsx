@@ -34,8 +34,8 @@ export function Store() {
   if (error instanceof Refused && error.status === 501) {
     return (
       <section class="panel">
-        <h2>Built-in store</h2>
-        <p class="empty">This node does not run with <code>--store builtin</code>.</p>
+        <h2>Store</h2>
+        <p class="empty">This node does not run with <code>--store</code>.</p>
       </section>
     )
   }
@@ -43,9 +43,20 @@ export function Store() {
   return (
     <>
       {problem && <p class="problem" role="alert" data-store-problem>{problem}</p>}
+      {status?.warnings?.map((w) => <p key={w} class="problem" role="alert" data-store-warning>{w}</p>)}
       {!status && !error && <p class="empty">Loading.</p>}
-      {status?.id && <Figures status={status} />}
-      {status && (
+      {status?.id && (
+        <dl class="figures" data-store>
+          {status.replicas > 0 && <Replication status={status} />}
+          <div>
+            <dt>Writes</dt>
+            <dd>{status.problem ? 'Rejected' : 'Accepted'}</dd>
+            <dd class="note cut">{status.id}</dd>
+          </div>
+          <Clocks status={status} />
+        </dl>
+      )}
+      {status && status.replicas > 0 && (
         <section class="panel members">
           <header><h2>Replicas and spare nodes</h2></header>
           <table>
@@ -55,6 +66,7 @@ export function Store() {
                 <th scope="col">Role</th>
                 <th scope="col" class="number">Lag</th>
                 <th scope="col" class="number">Size</th>
+                <th scope="col" class="number">Free</th>
               </tr>
             </thead>
             <tbody>{status.nodes.map((n) => <Row key={n.node + n.replica} n={n} />)}</tbody>
@@ -66,11 +78,22 @@ export function Store() {
   )
 }
 
-function Figures({ status }: { status: StoreStatus }) {
+function Clocks({ status }: { status: StoreStatus }) {
+  const seconds = Math.abs(status.skew_seconds)
+  return (
+    <div>
+      <dt>Clocks</dt>
+      <dd>{seconds < 1 ? 'Agree' : `${count(Math.round(seconds))} s off`}</dd>
+      {seconds >= 1 && <dd class="note warn">{status.skew_of} is {status.skew_seconds > 0 ? 'ahead' : 'behind'}</dd>}
+    </div>
+  )
+}
+
+function Replication({ status }: { status: StoreStatus }) {
   const voters = status.nodes.filter((n) => n.role === 'leader' || n.role === 'voter')
   const healthy = voters.filter((n) => n.healthy).length
   return (
-    <dl class="figures" data-store>
+    <>
       <div>
         <dt>Leader</dt>
         <dd class="cut">{status.leader ?? 'None'}</dd>
@@ -88,15 +111,11 @@ function Figures({ status }: { status: StoreStatus }) {
         <dd class={'note' + (healthy < status.replicas ? ' warn' : '')}>{healthy} healthy</dd>
       </div>
       <div>
-        <dt>Writes</dt>
-        <dd>{status.problem ? 'Rejected' : 'Accepted'}</dd>
-      </div>
-      <div>
         <dt>Size</dt>
         <dd>{size(Math.max(0, ...status.nodes.map((n) => n.bytes)))}</dd>
         <dd class="note">per copy</dd>
       </div>
-    </dl>
+    </>
   )
 }
 
@@ -112,8 +131,9 @@ function Row({ n }: { n: StoreNode }) {
         <span class={'state ' + tone}>{n.role}</span>
         {n.problem && <small>{n.problem}</small>}
       </td>
-      <td class="number">{n.replica ? count(n.lag) : '–'}</td>
+      <td class="number">{n.replica && n.bytes ? count(n.lag) : '–'}</td>
       <td class="number">{n.bytes ? size(n.bytes) : '–'}</td>
+      <td class="number">{n.free ? size(n.free) : '–'}</td>
     </tr>
   )
 }

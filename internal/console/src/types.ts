@@ -140,6 +140,7 @@ export interface StoreNode {
   problem?: string
   lag: number
   bytes: number
+  free?: number
 }
 
 export interface StoreStatus {
@@ -147,7 +148,10 @@ export interface StoreStatus {
   leader?: string
   term: number
   problem?: string
-  replicas: number
+  warnings?: string[]
+  skew_seconds: number
+  skew_of?: string
+  replicas: number // 0 unless the store is the built-in one
   tolerates: number
   nodes: StoreNode[]
 }
