@@ -49,10 +49,11 @@ func (a *appHost) Serve(declared appproto.Kind, app appproto.App) error {
 		return err
 	}
 	h, options := (*Host)(a), &declaration{expire: declared.Expire, methods: declared.Methods}
+	durable := !declared.Memory
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if r := h.all[declared.Name]; r != nil && r.app != nil {
-		if r.durable == declared.Memory {
+		if r.durable != durable {
 			return errStorageChanged(r.name, r.durable)
 		}
 		r.declared.Store(options)
@@ -60,12 +61,15 @@ func (a *appHost) Serve(declared appproto.Kind, app appproto.App) error {
 	} else if r != nil {
 		return fmt.Errorf("the kind %s has Go handlers", declared.Name)
 	}
-	if !declared.Memory && h.store == nil {
+	if durable && h.store == nil {
 		storage := h.node.Internal().Storage
-		return cmp.Or(storage.DeclareStorage(declared.Name, true), errors.New(storage.Refusal(declared.Name)))
+		if err := storage.DeclareStorage(declared.Name, true); err != nil {
+			return err
+		}
+		return errors.New(storage.Refusal(declared.Name))
 	}
 	k := newKind(declared.Name, func() any { return newDocument([]byte("null"), 0) })
-	k.durable, k.interruptAfter, k.check = !declared.Memory, appInterruptAfter, new(false)
+	k.durable, k.interruptAfter, k.check = durable, appInterruptAfter, new(false)
 	k.hasMarshaller = func() bool { return false }
 	if k.durable {
 		k.idle = DefaultIdle

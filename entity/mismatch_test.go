@@ -1,6 +1,7 @@
 package entity_test
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -68,6 +69,52 @@ func TestNodeWithAnotherStoreServesNothing(t *testing.T) {
 		}
 		h.store = h.faults
 		h.depositAll(h.start("a"), 4)
+	})
+}
+
+func TestWrongNodeThatStartsFirstYieldsToTheMajority(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		h := newDurableHarness(t)
+		h.store = store.NewMemory()
+		a := h.start("a")
+		h.store = h.faults
+		b, _ := h.start("b"), h.start("c")
+		time.Sleep(time.Second)
+		wantReadiness(t, a, "different on b, c")
+		if _, err := h.add.Call(t.Context(), b, "0", new(1)); err == nil {
+			t.Error("a call has succeeded on the wrong store")
+		}
+		h.Crash("a")
+		h.Agree()
+		h.depositAll(b, 1)
+	})
+}
+
+// database is a store on a server, with a given id.
+type database struct {
+	store.Store
+	id uint64
+}
+
+func (d database) Info(ctx context.Context) (store.Info, error) {
+	info, err := d.Store.Info(ctx)
+	info.ID, info.Wall = d.id, info.Now
+	return info, err
+}
+
+func TestNodeWithClonedDatabaseServesNothing(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		h := newDurableHarness(t)
+		h.store = database{h.faults, 7}
+		a, b := h.start("a"), h.start("b")
+		h.depositAll(a, 1)
+		h.store = database{store.NewMemory(), 7}
+		c := h.start("c")
+		h.depositAll(c, 2)
+		time.Sleep(5 * time.Second)
+		wantReadiness(t, c, "two copies of the store")
+		wantReadiness(t, a)
+		wantReadiness(t, b)
 	})
 }
 

@@ -48,6 +48,9 @@ type Storage struct {
 	// Classes has a byte for each of Meta.Services, in their order: 1 if the service keeps its state in
 	// memory, 2 if in the store, and otherwise 0. Trailing zeros are omitted.
 	Classes string
+	// Objections are the services that it does not serve because others have announced another class. They
+	// include "mesh" if others have announced another store.
+	Objections Services
 }
 
 // State is a member's role in serving calls, as published by the member itself.

@@ -29,7 +29,7 @@ func anyMeta() *rapid.Generator[Meta] {
 			Services: NewServices(rapid.SliceOfN(rapid.StringMatching(`[a-z]{1,8}`), 0, 5).Draw(t, "services")...),
 
 			AppUnhealthy: rapid.Bool().Draw(t, "app unhealthy"),
-			Storage:      rapid.SampledFrom([]Storage{{}, {Classes: "\x01"}, {Store: 1 << 63, Usable: true, Classes: "\x00\x02"}}).Draw(t, "storage"),
+			Storage:      rapid.SampledFrom([]Storage{{}, {Classes: "\x01", Objections: NewServices("a")}, {Store: 1 << 63, Usable: true, Classes: "\x00\x02"}}).Draw(t, "storage"),
 		}
 	})
 }
@@ -77,7 +77,7 @@ func TestDecodeMeta(t *testing.T) {
 		text string // of the error; empty: decoding succeeds
 	}{
 		{"good", metaArray(t, good...), ""},
-		{"later version", metaArray(t, append(good, "", "", false, 0, false, "", "new", []any{1, map[string]any{"a": nil}})...), ""},
+		{"later version", metaArray(t, append(good, "", "", false, 0, false, "", "", "new", []any{1, map[string]any{"a": nil}})...), ""},
 		{"ninth element of protocol 1", metaArray(t, append(good, "cart")...), ""},
 		{"services out of order", metaArray(t, append(good, "", "b a")...), "not a sorted set"},
 		{"services twice", metaArray(t, append(good, "", "a a")...), "not a sorted set"},

@@ -19,7 +19,7 @@ const metaFormat = 1
 const metaFields = 8
 
 // Encode returns the metadata as a msgpack array: format, boot, zone, weight, state, protocol,
-// partitions and slack. A reserved empty string, Services, AppUnhealthy and the three fields of Storage
+// partitions and slack. A reserved empty string, Services, AppUnhealthy and the four fields of Storage
 // follow; trailing zero values among these are omitted. The reserved element must be empty because builds of protocol 1
 // validate it before they check the version. Errors: ErrBadMeta for an invalid field, and
 // ErrMetaTooLarge.
@@ -34,7 +34,7 @@ func (m Meta) Encode() ([]byte, error) {
 	fields := metaFields
 	switch {
 	case m.Storage != Storage{}:
-		fields += 6
+		fields += 7
 	case m.AppUnhealthy:
 		fields += 3
 	case m.Services != "":
@@ -62,6 +62,7 @@ func (m Meta) Encode() ([]byte, error) {
 		_ = enc.EncodeUint(m.Storage.Store)
 		_ = enc.EncodeBool(m.Storage.Usable)
 		_ = enc.EncodeString(m.Storage.Classes)
+		_ = enc.EncodeString(string(m.Storage.Objections))
 	}
 	if buf.Len() > metaLimit {
 		return nil, fmt.Errorf("%w: %d bytes, of which the zone is %d and the services are %d; the limit is %d, "+
@@ -108,8 +109,9 @@ func DecodeMeta(b []byte) (Meta, error) {
 	}
 	if n > metaFields+3 {
 		m.Storage = Storage{Store: in.uint("store", math.MaxUint64), Usable: in.bool("store health"), Classes: in.text("storage classes")}
+		m.Storage.Objections = Services(in.text("objections"))
 	}
-	if in.err == nil && n <= metaFields+6 && in.r.Len() > 0 {
+	if in.err == nil && n <= metaFields+7 && in.r.Len() > 0 {
 		in.fail(fmt.Sprintf("%d bytes after the last element", in.r.Len()))
 	}
 	if in.err == nil {

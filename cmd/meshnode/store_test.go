@@ -81,6 +81,7 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 	expect("store restore "+file+".cut", cli.ExitFailure, "nothing was restored")
 	expect("store backup "+file, cli.ExitFailure, "but the store is empty")
+	expect("store backup "+file+".cut", cli.ExitFailure, "it is unchanged")
 	expect("call mesh.Echo --key k --durable --delay 1h --id early", 0, "early")
 	expect("store backup "+file, cli.ExitFailure, "is a backup of the store")
 	expect("store restore "+file, cli.ExitFailure, "--force")
@@ -88,7 +89,7 @@ func TestBackupAndRestore(t *testing.T) {
 	expect("queue show early", cli.ExitFailure, "no durable call")
 	wantFilled(expect)
 	expect("store backup --force "+file, 0, "3 messages")
-	expect("store compact", 0, "1 of 1")
+	expect("store compact", 0, "compacted all copies from")
 	expect("queue show later", 0, "later")
 }
 

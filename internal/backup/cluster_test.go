@@ -13,6 +13,7 @@ import (
 	"testing/iotest"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/backup"
 	"github.com/meshnode/meshnode/internal/testcluster"
@@ -88,6 +89,9 @@ func TestNodesWaitForCompleteRestore(t *testing.T) {
 			if _, err := push.Call(ctx, n, "k", new("early")); err == nil || !strings.Contains(err.Error(), "a restore is in progress") {
 				t.Errorf("a call during the restore: %v", err)
 			}
+		}
+		if status, err := admin.StoreStatus.Call(ctx, b, nil); err != nil || !strings.Contains(status.Problem, "restore") {
+			t.Errorf("status: %+v, %v", status, err)
 		}
 		values, err := s.Load(ctx, []store.Read{{Message: "0"}})
 		if m := values[0].Message; err != nil || m == nil || m.Attempts != 0 {

@@ -16,20 +16,20 @@ import (
 // Store time must reach that of the backup, so that new versions exceed the old ones. If it is further
 // ahead, all times of the backup are shifted, so that each delay keeps the rest of its duration.
 func (re *restorer) prepare(ctx context.Context) (err error) {
-	var target time.Time
+	var resultsExpire time.Time
 	if re.replace {
-		if target, err = re.empty(ctx); err != nil {
+		if resultsExpire, err = re.empty(ctx); err != nil {
 			return err
 		}
 	}
 	for range maxRounds {
-		values, err := re.load(ctx, []store.Read{{Entity: store.EntityID{Kind: storeclient.ClockKind}}})
+		values, err := re.load(ctx, []store.Read{{Entity: storeclient.ClockID()}})
 		if err != nil {
 			return err
 		}
 		clock, now := storeclient.ParseClock(&values[0].Record), values[0].Now
 		backupNow := latest(now.Add(clock.Offset-re.report.Offset), time.UnixMicro(int64(re.report.MaxVersion)))
-		target := latest(now, backupNow, target)
+		target := latest(now, backupNow, resultsExpire)
 		if re.shift = target.Sub(backupNow); target.Equal(now) {
 			return nil
 		}
@@ -51,7 +51,7 @@ func (re *restorer) prepare(ctx context.Context) (err error) {
 // the restored timers to it.
 func (re *restorer) announceClock(ctx context.Context) error {
 	pause.For(ctx, storeclient.RestoreGrace)
-	values, err := re.load(ctx, []store.Read{{Entity: store.EntityID{Kind: storeclient.ClockKind}}})
+	values, err := re.load(ctx, []store.Read{{Entity: storeclient.ClockID()}})
 	if err == nil {
 		clock := storeclient.ParseClock(&values[0].Record)
 		clock.Changed = values[0].Now
@@ -67,8 +67,9 @@ func (re *restorer) shifted(item store.Item) store.Item {
 	if r := item.Result; r != nil {
 		r.Expires = r.Expires.Add(re.shift)
 	} else if m := item.Message; m != nil {
-		// The ids of the calls that an attempt has made derive from Due. A store accepts no later year.
-		if due := m.Due.Add(re.shift); (m.Attempts == 0 || !m.Claimed && m.Code == 0) && due.Year() <= 9999 {
+		// Due must stay after an attempt, because the ids of the calls that it has made derive from it.
+		neverAttempted := m.Attempts == 0 || !m.Claimed && m.Code == 0
+		if due := m.Due.Add(re.shift); neverAttempted && due.Year() <= 9999 { // a store accepts no later year
 			m.Due = due
 		}
 		m.NextAttempt, item.Expires = m.NextAttempt.Add(re.shift), item.Expires.Add(re.shift)

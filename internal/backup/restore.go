@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/pause"
@@ -24,6 +25,9 @@ type Report struct {
 	// Overwritten counts the entities that a call wrote during the restore. Those writes are lost.
 	Overwritten int `json:"overwritten"`
 }
+
+// replaceSuffix follows the checksum in the marker if a repeat must also empty the store first.
+const replaceSuffix = " replace"
 
 func marker() store.EntityID { return store.EntityID{Kind: storeclient.RestoreKind} }
 
@@ -94,9 +98,11 @@ func (re *restorer) begin(ctx context.Context) error {
 	}
 	old := values[0].Record
 	re.version, re.report.Resumed = old.Version, old.Version != 0
-	if re.report.Resumed && string(old.State) != re.report.Checksum && !re.replace {
+	checksum, wasReplacing := strings.CutSuffix(string(old.State), replaceSuffix)
+	if re.report.Resumed && checksum != re.report.Checksum && !re.replace {
 		return errIncomplete()
 	}
+	re.replace = re.replace || wasReplacing
 	if err := re.requireEmpty(ctx); err != nil {
 		return err
 	}
@@ -135,6 +141,9 @@ func (re *restorer) requireEmpty(ctx context.Context) error {
 
 func (re *restorer) setMarker(ctx context.Context, op store.Op, results ...store.Result) error {
 	change := store.Change{Entity: marker(), Version: re.version, Op: op, State: []byte(re.report.Checksum), Results: results}
+	if re.replace {
+		change.State = append(change.State, replaceSuffix...)
+	}
 	outcomes, err := re.commit(ctx, []store.Txn{{Changes: []store.Change{change}}})
 	if err != nil {
 		return err

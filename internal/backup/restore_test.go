@@ -139,6 +139,21 @@ func TestInterruptedRestoreCompletes(t *testing.T) {
 	}
 }
 
+func TestRepeatOfForcedRestoreEmptiesTheStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		source, target := populated(t, 5), store.NewMemory()
+		file, summary := backupOf(t, source)
+		apply(t, target, put("extra", "x"))
+		afterMarker := &hooked{Store: target, before: func(n int) error { return map[int]error{2: store.ErrUnavailable}[n] }}
+		if _, err := Restore(t.Context(), afterMarker, bytes.NewReader(file), summary, true); err == nil {
+			t.Fatal("it was not interrupted")
+		}
+		_, err := Restore(t.Context(), target, bytes.NewReader(file), summary, false)
+		must(t, err)
+		wantContents(t, target, contents(t, source))
+	})
+}
+
 func TestRestoreRefuses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()

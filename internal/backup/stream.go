@@ -56,6 +56,8 @@ func toRPC(err error) error {
 		code = rpc.InvalidArgument
 	case errors.Is(err, store.ErrFull):
 		code = rpc.ResourceExhausted
+	case errors.Is(err, store.ErrNotInitialized):
+		code = rpc.FailedPrecondition
 	}
 	return rpc.Errorf(code, "%v", err)
 }

@@ -93,9 +93,10 @@ type Store struct {
 	wake   chan struct{} // receives a value when the manager should run
 	clock  replica.Clock
 	format int // see replica.Config.Format
-	// contested is set on the leader while a member holds a history that contests a forced recovery.
-	contested atomic.Bool
-	caughtUp  atomic.Bool // this node's replica has caught up since Open, or it had none
+	// peerConflicts is set when a probe finds a replica that conflicts with a forced recovery; see
+	// directory.supersede. manage clears it.
+	peerConflicts atomic.Bool
+	caughtUp      atomic.Bool // this node's replica has caught up since Open, or it had none
 
 	stats             replica.Stats
 	denied, malformed metrics.Counter

@@ -171,8 +171,8 @@ func (s *Store) Export(ctx context.Context, yield func(store.Item) error) error 
 
 // call executes a request on the leader.
 func (s *Store) call(ctx context.Context, req *state.Request) (state.Reply, error) {
-	if s.dir.contests() {
-		return state.Reply{}, fmt.Errorf("%w: %s", store.ErrUnavailable, errContested)
+	if s.dir.conflicts() {
+		return state.Reply{}, fmt.Errorf("%w: %s", store.ErrUnavailable, errSplitBrain)
 	}
 	var reply []byte
 	request := req.Encode()

@@ -48,18 +48,18 @@ type directory struct {
 	cfg  *replica.Config
 	lock io.Closer
 
-	mu           sync.Mutex
-	condition    condition
-	problem      error
-	replica      *replica.Replica
-	stopped      *replica.Status    // status of a replica that failed to open, if a forced recovery could use it
-	next         uint64             // the id that this node proposes for its next replica
-	joining      uint64             // the learner's id, if the latest replacement was a join
-	contested    uint64             // the epoch of the recovery that the replica contests, or 0
-	initializing bool               // Init is checking that no store exists
-	failed       time.Time          // when the disk last failed
-	pending      func() error       // changes the files before they are opened again
-	interrupt    context.CancelFunc // stops the replica, or the wait before supervise opens it again
+	mu            sync.Mutex
+	condition     condition
+	problem       error
+	replica       *replica.Replica
+	stopped       *replica.Status    // status of a replica that failed to open, if a forced recovery could use it
+	next          uint64             // the id that this node proposes for its next replica
+	joining       uint64             // the learner's id, if the latest replacement was a join
+	conflictEpoch uint64             // the epoch of the recovery that the replica conflicts with, or 0
+	initializing  bool               // Init is checking that no store exists
+	failed        time.Time          // when the disk last failed
+	pending       func() error       // changes the files before they are opened again
+	interrupt     context.CancelFunc // stops the replica, or the wait before supervise opens it again
 }
 
 func newID() uint64 {
@@ -170,7 +170,7 @@ func (d *directory) recordExit(status *replica.Status, err error) condition {
 // replaceLocked stops the replica. supervise then calls prepare, and opens the directory again.
 func (d *directory) replaceLocked(prepare func() error) {
 	d.condition, d.problem, d.replica, d.stopped, d.pending = opening, nil, nil, nil, prepare
-	d.joining, d.contested = 0, 0
+	d.joining, d.conflictEpoch = 0, 0
 	d.interrupt()
 }
 
@@ -192,14 +192,14 @@ func (d *directory) statusLocked() *replica.Status {
 }
 
 func (d *directory) canJoinLocked() bool {
-	return d.condition != opening && d.condition != failing && d.condition != outdated && d.contested == 0 && !d.initializing && time.Since(d.failed) > failureWindow
+	return d.condition != opening && d.condition != failing && d.condition != outdated && d.conflictEpoch == 0 && !d.initializing && time.Since(d.failed) > failureWindow
 }
 
 // describe sets the fields of r that concern the directory.
 func (d *directory) describe(r *report) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	r.Condition, r.Bootstrapping, r.Contests, r.Status = d.condition, d.initializing, d.contested != 0, d.statusLocked()
+	r.Condition, r.Bootstrapping, r.Conflicts, r.Status = d.condition, d.initializing, d.conflictEpoch != 0, d.statusLocked()
 	if d.condition == opening {
 		r.Joining = d.joining
 	}
@@ -228,8 +228,8 @@ func (d *directory) join(id replica.Identity) {
 }
 
 // supersede retires a replica of an earlier epoch than the group's. The recovery has assumed that its voters
-// were lost. If they have a leader, or have written since, the replica contests the recovery instead,
-// unless an operator has decided. d may be nil.
+// were lost. If they have a leader, or have written since, that is a split brain: the replica conflicts
+// with the recovery instead, until an operator has decided. d may be nil.
 func (d *directory) supersede(group replica.Group, decided bool) {
 	if d == nil {
 		return
@@ -240,25 +240,27 @@ func (d *directory) supersede(group replica.Group, decided bool) {
 	if s == nil || s.Store != group.Store || s.Epoch >= group.Epoch {
 		return
 	}
-	_, served := d.cfg.Clock.Now() // voters that have just booted together have a leader too, but have served nobody
-	live := s.Leader != 0 && s.Writable && served
+	// Voters that have just booted together have a leader too, but serve nobody until their clock is exact.
+	_, clockExact := d.cfg.Clock.Now()
+	serving := s.Leader != 0 && s.Writable && clockExact
+	wroteSince := uint64(s.LastWrite) > group.Epoch // an epoch is the store time of its recovery
 	switch {
-	case decided || d.contested != group.Epoch && !live && uint64(s.LastWrite) <= group.Epoch:
+	case decided || d.conflictEpoch != group.Epoch && !serving && !wroteSince:
 		d.replaceLocked(func() error { return replica.Retire(d.cfg, group) })
-	case d.contested != group.Epoch:
-		d.contested = group.Epoch
+	case d.conflictEpoch != group.Epoch:
+		d.conflictEpoch = group.Epoch
 		d.cfg.Log.Error().Msg("the store was recovered by force although this copy's voters were running; both histories reject all requests")
 	}
 }
 
-// contests reports whether the replica contests a recovery. d may be nil.
-func (d *directory) contests() bool {
+// conflicts reports whether the replica conflicts with a recovery. d may be nil.
+func (d *directory) conflicts() bool {
 	if d == nil {
 		return false
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.contested != 0
+	return d.conflictEpoch != 0
 }
 
 // setInitializing sets the flag that excludes a concurrent Init, and reports whether it changed.

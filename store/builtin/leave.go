@@ -16,8 +16,8 @@ var errNotReplaced = errors.New("no spare has taken over this node's copy of the
 	"before you discard a machine, run 'meshnode drain'")
 
 // leave delays the exit of a voter's node until the leadership is handed over. If the other voters could
-// not lose another, it also waits until a spare has replaced it. It fails if there is a spare, but that
-// does not happen in time.
+// not lose another, it also waits until a spare has replaced it. It fails if there is a spare, but time
+// runs out or the store has no leader. Without a spare it only warns, because waiting cannot help.
 func (s *Store) leave(ctx context.Context) error {
 	if deadline, ok := ctx.Deadline(); ok { // reserve a quarter of the time for the node's own shutdown
 		var cancel context.CancelFunc
@@ -38,8 +38,8 @@ func (s *Store) leave(ctx context.Context) error {
 			}
 			return nil
 		}
-		for name, r := range v.reports {
-			candidates[name] = r.Next != 0 && !r.Leaving && !v.isVoter(r)
+		for name, report := range v.reports {
+			candidates[name] = report.Next != 0 && !report.Leaving && !v.isVoter(report)
 		}
 		if v.leader() != nil {
 			leaderSeen = time.Now()
@@ -67,7 +67,7 @@ func (s *Store) giveUpCopy(ctx context.Context) error {
 		v := s.surveyAll(ctx)
 		situation, _ := s.situation(v)
 		switch {
-		case v.route.Store == 0 && v.reports[name].Condition == empty:
+		case v.route.Store == 0 && s.report().Condition == empty:
 			return nil
 		case situation == nil:
 		case !slices.ContainsFunc(situation.Replicas, func(r roster.Replica) bool { return r.Node == name }):

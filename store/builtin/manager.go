@@ -31,12 +31,12 @@ func (s *Store) manage() {
 	for stopping := s.node.Stopping(); ; {
 		changed, wait := s.node.Changed(), idleRound
 		s.dir.supersede(s.locator.current().Group, false)
-		if r := s.dir.current(); s.dir.contests() {
-			s.pursueContest(r)
+		if r := s.dir.current(); s.dir.conflicts() {
+			s.announceSplitBrain(r)
 		} else if r != nil && r.Status().Leads() {
 			wait = s.manageOnce(r, &nextFull)
 		} else {
-			s.contested.Store(false)
+			s.peerConflicts.Store(false)
 			if r != nil && r.Status().Leader == 0 {
 				signal(s.locator.wanted) // the replica may have been removed or superseded
 			}
@@ -63,7 +63,7 @@ func (s *Store) manageOnce(r *replica.Replica, nextFull *time.Time) (wait time.D
 	var v *survey
 	if full {
 		v, *nextFull = s.surveyAll(s.ctx), time.Now().Add(fullSurveyInterval)
-		s.contested.Store(len(v.contestants()) > 0)
+		s.peerConflicts.Store(len(v.conflictingNodes()) > 0)
 		if len(v.reports) < len(s.node.Members().Names()) {
 			*nextFull = time.Now().Add(idleRound) // a new member answers only when it knows this one
 		}
@@ -75,7 +75,7 @@ func (s *Store) manageOnce(r *replica.Replica, nextFull *time.Time) (wait time.D
 	if situation == nil || leader.Identity != before.Identity || leader.Term != before.Term || leader.Config.Index != before.Config.Index {
 		return busyRound
 	}
-	if s.contested.Load() { // a spare may hold the other history
+	if s.peerConflicts.Load() { // a spare may hold the other history
 		*nextFull = time.Time{}
 		return idleRound
 	}

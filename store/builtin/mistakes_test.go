@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -67,6 +68,24 @@ func TestFilesDeletedWhileInUseAreWrittenAgain(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		wantText(t, c.Log("b").String(), "deleted while in use")
+		c.fill("a", 3)
+		c.powerOff(voters...)
+		c.start(voters...)
+		c.verify("b")
+	})
+}
+
+func TestFilesReplacedWhileInUseAreWrittenAgain(t *testing.T) {
+	scenario(t, func(t *testing.T, c *cluster) {
+		voters := c.create("a", "b", "c")
+		for _, name := range voters {
+			const file = dataDir + "/redo.log"
+			start, err := disk.ReadFile(c.disk(name), file)
+			if err = errors.Join(err, disk.WriteFile(c.disk(name), file, start)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(time.Second)
 		c.fill("a", 3)
 		c.powerOff(voters...)
 		c.start(voters...)

@@ -15,18 +15,18 @@ import (
 	"github.com/meshnode/meshnode/store/builtin/internal/state"
 )
 
-const errContested = refusal("the store has two histories, because it was recovered by force while its voters were running; see 'meshnode store status'")
+const errSplitBrain = refusal("the store has two histories, because it was recovered by force while its voters were running; see 'meshnode store status'")
 
-func (s *Store) isContested() bool { return s.contested.Load() || s.dir.contests() }
+func (s *Store) isSplitBrain() bool { return s.peerConflicts.Load() || s.dir.conflicts() }
 
-// contestants returns the nodes whose replicas contest a recovery of this store.
-func (v *survey) contestants() []string {
-	return v.nodes(func(r *report) bool { return r.Contests && r.Route.Store == v.route.Store })
+// conflictingNodes returns the nodes whose replicas conflict with a recovery of this store.
+func (v *survey) conflictingNodes() []string {
+	return v.nodes(func(r *report) bool { return r.Conflicts && r.Route.Store == v.route.Store })
 }
 
-// describeContest names both histories, and says how to choose one. It returns "" if there is only one.
-func (v *survey) describeContest() string {
-	old := v.contestants()
+// describeSplitBrain names both histories, and says how to choose one. It returns "" if there is only one.
+func (v *survey) describeSplitBrain() string {
+	old := v.conflictingNodes()
 	if len(old) == 0 {
 		return ""
 	}
@@ -35,9 +35,9 @@ func (v *survey) describeContest() string {
 		"choose one with 'meshnode store recover --keep NODE'", cmp.Or(strings.Join(recovered, ", "), "a node that is unreachable"), strings.Join(old, ", "))
 }
 
-// pursueContest tells the recovered group of the contest. As the leader, it also commits an entry that is
-// later than the recovery, so that the voters still contest it after a restart. r may be nil.
-func (s *Store) pursueContest(r *replica.Replica) {
+// announceSplitBrain tells the recovered group of the conflict. As the leader, it also commits an entry that is
+// later than the recovery, so that the voters still conflict with it after a restart. r may be nil.
+func (s *Store) announceSplitBrain(r *replica.Replica) {
 	known := s.locator.current()
 	if r != nil && r.Status().Leads() && uint64(r.Status().LastWrite) <= known.Epoch {
 		_ = s.propose(r, &state.Request{Op: state.Commit})
@@ -74,12 +74,8 @@ func (s *Store) serveRecover(ctx context.Context, req *admin.StoreRecoverRequest
 	}
 	source := v.reports[name].Status
 	reply := &admin.StoreRecoverReply{Node: name, Index: source.Last, Lost: []string{}}
-	lastWrite, wall := source.LastWrite, v.medianWall()
-	if now, exact := s.clock.Now(); exact { // store time may differ from wall time
-		lastWrite += wall - now
-	}
-	if source.LastWrite != 0 && lastWrite <= wall {
-		reply.LastWrite = time.UnixMicro(lastWrite).UTC()
+	if now, exact := s.clock.Now(); exact && source.LastWrite != 0 { // only then is the offset to wall time known
+		reply.LastWrite = time.UnixMicro(v.medianWall() - (now - source.LastWrite)).UTC()
 	}
 	others := v.nodes(func(r *report) bool {
 		return r.Status != nil && r.Status.Store == source.Store && r.Status.ID != source.ID
@@ -90,7 +86,7 @@ func (s *Store) serveRecover(ctx context.Context, req *admin.StoreRecoverRequest
 		}
 	}
 	for _, m := range v.config.Members {
-		if req.Keep == "" && m.Votes() && !v.isUp(m) && m.ID != source.ID {
+		if req.Keep == "" && m.Votes() && !v.isUp(m) && m.ID != source.ID && !slices.Contains(others, m.Node) {
 			reply.Lost = append(reply.Lost, m.Node)
 		}
 	}
@@ -101,7 +97,7 @@ func (s *Store) serveRecover(ctx context.Context, req *admin.StoreRecoverRequest
 	if _, err := bootstrapMethod.Call(ctx, s.mesh.caller, &bootstrapRequest{group, source.ID}, rpc.Peer(name)); err != nil {
 		return nil, err
 	}
-	for _, other := range others { // one that misses this contests the recovery, or retires by itself
+	for _, other := range others { // one that misses this conflicts with the recovery, or retires by itself
 		_, _ = retireMethod.Call(ctx, s.mesh.caller, &group, rpc.Peer(other))
 	}
 	return reply, nil
@@ -126,12 +122,12 @@ func (v *survey) recoverySource(keep string) (name string, err error) {
 	copies := v.nodes(func(r *report) bool {
 		return r.Status != nil && r.Status.Store == v.route.Store && r.Status.Applied > 0
 	})
-	switch contest := v.describeContest(); {
+	switch split := v.describeSplitBrain(); {
 	case keep == "":
-		if why := cmp.Or(contest, v.whyNotRecover(len(copies))); why != "" {
+		if why := cmp.Or(split, v.whyNotRecover(len(copies))); why != "" {
 			return "", rpc.Errorf(rpc.FailedPrecondition, "%s", why)
 		}
-	case contest == "":
+	case split == "":
 		return "", rpc.Errorf(rpc.FailedPrecondition, "the store has only one history, so there is none to choose")
 	case !slices.Contains(copies, keep):
 		return "", rpc.Errorf(rpc.InvalidArgument, "%.64q holds no copy of the store; want one of %s", keep, strings.Join(copies, ", "))
@@ -155,7 +151,7 @@ func (v *survey) whyNotRecover(copies int) string {
 	}
 	switch {
 	case hasLeader || v.outage() == nil:
-		return "the store has a leader or a majority of its voters, and needs no recovery"
+		return "the store has a leader or a majority of its voters, and needs no recovery; if they have just failed, try again in a few seconds"
 	case len(v.config.Members) > 0 && v.config.Slack(repairable) >= 0:
 		return fmt.Sprintf("a majority of the copies is intact, so repair their nodes instead: %v", v.outage())
 	case v.route.Store == 0 && !v.any(func(r *report) bool { return r.Problem != "" }):

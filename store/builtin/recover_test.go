@@ -48,6 +48,9 @@ func TestRecoverFromTheLatestCopy(t *testing.T) {
 		c.crash(behind)
 		c.fill("x", 5)
 		written := time.Now()
+		if _, err := c.store("x").Info(t.Context()); err != nil { // as a host does, which keeps its clock exact
+			t.Fatal(err)
+		}
 		c.crash(lost[0])
 		if _, err := c.recover("x", true); !errors.Is(err, rpc.FailedPrecondition) {
 			t.Fatalf("with a majority: %v", err)

@@ -98,8 +98,8 @@ func (s *Store) execute(ctx context.Context, group replica.Group, request []byte
 	if r == nil || r.Status().Group != group {
 		return nil, replica.ErrNotLeader
 	}
-	if s.isContested() {
-		return nil, errContested
+	if s.isSplitBrain() {
+		return nil, errSplitBrain
 	}
 	reply, err := r.Execute(ctx, request)
 	if errors.Is(err, replica.ErrTooFewVoters) {
@@ -169,7 +169,7 @@ func (s *Store) serveExport(ctx context.Context, _ string, b blobs) error {
 	if to := (target{route: s.locator.current()}); relay && to.Group == group && to.Leader != "" {
 		return s.mesh.stream(ctx, exportStream, to.Leader, s.newFrame(to, nil), nil, b.send)
 	}
-	r := s.dir.current() // a contested store can be backed up
+	r := s.dir.current() // a backup also works during a split brain
 	if r == nil || r.Status().Group != group {
 		return b.send([]byte{replyNotLeader})
 	}

@@ -51,13 +51,14 @@ func TestFullDisksOnlyRejectNewData(t *testing.T) {
 			outcomes, err := c.store("b").Commit(t.Context(), []store.Txn{
 				{Changes: []store.Change{{Entity: entityID("new"), Op: store.Put}}},
 				{Changes: []store.Change{{Entity: entityID("key1"), Version: c.acked["key1"], Op: store.Delete}}},
+				{Changes: []store.Change{{Entity: store.EntityID{Kind: "mesh.own"}, Op: store.Put}}},
 			})
-			if err != nil || !errors.Is(outcomes[0].Err, store.ErrFull) || outcomes[1].Err != nil {
-				t.Fatalf("a write and a deletion: %+v, %v", outcomes, err)
+			if err != nil || !errors.Is(outcomes[0].Err, store.ErrFull) || outcomes[1].Err != nil || outcomes[2].Err != nil {
+				t.Fatalf("a write, a deletion and an internal write: %+v, %v", outcomes, err)
 			}
 			delete(c.acked, "key1")
 			exported := 0
-			if err := c.store("c").Export(t.Context(), func(store.Item) error { exported++; return nil }); err != nil || exported != len(c.acked) {
+			if err := c.store("c").Export(t.Context(), func(store.Item) error { exported++; return nil }); err != nil || exported != len(c.acked)+1 {
 				t.Errorf("exported %d of %d: %v", exported, len(c.acked), err)
 			}
 			if s := c.status("a"); !strings.Contains(s.Problem, "nearly full") || len(s.Warnings) != 3 || c.metric("c", "disk_low") != 1 {

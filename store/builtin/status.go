@@ -25,7 +25,7 @@ func (s *Store) serveStatus(ctx context.Context, _ *struct{}) (*admin.StoreStatu
 	} else {
 		reply.Problem = "no leader is reachable; the voters may be electing one"
 	}
-	reply.Problem = cmp.Or(v.describeContest(), reply.Problem)
+	reply.Problem = cmp.Or(v.describeSplitBrain(), reply.Problem)
 	for _, m := range v.config.Members {
 		n := v.describeReplica(m)
 		if reply.Nodes = append(reply.Nodes, n); n.Problem != "" && m.Votes() {
@@ -45,12 +45,12 @@ func (s *Store) serveStatus(ctx context.Context, _ *struct{}) (*admin.StoreStatu
 		spare := admin.StoreNode{Node: name, Zone: r.Zone, Role: "spare", Healthy: r.Next != 0, Problem: r.Problem}
 		if r.Route.Store != 0 && r.Route.Store != v.route.Store {
 			spare.Healthy, spare.Problem = false, fmt.Sprintf("it belongs to another store, %016x", r.Route.Store)
-		} else if r.Contests {
+		} else if r.Conflicts {
 			spare.Problem = "it holds the history from before the recovery"
 		}
 		reply.Nodes = append(reply.Nodes, spare)
 	}
-	monitor.Describe(ctx, s.node, reply, time.Time{})
+	monitor.Describe(ctx, s.node, s, reply, time.Time{})
 	return reply, nil
 }
 

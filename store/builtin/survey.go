@@ -19,7 +19,7 @@ import (
 // probe asks a node for its report, and carries the sender's latest route.
 type probe struct {
 	Route  route
-	Urgent bool // the sender is shutting down or contests a recovery, so the leader should act now
+	Urgent bool // the sender is shutting down or conflicts with a recovery, so the leader should act now
 }
 
 // report describes a node's part in the store.
@@ -39,7 +39,7 @@ type report struct {
 	Next          uint64 // the id with which it would join as a learner; 0 if it cannot now
 	Joining       uint64 // the id of the new learner that it is opening, or 0
 	Bootstrapping bool   // Init is in progress
-	Contests      bool   // see directory.supersede
+	Conflicts     bool   // see directory.supersede
 }
 
 // runs reports whether the node runs the replica with the given id. r may be nil.
@@ -62,8 +62,8 @@ func (s *Store) report() *report {
 	r.Route, _ = s.locator.known()
 	switch {
 	case !r.Status.Leads():
-	case s.isContested():
-		r.Refusal = errContested.Error()
+	case s.isSplitBrain():
+		r.Refusal = errSplitBrain.Error()
 	case !r.Status.Writable:
 		r.Refusal = tooFewVoters(r.Status, s.cfg.Replicas)
 	case r.Status.Full:
@@ -99,7 +99,7 @@ func (s *Store) survey(ctx context.Context, nodes ...string) *survey {
 		nodes = append(nodes, m.Node)
 	}
 	slices.Sort(nodes)
-	result, req := &survey{reports: make(map[string]*report)}, &probe{Route: known, Urgent: s.isLeaving() || s.dir.contests()}
+	result, req := &survey{reports: make(map[string]*report)}, &probe{Route: known, Urgent: s.isLeaving() || s.dir.conflicts()}
 	var mu sync.Mutex
 	var probes sync.WaitGroup
 	slots, members := make(chan struct{}, maxProbes), s.node.Members()
@@ -141,8 +141,8 @@ func (s *Store) probe(ctx context.Context, name string, req *probe) *report {
 	if r.Status != nil {
 		s.locator.learnFrom(r.Status)
 	}
-	if r.Contests && r.Route.Group == s.locator.current().Group {
-		s.contested.Store(true) // now, because the survey may wait for a silent member
+	if r.Conflicts && r.Route.Group == s.locator.current().Group {
+		s.peerConflicts.Store(true) // now, because the survey may wait for a silent member
 	}
 	return r
 }

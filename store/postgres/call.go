@@ -33,13 +33,17 @@ const (
 // maxAttempts limits the attempts of a statement that conflicts with concurrent ones.
 const maxAttempts = 10
 
-// call is run for a routine that needs store time. It confirms that time if necessary.
+// call runs a routine that needs store time, and confirms that time if necessary. A restored dump has an
+// unconfirmed time, so the first call to it notices that it is another store.
 func (s *Store) call(ctx context.Context, verb, routine string, a *args, read func(pgx.Rows) error) (err error) {
 	for attempt := 0; attempt == 0 || attempt < maxAttempts && hasCode(err, codeUnconfirmed); attempt++ {
 		if attempt > 0 || s.clock.isStale() {
 			if _, err := s.syncClock(ctx, time.Time{}); err != nil {
 				return err
 			}
+		}
+		if s.clock.latest.Load().id != s.clock.firstID.Load() {
+			return fmt.Errorf("%w: another store has replaced it; restart the node to use that one", store.ErrUnavailable)
 		}
 		err = s.run(ctx, verb, routine, a, read)
 	}

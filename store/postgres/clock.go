@@ -52,10 +52,9 @@ func reconcile(previous *reading, r reading) clockRow {
 		least, most := r.sent.Sub(previous.received), r.received.Sub(previous.sent) // the time between the readings
 		margin := slack + most/driftRatio
 		expected := previous.now() + least.Microseconds()
-		switch {
-		case now < expected-margin.Microseconds(), now < r.confirmed:
-			now = max(expected, r.confirmed)
-		case !plausible && now > previous.now()+(most+margin).Microseconds():
+		jumpedBack := now < expected-margin.Microseconds() || now < r.confirmed
+		jumpedForward := !plausible && now > previous.now()+(most+margin).Microseconds()
+		if jumpedBack || jumpedForward {
 			now = max(expected, r.confirmed)
 		}
 		next.resumed = r.resumed && previous.resumed
@@ -68,8 +67,9 @@ func reconcile(previous *reading, r reading) clockRow {
 
 // clockSync keeps store time independent of jumps of the server's clock.
 type clockSync struct {
-	lock   chan struct{} // held during a sync; not a mutex, because a sync waits for the server
-	latest atomic.Pointer[reading]
+	lock    chan struct{} // held during a sync; not a mutex, because a sync waits for the server
+	latest  atomic.Pointer[reading]
+	firstID atomic.Uint64 // of the store in the first reading
 }
 
 // isStale reports whether the node has not seen the clock lately. It must then do so before a call: another
@@ -98,7 +98,7 @@ func (s *Store) syncClock(ctx context.Context, advanceTo time.Time) (*reading, e
 		if err := s.run(ctx, selectAll, "read_clock", newArgs(), scanRow(&id, &r.server, &r.correction, &r.confirmed, &r.resumed)); err != nil {
 			return nil, err
 		}
-		r.id, r.received = uint64(id)|1<<63, time.Now()
+		r.id, r.received = uint64(id)|1<<63, time.Now() // an id is never 0
 		next := reconcile(s.clock.latest.Load(), r)
 		if !advanceTo.IsZero() {
 			now := max(next.now(), advanceTo.UnixMicro())
@@ -107,6 +107,7 @@ func (s *Store) syncClock(ctx context.Context, advanceTo time.Time) (*reading, e
 		if done, err := s.writeClock(ctx, &r, next, advanceTo.IsZero()); err != nil {
 			return nil, err
 		} else if done {
+			s.clock.firstID.CompareAndSwap(0, r.id)
 			s.clock.latest.Store(&r)
 			return &r, nil
 		}

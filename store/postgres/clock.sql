@@ -12,7 +12,7 @@ $$;
 CREATE TABLE meshnode.store (
   id         bigint PRIMARY KEY,
   correction bigint NOT NULL,
-  confirmed  bigint NOT NULL, -- the store time at which a node last did so
+  confirmed  bigint NOT NULL, -- the store time at which a node last confirmed it
   resumed    boolean NOT NULL -- see store.Info
 ) WITH (fillfactor = 10, vacuum_truncate = off);
 INSERT INTO meshnode.store
@@ -75,14 +75,15 @@ BEGIN
   RETURN greatest(meshnode.clock(), (SELECT expires FROM meshnode.prune_horizon LIMIT 1));
 END $$;
 
--- The id covers the database cluster and the table, so that a restored dump is another store. A standby
--- is the same one.
+-- The id covers the database cluster, the database and the table, so that a restored dump or a copy from a
+-- template is another store. A standby is the same one.
 CREATE FUNCTION meshnode.read_clock(
   client bigint, OUT id bigint, OUT server bigint, OUT correction bigint, OUT confirmed bigint, OUT resumed boolean)
 LANGUAGE plpgsql AS $$
 BEGIN
   PERFORM meshnode.check_call(client);
-  SELECT s.id # s.tableoid::bigint # (SELECT system_identifier FROM pg_control_system()), meshnode.server_time(), s.correction, s.confirmed, s.resumed
+  SELECT s.id # s.tableoid::bigint # (SELECT system_identifier FROM pg_control_system())
+    # (SELECT oid::bigint << 31 FROM pg_database WHERE datname = current_database()), meshnode.server_time(), s.correction, s.confirmed, s.resumed
   INTO STRICT id, server, correction, confirmed, resumed FROM meshnode.store s ORDER BY s.id LIMIT 1;
 END $$;
 
@@ -97,7 +98,7 @@ BEGIN
   END IF;
   PERFORM meshnode.check_call(client);
   UPDATE meshnode.store SET confirmed = new_confirmed, correction = new_correction, resumed = new_resumed
-  WHERE id >= 0 AND confirmed = old_confirmed AND correction = old_correction;
+  WHERE id >= 0 AND confirmed = old_confirmed AND correction = old_correction; -- the first condition selects the index
   done := FOUND;
   COMMIT;
 END $$;

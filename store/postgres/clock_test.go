@@ -65,4 +65,7 @@ func testRestoredDumpIsAnotherStore(t *testing.T, db *pgtest.Server) {
 	if info(t, original).ID == info(t, restored).ID {
 		t.Error("both have the same id")
 	}
+	db.Query("UPDATE meshnode.store SET id = id + 1, confirmed = confirmed - 10000000")
+	_, err := original.Load(t.Context(), []store.Read{{Message: "m"}})
+	wantError(t, err, store.ErrUnavailable)
 }

@@ -66,6 +66,8 @@ type FS interface {
 	SyncDir(dir string) error
 	// Exists reports false if there is certainly no file with that name.
 	Exists(name string) bool
+	// ID returns File.ID of the file with that name.
+	ID(name string) (uint64, error)
 	// Space returns the free and the total bytes of the volume that holds a directory.
 	Space(dir string) (free, total int64, err error)
 	// Reserve makes a file occupy size bytes of its volume, where the system can do so without writing

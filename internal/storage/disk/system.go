@@ -41,6 +41,15 @@ func (system) Exists(name string) bool {
 	return !errors.Is(err, os.ErrNotExist)
 }
 
+func (s system) ID(name string) (uint64, error) {
+	f, err := s.Open(name, os.O_RDONLY)
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close() // only read
+	return f.ID()
+}
+
 func (system) Reserve(name string, size int64) error {
 	if size == 0 {
 		return os.Remove(name)

@@ -37,18 +37,18 @@ func (r readings) follow(current time.Duration, expected int) time.Duration {
 }
 
 // downtime returns how long store time has stood still, given the offset from before. server holds the
-// reading of the database server, if there is one. ok is false if the clocks do not tell yet. If final is
-// set, it decides in any case, and prefers too little, which only makes things late.
-func (r readings) downtime(offset time.Duration, expected int, server readings, final bool) (d time.Duration, ok bool) {
-	low, high, ok := r.bounds(expected)
-	switch all := slices.Concat(r, server); {
-	case !final && (!ok || high-low > tolerance):
+// reading of the database server, if there is one. ok is false if the clocks do not tell yet. After the
+// timeout it decides in any case, and rather too low, because that only makes timers late.
+func (r readings) downtime(offset time.Duration, expected int, server readings, timedOut bool) (d time.Duration, ok bool) {
+	low, high, hasMajority := r.bounds(expected)
+	if !timedOut && (!hasMajority || high-low > tolerance) {
 		return 0, false
-	case ok && len(r) > 1:
-	case ok || len(all) > 1:
-		low = slices.Min(all)
-	default:
-		return 0, true
 	}
-	return max(low-offset, 0), true
+	if hasMajority && len(r) > 1 {
+		return max(low-offset, 0), true
+	}
+	if all := slices.Concat(r, server); hasMajority || len(all) > 1 { // the earliest of the few clocks
+		return max(slices.Min(all)-offset, 0), true
+	}
+	return 0, true // one clock of several may be wrong
 }

@@ -32,7 +32,7 @@ const (
 
 // monitor checks the store of one node.
 //
-// Invariant: open is set only while the latest answer came from the store that the node is bound to, and
+// Invariant: gateOpen is set only while the latest answer came from the store that the node is bound to, and
 // its clock had been corrected for any downtime.
 type monitor struct {
 	node   *node.Node
@@ -40,15 +40,17 @@ type monitor struct {
 	log    zerolog.Logger
 	idFile string // may be empty
 
-	open   atomic.Bool
-	latest atomic.Pointer[observation] // nil until a check has passed
+	gateOpen atomic.Bool
+	resumed  atomic.Bool                 // a check has found the store resumed since the timekeeper's latest step
+	latest   atomic.Pointer[observation] // nil until a check has passed
 
-	lock       chan struct{} // guards the fields below; not a mutex, because a check waits for the store
-	state      plumbing.StoreState
-	remembered bool      // idFile holds state.ID
-	wasUp      bool      // state.Down has been empty
-	flipping   time.Time // since when the checks contradict state.Down; zero if the latest does not
-	resuming   time.Time // since when the node waits for the clocks of the members; zero if it does not
+	lock          chan struct{} // guards the fields below; not a mutex, because a check waits for the store
+	state         plumbing.StoreState
+	idSaved       bool      // idFile holds state.ID
+	shared        bool      // a member has confirmed that it uses the same database
+	wasUp         bool      // state.Down has been empty
+	changingSince time.Time // since when the checks contradict state.Down; zero if the latest does not
+	resumingSince time.Time // since when the node waits for the clocks of the members; zero if it does not
 }
 
 // observation is the result of a check.
@@ -64,16 +66,17 @@ func Start(n *node.Node, c *storeclient.Client, backend store.Store, idFile stri
 	m := &monitor{node: n, client: c, log: n.Logger(), idFile: idFile, lock: make(chan struct{}, 1)}
 	c.Gate = m.gate
 	m.state.Down = "it has not answered yet"
-	m.recall()
+	m.loadID()
 	n.Internal().Storage.SetStore(m.state)
 	n.Internal().Metrics.Add(m.collect)
 	serveAdmin(n, c, backend)
+	readClockVersion.Handle(n, m.serveClockVersion)
 	go m.run(n.Internal().Lifetime)
 	go (&timekeeper{monitor: m, retime: retime}).run(n.Internal().Lifetime)
 }
 
-// recall reads idFile.
-func (m *monitor) recall() {
+// loadID reads idFile.
+func (m *monitor) loadID() {
 	if m.idFile == "" {
 		return
 	}
@@ -81,7 +84,10 @@ func (m *monitor) recall() {
 	if err == nil {
 		m.state.ID, err = strconv.ParseUint(strings.TrimSpace(string(text)), 16, 64)
 	}
-	if m.remembered = err == nil; err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err == nil && m.state.ID == 0 {
+		err = strconv.ErrRange
+	}
+	if m.idSaved = err == nil; err != nil && !errors.Is(err, fs.ErrNotExist) {
 		m.state.Refusal = fmt.Sprintf("cannot read the id of this node's store from %s: %v; check --store, delete that file, and restart the node", m.idFile, err)
 	}
 }
@@ -89,7 +95,7 @@ func (m *monitor) recall() {
 func (m *monitor) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		changed, wait := m.node.Changed(), checkInterval
-		if _ = m.check(ctx); m.open.Load() { // the state holds the error
+		if _ = m.check(ctx); m.gateOpen.Load() { // the state holds the error
 			changed = nil
 		} else {
 			wait = firstInterval
@@ -111,7 +117,7 @@ func (e errRefused) Unwrap() []error { return []error{store.ErrUnavailable, stor
 // gate fails unless the node may use the store. While it may not, it checks at once, so that calls
 // succeed as soon as possible.
 func (m *monitor) gate(ctx context.Context) (err error) {
-	if !m.open.Load() {
+	if !m.gateOpen.Load() {
 		err = m.check(ctx)
 	}
 	if refusal := m.node.Internal().Storage.Refusal(""); refusal != "" {
@@ -122,24 +128,28 @@ func (m *monitor) gate(ctx context.Context) (err error) {
 
 // check inspects the store, and publishes the result. It returns why the store cannot be used.
 func (m *monitor) check(ctx context.Context) error {
-	wasOpen := m.open.Load()
+	wasOpen := m.gateOpen.Load()
 	select {
 	case m.lock <- struct{}{}:
 		defer func() { <-m.lock }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if !wasOpen && m.open.Load() { // another check has just passed
+	if !wasOpen && m.gateOpen.Load() { // another check has just passed
 		return nil
 	}
 	before := m.state
 	info, clock, err := m.client.Inspect(ctx)
 	if m.bind(info.ID); m.state.Refusal != "" {
-		m.open.Store(false)
+		m.gateOpen.Store(false)
 		err = errRefused(m.state.Refusal)
 	} else if err == nil && info.Resumed {
-		m.open.Store(false)
+		m.gateOpen.Store(false)
+		m.resumed.Store(true)
 		err = m.resume(ctx, info, clock)
+	}
+	if err == nil && !info.Wall.IsZero() {
+		err = m.excludeClone(ctx, clock)
 	}
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -155,8 +165,8 @@ func (m *monitor) check(ctx context.Context) error {
 		m.node.Internal().Storage.SetStore(m.state)
 	}
 	if err == nil {
-		m.open.Store(true)
-		m.remember()
+		m.gateOpen.Store(true)
+		m.saveID()
 	}
 	return err
 }
@@ -167,7 +177,7 @@ func (m *monitor) bind(id uint64) {
 	case id == 0 || id == s.ID || s.Refusal != "":
 	case s.ID == 0:
 		s.ID = id
-	case m.remembered:
+	case m.idSaved:
 		s.Refusal = fmt.Sprintf("this node's data directory belongs to the store %016x, but its settings lead to %016x; correct them, "+
 			"or to change stores, delete %s; then restart the node", s.ID, id, m.idFile)
 	default:
@@ -175,14 +185,14 @@ func (m *monitor) bind(id uint64) {
 	}
 }
 
-// remember writes idFile once the members have accepted this node's store.
-func (m *monitor) remember() {
+// saveID writes idFile once the members have accepted this node's store.
+func (m *monitor) saveID() {
 	self, _ := m.node.Members().Find(m.node.Name())
-	if m.idFile == "" || m.remembered || !self.Storage.Usable {
+	if m.idFile == "" || m.idSaved || !self.Storage.Usable {
 		return
 	}
 	err := disk.WriteFile(m.node.Internal().Hooks.FileSystem(), m.idFile, fmt.Appendf(nil, "%016x\n", m.state.ID))
-	if m.remembered = err == nil; err != nil {
+	if m.idSaved = err == nil; err != nil {
 		m.log.Warn().Err(err).Msg("cannot save the id of the store")
 	}
 }
@@ -193,7 +203,7 @@ func (m *monitor) observe(info store.Info, clock storeclient.Clock) {
 		o.serverSkew = new(info.Wall.Sub(info.Now.Add(clock.Offset)))
 	}
 	m.latest.Store(o)
-	m.resuming = time.Time{}
+	m.resumingSince = time.Time{}
 }
 
 // setDown updates the state with hysteresis. down is empty after a check without any problem.
@@ -203,10 +213,10 @@ func (m *monitor) setDown(down string) {
 		delay = upAfter
 	}
 	flips := (down == "") != (m.state.Down == "")
-	if !lasted(&m.flipping, flips, delay) && flips && m.wasUp {
+	if !lasted(&m.changingSince, flips, delay) && flips && m.wasUp {
 		return
 	}
-	m.state.Down, m.flipping, m.wasUp = down, time.Time{}, m.wasUp || down == ""
+	m.state.Down, m.changingSince, m.wasUp = down, time.Time{}, m.wasUp || down == ""
 }
 
 func (m *monitor) collect(s *metrics.Sink) {

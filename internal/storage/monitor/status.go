@@ -17,7 +17,10 @@ import (
 
 // Describe completes the status of a store with what the members report: their problems and their clocks.
 // database is the reading of the database server's wall clock, or zero.
-func Describe(ctx context.Context, n *node.Node, status *admin.StoreStatusReply, database time.Time) {
+func Describe(ctx context.Context, n *node.Node, s store.Store, status *admin.StoreStatusReply, database time.Time) {
+	if status.Problem == "" && isRestoring(ctx, s) {
+		status.Problem = "a restore is in progress; if it was interrupted, run it again"
+	}
 	var r readings
 	var names []string
 	now := time.Now()
@@ -27,7 +30,7 @@ func Describe(ctx context.Context, n *node.Node, status *admin.StoreStatusReply,
 			status.Warnings = append(status.Warnings, reply.Node+" is not ready: "+reply.StorageProblem)
 		}
 	}
-	if self, _ := n.Members().Find(n.Name()); status.Problem == "" && (self.Storage.Store != 0 || !anyUsable(n)) {
+	if self, _ := n.Members().Find(n.Name()); status.Problem == "" && (self.Storage.Store != 0 || firstUsable(n) == "") {
 		status.Problem = n.Internal().Storage.Refusal("")
 	}
 	median, _, ok := r.bounds(0)
@@ -41,13 +44,21 @@ func Describe(ctx context.Context, n *node.Node, status *admin.StoreStatusReply,
 	}
 }
 
-func anyUsable(n *node.Node) bool {
+func isRestoring(ctx context.Context, s store.Store) bool {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	values, err := s.Load(ctx, []store.Read{{Entity: store.EntityID{Kind: storeclient.RestoreKind}}})
+	return err == nil && len(values) == 1 && values[0].Record.Version != 0
+}
+
+// firstUsable returns the name of the first member that can use the store, or "".
+func firstUsable(n *node.Node) string {
 	for _, m := range n.Members().Members {
 		if m.Storage.Usable {
-			return true
+			return m.Name
 		}
 	}
-	return false
+	return ""
 }
 
 // CheckUnbound fails if a member is bound to a store, so that a new one would hide its data.
@@ -55,7 +66,7 @@ func CheckUnbound(ctx context.Context, n *node.Node) error {
 	replies := ping(ctx, n)
 	if i := slices.IndexFunc(replies, func(r *admin.PingReply) bool { return r.Store != "" }); i >= 0 {
 		return rpc.Errorf(rpc.FailedPrecondition, "%s is bound to the store %s, which this node cannot find; check the settings and the data directories. "+
-			"To start with a new store instead, stop all nodes, and delete the file store-id in their data directories", replies[i].Node, replies[i].Store)
+			"To start with a new store instead, stop all nodes, and delete the files that hold its id (store-id in --data-dir)", replies[i].Node, replies[i].Store)
 	}
 	return nil
 }
@@ -78,7 +89,7 @@ func serveAdmin(n *node.Node, c *storeclient.Client, backend store.Store) {
 		if info.ID != 0 {
 			reply.ID = fmt.Sprintf("%016x", info.ID)
 		}
-		Describe(ctx, n, reply, info.Wall)
+		Describe(ctx, n, backend, reply, info.Wall)
 		return reply, nil
 	}
 	admin.StoreStatus.Handle(unlessServed{n}, status)

@@ -54,15 +54,15 @@ func (m *monitor) resume(ctx context.Context, info store.Info, clock storeclient
 	if ready, _ := m.node.Ready(); !ready {
 		return waiting
 	}
-	if m.resuming.IsZero() {
-		m.resuming = time.Now()
+	if m.resumingSince.IsZero() {
+		m.resumingSince = time.Now()
 	}
 	var server readings
 	if !info.Wall.IsZero() {
 		server = readings{info.Wall.Sub(info.Now)}
 	}
 	r, now, members := m.poll(ctx)
-	downtime, ok := r.downtime(clock.Offset, max(clock.Members, members), server, time.Since(m.resuming) >= resumeTimeout)
+	downtime, ok := r.downtime(clock.Offset, max(clock.Members, members), server, time.Since(m.resumingSince) >= resumeTimeout)
 	if !ok {
 		return waiting
 	}
@@ -83,16 +83,18 @@ type timekeeper struct {
 	*monitor
 	retime retimeFunc
 
+	stepped    bool      // step has run
 	wrongSince time.Time // since when the majority differs from the offset; zero if it does not
 	shortSince time.Time // since when members are missing; zero if none are
 
 	retiming time.Time // the Clock.Changed that the fields below refer to
 	began    time.Time // the store time at which the latest pass over the timers began
-	cursor   uint64    // of that pass; 0 if it is complete
+	cursor   uint64    // of that pass
+	passing  bool      // that pass is not complete
 }
 
 func (k *timekeeper) run(ctx context.Context) {
-	for first := true; ctx.Err() == nil; {
+	for ctx.Err() == nil {
 		changed := k.node.Changed()
 		if !k.isResponsible() {
 			k.wrongSince, k.shortSince = time.Time{}, time.Time{}
@@ -102,9 +104,9 @@ func (k *timekeeper) run(ctx context.Context) {
 			}
 			continue
 		}
-		if _, clock, err := k.client.Inspect(ctx); err == nil && k.open.Load() {
-			k.step(ctx, clock, first)
-			first = false
+		if _, clock, err := k.client.Inspect(ctx); err == nil && k.gateOpen.Load() {
+			k.step(ctx, clock, k.resumed.Swap(false) || clock.Version == 0 && !k.stepped)
+			k.stepped = true
 		}
 		pause.For(ctx, pollInterval)
 	}
@@ -112,12 +114,7 @@ func (k *timekeeper) run(ctx context.Context) {
 
 func (k *timekeeper) isResponsible() bool {
 	ready, _ := k.node.Ready()
-	for _, m := range k.node.Members().Members {
-		if m.Storage.Usable {
-			return ready && m.Name == k.node.Name()
-		}
-	}
-	return false
+	return ready && firstUsable(k.node) == k.node.Name()
 }
 
 // lasted reports whether a condition has held for d, and maintains the time since which it holds.
@@ -130,21 +127,24 @@ func lasted(since *time.Time, holds bool, d time.Duration) bool {
 	return holds && time.Since(*since) >= d
 }
 
-// step updates the clock's entity. The first step follows the majority at once, because the store may be
-// new, or may have resumed without its downtime.
-func (k *timekeeper) step(ctx context.Context, clock storeclient.Clock, first bool) {
+// step updates the clock's entity. If atOnce is set, it does not wait for followAfter: the store may be new,
+// or may have resumed without its downtime.
+func (k *timekeeper) step(ctx context.Context, clock storeclient.Clock, atOnce bool) {
 	r, now, members := k.poll(ctx)
 	next := clock
 	if lasted(&k.shortSince, members < clock.Members, shrinkAfter) || members > max(clock.Members, 1) {
 		next.Members = members
 	}
 	offset := r.follow(clock.Offset, max(next.Members, members))
-	if lasted(&k.wrongSince, offset != clock.Offset, followAfter) || first && offset != clock.Offset {
+	if lasted(&k.wrongSince, offset != clock.Offset, followAfter) || atOnce && offset != clock.Offset {
 		next.Offset, next.Changed, k.wrongSince = offset, now, time.Time{}
 	} else if !clock.Changed.IsZero() && k.retimeTimers(ctx, clock.Changed) {
 		next.Changed = time.Time{}
 	}
-	if next != clock && k.client.SaveClock(ctx, next) == nil && next.Offset != clock.Offset {
+	if next == clock {
+		return
+	}
+	if _, err := k.client.SaveClock(ctx, next); err == nil && next.Offset != clock.Offset { // the next step retries
 		k.log.Warn().Dur("step_ms", next.Offset-clock.Offset).Msg("the majority's wall clocks have moved; timers with a time of day follow them")
 		k.retimeTimers(ctx, next.Changed)
 	}
@@ -155,9 +155,9 @@ func (k *timekeeper) step(ctx context.Context, clock storeclient.Clock, first bo
 func (k *timekeeper) retimeTimers(ctx context.Context, changed time.Time) (done bool) {
 	settled := changed.Add(lateCommits)
 	switch now := k.client.Now(); {
-	case !changed.Equal(k.retiming), k.cursor == 0 && now.After(settled):
-		k.retiming, k.began, k.cursor = changed, now, 0
-	case k.cursor == 0:
+	case !changed.Equal(k.retiming), !k.passing && now.After(settled):
+		k.retiming, k.began, k.cursor, k.passing = changed, now, 0, true
+	case !k.passing:
 		return false
 	}
 	for end := time.Now().Add(pollInterval); time.Now().Before(end); {
@@ -165,7 +165,7 @@ func (k *timekeeper) retimeTimers(ctx context.Context, changed time.Time) (done 
 		if err != nil {
 			return false
 		}
-		if k.cursor = cursor; cursor == 0 {
+		if k.cursor, k.passing = cursor, cursor != 0; !k.passing {
 			return k.began.After(settled)
 		}
 	}

@@ -42,7 +42,7 @@ type Client struct {
 
 	start     time.Time
 	clock     atomic.Int64          // the store's time at start, in Unix nanoseconds
-	offset    atomic.Int64          // Clock.Offset
+	wallClock atomic.Pointer[Clock] // the one with the highest version
 	lastError atomic.Pointer[error] // of the latest operation; nil if it succeeded
 
 	restore atomic.Pointer[restoreCheck] // the latest; nil before the first
@@ -71,7 +71,7 @@ func (c *Client) LastError() error {
 	return nil
 }
 
-// do is run, if the gate allows it.
+// do checks the gate, and then calls run.
 func do[T any](ctx context.Context, c *Client, op operation, f func(context.Context) (T, error)) (zero T, err error) {
 	if c.Gate != nil {
 		if err := c.Gate(ctx); err != nil {
@@ -98,7 +98,7 @@ func run[T any](ctx context.Context, c *Client, op operation, f func(context.Con
 	c.stats.durations[op].Observe(time.Since(began))
 	switch {
 	case err == nil:
-		if op != opCheck { // which only reads, and so says nothing about commits
+		if op != opCheck { // which bypasses the gate, and so says nothing about calls
 			c.lastError.Store(nil)
 		}
 		return result, nil

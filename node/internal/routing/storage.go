@@ -17,6 +17,9 @@ import (
 // The values of membership.Storage.Classes.
 const classMemory, classDurable = 1, 2
 
+// storeSetting stands for the store in membership.Storage.Objections. No kind can have this name.
+const storeSetting = "mesh"
+
 // storeGrace is how long a ready node may be unable to use a store that others can use. The members
 // notice the start and the end of an outage at slightly different times.
 const storeGrace = 3 * time.Second
@@ -26,18 +29,18 @@ const storeGrace = 3 * time.Second
 type storage struct {
 	joined bool                 // it has seen the members, so it may announce its values
 	state  *plumbing.StoreState // nil without a store
-	store  agreement.Subject
+	store  agreement.Setting
 	kinds  map[uint64]*storedService // by rpcspec.ServiceID
 
-	wasReady    bool      // the store has not always kept it from being ready
-	behindSince time.Time // since when others can use the store, and it cannot; zero if that is not so
+	wasReady      bool      // storage has let the node be ready at least once
+	unusableSince time.Time // since when others can use the store, and it cannot; zero if that is not so
 }
 
 // storedService is a service that keeps state.
 type storedService struct {
 	name  string
 	class uint64
-	agreement.Subject
+	agreement.Setting
 }
 
 // storageAnnouncement is the part of an announcement that follows from storage.
@@ -47,6 +50,7 @@ type storageAnnouncement struct {
 	memory, durable serviceNames // whose class is announced
 	hidden          serviceNames // that the node must never own, because the others disagree
 	down            serviceNames // that need the store, while it cannot be used
+	objections      serviceNames // see membership.Storage
 }
 
 // storageVerdict holds the reasons for which the node refuses calls. It is immutable.
@@ -108,7 +112,7 @@ func (r *Router) StorageProblem() (why string, mismatch bool) {
 		}
 		return v.services[slices.Min(slices.Collect(maps.Keys(v.services)))], true
 	}
-	if !s.behindSince.IsZero() && (!s.wasReady || time.Since(s.behindSince) >= storeGrace) {
+	if !s.unusableSince.IsZero() && (!s.wasReady || time.Since(s.unusableSince) >= storeGrace) {
 		return "other members can use the store, but this one cannot: " + s.state.Down, false
 	}
 	return "", false
@@ -137,20 +141,22 @@ func (r *Router) evaluateStorageLocked() (a storageAnnouncement) {
 	if s.store.Announced {
 		a.store, a.usable = s.state.ID, healthy
 	}
+	a.objections = a.objections.with(storeSetting, s.store.Objects())
 	for _, k := range s.kinds {
+		a.objections = a.objections.with(k.name, k.Objects())
 		durable := k.class == classDurable
 		if refusal := s.refusalOf(k, v.store); refusal != "" {
 			v.services[k.name] = refusal
 		}
 		a.memory, a.durable = a.memory.with(k.name, k.Announced && !durable), a.durable.with(k.name, k.Announced && durable)
-		opposed := !k.Announced && len(k.Opponents) > 0 || durable && !s.store.Announced && len(s.store.Opponents) > 0
-		a.hidden = a.hidden.with(k.name, opposed && v.services[k.name] != "")
+		classConflict, storeConflict := !k.Announced && len(k.Conflicts) > 0, !s.store.Announced && len(s.store.Conflicts) > 0
+		a.hidden = a.hidden.with(k.name, (classConflict || durable && storeConflict) && v.services[k.name] != "")
 		a.down = a.down.with(k.name, durable && !healthy)
 	}
 	if healthy || !othersUsable || s.state == nil {
-		s.wasReady, s.behindSince = s.wasReady || s.joined, time.Time{}
-	} else if s.behindSince.IsZero() {
-		s.behindSince = time.Now()
+		s.wasReady, s.unusableSince = s.wasReady || s.joined, time.Time{}
+	} else if s.unusableSince.IsZero() {
+		s.unusableSince = time.Now()
 	}
 	if v.store == "" && len(v.services) == 0 {
 		v = nil
@@ -159,7 +165,7 @@ func (r *Router) evaluateStorageLocked() (a storageAnnouncement) {
 	return a
 }
 
-// observe passes the announcements of the other members to the subjects. It reports whether one of them
+// observe passes the announcements of the other members to the settings. It reports whether one of them
 // can use its store.
 func (s *storage) observe(self string, members *membership.Snapshot) (othersUsable bool) {
 	stores, classes := make(map[string]uint64), make(map[uint64]map[string]uint64, len(s.kinds))
@@ -173,6 +179,13 @@ func (s *storage) observe(self string, members *membership.Snapshot) (othersUsab
 		}
 		if m.Storage.Store != 0 {
 			stores[m.Name], othersUsable = m.Storage.Store, othersUsable || m.Storage.Usable
+		}
+		for id := range m.Storage.Objections.All() {
+			if id == rpcspec.ServiceID(storeSetting) {
+				stores[m.Name] = 0
+			} else if classes[id] != nil {
+				classes[id][m.Name] = 0
+			}
 		}
 		for id := range m.Services.All() {
 			if at < len(m.Storage.Classes) && m.Storage.Classes[at] != 0 && classes[id] != nil {
@@ -204,11 +217,14 @@ func describeClass(class uint64) string {
 }
 
 // advice tells the operator how to resolve a disagreement.
-func advice(s *agreement.Subject) string {
-	if s.Announced {
+func advice(s *agreement.Setting) string {
+	switch {
+	case s.Gone:
+		return "those nodes have gone; correct this node's settings unless they are right, and restart it"
+	case s.Announced:
 		return "both sides refuse until you stop the nodes that are wrong"
 	}
-	return "correct this node's settings and restart it"
+	return "correct the side that is wrong, or empty its data directory if that is from an earlier store, and restart it"
 }
 
 // storeRefusal returns why the node must not use its store, or "".
@@ -218,7 +234,7 @@ func (s *storage) storeRefusal() string {
 		return ""
 	case state.Refusal != "":
 		return state.Refusal
-	case state.ID == 0 || len(s.store.Opponents) == 0:
+	case state.ID == 0 || len(s.store.Conflicts) == 0:
 		return ""
 	}
 	return fmt.Sprintf("the store is %s on this node, but %s; %s", describeStore(s.state.ID), s.store.Describe(describeStore), advice(&s.store))
@@ -227,13 +243,13 @@ func (s *storage) storeRefusal() string {
 // refusalOf returns why the node must not serve k, or "".
 func (s *storage) refusalOf(k *storedService, storeRefusal string) string {
 	switch {
-	case len(k.Opponents) > 0:
-		return fmt.Sprintf("the kind %s is %s on this node, but %s; %s", k.name, describeClass(k.class), k.Describe(describeClass), advice(&k.Subject))
+	case len(k.Conflicts) > 0:
+		return fmt.Sprintf("the kind %s is %s on this node, but %s; %s", k.name, describeClass(k.class), k.Describe(describeClass), advice(&k.Setting))
 	case k.class == classMemory:
 		return ""
 	case s.state != nil:
 		return storeRefusal
-	case len(s.store.Opponents) > 0:
+	case len(s.store.Conflicts) > 0:
 		return fmt.Sprintf("the kind %s is durable, but this node has no store, while the store is %s; restart it with their --store", k.name, s.store.Describe(describeStore))
 	}
 	return fmt.Sprintf(`the kind %s is durable, but this node has no store; restart it with --store, or declare the kind with storage "memory" (without an SDK: --entity %[1]s:memory)`, k.name)
@@ -265,5 +281,7 @@ func (a *storageAnnouncement) storageOf(services membership.Services) membership
 	for id := range services.All() {
 		classes = append(classes, classOf[id])
 	}
-	return membership.Storage{Store: a.store, Usable: a.usable, Classes: strings.TrimRight(string(classes), "\x00")}
+	return membership.Storage{
+		Store: a.store, Usable: a.usable, Classes: strings.TrimRight(string(classes), "\x00"), Objections: membership.NewServices(a.objections.all()...),
+	}
 }

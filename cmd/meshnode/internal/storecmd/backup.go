@@ -22,8 +22,8 @@ import (
 
 const backupLong = `Writes all entities, call results, durable calls and timers, as of one instant, to FILE.
 Calls continue meanwhile. The file is compressed and checksummed, but not encrypted; only
-you can read it. It replaces an existing FILE only once it is complete and verified. It never
-replaces a backup of another store, or one with data by an empty one, unless you give --force.`
+you can read it. It replaces an existing FILE only once it is complete and verified. Without
+--force, FILE must be a backup of the same store, and is not replaced by an empty one.`
 
 const restoreLong = `Verifies FILE, and then copies it into the cluster's store, which must be empty unless
 you give --force. The backup may come from another kind of store.
@@ -50,16 +50,19 @@ func addBackupCommands(a *cli.App, add addFunc) {
 
 // checkReplace fails if the file at path may hold data that the new backup lacks.
 func checkReplace(path string, next backup.Summary) error {
-	f, err := os.Open(path)
-	if errors.Is(err, os.ErrNotExist) {
+	if info, err := os.Stat(path); errors.Is(err, os.ErrNotExist) || err == nil && info.Size() == 0 {
 		return nil
-	} else if err != nil {
+	}
+	f, err := os.Open(path)
+	if err != nil {
 		return err
 	}
 	defer f.Close() // only read
 	var why string
-	switch storeID, hasData, _ := backup.Peek(f); {
-	case !hasData: // or it is no backup
+	switch storeID, hasData, err := backup.Peek(f); {
+	case err != nil:
+		why = fmt.Sprintf("exists, and cannot be read (%v)", err)
+	case !hasData:
 		return nil
 	case next.Entities+next.Messages == 0:
 		why = "holds data, but the store is empty"

@@ -41,6 +41,7 @@ func TestCheckQuorum(t *testing.T) {
 		{"a voter during an election", storeOf("", "abc", ""), "a", 0, "no leader"},
 		{"no healthy vote during an outage", storeOf("", "abc", "bc"), "bs", 0, yes},
 		{"no store", &admin.StoreStatusReply{Replicas: 3, Tolerates: -1}, "a", 1, yes},
+		{"a node with the wrong store answers", &admin.StoreStatusReply{Warnings: []string{"d is not ready"}}, "a", 0, "d is not ready"},
 		{"PostgreSQL", &admin.StoreStatusReply{ID: "1"}, "a", 1, yes},
 	} {
 		if got := fmt.Sprint(checkQuorum(c.store, strings.Split(c.stop, ""), c.tolerate)); !strings.Contains(got, c.want) {

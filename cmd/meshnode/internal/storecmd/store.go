@@ -250,6 +250,10 @@ func describeSkew(s *admin.StoreStatusReply) string {
 }
 
 func compact(ctx context.Context, a *cli.App, c rpc.Caller) error {
+	before, err := admin.StoreStatus.Call(ctx, c, &struct{}{})
+	if err != nil {
+		return err
+	}
 	began := time.Now()
 	stop := pause.Every(10*time.Second, func() {
 		if !a.JSON() {
@@ -260,7 +264,15 @@ func compact(ctx context.Context, a *cli.App, c rpc.Caller) error {
 	if stop(); err != nil {
 		return err
 	}
-	return a.Print(s, statusLines(s)...)
+	return a.Print(s, fmt.Sprintf("compacted all copies from %s to %s", totalSize(before), totalSize(s)))
+}
+
+func totalSize(s *admin.StoreStatusReply) string {
+	var sum int64
+	for _, n := range s.Nodes {
+		sum += n.Bytes
+	}
+	return render.Bytes(sum)
 }
 
 const (

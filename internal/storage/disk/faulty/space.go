@@ -2,6 +2,7 @@ package faulty
 
 import (
 	"errors"
+	"io/fs"
 	"path/filepath"
 	"syscall"
 
@@ -61,4 +62,14 @@ func (s *FS) Exists(name string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.names[filepath.Clean(name)] != nil
+}
+
+// ID returns the ID of the file with that name. Like Exists, it is not subject to faults.
+func (s *FS) ID(name string) (uint64, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if node := s.names[filepath.Clean(name)]; node != nil {
+		return node.id, nil
+	}
+	return 0, fs.ErrNotExist
 }

@@ -93,6 +93,9 @@ func (l *Log) fill(fsys disk.FS, path string, records [][]byte) (err error) {
 	return f.Sync()
 }
 
+// ID returns the disk.File.ID of the log.
+func (l *Log) ID() uint64 { return l.id }
+
 // Append adds a record, and returns when it is durable.
 func (l *Log) Append(record []byte) error {
 	l.buf = appendRecord(l.buf[:0], record)

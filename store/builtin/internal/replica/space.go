@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/storage/disk"
@@ -17,7 +18,12 @@ const compactRetry = 10 * time.Second
 //
 // The replica needs a reserve for its log and its checkpoints. Half of it is the ballast: a file that
 // keeps other programs from taking it. When the volume is full, the replica shrinks that file by as much
-// as it is about to write.
+// as it is about to write. The other fractions of the reserve are:
+//
+//	1/2   the most that a checkpoint writes, and what an automatic compaction must leave free
+//	1/4   the most that the log takes (limits.within), and where a running compaction aborts
+//	1/8   what the ballast leaves free when it grows
+//	1/16  the margin of each write
 type space struct {
 	free, total int64 // bytes, with the ballast as free; 0 if the system does not tell
 	reusable    int64 // see kv.DB.Reusable
@@ -78,12 +84,14 @@ func (r *Replica) makeRoom(bytes int64) {
 	}
 }
 
-// watchDisk measures the space, and notices deleted files. Those that are open still hold all data, so it
-// writes them again.
+// watchDisk measures the space, and notices files that were deleted, or replaced by copies. Those that are
+// open still hold all data, so it writes them again.
 func (r *Replica) watchDisk() error {
 	r.measureSpace()
 	fsys := r.cfg.FS
-	logDeleted, stateDeleted := !fsys.Exists(r.cfg.path(logFile)), r.saved > 0 && !fsys.Exists(r.cfg.path(stateFile))
+	id, err := fsys.ID(r.cfg.path(logFile))
+	logDeleted := errors.Is(err, fs.ErrNotExist) || err == nil && id != r.log.ID()
+	stateDeleted := r.saved > 0 && !fsys.Exists(r.cfg.path(stateFile))
 	if !logDeleted && (!stateDeleted || r.space.deleted) {
 		return nil
 	}
@@ -164,7 +172,10 @@ func (r *Replica) maybeCompact() error {
 		db.AbortCompaction()
 		r.cfg.Log.Warn().Err(err).Msg("cannot compact the store's database")
 		s.retryAt = time.Now().Add(compactRetry)
-		s.notify(fmt.Errorf("%w; a compaction needs free space for a second copy of the data", err))
+		if errors.Is(err, disk.ErrFull) {
+			err = fmt.Errorf("%w; a compaction needs free space for a second copy of the data", err)
+		}
+		s.notify(err)
 	}
 	return nil
 }

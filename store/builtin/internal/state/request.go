@@ -3,6 +3,7 @@ package state
 import (
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/meshnode/meshnode/store"
@@ -61,9 +62,12 @@ type Request struct {
 // the disks are nearly full.
 const smallTxn = 16 << 10
 
-// Grows reports whether a transaction needs lasting space.
+// Grows reports whether a transaction needs lasting space. The few entities of the namespace mesh, such as
+// the clock, do not count.
 func Grows(t *store.Txn) bool {
-	return len(t.Send) > 0 || t.Size() > smallTxn || slices.ContainsFunc(t.Changes, func(c store.Change) bool { return c.Op == store.Put })
+	return len(t.Send) > 0 || t.Size() > smallTxn || slices.ContainsFunc(t.Changes, func(c store.Change) bool {
+		return c.Op == store.Put && !strings.HasPrefix(c.Entity.Kind, "mesh.")
+	})
 }
 
 // Validate checks a request before the leader proposes it, and reports whether any of its transactions
