@@ -74,8 +74,8 @@ func (s *Store) serveRecover(ctx context.Context, req *admin.StoreRecoverRequest
 	}
 	source := v.reports[name].Status
 	reply := &admin.StoreRecoverReply{Node: name, Index: source.Last, Lost: []string{}}
-	if now, exact := s.clock.Now(); exact && source.LastWrite != 0 { // only then is the offset to wall time known
-		reply.LastWrite = time.UnixMicro(v.medianWall() - (now - source.LastWrite)).UTC()
+	if now, exact := s.clock.Now(); exact && source.LastWrite != 0 { // only then is its age known
+		reply.LastWrite = time.UnixMicro(s.node.Internal().Hooks.Wall().UnixMicro() - (now - source.LastWrite)).UTC()
 	}
 	others := v.nodes(func(r *report) bool {
 		return r.Status != nil && r.Status.Store == source.Store && r.Status.ID != source.ID

@@ -217,7 +217,7 @@ func TestMistakeFullDisks(t *testing.T) {
 	}
 	c.await(node, `call box.Add {"n":0} --key 0`, 0, "1\n")
 	c.await(node, "store backup "+filepath.Join(t.TempDir(), "backup"), 0, fmt.Sprint(keys, " entities"))
-	for key := 10; key < keys; key++ {
+	for key := 2; key < keys; key++ {
 		c.await(node, fmt.Sprint("call box.Delete --key ", key), 0)
 	}
 	for _, dir := range dirs {

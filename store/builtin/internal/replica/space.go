@@ -62,7 +62,7 @@ func (r *Replica) measureSpace() {
 	}
 	// Free pages count only in part, because the log cannot use them.
 	_, unsaved := r.machine.DB.Dirty()
-	low := available-int64(unsaved)+min(s.reusable, reserve/4) < reserve
+	low := available-int64(unsaved)+min(s.reusable, reserve/2) < reserve
 	if low && !s.low {
 		r.cfg.Log.Warn().Int64("free_bytes", available).Int64("reserve_bytes", reserve).Msg("the store's disk is nearly full")
 	}
