@@ -44,7 +44,8 @@ func Every(period time.Duration) Schedule {
 
 // Cron fires at the times that a cron expression matches. The expression has five fields (minute,
 // hour, day of month, month, day of week), or is a descriptor such as "@daily". zone is an IANA
-// time zone such as "Europe/Berlin"; empty means UTC. When daylight saving time skips a matching
+// time zone such as "Europe/Berlin"; empty means UTC. As in cron(8), a day matches if either of its
+// two fields does, unless one starts with "*". When daylight saving time skips a matching
 // time, the timer fires an hour later; when it repeats one, the timer fires once.
 func Cron(expression, zone string) Schedule {
 	periodic, err := schedule.Cron(expression, zone)
@@ -53,7 +54,7 @@ func Cron(expression, zone string) Schedule {
 
 // followsWall reports whether s.at is a wall time.
 func (s Schedule) followsWall() bool {
-	return !s.at.IsZero() && (s.periodic == "" || strings.HasPrefix(s.periodic, schedule.CronPrefix))
+	return !s.at.IsZero() && (s.periodic == "" || schedule.IsCron(s.periodic))
 }
 
 // resolve returns the schedule with the first tick of a cron expression, or with an error.
@@ -118,7 +119,7 @@ func checkTimerName(name string) error {
 // entity's timer with the same name, which has 1 to 256 bytes and does not start with "mesh-".
 //
 // For a durable kind, the timer is committed with the state, and each tick takes effect exactly
-// once. If its handler fails, the tick is retried with backoff. For an in-memory kind, the timer
+// once. If its handler fails, the tick is retried like a message. For an in-memory kind, the timer
 // moves with its entity and keeps it in memory, a crash loses it, and a failed tick is not retried.
 //
 // The error is InvalidArgument if the name, the schedule or req is invalid, or if the method

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"slices"
-	"strings"
 	"time"
 	"weak"
 
@@ -34,7 +33,7 @@ func (c *Context) rearm(name, periodic string, due time.Time, body []byte) {
 		return
 	}
 	now := c.registry.clock()
-	if strings.HasPrefix(periodic, schedule.CronPrefix) {
+	if schedule.IsCron(periodic) {
 		now = c.registry.wall()
 	}
 	next, err := schedule.Next(periodic, due, now)

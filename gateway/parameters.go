@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/callid"
 	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/duration"
 	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -206,7 +207,7 @@ func (p *callParams) set(name, value string) (err error) {
 	case "retry":
 		p.retry, err = parseFlag(value)
 	case "delay":
-		if p.delay, err = time.ParseDuration(value); err != nil || p.delay <= 0 {
+		if p.delay, err = duration.Parse(value); err != nil || p.delay <= 0 {
 			return errors.New("want a time such as 90s or 72h")
 		}
 	default:
@@ -219,7 +220,7 @@ func (p *callParams) set(name, value string) (err error) {
 const maxTimeout = time.Hour
 
 func parseDuration(value string) (time.Duration, error) {
-	d, err := time.ParseDuration(value)
+	d, err := duration.Parse(value)
 	if err != nil || d <= 0 || d > maxTimeout {
 		return 0, errors.New("want a time from 1ms to 1h, such as 500ms or 2s")
 	}

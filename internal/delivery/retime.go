@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"strings"
 	"sync"
 	"time"
 
@@ -93,7 +92,7 @@ func (h *Header) wallTime(m *store.Message) time.Time {
 	switch {
 	case h.At != 0:
 		return time.UnixMicro(h.At)
-	case strings.HasPrefix(h.Schedule, schedule.CronPrefix): // from version 0.1, whose store time was wall time
+	case schedule.IsCron(h.Schedule): // from version 0.1, whose store time was wall time
 		return m.Due
 	}
 	return time.Time{}

@@ -17,8 +17,10 @@ const minPeriod = time.Millisecond
 
 const everyPrefix = "@every "
 
-// CronPrefix starts the schedule of a cron expression.
-const CronPrefix = "CRON_TZ="
+const cronPrefix = "CRON_TZ="
+
+// IsCron reports whether a schedule is a cron expression, whose ticks are in wall time.
+func IsCron(schedule string) bool { return strings.HasPrefix(schedule, cronPrefix) }
 
 // Every returns the schedule that ticks at a fixed rate.
 func Every(period time.Duration) (string, error) {
@@ -37,7 +39,7 @@ func Cron(expression, zone string) (string, error) {
 	case strings.Contains(expression, "TZ="):
 		return "", fmt.Errorf("cron expression %.128q: pass the time zone separately", expression)
 	}
-	return CronPrefix + location.String() + " " + expression, nil
+	return cronPrefix + location.String() + " " + expression, nil
 }
 
 // errNoTick means that a cron expression matches no time in the next five years.
@@ -56,30 +58,57 @@ func Next(schedule string, previous, now time.Time) (time.Time, error) {
 		}
 		return now.Add(period - now.Sub(previous)%period), nil
 	}
+	_, expression, _ := strings.Cut(schedule, " ")
 	parsed, err := cron.ParseStandard(schedule)
 	if err == nil {
-		next := parsed.Next(now)
-		for !next.IsZero() && isRepeated(parsed, previous, next) {
-			next = parsed.Next(next)
+		var next time.Time
+		if spec, ok := parsed.(*cron.SpecSchedule); ok {
+			next = nextTick(*spec, expression, now)
+		} else {
+			next = parsed.Next(now)
 		}
 		if !next.IsZero() {
 			return next, nil
 		}
 		err = errNoTick
 	}
-	_, expression, _ := strings.Cut(schedule, " ")
 	return time.Time{}, fmt.Errorf("cron expression %.128q: %w", expression, err)
 }
 
-// isRepeated reports whether next matches only because the clocks were set back since previous. As
-// in cron(8), that is no tick, unless the schedule runs in every hour.
-func isRepeated(s cron.Schedule, previous, next time.Time) bool {
-	const everyHour = 1<<24 - 1
-	spec, ok := s.(*cron.SpecSchedule)
-	if !ok || spec.Hour&everyHour == everyHour {
-		return false
+// nextTick returns the first tick after now, or the zero time. It follows cron(8): a day matches if either
+// of its fields does, unless one starts with "*". A time that the clocks skip is late by that much, and one
+// that they repeat ticks once, unless the schedule runs in every hour.
+//
+// The library mishandles some changes of the offset, so it only matches local times, which are written as UTC.
+func nextTick(spec cron.SpecSchedule, expression string, now time.Time) (first time.Time) {
+	const allHours = 1<<24 - 1
+	zone, fields := spec.Location, strings.Fields(expression)
+	spec.Location = time.UTC
+	spec.DowOrDom = len(fields) == 5 && !strings.ContainsAny(fields[2][:1]+fields[4][:1], "*?")
+	offsetAt := func(t time.Time) time.Duration {
+		_, seconds := t.In(zone).Zone()
+		return time.Duration(seconds) * time.Second
 	}
-	_, before := previous.In(spec.Location).Zone()
-	_, after := next.In(spec.Location).Zone()
-	return next.Sub(previous) <= time.Duration(before-after)*time.Second
+	// Each round covers a period with one offset. A time that the previous one has skipped may still be ahead.
+	for t := now.Add(-24 * time.Hour); first.IsZero() || t.Before(first); {
+		start, end := t.In(zone).ZoneBounds()
+		if !end.IsZero() && !end.After(t) { // package time ends a leap year a day early
+			end = t.Add(24 * time.Hour)
+		}
+		offset, from, until := offsetAt(t), start, end
+		if spec.Hour&allHours != allHours {
+			from, until = start.Add(max(offsetAt(start.Add(-time.Second))-offset, 0)), end.Add(max(offsetAt(end)-offset, 0))
+		}
+		if from = from.Add(-time.Second); from.Before(now) {
+			from = now
+		}
+		local := spec.Next(from.Add(offset).UTC())
+		if tick := local.Add(-offset); !local.IsZero() && (end.IsZero() || tick.Before(until)) && (first.IsZero() || tick.Before(first)) {
+			first = tick
+		}
+		if t = end; local.IsZero() || end.IsZero() {
+			break
+		}
+	}
+	return first
 }

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/meshnode/meshnode/internal/duration"
 )
 
 // value is a pflag.Value with a custom parser, so that malformed input is rejected before the
@@ -143,7 +145,7 @@ func ParseCount(least, most int) func(string) (int, error) {
 
 // ParseDuration parses a non-negative duration.
 func ParseDuration(text string) (time.Duration, error) {
-	d, err := time.ParseDuration(text)
+	d, err := duration.Parse(text)
 	if err != nil || d < 0 {
 		return 0, errors.New("want a duration, such as 30s, or 0")
 	}
@@ -152,7 +154,7 @@ func ParseDuration(text string) (time.Duration, error) {
 
 // ParseTimeout parses a positive duration.
 func ParseTimeout(text string) (time.Duration, error) {
-	d, err := time.ParseDuration(text)
+	d, err := duration.Parse(text)
 	if err != nil || d <= 0 {
 		return 0, errors.New("want a positive duration, such as 500ms or 5s")
 	}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/duration"
 	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -55,7 +56,7 @@ func (f *storeFlags) add(cmd *cobra.Command) {
 	flags.StringVar(&f.passwordFile, "store-password-file", "", "read the database password from this `file`; otherwise it comes from the URL or PGPASSWORD")
 	flags.StringVar(&f.schema, "store-schema", "", "PostgreSQL `schema` of the tables; defaults to meshnode, or meshnode_NAME with --cluster NAME")
 	cli.Flag(cmd, &f.retention, "store-retention", "", "24h", "keep the id and the reply of a delivered call for this `duration`", func(text string) (time.Duration, error) {
-		d, err := time.ParseDuration(text)
+		d, err := duration.Parse(text)
 		if err != nil || d < time.Minute {
 			return 0, errors.New("want a duration of at least 1m, such as 24h")
 		}
