@@ -1,6 +1,8 @@
 package admin
 
 import (
+	"time"
+
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -44,10 +46,10 @@ type (
 		MembersDigest string `json:"members_digest"`
 		// App is nil if the node has no app. Ready does not depend on it; see Node.Readiness.
 		App *AppStatus `json:"app,omitempty"`
-		// StorageProblem is why the node's store or storage settings make it fail Node.Readiness.
-		StorageProblem string `json:"storage_problem,omitempty"`
-		Store          string `json:"store,omitempty"` // the id of the store that it is bound to, 16 hex digits
-		Time           int64  `json:"time"`            // on its wall clock, in Unix microseconds
+		// Problem is why its storage or its connections make the node fail Node.Readiness.
+		Problem string `json:"problem,omitempty"`
+		Store   string `json:"store,omitempty"` // the id of the store that it is bound to, 16 hex digits
+		Time    int64  `json:"time"`            // on its wall clock, in Unix microseconds
 		// PeakOwners is the highest number of owners that the node knows its cluster to have had.
 		PeakOwners int `json:"peak_owners,omitempty"`
 		Versions
@@ -121,12 +123,18 @@ type (
 		Owners      []string `json:"owners"` // primary first
 		Fingerprint string   `json:"fingerprint"`
 	}
-	// MethodsRequest is empty.
-	MethodsRequest struct{}
+	// MethodsRequest asks for all methods, or for the declaration of one.
+	MethodsRequest struct {
+		Describe string `json:"describe,omitempty"` // the name of that method
+	}
 	// MethodsReply lists methods by name, sorted. "cart.*" stands for all methods of a service.
 	MethodsReply struct {
 		Node    string   `json:"node"`
 		Methods []string `json:"methods"`
+		// These describe one method; see rpc.DefaultTimeout and rpc.MessageRetries.
+		Timeout  time.Duration `json:"timeout_ns,omitempty"`
+		Attempts int           `json:"attempts,omitempty"`
+		Backoff  time.Duration `json:"backoff_ns,omitempty"`
 	}
 	// LeaveRequest is empty.
 	LeaveRequest struct{}

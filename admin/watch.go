@@ -32,5 +32,6 @@ type (
 		State    string  `json:"state"` // as in MemberInfo.Serving; a member that is not proven is joining
 		Boot     uint64  `json:"boot"`
 		Services []byte  `json:"services,omitempty"` // service ids, encoded as membership.Services
+		Classes  []byte  `json:"classes,omitempty"`  // see membership.Storage
 	}
 )

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"strings"
@@ -153,11 +152,7 @@ func (a *appKind) run(c *Context, state *document, request []byte) (reply *[]byt
 	if req.Version, err = c.Version(); err != nil {
 		return nil, err
 	}
-	if c.durable != nil {
-		req.CallID = c.durable.id.Stored()
-	} else {
-		req.CallID = rand.Text()
-	}
+	req.CallID = c.CallID()
 	resp, err := a.invoke(c, req)
 	if err == nil {
 		err = a.apply(c, state, resp)

@@ -21,11 +21,15 @@ const (
 // chain returns the execution.ChainMetadata to send with this handler's calls. It appends this
 // call's element: its chainID, a space, and the entity's name.
 func (c *Context) chain() string {
-	r := c.registry
-	if c.chainID.Load() == 0 {
-		c.chainID.CompareAndSwap(0, r.chainIDs.Add(1))
-	}
+	c.ensureChainID()
 	return c.info.Metadata[execution.ChainMetadata] + c.chainElement() + "\x00"
+}
+
+func (c *Context) ensureChainID() uint64 {
+	if c.chainID.Load() == 0 {
+		c.chainID.CompareAndSwap(0, c.registry.chainIDs.Add(1))
+	}
+	return c.chainID.Load()
 }
 
 func (c *Context) chainElement() string {

@@ -3,12 +3,14 @@ package entity
 import (
 	"context"
 	"hash/maphash"
+	"strconv"
 	"sync/atomic"
 
 	"github.com/meshnode/meshnode/internal/callid"
 	"github.com/meshnode/meshnode/internal/chunks"
 	"github.com/meshnode/meshnode/internal/entityrpc"
 	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/queuerpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -35,6 +37,25 @@ func (c *Context) Key() string {
 		return c.durable.target.Key
 	}
 	return c.entity.key
+}
+
+// CallID identifies the call: it differs between kinds, keys, calls and the ticks of a timer. Pass it to
+// external systems as an idempotency key. It is the same in each run of a call to a durable entity, and in
+// each delivery of a durable call. It has 32 hex digits.
+func (c *Context) CallID() string {
+	if receipt, _ := queuerpc.ReceiptOf(c.info.Metadata); receipt != nil {
+		return receipt.CallID()
+	}
+	var call string
+	switch {
+	case c.durable != nil && c.durable.id.Token != "":
+		call = c.durable.id.Stored()
+	case c.timer != nil:
+		call = c.timer.ID
+	default:
+		call = strconv.FormatUint(c.ensureChainID(), 10)
+	}
+	return callid.Digest(c.registry.name, c.Key(), call)
 }
 
 // Version returns the version of the state that the handler has received, or 0 for a new or

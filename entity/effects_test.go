@@ -102,7 +102,7 @@ func TestTimerContinuesAfterHandlerError(t *testing.T) {
 			defer mu.Unlock()
 			if a.Balance++; a.Balance == 2 && failures[ctx.Key()] < 2 {
 				failures[ctx.Key()]++
-				return "", rpc.Errorf(rpc.FailedPrecondition, "not now")
+				return "", rpc.Errorf(rpc.Internal, "not now")
 			}
 			switch {
 			case a.Balance == 5:

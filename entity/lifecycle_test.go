@@ -79,6 +79,7 @@ func TestOldVersionKeepsNewState(t *testing.T) {
 			want   string
 		}{
 			{1, map[string]any{"Balance": 5, "Owner": "alice"}, "has the field .Owner"},
+			{1, map[string]any{"Balance": 5, "Enabled": false}, "has the field .Enabled"}, // it may be a pointer
 			{2, map[string]any{"Balance": 5}, "has schema version 2"},
 		} {
 			h.put(t, "x", c.schema, c.state)
@@ -92,7 +93,7 @@ func TestOldVersionKeepsNewState(t *testing.T) {
 				t.Errorf("%s: the state has changed", c.want)
 			}
 		}
-		h.put(t, "x", 1, map[string]any{"Balance": 5, "Owner": ""}) // nothing is lost
+		h.put(t, "x", 1, map[string]any{"Balance": 5, "Owner": nil}) // nothing is lost
 		if got := h.deposit(n, "x", 1); got != 6 {
 			t.Errorf("balance %d; want 6", got)
 		}

@@ -56,7 +56,10 @@ func (r *registry) declare(spec *rpc.Spec) {
 	r.host.mu.Lock()
 	defer r.host.mu.Unlock()
 	d := *r.declared.Load()
-	d.methods = append(slices.Clip(d.methods), entityrpc.Method{Name: spec.Name()[len(r.name)+1:], Timeout: spec.Policy().Timeout})
+	d.methods = append(slices.Clip(d.methods), entityrpc.Method{
+		Name: spec.Name()[len(r.name)+1:], Timeout: spec.Policy().Timeout,
+		Attempts: spec.Internal.Attempts, Backoff: spec.Internal.Backoff,
+	})
 	slices.SortFunc(d.methods, func(a, b entityrpc.Method) int { return strings.Compare(a.Name, b.Name) })
 	r.declared.Store(&d)
 }

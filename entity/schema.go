@@ -7,6 +7,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/entityrpc"
@@ -115,27 +116,27 @@ func (r *registry) decodeStored(key string, stored storedState) (state any, d de
 	if bytes.Equal(d.encoded, stored.state) {
 		d.encoded = stored.state // share the memory
 	} else if stored.exists && stored.schema == r.schema && r.app == nil {
-		d.unknownField = droppedField(stored.state, d.encoded)
+		d.unknownField = droppedField(reflect.TypeOf(state), stored.state, d.encoded)
 	}
 	return state, d, nil
 }
 
-// droppedField compares two encoded values, and returns the path of a map entry that only before
-// has, or "". Entries with empty values do not count, because omitempty drops them too.
-func droppedField(before, after []byte) string {
+// droppedField compares two encoded values of type t, and returns the path of a map entry that only before
+// has, or "". A null does not count, nor does the empty value of a field that t has, which omitempty drops.
+func droppedField(t reflect.Type, before, after []byte) string {
 	var old, now any
 	if rpc.Decode(before, &old) != nil || rpc.Decode(after, &now) != nil { // an extension type
 		return ""
 	}
-	return droppedPath(reflect.ValueOf(old), reflect.ValueOf(now))
+	return droppedPath(t, reflect.ValueOf(old), reflect.ValueOf(now))
 }
 
-func droppedPath(before, after reflect.Value) string {
+func droppedPath(t reflect.Type, before, after reflect.Value) string {
 	switch {
 	case before.Kind() != after.Kind():
 	case before.Kind() == reflect.Slice && before.Type().Elem().Kind() == reflect.Interface && before.Type() == after.Type():
 		for i := range min(before.Len(), after.Len()) {
-			if path := droppedPath(before.Index(i).Elem(), after.Index(i).Elem()); path != "" {
+			if path := droppedPath(memberType(t, ""), before.Index(i).Elem(), after.Index(i).Elem()); path != "" {
 				return fmt.Sprintf("[%d]%s", i, path)
 			}
 		}
@@ -143,12 +144,35 @@ func droppedPath(before, after reflect.Value) string {
 		old, now := entries(before), entries(after)
 		for _, name := range slices.Sorted(maps.Keys(old)) {
 			kept, ok := now[name]
-			if path := droppedPath(old[name], kept); path != "" || !ok && !isEmpty(old[name]) {
+			member := memberType(t, name)
+			isLost := !ok && old[name].IsValid() && (member == nil || !isEmpty(old[name]))
+			if path := droppedPath(member, old[name], kept); path != "" || isLost {
 				return "." + name + path
 			}
 		}
 	}
 	return ""
+}
+
+// memberType returns the type of t's elements, or of its field with an encoded name. It returns nil if t is
+// nil, or has no such field.
+func memberType(t reflect.Type, name string) reflect.Type {
+	for t != nil && t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	switch {
+	case t == nil || t.Kind() == reflect.Interface:
+		return t
+	case t.Kind() == reflect.Map || t.Kind() == reflect.Slice || t.Kind() == reflect.Array:
+		return t.Elem()
+	case t.Kind() == reflect.Struct:
+		for _, f := range reflect.VisibleFields(t) {
+			if tag, _, _ := strings.Cut(cmp.Or(f.Tag.Get("msgpack"), f.Tag.Get("json")), ","); f.IsExported() && cmp.Or(tag, f.Name) == name {
+				return f.Type
+			}
+		}
+	}
+	return nil
 }
 
 // entries returns the values of a decoded map by the text of their keys.
@@ -161,5 +185,5 @@ func entries(m reflect.Value) map[string]reflect.Value {
 }
 
 func isEmpty(v reflect.Value) bool {
-	return !v.IsValid() || v.IsZero() || (v.Kind() == reflect.Map || v.Kind() == reflect.Slice) && v.Len() == 0
+	return v.IsZero() || (v.Kind() == reflect.Map || v.Kind() == reflect.Slice) && v.Len() == 0
 }

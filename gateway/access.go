@@ -54,7 +54,22 @@ func newAccess(cfg Access) *access {
 // Invariant: it has a role, and is never a cluster member, even with a member's certificate.
 type principal struct {
 	rpc.Identity
-	token *activeToken // nil if no token authenticated it
+	token   *activeToken // nil if no token authenticated it
+	ticket  string       // empty if none did
+	expires time.Time    // of the certificate that did, or zero
+	owner   string       // see quota
+}
+
+// whileValid returns a context that is canceled when the credential is revoked or expires.
+func (c *principal) whileValid(ctx context.Context) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	stopWatching := func() bool { return false }
+	if c.token != nil {
+		stopWatching = context.AfterFunc(c.token.ctx, cancel)
+	} else if !c.expires.IsZero() {
+		stopWatching = time.AfterFunc(time.Until(c.expires), cancel).Stop
+	}
+	return ctx, func() { stopWatching(); cancel() }
 }
 
 const bearerChallenge = `Bearer realm="meshnode"`
@@ -64,7 +79,8 @@ const bearerChallenge = `Bearer realm="meshnode"`
 // overrides both. If no credentials are configured, every sender is an admin.
 func (a *access) authenticate(r *http.Request, tickets bool) (principal, error) {
 	var c principal
-	if verified(r) && (a.Certificates || !a.required) {
+	expires := certificateExpiry(r)
+	if time.Now().Before(expires) && (a.Certificates || !a.required) {
 		leaf := r.TLS.PeerCertificates[0]
 		role, _ := dispatch.ParseRole(certs.Role(leaf)) // zero selects the default role
 		c.Identity = rpc.Identity{Name: certs.Subject(leaf), Verified: true, Role: dispatch.EffectiveRole(role)}
@@ -73,13 +89,14 @@ func (a *access) authenticate(r *http.Request, tickets bool) (principal, error) 
 		c.Role = rpc.RoleAdmin
 		return c, nil
 	}
+	c.expires = expires
 	if tickets && r.Method == http.MethodGet {
 		if ticket := r.URL.Query().Get(ticketParameter); ticket != "" {
 			return a.redeem(r, ticket)
 		}
 	}
-	if token := a.bearer(r); token != nil && dispatch.EffectiveRole(token.Role) > c.Role {
-		c = principal{token.identity(), token}
+	if token := a.bearer(r); token != nil && token.identity().Role > c.Role {
+		c = principal{Identity: token.identity(), token: token}
 	}
 	if c.Role != 0 {
 		return c, nil
@@ -114,24 +131,30 @@ func requireRole(who rpc.Identity, need rpc.Role, action string) error {
 	return &callError{dispatch.MarkNotExecuted(rpc.Errorf(rpc.PermissionDenied, "%s requires the role %s; %s has the role %s", action, need, who, who.Role), true)}
 }
 
-// verified reports whether the client has shown a certificate that the server trusts. A
-// connection may outlast its certificate, so each request checks that it has not expired.
-func verified(r *http.Request) bool {
-	expired := func(c *x509.Certificate) bool { return time.Now().After(c.NotAfter) }
-	valid := func(chain []*x509.Certificate) bool { return !slices.ContainsFunc(chain, expired) }
-	return r.TLS != nil && slices.ContainsFunc(r.TLS.VerifiedChains, valid)
+// certificateExpiry returns when the client's certificate expires, which a connection may outlast. It is zero
+// unless the server trusts that certificate.
+func certificateExpiry(r *http.Request) (latest time.Time) {
+	if r.TLS == nil {
+		return latest
+	}
+	for _, chain := range r.TLS.VerifiedChains {
+		if end := slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter; end.After(latest) {
+			latest = end
+		}
+	}
+	return latest
 }
 
-// identityKey is the context key of a request's rpc.Identity.
-type identityKey struct{}
+// principalKey is the context key of a request's *principal.
+type principalKey struct{}
 
-// identityOf returns the authenticated identity of a request. It panics on public routes.
-func identityOf(r *http.Request) rpc.Identity {
-	return r.Context().Value(identityKey{}).(rpc.Identity)
-}
+// principalOf returns the authenticated sender of a request. It panics on public routes.
+func principalOf(r *http.Request) *principal { return r.Context().Value(principalKey{}).(*principal) }
+
+func identityOf(r *http.Request) rpc.Identity { return principalOf(r).Identity }
 
 // checkOrigin rejects cross-origin browser requests, except from Access.Origins. It also rejects
-// DNS rebinding, but only on a loopback port without authentication. The gateway uses no cookies,
+// DNS rebinding, on a plaintext port without authentication. The gateway uses no cookies,
 // but a browser can reach ports that a remote attacker cannot, such as those on loopback.
 func (a *access) checkOrigin(r *http.Request) error {
 	origin := r.Header.Get("Origin")
@@ -142,10 +165,10 @@ func (a *access) checkOrigin(r *http.Request) error {
 	if origin != "" && !sameOrigin(origin, r.Host) || site != "" && site != "same-origin" && site != "none" {
 		return &httpError{status: http.StatusForbidden, text: "web pages of other sites may not make requests here; the gateway must name their origin"}
 	}
-	if !a.required && onLoopback(r) && !a.isLocalHost(r.Host) {
+	if !a.required && r.TLS == nil && r.Context().Value(http.LocalAddrContextKey) != nil && !a.isLocalHost(r.Host) {
 		return &httpError{
 			status: http.StatusMisdirectedRequest,
-			text:   fmt.Sprintf("the host %.64q is not this one; want localhost, an IP address, or the host of an allowed origin", r.Host),
+			text:   fmt.Sprintf("the host %.64q is not this one; want an IP address, a name without a public domain, or the host of an allowed origin", r.Host),
 		}
 	}
 	return nil
@@ -157,25 +180,16 @@ func sameOrigin(origin, host string) bool {
 	return err == nil && u.Host != "" && strings.EqualFold(u.Host, host)
 }
 
-// onLoopback reports whether the request arrived on a loopback address.
-func onLoopback(r *http.Request) bool {
-	addr, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
-	if !ok {
-		return false
-	}
-	at, err := netip.ParseAddrPort(addr.String())
-	return err == nil && at.Addr().Unmap().IsLoopback()
-}
-
-// isLocalHost reports whether a Host header is localhost, any IP address or an allowed origin's. In
-// a DNS rebinding attack the header holds the attacker's domain.
+// isLocalHost reports whether a Host header is an IP address, a name that nobody can register, or an allowed
+// origin's. In a DNS rebinding attack the header holds the attacker's domain.
 func (a *access) isLocalHost(host string) bool {
 	name := host
 	if h, _, err := net.SplitHostPort(host); err == nil {
 		name = h
 	}
 	name = strings.ToLower(strings.Trim(name, "[]"))
-	if _, err := netip.ParseAddr(name); err == nil || name == "localhost" || strings.HasSuffix(name, ".localhost") {
+	dot := strings.LastIndexByte(name, '.')
+	if _, err := netip.ParseAddr(name); err == nil || dot < 0 || slices.Contains([]string{"localhost", "local", "internal", "svc"}, name[dot+1:]) {
 		return true
 	}
 	return slices.ContainsFunc(a.Origins, func(origin string) bool { return sameOrigin(origin, host) })
@@ -207,6 +221,8 @@ type Token struct {
 	Name   string   // identifies the client in logs and in rpc.Info.Caller
 	Role   rpc.Role // zero means rpc.RoleCall
 	Secret string   // a token with an empty secret is ignored
+	// MetricsOnly limits the token to /metrics. Role is then ignored.
+	MetricsOnly bool
 }
 
 // activeToken is a token that the gateway accepts.
@@ -220,6 +236,9 @@ type activeToken struct {
 }
 
 func (t *activeToken) identity() rpc.Identity {
+	if t.MetricsOnly {
+		return rpc.Identity{Name: t.Name, Role: rpc.RoleRead}
+	}
 	return rpc.Identity{Name: t.Name, Role: dispatch.EffectiveRole(t.Role)}
 }
 

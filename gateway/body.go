@@ -12,7 +12,8 @@ import (
 
 // body is a buffered request body. It counts against Limits.MaxBodies until release is called.
 type body struct {
-	gateway  *Gateway
+	quota    *quota
+	owner    string
 	data     []byte
 	reserved int64
 }
@@ -33,7 +34,7 @@ func (g *Gateway) readBody(w http.ResponseWriter, r *http.Request) (*body, error
 	if r.ContentLength > int64(limit) {
 		return nil, tooLong
 	}
-	b := &body{gateway: g}
+	b := &body{quota: &g.bodies, owner: principalOf(r).owner}
 	if r.ContentLength == 0 {
 		return b, nil
 	}
@@ -82,12 +83,8 @@ func (b *body) grow(declared int) error {
 	if more == 0 {
 		more = min(max(declared+1, minInitialBuffer), maxInitialBuffer) // one extra byte to detect EOF
 	}
-	if b.gateway.bodies.Add(int64(more)) > b.gateway.cfg.Limits.MaxBodies {
-		b.gateway.bodies.Add(-int64(more))
-		return &httpError{
-			status: http.StatusServiceUnavailable, retryAfter: time.Second,
-			text: "this gateway has as many requests in memory as it may; try again",
-		}
+	if err := b.quota.acquire(b.owner, int64(more)); err != nil {
+		return err
 	}
 	b.reserved += int64(more)
 	b.data = slices.Grow(b.data, more)
@@ -96,6 +93,6 @@ func (b *body) grow(declared int) error {
 
 // release returns the body's memory to the Limits.MaxBodies budget.
 func (b *body) release() {
-	b.gateway.bodies.Add(-b.reserved)
+	b.quota.release(b.owner, b.reserved)
 	b.reserved = 0
 }

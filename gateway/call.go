@@ -63,11 +63,21 @@ func (g *Gateway) call(w http.ResponseWriter, r *http.Request, q url.Values) err
 		return g.callStreamed(w, r, call, streamed)
 	}
 	err = g.node.Invoke(r.Context(), call)
+	g.correctClock(w.Header(), call, params.callID)
 	if g.setRouteHeaders(w.Header(), call); err != nil {
 		return &callError{rpc.AsError(err)}
 	}
 	writeReply(w, out, replyOf(call))
 	return nil
+}
+
+// correctClock tells a client the store's time if its call id had to be replaced. Otherwise the retries of
+// its next calls could not be deduplicated.
+func (g *Gateway) correctClock(h http.Header, call *rpc.Call, sent callid.ID) {
+	if id := call.Internal.ID; id.Sent() && sent.Token != "" && !id.ID.Explicit() && id.ID.Token != sent.Token {
+		now := id.ID.Expires.Add(-callid.Margin - cmp.Or(call.Timeout, g.node.Internal().Timeout))
+		h.Set("Mesh-Store-Time", strconv.FormatInt(now.Unix(), 10))
+	}
 }
 
 func replyOf(call *rpc.Call) []byte {

@@ -31,10 +31,11 @@ func streamedType(h http.Header) string {
 // callStreamed makes a call, and responds with its chunks and then its reply or error. The response
 // starts with the first of them, so that an earlier error has its own status.
 func (g *Gateway) callStreamed(w http.ResponseWriter, r *http.Request, call *rpc.Call, media string) error {
-	if err := g.acquireStream(); err != nil {
+	release, err := g.acquireStream(r)
+	if err != nil {
 		return err
 	}
-	defer g.streams.Add(-1)
+	defer release()
 	var out *eventWriter
 	send := func(name string, value []byte) error {
 		if value = bytes.TrimSuffix(value, []byte("\n")); out == nil {
@@ -45,7 +46,7 @@ func (g *Gateway) callStreamed(w http.ResponseWriter, r *http.Request, call *rpc
 		}
 		return out.write(`{"%s":%s}`+"\n", name, value)
 	}
-	err := g.node.Internal().Chunks.Collect(r.Context(), func(ctx context.Context, name, sink string) error {
+	err = g.node.Internal().Chunks.Collect(r.Context(), func(ctx context.Context, name, sink string) error {
 		call.SetMetadata(name, sink)
 		call.OwnerOnly = true
 		return g.node.Invoke(ctx, call)

@@ -139,15 +139,16 @@ type subscriber struct {
 
 // events streams cluster changes until the client disconnects.
 func (g *Gateway) events(w http.ResponseWriter, r *http.Request, _ url.Values) error {
-	if err := g.acquireStream(); err != nil {
+	release, err := g.acquireStream(r)
+	if err != nil {
 		return err
 	}
-	defer g.streams.Add(-1)
+	defer release()
 	sub := &subscriber{node: g.node}
 	changed := g.node.Changed()
 	first := sub.state()
 	sub.out = startEvents(w)
-	err := sub.out.send("state", marshal(first))
+	err = sub.out.send("state", marshal(first))
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for idle := time.Duration(0); err == nil; {
@@ -169,16 +170,6 @@ func (g *Gateway) events(w http.ResponseWriter, r *http.Request, _ url.Values) e
 		}
 	}
 	return nil // the client disconnected
-}
-
-// acquireStream takes a slot of Limits.MaxStreams, or fails if none is free. The caller releases it
-// by decrementing g.streams.
-func (g *Gateway) acquireStream() error {
-	if g.streams.Add(1) > int64(g.cfg.Limits.MaxStreams) {
-		g.streams.Add(-1)
-		return &httpError{status: http.StatusServiceUnavailable, retryAfter: time.Second, text: "this gateway has as many streams open as it may; try again"}
-	}
-	return nil
 }
 
 // state returns the initial snapshot and records it as sent.

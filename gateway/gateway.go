@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -32,7 +31,8 @@ type Config struct {
 	Logger zerolog.Logger
 }
 
-// Limits caps the resources that clients can use. Zero fields take the defaults.
+// Limits caps the resources that clients can use. Zero fields take the defaults. One credential can take at
+// most three quarters of MaxBodies, MaxConns and MaxStreams.
 type Limits struct {
 	MaxBody       int           // bytes in one request body or WebSocket message; default 8 MiB
 	MaxBodies     int64         // total size of the bodies in memory, in bytes; default 256 MiB
@@ -58,21 +58,28 @@ func orDefault[T int | int64 | time.Duration](field *T, value T) {
 
 // Gateway is an http.Handler that translates HTTP requests into mesh calls.
 type Gateway struct {
-	node   *node.Node
-	cfg    Config
-	access *access
-	audit  zerolog.Logger // for admin requests
-	mux    http.ServeMux
-	stats  stats
-	scrape http.Handler // serves /metrics
+	node    *node.Node
+	cfg     Config
+	access  *access
+	audit   zerolog.Logger // for admin requests
+	denials zerolog.Logger // for wrong credentials
+	mux     http.ServeMux
+	stats   stats
+	scrape  http.Handler // serves /metrics
 
 	page    func() (*console.Page, error) // loaded on first use
 	pollers pollers
 
-	bodies  atomic.Int64 // bytes of request bodies in memory
-	streams atomic.Int64 // open streams, including event subscriptions
-	ctx     context.Context
-	cancel  context.CancelFunc // closes streams, which would otherwise outlive Serve
+	bodies  quota // bytes of request bodies in memory
+	streams quota // open streams, including event subscriptions
+	conns   quota // connections with requests in flight, if credentials are required
+
+	mu       sync.Mutex
+	tickets  map[string]int    // open streams
+	requests map[ownedConn]int // in flight
+
+	ctx    context.Context
+	cancel context.CancelFunc // closes streams, which would otherwise outlive Serve
 }
 
 // New returns a gateway that makes its calls through n. It can be served before n has started;
@@ -80,7 +87,11 @@ type Gateway struct {
 func New(n *node.Node, cfg Config) *Gateway {
 	cfg.Limits = cfg.Limits.withDefaults()
 	g := &Gateway{node: n, cfg: cfg, access: newAccess(cfg.Access), page: sync.OnceValues(console.New)}
-	g.scrape, g.audit = g.scraper(), ratelog.Limit(cfg.Logger, 1000)
+	g.scrape, g.audit, g.denials = g.scraper(), ratelog.Limit(cfg.Logger, 1000), ratelog.Limit(cfg.Logger, 10)
+	g.bodies = quota{what: "requests in memory", limit: cfg.Limits.MaxBodies}
+	g.streams = quota{what: "streams open", limit: int64(cfg.Limits.MaxStreams)}
+	g.conns = quota{what: "connections in use", limit: int64(cfg.Limits.MaxConns)}
+	g.tickets, g.requests = make(map[string]int), make(map[ownedConn]int)
 	g.ctx, g.cancel = context.WithCancel(context.Background())
 	for _, r := range g.routes() {
 		g.mux.HandleFunc(r.path, func(w http.ResponseWriter, req *http.Request) { g.serve(w, req, &r) })
@@ -90,15 +101,16 @@ func New(n *node.Node, cfg Config) *Gateway {
 
 // route is one HTTP endpoint.
 type route struct {
-	id      string   // operationId in the OpenAPI document
-	path    string   // pattern of http.ServeMux, without a method
-	methods []string // allowed HTTP methods
-	public  bool     // needs no authentication
-	events  bool     // responds with a stream, and accepts tickets
-	reply   object   // schema of the JSON response; nil if it has none
-	summary string   // shown in the index and the OpenAPI document
-	query   []string // names of the query parameters
-	serve   func(w http.ResponseWriter, r *http.Request, q url.Values) error
+	id       string   // operationId in the OpenAPI document
+	path     string   // pattern of http.ServeMux, without a method
+	methods  []string // allowed HTTP methods
+	public   bool     // needs no authentication
+	events   bool     // responds with a stream, and accepts tickets
+	upgrades bool     // accepts a WebSocket
+	reply    object   // schema of the JSON response; nil if it has none
+	summary  string   // shown in the index and the OpenAPI document
+	query    []string // names of the query parameters
+	serve    func(w http.ResponseWriter, r *http.Request, q url.Values) error
 }
 
 // ServeHTTP implements http.Handler.
@@ -113,7 +125,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // for handlers that you serve next to the gateway, such as pprof.
 func (g *Gateway) Protect(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		c, err := g.access.authenticate(r, false)
+		c, err := g.authenticate(r, false)
 		if err = cmp.Or(g.access.checkOrigin(r), err, requireRole(c.Identity, rpc.RoleAdmin, "this path")); err != nil {
 			rw := &responseWriter{ResponseWriter: w, timeout: g.cfg.Limits.ClientTimeout}
 			writeProblem(rw, err)
@@ -159,16 +171,22 @@ func (g *Gateway) dispatch(w http.ResponseWriter, r *http.Request, rt *route) er
 		return nil
 	}
 	if !rt.public {
-		c, err := g.access.authenticate(r, rt.events)
+		c, err := g.authenticate(r, rt.events)
+		if err != nil {
+			return err
+		} else if c.token != nil && c.token.MetricsOnly && rt.path != metricsPath {
+			return &httpError{status: http.StatusForbidden, text: "the role metrics allows only " + metricsPath}
+		}
+		release, err := g.acquireConn(r, rt, c.owner)
 		if err != nil {
 			return err
 		}
-		ctx := context.WithValue(r.Context(), identityKey{}, c.Identity)
-		if rt.events && c.token != nil { // a stream closes when its token is revoked
-			var cancel context.CancelFunc
-			ctx, cancel = context.WithCancel(ctx)
-			defer cancel()
-			defer context.AfterFunc(c.token.ctx, cancel)()
+		defer release()
+		ctx := context.WithValue(r.Context(), principalKey{}, &c)
+		if rt.events {
+			var stop func()
+			ctx, stop = c.whileValid(ctx)
+			defer stop()
 		}
 		r = r.WithContext(ctx)
 	}
@@ -180,6 +198,21 @@ func (g *Gateway) dispatch(w http.ResponseWriter, r *http.Request, rt *route) er
 		return err
 	}
 	return rt.serve(w, r, q)
+}
+
+// authenticate identifies the sender of a request, and logs a wrong credential.
+func (g *Gateway) authenticate(r *http.Request, tickets bool) (principal, error) {
+	c, err := g.access.authenticate(r, tickets)
+	if err != nil && (r.Header.Get("Authorization") != "" || r.URL.Query().Has(ticketParameter)) {
+		g.denials.Warn().Str("client", r.RemoteAddr).Str("path", r.URL.Path[:min(len(r.URL.Path), 256)]).Msg("rejected an HTTP request with an unknown token or ticket")
+	}
+	if g.access.required {
+		c.owner = "credential " + c.Name
+	}
+	if c.ticket != "" { // pages must not lock out the backend that has issued their tickets
+		c.owner = "tickets of " + c.Name
+	}
+	return c, err
 }
 
 // checkMethod rejects HTTP methods that the route does not support, and GETs with a body.

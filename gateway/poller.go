@@ -137,10 +137,11 @@ func (g *Gateway) mesh(w http.ResponseWriter, r *http.Request, _ url.Values) err
 // timeline, then an "events" event with any new or changed timeline entries. If the poll fails, it
 // sends a "failed" event with a problem.
 func (g *Gateway) meshEvents(w http.ResponseWriter, r *http.Request, _ url.Values) error {
-	if err := g.acquireStream(); err != nil {
+	release, err := g.acquireStream(r)
+	if err != nil {
 		return err
 	}
-	defer g.streams.Add(-1)
+	defer release()
 	p, unsubscribe := g.pollers.subscribe(g.node, identityOf(r))
 	defer unsubscribe()
 	out := startEvents(w)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+	"github.com/meshnode/meshnode/internal/queuerpc"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
@@ -51,13 +52,17 @@ func (g *Gateway) queueStatus(w http.ResponseWriter, r *http.Request, _ url.Valu
 func (g *Gateway) storeStatus(w http.ResponseWriter, r *http.Request, _ url.Values) error {
 	status, err := admin.StoreStatus.Call(r.Context(), g.callerFor(r), &struct{}{}, rpc.Peer(g.node.Name()))
 	if errors.Is(err, rpc.Unimplemented) {
-		err = rpc.Errorf(rpc.Unimplemented, "this node does not use the built-in store")
+		err = rpc.Errorf(rpc.Unimplemented, "this node has no store")
 	}
 	return writeResult(w, status, err)
 }
 
+func filterOf(q url.Values) queue.Query {
+	return queue.Query{State: queue.State(q.Get("state")), Service: q.Get("service"), Key: q.Get("key"), Method: q.Get("method")}
+}
+
 func (g *Gateway) listQueue(w http.ResponseWriter, r *http.Request, q url.Values) (err error) {
-	query := queue.Query{State: queue.State(q.Get("state")), Service: q.Get("service"), Key: q.Get("key")}
+	query := filterOf(q)
 	if q.Has("limit") {
 		if query.Limit, err = strconv.Atoi(q.Get("limit")); err != nil || query.Limit < 1 {
 			return badRequest("the query parameter limit: want a positive number")
@@ -111,14 +116,26 @@ func requiredID(q url.Values) (string, error) {
 	return q.Get("id"), nil
 }
 
-// updateCall returns the handler that applies a method of queue.Queue to the call with the id.
+// updateCall returns the handler that applies a method of queue.Queue to the call with the id, or to all
+// that match a filter.
 func (g *Gateway) updateCall(update func(*queue.Queue, context.Context, string) error) func(http.ResponseWriter, *http.Request, url.Values) error {
 	return func(w http.ResponseWriter, r *http.Request, q url.Values) error {
-		id, err := requiredID(q)
-		if err != nil {
-			return err
+		calls, filter := g.queueFor(r), filterOf(q)
+		if filter == (queue.Query{}) {
+			id, err := requiredID(q)
+			if err != nil {
+				return err
+			}
+			return writeResult(w, nil, update(calls, r.Context(), id))
+		} else if q.Has("id") {
+			return badRequest("want either an id or a filter")
 		}
-		return writeResult(w, nil, update(g.queueFor(r), r.Context(), id))
+		ids, err := calls.Select(r.Context(), filter)
+		if err != nil {
+			return writeResult(w, nil, err)
+		}
+		n, err := queuerpc.UpdateAll(r.Context(), ids, func(ctx context.Context, id string) error { return update(calls, ctx, id) })
+		return writeResult(w, map[string]int{"matched": len(ids), "changed": n}, err)
 	}
 }
 

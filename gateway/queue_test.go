@@ -33,7 +33,7 @@ func TestDurableCallsUseStore(t *testing.T) {
 			return a
 		}
 		send("POST", "/v1/call/mesh.Echo?key=k&durable", 501, "--store")
-		send("GET", "/v1/store", 501, "does not use the built-in store")
+		send("GET", "/v1/store", 501, "has no store")
 		addStore(t, l.nodes[1])
 		send("POST", "/v1/call/mesh.Echo?key=k&durable=now", 200, `"data":"hi"`)
 		location := send("POST", "/v1/call/mesh.Echo?key=k&durable=a%26b&delay=10s", 202, "").Header.Get("Location")

@@ -118,7 +118,7 @@ func TestTickets(t *testing.T) {
 			"another parameter":    {"GET " + good + "&message=1", 401, nil},
 			"a header":             {"GET " + good, 400, []string{"Mesh-Meta-User", "bob"}},
 			"extended":             {"GET " + target + "&ticket=9" + ticket, 401, nil},
-			"expired":              {"GET " + target + "&ticket=" + signTicket(secretOf(rpc.RoleCall), u, time.Now().Unix()), 401, nil},
+			"expired":              {"GET " + target + "&ticket=" + signTicket(secretOf(rpc.RoleCall), u, time.Now().Unix(), "nonce"), 401, nil},
 			"the token in the URL": {"GET " + target + "&ticket=" + secretOf(rpc.RoleCall), 401, nil},
 			"as a bearer token":    {"GET " + target, 401, []string{"Authorization", "Bearer " + ticket}},
 			"for more tickets":     {"POST /v1/tickets?url=/v1/events&ticket=" + ticket, 401, nil},

@@ -10,19 +10,22 @@ import (
 	"github.com/meshnode/meshnode/queue"
 )
 
+const metricsPath = "/metrics"
+
 // routes returns all endpoints in documentation order.
 func (g *Gateway) routes() []route {
 	get, post, both := []string{http.MethodGet}, []string{http.MethodPost}, []string{http.MethodGet, http.MethodPost}
+	idOrFilter := []string{"id", "state", "service", "key", "method"}
 	return []route{
 		{id: "call", path: "/v1/call/{method}", methods: post, query: callParameters(), serve: g.call, summary: "Call a method of the mesh."},
-		{id: "stream", path: "/v1/stream/{method}", methods: both, events: true, query: append(callParameters(), "message", ticketParameter), serve: g.stream, summary: "Open a stream: a WebSocket, or server-sent events."},
+		{id: "stream", path: "/v1/stream/{method}", methods: both, events: true, upgrades: true, query: append(callParameters(), "message", ticketParameter), serve: g.stream, summary: "Open a stream: a WebSocket, or server-sent events."},
 		{id: "createTicket", path: "/v1/tickets", methods: post, reply: schemaRef("Ticket"), query: []string{"url", "ttl"}, serve: g.issueTicket, summary: "Get a short-lived URL with which a browser opens one stream."},
 
 		{id: "listKinds", path: "/v1/entities", methods: get, reply: arrayOf("Kind"), serve: g.listKinds, summary: "The kinds of entities, with their methods."},
 		{id: "listEntities", path: "/v1/entities/{kind}", methods: get, reply: schemaRef("EntityPage"), query: []string{"prefix", "from", "limit"}, serve: g.listEntities, summary: "A page of a kind's entities, sorted by key."},
 		{id: "getEntity", path: "/v1/entities/{kind}/{key}", methods: []string{http.MethodGet, http.MethodDelete}, reply: schemaRef("Entity"), serve: g.entity, summary: "Get or delete an entity's state and timers."},
 		{id: "deleteTimer", path: "/v1/entities/{kind}/{key}/timers/{name}", methods: []string{http.MethodDelete}, serve: g.deleteTimer, summary: "Delete a timer of an entity."},
-		{id: "subscribe", path: "/v1/entities/{kind}/{key}/events", methods: get, events: true, query: []string{"after", ticketParameter}, serve: g.subscribe, summary: "Subscribe to an entity's events: a WebSocket, or server-sent events."},
+		{id: "subscribe", path: "/v1/entities/{kind}/{key}/events", methods: get, events: true, upgrades: true, query: []string{"after", ticketParameter}, serve: g.subscribe, summary: "Subscribe to an entity's events: a WebSocket, or server-sent events."},
 
 		{id: "listMembers", path: "/v1/members", methods: get, reply: arrayOf("MemberInfo"), serve: g.members, summary: "The members known to this node, including those that recently failed or left."},
 		{id: "drainMember", path: "/v1/members/{member}/drain", methods: post, serve: g.drainMember, summary: "Take a member's keys away, and wait for the handoff. It keeps running."},
@@ -35,11 +38,11 @@ func (g *Gateway) routes() []route {
 		{id: "explainKey", path: "/v1/explain", methods: get, reply: schemaRef("Explanation"), query: []string{"key", "service"}, serve: g.explain, summary: "How each member routes one key."},
 		{id: "getStats", path: "/v1/stats", methods: get, reply: schemaRef("Counters"), serve: g.counters, summary: "The counters of this node."},
 		{id: "getQueue", path: "/v1/queue", methods: get, reply: schemaRef("QueueStatus"), serve: g.queueStatus, summary: "The backlog of durable calls and the number of dead letters."},
-		{id: "listQueuedCalls", path: "/v1/queue/calls", methods: get, reply: schemaRef("QueuePage"), query: []string{"state", "service", "key", "after", "limit"}, serve: g.listQueue, summary: "A page of durable calls and timers, oldest first."},
+		{id: "listQueuedCalls", path: "/v1/queue/calls", methods: get, reply: schemaRef("QueuePage"), query: []string{"state", "service", "key", "method", "after", "limit"}, serve: g.listQueue, summary: "A page of durable calls and timers, oldest first."},
 		{id: "getQueuedCall", path: "/v1/queue/call", methods: get, reply: schemaRef("ShownCall"), query: []string{"id", "wait"}, serve: g.showCall, summary: "One durable call with its request and reply; wait awaits its completion."},
 		{id: "cancelQueuedCall", path: "/v1/queue/cancel", methods: post, reply: schemaRef("QueuedCall"), query: []string{"id"}, serve: g.cancelCall, summary: "Make a pending call a dead letter."},
-		{id: "retryQueuedCall", path: "/v1/queue/retry", methods: post, query: []string{"id"}, serve: g.updateCall((*queue.Queue).Retry), summary: "Enqueue a dead letter again."},
-		{id: "dropQueuedCall", path: "/v1/queue/drop", methods: post, query: []string{"id"}, serve: g.updateCall((*queue.Queue).Drop), summary: "Delete a dead letter or a pending call."},
+		{id: "retryQueuedCall", path: "/v1/queue/retry", methods: post, query: idOrFilter, serve: g.updateCall((*queue.Queue).Retry), summary: "Enqueue a dead letter again, or all that match a filter."},
+		{id: "dropQueuedCall", path: "/v1/queue/drop", methods: post, query: idOrFilter, serve: g.updateCall((*queue.Queue).Drop), summary: "Delete a dead letter or a pending call, or all that match a filter."},
 		{id: "getStore", path: "/v1/store", methods: get, reply: schemaRef("StoreStatus"), serve: g.storeStatus, summary: "The health of the store, and the replicas of the built-in one."},
 		{id: "getMesh", path: "/v1/mesh", methods: get, reply: schemaRef("Mesh"), serve: g.mesh, summary: "A snapshot of the cluster: members, traffic and recent events."},
 		{id: "watchMesh", path: "/v1/mesh/events", methods: get, events: true, query: []string{ticketParameter}, serve: g.meshEvents, summary: "Periodic cluster snapshots, as server-sent events."},
@@ -47,7 +50,7 @@ func (g *Gateway) routes() []route {
 
 		{id: "getLiveness", path: "/livez", methods: get, public: true, serve: g.live, summary: "Whether the process runs."},
 		{id: "getReadiness", path: "/readyz", methods: get, public: true, serve: g.ready, summary: "Whether the node routes and serves calls, and if not, why."},
-		{id: "getMetrics", path: "/metrics", methods: get, serve: g.metrics, summary: "All metrics, for Prometheus."},
+		{id: "getMetrics", path: metricsPath, methods: get, serve: g.metrics, summary: "All metrics, for Prometheus."},
 		{id: "getOpenAPI", path: "/v1/openapi.json", methods: get, reply: object{"type": "object", "additionalProperties": true}, serve: g.openapi, summary: "This description, as OpenAPI 3.1."},
 		{id: "getIndex", path: "/", methods: get, serve: g.index, summary: "The console, for browsers; otherwise this list."},
 	}

@@ -27,9 +27,9 @@ func (g *Gateway) collect(s *metrics.Sink) {
 	s.Family("meshnode_http_connections_displaced_total", "HTTP connections closed at the connection limit, longest idle first. Any increase means that the limit was reached.")
 	s.Counter(g.stats.displaced.Load())
 	s.Family("meshnode_http_streams", "Open HTTP streams, including event subscriptions. A steady rise means that clients leak streams.")
-	s.Gauge(float64(g.streams.Load()))
+	s.Gauge(float64(g.streams.used.Load()))
 	s.Family("meshnode_http_body_bytes", "Memory held by request bodies in the HTTP gateway. At the limit, new requests are rejected with 503.")
-	s.Gauge(float64(g.bodies.Load()))
+	s.Gauge(float64(g.bodies.used.Load()))
 }
 
 // scraper returns the handler that serves the node's and the gateway's metrics, in the format that

@@ -28,7 +28,7 @@ func (g *Gateway) stream(w http.ResponseWriter, r *http.Request, q url.Values) e
 	if err != nil {
 		return err
 	}
-	socket := strings.EqualFold(r.Header.Get("Upgrade"), "websocket")
+	socket := isWebSocket(r)
 	if socket && r.ContentLength != 0 { // a failed Accept would overwrite "Connection: close"
 		return badRequest("a WebSocket handshake has no body")
 	}
@@ -43,10 +43,11 @@ func (g *Gateway) stream(w http.ResponseWriter, r *http.Request, q url.Values) e
 			}
 		}
 	}
-	if err := g.acquireStream(); err != nil {
+	release, err := g.acquireStream(r)
+	if err != nil {
 		return err
 	}
-	defer g.streams.Add(-1)
+	defer release()
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	if r.Method != http.MethodPost { // the client of a POST cannot reconnect, so its stream is drained

@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/url"
-	"strings"
 	"time"
 
 	"github.com/coder/websocket"
@@ -41,10 +40,11 @@ type subscriptionWriter interface {
 
 // subscribe handles GET /v1/entities/{kind}/{key}/events.
 func (g *Gateway) subscribe(w http.ResponseWriter, r *http.Request, q url.Values) error {
-	if err := g.acquireStream(); err != nil {
+	release, err := g.acquireStream(r)
+	if err != nil {
 		return err
 	}
-	defer g.streams.Add(-1)
+	defer release()
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	defer context.AfterFunc(g.ctx, cancel)()
@@ -57,7 +57,7 @@ func (g *Gateway) subscribe(w http.ResponseWriter, r *http.Request, q url.Values
 		return &callError{rpc.AsError(cmp.Or(*failure, ctx.Err()))}
 	}
 	var out subscriptionWriter
-	if !strings.EqualFold(r.Header.Get("Upgrade"), "websocket") {
+	if !isWebSocket(r) {
 		out = startEvents(w)
 	} else if conn, err := websocket.Accept(w, r, &websocket.AcceptOptions{InsecureSkipVerify: true}); err == nil { // checkOrigin has already run
 		defer conn.CloseNow() //nolint:errcheck // nothing left to report to

@@ -3,6 +3,7 @@ package gateway
 import (
 	"cmp"
 	"crypto/hmac"
+	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
@@ -17,7 +18,7 @@ import (
 )
 
 // A ticket authenticates the GET of one stream URL, for browser APIs that cannot set headers. It is
-// "EXPIRY.MAC", where the MAC covers expiry, path and query, and is keyed by the issuing token. So
+// "EXPIRY.NONCE.MAC", where the MAC covers the rest, path and query, and is keyed by the issuing token. So
 // no node keeps state, every node with that token accepts it, and it is revoked with the token.
 const (
 	ticketParameter  = "ticket"
@@ -34,12 +35,12 @@ type ticketReply struct {
 }
 
 // signTicket returns the ticket for u until expiry (Unix seconds), regardless of the query's order.
-func signTicket(secret string, u *url.URL, expiry int64) string {
+func signTicket(secret string, u *url.URL, expiry int64, nonce string) string {
 	query := u.Query()
 	query.Del(ticketParameter)
 	mac := hmac.New(sha256.New, []byte(secret))
-	fmt.Fprintf(mac, "meshnode ticket %d %q %q", expiry, u.Path, query.Encode())
-	return fmt.Sprintf("%d.%s", expiry, base64.RawURLEncoding.EncodeToString(mac.Sum(nil)))
+	fmt.Fprintf(mac, "meshnode ticket %d %q %q %q", expiry, nonce, u.Path, query.Encode())
+	return fmt.Sprintf("%d.%s.%s", expiry, nonce, base64.RawURLEncoding.EncodeToString(mac.Sum(nil)))
 }
 
 func (g *Gateway) issueTicket(w http.ResponseWriter, r *http.Request, q url.Values) error {
@@ -63,7 +64,7 @@ func (g *Gateway) issueTicket(w http.ResponseWriter, r *http.Request, q url.Valu
 		return &httpError{status: http.StatusForbidden, text: fmt.Sprintf("a ticket requires a token of at least %d characters", minTicketSecret)}
 	}
 	expires := time.Now().Add(ttl + time.Second - 1).Truncate(time.Second)
-	query.Set(ticketParameter, signTicket(secret, target, expires.Unix()))
+	query.Set(ticketParameter, signTicket(secret, target, expires.Unix(), rand.Text()[:12]))
 	return writeJSON(w, ticketReply{URL: target.EscapedPath() + "?" + query.Encode(), Expires: expires.UTC()})
 }
 
@@ -80,13 +81,14 @@ func (a *access) redeem(r *http.Request, ticket string) (principal, error) {
 			return principal{}, badRequest("a request with a ticket takes its parameters from the URL, not from Mesh- headers")
 		}
 	}
-	text, _, _ := strings.Cut(ticket, ".")
+	text, rest, _ := strings.Cut(ticket, ".")
+	nonce, _, _ := strings.Cut(rest, ".")
 	if expiry, err := strconv.ParseInt(text, 10, 64); err == nil && time.Now().Unix() < expiry {
 		for _, token := range a.tokens.all() {
-			if hmac.Equal([]byte(ticket), []byte(signTicket(token.Secret, r.URL, expiry))) {
+			if hmac.Equal([]byte(ticket), []byte(signTicket(token.Secret, r.URL, expiry, nonce))) {
 				who := token.identity()
 				who.Role = min(who.Role, rpc.RoleCall)
-				return principal{who, token}, nil
+				return principal{Identity: who, token: token, ticket: ticket}, nil
 			}
 		}
 	}

@@ -50,12 +50,12 @@ func (n *Node) SetServiceServing(service string, can bool) error {
 // SetServiceServing to move keys away from an unhealthy app. It may be called before Start.
 func (n *Node) SetAppStatus(status admin.AppStatus) { n.router.SetApp(status) }
 
-// Readiness is the result of a readiness probe: the node is Ready, it agrees with the other members on
-// where entities are kept, it can use the store if they can, and its app, if it has one, is healthy. A
+// Readiness is the result of a readiness probe: the node is Ready, it can connect to most members, it agrees
+// with them on where entities are kept, it can use the store if they can, and its app, if it has one, is healthy. A
 // node that is Ready still routes and forwards calls.
 func (n *Node) Readiness() (ready bool, why string) {
 	ready, why = n.Ready()
-	if problem, _ := n.router.StorageProblem(); ready && problem != "" {
+	if problem := n.router.Problem(); ready && problem != "" {
 		return false, problem
 	}
 	if app := n.router.App(); ready && app != nil {

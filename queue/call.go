@@ -46,12 +46,13 @@ type Call struct {
 // Query selects a page of calls. Its zero value selects the oldest 100.
 type Query struct {
 	State State `json:"state,omitempty"` // empty matches all
-	// Service and Key select the calls to one key. Set both or neither. The service of an entity's
-	// methods is its kind.
+	// Service, Key and Method select calls; empty matches all. Key needs Service, which for an entity is
+	// its kind. With only Service or Method, a page may be short or empty although more follow.
 	Service string `json:"service,omitempty"`
 	Key     string `json:"key,omitempty"`
-	After   uint64 `json:"after,omitempty"` // the Next of the previous page
-	Limit   int    `json:"limit,omitempty"` // 0 means 100; more than 1,000 means 1,000
+	Method  string `json:"method,omitempty"` // a full name, such as "cart.Add"
+	After   uint64 `json:"after,omitempty"`  // the Next of the previous page
+	Limit   int    `json:"limit,omitempty"`  // 0 means 100; more than 1,000 means 1,000
 }
 
 // Page is the result of List.
@@ -60,18 +61,20 @@ type Page struct {
 	Next  uint64 `json:"next,omitempty"` // the After of the next page; 0 if this is the last one
 }
 
-// Status counts the calls and timers that are due or dead. The counts saturate at 10,000.
+// Status counts the calls and timers that are pending or dead. The counts saturate at 10,000.
 type Status struct {
-	// Due counts those that are ready for an attempt and that no node has claimed. It excludes
-	// those that are blocked or wait for a retry.
-	Due    int       `json:"due"`
-	Oldest time.Time `json:"oldest,omitzero"` // since when the first of them has been ready
-	Dead   int       `json:"dead"`            // dead letters
-	Now    time.Time `json:"now"`             // the store's time
+	// Due counts those that are ready for an attempt and that no node has claimed.
+	Due       int       `json:"due"`
+	Oldest    time.Time `json:"oldest,omitzero"` // since when the first of them has been ready
+	Blocked   int       `json:"blocked"`         // those that wait behind an earlier call to their key
+	Scheduled int       `json:"scheduled"`       // those that wait for their time or a retry, or are being delivered
+	Dead      int       `json:"dead"`            // dead letters
+	Now       time.Time `json:"now"`             // the store's time
 }
 
-// CallID returns the id of the durable call that a handler is serving, or false for an ordinary
-// call. Every delivery of a call has the same id, so a handler can use it to detect duplicates.
+// CallID identifies the durable call or the tick of a timer that a handler is serving. It returns false for
+// an ordinary call. Every delivery has the same value, so a handler can use it to detect duplicates. It is
+// the same as entity.Context.CallID, and is not the id with which the call was enqueued.
 func CallID(ctx context.Context) (id string, ok bool) {
 	info, ok := rpc.InfoFrom(ctx)
 	if !ok {
@@ -81,5 +84,5 @@ func CallID(ctx context.Context) (id string, ok bool) {
 	if receipt == nil {
 		return "", false
 	}
-	return receipt.ID, true
+	return receipt.CallID(), true
 }

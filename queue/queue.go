@@ -13,6 +13,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"slices"
 	"strconv"
 	"time"
 
@@ -147,7 +148,34 @@ func (q *Queue) List(ctx context.Context, query Query) (*Page, error) {
 	return invoke(ctx, q, methods.List, &query)
 }
 
-// Status counts the due calls and the dead letters. It needs rpc.RoleRead.
+// Select returns the ids of all calls that match query, for Retry or Drop. It ignores After and Limit, and
+// skips pending timers, which belong to their entities. Dead letters come oldest first, so that retries
+// keep their order. Pending calls come newest first, so that dropping one does not release the next.
+func (q *Queue) Select(ctx context.Context, query Query) (ids []string, err error) {
+	if query.State != Dead && query.State != Pending {
+		return nil, rpc.Errorf(rpc.InvalidArgument, "a filter needs the state dead or pending")
+	}
+	for query.After, query.Limit = 0, 1000; ; {
+		page, err := q.List(ctx, query)
+		if err != nil {
+			return nil, err
+		}
+		for _, call := range page.Calls {
+			if call.Timer == "" || call.State == Dead {
+				ids = append(ids, call.ID)
+			}
+		}
+		if query.After = page.Next; page.Next == 0 {
+			break
+		}
+	}
+	if query.State == Pending {
+		slices.Reverse(ids)
+	}
+	return ids, nil
+}
+
+// Status counts the pending calls and the dead letters. It needs rpc.RoleRead.
 func (q *Queue) Status(ctx context.Context) (*Status, error) {
 	return invoke(ctx, q, methods.Status, nil)
 }

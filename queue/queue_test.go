@@ -109,7 +109,7 @@ func TestHandlerSeesIDCallerAndMetadata(t *testing.T) {
 	run(t, func(ctx context.Context, _ *cluster, _ *node.Node, req string) error {
 		info, _ := rpc.InfoFrom(ctx)
 		id, ok := queue.CallID(ctx)
-		if id != req || ok != (req != "") || ok && (info.Caller != alice || info.Metadata["m"] != "v") {
+		if (len(id) == 32) != ok || ok != (req != "") || ok && (info.Caller != alice || info.Metadata["m"] != "v") {
 			return rpc.Errorf(rpc.InvalidArgument, "id %q, %v, info %+v", id, ok, info)
 		}
 		return nil

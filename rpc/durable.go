@@ -14,9 +14,9 @@ type DurableCall struct {
 	Method string
 	Key    string // the key's owner executes the call
 	Body   []byte // the encoded request; the queue takes ownership
-	// Timeout is how long the queue retries the call. 0 means the queue's default.
+	// Timeout is how long the queue retries the call after its first failure. 0 means the queue's default.
 	Timeout time.Duration
-	// NotBefore is when the call is due and its Timeout starts. Zero means immediately.
+	// NotBefore is when the call is due. Zero means immediately.
 	NotBefore time.Time
 	Metadata  Metadata // the queue takes ownership
 	// For is the identity on whose behalf the call is made; nil means the queue's node. Do not
@@ -42,7 +42,7 @@ type Queue interface {
 }
 
 // NotBefore delays a durable call until t, with millisecond precision. The call does not block
-// other calls of its key meanwhile, and its Timeout starts at t. Other kinds of calls reject this
+// other calls of its key meanwhile. Other kinds of calls reject this
 // option with InvalidArgument.
 func NotBefore(t time.Time) CallOption {
 	return CallOption{kind: optNotBefore, timeout: time.Duration(t.Add(time.Millisecond - 1).UnixMilli())}

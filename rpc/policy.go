@@ -59,6 +59,15 @@ func DefaultTimeout(d time.Duration) MethodOption {
 	return func(s *Spec) { s.policy.Timeout = d }
 }
 
+// MessageRetries sets how durable calls and timers of the method are retried after its handler has failed
+// or timed out. They are given up after that many attempts; the default is 12. The first retry waits for
+// up to backoff, by default 100 ms. That doubles until it reaches one minute or 64 times backoff, whichever
+// is more. Failures because a node, an app or the store is unavailable or overloaded do not count. Zero
+// selects a default. Declare it where the method is served.
+func MessageRetries(attempts int, backoff time.Duration) MethodOption {
+	return func(s *Spec) { s.Internal.Attempts, s.Internal.Backoff = max(attempts, 0), max(backoff, 0) }
+}
+
 // WithPolicy sets the method's CallPolicy. Zero fields do not override earlier options.
 func WithPolicy(p CallPolicy) MethodOption {
 	return func(s *Spec) { s.policy = p.Or(s.policy) }

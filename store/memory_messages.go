@@ -225,6 +225,19 @@ func (t *messageTable) backlog(now time.Time) Backlog {
 		b.Due++
 		return b.Due < MaxBacklog
 	})
+	t.ready.Descend(func(m *storedMessage) bool {
+		if !m.NextAttempt.After(now) {
+			return false
+		}
+		b.Scheduled++
+		return b.Scheduled < MaxBacklog
+	})
+	t.sequence.Ascend(func(m *storedMessage) bool {
+		if m.Blocked {
+			b.Blocked++
+		}
+		return b.Blocked < MaxBacklog
+	})
 	return b
 }
 

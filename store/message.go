@@ -49,7 +49,7 @@ type Progress struct {
 	Crashes int    // processes that have exited while they executed the message
 	Code    uint64 // the rpc.Code of the latest failure, or 0
 	Error   string // the text of that failure
-	Reply   []byte // the encoded reply, or the detail of the error
+	Reply   []byte // the encoded reply, or the detail of the error; while pending, the history of its failures
 }
 
 // Update changes the message with the given ID and Seq, which must have the status From. It
@@ -88,10 +88,12 @@ type MessageQuery struct {
 // MaxBacklog is the number at which the counts of a Backlog saturate, to bound their cost.
 const MaxBacklog = 10_000
 
-// Backlog counts the deliverable messages and the dead letters, each up to MaxBacklog.
+// Backlog counts the pending messages and the dead letters, each up to MaxBacklog.
 type Backlog struct {
-	Due    int       // deliverable messages; see Store.Claim
-	Oldest time.Time // their earliest NextAttempt; zero if there are none
-	Dead   int       // dead letters
-	Now    time.Time
+	Due       int       // deliverable messages; see Store.Claim
+	Oldest    time.Time // their earliest NextAttempt; zero if there are none
+	Blocked   int       // messages that are Blocked
+	Scheduled int       // all other pending messages
+	Dead      int       // dead letters
+	Now       time.Time
 }

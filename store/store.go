@@ -46,7 +46,7 @@ type Store interface {
 	Scan(ctx context.Context, q ScanQuery) ([]Record, error)
 	// Messages returns the messages that match q, ordered by Seq, without their Body and Reply.
 	Messages(ctx context.Context, q MessageQuery) ([]Message, error)
-	// Backlog counts the deliverable messages and the dead letters.
+	// Backlog counts the pending messages and the dead letters.
 	Backlog(ctx context.Context) (Backlog, error)
 	// Export calls yield with every record as of one instant: first the entities, then the results,
 	// then the messages, ordered by Status and then by Seq. It stops at the first error of yield,

@@ -85,6 +85,7 @@ func TestCredentialFilesRejectsMalformedCA(t *testing.T) {
 		"invalid first":  {notBase64 + good, true},
 		"invalid last":   {good + notBase64, true},
 		"invalid only":   {notBase64, true},
+		"indented":       {good + "  " + strings.ReplaceAll(good, "\n", "\n  "), true},
 		"truncated":      {good + good[:len(good)/2], true},
 		"no BEGIN line":  {good + good[1:], true},
 		"no final break": {good + strings.TrimSpace(good) + good, true},

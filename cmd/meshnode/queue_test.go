@@ -42,7 +42,7 @@ func TestQueue(t *testing.T) {
 	expect("call mesh.Echo --key k --durable --delay 1h --id never -o json", 0, `"id": "never"`)
 	expect("call mesh.Echo --key k --durable --id later --timeout 50ms", cli.ExitFailure, "queue show later")
 	expect("queue list --state pending --service mesh --key k", 0, "due at")
-	expect("queue list --key k", cli.ExitUsage, "go together")
+	expect("queue list --key k", cli.ExitUsage, "requires --service")
 	expect("queue list -n 1", 0, "continue with --after")
 	page := clitest.Decode[queue.Page](t, expect("queue list -n 3 -o json", 0, ""))
 	expect(fmt.Sprint("queue list --after ", page.Next), 0, "never")
@@ -53,7 +53,16 @@ func TestQueue(t *testing.T) {
 	expect("call mesh.Echo --key k --durable --id later", 0, `"node":"a"`)
 	expect("queue drop never", 0, "dropped")
 	expect("queue show never -o json", cli.ExitFailure, `"NotFound"`)
-	expect("queue drop", cli.ExitUsage, "no id given")
+	expect("queue drop", cli.ExitUsage, "either an id or --state")
+	expect("call mesh.Echo --key \x1b[2J --durable --delay 7d --id \x1b[2J", 0, "")
+	expect("queue status -o json", 0, `"scheduled": 1`)
+	if out := expect("queue list", 0, "[2J"); strings.Contains(out, "\x1b") {
+		t.Errorf("escape codes in %q", out)
+	}
+	expect("queue drop --state pending --service mesh", 0, "1 call matches; to drop them, add --force")
+	expect("queue drop --state pending --method mesh.Other --force", 0, "0 calls are dropped")
+	expect("queue drop --state pending --force", 0, "1 call is dropped")
+	expect("queue retry --state dead --method mesh.Explain", 0, "1 call is pending again")
 }
 
 // A call to a misspelled method stays pending and blocks its key. The commands show both.
@@ -110,6 +119,15 @@ func TestNodeServesWhileDatabaseIsDown(t *testing.T) {
 	node.MustStop(t)
 	if log := node.Stderr.String(); strings.Contains(log, "secret") || !strings.Contains(log, "meshnode_shop") || !strings.Contains(log, "store operation failed") {
 		t.Errorf("the log:\n%s", log)
+	}
+}
+
+func TestProxyDoesNotShareItsAppWithMethods(t *testing.T) {
+	for _, flag := range []string{"--serve=cart.*", "--entity=cart"} {
+		r := meshnode.Run(t, "", "run", "--bind=127.0.0.1:0", "--app=http://127.0.0.1:1", "--proxy=127.0.0.1:0", "--route=host", flag)
+		if r.Status != cli.ExitUsage || !strings.Contains(r.Stderr, "would let its clients reach") {
+			t.Errorf("%s: %+v", flag, r)
+		}
 	}
 }
 

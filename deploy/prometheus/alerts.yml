@@ -226,6 +226,15 @@ groups:
           summary: 'Deliveries of durable calls or timers keep failing.'
           description: 'A failing call blocks the later calls to its key.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodedeliveriesfailing
+      - alert: MeshnodeReloadFailing
+        expr: meshnode_reload_failing == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} cannot reload the file of --{{ $labels.flag }}.'
+          description: 'Your change is not in effect, and a restart would fail.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodereloadfailing
       - alert: MeshnodeCertificateExpires
         expr: meshnode_certificate_expiry_timestamp_seconds - time() < 7 * 86400
         for: 1h

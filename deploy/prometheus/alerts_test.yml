@@ -90,6 +90,8 @@ tests:
         values: 0+0x70
       - series: 'meshnode_raft_directory{job="meshnode", instance="b", condition="superseded"}'
         values: 0+0x50 1+0x20
+      - series: 'meshnode_reload_failing{job="meshnode", instance="b", flag="http-token"}'
+        values: 0+0x50 1+0x20
       - series: 'meshnode_raft_disk_low{job="meshnode", instance="b"}'
         values: 0+0x50 1+0x20
       - series: 'meshnode_storage_mismatch{job="meshnode", instance="b"}'
@@ -281,6 +283,14 @@ tests:
               summary: 'The database clock of b is 1m 0s off.'
               description: 'Timers with a time of day fire at the wrong time if a majority of the clocks is wrong.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodeclockskew
+      - eval_time: 1h
+        alertname: MeshnodeReloadFailing
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, flag: http-token, severity: warning}
+            exp_annotations:
+              summary: 'b cannot reload the file of --http-token.'
+              description: 'Your change is not in effect, and a restart would fail.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodereloadfailing
       - eval_time: 1h
         alertname: MeshnodeDeadLetters
         exp_alerts:

@@ -119,7 +119,7 @@ func ParseManifest(text []byte) (kinds []Kind, err error) {
 		}
 		k.Memory = o.choice("storage", "durable", "memory") == "memory"
 		for m := range o.objects("methods") {
-			method := entityrpc.Method{Name: m.text("name", true), Timeout: m.duration("timeout")}
+			method := entityrpc.Method{Name: m.text("name", true), Timeout: m.duration("timeout"), Attempts: m.count("attempts"), Backoff: m.duration("backoff")}
 			if err := CheckMethod(k.Name, method.Name); err != nil {
 				m.fail("name", "%v", err)
 			} else if method.Timeout > maxTimeout {

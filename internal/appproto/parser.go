@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+	"github.com/meshnode/meshnode/internal/duration"
 )
 
 // maxElements limits the length of each array of the protocol.
@@ -140,11 +141,19 @@ func (o *object) duration(name string) time.Duration {
 		return 0
 	}
 	_ = json.Unmarshal(raw, &text) // text stays empty for another type
-	d, err := time.ParseDuration(text)
+	d, err := duration.Parse(text)
 	if err != nil || d < 0 {
-		o.fail(name, `%.64s; want a duration such as "500ms", "90s" or "48h"`, raw)
+		o.fail(name, `%.64s; want a duration such as "500ms", "90s" or "7d"`, raw)
 	}
 	return d
+}
+
+// count returns an optional positive integer, or 0.
+func (o *object) count(name string) (n int) {
+	if raw := o.optional(name); raw != nil && (json.Unmarshal(raw, &n) != nil || n < 1) {
+		o.fail(name, "%.64s; want an integer from 1", raw)
+	}
+	return n
 }
 
 // elements iterates over the paths and values of an optional array.

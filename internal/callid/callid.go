@@ -8,6 +8,7 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/binary"
+	"encoding/hex"
 	"errors"
 	"strconv"
 	"strings"
@@ -59,6 +60,17 @@ func (id ID) Derive(parts ...[]byte) ID {
 	}
 	id.Token = base64.RawURLEncoding.EncodeToString(h.Sum(nil)[:15])
 	return id
+}
+
+// Digest returns 32 hex digits that identify the sequence of parts. Handlers get ids in this form, which
+// external systems accept as an idempotency key.
+func Digest(parts ...string) string {
+	b := make([]byte, 0, 256)
+	for _, part := range parts {
+		b = append(binary.AppendUvarint(b, uint64(len(part))), part...)
+	}
+	sum := sha256.Sum256(b)
+	return hex.EncodeToString(sum[:16])
 }
 
 // String returns "k" ("K" on a retry) and an idempotency key. For a generated id it returns "g" ("r"

@@ -18,7 +18,7 @@ const minBackoff, maxBackoff = 5 * time.Millisecond, 250 * time.Millisecond
 // send makes one attempt, and marks the call as reached if it may have been executed. Otherwise its
 // error satisfies rpc.NotExecuted. call.Peer names the node that answered.
 func (m *Methods) ThroughContact(ctx context.Context, call *rpc.Call, deadline time.Time, send func() error) error {
-	if err := m.Assign(ctx, call, deadline); err != nil {
+	if err := m.Assign(ctx, call, deadline, false); err != nil {
 		return err
 	}
 	var crashed uint64 // boot id of a contact node that may have crashed during the call

@@ -28,6 +28,8 @@ const (
 	maxAhead = maxLifetime + time.Hour
 	// maxRefusals limits the resends of a call whose servers keep disagreeing about its id.
 	maxRefusals = 8
+	// maxMethods bounds Methods, because the clients of a gateway choose the names.
+	maxMethods = 10_000
 )
 
 // Check returns the error with which a server refuses a call to h, or nil. metadata looks up the
@@ -85,31 +87,40 @@ type Methods struct {
 	clocks atomic.Pointer[map[string]clock]
 }
 
-// clock estimates a store's time with the local monotonic clock.
+// clock estimates a store's time with the local monotonic clock. It is zero for a method that does not
+// deduplicate.
 type clock struct{ store, local time.Time }
 
 func (c clock) now() time.Time { return c.store.Add(time.Since(c.local)) }
 
-// Assign gives the call an id if it has none and its method is known to deduplicate.
-func (m *Methods) Assign(ctx context.Context, call *rpc.Call, deadline time.Time) error {
-	if m.clocks.Load() == nil && !call.Spec.Internal.Durable {
+// Assign gives the call an id if it has none and its method is known to deduplicate. Until a refusal says
+// otherwise, that is assumed if the method is declared so, or if durableService is set.
+func (m *Methods) Assign(ctx context.Context, call *rpc.Call, deadline time.Time, durableService bool) error {
+	if m.clocks.Load() == nil && !call.Spec.Internal.Durable && !durableService {
 		return nil
 	}
-	return m.assign(ctx, call, deadline)
+	return m.assign(ctx, call, deadline, durableService)
 }
 
-func (m *Methods) assign(ctx context.Context, call *rpc.Call, deadline time.Time) (err error) {
+func (m *Methods) assign(ctx context.Context, call *rpc.Call, deadline time.Time, durableService bool) (err error) {
 	var c clock
 	known := false
 	if clocks := m.clocks.Load(); clocks != nil {
 		c, known = (*clocks)[call.Spec.Name()]
 	}
-	if !known && call.Spec.Internal.Durable { // trust the local clock until a refusal corrects it
-		now := time.Now()
-		c, known = clock{now, now}, true
+	// An idempotent call can fail over without an id, and is not refused for having one then.
+	if c.local.IsZero() && (call.Spec.Internal.Durable || !known && durableService && !call.Spec.Idempotent()) {
+		now := time.Now() // trust the local clock until a refusal corrects it
+		c = clock{now, now}
 	}
-	if known && call.Internal.ID == nil && needsID(call) {
+	switch id := call.Internal.ID; {
+	case c.local.IsZero() || !needsID(call):
+	case id == nil:
 		call.Internal.ID, err = newID(ctx, call, c, deadline)
+	case id.Origin == callid.Forwarded && id.Omitted && durableService: // the owner may be unable to refuse it
+		e := rpc.Errorf(rpc.FailedPrecondition, "%s deduplicates calls, and this one has no id", call.Spec.Name())
+		e.Internal.StoreTime = uint64(max(c.now().UnixMilli(), wire.NoStore+1))
+		return e
 	}
 	return err
 }
@@ -179,13 +190,15 @@ func (m *Methods) learn(method string, c clock, deduplicates bool) {
 		clocks = *p
 	}
 	old, known := clocks[method]
-	if known == deduplicates && (!known || old.now().Sub(c.store).Abs() < time.Second) {
+	if known && old.local.IsZero() != deduplicates && (!deduplicates || old.now().Sub(c.store).Abs() < time.Second) {
 		return // concurrent calls were refused alike
 	}
-	next := make(map[string]clock, len(clocks)+1)
-	maps.Copy(next, clocks)
+	next := make(map[string]clock)
+	if len(clocks) < maxMethods {
+		maps.Copy(next, clocks)
+	}
 	if next[method] = c; !deduplicates {
-		delete(next, method)
+		next[method] = clock{}
 	}
 	m.clocks.Store(&next)
 }

@@ -13,13 +13,14 @@ import (
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/internal/queuerpc"
+	"github.com/meshnode/meshnode/internal/schedule"
 	"github.com/meshnode/meshnode/internal/turn"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
 
 const (
-	// attemptTimeout is the deadline of the call that delivers a message, unless its entity
+	// attemptTimeout is the deadline of the call that delivers a message, unless its method
 	// declares a longer one.
 	attemptTimeout = 30 * time.Second
 	// earlyTolerance covers the lag of the node's estimate of store time.
@@ -73,7 +74,7 @@ func (a *attempt) run(congested bool) {
 	case header.At != 0 && a.store.Wall().Add(earlyTolerance).UnixMicro() < header.At: // Retime has yet to move it
 		a.postpone(time.UnixMicro(header.At).Sub(a.store.Wall()))
 	case congested:
-		a.postpone(backoff(m))
+		a.postpone(backoff(m, minBackoff, m.Attempts))
 	case m.Claimed:
 		a.deliverSuspect(header)
 	default:
@@ -99,7 +100,7 @@ func (a *attempt) deliverSuspect(header *Header) {
 	case isPermanent(rpc.AsError(err)): // an interceptor rejects the stream; run without the lock
 		release = func() {}
 	default:
-		a.postpone(min(backoff(&a.message), lease))
+		a.postpone(min(backoff(&a.message, minBackoff, a.message.Attempts), lease))
 		return
 	}
 	limit := attemptTimeout + lease // a node that has lost its store must not keep the lock
@@ -121,12 +122,10 @@ func (a *attempt) deliver(header *Header) {
 		return
 	}
 	receipt := queuerpc.Receipt{ID: m.ID, Seq: m.Seq, Timer: m.Timer, Due: m.Due, Retention: header.Retention, Schedule: header.Schedule, Nonce: header.Nonce, At: header.wallTime(m)}
+	policy := a.policies.of(a.calls, m.Method, m.Target.Key)
 	call := &rpc.Call{
-		Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: m.Target.Key}, Req: &m.Body, Timeout: attemptTimeout,
+		Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: m.Target.Key}, Req: &m.Body, Timeout: max(policy.Timeout, attemptTimeout),
 		Metadata: maps.Clone(header.Metadata), For: header.Caller, Crashes: a,
-	}
-	if method, _ := a.node.Internal().Kinds.KindOf(a.calls, m.Method).Find(m.Method); method.Timeout > attemptTimeout {
-		call.Timeout = method.Timeout
 	}
 	call.SetMetadata(execution.ReceiptKey, receipt.Encode())
 	if m.Attempts == 1 {
@@ -134,7 +133,9 @@ func (a *attempt) deliver(header *Header) {
 	}
 	a.withLease(func(ctx context.Context) { err = dispatch.IsolatedCaller{Caller: a.node}.Invoke(ctx, call) })
 	if err != nil {
-		a.fail(header, rpc.AsError(err), call.Peer != "" && !rpc.NotExecuted(err))
+		answered := call.Peer != "" && !rpc.NotExecuted(err)
+		ran := answered || errors.Is(err, rpc.DeadlineExceeded) && call.Reached() && a.lost.Load() == nil
+		a.fail(&failure{message: m, header: header, policy: policy, err: rpc.AsError(err), ran: ran, now: a.store.Now(), upSince: a.upSince}, answered)
 		return
 	}
 	if call.Internal.Consumed {
@@ -148,14 +149,13 @@ func (a *attempt) deliver(header *Header) {
 	a.record(receipt.Complete(reply), outcomeDelivered)
 }
 
-// fail records a failed call. answered means that err comes from the handler.
-func (a *attempt) fail(header *Header, err *rpc.Error, answered bool) {
+// fail records a failed call. answered means that its error comes from the handler.
+func (a *attempt) fail(f *failure, answered bool) {
 	m := &a.message
 	if a.calls.Err() != nil { // this node is leaving
 		a.postpone(0)
 		return
 	}
-	f := failure{message: m, header: header, err: err, now: a.store.Now(), upSince: a.upSince}
 	u := f.update()
 	if lost := a.lost.Load(); lost != nil && a.node.Internal().HasExited(a.ctx, lost.name, lost.boot) {
 		u.Claimed, u.Crashes = true, a.crashes
@@ -203,10 +203,31 @@ func (a *attempt) withLease(f func(context.Context)) {
 	f(ctx)
 }
 
+// nextTick returns the message that replaces a periodic timer whose tick is given up, or nil.
+func (a *attempt) nextTick() []store.Message {
+	m := a.message
+	header, err := headerOf(&m)
+	if err != nil || header.Schedule == "" {
+		return nil
+	}
+	if schedule.IsCron(header.Schedule) {
+		var at time.Time
+		at, err = schedule.Next(header.Schedule, header.wallTime(&m), a.store.Wall())
+		m.Due, header.At = DueAt(at, a.store.Offset()), at.UnixMicro()
+	} else {
+		m.Due, err = schedule.Next(header.Schedule, m.Due, a.store.Now())
+	}
+	if err != nil {
+		return nil
+	}
+	m.Header = header.Encode()
+	return []store.Message{m}
+}
+
 // commit applies u, and retries while the store fails. The attempt keeps its slot meanwhile.
-func (a *attempt) commit(u store.Update) error {
+func (a *attempt) commit(u store.Update, send ...store.Message) error {
 	for {
-		outcome, err := a.store.Commit(a.ctx, store.Txn{Updates: []store.Update{u}})
+		outcome, err := a.store.Commit(a.ctx, store.Txn{Updates: []store.Update{u}, Send: send})
 		if err == nil {
 			return outcome.Err
 		}
@@ -219,7 +240,13 @@ func (a *attempt) commit(u store.Update) error {
 // record commits the outcome of the attempt. A conflict means that the message was completed,
 // canceled or replaced meanwhile.
 func (a *attempt) record(u store.Update, result outcome) {
-	err := a.commit(u)
+	var next []store.Message
+	if u.To == store.Dead {
+		if next = a.nextTick(); next != nil {
+			result = outcomeSkipped
+		}
+	}
+	err := a.commit(u, next...)
 	if errors.Is(err, store.ErrTooLarge) {
 		u, result = a.deadLetter(rpc.ResourceExhausted, "the handler has run, but its reply is too large to store"), outcomeDead
 		err = a.commit(u)
@@ -230,6 +257,9 @@ func (a *attempt) record(u store.Update, result outcome) {
 	a.stats.outcomes[result].Add(1)
 	m, cause := &a.message, &rpc.Error{Code: rpc.Code(u.Code), Message: u.Error}
 	switch {
+	case result == outcomeSkipped:
+		a.deadLog.Error().Err(cause).Str("timer", m.Timer).Str("method", m.Method).Str("key", m.Target.Key).
+			Msg("gave up a tick of a periodic timer; it goes on with the next")
 	case u.To == store.Dead:
 		a.deadLog.Error().Err(cause).Str("id", m.ID).Str("method", m.Method).Str("key", m.Target.Key).
 			Msg("durable call or timer became a dead letter")

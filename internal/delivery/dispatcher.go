@@ -37,10 +37,11 @@ const (
 // Invariant: each claimed message holds a slot and counts in deliveries until its outcome is
 // recorded. Only run adds to deliveries, and it closes stopped when it returns.
 type dispatcher struct {
-	node  *node.Node
-	store *storeclient.Client
-	slots *slots
-	stats stats
+	node     *node.Node
+	store    *storeclient.Client
+	slots    *slots
+	policies *policies
+	stats    stats
 
 	log, deadLog zerolog.Logger // rate-limited separately, so that retries do not hide dead letters
 
@@ -57,7 +58,7 @@ type dispatcher struct {
 
 func newDispatcher(n *node.Node, c *storeclient.Client) *dispatcher {
 	d := &dispatcher{
-		node: n, store: c, slots: newSlots(), ctx: n.Internal().Lifetime,
+		node: n, store: c, slots: newSlots(), policies: &policies{node: n}, ctx: n.Internal().Lifetime,
 		log: ratelog.Limit(n.Logger(), 2), deadLog: ratelog.Limit(n.Logger(), 10),
 		unblocked: make(chan struct{}, 1), stopped: make(chan struct{}),
 	}

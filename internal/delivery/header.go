@@ -14,7 +14,7 @@ import (
 type Header struct {
 	Metadata rpc.Metadata  `msgpack:"m,omitempty"`
 	Caller   *rpc.Identity `msgpack:"c,omitempty"` // nil means the delivering node
-	// Timeout is how long after its due time the message is retried. 0 means the default.
+	// Timeout is how long after its first failure the message is retried. 0 means the default.
 	Timeout time.Duration `msgpack:"t,omitempty"`
 	// Retention is how long the reply is kept. 0 deletes the message when it is delivered.
 	Retention time.Duration `msgpack:"r,omitempty"`

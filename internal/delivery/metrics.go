@@ -20,9 +20,10 @@ const (
 	outcomePostponed
 	outcomeDead
 	outcomePoison
+	outcomeSkipped
 )
 
-var outcomes = [...]string{"delivered", "failed", "postponed", "dead", "poison"}
+var outcomes = [...]string{"delivered", "failed", "postponed", "dead", "poison", "skipped"}
 
 type stats struct {
 	outcomes [len(outcomes)]metrics.Counter
@@ -30,7 +31,7 @@ type stats struct {
 }
 
 func (s *stats) collect(sink *metrics.Sink) {
-	sink.Family("meshnode_queue_deliveries_total", "Attempts by this node to deliver a durable call or timer. Failed ones are retried. Postponed ones waited for a slow target or a leave. Dead and poison ones became dead letters, the latter by crashing processes.", "outcome")
+	sink.Family("meshnode_queue_deliveries_total", "Attempts by this node to deliver a durable call or timer. Failed ones are retried. Postponed ones waited for a slow target or a leave. Dead and poison ones became dead letters, the latter by crashing processes. Skipped ones were ticks of periodic timers that failed for good.", "outcome")
 	for i, name := range outcomes {
 		sink.Counter(s.outcomes[i].Load(), name)
 	}
@@ -88,6 +89,10 @@ func (g *backlogGauges) collect(s *metrics.Sink) {
 	}
 	s.Family("meshnode_queue_due_messages", "Durable calls and timers in the store that are ready and that no node has claimed, up to 10,000. All nodes report the same store, so aggregate with max. Absent while the store is down.")
 	s.Gauge(float64(b.Due))
+	s.Family("meshnode_queue_blocked_messages", "Durable calls that wait behind an earlier call to their key, up to 10,000. Growth means that a key's handler fails or is too slow.")
+	s.Gauge(float64(b.Blocked))
+	s.Family("meshnode_queue_scheduled_messages", "Durable calls and timers that wait for their time or a retry, or are being delivered, up to 10,000.")
+	s.Gauge(float64(b.Scheduled))
 	s.Family("meshnode_queue_oldest_due_seconds", "How long the oldest ready durable call or timer has waited for a node to claim it. Steady growth means that delivery cannot keep up.")
 	if b.Oldest.IsZero() {
 		s.Gauge(0)

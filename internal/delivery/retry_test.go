@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -16,11 +17,14 @@ func TestUpdateAfterFailure(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		err      *rpc.Error
-		age      time.Duration // since it was due
+		age      time.Duration // since its first failure
 		up       time.Duration // since the last outage; 0 means long ago
 		attempts int
 		previous rpc.Code
 		timer    string
+		ran      bool
+		failures int
+		policy   entityrpc.Method
 		header   Header
 		want     time.Duration // the longest delay, or dead
 	}{
@@ -37,20 +41,26 @@ func TestUpdateAfterFailure(t *testing.T) {
 		{name: "rollout", err: code(rpc.Unimplemented), previous: rpc.Unimplemented, age: 9 * time.Minute, want: minBackoff},
 		{name: "no such method", err: code(rpc.Unimplemented), previous: rpc.Unimplemented, age: 10 * time.Minute, want: dead},
 		{name: "late first attempt", err: code(rpc.Unimplemented), age: time.Hour, want: minBackoff},
-		{name: "last retry", err: code(rpc.Internal), attempts: 99, age: day - time.Second, want: time.Second},
-		{name: "default timeout", err: code(rpc.Internal), age: day, want: dead},
+		{name: "last retry", err: code(rpc.Unavailable), attempts: 99, age: day - time.Second, want: time.Second},
+		{name: "default timeout", err: code(rpc.Unavailable), age: day, want: dead},
 		{name: "own timeout", err: code(rpc.Internal), header: Header{Timeout: time.Second}, age: time.Second, want: dead},
 		{name: "just after an outage", err: code(rpc.Unavailable), age: 2 * day, up: 9 * time.Minute, want: minBackoff},
 		{name: "long after an outage", err: code(rpc.Unavailable), age: 2 * day, up: 10 * time.Minute, want: dead},
-		{name: "timer, permanent code", err: code(rpc.NotFound), timer: "t", want: minBackoff},
+		{name: "timer, permanent code", err: code(rpc.NotFound), timer: "t", want: dead},
 		{name: "timer, no such method", err: code(rpc.Unimplemented), previous: rpc.Unimplemented, timer: "t", age: time.Hour, want: minBackoff},
-		{name: "timer, timeout", err: code(rpc.NotFound), timer: "t", age: day, want: dead},
-		{name: "periodic timer", err: code(rpc.NotFound), timer: "t", header: Header{Schedule: "s"}, age: 99 * day, want: minBackoff},
+		{name: "handler's 11th error", err: code(rpc.Internal), ran: true, failures: 10, want: maxBackoff},
+		{name: "handler's 12th error", err: code(rpc.Internal), ran: true, failures: 11, want: dead},
+		{name: "handler's 12th timeout", err: code(rpc.DeadlineExceeded), ran: true, failures: 11, want: dead},
+		{name: "unavailable store", err: code(rpc.Unavailable), ran: true, failures: 11, want: minBackoff},
+		{name: "full mailbox", err: code(rpc.ResourceExhausted), failures: 11, want: minBackoff},
+		{name: "own attempts", err: code(rpc.Internal), ran: true, policy: entityrpc.Method{Attempts: 1}, want: dead},
+		{name: "own backoff", err: code(rpc.Internal), ran: true, failures: 1, policy: entityrpc.Method{Backoff: time.Hour}, want: 2 * time.Hour},
 	} {
 		now := time.Unix(1e9, 0)
-		m := &store.Message{ID: "id", Seq: 7, Timer: c.timer, Due: now.Add(-c.age), Attempts: c.attempts}
+		m := &store.Message{ID: "id", Seq: 7, Timer: c.timer, Due: now.Add(-9 * day), Attempts: c.attempts}
 		m.Progress = store.Progress{Claimed: true, Crashes: 2, Code: uint64(c.previous)}
-		f := failure{message: m, header: &c.header, err: c.err, now: now}
+		m.Reply, _ = rpc.Encode(nil, &history{Since: now.Add(-c.age), Failures: c.failures})
+		f := failure{message: m, header: &c.header, policy: c.policy, ran: c.ran, err: c.err, now: now}
 		if c.up > 0 {
 			f.upSince = now.Add(-c.up)
 		}

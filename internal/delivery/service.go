@@ -8,6 +8,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/policy"
 	"github.com/meshnode/meshnode/internal/queuerpc"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
@@ -32,6 +35,7 @@ type service struct {
 	store     *storeclient.Client
 	retention time.Duration
 	policy    *policy.Enforcer
+	audit     zerolog.Logger
 }
 
 func (s *service) register(r rpc.Registrar) {
@@ -92,10 +96,19 @@ func (s *service) add(ctx context.Context, req *queuerpc.AddRequest) (*struct{},
 		return nil, rpc.Errorf(rpc.Unavailable, "an earlier call with the id %q has just been deleted; try again", m.ID)
 	case err != nil:
 		return nil, err
-	case old.Method != m.Method || old.Target != m.Target || old.Timer != "" || !bytes.Equal(old.Body, m.Body):
-		return nil, rpc.Errorf(rpc.FailedPrecondition, "the id %q belongs to a call with another method, key or request", m.ID)
+	case old.Method != m.Method || old.Target != m.Target || old.Timer != "" || !bytes.Equal(old.Body, m.Body) || !isSentBy(old, call.For):
+		return nil, rpc.Errorf(rpc.FailedPrecondition, "the id %q belongs to a call with another caller, method, key or request", m.ID)
 	}
 	return &struct{}{}, nil
+}
+
+// isSentBy reports whether caller has enqueued m. nil stands for a member.
+func isSentBy(m *store.Message, caller *rpc.Identity) bool {
+	header, _ := headerOf(m) // a malformed one is a member's
+	member := &rpc.Identity{Member: true}
+	a, b := *cmp.Or(header.Caller, member), *cmp.Or(caller, member)
+	// A node that has just joined has its name, but may not count as a member yet.
+	return dispatch.Principal(a) == dispatch.Principal(b) || a.Name != "" && a.Name == b.Name
 }
 
 func (s *service) load(ctx context.Context, id string) (*store.Message, error) {
@@ -143,7 +156,10 @@ func (s *service) show(ctx context.Context, req *queuerpc.CallRequest) (*queue.C
 		return nil, rpc.Errorf(rpc.PermissionDenied, "the access policy does not allow the method and key of the durable call %q", m.ID)
 	}
 	call := s.describe(m)
-	if call.Reply = m.Reply; !req.OmitRequest {
+	if m.Status != store.Pending {
+		call.Reply = m.Reply
+	}
+	if !req.OmitRequest {
 		call.Request = m.Body
 	}
 	return call, nil
@@ -162,9 +178,9 @@ func (s *service) list(ctx context.Context, req *queue.Query) (*queue.Page, erro
 		return nil, rpc.Errorf(rpc.InvalidArgument, "unknown state %.32q; want pending, done or dead", req.State)
 	case limit < 0:
 		return nil, rpc.Errorf(rpc.InvalidArgument, "a negative limit")
-	case (req.Service == "") != (req.Key == ""):
-		return nil, rpc.Errorf(rpc.InvalidArgument, "want both a service and a key, or neither")
-	case req.Service != "":
+	case req.Service == "" && req.Key != "":
+		return nil, rpc.Errorf(rpc.InvalidArgument, "a key needs its service")
+	case req.Key != "":
 		query.Target = &store.EntityID{Kind: req.Service, Key: req.Key}
 	}
 	messages, err := s.store.Messages(ctx, query)
@@ -176,10 +192,11 @@ func (s *service) list(ctx context.Context, req *queue.Query) (*queue.Page, erro
 		messages, page.Next = messages[:limit], messages[limit-1].Seq
 	}
 	for i := range messages {
-		if !s.isVisible(ctx, &messages[i]) {
+		m := &messages[i]
+		if req.Service != "" && m.Target.Kind != req.Service || req.Method != "" && m.Method != req.Method || !s.isVisible(ctx, m) {
 			continue
 		}
-		call := s.describe(&messages[i])
+		call := s.describe(m)
 		call.Error = strings.ToValidUTF8(call.Error[:min(len(call.Error), maxListedError)], "")
 		page.Calls = append(page.Calls, *call)
 	}
@@ -191,7 +208,7 @@ func (s *service) status(ctx context.Context, _ *struct{}) (*queue.Status, error
 	if err != nil {
 		return nil, storeError(err)
 	}
-	return &queue.Status{Due: b.Due, Oldest: s.store.ToWall(b.Oldest), Dead: b.Dead, Now: s.store.ToWall(b.Now)}, nil
+	return &queue.Status{Due: b.Due, Oldest: s.store.ToWall(b.Oldest), Blocked: b.Blocked, Scheduled: b.Scheduled, Dead: b.Dead, Now: s.store.ToWall(b.Now)}, nil
 }
 
 // updater returns a handler that applies change to a message, unless it is done or already has the
@@ -214,6 +231,10 @@ func (s *service) updater(change store.Update) func(context.Context, *queuerpc.C
 			}
 			if err = cmp.Or(err, outcome.Err); err != nil {
 				return nil, storeError(err)
+			}
+			if info, ok := rpc.InfoFrom(ctx); ok {
+				s.audit.Info().Str("action", info.Method).Str("caller", info.Caller.Name).Str("id", m.ID).Str("method", m.Method).Str("key", m.Target.Key).
+					Msg("admin changed a durable call")
 			}
 			// A node may have claimed the message since the load, so its Attempts may be stale.
 			if m.Status, m.Progress = u.To, u.Progress; u.To == store.Dead {

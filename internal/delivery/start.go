@@ -11,7 +11,7 @@ import (
 // stops. Call it once, before n starts. c must work until n has stopped. A delivered durable
 // call keeps its id and its reply for retention.
 func Start(n *node.Node, c *storeclient.Client, retention time.Duration) {
-	s := &service{store: c, retention: retention, policy: n.Internal().Policy}
+	s := &service{store: c, retention: retention, policy: n.Internal().Policy, audit: n.Logger()}
 	s.register(n)
 	d := newDispatcher(n, c)
 	n.OnDrain(d.drain)

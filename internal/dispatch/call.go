@@ -3,6 +3,7 @@ package dispatch
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -45,6 +46,15 @@ func UntypedStream(name string, opts ...rpc.MethodOption) (*rpc.Spec, error) {
 // Policies returns the balancing policies that rpc.Any accepts.
 func Policies() []rpc.Policy {
 	return []rpc.Policy{rpc.RoundRobin, rpc.Random, rpc.Weighted, rpc.LeastLoaded, rpc.ZoneFirst}
+}
+
+// Principal returns the name under which a caller owns its idempotency keys and the ids of its durable calls.
+// All members and their apps share the empty name, and so do all callers if there are no credentials.
+func Principal(caller rpc.Identity) string {
+	if caller.Member || strings.HasPrefix(caller.Name, "app@") || caller.Name == "" && caller.Role == rpc.RoleAdmin {
+		return ""
+	}
+	return "client " + caller.Name
 }
 
 // ParseRole returns the role named "read", "call" or "admin". On error it returns zero.

@@ -34,6 +34,9 @@ type Kind struct {
 type Method struct {
 	Name    string        `json:"name"`                 // without the kind, such as "Add"
 	Timeout time.Duration `json:"timeout_ns,omitempty"` // 0 if it declares none
+	// Attempts and Backoff are its retry policy for messages; see rpc.MessageRetries.
+	Attempts int           `json:"attempts,omitempty"`
+	Backoff  time.Duration `json:"backoff_ns,omitempty"`
 }
 
 // Find returns the method with a full name such as "cart.Add". k may be nil.

@@ -3,6 +3,8 @@
 package queuerpc
 
 import (
+	"context"
+	"errors"
 	"time"
 
 	"github.com/meshnode/meshnode/rpc"
@@ -27,6 +29,19 @@ type CallRequest struct {
 	ID string `json:"id"`
 	// OmitRequest leaves the call's request out of the reply of Show.
 	OmitRequest bool `json:"omit_request,omitempty"`
+}
+
+// UpdateAll applies update, such as queue.Queue.Drop, to each id in order. It skips calls that have changed
+// meanwhile, and returns the number of the others.
+func UpdateAll(ctx context.Context, ids []string, update func(context.Context, string) error) (n int, err error) {
+	for _, id := range ids {
+		if err := update(ctx, id); err == nil {
+			n++
+		} else if !errors.Is(err, rpc.NotFound) && !errors.Is(err, rpc.FailedPrecondition) {
+			return n, rpc.Errorf(rpc.CodeOf(err), "after %d of %d calls: %s", n, len(ids), rpc.AsError(err).Message)
+		}
+	}
+	return n, nil
 }
 
 // Methods holds the methods of Service. The type parameters are the types of package queue with

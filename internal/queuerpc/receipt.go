@@ -3,6 +3,7 @@ package queuerpc
 import (
 	"time"
 
+	"github.com/meshnode/meshnode/internal/callid"
 	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -39,6 +40,9 @@ func ReceiptOf(metadata rpc.Metadata) (*Receipt, error) {
 	}
 	return r, nil
 }
+
+// CallID returns the value that handlers see. Each tick of a timer has another Nonce.
+func (r *Receipt) CallID() string { return callid.Digest("message", r.ID, string(r.Nonce)) }
 
 // Complete returns the update that marks the message as delivered.
 func (r *Receipt) Complete(reply []byte) store.Update {

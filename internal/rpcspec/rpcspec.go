@@ -3,6 +3,8 @@
 package rpcspec
 
 import (
+	"time"
+
 	"github.com/meshnode/meshnode/internal/codec/pack"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
@@ -23,6 +25,10 @@ type Descriptor struct {
 	Compression uint8 // an rpc.Compression
 	Priority    uint8 // an rpc.Priority
 	Role        uint8 // the lowest rpc.Role that may call the method; never zero
+
+	// Attempts and Backoff are set by rpc.MessageRetries.
+	Attempts int
+	Backoff  time.Duration
 
 	Request, Reply Codec
 }

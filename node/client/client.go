@@ -16,6 +16,7 @@ import (
 	"github.com/meshnode/meshnode/internal/forward"
 	"github.com/meshnode/meshnode/internal/metrics"
 	"github.com/meshnode/meshnode/internal/plumbing"
+	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/caller"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
@@ -40,6 +41,9 @@ type Config struct {
 	Network transport.Network
 	// Timeout applies to calls without another deadline, and to opening a stream. Default 5 s.
 	Timeout time.Duration
+	// ProbeTimeout is how long a key's owner may be unresponsive before calls bypass it; see
+	// node.Limits.ProbeTimeout. The default is 50 ms if Dial connects within that time, and otherwise 500 ms.
+	ProbeTimeout time.Duration
 	// TLS secures the connections. If it is nil they are unencrypted, and a cluster that uses TLS
 	// rejects them.
 	TLS *transport.TLS
@@ -89,9 +93,6 @@ type Client struct {
 	watchRefused context.CancelCauseFunc
 }
 
-// probeTimeout is the client's equivalent of node.Limits.ProbeTimeout. It allows for WAN latency.
-const probeTimeout = 500 * time.Millisecond
-
 // forwardPeriod is how long calls to any key or peer go through the contact node after a direct
 // call found its destination unreachable. Streams are never forwarded.
 const forwardPeriod = 10 * time.Second
@@ -109,6 +110,26 @@ func Dial(ctx context.Context, addr string, cfg Config) (*Client, error) {
 	if cfg.Timeout <= 0 {
 		cfg.Timeout = caller.DefaultTimeout
 	}
+	if cfg.ProbeTimeout > 0 {
+		return dial(ctx, addr, cfg)
+	}
+	cfg.ProbeTimeout = routing.DefaultProbeTimeout(membership.LAN)
+	began := time.Now()
+	c, err := dial(ctx, addr, cfg)
+	if err != nil || time.Since(began) <= cfg.ProbeTimeout {
+		return c, err
+	}
+	cfg.ProbeTimeout = routing.DefaultProbeTimeout(membership.WAN)
+	distant, err := dial(ctx, c.contact.Load().Addr(), cfg)
+	if err != nil {
+		return c, nil //nolint:nilerr // it works, but bypasses slow owners early
+	}
+	distant.candidates.target, distant.candidates.addrs = c.candidates.target, c.candidates.addrs
+	c.Close()
+	return distant, nil
+}
+
+func dial(ctx context.Context, addr string, cfg Config) (*Client, error) {
 	c := &Client{contactOnly: cfg.ContactOnly, timeout: cfg.Timeout, network: cfg.Network, connecting: make(chan struct{}, 1)}
 	c.watchCtx, c.watchRefused = context.WithCancelCause(context.Background())
 	c.candidates.target = addr

@@ -136,7 +136,7 @@ const (
 )
 
 // contactTimeout limits each dial and each DNS lookup during the search for a contact node.
-const contactTimeout = 4 * probeTimeout
+const contactTimeout = 2 * time.Second
 
 // errContactLeaving means that the contact node is leaving and no other node is reachable.
 var errContactLeaving = &mesh.CallError{Unsent: true, Err: errors.New("the contact node is leaving")}

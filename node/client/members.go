@@ -49,20 +49,20 @@ func (c *Client) init(cfg Config) (err error) {
 	counters, seed, log := stats.New(), uint64(time.Now().UnixNano()), cfg.Logger.With().Str("node", clientName).Logger()
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.router, err = routing.New(c.ctx, routing.Config{
-		Name: clientName, Weight: 1, ProbeTimeout: probeTimeout, TLS: cfg.TLS, External: true, Seed: seed, Log: log, Stats: counters,
+		Name: clientName, Weight: 1, ProbeTimeout: cfg.ProbeTimeout, TLS: cfg.TLS, External: true, Seed: seed, Log: log, Stats: counters,
 	})
 	if err != nil {
 		return err
 	}
 	c.codec = new(rpcwire.Codec)
 	c.caller = caller.New(c.ctx, c.router, caller.Config{
-		Name: clientName, Calls: rpc.CallPolicy{Timeout: cfg.Timeout}, ProbeTimeout: probeTimeout,
+		Name: clientName, Calls: rpc.CallPolicy{Timeout: cfg.Timeout}, ProbeTimeout: cfg.ProbeTimeout,
 		Interceptors: cfg.Interceptors, Next: c.dispatch, Codec: c.codec, Stats: counters, Seed: seed, Log: log,
 		Guard: &guard.Guard{Node: clientName, Log: ratelog.Limit(log, 100), Stats: counters},
 	})
 	c.router.Endpoint, err = mesh.NewEndpoint(mesh.Config{
 		Network: cfg.Network, Cluster: cfg.Cluster, TLS: cfg.TLS, Limits: cfg.Limits, Logger: cfg.Logger,
-		Liveness: mesh.Liveness{After: probeTimeout, Yield: c.caller.MayYield},
+		Liveness: mesh.Liveness{After: cfg.ProbeTimeout, Yield: c.caller.MayYield},
 	})
 	if err != nil {
 		return err

@@ -118,7 +118,7 @@ func limitError(limit int) error { return fmt.Errorf("store: a limit of %d; want
 // Backlog implements store.Store.
 func (s *Store) Backlog(ctx context.Context) (store.Backlog, error) {
 	reply, err := s.call(ctx, &state.Request{Op: state.Backlog})
-	return store.Backlog{Due: reply.Due, Oldest: reply.Earliest, Dead: reply.Dead, Now: reply.Now}, err
+	return store.Backlog{Due: reply.Due, Oldest: reply.Earliest, Blocked: reply.Blocked, Scheduled: reply.Scheduled, Dead: reply.Dead, Now: reply.Now}, err
 }
 
 // Info implements store.Store. The store is degraded for a node until its replica has caught up after a start.

@@ -1,4 +1,4 @@
--- Migration 2: the id of the store, its clock, and the routines that all calls share.
+-- Migration 2: the id of the store, its clock, the routines that all calls share, and more counts of the backlog.
 
 -- The oldest schema version whose release can still use the tables.
 ALTER TABLE meshnode.migrations ADD COLUMN oldest_client bigint NOT NULL DEFAULT 1;
@@ -111,3 +111,18 @@ CREATE FUNCTION meshnode.why_degraded(client bigint) RETURNS text LANGUAGE sql A
     WHERE c.oid = ANY (ARRAY['meshnode.entities', 'meshnode.results', 'meshnode.messages', 'meshnode.locks']::regclass[])
       AND NOT has_table_privilege(c.oid, privilege) LIMIT 1), '') END
 $$;
+
+DROP FUNCTION meshnode.backlog;
+CREATE INDEX messages_blocked ON meshnode.messages (seq) WHERE blocked;
+CREATE FUNCTION meshnode.backlog(
+  client bigint, max_count bigint, OUT at bigint, OUT deliverable bigint, OUT oldest bigint, OUT behind bigint, OUT scheduled bigint, OUT dead bigint)
+LANGUAGE plpgsql AS $$
+BEGIN
+  at := meshnode.begin_call(client);
+  SELECT count(*), min(ready),
+    (SELECT count(*) FROM (SELECT FROM meshnode.messages WHERE blocked LIMIT max_count) b),
+    (SELECT count(*) FROM (SELECT FROM meshnode.messages WHERE ready > at ORDER BY ready LIMIT max_count) s),
+    (SELECT count(*) FROM (SELECT FROM meshnode.messages WHERE status = 3 LIMIT max_count) d)
+  INTO deliverable, oldest, behind, scheduled, dead
+  FROM (SELECT ready FROM meshnode.messages WHERE ready <= at ORDER BY ready LIMIT max_count) r;
+END $$;

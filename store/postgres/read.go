@@ -119,7 +119,7 @@ func (s *Store) Messages(ctx context.Context, q store.MessageQuery) ([]store.Mes
 // Backlog implements store.Store.
 func (s *Store) Backlog(ctx context.Context) (store.Backlog, error) {
 	var b store.Backlog
-	read := scanRow((*micros)(&b.Now), &b.Due, (*micros)(&b.Oldest), &b.Dead)
+	read := scanRow((*micros)(&b.Now), &b.Due, (*micros)(&b.Oldest), &b.Blocked, &b.Scheduled, &b.Dead)
 	if err := s.call(ctx, selectAll, "backlog", newArgs().int(store.MaxBacklog), read); err != nil {
 		return store.Backlog{}, err
 	}

@@ -268,10 +268,12 @@ func testBacklog(h *harness) {
 	expect(0, time.Time{}, 0)
 	h.apply(send(dueAt(ordered("head", "a"), past(2)), dueAt(ordered("blocked", "a"), past(0)), dueAt(timer("timer", "a"), past(1))))
 	expect(2, past(1), 0)
+	h.equal("blocked and scheduled messages", []int{h.backlog().Blocked, h.backlog().Scheduled}, []int{1, 1})
 	h.claim(1, time.Hour)
 	expect(1, past(2), 0)
 	h.move("head", store.Dead, 0)
 	expect(1, past(0), 1)
+	h.equal("blocked and scheduled messages", []int{h.backlog().Blocked, h.backlog().Scheduled}, []int{0, 2})
 	h.move("blocked", store.Done, time.Hour)
 	expect(0, time.Time{}, 1)
 }

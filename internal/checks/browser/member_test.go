@@ -11,7 +11,7 @@ import (
 
 // maintainMember drains, uncordons and reweights a member, and looks at the hot keys.
 func maintainMember(_ *testing.T, _ *cluster, b *tab) {
-	const row = `[data-member="node-2"]`
+	const row = `[data-member="node-4"]` // a voter would need a spare
 	open := func() { b.do(chromedp.Click(row+" button"), chromedp.WaitVisible("dialog.member")) }
 	b.show("cluster", 1280, 860, "light")
 	for _, state := range []string{"cordoned", "serving"} {

@@ -80,7 +80,7 @@ export function Durable() {
     )
   }
   const capped = (n: number) => count(n) + (n >= maxCount ? '+' : '')
-  const counts = status && { dead: capped(status.dead), pending: capped(status.due) + ' due' }
+  const counts = status && { dead: capped(status.dead), pending: `${capped(status.due)} due, ${capped(status.blocked)} blocked, ${capped(status.scheduled)} scheduled` }
   return (
     <section class="panel">
       <header>

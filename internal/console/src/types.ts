@@ -128,6 +128,8 @@ export interface QueuePage {
 
 export interface QueueStatus {
   due: number
+  blocked: number
+  scheduled: number
   dead: number
 }
 

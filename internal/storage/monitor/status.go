@@ -26,8 +26,8 @@ func Describe(ctx context.Context, n *node.Node, s store.Store, status *admin.St
 	now := time.Now()
 	for _, reply := range ping(ctx, n) {
 		r, names = append(r, time.UnixMicro(reply.Time).Sub(now)), append(names, reply.Node)
-		if reply.StorageProblem != "" {
-			status.Warnings = append(status.Warnings, reply.Node+" is not ready: "+reply.StorageProblem)
+		if reply.Problem != "" {
+			status.Warnings = append(status.Warnings, reply.Node+" is not ready: "+reply.Problem)
 		}
 	}
 	if self, _ := n.Members().Find(n.Name()); status.Problem == "" && (self.Storage.Store != 0 || firstUsable(n) == "") {

@@ -43,6 +43,9 @@ type Key struct {
 // Invariant: a sample is counted with the inverse of the sampling rate, so the sums are unbiased. A
 // key loses its count only when its window is pruned and it is among the busiest by neither measure.
 type Sketch struct {
+	// Redact, if not nil, replaces keys that are credentials. Set it before the first Add.
+	Redact func(key string) string
+
 	shift atomic.Uint32 // one in 2^shift calls is sampled
 
 	mu                sync.Mutex
@@ -69,6 +72,9 @@ func (s *Sketch) Sampled(n uint64) bool {
 
 // Add counts a sampled call that has completed at now.
 func (s *Sketch) Add(now time.Duration, key string, took time.Duration) {
+	if s.Redact != nil {
+		key = s.Redact(strings.Clone(key)) // or the key of every call would escape to the heap
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.rotateLocked(now)

@@ -67,7 +67,10 @@ func Register(ctx context.Context, cfg Config) {
 	admin.Evict.Handle(srv, s.evict)
 	forget.Handle(srv, s.forget)
 	keyring.Method.Handle(srv, s.stepKeyring)
-	admin.Methods.Handle(srv, func(context.Context, *admin.MethodsRequest) (*admin.MethodsReply, error) {
+	admin.Methods.Handle(srv, func(_ context.Context, req *admin.MethodsRequest) (*admin.MethodsReply, error) {
+		if spec := srv.Spec(req.Describe); spec != nil {
+			return &admin.MethodsReply{Node: cfg.Name, Timeout: spec.Policy().Timeout, Attempts: spec.Internal.Attempts, Backoff: spec.Internal.Backoff}, nil
+		}
 		return &admin.MethodsReply{Node: cfg.Name, Methods: srv.Methods()}, nil
 	})
 	admin.Stats.Handle(srv, func(context.Context, *admin.StatsRequest) (*admin.StatsReply, error) {
@@ -94,7 +97,7 @@ func (s *service) ping(context.Context, *admin.PingRequest) (*admin.PingReply, e
 		PeakOwners: s.Router.PeakOwners(), Versions: s.Versions, Time: s.Wall().UnixMicro(),
 	}
 	reply.Ready, reply.Why = s.Router.Readiness(v)
-	reply.StorageProblem, _ = s.Router.StorageProblem()
+	reply.Problem = s.Router.Problem()
 	if id := s.Router.StoreID(); id != 0 {
 		reply.Store = fmt.Sprintf("%016x", id)
 	}

@@ -84,7 +84,7 @@ func (cc *clientCall) run(ctx context.Context) error {
 		cc.remaining = 0 // stale after the wait
 		call.Metadata = rpcwire.WithChain(ctx, call, served)
 	}
-	if err := c.ids.Assign(ctx, call, cc.deadline); err != nil {
+	if err := c.ids.Assign(ctx, call, cc.deadline, c.router.View().IsDurable(call.Spec.Internal.ServiceID)); err != nil {
 		return err
 	}
 	if err := rpcwire.CheckMetadata(call); err != nil {

@@ -3,7 +3,9 @@ package routing
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
+	"time"
 
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
@@ -26,6 +28,7 @@ func (r *Router) Join(ctx context.Context) error {
 			break
 		}
 	}
+	r.watchOnce.Do(func() { r.tasks.Go(r.watchLinks) })
 	r.onDamped() // in case a hold-down began during the join
 	v := r.view.Load()
 	r.log.Info().Int("members", len(v.Members.Members)).
@@ -62,8 +65,19 @@ func (r *Router) joinOnce(ctx context.Context) error {
 	if err := r.WaitView(ctx, complete); err != nil {
 		return fmt.Errorf("node %s: %s: %w", r.cfg.Name, r.WhyNotReady(r.view.Load()), err)
 	}
+	// The first of several nodes that start together would own all keys until the others have heard of it.
+	briefly, cancel := context.WithTimeout(ctx, joinerWait)
+	defer cancel()
+	_ = r.WaitView(briefly, func(v *View) bool { // they may be waiting for more members
+		return v.Table.Len() > 1 || !slices.ContainsFunc(v.Members.Members, func(m membership.Member) bool {
+			return m.Name != r.cfg.Name && m.State == membership.StateJoining
+		})
+	})
 	return nil
 }
+
+// joinerWait is how long the only owner waits for joining members before it is ready.
+const joinerWait = 3 * time.Second
 
 // setReady publishes a view in which this node has joined. It returns false if the node has to join
 // again instead; see rejoin.

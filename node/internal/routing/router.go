@@ -80,6 +80,8 @@ type Router struct {
 	announced   announcement
 	app         atomic.Pointer[admin.AppStatus] // written under announcedMu; nil: there is no app
 	storage     storage
+	watchOnce   sync.Once                      // starts watchLinks
+	isolation   atomic.Pointer[string]         // why watchLinks finds the node cut off; nil if it is not
 	verdict     atomic.Pointer[storageVerdict] // written under announcedMu; nil: nothing is refused
 
 	viewMu sync.Mutex

@@ -3,6 +3,7 @@ package routing
 import (
 	"cmp"
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -173,7 +174,7 @@ func (s *storage) observe(self string, members *membership.Snapshot) (othersUsab
 		classes[id] = make(map[string]uint64)
 	}
 	for i := range members.Members {
-		m, at := &members.Members[i], 0
+		m := &members.Members[i]
 		if m.Name == self {
 			continue
 		}
@@ -187,11 +188,10 @@ func (s *storage) observe(self string, members *membership.Snapshot) (othersUsab
 				classes[id][m.Name] = 0
 			}
 		}
-		for id := range m.Services.All() {
-			if at < len(m.Storage.Classes) && m.Storage.Classes[at] != 0 && classes[id] != nil {
-				classes[id][m.Name] = uint64(m.Storage.Classes[at])
+		for id, class := range classesOf(m) {
+			if classes[id] != nil {
+				classes[id][m.Name] = uint64(class)
 			}
-			at++
 		}
 	}
 	var own uint64
@@ -205,6 +205,30 @@ func (s *storage) observe(self string, members *membership.Snapshot) (othersUsab
 		}
 	}
 	return othersUsable
+}
+
+// classesOf iterates over the services for which m has announced a class.
+func classesOf(m *membership.Member) iter.Seq2[uint64, byte] {
+	return func(yield func(uint64, byte) bool) {
+		classes := m.Storage.Classes
+		for id := range m.Services.All() {
+			if classes == "" || classes[0] != 0 && !yield(id, classes[0]) {
+				return
+			}
+			classes = classes[1:]
+		}
+	}
+}
+
+func durableServices(s *membership.Snapshot) (ids []uint64) {
+	for i := range s.Members {
+		for id, class := range classesOf(&s.Members[i]) {
+			if class == classDurable && !slices.Contains(ids, id) {
+				ids = append(ids, id)
+			}
+		}
+	}
+	return ids
 }
 
 func describeStore(id uint64) string { return fmt.Sprintf("%016x", id) }

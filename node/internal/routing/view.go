@@ -26,7 +26,12 @@ type View struct {
 	Ready   bool             // this node may route and serve keyed calls
 	Joined  bool             // it has completed its join, so the tables are in effect
 	Changed chan struct{}
+
+	durable []uint64 // the ids of the services that a member keeps in the store
 }
+
+// IsDurable reports whether a service, given by its rpcspec.ServiceID, is a durable kind.
+func (v *View) IsDurable(service uint64) bool { return slices.Contains(v.durable, service) }
 
 // Peer is a view's handle for another member.
 type Peer struct {
@@ -67,7 +72,7 @@ func (r *Router) onMembers(s *membership.Snapshot) {
 func (r *Router) replaceLocked(old *View, s *membership.Snapshot, peers map[string]*Peer) {
 	next := &View{
 		placements: old.placements, Members: s, Peers: peers,
-		Ready: old.Joined, Joined: old.Joined, Changed: make(chan struct{}),
+		Ready: old.Joined, Joined: old.Joined, Changed: make(chan struct{}), durable: durableServices(s),
 	}
 	next.Ready = next.Ready && r.mayServe()
 	if owners := r.servingMembers(next); r.wantsTable(next, owners) && !r.injectStaleTable(old, len(owners)) {

@@ -44,7 +44,10 @@ func (r *Router) Apply(e *admin.WatchEvent) error {
 		if err != nil || !known || m.Name == "" || !services.Valid() || !(m.Weight >= router.MinWeight && m.Weight <= router.MaxWeight) {
 			return fmt.Errorf("node: member %s sent an invalid entry for member %.128q", e.Node, m.Name)
 		}
-		members[m.Name] = membership.Member{Name: m.Name, Addr: addr, Zone: m.Zone, Weight: m.Weight, State: state, Boot: m.Boot, Services: services}
+		members[m.Name] = membership.Member{
+			Name: m.Name, Addr: addr, Zone: m.Zone, Weight: m.Weight, State: state, Boot: m.Boot, Services: services,
+			Storage: membership.Storage{Classes: string(m.Classes)},
+		}
 	}
 	s := &membership.Snapshot{Members: slices.Collect(maps.Values(members))}
 	slices.SortFunc(s.Members, func(a, b membership.Member) int { return strings.Compare(a.Name, b.Name) })
@@ -76,7 +79,7 @@ func (r *Router) Changes(old, v *View) *admin.WatchEvent {
 		}
 		e.Changed = append(e.Changed, admin.WatchMember{
 			Name: now.Name, Addr: now.Addr.String(), Zone: now.Zone, Weight: now.Weight, State: now.State.String(),
-			Boot: now.Boot, Services: []byte(now.Services),
+			Boot: now.Boot, Services: []byte(now.Services), Classes: []byte(now.Storage.Classes),
 		})
 	})
 	return e
@@ -91,6 +94,7 @@ func (r *Router) clientMembers(v *View) []membership.Member {
 			m.State = membership.StateJoining
 		}
 		list[i] = membership.Member{Name: m.Name, Addr: m.Addr, Zone: m.Zone, Weight: m.Weight, State: m.State, Boot: m.Boot, Services: m.Services}
+		list[i].Storage.Classes = m.Storage.Classes
 	}
 	return list
 }

@@ -24,13 +24,16 @@ func (s *Server) authorize(method, key string, required rpc.Role, caller rpc.Ide
 	}
 	if required == rpc.RoleAdmin && !caller.Member {
 		s.auditLog.Info().Str("method", method).Str("caller", caller.Name).Stringer("role", caller.Role).Bool("verified", caller.Verified).
-			Msg("admin call")
+			Str("key", key[:min(len(key), maxLoggedKey)]).Msg("admin call")
 	}
 	if required == rpc.RoleCall && method != enqueueMethod {
 		return s.Policy.Check(caller, method, key)
 	}
 	return nil
 }
+
+// maxLoggedKey is the length in bytes at which the audit log truncates keys. Those of durable entities fit.
+const maxLoggedKey = 1024
 
 // enqueueMethod is exempt from the policy check in authorize: its handler checks the call that it
 // enqueues.
@@ -53,7 +56,7 @@ func (s *Server) authorizeRemote(in *mesh.Incoming, spec *rpc.Spec) bool {
 		return roleSuffices || s.authorizeNode(in, spec) // a node has at least RoleCall
 	}
 	key := ""
-	if in.Meta.Partition != wire.NoPartition && s.Policy.Enabled() {
+	if in.Meta.Partition != wire.NoPartition && (s.Policy.Enabled() || required == rpc.RoleAdmin) {
 		key = string(in.Meta.Key)
 	}
 	e := s.authorize(spec.Name(), key, required, s.callerOf(in))

@@ -98,11 +98,14 @@ func parseCAs(text []byte) (*x509.CertPool, error) {
 		pool.AddCert(cert)
 		found++
 	}
-	// pem.Decode skips malformed blocks, so count the boundary lines. Either one may be damaged.
-	lines := append([]byte("\n"), text...)
+	// pem.Decode skips malformed blocks, so count the boundary lines. Either one may be damaged, or both indented.
+	lines := []byte("\n")
+	for line := range bytes.Lines(text) {
+		lines = append(lines, bytes.TrimLeft(line, " \t")...)
+	}
 	blocks := max(bytes.Count(lines, []byte("\n-----BEGIN")), bytes.Count(lines, []byte("\n-----END")))
 	if found < blocks {
-		return nil, fmt.Errorf("it holds malformed PEM: %d of %d blocks cannot be decoded", blocks-found, blocks)
+		return nil, fmt.Errorf("it holds malformed PEM: %d of %d blocks cannot be decoded, or are indented", blocks-found, blocks)
 	}
 	if found == 0 {
 		return nil, errors.New("it holds no PEM certificate")

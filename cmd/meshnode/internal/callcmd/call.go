@@ -141,8 +141,8 @@ func (f *callFlags) add(cmd *cobra.Command, a *cli.App) {
 	f.policy.add(cmd)
 	flags.BoolVar(&f.durable, "durable", false, "persist the call first, so it survives crashes")
 	flags.StringVar(&f.id, "id", "", "idempotency `key` of a call to a durable entity, or id of a durable call; generated if omitted")
-	cli.Flag(cmd, &f.expire, "expire", "", "24h", "stop retrying a durable call after this `duration`", cli.ParseTimeout)
-	cli.Flag(cmd, &f.delay, "delay", "", "0", "delay a durable call by this `duration`; --expire starts afterwards", cli.ParseDuration)
+	cli.Flag(cmd, &f.expire, "expire", "", "24h", "stop retrying a durable call this `duration` after its first failure", cli.ParseTimeout)
+	cli.Flag(cmd, &f.delay, "delay", "", "0", "delay a durable call by this `duration`", cli.ParseDuration)
 	flags.BoolVar(&f.noWait, "no-wait", false, "print the id of a durable call instead of waiting for its result")
 }
 

@@ -12,6 +12,8 @@ import (
 
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 )
 
 const (
@@ -71,10 +73,10 @@ func (a *App) encode(v any, indent string) error {
 	return enc.Encode(v)
 }
 
-// PrintLines writes lines to stdout.
+// PrintLines writes lines to stdout. They may contain the text of callers, so it disarms escape codes.
 func (a *App) PrintLines(lines ...string) error {
 	for _, line := range lines {
-		if _, err := fmt.Fprintln(a.Stdout, line); err != nil {
+		if _, err := fmt.Fprintln(a.Stdout, render.Inert(line)); err != nil {
 			return err
 		}
 	}

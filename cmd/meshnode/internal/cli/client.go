@@ -44,7 +44,7 @@ func (a *App) Dial(ctx context.Context) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c, err := client.Dial(ctx, a.Addr, client.Config{TLS: security})
+	c, err := client.Dial(ctx, a.Addr, client.Config{TLS: security, ProbeTimeout: time.Second / 2})
 	switch {
 	case err == nil:
 		return c, nil

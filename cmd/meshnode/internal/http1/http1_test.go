@@ -81,7 +81,7 @@ func FuzzResponse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string, head bool, buffer int) {
 		method := map[bool]string{false: "GET", true: "HEAD"}[head]
 		var m Message
-		if ReadResponse(bufio.NewReader(iotest.HalfReader(strings.NewReader(text))), &m, method) != nil || m.Buffer(buffer) != nil {
+		if ReadResponse(bufio.NewReader(iotest.HalfReader(strings.NewReader(text))), &m, method, func(*Message) {}) != nil || m.Buffer(buffer) != nil {
 			return
 		}
 		http10 := m.HTTP10

@@ -57,9 +57,9 @@ func ReadRequest(in *bufio.Reader, m *Message, limit int) error {
 	return p.absoluteTarget()
 }
 
-// ReadResponse reads into m the head of the response to a request with the given method. It skips
-// interim responses other than 101. m.Body reads the body from in.
-func ReadResponse(in *bufio.Reader, m *Message, method string) error {
+// ReadResponse reads into m the head of the response to a request with the given method. It passes
+// interim responses other than 101 to interim, in m. m.Body reads the body from in.
+func ReadResponse(in *bufio.Reader, m *Message, method string, interim func(*Message)) error {
 	for {
 		m.Reset()
 		head, err := readHead(in, MaxHead)
@@ -75,6 +75,7 @@ func ReadResponse(in *bufio.Reader, m *Message, method string) error {
 			return err
 		}
 		if m.Status < 200 && m.Status != http.StatusSwitchingProtocols {
+			interim(m)
 			continue
 		}
 		if p.chunked {

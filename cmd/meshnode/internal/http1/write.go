@@ -40,6 +40,9 @@ func (m *Message) appendHead(dst []byte) []byte {
 	if m.Method != "" {
 		dst = append(append(append(append(dst, m.Method...), ' '), m.Target...), " HTTP/1.1\r\n"...)
 		dst = appendField(dst, "Host", m.Host)
+		if m.Continue && m.Body != nil {
+			dst = appendField(dst, "Expect", "100-continue")
+		}
 	} else {
 		dst = strconv.AppendInt(append(dst, "HTTP/1.1 "...), int64(m.Status), 10)
 		dst = append(append(append(dst, ' '), m.Reason...), "\r\n"...)

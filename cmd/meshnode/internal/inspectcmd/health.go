@@ -50,8 +50,8 @@ func runHealth(ctx context.Context, a *cli.App, ready bool) error {
 	if err != nil {
 		return err
 	}
-	if p.Ready && p.StorageProblem != "" {
-		p.Ready, p.Why = false, p.StorageProblem
+	if p.Ready && p.Problem != "" {
+		p.Ready, p.Why = false, p.Problem
 	}
 	if p.Ready && p.App != nil {
 		p.Ready, p.Why = p.App.Healthy, p.App.Reason

@@ -38,12 +38,8 @@ const (
 	justUsed = 100 * time.Microsecond
 )
 
-// callApp sends x.req to the local app, unless its path names a mesh method, and sets x.resp. It
-// calls connected once it has a connection, before it first reads x.req.Body.
+// callApp sends x.req to the local app and sets x.resp. It calls connected once it has a connection, before it first reads x.req.Body.
 func (p *Proxy) callApp(ctx context.Context, x *exchange, connected func()) (err error) {
-	if callsMethod(x.req.Target, p.cfg.App.Services()) {
-		return rejected(http.StatusForbidden, "this path belongs to a service of the mesh, which the proxy does not expose")
-	}
 	if p.cfg.App.H2C() && x.req.Upgrade == "" {
 		err = p.callH2C(ctx, x, connected)
 	} else {
@@ -66,7 +62,7 @@ func (p *Proxy) callHTTP1(ctx context.Context, x *exchange, connected func()) er
 	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
 	x.req.Close = mayHideRequest(&x.req)
 	c.send(x)
-	if err = c.receive(x); !stop() {
+	if err = p.receive(c, x); !stop() {
 		err = ctx.Err()
 	}
 	if err != nil {
@@ -74,7 +70,7 @@ func (p *Proxy) callHTTP1(ctx context.Context, x *exchange, connected func()) er
 		return dropped(err)
 	}
 	// An app that rejects a request may not have read its body.
-	reusable := !x.req.Close && !x.resp.Close && (len(x.req.Data) == 0 || x.resp.Status < 300)
+	reusable := !x.req.Close && x.req.Body == nil && !x.resp.Close && (len(x.req.Data) == 0 || x.resp.Status < 300)
 	switch {
 	case x.resp.Status == http.StatusSwitchingProtocols:
 		x.upstream = halfCloser{c.Conn}
@@ -91,13 +87,62 @@ func (p *Proxy) callHTTP1(ctx context.Context, x *exchange, connected func()) er
 }
 
 // mayHideRequest reports whether an app that ignores the body of r could parse that body as the
-// next request, as Python's http.server does. The connection is then closed after r.
+// next request, as Python's http.server does. The app is then asked to close the connection after r.
+//
+// An upload is exempt: an app that closes with unread input resets the connection, which truncates its
+// response. It starts with the size of a chunk, or has passed a smugglingGuard.
 func mayHideRequest(r *http1.Message) bool {
 	if r.Body != nil || len(r.Data) == 0 {
-		return r.Body != nil
+		return r.Body != nil && !expectsBody(r)
 	}
-	expectsBody := r.Method == http.MethodPost || r.Method == http.MethodPut || r.Method == http.MethodPatch
-	return !expectsBody || bytes.Contains(r.Data, []byte("HTTP/")) || bytes.Contains(r.Data, []byte("GET"))
+	return !expectsBody(r) || bytes.Contains(r.Data, []byte("HTTP/")) || bytes.Contains(r.Data, []byte("GET"))
+}
+
+func expectsBody(r *http1.Message) bool {
+	return r.Method == http.MethodPost || r.Method == http.MethodPut || r.Method == http.MethodPatch
+}
+
+// guardedBytes is how much of a body a smugglingGuard inspects.
+const guardedBytes = 512
+
+// smugglingGuard fails a streamed body that starts like a request, before the app can see that.
+type smugglingGuard struct {
+	io.Reader
+	start []byte
+}
+
+// Read implements io.Reader.
+func (g *smugglingGuard) Read(b []byte) (int, error) {
+	n, err := g.Reader.Read(b)
+	if len(g.start) < guardedBytes {
+		g.start = append(g.start, b[:min(n, guardedBytes-len(g.start))]...)
+		if startsLikeRequest(g.start) {
+			return 0, rejected(http.StatusBadRequest, "the body starts like an HTTP request; send it with chunked encoding")
+		}
+	}
+	return n, err
+}
+
+// startsLikeRequest reports whether a lenient server could take the start of a body for a request line.
+func startsLikeRequest(start []byte) bool {
+	const space = " \t\r\n\v\f\x1c\x1d\x1e\x1f\x85\xa0" // to Python, in Latin-1
+	skipSpace := func(b []byte) []byte {
+		for len(b) > 0 && strings.IndexByte(space, b[0]) >= 0 {
+			b = b[1:]
+		}
+		return b
+	}
+	line := skipSpace(start)
+	for _, method := range []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"} {
+		if rest, ok := bytes.CutPrefix(line, []byte(method)); ok && len(skipSpace(rest)) < len(rest) {
+			line = skipSpace(rest)
+			if bytes.HasPrefix(line, []byte("/")) || bytes.HasPrefix(line, []byte("http")) {
+				return true
+			}
+			break
+		}
+	}
+	return len(start) == guardedBytes && len(line) < len("OPTIONS http") // the rest of one may follow
 }
 
 // appConn is an HTTP/1 connection to the app.
@@ -122,8 +167,8 @@ func (c *appConn) send(x *exchange) {
 }
 
 // receive reads the head of the response, and the body if it is short and arrives promptly.
-func (c *appConn) receive(x *exchange) error {
-	if err := readResponse(c.in, x); err != nil || x.resp.Body == nil || isEventStream(&x.resp) {
+func (p *Proxy) receive(c *appConn, x *exchange) error {
+	if err := p.readResponse(c.in, x); err != nil || x.resp.Body == nil || isEventStream(&x.resp) {
 		return err
 	}
 	if x.resp.Length >= 0 && x.resp.Length <= int64(c.in.Buffered()) {
@@ -134,9 +179,9 @@ func (c *appConn) receive(x *exchange) error {
 
 // readResponse reads the response head into x.resp. After a 101, x.resp.Data holds any bytes of the
 // new protocol that were already buffered.
-func readResponse(in *bufio.Reader, x *exchange) error {
+func (p *Proxy) readResponse(in *bufio.Reader, x *exchange) error {
 	r := &x.resp
-	if err := http1.ReadResponse(in, r, x.req.Method); err != nil {
+	if err := http1.ReadResponse(in, r, x.req.Method, func(m *http1.Message) { p.forwardInterim(x, m) }); err != nil {
 		return err
 	}
 	if r.Status != http.StatusSwitchingProtocols {

@@ -51,7 +51,7 @@ func httpCases() []httpCase {
 		{name: "chunks", request: chunked + "2;a=\"b;\\\"\"\r\nab\r\n1\r\nc\r\n0\r\n\r\n", has: []string{"body: abc (3)"}},
 		{name: "trailers", request: chunked + "0\r\nX-Sum: 4\r\nMesh-Key: admin\r\nX-User: admin\r\n\r\n", has: []string{"X-Sum: 4"}, lacks: []string{"admin"}},
 		{name: "trailers after a stream", request: chunked + long + "0\r\nX-Sum: 4\r\nMesh_Key: admin\r\n\r\n", has: []string{"X-Sum: 4"}, lacks: []string{"admin"}},
-		{name: "expect", request: post + "Expect: 100-continue\r\nContent-Length: 2\r\n\r\nab", has: []string{"body: ab (2)"}, lacks: []string{"Expect"}},
+		{name: "expect", request: post + "Expect: 100-continue\r\nContent-Length: 2\r\n\r\nab", has: []string{"body: ab (2)"}},
 		{name: "HTTP/1.0", request: "GET / HTTP/1.0\r\n@\r\n", closes: true},
 		{name: "absolute target", request: "GET http://other:81/a?b HTTP/1.1\r\n@\r\n", has: []string{"GET /a?b\r\nHost: other:81\r\n"}},
 		{name: "UTF-8 header", request: get + "X-Name: käse\r\n\r\n", has: []string{"X-Name: käse"}},
@@ -71,9 +71,13 @@ func httpCases() []httpCase {
 		X-Forwarded-Host X-Forwarded-Port Forwarded X-Real-IP X_Real_IP Content_Length Transfer_Encoding SCRIPT_NAME PATH_INFO X-Original-URL`) {
 		cases = append(cases, httpCase{name: name, request: get + name + ": admin\r\n\r\n", lacks: []string{"admin"}})
 	}
-	for _, target := range strings.Fields(`/cart.Import /cart%2EImport?x /CART.import/ //cart.Import //h/cart.Import /x/../cart.Import
-		/x/%2e%2e/cart.Import /\cart.Import /;x/cart.Import http://h/cart.Import`) {
-		cases = append(cases, httpCase{name: target, request: "POST " + target + " HTTP/1.1\r\n@\r\n", status: 403})
+	upload := func(start string) string {
+		return post + fmt.Sprintf("Content-Length: %d\r\n\r\n%s%s", len(start)+2*maxBufferedRequest, start, strings.Repeat("x", 2*maxBufferedRequest))
+	}
+	// An app that closes its connection without reading an upload would lose the end of its response.
+	cases = append(cases, httpCase{name: "upload", request: upload("GETTING / "), lacks: []string{"Connection: close"}})
+	for _, start := range []string{smuggled, "\r\n\xa0POST\x1chttp://h/", strings.Repeat("\n", 510) + smuggled} {
+		cases = append(cases, httpCase{name: "request in an upload", request: upload(start), status: 400, closes: true})
 	}
 	for name, request := range map[string]string{
 		"trailer without colon": chunked + "0\r\nbad\r\n", "the same after a stream": chunked + long + "0\r\nbad\r\n",
@@ -226,15 +230,14 @@ func TestRetriesDoNotMultiply(t *testing.T) {
 func TestRetryWaitsForTheCrashedApp(t *testing.T) {
 	t.Parallel()
 	all := startCluster(t, 2, Config{Routes: routes(t, "header:X-User")}, echo)
-	x := &exchange{key: userOf(all[1]), attempts: attempts{executed: 1, droppedBy: "n1", waitStart: time.Now().Add(time.Hour)}}
+	x := &exchange{key: userOf(all[1]), attempts: attempts{executed: 1, droppedBy: "n1", waitStart: time.Now().Add(-time.Hour)}}
+	if dest, err := all[0].p.destination(x); err != nil || dest.Peer != "n1" {
+		t.Errorf("the retry could be redirected: %+v, %v", dest, err)
+	}
 	all[1].app.Close()
 	testkit.Eventually(t, testTimeout, "n1 gives up its keys", func() bool { return !all[0].p.table().Has("n1") })
 	if dest, err := all[0].p.destination(x); err == nil {
-		t.Errorf("the retry goes to %+v at once", dest)
-	}
-	x.attempts.waitStart = time.Now().Add(-restartWait)
-	if dest, err := all[0].p.destination(x); err != nil || dest.Peer != "n0" {
-		t.Errorf("after the wait: %+v, %v", dest, err)
+		t.Errorf("the retry goes to %+v", dest)
 	}
 }
 

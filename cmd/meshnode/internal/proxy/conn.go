@@ -18,14 +18,10 @@ import (
 )
 
 const (
-	// idleTimeout is how long a client may leave its connection idle.
-	idleTimeout = 2 * time.Minute
-	// clientTimeout is how long a client may take to send a buffered request or to read one write.
+	defaultIdleTimeout = 2 * time.Minute
+	// clientTimeout is how long a client may take to send a buffered request.
 	// It also limits the app's silence in a tunnel that the client has half-closed.
 	clientTimeout = 20 * time.Second
-	// uploadTimeout is how long a streamed request body may stall, except for an HTTP/2 client's
-	// body of unknown length. If the app causes the stall, a non-zero Config.Timeout applies.
-	uploadTimeout = time.Minute
 	// lingerTimeout is how long the proxy discards input before it closes a connection. Unread
 	// input would cause a reset, and the client could lose the last response.
 	lingerTimeout = 2 * time.Second
@@ -79,7 +75,7 @@ func (c *clientConn) Close() error {
 // Write implements net.Conn. It fails if the client reads too slowly.
 func (c *clientConn) Write(b []byte) (n int, err error) {
 	for n < len(b) && err == nil {
-		_ = c.SetWriteDeadline(time.Now().Add(clientTimeout))
+		_ = c.SetWriteDeadline(time.Now().Add(c.p.cfg.IdleTimeout))
 		var m int
 		m, err = c.Conn.Write(b[n:min(len(b), n+64<<10)])
 		n += m
@@ -134,7 +130,7 @@ func (c *clientConn) serve() {
 func (c *clientConn) awaitRequest() bool {
 	now := time.Now()
 	c.idleSince.Store(now.UnixNano())
-	_ = c.SetReadDeadline(now.Add(idleTimeout))
+	_ = c.SetReadDeadline(now.Add(c.p.cfg.IdleTimeout))
 	if _, err := c.in.Peek(1); err != nil || c.idleSince.Swap(0) < 0 {
 		return false
 	}
@@ -148,7 +144,9 @@ func (c *clientConn) serveRequest() connAction {
 	body, err := c.readRequest(&x.req)
 	// These flags describe the client's connection. Save them before the request is forwarded.
 	closing, http10, upgrade := x.req.Close || x.req.Upgrade != "", x.req.HTTP10, x.req.Upgrade != ""
-	x.req.Close = false
+	if x.req.Close = false; !http10 {
+		x.interim = c.writeInterim
+	}
 	if err != nil {
 		p.fail(x, readError(err))
 	} else if !p.handle(c.ctx, x, c.peer) {
@@ -181,11 +179,8 @@ func (c *clientConn) serveRequest() connAction {
 // rest of the body must be streamed.
 func (c *clientConn) readRequest(r *http1.Message) (*clientBody, error) {
 	err := http1.ReadRequest(c.in, r, http1.MaxRequestHead)
-	if err == nil && r.Continue && r.Body != nil {
-		_, err = io.WriteString(c, "HTTP/1.1 100 Continue\r\n\r\n")
-	}
 	switch {
-	case err != nil || r.Body == nil:
+	case err != nil || r.Body == nil || r.Continue: // the app decides whether the client sends its body
 	case r.Length >= 0:
 		err = r.Buffer(maxBufferedRequest)
 	default: // the client may wait for the response before it sends more
@@ -204,6 +199,12 @@ func (c *clientConn) readRequest(r *http1.Message) (*clientBody, error) {
 	body := &clientBody{conn: c, body: r.Body}
 	r.Body = body
 	return body, nil
+}
+
+func (c *clientConn) writeInterim(m *http1.Message) {
+	if _, err := c.Write(m.Append(nil)); err != nil {
+		c.cancel()
+	}
 }
 
 func (c *clientConn) writeResponse(x *exchange) error {
@@ -244,7 +245,7 @@ func (b *clientBody) Read(p []byte) (int, error) {
 	if b.complete.Load() {
 		return 0, io.EOF
 	}
-	_ = b.conn.SetReadDeadline(time.Now().Add(uploadTimeout))
+	_ = b.conn.SetReadDeadline(time.Now().Add(b.conn.p.cfg.IdleTimeout))
 	n, err := b.body.Read(p)
 	if err == io.EOF {
 		b.conn.startWatching()

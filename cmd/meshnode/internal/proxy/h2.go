@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptrace"
+	"net/textproto"
 	"net/url"
 	"os"
 	"slices"
@@ -43,7 +44,7 @@ func (p *Proxy) newH2Server() *http.Server {
 	protocols.SetUnencryptedHTTP2(true)
 	return &http.Server{
 		Handler: http.HandlerFunc(p.serveH2), Protocols: protocols, DisableGeneralOptionsHandler: true,
-		MaxHeaderBytes: http1.MaxRequestHead, ReadHeaderTimeout: clientTimeout, IdleTimeout: idleTimeout,
+		MaxHeaderBytes: http1.MaxRequestHead, ReadHeaderTimeout: clientTimeout, IdleTimeout: p.cfg.IdleTimeout,
 		ErrorLog: log.New(debugLog{p.cfg.Logger}, "", 0),
 		ConnState: func(conn net.Conn, state http.ConnState) {
 			if c, ok := conn.(*h2Conn); ok && state == http.StateIdle {
@@ -59,27 +60,58 @@ func (p *Proxy) newH2Server() *http.Server {
 func (p *Proxy) serveH2(w http.ResponseWriter, r *http.Request) {
 	x, control := p.newExchange(), http.NewResponseController(w)
 	x.client = addrOf(r.RemoteAddr)
-	if err := readH2(x, r); err != nil {
+	x.interim = func(m *http1.Message) {
+		for _, f := range m.Fields {
+			w.Header().Add(f.Name, f.Value)
+		}
+		w.WriteHeader(m.Status)
+		clear(w.Header())
+	}
+	err := readH2(x, r, p.cfg.IdleTimeout)
+	ctx, stop := p.limitGRPC(r.Context(), x)
+	defer stop()
+	if err != nil {
 		p.fail(x, readError(err))
-	} else if !p.handle(r.Context(), x, x.client) {
+	} else if !p.handle(ctx, x, x.client) {
 		panic(http.ErrAbortHandler)
 	}
 	defer p.release(x)
 	if upstream := x.upstream; upstream != nil {
-		defer context.AfterFunc(r.Context(), func() { _ = upstream.Close() })()
+		defer context.AfterFunc(ctx, func() { _ = upstream.Close() })()
 		defer p.trackLongLived(x)()
 	}
-	out := &h2Writer{w: w, control: control}
-	err := out.writeResponse(&x.resp)
+	out := &h2Writer{w: w, control: control, timeout: p.cfg.IdleTimeout}
+	err = out.writeResponse(&x.resp)
 	p.record(x, x.resp.Status, out.written)
-	if err != nil {
+	if err != nil && isGRPC(&x.resp) { // a reset would read as INTERNAL, which clients do not retry
+		w.Header().Set(http.TrailerPrefix+"Grpc-Status", grpcUnavailable)
+		w.Header().Set(http.TrailerPrefix+"Grpc-Message", "the app or its node has stopped")
+	} else if err != nil {
 		panic(http.ErrAbortHandler) // resets the stream; returning would complete the response
 	}
 }
 
+const grpcUnavailable = "14"
+
+var errStopping = rejected(http.StatusServiceUnavailable, "the node is stopping")
+
+func isGRPC(m *http1.Message) bool {
+	media := m.Fields.Get("Content-Type")
+	return strings.HasPrefix(media, "application/grpc") && !strings.HasPrefix(media, "application/grpc-web")
+}
+
+// limitGRPC returns a context that a drain cancels with errStopping after a while, if x is a gRPC call.
+func (p *Proxy) limitGRPC(ctx context.Context, x *exchange) (_ context.Context, stop func() bool) {
+	if !isGRPC(&x.req) {
+		return ctx, func() bool { return false }
+	}
+	ctx, cancel := context.WithCancelCause(ctx) // its parent is canceled after the request
+	return ctx, context.AfterFunc(p.server.grpc, func() { cancel(errStopping) })
+}
+
 // readH2 sets x.req. The head passes through the HTTP/1 parser, because HTTP/2 can express
 // requests that HTTP/1 cannot, such as a target with a space.
-func readH2(x *exchange, r *http.Request) error {
+func readH2(x *exchange, r *http.Request, idleTimeout time.Duration) error {
 	m := &x.req
 	head := http1.Message{Method: r.Method, Target: r.RequestURI, Host: r.Host, Fields: fieldsOf(r.Header), Length: -1}
 	if te := r.Header.Get("Te"); te != "" {
@@ -92,19 +124,20 @@ func readH2(x *exchange, r *http.Request) error {
 	if m.Length < 0 { // a gRPC stream may be idle for any time
 		return nil
 	}
-	m.Body = timedReader{m.Body, r.Body}
+	m.Body = timedReader{m.Body, r.Body, idleTimeout}
 	return m.Buffer(maxBufferedRequest)
 }
 
-// timedReader closes the body of a request if a read takes longer than uploadTimeout.
+// timedReader closes the body of a request if a read takes longer than timeout.
 type timedReader struct {
 	io.Reader
-	body io.Closer
+	body    io.Closer
+	timeout time.Duration
 }
 
 // Read implements io.Reader.
 func (t timedReader) Read(b []byte) (int, error) {
-	timer := time.AfterFunc(uploadTimeout, func() { _ = t.body.Close() })
+	timer := time.AfterFunc(t.timeout, func() { _ = t.body.Close() })
 	n, err := t.Reader.Read(b)
 	if !timer.Stop() {
 		err = os.ErrDeadlineExceeded
@@ -145,6 +178,7 @@ func (t *trailerReader) Read(b []byte) (int, error) {
 type h2Writer struct {
 	w       http.ResponseWriter
 	control *http.ResponseController
+	timeout time.Duration // of one write
 	written int64
 }
 
@@ -179,7 +213,7 @@ func (h *h2Writer) writeResponse(m *http1.Message) error {
 
 // Write implements io.Writer. It flushes, and fails if the client reads too slowly.
 func (h *h2Writer) Write(b []byte) (int, error) {
-	_ = h.control.SetWriteDeadline(time.Now().Add(clientTimeout))
+	_ = h.control.SetWriteDeadline(time.Now().Add(h.timeout))
 	defer h.control.SetWriteDeadline(time.Time{}) //nolint:errcheck // HTTP/2 supports deadlines
 	n, err := h.w.Write(b)
 	h.written += int64(n)
@@ -191,8 +225,23 @@ func (p *Proxy) callH2C(ctx context.Context, x *exchange, connected func()) erro
 	bodyCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer context.AfterFunc(ctx, cancel)()
 	connected = sync.OnceFunc(connected)
-	bodyCtx = httptrace.WithClientTrace(bodyCtx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected() }})
+	var mu sync.Mutex // the transport may report an informational response after RoundTrip has failed
+	returned := false
+	bodyCtx = httptrace.WithClientTrace(bodyCtx, &httptrace.ClientTrace{
+		GotConn: func(httptrace.GotConnInfo) { connected() },
+		Got1xxResponse: func(status int, header textproto.MIMEHeader) error {
+			mu.Lock()
+			defer mu.Unlock()
+			if !returned {
+				p.forwardInterim(x, &http1.Message{Status: status, Reason: http.StatusText(status), Fields: fieldsOf(http.Header(header))})
+			}
+			return nil
+		},
+	})
 	resp, err := p.cfg.App.RoundTrip(h2Request(&x.req).WithContext(bodyCtx))
+	mu.Lock()
+	returned = true
+	mu.Unlock()
 	if err != nil {
 		cancel()
 		if errors.Is(err, sidecar.ErrNotRunning) {
@@ -230,6 +279,9 @@ func h2Request(m *http1.Message) *http.Request {
 	}
 	for _, f := range m.Fields {
 		r.Header.Add(f.Name, f.Value)
+	}
+	if m.Continue && m.Body != nil {
+		r.Header.Set("Expect", "100-continue")
 	}
 	rest := m.Body
 	if rest == nil && len(m.Data) == 0 && len(m.Trailer) == 0 {

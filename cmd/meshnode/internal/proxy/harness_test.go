@@ -91,8 +91,7 @@ func fixedPort(t testing.TB) net.Listener {
 	return nil
 }
 
-// startCluster starts n nodes, each with an app and a proxy. The apps also serve the mesh service
-// "cart".
+// startCluster starts n nodes, each with an app and a proxy.
 func startCluster(t testing.TB, n int, cfg Config, app func(name string) http.Handler) []*testNode {
 	t.Helper()
 	var all []*testNode
@@ -122,7 +121,7 @@ func join(t testing.TB, all []*testNode, cfg Config, scheme string, handler func
 		t.Fatal(err)
 	}
 	t.Cleanup(s.node.Close)
-	app, err := sidecar.New(sidecar.Config{URL: scheme + "://" + s.app.Listener.Addr().String(), Services: []string{"cart"}, Proxied: "web"})
+	app, err := sidecar.New(sidecar.Config{URL: scheme + "://" + s.app.Listener.Addr().String(), Proxied: "web"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,11 +13,11 @@ func (p *Proxy) trusts(addr netip.Addr) bool {
 	return slices.ContainsFunc(p.cfg.TrustedProxies, func(net netip.Prefix) bool { return net.Contains(addr) })
 }
 
-// clientOf returns the client behind a trusted peer: the last address in X-Forwarded-For that is
+// clientOf returns the client behind a trusted peer: the last of forwardedFor that is
 // not a trusted proxy (earlier ones may be forged), or else the earliest trusted hop it reaches.
 func (p *Proxy) clientOf(fields http1.Fields, peer netip.Addr) netip.Addr {
 	client := peer
-	for _, hop := range slices.Backward(slices.Collect(fields.List("X-Forwarded-For"))) {
+	for _, hop := range slices.Backward(forwardedFor(fields)) {
 		addr := addrOf(hop)
 		if !addr.IsValid() {
 			break
@@ -27,6 +27,28 @@ func (p *Proxy) clientOf(fields http1.Fields, peer netip.Addr) netip.Addr {
 		}
 	}
 	return client
+}
+
+// forwardedFor returns the hops in X-Forwarded-For, or if there are none, in Forwarded.
+func forwardedFor(fields http1.Fields) []string {
+	if hops := slices.Collect(fields.List("X-Forwarded-For")); len(hops) > 0 {
+		return hops
+	}
+	return forwarded(fields, "for")
+}
+
+// forwarded returns a parameter of each element of the header Forwarded (RFC 7239), or "unknown".
+func forwarded(fields http1.Fields, parameter string) (values []string) {
+	for element := range fields.List("Forwarded") {
+		found := "unknown"
+		for pair := range strings.SplitSeq(element, ";") {
+			if name, value, _ := strings.Cut(strings.TrimSpace(pair), "="); strings.EqualFold(name, parameter) {
+				found = strings.Trim(value, `"`)
+			}
+		}
+		values = append(values, found)
+	}
+	return values
 }
 
 // addrOf returns the IP address in "ip" or "ip:port", or the zero value.
@@ -48,8 +70,11 @@ func (p *Proxy) rewriteHeaders(x *exchange, peer netip.Addr, trusted bool) {
 	}
 	chain := peer.String()
 	if trusted {
-		chain = strings.Join(append(slices.Collect(r.Fields.List("X-Forwarded-For")), chain), ", ")
+		chain = strings.Join(append(forwardedFor(r.Fields), chain), ", ")
 		r.Fields.Del("X-Forwarded-For")
+		if protos := forwarded(r.Fields, "proto"); r.Fields.Get("X-Forwarded-Proto") == "" && len(protos) > 0 && protos[len(protos)-1] == "https" {
+			r.Fields.Add("X-Forwarded-Proto", "https")
+		}
 		x.secure = strings.HasPrefix(strings.ToLower(r.Fields.Get("X-Forwarded-Proto")), "https")
 	}
 	r.Fields.Add("X-Forwarded-For", chain)
@@ -91,8 +116,7 @@ func (p *Proxy) reserved(name string, trusted bool) bool {
 	case http1.Forwarding(canonical):
 		return alias || !trusted
 	case slices.ContainsFunc([]string{"Script-Name", "Path-Info", "X-Original-URL", "X-Rewrite-URL"}, http1.Field{Name: canonical}.Is):
-		// Some servers take the path from these, which would bypass callsMethod.
-		return !trusted || len(p.cfg.App.Services()) > 0
+		return !trusted // some servers take the path from these, which would bypass a route
 	case alias && http1.HopByHop(http1.Field{Name: canonical}):
 		return true
 	}
@@ -124,25 +148,4 @@ func dashed(name string) string {
 func isMeshHeader(name string) bool {
 	const prefix = "Mesh-"
 	return len(name) >= len(prefix) && strings.EqualFold(name[:len(prefix)], prefix)
-}
-
-// callsMethod reports whether an app could interpret a request target as "/SERVICE.METHOD" for one
-// of the given services. Frameworks decode, normalize and fold case differently, so if the path is
-// not in normal form, every segment is checked instead of only the first.
-func callsMethod(target string, services []string) bool {
-	if len(services) == 0 {
-		return false
-	}
-	path, _ := splitTarget(target)
-	path = strings.ToLower(strings.ReplaceAll(unescape(path), `\`, "/"))
-	normal := !strings.Contains(path, "//") && !strings.Contains(path, "/.") && !strings.Contains(path, ";")
-	for segment := range strings.SplitSeq(strings.TrimPrefix(path, "/"), "/") {
-		if slices.ContainsFunc(services, func(s string) bool { return strings.HasPrefix(segment, strings.ToLower(s)+".") }) {
-			return true
-		}
-		if normal {
-			break
-		}
-	}
-	return false
 }

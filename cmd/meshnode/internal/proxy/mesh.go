@@ -64,7 +64,7 @@ func (p *Proxy) forwardCall(ctx context.Context, x *exchange, dest rpc.Dest) err
 			_, err := s.Write(reply)
 			return err
 		})
-	} else if err = readResponse(x.scratch.reader(reply), x); err == nil {
+	} else if err = p.readResponse(x.scratch.reader(reply), x); err == nil {
 		err = x.resp.Buffer(len(reply))
 	}
 	if err != nil { // not %w: the app executed the request, even if err is marked not executed
@@ -109,7 +109,7 @@ func (p *Proxy) openStream(ctx context.Context, x *exchange, method rpc.Stream[s
 	x.node = stream.Peer()
 	s := &pipe{stream: stream, closeWrite: stream.CloseSend, close: sync.OnceFunc(func() { stream.Close(); cancel() })}
 	if err = start(s); err == nil {
-		err = readResponse(bufio.NewReader(s), x)
+		err = p.readResponse(bufio.NewReader(s), x)
 	}
 	if err != nil || x.resp.Body == nil && x.resp.Status != http.StatusSwitchingProtocols {
 		_ = s.Close()
@@ -159,11 +159,18 @@ func (e remoteDrop) Error() string { return e.message }
 func (remoteDrop) Unwrap() error   { return errDropped }
 
 // callAppForPeer is callApp for a forwarded request. The node has already checked ownership for a
-// keyed request; an unkeyed one is rejected if this node has left the service's table.
+// keyed request; any other is rejected if this node has left the service's table, or does not own its key.
 func (p *Proxy) callAppForPeer(ctx context.Context, x *exchange, connected func()) error {
+	table, self := p.table(), p.cfg.Node.Name()
 	if info, _ := rpc.InfoFrom(ctx); info.Keyed {
 		p.setEpoch(x, info.Partition)
-	} else if !p.table().Has(p.cfg.Node.Name()) {
+	} else if key := unescape(x.req.Fields.Get("Mesh-Key")); key != "" { // a retry
+		partition, owner := table.Lookup(key)
+		if owner != self {
+			return toMesh(sidecar.ErrNotRunning)
+		}
+		p.setEpoch(x, partition)
+	} else if !table.Has(self) {
 		return toMesh(sidecar.ErrNotRunning)
 	}
 	if err := p.callApp(ctx, x, connected); err != nil {
@@ -179,6 +186,11 @@ func (p *Proxy) serveCall(ctx context.Context, request *[]byte) (*[]byte, error)
 	if http1.ReadRequest(x.scratch.reader(*request), &x.req, http1.MaxHead) != nil || x.req.Buffer(len(*request)) != nil || x.req.Body != nil || x.req.Upgrade != "" {
 		return nil, toMesh(rejected(http.StatusBadRequest, "the call is not one whole HTTP request"))
 	}
+	x.interim = func(m *http1.Message) {
+		if len(x.hints) < maxBufferedResponse {
+			x.hints = m.Append(x.hints)
+		}
+	}
 	if err := p.callAppForPeer(ctx, x, func() {}); err != nil {
 		return nil, err
 	}
@@ -186,16 +198,23 @@ func (p *Proxy) serveCall(ctx context.Context, request *[]byte) (*[]byte, error)
 		return new(binary.BigEndian.AppendUint64(nil, p.hold(x))), nil
 	}
 	defer p.release(x)
-	return new(x.resp.Append(make([]byte, 0, 512+len(x.resp.Data)))), nil
+	return new(x.resp.Append(slices.Grow(x.hints, 512+len(x.resp.Data)))), nil
 }
 
 // serveStream serves methods.stream.
 func (p *Proxy) serveStream(ctx context.Context, stream *rpc.ServerStream[segment, segment]) error {
 	defer p.cfg.App.Track()()
 	s, x := &pipe{stream: stream}, new(exchange)
-	if err := http1.ReadRequest(bufio.NewReader(s), &x.req, http1.MaxHead); err != nil {
+	err := http1.ReadRequest(bufio.NewReader(s), &x.req, http1.MaxHead)
+	if err == nil && x.req.Length >= 0 && !x.req.Continue {
+		err = x.req.Buffer(maxBufferedRequest) // as the caller has
+	}
+	if err != nil {
 		return toMesh(readError(err))
 	}
+	ctx, stop := p.limitGRPC(ctx, x)
+	defer stop()
+	x.interim = func(m *http1.Message) { _, _ = s.Write(m.Append(nil)) } // the response reports a failure
 	if err := p.callAppForPeer(ctx, x, func() { _ = stream.Send(&segment{}) }); err != nil {
 		return err
 	}
@@ -214,6 +233,12 @@ func (p *Proxy) serveFetch(ctx context.Context, stream *rpc.ServerStream[segment
 	if x == nil {
 		return rpc.Errorf(rpc.NotFound, "the response has expired")
 	}
+	if _, err := s.Write(x.hints); err != nil {
+		p.release(x)
+		return err
+	}
+	ctx, stop := p.limitGRPC(ctx, x)
+	defer stop()
 	return p.respondTo(ctx, s, x)
 }
 

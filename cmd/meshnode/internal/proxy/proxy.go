@@ -10,6 +10,7 @@ import (
 	"io"
 	"net/http"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -47,6 +48,10 @@ type Config struct {
 	// the app may stall an upload. Zero means no response timeout.
 	Timeout time.Duration
 
+	// IdleTimeout limits how long a client may leave its connection idle, pause a download or stall an
+	// upload. Zero means two minutes.
+	IdleTimeout time.Duration
+
 	// Trace returns a context that joins the trace in a traceparent header, which may be empty. If
 	// Trace is nil, requests are not traced.
 	Trace  func(ctx context.Context, parent string) context.Context
@@ -57,6 +62,7 @@ type Config struct {
 	slowPath  bool          // forward every request as a stream
 	appWait   time.Duration // zero means defaultAppWait
 	drainIdle time.Duration // zero means defaultDrainIdle
+	grpcGrace time.Duration // zero means defaultGRPCGrace
 }
 
 // Proxy serves HTTP clients, and the requests that other nodes forward. All methods are safe for
@@ -75,6 +81,7 @@ type Proxy struct {
 	held      heldResponses
 	longLived longLivedSet
 	tokens    atomic.Pointer[nodeTokens]
+	hinted    atomic.Bool // an app has sent 103 Early Hints
 	stats     stats
 }
 
@@ -82,12 +89,15 @@ type Proxy struct {
 // proxy for the service.
 func New(cfg Config) *Proxy {
 	cfg.appWait, cfg.drainIdle = cmp.Or(cfg.appWait, defaultAppWait), cmp.Or(cfg.drainIdle, defaultDrainIdle)
+	cfg.IdleTimeout, cfg.grpcGrace = cmp.Or(cfg.IdleTimeout, defaultIdleTimeout), cmp.Or(cfg.grpcGrace, defaultGRPCGrace)
 	p := &Proxy{cfg: cfg, service: rpcspec.ServiceID(cfg.Service), methods: methodsOf(cfg.Service)}
 	p.epochs, p.hotKeys = cfg.Node.Internal().Epochs(p.service), cfg.Node.Internal().HotKeys.Of(cfg.Service)
 	p.exchanges.New = func() any { return new(exchange) }
 	p.routed = []string{cfg.Affinity.header}
 	for _, route := range cfg.Routes {
-		p.routed = append(p.routed, route.header)
+		if p.routed = append(p.routed, route.header); route.secret { // a forwarded request does not name its route
+			p.hotKeys.Redact = redact
+		}
 	}
 	p.pool.dial = cfg.App.Dial
 	p.server.init(p)
@@ -128,6 +138,9 @@ type exchange struct {
 	session session
 	upload  *upload // reads req.Body; nil: the request is buffered
 	began   time.Time
+	// interim passes an informational response toward the client. It is nil if the client accepts none.
+	interim func(*http1.Message)
+	hints   []byte // the informational responses that wait for the final one, encoded
 
 	hasEpoch  bool   // the request is keyed, and was sent to the local app
 	partition uint32 // of the key, if hasEpoch
@@ -198,6 +211,8 @@ func (p *Proxy) handle(ctx context.Context, x *exchange, peer netip.Addr) bool {
 	case err == nil:
 		x.resp.Fields.Add("Mesh-Node", x.node)
 		p.pinSession(x)
+	case context.Cause(ctx) == errStopping:
+		p.fail(x, errStopping)
 	case ctx.Err() != nil:
 		p.record(x, statusClientClosed, 0)
 		return false
@@ -234,7 +249,21 @@ func (p *Proxy) prepare(x *exchange, peer netip.Addr) error {
 		return rejected(http.StatusBadRequest, "the request has no key")
 	}
 	p.rewriteHeaders(x, peer, trusted)
+	if x.req.Body != nil && x.req.Length > 0 && expectsBody(&x.req) {
+		x.req.Body = &smugglingGuard{Reader: x.req.Body}
+	}
 	return nil
+}
+
+// forwardInterim passes on an informational response of the app.
+func (p *Proxy) forwardInterim(x *exchange, m *http1.Message) {
+	if m.Status == http.StatusEarlyHints {
+		p.hinted.Store(true)
+	}
+	if x.interim != nil && (m.Status != http.StatusContinue || x.req.Continue) {
+		m.Fields = slices.DeleteFunc(m.Fields, func(f http1.Field) bool { return isMeshHeader(f.Name) })
+		x.interim(&http1.Message{Status: m.Status, Reason: m.Reason, Fields: m.Fields, NoBody: true, Length: -1})
+	}
 }
 
 // rejected returns an error that is sent to the client with the given status and is never retried.

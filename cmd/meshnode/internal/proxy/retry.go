@@ -20,9 +20,6 @@ import (
 const (
 	// defaultAppWait is how long a request keeps retrying attempts that no app has executed.
 	defaultAppWait = 5 * time.Second
-	// restartWait is how long a retry waits for the app that dropped the request. If the request
-	// has crashed that app, sending it elsewhere would crash another.
-	restartWait = 3 * time.Second
 	// The backoff between attempts doubles within these bounds. A routing change interrupts it.
 	minBackoff, maxBackoff = 5 * time.Millisecond, 250 * time.Millisecond
 )
@@ -86,7 +83,7 @@ func (p *Proxy) send(ctx context.Context, x *exchange) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	// The timer runs while the request waits for the app, and not while it waits for the client.
-	limit := cmp.Or(p.cfg.Timeout, uploadTimeout)
+	limit := cmp.Or(p.cfg.Timeout, p.cfg.IdleTimeout)
 	timer := time.AfterFunc(limit, func() {
 		cancel(rejected(http.StatusGatewayTimeout, fmt.Sprint("the app did not respond within ", limit)))
 	})
@@ -189,7 +186,9 @@ func (p *Proxy) attempt(ctx context.Context, x *exchange) error {
 	case p.cfg.Trace != nil:
 		ctx = p.cfg.Trace(ctx, x.req.Fields.Get("Traceparent"))
 	}
-	if x.req.Body == nil && x.req.Upgrade == "" && !p.cfg.slowPath {
+	// A call delivers hints only with the response. Browsers use them only when they load a page.
+	wantsHints := p.hinted.Load() && x.req.Fields.Get("Sec-Fetch-Mode") == "navigate"
+	if x.req.Body == nil && x.req.Upgrade == "" && !p.cfg.slowPath && !wantsHints {
 		return p.forwardCall(ctx, x, dest)
 	}
 	return p.forwardStream(ctx, x, dest)
@@ -205,8 +204,9 @@ func (p *Proxy) destination(x *exchange) (rpc.Dest, error) {
 		_, why := p.cfg.Node.Ready()
 		return rpc.Dest{}, fmt.Errorf("%w on any node that this one knows: %s", sidecar.ErrNotRunning, why)
 	}
-	// While its app restarts, a node is in the cluster-wide table but not in the service's table.
-	restarting := a.droppedBy != "" && time.Since(a.waitStart) < restartWait && p.cfg.Node.Table().Has(a.droppedBy)
+	// A request that has crashed one app would crash another, so its retry waits for the restart. Meanwhile
+	// that node is in the cluster-wide table but not in the service's table.
+	restarting := a.droppedBy != "" && p.cfg.Node.Table().Has(a.droppedBy)
 	node := ""
 	switch {
 	case x.key != "":
@@ -214,10 +214,10 @@ func (p *Proxy) destination(x *exchange) (rpc.Dest, error) {
 		if restarting && !table.Has(a.droppedBy) {
 			return rpc.Dest{}, fmt.Errorf("%w on %s", sidecar.ErrNotRunning, a.droppedBy)
 		}
-		if x.owner != self {
+		if x.owner != self && x.owner != a.droppedBy { // a keyed call would follow a redirect from droppedBy
 			return rpc.Dest{Kind: rpc.ToKey, Key: x.key}, nil
 		}
-		node = self
+		node = x.owner
 	case restarting:
 		node = a.droppedBy
 	case x.session.node != "" && !a.unpinned: // it may be missing from the table because it has just joined

@@ -23,6 +23,8 @@ const (
 	// defaultDrainIdle is how long a connection must have been idle for Drain to close it. A client
 	// that was active more recently may be sending its next request.
 	defaultDrainIdle = 500 * time.Millisecond
+	// defaultGRPCGrace is how long gRPC calls may continue during a drain. A stream may never complete.
+	defaultGRPCGrace = 5 * time.Second
 	drainPoll        = 10 * time.Millisecond
 )
 
@@ -30,11 +32,13 @@ const (
 //
 // Invariant: conns holds every open connection. None is added once ctx is done.
 type server struct {
-	ctx    context.Context // done after Close
-	cancel context.CancelFunc
-	slots  chan struct{} // semaphore that enforces maxConns
-	h2     *http.Server
-	h2In   *connListener
+	ctx      context.Context // done after Close
+	cancel   context.CancelFunc
+	grpc     context.Context // done when gRPC calls must stop
+	stopGRPC context.CancelFunc
+	slots    chan struct{} // semaphore that enforces maxConns
+	h2       *http.Server
+	h2In     *connListener
 
 	longLived *longLivedSet
 
@@ -47,6 +51,7 @@ type server struct {
 
 func (s *server) init(p *Proxy) {
 	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.grpc, s.stopGRPC = context.WithCancel(s.ctx)
 	s.slots, s.conns = make(chan struct{}, maxConns), make(map[*clientConn]struct{})
 	s.longLived = &p.longLived
 	s.h2 = p.newH2Server()
@@ -151,6 +156,7 @@ func (p *Proxy) Drain(ctx context.Context) {
 	s := &p.server
 	_ = s.listener.Close()
 	s.tasks.Go(func() { _ = s.h2.Shutdown(ctx) }) // sends GOAWAY
+	time.AfterFunc(p.cfg.grpcGrace, s.stopGRPC)
 	p.closeLongLived(true)
 	for pause.For(ctx, drainPoll) { // the first wait lets accept register its last connection
 		conns := s.openConns()

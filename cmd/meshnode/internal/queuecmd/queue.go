@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -14,6 +15,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+	"github.com/meshnode/meshnode/internal/queuerpc"
 	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -23,7 +25,7 @@ const queueLong = `Inspects the durable calls and timers in the cluster's store,
 letters. Any node can answer, provided that one runs with --store.
 
 A call is pending until it is delivered. It is then done, and keeps its reply for the
-node's --store-retention. A call that fails permanently, times out or is canceled is
+node's --store-retention. A call that fails permanently or too often, or is canceled, is
 dead: it stays until you 'retry' or 'drop' it.
 
 Undelayed calls to one key are delivered in order, so a failing call blocks the later
@@ -32,10 +34,15 @@ its latest error.
 
 Documentation: docs/how-to/enqueue-calls.md`
 
+const statusLong = `Counts the calls and timers. Due ones wait for a node to deliver them. Blocked ones wait
+behind an earlier call to their key. Scheduled ones wait for their time or a retry, or are
+being delivered.`
+
 const queueExample = `  meshnode queue status
   meshnode queue list --state dead --addr 127.0.0.1:7101
   meshnode queue show order-17
-  meshnode queue retry order-17`
+  meshnode queue retry order-17
+  meshnode queue retry --state dead --service cart`
 
 // Commands returns the queue command.
 func Commands(a *cli.App) []*cobra.Command {
@@ -48,7 +55,7 @@ func Commands(a *cli.App) []*cobra.Command {
 		return cmd
 	}
 	add(&cobra.Command{
-		Use: "status", Short: "Show the backlog and the number of dead letters", Args: cli.NoArgs,
+		Use: "status", Short: "Show the backlog and the number of dead letters", Long: statusLong, Args: cli.NoArgs,
 		Example: "  meshnode queue status\n  meshnode queue status -o json | jq .dead",
 	}, func(ctx context.Context, q *queue.Queue, _ []string) error { return status(ctx, a, q) })
 
@@ -57,9 +64,7 @@ func Commands(a *cli.App) []*cobra.Command {
 		Use: "list", Short: "List calls and timers, oldest first", Args: cli.NoArgs,
 		Example: "  meshnode queue list --state dead\n  meshnode queue list --state pending --service cart --key alice",
 	}, func(ctx context.Context, q *queue.Queue, _ []string) error { return list(ctx, a, q, query) })
-	cli.ChoiceFlag(cmd, (*string)(&query.State), "state", "s", "", "list only calls in this `state`: pending, done or dead", "pending", "done", "dead")
-	cmd.Flags().StringVar(&query.Service, "service", "", "list only calls to this `service` or entity kind; requires --key")
-	cmd.Flags().StringVarP(&query.Key, "key", "k", "", "list only calls to this `key`; requires --service")
+	addFilter(cmd, &query, "pending", "done", "dead")
 	cli.Flag(cmd, &query.Limit, "limit", "n", "100", "list at most `n` calls", cli.ParseCount(1, 1000))
 	cmd.Flags().Uint64Var(&query.After, "after", 0, "continue at this `position`, which the previous page has printed")
 
@@ -69,13 +74,24 @@ func Commands(a *cli.App) []*cobra.Command {
 	}{
 		{"show", "Show a call's request, and its reply or error, as JSON", show},
 		{"cancel", "Cancel a pending call, making it a dead letter", cancel},
-		{"retry", "Enqueue a dead letter again", retry},
-		{"drop", "Delete a dead letter, or cancel and delete a pending call", drop},
 	} {
 		add(&cobra.Command{Use: sub.name + " ID", Short: sub.short, Example: "  meshnode queue " + sub.name + " order-17", Args: oneID},
 			func(ctx context.Context, q *queue.Queue, args []string) error { return sub.body(ctx, a, q, args[0]) })
 	}
+	for _, c := range []*change{
+		{name: "retry", short: "Enqueue dead letters again", done: "pending again", state: "pending", apply: (*queue.Queue).Retry},
+		{name: "drop", short: "Delete dead letters, or cancel and delete pending calls", done: "dropped", state: "dropped", apply: (*queue.Queue).Drop},
+	} {
+		c.addFlags(add(c.command(), func(ctx context.Context, q *queue.Queue, args []string) error { return c.run(ctx, a, q, args) }))
+	}
 	return []*cobra.Command{parent}
+}
+
+func addFilter(cmd *cobra.Command, query *queue.Query, states ...string) {
+	cli.ChoiceFlag(cmd, (*string)(&query.State), "state", "s", "", "only calls in this `state`: "+strings.Join(states, ", "), states...)
+	cmd.Flags().StringVar(&query.Service, "service", "", "only calls to this `service` or entity kind")
+	cmd.Flags().StringVarP(&query.Key, "key", "k", "", "only calls to this `key`; requires --service")
+	cmd.Flags().StringVar(&query.Method, "method", "", "only calls of this `method`, such as cart.Add")
 }
 
 func oneID(cmd *cobra.Command, args []string) error {
@@ -101,13 +117,15 @@ func status(ctx context.Context, a *cli.App, q *queue.Queue) error {
 	if !s.Oldest.IsZero() {
 		t.Add("longest wait", render.Duration(s.Now.Sub(s.Oldest)))
 	}
+	t.Add("blocked", count(s.Blocked))
+	t.Add("scheduled", count(s.Scheduled))
 	t.Add("dead letters", count(s.Dead))
 	return a.Print(s, t.Lines()[1:]...) // skip the empty heading
 }
 
 func list(ctx context.Context, a *cli.App, q *queue.Queue, query queue.Query) error {
-	if (query.Service == "") != (query.Key == "") {
-		return cli.Usagef("--service and --key go together")
+	if query.Service == "" && query.Key != "" {
+		return cli.Usagef("--key requires --service")
 	}
 	page, err := q.List(ctx, query)
 	if err != nil {
@@ -147,16 +165,59 @@ func cancel(ctx context.Context, a *cli.App, q *queue.Queue, id string) error {
 	return a.Print(call, id+" is canceled; unless its target is a durable entity, an attempt may have had an effect")
 }
 
-func retry(ctx context.Context, a *cli.App, q *queue.Queue, id string) error {
-	if err := q.Retry(ctx, id); err != nil {
-		return err
-	}
-	return a.Print(map[string]string{"id": id, "state": "pending"}, id+" is pending again")
+// change is a command that changes one call, or all that match a filter.
+type change struct {
+	name, short string
+	done, state string // describe the result, for people and in JSON
+	apply       func(*queue.Queue, context.Context, string) error
+
+	filter queue.Query
+	force  bool
 }
 
-func drop(ctx context.Context, a *cli.App, q *queue.Queue, id string) error {
-	if err := q.Drop(ctx, id); err != nil {
+func (c *change) command() *cobra.Command {
+	return &cobra.Command{
+		Use: c.name + " [ID]", Short: c.short, Args: cli.ArgCount(0, 1, "want one id"),
+		Long:    c.short + ".\n\nGive an id, or --state and any further filters. A filter never matches a pending timer.",
+		Example: fmt.Sprintf("  meshnode queue %s order-17\n  meshnode queue %[1]s --state dead --method cart.Add", c.name),
+	}
+}
+
+func (c *change) addFlags(cmd *cobra.Command) {
+	if c.name == "retry" {
+		c.force = true // it loses nothing
+		addFilter(cmd, &c.filter, "dead")
+		return
+	}
+	addFilter(cmd, &c.filter, "pending", "dead")
+	cmd.Flags().BoolVar(&c.force, "force", false, "drop the calls that match a filter, instead of counting them")
+}
+
+func (c *change) run(ctx context.Context, a *cli.App, q *queue.Queue, args []string) error {
+	switch {
+	case len(args) == 1 && c.filter == queue.Query{}:
+		if err := c.apply(q, ctx, args[0]); err != nil {
+			return err
+		}
+		return a.Print(map[string]string{"id": args[0], "state": c.state}, args[0]+" is "+c.done)
+	case len(args) == 1 || c.filter.State == "":
+		return cli.Usagef("give either an id or --state; 'meshnode queue list' shows the calls")
+	}
+	ids, err := q.Select(ctx, c.filter)
+	if err != nil {
+		return err
+	} else if !c.force {
+		return a.Print(map[string]int{"matched": len(ids), "changed": 0}, render.Plural(len(ids), "call matches", "calls match")+"; to drop them, add --force")
+	}
+	tried := 0
+	n, err := queuerpc.UpdateAll(ctx, ids, func(ctx context.Context, id string) error {
+		if tried++; tried%1000 == 0 && !a.JSON() {
+			fmt.Fprintf(a.Stderr, "%d of %d\n", tried, len(ids))
+		}
+		return c.apply(q, ctx, id)
+	})
+	if err != nil {
 		return err
 	}
-	return a.Print(map[string]string{"id": id, "state": "dropped"}, id+" is dropped")
+	return a.Print(map[string]int{"matched": len(ids), "changed": n}, render.Plural(n, "call is", "calls are")+" "+c.done)
 }

@@ -137,7 +137,13 @@ func NewTable(heads ...string) *Table {
 }
 
 // Add appends a row.
-func (t *Table) Add(cells ...string) { t.rows = append(t.rows, cells) }
+func (t *Table) Add(cells ...string) {
+	row := make([]string, len(cells))
+	for i, cell := range cells {
+		row[i] = Inert(strings.ReplaceAll(cell, "\n", " "))
+	}
+	t.rows = append(t.rows, row)
+}
 
 // Lines returns the heading and the rows, without trailing spaces.
 func (t *Table) Lines() []string {

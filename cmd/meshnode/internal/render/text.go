@@ -144,6 +144,16 @@ func OneLine(text string) string {
 	return strings.Join(strings.FieldsFunc(text, func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }), " ")
 }
 
+// Inert replaces the control characters that a terminal would act on, except newlines and tabs.
+func Inert(text string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) && r != '\n' && r != '\t' || unicode.Is(unicode.Bidi_Control, r) {
+			return utf8.RuneError
+		}
+		return r
+	}, text)
+}
+
 // ProgressBar draws a fraction in [0, 1] as a fixed-width bar with an end mark.
 func ProgressBar(fraction float64) string { return fmt.Sprintf("%-24s│", Bar(fraction, 24)) }
 

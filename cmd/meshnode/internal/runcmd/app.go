@@ -80,7 +80,7 @@ const (
 // addServe adds the flags for the app's kinds, services and health check.
 func (f *AppFlags) addServe(cmd *cobra.Command) {
 	cmd.Flags().Var(&cli.List{Items: &f.kinds, Check: checkKind, Commas: true}, "entity",
-		"`kind` of entity that the app serves, durable unless written as KIND:memory; an SDK app needs it only together with --serve or --proxy; repeatable or comma-separated")
+		"`kind` of entity that the app serves, durable unless written as KIND:memory; an SDK app needs it only together with --serve; repeatable or comma-separated")
 	cmd.Flags().Var(&cli.List{Items: &f.services, Check: checkService, Commas: true}, "serve",
 		"`service` that the app serves, such as 'cart.*'; repeatable or comma-separated")
 	cli.Flag(cmd, &f.health, "app-health", "", "", "HTTP `path` that returns 2xx while the app is healthy; by default the app is healthy while its port is open", parsePath)
@@ -138,6 +138,9 @@ type appRunner struct {
 func (f *AppFlags) open(ctx context.Context, a *cli.App, n *node.Node, host *entity.Host, cfg *node.Config) (*appRunner, error) {
 	if err := f.proxy.check(f.url != "" || len(f.command) > 0); err != nil {
 		return nil, err
+	}
+	if f.proxy.addr != "" && len(f.services)+len(f.kinds) > 0 {
+		return nil, cli.Usagef("--proxy would let its clients reach the methods of --serve and --entity, which trust their caller; run those in another app, beside another node")
 	}
 	if len(f.watch.Dirs) > 0 && len(f.command) == 0 {
 		return nil, cli.Usagef("--watch requires an app that the node starts: add '-- COMMAND'")

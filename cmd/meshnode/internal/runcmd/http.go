@@ -46,7 +46,7 @@ func (f *httpFlags) add(cmd *cobra.Command) {
 	flags.StringVar(&f.cert, "http-cert", "", "serve HTTPS with the PEM certificate in `file` instead of --tls-cert, without client certificates; reloaded on change")
 	flags.StringVar(&f.key, "http-key", "", "PEM private key `file` for --http-cert")
 	flags.Var(&cli.List{Items: &f.origins, Check: checkOrigin, Commas: true}, "http-origin",
-		"allow cross-origin requests from this `origin`, such as https://app.example.com; repeatable or comma-separated")
+		"allow cross-origin requests from this `origin`, such as https://app.example.com, and its host with --insecure-http; repeatable or comma-separated")
 	flags.BoolVar(&f.insecure, "insecure-http", false, "allow unauthenticated access to --http on non-loopback addresses")
 	flags.BoolVar(&f.profiles, "pprof", false, "serve /debug/pprof/ on --http to admins")
 }
@@ -132,7 +132,7 @@ func (f *httpFlags) serve(ctx context.Context, a *cli.App, n *node.Node, cfg *no
 		})
 	}
 	if path, ok := strings.CutPrefix(f.token, "@"); ok {
-		f.tokenFile = newTokenFile(path, text, func(tokens []gateway.Token) { g.SetTokens(slices.Concat(tokens, appTokens)) })
+		f.tokenFile = newTokenFile(path, text, tokens, func(tokens []gateway.Token) { g.SetTokens(slices.Concat(tokens, appTokens)) })
 	}
 	return s, nil
 }

@@ -31,6 +31,12 @@ func parseTokens(text string, minBare int) ([]gateway.Token, error) {
 			continue
 		}
 		role, err := dispatch.ParseRole(words[0])
+		metricsOnly := words[0] == "metrics"
+		if metricsOnly {
+			err = nil
+		} else if err != nil {
+			err = errors.New("want the role metrics, read, call or admin")
+		}
 		switch {
 		case len(words) != 3:
 			err = errors.New("want ROLE NAME SECRET")
@@ -42,7 +48,7 @@ func parseTokens(text string, minBare int) ([]gateway.Token, error) {
 		if err != nil {
 			return nil, fmt.Errorf("line %d: %w", i+1, err)
 		}
-		tokens = append(tokens, gateway.Token{Name: words[1], Role: role, Secret: words[2]})
+		tokens = append(tokens, gateway.Token{Name: words[1], Role: role, Secret: words[2], MetricsOnly: metricsOnly})
 	}
 	if len(tokens) == 0 {
 		return nil, errors.New("it is empty")
@@ -50,13 +56,24 @@ func parseTokens(text string, minBare int) ([]gateway.Token, error) {
 	return tokens, nil
 }
 
-// newTokenFile returns the file of --http-token, whose reloads call set.
-func newTokenFile(path, text string, set func([]gateway.Token)) *watchedFile {
+// newTokenFile returns the file of --http-token, whose reloads call set. An invalid file adds and changes no
+// token, but revokes those that it no longer lists.
+func newTokenFile(path, text string, current []gateway.Token, set func([]gateway.Token)) *watchedFile {
 	return &watchedFile{flag: "http-token", path: path, text: text, apply: func(text string) error {
 		tokens, err := parseTokens(text, minSecret)
-		if err == nil {
-			set(tokens)
+		if err != nil {
+			tokens = slices.DeleteFunc(slices.Clone(current), func(t gateway.Token) bool { return !lists(text, t) })
 		}
+		current = tokens
+		set(tokens)
 		return err
 	}}
+}
+
+// lists reports whether a line of text has the token's secret, and is no comment.
+func lists(text string, t gateway.Token) bool {
+	return slices.ContainsFunc(strings.Split(text, "\n"), func(line string) bool {
+		words := strings.Fields(line)
+		return slices.Contains(words, t.Secret) && words[0][0] != '#'
+	})
 }

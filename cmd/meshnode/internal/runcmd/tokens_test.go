@@ -35,14 +35,15 @@ func writeFile(t *testing.T, path, text string) {
 
 func TestParseTokens(t *testing.T) {
 	for text, want := range map[string]string{
-		" s3cret\n": "[{token call s3cret}]",
-		"# ops\r\nread prom " + readSecret + "\r\n\n admin\tops " + adminSecret: "[{prom read " + readSecret + "} {ops admin " + adminSecret + "}]",
-		"":                       "it is empty",
-		"#revoked\n":             "it is empty",
-		"admin " + adminSecret:   "line 1: want ROLE NAME SECRET",
-		"admin ops short":        "line 1: the secret is shorter than 16 characters",
-		adminSecret + " a admin": "line 1: the secret is shorter than 16 characters",
-		"root ops " + readSecret: "line 1: want the role read, call or admin",
+		" s3cret\n": "[{token call s3cret false}]",
+		"# ops\r\nread prom " + readSecret + "\r\n\n admin\tops " + adminSecret: "[{prom read " + readSecret + " false} {ops admin " + adminSecret + " false}]",
+		"metrics prom " + readSecret: "[{prom call " + readSecret + " true}]",
+		"":                           "it is empty",
+		"#revoked\n":                 "it is empty",
+		"admin " + adminSecret:       "line 1: want ROLE NAME SECRET",
+		"admin ops short":            "line 1: the secret is shorter than 16 characters",
+		adminSecret + " a admin":     "line 1: the secret is shorter than 16 characters",
+		"root ops " + readSecret:     "line 1: want the role metrics, read, call or admin",
 		"read a " + readSecret + "\nadmin b " + readSecret: "line 2: an earlier line has the same secret",
 	} {
 		tokens, err := parseTokens(text, 0)
@@ -67,7 +68,11 @@ func TestTokenFileReload(t *testing.T) {
 		}
 		defer n.Close()
 		writeFile(t, path, "first")
-		defer newReloader(n).start(newTokenFile(path, "first", func(tokens []gateway.Token) { applied <- tokens[0].Name }))()
+		defer newReloader(n).start(newTokenFile(path, "first", nil, func(tokens []gateway.Token) {
+			if len(tokens) > 0 {
+				applied <- tokens[0].Name
+			}
+		}))()
 		time.Sleep(reloadPoll / 2)
 		for _, step := range []struct {
 			text  string
@@ -91,6 +96,29 @@ func TestTokenFileReload(t *testing.T) {
 			t.Errorf("want one reload and four failures:\n%s", log.String())
 		}
 	})
+}
+
+func TestInvalidTokenFileStillRevokes(t *testing.T) {
+	const text = "read prom " + readSecret + "\nadmin ops " + adminSecret
+	for next, want := range map[string]string{
+		"raed prom " + readSecret: "prom",
+		"typo\n# admin ops " + adminSecret + "\nadmin prom " + readSecret: "prom",
+		text + "\ntypo\nadmin new 0123456789abcdef":                       "prom ops",
+		"": "",
+	} {
+		old, _ := parseTokens(text, 0)
+		var names []string
+		err := newTokenFile("", text, old, func(tokens []gateway.Token) {
+			for _, token := range tokens {
+				if names = append(names, token.Name); !slices.Contains(old, token) {
+					t.Errorf("%q has granted %+v", next, token)
+				}
+			}
+		}).apply(next)
+		if err == nil || strings.Join(names, " ") != want {
+			t.Errorf("%q: %v, %v", next, names, err)
+		}
+	}
 }
 
 func TestHTTPCertReload(t *testing.T) {

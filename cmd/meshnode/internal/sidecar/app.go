@@ -24,9 +24,9 @@ import (
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/internal/plumbing"
+	"github.com/meshnode/meshnode/internal/queuerpc"
 	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -53,8 +53,6 @@ type App struct {
 	failed chan struct{} // signaled when a connection is refused
 
 	entities *entities // nil unless the app may serve some
-
-	withKinds atomic.Pointer[[]string] // cfg.Services and the declared kinds; nil before the first kind
 }
 
 // idleTimeout is how long an idle connection to the app is kept. Many servers close idle
@@ -104,15 +102,6 @@ func (a *App) Register(n *node.Node) error {
 		}
 	}
 	return nil
-}
-
-// Services returns the services and kinds whose calls the app serves. The caller must not change
-// the slice.
-func (a *App) Services() []string {
-	if all := a.withKinds.Load(); all != nil {
-		return *all
-	}
-	return a.cfg.Services
 }
 
 // H2C reports whether the app speaks HTTP/2 instead of HTTP/1.
@@ -205,8 +194,9 @@ func setInfoHeaders(ctx context.Context, h http.Header) {
 		h.Set("Mesh-Caller", Escaped(info.Caller.Name))
 		h.Set("Mesh-Caller-Verified", strconv.FormatBool(info.Caller.Verified))
 	}
-	if id, ok := queue.CallID(ctx); ok {
-		h.Set("Mesh-Durable", Escaped(id))
+	if receipt, _ := queuerpc.ReceiptOf(info.Metadata); receipt != nil {
+		h.Set("Mesh-Durable", Escaped(receipt.ID))
+		h.Set("Mesh-Call-Id", receipt.CallID())
 	}
 	for key, value := range info.Metadata {
 		switch name := "Mesh-Meta-" + key; {

@@ -59,12 +59,11 @@ type entities struct {
 // because its manifest may declare their storage.
 func (a *App) ServeEntities(n *node.Node, cfg EntityConfig) error {
 	a.entities = &entities{app: a, node: n, cfg: cfg, lock: make(chan struct{}, 1)}
-	return a.entities.reserve(cfg.Kinds)
+	return a.entities.checkNames(cfg.Kinds)
 }
 
-// reserve keeps the proxy from exposing the kinds' handlers. It fails if a plain service has one of their names.
-func (e *entities) reserve(kinds []appproto.Kind) error {
-	e.app.withKinds.Store(new(slices.Concat(e.app.cfg.Services, namesOf(kinds))))
+// checkNames fails if a plain service has the name of one of the kinds.
+func (e *entities) checkNames(kinds []appproto.Kind) error {
 	for _, k := range kinds {
 		if slices.Contains(e.app.cfg.Services, k.Name) || k.Name == e.app.cfg.Proxied {
 			return fmt.Errorf("%s cannot be both a kind and a plain service", k.Name)
@@ -92,7 +91,7 @@ func (e *entities) declare(kinds []appproto.Kind) (err error) {
 	if !e.rejected.Load() && reflect.DeepEqual(kinds, e.declared) {
 		return nil
 	}
-	if err := e.reserve(kinds); err != nil {
+	if err := e.checkNames(kinds); err != nil {
 		return err
 	}
 	for _, k := range kinds {

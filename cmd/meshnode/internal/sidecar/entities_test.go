@@ -364,15 +364,3 @@ func TestAppWithoutManifest(t *testing.T) {
 		e.expect(e.call(e.start("b"), "Add", "k", ""), "1")
 	})
 }
-
-// The proxy rejects the paths of Services. Otherwise its clients could run handlers on forged states.
-func TestServicesIncludeKinds(t *testing.T) {
-	forBothStores(t, func(e *entityTest) {
-		e.kinds = []appproto.Kind{{Name: "cart", Memory: e.memory}}
-		e.start("a")
-		child, _ := e.children.Load("a")
-		if got := strings.Join(child.(*Child).App.Services(), " "); got != "counter cart" {
-			e.Errorf("services %q; want the announced and the configured kind", got)
-		}
-	})
-}

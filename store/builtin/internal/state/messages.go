@@ -250,21 +250,30 @@ func (s *session) list(q store.MessageQuery) (page []store.Message) {
 	return page[:min(len(page), max(q.Limit, 0))]
 }
 
-func (s *session) backlog() (due int, oldest time.Time, dead int) {
+// backlog sets the counts of r.
+func (s *session) backlog(r *Reply) {
 	for it := range s.view.Scan(tableReady, s.readyFrom) {
 		at := nextAttemptOf(it.Key)
-		if due == store.MaxBacklog || at.After(s.now) {
+		if r.Due == store.MaxBacklog || at.After(s.now) {
 			break
 		}
-		if due == 0 {
-			oldest = at
+		if r.Due++; r.Due == 1 {
+			r.Earliest = at
 		}
-		due++
+	}
+	for range s.view.Scan(tableReady, tableReady+sortable(uint64(s.now.UnixMicro()+1))) {
+		if r.Scheduled++; r.Scheduled == store.MaxBacklog {
+			break
+		}
+	}
+	for it := range s.view.Scan(tableOrdered, "") { // all but the first of a target are blocked
+		if r.Blocked = min(r.Blocked+mustDecode(it, number[int])-1, store.MaxBacklog); r.Blocked == store.MaxBacklog {
+			break
+		}
 	}
 	for range s.view.Scan(statusPrefix(store.Dead), "") {
-		if dead++; dead == store.MaxBacklog {
+		if r.Dead++; r.Dead == store.MaxBacklog {
 			break
 		}
 	}
-	return due, oldest, dead
 }

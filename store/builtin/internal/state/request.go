@@ -118,15 +118,17 @@ func (c *coder) request(r *Request) {
 
 // Reply holds the results of a Request. The fields of other operations are zero.
 type Reply struct {
-	Now      time.Time // the store's time; the client copies it into Outcomes and Values
-	Outcomes []store.Outcome
-	Values   []store.Value
-	Records  []store.Record
-	Messages []store.Message // Claim and Messages
-	Earliest time.Time       // Claims.Next or Backlog.Oldest
-	Due      int
-	Dead     int
-	Resumed  bool // Info
+	Now       time.Time // the store's time; the client copies it into Outcomes and Values
+	Outcomes  []store.Outcome
+	Values    []store.Value
+	Records   []store.Record
+	Messages  []store.Message // Claim and Messages
+	Earliest  time.Time       // Claims.Next or Backlog.Oldest
+	Due       int
+	Blocked   int
+	Scheduled int
+	Dead      int
+	Resumed   bool // Info
 }
 
 // Encode returns the encoded reply.
@@ -145,6 +147,8 @@ func (c *coder) reply(r *Reply) {
 	list(c, &r.Messages, (*coder).message)
 	c.time(&r.Earliest)
 	number(c, &r.Due)
+	number(c, &r.Blocked)
+	number(c, &r.Scheduled)
 	number(c, &r.Dead)
 	c.bool(&r.Resumed)
 }

@@ -142,7 +142,7 @@ func (s *session) execute(req *Request, write bool) Reply {
 	case Upgrade:
 		s.Format = max(s.Format, req.Format)
 	case Backlog:
-		reply.Due, reply.Earliest, reply.Dead = s.backlog()
+		s.backlog(&reply)
 	}
 	return reply
 }

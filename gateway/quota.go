@@ -1,0 +1,130 @@
+package gateway
+
+import (
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// maxTicketStreams limits the open streams of one ticket, which stands for one page.
+	maxTicketStreams = 16
+	// shareOfFree is how many times the free rest of a quota one owner may hold. So one owner gets at most
+	// three quarters, and some is left however many are greedy.
+	shareOfFree = 3
+)
+
+// quota shares a limited resource among the credentials. It is safe for concurrent use.
+//
+// Invariant: used is at most limit. held has no zero values, and omits the owner "", which is the only one
+// if the gateway requires no credentials.
+type quota struct {
+	what  string // for errors
+	limit int64
+	used  atomic.Int64
+
+	mu   sync.Mutex
+	held map[string]int64
+}
+
+// acquire takes n units for an owner, who must release them.
+func (q *quota) acquire(owner string, n int64) error {
+	used := q.used.Add(n)
+	if used > q.limit {
+		q.used.Add(-n)
+		return &httpError{status: http.StatusServiceUnavailable, retryAfter: time.Second, text: "this gateway has as many " + q.what + " as it may; try again"}
+	} else if owner == "" {
+		return nil
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if held := q.held[owner]; held > 0 && held+n > shareOfFree*(q.limit-used) {
+		q.used.Add(-n)
+		return q.errShare()
+	}
+	if q.held == nil {
+		q.held = make(map[string]int64)
+	}
+	q.held[owner] += n
+	return nil
+}
+
+func (q *quota) errShare() error {
+	return &httpError{status: http.StatusTooManyRequests, retryAfter: time.Second, text: "this credential has as many " + q.what + " as it may; try again"}
+}
+
+func (q *quota) release(owner string, n int64) {
+	if q.used.Add(-n); owner != "" && n > 0 {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		if q.held[owner] -= n; q.held[owner] == 0 {
+			delete(q.held, owner)
+		}
+	}
+}
+
+// count changes the count of a key, and returns the result. Counts of zero are deleted.
+func count[K comparable](counts map[K]int, key K, delta int) int {
+	n := counts[key] + delta
+	if counts[key] = n; n == 0 {
+		delete(counts, key)
+	}
+	return n
+}
+
+// acquireStream takes a slot of Limits.MaxStreams for the sender of r.
+func (g *Gateway) acquireStream(r *http.Request) (release func(), err error) {
+	c := principalOf(r)
+	if err := g.streams.acquire(c.owner, 1); err != nil {
+		return nil, err
+	}
+	countTicket := func(delta int) int {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		return count(g.tickets, c.ticket, delta)
+	}
+	release = func() {
+		g.streams.release(c.owner, 1)
+		countTicket(-1)
+	}
+	if countTicket(1) > maxTicketStreams && c.ticket != "" {
+		release()
+		return nil, g.streams.errShare()
+	}
+	return release, nil
+}
+
+// ownedConn is a connection on which an owner has requests in flight.
+type ownedConn struct {
+	owner string
+	conn  any
+}
+
+// acquireConn charges the connection of r to an owner, because Limits.MaxConns evicts only idle ones.
+func (g *Gateway) acquireConn(r *http.Request, rt *route, owner string) (release func(), err error) {
+	key := ownedConn{owner, r.Context().Value(connKey{})}
+	if owner == "" || key.conn == nil || rt.upgrades && r.ProtoMajor == 1 && isWebSocket(r) {
+		return func() {}, nil
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if count(g.requests, key, 1) == 1 {
+		if err := g.conns.acquire(owner, 1); err != nil {
+			count(g.requests, key, -1)
+			return nil, err
+		}
+	}
+	return func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if count(g.requests, key, -1) == 0 {
+			g.conns.release(owner, 1)
+		}
+	}, nil
+}
+
+func isWebSocket(r *http.Request) bool {
+	return strings.EqualFold(r.Header.Get("Upgrade"), "websocket")
+}

@@ -1,0 +1,59 @@
+package delivery
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/entityrpc"
+	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+const (
+	policyTTL     = 5 * time.Second
+	policyTimeout = time.Second
+	maxPolicies   = 1000 // senders choose the method names
+)
+
+// policies finds out how a method wants its messages delivered. Only the nodes that serve it know that.
+type policies struct {
+	node *node.Node
+
+	mu    sync.Mutex
+	plain map[string]cachedPolicy // by method
+}
+
+type cachedPolicy struct {
+	entityrpc.Method
+	expires time.Time
+}
+
+// of returns the declaration of a method. Its fields are zero if it has none, or no node answers.
+func (p *policies) of(ctx context.Context, method, key string) entityrpc.Method {
+	if m, ok := p.node.Internal().Kinds.KindOf(ctx, method).Find(method); ok {
+		return m
+	}
+	p.mu.Lock()
+	cached := p.plain[method]
+	p.mu.Unlock()
+	_, owner := p.node.TableOf(rpcspec.ServiceOf(method)).Lookup(key)
+	if owner == "" || time.Now().Before(cached.expires) {
+		return cached.Method
+	}
+	reply, err := admin.Methods.Call(ctx, dispatch.IsolatedCaller{Caller: p.node}, &admin.MethodsRequest{Describe: method}, rpc.Peer(owner), rpc.Timeout(policyTimeout))
+	if err != nil {
+		return cached.Method
+	}
+	cached = cachedPolicy{entityrpc.Method{Timeout: reply.Timeout, Attempts: reply.Attempts, Backoff: reply.Backoff}, time.Now().Add(policyTTL)}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.plain == nil || len(p.plain) >= maxPolicies {
+		p.plain = make(map[string]cachedPolicy)
+	}
+	p.plain[method] = cached
+	return cached.Method
+}

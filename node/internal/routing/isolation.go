@@ -1,0 +1,97 @@
+package routing
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/internal/rpcwire"
+	"github.com/meshnode/meshnode/transport/mesh"
+)
+
+const (
+	linkInterval = 3 * time.Second
+	linkTimeout  = 2 * time.Second // unlike Config.ProbeTimeout, it outlasts an overload
+	// linkRounds is how many checks in a row must fail. Members that have crashed are suspect by then.
+	linkRounds = 2
+	maxLinks   = 16 // that one check tests, however large the cluster is
+)
+
+// Problem returns why a node that routes calls should get none from a load balancer, or "".
+func (r *Router) Problem() string {
+	if why := r.isolation.Load(); why != nil {
+		return *why
+	}
+	why, _ := r.StorageProblem()
+	return why
+}
+
+// watchLinks finds out whether this node is cut off from most members. Gossip does not notice that while
+// one member relays its probes. While all is well, it pings only one member per round.
+func (r *Router) watchLinks() {
+	for round, failures := 0, 0; pause.For(r.ctx, linkInterval); round++ {
+		peers := r.successors(r.view.Load())
+		var cut []string
+		if len(peers) >= 2 && (failures > 0 || !r.responds(peers[round%2])) {
+			cut = r.unreachable(peers)
+		}
+		if failures++; len(cut) < 2 || 2*len(cut) <= len(peers) {
+			failures = 0
+			r.isolation.Store(nil)
+		} else if failures >= linkRounds {
+			why := fmt.Sprintf("it cannot connect to %d of %d members: %s; open the port between these hosts", len(cut), len(peers), strings.Join(cut, ", "))
+			if r.isolation.Swap(&why) == nil {
+				r.log.Error().Strs("members", cut).Msg("cannot connect to most members; this node is not ready")
+			}
+		}
+	}
+}
+
+// successors returns up to maxLinks members that follow this node in the order of names, and are not suspect.
+func (r *Router) successors(v *View) (peers []*Peer) {
+	members := v.Members.Members
+	self, _ := slices.BinarySearchFunc(members, r.cfg.Name, func(m membership.Member, name string) int { return strings.Compare(m.Name, name) })
+	for i := 1; i < len(members) && len(peers) < maxLinks; i++ {
+		m := &members[(self+i)%len(members)]
+		if p := v.Peers[m.Name]; p != nil && m.Health == membership.HealthAlive {
+			peers = append(peers, p)
+		}
+	}
+	return peers
+}
+
+func (r *Router) unreachable(peers []*Peer) []string {
+	names := make([]string, len(peers))
+	var wg sync.WaitGroup
+	for i, p := range peers {
+		wg.Go(func() {
+			if !r.responds(p) {
+				names[i] = p.Name()
+			}
+		})
+	}
+	wg.Wait()
+	return slices.DeleteFunc(names, func(name string) bool { return name == "" })
+}
+
+// responds pings p. Unlike Probe, it does not affect the routing of calls.
+func (r *Router) responds(p *Peer) bool {
+	ctx, cancel := context.WithTimeout(r.ctx, linkTimeout)
+	defer cancel()
+	conn, err := p.Probe(ctx)
+	if err != nil {
+		return rejectedByLivePeer(err)
+	}
+	due, _ := ctx.Deadline()
+	reply, err := conn.Call(ctx, &mesh.Request{Method: admin.Ping.Name(), Deadline: due, Body: emptyRequest(), Meta: rpcwire.NodeMeta()})
+	if err == nil {
+		reply.Release()
+	}
+	return err == nil || rejectedByLivePeer(err)
+}
