@@ -17,6 +17,7 @@ const probe = entity("probe", {
   expire: "1h",
   schema: 2,
   migrate: (state, schema) => ({ value: [schema, state] }),
+  retries: { Hang: { attempts: 2, backoff: "1d" } },
   timeouts: { Hang: "300ms", Wait: "1m" },
   methods: {
     Get: (ctx) => ctx.state.value,

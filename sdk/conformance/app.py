@@ -75,7 +75,7 @@ def stream(ctx, request):
     return len(request["chunks"])
 
 
-@probe.method("Hang", timeout="300ms")
+@probe.method("Hang", timeout="300ms", attempts=2, backoff="1d")
 def hang(ctx):
     while not ctx.cancelled:
         time.sleep(0.01)

@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -67,7 +68,7 @@ func checkManifest(t *testing.T, addr string) {
 		body, err = io.ReadAll(resp.Body)
 		return err == nil
 	}, func() string { return "the app serves no manifest" })
-	for _, want := range []string{`{"kinds":[{"name":"probe","expire":"1h","storage":"durable",`, `{"name":"Get"}`, `{"name":"Hang","timeout":"300ms"}`} {
+	for _, want := range []string{`{"kinds":[{"name":"probe","expire":"1h","storage":"durable",`, `{"name":"Get"}`, `{"name":"Hang","timeout":"300ms","attempts":2,"backoff":"1d"}`} {
 		if !bytes.Contains(body, []byte(want)) {
 			t.Errorf("the manifest lacks %s: %s", want, body)
 		}
@@ -101,6 +102,8 @@ type scriptedExchange struct {
 	Status     int  // 0 sends no response
 	Type, Body string
 	Drop, Hang bool // afterwards
+	Freeze     bool // afterwards, the server answers nothing at all
+	DelayMS    int  `json:"delay_ms"` // before the response
 }
 
 type clientCase struct {
@@ -150,13 +153,14 @@ func (s *exchangeScript) next(server int, r *http.Request) (x scriptedExchange) 
 
 func (x scriptedExchange) respond(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(io.Discard, r.Body)
+	time.Sleep(time.Duration(x.DelayMS) * time.Millisecond)
 	if x.Status != 0 {
 		w.Header().Set("Content-Type", x.Type)
 		w.WriteHeader(x.Status)
 		_, _ = io.WriteString(w, x.Body)
 		_ = http.NewResponseController(w).Flush()
 	}
-	if x.Hang {
+	if x.Hang || x.Freeze {
 		<-r.Context().Done()
 	}
 	if x.Drop {
@@ -172,7 +176,15 @@ func (c clientCase) check(t *testing.T, d *sdkDriver) {
 			addresses = append(addresses, "http://"+sdkAddrs(t, 1)[0])
 			continue
 		}
-		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { script.next(i, r).respond(w, r) }))
+		var frozen atomic.Bool
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			x := scriptedExchange{Hang: frozen.Load()}
+			if r.URL.Path != "/livez" {
+				x = script.next(i, r)
+				frozen.CompareAndSwap(false, x.Freeze)
+			}
+			x.respond(w, r)
+		}))
 		defer server.Close()
 		defer server.CloseClientConnections()
 		addresses = append(addresses, server.URL)

@@ -65,9 +65,9 @@ class AsyncStream:
 class AsyncClient:
     """Calls entities over HTTP, from one event loop. It retries a call only if that cannot apply it twice.
 
-    addresses are the URLs of nodes; the client moves to the next when one fails. Without them, it
-    uses $MESHNODE_HTTP and $MESHNODE_APP_TOKEN, or else the first node of `meshnode dev`. timeout
-    is the default for calls. A call is retried for retry_for seconds after its start.
+    addresses are the URLs of nodes; the client moves to the next when one fails, or is silent for two
+    seconds. Without them, it uses $MESHNODE_HTTP and $MESHNODE_APP_TOKEN, or else the first node of
+    `meshnode dev`. timeout is the default for calls. A call is retried for retry_for seconds after its start.
     """
 
     def __init__(
@@ -76,7 +76,8 @@ class AsyncClient:
     ) -> None:
         if addresses is None:  # the app's token is valid only at its own node, so other addresses do not get it
             addresses, token = os.environ.get("MESHNODE_HTTP") or "http://127.0.0.1:7180", token or os.environ.get("MESHNODE_APP_TOKEN")
-        self._endpoints = [Endpoint(address, tls) for address in ([addresses] if isinstance(addresses, str) else addresses)]
+        urls = [addresses] if isinstance(addresses, str) else list(addresses)
+        self._endpoints = [Endpoint(url, tls, monitored=len(urls) > 1) for url in urls]
         if not self._endpoints:
             raise ValueError("addresses is empty")
         self._authorization = {"authorization": f"Bearer {token}"} if token else {}
@@ -155,6 +156,7 @@ class AsyncClient:
         deadline = None if timeout is None else start + timeout
         streams = headers.get("accept") == _NDJSON
         lifetime, extended = timeout or retry_for + (_MAX_METHOD_TIMEOUT if streams else 0), False
+        lifetime += self._endpoints[self._current].clock_offset
         if idempotency_key is not None:
             headers["idempotency-key"] = idempotency_key
         elif "mesh-durable" not in headers:
@@ -176,7 +178,7 @@ class AsyncClient:
                 continue
             if unknown and "mesh-call-id" in headers:
                 headers["mesh-retry"] = "true"
-            if transient := _is_transient(error, attempt > 0):
+            if (transient := _is_transient(error, attempt > 0)) or error._silent:
                 self._current = (index + 1) % len(self._endpoints)
             # Retry-After concerns one node, so it applies only once every address has failed.
             rounds = attempt // len(self._endpoints)

@@ -2,6 +2,7 @@ import asyncio
 import contextvars
 import inspect
 import json
+import re
 from collections.abc import Awaitable, Callable, Generator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing, closing
@@ -16,7 +17,7 @@ S = TypeVar("S")
 F = TypeVar("F", bound=Callable[..., Any])
 
 Duration = float | timedelta | str
-"""Seconds, a timedelta, or a string such as "90s" or "1h30m"."""
+"""Seconds, a timedelta, or a string such as "90s", "1h30m" or "7d"."""
 
 Write = Callable[[str], Awaitable[None]]
 
@@ -25,10 +26,14 @@ _threads = ThreadPoolExecutor(1024, "meshnode")
 
 
 def duration(value: Duration | None) -> str | None:
-    """Return a duration in the node's format."""
-    if value is None or isinstance(value, str):
-        return value
-    return f"{(value.total_seconds() if isinstance(value, timedelta) else value) * 1000:.3f}".rstrip("0").rstrip(".") + "ms"
+    """Return a duration in the node's format. Raise ValueError if a node would reject it."""
+    if value is None:
+        return None
+    seconds = value.total_seconds() if isinstance(value, timedelta) else value
+    text = seconds if isinstance(seconds, str) else f"{seconds * 1000:.3f}".rstrip("0").rstrip(".") + "ms"
+    if not re.fullmatch(r"0|((\d+(\.\d*)?|\.\d+)([nuµm]?s|m|h|d))+", text, re.ASCII):
+        raise ValueError(f'duration {value}: want seconds, a timedelta, or a string such as "90s", "1h30m" or "7d"')
+    return text
 
 
 def _present(**members: Any) -> dict[str, Any]:
@@ -39,7 +44,7 @@ def _present(**members: Any) -> dict[str, Any]:
 class _Method:
     handler: Callable[..., Any]
     takes_request: bool
-    timeout: str | None
+    options: dict[str, Any]  # as in the manifest
 
 
 class Entity(Generic[S]):
@@ -65,11 +70,14 @@ class Entity(Generic[S]):
         self._initial, self._expire, self._migrate = dumps(state, "state"), duration(expire), migrate
         self._methods: dict[str, _Method] = {}
 
-    def method(self, name: str, *, timeout: Duration | None = None) -> Callable[[F], F]:
+    def method(self, name: str, *, timeout: Duration | None = None, attempts: int | None = None, backoff: Duration | None = None) -> Callable[[F], F]:
         """Register a handler, which takes a Context and optionally the request, and returns the reply.
 
         A plain function runs in a thread, and a coroutine on the event loop. A generator of either
         kind yields chunks. The default timeout is 5 s.
+
+        A message or timer whose handler fails gets 12 attempts by default, with a backoff that starts at
+        0.1 s and doubles. Unavailable nodes and the status 503 do not count.
         """
         if not isinstance(name, str):
             raise TypeError('give the method a name, as in @entity.method("Add")')
@@ -77,13 +85,14 @@ class Entity(Generic[S]):
         def register(handler: F) -> F:
             if name in self._methods:
                 raise ValueError(f"{self.kind}.{name} is defined twice")
-            self._methods[name] = _Method(handler, len(inspect.signature(handler).parameters) > 1, duration(timeout))
+            options = _present(timeout=duration(timeout), attempts=attempts, backoff=duration(backoff))
+            self._methods[name] = _Method(handler, len(inspect.signature(handler).parameters) > 1, options)
             return handler
 
         return register
 
     def _manifest(self) -> dict[str, Any]:
-        methods = [_present(name=name, timeout=method.timeout) for name, method in self._methods.items()]
+        methods = [{"name": name, **method.options} for name, method in self._methods.items()]
         return _present(name=self.kind, expire=self._expire, storage=self.storage, methods=methods)
 
     def _load(self, state: Any, schema: int) -> Any:
@@ -127,7 +136,7 @@ class Context(Generic[S]):
         """Change it in place, or assign to it."""
         self.key: str = envelope["key"]
         self.call_id: str = envelope.get("call_id", "")
-        """In a durable kind, it is the same each time that the handler runs for this call."""
+        """Unique per kind, key, call and tick. In a durable kind, it is the same each time that the handler runs for this call."""
         self.version: int = envelope.get("version", 0)
         """The version of the committed state: 0 for a new or in-memory entity."""
         self.cancelled = False

@@ -29,3 +29,4 @@ class CallError(Exception):
         super().__init__(message)
         self.outcome, self.status, self.code, self.data = outcome, status, code, data
         self._retry_after = 0.0
+        self._silent = False  # the node has not even reported its timeout

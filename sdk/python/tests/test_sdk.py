@@ -73,6 +73,13 @@ class HarnessTest(unittest.TestCase):
             with self.assertRaisesRegex(JsonError, r'^request\["a b"\]\[0\]'):
                 Harness(cart).call("Add", {"a b": [bad]})
 
+    def test_durations_are_checked_as_on_a_node(self) -> None:
+        timed = Entity("timed", state=0)
+        timed.method("Set")(lambda ctx, after: ctx.set_timer("t", "Set", after=after))
+        Harness(timed).call("Set", "7d")
+        with self.assertRaisesRegex(ValueError, "want seconds"):
+            Harness(timed).call("Set", "1w")
+
 
 class ServerTest(unittest.IsolatedAsyncioTestCase):
     async def test_plain_handlers_do_not_block_each_other(self) -> None:

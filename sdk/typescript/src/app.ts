@@ -40,7 +40,10 @@ export class App {
     const kinds = [entities].flat().map((entity) => {
       if (this.#entities.has(entity.kind)) throw new TypeError(`the kind ${entity.kind} is defined twice`);
       this.#entities.set(entity.kind, entity);
-      const methods = Object.keys(entity.methods).map((name) => ({ name, timeout: duration(entity.timeouts?.[name]) }));
+      const methods = Object.keys(entity.methods).map((name) => {
+        const { attempts, backoff } = entity.retries?.[name] ?? {};
+        return { name, timeout: duration(entity.timeouts?.[name]), attempts, backoff: duration(backoff) };
+      });
       return { name: entity.kind, expire: duration(entity.expire), storage: entity.storage, methods };
     });
     this.#manifest = { status: 200, body: stringify({ kinds }, "manifest") };

@@ -1,11 +1,11 @@
 import { duration, type Duration, type Entity } from "./entity.js";
 import { CallError } from "./errors.js";
 import { parse, randomToken, stringify } from "./json.js";
-import { backoff, errorOf, failure, isTransient, lines, problemError, Watchdog } from "./transport.js";
+import { backoff, errorOf, failure, isTransient, lines, Monitor, problemError, Watchdog } from "./transport.js";
 import type { Arguments, ChunkOf, HandlerOf, MethodName, ReplyOf } from "./types.js";
 
 export interface ClientOptions {
-  /** The URLs of nodes. The client moves to the next when one fails. The default is $MESHNODE_HTTP, or else that of `meshnode dev`. */
+  /** The URLs of nodes. The client moves to the next when one fails, or is silent for two seconds. The default is $MESHNODE_HTTP, or else that of `meshnode dev`. */
   addresses?: string | string[];
   /** A bearer token. Without `addresses`, the default is $MESHNODE_APP_TOKEN. */
   token?: string;
@@ -59,7 +59,9 @@ const maxSilence = 45_000; // three of the node's heartbeats
  */
 export class Client<E extends Entity = Entity> {
   #addresses: string[];
+  #monitors: Monitor[]; // empty if there is no other address to move to
   #current = 0;
+  #clockOffset = 0; // of the store, in milliseconds
   #authorization: Record<string, string>;
   #timeout: number | undefined;
   #retryFor: number;
@@ -73,6 +75,7 @@ export class Client<E extends Entity = Entity> {
       return new URL(address).href.replace(/\/$/, "");
     });
     if (this.#addresses.length === 0) throw new TypeError("addresses is empty");
+    this.#monitors = this.#addresses.length > 1 ? this.#addresses.map((address) => new Monitor(address)) : [];
     this.#authorization = token ? { authorization: `Bearer ${token}` } : {};
     this.#timeout = options.timeout;
     this.#retryFor = options.retryFor ?? 15_000;
@@ -120,7 +123,7 @@ export class Client<E extends Entity = Entity> {
     let { after } = options;
     for (let failures = 0, retrying = false; ; failures++, retrying = true) {
       const index = this.#current;
-      const watchdog = new Watchdog(options.signal, maxSilence);
+      const watchdog = new Watchdog(options.signal, maxSilence).watch(this.#monitors[index]);
       try {
         const url = this.#addresses[index] + path + (after ? `?after=${escape(after, "after")}` : "");
         const response = await fetch(url, { headers: { ...this.#authorization, accept: "text/event-stream" }, signal: watchdog.signal });
@@ -154,17 +157,19 @@ export class Client<E extends Entity = Entity> {
     const retryFor = Math.min(this.#retryFor, timeout ?? Infinity);
     const lifetime = timeout ?? retryFor + (extra.accept === "application/x-ndjson" ? maxMethodTimeout : 0);
     if (idempotencyKey !== undefined) headers.set("idempotency-key", idempotencyKey);
-    else if (!headers.has("mesh-durable")) headers.set("mesh-call-id", callId(lifetime));
+    else if (!headers.has("mesh-durable")) headers.set("mesh-call-id", callId(this.#clockOffset + lifetime));
     let extended = false;
     let unknown: CallError | undefined; // the last attempt that may have been executed
     for (let attempt = 0; ; attempt++) {
       const index = this.#current;
-      const watchdog = new Watchdog(signal, left(timeout) + maxDeadlineLag);
+      const watchdog = new Watchdog(signal, left(timeout) + maxDeadlineLag).watch(this.#monitors[index]);
       let streamed = false;
       let error: CallError;
       try {
         if (timeout !== undefined) headers.set("mesh-timeout", duration(Math.max(left(timeout), 1))!);
         const response = await fetch(this.#addresses[index] + path, { method: "POST", headers, body, signal: watchdog.signal });
+        const storeTime = Number(response.headers.get("mesh-store-time"));
+        if (storeTime) this.#clockOffset = storeTime * 1000 - Date.now();
         if (!response.ok) throw await errorOf(response);
         if (!response.headers.get("content-type")?.startsWith("application/x-ndjson")) return parse(await response.text());
         for await (const line of lines(response)) {
@@ -184,13 +189,13 @@ export class Client<E extends Entity = Entity> {
       }
       if (error.outcome === "unknown") unknown = error;
       if (error.status === idExpiresEarly && !unknown && !extended) {
-        headers.set("mesh-call-id", callId(lifetime + maxMethodTimeout));
+        headers.set("mesh-call-id", callId(this.#clockOffset + lifetime + maxMethodTimeout));
         extended = true;
         continue;
       }
       if (unknown && headers.has("mesh-call-id")) headers.set("mesh-retry", "true");
       const transient = isTransient(error, attempt > 0);
-      if (transient) this.#current = (index + 1) % this.#addresses.length;
+      if (transient || watchdog.signal.aborted) this.#current = (index + 1) % this.#addresses.length;
       const round = Math.floor(attempt / this.#addresses.length);
       if (!streamed && transient && (await backoff(round, left(retryFor), signal, error))) continue;
       if (unknown && error.outcome === "not-executed") throw unknown;

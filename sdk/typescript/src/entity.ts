@@ -1,7 +1,7 @@
 import { EntityError } from "./errors.js";
 import { parse, stringify } from "./json.js";
 
-/** Milliseconds, or a string such as "90s" or "1h30m". */
+/** Milliseconds, or a string such as "90s", "1h30m" or "7d". */
 export type Duration = number | string;
 
 /** When a timer fires. `cron` has five fields, and `zone` is an IANA name. */
@@ -12,7 +12,7 @@ export interface Context<S> {
   /** Change it in place, or assign to it. */
   state: S;
   readonly key: string;
-  /** In a durable kind, it is the same each time that the handler runs for this call. */
+  /** Unique per kind, key, call and tick. In a durable kind, it is the same each time that the handler runs for this call. */
   readonly callId: string;
   /** The version of the committed state: 0 for a new or in-memory entity. */
   readonly version: number;
@@ -41,6 +41,11 @@ export interface Definition<S, M> {
   methods: M & Methods<S>;
   /** Time limits by method. The default is 5 s. */
   timeouts?: { [Name in keyof NoInfer<M>]?: Duration };
+  /**
+   * How messages and timers are retried after the handler has failed, by method. The defaults are 12 `attempts`, and a
+   * `backoff` that starts at 100 ms and doubles. Unavailable nodes and the status 503 do not count.
+   */
+  retries?: { [Name in keyof NoInfer<M>]?: { attempts?: number; backoff?: Duration } };
   /** "durable", the default, needs a node with a store. With "memory", a crash loses the node's entities. */
   storage?: "durable" | "memory";
   /** Deletes an entity once its state has not changed for this long. */
@@ -59,19 +64,24 @@ export interface Entity<K extends string = string, S = any, M = any> extends Rea
 
 /** Defines a kind of entity. Pass the result to `serve` or `fetchHandler`. */
 export function entity<K extends string, S, M extends Methods<S>>(kind: K, definition: Definition<S, M>): Entity<K, S, M> {
-  const { storage = "durable", schema = 1, migrate, methods, timeouts = {} } = definition;
+  const { storage = "durable", schema = 1, migrate, methods, timeouts = {}, retries = {} } = definition;
   if (storage !== "durable" && storage !== "memory") throw new TypeError(`${kind}: storage ${storage}: want "durable" or "memory"`);
   if (!Number.isInteger(schema) || schema < 1) throw new RangeError(`${kind}: schema ${schema}: want an integer from 1`);
   if (schema > 1 && !migrate) throw new TypeError(`${kind}: schema ${schema} needs a migrate function`);
-  for (const name of Object.keys(timeouts)) {
-    if (!Object.hasOwn(methods, name)) throw new TypeError(`${kind}: timeouts.${name}: there is no such method`);
+  for (const [option, byMethod] of Object.entries({ timeouts, retries })) {
+    for (const name of Object.keys(byMethod)) {
+      if (!Object.hasOwn(methods, name)) throw new TypeError(`${kind}: ${option}.${name}: there is no such method`);
+    }
   }
+  duration(definition.expire);
   return { ...definition, kind, storage, schema, state: parse(stringify(definition.state, "state")) };
 }
 
-/** Returns a duration in the node's format. */
+/** Returns a duration in the node's format. It throws if a node would reject it. */
 export function duration(value: Duration | undefined): string | undefined {
-  return typeof value === "number" ? `${Math.ceil(value)}ms` : value;
+  const text = typeof value === "number" ? `${Math.ceil(value)}ms` : value;
+  if (text === undefined || /^(0|((\d+(\.\d*)?|\.\d+)([nuµm]?s|m|h|d))+)$/.test(text)) return text;
+  throw new RangeError(`duration ${value}: want milliseconds, or a string such as "90s", "1h30m" or "7d"`);
 }
 
 /** The body of a request from the node. */

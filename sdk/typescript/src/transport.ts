@@ -51,11 +51,49 @@ export async function backoff(round: number, limit: number, signal?: AbortSignal
   return true;
 }
 
+const probeInterval = 750;
+const probeTick = 250; // a probe may take five; counting them keeps a blocked event loop from failing it
+const probeTicks = 5;
+
+/** Tells a frozen or cut-off node from a slow method: while requests wait, it asks whether the node is alive. */
+export class Monitor {
+  #waiting = new Set<() => void>();
+  #running = false;
+
+  constructor(private readonly address: string) {}
+
+  /** Calls `abort` if the node goes silent before the result is called. */
+  add(abort: () => void): () => void {
+    this.#waiting.add(abort);
+    if (!this.#running) this.#schedule();
+    return () => this.#waiting.delete(abort);
+  }
+
+  #schedule() {
+    this.#running = true;
+    const timer: any = setTimeout(() => void this.#probe(), probeInterval);
+    timer.unref?.();
+  }
+
+  async #probe() {
+    if (!(this.#running = this.#waiting.size > 0)) return;
+    const silent = new AbortController();
+    let ticks = 0;
+    const timer = setInterval(() => ++ticks === probeTicks && silent.abort(), probeTick);
+    // Any other failure is a sign of life: a draining node refuses connections, but completes its calls.
+    await fetch(`${this.address}/livez`, { signal: silent.signal }).then((response) => response.text()).catch(() => {});
+    clearInterval(timer);
+    if (silent.signal.aborted) this.#waiting.forEach((abort) => abort());
+    this.#schedule();
+  }
+}
+
 /** A signal that aborts with its parent, or after a timeout. Always close it. */
 export class Watchdog {
   #controller = new AbortController();
   #timer: ReturnType<typeof setTimeout> | undefined;
   #abort = () => this.#controller.abort();
+  #unwatch: (() => void) | undefined;
   readonly signal = this.#controller.signal;
 
   constructor(
@@ -67,6 +105,12 @@ export class Watchdog {
     this.reset(timeout);
   }
 
+  /** Also aborts when the node at the monitored address goes silent. */
+  watch(monitor: Monitor | undefined): this {
+    this.#unwatch = monitor?.add(() => this.#controller.abort(new Error("the node does not respond")));
+    return this;
+  }
+
   reset(timeout: number) {
     clearTimeout(this.#timer);
     if (timeout < 2 ** 31) this.#timer = setTimeout(() => this.#controller.abort(new DOMException("timed out", "TimeoutError")), timeout);
@@ -74,6 +118,7 @@ export class Watchdog {
 
   close() {
     clearTimeout(this.#timer);
+    this.#unwatch?.();
     this.parent?.removeEventListener("abort", this.#abort);
   }
 }

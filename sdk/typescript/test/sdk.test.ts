@@ -87,6 +87,12 @@ test("both servers close a generator when the node closes the request", { timeou
   await server.close();
 });
 
+test("durations are checked as on a node", async () => {
+  const timed = entity("timed", { state: 0, methods: { Set: (ctx, after: string) => ctx.setTimer("t", "Set", { after }) } });
+  await new Harness(timed).call("Set", "7d");
+  await assert.rejects(new Harness(timed).call("Set", "1w"), /want milliseconds/);
+});
+
 test("only meshnode/node imports from Node.js", () => {
   const importers = readdirSync("dist").filter((file) => file.endsWith(".js") && /from "[^.]/.test(readFileSync(`dist/${file}`, "utf8")));
   assert.deepEqual(importers, ["node.js"]);
