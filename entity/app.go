@@ -300,7 +300,7 @@ func (a *appKind) send(c *Context, m *appproto.Message) (member string, err erro
 	if err != nil {
 		return "method", err
 	}
-	call := rpc.DurableCall{Method: m.Method, Key: m.Key, Body: m.Request, For: &rpc.Identity{Name: "app@" + n.Name(), Role: rpc.RoleCall}}
+	call := rpc.DurableCall{Method: m.Method, Key: m.Key, Body: m.Request, For: &rpc.Identity{Name: dispatch.AppPrefix + n.Name(), Role: rpc.RoleCall}}
 	if denied := n.Internal().Policy.Check(*call.For, m.Method, m.Key); denied != nil {
 		return "", denied
 	}

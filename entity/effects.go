@@ -46,7 +46,7 @@ func Every(period time.Duration) Schedule {
 // hour, day of month, month, day of week), or is a descriptor such as "@daily". zone is an IANA
 // time zone such as "Europe/Berlin"; empty means UTC. As in cron(8), a day matches if either of its
 // two fields does, unless one starts with "*". When daylight saving time skips a matching
-// time, the timer fires an hour later; when it repeats one, the timer fires once.
+// time, the timer fires that much later; when it repeats one, the timer fires once, unless it runs in every hour.
 func Cron(expression, zone string) Schedule {
 	periodic, err := schedule.Cron(expression, zone)
 	return Schedule{periodic: periodic, err: err}

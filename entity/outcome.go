@@ -202,12 +202,12 @@ func (t *durableCall) validate(txn *store.Txn) error {
 }
 
 // A stored result is the fingerprint of its call (8 bytes), then resultReply and the encoded reply,
-// or resultError and the encoded rpc.Error. For an idempotency key, resultOwner and the digest of the caller
+// or resultError and the encoded rpc.Error. For an idempotency key, resultCaller and the digest of the caller
 // (32 bytes) follow the fingerprint. Version 0.1 did not record the caller.
 const (
 	resultReply = iota
 	resultError
-	resultOwner
+	resultCaller
 )
 
 type storedError struct {
@@ -221,17 +221,17 @@ func (t *durableCall) fingerprint() uint64 {
 	return xxhash.Sum64String(t.info.Method)*31 + xxhash.Sum64(t.request)
 }
 
-// owner returns the part of a stored result that names the caller.
-func (t *durableCall) owner() []byte {
+// storedCaller returns the part of a stored result that names the caller.
+func (t *durableCall) storedCaller() []byte {
 	caller := t.info.Caller
 	caller.Member = caller.Member || caller.Name != "" && caller.Name == t.info.Peer // a node that has just joined
-	return append([]byte{resultOwner}, callid.Digest(dispatch.Principal(caller))...)
+	return append([]byte{resultCaller}, callid.Digest(dispatch.Principal(caller))...)
 }
 
 func (t *durableCall) encodeResult(out *outcome) []byte {
 	b := binary.BigEndian.AppendUint64(make([]byte, 0, 9+len(out.reply)), t.fingerprint())
 	if t.id.Explicit() {
-		b = append(b, t.owner()...)
+		b = append(b, t.storedCaller()...)
 	}
 	if out.err == nil {
 		return append(append(b, resultReply), out.reply...)
@@ -242,8 +242,8 @@ func (t *durableCall) encodeResult(out *outcome) []byte {
 
 // decodeResult returns the outcome for a call whose id has the stored result b.
 func (t *durableCall) decodeResult(b []byte) outcome {
-	if len(b) > 8 && b[8] == resultOwner {
-		rest, same := bytes.CutPrefix(b[8:], t.owner())
+	if len(b) > 8 && b[8] == resultCaller {
+		rest, same := bytes.CutPrefix(b[8:], t.storedCaller())
 		if !same {
 			return outcome{err: rpc.Errorf(rpc.FailedPrecondition, "the idempotency key %q was used by another caller of %s %.128q", t.id.Token, t.target.Kind, t.target.Key)}
 		}

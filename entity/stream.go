@@ -37,10 +37,14 @@ func (c *Context) sendChunk(data []byte) error {
 //
 // The error is Aborted if the reply broke off and nothing was committed: because the entity's node
 // or app crashed, or because another node changed the entity meanwhile. Discard the chunks, and call
-// again. The call does not fail over: it waits for an unreachable owner until the key moves.
+// again. The call fails over only if the owner is silent at its start; otherwise it waits until the key moves.
 func (m Method[S, Req, Reply]) Stream(ctx context.Context, n *node.Node, key string, req *Req, each func(chunk []byte) error, opts ...rpc.CallOption) (reply *Reply, err error) {
-	err = n.Internal().Chunks.Collect(ctx, func(ctx context.Context, name, sink string) (err error) {
-		reply, err = m.Call(ctx, n, key, req, append(slices.Clip(opts), rpc.WithMetadata(name, sink), rpc.OwnerOnly())...)
+	err = n.Internal().Chunks.Collect(ctx, m.kind.name, key, func(ctx context.Context, name, sink string, ownerOnly bool) (err error) {
+		opts := append(slices.Clip(opts), rpc.WithMetadata(name, sink))
+		if ownerOnly {
+			opts = append(opts, rpc.OwnerOnly())
+		}
+		reply, err = m.Call(ctx, n, key, req, opts...)
 		return err
 	}, each)
 	return reply, err

@@ -1,6 +1,7 @@
 package entity_test
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/simulation/faultstore"
 	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -161,6 +163,28 @@ func TestStreamedReplySurvivesAStallOfItsOwner(t *testing.T) {
 			time.AfterFunc(300*time.Millisecond, func() { h.Resume("b") })
 			return nil
 		}), "1.0 1.1 1.2 done")
+	})
+}
+
+func TestStreamedCallPassesASilentMember(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		h := newDurableHarness(t)
+		h.withStream()
+		for _, name := range []string{"a", "b", "c"} {
+			h.Start(name, func(cfg *node.Config) { cfg.Limits.ProbeTimeout, cfg.Profile = 0, membership.LAN })
+		}
+		h.Agree()
+		time.Sleep(5 * time.Second) // for the handoffs
+		h.Freeze("b")
+		defer h.Resume("b")
+		for _, owner := range []string{"c", "b"} {
+			start := time.Now()
+			_ = h.stream(h.Node("a"), keyAt(h.Node(owner)), func() error { return errors.New("one chunk will do") })
+			if took := time.Since(start); took > 900*time.Millisecond {
+				t.Errorf("the first chunk for a key of %s came after %v", owner, took)
+			}
+		}
+		expectText(t, "the reply", h.stream(h.Node("a"), keyAt(h.Node("b")), nil), "1.0 1.1 1.2 done")
 	})
 }
 

@@ -138,7 +138,7 @@ func (t *durableCall) execute() (outcome, error) {
 	if err := r.acquire(&t.Context, t.target.Key, t.queued); err != nil {
 		return outcome{}, err
 	}
-	if chunks.Wanted(t.info) {
+	if chunks.Wanted(t.info) && !t.info.Failover {
 		finish, err := t.beginStreamed()
 		if err != nil {
 			return outcome{}, err

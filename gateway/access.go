@@ -16,6 +16,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/net/publicsuffix"
+
 	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/rpc"
@@ -165,7 +167,7 @@ func (a *access) checkOrigin(r *http.Request) error {
 	if origin != "" && !sameOrigin(origin, r.Host) || site != "" && site != "same-origin" && site != "none" {
 		return &httpError{status: http.StatusForbidden, text: "web pages of other sites may not make requests here; the gateway must name their origin"}
 	}
-	if !a.required && r.TLS == nil && r.Context().Value(http.LocalAddrContextKey) != nil && !a.isLocalHost(r.Host) {
+	if !a.required && r.TLS == nil && r.Context().Value(http.LocalAddrContextKey) != nil && !a.isSafeHost(r.Host) {
 		return &httpError{
 			status: http.StatusMisdirectedRequest,
 			text:   fmt.Sprintf("the host %.64q is not this one; want an IP address, a name without a public domain, or the host of an allowed origin", r.Host),
@@ -180,16 +182,17 @@ func sameOrigin(origin, host string) bool {
 	return err == nil && u.Host != "" && strings.EqualFold(u.Host, host)
 }
 
-// isLocalHost reports whether a Host header is an IP address, a name that nobody can register, or an allowed
+// isSafeHost reports whether a Host header is an IP address, a name that nobody can register, or an allowed
 // origin's. In a DNS rebinding attack the header holds the attacker's domain.
-func (a *access) isLocalHost(host string) bool {
+func (a *access) isSafeHost(host string) bool {
 	name := host
 	if h, _, err := net.SplitHostPort(host); err == nil {
 		name = h
 	}
-	name = strings.ToLower(strings.Trim(name, "[]"))
-	dot := strings.LastIndexByte(name, '.')
-	if _, err := netip.ParseAddr(name); err == nil || dot < 0 || slices.Contains([]string{"localhost", "local", "internal", "svc"}, name[dot+1:]) {
+	name = strings.ToLower(strings.Trim(name, "[]."))
+	suffix, icann := publicsuffix.PublicSuffix(name)
+	public := (icann || strings.Contains(suffix, ".")) && strings.Contains(name, ".") && !strings.HasSuffix(name, ".home.arpa")
+	if _, err := netip.ParseAddr(name); err == nil || !public {
 		return true
 	}
 	return slices.ContainsFunc(a.Origins, func(origin string) bool { return sameOrigin(origin, host) })

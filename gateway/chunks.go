@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -46,9 +47,9 @@ func (g *Gateway) callStreamed(w http.ResponseWriter, r *http.Request, call *rpc
 		}
 		return out.write(`{"%s":%s}`+"\n", name, value)
 	}
-	err = g.node.Internal().Chunks.Collect(r.Context(), func(ctx context.Context, name, sink string) error {
+	err = g.node.Internal().Chunks.Collect(r.Context(), rpcspec.ServiceOf(call.Spec.Name()), call.Dest.Key, func(ctx context.Context, name, sink string, ownerOnly bool) error {
 		call.SetMetadata(name, sink)
-		call.OwnerOnly = true
+		call.OwnerOnly = call.OwnerOnly || ownerOnly
 		return g.node.Invoke(ctx, call)
 	}, func(chunk []byte) error {
 		text, _ := formatJSON.decode(chunk)

@@ -32,7 +32,7 @@ type Config struct {
 }
 
 // Limits caps the resources that clients can use. Zero fields take the defaults. One credential can take at
-// most three quarters of MaxBodies, MaxConns and MaxStreams.
+// most three quarters of what is free of MaxBodies, MaxConns and MaxStreams. Its tickets count as another.
 type Limits struct {
 	MaxBody       int           // bytes in one request body or WebSocket message; default 8 MiB
 	MaxBodies     int64         // total size of the bodies in memory, in bytes; default 256 MiB

@@ -117,10 +117,15 @@ func requiredID(q url.Values) (string, error) {
 }
 
 // updateCall returns the handler that applies a method of queue.Queue to the call with the id, or to all
-// that match a filter.
-func (g *Gateway) updateCall(update func(*queue.Queue, context.Context, string) error) func(http.ResponseWriter, *http.Request, url.Values) error {
+// that match a filter. If needsForce is set, a filter only counts them without the parameter force.
+func (g *Gateway) updateCall(update func(*queue.Queue, context.Context, string) error, needsForce bool) func(http.ResponseWriter, *http.Request, url.Values) error {
 	return func(w http.ResponseWriter, r *http.Request, q url.Values) error {
 		calls, filter := g.queueFor(r), filterOf(q)
+		for name := range q {
+			if q.Get(name) == "" { // an unset variable must not widen the filter
+				return badRequest("the query parameter " + name + " is empty")
+			}
+		}
 		if filter == (queue.Query{}) {
 			id, err := requiredID(q)
 			if err != nil {
@@ -131,8 +136,8 @@ func (g *Gateway) updateCall(update func(*queue.Queue, context.Context, string) 
 			return badRequest("want either an id or a filter")
 		}
 		ids, err := calls.Select(r.Context(), filter)
-		if err != nil {
-			return writeResult(w, nil, err)
+		if err != nil || needsForce && q.Get("force") != "true" {
+			return writeResult(w, map[string]int{"matched": len(ids), "changed": 0}, err)
 		}
 		n, err := queuerpc.UpdateAll(r.Context(), ids, func(ctx context.Context, id string) error { return update(calls, ctx, id) })
 		return writeResult(w, map[string]int{"matched": len(ids), "changed": n}, err)

@@ -55,5 +55,8 @@ func TestDurableCallsUseStore(t *testing.T) {
 		}
 		send("POST", "/v1/queue/cancel", 400, "id")
 		send("POST", "/v1/queue/drop", 400, "id")
+		send("POST", "/v1/queue/drop?state=pending&service=mesh&key=", 400, "key is empty")
+		send("POST", "/v1/queue/drop?state=pending&method=cart.Hang", 200, `{"changed":0,"matched":1}`)
+		send("POST", "/v1/queue/drop?state=pending&method=cart.Hang&force=true", 200, `{"changed":1,"matched":1}`)
 	})
 }

@@ -65,8 +65,8 @@ func (q *quota) release(owner string, n int64) {
 	}
 }
 
-// count changes the count of a key, and returns the result. Counts of zero are deleted.
-func count[K comparable](counts map[K]int, key K, delta int) int {
+// addCount changes the count of a key, and returns the result. Counts of zero are deleted.
+func addCount[K comparable](counts map[K]int, key K, delta int) int {
 	n := counts[key] + delta
 	if counts[key] = n; n == 0 {
 		delete(counts, key)
@@ -83,7 +83,7 @@ func (g *Gateway) acquireStream(r *http.Request) (release func(), err error) {
 	countTicket := func(delta int) int {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		return count(g.tickets, c.ticket, delta)
+		return addCount(g.tickets, c.ticket, delta)
 	}
 	release = func() {
 		g.streams.release(c.owner, 1)
@@ -110,16 +110,16 @@ func (g *Gateway) acquireConn(r *http.Request, rt *route, owner string) (release
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if count(g.requests, key, 1) == 1 {
+	if addCount(g.requests, key, 1) == 1 {
 		if err := g.conns.acquire(owner, 1); err != nil {
-			count(g.requests, key, -1)
+			addCount(g.requests, key, -1)
 			return nil, err
 		}
 	}
 	return func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		if count(g.requests, key, -1) == 0 {
+		if addCount(g.requests, key, -1) == 0 {
 			g.conns.release(owner, 1)
 		}
 	}, nil

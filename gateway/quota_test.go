@@ -83,7 +83,7 @@ func TestStreamClosesWhenCertificateExpires(t *testing.T) {
 func TestOpenListenerRejectsPublicHosts(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t, 1, Config{Access: Access{Origins: []string{"http://mesh.example.com"}}})
-		for host, want := range map[string]int{"evil.example:7180": 421, "a:7180": 200, "shop.default.svc": 200, "10.0.0.1": 200, "mesh.example.com": 200} {
+		for host, want := range map[string]int{"example.org:7180": 421, "a:7180": 200, "shop.default.svc": 200, "10.0.0.1": 200, "mesh.example.com": 200} {
 			r, _ := http.NewRequestWithContext(t.Context(), "GET", l.urls[0]+"/v1/members", nil)
 			r.Host = host
 			resp, err := l.client.Do(r)

@@ -62,8 +62,8 @@ func DefaultTimeout(d time.Duration) MethodOption {
 // MessageRetries sets how durable calls and timers of the method are retried after its handler has failed
 // or timed out. They are given up after that many attempts; the default is 12. The first retry waits for
 // up to backoff, by default 100 ms. That doubles until it reaches one minute or 64 times backoff, whichever
-// is more. Failures because a node, an app or the store is unavailable or overloaded do not count. Zero
-// selects a default. Declare it where the method is served.
+// is more. Failures because a node, an app or the store is unavailable or overloaded do not count. A call
+// that fails for 24 hours is given up regardless. Zero selects a default. Declare it where the method is served.
 func MessageRetries(attempts int, backoff time.Duration) MethodOption {
 	return func(s *Spec) { s.Internal.Attempts, s.Internal.Backoff = max(attempts, 0), max(backoff, 0) }
 }

@@ -54,11 +54,12 @@ func TestQueue(t *testing.T) {
 	expect("queue drop never", 0, "dropped")
 	expect("queue show never -o json", cli.ExitFailure, `"NotFound"`)
 	expect("queue drop", cli.ExitUsage, "either an id or --state")
-	expect("call mesh.Echo --key \x1b[2J --durable --delay 7d --id \x1b[2J", 0, "")
+	expect("call mesh.Echo --key \x1b[2J --durable --delay 7d --id \u009b[2J", 0, "")
 	expect("queue status -o json", 0, `"scheduled": 1`)
-	if out := expect("queue list", 0, "[2J"); strings.Contains(out, "\x1b") {
+	if out := expect("queue list", 0, "[2J") + expect("queue list -o json", 0, `\u009b[2J`); strings.ContainsAny(out, "\x1b\u009b") {
 		t.Errorf("escape codes in %q", out)
 	}
+	expect("queue drop --state pending --service mesh --key= --force", cli.ExitUsage, "empty")
 	expect("queue drop --state pending --service mesh", 0, "1 call matches; to drop them, add --force")
 	expect("queue drop --state pending --method mesh.Other --force", 0, "0 calls are dropped")
 	expect("queue drop --state pending --force", 0, "1 call is dropped")

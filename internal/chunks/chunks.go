@@ -71,8 +71,11 @@ func Register(n Node) *Sinks {
 // its reply to the callback each, on the calling goroutine. If the callback fails, Collect cancels
 // the call and returns that error.
 //
-// The call must be rpc.OwnerOnly. A failover would abort the reply whenever the owner stalls briefly.
-func (s *Sinks) Collect(ctx context.Context, invoke func(ctx context.Context, key, value string) error, each func(chunk []byte) error) error {
+// The call must be rpc.OwnerOnly unless the owner of the key is already silent, as ownerOnly says. A
+// failover would abort the reply whenever the owner stalls briefly.
+func (s *Sinks) Collect(ctx context.Context, service, key string, invoke func(ctx context.Context, name, value string, ownerOnly bool) error, each func(chunk []byte) error) error {
+	_, owner := s.node.TableOf(service).Lookup(key)
+	ownerOnly := !isSilent(ctx, s.node, owner)
 	ctx, cancel := context.WithCancel(ctx)
 	id, k := rand.Text(), &sink{chunks: make(chan []byte), ctx: ctx}
 	s.all.Store(id, k)
@@ -83,7 +86,7 @@ func (s *Sinks) Collect(ctx context.Context, invoke func(ctx context.Context, ke
 		<-finished
 		s.all.Delete(id)
 	}()
-	go dispatch.GuardTo(func() (any, error) { return nil, invoke(ctx, metadata, id+" "+s.node.Name()) }, func(_ any, err error) {
+	go dispatch.GuardTo(func() (any, error) { return nil, invoke(ctx, metadata, id+" "+s.node.Name(), ownerOnly) }, func(_ any, err error) {
 		result = err
 		close(finished)
 	})

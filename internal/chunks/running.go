@@ -30,7 +30,19 @@ type serviceKey struct {
 	Key     string `json:"key"`
 }
 
-const tableWait = time.Second
+const (
+	tableWait    = time.Second
+	probeTimeout = 300 * time.Millisecond
+)
+
+// isSilent reports whether another member fails to answer a probe.
+func isSilent(ctx context.Context, n Node, member string) bool {
+	if member == "" || member == n.Name() {
+		return false
+	}
+	_, err := awaitKey.Call(ctx, dispatch.IsolatedCaller{Caller: n}, &serviceKey{}, rpc.Peer(member), rpc.Timeout(probeTimeout))
+	return errors.Is(err, rpc.DeadlineExceeded) || errors.Is(err, rpc.Unavailable)
+}
 
 // ErrMoved means that this node does not own the key.
 var ErrMoved = errors.New("the key has moved")
@@ -136,6 +148,9 @@ func (r *Running) askMembers(service string, s *survey) {
 			continue
 		}
 		wg.Go(func() {
+			if isSilent(context.Background(), r.node, m.Name) {
+				return
+			}
 			keys, err := listMoved.Call(context.Background(), r.node, &listRequest{service, s.table.Fingerprint()}, rpc.Peer(m.Name), rpc.Timeout(2*tableWait))
 			if err == nil {
 				for _, key := range *keys {

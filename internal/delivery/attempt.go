@@ -122,7 +122,7 @@ func (a *attempt) deliver(header *Header) {
 		return
 	}
 	receipt := queuerpc.Receipt{ID: m.ID, Seq: m.Seq, Timer: m.Timer, Due: m.Due, Retention: header.Retention, Schedule: header.Schedule, Nonce: header.Nonce, At: header.wallTime(m)}
-	policy := a.policies.of(a.calls, m.Method, m.Target.Key)
+	policy, known := a.policies.of(a.calls, m.Method, m.Target.Key)
 	call := &rpc.Call{
 		Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: m.Target.Key}, Req: &m.Body, Timeout: max(policy.Timeout, attemptTimeout),
 		Metadata: maps.Clone(header.Metadata), For: header.Caller, Crashes: a,
@@ -135,7 +135,7 @@ func (a *attempt) deliver(header *Header) {
 	if err != nil {
 		answered := call.Peer != "" && !rpc.NotExecuted(err)
 		ran := answered || errors.Is(err, rpc.DeadlineExceeded) && call.Reached() && a.lost.Load() == nil
-		a.fail(&failure{message: m, header: header, policy: policy, err: rpc.AsError(err), ran: ran, now: a.store.Now(), upSince: a.upSince}, answered)
+		a.fail(&failure{message: m, header: header, policy: policy, err: rpc.AsError(err), ran: ran && known, now: a.store.Now(), upSince: a.upSince}, answered)
 		return
 	}
 	if call.Internal.Consumed {
@@ -241,7 +241,7 @@ func (a *attempt) commit(u store.Update, send ...store.Message) error {
 // canceled or replaced meanwhile.
 func (a *attempt) record(u store.Update, result outcome) {
 	var next []store.Message
-	if u.To == store.Dead {
+	if u.To == store.Dead && result != outcomePoison { // its next tick could crash the next process
 		if next = a.nextTick(); next != nil {
 			result = outcomeSkipped
 		}

@@ -32,21 +32,22 @@ type cachedPolicy struct {
 	expires time.Time
 }
 
-// of returns the declaration of a method. Its fields are zero if it has none, or no node answers.
-func (p *policies) of(ctx context.Context, method, key string) entityrpc.Method {
+// of returns the declaration of a method. Its fields are zero if it has none. known is false if no node has
+// answered yet; a failure must not be judged by the defaults then.
+func (p *policies) of(ctx context.Context, method, key string) (m entityrpc.Method, known bool) {
 	if m, ok := p.node.Internal().Kinds.KindOf(ctx, method).Find(method); ok {
-		return m
+		return m, true
 	}
 	p.mu.Lock()
-	cached := p.plain[method]
+	cached, known := p.plain[method]
 	p.mu.Unlock()
 	_, owner := p.node.TableOf(rpcspec.ServiceOf(method)).Lookup(key)
 	if owner == "" || time.Now().Before(cached.expires) {
-		return cached.Method
+		return cached.Method, known
 	}
 	reply, err := admin.Methods.Call(ctx, dispatch.IsolatedCaller{Caller: p.node}, &admin.MethodsRequest{Describe: method}, rpc.Peer(owner), rpc.Timeout(policyTimeout))
 	if err != nil {
-		return cached.Method
+		return cached.Method, known || isPermanent(rpc.AsError(err))
 	}
 	cached = cachedPolicy{entityrpc.Method{Timeout: reply.Timeout, Attempts: reply.Attempts, Backoff: reply.Backoff}, time.Now().Add(policyTTL)}
 	p.mu.Lock()
@@ -55,5 +56,5 @@ func (p *policies) of(ctx context.Context, method, key string) entityrpc.Method 
 		p.plain = make(map[string]cachedPolicy)
 	}
 	p.plain[method] = cached
-	return cached.Method
+	return cached.Method, true
 }

@@ -38,8 +38,9 @@ type failure struct {
 
 // history is what a pending message keeps of its failures, in store.Progress.Reply.
 type history struct {
-	Since    time.Time `msgpack:"s"` // the first failure
-	Failures int       `msgpack:"f"` // those that were the handler's fault
+	Since    time.Time `msgpack:"s"`           // the first failure
+	Unserved time.Time `msgpack:"u,omitempty"` // the first of the latest run of Unimplemented
+	Failures int       `msgpack:"f"`           // those that were the handler's fault
 }
 
 // update returns the update that schedules a retry or makes the message a dead letter. It is pure.
@@ -52,12 +53,16 @@ func (f *failure) update() store.Update {
 		h.Failures++
 		u.Delay = backoff(m, cmp.Or(f.policy.Backoff, minBackoff), h.Failures)
 	}
-	timeout := cmp.Or(f.header.Timeout, defaultTimeout)
-	if m.Timer == "" && f.err.Code == rpc.Unimplemented && m.Code == u.Code {
-		timeout = min(timeout, rolloutTimeout)
+	since, timeout := h.Since, cmp.Or(f.header.Timeout, defaultTimeout)
+	if m.Timer == "" && f.err.Code == rpc.Unimplemented {
+		if m.Code != u.Code {
+			h.Unserved = f.now
+		} else if unserved := cmp.Or(h.Unserved, since); unserved.Add(rolloutTimeout).Before(since.Add(timeout)) {
+			since, timeout = unserved, rolloutTimeout
+		}
 	}
 	// The second term keeps an outage of the store or the cluster from using up the timeout.
-	left := max(h.Since.Add(timeout).Sub(f.now), f.upSince.Add(min(timeout, rolloutTimeout)).Sub(f.now))
+	left := max(since.Add(timeout).Sub(f.now), f.upSince.Add(min(timeout, rolloutTimeout)).Sub(f.now))
 	switch {
 	case isPermanent(f.err):
 	case h.Failures >= cmp.Or(f.policy.Attempts, defaultAttempts):

@@ -87,3 +87,18 @@ func TestContinueTrace(t *testing.T) {
 		}
 	}
 }
+
+// A method that disappears long after the first failure still gets the time for a rollout.
+func TestRolloutAfterAnOutage(t *testing.T) {
+	m, start := &store.Message{ID: "id"}, time.Unix(1e9, 0)
+	for i, minute := range []time.Duration{0, 60, 69, 70} {
+		f := failure{message: m, header: &Header{}, err: &rpc.Error{Code: rpc.Unimplemented}, now: start.Add(minute * time.Minute)}
+		if i == 0 {
+			f.err.Code = rpc.Unavailable
+		}
+		u := f.update()
+		if m.Progress = u.Progress; (u.To == store.Dead) != (minute == 70) {
+			t.Fatalf("minute %d: %+v", minute, u)
+		}
+	}
+}

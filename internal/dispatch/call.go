@@ -48,10 +48,13 @@ func Policies() []rpc.Policy {
 	return []rpc.Policy{rpc.RoundRobin, rpc.Random, rpc.Weighted, rpc.LeastLoaded, rpc.ZoneFirst}
 }
 
+// AppPrefix and the name of a member are the name of its app.
+const AppPrefix = "app@"
+
 // Principal returns the name under which a caller owns its idempotency keys and the ids of its durable calls.
 // All members and their apps share the empty name, and so do all callers if there are no credentials.
 func Principal(caller rpc.Identity) string {
-	if caller.Member || strings.HasPrefix(caller.Name, "app@") || caller.Name == "" && caller.Role == rpc.RoleAdmin {
+	if caller.Member || strings.HasPrefix(caller.Name, AppPrefix) || caller.Name == "" && caller.Role == rpc.RoleAdmin {
 		return ""
 	}
 	return "client " + caller.Name

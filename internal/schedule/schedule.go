@@ -10,6 +10,8 @@ import (
 	_ "time/tzdata" // all nodes must know a timer's zone, even in an image without a zone database
 
 	cron "github.com/netresearch/go-cron"
+
+	"github.com/meshnode/meshnode/internal/duration"
 )
 
 // minPeriod is the shortest period of a timer.
@@ -38,6 +40,11 @@ func Cron(expression, zone string) (string, error) {
 		return "", fmt.Errorf("unknown time zone %.64q; want an IANA name such as Europe/Berlin", zone)
 	case strings.Contains(expression, "TZ="):
 		return "", fmt.Errorf("cron expression %.128q: pass the time zone separately", expression)
+	}
+	if text, ok := strings.CutPrefix(expression, everyPrefix); ok {
+		if period, err := duration.Parse(text); err == nil { // the library knows no days
+			expression = everyPrefix + period.String()
+		}
 	}
 	return cronPrefix + location.String() + " " + expression, nil
 }

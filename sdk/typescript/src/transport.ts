@@ -83,7 +83,8 @@ export class Monitor {
     // Any other failure is a sign of life: a draining node refuses connections, but completes its calls.
     await fetch(`${this.address}/livez`, { signal: silent.signal }).then((response) => response.text()).catch(() => {});
     clearInterval(timer);
-    if (silent.signal.aborted) this.#waiting.forEach((abort) => abort());
+    const queued = !("process" in globalThis) && this.#waiting.size >= 6; // a browser has six connections to a host
+    if (silent.signal.aborted && !queued) this.#waiting.forEach((abort) => abort());
     this.#schedule();
   }
 }

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
@@ -67,10 +68,15 @@ func (a *App) PrintJSON(v any) error { return a.encode(v, "  ") }
 func (a *App) PrintJSONLine(v any) error { return a.encode(v, "") }
 
 func (a *App) encode(v any, indent string) error {
-	enc := json.NewEncoder(a.Stdout)
+	var text strings.Builder
+	enc := json.NewEncoder(&text)
 	enc.SetEscapeHTML(false)
 	enc.SetIndent("", indent)
-	return enc.Encode(v)
+	if err := enc.Encode(v); err != nil {
+		return err
+	}
+	_, err := io.WriteString(a.Stdout, render.InertJSON(text.String()))
+	return err
 }
 
 // PrintLines writes lines to stdout. They may contain the text of callers, so it disarms escape codes.

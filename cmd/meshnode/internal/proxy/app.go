@@ -103,9 +103,10 @@ func expectsBody(r *http1.Message) bool {
 }
 
 // guardedBytes is how much of a body a smugglingGuard inspects.
-const guardedBytes = 512
+const guardedBytes = 4 << 10
 
-// smugglingGuard fails a streamed body that starts like a request, before the app can see that.
+// smugglingGuard fails a streamed body whose first line could be a request line, before the app can see
+// that. Later lines are harmless, because a server closes the connection after a malformed request.
 type smugglingGuard struct {
 	io.Reader
 	start []byte
@@ -123,26 +124,25 @@ func (g *smugglingGuard) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// startsLikeRequest reports whether a lenient server could take the start of a body for a request line.
+// startsLikeRequest reports whether a lenient server could take the start of a body for a request line:
+// "GET TARGET" or "METHOD TARGET HTTP/". The line needs no end, because the client may disconnect.
 func startsLikeRequest(start []byte) bool {
-	const space = " \t\r\n\v\f\x1c\x1d\x1e\x1f\x85\xa0" // to Python, in Latin-1
-	skipSpace := func(b []byte) []byte {
-		for len(b) > 0 && strings.IndexByte(space, b[0]) >= 0 {
-			b = b[1:]
-		}
-		return b
-	}
-	line := skipSpace(start)
-	for _, method := range []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"} {
-		if rest, ok := bytes.CutPrefix(line, []byte(method)); ok && len(skipSpace(rest)) < len(rest) {
-			line = skipSpace(rest)
-			if bytes.HasPrefix(line, []byte("/")) || bytes.HasPrefix(line, []byte("http")) {
-				return true
-			}
-			break
+	text := bytes.Clone(start)
+	for i, c := range text {
+		if strings.IndexByte("\t\r\v\f\x1c\x1d\x1e\x1f\x85\xa0", c) >= 0 { // a space to Python, in Latin-1
+			text[i] = ' '
 		}
 	}
-	return len(start) == guardedBytes && len(line) < len("OPTIONS http") // the rest of one may follow
+	line, _, ended := strings.Cut(strings.TrimLeft(string(text), " \n"), "\n")
+	words := strings.FieldsFunc(line, func(r rune) bool { return r == ' ' })
+	const maxMethod = 32
+	switch {
+	case len(words) > 3, len(words) > 0 && (len(words[0]) > maxMethod || !http1.IsToken(words[0])):
+		return false
+	case !ended && len(start) == guardedBytes: // the rest of one may follow
+		return true
+	}
+	return len(words) == 2 && words[0] == "GET" || len(words) == 3 && strings.HasPrefix(words[2], "HTTP/")
 }
 
 // appConn is an HTTP/1 connection to the app.

@@ -75,8 +75,13 @@ func httpCases() []httpCase {
 		return post + fmt.Sprintf("Content-Length: %d\r\n\r\n%s%s", len(start)+2*maxBufferedRequest, start, strings.Repeat("x", 2*maxBufferedRequest))
 	}
 	// An app that closes its connection without reading an upload would lose the end of its response.
-	cases = append(cases, httpCase{name: "upload", request: upload("GETTING / "), lacks: []string{"Connection: close"}})
-	for _, start := range []string{smuggled, "\r\n\xa0POST\x1chttp://h/", strings.Repeat("\n", 510) + smuggled} {
+	for _, start := range []string{"", "GET /index.html 200\n", `{"a": "`, "a b c d " + smuggled, "log\n" + smuggled} {
+		cases = append(cases, httpCase{name: "upload", request: upload(start), lacks: []string{"Connection: close"}})
+	}
+	for _, start := range []string{
+		smuggled, "\r\n\xa0POST\x1chttp://h/", strings.Repeat("\n", 4090) + smuggled, "GET x HTTP/1.1\r\n\r\n" + smuggled,
+		"GET admin\r\n", "PROPFIND ./admin HTTP/1.1\n", "PUT /" + strings.Repeat("a", 5000) + " HTTP/1.1\n",
+	} {
 		cases = append(cases, httpCase{name: "request in an upload", request: upload(start), status: 400, closes: true})
 	}
 	for name, request := range map[string]string{

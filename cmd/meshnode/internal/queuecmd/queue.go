@@ -79,7 +79,7 @@ func Commands(a *cli.App) []*cobra.Command {
 			func(ctx context.Context, q *queue.Queue, args []string) error { return sub.body(ctx, a, q, args[0]) })
 	}
 	for _, c := range []*change{
-		{name: "retry", short: "Enqueue dead letters again", done: "pending again", state: "pending", apply: (*queue.Queue).Retry},
+		{name: "retry", short: "Enqueue dead letters again", done: "pending again", state: "pending", apply: (*queue.Queue).Retry, force: true},
 		{name: "drop", short: "Delete dead letters, or cancel and delete pending calls", done: "dropped", state: "dropped", apply: (*queue.Queue).Drop},
 	} {
 		c.addFlags(add(c.command(), func(ctx context.Context, q *queue.Queue, args []string) error { return c.run(ctx, a, q, args) }))
@@ -89,9 +89,15 @@ func Commands(a *cli.App) []*cobra.Command {
 
 func addFilter(cmd *cobra.Command, query *queue.Query, states ...string) {
 	cli.ChoiceFlag(cmd, (*string)(&query.State), "state", "s", "", "only calls in this `state`: "+strings.Join(states, ", "), states...)
-	cmd.Flags().StringVar(&query.Service, "service", "", "only calls to this `service` or entity kind")
-	cmd.Flags().StringVarP(&query.Key, "key", "k", "", "only calls to this `key`; requires --service")
-	cmd.Flags().StringVar(&query.Method, "method", "", "only calls of this `method`, such as cart.Add")
+	nonEmpty := func(text string) (string, error) {
+		if text == "" { // an unset variable must not widen the filter
+			return "", errors.New("it is empty")
+		}
+		return text, nil
+	}
+	cli.Flag(cmd, &query.Service, "service", "", "", "only calls to this `service` or entity kind", nonEmpty)
+	cli.Flag(cmd, &query.Key, "key", "k", "", "only calls to this `key`; requires --service", nonEmpty)
+	cli.Flag(cmd, &query.Method, "method", "", "", "only calls of this `method`, such as cart.Add", nonEmpty)
 }
 
 func oneID(cmd *cobra.Command, args []string) error {
@@ -172,7 +178,7 @@ type change struct {
 	apply       func(*queue.Queue, context.Context, string) error
 
 	filter queue.Query
-	force  bool
+	force  bool // preset if the change loses nothing
 }
 
 func (c *change) command() *cobra.Command {
@@ -184,8 +190,7 @@ func (c *change) command() *cobra.Command {
 }
 
 func (c *change) addFlags(cmd *cobra.Command) {
-	if c.name == "retry" {
-		c.force = true // it loses nothing
+	if c.force {
 		addFilter(cmd, &c.filter, "dead")
 		return
 	}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/gateway"
+	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -115,7 +116,7 @@ func (f *httpFlags) serve(ctx context.Context, a *cli.App, n *node.Node, cfg *no
 	cfg.Logger.Info().Str("url", scheme+"://"+l.Addr().String()).Str("for", describeAccess(access, l.Addr())).Msg("serving HTTP")
 	var appTokens []gateway.Token
 	if f.child && (len(tokens) > 0 || access.Certificates) {
-		appTokens = []gateway.Token{{Name: "app@" + n.Name(), Role: rpc.RoleCall, Secret: s.appToken}}
+		appTokens = []gateway.Token{{Name: dispatch.AppPrefix + n.Name(), Role: rpc.RoleCall, Secret: s.appToken}}
 	}
 	access.Tokens = slices.Concat(tokens, appTokens)
 	g := gateway.New(n, gateway.Config{Access: access, Logger: cfg.Logger})

@@ -49,7 +49,7 @@ func (f *watchedFile) read() (string, error) {
 type reloader struct {
 	log     zerolog.Logger
 	reloads *prometheus.CounterVec
-	invalid *prometheus.GaugeVec
+	failing *prometheus.GaugeVec
 	pending prometheus.Gauge
 }
 
@@ -57,23 +57,23 @@ func newReloader(n *node.Node) *reloader {
 	r := &reloader{log: n.Logger()}
 	r.reloads = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "meshnode_reloads_total",
-		Help: "Reloads of the files of --config, --policy, --http-token and --http-cert, by result: ok or failed. After a failure, the previous contents are still in use.",
+		Help: "Reloads of the files of --config, --policy, --http-token and --http-cert, by result: ok or failed. After a failure, the previous contents are still in use, except for revoked tokens.",
 	}, []string{"flag", "result"})
-	r.invalid = prometheus.NewGaugeVec(prometheus.GaugeOpts{
+	r.failing = prometheus.NewGaugeVec(prometheus.GaugeOpts{
 		Name: "meshnode_reload_failing",
 		Help: "1 while the latest reload of the file of a flag has failed. Alert on it: your change is not in effect, and a restart would fail.",
 	}, []string{"flag"})
 	for _, flag := range []string{"config", "policy", "http-token", "http-cert"} {
 		r.reloads.WithLabelValues(flag, "ok")
 		r.reloads.WithLabelValues(flag, "failed")
-		r.invalid.WithLabelValues(flag)
+		r.failing.WithLabelValues(flag)
 	}
 	r.pending = prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "meshnode_config_pending_settings",
 		Help: "Settings that have changed in the file of --config, and that apply only after a restart. The log names them.",
 	})
 	prom.Add(n, r.reloads)
-	prom.Add(n, r.invalid)
+	prom.Add(n, r.failing)
 	prom.Add(n, r.pending)
 	return r
 }
@@ -116,12 +116,12 @@ func (r *reloader) reload(f *watchedFile, text string, err error) {
 	}
 	if err != nil {
 		r.reloads.WithLabelValues(f.flag, "failed").Inc()
-		r.invalid.WithLabelValues(f.flag).Set(1)
+		r.failing.WithLabelValues(f.flag).Set(1)
 		r.log.Error().Err(err).Str("file", f.path).Msg("reload failed; keeping the previous contents")
 		return
 	}
 	r.reloads.WithLabelValues(f.flag, "ok").Inc()
-	r.invalid.WithLabelValues(f.flag).Set(0)
+	r.failing.WithLabelValues(f.flag).Set(0)
 	r.log.Info().Str("file", f.path).Msg("file reloaded")
 }
 

@@ -40,6 +40,8 @@ func parseTokens(text string, minBare int) ([]gateway.Token, error) {
 		switch {
 		case len(words) != 3:
 			err = errors.New("want ROLE NAME SECRET")
+		case strings.HasPrefix(words[1], dispatch.AppPrefix):
+			err = fmt.Errorf("names that start with %s are reserved for the apps of members", dispatch.AppPrefix)
 		case len(words[2]) < minSecret:
 			err = fmt.Errorf("the secret is shorter than %d characters", minSecret)
 		case slices.ContainsFunc(tokens, func(t gateway.Token) bool { return t.Secret == words[2] }):
@@ -57,12 +59,12 @@ func parseTokens(text string, minBare int) ([]gateway.Token, error) {
 }
 
 // newTokenFile returns the file of --http-token, whose reloads call set. An invalid file adds and changes no
-// token, but revokes those that it no longer lists.
+// token, but revokes those that it no longer lists, or lists with a lesser role.
 func newTokenFile(path, text string, current []gateway.Token, set func([]gateway.Token)) *watchedFile {
 	return &watchedFile{flag: "http-token", path: path, text: text, apply: func(text string) error {
 		tokens, err := parseTokens(text, minSecret)
 		if err != nil {
-			tokens = slices.DeleteFunc(slices.Clone(current), func(t gateway.Token) bool { return !lists(text, t) })
+			tokens = slices.DeleteFunc(slices.Clone(current), func(t gateway.Token) bool { return !listsToken(text, t) })
 		}
 		current = tokens
 		set(tokens)
@@ -70,10 +72,18 @@ func newTokenFile(path, text string, current []gateway.Token, set func([]gateway
 	}}
 }
 
-// lists reports whether a line of text has the token's secret, and is no comment.
-func lists(text string, t gateway.Token) bool {
+// listsToken reports whether a line of an invalid file has the token's secret outside a comment, and does not
+// demote it.
+func listsToken(text string, t gateway.Token) bool {
 	return slices.ContainsFunc(strings.Split(text, "\n"), func(line string) bool {
 		words := strings.Fields(line)
-		return slices.Contains(words, t.Secret) && words[0][0] != '#'
+		if i := slices.IndexFunc(words, func(word string) bool { return word[0] == '#' && word != t.Secret }); i >= 0 {
+			words = words[:i]
+		}
+		if !slices.Contains(words, t.Secret) {
+			return false
+		}
+		role, err := dispatch.ParseRole(words[0])
+		return t.MetricsOnly || words[0] != "metrics" && (err != nil || role >= t.Role)
 	})
 }

@@ -105,6 +105,9 @@ func TestInvalidTokenFileStillRevokes(t *testing.T) {
 		"typo\n# admin ops " + adminSecret + "\nadmin prom " + readSecret: "prom",
 		text + "\ntypo\nadmin new 0123456789abcdef":                       "prom ops",
 		"": "",
+		"read prom " + readSecret + "\nadmin ops 0123456789abcdef # was " + adminSecret: "prom",
+		"typo\nmetrics prom " + readSecret + "\nread ops " + adminSecret:                "",
+		text + "\ncall app@a 0123456789abcdef":                                          "prom ops",
 	} {
 		old, _ := parseTokens(text, 0)
 		var names []string
