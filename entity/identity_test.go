@@ -58,7 +58,7 @@ func TestCallIDSurvivesRetriesOfMessage(t *testing.T) {
 		q := queue.New(h.start("a"))
 		id, err := h.do.Enqueue(t.Context(), q, "x", new("fail"))
 		time.Sleep(time.Second)
-		if err != nil || q.Retry(t.Context(), id) != nil || <-ids != <-ids {
+		if first := <-ids; err != nil || q.Retry(t.Context(), id) != nil || <-ids != first {
 			t.Errorf("a retried dead letter has another id, or %v", err)
 		}
 	})

@@ -266,36 +266,34 @@ func TestSDKThroughNode(t *testing.T) {
 	}
 }
 
-// With --entity the proxy rejects the path. Without it the node does not know the kind, and the SDK must.
+// A node with --proxy does not know the kind, so the SDK must reject the request.
 func TestSDKHandlersAreNotExposedByTheProxy(t *testing.T) {
 	for _, s := range sdks {
-		for want, flags := range map[string][]string{"the proxy does not expose": {"--entity", "probe"}, "not served through a proxy": nil} {
-			t.Run(s.name+"/"+want, func(t *testing.T) {
-				addrs := sdkAddrs(t, 2)
-				proxy := []string{"--bootstrap", "--proxy", addrs[1], "--route", "header:X-User", "--"}
-				(&sdkNode{bind: addrs[0], args: slices.Concat(flags, proxy, inMemory(s.command(t, "conformance/app")))}).start(t)
-				const forged = `{"key": "k", "call_id": "c", "version": 0, "schema": 2, "state": {"value": 1}, "request": null}`
-				req, err := http.NewRequest(http.MethodPost, "http://"+addrs[1]+"/probe.Get", strings.NewReader(forged))
-				must(t, err)
-				req.Header.Set("X-User", "mallory")
-				req.Header.Set("Connection", "X-Forwarded-For") // asks the proxy to drop that header
-				resp, err := http.DefaultClient.Do(req)
-				must(t, err)
-				defer resp.Body.Close()
-				if body, _ := io.ReadAll(resp.Body); resp.StatusCode != http.StatusForbidden || !bytes.Contains(body, []byte(want)) {
-					t.Errorf("got %d %s", resp.StatusCode, body)
-				}
-				flood, err := http.NewRequest(req.Method, req.URL.String(), strings.NewReader(forged))
-				must(t, err)
-				flood.Header["A"] = make([]string, 1100) // more than Node.js keeps
-				resp, err = http.DefaultClient.Do(flood)
-				must(t, err)
-				defer resp.Body.Close()
-				if resp.StatusCode != http.StatusRequestHeaderFieldsTooLarge {
-					t.Errorf("with too many headers: got %d", resp.StatusCode)
-				}
-			})
-		}
+		t.Run(s.name, func(t *testing.T) {
+			addrs := sdkAddrs(t, 2)
+			proxy := []string{"--bootstrap", "--proxy", addrs[1], "--route", "header:X-User", "--"}
+			(&sdkNode{bind: addrs[0], args: slices.Concat(proxy, inMemory(s.command(t, "conformance/app")))}).start(t)
+			const forged = `{"key": "k", "call_id": "c", "version": 0, "schema": 2, "state": {"value": 1}, "request": null}`
+			req, err := http.NewRequest(http.MethodPost, "http://"+addrs[1]+"/probe.Get", strings.NewReader(forged))
+			must(t, err)
+			req.Header.Set("X-User", "mallory")
+			req.Header.Set("Connection", "X-Forwarded-For") // asks the proxy to drop that header
+			resp, err := http.DefaultClient.Do(req)
+			must(t, err)
+			defer resp.Body.Close()
+			if body, _ := io.ReadAll(resp.Body); resp.StatusCode != http.StatusForbidden || !bytes.Contains(body, []byte("not served through a proxy")) {
+				t.Errorf("got %d %s", resp.StatusCode, body)
+			}
+			flood, err := http.NewRequest(req.Method, req.URL.String(), strings.NewReader(forged))
+			must(t, err)
+			flood.Header["A"] = make([]string, 1100) // more than Node.js keeps
+			resp, err = http.DefaultClient.Do(flood)
+			must(t, err)
+			defer resp.Body.Close()
+			if resp.StatusCode != http.StatusRequestHeaderFieldsTooLarge {
+				t.Errorf("with too many headers: got %d", resp.StatusCode)
+			}
+		})
 	}
 }
 

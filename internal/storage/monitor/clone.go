@@ -3,7 +3,6 @@ package monitor
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 
 	"github.com/meshnode/meshnode/internal/dispatch"
@@ -33,7 +32,8 @@ func (m *monitor) excludeClone(ctx context.Context, clock storeclient.Clock) err
 	if ready, _ := m.node.Ready(); ready && len(peers) == 0 {
 		return nil
 	} else if ready {
-		m.compareWith(ctx, peers[rand.N(len(peers))].Name, clock)
+		m.comparisons++ // a silent peer must not be asked forever
+		m.compareWith(ctx, peers[m.comparisons%len(peers)].Name, clock)
 	}
 	switch {
 	case m.state.Refusal != "":

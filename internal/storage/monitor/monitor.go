@@ -48,6 +48,7 @@ type monitor struct {
 	state         plumbing.StoreState
 	idSaved       bool      // idFile holds state.ID
 	shared        bool      // a member has confirmed that it uses the same database
+	comparisons   int       // attempts of excludeClone
 	wasUp         bool      // state.Down has been empty
 	changingSince time.Time // since when the checks contradict state.Down; zero if the latest does not
 	resumingSince time.Time // since when the node waits for the clocks of the members; zero if it does not
