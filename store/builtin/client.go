@@ -134,10 +134,11 @@ func (s *Store) Info(ctx context.Context) (store.Info, error) {
 
 // Advance implements store.Store.
 func (s *Store) Advance(ctx context.Context, t time.Time) error {
+	began := time.Now()
 	if _, err := s.Info(ctx); err != nil { // the clock must not become exact while it is behind the leader's
 		return err
 	}
-	s.clock.Observe(t.UnixMicro(), true) // the request carries it
+	s.clock.Observe(t.Add(time.Since(began)).UnixMicro(), true) // the request carries it
 	_, err := s.call(ctx, &state.Request{Op: state.Commit})
 	return err
 }

@@ -188,6 +188,28 @@ func TestDowntimeCountsAsTheMajoritySays(t *testing.T) {
 	}
 }
 
+// If the clock resumed behind, the next node to measure the downtime would step it, and new timers would be early.
+func TestSilentMemberDoesNotMakeTheClockResumeBehind(t *testing.T) {
+	scenario(t, func(t *testing.T, c *cluster) {
+		a, voters := serveAlarms(c), c.create("a", "b", "c")
+		a.addTo("kept", 1)
+		c.crash(voters...)
+		time.Sleep(time.Minute)
+		c.start("a", "x")
+		time.Sleep(time.Second)
+		c.Freeze("x")
+		defer c.Resume("x")
+		c.start("b", "c")
+		for range 100 {
+			time.Sleep(100 * time.Millisecond)
+			if info, err := c.store("a").Info(t.Context()); err == nil && !info.Resumed && time.Since(info.Now).Abs() > 50*time.Millisecond {
+				t.Fatalf("the store's clock lags by %v", time.Since(info.Now))
+			}
+		}
+		c.wantStoreTime()
+	})
+}
+
 func TestRunningNodeKeepsTimeWhileAllVotersRestart(t *testing.T) {
 	scenario(t, func(t *testing.T, c *cluster) {
 		c.start("x")

@@ -232,8 +232,8 @@ func useEveryStatement(t *testing.T, s *Store, key string) {
 	})
 	deliver(t, s, 2)
 	wantError(t, s.prune(), nil)
-	_, err = s.Backlog(t.Context())
-	wantError(t, err, nil)
+	// Backlog reads up to store.MaxBacklog entries for each count; the limit here is lower.
+	wantError(t, s.call(t.Context(), selectAll, "backlog", newArgs().int(5), scanRow(nil, nil, nil, nil, nil, nil)), nil)
 	_, err = s.Scan(t.Context(), store.ScanQuery{Kind: "kind", Limit: 5})
 	wantError(t, err, nil)
 	other := entity("other")

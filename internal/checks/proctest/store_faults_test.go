@@ -124,15 +124,18 @@ func (c *faultCluster) databaseFaults(db *pgtest.Server) []fault {
 	}
 }
 
-// restart waits until member i exits, and starts it again. A leave may time out while other members
-// are frozen or cut off.
+// restart waits until member i exits, and starts it again. A leave may time out or find no
+// replacement while other members are frozen or cut off.
 func (c *faultCluster) restart(i int) {
 	p := c.members[i]
 	switch status := p.waitExit(c.t); {
 	case status == 1 && strings.Contains(p.log.String(), "by its drain timeout"):
 		c.t.Logf("the leave of %s timed out", p.name)
+	case status == 1 && strings.Contains(p.log.String(), "no spare has taken over"):
+		c.t.Logf("%s left before a spare had its copy", p.name)
 	case status > 0:
-		c.t.Errorf("%s exited with status %d", p.name, status)
+		log := p.log.String()
+		c.t.Errorf("%s exited with status %d: …%s", p.name, status, log[max(len(log)-500, 0):])
 	}
 	c.startMember(i)
 }

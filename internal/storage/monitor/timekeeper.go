@@ -61,12 +61,17 @@ func (m *monitor) resume(ctx context.Context, info store.Info, clock storeclient
 	if !info.Wall.IsZero() {
 		server = readings{info.Wall.Sub(info.Now)}
 	}
+	began := time.Now()
 	r, now, members := m.poll(ctx)
 	downtime, ok := r.downtime(clock.Offset, max(clock.Members, members), server, time.Since(m.resumingSince) >= resumeTimeout)
 	if !ok {
 		return waiting
 	}
-	if err := m.client.Advance(ctx, now.Add(downtime)); err != nil {
+	// A silent member makes the poll slow. Another node may have resumed the clock meanwhile, and writes have begun.
+	if info, _, err := m.client.Inspect(ctx); err != nil || !info.Resumed {
+		return err
+	}
+	if err := m.client.Advance(ctx, now.Add(downtime+time.Since(began))); err != nil {
 		return err
 	}
 	m.log.Info().Dur("downtime_ms", downtime).Int("clocks", len(r)).Msg("resumed the store's clock")
