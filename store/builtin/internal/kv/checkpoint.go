@@ -11,11 +11,11 @@ import (
 // items that have expired at now. It may run on another goroutine while the database is in use.
 // When it has succeeded, call EndCheckpoint. If it fails, close the database.
 func (db *DB) BeginCheckpoint(meta []byte, now int64) (write func() error) {
-	frozen, compaction := db.active, db.compaction
+	frozen, compaction, tight := db.active, db.compaction, db.tight
 	db.active, db.frozen, db.bytes = newMemtable(len(frozen.items)), frozen, 0
 	return func() error {
 		return Guard(func() error {
-			changes, err := db.prepare(frozen, now)
+			changes, err := db.prepare(frozen, now, tight)
 			if err != nil {
 				return err
 			}
@@ -27,6 +27,16 @@ func (db *DB) BeginCheckpoint(meta []byte, now int64) (write func() error) {
 		})
 	}
 }
+
+const (
+	largeValue = 4 << 10 // bytes; a page
+	expired    = -1      // an Item.Expires that has always passed
+)
+
+// SetTight tells later checkpoints whether the file has little room to grow. They then replace a large item
+// by an empty, expired one instead of deleting it. A deletion merges neighboring leaves, which then fit
+// into none of the gaps that it leaves.
+func (db *DB) SetTight(tight bool) { db.tight = tight }
 
 // EndCheckpoint releases the frozen memtable.
 func (db *DB) EndCheckpoint() { db.frozen = newMemtable(0) }
@@ -42,7 +52,7 @@ func (db *DB) Checkpoint(meta []byte, now int64) error {
 const sweepRatio = 3
 
 // prepare returns the changes to the file, and updates the digest.
-func (db *DB) prepare(frozen *memtable, now int64) ([]change, error) {
+func (db *DB) prepare(frozen *memtable, now int64, tight bool) ([]change, error) {
 	view, err := db.file.begin()
 	if err != nil {
 		return nil, err
@@ -59,6 +69,10 @@ func (db *DB) prepare(frozen *memtable, now int64) ([]change, error) {
 		}
 		if it.live(now) {
 			next.value = seal(next.key, it.Value, it.Expires)
+		} else if tight && exists && len(old) > largeValue {
+			next.value = seal(next.key, nil, expired)
+		}
+		if next.value != nil {
 			db.digest += checksums(next.value)
 		}
 		if exists || next.value != nil {

@@ -72,6 +72,7 @@ type DB struct {
 	digest    uint64          // the sum of the checksums of the file's items
 	sweepFrom map[byte][]byte // by table: where the next search for expired items starts
 
+	tight      bool        // see SetTight
 	compaction *compaction // nil unless one is in progress
 
 	snapshots sync.Map // the set of open *Snapshot

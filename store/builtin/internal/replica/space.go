@@ -60,14 +60,18 @@ func (r *Replica) measureSpace() {
 	if ballast := min(reserve/2, available-reserve/8); ballast > s.ballast*5/4 && r.checkpointDone == nil {
 		r.setBallast(ballast)
 	}
-	// Free pages count only in part, because the log cannot use them.
+	// Free pages count only in part, because the log cannot use them, and large values need adjacent ones.
 	_, unsaved := r.machine.DB.Dirty()
-	low := available-int64(unsaved)+min(s.reusable, reserve/2) < reserve
+	low := available-int64(unsaved)+min(max(s.reusable-reserve, 0), reserve/2) < reserve
 	if low && !s.low {
 		r.cfg.Log.Warn().Int64("free_bytes", available).Int64("reserve_bytes", reserve).Msg("the store's disk is nearly full")
 	}
 	s.free, s.low = available, low
+	r.machine.DB.SetTight(available < 2*reserve)
 	r.limits = limitsFor(fsys).within(min(available, reserve))
+	if available+s.reusable < reserve { // even a deletion copies its page, whose other values may be large
+		r.limits.keys = 1
+	}
 }
 
 func (r *Replica) setBallast(size int64) {
