@@ -11,8 +11,8 @@ import (
 const (
 	// maxTicketStreams limits the open streams of one ticket, which stands for one page.
 	maxTicketStreams = 16
-	// shareOfFree is how many times the free rest of a quota one owner may hold. So one owner gets at most
-	// three quarters, and some is left however many are greedy.
+	// One owner may hold up to shareOfFree times what is still free. So it gets at most three quarters of
+	// a quota, and the next owner three quarters of the rest.
 	shareOfFree = 3
 )
 

@@ -48,7 +48,7 @@ func Policies() []rpc.Policy {
 	return []rpc.Policy{rpc.RoundRobin, rpc.Random, rpc.Weighted, rpc.LeastLoaded, rpc.ZoneFirst}
 }
 
-// AppPrefix and the name of a member are the name of its app.
+// AppPrefix starts the caller name of a member's app, as in "app@node-1".
 const AppPrefix = "app@"
 
 // Principal returns the name under which a caller owns its idempotency keys and the ids of its durable calls.

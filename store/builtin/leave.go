@@ -60,7 +60,7 @@ func (v *survey) isVoter(r *report) bool {
 	return slices.ContainsFunc(v.config.Members, func(m roster.Member) bool { return m.Votes() && r.runs(m.ID) })
 }
 
-// giveUpCopy returns when the store no longer needs the directory of this node, which is cordoned.
+// giveUpCopy blocks until a spare has replaced the replica of this cordoned node. It fails if there is no spare.
 func (s *Store) giveUpCopy(ctx context.Context) error {
 	name, why := s.node.Name(), "the store has no leader"
 	for s.isCordoned(name) {

@@ -147,8 +147,8 @@ func (s *Store) probe(ctx context.Context, name string, req *probe) *report {
 	return r
 }
 
-// learn adopts another node's route if it is newer. A node that has no store yet looks for the one that
-// the members use, and not for that of a machine that has returned.
+// learn adopts another node's route if it is newer. A node without a store prefers the one that the members
+// announce as usable, so that it does not follow an old machine to an earlier store.
 func (s *Store) learn(r route) {
 	if known, _ := s.locator.known(); known.Store == 0 {
 		members := s.node.Members().Members

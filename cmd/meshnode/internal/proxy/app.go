@@ -38,7 +38,8 @@ const (
 	justUsed = 100 * time.Microsecond
 )
 
-// callApp sends x.req to the local app and sets x.resp. It calls connected once it has a connection, before it first reads x.req.Body.
+// callApp sends x.req to the local app and sets x.resp. It calls connected once it has a connection,
+// before it first reads x.req.Body.
 func (p *Proxy) callApp(ctx context.Context, x *exchange, connected func()) (err error) {
 	if p.cfg.App.H2C() && x.req.Upgrade == "" {
 		err = p.callH2C(ctx, x, connected)
@@ -90,7 +91,7 @@ func (p *Proxy) callHTTP1(ctx context.Context, x *exchange, connected func()) er
 // next request, as Python's http.server does. The app is then asked to close the connection after r.
 //
 // An upload is exempt: an app that closes with unread input resets the connection, which truncates its
-// response. It starts with the size of a chunk, or has passed a smugglingGuard.
+// response. A chunked upload cannot start with a request line, and smugglingGuard checks any other.
 func mayHideRequest(r *http1.Message) bool {
 	if r.Body != nil || len(r.Data) == 0 {
 		return r.Body != nil && !expectsBody(r)
