@@ -2,6 +2,7 @@ package entity_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -10,8 +11,10 @@ import (
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/simulation/faultstore"
+	"github.com/meshnode/meshnode/internal/storage/monitor"
 	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -183,4 +186,20 @@ func TestReadinessIncludesTheStoreRelativeToPeers(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSilentMemberStillPreventsANewStore(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		h := newDurableHarness(t)
+		a, b := h.start("a"), h.start("b")
+		h.Agree()
+		testkit.Eventually(t, time.Minute, "a announces its store", func() bool { m, _ := b.Members().Find(a.Name()); return m.Storage.Store != 0 })
+		h.Freeze("a")
+		defer h.Resume("a")
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel() // no member answers, not even b
+		if err := monitor.CheckUnbound(ctx, b); !errors.Is(err, rpc.FailedPrecondition) {
+			t.Errorf("got %v, want FailedPrecondition", err)
+		}
+	})
 }

@@ -64,6 +64,11 @@ func firstUsable(n *node.Node) string {
 // CheckUnbound fails if a member is bound to a store, so that a new one would hide its data.
 func CheckUnbound(ctx context.Context, n *node.Node) error {
 	replies := ping(ctx, n)
+	for _, m := range n.Members().Members { // a member that does not answer may have announced its store
+		if m.Storage.Store != 0 {
+			replies = append(replies, &admin.PingReply{Node: m.Name, Store: fmt.Sprintf("%016x", m.Storage.Store)})
+		}
+	}
 	if i := slices.IndexFunc(replies, func(r *admin.PingReply) bool { return r.Store != "" }); i >= 0 {
 		return rpc.Errorf(rpc.FailedPrecondition, "%s is bound to the store %s, which this node cannot find; check the settings and the data directories. "+
 			"To start with a new store instead, stop all nodes, and delete the files that hold its id (store-id in --data-dir)", replies[i].Node, replies[i].Store)
